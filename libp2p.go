@@ -185,11 +185,11 @@ const OnceLife = publisher.OnceTTL
 
 // Clear drops the keys that are queued to be provided, and returns their number. Keys that are
 // already provided are not affected.
-func (r *Routing) Clear() int { return r.node.services.Publisher.Schedule.Clear() }
+func (r *Routing) Clear() int { return r.node.services.Publisher.Queue.Clear() }
 
 // RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
-	if !r.node.services.Publisher.Schedule.Retry() {
+	if !r.node.services.Publisher.Queue.Retry() {
 		return routingError("refresh schedule", ErrClosed)
 	}
 	return nil
@@ -198,7 +198,7 @@ func (r *Routing) RefreshSchedule() error {
 // Close stops the background queue of StartProviding, StopProviding and ProvideOnce. Provided keys
 // stay provided until the node stops. Close does not close the node.
 func (r *Routing) Close() error {
-	r.node.services.Publisher.Schedule.Stop()
+	r.node.services.Publisher.Queue.StopLanes(publisher.Providing)
 	return nil
 }
 
@@ -212,7 +212,7 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 		}
 		gs[i] = GUIDFromMultihash(k)
 	}
-	if !r.node.services.Publisher.Schedule.Add(o, gs) {
+	if !r.node.services.Publisher.Queue.Add(o, publisher.ProvidersApp, gs...) {
 		return routingError("provide", ErrClosed)
 	}
 	return nil

@@ -167,6 +167,9 @@ func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.
 // handlers are canceled. When Close returns, all goroutines and handlers of the node have finished,
 // so it must not be called from a handler. Further calls of Close return the same result.
 //
+// The exception is a call into a stalled datastore: Close cancels its context, and waits about a
+// second for it.
+//
 // Close spends up to half a second on releasing the node's leaderships, but does not notify the
 // overlay: the neighbors treat the node as failed. [Node.Shutdown] stops a node gracefully.
 func (n *Node) Close() error {

@@ -193,6 +193,9 @@ func WithoutJoinWait() Option {
 // [ErrDatastore] and sends nothing. If store has a method Err() error that explains why writes are
 // failing, Status.Troubles includes that error.
 //
+// A stalled datastore holds a call for a fraction of a second past its deadline. If the write
+// completes later, a publish is rolled back, and a withdrawal takes effect.
+//
 // Without a datastore nothing is persisted, and peers may mistake a node that restarts in a new
 // process within a second for its previous run.
 func WithDatastore(store datastore.Batching) Option {

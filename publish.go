@@ -65,15 +65,16 @@ func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 
 // PublishObjects publishes every object in gs, as [Node.PublishObject] does. It groups objects that
 // arrive in quick succession into batches of up to 10,000 that share one signature. Groups of fewer
-// than 32 are published individually, several at a time. It pulls from gs only as fast as it can
-// publish.
+// than 32 are published individually, several at a time. It reads up to about 200,000 objects
+// ahead, and beyond that pulls from gs only as fast as it can publish.
 //
 // ctx bounds the whole call, and an individual object times out after [DefaultTimeout]. Objects of
 // a batch that time out are retried with a longer timeout: until ctx's deadline or, if ctx has
 // none, for three attempts in total. Retry delays requested by busy nodes are honored.
 //
-// The call aborts if a limit refuses many objects in a row, or if no object of a batch is
-// acknowledged on the last attempt. The remaining objects then fail with the same error.
+// If a limit refuses a batch, the call publishes what still fits in smaller batches. It aborts if a
+// limit refuses many objects in a row, or if no object of a batch is acknowledged on the last
+// attempt. The remaining objects then fail with the same error.
 //
 // The report is valid even if the error is not nil. The error is not nil if any object failed, or
 // if ctx was done before gs was exhausted.

@@ -48,6 +48,8 @@ type Status struct {
 	Pointers  int        `json:"pointers"`  // pointers stored for others
 	Store     Store      `json:"store"`     // statistics of the pointer store
 	Published int        `json:"published"` // objects that this node serves
+	// Unplaced describes the published objects that too few of their roots store.
+	Unplaced Unplaced `json:"unplaced"`
 	// LateS is the longest time, in seconds, by which the renewal of a published object is overdue.
 	LateS   float64 `json:"late_s"`
 	Resume  Resume  `json:"resume"`  // progress of republishing after a restart
@@ -165,7 +167,8 @@ type Connection struct {
 func (n *Node) Status() Status {
 	w := n.overlay.Status()
 	s := statusOf(w)
-	s.Resume = resumeOf(n.services.Publisher.ReplayProgress())
+	progress, runs := n.services.Publisher.Status()
+	s.Resume = resumeOf(progress)
 	s.Draining = n.overlay.Draining()
 	s.Troubles = append(n.troubles(), certificateTroubles(w)...)
 	s.Store.MemoryLimit = n.settings.limits.Memory
@@ -174,15 +177,50 @@ func (n *Node) Status() Status {
 	if n.overlay.IsClient() {
 		s.Mode = ModeClient.String()
 	}
-	s.Published = max(0, s.Published-n.services.Publisher.Presence.Objects())
+	s.Published = max(0, s.Published-n.services.Publisher.Announced())
 	state := n.State()
 	s.Ready = s.Ready && (state == StateActive || state == StateDraining)
 	if state == StateClosed {
 		s.State = "closed"
 	}
 	s.setNetwork(w, state == StateActive || state == StateDraining)
-	s.Warnings = append(s.Warnings, n.services.Catalogs.Warnings()...)
+	s.setUnplaced(runs)
 	return s
+}
+
+// Unplaced describes the objects, published in bulk, that lack a quorum of roots. Lookups for them
+// may fail with [ErrUnknown]. The node keeps trying to place them.
+type Unplaced struct {
+	Objects int    `json:"objects"`          // excludes the objects of calls in progress
+	Reason  string `json:"reason,omitempty"` // empty if Objects is 0
+	// Refusals lists the members that lack capacity, even if other roots form a quorum.
+	Refusals []PlacementRefusal `json:"refusals"`
+}
+
+// A PlacementRefusal describes a member that has no capacity for some of a node's objects.
+type PlacementRefusal struct {
+	By      ID     `json:"by"`
+	Limit   string `json:"limit"` // as in LimitRefusal
+	Objects int    `json:"objects"`
+}
+
+// setUnplaced sets Unplaced, and adds a warning for each refusal.
+func (s *Status) setUnplaced(runs pointers.RunStatus) {
+	s.Unplaced = Unplaced{Objects: runs.Unplaced, Refusals: []PlacementRefusal{}}
+	for _, r := range runs.Refusals {
+		limit := env.LimitOf(r.Limit).String()
+		s.Unplaced.Refusals = append(s.Unplaced.Refusals, PlacementRefusal{r.By, limit, r.Objects})
+		s.Warnings = append(s.Warnings, fmt.Sprintf("member %s has no capacity for %d of this node's objects: "+
+			"raise --max-pointer-memory or the other limits on pointers there (WithLimits)", r.By.Short(), r.Objects))
+	}
+	if runs.Unplaced == 0 {
+		return
+	}
+	s.Unplaced.Reason = "their roots have not acknowledged them yet"
+	if len(runs.Refusals) > 0 {
+		first := s.Unplaced.Refusals[0]
+		s.Unplaced.Reason = fmt.Sprintf("member %s has reached a limit (%s)", first.By.Short(), first.Limit)
+	}
 }
 
 // isolatedTrouble is the entry of Status.Troubles for Status.Isolated.

@@ -46,7 +46,7 @@ func (l *Locator) ownSalt(e env.Env, a *lookup) int {
 		return -1
 	}
 	for salt := range a.roots {
-		if key := l.saltedKey(a.GUID, salt); l.Vicinity.IsRoot(key) && !l.mayMissPointers(e, key[:]) {
+		if key := l.saltedKey(a.GUID, salt); l.Vicinity.IsRoot(key) && !l.mayMissPointers(e, a.key, key[:]) {
 			return salt
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -130,7 +131,8 @@ func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
 // responded.
 func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLookup {
 	l := it.l
-	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.mayMissPointers(e, key[:])}
+	object := pointers.Key{GUID: it.request.GUID, App: it.request.App}
+	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.mayMissPointers(e, object, key[:])}
 	k := &keyLookup{
 		key: key, salt: salt, candidates: l.Directory.Nearest(key, maxCandidates/2),
 		contacts: map[idspace.ID]*contact{self.id: self},

@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -30,12 +31,13 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 }
 
 // mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not
-// report an object as absent. There are two cases:
+// report an object as absent. There are three cases:
+//   - Pointers are on their way, or this node has no capacity for a range of a run.
 //   - Two overlays are merging.
 //   - A neighbor closer to key has died within the last Config.GiveUp. Servers send their pointers
 //     here only after they too have detected the death.
-func (l *Locator) mayMissPointers(e env.Env, key []byte) bool {
-	if e.Now() < l.mergingUntil || l.Store.Incomplete(e.Now()) {
+func (l *Locator) mayMissPointers(e env.Env, object pointers.Key, key []byte) bool {
+	if e.Now() < l.mergingUntil || l.Store.MayLack(object, e.Now()) {
 		return true
 	}
 	for len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp {

@@ -30,7 +30,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		at.Note.Pointers = uint32(len(live))
 	}
 	if m.Here && at.From != l.cfg.Self {
-		unsure := len(live) == 0 && l.mayMissPointers(e, r.Key)
+		unsure := len(live) == 0 && l.mayMissPointers(e, key, r.Key)
 		if m.Nearest > 0 {
 			live = l.withTombstones(e, key, live)
 		}
@@ -43,7 +43,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	if !at.Root && (noLiveServer(live) || at.From == l.cfg.Self && l.isOwnQuery(env.Call(r.Call))) {
 		return routing.Continue
 	}
-	if len(live) == 0 && l.mayMissPointers(e, r.Key) {
+	if len(live) == 0 && l.mayMissPointers(e, key, r.Key) {
 		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_UNSURE)
 		return routing.Consumed
 	}

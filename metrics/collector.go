@@ -89,6 +89,7 @@ var table = []metric{
 	gauge("value_bytes", "Size of the stored values and their keys.", func(s *tapestry.Status) float64 { return float64(s.Values.Bytes) }),
 
 	gauge("published_objects", "Objects that this node serves.", func(s *tapestry.Status) float64 { return float64(s.Published) }),
+	gauge("unplaced_objects", "Objects of this node that too few of their roots store.", func(s *tapestry.Status) float64 { return float64(s.Unplaced.Objects) }),
 	gauge("publish_late_seconds", "How far this node is behind schedule in republishing its objects.", func(s *tapestry.Status) float64 { return s.LateS }),
 	counter("lay_messages_total", "Messages sent to publish or withdraw objects of this node.", func(s *tapestry.Status) uint64 { return s.LaysOut }),
 	counter("lay_bytes_total", "Bytes of the messages sent to publish or withdraw objects of this node.", func(s *tapestry.Status) uint64 { return s.LaysBytes }),

@@ -36,9 +36,10 @@ func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
 	if !p.checkCall(e, m.Call, key) {
 		return
 	}
-	p.Served.Remove(key)
 	w := p.newWaiter(e, m.Call, m.Deadline)
-	p.beginSingle(e, key, &publication{withdrawn: true, waiters: []*waiter{w}})
+	pub := &publication{app: m.App, objects: []idspace.ID{m.GUID}, withdrawn: true, waiters: []*waiter{w}}
+	p.stopServing(e, pub)
+	p.beginSingle(e, key, pub)
 }
 
 // OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the
@@ -78,9 +79,7 @@ func (p *Publisher) OnUnpublishBatch(e env.Env, m *env.UnpublishBatchRequest) {
 		return
 	}
 	pub := &publication{app: m.App, objects: objectsOf(m.Part), withdrawn: true}
-	for _, guid := range pub.objects {
-		p.Served.Remove(pub.key(guid))
-	}
+	p.stopServing(e, pub)
 	joined := p.checkMember(e, m.Call)
 	p.beginBatch(e, pub, m.Part, p.deadline(e, m.Deadline))
 	if joined { // if not, the call has failed; the roots get the tombstones after a rejoin

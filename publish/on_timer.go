@@ -16,6 +16,8 @@ const (
 	timerBatches                    // evaluate the batches in flight
 	timerAudit                      // a placement audit is due
 	timerSample                     // audit the next randomly sampled objects of a batch
+	timerRunCalls                   // evaluate the calls that wait for runs
+	timerRenewRuns                  // the header of a run is due
 	timerKinds
 
 	timerDeadline // the deadline of call N has passed
@@ -38,6 +40,10 @@ func (p *Publisher) OnTimer(e env.Env, k env.TimerKey) {
 		p.finishLeave(e)
 	case timerBatches:
 		p.onBatches(e)
+	case timerRunCalls:
+		p.onRunCalls(e)
+	case timerRenewRuns:
+		p.RenewRuns(e)
 	case timerAudit:
 		p.onAuditTimer(e)
 	case timerSample:

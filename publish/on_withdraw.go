@@ -24,7 +24,11 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 		return
 	}
 	p.leaving = &leaveState{}
-	p.Served.ClearCatalog() // The host has told the members.
+	if runs := p.withdrawRuns(e, func(string) bool { return false }, env.NotJoined); len(runs) > 0 {
+		pub := &publication{leave: p.leaving}
+		p.leaving.open++
+		p.awaitRuns(e, runs, e.Now().Add(p.cfg.Leave), func(e env.Env) { p.countWithdrawn(e, pub) })
+	}
 	for _, w := range p.batchWaiters() {
 		p.end(e, w, env.NotJoined)
 	}

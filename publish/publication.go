@@ -4,11 +4,12 @@ import (
 	"fmt"
 	"slices"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // publication tracks a record signed by this node until the roots of its objects have replied. The
@@ -23,13 +24,14 @@ import (
 // (requests.go). A batch record is forwarded by package placement (batch.go). This file has the
 // logic common to both.
 type publication struct {
-	app       string
-	objects   []idspace.ID
-	withdrawn bool
-	sequence  pointers.Sequence
-	waiters   []*waiter
-	leave     *leaveState     // the graceful leave that this withdrawal is part of, or nil
-	served    *pointers.Batch // the batch being served; nil for single objects and withdrawals
+	app        string
+	objects    []idspace.ID
+	withdrawn  bool
+	awaitsRuns bool // see stopServing
+	sequence   pointers.Sequence
+	waiters    []*waiter
+	leave      *leaveState     // the graceful leave that this withdrawal is part of, or nil
+	served     *pointers.Batch // the batch being served; nil for single objects and withdrawals
 
 	tallies    []tally              // parallel to objects
 	index      map[idspace.ID]int32 // position of each object in objects; only for batches
@@ -98,7 +100,7 @@ func (p *Publisher) count(pub *publication, i int32, placed bool) {
 // roots have replied.
 func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	all := pub.unanswered == 0
-	if all && pub.single != nil && !p.copiesSettled(e, pub) {
+	if all && (pub.awaitsRuns || pub.single != nil && !p.copiesSettled(e, pub)) {
 		return
 	}
 	if all {
@@ -175,10 +177,10 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 //   - It was published successfully before, possibly before a restart.
 //   - At least one root has acknowledged it, so others may follow. This does not apply if the
 //     publication failed because of a limit.
-//   - It is in the catalog.
+//   - It is in a run.
 func (p *Publisher) survivesFailure(o *pointers.Object, why env.Status) bool {
-	inCatalog, _ := p.Served.InCatalog(o.Key())
-	return inCatalog || o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
+	inRun, _ := p.Served.InRun(o.Key())
+	return inRun || o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
 }
 
 // supersede ends the publication old because a newer one replaces it. The calls that still wait for

@@ -39,8 +39,11 @@ type Deps struct {
 	Placement Placement
 	Store     *pointers.Store
 	Served    *pointers.Served
-	Catalog   CatalogStore // needed only for segments
+	Runs      RunPlacement // needed only for runs
 	Directory Directory    // unused if Config.Trusting is set
+
+	// Deprecated: Catalog is unused. Set Runs.
+	Catalog CatalogStore
 }
 
 // Publisher is the state machine that publishes and withdraws this node's objects. See the package
@@ -56,6 +59,8 @@ type Publisher struct {
 	waiters       map[env.Call]*waiter
 	attempts      map[env.Call]attempt // requests in flight
 	held          []heldWithdrawal     // withdrawals whose acknowledgement this root is delaying
+	runCalls      []*runCall
+	runWaits      []*runWait
 
 	audits    []scheduledAudit // scheduled audits, sorted by due time; at most one per object
 	nextAudit mono.Time        // earliest start of the next audit
@@ -97,7 +102,7 @@ func New(cfg Config, deps Deps) *Publisher {
 
 // Outstanding returns the numbers of running publications and of calls waiting for them.
 func (p *Publisher) Outstanding() (publications, calls int) {
-	return len(p.singles) + len(p.batches), len(p.waiters)
+	return len(p.singles) + len(p.batches), len(p.waiters) + len(p.runCalls)
 }
 
 // OnSelf handles a change of this node's signed record. The generation in the record rises if this
@@ -111,6 +116,9 @@ func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
 	}
 	p.minGeneration = node.Generation
 	p.raiseSequence(pointers.Sequence{Generation: node.Generation})
+	for _, seg := range p.Served.Segments() {
+		p.outrank(e, seg)
+	}
 	var batches []*pointers.Batch
 	for _, o := range p.Served.Sorted() {
 		if b := o.Batch(); o.Signed() && (len(batches) == 0 || batches[len(batches)-1] != b) {

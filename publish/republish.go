@@ -3,11 +3,12 @@ package publish
 import (
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"google.golang.org/protobuf/proto"
 )
 
 // Served objects are republished with a new signature before the old record expires. The number of
@@ -90,7 +91,7 @@ func (p *Publisher) renew(e env.Env, due *pointers.Batch) bool {
 // withdrawn from the batch stay withdrawn: their tombstones are compared with the batch's original
 // sequence number, which is lower.
 func (p *Publisher) renewOne(e env.Env, b *pointers.Batch, in time.Duration) bool {
-	if b.Record == nil || b.Sequence.Generation < p.minGeneration { // records from before a restart may supersede b
+	if b.Record == nil || b.Outranked || b.Sequence.Generation < p.minGeneration { // other records may supersede b
 		return false
 	}
 	rec := proto.CloneOf(b.Record)

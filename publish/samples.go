@@ -28,11 +28,15 @@ const (
 	// missing, two samples overlook it once in 4 times, and eight samples once in 256. A batch with
 	// fewer objects is sampled under several salts.
 	minSamples = 8
+	// runCandidates is the number of random objects of a run from which its samples are taken.
+	runCandidates = 512
 )
 
 // sampling is the state of the sample audits of one batch.
 type sampling struct {
-	batch   *pointers.Batch
+	batch   *pointers.Batch   // nil for a run
+	run     *pointers.Segment // nil for a batch
+	app     string
 	due     mono.Time
 	objects []idspace.ID           // shuffled; nil until sampling starts
 	next    int                    // position in the list of all objects with salt 0, then salt 1, and so on
@@ -43,10 +47,19 @@ type sampling struct {
 // sampleLater schedules an audit of a random sample of batch b. The audit starts after a few
 // seconds, so that the roots have had time to replicate the pointers.
 func (p *Publisher) sampleLater(e env.Env, b *pointers.Batch) {
-	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(s *sampling) bool { return s.batch == b }) {
+	p.addSampling(e, &sampling{batch: b, app: b.App})
+}
+
+// sampleRunLater is sampleLater for a run.
+func (p *Publisher) sampleRunLater(e env.Env, seg *pointers.Segment) {
+	p.addSampling(e, &sampling{run: seg, app: seg.App})
+}
+
+func (p *Publisher) addSampling(e env.Env, s *sampling) {
+	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(o *sampling) bool { return o.batch == s.batch && o.run == s.run }) {
 		return
 	}
-	s := &sampling{batch: b, due: e.Now().Add(auditDelay/2 + p.random(e, auditDelay))}
+	s.due = e.Now().Add(auditDelay/2 + p.random(e, auditDelay))
 	p.samplings = append(p.samplings, s)
 	p.armSampling(e, 0)
 }
@@ -83,8 +96,14 @@ func (p *Publisher) onSample(e env.Env) {
 }
 
 func (p *Publisher) beginSampling(e env.Env, s *sampling) {
-	for o := range s.batch.Objects() {
-		s.objects = append(s.objects, o.GUID)
+	if s.run != nil {
+		for range runCandidates {
+			s.objects = append(s.objects, s.run.GUID(e.Rand().IntN(s.run.Objects.Len())))
+		}
+	} else {
+		for o := range s.batch.Objects() {
+			s.objects = append(s.objects, o.GUID)
+		}
 	}
 	e.Rand().Shuffle(len(s.objects), func(i, j int) { s.objects[i], s.objects[j] = s.objects[j], s.objects[i] })
 	s.samples = min(max((len(s.objects)+objectsPerSample-1)/objectsPerSample, minSamples), maxSamples)
@@ -94,7 +113,10 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 // sample starts an audit of the next key (an object and a salt) of s. It skips the key if an
 // earlier audit has already checked that part of the key space, or if no more samples are needed.
 func (p *Publisher) sample(e env.Env, s *sampling) {
-	key, salt := pointers.Key{GUID: s.objects[s.next%len(s.objects)], App: s.batch.App}, s.next/len(s.objects)
+	key, salt := pointers.Key{GUID: s.objects[s.next%len(s.objects)], App: s.app}, s.next/len(s.objects)
+	if s.run != nil { // Under one salt, all its objects may have the same first hop.
+		salt = (salt + s.next%len(s.objects)) % p.cfg.Roots
+	}
 	s.next++
 	at := p.cfg.Space.Salted(key.GUID, salt, p.cfg.Roots)
 	if known, _ := s.covered.Find(at); known || !p.Served.Has(key) {

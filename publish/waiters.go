@@ -108,6 +108,9 @@ func (p *Publisher) onDeadline(e env.Env, call env.Call) {
 // OnCancel abandons a call without delivering an outcome. As after a timeout, objects that could
 // not be published are withdrawn.
 func (p *Publisher) OnCancel(e env.Env, call env.Call) {
+	if i := slices.IndexFunc(p.runCalls, func(c *runCall) bool { return c.call == call }); i >= 0 {
+		p.endRunCall(e, p.runCalls[i], env.TimedOut)
+	}
 	if w := p.waiters[call]; w != nil {
 		p.release(e, w)
 		p.rollBack(e, w.pub, env.TimedOut)

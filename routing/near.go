@@ -51,6 +51,15 @@ func (r *Router) Surroundings() idspace.ID {
 	return idspace.Hash(packed)
 }
 
+// Tiers returns the neighbors in each RTT tier, among which Near chooses.
+func (r *Router) Tiers() [][]idspace.ID {
+	tiers := make([][]idspace.ID, len(Circles))
+	for tier, id := range r.neighborsByTier {
+		tiers[tier] = append(tiers[tier], id)
+	}
+	return tiers
+}
+
 // neighborsByTier yields each measured neighbor once for every RTT tier that contains it. It skips
 // clients.
 func (r *Router) neighborsByTier(yield func(circle int, id idspace.ID) bool) {

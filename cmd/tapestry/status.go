@@ -122,6 +122,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	}
 	termui.Row(w, "pointers", pointersText(n))
 	termui.Row(w, "published", publishedText(n))
+	if u := n.Unplaced; u.Objects > 0 {
+		termui.Row(w, "not placed", termui.Count(u.Objects, "object")+": "+u.Reason)
+	}
 	if r := n.Resume; r.Done+r.Left > 0 {
 		termui.Row(w, "after the restart", resumeText(r))
 	}

@@ -59,9 +59,9 @@ type (
 		GUID, Server idspace.ID
 		Why          string
 	}
-	// CatalogChanged reports that a catalog has changed: this node's own, or one that it holds. There
-	// are no Stored and Removed events for the objects of catalogs.
-	CatalogChanged struct{}
+	// RunsChanged reports that a run has changed: this node's own, or one that it holds. There
+	// are no Stored and Removed events for the objects of runs.
+	RunsChanged struct{}
 	// RepublishLag reports that the periodic republishing of this node's objects is behind schedule.
 	// Late is the delay of the most overdue object. That object's pointers expire if Late reaches the
 	// safety margin Spare.
@@ -117,7 +117,7 @@ func (*Arrived) event()           {}
 func (*Dropped) event()           {}
 func (*Stored) event()            {}
 func (*Removed) event()           {}
-func (*CatalogChanged) event()    {}
+func (*RunsChanged) event()       {}
 func (*RepublishLag) event()      {}
 func (*Routers) event()           {}
 func (*StaleGeneration) event()   {}

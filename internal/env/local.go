@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -97,6 +98,22 @@ type PublishBatchRequest struct {
 	// Existing makes the request fail as Busy unless all objects are still served. It is set when
 	// objects are only regrouped, which must not undo a concurrent withdrawal.
 	Existing bool
+}
+
+// PublishRunRequest publishes the objects of a whole list as a run. List.Roots must be set.
+type PublishRunRequest struct {
+	Call     Call
+	List     catalog.List
+	Deadline mono.Time
+	// Existing omits the objects that are no longer served. It is set when objects are only regrouped.
+	Existing bool
+}
+
+// WithdrawRunsRequest withdraws all runs, except those of the applications that Keep selects.
+type WithdrawRunsRequest struct {
+	Call     Call
+	Keep     func(app string) bool
+	Deadline mono.Time
 }
 
 // UnpublishBatchRequest withdraws all objects of Part in application App. Part must be a complete
@@ -440,6 +457,8 @@ func (*JoinRequest) local()           {}
 func (*Seeds) local()                 {}
 func (*LeaveRequest) local()          {}
 func (*PublishRequest) local()        {}
+func (*PublishRunRequest) local()     {}
+func (*WithdrawRunsRequest) local()   {}
 func (*PublishBatchRequest) local()   {}
 func (*UnpublishBatchRequest) local() {}
 func (*UnpublishRequest) local()      {}

@@ -1,6 +1,10 @@
 package idspace
 
-import "maps"
+import (
+	"cmp"
+	"maps"
+	"slices"
+)
 
 // Regions maps regions of the ID space to values, and supports longest-prefix matching. A region is
 // the set of all IDs with a given prefix. Use NewRegions; the zero value is not usable.
@@ -71,4 +75,20 @@ func (r *Regions[V]) DeleteFunc(del func(V) bool) {
 		}
 		return deleted
 	})
+}
+
+// A Region is an entry of Regions: the IDs that share their first digits with Low.
+type Region[V any] struct {
+	Low    ID
+	Digits int
+	Value  V
+}
+
+// All returns the regions, ordered by their lowest IDs and then by decreasing size.
+func (r *Regions[V]) All() (all []Region[V]) {
+	for at, v := range r.values { // unordered: sorted below
+		all = append(all, Region[V]{at.low, at.digits, v})
+	}
+	slices.SortFunc(all, func(a, b Region[V]) int { return cmp.Or(Compare(a.Low, b.Low), cmp.Compare(a.Digits, b.Digits)) })
+	return all
 }

@@ -299,12 +299,3 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.I
 	}
 	return s, nil
 }
-
-// OpenNeighborSession opens a session stream to a node that this node has a link to.
-func (n *Node) OpenNeighborSession(ctx context.Context, neighbor idspace.ID, app string) (network.Stream, error) {
-	p, _ := n.PeerInfo(neighbor)
-	if p == "" {
-		return nil, p2p.ErrNoAddress
-	}
-	return n.OpenSession(ctx, peer.AddrInfo{ID: p}, app, idspace.ID{})
-}

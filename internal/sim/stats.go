@@ -9,7 +9,7 @@ import (
 
 // traffic counts messages and bytes by message type, and routed messages by body type.
 type traffic struct {
-	kinds  [wire.KindPlaced + 1]count
+	kinds  [wire.KindSlice + 1]count
 	bodies [wire.BodyKind_BODY_SELF_PROBE + 1]count
 	// requests counts the messages in bodies that are not replies.
 	requests [wire.BodyKind_BODY_SELF_PROBE + 1]uint64

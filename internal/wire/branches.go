@@ -197,7 +197,7 @@ func checkRelays(packed []byte) error {
 }
 
 func checkCopy(c Copy) error {
-	if c < Copy_COPY_PATH || c > Copy_COPY_NEWER {
+	if c < Copy_COPY_PATH || c > Copy_COPY_RUN_SPARE {
 		return fmt.Errorf("copy %d: %w", c, ErrUnknown)
 	}
 	return nil

@@ -6,9 +6,10 @@ import (
 	"fmt"
 	"math"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"google.golang.org/protobuf/encoding/protowire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 func checkID(what string, b []byte) error {
@@ -79,6 +80,10 @@ func checkCounts(packed []byte, into proto.Message) error {
 		return checkCount("notes", packed, 12, MaxNotes)
 	case *Deposit:
 		return errors.Join(checkCount("pointers", packed, 4, MaxLaid), checkCount("parts", packed, 5, MaxParts))
+	case *Offer:
+		return checkCount("ranges", packed, 4, MaxOffered)
+	case *Receipt:
+		return errors.Join(checkCount("states", packed, 1, MaxOffered), checkCount("pulls", packed, 2, MaxOffered))
 	case *BatchPart:
 		return checkCount("lists", packed, 2, MaxRoots)
 	case *CatalogUpdate:
@@ -267,6 +272,9 @@ func (m *Placed) check() error {
 }
 
 func (m *Deposit) check() error {
+	if m.Copy.OfRuns() {
+		return fmt.Errorf("deposit as copy %d: %w", m.Copy, ErrUnknown)
+	}
 	for _, l := range m.Laid {
 		if err := errors.Join(checkRecord(l.GetPointer()), checkSalt(l.GetSalt(), l.GetRoots()), checkProof(l.GetProof(), l.GetUnder())); err != nil {
 			return err

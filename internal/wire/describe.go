@@ -79,6 +79,12 @@ func Describe(m Message) string {
 			s += " asks"
 		}
 		return s
+	case *Offer:
+		return fmt.Sprintf("offer %s %s ranges=%d", describeRecord(m.Server), m.Copy.Name(), len(m.Ranges))
+	case *Receipt:
+		return fmt.Sprintf("receipt states=%d pulls=%d", len(m.States), len(m.Pulls))
+	case *Slice:
+		return fmt.Sprintf("slice %d+%d/%d", m.Offset, len(m.Data), m.Size)
 	case *Placed:
 		return fmt.Sprintf("placed missing=%d refused=%d", len(m.Missing)/fingerprintSize, len(m.Refused)/fingerprintSize)
 	case *Routed:

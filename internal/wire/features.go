@@ -16,10 +16,11 @@ const (
 	SharedSecrets                        // the stream reset codes for a missing or wrong proof of a secret
 	ClientMulticasts                     // as a client, the node accepts multicasts from its routers
 	Catalogs                             // the node stores catalogs, and joins without waiting for a hand-over
+	Runs                                 // key ranges of runs, in place of their pointers
 )
 
 // Features is the set of all features that this version supports.
-const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | Catalogs
+const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | Catalogs | Runs
 
 // Understands reports whether the record advertises all features in f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

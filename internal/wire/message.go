@@ -1,8 +1,6 @@
 package wire
 
-import (
-	"google.golang.org/protobuf/proto"
-)
+import "google.golang.org/protobuf/proto"
 
 // Kind identifies the type of a link message. Its value is the message's field number in Frame.
 type Kind uint8
@@ -34,6 +32,9 @@ const (
 	KindWanted
 	KindDeposit
 	KindPlaced
+	KindOffer
+	KindReceipt
+	KindSlice
 
 	kindEnd
 )
@@ -52,6 +53,7 @@ var _ = [...]Message{
 	(*Multicast)(nil), (*MulticastAck)(nil), (*Inserted)(nil), (*Strangers)(nil), (*Witness)(nil), (*WitnessReply)(nil),
 	(*IndirectProbe)(nil), (*IndirectAck)(nil),
 	(*Refresh)(nil), (*RefreshReply)(nil), (*Listing)(nil), (*Wanted)(nil), (*Deposit)(nil), (*Placed)(nil),
+	(*Offer)(nil), (*Receipt)(nil), (*Slice)(nil),
 }
 
 func (*Hello) Kind() Kind         { return KindHello }
@@ -79,6 +81,9 @@ func (*Listing) Kind() Kind       { return KindListing }
 func (*Wanted) Kind() Kind        { return KindWanted }
 func (*Deposit) Kind() Kind       { return KindDeposit }
 func (*Placed) Kind() Kind        { return KindPlaced }
+func (*Offer) Kind() Kind         { return KindOffer }
+func (*Receipt) Kind() Kind       { return KindReceipt }
+func (*Slice) Kind() Kind         { return KindSlice }
 
 // New returns an empty message of kind k, or nil if there is no such kind.
 func New(k Kind) Message {
@@ -133,6 +138,12 @@ func New(k Kind) Message {
 		return new(Deposit)
 	case KindPlaced:
 		return new(Placed)
+	case KindOffer:
+		return new(Offer)
+	case KindReceipt:
+		return new(Receipt)
+	case KindSlice:
+		return new(Slice)
 	}
 	return nil
 }
@@ -154,7 +165,7 @@ var kindNames = [...]string{
 	KindStrangers: "strangers", KindWitness: "witness", KindWitnessReply: "witness-reply",
 	KindIndirectProbe: "indirect-probe", KindIndirectAck: "indirect-ack",
 	KindRefresh: "refresh", KindRefreshReply: "refresh-reply", KindListing: "listing", KindWanted: "wanted",
-	KindDeposit: "deposit", KindPlaced: "placed",
+	KindDeposit: "deposit", KindPlaced: "placed", KindOffer: "offer", KindReceipt: "receipt", KindSlice: "slice",
 }
 
 // String returns the name of the kind, as used in traces and counters.

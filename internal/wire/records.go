@@ -5,8 +5,9 @@ import (
 	"fmt"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // RecordKind identifies the type of a signed record. It is the payload type of the libp2p envelope.
@@ -130,6 +131,12 @@ func Signed(m Message) ([]*SignedRecord, error) {
 		}
 	case *Deposit:
 		return signedInDeposit(m), nil
+	case *Offer:
+		records := []*SignedRecord{m.Server}
+		for _, r := range m.Ranges {
+			records = append(records, r.Header)
+		}
+		return records, nil
 	case *Multicast:
 		return signedInMulticast(m), nil
 	case *Routed:

@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -144,6 +145,10 @@ const (
 	Copy_COPY_NEAR Copy = 3
 	// The receiver of a deposit returns a record that is newer than the deposited one.
 	Copy_COPY_NEWER Copy = 4
+	// Like COPY_PATH, for key ranges of runs.
+	Copy_COPY_RUN_PATH Copy = 5
+	// Like COPY_HEIR, COPY_BACKUP and COPY_NEAR, for key ranges of runs.
+	Copy_COPY_RUN_SPARE Copy = 6
 )
 
 // Enum value maps for Copy.
@@ -154,13 +159,17 @@ var (
 		2: "COPY_BACKUP",
 		3: "COPY_NEAR",
 		4: "COPY_NEWER",
+		5: "COPY_RUN_PATH",
+		6: "COPY_RUN_SPARE",
 	}
 	Copy_value = map[string]int32{
-		"COPY_PATH":   0,
-		"COPY_HEIR":   1,
-		"COPY_BACKUP": 2,
-		"COPY_NEAR":   3,
-		"COPY_NEWER":  4,
+		"COPY_PATH":      0,
+		"COPY_HEIR":      1,
+		"COPY_BACKUP":    2,
+		"COPY_NEAR":      3,
+		"COPY_NEWER":     4,
+		"COPY_RUN_PATH":  5,
+		"COPY_RUN_SPARE": 6,
 	}
 )
 
@@ -487,6 +496,9 @@ type Frame struct {
 	//	*Frame_Wanted
 	//	*Frame_Deposit
 	//	*Frame_Placed
+	//	*Frame_Offer
+	//	*Frame_Receipt
+	//	*Frame_Slice
 	Body          isFrame_Body `protobuf_oneof:"body"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -754,6 +766,33 @@ func (x *Frame) GetPlaced() *Placed {
 	return nil
 }
 
+func (x *Frame) GetOffer() *Offer {
+	if x != nil {
+		if x, ok := x.Body.(*Frame_Offer); ok {
+			return x.Offer
+		}
+	}
+	return nil
+}
+
+func (x *Frame) GetReceipt() *Receipt {
+	if x != nil {
+		if x, ok := x.Body.(*Frame_Receipt); ok {
+			return x.Receipt
+		}
+	}
+	return nil
+}
+
+func (x *Frame) GetSlice() *Slice {
+	if x != nil {
+		if x, ok := x.Body.(*Frame_Slice); ok {
+			return x.Slice
+		}
+	}
+	return nil
+}
+
 type isFrame_Body interface {
 	isFrame_Body()
 }
@@ -858,6 +897,18 @@ type Frame_Placed struct {
 	Placed *Placed `protobuf:"bytes,25,opt,name=placed,proto3,oneof"`
 }
 
+type Frame_Offer struct {
+	Offer *Offer `protobuf:"bytes,26,opt,name=offer,proto3,oneof"`
+}
+
+type Frame_Receipt struct {
+	Receipt *Receipt `protobuf:"bytes,27,opt,name=receipt,proto3,oneof"`
+}
+
+type Frame_Slice struct {
+	Slice *Slice `protobuf:"bytes,28,opt,name=slice,proto3,oneof"`
+}
+
 func (*Frame_Hello) isFrame_Body() {}
 
 func (*Frame_Beacon) isFrame_Body() {}
@@ -907,6 +958,12 @@ func (*Frame_Wanted) isFrame_Body() {}
 func (*Frame_Deposit) isFrame_Body() {}
 
 func (*Frame_Placed) isFrame_Body() {}
+
+func (*Frame_Offer) isFrame_Body() {}
+
+func (*Frame_Receipt) isFrame_Body() {}
+
+func (*Frame_Slice) isFrame_Body() {}
 
 // SignedRecord is a libp2p signed envelope (RFC 0002), with the same field numbers.
 type SignedRecord struct {
@@ -3552,6 +3609,509 @@ func (x *Placed) GetRefused() []byte {
 	return nil
 }
 
+// Offer tells a neighbor which key ranges of a server's runs it should hold
+// (docs/protocol/runs.md).
+type Offer struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Server        *SignedRecord          `protobuf:"bytes,1,opt,name=server,proto3" json:"server,omitempty"`
+	Copy          Copy                   `protobuf:"varint,2,opt,name=copy,proto3,enum=tapestry.wire.v1.Copy" json:"copy,omitempty"`
+	Pulse         *Pulse                 `protobuf:"bytes,3,opt,name=pulse,proto3" json:"pulse,omitempty"`
+	Ranges        []*OfferedRange        `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Offer) Reset() {
+	*x = Offer{}
+	mi := &file_wire_proto_msgTypes[35]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Offer) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Offer) ProtoMessage() {}
+
+func (x *Offer) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[35]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Offer.ProtoReflect.Descriptor instead.
+func (*Offer) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{35}
+}
+
+func (x *Offer) GetServer() *SignedRecord {
+	if x != nil {
+		return x.Server
+	}
+	return nil
+}
+
+func (x *Offer) GetCopy() Copy {
+	if x != nil {
+		return x.Copy
+	}
+	return Copy_COPY_PATH
+}
+
+func (x *Offer) GetPulse() *Pulse {
+	if x != nil {
+		return x.Pulse
+	}
+	return nil
+}
+
+func (x *Offer) GetRanges() []*OfferedRange {
+	if x != nil {
+		return x.Ranges
+	}
+	return nil
+}
+
+// OfferedRange replaces the earlier range of the same branch, run and salt.
+type OfferedRange struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Header        *SignedRecord          `protobuf:"bytes,3,opt,name=header,proto3" json:"header,omitempty"`
+	LeftS         uint32                 `protobuf:"varint,4,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	LatencyUs     uint64                 `protobuf:"varint,5,opt,name=latency_us,json=latencyUs,proto3" json:"latency_us,omitempty"`
+	Salt          uint32                 `protobuf:"varint,6,opt,name=salt,proto3" json:"salt,omitempty"`
+	Keys          []byte                 `protobuf:"bytes,7,opt,name=keys,proto3" json:"keys,omitempty"`                                  // empty to end the offer
+	Count         uint32                 `protobuf:"varint,8,opt,name=count,proto3" json:"count,omitempty"`                               // estimated number of objects in keys
+	Pending       bool                   `protobuf:"varint,9,opt,name=pending,proto3" json:"pending,omitempty"`                           // the sender cannot supply the objects yet
+	Whole         bool                   `protobuf:"varint,10,opt,name=whole,proto3" json:"whole,omitempty"`                              // the sender can supply the whole run
+	Removed       []byte                 `protobuf:"bytes,11,opt,name=removed,proto3" json:"removed,omitempty"`                           // heads of removed keys that the receiver may not know
+	RemovedSum    uint64                 `protobuf:"fixed64,12,opt,name=removed_sum,json=removedSum,proto3" json:"removed_sum,omitempty"` // sum of the heads of all removed keys in keys
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *OfferedRange) Reset() {
+	*x = OfferedRange{}
+	mi := &file_wire_proto_msgTypes[36]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *OfferedRange) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*OfferedRange) ProtoMessage() {}
+
+func (x *OfferedRange) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[36]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use OfferedRange.ProtoReflect.Descriptor instead.
+func (*OfferedRange) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{36}
+}
+
+func (x *OfferedRange) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetHeader() *SignedRecord {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *OfferedRange) GetLeftS() uint32 {
+	if x != nil {
+		return x.LeftS
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetLatencyUs() uint64 {
+	if x != nil {
+		return x.LatencyUs
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetSalt() uint32 {
+	if x != nil {
+		return x.Salt
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *OfferedRange) GetCount() uint32 {
+	if x != nil {
+		return x.Count
+	}
+	return 0
+}
+
+func (x *OfferedRange) GetPending() bool {
+	if x != nil {
+		return x.Pending
+	}
+	return false
+}
+
+func (x *OfferedRange) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+func (x *OfferedRange) GetRemoved() []byte {
+	if x != nil {
+		return x.Removed
+	}
+	return nil
+}
+
+func (x *OfferedRange) GetRemovedSum() uint64 {
+	if x != nil {
+		return x.RemovedSum
+	}
+	return 0
+}
+
+// Receipt answers offers.
+type Receipt struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	States        []*RangeState          `protobuf:"bytes,1,rep,name=states,proto3" json:"states,omitempty"`
+	Pulls         []*Pull                `protobuf:"bytes,2,rep,name=pulls,proto3" json:"pulls,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Receipt) Reset() {
+	*x = Receipt{}
+	mi := &file_wire_proto_msgTypes[37]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Receipt) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Receipt) ProtoMessage() {}
+
+func (x *Receipt) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[37]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Receipt.ProtoReflect.Descriptor instead.
+func (*Receipt) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{37}
+}
+
+func (x *Receipt) GetStates() []*RangeState {
+	if x != nil {
+		return x.States
+	}
+	return nil
+}
+
+func (x *Receipt) GetPulls() []*Pull {
+	if x != nil {
+		return x.Pulls
+	}
+	return nil
+}
+
+// RangeState says how far an offered range has been placed.
+type RangeState struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Version       uint32                 `protobuf:"varint,2,opt,name=version,proto3" json:"version,omitempty"`
+	Resend        bool                   `protobuf:"varint,3,opt,name=resend,proto3" json:"resend,omitempty"`                           // the offer was ignored, because removed_sum does not match
+	Missing       []byte                 `protobuf:"bytes,4,opt,name=missing,proto3" json:"missing,omitempty"`                          // the keys that their roots are not known to hold
+	Refused       []byte                 `protobuf:"bytes,5,opt,name=refused,proto3" json:"refused,omitempty"`                          // those of them for which a node lacks capacity
+	Settling      bool                   `protobuf:"varint,6,opt,name=settling,proto3" json:"settling,omitempty"`                       // a withdrawal has not reached all holders
+	Full          []byte                 `protobuf:"bytes,7,opt,name=full,proto3" json:"full,omitempty"`                                // a node that lacks capacity, or empty
+	Limit         Limit                  `protobuf:"varint,8,opt,name=limit,proto3,enum=tapestry.wire.v1.Limit" json:"limit,omitempty"` // the limit that it has reached
+	Lacking       uint32                 `protobuf:"varint,9,opt,name=lacking,proto3" json:"lacking,omitempty"`                         // the number of objects that it lacks
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *RangeState) Reset() {
+	*x = RangeState{}
+	mi := &file_wire_proto_msgTypes[38]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *RangeState) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*RangeState) ProtoMessage() {}
+
+func (x *RangeState) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[38]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use RangeState.ProtoReflect.Descriptor instead.
+func (*RangeState) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{38}
+}
+
+func (x *RangeState) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *RangeState) GetVersion() uint32 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
+func (x *RangeState) GetResend() bool {
+	if x != nil {
+		return x.Resend
+	}
+	return false
+}
+
+func (x *RangeState) GetMissing() []byte {
+	if x != nil {
+		return x.Missing
+	}
+	return nil
+}
+
+func (x *RangeState) GetRefused() []byte {
+	if x != nil {
+		return x.Refused
+	}
+	return nil
+}
+
+func (x *RangeState) GetSettling() bool {
+	if x != nil {
+		return x.Settling
+	}
+	return false
+}
+
+func (x *RangeState) GetFull() []byte {
+	if x != nil {
+		return x.Full
+	}
+	return nil
+}
+
+func (x *RangeState) GetLimit() Limit {
+	if x != nil {
+		return x.Limit
+	}
+	return Limit_LIMIT_UNSAID
+}
+
+func (x *RangeState) GetLacking() uint32 {
+	if x != nil {
+		return x.Lacking
+	}
+	return 0
+}
+
+// Pull requests the objects of an offered range.
+type Pull struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Keys          []byte                 `protobuf:"bytes,2,opt,name=keys,proto3" json:"keys,omitempty"`
+	Whole         bool                   `protobuf:"varint,3,opt,name=whole,proto3" json:"whole,omitempty"` // the whole run is preferred
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Pull) Reset() {
+	*x = Pull{}
+	mi := &file_wire_proto_msgTypes[39]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Pull) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Pull) ProtoMessage() {}
+
+func (x *Pull) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[39]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Pull.ProtoReflect.Descriptor instead.
+func (*Pull) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{39}
+}
+
+func (x *Pull) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Pull) GetKeys() []byte {
+	if x != nil {
+		return x.Keys
+	}
+	return nil
+}
+
+func (x *Pull) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+// Slice carries a part of the answer to a Pull.
+type Slice struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Id            uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"`
+	Whole         bool                   `protobuf:"varint,2,opt,name=whole,proto3" json:"whole,omitempty"` // the answer is all GUIDs of the run, and not a proof list
+	Size          uint32                 `protobuf:"varint,3,opt,name=size,proto3" json:"size,omitempty"`   // of the answer
+	Offset        uint32                 `protobuf:"varint,4,opt,name=offset,proto3" json:"offset,omitempty"`
+	Data          []byte                 `protobuf:"bytes,5,opt,name=data,proto3" json:"data,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *Slice) Reset() {
+	*x = Slice{}
+	mi := &file_wire_proto_msgTypes[40]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *Slice) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*Slice) ProtoMessage() {}
+
+func (x *Slice) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[40]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use Slice.ProtoReflect.Descriptor instead.
+func (*Slice) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{40}
+}
+
+func (x *Slice) GetId() uint64 {
+	if x != nil {
+		return x.Id
+	}
+	return 0
+}
+
+func (x *Slice) GetWhole() bool {
+	if x != nil {
+		return x.Whole
+	}
+	return false
+}
+
+func (x *Slice) GetSize() uint32 {
+	if x != nil {
+		return x.Size
+	}
+	return 0
+}
+
+func (x *Slice) GetOffset() uint32 {
+	if x != nil {
+		return x.Offset
+	}
+	return 0
+}
+
+func (x *Slice) GetData() []byte {
+	if x != nil {
+		return x.Data
+	}
+	return nil
+}
+
 // Laid is one pointer entry of a Deposit.
 type Laid struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
@@ -3572,7 +4132,7 @@ type Laid struct {
 
 func (x *Laid) Reset() {
 	*x = Laid{}
-	mi := &file_wire_proto_msgTypes[35]
+	mi := &file_wire_proto_msgTypes[41]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3584,7 +4144,7 @@ func (x *Laid) String() string {
 func (*Laid) ProtoMessage() {}
 
 func (x *Laid) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[35]
+	mi := &file_wire_proto_msgTypes[41]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3597,7 +4157,7 @@ func (x *Laid) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Laid.ProtoReflect.Descriptor instead.
 func (*Laid) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{35}
+	return file_wire_proto_rawDescGZIP(), []int{41}
 }
 
 func (x *Laid) GetPointer() *SignedRecord {
@@ -3691,7 +4251,7 @@ type Routed struct {
 
 func (x *Routed) Reset() {
 	*x = Routed{}
-	mi := &file_wire_proto_msgTypes[36]
+	mi := &file_wire_proto_msgTypes[42]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3703,7 +4263,7 @@ func (x *Routed) String() string {
 func (*Routed) ProtoMessage() {}
 
 func (x *Routed) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[36]
+	mi := &file_wire_proto_msgTypes[42]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3716,7 +4276,7 @@ func (x *Routed) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Routed.ProtoReflect.Descriptor instead.
 func (*Routed) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{36}
+	return file_wire_proto_rawDescGZIP(), []int{42}
 }
 
 func (x *Routed) GetCall() uint64 {
@@ -3887,7 +4447,7 @@ type Ack struct {
 
 func (x *Ack) Reset() {
 	*x = Ack{}
-	mi := &file_wire_proto_msgTypes[37]
+	mi := &file_wire_proto_msgTypes[43]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3899,7 +4459,7 @@ func (x *Ack) String() string {
 func (*Ack) ProtoMessage() {}
 
 func (x *Ack) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[37]
+	mi := &file_wire_proto_msgTypes[43]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3912,7 +4472,7 @@ func (x *Ack) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ack.ProtoReflect.Descriptor instead.
 func (*Ack) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{37}
+	return file_wire_proto_rawDescGZIP(), []int{43}
 }
 
 func (x *Ack) GetTx() uint64 {
@@ -3958,7 +4518,7 @@ type HopNote struct {
 
 func (x *HopNote) Reset() {
 	*x = HopNote{}
-	mi := &file_wire_proto_msgTypes[38]
+	mi := &file_wire_proto_msgTypes[44]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -3970,7 +4530,7 @@ func (x *HopNote) String() string {
 func (*HopNote) ProtoMessage() {}
 
 func (x *HopNote) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[38]
+	mi := &file_wire_proto_msgTypes[44]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -3983,7 +4543,7 @@ func (x *HopNote) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use HopNote.ProtoReflect.Descriptor instead.
 func (*HopNote) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{38}
+	return file_wire_proto_rawDescGZIP(), []int{44}
 }
 
 func (x *HopNote) GetNode() []byte {
@@ -4046,7 +4606,7 @@ type Join struct {
 
 func (x *Join) Reset() {
 	*x = Join{}
-	mi := &file_wire_proto_msgTypes[39]
+	mi := &file_wire_proto_msgTypes[45]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4058,7 +4618,7 @@ func (x *Join) String() string {
 func (*Join) ProtoMessage() {}
 
 func (x *Join) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[39]
+	mi := &file_wire_proto_msgTypes[45]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4071,7 +4631,7 @@ func (x *Join) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Join.ProtoReflect.Descriptor instead.
 func (*Join) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{39}
+	return file_wire_proto_rawDescGZIP(), []int{45}
 }
 
 func (x *Join) GetRecord() *SignedRecord {
@@ -4098,7 +4658,7 @@ type JoinReply struct {
 
 func (x *JoinReply) Reset() {
 	*x = JoinReply{}
-	mi := &file_wire_proto_msgTypes[40]
+	mi := &file_wire_proto_msgTypes[46]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4110,7 +4670,7 @@ func (x *JoinReply) String() string {
 func (*JoinReply) ProtoMessage() {}
 
 func (x *JoinReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[40]
+	mi := &file_wire_proto_msgTypes[46]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4123,7 +4683,7 @@ func (x *JoinReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use JoinReply.ProtoReflect.Descriptor instead.
 func (*JoinReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{40}
+	return file_wire_proto_rawDescGZIP(), []int{46}
 }
 
 func (x *JoinReply) GetRecords() []*SignedRecord {
@@ -4152,7 +4712,7 @@ type Loan struct {
 
 func (x *Loan) Reset() {
 	*x = Loan{}
-	mi := &file_wire_proto_msgTypes[41]
+	mi := &file_wire_proto_msgTypes[47]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4164,7 +4724,7 @@ func (x *Loan) String() string {
 func (*Loan) ProtoMessage() {}
 
 func (x *Loan) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[41]
+	mi := &file_wire_proto_msgTypes[47]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4177,7 +4737,7 @@ func (x *Loan) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Loan.ProtoReflect.Descriptor instead.
 func (*Loan) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{41}
+	return file_wire_proto_rawDescGZIP(), []int{47}
 }
 
 func (x *Loan) GetLender() *SignedRecord {
@@ -4205,7 +4765,7 @@ type SelfProbe struct {
 
 func (x *SelfProbe) Reset() {
 	*x = SelfProbe{}
-	mi := &file_wire_proto_msgTypes[42]
+	mi := &file_wire_proto_msgTypes[48]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4217,7 +4777,7 @@ func (x *SelfProbe) String() string {
 func (*SelfProbe) ProtoMessage() {}
 
 func (x *SelfProbe) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[42]
+	mi := &file_wire_proto_msgTypes[48]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4230,7 +4790,7 @@ func (x *SelfProbe) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelfProbe.ProtoReflect.Descriptor instead.
 func (*SelfProbe) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{42}
+	return file_wire_proto_rawDescGZIP(), []int{48}
 }
 
 func (x *SelfProbe) GetRecord() *SignedRecord {
@@ -4252,7 +4812,7 @@ type SelfProbeReply struct {
 
 func (x *SelfProbeReply) Reset() {
 	*x = SelfProbeReply{}
-	mi := &file_wire_proto_msgTypes[43]
+	mi := &file_wire_proto_msgTypes[49]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4264,7 +4824,7 @@ func (x *SelfProbeReply) String() string {
 func (*SelfProbeReply) ProtoMessage() {}
 
 func (x *SelfProbeReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[43]
+	mi := &file_wire_proto_msgTypes[49]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4277,7 +4837,7 @@ func (x *SelfProbeReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use SelfProbeReply.ProtoReflect.Descriptor instead.
 func (*SelfProbeReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{43}
+	return file_wire_proto_rawDescGZIP(), []int{49}
 }
 
 func (x *SelfProbeReply) GetLeaves() []*SignedRecord {
@@ -4309,7 +4869,7 @@ type Publish struct {
 
 func (x *Publish) Reset() {
 	*x = Publish{}
-	mi := &file_wire_proto_msgTypes[44]
+	mi := &file_wire_proto_msgTypes[50]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4321,7 +4881,7 @@ func (x *Publish) String() string {
 func (*Publish) ProtoMessage() {}
 
 func (x *Publish) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[44]
+	mi := &file_wire_proto_msgTypes[50]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4334,7 +4894,7 @@ func (x *Publish) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Publish.ProtoReflect.Descriptor instead.
 func (*Publish) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{44}
+	return file_wire_proto_rawDescGZIP(), []int{50}
 }
 
 func (x *Publish) GetPointer() *SignedRecord {
@@ -4389,7 +4949,7 @@ type PublishReply struct {
 
 func (x *PublishReply) Reset() {
 	*x = PublishReply{}
-	mi := &file_wire_proto_msgTypes[45]
+	mi := &file_wire_proto_msgTypes[51]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4401,7 +4961,7 @@ func (x *PublishReply) String() string {
 func (*PublishReply) ProtoMessage() {}
 
 func (x *PublishReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[45]
+	mi := &file_wire_proto_msgTypes[51]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4414,7 +4974,7 @@ func (x *PublishReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use PublishReply.ProtoReflect.Descriptor instead.
 func (*PublishReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{45}
+	return file_wire_proto_rawDescGZIP(), []int{51}
 }
 
 func (x *PublishReply) GetHeldGeneration() uint64 {
@@ -4458,7 +5018,7 @@ type Locate struct {
 
 func (x *Locate) Reset() {
 	*x = Locate{}
-	mi := &file_wire_proto_msgTypes[46]
+	mi := &file_wire_proto_msgTypes[52]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4470,7 +5030,7 @@ func (x *Locate) String() string {
 func (*Locate) ProtoMessage() {}
 
 func (x *Locate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[46]
+	mi := &file_wire_proto_msgTypes[52]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4483,7 +5043,7 @@ func (x *Locate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Locate.ProtoReflect.Descriptor instead.
 func (*Locate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{46}
+	return file_wire_proto_rawDescGZIP(), []int{52}
 }
 
 func (x *Locate) GetGuid() []byte {
@@ -4580,7 +5140,7 @@ type LocateReply struct {
 
 func (x *LocateReply) Reset() {
 	*x = LocateReply{}
-	mi := &file_wire_proto_msgTypes[47]
+	mi := &file_wire_proto_msgTypes[53]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4592,7 +5152,7 @@ func (x *LocateReply) String() string {
 func (*LocateReply) ProtoMessage() {}
 
 func (x *LocateReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[47]
+	mi := &file_wire_proto_msgTypes[53]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4605,7 +5165,7 @@ func (x *LocateReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use LocateReply.ProtoReflect.Descriptor instead.
 func (*LocateReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{47}
+	return file_wire_proto_rawDescGZIP(), []int{53}
 }
 
 func (x *LocateReply) GetReplicas() []*FoundReplica {
@@ -4666,7 +5226,7 @@ type FoundReplica struct {
 
 func (x *FoundReplica) Reset() {
 	*x = FoundReplica{}
-	mi := &file_wire_proto_msgTypes[48]
+	mi := &file_wire_proto_msgTypes[54]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4678,7 +5238,7 @@ func (x *FoundReplica) String() string {
 func (*FoundReplica) ProtoMessage() {}
 
 func (x *FoundReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[48]
+	mi := &file_wire_proto_msgTypes[54]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4691,7 +5251,7 @@ func (x *FoundReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundReplica.ProtoReflect.Descriptor instead.
 func (*FoundReplica) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{48}
+	return file_wire_proto_rawDescGZIP(), []int{54}
 }
 
 func (x *FoundReplica) GetPointer() *SignedRecord {
@@ -4786,7 +5346,7 @@ type AppMessage struct {
 
 func (x *AppMessage) Reset() {
 	*x = AppMessage{}
-	mi := &file_wire_proto_msgTypes[49]
+	mi := &file_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4798,7 +5358,7 @@ func (x *AppMessage) String() string {
 func (*AppMessage) ProtoMessage() {}
 
 func (x *AppMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[49]
+	mi := &file_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4811,7 +5371,7 @@ func (x *AppMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppMessage.ProtoReflect.Descriptor instead.
 func (*AppMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{49}
+	return file_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *AppMessage) GetApp() string {
@@ -4901,7 +5461,7 @@ type AppReply struct {
 
 func (x *AppReply) Reset() {
 	*x = AppReply{}
-	mi := &file_wire_proto_msgTypes[50]
+	mi := &file_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4913,7 +5473,7 @@ func (x *AppReply) String() string {
 func (*AppReply) ProtoMessage() {}
 
 func (x *AppReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[50]
+	mi := &file_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4926,7 +5486,7 @@ func (x *AppReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppReply.ProtoReflect.Descriptor instead.
 func (*AppReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{50}
+	return file_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AppReply) GetPayload() []byte {
@@ -4958,7 +5518,7 @@ type StreamHello struct {
 
 func (x *StreamHello) Reset() {
 	*x = StreamHello{}
-	mi := &file_wire_proto_msgTypes[51]
+	mi := &file_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -4970,7 +5530,7 @@ func (x *StreamHello) String() string {
 func (*StreamHello) ProtoMessage() {}
 
 func (x *StreamHello) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[51]
+	mi := &file_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -4983,7 +5543,7 @@ func (x *StreamHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamHello.ProtoReflect.Descriptor instead.
 func (*StreamHello) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{51}
+	return file_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *StreamHello) GetApp() string {
@@ -5037,7 +5597,7 @@ type ValueRequest struct {
 
 func (x *ValueRequest) Reset() {
 	*x = ValueRequest{}
-	mi := &file_wire_proto_msgTypes[52]
+	mi := &file_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5049,7 +5609,7 @@ func (x *ValueRequest) String() string {
 func (*ValueRequest) ProtoMessage() {}
 
 func (x *ValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[52]
+	mi := &file_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5062,7 +5622,7 @@ func (x *ValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRequest.ProtoReflect.Descriptor instead.
 func (*ValueRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{52}
+	return file_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *ValueRequest) GetKey() []byte {
@@ -5133,7 +5693,7 @@ type ValuePage struct {
 
 func (x *ValuePage) Reset() {
 	*x = ValuePage{}
-	mi := &file_wire_proto_msgTypes[53]
+	mi := &file_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5145,7 +5705,7 @@ func (x *ValuePage) String() string {
 func (*ValuePage) ProtoMessage() {}
 
 func (x *ValuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[53]
+	mi := &file_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5158,7 +5718,7 @@ func (x *ValuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValuePage.ProtoReflect.Descriptor instead.
 func (*ValuePage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{53}
+	return file_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ValuePage) GetDigest() uint64 {
@@ -5197,7 +5757,7 @@ type ValueReply struct {
 
 func (x *ValueReply) Reset() {
 	*x = ValueReply{}
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5209,7 +5769,7 @@ func (x *ValueReply) String() string {
 func (*ValueReply) ProtoMessage() {}
 
 func (x *ValueReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5222,7 +5782,7 @@ func (x *ValueReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueReply.ProtoReflect.Descriptor instead.
 func (*ValueReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ValueReply) GetValue() []byte {
@@ -5272,7 +5832,7 @@ type MergedValue struct {
 
 func (x *MergedValue) Reset() {
 	*x = MergedValue{}
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5284,7 +5844,7 @@ func (x *MergedValue) String() string {
 func (*MergedValue) ProtoMessage() {}
 
 func (x *MergedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5297,7 +5857,7 @@ func (x *MergedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedValue.ProtoReflect.Descriptor instead.
 func (*MergedValue) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *MergedValue) GetApp() string {
@@ -5332,7 +5892,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5344,7 +5904,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5357,7 +5917,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *Clock) GetWriter() uint64 {
@@ -5389,7 +5949,7 @@ type GatherRequest struct {
 
 func (x *GatherRequest) Reset() {
 	*x = GatherRequest{}
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5401,7 +5961,7 @@ func (x *GatherRequest) String() string {
 func (*GatherRequest) ProtoMessage() {}
 
 func (x *GatherRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5414,7 +5974,7 @@ func (x *GatherRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
 func (*GatherRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *GatherRequest) GetPrefix() []byte {
@@ -5466,7 +6026,7 @@ type GatherReply struct {
 
 func (x *GatherReply) Reset() {
 	*x = GatherReply{}
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5478,7 +6038,7 @@ func (x *GatherReply) String() string {
 func (*GatherReply) ProtoMessage() {}
 
 func (x *GatherReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5491,7 +6051,7 @@ func (x *GatherReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherReply.ProtoReflect.Descriptor instead.
 func (*GatherReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GatherReply) GetAnswer() []byte {
@@ -5547,7 +6107,7 @@ type ServersRequest struct {
 
 func (x *ServersRequest) Reset() {
 	*x = ServersRequest{}
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5559,7 +6119,7 @@ func (x *ServersRequest) String() string {
 func (*ServersRequest) ProtoMessage() {}
 
 func (x *ServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5572,7 +6132,7 @@ func (x *ServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersRequest.ProtoReflect.Descriptor instead.
 func (*ServersRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *ServersRequest) GetGuid() []byte {
@@ -5601,7 +6161,7 @@ type ServersReply struct {
 
 func (x *ServersReply) Reset() {
 	*x = ServersReply{}
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5613,7 +6173,7 @@ func (x *ServersReply) String() string {
 func (*ServersReply) ProtoMessage() {}
 
 func (x *ServersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5626,7 +6186,7 @@ func (x *ServersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersReply.ProtoReflect.Descriptor instead.
 func (*ServersReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ServersReply) GetMembers() []byte {
@@ -5676,7 +6236,7 @@ type ServersMessage struct {
 
 func (x *ServersMessage) Reset() {
 	*x = ServersMessage{}
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +6248,7 @@ func (x *ServersMessage) String() string {
 func (*ServersMessage) ProtoMessage() {}
 
 func (x *ServersMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +6261,7 @@ func (x *ServersMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersMessage.ProtoReflect.Descriptor instead.
 func (*ServersMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServersMessage) GetId() uint64 {
@@ -5767,7 +6327,7 @@ type ServersAnswer struct {
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5779,7 +6339,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5792,7 +6352,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -5842,7 +6402,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5854,7 +6414,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5867,7 +6427,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -5898,7 +6458,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5910,7 +6470,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5923,7 +6483,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -5973,7 +6533,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5985,7 +6545,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5998,7 +6558,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -6036,7 +6596,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6048,7 +6608,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6061,7 +6621,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -6102,7 +6662,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6114,7 +6674,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6127,7 +6687,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -6156,7 +6716,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6168,7 +6728,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6181,7 +6741,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -6209,7 +6769,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6221,7 +6781,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6234,7 +6794,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -6274,7 +6834,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6286,7 +6846,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6299,7 +6859,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -6374,7 +6934,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6386,7 +6946,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6399,7 +6959,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -6451,7 +7011,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6463,7 +7023,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6476,7 +7036,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -6505,7 +7065,7 @@ var File_wire_proto protoreflect.FileDescriptor
 const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"\n" +
-	"wire.proto\x12\x10tapestry.wire.v1\"\xb5\v\n" +
+	"wire.proto\x12\x10tapestry.wire.v1\"\xce\f\n" +
 	"\x05Frame\x12/\n" +
 	"\x05hello\x18\x01 \x01(\v2\x17.tapestry.wire.v1.HelloH\x00R\x05hello\x122\n" +
 	"\x06beacon\x18\x02 \x01(\v2\x18.tapestry.wire.v1.BeaconH\x00R\x06beacon\x12<\n" +
@@ -6533,7 +7093,10 @@ const file_wire_proto_rawDesc = "" +
 	"\alisting\x18\x16 \x01(\v2\x19.tapestry.wire.v1.ListingH\x00R\alisting\x122\n" +
 	"\x06wanted\x18\x17 \x01(\v2\x18.tapestry.wire.v1.WantedH\x00R\x06wanted\x125\n" +
 	"\adeposit\x18\x18 \x01(\v2\x19.tapestry.wire.v1.DepositH\x00R\adeposit\x122\n" +
-	"\x06placed\x18\x19 \x01(\v2\x18.tapestry.wire.v1.PlacedH\x00R\x06placedB\x06\n" +
+	"\x06placed\x18\x19 \x01(\v2\x18.tapestry.wire.v1.PlacedH\x00R\x06placed\x12/\n" +
+	"\x05offer\x18\x1a \x01(\v2\x17.tapestry.wire.v1.OfferH\x00R\x05offer\x125\n" +
+	"\areceipt\x18\x1b \x01(\v2\x19.tapestry.wire.v1.ReceiptH\x00R\areceipt\x12/\n" +
+	"\x05slice\x18\x1c \x01(\v2\x17.tapestry.wire.v1.SliceH\x00R\x05sliceB\x06\n" +
 	"\x04body\"\x88\x01\n" +
 	"\fSignedRecord\x12\x1d\n" +
 	"\n" +
@@ -6762,7 +7325,52 @@ const file_wire_proto_rawDesc = "" +
 	"\x06Placed\x12\x10\n" +
 	"\x03ask\x18\x01 \x01(\x06R\x03ask\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\fR\arefused\"\xcc\x01\n" +
+	"\arefused\x18\x03 \x01(\fR\arefused\"\xd2\x01\n" +
+	"\x05Offer\x126\n" +
+	"\x06server\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12*\n" +
+	"\x04copy\x18\x02 \x01(\x0e2\x16.tapestry.wire.v1.CopyR\x04copy\x12-\n" +
+	"\x05pulse\x18\x03 \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\x126\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.OfferedRangeR\x06ranges\"\xcf\x02\n" +
+	"\fOfferedRange\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\rR\aversion\x126\n" +
+	"\x06header\x18\x03 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06header\x12\x15\n" +
+	"\x06left_s\x18\x04 \x01(\rR\x05leftS\x12\x1d\n" +
+	"\n" +
+	"latency_us\x18\x05 \x01(\x04R\tlatencyUs\x12\x12\n" +
+	"\x04salt\x18\x06 \x01(\rR\x04salt\x12\x12\n" +
+	"\x04keys\x18\a \x01(\fR\x04keys\x12\x14\n" +
+	"\x05count\x18\b \x01(\rR\x05count\x12\x18\n" +
+	"\apending\x18\t \x01(\bR\apending\x12\x14\n" +
+	"\x05whole\x18\n" +
+	" \x01(\bR\x05whole\x12\x18\n" +
+	"\aremoved\x18\v \x01(\fR\aremoved\x12\x1f\n" +
+	"\vremoved_sum\x18\f \x01(\x06R\n" +
+	"removedSum\"m\n" +
+	"\aReceipt\x124\n" +
+	"\x06states\x18\x01 \x03(\v2\x1c.tapestry.wire.v1.RangeStateR\x06states\x12,\n" +
+	"\x05pulls\x18\x02 \x03(\v2\x16.tapestry.wire.v1.PullR\x05pulls\"\xfb\x01\n" +
+	"\n" +
+	"RangeState\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
+	"\aversion\x18\x02 \x01(\rR\aversion\x12\x16\n" +
+	"\x06resend\x18\x03 \x01(\bR\x06resend\x12\x18\n" +
+	"\amissing\x18\x04 \x01(\fR\amissing\x12\x18\n" +
+	"\arefused\x18\x05 \x01(\fR\arefused\x12\x1a\n" +
+	"\bsettling\x18\x06 \x01(\bR\bsettling\x12\x12\n" +
+	"\x04full\x18\a \x01(\fR\x04full\x12-\n" +
+	"\x05limit\x18\b \x01(\x0e2\x17.tapestry.wire.v1.LimitR\x05limit\x12\x18\n" +
+	"\alacking\x18\t \x01(\rR\alacking\"@\n" +
+	"\x04Pull\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
+	"\x04keys\x18\x02 \x01(\fR\x04keys\x12\x14\n" +
+	"\x05whole\x18\x03 \x01(\bR\x05whole\"m\n" +
+	"\x05Slice\x12\x0e\n" +
+	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x14\n" +
+	"\x05whole\x18\x02 \x01(\bR\x05whole\x12\x12\n" +
+	"\x04size\x18\x03 \x01(\rR\x04size\x12\x16\n" +
+	"\x06offset\x18\x04 \x01(\rR\x06offset\x12\x12\n" +
+	"\x04data\x18\x05 \x01(\fR\x04data\"\xcc\x01\n" +
 	"\x04Laid\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x12\x12\n" +
 	"\x04salt\x18\x02 \x01(\rR\x04salt\x12\x14\n" +
@@ -7009,14 +7617,16 @@ const file_wire_proto_rawDesc = "" +
 	"\aFinding\x12\x13\n" +
 	"\x0fFINDING_UNKNOWN\x10\x00\x12\x11\n" +
 	"\rFINDING_ALIVE\x10\x01\x12\x10\n" +
-	"\fFINDING_DEAD\x10\x02*T\n" +
+	"\fFINDING_DEAD\x10\x02*{\n" +
 	"\x04Copy\x12\r\n" +
 	"\tCOPY_PATH\x10\x00\x12\r\n" +
 	"\tCOPY_HEIR\x10\x01\x12\x0f\n" +
 	"\vCOPY_BACKUP\x10\x02\x12\r\n" +
 	"\tCOPY_NEAR\x10\x03\x12\x0e\n" +
 	"\n" +
-	"COPY_NEWER\x10\x04*r\n" +
+	"COPY_NEWER\x10\x04\x12\x11\n" +
+	"\rCOPY_RUN_PATH\x10\x05\x12\x12\n" +
+	"\x0eCOPY_RUN_SPARE\x10\x06*r\n" +
 	"\bBodyKind\x12\r\n" +
 	"\tBODY_NONE\x10\x00\x12\r\n" +
 	"\tBODY_JOIN\x10\x01\x12\x10\n" +
@@ -7071,7 +7681,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 73)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                // 0: tapestry.wire.v1.Use
 	(Finding)(0),            // 1: tapestry.wire.v1.Finding
@@ -7115,44 +7725,50 @@ var file_wire_proto_goTypes = []any{
 	(*Pulse)(nil),           // 39: tapestry.wire.v1.Pulse
 	(*Deposit)(nil),         // 40: tapestry.wire.v1.Deposit
 	(*Placed)(nil),          // 41: tapestry.wire.v1.Placed
-	(*Laid)(nil),            // 42: tapestry.wire.v1.Laid
-	(*Routed)(nil),          // 43: tapestry.wire.v1.Routed
-	(*Ack)(nil),             // 44: tapestry.wire.v1.Ack
-	(*HopNote)(nil),         // 45: tapestry.wire.v1.HopNote
-	(*Join)(nil),            // 46: tapestry.wire.v1.Join
-	(*JoinReply)(nil),       // 47: tapestry.wire.v1.JoinReply
-	(*Loan)(nil),            // 48: tapestry.wire.v1.Loan
-	(*SelfProbe)(nil),       // 49: tapestry.wire.v1.SelfProbe
-	(*SelfProbeReply)(nil),  // 50: tapestry.wire.v1.SelfProbeReply
-	(*Publish)(nil),         // 51: tapestry.wire.v1.Publish
-	(*PublishReply)(nil),    // 52: tapestry.wire.v1.PublishReply
-	(*Locate)(nil),          // 53: tapestry.wire.v1.Locate
-	(*LocateReply)(nil),     // 54: tapestry.wire.v1.LocateReply
-	(*FoundReplica)(nil),    // 55: tapestry.wire.v1.FoundReplica
-	(*AppMessage)(nil),      // 56: tapestry.wire.v1.AppMessage
-	(*AppReply)(nil),        // 57: tapestry.wire.v1.AppReply
-	(*StreamHello)(nil),     // 58: tapestry.wire.v1.StreamHello
-	(*ValueRequest)(nil),    // 59: tapestry.wire.v1.ValueRequest
-	(*ValuePage)(nil),       // 60: tapestry.wire.v1.ValuePage
-	(*ValueReply)(nil),      // 61: tapestry.wire.v1.ValueReply
-	(*MergedValue)(nil),     // 62: tapestry.wire.v1.MergedValue
-	(*Clock)(nil),           // 63: tapestry.wire.v1.Clock
-	(*GatherRequest)(nil),   // 64: tapestry.wire.v1.GatherRequest
-	(*GatherReply)(nil),     // 65: tapestry.wire.v1.GatherReply
-	(*ServersRequest)(nil),  // 66: tapestry.wire.v1.ServersRequest
-	(*ServersReply)(nil),    // 67: tapestry.wire.v1.ServersReply
-	(*ServersMessage)(nil),  // 68: tapestry.wire.v1.ServersMessage
-	(*ServersAnswer)(nil),   // 69: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),          // 70: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),   // 71: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),  // 72: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil), // 73: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),   // 74: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),      // 75: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),       // 76: tapestry.wire.v1.GuestWord
-	(*CatalogUpdate)(nil),   // 77: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),  // 78: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),    // 79: tapestry.wire.v1.CatalogReply
+	(*Offer)(nil),           // 42: tapestry.wire.v1.Offer
+	(*OfferedRange)(nil),    // 43: tapestry.wire.v1.OfferedRange
+	(*Receipt)(nil),         // 44: tapestry.wire.v1.Receipt
+	(*RangeState)(nil),      // 45: tapestry.wire.v1.RangeState
+	(*Pull)(nil),            // 46: tapestry.wire.v1.Pull
+	(*Slice)(nil),           // 47: tapestry.wire.v1.Slice
+	(*Laid)(nil),            // 48: tapestry.wire.v1.Laid
+	(*Routed)(nil),          // 49: tapestry.wire.v1.Routed
+	(*Ack)(nil),             // 50: tapestry.wire.v1.Ack
+	(*HopNote)(nil),         // 51: tapestry.wire.v1.HopNote
+	(*Join)(nil),            // 52: tapestry.wire.v1.Join
+	(*JoinReply)(nil),       // 53: tapestry.wire.v1.JoinReply
+	(*Loan)(nil),            // 54: tapestry.wire.v1.Loan
+	(*SelfProbe)(nil),       // 55: tapestry.wire.v1.SelfProbe
+	(*SelfProbeReply)(nil),  // 56: tapestry.wire.v1.SelfProbeReply
+	(*Publish)(nil),         // 57: tapestry.wire.v1.Publish
+	(*PublishReply)(nil),    // 58: tapestry.wire.v1.PublishReply
+	(*Locate)(nil),          // 59: tapestry.wire.v1.Locate
+	(*LocateReply)(nil),     // 60: tapestry.wire.v1.LocateReply
+	(*FoundReplica)(nil),    // 61: tapestry.wire.v1.FoundReplica
+	(*AppMessage)(nil),      // 62: tapestry.wire.v1.AppMessage
+	(*AppReply)(nil),        // 63: tapestry.wire.v1.AppReply
+	(*StreamHello)(nil),     // 64: tapestry.wire.v1.StreamHello
+	(*ValueRequest)(nil),    // 65: tapestry.wire.v1.ValueRequest
+	(*ValuePage)(nil),       // 66: tapestry.wire.v1.ValuePage
+	(*ValueReply)(nil),      // 67: tapestry.wire.v1.ValueReply
+	(*MergedValue)(nil),     // 68: tapestry.wire.v1.MergedValue
+	(*Clock)(nil),           // 69: tapestry.wire.v1.Clock
+	(*GatherRequest)(nil),   // 70: tapestry.wire.v1.GatherRequest
+	(*GatherReply)(nil),     // 71: tapestry.wire.v1.GatherReply
+	(*ServersRequest)(nil),  // 72: tapestry.wire.v1.ServersRequest
+	(*ServersReply)(nil),    // 73: tapestry.wire.v1.ServersReply
+	(*ServersMessage)(nil),  // 74: tapestry.wire.v1.ServersMessage
+	(*ServersAnswer)(nil),   // 75: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),          // 76: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),   // 77: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),  // 78: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil), // 79: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),   // 80: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),      // 81: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),       // 82: tapestry.wire.v1.GuestWord
+	(*CatalogUpdate)(nil),   // 83: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),  // 84: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),    // 85: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -7164,8 +7780,8 @@ var file_wire_proto_depIdxs = []int32{
 	20, // 6: tapestry.wire.v1.Frame.row:type_name -> tapestry.wire.v1.Row
 	21, // 7: tapestry.wire.v1.Frame.record_request:type_name -> tapestry.wire.v1.RecordRequest
 	22, // 8: tapestry.wire.v1.Frame.records:type_name -> tapestry.wire.v1.Records
-	43, // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
-	44, // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
+	49, // 9: tapestry.wire.v1.Frame.routed:type_name -> tapestry.wire.v1.Routed
+	50, // 10: tapestry.wire.v1.Frame.ack:type_name -> tapestry.wire.v1.Ack
 	23, // 11: tapestry.wire.v1.Frame.multicast:type_name -> tapestry.wire.v1.Multicast
 	26, // 12: tapestry.wire.v1.Frame.multicast_ack:type_name -> tapestry.wire.v1.MulticastAck
 	29, // 13: tapestry.wire.v1.Frame.inserted:type_name -> tapestry.wire.v1.Inserted
@@ -7180,71 +7796,82 @@ var file_wire_proto_depIdxs = []int32{
 	38, // 22: tapestry.wire.v1.Frame.wanted:type_name -> tapestry.wire.v1.Wanted
 	40, // 23: tapestry.wire.v1.Frame.deposit:type_name -> tapestry.wire.v1.Deposit
 	41, // 24: tapestry.wire.v1.Frame.placed:type_name -> tapestry.wire.v1.Placed
-	8,  // 25: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 26: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 27: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
-	0,  // 28: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
-	8,  // 29: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
-	24, // 30: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
-	25, // 31: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
-	25, // 32: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
-	8,  // 33: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 34: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
-	28, // 35: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	27, // 36: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
-	8,  // 37: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
-	1,  // 38: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
-	2,  // 39: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
-	39, // 40: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
-	2,  // 41: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
-	8,  // 42: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
-	2,  // 43: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
-	39, // 44: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
-	42, // 45: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
-	12, // 46: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
-	8,  // 47: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	3,  // 48: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
-	45, // 49: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
-	4,  // 50: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
-	5,  // 51: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
-	6,  // 52: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
-	8,  // 53: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
-	48, // 54: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
-	8,  // 55: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
-	48, // 56: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
-	8,  // 57: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 58: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 59: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 60: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 61: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 62: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
-	39, // 63: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	55, // 64: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
-	8,  // 65: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 66: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 67: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 68: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 69: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	60, // 70: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	60, // 71: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	63, // 72: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28, // 73: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	70, // 74: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	70, // 75: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	71, // 76: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	70, // 77: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	71, // 78: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	70, // 79: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	72, // 80: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	76, // 81: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,  // 82: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	78, // 83: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,  // 84: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	85, // [85:85] is the sub-list for method output_type
-	85, // [85:85] is the sub-list for method input_type
-	85, // [85:85] is the sub-list for extension type_name
-	85, // [85:85] is the sub-list for extension extendee
-	0,  // [0:85] is the sub-list for field type_name
+	42, // 25: tapestry.wire.v1.Frame.offer:type_name -> tapestry.wire.v1.Offer
+	44, // 26: tapestry.wire.v1.Frame.receipt:type_name -> tapestry.wire.v1.Receipt
+	47, // 27: tapestry.wire.v1.Frame.slice:type_name -> tapestry.wire.v1.Slice
+	8,  // 28: tapestry.wire.v1.NodeRecord.admission:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 29: tapestry.wire.v1.BatchPart.header:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 30: tapestry.wire.v1.Hello.record:type_name -> tapestry.wire.v1.SignedRecord
+	0,  // 31: tapestry.wire.v1.Beacon.use:type_name -> tapestry.wire.v1.Use
+	8,  // 32: tapestry.wire.v1.Records.records:type_name -> tapestry.wire.v1.SignedRecord
+	24, // 33: tapestry.wire.v1.Multicast.insertion:type_name -> tapestry.wire.v1.Insertion
+	25, // 34: tapestry.wire.v1.Multicast.announcement:type_name -> tapestry.wire.v1.Announcement
+	25, // 35: tapestry.wire.v1.Multicast.question:type_name -> tapestry.wire.v1.Announcement
+	8,  // 36: tapestry.wire.v1.Insertion.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 37: tapestry.wire.v1.Announcement.origin:type_name -> tapestry.wire.v1.SignedRecord
+	28, // 38: tapestry.wire.v1.MulticastAck.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	27, // 39: tapestry.wire.v1.MulticastAck.sources:type_name -> tapestry.wire.v1.Source
+	8,  // 40: tapestry.wire.v1.WitnessReply.named:type_name -> tapestry.wire.v1.SignedRecord
+	1,  // 41: tapestry.wire.v1.IndirectAck.finding:type_name -> tapestry.wire.v1.Finding
+	2,  // 42: tapestry.wire.v1.Listing.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 43: tapestry.wire.v1.Listing.pulse:type_name -> tapestry.wire.v1.Pulse
+	2,  // 44: tapestry.wire.v1.Wanted.copy:type_name -> tapestry.wire.v1.Copy
+	8,  // 45: tapestry.wire.v1.Deposit.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,  // 46: tapestry.wire.v1.Deposit.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 47: tapestry.wire.v1.Deposit.pulse:type_name -> tapestry.wire.v1.Pulse
+	48, // 48: tapestry.wire.v1.Deposit.laid:type_name -> tapestry.wire.v1.Laid
+	12, // 49: tapestry.wire.v1.Deposit.parts:type_name -> tapestry.wire.v1.BatchPart
+	8,  // 50: tapestry.wire.v1.Offer.server:type_name -> tapestry.wire.v1.SignedRecord
+	2,  // 51: tapestry.wire.v1.Offer.copy:type_name -> tapestry.wire.v1.Copy
+	39, // 52: tapestry.wire.v1.Offer.pulse:type_name -> tapestry.wire.v1.Pulse
+	43, // 53: tapestry.wire.v1.Offer.ranges:type_name -> tapestry.wire.v1.OfferedRange
+	8,  // 54: tapestry.wire.v1.OfferedRange.header:type_name -> tapestry.wire.v1.SignedRecord
+	45, // 55: tapestry.wire.v1.Receipt.states:type_name -> tapestry.wire.v1.RangeState
+	46, // 56: tapestry.wire.v1.Receipt.pulls:type_name -> tapestry.wire.v1.Pull
+	5,  // 57: tapestry.wire.v1.RangeState.limit:type_name -> tapestry.wire.v1.Limit
+	8,  // 58: tapestry.wire.v1.Laid.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	3,  // 59: tapestry.wire.v1.Routed.body_kind:type_name -> tapestry.wire.v1.BodyKind
+	51, // 60: tapestry.wire.v1.Routed.notes:type_name -> tapestry.wire.v1.HopNote
+	4,  // 61: tapestry.wire.v1.Routed.refusal:type_name -> tapestry.wire.v1.Refusal
+	5,  // 62: tapestry.wire.v1.Routed.limit:type_name -> tapestry.wire.v1.Limit
+	6,  // 63: tapestry.wire.v1.HopNote.rule:type_name -> tapestry.wire.v1.Rule
+	8,  // 64: tapestry.wire.v1.Join.record:type_name -> tapestry.wire.v1.SignedRecord
+	54, // 65: tapestry.wire.v1.Join.lent:type_name -> tapestry.wire.v1.Loan
+	8,  // 66: tapestry.wire.v1.JoinReply.records:type_name -> tapestry.wire.v1.SignedRecord
+	54, // 67: tapestry.wire.v1.JoinReply.lent:type_name -> tapestry.wire.v1.Loan
+	8,  // 68: tapestry.wire.v1.Loan.lender:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 69: tapestry.wire.v1.SelfProbe.record:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 70: tapestry.wire.v1.SelfProbeReply.leaves:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 71: tapestry.wire.v1.SelfProbeReply.rows:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
+	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
+	61, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 77: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 78: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 79: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 80: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	66, // 81: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	66, // 82: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	69, // 83: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28, // 84: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	76, // 85: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	76, // 86: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	77, // 87: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	76, // 88: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	77, // 89: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	76, // 90: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	78, // 91: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	82, // 92: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	8,  // 93: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	84, // 94: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,  // 95: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	96, // [96:96] is the sub-list for method output_type
+	96, // [96:96] is the sub-list for method input_type
+	96, // [96:96] is the sub-list for extension type_name
+	96, // [96:96] is the sub-list for extension extendee
+	0,  // [0:96] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -7278,6 +7905,9 @@ func file_wire_proto_init() {
 		(*Frame_Wanted)(nil),
 		(*Frame_Deposit)(nil),
 		(*Frame_Placed)(nil),
+		(*Frame_Offer)(nil),
+		(*Frame_Receipt)(nil),
+		(*Frame_Slice)(nil),
 	}
 	type x struct{}
 	out := protoimpl.TypeBuilder{
@@ -7285,7 +7915,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   73,
+			NumMessages:   79,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -55,11 +55,7 @@ func build(key keyFunc, guids []idspace.ID, roots int) (*Part, error) {
 	}
 	p := &Part{key: key, commitment: commitment{count: uint32(len(guids))}, lists: make([]list, roots)}
 	for salt := range p.lists {
-		l, err := newList(func(guid idspace.ID) idspace.ID { return key(salt, guid) }, guids)
-		if err != nil {
-			return nil, err
-		}
-		root, err := l.fold()
+		l, root, err := foldGUIDs(key, salt, guids)
 		if err != nil {
 			return nil, err
 		}

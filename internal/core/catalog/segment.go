@@ -16,7 +16,8 @@ type ID uint64
 type List struct {
 	ID      ID
 	App     string
-	Objects *batch.CompactList // a whole list
+	Objects *batch.CompactList // whole, except in the slices that a node holds for others
+	Roots   []byte             // the result of batch.Roots, for a node's own lists
 }
 
 // GUID returns the object at index i.

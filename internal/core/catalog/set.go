@@ -11,13 +11,14 @@ import (
 )
 
 // MaxSegments is the maximum number of segments in a Set.
-const MaxSegments = 1 << 16
+const MaxSegments = 1 << slotBits
 
 // A Set is an indexed set of segments. The zero value is empty. It is not safe for concurrent use.
 //
 // Adding or deleting a segment takes about half a microsecond per object.
 type Set[T any] struct {
 	slots []*Segment[T] // nil for a free slot
+	free  []int         // the free slots
 	byID  map[ID]*Segment[T]
 	index index
 	live  int
@@ -75,9 +76,11 @@ func (s *Set[T]) Load(all []Contents) {
 }
 
 func (s *Set[T]) register(c Contents) *Segment[T] {
-	seg := &Segment[T]{List: c.List, slot: slices.Index(s.slots, nil)}
-	if seg.slot < 0 {
-		seg.slot, s.slots = len(s.slots), append(s.slots, nil)
+	seg := &Segment[T]{List: c.List, slot: len(s.slots)}
+	if last := len(s.free) - 1; last >= 0 {
+		seg.slot, s.free = s.free[last], s.free[:last]
+	} else {
+		s.slots = append(s.slots, nil)
 	}
 	if s.byID == nil {
 		s.byID = make(map[ID]*Segment[T])
@@ -90,7 +93,9 @@ func (s *Set[T]) register(c Contents) *Segment[T] {
 func (s *Segment[T]) appendEntries(entries []entry) []entry {
 	entries = slices.Grow(entries, s.Objects.Len())
 	for i := range s.Objects.Len() {
-		entries = append(entries, newEntry(s.GUID(i), s.slot, i))
+		if guid, ok := s.Objects.GUID(i); ok {
+			entries = append(entries, newEntry(guid, s.slot, i))
+		}
 	}
 	return entries
 }
@@ -100,14 +105,19 @@ func (s *Set[T]) Delete(seg *Segment[T]) {
 	for _, e := range sortEntries(seg.appendEntries(nil)) {
 		s.index.delete(s.position(e))
 	}
+	s.unregister(seg)
+}
+
+func (s *Set[T]) unregister(seg *Segment[T]) {
 	s.live -= seg.live
 	s.slots[seg.slot] = nil
+	s.free = append(s.free, seg.slot)
 	delete(s.byID, seg.ID)
 }
 
 // SetRemoved replaces the set of removed objects of seg. It does not modify removed.
 func (s *Set[T]) SetRemoved(seg *Segment[T], removed Bitmap) {
-	live := seg.Objects.Len() - removed.Len()
+	live := seg.Objects.NumObjects() - removed.Len()
 	s.live += live - seg.live
 	seg.removed, seg.shared, seg.live = removed, true, live
 }
@@ -191,10 +201,10 @@ func (s *Set[T]) compareKey(e entry, guid idspace.ID, app string) int {
 func (s *Set[T]) Check() error {
 	live, listed := 0, 0
 	for seg := range s.Segments() {
-		if s.byID[seg.ID] != seg || seg.live != seg.Objects.Len()-seg.removed.Len() {
+		if s.byID[seg.ID] != seg || seg.live != seg.Objects.NumObjects()-seg.removed.Len() {
 			return fmt.Errorf("catalog: segment %x is misplaced or miscounted", seg.ID)
 		}
-		live, listed = live+seg.live, listed+seg.Objects.Len()
+		live, listed = live+seg.live, listed+seg.Objects.NumObjects()
 	}
 	indexed, last := 0, entry(0)
 	for i, page := range s.index.pages {
@@ -209,4 +219,24 @@ func (s *Set[T]) Check() error {
 		return fmt.Errorf("catalog: %d of %d objects are live, but the counter says %d and the index has %d", live, listed, s.live, indexed)
 	}
 	return nil
+}
+
+// DeleteFunc removes the segments that satisfy del, and returns them. It takes one pass over the
+// index, and so is much faster than Delete for many segments.
+func (s *Set[T]) DeleteFunc(del func(*Segment[T]) bool) (deleted []*Segment[T]) {
+	for seg := range s.Segments() {
+		if del(seg) {
+			s.unregister(seg)
+			deleted = append(deleted, seg)
+		}
+	}
+	var kept []entry
+	for e := range s.index.from(position{}) {
+		if s.slots[e.slot()] != nil {
+			kept = append(kept, e)
+		}
+	}
+	s.index = index{}
+	s.index.load(kept)
+	return deleted
 }

@@ -16,20 +16,21 @@ type knownNode struct {
 	id                idspace.ID
 	coord             wire.Coord // last reported network coordinate
 	record            *wire.SignedRecord
-	stamp             wire.Stamp // the record's generation and version, cached to avoid decoding
-	ignoredUntil      mono.Time  // the node is not probed before this time
-	distanceUpdatedAt mono.Time  // when coord was reported or rttUs was measured
-	lastSeen          mono.Time  // for a sampled peer: when it was sampled or last responded
-	lastReported      mono.Time  // when the node or a peer last reported the node alive
-	group             *string    // label of the node's IP network; nil until first needed
-	inserted          uint64     // generation in which this node last inserted it; 0 if never
-	ignoredUse        wire.Use   // highest link use to which ignoredUntil applies
-	rttUs             uint32     // probed RTT in microseconds; 0 if unmeasured or coord is newer
-	retained          bool       // exempt from eviction: a neighbor, being probed, or this node
-	client            bool       // the node is a client, so it must not enter a table
-	sampled           bool       // the node is the sampled peer of its slot; exempt from eviction
-	gone              bool       // the node was found dead or has left; see markGone
-	refusals          uint8      // link requests refused since the node last entered the tables
+	stamp             wire.Stamp   // the record's generation and version, cached to avoid decoding
+	features          wire.Feature // likewise
+	ignoredUntil      mono.Time    // the node is not probed before this time
+	distanceUpdatedAt mono.Time    // when coord was reported or rttUs was measured
+	lastSeen          mono.Time    // for a sampled peer: when it was sampled or last responded
+	lastReported      mono.Time    // when the node or a peer last reported the node alive
+	group             *string      // label of the node's IP network; nil until first needed
+	inserted          uint64       // generation in which this node last inserted it; 0 if never
+	ignoredUse        wire.Use     // highest link use to which ignoredUntil applies
+	rttUs             uint32       // probed RTT in microseconds; 0 if unmeasured or coord is newer
+	retained          bool         // exempt from eviction: a neighbor, being probed, or this node
+	client            bool         // the node is a client, so it must not enter a table
+	sampled           bool         // the node is the sampled peer of its slot; exempt from eviction
+	gone              bool         // the node was found dead or has left; see markGone
+	refusals          uint8        // link requests refused since the node last entered the tables
 }
 
 // Key returns the node's ID, for idspace.Index.
@@ -78,6 +79,7 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 			p.gone, p.ignoredUntil = false, 0 // a restart or a newer record proves the node alive
 		}
 		p.record, p.stamp, p.client = record, stamp, node.Client
+		p.features = wire.Feature(node.Features)
 		b.renewals++
 	}
 	return id, nil

@@ -210,6 +210,14 @@ func (m *Member) Known(id idspace.ID) wire.Stamp {
 	return wire.Stamp{}
 }
 
+// Features returns the features in the cached record of node id, or none if the node is unknown.
+func (m *Member) Features(id idspace.ID) wire.Feature {
+	if p := m.known.find(id); p != nil {
+		return p.features
+	}
+	return 0
+}
+
 // OnSelf stores a new version of this node's own record. If the record's generation changes during
 // a join, the join restarts, because other nodes tie an insertion to the joining node's generation.
 func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {

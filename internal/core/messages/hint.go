@@ -43,7 +43,7 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 		return c.hintToNearest(e, r, key, open)
 	}
 	server := wire.ID(r.Key)
-	routes := c.routes(e, server, c.Store.Find(key, server), open)
+	routes := c.routes(e, server, c.Store.Lookup(key, server), open)
 	if len(routes) == 0 {
 		routes = c.lookupRoutes(e, r, wire.IDs(m.Via), open)
 	}
@@ -76,7 +76,7 @@ func (c *Carrier) hintToNearest(e env.Env, r *wire.Routed, key pointers.Key, ope
 // recordOf returns the node record of a server of the object key, or nil if no pointer to that
 // server is stored here.
 func (c *Carrier) recordOf(e env.Env, key pointers.Key, server idspace.ID) *wire.NodeRecord {
-	if p := c.Store.Find(key, server); p != nil {
+	if p := c.Store.Lookup(key, server); p != nil {
 		return p.Server.Node()
 	}
 	return nil
@@ -142,7 +142,7 @@ func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open
 		b := l.Branch()
 		if !b.Out && b.Peer != server && open(b.Peer) {
 			w := c.routeVia(b.Peer, server, p.Server.Coord, p.Latency)
-			w.fromRoot = b.Copy == wire.Copy_COPY_HEIR
+			w.fromRoot = b.Copy == wire.Copy_COPY_HEIR || b.Copy == wire.Copy_COPY_RUN_SPARE
 			all = append(all, w)
 		}
 	}

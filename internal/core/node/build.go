@@ -27,16 +27,16 @@ func (n *Node) build() (err error) {
 		return err
 	}
 	below := placement.Deps{Router: n.router, Tables: n.tables, Links: n.links, Store: n.store, Isolated: n.router.Unsure}
-	below.FewMembers = func() bool { _, few := n.fewMembers(); return few }
-	below.JoinsEarly = func(id idspace.ID) bool { return n.record(id).Understands(wire.Catalogs) }
+	below.Peers, below.Tiers = n.membership, n.router.Tiers
 	if n.cfg.Group != nil {
 		below.Network = n.membership.Network
 	}
 	n.placement = placement.New(n.cfg.Placement, below)
 	n.publish = publish.New(n.cfg.Publish, publish.Deps{
-		Router: n.router, Placement: n.placement, Catalog: n.placement, Store: n.store, Served: n.served, Directory: n.membership,
+		Router: n.router, Placement: n.placement, Runs: n.placement, Store: n.store, Served: n.served, Directory: n.membership,
 	})
 	n.placement.SetPublisher(n.publish)
+	n.placement.SetRunPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Vicinity: vicinity{n},
 	})
@@ -53,16 +53,6 @@ func (n *Node) build() (err error) {
 	n.router.Serve(wire.BodyKind_BODY_PUBLISH, n.publish)
 	n.router.Serve(wire.BodyKind_BODY_LOCATE, n.locate)
 	n.router.Serve(wire.BodyKind_BODY_MESSAGE, n.messages)
-	return nil
-}
-
-// record returns the decoded record of a node, or nil if it is unknown.
-func (n *Node) record(id idspace.ID) *wire.NodeRecord {
-	if signed := n.membership.Record(id); signed != nil {
-		if record, err := signed.Node(); err == nil {
-			return record
-		}
-	}
 	return nil
 }
 
@@ -83,7 +73,7 @@ func (n multicastClients) Has(id idspace.ID) bool { return n.links.IsClient(id) 
 // All omits clients of older releases, which would send their copy back into the overlay.
 func (n multicastClients) All() (ids []idspace.ID) {
 	for _, l := range n.links.All() {
-		if l.Client && n.record(l.ID).Understands(wire.ClientMulticasts) {
+		if l.Client && n.membership.Features(l.ID)&wire.ClientMulticasts != 0 {
 			ids = append(ids, l.ID)
 		}
 	}

@@ -67,7 +67,7 @@ type Config struct {
 	Routing    routing.Config
 	Membership membership.Config
 	Pointers   pointers.Limits
-	Segments   []catalog.Contents // this node's catalog, from the previous run
+	Segments   []catalog.Contents // this node's runs, from before a restart
 	Placement  placement.Config
 	Publish    publish.Config
 	Locate     locate.Config

@@ -13,6 +13,7 @@ func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Hello:
 		n.membership.OnHello(e, from, m)
+		n.placement.OnHello(e, from)
 	case *wire.Beacon:
 		n.heartbeat.OnBeacon(e, from, m)
 	case *wire.BeaconAck:
@@ -61,6 +62,12 @@ func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 		n.placement.OnPlaced(e, from, m)
 	case *wire.Deposit:
 		n.placement.OnDeposit(e, from, m)
+	case *wire.Offer:
+		n.placement.OnOffer(e, from, m)
+	case *wire.Receipt:
+		n.placement.OnReceipt(e, from, m)
+	case *wire.Slice:
+		n.placement.OnSlice(e, from, m)
 	}
 }
 
@@ -115,6 +122,10 @@ func (n *Node) fromApplication(e env.Env, l env.Local) bool {
 		n.publish.OnPublishBatch(e, l)
 	case *env.UnpublishBatchRequest:
 		n.publish.OnUnpublishBatch(e, l)
+	case *env.PublishRunRequest:
+		n.publish.OnPublishRun(e, l)
+	case *env.WithdrawRunsRequest:
+		n.publish.OnWithdrawRuns(e, l)
 	case *env.PublishRequest:
 		n.publish.OnPublish(e, l)
 	case *env.UnpublishRequest:
@@ -199,6 +210,7 @@ func (n *Node) aboutMembership(e env.Env, l env.Local) bool {
 		n.router.OnActivated(e)
 		n.placement.OnActivated(e)
 		n.publish.OnActivated()
+		n.publish.RenewRuns(e)
 		n.multicast.OnActivated(e)
 	case *env.Insert:
 		n.multicast.OnInsert(e, l)

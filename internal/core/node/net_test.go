@@ -10,6 +10,8 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -18,7 +20,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
-	"google.golang.org/protobuf/proto"
 )
 
 // net is a minimal network simulator in virtual time. Every message is encoded, delayed and
@@ -38,7 +39,9 @@ type net struct {
 	replay time.Duration // if not 0, every frame is delivered again after this delay
 	storm  *storm        // the message fuzzer; nil if unused
 
-	private bool // new hosts are clients and cannot be dialed
+	private  bool                    // new hosts are clients and cannot be dialed
+	features wire.Feature            // of new hosts
+	sent     [wire.KindSlice + 1]int // bytes
 
 	forwards []env.Forwarded
 }
@@ -140,7 +143,7 @@ func (n *net) add() *host {
 	peer := fmt.Appendf(nil, "peer-%d-%d", n.rng.Uint32(), len(n.hosts))
 	chain := chains[len(n.hosts)]
 	anchor := chain.Anchor()
-	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private})
+	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private, Features: uint64(n.features)})
 	if err != nil {
 		n.t.Fatal(err)
 	}
@@ -239,6 +242,7 @@ func (h *host) transmit(other *host, m wire.Message) {
 	if err != nil {
 		h.net.t.Fatal(err)
 	}
+	h.net.sent[m.Kind()] += len(frame)
 	if h.away || other.away || h.net.loss > 0 && h.net.rng.Float64() < h.net.loss {
 		return
 	}

@@ -56,7 +56,7 @@ type Node struct {
 	env     stepEnv
 	checker checker
 
-	catalogChanges uint64 // as of the last env.CatalogChanged
+	runChanges uint64 // as of the last env.RunsChanged
 }
 
 // stepEnv is the Env that state machines see during a step: the host's World plus the queue of
@@ -85,7 +85,8 @@ func New(cfg Config) (*Node, error) {
 		store:  pointers.New(cfg.Self, cfg.Pointers),
 		served: pointers.NewServed(cfg.Pointers),
 	}
-	n.served.WithCatalog(n.store.OwnCatalog()).LoadSegments(cfg.Segments)
+	n.store.Space = cfg.Space
+	n.served.WithRuns(n.store).LoadSegments(cfg.Segments)
 	if err := n.build(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
 	}
@@ -161,6 +162,12 @@ func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 	}
 }
 
+// StepCatalogs runs f as one step, to apply a part of a catalog update.
+func (n *Node) StepCatalogs(w env.World, f func(env.Env, *placement.Placer)) {
+	defer n.endStep(n.beginStep(w))
+	f(&n.env, n.placement)
+}
+
 // beginStep starts a step. If the process has stalled since the last step, the state machines are
 // notified first, so that they do not act on stale state.
 func (n *Node) beginStep(w env.World) env.Env {
@@ -191,9 +198,10 @@ const maxPostBuffer = 32
 // the tables.
 func (n *Node) endStep(e env.Env) {
 	n.dispatchPosted(e)
-	if changes := n.store.CatalogChanges(); changes != n.catalogChanges {
-		n.catalogChanges = changes
-		e.Emit(&env.CatalogChanged{})
+	n.placement.ArmRuns(e)
+	if changes := n.store.RunChanges(); changes != n.runChanges {
+		n.runChanges = changes
+		e.Emit(&env.RunsChanged{})
 	}
 	if invariants {
 		n.checkStep()

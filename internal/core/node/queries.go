@@ -3,6 +3,7 @@ package node
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -64,15 +65,26 @@ func (n *Node) Published(from pointers.Key, limit int, wanted func(app string) b
 // Publishes reports whether this node publishes the object identified by key.
 func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 
-// IsPlaced reports whether the object identified by key is published: it is in the catalog, or
+// IsPlaced reports whether the object identified by key is published: it is in a placed run, or
 // enough of its roots have acknowledged the pointer since this node started.
 func (n *Node) IsPlaced(key pointers.Key) bool { return n.served.IsPlaced(key) }
 
-// InCatalog reports whether the object identified by key is in a placed segment of the catalog.
-func (n *Node) InCatalog(key pointers.Key) bool {
-	_, placed := n.served.InCatalog(key)
+// InRun reports whether the object identified by key is in a placed run.
+func (n *Node) InRun(key pointers.Key) bool {
+	_, placed := n.served.InRun(key)
 	return placed
 }
+
+// Runs returns snapshots of the runs that this node serves.
+func (n *Node) Runs() (all []catalog.Contents) {
+	for _, seg := range n.served.Segments() {
+		all = append(all, seg.Contents())
+	}
+	return all
+}
+
+// RunStatus returns which objects of those runs are not placed, and why.
+func (n *Node) RunStatus() pointers.RunStatus { return n.publish.RunStatus() }
 
 // Fragments returns objects that should be published again as one batch.
 func (n *Node) Fragments(p pointers.MergePolicy) []pointers.Key { return n.served.Fragments(p) }
@@ -109,3 +121,6 @@ func (n *Node) Neighborhood(limit int) (records []*wire.SignedRecord) {
 	}
 	return records
 }
+
+// IsOwnOffer reports whether id is that of an offer of one of this node's own runs.
+func (n *Node) IsOwnOffer(id uint64) bool { return n.placement.IsOwnOffer(id) }

@@ -25,6 +25,7 @@ type owedAck struct {
 	missing     []byte    // fingerprints of pointers not known to have reached their roots
 	refused     []byte    // fingerprints of pointers that a node on the path refused
 	deadline    mono.Time // when the requester stops waiting
+	done        func()    // if set, it is called in place of sending the acknowledgement
 }
 
 // ackKey identifies an acknowledgement by its requester and request ID.
@@ -80,7 +81,9 @@ func (pl *Placer) releaseAck(e env.Env, ack *owedAck) {
 		return
 	}
 	delete(pl.owed, ack.ackKey)
-	if ack.to != pl.cfg.Self {
+	if ack.done != nil {
+		ack.done()
+	} else if ack.to != pl.cfg.Self {
 		e.Send(ack.to, &wire.Placed{Ask: ack.id, Missing: ack.missing, Refused: ack.refused})
 	}
 }

@@ -3,18 +3,22 @@ package placement
 import (
 	"errors"
 	"fmt"
+	"maps"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Catalogs travel on streams of their own, and are verified outside the event loop (package
-// internal/service/catalogs). This file applies them to the store. An update takes several calls,
-// so that none blocks the loop for more than a few milliseconds: BeginUpdate, then PutSegment or
-// DropSegment for each segment, and EndUpdate.
+// Servers of release 0.3.0 send catalogs to the members of a small overlay
+// (docs/protocol/catalogs.md). This node only receives them, and stores each segment as a run that
+// the server has offered whole. Package internal/service/catalogs verifies an update outside the
+// event loop, and applies it in several steps: BeginUpdate, PutSegment for each segment, EndUpdate.
 
 // A CatalogSession identifies a sequence of updates from one server.
 type CatalogSession struct {
@@ -22,12 +26,29 @@ type CatalogSession struct {
 	Number pointers.Sequence
 }
 
-// ErrUnknownSession means that a later session has superseded the session, or that its catalog has
-// been deleted.
-var ErrUnknownSession = errors.New("unknown session")
+// heldCatalog is the state of a server's current session.
+type heldCatalog struct {
+	number   pointers.Sequence
+	record   *wire.SignedRecord
+	node     *wire.NodeRecord // decoded record
+	segments map[catalog.ID]*pointers.Source
+	listed   bool // the session has mentioned every segment
+	expires  mono.Time
+}
 
-// BeginUpdate starts applying an update from a neighbor. The caller must have verified the
-// signature of its node record.
+// The outcomes of an update, other than success.
+var (
+	ErrUnknownSession = errors.New("unknown session")
+	ErrNoList         = errors.New("the list of the segment is needed")
+	ErrCatalogFull    = errors.New("no capacity for the segment")
+)
+
+// AcceptsCatalog reports whether a server is a neighboring member, or was when its session began.
+func (pl *Placer) AcceptsCatalog(server idspace.ID) bool {
+	return pl.Links.Linked(server) && !pl.Links.IsClient(server) || pl.runs.catalogs[server] != nil
+}
+
+// BeginUpdate starts applying an update. The caller must have verified its node record's signature.
 func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
 	node, err := m.Server.Node()
 	switch {
@@ -36,133 +57,140 @@ func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate)
 	case pl.cfg.Space.Truncate(node.ID()) != from || node.Network != pl.cfg.Network:
 		return CatalogSession{}, errors.New("the node record is not the sender's")
 	}
+	maps.DeleteFunc(pl.runs.catalogs, func(_ idspace.ID, c *heldCatalog) bool { return c.expires <= e.Now() })
 	s := CatalogSession{from, pointers.Sequence{Generation: node.Generation, Counter: m.Session}}
-	sv := pl.Store.UpdateServer(from, m.Server, node)
-	if m.First {
-		c := pl.Store.HoldCatalog(sv, e.Now())
-		if c == nil {
-			return s, pointers.ErrCatalogFull
-		}
-		if s.Number.Above(c.Session) {
-			c.Session = s.Number
-		}
-		pl.expireCatalogs(e)
+	if c := pl.runs.catalogs[from]; m.First && (c == nil || s.Number.Above(c.number)) {
+		pl.runs.catalogs[from] = &heldCatalog{number: s.Number, segments: make(map[catalog.ID]*pointers.Source), expires: e.Now().Add(lease.Life)}
 	}
-	_, err = pl.catalogOf(s)
-	return s, err
+	c, err := pl.catalogOf(e, s)
+	if err != nil {
+		return s, err
+	}
+	c.record, c.node = m.Server, node
+	pl.Store.UpdateServer(from, c.record, c.node)
+	for _, id := range m.Dropped {
+		delete(c.segments, catalog.ID(id))
+	}
+	if len(m.Dropped) > 0 && m.Listed {
+		pl.dropUnlisted(e, from, c.segments) // now, to free capacity
+	}
+	return s, nil
 }
 
-func (pl *Placer) catalogOf(s CatalogSession) (*pointers.Catalog, error) {
-	c := pl.Store.HeldCatalog(s.Server)
-	if c == nil || c.Session != s.Number {
+func (pl *Placer) catalogOf(e env.Env, s CatalogSession) (*heldCatalog, error) {
+	c := pl.runs.catalogs[s.Server]
+	if c == nil || c.number != s.Number || c.expires <= e.Now() {
 		return nil, ErrUnknownSession
 	}
 	return c, nil
 }
 
 // PutSegment stores or updates a segment whose header has leftS seconds to live. The caller must
-// have verified the header's signature and the list. The errors include those of
-// pointers.Store.PutSegment.
+// have verified the header's signature, and the list if there is one.
 func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
-	c, err := pl.catalogOf(s)
-	switch rec := seg.Record; {
+	c, err := pl.catalogOf(e, s)
+	rec, count := seg.Record, int(seg.Record.Objects())
+	switch {
 	case err != nil:
 		return err
 	case rec.Network != pl.cfg.Network || wire.ID(rec.Server) != s.Server:
 		return errors.New("the header is not the sender's")
-	case rec.Withdrawn || rec.Salts() != 1 || rec.Objects() > wire.MaxItems || !seg.Removed.Below(int(rec.Objects())):
-		return fmt.Errorf("malformed segment of %d objects", rec.Objects())
+	case rec.Withdrawn || rec.Salts() != 1 || count > wire.MaxItems || !seg.Removed.Below(count):
+		return fmt.Errorf("malformed segment of %d objects", count)
+	case len(c.segments) > 2*pl.Store.NumRuns(): // IDs for the same list
+		return ErrCatalogFull
 	}
-	seg.Until = e.Now().Add(min(inSeconds(leftS), inSeconds(seg.Record.LifeS), maxRecordTTL))
-	err = pl.Store.PutSegment(c, seg)
-	c.Synced = c.Synced && !errors.Is(err, pointers.ErrNoList)
-	// In a large overlay, the server sends pointers instead, and no neighbor is worth waiting for.
-	if !c.Synced && (errors.Is(err, pointers.ErrNoList) || err == nil && seg.Objects != nil) && pl.FewMembers() {
-		pl.Store.Await(catalogTransfer(s.Server), e.Now())
+	u := pointers.SourceUpdate{
+		Offer: pointers.Offer{Keys: keyrange.All, Count: count, Pending: true},
+		Deposit: pointers.Deposit{
+			Server: pl.Store.UpdateServer(s.Server, c.record, c.node), From: s.Server, Copy: wire.Copy_COPY_RUN_SPARE,
+			Signed: seg.Signed, Record: rec, Deadline: c.expires, Latency: pl.latencyVia(s.Server, 0),
+			LifeLeft: min(inSeconds(leftS), inSeconds(rec.LifeS), maxRecordTTL),
+		},
+	}
+	if r := pl.Store.FindRun(u.Server, rec); r != nil && seg.Objects == nil {
+		seg.Objects = r.Whole()
+	}
+	if seg.Objects != nil {
+		u.Removed = u.Removed.With(pl.removedHeads(seg.Objects, seg.Removed, nil, 0, 1))
+	}
+	src := pl.Store.PutSource(u, e.Now())
+	if src == nil {
+		return ErrCatalogFull
+	}
+	c.segments[seg.ID], src.AwaitUntil = src, e.Now().Add(awaitTimeout)
+	var limit wire.Limit
+	var ok bool
+	if seg.Objects != nil {
+		limit, ok = pl.Store.AddSlice(src.Run, pointers.Slice{List: seg.Objects, Keys: keyrange.All}, s.Server)
+	} else {
+		limit, ok = pl.Store.HasSpaceFor(src.Run, s.Server, count)
+		err = ErrNoList
+	}
+	if !ok {
+		pl.Store.CountRefusal(limit, count)
+		return ErrCatalogFull
 	}
 	return err
-}
-
-// OnCatalogProgress records that more of a server's update has arrived.
-func (pl *Placer) OnCatalogProgress(e env.Env, server idspace.ID) {
-	if t := catalogTransfer(server); pl.Store.Awaits(t, e.Now()) {
-		pl.Store.Await(t, e.Now())
-	}
-}
-
-// DropSegment deletes a segment.
-func (pl *Placer) DropSegment(s CatalogSession, id catalog.ID) error {
-	c, err := pl.catalogOf(s)
-	if err == nil {
-		pl.Store.DropSegment(c, id)
-	}
-	return err
-}
-
-// Unlisted returns the stored segments that a session has not mentioned.
-func (pl *Placer) Unlisted(s CatalogSession) []catalog.ID {
-	if c, err := pl.catalogOf(s); err == nil {
-		return c.Unlisted()
-	}
-	return nil
 }
 
 // EndUpdate completes an update. Once its session has listed all segments, an update proves that
 // the server is alive and the catalog is current.
 func (pl *Placer) EndUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
-	c, err := pl.catalogOf(s)
-	if err != nil {
+	c, err := pl.catalogOf(e, s)
+	if err != nil || !m.Listed && !m.Withdrawn {
 		return err
 	}
-	c.Latency, _ = pl.Links.RTT(s.Server)
-	pl.OnCatalogProgress(e, s.Server)
-	if !m.Backlog {
-		c.Synced = true
-		pl.Store.Received(catalogTransfer(s.Server), e.Now())
+	pl.Store.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())
+	if m.Withdrawn {
+		pl.dropCatalog(e, s.Server)
+		return nil
 	}
-	switch {
-	case m.Withdrawn:
-		pl.Store.WithdrawCatalog(c)
-	case m.Listed:
-		pl.markAlive(e, c.Server(), e.Now())
-		pl.Store.RefreshCatalog(c, e.Now())
+	c.listed, c.expires = true, e.Now().Add(lease.Life)
+	pl.dropUnlisted(e, s.Server, c.segments)
+	if b := pl.catalogBranch(s.Server); b != nil {
+		pl.markAlive(e, b.Server, e.Now())
+		pl.Store.ExtendDeadline(b, c.expires)
 	}
-	pl.expireCatalogs(e)
 	return nil
 }
 
-func catalogTransfer(server idspace.ID) pointers.Transfer {
-	return pointers.Transfer{From: wire.ServerRefTo(server), Catalog: true}
-}
-
-// expireCatalogs handles timerCatalogs, and sets it.
-func (pl *Placer) expireCatalogs(e env.Env) {
-	if next := pl.Store.ExpireCatalogs(e.Now()); next != 0 {
-		pl.arm(e, timerCatalogs, next)
+func (pl *Placer) catalogBranch(server idspace.ID) *pointers.Branch {
+	if sv := pl.Store.Server(wire.ServerRefTo(server)); sv != nil {
+		return sv.Branch(server, wire.Copy_COPY_RUN_SPARE, false)
 	}
+	return nil
 }
 
-// SignSegment sets the header of a segment of this node's own catalog.
-func (pl *Placer) SignSegment(e env.Env, seg *pointers.Segment, signed *wire.SignedRecord, rec *wire.BatchRecord) {
-	pl.Store.SignSegment(pl.ownServer(e), seg, pointers.SignedSegment{Signed: signed, Record: rec, Until: e.Now().Add(inSeconds(rec.LifeS))})
-	pl.armCheck(e)
-}
-
-// Forget deletes this node's own pointers to objects that have moved into its catalog. The holders
-// drop theirs after the next digest. Tombstones stay.
-func (pl *Placer) Forget(e env.Env, keys []pointers.Key) {
-	for _, key := range keys {
-		p := pl.Store.Find(key, pl.cfg.Self)
-		if p == nil || p.State == pointers.Withdrawn {
-			continue
-		}
-		for _, l := range p.PlacementList() {
-			if b := l.Branch(); b.Out {
-				pl.refreshSoon(e, pl.holder(b.Peer))
-			} else {
-				pl.Store.RemovePlacement(l)
+// dropUnlisted drops the segments of a server other than the given ones.
+func (pl *Placer) dropUnlisted(e env.Env, server idspace.ID, segments map[catalog.ID]*pointers.Source) {
+	listed := make(map[*pointers.Source]bool)
+	for _, src := range segments { // unordered: the result is a set
+		listed[src] = true
+	}
+	if b := pl.catalogBranch(server); b != nil {
+		for _, src := range b.Sources() {
+			if !listed[src] {
+				pl.Store.DropSource(src, e.Now())
 			}
 		}
 	}
-	pl.flush(e)
+}
+
+// dropCatalog ends the catalog of a server, if it has one.
+func (pl *Placer) dropCatalog(e env.Env, server idspace.ID) {
+	if pl.runs.catalogs[server] != nil {
+		delete(pl.runs.catalogs, server)
+		pl.dropUnlisted(e, server, nil)
+	}
+}
+
+// listedCatalogs returns the live servers that have listed a catalog here, in no particular order.
+func (pl *Placer) listedCatalogs() (servers []wire.ServerRef) {
+	for server, c := range pl.runs.catalogs { // unordered: documented above
+		if b := pl.catalogBranch(server); c.listed && b != nil && b.Server.Alive() {
+			servers = append(servers, wire.ServerRefTo(server))
+		}
+	}
+	return servers
 }

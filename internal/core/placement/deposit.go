@@ -65,21 +65,29 @@ func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 		pl.onDepositByRef(e, from, m)
 		return
 	}
-	known := pl.knownRecord(m)
-	sv, until, err := pl.resolveServer(e, m.Server, from, m.Pulse)
+	if d, ok := pl.acceptServer(e, from, m.Server, m.Pulse, m.Copy); ok {
+		pl.acceptDeposit(e, m, d)
+	}
+}
+
+// acceptServer verifies the node record and the lease token with which a deposit or an offer names
+// its server. d identifies the server and the sender.
+func (pl *Placer) acceptServer(e env.Env, from idspace.ID, record *wire.SignedRecord, pulse *wire.Pulse, copy wire.Copy) (d pointers.Deposit, ok bool) {
+	known := pl.knownRecord(record)
+	sv, until, err := pl.resolveServer(e, record, from, pulse)
 	switch {
-	case err != nil && m.Copy != wire.Copy_COPY_NEWER && sv != nil && known != nil && sv.Record == known:
+	case err != nil && copy != wire.Copy_COPY_NEWER && sv != nil && known != nil && sv.Record == known:
 		// The token failed to verify against the local node record. The server may have restarted without
 		// the sender knowing, so send the sender the local record.
 		e.Send(from, pl.fullDeposit(e, sv, wire.Copy_COPY_NEWER))
-		return
+		return d, false
 	case err != nil:
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: from})
-		return
+		return d, false
 	case known != nil && sv.Record != known:
 		pl.sendRecord(e, sv, from)
 	}
-	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
+	return pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: copy}, true
 }
 
 // onDepositByRef handles a deposit that names its server by a short reference, because the sender
@@ -261,9 +269,9 @@ func (pl *Placer) selfCopyDeadline(e env.Env) mono.Time {
 	return e.Now().Add(lease.PointerLife(pl.own.longTTL))
 }
 
-// knownRecord returns the locally stored node record of the server of m, or nil.
-func (pl *Placer) knownRecord(m *wire.Deposit) *wire.SignedRecord {
-	node, err := m.Server.Node()
+// knownRecord returns the locally stored node record of the server that signed, or nil.
+func (pl *Placer) knownRecord(signed *wire.SignedRecord) *wire.SignedRecord {
+	node, err := signed.Node()
 	if err != nil {
 		return nil
 	}

@@ -38,7 +38,7 @@ const (
 // nodes hold the pointer of one of this node's objects. It sends the pointer directly to the nodes
 // that lack it.
 func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
-	p := pl.Store.Find(pointers.Key{GUID: m.GUID, App: m.App}, pl.cfg.Self)
+	p := pl.Store.Lookup(pointers.Key{GUID: m.GUID, App: m.App}, pl.cfg.Self)
 	if p == nil || p.State != pointers.Live {
 		return
 	}
@@ -84,7 +84,7 @@ func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrou
 	case digits < pl.cfg.Space.Digits():
 		// The change affects all keys with this prefix, so recompute where every pointer belongs.
 		pl.sweepAll(e)
-	default:
+	case pl.Store.Find(on.p.Key(), pl.cfg.Self) == on.p: // not the temporary pointer of a run
 		pl.place(e, on)
 	}
 }
@@ -120,6 +120,10 @@ func (d dialer) Send(to idspace.ID, m wire.Message) {
 
 // expireDirectReplicas deletes the direct replicas that no audit has renewed within their TTL.
 func (pl *Placer) expireDirectReplicas(now mono.Time) {
+	before := pl.directReplicas.Len()
 	pl.directReplicas.DeleteFunc(func(o directReplicaSet) bool { return o.expires <= now })
+	if pl.directReplicas.Len() != before {
+		pl.runs.plans.state = unknownState
+	}
 	maps.DeleteFunc(pl.dialUntil, func(_ idspace.ID, until mono.Time) bool { return until <= now })
 }

@@ -27,7 +27,7 @@ const (
 
 // allowEarlyJoin schedules the first notice of a hand-over that has just begun.
 func (pl *Placer) allowEarlyJoin(e env.Env, h *handOver) {
-	if h.to.IsZero() || pl.JoinsEarly == nil || !pl.JoinsEarly(h.to) {
+	if h.to.IsZero() || !pl.understands(h.to, wire.Catalogs) {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
@@ -56,10 +56,7 @@ func (pl *Placer) sendNotice(e env.Env, h *handOver) {
 // expectedCatalogs returns packed references to the servers that will send a catalog to a joining
 // node.
 func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte) {
-	refs := pl.Store.AwaitedCatalogs(e.Now())
-	for _, id := range pl.Store.CatalogServers() {
-		refs = append(refs, wire.ServerRefTo(id))
-	}
+	refs := append(pl.Store.AwaitedCatalogs(e.Now()), pl.listedCatalogs()...)
 	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
 	refs = slices.Compact(refs)
 	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
@@ -96,7 +93,7 @@ func (pl *Placer) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
 		return
 	}
 	for _, ref := range wire.ServerRefs(m.Catalogs) {
-		if !pl.Store.HasSyncedCatalog(ref) {
+		if !slices.Contains(pl.listedCatalogs(), ref) {
 			pl.Store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
 		}
 	}

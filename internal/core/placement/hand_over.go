@@ -54,6 +54,12 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 			b.Known = pointers.ServerInfo{}
 		}
 	}
+	if !m.To.IsZero() && pl.Store.NumRuns() > 0 {
+		pl.replan(e)
+		if !h.repeated {
+			pl.offerAgain(m.To)
+		}
+	}
 	pl.handOverChunk(e, h)
 	if !h.cursor.Done() {
 		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
@@ -109,8 +115,8 @@ func (pl *Placer) endHandOvers(e env.Env) {
 // leaving, the pointers for all neighbors count, but not those for a former neighbor, which cannot
 // confirm them.
 func (pl *Placer) isBusy(h *handOver) bool {
-	return slices.ContainsFunc(pl.holders, func(to *holder) bool {
-		return (to.peer == h.to || h.to.IsZero() && pl.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil)
+	return pl.runsAreBusy(h) || slices.ContainsFunc(pl.holders, func(to *holder) bool {
+		return (to.peer == h.to || h.to.IsZero() && pl.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil && len(to.flight.branches) > 0)
 	})
 }
 

@@ -32,6 +32,12 @@ type holder struct {
 	// mismatchPending is set if peer reported a digest mismatch while sends were outstanding. Digests
 	// are resent once the sends are confirmed.
 	mismatchPending bool
+
+	// The remaining fields are for runs.
+	offers     []*offer
+	transfers  []*transfer
+	awaitsTurn bool   // h is in runs.sending
+	generation uint64 // of peer, when it was offered them
 }
 
 func (pl *Placer) searchHolder(peer idspace.ID) (at int, found bool) {
@@ -138,6 +144,7 @@ func (pl *Placer) flush(e env.Env) {
 			h.deadServers = nil
 		}
 	}
+	pl.flushRuns(e)
 	for _, b := range pl.Store.Emptied() {
 		pl.refreshSoon(e, pl.holder(b.Peer))
 	}
@@ -207,7 +214,7 @@ func (pl *Placer) onHolders(e env.Env) {
 		}
 	}
 	pl.holders = slices.DeleteFunc(pl.holders, func(h *holder) bool {
-		return len(h.branches)+len(h.queue)+len(h.headers) == 0 && h.flight == nil
+		return len(h.branches)+len(h.queue)+len(h.headers) == 0 && h.flight == nil && !h.awaitsTurn
 	})
 	if next < forever {
 		pl.arm(e, timerHolders, next)
@@ -267,6 +274,9 @@ func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 func (pl *Placer) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []byte {
 	index, token, _ := b.Server.Lease.Newest()
 	b.SentToken, b.Changed = index+1, false
+	if b.Copy.OfRuns() && !pl.understandsRuns(b.Peer) {
+		return packed // The peer has been downgraded.
+	}
 	count, sum := b.Digest()
 	return wire.AppendBranch(packed, wire.Branch{
 		Server: wire.ServerRefTo(b.Server.ID), Copy: b.Copy, Count: count, Sum: sum, Index: index, Token: token,

@@ -46,10 +46,10 @@ func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
 // off-path copies count only if no pointer of sv arrived along a path. The result is nil if the
 // server itself is one of the counted senders.
 func (pl *Placer) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
-	onPath := slices.ContainsFunc(sv.Branches(), func(b *pointers.Branch) bool { return !b.Out && b.Copy == wire.Copy_COPY_PATH })
+	onPath := slices.ContainsFunc(sv.Branches(), func(b *pointers.Branch) bool { return !b.Out && b.Copy.OnPath() })
 	for _, b := range sv.Branches() {
 		switch {
-		case b.Out, onPath && b.Copy != wire.Copy_COPY_PATH:
+		case b.Out, onPath && !b.Copy.OnPath():
 		case b.Peer == sv.ID:
 			return nil
 		case pl.Links.Link(b.Peer) != nil && !slices.Contains(peers, b.Peer):

@@ -24,6 +24,16 @@ type Router interface {
 	Surroundings() idspace.ID
 }
 
+// Peers describes other nodes, by their records.
+type Peers interface {
+	Known(id idspace.ID) wire.Stamp
+	Features(id idspace.ID) wire.Feature
+}
+
+func (pl *Placer) understands(peer idspace.ID, f wire.Feature) bool {
+	return pl.Peers != nil && pl.Peers.Features(peer)&f == f
+}
+
 // Deps holds the lower-layer components that a Placer uses.
 type Deps struct {
 	Router Router
@@ -37,11 +47,10 @@ type Deps struct {
 	// Network returns a label for the IP network of a node, or "" if the network is unknown. A nil
 	// function means that all networks are unknown.
 	Network func(idspace.ID) string
-	// JoinsEarly reports whether a node can join before a hand-over to it has finished. A nil function
-	// means that none can.
-	JoinsEarly func(idspace.ID) bool
-	// FewMembers reports whether the overlay is small enough for catalogs. It is needed only for them.
-	FewMembers func() bool
+	// Peers may be nil, in which case no node has optional features.
+	Peers Peers
+	// Tiers returns the neighbors in each RTT tier of Router.Near. It is needed only for own runs.
+	Tiers func() [][]idspace.ID
 }
 
 // Placer is the state machine that keeps pointers at the right nodes. See the package
@@ -49,9 +58,11 @@ type Deps struct {
 type Placer struct {
 	cfg Config
 	Deps
-	publisher Publisher // may be nil
-	own       ownLease
-	armed     [timerKinds]mono.Time // due time of each timer; 0 if not set
+	publisher    Publisher    // may be nil
+	runPublisher RunPublisher // needed only for own runs
+	runs         runs
+	own          ownLease
+	armed        [timerKinds]mono.Time // due time of each timer; 0 if not set
 
 	// State for sending pointers.
 	holders         []*holder // sorted by peer ID
@@ -100,7 +111,8 @@ const (
 	timerCheck                 // check once per lease period for changed next hops
 	timerBatches               // place the next chunk of an own batch
 	timerAcks                  // time out acknowledgements
-	timerCatalogs              // deactivate or delete held catalogs
+	timerRuns                  // reconcile the runs that are due
+	timerPlans                 // recompute the plans for runs
 	timerKinds
 )
 
@@ -113,6 +125,9 @@ const forever = mono.Time(1 << 62)
 // New returns a Placer. cfg must be valid.
 func New(cfg Config, deps Deps) *Placer {
 	return &Placer{
+		runs: runs{
+			states: make(map[*pointers.Run]*runState), offers: make(map[uint64]*offer), catalogs: make(map[idspace.ID]*heldCatalog),
+		},
 		unfinished: make(map[idspace.ID][]chunkedTask),
 		cfg:        cfg.withDefaults(), Deps: deps, window: window.New(initialWindow, maxWindow),
 		pending: make(map[*pointers.Pointer]*pendingSend), copyWaitOf: make(map[*pointers.Pointer]*copyWait),
@@ -140,8 +155,10 @@ func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 		pl.onBatches(e)
 	case timerAcks:
 		pl.onAckTimeouts(e)
-	case timerCatalogs:
-		pl.expireCatalogs(e)
+	case timerRuns:
+		pl.onRuns(e)
+	case timerPlans:
+		pl.replan(e)
 	default:
 		panic(fmt.Sprintf("placement: unknown timer %d", t.What))
 	}
@@ -161,10 +178,9 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 // onCheck runs once per lease period. If next hops have changed, it starts a sweep to move the
 // pointers. It also frees caches and expired entries.
 func (pl *Placer) onCheck(e env.Env) {
-	pl.Store.ReleaseOwnServer()
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
-	pl.indexes = nil
+	pl.indexes, pl.runs.tries = nil, nil
 	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
 	pl.expireDirectReplicas(e.Now())
 	// Go maps never shrink, so replace the empty map to release its memory.
@@ -175,7 +191,7 @@ func (pl *Placer) onCheck(e env.Env) {
 
 // armCheck schedules the next onCheck if the store holds any pointers.
 func (pl *Placer) armCheck(e env.Env) {
-	if pl.Store.Len() > 0 {
+	if pl.Store.Len()+pl.Store.NumRuns() > 0 {
 		pl.arm(e, timerCheck, e.Now().Add(lease.Period))
 	}
 }

@@ -72,6 +72,9 @@ func (pl *Placer) planFor(onward []pointers.Destination, server, key idspace.ID,
 // next call.
 func (pl *Placer) planOf(on path) plan {
 	w := pl.planFor(pl.onward[:0], on.p.Server.ID, pl.key(on), on.salt)
+	if pl.onlyExpanded(on) {
+		w = pl.withoutRunPeers(w)
+	}
 	pl.onward = w.onward
 	return w
 }
@@ -139,6 +142,9 @@ func (pl *Placer) ranges(d pointers.Deposit, items []int32) iter.Seq2[[]int32, p
 			for i, item := range items {
 				key := pl.cfg.Space.Salted(d.Slice.GUID(item), d.Salt, d.Roots)
 				next := pl.planFor(unused.onward[:0], d.Server.ID, key, d.Salt)
+				if d.Expanded {
+					next = pl.withoutRunPeers(next)
+				}
 				if i > 0 && next.isRoot == w.isRoot && slices.Equal(next.onward, w.onward) {
 					unused = next
 					continue

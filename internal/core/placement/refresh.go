@@ -74,12 +74,17 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 		held = sv.Branch(from, b.Copy, false)
 	}
 	switch {
+	case b.Count == 0 && held != nil && b.Copy.OfRuns():
+		for _, src := range held.Sources() {
+			pl.endSource(e, src)
+		}
+		return true, true
 	case b.Count == 0:
 		if held != nil {
 			pl.runChunked(e, from, func(e env.Env) bool { return pl.dropChunk(e, held) })
 		}
 		return true, true
-	case held == nil && (full || pl.Store.FullFor(from)):
+	case held == nil && (full || !b.Copy.OfRuns() && pl.Store.FullFor(from)):
 		return true, true // the missing pointers would be refused anyway
 	case sv == nil:
 		// The token cannot be checked without the server's record, which arrives with the pointers.
@@ -259,7 +264,12 @@ func (pl *Placer) sendListings(e env.Env, h *holder, differ []*pointers.Branch) 
 // as necessary.
 func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 	pulse := pl.pulseOf(e, b.Server)
-	sorted := pl.currentIndex(b).sorted
+	var sorted []indexEntry
+	if b.Copy.OfRuns() {
+		sorted = pl.listOffers(b)
+	} else {
+		sorted = pl.currentIndex(b).sorted
+	}
 	low := uint64(0)
 	b.OpenListings = 0
 	for {
@@ -297,16 +307,11 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	if b != nil && m.High == math.MaxUint64 && !countListing(e, b, 2*maxListings) {
 		return
 	}
-	have, listed := pl.currentIndex(b), wire.Prints(m.Prints)
-	for _, fingerprint := range listed {
-		if _, here := have.find(fingerprint); !here {
-			wanted.Prints = wire.AppendPrint(wanted.Prints, fingerprint)
-		}
+	if m.Copy.OfRuns() {
+		wanted.Prints = pl.onOfferListing(e, b, m)
+	} else {
+		wanted.Prints = pl.onPointerListing(e, b, m)
 	}
-	for _, l := range have.unlisted(m.Low, m.High, listed) {
-		pl.drop(e, l)
-	}
-	have.keepAfterDrops()
 	full := pl.isFull(e, branchOf(from, sv.ID, m.Copy))
 	switch until, ok := pl.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned); {
 	case len(wanted.Prints) > 0 && !full:
@@ -317,6 +322,22 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	pl.flush(e)
 }
 
+// onPointerListing drops the pointers of b that are not listed, and returns the fingerprints that
+// this node lacks.
+func (pl *Placer) onPointerListing(e env.Env, b *pointers.Branch, m *wire.Listing) (wanted []byte) {
+	have, listed := pl.currentIndex(b), wire.Prints(m.Prints)
+	for _, fingerprint := range listed {
+		if _, here := have.find(fingerprint); !here {
+			wanted = wire.AppendPrint(wanted, fingerprint)
+		}
+	}
+	for _, l := range have.unlisted(m.Low, m.High, listed) {
+		pl.drop(e, l)
+	}
+	have.keepAfterDrops()
+	return wanted
+}
+
 // OnWanted sends the pointers and headers that a neighbor requests in response to a listing.
 func (pl *Placer) OnWanted(e env.Env, from idspace.ID, m *wire.Wanted) {
 	b := pl.branchTo(from, wire.BranchName{Server: wire.ServerRefTo(wire.ID(m.Server)), Copy: m.Copy})
@@ -324,6 +345,11 @@ func (pl *Placer) OnWanted(e env.Env, from idspace.ID, m *wire.Wanted) {
 		return // not a response to a listing
 	}
 	b.OpenListings--
+	if b.Copy.OfRuns() {
+		pl.onOffersWanted(b, wire.Prints(m.Prints))
+		pl.flush(e)
+		return
+	}
 	have := pl.listedIndex(b)
 	for _, fingerprint := range wire.Prints(m.Prints) {
 		switch p, ok := have.find(fingerprint); {

@@ -46,6 +46,7 @@ var unknownState = tableState{version: math.MaxUint64}
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
 		pl.markDead(e, dead)
+		pl.runs.plans.state = unknownState // A near node need not be in the tables.
 	}
 	for _, added := range m.Added {
 		if sv := pl.Store.Server(wire.ServerRefTo(added)); sv != nil && sv.ID == added {
@@ -68,6 +69,8 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 // recomputes where every stored pointer belongs.
 func (pl *Placer) OnActivated(e env.Env) {
 	pl.frozen = false
+	pl.runs.plans = rangePlans{}
+	pl.invalidateRuns()
 	pl.sweepAll(e)
 }
 
@@ -91,14 +94,16 @@ func (pl *Placer) state() tableState {
 
 // sweepAll starts a sweep even if the routing tables have not changed.
 func (pl *Placer) sweepAll(e env.Env) {
-	pl.sweep.state = unknownState
+	pl.sweep.state, pl.runs.plans.state = unknownState, unknownState
 	pl.sweepIfChanged(e)
 }
 
 // sweepIfChanged starts a sweep if next hops may have changed. It is also called periodically,
 // because RTT changes alter next hops without raising an event.
 func (pl *Placer) sweepIfChanged(e env.Env) {
-	if now := pl.state(); now != pl.sweep.state && !pl.postponeSweep(e, now) {
+	now := pl.state()
+	pl.replanIfChanged(e, now)
+	if now != pl.sweep.state && !pl.postpone(e, pl.sweep.state, now, pl.sweep.began) {
 		pl.startSweep(e)
 	}
 }
@@ -111,13 +116,13 @@ const (
 	tuningInterval = 2 * time.Millisecond
 )
 
-// postponeSweep reports whether the tables differ from the swept ones only by RTTs, and a sweep
+// postpone reports whether the tables differ from the swept ones only by RTTs, and a sweep
 // would be too expensive for that. Pointers still reach their roots along the old paths. Moving
 // many would load the neighbors, and so change their RTTs again.
-func (pl *Placer) postponeSweep(e env.Env, now tableState) bool {
-	swept, n := pl.sweep.state, pl.Store.Len()
+func (pl *Placer) postpone(e env.Env, swept, now tableState, sweptAt mono.Time) bool {
+	n := pl.Store.Len()
 	return n >= largeStore && swept != unknownState && swept.members == now.members && swept.client == now.client &&
-		e.Now().Sub(pl.sweep.began) < time.Duration(n)*tuningInterval
+		e.Now().Sub(sweptAt) < time.Duration(n)*tuningInterval
 }
 
 // beforeDeposit avoids a needless sweep when the first pointers, or this node's first own pointers,
@@ -125,6 +130,9 @@ func (pl *Placer) postponeSweep(e env.Env, now tableState) bool {
 // those tables as already swept. If own pointers were sent to different near nodes earlier, it
 // makes sure that a sweep follows.
 func (pl *Placer) beforeDeposit(e env.Env, from idspace.ID) {
+	if pl.Store.NumRuns() == 0 {
+		pl.runs.plans = rangePlans{}
+	}
 	if pl.Store.Len() == 0 {
 		pl.sweep.state, pl.sweep.began = pl.state(), e.Now()
 	}

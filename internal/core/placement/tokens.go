@@ -200,7 +200,11 @@ func (pl *Placer) acceptToken(e env.Env, sv *pointers.Server, p *wire.Pulse, max
 		}
 	}
 	pl.markAlive(e, sv, issued)
-	return issued.Add(lease.PointerLife(p.Seldom)), true
+	until = issued.Add(lease.PointerLife(p.Seldom))
+	if expanded := sv.Branch(pl.cfg.Self, wire.Copy_COPY_PATH, false); expanded != nil {
+		pl.Store.ExtendDeadline(expanded, until)
+	}
+	return until, true
 }
 
 // noteToken records when the newest token of sv was issued, and whether it announced the slow rate.

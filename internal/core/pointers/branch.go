@@ -38,9 +38,10 @@ type Branch struct {
 	OpenListings  int        // Listing messages that Peer may still answer with Wanted
 	Known, Sent   ServerInfo // what Peer is known to have, and what was last sent to it
 
+	sources []*Source       // of an incoming branch of runs; unordered, indexed by Source.inBranch
 	groups  []branchEntry   // unordered; indexed by group.onBranch
 	headers map[*Header]int // number of groups under each renewable batch header
-	len     int             // number of pointers, counted once per salt
+	len     int             // number of pointers, counted once per salt, or of offers
 	sum     wire.Sum
 }
 

@@ -25,12 +25,13 @@ func (s *Store) Check() error {
 			return err
 		}
 	}
-	for _, c := range s.catalogs {
-		if err := c.check(s); err != nil {
+	for _, r := range s.runs.all {
+		if err := r.check(s); err != nil {
 			return err
 		}
 	}
-	return errors.Join(s.checkServers(), s.objects.check(), s.checkPointers(), s.expiries.check(), s.deadlines.check())
+	return errors.Join(s.checkServers(), s.objects.check(), s.checkPointers(), s.expiries.check(), s.deadlines.check(),
+		s.runs.all.check(), s.runs.index.Check(), s.own.Check())
 }
 
 // checkPointers verifies every pointer, and compares the store's counters with a recount.
@@ -39,8 +40,8 @@ func (s *Store) checkPointers() error {
 	for _, sv := range s.servers { // unordered: addition is commutative
 		counted.server(sv, 1)
 	}
-	for _, c := range s.heldCatalogs() {
-		counted.catalog(c.server.ID, c.used, 1)
+	for _, r := range s.runs.all {
+		counted.run(r, 1)
 	}
 	held, tombstones, memory := make(map[*Server]int), make(map[*Server]int), make(map[*Server]int)
 	for p := range s.All() {
@@ -99,7 +100,7 @@ func (s *Store) checkPointer(p *Pointer) error {
 
 func (s *Store) checkServers() error {
 	for id, sv := range s.servers { // unordered: any error may be returned
-		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 && sv.catalog == nil || sv.Record == nil {
+		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 && sv.runs == 0 || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
 		for name, h := range sv.headers { // unordered: any error may be returned
@@ -119,6 +120,9 @@ func (s *Store) checkServers() error {
 // check verifies the digest of b, the indexes that link b and its groups, and that only an incoming
 // branch has a deadline scheduled.
 func (b *Branch) check() error {
+	if b.Copy.OfRuns() {
+		return b.checkSources()
+	}
 	var sum wire.Sum
 	headers := make(map[*Header]int)
 	for i, g := range b.groups {
@@ -146,17 +150,28 @@ func (b *Branch) check() error {
 	return nil
 }
 
-// check verifies the segments of c, the capacity that they use, and that its server refers to it.
-func (c *Catalog) check(s *Store) error {
-	var used load
-	for seg := range c.segments.Segments() {
-		used = used.plus(loadOf(seg), 1)
+// checkSources verifies the sources and the digest of a branch of runs.
+func (b *Branch) checkSources() error {
+	var counted Branch
+	for i, src := range b.sources {
+		counted.countOffer(src.Offer, 1)
+		if src.inBranch != i || src.Run.Source(b.Peer, b.Copy, src.Salt) != src {
+			return fmt.Errorf("pointers: a source is misplaced on a branch of %s", b.Server.ID.Short())
+		}
 	}
-	if c != s.OwnCatalog() && used != c.used {
-		return fmt.Errorf("pointers: a catalog uses %+v, but its counter says %+v", used, c.used)
+	if !b.Out && (b.len == 0 || b.pos == 0 || counted.len != b.len || counted.sum != b.sum) {
+		return fmt.Errorf("pointers: a branch of %s with %d sources is miscounted or unscheduled", b.Server.ID.Short(), counted.len)
 	}
-	if sv := c.server; sv != nil && (sv.catalog != c || s.servers[prefix(sv.ID)] != sv) {
-		return fmt.Errorf("pointers: the catalog of %s is not registered", sv.ID.Short())
+	return nil
+}
+
+// check verifies that r is registered, and the capacity that it uses.
+func (r *Run) check(s *Store) error {
+	if used := loadOfSlices(r.Slices()); !r.used.within(used) || r.used.memory != used.memory {
+		return fmt.Errorf("pointers: a run uses %+v, but its counter says %+v", used, r.used)
 	}
-	return c.segments.Check()
+	if s.FindRun(r.Server, r.Record) != r || s.servers[prefix(r.Server.ID)] != r.Server {
+		return fmt.Errorf("pointers: a run of %s is not registered", r.Server.ID.Short())
+	}
+	return nil
 }

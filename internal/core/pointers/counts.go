@@ -65,11 +65,11 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 	return used
 }
 
-// catalog adds times*by to the tally, for the catalog of another server.
-func (t *tally) catalog(server idspace.ID, by load, times int) {
-	t.bytes += times * by.bytes
-	t.others = t.others.plus(by, times)
-	t.charge(server, by, times)
+// run adds (times = 1) or subtracts (times = -1) the slices of r.
+func (t *tally) run(r *Run, times int) {
+	t.bytes += times * r.used.bytes
+	t.others = t.others.plus(r.used, times)
+	t.charge(r.payer, r.used, times)
 }
 
 // server adds (times = 1) or subtracts (times = -1) the node record of sv. Every neighbor that has
@@ -154,9 +154,9 @@ func (s *Store) addServer(sv *Server) {
 	}
 }
 
-// deleteServerIfUnused deletes sv from the server table if it has no pointers, branches or catalog.
+// deleteServerIfUnused deletes sv from the server table if it has no pointers, branches or runs.
 func (s *Store) deleteServerIfUnused(sv *Server) {
-	if sv.held == 0 && len(sv.branches) == 0 && sv.catalog == nil && s.servers[prefix(sv.ID)] == sv {
+	if sv.held == 0 && len(sv.branches) == 0 && sv.runs == 0 && s.servers[prefix(sv.ID)] == sv {
 		s.tally.server(sv, -1)
 		delete(s.servers, prefix(sv.ID))
 	}

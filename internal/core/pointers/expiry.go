@@ -41,7 +41,9 @@ func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []
 		if !ok || b.at > now {
 			break
 		}
-		if l := b.Any(); s.ExpirePlacement(l, now) {
+		if b.Copy.OfRuns() {
+			s.DropSource(b.sources[0], now)
+		} else if l := b.Any(); s.ExpirePlacement(l, now) {
 			deleted = append(deleted, l.Pointer)
 		} else {
 			removed = append(removed, l)
@@ -176,7 +178,7 @@ func (s *Store) LastServer(key Key, now mono.Time) (last UnresponsiveServer, ok 
 			last, ok = at, true
 		}
 	}
-	if at := s.lastCatalogServer(key, now); at.Since != 0 && at.after(last) {
+	if at := s.lastRunServer(key, now); at.Since != 0 && at.after(last) {
 		last, ok = at, true
 	}
 	return last, ok

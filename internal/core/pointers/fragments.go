@@ -16,8 +16,6 @@ import (
 // MergePolicy says which objects Served.Fragments selects.
 type MergePolicy struct {
 	Min, Max int // size of a batch that is worth building, and of the largest one
-	// ToCatalog reports whether the large batches of an application should move into the catalog.
-	ToCatalog func(app string) bool
 }
 
 // A fragment is a batch or a segment that could be merged with others.
@@ -30,11 +28,11 @@ type fragment struct {
 // Fragments returns placed objects of one application that should be published again as one batch,
 // or nil if there are none.
 func (s *Served) Fragments(p MergePolicy) (keys []Key) {
-	byApp := s.fragmentsByApp(p)
-	for _, app := range slices.Sorted(maps.Keys(byApp)) {
-		for _, f := range selectFragments(byApp[app], p) {
+	classes := s.fragmentsByClass(p)
+	for _, class := range slices.SortedFunc(maps.Keys(classes), mergeClass.compare) {
+		for _, f := range selectFragments(classes[class], p) {
 			for guid := range f.objects {
-				keys = append(keys, Key{guid, app})
+				keys = append(keys, Key{guid, class.app})
 			}
 		}
 		if len(keys) > 0 {
@@ -45,25 +43,42 @@ func (s *Served) Fragments(p MergePolicy) (keys []Key) {
 	return nil
 }
 
-func (s *Served) fragmentsByApp(p MergePolicy) map[string][]fragment {
-	byApp := make(map[string][]fragment)
-	add := func(app string, f fragment, signed int) {
+// A mergeClass is the fragments that may be merged with each other. A large run whose GUIDs have
+// the same first digit takes fewer paths than others, and keeps that advantage.
+type mergeClass struct {
+	app   string
+	digit int // or mixedDigits
+}
+
+const mixedDigits = -1
+
+func (c mergeClass) compare(o mergeClass) int {
+	return cmp.Or(cmp.Compare(c.app, o.app), cmp.Compare(c.digit, o.digit))
+}
+
+func (s *Served) fragmentsByClass(p MergePolicy) map[mergeClass][]fragment {
+	classes := make(map[mergeClass][]fragment)
+	add := func(class mergeClass, f fragment, signed int) {
 		f.due = f.due || signed >= p.Min && f.size <= signed*3/4
-		if (f.due || f.size <= p.Max/2) && f.size <= p.Max && len(byApp[app]) < 2*p.Max {
-			byApp[app] = append(byApp[app], f)
+		if (f.due || f.size <= p.Max/2) && f.size <= p.Max && len(classes[class]) < 2*p.Max {
+			classes[class] = append(classes[class], f)
 		}
 	}
 	for _, b := range s.renewals {
 		if b.placed() {
-			add(b.App, fragment{b.count, b.count >= p.Min && p.ToCatalog(b.App), b.guids}, int(b.Record.GetCount()))
+			add(mergeClass{b.App, mixedDigits}, fragment{b.count, b.count >= p.Min, b.guids}, int(b.Record.GetCount()))
 		}
 	}
-	for seg := range s.catalog.segments.Segments() {
+	for seg := range s.segments.Segments() {
+		class := mergeClass{seg.App, mixedDigits}
+		if len(seg.State.groups) == 1 && seg.Len() >= p.Min {
+			class.digit = int(s.store.Space.Digit(seg.GUID(0), 0))
+		}
 		if seg.State.Placed {
-			add(seg.App, fragment{size: seg.Len(), objects: guidsOf(seg)}, seg.Objects.Len())
+			add(class, fragment{size: seg.Len(), objects: guidsOf(seg)}, seg.Objects.Len())
 		}
 	}
-	return byApp
+	return classes
 }
 
 // selectFragments fills a batch with the fragments that are due, and then with the smallest. A

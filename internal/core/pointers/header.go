@@ -18,6 +18,7 @@ type Header struct {
 	Signed   *wire.SignedRecord
 	Sequence Sequence // orders the objects' records; unchanged by renewals
 	Version  Sequence // orders the batch's headers; increases with each renewal
+	Expanded bool     // see Deposit.Expanded
 
 	server *Server
 	life   time.Duration // lifetime, counted from the time of signing
@@ -100,6 +101,7 @@ func (s *Store) findHeader(d *Deposit, now mono.Time) {
 	case VersionOf(d.Record).Above(d.header.Version):
 		s.RenewHeader(d.header, d.Signed, d.Record, now.Add(d.LifeLeft))
 	}
+	d.header.Expanded = d.header.Expanded || d.Expanded
 }
 
 // anyPointer returns an arbitrary stored pointer of h's batch.

@@ -30,8 +30,8 @@ func (s *Store) pointersOf(key Key) (list []*Pointer) {
 
 // Live returns up to limit live pointers for key, nearest first.
 func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
-	live := slices.DeleteFunc(s.withCatalogs(key), func(p *Pointer) bool { return !p.live(now) })
-	if len(s.catalogs) > 1 { // Nothing is evicted from a catalog, so apply that limit here.
+	live := slices.DeleteFunc(s.withRuns(key), func(p *Pointer) bool { return !p.live(now) })
+	if s.runs.live > 0 { // Nothing is evicted from a run, so apply that limit here.
 		limit = min(limit, s.limits.PerObject)
 	}
 	return live[:min(len(live), limit)]
@@ -41,7 +41,7 @@ func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
 // incomplete: the number of pointers for key is close to Limits.PerObject, so others may have been
 // refused or evicted.
 func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
-	all := s.withCatalogs(key)
+	all := s.withRuns(key)
 	for _, p := range all {
 		switch p.State {
 		case Live:
@@ -55,18 +55,14 @@ func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 
 // Tombstones returns up to limit unexpired tombstones for key.
 func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
-	withdrawn := slices.DeleteFunc(s.withCatalogs(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
+	withdrawn := slices.DeleteFunc(s.withRuns(key), func(p *Pointer) bool { return p.State != Withdrawn || p.Deadline() <= now })
 	return withdrawn[:min(len(withdrawn), limit)]
 }
 
 // Len returns the number of pointers, including tombstones, pointers to dead servers and the
-// objects of active catalogs.
+// objects of active runs.
 func (s *Store) Len() int {
-	n := s.objects.len
-	for _, c := range s.catalogs {
-		n += c.Len()
-	}
-	return n
+	return s.objects.len + s.runs.live + s.own.Len()
 }
 
 // Cursor is a position in an iteration over all pointers. The iteration visits Store.slices from
@@ -138,7 +134,7 @@ type Stats struct {
 func (s *Store) Stats() Stats {
 	servers := 0
 	for _, sv := range s.servers { // unordered: only counted
-		if sv.held > sv.tombstones || sv.catalog != nil && sv.catalog.Len() > 0 {
+		if sv.held > sv.tombstones || sv.liveInRuns > 0 || sv.ID == s.self && s.own.Len() > 0 {
 			servers++
 		}
 	}

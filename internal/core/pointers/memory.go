@@ -11,10 +11,11 @@ const (
 	placeOverhead   = 4    // a share of the groups that different placements cause
 	sliceOverhead   = 560  // a BatchSlice with its header and first group
 	serverOverhead  = 1500 // a Server with its decoded record and a few branches
-	segmentOverhead = 2000 // a Segment with its header and bitmap
+	runOverhead     = 600  // a Run with a Slice
+	sourceOverhead  = 1000 // a Source with its header, and the offers that result from it
 
-	segmentObjectSize     = idspace.Size + 7 // an object of a segment, with its share of the trie
-	segmentObjectOverhead = 13               // its index entry
+	sliceObjectSize     = idspace.Size + 7 // an object of a Slice, with its share of the trie
+	sliceObjectOverhead = 13               // its index entry
 )
 
 // resident converts heap to resident memory, assuming GOGC=50 like the daemon.
@@ -50,12 +51,14 @@ func serverLoad(recordSize int) load {
 	return load{bytes: recordSize, memory: resident(recordSize + serverOverhead)}
 }
 
-// segmentLoad returns what a segment costs. Its removed objects still take memory.
-func segmentLoad(objects, removed int) load {
-	return load{
-		pointers: objects - removed, places: objects - removed, bytes: objects*segmentObjectSize + segmentOverhead,
-		memory: resident(objects*(segmentObjectSize+segmentObjectOverhead) + segmentOverhead),
-	}
+// sliceLoad returns what a Slice costs whose list has the given size in bytes.
+func sliceLoad(objects, size int) load {
+	return load{pointers: objects, places: objects, bytes: size + runOverhead, memory: resident(size + objects*sliceObjectOverhead + runOverhead)}
 }
 
-func loadOf(seg *Segment) load { return segmentLoad(seg.Objects.Len(), seg.Objects.Len()-seg.Len()) }
+func loadOfSlices(all []Slice) (sum load) {
+	for _, s := range all {
+		sum = sum.plus(sliceLoad(s.List.NumObjects(), s.List.Len()*sliceObjectSize), 1)
+	}
+	return sum
+}

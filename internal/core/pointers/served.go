@@ -4,10 +4,12 @@ import (
 	"encoding/binary"
 	"fmt"
 	"iter"
+	"math"
 	"slices"
 
 	"github.com/tidwall/btree"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -40,9 +42,10 @@ func (o *Object) Batch() *Batch { return o.batch }
 type Batch struct {
 	timed // entry in Served.renewals, due when the batch must be republished
 
-	App      string
-	Record   *wire.BatchRecord // nil for an individually signed object
-	Sequence Sequence          // of the last signed record; zero if there is none
+	App       string
+	Record    *wire.BatchRecord // nil for an individually signed object
+	Sequence  Sequence          // of the last signed record; zero if there is none
+	Outranked bool              // see SegmentState
 
 	objects []*Object // may include objects that have moved to another batch
 	count   int       // number of objects that are still in the batch
@@ -63,12 +66,14 @@ func (b *Batch) Objects() iter.Seq[*Object] {
 }
 
 // Served is the set of objects that this node publishes. It consists of a tree, with an Object for
-// each one that is published by pointers, and of the own catalog (catalog_own.go).
+// each one that is published by pointers, and of the own runs (run_own.go).
 type Served struct {
 	objects   *btree.BTreeG[treeItem] // ordered by key
 	unsigned  map[string]*Batch       // objects without a header, by application
 	renewals  schedule[*Batch]
-	catalog   *Catalog
+	store     *Store
+	segments  *catalog.Set[SegmentState]
+	exceeded  bool // the runs from before a restart exceeded the limit
 	limit     int
 	changes   uint64 // see Changes
 	searchBuf Object // search key of Find, reused to avoid allocations
@@ -96,7 +101,7 @@ func NewServed(limits Limits) *Served {
 		searchBuf: Object{batch: new(Batch)},
 		objects:   btree.NewBTreeGOptions(treeItem.before, btree.Options{NoLocks: true}),
 		unsigned:  make(map[string]*Batch),
-		catalog:   newOwnCatalog(),
+		segments:  new(catalog.Set[SegmentState]),
 		limit:     limits.WithDefaults().Served,
 	}
 }
@@ -109,16 +114,16 @@ func (s *Served) Has(key Key) bool {
 	if s.Find(key) != nil {
 		return true
 	}
-	has, _ := s.InCatalog(key)
+	has, _ := s.InRun(key)
 	return has
 }
 
-// IsPlaced reports whether key is served, and either its roots or the members have stored it.
+// IsPlaced reports whether key is served, and its roots have stored it.
 func (s *Served) IsPlaced(key Key) bool {
 	if o := s.Find(key); o != nil && o.Placed {
 		return true
 	}
-	_, placed := s.InCatalog(key)
+	_, placed := s.InRun(key)
 	return placed
 }
 
@@ -130,7 +135,7 @@ func (s *Served) Find(key Key) *Object {
 }
 
 // Len returns the number of served objects. One that is moving counts twice.
-func (s *Served) Len() int { return s.objects.Len() + s.catalog.Len() }
+func (s *Served) Len() int { return s.objects.Len() + s.segments.Len() }
 
 // Remaining returns how many more objects can be added.
 func (s *Served) Remaining() int { return max(s.limit-s.Len(), 0) }
@@ -144,13 +149,13 @@ func (s *Served) From(key Key) iter.Seq[*Object] {
 }
 
 // Keys returns up to limit served objects in key order, starting at from. It may omit objects
-// whose applications are not wanted, and does so if that saves a scan of the catalog.
+// whose applications are not wanted, and does so if that saves a scan of the runs.
 func (s *Served) Keys(from Key, limit int, wanted func(app string) bool) (keys []Key) {
 	scan := false
-	for seg := range s.catalog.segments.Segments() {
+	for seg := range s.segments.Segments() {
 		scan = scan || wanted(seg.App)
 	}
-	for guid, app := range s.catalog.segments.From(from.GUID, from.App) {
+	for guid, app := range s.segments.From(from.GUID, from.App) {
 		if len(keys) == limit || !scan {
 			break
 		}
@@ -158,14 +163,14 @@ func (s *Served) Keys(from Key, limit int, wanted func(app string) bool) (keys [
 			keys = append(keys, key)
 		}
 	}
-	inCatalog := len(keys)
+	inRuns := len(keys)
 	for o := range s.From(from) {
-		if len(keys) == inCatalog+limit || inCatalog == limit && o.Key().Compare(keys[limit-1]) > 0 {
+		if len(keys) == inRuns+limit || inRuns == limit && o.Key().Compare(keys[limit-1]) > 0 {
 			break
 		}
 		keys = append(keys, o.Key())
 	}
-	if 0 < inCatalog && inCatalog < len(keys) {
+	if 0 < inRuns && inRuns < len(keys) {
 		slices.SortFunc(keys, Key.Compare)
 		keys = slices.Compact(keys)
 	}
@@ -184,7 +189,7 @@ func (s *Served) Add(key Key) *Object {
 	if o != nil {
 		return o
 	}
-	if has, _ := s.InCatalog(key); has || s.Remaining() > 0 {
+	if has, _ := s.InRun(key); has || s.Remaining() > 0 {
 		o = &Object{GUID: key.GUID}
 		s.move(o, s.withoutHeader(key.App))
 		s.objects.Set(newTreeItem(o))
@@ -212,7 +217,7 @@ func (s *Served) AddFromLastRun(key Key) {
 // Remove stops serving key.
 func (s *Served) Remove(key Key) {
 	s.removeFromTree(key)
-	s.removeFromCatalog(key, nil)
+	s.removeFromRuns(key, Sequence{math.MaxUint64, math.MaxUint64})
 }
 
 func (s *Served) removeFromTree(key Key) {
@@ -318,7 +323,7 @@ func (s *Served) Check() error {
 			return fmt.Errorf("served: a batch of %d objects of %q is scheduled although it is empty or unsigned", b.count, b.App)
 		}
 	}
-	if s.objects.Len() > s.limit && s.catalog.version == 0 { // a loaded catalog may exceed the limit
+	if s.objects.Len() > s.limit && !s.exceeded {
 		return fmt.Errorf("served: %d objects, at most %d allowed", s.Len(), s.limit)
 	}
 	return s.renewals.check()

@@ -27,7 +27,9 @@ type Server struct {
 	held           int              // number of stored pointers
 	tombstones     int              // number of stored pointers that are tombstones
 	memory         int              // estimated memory of its pointers, excluding tombstones
-	catalog        *Catalog         // or nil
+	runs           int              // number of runs
+	inRuns         load             // what their slices use
+	liveInRuns     int              // sum of Run.live
 	moreEntries    []sliceEntry     // pool for all but the first entry of each pointer
 	freeEntry      int32            // head of the pool's free list, encoded like sliceEntry.next
 	branches       []*Branch
@@ -79,11 +81,7 @@ func (sv *Server) SlowRate() bool {
 
 // used returns the pointers and the memory that count against the limits per server.
 func (sv *Server) used() load {
-	used := load{pointers: sv.held - sv.tombstones, memory: sv.memory}
-	if sv.catalog != nil {
-		used = used.plus(sv.catalog.used, 1)
-	}
-	return used
+	return sv.inRuns.plus(load{pointers: sv.held - sv.tombstones, memory: sv.memory}, 1)
 }
 
 // Zone returns the server's location label.
@@ -204,10 +202,10 @@ func (s *Store) RestorePointers(sv *Server, aliveAt mono.Time) []*Pointer {
 // them.
 func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 	s.changes++
-	if sv.catalog != nil {
-		sv.catalog.version++
-	}
 	for _, b := range sv.branches {
+		for _, src := range b.sources {
+			s.runChanged(src.Run)
+		}
 		for l := range b.All() {
 			// A pointer may be on several branches; collect it only once.
 			if l.State == from && l.isFirst() {

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -11,6 +12,8 @@ import (
 
 // Store holds the pointers that are stored at this node.
 type Store struct {
+	Space idspace.Space // of the keys; idspace.Hex unless it is set before the first use
+
 	tally
 	limits        Limits
 	objects       table
@@ -25,9 +28,9 @@ type Store struct {
 	lastServers   lastServers
 	lastTerm      lastTerm
 
-	catalogs       []*Catalog // this node's own, then those held for other servers
-	catalogChanges uint64     // the changes that the versions of those catalogs do not include
-	awaited        awaited
+	runs    runTable
+	own     catalog.Set[SegmentState] // this node's runs; maintained by Served
+	awaited awaited
 }
 
 // Counts holds the cumulative event counters of a Store.
@@ -46,7 +49,10 @@ func New(self idspace.ID, limits Limits) *Store {
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
 
-		catalogs: []*Catalog{newOwnCatalog()},
+		Space: idspace.Hex,
+		runs: runTable{
+			byID: make(map[runID]*Run), lacking: make(map[*Run]bool), offers: offerTally{peers: make(map[idspace.ID]int)},
+		},
 	}
 }
 
@@ -63,6 +69,7 @@ type Deposit struct {
 	Latency     time.Duration // to the server; a negative value keeps the known latency
 	LifeLeft    time.Duration // remaining lifetime of the record
 	Deadline    mono.Time     // when the accompanying lease token stops keeping the pointer alive
+	Expanded    bool          // this node has made the pointer from a run, for neighbors that lack runs
 
 	header *Header // set by findHeader
 }
@@ -177,7 +184,7 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 	}
 	evict, limit, ok := s.admits(d)
 	if !ok && limit != wire.Limit_LIMIT_OBJECT && d.Server.used().pointers < s.limits.PerServer {
-		s.makeSpace(d.Server, func() bool { evict, limit, ok = s.admits(d); return ok })
+		s.makeSpace(nil, func() bool { evict, limit, ok = s.admits(d); return ok })
 	}
 	if !ok || clash {
 		return s.full(limit)

@@ -3,13 +3,14 @@ package p2p
 import (
 	"context"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // StepCatalogs runs f on the event loop, as a step of the core, and waits for it to return. It does
 // not run f if the node is closing. It must not be called from the loop.
-func (n *Node) StepCatalogs(f func(node.Catalogs)) {
+func (n *Node) StepCatalogs(f func(env.Env, *placement.Placer)) {
 	n.loop.inspect(func(l *loop) {
 		if n.jobs.Context().Err() == nil {
 			l.step(func() { n.core.StepCatalogs(l, f) })
@@ -20,10 +21,4 @@ func (n *Node) StepCatalogs(f func(node.Catalogs)) {
 // Verify checks the signature, signer and network of a record that did not arrive on a link.
 func (n *Node) Verify(ctx context.Context, r *wire.SignedRecord) error {
 	return n.verifier.Verify(ctx, r, nil)
-}
-
-// CountPointerTraffic adds a message that was not sent on a link to PointerTraffic.
-func (n *Node) CountPointerTraffic(bytes int) {
-	n.counts.pointerFrames.Add(1)
-	n.counts.pointerBytes.Add(uint64(bytes))
 }

@@ -175,6 +175,10 @@ func (l *loop) aboutOwnObjects(m wire.Message) bool {
 			return bytes.Equal(m.Ref, own[:])
 		}
 		return bytes.Equal(m.Server.PublicKey, l.selfRecord.Signed().PublicKey)
+	case *wire.Offer:
+		return bytes.Equal(m.Server.PublicKey, l.selfRecord.Signed().PublicKey)
+	case *wire.Slice:
+		return l.core.IsOwnOffer(m.Id)
 	case *wire.Routed:
 		return m.BodyKind == wire.BodyKind_BODY_PUBLISH && !m.Reply && bytes.HasPrefix(m.Path, l.self[:])
 	}

@@ -17,6 +17,8 @@ func (t localTask) run(l *loop) {
 	switch m := t.Local.(type) {
 	case *env.PublishRequest:
 		call, app = m.Call, m.App
+	case *env.PublishRunRequest:
+		call, app = m.Call, m.List.App
 	case *env.PublishBatchRequest:
 		call, app = m.Call, m.App
 	}

@@ -4,20 +4,44 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/frame"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// App is the application of the streams that carry updates.
+const App = "/tapestry/catalog"
+
+// idleTimeout is how long a stream may make no progress.
+const idleTimeout = 15 * time.Second
+
+var logger = log.Logger("tapestry/pub")
+
+// A Service receives catalogs. It is safe for concurrent use.
+type Service struct {
+	node    *overlay.Node
+	inbound inbound
+}
+
+// New returns a Service.
+func New(n *overlay.Node) *Service { return &Service{node: n} }
+
+// Start registers the handler.
+func (s *Service) Start() { s.node.Handle(App, overlay.Handler{Session: s.serveStream}) }
 
 // inbound limits each server to one update at a time.
 type inbound struct {
@@ -62,7 +86,7 @@ func (in *inbound) begin(ctx context.Context, server idspace.ID) (_ context.Cont
 func (s *Service) serveStream(ctx context.Context, _ idspace.ID, stream network.Stream) {
 	server := overlay.IDOf(stream.Conn().RemotePeer())
 	accepted := false
-	s.node.StepCatalogs(func(c node.Catalogs) { accepted = c.Accepts(server) })
+	s.node.StepCatalogs(func(_ env.Env, pl *placement.Placer) { accepted = pl.AcceptsCatalog(server) })
 	if !accepted {
 		stream.Reset()
 		return
@@ -70,36 +94,55 @@ func (s *Service) serveStream(ctx context.Context, _ idspace.ID, stream network.
 	ctx, end := s.inbound.begin(ctx, server)
 	defer end()
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	reported := time.Now()
-	u, err := read(stream, new(wire.CatalogUpdate), wire.MaxCatalogUpdate, idleTimeout, func() {
-		if time.Since(reported) > time.Second {
-			reported = time.Now()
-			s.node.StepCatalogs(func(c node.Catalogs) { c.Placer.OnCatalogProgress(c.Env, server) })
-		}
-	})
-	var reply *wire.CatalogReply
-	if err == nil {
-		reply, err = s.receive(ctx, server, u)
-	}
-	if errors.Is(err, placement.ErrUnknownSession) {
-		reply, err = &wire.CatalogReply{UnknownSession: true}, nil
-	}
-	if err == nil {
-		_, err = write(stream, reply)
-	}
-	if err != nil {
+	if err := s.exchange(ctx, server, stream); err != nil {
 		logger.Debugw("cannot receive a catalog update", "server", server, "error", err)
 		stream.Reset()
 	}
 }
 
+func (s *Service) exchange(ctx context.Context, server idspace.ID, stream network.Stream) error {
+	u, err := readUpdate(stream)
+	if err != nil {
+		return err
+	}
+	reply, err := s.receive(ctx, server, u)
+	if errors.Is(err, placement.ErrUnknownSession) {
+		reply = &wire.CatalogReply{UnknownSession: true}
+	} else if err != nil {
+		return err
+	}
+	packed, err := frame.Marshal(reply)
+	if err != nil {
+		return err
+	}
+	stream.SetWriteDeadline(time.Now().Add(idleTimeout))
+	_, err = stream.Write(packed)
+	return err
+}
+
+func readUpdate(stream network.Stream) (*wire.CatalogUpdate, error) {
+	stream.SetReadDeadline(time.Now().Add(idleTimeout))
+	size, err := frame.ReadSize(stream, wire.MaxCatalogUpdate)
+	if err != nil {
+		return nil, err
+	}
+	packed := make([]byte, size)
+	for chunk := range slices.Chunk(packed, 16<<10) {
+		stream.SetReadDeadline(time.Now().Add(idleTimeout))
+		if _, err := io.ReadFull(stream, chunk); err != nil {
+			return nil, err
+		}
+	}
+	return wire.Unpack(packed, new(wire.CatalogUpdate))
+}
+
 // step runs f on the core's goroutine, unless ctx is done.
-func (s *Service) step(ctx context.Context, f func(node.Catalogs) error) error {
+func (s *Service) step(ctx context.Context, f func(env.Env, *placement.Placer) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
-	err := ErrUnavailable
-	s.node.StepCatalogs(func(c node.Catalogs) { err = f(c) })
+	var err error = overlay.ErrClosed
+	s.node.StepCatalogs(func(e env.Env, pl *placement.Placer) { err = f(e, pl) })
 	return err
 }
 
@@ -108,43 +151,25 @@ func (s *Service) receive(ctx context.Context, server idspace.ID, u *wire.Catalo
 		return nil, err
 	}
 	var session placement.CatalogSession
-	err := s.step(ctx, func(c node.Catalogs) (err error) {
-		session, err = c.Placer.BeginUpdate(c.Env, server, u)
+	err := s.step(ctx, func(e env.Env, pl *placement.Placer) (err error) {
+		session, err = pl.BeginUpdate(e, server, u)
 		return err
 	})
 	if err != nil {
 		return nil, err
 	}
-	for _, id := range u.Dropped { // first, to free capacity
-		if err := s.drop(ctx, session, catalog.ID(id)); err != nil {
-			return nil, err
-		}
-	}
 	reply := new(wire.CatalogReply)
 	for _, m := range u.Segments {
 		switch err := s.put(ctx, session, m); {
-		case errors.Is(err, pointers.ErrNoList):
+		case errors.Is(err, placement.ErrNoList):
 			reply.Missing = append(reply.Missing, m.Id)
-		case errors.Is(err, pointers.ErrCatalogFull):
+		case errors.Is(err, placement.ErrCatalogFull):
 			reply.Refused = append(reply.Refused, m.Id)
 		case err != nil:
 			return nil, fmt.Errorf("segment %x: %w", m.Id, err)
 		}
 	}
-	var unlisted []catalog.ID
-	if u.Listed {
-		s.node.StepCatalogs(func(c node.Catalogs) { unlisted = c.Placer.Unlisted(session) })
-	}
-	for _, id := range unlisted {
-		if err := s.drop(ctx, session, id); err != nil {
-			return nil, err
-		}
-	}
-	return reply, s.step(ctx, func(c node.Catalogs) error { return c.Placer.EndUpdate(c.Env, session, u) })
-}
-
-func (s *Service) drop(ctx context.Context, session placement.CatalogSession, id catalog.ID) error {
-	return s.step(ctx, func(c node.Catalogs) error { return c.Placer.DropSegment(session, id) })
+	return reply, s.step(ctx, func(e env.Env, pl *placement.Placer) error { return pl.EndUpdate(e, session, u) })
 }
 
 // put verifies a segment and stores it.
@@ -163,5 +188,5 @@ func (s *Service) put(ctx context.Context, session placement.CatalogSession, m *
 			return err
 		}
 	}
-	return s.step(ctx, func(c node.Catalogs) error { return c.Placer.PutSegment(c.Env, session, seg, m.LeftS) })
+	return s.step(ctx, func(e env.Env, pl *placement.Placer) error { return pl.PutSegment(e, session, seg, m.LeftS) })
 }

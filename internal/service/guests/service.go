@@ -49,7 +49,7 @@ func (c Config) Enabled() bool { return c.MaxObjects > 0 || c.Delegations }
 type Service struct {
 	cfg       Config
 	node      *overlay.Node
-	publisher *publisher.Service
+	publisher *publisher.Publisher
 	store     *Store // nil unless cfg.Enabled
 	group     *job.Group
 
@@ -62,7 +62,7 @@ type Service struct {
 }
 
 // OpenService returns a Service with the records that an earlier run has persisted.
-func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Service, cfg Config) (s *Service, err error) {
+func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, cfg Config) (s *Service, err error) {
 	s = &Service{
 		cfg: cfg, node: n, publisher: p, group: job.NewGroup(),
 		recovered:   job.NewSignal(),
@@ -120,14 +120,11 @@ func (s *Service) PublishFor(ctx context.Context, signed *wire.GuestWord) (until
 		return until, &overlay.OpError{Op: "publish for", Err: err}
 	}
 	s.dialSoon(r.Peer.ID) // The guest may have new addresses.
-	s.awaitWithdrawals(r.GUIDs)
+	// The publish must follow any withdrawal that this Service has already decided on.
+	if err := s.publisher.AwaitWithdrawals(ctx, publisher.Keys(publisher.ProvidersApp, r.GUIDs)); err != nil {
+		return until, &overlay.OpError{Op: "publish for", Err: err}
+	}
 	return r.Until, s.publish(ctx, r.GUIDs, []peer.ID{r.Peer.ID})
-}
-
-// awaitWithdrawals orders a volatile publish of guids after any withdrawal that this Service has
-// already decided on. Call it after registering the objects, and before publishing them.
-func (s *Service) awaitWithdrawals(guids []idspace.ID) {
-	s.publisher.AwaitWithdrawals(publisher.Keys(publisher.ProvidersApp, guids))
 }
 
 // forEach applies op to content objects. Its error summarizes the failures under the given name.
@@ -218,13 +215,13 @@ func (s *Service) withdraw(ctx context.Context, guids []idspace.ID, peers []peer
 // inVolatileUse reports whether an object is provided in a way that the journal does not record: by
 // ProvideOnce, by a guest in the store or by a delegation.
 func (s *Service) inVolatileUse(guid idspace.ID) bool {
-	return s.publisher.Schedule.HasOnce(guid) || s.store.Has(guid) || s.isDelegated(guid)
+	return s.publisher.Queue.HasOnce(guid) || s.store.Has(guid) || s.isDelegated(guid)
 }
 
 // Providers returns the reply to a query for the providers of an object: whether this node is one,
 // and as many records of guests as fit in a message.
 func (s *Service) Providers(ctx context.Context, guid idspace.ID) *wire.GuestReply {
-	reply := &wire.GuestReply{Self: s.publisher.Schedule.SelfProvides(ctx, guid), Words: s.delegationRecords(guid)}
+	reply := &wire.GuestReply{Self: s.publisher.SelfProvides(ctx, guid), Words: s.delegationRecords(guid)}
 	for _, signed := range s.store.Of(guid, time.Now()) {
 		reply.Words = append(reply.Words, signed)
 		if len(reply.Words) > wire.MaxGuests || proto.Size(reply) > wire.MaxPayload {

@@ -16,6 +16,7 @@
 //	lists/ID           the objects of a segment (batch.CompactList.AppendWhole) and a CRC-32C
 //	segments/ID        the length of its application, the application, the bitmap of its removed
 //	                   objects, and a CRC-32C
+//	roots/ID           a cache of its root hashes, one per salt, and a CRC-32C
 //	tally              the count and checksum of the records and segments, and the keys being
 //	                   written
 //

@@ -54,15 +54,12 @@ func (e *Entries) Unlock() {
 // Only returns a view of a subset of the locked records. Call Unlock on e, not on the view.
 func (e *Entries) Only(keys []pointers.Key) *Entries { return &Entries{e.journal, keys} }
 
-// State returns the state of the first record. It is meant for Entries with a single key.
-func (e *Entries) State(ctx context.Context) (State, error) { return e.journal.state(ctx, e.keys[0]) }
-
 // Keys returns the keys of the records. The caller must not modify the slice.
 func (e *Entries) Keys() []pointers.Key { return e.keys }
 
-// InState returns the keys whose records have the given state.
-func (e *Entries) InState(ctx context.Context, want State) ([]pointers.Key, error) {
-	return e.filter(ctx, func(s State) bool { return s == want })
+// InState returns the keys whose records have one of the given states.
+func (e *Entries) InState(ctx context.Context, want ...State) ([]pointers.Key, error) {
+	return e.filter(ctx, func(s State) bool { return slices.Contains(want, s) })
 }
 
 // NotPublished returns the keys that are not durably recorded as published.
@@ -88,7 +85,7 @@ func (e *Entries) settle(ctx context.Context) error {
 func (e *Entries) filter(ctx context.Context, match func(State) bool) ([]pointers.Key, error) {
 	keys := make([]pointers.Key, 0, len(e.keys))
 	for _, key := range e.keys {
-		state, err := e.journal.state(ctx, key)
+		state, err := e.journal.State(ctx, key)
 		if err != nil {
 			return nil, err
 		}
@@ -99,9 +96,9 @@ func (e *Entries) filter(ctx context.Context, match func(State) bool) ([]pointer
 	return keys, nil
 }
 
-// state returns the state of an object: that of its own record or, if it has none, Published if a
-// segment has it.
-func (j *Journal) state(ctx context.Context, key pointers.Key) (State, error) {
+// State returns the state of an object: that of its own record or, if it has none, Published if a
+// segment has it. It does not wait for a change in progress.
+func (j *Journal) State(ctx context.Context, key pointers.Key) (State, error) {
 	s, _, err := j.recordState(ctx, key)
 	j.mu.Lock()
 	defer j.mu.Unlock()

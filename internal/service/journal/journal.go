@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // The versions of the datastore layout. A journal stays at the first, which older releases can
@@ -43,11 +44,11 @@ type Journal struct {
 	unconfirmed map[pointers.Key]bool
 	nextCommit  *commitGroup // changes waiting for the next commit, or nil
 
-	segmentWrites sync.Mutex // held while a list or descriptors are written
-	format        string     // guarded by segmentWrites
+	segmentWrites job.Mutex // held while a list or descriptors are written
+	format        string    // guarded by segmentWrites
 
-	commits sync.Mutex // held during a commit
-	tally   tally      // guarded by commits
+	commits job.Mutex // held during a commit
+	tally   tally     // guarded by commits
 }
 
 // Open opens the journal of the node self in a network, and returns its records. An unreadable
@@ -55,7 +56,7 @@ type Journal struct {
 func Open(ctx context.Context, store datastore.Batching, network string, self idspace.ID) (*Journal, *Records, error) {
 	prefix := datastore.NewKey("/tapestry/" + network + "/" + self.String() + "/published")
 	j := &Journal{
-		store: namespace.Wrap(store, prefix), prefix: prefix,
+		store: namespace.Wrap(store, prefix), prefix: prefix, segmentWrites: job.NewMutex(), commits: job.NewMutex(),
 		locked: map[idspace.ID]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
 		dirty: map[*segment]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
@@ -79,7 +80,8 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 		}
 	}
 	if err == nil && j.format == segmentsFormat {
-		j.deleteOrphans(ctx)
+		j.deleteOrphans(ctx, lists)
+		j.deleteOrphans(ctx, rootHashes)
 	}
 	return j, all, err
 }

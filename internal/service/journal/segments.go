@@ -73,7 +73,7 @@ func (e *Entries) Regroup(ctx context.Context, list catalog.List) error {
 	var published []pointers.Key
 	for i := range list.Objects.Len() {
 		key := pointers.Key{GUID: list.GUID(i), App: list.App}
-		switch state, err := e.journal.state(ctx, key); {
+		switch state, err := e.journal.State(ctx, key); {
 		case err != nil:
 			return err
 		case state == Published:
@@ -86,17 +86,6 @@ func (e *Entries) Regroup(ctx context.Context, list catalog.List) error {
 		return nil
 	}
 	return e.Only(published).replaceBy(ctx, c)
-}
-
-// InSegments reports whether all locked objects are recorded as published by segments.
-func (e *Entries) InSegments() bool {
-	j := e.journal
-	j.mu.Lock()
-	defer j.mu.Unlock()
-	return len(j.dirty) == 0 && !slices.ContainsFunc(e.keys, func(key pointers.Key) bool {
-		state, certain := j.index.state(key)
-		return state != None || !certain || len(j.segments.Find(key.GUID, key.App)) == 0
-	})
 }
 
 // replaceBy persists a segment that has the locked objects, and then deletes their other records.
@@ -132,6 +121,7 @@ func (j *Journal) writeList(ctx context.Context, list catalog.List) error {
 	if err := j.put(ctx, at, seal(at, list.Objects.AppendWhole(make([]byte, 0, list.Objects.Bytes()+crc32.Size)))); err != nil {
 		return fmt.Errorf("writing %s: %w", j.prefix.Child(at), err)
 	}
+	j.cacheRoots(ctx, list)
 	return nil
 }
 
@@ -179,6 +169,7 @@ func (j *Journal) flushSegments(ctx context.Context) error {
 		j.mu.Unlock()
 		if size == 0 {
 			_ = j.store.Delete(ctx, segmentKey(lists, seg.ID)) // Otherwise the next Open deletes it.
+			_ = j.store.Delete(ctx, segmentKey(rootHashes, seg.ID))
 		}
 	}
 	return nil
@@ -250,11 +241,11 @@ func (j *Journal) readSegment(ctx context.Context, at datastore.Key, sealed []by
 	return c, nil
 }
 
-// deleteOrphans deletes the lists that a crash has left without a descriptor. A failure only wastes
-// space.
-func (j *Journal) deleteOrphans(ctx context.Context) {
+// deleteOrphans deletes the values below prefix that a crash or an earlier release has left without
+// a descriptor. A failure only wastes space.
+func (j *Journal) deleteOrphans(ctx context.Context, prefix string) {
 	var orphans []datastore.Key
-	for entry, err := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: lists, KeysOnly: true}) {
+	for entry, err := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: prefix, KeysOnly: true}) {
 		if err != nil {
 			return
 		}

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"maps"
 	"math"
+	"slices"
 	"strings"
 	"testing"
 
@@ -184,5 +185,38 @@ func TestDamagedSegmentIsReported(t *testing.T) {
 				t.Errorf("%s, lost %v: %v", part, lost, err)
 			}
 		}
+	}
+}
+
+func TestRootsAreCached(t *testing.T) {
+	ctx := t.Context()
+	s := memory()
+	keys := []pointers.Key{key(0), key(1)}
+	list := listOf(t, 1, keys)
+	list.Roots = make([]byte, 4*idspace.Size) // No computation has this result.
+	if err := open(t, s).Lock(keys...).MarkPublishedAs(ctx, list); err != nil {
+		t.Fatal(err)
+	}
+	at := keysBelow(t, s, rootHashes)[0]
+	check := func(when string, want []byte) {
+		t.Helper()
+		j, records, err := Open(ctx, s, "main", self)
+		if err == nil {
+			err = j.LoadRoots(ctx, records, len(want)/idspace.Size)
+		}
+		cached, _ := s.Get(ctx, at)
+		if err != nil || !slices.Equal(records.Segments[0].Roots, want) || !strings.HasPrefix(string(cached), string(want)) {
+			t.Fatalf("%s: %x is cached, want %x: %v", when, cached, want, err)
+		}
+	}
+	check("intact", list.Roots)
+	two, _ := batch.Roots(idspace.Hex, list.Objects, 2)
+	check("for another number of roots", two)
+	_ = s.Put(ctx, at, make([]byte, len(two)+4))
+	check("damaged", two)
+	_ = s.Delete(ctx, at)
+	check("missing", two)
+	if err := open(t, s).Lock(keys...).Remove(ctx); err != nil || len(keysBelow(t, s, rootHashes)) > 0 {
+		t.Errorf("the cache outlives its segment: %v", err)
 	}
 }

@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// MaxFailures is the maximum number of failures that a run lists.
+// MaxFailures is the maximum number of failures that a Report lists.
 const MaxFailures = 1000
 
 // A Report is the result of a bulk call.

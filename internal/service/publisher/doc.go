@@ -2,15 +2,18 @@
 // between the public API and the core's publish state machine, and adds durability, batching and
 // retries.
 //
-//   - [Service] takes the calls, and coordinates the following parts.
-//   - [Publisher] submits single objects and batches to the core. With a datastore it journals
-//     each change first, and republishes the journal's objects after a restart.
-//   - [Batcher] coalesces concurrent single-object publishes into batches.
-//   - [Schedule] publishes and withdraws in the background, for callers that do not wait.
-//   - [Presence] publishes a client under its own ID, so that peers can find it.
+//	calls.go     the calls that wait for their result; bulk.go reports on those with many objects
+//	queue.go     the desired states that no caller waits for; share.go batches concurrent calls
+//	orders.go    what each order of the queue does; replay.go tracks those from the journal
+//	change.go    the one path to the core: select, journal, submit, wait, clean up
+//	journal.go   the journal's part in each kind of change
 //
 // Subpackage foreach applies an operation to many objects, with batching, pacing and retries.
 //
 // A volatile publish or withdrawal is one that bypasses the journal, and so has no effect after a
 // restart.
+//
+// Invariants: the journal and the core see the changes to an object in the same order. A journaled
+// withdrawal reaches the core even if its caller has left. A queued order never undoes a later
+// call.
 package publisher

@@ -4,151 +4,201 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 const (
-	// stalePointerTTL is how long after a restart a holder may still store a pointer from the previous
-	// run: the lifetime of the last lease token plus one period for the holder to notice the expiry.
+	// stalePointerTTL is how long after a restart a holder may still store an earlier pointer: the
+	// lifetime of the last lease token plus one period for the holder to notice the expiry.
 	stalePointerTTL = lease.SlowRatePeriods*lease.Life + lease.Period
-	// removeTimeout bounds the removal of journal records.
-	removeTimeout = 5 * time.Second
+	// undoTimeout bounds the wait for the roots when an abandoned batch is withdrawn. The core keeps
+	// sending the withdrawal after the timeout.
+	undoTimeout = time.Second
 )
 
-// A journalWrite records the change that is about to be submitted to the core.
-type journalWrite func(*journal.Entries, context.Context) error
-
-// journalAndSubmit journals a change of keys in one commit, then submits the request. The records
-// stay locked in between, so the journal and the core see changes to an object in the same order.
-func (p *Publisher) journalAndSubmit(ctx context.Context, keys []pointers.Key, write journalWrite, request overlay.Request) (*overlay.Pending, error) {
-	if p.journal == nil || write == nil {
-		return p.node.Submit(ctx, request)
+// publication journals objects and publishes them. It rolls back the new records of those that
+// fail.
+func (p *Publisher) publication() change {
+	return change{
+		op: "publish",
+		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+			placed, rest := p.splitInRun(entries.Keys())
+			if len(placed) == 0 {
+				return rest, nil
+			}
+			unrecorded, err := entries.Only(placed).NotPublished(ctx)
+			return append(rest, unrecorded...), err
+		},
+		record: func(ctx context.Context, entries *journal.Entries, run *catalog.List) error {
+			if run != nil {
+				return entries.MarkPublishedAs(ctx, *run)
+			}
+			return entries.MarkPublished(ctx)
+		},
+		finish: p.finishPublication,
 	}
-	entries := p.journal.Lock(keys...)
-	defer entries.Unlock()
-	if err := ctx.Err(); err != nil {
-		return nil, err
-	}
-	if err := write(entries, ctx); err != nil {
-		return nil, overlay.DatastoreError(err)
-	}
-	return p.node.Submit(ctx, request)
 }
 
-// doJournaled journals and submits a change of one object, and waits for the outcome.
-func (p *Publisher) doJournaled(ctx context.Context, op string, key pointers.Key, write journalWrite, request overlay.Request) error {
-	ctx, cancel := overlay.WithDefaultTimeout(ctx)
-	defer cancel()
-	_, err := p.node.Complete(op, key.GUID, func() (*env.Outcome, error) {
-		call, err := p.journalAndSubmit(ctx, []pointers.Key{key}, write, request)
-		if err != nil {
-			return nil, err
-		}
-		return call.Wait(ctx)
-	})
-	return err
-}
-
-// finishPublish confirms the journal records of the objects that a batch published, and rolls back
-// the records of the objects that failed. An unfinished object with a nil error keeps its record,
-// because the individual retry confirms it or rolls it back.
-func (p *Publisher) finishPublish(keys []pointers.Key, unfinished map[pointers.Key]error) {
-	if p.journal == nil {
+func (p *Publisher) finishPublication(ctx context.Context, keys []pointers.Key, failed failures) {
+	p.journal.Confirm(succeeded(keys, failed)...)
+	err := p.rollBack(ctx, slices.Collect(maps.Keys(failed)))
+	if err == nil {
 		return
 	}
-	published := make([]pointers.Key, 0, len(keys))
-	var failed []pointers.Key
-	for _, key := range keys {
-		switch err, ok := unfinished[key]; {
-		case !ok:
-			published = append(published, key)
-		case err != nil:
-			failed = append(failed, key)
-		}
-	}
-	p.journal.Confirm(published...)
-	if err := p.rollBack(failed...); err != nil {
-		for _, key := range failed {
-			unfinished[key] = errors.Join(unfinished[key], p.rollbackError(key, err))
-		}
+	err = overlay.DatastoreError(fmt.Errorf("%w: the object will be published after a restart", err))
+	for key, cause := range failed { // unordered: each gets the same error
+		failed[key] = errors.Join(cause, &overlay.OpError{Op: "publish", ID: key.GUID, Err: err})
 	}
 }
 
 // rollBack removes the unconfirmed journal records of objects whose publish failed. If the core
 // still serves an object, a concurrent call may be publishing it, so its record stays unconfirmed
 // for that call to confirm or roll back.
-func (p *Publisher) rollBack(keys ...pointers.Key) error {
-	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
-	defer cancel()
+func (p *Publisher) rollBack(ctx context.Context, keys []pointers.Key) error {
+	if len(keys) == 0 {
+		return nil
+	}
 	entries := p.journal.Lock(keys...)
 	defer entries.Unlock()
 	_, unserved := p.SplitServed(entries.Unconfirmed())
 	return entries.Only(unserved).Remove(ctx)
 }
 
-// rollbackError reports that the journal record of a failed publish could not be removed.
-func (p *Publisher) rollbackError(key pointers.Key, err error) error {
-	err = fmt.Errorf("%w: the object will be published after a restart", err)
-	return &overlay.OpError{Op: "publish", ID: key.GUID, Err: overlay.DatastoreError(err)}
-}
-
-// unconfirmed returns the keys that are journaled but that no call has published successfully yet.
-func (p *Publisher) unconfirmed(keys []pointers.Key) []pointers.Key {
-	entries := p.journal.Lock(keys...)
-	defer entries.Unlock()
-	return entries.Unconfirmed()
-}
-
-// finishUnpublish removes the journal records of the withdrawn objects, which are keys minus
-// unfinished. A record that remains only causes a harmless second withdrawal after a restart.
-//
-// A node that may be partitioned keeps the records: it may have acted as the objects' root itself,
-// so the real roots still need the withdrawal.
-func (p *Publisher) finishUnpublish(keys []pointers.Key, unfinished map[pointers.Key]error) {
-	if p.journal == nil || p.mayBePartitioned() {
-		return
+// publishOp returns the bulk operation for a change that publishes. If it is aborted, it withdraws
+// the objects that only some roots have stored, unless an earlier call has published them.
+func (p *Publisher) publishOp(c change) foreach.Operation {
+	undo := change{op: "unpublish", withdraw: true}
+	if c.record != nil {
+		undo.choose = func(_ context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+			return entries.Unconfirmed(), nil
+		}
+		undo.finish = func(ctx context.Context, keys []pointers.Key, _ failures) {
+			if err := p.rollBack(ctx, keys); err != nil {
+				logger.Warnw("cannot remove unpublished objects from the journal", "objects", len(keys), "error", err)
+			}
+		}
 	}
-	withdrawn := slices.DeleteFunc(slices.Clone(keys), func(key pointers.Key) bool {
-		_, ok := unfinished[key]
-		return ok
-	})
-	if err := p.removeWithdrawn(withdrawn...); err != nil {
-		logger.Warnw("cannot remove withdrawn objects from the journal", "objects", len(withdrawn), "error", err)
+	op := p.operation(c)
+	op.GivesUp = true
+	op.Undo = func(ctx context.Context, keys []pointers.Key) {
+		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
+		defer cancel()
+		if served, _ := p.SplitServed(p.unplaced(keys)); len(served) > 0 {
+			p.apply(ctx, undo, served)
+		}
+	}
+	return op
+}
+
+// withdrawal journals the withdrawal of objects and withdraws them. It removes their records once
+// the roots have acknowledged. A node that may be partitioned keeps the records: it may have acted
+// as the objects' root itself, so the real roots still need the withdrawal.
+func (p *Publisher) withdrawal() change {
+	return change{
+		op: "unpublish", withdraw: true,
+		record: func(ctx context.Context, entries *journal.Entries, _ *catalog.List) error {
+			return entries.MarkWithdrawn(ctx)
+		},
+		finish: func(ctx context.Context, keys []pointers.Key, failed failures) {
+			var partitioned bool
+			p.node.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
+			if !partitioned {
+				p.removeWithdrawn(ctx, succeeded(keys, failed))
+			}
+		},
 	}
 }
 
-func (p *Publisher) mayBePartitioned() (yes bool) {
-	p.node.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(stalePointerTTL) })
-	return yes
-}
-
-// removeWithdrawn removes the journal records of keys, except for objects that have been published
-// again since their withdrawal.
-func (p *Publisher) removeWithdrawn(keys ...pointers.Key) error {
-	ctx, cancel := context.WithTimeout(context.Background(), removeTimeout)
-	defer cancel()
+// removeWithdrawn removes the records of keys, unless they have been published again. A record that
+// remains only causes a harmless second withdrawal after a restart.
+func (p *Publisher) removeWithdrawn(ctx context.Context, keys []pointers.Key) {
 	entries := p.journal.Lock(keys...)
 	defer entries.Unlock()
 	withdrawn, err := entries.InState(ctx, journal.Withdrawn)
-	if err != nil {
-		return err
+	if len(withdrawn) > 0 {
+		err = entries.Only(withdrawn).Remove(ctx)
 	}
-	return entries.Only(withdrawn).Remove(ctx)
+	if err != nil {
+		logger.Warnw("cannot remove withdrawn objects from the journal", "objects", len(keys), "error", err)
+	}
 }
 
-// IsJournaled reports whether the journal lists an object as published. It returns true if the
-// record is unreadable. The Publisher must have a datastore.
-func (p *Publisher) IsJournaled(ctx context.Context, key pointers.Key) bool {
-	entries := p.journal.Lock(key)
-	defer entries.Unlock()
-	state, err := entries.State(ctx)
+// replayedPublication publishes objects from before a restart. It reads their records again, so
+// that calls made since then take precedence.
+func (p *Publisher) replayedPublication() change {
+	return change{
+		op: "publish",
+		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+			published, err := entries.InState(ctx, journal.Published)
+			return p.unplaced(published), err
+		},
+		record: recordRegrouped,
+	}
+}
+
+// recordRegrouped journals that published objects now form a run.
+func recordRegrouped(ctx context.Context, entries *journal.Entries, run *catalog.List) error {
+	if run == nil {
+		return nil
+	}
+	return entries.Regroup(ctx, *run)
+}
+
+// replayedWithdrawal completes withdrawals from before a restart, until the pointers have expired.
+func (p *Publisher) replayedWithdrawal() change {
+	return change{
+		op: "unpublish", withdraw: true,
+		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+			return entries.InState(ctx, journal.Withdrawn)
+		},
+		finish: func(ctx context.Context, keys []pointers.Key, failed failures) {
+			if time.Since(p.opened) > stalePointerTTL {
+				clear(failed)
+			}
+			p.removeWithdrawn(ctx, succeeded(keys, failed))
+		},
+	}
+}
+
+// UnpublishUnusedOp returns the bulk operation that withdraws objects unless they are still in use.
+// An object is in use if the journal lists it as published, or if inUse returns true for it. The
+// Publisher must have a datastore.
+//
+// To publish an object concurrently without the journal, first make inUse return true for it, then
+// call AwaitWithdrawals, and then publish.
+func (p *Publisher) UnpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Operation {
+	return p.operation(change{
+		op: "unpublish", withdraw: true,
+		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+			keys, err := entries.InState(ctx, journal.None, journal.Withdrawn)
+			return slices.DeleteFunc(keys, func(key pointers.Key) bool { return inUse(key.GUID) }), err
+		},
+		finish: func(ctx context.Context, _ []pointers.Key, failed failures) {
+			// A new publish may have superseded the withdrawal.
+			maps.DeleteFunc(failed, func(key pointers.Key, _ error) bool { return inUse(key.GUID) || p.isJournaled(ctx, key) })
+		},
+	})
+}
+
+// AwaitWithdrawals waits until any operation from UnpublishUnusedOp that has found one of keys
+// unused has submitted its withdrawal. A later publish then reaches the core after the withdrawal.
+func (p *Publisher) AwaitWithdrawals(ctx context.Context, keys []pointers.Key) error {
+	return p.journaling.Do(ctx, overlay.StoreGrace, func() { p.journal.Lock(keys...).Unlock() })
+}
+
+// isJournaled reports whether the journal lists an object as published, or cannot be read.
+func (p *Publisher) isJournaled(ctx context.Context, key pointers.Key) bool {
+	state, err := p.journal.State(ctx, key)
 	return err != nil || state == journal.Published
 }

@@ -2,9 +2,9 @@ package publisher
 
 import (
 	"context"
-	"errors"
 	"iter"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/ipfs/go-log/v2"
@@ -12,12 +12,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 )
 
@@ -25,7 +22,6 @@ var logger = log.Logger("tapestry/pub")
 
 // Config configures a Publisher.
 type Config struct {
-	Catalogs     *catalogs.Service
 	MaxServed    int      // maximum number of objects that the core serves
 	InternalApps []string // the applications under which the node publishes for its own purposes
 	Separate     bool     // do not batch concurrent calls of PublishObject
@@ -34,102 +30,73 @@ type Config struct {
 
 // A Publisher publishes and withdraws objects. It is safe for concurrent use.
 type Publisher struct {
-	cfg    Config
-	node   *overlay.Node
-	upkeep *job.Group
+	Queue *Queue
 
-	// The remaining fields are zero without a datastore.
-	journal     *journal.Journal
-	republisher *republisher
-	opened      time.Time
-	restored    int  // objects in the segments of the previous run
-	overLimit   bool // the journal held more than MaxServed objects when it was opened
+	cfg        Config
+	node       *overlay.Node
+	journal    *journal.Journal // nil without a datastore
+	journaling job.Detacher     // runs everything that locks records of the journal
+	replay     *replay
+	announced  atomic.Bool // the node has published its own ID
+
+	opened    time.Time
+	restored  int  // objects in the journal's runs when it was opened
+	overLimit bool // the journal then held more than MaxServed objects, so the core lacks some
 }
 
-// openPublisher returns a Publisher. With a datastore, it reads the journal of the previous run,
-// and also returns its segments, with which the core's catalog must start. It does not call n.
-func openPublisher(ctx context.Context, n *overlay.Node, cfg Config) (*Publisher, []catalog.Contents, error) {
-	p := &Publisher{cfg: cfg, node: n, upkeep: job.NewGroup()}
-	if n.Store == nil {
-		return p, nil, nil
-	}
-	j, records, err := journal.Open(ctx, n.Store, n.Network, n.Self)
-	if err != nil {
-		return nil, nil, overlay.DatastoreError(err)
+// Open returns a Publisher. With a datastore, it reads the journal and also returns its runs, with
+// which the core must start. It does not call n.
+func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs []catalog.Contents, err error) {
+	p = &Publisher{cfg: cfg, node: n, opened: time.Now()}
+	records := new(journal.Records)
+	if n.Store != nil {
+		p.journal, records, err = journal.Open(ctx, n.Store, n.Network, n.Self)
+		if err == nil {
+			err = p.journal.LoadRoots(ctx, records, n.Roots)
+		}
+		if err != nil {
+			return nil, nil, overlay.DatastoreError(err)
+		}
 	}
 	for _, c := range records.Segments {
 		p.restored += c.Len()
 	}
-	cfg.Catalogs.SetRestoring(p.restored)
-	p.journal, p.opened, p.overLimit = j, time.Now(), records.Len()+p.restored > cfg.MaxServed
-	p.republisher = newRepublisher(journalReplayer{p}, records, n.Ready())
+	p.overLimit = records.Len()+p.restored > cfg.MaxServed
+	p.Queue = newQueue(p.execute)
+	p.Queue.Add(merge, "", idspace.ID{})
+	p.replay = newReplay(p.Queue, records, func(err error) {
+		logger.Warnw("cannot republish journaled objects, will retry", "network", n.Network, "error", err)
+	})
 	return p, records.Segments, nil
 }
+
+// Start starts the queue.
+func (p *Publisher) Start() { p.Queue.start(p.node.Ready()) }
+
+// Stop stops the queue, and waits for the changes whose callers have left.
+func (p *Publisher) Stop() {
+	p.Queue.Stop()
+	_ = p.journaling.Wait(context.Background()) // overlay.Node.StopWaitingForStore bounds the wait.
+}
+
+// Status returns the progress of the journal replay, and the placement of the runs.
+func (p *Publisher) Status() (progress Progress, runs pointers.RunStatus) {
+	p.node.Inspect(func(core *node.Node) { runs = core.RunStatus() })
+	progress = p.replay.snapshot()
+	progress.Done += p.restored - runs.Restoring
+	progress.Left += runs.Restoring
+	return progress, runs
+}
+
+// AwaitingReplay iterates over the objects from before the restart that are not yet republished,
+// except those of runs. The loop's body must not call the Publisher.
+func (p *Publisher) AwaitingReplay() iter.Seq[pointers.Key] { return p.Queue.unfinished(replayPublish) }
 
 // MayPublish reports whether the core may publish an object of app. Because the core's goroutine
 // calls it, every object is either refused or already served when Drain lists them.
 func (p *Publisher) MayPublish(app string) bool { return !p.node.Draining() || !p.isUserApp(app) }
 
 func (p *Publisher) isUserApp(app string) bool { return !slices.Contains(p.cfg.InternalApps, app) }
-
-// PublishRequest returns the request to publish key. With explain, the outcome includes the paths
-// to the roots.
-func PublishRequest(key pointers.Key, explain bool) overlay.Request {
-	return func(c env.Call, deadline mono.Time) env.Local {
-		return &env.PublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: deadline, Explain: explain}
-	}
-}
-
-func unpublishRequest(key pointers.Key) overlay.Request {
-	return func(c env.Call, deadline mono.Time) env.Local {
-		return &env.UnpublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: deadline}
-	}
-}
-
-// Publish journals an object and publishes it. If publishing fails, the new journal record is
-// rolled back.
-func (p *Publisher) Publish(ctx context.Context, key pointers.Key) error {
-	if p.journal == nil {
-		return p.PublishVolatile(ctx, "publish", key)
-	}
-	err := p.doJournaled(ctx, "publish", key, (*journal.Entries).MarkPublished, PublishRequest(key, false))
-	if err == nil {
-		p.journal.Confirm(key)
-		return nil
-	}
-	if rollbackErr := p.rollBack(key); rollbackErr != nil {
-		return errors.Join(err, p.rollbackError(key, rollbackErr))
-	}
-	return err
-}
-
-// Unpublish journals the withdrawal of an object and withdraws it. The journal record is removed
-// once the roots have acknowledged.
-func (p *Publisher) Unpublish(ctx context.Context, key pointers.Key) error {
-	if p.journal == nil {
-		return p.UnpublishVolatile(ctx, "unpublish", key)
-	}
-	err := p.doJournaled(ctx, "unpublish", key, (*journal.Entries).MarkWithdrawn, unpublishRequest(key))
-	if err == nil {
-		p.cfg.Catalogs.Flush(ctx)
-		p.finishUnpublish([]pointers.Key{key}, nil)
-	}
-	return err
-}
-
-// PublishVolatile publishes an object without journaling it. op names the operation in errors.
-func (p *Publisher) PublishVolatile(ctx context.Context, op string, key pointers.Key) error {
-	_, err := p.node.Do(ctx, op, key.GUID, PublishRequest(key, false))
-	return err
-}
-
-// UnpublishVolatile withdraws an object and leaves the journal unchanged. op names the operation in
-// errors.
-func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointers.Key) error {
-	defer p.cfg.Catalogs.Flush(ctx)
-	_, err := p.node.Do(ctx, op, key.GUID, unpublishRequest(key))
-	return err
-}
 
 // inspectChunk is the number of objects looked up per call into the core. The core handles messages
 // between calls.
@@ -161,9 +128,18 @@ func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointer
 	return p.split(keys, (*node.Node).Publishes)
 }
 
-// unacknowledged returns the keys that are not in the catalog, and that too few roots have
-// acknowledged since the node started.
-func (p *Publisher) unacknowledged(keys []pointers.Key) []pointers.Key {
+// splitInRun partitions the keys of a batch by whether they are in a placed run, and so need no
+// publishing. A single object is always published, which refreshes it.
+func (p *Publisher) splitInRun(keys []pointers.Key) (placed, rest []pointers.Key) {
+	if len(keys) == 1 {
+		return nil, keys
+	}
+	rest, placed = p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InRun(key) })
+	return placed, rest
+}
+
+// unplaced returns the keys that too few roots have acknowledged since the node started.
+func (p *Publisher) unplaced(keys []pointers.Key) []pointers.Key {
 	_, pending := p.split(keys, (*node.Node).IsPlaced)
 	return pending
 }

@@ -1,143 +1,110 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
-	"iter"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
-// Start starts the background work: replaying the journal of the previous run, and regrouping
-// objects.
-func (p *Publisher) Start() {
-	if p.republisher != nil {
-		p.republisher.start()
-	}
-	p.upkeep.Go(func() { p.scatter(p.upkeep.Context()) })
-	p.upkeep.Go(func() { p.merge(p.upkeep.Context()) })
+// maxStartDelay bounds the random delay before the replay. The jitter spreads the load of nodes
+// that were started together.
+const maxStartDelay = time.Second
+
+// Progress describes the state of the journal replay.
+type Progress struct {
+	Done        int // objects replayed
+	Left        int // objects remaining, including those in flight
+	InFlight    int
+	MaxInFlight int
+	Failures    int   // failed attempts; each is retried
+	Last        error // latest error, or nil if an attempt has succeeded since
 }
 
-// Stop stops the background work, finished or not. The other methods remain usable.
-func (p *Publisher) Stop() {
-	if p.republisher != nil {
-		p.republisher.stop()
-	}
-	p.upkeep.Stop()
+// A replay paces and counts the orders that come from the journal's individual records. The core
+// restores the runs by itself.
+type replay struct {
+	pace  *foreach.Pace
+	warn  func(error) // called for the first failure, and for the first after each success
+	delay sync.Once
+
+	mu       sync.Mutex
+	progress Progress
 }
 
-// ReplayProgress returns the progress of the journal replay.
-func (p *Publisher) ReplayProgress() Progress {
-	if p.republisher == nil {
-		return Progress{}
+// newReplay adds the orders for records to q.
+func newReplay(q *Queue, records *journal.Records, warn func(error)) *replay {
+	for app, guids := range records.Withdrawn { // unordered: the queue is a set
+		q.Add(replayWithdrawal, app, guids...)
 	}
-	progress, left := p.republisher.Progress(), p.cfg.Catalogs.Restoring()
-	progress.Done, progress.Left = progress.Done+p.restored-left, progress.Left+left
-	return progress
+	for app, guids := range records.Published { // unordered: the queue is a set
+		q.Add(replayPublish, app, guids...)
+	}
+	return &replay{pace: foreach.NewAdaptivePace(), warn: warn, progress: Progress{Left: records.Len()}}
 }
 
-// AwaitingReplay iterates over the objects of the previous run that are not yet republished, except
-// those of segments.
-func (p *Publisher) AwaitingReplay() iter.Seq[pointers.Key] {
-	if p.republisher == nil {
-		return func(func(pointers.Key) bool) {}
-	}
-	return p.republisher.Left()
-}
-
-// Overflow returns the objects awaiting replay if the core may not know all of them, because the
-// journal held more than Config.MaxServed. Otherwise it returns nil.
-func (p *Publisher) Overflow() map[pointers.Key]bool {
-	if !p.overLimit {
-		return nil
-	}
-	keys := make(map[pointers.Key]bool)
-	for key := range p.AwaitingReplay() {
-		keys[key] = true
-	}
-	return keys
-}
-
-// journalReplayer implements replayer. It checks each record again before it submits a request, so
-// that calls made since the restart take precedence over the replay.
-type journalReplayer struct{ *Publisher }
-
-func (r journalReplayer) warn(err error) {
-	logger.Warnw("cannot republish journaled objects, will retry", "network", r.node.Network, "error", err)
-}
-
-func (r journalReplayer) replay(ctx context.Context, key pointers.Key, state journal.State) error {
-	ctx, cancel := overlay.WithDefaultTimeout(ctx)
-	defer cancel()
-	call, err := r.submit(ctx, key, state)
-	if call == nil {
+// run applies op to the objects of one round.
+func (r *replay) run(ctx context.Context, op foreach.Operation, keys []pointers.Key, done func(pointers.Key, error)) {
+	r.delay.Do(func() { job.Sleep(ctx, rand.N(maxStartDelay)) })
+	counted := foreach.Operation{Pace: r.pace, GivesUp: true}
+	counted.One = func(within context.Context, key pointers.Key) error {
+		r.begin(1)
+		err := op.One(within, key)
+		r.end(ctx, 1, err)
 		return err
 	}
-	out, err := call.Wait(ctx)
-	if err == nil {
-		err = overlay.OutcomeError(out)
+	counted.Batch = func(within context.Context, keys []pointers.Key) failures {
+		r.begin(len(keys))
+		failed := op.Batch(within, keys)
+		r.end(ctx, len(keys), cmp.Or(slices.Collect(maps.Values(failed))...))
+		return failed
 	}
-	if state == journal.Withdrawn && (err == nil || time.Since(r.opened) > stalePointerTTL) {
-		return r.removeWithdrawn(key)
+	counted.Done = func(key pointers.Key, err error) {
+		done(key, err)
+		if err == nil {
+			r.mu.Lock()
+			defer r.mu.Unlock()
+			r.progress.Done++
+			r.progress.Left--
+		}
 	}
-	return err
+	_ = foreach.Run(ctx, slices.Values(keys), counted) // The queue keeps the unfinished objects.
 }
 
-// submit submits the request for a record that had the given state at startup. It returns a nil
-// call if the state has changed since, or if the object has already been republished.
-func (r journalReplayer) submit(ctx context.Context, key pointers.Key, state journal.State) (*overlay.Pending, error) {
-	entries := r.journal.Lock(key)
-	defer entries.Unlock()
-	current, err := entries.State(ctx)
-	if err != nil || current != state {
-		return nil, err
-	}
-	if state == journal.Withdrawn {
-		return r.node.Submit(ctx, unpublishRequest(key))
-	}
-	if len(r.unacknowledged([]pointers.Key{key})) == 0 {
-		return nil, nil
-	}
-	return r.node.Submit(ctx, PublishRequest(key, false))
+func (r *replay) begin(objects int) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.progress.InFlight += objects
+	r.progress.MaxInFlight = max(r.progress.MaxInFlight, r.progress.InFlight)
 }
 
-func (r journalReplayer) replayBatch(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-	return r.publishGroup(ctx, "publish", keys, replayed, func(rest []pointers.Key) map[pointers.Key]error {
-		return r.replayAsPointers(ctx, rest)
-	})
+// end records the result of an attempt. It ignores the failures that stopping the lane causes.
+func (r *replay) end(ctx context.Context, objects int, err error) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.progress.InFlight -= objects
+	switch {
+	case err == nil:
+		r.progress.Last = nil
+	case ctx.Err() == nil:
+		r.progress.Failures++
+		if r.progress.Last == nil {
+			r.warn(err)
+		}
+		r.progress.Last = err
+	}
 }
 
-func (r journalReplayer) replayAsPointers(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
-	out, err := r.doBatch(ctx, "publish", len(keys), func(ctx context.Context) (*overlay.Pending, error) {
-		return r.submitBatch(ctx, keys)
-	})
-	if out == nil && err == nil { // No object needed republishing.
-		return nil
-	}
-	return r.unfinished("publish", keys, out, err)
-}
-
-// submitBatch submits a batch of the keys that are still journaled as published and not yet
-// republished. It returns a nil call if there are none.
-func (r journalReplayer) submitBatch(ctx context.Context, keys []pointers.Key) (*overlay.Pending, error) {
-	entries := r.journal.Lock(keys...)
-	defer entries.Unlock()
-	published, err := entries.InState(ctx, journal.Published)
-	if err != nil {
-		return nil, err
-	}
-	pending := r.unacknowledged(published)
-	if len(pending) == 0 {
-		return nil, nil
-	}
-	part, err := r.buildBatch(pending)
-	if err == nil {
-		err = overlay.DatastoreError(regroup(entries.Only(pending), ctx))
-	}
-	if err != nil {
-		return nil, err
-	}
-	return r.node.Submit(ctx, publishBatchRequest(pending[0].App, part))
+func (r *replay) snapshot() Progress {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return r.progress
 }

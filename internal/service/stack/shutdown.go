@@ -24,6 +24,7 @@ func (s *Stack) Drain(ctx context.Context, o publisher.Observer) (publisher.Repo
 // Shutdown drains the node, waits for its work and leaves. It returns the errors of these steps.
 // The caller must then call Close.
 func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
+	defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
 	var streamsErr error
 	switch s.node.State() {
 	case overlay.StateActive, overlay.StateDraining:
@@ -76,6 +77,7 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 		s.node.Await(ctx, func(s overlay.State) bool { return s >= overlay.StateLeft })
 		return s.node.StopError()
 	}
+	defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
 	defer s.stop()
 	defer s.node.SetLeft()
 	s.stopPublishing()
@@ -89,11 +91,8 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 		defer cancel()
 		_ = s.finishRequests(waitCtx) // They may still finish while the node leaves.
 	}
-	withdrawCtx, cancel := s.node.WithTimeFraction(ctx, 0.25)
-	defer cancel()
-	s.Catalogs.Withdraw(withdrawCtx)
 	err := s.handOver(ctx)
-	s.Publisher.Presence.Stop()
+	s.Publisher.Queue.StopLanes(publisher.Announcing)
 	s.Registers.Stop()
 	err = errors.Join(err, s.node.Leave(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
@@ -113,8 +112,7 @@ func (s *Stack) stopPublishing() {
 	s.node.BeginDrain()
 	s.Endpoint.Drain()
 	s.node.DrainMessageStreams()
-	s.Publisher.Schedule.Stop()
-	s.Publisher.Stop()
+	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging)
 	s.Guests.Stop()
 }
 
@@ -156,9 +154,15 @@ func (s *Stack) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeResignTimeout)
 	defer cancel()
 	s.node.BeginClose()
+	s.node.StopWaitingForStore()
 	_ = s.Registers.Resign(ctx) // A lease that is not released expires.
 	s.node.SetClosed()
 	s.stop()
-	defer s.node.AwaitJoins()
-	return s.node.Close()
+	err := s.node.Close()
+	s.node.AwaitJoins()
+	released := s.node.ReleaseStore()
+	if !released {
+		logger.Warnw("closed while the datastore does not respond", "network", s.node.Network)
+	}
+	return err
 }

@@ -42,7 +42,7 @@ var storeFormats = formats.Parts{
 
 // Config configures the services.
 type Config struct {
-	Publisher publisher.Config // Open sets Catalogs, InternalApps and Guests
+	Publisher publisher.Config // Open sets InternalApps and Guests
 	Fanout    fanout.Config    // Open sets all but the limits
 	Guests    guests.Config
 	Validator record.NamespacedValidator
@@ -59,7 +59,7 @@ type Stack struct {
 	Guests    *guests.Service
 	Nodes     *nodes.Service
 	Peers     *peers.Service
-	Publisher *publisher.Service
+	Publisher *publisher.Publisher
 	Registers *register.Service
 	Values    *values.Service
 	Watches   *watch.Service
@@ -79,7 +79,6 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 		}
 	}
 	s = &Stack{node: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
-	cfg.Publisher.Catalogs = s.Catalogs
 	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
 	cfg.Publisher.Guests = cfg.Guests.Enabled()
 	cfg.Fanout.Self = n.Self
@@ -90,7 +89,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 		s.Publisher, segments, err = publisher.Open(ctx, n, cfg.Publisher)
 	}
 	if err == nil {
-		s.Registers, err = register.OpenService(ctx, n, s.Publisher.Publisher)
+		s.Registers, err = register.OpenService(ctx, n, s.Publisher)
 	}
 	if err == nil {
 		s.Values, err = values.OpenService(ctx, n, cfg.Validator)
@@ -104,7 +103,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	s.Nodes = nodes.New(n, s.Gather)
 	s.Peers = peers.New(n, s.Guests)
 	s.Watches = watch.New(n, s.Guests)
-	s.Endpoint = endpoint.New(n, s.Publisher.Publisher, s.Peers)
+	s.Endpoint = endpoint.New(n, s.Publisher, s.Peers)
 	return s, segments, nil
 }
 
@@ -112,7 +111,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 func (s *Stack) Start() {
 	for _, service := range []interface{ Start() }{
 		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout, s.Catalogs,
-		s.Publisher, s.Values, s.Publisher.Presence, s.Registers, s.Guests,
+		s.Publisher, s.Values, s.Registers, s.Guests,
 	} {
 		service.Start()
 	}
@@ -121,8 +120,8 @@ func (s *Stack) Start() {
 // stop stops the services one by one, and waits for each. It is idempotent.
 func (s *Stack) stop() {
 	for _, service := range []interface{ Stop() }{
-		s.Publisher.Batcher, s.Gather, s.Fanout, s.Watches, s.node.Jobs, s.Publisher.Schedule,
-		s.Publisher, s.Catalogs, s.Values, s.Publisher.Presence, s.Registers, s.Guests,
+		s.Publisher.Queue, s.Gather, s.Fanout, s.Watches, s.node.Jobs,
+		s.Values, s.Registers, s.Guests, s.Publisher,
 	} {
 		service.Stop()
 	}
@@ -133,8 +132,7 @@ func (s *Stack) Observe(ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
 		s.Values.Joined()
-		s.Publisher.Presence.Check()
-		s.Catalogs.Changed()
+		s.Publisher.ModeChanged()
 		routingLogger.Infow("active member", "network", s.node.Network, "node", s.node.Self)
 	case *env.NeighborChanged:
 		routingLogger.Debugw("neighbor", "network", s.node.Network, "node", ev.Peer, "state", ev.State)
@@ -143,8 +141,7 @@ func (s *Stack) Observe(ev env.Event) {
 		s.Watches.PointersChanged(ev.GUID)
 	case *env.Removed:
 		s.Watches.PointersChanged(ev.GUID)
-	case *env.CatalogChanged:
-		s.Catalogs.Changed()
+	case *env.RunsChanged:
 		s.Watches.AnyPointerChanged()
 	case *env.RepublishLag:
 		logger.Warnw("republishing is behind schedule", "network", s.node.Network,
@@ -160,7 +157,6 @@ func (s *Stack) neighborChanged(ev *env.NeighborChanged) {
 	if ev.State == env.NeighborSuspected || ev.State == env.NeighborAlive {
 		return
 	}
-	s.Catalogs.Changed()
 	s.Watches.NeighborChanged(ev.Peer)
 	s.Values.NeighborsChanged(ev.State == env.NeighborJoined)
 	s.Registers.NeighborChanged(ev.Peer)

@@ -36,6 +36,7 @@ const TopPure = 6
 // package, see docs/adr/0005-package-for-messages.md.
 var layers = []Package{
 	{Path: "internal/idspace", Layer: 0},
+	{Path: "internal/keyrange", Layer: 0},
 	{Path: "internal/mono", Layer: 0},
 	{Path: "internal/core/window", Layer: 0},
 	{Path: "internal/core/setting", Layer: 0},
@@ -95,6 +96,8 @@ var layers = []Package{
 //   - The services call the overlay, which calls the host. All may use job and frame.
 //   - The mirror moves its blobs with transfer.
 var beside = map[[2]string]bool{
+	{"internal/keyrange", "internal/idspace"}:        true,
+	{"internal/env", "internal/core/catalog"}:        true,
 	{"internal/env", "internal/wire"}:                true,
 	{"internal/env", "internal/core/batch"}:          true,
 	{"internal/env", "internal/core/lease"}:          true,

@@ -208,8 +208,8 @@ func (e *Env) describeEvent(ev env.Event) string {
 	switch ev := ev.(type) {
 	case *env.Stored:
 		return fmt.Sprintf("stored %s at %s", e.Of(ev.GUID), e.Of(ev.Server))
-	case *env.CatalogChanged:
-		return "catalog changed"
+	case *env.RunsChanged:
+		return "runs changed"
 	case *env.RepublishLag:
 		return fmt.Sprintf("behind by %v of %v with %d objects", ev.Late, ev.Spare, ev.Served)
 	case *env.Routers:

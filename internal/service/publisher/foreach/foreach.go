@@ -4,8 +4,8 @@ import (
 	"context"
 	"errors"
 	"iter"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -19,16 +19,16 @@ const (
 	// MinBatch is the minimum number of objects in a batch. For fewer objects, the inclusion proofs
 	// cost more than individual signatures.
 	MinBatch = 32
-	// flushDelay is how long a partial batch waits for the next object before it is sent.
-	flushDelay = 50 * time.Millisecond
-	// batchWorkers is the number of concurrent batches, so that one is built while another is in
-	// flight.
-	batchWorkers = 2
+	// MinRun is the minimum number of objects that are published as a run instead of as pointers.
+	MinRun = 1000
+	// batchWorkers is the number of concurrent batches, so that some are built and journaled while
+	// others are in flight.
+	batchWorkers = 4
 	// batchAttempts is the number of attempts per batch. The timeout doubles with each attempt.
 	batchAttempts = 3
 	// batchRate is the expected throughput of a batch in objects per second. See TimeFor.
 	batchRate = 500
-	// maxRefusals is the number of consecutive refusals by a limit after which a run is aborted.
+	// maxRefusals is the number of consecutive refusals by a limit after which a pass is aborted.
 	maxRefusals = 32
 	// objectTimeout bounds the operation for a single object.
 	objectTimeout = 10 * time.Second
@@ -39,24 +39,21 @@ type Operation struct {
 	// One applies the action to a single object.
 	One func(context.Context, pointers.Key) error
 	// Batch applies the action to objects of one application, and returns the unfinished ones. An
-	// unfinished object maps to its error, or to nil if it should be retried individually. If Batch is
+	// unfinished object maps to its error, or to nil if a smaller batch may succeed. If Batch is
 	// nil, all objects are processed individually.
 	Batch func(context.Context, []pointers.Key) (left map[pointers.Key]error)
 	// Done receives the result of each object. It is never called concurrently.
 	Done func(pointers.Key, error)
-	// GivesUp allows aborting a run when a limit refuses maxRefusals objects in a row, or when a whole
-	// batch times out. The remaining objects then fail with the same error.
+	// GivesUp allows aborting a pass when a limit refuses maxRefusals objects in a row, or when a
+	// whole batch times out. The remaining objects then fail with the same error.
 	GivesUp bool
-	// Undo, if not nil, receives the objects that a batch had attempted before the run was aborted.
+	// Undo, if not nil, receives the objects that a batch had attempted before the pass was aborted.
 	Undo func(context.Context, []pointers.Key)
 	// Pace limits the number of concurrent calls of One.
 	Pace *Pace
-
-	size     int  // maximum batch size; 0 means BatchSize
-	repeated bool // RunUntilDone retries the run, so a timed-out batch is not retried within it
 }
 
-// ErrorOf attributes the error of a whole batch or run to one object.
+// ErrorOf attributes the error of a whole batch or pass to one object.
 func ErrorOf(key pointers.Key, err error) error {
 	if op, ok := errors.AsType[*overlay.OpError](err); ok {
 		return &overlay.OpError{Op: op.Op, ID: key.GUID, Err: op.Err}
@@ -69,10 +66,11 @@ func TimeFor(objects int) time.Duration {
 	return objectTimeout + time.Duration(objects)*time.Second/batchRate
 }
 
-// A run is the state of one call of Run.
-type run struct {
+// A pass is the state of one call of Run.
+type pass struct {
 	Operation
 	alone chan single
+	full  [digits]atomic.Bool // a whole batch of the digit has been refused since the abort
 
 	mu      sync.Mutex
 	refused int   // consecutive objects refused by a limit
@@ -88,10 +86,7 @@ type single struct {
 // Run applies op to each key. It pulls keys only as fast as it can process them. It returns ctx's
 // error if ctx is done before the last key is pulled; the results of the objects go to op.Done.
 func Run(ctx context.Context, keys iter.Seq[pointers.Key], op Operation) error {
-	if op.size == 0 {
-		op.size = BatchSize
-	}
-	r := &run{Operation: op, alone: make(chan single)}
+	r := &pass{Operation: op, alone: make(chan single)}
 	var singles sync.WaitGroup
 	singles.Go(func() { r.runSingles(ctx) })
 	err := r.feed(ctx, keys)
@@ -101,13 +96,13 @@ func Run(ctx context.Context, keys iter.Seq[pointers.Key], op Operation) error {
 }
 
 // runSingles processes the objects queued for individual processing, at the operation's pace.
-func (r *run) runSingles(ctx context.Context) {
+func (r *pass) runSingles(ctx context.Context) {
 	var running sync.WaitGroup
 	defer running.Wait()
 	for s := range r.alone {
 		number := r.Pace.begin(ctx)
 		running.Go(func() {
-			err := r.abortError(s.key)
+			err := ErrorOf(s.key, r.abortError())
 			if err == nil {
 				err = r.runOne(ctx, s.key)
 				r.Pace.end(ctx, number, err)
@@ -121,13 +116,25 @@ func (r *run) runSingles(ctx context.Context) {
 }
 
 // feed hands keys to the batch workers, or to runSingles if the operation has no Batch.
-func (r *run) feed(ctx context.Context, keys iter.Seq[pointers.Key]) error {
+func (r *pass) feed(ctx context.Context, keys iter.Seq[pointers.Key]) error {
 	if r.Batch == nil {
 		return send(ctx, r.alone, keys, func(key pointers.Key) single { return single{key, func() {}} })
 	}
 	taken, batches := make(chan pointers.Key, 1024), make(chan []pointers.Key)
 	var workers sync.WaitGroup
-	workers.Go(func() { r.gather(taken, batches) })
+	g := gatherer{emit: func(keys []pointers.Key) {
+		if len(keys) >= MinBatch {
+			batches <- keys
+			return
+		}
+		for _, key := range keys {
+			r.alone <- single{key, func() {}}
+		}
+	}}
+	workers.Go(func() {
+		defer close(batches)
+		g.run(taken)
+	})
 	for range batchWorkers {
 		workers.Go(func() {
 			for batch := range batches {
@@ -155,48 +162,9 @@ func send[T any](ctx context.Context, to chan<- T, keys iter.Seq[pointers.Key], 
 	return nil
 }
 
-// gather groups consecutive objects of the same application into batches. It flushes a batch when
-// it is full, when the application changes, or after flushDelay without input.
-func (r *run) gather(taken <-chan pointers.Key, batches chan<- []pointers.Key) {
-	defer close(batches)
-	var batch []pointers.Key
-	pause := time.NewTimer(flushDelay)
-	defer pause.Stop()
-	complete := func() {
-		if len(batch) > 0 {
-			batches <- batch
-			batch = nil
-		}
-	}
-	defer complete()
-	for {
-		select {
-		case key, open := <-taken:
-			if !open {
-				return
-			}
-			if len(batch) > 0 && batch[0].App != key.App {
-				complete()
-			}
-			if len(batch) == r.size/10 {
-				batch = slices.Grow(batch, r.size-len(batch)) // It will probably fill up.
-			}
-			batch = append(batch, key)
-			if len(batch) == r.size {
-				complete()
-			}
-			pause.Reset(flushDelay)
-		case <-pause.C:
-			if len(taken) == 0 { // On a busy machine, the timer may fire although the input has not paused.
-				complete()
-			}
-		}
-	}
-}
-
 // runOne applies the operation to one object. If a node is busy and specifies a retry delay that
 // fits in the timeout, runOne waits and retries.
-func (r *run) runOne(ctx context.Context, key pointers.Key) error {
+func (r *pass) runOne(ctx context.Context, key pointers.Key) error {
 	ctx, cancel := context.WithTimeout(ctx, objectTimeout)
 	defer cancel()
 	for {
@@ -212,9 +180,9 @@ func (r *run) runOne(ctx context.Context, key pointers.Key) error {
 	}
 }
 
-// result reports the result of one object, and aborts the run after maxRefusals consecutive
+// result reports the result of one object, and aborts the pass after maxRefusals consecutive
 // refusals.
-func (r *run) result(key pointers.Key, err error) {
+func (r *pass) result(key pointers.Key, err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	switch {
@@ -230,7 +198,7 @@ func (r *run) result(key pointers.Key, err error) {
 }
 
 // abort makes the remaining objects fail with err, if the operation allows aborting.
-func (r *run) abort(err error) {
+func (r *pass) abort(err error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.GivesUp {
@@ -238,12 +206,9 @@ func (r *run) abort(err error) {
 	}
 }
 
-// abortError returns the error for key if the run has been aborted, and nil otherwise.
-func (r *run) abortError(key pointers.Key) error {
+// abortError returns the reason for which the pass has been aborted, or nil.
+func (r *pass) abortError() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.aborted == nil {
-		return nil
-	}
-	return ErrorOf(key, r.aborted)
+	return r.aborted
 }

@@ -233,3 +233,92 @@ func TestRunSplitsBatchesByApplication(t *testing.T) {
 		}
 	})
 }
+
+func TestRunGroupsByDigit(t *testing.T) {
+	// Each result counts the full batches of one digit, the other ones of one digit, and the mixed
+	// ones.
+	for objects, want := range map[int][3]int{5000: {0, 0, 1}, 12_000: {0, 0, 2}, 30_000: {0, 16, 0}, 168_000: {16, 0, 1}} {
+		synctest.Test(t, func(t *testing.T) {
+			var mu sync.Mutex
+			var kinds [3]int
+			var got results
+			_ = Run(t.Context(), slices.Values(keys(objects)), Operation{Pace: NewPace(), Done: got.add,
+				Batch: func(_ context.Context, keys []pointers.Key) map[pointers.Key]error {
+					time.Sleep(2 * maxFillTime) // bubble: waiting for a worker is not a pause of the input
+					mu.Lock()
+					defer mu.Unlock()
+					switch {
+					case Digit(keys[0].GUID) != Digit(keys[len(keys)-1].GUID):
+						kinds[2]++
+					case len(keys) < BatchSize:
+						kinds[1]++
+					default:
+						kinds[0]++
+					}
+					return nil
+				},
+			})
+			if kinds != want || got.done != objects {
+				t.Errorf("%d objects: batches %v, want %v: %+v", objects, kinds, want, got)
+			}
+		})
+	}
+}
+
+func TestRunFlushesSlowInput(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var done atomic.Int64
+		const interval = flushDelay / 2
+		_ = Run(t.Context(), func(yield func(pointers.Key) bool) {
+			for i, key := range keys(1000) {
+				if waiting := time.Duration(int64(i)-done.Load()) * interval; waiting > maxFillTime+interval {
+					t.Errorf("an object has waited for %v", waiting)
+					return
+				}
+				yield(key)
+				time.Sleep(interval)
+			}
+		}, Operation{
+			Pace: NewPace(), Done: func(pointers.Key, error) { done.Add(1) },
+			One:   func(context.Context, pointers.Key) error { return nil },
+			Batch: func(context.Context, []pointers.Key) map[pointers.Key]error { return nil },
+		})
+	})
+}
+
+// The roots of one digit have little capacity, and take a batch whole or not at all.
+func TestRunPlacesWhatFits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const capacity = 3777
+		var mu sync.Mutex
+		var used, requests int
+		place := func(_ context.Context, keys []pointers.Key) map[pointers.Key]error {
+			if Digit(keys[0].GUID) != 0 {
+				time.Sleep(time.Second)
+				return nil
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			requests++
+			if used+len(keys) > capacity {
+				return failAll(keys, nil)
+			}
+			used += len(keys)
+			return nil
+		}
+		all := keys(80_000)
+		var got results
+		_ = Run(t.Context(), slices.Values(all), Operation{Pace: NewPace(), Done: got.add, GivesUp: true, Batch: place,
+			One: func(ctx context.Context, key pointers.Key) error {
+				if place(ctx, []pointers.Key{key}) != nil {
+					return errFull
+				}
+				return nil
+			},
+		})
+		others := len(slices.DeleteFunc(all, func(key pointers.Key) bool { return Digit(key.GUID) == 0 }))
+		if got.done != others+capacity || requests > 250 {
+			t.Errorf("%+v after %d requests, want %d done", got, requests, others+capacity)
+		}
+	})
+}

@@ -14,10 +14,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
-// smallOverlay starts an overlay of count nodes that are 20 ms apart. With 20 links, an overlay of
-// up to four members uses catalogs.
+// smallOverlay starts an overlay of count nodes that are 20 ms apart.
 func smallOverlay(t *testing.T, count int, opts ...tapestry.Option) (o *tapestrytest.Overlay, nodes []*tapestry.Node) {
-	o = tapestrytest.NewOverlay(append(opts, tapestry.WithMaxLinks(20))...)
+	o = tapestrytest.NewOverlay(opts...)
 	t.Cleanup(o.Close)
 	o.SetRTT("", "", 20*time.Millisecond)
 	for range count {
@@ -51,7 +50,7 @@ func checkServers(t *testing.T, nodes []*tapestry.Node, gs []tapestry.GUID, serv
 	}
 }
 
-func TestCatalogSendsEachObjectOncePerMember(t *testing.T) {
+func TestRunSendsEachObjectOncePerMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := smallOverlay(t, 4)
@@ -82,7 +81,7 @@ func TestCatalogSendsEachObjectOncePerMember(t *testing.T) {
 	})
 }
 
-func TestCatalogRestartIsRenewal(t *testing.T) {
+func TestRunRestartIsRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 3)
@@ -116,7 +115,7 @@ func TestCatalogRestartIsRenewal(t *testing.T) {
 // With one root per object, a new member that lacks pointers would alone decide that they are
 // absent.
 func TestJoinDoesNotWaitForPointers(t *testing.T) {
-	for name, size := range map[string]int{"catalog": 1000, "pointers": 500} {
+	for name, size := range map[string]int{"runs": 1000, "pointers": 500} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
@@ -150,13 +149,13 @@ func TestJoinDoesNotWaitForPointers(t *testing.T) {
 	}
 }
 
-func TestCatalogFollowsOverlaySize(t *testing.T) {
+func TestRunFollowsOverlaySize(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
 		gs := nodetest.GUIDs(2000)
 		publishInGroups(t, nodes[0], gs, 2000)
-		cataloged := nodes[1].Status().Store.Memory
+		before := nodes[1].Status().Store.Memory
 		for range 4 {
 			nodes = append(nodes, o.Add(""))
 			checkServers(t, nodes, gs, nodes[0].ID())
@@ -164,7 +163,7 @@ func TestCatalogFollowsOverlaySize(t *testing.T) {
 		nodes[0] = o.Restart(nodes[0])
 		time.Sleep(3 * time.Minute)
 		checkServers(t, nodes, gs, nodes[0].ID())
-		if s := nodes[0].Status(); s.Published != 2000 || s.Resume.Left != 0 || nodes[1].Status().Store.Memory == cataloged {
+		if s := nodes[0].Status(); s.Published != 2000 || s.Resume.Left != 0 || nodes[1].Status().Store.Memory == before {
 			t.Fatalf("in the large overlay: %d published, %+v", s.Published, s.Resume)
 		}
 		for _, n := range nodes[4:] {
@@ -173,8 +172,8 @@ func TestCatalogFollowsOverlaySize(t *testing.T) {
 		time.Sleep(45 * time.Minute)
 		checkServers(t, nodes[:4], gs, nodes[0].ID())
 		for _, n := range nodes[1:4] {
-			if s := n.Status(); s.Pointers != 2000 || s.Store.Memory > cataloged*11/10 {
-				t.Errorf("small again: %d pointers in %d bytes, want a catalog of %d", s.Pointers, s.Store.Memory, cataloged)
+			if s := n.Status(); s.Pointers != 2000 || s.Store.Memory > before*11/10 {
+				t.Errorf("small again: %d pointers in %d bytes, want about %d", s.Pointers, s.Store.Memory, before)
 			}
 		}
 	})
@@ -208,7 +207,7 @@ func TestTurnoverDoesNotAccumulate(t *testing.T) {
 	})
 }
 
-func TestCatalogPublishOutlastsDeadMember(t *testing.T) {
+func TestRunPublishOutlastsDeadMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
@@ -221,7 +220,7 @@ func TestCatalogPublishOutlastsDeadMember(t *testing.T) {
 	})
 }
 
-func TestCatalogCatchesUpAfterPartition(t *testing.T) {
+func TestRunCatchesUpAfterPartition(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
@@ -238,7 +237,7 @@ func TestCatalogCatchesUpAfterPartition(t *testing.T) {
 	})
 }
 
-func TestCanceledCatalogPublishLeavesNothing(t *testing.T) {
+func TestCanceledRunPublishLeavesNothing(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 3)
@@ -256,7 +255,7 @@ func TestCanceledCatalogPublishLeavesNothing(t *testing.T) {
 	})
 }
 
-func TestWatchSeesCatalog(t *testing.T) {
+func TestWatchSeesRun(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := smallOverlay(t, 3)
@@ -294,4 +293,94 @@ func TestMemberWithoutCapacityIsReported(t *testing.T) {
 			t.Errorf("%d objects are listed", len(listed))
 		}
 	})
+}
+
+// In an overlay that is larger than a leaf set, a restart costs far less than the first publish,
+// and objects are found after the restart of any node.
+func TestRunsInLargeOverlay(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o, nodes := smallOverlay(t, 20)
+		gs := nodetest.GUIDs(20_000)
+		first := publishInGroups(t, nodes[0], gs, len(gs))
+		check(t, nodetest.ErrorOf(nodes[0].UnpublishObjects(t.Context(), app, slices.Values(gs[:50]))))
+		for _, i := range []int{7, 0} {
+			nodes[i] = o.Restart(nodes[i])
+			time.Sleep(10 * time.Second)
+			checkServers(t, nodes, gs[50:], nodes[0].ID())
+			checkServers(t, nodes, gs[:50])
+		}
+		if s := nodes[0].Status(); s.Resume.Left+s.Unplaced.Objects != 0 || s.LaysBytes > first/10 {
+			t.Errorf("%+v, %+v, with %d bytes after %d at first", s.Resume, s.Unplaced, s.LaysBytes, first)
+		}
+		r, err := nodes[0].Drain(t.Context())
+		if err != nil || r.Withdrawn != len(gs)-50 || r.Bytes > first/10 {
+			t.Errorf("%d withdrawn with %d bytes: %v", r.Withdrawn, r.Bytes, err)
+		}
+		checkServers(t, nodes, gs)
+	})
+}
+
+// The only root of some objects cannot store them. It must not call them absent, and their server
+// must report them until they are placed.
+func TestFullRootAnswersUnknown(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o, nodes := smallOverlay(t, 1, tapestry.WithRoots(1, 1), tapestry.WithTrustedMembers())
+		gs := nodetest.GUIDs(4000)
+		publishInGroups(t, nodes[0], gs, len(gs))
+		full := o.Add("", tapestry.WithLimits(tapestry.Limits{PointersPerNode: 10}))
+		time.Sleep(10 * time.Minute)
+		unknown := 0
+		for _, g := range gs[:40] {
+			if _, err := nodetest.Replicas(t, full, g); errors.Is(err, tapestry.ErrUnknown) {
+				unknown++
+			} else {
+				check(t, err)
+			}
+		}
+		u := nodes[0].Status().Unplaced
+		if unknown == 0 || u.Objects == 0 || len(u.Refusals) != 1 || !strings.Contains(u.Reason, full.ID().Short()) {
+			t.Errorf("%d lookups end unknown, and the server reports %+v", unknown, u)
+		}
+		check(t, full.Shutdown(t.Context()))
+		time.Sleep(time.Minute)
+		if u := nodes[0].Status().Unplaced; u.Objects != 0 || u.Reason != "" || len(u.Refusals) != 0 {
+			t.Errorf("after the full member has left: %+v", u)
+		}
+	})
+}
+
+func TestRefusedRunPublishesWhatFits(t *testing.T) {
+	const capacity = 3700
+	for flag, limits := range map[string]tapestry.Limits{
+		"--max-server-pointers":  {PointersPerNode: capacity},
+		"--max-published": {Published: capacity},
+	} {
+		t.Run(flag, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				o, nodes := smallOverlay(t, 4, tapestry.WithLimits(limits))
+				var placed, failed []tapestry.GUID
+				began := time.Now()
+				_, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(nodetest.GUIDs(9000)), tapestry.OnEach(func(g tapestry.GUID, err error) {
+					if err == nil {
+						placed = append(placed, g)
+					} else {
+						failed = append(failed, g)
+					}
+				}))
+				took := time.Since(began)
+				if !errors.Is(err, tapestry.ErrLimit) || !strings.Contains(err.Error(), flag) || len(placed) < capacity*9/10 || took > 10*time.Second {
+					t.Fatalf("%d placed in %v: %v", len(placed), took, err)
+				}
+				time.Sleep(10 * time.Second)
+				checkServers(t, nodes, placed, nodes[0].ID())
+				checkServers(t, nodes, failed)
+				if s := o.Restart(nodes[0]).Status(); s.Published != len(placed) {
+					t.Errorf("%d objects after a restart, want %d", s.Published, len(placed))
+				}
+			})
+		})
+	}
 }

@@ -103,28 +103,50 @@ func many(count int) *journal.Records {
 	return r
 }
 
-// open returns a republisher, not yet started, of a node that is already a member.
-func open(o *fakeReplayer, records *journal.Records) *republisher {
-	ready := make(chan struct{})
-	close(ready)
-	o.begun = time.Now()
-	return newRepublisher(o, records, ready)
+// A replayQueue is a queue that has only the orders of a replay.
+type replayQueue struct {
+	*Queue
+	*replay
 }
 
-// finish runs a republisher until it has nothing to do.
-func finish(o *fakeReplayer, records *journal.Records) *republisher {
-	p := open(o, records)
-	p.run(context.Background())
+// open returns a queue that is not yet started.
+func open(o *fakeReplayer, records *journal.Records) *replayQueue {
+	o.begun = time.Now()
+	p := new(replayQueue)
+	p.Queue = newQueue(func(ctx context.Context, order Order, keys []pointers.Key, done func(pointers.Key, error)) {
+		state := map[Order]journal.State{replayPublish: journal.Published, replayWithdrawal: journal.Withdrawn}[order]
+		one := func(ctx context.Context, key pointers.Key) error { return o.replay(ctx, key, state) }
+		p.replay.run(ctx, foreach.Operation{One: one, Batch: o.replayBatch}, keys, done)
+	})
+	p.replay = newReplay(p.Queue, records, o.warn)
 	return p
 }
+
+func (p *replayQueue) start() {
+	ready := make(chan struct{})
+	close(ready)
+	p.Queue.start(ready)
+}
+
+// finish runs the queue until it has nothing to do, for at most an hour.
+func (p *replayQueue) finish() *replayQueue {
+	p.start()
+	defer p.Stop()
+	for end := time.Now().Add(time.Hour); p.snapshot().Left > 0 && time.Now().Before(end); {
+		time.Sleep(time.Second) // bubble: the caller's
+	}
+	return p
+}
+
+func finish(o *fakeReplayer, records *journal.Records) *replayQueue { return open(o, records).finish() }
 
 func TestReplayPublishesEachObjectOnceWithinPace(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		o := &fakeReplayer{latency: 100 * time.Millisecond}
 		p := finish(o, few(2000))
-		s := p.Progress()
+		s := p.snapshot()
 		t.Logf("2000 objects of 100 ms in %v, at most %d in flight", time.Since(o.begun), o.maxInFlight)
-		if s.Done != 2000 || s.Left != 0 || s.Failures != 0 || s.MaxInFlight != o.maxInFlight || o.maxInFlight != 32 || len(slices.Collect(p.Left())) != 0 {
+		if s.Done != 2000 || s.Left != 0 || s.Failures != 0 || s.MaxInFlight != o.maxInFlight || o.maxInFlight != 32 || len(slices.Collect(p.unfinished(replayPublish))) != 0 {
 			t.Errorf("%+v, at most %d in flight", s, o.maxInFlight)
 		}
 		seen := map[journal.Record]bool{}
@@ -155,7 +177,7 @@ func TestReplayBacksOffDuringOutage(t *testing.T) {
 			}
 			return nil
 		}}
-		s := finish(o, few(10_000)).Progress()
+		s := finish(o, few(10_000)).snapshot()
 		tries := 0
 		for _, at := range o.at {
 			if at > 10*time.Second && at < 39*time.Second {
@@ -185,18 +207,18 @@ func TestReplayIsNotDelayedByFailingObject(t *testing.T) {
 		p := open(o, few(1000))
 		p.start()
 		time.Sleep(10 * time.Minute)
-		s := p.Progress()
+		s := p.snapshot()
 		t.Logf("%d failures in 10 minutes", s.Failures)
 		if s.Done != 999 || s.Left != 1 || !errors.Is(s.Last, errLate) || s.Failures > 40 || s.Failures < 10 {
 			t.Errorf("%+v", s)
 		}
-		if left := slices.Collect(p.Left()); len(left) != 1 || left[0] != bad {
+		if left := slices.Collect(p.unfinished(replayPublish)); len(left) != 1 || left[0] != bad {
 			t.Errorf("left: %v", left)
 		}
 		if late := o.at[len(o.at)-s.Failures+1]; late > 25*time.Second {
 			t.Errorf("the others took %v", late)
 		}
-		p.stop()
+		p.Stop()
 	})
 }
 
@@ -208,10 +230,10 @@ func TestReplayWithdrawsFirst(t *testing.T) {
 		}
 		o := &fakeReplayer{latency: time.Millisecond}
 		p := open(o, records)
-		if left := slices.Collect(p.Left()); len(left) != 40 {
+		if left := slices.Collect(p.unfinished(replayPublish)); len(left) != 40 {
 			t.Errorf("%d objects left to republish, want 40", len(left))
 		}
-		p.run(t.Context())
+		p.finish()
 		// Concurrent attempts finish in any order, so allow some overlap.
 		for i, record := range o.done {
 			if withdrawn := record.State == journal.Withdrawn; i < 6 && !withdrawn || i >= 14 && withdrawn {
@@ -228,19 +250,19 @@ func TestReplayStopLeavesNothingInFlight(t *testing.T) {
 			p := open(o, records)
 			p.start()
 			time.Sleep(10 * time.Second)
-			p.stop()
-			if s := p.Progress(); time.Since(o.begun) != 10*time.Second || o.inFlight != 0 || s.InFlight != 0 || s.Left != 100 || s.Failures != 0 || o.warned != 0 {
+			p.Stop()
+			if s := p.snapshot(); time.Since(o.begun) != 10*time.Second || o.inFlight != 0 || s.InFlight != 0 || s.Left != 100 || s.Failures != 0 || o.warned != 0 {
 				t.Errorf("after %v: %+v, %d in flight", time.Since(o.begun), s, o.inFlight)
 			}
-			if left := len(slices.Collect(p.Left())); left != 100 {
+			if left := len(slices.Collect(p.unfinished(replayPublish))); left != 100 {
 				t.Errorf("%d left", left)
 			}
 		}
 	})
 }
 
-// Large applications are replayed in batches. Three kinds of object are replayed individually:
-// those that a batch returns with a nil error, withdrawals, and those of small applications.
+// Large applications are replayed in batches. Two kinds of object are replayed individually:
+// those that a batch returns with a nil error, and those of small applications.
 func TestReplayBatchesLargeApplications(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		records, odd := many(25_000), make(map[idspace.ID]bool)
@@ -261,7 +283,7 @@ func TestReplayBatchesLargeApplications(t *testing.T) {
 			}
 			return left
 		}}
-		s := finish(o, records).Progress()
+		s := finish(o, records).snapshot()
 		t.Logf("batches of %v, the rest one by one, in %v: %+v", o.batches, time.Since(o.begun), s)
 		seen := map[journal.Record]bool{}
 		for _, record := range o.done {
@@ -273,26 +295,28 @@ func TestReplayBatchesLargeApplications(t *testing.T) {
 		if s.MaxInFlight > 2*foreach.BatchSize+32 {
 			t.Errorf("%d objects in flight", s.MaxInFlight)
 		}
-		if alone := len(o.at); alone != 50+31+len(odd) || len(o.batches) > 16 {
+		if alone := len(o.at); alone != 31+len(odd) || len(o.batches) > 16+1 {
 			t.Errorf("%d replayed individually, batch sizes %v", alone, o.batches)
 		}
 	})
 }
 
-// Batches that time out are retried as smaller batches. Retrying thousands of objects individually
-// would keep the overlay overloaded.
-func TestReplayShrinksBatchesOnTimeout(t *testing.T) {
+// Batches that time out are retried as batches. Retrying thousands of objects individually would
+// keep the overlay overloaded.
+func TestReplayRetriesBatchesOnTimeout(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
+		recovery := time.Now().Add(time.Minute)
 		o := &fakeReplayer{latency: time.Second, batch: func(keys []pointers.Key) map[pointers.Key]error {
-			left := make(map[pointers.Key]error)
-			if len(keys) > 3000 {
-				for _, key := range keys {
-					left[key] = context.DeadlineExceeded
-				}
+			if time.Now().Before(recovery) {
+				return failAll(keys, context.DeadlineExceeded)
 			}
-			return left
+			return nil
 		}}
-		s := finish(o, many(40_000)).Progress()
+		records := many(40_000)
+		for i := range records.Published["files"] {
+			records.Published["files"][i][0] &= 0x7f // Eight digits have about 5000 objects each.
+		}
+		s := finish(o, records).snapshot()
 		t.Logf("batches of %v in %v", o.batches, time.Since(o.begun))
 		if s.Done != 40_000 || s.Left != 0 || len(o.at) != 0 || slices.Min(o.batches) < 2500 {
 			t.Errorf("%+v, %d replayed individually, batch sizes %v", s, len(o.at), o.batches)

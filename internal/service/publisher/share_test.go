@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -13,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // slowNode takes one second per batch, and counts batches and objects.
@@ -22,28 +24,20 @@ type slowNode struct {
 	ends             error // if set, each batch fails with this error before publishing anything
 }
 
-func (n *slowNode) PublishTogether(ctx context.Context, keys []pointers.Key, each func(pointers.Key, error)) error {
+func (n *slowNode) execute(ctx context.Context, _ Order, keys []pointers.Key, done func(pointers.Key, error)) {
 	n.batches.Add(1)
 	n.objects.Add(int32(len(keys)))
-	if !job.Sleep(ctx, time.Second) {
-		return ctx.Err()
+	job.Sleep(ctx, time.Second)
+	err := cmp.Or(ctx.Err(), n.ends)
+	for _, key := range keys[:len(keys)-1] {
+		done(key, err)
 	}
-	if n.ends != nil {
-		return n.ends
-	}
-	for i, key := range keys {
-		if i == len(keys)-1 {
-			each(key, n.fails)
-		} else {
-			each(key, nil)
-		}
-	}
-	return nil
+	done(keys[len(keys)-1], cmp.Or(err, n.fails))
 }
 
-// callers drives concurrent calls of a Batcher and counts their results.
+// callers drives concurrent calls of a Queue and counts their results.
 type callers struct {
-	*Batcher
+	*Queue
 	calls sync.WaitGroup
 	alone atomic.Int32
 
@@ -55,26 +49,25 @@ type callers struct {
 // second.
 func (p *callers) publish(ctx context.Context, number int) {
 	p.calls.Go(func() {
-		deadline, ok := ctx.Deadline()
-		if !ok {
-			deadline = time.Now().Add(10 * time.Second)
-		}
+		ctx, cancel := overlay.WithDefaultTimeout(ctx)
+		defer cancel()
 		key := pointers.Key{GUID: idspace.Hash(fmt.Append(nil, number)), App: "files"}
-		if s := p.Share(key, deadline); s != nil {
-			if alone, err := s.Wait(ctx); !alone {
-				p.mu.Lock()
-				defer p.mu.Unlock()
-				p.errors[err]++
-				return
-			}
+		alone := false
+		err := p.share(ctx, key, func() error {
+			alone = true
+			p.alone.Add(1)
+			time.Sleep(time.Second) // bubble: the test's virtual time
+			return nil
+		}, func() func(error) { return func(error) {} })
+		if !alone {
+			p.mu.Lock()
+			defer p.mu.Unlock()
+			p.errors[overlay.Cause(err)]++
 		}
-		defer p.DoneAlone()
-		p.alone.Add(1)
-		time.Sleep(time.Second) // bubble: the test's virtual time
 	})
 }
 
-func TestBatcherCoalescesConcurrentCalls(t *testing.T) {
+func TestShareCoalescesConcurrentCalls(t *testing.T) {
 	full, broken := errors.New("full"), errors.New("broken")
 	for name, c := range map[string]struct {
 		calls, batches, alone int
@@ -89,7 +82,7 @@ func TestBatcherCoalescesConcurrentCalls(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				p := &callers{Batcher: NewBatcher(c.node.PublishTogether), errors: map[error]int{}}
+				p := &callers{Queue: newQueue(c.node.execute), errors: map[error]int{}}
 				began := time.Now()
 				for i := range c.calls {
 					p.publish(t.Context(), i)
@@ -101,8 +94,8 @@ func TestBatcherCoalescesConcurrentCalls(t *testing.T) {
 				if int(c.node.batches.Load()) != c.batches || int(p.alone.Load()) != c.alone || fmt.Sprint(p.errors) != fmt.Sprint(c.errors) {
 					t.Errorf("%d batches, %d alone, %v", c.node.batches.Load(), p.alone.Load(), p.errors)
 				}
-				if p.singles != 0 || len(p.next) != 0 {
-					t.Errorf("%d calls and %d batches still registered", p.singles, len(p.next))
+				if p.singles.Load() != 0 || len(p.Queue.calls) != 0 {
+					t.Errorf("%d calls and %d batches still registered", p.singles.Load(), len(p.Queue.calls))
 				}
 				p.Stop()
 			})
@@ -112,10 +105,10 @@ func TestBatcherCoalescesConcurrentCalls(t *testing.T) {
 
 // Two calls for the same object share one result. A call returns at its own deadline, even if the
 // batch takes longer. After Stop, calls fall back to publishing individually.
-func TestBatcherDuplicatesDeadlinesAndStop(t *testing.T) {
+func TestShareDuplicatesDeadlinesAndStop(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := &slowNode{}
-		p := &callers{Batcher: NewBatcher(n.PublishTogether), errors: map[error]int{}}
+		p := &callers{Queue: newQueue(n.execute), errors: map[error]int{}}
 		impatient, cancel := context.WithTimeout(t.Context(), 500*time.Millisecond)
 		defer cancel()
 		for i := range 32 {
@@ -137,8 +130,8 @@ func TestBatcherDuplicatesDeadlinesAndStop(t *testing.T) {
 		p.Stop()
 		p.publish(t.Context(), 3000)
 		p.calls.Wait()
-		if p.alone.Load() != 32+100+1 || p.singles != 0 {
-			t.Errorf("%d published individually, %d still registered", p.alone.Load(), p.singles)
+		if p.alone.Load() != 32+100+1 || p.singles.Load() != 0 {
+			t.Errorf("%d published individually, %d still registered", p.alone.Load(), p.singles.Load())
 		}
 	})
 }

@@ -1,0 +1,238 @@
+package placement
+
+import (
+	"cmp"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// input is what this node has to forward of a run under one salt: the union of the path sources
+// with the newest sequence.
+type input struct {
+	header  *pointers.Header // nil if there is no such source
+	keys    keyrange.Range
+	removed keyrange.Heads
+	density float64 // objects per fraction of all keys
+	latency time.Duration
+	relayed bool // this node is full, and pulls objects only to pass them on
+}
+
+// maxInputRange bounds the size of an input's range. A path needs a tenth of that, but the union of
+// hostile ranges could grow exponentially.
+const maxInputRange = wire.MaxRange / 4
+
+func (st *runState) inputOf(salt int) (in input) {
+	var sources []*inbound
+	for _, src := range st.inbound {
+		if src.Salt != salt || !src.Branch.Copy.OnPath() {
+			continue
+		}
+		sources = append(sources, src)
+		if in.header == nil || src.Header.Sequence.Above(in.header.Sequence) {
+			in.header, in.latency = src.Header, src.Latency
+		}
+	}
+	sources = slices.DeleteFunc(sources, func(src *inbound) bool { return src.Header != in.header })
+	slices.SortStableFunc(sources, func(a, b *inbound) int { return cmp.Compare(len(a.Keys), len(b.Keys)) })
+	for _, src := range sources {
+		if keys := in.keys.Union(src.Keys); len(keys) <= maxInputRange {
+			in.keys, in.removed = keys, src.Removed.With(in.removed)
+			in.density, in.latency = max(in.density, src.density()), min(in.latency, src.Latency)
+			in.relayed = in.relayed || src.refused
+		}
+	}
+	if len(sources) > 1 {
+		// Removals are not signed, so one neighbor cannot remove what another still offers.
+		in.removed = in.removed.Filter(func(head uint64) bool {
+			return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
+		})
+	}
+	return in
+}
+
+// An extent is the keys that go to one destination. Like pointers, keys that no longer belong there
+// stay for removalDelay.
+type extent struct {
+	planned     keyrange.Range
+	current     keyrange.Range // planned, and those that stay
+	lingerUntil mono.Time      // 0 if none stay
+}
+
+func (x *extent) update(now mono.Time, input, planned keyrange.Range) {
+	staying := x.current.Intersect(input).Minus(planned)
+	if staying.Intersect(x.planned) != keyrange.None {
+		x.lingerUntil = now.Add(removalDelay)
+	}
+	x.planned, x.current = planned, planned.Union(staying)
+	if staying == keyrange.None || x.lingerUntil <= now || len(x.current) > wire.MaxRange {
+		x.current, x.lingerUntil = planned, 0
+	}
+}
+
+// lingerEnds reports whether any extent of the run is due to shrink.
+func (st *runState) lingerEnds(e env.Env) (ends bool) {
+	check := func(x extent) { ends = x.lingerUntil != 0 && st.due(e, x.lingerUntil) || ends }
+	for _, s := range st.salts {
+		for _, o := range s.offers {
+			check(o.extent)
+		}
+		if s.expansion != nil {
+			check(s.expansion.extent)
+		}
+	}
+	return ends
+}
+
+// forward divides the input of a salt among the destinations of the plan.
+func (pl *Placer) forward(e env.Env, st *runState, salt int) {
+	s := &st.salts[salt]
+	s.input = st.inputOf(salt)
+	s.root, s.stuck = keyrange.None, s.keys
+	// Nothing moves for a server that is dead or has withdrawn the run, or before the tables are complete.
+	moves := s.header != nil && !s.header.Withdraws() && st.Server.Alive() &&
+		pl.Tables.Phase.Joined() && (st.Own != nil || !pl.Tables.Client)
+	var routes rangePlan
+	if moves {
+		routes = pl.routesOf(e, st, salt)
+	}
+	for _, r := range routes.routes {
+		if !r.old && s.offerTo(r.Destination) == nil {
+			s.offers = append(s.offers, pl.newOffer(e, st, salt, r.Destination))
+		}
+	}
+	s.offers = slices.DeleteFunc(s.offers, func(o *offer) bool {
+		planned := keyrange.None
+		if r := routes.route(o.to); r != nil && !r.old {
+			planned = r.keys
+		} else if !moves {
+			planned = o.planned.Intersect(s.keys)
+		}
+		o.update(e.Now(), s.keys, planned)
+		pl.revise(st, o)
+		return o.Keys == keyrange.None
+	})
+	s.planExpansion(e.Now(), routes, moves)
+}
+
+func (s *saltState) offerTo(to pointers.Destination) *offer {
+	for _, o := range s.offers {
+		if o.to == to {
+			return o
+		}
+	}
+	return nil
+}
+
+// routesOf returns the routes of the plan that have objects of a salt's input. It also sets the
+// salt's root and stuck.
+func (pl *Placer) routesOf(e env.Env, st *runState, salt int) (result rangePlan) {
+	s, plan := &st.salts[salt], pl.rangePlanOf(e, st, salt)
+	s.root, s.stuck = s.keys.Intersect(plan.root), s.keys.Intersect(plan.blocked)
+	for _, r := range plan.routes {
+		r.keys = r.keys.Intersect(s.keys).Widen(wire.MaxRange)
+		if r.keys == keyrange.None || r.Peer == st.Server.ID {
+			continue
+		}
+		switch {
+		case r.old || s.offerTo(r.Destination) != nil || s.density*r.keys.Fraction() >= surelyOccupied:
+		case st.Held(salt).Covers(r.keys):
+			if list := pl.listOf(st.Run, salt); list == nil || list.Select(r.keys).Inside == 0 {
+				continue
+			}
+		case !s.relayed:
+			if r.Copy.OnPath() {
+				s.stuck = s.stuck.Union(r.keys)
+			}
+			continue
+		}
+		result.routes = append(result.routes, r)
+	}
+	return result
+}
+
+// surelyOccupied is the expected number of objects from which a range is offered without a look at
+// them. Roots then learn what they lack before any node on the path has pulled it. A smaller range
+// may be empty, and offering it would involve every node of a large overlay in every run.
+const surelyOccupied = 8
+
+// revise makes an offer match its extent and its salt's input, and queues it if it has changed.
+func (pl *Placer) revise(st *runState, o *offer) {
+	s, was := &st.salts[o.Salt], o.Offer
+	o.Keys = o.current
+	if o.Keys == keyrange.None {
+		pl.endOffer(o)
+		return
+	}
+	o.Removed = s.removed.Filter(o.Keys.Has)
+	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed
+	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
+	o.Whole, o.latency = st.Whole() != nil, s.latency
+	removes := !slices.Equal(o.Removed, was.Removed)
+	if o.signed == s.header.Signed && o.Keys == was.Keys && o.Pending == was.Pending && !removes {
+		o.header = s.header
+		return
+	}
+	p := &o.progress
+	p.Missing, p.Refused = p.Missing.Intersect(o.Keys).Union(o.Keys.Minus(was.Keys)), p.Refused.Intersect(o.Keys)
+	if o.header == nil || o.header.Sequence != s.header.Sequence {
+		*p = pointers.Progress{Missing: o.Keys}
+	}
+	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
+	o.header, o.signed = s.header, s.header.Signed
+	o.Version++
+	o.answered, o.polls = false, 0
+	pl.enqueueOffer(o)
+}
+
+// progress returns how far the input of a salt has been placed.
+func (pl *Placer) progress(e env.Env, st *runState, salt int) pointers.Progress {
+	s := &st.salts[salt]
+	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
+	if s.root != keyrange.None && pl.Isolated != nil && pl.Isolated() {
+		p.Missing = p.Missing.Union(s.root)
+		st.wakeBy(e.Now().Add(confirmTimeout))
+	}
+	for _, in := range st.inbound {
+		if in.Salt == salt && in.Branch.Copy.OnPath() {
+			addProgress(&p, pl.localProgress(in), s.root.Union(s.expansion.pathKeys()))
+		}
+	}
+	for _, o := range s.offers {
+		downstream, counted := o.progress, keyrange.None
+		if o.to.Copy.OnPath() {
+			counted = o.planned
+		}
+		downstream.Settling = downstream.Settling && pl.responds(o.to.Peer)
+		addProgress(&p, downstream, counted)
+	}
+	if x := s.expansion; x != nil {
+		addProgress(&p, x.progress, x.pathKeys())
+	}
+	if s.header != nil && s.header.Withdraws() {
+		return pointers.Progress{Settling: p.Settling}
+	}
+	return p
+}
+
+// addProgress adds more to p. Of its keys, only the counted ones matter.
+func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.Range) {
+	p.Missing = p.Missing.Union(more.Missing.Intersect(counted))
+	p.Refused = p.Refused.Union(more.Refused.Intersect(counted))
+	p.Settling = p.Settling || more.Settling
+	if more.Refusal.Objects > p.Refusal.Objects {
+		p.Refusal = more.Refusal
+	}
+}
+
+// responds reports whether a holder is worth waiting for.
+func (pl *Placer) responds(peer idspace.ID) bool {
+	return (pl.Links.Link(peer) != nil || pl.dialUntil[peer] != 0) && !pl.Links.Suspect(peer)
+}

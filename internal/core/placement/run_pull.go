@@ -1,0 +1,336 @@
+package placement
+
+import (
+	"cmp"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A supplier is a neighbor from which this node pulls slices.
+type supplier struct {
+	peer        idspace.ID
+	pulls       []*pull
+	waiting     []*inbound // for space in the window, in order
+	deliveredAt mono.Time  // when its last valid slice arrived
+
+	// A neighbor sends one answer at a time.
+	receiving *pull
+	received  []byte
+}
+
+// A pull is a request to a supplier that has not been answered.
+type pull struct {
+	request
+	from    *supplier
+	in      *inbound
+	objects int  // expected
+	relay   bool // the answer is passed on, and not stored
+	began   mono.Time
+	retryAt mono.Time
+	tries   int // since the last progress
+}
+
+const (
+	// pullWindow is the number of objects that may be requested from one neighbor at a time.
+	pullWindow = 2 * wire.MaxItems
+	// pullOverhead is the number of objects that each pull counts for, for its proof.
+	pullOverhead = 64
+	// maxPullTries is how often a pull is sent without any progress.
+	maxPullTries = 5
+	// pullHedgeDelay is how long a pull keeps other sources from being asked for the same objects.
+	pullHedgeDelay = 10 * time.Second
+)
+
+func (pl *Placer) findSupplier(peer idspace.ID) *supplier {
+	for _, s := range pl.runs.suppliers {
+		if s.peer == peer {
+			return s
+		}
+	}
+	return nil
+}
+
+func (s *supplier) hasSpace() bool {
+	objects := 0
+	for _, p := range s.pulls {
+		objects += p.objects + pullOverhead
+	}
+	return objects < pullWindow
+}
+
+// wakeWaitingRuns wakes a run for each supplier whose window has space, and forgets idle suppliers.
+func (pl *Placer) wakeWaitingRuns(e env.Env) {
+	pl.runs.suppliers = slices.DeleteFunc(pl.runs.suppliers, func(s *supplier) bool {
+		for len(s.waiting) > 0 && s.hasSpace() {
+			in := s.waiting[0]
+			in.waiting, s.waiting[0] = false, nil
+			s.waiting = s.waiting[1:]
+			if st := pl.runs.states[in.Run]; st != nil {
+				pl.wake(st)
+				break
+			}
+		}
+		return len(s.pulls)+len(s.waiting) == 0 && s.deliveredAt.Add(awaitTimeout) < e.Now()
+	})
+}
+
+func (in *inbound) endPull() {
+	p := in.pull
+	if p == nil {
+		return
+	}
+	in.pull = nil
+	p.from.pulls = slices.DeleteFunc(p.from.pulls, func(o *pull) bool { return o == p })
+	if p.from.receiving == p {
+		p.from.receiving, p.from.received = nil, nil
+	}
+}
+
+// failPull ends a pull, and delays the next one, so that other sources get their turn.
+func (in *inbound) failPull(now mono.Time) {
+	in.endPull()
+	in.retryAt = now.Add(confirmTimeout << min(in.failures, maxPollDoublings))
+	in.failures++
+}
+
+// pullLacking requests the objects of a run that this node should hold, but does not.
+func (pl *Placer) pullLacking(e env.Env, st *runState) {
+	lacks := slices.ContainsFunc(st.inbound, func(in *inbound) bool { return in.Lacking() != keyrange.None })
+	if !lacks || !st.Server.Alive() {
+		for _, in := range st.inbound {
+			in.endPull()
+			in.refused = false
+		}
+		return
+	}
+	st.wakeBy(e.Now().Add(lease.Period)) // Capacity may be free by then.
+	var ready []*inbound
+	for _, in := range st.inbound {
+		if s := pl.findSupplier(in.Branch.Peer); s != nil && s.deliveredAt != 0 {
+			in.AwaitUntil = max(in.AwaitUntil, s.deliveredAt.Add(awaitTimeout))
+		}
+		if in.pull == nil && !in.Pending && !in.Header.Withdraws() && st.due(e, in.retryAt) {
+			ready = append(ready, in)
+		}
+	}
+	slices.SortStableFunc(ready, func(a, b *inbound) int { return cmp.Compare(a.failures, b.failures) })
+	if !pl.pullWhole(e, st, ready) {
+		for _, in := range ready {
+			if in.Lacking() != keyrange.None && !pl.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) {
+				pl.pullRange(e, st, in)
+			}
+		}
+	}
+	for _, in := range st.inbound {
+		pl.sendPull(e, st, in)
+	}
+}
+
+// isPulling reports whether a matching pull of a run is likely to be answered soon.
+func (pl *Placer) isPulling(e env.Env, st *runState, match func(*pull) bool) bool {
+	return slices.ContainsFunc(st.inbound, func(in *inbound) bool {
+		p := in.pull
+		return p != nil && match(p) && (p.tries <= 1 || pl.responds(p.from.peer)) && !st.due(e, p.began.Add(pullHedgeDelay))
+	})
+}
+
+// pullWhole pulls a whole run if that takes hardly more memory than its slices, and reports whether
+// it does. So a node holds an object at most once, under however many salts it is offered.
+func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) bool {
+	count := int(st.Record.Count)
+	if 8*st.neededObjects(keyrange.All) < 7*count {
+		return false
+	}
+	if pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
+		return true
+	}
+	waits := false
+	for _, in := range ready {
+		if !in.Whole || in.failures > 0 {
+			continue
+		}
+		if _, ok := pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
+			continue
+		}
+		if pl.beginPull(e, &pull{request: request{in.Keys, true}, in: in, objects: count}) {
+			return true
+		}
+		waits = waits || pl.findSupplier(in.Branch.Peer).isPrompt(e.Now())
+	}
+	return waits
+}
+
+// isPrompt reports whether a supplier with a full window is working through it.
+func (s *supplier) isPrompt(now mono.Time) bool { return now.Sub(s.pulls[0].began) < pullHedgeDelay }
+
+// pullRange pulls what this node lacks of a source. If it has no capacity for that, it pulls the
+// objects of which it is the root, or else those that other nodes are waiting for.
+func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
+	p := &pull{request: request{keys: in.Lacking()}, in: in}
+	fits := func() (ok bool) {
+		var limit wire.Limit
+		limit, ok = pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
+		if !ok {
+			in.limit = limit
+		}
+		return ok
+	}
+	refused := !fits()
+	if refused && !in.refused {
+		pl.Store.CountRefusal(in.limit, in.estimate(p.keys))
+		e.Emit(&env.Dropped{Why: "publish: limit", Peer: st.Server.ID})
+	}
+	st.Stale = st.Stale || refused != in.refused
+	in.refused = refused
+	if refused {
+		in.AwaitUntil = e.Now().Add(awaitTimeout)
+		if !in.Branch.Copy.OnPath() {
+			return
+		}
+		p.keys = p.keys.Intersect(pl.rangePlanOf(e, st, in.Salt).root)
+		if p.keys == keyrange.None || !pl.shedUntil(e, st.Server, fits) {
+			p.keys, p.relay = st.salts[in.Salt].wantedOf(in), true
+		}
+	}
+	if len(p.keys) > wire.MaxRange {
+		p.keys = in.Keys
+	}
+	if p.keys != keyrange.None {
+		p.objects = in.estimate(p.keys)
+		pl.beginPull(e, p)
+	}
+}
+
+// wantedOf returns the keys of a source that other nodes have requested, and this node lacks.
+func (s *saltState) wantedOf(in *inbound) (keys keyrange.Range) {
+	for _, o := range s.offers {
+		if !in.Run.Held(in.Salt).Covers(o.wanted.keys) && in.Keys.Covers(o.wanted.keys) {
+			keys = keys.Union(o.Keys.Intersect(in.Keys))
+		}
+	}
+	return keys
+}
+
+// beginPull adds p to its supplier's window. If that is full, it has the run woken later instead.
+func (pl *Placer) beginPull(e env.Env, p *pull) bool {
+	s := pl.findSupplier(p.in.Branch.Peer)
+	if s == nil {
+		s = &supplier{peer: p.in.Branch.Peer}
+		pl.runs.suppliers = append(pl.runs.suppliers, s)
+	}
+	if !s.hasSpace() {
+		if !p.in.waiting {
+			p.in.waiting, s.waiting = true, append(s.waiting, p.in)
+		}
+		return false
+	}
+	p.from, p.began, p.in.pull = s, e.Now(), p
+	s.pulls = append(s.pulls, p)
+	return true
+}
+
+// sendPull sends the pull of a source if it is new, or has made no progress.
+func (pl *Placer) sendPull(e env.Env, st *runState, in *inbound) {
+	p := in.pull
+	switch {
+	case p == nil || !st.due(e, p.retryAt):
+	case p.tries == maxPullTries:
+		in.failPull(e.Now())
+		st.wakeBy(in.retryAt)
+	default:
+		m := pl.receiptTo(p.from.peer)
+		m.Pulls = append(m.Pulls, &wire.Pull{Id: in.ID, Keys: []byte(p.keys), Whole: p.whole})
+		p.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << p.tries)
+		p.tries++
+		st.wakeBy(p.retryAt)
+	}
+}
+
+// OnSlice handles a part of the answer to a pull. After a gap, the pull is repeated.
+func (pl *Placer) OnSlice(e env.Env, from idspace.ID, m *wire.Slice) {
+	s := pl.findSupplier(from)
+	if s == nil {
+		return
+	}
+	i := slices.IndexFunc(s.pulls, func(p *pull) bool { return p.in.ID == m.Id })
+	if i < 0 {
+		return
+	}
+	p := s.pulls[i]
+	if m.Offset == 0 {
+		s.receiving, s.received = p, slices.Grow(s.received[:0], int(m.Size))
+	}
+	if s.receiving != p || int(m.Offset) != len(s.received) {
+		return
+	}
+	s.received = append(s.received, m.Data...)
+	p.tries, p.retryAt = 1, e.Now().Add(pl.Links.Stretched(confirmTimeout))
+	if len(s.received) == int(m.Size) {
+		pl.acceptAnswer(e, p, m.Whole, s.received)
+		pl.flush(e)
+	}
+}
+
+// acceptAnswer verifies the answer to a pull, and stores it or passes it on.
+func (pl *Placer) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
+	in, st := p.in, pl.stateOf(p.in.Run)
+	in.endPull()
+	pl.wake(st)
+	var err error
+	slice := pointers.Slice{Keys: keyrange.All}
+	if whole && p.whole {
+		slice.List, err = batch.OpenGUIDs(pl.cfg.Space, st.Record, st.saltToSplit(), data)
+	} else {
+		slice.Keys = p.keys.Intersect(in.Keys)
+		slice.List, err = batch.OpenRange(pl.cfg.Space, st.Record, in.Salt, data, slice.Keys)
+		in.Whole = in.Whole && !p.whole
+	}
+	if err != nil {
+		e.Emit(&env.Dropped{Why: "slice: bad proof", Peer: p.from.peer})
+		in.failPull(e.Now())
+		return
+	}
+	p.from.deliveredAt = e.Now()
+	if p.relay {
+		for _, o := range st.salts[in.Salt].offers {
+			pl.supply(st, o, &slice)
+		}
+		return
+	}
+	if _, ok := pl.Store.AddSlice(st.Run, slice, p.from.peer); ok {
+		in.failures, st.margin, st.shedFor = 0, 0, keyrange.None
+		st.trimAt = cmp.Or(st.trimAt, e.Now().Add(trimDelay))
+		return
+	}
+	if st.margin > 0 {
+		in.failPull(e.Now())
+	}
+	st.margin = min(st.margin+max(slice.List.Len()-p.objects, 0)+pullOverhead, wire.MaxItems)
+}
+
+// saltToSplit returns the salt under which a whole run is best stored: the one under which most
+// neighbors need only a part of it.
+func (st *runState) saltToSplit() (best int) {
+	most := 0
+	for salt, s := range st.salts {
+		parts := 0
+		for _, o := range s.offers {
+			if o.Count < int(st.Record.Count) {
+				parts++
+			}
+		}
+		if parts > most || most == 0 && s.stuck != keyrange.None {
+			best, most = salt, parts
+		}
+	}
+	return best
+}

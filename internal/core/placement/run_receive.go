@@ -1,0 +1,231 @@
+package placement
+
+import (
+	"cmp"
+	"math"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// inbound is the Placer's state for a source.
+type inbound struct {
+	*pointers.Source
+
+	owed       bool // the sender awaits a receipt
+	reported   pointers.Progress
+	reportedAt mono.Time
+
+	pull     *pull // or nil
+	waiting  bool  // for space in the supplier's window
+	failures int   // consecutive pulls that failed
+	retryAt  mono.Time
+	refused  bool // this node has no capacity for all objects
+	limit    wire.Limit
+}
+
+func (st *runState) inboundOf(src *pointers.Source) *inbound {
+	for _, in := range st.inbound {
+		if in.Source == src {
+			return in
+		}
+	}
+	in := &inbound{Source: src}
+	st.inbound = append(st.inbound, in)
+	return in
+}
+
+func (in *inbound) density() float64 { return float64(in.Count) / in.Keys.Fraction() }
+
+// estimate returns the number of objects in a part of the source's range.
+func (in *inbound) estimate(keys keyrange.Range) int {
+	return int(math.Ceil(in.density() * keys.Fraction()))
+}
+
+// awaitTimeout is how long a neighbor that delivers nothing can keep this node from voting absent
+// on the range that it has offered.
+const awaitTimeout = 10 * time.Minute
+
+// OnOffer records the ranges that a neighbor offers. The host has verified the signatures.
+func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
+	d, ok := pl.acceptServer(e, from, m.Server, m.Pulse, m.Copy)
+	if !ok || d.Server.ID == pl.cfg.Self {
+		return
+	}
+	pl.beforeDeposit(e, from)
+	if d.Server.Node().Understands(wire.Runs) {
+		pl.dropCatalog(e, d.Server.ID)
+	}
+	for _, r := range m.Ranges {
+		rec, err := pl.readHeader(r.Header, d.Server)
+		if err != nil || int(r.Salt) >= rec.Salts() || rec.Count > wire.MaxItems {
+			e.Emit(&env.Dropped{Why: "offer: bad record", Peer: from})
+			continue
+		}
+		d.Signed, d.Record = r.Header, rec
+		d.LifeLeft, d.Latency = pl.remainingTTL(d, r.LeftS), pl.latencyVia(from, r.LatencyUs)
+		pl.acceptRange(e, d, r)
+	}
+	pl.sendReceipts(e)
+	pl.flush(e)
+}
+
+func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange) {
+	o := pointers.Offer{
+		ID: r.Id, Version: r.Version, Salt: int(r.Salt), Keys: keyrange.Range(r.Keys),
+		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Whole: r.Whole,
+	}
+	var old pointers.Offer
+	src := pl.Store.FindRun(d.Server, d.Record).Source(d.From, d.Copy, o.Salt)
+	if src != nil {
+		old = src.Offer
+	}
+	same := src != nil && old.ID == o.ID
+	switch {
+	case same && o.Version < old.Version:
+		return
+	case same && o.Keys == keyrange.None:
+		pl.Store.DropSource(src, e.Now())
+		return
+	case o.Keys == keyrange.None || d.LifeLeft <= 0 || d.Deadline <= e.Now():
+		return
+	case same && o.Version == old.Version:
+		src.EndAt = 0
+		pl.stateOf(src.Run).inboundOf(src).owed = true
+		pl.Store.Wake(src.Run)
+		return
+	}
+	listed := keyrange.Heads(nil).With(wire.Prints(r.Removed))
+	o.Removed = old.Removed.With(listed).Filter(o.Keys.Has)
+	if o.Removed.Sum() != r.RemovedSum {
+		o.Removed = listed.Filter(o.Keys.Has)
+	}
+	if o.Removed.Sum() != r.RemovedSum || len(o.Removed) > int(d.Record.Count) {
+		pl.addState(d.From, &wire.RangeState{Id: o.ID, Version: o.Version, Resend: true})
+		return
+	}
+	src = pl.Store.PutSource(pointers.SourceUpdate{Offer: o, Deposit: d}, e.Now())
+	if src == nil {
+		pl.markFull(e, branchOf(d.From, d.Server.ID, d.Copy))
+		refusal := pointers.Refusal{By: pl.cfg.Self, Limit: wire.Limit_LIMIT_BYTES, Objects: o.Count}
+		pl.addState(d.From, packProgress(o, pointers.Progress{Missing: o.Keys, Refused: o.Keys, Refusal: refusal}))
+		return
+	}
+	in := pl.stateOf(src.Run).inboundOf(src)
+	in.owed = true
+	if !same || o.Pending {
+		in.endPull()
+	}
+	if !same || o.Keys != old.Keys {
+		src.AwaitUntil = max(src.AwaitUntil, e.Now().Add(awaitTimeout))
+	}
+}
+
+// onOfferListing is OnListing for an incoming branch of runs, which may be nil. It returns the
+// fingerprints that this node lacks.
+func (pl *Placer) onOfferListing(e env.Env, b *pointers.Branch, m *wire.Listing) (wanted []byte) {
+	listed, have := keyrange.Heads(nil).With(wire.Prints(m.Prints)), make(map[uint64]bool)
+	if b != nil {
+		for _, src := range b.Sources() {
+			fingerprint := src.Fingerprint()
+			have[fingerprint] = src.EndAt == 0
+			if m.Low <= fingerprint && fingerprint <= m.High && !listed.Has(fingerprint) {
+				pl.endSource(e, src)
+			}
+		}
+	}
+	for _, fingerprint := range listed {
+		if !have[fingerprint] {
+			wanted = wire.AppendPrint(wanted, fingerprint)
+		}
+	}
+	return wanted
+}
+
+// endSource drops a source that its sender does not know, after removalDelay. A sender that has
+// restarted may be about to offer it again.
+func (pl *Placer) endSource(e env.Env, src *pointers.Source) {
+	src.EndAt = cmp.Or(src.EndAt, e.Now().Add(removalDelay))
+	pl.Store.Wake(src.Run)
+}
+
+// localProgress returns what this node itself lacks of a source.
+func (pl *Placer) localProgress(in *inbound) pointers.Progress {
+	p := pointers.Progress{Missing: in.Lacking()}
+	if in.refused && p.Missing != keyrange.None {
+		p.Refusal = pointers.Refusal{By: pl.cfg.Self, Limit: in.limit, Objects: in.estimate(p.Missing)}
+		if !in.waiting && (in.pull == nil || in.pull.relay) {
+			p.Refused = p.Missing
+		}
+	}
+	return p
+}
+
+// report tells the senders of a run's sources how far their ranges are placed. A range that is
+// still in progress is reported at most once per coalesceDelay.
+func (pl *Placer) report(e env.Env, st *runState) {
+	if st.Own != nil {
+		pl.runPublisher.OnRunProgress(e, st.Own)
+		return
+	}
+	for _, in := range st.inbound {
+		p := pl.localProgress(in)
+		if s := &st.salts[in.Salt]; in.Branch.Copy.OnPath() {
+			p = pointers.Progress{Missing: in.Keys.Minus(s.keys)}
+			addProgress(&p, st.Progress[in.Salt], in.Keys)
+		}
+		if in.Version == 0 || !in.owed && p == in.reported { // A catalog has no version, and no receipts.
+			continue
+		}
+		urgent := in.owed || p.Missing == p.Refused || p.Settling != in.reported.Settling
+		if urgent || st.due(e, in.reportedAt.Add(coalesceDelay)) {
+			in.owed, in.reported, in.reportedAt = false, p, e.Now()
+			pl.addState(in.Branch.Peer, packProgress(in.Offer, p))
+		}
+	}
+}
+
+func packProgress(o pointers.Offer, p pointers.Progress) *wire.RangeState {
+	s := &wire.RangeState{
+		Id: o.ID, Version: o.Version, Settling: p.Settling,
+		Missing: []byte(p.Missing.Widen(wire.MaxRange)), Refused: []byte(p.Refused.Widen(wire.MaxRange)),
+	}
+	if r := p.Refusal; r.Objects > 0 {
+		s.Full, s.Limit, s.Lacking = r.By[:], r.Limit, uint32(r.Objects)
+	}
+	return s
+}
+
+// An outgoingReceipt collects what one step has to tell a neighbor.
+type outgoingReceipt struct {
+	to idspace.ID
+	*wire.Receipt
+}
+
+func (pl *Placer) receiptTo(to idspace.ID) *wire.Receipt {
+	for _, r := range pl.runs.receipts {
+		if r.to == to && len(r.States)+len(r.Pulls) < wire.MaxOffered {
+			return r.Receipt
+		}
+	}
+	m := new(wire.Receipt)
+	pl.runs.receipts = append(pl.runs.receipts, outgoingReceipt{to, m})
+	return m
+}
+
+func (pl *Placer) addState(to idspace.ID, s *wire.RangeState) {
+	m := pl.receiptTo(to)
+	m.States = append(m.States, s)
+}
+
+func (pl *Placer) sendReceipts(e env.Env) {
+	for _, r := range pl.runs.receipts {
+		e.Send(r.to, r.Receipt)
+	}
+	pl.runs.receipts = nil
+}

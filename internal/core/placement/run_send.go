@@ -1,0 +1,158 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Offers and slices share the windows and the confirmations of pointers (send.go).
+
+const (
+	// bytesPerPointer is the size that takes as much of a window as one pointer.
+	bytesPerPointer = 512
+	// maxRunFrame is the size at which a frame ends, so that others do not wait long behind it.
+	maxRunFrame = 32 << 10
+	// maxUnaskedRemoved is the number of removed keys up to which a first offer lists them. After a
+	// restart of the sender, the receiver usually has them already.
+	maxUnaskedRemoved = 32
+)
+
+func (pl *Placer) enqueueOffer(o *offer) {
+	if !o.queued {
+		h := pl.holder(o.to.Peer)
+		o.queued, h.offers = true, append(h.offers, o)
+		pl.awaitTurn(h)
+	}
+}
+
+func (pl *Placer) awaitTurn(h *holder) {
+	if !h.awaitsTurn {
+		h.awaitsTurn = true
+		pl.runs.sending = append(pl.runs.sending, h)
+	}
+}
+
+// queuedBytes returns the size of the slices that remain to be sent to h.
+func (h *holder) queuedBytes() (size int) {
+	h.transfers = slices.DeleteFunc(h.transfers, func(t *transfer) bool { return t.next == nil })
+	for _, t := range h.transfers {
+		size += len(t.next.Data)
+	}
+	return size
+}
+
+// flushRuns gives each neighbor a turn, as far as the windows allow.
+func (pl *Placer) flushRuns(e env.Env) {
+	var served []*holder
+	pl.runs.sending = slices.DeleteFunc(pl.runs.sending, func(h *holder) bool {
+		budget := pl.runCapacity(h) * bytesPerPointer
+		if budget == 0 {
+			return false
+		}
+		sent := 0
+		for sent < budget && len(h.offers) > 0 {
+			sent += pl.sendOffers(e, h, min(budget-sent, maxRunFrame))
+		}
+		ended := h.sendSlices(e, &sent, budget)
+		if sent > 0 {
+			pl.awaitConfirmation(e, h, nil, (sent+bytesPerPointer-1)/bytesPerPointer)
+		}
+		for _, t := range ended {
+			t.flight = h.flight
+		}
+		h.awaitsTurn = len(h.offers)+h.queuedBytes() > 0
+		if h.awaitsTurn {
+			served = append(served, h)
+		}
+		return true
+	})
+	pl.runs.sending = append(pl.runs.sending, served...)
+}
+
+// runCapacity is like capacity, but leaves a quarter of the congestion window to pointers. It is
+// zero while a confirmation is overdue, or if only a small frame would fit.
+func (pl *Placer) runCapacity(h *holder) int {
+	free, quarter := pl.capacity(h), int(pl.window.Size())/4
+	if pl.sharesWindow(h) {
+		free = min(free, pl.window.Available(pl.inFlight+quarter))
+	}
+	if h.flight != nil && h.flight.retries > 0 || free < min(quarter, pl.cfg.Window/4) {
+		return 0
+	}
+	return max(free, 0)
+}
+
+// sendSlices sends queued slices until *sent reaches budget, and returns the transfers that end.
+func (h *holder) sendSlices(e env.Env, sent *int, budget int) (ended []*transfer) {
+	for _, t := range h.transfers {
+		for t.next != nil && *sent < budget {
+			m := t.next
+			n := min(len(m.Data), budget-*sent, maxRunFrame)
+			t.next = &wire.Slice{Id: m.Id, Whole: m.Whole, Size: m.Size, Offset: m.Offset + uint32(n), Data: m.Data[n:]}
+			if n == len(m.Data) {
+				t.next, ended = nil, append(ended, t)
+			}
+			m.Data = m.Data[:n]
+			e.Send(h.peer, m)
+			*sent += n
+		}
+	}
+	return ended
+}
+
+// sendOffers sends one frame with queued offers of one branch, and returns its approximate size.
+func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
+	sv := h.offers[0].run.Server
+	m := &wire.Offer{Server: sv.Record, Copy: h.offers[0].to.Copy, Pulse: pl.pulseOf(e, sv)}
+	h.offers = slices.DeleteFunc(h.offers, func(o *offer) bool {
+		if size >= budget || len(m.Ranges) == wire.MaxOffered || o.run.Server != sv || o.to.Copy != m.Copy {
+			return false
+		}
+		if o.Keys != keyrange.None || o.branch != nil {
+			r := pl.packOffer(e, o)
+			m.Ranges = append(m.Ranges, r)
+			size += r.Header.Size() + len(r.Keys) + len(r.Removed)
+		}
+		pl.markSent(e, o)
+		return true
+	})
+	if len(m.Ranges) == 0 {
+		return 0
+	}
+	e.Send(h.peer, m)
+	return size + sv.Record.Size()
+}
+
+func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {
+	r := &wire.OfferedRange{
+		Id: o.ID, Version: o.Version, Header: o.signed, LeftS: pl.secondsUntil(e, o.header.Expires()),
+		LatencyUs: uint64(o.latency.Microseconds()), Salt: uint32(o.Salt), Keys: []byte(o.Keys),
+		Count: uint32(o.Count), Pending: o.Pending, Whole: o.Whole, RemovedSum: o.Removed.Sum(),
+	}
+	if o.branch == nil && len(o.Removed) > maxUnaskedRemoved {
+		return r
+	}
+	for _, head := range o.Removed[:min(len(o.Removed), wire.MaxItems)] {
+		if o.allRemoved || !o.sent.Removed.Has(head) {
+			r.Removed = wire.AppendPrint(r.Removed, head)
+		}
+	}
+	return r
+}
+
+// markSent updates the digest of an offer's branch, and has the next poll scheduled.
+func (pl *Placer) markSent(e env.Env, o *offer) {
+	old := o.branch
+	if o.Keys != keyrange.None {
+		o.branch = pl.Store.AddOffer(o.run.Server, o.to, o.Offer)
+		pl.addBranch(o.branch)
+		pl.wake(o.run)
+	}
+	if old != nil {
+		pl.Store.RemoveOffer(old, o.sent)
+	}
+	o.queued, o.sent, o.sentAt = false, o.Offer, e.Now()
+}

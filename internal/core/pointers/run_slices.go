@@ -1,0 +1,240 @@
+package pointers
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A Slice is the objects of a run in a key range. A run has either one slice with all its objects,
+// which serves all salts, or at most one slice per salt.
+type Slice struct {
+	List *batch.CompactList
+	Keys keyrange.Range // under the list's salt
+}
+
+type heldSlice struct {
+	Slice
+	whole   bool
+	segment *catalog.Segment[*Run]
+}
+
+// Slices returns the slices of r.
+func (r *Run) Slices() (all []Slice) {
+	for _, held := range r.slices {
+		all = append(all, held.Slice)
+	}
+	return all
+}
+
+// Whole returns the list of all objects of r under some salt, or nil if this node lacks any.
+func (r *Run) Whole() *batch.CompactList {
+	switch {
+	case r.Own != nil:
+		return r.Own.Objects
+	case len(r.slices) == 1 && r.slices[0].whole:
+		return r.slices[0].List
+	}
+	return nil
+}
+
+// Slice returns the slice of a salt, or the zero Slice. The list of a whole run may belong to
+// another salt.
+func (r *Run) Slice(salt int) Slice {
+	if whole := r.Whole(); whole != nil {
+		return Slice{whole, keyrange.All}
+	}
+	for _, held := range r.slices {
+		if held.List.Salt() == salt {
+			return held.Slice
+		}
+	}
+	return Slice{}
+}
+
+// Held returns the keys under a salt whose objects this node holds.
+func (r *Run) Held(salt int) keyrange.Range { return r.Slice(salt).Keys }
+
+// NumHeld returns the number of objects in the slices of r.
+func (r *Run) NumHeld() int { return r.used.places }
+
+// AddSlice adds a verified slice from a neighbor to r. If ok is false, limit is the reason.
+func (s *Store) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, ok bool) {
+	old := r.Slice(add.List.Salt())
+	switch {
+	case r.Whole() != nil:
+		return 0, true
+	case old.List != nil && !r.isWhole(add.List):
+		add = Slice{old.List.Merge(add.List), old.Keys.Union(add.Keys)}
+	}
+	if len(add.Keys) > wire.MaxRange {
+		return wire.Limit_LIMIT_PEER, false
+	}
+	all := slices.DeleteFunc(r.Slices(), func(o Slice) bool { return o == old || r.isWhole(add.List) })
+	all = append(all, add)
+	limit, ok = s.makeSpaceFor(r, from, loadOfSlices(all))
+	if ok {
+		s.setSlices(r, all, from)
+	}
+	return limit, ok
+}
+
+func (r *Run) isWhole(list *batch.CompactList) bool { return list.NumObjects() == int(r.Record.Count) }
+
+// Shrink replaces the slices of r, unless that would free no capacity. It reports whether it did.
+func (s *Store) Shrink(r *Run, to []Slice) bool {
+	after := loadOfSlices(to)
+	after.pointers = 0
+	if !after.within(r.used) || after.memory == r.used.memory {
+		return false
+	}
+	counted := r.used.pointers
+	s.setSlices(r, to, r.payer)
+	s.countAtMost(r, counted)
+	return true
+}
+
+func (s *Store) setSlices(r *Run, to []Slice, payer idspace.ID) {
+	r.slices = slices.DeleteFunc(r.slices, func(held heldSlice) bool {
+		gone := !slices.Contains(to, held.Slice)
+		if gone {
+			s.runs.index.Delete(held.segment)
+		}
+		return gone
+	})
+	kept := r.Slices()
+	for _, add := range to {
+		if !slices.Contains(kept, add) {
+			s.runs.lastID++
+			seg := s.runs.index.Add(catalog.Contents{List: catalog.List{ID: s.runs.lastID, App: r.Record.App, Objects: add.List}})
+			seg.State = r
+			r.slices = append(r.slices, heldSlice{add, r.isWhole(add.List), seg})
+		}
+	}
+	s.chargeRun(r, -1)
+	r.used, r.payer = loadOfSlices(to), payer
+	s.chargeRun(r, 1)
+	s.runChanged(r)
+}
+
+// chargeRun adds the slices of r to the tally if times is 1, and subtracts them if times is -1.
+func (s *Store) chargeRun(r *Run, times int) {
+	s.tally.run(r, times)
+	r.Server.inRuns = r.Server.inRuns.plus(r.used, times)
+}
+
+// countLive updates the number of objects that lookups can find in r. Removed objects still take
+// memory, but no longer count against the limits on the number of pointers.
+func (s *Store) countLive(r *Run) {
+	offered, removed := 0, 0
+	for _, src := range r.Sources {
+		offered, removed = offered+src.Count, removed+len(src.Removed)
+	}
+	live := 0
+	if r.Active() {
+		live = r.NumHeld() - int(int64(r.NumHeld())*int64(min(removed, offered))/int64(max(offered, 1)))
+		s.countAtMost(r, live)
+	}
+	s.runs.live += live - r.live
+	r.Server.liveInRuns += live - r.live
+	r.live = live
+}
+
+func (s *Store) countAtMost(r *Run, pointers int) {
+	s.chargeRun(r, -1)
+	r.used.pointers = min(r.used.pointers, pointers)
+	s.chargeRun(r, 1)
+}
+
+// HasSpaceFor reports whether r may grow to the given number of objects from a neighbor. If ok is
+// false, limit is the reason.
+func (s *Store) HasSpaceFor(r *Run, from idspace.ID, objects int) (limit wire.Limit, ok bool) {
+	return s.makeSpaceFor(r, from, sliceLoad(objects, objects*sliceObjectSize))
+}
+
+// CountRefusal adds objects of a run to the number of refused pointers.
+func (s *Store) CountRefusal(limit wire.Limit, objects int) {
+	s.counts.Refused += uint64(objects)
+	s.counts.RefusedByLimit[limit] += uint64(objects)
+}
+
+// makeSpaceFor reports whether the slices of r may be replaced by ones that use total.
+func (s *Store) makeSpaceFor(r *Run, from idspace.ID, total load) (limit wire.Limit, ok bool) {
+	s.chargeRun(r, -1)
+	defer s.chargeRun(r, 1)
+	s.makeSpace(r, func() bool {
+		limit, ok = s.fits(r.Server, from, total, s.free())
+		if s.runs.index.NumSegments() > catalog.MaxSegments-wire.MaxRoots {
+			limit, ok = wire.Limit_LIMIT_NODE, false
+		}
+		return ok
+	})
+	return limit, ok
+}
+
+// makeSpace deletes the slices of inactive runs other than keep until fits returns true. It returns
+// the last result of fits.
+func (s *Store) makeSpace(keep *Run, fits func() bool) bool {
+	for next := s.runs.idle.Front(); !fits(); {
+		if next == nil {
+			return false
+		}
+		r := next.Value.(*Run)
+		next = next.Next()
+		if r != keep {
+			s.setSlices(r, nil, r.payer)
+		}
+	}
+	return true
+}
+
+// offerTally accounts for the memory of sources. They have a budget of their own, because a node
+// that is full must still know which objects it lacks.
+type offerTally struct {
+	total int
+	peers map[idspace.ID]int
+}
+
+// minOfferBudget is the least budget for sources, in bytes.
+const minOfferBudget = 1 << 20
+
+// charge sets the memory of src.
+func (t *offerTally) charge(src *Source, memory int) {
+	t.total += memory - src.memory
+	t.peers[src.Branch.Peer] += memory - src.memory
+	if t.peers[src.Branch.Peer] == 0 {
+		delete(t.peers, src.Branch.Peer)
+	}
+	src.memory = memory
+}
+
+func (s *Store) sourceMemory(u SourceUpdate) int {
+	if u.Server.ID == s.self {
+		return 0
+	}
+	return resident(sourceOverhead + u.Signed.Size() + len(u.Keys) + 8*len(u.Removed))
+}
+
+// admitsSource reports whether u may replace old, which is nil for a new source. The budget grows
+// with the store, so that the removal of objects that it holds can be recorded.
+func (s *Store) admitsSource(u SourceUpdate, old *Source) bool {
+	more := s.sourceMemory(u)
+	if old != nil {
+		more -= old.memory
+	}
+	if more <= 0 {
+		return true
+	}
+	free := max(min(s.limits.Memory, s.limits.Bytes)/4, minOfferBudget) + s.others.memory - s.runs.offers.total
+	if more > free || (s.runs.offers.peers[u.From]+more)/memoryShare > free {
+		return false
+	}
+	if known := s.servers[prefix(u.Server.ID)]; known != nil {
+		return known == u.Server
+	}
+	return s.makeSpace(nil, func() bool { return u.Server.load().within(s.free()) })
+}

@@ -1,0 +1,194 @@
+package publisher
+
+import (
+	"cmp"
+	"context"
+	"iter"
+	"slices"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+)
+
+// PublishObject publishes an object for an application. Under load, calls share a batch.
+func (p *Publisher) PublishObject(ctx context.Context, key pointers.Key) error {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	alone := func() error { return p.applyOne(ctx, direct(p.publication()), key) }
+	if p.cfg.Separate {
+		return alone()
+	}
+	return p.Queue.share(ctx, key, alone, func() func(error) {
+		span := p.node.StartSpan(ctx, "publish", key.GUID)
+		return func(err error) { span.End(nil, err) }
+	})
+}
+
+// UnpublishObject withdraws an object for an application.
+func (p *Publisher) UnpublishObject(ctx context.Context, key pointers.Key) error {
+	return p.applyOne(ctx, direct(p.withdrawal()), key)
+}
+
+// PublishObjects is PublishObject for many objects.
+func (p *Publisher) PublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
+	return p.runTraced(ctx, "publish", app, gs, o, p.publishOp(direct(p.publication())))
+}
+
+// UnpublishObjects is UnpublishObject for many objects.
+func (p *Publisher) UnpublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
+	return p.runTraced(ctx, "unpublish", app, gs, o, p.operation(direct(p.withdrawal())))
+}
+
+// Publish journals and publishes an object of one of the node's services.
+func (p *Publisher) Publish(ctx context.Context, key pointers.Key) error {
+	return p.applyOne(ctx, p.publication(), key)
+}
+
+// Unpublish undoes Publish.
+func (p *Publisher) Unpublish(ctx context.Context, key pointers.Key) error {
+	return p.applyOne(ctx, p.withdrawal(), key)
+}
+
+// PublishVolatile publishes an object without journaling it. op names the operation in errors.
+func (p *Publisher) PublishVolatile(ctx context.Context, op string, key pointers.Key) error {
+	return p.applyOne(ctx, change{op: op}, key)
+}
+
+// UnpublishVolatile undoes PublishVolatile.
+func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointers.Key) error {
+	return p.applyOne(ctx, change{op: op, withdraw: true}, key)
+}
+
+// VolatilePublishOp returns the bulk operation that publishes objects without journaling them.
+func (p *Publisher) VolatilePublishOp(op string) foreach.Operation {
+	return p.publishOp(change{op: op})
+}
+
+func direct(c change) change {
+	c.direct = true
+	return c
+}
+
+// applyDirect validates an application's call, and applies it in place of conflicting orders.
+func (p *Publisher) applyDirect(ctx context.Context, c change, keys []pointers.Key) failures {
+	conflicts := []Order{Publish, PublishAgain, PublishOnce}
+	err := overlay.CheckApp(c.op, keys[0])
+	if !c.withdraw {
+		conflicts = []Order{Withdraw, PublishOnce}
+		err = cmp.Or(err, p.node.CheckNotDraining(keys[0].GUID))
+	}
+	if err != nil {
+		return failAll(keys, err)
+	}
+	if err := p.Queue.override(ctx, keys, conflicts...); err != nil {
+		return c.fail(keys, err)
+	}
+	c.direct = false
+	failed := p.apply(ctx, c, keys)
+	if !c.withdraw { // A concurrent PublishOnce may have taken the objects for unpublished.
+		if err := p.Queue.override(ctx, succeeded(keys, failed), PublishOnce); err != nil {
+			return c.fail(keys, err)
+		}
+	}
+	return failed
+}
+
+// runTraced is like o.Run, but also records a span and the cost.
+func (p *Publisher) runTraced(ctx context.Context, name, app string, gs iter.Seq[idspace.ID], o Observer, op foreach.Operation) (Report, error) {
+	span := p.node.StartSpan(ctx, name+" objects", idspace.ID{})
+	before := p.costSince(Cost{})
+	r, err := o.Run(trace.ContextWithSpan(ctx, span.Span), name, app, gs, op)
+	r.Cost = p.costSince(before)
+	span.SetAttributes(
+		attribute.Int("tapestry.done", r.Done), attribute.Int("tapestry.failed", r.Failed),
+		attribute.Int64("tapestry.messages", int64(r.Messages)), attribute.Int64("tapestry.bytes", int64(r.Bytes)),
+	)
+	span.End(nil, err)
+	return r, err
+}
+
+func (p *Publisher) costSince(before Cost) Cost {
+	messages, bytes := p.node.PointerTraffic()
+	return Cost{messages - before.Messages, bytes - before.Bytes}
+}
+
+// Drain withdraws all objects of applications, and leaves the journal unchanged.
+func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastErr error) {
+	before := p.costSince(Cost{})
+	total, lastErr = p.drainRuns(ctx, o)
+	byApp := make(map[string][]idspace.ID)
+	for key := range p.Served(p.isUserApp) {
+		byApp[key.App] = append(byApp[key.App], key.GUID)
+	}
+	for app, gs := range byApp { // unordered: applications are independent
+		r, err := o.Run(ctx, "drain", app, slices.Values(gs), p.operation(change{op: "drain", withdraw: true}))
+		lastErr = cmp.Or(err, lastErr)
+		total.Done += r.Done
+		total.Failed += r.Failed
+		total.Failures = append(total.Failures, r.Failures...)
+	}
+	total.Cost = p.costSince(before)
+	return total, lastErr
+}
+
+// drainRuns withdraws the runs of applications by their headers, and reports their objects to o.
+func (p *Publisher) drainRuns(ctx context.Context, o Observer) (Report, error) {
+	keep := func(app string) bool { return !p.isUserApp(app) }
+	var runs []catalog.Contents
+	p.node.Inspect(func(core *node.Node) { runs = core.Runs() })
+	runs = slices.DeleteFunc(runs, func(c catalog.Contents) bool { return keep(c.App) })
+	if len(runs) == 0 {
+		return Report{}, nil
+	}
+	b := newBulk(o)
+	defer b.reportProgress()()
+	_, err := p.node.Do(ctx, "drain", idspace.ID{}, func(c env.Call, deadline mono.Time) env.Local {
+		return &env.WithdrawRunsRequest{Call: c, Keep: keep, Deadline: deadline}
+	})
+	for _, c := range runs {
+		keys := make([]pointers.Key, 0, c.Len())
+		for _, g := range c.All() {
+			keys = append(keys, pointers.Key{GUID: g, App: c.App})
+		}
+		_, gone := p.SplitServed(keys) // Drain reports the others when it withdraws their pointers.
+		for _, key := range gone {
+			b.add(key, foreach.ErrorOf(key, err))
+		}
+	}
+	return b.Report, err
+}
+
+// Published iterates over the objects of the selected applications, including those that await
+// their replay.
+func (p *Publisher) Published(selected func(app string) bool) iter.Seq2[idspace.ID, string] {
+	wanted := func(app string) bool { return selected(app) && p.isUserApp(app) }
+	return func(yield func(idspace.ID, string) bool) {
+		// Take this snapshot first, because the core may start serving these objects.
+		var unserved keySet
+		if p.overLimit {
+			for key := range p.AwaitingReplay() {
+				unserved.add(key)
+			}
+		}
+		for key := range p.Served(wanted) {
+			unserved.remove(key)
+			if !yield(key.GUID, key.App) {
+				return
+			}
+		}
+		for key := range unserved.all {
+			if wanted(key.App) && !yield(key.GUID, key.App) {
+				return
+			}
+		}
+	}
+}

@@ -1,0 +1,142 @@
+package publisher
+
+import (
+	"context"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+)
+
+// ProvidersApp is the application of the Providing lane's objects: the content of libp2p's routing.
+const ProvidersApp = "providers"
+
+const (
+	// mergeInterval is how often small and sparse batches are merged.
+	mergeInterval = 5 * time.Minute
+	// mergePause is the pause between two merges, which leaves the node time for other work.
+	mergePause = 500 * time.Millisecond
+)
+
+// execute is the executor of the Publisher's queue.
+func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, done func(pointers.Key, error)) {
+	switch o {
+	case Withdraw:
+		p.provide(ctx, p.operation(p.withdrawal()), keys, done)
+	case Publish:
+		p.provide(ctx, p.publishOp(p.publication()), p.skipPermanent(ctx, keys, done), done)
+	case PublishAgain:
+		p.provide(ctx, p.publishOp(p.publication()), keys, done)
+	case PublishOnce:
+		p.provideOnce(ctx, p.skipPermanent(ctx, keys, done), done)
+	case replayWithdrawal:
+		p.replay.run(ctx, p.operation(p.replayedWithdrawal()), keys, done)
+	case replayPublish:
+		p.replay.run(ctx, p.operation(p.replayedPublication()), keys, done)
+	case announce:
+		done(keys[0], p.announce(ctx))
+	case merge:
+		p.merge(ctx)
+	case shared:
+		_, _ = p.PublishObjects(ctx, keys[0].App, slices.Values(GUIDs(keys)), observe(keys[0].App, done))
+	}
+}
+
+func observe(app string, done func(pointers.Key, error)) Observer {
+	return Observer{Each: func(g idspace.ID, err error) { done(pointers.Key{GUID: g, App: app}, err) }}
+}
+
+func (p *Publisher) provide(ctx context.Context, op foreach.Operation, keys []pointers.Key, done func(pointers.Key, error)) {
+	r, err := observe(ProvidersApp, done).Run(ctx, "provide", ProvidersApp, slices.Values(GUIDs(keys)), op)
+	if err != nil && ctx.Err() == nil {
+		logger.Warnw("cannot provide or withdraw some keys, will retry", "network", p.node.Network, "keys", r.Failed, "error", err)
+	}
+}
+
+func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) {
+	p.Queue.expireLater(keys)
+	if p.cfg.Guests {
+		if err := p.AwaitWithdrawals(ctx, keys); err != nil {
+			return
+		}
+	}
+	p.provide(ctx, p.VolatilePublishOp("provide"), keys, done)
+}
+
+// skipPermanent reports the objects that the node provides permanently as done, and returns the
+// others.
+func (p *Publisher) skipPermanent(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) []pointers.Key {
+	served, rest := p.SplitServed(keys)
+	for _, key := range served {
+		if p.Queue.HasOnce(key.GUID) || p.cfg.Guests && !p.isJournaled(ctx, key) {
+			rest = append(rest, key)
+		} else {
+			done(key, nil)
+		}
+	}
+	return rest
+}
+
+// SelfProvides reports whether this node provides an object itself, and not only on behalf of
+// guests. The Publisher must have a datastore.
+func (p *Publisher) SelfProvides(ctx context.Context, g idspace.ID) bool {
+	return p.Queue.HasOnce(g) || p.isJournaled(ctx, pointers.Key{GUID: g, App: ProvidersApp})
+}
+
+// ModeChanged reports that the node has become a member or a client. Messages cannot be routed to
+// a client's node ID, so a client publishes that ID as an object. ModeChanged does not block.
+func (p *Publisher) ModeChanged() { p.Queue.Add(announce, "", idspace.ID{}) }
+
+// announce publishes the node's ID if it is a client, and withdraws the ID if it no longer is.
+func (p *Publisher) announce(ctx context.Context) error {
+	client := p.node.IsClient()
+	if client == p.announced.Load() {
+		return nil
+	}
+	var calls errgroup.Group
+	for _, key := range p.node.PresenceKeys() {
+		calls.Go(func() error {
+			if client {
+				return p.PublishVolatile(ctx, "publish", key)
+			}
+			return p.UnpublishVolatile(ctx, "unpublish", key)
+		})
+	}
+	err := calls.Wait()
+	if err == nil {
+		p.announced.Store(client)
+	}
+	return err
+}
+
+// Announced returns the number of objects that the node currently publishes about itself.
+func (p *Publisher) Announced() int {
+	if !p.announced.Load() {
+		return 0
+	}
+	return len(p.node.PresenceKeys())
+}
+
+// merge publishes fragments again as large batches (pointers.Served.Fragments), and queues the next
+// merge. It does not change which objects are served or journaled.
+func (p *Publisher) merge(ctx context.Context) {
+	defer p.Queue.Add(merge, "", idspace.ID{})
+	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize}
+	for delay := mergeInterval; job.Sleep(ctx, delay); delay = mergePause {
+		var keys []pointers.Key
+		p.node.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
+		if len(keys) == 0 {
+			return
+		}
+		failed := p.apply(ctx, change{op: "publish", existing: true, record: recordRegrouped}, keys)
+		if len(failed) > 0 {
+			return
+		}
+	}
+}
