@@ -73,7 +73,7 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 	}
 	switch {
 	case p == nil:
-		b.add(&knownNode{id: id, record: record, stamp: stamp, client: node.Client})
+		b.add(&knownNode{id: id, record: record, stamp: stamp, client: node.Client, features: wire.Feature(node.Features)})
 	case p.stamp.Before(stamp):
 		if stamp.Generation != p.stamp.Generation || p.gone {
 			p.gone, p.ignoredUntil = false, 0 // a restart or a newer record proves the node alive
