@@ -40,7 +40,7 @@ func newContents(t testing.TB, id ID, app string, numbers []int) Contents {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return Contents{List: List{id, app, objects}}
+	return Contents{List: List{ID: id, App: app, Objects: objects}}
 }
 
 // A Set behaves like a map from objects to the segments that have them.
@@ -71,7 +71,11 @@ func TestSetMatchesModel(t *testing.T) {
 				for _, guid := range seg.Contents().All() {
 					forget(object{guid, seg.App}, seg.ID)
 				}
-				s.Delete(seg)
+				if step%2 == 0 {
+					s.Delete(seg)
+				} else {
+					s.DeleteFunc(func(o *Segment[struct{}]) bool { return o == seg })
+				}
 			case verb == 3:
 				seg := segments[rng.IntN(len(segments))]
 				before, live := seg.Contents(), seg.Len()

@@ -186,6 +186,9 @@ func TestRunOfTheLargestSize(t *testing.T) {
 	n.hosts[0].publishRun(guids)
 	n.run(10 * time.Second)
 	n.hosts[0].wantPlaced(guids[:500])
+	if n.sent[wire.KindDeposit] > 0 {
+		t.Error("the run was sent as pointers")
+	}
 	for _, h := range n.hosts {
 		if held := h.node.Pointers().Len(); held > len(guids) {
 			t.Errorf("%s holds %d objects of %d", h.id.Short(), held, len(guids))

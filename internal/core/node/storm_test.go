@@ -3,6 +3,7 @@ package node_test
 import (
 	"fmt"
 	"math/rand/v2"
+	"slices"
 	"testing"
 	"time"
 
@@ -195,7 +196,9 @@ func TestMutatedMessagesAreHarmless(t *testing.T) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers may use different numbers of roots
 		n.storm = newStorm(seed)
-		n.overlay(12)
+		n.overlay(3)
+		n.features = wire.Runs
+		n.overlay(9)
 		passed := 0
 		for i := range 4000 {
 			h := n.hosts[n.storm.IntN(len(n.hosts))]
@@ -229,9 +232,11 @@ func (s *storm) work(h *host) {
 	if err != nil {
 		h.net.t.Fatal(err)
 	}
+	run := h.net.list("app", append(h.net.objects(40, -1), guid), 4-2*(slices.Index(h.net.hosts, h)%2))
 	h.node.Local(h, pick(s, []env.Local{
 		&env.PublishRequest{Call: call, GUID: guid, App: "app", Deadline: until},
 		&env.PublishBatchRequest{Call: call, App: "app", Part: part, Deadline: until},
+		&env.PublishRunRequest{Call: call, List: run, Deadline: until},
 		&env.UnpublishRequest{Call: call, GUID: guid, App: "app", Deadline: until},
 		&env.LocateRequest{Call: call, GUID: guid, App: "app", Deadline: until},
 		&env.SendRequest{Call: call, Key: key, Exact: true, App: "app", Deadline: until},

@@ -1,28 +1,28 @@
 package pointers_test
 
 import (
-	"errors"
 	"fmt"
 	"runtime"
 	"testing"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
-	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-func inSegment(id catalog.ID, i int) string { return fmt.Sprint("segment ", id, " object ", i) }
+func inRun(id, i int) string { return fmt.Sprint("run ", id, " object ", i) }
 
-// newSegment returns a segment of application "a" whose sequence is 1.5.
-func newSegment(t *testing.T, id catalog.ID, size int) pointers.SignedSegment {
+// newRun returns a server's offer of a whole run of application "a" with the sequence 1.5, and the
+// run's objects.
+func newRun(t *testing.T, s *pointers.Store, server string, id, size int) (pointers.SourceUpdate, pointers.Slice) {
 	guids := make([]idspace.ID, size)
 	for i := range guids {
-		guids[i] = named(inSegment(id, i))
+		guids[i] = named(inRun(id, i))
 	}
 	objects, err := batch.BuildWhole(idspace.Hex, guids)
 	if err != nil {
@@ -30,37 +30,35 @@ func newSegment(t *testing.T, id catalog.ID, size int) pointers.SignedSegment {
 	}
 	root := objects.Root()
 	like, _ := put{guid: "x", app: "a", server: "s1", sequence: 5}.record()
-	return pointers.SignedSegment{
-		Contents: catalog.Contents{List: catalog.List{ID: id, App: "a", Objects: objects}}, Signed: new(wire.SignedRecord),
-		Record: &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
-		Until:  mono.Time(2 * time.Hour),
-	}
+	return pointers.SourceUpdate{
+		Offer: pointers.Offer{Keys: keyrange.All, Count: size},
+		Deposit: pointers.Deposit{
+			Server: updateServer(t, s, server, 1), From: named(server), Copy: wire.Copy_COPY_RUN_PATH, Signed: new(wire.SignedRecord),
+			Record:   &wire.BatchRecord{App: "a", Generation: like.Generation, Counter: like.Counter, Count: uint32(size), Roots: root[:]},
+			LifeLeft: time.Hour, Deadline: mono.Time(lease.Life),
+		},
+	}, pointers.Slice{List: objects, Keys: keyrange.All}
 }
 
-// fill stores segments of a server until one is refused or limit is reached, and returns their
-// number.
+// fill stores runs of a server until one is refused or limit is reached, and returns their number.
 func fill(t *testing.T, s *pointers.Store, server string, size, limit int) (n int) {
-	t.Helper()
-	c := s.HoldCatalog(updateServer(t, s, server, 1), 1)
-	for ; c != nil && n < limit; n++ {
-		if err := s.PutSegment(c, newSegment(t, catalog.ID(n), size)); errors.Is(err, pointers.ErrCatalogFull) {
+	for ; n < limit; n++ {
+		u, slice := newRun(t, s, server, n, size)
+		if _, ok := s.AddSlice(s.PutSource(u, 1).Run, slice, u.From); !ok {
 			break
-		} else if err != nil {
-			t.Fatal(err)
 		}
-		s.RefreshCatalog(c, 1)
 	}
 	return n
 }
 
-func TestCatalogAndPointersAreOrderedBySequence(t *testing.T) {
+func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
 	for i, c := range []struct {
 		sequence        uint64
 		withdrawn, live bool
 	}{{4, true, true}, {6, true, false}, {4, false, true}, {6, false, true}} {
-		d := longLived(inSegment(0, i), "s1")
+		d := longLived(inRun(0, i), "s1")
 		d.sequence, d.withdrawn = c.sequence, c.withdrawn
 		mustPut(t, s, d, 1, pointers.Stored)
 		live, tombstones := s.Live(d.key(), 2, 9), s.Tombstones(d.key(), 2, 9)
@@ -70,27 +68,37 @@ func TestCatalogAndPointersAreOrderedBySequence(t *testing.T) {
 	}
 }
 
-func TestCatalogExpiresButIsRetained(t *testing.T) {
+func TestRunExpiresButIsRetained(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{})
 	fill(t, s, "s1", 10, 1)
-	key, c := keyOf(inSegment(0, 3), "a"), s.HeldCatalog(named("s1"))
-	now := s.ExpireCatalogs(1)
-	if now != mono.Time(1).Add(lease.Life) || len(s.Live(key, now-1, 9)) != 1 {
-		t.Fatalf("the catalog is due at %v", now)
-	}
-	deleteAt := s.ExpireCatalogs(now)
+	key, now := keyOf(inRun(0, 3), "a"), mono.Time(lease.Life)
+	s.RankLast(updateServer(t, s, "s1", 1), named("s1"), 2)
+	s.Expire(now, 9)
 	if last, _ := s.LastServer(key, now); len(s.Live(key, now, 9)) != 0 || s.Len() != 0 || last.Server != named("s1") {
 		t.Errorf("after the deadline: %d pointers, last server %v", s.Len(), last)
 	}
-	offer := newSegment(t, 0, 10)
-	offer.Objects = nil
-	if err := s.PutSegment(c, offer); err != nil {
-		t.Errorf("the retained segment: %v", err)
-	}
-	if next := s.ExpireCatalogs(deleteAt); next != 0 || s.Stats().Memory != 0 || s.Server(wire.ServerRefTo(named("s1"))) != nil {
-		t.Errorf("after the retention: %+v", s.Stats())
+	u, _ := newRun(t, s, "s1", 0, 10)
+	u.Deadline += now
+	s.PutSource(u, now)
+	if len(s.Live(key, now, 9)) != 1 {
+		t.Error("the objects were not retained")
 	}
 	mustCheck(t, s)
+}
+
+func TestNeighborCannotRemoveWhatAnotherOffers(t *testing.T) {
+	s := pointers.New(named("me"), pointers.Limits{})
+	fill(t, s, "s1", 10, 1)
+	key := keyOf(inRun(0, 3), "a")
+	u, _ := newRun(t, s, "s1", 0, 10)
+	u.Removed = keyrange.Heads{keyrange.Head(idspace.Hex.Salted(key.GUID, 0, 1))}
+	for i, from := range []string{"liar", "s1"} {
+		u.From = named(from)
+		s.PutSource(u, 1)
+		if live := s.Live(key, 2, 9); len(live) != 1-i {
+			t.Errorf("after the removal by %s: %v", from, live)
+		}
+	}
 }
 
 // One server may use most of the memory, but however many flood the store, a small one finds space.
@@ -110,20 +118,20 @@ func TestMemoryIsSharedUnderPressure(t *testing.T) {
 	if n := fill(t, s, "second", 200, 5); n == 5 {
 		t.Fatal("the store is not under pressure")
 	}
-	s.WithdrawCatalog(s.HeldCatalog(named("large")))
-	if n := fill(t, s, "second", 200, 20); n != 20 || s.HeldCatalog(named("large")) != nil {
-		t.Errorf("%d segments fit beside an inactive catalog, want 20 in its place", n)
+	s.Expire(mono.Time(lease.Life), 1000)
+	if n := fill(t, s, "second", 200, 20); n != 20 {
+		t.Errorf("%d runs fit beside inactive ones, want 20 in their place", n)
 	}
 	mustCheck(t, s)
 }
 
-func TestCatalogObeysExplicitLimits(t *testing.T) {
+func TestRunObeysExplicitLimits(t *testing.T) {
 	for limits, want := range map[pointers.Limits]int{
 		{Memory: 1 << 30, PerServer: 350}: 3, {Memory: 1 << 30, PerNode: 1000}: 5,
 	} {
 		s := pointers.New(named("me"), limits)
-		if n := fill(t, s, "s1", 100, 20); n != want || s.Stats().Refused != 1 {
-			t.Errorf("%+v: %d segments of 100 objects, want %d", limits, n, want)
+		if n := fill(t, s, "s1", 100, 20); n != want {
+			t.Errorf("%+v: %d runs of 100 objects, want %d", limits, n, want)
 		}
 		mustCheck(t, s)
 	}
@@ -131,7 +139,7 @@ func TestCatalogObeysExplicitLimits(t *testing.T) {
 
 func TestMemoryEstimate(t *testing.T) {
 	for name, populate := range map[string]func(*pointers.Store){
-		"catalog": func(s *pointers.Store) { fill(t, s, "s1", 10_000, 4) },
+		"runs": func(s *pointers.Store) { fill(t, s, "s1", 10_000, 4) },
 		"batches": func(s *pointers.Store) {
 			for n := range 30 {
 				putBatch(t, s, n, 1000)
@@ -167,20 +175,16 @@ func TestAwaitingHasBudget(t *testing.T) {
 	}
 }
 
-func TestCatalogLimitsCountRemovedObjects(t *testing.T) {
+func TestOffersAreBounded(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{Memory: 1 << 20})
-	c, seg := s.HoldCatalog(updateServer(t, s, "s1", 1), 1), newSegment(t, 0, 1000)
-	for i := range 1000 {
-		seg.Removed = seg.Removed.With(i)
+	for id := 0; !s.MayLack(keyOf("x", "b"), 1); id++ {
+		u, _ := newRun(t, s, "flooder", id, 2)
+		if s.PutSource(u, 1); s.NumRuns() > 1000 {
+			t.Fatal("offers accumulate")
+		}
 	}
-	for ; s.PutSegment(c, seg) == nil; seg.ID++ {
-		mustCheck(t, s)
-	}
-	for i := range 200 {
-		s.HoldCatalog(updateServer(t, s, fmt.Sprint("sybil ", i), 1), 1)
-	}
-	if s.HeldCatalog(named("sybil 100")) != nil {
-		t.Error("empty catalogs accumulate")
+	if fill(t, s, "s1", 10, 3) != 3 || s.MayLack(keyOf("x", "b"), mono.Time(2*lease.Life)) {
+		t.Error("the flood locks another server out, or has a lasting effect")
 	}
 	mustCheck(t, s)
 }
