@@ -80,6 +80,10 @@ func (pl *Placer) replan(e env.Env) {
 			p := pl.newRangePlan(kind)
 			changed = changed || p.root != old.root || p.blocked != old.blocked || !slices.Equal(p.routes, old.routes)
 			plans.of[kind] = p
+			if slices.ContainsFunc(old.routes, func(r route) bool { return r.old == pl.understandsRuns(r.Peer) }) {
+				pl.sweep.state = unknownState // A neighbor runs another release, so expanded pointers move.
+				pl.startSweep(e)
+			}
 		}
 	}
 	if changed {
