@@ -13,6 +13,8 @@
 // specific to single objects and to batches, and waiters.go tracks the calls that wait for a
 // result. audit.go and samples.go verify that pointers have really been stored.
 //
+// Large batches are runs, which are tracked by key range (runs.go, runs_withdraw.go).
+//
 // Invariants: a sequence number is never used twice; every call ends exactly once; every request in
 // flight has a timer. The router may deliver a reply before Route returns, so loops that send
 // requests check that their publication is still the current one.

@@ -22,6 +22,9 @@
 // this node has stored at a neighbor. Both ends compare its digest, which is the sum of one hash
 // (a term) for each pointer and renewable header on the branch.
 //
+// A Run is a large batch, which has no Pointer per object. Its branches carry Sources, the key
+// ranges that neighbors offer, and its Slices hold the objects of those ranges.
+//
 // Pointers are soft state, whereas in the paper they last until they are unpublished. A pointer
 // lives as long as it is on an incoming branch, whose deadline the server's lease tokens extend. It
 // never outlives its record, whose remaining lifetime is counted from the time of receipt.

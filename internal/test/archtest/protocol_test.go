@@ -36,7 +36,7 @@ import (
 func protocol(t *testing.T) (text string, rows map[string][][]string) {
 	t.Helper()
 	var b []byte
-	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/catalogs.md", "protocol/extensions.md"} {
+	for _, name := range []string{"protocol.md", "protocol/membership.md", "protocol/objects.md", "protocol/runs.md", "protocol/catalogs.md", "protocol/extensions.md"} {
 		page, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", name))
 		if err != nil {
 			t.Fatal(err)
@@ -152,6 +152,7 @@ func TestProtocolLimits(t *testing.T) {
 		"MaxNetwork": wire.MaxNetwork, "MaxZone": wire.MaxZone, "MaxError": wire.MaxError, "MaxExclude": wire.MaxExclude,
 		"MaxRoots": wire.MaxRoots, "MaxEarlier": wire.MaxEarlier, "MaxDead": wire.MaxDead, "MaxFound": wire.MaxFound,
 		"MaxAttributes": wire.MaxAttributes, "MaxAttributeName": wire.MaxAttributeName, "MaxAttributeValue": wire.MaxAttributeValue,
+		"MaxOffered": wire.MaxOffered, "MaxRange": wire.MaxRange,
 		"MaxWitnesses": wire.MaxWitnesses, "MaxNamed": wire.MaxNamed, "MaxItems": wire.MaxItems, "MaxRouters": wire.MaxRouters, "MaxGuests": wire.MaxGuests,
 	} {
 		if row := fmt.Sprintf("| `%s` | %d |", name, value); !strings.Contains(text, row) {
