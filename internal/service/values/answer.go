@@ -43,15 +43,16 @@ func (s *Service) answerPut(ctx context.Context, at, by idspace.ID, m *wire.Valu
 // accept stores a value from another node and schedules its replication, unless this node is
 // leaving. It returns the value that is stored afterwards.
 func (s *Service) accept(ctx context.Context, key string, o Offer, how arrival) (Value, error) {
-	s.accepting.RLock()
-	defer s.accepting.RUnlock()
-	if s.leaving {
+	if s.leaving.Load() {
 		return Value{}, errLeaving
 	}
 	before, known := s.store.peek(key)
 	v, err := s.store.Put(ctx, key, o, time.Now())
 	if err != nil {
 		return v, err
+	}
+	if s.leaving.Load() { // HandOver does not wait for the disk, so it may have missed the value.
+		return Value{}, errLeaving
 	}
 	if !known {
 		s.catchUp.received(v.Put, time.Now())
@@ -65,12 +66,10 @@ func (s *Service) accept(ctx context.Context, key string, o Offer, how arrival) 
 // answerProbe tells a node that stores a value whether this node has the same. The node relies on
 // the answer for the value's survival, so a leaving node refuses.
 func (s *Service) answerProbe(m *wire.ValueRequest) (*wire.ValueReply, error) {
-	s.accepting.RLock()
-	defer s.accepting.RUnlock()
-	if s.leaving {
+	v, ok := s.store.Value(string(m.Key), time.Now())
+	if s.leaving.Load() { // Checked after the read, so that HandOver sees any value that is confirmed.
 		return nil, errLeaving
 	}
-	v, ok := s.store.Value(string(m.Key), time.Now())
 	if ok && digest(v.Bytes) == m.Have {
 		return &wire.ValueReply{Same: true, AgeS: age(v)}, nil
 	}

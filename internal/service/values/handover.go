@@ -32,10 +32,7 @@ var errCutOff = errors.New("this node has lost its neighbors")
 //
 // Earlier confirmations do not count, because those nodes may have begun to leave since.
 func (s *Service) HandOver(ctx context.Context) error {
-	s.accepting.Lock()
-	s.leaving = true
-	s.accepting.Unlock()
-
+	s.leaving.Store(true)
 	keys := s.store.Keys()
 	total, backoff := len(keys), job.Backoff{Min: 50 * time.Millisecond, Max: time.Second}
 	for {

@@ -6,6 +6,7 @@ import (
 	"maps"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/ipfs/go-log/v2"
@@ -33,9 +34,7 @@ type Service struct {
 	pages    *pageCache
 	catchUp  catchUp
 	replicas replicas
-
-	accepting sync.RWMutex // read-locked while a value from another node is being stored
-	leaving   bool         // guarded by accepting
+	leaving  atomic.Bool // HandOver has begun
 }
 
 // A Role describes this node's responsibility for a salted key.
