@@ -96,6 +96,9 @@ func FuzzListing(f *testing.F)      { fuzzKind(f, wire.KindListing) }
 func FuzzWanted(f *testing.F)       { fuzzKind(f, wire.KindWanted) }
 func FuzzDeposit(f *testing.F)      { fuzzKind(f, wire.KindDeposit) }
 func FuzzPlaced(f *testing.F)       { fuzzKind(f, wire.KindPlaced) }
+func FuzzOffer(f *testing.F)        { fuzzKind(f, wire.KindOffer) }
+func FuzzReceipt(f *testing.F)      { fuzzKind(f, wire.KindReceipt) }
+func FuzzSlice(f *testing.F)        { fuzzKind(f, wire.KindSlice) }
 
 // fuzzBody fuzzes Unpack and Signed with routed bodies of the named type.
 func fuzzBody(f *testing.F, name string) {

@@ -326,7 +326,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 	}),
 	wire.KindDeposit: rapid.Custom(func(t *rapid.T) wire.Message {
 		m := &wire.Deposit{
-			Copy:  enum[wire.Copy](wire.Copy_name).Draw(t, "copy"),
+			Copy:  enum[wire.Copy](wire.Copy_name).Filter(func(c wire.Copy) bool { return !c.OfRuns() }).Draw(t, "copy"),
 			Pulse: anyPulse.Draw(t, "pulse"), Laid: rapid.SliceOfN(anyLaid, 0, 4).Draw(t, "laid"),
 			Parts: rapid.SliceOfN(anyPart, 0, 3).Draw(t, "parts"),
 			Ask:   rapid.Uint64().Draw(t, "ask"), PatienceMs: rapid.Uint32().Draw(t, "patience"),
@@ -343,6 +343,9 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 			Ask: rapid.Uint64().Draw(t, "ask"), Missing: packed(8, 20).Draw(t, "missing"), Refused: packed(8, 20).Draw(t, "refused"),
 		}
 	}),
+	wire.KindOffer:   rapid.Custom(anyOffer),
+	wire.KindReceipt: rapid.Custom(anyReceipt),
+	wire.KindSlice:   rapid.Custom(anySlice),
 	wire.KindAck: rapid.Custom(func(t *rapid.T) wire.Message {
 		return &wire.Ack{
 			Tx: rapid.Uint64().Draw(t, "tx"), Busy: rapid.Bool().Draw(t, "busy"),

@@ -216,6 +216,7 @@ func TestSignedListsRecordsToVerify(t *testing.T) {
 		"locate reply in transit": {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Path = true, id20 }), nil},
 		"refusal":                 {routed(wire.BodyKind_BODY_LOCATE, answer, func(m *wire.Routed) { m.Reply, m.Refusal = true, wire.Refusal_REFUSAL_BUSY }), nil},
 		"deposit":                 {&wire.Deposit{Server: a, Laid: []*wire.Laid{{Pointer: b}, {Pointer: c}}, Parts: []*wire.BatchPart{{Header: d}}}, []*wire.SignedRecord{a, b, c, d}},
+		"offer":                   {&wire.Offer{Server: a, Ranges: []*wire.OfferedRange{{Header: b}, {Header: c}}}, []*wire.SignedRecord{a, b, c}},
 		"bare deposit":            {&wire.Deposit{Server: a}, []*wire.SignedRecord{a}},
 		"message":                 {routed(wire.BodyKind_BODY_MESSAGE, &wire.AppMessage{}, request), nil},
 	} {
