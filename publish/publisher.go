@@ -68,6 +68,9 @@ type Publisher struct {
 	samplings       []*sampling // batches whose objects await a sample audit, oldest first
 	samplesInFlight int         // sample audits in flight
 	extraSamples    int         // additional samples to take because audits found pointers missing
+	// For a while, an audit of one run also covers the same keys of others, which take the same paths.
+	runsCovered      *idspace.Regions[bool]
+	runsCoveredUntil mono.Time
 
 	warned  mono.Time // time of the last warning that republishing is behind
 	leaving *leaveState

@@ -88,6 +88,8 @@ func (p *Publisher) onSample(e env.Env) {
 			p.samplings = p.samplings[1:]
 		case s.samples+p.extraSamples == 0 && p.samplesInFlight > 0:
 			return // the running audits decide whether more samples are needed
+		case s.run != nil && p.extraSamples == 0 && p.samplesInFlight >= p.cfg.Roots:
+			return // they may cover the next samples
 		default:
 			p.sample(e, s)
 		}
@@ -108,6 +110,13 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 	e.Rand().Shuffle(len(s.objects), func(i, j int) { s.objects[i], s.objects[j] = s.objects[j], s.objects[i] })
 	s.samples = min(max((len(s.objects)+objectsPerSample-1)/objectsPerSample, minSamples), maxSamples)
 	s.covered = idspace.NewRegions[bool](p.cfg.Space)
+	if s.run == nil {
+		return
+	}
+	if p.runsCoveredUntil <= e.Now() {
+		p.runsCovered, p.runsCoveredUntil = s.covered, e.Now().Add(auditRetryDelay)
+	}
+	s.covered = p.runsCovered
 }
 
 // sample starts an audit of the next key (an object and a salt) of s. It skips the key if an
@@ -120,6 +129,9 @@ func (p *Publisher) sample(e env.Env, s *sampling) {
 	s.next++
 	at := p.cfg.Space.Salted(key.GUID, salt, p.cfg.Roots)
 	if known, _ := s.covered.Find(at); known || !p.Served.Has(key) {
+		if known && s.run != nil {
+			s.samples = max(s.samples-1, 0)
+		}
 		return
 	}
 	switch {

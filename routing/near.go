@@ -51,11 +51,19 @@ func (r *Router) Surroundings() idspace.ID {
 	return idspace.Hash(packed)
 }
 
-// Tiers returns the neighbors in each RTT tier, among which Near chooses.
+// Tiers returns the neighbors in each RTT tier, among which Near chooses when there is no load.
+// Moving many objects causes load, which must not make them move again.
 func (r *Router) Tiers() [][]idspace.ID {
+	if r.cfg.Alone {
+		return nil
+	}
 	tiers := make([][]idspace.ID, len(Circles))
-	for tier, id := range r.neighborsByTier {
-		tiers[tier] = append(tiers[tier], id)
+	for _, l := range r.links.All() {
+		for tier, within := range Circles {
+			if rtt := l.MinRTT(); rtt > 0 && rtt <= within && !l.Client {
+				tiers[tier] = append(tiers[tier], l.ID)
+			}
+		}
 	}
 	return tiers
 }

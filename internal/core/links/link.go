@@ -55,6 +55,9 @@ func (l *Link) Key() *idspace.ID { return &l.ID }
 // RTT returns the smoothed round-trip time, or false if it has not been measured.
 func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }
 
+// MinRTT returns the RTT without queueing delay, or 0 if it has not been measured.
+func (l *Link) MinRTT() time.Duration { return l.minRTT }
+
 // Worth returns how important the link is; when the table is full, the link of lowest worth is
 // evicted. The worth is the highest use that either side has or has requested.
 //

@@ -23,6 +23,7 @@ type runs struct {
 	states    map[*pointers.Run]*runState
 	offers    map[uint64]*offer // by ID
 	plans     rangePlans
+	movedAt   mono.Time // when the plans last changed
 	sending   []*holder // those with offers or slices to send, in the order of their turns
 	suppliers []*supplier
 	receipts  []outgoingReceipt
@@ -37,6 +38,7 @@ type runState struct {
 	*pointers.Run
 	inbound    []*inbound // one per source
 	salts      []saltState
+	createdAt  mono.Time      // of the first call of reconcile
 	wakeAt     mono.Time      // collects the next deadline during reconcile
 	trimAt     mono.Time      // when slices that are not needed are released; 0 for never
 	margin     int            // objects to add to estimates, after a slice has turned out too large
@@ -119,19 +121,19 @@ func (st *runState) wakeBy(at mono.Time) { st.wakeAt = min(st.wakeAt, at) }
 
 // reconcile brings the slices, offers and receipts of a run in line with its sources.
 func (pl *Placer) reconcile(e env.Env, st *runState) {
-	st.wakeAt = forever
+	st.wakeAt, st.createdAt = forever, cmp.Or(st.createdAt, e.Now())
 	if st.Own != nil {
 		pl.syncOwn(e, st)
 	}
 	pl.expireSources(e, st)
 	pl.trim(e, st)
 	pl.pullLacking(e, st)
-	if st.Stale || st.lingerEnds(e) {
+	if st.Stale || st.delayEnds(e) {
 		st.Stale = false
 		for salt := range st.salts {
 			pl.forward(e, st, salt)
 		}
-		st.lingerEnds(e) // for its deadline
+		st.delayEnds(e) // for its deadline
 	}
 	for salt := range st.salts {
 		for _, o := range st.salts[salt].offers {

@@ -77,15 +77,16 @@ func (x *extent) update(now mono.Time, input, planned keyrange.Range) {
 	}
 }
 
-// lingerEnds reports whether any extent of the run is due to shrink.
-func (st *runState) lingerEnds(e env.Env) (ends bool) {
-	check := func(x extent) { ends = x.lingerUntil != 0 && st.due(e, x.lingerUntil) || ends }
+// delayEnds reports whether an extent of the run is due to shrink, or an offer to be released.
+func (st *runState) delayEnds(e env.Env) (ends bool) {
+	check := func(at mono.Time) { ends = at != 0 && st.due(e, at) || ends }
 	for _, s := range st.salts {
 		for _, o := range s.offers {
-			check(o.extent)
+			check(o.lingerUntil)
+			check(o.holdUntil)
 		}
 		if s.expansion != nil {
-			check(s.expansion.extent)
+			check(s.expansion.lingerUntil)
 		}
 	}
 	return ends
@@ -115,11 +116,32 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 		} else if !moves {
 			planned = o.planned.Intersect(s.keys)
 		}
+		if !o.to.Copy.OnPath() {
+			pl.delayRepair(e, st, o, planned)
+		}
 		o.update(e.Now(), s.keys, planned)
 		pl.revise(st, o)
 		return o.Keys == keyrange.None
 	})
 	s.planExpansion(e.Now(), routes, moves)
+}
+
+// repairDelay is how long a spare copy that results from a change of the tables is not supplied.
+// A node that restarts is back within that time, and the tables of one that joins have settled.
+const repairDelay = 5 * time.Second
+
+// delayRepair prepares the offer of a spare copy for newly planned keys.
+func (pl *Placer) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.Range) {
+	if o.answered {
+		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
+	}
+	moved := st.createdAt <= pl.runs.movedAt || st.Own != nil && st.Own.State.Restoring
+	if o.holdUntil == 0 && moved && !o.Keys.Covers(planned) {
+		o.holdUntil = pl.runs.movedAt.Add(repairDelay)
+	}
+	if o.holdUntil <= e.Now() {
+		o.holdUntil = 0
+	}
 }
 
 func (s *saltState) offerTo(to pointers.Destination) *offer {
@@ -172,7 +194,7 @@ func (pl *Placer) revise(st *runState, o *offer) {
 		return
 	}
 	o.Removed = s.removed.Filter(o.Keys.Has)
-	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed
+	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed || o.holdUntil != 0
 	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
 	o.Whole, o.latency = st.Whole() != nil, s.latency
 	removes := !slices.Equal(o.Removed, was.Removed)

@@ -17,11 +17,12 @@ import (
 type offer struct {
 	pointers.Offer
 	extent
-	run     *runState
-	to      pointers.Destination
-	header  *pointers.Header
-	signed  *wire.SignedRecord // of header, as of Version
-	latency time.Duration
+	run       *runState
+	to        pointers.Destination
+	header    *pointers.Header
+	signed    *wire.SignedRecord // of header, as of Version
+	latency   time.Duration
+	holdUntil mono.Time // the offer is pending until then; see repairDelay
 
 	queued     bool
 	sent       pointers.Offer   // the last version sent, which is in the digest of branch
@@ -102,8 +103,12 @@ func (pl *Placer) repeatOffer(o *offer) {
 	pl.enqueueOffer(o)
 }
 
-// maxPollDoublings limits the backoff between the transmissions of an offer.
-const maxPollDoublings = 6
+const (
+	// maxPollDoublings limits the backoff between the transmissions of an offer.
+	maxPollDoublings = 6
+	// refusedPollInterval applies if only capacity is lacking, which may last for days.
+	refusedPollInterval = 10 * time.Minute
+)
 
 // poll repeats an offer until the neighbor reports that it is placed. Receipts therefore need no
 // acknowledgement.
@@ -111,7 +116,11 @@ func (pl *Placer) poll(e env.Env, st *runState, o *offer) {
 	if o.queued || o.answered && o.progress == (pointers.Progress{}) {
 		return
 	}
-	if !st.due(e, o.sentAt.Add(pl.Links.Stretched(confirmTimeout)<<min(o.polls, maxPollDoublings))) {
+	wait := pl.Links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
+	if o.answered && !o.progress.Settling && o.progress.Missing == o.progress.Refused {
+		wait = refusedPollInterval
+	}
+	if !st.due(e, o.sentAt.Add(wait)) {
 		return
 	}
 	if heard, ok := pl.Links.Heard(o.to.Peer); ok && heard <= o.sentAt {

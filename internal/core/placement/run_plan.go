@@ -87,11 +87,12 @@ func (pl *Placer) replan(e env.Env) {
 		}
 	}
 	if changed {
-		pl.invalidateRuns()
+		pl.invalidateRuns(e)
 	}
 }
 
-func (pl *Placer) invalidateRuns() {
+func (pl *Placer) invalidateRuns(e env.Env) {
+	pl.runs.movedAt = e.Now()
 	for _, r := range pl.Store.Runs() {
 		pl.Store.Invalidate(r)
 	}

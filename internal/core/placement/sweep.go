@@ -70,7 +70,7 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 func (pl *Placer) OnActivated(e env.Env) {
 	pl.frozen = false
 	pl.runs.plans = rangePlans{}
-	pl.invalidateRuns()
+	pl.invalidateRuns(e)
 	pl.sweepAll(e)
 }
 
