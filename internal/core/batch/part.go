@@ -2,14 +2,15 @@ package batch
 
 import (
 	"bytes"
-	"cmp"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"iter"
+	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -69,24 +70,14 @@ func build(key keyFunc, guids []idspace.ID, roots int) (*Part, error) {
 
 // newList returns the unpruned list of the given objects, sorted by key.
 func newList(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, error) {
-	type place struct {
-		head uint64 // first 8 bytes of the key, which decide nearly all comparisons
-		of   int
-	}
-	keys, order := make([]idspace.ID, len(guids)), make([]place, len(guids))
+	keys := make([]idspace.ID, len(guids))
 	for i, g := range guids {
 		keys[i] = key(g)
-		order[i] = place{binary.BigEndian.Uint64(keys[i][:]), i}
 	}
-	slices.SortFunc(order, func(a, b place) int {
-		if a.head != b.head {
-			return cmp.Compare(a.head, b.head)
-		}
-		return idspace.Compare(keys[a.of], keys[b.of])
-	})
+	order := sortedOrder(keys)
 	l := make(list, len(guids))
 	for i, at := range order {
-		l[i] = item{leaf: true, value: guids[at.of], key: keys[at.of]}
+		l[i] = item{leaf: true, value: guids[at], key: keys[at]}
 		if i == 0 {
 			continue
 		}
@@ -97,6 +88,37 @@ func newList(key func(guid idspace.ID) idspace.ID, guids []idspace.ID) (list, er
 		}
 	}
 	return l, nil
+}
+
+// sortedOrder returns the indexes of keys in the order of the keys. Keys are hashes, so one pass
+// into as many buckets as there are keys leaves little to compare.
+func sortedOrder(keys []idspace.ID) []int32 {
+	low, high := uint64(math.MaxUint64), uint64(0)
+	for _, key := range keys {
+		low, high = min(low, keyrange.Head(key)), max(high, keyrange.Head(key))
+	}
+	shift := max(bits.Len64(high-low)-bits.Len(uint(len(keys))), 0)
+	next := make([]int32, (high-low)>>shift+2)
+	for _, key := range keys {
+		next[(keyrange.Head(key)-low)>>shift+1]++
+	}
+	for i := 1; i < len(next); i++ {
+		next[i] += next[i-1]
+	}
+	order := make([]int32, len(keys))
+	for i, key := range keys {
+		at := &next[(keyrange.Head(key)-low)>>shift]
+		order[*at] = int32(i)
+		*at++
+	}
+	start := int32(0)
+	for _, end := range next {
+		if end-start > 1 {
+			slices.SortFunc(order[start:end], func(a, b int32) int { return idspace.Compare(keys[a], keys[b]) })
+		}
+		start = end
+	}
+	return order
 }
 
 // Open decodes the packed lists that accompany the header of a batch of several objects, and
