@@ -221,9 +221,14 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		for _, earlier := range p.Served.SegmentsOf(key) {
 			p.outrank(e, earlier.Segment)
 		}
-		if o := p.Served.Find(key); o != nil && o.Signed() {
+		switch o := p.Served.Find(key); {
+		case o == nil || !o.Signed():
+		case p.survivesFailure(o, env.TimedOut) || p.singles[key] != nil || p.batches[o.Sequence().Counter] != nil:
 			o.Batch().Outranked = true
 			p.schedule(e, o.Batch(), 0)
+		default: // Its own publish has failed too.
+			p.Served.Remove(key)
+			p.Runs.Forget(e, []pointers.Key{key})
 		}
 	}
 	if !seg.State.Dropped {

@@ -230,7 +230,9 @@ func TestFullNodesForwardAndNeverVoteAbsent(t *testing.T) {
 		n := newRunNet(t, seed, 24, pointers.Limits{})
 		server := n.hosts[0]
 		guids := server.publishRuns(200)
-		n.config = func(c *node.Config) { c.Trusting, c.Pointers.PerServer = true, 1 }
+		n.config = func(c *node.Config) {
+			c.Trusting, c.Pointers = true, []pointers.Limits{{PerServer: 1}, {Bytes: 1}}[seed%2]
+		}
 		var full []*host
 		for _, h := range n.hosts[1:] {
 			if n.rng.IntN(3) > 0 {

@@ -180,7 +180,7 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 func (pl *Placer) onCheck(e env.Env) {
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
-	pl.indexes, pl.runs.tries = nil, nil
+	pl.indexes, pl.runs.tries, pl.runs.relayed = nil, nil, relayedSlice{}
 	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
 	pl.expireDirectReplicas(e.Now())
 	// Go maps never shrink, so replace the empty map to release its memory.

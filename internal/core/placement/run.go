@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Runs are placed like pointers, on the same branches and with the same lease tokens and window,
@@ -28,8 +29,10 @@ type runs struct {
 	suppliers []*supplier
 	receipts  []outgoingReceipt
 	tries     []cachedTrie // most recently built last
-	expanding int          // chunks of expanded pointers that await their acknowledgements
-	work      int          // done in this step, in objects hashed
+	relayed   relayedSlice
+	lastLimit wire.Limit // the last one that a slice has reached
+	expanding int        // chunks of expanded pointers that await their acknowledgements
+	work      int        // done in this step, in objects hashed
 	catalogs  map[idspace.ID]*heldCatalog
 }
 
@@ -52,6 +55,7 @@ type saltState struct {
 	needed    keyrange.Range // the keys of all sources
 	root      keyrange.Range // the keys of input of which this node is the root
 	stuck     keyrange.Range // the keys of input that cannot be forwarded yet
+	moving    keyrange.Range // the keys of input that are on their way to their roots
 	offers    []*offer
 	expansion *expansion // or nil
 }
@@ -137,11 +141,12 @@ func (pl *Placer) reconcile(e env.Env, st *runState) {
 	}
 	for salt := range st.salts {
 		for _, o := range st.salts[salt].offers {
-			pl.supply(st, o, nil)
+			pl.supply(st, o)
 			pl.poll(e, st, o)
 		}
 		pl.expand(e, st, salt)
-		st.Progress[salt] = pl.progress(e, st, salt)
+		p := pl.progress(e, st, salt)
+		st.Progress[salt], st.salts[salt].moving = p, p.Missing.Minus(p.Refused)
 	}
 	pl.report(e, st)
 	if len(st.Sources) == 0 && st.NumHeld() == 0 {

@@ -86,7 +86,7 @@ func (s *saltState) planExpansion(now mono.Time, plan rangePlan, moves bool) {
 			path, x.nextHop = path.Union(r.keys), r.Peer
 		}
 	}
-	x.update(now, s.keys, planned)
+	x.update(now, s.keys, planned, s.moving)
 	x.path, x.stale = path, true
 }
 
@@ -170,6 +170,9 @@ func (pl *Placer) prepareExpansion(e env.Env, st *runState, salt int, keys keyra
 		list = list.Subset(list.Select(more).Indexes)
 		if x.list != nil {
 			list = list.Merge(x.list)
+		}
+		if list.Len() > int(rec.Count) {
+			return
 		}
 		x.list, x.listed = list, x.listed.Union(more)
 	}

@@ -29,7 +29,7 @@ type input struct {
 // hostile ranges could grow exponentially.
 const maxInputRange = wire.MaxRange / 4
 
-func (st *runState) inputOf(salt int) (in input) {
+func (pl *Placer) inputOf(st *runState, salt int) (in input) {
 	var sources []*inbound
 	for _, src := range st.inbound {
 		if src.Salt != salt || !src.Branch.Copy.OnPath() {
@@ -37,7 +37,7 @@ func (st *runState) inputOf(salt int) (in input) {
 		}
 		sources = append(sources, src)
 		if in.header == nil || src.Header.Sequence.Above(in.header.Sequence) {
-			in.header, in.latency = src.Header, src.Latency
+			in.header, in.latency, in.density = src.Header, src.Latency, src.density()
 		}
 	}
 	sources = slices.DeleteFunc(sources, func(src *inbound) bool { return src.Header != in.header })
@@ -45,30 +45,57 @@ func (st *runState) inputOf(salt int) (in input) {
 	for _, src := range sources {
 		if keys := in.keys.Union(src.Keys); len(keys) <= maxInputRange {
 			in.keys, in.removed = keys, src.Removed.With(in.removed)
-			in.density, in.latency = max(in.density, src.density()), min(in.latency, src.Latency)
+			in.density, in.latency = min(in.density, src.density()), min(in.latency, src.Latency)
 			in.relayed = in.relayed || src.refused
 		}
 	}
 	if len(sources) > 1 {
-		// Removals are not signed, so one neighbor cannot remove what another still offers.
-		in.removed = in.removed.Filter(func(head uint64) bool {
-			return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
-		})
+		pl.distrust(st, &in, sources)
 	}
 	return in
 }
 
+// distrust keeps one of several sources from spoiling what the others offer.
+func (pl *Placer) distrust(st *runState, in *input, sources []*inbound) {
+	salt := sources[0].Salt
+	// Keys that are never delivered would keep whole offers pending.
+	delivered := func(src *inbound) bool { return src.Lacking() == keyrange.None }
+	if !in.relayed && !in.header.Withdraws() && slices.ContainsFunc(sources, delivered) {
+		in.keys = in.keys.Intersect(st.Held(salt))
+	}
+	// Removals are not signed, so a neighbor can only remove what no other offers.
+	in.removed = in.removed.Filter(func(head uint64) bool {
+		return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
+	})
+	if len(in.removed) <= int(st.Record.Count) {
+		return
+	}
+	// Some are made up, and the next hop would reject so many.
+	if list := pl.listOf(st.Run, salt); list != nil {
+		var heads keyrange.Heads
+		for _, i := range list.Select(keyrange.All).Indexes {
+			heads = append(heads, list.Head(int(i)))
+		}
+		in.removed = in.removed.Filter(heads.Has)
+	}
+}
+
 // An extent is the keys that go to one destination. Like pointers, keys that no longer belong there
-// stay for removalDelay.
+// stay for removalDelay, and up to maxLinger while their new path is not complete.
 type extent struct {
 	planned     keyrange.Range
 	current     keyrange.Range // planned, and those that stay
 	lingerUntil mono.Time      // 0 if none stay
+	movedAt     mono.Time
 }
 
-func (x *extent) update(now mono.Time, input, planned keyrange.Range) {
+const maxLinger = 5 * time.Minute
+
+func (x *extent) update(now mono.Time, input, planned, moving keyrange.Range) {
 	staying := x.current.Intersect(input).Minus(planned)
 	if staying.Intersect(x.planned) != keyrange.None {
+		x.lingerUntil, x.movedAt = now.Add(removalDelay), now
+	} else if x.lingerUntil <= now && now.Sub(x.movedAt) < maxLinger && staying.Intersect(moving) != keyrange.None {
 		x.lingerUntil = now.Add(removalDelay)
 	}
 	x.planned, x.current = planned, planned.Union(staying)
@@ -95,7 +122,7 @@ func (st *runState) delayEnds(e env.Env) (ends bool) {
 // forward divides the input of a salt among the destinations of the plan.
 func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 	s := &st.salts[salt]
-	s.input = st.inputOf(salt)
+	s.input = pl.inputOf(st, salt)
 	s.root, s.stuck = keyrange.None, s.keys
 	// Nothing moves for a server that is dead or has withdrawn the run, or before the tables are complete.
 	moves := s.header != nil && !s.header.Withdraws() && st.Server.Alive() &&
@@ -119,7 +146,7 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 		if !o.to.Copy.OnPath() {
 			pl.delayRepair(e, st, o, planned)
 		}
-		o.update(e.Now(), s.keys, planned)
+		o.update(e.Now(), s.keys, planned, s.moving)
 		pl.revise(st, o)
 		return o.Keys == keyrange.None
 	})
@@ -193,6 +220,7 @@ func (pl *Placer) revise(st *runState, o *offer) {
 		pl.endOffer(o)
 		return
 	}
+	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
 	o.Removed = s.removed.Filter(o.Keys.Has)
 	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed || o.holdUntil != 0
 	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))

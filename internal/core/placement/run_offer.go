@@ -177,10 +177,11 @@ func (pl *Placer) onPull(o *offer, r request) {
 
 // supply queues the answer to the neighbor's request, if this node has the objects: in its store,
 // or in the slice that it is relaying.
-func (pl *Placer) supply(st *runState, o *offer, relayed *pointers.Slice) {
+func (pl *Placer) supply(st *runState, o *offer) {
 	r, held := o.wanted, st.Slice(o.Salt)
-	if relayed != nil {
-		held = *relayed
+	stored := held.Keys.Covers(r.keys)
+	if !stored {
+		held = pl.runs.relayed.of(st, o.Salt)
 	}
 	if r.keys == keyrange.None || !held.Keys.Covers(r.keys) {
 		return
@@ -194,7 +195,7 @@ func (pl *Placer) supply(st *runState, o *offer, relayed *pointers.Slice) {
 	if m.Whole {
 		m.Data = st.Whole().GUIDs()
 	} else {
-		if relayed == nil {
+		if stored {
 			held.List = pl.listOf(st.Run, o.Salt)
 		}
 		if held.List == nil {

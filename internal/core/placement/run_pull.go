@@ -48,6 +48,8 @@ const (
 	maxPullTries = 5
 	// pullHedgeDelay is how long a pull keeps other sources from being asked for the same objects.
 	pullHedgeDelay = 10 * time.Second
+	// maxWholeWait is how long they wait for a source that has the whole run, but is busy.
+	maxWholeWait = 2 * time.Minute
 )
 
 func (pl *Placer) findSupplier(peer idspace.ID) *supplier {
@@ -108,7 +110,7 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 	if !lacks || !st.Server.Alive() {
 		for _, in := range st.inbound {
 			in.endPull()
-			in.refused = false
+			in.refused, in.hedgeAt, in.waitUntil = false, 0, 0
 		}
 		return
 	}
@@ -123,11 +125,19 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 		}
 	}
 	slices.SortStableFunc(ready, func(a, b *inbound) int { return cmp.Compare(a.failures, b.failures) })
-	if !pl.pullWhole(e, st, ready) {
-		for _, in := range ready {
-			if in.Lacking() != keyrange.None && !pl.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) {
-				pl.pullRange(e, st, in)
-			}
+	waits := pl.pullWhole(e, st, ready)
+	// Each source has its own deadlines, so that another cannot delay it forever.
+	defers := func(until *mono.Time, delay time.Duration) bool {
+		*until = cmp.Or(*until, e.Now().Add(delay))
+		return !st.due(e, *until)
+	}
+	for _, in := range ready {
+		switch {
+		case in.pull != nil || in.Lacking() == keyrange.None:
+		case waits && defers(&in.waitUntil, maxWholeWait):
+		case pl.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) && defers(&in.hedgeAt, pullHedgeDelay):
+		default:
+			pl.pullRange(e, st, in)
 		}
 	}
 	for _, in := range st.inbound {
@@ -143,17 +153,17 @@ func (pl *Placer) isPulling(e env.Env, st *runState, match func(*pull) bool) boo
 	})
 }
 
-// pullWhole pulls a whole run if that takes hardly more memory than its slices, and reports whether
-// it does. So a node holds an object at most once, under however many salts it is offered.
-func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) bool {
+// pullWhole pulls a whole run if that takes hardly more memory than its slices. So a node holds an
+// object at most once, under however many salts it is offered. waits reports that all suppliers of
+// the whole run are busy.
+func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) (waits bool) {
 	count := int(st.Record.Count)
-	if 8*st.neededObjects(keyrange.All) < 7*count {
+	if 8*st.neededObjects(keyrange.All) < 7*count || st.Server.CrowdedUntil > e.Now() {
 		return false
 	}
 	if pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
-		return true
+		return false
 	}
-	waits := false
 	for _, in := range ready {
 		if !in.Whole || in.failures > 0 {
 			continue
@@ -162,7 +172,7 @@ func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) bool {
 			continue
 		}
 		if pl.beginPull(e, &pull{request: request{in.Keys, true}, in: in, objects: count}) {
-			return true
+			return false
 		}
 		waits = waits || pl.findSupplier(in.Branch.Peer).isPrompt(e.Now())
 	}
@@ -180,11 +190,16 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 		var limit wire.Limit
 		limit, ok = pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
 		if !ok {
-			in.limit = limit
+			in.limit, pl.runs.lastLimit = limit, limit
 		}
 		return ok
 	}
-	refused := !fits()
+	root := keyrange.None
+	if in.Branch.Copy.OnPath() {
+		root = p.keys.Intersect(pl.rangePlanOf(e, st, in.Salt).root)
+	}
+	in.limit = cmp.Or(in.limit, pl.runs.lastLimit)
+	refused := st.Server.CrowdedUntil > e.Now() && root != p.keys || !fits()
 	if refused && !in.refused {
 		pl.Store.CountRefusal(in.limit, in.estimate(p.keys))
 		e.Emit(&env.Dropped{Why: "publish: limit", Peer: st.Server.ID})
@@ -196,9 +211,9 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 		if !in.Branch.Copy.OnPath() {
 			return
 		}
-		p.keys = p.keys.Intersect(pl.rangePlanOf(e, st, in.Salt).root)
+		p.keys = root
 		if p.keys == keyrange.None || !pl.shedUntil(e, st.Server, fits) {
-			p.keys, p.relay = st.salts[in.Salt].wantedOf(in), true
+			p.keys, p.relay = pl.wantedOf(st, in), true
 		}
 	}
 	if len(p.keys) > wire.MaxRange {
@@ -211,13 +226,27 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 }
 
 // wantedOf returns the keys of a source that other nodes have requested, and this node lacks.
-func (s *saltState) wantedOf(in *inbound) (keys keyrange.Range) {
-	for _, o := range s.offers {
-		if !in.Run.Held(in.Salt).Covers(o.wanted.keys) && in.Keys.Covers(o.wanted.keys) {
+func (pl *Placer) wantedOf(st *runState, in *inbound) (keys keyrange.Range) {
+	for _, o := range st.salts[in.Salt].offers {
+		if !st.Held(in.Salt).Covers(o.wanted.keys) {
 			keys = keys.Union(o.Keys.Intersect(in.Keys))
 		}
 	}
-	return keys
+	return keys.Minus(pl.runs.relayed.of(st, in.Salt).Keys)
+}
+
+// relayedSlice is the last slice that a full node has pulled for others. It is kept because a
+// request may span several sources.
+type relayedSlice struct {
+	pointers.Slice
+	run *runState
+}
+
+func (r relayedSlice) of(st *runState, salt int) pointers.Slice {
+	if r.run != st || r.List.Salt() != salt {
+		return pointers.Slice{}
+	}
+	return r.Slice
 }
 
 // beginPull adds p to its supplier's window. If that is full, it has the run woken later instead.
@@ -301,8 +330,14 @@ func (pl *Placer) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
 	}
 	p.from.deliveredAt = e.Now()
 	if p.relay {
+		if joined, ok := st.Join(pl.runs.relayed.of(st, in.Salt), slice); ok {
+			slice = joined
+		} else {
+			in.failPull(e.Now())
+		}
+		pl.runs.relayed = relayedSlice{slice, st}
 		for _, o := range st.salts[in.Salt].offers {
-			pl.supply(st, o, &slice)
+			pl.supply(st, o)
 		}
 		return
 	}

@@ -21,12 +21,14 @@ type inbound struct {
 	reported   pointers.Progress
 	reportedAt mono.Time
 
-	pull     *pull // or nil
-	waiting  bool  // for space in the supplier's window
-	failures int   // consecutive pulls that failed
-	retryAt  mono.Time
-	refused  bool // this node has no capacity for all objects
-	limit    wire.Limit
+	pull      *pull     // or nil
+	waiting   bool      // for space in the supplier's window
+	failures  int       // consecutive pulls that failed
+	hedgeAt   mono.Time // see pullHedgeDelay
+	waitUntil mono.Time // see maxWholeWait
+	retryAt   mono.Time
+	refused   bool // this node has no capacity for all objects
+	limit     wire.Limit
 }
 
 func (st *runState) inboundOf(src *pointers.Source) *inbound {

@@ -3,6 +3,7 @@ package placement
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
@@ -104,6 +105,7 @@ func (pl *Placer) shedUntil(e env.Env, sv *pointers.Server, fits func() bool) bo
 	if fits() {
 		return true
 	}
+	sv.CrowdedUntil = e.Now().Add(2 * lease.Period) // or what is shed would be pulled again
 	for _, r := range pl.Store.Runs() {
 		if r.Server != sv || r.NumHeld() == 0 {
 			continue

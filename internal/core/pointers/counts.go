@@ -133,7 +133,7 @@ func (sv *Server) senders() (peers []idspace.ID) {
 // would take the store over its limits.
 func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.NodeRecord) {
 	known := s.servers[prefix(sv.ID)] == sv
-	if grows := serverLoad(signed.Size()).plus(sv.load(), -1); known && sv.ID != s.self && grows.bytes > 0 && !grows.within(s.free()) {
+	if grows := serverLoad(signed.Size()).plus(sv.load(), -1); known && sv.ID != s.self && !sv.chargedToOffers && grows.bytes > 0 && !grows.within(s.free()) {
 		return
 	}
 	if known {

@@ -45,7 +45,12 @@ func (p *Pointer) recordLoad() load {
 }
 
 // load returns what the server's node record costs.
-func (sv *Server) load() load { return serverLoad(sv.Record.Size()) }
+func (sv *Server) load() load {
+	if sv.chargedToOffers {
+		return load{}
+	}
+	return serverLoad(sv.Record.Size())
+}
 
 func serverLoad(recordSize int) load {
 	return load{bytes: recordSize, memory: resident(recordSize + serverOverhead)}

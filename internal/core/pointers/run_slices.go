@@ -68,11 +68,10 @@ func (s *Store) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, 
 	switch {
 	case r.Whole() != nil:
 		return 0, true
-	case old.List != nil && !r.isWhole(add.List):
-		add = Slice{old.List.Merge(add.List), old.Keys.Union(add.Keys)}
-	}
-	if len(add.Keys) > wire.MaxRange {
-		return wire.Limit_LIMIT_PEER, false
+	case !r.isWhole(add.List):
+		if add, ok = r.Join(old, add); !ok {
+			return wire.Limit_LIMIT_PEER, false
+		}
 	}
 	all := slices.DeleteFunc(r.Slices(), func(o Slice) bool { return o == old || r.isWhole(add.List) })
 	all = append(all, add)
@@ -81,6 +80,21 @@ func (s *Store) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, 
 		s.setSlices(r, all, from)
 	}
 	return limit, ok
+}
+
+// Join merges add into old, which is zero or another slice of the same trie. If their ranges are
+// too complex to unite, the simpler one wins. ok is false if that is old, or if the trie has more
+// objects than its header says.
+func (r *Run) Join(old, add Slice) (joined Slice, ok bool) {
+	if old.List == nil {
+		return add, true
+	}
+	keys := old.Keys.Union(add.Keys)
+	if len(keys) > wire.MaxRange {
+		return add, len(add.Keys) < len(old.Keys)
+	}
+	joined = Slice{old.List.Merge(add.List), keys}
+	return joined, joined.List.Len() <= int(r.Record.Count)
 }
 
 func (r *Run) isWhole(list *batch.CompactList) bool { return list.NumObjects() == int(r.Record.Count) }
@@ -216,25 +230,28 @@ func (s *Store) sourceMemory(u SourceUpdate) int {
 	if u.Server.ID == s.self {
 		return 0
 	}
-	return resident(sourceOverhead + u.Signed.Size() + len(u.Keys) + 8*len(u.Removed))
+	size := sourceOverhead + u.Signed.Size() + len(u.Keys) + 8*len(u.Removed)
+	if u.Server.chargedToOffers {
+		size += serverOverhead + u.Server.Record.Size()
+	}
+	return resident(size)
 }
 
-// admitsSource reports whether u may replace old, which is nil for a new source. The budget grows
-// with the store, so that the removal of objects that it holds can be recorded.
+// admitsSource reports whether u may replace old, which is nil for a new source. Removals must not
+// end a source, so existing ones may also use as much memory as the store does.
 func (s *Store) admitsSource(u SourceUpdate, old *Source) bool {
-	more := s.sourceMemory(u)
-	if old != nil {
-		more -= old.memory
-	}
-	if more <= 0 {
+	sv := u.Server
+	switch known := s.servers[prefix(sv.ID)]; {
+	case sv.ID == s.self:
 		return true
-	}
-	free := max(min(s.limits.Memory, s.limits.Bytes)/4, minOfferBudget) + s.others.memory - s.runs.offers.total
-	if more > free || (s.runs.offers.peers[u.From]+more)/memoryShare > free {
+	case known == nil:
+		sv.chargedToOffers = sv.chargedToOffers || !sv.load().within(s.free())
+	case known != sv:
 		return false
 	}
-	if known := s.servers[prefix(u.Server.ID)]; known != nil {
-		return known == u.Server
+	more, free := s.sourceMemory(u), max(min(s.limits.Memory, s.limits.Bytes)/2, minOfferBudget)-s.runs.offers.total
+	if old != nil {
+		more, free = more-old.memory, free+max(s.others.memory, minOfferBudget)
 	}
-	return s.makeSpace(nil, func() bool { return u.Server.load().within(s.free()) })
+	return more <= 0 || more <= free && (s.runs.offers.peers[u.From]+more)/memoryShare <= free
 }

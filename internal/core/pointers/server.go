@@ -19,21 +19,23 @@ type Server struct {
 	Coord            wire.Coord // network coordinates as of its newest token, if known
 	Relays           []byte     // packed references to the relay neighbors that it advertises
 	DemandReportedAt mono.Time  // when upstream nodes were last told that a lookup returned it
+	CrowdedUntil     mono.Time  // until when its runs get space only where this node is the root
 
-	node           *wire.NodeRecord // decoded Record
-	hiddenSince    mono.Time        // when it was found dead; zero if it has been seen alive since
-	reportedDeadAt mono.Time        // when a neighbor reported it dead; zero if seen alive since
-	deathReports   []deathReport    // one per reporting neighbor, at most maxDeathReports
-	held           int              // number of stored pointers
-	tombstones     int              // number of stored pointers that are tombstones
-	memory         int              // estimated memory of its pointers, excluding tombstones
-	runs           int              // number of runs
-	inRuns         load             // what their slices use
-	liveInRuns     int              // sum of Run.live
-	moreEntries    []sliceEntry     // pool for all but the first entry of each pointer
-	freeEntry      int32            // head of the pool's free list, encoded like sliceEntry.next
-	branches       []*Branch
-	headers        map[wire.Sum]*Header // renewable headers, by batch name
+	node            *wire.NodeRecord // decoded Record
+	hiddenSince     mono.Time        // when it was found dead; zero if it has been seen alive since
+	reportedDeadAt  mono.Time        // when a neighbor reported it dead; zero if seen alive since
+	deathReports    []deathReport    // one per reporting neighbor, at most maxDeathReports
+	held            int              // number of stored pointers
+	tombstones      int              // number of stored pointers that are tombstones
+	memory          int              // estimated memory of its pointers, excluding tombstones
+	runs            int              // number of runs
+	inRuns          load             // what their slices use
+	liveInRuns      int              // sum of Run.live
+	moreEntries     []sliceEntry     // pool for all but the first entry of each pointer
+	freeEntry       int32            // head of the pool's free list, encoded like sliceEntry.next
+	branches        []*Branch
+	chargedToOffers bool                 // the store was full, so the budget for offers pays for this Server
+	headers         map[wire.Sum]*Header // renewable headers, by batch name
 }
 
 // deathReport tracks one neighbor's reports that a server is dead.

@@ -1,0 +1,145 @@
+package node_test
+
+import (
+	"fmt"
+	"slices"
+	"testing"
+	"time"
+
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// mockOffer sends an offer of the server's first run, unless r has a header.
+func (h *host) mockOffer(to, server *host, copy wire.Copy, r *wire.OfferedRange) {
+	run := server.node.Pointers().Runs()[0]
+	index, token, _ := run.Server.Lease.Newest()
+	if r.Header == nil {
+		r.Header = run.Sources[0].Header.Signed
+	}
+	r.LeftS, r.Version = 3000, max(r.Version, 1)
+	h.transmit(to, &wire.Offer{Server: server.record, Copy: copy, Pulse: &wire.Pulse{Index: index, Token: token[:]}, Ranges: []*wire.OfferedRange{r}})
+}
+
+func (n *net) repeat(d time.Duration, do func()) {
+	do()
+	n.at(d, func() { n.repeat(d, do) })
+}
+
+func TestSlicesCannotExceedTheirRun(t *testing.T) {
+	n := newRunNet(t, 1, 2, pointers.Limits{})
+	s, v := n.hosts[0], n.hosts[1]
+	s.publishRun(n.objects(10, 1))
+	s.publishRun(n.objects(10, 2))
+	guids := n.objects(40000, -1)
+	part, _ := batch.Build(idspace.Hex, guids, 1)
+	rec := proto.CloneOf(s.node.Pointers().Runs()[0].Record)
+	part.Commit(rec)
+	rec.Count, rec.Counter = wire.MaxItems, 99
+	payload, _ := proto.Marshal(rec)
+	list := part.Compact()[0]
+	for i, keys := range []keyrange.Range{"\x01\x00\x0f\x00", "\x01\x00\xf0\x00", "\x01\x0f\x00\x00", "\x01\xf0\x00\x00"} {
+		id := uint64(i + 1)
+		s.mockOffer(v, s, wire.Copy_COPY_RUN_SPARE, &wire.OfferedRange{Id: id, Header: s.Sign(wire.BatchKind, payload), Keys: []byte(keys), Count: 10000})
+		n.run(200 * time.Millisecond)
+		data := list.Prove(list.Select(keys).Indexes)
+		s.transmit(v, &wire.Slice{Id: id, Size: uint32(len(data)), Data: data})
+		n.run(200 * time.Millisecond)
+	}
+	if held := 40000 - len(slices.DeleteFunc(guids, v.holds)); held > wire.MaxItems || v.node.Pointers().Len() < 9000 || v.node.Check() != nil {
+		t.Errorf("%d of %d objects are found: %v", held, v.node.Pointers().Len(), v.node.Check())
+	}
+}
+
+// A neighbor keeps offering a range that it never delivers.
+func TestLiarCannotDelayOtherSources(t *testing.T) {
+	t.Parallel()
+	for _, digits := range []int{0, 12} {
+		n := newRunNet(t, 1, 12, pointers.Limits{})
+		server, liar, victim := n.hosts[0], n.hosts[1], n.hosts[5]
+		guids := n.objects(1000, -1)
+		server.publishRun(guids)
+		n.repeat(100*time.Millisecond, func() {
+			if victim.open[liar.id] && server.node.Pointers().NumRuns() > 0 {
+				keys := keyrange.Prefix(idspace.Hex, victim.id, digits)
+				liar.mockOffer(victim, server, wire.Copy_COPY_RUN_PATH, &wire.OfferedRange{Id: n.rng.Uint64(), Keys: []byte(keys), Count: 1000, Whole: true})
+			}
+		})
+		server.crash() // so that the liar is first
+		victim.reboot(nil)
+		server.reboot(server.node.Runs())
+		n.run(time.Minute)
+		server.wantPlaced(guids)
+	}
+}
+
+func TestFullOverlayGoesQuiet(t *testing.T) {
+	t.Parallel()
+	n := newRunNet(t, 3, 24, pointers.Limits{PerServer: 1200})
+	for digit := range 16 {
+		n.hosts[0].publishRun(n.objects(400, digit))
+	}
+	n.overlay(3)
+	n.run(10 * time.Minute)
+	before := n.sent[wire.KindSlice]
+	n.run(5 * time.Minute)
+	if more, served := n.sent[wire.KindSlice]-before, n.hosts[0].node.Status(n.now).Served; more > 0 || served <= 1200 {
+		t.Errorf("%d bytes of slices while idle, with %d objects", more, served)
+	}
+}
+
+// Calls overlap, time out, and meet full stores and older releases.
+func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(3, 24, 120)), func(t *testing.T, seed uint64) {
+		var limits pointers.Limits
+		if seed%3 == 2 {
+			limits.PerServer = 40
+		}
+		n := newRunNet(t, seed, 4+int(seed%10), limits)
+		if seed%3 == 1 {
+			n.features = 0
+			n.overlay(3)
+		}
+		s, all := n.hosts[0], n.objects(60, -1)
+		for range 40 {
+			lo := 10 * n.rng.IntN(6)
+			guids := all[lo:min(60, lo+10+10*n.rng.IntN(4))]
+			part, _ := batch.Build(idspace.Hex, guids, 4)
+			c, d := env.Call(n.rng.Uint64()), s.deadline([]time.Duration{60, 150, 5000}[n.rng.IntN(3)]*time.Millisecond)
+			s.local([]env.Local{
+				&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d},
+				&env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Deadline: d, Existing: true},
+				&env.PublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
+				&env.UnpublishBatchRequest{Call: c, App: "test", Part: part, Deadline: d},
+				&env.PublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
+				&env.UnpublishRequest{Call: c, App: "test", GUID: guids[0], Deadline: d},
+			}[n.rng.IntN(6)])
+			n.run([]time.Duration{0, 20, 100, 1000}[n.rng.IntN(4)] * time.Millisecond)
+		}
+		n.run(4 * time.Minute)
+		sent := n.sent[wire.KindSlice]
+		n.run(time.Minute)
+		if more := n.sent[wire.KindSlice] - sent; more > 0 {
+			t.Errorf("%d bytes of slices when idle", more)
+		}
+		wrong := map[string]int{}
+		for _, g := range all {
+			key := pointers.Key{GUID: g, App: "test"}
+			served, got := s.node.Publishes(key), n.hosts[2].locate(g).Status
+			if served && got == env.Absent || !served && got == env.OK {
+				wrong[fmt.Sprint("served ", served, " placed ", s.node.IsPlaced(key), " inrun ", s.node.InRun(key), " ", got)]++
+			}
+		}
+		if err := s.node.Check(); len(wrong) > 0 || err != nil {
+			t.Error(wrong, err)
+		}
+	})
+}
