@@ -44,20 +44,19 @@ func (t *tally) p99() time.Duration {
 }
 
 // lookUp looks up a random published object at a daemon. The answer counts if that daemon and the
-// server were up throughout. Lookups go on while the server is down, as the idle rates assume.
+// server were up throughout.
 func (c *cluster) lookUp(ctx context.Context, at *daemon, t *tally) {
 	c.mu.Lock()
 	origin := c.daemons[server]
 	c.mu.Unlock()
-	if !at.up.Load() {
+	if !at.up.Load() || !origin.up.Load() {
 		return
 	}
-	served := origin.up.Load()
 	restoring := c.restoring.Load()
 	guid := c.guid(rand.N(int(c.published.Load())))
 	began := time.Now()
 	code, body, err := at.call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, guid, app))
-	if !served || !at.up.Load() || !origin.up.Load() {
+	if !at.up.Load() || !origin.up.Load() {
 		return
 	}
 	result := unknown

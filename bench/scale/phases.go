@@ -140,6 +140,10 @@ func (c *cluster) restartServer(ctx context.Context, sig syscall.Signal) error {
 	if err := c.restart(ctx, server, sig); err != nil {
 		return err
 	}
+	// The idle rates include lookups, which pause while the server is down. So that the cost is not
+	// understated, nothing is deducted for that time.
+	outage := c.idleRate.times(c.usage().minus(began).seconds)
+	began = began.minus(usage{cpu: outage.cpu, bytes: outage.bytes})
 	bytes, err := c.measureRepair(ctx, began, nil)
 	if err != nil {
 		return err

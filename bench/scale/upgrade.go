@@ -4,6 +4,7 @@ package main
 
 import (
 	"context"
+	"encoding/json"
 	"fmt"
 	"log"
 	"syscall"
@@ -31,7 +32,7 @@ func (c *cluster) rollingUpgrade(ctx context.Context) error {
 	if err := c.startOverlay(ctx, c.baseline); err != nil {
 		return err
 	}
-	if err := c.publishUpTo(ctx, c.objects); err != nil {
+	if err := c.publishFullBatches(ctx); err != nil {
 		return err
 	}
 	if err := c.endStage(ctx); err != nil {
@@ -60,7 +61,7 @@ func catalogSize(ctx context.Context, cfg config) (size float64, err error) {
 		if err := c.startOverlay(ctx, c.binary); err != nil {
 			return err
 		}
-		if err := c.publishUpTo(ctx, c.objects); err != nil {
+		if err := c.publishFullBatches(ctx); err != nil {
 			return err
 		}
 		s, err := c.daemons[server+1].status(ctx)
@@ -68,6 +69,32 @@ func catalogSize(ctx context.Context, cfg config) (size float64, err error) {
 		return err
 	})
 	return size, err
+}
+
+// publishFullBatches publishes all objects through the control socket. On a busy machine, tapestry
+// publish sends some small batches, which would make the use of the budget vary between runs.
+func (c *cluster) publishFullBatches(ctx context.Context) error {
+	const batchSize = 10_000
+	for first := 0; first < c.objects; first += batchSize {
+		guids := make([]string, min(batchSize, c.objects-first))
+		for i := range guids {
+			guids[i] = c.guid(first + i)
+		}
+		request, err := json.Marshal(map[string]any{"app": app, "guids": guids})
+		if err != nil {
+			return err
+		}
+		_, body, err := c.daemons[server].call(ctx, "publish-objects", string(request))
+		if err != nil {
+			return err
+		}
+		var reply struct{ Done int }
+		if json.Unmarshal(body, &reply) != nil || reply.Done != len(guids) {
+			return fmt.Errorf("publish: %.500s", body)
+		}
+		c.published.Add(int64(reply.Done))
+	}
+	return nil
 }
 
 // replace upgrades the daemons from first up to end, as one stage.
