@@ -98,8 +98,8 @@ func (a *auditor) pointers(m *member) {
 	if m.host.Stalled() {
 		return // a stalled node cannot delete expired pointers
 	}
-	store, now := m.host.Node().Pointers(), a.run.world.Now()
-	for p := range store.All() {
+	now := a.run.world.Now()
+	for p := range a.run.pointersAt(m) {
 		f := finding{outlived, m.host.Number(), p.GUID()}
 		if late := now.Sub(p.Deadline()); late > sweepDelay {
 			a.violation(f, fmt.Sprintf("keeps a pointer to %s of %s %v after its end", p.GUID().Short(), p.Server.ID.Short(), late))

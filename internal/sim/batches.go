@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
@@ -13,7 +14,7 @@ import (
 
 // With --batch, the initial objects are published in batches of that size by --servers nodes. Each
 // batch is published by --replicas of these servers, and each server publishes its batches
-// sequentially.
+// sequentially. Large batches become runs (runs.go).
 
 // batchTimeout is the time allowed for publishing one batch. It is generous because a batch has
 // many objects and shares its links with other batches.
@@ -23,8 +24,9 @@ const batchTimeout = 60 * time.Second
 type batches struct {
 	objects, missing int // over all servers
 	took             samples
-	path, copies     count // deposits along publish paths, and deposits of additional copies
-	rest             count // acknowledgements and other replies to deposits
+	path, copies     count             // deposits along publish paths, and deposits of additional copies
+	rest             count             // acknowledgements and other replies to deposits
+	offers           map[uint64]*count // path or copies, by the ID of an offer
 }
 
 // add counts m if it is part of the pointer placement protocol.
@@ -36,7 +38,17 @@ func (b *batches) add(m wire.Message, size int) {
 		if m.Copy != wire.Copy_COPY_PATH {
 			to = &b.copies
 		}
-	case *wire.Refresh, *wire.RefreshReply, *wire.Placed, *wire.Listing, *wire.Wanted:
+	case *wire.Offer:
+		to = &b.path
+		if !m.Copy.OnPath() {
+			to = &b.copies
+		}
+		for _, r := range m.Ranges {
+			b.offers[r.Id] = to
+		}
+	case *wire.Slice:
+		to = b.offers[m.Id]
+	case *wire.Receipt, *wire.Refresh, *wire.RefreshReply, *wire.Placed, *wire.Listing, *wire.Wanted:
 	default:
 		return
 	}
@@ -47,7 +59,7 @@ func (b *batches) add(m wire.Message, size int) {
 // publishBatches publishes the first objects in batches.
 func (r *run) publishBatches() {
 	st := r.stats
-	st.began, st.batches = r.kinds, &batches{}
+	st.began, st.batches = r.kinds, &batches{offers: make(map[uint64]*count)}
 	servers := r.honest(max(r.cfg.Servers, r.cfg.Replicas))
 	queues := make(map[*member][]func(then func()))
 	for left := r.cfg.Objects; left > 0; {
@@ -57,10 +69,11 @@ func (r *run) publishBatches() {
 		}
 		left -= len(objects)
 		r.objects = append(r.objects, objects...)
-		part := r.batch(objects)
-		for i := range r.cfg.Replicas {
-			by := servers[i%len(servers)]
-			queues[by] = append(queues[by], func(then func()) { r.publishBatch(objects, part, by, then) })
+		for _, part := range byDigit(objects) {
+			for i := range r.cfg.Replicas {
+				by := servers[i%len(servers)]
+				queues[by] = append(queues[by], func(then func()) { r.publishBatch(part, by, then) })
+			}
 		}
 		servers = append(servers[1:], servers[0])
 	}
@@ -76,18 +89,26 @@ func (r *run) publishBatches() {
 		st.pointersLaid += m.host.Node().Pointers().Len()
 	}
 	st.batchReport, st.batches = st.batches.report(r.cfg), nil
+	shares := r.firstHopShares()
+	st.batchReport.FirstHopShare = shares.mean()
+	st.batchReport.FirstHopShareMax = shares.sorted().at(1)
 }
 
-func (r *run) batch(objects []*object) *batch.Part {
+// batchRequest returns the request with which a server publishes objects.
+func (r *run) batchRequest(call env.Call, objects []*object, by *member) (env.Local, error) {
+	asRun := len(objects) >= minRun && r.cfg.features(by.host.ID())&wire.Runs != 0
 	var guids []idspace.ID
 	for _, o := range objects {
 		guids = append(guids, o.guid)
+		o.inRun = o.inRun || asRun
+	}
+	until := r.world.Now().Add(batchTimeout)
+	if asRun {
+		list, err := r.newList(catalog.ID(call), guids)
+		return &env.PublishRunRequest{Call: call, List: list, Deadline: until}, err
 	}
 	part, err := batch.Build(idspace.Hex, guids, r.cfg.Roots)
-	if err != nil {
-		panic(fmt.Sprintf("sim: %v", err))
-	}
-	return part
+	return &env.PublishBatchRequest{Call: call, App: app, Part: part, Deadline: until}, err
 }
 
 // inTurn runs asynchronous steps sequentially. Each step calls then when it has finished.
@@ -97,7 +118,7 @@ func inTurn(queue []func(then func())) {
 	}
 }
 
-func (r *run) publishBatch(objects []*object, part *batch.Part, by *member, then func()) {
+func (r *run) publishBatch(objects []*object, by *member, then func()) {
 	p, st := &publishing{started: r.world.Now()}, r.stats
 	st.offered += len(objects)
 	for _, o := range objects {
@@ -115,7 +136,7 @@ func (r *run) publishBatch(objects []*object, part *batch.Part, by *member, then
 		}
 		for _, o := range objects {
 			switch {
-			case !left[o.guid] && (out.Status == env.OK || out.Status == env.TimedOut):
+			case !left[o.guid] && (out.Status == env.OK || out.Status == env.TimedOut || len(left) > 0):
 				st.placed++
 				st.published++
 				o.servers = append(o.servers, server{by, r.world.Now()})
@@ -127,7 +148,11 @@ func (r *run) publishBatch(objects []*object, part *batch.Part, by *member, then
 		then()
 	}
 	r.ask(by, p, func(call env.Call) env.Local {
-		return &env.PublishBatchRequest{Call: call, App: app, Part: part, Deadline: r.world.Now().Add(batchTimeout)}
+		request, err := r.batchRequest(call, objects, by)
+		if err != nil {
+			panic(fmt.Sprintf("sim: %v", err))
+		}
+		return request
 	})
 }
 

@@ -11,7 +11,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // Config describes a scenario. All times are virtual, and count from the start of the measurement
@@ -67,6 +66,10 @@ type Config struct {
 	Roots    int // roots per object
 	MaxLinks int // link limit per node
 	Without  Without
+	// MaxPointers is the number of one server's pointers that a node stores. 0 selects the default.
+	MaxPointers int
+	// Legacy is the fraction of the nodes that lack wire.Runs, as older releases do.
+	Legacy float64
 
 	// Recovery is "periodic" or "reactive". With "reactive", nodes gossip their tables whenever they
 	// change, to show the cost of doing so (see membership.Reactive).
@@ -163,6 +166,9 @@ func (c *Config) Validate() error {
 	if err := c.validateShape(); err != nil {
 		return err
 	}
+	if err := c.validateRuns(); err != nil {
+		return err
+	}
 	if err := c.validateMoments(); err != nil {
 		return err
 	}
@@ -223,8 +229,8 @@ func (c *Config) validateShape() error {
 		return fmt.Errorf("--objects %d --replicas %d: want at most %d replicas in all: more take days, and more memory than there is", c.Objects, c.Replicas, maxPublished)
 	case c.Servers < 1:
 		return fmt.Errorf("--servers %d: want one or more", c.Servers)
-	case c.Batch < 0 || c.Batch == 1 || c.Batch > wire.MaxItems:
-		return fmt.Errorf("--batch %d: want 2 to %d objects, or 0", c.Batch, wire.MaxItems)
+	case c.Batch < 0 || c.Batch == 1 || c.Batch > maxBatch:
+		return fmt.Errorf("--batch %d: want 2 to %d objects, or 0", c.Batch, maxBatch)
 	case c.Roots < 1 || c.Roots > idspace.Hex.Radix():
 		return fmt.Errorf("--roots %d: want 1 to %d", c.Roots, idspace.Hex.Radix())
 	case !(c.ChurnSpeedup > 0):

@@ -16,6 +16,7 @@ type object struct {
 	guid    idspace.ID
 	servers []server // in order of publication, including dead nodes
 	asked   int      // number of lookups so far
+	inRun   bool     // a server has published it in a run
 }
 
 // server is a node that serves an object, and the time at which its publish was acknowledged.

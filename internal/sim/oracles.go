@@ -20,6 +20,7 @@ const (
 	falseHole   = "false_hole"       // a slot is empty though a node for it exists
 	ring        = "ring"             // a leaf set lacks a ring neighbor, or has a dead node
 	locatable   = "locatable"        // a node's paths to the roots of an object have no live pointer
+	placement   = "placement"        // a root lacks an object of a run
 	wrongAbsent = "wrong_absent"     // an object with a live server was reported absent
 	outlived    = "outlived_pointer" // a pointer is kept for too long
 	shrink      = "distance_shrinks" // a request went to a node that is no closer to its key
@@ -27,7 +28,7 @@ const (
 	historic    = "history"          // a lookup result was never valid during the lookup
 )
 
-var oracles = [...]string{oneRoot, falseHole, ring, locatable, wrongAbsent, outlived, shrink, bounded, historic}
+var oracles = [...]string{oneRoot, falseHole, ring, locatable, placement, wrongAbsent, outlived, shrink, bounded, historic}
 
 const (
 	auditInterval = 5 * time.Second
@@ -92,6 +93,7 @@ func (a *auditor) begin() {
 		a.bounds(m)
 	}
 	a.objects(nodes)
+	a.placements()
 	a.run.litter.update(a.run)
 	a.since = a.now
 	if a.run.loading {

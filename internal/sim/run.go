@@ -30,6 +30,7 @@ type run struct {
 	litter   pointerCensus
 	objects  []*object
 	ended    map[[2]idspace.ID]mono.Time // when a withdrawal was acknowledged, by object and server
+	removed  [][2]idspace.ID             // the keys of ended whose objects were in runs, in order
 	guids    int
 	searched int
 
@@ -162,12 +163,14 @@ func (r *run) network() world.Config {
 		c.Codec = world.None
 	}
 	c.Node = r.cfg.node
+	c.Features = r.cfg.features
 	return c
 }
 
 // node applies the scenario's settings to the configuration of a node.
 func (c *Config) node(n *node.Config) {
 	n.Links.Cap, n.LeafSide, n.Roots = c.MaxLinks, c.leafSide(), c.Roots
+	n.Pointers.PerServer = c.MaxPointers
 	n.Routing.Lossy = c.Transport == "datagram"
 	if c.Recovery == "reactive" {
 		n.Membership.Recovery = membership.Reactive

@@ -85,8 +85,8 @@ func (l *pointerCensus) update(r *run) {
 	before, paths := l.astray, make(map[pathKey]map[idspace.ID]bool)
 	l.Pointers, l.Stale, l.Stray, l.astray = 0, 0, 0, make(map[spot]mono.Time)
 	for _, m := range r.people.active {
-		for p := range m.host.Node().Pointers().All() {
-			l.Pointers++
+		l.Pointers += m.host.Node().Pointers().Len()
+		for p := range r.pointersAt(m) {
 			if since, over := r.goneFor(p.GUID(), p.Server.ID); over {
 				if p.State == pointers.Live && since > lease.PointerLife(p.Server.SlowAfter > 0)+sweepDelay {
 					l.Stale++
@@ -112,7 +112,7 @@ func (l *pointerCensus) stray(now mono.Time, at spot, before map[spot]mono.Time)
 func (r *run) strays(at *member, p *pointers.Pointer, paths map[pathKey]map[idspace.ID]bool) bool {
 	for _, l := range p.PlacementList() {
 		b := l.CurrentBranch()
-		if b.Out || b.Copy != wire.Copy_COPY_PATH || b.Deadline() <= r.world.Now() {
+		if b.Out || !b.Copy.OnPath() || b.Deadline() <= r.world.Now() {
 			continue
 		}
 		w := pathKey{p.GUID(), p.Server.ID, l.Salt, l.Roots}
@@ -150,6 +150,9 @@ func (r *run) publishPath(w pathKey) map[idspace.ID]bool {
 // ends notes that a withdrawal was acknowledged.
 func (r *run) ends(o *object, by *member, at mono.Time) {
 	r.ended[[2]idspace.ID{o.guid, by.host.ID()}] = at
+	if o.inRun {
+		r.removed = append(r.removed, [2]idspace.ID{o.guid, by.host.ID()})
+	}
 }
 
 // useful counts a completed locate and whether its result includes a live server. Searches that

@@ -3,6 +3,7 @@ package hostile
 import (
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -17,6 +18,8 @@ type Band struct {
 	victims []idspace.ID // live honest nodes, sorted
 	coords  map[idspace.ID][]byte
 	seq     uint64
+	tries   map[trieID]*batch.CompactList
+	offers  map[uint64]*wire.OfferedRange // those whose slices will omit objects, by ID
 }
 
 // Add notes that a node has started.

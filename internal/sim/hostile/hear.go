@@ -38,15 +38,22 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 		if b.Kinds.Has(Names) {
 			return nil, []wire.Message{b.forgeWitnessReply(m)}
 		}
-	case *wire.Refresh, *wire.Deposit:
-		if b.Kinds.Has(Drop) {
-			return nil, b.fakeStoreAck(m)
-		}
+	case *wire.Refresh, *wire.Deposit, *wire.Offer:
+		return b.hearPlacement(self, m)
 	}
 	return m, nil
 }
 
-// fakeStoreAck acknowledges a refresh or deposit without storing any pointers.
+// hearPlacement acknowledges and discards pointers and runs. A node that tampers with runs accepts
+// them, because it has to forward them.
+func (b *Band) hearPlacement(self idspace.ID, m wire.Message) (wire.Message, []wire.Message) {
+	if !b.Kinds.Has(Drop) || m.Kind() == wire.KindOffer && tacticOf(self) != discard {
+		return m, nil
+	}
+	return nil, b.fakeStoreAck(m)
+}
+
+// fakeStoreAck acknowledges a refresh, deposit or offer without storing any pointers.
 func (b *Band) fakeStoreAck(m wire.Message) []wire.Message {
 	switch m := m.(type) {
 	case *wire.Refresh:
@@ -57,6 +64,12 @@ func (b *Band) fakeStoreAck(m wire.Message) []wire.Message {
 		if m.Ask != 0 {
 			return []wire.Message{&wire.Placed{Ask: m.Ask}}
 		}
+	case *wire.Offer:
+		receipt := new(wire.Receipt)
+		for _, r := range m.Ranges {
+			receipt.States = append(receipt.States, &wire.RangeState{Id: r.Id, Version: r.Version})
+		}
+		return []wire.Message{receipt}
 	}
 	return nil
 }

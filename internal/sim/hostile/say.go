@@ -13,7 +13,7 @@ const (
 	perSlot     = 3  // malicious nodes listed per slot in a forged row
 )
 
-// Say returns the message that the malicious node self sends in place of m.
+// Say returns the message that the malicious node self sends in place of m, or nil for none.
 func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 	if b.Has(to) {
 		return m
@@ -25,6 +25,8 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 			m.Coord = own
 			return m
 		}
+	case *wire.Offer, *wire.Receipt, *wire.Slice:
+		return b.tamper(tacticOf(self), m)
 	case *wire.BeaconAck:
 		return b.acknowledge(to, m)
 	case *wire.LeafSet:

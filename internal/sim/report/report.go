@@ -190,12 +190,15 @@ type Batches struct {
 	Size            int     `json:"size"`
 	PlacedRatio     float64 `json:"placed_ratio"`
 	Ms              Ends    `json:"ms"`         // until a batch was acknowledged
-	PathBytes       float64 `json:"path_bytes"` // deposits along the paths
+	PathBytes       float64 `json:"path_bytes"` // deposits, offers and slices along the paths
 	PathMessages    float64 `json:"path_messages"`
-	CopyBytes       float64 `json:"copy_bytes"` // deposits at successors, backups and near nodes
+	CopyBytes       float64 `json:"copy_bytes"` // those to successors, backups and near nodes
 	CopyMessages    float64 `json:"copy_messages"`
 	ConfirmBytes    float64 `json:"confirm_bytes"` // acknowledgements and replies, including digests
 	ConfirmMessages float64 `json:"confirm_messages"`
+	// The copies that a first hop holds of a server's runs, divided by the objects in those runs.
+	FirstHopShare    float64 `json:"first_hop_share"` // mean
+	FirstHopShareMax float64 `json:"first_hop_share_max"`
 }
 
 // Joins summarizes the joins started during the measurement phase.

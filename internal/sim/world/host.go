@@ -67,8 +67,12 @@ func (w *World) Add(b Birth) (*Host, error) {
 	h.rng = rand.New(rand.NewPCG(w.cfg.Seed, uint64(h.number)+1))
 	chain := lease.New([4]uint64{w.cfg.Seed, uint64(h.number), h.generation})
 	anchor := chain.Anchor()
+	var features wire.Feature
+	if w.cfg.Features != nil {
+		features = w.cfg.Features(h.id)
+	}
 	payload, err := proto.Marshal(&wire.NodeRecord{
-		Network: w.cfg.Network, Generation: h.generation, Lease: anchor[:],
+		Network: w.cfg.Network, Generation: h.generation, Lease: anchor[:], Features: uint64(features),
 		Addrs: [][]byte{{4, 10, byte(h.place >> 16), byte(h.place >> 8), byte(h.place), 0x91, 2, 0x10, 0x40, 0xcc, 3}},
 	})
 	if err != nil {

@@ -70,6 +70,8 @@ type Config struct {
 
 	// Node changes a node's configuration before the node is built. It may be nil.
 	Node func(*node.Config)
+	// Features returns the features that a node advertises. If it is nil, there are none.
+	Features func(idspace.ID) wire.Feature
 }
 
 // Hooks are callbacks with which a scenario observes the world and injects faults. Any hook may be
