@@ -58,13 +58,9 @@ func runBulk(q control.ObjectsRequest, do func(tapestry.BulkOption) (control.Obj
 	if err := checkObjects(q); err != nil {
 		return control.ObjectsReply{}, err
 	}
-	tried := make(map[tapestry.GUID]int, len(q.GUIDs))
-	reply, failed, err := do(tapestry.OnEach(func(g tapestry.GUID, _ error) { tried[g]++ }))
-	for _, g := range q.GUIDs {
-		tried[g]--
-		if tried[g] >= 0 || err == nil {
-			continue
-		}
+	tried := 0 // The operation reports on every object that it has read, so these are the first.
+	reply, failed, err := do(tapestry.OnEach(func(tapestry.GUID, error) { tried++ }))
+	for _, g := range q.GUIDs[tried:] {
 		if len(failed) < tapestry.MaxFailures {
 			failed = append(failed, tapestry.Failure{GUID: g, Reason: err.Error(), Err: err})
 		} else {

@@ -55,11 +55,25 @@ func unseal(at datastore.Key, sealed []byte) ([]byte, error) {
 // MarkPublishedAs is like MarkPublished, but records the objects as one segment. The list must
 // consist of the locked keys.
 func (e *Entries) MarkPublishedAs(ctx context.Context, list catalog.List) error {
-	fresh, err := e.filter(ctx, func(s State) bool { return s != Published })
-	if err != nil {
+	fresh := make([]pointers.Key, 0, len(e.keys))
+	var recorded []pointers.Key
+	if err := e.settle(ctx); err != nil {
 		return err
 	}
-	if err = e.replaceBy(ctx, catalog.Contents{List: list}); err != nil && e.Only(fresh).rollBack(ctx) {
+	for _, key := range e.keys {
+		state, err := e.journal.State(ctx, key)
+		if err != nil {
+			return err
+		}
+		if state != Published {
+			fresh = append(fresh, key)
+		}
+		if state != None {
+			recorded = append(recorded, key)
+		}
+	}
+	err := e.Only(recorded).replaceBy(ctx, catalog.Contents{List: list})
+	if err != nil && e.Only(fresh).rollBack(ctx) {
 		return err
 	}
 	e.journal.markUnconfirmed(fresh)

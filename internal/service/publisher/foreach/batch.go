@@ -1,7 +1,9 @@
 package foreach
 
 import (
+	"cmp"
 	"context"
+	"encoding/binary"
 	"errors"
 	"slices"
 	"sync"
@@ -70,7 +72,13 @@ func (r *pass) worthTrying(digit byte) bool {
 
 // distinct sorts keys, and removes and counts the duplicates.
 func (b *group) distinct(keys []pointers.Key) []pointers.Key {
-	slices.SortFunc(keys, func(x, y pointers.Key) int { return idspace.Compare(x.GUID, y.GUID) })
+	slices.SortFunc(keys, func(x, y pointers.Key) int {
+		// The first word almost always decides, and is cheaper to compare.
+		if c := cmp.Compare(binary.BigEndian.Uint64(x.GUID[:]), binary.BigEndian.Uint64(y.GUID[:])); c != 0 {
+			return c
+		}
+		return idspace.Compare(x.GUID, y.GUID)
+	})
 	for i := 1; i < len(keys); i++ {
 		if keys[i].GUID == keys[i-1].GUID {
 			b.repeats[keys[i].GUID]++
