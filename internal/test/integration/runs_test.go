@@ -158,7 +158,7 @@ func TestJoinDoesNotWaitForPointers(t *testing.T) {
 	}
 }
 
-func TestRunFollowsOverlaySize(t *testing.T) {
+func TestRunSurvivesGrowthAndShrinking(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
