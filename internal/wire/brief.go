@@ -23,6 +23,10 @@ func For(features Feature, m Message) Message {
 		if brief {
 			return m.brief()
 		}
+	case *Offer:
+		if brief {
+			return m.brief()
+		}
 	case *Routed:
 		if !brief {
 			return m.expanded()
@@ -98,6 +102,32 @@ func (m *Deposit) restore() (short bool) {
 	}
 	for _, p := range m.Parts {
 		short = p.GetHeader().restore(BatchKind, m.Server) || short
+	}
+	return short
+}
+
+func (m *Offer) brief() *Offer {
+	short := &Offer{Server: m.Server.brief(NodeKind, nil), Copy: m.Copy, Pulse: m.Pulse, Ref: m.Ref}
+	for i, r := range m.Ranges {
+		var header *SignedRecord // omitted if it is that of the previous range
+		if i == 0 || r.Header != m.Ranges[i-1].Header {
+			header = r.Header.brief(BatchKind, m.Server)
+		}
+		short.Ranges = append(short.Ranges, &OfferedRange{
+			Id: r.Id, Version: r.Version, Header: header, LeftS: r.LeftS, LatencyUs: r.LatencyUs,
+			Salt: r.Salt, Keys: r.Keys, Count: r.Count, Pending: r.Pending, Whole: r.Whole, Removed: r.Removed, RemovedSum: r.RemovedSum,
+		})
+	}
+	return short
+}
+
+func (m *Offer) restore() (short bool) {
+	short = m.Server.restore(NodeKind, nil)
+	for i, r := range m.Ranges {
+		if i > 0 && r.Header == nil {
+			r.Header = m.Ranges[i-1].Header
+		}
+		short = r.GetHeader().restore(BatchKind, m.Server) || short
 	}
 	return short
 }

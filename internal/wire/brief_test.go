@@ -75,7 +75,7 @@ func TestShortRecordsAreExpandedForOlderPeers(t *testing.T) {
 
 func TestShortRecordsRoundTrip(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
-		m := messages[wire.KindDeposit].Draw(t, "deposit")
+		m := rapid.OneOf(messages[wire.KindDeposit], messages[wire.KindOffer]).Draw(t, "message")
 		got, _ := roundTrip(t, wire.For(wire.Features, m))
 		equal(t, got, m)
 		p := bodies["Publish"].Draw(t, "publish").(*wire.Publish)

@@ -285,21 +285,21 @@ func (m *Deposit) check() error {
 			return err
 		}
 	}
-	return errors.Join(m.checkServer(), checkCopy(m.Copy), checkPulse(m.Pulse))
+	return errors.Join(checkServer(m.Server, m.Ref), checkCopy(m.Copy), checkPulse(m.Pulse))
 }
 
-// checkServer checks that a Deposit identifies its server in exactly one way: by a signed record or
-// by a short reference.
-func (m *Deposit) checkServer() error {
+// checkServer checks that a server is identified in exactly one way: by a signed record or by a
+// short reference.
+func checkServer(record *SignedRecord, ref []byte) error {
 	switch {
-	case m.Server == nil && len(m.Ref) != refPrefix:
-		return fmt.Errorf("deposit without a record, and with a reference of %d bytes", len(m.Ref))
-	case m.Server == nil:
+	case record == nil && len(ref) != refPrefix:
+		return fmt.Errorf("server without a record, and with a reference of %d bytes", len(ref))
+	case record == nil:
 		return nil
-	case len(m.Ref) > 0:
-		return errors.New("deposit with a record and a reference")
+	case len(ref) > 0:
+		return errors.New("server with a record and a reference")
 	}
-	return checkRecord(m.Server)
+	return checkRecord(record)
 }
 
 func (m *WitnessReply) check() error {

@@ -67,11 +67,7 @@ func Describe(m Message) string {
 	case *Wanted:
 		return fmt.Sprintf("wanted %s/%s prints=%d", shortID(m.Server), m.Copy.Name(), len(m.Prints)/fingerprintSize)
 	case *Deposit:
-		server := fmt.Sprintf("of %x", m.Ref)
-		if m.Server != nil {
-			server = describeRecord(m.Server)
-		}
-		s := fmt.Sprintf("deposit %s %s pointers=%d", server, m.Copy.Name(), len(m.Laid))
+		s := fmt.Sprintf("deposit %s %s pointers=%d", describeServer(m.Server, m.Ref), m.Copy.Name(), len(m.Laid))
 		if len(m.Parts) > 0 {
 			s += fmt.Sprintf(" parts=%d", len(m.Parts))
 		}
@@ -80,7 +76,7 @@ func Describe(m Message) string {
 		}
 		return s
 	case *Offer:
-		return fmt.Sprintf("offer %s %s ranges=%d", describeRecord(m.Server), m.Copy.Name(), len(m.Ranges))
+		return fmt.Sprintf("offer %s %s ranges=%d", describeServer(m.Server, m.Ref), m.Copy.Name(), len(m.Ranges))
 	case *Receipt:
 		return fmt.Sprintf("receipt states=%d pulls=%d", len(m.States), len(m.Pulls))
 	case *Slice:
@@ -91,6 +87,13 @@ func Describe(m Message) string {
 		return describeRouted(m)
 	}
 	return m.Kind().String()
+}
+
+func describeServer(record *SignedRecord, ref []byte) string {
+	if record == nil {
+		return fmt.Sprintf("of %x", ref)
+	}
+	return describeRecord(record)
 }
 
 // maxDescribed is the maximum number of entries that Describe prints for a list of branches or

@@ -132,7 +132,10 @@ func Signed(m Message) ([]*SignedRecord, error) {
 	case *Deposit:
 		return signedInDeposit(m), nil
 	case *Offer:
-		records := []*SignedRecord{m.Server}
+		var records []*SignedRecord
+		if m.Server != nil {
+			records = append(records, m.Server)
+		}
 		for _, r := range m.Ranges {
 			records = append(records, r.Header)
 		}

@@ -39,7 +39,7 @@ func (m *Offer) check() error {
 			return err
 		}
 	}
-	return errors.Join(checkRecord(m.Server), checkPulse(m.Pulse))
+	return errors.Join(checkServer(m.Server, m.Ref), checkPulse(m.Pulse))
 }
 
 func (m *Receipt) check() error {

@@ -3617,6 +3617,7 @@ type Offer struct {
 	Copy          Copy                   `protobuf:"varint,2,opt,name=copy,proto3,enum=tapestry.wire.v1.Copy" json:"copy,omitempty"`
 	Pulse         *Pulse                 `protobuf:"bytes,3,opt,name=pulse,proto3" json:"pulse,omitempty"`
 	Ranges        []*OfferedRange        `protobuf:"bytes,4,rep,name=ranges,proto3" json:"ranges,omitempty"`
+	Ref           []byte                 `protobuf:"bytes,5,opt,name=ref,proto3" json:"ref,omitempty"` // in place of server, as in a Deposit
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3675,6 +3676,13 @@ func (x *Offer) GetPulse() *Pulse {
 func (x *Offer) GetRanges() []*OfferedRange {
 	if x != nil {
 		return x.Ranges
+	}
+	return nil
+}
+
+func (x *Offer) GetRef() []byte {
+	if x != nil {
+		return x.Ref
 	}
 	return nil
 }
@@ -7325,12 +7333,13 @@ const file_wire_proto_rawDesc = "" +
 	"\x06Placed\x12\x10\n" +
 	"\x03ask\x18\x01 \x01(\x06R\x03ask\x12\x18\n" +
 	"\amissing\x18\x02 \x01(\fR\amissing\x12\x18\n" +
-	"\arefused\x18\x03 \x01(\fR\arefused\"\xd2\x01\n" +
+	"\arefused\x18\x03 \x01(\fR\arefused\"\xe4\x01\n" +
 	"\x05Offer\x126\n" +
 	"\x06server\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12*\n" +
 	"\x04copy\x18\x02 \x01(\x0e2\x16.tapestry.wire.v1.CopyR\x04copy\x12-\n" +
 	"\x05pulse\x18\x03 \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\x126\n" +
-	"\x06ranges\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.OfferedRangeR\x06ranges\"\xcf\x02\n" +
+	"\x06ranges\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.OfferedRangeR\x06ranges\x12\x10\n" +
+	"\x03ref\x18\x05 \x01(\fR\x03ref\"\xcf\x02\n" +
 	"\fOfferedRange\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x126\n" +

@@ -61,18 +61,26 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 // already verified the records' signatures, and that each pointer is signed by the server it points
 // to.
 func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
-	if m.Server == nil {
-		pl.onDepositByRef(e, from, m)
-		return
-	}
-	if d, ok := pl.acceptServer(e, from, m.Server, m.Pulse, m.Copy); ok {
+	if d, ok := pl.acceptServer(e, from, m); ok {
 		pl.acceptDeposit(e, m, d)
 	}
 }
 
-// acceptServer verifies the node record and the lease token with which a deposit or an offer names
-// its server. d identifies the server and the sender.
-func (pl *Placer) acceptServer(e env.Env, from idspace.ID, record *wire.SignedRecord, pulse *wire.Pulse, copy wire.Copy) (d pointers.Deposit, ok bool) {
+// aboutServer is a deposit or an offer.
+type aboutServer interface {
+	GetServer() *wire.SignedRecord
+	GetRef() []byte
+	GetPulse() *wire.Pulse
+	GetCopy() wire.Copy
+}
+
+// acceptServer verifies the node record and the lease token with which m names its server. d
+// identifies the server and the sender.
+func (pl *Placer) acceptServer(e env.Env, from idspace.ID, m aboutServer) (d pointers.Deposit, ok bool) {
+	record, pulse, copy := m.GetServer(), m.GetPulse(), m.GetCopy()
+	if record == nil {
+		return pl.acceptServerByRef(e, from, m)
+	}
 	known := pl.knownRecord(record)
 	sv, until, err := pl.resolveServer(e, record, from, pulse)
 	switch {
@@ -90,24 +98,24 @@ func (pl *Placer) acceptServer(e env.Env, from idspace.ID, record *wire.SignedRe
 	return pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: copy}, true
 }
 
-// onDepositByRef handles a deposit that names its server by a short reference, because the sender
+// acceptServerByRef is for a message that names its server by a short reference, because the sender
 // has already sent the full node record. If this node does not have the record, the deposit is
 // dropped. The sender's next digest then mismatches, which makes it resend the record.
-func (pl *Placer) onDepositByRef(e env.Env, from idspace.ID, m *wire.Deposit) {
-	sv := pl.Store.Server(wire.ServerRef(m.Ref))
+func (pl *Placer) acceptServerByRef(e env.Env, from idspace.ID, m aboutServer) (d pointers.Deposit, ok bool) {
+	sv := pl.Store.Server(wire.ServerRef(m.GetRef()))
 	if sv == nil {
 		e.Emit(&env.Dropped{Why: "deposit: no record", Peer: from})
-		return
+		return d, false
 	}
 	until, ok := pl.selfCopyDeadline(e), true
 	if sv.ID != pl.cfg.Self {
-		until, ok = pl.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned)
+		until, ok = pl.acceptToken(e, sv, m.GetPulse(), lease.MaxHashesUnsigned)
 	}
 	if !ok {
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: from})
-		return
+		return d, false
 	}
-	pl.acceptDeposit(e, m, pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.Copy})
+	return pointers.Deposit{Server: sv, Deadline: until, From: from, Copy: m.GetCopy()}, true
 }
 
 // acceptDeposit stores the pointers in m; d identifies their server and the sender. Where this node

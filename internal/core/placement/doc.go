@@ -45,9 +45,9 @@
 //   - routing table changes: sweep.go moves pointers whose next hop has changed, and hand_over.go
 //     transfers pointers when a node joins or this node leaves;
 //   - runs, which are large batches that are placed by key range: run.go is the main loop,
-//     run_plan.go and run_forward.go divide the ranges, run_offer.go and run_send.go are the sending
-//     side, run_receive.go, run_pull.go and run_trim.go the receiving side, and run_own.go the
-//     server's;
+//     run_plan.go and run_forward.go divide the ranges, run_offer.go and run_send.go are the
+//     sending side, run_receive.go, run_pull.go and run_trim.go the receiving side, and run_own.go
+//     the server's;
 //   - older releases: run_expand.go turns ranges into pointers, and catalogs.go receives catalogs;
 //   - server liveness: tokens.go issues and verifies lease tokens, and liveness.go probes servers
 //     that are in demand and hides the pointers of dead ones.

@@ -16,7 +16,7 @@ import (
 )
 
 // Runs are placed like pointers, on the same branches and with the same lease tokens and window,
-// but by key range (docs/protocol/runs.md). Messages and table changes only record what has changed,
+// but by key range (docs/protocol/runs.md). Messages and table changes only record the change,
 // and wake the run. reconcile then derives everything else from the run's state.
 
 // runs is the Placer's state for runs.

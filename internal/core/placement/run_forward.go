@@ -124,7 +124,7 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 	s := &st.salts[salt]
 	s.input = pl.inputOf(st, salt)
 	s.root, s.stuck = keyrange.None, s.keys
-	// Nothing moves for a server that is dead or has withdrawn the run, or before the tables are complete.
+	// Nothing moves for a server that is dead or has withdrawn the run, or during a join.
 	moves := s.header != nil && !s.header.Withdraws() && st.Server.Alive() &&
 		pl.Tables.Phase.Joined() && (st.Own != nil || !pl.Tables.Client)
 	var routes rangePlan

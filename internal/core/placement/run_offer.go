@@ -97,9 +97,17 @@ func (pl *Placer) offerAgain(peer idspace.ID) {
 	}
 }
 
+// includeRecord has the server's node record sent with the next offer of o's branch.
+func (o *offer) includeRecord() {
+	if o.branch != nil {
+		o.branch.Known = pointers.ServerInfo{}
+	}
+}
+
 // repeatOffer sends an offer that the neighbor may have lost.
 func (pl *Placer) repeatOffer(o *offer) {
 	o.answered, o.polls, o.progress.Missing = false, 0, o.Keys
+	o.includeRecord()
 	pl.enqueueOffer(o)
 }
 
@@ -126,6 +134,9 @@ func (pl *Placer) poll(e env.Env, st *runState, o *offer) {
 	if heard, ok := pl.Links.Heard(o.to.Peer); ok && heard <= o.sentAt {
 		e.Post(&env.Unheard{Peer: o.to.Peer})
 	}
+	if !o.answered {
+		o.includeRecord()
+	}
 	o.polls++
 	pl.enqueueOffer(o)
 }
@@ -138,6 +149,7 @@ func (pl *Placer) OnReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 		case o == nil || o.to.Peer != from || o.Version != s.Version:
 		case s.Resend && !o.allRemoved:
 			o.allRemoved = true
+			o.includeRecord()
 			pl.enqueueOffer(o)
 		case !s.Resend:
 			p := unpackProgress(s, o.Offer)

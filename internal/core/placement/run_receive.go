@@ -55,7 +55,13 @@ const awaitTimeout = 10 * time.Minute
 
 // OnOffer records the ranges that a neighbor offers. The host has verified the signatures.
 func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
-	d, ok := pl.acceptServer(e, from, m.Server, m.Pulse, m.Copy)
+	d, ok := pl.acceptServer(e, from, m)
+	if !ok && m.Server == nil {
+		for _, r := range m.Ranges {
+			pl.addState(from, &wire.RangeState{Id: r.Id, Version: r.Version, Resend: true})
+		}
+		pl.sendReceipts(e)
+	}
 	if !ok || d.Server.ID == pl.cfg.Self {
 		return
 	}

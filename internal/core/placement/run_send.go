@@ -1,8 +1,10 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -105,8 +107,9 @@ func (h *holder) sendSlices(e env.Env, sent *int, budget int) (ended []*transfer
 
 // sendOffers sends one frame with queued offers of one branch, and returns its approximate size.
 func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
-	sv := h.offers[0].run.Server
-	m := &wire.Offer{Server: sv.Record, Copy: h.offers[0].to.Copy, Pulse: pl.pulseOf(e, sv)}
+	sv, copy := h.offers[0].run.Server, h.offers[0].to.Copy
+	d := pl.shortDeposit(e, sv, copy, sv.Branch(h.peer, copy, true))
+	m := &wire.Offer{Server: d.Server, Ref: d.Ref, Copy: copy, Pulse: d.Pulse}
 	h.offers = slices.DeleteFunc(h.offers, func(o *offer) bool {
 		if size >= budget || len(m.Ranges) == wire.MaxOffered || o.run.Server != sv || o.to.Copy != m.Copy {
 			return false
@@ -123,7 +126,11 @@ func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
 		return 0
 	}
 	e.Send(h.peer, m)
-	return size + sv.Record.Size()
+	if b := sv.Branch(h.peer, copy, true); b != nil {
+		// A receiver that lacks the record after all asks for the offers again.
+		b.Known = pointers.ServerInfo{Record: sv.Record, Relays: cmp.Or(string(m.Pulse.Doors), b.Known.Relays)}
+	}
+	return size
 }
 
 func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {

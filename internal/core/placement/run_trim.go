@@ -60,7 +60,7 @@ func (st *runState) updateNeeded() (changed bool) {
 	return changed
 }
 
-// neededObjects estimates the number of objects that the sources need within a range, over all salts.
+// neededObjects estimates how many objects the sources need within a range, over all salts.
 func (st *runState) neededObjects(within keyrange.Range) (objects int) {
 	for salt, s := range st.salts {
 		density := 0.0

@@ -171,18 +171,23 @@ func (l *loop) addFrame(k *link, m wire.Message) {
 func (l *loop) aboutOwnObjects(m wire.Message) bool {
 	switch m := m.(type) {
 	case *wire.Deposit:
-		if own := wire.ServerRefTo(l.self); m.Server == nil {
-			return bytes.Equal(m.Ref, own[:])
-		}
-		return bytes.Equal(m.Server.PublicKey, l.selfRecord.Signed().PublicKey)
+		return l.isSelf(m.Server, m.Ref)
 	case *wire.Offer:
-		return bytes.Equal(m.Server.PublicKey, l.selfRecord.Signed().PublicKey)
+		return l.isSelf(m.Server, m.Ref)
 	case *wire.Slice:
 		return l.core.IsOwnOffer(m.Id)
 	case *wire.Routed:
 		return m.BodyKind == wire.BodyKind_BODY_PUBLISH && !m.Reply && bytes.HasPrefix(m.Path, l.self[:])
 	}
 	return false
+}
+
+// isSelf reports whether a server's record, or else its short reference, is this node's.
+func (l *loop) isSelf(record *wire.SignedRecord, ref []byte) bool {
+	if own := wire.ServerRefTo(l.self); record == nil {
+		return bytes.Equal(ref, own[:])
+	}
+	return bytes.Equal(record.PublicKey, l.selfRecord.Signed().PublicKey)
 }
 
 // flush wakes the writers of all links that have had frames queued since the previous flush.
