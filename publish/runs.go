@@ -28,6 +28,7 @@ type runCall struct {
 	seg      *pointers.Segment
 	omitted  catalog.Bitmap // the objects of the list that the call does not publish
 	deadline mono.Time
+	merge    bool // the objects are served already
 }
 
 // OnPublishRun starts serving the objects of a run and publishes them. The outcome lists the
@@ -49,7 +50,7 @@ func (p *Publisher) OnPublishRun(e env.Env, m *env.PublishRunRequest) {
 		p.refuseOverLimit(e, m.Call)
 		return
 	}
-	call := &runCall{m.Call, seg, c.Removed, p.deadline(e, m.Deadline)}
+	call := &runCall{m.Call, seg, c.Removed, p.deadline(e, m.Deadline), m.Existing}
 	p.runCalls = append(p.runCalls, call)
 	p.arm(e, timerRunCalls, call.deadline)
 }
@@ -181,6 +182,12 @@ func (p *Publisher) endRunCall(e env.Env, c *runCall, status env.Status) *env.Ou
 	if status != env.OK {
 		unplaced = p.unplacedObjects(seg)
 	}
+	if c.merge && len(unplaced) > 0 { // Half a merge would leave more fragments than before.
+		unplaced = nil
+		for i := range seg.Contents().All() {
+			unplaced = append(unplaced, i)
+		}
+	}
 	for _, i := range unplaced {
 		o.Status, o.Missing = status, append(o.Missing, seg.GUID(i))
 	}
@@ -189,8 +196,8 @@ func (p *Publisher) endRunCall(e env.Env, c *runCall, status env.Status) *env.Ou
 			o.Refused = append(o.Refused, env.Refused{By: r.By, Limit: env.LimitOf(r.Limit)})
 		}
 	}
-	if len(unplaced) == 0 || !seg.State.Placed && !p.isAwaited(seg) {
-		p.settleRun(e, seg, unplaced)
+	if len(unplaced) == 0 || !p.isAwaited(seg) {
+		p.settleRun(e, seg, slices.DeleteFunc(unplaced, seg.State.IsPlaced))
 	}
 	return o
 }

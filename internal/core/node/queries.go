@@ -69,11 +69,19 @@ func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 // enough of its roots have acknowledged the pointer since this node started.
 func (n *Node) IsPlaced(key pointers.Key) bool { return n.served.IsPlaced(key) }
 
-// InRun reports whether the object identified by key is in a placed run.
+// InRun reports whether the object identified by key is in a run that has been placed since this
+// node started.
 func (n *Node) InRun(key pointers.Key) bool {
-	_, placed := n.served.InRun(key)
-	return placed
+	for _, m := range n.served.SegmentsOf(key) {
+		if m.State.IsPlaced(m.Index) && !m.State.Restoring {
+			return true
+		}
+	}
+	return false
 }
+
+// Restores reports whether any of keys is in a run that has not been placed since then.
+func (n *Node) Restores(keys []pointers.Key) bool { return n.served.Restores(keys) }
 
 // Runs returns snapshots of the runs that this node serves.
 func (n *Node) Runs() (all []catalog.Contents) {

@@ -74,7 +74,10 @@ func (s *Served) fragmentsByClass(p MergePolicy) map[mergeClass][]fragment {
 		if len(seg.State.groups) == 1 && seg.Len() >= p.Min {
 			class.digit = int(s.store.Space.Digit(seg.GUID(0), 0))
 		}
-		if seg.State.Placed {
+		// Where capacity is lacking, only a merge that frees some is worth trying.
+		refused := func(p Progress) bool { return p.Refusal.Objects > 0 }
+		r := seg.State.Run
+		if seg.State.Placed && r != nil && (4*seg.Len() <= 3*seg.Objects.Len() || !slices.ContainsFunc(r.Progress, refused)) {
 			add(class, fragment{size: seg.Len(), objects: guidsOf(seg)}, seg.Objects.Len())
 		}
 	}

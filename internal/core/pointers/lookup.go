@@ -125,7 +125,8 @@ type Stats struct {
 	Bytes    int // size of all pointer records and of other servers' node records
 	// Memory is the estimated resident memory of other servers' pointers, without tombstones.
 	Memory int
-	// Used is the largest fraction of a limit on the total that these pointers use.
+	// Used is the largest fraction of a limit on the total that these pointers use, without the
+	// inactive runs that would be evicted for others.
 	Used float64
 	Counts
 }
@@ -138,9 +139,13 @@ func (s *Store) Stats() Stats {
 			servers++
 		}
 	}
+	needed := s.others
+	for at := s.runs.idle.Front(); at != nil; at = at.Next() {
+		needed = needed.plus(at.Value.(*Run).used, -1)
+	}
 	fraction := func(used, limit int) float64 { return float64(used) / float64(limit) }
 	return Stats{
 		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, Counts: s.counts,
-		Used: max(fraction(s.others.memory, s.limits.Memory), fraction(s.others.pointers, s.limits.PerNode), fraction(s.others.bytes, s.limits.Bytes)),
+		Used: max(fraction(needed.memory, s.limits.Memory), fraction(needed.pointers, s.limits.PerNode), fraction(needed.bytes, s.limits.Bytes)),
 	}
 }

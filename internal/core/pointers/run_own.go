@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// This file maintains the objects that this node serves in runs. An object is also in Served's tree,
+// This file maintains this node's own runs. An object is also in Served's tree,
 // or in two runs, only while it moves: it leaves its old place once the new one has been placed.
 
 // A Segment is one of this node's own runs: its list, and the objects that have been removed.
@@ -30,9 +30,14 @@ type SegmentState struct {
 	// no longer valid. The next header then needs a new sequence.
 	Outranked bool
 	Dropped   bool // the run has ended without a withdrawal
+	// Revived is the objects that a call in flight has put back into a placed run.
+	Revived catalog.Bitmap
 
 	groups []digitGroup
 }
+
+// IsPlaced reports whether the object at index i has been placed.
+func (s *SegmentState) IsPlaced(i int) bool { return s.Placed && !s.Revived.Has(i) }
 
 // A digitGroup is the objects of a segment whose GUIDs have the same first digit. Under each salt,
 // so do their keys.
@@ -151,6 +156,11 @@ func (s *Served) Absorb(seg, twin *Segment) {
 	for i := range min(len(a), len(b)) {
 		removed = append(removed, a[i]&b[i])
 	}
+	for i := range 8 * len(a) {
+		if a.Has(i) && !b.Has(i) && !twin.State.Placed {
+			seg.State.Revived = seg.State.Revived.With(i)
+		}
+	}
 	s.segments.SetRemoved(seg, removed)
 	seg.State.Placed = seg.State.Placed || twin.State.Placed
 	s.DropSegment(twin)
@@ -159,7 +169,7 @@ func (s *Served) Absorb(seg, twin *Segment) {
 // MarkSegmentPlaced records that the roots have stored seg, and removes its objects from the places
 // with lower sequences. It returns those that were in the tree.
 func (s *Served) MarkSegmentPlaced(seg *Segment) (moved []Key) {
-	seg.State.Placed = true
+	seg.State.Placed, seg.State.Revived = true, nil
 	for _, guid := range seg.Contents().All() {
 		key := Key{guid, seg.App}
 		s.removeFromRuns(key, seg.State.Sequence)
@@ -223,10 +233,20 @@ func (s *Served) SegmentsOf(key Key) []catalog.Match[SegmentState] {
 	return s.segments.Find(key.GUID, key.App)
 }
 
+// Restores reports whether any of keys is in a run that has not been placed since a restart.
+func (s *Served) Restores(keys []Key) bool {
+	if !slices.ContainsFunc(s.Segments(), func(seg *Segment) bool { return seg.State.Restoring }) {
+		return false
+	}
+	return slices.ContainsFunc(keys, func(key Key) bool {
+		return slices.ContainsFunc(s.SegmentsOf(key), func(m catalog.Match[SegmentState]) bool { return m.State.Restoring })
+	})
+}
+
 // InRun reports whether any run has key, and whether one that has it is placed.
 func (s *Served) InRun(key Key) (has, placed bool) {
 	for _, m := range s.SegmentsOf(key) {
-		has, placed = true, placed || m.State.Placed
+		has, placed = true, placed || m.State.IsPlaced(m.Index)
 	}
 	return has, placed
 }

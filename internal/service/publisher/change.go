@@ -7,12 +7,15 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
@@ -57,6 +60,9 @@ func (p *Publisher) applyOne(ctx context.Context, c change, key pointers.Key) er
 func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) failures {
 	ctx, cancel := overlay.WithFallbackTimeout(ctx, foreach.TimeFor(len(keys)))
 	defer cancel()
+	if !c.withdraw && !c.direct && len(keys) > 1 {
+		p.awaitRestore(ctx, keys)
+	}
 	switch {
 	case p.node.IsClosed():
 		return c.fail(keys, overlay.ErrClosed)
@@ -79,6 +85,23 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 		return *failed
 	}
 	return c.fail(keys, overlay.DatastoreError(fmt.Errorf("no response: %w", err)))
+}
+
+// restorePollInterval is how often awaitRestore asks the core.
+const restorePollInterval = 100 * time.Millisecond
+
+// awaitRestore waits, for half of ctx's time, until the runs from before a restart that have any of
+// keys are placed. Applications often publish everything at each start, which then sends nothing.
+func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
+	ctx, cancel := p.node.WithTimeFraction(ctx, 0.5)
+	defer cancel()
+	for {
+		restoring := false
+		p.node.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
+		if !restoring || !job.Sleep(ctx, restorePollInterval) {
+			return
+		}
+	}
 }
 
 func (p *Publisher) applyVolatile(ctx context.Context, c change, keys []pointers.Key) failures {

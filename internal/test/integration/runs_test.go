@@ -26,15 +26,6 @@ func smallOverlay(t *testing.T, count int, opts ...tapestry.Option) (o *tapestry
 	return o, nodes
 }
 
-// oneDigit returns GUIDs with the same first digit, like those in each run of a large set.
-func oneDigit(count int) []tapestry.GUID {
-	gs := nodetest.GUIDs(count)
-	for i := range gs {
-		gs[i][0] &= 0x0f
-	}
-	return gs
-}
-
 // publishInGroups publishes gs in calls of the given size, and returns the bytes sent.
 func publishInGroups(t *testing.T, n *tapestry.Node, gs []tapestry.GUID, size int) (bytes uint64) {
 	t.Helper()
@@ -64,7 +55,7 @@ func TestRunSendsEachObjectOncePerMember(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, nodes := smallOverlay(t, 4)
 		server := nodes[0]
-		gs := oneDigit(3000)
+		gs := nodetest.GUIDs(3000)
 		if bytes := publishInGroups(t, server, gs, 1500); bytes > 3*3000*22 {
 			t.Errorf("%d bytes for 3000 objects and 3 members", bytes)
 		}
@@ -94,7 +85,7 @@ func TestRunRestartIsRenewal(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 3)
-		gs := oneDigit(4000)
+		gs := nodetest.GUIDs(4000)
 		first := publishInGroups(t, nodes[0], gs, 2000)
 		check(t, nodetest.ErrorOf(nodes[0].UnpublishObjects(t.Context(), app, slices.Values(gs[:50]))))
 		for _, stop := range []func(){
@@ -162,7 +153,7 @@ func TestRunSurvivesGrowthAndShrinking(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
-		gs := oneDigit(2000)
+		gs := nodetest.GUIDs(2000)
 		publishInGroups(t, nodes[0], gs, 2000)
 		before := nodes[1].Status().Store.Memory
 		for range 4 {
@@ -220,7 +211,7 @@ func TestRunPublishOutlastsDeadMember(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 4)
-		gs := oneDigit(2000)
+		gs := nodetest.GUIDs(2000)
 		o.Kill(nodes[3])
 		if bytes := publishInGroups(t, nodes[0], gs, 2000); bytes > 4*2000*22 {
 			t.Errorf("%d bytes: the objects were published as pointers", bytes)
@@ -289,7 +280,7 @@ func TestMemberWithoutCapacityIsReported(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		o, nodes := smallOverlay(t, 2)
-		gs := oneDigit(3000)
+		gs := nodetest.GUIDs(3000)
 		publishInGroups(t, nodes[0], gs, 1000)
 		small := o.Add("", tapestry.WithLimits(tapestry.Limits{PointersPerNode: 1500}))
 		time.Sleep(10 * time.Minute)
@@ -363,8 +354,8 @@ func TestFullRootAnswersUnknown(t *testing.T) {
 func TestRefusedRunPublishesWhatFits(t *testing.T) {
 	const capacity = 3700
 	for flag, limits := range map[string]tapestry.Limits{
-		"--max-server-pointers":  {PointersPerNode: capacity},
-		"--max-published": {Published: capacity},
+		"--max-server-pointers": {PointersPerNode: capacity},
+		"--max-published":       {Published: capacity},
 	} {
 		t.Run(flag, func(t *testing.T) {
 			t.Parallel()
@@ -392,4 +383,18 @@ func TestRefusedRunPublishesWhatFits(t *testing.T) {
 			})
 		})
 	}
+}
+
+// The journal lists the objects, but since the restart no root has had space for them.
+func TestRepeatedPublishWaitsForRestore(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o, nodes := smallOverlay(t, 1, tapestry.WithRoots(1, 1))
+		gs := nodetest.GUIDs(2000)
+		publishInGroups(t, nodes[0], gs, len(gs))
+		o.Add("", tapestry.WithLimits(tapestry.Limits{PointersPerNode: 1}))
+		if _, err := o.Restart(nodes[0]).PublishObjects(t.Context(), app, slices.Values(gs)); !errors.Is(err, tapestry.ErrLimit) {
+			t.Errorf("got %v, want ErrLimit", err)
+		}
+	})
 }
