@@ -125,9 +125,10 @@ func (m *model) run() {
 	m.wait(modelExpiryTime)
 	m.steps(5)
 	m.grow(oneOf(m, 17, 18, 20))
-	m.steps(20)
+	m.steps(10)
 	m.wait(modelMergeTime)
-	if m.seed%3 == 0 { // An hour of the larger overlay doubles the cost of a seed.
+	if m.seed%3 == 0 { // The larger overlay is expensive, so only some seeds go on.
+		m.steps(20)
 		m.wait(modelExpiryTime)
 	}
 }
