@@ -67,7 +67,7 @@ func (x *expansion) pathKeys() keyrange.Range {
 
 // planExpansion updates the extent of a salt's expansion. Unless moves is set, it only shrinks.
 func (s *saltState) planExpansion(now mono.Time, plan rangePlan, moves bool) {
-	if s.expansion == nil && !slices.ContainsFunc(plan.routes, func(r route) bool { return r.old }) {
+	if s.expansion == nil && !plan.expands() {
 		return
 	}
 	if s.expansion == nil {
@@ -226,6 +226,7 @@ func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted poin
 		x.retries = 0
 		return
 	}
+	pl.arm(e, timerPlans, e.Now()) // New pointers follow the tables, which may be ahead of the plan.
 	x.progress.Missing = x.current
 	if worst == refusedAgain {
 		objects := 0

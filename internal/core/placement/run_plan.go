@@ -42,6 +42,15 @@ type rangePlans struct {
 	at    mono.Time
 }
 
+// expands reports whether any plan has a neighbor that gets pointers.
+func (p *rangePlans) expands() bool {
+	return slices.ContainsFunc(p.of[:], func(p *rangePlan) bool { return p != nil && p.expands() })
+}
+
+func (p *rangePlan) expands() bool {
+	return slices.ContainsFunc(p.routes, func(r route) bool { return r.old })
+}
+
 // rangePlanOf returns the plan for a run under a salt.
 func (pl *Placer) rangePlanOf(e env.Env, st *runState, salt int) *rangePlan {
 	kind, plans := planOfOthers, &pl.runs.plans

@@ -163,6 +163,9 @@ func (pl *Placer) startSweep(e env.Env) {
 }
 
 func (pl *Placer) beginSweep(e env.Env) {
+	if pl.runs.plans.expands() {
+		pl.arm(e, timerPlans, e.Now()) // Expanded pointers move now, so their runs must agree.
+	}
 	before := pl.sweep.state
 	pl.sweep = sweep{cursor: pl.Store.NewCursor(), state: pl.state(), began: e.Now()}
 	before.near = pl.sweep.state.near
