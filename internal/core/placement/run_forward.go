@@ -110,7 +110,7 @@ func (st *runState) delayEnds(e env.Env) (ends bool) {
 	for _, s := range st.salts {
 		for _, o := range s.offers {
 			check(o.lingerUntil)
-			check(o.holdUntil)
+			check(o.releaseAt())
 		}
 		if s.expansion != nil {
 			check(s.expansion.lingerUntil)
@@ -143,9 +143,7 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 		} else if !moves {
 			planned = o.planned.Intersect(s.keys)
 		}
-		if !o.to.Copy.OnPath() {
-			pl.delayRepair(e, st, o, planned)
-		}
+		pl.delayRepair(e, st, o, planned)
 		o.update(e.Now(), s.keys, planned, s.moving)
 		pl.revise(st, o)
 		return o.Keys == keyrange.None
@@ -153,22 +151,32 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 	s.planExpansion(e.Now(), routes, moves)
 }
 
-// repairDelay is how long a spare copy that results from a change of the tables is not supplied.
-// A node that restarts is back within that time, and the tables of one that joins have settled.
+// repairDelay is how long a copy that results from a change of the tables is not supplied, unless a
+// root needs it. A node that restarts is back within that time, and the tables of one that joins
+// have settled.
 const repairDelay = 5 * time.Second
 
-// delayRepair prepares the offer of a spare copy for newly planned keys.
+// delayRepair prepares an offer for newly planned keys.
 func (pl *Placer) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.Range) {
-	if o.answered {
+	if o.answered && !o.to.Copy.OnPath() {
 		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
 	}
 	moved := st.createdAt <= pl.runs.movedAt || st.Own != nil && st.Own.State.Restoring
-	if o.holdUntil == 0 && moved && !o.Keys.Covers(planned) {
-		o.holdUntil = pl.runs.movedAt.Add(repairDelay)
+	if o.holdUntil == 0 && moved && (st.Own != nil || !o.to.Copy.OnPath()) && !o.Keys.Covers(planned) {
+		o.heldAt, o.holdUntil = e.Now(), pl.runs.movedAt.Add(repairDelay)
 	}
-	if o.holdUntil <= e.Now() {
+	if o.releaseAt() <= e.Now() {
 		o.holdUntil = 0
 	}
+}
+
+// releaseAt returns when an offer that is held stops being pending, or 0 if it is not held. The
+// roots behind a new next hop get coalesceDelay to report that they have the objects already.
+func (o *offer) releaseAt() mono.Time {
+	if o.to.Copy.OnPath() && o.progress.Missing != keyrange.None {
+		return min(o.holdUntil, o.heldAt.Add(coalesceDelay))
+	}
+	return o.holdUntil
 }
 
 func (s *saltState) offerTo(to pointers.Destination) *offer {
@@ -222,7 +230,7 @@ func (pl *Placer) revise(st *runState, o *offer) {
 	}
 	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
 	o.Removed = s.removed.Filter(o.Keys.Has)
-	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed || o.holdUntil != 0
+	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed || o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
 	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
 	o.Whole, o.latency = st.Whole() != nil, s.latency
 	removes := !slices.Equal(o.Removed, was.Removed)

@@ -22,6 +22,7 @@ type offer struct {
 	header    *pointers.Header
 	signed    *wire.SignedRecord // of header, as of Version
 	latency   time.Duration
+	heldAt    mono.Time
 	holdUntil mono.Time // the offer is pending until then; see repairDelay
 
 	queued     bool

@@ -161,7 +161,8 @@ func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) (waits bo
 	if 8*st.neededObjects(keyrange.All) < 7*count || st.Server.CrowdedUntil > e.Now() {
 		return false
 	}
-	if pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
+	due := slices.ContainsFunc(ready, func(in *inbound) bool { return in.Lacking() != keyrange.None })
+	if !due || pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
 		return false
 	}
 	for _, in := range ready {
