@@ -22,6 +22,7 @@ type CompactList struct {
 	items  int32
 	kinds  uint8 // offset in data of the bitmap that tells hashes from objects
 	salt   uint8
+	thin   bool // only subtrees of minThinItems are cached
 }
 
 // sharedGUIDs saves memory for a complete batch, whose lists contain the same GUIDs under every
@@ -49,6 +50,25 @@ type subtreeRoot struct {
 // minCachedItems is the number of items that a subtree needs for its hash to be cached. Smaller
 // subtrees are rehashed for each proof.
 const minCachedItems = 8
+
+// minThinItems replaces minCachedItems in a thin list. That saves a sixth of its memory, and adds
+// about ten microseconds to a proof.
+const minThinItems = 32
+
+func (r *CompactList) isCached(s span) bool {
+	return s.len() >= minThinItems || !r.thin && s.len() >= minCachedItems
+}
+
+// Thin returns r with fewer cached hashes.
+func (r *CompactList) Thin() *CompactList {
+	if r.thin {
+		return r
+	}
+	thin := *r
+	thin.thin = true
+	thin.cached = slices.Clone(slices.DeleteFunc(slices.Clone(r.cached), func(t subtreeRoot) bool { return !thin.isCached(t.span) }))
+	return &thin
+}
 
 // Compact returns the stored form of p, indexed by salt. An element is nil if p has no objects
 // under that salt.
@@ -238,7 +258,7 @@ func (r *CompactList) value(p piece) idspace.ID {
 // earliest key bit, that is, has the smallest joint. The hash field is set only for cached
 // subtrees.
 func (r *CompactList) rootOf(s span) subtreeRoot {
-	if s.len() >= minCachedItems {
+	if r.isCached(s) {
 		at, _ := slices.BinarySearchFunc(r.cached, s, func(t subtreeRoot, s span) int { return t.compare(s) })
 		return r.cached[at]
 	}
@@ -261,7 +281,7 @@ func (r *CompactList) hash(s span) hash {
 		return hash(value)
 	}
 	root := r.rootOf(s)
-	if s.len() >= minCachedItems {
+	if r.isCached(s) {
 		return root.hash
 	}
 	return hashNode(r.joint(root.node), r.hash(span{s.lo, root.node}), r.hash(span{root.node, s.hi}))

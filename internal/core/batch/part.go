@@ -56,7 +56,11 @@ func build(key keyFunc, guids []idspace.ID, roots int) (*Part, error) {
 	}
 	p := &Part{key: key, commitment: commitment{count: uint32(len(guids))}, lists: make([]list, roots)}
 	for salt := range p.lists {
-		l, root, err := foldGUIDs(key, salt, guids)
+		l, err := newList(func(guid idspace.ID) idspace.ID { return key(salt, guid) }, guids)
+		if err != nil {
+			return nil, err
+		}
+		root, err := l.fold()
 		if err != nil {
 			return nil, err
 		}

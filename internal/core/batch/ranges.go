@@ -147,36 +147,24 @@ func OpenGUIDs(space idspace.Space, header *wire.BatchRecord, salt int, guids []
 	if header.Count < 2 || len(guids) != int(header.Count)*idspace.Size {
 		return nil, fmt.Errorf("%d bytes for %d objects", len(guids), header.Count)
 	}
-	key := salted(space, header.Salts())
-	l, root, err := foldGUIDs(key, salt, wire.IDs(guids))
-	if err != nil {
-		return nil, err
-	}
-	if root != header.Root(salt) {
+	r, err := buildWhole(salted(space, header.Salts()), salt, guids, true)
+	if err == nil && r.Root() != header.Root(salt) {
 		return nil, errors.New("root hash mismatch")
 	}
-	return l.compact(key, salt, nil), nil
+	return r, err
 }
 
 // Roots returns the root hashes for the header of a batch, given its whole list under salt 0.
 func Roots(space idspace.Space, whole *CompactList, salts int) ([]byte, error) {
 	first := whole.Root()
-	roots, guids := first[:], wire.IDs(whole.GUIDs())
+	roots := first[:]
 	for salt := 1; salt < salts; salt++ {
-		_, root, err := foldGUIDs(salted(space, salts), salt, guids)
+		r, err := buildWhole(salted(space, salts), salt, whole.GUIDs(), true)
 		if err != nil {
 			return nil, err
 		}
+		root := r.Root()
 		roots = append(roots, root[:]...)
 	}
 	return roots, nil
-}
-
-// foldGUIDs returns the whole list of objects under a salt, and its root hash.
-func foldGUIDs(key keyFunc, salt int, guids []idspace.ID) (l list, root hash, err error) {
-	l, err = newList(func(guid idspace.ID) idspace.ID { return key(salt, guid) }, guids)
-	if err == nil {
-		root, err = l.fold()
-	}
-	return l, root, err
 }

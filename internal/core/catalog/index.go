@@ -37,8 +37,16 @@ type index struct {
 	firsts []entry   // the first entry of each page, contiguous for a fast search
 }
 
-// pageSize is the capacity of a page.
+// pageSize is the number of entries at which a page is split.
 const pageSize = 256
+
+// pageSlack is the number of entries by which a page grows.
+const pageSlack = 16
+
+// withSlack returns a copy of entries that has space for a few more.
+func withSlack(entries []entry) []entry {
+	return append(slices.Grow([]entry(nil), len(entries)+pageSlack), entries...)
+}
 
 // A position is a place in an index. at may be the length of the page.
 type position struct{ page, at int }
@@ -67,7 +75,7 @@ func (x *index) from(p position) iter.Seq[entry] {
 }
 
 func (x *index) addPage(at int, entries []entry) {
-	x.pages = slices.Insert(x.pages, at, append(make([]entry, 0, pageSize), entries...))
+	x.pages = slices.Insert(x.pages, at, withSlack(entries))
 	x.firsts = slices.Insert(x.firsts, at, entries[0])
 }
 
@@ -90,10 +98,13 @@ func (x *index) insert(p position, e entry) {
 	}
 	if full := x.pages[p.page]; len(full) == pageSize {
 		x.addPage(p.page+1, full[pageSize/2:])
-		x.pages[p.page] = full[:pageSize/2]
+		x.pages[p.page] = withSlack(full[:pageSize/2])
 		if p.at > pageSize/2 {
 			p = position{p.page + 1, p.at - pageSize/2}
 		}
+	}
+	if page := x.pages[p.page]; len(page) == cap(page) {
+		x.pages[p.page] = withSlack(page)
 	}
 	x.pages[p.page] = slices.Insert(x.pages[p.page], p.at, e)
 	x.firsts[p.page] = x.pages[p.page][0]
@@ -110,7 +121,7 @@ func (x *index) delete(p position) {
 		return
 	}
 	if next := p.page + 1; next < len(x.pages) && len(entries)+len(x.pages[next]) <= pageSize*7/8 {
-		entries = append(entries, x.pages[next]...)
+		entries = slices.Concat(entries, x.pages[next])
 		x.deletePage(next)
 	}
 	x.pages[p.page], x.firsts[p.page] = entries, entries[0]

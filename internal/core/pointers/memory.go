@@ -14,8 +14,8 @@ const (
 	runOverhead     = 600  // a Run with a Slice
 	sourceOverhead  = 1000 // a Source with its header, and the offers that result from it
 
-	sliceObjectSize     = idspace.Size + 7 // an object of a Slice, with its share of the trie
-	sliceObjectOverhead = 13               // its index entry
+	sliceObjectSize     = idspace.Size + 3 // an object of a Slice, with its share of the trie
+	sliceObjectOverhead = 10               // its index entry
 )
 
 // resident converts heap to resident memory, assuming GOGC=50 like the daemon.

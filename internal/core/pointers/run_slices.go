@@ -123,6 +123,7 @@ func (s *Store) setSlices(r *Run, to []Slice, payer idspace.ID) {
 	kept := r.Slices()
 	for _, add := range to {
 		if !slices.Contains(kept, add) {
+			add.List = add.List.Thin()
 			s.runs.lastID++
 			seg := s.runs.index.Add(catalog.Contents{List: catalog.List{ID: s.runs.lastID, App: r.Record.App, Objects: add.List}})
 			seg.State = r
