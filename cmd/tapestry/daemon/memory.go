@@ -14,7 +14,7 @@ const (
 	// pointerMemoryDivisor is the inverse of the share of the memory that pointers get by default.
 	pointerMemoryDivisor = 4
 	// memoryPerPublished is the memory, in bytes, that allows one published object by default. It is
-	// what the object takes as pointers, to which a catalog may have to be converted.
+	// what the object takes as pointers, which neighbors of older releases need.
 	memoryPerPublished = 1 << 10
 	// The minimum defaults for the number of published objects. An IPFS node typically has far more
 	// blocks than other nodes have objects.
