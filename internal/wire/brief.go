@@ -116,6 +116,7 @@ func (m *Offer) brief() *Offer {
 		short.Ranges = append(short.Ranges, &OfferedRange{
 			Id: r.Id, Version: r.Version, Header: header, LeftS: r.LeftS, LatencyUs: r.LatencyUs,
 			Salt: r.Salt, Keys: r.Keys, Count: r.Count, Pending: r.Pending, Whole: r.Whole, Removed: r.Removed, RemovedSum: r.RemovedSum,
+			Ready: r.Ready,
 		})
 	}
 	return short

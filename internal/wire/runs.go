@@ -34,7 +34,8 @@ func (m *Offer) check() error {
 		if r.GetSalt() >= MaxRoots || r.GetCount() > MaxItems {
 			return fmt.Errorf("range of %d objects under salt %d", r.Count, r.Salt)
 		}
-		err := errors.Join(checkRecord(r.GetHeader()), checkRange(r.GetKeys()), checkPacked("removed keys", r.GetRemoved(), fingerprintSize, MaxItems))
+		err := errors.Join(checkRecord(r.GetHeader()), checkRange(r.GetKeys()), checkRange(r.GetReady()),
+			checkPacked("removed keys", r.GetRemoved(), fingerprintSize, MaxItems))
 		if err != nil {
 			return err
 		}

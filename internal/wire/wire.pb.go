@@ -3702,6 +3702,7 @@ type OfferedRange struct {
 	Whole         bool                   `protobuf:"varint,10,opt,name=whole,proto3" json:"whole,omitempty"`                              // the sender can supply the whole run
 	Removed       []byte                 `protobuf:"bytes,11,opt,name=removed,proto3" json:"removed,omitempty"`                           // heads of removed keys that the receiver may not know
 	RemovedSum    uint64                 `protobuf:"fixed64,12,opt,name=removed_sum,json=removedSum,proto3" json:"removed_sum,omitempty"` // sum of the heads of all removed keys in keys
+	Ready         []byte                 `protobuf:"bytes,13,opt,name=ready,proto3" json:"ready,omitempty"`                               // if pending: the part of keys that the sender can supply already
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3818,6 +3819,13 @@ func (x *OfferedRange) GetRemovedSum() uint64 {
 		return x.RemovedSum
 	}
 	return 0
+}
+
+func (x *OfferedRange) GetReady() []byte {
+	if x != nil {
+		return x.Ready
+	}
+	return nil
 }
 
 // Receipt answers offers.
@@ -7339,7 +7347,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x04copy\x18\x02 \x01(\x0e2\x16.tapestry.wire.v1.CopyR\x04copy\x12-\n" +
 	"\x05pulse\x18\x03 \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\x126\n" +
 	"\x06ranges\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.OfferedRangeR\x06ranges\x12\x10\n" +
-	"\x03ref\x18\x05 \x01(\fR\x03ref\"\xcf\x02\n" +
+	"\x03ref\x18\x05 \x01(\fR\x03ref\"\xe5\x02\n" +
 	"\fOfferedRange\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
 	"\aversion\x18\x02 \x01(\rR\aversion\x126\n" +
@@ -7355,7 +7363,8 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\bR\x05whole\x12\x18\n" +
 	"\aremoved\x18\v \x01(\fR\aremoved\x12\x1f\n" +
 	"\vremoved_sum\x18\f \x01(\x06R\n" +
-	"removedSum\"m\n" +
+	"removedSum\x12\x14\n" +
+	"\x05ready\x18\r \x01(\fR\x05ready\"m\n" +
 	"\aReceipt\x124\n" +
 	"\x06states\x18\x01 \x03(\v2\x1c.tapestry.wire.v1.RangeStateR\x06states\x12,\n" +
 	"\x05pulls\x18\x02 \x03(\v2\x16.tapestry.wire.v1.PullR\x05pulls\"\xfb\x01\n" +

@@ -80,7 +80,7 @@ func (n *Node) InRun(key pointers.Key) bool {
 	return false
 }
 
-// Restores reports whether any of keys is in a run that has not been placed since then.
+// Restores reports whether any of keys is in a run that is still being placed after a restart.
 func (n *Node) Restores(keys []pointers.Key) bool { return n.served.Restores(keys) }
 
 // Runs returns snapshots of the runs that this node serves.

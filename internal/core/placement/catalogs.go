@@ -69,7 +69,14 @@ func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate)
 	c.record, c.node = m.Server, node
 	pl.Store.UpdateServer(from, c.record, c.node)
 	for _, id := range m.Dropped {
+		dropped := c.segments[catalog.ID(id)]
 		delete(c.segments, catalog.ID(id))
+		for _, src := range c.segments { // unordered: any will do
+			if src == dropped { // Another segment has the same list, and must be described again.
+				c.expires = 0
+				return s, ErrUnknownSession
+			}
+		}
 	}
 	if len(m.Dropped) > 0 && m.Listed {
 		pl.dropUnlisted(e, from, c.segments) // now, to free capacity

@@ -127,6 +127,7 @@ func New(cfg Config, deps Deps) *Placer {
 	return &Placer{
 		runs: runs{
 			states: make(map[*pointers.Run]*runState), offers: make(map[uint64]*offer), catalogs: make(map[idspace.ID]*heldCatalog),
+			relayed: make(map[*saltState]pointers.Slice),
 		},
 		unfinished: make(map[idspace.ID][]chunkedTask),
 		cfg:        cfg.withDefaults(), Deps: deps, window: window.New(initialWindow, maxWindow),
@@ -180,7 +181,8 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 func (pl *Placer) onCheck(e env.Env) {
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
-	pl.indexes, pl.runs.tries, pl.runs.relayed = nil, nil, relayedSlice{}
+	pl.indexes, pl.runs.tries = nil, nil
+	clear(pl.runs.relayed)
 	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
 	pl.expireDirectReplicas(e.Now())
 	// Go maps never shrink, so replace the empty map to release its memory.

@@ -28,11 +28,11 @@ type runs struct {
 	sending   []*holder // those with offers or slices to send, in the order of their turns
 	suppliers []*supplier
 	receipts  []outgoingReceipt
-	tries     []cachedTrie // most recently built last
-	relayed   relayedSlice
-	lastLimit wire.Limit // the last one that a slice has reached
-	expanding int        // chunks of expanded pointers that await their acknowledgements
-	work      int        // done in this step, in objects hashed
+	tries     []cachedTrie                  // most recently built last
+	relayed   map[*saltState]pointers.Slice // see relay
+	lastLimit wire.Limit                    // the last one that a slice has reached
+	expanding int                           // chunks of expanded pointers that await their acknowledgements
+	work      int                           // done in this step, in objects hashed
 	catalogs  map[idspace.ID]*heldCatalog
 }
 

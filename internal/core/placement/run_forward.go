@@ -50,19 +50,14 @@ func (pl *Placer) inputOf(st *runState, salt int) (in input) {
 		}
 	}
 	if len(sources) > 1 {
-		pl.distrust(st, &in, sources)
+		pl.uniteRemovals(st, &in, sources)
 	}
 	return in
 }
 
-// distrust keeps one of several sources from spoiling what the others offer.
-func (pl *Placer) distrust(st *runState, in *input, sources []*inbound) {
+// uniteRemovals keeps one of several sources from removing what the others offer.
+func (pl *Placer) uniteRemovals(st *runState, in *input, sources []*inbound) {
 	salt := sources[0].Salt
-	// Keys that are never delivered would keep whole offers pending.
-	delivered := func(src *inbound) bool { return src.Lacking() == keyrange.None }
-	if !in.relayed && !in.header.Withdraws() && slices.ContainsFunc(sources, delivered) {
-		in.keys = in.keys.Intersect(st.Held(salt))
-	}
 	// Removals are not signed, so a neighbor can only remove what no other offers.
 	in.removed = in.removed.Filter(func(head uint64) bool {
 		return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
@@ -230,11 +225,16 @@ func (pl *Placer) revise(st *runState, o *offer) {
 	}
 	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
 	o.Removed = s.removed.Filter(o.Keys.Has)
-	o.Pending = !st.Held(o.Salt).Covers(o.Keys) && !s.relayed || o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
+	withheld := o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
+	o.Ready = o.Keys.Intersect(st.Held(o.Salt)) // One source that never delivers must not block the others.
+	o.Pending = withheld || o.Ready != o.Keys && !s.relayed
+	if withheld || !o.Pending || len(o.Ready) > wire.MaxRange {
+		o.Ready = keyrange.None
+	}
 	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
 	o.Whole, o.latency = st.Whole() != nil, s.latency
 	removes := !slices.Equal(o.Removed, was.Removed)
-	if o.signed == s.header.Signed && o.Keys == was.Keys && o.Pending == was.Pending && !removes {
+	if o.signed == s.header.Signed && o.Keys == was.Keys && o.Available() == was.Available() && !removes {
 		o.header = s.header
 		return
 	}

@@ -194,7 +194,7 @@ func (pl *Placer) supply(st *runState, o *offer) {
 	r, held := o.wanted, st.Slice(o.Salt)
 	stored := held.Keys.Covers(r.keys)
 	if !stored {
-		held = pl.runs.relayed.of(st, o.Salt)
+		held = pl.runs.relayed[&st.salts[o.Salt]]
 	}
 	if r.keys == keyrange.None || !held.Keys.Covers(r.keys) {
 		return

@@ -120,7 +120,7 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 		if s := pl.findSupplier(in.Branch.Peer); s != nil && s.deliveredAt != 0 {
 			in.AwaitUntil = max(in.AwaitUntil, s.deliveredAt.Add(awaitTimeout))
 		}
-		if in.pull == nil && !in.Pending && !in.Header.Withdraws() && st.due(e, in.retryAt) {
+		if in.pull == nil && in.Available() != keyrange.None && !in.Header.Withdraws() && st.due(e, in.retryAt) {
 			ready = append(ready, in)
 		}
 	}
@@ -133,7 +133,7 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 	}
 	for _, in := range ready {
 		switch {
-		case in.pull != nil || in.Lacking() == keyrange.None:
+		case in.pull != nil || in.pullable() == keyrange.None:
 		case waits && defers(&in.waitUntil, maxWholeWait):
 		case pl.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) && defers(&in.hedgeAt, pullHedgeDelay):
 		default:
@@ -161,12 +161,12 @@ func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) (waits bo
 	if 8*st.neededObjects(keyrange.All) < 7*count || st.Server.CrowdedUntil > e.Now() {
 		return false
 	}
-	due := slices.ContainsFunc(ready, func(in *inbound) bool { return in.Lacking() != keyrange.None })
+	due := slices.ContainsFunc(ready, func(in *inbound) bool { return in.pullable() != keyrange.None })
 	if !due || pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
 		return false
 	}
 	for _, in := range ready {
-		if !in.Whole || in.failures > 0 {
+		if !in.Whole || in.Pending || in.failures > 0 {
 			continue
 		}
 		if _, ok := pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
@@ -186,7 +186,7 @@ func (s *supplier) isPrompt(now mono.Time) bool { return now.Sub(s.pulls[0].bega
 // pullRange pulls what this node lacks of a source. If it has no capacity for that, it pulls the
 // objects of which it is the root, or else those that other nodes are waiting for.
 func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
-	p := &pull{request: request{keys: in.Lacking()}, in: in}
+	p := &pull{request: request{keys: in.pullable()}, in: in}
 	fits := func() (ok bool) {
 		var limit wire.Limit
 		limit, ok = pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
@@ -230,24 +230,34 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 func (pl *Placer) wantedOf(st *runState, in *inbound) (keys keyrange.Range) {
 	for _, o := range st.salts[in.Salt].offers {
 		if !st.Held(in.Salt).Covers(o.wanted.keys) {
-			keys = keys.Union(o.Keys.Intersect(in.Keys))
+			keys = keys.Union(o.Keys.Intersect(in.Available()))
 		}
 	}
-	return keys.Minus(pl.runs.relayed.of(st, in.Salt).Keys)
+	return keys.Minus(pl.runs.relayed[&st.salts[in.Salt]].Keys)
 }
 
-// relayedSlice is the last slice that a full node has pulled for others. It is kept because a
-// request may span several sources.
-type relayedSlice struct {
-	pointers.Slice
-	run *runState
-}
+// maxRelayed is the number of slices that a full node keeps for requests that span several sources.
+const maxRelayed = 16
 
-func (r relayedSlice) of(st *runState, salt int) pointers.Slice {
-	if r.run != st || r.List.Salt() != salt {
-		return pointers.Slice{}
+// relay answers the waiting requests from a slice that this node does not store.
+func (pl *Placer) relay(e env.Env, st *runState, in *inbound, slice pointers.Slice) {
+	s := &st.salts[in.Salt]
+	slice, ok := st.Join(pl.runs.relayed[s], slice)
+	if ok {
+		pl.runs.relayed[s] = slice
 	}
-	return r.Slice
+	waiting := false
+	for _, o := range s.offers {
+		pl.supply(st, o)
+		waiting = waiting || o.wanted.keys != keyrange.None
+	}
+	if ok && waiting && len(pl.runs.relayed) <= maxRelayed {
+		return
+	}
+	delete(pl.runs.relayed, s)
+	if waiting {
+		in.failPull(e.Now())
+	}
 }
 
 // beginPull adds p to its supplier's window. If that is full, it has the run woken later instead.
@@ -331,15 +341,7 @@ func (pl *Placer) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
 	}
 	p.from.deliveredAt = e.Now()
 	if p.relay {
-		if joined, ok := st.Join(pl.runs.relayed.of(st, in.Salt), slice); ok {
-			slice = joined
-		} else {
-			in.failPull(e.Now())
-		}
-		pl.runs.relayed = relayedSlice{slice, st}
-		for _, o := range st.salts[in.Salt].offers {
-			pl.supply(st, o)
-		}
+		pl.relay(e, st, in, slice)
 		return
 	}
 	if _, ok := pl.Store.AddSlice(st.Run, slice, p.from.peer); ok {

@@ -44,6 +44,9 @@ func (st *runState) inboundOf(src *pointers.Source) *inbound {
 
 func (in *inbound) density() float64 { return float64(in.Count) / in.Keys.Fraction() }
 
+// pullable returns the keys that this node lacks, and the sender can supply.
+func (in *inbound) pullable() keyrange.Range { return in.Lacking().Intersect(in.Available()) }
+
 // estimate returns the number of objects in a part of the source's range.
 func (in *inbound) estimate(keys keyrange.Range) int {
 	return int(math.Ceil(in.density() * keys.Fraction()))
@@ -86,7 +89,7 @@ func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
 func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange) {
 	o := pointers.Offer{
 		ID: r.Id, Version: r.Version, Salt: int(r.Salt), Keys: keyrange.Range(r.Keys),
-		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Whole: r.Whole,
+		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Ready: keyrange.Range(r.Ready), Whole: r.Whole,
 	}
 	var old pointers.Offer
 	src := pl.Store.FindRun(d.Server, d.Record).Source(d.From, d.Copy, o.Salt)
@@ -126,7 +129,7 @@ func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRang
 	}
 	in := pl.stateOf(src.Run).inboundOf(src)
 	in.owed = true
-	if !same || o.Pending {
+	if !same || o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys) {
 		in.endPull()
 	}
 	if !same || o.Keys != old.Keys {

@@ -117,7 +117,7 @@ func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
 		if o.Keys != keyrange.None || o.branch != nil {
 			r := pl.packOffer(e, o)
 			m.Ranges = append(m.Ranges, r)
-			size += r.Header.Size() + len(r.Keys) + len(r.Removed)
+			size += r.Header.Size() + len(r.Keys) + len(r.Ready) + len(r.Removed)
 		}
 		pl.markSent(e, o)
 		return true
@@ -137,7 +137,7 @@ func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {
 	r := &wire.OfferedRange{
 		Id: o.ID, Version: o.Version, Header: o.signed, LeftS: pl.secondsUntil(e, o.header.Expires()),
 		LatencyUs: uint64(o.latency.Microseconds()), Salt: uint32(o.Salt), Keys: []byte(o.Keys),
-		Count: uint32(o.Count), Pending: o.Pending, Whole: o.Whole, RemovedSum: o.Removed.Sum(),
+		Count: uint32(o.Count), Pending: o.Pending, Ready: []byte(o.Ready), Whole: o.Whole, RemovedSum: o.Removed.Sum(),
 	}
 	if o.branch == nil && len(o.Removed) > maxUnaskedRemoved {
 		return r

@@ -66,12 +66,21 @@ type Offer struct {
 	Keys    keyrange.Range
 	Removed keyrange.Heads // the objects in Keys that the server has taken out of the run
 	Count   int            // estimated number of objects in Keys
-	Pending bool           // the sender cannot supply the objects yet
+	Pending bool           // the sender cannot supply all objects yet
+	Ready   keyrange.Range // if Pending: the keys that it can supply
 	Whole   bool           // the sender can supply the whole run
 }
 
 // Fingerprint identifies a version of an offer in digests and listings.
 func (o Offer) Fingerprint() uint64 { return o.ID + uint64(o.Version) }
+
+// Available returns the keys that the sender can supply.
+func (o Offer) Available() keyrange.Range {
+	if o.Pending {
+		return o.Ready.Intersect(o.Keys)
+	}
+	return o.Keys
+}
 
 // Includes reports whether the offer applies to the object with the given key.
 func (o Offer) Includes(head uint64) bool { return o.Keys.Has(head) && !o.Removed.Has(head) }

@@ -233,13 +233,17 @@ func (s *Served) SegmentsOf(key Key) []catalog.Match[SegmentState] {
 	return s.segments.Find(key.GUID, key.App)
 }
 
-// Restores reports whether any of keys is in a run that has not been placed since a restart.
+// Restores reports whether any of keys is in a run that is still being placed after a restart.
 func (s *Served) Restores(keys []Key) bool {
-	if !slices.ContainsFunc(s.Segments(), func(seg *Segment) bool { return seg.State.Restoring }) {
+	restores := func(seg *Segment) bool {
+		r := seg.State.Run
+		return seg.State.Restoring && (r == nil || slices.ContainsFunc(r.Progress, func(p Progress) bool { return p.Missing != p.Refused }))
+	}
+	if !slices.ContainsFunc(s.Segments(), restores) {
 		return false
 	}
 	return slices.ContainsFunc(keys, func(key Key) bool {
-		return slices.ContainsFunc(s.SegmentsOf(key), func(m catalog.Match[SegmentState]) bool { return m.State.Restoring })
+		return slices.ContainsFunc(s.SegmentsOf(key), func(m catalog.Match[SegmentState]) bool { return restores(m.Segment) })
 	})
 }
 
