@@ -52,7 +52,13 @@ type Store struct {
 	byPeer  map[peer.ID]*guest
 	total   int // sum of the object counts of all guests
 	bytes   int // total size of all records
+	// rejected holds records whose write has failed, but may have reached the disk. Expire erases them,
+	// or a restart would publish them.
+	rejected []*Record
 }
+
+// maxRejected bounds Store.rejected. A stalled datastore accepts only the first few writes.
+const maxRejected = 64
 
 // guest is the state of one provider.
 type guest struct {
@@ -138,7 +144,9 @@ func (s *Store) Add(ctx context.Context, r Record) error {
 		if err != nil {
 			cleanup, cancel := context.WithTimeout(context.WithoutCancel(ctx), overlay.StoreGrace)
 			defer cancel()
-			_ = s.erase(cleanup, []*Record{&r}) // Otherwise a restart may publish it.
+			if s.erase(cleanup, []*Record{&r}) != nil && len(s.rejected) < maxRejected {
+				s.rejected = append(s.rejected, &r)
+			}
 			return err
 		}
 	}
@@ -387,6 +395,9 @@ func (s *Store) Expire(ctx context.Context, now time.Time) (unused []idspace.ID,
 		return nil, nil, err
 	}
 	defer s.writing.Unlock()
+	s.rejected = slices.DeleteFunc(s.rejected, func(r *Record) bool {
+		return s.records[r.sum()] != nil || s.erase(ctx, []*Record{r}) == nil
+	})
 	unused, left, expired := s.expire(now)
 	for _, p := range left {
 		if s.reached != nil && s.byPeer[p] == nil {

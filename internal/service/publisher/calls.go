@@ -79,7 +79,7 @@ func direct(c change) change {
 }
 
 // applyDirect validates an application's call, and applies it in place of conflicting orders.
-func (p *Publisher) applyDirect(ctx context.Context, c change, keys []pointers.Key) failures {
+func (p *Publisher) applyDirect(ctx context.Context, c change, keys []pointers.Key) (failed failures) {
 	conflicts := []Order{Publish, PublishAgain, PublishOnce}
 	err := overlay.CheckApp(c.op, keys[0])
 	if !c.withdraw {
@@ -89,11 +89,18 @@ func (p *Publisher) applyDirect(ctx context.Context, c change, keys []pointers.K
 	if err != nil {
 		return failAll(keys, err)
 	}
+	if c.withdraw {
+		if err := p.Queue.awaitShared(ctx, keys); err != nil {
+			return c.fail(keys, err)
+		}
+	}
+	resume := p.Queue.suspend(keys)
+	defer func() { resume(failed) }()
 	if err := p.Queue.override(ctx, keys, conflicts...); err != nil {
 		return c.fail(keys, err)
 	}
 	c.direct = false
-	failed := p.apply(ctx, c, keys)
+	failed = p.apply(ctx, c, keys)
 	if !c.withdraw { // A concurrent PublishOnce may have taken the objects for unpublished.
 		if err := p.Queue.override(ctx, succeeded(keys, failed), PublishOnce); err != nil {
 			return c.fail(keys, err)

@@ -73,10 +73,13 @@ type Queue struct {
 	mu    sync.Mutex
 	lanes [numLanes]lane
 	// In each lane, an object has at most one order that is due or delayed, and one that is running.
+	// Only PublishOnce can wait behind Withdraw.
 	due, delayed, running [numOrders]keySet
 	expires               map[idspace.ID]time.Time // the objects that PublishOnce has published
 	singles               atomic.Int32             // calls that are publishing individually
 	calls                 map[string][]sharedCall  // calls that wait for a batch, by application
+	sharing               []*sharedBatch
+	suspended             map[pointers.Key]*suspension
 }
 
 type lane struct {
@@ -91,6 +94,7 @@ type lane struct {
 
 func newQueue(execute executor) *Queue {
 	q := &Queue{execute: execute, batches: job.NewGroup(), expires: map[idspace.ID]time.Time{}, calls: map[string][]sharedCall{}}
+	q.suspended = map[pointers.Key]*suspension{}
 	for i, orders := range laneOrders {
 		q.lanes[i] = lane{orders: orders, group: job.NewGroup(), wake: job.NewSignal(), backoff: foreach.NewBackoff()}
 	}
@@ -135,10 +139,16 @@ func (q *Queue) Add(o Order, app string, guids ...idspace.ID) bool {
 	defer q.mu.Unlock()
 	for _, g := range guids {
 		key := pointers.Key{GUID: g, App: app}
-		if o != PublishOnce || !q.pending(key, Publish, PublishAgain) { // Those last longer.
+		switch {
+		case o != PublishOnce:
 			q.drop(key, l.orders...)
-			q.due[o].add(key)
+			delete(q.suspended, key)
+		case q.pending(key, Publish, PublishAgain): // Those last longer.
+			continue
+		default: // A pending withdrawal goes first, or the object would stay permanent.
+			q.drop(key, PublishOnce)
 		}
+		q.due[o].add(key)
 	}
 	l.wake.Notify()
 	return true
@@ -204,6 +214,57 @@ func (q *Queue) override(ctx context.Context, keys []pointers.Key, orders ...Ord
 	return nil
 }
 
+// A suspension is the withdrawal or the expiry of an object that direct calls are overriding.
+type suspension struct {
+	calls int
+	at    time.Time // of the expiry; zero for a withdrawal
+}
+
+// suspend remembers the withdrawals and expiries of keys before override cancels them. resume
+// restores those of the objects for which all direct calls have failed.
+func (q *Queue) suspend(keys []pointers.Key) (resume func(failures)) {
+	if keys[0].App != ProvidersApp {
+		return func(failures) {}
+	}
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	own := make(map[pointers.Key]*suspension)
+	for _, key := range keys {
+		s := q.suspended[key]
+		if q.pending(key, Withdraw) || q.running[Withdraw].has(key) {
+			s = cmp.Or(s, new(suspension))
+		} else if at, expires := q.expires[key.GUID]; expires {
+			s = cmp.Or(s, &suspension{at: at})
+		}
+		if s != nil {
+			s.calls++
+			own[key], q.suspended[key] = s, s
+		}
+	}
+	return func(failed failures) { q.resume(own, failed) }
+}
+
+func (q *Queue) resume(own map[pointers.Key]*suspension, failed failures) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for key, s := range own { // unordered: objects are independent
+		s.calls--
+		_, restore := failed[key]
+		if q.suspended[key] != s || restore && s.calls > 0 {
+			continue
+		}
+		delete(q.suspended, key)
+		switch {
+		case !restore || q.pending(key, Publish, PublishAgain):
+		case s.at.After(time.Now()):
+			q.expires[key.GUID] = s.at
+		default:
+			q.due[Withdraw].add(key)
+			q.lanes[Providing].wake.Notify()
+		}
+	}
+}
+
 // unfinished iterates over the objects that have the order o. The queue is locked meanwhile.
 func (q *Queue) unfinished(o Order) iter.Seq[pointers.Key] {
 	return func(yield func(pointers.Key) bool) {
@@ -266,6 +327,7 @@ func (q *Queue) round(ctx context.Context, l *lane, o Order) {
 		l.backoff.Reset()
 		if o == Withdraw || o == Publish || o == PublishAgain {
 			delete(q.expires, key.GUID)
+			delete(q.suspended, key)
 		}
 	})
 	q.endRound(l, o)
@@ -278,6 +340,9 @@ func (q *Queue) beginRound(l *lane, o Order) (keys []pointers.Key) {
 		if len(keys) == roundSize {
 			l.wake.Notify()
 			break
+		}
+		if o == PublishOnce && q.pending(key, Withdraw) {
+			continue
 		}
 		keys = append(keys, key)
 		q.due[o].remove(key)
@@ -293,10 +358,10 @@ func (q *Queue) endRound(l *lane, o Order) {
 	defer q.mu.Unlock()
 	first := !slices.ContainsFunc(l.orders, func(o Order) bool { return len(q.delayed[o]) > 0 })
 	for key := range q.running[o].all {
-		if o == Publish || o == PublishAgain {
+		if (o == Publish || o == PublishAgain) && !q.pending(key, Withdraw) {
 			q.drop(key, PublishOnce) // as in Add
 		}
-		if !q.pending(key, l.orders...) {
+		if !q.pending(key, l.orders...) || o == Withdraw && !q.pending(key, Withdraw, Publish, PublishAgain) {
 			q.delayed[o].add(key)
 		}
 	}

@@ -1,6 +1,7 @@
 package publisher
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"math/rand/v2"
@@ -100,21 +101,18 @@ func (h *history) settle(d time.Duration) {
 	}
 }
 
-func (h *history) step(r *rand.Rand, withdrawing map[pointers.Key]bool) {
+func (h *history) step(r *rand.Rand) {
 	key := pointers.Key{GUID: idspace.ID{byte(8 * r.IntN(5))}, App: ProvidersApp}
-	switch r.IntN(7) {
+	switch r.IntN(8) {
 	case 0:
 		h.q.Add([]Order{Publish, PublishAgain}[r.IntN(2)], key.App, key.GUID)
 		h.model[key] = always
 	case 1:
 		h.q.Add(Withdraw, key.App, key.GUID)
-		withdrawing[key] = withdrawing[key] || h.model[key] == always
 		h.model[key] = never
 	case 2:
-		if !withdrawing[key] { // Otherwise the result depends on whether the withdrawal has begun.
-			h.q.Add(PublishOnce, key.App, key.GUID)
-			h.model[key] = max(h.model[key], once)
-		}
+		h.q.Add(PublishOnce, key.App, key.GUID)
+		h.model[key] = max(h.model[key], once)
 	case 3:
 		h.call(key, always, Withdraw, PublishOnce)
 	case 4:
@@ -123,6 +121,11 @@ func (h *history) step(r *rand.Rand, withdrawing map[pointers.Key]bool) {
 		time.Sleep(time.Duration(r.Int64N(int64(time.Second)))) // bubble: the caller's
 	case 6:
 		h.q.Retry()
+	case 7: // a direct publish that fails
+		if h.model[key] == never {
+			resume := h.q.suspend([]pointers.Key{key})
+			resume(failures{key: cmp.Or(h.q.override(h.t.Context(), []pointers.Key{key}, Withdraw, PublishOnce), errLate)})
+		}
 	}
 	synctest.Wait()
 }
@@ -139,9 +142,8 @@ func TestQueueMatchesModel(t *testing.T) {
 				h.q.start(ready)
 				defer h.q.Stop()
 				for range 10 {
-					withdrawing := map[pointers.Key]bool{}
 					for range r.IntN(60) {
-						h.step(r, withdrawing)
+						h.step(r)
 					}
 					h.settle(2 * time.Minute)
 					if r.IntN(3) == 0 {

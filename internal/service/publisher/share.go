@@ -74,7 +74,6 @@ func (q *Queue) publishShared(ctx context.Context, app string) {
 	q.mu.Lock()
 	calls := q.calls[app]
 	delete(q.calls, app)
-	q.mu.Unlock()
 	waiting := make(map[pointers.Key][]chan error)
 	var timeout time.Duration
 	for _, c := range calls {
@@ -83,6 +82,10 @@ func (q *Queue) publishShared(ctx context.Context, app string) {
 			timeout = max(timeout, time.Until(deadline))
 		}
 	}
+	b := &sharedBatch{waiting, make(chan struct{})}
+	q.sharing = append(q.sharing, b)
+	q.mu.Unlock()
+	defer q.endBatch(b)
 	if len(waiting) >= foreach.MinBatch {
 		within, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -90,6 +93,9 @@ func (q *Queue) publishShared(ctx context.Context, app string) {
 			if err != nil && ctx.Err() != nil {
 				return // After Stop, an individual publish yields the more precise error.
 			}
+			q.mu.Lock()
+			defer q.mu.Unlock()
+			defer delete(waiting, key)
 			for _, result := range waiting[key] {
 				result <- err
 			}
@@ -98,4 +104,35 @@ func (q *Queue) publishShared(ctx context.Context, app string) {
 	for _, c := range calls {
 		close(c.result)
 	}
+}
+
+// A sharedBatch is a batch of shared calls that is being published.
+type sharedBatch struct {
+	waiting map[pointers.Key][]chan error
+	done    chan struct{}
+}
+
+func (q *Queue) endBatch(b *sharedBatch) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	q.sharing = slices.DeleteFunc(q.sharing, func(o *sharedBatch) bool { return o == b })
+	close(b.done)
+}
+
+// awaitShared waits for the batches that may still publish any of keys. A batch outlasts a caller
+// that gives up, and must not undo that caller's withdrawal.
+func (q *Queue) awaitShared(ctx context.Context, keys []pointers.Key) error {
+	q.mu.Lock()
+	batches := slices.DeleteFunc(slices.Clone(q.sharing), func(b *sharedBatch) bool {
+		return !slices.ContainsFunc(keys, func(key pointers.Key) bool { return b.waiting[key] != nil })
+	})
+	q.mu.Unlock()
+	for _, b := range batches {
+		select {
+		case <-b.done:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+	return nil
 }

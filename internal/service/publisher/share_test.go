@@ -135,3 +135,22 @@ func TestShareDuplicatesDeadlinesAndStop(t *testing.T) {
 		}
 	})
 }
+
+func TestWithdrawalWaitsForAbandonedBatch(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := &callers{Queue: newQueue(new(slowNode).execute), errors: map[error]int{}}
+		defer p.Stop()
+		p.singles.Store(maxSingles)
+		for i := range 40 {
+			p.publish(t.Context(), i)
+		}
+		began, key := time.Now(), pointers.Key{App: "files"}
+		impatient, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+		defer cancel()
+		gaveUp := p.share(impatient, key, nil, func() func(error) { return func(error) {} })
+		if err := p.awaitShared(t.Context(), []pointers.Key{key}); gaveUp == nil || err != nil || time.Since(began) < time.Second {
+			t.Errorf("%v, and then %v after %v", gaveUp, err, time.Since(began))
+		}
+		p.calls.Wait()
+	})
+}

@@ -1,6 +1,7 @@
 package foreach
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -14,6 +15,8 @@ const (
 	maxFillTime = 2 * time.Second
 	// digits is the number of results of Digit.
 	digits = 16
+	// maxWaited is the number of full batches that may pass the objects of a rare digit.
+	maxWaited = 4 * digits
 )
 
 // Digit returns the first hex digit of a GUID. Objects that share it take the same first hop under
@@ -25,6 +28,7 @@ type gatherer struct {
 	emit    func([]pointers.Key)
 	app     string
 	buffers [digits][]idspace.ID
+	waited  [digits]int      // full batches that have been sent while a buffer was not empty
 	overdue <-chan time.Time // fires after maxFillTime; nil from a batch until the next object
 }
 
@@ -66,7 +70,13 @@ func (g *gatherer) add(key pointers.Key) {
 	g.buffers[d] = append(g.buffers[d], key.GUID)
 	if len(g.buffers[d]) == BatchSize {
 		g.send(g.buffers[d])
-		g.buffers[d] = g.buffers[d][:0]
+		g.buffers[d], g.waited[d] = g.buffers[d][:0], 0
+		for other, guids := range g.buffers {
+			g.waited[other] += min(len(guids), 1)
+		}
+		if slices.Max(g.waited[:]) >= maxWaited {
+			g.flush()
+		}
 	}
 }
 
@@ -79,7 +89,7 @@ func (g *gatherer) flush() {
 		} else {
 			rest = append(rest, guids...)
 		}
-		g.buffers[d] = nil
+		g.buffers[d], g.waited[d] = nil, 0
 	}
 	if len(rest) > BatchSize { // Both halves are large enough for a run.
 		g.send(rest[:len(rest)/2])
