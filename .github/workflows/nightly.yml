@@ -21,6 +21,7 @@ jobs:
           - simulations
           - race
           - stress
+          - model scale rolling
           - explore fuzz compare
           - kubo hf helm workflows vulnerabilities
           - lab doctor release debian systemd
