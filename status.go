@@ -221,6 +221,9 @@ func (s *Status) setUnplaced(runs pointers.RunStatus) {
 		first := s.Unplaced.Refusals[0]
 		s.Unplaced.Reason = fmt.Sprintf("member %s has reached a limit (%s)", first.By.Short(), first.Limit)
 	}
+	if others := len(runs.Refusals) - 1; others > 0 {
+		s.Unplaced.Reason += fmt.Sprintf(", like %d more", others)
+	}
 }
 
 // isolatedTrouble is the entry of Status.Troubles for Status.Isolated.

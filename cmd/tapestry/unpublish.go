@@ -34,7 +34,7 @@ that were published from it, including those modified or deleted since. An objec
 published while another published file has the same content. With --app, withdraw objects that
 were published with "publish --from", given as arguments or with --from.
 
-The exit code is 3 if some of the objects were not published, and 1 if some could not be read
+The exit code is 3 if some of the files were not published, and 1 if some could not be read
 or withdrawn. The others are withdrawn in both cases.`,
 		Example: `  tapestry unpublish photos
   tapestry unpublish --app weather --from objects.txt`,
