@@ -236,7 +236,7 @@ func (pl *Placer) wantedOf(st *runState, in *inbound) (keys keyrange.Range) {
 	return keys.Minus(pl.runs.relayed[&st.salts[in.Salt]].Keys)
 }
 
-// maxRelayed is the number of slices that a full node keeps for requests that span several sources.
+// maxRelayed is how many slices a full node keeps for requests that span several sources.
 const maxRelayed = 16
 
 // relay answers the waiting requests from a slice that this node does not store.

@@ -52,7 +52,7 @@ type Store struct {
 	byPeer  map[peer.ID]*guest
 	total   int // sum of the object counts of all guests
 	bytes   int // total size of all records
-	// rejected holds records whose write has failed, but may have reached the disk. Expire erases them,
+	// rejected holds records whose write has failed, but may be on the disk. Expire erases them,
 	// or a restart would publish them.
 	rejected []*Record
 }
