@@ -7,6 +7,7 @@ import (
 	"net"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -51,6 +52,9 @@ func OnlyPeers(peers ...peer.ID) DialOption {
 // 0, sets no limit.
 func SpillAt(n int) DialOption { return func(d *Dialer) { d.policy.SpillAt = n } }
 
+// ClientAffinity keeps a dialer's calls to a service on one replica for as long as that works.
+func ClientAffinity() DialOption { return func(d *Dialer) { d.affinity = true } }
+
 // A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
 //
 // For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
@@ -65,6 +69,8 @@ type Dialer struct {
 	locate   []tapestry.LocateOption
 	pinned   map[peer.ID]bool // nil allows all peers
 	policy   replicas.Policy
+	affinity bool
+	grace    *time.Duration // nil unless it is explicit
 
 	mu    sync.Mutex
 	pools map[string]*pool // by service name; nil after Close

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/netip"
 	"sync"
 	"time"
 
@@ -34,6 +35,20 @@ func MaxConns(n int) ListenOption { return func(l *Listener) { l.maxConns = n } 
 // others out. It should be well below [MaxConns]. The default is 5,000.
 func MaxConnsPerPeer(n int) ListenOption { return func(l *Listener) { l.maxPerPeer = n } }
 
+// MaxGrace limits how long a listener keeps the connections of an unresponsive client. Within the
+// limit, the client's [Grace] applies. The default is 24 hours.
+func MaxGrace(d time.Duration) ListenOption { return func(l *Listener) { l.maxGrace = d } }
+
+// SourceAddr returns the network address from which the peer of an accepted connection has reached
+// this node. It reports false if the peer is this node or comes through a relay.
+func SourceAddr(c net.Conn) (netip.AddrPort, bool) {
+	if c, ok := c.(interface{ Source() netip.AddrPort }); ok {
+		source := c.Source()
+		return source, source.IsValid()
+	}
+	return netip.AddrPort{}, false
+}
+
 // Admit makes a listener call admit for each new connection, before the client's dial returns. If
 // admit fails, the connection is refused and the client tries another replica. Otherwise Accept
 // returns the connection, unless the listener has been closed.
@@ -49,6 +64,7 @@ type Listener struct {
 	addr         Addr
 	maxConns     int
 	maxPerPeer   int
+	maxGrace     time.Duration
 	budget       *mux.Budget
 	admit        func(context.Context, net.Conn) error
 	registration *endpoint.Registration
