@@ -143,6 +143,8 @@ type LocateRequest struct {
 	Limit      int          // maximum number of replicas to return
 	First      bool         // return the first response instead of collecting several and measuring RTTs
 	All        bool         // deliver each server as soon as it is found, and wait for all roots
+	Paged      bool         // with All: page through everything that the roots store
+	Early      bool         // deliver a server as soon as no other can be meaningfully nearer
 	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Zone       string       // sort servers in this zone first

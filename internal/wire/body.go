@@ -68,6 +68,11 @@ func (m *Publish) check() error {
 }
 
 func (m *Locate) check() error {
+	if len(m.After) > 0 {
+		if err := checkID("after", m.After); err != nil {
+			return err
+		}
+	}
 	return errors.Join(
 		checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("zone", len(m.Zone), MaxZone), checkCoord(m.Coord),
 	)

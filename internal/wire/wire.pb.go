@@ -5026,7 +5026,11 @@ type Locate struct {
 	// The requester's network coordinate.
 	Coord []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	// With here: how many of the nodes closest to the key the reply should list.
-	Nearest       uint32 `protobuf:"varint,11,opt,name=nearest,proto3" json:"nearest,omitempty"`
+	Nearest uint32 `protobuf:"varint,11,opt,name=nearest,proto3" json:"nearest,omitempty"`
+	// The requester wants every server, so a root should set root and overflow in its reply.
+	All bool `protobuf:"varint,12,opt,name=all,proto3" json:"all,omitempty"`
+	// With fresh: a node ID. The root lists the servers with higher IDs, in ascending order.
+	After         []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5138,6 +5142,20 @@ func (x *Locate) GetNearest() uint32 {
 	return 0
 }
 
+func (x *Locate) GetAll() bool {
+	if x != nil {
+		return x.All
+	}
+	return false
+}
+
+func (x *Locate) GetAfter() []byte {
+	if x != nil {
+		return x.After
+	}
+	return nil
+}
+
 type LocateReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Replicas []*FoundReplica        `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
@@ -5148,7 +5166,11 @@ type LocateReply struct {
 	// The requested number of known nodes closest to the key, closest first.
 	Nearest []*SignedRecord `protobuf:"bytes,4,rep,name=nearest,proto3" json:"nearest,omitempty"`
 	// The sender may lack a pointer, for example because a node closer to the key has just died.
-	Unsure        bool `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`
+	Unsure bool `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`
+	// If the request has all: the sender is the root.
+	Root bool `protobuf:"varint,6,opt,name=root,proto3" json:"root,omitempty"`
+	// With root: the sender may have dropped servers, because of its limit per object.
+	Overflow      bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5214,6 +5236,20 @@ func (x *LocateReply) GetNearest() []*SignedRecord {
 func (x *LocateReply) GetUnsure() bool {
 	if x != nil {
 		return x.Unsure
+	}
+	return false
+}
+
+func (x *LocateReply) GetRoot() bool {
+	if x != nil {
+		return x.Root
+	}
+	return false
+}
+
+func (x *LocateReply) GetOverflow() bool {
+	if x != nil {
+		return x.Overflow
 	}
 	return false
 }
@@ -6723,8 +6759,10 @@ func (x *RegisterReply) GetRecord() *RegisterRecord {
 type GuestReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
 	// The replying node also has the object itself.
-	Self          bool         `protobuf:"varint,1,opt,name=self,proto3" json:"self,omitempty"`
-	Words         []*GuestWord `protobuf:"bytes,2,rep,name=words,proto3" json:"words,omitempty"`
+	Self  bool         `protobuf:"varint,1,opt,name=self,proto3" json:"self,omitempty"`
+	Words []*GuestWord `protobuf:"bytes,2,rep,name=words,proto3" json:"words,omitempty"`
+	// Further records did not fit.
+	More          bool `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6771,6 +6809,13 @@ func (x *GuestReply) GetWords() []*GuestWord {
 		return x.Words
 	}
 	return nil
+}
+
+func (x *GuestReply) GetMore() bool {
+	if x != nil {
+		return x.More
+	}
+	return false
 }
 
 // GuestWord is a delegated provider's signed record (IPIP-526), with its bytes unchanged.
@@ -7459,7 +7504,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xf4\x01\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\x9c\x02\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -7472,13 +7517,17 @@ const file_wire_proto_rawDesc = "" +
 	"\x06cached\x18\t \x01(\bR\x06cached\x12\x14\n" +
 	"\x05coord\x18\n" +
 	" \x01(\fR\x05coord\x12\x18\n" +
-	"\anearest\x18\v \x01(\rR\anearest\"\xce\x01\n" +
+	"\anearest\x18\v \x01(\rR\anearest\x12\x10\n" +
+	"\x03all\x18\f \x01(\bR\x03all\x12\x14\n" +
+	"\x05after\x18\r \x01(\fR\x05after\"\xfe\x01\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
 	"\bsilent_s\x18\x03 \x01(\rR\asilentS\x128\n" +
 	"\anearest\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\anearest\x12\x16\n" +
-	"\x06unsure\x18\x05 \x01(\bR\x06unsure\"\xa0\x02\n" +
+	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x12\n" +
+	"\x04root\x18\x06 \x01(\bR\x04root\x12\x1a\n" +
+	"\boverflow\x18\a \x01(\bR\boverflow\"\xa0\x02\n" +
 	"\fFoundReplica\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x126\n" +
 	"\x06server\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x15\n" +
@@ -7598,11 +7647,12 @@ const file_wire_proto_rawDesc = "" +
 	"\x04next\x18\x04 \x01(\v2\x18.tapestry.wire.v1.BallotR\x04next\"c\n" +
 	"\rRegisterReply\x12\x18\n" +
 	"\arefused\x18\x01 \x01(\bR\arefused\x128\n" +
-	"\x06record\x18\x02 \x01(\v2 .tapestry.wire.v1.RegisterRecordR\x06record\"S\n" +
+	"\x06record\x18\x02 \x01(\v2 .tapestry.wire.v1.RegisterRecordR\x06record\"g\n" +
 	"\n" +
 	"GuestReply\x12\x12\n" +
 	"\x04self\x18\x01 \x01(\bR\x04self\x121\n" +
-	"\x05words\x18\x02 \x03(\v2\x1b.tapestry.wire.v1.GuestWordR\x05words\"C\n" +
+	"\x05words\x18\x02 \x03(\v2\x1b.tapestry.wire.v1.GuestWordR\x05words\x12\x12\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"C\n" +
 	"\tGuestWord\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\"\x9f\x02\n" +
