@@ -152,10 +152,28 @@ func (d *Dialer) acquire(name string) (*pool, error) {
 	}
 	p := d.pools[name]
 	if p == nil {
+		d.evictUnknown()
 		p = newPool(d, name)
 		d.pools[name] = p
 	}
 	p.users++
 	p.used = true
 	return p, nil
+}
+
+// evictAt is the number of pools at which a dialer forgets the names that have no replica.
+const evictAt = 64
+
+// evictUnknown closes the unused pools without replicas if there are many pools, so that their
+// watches do not crowd out those of real services. It requires d.mu.
+func (d *Dialer) evictUnknown() {
+	if len(d.pools) < evictAt {
+		return
+	}
+	for name, p := range d.pools {
+		if v, _ := p.view(); p.users == 0 && len(v.replicas) == 0 {
+			delete(d.pools, name)
+			p.cancel()
+		}
+	}
 }

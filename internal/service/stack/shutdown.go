@@ -133,8 +133,8 @@ func unfinished(ctx context.Context, count int, what string) error {
 	return fmt.Errorf("%s still running: %d: %w", what, count, ctx.Err())
 }
 
-// handOver releases the node's leaderships and passes on its values. It leaves some of ctx's time
-// for leaving the overlay.
+// handOver releases the node's leaderships and passes on its values and watchers. It leaves some of
+// ctx's time for leaving the overlay.
 func (s *Stack) handOver(ctx context.Context) error {
 	ctx, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
 	defer cancel()
@@ -143,6 +143,7 @@ func (s *Stack) handOver(ctx context.Context) error {
 	resigning.Go(func() { resignErr = s.Registers.Resign(ctx) })
 	err := s.Values.HandOver(ctx)
 	resigning.Wait()
+	s.Watches.HandOver(ctx)
 	return errors.Join(resignErr, err)
 }
 

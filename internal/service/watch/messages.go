@@ -34,15 +34,25 @@ func decodeRequest(b []byte) (request, error) {
 
 // A notification reports a change. The reply is one byte if the watch exists, and otherwise empty.
 type notification struct {
-	token uint64
-	salt  uint8
-	moved bool // the sender is no longer the root, and has dropped the subscription
+	token    uint64
+	salt     uint8
+	moved    bool // the sender is no longer the root, and has dropped the subscription
+	renewAll bool // another root may have lost its subscription
 }
+
+// The flags of a notification.
+const (
+	flagMoved = 1 << iota
+	flagRenewAll
+)
 
 func (n notification) encode() []byte {
 	b := append(binary.BigEndian.AppendUint64(nil, n.token), n.salt, 0)
 	if n.moved {
-		b[9] = 1
+		b[9] |= flagMoved
+	}
+	if n.renewAll {
+		b[9] |= flagRenewAll
 	}
 	return b
 }
@@ -51,5 +61,5 @@ func decodeNotification(b []byte) (notification, error) {
 	if len(b) < 10 {
 		return notification{}, errMalformed
 	}
-	return notification{binary.BigEndian.Uint64(b), b[8], b[9]&1 != 0}, nil
+	return notification{binary.BigEndian.Uint64(b), b[8], b[9]&flagMoved != 0, b[9]&flagRenewAll != 0}, nil
 }

@@ -7,9 +7,11 @@ import (
 	"iter"
 	"maps"
 	"slices"
+	"time"
 
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
@@ -48,7 +50,29 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 		}
 		replicas = append(replicas, r)
 	}
+	if s.recentlyIsolated() && len(replicas) == 0 {
+		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
+	}
 	return replicas, nil
+}
+
+var errIsolated = fmt.Errorf("%w: this node has lost its neighbors", overlay.ErrUnknown)
+
+// rejoinTime is how long a node that was isolated may still lack the pointers of its keys.
+const rejoinTime = 3 * fastPollInterval
+
+// recentlyIsolated reports whether this node is isolated, or was within rejoinTime. Such a node
+// answers its own lookups, so their results say nothing about other servers.
+func (s *Service) recentlyIsolated() bool {
+	alone := false
+	s.node.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
+	isolated := alone && s.node.Status().Isolated // Status is too costly for every lookup.
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if isolated {
+		s.isolatedAt = time.Now()
+	}
+	return time.Since(s.isolatedAt) < rejoinTime
 }
 
 // A watchResult is what a watch has last yielded. The zero value means nothing.

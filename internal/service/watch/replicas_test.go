@@ -3,6 +3,7 @@ package watch_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"strings"
 	"sync"
@@ -17,6 +18,8 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/watch"
+	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
@@ -28,6 +31,7 @@ type watcher struct {
 	mu      sync.Mutex
 	servers []tapestry.ID
 	yields  int
+	err     error // of the latest yield
 }
 
 func startWatcher(t *testing.T, n *tapestry.Node) *watcher {
@@ -35,6 +39,7 @@ func startWatcher(t *testing.T, n *tapestry.Node) *watcher {
 	go func() {
 		for replicas, err := range n.WatchObject(t.Context(), watched, "app") {
 			w.mu.Lock()
+			w.err = err
 			if err == nil {
 				w.servers = nil
 				w.yields++
@@ -183,6 +188,78 @@ func TestWatchObjectEnds(t *testing.T) {
 				t.Errorf("after Close: %v", err)
 			}
 		}
+	})
+}
+
+func TestWatchObjectSurvivesRollingRestart(t *testing.T) {
+	for _, graceful := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay()
+			defer o.Close()
+			var nodes []*tapestry.Node
+			o.SetRTT("", "edge", 20*time.Millisecond) // The client keeps its routers.
+			o.Add("edge")
+			o.Add("edge")
+			w := startWatcher(t, o.Add("edge", tapestry.WithMode(tapestry.ModeClient)))
+			for range 8 {
+				nodes = append(nodes, o.Add(""))
+			}
+			for i, n := range nodes {
+				time.Sleep(time.Second)
+				if graceful {
+					if err := n.Shutdown(t.Context()); err != nil {
+						t.Fatal(err)
+					}
+				}
+				nodes[i] = o.Restart(n)
+			}
+			w.expect(2 * time.Second)
+			w.toggle(nodes[0], time.Second)
+		})
+	}
+}
+
+func TestIsolatedWatcherReportsUnknown(t *testing.T) {
+	for _, members := range []int{1, 4} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay()
+			defer o.Close()
+			server := addNodes(o, members)[0]
+			n := o.Add("")
+			if err := server.PublishObject(t.Context(), watched, "app"); err != nil {
+				t.Fatal(err)
+			}
+			w := startWatcher(t, n)
+			w.expect(10*time.Second, server)
+			o.Partition(n)
+			w.expect(15*time.Minute, server)
+			w.mu.Lock()
+			if !errors.Is(w.err, tapestry.ErrUnknown) {
+				t.Errorf("cut off from %d members: %v", members, w.err)
+			}
+			w.mu.Unlock()
+			o.Heal()
+			for range 1200 {
+				w.expect(100*time.Millisecond, server)
+			}
+			w.toggle(n, time.Second, server)
+		})
+	}
+}
+
+func TestDialersLeaveWatchesToApplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		n := o.Add("")
+		for i := range watch.MaxWatches + 1 { // A single dialer would evict the unknown names.
+			if _, err := service.NewDialer(n).DialContext(t.Context(), "tcp", fmt.Sprint("typo", i)); !errors.Is(err, tapestry.ErrNotFound) {
+				t.Fatalf("name %d: %v", i, err)
+			}
+		}
+		w := startWatcher(t, n)
+		w.expect(time.Second)
+		w.toggle(n, time.Second)
 	})
 }
 

@@ -1,6 +1,7 @@
 package watch
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -14,12 +15,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 const (
 	// subscriptionTTL is how long a root keeps a subscription that is not renewed.
 	subscriptionTTL = 2 * renewInterval
-	// maxSubscriptions bounds the subscriptions at one root, and maxPerWatcher those of one node.
+	// maxSubscriptions bounds the subscriptions at one root, and maxPerWatcher those of one account.
 	maxSubscriptions = 32768
 	maxPerWatcher    = 4 * MaxWatches
 	// notifyInterval is the minimum time between two rounds of notifications.
@@ -54,6 +56,7 @@ type subscription struct {
 	// Service.mu guards the remaining fields.
 	expires   time.Time
 	digest    uint64 // as last reported to the watcher
+	roots     uint64 // the result of digestOfRoots at the last check
 	reported  bool   // digest is valid
 	unsure    bool   // a renewal has reported another digest, so the watcher may have seen either
 	notifying bool   // a notification is queued or in flight
@@ -64,7 +67,8 @@ type subscription struct {
 // An outbox holds the notifications for one watcher, so that a slow one delays only its own.
 type outbox struct {
 	queued  map[*subscription]notification
-	senders int // goroutines
+	senders int      // goroutines
+	task    job.Task // in Service.sending
 }
 
 // handleSubscribe handles a message for SubscribeApp.
@@ -90,9 +94,11 @@ func (s *Service) handleSubscribe(_ context.Context, in overlay.Inbound) ([]byte
 	s.node.Inspect(func(core *node.Node) {
 		_, root := core.Answers(in.Key, 0)
 		digest = digestOf(core, r.object)
+		roots := s.digestOfRoots(core, r.object)
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		if root {
+			sub.roots = cmp.Or(sub.roots, roots)
 			s.recordReply(sub, digest)
 			err = nil
 		} else {
@@ -128,21 +134,63 @@ func digestOf(core *node.Node, object pointers.Key) (digest uint64) {
 	return digest
 }
 
+// digestOfRoots summarizes the neighbors that are closest to the keys of an object. If it changes,
+// a root may have crashed or restarted, which a watcher that is not its neighbor cannot see.
+func (s *Service) digestOfRoots(core *node.Node, object pointers.Key) (digest uint64) {
+	tables := core.Tables()
+	for _, key := range s.node.SaltedKeys(object.GUID) {
+		hop := tables.Course(key)
+		closest := hop.To
+		if hop.Rule == wire.Rule_RULE_SLOT {
+			for _, n := range tables.Map.Slot(hop.Level, hop.Digit) {
+				if tables.Space.Closer(n.ID, closest, key) {
+					closest = n.ID
+				}
+			}
+		}
+		_, record := s.node.PeerInfo(closest)
+		digest += xxhash.Sum64(binary.BigEndian.AppendUint64(closest[:], record.GetGeneration()))
+	}
+	return digest
+}
+
+// handOverTimeout is how long a leaving root waits for its watchers, some of which may be dead.
+const handOverTimeout = 500 * time.Millisecond
+
+// HandOver drops all subscriptions, and tells their watchers to find the next root.
+func (s *Service) HandOver(ctx context.Context) {
+	s.mu.Lock()
+	s.leaving = true
+	for _, all := range s.subscriptions {
+		for _, sub := range all {
+			s.unsubscribe(sub)
+			s.enqueue(sub, notification{token: sub.token, salt: sub.salt, moved: true})
+		}
+	}
+	s.mu.Unlock()
+	ctx, cancel := context.WithTimeout(ctx, handOverTimeout)
+	defer cancel()
+	s.sending.Wait(ctx)
+}
+
 // subscribe adds or renews a subscription.
 func (s *Service) subscribe(by subscriber, object pointers.Key) (*subscription, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	if s.leaving {
+		return nil, errNotRoot
+	}
 	sub := s.subscriptions[object.GUID][by]
 	if sub == nil {
-		if s.count >= maxSubscriptions || s.perWatcher[by.watcher] >= maxPerWatcher {
+		sub = &subscription{subscriber: by, object: object}
+		if s.count >= maxSubscriptions || s.perWatcher[sub.account()] >= maxPerWatcher {
 			return nil, errFull
 		}
 		if s.subscriptions[object.GUID] == nil {
 			s.subscriptions[object.GUID] = map[subscriber]*subscription{}
 		}
-		sub = &subscription{subscriber: by, object: object}
 		s.subscriptions[object.GUID][by] = sub
-		s.perWatcher[by.watcher]++
+		s.perWatcher[sub.account()]++
 		s.count++
 		s.changed.Notify() // Starts the expiry timer.
 	}
@@ -164,9 +212,9 @@ func (s *Service) unsubscribe(sub *subscription) {
 		delete(s.subscriptions, sub.object.GUID)
 	}
 	s.count--
-	s.perWatcher[sub.watcher]--
-	if s.perWatcher[sub.watcher] == 0 {
-		delete(s.perWatcher, sub.watcher)
+	s.perWatcher[sub.account()]--
+	if s.perWatcher[sub.account()] == 0 {
+		delete(s.perWatcher, sub.account())
 	}
 }
 
@@ -230,6 +278,7 @@ func (s *Service) scanInterval() time.Duration {
 // check queues the notifications that the given subscriptions need.
 func (s *Service) check(subs []*subscription) {
 	digests := map[pointers.Key]uint64{}
+	roots := map[pointers.Key]uint64{}
 	s.node.Inspect(func(core *node.Node) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
@@ -238,18 +287,22 @@ func (s *Service) check(subs []*subscription) {
 			if !ok {
 				digest = digestOf(core, sub.object)
 				digests[sub.object] = digest
+				roots[sub.object] = s.digestOfRoots(core, sub.object)
 			}
+			rootsChanged := roots[sub.object] != sub.roots
 			_, root := core.Answers(s.keyOf(sub.object, int(sub.salt)), 0)
 			switch {
-			case root && digest == sub.digest && !sub.unsure && (!sub.failed || sub.notifying):
+			case s.leaving:
+			case root && digest == sub.digest && !rootsChanged && !sub.unsure && (!sub.failed || sub.notifying):
 			case sub.notifying:
 				sub.outdated = true
 			default:
 				sub.digest, sub.reported, sub.unsure, sub.notifying = digest, true, false, true
+				sub.roots = roots[sub.object]
 				if !root {
 					s.unsubscribe(sub)
 				}
-				s.enqueue(sub, notification{token: sub.token, salt: sub.salt, moved: !root})
+				s.enqueue(sub, notification{token: sub.token, salt: sub.salt, moved: !root, renewAll: rootsChanged || sub.failed})
 			}
 		}
 	})
@@ -259,7 +312,7 @@ func (s *Service) check(subs []*subscription) {
 func (s *Service) enqueue(sub *subscription, n notification) {
 	box := s.outboxes[sub.watcher]
 	if box == nil {
-		box = &outbox{queued: map[*subscription]notification{}}
+		box = &outbox{queued: map[*subscription]notification{}, task: s.sending.Begin()}
 		s.outboxes[sub.watcher] = box
 	}
 	box.queued[sub] = n
@@ -292,6 +345,7 @@ func (s *Service) dequeue(watcher idspace.ID) (*subscription, notification) {
 	}
 	box.senders--
 	if box.senders == 0 {
+		s.sending.End(box.task)
 		delete(s.outboxes, watcher)
 	}
 	return nil, notification{}

@@ -10,6 +10,9 @@ package watch
 import (
 	"context"
 	"sync"
+	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -32,16 +35,21 @@ type Service struct {
 	group   *job.Group
 	changed job.Signal    // dirty or rescan has been set
 	slots   chan struct{} // holds a value for each notification in flight
+	sending job.Tracker   // the goroutines that empty the outboxes
 
-	mu      sync.Mutex
-	watches map[uint64]*watch // this node's own, by token
+	appQuota, internalQuota *semaphore.Weighted // see MaxWatches
+
+	mu         sync.Mutex
+	watches    map[uint64]*watch // this node's own, by token
+	isolatedAt time.Time         // when a watch has last found this node isolated
 
 	subscriptions map[idspace.ID]map[subscriber]*subscription // those of other nodes, by GUID
-	perWatcher    map[idspace.ID]int
+	perWatcher    map[account]int
 	count         int
 	outboxes      map[idspace.ID]*outbox  // by watcher; only those with senders
 	dirty         map[idspace.ID]struct{} // objects whose pointers have changed
 	rescan        bool                    // this node may have ceased to be a root
+	leaving       bool                    // this node accepts no subscriptions
 }
 
 // New returns a Service.
@@ -49,8 +57,9 @@ func New(n *overlay.Node, g *guests.Service) *Service {
 	return &Service{
 		node: n, guests: g, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
-		perWatcher: map[idspace.ID]int{}, dirty: map[idspace.ID]struct{}{},
+		perWatcher: map[account]int{}, dirty: map[idspace.ID]struct{}{},
 		slots: make(chan struct{}, maxNotifying), outboxes: map[idspace.ID]*outbox{},
+		appQuota: semaphore.NewWeighted(MaxWatches), internalQuota: semaphore.NewWeighted(MaxWatches),
 	}
 }
 
@@ -95,7 +104,8 @@ func (s *Service) NeighborChanged(neighbor idspace.ID) {
 	}
 	for _, w := range s.watches {
 		for i := range w.roots {
-			if w.roots[i].id == neighbor {
+			// Notifications to a client may have been lost with its router.
+			if w.roots[i].id == neighbor || s.node.IsClient() {
 				w.roots[i].renew.Notify()
 			}
 		}

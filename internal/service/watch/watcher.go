@@ -13,9 +13,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
-// MaxWatches is the number of watches that a node can run at a time.
-const MaxWatches = 1024
-
 const (
 	// renewInterval is the mean time between renewals of a subscription.
 	renewInterval = 30 * time.Second
@@ -57,22 +54,19 @@ func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup)
 	for salt := range w.roots {
 		w.roots[salt].renew = job.NewSignal()
 	}
-	if !s.add(w) {
-		return fmt.Errorf("%w: too many watches on this node", overlay.ErrBusy)
+	if !isInternal(object) {
+		if !s.appQuota.TryAcquire(1) {
+			return fmt.Errorf("%w: this node has reached its limit of %d watches", overlay.ErrBusy, MaxWatches)
+		}
+		defer s.appQuota.Release(1)
 	}
+	s.add(w)
 	defer s.remove(w)
 	var renewing sync.WaitGroup
 	defer renewing.Wait()
 	running, cancel := job.WithCancelOf(ctx, s.group.Context())
 	defer cancel()
-	for salt := range w.roots {
-		renewing.Go(func() {
-			if s.group.Enter() {
-				defer s.group.Leave()
-				s.keepSubscribed(running, w, salt)
-			}
-		})
-	}
+	renewing.Go(func() { s.subscribeAtRoots(running, w) })
 	s.follow(running, w, lookup)
 	if ctx.Err() != nil {
 		return nil
@@ -80,14 +74,29 @@ func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup)
 	return s.node.StopError()
 }
 
-func (s *Service) add(w *watch) bool {
+// subscribeAtRoots maintains the subscriptions of a watch until ctx is done.
+func (s *Service) subscribeAtRoots(ctx context.Context, w *watch) {
+	if !s.group.Enter() {
+		return
+	}
+	defer s.group.Leave()
+	if isInternal(w.object) {
+		if s.internalQuota.Acquire(ctx, 1) != nil {
+			return
+		}
+		defer s.internalQuota.Release(1)
+	}
+	var roots sync.WaitGroup
+	for salt := range w.roots {
+		roots.Go(func() { s.keepSubscribed(ctx, w, salt) })
+	}
+	roots.Wait()
+}
+
+func (s *Service) add(w *watch) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if len(s.watches) >= MaxWatches {
-		return false
-	}
 	s.watches[w.token] = w
-	return true
 }
 
 func (s *Service) remove(w *watch) {
@@ -202,8 +211,10 @@ func (s *Service) handleNotify(_ context.Context, in overlay.Inbound) ([]byte, e
 		return nil, nil
 	}
 	w.changed.Notify()
-	if n.moved {
-		w.roots[n.salt].renew.Notify()
+	for salt := range w.roots {
+		if n.renewAll || n.moved && salt == int(n.salt) {
+			w.roots[salt].renew.Notify()
+		}
 	}
 	return []byte{1}, nil
 }
