@@ -89,6 +89,7 @@ type Outcome struct {
 	Call       Call
 	Status     Status
 	Replicas   []Replica     // locate: the servers found
+	Incomplete bool          // locate with Paged: the object may have further servers
 	Placed     []idspace.ID  // publish: the roots that acknowledged the pointer
 	Missing    []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
 	Superseded []idspace.ID  // batch: objects since withdrawn (for a publish) or published
@@ -191,6 +192,14 @@ type Upcall struct {
 	Deadline mono.Time
 }
 
-func (*Found) delivery()   {}
-func (*Outcome) delivery() {}
-func (*Upcall) delivery()  {}
+// Abandoned reports that nobody waits for the reply to an Upcall any longer, although its deadline
+// has not passed. The host should cancel the handler.
+type Abandoned struct {
+	For    Machine
+	Ticket uint64
+}
+
+func (*Abandoned) delivery() {}
+func (*Found) delivery()     {}
+func (*Outcome) delivery()   {}
+func (*Upcall) delivery()    {}
