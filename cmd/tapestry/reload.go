@@ -19,8 +19,8 @@ func (c *cli) reload() *cobra.Command {
 		Short: "Reload the daemon's configuration",
 		Long: `Make the daemon reread its config file and the files given by --secret-file (or the secret in
 the state directory), --allow-file, --certificate-file, --revoked-file, --http-token-file and
---ipfs-auth-file. Changes to the contents of those files take effect immediately. Other changes
-need a restart, and the command lists them.
+--ipfs-auth-file. Changes to the contents of those files take effect immediately, as do changes
+to expose, connect, proxy and proxy_names. Other changes need a restart, and the command lists them.
 
 If the new configuration is invalid, the command fails and the daemon keeps the old one.`,
 		Args: cobra.NoArgs,

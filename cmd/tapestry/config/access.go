@@ -11,7 +11,7 @@ import (
 )
 
 // restrictions lists the settings that keep others out.
-var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "revoked_file", "swarm_key_file", "mirror_origin"}
+var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "revoked_file", "swarm_key_file", "mirror_origin", "proxy_names"}
 
 func isRestriction(key string) bool { return slices.Contains(restrictions, key) }
 

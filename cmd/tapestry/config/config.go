@@ -140,11 +140,15 @@ type Config struct {
 	MirrorCredentials string `koanf:"mirror_credentials"`
 	// MirrorRegistries holds connection settings by registry host. Only the config file can set it.
 	MirrorRegistries map[string]mirror.Registry `koanf:"mirror_registries"`
-	// Expose lists the TCP servers to publish as replicas, each as "NAME=HOST:PORT [check=URL]".
+	// Expose lists the TCP servers to publish as replicas, in the form of forward.ParseExpose.
 	Expose []string `koanf:"expose"`
-	// Connect lists the services to make reachable at local ports, each as "NAME=HOST:PORT" with the
-	// options peer=ID, prefer=ZONE and local-only=ZONE.
+	// Connect lists the services to make reachable at local ports, in the form of
+	// forward.ParseConnect.
 	Connect []string `koanf:"connect"`
+	// Proxy is the [HOST:]PORT of a SOCKS5 and HTTP proxy for services. It is optional.
+	Proxy string `koanf:"proxy"`
+	// ProxyNames lists the services that the proxy reaches. If empty, it reaches all.
+	ProxyNames []string `koanf:"proxy_names"`
 	// HTTPRate limits the requests per second of each client. 0 means unlimited.
 	HTTPRate float64 `koanf:"http_rate"`
 	// HTTPConnections limits the total number of HTTP connections.
@@ -222,6 +226,8 @@ func defaults(dataHome string) map[string]any {
 		"mirror_credentials":      "",
 		"expose":                  []string{},
 		"connect":                 []string{},
+		"proxy":                   "",
+		"proxy_names":             []string{},
 		"http_connections":        1024,
 		"http_client_connections": 256,
 		"http_requests":           delegated.DefaultRequests,
@@ -273,7 +279,7 @@ func (c Config) validate() error {
 	errs = append(errs, err)
 	_, err = c.Announced()
 	errs = append(errs, err)
-	_, _, err = c.Services()
+	_, err = c.Forwarding()
 	errs = append(errs, err)
 	errs = append(errs, c.validateSecret(), c.validateAdmission(), c.validateEdge(), c.validateMirror(), c.validateIPFS())
 	// Durations below a millisecond almost certainly lack a unit and were read as nanoseconds.

@@ -217,6 +217,9 @@ func fromFile(path string, named bool) (set map[string]any, former string, empty
 			if isPathKey(e.Key) || e.Key == "mirror_share" || e.Key == "ipfs" {
 				e.Values[i] = besideFile(path, v)
 			}
+			if e.Key == "expose" {
+				e.Values[i] = resolveCheckCA(path, v)
+			}
 		}
 		if e.List {
 			set[e.Key] = e.Values

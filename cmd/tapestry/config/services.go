@@ -6,6 +6,16 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
 
+// Forwarding parses the settings expose, connect, proxy and proxy_names.
+func (c Config) Forwarding() (s forward.Settings, err error) {
+	s.Expose, s.Connect, err = c.Services()
+	if err != nil {
+		return s, err
+	}
+	s.Proxy, err = forward.ParseProxy(c.Proxy, c.ProxyNames)
+	return s, err
+}
+
 // Services parses the settings expose and connect.
 func (c Config) Services() (exposed []forward.ExposeSpec, connected []forward.ConnectSpec, err error) {
 	for _, text := range c.Expose {

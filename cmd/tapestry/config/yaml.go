@@ -22,7 +22,7 @@ type Entry struct {
 	List   bool   // the values were written as a list
 	Former string // the value as earlier versions parsed it, for example "83" for 0123
 
-	mapping *yaml.Node // the value of RegistriesKey, the only nested setting
+	mapping *yaml.Node // the value of RegistriesKey
 }
 
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
@@ -106,6 +106,13 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	e := Entry{Key: strings.ReplaceAll(strings.ToLower(key.Value), "-", "_"), Line: key.Line}
 	if value.Kind == yaml.AliasNode {
 		value = value.Alias
+	}
+	if addressKeys[e.Key] != "" {
+		flat, err := flattenServices(e.Key, value)
+		if err != nil {
+			return e, fmt.Errorf("%s: %w", e.Key, err)
+		}
+		value = flat
 	}
 	values := []*yaml.Node{value}
 	switch {

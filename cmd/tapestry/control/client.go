@@ -186,7 +186,7 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 		return nil, &Error{Timeout, "timed out waiting for the daemon"}
 	case err != nil:
 		return nil, c.translateDisconnect(err)
-	case response.StatusCode == http.StatusOK:
+	case response.StatusCode == http.StatusOK, response.StatusCode == http.StatusSwitchingProtocols:
 		return response, nil
 	}
 	defer response.Body.Close()

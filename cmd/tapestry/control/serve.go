@@ -54,6 +54,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(ServiceAPI); ok {
 		serveServices(mux, api)
 	}
+	if api, ok := api.(Piper); ok {
+		mux.Handle("POST /v1/pipe", servePipe(api))
+	}
 	mux.Handle("GET /v1/objects/{guid}", object(api))
 	return mux
 }

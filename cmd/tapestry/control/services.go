@@ -2,7 +2,10 @@ package control
 
 import (
 	"context"
+	"errors"
+	"fmt"
 	"net/http"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
@@ -23,6 +26,8 @@ var _ ServiceAPI = (*Client)(nil)
 // UnexposeRequest asks to stop an exposed service.
 type UnexposeRequest struct {
 	Name string `json:"name"`
+	// Backend is the address of the backend to stop. It is required if the service has several.
+	Backend string `json:"backend,omitempty"`
 }
 
 // ServicesRequest asks for the replicas of the named services, or of all.
@@ -66,17 +71,34 @@ func serveServices(mux *http.ServeMux, api ServiceAPI) {
 
 // Expose implements ServiceAPI.
 func (c *Client) Expose(ctx context.Context, q forward.ExposeSpec, emit func(forward.Event)) error {
-	return stream(ctx, c, "expose", q, emit)
+	return explainUnknownOption(stream(ctx, c, "expose", q, emit))
 }
 
 // Unexpose implements ServiceAPI.
 func (c *Client) Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, error) {
-	return call[struct{}](ctx, c, "unexpose", q)
+	a, err := call[struct{}](ctx, c, "unexpose", q)
+	if errors.Is(explainUnknownOption(err), ErrOldDaemon) { // It has only one backend per name.
+		return call[struct{}](ctx, c, "unexpose", UnexposeRequest{Name: q.Name})
+	}
+	return a, err
+}
+
+// explainUnknownOption recognizes the refusal of a request with a newer option. Daemons of all
+// releases refuse unknown fields, so a restriction is never dropped.
+func explainUnknownOption(err error) error {
+	if CodeOf(err) != BadRequest {
+		return err
+	}
+	if field, ok := strings.CutPrefix(err.Error(), "request: json: unknown field "); ok {
+		option := strings.TrimSuffix(strings.Trim(field, `"`), "_ns")
+		return fmt.Errorf("--%s: %w", strings.ReplaceAll(option, "_", "-"), ErrOldDaemon)
+	}
+	return err
 }
 
 // Connect implements ServiceAPI.
 func (c *Client) Connect(ctx context.Context, q forward.ConnectSpec, emit func(forward.Event)) error {
-	return stream(ctx, c, "connect", q, emit)
+	return explainUnknownOption(stream(ctx, c, "connect", q, emit))
 }
 
 // Services implements ServiceAPI.

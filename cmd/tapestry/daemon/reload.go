@@ -9,10 +9,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Reread reloads the configuration and the files that it refers to. Changes to the contents of the
-// secret file, allow file, certificate, revocation list, HTTP token and IPFS secret take effect
-// immediately. later lists the changed settings that need a restart. On error the daemon keeps its
-// previous configuration.
+// Reread reloads the configuration and the files that it refers to. Changes to the services, and to
+// the contents of the secret file, allow file, certificate, revocation list, HTTP token and IPFS
+// secret take effect immediately. later lists the changed settings that need a restart. On error
+// the daemon keeps its previous configuration.
 func (d *Daemon) Reread() (later []string, err error) {
 	d.reloadMu.Lock()
 	defer d.reloadMu.Unlock()
@@ -33,8 +33,10 @@ func (d *Daemon) Reread() (later []string, err error) {
 	if err == nil {
 		shared, err = d.rereadSecrets(next)
 	}
-	if err == nil && next.AllowFile != "" && next.AllowFile != d.cfg.AllowFile { // only validate: a new path takes effect at the next start
-		_, err = d.readAllowFile(next.AllowFile)
+	for _, path := range []string{next.AllowFile, d.cfg.AllowFile} { // only validate: a new path takes effect at the next start
+		if err == nil && path != "" {
+			_, err = d.readAllowFile(path)
+		}
 	}
 	if err == nil {
 		err = next.CheckSeedFile()
@@ -42,6 +44,9 @@ func (d *Daemon) Reread() (later []string, err error) {
 	var admits credentials
 	if err == nil {
 		admits, err = d.readAdmission(next)
+	}
+	if err == nil { // the first change, because a port may be in use
+		err = d.configureServices(next)
 	}
 	if err == nil {
 		err = d.Reload()
@@ -56,7 +61,7 @@ func (d *Daemon) Reread() (later []string, err error) {
 	if err != nil {
 		return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
 	}
-	later = append(config.Changed(d.cfg, next), d.applySecrets(next, read)...)
+	later = append(slices.DeleteFunc(config.Changed(d.cfg, next), isServiceSetting), d.applySecrets(next, read)...)
 	slices.Sort(later)
 	return slices.Compact(later), nil
 }

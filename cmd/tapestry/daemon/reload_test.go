@@ -1,12 +1,14 @@
 package daemon
 
 import (
+	"log/slog"
 	"os"
 	"path/filepath"
 	"slices"
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // Reread lists a setting only if its change needs a restart.
@@ -25,6 +27,14 @@ func TestRereadListsSettingsThatNeedRestart(t *testing.T) {
 	if err := d.openSecrets(); err != nil {
 		t.Fatal(err)
 	}
+	overlay := tapestrytest.NewOverlay()
+	defer overlay.Close()
+	d.node = overlay.Add("")
+	d.log = slog.New(slog.DiscardHandler)
+	if err := d.openServices(); err != nil {
+		t.Fatal(err)
+	}
+	defer d.forwarder.Stop()
 	expect := func(when string, want ...string) {
 		t.Helper()
 		if got, err := d.Reread(); err != nil || !slices.Equal(got, want) {
@@ -39,6 +49,8 @@ func TestRereadListsSettingsThatNeedRestart(t *testing.T) {
 	if d.token() != "two" {
 		t.Errorf("the token is %q", d.token())
 	}
+	next.Connect = []string{"web=0"}
+	expect("a service")
 	next.Zone = "eu"
 	expect("a zone", "zone")
 	next.Network, next.FormerNetwork = "other", ""

@@ -2,12 +2,13 @@ package daemon
 
 import (
 	"context"
-	"fmt"
+	"net"
 	"time"
 
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
@@ -22,27 +23,30 @@ const (
 	maxInspections = 16
 )
 
-var _ control.ServiceAPI = (*api)(nil)
+var (
+	_ control.ServiceAPI = (*api)(nil)
+	_ control.Piper      = (*api)(nil)
+)
 
-// openServices starts the services of the settings expose and connect.
+// openServices starts the services of the settings.
 func (d *Daemon) openServices() error {
 	// Leave needs the other half of its time for the node.
 	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
-	exposed, connected, err := d.cfg.Services()
+	d.forwarder.OpenOverlay = len(d.access.By) == 0
+	return d.configureServices(d.cfg)
+}
+
+// isServiceSetting reports whether configureServices applies the setting.
+func isServiceSetting(key string) bool {
+	return key == "expose" || key == "connect" || key == "proxy" || key == "proxy_names"
+}
+
+func (d *Daemon) configureServices(cfg config.Config) error {
+	settings, err := cfg.Forwarding()
 	if err != nil {
 		return err
 	}
-	for _, spec := range exposed {
-		if _, err := d.expose(context.Background(), spec, d.logService); err != nil {
-			return fmt.Errorf("expose: %w", err)
-		}
-	}
-	for _, spec := range connected {
-		if _, err := d.connect(context.Background(), spec, d.logService); err != nil {
-			return fmt.Errorf("connect: %w", err)
-		}
-	}
-	return nil
+	return d.forwarder.Configure(settings, d.logService)
 }
 
 func (d *Daemon) logService(e forward.Event) {
@@ -53,32 +57,19 @@ func (d *Daemon) logService(e forward.Event) {
 	}
 }
 
-func (d *Daemon) expose(ctx context.Context, spec forward.ExposeSpec, report func(forward.Event)) (<-chan struct{}, error) {
-	done, err := d.forwarder.Expose(ctx, spec, report)
-	if err == nil && len(d.access.By) == 0 {
-		report(forward.Event{Warning: true, Text: fmt.Sprintf(
-			"the overlay is open, so anyone who joins it can connect to %s; for a private one, start the daemon with --private", spec.Backend)})
-	}
-	return done, err
-}
-
-func (d *Daemon) connect(ctx context.Context, spec forward.ConnectSpec, report func(forward.Event)) (<-chan struct{}, error) {
-	done, err := d.forwarder.Connect(ctx, spec, report)
-	if err == nil && len(d.access.By) == 0 && len(spec.Peers) == 0 {
-		report(forward.Event{Warning: true, Text: fmt.Sprintf(
-			"the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", spec.Name)})
-	}
-	return done, err
+// Pipe implements control.Piper.
+func (a *api) Pipe(ctx context.Context, q forward.ConnectSpec, open func() (net.Conn, error)) error {
+	return a.d.forwarder.Pipe(ctx, q, open)
 }
 
 // Expose implements control.ServiceAPI.
 func (a *api) Expose(ctx context.Context, q forward.ExposeSpec, emit func(forward.Event)) error {
-	return wait(a.d.expose(ctx, q, emit))
+	return wait(a.d.forwarder.Expose(ctx, q, emit))
 }
 
 // Connect implements control.ServiceAPI.
 func (a *api) Connect(ctx context.Context, q forward.ConnectSpec, emit func(forward.Event)) error {
-	return wait(a.d.connect(ctx, q, emit))
+	return wait(a.d.forwarder.Connect(ctx, q, emit))
 }
 
 func wait(done <-chan struct{}, err error) error {
@@ -90,7 +81,11 @@ func wait(done <-chan struct{}, err error) error {
 
 // Unexpose implements control.ServiceAPI.
 func (a *api) Unexpose(_ context.Context, q control.UnexposeRequest) (struct{}, error) {
-	a.d.forwarder.Unexpose(q.Name)
+	if q.Backend == "" {
+		a.d.forwarder.Unexpose(q.Name)
+	} else {
+		a.d.forwarder.UnexposeBackend(q.Name, q.Backend)
+	}
 	return struct{}{}, nil
 }
 

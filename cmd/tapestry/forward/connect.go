@@ -1,27 +1,21 @@
 package forward
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"net"
+	"reflect"
 	"slices"
 	"strings"
-	"sync"
-	"time"
+	"sync/atomic"
 
-	"golang.org/x/time/rate"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/service"
-)
-
-const (
-	// acceptRetryDelay is the wait after a failed accept, such as for lack of file descriptors.
-	acceptRetryDelay = 100 * time.Millisecond
-	// failureReportInterval is the minimum time between two reports of failed connections.
-	failureReportInterval = 10 * time.Second
 )
 
 // Connect forwards the connections to a local address to the replicas of a service. It continues in
@@ -31,74 +25,170 @@ func (f *Forwarder) Connect(ctx context.Context, spec ConnectSpec, report func(E
 	if err := spec.Validate(); err != nil {
 		return nil, badRequest(err)
 	}
-	name := strings.ToLower(spec.Name)
+	spec.Name = strings.ToLower(spec.Name)
 	l, err := net.Listen("tcp", spec.Listen)
 	if err != nil {
 		return nil, err
 	}
-	report(Event{Text: fmt.Sprintf("%s is reachable at %s", name, l.Addr())})
-	if !l.Addr().(*net.TCPAddr).IP.IsLoopback() {
-		report(Event{Text: fmt.Sprintf("anyone who can reach %s can use %s; to allow only this host, listen on 127.0.0.1", l.Addr(), name), Warning: true})
-	}
-	ended := make(chan struct{})
-	if !f.running.Go(func() {
-		defer close(ended)
-		ctx, cancel := job.WithCancelOf(ctx, f.running.Context())
-		defer cancel()
-		d := service.NewDialer(f.node, spec.dialOptions()...)
-		defer d.Close()
-		var watching sync.WaitGroup
-		defer watching.Wait()
-		watching.Go(func() { f.watchReplicas(ctx, d, name, report) })
-		f.accept(ctx, l, d, name, report)
-	}) {
+	spec.Listen = l.Addr().String()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stopped() {
 		return nil, errors.Join(tapestry.ErrDraining, l.Close())
 	}
-	return ended, nil
+	all := f.active()
+	all.Connect = append(all.Connect, spec)
+	if err := f.checkLoops(all); err != nil {
+		return nil, errors.Join(err, l.Close())
+	}
+	return f.startPort(ctx, spec, l, report).done, nil
 }
 
-func (s ConnectSpec) dialOptions() (opts []service.DialOption) {
-	if len(s.Peers) > 0 {
-		opts = append(opts, service.OnlyPeers(s.Peers...))
-	}
-	if s.Prefer != "" {
-		opts = append(opts, service.Prefer(s.Prefer))
-	}
-	if s.LocalOnly != "" {
-		opts = append(opts, service.LocalOnly(s.LocalOnly))
-	}
-	return opts
+// A port is a local address that leads to a service.
+type port struct {
+	*acceptor
+	name       string
+	route      atomic.Pointer[route]
+	chained    chan struct{} // a semaphore for Forwarder.dialBackend
+	done       chan struct{}
+	configured bool // started by Configure; guarded by Forwarder.mu
 }
 
-// accept forwards the connections of l until ctx is done.
-func (f *Forwarder) accept(ctx context.Context, l net.Listener, d *service.Dialer, name string, report func(Event)) {
-	context.AfterFunc(ctx, func() { l.Close() })
-	t, sometimes := f.newTunnels(name, "connect"), rate.Sometimes{Interval: failureReportInterval}
-	fail := func(err error) {
+// A route is one version of a port's options.
+type route struct {
+	ConnectSpec
+	ctx    context.Context // canceled when the route is replaced, or the port starts to drain
+	cancel context.CancelFunc
+}
+
+// startPort requires f.mu, and that f has not stopped.
+func (f *Forwarder) startPort(ctx context.Context, spec ConnectSpec, l net.Listener, report func(Event)) *port {
+	p := &port{acceptor: f.newAcceptor(ctx, l, report), name: spec.Name, chained: make(chan struct{}, maxChainedDials), done: make(chan struct{})}
+	p.tunnels = f.newTunnels(p.name, "connect", func(replica service.Addr) bool { return p.route.Load().trusts(replica) })
+	p.serve = p.forward
+	p.reconfigure(spec)
+	p.accept(l)
+	f.ports = append(f.ports, p)
+	f.running.Go(p.run)
+	return p
+}
+
+// reconfigure changes the options. Only the connections to replicas that the pinned peers exclude
+// are affected. It requires Forwarder.mu.
+func (p *port) reconfigure(spec ConnectSpec) {
+	old := p.route.Load()
+	if old != nil && reflect.DeepEqual(old.ConnectSpec, spec) {
+		return
+	}
+	r := &route{ConnectSpec: spec}
+	r.ctx, r.cancel = context.WithCancel(p.ctx)
+	p.route.Store(r)
+	if old != nil {
+		old.cancel()
+		p.tunnels.recheck()
+	}
+}
+
+func (p *port) run() {
+	defer close(p.done)
+	p.report(infof("%s is reachable at %s", p.name, p.addr))
+	p.warnIfPublic(p.name)
+	for p.ctx.Err() == nil {
+		r := p.route.Load()
+		if p.f.OpenOverlay && len(r.Peers) == 0 {
+			p.report(warningf("the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", p.name))
+		}
+		d := p.f.dialers.acquire(r.ConnectSpec)
+		p.f.watchReplicas(r.ctx, d.Dialer, p.name, p.report)
+		<-r.ctx.Done()
+		d.release()
+	}
+	p.drain()
+	p.f.mu.Lock()
+	defer p.f.mu.Unlock()
+	p.f.ports = without(p.f.ports, p)
+}
+
+func (p *port) forward(ctx context.Context, local net.Conn) {
+	d := p.f.dialers.acquire(p.route.Load().ConnectSpec)
+	defer d.release()
+	remote, err := d.DialContext(ctx, "tcp", p.name)
+	if err != nil {
+		p.fail(err)
+		reset(local)
+		return
+	}
+	p.tunnels.forward(ctx, local, remote)
+}
+
+// Pipe forwards one connection to a replica, and returns when it has ended. It ignores spec.Listen,
+// and takes the options that spec lacks from the ports of the same service. Once a replica has
+// accepted, Pipe calls open for the local end, which must have a CloseWrite method. ctx bounds only
+// the dial.
+func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net.Conn, error)) error {
+	if err := spec.validateTarget(); err != nil {
+		return badRequest(err)
+	}
+	if !f.running.Enter() {
+		return tapestry.ErrDraining
+	}
+	defer f.running.Leave()
+	ctx, cancel := job.WithCancelOf(ctx, f.running.Context())
+	defer cancel()
+	spec.Name = strings.ToLower(spec.Name)
+	spec = f.inherit(spec)
+	t := f.newTunnels(spec.Name, "connect", spec.trusts)
+	d := f.dialers.acquire(spec)
+	defer d.release()
+	remote, err := d.DialContext(ctx, "tcp", spec.Name)
+	if err != nil {
 		t.meter.failed.Inc()
-		sometimes.Do(func() { report(Event{Text: err.Error(), Warning: true}) })
+		return err
 	}
-	for ctx.Err() == nil {
-		local, err := l.Accept()
-		if err != nil {
-			if job.Sleep(ctx, acceptRetryDelay) {
-				fail(err)
-			}
+	d.keep()
+	local, err := open()
+	if err != nil {
+		reset(remote)
+		return err
+	}
+	ended := make(chan struct{})
+	t.start(func(ctx context.Context) {
+		defer close(ended)
+		t.splice(ctx, local, remote)
+	})
+	select {
+	case <-ended:
+	case <-f.running.Done():
+	}
+	drain, cancelDrain := f.drainContext()
+	defer cancelDrain()
+	t.stop(drain)
+	return nil
+}
+
+// inherit fills in the options that spec lacks from the ports of the same service, so that another
+// way to a service does not bypass its pinned peers.
+func (f *Forwarder) inherit(spec ConnectSpec) ConnectSpec {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	var pinned []peer.ID
+	for _, p := range f.ports {
+		if p.name != spec.Name || p.ctx.Err() != nil {
 			continue
 		}
-		t.start(func(ctx context.Context) {
-			remote, err := d.DialContext(ctx, "tcp", name)
-			if err != nil {
-				fail(err)
-				reset(local)
-				return
-			}
-			t.splice(ctx, local, remote)
-		})
+		r := p.route.Load()
+		pinned = append(pinned, r.Peers...)
+		if spec.Prefer == "" && spec.LocalOnly == "" {
+			spec.Prefer = r.Prefer
+			spec.LocalOnly = r.LocalOnly
+		}
+		spec.Affinity = cmp.Or(spec.Affinity, r.Affinity)
+		spec.Grace = cmp.Or(spec.Grace, r.Grace)
 	}
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.drainTimeout)
-	defer cancel()
-	t.stop(ctx)
+	if len(spec.Peers) == 0 {
+		spec.Peers = pinned
+	}
+	return spec
 }
 
 // watchReplicas reports the number of available replicas, and maintains the metric of all.

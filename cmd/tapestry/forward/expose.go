@@ -2,9 +2,7 @@ package forward
 
 import (
 	"context"
-	"fmt"
-	"net"
-	"net/http"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -14,184 +12,181 @@ import (
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
-const (
-	checkInterval = time.Second
-	// backendTimeout bounds a health check, and a dial of the backend.
-	backendTimeout = 2 * time.Second
-	// maxFailedChecks is the number of consecutive failed checks that withdraw a service.
-	maxFailedChecks = 2
-)
-
-// checkClient uses no proxy, follows no redirect and keeps no connection.
-var checkClient = &http.Client{
-	Transport:     &http.Transport{DisableKeepAlives: true},
-	CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+// Expose makes a TCP server a backend of a service, which is published while one of its backends is
+// up. It continues in the background until ctx is done, Unexpose is called or f stops, and then
+// closes done. report is called for each change of state.
+func (f *Forwarder) Expose(ctx context.Context, spec ExposeSpec, report func(Event)) (done <-chan struct{}, err error) {
+	cfg, err := newBackendConfig(spec)
+	if err != nil {
+		return nil, badRequest(err)
+	}
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stopped() {
+		return nil, tapestry.ErrDraining
+	}
+	all := f.active()
+	all.Expose = append(all.Expose, cfg.ExposeSpec)
+	if err := f.checkConflicts(all); err != nil {
+		return nil, err
+	}
+	return f.startBackend(ctx, cfg, report).done, nil
 }
 
-// An exposure is one exposed service.
+// Unexpose stops an exposed service, if there is one, and waits for its connections. If the name
+// has had several backends at a time, it is unknown which one is meant. Unexpose then only waits
+// for one that is stopping already.
+func (f *Forwarder) Unexpose(name string) {
+	f.stopBackend(name, func(b *backend) bool { return !b.exposure.shared || b.ctx.Err() != nil })
+}
+
+// UnexposeBackend stops a backend that Expose has started, and waits for its connections.
+func (f *Forwarder) UnexposeBackend(name, address string) {
+	f.stopBackend(name, func(b *backend) bool { return b.address == address && !b.configured })
+}
+
+// stopBackend stops the oldest backend of a service that matches.
+func (f *Forwarder) stopBackend(name string, matches func(*backend) bool) {
+	f.mu.Lock()
+	i := slices.IndexFunc(f.backends, func(b *backend) bool { return strings.EqualFold(b.name, name) && matches(b) })
+	if i < 0 {
+		f.mu.Unlock()
+		return
+	}
+	b := f.backends[i]
+	f.mu.Unlock()
+	b.cancel()
+	<-b.done
+}
+
+// An exposure is this node's replica of one service. It ends with its last backend.
 type exposure struct {
-	ExposeSpec
-	node    *tapestry.Node
-	tunnels *tunnels
+	f       *Forwarder
+	name    string
+	changed job.Signal
 	cancel  context.CancelFunc
 	done    chan struct{}
 
+	// Forwarder.mu guards these.
+	backends  []*backend // without those that are draining
+	shared    bool       // there have been several backends at a time
+	turn      int        // rotates among equally loaded backends
+	published bool
+	err       error // why publishing has failed
+
+	// Only run uses these.
 	listener *service.Listener // nil while the service is withdrawn
-	failures int               // consecutive failed checks
+	grace    time.Duration     // of listener
 	serving  sync.WaitGroup    // accept loops
 }
 
-// Expose publishes a TCP server as a replica while it passes its health check. It continues in the
-// background until ctx is done, Unexpose is called or f stops, and then closes done. report is
-// called for each change of state.
-func (f *Forwarder) Expose(ctx context.Context, spec ExposeSpec, report func(Event)) (done <-chan struct{}, err error) {
-	if err := spec.Validate(); err != nil {
-		return nil, badRequest(err)
+// attach adds b to the exposure of its name. It requires f.mu.
+func (f *Forwarder) attach(b *backend) {
+	e := f.exposed[b.name]
+	if e == nil {
+		ctx, cancel := context.WithCancel(f.running.Context())
+		e = &exposure{f: f, name: b.name, changed: job.NewSignal(), cancel: cancel, done: make(chan struct{})}
+		f.exposed[b.name] = e
+		f.metrics.published.WithLabelValues(b.name).Set(0)
+		f.running.Go(func() { e.run(ctx) })
+	} else {
+		e.shared = true
 	}
-	spec.Name = strings.ToLower(spec.Name)
+	e.backends = append(e.backends, b)
+	b.exposure = e
+}
+
+// detach removes b from its exposure, and ends the exposure if b was the last backend.
+func (f *Forwarder) detach(b *backend) (last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	if other := f.exposed[spec.Name]; other != nil {
-		return nil, fmt.Errorf("this daemon already exposes %s, at %s", spec.Name, other.Backend)
+	e := b.exposure
+	e.backends = without(e.backends, b)
+	if !slices.ContainsFunc(e.backends, func(successor *backend) bool { return successor.address == b.address }) {
+		f.metrics.backends.DeleteLabelValues(b.name, b.address)
 	}
-	e := &exposure{ExposeSpec: spec, node: f.node, tunnels: f.newTunnels(spec.Name, "expose"), done: make(chan struct{})}
-	ctx, e.cancel = job.WithCancelOf(ctx, f.running.Context())
-	if !f.running.Go(func() { f.runExposure(ctx, e, report) }) {
-		e.cancel()
-		return nil, tapestry.ErrDraining
+	if len(e.backends) > 0 {
+		e.changed.Notify()
+		return false
 	}
-	f.exposed[spec.Name] = e
-	return e.done, nil
+	delete(f.exposed, e.name)
+	f.metrics.published.DeleteLabelValues(e.name)
+	e.cancel()
+	return true
 }
 
-// Unexpose stops an exposed service, if there is one, and waits for its connections.
-func (f *Forwarder) Unexpose(name string) {
-	f.mu.Lock()
-	e := f.exposed[strings.ToLower(name)]
-	f.mu.Unlock()
-	if e != nil {
-		e.cancel()
-		<-e.done
-	}
+func without[T comparable](list []T, element T) []T {
+	return slices.DeleteFunc(list, func(e T) bool { return e == element })
 }
 
-func (f *Forwarder) runExposure(ctx context.Context, e *exposure, report func(Event)) {
-	published := f.metrics.published.WithLabelValues(e.Name)
-	var last Event
-	if f.node.State() < tapestry.StateActive {
-		report(Event{Text: e.Name + " is waiting for the daemon to join"})
-		_ = f.node.WaitReady(ctx) // update reports the error.
-	}
-	for again := ctx.Err() == nil; again; again = job.Sleep(ctx, checkInterval) {
-		event, state := Event{Text: fmt.Sprintf("%s is published, and served by %s", e.Name, e.Backend)}, 1.0
-		if err := e.update(ctx); err != nil {
-			event, state = Event{Text: fmt.Sprintf("%s is not published: %v", e.Name, err), Warning: true}, 0
+// run publishes and withdraws the service as its backends change.
+func (e *exposure) run(ctx context.Context) {
+	defer close(e.done)
+	_ = e.f.node.WaitReady(ctx) // update returns the error.
+	retries := job.Backoff{Min: minRetryDelay, Max: time.Second}
+	for ctx.Err() == nil {
+		err := e.update(ctx)
+		e.setResult(ctx, err)
+		var retry <-chan time.Time
+		if err != nil {
+			retry = time.After(retries.Next())
 		}
-		published.Set(state)
-		if ctx.Err() == nil && (last.Text == "" || event.Warning != last.Warning) {
-			report(event)
+		select {
+		case <-e.changed:
+		case <-retry:
+		case <-ctx.Done():
 		}
-		last = event
 	}
-	f.metrics.published.DeleteLabelValues(e.Name)
-	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), f.drainTimeout)
-	defer cancel()
 	if e.listener != nil {
-		_ = e.listener.Shutdown(ctx) // The connections that remain are reset below.
+		ctx, cancel := e.f.drainContext()
+		defer cancel()
+		_ = e.listener.Shutdown(ctx) // The backends reset the connections that remain.
 	}
 	e.serving.Wait()
-	e.tunnels.stop(ctx)
-	e.cancel()
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	delete(f.exposed, e.Name)
-	close(e.done)
 }
 
-// update checks the backend, and publishes or withdraws the service. It returns the reason if the
-// service is not published.
 func (e *exposure) update(ctx context.Context) error {
-	if e.node.State() >= tapestry.StateDraining {
+	if e.f.node.State() >= tapestry.StateDraining {
 		return tapestry.ErrDraining
 	}
-	err := e.check(ctx)
-	if err == nil {
-		e.failures = 0
-		if e.listener == nil {
-			return e.listen(ctx)
-		}
-		return nil
-	}
-	e.failures++
-	if e.listener == nil {
-		return err
-	}
-	if e.failures < maxFailedChecks || ctx.Err() != nil {
-		return nil
-	}
-	e.listener.Close()
-	e.listener = nil
-	return err
-}
-
-func (e *exposure) check(ctx context.Context) error {
-	if e.Check == "" {
-		c, err := e.dial(ctx)
-		if err != nil {
-			return err
-		}
-		return c.Close()
-	}
-	ctx, cancel := context.WithTimeout(ctx, backendTimeout)
-	defer cancel()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, e.Check, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := checkClient.Do(req)
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("%s responds with %s", req.URL.Redacted(), resp.Status)
-	}
-	return nil
-}
-
-func (e *exposure) dial(ctx context.Context) (net.Conn, error) {
-	return (&net.Dialer{Timeout: backendTimeout}).DialContext(ctx, "tcp", e.Backend)
-}
-
-// listen publishes the service. The backend is dialed before a connection is admitted, so that the
-// client can still turn to another replica.
-func (e *exposure) listen(ctx context.Context) error {
-	var backends sync.Map // from admitted connections to those of the backend, until Accept
-	l, err := service.Listen(ctx, e.node, e.Name, service.Admit(func(ctx context.Context, c net.Conn) error {
-		backend, err := e.dial(ctx)
-		if err != nil {
-			e.tunnels.meter.failed.Inc()
-			return err
-		}
-		backends.Store(c, backend)
-		if ctx.Err() != nil { // The listener may be closed, so nothing else would clean up.
-			backends.Delete(c)
-			backend.Close()
-		}
+	best, grace := e.wanted()
+	if ctx.Err() != nil {
 		return ctx.Err()
-	}))
-	if err != nil {
-		return err
 	}
-	e.listener = l
-	e.serving.Go(func() {
-		for c, err := l.Accept(); err == nil; c, err = l.Accept() {
-			backend, _ := backends.LoadAndDelete(c)
-			e.tunnels.start(func(ctx context.Context) { e.tunnels.splice(ctx, backend.(net.Conn), c) })
-		}
-		for _, backend := range backends.Range {
-			backend.(net.Conn).Close()
-		}
-	})
-	return nil
+	// The service stays published during the first check of a backend that replaces another.
+	if e.listener != nil && (best == down || grace != e.grace) {
+		e.listener.Close()
+		e.listener = nil
+	}
+	if e.listener != nil || best != up {
+		return nil
+	}
+	e.grace = grace
+	return e.listen(ctx)
+}
+
+// wanted returns the best health and the longest explicit grace among the backends.
+func (e *exposure) wanted() (best health, grace time.Duration) {
+	e.f.mu.Lock()
+	defer e.f.mu.Unlock()
+	for _, b := range e.backends {
+		best = max(best, b.health)
+		grace = max(grace, b.config.Load().Grace)
+	}
+	return best, grace
+}
+
+// setResult records the result of update, and makes the backends report it.
+func (e *exposure) setResult(ctx context.Context, err error) {
+	e.f.mu.Lock()
+	defer e.f.mu.Unlock()
+	if ctx.Err() != nil {
+		return
+	}
+	e.published = err == nil && e.listener != nil
+	e.err = err
+	setBool(e.f.metrics.published.WithLabelValues(e.name), e.published)
+	for _, b := range e.backends {
+		b.changed.Notify()
+	}
 }

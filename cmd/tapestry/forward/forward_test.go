@@ -126,8 +126,8 @@ func TestPublishedOnlyWhileCheckPasses(t *testing.T) {
 	e.await("is not published: " + server.URL + " responds with 503")
 	status.Store(http.StatusOK)
 	e.await("is published")
-	if _, err := f.Expose(t.Context(), forward.ExposeSpec{Name: "SVC", Backend: "127.0.0.1:1"}, e.report); err == nil {
-		t.Error("a name was exposed twice")
+	if _, err := f.Expose(t.Context(), forward.ExposeSpec{Name: "SVC", Backend: server.Listener.Addr().String()}, e.report); err == nil {
+		t.Error("a backend was exposed twice")
 	}
 	status.Store(http.StatusInternalServerError)
 	e.await("is not published")
@@ -168,7 +168,7 @@ func TestParseSpecs(t *testing.T) {
 	if s, err := forward.ParseConnect("db=:5432 peer=" + id + " prefer=eu"); err != nil || len(s.Peers) != 1 || s.Prefer != "eu" || s.Listen != ":5432" {
 		t.Errorf("%+v, %v", s, err)
 	}
-	for _, text := range []string{"", "web", "web h:80", "web=8080", "web=h:http", "web=h:65536", "w/b=h:80", "web=h:80 peers=" + id, "web=h:80 peer=", "web=h:80 peer=x", "web=h:80 check=/healthz", "web=h:80 prefer=a local-only=b"} {
+	for _, text := range []string{"", "web", "web h:80", "web=65536", "web=80 grace=0s", "web=80 affinity=ip", "web=80 allow=,", "web=80 proxy-protocol=v1", "web=80 check-ca=ca.pem", "web=h:http", "web=h:65536", "w/b=h:80", "web=h:80 peers=" + id, "web=h:80 peer=", "web=h:80 peer=x", "web=h:80 check=/healthz", "web=h:80 prefer=a local-only=b"} {
 		_, exposeErr := forward.ParseExpose(text)
 		if _, connectErr := forward.ParseConnect(text); exposeErr == nil || connectErr == nil {
 			t.Errorf("%q: errors %v and %v", text, exposeErr, connectErr)

@@ -2,6 +2,7 @@ package forward
 
 import (
 	"context"
+	"fmt"
 	"sync"
 	"time"
 
@@ -11,15 +12,29 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
+const (
+	// pollInterval is the time between two readings of the socket table and of the node's state.
+	pollInterval = time.Second
+	// failureReportInterval is the minimum time between two reports of failed connections.
+	failureReportInterval = 10 * time.Second
+)
+
 // A Forwarder runs the exposed and connected services of one node.
 type Forwarder struct {
+	// OpenOverlay enables the warnings that apply if anyone can join. Set it before any other use.
+	OpenOverlay bool
+
 	node         *tapestry.Node
 	metrics      metrics
 	drainTimeout time.Duration
 	running      *job.Group
+	dialers      dialerCache
 
-	mu      sync.Mutex
-	exposed map[string]*exposure // by name in lower case
+	mu       sync.Mutex
+	exposed  map[string]*exposure // by name in lower case
+	backends []*backend           // oldest first, including those that are draining
+	ports    []*port
+	proxy    *proxy // may be nil
 }
 
 // An Event reports a change in the state of an exposed or connected service.
@@ -28,40 +43,46 @@ type Event struct {
 	Warning bool   `json:"warning,omitempty"`
 }
 
+func infof(format string, args ...any) Event { return Event{Text: fmt.Sprintf(format, args...)} }
+
+func warningf(format string, args ...any) Event {
+	return Event{Text: fmt.Sprintf(format, args...), Warning: true}
+}
+
 // New returns a Forwarder that registers its metrics with r. When a service is stopped, its open
 // connections get drainTimeout to finish, and are then reset.
 func New(node *tapestry.Node, r prometheus.Registerer, drainTimeout time.Duration) *Forwarder {
-	return &Forwarder{node: node, metrics: newMetrics(r), drainTimeout: drainTimeout, running: job.NewGroup(), exposed: map[string]*exposure{}}
+	f := &Forwarder{
+		node: node, metrics: newMetrics(r), drainTimeout: drainTimeout, running: job.NewGroup(),
+		dialers: dialerCache{node: node, entries: map[string]*cachedDialer{}}, exposed: map[string]*exposure{},
+	}
+	f.running.Go(f.poll)
+	return f
 }
 
 // Stop stops all services, and waits for their connections.
-func (f *Forwarder) Stop() { f.running.Stop() }
-
-// tunnels are the forwarded connections of one service.
-type tunnels struct {
-	meter meter
-	group *job.Group // canceling it resets the connections
-	open  job.Tracker
+func (f *Forwarder) Stop() {
+	f.mu.Lock()
+	f.running.Cancel() // With the lock, so that a service starts either all its goroutines or none.
+	f.mu.Unlock()
+	f.running.Stop()
+	f.dialers.close()
 }
 
-func (f *Forwarder) newTunnels(name, role string) *tunnels {
-	return &tunnels{meter: f.metrics.meter(name, role), group: job.NewGroup()}
+func (f *Forwarder) stopped() bool { return f.running.Context().Err() != nil }
+
+func (f *Forwarder) drainContext() (context.Context, context.CancelFunc) {
+	return context.WithTimeout(context.Background(), f.drainTimeout)
 }
 
-// start runs tunnel in the background. After stop, it runs it with a canceled context.
-func (t *tunnels) start(tunnel func(context.Context)) {
-	task := t.open.Begin()
-	run := func() {
-		defer t.open.End(task)
-		tunnel(t.group.Context())
+// poll does the periodic work for all exposed services, until the node drains.
+func (f *Forwarder) poll() {
+	for job.Sleep(f.running.Context(), pollInterval) && f.node.State() < tapestry.StateDraining {
+		f.checkListeners()
 	}
-	if !t.group.Go(run) {
-		run()
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, e := range f.exposed {
+		e.changed.Notify()
 	}
-}
-
-// stop waits for the open connections until ctx is done, and resets the rest.
-func (t *tunnels) stop(ctx context.Context) {
-	t.open.Wait(ctx)
-	t.group.Stop()
 }

@@ -7,8 +7,8 @@ import (
 
 // metrics are described in docs/monitoring.md.
 type metrics struct {
-	connections, bytes        *prometheus.CounterVec
-	open, published, replicas *prometheus.GaugeVec
+	connections, bytes                  *prometheus.CounterVec
+	open, published, backends, replicas *prometheus.GaugeVec
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -19,24 +19,33 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return promauto.With(r).NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
 	}
 	return metrics{
-		connections: counter("tapestry_service_connections_total", "Connections that were forwarded, or that failed to reach the backend or a replica.", "service", "role", "result"),
+		connections: counter("tapestry_service_connections_total", "Connections that were forwarded, that were denied, or that failed to reach the backend or a replica.", "service", "role", "result"),
 		bytes:       counter("tapestry_service_bytes_total", "Bytes sent to and received from the overlay.", "service", "role", "direction"),
 		open:        gauge("tapestry_service_open_connections", "Connections that are being forwarded.", "service", "role"),
 		published:   gauge("tapestry_service_published", "Whether an exposed service is published.", "service"),
+		backends:    gauge("tapestry_service_backend_up", "Whether a backend of an exposed service gets connections.", "service", "backend"),
 		replicas:    gauge("tapestry_service_replicas", "Replicas of a connected service.", "service", "state"),
 	}
 }
 
-// A meter holds the metrics of one service in one role, which is "expose" or "connect".
+// A meter holds the metrics of one service in one role, which is "expose", "connect" or "proxy".
 type meter struct {
-	forwarded, failed, sent, received prometheus.Counter
-	open                              prometheus.Gauge
+	forwarded, failed, denied, sent, received prometheus.Counter
+	open                                      prometheus.Gauge
 }
 
 func (m metrics) meter(name, role string) meter {
 	return meter{
 		forwarded: m.connections.WithLabelValues(name, role, "forwarded"), failed: m.connections.WithLabelValues(name, role, "failed"),
 		sent: m.bytes.WithLabelValues(name, role, "sent"), received: m.bytes.WithLabelValues(name, role, "received"),
-		open: m.open.WithLabelValues(name, role),
+		denied: m.connections.WithLabelValues(name, role, "denied"), open: m.open.WithLabelValues(name, role),
+	}
+}
+
+func setBool(g prometheus.Gauge, on bool) {
+	if on {
+		g.Set(1)
+	} else {
+		g.Set(0)
 	}
 }

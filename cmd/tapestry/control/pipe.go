@@ -1,0 +1,126 @@
+package control
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/http/httptrace"
+	"net/http/httputil"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+)
+
+// pipeProtocol is what a connection of the control socket is upgraded to for a pipe. The client
+// sends plain bytes. The daemon sends the chunked encoding of HTTP, because a Unix socket has no
+// reset: only the last chunk tells the end of the data from a failure.
+const pipeProtocol = "tapestry-pipe"
+
+// A Piper forwards single connections to services, as forward.Forwarder.Pipe does.
+type Piper interface {
+	Pipe(ctx context.Context, q forward.ConnectSpec, open func() (net.Conn, error)) error
+}
+
+func servePipe(api Piper) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		ctx, cancel, err := requestContext(r)
+		if err != nil {
+			writeError(w, err)
+			return
+		}
+		defer cancel()
+		var q forward.ConnectSpec
+		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequest))
+		d.DisallowUnknownFields()
+		if err := d.Decode(&q); err != nil {
+			writeError(w, &Error{BadRequest, "request: " + err.Error()})
+			return
+		}
+		err = api.Pipe(ctx, q, func() (net.Conn, error) {
+			c, _, err := http.NewResponseController(w).Hijack()
+			if err != nil {
+				return nil, err
+			}
+			// If this fails, so does the pipe.
+			fmt.Fprintf(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", pipeProtocol)
+			return chunkedConn{c, httputil.NewChunkedWriter(c)}, nil
+		})
+		if err != nil {
+			writeError(w, err)
+		}
+	}
+}
+
+// A chunkedConn is the daemon's end of a pipe.
+type chunkedConn struct {
+	net.Conn
+	chunks io.WriteCloser
+}
+
+func (c chunkedConn) Write(b []byte) (int, error) { return c.chunks.Write(b) }
+
+func (c chunkedConn) CloseWrite() error { return c.chunks.Close() }
+
+// A Pipe is a connection to a replica through the daemon.
+type Pipe struct {
+	conn   *net.UnixConn
+	chunks io.Reader
+}
+
+var errPipeReset = errors.New("the connection to the service was reset")
+
+// OpenPipe connects to a replica. It ignores q.Listen. ctx and the client's timeout bound only the
+// dial.
+func (c *Client) OpenPipe(ctx context.Context, q forward.ConnectSpec) (*Pipe, error) {
+	body, err := json.Marshal(q)
+	if err != nil {
+		return nil, err
+	}
+	if c.timeout > 0 {
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.timeout+grace)
+		defer cancel()
+	}
+	var p Pipe
+	ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) { p.conn = info.Conn.(*net.UnixConn) }})
+	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url("pipe"), bytes.NewReader(body))
+	if err != nil {
+		return nil, err
+	}
+	r.Header.Set("Connection", "Upgrade")
+	r.Header.Set("Upgrade", pipeProtocol)
+	response, err := c.send(r)
+	if err != nil {
+		return nil, err
+	}
+	p.chunks = httputil.NewChunkedReader(response.Body)
+	return &p, nil
+}
+
+// Read returns io.EOF only if the server has ended its data regularly.
+func (p *Pipe) Read(b []byte) (int, error) {
+	n, err := p.chunks.Read(b)
+	if err != nil && err != io.EOF {
+		err = errPipeReset
+	}
+	return n, err
+}
+
+// Write sends data to the server.
+func (p *Pipe) Write(b []byte) (int, error) {
+	n, err := p.conn.Write(b)
+	if err != nil {
+		err = errPipeReset
+	}
+	return n, err
+}
+
+// CloseWrite makes the server read an EOF.
+func (p *Pipe) CloseWrite() error { return p.conn.CloseWrite() }
+
+// Close closes the pipe. Data that has been written is still delivered.
+func (p *Pipe) Close() error { return p.conn.Close() }

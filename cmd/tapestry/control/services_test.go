@@ -1,0 +1,75 @@
+package control
+
+import (
+	"context"
+	"errors"
+	"io"
+	"net"
+	"net/http"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+)
+
+func clientOfHandler(t *testing.T, h http.Handler) *Client {
+	t.Chdir(t.TempDir()) // The absolute path may be too long for a socket.
+	l, err := net.Listen("unix", "socket")
+	if err != nil {
+		t.Fatal(err)
+	}
+	server := &http.Server{Handler: h}
+	go server.Serve(l)
+	t.Cleanup(func() { server.Close() })
+	return NewClient("socket", 0)
+}
+
+func TestOlderDaemonRefusesNewOptions(t *testing.T) {
+	mux := http.NewServeMux()
+	mux.Handle("/v1/expose", streamVerb(func(context.Context, struct{ Name, Backend string }, func(forward.Event)) error { return nil }))
+	mux.Handle("/v1/unexpose", verb(maxRequest, func(context.Context, struct{ Name string }) (struct{}, error) { return struct{}{}, nil }))
+	c := clientOfHandler(t, mux)
+	if err := c.Expose(t.Context(), forward.ExposeSpec{Allow: "x"}, nil); !errors.Is(err, ErrOldDaemon) || !strings.Contains(err.Error(), "--allow") {
+		t.Errorf("with a new option: %v", err)
+	}
+	if err := c.Expose(t.Context(), forward.ExposeSpec{}, nil); CodeOf(err) != NoDaemon {
+		t.Errorf("without new options: %v", err)
+	}
+	if _, err := c.Unexpose(t.Context(), UnexposeRequest{Name: "web", Backend: "h:1"}); err != nil {
+		t.Errorf("unexpose: %v", err)
+	}
+}
+
+// echoPiper echoes, and ends its data regularly only for the service "complete".
+type echoPiper struct{}
+
+func (echoPiper) Pipe(_ context.Context, q forward.ConnectSpec, open func() (net.Conn, error)) error {
+	c, err := open()
+	if err != nil {
+		return err
+	}
+	io.Copy(c, c)
+	if q.Name == "complete" {
+		c.(chunkedConn).CloseWrite()
+	}
+	return c.Close()
+}
+
+func TestPipeReportsTruncation(t *testing.T) {
+	c := clientOfHandler(t, servePipe(echoPiper{}))
+	data := strings.Repeat("data", 1<<18)
+	for name, want := range map[string]error{"complete": nil, "truncated": errPipeReset} {
+		p, err := c.OpenPipe(t.Context(), forward.ConnectSpec{Name: name})
+		if err != nil {
+			t.Fatal(err)
+		}
+		go func() {
+			io.WriteString(p, data)
+			p.CloseWrite()
+		}()
+		if got, err := io.ReadAll(p); string(got) != data || err != want {
+			t.Errorf("%s: %d bytes, %v", name, len(got), err)
+		}
+		p.Close()
+	}
+}

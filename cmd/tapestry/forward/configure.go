@@ -1,0 +1,218 @@
+package forward
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+// Settings are the permanent services of a daemon.
+type Settings struct {
+	Expose  []ExposeSpec
+	Connect []ConnectSpec
+	Proxy   ProxySpec
+}
+
+// Configure replaces the services of its previous call, or changes nothing and returns an error.
+// report gets the events of the services that it starts, from several goroutines.
+//
+// An entry is identified by its name and address. If only its options change, its connections stay
+// open, unless their remote peer is no longer allowed or pinned. Entries that are gone are drained.
+func (f *Forwarder) Configure(s Settings, report func(Event)) error {
+	var backends []*backendConfig
+	for _, spec := range s.Expose {
+		cfg, err := newBackendConfig(spec)
+		if err != nil {
+			return badRequest(fmt.Errorf("expose: %s: %w", spec.Name, err))
+		}
+		backends = append(backends, cfg)
+	}
+	s.Connect = slices.Clone(s.Connect)
+	for i, spec := range s.Connect {
+		if err := spec.Validate(); err != nil {
+			return badRequest(fmt.Errorf("connect: %w", err))
+		}
+		s.Connect[i].Name = strings.ToLower(spec.Name)
+	}
+	proxy, err := f.configure(s, backends, report)
+	if proxy != nil {
+		proxy.tunnels.recheck()
+	}
+	return err
+}
+
+// configure does the part of Configure that needs f.mu, and returns the proxy, if any.
+func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func(Event)) (*proxy, error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.stopped() {
+		return nil, tapestry.ErrDraining
+	}
+	all := f.specs(func(configured bool) bool { return !configured })
+	all.Connect = append(all.Connect, s.Connect...)
+	for _, cfg := range backends {
+		all.Expose = append(all.Expose, cfg.ExposeSpec)
+	}
+	if err := f.checkConflicts(all); err != nil {
+		return nil, fmt.Errorf("expose: %w", err)
+	}
+	var plan portPlan
+	f.planPorts(&plan, s.Connect, report)
+	f.planProxy(&plan, s.Proxy, report)
+	if err := plan.apply(); err != nil {
+		return nil, err
+	}
+	f.replaceBackends(backends, report)
+	return f.proxy, nil
+}
+
+// active returns the backends and ports that are not draining. It requires f.mu.
+func (f *Forwarder) active() Settings { return f.specs(func(bool) bool { return true }) }
+
+// specs is like active, but selects by whether Configure has started them.
+func (f *Forwarder) specs(include func(configured bool) bool) (s Settings) {
+	for _, b := range f.backends {
+		if b.ctx.Err() == nil && include(b.configured) {
+			s.Expose = append(s.Expose, b.config.Load().ExposeSpec)
+		}
+	}
+	for _, p := range f.ports {
+		if p.ctx.Err() == nil && include(p.configured) {
+			s.Connect = append(s.Connect, p.route.Load().ConnectSpec)
+		}
+	}
+	return s
+}
+
+// An entryKey identifies a backend or a port.
+type entryKey struct{ name, address string }
+
+// checkConflicts returns an error if all has a backend twice, or a loop.
+func (f *Forwarder) checkConflicts(all Settings) error {
+	seen := map[entryKey]bool{}
+	for _, spec := range all.Expose {
+		key := entryKey{spec.Name, spec.Backend}
+		if seen[key] {
+			return fmt.Errorf("this daemon already exposes %s, at %s", spec.Name, spec.Backend)
+		}
+		seen[key] = true
+	}
+	return f.checkLoops(all)
+}
+
+func (f *Forwarder) replaceBackends(configs []*backendConfig, report func(Event)) {
+	old := map[entryKey]*backend{}
+	for _, b := range f.backends {
+		if b.configured && b.ctx.Err() == nil {
+			old[entryKey{b.name, b.address}] = b
+		}
+	}
+	for _, cfg := range configs {
+		key := entryKey{cfg.Name, cfg.Backend}
+		if b := old[key]; b != nil {
+			b.reconfigure(cfg)
+			delete(old, key)
+		} else {
+			f.startBackend(context.Background(), cfg, report).configured = true
+		}
+	}
+	for _, b := range old {
+		b.cancel()
+	}
+}
+
+// A portPlan is a change of the listening sockets, which is the part of Configure that can fail.
+type portPlan struct {
+	added   []newListener
+	removed []*acceptor
+	updates []func()
+}
+
+type newListener struct {
+	setting, address string
+	start            func(net.Listener)
+}
+
+func (f *Forwarder) planPorts(plan *portPlan, specs []ConnectSpec, report func(Event)) {
+	old := slices.DeleteFunc(slices.Clone(f.ports), func(p *port) bool { return !p.configured || p.ctx.Err() != nil })
+	for _, spec := range specs {
+		i := slices.IndexFunc(old, func(p *port) bool { return p.name == spec.Name && p.route.Load().Listen == spec.Listen })
+		if i < 0 {
+			start := func(l net.Listener) { f.startPort(context.Background(), spec, l, report).configured = true }
+			plan.added = append(plan.added, newListener{"connect: " + spec.Name, spec.Listen, start})
+			continue
+		}
+		p := old[i]
+		old = slices.Delete(old, i, i+1)
+		plan.updates = append(plan.updates, func() { p.reconfigure(spec) })
+	}
+	for _, p := range old {
+		plan.removed = append(plan.removed, p.acceptor)
+	}
+}
+
+func (f *Forwarder) planProxy(plan *portPlan, spec ProxySpec, report func(Event)) {
+	if f.proxy != nil && f.proxy.ctx.Err() == nil && f.proxy.spec.Load().Listen == spec.Listen {
+		plan.updates = append(plan.updates, func() { f.proxy.spec.Store(&spec) })
+		return
+	}
+	if f.proxy != nil {
+		plan.removed = append(plan.removed, f.proxy.acceptor)
+		plan.updates = append(plan.updates, func() { f.proxy = nil })
+	}
+	if spec.Listen != "" {
+		plan.added = append(plan.added, newListener{"proxy", spec.Listen, func(l net.Listener) { f.startProxy(spec, l, report) }})
+	}
+}
+
+// apply carries out the plan, or changes nothing.
+func (plan *portPlan) apply() error {
+	var freed []*acceptor
+	for _, a := range plan.removed {
+		if slices.ContainsFunc(plan.added, func(n newListener) bool { return parseAddrPort(n.address).Port() == a.addr.Port() }) {
+			a.listener.Close()
+			freed = append(freed, a)
+		}
+	}
+	var listeners []net.Listener
+	for _, n := range plan.added {
+		l, err := net.Listen("tcp", n.address)
+		if err != nil {
+			return errors.Join(fmt.Errorf("%s: %w", n.setting, err), rollBack(listeners, freed))
+		}
+		listeners = append(listeners, l)
+	}
+	for _, a := range plan.removed {
+		a.close()
+	}
+	for _, update := range plan.updates {
+		update()
+	}
+	for i, n := range plan.added {
+		n.start(listeners[i])
+	}
+	return nil
+}
+
+// rollBack closes new listeners, and restores those that had made way for them.
+func rollBack(opened []net.Listener, freed []*acceptor) error {
+	for _, l := range opened {
+		l.Close()
+	}
+	var errs []error
+	for _, a := range freed {
+		l, err := net.Listen("tcp", a.listener.Addr().String())
+		if err != nil {
+			errs = append(errs, fmt.Errorf("a previous port is lost until the next reload: %w", err))
+			a.cancel()
+			continue
+		}
+		a.accept(l)
+	}
+	return errors.Join(errs...)
+}
