@@ -3,7 +3,6 @@ package service
 import (
 	"cmp"
 	"context"
-	"errors"
 	"fmt"
 	"math"
 	"net"
@@ -20,7 +19,7 @@ import (
 // defaultPolicy is the policy of a Dialer without options.
 var defaultPolicy = replicas.Policy{
 	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
-	MaxFailures: 3, MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
+	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
 }
 
 // ready reports whether the replica has a working session.
@@ -66,7 +65,7 @@ func (s *selection) exclude(c call, err error) {
 // pick starts a call to the best replica. It waits while there is none, but one may become ready.
 func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 	var timeout <-chan time.Time
-	for len(s.tried) < 2*maxReplicas {
+	for len(s.tried) < 2*minSessions {
 		if err := ctx.Err(); err != nil {
 			return call{}, err
 		}
@@ -98,10 +97,11 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	r, among := p.picker.Pick(time.Now(), p.rng, s.eligible)
+	c, ok := p.startCall(s.eligible)
 	switch {
-	case among > 0:
-		return call{r, r.link}, nil
+	case ok:
+		return c, nil
+	case p.settling():
 	case !p.resolved:
 		s.refreshed = true
 	case !s.refreshed && s.only == "":
@@ -111,6 +111,32 @@ func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 		return call{}, nil
 	}
 	return call{}, p.changed
+}
+
+// startCall starts a call to the best eligible replica, if there is one. It requires p.mu.
+func (p *pool) startCall(eligible func(*replica) bool) (c call, ok bool) {
+	if p.settling() {
+		return c, false
+	}
+	now := time.Now()
+	r, among := p.picker.Pick(now, p.rng, eligible)
+	if among == 0 {
+		return c, false
+	}
+	p.explore(r, now)
+	p.called = true
+	return call{r, r.link, now}, true
+}
+
+// settling reports whether the first call with affinity should wait for more replicas. Otherwise
+// all clients would stay with the one that responds first.
+func (p *pool) settling() bool {
+	if !p.picker.Affinity || p.called {
+		return false
+	}
+	return slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool {
+		return (!p.resolved || r.state() == Connecting) && time.Since(r.Added) < p.picker.PreferenceTimeout
+	})
 }
 
 // failure explains why no replica is left for s.
@@ -141,45 +167,3 @@ type errNoReplicas struct{}
 
 func (errNoReplicas) Error() string { return "the service has no replicas" }
 func (errNoReplicas) Unwrap() error { return tapestry.ErrNotFound }
-
-// A call is a connection or a request that counts toward the load of a replica.
-type call struct {
-	replica *replica
-	link    *link
-}
-
-// report passes the outcome of the call to the picker. ctx is the caller's. A missed deadline
-// counts as one failure, and a cancellation as none.
-func (c call) report(ctx context.Context, err error) {
-	if err != nil && ctx.Err() == context.Canceled || errors.Is(err, mux.Draining) {
-		return
-	}
-	p := c.replica.pool
-	if err == nil {
-		p.mu.Lock()
-		defer p.mu.Unlock()
-		p.picker.Report(&c.replica.State, time.Now(), replicas.Success)
-		return
-	}
-	outcome := replicas.Failure
-	if ctx.Err() == nil && errors.As(err, new(dialError)) {
-		outcome = replicas.Refusal
-	}
-	p.update(func() {
-		ejection := p.picker.Report(&c.replica.State, time.Now(), outcome)
-		if ejection > 0 {
-			p.updateAfter(ejection)
-		}
-	})
-}
-
-// end must be called once for each call.
-func (c call) end() {
-	p := c.replica.pool
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	c.replica.Done()
-	if c.link.status.Draining {
-		c.link.http.CloseIdleConnections() // The call may have begun just before the link was retired.
-	}
-}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 )
 
@@ -48,20 +49,25 @@ func OnlyPeers(peers ...peer.ID) DialOption {
 
 // SpillAt makes a dialer regard a replica as saturated while it has n of the dialer's calls in
 // flight. Further calls go to farther replicas, or to the nearest ones if all are saturated. A call
-// is a connection from [Dialer.DialContext], or a request through [Dialer.Transport]. The default,
-// 0, sets no limit.
+// is a connection from [Dialer.DialContext], a request through [Dialer.Transport], or a gRPC call.
+// The default, 0, sets no limit.
 func SpillAt(n int) DialOption { return func(d *Dialer) { d.policy.SpillAt = n } }
 
-// ClientAffinity keeps a dialer's calls to a service on one replica for as long as that works.
-func ClientAffinity() DialOption { return func(d *Dialer) { d.affinity = true } }
+// ClientAffinity keeps a dialer's calls to a service on one replica for as long as that works. The
+// dialer moves to a clearly nearer or preferred replica only while it has no call open. Different
+// nodes spread over the nearest replicas, for which the first call waits up to a second.
+// ClientAffinity overrides [SpillAt].
+func ClientAffinity() DialOption { return func(d *Dialer) { d.policy.Affinity = true } }
 
 // A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
 //
 // For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
-// the nearest 16. Replicas within 1.5 times the lowest RTT, plus a millisecond, count as equally
+// them. Replicas within 1.5 times the lowest RTT, plus a millisecond, count as equally
 // near. Each call goes to the less loaded of two random ones among them. Farther replicas take over
 // while the near ones are saturated, failing, unresponsive or shutting down.
 type Dialer struct {
+	pickerSlot
+
 	node     *tapestry.Node
 	endpoint *endpoint.Endpoint
 	zone     string
@@ -69,7 +75,6 @@ type Dialer struct {
 	locate   []tapestry.LocateOption
 	pinned   map[peer.ID]bool // nil allows all peers
 	policy   replicas.Policy
-	affinity bool
 	grace    *time.Duration // nil unless it is explicit
 
 	mu    sync.Mutex
@@ -79,6 +84,7 @@ type Dialer struct {
 // NewDialer returns a dialer that uses node. It runs until it or the node is closed.
 func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
 	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: defaultPolicy, pools: map[string]*pool{}}
+	d.pickerSlot = func(name string) balancing.Picker { return sharedPicker{d, name} }
 	for _, o := range opts {
 		o(d)
 	}
@@ -122,10 +128,13 @@ func (d *Dialer) dial(ctx context.Context, name string, only peer.ID) (net.Conn,
 			p.release()
 			return nil, opError("dial", Addr{only, name}, err)
 		}
-		conn, err := c.link.open(ctx)
-		c.report(ctx, err)
+		conn, err := c.open(ctx)
 		if err == nil {
-			conn.OnClose = func() { c.end(); p.release() }
+			conn.OnClose = func() {
+				c.succeeded()
+				c.end()
+				p.release()
+			}
 			return conn, nil
 		}
 		c.end()

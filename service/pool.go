@@ -7,8 +7,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
@@ -16,9 +14,6 @@ import (
 )
 
 const (
-	// maxReplicas is the number of replicas that a pool takes from one lookup. It keeps up to as many
-	// again that later lookups no longer list.
-	maxReplicas = 16
 	// poolIdleTimeout is the minimum time for which a pool without users is kept.
 	poolIdleTimeout = 2 * time.Minute
 	// rewatchDelay is the wait before a watch is restarted, after the node had too many.
@@ -38,6 +33,9 @@ type pool struct {
 
 	mu         sync.Mutex
 	picker     replicas.Picker[*replica]
+	spares     []candidate // published replicas without a session
+	called     bool        // a call has started
+	locating   bool        // locateNearest is running
 	rng        *rand.Rand
 	changed    chan struct{} // closed and replaced by update
 	resolved   bool          // a lookup has ended
@@ -50,6 +48,7 @@ func newPool(d *Dialer, name string) *pool {
 	p.picker.Policy = d.policy
 	p.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
 	p.ctx, p.cancel = context.WithCancel(d.endpoint.Jobs.Context())
+	p.update(p.locateNearest)
 	d.endpoint.Jobs.Go(p.watch)
 	d.endpoint.Jobs.Go(p.expire)
 	return p
@@ -62,7 +61,7 @@ func (p *pool) release() {
 	p.used = true
 }
 
-// expire closes the pool when it has been unused for poolIdleTimeout.
+// expire closes the pool when it has been unused for poolIdleTimeout. Until then, it trims it.
 func (p *pool) expire() {
 	for d := p.dialer; job.Sleep(p.ctx, poolIdleTimeout); {
 		d.mu.Lock()
@@ -72,6 +71,7 @@ func (p *pool) expire() {
 		}
 		p.used = false
 		d.mu.Unlock()
+		p.update(p.trim)
 	}
 }
 
@@ -82,55 +82,42 @@ func (p *pool) watch() {
 			p.update(func() {
 				p.resolved, p.lookupErr = true, err
 				if err == nil {
-					p.setListed(p.add(found))
+					p.setListed(found)
+				}
+				if len(found) >= minSessions {
+					p.locateNearest()
 				}
 			})
 		}
 	}
 }
 
-// setListed records which replicas are published. One that is no longer listed is kept while its
-// session works: a replica that shuts down says so itself, so the lookup may be at fault.
-func (p *pool) setListed(listed map[*replica]bool) {
-	unlisted := 0
-	for _, r := range p.picker.Replicas {
-		if r.listed != listed[r] {
-			r.listed = listed[r]
-			r.wake.Notify()
-		}
-		if !r.listed && r.link != nil {
-			unlisted++
-			if unlisted > maxReplicas {
-				r.link.retire()
+// locateNearest adds the nearest replicas as a lookup yields them. The watch learns of them only
+// from the roots, which may be far or unreachable, and whose list may be incomplete. It requires
+// p.mu, and ends in the background.
+func (p *pool) locateNearest() {
+	if p.locating {
+		return
+	}
+	d := p.dialer
+	p.locating = d.endpoint.Jobs.Go(func() {
+		defer p.update(func() { p.locating = false })
+		for found, err := range d.node.LocateObject(p.ctx, endpoint.GUID(p.name), endpoint.App, d.locate...) {
+			if err == nil {
+				p.update(func() { p.addNearest(found) })
 			}
 		}
-	}
+	})
 }
 
-// add adds or updates the usable replicas among those found, and returns them.
-func (p *pool) add(found []tapestry.Replica) map[*replica]bool {
-	d, added := p.dialer, map[*replica]bool{}
-	for _, f := range found {
-		if f.ID == d.node.ID() {
-			f.Peer, f.Zone = peer.AddrInfo{ID: d.endpoint.Self}, d.endpoint.Zone
-		}
-		// The peer differs from the node if that publishes for guests, which cannot be replicas.
-		if len(added) < maxReplicas && tapestry.NodeIDFromPeer(f.Peer.ID) == f.ID && (d.pinned == nil || d.pinned[f.Peer.ID]) {
-			if match, within := replicas.ZoneMatch(d.zone, f.Zone); within || !d.local {
-				r := p.replica(f.Peer.ID)
-				r.setAddrs(f.Peer.Addrs)
-				r.zone = f.Zone
-				r.Match = match
-				added[r] = true
-			}
+func (p *pool) addNearest(found tapestry.Replica) {
+	for _, c := range p.candidates(found) {
+		_, preferred := replicas.ZoneMatch(p.dialer.zone, c.zone)
+		// The watch may yet find a preferred replica, and has the latest addresses of a known one.
+		if (preferred || p.resolved) && p.find(c.ID) == nil {
+			p.add(c)
 		}
 	}
-	if len(found) > len(added) && !d.local { // Other publishers may have crowded out the pinned ones.
-		for id := range d.pinned {
-			added[p.replica(id)] = true
-		}
-	}
-	return added
 }
 
 // refresh looks the service up and reconnects to its replicas, without waiting for a notification
@@ -139,6 +126,9 @@ func (p *pool) refresh() {
 	if p.refreshing {
 		return
 	}
+	if p.lookupErr != nil {
+		p.locateNearest()
+	}
 	p.refreshing = p.dialer.endpoint.Jobs.Go(func() {
 		var found []tapestry.Replica
 		var failure error
@@ -146,13 +136,14 @@ func (p *pool) refresh() {
 		for r, err := range p.dialer.node.LocateObject(p.ctx, endpoint.GUID(p.name), endpoint.App, opts...) {
 			if err == nil {
 				found = append(found, r)
-			} else if !errors.Is(err, tapestry.ErrNotFound) {
+			} else if len(found) == 0 && !errors.Is(err, tapestry.ErrNotFound) {
 				failure = err
 			}
 		}
 		p.update(func() {
 			p.refreshing, p.lookupErr = false, failure
-			for r := range p.add(found) {
+			added, _ := p.addFound(found)
+			for r := range added {
 				r.reconnectNow()
 			}
 		})
@@ -164,6 +155,7 @@ func (p *pool) update(change func()) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	change()
+	p.replenish()
 	p.rank()
 	close(p.changed)
 	p.changed = make(chan struct{})

@@ -21,16 +21,14 @@ const (
 	idleConnTimeout = 90 * time.Second
 )
 
-var errUnavailable = errors.New(http.StatusText(http.StatusServiceUnavailable))
-
 // Transport returns an HTTP transport that sends each request to a replica of the service named by
 // the URL's host. It chooses a replica per request, so a long-lived client moves to a nearer
 // replica that appears, and away from one that shuts down.
 //
 // A request that could not be sent goes to the next replica. So does one whose replica fails or
 // becomes unresponsive before the response begins, if it is idempotent as defined by
-// [http.Transport]. A replica that keeps failing or responding with status 503 is avoided for up
-// to five seconds at a time.
+// [http.Transport]. A replica that fails clearly more requests than the others is avoided. Failures
+// include missed deadlines, incomplete responses, and the statuses 5xx and 429.
 func (d *Dialer) Transport() http.RoundTripper { return transport{d} }
 
 type transport struct{ dialer *Dialer }
@@ -74,7 +72,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 				return nil, err
 			}
 		}
-		if req.Context().Err() != nil {
+		if expired(req.Context()) {
 			return nil, err
 		}
 		s.exclude(c, err)
@@ -84,6 +82,13 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 		}
 		body = next
 	}
+}
+
+// expired reports whether ctx is done or about to be. The Timeout of an http.Client can end a
+// request just before its context, and a retry would then blame another replica.
+func expired(ctx context.Context) bool {
+	deadline, ok := ctx.Deadline()
+	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
 }
 
 // roundTrip makes one attempt. It ends the call, at the latest with the body of the response.
@@ -108,19 +113,25 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 		end()
 		return nil, err
 	}
-	if resp.StatusCode == http.StatusServiceUnavailable {
-		err = errUnavailable
-	}
-	c.report(req.Context(), err)
 	resp.Request = req
+	c.follow(resp, end)
+	return resp, nil
+}
+
+// follow reports the outcome of a response as soon as it is known, and calls end after its body.
+func (c call) follow(resp *http.Response, end func()) {
+	body := &responseBody{ReadCloser: resp.Body, ctx: resp.Request.Context(), call: c, end: end}
+	if resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests {
+		body.reported.Do(c.failed)
+	}
 	if conn, ok := resp.Body.(upgradedConn); ok {
+		c.succeeded()
 		resp.Body = upgradedBody{conn, end}
 	} else if resp.Body != http.NoBody {
-		resp.Body = responseBody{resp.Body, end}
+		resp.Body = body
 	} else {
-		end()
+		body.finish(nil)
 	}
-	return resp, nil
 }
 
 func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }
@@ -141,20 +152,31 @@ func isIdempotent(req *http.Request) bool {
 // A responseBody ends its call when it has been read or closed.
 type responseBody struct {
 	io.ReadCloser
-	end func()
+	ctx      context.Context // of the request
+	call     call
+	reported sync.Once
+	end      func()
 }
 
-func (b responseBody) Read(p []byte) (int, error) {
+func (b *responseBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
-	if err != nil {
-		b.end()
+	if err == io.EOF {
+		b.finish(nil)
+	} else if err != nil {
+		b.finish(err)
 	}
 	return n, err
 }
 
-func (b responseBody) Close() error {
+func (b *responseBody) Close() error {
+	b.reported.Do(b.call.succeeded) // The error of a concurrent Read is not the replica's fault.
 	defer b.end()
 	return b.ReadCloser.Close()
+}
+
+func (b *responseBody) finish(err error) {
+	b.reported.Do(func() { b.call.report(b.ctx, err) })
+	b.end()
 }
 
 // upgradedConn is the body of a response with status 101.

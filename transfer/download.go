@@ -75,7 +75,7 @@ const (
 // policy determines which servers are used together, and when one that has failed is tried again.
 var policy = replicas.Policy{
 	NearFactor: 2, NearSlack: 10 * time.Millisecond,
-	MaxFailures: 1, MinEjection: retryDelay, MaxEjection: retryDelay,
+	MinEjection: retryDelay, MaxEjection: retryDelay,
 }
 
 // Run downloads the items. It uses up to three servers that are about equally near, and replaces

@@ -5,21 +5,20 @@ import (
 	"time"
 )
 
-// An Outcome is the result of an attempt to use a replica.
+// An Outcome is the result of an attempt to use a replica, which the caller can repeat elsewhere.
+// For calls whose failure reaches the application, see Picker.Failed.
 type Outcome uint8
 
 // The values of Outcome.
 const (
-	Success Outcome = iota // resets the count of failures and the backoff
-	Failure                // counts toward Policy.MaxFailures
-	Refusal                // a failure that ejects the replica at once
+	Success Outcome = iota // resets the backoff
+	Failure                // ejects the replica
 	Fatal                  // bans the replica: it is never used again
 )
 
 // health summarizes the outcomes of a replica.
 type health struct {
-	failures     int           // since the last success
-	ejection     time.Duration // length of the latest ejection since then
+	ejection     time.Duration // length of the latest ejection since the last success
 	ejectedUntil time.Time
 	banned       bool
 }
@@ -27,16 +26,14 @@ type health struct {
 // Report records an outcome. If that ejects the replica, it returns for how long. Failures during
 // an ejection do not extend it, because concurrent calls tend to fail together.
 //
-// The callers, each with its Policy, are service/balance.go (a failed dial or request),
+// The callers, each with its Policy, are service/outcome.go (a refused connection),
 // transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a busy object's call).
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 	switch o {
 	case Success:
-		s.failures = 0
 		s.ejection = 0
-	case Failure, Refusal:
-		s.failures++
-		if s.Healthy(now) && (o == Refusal || s.failures >= p.MaxFailures) {
+	case Failure:
+		if s.usable() && !now.Before(s.ejectedUntil) {
 			s.ejection = min(max(2*s.ejection, p.MinEjection), p.MaxEjection)
 			s.ejectedUntil = now.Add(s.ejection)
 			return s.ejection
@@ -48,7 +45,9 @@ func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 }
 
 // Healthy reports whether the replica is up, and neither ejected nor banned.
-func (s *State) Healthy(now time.Time) bool { return s.usable() && !now.Before(s.ejectedUntil) }
+func (s *State) Healthy(now time.Time) bool {
+	return s.usable() && !now.Before(s.ejectedUntil) && !s.outlier(now)
+}
 
 // Banned reports whether the replica has had a Fatal outcome.
 func (s *State) Banned() bool { return s.banned }

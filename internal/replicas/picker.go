@@ -23,9 +23,10 @@ type Policy struct {
 	SpillAt int
 	// PreferenceTimeout is how long calls wait for a new replica in a better zone to connect.
 	PreferenceTimeout time.Duration
-	// MaxFailures is the number of consecutive failures that eject a replica.
-	MaxFailures int
-	// The first ejection lasts MinEjection. Consecutive ones double, up to MaxEjection.
+	// Affinity keeps calls on one replica instead of spreading them. It overrides SpillAt.
+	Affinity bool
+	// The first ejection lasts MinEjection. Consecutive ones grow, up to MaxEjection. An outlier
+	// stays out for longer if calls are rare.
 	MinEjection, MaxEjection time.Duration
 }
 
@@ -41,14 +42,20 @@ type State struct {
 	Down       bool          // the replica cannot take calls
 	Connecting bool          // it is down, but may be up soon
 	Added      time.Time
+	Score      uint64 // Affinity starts with the highest among equally near replicas
 
 	active   bool
 	inFlight int
+	lastPick uint64 // Picker.picks at the latest call
 	health
+	results
 }
 
 // Active reports whether the replica was among those that get new calls at the last Rank.
 func (s *State) Active() bool { return s.active }
+
+// InFlight returns the number of calls that have started and not ended.
+func (s *State) InFlight() int { return s.inFlight }
 
 // Done ends a call that Pick has started.
 func (s *State) Done() { s.inFlight-- }
@@ -65,6 +72,9 @@ type Replica interface {
 type Picker[R Replica] struct {
 	Policy
 	Replicas []R // best first
+
+	picks    uint64
+	observed int // calls of Succeeded and Failed
 }
 
 // Rank sorts the replicas by zone, latency and tieBreak, and marks the active ones.
@@ -81,30 +91,63 @@ func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
 
 // Pick starts a call to the less loaded of two random replicas among the best eligible ones. It
 // also returns the number of those, which is 0 if no replica should get the call now.
+//
+// With Affinity, it takes the one that it took last, and calls in flight outweigh a replica's rank.
 func (p *Picker[R]) Pick(now time.Time, rng *rand.Rand, eligible func(R) bool) (r R, among int) {
-	near := make([]R, 0, 32) // on the stack
-	if p.SpillAt > 0 {
-		near = p.candidates(near, now, func(r R) bool {
-			s := r.state()
-			return s.inFlight < p.SpillAt && (s.Healthy(now) || s.Connecting) && eligible(r)
-		})
-	}
-	if len(near) == 0 {
-		near = p.candidates(near, now, eligible)
-	}
-	if len(near) == 0 {
+	best := p.choices(make([]R, 0, 32), now, eligible) // on the stack
+	switch {
+	case len(best) == 0:
 		return r, 0
+	case p.Affinity:
+		r = slices.MaxFunc(best, func(a, b R) int {
+			s, t := a.state(), b.state()
+			return cmp.Or(cmp.Compare(s.lastPick, t.lastPick), cmp.Compare(s.Score, t.Score))
+		})
+	default:
+		r = lessLoaded(best, rng)
 	}
-	i := rng.IntN(len(near))
-	r = near[i]
-	if len(near) > 1 {
-		other := near[(i+1+rng.IntN(len(near)-1))%len(near)]
-		if other.state().inFlight < r.state().inFlight {
-			r = other
+	s := r.state()
+	p.picks++
+	s.lastPick = p.picks
+	s.inFlight++
+	p.startTrial(s, now)
+	return r, len(best)
+}
+
+func lessLoaded[R Replica](all []R, rng *rand.Rand) R {
+	i := rng.IntN(len(all))
+	if len(all) > 1 {
+		other := all[(i+1+rng.IntN(len(all)-1))%len(all)]
+		if other.state().inFlight < all[i].state().inFlight {
+			return other
 		}
 	}
-	r.state().inFlight++
-	return r, len(near)
+	return all[i]
+}
+
+// choices fills the empty slice buf with the replicas among which Pick chooses.
+func (p *Picker[R]) choices(buf []R, now time.Time, eligible func(R) bool) []R {
+	trusted := func(r R) bool { return !r.state().outlier(now) && !r.state().onTrial(now) && eligible(r) }
+	switch {
+	case p.Affinity:
+		for _, r := range p.Replicas {
+			if s := r.state(); s.inFlight > 0 && s.usable() && trusted(r) {
+				buf = append(buf, r)
+			}
+		}
+	case p.SpillAt > 0:
+		buf = p.candidates(buf, now, func(r R) bool {
+			s := r.state()
+			return s.inFlight < p.SpillAt && (s.Healthy(now) || s.Connecting) && trusted(r)
+		})
+	}
+	if len(buf) == 0 {
+		buf = p.candidates(buf, now, trusted)
+	}
+	if len(buf) == 0 {
+		buf = p.candidates(buf, now, eligible)
+	}
+	return buf
 }
 
 // candidates fills the empty slice buf with the eligible replicas that should share the next calls.

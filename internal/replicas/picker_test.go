@@ -10,20 +10,19 @@ import (
 // A model is a replica with the test's own record of its history.
 type model struct {
 	State
-	id, load, failed, ejected int
-	back                      time.Time
-	fatal                     bool
+	id, load, ejected int
+	back              time.Time
+	fatal             bool
 }
 
 func (m *model) up() bool { return !m.Down && !m.fatal }
 
 func (m *model) report(now time.Time, o Outcome) (ejection time.Duration) {
-	m.failed++
 	m.fatal = m.fatal || o == Fatal
 	if o == Success {
-		m.failed, m.ejected = 0, 0
+		m.ejected = 0
 	}
-	if m.up() && !m.back.After(now) && (o == Refusal || m.failed >= 3) {
+	if m.up() && !m.back.After(now) && o == Failure {
 		ejection = []time.Duration{10, 20, 40, 50}[min(m.ejected, 3)]
 		m.back = now.Add(ejection)
 		m.ejected++
@@ -54,7 +53,7 @@ func TestPickerAgreesWithModel(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		p := Picker[*model]{Policy: Policy{
 			NearFactor: 2, NearSlack: 1, Hysteresis: 1, SpillAt: rng.IntN(3), PreferenceTimeout: 5,
-			MaxFailures: 3, MinEjection: 10, MaxEjection: 50,
+			MinEjection: 10, MaxEjection: 50,
 		}}
 		for id := range 1 + rng.IntN(8) {
 			p.Replicas = append(p.Replicas, &model{id: id})
@@ -68,7 +67,7 @@ func TestPickerAgreesWithModel(t *testing.T) {
 			}
 			now = now.Add(time.Duration(rng.IntN(4)))
 			m := p.Replicas[rng.IntN(len(p.Replicas))]
-			o := Outcome(rng.IntN(301) / 100) // rarely Fatal
+			o := Outcome(rng.IntN(301) / 150) // rarely Fatal
 			check("ejection", p.Report(&m.State, now, o) == m.report(now, o) && m.Banned() == m.fatal)
 			for ; m.load > 0; m.load-- {
 				m.Done()

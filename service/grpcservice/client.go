@@ -8,31 +8,45 @@ import (
 	"context"
 	"net"
 	"slices"
+	"strings"
+	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
 	"google.golang.org/grpc"
-	"google.golang.org/grpc/balancer/leastrequest"
+	"google.golang.org/grpc/attributes"
+	"google.golang.org/grpc/backoff"
 	"google.golang.org/grpc/credentials/insecure"
 	"google.golang.org/grpc/resolver"
 
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
 const scheme = "tapestry"
 
-// serviceConfig balances by calls in flight. gRPC samples with replacement, so with only two
-// choices, a replica that has just died would keep getting a share of the calls.
-const serviceConfig = `{"loadBalancingConfig": [{"` + leastrequest.Name + `": {"choiceCount": 10}}]}`
+const serviceConfig = `{"loadBalancingConfig": [{"` + scheme + `": {}}]}`
+
+// connectParams retries a refused connection as soon as a dialer would.
+var connectParams = grpc.ConnectParams{
+	Backoff:           backoff.Config{BaseDelay: 100 * time.Millisecond, Multiplier: 2, Jitter: 0.2, MaxDelay: 5 * time.Second},
+	MinConnectTimeout: 20 * time.Second,
+}
 
 // NewClient returns a gRPC client for the named service. It spreads calls among the nearest healthy
-// replicas, and follows them as they come and go. [service.SpillAt] does not apply to its calls.
+// replicas, and follows them as they come and go. It avoids a replica that ends clearly more calls
+// than the others with Unavailable, Internal, Unknown, Unimplemented, DataLoss, ResourceExhausted
+// or DeadlineExceeded.
 //
 // opts override the defaults. These include insecure credentials, because the connections are
-// already encrypted and authenticated.
+// already encrypted and authenticated. A service config of your own should contain
+// "loadBalancingConfig": [{"tapestry": {}}]. Other policies also get only the nearest healthy
+// replicas, but ignore [service.SpillAt] and [service.ClientAffinity].
 func NewClient(d *service.Dialer, name string, opts ...grpc.DialOption) (*grpc.ClientConn, error) {
-	b := builder{d, name}
+	b := builder{d, name, balancing.Of(d, name)}
 	return grpc.NewClient(scheme+":///"+name, slices.Concat([]grpc.DialOption{
 		grpc.WithResolvers(b), grpc.WithContextDialer(b.dial), grpc.WithDefaultServiceConfig(serviceConfig),
 		grpc.WithTransportCredentials(insecure.NewCredentials()),
+		grpc.WithStatsHandler(reporter{b.picker}), grpc.WithConnectParams(connectParams),
 	}, opts)...)
 }
 
@@ -40,16 +54,23 @@ func NewClient(d *service.Dialer, name string, opts ...grpc.DialOption) (*grpc.C
 type builder struct {
 	dialer *service.Dialer
 	name   string
+	picker balancing.Picker
 }
 
 func (builder) Scheme() string { return scheme }
 
 func (b builder) Build(_ resolver.Target, cc resolver.ClientConn, _ resolver.BuildOptions) (resolver.Resolver, error) {
 	ctx, cancel := context.WithCancel(context.Background())
-	go func() {
+	update := func(replicas []service.Replica) {
 		// Errors are ignored here, because they recur when gRPC dials.
+		_ = cc.UpdateState(resolver.State{
+			Endpoints: b.endpoints(replicas), Attributes: attributes.New(viewKey{}, &view{b.picker, replicas}),
+		})
+	}
+	go func() {
+		update(nil) // The first call need not wait for the list of all replicas.
 		for replicas := range b.dialer.Watch(ctx, b.name) {
-			_ = cc.UpdateState(resolver.State{Endpoints: b.endpoints(replicas)})
+			update(replicas)
 		}
 	}()
 	return watcher(cancel), nil
@@ -58,23 +79,31 @@ func (b builder) Build(_ resolver.Target, cc resolver.ClientConn, _ resolver.Bui
 // endpoints returns the active replicas. If there is none, it returns the service's name, whose
 // dial waits for a replica or explains why there is none.
 func (b builder) endpoints(replicas []service.Replica) (active []resolver.Endpoint) {
-	add := func(addr string) {
-		active = append(active, resolver.Endpoint{Addresses: []resolver.Address{{Addr: addr}}})
-	}
 	for _, r := range replicas {
 		if r.State == service.Active {
-			add(r.Addr.String())
+			active = append(active, endpointAt(r.Addr.String()))
 		}
 	}
 	if len(active) == 0 {
-		add(b.name)
+		active = append(active, endpointAt(b.name))
 	}
 	return active
 }
 
-// dial connects to the replica at addr, or else to any other. An error would fail the calls that
-// gRPC makes before the resolver has reported a replacement.
+func endpointAt(addr string) resolver.Endpoint {
+	return resolver.Endpoint{Addresses: []resolver.Address{{Addr: addr}}}
+}
+
+// dial connects to the replica at addr. Without exactPrefix it falls back to any other, because an
+// error would fail the calls that gRPC makes before the resolver has reported a replacement.
 func (b builder) dial(ctx context.Context, addr string) (net.Conn, error) {
+	if text, exact := strings.CutPrefix(addr, exactPrefix); exact {
+		id, err := peer.Decode(text)
+		if err != nil {
+			return nil, err
+		}
+		return b.picker.Dial(ctx, id)
+	}
 	if replica, err := service.ParseAddr(addr); err == nil {
 		if c, err := b.dialer.DialReplica(ctx, replica); err == nil {
 			return c, nil

@@ -2,6 +2,8 @@ package grpcservice_test
 
 import (
 	"context"
+	"errors"
+	"net"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -10,7 +12,9 @@ import (
 	"time"
 
 	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/health/grpc_health_v1"
+	"google.golang.org/grpc/status"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/service"
@@ -24,10 +28,14 @@ type replica struct {
 	node   *tapestry.Node
 	server *grpc.Server
 	calls  atomic.Int32
+	code   atomic.Uint32 // the status with which it fails at once
 }
 
 func (r *replica) Check(context.Context, *grpc_health_v1.HealthCheckRequest) (*grpc_health_v1.HealthCheckResponse, error) {
 	r.calls.Add(1)
+	if code := codes.Code(r.code.Load()); code != codes.OK {
+		return nil, status.Error(code, "no database")
+	}
 	sleep(5 * time.Millisecond)
 	return &grpc_health_v1.HealthCheckResponse{}, nil
 }
@@ -55,13 +63,17 @@ func bubble(t *testing.T, test func(*testing.T, *tapestrytest.Overlay, grpc_heal
 		defer o.Close()
 		o.SetRTT("home", "near", 4*time.Millisecond)
 		o.SetRTT("home", "far", 40*time.Millisecond)
-		conn, err := grpcservice.NewClient(service.NewDialer(o.Add("home")), "health")
-		if err != nil {
-			t.Fatal(err)
-		}
-		defer conn.Close()
-		test(t, o, grpc_health_v1.NewHealthClient(conn))
+		test(t, o, connect(t, service.NewDialer(o.Add("home"))))
 	})
+}
+
+func connect(t *testing.T, d *service.Dialer, opts ...grpc.DialOption) grpc_health_v1.HealthClient {
+	conn, err := grpcservice.NewClient(d, "health", opts...)
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { conn.Close() })
+	return grpc_health_v1.NewHealthClient(conn)
 }
 
 // underLoad makes 1000 calls a second while during runs. It returns the errors, and the duration of
@@ -158,6 +170,67 @@ func TestClientMovesToNearerReplicaAndBack(t *testing.T) {
 		})
 		if len(errs) > 0 || far.calls.Load() == 0 {
 			t.Errorf("errors %v; the far replica got %d calls", errs, far.calls.Load())
+		}
+	})
+}
+
+// failures makes calls, 20 ms apart, and returns how many fail.
+func failures(client grpc_health_v1.HealthClient, calls int) (failed int) {
+	for range calls {
+		ctx, cancel := context.WithTimeout(context.Background(), 3*time.Second)
+		if _, err := client.Check(ctx, &grpc_health_v1.HealthCheckRequest{}); err != nil {
+			failed++
+		}
+		cancel()
+		sleep(20 * time.Millisecond)
+	}
+	return failed
+}
+
+func TestFailingReplicaIsAvoided(t *testing.T) {
+	for name, opts := range map[string][]grpc.DialOption{"default": nil, "own config": {grpc.WithDefaultServiceConfig("{}")}} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, o *tapestrytest.Overlay, _ grpc_health_v1.HealthClient) {
+				near := serve(t, o.Add("near"))
+				serve(t, o.Add("far"))
+				client := connect(t, service.NewDialer(o.Add("home")), opts...)
+				failures(client, 50)
+				near.code.Store(uint32(codes.NotFound))
+				if n := failures(client, 50); n != 50 {
+					t.Errorf("a replica that responds NotFound got %d of 50 calls", n)
+				}
+				near.code.Store(uint32(codes.Unavailable))
+				if n := failures(client, 600); n >= 12 {
+					t.Errorf("%d of 600 calls failed", n)
+				}
+			})
+		})
+	}
+}
+
+func TestReplicaWithoutConnectionFailsNoCall(t *testing.T) {
+	refuse := service.Admit(func(context.Context, net.Conn) error { return errors.New("no") })
+	for name, opts := range map[string][]service.ListenOption{"refuses": {refuse}, "never shakes hands": nil} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, o *tapestrytest.Overlay, client grpc_health_v1.HealthClient) {
+				serve(t, o.Add("far"))
+				if _, err := service.Listen(t.Context(), o.Add("near"), "health", opts...); err != nil {
+					t.Fatal(err)
+				}
+				if n := failures(client, 50); n > 0 {
+					t.Errorf("%d calls failed", n)
+				}
+			})
+		})
+	}
+}
+
+func TestDialOptionsApplyToCalls(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay, _ grpc_health_v1.HealthClient) {
+		near, a, b := serve(t, o.Add("near")), serve(t, o.Add("far")), serve(t, o.Add("far"))
+		client := connect(t, service.NewDialer(o.Add("home"), service.Prefer("far"), service.ClientAffinity()))
+		if n := failures(client, 50); n > 0 || max(a.calls.Load(), b.calls.Load()) != 50 {
+			t.Errorf("%d calls failed; near got %d, the preferred ones %d and %d", n, near.calls.Load(), a.calls.Load(), b.calls.Load())
 		}
 	})
 }

@@ -1,0 +1,210 @@
+package replicas
+
+import (
+	"math/rand/v2"
+	"slices"
+	"testing"
+	"time"
+)
+
+// A server fails a share of its calls.
+type server struct {
+	State
+	id, got int
+	fails   float64
+}
+
+// A client makes calls at regular intervals.
+type client struct {
+	Picker[*server]
+	rng       *rand.Rand
+	now       time.Time
+	interval  time.Duration
+	failAfter time.Duration // a success takes 20 ms
+	open      []openCall
+}
+
+type openCall struct {
+	to    *server
+	ends  time.Time
+	fails bool
+}
+
+// newClient returns a client of servers with the given failure rates. The first near are nearest.
+func newClient(seed uint64, interval time.Duration, near int, rates ...float64) *client {
+	c := &client{rng: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(0, 0), interval: interval, failAfter: time.Millisecond}
+	c.Policy = Policy{NearFactor: 1.5, MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second}
+	for id, rate := range rates {
+		c.Replicas = append(c.Replicas, &server{id: id, fails: rate, State: State{Latency: time.Duration(min(id/near, 1))}})
+	}
+	return c
+}
+
+func anyServer(*server) bool { return true }
+
+// run makes calls, and returns the share that fails.
+func (c *client) run(calls int) (failed float64) {
+	for _, s := range c.Replicas {
+		s.got = 0
+	}
+	for range calls {
+		c.now = c.now.Add(c.interval)
+		c.open = slices.DeleteFunc(c.open, c.finish)
+		s, _ := c.Pick(c.now, c.rng, anyServer)
+		s.got++
+		call := openCall{to: s, ends: c.now.Add(20 * time.Millisecond)}
+		if c.rng.Float64() < s.fails {
+			call = openCall{s, c.now.Add(c.failAfter), true}
+			failed++
+		}
+		c.open = append(c.open, call)
+	}
+	return failed / float64(calls)
+}
+
+func (c *client) finish(call openCall) bool {
+	switch {
+	case call.ends.After(c.now):
+		return false
+	case call.fails:
+		c.Failed(call.to, call.ends, c.failAfter)
+	default:
+		c.Succeeded(call.to)
+	}
+	call.to.Done()
+	return true
+}
+
+// eachClient runs test with several seeds, call rates and numbers of near servers.
+func eachClient(t *testing.T, rates []float64, test func(*client) (got, limit float64)) {
+	t.Helper()
+	for _, interval := range []time.Duration{time.Millisecond, 20 * time.Millisecond, time.Second} {
+		for _, near := range []int{1, len(rates)} {
+			for seed := range uint64(10) {
+				if got, limit := test(newClient(seed, interval, near, rates...)); got >= limit {
+					t.Errorf("rates %v, %d near, a call every %v, seed %d: got %.3f, want under %.3f", rates, near, interval, seed, got, limit)
+					break
+				}
+			}
+		}
+	}
+}
+
+func TestOutliersFailFewCalls(t *testing.T) {
+	for _, rates := range [][]float64{{1, 0}, {1, 0, 0}, {0.5, 0, 0}, {0.2, 0, 0}, {0.05, 0, 0}} {
+		eachClient(t, rates, func(c *client) (got, limit float64) { return c.run(1000), 0.02 })
+	}
+}
+
+// A majority takes longer to tell from errors that are common to all.
+func TestFailingMajorityIsEjected(t *testing.T) {
+	for _, rates := range [][]float64{{1, 1, 0}, {0.5, 0.5, 0}, {1, 1, 1, 1, 0}} {
+		eachClient(t, rates, func(c *client) (got, limit float64) {
+			c.run(500)
+			return c.run(1500), 0.02
+		})
+	}
+}
+
+func TestOutlierIsFoundAmongCommonErrors(t *testing.T) {
+	eachClient(t, []float64{1, 0.2, 0.2}, func(c *client) (got, limit float64) {
+		c.run(5000)
+		return float64(c.Replicas[0].got) / 5000, 0.02
+	})
+}
+
+func TestSlowFailuresCostOneCallPerTrial(t *testing.T) {
+	c := newClient(0, 20*time.Millisecond, 1, 1, 0)
+	c.failAfter = 30 * time.Second
+	c.run(6000)
+	if c.run(6000); c.Replicas[0].got > 4 {
+		t.Errorf("%d calls failed in two minutes", c.Replicas[0].got)
+	}
+}
+
+func TestCommonErrorsMoveFewCalls(t *testing.T) {
+	for _, rate := range []float64{0.02, 0.1, 0.5, 0.9, 1} {
+		eachClient(t, []float64{rate, rate, rate}, func(c *client) (got, limit float64) {
+			c.run(2000)
+			c.run(5000)
+			share := float64(c.Replicas[0].got) / 5000
+			if c.Replicas[1].Latency == 0 {
+				return 1.0/3 - share, 0.1
+			}
+			return 1 - share, 0.15
+		})
+	}
+}
+
+func TestOutlierIsFoundAfterCommonOutage(t *testing.T) {
+	eachClient(t, []float64{1, 1, 1}, func(c *client) (got, limit float64) {
+		c.run(500)
+		c.Replicas[2].fails = 0
+		c.run(200 + int(c.MaxEjection/c.interval))
+		return c.run(1000), 0.02
+	})
+}
+
+func TestOutlierReturns(t *testing.T) {
+	for interval, within := range map[time.Duration]time.Duration{10 * time.Millisecond: 5 * time.Second, time.Minute: maxAbsence} {
+		c := newClient(0, interval, 1, 1, 0)
+		c.run(3000)
+		c.Replicas[0].fails = 0
+		c.run(int(within/interval) + 3)
+		if c.run(100); c.Replicas[0].got != 100 {
+			t.Errorf("with a call every %v, it got %d of 100 calls after %v", interval, c.Replicas[0].got, within)
+		}
+	}
+}
+
+func TestRandomResultsKeepInvariants(t *testing.T) {
+	for seed := range uint64(200) {
+		c := newClient(seed, 0, 1, make([]float64, 1+seed%5)...)
+		c.Affinity = seed%2 == 0
+		var open []*server
+		var last *server
+		failures := map[*server]int{}
+		for step := range 500 {
+			check := func(property string, holds bool) {
+				if !holds {
+					t.Fatalf("seed %d, step %d: violated: %s", seed, step, property)
+				}
+			}
+			c.now = c.now.Add(time.Duration(c.rng.IntN(100)) * time.Millisecond)
+			if c.rng.IntN(10) == 0 {
+				s := c.Replicas[c.rng.IntN(len(c.Replicas))]
+				s.fails = float64(c.rng.IntN(3)) / 2
+				s.Latency = time.Duration(c.rng.IntN(5))
+				s.Down = c.rng.IntN(5) == 0
+			}
+			c.Rank(c.now, func(a, b *server) int { return a.id - b.id })
+			good := func(s *server) bool { return s.Healthy(c.now) && !s.onTrial(c.now) }
+			goodOnes := slices.DeleteFunc(slices.Clone(c.Replicas), func(s *server) bool { return !good(s) })
+			stays := c.Affinity && last != nil && good(last) && slices.Contains(open, last)
+			s, among := c.Pick(c.now, c.rng, anyServer)
+			check("a call starts if a server is up", (among > 0) == slices.ContainsFunc(c.Replicas, func(s *server) bool { return !s.Down }))
+			check("outliers are the last resort", len(goodOnes) == 0 || slices.Contains(goodOnes, s))
+			check("affinity follows open calls", !stays || s == last)
+			if among > 0 {
+				last = s
+				open = append(open, s)
+			}
+			for len(open) > 0 && c.rng.IntN(3) > 0 {
+				i := c.rng.IntN(len(open))
+				s := open[i]
+				open = slices.Delete(open, i, i+1)
+				s.Done()
+				if c.rng.Float64() >= s.fails {
+					c.Succeeded(s)
+					continue
+				}
+				failures[s]++
+				if ejection := c.Failed(s, c.now, time.Second); ejection != 0 {
+					check("an ejection takes three failures", failures[s] >= 3)
+					check("an ejection leaves a healthy server", len(Healthy(c.Replicas, c.now)) > 0)
+					check("an ejection ends", ejection <= maxAbsence && s.Healthy(c.now.Add(ejection)) != s.Down)
+				}
+			}
+		}
+	}
+}

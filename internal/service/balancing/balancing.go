@@ -1,0 +1,46 @@
+// Package balancing lets a client that keeps connections of its own, as gRPC does, use the picker
+// of a service.Dialer. It adds nothing to the dialer's exported methods.
+package balancing
+
+import (
+	"context"
+	"net"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// A ConnState is the state of a client's connection to a replica.
+type ConnState uint8
+
+// The values of ConnState.
+const (
+	Pending ConnState = iota // expected to be ready soon
+	Ready
+	Broken
+)
+
+// A Choice is the result of Picker.Pick. It is zero if no replica is available or expected.
+type Choice struct {
+	Replica peer.ID
+	Done    func()          // ends the call to Replica
+	Retry   <-chan struct{} // set instead of Replica; closed when another Pick may succeed
+}
+
+// A Picker chooses among the replicas of one service. It is safe for concurrent use.
+type Picker interface {
+	// Dial opens a connection that does not count as a call. It waits while the replica is down.
+	Dial(ctx context.Context, replica peer.ID) (net.Conn, error)
+	// Pick starts a call to a replica whose connection is ready. It does not block.
+	Pick(conns map[peer.ID]ConnState) Choice
+	// Report records the result of a call. err is nil unless the replica may be at fault.
+	Report(replica peer.ID, began time.Time, err error)
+}
+
+// A Slot returns the Picker of a service. A dialer embeds it under an unexported name.
+type Slot func(service string) Picker
+
+func (s Slot) slot() Slot { return s }
+
+// Of returns a dialer's Picker for a service.
+func Of(dialer interface{ slot() Slot }, service string) Picker { return dialer.slot()(service) }
