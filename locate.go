@@ -32,6 +32,8 @@ import (
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
 //     [*SilentError] if the last server became unresponsive.
 //   - [ErrUnknown] if the roots, or a server that publishes for guests, could not be reached.
+//
+// With [All], the servers may be followed by [ErrIncomplete].
 func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
 	return func(yield func(Replica, error) bool) {
 		l, err := n.lookupOf("locate", g, opts...)
@@ -39,6 +41,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 			yield(Replica{}, err)
 			return
 		}
+		l.ReportIncomplete = true
 		for r, err := range n.services.Guests.Locate(ctx, keyOf(g, app), l) {
 			if !yield(Replica(r), publicError(err)) {
 				return
@@ -46,6 +49,15 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 		}
 	}
 }
+
+// ErrIncomplete follows the servers of a lookup with [All] if there may be others. The servers that
+// were yielded are valid. The possible causes are:
+//   - The object has reached Limits.ServersPerGUID (by default 128) at its roots, has exceeded it
+//     within the last eight minutes, or has 1024 or more servers.
+//   - Too few roots responded in time.
+//   - The object has 16 or more servers, and its roots run release 0.3.0 or older.
+//   - A server that publishes for guests did not respond, or has more than 16 for the object.
+var ErrIncomplete = overlay.ErrIncomplete
 
 // WatchObject returns an iterator over the successive sets of servers of the object g of app. It
 // yields the current set, which may be empty, and then a new one whenever a server is added, is
@@ -59,7 +71,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 // misses intermediate sets, but never the latest one.
 //
 // Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
-// by estimated distance, and holds only the nearest servers if there are more than 16.
+// by estimated distance.
 //
 // If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
 // is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
@@ -143,9 +155,10 @@ func Limit(replicas int) LocateOption {
 	}
 }
 
-// All yields every replica that the queried nodes return, as soon as their replies arrive. Replicas
+// All yields every replica that the object's roots store, as soon as the replies arrive. Replicas
 // are not measured: replies from nearby nodes arrive first, and each reply is sorted by estimated
 // time to reach the server. The lookup waits for all roots, unless the caller stops iterating.
+// If the list may lack a server, the iterator ends with [ErrIncomplete].
 func All() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.All = true

@@ -48,6 +48,45 @@ func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
 	})
 }
 
+// All lists every server, or ends with ErrIncomplete, while servers come and go around the size of
+// a reply and the roots' limit.
+func TestLocateAllIsCompleteOrSaysSo(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit = 18
+		nodes := nodetest.Settled(t, limit+3, tapestry.WithTrustedMembers(), tapestry.WithLimits(tapestry.Limits{ServersPerGUID: limit}))
+		g := tapestry.GUIDFromBytes([]byte("object"))
+		check := func(servers int, want error) {
+			t.Helper()
+			for i, option := range []tapestry.LocateOption{tapestry.All(), tapestry.Fresh(), tapestry.Hedged()} {
+				ids, err := nodetest.Replicas(t, nodes[(servers+i)%len(nodes)], g, tapestry.All(), option)
+				if !errors.Is(err, want) || len(ids) == 0 || err == nil && len(ids) != servers {
+					t.Errorf("option %d: found %d of %d servers, error %v, want %v", i, len(ids), servers, err, want)
+				}
+			}
+		}
+		for i, n := range nodes {
+			if err := n.PublishObject(t.Context(), g, app); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(time.Second)
+			if i+1 < limit {
+				check(i+1, nil)
+			} else {
+				check(i+1, tapestry.ErrIncomplete)
+			}
+		}
+		for _, n := range nodes[:5] {
+			if err := n.UnpublishObject(t.Context(), g, app); err != nil {
+				t.Fatal(err)
+			}
+		}
+		check(len(nodes)-5, tapestry.ErrIncomplete)
+		time.Sleep(8 * time.Minute)
+		check(len(nodes)-5, nil)
+	})
+}
+
 // Zone options reject invalid zone names. The empty name means the node's own zone, so it is
 // invalid on a node without a zone.
 func TestLocateZoneOptions(t *testing.T) {

@@ -17,7 +17,13 @@ type resultInfo struct {
 	err     error
 	results int
 	expires time.Time // earliest expiry of any result; zero if some result has none
+	// incomplete is set if the results so far are not known to be all.
+	incomplete bool
 }
+
+// headerIncomplete marks a list of providers that may lack some. It is a trailer if the list is
+// streamed.
+const headerIncomplete = "Tapestry-Incomplete"
 
 // add records one result and its expiry time.
 func (info *resultInfo) add(expires time.Time) {
@@ -49,8 +55,13 @@ func withResultInfo(h http.Handler, malformed int) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		info := new(resultInfo)
 		h.ServeHTTP(&resultWriter{ResponseWriter: w, info: info, malformed: malformed}, r.WithContext(context.WithValue(r.Context(), resultInfoKey{}, info)))
+		if info.incomplete && isStreamed(w.Header()) {
+			w.Header().Set(http.TrailerPrefix+headerIncomplete, "true")
+		}
 	})
 }
+
+func isStreamed(header http.Header) bool { return header.Get("Content-Type") == typeNDJSON }
 
 // resultWriter is a ResponseWriter that derives the status and caching headers from a resultInfo.
 type resultWriter struct {
@@ -82,6 +93,9 @@ func (w *resultWriter) WriteHeader(status int) {
 		}
 	case w.info.results > 0:
 		header.Set("Cache-Control", cacheControl(time.Until(w.info.expires)))
+		if w.info.incomplete && !isStreamed(header) {
+			header.Set(headerIncomplete, "true")
+		}
 	case header.Get("Etag") == "" && header.Get("Cache-Control") != "":
 		header.Set("Cache-Control", cacheControl(2*emptyTTL))
 	}

@@ -61,8 +61,10 @@ func (p *providerIter) Next() bool {
 		return true
 	}
 	replica, err, ok := p.next()
+	ended := !ok || errors.Is(err, tapestry.ErrNotFound)
+	p.info.incomplete = !ended || p.info.err != nil
 	switch {
-	case !ok || errors.Is(err, tapestry.ErrNotFound):
+	case ended || errors.Is(err, tapestry.ErrIncomplete):
 		return false
 	case err != nil:
 		p.current = results.Result[types.Record]{Err: p.info.fail(err)}

@@ -182,3 +182,24 @@ func TestProvidersAreStreamed(t *testing.T) {
 		s.Close()
 	}
 }
+
+func TestProvidersReportIncompleteList(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for form, limit := range map[string]int{typeJSON: MaxRecords, typeNDJSON: MaxStreamed} {
+			for s, want := range map[fakeLookup]string{
+				{err: tapestry.ErrNotFound}:               "",
+				{servers: 1}:                              "",
+				{servers: limit - 1}:                      "",
+				{servers: limit + 1}:                      "true",
+				{servers: 3, err: tapestry.ErrIncomplete}: "true",
+			} {
+				w := s.get(form)
+				got := w.Result().Header.Get(headerIncomplete) + w.Result().Trailer.Get(headerIncomplete)
+				records := strings.Count(w.Body.String(), `"Schema"`)
+				if w.Code != http.StatusOK || got != want || records != min(s.servers, limit) {
+					t.Errorf("%s, %+v: status %d, %d records, incomplete %q, want %q", form, s, w.Code, records, got, want)
+				}
+			}
+		}
+	})
+}

@@ -87,7 +87,7 @@ func anyOrigin(h http.Handler) http.Handler {
 		header := w.Header()
 		header.Set("Access-Control-Allow-Origin", "*")
 		header.Set("Access-Control-Allow-Methods", "GET, PUT, OPTIONS")
-		header.Set("Access-Control-Expose-Headers", "Etag, Retry-After")
+		header.Set("Access-Control-Expose-Headers", "Etag, Retry-After, "+headerIncomplete)
 		if r.Method == http.MethodOptions {
 			header.Set("Access-Control-Allow-Headers", "*")
 			header.Set("Access-Control-Max-Age", "86400")

@@ -9,7 +9,8 @@
 // there too. On each path, the first node that has pointers replies with the servers nearest to the
 // requester, ranked by network coordinates. The first reply often misses the nearest replica, so
 // the requester waits briefly for more replies and then probes the best few servers (lookup.go).
-// If all members are trusted and near, a lookup queries one root first (hedge.go).
+// If all members are trusted and near, a lookup queries one root first (hedge.go). A lookup for
+// all servers pages through the lists of the roots (pages.go).
 //
 //	racing ──► gathering ──► measuring ──► finished
 //	   └── all roots have replied, or the deadline has passed ──┘

@@ -29,7 +29,7 @@ func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
 func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
 	a.hedging = true
 	if salt := l.ownSalt(e, a); salt >= 0 {
-		a.roots[salt] = rootState{tries: 1, answered: true, by: l.cfg.Self, isSelf: true}
+		a.roots[salt] = rootState{tries: 1, answered: true, by: l.cfg.Self, isSelf: true, list: rootList{state: listComplete}}
 		l.evaluate(e, a)
 		return
 	}
@@ -42,7 +42,7 @@ func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
 // ownSalt returns a salt for which this node is the root, if the servers from the local store can
 // stand for that root's reply. Otherwise it returns -1.
 func (l *Locator) ownSalt(e env.Env, a *lookup) int {
-	if l.Vicinity == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound {
+	if l.Vicinity == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound || a.Paged && l.Store.Overflowed(a.key, e.Now()) {
 		return -1
 	}
 	for salt := range a.roots {

@@ -94,6 +94,7 @@ type lookup struct {
 	dead          []idspace.ID     // all servers that failed their probes
 	likelyAbsent  bool             // a credible root has reported that it has no pointer
 	hedging       bool             // only one root has been queried; see hedge.go
+	pagingAt      mono.Time        // when paging begins at the latest; see requestPages
 	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 
 	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
@@ -116,15 +117,16 @@ type rootState struct {
 	tries        int
 	answered     bool
 	by           idspace.ID // the node that replied
-	rootOnly     bool       // ask the root itself; an earlier hop knew only excluded servers
+	rootOnly     bool       // ask the root itself, because earlier hops know only some servers
 	congested    bool       // the last query was refused locally because of congestion
 	empty        bool       // the reply had no usable pointer: a vote for "absent"
 	unsure       bool       // the root could not tell if the object exists (REFUSAL_UNSURE)
 	isSelf       bool       // this node is the root
 	unresponsive env.Silent
 	trace        env.Way
-	// listed holds the servers in the root's reply, including withdrawn ones. It is set only if the
-	// reply had the maximum number of replicas, and so may have omitted some servers.
+	list         rootList
+	// listed holds the servers in the root's replies, including withdrawn ones. It is set only if the
+	// last one had the maximum number of replicas, and so may have omitted some servers.
 	listed []idspace.ID
 }
 
@@ -159,6 +161,7 @@ const (
 	timerRetry
 	timerStep
 	timerHedge
+	timerPage
 )
 
 // New returns a Locator; cfg must be valid.

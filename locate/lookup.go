@@ -40,6 +40,8 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.conclude(e, a)
 	case timerHedge:
 		l.stopHedging(e, a)
+	case timerPage:
+		l.requestPages(e, a)
 	default:
 		panic(fmt.Sprintf("locate: unknown timer %d", k.What))
 	}
@@ -105,14 +107,16 @@ func (l *Locator) evaluate(e env.Env, a *lookup) {
 	for _, at := range a.roots {
 		all = all && at.answered
 		deferred := a.hedging && at.tries == 0
-		waits = waits || !at.answered && !deferred && at.tries < l.cfg.Tries
+		awaited := !at.answered && !deferred || at.list.state == listRequested
+		waits = waits || awaited && at.tries < l.cfg.Tries || at.list.state == listPending
 	}
 	reportsDone := a.awaitsReports && !l.expectsReports(e, a)
 	if len(a.found) == 0 && (reportsDone || l.retryIsUseless(a)) {
 		l.conclude(e, a)
 		return
 	}
-	if waits && !(a.Fresh && slices.ContainsFunc(a.found, func(r *replica) bool { return l.isConfirmed(a, r) })) {
+	confirmed := a.Fresh && slices.ContainsFunc(a.found, func(r *replica) bool { return l.isConfirmed(a, r) })
+	if waits && (!confirmed || l.isIncomplete(a)) {
 		return
 	}
 	switch {
@@ -136,7 +140,7 @@ func (l *Locator) isAbsent(e env.Env, a *lookup) bool {
 func (l *Locator) retryIsUseless(a *lookup) bool {
 	alone := a.For == env.Application // a lookup for a message keeps waiting for a server
 	for _, at := range a.roots {
-		if !at.answered && !at.unsure {
+		if !at.answered && !at.unsure || at.list.state == listPending || at.list.state == listRequested && !at.unsure {
 			return false
 		}
 		alone = alone && at.isSelf && (at.answered || at.tries > 1)
@@ -352,7 +356,7 @@ func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
 func (l *Locator) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(l.lookups, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe, timerHedge} {
+	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe, timerHedge, timerPage} {
 		l.stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {
@@ -390,6 +394,7 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 	if !a.All || a.Fresh || a.For != env.Application {
 		return
 	}
+	a.dropWithdrawn()
 	var some []env.Replica
 	for _, r := range a.found {
 		l.fillKnownRTT(e, r)
@@ -429,7 +434,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		silent = l.unresponsiveServer(a)
 	}
 	if a.For == env.Application {
-		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent}
+		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Incomplete: l.isIncomplete(a)}
 		if status == env.Busy {
 			o.RetryAfter = l.Router.RetryAfter(e)
 		}

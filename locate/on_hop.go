@@ -50,7 +50,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	if at.Note != nil && len(live) > 0 {
 		at.Note.Rule = wire.Rule_RULE_POINTER
 	}
-	l.replyFromStore(e, r, m, live)
+	l.replyFromStore(e, r, m, live, at.Root)
 	return routing.Consumed
 }
 
@@ -70,14 +70,23 @@ func requesterOf(r *wire.Routed, m *wire.Locate) requester {
 }
 
 // replyFromStore replies to a lookup request with the given local pointers.
-func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
+func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live []offer, isRoot bool) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	if m.Fresh {
-		live = l.withTombstones(e, key, live)
-	}
 	l.notifyAsked(e, live)
-	reply := newReply(live, m, e.Now())
-	l.addUnresponsive(e, key, m, reply)
+	listed := live
+	switch {
+	case m.Fresh && len(m.After) > 0:
+		listed = l.page(e, key, requesterOf(r, m), wire.ID(m.After))
+	case m.Fresh:
+		listed = l.withTombstones(e, key, live)
+	}
+	reply := newReply(listed, m, e.Now())
+	if m.All && isRoot {
+		reply.Root, reply.Overflow = true, l.Store.Overflowed(key, e.Now())
+	}
+	if len(live) == 0 {
+		l.addUnresponsive(e, key, m, reply)
+	}
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }
 

@@ -18,7 +18,7 @@ const minQueryTimeout = 100 * time.Millisecond
 // near nodes and all roots in parallel, unless the lookup is hedged.
 func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}, started: e.Now()}
-	if a.Limit <= 0 || a.Limit > wire.MaxFound {
+	if a.Limit <= 0 || a.Limit > wire.MaxFound || a.Paged {
 		a.Limit = wire.MaxFound
 	}
 	switch {
@@ -105,7 +105,10 @@ func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 	at.calls = append(at.calls, call)
 	l.queries[call] = query{lookup: a, salt: salt}
 	l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
-	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly}
+	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Paged}
+	if at.list.state == listRequested {
+		m.After = at.list.after[:]
+	}
 	l.Router.Route(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
 }
 

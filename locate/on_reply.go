@@ -43,7 +43,11 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	} else {
 		at := &a.roots[q.salt]
 		l.closeCalls(e, at)
-		l.sampleReplyTime(e, a)
+		if at.list.state == listRequested {
+			empty = empty && len(m.Replicas) < wire.MaxFound && (at.list.pages == 0 || len(a.found) == 0)
+		} else {
+			l.sampleReplyTime(e, a)
+		}
 		if askRoot {
 			at.rootOnly, at.tries = true, 0
 			l.queryRoot(e, a, q.salt)
@@ -53,7 +57,14 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 			at.by = trail[len(trail)-1]
 		}
 		at.answered, at.empty, at.trace, at.isSelf, at.unresponsive = true, empty, way, via(r) == nil, l.unresponsiveIn(e, m)
-		at.listed = serversIfFull(m)
+		if listed := serversIfFull(m); listed != nil {
+			at.listed = append(at.listed, listed...)
+		} else {
+			at.listed = nil
+		}
+		if a.Paged {
+			at.advanceList(m, a.Fresh || at.rootOnly)
+		}
 	}
 	if a.hasLiveServer() && !a.Fresh {
 		l.streamReplicas(e, a)
@@ -67,6 +78,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	if !q.near && empty {
 		l.onEmptyRoot(e, a, q.salt)
 	}
+	l.requestPages(e, a)
 	l.evaluate(e, a)
 }
 

@@ -54,6 +54,9 @@ unreachable or no server responds.`,
 			if err != nil {
 				return err
 			}
+			if a.Incomplete != "" {
+				fmt.Fprintln(c.Err, "warning:", termui.Escape(a.Incomplete))
+			}
 			return c.Print(a, func(w io.Writer) { replicaTable(w, a.Replicas) })
 		},
 	}

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -23,14 +24,23 @@ import (
 // DefaultReplicas is the limit of a Lookup that has none.
 const DefaultReplicas = 4
 
+// ErrIncomplete follows the results of a lookup that may have missed servers.
+var ErrIncomplete = errors.New("the list of servers may be incomplete")
+
 // A Lookup holds the options of a lookup, which env.LocateRequest describes.
 type Lookup struct {
 	First, All, Hedged, Fresh, Local bool
+
+	// ReportIncomplete makes a lookup for all servers end with ErrIncomplete if it may lack any.
+	ReportIncomplete bool
 
 	Zone    string
 	Limit   int
 	Without []idspace.ID
 }
+
+// WantsEveryServer reports whether l asks for all servers, without a limit that one reply can meet.
+func (l Lookup) WantsEveryServer() bool { return l.All && l.Limit > wire.MaxFound }
 
 // Excluding returns a copy of l that also ignores the given servers.
 func (l Lookup) Excluding(servers ...idspace.ID) Lookup {
@@ -67,14 +77,21 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	}
 	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
-			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until,
+			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(),
 			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	}, some)
 	if err == nil && more {
 		some(out.Replicas)
 	}
-	return err
+	switch {
+	case out == nil || len(reported) == 0:
+		return err
+	case more && out.Incomplete && l.ReportIncomplete:
+		cause := fmt.Errorf("%w: the roots are at their limit of servers per object, did not respond, or run an older release", ErrIncomplete)
+		return &OpError{Op: "locate", ID: key.GUID, Err: cause}
+	}
+	return nil // The reported servers stand, even if they have since turned out to be gone.
 }
 
 // Serves reports whether this node serves an object.

@@ -130,6 +130,8 @@ type LocateRequest struct {
 type LocateReply struct {
 	GUID     tapestry.GUID `json:"guid"`
 	Replicas []Replica     `json:"replicas"`
+	// Incomplete explains why a list of all servers may lack some. It is empty otherwise.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Replica is one server of an object.

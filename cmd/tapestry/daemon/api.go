@@ -113,6 +113,10 @@ func cause(failed []tapestry.Failure, err error) error {
 func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.LocateReply, error) {
 	reply := control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}
 	for r, err := range a.d.node.LocateObject(ctx, q.GUID, q.App, locateOptions(q)...) {
+		if errors.Is(err, tapestry.ErrIncomplete) {
+			reply.Incomplete = err.Error()
+			break
+		}
 		if q.LocalOnly && errors.Is(err, tapestry.ErrNotFound) {
 			return reply, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no server in the zone %q has the object", q.Zone)}
 		}

@@ -27,6 +27,7 @@ type Store struct {
 	changes       uint64 // see Changes
 	lastServers   lastServers
 	lastTerm      lastTerm
+	overflows     overflows
 
 	runs    runTable
 	own     catalog.Set[SegmentState] // this node's runs; maintained by Served
@@ -127,6 +128,14 @@ func (k ResultKind) String() string { return resultNames[k] }
 
 // Put stores a deposit unless it is expired, is older than the stored record, or exceeds a limit.
 func (s *Store) Put(d Deposit, now mono.Time) Result {
+	result := s.put(d, now)
+	if result.Evicted != nil || result.Limit == wire.Limit_LIMIT_OBJECT {
+		s.overflows.add(d.Key(), now)
+	}
+	return result
+}
+
+func (s *Store) put(d Deposit, now mono.Time) Result {
 	key := d.Key()
 	p := s.Find(key, d.Server.ID)
 	if p != nil && p.Expires() <= now {

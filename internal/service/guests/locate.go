@@ -39,7 +39,13 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
 		}
-		if err != nil {
+		if err == nil && f.queryErr != nil && l.ReportIncomplete && l.WantsEveryServer() {
+			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %v", overlay.ErrIncomplete, f.queryErr)}
+		}
+		if errors.Is(err, overlay.ErrIncomplete) && !f.offered {
+			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: overlay.ErrUnknown}
+		}
+		if err != nil && !f.stopped {
 			yield(overlay.Replica{}, err)
 		}
 	}
@@ -51,8 +57,9 @@ type finder struct {
 	object    pointers.Key
 	yield     func(overlay.Replica, error) bool
 	offered   bool         // at least one provider has been yielded
+	stopped   bool         // the caller has stopped iterating
 	exhausted []idspace.ID // servers that returned no provider, typically because their guests are gone
-	queryErr  error        // error from a server that could not be queried for its guests
+	queryErr  error        // error from a server that did not list all its guests
 }
 
 // providersTimeout bounds a query for the guests of a server.
@@ -80,6 +87,7 @@ func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 			for _, at := range providers {
 				f.offered = true
 				if !f.yield(at, nil) {
+					f.stopped = true
 					return false
 				}
 			}
@@ -109,7 +117,7 @@ func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]overla
 
 // providersAt returns the providers of an object that the server r has published. That is r itself,
 // unless r publishes for guests. In that case providersAt queries r, and verifies the guests'
-// records.
+// records. If r has omitted some, it returns the others together with an error.
 func (s *Service) providersAt(ctx context.Context, r env.Replica, key pointers.Key) ([]overlay.Replica, error) {
 	at, err := s.node.ReplicaOf(r)
 	switch {
@@ -135,6 +143,9 @@ func (s *Service) providersAt(ctx context.Context, r env.Replica, key pointers.K
 			guest.Expires = w.Until
 		}
 		all = append(all, guest)
+	}
+	if m.More {
+		return all, fmt.Errorf("server %s has more guests than fit in one reply (at most %d)", r.Server, wire.MaxGuests)
 	}
 	return all, nil
 }

@@ -224,8 +224,9 @@ func (s *Service) Providers(ctx context.Context, guid idspace.ID) *wire.GuestRep
 	reply := &wire.GuestReply{Self: s.publisher.SelfProvides(ctx, guid), Words: s.delegationRecords(guid)}
 	for _, signed := range s.store.Of(guid, time.Now()) {
 		reply.Words = append(reply.Words, signed)
-		if len(reply.Words) > wire.MaxGuests || proto.Size(reply) > wire.MaxPayload {
+		if len(reply.Words) > wire.MaxGuests || proto.Size(reply)+proto.Size(&wire.GuestReply{More: true}) > wire.MaxPayload {
 			reply.Words = reply.Words[:len(reply.Words)-1]
+			reply.More = true
 			break
 		}
 	}
