@@ -40,7 +40,7 @@ func (p *pool) rank() {
 			r.Latency = r.link.status.RTT
 		}
 	}
-	p.picker.Rank(time.Now(), func(a, b *replica) int { return cmp.Compare(a.id, b.id) })
+	p.picker.Rank(time.Now(), func(a, b *replica) int { return cmp.Compare(b.Score, a.Score) })
 	p.failOver()
 }
 
@@ -124,14 +124,14 @@ func (p *pool) startCall(eligible func(*replica) bool) (c call, ok bool) {
 		return c, false
 	}
 	p.explore(r, now)
-	p.called = true
+	p.lastCall = now
 	return call{r, r.link, now}, true
 }
 
 // settling reports whether the first call with affinity should wait for more replicas. Otherwise
 // all clients would stay with the one that responds first.
 func (p *pool) settling() bool {
-	if !p.picker.Affinity || p.called {
+	if !p.picker.Affinity || !p.lastCall.IsZero() {
 		return false
 	}
 	return slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool {

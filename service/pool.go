@@ -34,8 +34,9 @@ type pool struct {
 	mu         sync.Mutex
 	picker     replicas.Picker[*replica]
 	spares     []candidate // published replicas without a session
-	called     bool        // a call has started
-	locating   bool        // locateNearest is running
+	lastCall   time.Time
+	surveying  bool // survey is scheduled
+	locating   bool // locateNearest is running
 	rng        *rand.Rand
 	changed    chan struct{} // closed and replaced by update
 	resolved   bool          // a lookup has ended

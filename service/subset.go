@@ -19,6 +19,10 @@ const (
 	minSessions = 16
 	// remeasureAfter is how long a replica that has turned out to be far is assumed to stay so.
 	remeasureAfter = 30 * time.Minute
+	// surveyInterval is the time in which a pool measures up to minSessions spares, unless it has a
+	// replica within localRTT.
+	surveyInterval = 500 * time.Millisecond
+	localRTT       = 2500 * time.Microsecond
 )
 
 // A candidate is a published replica that the dialer may use.
@@ -129,6 +133,9 @@ func (p *pool) addFound(found []tapestry.Replica) (added map[*replica]bool, spar
 func (p *pool) setListed(found []tapestry.Replica) {
 	listed, spares := p.addFound(found)
 	p.spares = spares
+	if len(spares) > 0 {
+		p.scheduleSurvey()
+	}
 	unlisted := 0
 	for _, r := range p.picker.Replicas {
 		if r.listed != listed[r] {
@@ -161,7 +168,7 @@ func (p *pool) replenish() {
 }
 
 // explore adds one spare that may be as good as used, which has just got a call. So a busy client
-// comes to use all of the nearest replicas, and a quiet one opens few sessions.
+// comes to use all of the nearest replicas, and a quiet one keeps few sessions.
 func (p *pool) explore(used *replica, now time.Time) {
 	i := slices.IndexFunc(p.spares, func(c candidate) bool {
 		switch {
@@ -178,16 +185,46 @@ func (p *pool) explore(used *replica, now time.Time) {
 	}
 }
 
+func (p *pool) scheduleSurvey() {
+	if !p.surveying {
+		p.surveying = true
+		time.AfterFunc(surveyInterval, func() { p.update(p.survey) })
+	}
+}
+
+// survey adds spares that have never been measured, because estimates can hide the nearest replica.
+func (p *pool) survey() {
+	p.surveying = false
+	match := 0
+	if i := slices.IndexFunc(p.picker.Replicas, (*replica).Active); i >= 0 {
+		best := p.picker.Replicas[i]
+		if best.Latency <= localRTT {
+			return
+		}
+		match = best.Match
+	}
+	for range minSessions {
+		i := slices.IndexFunc(p.spares, func(c candidate) bool { return c.measured.IsZero() && c.match >= match })
+		if i < 0 || p.ctx.Err() != nil {
+			return
+		}
+		p.add(p.spares[i])
+	}
+	p.scheduleSurvey()
+}
+
 // trim turns the unused replicas beyond the best minSessions into spares.
 func (p *pool) trim() {
 	now := time.Now()
+	keepActive := p.picker.Affinity || now.Sub(p.lastCall) < poolIdleTimeout
 	working := 0
 	for _, r := range p.picker.Replicas {
 		if !r.Healthy(now) {
 			continue
 		}
 		working++
-		if working > minSessions && r.listed && !r.Active() && r.InFlight() == 0 {
+		used := r.InFlight() > 0 || r.Active() && keepActive
+		if working > minSessions && r.listed && !used {
 			at := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
 			p.spares = append(p.spares, candidate{AddrInfo: at, zone: r.zone, match: r.Match, rtt: r.Latency, measured: now})
 			r.listed = false
