@@ -48,3 +48,19 @@ func Local() Interfaces {
 	}
 	return all
 }
+
+// Replaces reports whether an address of former is gone, and all has another of the same kind and
+// IP version. That tells a move to another network from an interface that is merely down.
+func (all Interfaces) Replaces(former Interfaces) bool {
+	for gone, kind := range former {
+		if all[gone] != 0 || kind == Bridge || !gone.IsGlobalUnicast() {
+			continue
+		}
+		for ip := range all {
+			if all[ip] == kind && ip.Is4() == gone.Is4() && ip.IsGlobalUnicast() {
+				return true
+			}
+		}
+	}
+	return false
+}

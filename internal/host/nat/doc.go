@@ -11,6 +11,8 @@
 //   - relay.go: relaying connections to this node's clients.
 //   - reservations.go: making this node's routers its relays.
 //   - paths.go: tracking relayed and punched connections.
+//   - punch.go: repeating hole punching while a connection is relayed.
+//   - roaming.go, observe.go: noticing that a client has a new address.
 //   - switch.go: changing between member and client mode.
 //
 // In Auto mode, the Switch has the node leave the overlay, start a new generation in the other mode

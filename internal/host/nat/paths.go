@@ -184,7 +184,7 @@ func (t *Traversal) closeIdle(unwanted func(network.Conn, *usage) bool) {
 	t.paths.mu.Unlock()
 	for c, u := range closing {
 		// A closed stream's last bytes may still be queued. The response to a probe comes after them.
-		flushed := c.IsClosed() || time.Since(time.Unix(0, u.lastWrite.Load())) > flushTime || t.overlay.Responds(c)
+		flushed := c.IsClosed() || time.Since(time.Unix(0, u.lastWrite.Load())) > flushTime || t.overlay.Responds(c, responseTimeout)
 		if flushed && !slices.ContainsFunc(c.GetStreams(), carriesData) {
 			c.CloseWithError(network.ConnGarbageCollected)
 			continue

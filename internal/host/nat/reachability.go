@@ -10,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/host/autonat"
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	"github.com/multiformats/go-multiaddr"
@@ -228,7 +229,7 @@ func (d *detector) mappedAddrs() (mapped []multiaddr.Multiaddr) {
 // allHelpers returns the members that can test this host's reachability.
 func (d *detector) allHelpers() []peer.ID {
 	return slices.DeleteFunc(d.host.Network().Peers(), func(p peer.ID) bool {
-		return !d.canHelp(p) || !d.overlay.IsMember(p) || d.overlay.IsClient(p) || !d.servesAutoNAT(p)
+		return !d.canHelp(p) || !d.overlay.IsMember(p) || d.overlay.IsClient(p) || !d.serves(p, autonat.AutoNATProto)
 	})
 }
 
@@ -246,8 +247,8 @@ func (d *detector) canHelp(p peer.ID) bool {
 	})
 }
 
-func (d *detector) servesAutoNAT(p peer.ID) bool {
-	supported, err := d.host.Peerstore().SupportsProtocols(p, autonat.AutoNATProto)
+func (t *Traversal) serves(p peer.ID, id protocol.ID) bool {
+	supported, err := t.host.Peerstore().SupportsProtocols(p, id)
 	return err == nil && len(supported) > 0
 }
 
@@ -294,7 +295,7 @@ func (d *detector) probe(parent context.Context, p peer.ID, timeout time.Duratio
 	switch {
 	case err == nil:
 		return network.ReachabilityPublic
-	case autonat.IsDialError(err), !time.Now().Before(end) && parent.Err() == nil && h.conn != nil && d.overlay.Responds(h.conn):
+	case autonat.IsDialError(err), !time.Now().Before(end) && parent.Err() == nil && h.conn != nil && d.overlay.Responds(h.conn, responseTimeout):
 		return network.ReachabilityPrivate
 	}
 	return network.ReachabilityUnknown

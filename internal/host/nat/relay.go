@@ -57,7 +57,11 @@ func (t *Traversal) startRelay() (stop func()) {
 		logger.Warnw("cannot serve as a relay", "error", err)
 		return func() {}
 	}
-	return func() { r.Close() }
+	t.host.SetStreamHandler(observeProtocol, serveObservation)
+	return func() {
+		t.host.RemoveStreamHandler(observeProtocol)
+		r.Close()
+	}
 }
 
 // memberACL restricts a relay to the members of the overlay.

@@ -59,6 +59,13 @@ func (t *Traversal) SetRouters(routers []peer.ID) {
 	}
 	r.relays = next
 	r.wake.Notify()
+	t.roamer.wake.Notify()
+}
+
+func (r *reservations) routers() []peer.ID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	return slices.Collect(maps.Keys(r.relays))
 }
 
 // refresh renews the reservation at p, if it is a router. A relay forgets a reservation when the

@@ -30,6 +30,9 @@ func HostOptions(cfg *libp2p.Config) error {
 	return nil
 }
 
+// responseTimeout is how long a live host may take to respond to a probe.
+const responseTimeout = 2 * time.Second
+
 // Overlay is the node on whose behalf a Traversal works.
 type Overlay interface {
 	// IsMember reports whether p has presented valid credentials. It includes clients.
@@ -38,8 +41,8 @@ type Overlay interface {
 	IsClient(p peer.ID) bool
 	// AddrsOf returns the addresses in the record of p.
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
-	// Responds reports whether the host at the other end of c is alive.
-	Responds(c network.Conn) bool
+	// Responds reports whether the host at the other end of c responds in time.
+	Responds(c network.Conn, within time.Duration) bool
 	// AddrsChanged reports that Traversal.Addrs may have a new result.
 	AddrsChanged()
 	// ReachabilityChanged reports whether other hosts can dial this one. Calls are serialized.
@@ -71,6 +74,7 @@ type Traversal struct {
 	own          *ownAddrs
 	reachability *detector
 	reservations *reservations
+	roamer       *roamer
 	members      *memberACL
 }
 
@@ -81,6 +85,7 @@ func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Tr
 	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
 	t.reachability = &detector{Traversal: t, wake: job.NewSignal()}
 	t.reservations = &reservations{Traversal: t, wake: job.NewSignal()}
+	t.roamer = newRoamer(t)
 	return t
 }
 
@@ -95,19 +100,41 @@ func canUseRelays(h host.Host) bool {
 
 // Start starts the background work, which ends with the job group.
 func (t *Traversal) Start() {
-	notifiee := &network.NotifyBundle{ConnectedF: t.paths.connected, DisconnectedF: t.paths.disconnected}
+	notifiee := &network.NotifyBundle{ConnectedF: t.connected, DisconnectedF: t.paths.disconnected}
 	t.host.Network().Notify(notifiee)
 	stopRelay := func() {}
 	if t.cfg.Enabled {
 		stopRelay = t.startRelay()
 		t.jobs.Go(t.reachability.run)
 		t.jobs.Go(t.reservations.run)
+		t.jobs.Go(t.roamer.run)
 	}
 	t.jobs.Go(func() {
 		<-t.jobs.Done()
 		stopRelay()
 		t.host.Network().StopNotify(notifiee)
 	})
+}
+
+// connected handles a new connection. It does not block.
+func (t *Traversal) connected(n network.Network, c network.Conn) {
+	t.paths.connected(n, c)
+	if !t.cfg.Enabled {
+		return
+	}
+	inbound := c.Stat().Direction == network.DirInbound
+	if isRelayed(c) {
+		t.roamer.wake.Notify() // Hole punching is about to need the current address.
+		if inbound {
+			t.jobs.Go(func() { t.keepPunching(c) })
+		}
+		return
+	}
+	// A client that dials again has lost its connections, unless they are from the same dial.
+	earlier := t.directConnsBefore(c.RemotePeer(), time.Now().Add(-directDialTimeout))
+	if inbound && len(earlier) > 0 && t.overlay.IsClient(c.RemotePeer()) {
+		t.jobs.Go(func() { t.closeReplaced(earlier, c) })
+	}
 }
 
 // Identified handles the result of libp2p's identify protocol. It does not block.

@@ -35,8 +35,8 @@ func (n natOverlay) IsClient(p peer.ID) bool {
 
 func (n natOverlay) AddrsOf(p peer.ID) []multiaddr.Multiaddr { return n.book.Addrs(records.IDOf(p)) }
 
-func (n natOverlay) Responds(c network.Conn) bool {
-	return n.conns.probeConn(c, 2*probeTimeout) != probeTimedOut && !c.IsClosed()
+func (n natOverlay) Responds(c network.Conn, within time.Duration) bool {
+	return n.conns.probeConn(c, within) != probeTimedOut && !c.IsClosed()
 }
 
 func (n natOverlay) AddrsChanged() { n.updateAddrs() }
