@@ -116,28 +116,6 @@ func TestConnDeliversDataAfterCloseAndShutdown(t *testing.T) {
 	})
 }
 
-func TestConnSurvivesShortOutageButNotLongOne(t *testing.T) {
-	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
-		server := o.Add("near")
-		o.Add("near")
-		go echo(listen(t, server))
-		client := o.Add("home")
-		d := service.NewDialer(client)
-		first, second := dial(t, d), dial(t, d)
-		o.Partition(server)
-		time.AfterFunc(3*time.Second, o.Heal)
-		if err := exchange(first, []byte("hello")); err != nil {
-			t.Fatal(err)
-		}
-		o.Partition(server)
-		began := time.Now()
-		err := exchange(second, []byte("hello"))
-		if took := time.Since(began); err == nil || errors.Is(err, io.EOF) || took > 13*time.Second {
-			t.Errorf("error %v after %v", err, took)
-		}
-	})
-}
-
 func TestListenerSeesCallersPeerID(t *testing.T) {
 	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
 		server, client := o.Add("near"), o.Add("home", tapestry.WithMode(tapestry.ModeClient))

@@ -7,6 +7,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
+const (
+	defaultGrace    = 5 * time.Minute
+	defaultMaxGrace = 24 * time.Hour
+	// minOutage is the time that a session gets to resume, even if its replica is not listed.
+	minOutage = time.Second
+)
+
 // Grace sets how long established connections wait for an unresponsive replica. By default they
 // wait five minutes, but only up to ten seconds if the dialer reaches another replica meanwhile.
 // An explicit grace applies in either case. New connections go to other replicas regardless.
@@ -14,39 +21,66 @@ func Grace(grace time.Duration) DialOption { return func(d *Dialer) { d.grace = 
 
 // failOver moves calls away from unresponsive replicas.
 func (p *pool) failOver() {
-	for _, r := range p.picker.Replicas {
-		if !r.unresponsive() {
+	for _, k := range p.links {
+		if !k.status.Unresponsive {
 			continue
 		}
 		if slices.ContainsFunc(p.picker.Replicas, (*replica).Active) {
-			r.link.abandon()
+			k.abandon()
 		}
-		if p.confirmedGone(r) {
-			r.link.session.Abort(mux.ErrUnresponsive)
+		if k.moved.After(k.status.AliveAt) {
+			k.channel.Moved()
+		}
+		replaces := func(other *replica) bool { return other.replaces(k) }
+		if p.dialer.grace == nil && slices.ContainsFunc(p.picker.Replicas, replaces) {
+			k.channel.Abort(mux.ErrUnresponsive)
 		}
 	}
 }
 
-// confirmedGone reports whether the overlay confirms that an unresponsive replica is gone, so that
-// its session need not time out.
-func (p *pool) confirmedGone(r *replica) bool {
-	aliveAt := r.link.session.AliveAt()
-	if r.link.moved.After(aliveAt) {
-		return true
+// replaces reports whether r justifies giving up the unresponsive link k. It must rule out an
+// outage of this host, which also ends k's listing, and after which sessions recover one by one.
+func (r *replica) replaces(k *link) bool {
+	e := r.pool.dialer.endpoint
+	if !r.ready() {
+		return false
 	}
-	// An outage of this host also ends the listing. That is ruled out only if another replica has
-	// stayed responsive throughout: after an outage, sessions recover one by one.
-	return !r.listed && slices.ContainsFunc(p.picker.Replicas, func(other *replica) bool {
-		return other.ready() && other.id != p.dialer.endpoint.Self &&
-			!other.link.since.After(aliveAt) && !other.link.session.AliveAt().Before(r.link.since)
-	})
+	if r.id == e.Self {
+		return k.status.TimedOut && !k.connectedSince.IsZero() && time.Since(k.connectedSince) >= mux.ServerTimeout/2
+	}
+	answered := r.link.status.AliveAt
+	if answered.Before(k.since) {
+		return false
+	}
+	if r.link.since.After(k.status.AliveAt) { // r is new, or has had an outage too.
+		return k.status.TimedOut && answered.Sub(r.link.since) >= mux.ServerTimeout
+	}
+	return k.status.TimedOut || !k.replica.listed && !k.status.Draining && time.Since(k.since) >= minOutage
 }
 
 // probeAll pings the responsive replicas, which shows whether this host is still connected.
 func (p *pool) probeAll() {
 	for _, r := range p.picker.Replicas {
 		if r.ready() {
-			r.link.session.Probe()
+			r.link.channel.Probe()
 		}
 	}
+}
+
+// checkConnected is called every second while k is unresponsive. If this node is a replica itself,
+// that says nothing about its network, so it pings its neighbors.
+func (k *link) checkConnected() {
+	p, e := k.pool, k.pool.dialer.endpoint
+	p.mu.Lock()
+	p.probeAll()
+	own := slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.id == e.Self })
+	p.mu.Unlock()
+	connected := own && e.Connected(k.replica.id)
+	p.update(func() {
+		if !connected {
+			k.connectedSince = time.Time{}
+		} else if k.connectedSince.IsZero() {
+			k.connectedSince = time.Now()
+		}
+	})
 }

@@ -3,7 +3,6 @@ package service
 import (
 	"context"
 	"fmt"
-	"io"
 	"net"
 	"net/netip"
 	"sync"
@@ -20,8 +19,6 @@ const (
 	defaultMaxConns        = 10_000
 	defaultMaxConnsPerPeer = defaultMaxConns / 2
 	admitTimeout           = 5 * time.Second
-	// growthBudget bounds the total growth of the receive windows of a listener's connections.
-	growthBudget = 256 << 20
 )
 
 // A ListenOption configures [Listen].
@@ -29,11 +26,11 @@ type ListenOption func(*Listener)
 
 // MaxConns limits the open connections of a listener. Clients take further connections to other
 // replicas. The default is 10,000.
-func MaxConns(n int) ListenOption { return func(l *Listener) { l.maxConns = n } }
+func MaxConns(n int) ListenOption { return func(l *Listener) { l.quota.maxConns = n } }
 
 // MaxConnsPerPeer limits the open connections from one client node, so that it cannot lock the
 // others out. It should be well below [MaxConns]. The default is 5,000.
-func MaxConnsPerPeer(n int) ListenOption { return func(l *Listener) { l.maxPerPeer = n } }
+func MaxConnsPerPeer(n int) ListenOption { return func(l *Listener) { l.quota.maxPerPeer = n } }
 
 // MaxGrace limits how long a listener keeps the connections of an unresponsive client. Within the
 // limit, the client's [Grace] applies. The default is 24 hours.
@@ -42,7 +39,7 @@ func MaxGrace(d time.Duration) ListenOption { return func(l *Listener) { l.maxGr
 // SourceAddr returns the network address from which the peer of an accepted connection has reached
 // this node. It reports false if the peer is this node or comes through a relay.
 func SourceAddr(c net.Conn) (netip.AddrPort, bool) {
-	if c, ok := c.(interface{ Source() netip.AddrPort }); ok {
+	if c, ok := c.(*mux.Conn); ok {
 		source := c.Source()
 		return source, source.IsValid()
 	}
@@ -62,23 +59,17 @@ func Admit(admit func(ctx context.Context, c net.Conn) error) ListenOption {
 // A Listener is one replica of a service. It implements [net.Listener].
 type Listener struct {
 	addr         Addr
-	maxConns     int
-	maxPerPeer   int
+	quota        quota
 	maxGrace     time.Duration
-	budget       *mux.Budget
 	admit        func(context.Context, net.Conn) error
 	registration *endpoint.Registration
 	ctx          context.Context // canceled by Close
 	cancel       context.CancelFunc
 
-	mu       sync.Mutex
-	changed  sync.Cond
-	sessions map[*mux.Session]struct{}
-	backlog  []*mux.Conn
-	conns    int             // not yet closed by this end
-	perPeer  map[peer.ID]int // conns by client; no zero entries
-	draining bool
-	closed   bool
+	mu      sync.Mutex
+	changed sync.Cond
+	backlog []*mux.Conn
+	closed  bool
 }
 
 // Listen publishes node as a replica of the named service, until the listener or the node is
@@ -90,19 +81,19 @@ type Listener struct {
 func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...ListenOption) (*Listener, error) {
 	e := endpoint.Of(node)
 	l := &Listener{
-		maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, budget: mux.NewBudget(growthBudget),
-		sessions: map[*mux.Session]struct{}{}, perPeer: map[peer.ID]int{},
+		quota:    quota{maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, perPeer: map[peer.ID]int{}},
+		maxGrace: defaultMaxGrace,
 	}
 	l.changed.L = &l.mu
 	for _, o := range opts {
 		o(l)
 	}
 	name, err := endpoint.CanonicalName(name)
-	if err == nil && l.maxConns < 1 {
-		err = fmt.Errorf("MaxConns(%d): want at least 1", l.maxConns)
+	if err == nil && l.quota.maxConns < 1 {
+		err = fmt.Errorf("MaxConns(%d): want at least 1", l.quota.maxConns)
 	}
-	if err == nil && l.maxPerPeer < 1 {
-		err = fmt.Errorf("MaxConnsPerPeer(%d): want at least 1", l.maxPerPeer)
+	if err == nil && l.quota.maxPerPeer < 1 {
+		err = fmt.Errorf("MaxConnsPerPeer(%d): want at least 1", l.quota.maxPerPeer)
 	}
 	if err != nil {
 		return nil, opError("listen", nil, fmt.Errorf("%w: %w", tapestry.ErrOption, err))
@@ -117,9 +108,8 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 	return l, nil
 }
 
-// followNode drains and closes the listener along with its node.
+// followNode closes the listener along with its node.
 func (l *Listener) followNode(e *endpoint.Endpoint) {
-	defer context.AfterFunc(e.Draining(), l.drain)()
 	select {
 	case <-e.Jobs.Done():
 		l.Close()
@@ -155,19 +145,12 @@ func (l *Listener) Accept() (net.Conn, error) {
 // connections stay open.
 func (l *Listener) Shutdown(ctx context.Context) error {
 	defer l.Close()
-	l.drain()
 	select {
 	case <-l.registration.Withdraw():
 	case <-ctx.Done():
 	}
-	defer context.AfterFunc(ctx, func() { l.update(func() {}) })()
-	l.mu.Lock()
-	defer l.mu.Unlock()
-	for l.conns > 0 || len(l.sessions) > 0 {
-		if err := ctx.Err(); err != nil {
-			return opError("shutdown", l.addr, err)
-		}
-		l.changed.Wait()
+	if !l.quota.awaitEmpty(ctx) || l.registration.Sessions.Wait(ctx) > 0 {
+		return opError("shutdown", l.addr, ctx.Err())
 	}
 	return nil
 }
@@ -182,22 +165,11 @@ func (l *Listener) Close() error {
 
 func (l *Listener) stop() {
 	l.cancel()
-	l.drain()
 	var backlog []*mux.Conn
 	l.update(func() { l.closed, backlog, l.backlog = true, l.backlog, nil })
 	for _, c := range backlog {
 		c.Reset()
 	}
-}
-
-// drain makes all clients stop opening connections.
-func (l *Listener) drain() {
-	l.update(func() {
-		l.draining = true
-		for s := range l.sessions {
-			s.Drain()
-		}
-	})
 }
 
 // update calls change with the lock held, and wakes all waiters.
@@ -209,46 +181,20 @@ func (l *Listener) update(change func()) {
 }
 
 // serve implements endpoint.Handler.
-func (l *Listener) serve(ctx context.Context, client peer.ID, transport io.ReadWriteCloser) {
-	s := mux.New(transport, mux.Config{
-		Local: l.addr, Remote: Addr{client, l.addr.Service}, Budget: l.budget,
-		OnOpen: func(c *mux.Conn) { l.onOpen(client, c) },
-	})
-	l.update(func() {
-		l.sessions[s] = struct{}{}
-		if l.draining {
-			s.Drain()
-		}
-	})
-	_ = s.Run(ctx) // The session's connections report the error.
-	l.update(func() { delete(l.sessions, s) })
-}
-
-func (l *Listener) onOpen(client peer.ID, c *mux.Conn) {
-	c.OnClose = func() { l.onClose(client) }
-	l.mu.Lock()
-	l.conns++
-	l.perPeer[client]++
-	full := l.conns > l.maxConns || l.perPeer[client] > l.maxPerPeer
-	l.mu.Unlock()
-	switch {
-	case full:
-		c.Refuse(mux.Busy)
-	case l.admit == nil:
-		l.enqueue(c)
-	default:
-		go l.check(c)
+func (l *Listener) serve(client peer.ID) mux.Service {
+	return mux.Service{
+		Local: l.addr, Remote: Addr{client, l.addr.Service}, MaxGrace: l.maxGrace, OnOpen: l.onOpen,
+		Reserve: func() bool { return l.quota.reserve(client) },
+		Release: func() { l.quota.release(client) },
 	}
 }
 
-func (l *Listener) onClose(client peer.ID) {
-	l.update(func() {
-		l.conns--
-		l.perPeer[client]--
-		if l.perPeer[client] == 0 {
-			delete(l.perPeer, client)
-		}
-	})
+func (l *Listener) onOpen(c *mux.Conn) {
+	if l.admit == nil {
+		l.enqueue(c)
+	} else {
+		go l.check(c)
+	}
 }
 
 func (l *Listener) check(c *mux.Conn) {

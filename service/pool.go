@@ -35,8 +35,9 @@ type pool struct {
 	picker     replicas.Picker[*replica]
 	spares     []candidate // published replicas without a session
 	lastCall   time.Time
-	surveying  bool // survey is scheduled
-	locating   bool // locateNearest is running
+	surveying  bool    // survey is scheduled
+	locating   bool    // locateNearest is running
+	links      []*link // including retired ones that still have connections
 	rng        *rand.Rand
 	changed    chan struct{} // closed and replaced by update
 	resolved   bool          // a lookup has ended

@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 	"time"
@@ -37,21 +38,24 @@ type replica struct {
 	zone   string
 	listed bool // the latest result of the watch includes the replica
 
-	link *link // nil between sessions
-	err  error // why the last session ended
+	interrupt context.CancelFunc // ends the latest attempt to connect
+	link      *link              // nil between sessions
+	err       error              // why the last session ended
 }
 
-// A link is one session with a replica, and the HTTP connections on it.
+// A link is one channel to a replica, and the HTTP connections on it.
 type link struct {
 	pool    *pool
-	session *mux.Session
+	replica *replica
+	channel *mux.Channel
 	http    *http.Transport
 	retired chan struct{} // closed when the link takes no more calls
 
 	// pool.mu guards the remaining fields.
-	status mux.Status
-	since  time.Time // when the session began, or status.Unresponsive last changed
-	moved  time.Time // when the replica's addresses last changed during the session
+	status         mux.Status
+	since          time.Time // when the session began, or status.Unresponsive last changed
+	moved          time.Time // when the replica's addresses last changed during the session
+	connectedSince time.Time // see checkConnected
 	// wanted is canceled while the replica is unresponsive and another could take its calls.
 	wanted  context.Context
 	abandon context.CancelFunc
@@ -75,8 +79,11 @@ func (r *replica) setAddrs(addrs []multiaddr.Multiaddr) {
 		return
 	}
 	r.addrs = addrs
+	r.pool.dialer.endpoint.SetAddrs(peer.AddrInfo{ID: r.id, Addrs: addrs})
 	if r.link != nil {
 		r.link.moved = time.Now()
+	} else if r.interrupt != nil {
+		r.interrupt()
 	}
 	r.wake.Notify()
 }
@@ -121,27 +128,24 @@ func (r *replica) keepConnected() {
 // continues in the background.
 func (r *replica) runLink() error {
 	p, e := r.pool, r.pool.dialer.endpoint
-	ctx, cancel := context.WithTimeout(p.ctx, tapestry.DefaultTimeout)
-	defer cancel()
-	p.mu.Lock()
-	to := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
-	p.mu.Unlock()
-	transport, err := e.Connect(ctx, to, p.name)
+	channel, err := r.connect()
 	if err != nil {
 		return endpoint.PublicError(p.dialer.node, err)
 	}
-	k := &link{pool: p, retired: make(chan struct{}), since: time.Now()}
+	k := &link{pool: p, replica: r, channel: channel, retired: make(chan struct{})}
 	k.wanted, k.abandon = context.WithCancel(context.Background())
 	k.http = newHTTPTransport(k)
-	k.session = mux.New(transport, mux.Config{
-		Local: Addr{e.Self, p.name}, Remote: Addr{r.id, p.name},
-		OnChange: func() { p.update(func() { r.onStatus(k) }) },
+	p.update(func() {
+		r.link = k
+		r.Connecting = false
+		p.links = append(p.links, k)
+		_ = k.refresh() // follow reports the error.
+		k.since = k.status.AliveAt
 	})
-	p.update(func() { r.link = k })
 	defer p.update(k.retire)
 	ended := make(chan error, 1)
-	if !e.Jobs.Go(func() { ended <- k.session.Run(e.Jobs.Context()) }) {
-		return errors.Join(p.ctx.Err(), transport.Close())
+	if !e.Jobs.Go(func() { ended <- k.follow() }) {
+		return net.ErrClosed
 	}
 	select {
 	case err := <-ended:
@@ -152,26 +156,80 @@ func (r *replica) runLink() error {
 	return mux.Draining
 }
 
-// onStatus applies a change of the session of k.
-func (r *replica) onStatus(k *link) {
-	if k.status.Draining {
-		return
+// connect opens a channel. It starts again if the replica's addresses change meanwhile, because the
+// attempt may be waiting for a previous run.
+func (r *replica) connect() (*mux.Channel, error) {
+	p, e := r.pool, r.pool.dialer.endpoint
+	ctx, cancel := context.WithTimeout(p.ctx, tapestry.DefaultTimeout)
+	defer cancel()
+	for {
+		attempt, interrupt := context.WithCancel(ctx)
+		p.mu.Lock()
+		to := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
+		r.interrupt = interrupt
+		p.mu.Unlock()
+		channel, err := e.Connect(attempt, to, r.target())
+		if err == nil || attempt.Err() == nil || ctx.Err() != nil {
+			return channel, err
+		}
+		e.CloseDeadConns(r.id)
 	}
-	before := k.status
-	k.status = k.session.Status()
-	if k.status.Unresponsive != before.Unresponsive {
-		k.since = time.Now()
-		if k.status.Unresponsive {
-			r.pool.probeAll()
+}
+
+func (r *replica) target() mux.Target {
+	d, name := r.pool.dialer, r.pool.name
+	t := mux.Target{
+		Service: endpoint.GUID(name), Local: Addr{d.endpoint.Self, name}, Remote: Addr{r.id, name},
+		Grace: defaultGrace, Affinity: d.policy.Affinity,
+	}
+	if d.grace != nil {
+		t.Grace = *d.grace
+	}
+	return t
+}
+
+// follow applies the changes of the link's channel until that ends, and returns the reason.
+func (k *link) follow() (err error) {
+	p := k.pool
+	defer p.update(func() { p.links = slices.DeleteFunc(p.links, func(other *link) bool { return other == k }) })
+	for {
+		var tick <-chan time.Time
+		p.update(func() {
+			err = k.refresh()
+			if k.status.Unresponsive {
+				tick = time.After(time.Second)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		select {
+		case <-k.channel.Changed:
+		case <-tick:
+			k.checkConnected()
 		}
 	}
-	r.Connecting = !k.status.Ready
-	if !k.status.Unresponsive && k.wanted.Err() != nil {
+}
+
+// refresh copies the status of the channel. It returns the reason if that has ended.
+func (k *link) refresh() error {
+	status, err := k.channel.Status()
+	if status.Unresponsive != k.status.Unresponsive {
+		k.since = time.Now()
+		k.connectedSince = time.Time{}
+		if status.Unresponsive {
+			k.pool.probeAll()
+		}
+	}
+	k.status = status
+	k.status.Ready = err == nil
+	if !status.Unresponsive && k.wanted.Err() != nil {
 		k.wanted, k.abandon = context.WithCancel(context.Background())
 	}
-	if k.status.Draining {
+	if status.Draining {
 		k.retire()
 	}
+	return err
 }
 
 // retire ends the link once its calls are done.
@@ -183,7 +241,7 @@ func (k *link) retire() {
 	}
 	k.status.Draining = true
 	close(k.retired)
-	k.session.Drain()
+	k.channel.Drain()
 	k.http.CloseIdleConnections()
 }
 
@@ -200,7 +258,7 @@ func (k *link) open(ctx context.Context) (*mux.Conn, error) {
 	defer k.onAbandon(cancel)()
 	ctx, stop := context.WithTimeoutCause(ctx, openTimeout, errOpenTimeout)
 	defer stop()
-	c, err := k.session.Open(ctx)
+	c, err := k.channel.Open(ctx)
 	if err != nil {
 		return nil, dialError{err}
 	}

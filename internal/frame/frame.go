@@ -16,14 +16,10 @@ import (
 type Format struct {
 	HeaderSize int
 	MaxBody    uint32
-	BodyType   byte  // if not 0, the other types have no body, and may use its size for any value
 	Malformed  error // wrapped in the error for a body above MaxBody
 }
 
 func (f *Format) bodySize(header []byte) uint32 {
-	if f.BodyType != 0 && header[0] != f.BodyType {
-		return 0
-	}
 	return binary.BigEndian.Uint32(header[f.HeaderSize-4:])
 }
 

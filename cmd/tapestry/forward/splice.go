@@ -9,7 +9,12 @@ import (
 	"syscall"
 	"time"
 
+	pool "github.com/libp2p/go-buffer-pool"
 	"github.com/prometheus/client_golang/prometheus"
+	"golang.org/x/sync/semaphore"
+
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/socket"
 )
 
 // A duplex is a *net.TCPConn or a connection of package service.
@@ -47,27 +52,80 @@ func (t *tunnels) splice(ctx context.Context, tcp, overlay net.Conn) {
 // relay copies one direction. It calls abort if src fails. If dst fails, the other direction may
 // continue for a while, because a server can reply and close without reading the whole request.
 func relay(dst duplex, src net.Conn, bytes prometheus.Counter, abort func()) error {
-	buf := make([]byte, 16<<10)
-	for {
-		n, readErr := src.Read(buf)
-		bytes.Add(float64(n))
-		if n > 0 {
-			if _, err := dst.Write(buf[:n]); err != nil {
-				src.SetWriteDeadline(time.Now().Add(lingerTimeout))
-				if isReset(err) {
-					abort()
-				}
-				return err
-			}
-		}
-		if readErr == io.EOF {
-			return dst.CloseWrite()
-		}
-		if readErr != nil {
+	out := &sink{Conn: dst, socket: socket.NewWriter(dst), bytes: bytes}
+	var readErr, writeErr error
+	if c, ok := src.(*mux.Conn); ok {
+		readErr, writeErr = c.CopyTo(out)
+	} else {
+		readErr, writeErr = copyPooled(out, src)
+	}
+	switch {
+	case writeErr != nil:
+		src.SetWriteDeadline(time.Now().Add(lingerTimeout))
+		if isReset(writeErr) {
 			abort()
-			return readErr
+		}
+		return writeErr
+	case readErr == io.EOF:
+		return dst.CloseWrite()
+	}
+	abort()
+	return readErr
+}
+
+// The sizes of a copy buffer. A connection has the large one only while its reads are large.
+const (
+	smallBuffer = 8 << 10
+	largeBuffer = 256 << 10
+)
+
+// largeBuffers bounds their number, because a connection may become idle while it has one.
+var largeBuffers = semaphore.NewWeighted(256)
+
+func copyPooled(dst io.Writer, src io.Reader) (readErr, writeErr error) {
+	small := pool.Get(smallBuffer)
+	defer pool.Put(small)
+	copyOnce := func(buf []byte) (more bool) {
+		var n int
+		n, readErr = src.Read(buf)
+		if n > 0 {
+			_, writeErr = dst.Write(buf[:n])
+		}
+		return n >= smallBuffer && readErr == nil && writeErr == nil
+	}
+	for readErr == nil && writeErr == nil {
+		if copyOnce(small) && largeBuffers.TryAcquire(1) {
+			large := pool.Get(largeBuffer)
+			for copyOnce(large) {
+			}
+			pool.Put(large)
+			largeBuffers.Release(1)
 		}
 	}
+	return readErr, writeErr
+}
+
+// A sink counts what is written to a connection. It implements mux.Sink.
+type sink struct {
+	net.Conn
+	socket *socket.Writer
+	bytes  prometheus.Counter
+	err    error // of TryWrite; the kernel reports a reset only once
+}
+
+func (s *sink) Write(p []byte) (int, error) {
+	if s.err != nil {
+		return 0, s.err
+	}
+	n, err := s.Conn.Write(p)
+	s.bytes.Add(float64(n))
+	return n, err
+}
+
+func (s *sink) TryWrite(p []byte) (n int) {
+	n, s.err = s.socket.TryWrite(p)
+	s.bytes.Add(float64(n))
+	return n
 }
 
 // isReset reports whether a write has consumed the error of a TCP reset. The kernel reports it only

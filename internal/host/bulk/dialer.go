@@ -19,7 +19,6 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
-	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -116,9 +115,7 @@ func (d *Dialer) closeIdle(h host.Host) {
 // Open opens a stream to server, on which the caller can proceed as on any direct stream. If it
 // fails, the caller should use the host's own connections.
 func (d *Dialer) Open(ctx context.Context, server peer.AddrInfo) (network.Stream, error) {
-	server.Addrs = slices.DeleteFunc(slices.Clone(server.Addrs), func(a multiaddr.Multiaddr) bool {
-		return len(a) != 2 || a[1].Code() != multiaddr.P_TCP
-	})
+	server.Addrs = tcpAddrs(server.Addrs)
 	if len(server.Addrs) == 0 {
 		return nil, ErrUnavailable
 	}

@@ -75,10 +75,17 @@ func (n *Node) renewStreams() {
 	}
 	peers := map[peer.ID]bool{}
 	for _, c := range n.host.Network().Conns() {
-		if p := c.RemotePeer(); !peers[p] && slices.ContainsFunc(c.GetStreams(), isDirect) {
-			peers[p] = true
-			n.jobs.Go(func() { n.sendCredentials(p) })
+		if slices.ContainsFunc(c.GetStreams(), isDirect) {
+			peers[c.RemotePeer()] = true
 		}
+	}
+	n.admitted.mu.Lock()
+	for s := range n.admitted.streams { // These include the streams on connections of their own.
+		peers[s.Conn().RemotePeer()] = true
+	}
+	n.admitted.mu.Unlock()
+	for p := range peers {
+		n.jobs.Go(func() { n.sendCredentials(p) })
 	}
 }
 

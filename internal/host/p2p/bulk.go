@@ -27,28 +27,38 @@ func (n *Node) openBulkStream(ctx context.Context, server peer.AddrInfo, app str
 		return nil
 	}
 	defer n.jobs.Leave()
-	id := records.IDOf(server.ID)
-	server.Addrs = slices.Concat(server.Addrs, n.book.Addrs(id))
-	for _, c := range n.host.Network().ConnsToPeer(server.ID) {
-		if c.Stat().Direction == network.DirOutbound {
-			server.Addrs = append(server.Addrs, c.RemoteMultiaddr())
-		}
-	}
-	s, err := n.bulk.Open(ctx, server)
+	s, err := n.bulk.Open(ctx, n.withKnownAddrs(server))
 	if err != nil {
 		logger.Debugw("using the host's connection for a stream", "peer", server.ID, "error", err)
 		return nil
 	}
-	if writeBodyHello(s, n.bodyHello(id, app, guid)) != nil {
+	if writeBodyHello(s, n.bodyHello(records.IDOf(server.ID), app, guid)) != nil {
 		s.Reset()
 		return nil
 	}
 	return s
 }
 
+func (n *Node) withKnownAddrs(server peer.AddrInfo) peer.AddrInfo {
+	server.Addrs = slices.Concat(server.Addrs, n.book.Addrs(records.IDOf(server.ID)))
+	for _, c := range n.host.Network().ConnsToPeer(server.ID) {
+		if c.Stat().Direction == network.DirOutbound {
+			server.Addrs = append(server.Addrs, c.RemoteMultiaddr())
+		}
+	}
+	return server
+}
+
+// maxDedicated is the number of dedicated session streams that all nodes together may have open.
+// Each takes a connection, and the host must have some left for links.
+const maxDedicated = 256
+
 // maxBulkStreams is the number of bulk streams that one node may have open. The resource manager
 // cannot limit them, because a node can have any number of second identities.
 const maxBulkStreams = 32
+
+// allPeers is the key of a total in streamCounts.
+const allPeers peer.ID = ""
 
 // streamCounts counts streams by peer.
 type streamCounts struct {
@@ -78,8 +88,14 @@ func (n *Node) acceptBulk(s network.Stream) {
 		return
 	}
 	p := delegated.Conn().RemotePeer()
-	defer n.bulkStreams.add(p, -1)
-	if n.bulkStreams.add(p, 1) > maxBulkStreams {
+	counts, full := &n.bulkStreams, false
+	if isSession(s) {
+		counts = &n.dedicatedStreams
+		full = counts.add(allPeers, 1) > maxDedicated
+		defer counts.add(allPeers, -1)
+	}
+	defer counts.add(p, -1)
+	if counts.add(p, 1) > maxBulkStreams || full {
 		n.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}

@@ -166,6 +166,7 @@ func (n *Node) RefuseStreams() {
 		n.host.RemoveStreamHandler(n.objectProtocol)
 		n.host.RemoveStreamHandler(n.sessionProtocol)
 		n.host.RemoveStreamHandler(bulkProtocol(n.cfg.Network))
+		n.host.RemoveStreamHandler(dedicatedProtocol(n.cfg.Network))
 	})
 }
 
@@ -247,7 +248,7 @@ func (n *Node) serveBody(s network.Stream) error {
 		return nil
 	}
 	h := n.apps.handler(hello.App)
-	if s.Protocol() == n.sessionProtocol {
+	if isSession(s) {
 		return n.serveSession(ctx, h, hello, s)
 	}
 	if h.Stream == nil {

@@ -83,6 +83,7 @@ type Node struct {
 	traversal        *nat.Traversal
 	bulk             *bulk.Dialer
 	bulkStreams      streamCounts
+	dedicatedStreams streamCounts
 	addrsMu          sync.Mutex    // serializes updateAddrs
 	reverseDials     chan struct{} // semaphore that bounds handleReverse
 	warnings         warnings
@@ -161,6 +162,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.sessionProtocol, n.acceptBody)
 	if n.cfg.Allow == nil { // Removing a peer from the list would not close its bulk connections.
 		h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
+		h.SetStreamHandler(dedicatedProtocol(n.cfg.Network), n.acceptBulk)
 	}
 	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil

@@ -2,13 +2,21 @@ package p2p
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -21,6 +29,74 @@ import (
 
 func sessionProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + limits.SessionSuffix)
+}
+
+// dedicatedProtocol returns the protocol ID of session streams on connections of their own.
+func dedicatedProtocol(network string) protocol.ID {
+	return protocol.ID("/tapestry/" + network + "/bulk" + limits.SessionSuffix)
+}
+
+func isSession(s network.Stream) bool {
+	return strings.HasSuffix(string(s.Protocol()), limits.SessionSuffix)
+}
+
+// OpenDedicatedSession is like OpenSession, but the stream gets a TCP connection of its own. That
+// requires Config.BulkConns.
+func (n *Node) OpenDedicatedSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
+	if !n.cfg.BulkConns || n.cfg.Allow != nil {
+		return nil, bulk.ErrUnavailable
+	}
+	s, err := n.bulk.OpenDedicated(ctx, n.withKnownAddrs(server), dedicatedProtocol(n.cfg.Network))
+	if err != nil {
+		return nil, err
+	}
+	if err := writeBodyHello(s, n.bodyHello(records.IDOf(server.ID), app, guid)); err != nil {
+		s.Reset()
+		return nil, err
+	}
+	return n.newSessionStream(s), nil
+}
+
+// SessionInfo describes a session stream.
+type SessionInfo struct {
+	Relayed  bool
+	Source   netip.AddrPort    // the peer's address; invalid if the stream is relayed
+	TryWrite func([]byte) bool // see bulk.TryWriter
+}
+
+// DescribeSession returns the properties of a session stream.
+func DescribeSession(s network.Stream) SessionInfo {
+	remote := s.Conn().RemoteMultiaddr()
+	info := SessionInfo{Relayed: addrs.IsRelayed(remote), TryWrite: bulk.TryWriter(s)}
+	if ip := addrs.IP(remote); !info.Relayed && ip.IsValid() && len(remote) > 1 {
+		port, _ := strconv.ParseUint(remote[1].Value(), 10, 16) // 0 for a protocol without ports
+		info.Source = netip.AddrPortFrom(ip, uint16(port))
+	}
+	return info
+}
+
+var errCredentials = errors.New("credentials of the server")
+
+// EndsSession reports whether the error of a session stream means that the peer's node has stopped,
+// or that either node no longer admits the other.
+func EndsSession(err error) bool {
+	if reset, ok := errors.AsType[*network.StreamError](err); ok {
+		switch reset.ErrorCode {
+		case network.StreamShutdown, network.StreamGated, records.CodeNoSecret, records.CodeWrongSecret,
+			records.CodeExpired, records.CodeRevoked, records.CodeUntrusted:
+			return true
+		}
+	}
+	// A reset with StreamProtocolNegotiationFailed proves nothing: an outage can cause it.
+	return errors.Is(err, multistream.ErrNotSupported[protocol.ID]{}) || errors.Is(err, errCredentials) || errors.Is(err, errNotAllowed)
+}
+
+// Connected reports whether one of a few peers, other than except, responds now.
+func (n *Node) Connected(except peer.ID) bool {
+	conns := slices.DeleteFunc(n.host.Network().Conns(), func(c network.Conn) bool {
+		return c.RemotePeer() == except || !n.book.Contains(records.IDOf(c.RemotePeer()))
+	})
+	return slices.ContainsFunc(conns[:min(len(conns), 3)], natOverlay{n}.Responds)
 }
 
 // OpenSession opens a stream to the Session handler of an application on a server. The stream
@@ -39,9 +115,13 @@ func (n *Node) openSession(ctx context.Context, app string, guid idspace.ID, fin
 	if err != nil {
 		return nil, err
 	}
+	return n.newSessionStream(s), nil
+}
+
+func (n *Node) newSessionStream(s network.Stream) *sessionStream {
 	session := &sessionStream{Stream: s, node: n, unprotect: n.protectSession(s)}
 	session.ctx, session.cancel = context.WithCancel(context.Background())
-	return session, nil
+	return session
 }
 
 // sessionStream is an outbound session, which its owner must end with Reset.
@@ -64,7 +144,7 @@ func (s *sessionStream) Read(p []byte) (int, error) {
 		credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
 		context.AfterFunc(s.ctx, s.node.admitted.add(s, credentials))
 		if err := s.node.gate.Check(credentials, s.Conn().RemotePeer()); err != nil {
-			return 0, fmt.Errorf("credentials of the server: %w", err)
+			return 0, fmt.Errorf("%w: %w", errCredentials, err)
 		}
 		s.admitted = true
 	}
@@ -79,7 +159,7 @@ func (s *sessionStream) Reset() error {
 
 // protectSession keeps the connection manager from closing the connection of a session.
 func (n *Node) protectSession(s network.Stream) (unprotect func()) {
-	p, tag := s.Conn().RemotePeer(), "tapestry/session/"+s.ID()
+	p, tag := s.Conn().RemotePeer(), "tapestry/session/"+string(s.Conn().LocalPeer())+s.ID()
 	n.host.ConnManager().Protect(p, tag)
 	return func() { n.host.ConnManager().Unprotect(p, tag) }
 }

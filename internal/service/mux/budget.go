@@ -2,7 +2,34 @@ package mux
 
 import "sync/atomic"
 
-// A Budget bounds the total growth of the receive windows of several sessions. A nil Budget sets no
+const (
+	// initialWindow is the size at which a receive window and a send buffer start.
+	initialWindow = 64 << 10
+	maxWindow     = 16 << 20
+	// maxGrowth bounds the total growth of a session's buffers, and so the memory that one peer can
+	// occupy. A buffer below fairWindow may grow regardless, within Config.Budget.
+	maxGrowth  = 64 << 20
+	fairWindow = 256 << 10
+)
+
+// grow doubles the limit of a buffer, and reports whether the bounds allow that.
+func (s *Session) grow(limit *int) bool {
+	if *limit >= maxWindow || *limit >= fairWindow && s.growth >= maxGrowth || !s.cfg.Budget.take(*limit) {
+		return false
+	}
+	s.growth += *limit
+	*limit *= 2
+	return true
+}
+
+// shrink undoes the growth of the limit of an empty buffer.
+func (s *Session) shrink(limit *int) {
+	s.cfg.Budget.give(*limit - initialWindow)
+	s.growth -= *limit - initialWindow
+	*limit = initialWindow
+}
+
+// A Budget bounds the total growth of the buffers of several sessions. A nil Budget sets no
 // bound. It is safe for concurrent use.
 type Budget struct{ left atomic.Int64 }
 

@@ -2,45 +2,48 @@ package mux
 
 import (
 	"cmp"
-	"fmt"
 	"io"
 	"net"
-	"os"
-	"sync"
+	"net/netip"
 	"time"
-
-	pool "github.com/libp2p/go-buffer-pool"
 )
 
-// A Conn is one end of a connection. It behaves like a *net.TCPConn. Session.mu guards its fields.
+// A Conn is one end of a connection. It behaves like a *net.TCPConn.
 type Conn struct {
 	// OnClose, if set before the connection is shared, is called once when this end closes it.
 	OnClose func()
 
-	session *Session
-	id      uint32
-	changed sync.Cond
+	session       *Session
+	id            uint32
+	local, remote net.Addr
+	source        netip.AddrPort
+	grace         time.Duration
+	affinity      bool
+	channel       *Channel // on a client
+	release       func()   // on a server: see Service.Release
 
-	accepted bool
-	closed   bool
-	writing  bool  // a Write is in progress; others wait, so that their data is not interleaved
-	readErr  error // returned after the buffered data; io.EOF after a regular end
-	writeErr error
+	accepted   bool
+	closed     bool // by this end's application
+	removed    bool // from the session: no more frames are exchanged
+	failed     bool
+	unanswered bool // the peer has ended its direction first, or a read has timed out
 
-	received pool.Buffer
-	window   int  // limit on the bytes that are buffered, in transit or counted in consumed
-	consumed int  // bytes read for which the peer has no new credit yet
-	starved  bool // a Read has had to wait since the last credit was sent
-	credit   int  // bytes that this end may send
+	placement
+	in  receiver
+	out sender
 
 	readDeadline, writeDeadline deadline
 }
 
 var _ net.Conn = (*Conn)(nil)
 
-func (s *Session) newConn(id uint32) *Conn {
-	c := &Conn{session: s, id: id, window: initialWindow, credit: initialWindow}
-	c.changed.L = &s.mu
+func (s *Session) newConn(id uint32, local, remote net.Addr, grace time.Duration) *Conn {
+	c := &Conn{session: s, id: id, local: local, remote: remote, grace: grace}
+	c.in = receiver{window: initialWindow, granted: initialWindow}
+	c.out = sender{capacity: initialWindow, limit: initialWindow}
+	c.in.changed.L = &s.mu
+	c.out.changed.L = &s.mu
+	c.setPath(s.main)
 	s.conns[id] = c
 	return c
 }
@@ -49,6 +52,7 @@ func (s *Session) newConn(id uint32) *Conn {
 func (c *Conn) Accept() {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
+	c.accepted = true
 	c.send(frame{typ: frameAccept})
 }
 
@@ -65,7 +69,7 @@ func (c *Conn) close(last frame) error {
 	c.session.mu.Lock()
 	closed := c.closed
 	if !closed {
-		c.release(last)
+		c.shut(last)
 	}
 	c.session.mu.Unlock()
 	if closed {
@@ -77,238 +81,161 @@ func (c *Conn) close(last frame) error {
 	return nil
 }
 
-// release sends the last frame of the connection, and frees its resources.
-func (c *Conn) release(last frame) {
-	c.send(last)
-	c.closed, c.readErr, c.writeErr = true, net.ErrClosed, net.ErrClosed
-	c.received.Reset()
-	c.session.cfg.Budget.give(c.window - initialWindow) // Not in detach, which keeps the buffer.
+// shut ends the application's use of the connection. The connection stays in its session until the
+// peer has confirmed the last frame, unless that is a reset with nothing before it to deliver.
+func (c *Conn) shut(last frame) {
+	c.closed = true
+	c.in.err = net.ErrClosed
+	c.out.err = net.ErrClosed
+	c.in.discard()
+	c.session.shrink(&c.in.window)
 	c.readDeadline.stop()
 	c.writeDeadline.stop()
-	c.detach()
-}
-
-// detach removes the connection from its session.
-func (c *Conn) detach() {
-	c.changed.Broadcast()
-	if s := c.session; s.conns[c.id] == c {
-		delete(s.conns, c.id)
-		s.growth -= c.window - initialWindow
-		s.endIfDrained()
+	c.wake()
+	switch {
+	case c.removed:
+		c.free()
+	case last.typ == frameReset && c.out.buf.size == 0 && !c.out.fin:
+		c.session.forget(c.path, c.id, Code(last.value))
+		c.remove()
+	default:
+		c.out.last = last
+		c.schedule()
 	}
 }
 
-// send queues a frame, unless either end has closed the connection.
-func (c *Conn) send(f frame) {
-	if s := c.session; s.conns[c.id] == c {
-		f.id = c.id
-		s.send(f)
+// remove takes the connection out of its session. Received data can still be read.
+func (c *Conn) remove() {
+	s := c.session
+	c.removed = true
+	c.setPath(nil)
+	c.out.buf.discard(c.out.buf.size)
+	s.shrink(&c.out.capacity)
+	delete(s.conns, c.id)
+	delete(s.unacked, c)
+	if c.closed {
+		c.free()
+		s.flushed.Broadcast()
+	}
+	if c.channel != nil {
+		delete(c.channel.conns, c)
+		c.channel.endIfDrained()
+	}
+	s.endIfDrained()
+}
+
+func (c *Conn) free() {
+	if c.release != nil {
+		c.release()
 	}
 }
 
-// fail sets the error of each direction that has not ended yet.
+// fail removes the connection, and sets the error of each direction that has not ended yet.
 func (c *Conn) fail(err error) {
-	c.readErr, c.writeErr = cmp.Or(c.readErr, err), cmp.Or(c.writeErr, err)
-	c.changed.Broadcast()
+	c.failed = c.in.err == nil && c.in.received == 0
+	c.in.err = cmp.Or(c.in.err, err)
+	c.out.err = cmp.Or(c.out.err, err)
+	c.wake()
+	c.remove()
 }
 
+// abort fails the connection at both ends.
+func (c *Conn) abort(err error) {
+	c.session.forget(c.path, c.id, Aborted)
+	c.fail(err)
+}
+
+// forget tells the peer that this end no longer has a connection, which was on p. If the frame is
+// lost with its path, a client attaches the connection again, or leaves it out before frameSynced.
+// The latter follows only the loss of the main path, so a client uses that.
+func (s *Session) forget(p *path, id uint32, code Code) {
+	f := frame{typ: frameRelease, id: id, value: uint32(code)}
+	if s.cfg.Version1 {
+		f.typ = frameReset
+	}
+	if !s.isServer() {
+		p = s.main
+	}
+	p.send(f)
+}
+
+// send queues a control frame. Without a path it is dropped, and the next attach makes up for it.
+func (c *Conn) send(f frame) {
+	f.id = c.id
+	c.path.send(f)
+}
+
+func (c *Conn) wake() {
+	c.in.changed.Broadcast()
+	c.out.changed.Broadcast()
+}
+
+// handle applies a frame from the connection's current path.
 func (c *Conn) handle(f frame) error {
 	switch f.typ {
 	case frameAccept:
 		c.accepted = true
+		c.wake()
 	case frameData:
-		if c.readErr != nil || c.received.Len()+c.consumed+len(f.payload) > c.window {
-			return fmt.Errorf("%w: data beyond the window or the end of connection %d", errProtocol, c.id)
-		}
-		c.received.Write(f.payload)
+		return c.handleData(f.payload)
 	case frameWindow:
-		c.credit = int(min(uint64(c.credit)+uint64(f.value), 1<<30))
+		c.setLimit(c.out.limit + int64(f.value))
+	case frameAck:
+		return c.handleAck(f.value)
+	case frameAckRequest:
+		c.acknowledge()
+	case frameHeavy:
+		c.session.assignLane(c)
 	case frameFin:
-		c.readErr = cmp.Or(c.readErr, io.EOF)
+		c.handleFin()
 	case frameClose:
-		c.readErr = cmp.Or(c.readErr, io.EOF)
-		c.fail(errBrokenPipe)
-		c.detach()
+		c.handleFin()
+		c.handleLast(errBrokenPipe)
 	case frameReset:
-		c.fail(Code(f.value))
-		c.detach()
-	default:
-		return nil
-	}
-	c.changed.Broadcast()
-	return nil
-}
-
-// Read implements net.Conn.
-func (c *Conn) Read(p []byte) (int, error) {
-	c.session.mu.Lock()
-	defer c.session.mu.Unlock()
-	for {
-		switch {
-		case c.readDeadline.passed() && !c.closed:
-			return 0, c.opError("read", os.ErrDeadlineExceeded)
-		case c.received.Len() > 0:
-			n, _ := c.received.Read(p)
-			c.returnCredit(n)
-			return n, nil
-		case c.readErr == io.EOF:
-			return 0, io.EOF
-		case c.readErr != nil:
-			return 0, c.opError("read", c.readErr)
-		case len(p) == 0:
-			return 0, nil
-		}
-		c.starved = true
-		c.changed.Wait()
-	}
-}
-
-// returnCredit lets the peer send more after n bytes were read. The window doubles while the reader
-// keeps up, so that a slow reader gets no large buffer.
-func (c *Conn) returnCredit(n int) {
-	c.consumed += n
-	s := c.session
-	if c.consumed < c.window/2 || s.conns[c.id] != c {
-		return
-	}
-	credit := c.consumed
-	if c.starved && c.window < maxWindow && (c.window < fairWindow || s.growth < maxGrowth) && s.cfg.Budget.take(c.window) {
-		credit += c.window
-		s.growth += c.window
-		c.window *= 2
-	}
-	c.consumed, c.starved = 0, false
-	c.send(frame{typ: frameWindow, value: uint32(credit)})
-}
-
-// Write implements net.Conn.
-func (c *Conn) Write(p []byte) (written int, err error) {
-	s := c.session
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	for c.writing && c.checkWritable() == nil {
-		c.changed.Wait()
-	}
-	if err := c.checkWritable(); err != nil {
-		return 0, err
-	}
-	for written < len(p) {
-		if err := c.checkWritable(); err != nil {
-			return written, err
-		}
-		if c.credit == 0 || len(s.out) >= sendBuffer {
-			c.awaitCapacity()
-			continue
-		}
-		chunk := p[written:min(len(p), written+min(c.credit, maxPayload))]
-		c.send(frame{typ: frameData, value: uint32(len(chunk)), payload: chunk})
-		s.sent.Notify()
-		s.written += int64(len(chunk))
-		c.credit -= len(chunk)
-		written += len(chunk)
-	}
-	return written, nil
-}
-
-// awaitCapacity blocks a Write until the connection or the session's queue changes.
-func (c *Conn) awaitCapacity() {
-	if c.credit > 0 {
-		c.session.blocked[c] = struct{}{}
-	}
-	c.writing = true
-	c.changed.Wait()
-	c.writing = false
-	c.changed.Broadcast()
-}
-
-func (c *Conn) checkWritable() error {
-	if c.writeErr != nil {
-		return c.opError("write", c.writeErr)
-	}
-	if c.writeDeadline.passed() {
-		return c.opError("write", os.ErrDeadlineExceeded)
+		c.handleLast(Code(f.value))
 	}
 	return nil
 }
 
-// CloseWrite ends the outgoing direction, so that the peer reads io.EOF.
-func (c *Conn) CloseWrite() error {
+func (c *Conn) handleLast(err error) {
+	if c.session.cfg.Version1 {
+		c.fail(err)
+	} else {
+		c.abort(err)
+	}
+}
+
+// Failed reports whether the peer reset the connection, or the session was lost, before the
+// connection delivered any data.
+func (c *Conn) Failed() bool {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	if c.closed {
-		return c.opError("close", net.ErrClosed)
-	}
-	if c.writeErr == nil {
-		c.writeErr = errBrokenPipe
-		c.send(frame{typ: frameFin})
-		c.changed.Broadcast()
-	}
-	return nil
+	return c.failed
 }
 
-// LocalAddr returns Config.Local.
-func (c *Conn) LocalAddr() net.Addr { return c.session.cfg.Local }
-
-// RemoteAddr returns Config.Remote.
-func (c *Conn) RemoteAddr() net.Addr { return c.session.cfg.Remote }
-
-// SetDeadline implements net.Conn.
-func (c *Conn) SetDeadline(t time.Time) error {
-	return cmp.Or(c.SetReadDeadline(t), c.SetWriteDeadline(t))
-}
-
-// SetReadDeadline implements net.Conn.
-func (c *Conn) SetReadDeadline(t time.Time) error { return c.setDeadline(&c.readDeadline, t) }
-
-// SetWriteDeadline implements net.Conn.
-func (c *Conn) SetWriteDeadline(t time.Time) error { return c.setDeadline(&c.writeDeadline, t) }
-
-func (c *Conn) setDeadline(d *deadline, t time.Time) error {
+// Unanswered reports whether the connection has delivered no data, although a read has waited until
+// its deadline, or the peer has closed it first.
+func (c *Conn) Unanswered() bool {
 	c.session.mu.Lock()
 	defer c.session.mu.Unlock()
-	if c.closed {
-		return c.opError("set", net.ErrClosed)
-	}
-	d.stop()
-	d.at = t
-	switch {
-	case d.passed():
-		c.changed.Broadcast()
-	case !t.IsZero():
-		d.timer = time.AfterFunc(time.Until(t), func() { c.expire(d, t) })
-	}
-	return nil
+	return c.unanswered && c.in.received == 0
 }
 
-// expire ends a deadline whose timer has fired, even if the wall clock has been set back since.
-func (c *Conn) expire(d *deadline, t time.Time) {
-	c.session.mu.Lock()
-	defer c.session.mu.Unlock()
-	if d.at.Equal(t) {
-		d.at = time.Unix(1, 0)
-		c.changed.Broadcast()
-	}
-}
+// LocalAddr implements net.Conn.
+func (c *Conn) LocalAddr() net.Addr { return c.local }
 
-func (c *Conn) wake() {
-	c.session.mu.Lock()
-	defer c.session.mu.Unlock()
-	c.changed.Broadcast()
-}
+// RemoteAddr implements net.Conn.
+func (c *Conn) RemoteAddr() net.Addr { return c.remote }
+
+// Source returns Transport.Source of the path on which a server has accepted the connection.
+func (c *Conn) Source() netip.AddrPort { return c.source }
+
+// Affinity returns the client's Target.Affinity to a server.
+func (c *Conn) Affinity() bool { return c.affinity }
 
 func (c *Conn) opError(op string, err error) error {
-	return &net.OpError{Op: op, Net: c.LocalAddr().Network(), Source: c.LocalAddr(), Addr: c.RemoteAddr(), Err: err}
-}
-
-type deadline struct {
-	at    time.Time
-	timer *time.Timer
-}
-
-func (d *deadline) passed() bool { return !d.at.IsZero() && !time.Now().Before(d.at) }
-
-func (d *deadline) stop() {
-	if d.timer != nil {
-		d.timer.Stop()
+	if err == io.EOF {
+		return err
 	}
+	return &net.OpError{Op: op, Net: c.local.Network(), Source: c.local, Addr: c.remote, Err: err}
 }

@@ -1,49 +1,51 @@
-// Package mux carries the connections between one client and one replica of a service over a single
-// stream (docs/protocol/services.md). libp2p allows only a few hundred streams per peer.
-//
-// Unlike in a general multiplexer, the server accepts or refuses each connection, so that a client
-// can safely try another replica. The server can ask the client to drain, and the client measures
-// the round-trip time and notices an unresponsive server within a second. See
-// docs/adr/0053-service-sessions.md.
-//
-// No mutex is held while a goroutine blocks, so the package works in a synctest bubble.
 package mux
 
 import (
 	"bufio"
 	"encoding/binary"
 	"errors"
+	"fmt"
 
 	framing "github.com/tapestry-dolr/tapestry/internal/frame"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 type frameType uint8
 
+// Version 1 has the types up to frameEnd.
 const (
-	frameOpen      frameType = iota + 1 // the client opens a connection
-	frameAccept                         // the server accepts it
-	frameData                           // value is the length of the payload that follows
-	frameWindow                         // the receiver may send value more bytes
-	frameFin                            // the sender writes no more
-	frameClose                          // the sender neither writes nor reads any more
-	frameReset                          // the connection is aborted; value is a Code
-	framePing                           // value is echoed in a pong
-	framePong                           // the reply to a ping
-	frameKeepalive                      // the sender is receiving data
-	frameDrain                          // the server accepts no more connections
-	frameEnd                            // the sender has no connections, and ends the session
+	frameOpen       frameType = iota + 1 // the client opens a connection, in version 1
+	frameAccept                          // the server accepts it
+	frameData                            // value is the length of the payload that follows
+	frameWindow                          // the receiver may send value more bytes
+	frameFin                             // the sender writes no more
+	frameClose                           // the sender neither writes nor reads any more
+	frameReset                           // the connection is aborted or unknown; value is a Code
+	framePing                            // value is echoed in a pong
+	framePong                            // the reply to a ping
+	frameKeepalive                       // the sender is receiving data
+	frameDrain                           // the server accepts no more connections
+	frameEnd                             // the sender has no connections, and ends the session
+	frameAck                             // value is the number of bytes received, modulo 2^32
+	frameAckRequest                      // the sender's buffer is full
+	frameHeavy                           // the server asks for a lane for the connection
+	framePromote                         // this path replaces all others
+	frameSynced                          // the client has attached all its connections
+	frameRelease                         // the sender has forgotten the connection
+)
+
+// These types have a payload, like frameData.
+const (
+	frameDial      frameType = iota + 128 // opens a connection: see Target
+	frameAttach                           // moves a connection to this path: see attachment
+	frameQuery                            // asks whether the server listens: service
+	frameListening                        // it does: service
+	frameWithdrawn                        // it does not, or no longer: service
 )
 
 const (
 	headerSize = 9
 	maxPayload = 16 << 10
-
-	initialWindow = 64 << 10
-	maxWindow     = 4 << 20
-	// maxGrowth bounds the total growth of a session's windows, and so the memory that one peer can
-	// occupy. A window below fairWindow may grow regardless, within Config.Budget.
-	maxGrowth  = 32 << 20
-	fairWindow = 256 << 10
 )
 
 type frame struct {
@@ -53,21 +55,43 @@ type frame struct {
 	payload []byte
 }
 
+func withPayload(typ frameType, payload []byte) frame {
+	return frame{typ: typ, value: uint32(len(payload)), payload: payload}
+}
+
 func (f frame) appendTo(b []byte) []byte {
 	b = binary.BigEndian.AppendUint32(append(b, byte(f.typ)), f.id)
 	return append(binary.BigEndian.AppendUint32(b, f.value), f.payload...)
 }
 
-var format = framing.Format{HeaderSize: headerSize, MaxBody: maxPayload, BodyType: byte(frameData), Malformed: errProtocol}
+func (t frameType) hasPayload() bool { return t == frameData || t >= frameDial }
+
+func (t frameType) minPayload() uint32 {
+	switch t {
+	case frameDial:
+		return targetSize
+	case frameAttach:
+		return attachmentSize
+	case frameQuery, frameListening, frameWithdrawn:
+		return idspace.Size
+	}
+	return 0
+}
 
 // readFrame reads a frame, whose payload is valid until the next read from r.
 func readFrame(r *bufio.Reader) (frame, error) {
-	header, size, err := format.ReadHeader(r)
+	header, err := framing.Next(r, headerSize)
 	if err != nil {
 		return frame{}, err
 	}
 	f := frame{typ: frameType(header[0]), id: binary.BigEndian.Uint32(header[1:]), value: binary.BigEndian.Uint32(header[5:])}
-	f.payload, err = framing.Next(r, size)
+	if !f.typ.hasPayload() {
+		return f, nil
+	}
+	if f.value < f.typ.minPayload() || f.value > maxPayload {
+		return frame{}, fmt.Errorf("%w: frame of type %d with %d bytes", errProtocol, f.typ, f.value)
+	}
+	f.payload, err = framing.Next(r, int(f.value))
 	return f, err
 }
 
@@ -95,10 +119,14 @@ func (c Code) Error() string {
 	return "connection reset by peer"
 }
 
-// ErrUnresponsive means that the peer has sent nothing for too long.
-var ErrUnresponsive = errors.New("peer is unresponsive")
-
 var (
+	// ErrUnresponsive means that the peer has sent nothing for too long.
+	ErrUnresponsive = errors.New("peer is unresponsive")
+	// ErrLost marks an error of a Transport after which the session cannot be resumed.
+	ErrLost = errors.New("session lost")
+	// ErrNotListening ends a Channel to a service that the server does not have.
+	ErrNotListening = errors.New("replica does not listen on the name")
+
 	errProtocol   = errors.New("protocol violation")
 	errEnded      = errors.New("session closed")
 	errBrokenPipe = errors.New("broken pipe")

@@ -3,6 +3,7 @@ package mux
 import (
 	"math/rand/v2"
 	"slices"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -14,14 +15,12 @@ const (
 	// probeTimeout, plus two round trips, is the silence after a ping that makes a server
 	// unresponsive. It allows for one retransmission.
 	probeTimeout = 400 * time.Millisecond
-	// serverTimeout is the silence after a ping at which a client aborts the session.
-	serverTimeout = 10 * time.Second
-	// clientTimeout is the silence at which a server aborts the session.
+	// clientTimeout is the silence at which a server closes a path.
 	clientTimeout = 30 * time.Second
 	// lingerTimeout replaces clientTimeout once the server has ended the session.
 	lingerTimeout = 3 * time.Second
-	// A peer has minEndTimeout to react to frameEnd. It also gets the time that the preceding data
-	// takes at minRate bytes a second, up to maxFlushTime.
+	// A peer has minEndTimeout to react to frameEnd. In version 1, it also gets the time that the
+	// preceding data takes at minRate bytes a second, up to maxFlushTime.
 	minEndTimeout = 10 * time.Second
 	minRate       = 10_000
 	maxFlushTime  = 5 * time.Minute
@@ -36,105 +35,106 @@ const (
 	rttSamples = 5
 )
 
-// probe is the state of a client's pings.
+// probe is the state of the pings on a path.
 type probe struct {
+	received atomic.Uint64 // bytes
+	sent     job.Signal    // a connection has sent something
+	pong     job.Signal    // the current ping has been answered
+	probeNow job.Signal    // see Channel.Probe
+
 	number   uint32    // random, so that a server cannot answer early to appear near
-	answered time.Time // when the last answered ping was sent
-	sent     time.Time // zero if no ping is outstanding
-	samples  []time.Duration
+	pingedAt time.Time // zero if no ping is outstanding
 }
 
-// watchServer pings the server until the session ends.
-func (s *Session) watchServer() error {
-	for probed := false; ; probed = s.awaitPingDue() {
-		if err := s.ping(); err != nil {
+func newProbe() probe {
+	return probe{sent: job.NewSignal(), pong: job.NewSignal(), probeNow: job.NewSignal()}
+}
+
+// watchServer pings the server until the path ends.
+func (p *path) watchServer() error {
+	for probed := false; ; probed = p.awaitPingDue() {
+		if err := p.ping(); err != nil {
 			return err
 		}
 		if probed {
-			s.cfg.OnChange()
+			p.session.locked(p.session.notifyChannels)
 		}
 	}
 }
 
-// Probe makes a client ping its server now, and call OnChange after the pong.
-func (s *Session) Probe() { s.probeNow.Notify() }
+func (p *path) sendPing() {
+	p.number = rand.Uint32()
+	p.pingedAt = time.Now()
+	p.send(frame{typ: framePing, value: p.number})
+}
 
-// ping sends a ping and waits for the pong. Any frame proves that the server is alive, because the
-// pong may be queued behind data.
-func (s *Session) ping() error {
+// ping sends a ping and waits for the pong. Any byte proves that the server is alive, because the
+// pong may be queued behind data. It fails if this path stays silent while others work.
+func (p *path) ping() error {
+	s := p.session
 	s.mu.Lock()
-	s.probe.number = rand.Uint32()
-	s.probe.sent = time.Now()
-	s.send(frame{typ: framePing, value: s.probe.number})
+	s.acknowledgeAll()
+	p.sendPing()
 	timeout := probeTimeout + 2*s.status.RTT
 	s.mu.Unlock()
-	// The silence is a sum of timeouts, so that a pause of this process does not count in full.
-	for silence := time.Duration(0); silence < serverTimeout; {
-		before := s.received.Load()
+	for silence := time.Duration(0); silence < ServerTimeout; {
+		onPath, onAll := p.received.Load(), s.received.Load()
 		select {
-		case <-s.pong:
+		case <-p.pong:
 			return nil
-		case <-s.ctx.Done():
+		case <-p.ctx.Done():
 			return errEnded
 		case <-time.After(timeout):
 		}
-		silence += timeout
-		if !s.suspect(before) {
-			silence = 0
-		}
+		s.during(p.ctx, func() {
+			switch {
+			case p.received.Load() != onPath:
+				silence = 0
+			case p == s.main && s.received.Load() == onAll:
+				s.beginOutage(timeout)
+			case s.outage == nil:
+				silence += timeout
+			}
+		})
 	}
 	return ErrUnresponsive
 }
 
-// suspect marks the server unresponsive if the number of received frames is still the given one.
-func (s *Session) suspect(received uint64) (silent bool) {
-	s.mu.Lock()
-	silent = s.received.Load() == received
-	changed := silent && s.status.Ready && !s.status.Unresponsive
-	if changed {
-		s.status.Unresponsive = true
-	}
-	s.mu.Unlock()
-	if changed {
-		s.cfg.OnChange()
-	}
-	return silent
-}
-
 // awaitPingDue waits for the ping interval, or until the server falls silent after a connection has
 // sent something. It reports whether Probe has ended the wait.
-func (s *Session) awaitPingDue() (probed bool) {
+func (p *path) awaitPingDue() (probed bool) {
 	select {
-	case <-time.After(s.pingInterval()):
+	case <-time.After(p.pingInterval()):
 		return false
-	case <-s.ctx.Done():
+	case <-p.ctx.Done():
 		return false
-	case <-s.probeNow:
+	case <-p.probeNow:
 		return true
-	case <-s.sent:
+	case <-p.sent:
 	}
 	for due := time.Now().Add(pingInterval); !probed && time.Now().Before(due); {
-		before := s.received.Load()
+		before := p.received.Load()
 		select {
-		case <-s.ctx.Done():
+		case <-p.ctx.Done():
 			return false
-		case <-s.probeNow:
+		case <-p.probeNow:
 			probed = true
 		case <-time.After(probeDelay):
-			if s.received.Load() == before {
+			if p.received.Load() == before {
 				return false
 			}
 		}
 	}
-	s.sent.Notify() // The session is busy: take an RTT sample, and then keep watching.
+	p.sent.Notify() // The path is busy: take an RTT sample, and then keep watching.
 	return probed
 }
 
-func (s *Session) pingInterval() time.Duration {
+func (p *path) pingInterval() time.Duration {
+	s := p.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	switch {
-	case len(s.probe.samples) < warmupPings:
+	case p == s.main && len(s.samples) < warmupPings:
 		return probeDelay
 	case len(s.conns) > 0:
 		return pingInterval
@@ -142,53 +142,81 @@ func (s *Session) pingInterval() time.Duration {
 	return idlePingInterval
 }
 
-// handlePong requires s.mu.
-func (s *Session) handlePong(number uint32) {
-	p := &s.probe
-	if p.sent.IsZero() || number != p.number {
+// acknowledgeAll goes with each ping and pong, so that idle connections retain no data.
+func (s *Session) acknowledgeAll() {
+	for c := range s.unacked {
+		c.acknowledge()
+	}
+}
+
+// handlePing answers a ping. A server needs the round-trip time for its windows, so it adds a ping
+// of its own at first, and while it receives data.
+func (p *path) handlePing(number uint32) {
+	s := p.session
+	if s.isServer() && p == s.main && p.pingedAt.IsZero() && (len(s.samples) < warmupPings || len(s.unacked) > 0) {
+		p.sendPing()
+	}
+	s.acknowledgeAll()
+	p.send(frame{typ: framePong, value: number})
+}
+
+func (p *path) handlePong(number uint32) {
+	if p.pingedAt.IsZero() || number != p.number {
 		return
 	}
-	p.samples = append(p.samples[max(0, len(p.samples)+1-rttSamples):], time.Since(p.sent))
-	p.answered, p.sent = p.sent, time.Time{}
-	s.status.Ready, s.status.RTT = true, slices.Min(p.samples)
-	s.pong.Notify()
+	if s := p.session; p == s.main {
+		s.samples = append(s.samples[max(0, len(s.samples)+1-rttSamples):], time.Since(p.pingedAt))
+		s.status.AliveAt = p.pingedAt
+		before := s.status
+		s.status.Ready = true
+		s.status.RTT = slices.Min(s.samples)
+		if s.status != before {
+			s.notifyChannels()
+		}
+	}
+	p.pingedAt = time.Time{}
+	p.pong.Notify()
 }
 
-// AliveAt returns the time at which the last answered ping was sent.
-func (s *Session) AliveAt() time.Time {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	return s.probe.answered
+func (p *path) endTimeout() time.Duration {
+	if !p.session.cfg.Version1 {
+		return minEndTimeout
+	}
+	return minEndTimeout + time.Duration(min(p.written/minRate, int64(maxFlushTime/time.Second)))*time.Second
 }
 
-// endTimeout requires s.mu.
-func (s *Session) endTimeout() time.Duration {
-	return minEndTimeout + time.Duration(min(s.written/minRate, int64(maxFlushTime/time.Second)))*time.Second
-}
-
-// acknowledge shows a peer that sends data that this end is alive. On a slow link, the peer's pings
-// can be queued behind its data for longer than any timeout. It requires s.mu.
-func (s *Session) acknowledge() {
-	if time.Since(s.lastSent) > probeDelay && len(s.out) == 0 {
-		s.send(frame{typ: frameKeepalive})
+// keepAlive shows a peer that sends data that this end is alive. On a slow link, the peer's pings
+// can be queued behind its data for longer than any timeout.
+func (p *path) keepAlive() {
+	if time.Since(p.lastSent) > probeDelay && !p.pending() {
+		p.send(frame{typ: frameKeepalive})
 	}
 }
 
-// watchClient returns when the session ends or the client has been silent for too long.
-func (s *Session) watchClient() error {
-	for silence := time.Duration(0); ; {
+// watchClient returns when the path ends or the client has been silent on it for too long.
+func (p *path) watchClient() error {
+	s := p.session
+	for silence := time.Duration(0); silence < clientTimeout; {
 		s.mu.Lock()
-		before, ending := s.received.Load(), s.ending
+		onPath, onAll := p.received.Load(), s.received.Load()
+		ending := s.endTimer != nil
 		s.mu.Unlock()
-		if !job.Sleep(s.ctx, lingerTimeout) {
+		if !job.Sleep(p.ctx, lingerTimeout) {
 			return errEnded
 		}
 		silence += lingerTimeout
-		if s.received.Load() != before {
+		switch {
+		case p.received.Load() != onPath:
 			silence = 0
-		}
-		if silence >= clientTimeout || silence > 0 && ending {
+		case ending:
 			return ErrUnresponsive
+		case s.resumable():
+			s.during(p.ctx, func() {
+				if p == s.main && len(s.conns) > 0 && s.received.Load() == onAll {
+					s.beginOutage(lingerTimeout)
+				}
+			})
 		}
 	}
+	return ErrUnresponsive
 }

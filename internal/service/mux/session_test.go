@@ -13,10 +13,25 @@ import (
 	"time"
 )
 
-// The tests of package service cover sessions between honest peers.
+// An end is a session that cannot be resumed, with its channel if it is the client's.
+type end struct {
+	*Session
+	channel *Channel
+}
 
-func newEnd(transport net.Conn, onOpen func(*Conn)) *Session {
-	return New(transport, Config{Local: transport.LocalAddr(), Remote: transport.RemoteAddr(), OnOpen: onOpen, OnChange: func() {}})
+func newEnd(transport net.Conn, onOpen func(*Conn)) end {
+	return newEndWith(Config{Version1: true}, transport, onOpen)
+}
+
+func newEndWith(cfg Config, transport net.Conn, onOpen func(*Conn)) end {
+	if onOpen != nil {
+		cfg.Lookup = new(testNet).lookup(onOpen)
+	}
+	e := end{Session: New(Transport{ReadWriteCloser: transport}, cfg)}
+	if onOpen == nil {
+		e.channel = e.Channel(testTarget)
+	}
+	return e
 }
 
 func encode(frames ...frame) (b []byte) {
@@ -28,22 +43,33 @@ func encode(frames ...frame) (b []byte) {
 
 func data(id uint32, size int) frame { return frame{frameData, id, uint32(size), make([]byte, size)} }
 
+func attach(id uint32, a attachment) frame {
+	f := a.frame()
+	f.id = id
+	return f
+}
+
 // feed runs one end of a session on the given input, and never reads its output.
 func feed(input []byte, onOpen func(*Conn)) error {
 	near, far := net.Pipe()
 	defer far.Close()
 	go far.Write(input)
-	return newEnd(near, onOpen).Run(context.Background())
+	return newEndWith(Config{}, near, onOpen).Run(context.Background())
 }
 
 func TestSessionRejectsViolations(t *testing.T) {
 	open, full := frame{typ: frameOpen, id: 1}, data(1, maxPayload)
 	for name, input := range map[string][]byte{
-		"oversized frame":    encode(open, data(1, maxPayload+1)),
-		"beyond the window":  encode(open, full, full, full, full, data(1, 1)),
-		"data after the fin": encode(open, frame{typ: frameFin, id: 1}, data(1, 1)),
-		"duplicate open":     encode(open, open),
-		"pongs are not read": bytes.Repeat(encode(frame{typ: framePing}), maxQueued/3),
+		"oversized frame":        encode(open, data(1, maxPayload+1)),
+		"beyond the window":      encode(open, full, full, full, full, data(1, 1)),
+		"data after the fin":     encode(open, frame{typ: frameFin, id: 1}, data(1, 1)),
+		"ack of nothing":         encode(open, frame{typ: frameAck, id: 1, value: 1}),
+		"short dial":             encode(withPayload(frameDial, make([]byte, targetSize-1))),
+		"short attach":           encode(withPayload(frameAttach, make([]byte, attachmentSize-1))),
+		"attach beyond the data": encode(open, attach(1, attachment{epoch: 1, received: 1})),
+		"second promotion":       encode(frame{typ: framePromote}),
+		"duplicate open":         encode(open, open),
+		"pongs are not read":     bytes.Repeat(encode(frame{typ: framePing}), maxQueued/3),
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			if err := feed(input, (*Conn).Accept); !errors.Is(err, errProtocol) {
@@ -59,7 +85,7 @@ func FuzzFrame(f *testing.F) {
 	f.Add(encode(frame{typ: frameWindow, value: 1}, data(1, 0)))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		got, err := readFrame(bufio.NewReaderSize(bytes.NewReader(input), 2*maxPayload))
-		size := map[frameType]int{frameData: int(got.value)}[got.typ]
+		size := map[bool]int{true: int(got.value)}[got.typ.hasPayload()]
 		if err == nil && (len(got.payload) != size || size > maxPayload || !bytes.HasPrefix(input, encode(got))) {
 			t.Errorf("read %+v", got)
 		}
@@ -68,6 +94,7 @@ func FuzzFrame(f *testing.F) {
 
 func FuzzSession(f *testing.F) {
 	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), frame{typ: frameWindow, id: 1, value: 1<<32 - 1}, frame{typ: frameClose, id: 1}))
+	f.Add(encode(frame{typ: frameOpen, id: 1}, data(1, 3), attach(1, attachment{epoch: 1, idle: true}), frame{typ: frameHeavy, id: 1}, testTarget.frame()))
 	f.Add(encode(frame{typ: framePong, value: 1}, frame{typ: frameDrain}, frame{typ: 99}, frame{typ: frameEnd}))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		synctest.Test(t, func(t *testing.T) {
@@ -92,7 +119,7 @@ func (w slowWriter) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// Pings are queued behind the data for longer than serverTimeout.
+// Pings are queued behind the data for longer than ServerTimeout.
 func TestUploadOnSlowLinkIsNotAborted(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		const size = 2 << 20
@@ -107,11 +134,11 @@ func TestUploadOnSlowLinkIsNotAborted(t *testing.T) {
 		})
 		go client.Run(t.Context())
 		go server.Run(t.Context())
-		c, err := client.Open(t.Context())
+		c, err := client.channel.Open(t.Context())
 		if err == nil {
 			_, err = c.Write(make([]byte, size))
 			c.Close()
-			client.Drain()
+			client.channel.Drain()
 		}
 		if n := <-received; err != nil || n != size {
 			t.Errorf("%d bytes arrived: %v", n, err)
@@ -132,7 +159,7 @@ func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
 		})
 		go client.Run(t.Context())
 		go server.Run(t.Context())
-		c, err := client.Open(t.Context())
+		c, err := client.channel.Open(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -146,7 +173,7 @@ func TestConcurrentWritesAreNotInterleaved(t *testing.T) {
 }
 
 // runAgainst runs a client against a server that sends first, and then answers each ping with pong.
-func runAgainst(t *testing.T, first []frame, pong func(ping uint32) []frame) (*Session, <-chan error) {
+func runAgainst(t *testing.T, first []frame, pong func(ping uint32) []frame) (end, <-chan error) {
 	near, far := net.Pipe()
 	go func() {
 		far.Write(encode(first...))
@@ -179,7 +206,8 @@ func TestServerCannotPredictPings(t *testing.T) {
 		})
 		began := time.Now()
 		time.Sleep(5 * time.Second)
-		if got, alive := client.Status().RTT, client.AliveAt().Sub(began); got != rtt || alive != 2*(rtt+probeDelay) {
+		status, _ := client.channel.Status()
+		if got, alive := status.RTT, status.AliveAt.Sub(began); got != rtt || alive != 2*(rtt+probeDelay) {
 			t.Errorf("RTT %v, last answered ping sent after %v", got, alive)
 		}
 		client.Abort(net.ErrClosed)
@@ -215,7 +243,7 @@ func TestBudgetBoundsWindowsOfAllSessions(t *testing.T) {
 			server.cfg.Budget = budget
 			go client.Run(t.Context())
 			go server.Run(t.Context())
-			c, err := client.Open(t.Context())
+			c, err := client.channel.Open(t.Context())
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -225,7 +253,7 @@ func TestBudgetBoundsWindowsOfAllSessions(t *testing.T) {
 			}
 			synctest.Wait()
 		}
-		if growth := accepted[0].window + accepted[1].window - 2*initialWindow; growth != size {
+		if growth := accepted[0].in.window + accepted[1].in.window - 2*initialWindow; growth != size {
 			t.Errorf("the windows have grown by %d bytes, want %d", growth, size)
 		}
 		for _, c := range accepted {

@@ -31,7 +31,7 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 		work, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
 		_, err := s.Drain(work, publisher.Observer{})
 		errs = append(errs, err, s.finishRequests(work))
-		streamsErr = unfinished(work, s.node.AwaitStreams(work)+s.Endpoint.AwaitLocalSessions(work), "streams")
+		streamsErr = unfinished(work, s.node.AwaitStreams(work)+s.Endpoint.AwaitSessions(work), "streams")
 		cancel()
 		fallthrough
 	case overlay.StateJoining:

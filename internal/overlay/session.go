@@ -1,0 +1,19 @@
+package overlay
+
+import (
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+)
+
+// The codes with which a node refuses a session stream.
+const (
+	CodeNoHandler = p2p.BodyNoHandler
+	CodeNotServed = p2p.BodyNotServed
+)
+
+// DescribeSession returns the properties of a session stream.
+func DescribeSession(s network.Stream) p2p.SessionInfo { return p2p.DescribeSession(s) }
+
+// EndsSession reports whether the error of a session stream rules out further ones.
+func EndsSession(err error) bool { return p2p.EndsSession(err) }

@@ -1,0 +1,123 @@
+package mux
+
+import (
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+)
+
+func echo(c *Conn) {
+	io.Copy(c, c)
+	c.Close()
+}
+
+// roundTrip returns how long one byte takes to return.
+func roundTrip(t *testing.T, c *Conn) time.Duration {
+	t.Helper()
+	began := time.Now()
+	c.Write([]byte{1})
+	if _, err := c.Read(make([]byte, 1)); err != nil {
+		t.Fatal(err)
+	}
+	return time.Since(began)
+}
+
+// flood writes to c for the given time, and returns the number of bytes.
+func flood(c *Conn, d time.Duration) (total int) {
+	c.SetWriteDeadline(time.Now().Add(d))
+	defer c.SetWriteDeadline(time.Time{})
+	for block := make([]byte, 1<<17); ; {
+		n, err := c.Write(block)
+		total += n
+		if err != nil {
+			return total
+		}
+	}
+}
+
+func TestHeavyConnsDoNotDelayCalls(t *testing.T) {
+	for _, heavy := range []int{0, 1, maxLanes, maxLanes + 1} {
+		synctest.Test(t, func(t *testing.T) {
+			n := (&testNet{delay: fixed(10 * time.Millisecond), rate: 200_000}).start(t, func(c *Conn) {
+				if c.id == 1 {
+					echo(c)
+				} else {
+					flood(c, 10*time.Second)
+				}
+			})
+			calls := n.open(t)
+			for range heavy {
+				go io.Copy(io.Discard, n.open(t))
+			}
+			sleep(5 * time.Second)
+			if took, lanes := roundTrip(t, calls), len(n.kinds())-1; took > 21*time.Millisecond || lanes != min(heavy, maxLanes) {
+				t.Errorf("beside %d downloads on %d lanes, a call takes %v", heavy, lanes, took)
+			}
+			sleep(time.Minute)
+			if kinds := n.kinds(); !slices.Equal(kinds, []Kind{Shared}) {
+				t.Errorf("idle connections keep paths %v", kinds)
+			}
+		})
+	}
+}
+
+func TestWindowFollowsBandwidthTimesDelay(t *testing.T) {
+	for _, rate := range []int{100_000, 12_000_000} {
+		for _, rtt := range []time.Duration{time.Millisecond, 200 * time.Millisecond} {
+			synctest.Test(t, func(t *testing.T) {
+				const size = 1 << 30
+				n := (&testNet{delay: fixed(rtt / 2), rate: rate, budget: NewBudget(size)}).start(t, func(c *Conn) { io.Copy(io.Discard, c) })
+				c := n.open(t)
+				sleep(time.Second)
+				flood(c, 4*time.Second)
+				got := flood(c, 5*time.Second) / 5
+				var window int
+				n.server.locked(func() { window = n.server.conns[c.id].in.window })
+				if product := int(float64(rate) * rtt.Seconds()); got < rate*9/10 || window > max(4*initialWindow, 8*product) {
+					t.Errorf("rate %d, RTT %v: %d bytes a second with a window of %d", rate, rtt, got, window)
+				}
+				sleep(time.Minute)
+				if left := n.budget.left.Load(); left != size {
+					t.Errorf("an idle connection keeps %d bytes of the budget", size-left)
+				}
+			})
+		}
+	}
+}
+
+func TestSessionTakesBestPath(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := (&testNet{delay: fixed(time.Millisecond)}).start(t, echo)
+		c := n.open(t)
+		expect := func(calls int, wait time.Duration, want Kind) {
+			t.Helper()
+			sleep(wait)
+			for range calls {
+				roundTrip(t, c)
+			}
+			if got := n.kinds(); !slices.Equal(got, []Kind{want}) {
+				t.Errorf("paths %v, want one of kind %d", got, want)
+			}
+		}
+		n.relayed.Store(true)
+		n.wire(0).Close()
+		expect(1, time.Minute, Relayed)
+		n.relayed.Store(false)
+		expect(1, 2*tidyInterval, Shared)
+		expect(busyFrames, 0, Dedicated)
+		expect(1, time.Minute, Shared)
+	})
+}
+
+func TestWriterBlocksDuringOutage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := (&testNet{delay: fixed(time.Millisecond)}).start(t, echo)
+		c := n.open(t)
+		n.down.Store(true)
+		if got := flood(c, time.Minute); got != initialWindow {
+			t.Errorf("%d bytes were buffered", got)
+		}
+	})
+}
