@@ -105,6 +105,7 @@ func (e *Endpoint) Start() {
 	})
 	e.node.Handle(sessionApp, overlay.Handler{Session: e.serveStream})
 	e.node.HandleMerge(App, MergeNames)
+	e.Jobs.Go(e.watchPeers)
 }
 
 // GUID returns the object under which a service is published.

@@ -52,7 +52,7 @@ func (o *outbound) addrs() peer.AddrInfo {
 func (o *outbound) Dial(ctx context.Context, kind mux.Kind) (mux.Transport, error) {
 	node := o.endpoint.node
 	if kind == mux.Dedicated {
-		ctx, cancel := context.WithTimeout(ctx, dedicatedTimeout+10*o.session.RTT())
+		ctx, cancel := context.WithTimeout(ctx, dedicatedTimeout+10*o.session.Status().RTT)
 		defer cancel()
 		t, err := o.join(ctx, node.OpenDedicatedSession, o.addrs())
 		t.Kind = kind

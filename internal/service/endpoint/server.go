@@ -2,7 +2,6 @@ package endpoint
 
 import (
 	"context"
-	"errors"
 	"maps"
 	"slices"
 	"time"
@@ -11,13 +10,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
-
-// checkBackoff gives the pauses between the questions to an unresponsive client.
-var checkBackoff = job.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // serveStream serves a stream of version 2. The node has authenticated and admitted its peer.
 func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Stream) {
@@ -42,7 +37,7 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 	case why == purposeJoin && session != nil:
 		_, _ = s.Write([]byte{replyKnown}) // The path notices a failure.
 		session.Join(e.transportOf(s, closed))
-	case why == purposeCheck && own != nil && own.peer == from:
+	case why == purposeCheck && (session != nil || own != nil && own.peer == from):
 		replyAndLinger(s, replyKnown)
 	default:
 		replyAndLinger(s, replyUnknown)
@@ -105,25 +100,6 @@ func (e *Endpoint) inboundSessions() (all []*mux.Session) {
 		all = slices.AppendSeq(all, maps.Values(sessions))
 	}
 	return all
-}
-
-// awaitLoss asks an unresponsive client for its session until it denies having it. A client that
-// has restarted would otherwise hold its connections, and so a database's locks, for the whole
-// grace. The dials also let a client find a server that has moved.
-func (e *Endpoint) awaitLoss(ctx context.Context, client peer.ID, id idspace.ID) error {
-	to := peer.AddrInfo{ID: client}
-	for backoff := checkBackoff; ctx.Err() == nil; job.Sleep(ctx, job.Jitter(backoff.Next())) {
-		s, err := handshake(ctx, e.node.OpenSession, to, id, purposeCheck)
-		switch {
-		case err == nil:
-			s.Reset()
-		case errors.Is(err, mux.ErrLost):
-			return err
-		default:
-			to = e.relocate(ctx, client)
-		}
-	}
-	return ctx.Err()
 }
 
 // serveVersion1 serves a session that a client of release 0.3.0 has opened for one service.

@@ -25,7 +25,7 @@ type purpose byte
 const (
 	purposeStart purpose = iota + 1 // the stream is the first path of a new session
 	purposeJoin                     // it is a further path
-	purposeCheck                    // the server asks whether the client still has the session
+	purposeCheck                    // either end asks whether the other still has the session
 )
 
 // The replies to purposeJoin and purposeCheck.

@@ -91,11 +91,11 @@ func (s *Session) Run(ctx context.Context) error {
 	return s.err
 }
 
-// RTT returns Status.RTT.
-func (s *Session) RTT() time.Duration {
+// Status returns the state that all channels share.
+func (s *Session) Status() Status {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return s.status.RTT
+	return s.status
 }
 
 func (s *Session) isServer() bool  { return s.cfg.Lookup != nil }

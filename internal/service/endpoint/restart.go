@@ -1,0 +1,86 @@
+package endpoint
+
+import (
+	"context"
+	"errors"
+	"maps"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+)
+
+// helloDelay is the time that a peer gets to send its hello on a new connection. After that,
+// streams prefer the connection to older ones.
+const helloDelay = 100 * time.Millisecond
+
+// watchPeers checks the sessions with each peer that connects again. It may have restarted.
+func (e *Endpoint) watchPeers() {
+	notifiee := &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
+		if sessions := e.sessionsWith(c.RemotePeer()); len(sessions) > 0 {
+			e.Jobs.Go(func() { e.checkSessions(c.RemotePeer(), sessions) })
+		}
+	}}
+	e.node.Host.Network().Notify(notifiee)
+	defer e.node.Host.Network().StopNotify(notifiee)
+	<-e.Jobs.Done()
+}
+
+// sessionsWith returns the sessions on which p has responded.
+func (e *Endpoint) sessionsWith(p peer.ID) map[idspace.ID]*mux.Session {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	all := map[idspace.ID]*mux.Session{}
+	maps.Copy(all, e.inbound[p])
+	if o := e.current[p]; o != nil && e.outbound[o.id] == o {
+		all[o.id] = o.session
+	}
+	maps.DeleteFunc(all, func(_ idspace.ID, s *mux.Session) bool { return !s.Status().Ready })
+	return all
+}
+
+func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session) {
+	ctx := e.Jobs.Context()
+	job.Sleep(ctx, helloDelay)
+	for id, s := range sessions {
+		if len(e.node.Host.Network().ConnsToPeer(p)) == 0 {
+			return // A dial would lead to another check.
+		}
+		if err := e.check(ctx, peer.AddrInfo{ID: p}, id); err == errForgotten || err == errVersion1 {
+			s.Abort(err)
+		}
+	}
+}
+
+// check asks a peer whether it has a session.
+func (e *Endpoint) check(ctx context.Context, to peer.AddrInfo, id idspace.ID) error {
+	s, err := handshake(ctx, e.node.OpenSession, to, id, purposeCheck)
+	if err == nil {
+		s.Reset()
+	}
+	return err
+}
+
+// checkBackoff gives the pauses between the questions to an unresponsive client.
+var checkBackoff = job.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
+
+// awaitLoss asks an unresponsive client for its session until it denies having it. A client that
+// has restarted would otherwise hold its connections, and so a database's locks, for the whole
+// grace. The dials also let a client find a server that has moved.
+func (e *Endpoint) awaitLoss(ctx context.Context, client peer.ID, id idspace.ID) error {
+	to := peer.AddrInfo{ID: client}
+	for backoff := checkBackoff; ctx.Err() == nil; job.Sleep(ctx, job.Jitter(backoff.Next())) {
+		err := e.check(ctx, to, id)
+		if errors.Is(err, mux.ErrLost) {
+			return err
+		}
+		if err != nil {
+			to = e.relocate(ctx, client)
+		}
+	}
+	return ctx.Err()
+}
