@@ -96,7 +96,7 @@ func (n *Node) Connected(except peer.ID) bool {
 	conns := slices.DeleteFunc(n.host.Network().Conns(), func(c network.Conn) bool {
 		return c.RemotePeer() == except || !n.book.Contains(records.IDOf(c.RemotePeer()))
 	})
-	return slices.ContainsFunc(conns[:min(len(conns), 3)], natOverlay{n}.Responds)
+	return slices.ContainsFunc(conns[:min(len(conns), 3)], func(c network.Conn) bool { return natOverlay{n}.Responds(c, 2*probeTimeout) })
 }
 
 // OpenSession opens a stream to the Session handler of an application on a server. The stream
