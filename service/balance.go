@@ -27,8 +27,13 @@ func (r *replica) ready() bool {
 	return r.link != nil && r.link.status.Ready && !r.link.status.Unresponsive && !r.link.status.Draining
 }
 
-func (r *replica) unresponsive() bool {
-	return r.link != nil && r.link.status.Unresponsive && !r.link.status.Draining
+// expected reports whether a replica that is not ready is worth waiting for.
+func (r *replica) expected() bool {
+	if r.link == nil {
+		return r.Connecting
+	}
+	status := r.link.status
+	return status.Unresponsive && !status.Draining && (r.listed || !status.TimedOut)
 }
 
 // rank passes the state of the sessions to the picker, and moves calls away from unresponsive ones.
@@ -62,7 +67,8 @@ func (s *selection) exclude(c call, err error) {
 	s.errs = append(s.errs, fmt.Errorf("%s: %w", c.replica.id, err))
 }
 
-// pick starts a call to the best replica. It waits while there is none, but one may become ready.
+// pick starts a call to the best replica. It waits while there is none, but one may become ready:
+// until the deadline of ctx or, without one, for tapestry.DefaultTimeout.
 func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 	var timeout <-chan time.Time
 	for len(s.tried) < 2*minSessions {
@@ -79,7 +85,7 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 		if changed == nil {
 			break
 		}
-		if timeout == nil {
+		if _, bounded := ctx.Deadline(); !bounded && timeout == nil {
 			timeout = time.After(tapestry.DefaultTimeout)
 		}
 		select {
@@ -107,7 +113,7 @@ func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	case !s.refreshed && s.only == "":
 		s.refreshed = true
 		p.refresh()
-	case !p.refreshing && !slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return (r.Connecting || r.unresponsive()) && s.eligible(r) }):
+	case !p.refreshing && !slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.expected() && s.eligible(r) }):
 		return call{}, nil
 	}
 	return call{}, p.changed

@@ -131,7 +131,7 @@ func (d *Dialer) dial(ctx context.Context, name string, only peer.ID) (net.Conn,
 		conn, err := c.open(ctx)
 		if err == nil {
 			conn.OnClose = func() {
-				c.succeeded()
+				c.reportConn(conn)
 				c.end()
 				p.release()
 			}

@@ -44,6 +44,25 @@ func (c call) report(ctx context.Context, err error) {
 	}
 }
 
+// reportConn passes the outcome of a closed connection to the picker. Its protocol is unknown, so
+// any data from the replica counts as a success.
+func (c call) reportConn(conn *mux.Conn) {
+	if conn.Failed() || conn.Unanswered() && !c.accompanies() {
+		c.failed()
+	} else {
+		c.succeeded()
+	}
+}
+
+// accompanies reports whether affinity ties the call to another that is still open. It may then
+// need no answer, as with a request to cancel a query.
+func (c call) accompanies() bool {
+	p := c.replica.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.picker.Affinity && c.replica.InFlight() > 1
+}
+
 func (c call) succeeded() {
 	p := c.replica.pool
 	p.mu.Lock()

@@ -78,6 +78,27 @@ func TestReplicaThatFailsRequestsIsAvoided(t *testing.T) {
 	}
 }
 
+func TestReplicaThatFailsConnsIsAvoided(t *testing.T) {
+	for name, handle := range map[string]func(net.Conn){
+		"resets": func(c net.Conn) {
+			sleep(time.Millisecond)
+			c.(interface{ Reset() error }).Reset()
+		},
+		"closes": func(net.Conn) {},
+		"hangs":  func(c net.Conn) { io.Copy(io.Discard, c) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
+				go handleConns(listen(t, o.Add("near")), handle)
+				go handleConns(listen(t, o.Add("far")), writeName("far"))
+				if got := tally(600, readName(t, warmDialer(t, o))); got["far"] <= 588 {
+					t.Errorf("calls %v", got)
+				}
+			})
+		})
+	}
+}
+
 // warmDialer returns a dialer in "home" that has had time to connect to the replicas.
 func warmDialer(t *testing.T, o *tapestrytest.Overlay, opts ...service.DialOption) *service.Dialer {
 	d := service.NewDialer(o.Add("home"), opts...)

@@ -16,8 +16,6 @@ import (
 const (
 	// poolIdleTimeout is the minimum time for which a pool without users is kept.
 	poolIdleTimeout = 2 * time.Minute
-	// rewatchDelay is the wait before a watch is restarted, after the node had too many.
-	rewatchDelay = 5 * time.Second
 )
 
 // A pool tracks the replicas of one service for one dialer.
@@ -79,18 +77,16 @@ func (p *pool) expire() {
 
 // watch follows the published replicas until the pool closes.
 func (p *pool) watch() {
-	for again := true; again; again = job.Sleep(p.ctx, rewatchDelay) {
-		for found, err := range p.dialer.node.WatchObject(p.ctx, endpoint.GUID(p.name), endpoint.App, p.dialer.locate...) {
-			p.update(func() {
-				p.resolved, p.lookupErr = true, err
-				if err == nil {
-					p.setListed(found)
-				}
-				if len(found) >= minSessions {
-					p.locateNearest()
-				}
-			})
-		}
+	for found, err := range p.dialer.node.WatchObject(p.ctx, endpoint.GUID(p.name), endpoint.App, p.dialer.locate...) {
+		p.update(func() {
+			p.resolved, p.lookupErr = true, err
+			if err == nil {
+				p.setListed(found)
+			}
+			if len(found) >= minSessions {
+				p.locateNearest()
+			}
+		})
 	}
 }
 
