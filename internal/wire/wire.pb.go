@@ -5390,7 +5390,9 @@ type AppMessage struct {
 	// For a message that may be delivered more than once: a number shared by all its attempts.
 	Id uint64 `protobuf:"fixed64,10,opt,name=id,proto3" json:"id,omitempty"`
 	// The message is a client's copy of a multicast to this prefix, which is padded with zeros.
-	Prefix        []byte `protobuf:"bytes,11,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	Prefix []byte `protobuf:"bytes,11,opt,name=prefix,proto3" json:"prefix,omitempty"`
+	// How long the sender waits for the reply after the envelope's deadline.
+	WaitMs        uint32 `protobuf:"varint,12,opt,name=wait_ms,json=waitMs,proto3" json:"wait_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5500,6 +5502,13 @@ func (x *AppMessage) GetPrefix() []byte {
 		return x.Prefix
 	}
 	return nil
+}
+
+func (x *AppMessage) GetWaitMs() uint32 {
+	if x != nil {
+		return x.WaitMs
+	}
+	return 0
 }
 
 type AppReply struct {
@@ -7538,7 +7547,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
 	"\x05proof\x18\f \x01(\fR\x05proof\x12\x14\n" +
 	"\x05under\x18\r \x01(\rR\x05under\x12\x15\n" +
-	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\x93\x02\n" +
+	"\x06left_s\x18\x0e \x01(\rR\x05leftS\"\xac\x02\n" +
 	"\n" +
 	"AppMessage\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
@@ -7552,7 +7561,8 @@ const file_wire_proto_rawDesc = "" +
 	"\alife_ms\x18\t \x01(\rR\x06lifeMs\x12\x0e\n" +
 	"\x02id\x18\n" +
 	" \x01(\x06R\x02id\x12\x16\n" +
-	"\x06prefix\x18\v \x01(\fR\x06prefix\":\n" +
+	"\x06prefix\x18\v \x01(\fR\x06prefix\x12\x17\n" +
+	"\await_ms\x18\f \x01(\rR\x06waitMs\":\n" +
 	"\bAppReply\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x14\n" +
 	"\x05error\x18\x02 \x01(\tR\x05error\"\x89\x01\n" +
