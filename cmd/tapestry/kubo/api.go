@@ -68,19 +68,37 @@ func endpoint(at string) (*url.URL, error) {
 	if err != nil {
 		return nil, fmt.Errorf("cannot read the address of Kubo's RPC API, which is in its repository while Kubo runs: %w", err)
 	}
-	if found := strings.TrimSpace(string(text)); !filepath.IsAbs(found) || strings.HasPrefix(found, "/ip") || strings.HasPrefix(found, "/dns") {
-		return endpoint(found)
+	found := strings.TrimSpace(string(text))
+	if _, err := multiaddr.NewMultiaddr(found); err != nil && filepath.IsAbs(found) {
+		return nil, fmt.Errorf("%s: %q is not an address", filepath.Join(at, "api"), text)
 	}
-	return nil, fmt.Errorf("%s: %q is not an address", filepath.Join(at, "api"), text)
+	return endpoint(found)
 }
 
-// multiaddrURL converts a TCP multiaddr to a URL. It rejects protocols that it does not implement,
+// unixScheme marks a URL whose path is that of a Unix socket.
+const unixScheme = "unix"
+
+// unixTransport returns a transport that sends every request to the socket at path. It keeps no
+// connection open, so it needs no cleanup.
+func unixTransport(path string) http.RoundTripper {
+	return &http.Transport{
+		DisableKeepAlives: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", path)
+		},
+	}
+}
+
+// multiaddrURL converts a multiaddr to a URL. It rejects protocols that it does not implement,
 // because ignoring one could send the secret in clear text.
 func multiaddrURL(a multiaddr.Multiaddr) (*url.URL, error) {
 	transport, _ := peer.SplitAddr(a)
 	network, host, err := manet.DialArgs(a)
+	if err == nil && network == "unix" {
+		return &url.URL{Scheme: unixScheme, Path: host}, nil
+	}
 	if err != nil || !strings.HasPrefix(network, "tcp") {
-		return nil, fmt.Errorf("%q: want the address of an RPC API, such as /ip4/127.0.0.1/tcp/5001", a)
+		return nil, fmt.Errorf("%q: want the address of an RPC API, such as /ip4/127.0.0.1/tcp/5001 or /unix/run/ipfs/api.sock", a)
 	}
 	port := slices.IndexFunc(transport, func(c multiaddr.Component) bool { return c.Code() == multiaddr.P_TCP })
 	switch rest := transport[port+1:].String(); rest {
@@ -197,8 +215,16 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 	if err != nil {
 		return body, err
 	}
+	client, base := *a.Client, at
+	switch at.Scheme {
+	case "https":
+		client.Transport = requireTLS{cmp.Or(client.Transport, http.DefaultTransport)}
+	case unixScheme:
+		client.Transport = unixTransport(at.Path)
+		base = &url.URL{Scheme: "http", Host: "localhost"}
+	}
 	command, query, _ := strings.Cut(command, "?")
-	q, err := http.NewRequestWithContext(ctx, http.MethodPost, at.JoinPath("api/v0", command).String()+"?"+query, nil)
+	q, err := http.NewRequestWithContext(ctx, http.MethodPost, base.JoinPath("api/v0", command).String()+"?"+query, nil)
 	if err != nil {
 		return body, err
 	}
@@ -219,10 +245,6 @@ func (a *API) open(ctx context.Context, command string, file []byte) (body reply
 		if header := a.Authorization(); header != "" {
 			q.Header.Set("Authorization", header)
 		}
-	}
-	client := *a.Client
-	if at.Scheme == "https" {
-		client.Transport = requireTLS{cmp.Or(client.Transport, http.DefaultTransport)}
 	}
 	r, err := client.Do(q)
 	if err != nil {

@@ -7,8 +7,11 @@ import (
 	"fmt"
 	"io"
 	"log/slog"
+	"net"
 	"net/http"
 	"net/http/httptest"
+	"os"
+	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -24,6 +27,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multibase"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -316,13 +320,16 @@ func TestEndpoints(t *testing.T) {
 		"5001":                     "",
 		"/no/such/repository/here": "",
 
-		"/dns4/kubo/tcp/80/http":            "http://kubo:80",
-		"/dns4/kubo/tcp/443/https":          "https://kubo:443",
-		"/ip6/::1/tcp/443/tls/http":         "https://[::1]:443",
-		"/ip4/127.0.0.1/tcp/443/tls":        "https://127.0.0.1:443",
-		"/dns4/kubo/tcp/443/wss":            "",
-		"/dns4/kubo/tcp/443/tls/sni/x/http": "",
-		"/dns4/kubo/https":                  "",
+		"/dns4/kubo/tcp/80/http":             "http://kubo:80",
+		"/dns4/kubo/tcp/443/https":           "https://kubo:443",
+		"/ip6/::1/tcp/443/tls/http":          "https://[::1]:443",
+		"/ip4/127.0.0.1/tcp/443/tls":         "https://127.0.0.1:443",
+		"/dns4/kubo/tcp/443/wss":             "",
+		"/dns4/kubo/tcp/443/tls/sni/x/http":  "",
+		"/unix/run/api.sock":                 "unix:///run/api.sock",
+		"/ip6zone/eth0/ip6/fe80::1/tcp/5001": "http://[fe80::1%25eth0]:5001",
+		"/dnsaddr/kubo":                      "",
+		"/dns4/kubo/https":                   "",
 	} {
 		u, err := endpoint(at)
 		if got := fmt.Sprint(u); (err == nil) != (want != "") || err == nil && got != want {
@@ -331,6 +338,29 @@ func TestEndpoints(t *testing.T) {
 	}
 	if err := Check("/no/such/repository/here"); err != nil {
 		t.Errorf("a Kubo that does not run yet: %v", err)
+	}
+}
+
+func TestAPIOnUnixSocket(t *testing.T) {
+	repo := t.TempDir()
+	socket := filepath.Join(repo, "s")
+	l, err := net.Listen("unix", socket)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer l.Close()
+	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		fmt.Fprintf(w, "%q", r.URL.Path+" "+r.Header.Get("Authorization"))
+	}))
+	if err := os.WriteFile(filepath.Join(repo, "api"), []byte("/unix"+socket), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	for _, at := range []string{repo, "/unix" + socket} {
+		api := API{At: at, Client: new(http.Client), Authorization: func() string { return "Bearer x" }}
+		var got string
+		if err := api.call(t.Context(), "id", nil, &got); err != nil || got != "/api/v0/id Bearer x" {
+			t.Errorf("%s: got %q, %v", at, got, err)
+		}
 	}
 }
 
