@@ -5,16 +5,23 @@
 // node keeps links to a few dozen others and is responsible for part of the identifier space, and
 // the overlay repairs itself when nodes fail.
 //
+// Most programs need ten names:
+//
+//   - [Open] starts a node from a [Config], and [Node.Close] stops it.
+//   - [Node.Invite] returns the token with which other nodes join.
+//   - [GUIDFromBytes] names an object, [Node.PublishObject] announces a copy, and
+//     [Node.LocateObject] finds the nearest ones.
+//   - [Node.RouteToObject] sends a message to the nearest copy. [Node.Handle] registers the
+//     receiver, preferably in [WithSetup].
+//
+// For HTTP, gRPC or TCP by name, pass the node to [github.com/tapestry-dolr/tapestry/service].
+//
 // # Quick start
 //
-// Attach a node to a libp2p host, join the overlay through any member, then publish and locate:
+// Join an overlay, then publish and locate. The first node sets Config.Create instead of a token.
 //
-//	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-//	node, err := tapestry.New(host, tapestry.WithNetwork("example"))
+//	node, err := tapestry.Open(ctx, tapestry.Config{Dir: "state", Token: os.Getenv("TAPESTRY_JOIN")})
 //	defer node.Close()
-//
-//	err = node.Join(ctx, seed) // seed is a member's peer.AddrInfo; omit it to start a new overlay
-//	err = node.WaitReady(ctx)
 //
 //	guid := tapestry.GUIDFromBytes([]byte("report.pdf"))
 //	err = node.PublishObject(ctx, guid, "files")
@@ -24,6 +31,7 @@
 //
 // # API overview
 //
+//   - With a libp2p host of your own: [HostOptions], [New] and [Node.Join].
 //   - Objects: [Node.PublishObject], [Node.UnpublishObject] and [Node.LocateObject]. In bulk:
 //     [Node.PublishObjects] and [Node.UnpublishObjects].
 //   - Request and reply: [Node.RouteToObject] reaches the nearest server of an object,
@@ -48,7 +56,7 @@
 // its GUID.
 //
 // A node keeps its pointers alive until it withdraws the object, leaves or closes. With
-// [WithDatastore], it also republishes its objects after a restart or crash.
+// Config.Dir or [WithDatastore], it also republishes its objects after a restart or crash.
 //
 // # Found, absent or unknown
 //

@@ -13,43 +13,53 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
 )
 
-// member starts a node on a new host. The node joins through the given seeds, or founds an overlay
-// if there are none.
-func member(ctx context.Context, seed ...peer.AddrInfo) (*tapestry.Node, peer.AddrInfo) {
-	h, err := libp2p.New(
-		libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
-		tapestry.HostOptions(tapestry.DefaultMaxLinks))
+// member starts a node that runs until ctx is done. Without a token, it creates an overlay.
+func member(ctx context.Context, token string, opts ...tapestry.Option) *tapestry.Node {
+	n, err := tapestry.Open(ctx, tapestry.Config{Token: token, Create: true, Listen: []string{"127.0.0.1:0"}}, opts...)
 	if err != nil {
 		log.Fatal(err)
 	}
-	n, err := tapestry.New(h, tapestry.WithNetwork("example"))
-	if err != nil {
-		log.Fatal(err)
-	}
-	if err := n.Join(ctx, seed...); err != nil {
-		log.Fatal(err)
-	}
-	if err := n.WaitReady(ctx); err != nil {
-		log.Fatal(err)
-	}
-	context.AfterFunc(ctx, func() {
-		n.Close()
-		h.Close()
-	})
-	return n, *host.InfoFromHost(h)
+	context.AfterFunc(ctx, func() { n.Close() })
+	return n
 }
 
 // pair starts an overlay of two nodes.
 func pair() (server, client *tapestry.Node, done func()) {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
-	server, seed := member(ctx)
-	client, _ = member(ctx, seed)
-	return server, client, cancel
+	server = member(ctx, "", tapestry.WithNetwork("example"))
+	invitation, err := server.Invite()
+	if err != nil {
+		log.Fatal(err)
+	}
+	return server, member(ctx, invitation), cancel
+}
+
+// Create a private overlay, and invite a second node. Real programs also set Config.Dir.
+func ExampleOpen() {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
+	defer cancel()
+	loopback := []string{"127.0.0.1:0"}
+	first, err := tapestry.Open(ctx, tapestry.Config{Create: true, Listen: loopback})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer first.Close()
+	token, err := first.Invite()
+	if err != nil {
+		log.Fatal(err)
+	}
+	second, err := tapestry.Open(ctx, tapestry.Config{Token: token, Listen: loopback})
+	if err != nil {
+		log.Fatal(err)
+	}
+	defer second.Close()
+	fmt.Println(second.State())
+	// Output: active
 }
 
 // Attach a node to a libp2p host and start a new overlay.
@@ -132,13 +142,14 @@ func ExampleNode_Gather() {
 func ExampleNode_Join() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	_, seed := member(ctx)
+	private := tapestry.WithSecret(tapestry.NewSecret())
+	seed := *host.InfoFromHost(member(ctx, "", private).Host())
 	h, err := libp2p.New(libp2p.NoListenAddrs, tapestry.HostOptions(tapestry.DefaultMaxLinks))
 	if err != nil {
 		log.Fatal(err)
 	}
 	defer h.Close()
-	n, err := tapestry.New(h, tapestry.WithNetwork("example"))
+	n, err := tapestry.New(h, private)
 	if err != nil {
 		log.Fatal(err)
 	}

@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
 // Join makes the node a member of an overlay. It needs one reachable seed (bootstrap peer), either
@@ -258,12 +259,74 @@ func secretOption(name string, secrets []string, optional bool) Option {
 }
 
 // SetSecrets replaces the secrets given to [WithSecret]. The node presents the new ones to its
-// neighbors, and disconnects those that have none of them.
+// neighbors, and disconnects those that have none of them. A node from [Open] also saves them.
 func (n *Node) SetSecrets(secrets ...string) error {
-	if err := n.overlay.SetSecrets(secrets); err != nil {
-		return &OpError{Op: "set secrets", Err: fmt.Errorf("%w: %w", ErrOption, err)}
+	if err := n.setSecrets(slices.Clone(secrets)); err != nil {
+		return &OpError{Op: "set secrets", Err: err}
 	}
 	return nil
+}
+
+func (n *Node) setSecrets(secrets []string) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.owned != nil && records.CheckSecrets(secrets) == nil {
+		if n.overlay.IsClosed() { // Another node may have the state directory by now.
+			return ErrClosed
+		}
+		if err := n.owned.SaveSecrets(secrets); err != nil {
+			return err
+		}
+	}
+	if err := n.overlay.SetSecrets(secrets); err != nil {
+		return fmt.Errorf("%w: %w", ErrOption, err)
+	}
+	n.secrets = secrets
+	return nil
+}
+
+// Invite returns a token with which others join this node's private overlay, through [Config] or
+// "tapestry daemon --join". The token contains the overlay's secret, so treat it like a password.
+// It can be used any number of times, until the secret is replaced.
+//
+// addresses are the seeds to name, in the forms of [ParseSeeds]. The default is [Node.JoinAddrs].
+// Pass them if the host does not know the address at which others reach it.
+func (n *Node) Invite(addresses ...string) (string, error) {
+	if n.State() >= StateLeft {
+		return "", &OpError{Op: "invite", Err: n.overlay.StopError()}
+	}
+	n.mu.Lock()
+	secrets := n.secrets
+	n.mu.Unlock()
+	if secrets == nil {
+		return "", &OpError{Op: "invite", Err: fmt.Errorf("%w: the overlay has no secret: use Config.Create or WithSecret", ErrOption)}
+	}
+	if _, err := ParseSeeds(addresses...); err != nil {
+		return "", &OpError{Op: "invite", Err: err}
+	}
+	if len(addresses) == 0 {
+		addresses = n.JoinAddrs()
+	}
+	if len(addresses) == 0 {
+		return "", &OpError{Op: "invite", Err: fmt.Errorf("%w: this node knows no address that others could dial: pass one", ErrNoSeeds)}
+	}
+	return token.Token{Network: n.settings.network, Secrets: secrets, Seeds: addresses}.Encode(), nil
+}
+
+// JoinAddrs returns up to five seeds for [ParseSeeds] through which other hosts can probably join,
+// the best first: this node's addresses, unless it is a client, and those of some neighbors.
+func (n *Node) JoinAddrs() []string {
+	status := n.Status()
+	var own []multiaddr.Multiaddr
+	for _, text := range status.Addrs {
+		if a, err := multiaddr.NewMultiaddr(text); err == nil && status.Mode != ModeClient.String() {
+			own = append(own, a)
+		}
+	}
+	return token.SelectSeeds(n.Host(), own, func(p peer.ID) bool {
+		id := NodeIDFromPeer(p)
+		return slices.ContainsFunc(status.Neighbors, func(m Neighbor) bool { return m.ID == id && m.Mine != "none" && !m.Suspect })
+	})
 }
 
 // WithAllow makes the overlay private: the node communicates only with peers for which allowed

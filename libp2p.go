@@ -141,10 +141,12 @@ func (r *Routing) remember(info peer.AddrInfo) {
 
 // Bootstrap starts joining the overlay in the background through the sources given to [WithSeeds],
 // and retries until it succeeds or the node closes. It does nothing if the node is already a
-// member, or has no sources; use [Node.Join] in the latter case. A member needs no periodic
-// bootstrapping.
+// member, which needs no periodic bootstrapping. Until the join has succeeded, other calls wait for
+// it within their contexts.
 //
-// Until the join has succeeded, other calls wait for it within their contexts.
+// If there are no sources, or they list no node, the node founds an overlay when a second node
+// joins through it. Without sources, calls fail with [ErrNotJoined] until then. [Node.Join] with
+// seeds can still follow; if the node has founded an overlay by then, the two overlays merge.
 func (r *Routing) Bootstrap(context.Context) error {
 	return publicError(r.node.overlay.Bootstrap(len(r.node.settings.seeds) > 0))
 }

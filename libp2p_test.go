@@ -535,3 +535,34 @@ func TestProvideWinsRaceWithProvideOnceExpiry(t *testing.T) {
 		calls.Wait()
 	})
 }
+
+func TestBootstrapOfFirstNode(t *testing.T) {
+	t.Parallel()
+	for name, opts := range map[string][]tapestry.Option{"no source": nil, "empty source": {tapestry.WithSeeds(tapestry.SeedList{})}} {
+		for _, mode := range []tapestry.Mode{tapestry.ModeServer, tapestry.ModeClient} {
+			t.Run(name+"/"+mode.String(), func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(4)
+					first, late := nodetest.New(t, hosts[0], opts...), nodetest.New(t, hosts[1], opts...)
+					err := errors.Join(first.Routing().Bootstrap(t.Context()), late.Routing().Bootstrap(t.Context()))
+					time.Sleep(time.Minute + time.Second/2)
+					if err != nil || first.Routing().Ready() {
+						t.Fatalf("alone: %v, state %v", err, first.State())
+					}
+					second := nodetest.New(t, hosts[2], tapestry.WithMode(mode))
+					if err := second.Join(t.Context(), nodetest.Seeds(hosts[0])...); err != nil {
+						t.Fatal(err)
+					}
+					// Join with seeds works both before and after a node has founded an overlay.
+					other := nodetest.Start(t, hosts[3])
+					for _, n := range []*tapestry.Node{late, first} {
+						if err := n.Join(t.Context(), nodetest.Seeds(hosts[3])...); err != nil {
+							t.Fatal(err)
+						}
+						awaitNeighbor(t, n, other)
+					}
+				})
+			})
+		}
+	}
+}

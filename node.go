@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/publish"
 )
 
@@ -33,13 +34,17 @@ type Node struct {
 	delegations sync.Map // peer.ID to *Delegation
 	closeOnce   sync.Once
 	closeErr    error
+
+	mu      sync.Mutex
+	secrets []string       // nil if the overlay has none
+	owned   *state.Program // nil unless the node comes from Open
 }
 
 // endpointSlot is embedded in Node for package service.
 type endpointSlot = endpoint.Slot
 
 // New creates a node on the host h. The node belongs to no overlay until [Node.Join] is called, so
-// handlers can be registered first.
+// handlers can be registered first. A program without a host of its own uses [Open].
 //
 // The caller keeps ownership of the host, and must close the node before closing the host. If New
 // fails, it leaves nothing running.
@@ -48,6 +53,14 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
+	n, err := newNode(h, s)
+	if err != nil {
+		return nil, &OpError{Op: "new", Err: err}
+	}
+	return n, nil
+}
+
+func newNode(h host.Host, s settings) (*Node, error) {
 	if s.validator == nil {
 		s.validator = defaultValidator(h.Peerstore())
 	}
@@ -60,14 +73,14 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator,
 	})
 	if err != nil {
-		return nil, &OpError{Op: "new", Err: err}
+		return nil, err
 	}
 	emitters, err := newEventEmitters(h.EventBus())
 	if err != nil {
-		return nil, &OpError{Op: "new", Err: err}
+		return nil, err
 	}
 	err = o.Start(p2p.Config{
-		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds),
+		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Resume: s.resume,
 		Allow: s.allow, Admission: s.admission, Secret: s.secret,
 		NAT: s.natConfig(), BulkConns: s.bulkConns,
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
@@ -78,14 +91,25 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 		},
 	})
 	if err != nil {
-		return nil, &OpError{Op: "new", Err: errors.Join(err, emitters.close())}
+		return nil, errors.Join(err, emitters.close())
 	}
 	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()
+	if s.secret != nil {
+		n.secrets = s.secret.Secrets
+	}
+	for _, setup := range s.setups {
+		if err := setup(n); err != nil {
+			return nil, errors.Join(fmt.Errorf("WithSetup: %w", err), n.Close())
+		}
+	}
 	return n, nil
 }
+
+// Host returns the node's libp2p host, for example to subscribe to events.
+func (n *Node) Host() host.Host { return n.overlay.Host }
 
 // ID returns the node's identifier, which is [NodeIDFromPeer] of its host's peer ID.
 func (n *Node) ID() ID { return n.overlay.Self }
@@ -168,7 +192,7 @@ func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.
 // so it must not be called from a handler. Further calls of Close return the same result.
 //
 // The exception is a call into a stalled datastore: Close cancels its context, and waits about a
-// second for it.
+// second for it. A node from [Open] waits until its datastore has closed and its directory is free.
 //
 // Close spends up to half a second on releasing the node's leaderships, but does not notify the
 // overlay: the neighbors treat the node as failed. [Node.Shutdown] stops a node gracefully.
@@ -177,6 +201,7 @@ func (n *Node) Close() error {
 		n.closeErr = n.services.Close()
 		n.tracing.Wait()
 		n.emitters.wait()
+		n.closeErr = errors.Join(n.closeErr, n.release())
 	})
 	return n.closeErr
 }

@@ -50,6 +50,8 @@ type settings struct {
 	tracer        *Tracer
 	spans         trace.TracerProvider // nil selects the global provider
 	seeds         []SeedSource
+	resume        bool // see bootstrap.Config.Resume
+	setups        []func(*Node) error
 	store         datastore.Batching
 	limits        pointers.Limits
 	validator     record.NamespacedValidator // nil selects defaultValidator
@@ -63,21 +65,40 @@ type settings struct {
 	tamper        p2p.Tamper // set only by tests
 }
 
-// An Option configures a node. If its value is invalid, [New] returns an [ErrOption] that names the
-// option.
+// An Option configures a node. If its value is invalid, [Open] and [New] return an [ErrOption] that
+// names the option.
 type Option func(*settings) error
 
 func collect(opts []Option) (settings, error) {
 	s := settings{network: DefaultNetwork, maxLinks: DefaultMaxLinks, roots: DefaultRoots, acks: DefaultAcks}
 	s.fanout = fanout.Config{RepairTime: DefaultRepairTime, RepairBytes: DefaultRepairBytes}
+	err := s.apply(opts)
+	return s, err
+}
+
+func (s *settings) apply(opts []Option) error {
 	var errs []error
 	for _, o := range opts {
-		errs = append(errs, o(&s))
+		errs = append(errs, o(s))
 	}
 	if err := errors.Join(errs...); err != nil {
-		return s, fmt.Errorf("%w: %w", ErrOption, err)
+		return fmt.Errorf("%w: %w", ErrOption, err)
 	}
-	return s, nil
+	return nil
+}
+
+// WithSetup makes [Open] and [New] call setup with the node before it joins, and fail if setup
+// does. Call [Node.Handle] and [Node.HandleMerge] there, because a restarted node can get requests
+// before Open returns. Calls that need an overlay fail in setup with [ErrNotJoined]. Several
+// functions run in the order of their options.
+func WithSetup(setup func(*Node) error) Option {
+	return func(s *settings) error {
+		if setup == nil {
+			return errors.New("WithSetup(nil): want a function")
+		}
+		s.setups = append(s.setups, setup)
+		return nil
+	}
 }
 
 // WithNetwork sets the name of the overlay. Nodes with different names never exchange records, even

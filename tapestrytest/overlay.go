@@ -103,7 +103,8 @@ func (o *Overlay) Kill(n *tapestry.Node) {
 }
 
 // Restart starts a successor of n with the same ID, options and datastore, at a new address. It
-// first kills n, if that is still running. The new node has no handlers.
+// first kills n, if that is still running. The new node has only the handlers that
+// [tapestry.WithSetup] registers, which it does before the node joins.
 func (o *Overlay) Restart(n *tapestry.Node) *tapestry.Node {
 	r := o.runOf(n)
 	o.Kill(n)

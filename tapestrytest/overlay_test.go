@@ -147,3 +147,22 @@ func TestKilledNodesAreReleased(t *testing.T) {
 		}
 	})
 }
+
+func TestRestartRunsSetupBeforeJoin(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		client := o.Add("")
+		runs := 0
+		server := o.Add("", tapestry.WithSetup(func(n *tapestry.Node) error {
+			runs++
+			reply := fmt.Append(nil, runs, n.State())
+			n.Handle("app", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return reply, nil }))
+			return nil
+		}))
+		server = o.Restart(server)
+		if d, err := client.Query(t.Context(), server.ID(), "app", nil); err != nil || string(d.Reply) != "2 new" {
+			t.Errorf("got %q, %v", d.Reply, err)
+		}
+	})
+}

@@ -24,7 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/logtap"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
 func (c *cli) daemon() *cobra.Command {

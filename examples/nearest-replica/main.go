@@ -25,7 +25,7 @@ func main() {
 }
 
 func run(ctx context.Context, out io.Writer) error {
-	// A real program gets its node from tapestry.New; see docs/start.md.
+	// A real program gets its node from tapestry.Open; see docs/start.md.
 	overlay := tapestrytest.NewOverlay()
 	defer overlay.Close()
 	overlay.SetRTT("europe", "america", 80*time.Millisecond)

@@ -10,18 +10,27 @@ import (
 	"os"
 	"time"
 
-	"github.com/ipfs/go-datastore"
-	"github.com/ipfs/go-datastore/sync"
-	"github.com/libp2p/go-libp2p"
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 )
 
 func main() {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Minute)
 	defer cancel()
-	if err := run(ctx, newLocalHost, os.Stdout); err != nil {
+	// The members of a register must keep their state across crashes, so a real program sets Dir.
+	cfg := tapestry.Config{Create: true, Listen: []string{"127.0.0.1:0"}}
+	var nodes []*tapestry.Node
+	for range 3 {
+		n, err := tapestry.Open(ctx, cfg)
+		if err != nil {
+			log.Fatal(err)
+		}
+		defer n.Close()
+		nodes = append(nodes, n)
+		if cfg.Token, err = n.Invite(); err != nil {
+			log.Fatal(err)
+		}
+	}
+	if err := run(ctx, nodes, os.Stdout); err != nil {
 		log.Fatal(err)
 	}
 }
@@ -32,24 +41,8 @@ type step struct {
 	fence uint64
 }
 
-// newLocalHost starts a libp2p host on the loopback interface.
-func newLocalHost() (host.Host, error) {
-	return libp2p.New(libp2p.ListenAddrStrings("/ip4/127.0.0.1/tcp/0"),
-		tapestry.HostOptions(tapestry.DefaultMaxLinks))
-}
-
-// run runs the example on hosts from newHost, and prints its progress to out.
-func run(ctx context.Context, newHost func() (host.Host, error), out io.Writer) error {
-	hosts, nodes, err := start(ctx, newHost)
-	for _, h := range hosts {
-		defer h.Close()
-	}
-	for _, n := range nodes {
-		defer n.Close()
-	}
-	if err != nil {
-		return err
-	}
+// run runs the example on nodes, and prints its progress to out.
+func run(ctx context.Context, nodes []*tapestry.Node, out io.Writer) error {
 	var members []tapestry.ID
 	for _, n := range nodes {
 		members = append(members, n.ID())
@@ -108,30 +101,4 @@ func work(ctx context.Context, n *tapestry.Node, members []tapestry.ID, steps ch
 		case steps <- step{n, leading.Fence()}:
 		}
 	}
-}
-
-// start starts three nodes. The members of a register must keep their state across crashes, so a
-// real program needs a persistent datastore instead of this in-memory one.
-func start(ctx context.Context, newHost func() (host.Host, error)) (hosts []host.Host, nodes []*tapestry.Node, err error) {
-	var seeds []peer.AddrInfo
-	for range 3 {
-		h, err := newHost()
-		if err != nil {
-			return hosts, nodes, err
-		}
-		hosts = append(hosts, h)
-		n, err := tapestry.New(h, tapestry.WithNetwork("job"), tapestry.WithDatastore(sync.MutexWrap(datastore.NewMapDatastore())))
-		if err != nil {
-			return hosts, nodes, err
-		}
-		nodes = append(nodes, n)
-		if err := n.Join(ctx, seeds...); err != nil {
-			return hosts, nodes, err
-		}
-		if err := n.WaitReady(ctx); err != nil {
-			return hosts, nodes, err
-		}
-		seeds = []peer.AddrInfo{*host.InfoFromHost(h)}
-	}
-	return hosts, nodes, nil
 }

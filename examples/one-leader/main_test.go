@@ -7,19 +7,19 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 func TestLeaderFailover(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		network := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		newHost := func() (host.Host, error) { return network.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks)), nil }
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		nodes := []*tapestry.Node{o.Add(""), o.Add(""), o.Add("")}
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var out strings.Builder
-		if err := run(ctx, newHost, &out); err != nil {
+		if err := run(ctx, nodes, &out); err != nil {
 			t.Fatalf("%v after\n%s", err, &out)
 		}
 		before, after, ok := strings.Cut(out.String(), " is killed\n")

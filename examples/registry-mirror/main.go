@@ -2,58 +2,54 @@
 // clients: from its cache, from the nearest host that has them, or from the upstream registry. It
 // is a minimal example of package mirror; tapestry daemon --mirror has more settings.
 //
-//	registry-mirror FOLDER [SEED]
+//	[TAPESTRY_JOIN=TOKEN] registry-mirror FOLDER
 //
-// FOLDER is the cache directory. SEED is the address that another instance prints at startup.
+// FOLDER holds the node's state and the cache. The first host needs no token, and prints one for
+// the others.
 package main
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"log"
 	"net/http"
 	"os"
+	"path/filepath"
 
-	"github.com/libp2p/go-libp2p"
-	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
 func main() {
-	if len(os.Args) < 2 {
-		log.Fatal("usage: registry-mirror FOLDER [SEED]")
+	if len(os.Args) != 2 {
+		log.Fatal("usage: [TAPESTRY_JOIN=TOKEN] registry-mirror FOLDER")
 	}
-	h, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
+	cfg := tapestry.Config{Dir: os.Args[1], Token: os.Getenv("TAPESTRY_JOIN"), Create: true}
+	node, m, err := start(context.Background(), cfg)
 	if err != nil {
 		log.Fatal(err)
 	}
-	node, err := join(context.Background(), h, os.Args[2:]...)
-	if err != nil {
-		log.Fatal(err)
+	if cfg.Token == "" {
+		token, err := node.Invite()
+		if err != nil {
+			log.Fatal(err)
+		}
+		fmt.Println("start other hosts with TAPESTRY_JOIN=" + token)
 	}
-	m, err := mirror.New(mirror.Config{Node: node, Host: h, Folder: os.Args[1]})
-	if err != nil {
-		log.Fatal(err)
-	}
-	fmt.Printf("mirror at http://127.0.0.1:5050, seed %s/p2p/%s\n", h.Addrs()[0], h.ID())
+	fmt.Println("mirror at http://127.0.0.1:5050")
 	log.Fatal(http.ListenAndServe("127.0.0.1:5050", m))
 }
 
-// join creates a node on h and joins the overlay through the given seed addresses.
-func join(ctx context.Context, h host.Host, seeds ...string) (*tapestry.Node, error) {
-	var known []peer.AddrInfo
-	for _, text := range seeds {
-		seed, err := peer.AddrInfoFromString(text)
-		if err != nil {
-			return nil, err
-		}
-		known = append(known, *seed)
-	}
-	node, err := tapestry.New(h, tapestry.WithNetwork("registry-mirror"))
+// start joins the overlay and opens the mirror.
+func start(ctx context.Context, cfg tapestry.Config) (*tapestry.Node, *mirror.Mirror, error) {
+	node, err := tapestry.Open(ctx, cfg)
 	if err != nil {
-		return nil, err
+		return nil, nil, err
 	}
-	return node, node.Join(ctx, known...)
+	m, err := mirror.New(mirror.Config{Node: node, Host: node.Host(), Folder: filepath.Join(cfg.Dir, "cache")})
+	if err != nil {
+		return nil, nil, errors.Join(err, node.Close())
+	}
+	return node, m, nil
 }

@@ -3,11 +3,13 @@ package overlay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -20,8 +22,34 @@ func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	defer cancel()
 	bootstrapping := n.bootstrapping.Load()
 	err := n.join(ctx, seeds)
-	if bootstrapping && errors.Is(err, ErrBusy) {
-		return n.WaitReady(ctx)
+	b := n.Bootstrapper()
+	if !errors.Is(err, ErrBusy) || !(bootstrapping || n.bootstrapping.Load() || b.FoundedOnContact()) {
+		return err
+	}
+	if err := n.WaitReady(ctx); err != nil || !b.FoundedOnContact() {
+		return err
+	}
+	if err := b.Merge(ctx, seeds); err != nil {
+		return &OpError{Op: "join", Err: err}
+	}
+	return nil
+}
+
+// JoinWithRetries calls Join until it succeeds, all seeds reject the node, or ctx is done.
+func (n *Node) JoinWithRetries(ctx context.Context) error {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	retrying, giveUp := job.WithCancelOf(ctx, n.joins.Context())
+	defer giveUp()
+	err := bootstrap.Retry(retrying, DefaultTimeout, func(ctx context.Context) error {
+		err := n.Join(ctx)
+		if errors.Is(err, bootstrap.ErrNotAdmitted) && !errors.Is(err, context.DeadlineExceeded) {
+			giveUp()
+		}
+		return err
+	})
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		return fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	return err
 }
@@ -52,15 +80,29 @@ func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
 	return err
 }
 
-// Bootstrap tries to join in the background, until it succeeds or the node stops. It does nothing
-// unless the node has sources of seeds.
+// Bootstrap tries to join in the background, until it succeeds or the node stops. A node without
+// seeds waits until another node contacts it.
 func (n *Node) Bootstrap(hasSources bool) error {
-	if !n.beginJoin() {
+	if n.joins.Context().Err() != nil {
 		return &OpError{Op: "bootstrap", Err: n.StopError()}
 	}
-	if !hasSources || !n.bootstrapping.CompareAndSwap(false, true) {
+	if n.State() == StateNew && !n.IsClient() {
+		n.Bootstrapper().FoundOnContact(n.joinInBackground)
+	}
+	if hasSources {
+		n.joinInBackground()
+	}
+	return nil
+}
+
+// joinInBackground starts the attempts of Bootstrap, unless they are running or no longer needed.
+func (n *Node) joinInBackground() {
+	if n.State() >= StateActive || !n.beginJoin() {
+		return
+	}
+	if !n.bootstrapping.CompareAndSwap(false, true) {
 		n.endJoin()
-		return nil
+		return
 	}
 	go func() {
 		defer n.endJoin()
@@ -68,7 +110,6 @@ func (n *Node) Bootstrap(hasSources bool) error {
 		for ctx := n.joins.Context(); !n.Joined() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second); {
 		}
 	}()
-	return nil
 }
 
 // becomeReady makes the node active after the core has joined. The node saves its neighbors first:

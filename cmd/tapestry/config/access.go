@@ -7,7 +7,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
 // restrictions lists the settings that keep others out.

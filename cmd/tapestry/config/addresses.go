@@ -6,9 +6,9 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/token"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
 // defaultListen is port 4160 on all IPv4 and IPv6 interfaces.

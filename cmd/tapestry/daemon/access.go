@@ -18,9 +18,9 @@ import (
 // checkAccess determines who may join, and warns of settings that do not restrict access as their
 // author probably expects.
 func (d *Daemon) checkAccess() error {
-	hasSecret := d.private.secrets != nil
+	hasSecret := d.private.Secrets != nil
 	d.access = control.Access{By: []string{}, SecretOptional: hasSecret && d.cfg.SecretOptional}
-	d.secretCount.Store(int32(len(d.private.secrets)))
+	d.secretCount.Store(int32(len(d.private.Secrets)))
 	for _, r := range []struct {
 		name string
 		on   bool

@@ -9,10 +9,12 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // credentials holds the contents of the certificate and revocation files.
@@ -56,7 +58,7 @@ func (d *Daemon) readAdmission(cfg config.Config) (a credentials, err error) {
 			return a, fmt.Errorf("revoked_file: %w", err)
 		}
 	}
-	key, err := openKey(cfg.State)
+	key, err := state.OpenKey(cfg.State)
 	if err != nil {
 		return a, err
 	}

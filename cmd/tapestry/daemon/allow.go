@@ -18,6 +18,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // allowList holds the node IDs of the members of a private overlay.
@@ -145,7 +146,7 @@ func isNode(text string) bool {
 // emptyAllowFileError returns the error for an allow file without peers. It includes the daemon's
 // own peer ID, which the user needs to fill the file.
 func (d *Daemon) emptyAllowFileError(path string) error {
-	key, err := openKey(d.cfg.State)
+	key, err := state.OpenKey(d.cfg.State)
 	if err != nil {
 		return err
 	}

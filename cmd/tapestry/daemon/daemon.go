@@ -10,7 +10,6 @@ import (
 	"log/slog"
 	"net/http"
 	"os"
-	"path/filepath"
 	"slices"
 	"strings"
 	"sync"
@@ -20,28 +19,20 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/transfer"
-)
-
-const (
-	// Join attempts are joinRetryInterval apart at first, and joinSlowRetryInterval apart once
-	// joinSlowAfter has passed.
-	joinRetryInterval     = time.Second
-	joinSlowRetryInterval = 10 * time.Second
-	joinSlowAfter         = time.Minute
-	// maxJoinAttemptTimeout bounds one attempt, because the seeds' names are resolved only at the
-	// start of each.
-	maxJoinAttemptTimeout = 2 * time.Minute
 )
 
 // Daemon is a running node with its libp2p host, published files and listeners.
@@ -62,11 +53,11 @@ type Daemon struct {
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
-	secretCount atomic.Int32                  // len(private.secrets), for readers that must not wait for a reload
+	secretCount atomic.Int32                  // len(private.Secrets), for readers that must not wait for a reload
 	mirror      atomic.Pointer[mirror.Mirror] // nil if the mirror is disabled or not open yet
 	forwarder   *forward.Forwarder
 	allow       allowList
-	private     privateOverlay // guarded by reloadMu after Start
+	private     state.Overlay // guarded by reloadMu after Start
 	access      control.Access
 	recentLog   func() []control.LogEntry
 	credentials atomic.Pointer[credentials]
@@ -116,15 +107,15 @@ func (d *Daemon) openState() (err error) {
 	if d.cfg.State == "" {
 		return fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
 	}
-	d.unlock, err = openState(d.cfg.State)
+	d.unlock, err = state.Lock(d.cfg.State)
 	return err
 }
 
 // openStore opens the datastore, which holds the state that survives a restart.
 func (d *Daemon) openStore() error {
-	store, err := ldbstore.Open(d.storePath(), d.logStoreState)
+	store, err := state.OpenStore(d.cfg.State, d.logStoreState)
 	if err != nil {
-		return fmt.Errorf("%s: %w: %w", d.storePath(), tapestry.ErrDatastore, err)
+		return err
 	}
 	d.store = store
 	return d.keepNetwork(store)
@@ -146,17 +137,17 @@ func (d *Daemon) logStoreState(err error) {
 	}
 }
 
-func (d *Daemon) storePath() string { return filepath.Join(d.cfg.State, storeDir) }
+func (d *Daemon) storePath() string { return state.StorePath(d.cfg.State) }
 
 func (d *Daemon) openHost() error {
-	key, err := openKey(d.cfg.State)
+	key, err := state.OpenKey(d.cfg.State)
 	if err != nil {
 		return err
 	}
 	if err := checkListen(d.cfg.Listen); err != nil {
 		return err
 	}
-	secured, err := transports(d.cfg.SwarmKeyFile)
+	secured, err := transports.Option(d.cfg.SwarmKeyFile != "")
 	if err != nil {
 		return err
 	}
@@ -170,6 +161,20 @@ func (d *Daemon) openHost() error {
 		return fmt.Errorf("max_links: %w", err)
 	}
 	return err
+}
+
+// checkListen returns an error if any listen address is unusable.
+func checkListen(listen []string) error {
+	for _, text := range listen {
+		a, err := multiaddr.NewMultiaddr(text)
+		if err != nil {
+			return fmt.Errorf("listen: %q: %w", text, err)
+		}
+		if err := transports.CheckListen(a); err != nil {
+			return fmt.Errorf("listen: %w with --listen", err)
+		}
+	}
+	return nil
 }
 
 func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
@@ -216,7 +221,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 func (d *Daemon) openFiles(show func(tapestry.Message)) (err error) {
 	d.files, err = share.Open(context.Background(), share.Config{
 		Node: d.node, Host: d.host, Datastore: d.store, Network: d.cfg.Network, StateDir: d.cfg.State,
-		Limits: d.limits, Log: d.log, IsStateDir: isStateDir, Show: show,
+		Limits: d.limits, Log: d.log, IsStateDir: state.IsDir, Show: show,
 	})
 	return err
 }
@@ -255,7 +260,7 @@ func (d *Daemon) Join(ctx context.Context) error {
 	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
 	const maxRefusals = 2
 	refusals := 0
-	err := retryJoin(ctx, func(ctx context.Context) error {
+	err := bootstrap.Retry(ctx, tapestry.DefaultTimeout, func(ctx context.Context) error {
 		err := d.node.Join(ctx)
 		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
 			if refusals++; refusals == maxRefusals || !errors.Is(err, context.DeadlineExceeded) {
@@ -281,37 +286,6 @@ func (d *Daemon) joinFailed(err error) {
 	d.log.Warn("join", "error", err)
 	if d.onJoinFailure != nil {
 		d.onJoinFailure(err)
-	}
-}
-
-// retryJoin calls try until it succeeds or ctx is done. The timeout doubles after each attempt that
-// times out, because a join over slow links would otherwise never finish. If ctx cuts the last
-// attempt short, the more informative error of the previous attempt is returned.
-func retryJoin(ctx context.Context, try func(context.Context) error) error {
-	var lastErr error
-	began := time.Now()
-	timeouts := job.Backoff{Min: tapestry.DefaultTimeout, Max: maxJoinAttemptTimeout}
-	for timeout := timeouts.Next(); ; {
-		attemptCtx, cancel := context.WithTimeout(ctx, timeout)
-		err := try(attemptCtx)
-		cancel()
-		if err == nil {
-			return nil
-		}
-		timedOut := errors.Is(err, context.DeadlineExceeded)
-		if timedOut {
-			timeout = timeouts.Next()
-		}
-		if lastErr == nil || !timedOut || ctx.Err() == nil {
-			lastErr = err
-		}
-		wait := joinRetryInterval
-		if time.Since(began) > joinSlowAfter {
-			wait = joinSlowRetryInterval
-		}
-		if !job.Sleep(ctx, wait) {
-			return lastErr
-		}
 	}
 }
 

@@ -20,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 )
 
 // maxProbes is the number of neighbors that are asked to dial this node back.
@@ -145,7 +146,7 @@ func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
 
 // newProbeHost returns a dial-only host with a new identity, for serving a dial-back probe.
 func (d *Daemon) newProbeHost() (host.Host, error) {
-	secured, err := transports(d.cfg.SwarmKeyFile)
+	secured, err := transports.Option(d.cfg.SwarmKeyFile != "")
 	if err != nil {
 		return nil, err
 	}

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
@@ -25,7 +26,7 @@ func (d *Daemon) Reread() (later []string, err error) {
 	if next.FormerNetwork != "" && next.FormerNetwork == d.cfg.Network { // repeat the substitution that keepNetwork makes at startup
 		next.Network = d.cfg.Network
 	}
-	if name, err := d.private.network(next); err == nil {
+	if name, err := d.private.NetworkFor(next.Network, tapestry.DefaultNetwork); err == nil {
 		next.Network = name
 	}
 	read, err := readSecrets(next)
@@ -50,7 +51,7 @@ func (d *Daemon) Reread() (later []string, err error) {
 		err = d.applyCredentials(next, admits)
 	}
 	if err == nil && shared != nil {
-		d.private.secrets, err = shared, d.node.SetSecrets(shared...)
+		d.private.Secrets, err = shared, d.node.SetSecrets(shared...)
 		d.secretCount.Store(int32(len(shared)))
 	}
 	if err != nil {

@@ -6,6 +6,7 @@ import (
 	"net"
 	"net/netip"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
 
@@ -138,4 +139,14 @@ func IsRelayed(a multiaddr.Multiaddr) bool {
 		}
 	}
 	return false
+}
+
+// ShortForms returns the distinct HOST:PORT forms of addresses, in their order.
+func ShortForms(all []multiaddr.Multiaddr) (forms []string) {
+	for _, a := range all {
+		if s := Short(a); s != "" && !slices.Contains(forms, s) {
+			forms = append(forms, s)
+		}
+	}
+	return forms
 }

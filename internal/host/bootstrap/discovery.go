@@ -98,6 +98,7 @@ func (d *discovery) add(infos []peer.AddrInfo) {
 	if len(d.others()) == before {
 		return
 	}
+	d.b.first.cancel()
 	d.firstSeed.Do(func() { close(d.anySeed) })
 	if d.changed != nil {
 		d.changed()
@@ -181,7 +182,7 @@ func (d *discovery) finished() bool {
 // result is unreliable, so that an empty file or a slow name server cannot split the overlay.
 func (d *discovery) onlySelf() (bool, error) {
 	// The seeds of a token may be gone permanently. If they return, the two overlays merge.
-	resumes := d.b.cfg.HasSecret && len(d.b.cfg.Saved) > 0 && d.b.node.DialedByMember()
+	resumes := d.b.cfg.Resume || d.b.cfg.HasSecret && len(d.b.cfg.Saved) > 0 && d.b.node.DialedByMember()
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -191,7 +192,7 @@ func (d *discovery) onlySelf() (bool, error) {
 		return true, nil
 	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse) || errors.Is(d.err, errSilentSeed)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
-	case len(d.found) == 0 && d.b.cfg.Source != nil:
+	case len(d.found) == 0 && d.b.cfg.Source != nil && !d.b.first.contacted.Load():
 		return false, fmt.Errorf("%w: the sources list no node", ErrNoSeeds)
 	}
 	return true, nil

@@ -68,6 +68,8 @@ type Config struct {
 	Saved  []idspace.ID // neighbors from the previous run, which the node must be able to dial
 	// HasSecret means that members prove a secret, so a seed need not have a particular peer ID.
 	HasSecret bool
+	// Resume means that the node has been a member, and continues alone if it finds no seed.
+	Resume bool
 	// Redial enables frequent dials to lost neighbors. libp2p's default limits allow one connection in
 	// five seconds per address, so they would make those dials counterproductive.
 	Redial bool
@@ -83,6 +85,7 @@ type Bootstrapper struct {
 	errs          seedErrors
 	seeds         *seedState
 	lost          *losses
+	first         firstNode
 
 	mu    sync.Mutex
 	given []peer.AddrInfo // the seeds passed to the latest Join
@@ -112,6 +115,9 @@ func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Ou
 	b.mu.Lock()
 	b.given = slices.Clone(given)
 	b.mu.Unlock()
+	if len(given) > 0 {
+		b.first.cancel()
+	}
 	defer b.CheckIsolation()
 	d := b.discover(ctx)
 	b.seeds.setJoining(d)
@@ -154,6 +160,7 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 			if _, err := d.onlySelf(); err != nil {
 				return nil, err
 			}
+			b.first.founded.Store(b.first.contacted.Load())
 			return b.node.CreateOverlay(ctx)
 		}
 		out, err := b.tryJoin(ctx, d, saved)

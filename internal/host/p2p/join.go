@@ -45,6 +45,9 @@ func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, e
 	return out, err
 }
 
+// Bootstrapper returns the component that finds the node's overlay.
+func (n *Node) Bootstrapper() *bootstrap.Bootstrapper { return n.bootstrap }
+
 // bootstrapNode adapts a Node to bootstrap.Node.
 type bootstrapNode struct{ *Node }
 

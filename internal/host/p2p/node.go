@@ -238,7 +238,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	n.neighbors.fromLastRun = len(neighbors) > 0
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
-		Redial: limits.FromHostOptions(n.host),
+		Redial: limits.FromHostOptions(n.host), Resume: n.cfg.Resume,
 	})
 	var anchor []byte
 	n.lease, anchor = records.NewLease()

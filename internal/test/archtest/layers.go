@@ -70,6 +70,7 @@ var layers = []Package{
 	{Path: "internal/host", Layer: 7},
 	{Path: "internal/overlay", Layer: 7},
 	{Path: "internal/service", Layer: 7},
+	{Path: "internal/state", Layer: 7},
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},
@@ -94,6 +95,7 @@ var layers = []Package{
 //   - batch imports wire, because batch headers are messages.
 //   - The host verifies admission certificates.
 //   - The services call the overlay, which calls the host. All may use job and frame.
+//   - The state directory holds the settings of the host and the data of the services.
 //   - The mirror moves its blobs with transfer.
 var beside = map[[2]string]bool{
 	{"internal/keyrange", "internal/idspace"}:        true,
@@ -111,6 +113,11 @@ var beside = map[[2]string]bool{
 	{"internal/overlay", "internal/host"}:            true,
 	{"internal/overlay", "internal/job"}:             true,
 	{"internal/service", "internal/overlay"}:         true,
+	{"internal/state", "internal/atomicfile"}:        true,
+	{"internal/state", "internal/host"}:              true,
+	{"internal/state", "internal/job"}:               true,
+	{"internal/state", "internal/overlay"}:           true,
+	{"internal/state", "internal/service"}:           true,
 	{"mirror", "transfer"}:                           true,
 }
 

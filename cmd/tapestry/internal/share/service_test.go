@@ -17,7 +17,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/ldbstore"
+	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 )
 
 // A fileFixture is a Service with a directory to publish. The test runs the checks itself.

@@ -1,4 +1,4 @@
-package daemon
+package state
 
 import (
 	"errors"
@@ -28,7 +28,7 @@ func TestStateRejectsNewerFormat(t *testing.T) {
 	write(keyFile, "a key of another kind")
 	write(filepath.Join("tmp", "half"), "half a file")
 
-	_, err := openState(dir)
+	_, err := Lock(dir)
 	_, keyErr := ReadKey(dir)
 	for _, err := range []error{err, keyErr} {
 		if !errors.Is(err, formats.ErrNewer) || !strings.Contains(err.Error(), "format 2 of the key") || !strings.Contains(err.Error(), "run tapestry v9.1.0") {
@@ -45,14 +45,14 @@ func TestStateRejectsNewerFormat(t *testing.T) {
 func TestStateWithoutFormatsFileIsStamped(t *testing.T) {
 	dir := t.TempDir()
 	for range 2 {
-		unlock, err := openState(dir)
+		unlock, err := Lock(dir)
 		if err != nil {
 			t.Fatal(err)
 		}
 		if err := unlock(); err != nil {
 			t.Fatal(err)
 		}
-		if next, err := checkState(dir); err != nil || next != nil {
+		if next, err := checkFormats(dir); err != nil || next != nil {
 			t.Errorf("the directory should get the stamp %q, %v", next, err)
 		}
 	}

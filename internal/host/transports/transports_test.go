@@ -1,4 +1,4 @@
-package daemon
+package transports
 
 import (
 	"crypto/x509"
@@ -39,7 +39,7 @@ func TestCertificateIsClockIndependent(t *testing.T) {
 
 func TestTransportsConnect(t *testing.T) {
 	open := func(listen string) host.Host {
-		option, err := transports("")
+		option, err := Option(false)
 		if err != nil {
 			t.Fatal(err)
 		}

@@ -1,4 +1,6 @@
-package daemon
+// Package transports selects the transports and ports of the hosts that the daemon and
+// tapestry.Open create.
+package transports
 
 import (
 	"crypto/rand"
@@ -19,14 +21,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 )
 
-// transports returns libp2p's transports with a clock-independent TLS certificate. libp2p's default
+// Option returns libp2p's transports with a clock-independent TLS certificate. libp2p's default
 // certificate is valid from one hour before the host starts. If the clock is ahead at startup and
-// corrected later, peers reject the certificate until the daemon restarts. To avoid that, QUIC uses
+// corrected later, peers reject the certificate until the host restarts. To avoid that, QUIC uses
 // the template from certificate, and TCP prefers Noise, which has no certificates. With a swarm
 // key, only TCP is available.
-func transports(swarmKeyFile string) (libp2p.Option, error) {
+func Option(hasSwarmKey bool) (libp2p.Option, error) {
 	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, bulk.NewTLS))
-	if swarmKeyFile != "" {
+	if hasSwarmKey {
 		return libp2p.ChainOptions(security, libp2p.DefaultPrivateTransports), nil
 	}
 	template, err := certificate()

@@ -1,4 +1,4 @@
-package daemon
+package state
 
 import (
 	"bytes"
@@ -9,14 +9,13 @@ import (
 	"os"
 	"path/filepath"
 
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
 // formatsFile holds the format versions of the state directory (see package formats).
 const formatsFile = "formats.json"
 
-// stateFormats are the format versions of the data that the daemon itself stores. Increment one
+// stateFormats are the format versions of the data in the state directory. Increment one
 // when older releases cannot read the new layout. The node's data shares the datastore but is
 // versioned separately, by package tapestry.
 var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the published files": 1}
@@ -26,7 +25,7 @@ var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the publishe
 // ignoring the secret and serving everybody.
 func formatsOf(dir string, written []byte) formats.Parts {
 	_, noSecret := os.Stat(filepath.Join(dir, secretFile))
-	_, noOverlay := os.Stat(filepath.Join(dir, overlayFile))
+	_, noOverlay := os.Stat(filepath.Join(dir, OverlayFile))
 	if noSecret != nil && noOverlay != nil && !bytes.Contains(written, []byte(`"the secret"`)) {
 		return stateFormats
 	}
@@ -35,9 +34,9 @@ func formatsOf(dir string, written []byte) formats.Parts {
 	return private
 }
 
-// checkState rejects a state directory written in a newer format. It returns the new contents of
+// checkFormats rejects a state directory written in a newer format. It returns the new contents of
 // formatsFile, or nil if the file is up to date.
-func checkState(dir string) ([]byte, error) {
+func checkFormats(dir string) ([]byte, error) {
 	written, err := os.ReadFile(filepath.Join(dir, formatsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("state directory: %w", err)
@@ -49,15 +48,12 @@ func checkState(dir string) ([]byte, error) {
 	return next, nil
 }
 
-// stampState checks the directory's formats and updates formatsFile. It must run before anything
+// stamp checks the directory's formats and updates formatsFile. It must run before anything
 // else in the directory is modified.
-func stampState(dir string) error {
-	next, err := checkState(dir)
+func stamp(dir string) error {
+	next, err := checkFormats(dir)
 	if next == nil {
 		return err
 	}
-	if err := atomicfile.Write(filepath.Join(dir, formatsFile), next); err != nil {
-		return fmt.Errorf("state directory: %w", err)
-	}
-	return nil
+	return writeFile(filepath.Join(dir, formatsFile), next)
 }

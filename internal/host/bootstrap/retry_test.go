@@ -1,4 +1,4 @@
-package daemon
+package bootstrap
 
 import (
 	"context"
@@ -15,7 +15,7 @@ func TestRetryJoinDoublesTimeout(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 		defer cancel()
 		var took []time.Duration
-		err := retryJoin(ctx, func(ctx context.Context) error {
+		err := Retry(ctx, 10*time.Second, func(ctx context.Context) error {
 			began := time.Now()
 			<-ctx.Done()
 			took = append(took, time.Since(began))
@@ -33,7 +33,7 @@ func TestRetryJoinDoublesTimeout(t *testing.T) {
 func TestRetryJoinUntilSuccess(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		began, tries := time.Now(), 0
-		err := retryJoin(t.Context(), func(ctx context.Context) error {
+		err := Retry(t.Context(), 10*time.Second, func(ctx context.Context) error {
 			if left, _ := ctx.Deadline(); time.Until(left) != 10*time.Second {
 				t.Errorf("try %d has %v", tries, time.Until(left))
 			}
@@ -43,7 +43,7 @@ func TestRetryJoinUntilSuccess(t *testing.T) {
 			}
 			return nil
 		})
-		if took := time.Since(began); err != nil || took != 3*joinRetryInterval {
+		if took := time.Since(began); err != nil || took != 3*retryInterval {
 			t.Errorf("%v after %v and %d tries", err, took, tries)
 		}
 	})
@@ -54,7 +54,7 @@ func TestRetryJoinReturnsCauseNotDeadline(t *testing.T) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		reason := errors.New("no seed")
-		err := retryJoin(ctx, func(ctx context.Context) error {
+		err := Retry(ctx, 10*time.Second, func(ctx context.Context) error {
 			if until, _ := ctx.Deadline(); time.Until(until) > 2*time.Second {
 				return reason
 			}

@@ -1,4 +1,4 @@
-package daemon
+package state
 
 import (
 	"errors"
@@ -10,17 +10,17 @@ import (
 
 func TestStateIsLocked(t *testing.T) {
 	dir := filepath.Join(t.TempDir(), "deep", "state")
-	unlock, err := openState(dir)
+	unlock, err := Lock(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openState(dir); !errors.Is(err, ErrLocked) || !strings.Contains(err.Error(), dir) {
+	if _, err := Lock(dir); !errors.Is(err, ErrLocked) || !strings.Contains(err.Error(), dir) {
 		t.Errorf("second daemon: %v", err)
 	}
 	if err := unlock(); err != nil {
 		t.Fatal(err)
 	}
-	unlock, err = openState(dir)
+	unlock, err = Lock(dir)
 	if err != nil {
 		t.Fatalf("after unlocking: %v", err)
 	}
@@ -34,7 +34,7 @@ func TestKeyIsGeneratedOnceAndPrivate(t *testing.T) {
 	if _, err := ReadKey(dir); !errors.Is(err, ErrNoKey) {
 		t.Errorf("without a key file: %v", err)
 	}
-	first, err := openKey(dir)
+	first, err := OpenKey(dir)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -42,7 +42,7 @@ func TestKeyIsGeneratedOnceAndPrivate(t *testing.T) {
 	if err != nil || info.Mode().Perm() != 0o600 {
 		t.Errorf("mode %v, %v", info.Mode(), err)
 	}
-	second, err := openKey(dir)
+	second, err := OpenKey(dir)
 	if err != nil || !second.Equals(first) {
 		t.Errorf("another key the second time, %v", err)
 	}
@@ -57,7 +57,7 @@ func TestKeyFileIsNotOverwrittenIfInvalid(t *testing.T) {
 	if err := os.WriteFile(path, []byte("no key"), 0o600); err != nil {
 		t.Fatal(err)
 	}
-	if _, err := openKey(dir); err == nil || !strings.Contains(err.Error(), path) {
+	if _, err := OpenKey(dir); err == nil || !strings.Contains(err.Error(), path) {
 		t.Errorf("%v does not name the file", err)
 	}
 	if b, err := os.ReadFile(path); err != nil || string(b) != "no key" {
@@ -73,7 +73,7 @@ func TestStateKeepsFilesOfUser(t *testing.T) {
 			t.Fatal(err)
 		}
 		for range 2 {
-			unlock, err := openState(dir)
+			unlock, err := Lock(dir)
 			if err == nil {
 				err = unlock()
 			}

@@ -1,0 +1,192 @@
+// Package state manages a node's state directory: its lock, key, datastore and private overlay. The
+// daemon and tapestry.Open use the same layout, so either can open the other's directory.
+package state
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/gofrs/flock"
+	"github.com/libp2p/go-libp2p/core/crypto"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/formats"
+	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
+)
+
+// File names in the state directory.
+const (
+	keyFile  = "key"
+	lockFile = "lock"
+	storeDir = "datastore"
+)
+
+// ErrLocked means that another node is using the state directory.
+var ErrLocked = errors.New("in use by another daemon or program")
+
+// ErrNoKey means that the state directory has no key because no node has run there yet.
+var ErrNoKey = errors.New("no key yet: the daemon generates one at its first start")
+
+// Lock creates and locks the state directory, and checks its formats. unlock releases the
+// lock. The directory may also hold files of the user.
+func Lock(dir string) (unlock func() error, err error) {
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("state directory: %w", err)
+	}
+	if err := checkNoForeignStore(dir); err != nil {
+		return nil, err
+	}
+	lock := flock.New(filepath.Join(dir, lockFile))
+	switch locked, err := lock.TryLock(); {
+	case err != nil:
+		return nil, fmt.Errorf("state directory: %w", err)
+	case !locked:
+		return nil, fmt.Errorf("state directory %s: %w", dir, ErrLocked)
+	}
+	if err := stamp(dir); err != nil {
+		return nil, errors.Join(err, lock.Unlock())
+	}
+	return lock.Unlock, nil
+}
+
+// StorePath returns the path of the datastore in the state directory dir.
+func StorePath(dir string) string { return filepath.Join(dir, storeDir) }
+
+// OpenStore opens the datastore in dir, which must be locked. For onChange, see ldbstore.Open.
+func OpenStore(dir string, onChange func(error)) (*ldbstore.Store, error) {
+	store, err := ldbstore.Open(StorePath(dir), onChange)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w: %w", StorePath(dir), overlay.ErrDatastore, err)
+	}
+	return store, nil
+}
+
+// checkNoForeignStore rejects a directory in which no node has run, but storeDir has files, as in
+// a Kubo repository. LevelDB would modify or delete them.
+func checkNoForeignStore(dir string) error {
+	for _, own := range []string{formatsFile, keyFile, lockFile} {
+		if _, err := os.Lstat(filepath.Join(dir, own)); err == nil {
+			return nil
+		}
+	}
+	entries, _ := os.ReadDir(filepath.Join(dir, storeDir)) // Opening the store reports any error.
+	if slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return !e.IsDir() }) {
+		return fmt.Errorf("state directory %s has no key, but files in %s, which may be another program's: "+
+			"choose another state directory, or move them away", dir, storeDir)
+	}
+	return nil
+}
+
+// ReadKey reads the node's private key from the state directory dir.
+func ReadKey(dir string) (crypto.PrivKey, error) {
+	path := filepath.Join(dir, keyFile)
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, fmt.Errorf("%s: %w", path, ErrNoKey)
+	}
+	if err != nil {
+		return nil, err
+	}
+	key, err := crypto.UnmarshalPrivateKey(b)
+	if _, newer := checkFormats(dir); err != nil && newer != nil {
+		return nil, newer
+	}
+	if err != nil {
+		return nil, fmt.Errorf("key file %s: %w", path, err)
+	}
+	return key, nil
+}
+
+// OpenKey reads the key in dir, or generates one that only the current user can read.
+func OpenKey(dir string) (crypto.PrivKey, error) {
+	key, err := ReadKey(dir)
+	if !errors.Is(err, ErrNoKey) {
+		return key, err
+	}
+	key, _, err = crypto.GenerateEd25519Key(rand.Reader)
+	if err != nil {
+		return nil, err
+	}
+	b, err := crypto.MarshalPrivateKey(key)
+	if err != nil {
+		return nil, err
+	}
+	// tapestry id may be creating a key too, so the first one to appear counts.
+	path := filepath.Join(dir, keyFile)
+	fresh := path + "." + rand.Text()
+	if err := atomicfile.Write(fresh, b); err != nil {
+		return nil, err
+	}
+	defer os.Remove(fresh)
+	if err := os.Link(fresh, path); errors.Is(err, fs.ErrExist) {
+		return ReadKey(dir)
+	}
+	// Writing it again syncs the directory, and covers file systems without hard links.
+	return key, atomicfile.Write(path, b)
+}
+
+// CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
+func CreateKey(dir string) (crypto.PrivKey, error) {
+	if err := checkNoForeignStore(dir); err != nil {
+		return nil, err
+	}
+	if _, err := checkFormats(dir); err != nil {
+		return nil, err
+	}
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, fmt.Errorf("state directory: %w", err)
+	}
+	return OpenKey(dir)
+}
+
+// IsDir reports whether dir holds a node's key. It parses the file, because unrelated files
+// may be named "key" too.
+func IsDir(dir string) bool {
+	info, err := os.Stat(filepath.Join(dir, keyFile))
+	if err != nil || !info.Mode().IsRegular() || info.Size() > maxKeySize {
+		return false
+	}
+	_, err = ReadKey(dir)
+	return err == nil || errors.Is(err, formats.ErrNewer)
+}
+
+// maxKeySize is an upper bound on the size of a key file, in bytes.
+const maxKeySize = 1 << 16
+
+func readJSON[T any](path string, into *T) (found bool, err error) {
+	b, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return false, nil
+	}
+	if err == nil {
+		err = input.JSON(bytes.NewReader(b), into, false)
+	}
+	if err != nil {
+		return true, fmt.Errorf("%s: %w", path, err)
+	}
+	return true, nil
+}
+
+func writeJSON[T any](path string, value T) error {
+	b, err := json.MarshalIndent(value, "", "  ")
+	if err != nil {
+		return err
+	}
+	return writeFile(path, append(b, '\n'))
+}
+
+func writeFile(path string, data []byte) error {
+	if err := atomicfile.Write(path, data); err != nil {
+		return fmt.Errorf("state directory: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,128 @@
+package state
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+// The files in the state directory of a private overlay's member.
+const (
+	secretFile  = "secret"       // in the format of ReadSecrets
+	OverlayFile = "overlay.json" // an OverlayInfo
+)
+
+// OverlayInfo is what a node remembers of its private overlay, so that later starts need no token,
+// and never fall back to an open overlay.
+type OverlayInfo struct {
+	Network string   `json:"network,omitempty"`
+	Seeds   []string `json:"seeds,omitempty"`
+	// Token is the fingerprint of the last token. The same token is ignored at later starts, because
+	// the secret may have been rotated since.
+	Token string `json:"token,omitempty"`
+	// Unconfirmed means that no join with the token has succeeded yet.
+	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// External means that the secret last came from --secret-file. The one in the state directory, if
+	// any, may have been retired since.
+	External bool `json:"external,omitempty"`
+}
+
+// An Overlay is a node's membership of an overlay with a shared secret.
+type Overlay struct {
+	OverlayInfo
+	Secrets []string // nil if the overlay has none
+	Path    string   // the file that has the secrets
+	// Provisional means that the state directory has the secret of an unconfirmed token, and no other.
+	Provisional bool
+	// HasInfo and HasSecret report what ReadOverlay has found in the state directory.
+	HasInfo, HasSecret bool
+
+	dir string
+}
+
+// ReadOverlay returns the overlay that is saved in dir, without its secrets.
+func ReadOverlay(dir string) (o Overlay, err error) {
+	o = Overlay{dir: dir, Path: filepath.Join(dir, secretFile)}
+	o.HasInfo, err = readJSON(filepath.Join(dir, OverlayFile), &o.OverlayInfo)
+	_, statErr := os.Stat(o.Path)
+	o.HasSecret = !errors.Is(statErr, fs.ErrNotExist) && !o.External
+	o.Provisional = o.Unconfirmed
+	return o, err
+}
+
+// LoadSecrets reads the saved secrets.
+func (o *Overlay) LoadSecrets() (err error) {
+	if o.Secrets, err = ReadSecrets(o.Path); err != nil {
+		return err
+	}
+	return stamp(o.dir)
+}
+
+// UseToken replaces the overlay, in memory only, with that of an unconfirmed token.
+func (o *Overlay) UseToken(t token.Token) error {
+	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true}
+	o.Secrets = t.Secrets
+	return records.CheckSecrets(t.Secrets)
+}
+
+// NetworkFor returns the overlay's name, which the setting must not contradict unless it has its
+// default value.
+func (o *Overlay) NetworkFor(setting, byDefault string) (string, error) {
+	switch {
+	case o.Network == "" || o.Network == setting:
+		return setting, nil
+	case setting == byDefault:
+		return o.Network, nil
+	}
+	return "", fmt.Errorf("%w: network: %q, but the private overlay is named %q: omit the setting, or use another state directory",
+		overlay.ErrOption, setting, o.Network)
+}
+
+// OtherSeeds returns the token's seeds without the host's own addresses. Another site may use the
+// same private address. If the other seeds were down, the node would take itself for the only one.
+func (o *Overlay) OtherSeeds(own []multiaddr.Multiaddr) []string {
+	short := addrs.ShortForms(own)
+	return slices.DeleteFunc(slices.Clone(o.Seeds), func(s string) bool { return slices.Contains(short, s) })
+}
+
+// Save writes the secrets and the OverlayInfo. If that replaces a different secret that has worked,
+// Save returns the path of a backup.
+func (o *Overlay) Save() (backup string, err error) {
+	if old, err := os.ReadFile(o.Path); err == nil && !bytes.Equal(old, secretText(o.Secrets)) && !o.Provisional {
+		backup = o.Path + ".old"
+		if err := writeFile(backup, old); err != nil {
+			return "", err
+		}
+	}
+	if err := writeFile(o.Path, secretText(o.Secrets)); err != nil {
+		return backup, err
+	}
+	return backup, o.SaveInfo()
+}
+
+// SaveInfo writes the OverlayInfo alone.
+func (o *Overlay) SaveInfo() error {
+	if err := writeJSON(filepath.Join(o.dir, OverlayFile), o.OverlayInfo); err != nil {
+		return err
+	}
+	return stamp(o.dir)
+}
+
+// Discard deletes the saved overlay if it is provisional.
+func (o *Overlay) Discard() error {
+	if !o.Provisional {
+		return nil
+	}
+	return errors.Join(os.Remove(o.Path), os.Remove(filepath.Join(o.dir, OverlayFile)))
+}

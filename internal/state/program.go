@@ -1,0 +1,228 @@
+package state
+
+import (
+	"cmp"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
+	logging "github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+var logger = logging.Logger("tapestry/net")
+
+// programFile holds a programInfo. The daemon ignores it.
+const programFile = "program.json"
+
+// programInfo is what a program remembers, and a daemon has in its settings.
+type programInfo struct {
+	Ports       []uint16 `json:"ports,omitempty"`        // see transports.AssignPorts
+	OpenNetwork string   `json:"open_network,omitempty"` // the overlay's name, if it has no secret
+}
+
+// A Request holds the arguments of tapestry.Open that select an overlay.
+type Request struct {
+	Dir                     string // empty for a node in memory
+	Token                   string
+	Create                  bool
+	HasSeeds                bool
+	Secret                  *records.SecretConfig // nil unless an option sets a secret
+	Network, DefaultNetwork string
+}
+
+// A Program is the state of a node from tapestry.Open. Nothing about its overlay is written before
+// Commit, so a failed start does not affect the next one.
+type Program struct {
+	Overlay Overlay
+	Key     crypto.PrivKey
+	Store   datastore.Batching
+	Member  bool // an earlier run has been in the overlay
+
+	dir    string
+	info   programInfo
+	unlock func() error
+}
+
+// OpenProgram locks and loads the state for r. The caller must call Close unless it fails.
+func OpenProgram(r Request) (*Program, error) {
+	p := &Program{dir: r.Dir}
+	err := p.load()
+	if err == nil {
+		err = p.selectOverlay(r)
+	}
+	if err == nil {
+		p.Overlay.Network, err = p.Overlay.NetworkFor(r.Network, r.DefaultNetwork)
+	}
+	if err != nil {
+		return nil, errors.Join(err, p.Close())
+	}
+	return p, nil
+}
+
+func (p *Program) load() (err error) {
+	if p.dir == "" {
+		p.Store = dssync.MutexWrap(datastore.NewMapDatastore())
+		p.Key, _, err = crypto.GenerateEd25519Key(rand.Reader)
+		return err
+	}
+	if p.dir, err = filepath.Abs(p.dir); err != nil { // The program may change its working directory.
+		return err
+	}
+	if p.unlock, err = Lock(p.dir); err != nil {
+		return err
+	}
+	if p.Key, err = OpenKey(p.dir); err != nil {
+		return err
+	}
+	store, err := OpenStore(p.dir, func(error) {}) // The node's calls and status report failures.
+	if err != nil {
+		return err
+	}
+	p.Store = store
+	if _, err = readJSON(filepath.Join(p.dir, programFile), &p.info); err != nil {
+		return err
+	}
+	if p.Overlay, err = ReadOverlay(p.dir); err != nil || !p.Overlay.HasSecret {
+		return err
+	}
+	return p.Overlay.LoadSecrets()
+}
+
+// selectOverlay sets Overlay and Member.
+func (p *Program) selectOverlay(r Request) error {
+	o := &p.Overlay
+	p.Member = (o.HasSecret || o.HasInfo) && !o.Unconfirmed
+	if !p.Member && (r.Create || r.Secret != nil) { // A daemon may have left an unconfirmed token.
+		o.OverlayInfo = OverlayInfo{}
+		o.Secrets = nil
+	}
+	switch {
+	case r.Token != "" && r.Secret != nil:
+		return fmt.Errorf("%w: Config.Token contains a secret: omit WithSecret and WithOptionalSecret", overlay.ErrOption)
+	case r.Token != "":
+		return p.useToken(r.Token)
+	case r.Secret != nil && (!r.Secret.Optional || p.Member || r.Create):
+		o.Secrets = r.Secret.Secrets
+	case o.Secrets != nil:
+		return nil
+	case p.Member:
+		return fmt.Errorf("%w: state directory %s belongs to a private overlay, but has no secret: set Config.Token, or pass WithSecret",
+			overlay.ErrOption, p.dir)
+	case r.Create && r.HasSeeds:
+		return fmt.Errorf("%w: Config.Create creates a new secret, which the seeds would not have: "+
+			"join their overlay with Config.Token or WithSecret", overlay.ErrOption)
+	case r.Create:
+		o.Secrets = []string{rand.Text()}
+	}
+	if former := p.info.OpenNetwork; former != "" && !p.Member && (r.Network == former || r.Network == r.DefaultNetwork) {
+		p.Member = true
+		o.Network = former
+	}
+	if !p.Member && !r.Create && !r.HasSeeds {
+		return fmt.Errorf("%w: no token, seeds or saved overlay: set Config.Token to an invitation, "+
+			"or Config.Create to start a new private overlay", bootstrap.ErrNoSeeds)
+	}
+	return nil
+}
+
+// useToken selects the overlay of a token. A member takes only the token's seeds.
+func (p *Program) useToken(text string) error {
+	o := &p.Overlay
+	p.Member = p.Member && o.HasSecret
+	t, err := token.Parse(text)
+	switch {
+	case err != nil:
+	case !p.Member:
+		err = o.UseToken(t)
+	case t.Fingerprint() == o.Token:
+	case cmp.Or(o.Network, t.Network) == t.Network && slices.ContainsFunc(t.Secrets, func(s string) bool { return slices.Contains(o.Secrets, s) }):
+		o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint()}
+	default:
+		err = fmt.Errorf("it is for another overlay than state directory %s, or the secret has changed: omit the token, "+
+			"use another directory, or delete %s to move this node and its data to the token's overlay", p.dir, o.Path)
+	}
+	if err != nil {
+		return fmt.Errorf("%w: Config.Token: %w", overlay.ErrOption, err)
+	}
+	return nil
+}
+
+// ListenAddrs parses and checks listen addresses. Port 0 becomes the port of earlier runs.
+func (p *Program) ListenAddrs(texts []string) ([]multiaddr.Multiaddr, error) {
+	var listen []multiaddr.Multiaddr
+	for _, text := range texts {
+		parsed, err := addrs.ParseListen(text)
+		if err != nil {
+			return nil, fmt.Errorf("%w: Config.Listen: %q: %w", overlay.ErrOption, text, err)
+		}
+		listen = append(listen, parsed...)
+	}
+	former := p.info.Ports
+	listen, ports, err := transports.AssignPorts(listen, former)
+	if err != nil {
+		return nil, fmt.Errorf("listen: %w in Config.Listen", err)
+	}
+	if len(former) > 0 && len(ports) > len(former) {
+		logger.Errorw("another program uses this node's port, so earlier invitations do not reach this node",
+			"taken", former, "port", ports[len(former)])
+	}
+	p.info.Ports = ports
+	return listen, nil
+}
+
+// Commit saves the overlay with the node's current secrets, and the ports, after a join.
+func (p *Program) Commit(secrets []string) error {
+	if p.dir == "" {
+		return nil
+	}
+	o := &p.Overlay
+	p.info.OpenNetwork = o.Network
+	if o.Secrets != nil {
+		if err := checkStorable(secrets); err != nil {
+			return err
+		}
+		p.info.OpenNetwork = ""
+		o.Secrets = secrets
+		o.Unconfirmed = false
+		o.External = false
+		if _, err := o.Save(); err != nil {
+			return err
+		}
+	}
+	return writeJSON(filepath.Join(p.dir, programFile), p.info)
+}
+
+// SaveSecrets replaces the saved secrets, if there are any.
+func (p *Program) SaveSecrets(secrets []string) error {
+	if p.dir == "" || p.Overlay.Secrets == nil {
+		return nil
+	}
+	if err := checkStorable(secrets); err != nil {
+		return err
+	}
+	return writeFile(p.Overlay.Path, secretText(secrets))
+}
+
+// Close closes the datastore and releases the lock.
+func (p *Program) Close() (err error) {
+	if p.Store != nil {
+		err = p.Store.Close()
+	}
+	if p.unlock != nil {
+		err = errors.Join(err, p.unlock())
+	}
+	return err
+}

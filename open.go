@@ -1,0 +1,157 @@
+package tapestry
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+)
+
+// Config selects the overlay that [Open] joins, and where the node keeps its state.
+type Config struct {
+	// Dir is the directory for the node's key, secret and datastore, which Open creates and locks. If
+	// it is empty, the state is kept in memory, and the node has a new identity at each start.
+	Dir string
+
+	// Token is an invitation from [Node.Invite] or "tapestry invite". With Dir, only the first start
+	// needs one. A token for another overlay than the private one in Dir is an [ErrOption].
+	Token string
+
+	// Create starts a new private overlay, unless Token is set or Dir already belongs to one.
+	Create bool
+
+	// Listen holds the addresses to listen on, in the forms of [ListenOn]. The default is ":0". Port 0
+	// selects a free port, which the node saves in Dir so that its invitations stay valid. Set a port
+	// if a firewall must let it through.
+	Listen []string
+}
+
+// ErrLocked means that another node is using the directory given to [Open].
+var ErrLocked = state.ErrLocked
+
+// Open starts a node on a libp2p host of its own, and returns when the node has joined the overlay
+// of cfg.Token, of [WithSeeds] or of its previous run. If there is none and cfg.Create is false,
+// the error is [ErrNoSeeds]. [WithSetup] registers handlers before the node joins.
+//
+// Open retries until ctx is done, or for [DefaultTimeout] if ctx has no deadline; ctx bounds only
+// the call itself. It fails with [ErrNotAdmitted] if the overlay rejects the secret. A restarted
+// node without WithSeeds that reaches no peer continues alone after about five seconds, and merges
+// with the others when they return.
+//
+// [Node.Close] and [Node.Shutdown] also release the host, the datastore and the lock. If Open
+// fails, it leaves nothing running, and can be called again with any Config.
+func Open(ctx context.Context, cfg Config, opts ...Option) (*Node, error) {
+	n, err := open(ctx, cfg, opts)
+	if err != nil {
+		return nil, &OpError{Op: "open", Err: err}
+	}
+	return n, nil
+}
+
+func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
+	s, err := collect(opts)
+	if err := cmp.Or(err, ctx.Err()); err != nil {
+		return nil, err
+	}
+	closeOnFailure := func(c io.Closer) {
+		if err != nil {
+			err = errors.Join(err, c.Close())
+		}
+	}
+	p, err := state.OpenProgram(state.Request{
+		Dir: cfg.Dir, Token: cfg.Token, Create: cfg.Create,
+		HasSeeds: len(s.seeds) > 0, Secret: s.secret, Network: s.network, DefaultNetwork: DefaultNetwork,
+	})
+	if err != nil {
+		return nil, err
+	}
+	defer closeOnFailure(p)
+	h, err := newHost(p, cfg.Listen, s.maxLinks)
+	if err != nil {
+		return nil, err
+	}
+	defer closeOnFailure(h)
+	if err := s.useState(p, h); err != nil {
+		return nil, err
+	}
+	if len(s.seeds) == 0 && !p.Member && !cfg.Create {
+		return nil, fmt.Errorf("%w: the token names only this host's own addresses: create one with the address of a member", ErrNoSeeds)
+	}
+	n, err := newNode(h, s)
+	if err != nil {
+		return nil, err
+	}
+	defer closeOnFailure(n)
+	if err := n.overlay.JoinWithRetries(ctx); err != nil {
+		return nil, publicError(err)
+	}
+	return n, n.adopt(p)
+}
+
+// newHost starts the host of a node from Open.
+func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error) {
+	if len(listen) == 0 {
+		listen = []string{":0"}
+	}
+	at, err := p.ListenAddrs(listen)
+	if err != nil {
+		return nil, err
+	}
+	secured, err := transports.Option(false)
+	if err != nil {
+		return nil, err
+	}
+	return libp2p.New(secured, libp2p.Identity(p.Key), libp2p.ListenAddrs(at...), HostOptions(maxLinks))
+}
+
+// useState completes the settings with the overlay and the datastore of p.
+func (s *settings) useState(p *state.Program, h host.Host) error {
+	s.resume = p.Member && len(s.seeds) == 0
+	if s.store == nil {
+		s.store = p.Store
+	}
+	opts := []Option{WithNetwork(p.Overlay.Network)}
+	if s.secret == nil && p.Overlay.Secrets != nil {
+		opts = append(opts, WithSecret(p.Overlay.Secrets...))
+	}
+	if seeds := p.Overlay.OtherSeeds(h.Addrs()); len(seeds) > 0 {
+		source, err := ParseSeeds(seeds...)
+		if err != nil {
+			return err
+		}
+		opts = append(opts, WithSeeds(source))
+	}
+	return s.apply(opts)
+}
+
+// adopt saves p, and makes the node the owner of p and of its host.
+func (n *Node) adopt(p *state.Program) error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.overlay.IsClosed() { // The function given to WithSetup may have passed the node on.
+		return ErrClosed
+	}
+	if err := p.Commit(n.secrets); err != nil {
+		return err
+	}
+	n.owned = p
+	return nil
+}
+
+// release closes what Open has created for the node.
+func (n *Node) release() error {
+	n.mu.Lock()
+	p := n.owned
+	n.mu.Unlock()
+	if p == nil {
+		return nil
+	}
+	return errors.Join(n.Host().Close(), p.Close())
+}
