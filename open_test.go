@@ -44,13 +44,16 @@ func mustOpen(t *testing.T, cfg tapestry.Config, opts ...tapestry.Option) *tapes
 // awaitNeighbor waits until other is a neighbor of n.
 func awaitNeighbor(t *testing.T, n, other *tapestry.Node) {
 	t.Helper()
-	for range 3000 {
-		if slices.ContainsFunc(n.Status().Neighbors, func(m tapestry.Neighbor) bool { return m.ID == other.ID() }) {
-			return
+	joined := must(n.Host().EventBus().Subscribe(new(tapestry.EvtNeighborJoined)))
+	defer joined.Close()
+	timeout := time.After(5 * time.Minute)
+	for !slices.ContainsFunc(n.Status().Neighbors, func(m tapestry.Neighbor) bool { return m.ID == other.ID() }) {
+		select {
+		case <-joined.Out():
+		case <-timeout:
+			t.Fatal("the nodes are not in one overlay")
 		}
-		time.Sleep(100 * time.Millisecond)
 	}
-	t.Fatal("the nodes are not in one overlay")
 }
 
 func TestOpenKeepsIdentityAndOverlay(t *testing.T) {
