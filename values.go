@@ -40,6 +40,9 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // A key has the form /NAME/…. The error is routing.ErrNotSupported if the node has no validator for
 // NAME (see [WithValidator]), and [ErrInvalid] if the value is invalid or the roots have a better
 // one.
+//
+// Of two values that the validator ranks equally, the later put wins. Roots of release 0.3.0 and
+// earlier keep the first; if too many do, the error is [ErrUnknown].
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
 	return publicError(r.node.services.Values.Put(ctx, key, value, opts...))
 }

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -23,6 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // ipnsRecord returns an IPNS record that is signed with test key number key, and its routing key.
@@ -269,6 +271,38 @@ func TestValueNeedsValidator(t *testing.T) {
 		name, rec := ipnsRecord(t, 1, 1)
 		if err := r.PutValue(t.Context(), name, rec); !errors.Is(err, routing.ErrNotSupported) {
 			t.Errorf("error %v", err)
+		}
+	})
+}
+
+// unordered ranks all values equally.
+type unordered struct{}
+
+func (unordered) Validate(string, []byte) error        { return nil }
+func (unordered) Select(string, [][]byte) (int, error) { return 0, nil }
+
+func TestLaterPutWinsTie(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay(tapestry.WithValidator(record.NamespacedValidator{"kv": unordered{}}))
+		defer o.Close()
+		var nodes []*tapestry.Node
+		for range 6 {
+			nodes = append(nodes, o.Add(""))
+		}
+		for i, letter := range "cbcaba" {
+			want := strings.Repeat(string(letter), 2000)
+			o.Kill(nodes[i]) // It returns with the previous value.
+			time.Sleep(30 * time.Second)
+			if err := nodes[(i+1)%6].Routing().PutValue(t.Context(), "/kv/k", []byte(want)); err != nil {
+				t.Fatal(err)
+			}
+			nodes[i] = o.Restart(nodes[i])
+			for _, n := range nodes {
+				if got, err := n.Routing().GetValue(t.Context(), "/kv/k"); string(got) != want {
+					t.Fatalf("put %d: got %.1s, %v, want %c", i, got, err, letter)
+				}
+			}
 		}
 	})
 }

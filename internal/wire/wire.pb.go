@@ -5650,7 +5650,9 @@ type ValueRequest struct {
 	// The sender is leaving, so the receiver becomes responsible for getting the value to its roots.
 	Handover bool `protobuf:"varint,7,opt,name=handover,proto3" json:"handover,omitempty"`
 	// The receiver answers from its own store, and asks no other node.
-	Here          bool `protobuf:"varint,8,opt,name=here,proto3" json:"here,omitempty"`
+	Here bool `protobuf:"varint,8,opt,name=here,proto3" json:"here,omitempty"`
+	// Orders values of equal rank; 0 if unknown.
+	Version       uint64 `protobuf:"varint,9,opt,name=version,proto3" json:"version,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5741,6 +5743,13 @@ func (x *ValueRequest) GetHere() bool {
 	return false
 }
 
+func (x *ValueRequest) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
+}
+
 // ValuePage identifies a part of a value that is too large for one message.
 type ValuePage struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -5811,6 +5820,7 @@ type ValueReply struct {
 	Page          *ValuePage `protobuf:"bytes,3,opt,name=page,proto3" json:"page,omitempty"`              // set if value is part of a larger value
 	Same          bool       `protobuf:"varint,4,opt,name=same,proto3" json:"same,omitempty"`             // the sender's value has the digest in have, and is omitted
 	Unsure        bool       `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`         // a value may exist that the sender has not received yet
+	Version       uint64     `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`       // of the sender's value
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5878,6 +5888,13 @@ func (x *ValueReply) GetUnsure() bool {
 		return x.Unsure
 	}
 	return false
+}
+
+func (x *ValueReply) GetVersion() uint64 {
+	if x != nil {
+		return x.Version
+	}
+	return 0
 }
 
 // MergedValue is a value that is merged with concurrent updates. Its key begins with /merge/.
@@ -7570,7 +7587,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12<\n" +
 	"\tadmission\x18\x03 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\x12\x16\n" +
-	"\x06proofs\x18\x04 \x01(\fR\x06proofs\"\xd8\x01\n" +
+	"\x06proofs\x18\x04 \x01(\fR\x06proofs\"\xf2\x01\n" +
 	"\fValueRequest\x12\x10\n" +
 	"\x03key\x18\x01 \x01(\fR\x03key\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12\x13\n" +
@@ -7579,18 +7596,20 @@ const file_wire_proto_rawDesc = "" +
 	"\x04have\x18\x05 \x01(\x06R\x04have\x12/\n" +
 	"\x04page\x18\x06 \x01(\v2\x1b.tapestry.wire.v1.ValuePageR\x04page\x12\x1a\n" +
 	"\bhandover\x18\a \x01(\bR\bhandover\x12\x12\n" +
-	"\x04here\x18\b \x01(\bR\x04here\"O\n" +
+	"\x04here\x18\b \x01(\bR\x04here\x12\x18\n" +
+	"\aversion\x18\t \x01(\x04R\aversion\"O\n" +
 	"\tValuePage\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\rR\x04size\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\rR\x06offset\"\x94\x01\n" +
+	"\x06offset\x18\x03 \x01(\rR\x06offset\"\xae\x01\n" +
 	"\n" +
 	"ValueReply\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x13\n" +
 	"\x05age_s\x18\x02 \x01(\rR\x04ageS\x12/\n" +
 	"\x04page\x18\x03 \x01(\v2\x1b.tapestry.wire.v1.ValuePageR\x04page\x12\x12\n" +
 	"\x04same\x18\x04 \x01(\bR\x04same\x12\x16\n" +
-	"\x06unsure\x18\x05 \x01(\bR\x06unsure\"f\n" +
+	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x18\n" +
+	"\aversion\x18\x06 \x01(\x04R\aversion\"f\n" +
 	"\vMergedValue\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12/\n" +

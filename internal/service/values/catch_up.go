@@ -141,7 +141,7 @@ func (s *Service) fetch(ctx context.Context, key string, at idspace.ID, nodes []
 				r, err = &wire.ValueReply{Unsure: true}, nil
 			}
 			if err == nil && len(r.Value) > 0 {
-				_, err = s.accept(ctx, key, Offer{Bytes: r.Value, Put: putTime(r.AgeS), By: id}, arrival{at: at})
+				_, err = s.accept(ctx, key, Offer{Bytes: r.Value, Put: putTime(r.AgeS), Version: plausible(r.Version), By: id}, arrival{at: at})
 			}
 			if err == nil {
 				replies[i] = r

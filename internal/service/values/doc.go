@@ -4,7 +4,8 @@
 //
 //	calls.go       the calls of applications, and their errors
 //	network.go     the messages, and this node's position in the overlay
-//	store.go       the values that this node holds
+//	store.go       the values that this node holds; persist.go writes them to the datastore
+//	order.go       which of two values is better
 //	answer.go      requests of other nodes
 //	catch_up.go    a new root consults the nodes that were responsible before
 //	replicate.go   keeps each stored value at its roots and their successors

@@ -72,7 +72,7 @@ func (c *pageCache) receive(data []byte, p *wire.ValuePage) (complete []byte, er
 
 // reply returns a reply with v, or with its first page.
 func (c *pageCache) reply(v Value) *wire.ValueReply {
-	reply := &wire.ValueReply{Value: v.Bytes}
+	reply := &wire.ValueReply{Value: v.Bytes, Version: v.Version}
 	if len(v.Bytes) > 0 {
 		reply.AgeS = age(v)
 	}

@@ -28,29 +28,52 @@ var errUnsure = fmt.Errorf("%w: the others may not have received the value yet",
 // put sends a value to all roots of key, and returns once enough of them have stored it. It
 // returns ErrOutdated if a root has a better value. ctx must have a deadline.
 func (s *Service) put(ctx context.Context, key string, value []byte) error {
+	ahead, err := s.putVersion(ctx, key, Value{Bytes: value, Version: nextVersion(s.Local(key).Version)})
+	if err != nil || ahead == 0 {
+		return err
+	}
+	// An earlier writer's clock was ahead. Any version above this second one is from a concurrent put,
+	// which may count as the later one.
+	_, err = s.putVersion(ctx, key, Value{Bytes: value, Version: nextVersion(ahead)})
+	return err
+}
+
+var errKeptValue = fmt.Errorf("%w: a root keeps its value of equal rank, as release 0.3.0 and earlier do", ErrFewRoots)
+
+// putVersion sends v to all roots, and waits until enough of them have v or a later value of equal
+// rank. It returns the highest version of such a value, or 0.
+func (s *Service) putVersion(ctx context.Context, key string, v Value) (ahead uint64, _ error) {
 	var errs []error
-	replies := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key), Value: value})
+	replies := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key), Value: v.Bytes, Version: v.Version})
 	stored, roots := 0, cap(replies)
 	for range roots {
 		select {
 		case r := <-replies:
-			if r.err == nil && s.store.Better(key, r.Bytes, value) {
-				return ErrOutdated
-			}
-			errs = append(errs, r.err)
-			if r.err == nil {
+			switch {
+			case r.err != nil:
+				errs = append(errs, r.err)
+			case len(r.Bytes) == 0:
 				stored++
+			case s.validator.Validate(key, r.Bytes) != nil:
+				errs = append(errs, fmt.Errorf("%w: a root keeps an invalid value", ErrFewRoots))
+			case s.store.rank(key, v.Bytes, r.Bytes) < 0:
+				return 0, ErrOutdated
+			case s.store.better(key, r.Value, v):
+				ahead = max(ahead, r.Version)
+				stored++
+			default:
+				errs = append(errs, errKeptValue)
 			}
 		case <-ctx.Done():
-			return errors.Join(append(errs, ctx.Err())...)
+			return 0, errors.Join(append(errs, ctx.Err())...)
 		case <-s.group.Done():
-			return ErrStopped
+			return 0, ErrStopped
 		}
 		if stored == s.node.Acks {
-			return nil
+			return ahead, nil
 		}
 	}
-	return fmt.Errorf("only %d of %d roots stored the value: %w", stored, roots, errors.Join(errs...))
+	return 0, fmt.Errorf("only %d of %d roots stored the value: %w", stored, roots, errors.Join(errs...))
 }
 
 // search queries the roots of key, and calls yield with each value that beats best and all earlier
@@ -64,9 +87,10 @@ func (s *Service) search(ctx context.Context, key string, best Value, yield func
 	defer cancel()
 	quorum := max(s.node.Roots/2+1, s.node.ReadQuorum())
 	replies, err := s.read(ctx, key, quorum, func(v Value) (found bool, err error) {
-		if ctx.Err() == nil && s.store.Better(key, v.Bytes, best.Bytes) {
+		if ctx.Err() == nil && s.store.Better(key, v, best) {
+			changed := !bytes.Equal(v.Bytes, best.Bytes)
 			best = v
-			if !yield(best.Bytes) {
+			if changed && !yield(best.Bytes) {
 				cancel()
 			}
 		}
@@ -156,7 +180,7 @@ func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-
 			m, err := s.queryRoot(ctx, salted, request)
 			r := rootReply{salted: salted, err: err}
 			if err == nil {
-				r.Value, r.unsure = Value{Bytes: m.Value, Put: putTime(m.AgeS)}, m.Unsure
+				r.Value, r.unsure = valueOf(m), m.Unsure
 			}
 			replies <- r
 		})

@@ -331,7 +331,7 @@ func (c *copier) offer(ctx context.Context, key string, v Value, to target) erro
 		if err != nil {
 			return err
 		}
-		has := r.Same || len(r.Value) > 0 && c.store.Includes(key, r.Value, v.Bytes)
+		has := r.Same && r.Version >= v.Version || len(r.Value) > 0 && c.store.Includes(key, valueOf(r), v)
 		if has && v.Put.Sub(putTime(r.AgeS)) < renewalThreshold {
 			return nil
 		}

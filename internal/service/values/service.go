@@ -103,7 +103,7 @@ func (s *Service) Stats() (values, bytes int) {
 // Local returns the best value of key that this node stores. It is empty if there is none.
 func (s *Service) Local(key string) Value {
 	v, _ := s.store.Value(key, time.Now())
-	if own, ok := s.offline.Value(key, time.Now()); ok && s.store.Better(key, own.Bytes, v.Bytes) {
+	if own, ok := s.offline.Value(key, time.Now()); ok && s.store.Better(key, own, v) {
 		return own
 	}
 	return v
@@ -111,11 +111,13 @@ func (s *Service) Local(key string) Value {
 
 // putLocal stores a value on this node only. It returns ErrOutdated if the node has a better one.
 func (s *Service) putLocal(ctx context.Context, key string, value []byte) error {
-	if v := s.Local(key); s.store.Better(key, v.Bytes, value) {
+	old := s.Local(key)
+	version := nextVersion(old.Version)
+	if s.store.Better(key, old, Value{Bytes: value, Version: version}) {
 		return ErrOutdated
 	}
-	v, err := s.offline.Put(ctx, key, Offer{Bytes: value, Put: time.Now()}, time.Now())
-	if err == nil && string(v.Bytes) != string(value) {
+	v, err := s.offline.Put(ctx, key, Offer{Bytes: value, Put: time.Now(), Version: version}, time.Now())
+	if err == nil && s.store.rank(key, value, v.Bytes) < 0 {
 		return ErrOutdated
 	}
 	return err
@@ -136,7 +138,12 @@ func age(v Value) uint32 { return uint32(max(0, time.Since(v.Put))/time.Second) 
 
 func putTime(ageS uint32) time.Time { return time.Now().Add(-time.Duration(ageS) * time.Second) }
 
+// valueOf returns the value in a reply.
+func valueOf(r *wire.ValueReply) Value {
+	return Value{Bytes: r.Value, Put: putTime(r.AgeS), Version: plausible(r.Version)}
+}
+
 // copyRequest returns the request that stores a copy of v, a value that has been accepted before.
 func copyRequest(key string, v Value) *wire.ValueRequest {
-	return &wire.ValueRequest{Key: []byte(key), Value: v.Bytes, AgeS: age(v), Exempt: true}
+	return &wire.ValueRequest{Key: []byte(key), Value: v.Bytes, AgeS: age(v), Version: v.Version, Exempt: true}
 }

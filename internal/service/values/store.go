@@ -3,8 +3,6 @@ package values
 import (
 	"bytes"
 	"context"
-	"encoding/base32"
-	"encoding/binary"
 	"errors"
 	"fmt"
 	"hash/maphash"
@@ -15,7 +13,6 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/namespace"
-	"github.com/ipfs/go-datastore/query"
 	record "github.com/libp2p/go-libp2p-record"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -67,9 +64,10 @@ func (l usage) within(o usage) bool { return l.values <= o.values && l.bytes <= 
 
 // A Value is a stored value with its metadata.
 type Value struct {
-	Bytes  []byte // must not be modified
-	Put    time.Time
-	Change uint64 // version number, unique within the Store
+	Bytes   []byte // must not be modified
+	Put     time.Time
+	Version uint64 // orders values of equal rank; 0 if unknown, and for merged values
+	Change  uint64 // sequence number, unique within the Store
 
 	changed time.Time // value of Put when Change was assigned
 	by      idspace.ID
@@ -77,9 +75,10 @@ type Value struct {
 
 // An Offer is a candidate value for Store.Put.
 type Offer struct {
-	Bytes []byte
-	Put   time.Time
-	By    idspace.ID // the neighbor that delivered the value, or zero for this node
+	Bytes   []byte
+	Put     time.Time
+	Version uint64
+	By      idspace.ID // the neighbor that delivered the value, or zero for this node
 	// Limited means that the offer is a new write to a merged value, which the size limit may refuse.
 	Limited bool
 }
@@ -95,49 +94,10 @@ func Open(ctx context.Context, store datastore.Batching, prefix string, v record
 		return s, nil
 	}
 	s.store = namespace.Wrap(store, datastore.NewKey(prefix))
-	found, err := s.store.Query(ctx, query.Query{})
-	if err != nil {
+	if err := s.load(ctx); err != nil {
 		return nil, err
 	}
-	defer found.Close()
-	for r := range found.Next() {
-		if r.Error != nil {
-			return nil, r.Error
-		}
-		key, o, err := read(r.Entry)
-		if err != nil || s.checkCapacity(key, o) != nil {
-			// Dropping the value is safe, because other nodes hold replicas.
-			if err := s.store.Delete(ctx, datastore.NewKey(r.Key)); err != nil {
-				return nil, err
-			}
-			continue
-		}
-		s.insert(key, o)
-	}
 	return s, nil
-}
-
-var encoding = base32.StdEncoding.WithPadding(base32.NoPadding)
-
-func storeKey(key string) datastore.Key {
-	return datastore.NewKey(encoding.EncodeToString([]byte(key)))
-}
-
-// pack encodes a value for the datastore: the time of the put in Unix seconds, followed by the
-// bytes.
-func pack(value []byte, put time.Time) []byte {
-	return append(binary.BigEndian.AppendUint64(nil, uint64(put.Unix())), value...)
-}
-
-func read(e query.Entry) (key string, o Offer, err error) {
-	name, err := encoding.DecodeString(datastore.NewKey(e.Key).BaseNamespace())
-	if err != nil {
-		return "", o, err
-	}
-	if len(e.Value) < 8 {
-		return "", o, fmt.Errorf("%d bytes", len(e.Value))
-	}
-	return string(name), Offer{Bytes: e.Value[8:], Put: time.Unix(int64(binary.BigEndian.Uint64(e.Value)), 0)}, nil
 }
 
 // Put stores o if it is better than the current value of key, or merges the two for a merged value.
@@ -160,7 +120,10 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 		return best, err
 	}
 	if known && bytes.Equal(old.Bytes, o.Bytes) && o.Put.Sub(old.Put) < ageResolution {
-		return old, nil
+		if o.Version == old.Version {
+			return old, nil
+		}
+		o.Put = old.Put
 	}
 	reserved, err := s.reserve(key, o)
 	if err != nil {
@@ -193,8 +156,10 @@ func (s *Store) combine(key string, old Value, o Offer) (Offer, error) {
 		if len(o.Bytes) > wire.MaxValue {
 			return o, fmt.Errorf("value of %d bytes, at most %d allowed", len(o.Bytes), wire.MaxValue)
 		}
-		if len(old.Bytes) > 0 && !bytes.Equal(old.Bytes, o.Bytes) && !s.better(key, o.Bytes, old.Bytes) {
-			return Offer{Bytes: old.Bytes, Put: old.Put}, nil
+		if bytes.Equal(old.Bytes, o.Bytes) {
+			o.Version = max(o.Version, old.Version)
+		} else if len(old.Bytes) > 0 && !s.better(key, Value{Bytes: o.Bytes, Version: o.Version}, old) {
+			return Offer{Bytes: old.Bytes, Put: old.Put, Version: old.Version}, nil
 		}
 		return o, nil
 	}
@@ -203,16 +168,17 @@ func (s *Store) combine(key string, old Value, o Offer) (Offer, error) {
 		err = m.checkStored(old.Bytes, both.Bytes)
 	}
 	o.Bytes, o.Put = both.Bytes, both.Put
+	o.Version = 0
 	return o, err
 }
 
 // Includes reports whether storing part would add nothing to value.
-func (s *Store) Includes(key string, value, part []byte) bool {
-	if s.validator.Validate(key, value) != nil {
+func (s *Store) Includes(key string, value, part Value) bool {
+	if s.validator.Validate(key, value.Bytes) != nil {
 		return false
 	}
-	both, err := s.combine(key, Value{Bytes: value}, Offer{Bytes: part})
-	return err == nil && bytes.Equal(both.Bytes, value)
+	both, err := s.combine(key, Value{Bytes: value.Bytes, Version: value.Version}, Offer{Bytes: part.Bytes, Version: part.Version})
+	return err == nil && bytes.Equal(both.Bytes, value.Bytes) && both.Version == value.Version
 }
 
 // reserve sets space aside for o while it is being persisted.
@@ -230,37 +196,12 @@ func (s *Store) reserve(key string, o Offer) (usage, error) {
 	return more, nil
 }
 
-func (s *Store) persist(ctx context.Context, key string, o Offer) error {
-	if s.store == nil {
-		return nil
-	}
-	return putDurably(ctx, s.store, storeKey(key), pack(o.Bytes, o.Put))
-}
-
-// putDurably writes and syncs a datastore entry.
-func putDurably(ctx context.Context, store datastore.Datastore, k datastore.Key, value []byte) error {
-	if err := store.Put(ctx, k, value); err != nil {
-		return err
-	}
-	return store.Sync(ctx, k)
-}
-
 // merges returns the Merges validator if key belongs to a merged value.
 func (s *Store) merges(key string) (m Merges, ok bool) {
 	if all, named := s.validator.(record.NamespacedValidator); named && IsMerged(key) {
 		m, ok = all[MergeSpace].(Merges)
 	}
 	return m, ok
-}
-
-// Better reports whether value is valid for key and better than the value than, which may be empty.
-func (s *Store) Better(key string, value, than []byte) bool {
-	return s.validator.Validate(key, value) == nil && (len(than) == 0 || s.better(key, value, than))
-}
-
-func (s *Store) better(key string, value, than []byte) bool {
-	i, err := s.validator.Select(key, [][]byte{than, value})
-	return err == nil && i == 1
 }
 
 func sizeOf(key string, value []byte) usage { return usage{1, len(key) + len(value)} }
@@ -297,12 +238,13 @@ func (s *Store) insert(key string, o Offer) *Value {
 				old.Change, old.changed = s.change, o.Put
 			}
 			old.Put = o.Put
+			old.Version = o.Version
 			return old
 		}
 		s.remove(key, old)
 	}
 	s.change++
-	v := &Value{Bytes: bytes.Clone(o.Bytes), Put: o.Put, Change: s.change, changed: o.Put, by: o.By}
+	v := &Value{Bytes: bytes.Clone(o.Bytes), Put: o.Put, Version: o.Version, Change: s.change, changed: o.Put, by: o.By}
 	s.byKey[key] = v
 	size := sizeOf(key, v.Bytes)
 	s.all, s.byNeighbor[v.by] = s.all.plus(size), s.byNeighbor[v.by].plus(size)
@@ -343,7 +285,7 @@ func (s *Store) live(ctx context.Context, key string, now time.Time) (v Value, o
 	s.mu.Unlock()
 	if s.store != nil {
 		// If the deletion fails, the value is found to be expired again after a restart.
-		_ = s.store.Delete(ctx, storeKey(key))
+		_ = s.erase(ctx, storeKey(key))
 	}
 	return Value{}, false
 }

@@ -55,8 +55,9 @@ func TestStoreMatchesModel(t *testing.T) {
 		disk := dsync.MutexWrap(datastore.NewMapDatastore())
 		s, now := open(t, disk, limits), time.Unix(1e9, 0)
 		type held struct {
-			value string
-			put   time.Time
+			value   string
+			put     time.Time
+			version uint64
 		}
 		model := map[string]held{}
 		t.Repeat(map[string]func(*rapid.T){
@@ -70,15 +71,21 @@ func TestStoreMatchesModel(t *testing.T) {
 					}
 				}
 				old, there := model[key]
+				version := rapid.Uint64Range(0, 3).Draw(t, "version")
 				full := size > limits.Bytes || !there && len(model) == limits.Values
-				got, err := s.Put(context.Background(), key, values.Offer{Bytes: []byte(value), Put: put}, now)
+				got, err := s.Put(context.Background(), key, values.Offer{Bytes: []byte(value), Put: put, Version: version}, now)
 				switch {
 				case value[0] == 'x' || now.Sub(put) >= values.TTL:
 					if err == nil {
 						t.Fatalf("%s=%s put at %v was accepted", key, value, put)
 					}
 					return
-				case there && (old.value == value && !put.After(old.put) || old.value != value && value[0] <= old.value[0]):
+				case there && old.value == value && err == nil:
+					version = max(version, old.version)
+					if old.put.After(put) {
+						put = old.put
+					}
+				case there && fmt.Sprint(value[:1], version, value) < fmt.Sprint(old.value[:1], old.version, old.value):
 					if err != nil || string(got.Bytes) != old.value {
 						t.Fatalf("%s=%s: %s, %v, want the old %s", key, value, got.Bytes, err, old.value)
 					}
@@ -91,7 +98,7 @@ func TestStoreMatchesModel(t *testing.T) {
 				case err != nil || string(got.Bytes) != value:
 					t.Fatalf("%s=%s: %s, %v", key, value, got.Bytes, err)
 				}
-				model[key] = held{value, put}
+				model[key] = held{value, put, version}
 			},
 			"time": func(t *rapid.T) {
 				now = now.Add(time.Duration(rapid.IntRange(1, 20).Draw(t, "hours")) * time.Hour)
@@ -109,7 +116,7 @@ func TestStoreMatchesModel(t *testing.T) {
 						continue
 					}
 					size += len(key) + len(v.value)
-					if got, ok := s.Value(key, now); !ok || string(got.Bytes) != v.value || !got.Put.Equal(v.put) {
+					if got, ok := s.Value(key, now); !ok || string(got.Bytes) != v.value || !got.Put.Equal(v.put) || got.Version != v.version {
 						t.Fatalf("%s is %s of %v, want %s of %v", key, got.Bytes, got.Put, v.value, v.put)
 					}
 				}
@@ -182,6 +189,10 @@ func TestStoreDropsCorruptRecords(t *testing.T) {
 type broken struct{ datastore.Batching }
 
 func (broken) Put(context.Context, datastore.Key, []byte) error { return errors.New("disk full") }
+
+func (d broken) Batch(context.Context) (datastore.Batch, error) {
+	return datastore.NewBasicBatch(d), nil
+}
 
 // A value that cannot be persisted is rejected, so that the caller does not assume it is durable.
 func TestStoreRejectsValueOnWriteError(t *testing.T) {
