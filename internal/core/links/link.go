@@ -58,6 +58,12 @@ func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }
 // MinRTT returns the RTT without queueing delay, or 0 if it has not been measured.
 func (l *Link) MinRTT() time.Duration { return l.minRTT }
 
+// SiteRTT is the highest unloaded RTT between two nodes of one site, such as a data center.
+const SiteRTT = 3 * time.Millisecond
+
+// InSite reports whether the neighbor is in this node's site. Load does not change the result.
+func (l *Link) InSite() bool { return l.lowest > 0 && l.lowest <= SiteRTT }
+
 // Worth returns how important the link is; when the table is full, the link of lowest worth is
 // evicted. The worth is the highest use that either side has or has requested.
 //

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -56,6 +57,7 @@ func (m *Member) exchangeRow(e env.Env) {
 		m.exploreKnown(e)
 	}
 	m.improve(e)
+	m.exchangeInSite(e)
 	levels := m.tables.Map.Levels()
 	if levels == 0 {
 		return
@@ -69,6 +71,27 @@ func (m *Member) exchangeRow(e env.Env) {
 		m.beginExchange(rowList, to)
 		m.sendRow(e, to, rowToSend{level: level, ask: true})
 	}
+}
+
+// exchangeInSite exchanges the first row with a random neighbor in this node's site, while the map
+// is being built. That row lists the other nodes of the site, which all need links to each other to
+// agree on their near nodes.
+func (m *Member) exchangeInSite(e env.Env) {
+	if e.Now().Sub(m.activated) > mapBuildTime || m.links.ShortLived() {
+		return
+	}
+	local := slices.DeleteFunc(m.tables.Map.All(), func(n neighbormap.Neighbor) bool { return !m.sharesSite(n.ID) })
+	if to, ok := m.randomOf(e, local); ok {
+		m.sendRow(e, to, rowToSend{ask: true})
+	}
+}
+
+// sharesSite reports whether id is a neighbor in this node's site, and the site must be discovered:
+// the overlay has other sites, and is larger than the leaf set.
+func (m *Member) sharesSite(id idspace.ID) bool {
+	l := m.links.Link(id)
+	leaves := m.tables.Leaves
+	return l != nil && l.InSite() && leaves.Len() == len(leaves.CW())+len(leaves.CCW()) && !m.links.AllWithin(links.SiteRTT)
 }
 
 // mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Row messages
@@ -153,14 +176,14 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	unbiased := m.unbiased(e, r.level)
 	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
 	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
-	stable := m.mapIsStable(e)
-	if stable {
+	withCoords := m.mapIsStable(e) || m.sharesSite(to)
+	if withCoords {
 		l.coords = make([]byte, 0, maxRefs*wire.CoordSize)
 	}
 	for _, n := range row[:min(len(row), wire.MaxRefs)] {
 		if n.ID != to {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(n.ID))
-			if stable {
+			if withCoords {
 				l.coords = m.appendCoord(l.coords, n.ID)
 			}
 		}
@@ -172,7 +195,7 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	for _, id := range unbiased {
 		if wire.CountRefs(l.refs) < wire.MaxRefs && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
 			l.refs = wire.AppendRef(l.refs, m.known.ref(id))
-			if stable {
+			if withCoords {
 				l.coords = m.appendCoord(l.coords, id)
 			}
 		}
