@@ -28,6 +28,10 @@ import (
 //
 //	for replica, err := range node.LocateObject(ctx, guid, "files") { … }
 //
+// A live server is yielded as soon as no other can be meaningfully nearer: if it is within 3 ms, or
+// within 15 ms and about as near as this node's nearest neighbor. Such servers come in the order in
+// which they are found. The others follow when distant nodes have had time to reply.
+//
 // If the lookup fails or finds nothing, the iterator yields a single error:
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
 //     [*SilentError] if the last server became unresponsive.
@@ -41,7 +45,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 			yield(Replica{}, err)
 			return
 		}
-		l.ReportIncomplete = true
+		l.ReportIncomplete, l.Early = true, true
 		for r, err := range n.services.Guests.Locate(ctx, keyOf(g, app), l) {
 			if !yield(Replica(r), publicError(err)) {
 				return
@@ -73,9 +77,11 @@ var ErrIncomplete = overlay.ErrIncomplete
 // Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
 // by estimated distance.
 //
+// A node that has lost all its neighbors yields [ErrUnknown] instead of an empty set.
+//
 // If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
 // is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
-// the node already runs 1024 watches.
+// the node already runs 1024 watches, not counting those of package service.
 func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[[]Replica, error] {
 	opts = slices.Concat([]LocateOption{All(), Fresh()}, opts)
 	return func(yield func([]Replica, error) bool) {
@@ -134,8 +140,8 @@ func (n *Node) lookupOf(op string, g GUID, opts ...LocateOption) (overlay.Lookup
 	return s.lookup, nil
 }
 
-// First ends the lookup at the first reply. It is the fastest mode and usually finds a nearby
-// server, but it waits for no other replies and measures no round-trip times.
+// First ends the lookup at the first reply, unless a node in this node's site may yet name a local
+// server. It is the fastest mode and usually finds a nearby server, but it measures no RTTs.
 func First() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.First = true

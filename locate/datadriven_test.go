@@ -24,7 +24,7 @@ const roots = envtest.Roots
 // each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
 //
 //	locate CALL OBJECT [first|all [hedged]] [fresh] [zone=eu [local]] [without=SERVER+…] [explain]
-//	       [limit=4] [deadline=5s] [for=messages]
+//	       [limit=4] [deadline=5s] [for=messages] [early] [message]
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
 //	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
@@ -46,6 +46,7 @@ const roots = envtest.Roots
 //	bury SERVER                   this node declares the server dead
 //	expire                        delete expired pointers
 //	near NODE …                   set the near nodes of every key
+//	site NODE                     set the site node of every key
 //	full | room                   set whether the router's window is full
 //	strangers 10s                 two overlays merge for this long
 //	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
@@ -67,6 +68,20 @@ func TestDataDriven(t *testing.T) {
 func (s *harness) AllWithin(rtt time.Duration) bool { return s.farthest <= rtt }
 func (s *harness) IsRoot(key idspace.ID) bool       { return s.router.Hops[key] == s.Env.Self }
 
+// siteRouter adds a site to the fake router: once there is a site node, the neighbors within 3 ms.
+type siteRouter struct {
+	*routetest.Router
+	s *harness
+}
+
+func (r siteRouter) SiteNode(idspace.ID) idspace.ID { return r.s.siteNode }
+func (r siteRouter) LocalRTT() time.Duration        { return 3 * time.Millisecond }
+
+func (r siteRouter) InSite(id idspace.ID) bool {
+	rtt, ok := r.s.links.RTT(id)
+	return ok && rtt <= r.LocalRTT() && !r.s.siteNode.IsZero()
+}
+
 type harness struct {
 	*envtest.Harness
 	router *routetest.Router
@@ -76,6 +91,7 @@ type harness struct {
 	l      *locate.Locator
 	calls  uint64
 
+	siteNode  idspace.ID
 	roots     int // zero for the default
 	farthest  time.Duration
 	directory *directory
@@ -140,7 +156,7 @@ func (s *harness) reset(trusting bool) {
 		s.T.Fatal(err)
 	}
 	s.l = locate.New(cfg, locate.Deps{
-		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
+		Router: siteRouter{s.router, s}, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
 		Vicinity: s,
 	})
 	s.router.Upcall = s.l
@@ -200,6 +216,8 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.down(d)
 	case "strangers":
 		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
+	case "site":
+		s.siteNode = s.Env.ID(d.CmdArgs[0].Key)
 	case "within":
 		s.farthest = s.Duration(d.CmdArgs[0].Key)
 	case "timers":
@@ -216,6 +234,7 @@ func (s *harness) locate(d *datadriven.TestData) {
 		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
 		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"), Hedged: d.HasArg("hedged"),
 	}
+	m.Early, m.ForMessage = d.HasArg("early"), d.HasArg("message")
 	m.Without = s.IDs(envtest.Arg(d, "without", ""))
 	m.Deadline = s.Deadline(d)
 	if envtest.Arg(d, "for", "") == "messages" {

@@ -77,7 +77,7 @@ func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
 //   - the distance between the network coordinates of requester and server
 //   - the RTT of the path from the requester through this node to the server
 //
-// The path RTT is not used to bound the coordinate estimate. That made the estimate worse, because
+// The path RTT bounds the coordinate estimate only within a site, where coordinates are too coarse.
 // Internet latencies often violate the triangle inequality.
 func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
 	here := l.latency(p)
@@ -87,6 +87,9 @@ func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by request
 	far, ok := links.Apart(by.coord, server)
 	if !ok {
 		return by.spent + here
+	}
+	if by.spent <= links.SiteRTT && 0 < here && here <= links.SiteRTT {
+		return min(far, by.spent+here)
 	}
 	return far
 }

@@ -5,12 +5,13 @@
 // package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.
 //
 // The paper routes one request toward the root. Here a lookup queries all salted roots in parallel.
-// It also queries one near node in each of two RTT tiers, because nearby servers store pointers
+// It also queries one near node in each of three RTT tiers, because nearby servers store pointers
 // there too. On each path, the first node that has pointers replies with the servers nearest to the
 // requester, ranked by network coordinates. The first reply often misses the nearest replica, so
 // the requester waits briefly for more replies and then probes the best few servers (lookup.go).
 // If all members are trusted and near, a lookup queries one root first (hedge.go). A lookup for
-// all servers pages through the lists of the roots (pages.go).
+// all servers pages through the lists of the roots (pages.go). A server in the requester's own site
+// is reported without waiting for other sites (site.go).
 //
 //	racing ──► gathering ──► measuring ──► finished
 //	   └── all roots have replied, or the deadline has passed ──┘

@@ -76,10 +76,7 @@ func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.R
 	empty, _ := l.addReplicas(e, a, m, via(r), true)
 	c.unsure = c.unsure || !empty // only an empty response is evidence of absence
 	a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
-	if a.hasLiveServer() {
-		l.streamReplicas(e, a)
-		l.onServerFound(e, a)
-	}
+	l.onReplicas(e, a)
 }
 
 // onFallbackProgress sends the next queries of the iterative fallback lookup. Once the fallback is

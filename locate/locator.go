@@ -86,14 +86,15 @@ type lookup struct {
 	roots         []rootState // indexed by salt
 	found         []*replica  // one entry per server, in order of arrival
 	phase         phase
-	pendingProbes int              // RTT probes still outstanding
+	site          siteState
+	probed        []idspace.ID     // the servers whose RTT probes were started
 	near          []env.Call       // queries sent to near nodes
 	otherTraces   []env.Way        // route traces of replies from nodes other than roots
 	unresponsive  env.Silent       // a server that was found but failed its probe
 	awaitsReports bool             // the object is absent, and only Locator.expectsReports delays the result
 	dead          []idspace.ID     // all servers that failed their probes
 	likelyAbsent  bool             // a credible root has reported that it has no pointer
-	hedging       bool             // only one root has been queried; see hedge.go
+	hedging       bool             // at most one root has been queried; see hedge.go
 	pagingAt      mono.Time        // when paging begins at the latest; see requestPages
 	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 
@@ -135,6 +136,7 @@ type query struct {
 	lookup *lookup
 	salt   int
 	near   bool // sent to a nearby neighbor, whose empty reply does not count toward "absent"
+	site   bool // that neighbor is the site node
 }
 
 // replica is a server found by a lookup.
@@ -148,6 +150,7 @@ type replica struct {
 	isNeighbor   bool // the server is a neighbor with a known link RTT
 	linked       bool // the server is a neighbor and is not suspected of failure
 	probing      bool // an RTT probe is in flight
+	verified     bool // the RTT probe succeeded
 	dead         bool // the RTT probe failed
 	streamed     bool // already streamed to the caller
 }
@@ -162,6 +165,7 @@ const (
 	timerStep
 	timerHedge
 	timerPage
+	timerSite
 )
 
 // New returns a Locator; cfg must be valid.

@@ -40,6 +40,8 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.conclude(e, a)
 	case timerHedge:
 		l.stopHedging(e, a)
+	case timerSite:
+		l.onSiteDone(e, a)
 	case timerPage:
 		l.requestPages(e, a)
 	default:
@@ -77,13 +79,25 @@ func (l *Locator) onRetry(e env.Env, call env.Call) {
 	}
 }
 
+// onReplicas passes on the servers that a lookup has found so far, as far as its options allow.
+func (l *Locator) onReplicas(e env.Env, a *lookup) {
+	if a.Fresh || !a.hasLiveServer() || l.awaitsSite(a) {
+		return
+	}
+	l.streamReplicas(e, a)
+	l.onServerFound(e, a)
+	l.streamLocal(e, a)
+}
+
 // onServerFound advances a lookup that has found a server. With First set, the lookup ends
-// immediately. Otherwise it waits Config.Gather for nearer servers.
+// at earliestChoice. Otherwise it waits Config.Gather for nearer servers.
 func (l *Locator) onServerFound(e env.Env, a *lookup) {
 	if a.phase != racing || a.All {
 		return
 	}
 	switch {
+	case a.First && l.earliestChoice(a) > e.Now():
+		l.setTimer(e, timerSite, a.Call, l.earliestChoice(a))
 	case a.First && !a.Explain:
 		l.conclude(e, a)
 	default:
@@ -99,7 +113,7 @@ func (l *Locator) onServerFound(e env.Env, a *lookup) {
 // lookup with Fresh set proceeds as soon as enough roots have confirmed one server (see
 // isConfirmed).
 func (l *Locator) evaluate(e env.Env, a *lookup) {
-	if a.phase != racing && a.phase != gathering {
+	if a.phase != racing && a.phase != gathering || l.awaitsSite(a) {
 		return
 	}
 	a.dropWithdrawn()
@@ -160,18 +174,33 @@ func (l *Locator) measure(e env.Env, a *lookup) {
 		l.fillKnownRTT(e, r)
 	}
 	probe := l.selectProbes(a)
-	a.pendingProbes = len(probe)
-	if a.pendingProbes == 0 {
+	if len(probe) == 0 && !a.awaitsProbes() {
 		l.conclude(e, a)
 		return
 	}
 	l.setTimer(e, timerProbe, a.Call, min(e.Now().Add(l.cfg.Probe), a.Deadline))
 	for _, r := range probe {
-		l.probes[r.Server] = append(l.probes[r.Server], a)
-		if len(l.probes[r.Server]) == 1 {
-			e.Post(&env.Probe{Peer: r.Server, Use: wire.Use_USE_NONE, For: env.Locate})
-		}
+		l.probe(e, a, r)
 	}
+}
+
+// probe starts to measure the RTT to r's server. Concurrent lookups share one probe.
+func (l *Locator) probe(e env.Env, a *lookup, r *replica) {
+	r.probing = true
+	a.probed = append(a.probed, r.Server)
+	l.probes[r.Server] = append(l.probes[r.Server], a)
+	if len(l.probes[r.Server]) == 1 {
+		e.Post(&env.Probe{Peer: r.Server, Use: wire.Use_USE_NONE, For: env.Locate})
+	}
+}
+
+func (a *lookup) awaitsProbes() bool {
+	return slices.ContainsFunc(a.found, func(r *replica) bool { return r.probing })
+}
+
+// needsProbe reports whether a new probe could measure r. Clients cannot be dialed.
+func (r *replica) needsProbe() bool {
+	return !r.Measured && !r.probing && !r.dead && (r.isNeighbor || !r.node.Client)
 }
 
 // fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
@@ -180,7 +209,7 @@ func (l *Locator) measure(e env.Env, a *lookup) {
 func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
 	if r.Server == l.cfg.Self {
 		r.RTT, r.Measured = 0, true
-	} else if rtt, ok := l.Links.RTT(r.Server); ok {
+	} else if rtt, ok := l.Links.RTT(r.Server); ok && !r.verified && !r.dead {
 		heard, healthy := l.Links.Heard(r.Server)
 		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < l.cfg.Silence, true, healthy
 	}
@@ -202,9 +231,8 @@ func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
 	slices.SortFunc(a.found, byRTT)
 	left := map[bool]int{true: l.cfg.Measure, false: l.cfg.Measure} // remaining probes, for neighbors (true) and others (false)
 	for _, r := range a.found {
-		if !r.Measured && (r.isNeighbor || !r.node.Client) && left[r.isNeighbor] > 0 && r.RTT/estimateMargin <= known(r.match) {
+		if r.needsProbe() && left[r.isNeighbor] > 0 && r.RTT/estimateMargin <= known(r.match) {
 			left[r.isNeighbor]--
-			r.probing = true
 			probe = append(probe, r)
 		}
 	}
@@ -229,18 +257,18 @@ func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
 	delete(l.probes, v.Peer)
 	for _, a := range waiting {
 		i := slices.IndexFunc(a.found, func(r *replica) bool { return r.Server == v.Peer && r.probing })
-		if i < 0 || a.phase != measuring {
+		if i < 0 {
 			continue
 		}
 		r := a.found[i]
 		r.probing = false
 		if v.Alive {
-			r.RTT, r.Measured = v.RTT, true
+			r.RTT, r.Measured, r.verified = v.RTT, true, true
 		} else {
 			r.dead = true
 		}
-		a.pendingProbes--
-		if a.pendingProbes == 0 {
+		l.streamLocal(e, a)
+		if a.phase == measuring && !a.awaitsProbes() {
 			l.conclude(e, a)
 		}
 	}
@@ -249,7 +277,7 @@ func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
 // conclude ends a lookup with the information gathered so far. If no usable server was found, it
 // may instead continue as an iterative lookup.
 func (l *Locator) conclude(e env.Env, a *lookup) {
-	l.cancelProbes(a) // must precede the removal of replicas from a.found
+	l.cancelProbes(a)
 	a.dropWithdrawn()
 	hadPointer := len(a.found) > 0
 	a.found = slices.DeleteFunc(a.found, func(r *replica) bool {
@@ -356,7 +384,7 @@ func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
 func (l *Locator) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(l.lookups, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe, timerHedge, timerPage} {
+	for _, what := range [...]uint8{timerDeadline, timerGather, timerProbe, timerHedge, timerPage, timerSite} {
 		l.stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {
@@ -374,15 +402,14 @@ func (l *Locator) remove(e env.Env, a *lookup) {
 // cancelProbes stops a lookup from waiting for RTT probes.
 func (l *Locator) cancelProbes(a *lookup) {
 	for _, r := range a.found {
-		if !r.probing {
-			continue
-		}
 		r.probing = false
-		left := slices.DeleteFunc(l.probes[r.Server], func(o *lookup) bool { return o == a })
+	}
+	for _, server := range a.probed {
+		left := slices.DeleteFunc(l.probes[server], func(o *lookup) bool { return o == a })
 		if len(left) == 0 {
-			delete(l.probes, r.Server)
+			delete(l.probes, server)
 		} else {
-			l.probes[r.Server] = left
+			l.probes[server] = left
 		}
 	}
 }

@@ -36,7 +36,14 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	l.lookups[m.Call] = a
 	l.setTimer(e, timerDeadline, m.Call, a.Deadline)
 	if !a.Fresh {
+		a.site = l.siteOf(a)
 		l.checkLocalStore(e, a)
+		if a.phase == racing && a.First && !a.All && !a.Explain && a.hasLiveServer() {
+			a.hedging = true // Only the site node can improve the result.
+			l.querySite(e, a)
+			return
+		}
+		l.querySite(e, a)
 		if a.phase != finished && l.mayHedge(e, a) {
 			l.queryOneRoot(e, a)
 			return
@@ -68,10 +75,7 @@ func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
 		l.addStored(a, o, e.Now())
 	}
 	l.notifyAsked(e, stored)
-	if a.hasLiveServer() {
-		l.streamReplicas(e, a)
-		l.onServerFound(e, a)
-	}
+	l.onReplicas(e, a)
 }
 
 // addStored adds a pointer from the local store to a lookup's results. Unlike addReplica, it builds
@@ -141,11 +145,18 @@ func (l *Locator) queryNear(e env.Env, a *lookup) {
 		if a.phase == finished {
 			return // the lookup finished synchronously
 		}
-		call := env.Call(e.Rand().Uint64())
-		a.near = append(a.near, call)
-		l.queries[call] = query{lookup: a, near: true}
-		l.Router.RouteVia(e, l.newQuery(e, &a.LocateRequest, call, key, &wire.Locate{Salt: nearSalt, Here: true}), near)
+		if near != a.site.node {
+			l.queryNearNode(e, a, near)
+		}
 	}
+}
+
+func (l *Locator) queryNearNode(e env.Env, a *lookup, near idspace.ID) {
+	call := env.Call(e.Rand().Uint64())
+	a.near = append(a.near, call)
+	l.queries[call] = query{lookup: a, near: true, site: near == a.site.node}
+	m := &wire.Locate{Salt: nearSalt, Here: true}
+	l.Router.RouteVia(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, nearSalt), m), near)
 }
 
 // queryLimit returns the number of replicas to request in each query. The responder ranks replicas

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -66,10 +67,11 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 			at.advanceList(m, a.Fresh || at.rootOnly)
 		}
 	}
-	if a.hasLiveServer() && !a.Fresh {
-		l.streamReplicas(e, a)
-		l.onServerFound(e, a)
+	if q.site {
+		l.onSiteDone(e, a)
+		return
 	}
+	l.onReplicas(e, a)
 	if a.hedging && l.listsAllFound(a, m) {
 		l.stopTimer(e, timerHedge, a.Call)
 	} else {
@@ -115,6 +117,9 @@ func (l *Locator) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []i
 		case err != nil:
 			e.Emit(&env.Dropped{Why: "locate: bad replica"})
 		}
+	}
+	if live > 0 {
+		a.site.noteResponder(via)
 	}
 	return live == 0 && excluded < wire.MaxFound, live == 0 && excluded > 0 && !direct
 }
@@ -239,6 +244,9 @@ func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
 }
 
 func (l *Locator) merge(a *lookup, n *replica) {
+	if a.site.router != nil && a.site.router.InSite(n.Server) {
+		n.RTT = min(n.RTT, links.SiteRTT)
+	}
 	i := slices.IndexFunc(a.found, func(o *replica) bool { return o.Server == n.Server })
 	if i < 0 {
 		a.found = append(a.found, n)

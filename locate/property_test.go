@@ -28,6 +28,10 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 			s.directory.members = append(s.directory.members, s.Env.ID(name))
 		}
 		s.directory.size = float64(rapid.IntRange(1, 100).Draw(rt, "size"))
+		if rapid.Bool().Draw(rt, "site") {
+			s.siteNode = s.Env.ID("s1")
+			s.links.rtts[s.siteNode] = time.Millisecond
+		}
 		canceled := make(map[env.Call]bool)
 		var calls env.Call
 		audits := 0
@@ -44,6 +48,7 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 				s.l.OnLocate(s.Env, &env.LocateRequest{
 					Call: calls, GUID: s.Object("x"), App: "app", Limit: rapid.IntRange(0, 5).Draw(rt, "limit"),
 					First: rapid.Bool().Draw(rt, "first"), Explain: rapid.Bool().Draw(rt, "explain"), Without: without,
+					Early: rapid.Bool().Draw(rt, "early"), ForMessage: rapid.Bool().Draw(rt, "message"),
 					Fresh: rapid.Bool().Draw(rt, "fresh"), All: all, Paged: all && rapid.Bool().Draw(rt, "paged"),
 					Deadline: s.Env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
 				})

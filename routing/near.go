@@ -4,13 +4,18 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// Circles are the upper bounds of the two RTT tiers: the local area, and the same region of the
+// Circles are the upper bounds of two RTT tiers: the local area, and the same region of the
 // world. Router.Near chooses one node from each tier (docs/adr/0024-near-nodes.md). All nodes must
 // use the same values.
 var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
+
+// siteTier is the index of a further tier, the neighbors in this node's site
+// (docs/adr/0061-sites.md).
+const siteTier = len(Circles)
 
 // Near returns the near nodes of key: at most one nearby neighbor for each RTT tier (see Circles).
 // Among this node and the neighbors in a tier, it chooses the one with the smallest surrogate
@@ -21,7 +26,15 @@ var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 // the same near nodes. As in Tables.Course, neighbors suspected of failure are included, so that a
 // suspicion alone does not move the copies.
 func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
-	var nearest [len(Circles)]idspace.ID
+	for _, near := range r.closestByTier(key) {
+		if near != r.tables.Self && !slices.Contains(all, near) {
+			all = append(all, near)
+		}
+	}
+	return all
+}
+
+func (r *Router) closestByTier(key idspace.ID) (nearest [siteTier + 1]idspace.ID) {
 	for i := range nearest {
 		nearest[i] = r.tables.Self
 	}
@@ -30,12 +43,31 @@ func (r *Router) Near(key idspace.ID) (all []idspace.ID) {
 			nearest[tier] = id
 		}
 	}
-	for _, near := range nearest {
-		if near != r.tables.Self && !slices.Contains(all, near) {
-			all = append(all, near)
+	return nearest
+}
+
+// SiteNode returns the near node of key in this node's site, which may be this node itself.
+func (r *Router) SiteNode(key idspace.ID) idspace.ID { return r.closestByTier(key)[siteTier] }
+
+// InSite reports whether id is a neighbor in this node's site.
+func (r *Router) InSite(id idspace.ID) bool {
+	l := r.links.Link(id)
+	return l != nil && l.InSite()
+}
+
+// LocalRTT returns the RTT up to which a node is about as near as any other: one and a half times
+// that of the nearest neighbor, at least the bound of a site, and at most that of the local area.
+func (r *Router) LocalRTT() time.Duration {
+	if r.tables.Client { // Its few neighbors need not be the nearest nodes.
+		return links.SiteRTT
+	}
+	local := Circles[0]
+	for _, l := range r.links.All() {
+		if rtt := l.MinRTT(); rtt > 0 {
+			local = min(local, rtt*3/2)
 		}
 	}
-	return all
+	return max(local, links.SiteRTT)
 }
 
 // Surroundings returns a hash of the assignment of neighbors to RTT tiers. The results of Near do
@@ -57,8 +89,11 @@ func (r *Router) Tiers() [][]idspace.ID {
 	if r.cfg.Alone {
 		return nil
 	}
-	tiers := make([][]idspace.ID, len(Circles))
+	tiers := make([][]idspace.ID, siteTier+1)
 	for _, l := range r.links.All() {
+		if l.InSite() && !l.Client {
+			tiers[siteTier] = append(tiers[siteTier], l.ID)
+		}
 		for tier, within := range Circles {
 			if rtt := l.MinRTT(); rtt > 0 && rtt <= within && !l.Client {
 				tiers[tier] = append(tiers[tier], l.ID)
@@ -75,6 +110,9 @@ func (r *Router) neighborsByTier(yield func(circle int, id idspace.ID) bool) {
 		return
 	}
 	for _, l := range r.links.All() {
+		if l.InSite() && !l.Client && !yield(siteTier, l.ID) {
+			return
+		}
 		rtt, measured := l.RTT()
 		for circle, within := range Circles {
 			if measured && !l.Client && rtt <= within && !yield(circle, l.ID) {

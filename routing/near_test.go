@@ -19,14 +19,15 @@ import (
 // For each RTT tier, Near returns the key's root among this node and the neighbors in that tier.
 func TestNearReturnsRootOfEachTier(t *testing.T) {
 	rng := rand.New(rand.NewPCG(1, 2))
-	var found [len(routing.Circles) + 1]int
-	for range 200 {
+	bounds := [...]time.Duration{routing.Circles[0], routing.Circles[1], links.SiteRTT}
+	var found [len(bounds) + 1]int
+	for range 2000 {
 		self := randomID(rng)
 		table := links.New(links.Config{}.WithDefaults())
 		tables := &surrogate.Tables{
 			Space: idspace.Hex, Self: self, Map: neighbormap.New(idspace.Hex, self, 3), Leaves: leafset.New(self, 8),
 		}
-		close := make([][]idspace.ID, len(routing.Circles))
+		close := make([][]idspace.ID, len(bounds))
 		for i := range close {
 			close[i] = []idspace.ID{self}
 		}
@@ -38,7 +39,7 @@ func TestNearReturnsRootOfEachTier(t *testing.T) {
 			}
 			rtt := time.Duration(rng.IntN(120)) * time.Millisecond
 			table.Sample(id, rtt)
-			for i, within := range routing.Circles {
+			for i, within := range bounds {
 				if rtt <= within {
 					close[i] = append(close[i], id)
 				}
@@ -57,7 +58,7 @@ func TestNearReturnsRootOfEachTier(t *testing.T) {
 		found[len(want)]++
 	}
 	if slices.Contains(found[:], 0) {
-		t.Fatalf("runs with 0, 1 and 2 near nodes: %v; want at least one of each", found)
+		t.Fatalf("runs with 0 to 3 near nodes: %v; want at least one of each", found)
 	}
 }
 

@@ -76,8 +76,8 @@ type Replica struct {
 	Routers  []byte        // if the server is a client: the packed IDs of its routers
 }
 
-// Found reports partial results of a lookup that has LocateRequest.All set. Each server is reported
-// once, before the lookup's Outcome.
+// Found reports partial results of a lookup that has LocateRequest.All or Early set. Each server is
+// reported once, before the lookup's Outcome.
 type Found struct {
 	Call     Call
 	Replicas []Replica

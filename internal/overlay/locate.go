@@ -29,7 +29,7 @@ var ErrIncomplete = errors.New("the list of servers may be incomplete")
 
 // A Lookup holds the options of a lookup, which env.LocateRequest describes.
 type Lookup struct {
-	First, All, Hedged, Fresh, Local bool
+	First, All, Hedged, Fresh, Local, Early bool
 
 	// ReportIncomplete makes a lookup for all servers end with ErrIncomplete if it may lack any.
 	ReportIncomplete bool
@@ -57,6 +57,18 @@ func (n *Node) Locate(ctx context.Context, key pointers.Key, l Lookup) (found []
 	return found, err
 }
 
+// locateFirst returns the first replicas that suit l: those of the first reply, unless l asks for a
+// zone or for the nearest few.
+func (n *Node) locateFirst(ctx context.Context, key pointers.Key, l Lookup) (found []env.Replica, err error) {
+	l.First = l.First || l.Zone == "" && l.Limit == 0
+	l.Early = true
+	err = n.LocateEach(ctx, key, l, func(some []env.Replica) bool {
+		found = some
+		return false
+	})
+	return found, err
+}
+
 // LocateEach calls report with the replicas that it finds, each once, until report returns false.
 // It finds at least one replica or returns an error.
 func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, report func([]env.Replica) bool) error {
@@ -77,7 +89,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	}
 	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
-			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(),
+			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(), Early: l.Early,
 			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	}, some)

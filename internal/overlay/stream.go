@@ -76,11 +76,9 @@ func (n *Node) openStream(ctx context.Context, key pointers.Key, l Lookup, found
 	var first chan openResult
 	var awaited []env.Replica // the servers of a first attempt that is still waiting
 	var err error
-	if l.Zone == "" && l.Limit == 0 && !l.Fresh { // The first reply may suffice.
+	if !l.All && !l.Fresh { // The first servers may suffice.
 		if len(found) == 0 {
-			quick := l
-			quick.First = true
-			found, err = n.Locate(ctx, key, quick)
+			found, err = n.locateFirst(ctx, key, l)
 		}
 		if err != nil {
 			return openResult{err: err}

@@ -178,6 +178,10 @@ func (h *Host) Rand() *rand.Rand { return h.rng }
 func (h *Host) Deliver(d env.Delivery) {
 	hooks := &h.world.Hooks
 	switch d := d.(type) {
+	case *env.Found:
+		if hooks.Found != nil {
+			hooks.Found(h, d)
+		}
 	case *env.Outcome:
 		if hooks.Outcome != nil {
 			hooks.Outcome(h, d)

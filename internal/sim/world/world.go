@@ -78,6 +78,7 @@ type Config struct {
 // nil. Hooks must not call into a node.
 type Hooks struct {
 	Event   func(*Host, env.Event)
+	Found   func(*Host, *env.Found)
 	Outcome func(*Host, *env.Outcome)
 	// Upcall returns the application's reply to a message that a node delivers.
 	Upcall func(*Host, *env.Upcall) *env.HandlerReply

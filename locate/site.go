@@ -1,0 +1,129 @@
+package locate
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/routing"
+)
+
+// All servers of a site store their pointers to an object at one node of that site, the site node.
+// A lookup reports no server elsewhere before that node has replied, and reports a local server
+// without waiting for the roots (docs/adr/0061-sites.md).
+
+// A siteRouter is a Router that knows this node's site. With any other Router, sites are ignored.
+type siteRouter interface {
+	SiteNode(key idspace.ID) idspace.ID
+	InSite(id idspace.ID) bool
+	LocalRTT() time.Duration
+}
+
+var _ siteRouter = (*routing.Router)(nil)
+
+// siteTimeout is how long a lookup waits for the site node.
+const siteTimeout = 4 * links.SiteRTT
+
+// siteState is a lookup's state for the requester's site.
+type siteState struct {
+	router  siteRouter // nil if the site does not matter to the lookup
+	node    idspace.ID // the site node; zero unless querySite queries it
+	awaited bool       // it has neither replied nor timed out
+	// heardOutside is set once a node outside the site has named a server.
+	heardOutside bool
+}
+
+// siteOf returns the initial siteState of a lookup. In an overlay of one site, the roots are as
+// near as the site node.
+func (l *Locator) siteOf(a *lookup) siteState {
+	router, ok := l.Router.(siteRouter)
+	if !ok || l.Vicinity == nil || l.Vicinity.AllWithin(links.SiteRTT) {
+		return siteState{}
+	}
+	node := router.SiteNode(l.saltedKey(a.GUID, nearSalt))
+	if _, healthy := l.Links.Heard(node); !healthy || node == l.cfg.Self {
+		return siteState{router: router}
+	}
+	return siteState{router: router, node: node, awaited: true}
+}
+
+// querySite queries the site node, if the lookup awaits one.
+func (l *Locator) querySite(e env.Env, a *lookup) {
+	if a.phase != finished && a.site.awaited {
+		l.setTimer(e, timerSite, a.Call, e.Now().Add(siteTimeout))
+		l.queryNearNode(e, a, a.site.node)
+	}
+}
+
+// onSiteDone continues a lookup after the site node has replied, or timerSite has expired.
+func (l *Locator) onSiteDone(e env.Env, a *lookup) {
+	a.site.awaited = false
+	l.stopTimer(e, timerSite, a.Call)
+	l.onReplicas(e, a)
+	if !slices.ContainsFunc(a.roots, func(at rootState) bool { return at.tries > 0 }) {
+		l.stopHedging(e, a)
+	}
+	l.evaluate(e, a)
+}
+
+// awaitsSite reports whether the site node may yet name a server that is nearer than those found.
+func (l *Locator) awaitsSite(a *lookup) bool {
+	return a.site.awaited && !slices.ContainsFunc(a.found, func(r *replica) bool {
+		return !r.reportedDead && (r.Server == l.cfg.Self || a.site.router.InSite(r.Server))
+	})
+}
+
+// noteResponder records that the last node of path has named a server.
+func (s *siteState) noteResponder(path []idspace.ID) {
+	if s.router != nil && len(path) > 0 && !s.router.InSite(path[len(path)-1]) {
+		s.heardOutside = true
+	}
+}
+
+// earliestChoice returns when a lookup with First set may end. Nodes of the site reply first, but
+// know only the distant servers whose paths happen to cross it. Further messages will follow this
+// one, so its lookup waits for a reply from outside, for as long as a clearly nearer server would
+// take to respond.
+func (l *Locator) earliestChoice(a *lookup) mono.Time {
+	if !a.ForMessage || a.hedging || a.site.node.IsZero() || a.site.heardOutside {
+		return a.started
+	}
+	rtt := slices.MinFunc(a.found, byRTT).RTT
+	if rtt <= routing.Circles[0] {
+		return a.started
+	}
+	return a.started.Add(min(rtt*2/3, l.cfg.Gather, a.Deadline.Sub(a.started)/4))
+}
+
+// streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
+// Early. It probes those that appear to be that near, but are not known to be alive.
+func (l *Locator) streamLocal(e env.Env, a *lookup) {
+	if !a.Early || a.site.router == nil || a.site.awaited || a.phase != gathering && a.phase != measuring {
+		return
+	}
+	a.dropWithdrawn()
+	for _, r := range a.found {
+		l.fillKnownRTT(e, r)
+	}
+	slices.SortFunc(a.found, byRTT)
+	localRTT := a.site.router.LocalRTT()
+	bestMatch, _ := a.zone().match(a.Zone)
+	var local []env.Replica
+	for _, r := range a.found {
+		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch || r.RTT > localRTT && !a.site.router.InSite(r.Server) {
+			continue
+		}
+		if r.Measured {
+			r.streamed = true
+			local = append(local, r.Replica)
+		} else if a.phase == gathering && r.needsProbe() && len(a.probed) < l.cfg.Measure {
+			l.probe(e, a, r)
+		}
+	}
+	if len(local) > 0 {
+		e.Deliver(&env.Found{Call: a.Call, Replicas: local})
+	}
+}
