@@ -39,7 +39,7 @@ type Chunk struct {
 type Download struct {
 	Node Dialer
 	// Servers returns the servers, nearest first. It is called again after failures, and should take
-	// at most a few seconds.
+	// at most a few seconds. The first call may return only the nearest ones.
 	Servers func(context.Context) []tapestry.Replica
 	// Write is called with one chunk at a time: item after item, each from its end to its start. It
 	// must not retain Data. An error ends the download.
@@ -66,7 +66,7 @@ const (
 	// retryTimeout is how long a download that has made progress tries to reach a server again.
 	retryTimeout = time.Minute
 	// retryDelay is the pause before a server that has failed is tried again, and the least time
-	// between two calls of Download.Servers.
+	// between two calls of Download.Servers, after the second.
 	retryDelay = time.Second
 	// tick is how often a download checks for slow servers.
 	tick = 250 * time.Millisecond
@@ -110,12 +110,14 @@ type run struct {
 	*scheduler
 	servers []*server
 	located time.Time // of the last call of Servers
+	lookups int       // number of such calls
 }
 
 // chooseServers starts to use more servers if needed. It returns an error if none is left.
 func (r *run) chooseServers() error {
 	stuck := time.Since(r.progress) > stallTimeout
-	if (len(r.sources) == 0 || stuck) && time.Since(r.located) >= retryDelay {
+	mayLocate := r.lookups == 1 || time.Since(r.located) >= retryDelay
+	if (len(r.sources) == 0 || stuck) && mayLocate {
 		r.locate()
 	}
 	if len(r.sources) == 0 {
@@ -149,6 +151,7 @@ func (r *run) locate() {
 		}
 	}
 	r.located = time.Now()
+	r.lookups++
 }
 
 // exhausted returns an error if there is no point in trying the servers again.

@@ -5,12 +5,15 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"iter"
 	"slices"
 	"sync/atomic"
+	"time"
 
 	"golang.org/x/sync/singleflight"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -96,15 +99,32 @@ type ChunkSink interface {
 }
 
 // Servers returns the servers of the file g, nearest first. The list is empty if the lookup fails.
-func Servers(ctx context.Context, n Overlay, g tapestry.GUID) (all []tapestry.Replica) {
+func Servers(ctx context.Context, n Overlay, g tapestry.GUID) []tapestry.Replica {
+	return serversWithin(ctx, n, g, 0)
+}
+
+// LocalServersFirst returns a function like Servers. Its first call does not wait for distant
+// servers if there are local ones.
+func LocalServersFirst(n Overlay, g tapestry.GUID) func(context.Context) []tapestry.Replica {
+	called := false
+	return func(ctx context.Context) []tapestry.Replica {
+		if called {
+			return Servers(ctx, n, g)
+		}
+		called = true
+		return serversWithin(ctx, n, g, 2) // Equally near servers may still be answering their probes.
+	}
+}
+
+// serversWithin ends its lookup rtts round trips after the first server, unless rtts is 0.
+func serversWithin(ctx context.Context, n Overlay, g tapestry.GUID, rtts int) []tapestry.Replica {
 	const limit = 16
 	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
 	defer cancel()
-	for r, err := range n.LocateObject(ctx, g, App, tapestry.Limit(limit)) {
-		if err == nil {
-			all = append(all, r)
-		}
+	search := func(ctx context.Context) iter.Seq2[tapestry.Replica, error] {
+		return n.LocateObject(ctx, g, App, tapestry.Limit(limit))
 	}
+	all, _ := job.CollectFirst(ctx, search, func(r tapestry.Replica) time.Duration { return time.Duration(rtts) * r.RTT })
 	return all
 }
 
@@ -121,10 +141,11 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 	}
 	var sinkErr error
 	announcer, start := got.From, sink.Checkpoint()
+	locate := LocalServersFirst(f.n, f.g)
 	d := transfer.Download{
 		Node: node, Received: sink.Received,
 		Servers: func(ctx context.Context) []tapestry.Replica {
-			all := slices.DeleteFunc(Servers(ctx, f.n, f.g), func(r tapestry.Replica) bool { return slices.Contains(f.bans.IDs, r.ID) })
+			all := slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(f.bans.IDs, r.ID) })
 			if !slices.ContainsFunc(all, func(r tapestry.Replica) bool { return r.ID == announcer.ID }) {
 				all = slices.Insert(all, 0, announcer)
 			}

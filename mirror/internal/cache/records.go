@@ -64,4 +64,7 @@ func (s *session) sendRecord(kind string, d Digest) error {
 }
 
 // OnPeers reports whether a peer announces d.
-func (c *Cache) OnPeers(ctx context.Context, d Digest) bool { return len(c.locate(ctx, d)) > 0 }
+func (c *Cache) OnPeers(ctx context.Context, d Digest) bool {
+	peers, _ := c.locateWithin(ctx, d, localGrace)
+	return len(peers) > 0
+}

@@ -5,6 +5,7 @@ import (
 	"crypto/sha256"
 	"errors"
 	"fmt"
+	"iter"
 	"net/http"
 	"slices"
 	"time"
@@ -33,20 +34,32 @@ const (
 )
 
 // locate returns the peers that announce d. Those in this machine's zone come first.
-func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) (peers []peer.AddrInfo) {
+func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) []peer.AddrInfo {
+	peers, _ := c.locateWithin(ctx, d, 0, without...)
+	return peers
+}
+
+// localGrace is how many round trips a lookup waits for more peers after the first local one.
+const localGrace = 2
+
+// locateWithin is like locate. If rtts is not 0, it ends that many round trips after it has found a
+// peer, and reports whether there may be more.
+func (c *Cache) locateWithin(ctx context.Context, d Digest, rtts int, without ...tapestry.ID) (peers []peer.AddrInfo, more bool) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	opts := []tapestry.LocateOption{tapestry.Limit(maxPeers), tapestry.Without(append(without, c.node.ID())...)}
 	if c.cfg.Zone != "" {
 		opts = append(opts, tapestry.Prefer(""))
 	}
-	for r, err := range c.node.LocateObject(ctx, guid(d), c.cfg.App, opts...) {
-		if err == nil {
-			peers = append(peers, r.Peer)
-			c.zones.Add(r.Peer.ID, r.Zone)
-		}
+	search := func(ctx context.Context) iter.Seq2[tapestry.Replica, error] {
+		return c.node.LocateObject(ctx, guid(d), c.cfg.App, opts...)
 	}
-	return peers
+	found, more := job.CollectFirst(ctx, search, func(r tapestry.Replica) time.Duration { return time.Duration(rtts) * r.RTT })
+	for _, r := range found {
+		peers = append(peers, r.Peer)
+		c.zones.Add(r.Peer.ID, r.Zone)
+	}
+	return peers, more
 }
 
 // inZone reports whether a peer is known to be in this machine's zone.
@@ -108,11 +121,20 @@ func (d *download) newRound(leaf bool) *round {
 	return &round{leaf: leaf, mayQueue: d.mayQueue(), tried: map[peer.ID]bool{}}
 }
 
-// tryKnown looks peers up, and tries each known one.
+// tryKnown looks peers up, and tries each known one. Local peers do not wait for distant ones.
 func (d *download) tryKnown(ctx context.Context, r *round) *peerStream {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
-	for _, p := range d.locate(ctx, d.digest, d.failures()...) {
+	peers, more := d.locateWithin(ctx, d.digest, localGrace, d.failures()...)
+	if s := d.tryAll(ctx, r, peers); s != nil || !more {
+		return s
+	}
+	return d.tryAll(ctx, r, d.locate(ctx, d.digest, d.failures()...))
+}
+
+// tryAll adds peers to the known ones, and tries each of those.
+func (d *download) tryAll(ctx context.Context, r *round, peers []peer.AddrInfo) *peerStream {
+	for _, p := range peers {
 		d.remember(p)
 	}
 	for i, located := 0, len(d.known); i < located || i < len(d.known) && !r.metChain; i++ { // referrals are appended

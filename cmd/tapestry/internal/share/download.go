@@ -109,8 +109,9 @@ var errOutage = fmt.Errorf("no server of the folder answers: %w", tapestry.ErrUn
 // checkpoints, and marks the complete ones as done.
 func (s *Service) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
 	skip := []tapestry.ID{s.node.ID()} // and the servers that lack the remaining items
+	locate := content.LocalServersFirst(s.node, folder)
 	servers := func(ctx context.Context) []tapestry.Replica {
-		return slices.DeleteFunc(content.Servers(ctx, s.node, folder), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
+		return slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
 	}
 	for began := time.Now(); ; {
 		result, err := s.downloadPending(ctx, servers, items, done, emit)
