@@ -24,7 +24,7 @@ jobs:
           - model scale rolling
           - explore fuzz compare
           - kubo hf helm workflows vulnerabilities
-          - lab doctor services release debian systemd
+          - lab doctor nat network roaming services release debian systemd
     # The scripts install Debian packages and create network namespaces, which requires root.
     container:
       image: golang:1.26-bookworm
