@@ -36,6 +36,7 @@ type net struct {
 	config func(*node.Config)
 	dials  int
 	loss   float64
+	rate   int           // if not 0, the bytes a second at which a host receives
 	replay time.Duration // if not 0, every frame is delivered again after this delay
 	storm  *storm        // the message fuzzer; nil if unused
 
@@ -66,6 +67,7 @@ type host struct {
 	stalled   mono.Time // the host is paused until this time; its inputs wait
 	x, y      float64
 	delivered int
+	busyUntil mono.Time // see net.rate
 }
 
 type event struct {
@@ -246,7 +248,12 @@ func (h *host) transmit(other *host, m wire.Message) {
 	if h.away || other.away || h.net.loss > 0 && h.net.rng.Float64() < h.net.loss {
 		return
 	}
-	h.net.at(h.net.delay(h, other), func() { other.receive(h.id, frame) })
+	var queued time.Duration
+	if rate := h.net.rate; rate > 0 {
+		other.busyUntil = max(other.busyUntil, h.Now()).Add(time.Duration(len(frame)) * time.Second / time.Duration(rate))
+		queued = other.busyUntil.Sub(h.Now())
+	}
+	h.net.at(queued+h.net.delay(h, other), func() { other.receive(h.id, frame) })
 	if h.net.replay > 0 {
 		h.net.at(h.net.delay(h, other)+h.net.replay, func() { other.receive(h.id, frame) })
 	}

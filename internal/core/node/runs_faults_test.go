@@ -143,3 +143,22 @@ func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 		}
 	})
 }
+
+// Pulls wait for minutes behind earlier ones.
+func TestRunsArriveOverSlowLink(t *testing.T) {
+	t.Parallel()
+	for _, rate := range []int{3_000, 10_000, 50_000} {
+		n := newRunNet(t, 1, 1, pointers.Limits{})
+		guids := n.hosts[0].publishRuns(4000)
+		n.rate = rate
+		n.join(n.add())
+		size := len(guids) * idspace.Size
+		n.until(time.Duration(size/rate)*time.Second+3*time.Minute, "arrival", func() bool {
+			n.run(20 * time.Second)
+			return !slices.ContainsFunc(guids, func(g idspace.ID) bool { return !n.hosts[1].holds(g) })
+		})
+		if sent := n.sent[wire.KindSlice]; sent > size*3/2 {
+			t.Errorf("at %d bytes a second: %d bytes sent for a set of %d", rate, sent, size)
+		}
+	}
+}

@@ -313,7 +313,10 @@ func (pl *Placer) OnSlice(e env.Env, from idspace.ID, m *wire.Slice) {
 		return
 	}
 	s.received = append(s.received, m.Data...)
-	p.tries, p.retryAt = 1, e.Now().Add(pl.Links.Stretched(confirmTimeout))
+	for _, queued := range s.pulls[i:] { // Later pulls wait behind this one, however slow the link is.
+		queued.tries = 1
+		queued.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout))
+	}
 	if len(s.received) == int(m.Size) {
 		pl.acceptAnswer(e, p, m.Whole, s.received)
 		pl.flush(e)
