@@ -1,11 +1,13 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net"
 	"net/netip"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -33,8 +35,11 @@ func MaxConns(n int) ListenOption { return func(l *Listener) { l.quota.maxConns 
 func MaxConnsPerPeer(n int) ListenOption { return func(l *Listener) { l.quota.maxPerPeer = n } }
 
 // MaxGrace limits how long a listener keeps the connections of an unresponsive client. Within the
-// limit, the client's [Grace] applies. The default is 24 hours.
-func MaxGrace(d time.Duration) ListenOption { return func(l *Listener) { l.maxGrace = d } }
+// limit, the client's [Grace] applies. 0 selects the default of 24 hours.
+func MaxGrace(d time.Duration) ListenOption { return func(l *Listener) { l.SetMaxGrace(d) } }
+
+// SetMaxGrace changes the limit of [MaxGrace] for new connections.
+func (l *Listener) SetMaxGrace(d time.Duration) { l.maxGrace.Store(int64(d)) }
 
 // SourceAddr returns the network address from which the peer of an accepted connection has reached
 // this node. It reports false if the peer is this node or comes through a relay.
@@ -60,7 +65,7 @@ func Admit(admit func(ctx context.Context, c net.Conn) error) ListenOption {
 type Listener struct {
 	addr         Addr
 	quota        quota
-	maxGrace     time.Duration
+	maxGrace     atomic.Int64
 	admit        func(context.Context, net.Conn) error
 	registration *endpoint.Registration
 	ctx          context.Context // canceled by Close
@@ -81,8 +86,7 @@ type Listener struct {
 func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...ListenOption) (*Listener, error) {
 	e := endpoint.Of(node)
 	l := &Listener{
-		quota:    quota{maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, perPeer: map[peer.ID]int{}},
-		maxGrace: defaultMaxGrace,
+		quota: quota{maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, perPeer: map[peer.ID]int{}},
 	}
 	l.changed.L = &l.mu
 	for _, o := range opts {
@@ -183,9 +187,10 @@ func (l *Listener) update(change func()) {
 // serve implements endpoint.Handler.
 func (l *Listener) serve(client peer.ID) mux.Service {
 	return mux.Service{
-		Local: l.addr, Remote: Addr{client, l.addr.Service}, MaxGrace: l.maxGrace, OnOpen: l.onOpen,
-		Reserve: func() bool { return l.quota.reserve(client) },
-		Release: func() { l.quota.release(client) },
+		Local: l.addr, Remote: Addr{client, l.addr.Service}, OnOpen: l.onOpen,
+		MaxGrace: cmp.Or(time.Duration(l.maxGrace.Load()), defaultMaxGrace),
+		Reserve:  func() bool { return l.quota.reserve(client) },
+		Release:  func() { l.quota.release(client) },
 	}
 }
 

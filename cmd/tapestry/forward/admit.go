@@ -28,7 +28,7 @@ type backendConn struct {
 
 // listen publishes the service. A backend is dialed before a connection is admitted, so that the
 // client can still turn to another replica.
-func (e *exposure) listen(ctx context.Context) error {
+func (e *exposure) listen(ctx context.Context, grace time.Duration) error {
 	var admitted sync.Map // from the callers' connections to backendConns, until Accept
 	discard := func(caller net.Conn) {
 		if value, ok := admitted.LoadAndDelete(caller); ok {
@@ -48,8 +48,8 @@ func (e *exposure) listen(ctx context.Context) error {
 		}
 		return nil
 	})}
-	if e.grace > 0 {
-		opts = append(opts, service.MaxGrace(e.grace))
+	if grace > 0 {
+		opts = append(opts, service.MaxGrace(grace))
 	}
 	l, err := service.Listen(ctx, e.f.node, e.name, opts...)
 	if err != nil {

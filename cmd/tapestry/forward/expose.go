@@ -76,7 +76,6 @@ type exposure struct {
 
 	// Only run uses these.
 	listener *service.Listener // nil while the service is withdrawn
-	grace    time.Duration     // of listener
 	serving  sync.WaitGroup    // accept loops
 }
 
@@ -154,15 +153,17 @@ func (e *exposure) update(ctx context.Context) error {
 		return ctx.Err()
 	}
 	// The service stays published during the first check of a backend that replaces another.
-	if e.listener != nil && (best == down || grace != e.grace) {
+	if e.listener != nil && best == down {
 		e.listener.Close()
 		e.listener = nil
+	}
+	if e.listener != nil {
+		e.listener.SetMaxGrace(grace)
 	}
 	if e.listener != nil || best != up {
 		return nil
 	}
-	e.grace = grace
-	return e.listen(ctx)
+	return e.listen(ctx, grace)
 }
 
 // wanted returns the best health and the longest explicit grace among the backends.

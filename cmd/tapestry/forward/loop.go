@@ -83,7 +83,23 @@ func (f *Forwarder) dialBackend(ctx context.Context, address string) (net.Conn, 
 	if err != nil {
 		return nil, fmt.Errorf("%s is this daemon's own port for connect: %w", address, err)
 	}
-	return c, nil
+	return guardedDuplex{c.(duplex), p.tunnels.guard(c, func() { reset(c) })}, nil
+}
+
+// A guardedDuplex ends its guard when it is closed.
+type guardedDuplex struct {
+	duplex
+	stop func()
+}
+
+func (c guardedDuplex) Close() error {
+	c.stop()
+	return c.duplex.Close()
+}
+
+func (c guardedDuplex) Reset() error {
+	reset(c.duplex)
+	return nil
 }
 
 // portAt returns the port that would accept a connection to a, or nil.

@@ -72,9 +72,19 @@ func (p *proxy) target(host string) (ConnectSpec, error) {
 	return p.f.inherit(spec), nil
 }
 
+// newTarget is like target, but fails while the proxy drains. The ports whose pinned peers it
+// inherits may have stopped with it.
+func (p *proxy) newTarget(host string) (ConnectSpec, error) {
+	target, err := p.target(host)
+	if p.ctx.Err() != nil || p.f.stopped() {
+		return ConnectSpec{}, errors.New("the proxy is stopping")
+	}
+	return target, err
+}
+
 // dial connects to the service with the given host name.
 func (p *proxy) dial(ctx context.Context, host string) (net.Conn, error) {
-	target, err := p.target(host)
+	target, err := p.newTarget(host)
 	if err != nil {
 		return nil, err
 	}

@@ -39,6 +39,7 @@ func (p *proxy) serveHTTP(ctx context.Context, local net.Conn, first []byte) {
 		}
 	})
 	_ = server.Serve(&singleListener{conn: c}) // It returns after it has started to serve c.
+	defer context.AfterFunc(p.ctx, func() { server.SetKeepAlivesEnabled(false) })()
 	<-closed
 }
 
@@ -63,7 +64,7 @@ func (p *proxy) serveConnect(ctx context.Context, w http.ResponseWriter, host st
 
 // serveRequest forwards one request. Those of one connection may be for different services.
 func (p *proxy) serveRequest(conn context.Context, w http.ResponseWriter, r *http.Request) {
-	target, err := p.target(r.URL.Hostname())
+	target, err := p.newTarget(r.URL.Hostname())
 	if err != nil {
 		p.writeError(w, err)
 		return

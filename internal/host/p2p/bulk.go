@@ -88,14 +88,12 @@ func (n *Node) acceptBulk(s network.Stream) {
 		return
 	}
 	p := delegated.Conn().RemotePeer()
-	counts, full := &n.bulkStreams, false
+	counts := &n.bulkStreams
 	if isSession(s) {
 		counts = &n.dedicatedStreams
-		full = counts.add(allPeers, 1) > maxDedicated
-		defer counts.add(allPeers, -1)
 	}
 	defer counts.add(p, -1)
-	if counts.add(p, 1) > maxBulkStreams || full {
+	if counts.add(p, 1) > maxBulkStreams {
 		n.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}

@@ -174,6 +174,12 @@ func (n *Node) serveSession(ctx context.Context, h Handler, hello *wire.StreamHe
 	if h.Session == nil {
 		return &fault{reason: faultBodyApp, code: BodyNoHandler}
 	}
+	if s.Protocol() != n.sessionProtocol {
+		defer n.dedicatedStreams.add(allPeers, -1)
+		if n.dedicatedStreams.add(allPeers, 1) > maxDedicated {
+			return &fault{reason: faultBodyBusy, code: BodyBusy}
+		}
+	}
 	reply, own := &wire.StreamHello{Guid: hello.Guid}, n.selfRecord.Credentials()
 	if hello.Admission != nil {
 		reply.Admission = own.Certificate

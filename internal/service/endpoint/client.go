@@ -2,7 +2,7 @@ package endpoint
 
 import (
 	"context"
-	"crypto/rand"
+	"encoding/binary"
 	"errors"
 	"net"
 
@@ -14,6 +14,21 @@ import (
 
 // A runID begins the IDs of all sessions that one run of a client starts.
 type runID [8]byte
+
+func (e *Endpoint) nextSessionID() (id idspace.ID) {
+	n := copy(id[:], e.run[:])
+	binary.BigEndian.PutUint64(id[n:], e.sessions.Add(1))
+	return id
+}
+
+func (e *Endpoint) outboundSessions() (all []*mux.Session) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for _, o := range e.outbound {
+		all = append(all, o.session)
+	}
+	return all
+}
 
 // An outbound is the client's end of a session. It implements mux.Dialer.
 type outbound struct {
@@ -86,9 +101,7 @@ func (e *Endpoint) outboundTo(replica peer.AddrInfo) (o *outbound, isNew bool) {
 	if o := e.current[replica.ID]; o != nil {
 		return o, false
 	}
-	o = &outbound{endpoint: e, peer: replica.ID, to: replica, started: make(chan struct{})}
-	rand.Read(o.id[:])
-	copy(o.id[:], e.run[:])
+	o = &outbound{endpoint: e, id: e.nextSessionID(), peer: replica.ID, to: replica, started: make(chan struct{})}
 	e.current[o.peer] = o
 	return o, true
 }
@@ -124,7 +137,7 @@ func (o *outbound) firstPath(ctx context.Context) (mux.Transport, error) {
 	if o.peer == e.Self {
 		client, server := net.Pipe()
 		if !e.startInbound(e.Self, o.id, mux.Transport{ReadWriteCloser: server}, nil) {
-			return mux.Transport{}, net.ErrClosed
+			return mux.Transport{}, mux.Draining
 		}
 		return mux.Transport{ReadWriteCloser: client}, nil
 	}
@@ -162,8 +175,7 @@ func (e *Endpoint) connectVersion1(ctx context.Context, replica peer.AddrInfo, t
 	if err != nil {
 		return nil, err
 	}
-	o := &outbound{endpoint: e, peer: replica.ID}
-	rand.Read(o.id[:])
+	o := &outbound{endpoint: e, id: e.nextSessionID(), peer: replica.ID}
 	ch := o.run(mux.New(e.transportOf(s, func() {}), mux.Config{Version1: true, Budget: e.clientBudget}), target)
 	return ch, awaitReady(ctx, ch)
 }

@@ -6,9 +6,8 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
-	"maps"
-	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -70,15 +69,16 @@ type Endpoint struct {
 	drain     context.CancelFunc
 	serving   job.Tracker // the sessions in inbound
 	run       runID
+	sessions  atomic.Uint64 // number of those that this node has started
 	probes    singleflight.Group
 
 	serverBudget, clientBudget *mux.Budget
 
 	// The order of locking is mu, that of a session, servicesMu.
 	mu       sync.Mutex
-	inbound  map[peer.ID]map[idspace.ID]*mux.Session // by client and session ID
-	outbound map[idspace.ID]*outbound                // by session ID
-	current  map[peer.ID]*outbound                   // the sessions that take new channels
+	inbound  map[peer.ID]inbound      // by client
+	outbound map[idspace.ID]*outbound // by session ID
+	current  map[peer.ID]*outbound    // the sessions that take new channels
 
 	servicesMu sync.Mutex
 	services   map[idspace.ID]*Registration
@@ -89,7 +89,7 @@ func New(n *overlay.Node, p *publisher.Publisher, peers *peers.Service) *Endpoin
 	e := &Endpoint{
 		Self: n.Host.ID(), Zone: n.Zone, Jobs: n.Jobs, node: n, publisher: p, peers: peers,
 		serverBudget: mux.NewBudget(growthBudget), clientBudget: mux.NewBudget(growthBudget),
-		inbound: map[peer.ID]map[idspace.ID]*mux.Session{}, outbound: map[idspace.ID]*outbound{},
+		inbound: map[peer.ID]inbound{}, outbound: map[idspace.ID]*outbound{},
 		current: map[peer.ID]*outbound{}, services: map[idspace.ID]*Registration{},
 	}
 	e.draining, e.drain = context.WithCancel(context.Background())
@@ -119,11 +119,22 @@ func (e *Endpoint) Drain() { e.drain() }
 // is done first, it returns the number of those that remain.
 func (e *Endpoint) AwaitSessions(ctx context.Context) (remaining int) {
 	remaining = e.serving.Wait(ctx)
-	e.mu.Lock()
-	dialed := slices.Collect(maps.Values(e.outbound))
-	e.mu.Unlock()
-	for _, o := range dialed {
-		remaining += o.session.Flush(ctx)
+	for _, s := range e.outboundSessions() {
+		remaining += s.Flush(ctx)
 	}
 	return remaining
+}
+
+// endTimeout bounds the wait in Stop.
+const endTimeout = 100 * time.Millisecond
+
+// Stop tells the peers that this node's sessions end. It must precede the end of Jobs.
+func (e *Endpoint) Stop() {
+	ctx, cancel := context.WithTimeout(e.Jobs.Context(), endTimeout)
+	defer cancel()
+	var ending sync.WaitGroup
+	for _, s := range append(e.inboundSessions(), e.outboundSessions()...) {
+		ending.Go(func() { s.End(ctx) })
+	}
+	ending.Wait()
 }

@@ -35,7 +35,9 @@ func (e *Endpoint) sessionsWith(p peer.ID) map[idspace.ID]*mux.Session {
 	e.mu.Lock()
 	defer e.mu.Unlock()
 	all := map[idspace.ID]*mux.Session{}
-	maps.Copy(all, e.inbound[p])
+	if in, ok := e.inbound[p]; ok {
+		all[in.id] = in.Session
+	}
 	if o := e.current[p]; o != nil && e.outbound[o.id] == o {
 		all[o.id] = o.session
 	}
@@ -72,8 +74,8 @@ var checkBackoff = job.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second
 // has restarted would otherwise hold its connections, and so a database's locks, for the whole
 // grace. The dials also let a client find a server that has moved.
 func (e *Endpoint) awaitLoss(ctx context.Context, client peer.ID, id idspace.ID) error {
-	to := peer.AddrInfo{ID: client}
-	for backoff := checkBackoff; ctx.Err() == nil; job.Sleep(ctx, job.Jitter(backoff.Next())) {
+	to, began := peer.AddrInfo{ID: client}, time.Now()
+	for backoff := checkBackoff; ctx.Err() == nil; job.Sleep(ctx, job.Jitter(max(backoff.Next(), time.Since(began)/60))) {
 		err := e.check(ctx, to, id)
 		if errors.Is(err, mux.ErrLost) {
 			return err

@@ -2,8 +2,6 @@ package endpoint
 
 import (
 	"context"
-	"maps"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -13,6 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
+
+// An inbound is the server's end of a session.
+type inbound struct {
+	*mux.Session
+	id idspace.ID
+}
 
 // serveStream serves a stream of version 2. The node has authenticated and admitted its peer.
 func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Stream) {
@@ -24,8 +28,9 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 	s.SetReadDeadline(time.Time{})
 	from := s.Conn().RemotePeer()
 	e.mu.Lock()
-	session, own := e.inbound[from][id], e.outbound[id]
+	session, own := e.inbound[from], e.outbound[id]
 	e.mu.Unlock()
+	known := session.Session != nil && session.id == id
 	ctx, closed := context.WithCancel(ctx)
 	defer closed()
 	switch why := purpose(why); {
@@ -34,10 +39,10 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 		if e.startInbound(from, id, e.transportOf(s, closed), awaitLoss) {
 			<-ctx.Done()
 		}
-	case why == purposeJoin && session != nil:
+	case why == purposeJoin && known:
 		_, _ = s.Write([]byte{replyKnown}) // The path notices a failure.
 		session.Join(e.transportOf(s, closed))
-	case why == purposeCheck && (session != nil || own != nil && own.peer == from):
+	case why == purposeCheck && (known || own != nil && own.peer == from):
 		replyAndLinger(s, replyKnown)
 	default:
 		replyAndLinger(s, replyUnknown)
@@ -52,8 +57,8 @@ func replyAndLinger(s network.Stream, reply byte) {
 	}
 }
 
-// startInbound runs the server's end of a new session in the background. It ends the sessions of
-// the client's earlier runs.
+// startInbound runs the server's end of a new session in the background. It ends the client's
+// previous session, which the client has given up, unless this node has asked it to drain.
 func (e *Endpoint) startInbound(client peer.ID, id idspace.ID, t mux.Transport, awaitLoss func(context.Context) error) bool {
 	s := mux.New(t, mux.Config{
 		Budget: e.serverBudget, AwaitLoss: awaitLoss,
@@ -61,34 +66,30 @@ func (e *Endpoint) startInbound(client peer.ID, id idspace.ID, t mux.Transport, 
 	})
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	if e.inbound[client][id] != nil || !e.Jobs.Enter() {
+	previous, exists := e.inbound[client]
+	delayed := exists && runID(previous.id[:]) == runID(id[:]) && idspace.Compare(id, previous.id) <= 0
+	if delayed || e.draining.Err() != nil || !e.Jobs.Enter() {
 		return false
 	}
-	for earlier, other := range e.inbound[client] {
-		if runID(earlier[:]) != runID(id[:]) {
-			other.Abort(errForgotten)
-		}
+	if exists {
+		previous.Abort(errForgotten)
 	}
-	if e.inbound[client] == nil {
-		e.inbound[client] = map[idspace.ID]*mux.Session{}
-	}
-	e.inbound[client][id] = s
+	e.inbound[client] = inbound{s, id}
 	task := e.serving.Begin()
 	go func() {
 		defer e.Jobs.Leave()
 		defer e.serving.End(task)
-		defer e.removeInbound(client, id)
+		defer e.removeInbound(client, s)
 		defer context.AfterFunc(e.draining, s.Drain)()
 		_ = s.Run(e.Jobs.Context()) // The session's connections report the error.
 	}()
 	return true
 }
 
-func (e *Endpoint) removeInbound(client peer.ID, id idspace.ID) {
+func (e *Endpoint) removeInbound(client peer.ID, s *mux.Session) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	delete(e.inbound[client], id)
-	if len(e.inbound[client]) == 0 {
+	if e.inbound[client].Session == s {
 		delete(e.inbound, client)
 	}
 }
@@ -96,8 +97,8 @@ func (e *Endpoint) removeInbound(client peer.ID, id idspace.ID) {
 func (e *Endpoint) inboundSessions() (all []*mux.Session) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
-	for _, sessions := range e.inbound {
-		all = slices.AppendSeq(all, maps.Values(sessions))
+	for _, in := range e.inbound {
+		all = append(all, in.Session)
 	}
 	return all
 }

@@ -132,6 +132,8 @@ func (c *Conn) free() {
 
 // fail removes the connection, and sets the error of each direction that has not ended yet.
 func (c *Conn) fail(err error) {
+	_, byPeer := err.(Code)
+	c.out.lost = c.out.buf.size > 0 && !byPeer && err != errBrokenPipe && err != errEnded
 	c.failed = c.in.err == nil && c.in.received == 0
 	c.in.err = cmp.Or(c.in.err, err)
 	c.out.err = cmp.Or(c.out.err, err)

@@ -167,6 +167,7 @@ func (p *path) handlePong(number uint32) {
 	if s := p.session; p == s.main {
 		s.samples = append(s.samples[max(0, len(s.samples)+1-rttSamples):], time.Since(p.pingedAt))
 		s.status.AliveAt = p.pingedAt
+		s.flushed.Broadcast()
 		before := s.status
 		s.status.Ready = true
 		s.status.RTT = slices.Min(s.samples)

@@ -31,6 +31,7 @@ type testNet struct {
 	delay   func() time.Duration // one way, for a new path
 	rate    int                  // bytes a second; 0 sets no limit
 	budget  *Budget
+	stalls  bool        // dedicated paths open, but carry nothing
 	down    atomic.Bool // nothing arrives
 	relayed atomic.Bool // there is no direct path
 	held    atomic.Int64
@@ -151,6 +152,7 @@ func (n *testNet) connect(kind Kind) (near, far Transport) {
 		t := Transport{ReadWriteCloser: w, Kind: kind}
 		if kind == Dedicated {
 			t.TryWrite = w.tryWrite
+			w.deaf.Store(n.stalls)
 		}
 		return w, t
 	}

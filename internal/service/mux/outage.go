@@ -98,7 +98,7 @@ func (s *Session) resume(outage context.Context) {
 		var due bool
 		s.locked(func() {
 			broken := s.main == nil && time.Since(s.resumedAt) >= outageTick
-			due = len(s.conns) > 0 && (broken || waited >= resumeDelay+4*s.status.RTT)
+			due = len(s.conns) > 0 && (broken || waited >= s.patience()+4*s.status.RTT)
 		})
 		if due {
 			s.resumeOnce(outage)
@@ -106,6 +106,15 @@ func (s *Session) resume(outage context.Context) {
 		}
 		job.Sleep(outage, outageTick)
 	}
+}
+
+// patience returns how long a silent path gets. It doubles with each recent replacement, because
+// the link may just be slow, and a frame that is cut off has to be sent again.
+func (s *Session) patience() time.Duration {
+	if time.Since(s.resumedAt) > time.Minute {
+		s.replaced = 0
+	}
+	return resumeDelay << min(s.replaced, 4)
 }
 
 func (s *Session) resumeOnce(outage context.Context) {
@@ -119,7 +128,10 @@ func (s *Session) resumeOnce(outage context.Context) {
 			return false
 		}
 		s.resumedAt = time.Now()
-		s.retry = [Dedicated + 1]retry{} // The network may be another one.
+		if s.main != nil {
+			s.replaced++
+			s.backOff(s.main.Kind)
+		}
 		s.promote(p)
 		return true
 	})

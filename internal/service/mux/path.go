@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"net"
 	"net/netip"
 	"slices"
 	"sync"
@@ -64,7 +65,8 @@ type path struct {
 	lastWriter uint32  // if connections alternate, a batch is cheaper than a write for each
 	written    int64
 	lastSent   time.Time
-	idle       int // see Session.tidy
+	idle, age  int // in rounds of Session.tidy
+	reads      int // since the last whole frame; only readLoop uses it
 
 	probe
 }
@@ -98,13 +100,14 @@ func (p *path) fail(err error) {
 	if p.ctx.Err() != nil {
 		return
 	}
+	if s.ended {
+		err = net.ErrClosed
+	}
 	if !s.resumable() || err == errEnded || errors.Is(err, errProtocol) || errors.Is(err, ErrLost) {
 		s.abort(err)
 		return
 	}
-	if p.Kind == Dedicated && err == ErrUnresponsive {
-		s.dialed(Dedicated, err)
-	}
+	s.backOff(p.Kind)
 	s.closePath(p)
 	if len(s.paths) == 0 && len(s.conns) == 0 {
 		s.abort(err)
@@ -213,6 +216,10 @@ func (p *path) Read(b []byte) (int, error) {
 	n, err := p.Transport.Read(b)
 	p.received.Add(uint64(n))
 	p.session.received.Add(uint64(n))
+	p.reads++
+	if p.reads > 2 {
+		p.session.locked(p.keepAlive)
+	}
 	return n, err
 }
 
@@ -223,6 +230,7 @@ func (p *path) readLoop() error {
 		if err != nil {
 			return err
 		}
+		p.reads = 0
 		then, err := p.apply(f)
 		if err != nil {
 			return err

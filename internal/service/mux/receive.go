@@ -48,7 +48,7 @@ func (c *Conn) handleData(p []byte) error {
 	if r.ended || r.received > r.granted {
 		return fmt.Errorf("%w: data beyond the window or the end of connection %d", errProtocol, c.id)
 	}
-	c.countFrame()
+	c.countFrame(len(p))
 	if !r.unacked && !c.session.cfg.Version1 {
 		r.unacked = true
 		c.session.unacked[c] = struct{}{}

@@ -5,6 +5,7 @@ import (
 	"net"
 	"os"
 	"sync"
+	"time"
 )
 
 // maxUnsent is how far a Write may run ahead of the connection's path, in bytes.
@@ -17,6 +18,7 @@ type sender struct {
 	buf      ring // from acked on
 	capacity int  // limit on buf.size
 	err      error
+	lost     bool // the peer has disappeared before it had all data
 	writing  bool // a Write is in progress; others wait, so that their data is not interleaved
 
 	acked, next int64
@@ -172,6 +174,7 @@ func (c *Conn) appendNext(b []byte) []byte {
 		w.finSent = true
 		f = frame{typ: frameFin}
 	case c.session.cfg.Version1:
+		c.session.closedAt = time.Now()
 		c.remove()
 	default:
 		w.lastSent = true
@@ -188,7 +191,7 @@ func (c *Conn) appendData(b []byte) []byte {
 	b = append(b, second...)
 	w.next += int64(n)
 	w.changed.Broadcast()
-	c.countFrame()
+	c.countFrame(n)
 	if c.session.cfg.Version1 {
 		c.discardSent(n)
 	} else {

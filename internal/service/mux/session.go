@@ -38,7 +38,7 @@ type Session struct {
 	received atomic.Uint64 // bytes, on all paths
 
 	mu       sync.Mutex
-	flushed  sync.Cond // a closed connection has been removed
+	flushed  sync.Cond // see Flush
 	main     *path     // nil during an outage that has ended it
 	paths    []*path   // including main
 	conns    map[uint32]*Conn
@@ -46,6 +46,7 @@ type Session struct {
 	growth   int                // see grow
 	outage   context.CancelFunc // not nil while the peer is unresponsive
 	endTimer *time.Timer        // set once frameEnd is queued; aborts the session if that is ignored
+	ended    bool               // see End
 	syncing  bool               // a server is between framePromote and frameSynced
 	err      error
 	status   Status
@@ -53,6 +54,7 @@ type Session struct {
 
 	// These are for a client.
 	channels map[idspace.ID][]*Channel
+	closedAt time.Time // when the last frame of a connection was sent, in version 1
 	lastID   uint32
 	tuning
 }
@@ -98,8 +100,10 @@ func (s *Session) Status() Status {
 	return s.status
 }
 
-func (s *Session) isServer() bool  { return s.cfg.Lookup != nil }
-func (s *Session) resumable() bool { return s.cfg.Dialer != nil || s.cfg.AwaitLoss != nil }
+func (s *Session) isServer() bool { return s.cfg.Lookup != nil }
+func (s *Session) resumable() bool {
+	return !s.ended && (s.cfg.Dialer != nil || s.cfg.AwaitLoss != nil)
+}
 
 func (s *Session) endIfDrained() {
 	if !s.status.Draining || len(s.conns) > 0 || s.endTimer != nil || s.err != nil {
@@ -130,11 +134,39 @@ func (s *Session) Flush(ctx context.Context) (remaining int) {
 		for !c.removed && ctx.Err() == nil && (c.out.buf.size > 0 || s.outage == nil) {
 			s.flushed.Wait()
 		}
-		if c.out.buf.size > 0 {
+		if c.out.buf.size > 0 || c.out.lost {
 			remaining++
 		}
 	}
+	if s.cfg.Version1 && !s.awaitPongAfter(ctx, s.closedAt) {
+		remaining++
+	}
 	return remaining
+}
+
+// awaitPongAfter reports whether the server gets what was sent until t. Version 1 has no acks.
+func (s *Session) awaitPongAfter(ctx context.Context, t time.Time) bool {
+	for !t.IsZero() && !s.status.AliveAt.After(t) {
+		if s.err != nil || ctx.Err() != nil {
+			return s.endTimer != nil && s.outage == nil && ctx.Err() == nil // The server has seen the end.
+		}
+		s.main.probeNow.Notify()
+		s.flushed.Wait()
+	}
+	return true
+}
+
+// End tells the peer that the session ends although it may have connections, so that those need not
+// wait for their grace. It returns when the peer has reacted, or ctx is done.
+func (s *Session) End(ctx context.Context) {
+	s.locked(func() {
+		s.ended = true
+		s.main.send(frame{typ: frameEnd})
+	})
+	select {
+	case <-s.jobs.Done():
+	case <-ctx.Done():
+	}
 }
 
 // locked calls f with the lock held.
@@ -156,6 +188,7 @@ func (s *Session) abort(err error) {
 	}
 	s.err = err
 	s.jobs.Cancel()
+	s.flushed.Broadcast()
 	for _, c := range s.conns {
 		c.fail(err)
 	}

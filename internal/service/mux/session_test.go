@@ -138,7 +138,10 @@ func TestUploadOnSlowLinkIsNotAborted(t *testing.T) {
 		if err == nil {
 			_, err = c.Write(make([]byte, size))
 			c.Close()
-			client.channel.Drain()
+			if left := client.Flush(t.Context()); left > 0 {
+				t.Errorf("Flush has left %d connections", left)
+			}
+			client.Abort(net.ErrClosed)
 		}
 		if n := <-received; err != nil || n != size {
 			t.Errorf("%d bytes arrived: %v", n, err)

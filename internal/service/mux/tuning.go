@@ -19,7 +19,7 @@ const (
 	minHeavyTime = 50 * time.Millisecond
 	// busyFrames is the number of data frames in one round that is worth a dedicated main path.
 	busyFrames = 512
-	// tidyInterval is the length of a round. What has carried no data for idleRounds is idle.
+	// tidyInterval is one round. What carries hardly any data for idleRounds is idle.
 	tidyInterval = 2 * time.Second
 	idleRounds   = 15
 )
@@ -45,6 +45,7 @@ type tuning struct {
 	dialingLanes int
 	dialingMain  bool
 	resumedAt    time.Time
+	replaced     int // see patience
 	retry        [Dedicated + 1]retry
 }
 
@@ -61,13 +62,18 @@ type load struct {
 	backlogged   bool
 	backlogStart time.Time
 	dialing      bool // a lane for the connection
-	idle         int  // rounds without data
+	idle         int  // rounds since carried was reset
+	carried      int  // bytes, up to initialWindow; heartbeats do not keep a connection from being idle
 }
 
 // countFrame records a frame of data in either direction.
-func (c *Conn) countFrame() {
+func (c *Conn) countFrame(size int) {
 	s := c.session
-	c.load.idle = 0
+	c.load.carried += size
+	if c.load.carried >= initialWindow {
+		c.load.carried = 0
+		c.load.idle = 0
+	}
 	c.path.idle = 0
 	if c.path == s.main && s.cfg.Dialer != nil {
 		s.frames++
@@ -112,6 +118,7 @@ func (s *Session) assignLane(c *Conn) {
 	if s.cfg.Dialer == nil || c.path != s.main || !c.accepted || c.load.dialing || s.main.Kind == Relayed {
 		return
 	}
+	c.load.idle = 0
 	lanes := s.paths[1:]
 	var best *path
 	if len(lanes) > 0 {
@@ -155,11 +162,10 @@ func (s *Session) replaceMain(kind Kind) {
 
 func (s *Session) mayDial(kind Kind) bool { return !time.Now().Before(s.retry[kind].at) }
 
-// dialed records the result of a dial. Concurrent failures count as one.
-func (s *Session) dialed(kind Kind, err error) {
-	if r := &s.retry[kind]; err == nil {
-		*r = retry{}
-	} else if s.mayDial(kind) {
+// backOff records that a path has failed, or could not be opened. Concurrent failures count as one.
+// A dial that succeeds clears nothing, because some networks pass a handshake and nothing larger.
+func (s *Session) backOff(kind Kind) {
+	if r := &s.retry[kind]; s.mayDial(kind) {
 		r.at = time.Now().Add(dialBackoff[kind].Delay(r.failures))
 		r.failures++
 	}
@@ -172,8 +178,8 @@ func (s *Session) dial(main *path, kind Kind, use func(*path)) (ok bool) {
 		return false
 	}
 	t, err := s.cfg.Dialer.Dial(main.ctx, kind)
-	s.during(main.ctx, func() { s.dialed(kind, err) })
 	if err != nil {
+		s.during(main.ctx, func() { s.backOff(kind) })
 		return false
 	}
 	s.adopt(t, func(p *path) bool {
@@ -215,12 +221,16 @@ func (s *Session) tidy() {
 	for _, c := range s.conns {
 		c.load.idle++
 		grown := c.in.window > initialWindow || c.out.limit-c.out.next > initialWindow
-		if c.load.idle == idleRounds && grown || c.load.idle >= idleRounds && c.path != s.main {
+		if c.load.idle%idleRounds == 0 && grown || c.load.idle >= idleRounds && c.path != s.main {
 			c.moveTo(s.main)
 		}
 	}
 	for _, p := range slices.Clone(s.paths) {
 		p.idle++
+		p.age++
+		if p.age == idleRounds {
+			s.retry[p.Kind] = retry{}
+		}
 		if p != s.main && p.conns == 0 && p.idle >= idleRounds {
 			s.closePath(p)
 		}

@@ -121,3 +121,42 @@ func TestWriterBlocksDuringOutage(t *testing.T) {
 		}
 	})
 }
+
+// A frame takes longer than a new path, and arrives in parts that are seconds apart.
+func TestUploadOnVerySlowLinkProgresses(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, rate = 300_000, 2000
+		received := make(chan int64, 1)
+		n := (&testNet{delay: fixed(time.Millisecond), rate: rate}).start(t, func(c *Conn) {
+			c.SetReadDeadline(time.Now().Add(2 * size / rate * time.Second))
+			n, _ := io.CopyN(io.Discard, c, size)
+			received <- n
+		})
+		go n.open(t).Write(make([]byte, size))
+		if got := <-received; got != size {
+			t.Errorf("%d of %d bytes arrived", got, size)
+		}
+	})
+}
+
+func TestDedicatedPathsThatStallAreAvoided(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const rate = 50_000
+		n := (&testNet{delay: fixed(time.Millisecond), rate: rate, stalls: true}).start(t, func(c *Conn) { io.Copy(io.Discard, c) })
+		if got := flood(n.open(t), 100*time.Second) / 100; got < rate*8/10 {
+			t.Errorf("%d bytes a second", got)
+		}
+	})
+}
+
+func TestEndSparesPeerTheGrace(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := (&testNet{delay: fixed(time.Millisecond)}).start(t, echo)
+		n.open(t)
+		n.client.End(t.Context())
+		synctest.Wait()
+		if n.held.Load() != 0 {
+			t.Error("the server keeps the connection")
+		}
+	})
+}

@@ -119,6 +119,7 @@ func (s *Stack) Start() {
 
 // stop stops the services one by one, and waits for each. It is idempotent.
 func (s *Stack) stop() {
+	s.Endpoint.Stop()
 	for _, service := range []interface{ Stop() }{
 		s.Publisher.Queue, s.Gather, s.Fanout, s.Watches, s.node.Jobs,
 		s.Values, s.Registers, s.Guests, s.Publisher,
