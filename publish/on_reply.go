@@ -112,13 +112,21 @@ func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 
 // copiesSettled reports whether pub may complete without waiting for the nodes that store extra
 // copies of its pointer, off the paths to the roots. A withdrawal must wait until these nodes have
-// the tombstone, unless this node is leaving and has no time to wait. A publish never waits.
+// the tombstone, unless this node is leaving and has no time to wait. A publish waits only while
+// no other node has acknowledged it.
 func (p *Publisher) copiesSettled(e env.Env, pub *publication) bool {
-	if !pub.withdrawn || pub.settled || pub.leave != nil {
+	if !pub.withdrawn && !p.onlyLocal(pub) || pub.settled || pub.leave != nil {
 		return true
 	}
 	mine := p.Store.Find(pub.key(pub.objects[0]), p.cfg.Self)
 	return mine == nil || p.Placement.Settled(e, mine)
+}
+
+// onlyLocal reports whether a caller waits for a single publish that no other node has answered. In
+// a small overlay, a server can be a quorum of its object's roots.
+func (p *Publisher) onlyLocal(pub *publication) bool {
+	return pub.single != nil && len(pub.waiters) > 0 &&
+		!slices.ContainsFunc(pub.roots, func(at rootState) bool { return at.answered && at.id != p.cfg.Self })
 }
 
 // invalid counts the roots that have refused the record as invalid and not accepted it since.

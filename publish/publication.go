@@ -117,6 +117,7 @@ func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	case pub.undecided > 0:
 	case pub.withdrawn && !all:
 		p.shortenDeadlines(e, pub)
+	case !all && pub.single != nil && !p.copiesSettled(e, pub):
 	default:
 		for _, w := range slices.Clone(pub.waiters) {
 			if all || !w.explain {

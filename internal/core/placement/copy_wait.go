@@ -23,13 +23,27 @@ type copyWait struct {
 
 // Settled reports whether all holders of off-path copies have confirmed the newest record of p. If
 // not, env.Settled is posted later, when they have confirmed or the wait times out. A withdrawal
-// uses this so that it does not complete while some node still returns the object in lookups.
+// uses this so that it does not complete while some node still returns the object in lookups. A
+// publish uses it if no other node has the pointer.
 func (pl *Placer) Settled(e env.Env, p *pointers.Pointer) bool {
+	if p.State == pointers.Live && pl.copyWaitOf[p] == nil {
+		pl.confirmCopiesOf(e, p)
+	}
 	w := pl.waitForCopies(e, p)
 	if w != nil {
 		w.postSettled = true
 	}
 	return w == nil
+}
+
+// confirmCopiesOf asks the successors to confirm their copies of p, which are otherwise left to the
+// next digest.
+func (pl *Placer) confirmCopiesOf(e env.Env, p *pointers.Pointer) {
+	for l := range p.Placements() {
+		if b := l.CurrentBranch(); b != nil && b.Out && b.Copy == wire.Copy_COPY_HEIR && !pl.unconfirmed(l) {
+			pl.awaitConfirmation(e, pl.holder(b.Peer), []*pointers.Branch{b}, 0)
+		}
+	}
 }
 
 // waitForCopies returns the copyWait for p, creating it if necessary. It returns nil if the holders
