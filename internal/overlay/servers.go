@@ -27,6 +27,7 @@ type Roots interface {
 // A ServersQuery asks all roots of an object for its servers.
 type ServersQuery struct {
 	Decided chan struct{} // closed when a quorum has replied or has become impossible
+	all     chan struct{} // closed when all roots have replied or failed
 	cancel  context.CancelFunc
 	calls   sync.WaitGroup
 
@@ -38,7 +39,7 @@ type ServersQuery struct {
 
 // QueryServers starts a ServersQuery. The caller must stop it.
 func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout time.Duration) *ServersQuery {
-	q := &ServersQuery{Decided: make(chan struct{})}
+	q := &ServersQuery{Decided: make(chan struct{}), all: make(chan struct{})}
 	ctx, q.cancel = context.WithTimeout(ctx, timeout)
 	request := wire.Pack(&wire.ServersRequest{Guid: object.GUID[:], App: object.App})
 	keys := n.SaltedKeys(object.GUID)
@@ -63,9 +64,20 @@ func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout tim
 			if err == nil && len(q.replies) == quorum || err != nil && q.failed == len(keys)-quorum+1 {
 				close(q.Decided)
 			}
+			if len(q.replies)+q.failed == len(keys) {
+				close(q.all)
+			}
 		})
 	}
 	return q
+}
+
+// AwaitAll waits until all roots have replied or failed, at most for the given time.
+func (q *ServersQuery) AwaitAll(timeout time.Duration) {
+	select {
+	case <-q.all:
+	case <-time.After(timeout):
+	}
 }
 
 // Results returns the replies received so far, and the error if the query failed permanently.

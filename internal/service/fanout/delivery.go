@@ -56,6 +56,7 @@ type recipient struct {
 	listed   bool      // a root listed the server (as opposed to the server reporting itself)
 	answered bool      // the server answered, or does not support RouteToAll
 	busy     bool      // the server is alive, but overloaded or still running its handler
+	running  time.Time // when the server has last answered that its handler is running
 	late     bool      // Send no longer waits for the server
 	gone     bool      // the server appears dead, or no longer serves the object
 	silent   bool      // the server is gone without having withdrawn the object
@@ -230,6 +231,9 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 		d.add(answer)
 		to.busy = len(answer.Lacking) > 0
 		to.answered = !to.busy
+		if to.busy {
+			to.running = time.Now()
+		}
 	case isPermanent(err):
 		d.counted.Failed++
 		to.answered = true
@@ -305,11 +309,11 @@ func (d *delivery) awaited() int {
 	return waits
 }
 
-// giveUp stops waiting for the servers that have not answered. It marks them unresponsive, except
-// for those that are known to be alive but busy.
-func (d *delivery) giveUp() {
+// giveUp stops waiting for the servers that have neither confirmed the message nor, since the given
+// time, reported a running handler. It marks them unresponsive, unless they are known to be busy.
+func (d *delivery) giveUp(since time.Time) {
 	for id, to := range d.servers {
-		to.late = to.waits()
+		to.late = to.waits() && to.running.Before(since)
 		if to.late && !to.busy {
 			d.unresponsive.record(id, false)
 		}

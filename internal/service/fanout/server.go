@@ -31,8 +31,8 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 }
 
 // handlerTimeout bounds the handling of a message. The deadline of one transmission is not used,
-// because the sender's next one may still collect the result.
-const handlerTimeout = 10 * time.Second
+// because the sender's next one may still collect the result. That must happen within MaxSendTime.
+const handlerTimeout = MaxSendTime - maxRoundTimeout
 
 // receive handles m on a server of its object. It calls handle once per message, and answers
 // duplicates with the same result. If m is a query (m.Recent is set), it only reports whether this

@@ -61,6 +61,8 @@ const (
 	// The timeout of a delivery round starts at minRoundTimeout and doubles up to maxRoundTimeout.
 	minRoundTimeout = 3 * time.Second
 	maxRoundTimeout = 10 * time.Second
+	// lateRootTimeout is how long a round waits for the roots beyond a quorum, after a failure.
+	lateRootTimeout = time.Second
 )
 
 // Open returns a Service that knows the messages received in an earlier run. It does not call n.
@@ -132,8 +134,8 @@ func readAnswer(packed []byte) *wire.ServersAnswer {
 }
 
 // Send sends payload to all servers of an object, and returns when all have answered or ctx is
-// done. It stops waiting for a server after two rounds. The repair loop then delivers the message
-// to unresponsive servers that recover within Config.RepairTime.
+// done. It stops waiting for a silent server after two rounds. The repair loop then delivers the
+// message to unresponsive servers that recover within Config.RepairTime.
 func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (Report, error) {
 	ctx, cancel := context.WithTimeout(ctx, MaxSendTime)
 	defer cancel()
@@ -155,11 +157,12 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	timeouts := job.Backoff{Min: minRoundTimeout, Max: maxRoundTimeout}
 	for {
 		timeout := timeouts.Next()
+		began := time.Now()
 		if err := d.round(ctx, timeout); err != nil {
 			return Report{}, overlay.Cause(err)
 		}
 		if timeout > minRoundTimeout {
-			d.giveUp()
+			d.giveUp(began)
 		}
 		if d.listed && d.awaited() == 0 || !job.Sleep(ctx, timeout/4) {
 			break
@@ -187,13 +190,17 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 	// Do not wait for the roots before sending to the servers already known.
 	d.sendPending(ctx, timeout)
 	<-q.Decided
-	for range 2 { // The second pass picks up roots that replied late.
+	for pass := range 2 { // The second pass picks up roots that replied late.
+		if pass > 0 && d.afterFailure(time.Now().Add(-unresponsiveTTL)) {
+			// A root that has replaced a failed one may lack servers, so a quorum is not enough.
+			q.AwaitAll(lateRootTimeout)
+		}
 		replies, err := q.Results()
 		if err != nil {
 			return err
 		}
 		d.applyRootReplies(replies)
-		if d.listed && d.noServers() {
+		if pass > 0 && d.listed && d.noServers() {
 			return overlay.ErrNotFound
 		}
 		d.sendPending(ctx, timeout)

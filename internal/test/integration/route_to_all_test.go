@@ -10,9 +10,11 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // subscribers counts how many times each node has received each message.
@@ -419,4 +421,61 @@ func TestRouteToAllWithoutRepairBufferSkipsNoServer(t *testing.T) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	}, tapestry.WithRepairBuffer(0, 0))
+}
+
+// A server is some of the roots of its own topic, and is cut off as soon as it has subscribed. The
+// sender replaces it as a root, and so answers a quorum of its own queries.
+func TestRouteToAllKnowsServerThatWasItsOwnRoot(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct{ roots, acks, own int }{{1, 1, 1}, {2, 1, 1}, {2, 2, 1}, {4, 3, 2}} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay(tapestry.WithRoots(c.roots, c.acks))
+			defer o.Close()
+			nodes := []*tapestry.Node{o.Add(""), o.Add(""), o.Add("")}
+			time.Sleep(10 * time.Second)
+			server, g := ownTopic(t, nodes, c.roots, c.own)
+			s := &subscriber{got: make(map[uint64]int)}
+			server.Handle(app, s)
+			check(t, server.PublishObject(t.Context(), g, app))
+			o.Partition(server)
+			time.Sleep(40 * time.Second)
+			for _, n := range nodes {
+				if n == server {
+					continue
+				}
+				if r, err := n.RouteToAll(t.Context(), g, app, nil); err != nil || r.Failed != 1 {
+					t.Errorf("%+v: %+v, %v", c, r, err)
+				}
+			}
+			o.Heal()
+			time.Sleep(time.Minute)
+			s.mu.Lock()
+			defer s.mu.Unlock()
+			if len(s.got) != 2 {
+				t.Errorf("%+v: got %d of 2 messages", c, len(s.got))
+			}
+		})
+	}
+}
+
+// ownTopic returns a node and an object for which the node is the given number of roots.
+func ownTopic(t *testing.T, nodes []*tapestry.Node, roots, own int) (*tapestry.Node, tapestry.GUID) {
+	for i := range 1000 {
+		g := tapestry.GUIDFromBytes(fmt.Append(nil, i))
+		counts := map[*tapestry.Node]int{}
+		for salt := range roots {
+			root := nodes[0]
+			for _, n := range nodes {
+				if idspace.Hex.Closer(n.ID(), root.ID(), idspace.Hex.Salted(g, salt, roots)) {
+					root = n
+				}
+			}
+			counts[root]++
+		}
+		if n := nodes[i%len(nodes)]; counts[n] == own {
+			return n, g
+		}
+	}
+	t.Fatalf("no node is %d of %d roots", own, roots)
+	return nil, tapestry.GUID{}
 }
