@@ -47,7 +47,7 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // RouteToAll sends payload to all servers of the object g of app, including this node if it is one.
 // This provides publish-subscribe: a node subscribes to a topic by publishing it as an object.
 // RouteToAll returns when all servers have responded, at ctx's deadline, or after
-// [RouteToAllTimeout].
+// [RouteToAllTimeout]. The context of a handler lasts 50 s.
 //
 // Each server receives the message at most once, even if it restarts. Messages are not ordered, and
 // the handlers' replies are discarded. The report counts every known server that has not confirmed

@@ -40,10 +40,12 @@ type Links interface {
 type Deps struct {
 	// IsClient reports whether this node is a client. If it is nil, the node is a member.
 	IsClient func() bool
-	Router   Router
-	Links    Links
-	Served   *pointers.Served
-	Store    *pointers.Store
+	// Routers returns the routers of this node. It is called only on a client.
+	Routers func() []idspace.ID
+	Router  Router
+	Links   Links
+	Served  *pointers.Served
+	Store   *pointers.Store
 }
 
 // Carrier is the state machine that sends and receives application messages. It is not safe for
@@ -54,11 +56,13 @@ type Carrier struct {
 
 	sends       map[env.Call]*send
 	calls       map[env.Call]*send // the send to which each attempt belongs, by call number
+	polls       map[env.Call]*send // likewise for each poll
 	inbound     map[uint64]inbound // messages being handled by the application, by ticket
 	perPeer     map[peerApp]int    // number of inbound messages per neighbor and application; no zeros
 	perApp      map[string]int     // number of sends per application; no zero entries
 	lanes       map[peerApp]*lane
 	ticket      uint64 // the last number (ticket) assigned to an inbound message
+	started     mono.Time
 	seen        seenSet
 	serverCache *lru.LRU[pointers.Key, cachedServer]
 }
@@ -67,8 +71,11 @@ var _ routing.Leader = (*Carrier)(nil)
 
 // inbound is a received message that the application is handling.
 type inbound struct {
-	request *wire.Routed
-	from    peerApp // the previous hop, and the message's application
+	request  *wire.Routed
+	from     peerApp // the previous hop, and the message's application
+	id       uint64  // env.Upcall.ID
+	deadline mono.Time
+	polled   mono.Time // when the message or its last poll arrived
 }
 
 // send is the state of a message that originates at this node. Each delivery attempt is a separate
@@ -81,6 +88,8 @@ type send struct {
 	last          wire.Refusal // the refusal of the last attempt
 	unresponsive  env.Silent   // unresponsive server reported by the last lookup
 	indeterminate bool         // a refused attempt may have been delivered anyway
+	reason        string       // explains the status, if the send fails
+	poll          poller
 
 	located    mono.Time     // when the last lookup returned servers
 	fromCache  bool          // the current server came from the server cache
@@ -111,7 +120,7 @@ type send struct {
 type attempt struct {
 	call              env.Call
 	routed            mono.Time
-	lifeMs            uint32 // time left until the deadline when it was sent
+	lifeMs            uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight
 	copyIndeterminate bool   // one copy was refused, but may have been delivered anyway
 }
@@ -145,6 +154,7 @@ const (
 	timerDirect
 	timerVerify
 	timerLane
+	timerPoll
 )
 
 // New returns a Carrier; cfg must be valid.
@@ -160,6 +170,7 @@ func New(cfg Config, deps Deps) *Carrier {
 		Deps:        deps,
 		sends:       make(map[env.Call]*send),
 		calls:       make(map[env.Call]*send),
+		polls:       make(map[env.Call]*send),
 		inbound:     make(map[uint64]inbound),
 		perPeer:     make(map[peerApp]int),
 		perApp:      make(map[string]int),
@@ -182,7 +193,9 @@ func (c *Carrier) OnTimer(e env.Env, k env.TimerKey) {
 	case timerLane:
 		c.onLaneTimer(e, c.sends[env.Call(k.N)])
 	case timerInbound:
-		c.removeInbound(e, k.N) // the sender's deadline has passed
+		c.onInboundTimer(e, k.N)
+	case timerPoll:
+		c.onPollTimer(e, c.sends[env.Call(k.N)])
 	case timerRotate:
 		c.seen.rotate(e)
 	default:
@@ -196,8 +209,13 @@ func (c *Carrier) AppOf(call uint64) string {
 	if s := c.calls[env.Call(call)]; s != nil {
 		return s.App
 	}
+	if c.polls[env.Call(call)] != nil {
+		return pollApp
+	}
 	return ""
 }
+
+func (c *Carrier) isClient() bool { return c.IsClient != nil && c.IsClient() }
 
 // Outstanding returns the numbers of running sends and of messages that the application is
 // handling.

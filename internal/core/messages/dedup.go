@@ -36,7 +36,7 @@ type messageID [8]byte
 
 const (
 	// maxTransitTime is the longest time for which a copy of a message can be in transit.
-	maxTransitTime = 2*time.Minute + transitMargin
+	maxTransitTime = maxEnvelopeLife + transitMargin
 	// transitMargin allows for the time that a message spends on the wire. A message's remaining
 	// lifetime does not reflect this time, because each hop subtracts only its own holding time.
 	transitMargin = time.Second
@@ -47,13 +47,20 @@ const (
 
 var rotateTimer = env.TimerKey{Machine: env.Messages, What: timerRotate}
 
+func messageIDOf(id uint64) (n messageID) {
+	binary.NativeEndian.PutUint64(n[:], id)
+	return n
+}
+
+func (t *seenSet) has(id uint64) bool {
+	_, latest := t.latest[messageIDOf(id)]
+	_, older := t.older[messageIDOf(id)]
+	return latest || older
+}
+
 // add records a message ID. It returns false if the ID is already in the set.
 func (t *seenSet) add(e env.Env, id uint64) bool {
-	var n messageID
-	binary.NativeEndian.PutUint64(n[:], id)
-	_, latest := t.latest[n]
-	_, older := t.older[n]
-	if latest || older {
+	if t.has(id) {
 		return false
 	}
 	if len(t.latest) >= t.size {
@@ -62,7 +69,7 @@ func (t *seenSet) add(e env.Env, id uint64) bool {
 	if t.latest == nil {
 		t.latest = make(map[messageID]struct{})
 	}
-	t.latest[n] = struct{}{}
+	t.latest[messageIDOf(id)] = struct{}{}
 	if len(t.latest) == maxIdleEntries {
 		e.SetTimer(rotateTimer, maxTransitTime)
 	}
@@ -81,7 +88,10 @@ func (t *seenSet) rotate(e env.Env) {
 
 // Start must be called once, before any message arrives. It records the start time for duplicate
 // detection, which knows nothing of the messages received before a restart.
-func (c *Carrier) Start(e env.Env) { c.seen.since, c.seen.began = e.Now(), e.Now() }
+func (c *Carrier) Start(e env.Env) {
+	c.started = e.Now()
+	c.seen.since, c.seen.began = e.Now(), e.Now()
+}
 
 // mayBeDuplicate reports whether r may have been delivered here before, although its ID is not in
 // c.seen. This is possible if r is a retransmission and the original is older than the period that

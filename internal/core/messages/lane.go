@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"fmt"
 	"slices"
 	"time"
 
@@ -27,6 +28,8 @@ const (
 	// laneRecovery is the time without a refusal after which the window grows exponentially again.
 	laneRecovery = 3 * time.Second
 )
+
+const reasonSaturated = "the destination's handlers were saturated for half of the call's time"
 
 // peerApp identifies one application on one node.
 type peerApp struct {
@@ -73,7 +76,11 @@ func (c *Carrier) enterLane(e env.Env, s *send, to idspace.ID) bool {
 		s.lane = l
 		l.active++
 		return true
-	case len(l.waiting) >= maxLaneWaiting || e.Now() >= s.waitUntil:
+	case len(l.waiting) >= maxLaneWaiting:
+		s.reason = fmt.Sprintf("at most %d calls can wait for one destination", maxLaneWaiting)
+		c.end(e, s, env.Busy)
+	case e.Now() >= s.waitUntil:
+		s.reason = reasonSaturated
 		c.end(e, s, env.Busy)
 	default:
 		l.enqueue(e, s, len(l.waiting))
@@ -125,6 +132,7 @@ func (c *Carrier) onLaneTimer(e env.Env, s *send) {
 	switch {
 	case s == nil || s.lane == nil || s.call != 0:
 	case s.waiting:
+		s.reason = reasonSaturated
 		c.end(e, s, env.Busy)
 	default:
 		c.try(e, s, s.lane.peer)

@@ -22,15 +22,19 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	}
 	u, why := c.upcall(e, r, at)
 	if why == wire.Refusal_REFUSAL_NONE {
+		if u.App == pollApp {
+			c.answerPoll(e, r, u)
+			return routing.Consumed
+		}
 		if u.Race == 0 && !c.seen.add(e, r.Call) {
 			return routing.Consumed // a duplicate; the first copy gets the reply
 		}
-		why = c.checkDelivery(e, u, inbound{r, peerApp{at.From, u.App}})
+		why = c.checkDelivery(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
 	}
 	if why != wire.Refusal_REFUSAL_NONE {
 		c.Router.Answer(e, r, nil, why)
 	} else {
-		c.startHandler(e, u, inbound{r, peerApp{at.From, u.App}})
+		c.startHandler(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
 	}
 	return routing.Consumed
 }
@@ -44,7 +48,7 @@ func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refus
 		return wire.Refusal_REFUSAL_UNSURE
 	case in.request.Exact && u.Key != c.cfg.Self:
 		return wire.Refusal_REFUSAL_NO_ROUTE
-	case len(u.Prefix) > 0 && (c.IsClient == nil || !c.IsClient()): // A former client is in the multicast tree.
+	case len(u.Prefix) > 0 && !c.isClient(): // A former client is in the multicast tree.
 		return wire.Refusal_REFUSAL_NO_ROUTE
 	case !u.GUID.IsZero() && !c.Served.Has(pointers.Key{GUID: u.GUID, App: u.App}):
 		return wire.Refusal_REFUSAL_STALE
@@ -82,15 +86,12 @@ func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 func (c *Carrier) startHandler(e env.Env, u *env.Upcall, in inbound) {
 	c.ticket++
 	u.For, u.Ticket = env.Messages, c.ticket
+	in.id = u.ID
+	in.deadline = u.Deadline
+	in.polled = e.Now()
 	c.inbound[u.Ticket] = in
 	c.perPeer[in.from]++
-	left := time.Duration(in.request.DeadlineMs) * time.Millisecond
-	if left == 0 {
-		left = defaultTimeout
-	}
-	left = min(left, maxTimeout)
-	u.Deadline = e.Now().Add(left)
-	e.SetTimer(inboundTimer(u.Ticket), left)
+	e.SetTimer(inboundTimer(u.Ticket), min(u.Deadline.Sub(e.Now()), handlerLease))
 	e.Deliver(u)
 }
 
@@ -144,6 +145,8 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
 		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Prefix: m.Prefix, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
+	life := cmp.Or(time.Duration(r.DeadlineMs)*time.Millisecond, defaultTimeout)
+	u.Deadline = e.Now().Add(min(life, maxEnvelopeLife) + time.Duration(m.WaitMs)*time.Millisecond)
 	if at.From != c.cfg.Self {
 		u.PrevHop = at.From
 	}

@@ -16,6 +16,10 @@ const maxRetryAfter = time.Minute
 // proves that the message was not delivered, the next server is tried.
 func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	call := env.Call(r.Call)
+	if s := c.polls[call]; s != nil {
+		c.onPollResult(e, s, r, r.Refusal)
+		return
+	}
 	s := c.calls[call]
 	if s == nil {
 		return // the send has already ended
@@ -136,6 +140,10 @@ func (c *Carrier) onRefused(e env.Env, s *send, why wire.Refusal) {
 // OnLost handles an attempt that this node could not forward.
 func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	call := env.Call(r.Call)
+	if s := c.polls[call]; s != nil {
+		c.onPollResult(e, s, r, why)
+		return
+	}
 	s := c.calls[call]
 	if s == nil {
 		return
@@ -154,6 +162,7 @@ func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 		return
 	}
 	if why == wire.Refusal_REFUSAL_BUSY && !c.Router.HasRoom(e) && !s.mayBeDelivered() {
+		s.reason = "the links of this node are congested"
 		c.end(e, s, env.Busy) // the message was never sent
 		return
 	}

@@ -3,12 +3,14 @@ package messages
 import (
 	"cmp"
 	"fmt"
+	"math"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"google.golang.org/protobuf/proto"
 )
@@ -30,6 +32,7 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 		c.deliver(e, s, env.TooLarge)
 		return
 	case c.perApp[m.App] >= c.cfg.Sends || len(c.sends) >= maxSaturatedApps*c.cfg.Sends || c.sends[m.Call] != nil:
+		s.reason = fmt.Sprintf("a node runs at most %d calls per application, and %d in total", c.cfg.Sends, maxSaturatedApps*c.cfg.Sends)
 		c.deliver(e, s, env.Busy)
 		return
 	}
@@ -161,8 +164,9 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	if !c.enterLane(e, s, key) {
 		return
 	}
-	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e)}
+	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e, e.Now())}
 	c.calls[s.call], s.probing = s, false
+	c.startPolls(e, s)
 	if c.tryDirect(e, s, key) {
 		return
 	}
@@ -179,9 +183,9 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 // envelope builds the envelope for the current attempt. All copies of an attempt have the same call
 // number, so that the server delivers only one.
 func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
-	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span, Prefix: s.Prefix}
+	body := &wire.AppMessage{App: s.App, Payload: s.Payload, Span: s.Span, Prefix: s.Prefix, WaitMs: s.waitMs(s.routed)}
 	if !s.Repeat && !s.Raced {
-		body.LifeMs = min(s.lifeMs, uint32(maxTimeout.Milliseconds()))
+		body.LifeMs = s.lifeMs
 	} else {
 		body.Id = uint64(s.Call)
 	}
@@ -199,13 +203,23 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 		Body:       wire.Pack(body),
 		Exact:      s.Exact || s.Object,
 		Explain:    s.traced(),
-		DeadlineMs: s.leftMs(e),
+		DeadlineMs: s.leftMs(e, s.routed),
 	}
 }
 
-// leftMs returns the lifetime, in milliseconds, of an attempt that is sent now.
-func (s *send) leftMs(e env.Env) uint32 {
-	return uint32(max(s.Deadline.Sub(e.Now()), minAttemptTimeout).Milliseconds())
+// leftMs returns the remaining lifetime, in milliseconds, of an attempt that began at routed.
+func (s *send) leftMs(e env.Env, routed mono.Time) uint32 {
+	return milliseconds(max(min(s.Deadline, routed.Add(maxEnvelopeLife)).Sub(e.Now()), minAttemptTimeout))
+}
+
+// waitMs returns for how many milliseconds s outlasts an attempt that began at routed.
+func (s *send) waitMs(routed mono.Time) uint32 {
+	return milliseconds(s.Deadline.Sub(routed) - maxEnvelopeLife)
+}
+
+// milliseconds converts d for the wire, where the maximum is 49 days.
+func milliseconds(d time.Duration) uint32 {
+	return uint32(min(max(d.Milliseconds(), 0), math.MaxUint32))
 }
 
 func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.SignedRecord {
@@ -252,6 +266,7 @@ func (c *Carrier) end(e env.Env, s *send, status env.Status) {
 
 func (c *Carrier) remove(e env.Env, s *send) {
 	c.leaveLane(e, s)
+	c.stopPolls(e, s)
 	c.perApp[s.App]--
 	if c.perApp[s.App] == 0 {
 		delete(c.perApp, s.App)
@@ -268,7 +283,7 @@ func (c *Carrier) remove(e env.Env, s *send) {
 }
 
 func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
-	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces}
+	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
 	case env.Busy:
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))

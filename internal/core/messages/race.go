@@ -29,6 +29,7 @@ func (c *Carrier) race(e env.Env, s *send) {
 	c.leaveLane(e, s)
 	s.racing = true
 	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1, Id: uint64(s.Call)}
+	body.WaitMs = s.waitMs(e.Now())
 	if s.Signed {
 		body.Origin = c.sign(e, s, body.Race, s.Key)
 	}
@@ -62,12 +63,12 @@ func (c *Carrier) isRacing(s *send) bool { return s.racing && c.sends[s.Call] ==
 // newCopy registers and returns another parallel copy of a message, with its own call number.
 func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *wire.Routed {
 	call := env.Call(e.Rand().Uint64())
-	s.earlier = append(s.earlier, attempt{call: call, routed: e.Now(), lifeMs: s.leftMs(e)})
+	s.earlier = append(s.earlier, attempt{call: call, routed: e.Now(), lifeMs: s.leftMs(e, e.Now())})
 	c.calls[call] = s
 	key := c.cfg.Space.Salted(s.Key, salt, c.cfg.Roots)
 	return &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(body), Explain: s.traced(),
-		DeadlineMs: s.leftMs(e),
+		DeadlineMs: s.leftMs(e, e.Now()),
 	}
 }
 
@@ -92,15 +93,19 @@ func (c *Carrier) endRace(e env.Env, s *send) {
 }
 
 // raceRetryDelay is the delay before the parallel copies of an unanswered message are sent a second
-// time. The delay doubles with each further round.
-const raceRetryDelay = 250 * time.Millisecond
+// time. The delay doubles with each further round, up to maxRaceDoublings times.
+const (
+	raceRetryDelay   = 250 * time.Millisecond
+	maxRaceDoublings = 5
+)
 
 // giveUp ends a send because no known server will answer it. The exception is a message that has
 // Raced set and may have been delivered: its parallel copies are sent again, if the deadline
 // allows.
 func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
-	delay := c.Router.Stretched(raceRetryDelay) << s.races
-	if !s.Raced || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {
+	delay := c.Router.Stretched(raceRetryDelay) << min(s.races, maxRaceDoublings)
+	hopeless := status == env.NoHandler && s.races >= maxRaceDoublings
+	if !s.Raced || hopeless || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {
 		c.end(e, s, status)
 		return
 	}

@@ -188,10 +188,11 @@ func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 // The child gets less, so that its counts arrive in time. A query keeps a larger margin, because
 // even partial replies are useful, and the message that carries them may need a retransmission.
 func (c *Caster) childTimeout(s *multicastState, to idspace.ID, left time.Duration) time.Duration {
+	margin := min(left, baseTimeout) / 8
 	if s.msg.Question == nil {
-		return left - left/8
+		return left - margin
 	}
-	return left - max(left/8, min(left/4, c.Links.Timeout(to)))
+	return left - max(margin, min(left/4, c.Links.Timeout(to)))
 }
 
 // next chooses the node for branch b. If there is none, retry reports whether one may become

@@ -18,6 +18,7 @@ const (
 	timerBranch uint8 = iota // the child node TimerKey.Peer has not responded in time
 	timerEnd                 // the deadline of the multicast has passed
 	timerOpen                // the neighbor map is now filled, so the multicast can be forwarded
+	timerLease               // it is time to check that somebody still waits for the multicast
 )
 
 // Links provides the acknowledgement timeout for each neighbor.
@@ -56,7 +57,7 @@ type Caster struct {
 	multicasts map[uint64]*multicastState // running and recently ended multicasts, by key
 	tickets    map[uint64]*multicastState // multicasts with an upcall pending in the application
 	order      []uint64                   // keys of multicasts, oldest first
-	perPeer    map[idspace.ID]int         // number of running multicasts per sending neighbor
+	perPeer    map[account]int            // number of running multicasts per sending neighbor
 }
 
 // multicastState is this node's state for one multicast, or for a subtree of it that this node has
@@ -75,6 +76,7 @@ type multicastState struct {
 	ticket       uint64 // identifies the pending call to the application; 0 if none
 	localDone    bool   // this node's own handling of the message is complete
 	postponed    bool   // forwarding is postponed until the neighbor map is filled
+	awaited      bool   // a parent has polled since the last call of checkLease
 	ended        bool
 	sum          wire.MulticastAck // the counts so far
 	replies      replySet          // the replies so far, if the multicast is a query
@@ -104,7 +106,7 @@ func (s *multicastState) appMessage() *wire.Announcement {
 func New(cfg Config, deps Deps) *Caster {
 	return &Caster{
 		cfg: cfg, Deps: deps, multicasts: make(map[uint64]*multicastState), tickets: make(map[uint64]*multicastState),
-		perPeer: make(map[idspace.ID]int),
+		perPeer: make(map[account]int),
 	}
 }
 
@@ -120,6 +122,9 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerEnd:
 		c.expire(e, s)
+		return
+	case timerLease:
+		c.checkLease(e, s)
 		return
 	case timerOpen:
 		c.open(e, s)
@@ -185,18 +190,27 @@ func (c *Caster) register(s *multicastState) bool {
 		return false
 	}
 	if s.from != c.cfg.Self {
-		if c.perPeer[s.from] >= c.cfg.PerPeer {
+		if c.perPeer[s.account()] >= c.cfg.PerPeer {
 			return false
 		}
-		c.countPeer(s.from, 1)
+		c.countPeer(s, 1)
 	}
 	c.multicasts[s.key] = s
 	c.order = append(c.order, s.key)
 	return true
 }
 
-// countPeer adds delta to the number of running multicasts received from neighbor id.
-func (c *Caster) countPeer(id idspace.ID, delta int) {
+// An account is what Config.PerPeer applies to.
+type account struct {
+	peer      idspace.ID
+	insertion bool
+}
+
+func (s *multicastState) account() account { return account{s.from, s.msg.Insertion != nil} }
+
+// countPeer adds delta to the number of running multicasts in the account of s.
+func (c *Caster) countPeer(s *multicastState, delta int) {
+	id := s.account()
 	c.perPeer[id] += delta
 	if c.perPeer[id] == 0 {
 		delete(c.perPeer, id)

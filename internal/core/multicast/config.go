@@ -9,8 +9,9 @@ import (
 )
 
 const (
-	// maxTimeout is the timeout of a multicast without a deadline, and the most a peer may request.
-	maxTimeout = 10 * time.Second
+	// baseTimeout is the timeout of a multicast without a deadline, and the longest of an insertion.
+	// An application's multicast lasts longer only while somebody waits for it; see checkLease.
+	baseTimeout = 10 * time.Second
 	// pollInterval is how often a child that has acknowledged the message is asked for its progress.
 	pollInterval = time.Second
 	// retryInterval separates attempts to forward to a slot whose nodes are all suspected of failure.
@@ -27,7 +28,8 @@ type Config struct {
 	// Self is this node's ID, and Network is the overlay's name. Both are required.
 	Self    idspace.ID
 	Network string
-	// PerPeer is the maximum number of running multicasts from one neighbor. If zero, 64.
+	// PerPeer is the maximum number of running multicasts from one neighbor. Insertions are counted
+	// separately, so that slow handlers cannot prevent joins. If zero, 64.
 	PerPeer int
 }
 

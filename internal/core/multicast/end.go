@@ -84,7 +84,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	}
 	switch {
 	case s.into != nil:
-		c.countPeer(s.from, -1)
+		c.countPeer(s, -1)
 		c.ackOtherSenders(e, s)
 		c.inherit(e, s)
 		c.finish(e, s.into)
@@ -108,11 +108,11 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 // sendSum sends the final counts to the parent. Other nodes that sent this node the same multicast
 // are told only that it is complete.
 func (c *Caster) sendSum(e env.Env, s *multicastState) {
-	c.countPeer(s.from, -1)
+	c.countPeer(s, -1)
 	e.Send(s.from, c.finalAck(s))
 	c.ackOtherSenders(e, s)
 	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them
-		e.SetTimer(endTimer(s), maxTimeout)
+		e.SetTimer(endTimer(s), baseTimeout)
 	}
 }
 
@@ -135,4 +135,23 @@ func (c *Caster) finalAck(s *multicastState) *wire.MulticastAck {
 
 func endTimer(s *multicastState) env.TimerKey {
 	return env.TimerKey{Machine: env.Multicast, What: timerEnd, N: s.key}
+}
+
+func leaseTimer(s *multicastState) env.TimerKey {
+	return env.TimerKey{Machine: env.Multicast, What: timerLease, N: s.key}
+}
+
+// checkLease ends s before its deadline if its caller has gone, or if no parent has polled it since
+// the last check.
+func (c *Caster) checkLease(e env.Env, s *multicastState) {
+	if s.appCall != 0 || s.awaited && s.from != c.cfg.Self {
+		s.awaited = false
+		e.SetTimer(leaseTimer(s), baseTimeout)
+		return
+	}
+	if !s.localDone {
+		e.Deliver(&env.Abandoned{For: env.Multicast, Ticket: s.ticket})
+	}
+	s.deadline = e.Now()
+	c.expire(e, s)
 }

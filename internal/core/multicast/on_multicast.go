@@ -48,12 +48,16 @@ func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bo
 	return false
 }
 
-// timeFor returns the timeout that m requests, capped at maxTimeout.
+// timeFor returns the timeout that m requests.
 func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 	if m.DeadlineMs == 0 {
-		return maxTimeout
+		return baseTimeout
 	}
-	return min(time.Duration(m.DeadlineMs)*time.Millisecond, maxTimeout)
+	timeout := time.Duration(m.DeadlineMs) * time.Millisecond
+	if m.Insertion != nil {
+		return min(timeout, baseTimeout)
+	}
+	return timeout
 }
 
 // onDuplicate handles a multicast that this node has seen before: a poll for progress, a second
@@ -65,6 +69,9 @@ func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 // a cycle can arise when an acknowledgement is late, so that the message is sent to two nodes of
 // the same slot.
 func (c *Caster) onDuplicate(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) {
+	for _, p := range own.parts() {
+		p.awaited = true
+	}
 	s := own.partFor(from)
 	if len(m.Gone) > 0 && c.takeOver(e, own, from, m) {
 		return
@@ -90,6 +97,9 @@ const maxOtherSenders = 16
 // begin handles the multicast s locally, and forwards it to this node's children in the tree.
 func (c *Caster) begin(e env.Env, s *multicastState) {
 	left := s.deadline.Sub(e.Now())
+	if left > baseTimeout {
+		e.SetTimer(leaseTimer(s), baseTimeout)
+	}
 	if s.msg.Question != nil {
 		left -= mergeReserve(left)
 	}

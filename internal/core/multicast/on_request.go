@@ -3,6 +3,8 @@ package multicast
 import (
 	"crypto/sha256"
 	"fmt"
+	"math"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -37,7 +39,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	s := c.newState(e, c.cfg.Self, m)
 	s.appCall, s.replies.skipMerge = r.Call, true // the caller merges the replies itself
 	if r.Deadline != 0 {
-		s.deadline = min(s.deadline, r.Deadline)
+		s.deadline = min(r.Deadline, e.Now().Add(math.MaxUint32*time.Millisecond))
 	}
 	if !c.register(s) {
 		e.Deliver(&env.Outcome{Call: r.Call, Status: env.Busy, RetryAfter: c.Router.RetryAfter(e)})
@@ -73,7 +75,8 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 	c.begin(e, s)
 }
 
-// OnCancel detaches the caller from a multicast. The multicast itself continues.
+// OnCancel detaches the caller from a multicast. The multicast itself continues until its lease
+// expires.
 func (c *Caster) OnCancel(call env.Call) {
 	for _, id := range c.order {
 		if s := c.multicasts[id]; s.appCall == call && call != 0 {

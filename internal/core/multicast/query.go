@@ -45,7 +45,7 @@ const maxUnmergedBytes = 2 * wire.MaxAnswerSize
 
 // mergeReserve returns how long before its deadline a query stops waiting for replies, so that the
 // replies received can still be merged. left is the time remaining.
-func mergeReserve(left time.Duration) time.Duration { return left / 16 }
+func mergeReserve(left time.Duration) time.Duration { return min(left, baseTimeout) / 16 }
 
 // addReplies adds replies to the query s, skipping empty ones. If s is not a query, a peer should
 // not have sent replies. They are then ignored, because no application could merge them.

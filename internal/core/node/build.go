@@ -42,6 +42,7 @@ func (n *Node) build() (err error) {
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
+		Routers: n.routers,
 	})
 	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}})
 
@@ -76,6 +77,14 @@ func (n multicastClients) All() (ids []idspace.ID) {
 		if l.Client && n.membership.Features(l.ID)&wire.ClientMulticasts != 0 {
 			ids = append(ids, l.ID)
 		}
+	}
+	return ids
+}
+
+// routers returns the routers of this node, which must be a client.
+func (n *Node) routers() (ids []idspace.ID) {
+	for _, neighbor := range n.tables.Map.All() {
+		ids = append(ids, neighbor.ID)
 	}
 	return ids
 }

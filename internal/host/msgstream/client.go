@@ -27,6 +27,8 @@ var (
 	ErrNotDelivered = errors.New("not delivered")
 	// ErrBroken means that the stream has ended while a message was in flight.
 	ErrBroken = errors.New("the message stream has ended")
+	// ErrExpired means that the server has not renewed the lease of a handler.
+	ErrExpired = errors.New("no sign of the handler for two minutes, which is the limit of release 0.3.0 and earlier")
 )
 
 // A Client is the sending end of a message stream. It is safe for concurrent use.
@@ -35,47 +37,82 @@ type Client struct {
 	maxSilence time.Duration // after this long without a frame, the server gets no new messages
 
 	mu       sync.Mutex
-	pending  map[uint64]chan frame // unanswered messages, by ID
-	heard    time.Time             // arrival of the last frame; zero before the first
-	used     time.Time             // last call of Send
-	refused  time.Time             // arrival of the last refusal
-	draining bool                  // no further messages may be sent
+	pending  map[uint64]*pendingCall // unanswered messages, by ID
+	heard    time.Time               // arrival of the last frame; zero before the first
+	used     time.Time               // last call of Send
+	refused  time.Time               // arrival of the last refusal
+	draining bool                    // no further messages may be sent
+}
+
+type pendingCall struct {
+	answer  chan frame
+	renewed time.Time // when the server has last confirmed the handler; guarded by Client.mu
 }
 
 // NewClient returns a client for a server at the given round-trip time. It sends messages only
 // while Run is running and the server responds.
 func NewClient(rtt time.Duration) *Client {
-	return &Client{out: newWriter(), maxSilence: 2*pingInterval + 2*rtt, pending: map[uint64]chan frame{}, used: time.Now()}
+	return &Client{out: newWriter(), maxSilence: 2*pingInterval + 2*rtt, pending: map[uint64]*pendingCall{}, used: time.Now()}
 }
 
 // Send sends m and waits for its reply. It does not retain m. After any error other than
 // ErrNotDelivered, the message may have been delivered.
 func (c *Client) Send(ctx context.Context, m *Message) (Reply, error) {
-	answer := c.enqueue(m)
-	if answer == nil {
+	call := c.enqueue(m)
+	if call == nil {
 		return Reply{}, ErrNotDelivered
 	}
-	select {
-	case f, ok := <-answer:
-		switch {
-		case !ok:
-			return Reply{}, ErrBroken
-		case f.typ == typeRefusal:
-			return Reply{}, ErrNotDelivered
-		case f.typ == typeError:
-			return Reply{Error: strings.ToValidUTF8(string(f.body), "?")}, nil
+	var renew <-chan time.Time
+	if m.Timeout > handlerLease {
+		ticker := time.NewTicker(renewInterval)
+		defer ticker.Stop()
+		renew = ticker.C
+	}
+	for {
+		select {
+		case f, ok := <-call.answer:
+			if !ok {
+				return Reply{}, ErrBroken
+			}
+			return f.reply()
+		case <-renew:
+			if c.expired(call) {
+				c.forget(m.ID)
+				return Reply{}, ErrExpired
+			}
+			c.out.tryPut(frame{typ: typePing, id: m.ID}.appendTo)
+		case <-ctx.Done():
+			c.forget(m.ID)
+			return Reply{}, ctx.Err()
 		}
-		return Reply{Payload: f.body}, nil
-	case <-ctx.Done():
-		c.mu.Lock()
-		defer c.mu.Unlock()
-		delete(c.pending, m.ID)
-		return Reply{}, ctx.Err()
 	}
 }
 
-// enqueue queues m and returns the channel for its answer, or nil if m cannot be sent now.
-func (c *Client) enqueue(m *Message) chan frame {
+// reply decodes the answer to a message.
+func (f frame) reply() (Reply, error) {
+	switch f.typ {
+	case typeRefusal:
+		return Reply{}, ErrNotDelivered
+	case typeError:
+		return Reply{Error: strings.ToValidUTF8(string(f.body), "?")}, nil
+	}
+	return Reply{Payload: f.body}, nil
+}
+
+func (c *Client) expired(call *pendingCall) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return time.Since(call.renewed) > handlerLease
+}
+
+func (c *Client) forget(id uint64) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	delete(c.pending, id)
+}
+
+// enqueue queues m. It returns nil if m cannot be sent now.
+func (c *Client) enqueue(m *Message) *pendingCall {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	c.used = time.Now()
@@ -83,9 +120,9 @@ func (c *Client) enqueue(m *Message) chan frame {
 	if paused || len(c.pending) >= MaxInFlight || c.pending[m.ID] != nil || !c.out.tryPut(m.appendTo) {
 		return nil
 	}
-	answer := make(chan frame, 1)
-	c.pending[m.ID] = answer
-	return answer
+	call := &pendingCall{answer: make(chan frame, 1), renewed: c.used}
+	c.pending[m.ID] = call
+	return call
 }
 
 // Run uses s until it fails, is idle or has drained, or until ctx is done, and then resets it. It
@@ -114,8 +151,8 @@ func (c *Client) Run(ctx context.Context, s Stream) (responded bool) {
 
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	for id, answer := range c.pending {
-		close(answer)
+	for id, call := range c.pending {
+		close(call.answer)
 		delete(c.pending, id)
 	}
 	return !c.heard.IsZero()
@@ -149,9 +186,13 @@ func (c *Client) receive(r *bufio.Reader) error {
 	}
 	switch f.typ {
 	case typeReply, typeError, typeRefusal:
-		if answer := c.pending[f.id]; answer != nil {
+		if call := c.pending[f.id]; call != nil {
 			delete(c.pending, f.id)
-			answer <- f
+			call.answer <- f
+		}
+	case typePong:
+		if call := c.pending[f.id]; call != nil {
+			call.renewed = c.heard
 		}
 	case typeDrain:
 		c.draining = true

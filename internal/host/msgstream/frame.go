@@ -13,6 +13,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"time"
 
 	framing "github.com/tapestry-dolr/tapestry/internal/frame"
@@ -100,8 +101,8 @@ func (m *Message) appendTo(b []byte) []byte {
 	return append(append(append(b, m.App...), m.Span...), m.Payload...)
 }
 
-// maxTimeout is the longest time for which a message is handled, as on the routed path.
-const maxTimeout = 2 * time.Minute
+// maxTimeout is the longest time that a frame can express.
+const maxTimeout = math.MaxUint32 * time.Millisecond
 
 // ErrMalformed means that the peer has sent an invalid frame.
 var ErrMalformed = errors.New("malformed frame")
@@ -116,7 +117,7 @@ func (f frame) message() (Message, error) {
 		return Message{}, fmt.Errorf("%w: application of %d bytes, span of %d, payload of %d", ErrMalformed, app, span, payload)
 	}
 	return Message{
-		ID: f.id, Timeout: min(time.Duration(binary.BigEndian.Uint32(f.body))*time.Millisecond, maxTimeout),
+		ID: f.id, Timeout: time.Duration(binary.BigEndian.Uint32(f.body)) * time.Millisecond,
 		GUID: idspace.ID(f.body[4:]), App: string(rest[:app]), Span: rest[app : app+span], Payload: rest[app+span:],
 	}, nil
 }

@@ -38,7 +38,7 @@ func (*sleeper) Accept(batch []Message, accepted []bool) {
 	}
 }
 
-func (s *sleeper) Start(m Message, reply func(*Reply)) bool {
+func (s *sleeper) Start(_ context.Context, m Message, reply func(*Reply)) bool {
 	s.started.Add(1)
 	go func() {
 		time.Sleep(m.Timeout / 2) // bubble: virtual time of the calling test
@@ -106,6 +106,29 @@ func TestRepliesInAnyOrderUpToTheLimit(t *testing.T) {
 		time.Sleep(idleTimeout + pingInterval)
 		expect(t, "after the idle timeout", f.echo(t.Context(), "app", 0), ErrNotDelivered)
 		<-f.served
+	})
+}
+
+// A server of release 0.3.0 drops a reply after two minutes, and its pongs have no ID.
+func TestLongMessageToOlderServerExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := &fixture{Client: NewClient(0)}
+		client, server := pipe()
+		go func() {
+			for r := bufio.NewReader(server); ; {
+				if _, err := readFrame(r); err != nil {
+					return
+				}
+				server.Write(frame{typ: typePong}.appendTo(nil))
+			}
+		}()
+		go f.Run(t.Context(), client)
+		synctest.Wait()
+		began := time.Now()
+		expect(t, "echo", f.echo(t.Context(), "app", time.Hour), ErrExpired)
+		if took := time.Since(began); took != handlerLease+renewInterval {
+			t.Errorf("expired after %v", took)
+		}
 	})
 }
 

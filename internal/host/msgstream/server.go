@@ -20,8 +20,9 @@ type Handler interface {
 	// arrived together, so it may do a costly check.
 	Accept(batch []Message, accepted []bool)
 	// Start starts to handle m in another goroutine, which must call reply exactly once, with nil to
-	// send nothing. If Start returns false, m is refused instead.
-	Start(m Message, reply func(*Reply)) bool
+	// send nothing. If Start returns false, m is refused instead. lease is canceled if the sender
+	// has stopped waiting long before the timeout.
+	Start(lease context.Context, m Message, reply func(*Reply)) bool
 }
 
 // server is the receiving end of a message stream.
@@ -31,12 +32,13 @@ type server struct {
 	out      *writer
 	inFlight atomic.Int32
 	running  job.Tracker
+	leases   leases
 }
 
 // Serve receives messages from s until the stream ends, resets it, and returns the cause. Once
 // draining is done, it refuses new messages and asks the client to end the stream.
 func Serve(draining context.Context, s Stream, h Handler) error {
-	sv := &server{handler: h, draining: draining, out: newWriter()}
+	sv := &server{handler: h, draining: draining, out: newWriter(), leases: leases{timers: map[uint64]*time.Timer{}}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { sv.out.run(s) })
@@ -75,7 +77,11 @@ func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error)
 			}
 			batch = append(batch, m)
 		case typePing:
-			sv.out.put(frame{typ: typePong})
+			pong := frame{typ: typePong}
+			if sv.leases.renew(f.id) {
+				pong.id = f.id
+			}
+			sv.out.put(pong)
 		}
 		if !format.Buffered(r) {
 			break
@@ -103,7 +109,9 @@ func (sv *server) dispatch(batch []Message) {
 // start passes m to the handler, and reports whether it did.
 func (sv *server) start(m Message) bool {
 	id, task := m.ID, sv.running.Begin()
-	if sv.inFlight.Add(1) <= MaxInFlight && sv.draining.Err() == nil && sv.handler.Start(m, func(r *Reply) {
+	lease, release := sv.leases.grant(m)
+	if sv.inFlight.Add(1) <= MaxInFlight && sv.draining.Err() == nil && sv.handler.Start(lease, m, func(r *Reply) {
+		defer release()
 		defer sv.running.End(task)
 		defer sv.inFlight.Add(-1) // Only now, so that the limit covers replies that wait for room.
 		switch {
@@ -116,6 +124,7 @@ func (sv *server) start(m Message) bool {
 	}) {
 		return true
 	}
+	release()
 	sv.inFlight.Add(-1)
 	sv.running.End(task)
 	return false

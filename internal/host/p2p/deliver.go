@@ -38,7 +38,7 @@ type Inbound struct {
 // Handler holds an application's callbacks for messages and streams. Any field may be nil.
 type Handler struct {
 	// Deliver handles a message and returns the reply. It runs in its own goroutine, and must return
-	// when ctx is done, which happens at the sender's deadline or when the node closes.
+	// when ctx is done, at the latest at the sender's deadline or when the node closes.
 	Deliver func(ctx context.Context, m Inbound) (reply []byte, err error)
 	// Forward is called for each message that this node is about to forward, and returns false to drop
 	// it. The message is not authenticated. Forward runs on the event loop, so it must not block or
@@ -58,6 +58,7 @@ type apps struct {
 	mu       sync.RWMutex
 	handlers map[string]Handler
 	merges   map[string]Merge
+	cancels  map[env.Abandoned]context.CancelFunc // of the running handlers of upcalls
 
 	messages chan struct{} // semaphore that bounds concurrent message handlers
 	streams  chan struct{} // semaphore that bounds concurrent stream handlers
@@ -67,7 +68,7 @@ type apps struct {
 
 func newApps(cfg Config, counts *counts) *apps {
 	return &apps{
-		counts: counts, handlers: map[string]Handler{}, merges: map[string]Merge{},
+		counts: counts, handlers: map[string]Handler{}, merges: map[string]Merge{}, cancels: map[env.Abandoned]context.CancelFunc{},
 		messages: make(chan struct{}, cfg.Handlers), streams: make(chan struct{}, maxDirectStreams),
 	}
 }
@@ -135,6 +136,8 @@ func (l *loop) Deliver(d env.Delivery) {
 		if outcome := l.calls.end(d.Call); outcome != nil {
 			outcome <- d
 		}
+	case *env.Abandoned:
+		l.apps.cancel(*d)
 	case *env.Upcall:
 		if why := l.startHandler(d); why != wire.Refusal_REFUSAL_NONE {
 			l.pending = append(l.pending, &env.HandlerReply{For: d.For, Ticket: d.Ticket, Refused: why})
@@ -228,8 +231,22 @@ func (n *Node) AwaitHandlers(ctx context.Context) (running int) {
 // runHandler calls a handler with the message's deadline. It converts a panic to an error.
 func (n *Node) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
 	ctx, cancel := n.contextUntil(u.Deadline)
-	defer cancel()
+	key := env.Abandoned{For: u.For, Ticket: u.Ticket}
+	n.apps.mu.Lock()
+	n.apps.cancels[key] = cancel
+	n.apps.mu.Unlock()
+	defer n.apps.cancel(key)
 	return n.apps.callHandler(ctx, h, m)
+}
+
+// cancel cancels the context of an upcall's handler, if that is still running.
+func (a *apps) cancel(key env.Abandoned) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if cancel := a.cancels[key]; cancel != nil {
+		delete(a.cancels, key)
+		cancel()
+	}
 }
 
 // contextUntil returns a context that is done when the node closes or, if deadline is not 0, at the

@@ -207,7 +207,7 @@ func (r streamReceiver) Accept(batch []msgstream.Message, accepted []bool) {
 	})
 }
 
-func (r streamReceiver) Start(m msgstream.Message, reply func(*msgstream.Reply)) bool {
+func (r streamReceiver) Start(lease context.Context, m msgstream.Message, reply func(*msgstream.Reply)) bool {
 	h := r.apps.handler(m.App)
 	if h.Deliver == nil || !r.messageStreams.handlers.TryAcquire(r.from, m.App) {
 		return false
@@ -221,6 +221,9 @@ func (r streamReceiver) Start(m msgstream.Message, reply func(*msgstream.Reply))
 		defer end() // The slot also bounds the replies that wait to be written.
 		ctx, cancel := context.WithTimeout(r.jobs.Context(), m.Timeout)
 		defer cancel()
+		if lease.Done() != nil {
+			defer context.AfterFunc(lease, cancel)()
+		}
 		payload, err := r.apps.callHandler(ctx, h, Inbound{
 			From: r.from, By: r.from, App: m.App, GUID: m.GUID, Key: r.self, Call: env.Call(m.ID), ID: m.ID, Span: m.Span, Payload: m.Payload,
 		})

@@ -3,6 +3,7 @@ package gather
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
@@ -21,14 +22,15 @@ type Cache[T any] struct {
 }
 
 type result[T any] struct {
-	done  chan struct{} // closed when value and err are set
-	value T
-	err   error
-	began time.Time
+	done    chan struct{} // closed when value and err are set
+	value   T
+	err     error
+	began   time.Time
+	waiters atomic.Int32
 }
 
-// computeTimeout bounds a computation. The deadline of the first caller is not used, because later
-// callers may be willing to wait longer.
+// computeTimeout is the least time that a computation gets, because later callers may be willing to
+// wait longer than the first. Afterwards, it runs only while a caller waits.
 const computeTimeout = 10 * time.Second
 
 // NewCache returns an empty cache of up to size results. size must be positive.
@@ -46,7 +48,13 @@ func (r *Cache[T]) Stop() { r.group.Stop() }
 // Get returns the result for key and its age. It calls compute if there is no result, or if the
 // result is older than maxAge.
 func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, compute func(context.Context) (T, error)) (value T, age time.Duration, err error) {
-	res := r.getOrStart(key, maxAge, compute)
+	timeout := computeTimeout
+	if deadline, ok := ctx.Deadline(); ok {
+		timeout = max(timeout, time.Until(deadline)*7/8)
+	}
+	res := r.getOrStart(key, maxAge, timeout, compute)
+	res.waiters.Add(1)
+	defer res.waiters.Add(-1)
 	select {
 	case <-res.done:
 		return res.value, time.Since(res.began), res.err
@@ -59,7 +67,7 @@ func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, co
 
 // getOrStart returns a finished or running computation no older than maxAge, and starts one if
 // necessary.
-func (r *Cache[T]) getOrStart(key string, maxAge time.Duration, compute func(context.Context) (T, error)) *result[T] {
+func (r *Cache[T]) getOrStart(key string, maxAge, timeout time.Duration, compute func(context.Context) (T, error)) *result[T] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Get(key); ok && time.Since(known.began) <= maxAge {
@@ -71,8 +79,13 @@ func (r *Cache[T]) getOrStart(key string, maxAge time.Duration, compute func(con
 	res := &result[T]{done: make(chan struct{}), began: time.Now()}
 	r.running[key] = res
 	r.group.Go(func() {
-		ctx, cancel := context.WithTimeout(r.group.Context(), computeTimeout)
+		ctx, cancel := context.WithTimeout(r.group.Context(), timeout)
 		defer cancel()
+		r.group.Go(func() {
+			defer cancel()
+			for job.Sleep(ctx, computeTimeout) && res.waiters.Load() > 0 {
+			}
+		})
 		res.value, res.err = compute(ctx)
 		r.mu.Lock()
 		defer r.mu.Unlock()
