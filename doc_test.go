@@ -120,10 +120,59 @@ func (f *lifeFixture) calls(t *testing.T) map[string]func(context.Context) error
 		"Counter.Add":   func(ctx context.Context) error { return nodetest.ErrorOf(f.Counter("key").Add(ctx, 1)) },
 		"PutValue":      func(ctx context.Context) error { return f.Routing().PutValue(ctx, name, signed) },
 		"Register.Lead": func(ctx context.Context) error { return nodetest.ErrorOf(f.register.Lead(ctx, time.Minute)) },
+		"GetValue":      func(ctx context.Context) error { return nodetest.ErrorOf(f.Routing().GetValue(ctx, name)) },
+		"Nodes":         func(ctx context.Context) error { return nodetest.ErrorOf(f.Nodes(ctx, tapestry.Everybody)) },
+		"UnpublishObjects": func(ctx context.Context) error {
+			return nodetest.ErrorOf(f.UnpublishObjects(ctx, app, slices.Values(own)))
+		},
+		"Register.Members":    func(ctx context.Context) error { return nodetest.ErrorOf(f.register.Members(ctx)) },
+		"Register.SetMembers": func(ctx context.Context) error { return f.register.SetMembers(ctx, f.server.ID()) },
+		"Register.Update": func(ctx context.Context) error {
+			_, _, err := f.register.Update(ctx, func(old []byte) ([]byte, error) { return old, nil })
+			return err
+		},
 		"Register.Read": func(ctx context.Context) error {
 			_, _, err := f.register.Read(ctx)
 			return err
 		},
+	}
+}
+
+// Every call ends by its deadline as docs/library.md says, also behind a call with a later deadline.
+func TestDeadlineTable(t *testing.T) {
+	t.Parallel()
+	results := map[string]error{
+		"nil": nil, "context.DeadlineExceeded": context.DeadlineExceeded,
+		"ErrUnknown": tapestry.ErrUnknown, "ErrMaybeDelivered": tapestry.ErrMaybeDelivered, "ErrOption": tapestry.ErrOption,
+	}
+	const timeout = 50 * time.Millisecond // too short to detect the failure
+	for _, row := range libraryTable(t, "| call | result at the deadline")[1:] {
+		for _, name := range backticked.FindAllStringSubmatch(row[0], -1) {
+			t.Run(name[1], func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					f := newLifeFixture(t, "active")
+					call := f.calls(t)[name[1]]
+					if name[1] == "LocateObject" { // Otherwise it yields the server from a local pointer.
+						if err := f.server.UnpublishObject(t.Context(), lifeObject, app); err != nil {
+							t.Fatal(err)
+						}
+					}
+					f.net.Crash(0)
+					for ahead := range 2 {
+						ctx, cancel := context.WithTimeout(t.Context(), timeout)
+						began := time.Now()
+						err := call(ctx)
+						cancel()
+						matches := func(want []string) bool { return errors.Is(err, results[want[1]]) }
+						if took := time.Since(began); took > timeout || !slices.ContainsFunc(backticked.FindAllStringSubmatch(row[1], -1), matches) {
+							t.Errorf("behind %d calls, after %v: %v; want %s", ahead, took, err, row[1])
+						}
+						go call(t.Context())
+						synctest.Wait()
+					}
+				})
+			})
+		}
 	}
 }
 

@@ -74,6 +74,7 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
+// The handler may run until ctx's deadline, but the call ends earlier if the server fails.
 //
 // While the server's handler is saturated, the call waits for up to half of its time, and then
 // fails with [ErrBusy]. Calls to other applications and servers are not affected.
@@ -126,7 +127,9 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 
 // OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
 // handler must be a [StreamHandler]. If a server is unreachable, has no such handler or is serving
-// too many streams, OpenStream tries others. It never selects this node.
+// too many streams, OpenStream tries others. It never selects this node. If the servers have no
+// room, it waits for a stream to end, and fails with [ErrBusy] at the deadline. By default, a node
+// can have 31 streams to one server, and a server accepts 256.
 //
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
@@ -153,7 +156,7 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 
 // OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object
 // g. The node need not have published g, so it can be one that the application learned of in
-// another way.
+// another way. The call waits while this node has too many streams to it; see [Node.OpenStream].
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app AppID) (network.Stream, error) {
 	return publicResult(n.overlay.OpenStreamTo(ctx, node, g, string(app)))
 }
@@ -164,7 +167,8 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app
 // A Handler may also implement [Forwarder] and [StreamHandler].
 type Handler interface {
 	// Deliver handles a message and returns a reply of up to [MaxPayload] bytes. An error reaches the
-	// sender as a [HandlerError]. ctx is done at the sender's deadline, or when the node closes.
+	// sender as a [HandlerError]. ctx is done at the sender's deadline, or when the node closes. It
+	// is also done within three minutes after the sender has canceled the call or has failed.
 	Deliver(ctx context.Context, m Message) (reply []byte, err error)
 }
 

@@ -202,6 +202,10 @@ func CheckApp(op string, key pointers.Key) error {
 		ErrOption, len(key.App), wire.MaxApp)}
 }
 
+func payloadError(payload []byte) error {
+	return fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(payload), wire.MaxPayload)
+}
+
 // statusErrors maps the status of a failed core request to its error.
 var statusErrors = map[env.Status]error{
 	env.Absent:         ErrNotFound,
@@ -223,6 +227,9 @@ func OutcomeError(o *env.Outcome) error {
 		return nil
 	}
 	if o.Status == env.Busy && o.RetryAfter > 0 {
+		if o.Error != "" {
+			return fmt.Errorf("%w: %s", &BusyError{o.RetryAfter}, o.Error)
+		}
 		return &BusyError{o.RetryAfter}
 	}
 	if o.Status == env.Limit {

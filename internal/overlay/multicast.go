@@ -53,7 +53,7 @@ func (n *Node) multicast(ctx context.Context, op string, to Prefix, app string, 
 		return nil, err
 	}
 	if len(payload) > wire.MaxPayload {
-		return nil, &OpError{Op: op, Err: ErrPayloadTooLarge}
+		return nil, &OpError{Op: op, Err: payloadError(payload)}
 	}
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
@@ -87,6 +87,8 @@ const (
 	maxMulticastBytes = 12 * wire.MaxPayload
 )
 
+var errMulticastLimit = fmt.Errorf("%w: an application runs at most %d multicasts, of %d KiB in total", ErrBusy, maxMulticasts, maxMulticastBytes>>10)
+
 // awaitMulticastTurn waits until app may start a multicast with a payload of the given size. It
 // gives up with ErrBusy after half of the time until ctx's deadline.
 func (n *Node) awaitMulticastTurn(ctx context.Context, app string, size int) (done func(), err error) {
@@ -97,7 +99,7 @@ func (n *Node) awaitMulticastTurn(ctx context.Context, app string, size int) (do
 		half, cancel := n.WithTimeFraction(ctx, 0.5)
 		defer cancel()
 		if turns.Acquire(half, weight) != nil {
-			return nil, cmp.Or(ctx.Err(), n.Admit(ctx), ErrBusy)
+			return nil, cmp.Or(ctx.Err(), n.Admit(ctx), errMulticastLimit)
 		}
 	}
 	return func() { turns.Release(weight) }, nil

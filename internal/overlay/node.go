@@ -8,7 +8,7 @@
 //	locate.go      lookups; servers.go has the roots list all servers of an object
 //	multicast.go   messages and queries to all nodes under a prefix
 //	clients.go     reaches the nodes that are in no routing table
-//	stream.go      direct streams, with failover
+//	stream.go      direct streams, with failover; stream_queue.go waits for room
 //	spread.go      the choice of a server for a busy object
 //	store.go       bounds the waits for the datastore
 //	span.go        OpenTelemetry spans
@@ -58,6 +58,7 @@ type Node struct {
 
 	store         *boundedStore
 	chooser       *chooser
+	streams       streamQueues
 	servers       serverCache
 	multicasts    sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
 	bootstrapping atomic.Bool           // Bootstrap is trying to join

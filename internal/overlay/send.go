@@ -68,7 +68,7 @@ func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, ser
 		return Delivery{}, err
 	}
 	if len(req.Payload) > wire.MaxPayload {
-		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: ErrPayloadTooLarge}
+		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: payloadError(req.Payload)}
 	}
 	req.Signed = n.Signed
 	out, err := n.exchange(ctx, op, req, server)

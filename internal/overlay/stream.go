@@ -26,6 +26,19 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 	defer cancel()
 	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
 	defer cancel()
+	var o openResult
+	err := n.streams.do(ctx, key, func() error {
+		o = n.tryOpenStream(ctx, key, options)
+		return o.err
+	})
+	if err != nil && n.State() >= StateLeft {
+		err = &OpError{Op: "open stream", ID: key.GUID, Err: n.StopError()}
+	}
+	return o.stream, o.server, err
+}
+
+// tryOpenStream is like OpenStream, but does not wait if the servers have no room.
+func (n *Node) tryOpenStream(ctx context.Context, key pointers.Key, options *Lookup) openResult {
 	var l Lookup
 	var chosen choice
 	if options != nil {
@@ -42,14 +55,7 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 		l.Fresh = true
 		o = n.openStream(ctx, key, l, nil)
 	}
-	err := o.err
-	if errors.Is(err, network.ErrResourceLimitExceeded) {
-		err = &OpError{Op: "open stream", ID: key.GUID, Err: fmt.Errorf("%w: %w", ErrBusy, errors.Unwrap(err))}
-	}
-	if err != nil && n.State() >= StateLeft {
-		err = &OpError{Op: "open stream", ID: key.GUID, Err: n.StopError()}
-	}
-	return o.stream, o.server, err
+	return o
 }
 
 // streamCandidates returns the servers to try without a lookup: the chosen one, and then the others
@@ -288,12 +294,16 @@ var errNotServed error = indeterminate{errors.New("the server no longer publishe
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.ID, app string) (network.Stream, error) {
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
-	s, err := n.Node.OpenStreamTo(ctx, node, app, g)
+	var s network.Stream
+	err := n.streams.do(ctx, pointers.Key{GUID: IDOf(node.ID)}, func() (err error) {
+		s, err = n.Node.OpenStreamTo(ctx, node, app, g)
+		return err
+	})
 	if err != nil && n.IsClosed() {
 		err = ErrClosed
 	}
 	if err != nil {
-		return nil, &OpError{Op: "open stream", ID: IDOf(node.ID), Err: err}
+		return nil, &OpError{Op: "open stream", ID: IDOf(node.ID), Err: Cause(err)}
 	}
 	return s, nil
 }

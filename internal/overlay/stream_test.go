@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"strings"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 // startStreamOverlay starts an overlay of size nodes, in which the nodes with the given indexes
@@ -187,5 +189,59 @@ func TestOpenStreamSkipsServersWithoutStreamHandler(t *testing.T) {
 				t.Errorf("stream from %+v: %q, %v", r, b, err)
 			}
 		}
+	})
+}
+
+// sink reads its streams to the end.
+type sink struct{ tapestry.HandlerFunc }
+
+func (sink) Stream(_ context.Context, _ tapestry.GUID, s network.Stream) {
+	io.Copy(io.Discard, s)
+	s.Close()
+}
+
+func TestOpenStreamWaitsForRoom(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		n, server := o.Add(""), o.Add("")
+		g := tapestry.GUIDFromBytes([]byte("object"))
+		server.Handle(nodetest.App, sink{})
+		if err := server.PublishObject(t.Context(), g, nodetest.App); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(10 * time.Second)
+		hold := func(d time.Duration) error {
+			s, _, err := n.OpenStream(t.Context(), g, nodetest.App)
+			if err == nil {
+				time.AfterFunc(d, func() { s.Close() })
+			}
+			return err
+		}
+		for i := range 31 {
+			if err := hold(21 * time.Second); err != nil {
+				t.Fatalf("stream %d: %v", i, err)
+			}
+		}
+		began := time.Now()
+		_, toNode := n.OpenStreamTo(t.Context(), *host.InfoFromHost(o.Host(server)), g, nodetest.App)
+		for _, err := range []error{toNode, hold(0)} {
+			if !errors.Is(err, tapestry.ErrBusy) || !errors.Is(err, context.DeadlineExceeded) || !strings.Contains(err.Error(), "default 31") {
+				t.Errorf("above the limit: %v", err)
+			}
+		}
+		if took := time.Since(began); took != 2*tapestry.DefaultTimeout {
+			t.Errorf("two calls have waited for %v", took)
+		}
+		var calls sync.WaitGroup
+		for range 150 {
+			calls.Go(func() {
+				if err := hold(time.Second); err != nil {
+					t.Error(err)
+				}
+			})
+		}
+		calls.Wait()
 	})
 }

@@ -5,6 +5,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -28,7 +29,7 @@ type Acceptor struct {
 	unsynced map[string]bool // the registers that have a record, and whose last Save failed
 }
 
-var errFull = errors.New("this node stores the maximum number of registers")
+var errFull = fmt.Errorf("this node stores the maximum number of registers, %d", maxRegisters)
 
 // NewAcceptor returns an Acceptor that persists its records on disk.
 func NewAcceptor(disk Disk) *Acceptor { return &Acceptor{disk: disk, unsynced: map[string]bool{}} }

@@ -108,7 +108,7 @@ func (r *Register) lock(ctx context.Context) error {
 	case r.turn <- struct{}{}:
 		return nil
 	case <-ctx.Done():
-		return ctx.Err()
+		return fmt.Errorf("%w: waiting for an earlier call: %w", ErrIndeterminate, ctx.Err())
 	}
 }
 
