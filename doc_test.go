@@ -138,7 +138,7 @@ func (f *lifeFixture) calls(t *testing.T) map[string]func(context.Context) error
 	}
 }
 
-// Every call ends by its deadline as docs/library.md says, also behind a call with a later deadline.
+// Every call ends by its deadline as docs/library.md says, also behind a longer call.
 func TestDeadlineTable(t *testing.T) {
 	t.Parallel()
 	results := map[string]error{
