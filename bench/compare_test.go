@@ -52,21 +52,33 @@ const (
 var rows = []string{
 	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowFrames, rowFramesFind,
 	rowIdle, rowServing, rowMemory, rowMemBusy, rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
+	rowSiteFind, rowSiteEcho, rowSiteLeft, rowSiteLocate, rowSiteMessage, rowUplink, rowUplinkFast,
 }
 
-// TestCompare prints a table that compares both systems; -run can select one of them. It fails if a
-// publish or lookup fails while all hosts are up.
+// TestCompare prints a table that compares both systems; -run can select a system or a topology. It
+// fails if a publish or lookup fails while all hosts are up.
 func TestCompare(t *testing.T) {
 	columns := map[string]map[string]string{}
 	for _, s := range systems {
-		t.Run(s.name, func(t *testing.T) {
-			synctest.Test(t, func(t *testing.T) {
-				w := newWorld(t, *size, *seed)
-				s.start(w)
-				w.measure()
-				w.measureCrash()
-				columns[s.name] = w.cells
+		columns[s.name] = map[string]string{}
+		run := func(topology string, measure func(*world)) {
+			t.Run(s.name+"-"+topology, func(t *testing.T) {
+				synctest.Test(t, func(t *testing.T) {
+					w := newWorld(t, *size, *seed)
+					w.cells = columns[s.name]
+					measure(w)
+				})
 			})
+		}
+		run("internet", func(w *world) {
+			s.start(w)
+			w.measure()
+			w.measureCrash()
+		})
+		run("sites", func(w *world) {
+			w.formSites()
+			s.start(w)
+			w.measureSites()
 		})
 	}
 	fmt.Printf("%d hosts, seed %d. Ratios are p50 / p90 over the round trip to the nearest server.\n\n", *size, *seed)
@@ -106,6 +118,11 @@ func (w *world) measure() {
 
 func (w *world) publish(all []object) {
 	before := w.usage()
+	w.provide(all)
+	w.recordCost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
+}
+
+func (w *world) provide(all []object) {
 	forEach(len(all)*replicas, func(ctx context.Context, i int) {
 		o := all[i/replicas]
 		if err := w.routers[o.servers[i%replicas]].Provide(ctx, o.cid, true); err != nil {
@@ -113,7 +130,6 @@ func (w *world) publish(all []object) {
 		}
 	})
 	time.Sleep(5 * time.Second) // bubble: the caller's; lets background work finish
-	w.recordCost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
 }
 
 // measureQueries runs five queries per host with the given strategy. It records their latency,
@@ -124,8 +140,13 @@ func (w *world) measureQueries(all []object, row string, costs costRows, by stra
 	for i := range queries {
 		queries[i] = w.randomQuery(rng, all)
 	}
-	ratios := make([]float64, len(queries))
 	before := w.usage()
+	w.timeQueries(queries, row, by)
+	w.recordCost(costs, before, len(queries))
+}
+
+func (w *world) timeQueries(queries []query, row string, by strategy) {
+	ratios := make([]float64, len(queries))
 	forEach(len(queries), func(ctx context.Context, i int) {
 		took, err := by(ctx, w, queries[i])
 		if err != nil {
@@ -134,7 +155,6 @@ func (w *world) measureQueries(all []object, row string, costs costRows, by stra
 		ratios[i] = float64(took) / float64(queries[i].nearest)
 	})
 	time.Sleep(3 * time.Second) // bubble: the caller's; lets background work finish
-	w.recordCost(costs, before, len(queries))
 	w.cells[row] = spread("%.2f / %.2f", ratios)
 }
 
@@ -189,6 +209,6 @@ func (w *world) measureCrash() {
 	}
 	work.Wait()
 	for row, n := range replies {
-		w.cells[row] = fmt.Sprintf("%.1f", 100*float64(n.Load())/numQueries)
+		w.cells[row] = percent(n.Load(), numQueries)
 	}
 }

@@ -36,6 +36,7 @@ type world struct {
 }
 
 // place is the location of a host: a point in the unit square, plus the delay of its access link.
+// The hosts of a data center share one place.
 type place struct {
 	x, y   float64
 	access time.Duration
@@ -59,6 +60,9 @@ func newWorld(t *testing.T, hosts int, seed uint64) *world {
 // delay returns the one-way delay between two hosts.
 func (w *world) delay(from, to int) time.Duration {
 	a, b := w.places[from], w.places[to]
+	if a == b {
+		return localRTT / 2
+	}
 	return a.access + b.access + time.Duration(float64(sideDelay)*math.Hypot(a.x-b.x, a.y-b.y))
 }
 
