@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"math"
+	"sync"
 	"testing"
 	"time"
 
@@ -69,5 +70,43 @@ func TestValueWithoutStoredVersionIsReplaced(t *testing.T) {
 		if v, err := s.Put(t.Context(), "k", Offer{Bytes: []byte("a"), Put: now, Version: uint64(version)}, now); err != nil || string(v.Bytes) != want {
 			t.Errorf("version %d: got %q, %v, want %q", version, v.Bytes, err, want)
 		}
+	}
+}
+
+// A replica that kept the lower version would let a value that was put in between win.
+func TestHigherVersionOfSameBytesSpreads(t *testing.T) {
+	const key = "/kv/k"
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	n := loneNode(t)
+	s, err := OpenService(ctx, n, record.NamespacedValidator{"kv": unordered(0)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	var highest uint64
+	for _, version := range []uint64{1, 3, 3, 2} {
+		s.takePending()
+		_, err := s.accept(ctx, key, Offer{Bytes: []byte("a"), Put: time.Now(), Version: version}, arrival{})
+		if replicates := len(s.takePending()) > 0; err != nil || replicates != (version > highest) {
+			t.Errorf("version %d after %d: replicates: %v, error: %v", version, highest, replicates, err)
+		}
+		highest = max(highest, version)
+	}
+
+	repaired := make(chan struct{})
+	done := sync.OnceFunc(func() { close(repaired) })
+	n.Handle(valueApp, overlay.Handler{Deliver: func(_ context.Context, in overlay.Inbound) ([]byte, error) {
+		if m, err := wire.Unpack(in.Payload, new(wire.ValueRequest)); err == nil && m.Version == highest {
+			done()
+		}
+		return wire.Pack(&wire.ValueReply{Value: []byte("a"), AgeS: 1, Version: 1}), nil
+	}})
+	if err := s.search(ctx, key, s.Local(key), func([]byte) bool { return true }); err != nil {
+		t.Fatal(err)
+	}
+	select {
+	case <-repaired:
+	case <-ctx.Done():
+		t.Error("a read did not repair a root with a lower version")
 	}
 }

@@ -200,10 +200,11 @@ func (s *Service) queryRoot(ctx context.Context, salted idspace.ID, request *wir
 	}
 }
 
-// readRepair sends best, in the background, to the roots that replied with another value or none.
+// readRepair sends best, in the background, to the roots that replied with another value, a lower
+// version or no value.
 func (s *Service) readRepair(key string, best Value, replies []rootReply) {
 	for _, r := range replies {
-		if !bytes.Equal(r.Bytes, best.Bytes) {
+		if !bytes.Equal(r.Bytes, best.Bytes) || r.Version < best.Version {
 			s.group.Go(func() {
 				ctx, cancel := context.WithTimeout(s.group.Context(), sendTimeout)
 				defer cancel()

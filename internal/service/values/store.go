@@ -225,15 +225,16 @@ func (s *Store) checkCapacity(key string, o Offer) error {
 	return nil
 }
 
-// renewalThreshold is how long after its last change an identical value must be put again to get a
-// new Change number. The new number triggers replication, which extends the TTL of the replicas.
+// renewalThreshold is how long after its last change a value with the same bytes and version must
+// be put again to get a new Change number. The new number triggers replication, which extends the
+// TTL of the replicas.
 const renewalThreshold = time.Hour
 
 // insert replaces the in-memory value of key with o.
 func (s *Store) insert(key string, o Offer) *Value {
 	if old := s.byKey[key]; old != nil {
 		if bytes.Equal(old.Bytes, o.Bytes) {
-			if o.Put.Sub(old.changed) > renewalThreshold {
+			if o.Version > old.Version || o.Put.Sub(old.changed) > renewalThreshold {
 				s.change++
 				old.Change, old.changed = s.change, o.Put
 			}
