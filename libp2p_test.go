@@ -559,10 +559,36 @@ func TestBootstrapOfFirstNode(t *testing.T) {
 						if err := n.Join(t.Context(), nodetest.Seeds(hosts[3])...); err != nil {
 							t.Fatal(err)
 						}
-						awaitNeighbor(t, n, other)
+						if !hasNeighbor(n, other) {
+							t.Error("Join returned before the overlays merged")
+						}
 					}
 				})
 			})
 		}
 	}
+}
+
+func TestJoinOfFounderWaitsForMerge(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		hosts := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(13)
+		others := nodetest.Overlay(t, hosts[3:], func(int) []tapestry.Option { return nil })
+		first, second := nodetest.New(t, hosts[0]), nodetest.New(t, hosts[1])
+		if err := errors.Join(first.Routing().Bootstrap(t.Context()), second.Join(t.Context(), nodetest.Seeds(hosts[0])...)); err != nil {
+			t.Fatal(err)
+		}
+		nodetest.New(t, hosts[2])
+		if err := first.Join(t.Context(), nodetest.Seeds(hosts[2])...); !errors.Is(err, context.DeadlineExceeded) {
+			t.Fatalf("through a seed that is in no overlay: %v", err)
+		}
+		if err := first.Join(t.Context(), nodetest.Seeds(hosts[2:4]...)...); err != nil {
+			t.Fatal(err)
+		}
+		for i, other := range others {
+			if !hasNeighbor(other, first) {
+				t.Errorf("node %d does not know the founder", i)
+			}
+		}
+	})
 }

@@ -45,6 +45,9 @@ var ErrLocked = state.ErrLocked
 // node without WithSeeds that reaches no peer continues alone after about five seconds, and merges
 // with the others when they return.
 //
+// If cfg.Dir has saved secrets, [WithSecret] must include one of them, or the error is [ErrOption].
+// Open implies [WithBulkConnections], unless the options include [WithAllow].
+//
 // [Node.Close] and [Node.Shutdown] also release the host, the datastore and the lock. If Open
 // fails, it leaves nothing running, and can be called again with any Config.
 func Open(ctx context.Context, cfg Config, opts ...Option) (*Node, error) {
@@ -84,6 +87,7 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if len(s.seeds) == 0 && !p.Member && !cfg.Create {
 		return nil, fmt.Errorf("%w: the token names only this host's own addresses: create one with the address of a member", ErrNoSeeds)
 	}
+	s.bulkConns = s.bulkConns || s.allow == nil // Peers with an allow list would refuse them.
 	n, err := newNode(h, s)
 	if err != nil {
 		return nil, err

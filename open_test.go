@@ -13,6 +13,8 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -41,13 +43,17 @@ func mustOpen(t *testing.T, cfg tapestry.Config, opts ...tapestry.Option) *tapes
 	return n
 }
 
+func hasNeighbor(n, other *tapestry.Node) bool {
+	return slices.ContainsFunc(n.Status().Neighbors, func(m tapestry.Neighbor) bool { return m.ID == other.ID() })
+}
+
 // awaitNeighbor waits until other is a neighbor of n.
 func awaitNeighbor(t *testing.T, n, other *tapestry.Node) {
 	t.Helper()
 	joined := must(n.Host().EventBus().Subscribe(new(tapestry.EvtNeighborJoined)))
 	defer joined.Close()
 	timeout := time.After(5 * time.Minute)
-	for !slices.ContainsFunc(n.Status().Neighbors, func(m tapestry.Neighbor) bool { return m.ID == other.ID() }) {
+	for !hasNeighbor(n, other) {
 		select {
 		case <-joined.Out():
 		case <-timeout:
@@ -159,6 +165,12 @@ func TestOpenSavesRotatedSecret(t *testing.T) {
 	if err := n.SetSecrets(tapestry.NewSecret()); !errors.Is(err, tapestry.ErrClosed) {
 		t.Errorf("SetSecrets after Close: %v", err)
 	}
+	for _, wrong := range []tapestry.Option{tapestry.WithSecret(secret + "x"), tapestry.WithOptionalSecret(secret + "x")} {
+		if _, err := tryOpen(t, tapestry.Config{Dir: dir}, wrong); !errors.Is(err, tapestry.ErrOption) {
+			t.Fatalf("with a mistyped secret: %v", err)
+		}
+	}
+	mustOpen(t, tapestry.Config{Dir: dir}, tapestry.WithSecret(tapestry.NewSecret(), secret)).Close()
 	n = mustOpen(t, tapestry.Config{Dir: dir})
 	seeds := must(tapestry.ParseSeeds(n.JoinAddrs()...))
 	awaitNeighbor(t, mustOpen(t, tapestry.Config{}, tapestry.WithSeeds(seeds), tapestry.WithSecret(secret)), n)
@@ -175,4 +187,38 @@ func TestOpenRejoinsOverlayWithoutSecret(t *testing.T) {
 	cfg := tapestry.Config{Dir: t.TempDir()}
 	_ = mustOpen(t, cfg, tapestry.WithSeeds(nodetest.Seeds(h)), tapestry.WithNetwork("public")).Shutdown(t.Context())
 	awaitNeighbor(t, mustOpen(t, cfg), first)
+}
+
+func TestOpenResumesWhileSeedWithPeerIDIsDown(t *testing.T) {
+	t.Parallel()
+	first, dir := tapestry.Config{Dir: t.TempDir(), Create: true}, t.TempDir()
+	a := mustOpen(t, first)
+	seed := must(peer.AddrInfoToP2pAddrs(host.InfoFromHost(a.Host())))[0]
+	b := mustOpen(t, tapestry.Config{Dir: dir, Token: must(a.Invite(seed.String()))})
+	if err := errors.Join(a.Close(), b.Close()); err != nil {
+		t.Fatal(err)
+	}
+	b = mustOpen(t, tapestry.Config{Dir: dir})
+	awaitNeighbor(t, mustOpen(t, first), b)
+}
+
+func TestOpenUsesBulkConnections(t *testing.T) {
+	t.Parallel()
+	server := mustOpen(t, tapestry.Config{Create: true})
+	server.Handle(nodetest.App, new(nodetest.Echo))
+	usesBulk := func(n *tapestry.Node) bool {
+		s := must(n.OpenStreamTo(t.Context(), *host.InfoFromHost(server.Host()), tapestry.GUID{1}, nodetest.App))
+		defer s.Reset()
+		return strings.Contains(string(s.Protocol()), "/bulk/")
+	}
+	cfg := tapestry.Config{Token: must(server.Invite())}
+	if usesBulk(mustOpen(t, cfg, tapestry.WithAllow(func(peer.ID) bool { return true }))) {
+		t.Error("a bulk connection despite an allow list")
+	}
+	// The first streams use the host's connection if the dial is slow.
+	for n, end := mustOpen(t, cfg), time.Now().Add(time.Minute); !usesBulk(n); {
+		if time.Now().After(end) {
+			t.Fatal("no bulk connection")
+		}
+	}
 }

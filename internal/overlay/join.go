@@ -4,10 +4,12 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -16,23 +18,52 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// Join joins the overlay through seeds, or waits for a running Bootstrap to succeed.
+// Join joins the overlay through seeds, or waits for a running Bootstrap to succeed. If Bootstrap
+// has used no seed, Join merges the two overlays.
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	bootstrapping := n.bootstrapping.Load()
 	err := n.join(ctx, seeds)
 	b := n.Bootstrapper()
-	if !errors.Is(err, ErrBusy) || !(bootstrapping || n.bootstrapping.Load() || b.FoundedOnContact()) {
+	if !errors.Is(err, ErrBusy) || !(bootstrapping || n.bootstrapping.Load() || b.Contacted()) {
 		return err
 	}
-	if err := n.WaitReady(ctx); err != nil || !b.FoundedOnContact() {
+	if err := n.WaitReady(ctx); err != nil || !(b.Contacted() || b.Founded()) {
 		return err
 	}
-	if err := b.Merge(ctx, seeds); err != nil {
+	leaving := n.joins.Context()
+	ctx, cancel = job.WithCancelOf(ctx, leaving)
+	defer cancel()
+	if err := b.Merge(ctx, seeds, n.mergedWith); err != nil {
+		if leaving.Err() != nil {
+			err = n.StopError()
+		}
 		return &OpError{Op: "join", Err: err}
 	}
 	return nil
+}
+
+// mergedWith reports whether the overlay routes a message to seed. If so, it first waits until this
+// node has found its place: its neighbors on the ring stay the same for several round trips.
+func (n *Node) mergedWith(ctx context.Context, seed idspace.ID) bool {
+	sending, cancel := context.WithTimeout(ctx, DefaultTimeout/4) // Leave time for other seeds.
+	defer cancel()
+	began := time.Now()
+	if _, err := n.SendTo(sending, seed, PeerApp, nil); err != nil && !errors.Is(err, ErrNoHandler) && !errors.As(err, new(HandlerError)) {
+		return false
+	}
+	quiet := min(100*time.Millisecond+4*time.Since(began), DefaultTimeout/4)
+	nearest := func() (ids []idspace.ID) {
+		n.Inspect(func(core *node.Node) { ids, _ = core.Answers(n.Self, 2) })
+		return ids
+	}
+	for before := nearest(); job.Sleep(ctx, quiet); before = nearest() {
+		if slices.Equal(before, nearest()) {
+			return true
+		}
+	}
+	return false
 }
 
 // JoinWithRetries calls Join until it succeeds, all seeds reject the node, or ctx is done.
@@ -81,7 +112,7 @@ func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
 }
 
 // Bootstrap tries to join in the background, until it succeeds or the node stops. A node without
-// seeds waits until another node contacts it.
+// seeds waits until another node asks to join.
 func (n *Node) Bootstrap(hasSources bool) error {
 	if n.joins.Context().Err() != nil {
 		return &OpError{Op: "bootstrap", Err: n.StopError()}

@@ -114,6 +114,9 @@ func (p *Program) selectOverlay(r Request) error {
 		return fmt.Errorf("%w: Config.Token contains a secret: omit WithSecret and WithOptionalSecret", overlay.ErrOption)
 	case r.Token != "":
 		return p.useToken(r.Token)
+	case r.Secret != nil && o.Secrets != nil && !o.sharesSecret(r.Secret.Secrets):
+		return fmt.Errorf("%w: the secret differs from that of state directory %s: omit the option, "+
+			"pass both secrets to rotate them, or delete %s to replace the saved one", overlay.ErrOption, p.dir, o.Path)
 	case r.Secret != nil && (!r.Secret.Optional || p.Member || r.Create):
 		o.Secrets = r.Secret.Secrets
 	case o.Secrets != nil:
@@ -138,6 +141,11 @@ func (p *Program) selectOverlay(r Request) error {
 	return nil
 }
 
+// sharesSecret reports whether the overlay has any of the given secrets.
+func (o *Overlay) sharesSecret(secrets []string) bool {
+	return slices.ContainsFunc(secrets, func(s string) bool { return slices.Contains(o.Secrets, s) })
+}
+
 // useToken selects the overlay of a token. A member takes only the token's seeds.
 func (p *Program) useToken(text string) error {
 	o := &p.Overlay
@@ -148,7 +156,7 @@ func (p *Program) useToken(text string) error {
 	case !p.Member:
 		err = o.UseToken(t)
 	case t.Fingerprint() == o.Token:
-	case cmp.Or(o.Network, t.Network) == t.Network && slices.ContainsFunc(t.Secrets, func(s string) bool { return slices.Contains(o.Secrets, s) }):
+	case cmp.Or(o.Network, t.Network) == t.Network && o.sharesSecret(t.Secrets):
 		o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint()}
 	default:
 		err = fmt.Errorf("it is for another overlay than state directory %s, or the secret has changed: omit the token, "+

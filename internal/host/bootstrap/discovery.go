@@ -49,18 +49,24 @@ type discovery struct {
 	changed func()          // see onChange; may be nil
 }
 
-// discover starts to collect the seeds passed to Join and those of the source. Discovery ends
+// discover calls discoverWith for the seeds passed to the latest Join.
+func (b *Bootstrapper) discover(ctx context.Context) *discovery {
+	b.mu.Lock()
+	given := b.given
+	b.mu.Unlock()
+	return b.discoverWith(ctx, given)
+}
+
+// discoverWith starts to collect the given seeds and those of the source. Discovery ends
 // shortly before the deadline of ctx. It ignores cancellation of ctx, because seeds found after a
 // successful join are still useful.
-func (b *Bootstrapper) discover(ctx context.Context) *discovery {
+func (b *Bootstrapper) discoverWith(ctx context.Context, given []peer.AddrInfo) *discovery {
 	d := &discovery{b: b, anySeed: make(chan struct{}), done: make(chan struct{})}
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(-min(sourceMargin, time.Until(deadline)/10)))
 	unregister := context.AfterFunc(b.jobs.Context(), cancel)
 	d.stop = func() { unregister(); cancel() }
-	b.mu.Lock()
-	given := slices.Clone(b.given)
-	b.mu.Unlock()
+	given = slices.Clone(given)
 	d.add(given)
 	complete := b.cfg.Source == nil && !slices.ContainsFunc(given, needsID)
 	if complete || !b.jobs.Go(func() { d.finish(d.collect(ctx, given, b.cfg.Source)) }) {
@@ -192,22 +198,30 @@ func (d *discovery) onlySelf() (bool, error) {
 		return true, nil
 	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse) || errors.Is(d.err, errSilentSeed)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
-	case len(d.found) == 0 && d.b.cfg.Source != nil && !d.b.first.contacted.Load():
+	case len(d.found) == 0 && d.b.cfg.Source != nil && !d.b.first.mayFound.Load():
 		return false, fmt.Errorf("%w: the sources list no node", ErrNoSeeds)
 	}
 	return true, nil
 }
 
-// onlySelfUntil waits for discovery to finish. If it found no other node, onlySelfUntil then waits
-// until t and returns true. It returns false as soon as ctx is done.
-func (d *discovery) onlySelfUntil(ctx context.Context, t time.Time) bool {
+// resumesAlone reports whether the node is a former member whose seeds are all down. A join has
+// been dialing them, so a short wait suffices.
+func (d *discovery) resumesAlone(ctx context.Context) bool {
+	if !d.b.cfg.Resume {
+		return false
+	}
+	_, reached := d.b.firstReachable(ctx, d.seeds(nil).IDs, sourceMargin/4)
+	return !reached
+}
+
+// aloneUntil waits for discovery to finish and for t, and reports whether the node may create an
+// overlay. It returns false as soon as ctx is done.
+func (d *discovery) aloneUntil(ctx context.Context, t time.Time) bool {
 	if waitEither(ctx, d.done, nil) != nil {
 		return false
 	}
-	if alone, _ := d.onlySelf(); !alone {
-		return false
-	}
-	return job.Sleep(ctx, time.Until(t))
+	alone, _ := d.onlySelf()
+	return job.Sleep(ctx, time.Until(t)) && (alone || d.resumesAlone(ctx))
 }
 
 // waitEither waits until a or b is closed. It returns an error if ctx is done first.

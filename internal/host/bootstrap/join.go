@@ -6,6 +6,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -68,7 +69,7 @@ type Config struct {
 	Saved  []idspace.ID // neighbors from the previous run, which the node must be able to dial
 	// HasSecret means that members prove a secret, so a seed need not have a particular peer ID.
 	HasSecret bool
-	// Resume means that the node has been a member, and continues alone if it finds no seed.
+	// Resume means that the node has been a member, and continues alone if it reaches no seed.
 	Resume bool
 	// Redial enables frequent dials to lost neighbors. libp2p's default limits allow one connection in
 	// five seconds per address, so they would make those dials counterproductive.
@@ -86,6 +87,7 @@ type Bootstrapper struct {
 	seeds         *seedState
 	lost          *losses
 	first         firstNode
+	founded       atomic.Bool // see Founded
 
 	mu    sync.Mutex
 	given []peer.AddrInfo // the seeds passed to the latest Join
@@ -94,6 +96,13 @@ type Bootstrapper struct {
 // New returns a Bootstrapper for node. Its goroutines run in jobs and end with that group.
 func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
 	return &Bootstrapper{cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses()}
+}
+
+// setGiven keeps the seeds of a join for later discoveries.
+func (b *Bootstrapper) setGiven(given []peer.AddrInfo) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.given = slices.Clone(given)
 }
 
 // sampleSaved returns up to MaxNeighborSeeds random neighbors from the previous run.
@@ -112,14 +121,12 @@ func (b *Bootstrapper) sampleSaved() []idspace.ID {
 // source found nothing at all (an empty file, for example) or failed with ErrNoResponse. A former
 // member of a private overlay does not wait for silent seeds if other members have dialed it.
 func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
-	b.mu.Lock()
-	b.given = slices.Clone(given)
-	b.mu.Unlock()
+	b.setGiven(given)
 	if len(given) > 0 {
 		b.first.cancel()
 	}
 	defer b.CheckIsolation()
-	d := b.discover(ctx)
+	d := b.discoverWith(ctx, given)
 	b.seeds.setJoining(d)
 	defer b.seeds.setJoining(nil)
 	ctx, cancel := context.WithCancelCause(ctx)
@@ -160,7 +167,7 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 			if _, err := d.onlySelf(); err != nil {
 				return nil, err
 			}
-			b.first.founded.Store(b.first.contacted.Load())
+			b.founded.Store(true)
 			return b.node.CreateOverlay(ctx)
 		}
 		out, err := b.tryJoin(ctx, d, saved)
@@ -177,10 +184,19 @@ func (b *Bootstrapper) joinOrCreate(ctx context.Context, d *discovery) (*env.Out
 			return nil, err
 		case alone:
 			saved = nil
+		case d.resumesAlone(ctx):
+			return b.node.CreateOverlay(ctx)
 		case slices.Equal(d.seeds(saved).IDs, tried):
 			return out, nil
 		}
 	}
+}
+
+// firstReachable is like Node.FirstReachable, with a timeout.
+func (b *Bootstrapper) firstReachable(ctx context.Context, seeds []idspace.ID, timeout time.Duration) (idspace.ID, bool) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	return b.node.FirstReachable(ctx, seeds)
 }
 
 // raceTimeout is how long a rejoining node looks for a reachable seed to try first.
@@ -193,9 +209,7 @@ func (b *Bootstrapper) startJoin(ctx context.Context, seeds *env.Seeds, rejoinin
 	if !rejoining || len(seeds.IDs) < 2 {
 		return b.node.StartJoin(ctx, seeds)
 	}
-	race, cancel := context.WithTimeout(ctx, raceTimeout)
-	defer cancel()
-	first, ok := b.node.FirstReachable(race, seeds.IDs[:min(len(seeds.IDs), 2*MaxNeighborSeeds)])
+	first, ok := b.firstReachable(ctx, seeds.IDs[:min(len(seeds.IDs), 2*MaxNeighborSeeds)], raceTimeout)
 	if !ok {
 		return b.node.StartJoin(ctx, seeds)
 	}
@@ -205,19 +219,19 @@ func (b *Bootstrapper) startJoin(ctx context.Context, seeds *env.Seeds, rejoinin
 	return wait, err
 }
 
-// errSavedGone cancels a join that has only saved neighbors as seeds.
+// errSavedGone cancels a join that has only the peers of an earlier run as seeds.
 var errSavedGone = errors.New("no saved neighbor responded")
 
 // tryJoin makes one attempt to join through the seeds of d and the saved neighbors. If d finds no
-// seeds, tryJoin returns env.NoRoute after half of the remaining time, which leaves the other half
-// for creating an overlay.
+// seeds, or a former member reaches none, tryJoin returns env.NoRoute after half of the remaining
+// time, which leaves the other half for creating an overlay.
 func (b *Bootstrapper) tryJoin(ctx context.Context, d *discovery, saved []idspace.ID) (*env.Outcome, error) {
 	deadline, _ := ctx.Deadline()
 	half := time.Now().Add(time.Until(deadline) / 2)
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	b.jobs.Go(func() {
-		if d.onlySelfUntil(ctx, half) {
+		if d.aloneUntil(ctx, half) {
 			cancel(errSavedGone)
 		}
 	})
