@@ -57,7 +57,7 @@ type Caster struct {
 	multicasts map[uint64]*multicastState // running and recently ended multicasts, by key
 	tickets    map[uint64]*multicastState // multicasts with an upcall pending in the application
 	order      []uint64                   // keys of multicasts, oldest first
-	perPeer    map[account]int            // number of running multicasts per sending neighbor
+	running    map[account]int            // number of running multicasts; no entry is zero
 }
 
 // multicastState is this node's state for one multicast, or for a subtree of it that this node has
@@ -106,7 +106,7 @@ func (s *multicastState) appMessage() *wire.Announcement {
 func New(cfg Config, deps Deps) *Caster {
 	return &Caster{
 		cfg: cfg, Deps: deps, multicasts: make(map[uint64]*multicastState), tickets: make(map[uint64]*multicastState),
-		perPeer: make(map[account]int),
+		running: make(map[account]int),
 	}
 }
 
@@ -181,50 +181,4 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 		}
 		c.finish(e, s)
 	}
-}
-
-// register adds s to the known multicasts, evicting the oldest ended one if necessary. It returns
-// false if the total limit or the sender's limit is reached.
-func (c *Caster) register(s *multicastState) bool {
-	if len(c.order) >= maxCalls && !c.evictOldest() {
-		return false
-	}
-	if s.from != c.cfg.Self {
-		if c.perPeer[s.account()] >= c.cfg.PerPeer {
-			return false
-		}
-		c.countPeer(s, 1)
-	}
-	c.multicasts[s.key] = s
-	c.order = append(c.order, s.key)
-	return true
-}
-
-// An account is what Config.PerPeer applies to.
-type account struct {
-	peer      idspace.ID
-	insertion bool
-}
-
-func (s *multicastState) account() account { return account{s.from, s.msg.Insertion != nil} }
-
-// countPeer adds delta to the number of running multicasts in the account of s.
-func (c *Caster) countPeer(s *multicastState, delta int) {
-	id := s.account()
-	c.perPeer[id] += delta
-	if c.perPeer[id] == 0 {
-		delete(c.perPeer, id)
-	}
-}
-
-// evictOldest removes the oldest ended multicast, and reports whether there was one.
-func (c *Caster) evictOldest() bool {
-	for i, call := range c.order {
-		if c.multicasts[call].ended {
-			delete(c.multicasts, call)
-			c.order = slices.Delete(c.order, i, i+1)
-			return true
-		}
-	}
-	return false
 }

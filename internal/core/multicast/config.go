@@ -19,8 +19,9 @@ const (
 	// fillDelay is the time that a new member needs to fill its neighbor map. Until then, the member
 	// postpones forwarding applications' multicasts, because it would miss parts of the overlay.
 	// Announcements of joining nodes are not postponed.
-	fillDelay = time.Second
-	maxCalls  = 1024 // running and recently ended multicasts that are kept
+	fillDelay  = time.Second
+	maxRunning = 1024 // running multicasts of one application; see pool
+	maxEnded   = 1024 // ended multicasts that are kept to detect duplicates
 )
 
 // Config configures a Caster.
@@ -28,8 +29,8 @@ type Config struct {
 	// Self is this node's ID, and Network is the overlay's name. Both are required.
 	Self    idspace.ID
 	Network string
-	// PerPeer is the maximum number of running multicasts from one neighbor. Insertions are counted
-	// separately, so that slow handlers cannot prevent joins. If zero, 64.
+	// PerPeer is the maximum number of running multicasts of one application from one neighbor. All
+	// applications together get twice as many. Insertions are counted separately. If zero, 64.
 	PerPeer int
 }
 

@@ -73,6 +73,7 @@ func (c *Caster) expire(e env.Env, s *multicastState) {
 func (c *Caster) end(e env.Env, s *multicastState) {
 	c.failDead(s)
 	s.ended, s.branches = true, nil
+	c.charge(s, -1)
 	delete(c.tickets, s.ticket)
 	e.StopTimer(endTimer(s))
 	if s.msg.Question != nil {
@@ -84,7 +85,6 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 	}
 	switch {
 	case s.into != nil:
-		c.countPeer(s, -1)
 		c.ackOtherSenders(e, s)
 		c.inherit(e, s)
 		c.finish(e, s.into)
@@ -108,7 +108,6 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 // sendSum sends the final counts to the parent. Other nodes that sent this node the same multicast
 // are told only that it is complete.
 func (c *Caster) sendSum(e env.Env, s *multicastState) {
-	c.countPeer(s, -1)
 	e.Send(s.from, c.finalAck(s))
 	c.ackOtherSenders(e, s)
 	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them

@@ -42,7 +42,8 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 		s.deadline = min(r.Deadline, e.Now().Add(math.MaxUint32*time.Millisecond))
 	}
 	if !c.register(s) {
-		e.Deliver(&env.Outcome{Call: r.Call, Status: env.Busy, RetryAfter: c.Router.RetryAfter(e)})
+		limit := fmt.Sprintf("the application has used its share of the %d multicasts that a node takes part in", 2*maxRunning)
+		e.Deliver(&env.Outcome{Call: r.Call, Status: env.Busy, RetryAfter: c.Router.RetryAfter(e), Error: limit})
 		return
 	}
 	c.begin(e, s)
