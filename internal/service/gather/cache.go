@@ -22,11 +22,12 @@ type Cache[T any] struct {
 }
 
 type result[T any] struct {
-	done    chan struct{} // closed when value and err are set
-	value   T
-	err     error
-	began   time.Time
-	waiters atomic.Int32
+	done     chan struct{} // closed when value and err are set
+	value    T
+	err      error
+	began    time.Time
+	deadline time.Time
+	waiters  atomic.Int32
 }
 
 // computeTimeout is the least time that a computation gets, because later callers may be willing to
@@ -48,11 +49,11 @@ func (r *Cache[T]) Stop() { r.group.Stop() }
 // Get returns the result for key and its age. It calls compute if there is no result, or if the
 // result is older than maxAge.
 func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, compute func(context.Context) (T, error)) (value T, age time.Duration, err error) {
-	timeout := computeTimeout
+	patience := computeTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		timeout = max(timeout, time.Until(deadline)*7/8)
+		patience = max(patience, time.Until(deadline))
 	}
-	res := r.getOrStart(key, maxAge, timeout, compute)
+	res := r.getOrStart(key, maxAge, patience, compute)
 	res.waiters.Add(1)
 	defer res.waiters.Add(-1)
 	select {
@@ -66,20 +67,21 @@ func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, co
 }
 
 // getOrStart returns a finished or running computation no older than maxAge, and starts one if
-// necessary.
-func (r *Cache[T]) getOrStart(key string, maxAge, timeout time.Duration, compute func(context.Context) (T, error)) *result[T] {
+// necessary. A running one must be due to end within patience.
+func (r *Cache[T]) getOrStart(key string, maxAge, patience time.Duration, compute func(context.Context) (T, error)) *result[T] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Get(key); ok && time.Since(known.began) <= maxAge {
 		return known
 	}
-	if pending := r.running[key]; pending != nil && time.Since(pending.began) <= maxAge {
+	if pending := r.running[key]; pending != nil && time.Since(pending.began) <= maxAge && time.Until(pending.deadline) <= patience {
 		return pending
 	}
 	res := &result[T]{done: make(chan struct{}), began: time.Now()}
+	res.deadline = res.began.Add(max(computeTimeout, patience-patience/8))
 	r.running[key] = res
 	r.group.Go(func() {
-		ctx, cancel := context.WithTimeout(r.group.Context(), timeout)
+		ctx, cancel := context.WithDeadline(r.group.Context(), res.deadline)
 		defer cancel()
 		r.group.Go(func() {
 			defer cancel()
