@@ -464,6 +464,10 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Incomplete: l.isIncomplete(a)}
 		if status == env.Busy {
 			o.RetryAfter = l.Router.RetryAfter(e)
+			o.Error = "too many concurrent lookups for this node's congestion window"
+			if l.running() >= l.cfg.Asks {
+				o.Error = fmt.Sprintf("this node has reached its limit of %d concurrent lookups", l.cfg.Asks)
+			}
 		}
 		e.Deliver(o)
 	} else {
