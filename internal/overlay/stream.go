@@ -27,9 +27,9 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
 	defer cancel()
 	var o openResult
-	err := n.streams.do(ctx, key, func() error {
+	err := n.streams.do(ctx, key.GUID, func(ctx context.Context) (idspace.ID, error) {
 		o = n.tryOpenStream(ctx, key, options)
-		return o.err
+		return o.busy, o.err
 	})
 	if err != nil && n.State() >= StateLeft {
 		err = &OpError{Op: "open stream", ID: key.GUID, Err: n.StopError()}
@@ -164,6 +164,7 @@ type openResult struct {
 	server Replica
 	err    error
 	slow   []env.Replica // after an error: the servers that did not confirm in time
+	busy   idspace.ID    // after an error: the first server that had no room
 	// firstWasBusy reports that the first server tried had no room for another stream.
 	firstWasBusy bool
 }
@@ -201,6 +202,7 @@ func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult 
 	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
 	var slow []env.Replica
+	var busy idspace.ID
 	firstWasBusy := false
 	for i, r := range found {
 		at, err := o.node.ReplicaOf(r)
@@ -215,9 +217,12 @@ func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult 
 		if errors.Is(err, errNotConfirmed) {
 			slow = append(slow, r)
 		}
+		if isBusy(err) {
+			busy = cmp.Or(busy, r.Server)
+		}
 		firstWasBusy = isBusy(failures[0])
 	}
-	return openResult{err: &OpError{Op: "open stream", ID: o.object.GUID, Err: errors.Join(failures...)}, slow: slow, firstWasBusy: firstWasBusy}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object.GUID, Err: errors.Join(failures...)}, slow: slow, busy: busy, firstWasBusy: firstWasBusy}
 }
 
 // isBusy reports whether a stream has failed because of a limit at either end.
@@ -228,6 +233,9 @@ func isBusy(err error) bool {
 
 // openTo opens a stream to the server r. last reports whether no other server remains to be tried.
 func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, last bool) (network.Stream, error) {
+	if err := o.node.streams.checkTurn(ctx, r.Server); err != nil {
+		return nil, err
+	}
 	if !o.unconfirmed && o.node.confirmsStreams(r) {
 		return o.openConfirmed(ctx, r, last)
 	}
@@ -295,15 +303,19 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.I
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	var s network.Stream
-	err := n.streams.do(ctx, pointers.Key{GUID: IDOf(node.ID)}, func() (err error) {
-		s, err = n.Node.OpenStreamTo(ctx, node, app, g)
-		return err
+	server := IDOf(node.ID)
+	err := n.streams.do(ctx, server, func(ctx context.Context) (idspace.ID, error) {
+		err := n.streams.checkTurn(ctx, server)
+		if err == nil {
+			s, err = n.Node.OpenStreamTo(ctx, node, app, g)
+		}
+		return server, err
 	})
 	if err != nil && n.IsClosed() {
 		err = ErrClosed
 	}
 	if err != nil {
-		return nil, &OpError{Op: "open stream", ID: IDOf(node.ID), Err: Cause(err)}
+		return nil, &OpError{Op: "open stream", ID: server, Err: Cause(err)}
 	}
 	return s, nil
 }

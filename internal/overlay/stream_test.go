@@ -7,12 +7,15 @@ import (
 	"io"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
+	"go.opentelemetry.io/otel/trace"
+	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -243,5 +246,123 @@ func TestOpenStreamWaitsForRoom(t *testing.T) {
 			})
 		}
 		calls.Wait()
+	})
+}
+
+func TestNewStreamDoesNotOvertakeQueuedOne(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		n, server := o.Add(""), o.Add("")
+		server.Handle(nodetest.App, sink{})
+		objects := nodetest.GUIDs(2)
+		for _, g := range objects {
+			if err := server.PublishObject(t.Context(), g, nodetest.App); err != nil {
+				t.Fatal(err)
+			}
+		}
+		s, _, err := n.OpenStream(t.Context(), objects[0], nodetest.App)
+		if err != nil {
+			t.Fatal(err)
+		}
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		var opened atomic.Int32
+		for range 31 { // The last one has to wait.
+			calls.Go(func() {
+				if _, _, err := n.OpenStream(t.Context(), objects[0], nodetest.App); err == nil {
+					opened.Add(1)
+				}
+			})
+		}
+		time.Sleep(5 * time.Second)
+		s.Reset()
+		if _, _, err := n.OpenStream(t.Context(), objects[1], nodetest.App); !errors.Is(err, tapestry.ErrBusy) || opened.Load() != 31 {
+			t.Errorf("%d earlier calls have succeeded; the new one: %v", opened.Load(), err)
+		}
+	})
+}
+
+// spanCounter is a tracer provider that counts the spans of lookups.
+type spanCounter struct {
+	noop.TracerProvider
+	tracer countingTracer
+}
+
+func (c *spanCounter) Tracer(string, ...trace.TracerOption) trace.Tracer { return &c.tracer }
+
+type countingTracer struct {
+	noop.Tracer
+	spans atomic.Int32
+}
+
+func (c *countingTracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
+	if strings.Contains(name, "locate") {
+		c.spans.Add(1)
+	}
+	return c.Tracer.Start(ctx, name, opts...)
+}
+
+func TestStreamsToOneServerShareTheirRetries(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		var lookups spanCounter
+		n, server := o.Add("", tapestry.WithTracerProvider(&lookups)), o.Add("")
+		server.Handle(nodetest.App, sink{})
+		objects := nodetest.GUIDs(100)
+		for _, g := range objects {
+			if err := server.PublishObject(t.Context(), g, nodetest.App); err != nil {
+				t.Fatal(err)
+			}
+		}
+		var calls sync.WaitGroup
+		defer calls.Wait()
+		release := time.Now().Add(8 * time.Second)
+		for _, g := range objects {
+			calls.Go(func() {
+				s, _, err := n.OpenStream(t.Context(), g, nodetest.App)
+				if err != nil {
+					t.Error(err)
+					return
+				}
+				time.Sleep(time.Until(release))
+				s.Close()
+			})
+		}
+		time.Sleep(2 * time.Second)
+		lookups.tracer.spans.Store(0)
+		time.Sleep(5 * time.Second)
+		if count := lookups.tracer.spans.Load(); count == 0 || count > 100 {
+			t.Errorf("%d lookups in 5 s", count)
+		}
+	})
+}
+
+func TestLookupLimitIsNamed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		o.Add("")
+		n := o.Add("", tapestry.WithMode(tapestry.ModeClient))
+		var refused atomic.Int32
+		var calls sync.WaitGroup
+		for _, g := range nodetest.GUIDs(1025) {
+			calls.Go(func() {
+				if _, err := nodetest.Replicas(t, n, g); errors.Is(err, tapestry.ErrBusy) {
+					refused.Add(1)
+					if !nodetest.ErrorContains(err, "concurrent lookups") {
+						t.Errorf("the error names no limit: %v", err)
+					}
+				}
+			})
+		}
+		calls.Wait()
+		if refused.Load() == 0 {
+			t.Error("no lookup was refused")
+		}
 	})
 }
