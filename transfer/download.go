@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
@@ -159,7 +160,7 @@ func (r *run) exhausted() error {
 	var errs []error
 	retry, unsupported := false, false
 	for _, s := range r.servers {
-		if s.err == nil {
+		if s.err == nil || errors.Is(s.err, errNoRoom) {
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("server %v: %w", s.ID, s.err))
@@ -177,10 +178,22 @@ func (r *run) exhausted() error {
 	return errors.Join(errs[:min(len(errs), maxSources)]...)
 }
 
+// errNoRoom is the error of a server for which the download has not yet waited.
+var errNoRoom = fmt.Errorf("%w: no room for another stream", tapestry.ErrBusy)
+
+// connect starts to use a server. It waits for room for a stream only after all servers have been
+// tried.
 func (r *run) connect(s *server) {
 	to, g := s.Peer, r.queue.items[0].GUID
+	wait := !slices.ContainsFunc(r.servers, func(other *server) bool { return other.err == nil })
 	r.use(s, func(ctx context.Context) (Conn, error) {
+		if !wait {
+			ctx = job.WithoutQueuing(ctx)
+		}
 		stream, err := r.Node.OpenStreamTo(ctx, to, g, App)
+		if !wait && errors.Is(err, tapestry.ErrBusy) {
+			err = errNoRoom
+		}
 		return streamConn{stream}, err
 	})
 }

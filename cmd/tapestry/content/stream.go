@@ -38,7 +38,10 @@ func (f *fetch) open(ctx context.Context, announcer tapestry.Replica) (network.S
 	}
 	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
-	s, err := direct.OpenStreamTo(ctx, announcer.Peer, f.g, App)
+	s, err := direct.OpenStreamTo(job.WithoutQueuing(ctx), announcer.Peer, f.g, App)
+	if errors.Is(err, tapestry.ErrBusy) && !f.hasAlternative(ctx, announcer.ID) {
+		s, err = direct.OpenStreamTo(ctx, announcer.Peer, f.g, App)
+	}
 	return s, announcer, err
 }
 
@@ -77,10 +80,18 @@ func (f *fetch) awaitTooSlow(ctx context.Context, r *progressReader, server tape
 		if r.bytes.Swap(0) >= minProgress || !r.reading.Load() { // A slow sink is not the server's fault.
 			continue
 		}
-		for _, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(append(slices.Clone(f.bans.IDs), server)...)) {
-			if err == nil {
-				return true
-			}
+		if f.hasAlternative(ctx, server) {
+			return true
+		}
+	}
+	return false
+}
+
+// hasAlternative reports whether the file has another server that has not failed.
+func (f *fetch) hasAlternative(ctx context.Context, server tapestry.ID) bool {
+	for _, err := range f.n.LocateObject(ctx, f.g, App, tapestry.All(), tapestry.Without(append(slices.Clone(f.bans.IDs), server)...)) {
+		if err == nil {
+			return true
 		}
 	}
 	return false

@@ -97,7 +97,7 @@ func (d *download) queue(ctx context.Context, r *round, began time.Time) *peerSt
 }
 
 // joinChainAt asks p for the blob or, if p has a follower, the last machine that follows it. retry
-// reports that this one has no data yet.
+// reports that this one has no data yet, or no room for a stream.
 func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (s *peerStream, retry bool) {
 	for asked := map[peer.ID]bool{}; !asked[p.ID] && len(asked) < maxKnown && d.usable(p.ID); {
 		asked[p.ID] = true
@@ -106,6 +106,8 @@ func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return s, false
+		case errors.Is(err, tapestry.ErrBusy):
+			return nil, true
 		case !errors.As(err, &refused) || !refused.temporary():
 			d.fail(p.ID)
 			return nil, false

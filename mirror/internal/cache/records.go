@@ -6,11 +6,12 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
 	"strconv"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // maxRecord is the size limit of a record in bytes.
@@ -21,17 +22,28 @@ func (c *Cache) AskPeers(ctx context.Context, d Digest, kind string) [][]byte {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	peers := c.locate(ctx, d)
-	records := make([][]byte, len(peers))
+	records, busy := c.readRecords(job.WithoutQueuing(ctx), peers, d, kind)
+	if len(records) == 0 && busy {
+		records, _ = c.readRecords(ctx, peers, d, kind)
+	}
+	return records
+}
+
+// readRecords asks the peers concurrently. busy reports that one had no room for a stream.
+func (c *Cache) readRecords(ctx context.Context, peers []peer.AddrInfo, d Digest, kind string) (records [][]byte, busy bool) {
+	replies := make([][]byte, len(peers))
+	errs := make([]error, len(peers))
 	var wg sync.WaitGroup
 	for i, p := range peers {
-		wg.Go(func() {
-			if record, err := c.readRecord(ctx, p, d, kind); err == nil {
-				records[i] = record
-			}
-		})
+		wg.Go(func() { replies[i], errs[i] = c.readRecord(ctx, p, d, kind) })
 	}
 	wg.Wait()
-	return slices.DeleteFunc(records, func(record []byte) bool { return record == nil })
+	for i, err := range errs {
+		if err == nil {
+			records = append(records, replies[i])
+		}
+	}
+	return records, errors.Is(errors.Join(errs...), tapestry.ErrBusy)
 }
 
 func (c *Cache) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) ([]byte, error) {

@@ -74,7 +74,7 @@ type round struct {
 	leaf      bool // peers with the whole blob are asked to serve even if they have a follower
 	tried     map[peer.ID]bool
 	referrers []peer.AddrInfo // the peers that have a follower; they are further up the chain
-	busy      bool            // one of them has the whole blob
+	busy      bool            // one of them has the whole blob, or a peer has no room for a stream
 	pending   bool            // some peer may be able to serve later
 	mayQueue  bool
 	metChain  bool // mayQueue is set, and a peer without the whole blob has a follower
@@ -165,9 +165,12 @@ func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode join
 	if err == nil {
 		return s
 	}
-	if errors.As(err, &refused) && refused.temporary() {
+	switch {
+	case errors.Is(err, tapestry.ErrBusy):
+		r.pending, r.busy = true, true
+	case errors.As(err, &refused) && refused.temporary():
 		r.pending, r.busy = true, r.busy || refused.whole
-	} else {
+	default:
 		d.fail(p.ID)
 	}
 	if len(refused.instead) > 0 {
@@ -187,7 +190,8 @@ func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode join
 // emptyDigest is the digest of an empty blob.
 var emptyDigest = Digest(sha256.Sum256(nil))
 
-// connect opens a stream for package transfer to a peer that may be used.
+// connect opens a stream for package transfer to a peer that may be used. It does not wait for room
+// for the stream, because other peers may have some.
 func (d *download) connect(ctx context.Context, p peer.AddrInfo, path string, mode joinMode) (*peerStream, error) {
 	if d.private(d.digest) { // this machine would break the chain
 		mode = joinLeaf
@@ -198,7 +202,7 @@ func (d *download) connect(ctx context.Context, p peer.AddrInfo, path string, mo
 		want.from = d.file.Have() / blobs.PartSize * blobs.PartSize
 		want.to = want.from
 	}
-	s, err := d.dial(ctx, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
+	s, err := d.dial(job.WithoutQueuing(ctx), p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
 	if err != nil {
 		return nil, err
 	}
