@@ -60,7 +60,8 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 //     within the last eight minutes, or has 1024 or more servers.
 //   - Too few roots responded in time.
 //   - The object has 16 or more servers, and its roots run release 0.3.0 or older.
-//   - A server that publishes for guests did not respond, or has more than 16 for the object.
+//   - A server that publishes for guests did not respond within 2 s, or has more than 16 for the
+//     object.
 var ErrIncomplete = overlay.ErrIncomplete
 
 // WatchObject returns an iterator over the successive sets of servers of the object g of app. It
@@ -75,13 +76,15 @@ var ErrIncomplete = overlay.ErrIncomplete
 // misses intermediate sets, but never the latest one.
 //
 // Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
-// by estimated distance.
+// by estimated distance. Where that lookup would end with [ErrIncomplete], the set lacks servers
+// without an error, and the node repeats the lookup within a second and then ever more slowly.
 //
-// A node that has lost all its neighbors yields [ErrUnknown] instead of an empty set.
+// A node that has lost all its neighbors yields [ErrUnknown] instead of a set that is empty or
+// holds only itself.
 //
 // If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
 // is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
-// the node already runs 1024 watches, not counting those of package service.
+// the node already runs 1024 watches, not counting those of packages service and delegated.
 func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[[]Replica, error] {
 	opts = slices.Concat([]LocateOption{All(), Fresh()}, opts)
 	return func(yield func([]Replica, error) bool) {

@@ -7,10 +7,12 @@ import (
 	"net/http"
 	"sync"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
-	// maxWatches bounds the concurrent watches, which leaves most of the node's to its own program.
+	// maxWatches bounds the concurrent watches. They share a quota with those of package service.
 	maxWatches = 256
 	// watchTimeout ends a watch, so that a client that has vanished frees its slot.
 	watchTimeout = 10 * time.Minute
@@ -52,7 +54,7 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out, started := http.NewResponseController(w), false
 	extend := func() { _ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) } // Some writers have no deadlines.
 	defer extend()
-	for replicas, err := range s.node.WatchObject(ctx, q.guid, q.app, q.opts...) {
+	for replicas, err := range s.node.WatchObject(job.AsInternal(ctx), q.guid, q.app, q.opts...) {
 		if err != nil && !started {
 			writeError(w, err)
 			return

@@ -3,6 +3,7 @@ package delegated_test
 import (
 	"encoding/json"
 	"io"
+	"iter"
 	"net/http"
 	"testing"
 	"testing/synctest"
@@ -46,5 +47,24 @@ func TestWatchStreamsChangesUntilShutdown(t *testing.T) {
 			t.Errorf("%v after %v", err, time.Since(began))
 		}
 		time.Sleep(time.Second)
+	})
+}
+
+func TestWatchLeavesQuotaToApplication(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := newOverlay(t, 1)[0]
+		g := tapestry.GUIDFromBytes([]byte("watched"))
+		resp, err := serve(t, n, delegated.Config{}).Get(base + "/tapestry/v1/objects/" + g.String() + "/watch?app=app")
+		if err != nil || resp.StatusCode != http.StatusOK {
+			t.Fatalf("%+v, %v", resp, err)
+		}
+		defer resp.Body.Close()
+		for i := range 1024 {
+			next, stop := iter.Pull2(n.WatchObject(t.Context(), g, "app"))
+			defer stop()
+			if _, err, _ := next(); err != nil {
+				t.Fatalf("watch %d: %v", i, err)
+			}
+		}
 	})
 }

@@ -22,16 +22,20 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		var last watchResult
-		err := s.Watch(ctx, key, func(ctx context.Context) bool {
+		err := s.Watch(ctx, key, func(ctx context.Context) error {
 			replicas, err := s.replicasOf(ctx, key, l)
 			if ctx.Err() != nil || s.node.State() >= overlay.StateLeft {
-				return false
+				return context.Canceled
 			}
-			changed := last.update(replicas, err)
-			if changed && !yield(replicas, err) {
+			failure := err
+			if errors.Is(err, overlay.ErrIncomplete) {
+				failure = nil
+			}
+			changed := last.update(replicas, failure)
+			if changed && !yield(replicas, failure) {
 				cancel()
 			}
-			return err == nil
+			return err
 		})
 		if err != nil {
 			yield(nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: err})
@@ -40,20 +44,27 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 }
 
 // replicasOf returns all results of a lookup. An object without servers is not an error.
-func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) (replicas []overlay.Replica, err error) {
+// The results may come with overlay.ErrIncomplete.
+func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) ([]overlay.Replica, error) {
+	var replicas []overlay.Replica
+	var incomplete error
+	l.ReportIncomplete = true
 	for r, err := range s.guests.Locate(ctx, key, l) {
-		if errors.Is(err, overlay.ErrNotFound) {
-			break
-		}
-		if err != nil {
+		switch {
+		case err == nil:
+			replicas = append(replicas, r)
+		case errors.Is(err, overlay.ErrIncomplete):
+			incomplete = err
+		case !errors.Is(err, overlay.ErrNotFound):
 			return nil, err
 		}
-		replicas = append(replicas, r)
 	}
-	if s.recentlyIsolated() && len(replicas) == 0 {
+	// A dialer needs the local replica of a service even if nothing is known about the others.
+	useful := func(r overlay.Replica) bool { return r.ID != s.node.Self || isInternal(key) }
+	if s.recentlyIsolated() && !slices.ContainsFunc(replicas, useful) {
 		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
 	}
-	return replicas, nil
+	return replicas, incomplete
 }
 
 var errIsolated = fmt.Errorf("%w: this node has lost its neighbors", overlay.ErrUnknown)

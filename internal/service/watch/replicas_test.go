@@ -284,3 +284,58 @@ func (c countingTracer) Start(ctx context.Context, name string, opts ...trace.Sp
 	}
 	return c.Tracer.Start(ctx, name, opts...)
 }
+
+func TestIsolatedServerReportsUnknownButDialsItself(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		nodes := addNodes(o, 3)
+		n := nodes[2]
+		l, err := service.Listen(t.Context(), n, "local")
+		if err := errors.Join(err, n.PublishObject(t.Context(), watched, "app"), nodes[0].PublishObject(t.Context(), watched, "app")); err != nil {
+			t.Fatal(err)
+		}
+		defer l.Close()
+		go l.Accept()
+		w := startWatcher(t, n)
+		w.expect(10*time.Second, n, nodes[0])
+		o.Partition(n)
+		w.expect(15*time.Minute, n, nodes[0])
+		w.mu.Lock()
+		if !errors.Is(w.err, tapestry.ErrUnknown) {
+			t.Errorf("cut off: %v", w.err)
+		}
+		w.mu.Unlock()
+		conn, err := service.NewDialer(n).DialContext(t.Context(), "tcp", "local")
+		if err != nil {
+			t.Fatal(err)
+		}
+		conn.Close()
+	})
+}
+
+func TestIncompleteListIsRetriedEverMoreSlowly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		limit := tapestry.WithLimits(tapestry.Limits{ServersPerGUID: 2})
+		var lookups atomic.Int32
+		n := o.Add("", limit, tapestry.WithTracerProvider(lookupCounter{count: &lookups}))
+		servers := []*tapestry.Node{o.Add("", limit), o.Add("", limit)}
+		time.Sleep(time.Minute)
+		for _, s := range servers {
+			if err := s.PublishObject(t.Context(), watched, "app"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		w := startWatcher(t, n)
+		w.expect(500*time.Millisecond, servers...)
+		lookups.Store(0)
+		w.expect(15*time.Second, servers...)
+		early := lookups.Swap(0)
+		w.expect(5*time.Minute, servers...)
+		if late := lookups.Load(); early < 2 || late > 15 {
+			t.Errorf("%d lookups in 15 s, and then %d in five minutes", early, late)
+		}
+	})
+}

@@ -2,6 +2,7 @@ package watch
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"sync"
@@ -34,8 +35,9 @@ const (
 
 type watch struct {
 	request
-	changed job.Signal
-	roots   []rootState // by salt
+	internal bool // not charged to the application
+	changed  job.Signal
+	roots    []rootState // by salt
 }
 
 type rootState struct {
@@ -43,9 +45,9 @@ type rootState struct {
 	renew job.Signal
 }
 
-// A Lookup looks the watched object up. It reports whether the result was definite. ctx is canceled
-// if the result is no longer wanted.
-type Lookup func(ctx context.Context) (ok bool)
+// A Lookup looks the watched object up. It returns nil if the result was definite and complete. ctx
+// is canceled if the result is no longer wanted.
+type Lookup func(ctx context.Context) error
 
 // Watch calls lookup immediately, and again whenever the servers of the object may have changed. It
 // returns nil when ctx is done, or an error when the service stops.
@@ -54,7 +56,8 @@ func (s *Service) Watch(ctx context.Context, object pointers.Key, lookup Lookup)
 	for salt := range w.roots {
 		w.roots[salt].renew = job.NewSignal()
 	}
-	if !isInternal(object) {
+	w.internal = isInternal(object) || job.IsInternal(ctx)
+	if !w.internal {
 		if !s.appQuota.TryAcquire(1) {
 			return fmt.Errorf("%w: this node has reached its limit of %d watches", overlay.ErrBusy, MaxWatches)
 		}
@@ -80,7 +83,7 @@ func (s *Service) subscribeAtRoots(ctx context.Context, w *watch) {
 		return
 	}
 	defer s.group.Leave()
-	if isInternal(w.object) {
+	if w.internal {
 		if s.internalQuota.Acquire(ctx, 1) != nil {
 			return
 		}
@@ -108,18 +111,26 @@ func (s *Service) remove(w *watch) {
 // follow runs the lookups of a watch until ctx is done.
 func (s *Service) follow(ctx context.Context, w *watch, lookup Lookup) {
 	notified := false
+	// A list can stay incomplete for good, so those retries slow down.
+	retries := job.Backoff{Min: confirmDelay, Max: pollInterval}
 	for ctx.Err() == nil {
-		ok, interrupted := w.interruptible(ctx, lookup)
+		interrupted, err := w.interruptible(ctx, lookup)
 		if interrupted { // Not twice in a row, or frequent changes could prevent any result.
-			ok = lookup(ctx)
+			err = lookup(ctx)
 		}
 		job.Sleep(ctx, lookupInterval)
+		incomplete := errors.Is(err, overlay.ErrIncomplete)
 		delay := job.Jitter(pollInterval)
 		switch covered, complete := s.coverage(w); {
 		case notified && !complete:
 			delay = confirmDelay
-		case !ok || !covered:
+		case err != nil && !incomplete, !covered:
 			delay = job.Jitter(fastPollInterval)
+		}
+		if incomplete {
+			delay = min(delay, job.Jitter(retries.Next()))
+		} else {
+			retries.Reset()
 		}
 		select {
 		case <-w.changed:
@@ -132,7 +143,7 @@ func (s *Service) follow(ctx context.Context, w *watch, lookup Lookup) {
 }
 
 // interruptible calls lookup, and cancels it if it is slow and a notification arrives.
-func (w *watch) interruptible(ctx context.Context, lookup Lookup) (ok, interrupted bool) {
+func (w *watch) interruptible(ctx context.Context, lookup Lookup) (interrupted bool, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	var waiting sync.WaitGroup
 	waiting.Go(func() {
@@ -146,10 +157,10 @@ func (w *watch) interruptible(ctx context.Context, lookup Lookup) (ok, interrupt
 		case <-ctx.Done():
 		}
 	})
-	ok = lookup(ctx)
+	err = lookup(ctx)
 	cancel()
 	waiting.Wait()
-	return ok, interrupted
+	return interrupted, err
 }
 
 // coverage reports whether enough roots have accepted the subscription to report every change, and
