@@ -12,6 +12,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -22,7 +24,7 @@ type Delegation struct {
 	service *Service
 	peer    peer.ID
 
-	syncMu  sync.Mutex // serializes calls of Sync
+	syncMu  job.Mutex // serializes calls of Sync
 	objects *objectSet
 
 	mu     sync.Mutex
@@ -34,7 +36,7 @@ func (s *Service) Delegation(p peer.ID) *Delegation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.delegations[p] == nil {
-		s.delegations[p] = &Delegation{service: s, peer: p, objects: newObjectSet()}
+		s.delegations[p] = &Delegation{service: s, peer: p, syncMu: job.NewMutex(), objects: newObjectSet()}
 	}
 	return s.delegations[p]
 }
@@ -61,7 +63,9 @@ func (d *Delegation) signedRecord() *wire.GuestWord {
 // list, withdraws the objects that are no longer listed, and then publishes the new ones in the
 // order of list. If list yields an error, Sync publishes and withdraws nothing.
 func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]) (objects int, err error) {
-	d.syncMu.Lock()
+	if err := d.syncMu.LockContext(ctx); err != nil {
+		return 0, &overlay.OpError{Op: "publish", Err: err}
+	}
 	defer d.syncMu.Unlock()
 	s := d.service
 	ctx, cancel := context.WithCancel(ctx)
