@@ -47,7 +47,7 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // RouteToAll sends payload to all servers of the object g of app, including this node if it is one.
 // This provides publish-subscribe: a node subscribes to a topic by publishing it as an object.
 // RouteToAll returns when all servers have responded, at ctx's deadline, or after
-// [RouteToAllTimeout]. The context of a handler lasts 50 s.
+// [RouteToAllTimeout]. The context of a handler lasts 50 s; its [context.Cause] names that limit.
 //
 // Each server receives the message at most once, even if it restarts. Messages are not ordered, and
 // the handlers' replies are discarded. The report counts every known server that has not confirmed
@@ -67,10 +67,17 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	if len(payload) > MaxPayloadToAll {
 		return MulticastReport{}, &OpError{Op: op, ID: g, Err: fmt.Errorf("%w: %d bytes, at most %d allowed", ErrPayloadTooLarge, len(payload), MaxPayloadToAll)}
 	}
+	began := time.Now()
+	fail := func(err error) (MulticastReport, error) {
+		if time.Since(began) >= RouteToAllTimeout {
+			err = fmt.Errorf("%w (a call lasts at most RouteToAllTimeout, %v)", err, RouteToAllTimeout)
+		}
+		return MulticastReport{}, &OpError{Op: op, ID: g, Err: publicError(err)}
+	}
 	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
 	defer cancel()
 	if err := n.overlay.AdmitJoined(ctx); err != nil {
-		return MulticastReport{}, &OpError{Op: op, ID: g, Err: err}
+		return fail(err)
 	}
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	all, err := n.services.Fanout.Send(ctx, keyOf(g, app), payload)
@@ -81,7 +88,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 		err = ctx.Err()
 	}
 	if err != nil {
-		return MulticastReport{}, &OpError{Op: op, ID: g, Err: publicError(err)}
+		return fail(err)
 	}
 	return MulticastReport(all), nil
 }

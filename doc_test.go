@@ -3,7 +3,10 @@ package tapestry_test
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
+	"fmt"
+	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -14,8 +17,10 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/p2p/discovery/routing"
+	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
@@ -51,11 +56,11 @@ type lifeFixture struct {
 
 var lifeObject = tapestry.GUIDFromBytes([]byte("object"))
 
-func newLifeFixture(t *testing.T, state string) *lifeFixture {
+func newLifeFixture(t *testing.T, state string, opts ...tapestry.Option) *lifeFixture {
 	f := &lifeFixture{net: p2ptest.NewNet(t, p2ptest.Config{Seed: 1})}
 	f.seed = f.net.Host()
 	f.server = nodetest.Start(t, f.seed, tapestry.WithDatastore(nodetest.NewDisk()))
-	f.Node = must(tapestry.New(f.net.Host()))
+	f.Node = must(tapestry.New(f.net.Host(), opts...))
 	t.Cleanup(func() { f.Close() })
 	nodetest.Echoes([]*tapestry.Node{f.server})
 	for _, n := range []*tapestry.Node{f.Node, f.server} {
@@ -138,6 +143,60 @@ func (f *lifeFixture) calls(t *testing.T) map[string]func(context.Context) error
 	}
 }
 
+// derivedCalls is like calls, for the calls that only the table of deadlines lists.
+func (f *lifeFixture) derivedCalls(t *testing.T) map[string]func(context.Context) error {
+	r := f.Routing()
+	c := must(cid.V0Builder{}.Sum([]byte("content")))
+	name, _ := ipnsRecord(t, 1, 1)
+	guest := f.net.Host()
+	key := guest.Peerstore().PrivKey(guest.ID())
+	payload := fmt.Appendf(nil, `{"Keys":[%q],"Timestamp":%d,"AdvisoryTTL":%d,"ID":%q,"Addrs":[%q]}`, c, time.Now().UnixMilli(), time.Hour, guest.ID(), guest.Addrs()[0])
+	sum := sha256.Sum256(payload)
+	record := tapestry.SignedProvider{Payload: payload, Signature: must(key.Sign(sum[:]))}
+	delegation := must(f.Delegate(key.GetPublic()))
+	return map[string]func(context.Context) error{
+		"Provide":     func(ctx context.Context) error { return r.Provide(ctx, c, true) },
+		"ProvideMany": func(ctx context.Context) error { return r.ProvideMany(ctx, []multihash.Multihash{c.Hash()}) },
+		"Withdraw":    func(ctx context.Context) error { return r.Withdraw(ctx, c) },
+		"PublishFor":  func(ctx context.Context) error { return nodetest.ErrorOf(f.PublishFor(ctx, record)) },
+		"FindPeer": func(ctx context.Context) error {
+			f.Host().Peerstore().ClearAddrs(f.seed.ID()) // Otherwise the call does not wait.
+			return nodetest.ErrorOf(r.FindPeer(ctx, f.seed.ID()))
+		},
+		"ClosestPeers":       func(ctx context.Context) error { return nodetest.ErrorOf(r.ClosestPeers(ctx, c)) },
+		"Places":             func(ctx context.Context) error { return nodetest.ErrorOf(f.Places(ctx, tapestry.Everybody)) },
+		"Counter.Value":      func(ctx context.Context) error { return nodetest.ErrorOf(f.Counter("key").Value(ctx)) },
+		"Delegation.Publish": func(ctx context.Context) error { return delegation.Publish(ctx, nodetest.GUIDs(1)) },
+		"Delegation.Sync": func(ctx context.Context) error {
+			return nodetest.ErrorOf(delegation.Sync(ctx, maps.All(map[tapestry.GUID]error{lifeObject: nil})))
+		},
+		"OpenStreamTo": func(ctx context.Context) error {
+			f.Host().Network().ClosePeer(f.seed.ID()) // Otherwise the call does not wait.
+			return nodetest.ErrorOf(f.OpenStreamTo(ctx, *host.InfoFromHost(f.seed), lifeObject, app))
+		},
+		"Register.Leader": func(ctx context.Context) error {
+			_, _, err := f.register.Leader(ctx)
+			return err
+		},
+		"FindProvidersAsync": func(ctx context.Context) error {
+			for range r.FindProvidersAsync(ctx, c, 0) {
+			}
+			return nil
+		},
+		"SearchValue": func(ctx context.Context) error {
+			for range must(r.SearchValue(ctx, name)) {
+			}
+			return nil
+		},
+		"WatchObject": func(ctx context.Context) (last error) {
+			for _, err := range f.WatchObject(ctx, lifeObject, app) {
+				last = err
+			}
+			return last
+		},
+	}
+}
+
 // Every call ends by its deadline as docs/library.md says, also behind a longer call.
 func TestDeadlineTable(t *testing.T) {
 	t.Parallel()
@@ -150,8 +209,10 @@ func TestDeadlineTable(t *testing.T) {
 		for _, name := range backticked.FindAllStringSubmatch(row[0], -1) {
 			t.Run(name[1], func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					f := newLifeFixture(t, "active")
-					call := f.calls(t)[name[1]]
+					f := newLifeFixture(t, "active", tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithGuests(100), tapestry.WithDelegations())
+					calls := f.calls(t)
+					maps.Copy(calls, f.derivedCalls(t))
+					call := calls[name[1]]
 					if name[1] == "LocateObject" { // Otherwise it yields the server from a local pointer.
 						if err := f.server.UnpublishObject(t.Context(), lifeObject, app); err != nil {
 							t.Fatal(err)
@@ -276,4 +337,30 @@ func TestDocsNameATestForEachGuarantee(t *testing.T) {
 			}
 		}
 	}
+}
+
+func TestRouteToAllNamesItsTimeLimits(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newLifeFixture(t, "active")
+		cause := make(chan error, 1)
+		f.server.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
+			<-ctx.Done()
+			cause <- context.Cause(ctx)
+			return nil, ctx.Err()
+		}))
+		must(f.RouteToAll(t.Context(), lifeObject, app, nil))
+		if err := <-cause; !errors.Is(err, context.DeadlineExceeded) || !nodetest.ErrorContains(err, "at most 50s") {
+			t.Errorf("handler: %v", err)
+		}
+		f.net.Crash(0)
+		n := must(tapestry.New(f.net.Host(), tapestry.WithSeeds(nodetest.Seeds(f.seed))))
+		defer n.Close()
+		if err := n.Routing().Bootstrap(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		if _, err := n.RouteToAll(t.Context(), lifeObject, app, nil); !nodetest.ErrorContains(err, "RouteToAllTimeout") {
+			t.Errorf("call: %v", err)
+		}
+	})
 }

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"context"
+	"fmt"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -33,6 +34,8 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 // handlerTimeout bounds the handling of a message. The deadline of one transmission is not used,
 // because the sender's next one may still collect the result. That must happen within MaxSendTime.
 const handlerTimeout = MaxSendTime - maxRoundTimeout
+
+var errHandlerTimeout = fmt.Errorf("%w: a handler of RouteToAll has at most %v", context.DeadlineExceeded, handlerTimeout)
 
 // receive handles m on a server of its object. It calls handle once per message, and answers
 // duplicates with the same result. If m is a query (m.Recent is set), it only reports whether this
@@ -83,7 +86,7 @@ func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle fu
 	go func() {
 		defer s.group.Leave()
 		s.inbox.put(s.group.Context(), storeKey(expires, key), nil)
-		ctx, cancel := context.WithTimeout(s.group.Context(), handlerTimeout)
+		ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
 		defer cancel()
 		if handle(ctx) != nil {
 			s.inbox.end(key, failed)
