@@ -51,7 +51,7 @@ withdraws the server and gives open connections a few seconds.
 
 To expose a server permanently, use the daemon's setting expose.`,
 		Example: `  tapestry expose weather 8080 --check http://127.0.0.1:8080/healthz
-  tapestry expose db 5432 --allow 12D3KooWDpJ7As7BWAwRMfu1VU2WCqNjvq387JEYKDBj4kx6nXTN`,
+  tapestry expose db 5432 --allow PEER_ID`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			spec := forward.ExposeSpec{Name: args[0], Backend: forward.ExpandAddress(args[1])}
