@@ -138,7 +138,11 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		b.Known = pointers.ServerInfo{}
 		if pl.allowListing(e, b) {
 			// The holder may have an outdated node record of the server.
-			e.Send(from, pl.fullDeposit(e, b.Server, name.Copy))
+			copy := name.Copy
+			if copy.OfRuns() { // A Deposit cannot name such a branch, and an empty one needs none.
+				copy = wire.Copy_COPY_PATH
+			}
+			e.Send(from, pl.fullDeposit(e, b.Server, copy))
 		}
 	}
 	if differ := pl.mismatchedBranches(e, from, m.Differ); len(h.queue) > 0 || h.flight != nil {
