@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"sync"
+	"sync/atomic"
 	"syscall"
 	"time"
 
@@ -39,10 +40,11 @@ func (t *tunnels) splice(ctx context.Context, tcp, overlay net.Conn) {
 	defer context.AfterFunc(ctx, abort)()
 	var sendErr error
 	var sending sync.WaitGroup
-	sending.Go(func() { sendErr = relay(overlay.(duplex), tcp, t.meter.sent, abort) })
-	receiveErr := relay(tcp.(duplex), overlay, t.meter.received, abort)
+	local, remote := newSink(tcp, t.meter.received), newSink(overlay, t.meter.sent)
+	sending.Go(func() { sendErr = relay(remote, local, abort) })
+	receiveErr := relay(local, remote, abort)
 	sending.Wait()
-	if sendErr != nil && receiveErr != nil {
+	if sendErr != nil && receiveErr != nil || local.wasReset() {
 		abort()
 	}
 	tcp.Close()
@@ -51,22 +53,18 @@ func (t *tunnels) splice(ctx context.Context, tcp, overlay net.Conn) {
 
 // relay copies one direction. It calls abort if src fails. If dst fails, the other direction may
 // continue for a while, because a server can reply and close without reading the whole request.
-func relay(dst duplex, src net.Conn, bytes prometheus.Counter, abort func()) error {
-	out := &sink{Conn: dst, socket: socket.NewWriter(dst), bytes: bytes}
+func relay(dst, src *sink, abort func()) error {
 	var readErr, writeErr error
-	if c, ok := src.(*mux.Conn); ok {
-		readErr, writeErr = c.CopyTo(out)
+	if c, ok := src.duplex.(*mux.Conn); ok {
+		readErr, writeErr = c.CopyTo(dst)
 	} else {
-		readErr, writeErr = copyPooled(out, src)
+		readErr, writeErr = copyPooled(dst, src)
 	}
 	switch {
 	case writeErr != nil:
 		src.SetWriteDeadline(time.Now().Add(lingerTimeout))
-		if isReset(writeErr) {
-			abort()
-		}
 		return writeErr
-	case readErr == io.EOF:
+	case readErr == io.EOF && !src.wasReset():
 		return dst.CloseWrite()
 	}
 	abort()
@@ -105,32 +103,51 @@ func copyPooled(dst io.Writer, src io.Reader) (readErr, writeErr error) {
 	return readErr, writeErr
 }
 
-// A sink counts what is written to a connection. It implements mux.Sink.
+// A sink is one end of a splice, which counts what is written to it. It implements mux.Sink.
 type sink struct {
-	net.Conn
+	duplex
 	socket *socket.Writer
 	bytes  prometheus.Counter
-	err    error // of TryWrite; the kernel reports a reset only once
+	err    error         // of the last write
+	writes atomic.Uint32 // odd during a write
+	reset  atomic.Bool
+}
+
+func newSink(c net.Conn, bytes prometheus.Counter) *sink {
+	return &sink{duplex: c.(duplex), socket: socket.NewWriter(c), bytes: bytes}
 }
 
 func (s *sink) Write(p []byte) (int, error) {
-	if s.err != nil {
-		return 0, s.err
-	}
-	n, err := s.Conn.Write(p)
-	s.bytes.Add(float64(n))
-	return n, err
+	n := s.write(s.duplex.Write, p)
+	return n, s.err
 }
 
-func (s *sink) TryWrite(p []byte) (n int) {
-	n, s.err = s.socket.TryWrite(p)
+func (s *sink) TryWrite(p []byte) int { return s.write(s.socket.TryWrite, p) }
+
+func (s *sink) write(write func([]byte) (int, error), p []byte) (n int) {
+	if s.err != nil {
+		return 0
+	}
+	s.writes.Add(1)
+	defer s.writes.Add(1)
+	n, s.err = write(p)
+	s.reset.Store(errors.Is(s.err, syscall.ECONNRESET))
 	s.bytes.Add(float64(n))
 	return n
 }
 
-// isReset reports whether a write has consumed the error of a TCP reset. The kernel reports it only
-// once, so a later read would end with a regular EOF.
-func isReset(err error) bool { return errors.Is(err, syscall.ECONNRESET) }
+// writeReturnTime bounds the wait in wasReset. A write that takes longer is blocked, not reset.
+const writeReturnTime = 100 * time.Millisecond
+
+// wasReset reports whether a write has consumed the error of a TCP reset. The kernel reports it
+// only once, so reads then end with a regular EOF, after the data that preceded the reset.
+func (s *sink) wasReset() bool {
+	current, began := s.writes.Load(), time.Now()
+	for s.socket != nil && current%2 == 1 && s.writes.Load() == current && time.Since(began) < writeReturnTime {
+		time.Sleep(time.Millisecond)
+	}
+	return s.reset.Load()
+}
 
 // reset closes c, so that its peer gets an error instead of an EOF.
 func reset(c net.Conn) {
