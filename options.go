@@ -419,9 +419,8 @@ func WithoutPortMapping() Option {
 
 // WithBulkConnections makes [Node.OpenStreamTo] use a separate TCP connection with TLS if the peer
 // is reachable that way, and the host's own connections otherwise. That needs far less CPU time
-// than QUIC, and a transfer does not delay messages. Busy connections of package service move to such
-// connections too. The first stream to a peer may wait up to 750
-// ms.
+// than QUIC, and a transfer does not delay messages. Busy connections of package service move to
+// such connections too. The first stream to a peer may wait up to 750 ms.
 //
 // These connections bypass the host, so its connection gater, transports and swarm key do not apply
 // to them, and they close with the node. The peer still checks this node's credentials, and

@@ -27,8 +27,8 @@ type Registration struct {
 	withdrawn   chan struct{}
 }
 
-// Register publishes a service, and passes its connections to h. It first waits for the withdrawal of
-// an earlier listener on the name, which could otherwise undo the publish.
+// Register publishes a service, and passes its connections to h. It first waits for the withdrawal
+// of an earlier listener on the name, which could otherwise undo the publish.
 func (e *Endpoint) Register(ctx context.Context, name string, h Handler) (*Registration, error) {
 	r := &Registration{endpoint: e, name: name, handler: h, withdrawn: make(chan struct{})}
 	for {
