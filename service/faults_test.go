@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"strings"
 	"testing"
 	"time"
 
@@ -109,4 +110,27 @@ func TestPinnedReplicaInPrivateOverlay(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+func TestPostIsResentOnlyIfUnread(t *testing.T) {
+	for read := range int64(2) {
+		bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
+			l := listen(t, o.Add("near"))
+			serveHTTP(t, o.Add("far"), "far")
+			go func() {
+				c, _ := l.Accept()
+				sleep(time.Second)
+				io.CopyN(io.Discard, c, read)
+				c.Close()
+			}()
+			client := &http.Client{Transport: service.NewDialer(o.Add("home"), service.Prefer("near")).Transport()}
+			resp, err := client.Post("http://weather/", "", strings.NewReader("body"))
+			if err == nil {
+				resp.Body.Close()
+			}
+			if (err == nil) != (read == 0) {
+				t.Errorf("after the server has read %d bytes: %v", read, err)
+			}
+		})
+	}
 }

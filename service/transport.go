@@ -6,6 +6,7 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/http/httptrace"
 	"sync"
 	"time"
 
@@ -95,6 +96,14 @@ func expired(ctx context.Context) bool {
 func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
 	end := sync.OnceFunc(func() { cancel(nil); c.end() })
+	unread := func() bool { return false }
+	if !isIdempotent(req) {
+		ctx = httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(info httptrace.GotConnInfo) {
+			if conn, ok := info.Conn.(*mux.Conn); ok {
+				unread = conn.Mark()
+			}
+		}})
+	}
 	attempt := req.WithContext(ctx)
 	if hasBody(req) {
 		attempt.Body, body.sent = body, true
@@ -111,6 +120,9 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 	if err != nil {
 		c.report(req.Context(), err)
 		end()
+		if unread() { // The request has crossed the close of an idle connection.
+			err = dialError{err}
+		}
 		return nil, err
 	}
 	resp.Request = req

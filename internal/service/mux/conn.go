@@ -87,6 +87,9 @@ func (c *Conn) shut(last frame) {
 	c.closed = true
 	c.in.err = net.ErrClosed
 	c.out.err = net.ErrClosed
+	if last.typ == frameClose {
+		last.value = uint32(c.in.received) - uint32(c.in.buf.size)
+	}
 	c.in.discard()
 	c.session.shrink(&c.in.window)
 	c.readDeadline.stop()
@@ -109,6 +112,7 @@ func (c *Conn) remove() {
 	s := c.session
 	c.removed = true
 	c.setPath(nil)
+	c.out.acked += int64(c.out.buf.size)
 	c.out.buf.discard(c.out.buf.size)
 	s.shrink(&c.out.capacity)
 	delete(s.conns, c.id)
@@ -191,6 +195,7 @@ func (c *Conn) handle(f frame) error {
 	case frameFin:
 		c.handleFin()
 	case frameClose:
+		c.out.handleClose(f.value)
 		c.handleFin()
 		c.handleLast(errBrokenPipe)
 	case frameReset:

@@ -24,6 +24,9 @@ type sender struct {
 	acked, next int64
 	limit       int64 // end of the peer's window
 
+	peerClosed bool
+	peerRead   int64 // what the peer's application had read by then
+
 	// These frames follow the data. They are sent again on a new path.
 	fin, finSent bool
 	last         frame // a close or a reset, if its type is not 0
@@ -32,6 +35,26 @@ type sender struct {
 }
 
 func (w *sender) unsent() int { return w.buf.size - int(w.next-w.acked) }
+
+// handleClose gets the low bits of the offset up to which the peer has read.
+func (w *sender) handleClose(read uint32) {
+	w.peerClosed = true
+	w.peerRead = w.next - int64(uint32(w.next)-read)
+}
+
+// Mark returns a function that reports whether the peer has closed the connection without reading
+// any of what is written from now on. Such data can safely be sent elsewhere.
+func (c *Conn) Mark() (unread func() bool) {
+	s, w := c.session, &c.out
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	offset := w.acked + int64(w.buf.size)
+	return func() bool {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		return w.peerClosed && w.peerRead <= offset && !s.cfg.Version1
+	}
+}
 
 // Write implements net.Conn.
 func (c *Conn) Write(p []byte) (written int, err error) {
