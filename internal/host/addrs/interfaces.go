@@ -49,6 +49,16 @@ func Local() Interfaces {
 	return all
 }
 
+// AddsTo reports whether all has an address that former lacks, and that other computers may reach.
+func (all Interfaces) AddsTo(former Interfaces) bool {
+	for ip, kind := range all {
+		if former[ip] == 0 && kind != Bridge && ip.IsGlobalUnicast() {
+			return true
+		}
+	}
+	return false
+}
+
 // Replaces reports whether an address of former is gone, and all has another of the same kind and
 // IP version. That tells a move to another network from an interface that is merely down.
 func (all Interfaces) Replaces(former Interfaces) bool {

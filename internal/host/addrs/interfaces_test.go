@@ -5,6 +5,18 @@ import (
 	"testing"
 )
 
+func TestAddsTo(t *testing.T) {
+	former := Interfaces{netip.MustParseAddr("10.0.0.1"): DefaultRoute}
+	for ip, want := range map[string]bool{"10.0.0.1": false, "10.0.0.2": true, "fd00::1": true, "fe80::1": false} {
+		for _, kind := range []Kind{Ordinary, Bridge} {
+			current := Interfaces{netip.MustParseAddr(ip): kind}
+			if got := current.AddsTo(former); got != (want && kind != Bridge) {
+				t.Errorf("%v: got %v", current, got)
+			}
+		}
+	}
+}
+
 func TestReplaces(t *testing.T) {
 	ip := netip.MustParseAddr
 	home, office, vpn := ip("192.168.1.10"), ip("10.1.0.10"), ip("100.64.0.1")

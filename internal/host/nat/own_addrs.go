@@ -3,7 +3,6 @@ package nat
 import (
 	"cmp"
 	"fmt"
-	"maps"
 	"net/netip"
 	"slices"
 	"sync"
@@ -35,6 +34,7 @@ const (
 type ownAddrs struct {
 	mu           sync.Mutex
 	local        addrs.Interfaces
+	removed      map[netip.Addr]bool // former interface addresses that libp2p still lists
 	observations *lru.LRU[peer.ID, observation]
 	observed     map[netip.Addr]bool // the interface addresses at which members see this host
 	external     []external
@@ -125,7 +125,7 @@ func (t *Traversal) setExternal(p peer.ID, reached []multiaddr.Multiaddr) (chang
 		return false
 	}
 	version := reached[0][0].Code()
-	if slices.ContainsFunc(t.host.Addrs(), func(a multiaddr.Multiaddr) bool {
+	if slices.ContainsFunc(t.hostAddrs(), func(a multiaddr.Multiaddr) bool {
 		return addrs.IsName(a) || a[0].Code() == version && manet.IsPublicAddr(a)
 	}) {
 		return false
@@ -163,32 +163,13 @@ func (o *ownAddrs) clearExternal() {
 	o.external = nil
 }
 
-// HostAddrsChanged reports that the host has new addresses. It does not block.
-func (t *Traversal) HostAddrsChanged() {
-	local, o := addrs.Local(), t.own
-	o.mu.Lock()
-	moved := !maps.Equal(defaultRoutes(o.local), defaultRoutes(local))
-	o.local = local
-	maps.DeleteFunc(o.observed, func(ip netip.Addr, _ bool) bool { return local[ip] == 0 })
-	o.mu.Unlock()
-	if moved {
-		t.reachability.recheck()
-	}
-}
-
-func defaultRoutes(all addrs.Interfaces) addrs.Interfaces {
-	all = maps.Clone(all)
-	maps.DeleteFunc(all, func(_ netip.Addr, kind addrs.Kind) bool { return kind != addrs.DefaultRoute })
-	return all
-}
-
 // DirectAddrs returns all addresses of this host except relayed ones, the most useful first.
 func (t *Traversal) DirectAddrs() []multiaddr.Multiaddr {
 	return slices.DeleteFunc(t.rankedAddrs(), addrs.IsRelayed)
 }
 
 func (t *Traversal) rankedAddrs() []multiaddr.Multiaddr {
-	all, o := slices.Clone(t.host.Addrs()), t.own
+	all, o := t.hostAddrs(), t.own
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	for _, e := range o.external {

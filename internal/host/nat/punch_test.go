@@ -28,6 +28,7 @@ func (starOverlay) IsMember(peer.ID) bool                    { return true }
 func (o starOverlay) IsClient(p peer.ID) bool                { return p != o.router }
 func (starOverlay) AddrsOf(peer.ID) []multiaddr.Multiaddr    { return nil }
 func (starOverlay) AddrsChanged()                            {}
+func (starOverlay) SendRecord()                              {}
 func (starOverlay) ReachabilityChanged(network.Reachability) {}
 
 func (starOverlay) Responds(c network.Conn, within time.Duration) bool {

@@ -45,6 +45,8 @@ type Overlay interface {
 	Responds(c network.Conn, within time.Duration) bool
 	// AddrsChanged reports that Traversal.Addrs may have a new result.
 	AddrsChanged()
+	// SendRecord sends the node's current record to the peers to which it has links.
+	SendRecord()
 	// ReachabilityChanged reports whether other hosts can dial this one. Calls are serialized.
 	ReachabilityChanged(network.Reachability)
 }
@@ -102,6 +104,7 @@ func canUseRelays(h host.Host) bool {
 func (t *Traversal) Start() {
 	notifiee := &network.NotifyBundle{ConnectedF: t.connected, DisconnectedF: t.paths.disconnected}
 	t.host.Network().Notify(notifiee)
+	t.jobs.Go(t.watchInterfaces)
 	stopRelay := func() {}
 	if t.cfg.Enabled {
 		stopRelay = t.startRelay()

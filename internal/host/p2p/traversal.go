@@ -41,6 +41,10 @@ func (n natOverlay) Responds(c network.Conn, within time.Duration) bool {
 
 func (n natOverlay) AddrsChanged() { n.updateAddrs() }
 
+// SendRecord renews the links, because only a hello carries the record. QUIC keeps a link open when
+// this host moves, so the peer would not learn where to dial it.
+func (n natOverlay) SendRecord() { n.loop.inspect((*loop).renewLinks) }
+
 func (n natOverlay) ReachabilityChanged(r network.Reachability) { n.nat.ReachabilityChanged(r) }
 
 // updateAddrs puts the current addresses into this node's record.

@@ -1,0 +1,117 @@
+package nat
+
+import (
+	"maps"
+	"net"
+	"net/netip"
+	"slices"
+	"time"
+
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// interfacePollInterval is how often a node reads the addresses of its interfaces. libp2p caches
+// them for a minute, and two nodes that both move in that time would lose each other.
+const interfacePollInterval = 2 * time.Second
+
+// watchInterfaces reports changes of the interfaces' addresses to the overlay.
+func (t *Traversal) watchInterfaces() {
+	var last []net.Addr
+	former := t.own.interfaces()
+	for job.Sleep(t.jobs.Context(), interfacePollInterval) {
+		if len(t.wildcardListeners()) == 0 {
+			continue
+		}
+		current, err := net.InterfaceAddrs() // much cheaper than addrs.Local
+		if err != nil || slices.EqualFunc(current, last, func(a, b net.Addr) bool { return a.String() == b.String() }) {
+			continue
+		}
+		last = current
+		t.HostAddrsChanged()
+		t.overlay.AddrsChanged()
+		local := t.own.interfaces()
+		if local.AddsTo(former) {
+			t.overlay.SendRecord()
+		}
+		former = local
+	}
+}
+
+func (o *ownAddrs) interfaces() addrs.Interfaces {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.local
+}
+
+// wildcardListeners returns the QUIC and TCP listen addresses that cover all interfaces.
+func (t *Traversal) wildcardListeners() []multiaddr.Multiaddr {
+	return slices.DeleteFunc(t.host.Network().ListenAddresses(), func(a multiaddr.Multiaddr) bool {
+		return !addrs.IP(a).IsUnspecified() || addrs.Short(a) == ""
+	})
+}
+
+// HostAddrsChanged reports that the host has new addresses. It does not block.
+func (t *Traversal) HostAddrsChanged() {
+	if t.own.readInterfaces(addrs.Local, t.host.Addrs()) {
+		t.reachability.recheck()
+	}
+}
+
+// readInterfaces updates the interfaces, and reports whether a default route has changed. cached
+// holds the addresses that libp2p lists.
+func (o *ownAddrs) readInterfaces(read func() addrs.Interfaces, cached []multiaddr.Multiaddr) (moved bool) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	local := read() // under the lock, so that an older result cannot replace a newer one
+	if len(local) == 0 {
+		return false
+	}
+	removed := map[netip.Addr]bool{}
+	for _, a := range cached {
+		if ip := addrs.IP(a); local[ip] == 0 && (o.local[ip] != 0 || o.removed[ip]) {
+			removed[ip] = true
+		}
+	}
+	moved = !maps.Equal(defaultRoutes(o.local), defaultRoutes(local))
+	o.local, o.removed = local, removed
+	maps.DeleteFunc(o.observed, func(ip netip.Addr, _ bool) bool { return local[ip] == 0 })
+	return moved
+}
+
+func defaultRoutes(all addrs.Interfaces) addrs.Interfaces {
+	all = maps.Clone(all)
+	maps.DeleteFunc(all, func(_ netip.Addr, kind addrs.Kind) bool { return kind != addrs.DefaultRoute })
+	return all
+}
+
+// hostAddrs returns the host's addresses, corrected for the current interfaces. A list that the
+// user has replaced or filtered stays as it is.
+func (t *Traversal) hostAddrs() []multiaddr.Multiaddr {
+	all, o := slices.Clone(t.host.Addrs()), t.own
+	h, ok := t.host.(interface{ AllAddrs() []multiaddr.Multiaddr })
+	if !ok || slices.ContainsFunc(h.AllAddrs(), func(a multiaddr.Multiaddr) bool { return !multiaddr.Contains(all, a) }) {
+		return all
+	}
+	listeners := t.wildcardListeners()
+	if len(listeners) == 0 {
+		return all
+	}
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	for ip := range o.local {
+		at, err := manet.FromIP(ip.AsSlice())
+		if err != nil || manet.IsIP6LinkLocal(at) {
+			continue
+		}
+		for _, l := range listeners {
+			if addrs.IP(l).Is4() == ip.Is4() {
+				all = append(all, at.Encapsulate(l[1:]))
+			}
+		}
+	}
+	return slices.DeleteFunc(multiaddr.Unique(all), func(a multiaddr.Multiaddr) bool { return o.removed[addrs.IP(a)] })
+}
