@@ -96,13 +96,15 @@ func (src Sources) typed(set map[string]any) (map[string]any, error) {
 	}
 	all := map[string]any{}
 	for _, key := range slices.Sorted(maps.Keys(set)) {
-		t, ok := types[key]
-		if !ok || key == "-" {
-			return nil, fmt.Errorf("unknown key %q (known: %s)", key, strings.Join(Keys(), ", "))
+		if err := checkKey(key); err != nil {
+			return nil, err
 		}
-		value, err := src.valueOf(key, t, set[key])
+		value, err := src.valueOf(key, types[key], set[key])
 		if err != nil {
 			return nil, fmt.Errorf("%s: %w", key, err)
+		}
+		if list, _ := value.([]string); key == "proxy_names" && len(list) == 0 { // It would allow all.
+			return nil, errors.New("proxy_names is empty: give it a value, or remove it")
 		}
 		all[key] = value
 	}
@@ -165,6 +167,14 @@ func Keys() []string {
 	return keys
 }
 
+// checkKey returns an error unless key is the name of a setting.
+func checkKey(key string) error {
+	if known := Keys(); !slices.Contains(known, key) {
+		return fmt.Errorf("unknown key %q (known: %s)", key, strings.Join(known, ", "))
+	}
+	return nil
+}
+
 // file returns the path of the config file. named reports whether the user specified the path, in
 // which case the file must exist.
 func (src Sources) file(state string) (path string, named bool) {
@@ -202,7 +212,7 @@ func fromFile(path string, named bool) (set map[string]any, former string, empty
 		return nil, "", nil, err
 	}
 	defer f.Close()
-	entries, err := readEntries(path, f)
+	entries, err := readEntries(path, f, checkKey)
 	set = map[string]any{}
 	for _, e := range entries {
 		if e.mapping != nil {
@@ -221,7 +231,7 @@ func fromFile(path string, named bool) (set map[string]any, former string, empty
 				e.Values[i] = resolveCheckCA(path, v)
 			}
 		}
-		if e.List {
+		if e.List || e.Key == "proxy_names" && len(e.Values) == 0 {
 			set[e.Key] = e.Values
 		} else if len(e.Values) > 0 {
 			set[e.Key] = e.Values[0]

@@ -55,6 +55,12 @@ func TestServiceMappings(t *testing.T) {
 		"expose: {db: {backend: 1, alow: ID}}":          `unknown option "alow"`,
 		"expose: {db: {backend: [1, 2]}}":               "one per entry",
 		"connect: {db: {listen: 1, grace: 30}}":         "want a duration",
+		"proxy: 1\nproxy_names: []":                     "proxy_names is empty",
+		"proxy: 1\nproxy_names: ['']":                   "proxy_names is empty",
+		"proxy: 1\nproxy_names:":                        "proxy_names is empty",
+		"exposes: {x: 1}":                               `:1: unknown key "exposes" (known:`,
+		"exposes: [{x: 1}]":                             `:1: unknown key "exposes" (known:`,
+		"zone: {x: 1}":                                  "zone takes a single value",
 		"proxy: localhost":                              "want a port",
 		"proxy: 1\nproxy_names: [db, DB peer=ID]":       "listed twice",
 	} {

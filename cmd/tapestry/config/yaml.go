@@ -1,6 +1,7 @@
 package config
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -28,15 +29,16 @@ type Entry struct {
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
 // errors.
 func ReadYAML(file string, r io.Reader) ([]Entry, error) {
-	all, err := readEntries(file, r)
+	all, err := readEntries(file, r, func(string) error { return nil })
 	return slices.DeleteFunc(all, func(e Entry) bool { return !e.List && len(e.Values) == 0 && e.mapping == nil }), err
 }
 
 // bracketedAddress matches a value such as [::1]:4160, which YAML would take for a broken list.
 var bracketedAddress = regexp.MustCompile(`(?m)^( *(?:-|[\w-]+:) +)(\[[0-9A-Fa-f:.]+\]:\d+)( *(?:#.*)?)$`)
 
-// readEntries is like ReadYAML, but keeps the keys without a value.
-func readEntries(file string, r io.Reader) ([]Entry, error) {
+// readEntries is like ReadYAML, but keeps the keys without a value. If a value is malformed, an
+// error from checkKey takes precedence.
+func readEntries(file string, r io.Reader, checkKey func(string) error) ([]Entry, error) {
 	b, err := io.ReadAll(input.NewReader(r))
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
@@ -57,7 +59,7 @@ func readEntries(file string, r io.Reader) ([]Entry, error) {
 	for i := 0; i+1 < len(top.Content); i += 2 {
 		e, err := entry(top.Content[i], top.Content[i+1])
 		if err != nil {
-			return nil, fmt.Errorf("%s:%d: %w", file, top.Content[i].Line, err)
+			return nil, fmt.Errorf("%s:%d: %w", file, top.Content[i].Line, cmp.Or(checkKey(e.Key), err))
 		}
 		if before := seen[e.Key]; before > 0 {
 			return nil, fmt.Errorf("%s:%d: duplicate key %s, first set in line %d", file, e.Line, e.Key, before)
