@@ -283,7 +283,7 @@ func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 		l.end(e, q.lookup, env.NotJoined)
 	case why == wire.Refusal_REFUSAL_BUSY && !l.Router.HasRoom(e):
 		q.lookup.roots[q.salt].congested = true
-		if !slices.ContainsFunc(q.lookup.roots, func(at rootState) bool { return !at.congested }) {
+		if q.lookup.congested() && !q.lookup.site.awaited {
 			l.end(e, q.lookup, env.Busy)
 		}
 	case why == wire.Refusal_REFUSAL_UNSURE:
@@ -301,4 +301,9 @@ func (a *lookup) addTombstone(server idspace.ID, at pointers.Sequence) {
 	if at.Above(a.tombstones[server]) {
 		a.tombstones[server] = at
 	}
+}
+
+// congested reports whether this node has refused the queries to all roots.
+func (a *lookup) congested() bool {
+	return !slices.ContainsFunc(a.roots, func(at rootState) bool { return !at.congested })
 }

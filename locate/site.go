@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
@@ -62,6 +63,10 @@ func (l *Locator) querySite(e env.Env, a *lookup) {
 func (l *Locator) onSiteDone(e env.Env, a *lookup) {
 	a.site.awaited = false
 	l.stopTimer(e, timerSite, a.Call)
+	if a.phase == racing && len(a.found) == 0 && a.congested() {
+		l.end(e, a, env.Busy)
+		return
+	}
 	l.onReplicas(e, a)
 	if !slices.ContainsFunc(a.roots, func(at rootState) bool { return at.tries > 0 }) {
 		l.stopHedging(e, a)
@@ -126,4 +131,10 @@ func (l *Locator) streamLocal(e env.Env, a *lookup) {
 	if len(local) > 0 {
 		e.Deliver(&env.Found{Call: a.Call, Replicas: local})
 	}
+}
+
+// NeedsNoRoot reports whether r is a query to a near node, whose reply is no evidence of absence.
+func (l *Locator) NeedsNoRoot(r *wire.Routed) bool {
+	m, err := wire.Unpack(r.Body, new(wire.Locate))
+	return err == nil && m.Here && m.Nearest == 0 && !m.Fresh
 }

@@ -80,6 +80,7 @@ func (r *Router) proceedAsRoot(e env.Env, p *decision) bool {
 	o := r.checkRoot(e, p.msg)
 	relayed := r.copyForRelay(p.msg, o)
 	switch {
+	case o.why != wire.Refusal_REFUSAL_NONE && r.needsNoRoot(p):
 	case o.wait: // park before the upcall runs, because the true root may be elsewhere
 		r.forward(e, decision{msg: p.msg, out: p.msg, from: p.from, hop: surrogate.Hop{Wait: true}, needsUpcall: true})
 		return false
@@ -91,6 +92,18 @@ func (r *Router) proceedAsRoot(e env.Env, p *decision) bool {
 		return false
 	}
 	return true
+}
+
+// A rootlessUpcall is an Upcall that answers some requests at their first hop, root or not.
+type rootlessUpcall interface {
+	NeedsNoRoot(r *wire.Routed) bool
+}
+
+// needsNoRoot reports whether this node can answer a request although it may not reply as root. A
+// site that has lost its uplink could otherwise not use its own pointers during a hole check.
+func (r *Router) needsNoRoot(p *decision) bool {
+	u, ok := r.upcall(p.msg.BodyKind).(rootlessUpcall)
+	return ok && r.Active() && p.from != r.tables.Self && u.NeedsNoRoot(p.msg)
 }
 
 // copyForRelay returns the copy of m to send to o.relay, a node that can reach the true root. The

@@ -3,6 +3,7 @@ package routing
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/window"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -210,6 +211,8 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 	case r.HasRoom(e) || p.belowShare(app):
 		p.onSent(t.msg.Call, app, e.Now())
 		return false
+	case t.msg.BodyKind == wire.BodyKind_BODY_LOCATE && r.InSite(t.via) && !r.links.AllWithin(links.SiteRTT):
+		return false // A query within the site does not wait behind those that cross its uplink.
 	case len(p.queue) >= maxQueue || len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait:
 		r.refuseQueued(e, t)
 	default:
