@@ -172,8 +172,8 @@ func (t *Traversal) directConnsBefore(p peer.ID, when time.Time) []network.Conn 
 	})
 }
 
-// closeReplaced closes a client's earlier connections unless they respond about as fast as its new
-// one. Replies to the client are lost until then, and it would soon give up on this router.
+// closeReplaced closes a peer's earlier connections unless they respond about as fast as its new
+// one. Replies to the peer are lost until then, and this node would not dial it after a move.
 func (t *Traversal) closeReplaced(earlier []network.Conn, by network.Conn) {
 	const slack = 100 * time.Millisecond
 	start := time.Now()

@@ -133,9 +133,9 @@ func (t *Traversal) connected(n network.Network, c network.Conn) {
 		}
 		return
 	}
-	// A client that dials again has lost its connections, unless they are from the same dial.
+	// A node that dials again has lost its connections, unless they are from the same dial.
 	earlier := t.directConnsBefore(c.RemotePeer(), time.Now().Add(-directDialTimeout))
-	if inbound && len(earlier) > 0 && t.overlay.IsClient(c.RemotePeer()) {
+	if inbound && len(earlier) > 0 && (t.overlay.IsClient(c.RemotePeer()) || t.overlay.IsMember(c.RemotePeer())) {
 		t.jobs.Go(func() { t.closeReplaced(earlier, c) })
 	}
 }
