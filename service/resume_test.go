@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -185,15 +186,16 @@ func TestShutdownDeliversWhatClientHasWritten(t *testing.T) {
 func TestThousandServicesShareOneStream(t *testing.T) {
 	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
 		server, client := o.Add("near"), o.Add("home")
+		count := sizetest.Of(100, 1000, 1000)
 		var all sync.WaitGroup
-		for i := range 1000 {
+		for i := range count {
 			l, err := service.Listen(t.Context(), server, fmt.Sprint("s", i))
 			if err != nil {
 				t.Fatal(err)
 			}
 			go echo(l)
 		}
-		for i := range 1000 {
+		for i := range count {
 			all.Go(func() {
 				c, err := service.NewDialer(client).DialContext(t.Context(), "tcp", fmt.Sprint("s", i))
 				if err == nil {

@@ -12,6 +12,8 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 var seeds = flag.Int("seeds", 60, "number of random histories")
@@ -161,7 +163,7 @@ func (n *testNet) move(rng *rand.Rand) {
 func TestRandomHistories(t *testing.T) {
 	content := make([]byte, 4<<20)
 	rand.NewChaCha8([32]byte{}).Read(content)
-	for seed := range uint64(*seeds) {
+	for seed := range uint64(sizetest.Of(8, *seeds, *seeds)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runHistory(t, seed, content) })
 		})
