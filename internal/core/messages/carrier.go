@@ -29,6 +29,7 @@ type Router interface {
 
 // Links is the part of links.Table that a Carrier uses.
 type Links interface {
+	AllWithin(rtt time.Duration) bool
 	RTT(id idspace.ID) (time.Duration, bool)
 	LikelyAlive(id idspace.ID, now mono.Time) bool
 	LikelySince(lived, now mono.Time) bool

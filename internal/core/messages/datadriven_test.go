@@ -341,3 +341,5 @@ func (s *harness) payload(d *datadriven.TestData, otherwise string) []byte {
 	}
 	return []byte(envtest.Arg(d, "payload", otherwise))
 }
+
+func (neighbors) AllWithin(time.Duration) bool { return false }

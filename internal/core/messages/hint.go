@@ -126,10 +126,11 @@ func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(id
 //
 // The direct link is used only if the server is likely alive. If a dead server failed to
 // acknowledge the message, the caller could not know whether it was delivered. Normal routing by
-// key is safer then, because it passes nodes that would know of the server's death.
+// key is safer then, because it passes nodes that would know of the server's death. The exception
+// is a server in this node's site, since a failed uplink looks like churn and breaks those routes.
 func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open func(idspace.ID) bool) (all []route) {
-	if c.Links.LikelyAlive(server, e.Now()) && open(server) {
-		rtt, _ := c.Links.RTT(server)
+	rtt, _ := c.Links.RTT(server)
+	if open(server) && (c.Links.LikelyAlive(server, e.Now()) || rtt <= links.SiteRTT && !c.Links.AllWithin(links.SiteRTT)) {
 		return []route{{server: server, first: server, rtt: rtt}}
 	}
 	if p == nil || p.State != pointers.Live {
