@@ -26,6 +26,7 @@ func TestPausedKuboIsAnnouncedAgain(t *testing.T) {
 				b.expect(time.Minute, "a", b.kubo.addrs)
 				b.kubo.set(func(f *fake) { f.pauseFor = pause })
 				time.Sleep(listInterval)
+				synctest.Wait() // The listing may be due at this very instant.
 				var resumes time.Time
 				b.kubo.set(func(f *fake) { resumes = f.frozen })
 				time.Sleep(time.Until(resumes) + time.Millisecond)
