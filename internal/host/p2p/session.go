@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -20,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -91,12 +93,29 @@ func EndsSession(err error) bool {
 	return errors.Is(err, multistream.ErrNotSupported[protocol.ID]{}) || errors.Is(err, errCredentials) || errors.Is(err, errNotAllowed)
 }
 
-// Connected reports whether one of a few peers, other than except, responds now.
+// Connected reports whether some peer other than except responds now. It adds probes one by one,
+// the newest connection first, because old ones may lead to peers that have restarted.
 func (n *Node) Connected(except peer.ID) bool {
 	conns := slices.DeleteFunc(n.host.Network().Conns(), func(c network.Conn) bool {
 		return c.RemotePeer() == except || !n.book.Contains(records.IDOf(c.RemotePeer()))
 	})
-	return slices.ContainsFunc(conns[:min(len(conns), 3)], func(c network.Conn) bool { return natOverlay{n}.Responds(c, 2*probeTimeout) })
+	slices.SortFunc(conns, func(a, b network.Conn) int { return b.Stat().Opened.Compare(a.Stat().Opened) })
+	ctx, cancel := context.WithTimeout(n.jobs.Context(), 2*probeTimeout)
+	defer cancel()
+	var responded atomic.Bool
+	for i := 0; i < len(conns) && ctx.Err() == nil; i++ {
+		n.jobs.Go(func() {
+			if (natOverlay{n}).Responds(conns[i], 2*probeTimeout) {
+				responded.Store(true)
+				cancel()
+			}
+		})
+		job.Sleep(ctx, probeTimeout/50)
+	}
+	if len(conns) > 0 {
+		<-ctx.Done()
+	}
+	return responded.Load()
 }
 
 // OpenSession opens a stream to the Session handler of an application on a server. The stream

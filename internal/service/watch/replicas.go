@@ -22,14 +22,18 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		var last watchResult
+		hadOthers := false // the last list had a server other than this node
 		err := s.Watch(ctx, key, func(ctx context.Context) error {
-			replicas, err := s.replicasOf(ctx, key, l)
+			replicas, err := s.replicasOf(ctx, key, l, hadOthers)
 			if ctx.Err() != nil || s.node.State() >= overlay.StateLeft {
 				return context.Canceled
 			}
 			failure := err
 			if errors.Is(err, overlay.ErrIncomplete) {
 				failure = nil
+			}
+			if failure == nil {
+				hadOthers = slices.ContainsFunc(replicas, func(r overlay.Replica) bool { return r.ID != s.node.Self })
 			}
 			changed := last.update(replicas, failure)
 			if changed && !yield(replicas, failure) {
@@ -45,7 +49,7 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 
 // replicasOf returns all results of a lookup. An object without servers is not an error.
 // The results may come with overlay.ErrIncomplete.
-func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) ([]overlay.Replica, error) {
+func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup, hadOthers bool) ([]overlay.Replica, error) {
 	var replicas []overlay.Replica
 	var incomplete error
 	l.ReportIncomplete = true
@@ -61,7 +65,8 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 	}
 	// A dialer needs the local replica of a service even if nothing is known about the others.
 	useful := func(r overlay.Replica) bool { return r.ID != s.node.Self || isInternal(key) }
-	if s.recentlyIsolated() && !slices.ContainsFunc(replicas, useful) {
+	empty := !slices.ContainsFunc(replicas, useful)
+	if (empty && hadOthers && s.neighborsAreSilent() || s.recentlyIsolated()) && empty {
 		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
 	}
 	return replicas, incomplete
@@ -84,6 +89,17 @@ func (s *Service) recentlyIsolated() bool {
 		s.isolatedAt = time.Now()
 	}
 	return time.Since(s.isolatedAt) < rejoinTime
+}
+
+// neighborsAreSilent reports whether this node has neighbors, but reaches no peer. A node that is
+// cut off loses them one by one, and may lose an object's servers first.
+func (s *Service) neighborsAreSilent() bool {
+	silent, _, _ := s.probe.Do("", func() (any, error) {
+		alone := false
+		s.node.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
+		return !alone && !s.node.Connected(""), nil
+	})
+	return silent.(bool)
 }
 
 // A watchResult is what a watch has last yielded. The zero value means nothing.

@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -38,6 +39,8 @@ type Service struct {
 	sending job.Tracker   // the goroutines that empty the outboxes
 
 	appQuota, internalQuota *semaphore.Weighted // see MaxWatches
+
+	probe singleflight.Group // see neighborsAreSilent
 
 	mu         sync.Mutex
 	watches    map[uint64]*watch // this node's own, by token
