@@ -176,7 +176,7 @@ func (d *Dialer) acquire(name string) (*pool, error) {
 	return p, nil
 }
 
-// evictAt is the number of pools at which a dialer forgets the names that have no replica.
+// evictAt is the number of pools at which a dialer evicts the names that have no replica.
 const evictAt = 64
 
 // evictUnknown closes the unused pools without replicas if there are many pools, so that their

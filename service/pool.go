@@ -33,7 +33,7 @@ type pool struct {
 	picker     replicas.Picker[*replica]
 	spares     []candidate // published replicas without a session
 	lastCall   time.Time
-	surveying  bool    // survey is scheduled
+	probing    bool    // probeSpares is scheduled
 	locating   bool    // locateNearest is running
 	links      []*link // including retired ones that still have connections
 	rng        *rand.Rand

@@ -19,10 +19,10 @@ const (
 	minSessions = 16
 	// remeasureAfter is how long a replica that has turned out to be far is assumed to stay so.
 	remeasureAfter = 30 * time.Minute
-	// surveyInterval is the time in which a pool measures up to minSessions spares, unless it has a
+	// probeInterval is the time in which a pool measures up to minSessions spares, unless it has a
 	// replica within localRTT.
-	surveyInterval = 500 * time.Millisecond
-	localRTT       = 2500 * time.Microsecond
+	probeInterval = 500 * time.Millisecond
+	localRTT      = 2500 * time.Microsecond
 )
 
 // A candidate is a published replica that the dialer may use.
@@ -134,7 +134,7 @@ func (p *pool) setListed(found []tapestry.Replica) {
 	listed, spares := p.addFound(found)
 	p.spares = spares
 	if len(spares) > 0 {
-		p.scheduleSurvey()
+		p.scheduleProbes()
 	}
 	unlisted := 0
 	for _, r := range p.picker.Replicas {
@@ -185,16 +185,16 @@ func (p *pool) explore(used *replica, now time.Time) {
 	}
 }
 
-func (p *pool) scheduleSurvey() {
-	if !p.surveying {
-		p.surveying = true
-		time.AfterFunc(surveyInterval, func() { p.update(p.survey) })
+func (p *pool) scheduleProbes() {
+	if !p.probing {
+		p.probing = true
+		time.AfterFunc(probeInterval, func() { p.update(p.probeSpares) })
 	}
 }
 
-// survey adds spares that have never been measured, because estimates can hide the nearest replica.
-func (p *pool) survey() {
-	p.surveying = false
+// probeSpares adds spares that were never measured, because estimates can hide the nearest replica.
+func (p *pool) probeSpares() {
+	p.probing = false
 	match := 0
 	if i := slices.IndexFunc(p.picker.Replicas, (*replica).Active); i >= 0 {
 		best := p.picker.Replicas[i]
@@ -210,7 +210,7 @@ func (p *pool) survey() {
 		}
 		p.add(p.spares[i])
 	}
-	p.scheduleSurvey()
+	p.scheduleProbes()
 }
 
 // trim turns the unused replicas beyond the best minSessions into spares.

@@ -35,7 +35,7 @@ func testManyReplicas(t *testing.T, replicas int) {
 		near := listen(t, o.Add("near"))
 		go handleConns(near, writeName("near"))
 		fresh := warmDialer(t, o)
-		sleep(time.Duration(replicas) * time.Second / 32) // the rate of its survey
+		sleep(time.Duration(replicas) * time.Second / 32) // the rate of its probeSpares
 		for name, d := range map[string]*service.Dialer{"old": d, "new": fresh} {
 			if got := tally(10, readName(t, d)); got["near"] != 10 {
 				t.Errorf("%s client: calls %v", name, got)

@@ -160,7 +160,7 @@ func (r *run) exhausted() error {
 	var errs []error
 	retry, unsupported := false, false
 	for _, s := range r.servers {
-		if s.err == nil || errors.Is(s.err, errNoRoom) {
+		if s.err == nil || errors.Is(s.err, errStreamLimit) {
 			return nil
 		}
 		errs = append(errs, fmt.Errorf("server %v: %w", s.ID, s.err))
@@ -178,8 +178,8 @@ func (r *run) exhausted() error {
 	return errors.Join(errs[:min(len(errs), maxSources)]...)
 }
 
-// errNoRoom is the error of a server for which the download has not yet waited.
-var errNoRoom = fmt.Errorf("%w: no room for another stream", tapestry.ErrBusy)
+// errStreamLimit is the error of a server for which the download has not yet waited.
+var errStreamLimit = fmt.Errorf("%w: too many open streams", tapestry.ErrBusy)
 
 // connect starts to use a server. It waits for room for a stream only after all servers have been
 // tried.
@@ -192,7 +192,7 @@ func (r *run) connect(s *server) {
 		}
 		stream, err := r.Node.OpenStreamTo(ctx, to, g, App)
 		if !wait && errors.Is(err, tapestry.ErrBusy) {
-			err = errNoRoom
+			err = errStreamLimit
 		}
 		return streamConn{stream}, err
 	})

@@ -192,7 +192,7 @@ type Upcall struct {
 	Deadline mono.Time
 }
 
-// Abandoned reports that nobody waits for the reply to an Upcall any longer, although its deadline
+// Abandoned reports that no caller awaits the reply to an Upcall any longer, although its deadline
 // has not passed. The host should cancel the handler.
 type Abandoned struct {
 	For    Machine

@@ -21,9 +21,9 @@ const (
 	improbable = 1e-6
 	// retestCalls is the number of calls per replica after which an unused one may have recovered.
 	retestCalls = 10
-	// A failure rate is unknown before minSample calls, and after forgetCalls per replica to others.
-	minSample   = 10
-	forgetCalls = 1000
+	// A failure rate is unknown before minSample calls, and after staleCalls per replica to others.
+	minSample  = 10
+	staleCalls = 1000
 
 	// Each ejection of an outlier is ejectionGrowth times as long as the one before, up to the longer
 	// of Policy.MaxEjection and the time that callsPerTrial calls per outlier take.
@@ -61,7 +61,7 @@ func (s *results) outlier(now time.Time) bool { return now.Before(s.returns) }
 func (s *State) Failing() bool { return s.streak >= maxStreak }
 
 func (p *Picker[R]) outdated(s *State) bool {
-	return p.observed-s.lastCounted > forgetCalls*len(p.Replicas)
+	return p.observed-s.lastCounted > staleCalls*len(p.Replicas)
 }
 
 func (p *Picker[R]) count(s *State, failures float64) {

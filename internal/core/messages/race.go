@@ -104,8 +104,8 @@ const (
 // allows.
 func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
 	delay := c.Router.Stretched(raceRetryDelay) << min(s.races, maxRaceDoublings)
-	hopeless := status == env.NoHandler && s.races >= maxRaceDoublings
-	if !s.Raced || hopeless || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {
+	permanent := status == env.NoHandler && s.races >= maxRaceDoublings
+	if !s.Raced || permanent || !s.mayBeDelivered() || e.Now().Add(delay) >= s.Deadline {
 		c.end(e, s, status)
 		return
 	}

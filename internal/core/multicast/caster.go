@@ -18,7 +18,7 @@ const (
 	timerBranch uint8 = iota // the child node TimerKey.Peer has not responded in time
 	timerEnd                 // the deadline of the multicast has passed
 	timerOpen                // the neighbor map is now filled, so the multicast can be forwarded
-	timerLease               // it is time to check that somebody still waits for the multicast
+	timerLease               // it is time to check that a caller still waits for the multicast
 )
 
 // Links provides the acknowledgement timeout for each neighbor.

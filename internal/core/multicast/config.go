@@ -10,7 +10,7 @@ import (
 
 const (
 	// baseTimeout is the timeout of a multicast without a deadline, and the longest of an insertion.
-	// An application's multicast lasts longer only while somebody waits for it; see checkLease.
+	// An application's multicast lasts longer only while a caller waits for it; see checkLease.
 	baseTimeout = 10 * time.Second
 	// pollInterval is how often a child that has acknowledged the message is asked for its progress.
 	pollInterval = time.Second

@@ -130,7 +130,7 @@ func (o *outbound) resumeOnHost(ctx context.Context) (mux.Transport, error) {
 func (o *outbound) resumeDedicated(ctx context.Context) (mux.Transport, error) {
 	for backoff := (job.Backoff{Min: headStart, Max: time.Second}); job.Sleep(ctx, backoff.Next()); {
 		// Other refusals prove nothing: a server with an allow list accepts no such connections.
-		if t, err := o.Dial(ctx, mux.Dedicated); err == nil || err == errForgotten {
+		if t, err := o.Dial(ctx, mux.Dedicated); err == nil || err == errUnknownSession {
 			return t, err
 		}
 	}

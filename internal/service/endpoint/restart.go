@@ -52,7 +52,7 @@ func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session
 		if len(e.node.Host.Network().ConnsToPeer(p)) == 0 {
 			return // A dial would lead to another check.
 		}
-		if err := e.check(ctx, peer.AddrInfo{ID: p}, id); err == errForgotten || err == errVersion1 {
+		if err := e.check(ctx, peer.AddrInfo{ID: p}, id); err == errUnknownSession || err == errVersion1 {
 			s.Abort(err)
 		}
 	}
@@ -67,7 +67,7 @@ func (e *Endpoint) check(ctx context.Context, to peer.AddrInfo, id idspace.ID) e
 	return err
 }
 
-// checkBackoff gives the pauses between the questions to an unresponsive client.
+// checkBackoff gives the delays between the queries to an unresponsive client.
 var checkBackoff = job.Backoff{Min: 500 * time.Millisecond, Max: 5 * time.Second}
 
 // awaitLoss asks an unresponsive client for its session until it denies having it. A client that

@@ -72,7 +72,7 @@ func (e *Endpoint) startInbound(client peer.ID, id idspace.ID, t mux.Transport, 
 		return false
 	}
 	if exists {
-		previous.Abort(errForgotten)
+		previous.Abort(errUnknownSession)
 	}
 	e.inbound[client] = inbound{s, id}
 	task := e.serving.Begin()

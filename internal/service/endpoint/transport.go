@@ -42,8 +42,8 @@ const (
 )
 
 var (
-	errForgotten = fmt.Errorf("%w: the peer has restarted, or its grace has expired", mux.ErrLost)
-	errVersion1  = fmt.Errorf("%w: the peer runs an older release", mux.ErrLost)
+	errUnknownSession = fmt.Errorf("%w: the peer has restarted, or its grace has expired", mux.ErrLost)
+	errVersion1       = fmt.Errorf("%w: the peer runs an older release", mux.ErrLost)
 )
 
 // transportOf adapts a stream to package mux. It calls closed when mux is done with the stream.
@@ -115,7 +115,7 @@ func handshake(ctx context.Context, open opener, to peer.AddrInfo, id idspace.ID
 	case err != nil:
 		err = classify(err)
 	case reply != replyKnown:
-		err = errForgotten
+		err = errUnknownSession
 	default:
 		return s, nil
 	}

@@ -49,11 +49,11 @@ func (r *Cache[T]) Stop() { r.group.Stop() }
 // Get returns the result for key and its age. It calls compute if there is no result, or if the
 // result is older than maxAge.
 func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, compute func(context.Context) (T, error)) (value T, age time.Duration, err error) {
-	patience := computeTimeout
+	timeout := computeTimeout
 	if deadline, ok := ctx.Deadline(); ok {
-		patience = max(patience, time.Until(deadline))
+		timeout = max(timeout, time.Until(deadline))
 	}
-	res := r.getOrStart(key, maxAge, patience, compute)
+	res := r.getOrStart(key, maxAge, timeout, compute)
 	res.waiters.Add(1)
 	defer res.waiters.Add(-1)
 	select {
@@ -67,18 +67,18 @@ func (r *Cache[T]) Get(ctx context.Context, key string, maxAge time.Duration, co
 }
 
 // getOrStart returns a finished or running computation no older than maxAge, and starts one if
-// necessary. A running one must be due to end within patience.
-func (r *Cache[T]) getOrStart(key string, maxAge, patience time.Duration, compute func(context.Context) (T, error)) *result[T] {
+// necessary. A running one must be due to end within timeout.
+func (r *Cache[T]) getOrStart(key string, maxAge, timeout time.Duration, compute func(context.Context) (T, error)) *result[T] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if known, ok := r.results.Get(key); ok && time.Since(known.began) <= maxAge {
 		return known
 	}
-	if pending := r.running[key]; pending != nil && time.Since(pending.began) <= maxAge && time.Until(pending.deadline) <= patience {
+	if pending := r.running[key]; pending != nil && time.Since(pending.began) <= maxAge && time.Until(pending.deadline) <= timeout {
 		return pending
 	}
 	res := &result[T]{done: make(chan struct{}), began: time.Now()}
-	res.deadline = res.began.Add(max(computeTimeout, patience-patience/8))
+	res.deadline = res.began.Add(max(computeTimeout, timeout-timeout/8))
 	r.running[key] = res
 	r.group.Go(func() {
 		ctx, cancel := context.WithDeadline(r.group.Context(), res.deadline)

@@ -76,7 +76,7 @@ func (s *Session) handleAttach(p *path, f frame) error {
 	c, a := s.conns[f.id], parseAttachment(f.payload)
 	switch {
 	case c == nil && s.isServer():
-		s.forget(p, f.id, Aborted)
+		s.sendRelease(p, f.id, Aborted)
 		return nil
 	case c != nil && s.isServer() && int32(a.epoch-c.epoch) > 0:
 		c.attach(p, a)

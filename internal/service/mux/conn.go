@@ -99,7 +99,7 @@ func (c *Conn) shut(last frame) {
 	case c.removed:
 		c.free()
 	case last.typ == frameReset && c.out.buf.size == 0 && !c.out.fin:
-		c.session.forget(c.path, c.id, Code(last.value))
+		c.session.sendRelease(c.path, c.id, Code(last.value))
 		c.remove()
 	default:
 		c.out.last = last
@@ -147,14 +147,14 @@ func (c *Conn) fail(err error) {
 
 // abort fails the connection at both ends.
 func (c *Conn) abort(err error) {
-	c.session.forget(c.path, c.id, Aborted)
+	c.session.sendRelease(c.path, c.id, Aborted)
 	c.fail(err)
 }
 
-// forget tells the peer that this end no longer has a connection, which was on p. If the frame is
+// sendRelease reports that this end no longer has a connection, which was on p. If the frame is
 // lost with its path, a client attaches the connection again, or leaves it out before frameSynced.
 // The latter follows only the loss of the main path, so a client uses that.
-func (s *Session) forget(p *path, id uint32, code Code) {
+func (s *Session) sendRelease(p *path, id uint32, code Code) {
 	f := frame{typ: frameRelease, id: id, value: uint32(code)}
 	if s.cfg.Version1 {
 		f.typ = frameReset

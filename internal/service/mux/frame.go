@@ -31,7 +31,7 @@ const (
 	frameHeavy                           // the server asks for a lane for the connection
 	framePromote                         // this path replaces all others
 	frameSynced                          // the client has attached all its connections
-	frameRelease                         // the sender has forgotten the connection
+	frameRelease                         // the sender has released the connection
 )
 
 // These types have a payload, like frameData.

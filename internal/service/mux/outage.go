@@ -98,7 +98,7 @@ func (s *Session) resume(outage context.Context) {
 		var due bool
 		s.locked(func() {
 			broken := s.main == nil && time.Since(s.resumedAt) >= outageTick
-			due = len(s.conns) > 0 && (broken || waited >= s.patience()+4*s.status.RTT)
+			due = len(s.conns) > 0 && (broken || waited >= s.silenceLimit()+4*s.status.RTT)
 		})
 		if due {
 			s.resumeOnce(outage)
@@ -108,9 +108,9 @@ func (s *Session) resume(outage context.Context) {
 	}
 }
 
-// patience returns how long a silent path gets. It doubles with each recent replacement, because
+// silenceLimit returns how long a path may be silent. It doubles with each replacement, because
 // the link may just be slow, and a frame that is cut off has to be sent again.
-func (s *Session) patience() time.Duration {
+func (s *Session) silenceLimit() time.Duration {
 	if time.Since(s.resumedAt) > time.Minute {
 		s.replaced = 0
 	}

@@ -65,7 +65,7 @@ type path struct {
 	lastWriter uint32  // if connections alternate, a batch is cheaper than a write for each
 	written    int64
 	lastSent   time.Time
-	idle, age  int // in rounds of Session.tidy
+	idle, age  int // in rounds of Session.sweep
 	reads      int // since the last whole frame; only readLoop uses it
 
 	probe

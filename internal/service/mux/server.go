@@ -86,9 +86,9 @@ func (s *Session) handleOpen(p *path, id uint32, t Target) (then func(), err err
 	service, ok := s.cfg.Lookup(t.Service)
 	switch {
 	case !ok || s.status.Draining:
-		s.forget(p, id, Draining)
+		s.sendRelease(p, id, Draining)
 	case !service.Reserve():
-		s.forget(p, id, Busy)
+		s.sendRelease(p, id, Busy)
 	default:
 		c := s.newConn(id, service.Local, service.Remote, min(t.Grace, service.MaxGrace))
 		c.affinity = t.Affinity
@@ -111,7 +111,7 @@ func (s *Session) handlePromote(p *path) error {
 	return nil
 }
 
-// handleSynced drops the connections that the client has forgotten.
+// handleSynced drops the connections that the client has released.
 func (s *Session) handleSynced() {
 	if !s.syncing {
 		return

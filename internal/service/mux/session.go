@@ -85,7 +85,7 @@ func New(t Transport, cfg Config) *Session {
 func (s *Session) Run(ctx context.Context) error {
 	defer context.AfterFunc(ctx, func() { s.Abort(net.ErrClosed) })()
 	if s.cfg.Dialer != nil {
-		s.jobs.Go(s.tidyLoop)
+		s.jobs.Go(s.sweepLoop)
 	}
 	s.first.run()
 	<-s.jobs.Done()

@@ -19,9 +19,9 @@ const (
 	minHeavyTime = 50 * time.Millisecond
 	// busyFrames is the number of data frames in one round that is worth a dedicated main path.
 	busyFrames = 512
-	// tidyInterval is one round. What carries hardly any data for idleRounds is idle.
-	tidyInterval = 2 * time.Second
-	idleRounds   = 15
+	// sweepInterval is one round. What carries hardly any data for idleRounds is idle.
+	sweepInterval = 2 * time.Second
+	idleRounds    = 15
 )
 
 // dialBackoff gives the pauses after failed dials, by kind of path.
@@ -45,7 +45,7 @@ type tuning struct {
 	dialingLanes int
 	dialingMain  bool
 	resumedAt    time.Time
-	replaced     int // see patience
+	replaced     int // see silenceLimit
 	retry        [Dedicated + 1]retry
 }
 
@@ -205,15 +205,15 @@ func (s *Session) adopt(t Transport, use func(*path) bool) {
 	}
 }
 
-func (s *Session) tidyLoop() {
-	for job.Sleep(s.jobs.Context(), tidyInterval) {
-		s.locked(s.tidy)
+func (s *Session) sweepLoop() {
+	for job.Sleep(s.jobs.Context(), sweepInterval) {
+		s.locked(s.sweep)
 	}
 }
 
-// tidy ends a round. It leaves a relay when it can, and gives up the lanes, windows and dedicated
+// sweep ends a round. It leaves a relay when it can, and gives up the lanes, windows and dedicated
 // main path that are no longer used.
-func (s *Session) tidy() {
+func (s *Session) sweep() {
 	s.frames = 0
 	if s.outage != nil || s.err != nil {
 		return

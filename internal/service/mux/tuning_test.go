@@ -105,7 +105,7 @@ func TestSessionTakesBestPath(t *testing.T) {
 		n.wire(0).Close()
 		expect(1, time.Minute, Relayed)
 		n.relayed.Store(false)
-		expect(1, 2*tidyInterval, Shared)
+		expect(1, 2*sweepInterval, Shared)
 		expect(busyFrames, 0, Dedicated)
 		expect(1, time.Minute, Shared)
 	})

@@ -111,7 +111,7 @@ func (s *Service) remove(w *watch) {
 // follow runs the lookups of a watch until ctx is done.
 func (s *Service) follow(ctx context.Context, w *watch, lookup Lookup) {
 	notified := false
-	// A list can stay incomplete for good, so those retries slow down.
+	// A list can stay incomplete permanently, so those retries slow down.
 	retries := job.Backoff{Min: confirmDelay, Max: pollInterval}
 	for ctx.Err() == nil {
 		interrupted, err := w.interruptible(ctx, lookup)
