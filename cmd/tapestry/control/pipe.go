@@ -34,10 +34,8 @@ func servePipe(api Piper) http.HandlerFunc {
 		}
 		defer cancel()
 		var q forward.ConnectSpec
-		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequest))
-		d.DisallowUnknownFields()
-		if err := d.Decode(&q); err != nil {
-			writeError(w, &Error{BadRequest, "request: " + err.Error()})
+		if err := decodeRequest(w, r, maxRequest, &q); err != nil {
+			writeError(w, err)
 			return
 		}
 		err = api.Pipe(ctx, q, func() (net.Conn, error) {

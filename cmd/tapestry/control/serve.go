@@ -71,10 +71,8 @@ func verb[Q, A any](limit int64, do func(context.Context, Q) (A, error)) http.Ha
 		}
 		defer cancel()
 		var q Q
-		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
-		d.DisallowUnknownFields()
-		if err := d.Decode(&q); err != nil {
-			writeError(w, &Error{BadRequest, "request: " + err.Error()})
+		if err := decodeRequest(w, r, limit, &q); err != nil {
+			writeError(w, err)
 			return
 		}
 		ctx, end := startProgress(ctx, w, r)
@@ -87,6 +85,17 @@ func verb[Q, A any](limit int64, do func(context.Context, Q) (A, error)) http.Ha
 		}
 		writeJSON(w, http.StatusOK, a)
 	}
+}
+
+// decodeRequest reads a JSON body of at most limit bytes. It rejects unknown fields, so that an
+// option of a newer command is not ignored.
+func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int64, q *Q) error {
+	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
+	d.DisallowUnknownFields()
+	if err := d.Decode(q); err != nil {
+		return &Error{BadRequest, "request: " + err.Error()}
+	}
+	return nil
 }
 
 // object returns the handler that serves a file's content.

@@ -24,10 +24,8 @@ var errStreamEnded = &Error{NoDaemon, "the daemon is stopping"}
 func streamVerb[Q, A any](do func(ctx context.Context, q Q, emit func(A)) error) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		var q Q
-		d := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxRequest))
-		d.DisallowUnknownFields()
-		if err := d.Decode(&q); err != nil {
-			writeError(w, &Error{BadRequest, "request: " + err.Error()})
+		if err := decodeRequest(w, r, maxRequest, &q); err != nil {
+			writeError(w, err)
 			return
 		}
 		ctx, cancel := context.WithCancel(r.Context())
