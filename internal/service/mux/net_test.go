@@ -31,7 +31,7 @@ type testNet struct {
 	delay   func() time.Duration // one way, for a new path
 	rate    int                  // bytes a second; 0 sets no limit
 	budget  *Budget
-	stalls  bool        // dedicated paths open, but carry nothing
+	stalls  []Kind      // further paths of these kinds open, but carry nothing
 	down    atomic.Bool // nothing arrives
 	relayed atomic.Bool // there is no direct path
 	held    atomic.Int64
@@ -148,11 +148,11 @@ func (n *testNet) connect(kind Kind) (near, far Transport) {
 	end := func() (*wire, Transport) {
 		w := &wire{net: n, delay: delay, inbound: make(chan packet, 1024)}
 		w.ctx, w.cancel = context.WithCancel(n.ctx)
+		w.deaf.Store(n.client != nil && slices.Contains(n.stalls, kind))
 		n.wires = append(n.wires, w)
 		t := Transport{ReadWriteCloser: w, Kind: kind}
 		if kind == Dedicated {
 			t.TryWrite = w.tryWrite
-			w.deaf.Store(n.stalls)
 		}
 		return w, t
 	}

@@ -24,11 +24,8 @@ const (
 	idleRounds    = 15
 )
 
-// dialBackoff gives the pauses after failed dials, by kind of path.
-var dialBackoff = [...]job.Backoff{
-	Shared:    {Min: time.Second, Max: time.Second},
-	Dedicated: {Min: 5 * time.Second, Max: 5 * time.Minute},
-}
+// dialBackoff gives the delays after paths of one kind have failed.
+var dialBackoff = job.Backoff{Min: 5 * time.Second, Max: 5 * time.Minute}
 
 // A Dialer opens further paths for a client's session, which the server passes to Session.Join.
 type Dialer interface {
@@ -160,13 +157,19 @@ func (s *Session) replaceMain(kind Kind) {
 	}
 }
 
-func (s *Session) mayDial(kind Kind) bool { return !time.Now().Before(s.retry[kind].at) }
+// mayDial applies the backoff. A relayed session has none: its dial fails without cost until the
+// hosts have a direct connection.
+func (s *Session) mayDial(kind Kind) bool {
+	return s.relayed() || !time.Now().Before(s.retry[kind].at)
+}
+
+func (s *Session) relayed() bool { return s.main != nil && s.main.Kind == Relayed }
 
 // backOff records that a path has failed, or could not be opened. Concurrent failures count as one.
 // A dial that succeeds clears nothing, because some networks pass a handshake and nothing larger.
 func (s *Session) backOff(kind Kind) {
-	if r := &s.retry[kind]; s.mayDial(kind) {
-		r.at = time.Now().Add(dialBackoff[kind].Delay(r.failures))
+	if r := &s.retry[kind]; s.mayDial(kind) && !s.relayed() {
+		r.at = time.Now().Add(dialBackoff.Delay(r.failures))
 		r.failures++
 	}
 }

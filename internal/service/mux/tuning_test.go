@@ -139,13 +139,49 @@ func TestUploadOnVerySlowLinkProgresses(t *testing.T) {
 	})
 }
 
-func TestDedicatedPathsThatStallAreAvoided(t *testing.T) {
+// On a very slow link, lanes of any kind can take too long for their first frame.
+func TestLanesThatStallAreAvoided(t *testing.T) {
+	for _, stalls := range [][]Kind{{Dedicated}, {Dedicated, Shared}} {
+		synctest.Test(t, func(t *testing.T) {
+			const rate, seconds = 20_000, 1200
+			n := (&testNet{delay: fixed(time.Millisecond), rate: rate, stalls: stalls}).start(t, func(c *Conn) { io.Copy(io.Discard, c) })
+			if got := flood(n.open(t), seconds*time.Second) / seconds; got < rate*8/10 {
+				t.Errorf("if kinds %v stall: %d bytes a second", stalls, got)
+			}
+		})
+	}
+}
+
+func TestServerBoundsPaths(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		const rate = 50_000
-		n := (&testNet{delay: fixed(time.Millisecond), rate: rate, stalls: true}).start(t, func(c *Conn) { io.Copy(io.Discard, c) })
-		if got := flood(n.open(t), 100*time.Second) / 100; got < rate*8/10 {
-			t.Errorf("%d bytes a second", got)
+		n := (&testNet{delay: fixed(time.Millisecond)}).start(t, echo)
+		c := n.open(t)
+		for opened := 2; opened <= maxPaths+1; opened++ {
+			n.Dial(t.Context(), Shared)
+			roundTrip(t, c)
+			n.server.locked(func() {
+				if got := len(n.server.paths); got != min(opened, maxPaths) {
+					t.Errorf("the server keeps %d of %d paths", got, opened)
+				}
+			})
 		}
+	})
+}
+
+func TestClientBoundsConns(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := (&testNet{delay: fixed(time.Millisecond)}).start(t, echo)
+		n.client.locked(func() {
+			for id := range uint32(maxConns - 1) {
+				n.client.newConn(maxConns+id, testAddr, testAddr, time.Hour)
+			}
+		})
+		last := n.open(t)
+		if _, err := n.channel.Open(t.Context()); err != Busy {
+			t.Errorf("above the limit: %v", err)
+		}
+		last.Reset()
+		roundTrip(t, n.open(t))
 	})
 }
 
