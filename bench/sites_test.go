@@ -62,15 +62,16 @@ func (w *world) measureSites() {
 	var left atomic.Int64
 	w.timeQueries(queries, rowSiteFind, func(ctx context.Context, w *world, q query) (time.Duration, error) {
 		began := time.Now()
-		for p := range w.routers[q.from].FindProvidersAsync(ctx, q.cid, 1) {
-			for _, s := range q.servers {
-				if w.hosts[s].ID() == p.ID && w.rtt(q.from, s) > localRTT {
-					left.Add(1)
-				}
-			}
-			return time.Since(began), nil
+		p, found := <-w.routers[q.from].FindProvidersAsync(ctx, q.cid, 1)
+		if !found {
+			return 0, tapestry.ErrNotFound
 		}
-		return 0, tapestry.ErrNotFound
+		for _, s := range q.servers {
+			if w.hosts[s].ID() == p.ID && w.rtt(q.from, s) > localRTT {
+				left.Add(1)
+			}
+		}
+		return time.Since(began), nil
 	})
 	w.cells[rowSiteLeft] = percent(left.Load(), len(queries))
 	w.timeQueries(queries, rowSiteEcho, firstEcho(1))
