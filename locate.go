@@ -207,9 +207,7 @@ func LocalOnly(label string) LocateOption { return inZone(label, true) }
 
 func inZone(label string, local bool) LocateOption {
 	return func(s *locateOptions) error {
-		if label == "" {
-			label = s.home
-		}
+		label := cmp.Or(label, s.home) // Calls and nodes may share the option.
 		switch {
 		case label == "":
 			return errors.New("zone: empty label, and this node has no zone")
