@@ -36,6 +36,16 @@ type Chunk struct {
 	Data []byte
 }
 
+// A LocalChunk is a chunk that the caller probably has already, for example in an older version of
+// the object. Hashing the caller's bytes from Before gives After, which for the last chunk is the
+// object's SHA-256. Before need not be trustworthy.
+type LocalChunk struct {
+	Item   int   `json:"item"` // the index among the items; its Size must be set
+	Offset int64 `json:"offset"`
+	Before State `json:"before"`
+	After  State `json:"after"`
+}
+
 // A Download gets objects from a common set of servers.
 type Download struct {
 	Node Dialer
@@ -69,8 +79,6 @@ const (
 	// retryDelay is the pause before a server that has failed is tried again, and the least time
 	// between two calls of Download.Servers, after the second.
 	retryDelay = time.Second
-	// tick is how often a download checks for slow servers.
-	tick = 250 * time.Millisecond
 )
 
 // policy determines which servers are used together, and when one that has failed is tried again.

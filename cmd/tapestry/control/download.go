@@ -31,6 +31,20 @@ type DownloadRequest struct {
 	// MaxClaim, if positive, is the largest size to accept from a server of an older release, whose
 	// bytes can be verified only when all have arrived.
 	MaxClaim int64 `json:"max_claim,omitempty"`
+	// Local lists chunks that the client has. If one proves to be right, its frame is verified and
+	// has no data. The daemon may send any of them nevertheless.
+	Local []transfer.LocalChunk `json:"local,omitempty"`
+	// Share, if not nil, lets the daemon serve the items to other downloaders while they arrive.
+	Share *Sharing `json:"share,omitempty"`
+}
+
+// Sharing tells the daemon where the client stores the items of a download. The daemon verifies
+// what it reads there, so a file that is missing or not written yet does no harm.
+type Sharing struct {
+	Dir []byte `json:"dir"` // absolute; paths are bytes, because they need not be UTF-8
+	// Paths has, for each item, the names below Dir that its file has over time: the temporary one
+	// and the final one.
+	Paths [][][]byte `json:"paths"`
 }
 
 // MaxDownloadItems is the largest number of items in a DownloadRequest.
