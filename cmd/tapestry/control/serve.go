@@ -18,9 +18,9 @@ import (
 const (
 	timeoutHeader = "Timeout"
 	fetchedHeader = "Fetched"
-	maxRequest    = 1 << 20  // limit on a request body, in bytes
-	maxMany       = 16 << 20 // limit for requests that list up to 100 000 files or objects, in bytes
-	maxShare      = 96 << 20 // limit for a request with a folder's manifest, in bytes
+	maxRequest    = 1 << 20   // limit on a request body, in bytes
+	maxMany       = 16 << 20  // limit for requests that list up to 100 000 files or objects, in bytes
+	maxShare      = 128 << 20 // limit for a request with a folder's manifest and hints, in bytes
 )
 
 // Serve returns the control API as an HTTP handler.
@@ -47,6 +47,9 @@ func Serve(api API) http.Handler {
 	}
 	if api, ok := api.(Sharer); ok {
 		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
+	}
+	if api, ok := api.(Hinter); ok {
+		mux.Handle("POST /v1/hints", verb(maxRequest, api.Hints))
 	}
 	if api, ok := api.(MirrorManager); ok {
 		serveMirror(mux, api)

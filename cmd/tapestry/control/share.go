@@ -18,6 +18,8 @@ type ShareRequest struct {
 	Exclude []string `json:"exclude,omitempty"`
 	// Manifest, if set, is published as it is, with only the files that it lists.
 	Manifest []byte `json:"manifest,omitempty"`
+	// Hints are passed on with Manifest.
+	Hints Hints `json:"hints,omitzero"`
 }
 
 // ShareReply describes a published folder.

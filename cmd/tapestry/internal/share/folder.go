@@ -64,7 +64,21 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 		return reply, err
 	}
 	reply.GUID = tapestry.GUIDFromBytes(manifest)
+	if q.Manifest == nil {
+		q.Hints.Modes, q.Hints.Times, err = folder.ReadHints(ctx, q.Dir, m)
+		if err != nil {
+			return reply, err
+		}
+	}
+	s.store.hints.Store(reply.GUID, q.Hints)
 	return reply, s.publishManifest(ctx, q.Dir, manifest)
+}
+
+// hintsOf returns the hints of a folder that was shared since the daemon started.
+func (s *Service) hintsOf(g tapestry.GUID) control.Hints {
+	stored, _ := s.store.hints.Load(g)
+	h, _ := stored.(control.Hints)
+	return h
 }
 
 // listFolder returns the entries that q asks to share.

@@ -62,6 +62,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	server := &content.Server{Node: s.node.ID(), Shelf: &s.index, Show: cfg.Show}
 	s.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{s}}, cfg.Limits})
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
+	s.node.Handle(hintsApp, limitedServer{hintServer(s.hintsOf), cfg.Limits})
 	if err := s.restoreIndex(ctx); err != nil {
 		return nil, err
 	}

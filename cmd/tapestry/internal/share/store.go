@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -36,6 +37,7 @@ type store struct {
 	records  datastore.Batching
 	marks    datastore.Batching
 	stateDir string
+	hints    sync.Map // control.Hints by GUID
 }
 
 // fileRecord is the stored form of one file.

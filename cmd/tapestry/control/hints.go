@@ -1,0 +1,35 @@
+package control
+
+import (
+	"context"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+// A Hinter is an API that can ask the servers of a folder for its hints.
+type Hinter interface {
+	// Hints returns an error if no server answers. A part that no server has is left empty.
+	Hints(ctx context.Context, q HintsRequest) (Hints, error)
+}
+
+// HintsRequest asks for the hints of a folder.
+type HintsRequest struct {
+	Folder tapestry.GUID `json:"folder"`
+	Paths  int           `json:"paths"`           // its files and directories, including the top
+	Times  bool          `json:"times,omitempty"` // also get the modification times
+}
+
+// Hints are the unverified modes and modification times of a folder, encoded as in
+// docs/protocol/folders.md.
+type Hints struct {
+	Modes []byte `json:"modes,omitempty"`
+	Times []byte `json:"times,omitempty"`
+}
+
+// Hints implements Hinter. The client's timeout does not apply, because the daemon gives up on
+// servers that are silent.
+func (c *Client) Hints(ctx context.Context, q HintsRequest) (Hints, error) {
+	patient := *c
+	patient.timeout = 0
+	return call[Hints](ctx, &patient, "hints", q)
+}

@@ -1,0 +1,184 @@
+package folder
+
+import (
+	"bytes"
+	"compress/flate"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+)
+
+const (
+	// maskable is the permissions that a hint can remove: those of the group and of others.
+	maskable = 0o077
+	// maxTimeSize is the largest size of one modification time before compression, in bytes.
+	maxTimeSize = binary.MaxVarintLen64 + binary.MaxVarintLen32
+	// maxSeconds bounds times to those that [os.Chtimes] can set, from 1678 to 2262.
+	maxSeconds = 9_200_000_000
+)
+
+// Hints are the modes and modification times of the files and directories of a manifest. They are
+// not part of it, so they cannot be verified. The path of the top directory is "". A nil *Hints has
+// no hint for any path.
+type Hints struct {
+	paths []string // in canonical order
+	masks []byte   // by path, or nil
+	times []int64  // by path, in Unix nanoseconds, or nil
+}
+
+// Paths lists the files and directories, each directory before its content.
+func (h *Hints) Paths() []string {
+	if h == nil {
+		return nil
+	}
+	return h.paths
+}
+
+// Mask returns the permissions of the group and of others that p lacks at its source.
+func (h *Hints) Mask(p string) fs.FileMode {
+	i, ok := slices.BinarySearchFunc(h.Paths(), p, comparePaths)
+	if !ok || h.masks == nil {
+		return 0
+	}
+	return fs.FileMode(h.masks[i]) & maskable
+}
+
+// ModTime returns the modification time that p has at its source, if it is known.
+func (h *Hints) ModTime(p string) (time.Time, bool) {
+	i, ok := slices.BinarySearchFunc(h.Paths(), p, comparePaths)
+	if !ok || h.times == nil {
+		return time.Time{}, false
+	}
+	return time.Unix(0, h.times[i]), true
+}
+
+// HintCount returns the number of paths that have hints. m must be in canonical order.
+func (m *Manifest) HintCount() int { return len(m.hintPaths()) }
+
+func (m *Manifest) hintPaths() []string {
+	paths := make([]string, 1, 1+len(m.Entries))
+	previous := ""
+	for _, e := range m.Entries {
+		for i := commonPrefix(previous, e.Path); i < len(e.Path); i++ {
+			if e.Path[i] == '/' {
+				paths = append(paths, e.Path[:i])
+			}
+		}
+		if e.Kind != Link {
+			paths = append(paths, e.Path)
+		}
+		previous = e.Path
+	}
+	return paths
+}
+
+// ReadHints returns the encoded hints of the tree in dir, which m lists in canonical order.
+func ReadHints(ctx context.Context, dir string, m *Manifest) (modes, times []byte, err error) {
+	var lastSeconds, lastNanos int64
+	for _, p := range m.hintPaths() {
+		if err := ctx.Err(); err != nil {
+			return nil, nil, err
+		}
+		info, err := os.Stat(dir + filepath.FromSlash("/"+p))
+		if err != nil {
+			return nil, nil, err
+		}
+		modes = append(modes, byte(maskable&^info.Mode().Perm()))
+		seconds := min(max(info.ModTime().Unix(), -maxSeconds), maxSeconds)
+		nanos := int64(info.ModTime().Nanosecond())
+		times = binary.AppendVarint(times, seconds-lastSeconds)
+		times = binary.AppendVarint(times, nanos-lastNanos)
+		lastSeconds = seconds
+		lastNanos = nanos
+	}
+	return deflateHints(modes), deflateHints(times), nil
+}
+
+// DecodeHints decodes the hints of m, which must be in canonical order. Either part may be empty.
+func DecodeHints(m *Manifest, modes, times []byte) (*Hints, error) {
+	h := &Hints{paths: m.hintPaths()}
+	if err := h.decode(len(h.paths), modes, times); err != nil {
+		return nil, err
+	}
+	return h, nil
+}
+
+// CheckHints returns the error of [DecodeHints] for a manifest with the given [Manifest.HintCount].
+func CheckHints(count int, modes, times []byte) error {
+	return new(Hints).decode(count, modes, times)
+}
+
+// MaxHintSize returns the largest size of either encoded part of the hints of count paths.
+func MaxHintSize(count int) int { return 64 + count*(maxTimeSize+1) }
+
+func (h *Hints) decode(count int, modes, times []byte) (err error) {
+	if max(len(modes), len(times)) > MaxHintSize(count) {
+		return errors.New("invalid hints: too large")
+	}
+	if len(modes) > 0 {
+		h.masks, err = inflateHints(modes, count)
+		if err == nil && len(h.masks) != count {
+			err = errHintCount
+		}
+	}
+	if err == nil && len(times) > 0 {
+		h.times, err = decodeTimes(times, count)
+	}
+	if err != nil {
+		return fmt.Errorf("invalid hints: %w", err)
+	}
+	return nil
+}
+
+var errHintCount = errors.New("their number does not match the manifest")
+
+func decodeTimes(encoded []byte, count int) ([]int64, error) {
+	plain, err := inflateHints(encoded, count*maxTimeSize)
+	if err != nil {
+		return nil, err
+	}
+	r := bytes.NewReader(plain)
+	times := make([]int64, count)
+	var seconds, nanos int64
+	for i := range times {
+		for _, field := range []*int64{&seconds, &nanos} {
+			delta, err := binary.ReadVarint(r)
+			if err != nil {
+				return nil, errHintCount
+			}
+			*field += delta
+		}
+		if seconds < -maxSeconds || seconds > maxSeconds || nanos < 0 || nanos >= 1e9 {
+			return nil, errors.New("a time is out of range")
+		}
+		times[i] = seconds*1e9 + nanos
+	}
+	if r.Len() > 0 {
+		return nil, errHintCount
+	}
+	return times, nil
+}
+
+func deflateHints(plain []byte) []byte {
+	// The level is valid and the buffer accepts every write, so nothing can fail.
+	var b bytes.Buffer
+	w, _ := flate.NewWriter(&b, flate.DefaultCompression)
+	w.Write(plain)
+	w.Close()
+	return b.Bytes()
+}
+
+func inflateHints(encoded []byte, limit int) ([]byte, error) {
+	plain, err := io.ReadAll(io.LimitReader(flate.NewReader(bytes.NewReader(encoded)), int64(limit)+1))
+	if len(plain) > limit {
+		return nil, errHintCount
+	}
+	return plain, err
+}

@@ -1,0 +1,240 @@
+package share
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"iter"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+const (
+	// hintsApp is the application of the streams that carry hints (docs/protocol/folders.md).
+	hintsApp tapestry.AppID = "folder/hints"
+	// wantTimes is the flag of a request for modification times.
+	wantTimes = 1
+	// hintSilence is how long a server of hints may be silent.
+	hintSilence = 15 * time.Second
+	// hintIdle is how long a client may neither send nor read.
+	hintIdle = time.Minute
+	// hintHedge is the time after which a second server is asked. It doubles for each further one,
+	// so that a slow link is not filled with copies.
+	hintHedge = 250 * time.Millisecond
+)
+
+// A hintServer sends the hints that the function returns for a folder.
+type hintServer func(tapestry.GUID) control.Hints
+
+// Deliver implements tapestry.Handler. The protocol has no messages.
+func (hintServer) Deliver(context.Context, tapestry.Message) ([]byte, error) {
+	return nil, errors.New("this application uses only streams")
+}
+
+// Stream implements tapestry.StreamHandler.
+func (lookup hintServer) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
+	defer context.AfterFunc(ctx, func() { stream.Reset() })()
+	if lookup.respond(g, idleStream{stream, hintIdle}) != nil {
+		stream.Reset()
+		return
+	}
+	stream.Close()
+}
+
+func (lookup hintServer) respond(g tapestry.GUID, client io.ReadWriter) error {
+	var flags [1]byte
+	if _, err := io.ReadFull(client, flags[:]); err != nil {
+		return err
+	}
+	h := lookup(g)
+	if flags[0]&wantTimes == 0 {
+		h.Times = nil
+	}
+	sizes := [2]uint32{uint32(len(h.Modes)), uint32(len(h.Times))}
+	if err := binary.Write(client, binary.BigEndian, sizes); err != nil {
+		return err
+	}
+	if _, err := client.Write(h.Modes); err != nil {
+		return err
+	}
+	_, err := client.Write(h.Times)
+	return err
+}
+
+// Hints implements control.Hinter.
+func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hints, error) {
+	if q.Paths < 1 || q.Paths > folder.MaxEntries+1 {
+		return control.Hints{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("a folder cannot have %d paths", q.Paths)}
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	servers := s.node.LocateObject(ctx, q.Folder, content.App, tapestry.All())
+	h, err := raceHints(ctx, q, servers, s.askHints)
+	if err != nil {
+		return h, fmt.Errorf("getting the modes of the folder's files: %w", err)
+	}
+	return h, nil
+}
+
+// A hintClient asks one server for hints.
+type hintClient func(context.Context, control.HintsRequest, tapestry.Replica) (control.Hints, error)
+
+// raceHints asks one server after another, without waiting for slow ones, until one has all that q
+// asks for. Otherwise it returns the best answer. The caller then cancels ctx.
+func raceHints(ctx context.Context, q control.HintsRequest, servers iter.Seq2[tapestry.Replica, error], ask hintClient) (control.Hints, error) {
+	var best control.Hints
+	failure := tapestry.ErrNotFound
+	for a := range askInTurn(ctx, q, servers, ask) {
+		switch {
+		case a.err != nil && failure != nil:
+			failure = a.err
+		case a.err != nil:
+		case satisfies(a.Hints, q):
+			return a.Hints, nil
+		case best.Modes == nil:
+			best = a.Hints
+			failure = nil
+		}
+	}
+	if ctx.Err() != nil {
+		return control.Hints{}, ctx.Err()
+	}
+	return best, failure
+}
+
+func satisfies(h control.Hints, q control.HintsRequest) bool {
+	return h.Modes != nil && (h.Times != nil || !q.Times)
+}
+
+type hintAnswer struct {
+	control.Hints
+	err error
+}
+
+// askInTurn asks the next server whenever an answer is insufficient or late. It closes the result
+// after the last answer.
+func askInTurn(ctx context.Context, q control.HintsRequest, servers iter.Seq2[tapestry.Replica, error], ask hintClient) <-chan hintAnswer {
+	answers := make(chan hintAnswer)
+	send := func(h control.Hints, err error) {
+		select {
+		case answers <- hintAnswer{h, err}:
+		case <-ctx.Done():
+		}
+	}
+	go func() {
+		defer close(answers)
+		var asking sync.WaitGroup
+		defer asking.Wait()
+		next := job.NewSignal()
+		delay := hintHedge
+		for server, err := range servers {
+			if err != nil {
+				send(control.Hints{}, err)
+				return
+			}
+			asking.Go(func() {
+				h, err := ask(ctx, q, server)
+				send(h, err)
+				if err != nil || !satisfies(h, q) {
+					next.Notify()
+				}
+			})
+			select {
+			case <-next:
+			case <-time.After(delay):
+				delay *= 2
+			case <-ctx.Done():
+				return
+			}
+		}
+	}()
+	return answers
+}
+
+// askHints is a hintClient. A server of a release without hints counts as one that has none.
+func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica) (control.Hints, error) {
+	if server.ID == s.node.ID() {
+		return s.hintsOf(q.Folder), nil
+	}
+	opening, cancel := context.WithTimeout(ctx, hintSilence)
+	defer cancel()
+	stream, err := s.node.OpenStreamTo(opening, server.Peer, q.Folder, hintsApp)
+	if errors.Is(err, tapestry.ErrNoHandler) {
+		return control.Hints{}, nil
+	}
+	if err != nil {
+		return control.Hints{}, err
+	}
+	defer stream.Reset()
+	defer context.AfterFunc(ctx, func() { stream.Reset() })()
+	return requestHints(idleStream{stream, hintSilence}, q)
+}
+
+// requestHints sends a request, and reads and checks the response.
+func requestHints(server io.ReadWriter, q control.HintsRequest) (h control.Hints, err error) {
+	var flags byte
+	if q.Times {
+		flags = wantTimes
+	}
+	if _, err := server.Write([]byte{flags}); err != nil {
+		return h, err
+	}
+	var sizes [2]uint32
+	if err := binary.Read(server, binary.BigEndian, &sizes); err != nil {
+		return h, err
+	}
+	for i, part := range []*[]byte{&h.Modes, &h.Times} {
+		if sizes[i] > uint32(folder.MaxHintSize(q.Paths)) {
+			return h, fmt.Errorf("invalid hints: %d bytes for %d paths", sizes[i], q.Paths)
+		}
+		if sizes[i] > 0 {
+			*part = make([]byte, sizes[i])
+		}
+		if _, err := io.ReadFull(server, *part); err != nil {
+			return h, err
+		}
+	}
+	return h, folder.CheckHints(q.Paths, h.Modes, h.Times)
+}
+
+// An idleStream fails when it has made no progress for its timeout.
+type idleStream struct {
+	stream interface {
+		io.ReadWriter
+		SetDeadline(time.Time) error
+	}
+	timeout time.Duration
+}
+
+// Read implements io.Reader.
+func (s idleStream) Read(p []byte) (int, error) {
+	s.extend()
+	return s.stream.Read(p)
+}
+
+// Write implements io.Writer.
+func (s idleStream) Write(p []byte) (written int, err error) {
+	for part := range slices.Chunk(p, 4<<10) {
+		s.extend()
+		n, err := s.stream.Write(part)
+		written += n
+		if err != nil {
+			return written, err
+		}
+	}
+	return written, nil
+}
+
+// extend moves the deadline. That fails only on a closed stream, which does not block.
+func (s idleStream) extend() { _ = s.stream.SetDeadline(time.Now().Add(s.timeout)) }
