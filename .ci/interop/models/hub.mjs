@@ -24,6 +24,26 @@ function send(request, response, data, headers) {
 	response.end(request.method === "HEAD" ? undefined : part);
 }
 
+// upload accepts the repository team/new by LFS, and prints the SHA-256 of the file that it gets.
+async function upload(request, response, pathname) {
+	const body = Buffer.concat(await request.toArray());
+	const url = `http://${request.headers.host}/team/new`;
+	let result = { url };
+	if (request.method === "PUT") {
+		console.log(`uploaded ${createHash("sha256").update(body).digest("hex")}`);
+	} else if (request.headers.authorization !== "Bearer hf_writer") {
+		return response.writeHead(401).end();
+	} else if (pathname.includes("/preupload/")) {
+		result = { files: JSON.parse(body).files.map((f) => ({ path: f.path, uploadMode: "lfs", shouldIgnore: false })) };
+	} else if (pathname.endsWith("/objects/batch")) {
+		result = { transfer: "basic", objects: JSON.parse(body).objects.map((o) => ({ ...o, actions: { upload: { href: `${url}/lfs` } } })) };
+	} else if (pathname.includes("/commit/")) {
+		console.log("committed");
+		result = { commitUrl: `${url}/commit/${commit}`, commitOid: commit };
+	}
+	send(request, response, Buffer.from(JSON.stringify(result)), { "Content-Type": "application/json" });
+}
+
 const storage = createServer((request, response) => {
 	console.log(`storage ${request.method}`);
 	send(request, response, weights, {});
@@ -32,7 +52,9 @@ storage.listen(0, "127.0.0.1", () => {
 	const hub = createServer((request, response) => {
 		const json = (value) => send(request, response, Buffer.from(JSON.stringify(value)), { "Content-Type": "application/json" });
 		const { pathname } = new URL(request.url, "http://hub");
-		if (pathname.startsWith("/api/models/team/model/paths-info/")) {
+		if (/^\/api\/repos\/create|\/team\/new/.test(pathname)) {
+			upload(request, response, pathname);
+		} else if (pathname.startsWith("/api/models/team/model/paths-info/")) {
 			let body = "";
 			request.on("data", (part) => (body += part));
 			request.on("end", () => json(files.filter((f) => JSON.parse(body).paths.includes(f.path)).map((f) => ({ ...f, lastCommit: { id: commit, title: "all", date: "2026-01-01T00:00:00Z" } }))));

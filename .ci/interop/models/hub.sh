@@ -1,8 +1,9 @@
 # The scenario that .ci/interop/models/run and .ci/interop/hf/run share.
 # shellcheck shell=bash disable=SC2154 # .ci/lib.sh sets $scratch
 
-# test_hub_client DOWNLOAD downloads a model through the mirrors of two daemons, first with a stand-in
+# test_hub_client DOWNLOAD [UPLOAD] downloads a model through the mirrors of two daemons, first with a stand-in
 # hub running and then with it stopped. DOWNLOAD MIRROR_URL EMPTY_DIR must print the model's directory.
+# UPLOAD MIRROR_URL FILE must upload the file to team/new.
 test_hub_client() {
 	local hub url
 	head -c 30000000 /dev/urandom >"$scratch/weights"
@@ -16,6 +17,12 @@ test_hub_client() {
 	download_and_verify "$1" one
 	download_and_verify "$1" two
 	[ "$(grep -c '^storage GET' "$scratch/hub.out")" -eq 1 ] || fail "want one download from the hub, got: $(cat "$scratch/hub.out")"
+	if [ $# -gt 1 ]; then
+		"$2" "http://$(mirror_of one)" "$scratch/weights"
+		grep -q "^uploaded $(sha256sum <"$scratch/weights" | cut -c-64)" "$scratch/hub.out" || fail 'the hub did not get the file'
+		grep -q '^committed' "$scratch/hub.out" || fail 'the hub did not get the commit'
+		echo 'the client uploaded a file through mirror one'
+	fi
 	kill "$hub"
 	wait "$hub" || true
 	echo 'the hub is stopped'

@@ -45,7 +45,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	w.Header().Set("Content-Type", "application/octet-stream")
 	w.Header().Set("Docker-Content-Digest", "sha256:"+d.String())
 	w.Header().Set("Etag", `"`+d.String()+`"`)
-	err = h.Gate.Serve(w, r, gate.Content{Access: access, Digest: d, URL: from.String(), PlainFile: true})
+	err = h.Gate.Serve(w, r, gate.Content{Access: access, Digest: d, URL: from.String(), Header: origin.ClientHeader(r), PlainFile: true})
 	if errors.Is(err, blobs.ErrWrong) {
 		err = &origin.Error{Status: http.StatusNotFound, Text: []byte("the file at that URL has another SHA-256\n")}
 	}

@@ -63,10 +63,10 @@ func (q *request) describeFile() (gate.Result, error) {
 	}
 	query := q.query(responses.Key{Method: http.MethodHead, URL: q.url + q.target})
 	query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-		r, err := q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Credential: c, StopAtRedirect: true})
+		r, err := q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Header: q.header, Credential: c, StopAtRedirect: true})
 		if err == nil && r.Status >= 300 && r.Header.Get("X-Repo-Commit") == "" && r.Header.Get("X-Linked-Etag") == "" {
 			// The repository has moved to another host, or this is the way to a sign-in page.
-			return q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Credential: c})
+			return q.gate.Send(ctx, origin.Request{Method: http.MethodHead, URL: query.Key.URL, Header: q.header, Credential: c})
 		}
 		return r, err
 	}
@@ -109,7 +109,7 @@ func (q *request) serveLargeFile(head gate.Result, d blobs.Digest) error {
 	}
 	consent := head.Consent()
 	consent.Size, consent.Exact = max(size, 0), true
-	c := gate.Content{Access: q.access, Digest: d, URL: q.pinnedURL(head), Consent: &consent, Trusted: true}
+	c := gate.Content{Access: q.access, Digest: d, URL: q.pinnedURL(head), Header: q.header, Consent: &consent, Trusted: true}
 	c.Set, c.ListSet = q.shardSet(head)
 	return q.gate.Serve(q.w, q.r, c)
 }
@@ -124,11 +124,11 @@ func (q *request) serveSmallFile(head gate.Result) error {
 	} else {
 		query := q.query(key)
 		query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-			return q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.smallFileURL(head), Credential: c})
+			return q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.smallFileURL(head), Header: q.header, Credential: c})
 		}
 		result, err := q.gate.Resolve(q.r.Context(), query)
 		if errors.Is(err, origin.ErrUncacheable) {
-			return q.relay(origin.Request{URL: key.URL})
+			return q.relay(origin.Request{URL: key.URL, Header: q.header})
 		}
 		if err != nil {
 			return err

@@ -2,6 +2,7 @@
 //
 // Large files are cached by the SHA-256 that the hub reports. Small files and API responses are
 // stored for outages, under their commit as well as under the revision that the client named.
+// Other requests, such as uploads, are forwarded.
 package hub
 
 import (
@@ -43,6 +44,8 @@ type request struct {
 	w      http.ResponseWriter
 	r      *http.Request
 	access gate.Access
+	// header goes with every request to the hub.
+	header http.Header
 	// target is the escaped path and query at the hub.
 	target string
 	// resource is the zero value unless the request is for a revision of a repository.
@@ -56,15 +59,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case !ok || !strings.HasPrefix(path, "/") || dotSegment.MatchString(r.URL.Path):
 		http.NotFound(w, r)
 		return
-	case r.Method != http.MethodGet && r.Method != http.MethodHead && (r.Method != http.MethodPost || !strings.Contains(path, "/paths-info/")):
-		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "the mirror serves downloads only", http.StatusMethodNotAllowed)
-		return
 	case !h.gate.Permits(h.host):
 		http.Error(w, h.host+" is not among the mirror's origins; its operator can add it with --mirror-origin", http.StatusForbidden)
 		return
 	}
-	q := &request{Handler: h, w: w, r: r, target: path}
+	q := &request{Handler: h, w: w, r: r, target: path, header: origin.ClientHeader(r)}
 	if r.URL.RawQuery != "" {
 		q.target += "?" + r.URL.RawQuery
 	}
@@ -79,9 +78,11 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	var err error
 	switch {
+	case !q.isDownload():
+		err = q.forward()
 	case xetTokenAPI.MatchString(path):
 		err = q.relayXetToken()
-	case q.resource.verb == "resolve" && r.Method != http.MethodPost:
+	case q.resource.verb == "resolve":
 		err = q.serveFile()
 	default:
 		err = q.serveAPI()
@@ -101,7 +102,7 @@ func (q *request) serveAPI() error {
 		http.Error(q.w, err.Error(), http.StatusRequestEntityTooLarge)
 		return nil
 	}
-	send := origin.Request{Method: q.r.Method, URL: q.url + q.target, Body: body, Header: http.Header{}}
+	send := origin.Request{Method: q.r.Method, URL: q.url + q.target, Body: body, Header: q.header.Clone()}
 	if len(body) > 0 {
 		send.Header.Set("Content-Type", q.r.Header.Get("Content-Type"))
 	}
@@ -150,10 +151,6 @@ var linkValue = regexp.MustCompile(`<[^>]*>[^<]*`)
 // is set. It also drops links to other hosts, because clients send their token wherever a link
 // leads.
 func (q *request) rewriteLinks(header http.Header, xet bool) {
-	scheme := "http://"
-	if q.r.TLS != nil {
-		scheme = "https://"
-	}
 	var kept []string
 	for _, link := range linkValue.FindAllString(strings.Join(header.Values("Link"), ", "), -1) {
 		_, parameters, _ := strings.Cut(link, ">")
@@ -162,7 +159,7 @@ func (q *request) rewriteLinks(header http.Header, xet bool) {
 			rest, atHub = strings.CutPrefix(link, "</")
 		}
 		if atHub && (xet || !strings.Contains(strings.ToLower(parameters), "xet-")) {
-			kept = append(kept, "<"+scheme+q.r.Host+Prefix+"/"+strings.TrimRight(rest, ", "))
+			kept = append(kept, "<"+q.endpoint()+"/"+strings.TrimRight(rest, ", "))
 		}
 	}
 	if header.Del("Link"); kept != nil {

@@ -57,7 +57,7 @@ func (q *request) shardSet(head gate.Result) (string, func(context.Context) ([]c
 
 // listShards returns the shards in a listing in order. After an error, it returns those found so
 // far.
-func (h *Handler) listShards(ctx context.Context, listing, pattern string, c origin.Credential) (members []cache.Member, err error) {
+func (q *request) listShards(ctx context.Context, listing, pattern string, c origin.Credential) (members []cache.Member, err error) {
 	ctx, cancel := context.WithTimeout(ctx, listTimeout)
 	defer cancel()
 	type file struct {
@@ -66,8 +66,8 @@ func (h *Handler) listShards(ctx context.Context, listing, pattern string, c ori
 		LFS  struct{ OID string }
 	}
 	var all []file
-	for page := 0; page < maxListPages && strings.HasPrefix(listing, h.url+"/") && err == nil; page++ {
-		r, sendErr := h.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: listing, Credential: c})
+	for page := 0; page < maxListPages && strings.HasPrefix(listing, q.url+"/") && err == nil; page++ {
+		r, sendErr := q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: listing, Header: q.header, Credential: c})
 		var files []file
 		if err = sendErr; err == nil {
 			err = json.Unmarshal(r.Body, &files)

@@ -68,11 +68,13 @@ func appendWithoutXet(out []byte, value gjson.Result) []byte {
 // relayXetToken forwards a request for a Xet token. Clients need one for very large files, and if
 // they have cached a listing from the hub itself. Tokens are credentials, so they are not stored.
 func (q *request) relayXetToken() error {
-	return q.gate.Relay(q.w, q.r, q.access, origin.Request{URL: q.url + q.target}, func(to, from http.Header) {
-		for name, values := range from {
-			if strings.HasPrefix(name, "X-Xet-") {
-				to[name] = values
-			}
+	return q.gate.Relay(q.w, q.r, q.access, origin.Request{URL: q.url + q.target, Header: q.header}, copyXetHeader)
+}
+
+func copyXetHeader(to, from http.Header) {
+	for name, values := range from {
+		if strings.HasPrefix(name, "X-Xet-") {
+			to[name] = values
 		}
-	})
+	}
 }

@@ -10,7 +10,6 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2"
-	"oras.land/oras-go/v2/registry/remote/auth"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
@@ -36,7 +35,7 @@ type Client struct {
 	registries       map[string]registry
 	defaultTransport *http.Transport
 	transports       *lru.Cache[string, hostTransport]
-	tokens           *lru.Cache[tokenKey, auth.Cache]
+	tokens           *lru.Cache[tokenKey, *tokenStore]
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
 	health           health
@@ -60,7 +59,7 @@ func New(cfg Config) (*Client, error) {
 	c := &Client{
 		cfg: cfg, registries: map[string]registry{}, defaultTransport: newTransport(nil),
 		transports: recent.NewLRU[string, hostTransport](maxHosts),
-		tokens:     recent.NewLRU[tokenKey, auth.Cache](maxTokens),
+		tokens:     recent.NewLRU[tokenKey, *tokenStore](maxTokens),
 		challenges: recent.NewMap[Repository, string](maxTokens, challengeTTL),
 		localTLS:   recent.NewMap[string, struct{}](maxHosts, challengeTTL),
 		health:     health{group: job.NewGroup(), hosts: recent.NewLRU[string, *hostHealth](maxHosts)},
@@ -102,7 +101,7 @@ func (c *Client) Identifies(host string) bool { return c.registries[host].Cert !
 // Request is a request to an origin.
 type Request struct {
 	Method, URL string
-	Header      http.Header // may be nil
+	Header      http.Header // may be nil; see ClientHeader
 	Body        []byte
 	Credential  Credential
 	// Repository is set for a registry. URL is then one of its canonical URLs, and the client

@@ -88,6 +88,20 @@ func TestTLSSettings(t *testing.T) {
 			t.Errorf("%s: got %q, want %q", c.name, got, c.want)
 		}
 	}
+
+	client, err := New(Config{Registries: map[string]Registry{host: {CA: ca, Cert: pair}}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer client.Close()
+	resp, err := (&http.Client{Transport: Forwarder{client}}).Post(server.URL+"/upload", "", nil)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer resp.Body.Close()
+	if body, err := io.ReadAll(resp.Body); string(body) != "/upload with 0 certificates" {
+		t.Errorf("forwarded request: got %q, %v", body, err)
+	}
 }
 
 type handlerTransport http.HandlerFunc

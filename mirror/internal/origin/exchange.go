@@ -41,6 +41,7 @@ type exchange struct {
 	challengeURL *url.URL
 	// eager is the credential that the next round trip must not go without.
 	eager Credential
+	token tokenUse
 }
 
 func (x *exchange) httpClient() *http.Client {
@@ -119,21 +120,15 @@ func (x *exchange) authenticate(r *http.Request, name string, credential Credent
 	if !ok {
 		return x.sendPlain(r)
 	}
-	c, key := x.client, tokenKey{x.request.Repository, credential}
-	tokens := auth.NewCache()
-	if existing, ok, _ := c.tokens.PeekOrAdd(key, tokens); ok {
-		tokens = existing
-	}
 	x.target = r.URL
-	x.eager = credential
 	client := auth.Client{
-		Client: x.httpClient(), Cache: tokens, ClientID: userAgent,
+		Client: x.httpClient(), ClientID: userAgent,
 		Credential:           func(context.Context, string) (auth.Credential, error) { return secret, nil },
 		BlockedRealmPrefixes: []netip.Prefix{}, // RoundTrip checks every destination
 	}
 	// Some registries omit the scope from their challenge.
 	ctx := auth.WithScopes(r.Context(), auth.ScopeRepository(name, auth.ActionPull))
-	resp, err := client.Do(r.WithContext(ctx))
+	resp, err := x.sendWithToken(client, r.WithContext(ctx), credential)
 	if err != nil {
 		return nil, x.explain(err)
 	}
@@ -215,6 +210,11 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 		return nil, fmt.Errorf("refusing to connect to %s, which is on this machine or its link", r.URL.Host)
 	}
 	resp, err := x.roundTrip(r)
+	if err == nil && x.token.fetching && resp.StatusCode == http.StatusOK {
+		if err := x.token.readLifetime(resp); err != nil {
+			return nil, err
+		}
+	}
 	if err != nil || resp.StatusCode < 300 {
 		return resp, err
 	}
@@ -266,7 +266,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	timer, start := time.AfterFunc(timeout, func() { cancel(errTimeout) }), time.Now()
 	sent := r.Clone(ctx)
-	sent.Header.Set("User-Agent", userAgent)
+	sent.Header.Set("User-Agent", extendUserAgent(x.request.Header))
 	resp, err := x.transport.RoundTrip(sent)
 	if !timer.Stop() {
 		if err == nil {

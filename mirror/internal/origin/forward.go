@@ -1,0 +1,52 @@
+package origin
+
+import (
+	"net/http"
+	"strings"
+)
+
+// ClientHeader returns the header for the requests that the mirror sends on behalf of r. Origins
+// use the User-Agent for statistics and policies.
+func ClientHeader(r *http.Request) http.Header { return http.Header{"User-Agent": {r.UserAgent()}} }
+
+// extendUserAgent returns the User-Agent in header, followed by the mirror's.
+func extendUserAgent(header http.Header) string {
+	return strings.TrimSpace(header.Get("User-Agent") + " " + userAgent)
+}
+
+// Forwarder is the http.RoundTripper for requests that may change something at an origin. It adds
+// none of the mirror's credentials, and leaves timeouts, redirects and retries to the client.
+type Forwarder struct{ Client *Client }
+
+// RoundTrip implements http.RoundTripper.
+func (f Forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
+	transport, err := f.transport(r.URL.Host)
+	if err != nil {
+		if r.Body != nil {
+			r.Body.Close()
+		}
+		return nil, err
+	}
+	r = r.Clone(r.Context())
+	r.Header.Set("User-Agent", extendUserAgent(r.Header))
+	return transport.RoundTrip(r)
+}
+
+// transport returns a transport for host without the mirror's client certificate.
+func (f Forwarder) transport(host string) (http.RoundTripper, error) {
+	c := f.Client
+	if c.cfg.Offline {
+		return nil, ErrOffline
+	}
+	if c.cfg.Transport != nil || !c.Identifies(host) {
+		return c.transport(host)
+	}
+	config, _, err := c.loadTLS(host)
+	if err != nil {
+		return nil, err
+	}
+	config.Certificates = nil
+	t := newTransport(config)
+	t.DisableKeepAlives = true
+	return t, nil
+}

@@ -1,0 +1,142 @@
+package origin
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"oras.land/oras-go/v2/registry/remote/auth"
+)
+
+const (
+	// defaultTokenLifetime is what the token specification prescribes if expires_in is missing.
+	defaultTokenLifetime = time.Minute
+	maxTokenLifetime     = 24 * time.Hour
+	maxTokenResponse     = 128 << 10
+)
+
+// tokenStore holds the tokens of one credential for one repository. It adds expiry to the cache of
+// oras-go, which keeps a token until the registry responds with 401. Some respond otherwise.
+type tokenStore struct {
+	mu      sync.Mutex
+	cache   auth.Cache
+	expires time.Time // zero while the cache has no token
+}
+
+// current returns a cache without expired tokens.
+func (s *tokenStore) current() auth.Cache {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.cache == nil || !s.expires.IsZero() && !time.Now().Before(s.expires) {
+		s.cache, s.expires = auth.NewCache(), time.Time{}
+	}
+	return s.cache
+}
+
+// expire ends the use of cache at t, unless it ends earlier.
+func (s *tokenStore) expire(cache auth.Cache, t time.Time) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if cache == s.cache && (s.expires.IsZero() || t.Before(s.expires)) {
+		s.expires = t
+	}
+}
+
+// tokenUse is the auth.Cache for one attempt at a request.
+type tokenUse struct {
+	auth.Cache
+	store    *tokenStore
+	reused   bool // the latest token is from an earlier request
+	fetching bool // round trips go to the token service
+	lifetime time.Duration
+}
+
+// GetToken implements auth.Cache.
+func (u *tokenUse) GetToken(ctx context.Context, host string, scheme auth.Scheme, key string) (string, error) {
+	token, err := u.Cache.GetToken(ctx, host, scheme, key)
+	u.reused = err == nil && scheme == auth.SchemeBearer
+	return token, err
+}
+
+// Set implements auth.Cache.
+func (u *tokenUse) Set(ctx context.Context, host string, scheme auth.Scheme, key string, fetch func(context.Context) (string, error)) (string, error) {
+	u.reused = false
+	return u.Cache.Set(ctx, host, scheme, key, func(ctx context.Context) (string, error) {
+		requested := time.Now()
+		u.fetching = true
+		token, err := fetch(ctx)
+		u.fetching = false
+		if err == nil && scheme == auth.SchemeBearer {
+			// The margin lets the last request reach the registry in time.
+			u.store.expire(u.Cache, requested.Add(u.lifetime-u.lifetime/10))
+		}
+		return token, err
+	})
+}
+
+// readLifetime takes the token's lifetime from a response of the token service, whose body it
+// replaces with a copy.
+func (u *tokenUse) readLifetime(resp *http.Response) error {
+	body := resp.Body
+	defer body.Close()
+	defer time.AfterFunc(responseTimeout, func() { body.Close() }).Stop()
+	data, err := io.ReadAll(io.LimitReader(body, maxTokenResponse))
+	resp.Body = io.NopCloser(bytes.NewReader(data))
+	u.lifetime = tokenLifetime(data)
+	return err
+}
+
+// tokenLifetime ignores issued_at, which depends on the clock of the token service.
+func tokenLifetime(response []byte) time.Duration {
+	var token struct {
+		ExpiresIn json.Number `json:"expires_in"`
+	}
+	if json.Unmarshal(response, &token) != nil {
+		return defaultTokenLifetime
+	}
+	seconds, err := token.ExpiresIn.Float64()
+	if err != nil || seconds <= 0 {
+		return defaultTokenLifetime
+	}
+	return time.Duration(min(seconds, maxTokenLifetime.Seconds()) * float64(time.Second))
+}
+
+// sendWithToken sends r through client. If the registry rejects a token from an earlier request, it
+// tries once more with a new one.
+func (x *exchange) sendWithToken(client auth.Client, r *http.Request, credential Credential) (*http.Response, error) {
+	store := new(tokenStore)
+	if existing, ok, _ := x.client.tokens.PeekOrAdd(tokenKey{x.request.Repository, credential}, store); ok {
+		store = existing
+	}
+	send := func() (*http.Response, error) {
+		x.eager = credential
+		x.token = tokenUse{Cache: store.current(), store: store}
+		client.Cache = &x.token
+		return client.Do(r)
+	}
+	resp, err := send()
+	if err != nil || !x.token.reused || !x.rejectsToken(resp) {
+		return resp, err
+	}
+	resp.Body.Close()
+	store.expire(x.token.Cache, time.Now())
+	rejection := x.failure
+	retried, err := send()
+	if err != nil && rejection.Status != http.StatusBadRequest {
+		x.failure = rejection // a refusal must not become an outage, in which stored grants apply
+		return resp, nil
+	}
+	return retried, err
+}
+
+// rejectsToken reports whether resp may be due to an expired token. oras-go handles a challenge.
+func (x *exchange) rejectsToken(resp *http.Response) bool {
+	if resp.StatusCode < 400 || resp.Request.URL.Host != x.target.Host {
+		return false
+	}
+	return resp.StatusCode == http.StatusBadRequest || Denied(x.failure) || Hidden(x.failure)
+}
