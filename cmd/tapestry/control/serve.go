@@ -45,6 +45,10 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(Downloader); ok {
 		mux.Handle("POST /v1/download", download(api))
 	}
+	if api, ok := api.(Exchanger); ok {
+		mux.Handle("POST /v1/sources", verb(maxRequest, api.Sources))
+		mux.Handle("POST /v1/exchange", exchange(api))
+	}
 	if api, ok := api.(Sharer); ok {
 		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
 	}

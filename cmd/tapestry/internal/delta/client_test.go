@@ -1,0 +1,221 @@
+package delta
+
+import (
+	"context"
+	"fmt"
+	"math/rand/v2"
+	"path/filepath"
+	"slices"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+func bubble(t *testing.T, name string, f func(*testing.T)) {
+	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
+}
+
+// splice returns a copy of b in which text replaces n bytes.
+func splice(b []byte, at, n int, text string) []byte {
+	return slices.Concat(b[:at], []byte(text), b[at+n:])
+}
+
+func TestEditsCostLittle(t *testing.T) {
+	old := random(1, 3*mib+5000)
+	for _, c := range []struct {
+		name        string
+		server      remote
+		basis, want []byte
+		most        int
+	}{
+		{"unchanged", remote{}, old, old, 300},
+		{"truncated", remote{}, old, old[:2*mib], 300},
+		{"appended", remote{}, old[:3*mib-1], old[:3*mib], 10_000},
+		{"overwritten", remote{}, old, splice(old, mib+7, 2, "xy"), 10_000},
+		{"inserted", remote{}, old, splice(old, 7, 0, "x"), 17_000},
+		{"deleted", remote{}, old, splice(old, 7, mib+1, ""), 17_000},
+		{"rotated", remote{}, old, slices.Concat(old[mib+9:], old[:mib+9]), 17_000},
+		{"zeros", remote{}, make([]byte, 2*mib), splice(make([]byte, 2*mib), 9, 0, "x"), 17_000},
+		{"small", remote{}, old[:9000], splice(old[:9000], 7, 0, "x"), 1200},
+		{"unrelated", remote{}, old, random(2, 2*mib), 2*mib + 9000},
+		{"old server, overwritten", remote{old: true}, old, splice(old, mib+7, 2, "xy"), mib + 500},
+		{"old server, appended", remote{old: true}, old[:len(old)-1], old, 5500},
+	} {
+		bubble(t, c.name, func(t *testing.T) {
+			d := newDaemon(c.server)
+			d.add(c.basis, c.want)
+			if got := d.get(t, t.TempDir()); got > c.most {
+				t.Errorf("%d bytes, want at most %d", got, c.most)
+			}
+		})
+	}
+}
+
+func TestLimitsOfReuse(t *testing.T) {
+	b, zeros := random(1, mib+1), make([]byte, maxGrowth*minBlock+1)
+	for _, c := range []struct {
+		basis, want []byte
+		reused      bool
+	}{
+		{nil, b, false}, {b[:1], b, false}, {b, nil, true}, {b, b[:1], false},
+		{b, b[:minBlock-1], false}, {b, b[:minBlock], true}, {b[:minBlock-1], b[:minBlock], false},
+		{b[:minBlock], b[:(1+maxAbsent)*minBlock], true}, {b[:minBlock], b[:(1+maxAbsent)*minBlock+1], false},
+		{zeros[:minBlock], zeros[1:], true}, {zeros[:minBlock], zeros, false},
+		{b[1:], b[:mib-1], true}, {b[1:], b[:mib], true}, {b[1:], b, true},
+	} {
+		bubble(t, fmt.Sprint(len(c.basis), " to ", len(c.want)), func(t *testing.T) {
+			d := newDaemon(remote{})
+			d.add(c.basis, c.want)
+			d.get(t, t.TempDir())
+			if (d.downloaded == 0) != c.reused {
+				t.Errorf("downloaded %d bytes; want reuse: %v", d.downloaded, c.reused)
+			}
+		})
+	}
+}
+
+func TestLargeFileIsSampled(t *testing.T) {
+	want := random(1, (sampleSize+2)*mib)
+	bubble(t, "similar", func(t *testing.T) {
+		d := newDaemon(remote{})
+		d.add(want[1:], want)
+		if got := d.get(t, t.TempDir()); got > 50_000 {
+			t.Errorf("%d bytes", got)
+		}
+	})
+	bubble(t, "unrelated", func(t *testing.T) {
+		d := newDaemon(remote{})
+		d.add(random(2, 2*mib), want)
+		d.get(t, t.TempDir())
+		if n := d.streams.Load(); n != 3 {
+			t.Errorf("%d streams, want one each for the size, the states and the sample", n)
+		}
+	})
+}
+
+func TestManyFilesTakeFewRoundTrips(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		d := newDaemon(remote{})
+		for i := range uint64(maxLocal + 2) {
+			b := random(i, minBlock+1)
+			if i <= maxQueries {
+				d.add(b, b[1:])
+			} else {
+				d.add(b, b)
+			}
+		}
+		d.get(t, t.TempDir())
+		if d.streams.Load() != 2 || d.downloads != 2 || d.downloaded > minBlock+1 {
+			t.Errorf("%d streams, and %d downloads of %d bytes; want 2, and 2 of one file", d.streams.Load(), d.downloads, d.downloaded)
+		}
+	})
+}
+
+// A hungStore makes a transfer.Server send keepalives forever.
+type hungStore struct{}
+
+func (hungStore) OpenObject(ctx context.Context, _ tapestry.GUID) (transfer.Object, error) {
+	<-ctx.Done()
+	return transfer.Object{}, ctx.Err()
+}
+
+func TestBadServers(t *testing.T) {
+	old := random(1, 2*mib+5000)
+	want := splice(old, mib+7, 0, "x")
+	const few, changed, all = 25_000, mib + 30_000, 2*mib + 30_000
+	trickle := remote{perByte: time.Second, appOnly: true}
+	for _, c := range []struct {
+		name    string
+		servers []remote
+		bytes   int
+		seconds time.Duration
+	}{
+		{"none", nil, all, 0},
+		{"dead", []remote{{perByte: time.Hour}, {}}, few, 1},
+		{"dead and alone", []remote{{perByte: time.Hour}}, all, 10},
+		{"waiting", []remote{{store: hungStore{}}, {}}, few, 1},
+		{"trickling", []remote{{perByte: time.Second}, {}}, few, 1},
+		{"trickling deltas", []remote{trickle, {}}, few, 2},
+		{"trickling deltas and alone", []remote{trickle}, changed, 2},
+		{"slow link", []remote{{perByte: 5 * time.Millisecond}}, few, 60},
+		{"two slow links", []remote{{perByte: 5 * time.Millisecond}, {perByte: 5 * time.Millisecond}}, few, 60},
+		{"old, empty and dying", []remote{{old: true}, {store: store{}}, {cut: 100}, {}}, few, 0},
+		{"other content", []remote{{store: store{guidOf(want): objectOf(old)}}, {}}, all, 0},
+		{"huge size", []remote{{corrupt: 2}}, all, 0},
+		{"wrong blocks", []remote{{corrupt: 9, appOnly: true}}, changed, 0},
+	} {
+		bubble(t, c.name, func(t *testing.T) {
+			d := newDaemon(c.servers...)
+			d.add(old, want)
+			began := time.Now()
+			got := d.get(t, t.TempDir())
+			if took := time.Since(began).Round(time.Second); got > c.bytes || took > c.seconds*time.Second {
+				t.Errorf("%d bytes in %v, want at most %d in %d s", got, took, c.bytes, c.seconds)
+			}
+		})
+	}
+}
+
+func TestRandomUpdates(t *testing.T) {
+	for seed := range uint64(60) {
+		bubble(t, fmt.Sprint(seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			d := newDaemon()
+			for range 1 + r.IntN(3) {
+				at := 1 + r.IntN(1<<r.IntN(13))
+				kinds := []remote{{}, {}, {old: true}, {store: store{}}, {corrupt: at}, {cut: at}, {perByte: time.Hour}}
+				server := kinds[r.IntN(len(kinds))]
+				server.appOnly = r.IntN(2) == 0
+				d.remotes = append(d.remotes, server)
+			}
+			var bases [][]byte
+			for range 1 + r.IntN(3) {
+				old := random(r.Uint64(), r.IntN(3*mib>>(4*r.IntN(3))))
+				want := slices.Clone(old)
+				for range r.IntN(4) {
+					at := r.IntN(len(want) + 1)
+					want = splice(want, at, min(len(want)-at, r.IntN(1<<r.IntN(20))), string(random(r.Uint64(), r.IntN(1<<r.IntN(20)))))
+				}
+				d.add(old, want)
+				if item := &d.request.Items[len(bases)]; len(want) > mib && r.IntN(4) == 0 {
+					item.Checkpoint = transfer.Checkpoint{Size: int64(len(want)), Offset: mib, State: d.objects[item.GUID].States[0]}
+				}
+				bases = append(bases, old)
+			}
+			d.onFrame = func() { // The user edits a basis.
+				if b := bases[r.IntN(len(bases))]; len(b) > 0 && r.IntN(2) == 0 {
+					b[r.IntN(len(b))]++
+				}
+			}
+			dir := t.TempDir()
+			if r.IntN(8) == 0 {
+				dir = filepath.Join(dir, "missing")
+			}
+			d.get(t, dir)
+		})
+	}
+}
+
+func TestRepeatedRequestKeepsSharedPaths(t *testing.T) {
+	q := control.DownloadRequest{Share: &control.Sharing{Paths: [][][]byte{{[]byte("a")}, {[]byte("b")}}}}
+	got := requestFor(q, []*item{{index: 1, file: &file{}}})
+	if text := fmt.Sprintf("%s %s", got.Share.Paths, q.Share.Paths); text != "[[b]] [[a] [b]]" {
+		t.Errorf("the new and the old paths are %s", text)
+	}
+}
+
+func TestSpoolShrinks(t *testing.T) {
+	s := spool{dir: t.TempDir()}
+	defer s.close()
+	records := []*record{s.add([]byte("a")), s.add([]byte("bb")), s.add([]byte("ccc"))}
+	for _, step := range []struct{ record, size int64 }{{1, 6}, {2, 1}, {0, 0}} {
+		s.release(records[step.record])
+		if info, err := s.file.Stat(); err != nil || info.Size() != step.size {
+			t.Fatalf("after record %d: %v, %v; want %d bytes", step.record, info, err, step.size)
+		}
+	}
+}

@@ -1,0 +1,117 @@
+package delta
+
+import (
+	"bufio"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+// App is the application under which a [Server] must be registered.
+const App tapestry.AppID = "delta"
+
+// The kinds of requests.
+const (
+	kindSums   = 0 // the checksum of each whole block
+	kindBlocks = 1 // the blocks that are set in the bitmap after the request
+)
+
+// The first byte of a response, as in the application transfer.
+const (
+	statusData    = 0
+	statusMissing = 1 // a length byte and a reason follow
+	statusWait    = 2 // another status follows
+	statusState   = 3
+)
+
+// Sizes in bytes.
+const (
+	minBlock   = 512
+	sumSize    = 8
+	headerSize = 8 + len(transfer.State{}) // of a response of transfer: a size and a state
+)
+
+// A request is about a range of an object, which is divided into blocks.
+type request struct {
+	Kind          byte
+	GUID          tapestry.GUID
+	Offset        int64
+	Length, Block int32
+}
+
+func (q request) valid() bool {
+	return q.Kind <= kindBlocks && q.Offset >= 0 && 0 < q.Length && q.Length <= transfer.ChunkSize &&
+		minBlock <= q.Block && q.Block <= transfer.ChunkSize
+}
+
+func (q request) encode() []byte {
+	b, _ := binary.Append(nil, binary.BigEndian, q) // All fields have a fixed size.
+	return b
+}
+
+// blocks returns the number of blocks, including a short last one.
+func (q request) blocks() int { return int((q.Length + q.Block - 1) / q.Block) }
+
+// A bitmap is a set of small integers.
+type bitmap []byte
+
+func newBitmap(bits int) bitmap { return make(bitmap, (bits+7)/8) }
+func (b bitmap) set(i int)      { b[i/8] |= 1 << (i % 8) }
+func (b bitmap) has(i int) bool { return b[i/8]&(1<<(i%8)) != 0 }
+
+// A query is a request of either application with its expected response. The client knows the
+// length of every response, so a server cannot make it read more.
+type query struct {
+	request []byte
+	status  byte
+	length  int
+	handle  func(response []byte) // must be quick, and must not retain response
+}
+
+// stateQuery asks the application transfer for the size of g and its state at offset.
+func stateQuery(g tapestry.GUID, offset int64, handle func(size int64, state transfer.State)) query {
+	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset+1)), statusState, headerSize + 1, func(b []byte) {
+		handle(int64(binary.BigEndian.Uint64(b)), transfer.State(b[8:]))
+	}}
+}
+
+// chunkQuery asks the application transfer for a whole chunk.
+func chunkQuery(g tapestry.GUID, offset int64, length int, handle func(data []byte)) query {
+	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset)), statusData, headerSize + length, func(b []byte) {
+		handle(b[headerSize:])
+	}}
+}
+
+// errMissing means that a server has declined one request.
+var errMissing = errors.New("the server does not have the data")
+
+// readStatus reads a response up to its data.
+func readStatus(in *bufio.Reader, want byte) error {
+	for {
+		switch status, err := in.ReadByte(); {
+		case err != nil || status == want:
+			return err
+		case status == statusMissing:
+			length, err := in.ReadByte()
+			if err != nil {
+				return err
+			}
+			if _, err := io.CopyN(io.Discard, in, int64(length)); err != nil {
+				return err
+			}
+			return errMissing
+		case status != statusWait:
+			return fmt.Errorf("unexpected status %d", status)
+		}
+	}
+}
+
+// IsKeepalive reports whether bytes from a server may only mean that it is still waiting.
+func IsKeepalive(p []byte) bool {
+	return !slices.ContainsFunc(p, func(b byte) bool { return b != statusWait })
+}
