@@ -67,6 +67,8 @@ type Blob struct {
 	OriginID string
 	// Size is the expected size, or 0 if it is unknown.
 	Size int64
+	// SizeHint is the probable size, or 0. It only determines how long to wait for peers.
+	SizeHint int64
 	// Set names a group of blobs that clients read together, such as the shards of a model. A set
 	// that is larger than the cache gets a quota. ListSet returns its members in reading order.
 	Set     string
