@@ -19,6 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
@@ -31,12 +32,14 @@ const getTimeout = 10 * time.Minute
 // getCommand is one run of tapestry get.
 type getCommand struct {
 	*cli
-	cmd          *cobra.Command
-	to           string
-	force, share bool
+	cmd           *cobra.Command
+	to            string
+	share, dryRun bool
+	options       folder.Options
 
 	guid   tapestry.GUID
 	daemon *control.Client
+	getter *download.Getter
 	bar    *termui.Bar
 }
 
@@ -52,17 +55,28 @@ A file is written to PATH or standard output. An existing file is replaced only 
 download is complete. If PATH is a directory, the file is put there, named by its GUID.
 
 A folder is restored in the directory PATH. Files that are already right are skipped, and other
-content is replaced only with --force.
+content is replaced only with --force. Files that are not part of the folder are kept and
+reported. What is private at the source stays private. If an entry fails, the others are restored.
+
+--update makes an earlier copy equal to this version. It replaces and deletes the files that get
+has put there, once all new content has arrived. If one of them has been edited, nothing changes;
+--force overwrites it, or keeps it if the folder no longer has it.
+
+Content that PATH already has is not downloaded again.
 
 A download to PATH waits a minute for a server or the daemon to restart, and otherwise resumes
 when the command is run again. --timeout limits only the time in which no data arrives.`,
-		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg`,
-		Args:    cobra.ExactArgs(1),
-		RunE:    func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
+		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg
+  tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update`,
+		Args: cobra.ExactArgs(1),
+		RunE: func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
 	}
 	g.cmd.Flags().StringVarP(&g.to, "output", "o", "", "write to this file or directory (default: standard output)")
-	g.cmd.Flags().BoolVar(&g.force, "force", false, "replace files that differ from those of the folder")
+	g.cmd.Flags().BoolVar(&g.options.Force, "force", false, "replace files that differ from those of the folder")
 	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
+	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "replace and delete the unchanged files of the folder's earlier version")
+	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "list what would change in the folder, and change nothing")
+	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
 }
 
@@ -76,6 +90,8 @@ func (g *getCommand) run(name string) (err error) {
 	info, err := os.Stat(g.to)
 	inOrder := g.to == "" || err == nil && !info.Mode().IsRegular() && !info.IsDir()
 	switch {
+	case g.folderOnly() && (inOrder || err == nil && !info.IsDir()):
+		return cmdline.Usage(errors.New("--update, --dry-run and --times require -o with a directory"))
 	case inOrder && g.share:
 		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
 	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -92,8 +108,23 @@ func (g *getCommand) run(name string) (err error) {
 	if inOrder {
 		return g.toStream(ctx)
 	}
-	return g.toDisk(ctx, info)
+	cfg, err := g.loadConfig(g.cmd)
+	if err != nil {
+		return err
+	}
+	if cfg.State != "" {
+		g.options.Records = filepath.Join(cfg.State, "copies")
+	}
+	g.getter = g.newGetter()
+	err = g.toDisk(ctx, info)
+	if errors.Is(err, download.ErrNotFolder) {
+		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run and --times", err))
+	}
+	return err
 }
+
+// folderOnly reports whether a flag is set that has no meaning for a file.
+func (g *getCommand) folderOnly() bool { return g.options.Update || g.options.Times || g.dryRun }
 
 // toStream writes the file to standard output, a pipe or a device.
 func (g *getCommand) toStream(ctx context.Context) error {
@@ -120,19 +151,34 @@ func (g *getCommand) toStream(ctx context.Context) error {
 // is nil.
 func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	shown, path := g.to, resolveSymlinks(g.to)
-	if old != nil && old.IsDir() || os.IsPathSeparator(g.to[len(g.to)-1]) {
-		if err := os.MkdirAll(g.to, 0o777); err != nil {
-			return err
-		}
+	intoDir := old != nil && old.IsDir() || os.IsPathSeparator(g.to[len(g.to)-1])
+	if intoDir {
 		shown, old = filepath.Join(g.to, g.guid.String()), nil
 		path = g.to + string(filepath.Separator) + g.guid.String()
 	}
-	dir, _ := filepath.Split(path)
-	dir, err := filepath.EvalSymlinks(dir + ".")
-	if err != nil {
+	to := download.Destination{Name: filepath.Base(path), Old: old, FolderOnly: g.folderOnly()}
+	to.Basis = func(tapestry.GUID) (delta.Basis, error) {
+		return delta.FileBasis(os.OpenFile(path, os.O_RDONLY|syscall.O_NONBLOCK, 0))
+	}
+	record, err := folder.ReadRecord(g.options.Records, g.to)
+	if intoDir && err == nil && record.Manifest != nil {
+		if record.Switching && g.options.Update && tapestry.GUIDFromBytes(record.Manifest) == g.guid {
+			// Everything is staged, so no server is needed.
+			return g.toFolder(ctx, record.Version, control.Fetched{GUID: g.guid, Size: int64(len(record.Manifest))})
+		}
+		to.Basis = func(tapestry.GUID) (delta.Basis, error) { return delta.BytesBasis(record.Manifest), nil }
+	}
+	if g.dryRun {
+		scratch, err := os.MkdirTemp("", "tapestry-get-")
+		if err != nil {
+			return err
+		}
+		defer os.RemoveAll(scratch)
+		to.Dir = scratch
+	} else if to.Dir, err = parentDir(path, intoDir); err != nil {
 		return err
 	}
-	f, err := download.ToDir(ctx, g.resumer(), g.guid, dir, old, g.progress)
+	f, err := g.getter.ToDir(ctx, g.guid, to)
 	if err != nil {
 		return err
 	}
@@ -143,7 +189,14 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	}
 	if manifest != nil {
 		f.Close()
-		return g.toFolder(ctx, manifest, f.Fetched)
+		v, err := g.fetchHints(ctx, manifest)
+		if err != nil {
+			return err
+		}
+		return g.toFolder(ctx, v, f.Fetched)
+	}
+	if to.FolderOnly {
+		return download.ErrNotFolder
 	}
 	if err := f.Place(path); err != nil {
 		return err
@@ -156,13 +209,26 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	return g.printFile(shown, f.Fetched)
 }
 
-// resumer returns the daemon for a download that outlasts its restart.
-func (g *getCommand) resumer() download.Daemon {
-	return &download.Resumer{Daemon: g.daemon, Wait: min(download.RestartTimeout, cmp.Or(g.timeout, getTimeout)), Waiting: func() {
+// parentDir returns the directory of path without symbolic links, and creates it on request.
+func parentDir(path string, create bool) (string, error) {
+	dir, _ := filepath.Split(path)
+	if create {
+		if err := os.MkdirAll(dir, 0o777); err != nil {
+			return "", err
+		}
+	}
+	return filepath.EvalSymlinks(dir + ".")
+}
+
+// newGetter returns a Getter that reuses older versions and outlasts a restart of the daemon.
+func (g *getCommand) newGetter() *download.Getter {
+	deltas := &delta.Client{Daemon: g.daemon}
+	resumer := &download.Resumer{Daemon: deltas, Wait: min(download.RestartTimeout, cmp.Or(g.timeout, getTimeout)), Waiting: func() {
 		if g.bar.Clear(); !g.JSON {
 			fmt.Fprintln(g.Err, "The daemon has stopped; waiting for it to restart.")
 		}
 	}}
+	return &download.Getter{Daemon: resumer, Delta: deltas, Share: g.share && !g.dryRun, Progress: g.progress}
 }
 
 func (g *getCommand) progress(done, total int64) { g.bar.AdvanceBytes("fetching", done, total) }
@@ -189,32 +255,6 @@ func (g *getCommand) publishFile(ctx context.Context, path string) error {
 		err = errors.New(a.Failed[0].Reason)
 	}
 	return err
-}
-
-func (g *getCommand) toFolder(ctx context.Context, manifest []byte, got control.Fetched) error {
-	m, err := folder.Decode(manifest)
-	if err != nil {
-		return fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself", err)
-	}
-	restored, err := download.ToFolder(ctx, g.resumer(), g.guid, m, g.to, g.force, g.progress)
-	if conflict := new(folder.ConflictError); errors.As(err, &conflict) && len(conflict.NonEmpty) == 0 {
-		err = fmt.Errorf("%w; --force replaces it", err)
-	}
-	if err != nil {
-		return err
-	}
-	if g.share {
-		if _, err := g.shareDir(ctx, g.cmd, g.bar, control.ShareRequest{Dir: g.to, Manifest: manifest}); err != nil {
-			return fmt.Errorf("%s is complete, but not shared: %w", g.to, err)
-		}
-	}
-	g.bar.Clear()
-	return g.Print(struct {
-		control.Fetched
-		Folder download.Restored `json:"folder"`
-	}{got, restored}, func(w io.Writer) {
-		termui.Row(w, fmt.Sprintf("%s, %s, %s, %s downloaded", g.to, termui.Count(restored.Files, "file"), termui.Size(restored.Size), termui.Size(restored.Downloaded)))
-	})
 }
 
 // resolveSymlinks returns the final target of a chain of symbolic links. Unlike with

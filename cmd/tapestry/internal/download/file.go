@@ -12,15 +12,25 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-// A Daemon downloads files. A *control.Client is one.
-type Daemon interface {
-	control.Downloader
-	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error)
+// ErrNotFolder means that an object is a file, although a folder is required.
+var ErrNotFolder = errors.New("the object is a file, not a folder")
+
+// A Destination describes where a file is going.
+type Destination struct {
+	Dir, Name string
+	// Old, if not nil, has the permissions that the file must have.
+	Old fs.FileInfo
+	// Basis, if not nil, opens an older version.
+	Basis func(tapestry.GUID) (delta.Basis, error)
+	// FolderOnly ends the download with ErrNotFolder if the object is too large for a manifest.
+	FolderOnly bool
 }
 
 // A File is a complete download under a temporary name.
@@ -31,27 +41,30 @@ type File struct {
 	placed bool
 }
 
-// ToDir downloads g to a temporary file in dir, resuming an earlier attempt. mode, if not nil, has
-// the permissions that the file must have. progress is called with the bytes so far and the size.
-func ToDir(ctx context.Context, d Daemon, g tapestry.GUID, dir string, mode fs.FileInfo, progress func(done, total int64)) (*File, error) {
-	name, flags := filepath.Join(dir, ".tapestry-get-"+g.String()), os.O_RDWR
-	unlock, ok := lock(name)
+// ToDir downloads an object to a temporary file in to.Dir, resuming an earlier attempt.
+func (g *Getter) ToDir(ctx context.Context, guid tapestry.GUID, to Destination) (*File, error) {
+	perm := fs.FileMode(0o666)
+	if to.Old != nil {
+		perm = to.Old.Mode().Perm() | 0o600
+	}
+	name, flags := filepath.Join(to.Dir, ".tapestry-get-"+guid.String()), os.O_RDWR
+	unlock, ok := lock(name, perm)
 	if !ok {
 		name, flags = name+"-"+rand.Text(), os.O_RDWR|os.O_CREATE|os.O_EXCL
 	}
 	f := &File{unlock: unlock}
 	var err error
-	if f.part.File, err = os.OpenFile(name, flags, 0o666); err == nil && mode != nil {
-		err = f.part.Chmod(mode.Mode().Perm() | 0o600)
+	if f.part.File, err = os.OpenFile(name, flags, perm); err == nil && to.Old != nil {
+		err = f.part.Chmod(perm)
 	}
 	if path := new(fs.PathError); errors.As(err, &path) && path.Op == "open" {
-		path.Op, path.Path = "create a file in", dir
+		path.Op, path.Path = "create a file in", to.Dir
 	}
 	if err == nil {
-		err = f.receive(ctx, d, g, progress)
+		err = f.receive(ctx, g, guid, to)
 	}
-	if err == nil && mode != nil {
-		err = f.part.Chmod(mode.Mode().Perm())
+	if err == nil && to.Old != nil {
+		err = f.part.Chmod(to.Old.Mode().Perm())
 	}
 	if err == nil {
 		return f, nil
@@ -63,31 +76,35 @@ func ToDir(ctx context.Context, d Daemon, g tapestry.GUID, dir string, mode fs.F
 	return nil, err
 }
 
-func (f *File) receive(ctx context.Context, d Daemon, g tapestry.GUID, progress func(done, total int64)) error {
-	resume, err := f.part.checkpoint(g)
+func (f *File) receive(ctx context.Context, g *Getter, guid tapestry.GUID, to Destination) error {
+	resume, err := f.part.checkpoint(guid)
 	if err != nil {
 		return err
 	}
 	var done *control.Fetched
 	guard := space.NewGuard(f.part.File)
-	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g, Checkpoint: resume}}, MaxClaim: guard.MaxClaim()}
-	err = d.Download(ctx, q, func(frame control.Frame) error {
+	q := control.DownloadRequest{Items: []transfer.Item{{GUID: guid, Checkpoint: resume}}, MaxClaim: guard.MaxClaim()}
+	q.Share = g.sharing(to.Dir, [][][]byte{{[]byte(filepath.Base(f.part.Name())), []byte(to.Name)}})
+	g.useBasis(to.Dir, to.Basis)
+	err = g.Daemon.Download(ctx, q, func(frame control.Frame) error {
 		switch {
 		case frame.Failed != nil:
 			return frame.Failed
 		case frame.Done != nil:
 			done = frame.Done
 			return nil
+		case to.FolderOnly && frame.Verified && frame.Size > folder.MaxManifest:
+			return ErrNotFolder
 		}
 		if err := guard.Admit(frame); err != nil {
 			return err
 		}
-		progress(frame.Progress(), frame.Size)
+		g.Progress(frame.Progress(), frame.Size)
 		return f.part.write(frame)
 	})
 	switch {
 	case errors.Is(err, control.ErrOldDaemon):
-		return f.receiveInOrder(ctx, d, g)
+		return f.receiveInOrder(ctx, g.Daemon, guid)
 	case err != nil:
 		return err
 	case done == nil:

@@ -52,6 +52,8 @@ func (d *fakeDaemon) Fetch(context.Context, tapestry.GUID) (io.ReadCloser, contr
 	return io.NopCloser(bytes.NewReader(d.data[:min(len(d.data), d.budget*transfer.ChunkSize)])), control.Fetched{}, nil
 }
 
+func getter(d Daemon) *Getter { return &Getter{Daemon: d, Progress: func(_, _ int64) {}} }
+
 func TestInterruptedFile(t *testing.T) {
 	data := make([]byte, 4*transfer.ChunkSize+1)
 	rand.NewChaCha8([32]byte{}).Read(data)
@@ -72,7 +74,7 @@ func TestInterruptedFile(t *testing.T) {
 			return err
 		}},
 		"in use": {chunks: 5, left: 2, between: func(t *testing.T, part string) error {
-			unlock, _ := lock(part)
+			unlock, _ := lock(part, 0o666)
 			t.Cleanup(unlock)
 			return nil
 		}},
@@ -83,7 +85,7 @@ func TestInterruptedFile(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			dir := t.TempDir()
-			get := func(d *fakeDaemon) (*File, error) { return ToDir(t.Context(), d, g, dir, nil, func(_, _ int64) {}) }
+			get := func(d *fakeDaemon) (*File, error) { return getter(d).ToDir(t.Context(), g, Destination{Dir: dir}) }
 			if _, err := get(&fakeDaemon{data: data, budget: 3, old: c.old}); err == nil {
 				t.Fatal("a truncated file was accepted")
 			}

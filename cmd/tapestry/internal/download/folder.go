@@ -1,17 +1,18 @@
 package download
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"os"
-	"slices"
+	"path/filepath"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -26,14 +27,13 @@ func (f *File) Manifest() ([]byte, error) {
 
 // A Restored describes a restored folder.
 type Restored struct {
-	Files      int   `json:"files"`      // all regular files
-	Size       int64 `json:"size"`       // of all files, in bytes
+	folder.Report
 	Downloaded int64 `json:"downloaded"` // in this run, in bytes
 }
 
-// ToFolder restores in dir the tree that the manifest m with the GUID g describes. If some files
-// cannot be downloaded, it restores the others and returns an error.
-func ToFolder(ctx context.Context, d Daemon, g tapestry.GUID, m *folder.Manifest, dir string, force bool, progress func(done, total int64)) (Restored, error) {
+// ToFolder restores v in dir. If some entries fail, it goes on with the others, lists the failures
+// in its result, and returns an error.
+func (g *Getter) ToFolder(ctx context.Context, v folder.Version, dir string, options folder.Options) (Restored, error) {
 	if info, err := os.Stat(dir); err == nil && !info.IsDir() {
 		return Restored{}, fmt.Errorf("the object is a folder, but %s is a file: remove it, or choose another path", dir)
 	}
@@ -45,54 +45,81 @@ func ToFolder(ctx context.Context, d Daemon, g tapestry.GUID, m *folder.Manifest
 		return Restored{}, fmt.Errorf("another download is writing to %s", dir)
 	}
 	defer unlock()
-	t, err := folder.Prepare(ctx, dir, m, force)
+	t, err := folder.Prepare(ctx, dir, v, options)
 	if err != nil {
 		return Restored{}, err
 	}
 	defer t.Close()
-	if err := space.Require(dir, t.Growth()); err != nil {
-		return Restored{}, err
+	r := &restorer{Getter: g, target: t, folder: tapestry.GUIDFromBytes(v.Manifest)}
+	reused := g.reused()
+	if err := r.fetch(ctx, t.Missing()); err != nil {
+		return Restored{}, fmt.Errorf("%w; run the command again to resume, or delete .tapestry-partial in %s", err, dir)
 	}
-	r := &restorer{target: t, progress: progress}
-	defer r.closePart()
-	var result Restored
-	for _, e := range m.Entries {
-		if e.Kind == folder.File {
-			result.Files, result.Size = result.Files+1, result.Size+e.Size
-		}
+	err = t.Finish()
+	if err != nil && !errors.As(err, new(*folder.ConflictError)) {
+		err = fmt.Errorf("%w; once that is fixed, run the command again to resume", err)
 	}
-	missing := t.Missing()
-	for _, e := range missing {
-		r.total += e.Size
-	}
-	for r.entries = range slices.Chunk(missing, control.MaxDownloadItems) {
-		q := control.DownloadRequest{Folder: g}
-		for _, e := range r.entries {
-			q.Items = append(q.Items, r.itemOf(e))
-		}
-		if err := d.Download(ctx, q, r.handle); err != nil {
-			return result, fmt.Errorf("%w; run the command again to resume, or delete .tapestry-partial in %s", err, dir)
-		}
-	}
-	result.Downloaded = r.received
-	if err := t.Finish(); err != nil || r.failures == 0 {
-		return result, err
-	}
-	return result, fmt.Errorf("the folder lacks %d of its files; the first is %w", r.failures, r.firstFailure)
+	return Restored{t.Report(), max(r.received-(g.reused()-reused), 0)}, err
 }
+
+// maxRequestPaths bounds the paths in one request, in bytes, so that the daemon accepts its size.
+const maxRequestPaths = 4 << 20
+
+// errAbandoned ends a request, so that the rest of a file that cannot be written is not sent.
+var errAbandoned = errors.New("a file was abandoned")
 
 // A restorer passes the frames of downloads to a folder.Target.
 type restorer struct {
-	target   *folder.Target
-	entries  []folder.Entry // the items of the current request
-	part     part           // the file of partOf; File is nil if none is open
-	partOf   *folder.Entry
-	progress func(done, total int64)
+	*Getter
+	target  *folder.Target
+	folder  tapestry.GUID
+	entries []folder.Entry // the items of the current request
+	part    part           // the file of partOf, unless that is nil
+	partOf  *folder.Entry
 
-	done, total  int64 // bytes of complete files, and of all
-	received     int64
-	failures     int
-	firstFailure error
+	done, total int64 // bytes of complete files, and of all
+	received    int64
+}
+
+func (r *restorer) fetch(ctx context.Context, missing []folder.Entry) error {
+	for _, e := range missing {
+		r.total += e.Size
+	}
+	for len(missing) > 0 {
+		n := 0
+		for size := 0; n < min(len(missing), control.MaxDownloadItems) && size < maxRequestPaths; n++ {
+			size += len(missing[n].Path)
+		}
+		switch err := r.request(ctx, missing[:n]); {
+		case errors.Is(err, errAbandoned):
+			missing = r.target.Missing()
+		case err != nil:
+			return err
+		default:
+			missing = missing[n:]
+		}
+	}
+	return nil
+}
+
+func (r *restorer) request(ctx context.Context, entries []folder.Entry) error {
+	defer r.closePart()
+	r.entries = entries
+	q := control.DownloadRequest{Folder: r.folder}
+	indexes := make(map[tapestry.GUID]int, len(entries))
+	var paths [][][]byte
+	for i, e := range entries {
+		q.Items = append(q.Items, r.itemOf(e))
+		indexes[q.Items[i].GUID] = i
+		paths = append(paths, [][]byte{[]byte(r.target.TempName(e)), []byte(e.Path)})
+	}
+	dir := r.target.Root().Name()
+	q.Share = r.sharing(dir, paths)
+	staging := filepath.Dir(filepath.Join(dir, r.target.TempName(entries[0])))
+	r.useBasis(staging, func(g tapestry.GUID) (delta.Basis, error) {
+		return delta.FileBasis(r.target.OpenBasis(entries[indexes[g]]))
+	})
+	return r.Daemon.Download(ctx, q, r.handle)
 }
 
 func (r *restorer) itemOf(e folder.Entry) transfer.Item {
@@ -112,57 +139,66 @@ func (r *restorer) itemOf(e folder.Entry) transfer.Item {
 func (r *restorer) handle(f control.Frame) error {
 	e := &r.entries[f.Item]
 	switch {
-	case f.Done != nil && f.Done.Size == e.Size && r.partOf == e:
+	case !r.target.Needs(*e): // Its last chunk has completed it, or it has failed.
+		return nil
+	case f.Done != nil && f.Done.Size == e.Size:
 		return r.commit(e)
-	case f.Done != nil && f.Done.Size == e.Size: // Its last chunk has completed it.
-		return nil
 	case f.Done != nil:
-		r.fail(e, fmt.Errorf("it has %d bytes, but the manifest says %d", f.Done.Size, e.Size))
-		return nil
+		return r.target.Fail(*e, fmt.Errorf("it has %d bytes, but the manifest says %d", f.Done.Size, e.Size))
 	case f.Failed != nil:
-		r.fail(e, f.Failed)
-		return nil
+		return r.target.Fail(*e, f.Failed)
 	case f.Offset+int64(len(f.Data)) > e.Size: // The server or the manifest lies. Done or Failed follows.
 		return nil
 	}
 	r.received += int64(len(f.Data))
-	r.progress(r.done+f.Progress(), r.total)
+	r.Progress(r.done+f.Progress(), r.total)
 	if f.Verified && int64(len(f.Data)) == e.Size {
 		r.closePart()
 		r.done += e.Size
 		return r.target.Write(*e, f.Data)
 	}
-	if r.partOf != e {
-		r.closePart()
-		file, err := r.target.Root().OpenFile(r.target.TempName(*e), os.O_RDWR|os.O_CREATE, 0o666)
-		if err != nil {
-			return err
-		}
-		r.part, r.partOf = part{File: file}, e
+	err := r.openPart(e)
+	if err == nil {
+		err = r.part.write(f)
 	}
-	if err := r.part.write(f); err != nil || !f.Verified || f.Offset > 0 {
-		return err
+	switch {
+	case err != nil:
+		return cmp.Or(r.target.Fail(*e, err), errAbandoned)
+	case f.Verified && f.Offset == 0:
+		return r.commit(e)
 	}
-	return r.commit(e)
+	return nil
 }
 
 func (r *restorer) commit(e *folder.Entry) error {
+	if err := r.openPart(e); err != nil {
+		return r.target.Fail(*e, err)
+	}
 	err := r.part.Truncate(e.Size)
 	if err == nil && e.Size > transfer.ChunkSize { // A later run repairs what a power failure destroys, but not cheaply.
 		err = r.part.Sync()
 	}
-	err = errors.Join(err, r.part.Close())
-	r.part, r.partOf, r.done = part{}, nil, r.done+e.Size
+	err = cmp.Or(err, r.part.Close())
+	r.partOf = nil
+	r.done += e.Size
 	if err != nil {
-		return err
+		return r.target.Fail(*e, err)
 	}
 	return r.target.Commit(*e)
 }
 
-func (r *restorer) fail(e *folder.Entry, err error) {
-	if r.failures++; r.firstFailure == nil {
-		r.firstFailure = fmt.Errorf("%q: %w", e.Path, err)
+func (r *restorer) openPart(e *folder.Entry) error {
+	if r.partOf == e {
+		return nil
 	}
+	r.closePart()
+	file, err := r.target.Root().OpenFile(r.target.TempName(*e), os.O_RDWR|os.O_CREATE, 0o666)
+	if err != nil {
+		return err
+	}
+	r.part = part{File: file}
+	r.partOf = e
+	return nil
 }
 
 func (r *restorer) closePart() {

@@ -7,6 +7,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -29,10 +30,8 @@ func (d downloadFunc) Download(_ context.Context, q control.DownloadRequest, emi
 	return d.f(q, emit)
 }
 
-func noProgress(_, _ int64) {}
-
-func manifestOf(data []byte, size int64) *folder.Manifest {
-	return &folder.Manifest{Entries: []folder.Entry{{Path: "file", Size: size, SHA256: sha256.Sum256(data)}}}
+func versionOf(data []byte, size int64) folder.Version {
+	return folder.Version{Manifest: fmt.Appendf(nil, "tapestry folder 1\nf file %d %x\n", size, sha256.Sum256(data))}
 }
 
 func TestTooLargeForDisk(t *testing.T) {
@@ -53,17 +52,17 @@ func TestTooLargeForDisk(t *testing.T) {
 			}
 			return emit(f)
 		}}
-		_, err := ToDir(t.Context(), d, tapestry.GUID{1}, dir, nil, noProgress)
+		_, err := getter(d).ToDir(t.Context(), tapestry.GUID{1}, Destination{Dir: dir})
 		check("file", err)
 	}
-	_, err := ToFolder(t.Context(), &fakeDaemon{}, tapestry.GUID{1}, manifestOf(data, size), dir, false, noProgress)
+	_, err := getter(&fakeDaemon{}).ToFolder(t.Context(), versionOf(data, size), dir, folder.Options{})
 	check("folder", err)
 }
 
 func TestFolderIsLocked(t *testing.T) {
 	dir, data := t.TempDir(), []byte("content")
 	restore := func(d Daemon) error {
-		_, err := ToFolder(t.Context(), d, tapestry.GUID{1}, manifestOf(data, int64(len(data))), dir, false, noProgress)
+		_, err := getter(d).ToFolder(t.Context(), versionOf(data, int64(len(data))), dir, folder.Options{})
 		return err
 	}
 	good := &fakeDaemon{data: data, budget: 9}

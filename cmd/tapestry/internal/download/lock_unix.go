@@ -10,8 +10,8 @@ import (
 // lock creates the file name if necessary, and locks it until unlock is called. It fails if another
 // process holds the lock, or if the name is not a regular file of this user alone: it is
 // predictable, and the directory may be shared.
-func lock(name string) (unlock func(), ok bool) {
-	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, 0o666)
+func lock(name string, perm os.FileMode) (unlock func(), ok bool) {
+	f, err := os.OpenFile(name, os.O_RDWR|os.O_CREATE|syscall.O_NOFOLLOW|syscall.O_NONBLOCK, perm)
 	if err != nil {
 		return nil, false
 	}

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -37,7 +38,7 @@ func (p *part) checkpoint(g tapestry.GUID) (transfer.Checkpoint, error) {
 
 // write stores a frame's data.
 func (p *part) write(f control.Frame) error {
-	if _, err := p.WriteAt(f.Data, f.Offset); err != nil {
+	if _, err := (space.SparseWriter{File: p.File}).WriteAt(f.Data, f.Offset); err != nil {
 		return err
 	}
 	if !f.Verified || f.Offset == 0 {

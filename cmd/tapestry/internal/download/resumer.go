@@ -32,6 +32,7 @@ type Resumer struct {
 func (r *Resumer) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
 	all, ended := slices.Clone(q.Items), make([]bool, len(q.Items))
 	var stopped time.Time // zero while the daemon works
+	share := q.Share
 	for {
 		var indexes []int
 		q.Items = nil
@@ -42,6 +43,12 @@ func (r *Resumer) Download(ctx context.Context, q control.DownloadRequest, emit 
 		}
 		if len(indexes) == 0 {
 			return nil
+		}
+		if share != nil {
+			q.Share = &control.Sharing{Dir: share.Dir}
+			for _, i := range indexes {
+				q.Share.Paths = append(q.Share.Paths, share.Paths[i])
+			}
 		}
 		var emitErr error
 		err := r.Daemon.Download(ctx, q, func(f control.Frame) error {

@@ -47,7 +47,7 @@ func TestResumer(t *testing.T) {
 			began, waits := time.Now(), 0
 			d := &restartingDaemon{fakeDaemon{data: data}, c.away, began.Add(c.first)}
 			r := &Resumer{Daemon: d, Wait: RestartTimeout, Waiting: func() { waits++ }}
-			f, err := ToDir(t.Context(), r, tapestry.GUIDFromBytes(data), t.TempDir(), nil, func(_, _ int64) {})
+			f, err := getter(r).ToDir(t.Context(), tapestry.GUIDFromBytes(data), Destination{Dir: t.TempDir()})
 			if took := time.Since(began); took != c.takes || d.sent != c.chunks || waits != c.waits {
 				t.Errorf("%s: %d chunks and %d waits in %v: %v", name, d.sent, waits, took, err)
 			}

@@ -57,6 +57,13 @@ func (c *cursor) enter(p string, create func(parent *os.Root, p string) error) (
 	return dir, nil
 }
 
+// parent enters the parent of p, and also returns the last element of p.
+func (c *cursor) parent(p string, create func(parent *os.Root, p string) error) (*os.Root, string, error) {
+	parent, name := split(p)
+	dir, err := c.enter(parent, create)
+	return dir, name, err
+}
+
 // truncate closes all but the first depth directories.
 func (c *cursor) truncate(depth int) {
 	for _, dir := range c.dirs[depth:] {
@@ -111,7 +118,7 @@ func openRegular(dir *os.Root, name string) (*os.File, fs.FileInfo, error) {
 // createNew creates a temporary file. It removes a leftover instead of writing through it.
 func createNew(dir *os.Root, name string, perm fs.FileMode) (*os.File, error) {
 	// With nonblock, package os saves the system calls that set and clear that flag.
-	const flag = os.O_WRONLY | os.O_CREATE | os.O_EXCL | nonblock
+	const flag = os.O_RDWR | os.O_CREATE | os.O_EXCL | nonblock
 	f, err := dir.OpenFile(name, flag, perm)
 	if errors.Is(err, fs.ErrExist) && dir.Remove(name) == nil {
 		return dir.OpenFile(name, flag, perm)

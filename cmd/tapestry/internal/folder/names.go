@@ -1,7 +1,6 @@
 package folder
 
 import (
-	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -23,68 +22,52 @@ func fold(name string) string {
 	return caseFolder.String(norm.NFD.String(strings.ToUpper(name)))
 }
 
-// checkNames returns an error if the file system cannot distinguish two names in a directory.
-// The entries are in canonical order, and their paths begin with prefix.
-func (t *Target) checkNames(ctx context.Context, prefix string, entries []*Entry) error {
-	first := make(map[string]string)
+// appendDistinct appends the entries below the directory p to kept. Of names that the file system
+// cannot distinguish, it keeps the first and rejects the others.
+func (t *Target) appendDistinct(kept []*Entry, p string, entries []*Entry) []*Entry {
 	similar := make(map[string][]string)
-	var keys []string
-	for len(entries) > 0 {
-		if err := ctx.Err(); err != nil {
-			return err
+	for name := range children(p, entries) {
+		key := fold(name)
+		similar[key] = append(similar[key], name)
+	}
+	clashes := make(map[string]error)
+	for _, names := range similar {
+		if len(names) > 1 && t.canceled() == nil {
+			t.probe(p, names, clashes)
 		}
-		name, _, isDir := strings.Cut(entries[0].Path[len(prefix):], "/")
-		n := 1
-		if isDir {
-			dir := prefix + name
-			for n < len(entries) && below(entries[n].Path, dir) {
-				n++
+	}
+	for name, group := range children(p, entries) {
+		switch child := path.Join(p, name); {
+		case clashes[name] != nil:
+			for _, e := range group {
+				t.reject(e.Path, clashes[name])
 			}
-			if err := t.checkNames(ctx, dir+"/", entries[:n]); err != nil {
-				return err
-			}
-		}
-		entries = entries[n:]
-		switch key := fold(name); {
-		case first[key] == "":
-			first[key] = name
-		case similar[key] == nil:
-			keys, similar[key] = append(keys, key), []string{first[key], name}
+		case group[0].Path == child:
+			kept = append(kept, group[0])
 		default:
-			similar[key] = append(similar[key], name)
+			kept = t.appendDistinct(kept, child, group)
 		}
 	}
-	for _, key := range keys {
-		if err := errors.Join(ctx.Err(), t.probe(prefix, similar[key])); err != nil {
-			return err
-		}
-	}
-	return nil
+	return kept
 }
 
-// probe creates the names in a temporary directory to find out whether they are distinct. Case
-// sensitivity can be set per directory and is inherited, so it uses the deepest existing ancestor.
-func (t *Target) probe(prefix string, names []string) error {
+// probe creates the names in a temporary directory, and adds those that exist already to clashes.
+// Case sensitivity can be set per directory and is inherited, so it uses the deepest existing
+// ancestor of p. Other errors recur when the entry is created.
+func (t *Target) probe(p string, names []string, clashes map[string]error) {
 	const scratch = staging + "-probe"
-	dir, _ := t.cursor.enter(strings.TrimSuffix(prefix, "/"), nil)
-	if err := dir.RemoveAll(scratch); err != nil {
-		return err
-	}
-	if err := dir.Mkdir(scratch, 0o700); err != nil {
-		return err
+	dir, _ := t.cursor.enter(p, nil)
+	if dir.RemoveAll(scratch) != nil || dir.Mkdir(scratch, 0o700) != nil {
+		return
 	}
 	defer dir.RemoveAll(scratch)
-	for i, name := range names {
-		p := path.Join(scratch, testHookProbeName(name))
-		f, err := dir.OpenFile(p, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
-		if errors.Is(err, fs.ErrExist) {
-			return fmt.Errorf("%q and %q differ only in case or Unicode normalization, "+
-				"which this file system does not distinguish", prefix+names[i-1], prefix+name)
+	for _, name := range names {
+		f, err := dir.OpenFile(path.Join(scratch, testHookProbeName(name)), os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
+		if err == nil {
+			f.Close()
+		} else if errors.Is(err, fs.ErrExist) {
+			clashes[name] = fmt.Errorf("%q and %q differ only in case or Unicode normalization, "+
+				"which this file system does not distinguish", names[0], name)
 		}
-		if err != nil {
-			return err
-		}
-		f.Close()
 	}
-	return nil
 }

@@ -4,6 +4,7 @@ package folder
 
 import (
 	"io/fs"
+	"os"
 	"path/filepath"
 	"strings"
 )
@@ -11,7 +12,10 @@ import (
 const (
 	hasExecutableBit = false
 	nonblock         = 0
+	syncFlag         = os.O_RDWR
 )
+
+func ownedByUser(fs.FileInfo) bool { return true }
 
 func hardLinked(fs.FileInfo) bool { return false }
 

@@ -66,43 +66,66 @@ func wantTree(t *testing.T, dir, want string) {
 	}
 }
 
-// restore copies src to dst through an encoded manifest, and returns the number of fetches.
-func restore(t *testing.T, src, dst string, force bool) (int, error) {
+func encode(t testing.TB, m *Manifest) Version {
+	t.Helper()
+	b, err := m.Encode()
+	must(t, err)
+	return Version{Manifest: b}
+}
+
+// describe returns the manifest and the hints of a tree.
+func describe(t *testing.T, src string) Version {
 	t.Helper()
 	m, _, err := Scan(t.Context(), src, nil, nil)
 	must(t, err)
-	read := func(e Entry) []byte {
-		data, err := os.ReadFile(filepath.Join(src, e.Path))
-		must(t, err)
-		return data
-	}
 	for i, e := range m.Entries {
 		if e.Kind == File {
-			m.Entries[i].SHA256 = sha256.Sum256(read(e))
+			m.Entries[i].SHA256 = sha256.Sum256(readFile(t, src, e.Path))
 		}
 	}
-	b, err := m.Encode()
-	must(t, err)
-	decoded, err := Decode(b)
+	v := encode(t, m)
+	decoded, err := Decode(v.Manifest)
 	must(t, err)
 	if !slices.Equal(decoded.Entries, m.Entries) {
 		t.Fatalf("decoded %v; want %v", decoded, m)
 	}
-	target, err := Prepare(t.Context(), dst, decoded, force)
+	v.Modes, v.Times, err = ReadHints(t.Context(), src, m)
+	must(t, err)
+	return v
+}
+
+func readFile(t *testing.T, dir, p string) []byte {
+	t.Helper()
+	data, err := os.ReadFile(filepath.Join(dir, p))
+	must(t, err)
+	return data
+}
+
+// supply passes the missing files from src to target, and returns their number.
+func supply(t *testing.T, src string, target *Target) int {
+	t.Helper()
+	missing := target.Missing()
+	for _, e := range missing {
+		if data := readFile(t, src, e.Path); e.Size%2 == 0 {
+			must(t, target.Write(e, data))
+		} else {
+			must(t, target.Root().WriteFile(target.TempName(e), data, 0o666))
+			must(t, target.Commit(e))
+		}
+	}
+	return len(missing)
+}
+
+// restore copies src to dst through an encoded manifest, and returns the number of fetches.
+func restore(t *testing.T, src, dst string, force bool) (int, error) {
+	t.Helper()
+	must(t, os.MkdirAll(dst, 0o777))
+	target, err := Prepare(t.Context(), dst, describe(t, src), Options{Force: force})
 	if err != nil {
 		return 0, err
 	}
 	defer target.Close()
-	missing := target.Missing()
-	for _, e := range missing {
-		if e.Size%2 == 0 {
-			must(t, target.Write(e, read(e)))
-		} else {
-			must(t, target.Root().WriteFile(target.TempName(e), read(e), 0o600))
-			must(t, target.Commit(e))
-		}
-	}
-	return len(missing), target.Finish()
+	return supply(t, src, target), target.Finish()
 }
 
 func TestRandomTrees(t *testing.T) {
@@ -164,7 +187,7 @@ func TestConflicts(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(dst, "same"), 0o600))
 	before := dump(t, dst)
 	_, err := restore(t, src, dst, false)
-	want := []string{staging, "abs", "dir", "edited", "link", "rel", "via"}
+	want := []string{"abs", "dir", "edited", "link", "rel", "via", staging}
 	if c, ok := errors.AsType[*ConflictError](err); !ok || !slices.Equal(c.Paths, want) {
 		t.Fatalf("got %v; want conflicts %q", err, want)
 	}
@@ -188,7 +211,11 @@ func TestPrepareValidates(t *testing.T) {
 	for _, m := range []*Manifest{
 		of(file("../x", "a")), of(file(parent+"/x", "a")), of(link("l", parent), file("l/x", "a")),
 	} {
-		if _, err := Prepare(t.Context(), filepath.Join(parent, "dst"), m, true); err == nil {
+		v := Version{Manifest: []byte(header)}
+		for _, e := range m.Entries {
+			v.Manifest = appendEntry(v.Manifest, &e)
+		}
+		if _, err := Prepare(t.Context(), parent, v, Options{Force: true}); err == nil {
 			t.Errorf("Prepare accepted %v", m)
 		}
 	}
@@ -197,14 +224,15 @@ func TestPrepareValidates(t *testing.T) {
 
 func TestChangesAfterPrepare(t *testing.T) {
 	dst, a, b := build(t, "other", "/"), file("d/a", "a"), file("b", "b")
-	target, err := Prepare(t.Context(), dst, of(a, b), true)
+	target, err := Prepare(t.Context(), dst, encode(t, of(a, b)), Options{Force: true})
 	must(t, err)
 	defer target.Close()
 	must(t, os.Symlink("other", filepath.Join(dst, "d")))
 	must(t, os.WriteFile(filepath.Join(dst, "b"), []byte("mine"), 0o666))
 	before := dump(t, dst)
-	for _, e := range []Entry{a, b} {
-		if _, ok := errors.AsType[*ConflictError](target.Write(e, []byte("x"))); !ok {
+	for i, e := range []Entry{a, b} {
+		must(t, target.Write(e, []byte("x")))
+		if _, ok := errors.AsType[*ConflictError](target.Report().Failed[i].err); !ok {
 			t.Errorf("Write(%s) reported no conflict", e.Path)
 		}
 	}
@@ -216,17 +244,21 @@ func TestResume(t *testing.T) {
 	tempA, tempB := new(Target).TempName(a), new(Target).TempName(b)
 	dst := build(t, tempA, "ab", tempB, "->../keep", a.siblingName(), "a", b.siblingName(), "->keep",
 		"keep", "k")
-	target, err := Prepare(t.Context(), dst, of(a, b), false)
+	target, err := Prepare(t.Context(), dst, encode(t, of(a, b)), Options{})
 	must(t, err)
 	defer target.Close()
 	if _, err := target.Root().Lstat(tempB); err == nil {
 		t.Error("a link stayed in the staging directory")
 	}
-	if target.Commit(a) == nil || target.Write(b, nil) == nil {
+	must(t, target.Commit(a))
+	must(t, target.Write(b, nil))
+	if target.Finish() == nil || len(target.Report().Failed) != 2 {
 		t.Error("a short file was accepted")
 	}
+	target, err = Prepare(t.Context(), dst, encode(t, of(a, b)), Options{})
+	must(t, err)
+	defer target.Close()
 	must(t, target.Write(b, []byte("b")))
-	must(t, target.Finish())
 	if data, _ := target.Root().ReadFile(tempA); string(data) != "ab" || len(target.Missing()) != 1 {
 		t.Fatalf("staged %q, missing %v", data, target.Missing())
 	}
@@ -252,15 +284,23 @@ func TestModes(t *testing.T) {
 func TestCase(t *testing.T) {
 	defer func(old func(string) string) { testHookProbeName = old }(testHookProbeName)
 	for _, pair := range [][2]string{{"A", "a"}, {"d/X/1", "d/x/2"}, {"e\u0301", "\u00e9"}} {
-		m, dst := of(file(pair[0], "1"), file(pair[1], "2")), t.TempDir()
+		v, dst := encode(t, of(file(pair[0], "1"), file(pair[1], "2"))), t.TempDir()
 		testHookProbeName = fold
-		if _, err := Prepare(t.Context(), dst, m, true); err == nil || !strings.Contains(err.Error(), "only in case") {
+		target, err := Prepare(t.Context(), dst, v, Options{})
+		must(t, err)
+		first := build(t, pair[0], "1")
+		supply(t, first, target)
+		if err := target.Finish(); err == nil || !strings.Contains(err.Error(), "only in case") {
 			t.Errorf("%q on a case-insensitive file system: %v", pair, err)
 		}
-		wantTree(t, dst, "")
+		target.Close()
+		wantTree(t, dst, dump(t, first))
 		testHookProbeName = func(name string) string { return fmt.Sprintf("%x", name) }
-		target, err := Prepare(t.Context(), dst, m, true)
+		target, err = Prepare(t.Context(), t.TempDir(), v, Options{})
 		must(t, err)
+		if len(target.Missing()) != 2 {
+			t.Errorf("%q on a case-sensitive file system: %v", pair, target.Report().Failed)
+		}
 		target.Close()
 	}
 }
@@ -302,7 +342,7 @@ func BenchmarkWrite(b *testing.B) {
 		m.Entries = append(m.Entries, e)
 	}
 	for b.Loop() {
-		target, err := Prepare(b.Context(), b.TempDir(), m, false)
+		target, err := Prepare(b.Context(), b.TempDir(), encode(b, m), Options{})
 		must(b, err)
 		for _, e := range target.Missing() {
 			must(b, target.Write(e, data))

@@ -1,4 +1,4 @@
-// Package space checks that a download fits on a disk before it is written.
+// Package space checks that a download fits on a disk, and keeps sparse files sparse.
 package space
 
 import (

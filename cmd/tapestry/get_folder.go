@@ -1,0 +1,133 @@
+package main
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+)
+
+// maxPathsShown is the number of leftovers or failed paths that get lists without --json.
+const maxPathsShown = 10
+
+// fetchHints completes a manifest with its modes and times.
+func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Version, error) {
+	m, err := folder.Decode(manifest)
+	if err != nil {
+		return folder.Version{}, fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself", err)
+	}
+	hints, err := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: m.HintCount(), Times: g.options.Times || g.share})
+	if err != nil && !errors.Is(err, control.ErrOldDaemon) {
+		return folder.Version{}, fmt.Errorf("cannot get the modes of the folder's files: %w", err)
+	}
+	return folder.Version{Manifest: manifest, Modes: hints.Modes, Times: hints.Times}, nil
+}
+
+func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control.Fetched) error {
+	if g.dryRun {
+		return g.preview(ctx, v, got)
+	}
+	restored, err := g.getter.ToFolder(ctx, v, g.to, g.options)
+	g.bar.Clear()
+	result := struct {
+		control.Fetched
+		Folder download.Restored `json:"folder"`
+	}{got, restored}
+	g.printRemarks(restored.Report)
+	if err != nil {
+		if g.JSON && len(restored.Failed) > 0 {
+			termui.WriteJSON(g.Out, result)
+		}
+		return g.explainConflict(err)
+	}
+	if g.share {
+		q := control.ShareRequest{Dir: g.to, Manifest: v.Manifest, Hints: control.Hints{Modes: v.Modes, Times: v.Times}}
+		if _, err := g.shareDir(ctx, g.cmd, g.bar, q); err != nil {
+			return fmt.Errorf("%s is complete, but not shared: %w", g.to, err)
+		}
+	}
+	return g.Print(result, func(w io.Writer) {
+		row := fmt.Sprintf("%s, %s, %s, %s downloaded", g.to, termui.Count(restored.Files, "file"), termui.Size(restored.Size), termui.Size(restored.Downloaded))
+		if restored.Deleted > 0 {
+			row += fmt.Sprintf(", %s deleted", termui.Count(restored.Deleted, "old file"))
+		}
+		termui.Row(w, row)
+	})
+}
+
+// preview prints the plan. It fails if the plan cannot be carried out.
+func (g *getCommand) preview(ctx context.Context, v folder.Version, got control.Fetched) error {
+	p, planErr := folder.DryRun(ctx, g.to, v, g.options)
+	if p == nil {
+		return planErr
+	}
+	g.bar.Clear()
+	g.printRemarks(p.Report)
+	err := g.Print(struct {
+		control.Fetched
+		Folder *folder.Preview `json:"folder"`
+	}{got, p}, func(w io.Writer) {
+		for _, c := range p.Changes {
+			fmt.Fprintf(w, "%-8s %q\n", c.Action, c.Path)
+		}
+		termui.Row(w, fmt.Sprintf("%s, %s planned, at most %s to download", g.to, termui.Count(len(p.Changes), "change"), termui.Size(p.Missing)))
+	})
+	return errors.Join(err, g.explainConflict(planErr))
+}
+
+// explainConflict adds the ways out to an error that is a conflict.
+func (g *getCommand) explainConflict(err error) error {
+	conflict, ok := errors.AsType[*folder.ConflictError](err)
+	if !ok {
+		return err
+	}
+	advice := "move it away"
+	if len(conflict.NonEmpty) == 0 && !g.options.Force {
+		advice += ", or --force replaces it"
+	}
+	if !g.options.Update {
+		advice += "; --update replaces only what an earlier get has written"
+	}
+	if len(conflict.Paths) > maxPathsShown && !g.dryRun {
+		advice += "; --dry-run lists all conflicts"
+	}
+	return fmt.Errorf("%w; %s", err, advice)
+}
+
+// printRemarks prints how the directory differs from the folder.
+func (g *getCommand) printRemarks(r folder.Report) {
+	if g.JSON {
+		return
+	}
+	for _, warning := range r.Warnings {
+		fmt.Fprintf(g.Err, "Warning: %s.\n", termui.Escape(warning))
+	}
+	var leftovers []string
+	for _, p := range r.Leftovers[:min(len(r.Leftovers), maxPathsShown)] {
+		leftovers = append(leftovers, fmt.Sprintf("%q", p))
+	}
+	if more := len(r.Leftovers) - maxPathsShown; more > 0 {
+		leftovers = append(leftovers, fmt.Sprintf("and %d more; --json lists all", more))
+	}
+	if len(leftovers) > 0 {
+		fmt.Fprintf(g.Err, "Kept, but not part of the folder: %s.\n", strings.Join(leftovers, ", "))
+	}
+	if r.Outdated {
+		fmt.Fprintln(g.Err, "Files of an earlier version remain; --update deletes them.")
+	}
+	if len(r.Failed) == 1 { // The error names it.
+		return
+	}
+	for _, f := range r.Failed[:min(len(r.Failed), maxPathsShown)] {
+		fmt.Fprintf(g.Err, "Failed %q: %s\n", f.Path, termui.Escape(f.Reason))
+	}
+	if more := len(r.Failed) - maxPathsShown; more > 0 {
+		fmt.Fprintf(g.Err, "Failed %d more; --json lists all.\n", more)
+	}
+}

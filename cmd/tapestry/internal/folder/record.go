@@ -1,0 +1,185 @@
+package folder
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+)
+
+const (
+	recordFormat = 1
+	// recordRetention is the age at which the record of an absent directory is deleted. Until then,
+	// its disk is assumed to be unmounted.
+	recordRetention = 365 * 24 * time.Hour
+)
+
+// A Version is a folder as it is transferred: its encoded manifest and hints.
+type Version struct {
+	Manifest []byte `json:"-"`
+	Modes    []byte `json:"modes,omitempty"`
+	Times    []byte `json:"times,omitempty"`
+}
+
+// A Record lists what restores have put into a directory. It is saved before the tree changes, so
+// it may list too much, but never too little.
+//
+// Its file has a line of JSON, the manifest, and a line for each older entry.
+type Record struct {
+	recordHeader
+	path  string
+	older []Entry // of earlier versions; they may remain in the tree
+}
+
+type recordHeader struct {
+	Format       int    `json:"format"`
+	Dir          []byte `json:"dir"`
+	ManifestSize int    `json:"manifest_size"`
+	Switching    bool   `json:"switching,omitempty"` // Version is staged, but not all in place
+	Version             // the latest
+}
+
+// ReadRecord returns the record of dir that the directory store holds, or an empty one.
+func ReadRecord(store, dir string) (*Record, error) {
+	if store == "" {
+		return nil, errors.New("there is no state directory")
+	}
+	dir, err := realPath(dir)
+	if err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256([]byte(dir))
+	r := &Record{path: filepath.Join(store, hex.EncodeToString(sum[:20]))}
+	r.Format = recordFormat
+	r.Dir = []byte(dir)
+	text, err := os.ReadFile(r.path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return r, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	if err := r.decode(text); err != nil {
+		return nil, fmt.Errorf("%s is damaged or from a newer release (%w): delete it to start over", r.path, err)
+	}
+	return r, nil
+}
+
+// realPath returns the absolute path of dir without symbolic links.
+func realPath(dir string) (string, error) {
+	if !filepath.IsAbs(dir) {
+		wd, err := os.Getwd()
+		if err != nil {
+			return "", err
+		}
+		dir = wd + string(filepath.Separator) + dir // not cleaned: ".." may follow a link
+	}
+	return filepath.EvalSymlinks(dir)
+}
+
+func (r *Record) decode(text []byte) error {
+	head, body, _ := bytes.Cut(text, []byte("\n"))
+	if err := json.Unmarshal(head, &r.recordHeader); err != nil {
+		return err
+	}
+	if r.Format != recordFormat {
+		return fmt.Errorf("format %d", r.Format)
+	}
+	if r.ManifestSize < len(header) || r.ManifestSize > len(body) {
+		return errors.New("truncated")
+	}
+	r.Manifest = body[:r.ManifestSize]
+	r.older = appendParsed(nil, body[r.ManifestSize:])
+	return nil
+}
+
+// appendParsed skips damaged lines. Their files then count as the user's, which is safe.
+func appendParsed(entries []Entry, lines []byte) []Entry {
+	for line := range bytes.Lines(lines) {
+		if e, err := parseEntry(line); err == nil {
+			entries = append(entries, e)
+		}
+	}
+	return entries
+}
+
+// save replaces the record durably. The caller must have locked the directory that it describes.
+func (r *Record) save(v Version, older []Entry, switching bool) error {
+	store := filepath.Dir(r.path)
+	if err := os.MkdirAll(store, 0o700); err != nil {
+		return err
+	}
+	if r.Manifest == nil {
+		pruneRecords(store)
+	}
+	r.Version = v
+	r.ManifestSize = len(v.Manifest)
+	r.Switching = switching
+	r.older = older
+	var lines []byte
+	for i := range older {
+		lines = appendEntry(lines, &older[i])
+	}
+	return atomicfile.Rewrite(r.path, func(f *os.File) error {
+		if err := json.NewEncoder(f).Encode(r.recordHeader); err != nil {
+			return err
+		}
+		if _, err := f.Write(v.Manifest); err != nil {
+			return err
+		}
+		_, err := f.Write(lines)
+		return err
+	})
+}
+
+// pruneRecords deletes the old records of directories that no longer exist.
+func pruneRecords(store string) {
+	files, _ := os.ReadDir(store)
+	for _, file := range files {
+		if info, err := file.Info(); err != nil || time.Since(info.ModTime()) < recordRetention {
+			continue
+		}
+		var r Record
+		path := filepath.Join(store, file.Name())
+		if text, err := os.ReadFile(path); err != nil || r.decode(text) != nil {
+			continue
+		}
+		if _, err := os.Stat(string(r.Dir)); errors.Is(err, fs.ErrNotExist) {
+			os.Remove(path)
+		}
+	}
+}
+
+// A history is the entries of a record in canonical order. A path may have several.
+type history []Entry
+
+func (r *Record) history() history {
+	if r == nil {
+		return nil
+	}
+	h := appendParsed(slices.Clone(r.older), bytes.TrimPrefix(r.Manifest, []byte(header)))
+	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+	return h
+}
+
+// at returns the distinct files and links that p has been, and whether it has been a directory.
+func (h history) at(p string) (entries []Entry, wasDir bool) {
+	i, _ := slices.BinarySearchFunc(h, p, func(e Entry, p string) int { return comparePaths(e.Path, p) })
+	for ; i < len(h) && h[i].Path == p; i++ {
+		if h[i].Kind == Dir {
+			wasDir = true
+		} else if !slices.Contains(entries, h[i]) {
+			entries = append(entries, h[i])
+		}
+	}
+	return entries, wasDir || i < len(h) && below(h[i].Path, p)
+}

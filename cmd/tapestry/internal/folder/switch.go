@@ -1,0 +1,158 @@
+package folder
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"os"
+	"path"
+	"slices"
+	"sync"
+)
+
+// syncers is the number of files that are synced at once, so that they share a journal commit.
+const syncers = 32
+
+// switchVersion replaces the old version with the staged one. It needs no journal: the record lists
+// both versions meanwhile, so the next run plans the remaining steps like any other update.
+func (t *Target) switchVersion() error {
+	if t.failed {
+		return fmt.Errorf("nothing was updated, because %w", t.failure())
+	}
+	var staged []string
+	for _, b := range t.blobs {
+		for i := range b.entries {
+			staged = append(staged, b.stagedName(i))
+		}
+	}
+	if err := t.sync(staged); err != nil {
+		return err
+	}
+	if err := t.recheck(); err != nil {
+		return err
+	}
+	t.canceled = func() error { return nil } // It is better to finish than to leave a mixture.
+	if err := t.begin(); err != nil {
+		return err
+	}
+	for _, o := range t.deletions {
+		if err := t.skip(o.path, t.delete(o)); err != nil {
+			return err
+		}
+	}
+	for _, b := range t.blobs {
+		if err := t.end(*b.entries[0], t.moveStaged); err != nil {
+			return err
+		}
+	}
+	if err := t.createOthers(); err != nil {
+		return err
+	}
+	// The record must not forget an old file that a power failure can bring back.
+	parents := make(map[string]bool)
+	for _, o := range t.outgoing() {
+		parents[path.Dir(o.path)] = true
+	}
+	t.sync(slices.Collect(maps.Keys(parents))) // Some are gone, and not all systems sync directories.
+	return nil
+}
+
+// outgoing returns what the plan deletes or replaces, in canonical order.
+func (p *plan) outgoing() []*occupant {
+	all := slices.AppendSeq(slices.Clone(p.deletions), maps.Values(p.replace))
+	slices.SortFunc(all, func(a, b *occupant) int { return comparePaths(a.path, b.path) })
+	return all
+}
+
+// recheck returns a [*ConflictError] for what the user has written during the download. It reads
+// the outgoing files again, because an edit can preserve size and time.
+func (t *Target) recheck() error {
+	t.cursor.truncate(0)
+	conflicts := new(ConflictError)
+	for _, o := range t.outgoing() {
+		if o.forced || o.mode.IsDir() {
+			continue
+		}
+		now, err := t.examine(o.path)
+		if b := t.bySum[o.sum]; errors.Is(err, fs.ErrNotExist) && (b == nil || !b.moved) {
+			continue
+		}
+		if err != nil || t.read(now) != nil || now.sum != o.sum || now.target != o.target {
+			conflicts.add(o.path, true)
+			continue
+		}
+		o.modTime = now.modTime
+	}
+	deleted := make(map[string]bool)
+	for _, o := range t.deletions {
+		deleted[fold(o.path)] = true
+	}
+	for _, c := range t.changes() {
+		if c.Action != Add {
+			continue
+		}
+		if _, err := t.examine(c.Path); err == nil && !deleted[fold(c.Path)] {
+			conflicts.add(c.Path, false)
+		}
+	}
+	return cmp.Or(t.canceled(), conflicts.orNil())
+}
+
+// delete removes an entry of an earlier version, unless it has changed.
+func (t *Target) delete(o *occupant) error {
+	testHookStep()
+	if o.mode.IsDir() {
+		t.cursor.truncate(0) // It may hold the directory open.
+	}
+	dir, name, err := t.cursor.parent(o.path, nil)
+	var info fs.FileInfo
+	if err == nil {
+		info, err = dir.Lstat(name)
+	}
+	if err == nil && !o.unchanged(info) {
+		return &ConflictError{Paths: []string{o.path}, Edited: []string{o.path}}
+	}
+	if err == nil {
+		err = dir.Remove(name)
+	}
+	switch {
+	case errors.Is(err, fs.ErrExist): // The user has put something into the directory.
+		t.report.Leftovers = append(t.report.Leftovers, o.path)
+		return nil
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return fmt.Errorf("cannot delete it: %w", err)
+	case !o.mode.IsDir():
+		t.report.Deleted++
+	}
+	o.gone = true
+	return nil
+}
+
+// sync flushes files or directories to stable storage.
+func (t *Target) sync(paths []string) error {
+	var group sync.WaitGroup
+	errs := make([]error, min(syncers, len(paths)))
+	for worker := range errs {
+		group.Go(func() {
+			for i := worker; i < len(paths) && t.canceled() == nil; i += len(errs) {
+				errs[worker] = cmp.Or(errs[worker], syncPath(t.root, paths[i]))
+			}
+		})
+	}
+	group.Wait()
+	return cmp.Or(errs...)
+}
+
+func syncPath(root *os.Root, p string) error {
+	f, err := root.OpenFile(p, syncFlag, 0)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	if err := f.Sync(); !errors.Is(err, errors.ErrUnsupported) {
+		return err
+	}
+	return nil
+}
