@@ -38,6 +38,9 @@ type Config struct {
 	Zone string
 	// MaxBytes limits the size of the cache. The least recently used blobs are evicted first.
 	MaxBytes int64
+	// MinFree is the space that the cache leaves free on its file system, on Linux, macOS and FreeBSD.
+	// Below it, blobs are evicted, and new ones are served without being stored. See RecommendedFloor.
+	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub.
 	Origins []string
@@ -99,6 +102,9 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	cfg.MaxBytes, cfg.Hub, cfg.Remember = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Hub, DefaultHub), cmp.Or(cfg.Remember, DefaultRemember)
 	if hub, err = url.Parse(cfg.Hub); err != nil || hub.Host == "" || hub.Scheme != "https" && hub.Scheme != "http" || hub.RawQuery != "" {
 		return cfg, nil, fmt.Errorf("hub %q: want a URL such as %s", cfg.Hub, DefaultHub)
+	}
+	if !cfg.MinFree.valid() {
+		return cfg, nil, fmt.Errorf("floor %+v: want a percentage from 0 to 100, and a size that is not negative", cfg.MinFree)
 	}
 	patterns := cfg.Origins
 	cfg.Origins = nil

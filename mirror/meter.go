@@ -1,8 +1,12 @@
 package mirror
 
 import (
+	"maps"
+	"net/http"
+	"slices"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -22,15 +26,16 @@ type meter struct {
 	origin, zone, elsewhere, served byteCounter
 	failures                        *prometheus.CounterVec
 
-	mu    sync.Mutex
-	hosts map[string]bool // the values of the label origin so far
+	mu         sync.Mutex
+	hosts      map[string]bool          // the values of the label origin so far
+	rejections map[string]OriginFailure // the latest of each host
 }
 
 // maxHostLabels limits the time series that clients can create by naming registries.
 const maxHostLabels = 100
 
 func newMeter() *meter {
-	return &meter{hosts: map[string]bool{}, failures: prometheus.NewCounterVec(prometheus.CounterOpts{
+	return &meter{hosts: map[string]bool{}, rejections: map[string]OriginFailure{}, failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "tapestry_mirror_errors_total", Help: "Requests that failed because of their origin, by host and reason.",
 	}, []string{"origin", "why"})}
 }
@@ -43,6 +48,23 @@ func (m *meter) countFailure(host, reason string) {
 	}
 	m.hosts[host] = true
 	m.failures.WithLabelValues(host, reason).Inc()
+	if reason != http.StatusText(http.StatusNotFound) && reason != http.StatusText(http.StatusUnauthorized) {
+		m.rejections[host] = OriginFailure{Host: host, Error: reason, Since: time.Now()}
+	}
+}
+
+// rejectionTTL is how long the status lists a host after a failed request.
+const rejectionTTL = 10 * time.Minute
+
+func (m *meter) recentRejections() (all []OriginFailure) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, host := range slices.Sorted(maps.Keys(m.rejections)) {
+		if f := m.rejections[host]; time.Since(f.Since) < rejectionTTL {
+			all = append(all, f)
+		}
+	}
+	return all
 }
 
 func (m *meter) forCache() cache.Meter {

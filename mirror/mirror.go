@@ -80,10 +80,15 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
 	m.pins = newPins(m.cache, cfg.Folder)
+	if cfg.MinFree != (Floor{}) {
+		m.cache.KeepFree(m.space)
+	}
 	cfg.Node.Handle(App, m)
 	m.servePreheats()
 	if cfg.Offline {
 		m.group.Go(func() { registry.ImportTags(m.group.Context(), m.gate, cfg.Shared, cfg.Folder) })
+	} else {
+		m.cache.DropDuplicates()
 	}
 	return m, nil
 }

@@ -13,11 +13,16 @@ type Status struct {
 	PeerBytes   int64 // received from peers
 	CacheBytes  int64 // in the cache now
 	MaxBytes    int64
+	// MissingBytes is how far the free space of the cache's file system is below Config.MinFree.
+	MissingBytes int64
+	// Rejected lists the hosts whose errors, other than 401 and 404, the mirror has passed to a client
+	// in the last ten minutes. A runtime then pulls without the mirror. Since is the latest such time.
+	Rejected []OriginFailure
 	// Unreachable lists the hosts whose latest request got no response.
 	Unreachable []OriginFailure
 }
 
-// OriginFailure describes a host that the mirror cannot reach.
+// OriginFailure describes a host that the mirror cannot reach or use.
 type OriginFailure struct {
 	Host  string
 	Error string
@@ -30,6 +35,9 @@ func (m *Mirror) Status() Status {
 		ServedBytes: m.meter.served.Load(), OriginBytes: m.meter.origin.Load(), PeerBytes: m.meter.zone.Load() + m.meter.elsewhere.Load(),
 		CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes,
 	}
+	space := m.space()
+	s.MissingBytes = max(space.Floor-space.Free, 0)
+	s.Rejected = m.meter.recentRejections()
 	for _, f := range m.gate.Origin.Failures() {
 		s.Unreachable = append(s.Unreachable, OriginFailure(f))
 	}

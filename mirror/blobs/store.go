@@ -33,8 +33,10 @@ type Store struct {
 
 	mu        sync.Mutex
 	whole     *sizes
-	parts     *sizes // the beginnings of blobs, kept for the next download
-	bytes     int64  // of both, and reserved for downloads
+	parts     *sizes       // the beginnings of blobs, kept for the next download
+	bytes     int64        // of both, and reserved for downloads
+	evicting  int64        // bytes of blobs that are no longer listed, but still on the disk
+	surplus   func() int64 // nil without a floor; see KeepFree
 	downloads map[Digest]*Download
 	pins      map[Digest]struct{}
 	spare     map[Digest]struct{} // complete blobs that are evicted first
@@ -123,11 +125,12 @@ func (s *Store) Bytes() int64 {
 	return s.bytes
 }
 
-// Fits reports whether the store could hold a blob of the given size, next to the pinned ones.
+// Fits reports whether the store could hold a blob of the given size, next to the pinned ones and
+// above the floor of free space.
 func (s *Store) Fits(size int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	return size <= s.limit-s.pinnedBytes()
+	return size <= s.limit-s.pinnedBytes() && s.fitsAboveFloor(size)
 }
 
 // Open returns a reader for a blob that is here, or is being downloaded. The error is
@@ -165,6 +168,18 @@ func (s *Store) Remove(d Digest) {
 	}
 }
 
+// RemoveUnpinned is like Remove, but keeps a pinned blob. It reports whether it has deleted one.
+func (s *Store) RemoveUnpinned(d Digest) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if _, pinned := s.pins[d]; pinned || !s.whole.Contains(d) {
+		return false
+	}
+	s.forget(s.whole, d)
+	s.deleteWhole(d)
+	return true
+}
+
 // Begin starts a download. If one is already running, began is false.
 func (s *Store) Begin(d Digest) (l *Download, began bool, err error) {
 	s.mu.Lock()
@@ -182,12 +197,13 @@ func (s *Store) Begin(d Digest) (l *Download, began bool, err error) {
 
 // reserve makes room for more of a download.
 func (s *Store) reserve(size int64) error {
-	gone, err := s.makeRoom(size)
+	gone, freed, err := s.makeRoom(size)
 	if len(gone) > 0 {
 		s.drop(gone) // which may take long
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.evicting -= freed
 	for _, d := range gone {
 		if !s.whole.Contains(d) { // it may be here again
 			s.deleteWhole(d)
@@ -196,12 +212,24 @@ func (s *Store) reserve(size int64) error {
 	return err
 }
 
-// makeRoom reserves size bytes. It deletes unfinished downloads first, and returns the complete
-// blobs that the caller must delete.
-func (s *Store) makeRoom(size int64) (gone []Digest, err error) {
+// makeRoom reserves size bytes. It returns the blobs that the caller must delete, and their size.
+func (s *Store) makeRoom(size int64) (gone []Digest, freed int64, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for s.bytes+size > s.limit {
+	target := min(s.limit, s.capacity()) - size
+	gone, freed = s.shrink(target)
+	s.evicting += freed
+	if s.bytes > target {
+		return gone, freed, ErrNoRoom
+	}
+	s.bytes += size
+	return gone, freed, nil
+}
+
+// shrink reduces the store to target bytes, if it can. It deletes unfinished downloads first, and
+// returns the complete blobs that the caller must delete, and their size. The caller holds s.mu.
+func (s *Store) shrink(target int64) (gone []Digest, freed int64) {
+	for s.bytes > target {
 		if d, _, ok := s.parts.GetOldest(); ok {
 			s.forget(s.parts, d)
 			_ = os.Remove(s.partPath(d)) // as in reserve
@@ -209,13 +237,14 @@ func (s *Store) makeRoom(size int64) (gone []Digest, err error) {
 		}
 		d, ok := s.victim()
 		if !ok {
-			return gone, ErrNoRoom
+			break
 		}
+		size, _ := s.whole.Peek(d)
+		freed += size
 		s.forget(s.whole, d)
 		gone = append(gone, d)
 	}
-	s.bytes += size
-	return gone, nil
+	return gone, freed
 }
 
 // add adds a file to a list. The caller holds s.mu.

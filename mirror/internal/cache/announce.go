@@ -91,12 +91,9 @@ func (c *Cache) tryAnnounce(d Digest) (err error) {
 
 // announceAll announces what is on disk, and withdraws what is no longer there.
 func (c *Cache) announceAll() {
+	_, _, err := c.shared.scan() // clients need these files even if the node cannot join
 	if c.node.WaitReady(c.ctx) != nil {
 		return
-	}
-	shared, _, err := c.shared.scan()
-	for _, d := range shared {
-		c.store.EvictFirst(d, true)
 	}
 	all := c.digests()
 	if c.cfg.Announced != nil {

@@ -56,7 +56,8 @@ func (c *Cache) Remove(d Digest) error {
 	return nil
 }
 
-// Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin.
+// Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin. It copies a shared
+// file into the cache, and returns ErrShared if it cannot.
 func (c *Cache) Pin(d Digest, pinned bool) error {
 	if file, err := c.store.Open(c.ctx, d); err == nil {
 		// A client gets the last byte of a download before the blob is synced and stored.
@@ -64,6 +65,14 @@ func (c *Cache) Pin(d Digest, pinned bool) error {
 			_ = file.Await(c.ctx, size) // checkStored reports a failure
 		}
 		file.Close()
+	}
+	if pinned && !c.store.Has(d) {
+		if file, err := c.shared.open(d); err == nil {
+			defer file.Close()
+			if err := c.copyIn(d, file); err != nil {
+				return errors.Join(ErrShared, err)
+			}
+		}
 	}
 	if err := c.checkStored(d); err != nil && (pinned || !c.store.Pinned(d)) {
 		return err

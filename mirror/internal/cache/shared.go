@@ -11,6 +11,7 @@ import (
 	"regexp"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -24,7 +25,8 @@ const scanInterval = 10 * time.Second
 // shared tracks the read-only directories of other programs, such as containerd, whose files are
 // named by their SHA-256.
 type shared struct {
-	dirs []string
+	dirs     []string
+	replaces atomic.Bool // see DropDuplicates
 
 	mu      sync.Mutex
 	has     map[blobs.Digest]sharedFile
@@ -174,10 +176,14 @@ func (c *Cache) share() {
 	if len(c.shared.dirs) == 0 || c.node.WaitReady(c.ctx) != nil {
 		return
 	}
+	scanned := make(chan struct{}, 1)
+	defer close(scanned)
+	c.group.Go(func() { c.deduplicate(scanned) })
 	for {
 		fresh, gone, err := c.shared.scan()
-		for _, d := range fresh {
-			c.deduplicate(d)
+		select {
+		case scanned <- struct{}{}:
+		default:
 		}
 		for _, d := range gone {
 			c.store.EvictFirst(d, false)
@@ -248,29 +254,6 @@ func (s *shared) owns(d Digest, file *blobs.Reader) bool {
 	defer s.mu.Unlock()
 	f, ok := s.has[d]
 	return ok && file.Whole() && f.path() == file.File().Name()
-}
-
-// deduplicate handles a blob that has appeared in a shared directory. Container runtimes may
-// discard their copy, so the cache's own is only marked for eviction. The Hugging Face client keeps
-// its files, so the cache's own copy is deleted once the client's has been verified.
-func (c *Cache) deduplicate(d Digest) {
-	c.store.EvictFirst(d, true)
-	if !c.store.Has(d) || c.store.Pinned(d) || !c.shared.inHubCache(d) {
-		return
-	}
-	file, err := c.shared.open(d)
-	if err != nil {
-		return
-	}
-	defer file.Close()
-	v := c.verifyIf(d, file, (*verification).due)
-	c.group.Go(func() {
-		if <-v.done; v.err != nil {
-			c.store.EvictFirst(d, false)
-		} else if !c.store.Pinned(d) {
-			c.store.Remove(d)
-		}
-	})
 }
 
 func (s *shared) inHubCache(d Digest) bool {

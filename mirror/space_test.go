@@ -1,0 +1,155 @@
+package mirror_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror"
+)
+
+// blobBytes returns the size of the blobs in a cache directory.
+func blobBytes(dir string) (total int64) {
+	for _, sub := range []string{"unfinished", "sha256"} {
+		entries, _ := os.ReadDir(filepath.Join(dir, sub))
+		for _, e := range entries {
+			if info, err := e.Info(); err == nil {
+				total += info.Size()
+			}
+		}
+	}
+	return total
+}
+
+// simulatedDisk returns a mirror, its directory, and the bytes that other programs leave for it
+// above the floor.
+func simulatedDisk(t *testing.T, origin *registry) (m *machine, dir string, room *atomic.Int64) {
+	const floor = 10 << 30
+	m = cluster(t, 1, origin, func(_ int, c *mirror.Config) { dir = c.Folder })[0]
+	room = new(atomic.Int64)
+	m.KeepFree(floor, func() int64 { return floor + room.Load() - blobBytes(dir) })
+	return m, dir, room
+}
+
+func TestFloorOfDisk(t *testing.T) {
+	for _, c := range []struct {
+		floor      mirror.Floor
+		size, want int64
+	}{
+		{mirror.RecommendedFloor(), 45 << 30, 9 << 30},
+		{mirror.RecommendedFloor(), 55 << 30, 10 << 30},
+		{mirror.Floor{Percent: 20}, 500 << 30, 100 << 30},
+		{mirror.Floor{Bytes: 1}, 1000, 1},
+		{mirror.Floor{}, 1000, 0},
+	} {
+		if got := c.floor.Of(c.size); got != c.want {
+			t.Errorf("%+v of %d: got %d, want %d", c.floor, c.size, got, c.want)
+		}
+	}
+}
+
+// Pulls succeed whatever other programs write, and the cache holds what a simple model does.
+func TestFloorInRandomHistory(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size, minCapacity = 300_000, 1 << 20
+		origin, rng := newRegistry(), rand.New(rand.NewPCG(1, 2))
+		m, dir, room := simulatedDisk(t, origin)
+		var want int64
+		for step := range 90 {
+			if rng.IntN(3) == 0 {
+				room.Store([]int64{-size, 0, 2 * size, 4 * size, 5 * size, 20 * size}[rng.IntN(6)] + rng.Int64N(3) - 1)
+			} else {
+				data := layer(byte(step), size)
+				_, d := origin.image("app", "1", data)
+				checkBody(t, fmt.Sprint("step ", step), m.get("/v2/app/blobs/"+d), data)
+				if room.Load() >= 2*size {
+					want += size
+				}
+			}
+			time.Sleep(1100 * time.Millisecond)
+			want = min(want, max(room.Load(), minCapacity)/size*size)
+			if got := blobBytes(dir); got != want {
+				t.Fatalf("step %d: the cache has %d bytes with room for %d, want %d", step, got, room.Load(), want)
+			}
+		}
+	})
+}
+
+func TestDiskFillsDuringDownload(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, data, pinned := newRegistry(), layer(1, 10<<20), layer(2, 2<<20)
+		origin.rate = 4 << 20
+		m, dir, room := simulatedDisk(t, origin)
+		room.Store(1 << 30)
+		_, d := origin.image("app", "1", pinned)
+		checkBody(t, "pinned", m.get("/v2/app/blobs/"+d), pinned)
+		if err := m.PinBlob(pinned); err != nil {
+			t.Fatal(err)
+		}
+		_, d = origin.image("app", "2", data)
+		time.AfterFunc(time.Second, func() { room.Store(-1) })
+		checkBody(t, "layer", m.get("/v2/app/blobs/"+d), data)
+		manifest := m.get("/v2/app/manifests/2").Body.Len()
+		time.Sleep(2 * time.Second)
+		if got := blobBytes(dir); got != int64(len(pinned)+manifest) {
+			t.Errorf("the cache has %d bytes, want the pinned blob and the manifest", got)
+		}
+	})
+}
+
+func TestRuntimeLayerIsStoredOnce(t *testing.T) {
+	for _, c := range []struct {
+		name                     string
+		lasts                    time.Duration
+		pinEarly, pinLate, wrong bool
+		offline                  bool
+		during, after            bool // the cache has a copy
+	}{
+		{name: "quick unpacking", lasts: 29 * time.Second, during: true, after: true},
+		{name: "slow unpacking", lasts: 45 * time.Second, after: true},
+		{name: "very slow unpacking", lasts: time.Hour, after: true},
+		{name: "removed image", lasts: 62 * time.Minute},
+		{name: "pinned", lasts: time.Minute, pinEarly: true, during: true, after: true},
+		{name: "pinned later", lasts: time.Minute, pinLate: true, during: true, after: true},
+		{name: "corrupt", lasts: time.Minute, wrong: true, during: true, after: true},
+		{name: "offline", lasts: time.Minute, offline: true, during: true, after: true},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			must := func(err error) {
+				if err != nil {
+					t.Fatalf("%s: %v", c.name, err)
+				}
+			}
+			origin, data, dir, shared := newRegistry(), layer(1, 100_000), t.TempDir(), t.TempDir()
+			name := strings.TrimPrefix(digestOf(data), "sha256:")
+			must(os.Mkdir(filepath.Join(dir, "sha256"), 0o700))
+			must(os.WriteFile(filepath.Join(dir, "sha256", name), data, 0o600))
+			m := cluster(t, 1, origin, func(_ int, cfg *mirror.Config) {
+				cfg.Folder, cfg.Shared, cfg.Offline = dir, []string{shared}, c.offline
+			})[0]
+			if c.pinEarly {
+				must(m.PinBlob(data))
+			}
+			if c.wrong {
+				data = layer(2, len(data))
+			}
+			must(os.WriteFile(filepath.Join(shared, name), data, 0o600))
+			time.Sleep(c.lasts)
+			if c.pinLate {
+				must(m.PinBlob(data))
+			}
+			during := blobBytes(dir) > 0
+			must(os.Remove(filepath.Join(shared, name)))
+			time.Sleep(11 * time.Second)
+			if after := blobBytes(dir) > 0; during != c.during || after != c.after {
+				t.Errorf("%s: cached beside the runtime's copy: %v; afterwards: %v", c.name, during, after)
+			}
+		})
+	}
+}
