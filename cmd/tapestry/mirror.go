@@ -72,7 +72,8 @@ func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, p
 			}
 			err = run(cmd.Context(), p)
 			switch {
-			case errors.Is(err, pullers.ErrAddress), errors.Is(err, pullers.ErrRegistryName), errors.Is(err, pullers.ErrVersion):
+			case errors.Is(err, pullers.ErrAddress), errors.Is(err, pullers.ErrRegistryName), errors.Is(err, pullers.ErrVersion),
+				errors.Is(err, pullers.ErrUpstream):
 				return cmdline.Usage(err)
 			case errors.Is(err, os.ErrPermission) && os.Geteuid() > 0:
 				return fmt.Errorf("%w: run this command with sudo", err)
@@ -97,11 +98,13 @@ func (c *cli) mirrorInstall() *cobra.Command {
 	cmd.Short = "Add the mirror to a container runtime's configuration"
 	cmd.Long = `Put the mirror first in a container runtime's configuration, and list the registries that bypass
 it. Existing settings are kept, and a backup is made. While the mirror is not running, the
-runtime falls back to the registry.
+runtime falls back to the registry. A registry that the runtime pulls through another server, such
+as a company's cache, is mirrored only if --upstream says that the mirror uses that server too.
 
 The exit code is 1 if the runtime will not use the mirror; the message says what to change.`
 	flags := cmd.Flags()
 	flags.StringArrayVar(&o.Registries, "registry", defaultRegistries, "registry that Podman pulls through the mirror; repeatable")
+	flags.StringToStringVar(&o.Upstreams, "upstream", nil, "`REGISTRY=URL` of an upstream in the daemon's mirror_registries; repeatable")
 	flags.BoolVar(&o.Force, "force", false, "also mirror the registries that containerd replaces with another server")
 	flags.BoolVar(&watch, "watch", false, "keep running, install again every 10s, and uninstall on SIGTERM or SIGINT")
 	return cmd

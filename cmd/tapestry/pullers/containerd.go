@@ -121,8 +121,11 @@ func (c *containerd) edit(d hostDir) (text []byte, obstacle string) {
 	if d.invalid != nil {
 		return nil, fmt.Sprintf("containerd ignores %s: %v", d.file(), d.invalid)
 	}
-	if why := d.redirection(); why != "" && !c.Force {
-		return nil, fmt.Sprintf("%s %s; give the mirror the same upstream in mirror_registries, and install with --force", d.file(), why)
+	if obstacle := c.upstreamObstacle(d.file(), d.registry, d.sources()); obstacle != "" && !c.Force {
+		return nil, obstacle
+	}
+	if !d.pulls() && !c.Force {
+		return nil, d.file() + " restricts the capabilities of the registry; give the mirror an upstream in mirror_registries, and install with --force"
 	}
 	text, err := d.withMirror(c.Mirror)
 	if err != nil {
@@ -220,6 +223,9 @@ func (c *containerd) reinstall() []string {
 	for _, dir := range c.HostsDirs {
 		add("--hosts-dir", dir)
 	}
+	for _, registry := range slices.Sorted(maps.Keys(c.Upstreams)) {
+		add("--upstream", registry+"="+c.Upstreams[registry])
+	}
 	if c.Force {
 		command += " --force"
 	}
@@ -256,6 +262,7 @@ func (c *containerd) inspectHosts(r *Report) error {
 			continue
 		}
 		mirrored++
+		c.noteSkipped(r, d.registry, d.sources())
 		r.addMirror(c.Mirror)
 		if names := d.unlistedCertificates(); len(names) > 0 {
 			text := fmt.Sprintf("containerd ignores %s, because %s is older", strings.Join(names, " and "), d.file())
@@ -310,6 +317,11 @@ func (c *containerd) inspectLegacy(r *Report) {
 		m := mirrors[host]
 		if len(m.endpoints) > 0 && isMirror(m.endpoints[0], c.Mirror) {
 			r.addMirror(c.Mirror)
+			c.noteSkipped(r, host, m.endpoints)
+			continue
+		}
+		if obstacle := c.upstreamObstacle(m.file.name, host, m.endpoints); obstacle != "" && !c.Force {
+			r.bypass(host, "%s", obstacle)
 			continue
 		}
 		r.bypass(host, "registry.mirrors in %s does not list the mirror first", m.file.name)
@@ -321,7 +333,9 @@ func (c *containerd) inspectLegacy(r *Report) {
 			additions = append(additions, advice...)
 		}
 	}
-	if len(r.Bypassed) == len(mirrors) {
+	if len(r.Bypassed) == len(mirrors) && len(edits)+len(additions) == 0 {
+		r.Problem = &Problem{Text: "no registry is pulled through the mirror"}
+	} else if len(r.Bypassed) == len(mirrors) {
 		const text = "containerd does not use the mirror: its deprecated registry settings exclude config_path. Make these changes, and restart containerd:"
 		// From the last line up, so that one edit does not move the lines of the next.
 		slices.SortStableFunc(edits, func(a, b string) int { return editedLine(b) - editedLine(a) })

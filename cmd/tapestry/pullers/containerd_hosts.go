@@ -4,7 +4,6 @@ import (
 	"bytes"
 	"errors"
 	"fmt"
-	"net/url"
 	"path"
 	"regexp"
 	"slices"
@@ -182,24 +181,22 @@ func mapValues[V any](m map[string]V, keys []string) (values []V) {
 	return values
 }
 
-// redirection explains why containerd does not pull from the registry itself, if that is so. The
-// mirror would, and so could serve other images than the administrator intends.
-func (d hostDir) redirection() string {
-	if !d.pulls() {
-		return "restricts the capabilities of the registry"
+// sources returns the endpoints that containerd pulls from, in order, without those that this
+// package has added. The registry itself follows, unless the file has a server.
+func (d hostDir) sources() (endpoints []string) {
+	for _, host := range d.order {
+		list := d.Hosts[host].Capabilities
+		reads := len(list) == 0 || slices.ContainsFunc(list, func(c string) bool {
+			return strings.EqualFold(c, "pull") || strings.EqualFold(c, "resolve")
+		})
+		if reads && !slices.Contains(d.installed(), host) {
+			endpoints = append(endpoints, host)
+		}
 	}
-	if d.Server == "" {
-		return ""
+	if d.Server != "" {
+		endpoints = append(endpoints, d.Server)
 	}
-	server := d.Server
-	if !strings.Contains(server, "://") {
-		server = "https://" + server
-	}
-	u, err := url.Parse(server)
-	if err == nil && canonicalHost(u.Host) == canonicalHost(d.registry) && slices.Contains([]string{"", "v2"}, strings.Trim(u.Path, "/")) {
-		return ""
-	}
-	return "replaces the registry with " + d.Server
+	return endpoints
 }
 
 func canonicalHost(host string) string {

@@ -91,7 +91,7 @@ func TestContainerdConfig(t *testing.T) {
 		{name: "list in 2.0", version: "2.0", config: v3 + criV3 + ".registry]\n" + list},
 		{name: "list in 2.1", version: "v2.1.4", config: v3 + criV3 + ".registry]\n" + list, advice: "transfer service"},
 		{name: "list with local pulls", version: "2.1", config: v3 + criV3 + "]\ndiscard_unpacked_layers = true\n" + criV3 + ".registry]\n" + list},
-		{name: "mirrors", config: v2 + criV2 + ".registry.mirrors.a]\nendpoint = [\n'https://b',\n]\n", advice: `lines 3-5 with: endpoint = ["` + mirrorURL + `", "https://b"]`},
+		{name: "mirrors", config: v2 + criV2 + ".registry.mirrors.a]\nendpoint = [\n'https://x',\n]\n", advice: `lines 3-5 with: endpoint = ["` + mirrorURL + `", "https://x"]`},
 		{name: "TLS settings", version: "1.7", config: v2 + criV2 + ".registry.configs.a.tls]\nca_file = 'b'\n", advice: `mirrors."*"]`},
 	} {
 		t.Run(c.name, func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestContainerdHostsFiles(t *testing.T) {
 		name, dir, before, want, bypassed string // want defaults to before
 		others                            []string
 	}{
-		{name: "foreign default", dir: "_default", before: "[host.z]\n[host.a]\n", want: mirrorHost + "[host.z]\n[host.a]\n"},
+		{name: "foreign default", dir: "_default", before: "[host.z]\n[host.a]\n", bypassed: "replaces the registry with https://z"},
 		{name: "server only", before: strings.TrimSpace(server), want: server + mirrorHost},
 		{name: "Docker Hub", dir: "docker.io", before: "server = 'registry-1.docker.io'\n", want: "server = 'registry-1.docker.io'\n" + mirrorHost},
 		{name: "port", dir: "r.test_5000_", before: "server = 'http://r.test:5000'\n", want: "server = 'http://r.test:5000'\n" + mirrorHost},
@@ -226,6 +226,7 @@ func TestContainerdKeepsHostThatReplacedMirror(t *testing.T) {
 	apply(t, "containerd", o)
 	first, _, _ := strings.Cut(read(t, o.Root, name), "\n")
 	write(t, o.Root, name, first+"\n"+own)
+	o.Force = true
 	apply(t, "containerd", o)
 	checkContains(t, read(t, o.Root, name), own, mirrorURL)
 	revert(t, "containerd", o)
@@ -248,7 +249,7 @@ func TestContainerdRemovedCertificate(t *testing.T) {
 // An edit that shortens the file must not invalidate the line numbers of later ones.
 func TestContainerdAdviceEditsFromTheEnd(t *testing.T) {
 	table := func(host string) string {
-		return `[plugins."io.containerd.grpc.v1.cri".registry.mirrors."` + host + "\"]\nendpoint = [\n'https://m.example',\n]\n"
+		return `[plugins."io.containerd.grpc.v1.cri".registry.mirrors."` + host + "\"]\nendpoint = [\n'https://" + host + "',\n]\n"
 	}
 	r := apply(t, "containerd", options(system(t, files{configTOML: "version = 2\n" + table("a.example") + table("b.example")})))
 	if r.Problem == nil || !strings.Contains(r.Problem.Fix[0], "lines 7-9") || !strings.Contains(r.Problem.Fix[1], "lines 3-5") {

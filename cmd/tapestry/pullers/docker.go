@@ -159,6 +159,9 @@ func (d *docker) install() (string, error) {
 	if err != nil {
 		return "", err
 	}
+	if obstacle := d.upstreamObstacle(d.display(d.file), "docker.io", f.mirrors); obstacle != "" {
+		return "", errors.New(obstacle)
+	}
 	if len(f.mirrors) == 0 {
 		f.object, err = sjson.Set(f.object, dockerMirrors, []string{d.mirrorURL()})
 	} else {
@@ -187,6 +190,8 @@ func (d *docker) inspect(r *Report) error {
 		r.Problem = &Problem{Text: fmt.Sprintf("dockerd cannot start: both %s and %s set registry mirrors", d.flagFile, d.file)}
 	case i > 0:
 		r.bypass("docker.io", "%s lists %s before the mirror; install again", d.file, f.mirrors[0])
+	default:
+		d.noteSkipped(r, "docker.io", f.mirrors)
 	}
 	r.addMirror(d.Mirror)
 	r.bypass(otherRegistries, "Docker uses mirrors only for docker.io")

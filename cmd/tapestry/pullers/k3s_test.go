@@ -20,7 +20,7 @@ func TestK3sEndpoints(t *testing.T) {
 		{"comments only", files{k3sYAML: "# none\n"}, "*:{[M]}", ""},
 		{"null document", files{k3sYAML: "---\n"}, "*:{[M]}", ""},
 		{"null values", files{k3sYAML: "mirrors:\n  a:\n  b:\n    endpoint:\n"}, "*:{[M]} a:{[M]} b:{[M]}", ""},
-		{"order", files{k3sYAML: "mirrors: {a: {endpoint: [z, '" + mirrorURL + "', x]}}"}, "*:{[M]} a:{[M z x]}", ""},
+		{"order", files{k3sYAML: "mirrors: {a: {endpoint: [x, '" + mirrorURL + "', c]}}"}, "*:{[M]} a:{[M x c]}", ""},
 		{"aliases", files{k3sYAML: "mirrors:\n  a: &m {endpoint: [x]}\n  b: *m\n"}, "*:{[M]} a:{[M x]} b:{[M x]}", ""},
 		{"credentials", files{k3sYAML: "configs: {a: {auth: {username: u}}}"}, "*:{[M]} a:{[M]}", "a: private images only"},
 		{"rewrite", files{k3sYAML: "mirrors: {a: {endpoint: [x], rewrite: {b: c}}}"}, "*:{[M]} a:{[x]}", "a: its rewrite rules"},

@@ -51,6 +51,8 @@ type Options struct {
 	Mirror string // host:port of the mirror
 	// Registries lists the registries to mirror for Podman. Other runtimes need no list.
 	Registries []string
+	// Upstreams holds the upstream that the mirror has for a registry, by the registry's name.
+	Upstreams map[string]string
 	// Force also mirrors the registries that containerd redirects to another server.
 	Force bool
 	// HostsDirs lists containerd's hosts directories. If it is set, config.toml is not read.
@@ -67,6 +69,8 @@ func (o Options) mirrorURL() string { return "http://" + o.Mirror }
 var (
 	ErrAddress = errors.New("want host:port without a scheme, such as 127.0.0.1:5050")
 	ErrVersion = errors.New("want a version such as 1.7 or 2.1.4")
+	// ErrUpstream reports an invalid entry of Options.Upstreams.
+	ErrUpstream = errors.New("want REGISTRY=URL, such as docker.io=https://cache.example.org")
 	// ErrRegistryName reports a registry name that Podman cannot pull through the mirror.
 	ErrRegistryName = errors.New("want a lower-case host name without a scheme or wildcard, such as quay.io or registry.example:5000")
 )
@@ -148,7 +152,7 @@ func (p Puller) Apply(o Options) (Report, error) {
 }
 
 func (p Puller) apply(o Options) (path string, r Report, err error) {
-	if err := checkAddress(o.Mirror); err != nil {
+	if err := cmp.Or(checkAddress(o.Mirror), o.checkUpstreams()); err != nil {
 		return "", r, err
 	}
 	tx, err := p.begin(o)

@@ -85,7 +85,10 @@ func find(t *testing.T, name string) pullers.Puller {
 }
 
 func options(root string) pullers.Options {
-	return pullers.Options{Root: root, Mirror: address, Registries: []string{"docker.io", "quay.io"}}
+	return pullers.Options{
+		Root: root, Mirror: address, Registries: []string{"docker.io", "quay.io"},
+		Upstreams: map[string]string{"docker.io": "https://a", "r.test": "https://a", "a": "https://x", "b": "https://x"},
+	}
 }
 
 func apply(t *testing.T, name string, o pullers.Options) pullers.Report {
@@ -131,7 +134,7 @@ func checkContains(t *testing.T, got string, want ...string) {
 var samples = map[string]files{
 	"containerd": {
 		configTOML:                        configWithPath("/etc/containerd/certs.d:/etc/docker/certs.d"),
-		certsD + "docker.io/hosts.toml":   "# ours\nserver = \"https://registry-1.docker.io\"\n\n[host.\"https://b\"]\n[host.\"https://a\"]\n",
+		certsD + "docker.io/hosts.toml":   "# ours\nserver = \"https://registry-1.docker.io\"\n\n[host.\"https://a\"]\n[host.\"https://b\"]\n",
 		"etc/docker/certs.d/r.test/a.crt": "certificate\n",
 	},
 	"podman": {registriesConf: "short-name-mode = 'enforcing'\n"},
@@ -238,7 +241,7 @@ func TestConcurrentInstalls(t *testing.T) {
 func TestUninstallKeepsLaterEdits(t *testing.T) {
 	t.Parallel()
 	for _, c := range []struct{ name, file, old, new, want string }{
-		{"containerd", certsD + "docker.io/hosts.toml", "https://a", "https://c", "# ours\nserver = \"https://registry-1.docker.io\"\n\n[host.\"https://b\"]\n[host.\"https://c\"]\n"},
+		{"containerd", certsD + "docker.io/hosts.toml", "https://b", "https://c", "# ours\nserver = \"https://registry-1.docker.io\"\n\n[host.\"https://a\"]\n[host.\"https://c\"]\n"},
 		{"containerd", certsD + "docker.io/hosts.toml", " # added by tapestry mirror install", "", samples["containerd"][certsD+"docker.io/hosts.toml"]},
 		{"containerd", "etc/docker/certs.d/r.test/hosts.toml", "\"resolve\"]\n", "\"resolve\"]\n[host.c]\n", "ca = [\"a.crt\"] # added by tapestry mirror install\n[host.c]\n"},
 		{"docker", daemonJSON, "true", "false", "{\n  \"registry-mirrors\": [\n    \"https://a\"\n  ],\n  \"debug\": false\n}\n"},
