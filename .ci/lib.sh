@@ -161,7 +161,7 @@ wait_for_line() {
 
 # start_mirror NAME [FLAG…] starts a daemon with a mirror, and waits until it has joined.
 start_mirror() {
-	"$scratch/tapestry" daemon --state "$scratch/$1" --listen /ip4/127.0.0.1/tcp/0 --mirror 127.0.0.1:0 "${@:2}" \
+	"$scratch/tapestry" daemon --state "$scratch/$1" --listen /ip4/127.0.0.1/tcp/0 --mirror 127.0.0.1:0 --mirror-min-free 0 "${@:2}" \
 		>"$scratch/$1.out" 2>"$scratch/$1.log" &
 	wait_for_line "$scratch/$1.out" 'read' >/dev/null
 }

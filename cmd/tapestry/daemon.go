@@ -121,7 +121,11 @@ func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
 	notify(statusText("member of the overlay " + d.Network()))
 	<-ctx.Done()
 	notify(systemd.SdNotifyStopping)
-	notify(extendTimeout(cfg.Delay() + cfg.LeaveTimeout))
+	delay := cfg.Delay()
+	if cfg.Mirror != "" {
+		delay = max(delay, cfg.LeaveTimeout)
+	}
+	notify(extendTimeout(delay + cfg.LeaveTimeout))
 	if err := d.Leave(); err != nil {
 		log.Warn("leave", "error", err)
 	}

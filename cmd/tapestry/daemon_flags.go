@@ -46,6 +46,7 @@ func daemonFlags(flags *pflag.FlagSet) {
 	flags.String("ipfs-auth-file", "", "file with the secret for the IPFS node's RPC API, as in Kubo's API.Authorizations (default: none)")
 	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin (default: disabled)")
 	flags.Int("mirror-max-bytes", 0, "maximum size of the mirror's cache (default: 20GiB)")
+	flags.String("mirror-min-free", "", "disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)")
 	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
 	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable (default: none)")
 	flags.String("mirror-hub", "", "URL of the model hub (default: https://huggingface.co)")

@@ -38,6 +38,9 @@ The exit code is 0 if there are no problems, 1 if there are, and 5 if no daemon 
 				return readErr
 			}
 			if r.Daemon != nil {
+				if m := r.Daemon.Status.Mirror; m != nil {
+					runtimes.Upstreams = m.Upstreams
+				}
 				r.Runtimes = inspectRuntimes(runtimes, r.Daemon.MirrorAddress)
 			}
 			all := doctor.Judge(r)

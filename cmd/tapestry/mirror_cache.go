@@ -160,7 +160,13 @@ func mirrorRows(w io.Writer, s control.MirrorStatus) {
 	if s.Offline {
 		text += "; offline"
 	}
+	if s.MissingBytes > 0 {
+		text += fmt.Sprintf("; not caching: the disk is %s short of --mirror-min-free", termui.Size(s.MissingBytes))
+	}
 	termui.Row(w, "mirror", text)
+	for _, b := range s.Bypassed {
+		termui.Row(w, "not mirrored", bypassText(b))
+	}
 	for _, o := range s.Unreachable {
 		termui.Row(w, "unreachable", fmt.Sprintf("%s for %v: %s", o.Host, time.Since(o.Since).Round(time.Second), strings.ReplaceAll(o.Error, "\n", "; ")))
 	}

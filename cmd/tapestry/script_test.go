@@ -77,6 +77,7 @@ func TestScripts(t *testing.T) {
 			e.Values[managerKey{}] = new(manager)
 			e.Values[readerKey{}] = new(reader)
 			e.Defer(fleet.end)
+			e.Setenv("TAPESTRY_MIRROR_MIN_FREE", "0") // or caching would depend on the machine's disk
 			e.Setenv("XDG_DATA_HOME", filepath.Join(e.WorkDir, "data"))
 			return nil
 		},

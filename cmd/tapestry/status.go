@@ -13,11 +13,13 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 func (c *cli) status() *cobra.Command {
 	var q control.StatusRequest
+	var runtimes pullers.Options
 	cmd := &cobra.Command{
 		Use:   "status",
 		Short: "Show the status of the daemon",
@@ -27,10 +29,14 @@ func (c *cli) status() *cobra.Command {
 			if err != nil {
 				return err
 			}
+			if a.Mirror != nil {
+				addRuntimeBypasses(a.Mirror, runtimes)
+			}
 			return c.Print(a, func(w io.Writer) { statusTable(w, a) })
 		},
 	}
 	cmd.Flags().BoolVar(&q.Wait, "wait", false, "wait until the daemon has joined the overlay")
+	runtimeFlags(cmd, &runtimes)
 	return cmd
 }
 

@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034,SC2154 # variables shared with run and lib.sh
 
-checks=(pull outage private foreign_pod frozen killed restart values offline uninstall upgrade)
+checks=(pull outage private foreign_pod frozen killed restart values floor company_cache offline uninstall upgrade)
 
 # An image comes from the registry once, and then from a node in the same zone or another one.
 check_pull() {
@@ -116,6 +116,28 @@ check_values() {
 	helm uninstall mirror >/dev/null
 	cluster on n1 rmdir /etc/containerd/certs.d
 	cluster on n3 rmdir /etc/containerd/certs.d
+}
+
+# Below the floor of free space, pulls pass through the mirror.
+check_floor() {
+	deploy --set minFree=100%
+	expect_pull_from origin n1 "$(new_image registry.test)"
+	expect 'not caching' kubectl exec "$(mirror_pod n1)" -- tapestry status
+	expect '^$' cluster on n1 find /var/lib/tapestry-mirror/default.mirror/mirror/sha256 -size +2M
+}
+
+# A registry that containerd pulls through a cache is mirrored only once that cache is its upstream.
+check_company_cache() {
+	local app dir=/etc/containerd/certs.d/cached.test
+	cluster on n2 mkdir $dir
+	cluster on n2 tee $dir/hosts.toml >/dev/null <<<'[host."https://registry.test"]'
+	deploy
+	expect 'not mirrored +cached.test in containerd: .*registry.test' kubectl exec "$(mirror_pod n2)" -- tapestry status
+	deploy --set-json 'registries={"cached.test": {"upstream": "https://registry.test"}}'
+	app=$(new_image registry.test)
+	expect_pull_from origin n2 "cached.test/${app#*/}"
+	helm uninstall mirror >/dev/null
+	cluster on n2 rm -r $dir
 }
 
 # Offline, an image that was imported on one node starts on another.

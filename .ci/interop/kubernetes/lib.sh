@@ -103,9 +103,9 @@ await_rollout() {
 	done
 }
 
-# deploy [FLAG…] installs or upgrades the release.
+# deploy [FLAG…] installs or upgrades the release. It has no floor, because the nodes share the machine's disk.
 deploy() {
-	helm upgrade --install mirror $chart --set image=$image "$@" >/dev/null
+	helm upgrade --install mirror $chart --set image=$image,minFree=0 "$@" >/dev/null
 	await_rollout
 }
 

@@ -123,6 +123,8 @@ type Config struct {
 	Mirror string `koanf:"mirror"`
 	// MirrorMaxBytes limits the size of the mirror's cache, in bytes.
 	MirrorMaxBytes int `koanf:"mirror_max_bytes"`
+	// MirrorMinFree is the space that the mirror leaves free on its disk. See MirrorFloor.
+	MirrorMinFree string `koanf:"mirror_min_free"`
 	// MirrorOrigin lists the registries and hubs that the mirror may contact. If empty, all are
 	// allowed.
 	MirrorOrigin []string `koanf:"mirror_origin"`
@@ -217,6 +219,7 @@ func defaults(dataHome string) map[string]any {
 		"ipfs_auth_file":          "",
 		"mirror":                  "",
 		"mirror_max_bytes":        mirror.DefaultMaxBytes,
+		"mirror_min_free":         "auto",
 		"mirror_origin":           []string{},
 		"mirror_share":            []string{},
 		"mirror_hub":              mirror.DefaultHub,

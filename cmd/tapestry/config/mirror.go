@@ -38,6 +38,9 @@ func (c Config) validateMirror() error {
 	if c.MirrorMaxBytes <= 0 {
 		errs = append(errs, fmt.Errorf("mirror_max_bytes: %d: want a number of bytes", c.MirrorMaxBytes))
 	}
+	if _, err := c.MirrorFloor(); err != nil {
+		errs = append(errs, err)
+	}
 	if c.MirrorRemember < time.Second {
 		errs = append(errs, fmt.Errorf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember))
 	}

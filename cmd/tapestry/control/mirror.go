@@ -43,6 +43,17 @@ type MirrorStatus struct {
 	CacheBytes  int64               `json:"cache_bytes"`
 	MaxBytes    int64               `json:"max_bytes"`
 	Unreachable []UnreachableOrigin `json:"unreachable"`
+	// MissingBytes is how far the disk's free space is below mirror_min_free.
+	MissingBytes int64             `json:"missing_bytes,omitempty"`
+	Upstreams    map[string]string `json:"upstreams,omitempty"` // by registry
+	Bypassed     []MirrorBypass    `json:"bypassed,omitempty"`
+}
+
+// MirrorBypass is a registry whose pulls, or some of them, do not go through the mirror.
+type MirrorBypass struct {
+	Registry string `json:"registry"`          // "*" for several
+	Runtime  string `json:"runtime,omitempty"` // empty for all
+	Reason   string `json:"reason"`
 }
 
 // UnreachableOrigin is a registry or hub whose latest request has failed.

@@ -291,16 +291,18 @@ func (d *Daemon) joinFailed(err error) {
 
 // Leave shuts down gracefully: it reports the daemon as not ready, keeps serving HTTP for the leave
 // delay so that clients move to other daemons, and then shuts the node down within LeaveTimeout.
+// Pulls from the mirror extend the delay, to at most LeaveTimeout.
 func (d *Daemon) Leave() error {
 	d.files.BeginShutdown()
-	d.edge.linger(d.cfg.Delay())
+	d.edge.linger(d.cfg.Delay(), d.cfg.LeaveTimeout)
 	ctx, cancel := context.WithTimeout(context.Background(), d.cfg.LeaveTimeout)
 	defer cancel()
 	d.ipfs.stop()
 	var stopping sync.WaitGroup
 	stopping.Go(d.forwarder.Stop)
-	d.edge.drain(ctx)
+	drain(ctx, d.edge.public, d.edge.mirror)
 	stopping.Wait()
+	defer drain(ctx, d.edge.health, d.edge.admin) // probes get responses until the end
 	return d.node.Shutdown(ctx)
 }
 

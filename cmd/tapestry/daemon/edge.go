@@ -10,6 +10,7 @@ import (
 	"net/http"
 	"net/http/pprof"
 	"os"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -33,6 +34,7 @@ type edge struct {
 	registry              *prometheus.Registry
 	public, health, admin httpServer
 	mirror                httpServer
+	pulls                 pullTracker
 	leaving               atomic.Bool
 }
 
@@ -176,22 +178,27 @@ func (l *httpServer) url() string {
 }
 
 // linger marks the daemon as not ready and keeps serving for delay, because load balancers send new
-// clients until they notice.
-func (e *edge) linger(delay time.Duration) {
+// clients until they notice. Meanwhile, the mirror's clients get pullTimeout to finish.
+func (e *edge) linger(delay, pullTimeout time.Duration) {
 	e.leaving.Store(true)
+	began := time.Now()
+	e.pulls.drain(pullTimeout)
 	if e.public.server != nil {
-		time.Sleep(delay)
+		time.Sleep(delay - time.Since(began))
 	}
 }
 
 // drain stops accepting requests and waits up to drainTimeout for those in flight.
-func (e *edge) drain(ctx context.Context) {
-	if e.public.server == nil {
-		return
-	}
+func drain(ctx context.Context, servers ...httpServer) {
 	ctx, cancel := context.WithTimeout(ctx, drainTimeout)
 	defer cancel()
-	_ = e.public.server.Shutdown(ctx) // on timeout, close aborts the remaining requests
+	var draining sync.WaitGroup
+	for _, l := range servers {
+		if l.server != nil {
+			draining.Go(func() { _ = l.server.Shutdown(ctx) }) // on timeout, close aborts the remaining requests
+		}
+	}
+	draining.Wait()
 }
 
 func (e *edge) close() (err error) {

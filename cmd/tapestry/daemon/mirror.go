@@ -31,8 +31,12 @@ func (d *Daemon) openMirror() (err error) {
 		d.withdrawMirrored()
 		return nil
 	}
+	floor, err := d.cfg.MirrorFloor()
+	if err != nil {
+		return err
+	}
 	m, err := mirror.New(mirror.Config{
-		Node: d.node, Host: d.host, Zone: d.cfg.Zone, Metrics: d.edge.metrics(), Limits: d.limits,
+		Node: d.node, Host: d.host, Zone: d.cfg.Zone, Metrics: d.edge.metrics(), Limits: d.limits, MinFree: floor,
 		Folder: filepath.Join(d.cfg.State, mirrorDir), MaxBytes: int64(d.cfg.MirrorMaxBytes), Shared: d.cfg.MirrorShare,
 		Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Registries: d.cfg.MirrorRegistries, CertDirs: certDirs,
 		CredentialsFile: d.cfg.MirrorCredentials, Hosts: d.cfg.MirrorHosts,
@@ -47,7 +51,7 @@ func (d *Daemon) openMirror() (err error) {
 		return fmt.Errorf("mirror: %w", err)
 	}
 	// There is no write timeout, because an image download can take arbitrarily long.
-	d.edge.mirror.serve(&http.Server{Handler: m, ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
+	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
 	return nil
 }
 

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"strings"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -25,6 +26,20 @@ func (d *Daemon) mirrorStatus() *control.MirrorStatus {
 	status := &control.MirrorStatus{
 		URL: d.Mirror(), Offline: d.cfg.MirrorOffline, ServedBytes: s.ServedBytes, OriginBytes: s.OriginBytes, PeerBytes: s.PeerBytes,
 		CacheBytes: s.CacheBytes, MaxBytes: s.MaxBytes, Unreachable: []control.UnreachableOrigin{},
+		MissingBytes: s.MissingBytes, Upstreams: map[string]string{},
+	}
+	for host, r := range d.cfg.MirrorRegistries {
+		if r.Upstream != "" {
+			status.Upstreams[host] = r.Upstream
+		}
+	}
+	if len(d.cfg.MirrorOrigin) > 0 {
+		reason := "--mirror-origin allows only " + strings.Join(d.cfg.MirrorOrigin, ", ")
+		status.Bypassed = append(status.Bypassed, control.MirrorBypass{Registry: "*", Reason: reason})
+	}
+	for _, f := range s.Rejected {
+		reason := fmt.Sprintf("a request failed %v ago: %s", time.Since(f.Since).Round(time.Second), f.Error)
+		status.Bypassed = append(status.Bypassed, control.MirrorBypass{Registry: f.Host, Reason: reason})
 	}
 	if s.ServedBytes > s.OriginBytes {
 		status.Saved = 1 - float64(s.OriginBytes)/float64(s.ServedBytes)

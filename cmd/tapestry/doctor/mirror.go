@@ -41,6 +41,9 @@ func mirror(d Daemon, runtimes []Runtime) (all []Finding) {
 		all = append(all, Finding{Check: check, State: Warning, Text: text})
 	}
 	if status := d.Status.Mirror; status != nil {
+		if status.MissingBytes > 0 {
+			all = append(all, Finding{Check: check, State: Warning, Text: "caches nothing, because the disk has less free space than --mirror-min-free"})
+		}
 		for _, o := range status.Unreachable {
 			all = append(all, unreachableOrigin(o))
 		}

@@ -17,6 +17,9 @@ ports:
 
 # The size of each node's cache: a number of bytes, or a quantity such as 50Gi.
 maxBytes: 21474836480
+# The space that the cache leaves free on its file system: a percentage, a quantity, or 0. Keep it above
+# the kubelet's thresholds for deleting images and evicting pods, by default 15 % free.
+minFree: 20%
 cache:
   # Keep the cache when a pod is replaced. If false, it is an emptyDir.
   persistent: true
@@ -27,6 +30,7 @@ cache:
 origins: []
 # Settings by registry host: ca, cert, key, plain_http, insecure_skip_verify and upstream. Mount the
 # files with extraVolumes. For example: {registry.example.org: {ca: /certs/ca.crt}}
+# A registry that containerd pulls through another cache is mirrored only if that is its upstream here.
 registries: {}
 # The name of a kubernetes.io/dockerconfigjson Secret with the mirror's own credentials. Everybody who
 # can use the mirror can then pull what they give access to.

@@ -4,6 +4,8 @@
 {{- end }}
 {{- /* Helm reads numbers as float64, which prints large ones with an exponent. */}}
 {{- $maxBytes := kindIs "string" $v.maxBytes | ternary $v.maxBytes (int64 $v.maxBytes) }}
+{{- /* helm upgrade --reuse-values omits values that an earlier version lacked. */}}
+{{- $minFree := dig "minFree" "20%" $v | toString }}
 {{- $content := "io.containerd.content.v1.content" }}
 {{- $metadata := "io.containerd.metadata.v1.bolt" }}
 {{- /* Empty variables are omitted. */}}
@@ -19,6 +21,7 @@
   "TAPESTRY_CONFIG" (and $v.registries "/etc/tapestry/config/config.yaml")
   "TAPESTRY_MIRROR" (printf "%s:%d" (empty $v.service.enabled | ternary "127.0.0.1" "") (int $v.port))
   "TAPESTRY_MIRROR_MAX_BYTES" $maxBytes
+  "TAPESTRY_MIRROR_MIN_FREE" $minFree
   "TAPESTRY_MIRROR_SHARE" (printf "/containerd/%s/blobs/sha256" $content)
   "TAPESTRY_MIRROR_ORIGIN" (join "," $v.origins)
   "TAPESTRY_MIRROR_HOSTS" (join "," $v.hosts)
@@ -139,6 +142,11 @@ spec:
           command: [tapestry, mirror, install, containerd, --watch]
           args:
             {{- include "mirror.configureFlags" $v | nindent 12 }}
+            {{- range $host, $registry := $v.registries }}
+            {{- with $registry.upstream }}
+            - {{ printf "--upstream=%s=%s" $host . | quote }}
+            {{- end }}
+            {{- end }}
             {{- range $v.containerd.installArgs }}
             - {{ quote . }}
             {{- end }}

@@ -1,0 +1,61 @@
+package main
+
+import (
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+)
+
+// addRuntimeBypasses adds the registries that this host's runtimes do not pull through the mirror.
+// The command reads their configuration, because the daemon may not be allowed to.
+func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) {
+	o.Upstreams = s.Upstreams
+	if len(o.HostsDirs) == 0 && o.Root == "/" && o.ContainerdConfig == "" {
+		o.HostsDirs = mountedHostsDirs()
+	}
+	for _, r := range inspectRuntimes(o, strings.TrimPrefix(s.URL, "http://")) {
+		add := func(registry, reason string) {
+			s.Bypassed = append(s.Bypassed, control.MirrorBypass{Runtime: r.Name, Registry: registry, Reason: reason})
+		}
+		switch {
+		case r.Err != nil:
+			add("*", fmt.Sprintf("unknown, because its configuration cannot be read: %v", r.Err))
+		case !r.Present && len(r.Mirrors) == 0:
+		case !slices.Contains(r.Mirrors, r.Address):
+			add("*", fmt.Sprintf("it is not configured for this mirror; run \"tapestry mirror install %s --at %s\"", r.Name, r.Address))
+		default:
+			if r.Problem != nil {
+				add("*", "its configuration has a fault; run \"tapestry doctor\"")
+			}
+			for _, b := range r.Bypassed {
+				add(b.Registry, b.Reason)
+			}
+		}
+	}
+}
+
+// mountedHostsDirs returns containerd's hosts directories if they are all that is visible of it, as
+// in a pod.
+func mountedHostsDirs() []string {
+	missing := func(path string) bool {
+		_, err := os.Stat(path)
+		return err != nil
+	}
+	dirs := []string{"/etc/containerd/certs.d", "/etc/docker/certs.d"}
+	if _, err := exec.LookPath("containerd"); err == nil || !missing("/etc/containerd/config.toml") || missing(dirs[0]) {
+		return nil
+	}
+	return slices.DeleteFunc(dirs, missing)
+}
+
+func bypassText(b control.MirrorBypass) string {
+	if b.Runtime == "" {
+		return b.Registry + ": " + b.Reason
+	}
+	return fmt.Sprintf("%s in %s: %s", b.Registry, b.Runtime, b.Reason)
+}
