@@ -85,19 +85,30 @@ func (t *Target) recheck() error {
 		}
 		o.modTime = now.modTime
 	}
+	conflicts.Paths = append(conflicts.Paths, t.appeared()...)
+	return cmp.Or(t.canceled(), conflicts.orNil())
+}
+
+// appeared returns the paths to be added that exist by now. It does not look up another spelling of
+// what is to be deleted, which a FUSE file system would remember beyond the deletion.
+func (t *Target) appeared() (paths []string) {
 	deleted := make(map[string]bool)
 	for _, o := range t.deletions {
 		deleted[fold(o.path)] = true
 	}
 	for _, c := range t.changes() {
-		if c.Action != Add {
+		p := fold(c.Path)
+		for p != "" && !deleted[p] {
+			p, _ = split(p)
+		}
+		if c.Action != Add || p != "" {
 			continue
 		}
-		if _, err := t.examine(c.Path); err == nil && !deleted[fold(c.Path)] {
-			conflicts.add(c.Path, false)
+		if _, err := t.examine(c.Path); err == nil {
+			paths = append(paths, c.Path)
 		}
 	}
-	return cmp.Or(t.canceled(), conflicts.orNil())
+	return paths
 }
 
 // delete removes an entry of an earlier version, unless it has changed.

@@ -210,5 +210,6 @@ func (t *Target) forgetGone() error {
 
 // Close releases the directory. The staging directory stays for a later run, unless it is empty.
 func (t *Target) Close() error {
+	testHookStep()
 	return errors.Join(t.unlinkStaging(), t.removeStaging(), t.root.Close())
 }

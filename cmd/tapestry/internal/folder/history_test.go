@@ -1,0 +1,291 @@
+//go:build unix
+
+package folder_test
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io/fs"
+	"maps"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+var seeds = flag.Uint64("seeds", 12, "the number of seeds of TestRandomHistories")
+
+// TestRandomHistories downloads random versions of a tree over a copy that its user edits, with
+// crashes and faulty servers.
+func TestRandomHistories(t *testing.T) {
+	for seed := range *seeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), src: t.TempDir(), dst: t.TempDir(), records: t.TempDir()}
+				w.mine = make(map[string]string)
+				w.myDirs = make(map[string]bool)
+				w.published = make(map[string]bool)
+				for range 10 {
+					w.publish()
+					w.round()
+				}
+				// The user gives way.
+				for p := range w.mine {
+					folder.Must(t, os.Remove(filepath.Join(w.dst, p)))
+				}
+				clear(w.mine)
+				w.get(attempt{Options: folder.Options{Update: true}, servers: []server{{}}})
+			})
+		})
+	}
+}
+
+// A node is a file, a link or a directory.
+type node struct {
+	mode fs.FileMode
+	data string
+}
+
+// A world is a source, a copy, and a model of what the copy's user has written.
+type world struct {
+	*testing.T
+	*rand.Rand
+	src, dst, records string
+
+	version   folder.Version
+	want      map[string]node
+	published map[string]bool   // the content of all versions
+	mine      map[string]string // the user's files
+	myDirs    map[string]bool   // the user's directories
+}
+
+// An attempt is one run of get. Its steps count from 1.
+type attempt struct {
+	folder.Options
+	servers         []server
+	crashAt, editAt int
+}
+
+// read returns a tree without its temporary files.
+func (w *world) read(dir string) (tree map[string]node, temporary bool) {
+	tree = make(map[string]node)
+	folder.Must(w, filepath.Walk(dir, func(p string, info fs.FileInfo, err error) error {
+		if err != nil || p == dir {
+			return err
+		}
+		if strings.Contains(p, ".tapestry-") {
+			temporary = true
+			return nil
+		}
+		data, _ := os.Readlink(p)
+		if info.Mode().IsRegular() {
+			content, err := os.ReadFile(p)
+			folder.Must(w, err)
+			data = string(content)
+		}
+		tree[p[len(dir)+1:]] = node{info.Mode(), data}
+		return nil
+	}))
+	return tree, temporary
+}
+
+// path returns a random path whose parents exist in dir.
+func (w *world) path(dir string) string {
+	for p := ""; ; {
+		p = filepath.Join(p, []string{"a", "a.b", "c \n%", "d"}[w.IntN(4)])
+		if info, err := os.Lstat(filepath.Join(dir, p)); err != nil || !info.IsDir() || w.IntN(4) == 0 {
+			return p
+		}
+	}
+}
+
+func (w *world) content() []byte {
+	size := []int{0, 1, 30, 5000, 70_000}[w.IntN(5)]
+	if w.IntN(20) == 0 {
+		size = 2*transfer.ChunkSize - 1 + w.IntN(3)
+	}
+	data := make([]byte, size)
+	start := w.IntN(2) * size / 2 // Half of it is a hole.
+	rand.NewChaCha8([32]byte{byte(w.IntN(3))}).Read(data[start : start+size/2])
+	return data
+}
+
+// publish makes a new version. Edits that do not apply to their path fail without effect.
+func (w *world) publish() {
+	for range 1 + w.IntN(12) {
+		p := filepath.Join(w.src, w.path(w.src))
+		switch w.IntN(12) {
+		case 0:
+			os.RemoveAll(p)
+		case 1:
+			os.RemoveAll(p)
+			os.Symlink(fmt.Sprint("/nonexistent/", w.IntN(2)), p)
+		case 2, 3:
+			os.Remove(p)
+			os.Mkdir(p, 0o777)
+		case 4, 5:
+			os.Rename(p, filepath.Join(w.src, w.path(w.src)))
+		case 6:
+			os.Chmod(p, []fs.FileMode{0o700, 0o750, 0o755}[w.IntN(3)])
+		case 7, 8:
+			if data, err := os.ReadFile(p); err == nil {
+				os.WriteFile(p, slices.Insert(data, w.IntN(len(data)+1), 'x'), 0o666)
+			}
+		default:
+			os.Remove(p)
+			os.WriteFile(p, w.content(), 0o666)
+		}
+	}
+	w.version = folder.Describe(w.T, w.src)
+	w.want, _ = w.read(w.src)
+	for _, n := range w.want {
+		w.published[n.data] = true
+	}
+}
+
+// edit changes the copy as its user. A stealthy edit keeps the size and time of a file.
+func (w *world) edit(stealthy bool) {
+	p := w.path(w.dst)
+	if w.IntN(2) == 0 { // Prefer a file that is long enough to keep its size.
+		tree, _ := w.read(w.dst)
+		maps.DeleteFunc(tree, func(_ string, n node) bool { return len(n.data) < 30 })
+		if len(tree) > 0 {
+			p = slices.Sorted(maps.Keys(tree))[w.IntN(len(tree))]
+		}
+	}
+	name := filepath.Join(w.dst, p)
+	data := fmt.Sprintf("mine %016x", w.Uint64())
+	info, err := os.Lstat(name)
+	switch {
+	case err != nil && w.IntN(4) == 0:
+		folder.Must(w, os.Mkdir(name, 0o777))
+		w.myDirs[p] = true
+		return
+	case err == nil && (!info.Mode().IsRegular() || w.IntN(4) == 0):
+		os.Remove(name)
+		delete(w.mine, p)
+		return
+	case err == nil && stealthy:
+		data += strings.Repeat(" ", max(int(info.Size())-len(data), 0))
+		defer os.Chtimes(name, time.Time{}, info.ModTime())
+	}
+	folder.Must(w, os.WriteFile(name, []byte(data), 0o666))
+	w.mine[p] = data
+}
+
+func (w *world) round() {
+	if w.IntN(4) == 0 {
+		w.edit(true)
+	}
+	a := attempt{Options: folder.Options{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}}
+	for range 1 + w.IntN(3) {
+		a.servers = append(a.servers, server{fault(w.IntN(int(faults))), w.IntN(1 << w.IntN(22))})
+	}
+	if w.IntN(2) == 0 {
+		a.crashAt = 1 + w.IntN(20)
+	}
+	if w.IntN(5) == 0 {
+		a.editAt = 1 + w.IntN(10)
+	}
+	w.get(a)
+}
+
+// run carries out an attempt.
+func (w *world) run(a attempt) (crashed bool, err error) {
+	ctx, cancel := context.WithTimeout(w.Context(), 10*time.Minute)
+	defer cancel()
+	o := &overlay{ctx: ctx, servers: a.servers, objects: make(map[tapestry.GUID]transfer.Object)}
+	for _, n := range w.want {
+		o.add([]byte(n.data))
+	}
+	client := &delta.Client{Daemon: o}
+	g := download.Getter{Daemon: client, Delta: client, Progress: func(_, _ int64) { folder.Step() }}
+	a.Records = w.records
+	steps := 0
+	crashed = folder.Crashes(func() bool {
+		if steps++; steps == a.editAt {
+			w.edit(false)
+		}
+		return steps == a.crashAt
+	}, func() { _, err = g.ToFolder(ctx, w.version, w.dst, a.Options) })
+	return crashed, err
+}
+
+// get carries out an attempt and checks its result.
+func (w *world) get(a attempt) {
+	before, _ := w.read(w.dst)
+	edited := len(w.mine)+len(w.myDirs) > 0
+	crashed, err := w.run(a)
+	w.Logf("%+v: crashed %v, %v", a, crashed, err)
+	got, temporary := w.read(w.dst)
+	w.checkNothingLost(a, got)
+	conflict := errors.As(err, new(*folder.ConflictError))
+	hadVersion := slices.ContainsFunc(slices.Collect(maps.Values(before)), func(n node) bool { return n.data != "" && w.published[n.data] })
+	switch {
+	case crashed || a.editAt > 0:
+	case err == nil && temporary:
+		w.Fatal("temporary files remain")
+	case err == nil:
+		w.checkEqual(a, got)
+	case conflict && a.Update && !edited:
+		w.Fatal("a conflict without a local edit")
+	case !conflict && slices.ContainsFunc(a.servers, func(s server) bool { return s.fault <= slow }):
+		w.Fatal("a failure despite an honest server")
+	case (conflict || a.Update && hadVersion) && !maps.Equal(before, got):
+		w.Fatal("a failed update has changed the tree")
+	}
+}
+
+func (w *world) checkNothingLost(a attempt, got map[string]node) {
+	for p, data := range w.mine {
+		if got[p].data == data {
+			continue
+		}
+		if _, listed := w.want[p]; !listed || !a.Force {
+			w.Fatalf("the user's %q is lost", p)
+		}
+		delete(w.mine, p)
+	}
+	for p, n := range got {
+		if n.data != w.mine[p] && !w.published[n.data] {
+			w.Fatalf("%q has content that nobody wrote there: %.30q", p, n.data)
+		}
+	}
+}
+
+func (w *world) checkEqual(a attempt, got map[string]node) {
+	for p, want := range w.want {
+		n, ok := got[p]
+		if !ok || n.data != want.data || (n.mode^want.mode)&^0o077 != 0 || n.mode&^want.mode&0o044 != 0 {
+			w.Fatalf("%q is %v %.30q, want %v %.30q", p, n.mode, n.data, want.mode, want.data)
+		}
+		source, err1 := os.Stat(filepath.Join(w.src, p))
+		copied, err2 := os.Stat(filepath.Join(w.dst, p))
+		if a.Times && err1 == nil && (err2 != nil || !source.ModTime().Equal(copied.ModTime())) {
+			w.Fatalf("%q has the wrong time", p)
+		}
+		delete(got, p)
+	}
+	for _, p := range slices.AppendSeq(slices.Collect(maps.Keys(w.mine)), maps.Keys(w.myDirs)) {
+		for ; p != "."; p = filepath.Dir(p) {
+			if got[p].mode.IsDir() || w.mine[p] != "" {
+				delete(got, p)
+			}
+		}
+	}
+	if a.Update && len(got) > 0 {
+		w.Fatalf("%q remain", slices.Sorted(maps.Keys(got)))
+	}
+}
