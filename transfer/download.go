@@ -1,18 +1,18 @@
 package transfer
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // ErrUnsupported means that a server has no [Server], for example because it runs an older release.
@@ -33,7 +33,7 @@ type Item struct {
 type Chunk struct {
 	Item int // the index among the items
 	Checkpoint
-	Data []byte
+	Data []byte // empty for a LocalChunk
 }
 
 // A LocalChunk is a chunk that the caller probably has already, for example in an older version of
@@ -49,8 +49,9 @@ type LocalChunk struct {
 // A Download gets objects from a common set of servers.
 type Download struct {
 	Node Dialer
-	// Servers returns the servers, nearest first. It is called again after failures, and should take
-	// at most a few seconds. The first call may return only the nearest ones.
+	// Servers returns the servers, nearest first. It is called again when others may do better, one
+	// call at a time, and should take at most a few seconds. The first call may return only the
+	// nearest ones.
 	Servers func(context.Context) []tapestry.Replica
 	// Write is called with one chunk at a time: item after item, each from its end to its start. It
 	// must not retain Data. An error ends the download.
@@ -58,150 +59,164 @@ type Download struct {
 	// Received, if not nil, is called concurrently whenever bytes of a chunk arrive, before they are
 	// verified.
 	Received func(bytes int)
+
+	// History, if not nil, carries the performance of servers from one download to the next.
+	History *History
+	// Local lists chunks that are not downloaded if they prove to be right.
+	Local []LocalChunk
+	// Resumed makes Run wait for unreachable servers even before a chunk has arrived.
+	Resumed bool
+	// Crowd, if not nil, exchanges chunks with others that download the same items.
+	Crowd *Crowd
+	// ReadBack, if not nil, fills p with bytes that were passed to Write, for members of the crowd that
+	// are far behind. It is called concurrently, also after Run has returned. The bytes are verified.
+	ReadBack func(item int, p []byte, offset int64) error
 }
 
 // A Result describes a download.
 type Result struct {
 	From    tapestry.Replica // the server that has sent the most
 	Bytes   int64            // passed to Write
-	Missing []int            // the items that the servers in use do not have, if there are several items
-}
-
-const (
-	// maxSources is the number of servers that are used at once, and maxSourcesIfStuck the number
-	// if no chunk has arrived for stallTimeout.
-	maxSources        = 3
-	maxSourcesIfStuck = 8
-	// maxServers is the number of servers that a download remembers.
-	maxServers = 64
-	// retryTimeout is how long a download that has made progress tries to reach a server again.
-	retryTimeout = time.Minute
-	// retryDelay is the pause before a server that has failed is tried again, and the least time
-	// between two calls of Download.Servers, after the second.
-	retryDelay = time.Second
-)
-
-// policy determines which servers are used together, and when one that has failed is tried again.
-var policy = replicas.Policy{
-	NearFactor: 2, NearSlack: 10 * time.Millisecond,
-	MinEjection: retryDelay, MaxEjection: retryDelay,
+	Missing []int            // the items of which no server has an intact copy, if there are several items
 }
 
 // Run downloads the items. It uses up to three servers that are about equally near, and replaces
-// those that fail, lie or stall. It holds at most about 50 MiB in memory. Once a chunk has arrived,
-// it outlasts an outage of up to a minute.
+// those that fail, lie, or prove much slower than another. It holds at most about 50 MiB in memory.
+// Once a chunk has arrived, it outlasts an outage of up to a minute. It waits for servers that have
+// too many open streams until ctx is done.
 func (d *Download) Run(ctx context.Context, items []Item) (Result, error) {
 	for _, item := range items {
 		if !item.Valid() {
 			return Result{}, fmt.Errorf("object %v: invalid checkpoint", item.GUID)
 		}
 	}
+	if len(items) == 0 {
+		return Result{}, nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
-	r := &run{Download: d, scheduler: newScheduler(ctx, newQueue(items))}
-	r.check = r.chooseServers
-	r.write = func(item int, c *chunk) error { return d.Write(Chunk{item, c.Checkpoint, c.data}) }
+	r := d.newRun(ctx, items)
 	defer r.jobs.Wait()
 	defer cancel()
-	err := r.loop()
-	result := Result{Missing: r.queue.missing}
-	var most int64 = -1
-	for _, s := range r.servers {
-		if result.Bytes += s.sent; s.sent > most {
-			result.From, most = s.Replica, s.sent
-		}
+	r.addServers(d.Servers(ctx))
+	r.began = time.Now()
+	r.sampled = r.began
+	if d.Crowd != nil {
+		r.joinCrowd()
 	}
-	return result, err
+	err := r.loop()
+	if r.offer != nil {
+		r.offer.end(err == nil)
+	}
+	if err == nil {
+		r.sample()
+		r.dropOvertaken()
+		r.remember()
+	}
+	r.reportDamage()
+	return r.result(), err
 }
 
 // A run is the state of one call of Run. It belongs to one goroutine.
 type run struct {
 	*Download
 	*scheduler
-	servers []*server
-	located time.Time // of the last call of Servers
-	lookups int       // number of such calls
+	began   time.Time
+	servers []*server // of whole objects
+	members []*server // of the crowd
+
+	found    chan []tapestry.Replica // results of Servers
+	locating bool                    // a call of Servers is running
+	located  time.Time               // when the last one ended
+	lookups  int                     // how many have ended
+
+	overall meter // all sources, in wall-clock time
+	sampled time.Time
+	pacer   racePacer
+	race    *race // nil if none is running
+
+	offer *offer      // nil unless the download serves a crowd
+	crowd *membership // nil unless it has a tracker
 }
 
-// chooseServers starts to use more servers if needed. It returns an error if none is left.
-func (r *run) chooseServers() error {
-	stuck := time.Since(r.progress) > stallTimeout
-	mayLocate := r.lookups == 1 || time.Since(r.located) >= retryDelay
-	if (len(r.sources) == 0 || stuck) && mayLocate {
-		r.locate()
+func (d *Download) newRun(ctx context.Context, items []Item) *run {
+	r := &run{Download: d, scheduler: newScheduler(ctx, newQueue(items)), found: make(chan []tapestry.Replica, 1)}
+	r.queue.local = make(map[position]LocalChunk, len(d.Local))
+	for _, l := range d.Local {
+		r.queue.local[position{l.Item, l.Offset}] = l
 	}
-	if len(r.sources) == 0 {
-		if err := r.exhausted(); err != nil {
-			return err
+	if d.Resumed {
+		r.lastWrite = time.Now()
+	}
+	if d.Crowd != nil && r.queue.left() > maxUnpooled {
+		r.offer = d.Crowd.relay.add(items, d.ReadBack)
+	}
+	r.check = r.choose
+	r.write = func(item int, c *chunk) error {
+		if r.offer != nil {
+			r.offer.verified(item, c)
 		}
+		return d.Write(Chunk{item, c.Checkpoint, c.data})
 	}
-	for _, s := range replicas.Healthy(r.servers, time.Now()) {
-		switch {
-		case s.source != nil: // It is in use.
-		case len(r.sources) == 0, len(r.sources) < maxSources && s.Measured && s.RTT <= policy.NearLimit(r.sources[0].server.RTT):
-			r.connect(s)
-		case stuck && len(r.sources) < maxSourcesIfStuck:
-			r.connect(s)
-			stuck = false
-		}
-	}
-	if time.Since(r.progress) > stallTimeout {
-		r.progress = time.Now()
-	}
-	return nil
+	return r
 }
 
-func (r *run) locate() {
-	for _, found := range r.Servers(r.ctx) {
-		i := slices.IndexFunc(r.servers, func(s *server) bool { return s.ID == found.ID })
-		if i >= 0 {
-			r.servers[i].Replica = found
-		} else if len(r.servers) < maxServers {
-			r.servers = append(r.servers, &server{Replica: found, received: r.Received})
+func (r *run) result() Result {
+	result := Result{Missing: r.queue.missing}
+	var most int64 = -1
+	for _, s := range slices.Concat(r.servers, r.members) {
+		result.Bytes += s.sent
+		if s.sent > most {
+			result.From = s.Replica
+			most = s.sent
 		}
 	}
-	r.located = time.Now()
-	r.lookups++
+	return result
 }
 
-// exhausted returns an error if there is no point in trying the servers again.
-func (r *run) exhausted() error {
-	var errs []error
-	retry, unsupported := false, false
+// remember records in the history how the sources have performed.
+func (r *run) remember() {
+	for _, s := range r.sources {
+		switch m := &s.server.meter; {
+		case s.server.member:
+		case !s.open && time.Since(s.began) > raceTime(s.server.RTT):
+			r.History.Failed(s.server.name())
+		case s.role == primary && s.server.sent > 0:
+			r.History.Succeeded(s.server.name())
+			if m.observed > raceTime(s.server.RTT) {
+				r.History.setRate(s.server.name(), m.rate())
+			}
+		}
+	}
+}
+
+// reportDamage tells the servers that have sent wrong bytes to check their copies.
+func (r *run) reportDamage() {
+	var reports sync.WaitGroup
+	defer reports.Wait()
 	for _, s := range r.servers {
-		if s.err == nil || errors.Is(s.err, errStreamLimit) {
-			return nil
+		if len(s.damaged) > 0 {
+			r.History.Failed(s.name())
+			reports.Go(func() { r.reportDamageTo(s) })
 		}
-		errs = append(errs, fmt.Errorf("server %v: %w", s.ID, s.err))
-		retry = retry || !s.Banned()
-		unsupported = unsupported || errors.Is(s.err, ErrUnsupported)
 	}
-	switch {
-	case retry && time.Since(r.lastWrite) < retryTimeout:
-		return nil
-	case len(errs) == 0:
-		return fmt.Errorf("no server: %w", tapestry.ErrUnknown)
-	case unsupported:
-		return errors.Join(errs...)
-	}
-	return errors.Join(errs[:min(len(errs), maxSources)]...)
 }
 
-// errStreamLimit is the error of a server for which the download has not yet waited.
-var errStreamLimit = fmt.Errorf("%w: too many open streams", tapestry.ErrBusy)
-
-// connect starts to use a server. It waits for room for a stream only after all servers have been
-// tried.
-func (r *run) connect(s *server) {
-	to, g := s.Peer, r.queue.items[0].GUID
-	wait := !slices.ContainsFunc(r.servers, func(other *server) bool { return other.err == nil })
-	r.use(s, func(ctx context.Context) (Conn, error) {
-		if !wait {
-			ctx = job.WithoutQueuing(ctx)
-		}
-		stream, err := r.Node.OpenStreamTo(ctx, to, g, App)
-		if !wait && errors.Is(err, tapestry.ErrBusy) {
-			err = errStreamLimit
-		}
-		return streamConn{stream}, err
-	})
+// reportDamageTo ignores errors, because the next download repeats the report.
+func (r *run) reportDamageTo(s *server) {
+	ctx, cancel := context.WithTimeout(r.ctx, 2*raceTime(s.RTT))
+	defer cancel()
+	stream, err := r.Node.OpenStreamTo(ctx, s.Peer, r.queue.items[0].GUID, App)
+	if err != nil {
+		return
+	}
+	context.AfterFunc(ctx, func() { stream.Reset() })
+	out := bufio.NewWriter(stream)
+	for item := range s.damaged { // unordered: the reports are independent
+		request{guid: r.queue.items[item].GUID, offset: damageReport}.writeTo(out)
+	}
+	out.Flush()
+	in := bufio.NewReader(stream)
+	for range len(s.damaged) {
+		readStatus(in)
+	}
 }

@@ -3,6 +3,7 @@ package transfer_test
 import (
 	"bytes"
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
@@ -10,6 +11,7 @@ import (
 	"math/rand/v2"
 	"slices"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -308,4 +310,63 @@ func TestManyObjects(t *testing.T) {
 			}
 		})
 	}
+}
+
+// checkedStore records the reports of damage.
+type checkedStore struct {
+	storeFunc
+	reported sync.Map
+}
+
+func (s *checkedStore) CheckObject(g tapestry.GUID) { s.reported.Store(g, true) }
+
+func TestDamagedObjectsDoNotStopOthers(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var files [][]byte
+		objects := map[tapestry.GUID]transfer.Object{}
+		damaged := []int{0, 1, 2, 3, 4, 50, 99}
+		for i := range 100 {
+			data := random(byte(i), 100+i/98*2*chunk)
+			files = append(files, data)
+			if slices.Contains(damaged, i) { // Every other one also has another size.
+				data = random(200, len(data)+i%2)
+			}
+			objects[tapestry.GUIDFromBytes(files[i])] = objectOf(data)
+		}
+		store := &checkedStore{storeFunc: func(_ context.Context, g tapestry.GUID) (transfer.Object, error) { return objects[g], nil }}
+		hosts := make([]crowdHost, 2)
+		servers := startHosts(t, hosts, 1, store)
+		r := &rig{files: map[int][]byte{}}
+		d := transfer.Download{Node: &hosts[1], Servers: func(context.Context) []tapestry.Replica { return servers }, Write: r.write}
+		result, err := d.Run(t.Context(), itemsOf(files))
+		slices.Sort(result.Missing)
+		if err != nil || !slices.Equal(result.Missing, damaged) {
+			t.Fatalf("missing %v, want %v: %v", result.Missing, damaged, err)
+		}
+		for i, data := range files {
+			_, reported := store.reported.Load(tapestry.GUIDFromBytes(data))
+			if want := slices.Contains(damaged, i); reported != want || bytes.Equal(r.files[i], data) == want {
+				t.Errorf("object %d: reported %v, %d bytes", i, reported, len(r.files[i]))
+			}
+		}
+	})
+}
+
+func TestLocalChunksAreVerified(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		data := random(1, 5*chunk)
+		r, states := newRig(t, storeOf(data)), objectOf(data).States
+		r.Local = []transfer.LocalChunk{
+			{Offset: 0, After: states[0]},
+			{Offset: 2 * chunk, Before: states[1], After: transfer.State{1}},
+			{Offset: 3 * chunk, Before: states[2], After: states[3]},
+			{Offset: 4 * chunk, Before: states[3], After: sha256.Sum256(data)},
+		}
+		var got []int
+		r.Write = func(c transfer.Chunk) error { got = append(got, len(c.Data)/chunk); return nil }
+		_, err := r.Run(t.Context(), []transfer.Item{{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: 5 * chunk}}})
+		if want := []int{0, 0, 1, 1, 0}; err != nil || !slices.Equal(got, want) {
+			t.Errorf("downloaded %v of the chunks, want %v: %v", got, want, err)
+		}
+	})
 }

@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,8 +20,6 @@ const (
 	maxWindow   = 24 << 20
 	targetDelay = 500 * time.Millisecond
 	maxRequests = maxWindow/minCost + 1
-	// hedgeDelay is how long a chunk may be in flight before an idle server is asked for it too.
-	hedgeDelay = 2 * time.Second
 )
 
 // A task is a chunk that is needed. Sources read only request.
@@ -34,6 +33,15 @@ type task struct {
 	removed bool      // from the queue
 }
 
+// mayBeAt reports whether s is not known to lack the chunk.
+func (t *task) mayBeAt(s *server) bool { return !slices.Contains(t.notAt, s) && !s.damaged[t.item] }
+
+// A position identifies a chunk of a download.
+type position struct {
+	item   int
+	offset int64
+}
+
 type asked struct {
 	source *source
 	at     time.Time
@@ -43,6 +51,7 @@ type asked struct {
 type queue struct {
 	items   []Item // their checkpoints advance as chunks are verified
 	missing []int
+	local   map[position]LocalChunk
 
 	tasks  []*task // in the order of verification
 	retry  []*task // those that have neither a chunk nor a request
@@ -77,37 +86,63 @@ func (q *queue) hasRoom() bool {
 
 func (q *queue) done() bool { return q.item == len(q.items) && len(q.tasks) == 0 }
 
-// assign sends s requests until its window is full.
-func (q *queue) assign(s *source) {
-	for s.open && s.inFlight < s.window {
-		t := q.next(s)
-		if t == nil {
+// assign sends s requests until its window is full. all lists the sources, including s.
+func (q *queue) assign(s *source, all []*source) {
+	hasCapacity := func() bool { return s.open && s.inFlight < s.window }
+	if !hasCapacity() {
+		return
+	}
+	q.retry = slices.DeleteFunc(q.retry, func(t *task) bool {
+		preferred := func(o *source) bool { return o.role != spare && t.mayBeAt(o.server) }
+		if !hasCapacity() || !t.mayBeAt(s.server) || s.role == spare && slices.ContainsFunc(all, preferred) {
+			return false
+		}
+		t.ask(s)
+		return true
+	})
+	if s.role == spare && slices.ContainsFunc(all, func(o *source) bool { return o.role != spare }) {
+		return
+	}
+	m := &s.server.meter
+	// Both sides of a race get the same chunks, so that none is late whoever loses.
+	q.hedge(s, all, func(o *source) bool {
+		return s.role == challenger || o.role == challenger || (peerPrice*peerPrice).beats(m.rate(), o.server.meter.rate())
+	})
+	for hasCapacity() && q.item < len(q.items) && q.end != awaitingSize && q.hasRoom() {
+		t := q.push()
+		if t.chunk == nil && t.mayBeAt(s.server) {
+			t.ask(s)
+		}
+		q.retryIfOrphaned(t)
+	}
+	untested := m.total == 0 && s.inFlight == 0
+	q.hedge(s, all, func(o *source) bool { return untested || peerPrice.beats(m.rate(), o.server.meter.rate()) })
+}
+
+// hedge asks s for the chunks that only slower sources have been asked for, a while ago.
+func (q *queue) hedge(s *source, all []*source, slower func(*source) bool) {
+	if !slices.ContainsFunc(all, func(o *source) bool { return o != s && o.inFlight > 0 && slower(o) }) {
+		return
+	}
+	now := time.Now()
+	promising := func(a asked) bool {
+		racing := s.role == challenger || a.source.role == challenger
+		return a.source == s || !racing && now.Sub(a.at) < sampleTime+a.source.server.RTT || !slower(a.source)
+	}
+	for _, t := range q.tasks {
+		if s.inFlight >= s.window {
 			return
 		}
-		t.asked, s.inFlight = append(t.asked, asked{s, time.Now()}), s.inFlight+t.cost
-		s.requests <- t // The channel has room for a full window.
+		if t.chunk == nil && len(t.asked) > 0 && t.mayBeAt(s.server) && !slices.ContainsFunc(t.asked, promising) {
+			t.ask(s)
+		}
 	}
 }
 
-func (q *queue) next(s *source) *task {
-	mayHave := func(t *task) bool { return !slices.Contains(t.notAt, s.server) }
-	if i := slices.IndexFunc(q.retry, mayHave); i >= 0 {
-		t := q.retry[i]
-		q.retry = slices.Delete(q.retry, i, i+1)
-		return t
-	}
-	if q.item < len(q.items) && q.end != awaitingSize && q.hasRoom() {
-		return q.push()
-	}
-	if s.inFlight > 0 {
-		return nil
-	}
-	for _, t := range q.tasks {
-		if t.chunk == nil && len(t.asked) > 0 && mayHave(t) && time.Since(t.asked[len(t.asked)-1].at) > hedgeDelay {
-			return t
-		}
-	}
-	return nil
+func (t *task) ask(s *source) {
+	t.asked = append(t.asked, asked{s, time.Now()})
+	s.inFlight += t.cost
+	s.requests <- t // The channel holds a full window.
 }
 
 // push adds the next task.
@@ -139,6 +174,9 @@ func (q *queue) stepBackward(t *task, item Item) {
 	} else {
 		t.request.offset = lastOffset(q.end)
 		t.cost = max(q.end-t.request.offset, minCost)
+		if l, ok := q.local[position{t.item, t.request.offset}]; ok {
+			t.chunk = &chunk{Checkpoint: Checkpoint{item.Size, l.Offset, l.Before}, after: l.After}
+		}
 		q.continueAt(t.request.offset)
 	}
 }
@@ -156,13 +194,21 @@ func (t *task) answered(s *source) (sent time.Time, ok bool) {
 	if i < 0 {
 		return sent, false
 	}
-	sent, t.asked, s.inFlight = t.asked[i].at, slices.Delete(t.asked, i, i+1), s.inFlight-t.cost
+	sent = t.asked[i].at
+	t.asked = slices.Delete(t.asked, i, i+1)
+	s.inFlight -= t.cost
 	return sent, true
 }
 
 // received stores a chunk, unless another source was faster.
 func (q *queue) received(s *source, t *task, c *chunk) {
-	if sent, _ := t.answered(s); c.received.Sub(sent) < targetDelay+s.server.RTT {
+	sent, _ := t.answered(s)
+	for _, a := range t.asked {
+		if a.at.Before(sent) {
+			a.source.overtaken = true
+		}
+	}
+	if c.received.Sub(sent) < targetDelay+s.server.RTT {
 		s.window = min(s.window+t.cost, maxWindow)
 	} else {
 		s.window = max(s.window-t.cost, minWindow)
@@ -193,13 +239,19 @@ func (q *queue) retryIfOrphaned(t *task) {
 	}
 }
 
-// release requeues the requests to a server. If it has sent a wrong chunk, its chunks are discarded
-// too.
-func (q *queue) release(s *server, lied bool) {
-	q.retry = q.retry[:0]
+// release requeues the requests to a server, and its chunks of the items that it has damaged.
+func (q *queue) release(s *server) {
 	for _, t := range q.tasks {
 		t.answered(s.source)
-		if lied && t.chunk != nil && t.chunk.from == s {
+	}
+	q.discardDamaged(s)
+}
+
+// discardDamaged requeues the chunks from s of the items that it has damaged.
+func (q *queue) discardDamaged(s *server) {
+	q.retry = q.retry[:0]
+	for _, t := range q.tasks {
+		if t.chunk != nil && t.chunk.from == s && s.damaged[t.item] {
 			putBuffer(t.chunk.data)
 			t.chunk = nil
 		}
@@ -207,34 +259,57 @@ func (q *queue) release(s *server, lied bool) {
 	}
 }
 
-// skipMissing gives up the items of which no source has a chunk.
-func (q *queue) skipMissing(sources []*source) {
-	for len(sources) > 0 {
-		i := slices.IndexFunc(q.retry, func(t *task) bool {
-			return !slices.ContainsFunc(sources, func(s *source) bool { return !slices.Contains(t.notAt, s.server) })
-		})
-		if i < 0 {
-			return
-		}
-		item := q.retry[i].item
-		q.missing = append(q.missing, item)
-		q.tasks = slices.DeleteFunc(q.tasks, func(t *task) bool {
-			if t.item == item {
-				t.removed, q.queued = true, q.queued-t.cost
-			}
-			return t.removed
-		})
-		q.retry = slices.DeleteFunc(q.retry, func(t *task) bool { return t.removed })
-		if q.item == item {
-			q.continueAt(0)
+// discardFirst requeues the first task, whose chunk is wrong.
+func (q *queue) discardFirst() {
+	q.tasks[0].chunk = nil
+	q.retryIfOrphaned(q.tasks[0])
+}
+
+// unavailable returns the tasks that all sources lack.
+func (q *queue) unavailable(sources []*source) (tasks []*task) {
+	for _, t := range q.retry {
+		if !slices.ContainsFunc(sources, func(s *source) bool { return t.mayBeAt(s.server) }) {
+			tasks = append(tasks, t)
 		}
 	}
+	return tasks
+}
+
+// skip gives up an item.
+func (q *queue) skip(item int) {
+	q.missing = append(q.missing, item)
+	q.tasks = slices.DeleteFunc(q.tasks, func(t *task) bool {
+		if t.item == item {
+			t.removed = true
+			q.queued -= t.cost
+		}
+		return t.removed
+	})
+	q.retry = slices.DeleteFunc(q.retry, func(t *task) bool { return t.removed })
+	if q.item == item {
+		q.continueAt(0)
+	}
+}
+
+// ready reports whether the first task's chunk has arrived.
+func (q *queue) ready() bool { return len(q.tasks) > 0 && q.tasks[0].chunk != nil }
+
+// left returns the number of bytes that remain in backward order, or maxSize if that is unknown.
+func (q *queue) left() (bytes int64) {
+	first := q.item
+	if len(q.tasks) > 0 {
+		first = q.tasks[0].item
+	}
+	for _, item := range q.items[first:] {
+		bytes = min(bytes+cmp.Or(item.Offset, item.Size, maxSize), maxSize)
+	}
+	return bytes
 }
 
 // pop verifies the first task's chunk, and removes the task if the chunk is right. c is nil if it
 // has not arrived.
 func (q *queue) pop() (index int, c *chunk, ok bool) {
-	if len(q.tasks) == 0 || q.tasks[0].chunk == nil {
+	if !q.ready() {
 		return 0, nil, false
 	}
 	t := q.tasks[0]

@@ -11,8 +11,7 @@ import (
 const (
 	// tick is how often a download samples its meters.
 	tick = 100 * time.Millisecond
-	// sampleTime is how long a source is observed before it has a rate. It is also the time constant
-	// of the average.
+	// sampleTime is how long a source is observed before it has a rate.
 	sampleTime = 500 * time.Millisecond
 	// startRTTs is the number of round trips in which a new connection reaches a useful rate.
 	startRTTs = 8
@@ -40,6 +39,9 @@ type meter struct {
 	arrived        atomic.Int64 // bytes since the last sample
 	bytes, seconds float64      // both decay
 	observed       time.Duration
+	total          int64         // bytes in all samples
+	silence        time.Duration // since the last sample with bytes
+	gap            time.Duration // the silence before that sample
 }
 
 func (m *meter) add(bytes int) { m.arrived.Add(int64(bytes)) }
@@ -47,11 +49,25 @@ func (m *meter) add(bytes int) { m.arrived.Add(int64(bytes)) }
 // sample records that the download has waited for the source for the given time since the last
 // call. Time in which nothing was requested, or the sink was blocked, does not count.
 func (m *meter) sample(waited time.Duration) {
-	decay := math.Exp(-waited.Seconds() / sampleTime.Seconds())
-	m.bytes = decay*m.bytes + float64(m.arrived.Swap(0))
+	arrived := m.arrived.Swap(0)
+	if arrived == 0 {
+		m.silence += waited
+	} else {
+		if m.total > 0 {
+			m.gap = m.silence
+		}
+		m.silence = 0
+	}
+	decay := math.Exp(-waited.Seconds() / m.horizon().Seconds())
+	m.bytes = decay*m.bytes + float64(arrived)
 	m.seconds = decay*m.seconds + waited.Seconds()
 	m.observed += waited
+	m.total += arrived
 }
+
+// horizon returns the time over which the rate is averaged. On a slow link, frames arrive seconds
+// apart, and it must span several.
+func (m *meter) horizon() time.Duration { return min(max(4*m.gap, sampleTime), stallTimeout) }
 
 // rate returns the recent bytes per second. It means little until observed reaches raceTime.
 func (m *meter) rate() float64 {

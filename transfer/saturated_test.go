@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
@@ -17,11 +18,10 @@ func TestDownloadWaitsForStreamOnlyAsLastResort(t *testing.T) {
 	for _, c := range []struct {
 		busy   []time.Duration // by server
 		within time.Duration
-		fails  bool
 	}{
-		{[]time.Duration{time.Hour, time.Hour, 0}, time.Second, false},
-		{[]time.Duration{3 * time.Second}, 4 * time.Second, false},
-		{[]time.Duration{time.Hour, time.Hour}, time.Minute, true},
+		{[]time.Duration{time.Hour, time.Hour, 0}, time.Second},
+		{[]time.Duration{3 * time.Second}, 4 * time.Second},
+		{[]time.Duration{time.Hour, 90 * time.Second}, 2 * time.Minute},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			o := tapestrytest.NewOverlay()
@@ -43,7 +43,7 @@ func TestDownloadWaitsForStreamOnlyAsLastResort(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), c.within)
 			defer cancel()
 			_, err := d.Run(ctx, []transfer.Item{{GUID: tapestry.GUIDFromBytes(data)}})
-			if (err != nil) != c.fails || ctx.Err() != nil {
+			if err != nil {
 				t.Errorf("servers busy for %v: %v", c.busy, err)
 			}
 		})

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
@@ -18,8 +19,10 @@ type scheduler struct {
 	jobs   sync.WaitGroup
 	events chan event
 	queue  *queue
-	// check is called every tick and after the loss of a source. It may add and drop sources.
+	// check is called every tick, after a failure, and after a signal on wake. It may add and drop
+	// sources.
 	check func() error
+	wake  job.Signal
 	write func(item int, c *chunk) error
 
 	sources   []*source
@@ -28,13 +31,13 @@ type scheduler struct {
 }
 
 func newScheduler(ctx context.Context, q *queue) *scheduler {
-	return &scheduler{ctx: ctx, queue: q, events: make(chan event, 256), progress: time.Now()}
+	return &scheduler{ctx: ctx, queue: q, events: make(chan event, 256), wake: job.NewSignal(), progress: time.Now()}
 }
 
 // use starts to download from a server.
 func (r *scheduler) use(s *server, dial func(context.Context) (Conn, error)) {
 	ctx, stop := context.WithCancel(r.ctx)
-	src := &source{server: s, stop: stop, requests: make(chan *task, maxRequests), window: minWindow}
+	src := &source{server: s, stop: stop, requests: make(chan *task, maxRequests), window: minWindow, began: time.Now()}
 	s.source, r.sources = src, append(r.sources, src)
 	r.jobs.Go(func() { src.run(ctx, dial, r.events) })
 }
@@ -52,26 +55,62 @@ func (r *scheduler) loop() error {
 			}
 		}
 		for _, s := range r.sources {
-			r.queue.assign(s)
+			r.queue.assign(s, r.sources)
 		}
-		before := len(r.sources)
-		select {
-		case e := <-r.events:
-			for r.handle(e); len(r.events) > 0; {
-				r.handle(<-r.events)
-			}
-			check = false
-		case <-ticker.C:
-			check = true
-		case <-r.ctx.Done():
+		check = !r.queue.ready() && r.await(ticker.C)
+		if r.ctx.Err() != nil {
 			return context.Cause(r.ctx)
 		}
 		if err := r.commit(); err != nil {
 			return err
 		}
-		check = check || len(r.sources) < before
 	}
 	return nil
+}
+
+// await handles the next events, and reports whether check is due.
+func (r *scheduler) await(ticks <-chan time.Time) (check bool) {
+	began := time.Now()
+	select {
+	case e := <-r.events:
+		r.addWait(time.Since(began))
+		r.handle(e)
+		for len(r.events) > 0 {
+			r.handle(<-r.events)
+		}
+		return false
+	case <-ticks:
+		r.addWait(time.Since(began))
+		r.sample()
+	case <-r.wake:
+		r.addWait(time.Since(began))
+	case <-r.ctx.Done():
+	}
+	return true
+}
+
+// addWait charges time to the sources that owe a response.
+func (r *scheduler) addWait(d time.Duration) {
+	for _, s := range r.sources {
+		if s.inFlight > 0 {
+			s.waited += d
+		}
+	}
+}
+
+func (r *scheduler) sample() {
+	for _, s := range r.sources {
+		s.server.meter.sample(s.waited)
+		s.waited = 0
+	}
+}
+
+// rate returns the bytes per second of all sources.
+func (r *scheduler) rate() (sum float64) {
+	for _, s := range r.sources {
+		sum += s.server.meter.rate()
+	}
+	return sum
 }
 
 func (r *scheduler) handle(e event) {
@@ -80,41 +119,72 @@ func (r *scheduler) handle(e event) {
 	case s.server.source != s: // It has been dropped.
 	case e.task == nil && e.err == nil:
 		s.open = true
-	case e.task == nil, e.err != nil && len(r.queue.items) == 1:
-		r.drop(s.server, e.err)
-	case e.err != nil:
-		r.queue.notAt(s, e.task)
-	default:
+	case e.err == nil:
+		s.server.failing = time.Time{}
 		e.chunk.from = s.server
 		r.queue.received(s, e.task, e.chunk)
+	case e.task != nil && errors.As(e.err, new(missingError)) && (len(r.queue.items) > 1 || s.server.member):
+		r.queue.notAt(s, e.task)
+		r.wake.Notify()
+	case e.task != nil && errors.Is(e.err, ErrCorrupt):
+		r.blame(s.server, e.task.item)
+		r.disconnect(s.server)
+	default:
+		r.drop(s.server, e.err)
 	}
 }
 
 // commit writes the chunks that can now be verified.
 func (r *scheduler) commit() error {
-	r.queue.skipMissing(r.sources)
 	for {
 		item, c, ok := r.queue.pop()
 		switch {
 		case c == nil:
 			return nil
+		case !ok && c.from == nil:
+			r.queue.discardFirst()
+			continue
 		case !ok:
-			r.drop(c.from, ErrCorrupt)
+			r.blame(c.from, item)
 			continue
 		}
 		err := r.write(item, c)
-		if putBuffer(c.data); err != nil {
+		putBuffer(c.data)
+		if err != nil {
 			return err
 		}
-		c.from.sent += int64(len(c.data))
+		if c.from != nil {
+			c.from.sent += int64(len(c.data))
+		}
 		r.progress = time.Now()
 		r.lastWrite = r.progress
 	}
 }
 
-// drop stops using a server. It is tried again later if the cause may be the network.
+// blame records that s has sent wrong bytes of an item. A server remains the last resort for other
+// items, because one damaged file says little about the rest.
+func (r *scheduler) blame(s *server, item int) {
+	if s.damaged == nil {
+		s.damaged = map[int]bool{}
+	}
+	s.damaged[item] = true
+	if len(r.queue.items) == 1 || s.member {
+		r.drop(s, ErrCorrupt)
+		return
+	}
+	if s.source != nil {
+		s.source.role = spare
+	}
+	r.queue.discardDamaged(s)
+	r.wake.Notify()
+}
+
+// drop stops using a server that has failed. It is tried again later if the cause may be the network.
 func (r *scheduler) drop(s *server, err error) {
 	s.err = err
+	if s.failing.IsZero() {
+		s.failing = time.Now()
+	}
 	outcome := replicas.Failure
 	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
 	if refuses && s.sent == 0 || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
@@ -122,13 +192,19 @@ func (r *scheduler) drop(s *server, err error) {
 		outcome = replicas.Fatal
 	}
 	policy.Report(&s.State, time.Now(), outcome)
+	r.disconnect(s)
+	if s.dropped != nil {
+		s.dropped(err)
+	}
+}
+
+// disconnect closes the stream to a server, if there is one.
+func (r *scheduler) disconnect(s *server) {
 	if s.source != nil {
 		s.source.stop()
 		r.sources = slices.DeleteFunc(r.sources, func(o *source) bool { return o == s.source })
 	}
-	r.queue.release(s, errors.Is(err, ErrCorrupt))
+	r.queue.release(s)
 	s.source = nil
-	if s.dropped != nil {
-		s.dropped(err)
-	}
+	r.wake.Notify()
 }

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -21,6 +22,13 @@ type Store interface {
 	// OpenObject opens the object g. It may take long, for example to compute the states. The text
 	// of an error is sent to the client, without the path of a [fs.PathError].
 	OpenObject(ctx context.Context, g tapestry.GUID) (Object, error)
+}
+
+// A CheckedStore is a Store that is told when a client has received wrong bytes.
+type CheckedStore interface {
+	Store
+	// CheckObject should verify the object g in the background. The client may lie.
+	CheckObject(g tapestry.GUID)
 }
 
 // An Object is an open object of a [Store].
@@ -72,20 +80,23 @@ func (s Server) Stream(ctx context.Context, _ tapestry.GUID, stream network.Stre
 
 // ServeConn answers a client's requests in order. They may be for any objects of the store. It
 // closes the connection unless the client has ended it.
-func (s Server) ServeConn(ctx context.Context, stream Conn) {
+func (s Server) ServeConn(ctx context.Context, stream Conn) { s.serve(ctx, stream, nil) }
+
+// serve is like ServeConn, but also serves the downloads of relay, unless that is nil.
+func (s Server) serve(ctx context.Context, stream Conn, relay *relay) {
 	ctx, cancel := context.WithCancel(ctx)
 	var keepalive sync.WaitGroup
 	defer keepalive.Wait()
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { stream.Close() })()
-	c := &session{store: s.Store, out: bufio.NewWriterSize(deadlineWriter{stream}, bufferSize)}
+	c := &session{store: s.Store, relay: relay, mu: semaphore.NewWeighted(1), out: bufio.NewWriterSize(deadlineWriter{stream}, bufferSize)}
 	defer c.closeObject()
 	keepalive.Go(func() {
 		defer cancel()
 		c.keepAlive(ctx)
 	})
-	c.mu.Lock()
-	defer c.mu.Unlock()
+	c.mu.Acquire(context.Background(), 1)
+	defer c.mu.Release(1)
 	for in := bufio.NewReader(stream); ; {
 		if in.Buffered() < requestSize && errors.Join(c.out.Flush(), stream.SetReadDeadline(time.Now().Add(idleTimeout))) != nil {
 			break
@@ -104,8 +115,9 @@ func (s Server) ServeConn(ctx context.Context, stream Conn) {
 // A session is the server's side of one stream.
 type session struct {
 	store Store
+	relay *relay // may be nil
 
-	mu  sync.Mutex // guards out; held by the serving goroutine, except while it waits for the store
+	mu  *semaphore.Weighted // guards out; held by the serving goroutine, except while it waits for the store
 	out *bufio.Writer
 
 	guid   tapestry.GUID
@@ -116,15 +128,29 @@ type session struct {
 // ctx is done or the client has gone.
 func (c *session) keepAlive(ctx context.Context) {
 	for err := error(nil); err == nil && job.Sleep(ctx, waitInterval); {
-		if c.mu.TryLock() {
+		if c.mu.TryAcquire(1) {
 			c.out.WriteByte(statusWait) // Flush repeats an error.
 			err = c.out.Flush()
-			c.mu.Unlock()
+			c.mu.Release(1)
 		}
 	}
 }
 
 func (c *session) respond(ctx context.Context, q request) error {
+	if q.offset == damageReport {
+		if store, ok := c.store.(CheckedStore); ok {
+			store.CheckObject(q.guid)
+		}
+		return writeMissing(c.out, "")
+	}
+	if c.relay != nil {
+		if sent, err := c.sendRelayed(ctx, q); sent || err != nil {
+			return err
+		}
+		if c.store == nil {
+			return c.refuse(fs.ErrNotExist)
+		}
+	}
 	forState := q.isForState()
 	if forState {
 		q.offset--
@@ -209,8 +235,8 @@ func (c *session) sendArriving(ctx context.Context, at Checkpoint, buf []byte) (
 
 // wait runs f, during which keepAlive may write.
 func (c *session) wait(f func()) {
-	c.mu.Unlock()
-	defer c.mu.Lock()
+	c.mu.Release(1)
+	defer c.mu.Acquire(context.Background(), 1)
 	f()
 }
 

@@ -24,11 +24,29 @@ type server struct {
 	replicas.State
 	received func(bytes int) // may be nil
 	dropped  func(error)     // may be nil
+	offer    *offer          // gets the bytes as they arrive; may be nil
+	member   bool            // it is another downloader, not a server of the whole object
 
-	source *source // nil if it is not in use
-	sent   int64   // verified bytes
-	err    error   // its latest failure
+	source  *source // nil if it is not in use
+	meter   meter
+	sent    int64        // verified bytes
+	err     error        // its latest failure
+	failing time.Time    // since when it fails; zero if it works
+	aborts  int          // how many streams to a member have failed
+	damaged map[int]bool // the items for which it has sent wrong bytes
 }
+
+// name returns the server's name in a History.
+func (s *server) name() string { return string(s.Peer.ID) }
+
+// A role says which chunks a source is asked for.
+type role uint8
+
+const (
+	primary    role = iota
+	challenger      // like a primary, until its race ends
+	spare           // only those that all other sources lack
+)
 
 // A source is one stream to a server.
 type source struct {
@@ -37,15 +55,19 @@ type source struct {
 	requests chan *task
 
 	// These fields belong to the download's goroutine.
-	open     bool
-	inFlight int64 // cost of the unanswered requests
-	window   int64 // limit of inFlight
+	open      bool
+	inFlight  int64 // cost of the unanswered requests
+	window    int64 // limit of inFlight
+	role      role
+	began     time.Time
+	waited    time.Duration // for its responses, since the last sample
+	overtaken bool          // another source has delivered a chunk that this one was asked for first
 }
 
 // An event is a source's report to the download.
 type event struct {
 	source *source
-	task   *task // nil if the stream has opened or failed
+	task   *task // nil if the stream has opened, or could not be opened
 	chunk  *chunk
 	err    error
 }
@@ -54,7 +76,7 @@ type event struct {
 type chunk struct {
 	Checkpoint
 	data     []byte
-	from     *server
+	from     *server // nil if the caller has the data
 	received time.Time
 	after    State // the state after the chunk, or the SHA-256 after the last one
 }
@@ -109,12 +131,12 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 		case <-ctx.Done():
 			return
 		}
-		c, err := receive(in, t.request, s.server.received)
+		c, err := receiveWith(in, t.request, func(c *chunk, from, to int) { s.server.arrived(t, c, from, to) })
 		switch {
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
 		case err != nil:
-			report(event{err: explain(err)})
+			report(event{task: t, err: explain(err)})
 			return
 		case len(c.data) <= maxUnpooled:
 			c.hash()
@@ -144,7 +166,28 @@ func (s *source) send(ctx context.Context, stream Conn, sent chan<- *task) {
 	}
 }
 
+// arrived accounts for the bytes c.data[from:to]. It runs on the source's goroutine.
+func (s *server) arrived(t *task, c *chunk, from, to int) {
+	s.meter.add(to - from)
+	if s.received != nil {
+		s.received(to - from)
+	}
+	if s.offer != nil && to < len(c.data) {
+		s.offer.arrive(t.item, c.Checkpoint, c.data[:to])
+	}
+}
+
+// receive reads a chunk. received may be nil.
 func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
+	return receiveWith(in, q, func(_ *chunk, from, to int) {
+		if received != nil {
+			received(to - from)
+		}
+	})
+}
+
+// receiveWith reads a chunk, and calls arrived for each range of its data.
+func receiveWith(in *bufio.Reader, q request, arrived func(c *chunk, from, to int)) (*chunk, error) {
 	b, err := readBody(in, q)
 	if err != nil {
 		return nil, err
@@ -152,9 +195,10 @@ func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
 	c := &chunk{Checkpoint: b.Checkpoint, data: getBuffer(b.left)}
 	for have := 0; have < len(c.data); {
 		n, err := b.Read(c.data[have:])
-		if have += n; n > 0 && received != nil {
-			received(n)
+		if n > 0 {
+			arrived(c, have, have+n)
 		}
+		have += n
 		if err != nil && have < len(c.data) {
 			return nil, err
 		}

@@ -21,6 +21,9 @@ type request struct {
 // lastChunk is the offset in a request for the last chunk of an object of unknown size.
 const lastChunk = -1
 
+// damageReport is the offset in a request that reports wrong bytes in an earlier response.
+const damageReport = -2
+
 // forState returns the request for only the state before q's chunk.
 func (q request) forState() request {
 	q.offset++
@@ -77,6 +80,9 @@ func (e missingError) Error() string { return fmt.Sprintf("it cannot send the ob
 
 // ErrCorrupt means that a server has sent something that no honest server would.
 var ErrCorrupt = errors.New("it has sent wrong bytes")
+
+// errAborted means that a server could not complete a chunk that it was passing on.
+var errAborted = errors.New("it has aborted a chunk")
 
 // maxWait is how long a server may take to open an object, or to receive more of it.
 const maxWait = 10 * time.Minute
@@ -179,7 +185,7 @@ func (b *body) Read(p []byte) (n int, err error) {
 func (b *body) nextPiece() error {
 	status, err := readStatus(b.in)
 	if errors.As(err, new(missingError)) {
-		return errors.New(err.Error()) // The connection cannot be used any further.
+		return fmt.Errorf("%w: %v", errAborted, err) // The connection cannot be used any further.
 	}
 	var length uint32
 	if err == nil {

@@ -1,0 +1,306 @@
+package transfer
+
+import (
+	"math"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+const (
+	// margin is the factor between two rates that is more than noise.
+	margin = 1.4
+	// maxCatchUp is how long a member waits for a new predecessor that is behind it.
+	maxCatchUp = stallTimeout / 2
+	// maxMoves is how often a member may be moved back, or have another one moved back. It is also the
+	// number of moves in a chain before any member has shown that it can be faster.
+	maxMoves = 3
+)
+
+// A member is a downloader, as its tracker sees it.
+type member struct {
+	peer  peer.AddrInfo
+	place place
+	plans chan plan
+	left  int64
+	rate  float64
+	gone  bool // its stream has ended; it stays while it has a follower
+
+	predecessor *member // nil if it uses servers
+	followers   int
+	direct      bool      // servers have proved much faster than other members
+	settled     time.Time // from when its rate reflects its position
+	moved       int       // how often it has been moved back
+	limit       float64   // the rate of its follower before the last move; 0 if it has not been moved
+	complaints  int       // how often it has had its predecessor moved back
+	pacer       racePacer
+	losses      int // races since the last one that it has won
+	turn        int
+	sent        *plan
+}
+
+// A chain is the order of a crowd. Each member gets the data from the one before it, so every uplink
+// carries one copy. A chain is a state machine: the caller provides the time and locking.
+type chain struct {
+	origin  place // of the tracker
+	members []*member
+	size    int64 // the most bytes that a member has had left
+
+	racer      *member // nil if no race is running
+	usual      float64 // the best rate of the followers ahead of the racer
+	serverRate float64 // the best that a race has shown
+	raceEnds   time.Time
+	inspected  time.Time
+	turns      int
+	pacer      racePacer // for races without a suspicion
+	guesses    int       // moves for racers that were not lagging
+	promotions int       // members that the last race has sent to the servers
+}
+
+// join adds a member where it lengthens the chain the least, which is at the end of its site. It
+// returns nil if the peer is a member already.
+func (c *chain) join(r report, now time.Time) *member {
+	i := slices.IndexFunc(c.members, func(m *member) bool { return m.peer.ID == r.Peer.ID })
+	if i >= 0 && !c.members[i].gone {
+		return nil
+	}
+	if i >= 0 {
+		c.remove(c.members[i])
+	}
+	m := &member{peer: *r.Peer, place: *r.Place, plans: make(chan plan, 1)}
+	c.setLeft(m, r.Left)
+	c.members = slices.Insert(c.members, c.bestIndex(m), m)
+	c.arrange(now)
+	return m
+}
+
+// bestIndex returns the last index at which inserting m adds about the least distance. A member
+// stays ahead of those that have proved slower.
+func (c *chain) bestIndex(m *member) int {
+	costs := make([]time.Duration, len(c.members)+1)
+	previous := c.origin
+	for i, next := range c.members {
+		costs[i] = previous.distance(m.place) + m.place.distance(next.place) - previous.distance(next.place)
+		previous = next.place
+	}
+	i := len(c.members)
+	costs[i] = previous.distance(m.place)
+	for least := slices.Min(costs); costs[i] > max(least, 0)+policy.NearSlack; {
+		i--
+	}
+	for i > 0 && c.members[i-1].moved > 0 && (m.moved == 0 || m.limit > margin*c.members[i-1].limit) {
+		i--
+	}
+	return i
+}
+
+func (c *chain) remove(m *member) {
+	c.members = slices.DeleteFunc(c.members, func(other *member) bool { return other == m })
+}
+
+func (c *chain) leave(m *member, now time.Time) {
+	m.gone = true
+	if float64(m.left) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
+		c.remove(m)
+	}
+	c.arrange(now)
+}
+
+func (c *chain) setLeft(m *member, left int64) {
+	m.left = min(max(left, 0), maxSize)
+	if m.left < maxSize {
+		c.size = max(c.size, m.left)
+	}
+}
+
+func (c *chain) report(m *member, r report, now time.Time) {
+	c.setLeft(m, r.Left)
+	m.rate = min(max(r.Rate, 0), maxSize)
+	switch {
+	case m.predecessor != nil && r.Failed == m.predecessor.peer.ID:
+		m.direct = !c.moveBack(m, 0)
+		c.arrange(now)
+	case m == c.racer && r.Verdict.Turn == m.turn:
+		c.judge(r.Verdict, now)
+	case now.Sub(c.inspected) >= tick:
+		c.inspected = now
+		c.inspect(now)
+	}
+}
+
+// moveBack moves the predecessor of m, which sends at the given rate, to the end of its site or, if
+// it is there, of the chain.
+func (c *chain) moveBack(m *member, rate float64) bool {
+	slow := m.predecessor
+	if slow.gone {
+		c.remove(slow)
+		return true
+	}
+	if slow.moved == maxMoves || m.complaints == maxMoves {
+		return false
+	}
+	slow.moved++
+	slow.limit = rate
+	slow.direct = false
+	m.complaints++
+	c.remove(slow)
+	i := c.bestIndex(slow)
+	if i <= slices.Index(c.members, m) {
+		i = len(c.members)
+	}
+	c.members = slices.Insert(c.members, i, slow)
+	return true
+}
+
+// arrange assigns the predecessors, and sends the plans that have changed.
+func (c *chain) arrange(now time.Time) {
+	best := float64(ChunkSize) / maxCatchUp.Seconds()
+	for _, m := range c.members {
+		best = max(best, m.rate)
+		m.followers = 0
+	}
+	for i, m := range c.members {
+		p, wait := c.predecessorOf(m, c.members[:i], best)
+		switch {
+		case m.sent == nil:
+			m.settled = now.Add(sampleTime + reportInterval)
+		case p != m.predecessor: // It requests its current chunk again.
+			m.settled = now.Add(2*sampleTime + wait + time.Duration(ChunkSize/best*float64(time.Second)))
+		}
+		m.predecessor = p
+		if p != nil {
+			p.followers++
+			if p.settled.After(m.settled) {
+				m.settled = p.settled
+			}
+		}
+		m.sendPlan()
+	}
+	c.members = slices.DeleteFunc(c.members, func(m *member) bool { return m.gone && m.followers == 0 })
+}
+
+// predecessorOf returns the last of ahead that is worth waiting for, and how long that takes at
+// the given rate.
+func (c *chain) predecessorOf(m *member, ahead []*member, rate float64) (*member, time.Duration) {
+	if m.direct || m.gone {
+		return nil, 0
+	}
+	left := min(m.left, c.size)
+	for _, p := range slices.Backward(ahead) {
+		if p == m.predecessor || p.gone {
+			return p, 0
+		}
+		gap := max(min(p.left, c.size)-left, 0)
+		seconds := float64(gap) / rate
+		if seconds <= maxCatchUp.Seconds() && (gap <= left || m.moved > 0) {
+			return p, time.Duration(seconds * float64(time.Second))
+		}
+	}
+	return nil, 0
+}
+
+func (m *member) sendPlan() {
+	next := plan{Turn: m.turn}
+	for p := m.predecessor; p != nil && len(next.Upstream) < maxUpstream; p = p.predecessor {
+		next.Upstream = append(next.Upstream, p.peer)
+	}
+	samePeer := func(a, b peer.AddrInfo) bool { return a.ID == b.ID }
+	if m.sent == nil || m.sent.Turn != next.Turn || !slices.EqualFunc(m.sent.Upstream, next.Upstream, samePeer) {
+		m.sent = &next
+		replace(m.plans, next)
+	}
+}
+
+// inspect lets one member race a server: the first at which the rate drops, or now and then the one
+// that has waited longest. One race at a time suffices, since a slow member delays all behind it.
+func (c *chain) inspect(now time.Time) {
+	if c.racer != nil {
+		if c.racer.gone || now.After(c.raceEnds) {
+			c.judge(verdict{Before: c.racer.rate}, now)
+		}
+		return
+	}
+	var suspect, next *member
+	for _, m := range c.members {
+		if m.predecessor == nil || now.Before(m.settled) || !m.pacer.due(now, peerPrice, m.rate, 0, m.left) {
+			continue
+		}
+		if c.followsDrop(m) && (suspect == nil || m.losses < suspect.losses) {
+			suspect = m
+		}
+		if next == nil || m.turn < next.turn {
+			next = m
+		}
+	}
+	switch {
+	case suspect != nil:
+		c.beginRace(suspect, now)
+	case next != nil && c.pacer.due(now, peerPrice, next.rate, 0, next.left):
+		c.beginRace(next, now)
+	}
+}
+
+// followsDrop reports whether the rate drops at m or shortly before it.
+func (c *chain) followsDrop(m *member) bool {
+	p := m.predecessor
+	for range maxMoves + 1 {
+		if p == nil {
+			return peerPrice.beats(c.serverRate, m.rate)
+		}
+		if p.rate > margin*m.rate {
+			return true
+		}
+		p = p.predecessor
+	}
+	return false
+}
+
+func (c *chain) beginRace(m *member, now time.Time) {
+	c.racer = m
+	c.raceEnds = now.Add(4 * raceTime(min(c.origin.distance(m.place), sampleTime/2)))
+	c.usual = 0
+	for p := m.predecessor; p.predecessor != nil; p = p.predecessor {
+		c.usual = max(c.usual, p.rate)
+	}
+	c.turns++
+	m.turn = c.turns
+	m.sendPlan()
+}
+
+// judge acts on the result of the race. If a second source has added nothing, the racer's own link
+// is the limit.
+func (c *chain) judge(v verdict, now time.Time) {
+	m := c.racer
+	c.racer = nil
+	c.serverRate = max(c.serverRate, v.Server)
+	rate := max(v.Before, v.Predecessor)
+	// The race takes a part of the server's uplink. If that slows the predecessor, it is not the limit.
+	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Server > margin*rate &&
+		(v.Server > rate || v.Predecessor > rate/math.Sqrt(margin))
+	lagging := c.usual > margin*rate
+	guess := !lagging && v.Server > margin*rate && c.guesses < maxMoves
+	switch {
+	case gained && m.predecessor.followers == 1 && (lagging || guess) && c.moveBack(m, rate):
+		m.losses = 0
+		if guess {
+			c.guesses++
+		}
+	case gained && originPrice.beats(v.Server, rate):
+		// If all uplinks are thin, the crowd becomes direct downloads in a logarithmic number of races.
+		rest := c.members[slices.Index(c.members, m):]
+		c.promotions = min(max(2*c.promotions, 1), len(rest))
+		for _, next := range rest[:c.promotions] {
+			next.direct = true
+		}
+	default:
+		c.promotions = 0
+		m.losses++
+		m.pacer.lost(now, v.Before)
+	}
+	c.pacer.lost(now, v.Before)
+	c.arrange(now)
+	if v.Server > c.usual/raceBackoff { // The race has disturbed the other rates.
+		c.inspected = now.Add(sampleTime)
+	}
+}

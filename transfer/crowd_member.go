@@ -1,0 +1,197 @@
+package transfer
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"io"
+	"math"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// reportInterval is how often a member reports its progress.
+const reportInterval = sampleTime / 2
+
+// A membership is a download's connection to the tracker of its crowd.
+type membership struct {
+	tracker *server
+	reports chan report
+	plans   chan plan // closed when the stream has ended
+	stop    context.CancelFunc
+
+	plan     plan
+	planned  bool // a plan has arrived
+	verdict  verdict
+	reported time.Time
+}
+
+// joinCrowd registers with a server. Hosts in one site that need the same largest item choose the
+// same server, and so form one crowd.
+func (r *run) joinCrowd() {
+	candidates := r.candidates()
+	if r.offer == nil || len(candidates) == 0 {
+		return
+	}
+	tracker := candidates[0]
+	for _, s := range candidates {
+		if s.isNear(candidates[0]) && r.inGoodStanding(s) && s.Peer.ID < tracker.Peer.ID {
+			tracker = s
+		}
+	}
+	largest := slices.MaxFunc(r.queue.items, func(a, b Item) int {
+		return cmp.Or(cmp.Compare(a.Size, b.Size), bytes.Compare(a.GUID[:], b.GUID[:]))
+	})
+	self := host.InfoFromHost(r.Crowd.Host)
+	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
+	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left()}
+
+	ctx, stop := context.WithCancel(r.ctx)
+	m := &membership{tracker: tracker, reports: make(chan report, 1), plans: make(chan plan, 1), stop: stop}
+	r.crowd = m
+	to := tracker.Peer
+	r.jobs.Go(func() {
+		defer r.wake.Notify()
+		defer close(m.plans)
+		defer stop()
+		stream, err := r.Node.OpenStreamTo(job.WithoutQueuing(ctx), to, largest.GUID, CrowdApp)
+		if err != nil {
+			return
+		}
+		context.AfterFunc(ctx, func() { stream.Reset() })
+		r.jobs.Go(func() { m.send(ctx, stream, first) })
+		for p := range readLines[plan](stream, (maxUpstream+1)*maxReport) {
+			p.Upstream = p.Upstream[:min(len(p.Upstream), maxUpstream)]
+			replace(m.plans, p)
+			r.wake.Notify()
+		}
+	})
+}
+
+// send writes reports until ctx is done. It ignores errors, because the reader gets them too.
+func (m *membership) send(ctx context.Context, w io.Writer, next report) {
+	for out := json.NewEncoder(w); out.Encode(next) == nil; {
+		select {
+		case next = <-m.reports:
+		case <-ctx.Done():
+			return
+		}
+	}
+}
+
+// awaitsPlan takes the tracker's latest plan, and reports whether to wait for the first one.
+func (r *run) awaitsPlan() bool {
+	m := r.crowd
+	if m == nil {
+		return false
+	}
+	select {
+	case p, ok := <-m.plans:
+		if !ok { // The chain stays as it is.
+			m.plans = nil
+			m.tracker = nil
+			p = m.plan
+		}
+		m.plan = p
+		m.planned = true
+	default:
+	}
+	if m.planned {
+		return false
+	}
+	// A server that is slow to respond is the one that a crowd must spare the most.
+	waited := time.Since(r.began)
+	if waited < 2*raceTime(m.tracker.RTT) {
+		return true
+	}
+	r.locate()
+	return len(r.servers) == 1 && waited < stallTimeout
+}
+
+// member returns the record of another downloader.
+func (r *run) member(p peer.AddrInfo) *server {
+	if i := slices.IndexFunc(r.members, func(s *server) bool { return s.Peer.ID == p.ID }); i >= 0 {
+		return r.members[i]
+	}
+	s := r.newServer(tapestry.Replica{ID: tapestry.NodeIDFromPeer(p.ID), Peer: p, RTT: r.Crowd.Host.Peerstore().LatencyEWMA(p.ID)})
+	s.member = true
+	s.dropped = func(error) { s.aborts++ }
+	if len(r.members) >= maxServers {
+		r.members = slices.DeleteFunc(r.members, func(s *server) bool { return s.source == nil && s.sent == 0 && s.err == nil })
+	}
+	if len(r.members) >= maxMembers || p.ID == r.Crowd.Host.ID() {
+		s.err = errUnused
+		return s
+	}
+	r.members = append(r.members, s)
+	return s
+}
+
+// upstream returns the members in the plan that have not failed.
+func (r *run) upstream() (usable []*server) {
+	if r.crowd == nil {
+		return nil
+	}
+	for _, p := range r.crowd.plan.Upstream {
+		if s := r.member(p); s.usable() {
+			usable = append(usable, s)
+		}
+	}
+	return usable
+}
+
+// usable reports whether a member can be followed. An aborted chunk is seldom its own fault.
+func (s *server) usable() bool {
+	return s.err == nil || errors.Is(s.err, errAborted) && s.aborts <= maxMoves
+}
+
+// following reports whether the download's primary source is another downloader.
+func (r *run) following() bool {
+	return slices.ContainsFunc(r.sources, func(s *source) bool { return s.role == primary && s.server.member })
+}
+
+// followPlan makes the predecessor the only primary source. It returns false if there is none.
+func (r *run) followPlan() bool {
+	upstream := r.upstream()
+	for _, s := range slices.Clone(r.sources) {
+		outdated := s.server.member && !slices.Contains(upstream, s.server)
+		if outdated || len(upstream) > 0 && s.role == primary && s.server != upstream[0] {
+			r.disconnect(s.server)
+		}
+	}
+	if len(upstream) == 0 {
+		return false
+	}
+	r.connect(upstream[0], primary)
+	return true
+}
+
+func (r *run) reportProgress() {
+	m := r.crowd
+	if m == nil || time.Since(m.reported) < reportInterval {
+		return
+	}
+	m.reported = time.Now()
+	next := report{Left: r.queue.left(), Rate: math.Round(r.overall.rate()), Verdict: m.verdict}
+	if len(m.plan.Upstream) > 0 {
+		if s := r.member(m.plan.Upstream[0]); !s.usable() {
+			next.Failed = s.Peer.ID
+		}
+	}
+	replace(m.reports, next)
+}
+
+// leaveCrowd makes the download use servers. It still serves its followers.
+func (r *run) leaveCrowd() {
+	r.crowd.stop()
+	r.crowd = nil
+	r.followPlan()
+}

@@ -1,0 +1,266 @@
+package transfer_test
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"flag"
+	"fmt"
+	"maps"
+	"math/rand/v2"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+// linkRate is the default rate of a link in bytes per second.
+const linkRate = 2 << 20
+
+// A crowdHost is a node behind a link of limited rate.
+type crowdHost struct {
+	up, down int64
+	site     int
+	delay    time.Duration // before its download
+	quits    time.Duration // if not 0, when it cancels its download
+	lies     bool
+
+	node     *tapestry.Node
+	crowd    *transfer.Crowd
+	limits   *transfer.Limits
+	peers    map[peer.ID]*crowdHost
+	sent     atomic.Int64
+	imported atomic.Int64 // bytes from other sites
+	took     time.Duration
+}
+
+func (h *crowdHost) OpenStreamTo(ctx context.Context, to peer.AddrInfo, g tapestry.GUID, app tapestry.AppID) (network.Stream, error) {
+	s, err := h.node.OpenStreamTo(ctx, to, g, app)
+	if err != nil {
+		return nil, err
+	}
+	return crowdStream{h.limits.Stream(s), h.peers[to.ID], h}, nil
+}
+
+type crowdStream struct {
+	network.Stream
+	from, to *crowdHost
+}
+
+func (s crowdStream) Read(p []byte) (int, error) {
+	n, err := s.Stream.Read(p)
+	s.from.sent.Add(int64(n))
+	if s.from.site != s.to.site {
+		s.to.imported.Add(int64(n))
+	}
+	if s.from.lies && n > 1000 {
+		p[n/2]++
+	}
+	return n, err
+}
+
+type limitedHandler struct {
+	transfer.Server
+	to     tapestry.StreamHandler
+	limits *transfer.Limits
+}
+
+func (h limitedHandler) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
+	h.to.Stream(ctx, g, h.limits.Stream(s))
+}
+
+// startHosts starts nodes, of which the first few serve store. It returns those.
+func startHosts(t *testing.T, hosts []crowdHost, servers int, store transfer.Store) (replicas []tapestry.Replica) {
+	latency := func(from, to int) time.Duration {
+		if hosts[from].site != hosts[to].site {
+			return 20 * time.Millisecond
+		}
+		return 200 * time.Microsecond
+	}
+	nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: latency}).Hosts(len(hosts)))
+	peers := map[peer.ID]*crowdHost{}
+	for i, n := range nodes {
+		h := &hosts[i]
+		h.node, h.peers, peers[n.Host().ID()] = n, peers, h
+		h.limits = transfer.NewLimits(cmp.Or(h.up, linkRate), h.down)
+		h.crowd = &transfer.Crowd{Host: n.Host()}
+		n.Handle(transfer.CrowdApp, limitedHandler{to: h.crowd, limits: h.limits})
+		if i < servers {
+			n.Handle(transfer.App, limitedHandler{to: transfer.Server{Store: store}, limits: h.limits})
+			replicas = append(replicas, tapestry.Replica{ID: n.ID(), Peer: *host.InfoFromHost(n.Host()), RTT: 2 * latency(i, len(hosts)-1), Measured: true})
+		}
+	}
+	time.Sleep(5 * time.Second) // The nodes measure their neighbors.
+	return replicas
+}
+
+// download gets the files, and checks each chunk.
+func (h *crowdHost) download(t *testing.T, d transfer.Download, servers []tapestry.Replica, files [][]byte, items []transfer.Item) {
+	time.Sleep(h.delay)
+	ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(h.quits, time.Hour))
+	defer cancel()
+	left := 0
+	for _, data := range files {
+		left += len(data)
+	}
+	d.Node = h
+	d.Servers = func(context.Context) []tapestry.Replica { return servers }
+	d.ReadBack = func(item int, p []byte, offset int64) error { copy(p, files[item][offset:]); return nil }
+	d.Write = func(c transfer.Chunk) error {
+		if !bytes.HasPrefix(files[c.Item][c.Offset:], c.Data) {
+			t.Errorf("item %d is wrong at %d", c.Item, c.Offset)
+		}
+		left -= len(c.Data)
+		return nil
+	}
+	began := time.Now()
+	_, err := d.Run(ctx, items)
+	h.took = time.Since(began)
+	if h.quits == 0 && (err != nil || left != 0) {
+		t.Errorf("%d bytes are left after %v: %v", left, h.took, err)
+	}
+}
+
+func itemsOf(files [][]byte) (items []transfer.Item) {
+	for _, data := range files {
+		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: int64(len(data))}})
+	}
+	if len(items) == 1 {
+		items[0].Size = 0
+	}
+	return items
+}
+
+// runCrowd lets all hosts but the first download files from that one. They start in order.
+func runCrowd(t *testing.T, hosts []crowdHost, files ...[]byte) {
+	servers, items := startHosts(t, hosts, 1, storeOf(files...)), itemsOf(files)
+	var downloads sync.WaitGroup
+	for i := 1; i < len(hosts); i++ {
+		downloads.Go(func() { hosts[i].download(t, transfer.Download{Crowd: hosts[i].crowd}, servers, files, items) })
+		time.Sleep(50 * time.Millisecond)
+	}
+	downloads.Wait()
+}
+
+func TestCrowd(t *testing.T) {
+	const size, slow = 24 * chunk, linkRate / 10
+	data := random(1, size)
+	for _, c := range []struct {
+		name         string
+		hosts        []crowdHost
+		time, copies float64 // limits for the healthy hosts and the server, relative to one download
+	}{
+		{"equal", make([]crowdHost, 7), 1.15, 1.2},
+		{"sites", []crowdHost{{}, {site: 1}, {site: 2}, {}, {site: 1}, {site: 2}, {}, {site: 2}, {site: 1}}, 1.3, 1.3},
+		{"slow downlink first", []crowdHost{1: {down: slow}, 5: {}}, 1.3, 1.3},
+		{"slow uplink first", []crowdHost{1: {up: slow}, 5: {}}, 1.3, 1.3},
+		{"slow downlink", []crowdHost{3: {down: slow}, 5: {}}, 1.3, 1.3},
+		{"slow uplink", []crowdHost{3: {up: slow}, 5: {}}, 1.3, 1.3},
+		{"half an uplink", []crowdHost{3: {up: linkRate / 2}, 5: {}}, 1.3, 1.3},
+		{"quitter", []crowdHost{2: {quits: 3 * time.Second}, 5: {}}, 1.3, 1.3},
+		{"liar", []crowdHost{2: {lies: true}, 5: {}}, 1.3, 1.3},
+		{"latecomer", []crowdHost{3: {delay: 8 * time.Second}}, 1.15, 1.2},
+		{"thin uplinks", []crowdHost{{up: 4 * linkRate}, {up: slow}, {up: slow}, {up: slow}, {up: slow}}, 1.3, 4.5},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				runCrowd(t, c.hosts, data)
+				var longest float64
+				imported := map[int]float64{}
+				for i := range c.hosts {
+					h := &c.hosts[i]
+					imported[h.site] += float64(h.imported.Load()) / size
+					if h.down == 0 {
+						longest = max(longest, h.took.Seconds()/(size/linkRate))
+					}
+				}
+				copies := float64(c.hosts[0].sent.Load()) / size
+				t.Logf("time %.2f, copies %.2f, imported %.2v", longest, copies, imported)
+				if longest > c.time || copies > c.copies || slices.Max(slices.Collect(maps.Values(imported))) > 1.5 {
+					t.Errorf("want at most %v, %v and 1.5", c.time, c.copies)
+				}
+			})
+		})
+	}
+}
+
+var crowdSeeds = flag.Uint64("crowd-seeds", 4, "the number of random crowds")
+
+// Whatever the others do, a host gets its files, and not much later than if all used the server.
+func TestRandomCrowds(t *testing.T) {
+	for seed := range *crowdSeeds {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				rnd := rand.New(rand.NewPCG(seed, 0))
+				files := [][]byte{random(0, 4*chunk+rnd.IntN(3)-1)}
+				for i := range rnd.IntN(2) * 40 {
+					files = append(files, fmt.Append(random(byte(i), rnd.IntN(1<<rnd.IntN(21))), i))
+				}
+				hosts := make([]crowdHost, 3+rnd.IntN(6))
+				faults := 0
+				for i := 1; i < len(hosts); i++ {
+					h := &hosts[i]
+					h.site = rnd.IntN(2)
+					h.delay = time.Duration(rnd.IntN(2000)) * time.Millisecond
+					switch rnd.IntN(8) {
+					case 0:
+						h.up = transfer.MinRate
+					case 1:
+						h.down = transfer.MinRate
+					case 2:
+						h.quits = time.Duration(1+rnd.IntN(2000)) * time.Millisecond
+					case 3:
+						h.lies = true
+					default:
+						continue
+					}
+					faults++
+				}
+				runCrowd(t, hosts, files...)
+				direct := time.Duration(len(slices.Concat(files...))*(len(hosts)-1)) * time.Second / linkRate
+				for i := range hosts {
+					if h := &hosts[i]; h.down == 0 && h.took > direct+time.Duration(faults)*3*time.Second {
+						t.Errorf("host %d took %v with %d faulty hosts; direct downloads take %v", i, h.took, faults, direct)
+					}
+				}
+			})
+		})
+	}
+}
+
+// A slow or silent server costs about a second, and only in the first download.
+func TestSlowServerIsReplacedOnce(t *testing.T) {
+	for _, size := range []int{200_000, 8 * chunk} {
+		for _, silent := range []bool{false, true} {
+			synctest.Test(t, func(t *testing.T) {
+				files := [][]byte{random(1, size)}
+				hosts := []crowdHost{{up: transfer.MinRate}, {site: 1, up: 8 * linkRate}, {}}
+				servers := startHosts(t, hosts, 2, storeOf(files...))
+				if silent {
+					hosts[0].node.Handle(transfer.App, transfer.Server{Store: storeFunc(func(ctx context.Context, _ tapestry.GUID) (transfer.Object, error) {
+						<-ctx.Done()
+						return transfer.Object{}, ctx.Err()
+					})})
+				}
+				d := transfer.Download{History: new(transfer.History)}
+				for _, limit := range []time.Duration{1800 * time.Millisecond, 800 * time.Millisecond} {
+					hosts[2].download(t, d, servers, files, itemsOf(files))
+					if hosts[2].took > limit {
+						t.Errorf("%d bytes, silent %v: took %v, want at most %v", size, silent, hosts[2].took, limit)
+					}
+				}
+			})
+		}
+	}
+}
