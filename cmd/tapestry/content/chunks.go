@@ -98,6 +98,12 @@ type ChunkSink interface {
 	CheckClaim(size int64) error
 }
 
+// A DownloadSink is a ChunkSink that sets the optional fields of its download.
+type DownloadSink interface {
+	ChunkSink
+	Configure(*transfer.Download)
+}
+
 // Servers returns the servers of the file g, nearest first. The list is empty if the lookup fails.
 func Servers(ctx context.Context, n Overlay, g tapestry.GUID) []tapestry.Replica {
 	return serversWithin(ctx, n, g, 0)
@@ -131,14 +137,21 @@ func serversWithin(ctx context.Context, n Overlay, g tapestry.GUID, rtts int) []
 // errInterrupted marks the failure of a chunked download, which has done its own retries.
 var errInterrupted = errors.New("the download was interrupted")
 
-// chunked downloads the file with package transfer. It returns false if the caller should use a
-// plain stream instead, because a server runs an older release.
+// canChunk reports whether the node and the sink support package transfer.
+func (f *fetch) canChunk() bool {
+	_, isChunkSink := f.sink.(ChunkSink)
+	_, isDialer := f.n.(transfer.Dialer)
+	return isChunkSink && isDialer
+}
+
+// chunked downloads the file with package transfer, which tries all servers. got.From, if set, is
+// one of them. It returns false if the caller should use a plain stream instead, because a server
+// runs an older release.
 func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) {
-	sink, isChunkSink := f.sink.(ChunkSink)
-	node, isDialer := f.n.(transfer.Dialer)
-	if !isChunkSink || !isDialer || got.From.Peer.ID == "" {
+	if !f.canChunk() {
 		return false, nil
 	}
+	sink, node := f.sink.(ChunkSink), f.n.(transfer.Dialer)
 	var sinkErr error
 	announcer, start := got.From, sink.Checkpoint()
 	locate := LocalServersFirst(f.n, f.g)
@@ -146,7 +159,12 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 		Node: node, Received: sink.Received,
 		Servers: func(ctx context.Context) []tapestry.Replica {
 			all := slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(f.bans.IDs, r.ID) })
-			if !slices.ContainsFunc(all, func(r tapestry.Replica) bool { return r.ID == announcer.ID }) {
+			for _, r := range all {
+				if !slices.Contains(f.known, r.ID) {
+					f.known = append(f.known, r.ID)
+				}
+			}
+			if announcer.Peer.ID != "" && !slices.ContainsFunc(all, func(r tapestry.Replica) bool { return r.ID == announcer.ID }) {
 				all = slices.Insert(all, 0, announcer)
 			}
 			return all
@@ -155,6 +173,9 @@ func (f *fetch) chunked(ctx context.Context, got *Fetched) (ok bool, err error) 
 			got.Size, sinkErr = c.Size, sink.WriteChunk(c)
 			return sinkErr
 		},
+	}
+	if sink, ok := sink.(DownloadSink); ok {
+		sink.Configure(&d)
 	}
 	result, err := d.Run(ctx, []transfer.Item{{GUID: f.g, Checkpoint: start}})
 	switch {

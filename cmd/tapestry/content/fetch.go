@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
@@ -19,6 +20,10 @@ import (
 // attemptTimeout bounds one message. A server that has just died then costs seconds, and not all
 // of the caller's time.
 const attemptTimeout = 3 * time.Second
+
+// hedgeTimeout replaces attemptTimeout for the first message if package transfer can take over,
+// which races the servers and lets only silence time out.
+const hedgeTimeout = 500 * time.Millisecond
 
 // maxAttempts bounds a fetch whose context has no deadline.
 const maxAttempts = 50
@@ -51,7 +56,7 @@ var errWrongBytes = errors.New("the bytes do not have the hash asked for")
 func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched, error) {
 	f := fetch{n: n, g: g, sink: sink}
 	for attempt := 1; ; attempt++ {
-		got, err := f.once(ctx)
+		got, err := f.once(ctx, attempt)
 		got.Attempts = attempt
 		if len(f.known) > 0 && errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) { // the overlay has dropped its servers since
 			err = cmp.Or(Silent(ctx, f.n, f.known), err)
@@ -116,7 +121,7 @@ func (f *fetch) silent(ctx context.Context, attempt int) error {
 			}
 		}
 	}
-	if attempt < probeAfter || len(f.known) == 0 {
+	if attempt < probeAfter && !f.canChunk() || len(f.known) == 0 {
 		return nil
 	}
 	return Silent(ctx, f.n, f.known)
@@ -137,8 +142,19 @@ func (f *fetch) noneLeft() error {
 
 // once tries one server. If it returns an error together with a server, the error is that server's
 // fault.
-func (f *fetch) once(ctx context.Context) (Fetched, error) {
-	d, err := f.request(ctx)
+func (f *fetch) once(ctx context.Context, attempt int) (Fetched, error) {
+	timeout := attemptTimeout
+	hedge := attempt == 1 && f.canChunk()
+	if hedge {
+		timeout = hedgeTimeout
+	}
+	d, err := f.request(ctx, timeout)
+	if hedge && err != nil && d.Replica.ID.IsZero() && !final(err) && ctx.Err() == nil {
+		got := Fetched{Streamed: true}
+		if ok, err := f.chunked(ctx, &got); ok {
+			return got, err
+		}
+	}
 	got := Fetched{From: d.Replica, Hops: d.Hops, RTT: d.RTT}
 	if err != nil {
 		return got, err
@@ -189,8 +205,8 @@ var errNoneLeft = errors.New("all servers have been tried")
 
 // request sends the request to the object, and so to its nearest server. After a server has failed,
 // it sends the request to another server by its node ID.
-func (f *fetch) request(ctx context.Context) (tapestry.Delivery, error) {
-	ctx, cancel := context.WithTimeout(ctx, attemptTimeout)
+func (f *fetch) request(ctx context.Context, timeout time.Duration) (tapestry.Delivery, error) {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
 	defer cancel()
 	if len(f.bans.IDs) == 0 {
 		return f.n.RouteToObject(ctx, f.g, App, request(f.g))

@@ -118,7 +118,7 @@ func download(api Downloader) http.HandlerFunc {
 		}
 		defer cancel()
 		var q DownloadRequest
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxMany)).Decode(&q); err != nil || len(q.Items) > MaxDownloadItems {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 2*maxMany)).Decode(&q); err != nil || len(q.Items) > MaxDownloadItems {
 			writeError(w, &Error{BadRequest, fmt.Sprintf("request: want up to %d items: %v", MaxDownloadItems, err)})
 			return
 		}

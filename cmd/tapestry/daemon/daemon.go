@@ -221,7 +221,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 func (d *Daemon) openFiles(show func(tapestry.Message)) (err error) {
 	d.files, err = share.Open(context.Background(), share.Config{
 		Node: d.node, Host: d.host, Datastore: d.store, Network: d.cfg.Network, StateDir: d.cfg.State,
-		Limits: d.limits, Log: d.log, IsStateDir: state.IsDir, Show: show,
+		Zone: d.cfg.Zone, Limits: d.limits, Log: d.log, IsStateDir: state.IsDir, Show: show,
 	})
 	return err
 }

@@ -34,7 +34,8 @@ func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, co
 	}
 	report := control.Watched(ctx)
 	guard := space.NewGuard(f)
-	got, err := s.fetch(ctx, 0, transfer.Item{GUID: g}, guard.MaxClaim(), func(frame control.Frame) error {
+	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: guard.MaxClaim()}
+	got, err := s.fetch(ctx, q, 0, func(frame control.Frame) error {
 		if err := guard.Admit(frame); err != nil {
 			return fmt.Errorf("%w; with -o FILE, the daemon needs no copy of its own", err)
 		}
@@ -54,40 +55,48 @@ func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, co
 }
 
 // Download implements control.Downloader.
-func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
+func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
+	if q.Share != nil && len(q.Share.Paths) != len(q.Items) {
+		return &control.Error{Code: control.BadRequest, Message: "request: want paths for each item to share"}
+	}
+	q.Items = slices.Clone(q.Items)
 	done := make([]bool, len(q.Items))
-	items := slices.Clone(q.Items)
 	var outage error
 	if !q.Folder.IsZero() {
-		outage = s.downloadFromFolder(ctx, q.Folder, items, done, emit)
+		outage = s.downloadFromFolder(ctx, q, done, emit)
 		if outage != nil && outage != errOutage {
 			return outage
 		}
 	}
-	failures := 0
-	for i, item := range items {
+	succeeded := time.Now()
+	var failure error
+	for i := range q.Items {
 		if done[i] {
 			continue
 		}
-		got, err := s.fetch(ctx, i, item, q.MaxClaim, emit)
-		switch { // The client may resume after a restart.
-		case err != nil && s.leaving.Load():
-			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
-		case errors.Is(err, tapestry.ErrNotJoined):
-			return err
-		case err != nil && outage != nil: // The file is not missing; its servers are away.
-			return outage
-		}
-		frame := control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}
-		if err != nil {
-			frame.Done = nil
-			frame.Failed = &control.Error{Code: control.CodeOf(err), Message: err.Error()}
-			if control.CodeOf(err) != control.NotFound { // Such a failure may have taken many seconds.
-				failures++
+		frame := control.Frame{Chunk: transfer.Chunk{Item: i}}
+		if failure == nil || time.Since(succeeded) < outageTimeout { // Otherwise the rest fail alike.
+			var got control.Fetched
+			got, failure = s.fetch(ctx, q, i, emit)
+			if failure == nil {
+				frame.Done = &got
+			}
+			if failure == nil || control.CodeOf(failure) == control.NotFound {
+				succeeded = time.Now()
 			}
 		}
-		if err != nil && (ctx.Err() != nil || failures > maxFailures) {
-			return err
+		switch {
+		case failure == nil:
+		case s.leaving.Load(): // The client may resume after a restart.
+			return &control.Error{Code: control.NotJoined, Message: "the daemon is shutting down"}
+		case errors.Is(failure, tapestry.ErrNotJoined), ctx.Err() != nil:
+			return failure
+		case outage != nil: // The file is not missing; its servers are away.
+			return outage
+		case !q.Folder.IsZero() && control.CodeOf(failure) == control.NotFound:
+			frame.Failed = &control.Error{Code: control.NotFound, Message: "no server has an intact copy"}
+		default:
+			frame.Failed = &control.Error{Code: control.CodeOf(failure), Message: failure.Error()}
 		}
 		if err := emit(frame); err != nil {
 			return err
@@ -96,38 +105,46 @@ func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit 
 	return nil
 }
 
-// maxFailures is the number of files with failing servers after which a request is given up.
-const maxFailures = 3
-
-// outageTimeout is how long a request waits for a server of its folder.
+// outageTimeout is how long a request goes on while the servers of all its files fail.
 const outageTimeout = time.Minute
 
-// errOutage means that no server of a folder has answered for outageTimeout.
 var errOutage = fmt.Errorf("no server of the folder answers: %w", tapestry.ErrUnknown)
 
-// downloadFromFolder gets the items that any server of a folder has. It updates the items'
-// checkpoints, and marks the complete ones as done.
-func (s *Service) downloadFromFolder(ctx context.Context, folder tapestry.GUID, items []transfer.Item, done []bool, emit func(control.Frame) error) error {
-	skip := []tapestry.ID{s.node.ID()} // and the servers that lack the remaining items
-	locate := content.LocalServersFirst(s.node, folder)
-	servers := func(ctx context.Context) []tapestry.Replica {
-		return slices.DeleteFunc(locate(ctx), func(r tapestry.Replica) bool { return slices.Contains(skip, r.ID) })
-	}
-	for began := time.Now(); ; {
-		result, err := s.downloadPending(ctx, servers, items, done, emit)
-		switch {
-		case ctx.Err() != nil || errors.As(err, new(*tapestry.RelayLimitError)):
+// downloadFromFolder gets the items that any server of a folder has, unless they are here. It updates
+// the items' checkpoints, and marks the complete ones as done.
+func (s *Service) downloadFromFolder(ctx context.Context, q control.DownloadRequest, done []bool, emit func(control.Frame) error) error {
+	var remote []transfer.Item
+	var indexes []int
+	for i := range q.Items {
+		got, ok := s.copyLocal(ctx, q, i, emit)
+		done[i] = ok
+		if !ok {
+			remote = append(remote, q.Items[i])
+			indexes = append(indexes, i)
+		} else if err := emit(control.Frame{Chunk: transfer.Chunk{Item: i}, Done: &got}); err != nil {
 			return err
-		case err == nil && len(result.Missing) > 0:
-			skip = append(skip, result.From.ID)
-		case err == nil, len(skip) > 1, s.leaving.Load(), s.index.Has(folder), s.anyAnswers(ctx, servers(ctx)):
-			return nil // Each remaining file may have other servers. A failed emit fails again.
-		case time.Since(began) > outageTimeout:
-			return errOutage
-		case !job.Sleep(ctx, time.Second):
-			return ctx.Err()
 		}
 	}
+	var emitErr error
+	d := transfer.Download{
+		Node: s.node, Servers: s.serversOf(q.Folder), Resumed: !s.index.Has(q.Folder),
+		Received: func(int) { control.Touch(ctx) },
+		Write: func(c transfer.Chunk) error {
+			c.Item = indexes[c.Item]
+			q.Items[c.Item].Checkpoint = c.Checkpoint
+			done[c.Item] = c.Offset == 0
+			emitErr = emit(control.Frame{Chunk: c, Verified: true})
+			return emitErr
+		},
+	}
+	s.configure(&d, q, indexes)
+	switch _, err := d.Run(ctx, remote); {
+	case emitErr != nil, ctx.Err() != nil, errors.As(err, new(*tapestry.RelayLimitError)):
+		return err
+	case err == nil, s.leaving.Load(), !d.Resumed, s.anyAnswers(ctx, d.Servers(ctx)):
+		return nil // Each remaining file may have other servers.
+	}
+	return errOutage
 }
 
 func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
@@ -138,43 +155,37 @@ func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bo
 	return content.Silent(ctx, s.node, ids) == nil
 }
 
-// downloadPending gets the items that are neither done nor local, over one stream to each server.
-func (s *Service) downloadPending(ctx context.Context, servers func(context.Context) []tapestry.Replica, items []transfer.Item, done []bool, emit func(control.Frame) error) (transfer.Result, error) {
-	var remote []transfer.Item
-	var indexes []int
-	for i, item := range items {
-		if !done[i] && !s.index.Has(item.GUID) {
-			remote = append(remote, item)
-			indexes = append(indexes, i)
-		}
+func (s *Service) newSink(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) *frameSink {
+	return &frameSink{
+		ctx: ctx, emit: emit, item: i, resume: q.Items[i].Checkpoint, maxClaim: q.MaxClaim,
+		configure: func(d *transfer.Download) { s.configure(d, q, []int{i}) },
 	}
-	d := transfer.Download{
-		Node: s.node, Servers: servers, Received: func(int) { control.Touch(ctx) },
-		Write: func(c transfer.Chunk) error {
-			c.Item = indexes[c.Item]
-			items[c.Item].Checkpoint = c.Checkpoint
-			done[c.Item] = c.Offset == 0
-			return emit(control.Frame{Chunk: c, Verified: true})
-		},
-	}
-	return d.Run(ctx, remote)
 }
 
-// fetch passes a file to emit, from the local file index if possible and from the overlay
-// otherwise.
-func (s *Service) fetch(ctx context.Context, index int, item transfer.Item, maxClaim int64, emit func(control.Frame) error) (control.Fetched, error) {
-	g := item.GUID
-	sink := &frameSink{ctx: ctx, emit: emit, item: index, resume: item.Checkpoint, maxClaim: maxClaim}
-	sink.local = s.index.Has(g)
-	if sink.local {
-		if size, err := s.index.CopyTo(ctx, g, sink); err == nil {
-			here := tapestry.Replica{ID: s.node.ID(), Peer: *host.InfoFromHost(s.cfg.Host), Measured: true}
-			return control.Fetched{GUID: g, Size: size, Replica: apiconv.Replica(here), Attempts: 1}, nil
-		}
-		// The local file was changed or deleted. Other servers may still have the object.
-		sink.offset, sink.size = 0, 0
-		sink.local = false
+// copyLocal passes item i to emit if this node has an intact copy. It updates the item's checkpoint.
+func (s *Service) copyLocal(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) (got control.Fetched, ok bool) {
+	g := q.Items[i].GUID
+	if !s.index.Has(g) {
+		return got, false
 	}
+	sink := s.newSink(ctx, q, i, emit)
+	sink.local = true
+	size, err := s.index.CopyTo(ctx, g, sink)
+	q.Items[i].Checkpoint = sink.resume
+	if err != nil {
+		return got, false
+	}
+	here := tapestry.Replica{ID: s.node.ID(), Peer: *host.InfoFromHost(s.cfg.Host), Measured: true}
+	return control.Fetched{GUID: g, Size: size, Replica: apiconv.Replica(here), Attempts: 1}, true
+}
+
+// fetch passes item i to emit, from the local file index if possible and from the overlay otherwise.
+func (s *Service) fetch(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) (control.Fetched, error) {
+	if got, ok := s.copyLocal(ctx, q, i, emit); ok {
+		return got, nil
+	}
+	g := q.Items[i].GUID
+	sink := s.newSink(ctx, q, i, emit)
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go func() {
@@ -188,6 +199,9 @@ func (s *Service) fetch(ctx context.Context, index int, item transfer.Item, maxC
 	}
 	if err != nil {
 		return control.Fetched{}, s.noteIsolation(apiconv.WithApp(err, content.App))
+	}
+	if q.Folder.IsZero() { // It may be a manifest.
+		s.downloads.remember(g, []tapestry.Replica{got.From})
 	}
 	return control.Fetched{
 		GUID: g, Size: got.Size, Replica: apiconv.Replica(got.From), Hops: got.Hops, RTTMs: apiconv.Millis(got.RTT),
@@ -219,11 +233,12 @@ func (s *Service) noteIsolation(err error) error {
 	return fmt.Errorf("%w; %s", err, strings.Join(append([]string{"this node has lost all its neighbors"}, status.Warnings...), "; "))
 }
 
-// A frameSink is a content.ChunkSink that turns one file into frames.
+// A frameSink is a content.DownloadSink that turns one file into frames.
 type frameSink struct {
 	ctx          context.Context
 	emit         func(control.Frame) error
 	item         int
+	configure    func(*transfer.Download)
 	resume       transfer.Checkpoint
 	maxClaim     int64       // see control.DownloadRequest
 	offset, size int64       // of the bytes that arrive in order
@@ -231,6 +246,7 @@ type frameSink struct {
 	active       atomic.Bool // some bytes have arrived
 }
 
+func (s *frameSink) Configure(d *transfer.Download)  { s.configure(d) }
 func (s *frameSink) Expect(size int64)               { s.size = size }
 func (s *frameSink) Checkpoint() transfer.Checkpoint { return s.resume }
 

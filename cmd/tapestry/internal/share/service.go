@@ -27,6 +27,7 @@ type Config struct {
 	Host      host.Host
 	Datastore datastore.Batching
 	Network   string // the overlay's name
+	Zone      string
 	StateDir  string // holds manifests and temporary files
 	Limits    *transfer.Limits
 	Log       *slog.Logger
@@ -45,6 +46,8 @@ type Service struct {
 	watch   watcher
 	leaving atomic.Bool
 
+	downloads *downloads
+
 	filesSem   chan struct{} // see lockFiles
 	manifestMu sync.Mutex    // serializes changes of the stored manifests
 }
@@ -60,6 +63,8 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 		filesSem: make(chan struct{}, 1),
 	}
 	server := &content.Server{Node: s.node.ID(), Shelf: &s.index, Show: cfg.Show}
+	s.downloads = newDownloads(cfg, watchedStore{s})
+	s.node.Handle(transfer.CrowdApp, limitedServer{&s.downloads.crowd, cfg.Limits})
 	s.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{s}}, cfg.Limits})
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
 	s.node.Handle(hintsApp, limitedServer{hintServer(s.hintsOf), cfg.Limits})
