@@ -20,7 +20,10 @@ func (c *cli) objects() *cobra.Command {
 		Short: "List the files that this daemon publishes",
 		Long: `List the files that this daemon publishes and whether it can serve them. A file that was
 modified or deleted after publishing is not served; publish it again or unpublish it.
-"tapestry unpublish" accepts the path, the GUID or the CID, even if the file no longer exists.`,
+"tapestry unpublish" accepts the path, the GUID or the CID, even if the file no longer exists.
+
+A shared folder is "incomplete" if some of its files cannot be served, and "gone" if none can.
+A folder that is gone is withdrawn until its files are back.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, 0)
@@ -63,6 +66,9 @@ func objectsTable(w io.Writer, a control.StatusReply, cids bool) {
 
 // objectText returns the path under which the user knows an object.
 func objectText(o control.Object) string {
+	if o.Missing > 0 {
+		return fmt.Sprintf("%s (folder, lacks %s)", fileText(o.Folder), termui.Count(o.Missing, "file"))
+	}
 	if o.Folder != "" {
 		return fileText(o.Folder) + " (folder)"
 	}

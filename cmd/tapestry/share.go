@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"path/filepath"
+	"slices"
 	"unicode/utf8"
 
 	"github.com/spf13/cobra"
@@ -14,11 +15,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
-// maxSkippedShown is the number of skipped paths that share lists without --json.
+// maxSkippedShown is the number of paths of one kind that share lists without --json.
 const maxSkippedShown = 10
 
 func (c *cli) share() *cobra.Command {
 	var q control.ShareRequest
+	var follow bool
 	cmd := &cobra.Command{
 		Use:   "share DIR",
 		Short: "Publish a folder as one object",
@@ -29,39 +31,93 @@ be downloaded by its own GUID.
 
 The daemon serves the files in place. After a change, share the directory again: that gives a
 new GUID and withdraws the former version. "tapestry unpublish DIR" withdraws the folder and all
-files in it, except those that another shared folder has. Daemon state directories are left out.`,
+files in it, except those that another shared folder has. Daemon state directories are left out.
+
+--exclude and --follow-links are remembered until --reset or unpublish; new patterns add to the
+former ones. If entries cannot be read, all are named and nothing changes. --skip-unreadable
+shares the rest and prints its GUID; the exit code is 1 in both cases.`,
 		Example: `  tapestry share photos --exclude '*.tmp' --exclude .git`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
 			if q.Dir, err = control.ParsePath(args[0]); err != nil {
 				return cmdline.Usage(err)
 			}
+			if cmd.Flags().Changed("follow-links") {
+				q.FollowLinks = &follow
+			}
 			bar := c.NewBar()
 			defer bar.Clear()
 			a, err := c.shareDir(cmd.Context(), cmd, bar, q)
-			switch {
-			case err != nil:
+			if err != nil && control.CodeOf(err) == control.BadRequest {
 				return markInaccessible(err, err.Error(), q.Dir)
-			case c.JSON:
-				return termui.WriteJSON(c.Out, a)
 			}
-			for _, s := range a.Skipped[:min(len(a.Skipped), maxSkippedShown)] {
-				fmt.Fprintf(c.Err, "Skipped %q: %s\n", s.Path, s.Reason)
+			if err == nil {
+				err = c.printShared(q, a)
 			}
-			if more := len(a.Skipped) - maxSkippedShown; more > 0 {
-				fmt.Fprintf(c.Err, "Skipped %d more; --json lists all.\n", more)
+			if err == nil && len(a.Unreadable) > 0 {
+				return fmt.Errorf("the folder is shared, but lacks %s", termui.Count(len(a.Unreadable), "unreadable path"))
 			}
-			fmt.Fprintf(c.Err, "Shared %s (%s), %s and %s.\n", termui.Count(a.Files, "file"), termui.Size(a.Size),
-				termui.Count(a.Links, "link"), termui.Count(a.Directories, "empty folder"))
-			if a.Unannounced {
-				fmt.Fprintln(c.Err, "So many files are available only as a folder; tapestry publish announces single ones.")
-			}
-			_, err = fmt.Fprintln(c.Out, a.GUID)
 			return err
 		},
 	}
 	cmd.Flags().StringArrayVar(&q.Exclude, "exclude", nil, "leave out names that match this pattern, or paths if it has a slash; repeatable")
+	cmd.Flags().BoolVar(&follow, "follow-links", false, "share the targets of symbolic links that leave the folder")
+	cmd.Flags().BoolVar(&q.Reset, "reset", false, "forget the options that the directory was shared with")
+	cmd.Flags().BoolVar(&q.SkipUnreadable, "skip-unreadable", false, "share the folder without the entries that cannot be read")
+	cmd.Flags().BoolVar(&q.Force, "force", false, "replace the former version even if its disk seems to be unmounted")
 	return cmd
+}
+
+func (c *cli) printShared(q control.ShareRequest, a control.ShareReply) error {
+	if c.JSON {
+		return termui.WriteJSON(c.Out, a)
+	}
+	if options := rememberedOptions(q, a); options != "" {
+		fmt.Fprintf(c.Err, "Using%s as before; --reset forgets that.\n", options)
+	}
+	for _, s := range a.Skipped[:min(len(a.Skipped), maxSkippedShown)] {
+		fmt.Fprintf(c.Err, "Skipped %q: %s\n", s.Path, s.Reason)
+	}
+	if more := len(a.Skipped) - maxSkippedShown; more > 0 {
+		fmt.Fprintf(c.Err, "Skipped %d more; --json lists all.\n", more)
+	}
+	for _, s := range a.Unreadable {
+		fmt.Fprintf(c.Err, "Cannot read %q: %s\n", s.Path, s.Reason)
+	}
+	c.warnOfPaths("these links leave the folder and may dangle in a copy; --follow-links shares their targets", a.OutsideLinks)
+	c.warnOfPaths("these are skipped, but another share or publish still serves them; see tapestry objects", a.StillServed)
+	fmt.Fprintf(c.Err, "Shared %s (%s), %s and %s.\n", termui.Count(a.Files, "file"), termui.Size(a.Size),
+		termui.Count(a.Links, "link"), termui.Count(a.Directories, "empty folder"))
+	if a.Unannounced {
+		fmt.Fprintln(c.Err, "So many files are available only as a folder; tapestry publish announces single ones.")
+	}
+	_, err := fmt.Fprintln(c.Out, a.GUID)
+	return err
+}
+
+// rememberedOptions returns the flags that are in effect although q lacks them, each after a space.
+func rememberedOptions(q control.ShareRequest, a control.ShareReply) (flags string) {
+	for _, pattern := range a.Exclude {
+		if !slices.Contains(q.Exclude, pattern) {
+			flags += fmt.Sprintf(" --exclude %q", pattern)
+		}
+	}
+	if a.FollowLinks && q.FollowLinks == nil {
+		flags += " --follow-links"
+	}
+	return flags
+}
+
+func (c *cli) warnOfPaths(warning string, paths []string) {
+	if len(paths) > 0 {
+		fmt.Fprintf(c.Err, "Warning: %s:\n", warning)
+	}
+	for _, path := range paths[:min(len(paths), maxSkippedShown)] {
+		fmt.Fprintf(c.Err, "  %q\n", path)
+	}
+	if more := len(paths) - maxSkippedShown; more > 0 {
+		fmt.Fprintf(c.Err, "  and %d more; --json lists all\n", more)
+	}
 }
 
 // shareDir has the daemon share a directory, and warns if the overlay is open.

@@ -8,7 +8,6 @@ import (
 	"fmt"
 	"io"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"slices"
@@ -33,6 +32,8 @@ func (c *cli) unpublish() *cobra.Command {
 that were published from it, including those modified or deleted since. An object stays
 published while another published file has the same content. With --app, withdraw objects that
 were published with "publish --from", given as arguments or with --from.
+
+A shared folder is withdrawn by its own directory or GUID. No other directory selects its files.
 
 The exit code is 3 if some of the files were not published, and 1 if some could not be read
 or withdrawn. The others are withdrawn in both cases.`,
@@ -101,9 +102,11 @@ type selection struct {
 	names        map[tapestry.GUID]string // the argument that selected each object
 	failed       []control.Failure        // unreadable files
 	unrecognized int                      // number of arguments that are neither GUIDs nor files
+	missing      []control.Object         // files that are not published, although their content may be
 
-	published map[string][]tapestry.GUID // by path; nil until loadPublished is called
-	copies    map[tapestry.GUID]int      // number of published files per object
+	published map[string][]control.Object        // by path; nil until loadPublished is called
+	copies    map[tapestry.GUID][]control.Object // the same files, by object
+	folders   []control.Object                   // the manifests among them
 }
 
 // requests splits the selection into chunks for the daemon. A file is omitted if its whole object
@@ -146,6 +149,12 @@ func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *t
 		}
 		reply.GUIDs, reply.Missing = append(reply.GUIDs, a.GUIDs...), append(reply.Missing, a.Missing...)
 		reply.Failed, reply.Kept = append(reply.Failed, a.Failed...), append(reply.Kept, a.Kept...)
+	}
+	for _, o := range n.missing {
+		if _, reported := n.names[o.GUID]; !reported {
+			n.names[o.GUID] = o.Path
+			reply.Missing = append(reply.Missing, o.GUID)
+		}
 	}
 	return reply, nil
 }
@@ -192,17 +201,81 @@ func (n *selection) loadPublished(ctx context.Context, client *control.Client) e
 	if err != nil {
 		return err
 	}
-	n.published = map[string][]tapestry.GUID{} // a path has several GUIDs if it was changed and published again
-	n.copies = map[tapestry.GUID]int{}
+	n.published = map[string][]control.Object{} // a path has several GUIDs if it was changed and published again
+	n.copies = map[tapestry.GUID][]control.Object{}
 	for _, o := range a.Objects {
-		n.published[o.Path] = append(n.published[o.Path], o.GUID)
-		n.copies[o.GUID]++
+		n.copies[o.GUID] = append(n.copies[o.GUID], o)
+		n.published[o.Path] = append(n.published[o.Path], o)
+		if o.Folder != "" {
+			n.folders = append(n.folders, o)
+		}
 	}
 	return nil
 }
 
-// addPath selects the objects that were published from a file or directory, and the objects whose
-// content matches a file that is there now.
+// addFile selects a published file.
+func (n *selection) addFile(o control.Object, name string) {
+	if len(n.copies[o.GUID]) > 1 {
+		n.files = append(n.files, control.Object{GUID: o.GUID, Path: o.Path})
+	} else {
+		n.addGUID(o.GUID, name)
+	}
+}
+
+// addFolder selects the share of dir, if there is one. The daemon withdraws its files with it.
+func (n *selection) addFolder(dir, name string) (found bool) {
+	for _, o := range n.folders {
+		if filepath.Clean(o.Folder) == filepath.Clean(dir) {
+			n.addFile(o, name)
+			found = true
+		}
+	}
+	return found
+}
+
+// addPublished selects the file at path, or the files below it that belong to no shared folder. It
+// reports whether anything is published there.
+func (n *selection) addPublished(path string, shown func(string) string) (found bool) {
+	before := len(n.guids)
+	needed := ""
+	for at, all := range n.published { // unordered: sorted below, and in requests
+		for _, o := range all {
+			switch {
+			case at != path && (o.Folder != "" || !isBelow(at, path)):
+				continue
+			case at != path && o.Shares > 0:
+				needed = max(needed, at)
+			default:
+				n.addFile(o, shown(at))
+			}
+			found = true
+		}
+	}
+	slices.SortFunc(n.guids[before:], func(a, b tapestry.GUID) int {
+		return cmp.Or(strings.Compare(n.names[a], n.names[b]), bytes.Compare(a[:], b[:]))
+	})
+	if needed != "" {
+		n.refuse(shown(path), needed)
+	}
+	return found
+}
+
+func isBelow(path, dir string) bool { return strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/") }
+
+// refuse reports that name stays published, because a shared folder lists the file at path.
+func (n *selection) refuse(name, path string) {
+	dir := ""
+	for _, o := range n.folders {
+		if isBelow(path, o.Folder) {
+			dir = max(dir, o.Folder)
+		}
+	}
+	reason := fmt.Sprintf("the shared folder %s needs it: unpublish that, or share it again with --exclude", fileText(dir))
+	n.failed = append(n.failed, control.Failure{Path: name, Reason: reason})
+}
+
+// addPath selects what was published from a file or directory, also under a former name or through
+// a symbolic link.
 func (n *selection) addPath(arg string) error {
 	path, err := control.ParsePath(arg)
 	if err != nil {
@@ -217,29 +290,13 @@ func (n *selection) addPath(arg string) error {
 		}
 		return arg
 	}
-	before, files := len(n.guids), len(n.files)
-	manifest := control.ManifestName(path)
-	shared := slices.ContainsFunc(slices.Collect(maps.Keys(n.published)), func(at string) bool { return strings.HasSuffix(at, manifest) })
-	for at, all := range n.published { // unordered: sorted below, and in requests
-		// The daemon withdraws a shared folder's files with its manifest.
-		if strings.HasSuffix(at, manifest) || !shared && (at == path || strings.HasPrefix(at, strings.TrimSuffix(path, "/")+"/")) {
-			for _, g := range all {
-				if n.copies[g] > 1 {
-					n.files = append(n.files, control.Object{GUID: g, Path: at})
-				} else {
-					n.addGUID(g, shown(at))
-				}
-			}
-		}
+	if n.addFolder(path, arg) {
+		return nil
 	}
-	slices.SortFunc(n.guids[before:], func(a, b tapestry.GUID) int {
-		return cmp.Or(strings.Compare(n.names[a], n.names[b]), bytes.Compare(a[:], b[:]))
-	})
+	found := n.addPublished(path, shown)
 	_, err = os.Stat(path)
 	switch {
-	case shared:
-		return nil
-	case errors.Is(err, fs.ErrNotExist) && len(n.guids)+len(n.files) > before+files:
+	case errors.Is(err, fs.ErrNotExist) && found:
 		return nil
 	case errors.Is(err, fs.ErrNotExist):
 		n.unrecognized++
@@ -252,12 +309,14 @@ func (n *selection) addPath(arg string) error {
 	return n.walk(path, shown)
 }
 
-// walk hashes and selects the files under path that are not published under their own path.
+// walk hashes the files under path that are not published under their own path, and selects their
+// other names.
 func (n *selection) walk(path string, shown func(string) string) error {
 	root := path
 	if info, err := os.Stat(path); err == nil && info.IsDir() { // Follow a link to a directory, as publish does.
 		root += string(filepath.Separator)
 	}
+	seen := map[tapestry.GUID]bool{}
 	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
 		if _, known := n.published[name]; known || err == nil && (entry.IsDir() || !entry.Type().IsRegular() && name != path) {
 			return nil
@@ -270,7 +329,34 @@ func (n *selection) walk(path string, shown func(string) string) error {
 			n.failed = append(n.failed, control.Failure{Path: shown(name), Reason: err.Error()})
 			return nil
 		}
-		n.addGUID(item.GUID, shown(name))
+		if !seen[item.GUID] {
+			seen[item.GUID] = true
+			n.addOtherNames(item.GUID, path, shown(name))
+		}
 		return nil
 	})
+}
+
+// addOtherNames selects the published files with the content g that lead to or below path, or that
+// are gone and may have moved there. Other files with that content are copies, which stay.
+func (n *selection) addOtherNames(g tapestry.GUID, path, name string) {
+	if resolved, err := filepath.EvalSymlinks(path); err == nil {
+		path = resolved
+	}
+	found := false
+	for _, o := range n.copies[g] {
+		at, err := filepath.EvalSymlinks(o.Path)
+		switch same := at == path || isBelow(at, path); {
+		case same && o.Shares > 0:
+			n.refuse(name, o.Path)
+		case same, o.Shares == 0 && errors.Is(err, fs.ErrNotExist):
+			n.addFile(o, name)
+		default:
+			continue
+		}
+		found = true
+	}
+	if !found {
+		n.missing = append(n.missing, control.Object{GUID: g, Path: name})
+	}
 }

@@ -151,8 +151,8 @@ func serving(t *testing.T, data string, count int) (*paper, tapestry.GUID) {
 var sizes = map[string]string{
 	"empty":  "",
 	"small":  "hello",
-	"border": strings.Repeat("x", tapestry.MaxPayload-1),
-	"above":  strings.Repeat("x", tapestry.MaxPayload),
+	"border": strings.Repeat("x", 4096),
+	"above":  strings.Repeat("x", 4097),
 	"large":  strings.Repeat("0123456789", 100_000),
 }
 
@@ -165,7 +165,7 @@ func TestFilesOfAnySizeArriveWhole(t *testing.T) {
 			if err != nil || got.String() != data {
 				t.Fatalf("got %d bytes of %d, %v", got.Len(), len(data), err)
 			}
-			if streamed := len(data) >= tapestry.MaxPayload; f.Streamed != streamed || f.Size != int64(len(data)) || f.Attempts != 1 {
+			if streamed := len(data) > 4096; f.Streamed != streamed || f.Size != int64(len(data)) || f.Attempts != 1 {
 				t.Errorf("%+v, want streamed %v", f, streamed)
 			}
 			if g != tapestry.GUIDFromBytes([]byte(data)) {

@@ -5,7 +5,7 @@
 // bytes of the GUID. It is routed to the file's nearest server, and after a failure to another
 // server by node ID. The reply is
 //
-//	0x00 | the bytes            a file that fits into a reply
+//	0x00 | the bytes            a file of up to 4 KiB
 //	0x01 | size as a uvarint    a larger one
 //
 // A client with a [ChunkSink] downloads a larger file with package transfer. Other clients, and all

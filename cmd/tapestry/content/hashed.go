@@ -2,6 +2,7 @@ package content
 
 import (
 	"context"
+	"io/fs"
 	"sync"
 	"time"
 
@@ -9,13 +10,14 @@ import (
 	"golang.org/x/sync/singleflight"
 )
 
-// hashed caches the result of hashing a file. A file with a new modification time is hashed again,
-// because it may only have been touched or restored. It is safe for concurrent use.
+// hashed caches the result of hashing a file. A file with a new modification time or inode is
+// hashed again, because it may only have been touched or restored. It is safe for concurrent use.
 type hashed struct {
 	hashing singleflight.Group // hashes once for all callers, and continues if they give up
 
 	mu    sync.Mutex
 	at    time.Time // the file's modification time when it was hashed
+	seen  Inode     // its inode then, or at the first look after that
 	right bool      // its bytes had the hash of its item
 	inode Inode     // see Item.Inode
 }
@@ -39,59 +41,61 @@ func (i Item) SetInode(inode Inode) {
 	i.hashed.mu.Lock()
 	defer i.hashed.mu.Unlock()
 	i.hashed.inode = inode
+	i.hashed.seen = inode
 }
 
-func rightAt(at time.Time) *hashed { return &hashed{at: at, right: true} }
-
-func (h *hashed) last() (at time.Time, right bool) {
+// last returns the modification time and the inode that the file had when it was hashed.
+func (h *hashed) last() (at time.Time, seen Inode) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	return h.at, h.right
+	return h.at, h.seen
 }
 
-func (h *hashed) set(at time.Time, right bool) {
+// result returns whether a file has the right bytes, if that is known without hashing it.
+func (h *hashed) result(info fs.FileInfo) (right, known bool) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.seen == (Inode{}) {
+		h.seen = InodeOf(info)
+	}
+	return h.right, h.at.Equal(info.ModTime()) && h.seen == InodeOf(info)
+}
+
+// set is like record for a file whose inode is not known.
+func (h *hashed) set(at time.Time, right bool) { h.record(at, Inode{}, right) }
+
+// record stores the result of hashing the file.
+func (h *hashed) record(at time.Time, seen Inode, right bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if !right || !at.Equal(h.at) {
 		h.inode = Inode{}
 	}
-	h.at, h.right = at, right
+	h.at = at
+	h.seen = seen
+	h.right = right
 }
 
-// check returns an error if the file of i has the wrong bytes. changed is its modification time
-// now.
-func (h *hashed) check(ctx context.Context, i Item, changed time.Time) error {
-	at, right := h.last()
-	if !at.Equal(changed) {
-		var err error
-		if right, err = h.renew(ctx, i, changed); err != nil {
-			return err
-		}
+// check returns an error if the file of i, which info describes, has the wrong bytes.
+func (h *hashed) check(ctx context.Context, i Item, info fs.FileInfo) (err error) {
+	right, known := h.result(info)
+	if !known {
+		right, err = h.renew(ctx, i, info)
 	}
-	if !right {
+	if err == nil && !right {
 		return errChanged
 	}
-	return nil
+	return err
 }
 
 // renew hashes the file, unless another caller has just done so. Hashing a large file takes longer
 // than most callers wait. It continues without them, so that the next caller gets the result.
-func (h *hashed) renew(ctx context.Context, i Item, changed time.Time) (right bool, err error) {
+func (h *hashed) renew(ctx context.Context, i Item, info fs.FileInfo) (right bool, err error) {
 	again := h.hashing.DoChan("", func() (any, error) {
-		if at, right := h.last(); at.Equal(changed) {
+		if right, known := h.result(info); known {
 			return right, nil
 		}
-		f, _, err := open(i.from, i.Name)
-		if err != nil {
-			return false, err
-		}
-		defer f.Close()
-		g, err := tapestry.GUIDFromReader(f)
-		if err != nil {
-			return false, err
-		}
-		h.set(changed, g == i.GUID)
-		return g == i.GUID, nil
+		return i.Rehash()
 	})
 	select {
 	case done := <-again:
@@ -99,4 +103,20 @@ func (h *hashed) renew(ctx context.Context, i Item, changed time.Time) (right bo
 	case <-ctx.Done():
 		return false, ctx.Err()
 	}
+}
+
+// Rehash reads the file and reports whether it has the right bytes. If not, it is not served until
+// it changes again.
+func (i Item) Rehash() (right bool, err error) {
+	f, info, err := open(i.from, i.Name)
+	if err != nil {
+		return false, err
+	}
+	defer f.Close()
+	g, err := tapestry.GUIDFromReader(f)
+	if err != nil {
+		return false, err
+	}
+	i.hashed.record(info.ModTime(), InodeOf(info), g == i.GUID)
+	return g == i.GUID, nil
 }

@@ -19,6 +19,10 @@ const (
 	replyStream = 1
 )
 
+// maxInline is the size up to which a reply contains the file, in bytes. Unlike a stream, a message
+// has a deadline, which a large one misses on a slow link.
+const maxInline = 4 << 10
+
 // verb starts the payload of a request for a file. The GUID of the file follows.
 var verb = []byte("get")
 
@@ -72,7 +76,7 @@ func (s *Server) reply(ctx context.Context, g tapestry.GUID) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	if size+1 > tapestry.MaxPayload {
+	if size > maxInline {
 		return binary.AppendUvarint([]byte{replyStream}, uint64(size)), nil
 	}
 	f, err := s.Shelf.Open(ctx, g)
@@ -80,7 +84,7 @@ func (s *Server) reply(ctx context.Context, g tapestry.GUID) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	body, err := io.ReadAll(io.LimitReader(f, tapestry.MaxPayload))
+	body, err := io.ReadAll(io.LimitReader(f, maxInline))
 	return append([]byte{replyInline}, body...), err
 }
 

@@ -57,6 +57,7 @@ func Hash(from fs.FS, name string) (Item, error) {
 	}
 	whole := sum.Sum()
 	item := Restored(from, Item{GUID: tapestry.GUID(whole[:]), SHA256: whole[:], Name: name, Size: info.Size()}, info.ModTime())
+	item.hashed.seen = InodeOf(info)
 	if item.states != nil {
 		item.states.known.Store(new(sum.States()))
 	}
@@ -100,7 +101,12 @@ func open(from fs.FS, name string) (fs.File, fs.FileInfo, error) {
 // Restored returns an Item that was hashed before a restart. item has the GUID, Name and Size from
 // that time, and changed is what Changed returned.
 func Restored(from fs.FS, item Item, changed time.Time) Item {
-	item.from, item.hashed = from, rightAt(changed)
+	h := &hashed{at: changed, right: true}
+	if item.hashed != nil {
+		_, h.seen = item.hashed.last()
+	}
+	item.from = from
+	item.hashed = h
 	if item.states == nil && item.Size > transfer.ChunkSize {
 		item.states = new(states)
 	}
@@ -120,7 +126,7 @@ func (i Item) Check() error {
 		return err
 	}
 	f.Close()
-	if at, right := i.hashed.last(); info.Size() != i.Size || !right && at.Equal(info.ModTime()) {
+	if right, known := i.hashed.result(info); info.Size() != i.Size || known && !right {
 		return errChanged
 	}
 	return nil
@@ -146,8 +152,8 @@ func HashAll(from fs.FS) ([]Item, error) {
 }
 
 // Open opens the file for reading if its size and modification time are those of the hashed file.
-// If only the time differs, the file is hashed again. Open waits for that until ctx ends. The
-// client checks the hash as well.
+// If only the time or the inode differs, the file is hashed again. Open waits for that until ctx
+// ends. The client checks the hash as well.
 func (i Item) Open(ctx context.Context) (io.ReadCloser, error) {
 	f, info, err := open(i.from, i.Name)
 	if err != nil {
@@ -156,7 +162,7 @@ func (i Item) Open(ctx context.Context) (io.ReadCloser, error) {
 	if info.Size() != i.Size {
 		err = errChanged
 	} else {
-		err = i.hashed.check(ctx, i, info.ModTime())
+		err = i.hashed.check(ctx, i, info)
 	}
 	if err != nil {
 		f.Close()
@@ -168,23 +174,61 @@ func (i Item) Open(ctx context.Context) (io.ReadCloser, error) {
 // Shelf holds the files that one node serves. It is safe for concurrent use.
 type Shelf struct {
 	mu    sync.RWMutex
-	files map[tapestry.GUID][]Item // files with the same bytes, the latest first
+	files map[tapestry.GUID][]Item // files with the same bytes, the latest last
+	// positions has the index in files by name, for the objects with more than maxSearched files.
+	positions map[tapestry.GUID]map[string]int
 }
+
+// maxSearched is the number of equal files up to which a search saves the memory of a map.
+const maxSearched = 8
 
 // Put adds item to the shelf. Other files with the same bytes stay.
 func (s *Shelf) Put(item Item) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	s.put(item)
+}
+
+func (s *Shelf) put(item Item) {
 	if s.files == nil {
 		s.files = map[tapestry.GUID][]Item{}
+		s.positions = map[tapestry.GUID]map[string]int{}
 	}
-	all := []Item{item}
-	for _, other := range s.files[item.GUID] {
-		if other.Name != item.Name {
-			all = append(all, other)
-		}
+	g := item.GUID
+	if i, ok := s.position(g, item.Name); ok {
+		s.files[g][i] = item
+		return
 	}
-	s.files[item.GUID] = all
+	all := append(s.files[g], item)
+	s.files[g] = all
+	if len(all) <= maxSearched {
+		return
+	}
+	if s.positions[g] == nil {
+		s.positions[g] = map[string]int{}
+	}
+	for i := len(s.positions[g]); i < len(all); i++ {
+		s.positions[g][all[i].Name] = i
+	}
+}
+
+func (s *Shelf) position(g tapestry.GUID, name string) (int, bool) {
+	if byName := s.positions[g]; byName != nil {
+		i, ok := byName[name]
+		return i, ok
+	}
+	i := slices.IndexFunc(s.files[g], func(i Item) bool { return i.Name == name })
+	return i, i >= 0
+}
+
+// Lookup returns the file with the bytes of g and the given name.
+func (s *Shelf) Lookup(g tapestry.GUID, name string) (Item, bool) {
+	s.mu.RLock()
+	defer s.mu.RUnlock()
+	if i, ok := s.position(g, name); ok {
+		return s.files[g][i], true
+	}
+	return Item{}, false
 }
 
 // Drop removes g from the shelf and returns its files.
@@ -193,6 +237,7 @@ func (s *Shelf) Drop(g tapestry.GUID) []Item {
 	defer s.mu.Unlock()
 	all := s.files[g]
 	delete(s.files, g)
+	delete(s.positions, g)
 	return all
 }
 
@@ -200,7 +245,7 @@ func (s *Shelf) Drop(g tapestry.GUID) []Item {
 func (s *Shelf) Split(g tapestry.GUID, names map[string]bool) (named, others []Item) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
-	for _, item := range s.files[g] {
+	for _, item := range slices.Backward(s.files[g]) {
 		if names[item.Name] {
 			named = append(named, item)
 		} else {
@@ -214,7 +259,11 @@ func (s *Shelf) Split(g tapestry.GUID, names map[string]bool) (named, others []I
 func (s *Shelf) Keep(g tapestry.GUID, items []Item) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	s.files[g] = items
+	delete(s.files, g)
+	delete(s.positions, g)
+	for _, item := range slices.Backward(items) {
+		s.put(item)
+	}
 }
 
 // Has reports whether g is on the shelf, even if it cannot be served now.
@@ -229,7 +278,7 @@ func (s *Shelf) Name(g tapestry.GUID) (name string) {
 	s.mu.RLock()
 	defer s.mu.RUnlock()
 	if all := s.files[g]; len(all) > 0 {
-		name = all[0].Name
+		name = all[len(all)-1].Name
 	}
 	return name
 }
@@ -237,10 +286,13 @@ func (s *Shelf) Name(g tapestry.GUID) (name string) {
 // first calls try with the files of g until one succeeds. If none does, it returns the reason.
 func (s *Shelf) first(g tapestry.GUID, try func(Item) error) error {
 	s.mu.RLock()
-	all := s.files[g] // the slice is replaced, never changed
+	all := s.files[g] // Its elements may be replaced, but never move.
 	s.mu.RUnlock()
 	err := errNoItem
-	for _, item := range all {
+	for i := len(all) - 1; i >= 0; i-- {
+		s.mu.RLock()
+		item := all[i]
+		s.mu.RUnlock()
 		if err = try(item); err == nil {
 			return nil
 		}
@@ -266,21 +318,27 @@ func (s *Shelf) Open(ctx context.Context, g tapestry.GUID) (f io.ReadCloser, err
 	return f, err
 }
 
-// CopyTo writes g to sink and checks its hash.
+// CopyTo writes g to sink and checks its hash. A file that fails is no longer served.
 func (s *Shelf) CopyTo(ctx context.Context, g tapestry.GUID, sink Sink) (size int64, err error) {
-	f, err := s.Open(ctx, g)
+	var item Item
+	var f io.ReadCloser
+	err = s.first(g, func(i Item) error {
+		item = i
+		f, err = i.Open(ctx)
+		return err
+	})
 	if err != nil {
 		return 0, err
 	}
 	defer f.Close()
-	if size, err := s.Size(g); err == nil {
-		expect(sink, size)
-	}
+	at, seen := item.hashed.last()
+	expect(sink, item.Size)
 	b := newBody(sink)
 	if _, err := io.Copy(b, f); err != nil {
 		return b.size, err
 	}
 	if b.guid() != g {
+		item.hashed.record(at, seen, false)
 		return b.size, errChanged
 	}
 	return b.size, nil

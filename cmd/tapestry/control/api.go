@@ -58,9 +58,12 @@ type Object struct {
 	Size int64         `json:"size"`
 	// Folder is the shared directory if the file is its manifest.
 	Folder string `json:"folder,omitempty"`
-	// CID and State are set only if StatusRequest.Files is true.
-	CID   string `json:"cid,omitempty"`
-	State string `json:"state,omitempty"` // served, gone, unreadable or changed
+	// Shares is the number of shared folders that list the file.
+	Shares int `json:"shares,omitempty"`
+	// CID, State and Missing are set only if StatusRequest.Files is true.
+	CID     string `json:"cid,omitempty"`
+	State   string `json:"state,omitempty"`   // served, gone, unreadable, changed or incomplete
+	Missing int    `json:"missing,omitempty"` // the files of a folder that cannot be served
 }
 
 // Failure describes a file for which the request failed.

@@ -14,8 +14,18 @@ type Sharer interface {
 
 // ShareRequest asks to publish the files of a directory and its manifest.
 type ShareRequest struct {
-	Dir     string   `json:"dir"` // absolute
+	Dir string `json:"dir"` // absolute
+	// Exclude adds to the patterns that the directory was shared with before.
 	Exclude []string `json:"exclude,omitempty"`
+	// FollowLinks replaces the symbolic links that leave the folder with their targets. If it is
+	// nil, the former choice stays.
+	FollowLinks *bool `json:"follow_links,omitempty"`
+	// Reset forgets the former Exclude and FollowLinks.
+	Reset bool `json:"reset,omitempty"`
+	// SkipUnreadable shares the folder without the entries that cannot be read.
+	SkipUnreadable bool `json:"skip_unreadable,omitempty"`
+	// Force replaces the former version even if its disk seems to be unmounted.
+	Force bool `json:"force,omitempty"`
 	// Manifest, if set, is published as it is, with only the files that it lists.
 	Manifest []byte `json:"manifest,omitempty"`
 	// Hints are passed on with Manifest.
@@ -33,6 +43,15 @@ type ShareReply struct {
 	Open        bool          `json:"open"` // other hosts can join the overlay without credentials
 	// Unannounced means that the folder has too many files to publish each as an object of its own.
 	Unannounced bool `json:"unannounced,omitempty"`
+	// Exclude and FollowLinks are the options in effect, including remembered ones.
+	Exclude     []string `json:"exclude,omitempty"`
+	FollowLinks bool     `json:"follow_links,omitempty"`
+	// Unreadable lists the entries that SkipUnreadable has left out.
+	Unreadable []Skipped `json:"unreadable,omitempty"`
+	// OutsideLinks lists the symbolic links that leave the folder, and so may dangle in a copy.
+	OutsideLinks []string `json:"outside_links,omitempty"`
+	// StillServed lists the absolute paths of skipped entries that are published in another way.
+	StillServed []string `json:"still_served,omitempty"`
 }
 
 // Skipped is a path that a shared folder leaves out.

@@ -13,11 +13,16 @@ import (
 	"path/filepath"
 	"slices"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 )
 
 const (
 	// maskable is the permissions that a hint can remove: those of the group and of others.
 	maskable = 0o077
+	// sparseFlag marks a file of more than minSparse bytes that is mostly holes.
+	sparseFlag = 0o100
+	minSparse  = 1 << 20
 	// maxTimeSize is the largest size of one modification time before compression, in bytes.
 	maxTimeSize = binary.MaxVarintLen64 + binary.MaxVarintLen32
 	// maxSeconds bounds times to those that [os.Chtimes] can set, from 1678 to 2262.
@@ -29,7 +34,7 @@ const (
 // no hint for any path.
 type Hints struct {
 	paths []string // in canonical order
-	masks []byte   // by path, or nil
+	modes []byte   // by path, or nil
 	times []int64  // by path, in Unix nanoseconds, or nil
 }
 
@@ -42,12 +47,17 @@ func (h *Hints) Paths() []string {
 }
 
 // Mask returns the permissions of the group and of others that p lacks at its source.
-func (h *Hints) Mask(p string) fs.FileMode {
+func (h *Hints) Mask(p string) fs.FileMode { return fs.FileMode(h.mode(p)) & maskable }
+
+// Sparse reports whether p is a large file that takes less than half its size at its source.
+func (h *Hints) Sparse(p string) bool { return h.mode(p)&sparseFlag != 0 }
+
+func (h *Hints) mode(p string) byte {
 	i, ok := slices.BinarySearchFunc(h.Paths(), p, comparePaths)
-	if !ok || h.masks == nil {
+	if !ok || h.modes == nil {
 		return 0
 	}
-	return fs.FileMode(h.masks[i]) & maskable
+	return h.modes[i]
 }
 
 // ModTime returns the modification time that p has at its source, if it is known.
@@ -79,7 +89,8 @@ func (m *Manifest) hintPaths() []string {
 	return paths
 }
 
-// ReadHints returns the encoded hints of the tree in dir, which m lists in canonical order.
+// ReadHints returns the encoded hints of the tree in dir, which m lists in canonical order. An
+// entry that has vanished counts as private, and has the time of the one before it.
 func ReadHints(ctx context.Context, dir string, m *Manifest) (modes, times []byte, err error) {
 	var lastSeconds, lastNanos int64
 	for _, p := range m.hintPaths() {
@@ -88,9 +99,11 @@ func ReadHints(ctx context.Context, dir string, m *Manifest) (modes, times []byt
 		}
 		info, err := os.Stat(dir + filepath.FromSlash("/"+p))
 		if err != nil {
-			return nil, nil, err
+			modes = append(modes, maskable)
+			times = append(times, 0, 0)
+			continue
 		}
-		modes = append(modes, byte(maskable&^info.Mode().Perm()))
+		modes = append(modes, modeHint(info))
 		seconds := min(max(info.ModTime().Unix(), -maxSeconds), maxSeconds)
 		nanos := int64(info.ModTime().Nanosecond())
 		times = binary.AppendVarint(times, seconds-lastSeconds)
@@ -99,6 +112,14 @@ func ReadHints(ctx context.Context, dir string, m *Manifest) (modes, times []byt
 		lastNanos = nanos
 	}
 	return deflateHints(modes), deflateHints(times), nil
+}
+
+func modeHint(info fs.FileInfo) byte {
+	mode := byte(maskable &^ info.Mode().Perm())
+	if info.Mode().IsRegular() && info.Size() > minSparse && space.Allocated(info) < info.Size()/2 {
+		mode |= sparseFlag
+	}
+	return mode
 }
 
 // DecodeHints decodes the hints of m, which must be in canonical order. Either part may be empty.
@@ -123,8 +144,8 @@ func (h *Hints) decode(count int, modes, times []byte) (err error) {
 		return errors.New("invalid hints: too large")
 	}
 	if len(modes) > 0 {
-		h.masks, err = inflateHints(modes, count)
-		if err == nil && len(h.masks) != count {
+		h.modes, err = inflateHints(modes, count)
+		if err == nil && len(h.modes) != count {
 			err = errHintCount
 		}
 	}

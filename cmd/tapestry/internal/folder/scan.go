@@ -2,6 +2,7 @@ package folder
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io/fs"
 	"os"
@@ -10,43 +11,75 @@ import (
 	"strings"
 )
 
-// Skipped is an entry that [Scan] left out.
+// A Scanner lists directory trees.
+type Scanner struct {
+	// Exclude holds patterns for [path.Match]. A pattern without a slash matches a name at any
+	// depth, and one with a slash matches the path from the top. A trailing slash is ignored.
+	Exclude []string
+	// FollowLinks replaces the symbolic links that leave the tree with their targets.
+	FollowLinks bool
+	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
+	// path has no symbolic links.
+	SkipDir func(osPath string) string
+}
+
+// A Listing is the result of a scan.
+type Listing struct {
+	// The entries are in canonical order, without SHA256. A directory has one only if nothing in it
+	// is listed.
+	*Manifest
+	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
+	Unreadable   []Skipped // including links that cannot be followed
+	OutsideLinks []string  // the listed links that leave the tree
+}
+
+// Skipped is an entry that a [Listing] leaves out.
 type Skipped struct {
 	Path   string // slash-separated, relative to the top of the tree
 	Reason string
 }
 
-// Scan lists dir in canonical order. It follows dir itself if that is a symbolic link, but no link
-// below it. It reads no files: SHA256 is left zero. A directory has an entry only if nothing in it
-// is listed.
-//
-// exclude holds patterns for [path.Match]. A pattern without a slash matches a name at any depth,
-// and one with a slash matches the path from the top. A trailing slash is ignored. If skipDir is
-// not nil, it is called for each directory below dir, and returns a reason to leave it out or "".
-//
-// Excluded entries, special files and the temporary files of a [Target] are reported in skipped.
-// An unreadable directory is an error.
-func Scan(ctx context.Context, dir string, exclude []string, skipDir func(osPath string) string) (m *Manifest, skipped []Skipped, err error) {
-	s := scanner{skipDir: skipDir}
-	for _, text := range exclude {
-		glob := strings.TrimRight(filepath.ToSlash(text), "/")
-		if name, ok := strings.CutPrefix(glob, "**/"); ok && !strings.Contains(name, "/") {
-			glob = name
-		}
-		if strings.Contains(glob, "**") {
-			return nil, nil, fmt.Errorf("exclude %q: ** is supported only as in **/NAME", text)
-		}
-		anchored := strings.Contains(glob, "/")
-		glob = strings.TrimPrefix(strings.TrimPrefix(glob, "./"), "/")
-		if _, err := path.Match(glob, ""); err != nil || glob == "" {
-			return nil, nil, fmt.Errorf("exclude %q: %w", text, path.ErrBadPattern)
-		}
-		s.exclude = append(s.exclude, pattern{text, glob, anchored})
+// AddUnreadable records that the entry p cannot be read.
+func (l *Listing) AddUnreadable(p string, err error) {
+	if withPath := new(fs.PathError); errors.As(err, &withPath) {
+		err = withPath.Err
 	}
-	if err := s.walk(ctx, dir, ""); err != nil {
-		return nil, nil, err
+	l.Unreadable = append(l.Unreadable, Skipped{p, err.Error()})
+}
+
+// Scan is like [Scanner.Scan], but an unreadable entry is an error.
+func Scan(ctx context.Context, dir string, exclude []string, skipDir func(osPath string) string) (*Manifest, []Skipped, error) {
+	scanner := Scanner{Exclude: exclude}
+	if top, err := filepath.EvalSymlinks(dir); err == nil && skipDir != nil {
+		scanner.SkipDir = func(p string) string { return skipDir(dir + strings.TrimPrefix(p, top)) }
 	}
-	return &Manifest{Entries: s.entries}, s.skipped, nil
+	l, err := scanner.Scan(ctx, dir)
+	if err == nil && len(l.Unreadable) > 0 {
+		err = fmt.Errorf("%q: %s", l.Unreadable[0].Path, l.Unreadable[0].Reason)
+	}
+	return l.Manifest, l.Skipped, err
+}
+
+// Scan lists dir, which may itself be a symbolic link. It reads no files.
+func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
+	patterns, err := parsePatterns(c.Exclude)
+	if err != nil {
+		return Listing{}, err
+	}
+	top, err := filepath.EvalSymlinks(dir)
+	if err == nil {
+		top, err = filepath.Abs(top)
+	}
+	if err != nil {
+		return Listing{}, err
+	}
+	children, err := os.ReadDir(top)
+	if err != nil {
+		return Listing{}, err
+	}
+	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns}
+	err = s.walk(ctx, position{osPath: top, base: top}, children)
+	return s.Listing, err
 }
 
 type pattern struct {
@@ -54,77 +87,106 @@ type pattern struct {
 	anchored   bool
 }
 
-type scanner struct {
-	exclude []pattern
-	skipDir func(string) string
-	entries []Entry
-	skipped []Skipped
-	count   int // entries and implied directories
+func parsePatterns(exclude []string) (patterns []pattern, err error) {
+	for _, text := range exclude {
+		glob := strings.TrimRight(filepath.ToSlash(text), "/")
+		if name, ok := strings.CutPrefix(glob, "**/"); ok && !strings.Contains(name, "/") {
+			glob = name
+		}
+		if strings.Contains(glob, "**") {
+			return nil, fmt.Errorf("exclude %q: ** is supported only as in **/NAME", text)
+		}
+		anchored := strings.Contains(glob, "/")
+		glob = strings.TrimPrefix(strings.TrimPrefix(glob, "./"), "/")
+		if _, err := path.Match(glob, ""); err != nil || glob == "" {
+			return nil, fmt.Errorf("exclude %q: %w", text, path.ErrBadPattern)
+		}
+		patterns = append(patterns, pattern{text, glob, anchored})
+	}
+	return patterns, nil
 }
 
-// walk lists the directory dir, whose entries have paths that begin with prefix.
-func (s *scanner) walk(ctx context.Context, dir, prefix string) error {
-	children, err := os.ReadDir(dir)
-	if err != nil {
-		return err
-	}
-	// filepath.Join would resolve "link/.." lexically, which selects another directory.
-	if !os.IsPathSeparator(dir[len(dir)-1]) {
-		dir += string(filepath.Separator)
-	}
+// A scan is one run of a Scanner.
+type scan struct {
+	Scanner
+	Listing
+	top      string
+	patterns []pattern
+	count    int // entries and implied directories
+}
+
+// A position is where a scan has found an entry.
+type position struct {
+	path   string   // in the manifest
+	osPath string   // with no link among its parents
+	base   string   // the top, or the target of the last link in via
+	via    []string // the links that were followed
+}
+
+// walk lists the children of a directory.
+func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) error {
 	for _, child := range children {
 		if err := ctx.Err(); err != nil {
 			return err
 		}
-		p, osPath := prefix+child.Name(), dir+child.Name()
-		if reason := s.skip(p, osPath, child); reason != "" {
-			s.skipped = append(s.skipped, Skipped{p, reason})
-		} else if err := s.add(ctx, p, osPath, child); err != nil {
+		at := dir
+		at.path = path.Join(dir.path, child.Name())
+		at.osPath = filepath.Join(dir.osPath, child.Name())
+		if err := s.add(ctx, at, child); err != nil {
 			return err
 		}
 	}
 	return nil
 }
 
-func (s *scanner) add(ctx context.Context, p, osPath string, d fs.DirEntry) error {
-	if err := checkPath(p); err != nil {
-		return fmt.Errorf("%q: %w", p, err)
+func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
+	if reason := s.skip(at, d); reason != "" {
+		s.Skipped = append(s.Skipped, Skipped{at.path, reason})
+		return nil
 	}
-	if s.count++; s.count > MaxEntries {
-		return errTooMany
+	if err := checkPath(at.path); err != nil {
+		return fmt.Errorf("%q: %w", at.path, err)
 	}
-	e := Entry{Path: p}
+	s.count++
 	switch {
+	case s.count > MaxEntries:
+		return errTooMany
 	case d.IsDir():
-		before := len(s.entries)
-		if err := s.walk(ctx, osPath, p+"/"); err != nil || len(s.entries) > before {
-			return err
-		}
-		e.Kind = Dir
-	case d.Type().IsRegular():
-		info, err := d.Info()
-		if err != nil {
-			return err
-		}
-		e.Kind, e.Size, e.Executable = File, info.Size(), executable(info)
-	default:
-		target, err := os.Readlink(osPath)
-		if err != nil {
-			return err
-		}
-		e.Kind, e.Target = Link, filepath.ToSlash(target)
+		return s.addDir(ctx, at)
+	case !d.Type().IsRegular():
+		return s.addLink(ctx, at)
 	}
-	s.entries = append(s.entries, e)
+	info, err := d.Info()
+	if err != nil {
+		s.AddUnreadable(at.path, err)
+		return nil
+	}
+	s.Entries = append(s.Entries, Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)})
 	return nil
 }
 
-// skip returns the reason to leave out an entry, or "".
-func (s *scanner) skip(p, osPath string, d fs.DirEntry) string {
-	if reserved(d.Name()) {
+func (s *scan) addDir(ctx context.Context, at position) error {
+	children, err := os.ReadDir(at.osPath)
+	if err != nil {
+		s.AddUnreadable(at.path, err)
+		return nil
+	}
+	before := len(s.Entries)
+	err = s.walk(ctx, at, children)
+	if len(s.Entries) == before {
+		s.Entries = append(s.Entries, Entry{Path: at.path, Kind: Dir})
+	}
+	return err
+}
+
+// excluded returns the reason to leave out the path p, or "".
+func (s *scan) excluded(p string) string {
+	name := path.Base(p)
+	if reserved(name) {
 		return "an unfinished download"
 	}
-	for _, x := range s.exclude {
-		subject := d.Name()
+	for _, x := range s.patterns {
+		subject := name
 		if x.anchored {
 			subject = p
 		}
@@ -132,9 +194,17 @@ func (s *scanner) skip(p, osPath string, d fs.DirEntry) string {
 			return "excluded by " + x.text
 		}
 	}
+	return ""
+}
+
+// skip returns the reason to leave out an entry, or "".
+func (s *scan) skip(at position, d fs.DirEntry) string {
+	if reason := s.excluded(at.path); reason != "" {
+		return reason
+	}
 	switch t := d.Type(); {
-	case t.IsDir() && s.skipDir != nil:
-		return s.skipDir(osPath)
+	case t.IsDir() && s.SkipDir != nil:
+		return s.SkipDir(at.osPath)
 	case t.IsDir(), t.IsRegular(), t&fs.ModeSymlink != 0:
 		return ""
 	case t&fs.ModeSocket != 0:

@@ -4,168 +4,141 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"os"
 	"path/filepath"
 	"slices"
-	"strings"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
 const (
 	// maxAnnounced is the number of files up to which a folder's files are also published as objects
 	// of their own (docs/adr/0049). The files of a larger folder are found through its manifest.
 	maxAnnounced = 10_000
-	// fileBatch is the number of files that are hashed and recorded at a time, which bounds memory.
+	// fileBatch is the number of files that are recorded at a time, which bounds memory.
 	fileBatch = 4000
 )
 
-// Share implements control.Sharer. The manifest is published only if all files can be served.
-func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
-	return s.share(ctx, q, maxAnnounced)
-}
+// errSuperseded means that another request has changed a share since a draft was begun.
+var errSuperseded = errors.New("the share has changed")
 
-func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounced int) (control.ShareReply, error) {
-	reply := control.ShareReply{Skipped: []control.Skipped{}}
-	m, skipped, err := s.listFolder(ctx, q)
-	if err != nil {
-		return reply, &control.Error{Code: control.BadRequest, Message: err.Error()}
-	}
-	for _, path := range skipped {
-		reply.Skipped = append(reply.Skipped, control.Skipped(path))
-	}
-	var files []*folder.Entry
-	for i, e := range m.Entries {
-		switch e.Kind {
-		case folder.File:
-			files = append(files, &m.Entries[i])
-		case folder.Link:
-			reply.Links++
-		case folder.Dir:
-			reply.Directories++
-		}
-	}
-	reply.Unannounced = len(files) > maxAnnounced
-	if err := s.addEntries(ctx, q.Dir, files, !reply.Unannounced); err != nil {
-		return reply, err
-	}
-	for _, e := range files {
-		reply.Files = reply.Files + 1
-		reply.Size = reply.Size + e.Size
-	}
-	manifest, err := m.Encode()
-	if err == nil && q.Manifest != nil && !slices.Equal(manifest, q.Manifest) {
-		err = errors.New("its files have changed")
-	}
-	if err != nil {
-		return reply, err
-	}
-	reply.GUID = tapestry.GUIDFromBytes(manifest)
-	if q.Manifest == nil {
-		q.Hints.Modes, q.Hints.Times, err = folder.ReadHints(ctx, q.Dir, m)
-		if err != nil {
+// Share implements control.Sharer. Nothing is published until all files have been read.
+func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
+	for {
+		reply, err := s.share(ctx, q, maxAnnounced)
+		if err != errSuperseded {
 			return reply, err
 		}
 	}
-	s.store.hints.Store(reply.GUID, q.Hints)
-	return reply, s.publishManifest(ctx, q.Dir, manifest)
 }
 
-// hintsOf returns the hints of a folder that was shared since the daemon started.
-func (s *Service) hintsOf(g tapestry.GUID) control.Hints {
-	stored, _ := s.store.hints.Load(g)
-	h, _ := stored.(control.Hints)
-	return h
-}
-
-// listFolder returns the entries that q asks to share.
-func (s *Service) listFolder(ctx context.Context, q control.ShareRequest) (m *folder.Manifest, skipped []folder.Skipped, err error) {
-	if err := s.publishable(q.Dir); err != nil {
-		return nil, nil, err
-	}
-	if info, err := os.Stat(q.Dir); err == nil && !info.IsDir() {
-		return nil, nil, fmt.Errorf("%s is not a directory: use tapestry publish for a file", q.Dir)
-	}
-	if q.Manifest != nil {
-		m, err = folder.Decode(q.Manifest)
-		return m, nil, err
-	}
-	m, skipped, err = folder.Scan(ctx, q.Dir, q.Exclude, func(dir string) string {
-		if s.cfg.IsStateDir(dir) {
-			return "it is the state directory of a daemon"
-		}
-		return ""
-	})
+func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounced int) (control.ShareReply, error) {
+	q.Dir = filepath.Clean(q.Dir)
+	former := s.shares.at(s.store.manifestPath(q.Dir))
+	d, err := s.listFolder(ctx, q, former)
 	if err != nil {
-		return nil, nil, err
+		return control.ShareReply{}, &control.Error{Code: control.BadRequest, Message: err.Error()}
 	}
-	// Check the limits before anything is published. The sizes must agree with the missing hashes.
-	sizes := make([]int64, len(m.Entries))
-	for i := range m.Entries {
-		sizes[i] = m.Entries[i].Size
-		m.Entries[i].Size = 0
+	err = s.hashFiles(ctx, osFS{}, d)
+	if err == nil {
+		err = d.encode(ctx, q)
 	}
-	_, err = m.Encode()
-	for i, size := range sizes {
-		m.Entries[i].Size = size
+	if err == nil {
+		err = s.replaceShare(ctx, former, d, maxAnnounced)
 	}
-	return m, skipped, err
+	if err != nil {
+		s.shares.unpublished.Store(new(d.items))
+		return control.ShareReply{}, err
+	}
+	reply := d.reply()
+	reply.Unannounced = len(d.items) > maxAnnounced
+	reply.StillServed = s.stillServed(d)
+	return reply, nil
 }
 
-// addEntries adds the files of a folder to the file index, and fills in their sizes and hashes.
-func (s *Service) addEntries(ctx context.Context, dir string, files []*folder.Entry, announce bool) error {
-	reading := control.Progress{Stage: "reading", Bytes: true}
-	for _, e := range files {
-		reading.Total += e.Size
+// replaceShare publishes a draft in place of former, which may be nil. Content that both have is
+// served throughout. After a failure or a crash, one of the two is shared, with the new options.
+func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *draft, maxAnnounced int) error {
+	if err := s.shares.changing.lock(ctx); err != nil {
+		return err
 	}
-	hashing := ctx
-	if report := control.Watched(ctx); report != nil {
-		hashing = control.WithProgress(ctx, func(batch control.Progress) {
-			all := reading
-			all.Done += batch.Done
-			report(all)
-		})
+	defer s.shares.changing.unlock()
+	switch path := s.store.manifestPath(d.record.Dir); {
+	case s.shares.at(path) != former:
+		return errSuperseded
+	case s.node.Status().Draining:
+		return fmt.Errorf("publish: %w", tapestry.ErrDraining)
+	case former == nil:
+		former = &sharedFolder{manifest: path}
 	}
-	size := fileBatch
-	if announce { // Objects that are published together share a signature.
-		size = maxAnnounced
+	d.record.succeed(former.shareRecord)
+	pending := d.record
+	pending.Current = former.Current
+	pending.Other = d.record.Current
+	pending.Pending = true
+	if err := s.store.writeShare(ctx, pending); err != nil {
+		return err
 	}
-	for batch := range slices.Chunk(files, size) {
-		paths := make([]string, len(batch))
-		for i, e := range batch {
-			paths[i] = filepath.Join(dir, filepath.FromSlash(e.Path))
-		}
-		first, last := slices.Min(paths), slices.Max(paths)
-		known := listing(s.index.Select(func(name string) bool { return first <= name && name <= last }))
-		items, failed, err := s.collect(hashing, osFS{}, paths, hashCache{known})
-		switch {
-		case err != nil || len(failed) > 0:
-		case !slices.EqualFunc(items, paths, func(i content.Item, path string) bool { return i.Name == path }):
-			err = errors.New("the folder has changed while it was read: share it again")
-		case announce:
-			var reply control.PublishReply
-			reply, err = s.publishItems(ctx, items, known)
-			failed = reply.Failed
-		default:
-			err = s.addUnannounced(ctx, items, known)
-		}
-		s.reconcile(ctx, distinctGUIDs(displaced(known, paths, items)))
-		if err == nil && len(failed) > 0 {
-			err = fmt.Errorf("the folder is not shared, because some of its files could not be published; the first is %s: %s", failed[0].Path, failed[0].Reason)
-		}
-		if err != nil {
+	s.shares.put(&sharedFolder{shareRecord: pending, manifest: former.manifest, files: former.files})
+
+	known := s.indexedIn(d.record.Dir)
+	old := displaced(known, []string{d.record.Dir}, d.items)
+	defer s.reconcile(ctx, distinctGUIDs(old))
+	if err := s.addFiles(ctx, d.items, known, maxAnnounced); err != nil {
+		return err
+	}
+	if !former.Pending { // Files that were published by themselves stay.
+		old = slices.DeleteFunc(old, func(i content.Item) bool { return s.shares.count(sharedFile{i.GUID, i.Name}) == 0 })
+	}
+	if err := s.withdrawFormer(ctx, s.unneeded(old, former)); err != nil {
+		return err
+	}
+	if err := s.replaceManifest(ctx, d); err != nil {
+		return err
+	}
+	return s.store.writeShare(ctx, d.record)
+}
+
+// succeed keeps the hints of the former record that are still of use.
+func (r *shareRecord) succeed(former shareRecord) {
+	if r.Current.GUID != former.Current.GUID {
+		r.Other = former.Current
+		return
+	}
+	if former.Other.GUID != r.Current.GUID {
+		r.Other = former.Other
+	}
+	if r.Current.Hints.Modes == nil {
+		r.Current.Hints = former.Current.Hints
+	}
+}
+
+// addFiles adds the files of a folder to the file index. known lists those that were there before.
+func (s *Service) addFiles(ctx context.Context, items, known listing, maxAnnounced int) error {
+	if len(items) <= maxAnnounced {
+		return s.publishAll(ctx, items, known)
+	}
+	for batch := range slices.Chunk(items, fileBatch) {
+		if err := s.addUnannounced(ctx, batch, known); err != nil {
 			return err
-		}
-		for i, item := range items {
-			batch[i].Size = item.Size
-			batch[i].SHA256 = [32]byte(item.SHA256)
-			reading.Done += item.Size
 		}
 	}
 	return nil
+}
+
+// publishAll is like publishItems, but any failure is an error.
+func (s *Service) publishAll(ctx context.Context, items, known listing) error {
+	if len(items) == 0 {
+		return nil
+	}
+	reply, err := s.publishItems(ctx, items, known)
+	if err == nil && len(reply.Failed) > 0 {
+		first := reply.Failed[0]
+		return fmt.Errorf("the folder is not shared, because some of its files could not be published; the first is %s: %s", first.Path, first.Reason)
+	}
+	return err
 }
 
 // addUnannounced is like publishItems, but does not publish new objects.
@@ -189,100 +162,105 @@ func (s *Service) addUnannounced(ctx context.Context, items []content.Item, know
 	return s.retire(ctx, known, items)
 }
 
-// A sharedFile is a file that a manifest lists.
-type sharedFile struct {
-	guid tapestry.GUID
-	path string
-}
-
-// fileOf returns the file that an entry of the manifest of dir stands for.
-func fileOf(dir string, e folder.Entry) sharedFile {
-	return sharedFile{tapestry.GUID(e.SHA256[:]), filepath.Join(dir, filepath.FromSlash(e.Path))}
-}
-
-func (s *Service) serves(f sharedFile) bool {
-	named, _ := s.index.Split(f.guid, map[string]bool{f.path: true})
-	return len(named) > 0
-}
-
-// unneeded returns those of files that are published, and that none of the manifests lists.
-func (s *Service) unneeded(files []sharedFile, manifests []storedManifest) (objects []control.Object) {
-	if len(files) == 0 {
-		return nil
+// unneeded returns those of items that no share lists, apart from those that are leaving.
+func (s *Service) unneeded(items []content.Item, leaving ...*sharedFolder) (objects []control.Object) {
+	references := make(map[sharedFile]int, len(items))
+	for _, item := range items {
+		f := sharedFile{item.GUID, item.Name}
+		references[f] = s.shares.count(f)
 	}
-	unlisted := make(map[sharedFile]bool, len(files))
-	for _, f := range files {
-		unlisted[f] = true
-	}
-	for _, m := range manifests {
-		for e := range folder.Files(m.text) {
-			delete(unlisted, fileOf(m.dir, e))
+	for _, sh := range leaving {
+		for _, f := range sh.files {
+			if references[f] > 0 {
+				references[f]--
+			}
 		}
 	}
-	for _, f := range files {
-		if unlisted[f] && s.serves(f) {
-			objects = append(objects, control.Object{GUID: f.guid, Path: f.path})
+	for _, item := range items {
+		if references[sharedFile{item.GUID, item.Name}] == 0 {
+			objects = append(objects, objectOf(item))
 		}
 	}
 	return objects
 }
 
-// filesOfFolders returns the published files in the directories whose manifests q withdraws, except
-// for those that q names or that other folders need.
-func (s *Service) filesOfFolders(q control.UnpublishRequest) []control.Object {
-	var files []sharedFile
-	remaining := slices.DeleteFunc(s.store.readManifests(s.serves), func(m storedManifest) bool {
-		withdrawn := slices.Contains(q.GUIDs, m.guid) || slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == m.path })
-		if withdrawn {
-			const separator = string(filepath.Separator)
-			prefix := strings.TrimSuffix(m.dir, separator) + separator
-			for _, item := range s.index.Select(func(name string) bool { return strings.HasPrefix(name, prefix) }) {
-				files = append(files, sharedFile{item.GUID, item.Name})
-			}
-		}
-		return withdrawn
-	})
-	named := map[tapestry.GUID]bool{}
-	for _, g := range q.GUIDs {
-		named[g] = true
+// withdrawFormer withdraws files of a folder's former version. Any failure is an error.
+func (s *Service) withdrawFormer(ctx context.Context, files []control.Object) error {
+	if len(files) == 0 {
+		return nil
 	}
-	return s.unneeded(slices.DeleteFunc(files, func(f sharedFile) bool { return named[f.guid] }), remaining)
-}
-
-// publishManifest stores and publishes the manifest of dir. It withdraws the former one, with the
-// files that no folder lists any longer.
-func (s *Service) publishManifest(ctx context.Context, dir string, manifest []byte) error {
-	s.manifestMu.Lock()
-	defer s.manifestMu.Unlock()
-	path := s.store.manifestPath(dir)
-	stored := s.store.readManifests(s.serves)
-	if i := slices.IndexFunc(stored, func(m storedManifest) bool { return m.path == path }); i >= 0 && !slices.Equal(stored[i].text, manifest) {
-		former := stored[i]
-		var removed []sharedFile
-		for e := range folder.Removed(former.text, manifest) {
-			removed = append(removed, fileOf(dir, e))
-		}
-		// The manifest goes last, so that another attempt still finds the files.
-		for _, files := range [][]control.Object{s.unneeded(removed, slices.Delete(stored, i, i+1)), {{GUID: former.guid, Path: path}}} {
-			reply, err := s.withdraw(ctx, control.UnpublishRequest{Files: files})
-			if err == nil && len(reply.Failed) > 0 {
-				err = errors.New(reply.Failed[0].Reason)
-			}
-			if err != nil {
-				return fmt.Errorf("withdrawing the folder's former version: %w", err)
-			}
-		}
-	}
-	if err := s.store.writeManifest(dir, manifest); err != nil {
-		return err
-	}
-	item, err := content.Hash(osFS{}, path)
-	if err != nil {
-		return err
-	}
-	reply, err := s.publishItems(ctx, []content.Item{item}, s.index.Select(func(name string) bool { return name == path }))
+	reply, err := s.withdraw(ctx, control.UnpublishRequest{Files: files})
 	if err == nil && len(reply.Failed) > 0 {
 		err = errors.New(reply.Failed[0].Reason)
 	}
-	return err
+	if err != nil {
+		return fmt.Errorf("withdrawing the folder's former version: %w", err)
+	}
+	return nil
+}
+
+// replaceManifest stores and publishes the manifest of d, and withdraws the former one.
+func (s *Service) replaceManifest(ctx context.Context, d *draft) error {
+	next := s.newShare(d.record, d.manifest)
+	if err := s.reserveManifest(ctx, next, len(d.manifest)); err != nil {
+		return err
+	}
+	if err := s.store.writeManifest(next.Dir, d.manifest); err != nil {
+		return err
+	}
+	s.shares.put(next)
+	item, err := content.Hash(osFS{}, next.manifest)
+	if err != nil {
+		return err
+	}
+	if err := s.publishAll(ctx, listing{item}, nil); err != nil {
+		return err
+	}
+	old := displaced(s.indexedAt(item.Name), []string{item.Name}, listing{item})
+	return s.withdrawFormer(ctx, s.unneeded(old))
+}
+
+// reserveManifest records a manifest that is about to be stored, as a suspended object. From the
+// moment that it is stored, the watcher can then publish it, even after a crash.
+func (s *Service) reserveManifest(ctx context.Context, sh *sharedFolder, size int) error {
+	if err := s.lockFiles(ctx); err != nil {
+		return err
+	}
+	defer s.unlockFiles()
+	g := sh.Current.GUID
+	if _, ok := s.index.Lookup(g, sh.manifest); ok {
+		return nil
+	}
+	item := content.Restored(osFS{}, content.Item{GUID: g, Name: sh.manifest, Size: int64(size)}, time.Time{})
+	if err := s.store.write(ctx, listing{item}); err != nil {
+		return err
+	}
+	if !s.index.Has(g) {
+		if err := s.store.mark(ctx, []tapestry.GUID{g}, suspended); err != nil {
+			return err
+		}
+		s.watch.set([]tapestry.GUID{g}, suspended)
+	}
+	s.index.Put(item)
+	return nil
+}
+
+// stillServed returns the entries that d skips, but that another share or publish request serves.
+func (s *Service) stillServed(d *draft) (paths []string) {
+	if len(d.Skipped) == 0 {
+		return nil
+	}
+	for _, sh := range s.shares.all() {
+		if sh.Resolved != d.record.Resolved {
+			continue
+		}
+		known := s.indexedIn(sh.Dir)
+		for _, e := range d.Skipped {
+			name := pathIn(sh.Dir, e.Path)
+			if len(known.named(name))+len(known.withPrefix(name+string(filepath.Separator))) > 0 {
+				paths = append(paths, name)
+			}
+		}
+	}
+	return paths
 }

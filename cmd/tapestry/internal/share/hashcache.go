@@ -12,6 +12,10 @@ import (
 // A listing is a snapshot of the file index, sorted by name.
 type listing []content.Item
 
+func (l listing) sort() {
+	slices.SortFunc(l, func(a, b content.Item) int { return strings.Compare(a.Name, b.Name) })
+}
+
 func (l listing) search(name string) int {
 	i, _ := slices.BinarySearchFunc(l, name, func(i content.Item, name string) int { return strings.Compare(i.Name, name) })
 	return i
@@ -52,7 +56,7 @@ func (c hashCache) lookup(disk fs.StatFS, name string) (content.Item, bool) {
 		if item.SHA256 == nil || inode == (content.Inode{}) {
 			continue
 		}
-		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && inodeOf(info) == inode && item.Check() == nil {
+		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && content.InodeOf(info) == inode && item.Check() == nil {
 			item = content.Restored(disk, item, info.ModTime()) // A later change must not affect its record.
 			item.SetInode(inode)
 			return item, true
@@ -78,7 +82,7 @@ func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 	}
 	item = content.Restored(files.StatFS, item, item.Changed())
 	if statErr == nil && isSettled(item.Changed(), began) {
-		item.SetInode(inodeOf(before))
+		item.SetInode(content.InodeOf(before))
 	}
 	return item, nil
 }

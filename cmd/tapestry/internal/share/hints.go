@@ -77,14 +77,31 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 	if q.Paths < 1 || q.Paths > folder.MaxEntries+1 {
 		return control.Hints{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("a folder cannot have %d paths", q.Paths)}
 	}
+	if own := s.shares.versionOf(q.Folder); own.Origin == originScan {
+		return own.Hints, nil
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	servers := s.node.LocateObject(ctx, q.Folder, content.App, tapestry.All())
-	h, err := raceHints(ctx, q, servers, s.askHints)
+	h, err := raceHints(ctx, q, s.hintServers(ctx, q.Folder), s.askHints)
 	if err != nil {
 		return h, fmt.Errorf("getting the modes of the folder's files: %w", err)
 	}
 	return h, nil
+}
+
+// hintServers yields the servers of a folder. This node is last, since its copy of the hints may be
+// out of date.
+func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
+	return func(yield func(tapestry.Replica, error) bool) {
+		for server, err := range s.node.LocateObject(ctx, g, content.App, tapestry.All()) {
+			if server.ID != s.node.ID() && !yield(server, err) {
+				return
+			}
+		}
+		if s.index.Has(g) {
+			yield(tapestry.Replica{ID: s.node.ID()}, nil)
+		}
+	}
 }
 
 // A hintClient asks one server for hints.
@@ -141,7 +158,7 @@ func askInTurn(ctx context.Context, q control.HintsRequest, servers iter.Seq2[ta
 		for server, err := range servers {
 			if err != nil {
 				send(control.Hints{}, err)
-				return
+				continue
 			}
 			asking.Go(func() {
 				h, err := ask(ctx, q, server)
@@ -167,12 +184,21 @@ func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server t
 	if server.ID == s.node.ID() {
 		return s.hintsOf(q.Folder), nil
 	}
+	h, err := s.askRemote(ctx, q, server)
+	if errors.Is(err, tapestry.ErrNoHandler) || errors.Is(err, errNoHandler) {
+		return control.Hints{}, nil
+	}
+	return h, err
+}
+
+// errNoHandler is how a node resets a stream for an application that it does not have
+// (docs/protocol/extensions.md §8).
+var errNoHandler = &network.StreamError{ErrorCode: 0x7a01, Remote: true}
+
+func (s *Service) askRemote(ctx context.Context, q control.HintsRequest, server tapestry.Replica) (control.Hints, error) {
 	opening, cancel := context.WithTimeout(ctx, hintSilence)
 	defer cancel()
 	stream, err := s.node.OpenStreamTo(opening, server.Peer, q.Folder, hintsApp)
-	if errors.Is(err, tapestry.ErrNoHandler) {
-		return control.Hints{}, nil
-	}
 	if err != nil {
 		return control.Hints{}, err
 	}

@@ -47,10 +47,9 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 	if err := s.store.write(ctx, items); err != nil {
 		return control.PublishReply{}, err
 	}
-	var guids []tapestry.GUID
+	guids := distinctGUIDs(items)
 	for _, item := range items {
 		s.index.Put(item)
-		guids = append(guids, item.GUID)
 	}
 	s.watch.advance(1)
 	retired := s.retire(ctx, known, items)

@@ -5,10 +5,8 @@ package share
 import (
 	"context"
 	"errors"
-	"io/fs"
 	"log/slog"
 	"slices"
-	"sync"
 	"sync/atomic"
 
 	"github.com/ipfs/go-datastore"
@@ -16,8 +14,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -43,13 +39,13 @@ type Service struct {
 	node    limitedNode
 	index   content.Shelf // the file index: the files that are served, by object
 	store   *store
-	watch   watcher
+	shares  *shareTable
+	watch   *watcher
 	leaving atomic.Bool
 
 	downloads *downloads
 
-	filesSem   chan struct{} // see lockFiles
-	manifestMu sync.Mutex    // serializes changes of the stored manifests
+	filesSem semaphore // see lockFiles
 }
 
 // Open registers the node's handlers for files, and restores the file index of the previous run.
@@ -59,8 +55,9 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 		cfg:      cfg,
 		node:     limitedNode{cfg.Node, cfg.Limits},
 		store:    newStore(cfg.Datastore, cfg.Network, cfg.StateDir),
-		watch:    watcher{wake: job.NewSignal(), state: map[tapestry.GUID]suspension{}},
-		filesSem: make(chan struct{}, 1),
+		shares:   newShareTable(),
+		watch:    newWatcher(),
+		filesSem: make(semaphore, 1),
 	}
 	server := &content.Server{Node: s.node.ID(), Shelf: &s.index, Show: cfg.Show}
 	s.downloads = newDownloads(cfg, watchedStore{s})
@@ -68,6 +65,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	s.node.Handle(transfer.App, limitedServer{transfer.Server{Store: watchedStore{s}}, cfg.Limits})
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
 	s.node.Handle(hintsApp, limitedServer{hintServer(s.hintsOf), cfg.Limits})
+	s.serveDeltas()
 	if err := s.restoreIndex(ctx); err != nil {
 		return nil, err
 	}
@@ -80,52 +78,11 @@ func (s *Service) BeginShutdown() { s.leaving.Store(true) }
 // Items lists the file index, by name.
 func (s *Service) Items() []content.Item { return s.index.Items() }
 
-// Objects describes the Items. If check is set, it adds each file's CID and state on disk.
-func (s *Service) Objects(check bool) []control.Object {
-	objects := []control.Object{}
-	for _, item := range s.index.Items() {
-		o := s.describe(item)
-		if check {
-			o.CID = item.CID()
-			o.State = stateOf(item)
-		}
-		objects = append(objects, o)
-	}
-	return objects
-}
-
-// describe is like objectOf, but names the directory of a manifest.
-func (s *Service) describe(item content.Item) control.Object {
-	o := objectOf(item)
-	o.Folder = s.store.folderOf(item.Name)
-	return o
-}
-
-// stateOf returns "served", or one word for why the file cannot be served.
-func stateOf(item content.Item) string {
-	switch err := item.Check(); {
-	case err == nil:
-		return "served"
-	case errors.Is(err, fs.ErrNotExist):
-		return "gone"
-	case errors.Is(err, fs.ErrPermission):
-		return "unreadable"
-	}
-	return "changed"
-}
-
 // lockFiles serializes the requests that publish or withdraw files. Each updates the node, the file
 // index and the store in separate steps, which must not interleave.
-func (s *Service) lockFiles(ctx context.Context) error {
-	select {
-	case s.filesSem <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
+func (s *Service) lockFiles(ctx context.Context) error { return s.filesSem.lock(ctx) }
 
-func (s *Service) unlockFiles() { <-s.filesSem }
+func (s *Service) unlockFiles() { s.filesSem.unlock() }
 
 // restoreIndex fills the file index with the files that the node republishes after a restart. It
 // deletes the records of files that are neither published nor marked.
@@ -149,6 +106,9 @@ func (s *Service) restoreIndex(ctx context.Context) error {
 		delete(known, g)
 	}
 	if err := s.restoreSuspended(ctx, known); err != nil {
+		return err
+	}
+	if err := s.restoreShares(ctx); err != nil {
 		return err
 	}
 	go s.warnUnservable(kept)

@@ -7,9 +7,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
-	"slices"
 	"strings"
-	"sync"
 	"time"
 	"unicode/utf8"
 
@@ -19,8 +17,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // A store persists what is shared. The files themselves stay where they are, and the node's own
@@ -28,7 +24,8 @@ import (
 //
 //	datastore  /daemon/NETWORK/files/GUID/HASH  a fileRecord; HASH is that of the file's path
 //	datastore  /daemon/NETWORK/suspended/GUID   the mark of a suspended or unannounced object
-//	disk       STATE/folders/HASH               a manifest; HASH is that of the folder's path
+//	datastore  /daemon/NETWORK/shares/HASH      a shareRecord; HASH is that of the folder's path
+//	disk       STATE/folders/HASH               the folder's manifest
 //	disk       STATE/folders/HASH.dir           the folder's path
 //
 // A file's record is written before it is published, and deleted after it is withdrawn. A manifest
@@ -36,8 +33,8 @@ import (
 type store struct {
 	records  datastore.Batching
 	marks    datastore.Batching
+	shares   datastore.Batching
 	stateDir string
-	hints    sync.Map // control.Hints by GUID
 }
 
 // fileRecord is the stored form of one file.
@@ -91,6 +88,7 @@ func newStore(ds datastore.Batching, network, stateDir string) *store {
 	return &store{
 		records:  namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/files")),
 		marks:    namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/suspended")),
+		shares:   namespace.Wrap(ds, datastore.NewKey("/daemon/"+network+"/shares")),
 		stateDir: stateDir,
 	}
 }
@@ -116,11 +114,20 @@ func (s *store) remove(ctx context.Context, items []content.Item) error {
 	return s.replace(ctx, items, nil)
 }
 
-// replace deletes the records of old and stores records for items in one batch. Earlier versions
-// stored one record per object, which is deleted too, so items must include the object's remaining
-// files.
-func (s *store) replace(ctx context.Context, old, items []content.Item) error {
-	items = slices.Clone(items)
+// replace deletes the records of old. Earlier versions stored one record per object, which is
+// replaced with records of the object's remaining files in the same batch.
+func (s *store) replace(ctx context.Context, old, remaining []content.Item) error {
+	perObject := map[tapestry.GUID]bool{}
+	for _, g := range distinctGUIDs(remaining) {
+		has, err := s.records.Has(ctx, objectKey(g))
+		perObject[g] = has || err != nil
+	}
+	var items []content.Item
+	for _, i := range remaining {
+		if perObject[i.GUID] {
+			items = append(items, i)
+		}
+	}
 	for n, i := range items {
 		// Changed may be the time at which the file was found to differ. Unless the file is known to
 		// match, store no time, so that it is hashed after a restart.
@@ -241,61 +248,4 @@ func (s *store) read(ctx context.Context) (map[tapestry.GUID][]content.Item, err
 		all[g] = append(all[g], item)
 	}
 	return all, nil
-}
-
-// dirSuffix marks the file beside a stored manifest that holds the path of the shared directory.
-const dirSuffix = ".dir"
-
-// A storedManifest is the manifest of a directory that is, or was, shared.
-type storedManifest struct {
-	sharedFile
-	dir  string
-	text []byte
-}
-
-func (s *store) manifestPath(dir string) string {
-	path := filepath.Join(s.stateDir, control.ManifestName(dir))
-	if abs, err := filepath.Abs(path); err == nil {
-		return abs
-	}
-	return path
-}
-
-// readManifests returns the manifests that are published. It skips those that cannot be read, which
-// cannot be served either.
-func (s *store) readManifests(published func(sharedFile) bool) (all []storedManifest) {
-	base := filepath.Dir(s.manifestPath("/"))
-	entries, _ := os.ReadDir(base)
-	for _, e := range entries {
-		name, ok := strings.CutSuffix(e.Name(), dirSuffix)
-		if !ok {
-			continue
-		}
-		path := filepath.Join(base, name)
-		dir, dirErr := os.ReadFile(path + dirSuffix)
-		text, err := os.ReadFile(path)
-		f := sharedFile{tapestry.GUIDFromBytes(text), path}
-		if err == nil && dirErr == nil && published(f) {
-			all = append(all, storedManifest{f, string(dir), text})
-		}
-	}
-	return all
-}
-
-// writeManifest stores the manifest of dir, in place of any earlier one.
-func (s *store) writeManifest(dir string, manifest []byte) error {
-	path := s.manifestPath(dir)
-	return errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), atomicfile.Write(path+dirSuffix, []byte(dir)), atomicfile.Write(path, manifest))
-}
-
-// folderOf returns the directory whose manifest is stored at path, or "" for any other file.
-func (s *store) folderOf(path string) string {
-	if filepath.Base(filepath.Dir(path)) != filepath.Dir(control.ManifestName("")) {
-		return ""
-	}
-	dir, err := os.ReadFile(path + dirSuffix)
-	if err != nil || s.manifestPath(string(dir)) != path {
-		return ""
-	}
-	return string(dir)
 }

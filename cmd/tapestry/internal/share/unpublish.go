@@ -12,10 +12,35 @@ import (
 )
 
 // Unpublish withdraws objects and stops serving them. An object stays published if only some of its
-// files are removed.
+// files are removed. With a folder's manifest go its share, and the files in its directory that no
+// other share lists.
 func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
-	q.Files = append(q.Files, s.filesOfFolders(q)...)
-	return s.withdraw(ctx, q)
+	if err := s.shares.changing.lock(ctx); err != nil {
+		return control.UnpublishReply{}, err
+	}
+	defer s.shares.changing.unlock()
+	named := map[tapestry.GUID]bool{}
+	for _, g := range q.GUIDs {
+		named[g] = true
+	}
+	leaving := slices.DeleteFunc(s.shares.all(), func(sh *sharedFolder) bool {
+		return !named[sh.Current.GUID] && !slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == sh.manifest })
+	})
+	var items []content.Item
+	for _, sh := range leaving {
+		items = append(items, s.indexedAt(sh.manifest)...)
+		items = append(items, s.indexedIn(sh.Dir)...)
+	}
+	items = slices.DeleteFunc(items, func(i content.Item) bool { return named[i.GUID] })
+	q.Files = slices.Concat(q.Files, s.unneeded(items, leaving...))
+	reply, err := s.withdraw(ctx, q)
+	for _, sh := range leaving {
+		if _, stays := s.index.Lookup(sh.Current.GUID, sh.manifest); !stays {
+			s.shares.remove(sh)
+			err = errors.Join(err, s.store.removeShare(context.WithoutCancel(ctx), sh.Dir))
+		}
+	}
+	return reply, err
 }
 
 // withdraw is like Unpublish, but leaves the files of a folder's manifest alone.

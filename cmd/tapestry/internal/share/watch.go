@@ -8,6 +8,7 @@ import (
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -38,12 +39,52 @@ const (
 // serve is suspended: the node withdraws it, but its files stay in the index and the store, so that
 // it is published again when one of them is back.
 type watcher struct {
-	wake job.Signal
+	suspects worklist    // objects to check soon
+	reported worklist    // objects to hash again; see recheck
+	failed   atomic.Bool // an object was found unservable; see probeShares
 
 	mu         sync.Mutex
-	suspects   map[tapestry.GUID]bool       // objects to check soon
 	state      map[tapestry.GUID]suspension // modified only under the files lock
 	generation int                          // counts the requests that have added or removed files
+}
+
+func newWatcher() *watcher {
+	return &watcher{
+		suspects: worklist{wake: job.NewSignal()},
+		reported: worklist{wake: job.NewSignal()},
+		state:    map[tapestry.GUID]suspension{},
+	}
+}
+
+// A worklist is a set of objects that one goroutine works on.
+type worklist struct {
+	wake  job.Signal
+	mu    sync.Mutex
+	guids map[tapestry.GUID]bool
+}
+
+func (l *worklist) add(g tapestry.GUID) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if l.guids == nil {
+		l.guids = map[tapestry.GUID]bool{}
+	}
+	l.guids[g] = true
+	l.wake.Notify()
+}
+
+// take waits for objects and removes them. It returns nil when ctx is done.
+func (l *worklist) take(ctx context.Context) []tapestry.GUID {
+	select {
+	case <-ctx.Done():
+		return nil
+	case <-l.wake:
+	}
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	guids := slices.Collect(maps.Keys(l.guids))
+	l.guids = nil
+	return guids
 }
 
 func (w *watcher) stateOf(g tapestry.GUID) suspension {
@@ -79,17 +120,9 @@ func (w *watcher) advance(n int) int {
 
 // suspect schedules a check of the files of g. It does not block.
 func (s *Service) suspect(g tapestry.GUID) {
-	if !s.index.Has(g) {
-		return
+	if s.index.Has(g) {
+		s.watch.suspects.add(g)
 	}
-	w := &s.watch
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	if w.suspects == nil {
-		w.suspects = map[tapestry.GUID]bool{}
-	}
-	w.suspects[g] = true
-	w.wake.Notify()
 }
 
 // Watch checks the files on disk until ctx is done. Do not wait for it to return: a disk may hang.
@@ -98,6 +131,8 @@ func (s *Service) Watch(ctx context.Context) {
 		return
 	}
 	go s.checkSuspects(ctx)
+	go s.checkReported(ctx)
+	go s.watchShares(ctx)
 	for ctx.Err() == nil {
 		objects := s.sweep(ctx)
 		job.Sleep(ctx, max(sweepInterval, time.Duration(objects)*sweepTimePerFile))
@@ -105,18 +140,8 @@ func (s *Service) Watch(ctx context.Context) {
 }
 
 func (s *Service) checkSuspects(ctx context.Context) {
-	w := &s.watch
-	for {
-		select {
-		case <-ctx.Done():
-			return
-		case <-w.wake:
-		}
-		w.mu.Lock()
-		guids := slices.Collect(maps.Keys(w.suspects))
-		w.suspects = nil
-		w.mu.Unlock()
-		s.reconcile(ctx, guids)
+	for ctx.Err() == nil {
+		s.reconcile(ctx, s.watch.suspects.take(ctx))
 	}
 }
 
@@ -164,10 +189,12 @@ func (s *Service) inspect(ctx context.Context, guids []tapestry.GUID) (gone, bac
 			break
 		}
 		state := s.watch.stateOf(g)
-		if state == unannounced {
-			continue
+		err := s.servable(ctx, g, state)
+		if err != nil && s.index.Has(g) {
+			s.watch.failed.Store(true)
 		}
-		switch err := s.servable(ctx, g, state); {
+		switch {
+		case state == unannounced:
 		case err == nil && state != notSuspended:
 			back = append(back, g)
 		case err != nil && state != suspended:
@@ -181,22 +208,40 @@ func (s *Service) inspect(ctx context.Context, guids []tapestry.GUID) (gone, bac
 }
 
 // servable returns nil if a file has the content of g. It hashes only files that have the right
-// size and a new modification time, once for each such time.
+// size and a new modification time, once for each such time. A manifest also needs a file of its
+// folder.
 func (s *Service) servable(ctx context.Context, g tapestry.GUID, state suspension) error {
 	_, items := s.index.Split(g, nil)
 	err := fs.ErrNotExist
 	for _, item := range items {
-		if state == suspended && beingWritten(item) {
-			continue
+		switch sh := s.shares.at(item.Name); {
+		case sh != nil && s.isGone(sh):
+			err = errFolderGone
+		case sh == nil && (state == suspended || state == unannounced) && beingWritten(item):
+		case state != suspended && !isModified(item): // A chmod or a remount must not hash everything.
+			err = item.Check()
+		default:
+			err = verify(ctx, item)
 		}
-		f, openErr := item.Open(ctx)
-		err = openErr
 		if err == nil {
-			f.Close()
 			break
 		}
 	}
 	return err
+}
+
+func verify(ctx context.Context, item content.Item) error {
+	f, err := item.Open(ctx)
+	if err != nil {
+		return err
+	}
+	return f.Close()
+}
+
+// isModified reports whether a file has another modification time than when it was last hashed.
+func isModified(item content.Item) bool {
+	info, err := osFS{}.Stat(item.Name)
+	return err == nil && !info.ModTime().Equal(item.Changed())
 }
 
 // beingWritten reports whether a file was modified a moment ago. Without this test, every sweep

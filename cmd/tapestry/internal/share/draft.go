@@ -1,0 +1,220 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+)
+
+// A draft is the next version of a share. Making one reads the disk, but changes nothing.
+type draft struct {
+	folder.Listing
+	record   shareRecord
+	items    listing // the files that have been hashed
+	manifest []byte
+}
+
+// listFolder returns a draft with the options and the entries that q asks for. former may be nil.
+func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former *sharedFolder) (*draft, error) {
+	if err := s.publishable(q.Dir); err != nil {
+		return nil, err
+	}
+	if info, err := os.Stat(q.Dir); err == nil && !info.IsDir() {
+		return nil, fmt.Errorf("%s is not a directory: use tapestry publish for a file", q.Dir)
+	}
+	r, err := s.newRecord(q)
+	if err != nil {
+		return nil, err
+	}
+	d := &draft{record: r}
+	if q.Manifest != nil {
+		d.Manifest, err = folder.Decode(q.Manifest)
+		if err != nil {
+			return nil, err
+		}
+		return d, folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)
+	}
+	scanner := folder.Scanner{Exclude: r.Exclude, FollowLinks: r.FollowLinks, SkipDir: func(dir string) string {
+		if s.cfg.IsStateDir(dir) {
+			return "it is the state directory of a daemon"
+		}
+		return ""
+	}}
+	d.Listing, err = scanner.Scan(ctx, q.Dir)
+	if err == nil && former != nil && !q.Force {
+		err = former.checkMounted(r, d.Manifest)
+	}
+	if err == nil && former != nil && former.Current.Origin == originRelease && !q.Reset && len(q.Exclude) == 0 {
+		err = former.checkNotExcluded(d.Manifest)
+	}
+	return d, err
+}
+
+// newRecord returns a record with the options of q, and those that its directory was shared with
+// before, under any of its names.
+func (s *Service) newRecord(q control.ShareRequest) (shareRecord, error) {
+	resolved, err := filepath.EvalSymlinks(q.Dir)
+	if err != nil {
+		return shareRecord{}, err
+	}
+	r := shareRecord{Dir: q.Dir, Resolved: resolved, Mounts: mountsOf(resolved), Shared: time.Now(), Exclude: slices.Clone(q.Exclude)}
+	for _, sh := range s.shares.all() {
+		if q.Reset || sh.Dir != r.Dir && sh.Resolved != resolved {
+			continue
+		}
+		r.Exclude = append(r.Exclude, sh.Exclude...)
+		if sh.Dir == r.Dir && q.Manifest == nil { // A download may have brought links to anywhere.
+			r.FollowLinks = sh.FollowLinks
+		}
+	}
+	if q.FollowLinks != nil {
+		r.FollowLinks = *q.FollowLinks
+	}
+	slices.Sort(r.Exclude)
+	r.Exclude = slices.Compact(r.Exclude)
+	return r, nil
+}
+
+// hashFiles fills in the sizes and hashes of the files of d, and moves those that cannot be read to
+// d.Unreadable.
+func (s *Service) hashFiles(ctx context.Context, disk fs.StatFS, d *draft) error {
+	known := s.indexedIn(d.record.Dir)
+	if earlier := s.shares.unpublished.Swap(nil); earlier != nil {
+		known = append(known, *earlier...)
+		known.sort()
+	}
+	defer func() { d.items.sort() }()
+	files := s.newProgressFS(ctx, disk, nil)
+	for _, e := range d.Entries {
+		files.done.Total += e.Size
+	}
+	d.items = make(listing, 0, len(d.Entries))
+	allowed := map[string]bool{}
+	kept := d.Entries[:0]
+	emptied := map[string]bool{".": true}
+	for _, e := range d.Entries {
+		if e.Kind != folder.File {
+			kept = append(kept, e)
+			continue
+		}
+		var item content.Item
+		name := pathIn(d.record.Dir, e.Path)
+		err := s.publishableFile(name, allowed)
+		if err == nil {
+			item, err = hashCache{known}.hash(files, name)
+		}
+		if ctx.Err() != nil {
+			return fmt.Errorf("reading %s: %w", name, ctx.Err())
+		}
+		if err == nil {
+			e.Size = item.Size
+			e.SHA256 = [32]byte(item.SHA256)
+			kept = append(kept, e)
+			d.items = append(d.items, item)
+			continue
+		}
+		d.AddUnreadable(e.Path, err)
+		if parent := path.Dir(e.Path); !emptied[parent] { // Encode omits it unless it is empty.
+			emptied[parent] = true
+			kept = append(kept, folder.Entry{Path: parent, Kind: folder.Dir})
+		}
+	}
+	d.Entries = kept
+	return nil
+}
+
+// publishableFile is like publishable, but checks each directory once and then adds it to allowed.
+func (s *Service) publishableFile(name string, allowed map[string]bool) error {
+	if info, err := os.Lstat(name); err != nil || !info.Mode().IsRegular() {
+		return s.publishable(name)
+	}
+	dir := filepath.Dir(name)
+	if allowed[dir] {
+		return nil
+	}
+	err := s.publishable(dir)
+	allowed[dir] = err == nil
+	return err
+}
+
+// encode gives a draft whose files are hashed its manifest and its hints.
+func (d *draft) encode(ctx context.Context, q control.ShareRequest) (err error) {
+	slices.SortFunc(d.Unreadable, func(a, b folder.Skipped) int { return strings.Compare(a.Path, b.Path) })
+	if len(d.Unreadable) > 0 && !q.SkipUnreadable {
+		return d.unreadableError(q)
+	}
+	d.manifest, err = d.Encode()
+	if err == nil && len(d.Unreadable) > 0 { // Restore the canonical order.
+		d.Manifest, err = folder.Decode(d.manifest)
+	}
+	if err != nil {
+		return &control.Error{Code: control.BadRequest, Message: err.Error()}
+	}
+	v := version{GUID: tapestry.GUIDFromBytes(d.manifest), Hints: q.Hints, Origin: originCopy}
+	if q.Manifest == nil {
+		v.Origin = originScan
+		v.Hints.Modes, v.Hints.Times, err = folder.ReadHints(ctx, q.Dir, d.Manifest)
+	} else if !slices.Equal(d.manifest, q.Manifest) {
+		err = errors.New("its files have changed")
+	}
+	d.record.Current = v
+	return err
+}
+
+// maxUnreadableText bounds the list of entries in an error, in bytes.
+const maxUnreadableText = 128 << 10
+
+func (d *draft) unreadableError(q control.ShareRequest) error {
+	var text strings.Builder
+	fmt.Fprintf(&text, "the folder is not shared, because %d of its entries cannot be read", len(d.Unreadable))
+	if q.Manifest == nil {
+		text.WriteString(" (--skip-unreadable or --exclude leaves them out)")
+	}
+	text.WriteString(":")
+	for i, e := range d.Unreadable {
+		if text.Len() > maxUnreadableText {
+			fmt.Fprintf(&text, "\n  and %d more", len(d.Unreadable)-i)
+			break
+		}
+		fmt.Fprintf(&text, "\n  %q: %s", e.Path, e.Reason)
+	}
+	return errors.New(text.String())
+}
+
+// reply describes a complete draft.
+func (d *draft) reply() control.ShareReply {
+	a := control.ShareReply{
+		GUID: d.record.Current.GUID, Skipped: []control.Skipped{}, OutsideLinks: d.OutsideLinks,
+		Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks,
+	}
+	for _, e := range d.Skipped {
+		a.Skipped = append(a.Skipped, control.Skipped(e))
+	}
+	for _, e := range d.Unreadable {
+		a.Unreadable = append(a.Unreadable, control.Skipped(e))
+	}
+	for _, e := range d.Entries {
+		switch e.Kind {
+		case folder.File:
+			a.Files++
+			a.Size += e.Size
+		case folder.Link:
+			a.Links++
+		case folder.Dir:
+			a.Directories++
+		}
+	}
+	return a
+}

@@ -1,0 +1,162 @@
+package share
+
+import (
+	"context"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"sync/atomic"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+)
+
+// A sharedFile identifies an item of the file index.
+type sharedFile struct {
+	guid tapestry.GUID
+	path string
+}
+
+// A sharedFolder is a share in memory. Only its cursor changes once it is in the table.
+type sharedFolder struct {
+	shareRecord
+	manifest string       // the path of the stored manifest
+	files    []sharedFile // those that it lists
+	cursor   atomic.Int64 // the index in files at which the next probe begins
+}
+
+// newShare returns the share with the given record and manifest, which may be nil.
+func (s *Service) newShare(r shareRecord, manifest []byte) *sharedFolder {
+	sh := &sharedFolder{shareRecord: r, manifest: s.store.manifestPath(r.Dir)}
+	for e := range folder.Files(manifest) {
+		f := sharedFile{tapestry.GUID(e.SHA256[:]), pathIn(r.Dir, e.Path)}
+		if item, ok := s.index.Lookup(f.guid, f.path); ok {
+			f.path = item.Name // one copy of the string
+		}
+		sh.files = append(sh.files, f)
+	}
+	return sh
+}
+
+// pathIn returns the path of an entry of the folder in dir.
+func pathIn(dir, entry string) string { return filepath.Join(dir, filepath.FromSlash(entry)) }
+
+// isWithin reports whether path is dir or is below it. Both must be clean.
+func isWithin(path, dir string) bool {
+	rest, ok := strings.CutPrefix(path, strings.TrimSuffix(dir, string(filepath.Separator)))
+	return ok && (rest == "" || rest[0] == filepath.Separator)
+}
+
+// indexedIn returns the files of the index that are in dir. It omits the stored manifests, since
+// the state directory may be there too.
+func (s *Service) indexedIn(dir string) listing {
+	manifests := filepath.Dir(s.store.manifestPath(dir))
+	return s.index.Select(func(name string) bool { return isWithin(name, dir) && !isWithin(name, manifests) })
+}
+
+// indexedAt returns the versions of a file that are in the index.
+func (s *Service) indexedAt(path string) listing {
+	return s.index.Select(func(name string) bool { return name == path })
+}
+
+// A shareTable holds the shares, and counts their references to files. It is safe for concurrent
+// use.
+type shareTable struct {
+	// changing serializes the requests that change shares. It is taken before the files lock.
+	changing semaphore
+	// unpublished holds the files that the last failed request has hashed, for the next attempt.
+	unpublished atomic.Pointer[listing]
+
+	mu         sync.Mutex
+	byManifest map[string]*sharedFolder
+	references map[sharedFile]int
+}
+
+func newShareTable() *shareTable {
+	return &shareTable{changing: make(semaphore, 1), byManifest: map[string]*sharedFolder{}, references: map[sharedFile]int{}}
+}
+
+// at returns the share whose manifest is stored at path, or nil.
+func (t *shareTable) at(path string) *sharedFolder {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.byManifest[path]
+}
+
+// all returns the shares, the latest first.
+func (t *shareTable) all() []*sharedFolder {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return slices.SortedFunc(maps.Values(t.byManifest), func(a, b *sharedFolder) int { return b.Shared.Compare(a.Shared) })
+}
+
+// put adds a share, in place of any other of its directory.
+func (t *shareTable) put(sh *sharedFolder) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, f := range sh.files {
+		t.references[f]++
+	}
+	if former := t.byManifest[sh.manifest]; former != nil {
+		t.release(former)
+	}
+	t.byManifest[sh.manifest] = sh
+}
+
+func (t *shareTable) remove(sh *sharedFolder) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.release(sh)
+	delete(t.byManifest, sh.manifest)
+}
+
+func (t *shareTable) release(sh *sharedFolder) {
+	for _, f := range sh.files {
+		t.references[f]--
+		if t.references[f] == 0 {
+			delete(t.references, f)
+		}
+	}
+}
+
+// count returns the number of shares that list f.
+func (t *shareTable) count(f sharedFile) int {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	return t.references[f]
+}
+
+// versionOf returns the version g of the share that has the best hints for it, if any has some.
+func (t *shareTable) versionOf(g tapestry.GUID) (best version) {
+	for _, sh := range t.all() {
+		for _, v := range []version{sh.Current, sh.Other} {
+			switch {
+			case v.GUID != g:
+			case v.Origin == originScan:
+				return v
+			case best.Hints.Modes == nil:
+				best = v
+			}
+		}
+	}
+	return best
+}
+
+func (s *Service) hintsOf(g tapestry.GUID) control.Hints { return s.shares.versionOf(g).Hints }
+
+// A semaphore is a lock whose callers can give up.
+type semaphore chan struct{}
+
+func (s semaphore) lock(ctx context.Context) error {
+	select {
+	case s <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+func (s semaphore) unlock() { <-s }
