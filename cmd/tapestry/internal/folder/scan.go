@@ -47,19 +47,6 @@ func (l *Listing) AddUnreadable(p string, err error) {
 	l.Unreadable = append(l.Unreadable, Skipped{p, err.Error()})
 }
 
-// Scan is like [Scanner.Scan], but an unreadable entry is an error.
-func Scan(ctx context.Context, dir string, exclude []string, skipDir func(osPath string) string) (*Manifest, []Skipped, error) {
-	scanner := Scanner{Exclude: exclude}
-	if top, err := filepath.EvalSymlinks(dir); err == nil && skipDir != nil {
-		scanner.SkipDir = func(p string) string { return skipDir(dir + strings.TrimPrefix(p, top)) }
-	}
-	l, err := scanner.Scan(ctx, dir)
-	if err == nil && len(l.Unreadable) > 0 {
-		err = fmt.Errorf("%q: %s", l.Unreadable[0].Path, l.Unreadable[0].Reason)
-	}
-	return l.Manifest, l.Skipped, err
-}
-
 // Scan lists dir, which may itself be a symbolic link. It reads no files.
 func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	patterns, err := parsePatterns(c.Exclude)

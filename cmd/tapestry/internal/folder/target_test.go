@@ -76,7 +76,8 @@ func encode(t testing.TB, m *Manifest) Version {
 // describe returns the manifest and the hints of a tree.
 func describe(t *testing.T, src string) Version {
 	t.Helper()
-	m, _, err := Scan(t.Context(), src, nil, nil)
+	l, err := Scanner{}.Scan(t.Context(), src)
+	m := l.Manifest
 	must(t, err)
 	for i, e := range m.Entries {
 		if e.Kind == File {
@@ -310,9 +311,12 @@ func TestScan(t *testing.T) {
 		"top", "x", staging+"/x", "x")
 	must(t, syscall.Mkfifo(filepath.Join(dir, "pipe"), 0o600))
 	top := filepath.Join(build(t, "link", "->"+dir), "link")
-	m, skipped, err := Scan(t.Context(), top, []string{"*.log", "/top", "c/d/"}, func(p string) string {
-		return map[string]string{filepath.Join(top, "state"): "private"}[p]
-	})
+	scanner := Scanner{Exclude: []string{"*.log", "/top", "c/d/"}, SkipDir: func(p string) string {
+		return map[string]string{"state": "private"}[filepath.Base(p)]
+	}}
+	l, err := scanner.Scan(t.Context(), top)
+	m := l.Manifest
+	skipped := l.Skipped
 	must(t, err)
 	if want := of(Entry{Path: "a/top", Size: 1}, Entry{Path: "c", Kind: Dir}, link("l", "a")); !reflect.DeepEqual(m, want) {
 		t.Errorf("got %v; want %v", m, want)
@@ -324,11 +328,11 @@ func TestScan(t *testing.T) {
 	if !slices.Equal(skipped, want) {
 		t.Errorf("skipped %v; want %v", skipped, want)
 	}
-	if _, _, err := Scan(t.Context(), dir, []string{"a["}, nil); err == nil {
+	if _, err := (Scanner{Exclude: []string{"a["}}).Scan(t.Context(), dir); err == nil {
 		t.Error("Scan accepted a bad pattern")
 	}
 	for _, bad := range []string{dir + "/top", dir + "/none", build(t, strings.Repeat("a/", MaxDepth)+"a", "")} {
-		if _, _, err := Scan(t.Context(), bad, nil, nil); err == nil {
+		if _, err := scanner.Scan(t.Context(), bad); err == nil {
 			t.Errorf("Scan(%q) succeeded", bad)
 		}
 	}

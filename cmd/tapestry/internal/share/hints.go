@@ -82,19 +82,23 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	h, err := raceHints(ctx, q, s.hintServers(ctx, q.Folder), s.askHints)
-	if err != nil {
-		return h, fmt.Errorf("getting the modes of the folder's files: %w", err)
-	}
-	return h, nil
+	return raceHints(ctx, q, s.hintServers(ctx, q.Folder), s.askHints)
 }
 
-// hintServers yields the servers of a folder. This node is last, since its copy of the hints may be
-// out of date.
+// hintServers yields the servers of a folder, and then former ones, which may have shared a new
+// version since. This node is last, because its copy of the hints may be out of date.
 func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
 	return func(yield func(tapestry.Replica, error) bool) {
+		asked := map[tapestry.ID]bool{s.node.ID(): true}
 		for server, err := range s.node.LocateObject(ctx, g, content.App, tapestry.All()) {
-			if server.ID != s.node.ID() && !yield(server, err) {
+			if !asked[server.ID] && !yield(server, err) {
+				return
+			}
+			asked[server.ID] = true
+		}
+		former, _ := s.downloads.servers.Get(g)
+		for _, server := range former {
+			if !asked[server.ID] && !yield(server, nil) {
 				return
 			}
 		}

@@ -80,7 +80,8 @@ func TestHintsArePassedOn(t *testing.T) {
 	manifest := source.shareAll(0)
 	ask := func(client, server *fileFixture, times bool) control.Hints {
 		r := tapestry.Replica{ID: server.s.node.ID(), Peer: *host.InfoFromHost(server.s.cfg.Host)}
-		h, err := client.s.askHints(t.Context(), control.HintsRequest{Folder: guidOf(manifest), Paths: 2, Times: times}, r)
+		client.s.downloads.remember(guidOf(manifest), []tapestry.Replica{r})
+		h, err := client.s.Hints(t.Context(), control.HintsRequest{Folder: guidOf(manifest), Paths: 2, Times: times})
 		client.must(err)
 		return h
 	}
@@ -93,10 +94,11 @@ func TestHintsArePassedOn(t *testing.T) {
 	if h := ask(second, source, true); h.Modes != nil {
 		t.Errorf("from a released server: %v", h)
 	}
+	third := newFileFixture(t)
 	for _, h := range []control.Hints{want, {}} {
 		_, err := second.s.Share(t.Context(), control.ShareRequest{Dir: second.dir, Manifest: []byte(manifest), Hints: h})
 		second.must(err)
-		if got := ask(source, second, true); got.Times == nil || !reflect.DeepEqual(got, want) {
+		if got := ask(third, second, true); got.Times == nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("passed on %v; want %v", got, want)
 		}
 	}

@@ -83,7 +83,7 @@ func (s *Service) publishItems(ctx context.Context, items []content.Item, known 
 func (s *Service) rollBack(guids []tapestry.GUID, err error) map[tapestry.GUID]string {
 	failed := map[tapestry.GUID]string{}
 	for _, g := range s.notServed(guids) {
-		s.index.Drop(g)
+		s.unindex(g)
 		failed[g] = err.Error()
 	}
 	return failed
@@ -171,7 +171,7 @@ func (s *Service) retire(ctx context.Context, known listing, items []content.Ite
 		case len(stay) > 0:
 			s.index.Keep(g, stay)
 		case s.watch.stateOf(g) == suspended, s.watch.stateOf(g) == unannounced:
-			s.index.Drop(g)
+			s.unindex(g)
 			dropped = append(dropped, g)
 		default:
 			s.index.Keep(g, []content.Item{content.Restored(replacedFS{}, gone[0], time.Time{})})

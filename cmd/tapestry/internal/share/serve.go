@@ -89,3 +89,8 @@ func (s watchedStore) OpenObject(ctx context.Context, g tapestry.GUID) (transfer
 	}
 	return o, err
 }
+
+var _ transfer.CheckedStore = watchedStore{}
+
+// CheckObject implements transfer.CheckedStore.
+func (s watchedStore) CheckObject(g tapestry.GUID) { s.recheck(g) }

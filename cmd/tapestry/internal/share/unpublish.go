@@ -150,11 +150,17 @@ func (s *Service) drop(guids []tapestry.GUID) {
 	s.watch.set(guids, notSuspended)
 	var items []content.Item
 	for _, g := range guids {
-		items = append(items, s.index.Drop(g)...)
+		items = append(items, s.unindex(g)...)
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), tapestry.DefaultTimeout)
 	defer cancel()
 	if err := s.store.remove(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
 		s.cfg.Log.Warn("could not delete the records of withdrawn files", "error", err)
 	}
+}
+
+// unindex stops serving g, also from a recent download, and returns its files.
+func (s *Service) unindex(g tapestry.GUID) []content.Item {
+	s.downloads.crowd.Withdraw(g)
+	return s.index.Drop(g)
 }
