@@ -185,21 +185,3 @@ func Files(manifest []byte) iter.Seq[Entry] {
 		}
 	}
 }
-
-// Removed yields the files of the manifest old that next does not list with the same content. Both
-// must be valid.
-func Removed(old, next []byte) iter.Seq[Entry] {
-	return func(yield func(Entry) bool) {
-		pull, stop := iter.Pull(Files(next))
-		defer stop()
-		other, more := pull()
-		for e := range Files(old) {
-			for more && comparePaths(other.Path, e.Path) < 0 {
-				other, more = pull()
-			}
-			if (other.Path != e.Path || other.SHA256 != e.SHA256) && !yield(e) {
-				return
-			}
-		}
-	}
-}

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"math"
 	"reflect"
-	"slices"
 	"strings"
 	"testing"
 )
@@ -97,26 +96,5 @@ func TestEncodeLimit(t *testing.T) {
 	}
 	if _, err := m.Encode(); err != errTooLarge {
 		t.Errorf("Encode: %v; want %v", err, errTooLarge)
-	}
-}
-
-func TestRemoved(t *testing.T) {
-	encode := func(pairs ...string) []byte {
-		m := Manifest{Entries: []Entry{{Path: "empty", Kind: Dir}}}
-		for pair := range slices.Chunk(pairs, 2) {
-			m.Entries = append(m.Entries, Entry{Path: pair[0], Size: 1, SHA256: [32]byte{pair[1][0]}})
-		}
-		b, err := m.Encode()
-		if err != nil {
-			t.Fatal(err)
-		}
-		return b
-	}
-	var got []string
-	for e := range Removed(encode("a/x", "1", "a.b", "1", "edited", "1", "gone", "1", "kept", "1", "z", "1"), encode("a/x", "1", "a/y", "1", "a.b", "1", "edited", "2", "kept", "1")) {
-		got = append(got, e.Path)
-	}
-	if want := []string{"edited", "gone", "z"}; !slices.Equal(got, want) {
-		t.Errorf("got %q, want %q", got, want)
 	}
 }

@@ -94,7 +94,7 @@ func (o *overlay) Exchange(ctx context.Context, q control.ExchangeRequest) (io.R
 // Download calls emit on the caller's goroutine, so that a crash unwinds only the client.
 func (o *overlay) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) (err error) {
 	next, stop := iter.Pull(func(yield func(transfer.Chunk) bool) {
-		d := transfer.Download{Node: o, Servers: o.replicas, Write: func(c transfer.Chunk) error {
+		d := transfer.Download{Node: o, Servers: o.replicas, Local: q.Local, Write: func(c transfer.Chunk) error {
 			if !yield(c) {
 				return io.ErrClosedPipe
 			}

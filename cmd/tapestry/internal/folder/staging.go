@@ -104,6 +104,8 @@ func (t *Target) peakGrowth() int64 {
 			size = min(size, b.allocated)
 		case b.source != nil:
 			size = min(size, b.source.allocated)
+		case t.hints.Sparse(b.entries[0].Path): // Its size says nothing about its needs.
+			continue
 		}
 		growth -= min(size, b.allocated)
 		for _, e := range b.entries {

@@ -199,6 +199,16 @@ func TestPeakGrowth(t *testing.T) {
 	}
 }
 
+func TestSparseFileLargerThanDisk(t *testing.T) {
+	v := encode(t, of(Entry{Path: "image", Size: 1 << 59, SHA256: [32]byte{1}}))
+	v.Modes = deflateHints([]byte{0, sparseFlag})
+	target, err := Prepare(t.Context(), t.TempDir(), v, Options{})
+	if err != nil {
+		t.Fatalf("the holes were counted: %v", err)
+	}
+	target.Close()
+}
+
 func TestDamagedRecord(t *testing.T) {
 	src := build(t, "a", "1")
 	r := newReplica(t, src)
