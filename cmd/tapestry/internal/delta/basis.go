@@ -7,6 +7,8 @@ import (
 	"io"
 	"os"
 	"slices"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
 // A Basis is an open local file that probably resembles an object.
@@ -35,6 +37,12 @@ func FileBasis(f *os.File, err error) (Basis, error) {
 func BytesBasis(b []byte) Basis {
 	r := bytes.NewReader(b)
 	return Basis{r, io.NopCloser(r), r.Size()}
+}
+
+// isManifest reports whether b looks like the manifest of a folder.
+func (b Basis) isManifest() bool {
+	start := make([]byte, len(folder.Magic))
+	return b.Size <= folder.MaxManifest && readAt(b, start, 0) && string(start) == folder.Magic
 }
 
 // readAt reports whether it has filled p from r.

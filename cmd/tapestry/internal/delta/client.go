@@ -38,7 +38,7 @@ func (c *Client) Download(ctx context.Context, q control.DownloadRequest, emit f
 	var items []*item
 	var files []*file
 	for i, wanted := range q.Items {
-		f := &file{Item: wanted, proven: wanted.Size > 0, basisSize: c.basisSize(wanted.GUID)}
+		f := c.newFile(wanted)
 		items = append(items, &item{index: i, resume: wanted, file: f})
 		if f.basisSize >= minBlock && wanted.Valid() {
 			files = append(files, f)
@@ -58,16 +58,19 @@ func (c *Client) Download(ctx context.Context, q control.DownloadRequest, emit f
 	return c.run(ctx, p, q, items, emit)
 }
 
-func (c *Client) basisSize(g tapestry.GUID) int64 {
+func (c *Client) newFile(wanted transfer.Item) *file {
+	f := &file{Item: wanted, proven: wanted.Size > 0}
 	if c.Basis == nil {
-		return 0
+		return f
 	}
-	basis, err := c.Basis(g)
+	basis, err := c.Basis(wanted.GUID)
 	if err != nil {
-		return 0
+		return f
 	}
 	defer basis.Close()
-	return basis.Size
+	f.basisSize = basis.Size
+	f.manifest = !f.proven && basis.isManifest()
+	return f
 }
 
 // errOutdated ends a request to the daemon whose list of local chunks must be replaced.

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -53,6 +54,21 @@ func TestEditsCostLittle(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestManifestWithManyEdits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		old := slices.Concat([]byte(folder.Magic), random(1, mib))
+		want := slices.Clone(old)
+		for i := 100; i < len(want); i += 1000 {
+			want[i]++
+		}
+		d := newDaemon(remote{})
+		d.add(old, want)
+		if got := d.get(t, t.TempDir()); got > mib/3 {
+			t.Errorf("%d bytes, want at most a third", got)
+		}
+	})
 }
 
 func TestLimitsOfReuse(t *testing.T) {

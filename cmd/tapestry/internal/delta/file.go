@@ -13,6 +13,7 @@ type file struct {
 	transfer.Item
 	proven    bool // Size is more than a server's claim
 	basisSize int64
+	manifest  bool     // the basis is one, so the edits are probably many and small
 	block     int      // the size of its blocks
 	chunks    []*chunk // those before the checkpoint
 }

@@ -6,6 +6,7 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -58,6 +59,9 @@ func (p *plan) prepareGroup(ctx context.Context, files []*file) {
 		p.check(ctx, f.chunks)
 		if changed := f.lacking(); len(changed) > 0 {
 			f.block = blockSize(min(f.Size, int64(len(changed))*transfer.ChunkSize))
+			if f.manifest && f.Size <= folder.MaxManifest {
+				f.block = minBlock
+			}
 			sample, rest := splitSample(changed)
 			samples = append(samples, sample)
 			rests = append(rests, rest)

@@ -31,7 +31,7 @@ const (
 
 // Sizes in bytes.
 const (
-	minBlock   = 512
+	minBlock   = 256
 	sumSize    = 8
 	headerSize = 8 + len(transfer.State{}) // of a response of transfer: a size and a state
 )
