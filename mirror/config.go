@@ -55,6 +55,10 @@ type Config struct {
 	Private bool
 	// Remember is how long tags, listings and grants for private content apply during an outage.
 	Remember time.Duration
+	// OutageTrust lists hosts, in the form of Origins. While one is unavailable, any credential that
+	// it has not refused, even an invented one, can read all that the overlay has from it. It
+	// requires Private.
+	OutageTrust []string
 	// Offline keeps the mirror from contacting any origin. Nothing stored expires, and the images in
 	// a shared containerd content store are served by tag and by digest to every client.
 	Offline bool
@@ -106,15 +110,14 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	if !cfg.MinFree.valid() {
 		return cfg, nil, fmt.Errorf("floor %+v: want a percentage from 0 to 100, and a size that is not negative", cfg.MinFree)
 	}
-	patterns := cfg.Origins
-	cfg.Origins = nil
-	for _, pattern := range patterns {
-		if host, err := origin.ParseHost(pattern); err == nil {
-			pattern = host
-		} else if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.ContainsAny(pattern, "/@ ") {
-			return cfg, nil, fmt.Errorf("origin %q: want a host name without a scheme or path, such as docker.io or *.example.org", pattern)
-		}
-		cfg.Origins = append(cfg.Origins, strings.ToLower(pattern))
+	if cfg.Origins, err = hostPatterns(cfg.Origins); err != nil {
+		return cfg, nil, fmt.Errorf("origin %w", err)
+	}
+	if cfg.OutageTrust, err = hostPatterns(cfg.OutageTrust); err != nil {
+		return cfg, nil, fmt.Errorf("outage trust %w", err)
+	}
+	if len(cfg.OutageTrust) > 0 && !cfg.Private {
+		return cfg, nil, errors.New("outage trust requires a private overlay: make the overlay private, or remove the setting")
 	}
 	for _, name := range cfg.Hosts {
 		if _, err := path.Match(name, ""); err != nil || name == "" || strings.ContainsAny(name, "/@: ") {
@@ -122,6 +125,19 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 		}
 	}
 	return cfg, hub, nil
+}
+
+// hostPatterns validates patterns of hosts, and returns their canonical forms.
+func hostPatterns(patterns []string) (all []string, err error) {
+	for _, pattern := range patterns {
+		if host, err := origin.ParseHost(pattern); err == nil {
+			pattern = host
+		} else if _, err := path.Match(pattern, ""); err != nil || pattern == "" || strings.ContainsAny(pattern, "/@ ") {
+			return nil, fmt.Errorf("%q: want a host name without a scheme or path, such as docker.io or *.example.org", pattern)
+		}
+		all = append(all, strings.ToLower(pattern))
+	}
+	return all, nil
 }
 
 func (cfg Config) origin() origin.Config {

@@ -20,13 +20,15 @@ const (
 )
 
 // fakeHub is an http.RoundTripper for a model hub and its CDN. Each repository has the files
-// config.json, weights and huge. Only hubToken may read the files of org/gated.
+// README.md, config.json, weights (with any number) and huge. In org/gated, all but the first need
+// a token that starts with hubToken.
 type fakeHub struct {
-	mu       sync.Mutex
-	main     string // the commit of the branch
-	weights  []byte
-	down     bool
-	requests []string
+	mu        sync.Mutex
+	main      string // the commit of the branch
+	weights   []byte
+	down      bool
+	requests  []string
+	anonymous int // requests to the hub itself
 }
 
 var hubPath = regexp.MustCompile(`^(?:/api/models)?/(org/\w+)(?:/(revision|resolve)/(\w+)(?:/(.+))?)?$`)
@@ -56,6 +58,9 @@ func (h *fakeHub) serve(w http.ResponseWriter, r *http.Request) {
 		http.ServeContent(w, r, "", time.Time{}, bytes.NewReader(h.weights))
 		return
 	}
+	if r.Header.Get("Authorization") == "" {
+		h.anonymous++
+	}
 	gated, commit := parts[1] == "org/gated", parts[3]
 	if len(commit) != len(commit1) {
 		commit = h.main
@@ -64,19 +69,19 @@ func (h *fakeHub) serve(w http.ResponseWriter, r *http.Request) {
 	case parts[2] != "resolve":
 		fmt.Fprintf(w, `{"sha":%q,"gated":%v,"siblings":[{"rfilename":"config.json"},{"rfilename":"weights"},{"rfilename":"huge"}]}`, commit, gated)
 		return
-	case gated && r.Header.Get("Authorization") != hubToken:
+	case gated && parts[4] != "README.md" && !strings.HasPrefix(r.Header.Get("Authorization"), hubToken):
 		w.Header().Set("X-Error-Code", "GatedRepo")
 		w.WriteHeader(http.StatusUnauthorized)
 		return
 	}
 	w.Header().Set("X-Repo-Commit", commit)
-	switch parts[4] {
-	case "config.json":
+	switch name := strings.TrimRight(parts[4], "0123456789"); name {
+	case "config.json", "README.md":
 		w.Header().Set("Etag", `"`+commit+`"`)
 		http.ServeContent(w, r, "", time.Time{}, strings.NewReader(commit))
 	case "weights", "huge":
 		w.Header().Set("X-Linked-Etag", `"`+strings.TrimPrefix(digestOf(h.weights), "sha256:")+`"`)
-		w.Header().Set("X-Linked-Size", map[string]string{"weights": fmt.Sprint(len(h.weights)), "huge": "51000000000"}[parts[4]])
+		w.Header().Set("X-Linked-Size", map[string]string{"weights": fmt.Sprint(len(h.weights)), "huge": "51000000000"}[name])
 		w.Header().Set("X-Xet-Hash", "xet")
 		w.Header().Set("Link", `<https://huggingface.co/api/models/org/open/xet-read-token/c>; rel="xet-auth", <https://cas.example/x>; rel="xet-reconstruction-info"`)
 		http.Redirect(w, r, "https://cdn.example/weights", http.StatusFound)

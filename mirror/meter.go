@@ -24,7 +24,7 @@ func (c *byteCounter) value() float64 { return float64(c.Load()) }
 // meter holds a mirror's metrics.
 type meter struct {
 	origin, zone, elsewhere, served byteCounter
-	failures                        *prometheus.CounterVec
+	failures, stale                 *prometheus.CounterVec
 
 	mu         sync.Mutex
 	hosts      map[string]bool          // the values of the label origin so far
@@ -37,17 +37,29 @@ const maxHostLabels = 100
 func newMeter() *meter {
 	return &meter{hosts: map[string]bool{}, rejections: map[string]OriginFailure{}, failures: prometheus.NewCounterVec(prometheus.CounterOpts{
 		Name: "tapestry_mirror_errors_total", Help: "Requests that failed because of their origin, by host and reason.",
-	}, []string{"origin", "why"})}
+	}, []string{"origin", "why"}), stale: prometheus.NewCounterVec(prometheus.CounterOpts{
+		Name: "tapestry_mirror_stale_responses_total", Help: "Tags, listings and file descriptions that were served from the store because their origin was unavailable.",
+	}, []string{"origin"})}
 }
 
-func (m *meter) countFailure(host, reason string) {
+// label returns the value of the label origin for host.
+func (m *meter) label(host string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if !m.hosts[host] && len(m.hosts) >= maxHostLabels {
 		host = "other"
 	}
 	m.hosts[host] = true
+	return host
+}
+
+func (m *meter) countStale(host string) { m.stale.WithLabelValues(m.label(host)).Inc() }
+
+func (m *meter) countFailure(host, reason string) {
+	host = m.label(host)
 	m.failures.WithLabelValues(host, reason).Inc()
+	m.mu.Lock()
+	defer m.mu.Unlock()
 	if reason != http.StatusText(http.StatusNotFound) && reason != http.StatusText(http.StatusUnauthorized) {
 		m.rejections[host] = OriginFailure{Host: host, Error: reason, Since: time.Now()}
 	}
@@ -82,7 +94,7 @@ func (m *meter) register(r prometheus.Registerer, c *cache.Cache) error {
 		}, counter.value)
 	}
 	for _, collector := range []prometheus.Collector{
-		received("origin", &m.origin), received("zone", &m.zone), received("elsewhere", &m.elsewhere), m.failures,
+		received("origin", &m.origin), received("zone", &m.zone), received("elsewhere", &m.elsewhere), m.failures, m.stale,
 		prometheus.NewCounterFunc(prometheus.CounterOpts{
 			Name: "tapestry_mirror_served_bytes_total", Help: "Bytes that the mirror has sent to the clients on its machine.",
 		}, m.served.value),

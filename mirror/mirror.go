@@ -71,6 +71,7 @@ func New(cfg Config) (*Mirror, error) {
 			Shared: cfg.Shared, Meter: m.meter.forCache(), Limits: cfg.Limits,
 		},
 		Origin: cfg.origin(), Origins: cfg.Origins, Private: cfg.Private, TTL: cfg.Remember, Failed: m.meter.countFailure,
+		OutageTrust: cfg.OutageTrust, Stale: m.meter.countStale,
 	}, registry.Parts)
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w", err)

@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"bytes"
+	"cmp"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -18,17 +19,18 @@ import (
 
 // quirks are ways in which real registries differ.
 type quirks struct {
-	Tokens         bool   // a token service instead of Basic authentication
-	TwoChallenges  bool   // Basic is offered before Bearer
-	NoScope        bool   // the challenge names no scope
-	HidePrivate    bool   // 404 instead of 401 for a token without access
-	SignIn         bool   // a redirect to a sign-in page instead of 401
-	NoBlobHead     bool   // 401 for HEAD on blobs
-	NoManifestHead bool   // 405 for HEAD on manifests
-	NoDigest       bool   // no Docker-Content-Digest
-	Chunked        bool   // no Content-Length for GET
-	IgnoreRange    bool   // 200 for range requests
-	Storage        string // the URL to which blobs are redirected, signed for GET only
+	Tokens         bool          // a token service instead of Basic authentication
+	TwoChallenges  bool          // Basic is offered before Bearer
+	NoScope        bool          // the challenge names no scope
+	HidePrivate    bool          // 404 instead of 401 for a token without access
+	SignIn         bool          // a redirect to a sign-in page instead of 401
+	NoBlobHead     bool          // 401 for HEAD on blobs
+	NoManifestHead bool          // 405 for HEAD on manifests
+	NoDigest       bool          // no Docker-Content-Digest
+	Chunked        bool          // no Content-Length for GET
+	IgnoreRange    bool          // 200 for range requests
+	Storage        string        // the URL to which blobs are redirected, signed for GET only
+	TokenLife      time.Duration // after which a token gets 400; 0 for never
 	Pause          time.Duration
 	CutAfter       int // bytes of a response after which the connection breaks; 0 for never
 }
@@ -48,7 +50,10 @@ type fakeRegistry struct {
 	tokens     map[string]fakeToken
 	revoked    bool // alice has lost her access
 	allPrivate bool
-	tagDelay   time.Duration
+	// policy, if not nil, decides who may read. It is called with the lock.
+	policy         func(r *http.Request, repo, password string) bool
+	quotaExhausted bool // anonymous requests get 429
+	tagDelay       time.Duration
 	// outage, if not nil, replaces the response. It is called without the lock.
 	outage    func(*http.Request) (*http.Response, error)
 	requests  []string
@@ -57,8 +62,8 @@ type fakeRegistry struct {
 }
 
 type fakeToken struct {
-	alice bool
-	scope string
+	password, scope string
+	issued          time.Time
 }
 
 func newFakeRegistry(q quirks) *fakeRegistry {
@@ -157,7 +162,9 @@ func (f *fakeRegistry) RoundTrip(r *http.Request) (*http.Response, error) {
 		if f.CutAfter > 0 && len(body) > f.CutAfter {
 			body, rest = body[:f.CutAfter], iotest.ErrReader(io.ErrUnexpectedEOF)
 		}
-		f.blobBytes += len(body)
+		if r.Header.Get("Range") != "bytes=0-0" { // which stands in for HEAD
+			f.blobBytes += len(body)
+		}
 		resp.Body = io.NopCloser(io.MultiReader(pause{r, f.Pause}, bytes.NewReader(body), rest))
 	}
 	return resp, nil
@@ -206,8 +213,8 @@ func (f *fakeRegistry) serve(w http.ResponseWriter, r *http.Request) (isBlob boo
 	}
 	if r.URL.Path == "/token" {
 		token := fmt.Sprint("t", len(f.tokens))
-		f.tokens["Bearer "+token] = fakeToken{authorization == aliceBasic, strings.Join(r.URL.Query()["scope"], " ")}
-		json.NewEncoder(w).Encode(map[string]string{"token": token})
+		f.tokens["Bearer "+token] = fakeToken{authorization, strings.Join(r.URL.Query()["scope"], " "), time.Now()}
+		fmt.Fprintf(w, `{"token":%q,"expires_in":%.0f}`, token, cmp.Or(f.TokenLife, time.Hour).Seconds())
 		return false
 	}
 	parts := fakePath.FindStringSubmatch(r.URL.Path)
@@ -223,11 +230,24 @@ func (f *fakeRegistry) serve(w http.ResponseWriter, r *http.Request) (isBlob boo
 }
 
 func (f *fakeRegistry) admit(w http.ResponseWriter, r *http.Request, repo, kind string) bool {
-	authorization := r.Header.Get("Authorization")
-	token := f.tokens[authorization]
-	alice := !f.revoked && (token.alice || !f.Tokens && authorization == aliceBasic)
-	forbidden := (f.allPrivate || strings.HasPrefix(repo, "private/")) && !alice
+	password := r.Header.Get("Authorization")
+	token := f.tokens[password]
+	if f.Tokens {
+		password = token.password
+	}
 	validToken := strings.Contains(token.scope, ":"+repo+":")
+	forbidden := (f.allPrivate || strings.HasPrefix(repo, "private/")) && (f.revoked || password != aliceBasic)
+	switch {
+	case f.Tokens && !validToken:
+	case validToken && f.TokenLife > 0 && time.Since(token.issued) > f.TokenLife:
+		ociError(w, http.StatusBadRequest, "DENIED")
+		return false
+	case password == "" && f.quotaExhausted:
+		ociError(w, http.StatusTooManyRequests, "TOOMANYREQUESTS")
+		return false
+	case f.policy != nil:
+		forbidden = !f.policy(r, repo, password)
+	}
 	switch {
 	case forbidden && f.SignIn:
 		http.Redirect(w, r, "https://sso.example/login", http.StatusFound)
@@ -341,9 +361,10 @@ func (m *machine) RoundTrip(r *http.Request) (resp *http.Response, err error) {
 	return resp, nil
 }
 
-// puller pulls images with the requests of containerd or of Podman.
+// puller pulls images with the requests of containerd, Podman or ORAS.
 type puller struct {
 	podman   bool
+	lazy     bool   // like ORAS, it neither requests /v2/ nor names the registry in the query
 	password string // an Authorization value, or empty
 }
 
@@ -371,13 +392,18 @@ type statusError struct {
 func (e statusError) Error() string { return fmt.Sprint(e.status, " ", e.body) }
 
 // pull pulls an image from a machine's mirror, or from the registry.
-func (p puller) pull(from http.RoundTripper, repo, ref string) (i image, err error) {
+func (p puller) pull(from http.RoundTripper, repo, ref string) (image, error) {
+	return p.pullMissing(from, repo, ref, nil)
+}
+
+// pullMissing is like pull, but does not request the blobs that are present.
+func (p puller) pullMissing(from http.RoundTripper, repo, ref string, present map[string][]byte) (i image, err error) {
 	s := &session{puller: p, client: http.Client{Transport: from}, base: "https://" + fakeHost, repo: repo}
 	s.client.CheckRedirect = func(r *http.Request, _ []*http.Request) error {
 		r.Header.Del("Authorization")
 		return nil
 	}
-	if _, mirrored := from.(*machine); mirrored && p.podman {
+	if _, mirrored := from.(*machine); mirrored && (p.podman || p.lazy) {
 		s.base, s.repo = "http://127.0.0.1:5050", fakeHost+"/"+repo
 	} else if mirrored {
 		s.base, s.query = "http://127.0.0.1:5050", "?ns="+fakeHost
@@ -399,6 +425,10 @@ func (p puller) pull(from http.RoundTripper, repo, ref string) (i image, err err
 		return i, err
 	}
 	for _, d := range regexp.MustCompile(`sha256:[0-9a-f]{64}`).FindAllString(string(i.manifest), -1) {
+		if blob, ok := present[d]; ok {
+			i.blobs = append(i.blobs, blob)
+			continue
+		}
 		blob, err := s.blob(d)
 		if err != nil {
 			return i, err
@@ -438,7 +468,7 @@ func (s *session) fetch(method, path string, offset int) (*http.Response, []byte
 func (s *session) send(method, url string, offset int) (*http.Response, []byte, error) {
 	r := httptest.NewRequest(method, url, nil)
 	r.RequestURI = ""
-	r.Header.Set("User-Agent", map[bool]string{false: "containerd/2.1", true: "containers/5.36"}[s.podman])
+	r.Header.Set("Accept", "application/vnd.oci.image.manifest.v1+json, */*")
 	if s.authorization != "" {
 		r.Header.Set("Authorization", s.authorization)
 	}

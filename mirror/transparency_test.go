@@ -72,6 +72,7 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 		began = time.Now()
 		got, err := p.pull(m, repo, ref)
 		took := time.Since(began)
+		time.Sleep(2 * time.Second) // bubble: that of the test; for the requests in the background
 		requests, blobBytes := origin.takeCounts()
 		if wantErr != nil {
 			// containerd resolves by HEAD, whose response has no body.
@@ -87,13 +88,16 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 		if took > directTime+time.Second {
 			t.Errorf("round %d took %v, and a direct pull %v", round, took, directTime)
 		}
-		if extra := extraRequests(origin.quirks, repo); len(requests) > len(direct)+extra {
+		extra := extraRequests(origin.quirks)
+		if p.password != "" && round != 1 {
+			extra += trialRequests(origin.quirks, repo, len(pushed.blobs))
+		}
+		if len(requests) > len(direct)+extra {
 			t.Errorf("round %d: more than %d extra requests:\n%s\ndirect:\n%s", round, extra, strings.Join(requests, "\n"), strings.Join(direct, "\n"))
 		}
 		if shared := private || !strings.HasPrefix(repo, "private/"); blobBytes > 0 && (round == 1 || round == 2 && shared) {
 			t.Errorf("round %d: the registry sent %d bytes of blobs", round, blobBytes)
 		}
-		time.Sleep(time.Second) // bubble: that of the test
 	}
 	if len(origin.leaks) > 0 {
 		t.Errorf("credentials followed redirects: %v", origin.leaks)
@@ -102,14 +106,33 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 
 // extraRequests returns how many more requests than a direct pull the mirror may send. See the
 // table in docs/mirror.md.
-func extraRequests(q quirks, repo string) (n int) {
-	if q.Tokens && strings.HasPrefix(repo, "private/") {
-		n += 2 // an anonymous token and request, to learn that the repository is private
-	}
+func extraRequests(q quirks) (n int) {
 	if q.NoManifestHead || q.NoDigest {
 		n++ // an inconclusive HEAD request for the manifest
 	}
 	return n
+}
+
+// trialRequests returns how many anonymous requests a mirror may add to the first pull of a client
+// with credentials, to learn what is public.
+func trialRequests(q quirks, repo string, blobs int) int {
+	n := 2 // a challenge, and the manifest
+	if q.Tokens {
+		n++
+	}
+	if q.NoManifestHead || q.NoDigest {
+		n++ // GET after HEAD
+	}
+	if strings.HasPrefix(repo, "private/") {
+		return n
+	}
+	if q.NoBlobHead || q.Storage != "" {
+		n += 4 // one rejected HEAD, with its redirect or its retry with a new token
+	}
+	if q.Storage != "" {
+		return n + 2*blobs
+	}
+	return n + blobs
 }
 
 func TestRegistryResponsesReachTheClient(t *testing.T) {

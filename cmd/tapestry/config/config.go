@@ -134,6 +134,8 @@ type Config struct {
 	MirrorHub string `koanf:"mirror_hub"`
 	// MirrorHosts lists additional names that clients may use for the mirror in the Host header.
 	MirrorHosts []string `koanf:"mirror_hosts"`
+	// MirrorOutageTrust lists the origins in whose outages the mirror accepts unknown credentials.
+	MirrorOutageTrust []string `koanf:"mirror_outage_trust"`
 	// MirrorOffline stops the mirror from contacting any origin.
 	MirrorOffline bool `koanf:"mirror_offline"`
 	// MirrorRemember is how long tags and access grants stay usable during an outage of their origin.
@@ -224,6 +226,7 @@ func defaults(dataHome string) map[string]any {
 		"mirror_share":            []string{},
 		"mirror_hub":              mirror.DefaultHub,
 		"mirror_hosts":            []string{},
+		"mirror_outage_trust":     []string{},
 		"mirror_offline":          false,
 		"mirror_remember":         mirror.DefaultRemember.String(),
 		"mirror_credentials":      "",

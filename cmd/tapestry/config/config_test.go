@@ -239,7 +239,7 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
 		"EmptyRestrictions", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
 		"MaxPointerMemory", "MaxPointers", "MaxServerPointers", "MaxPointerBytes", "MaxPublished",
-		"MirrorOffline", "MirrorCredentials", "MirrorRegistries", "Proxy",
+		"MirrorOutageTrust", "MirrorOffline", "MirrorCredentials", "MirrorRegistries", "Proxy",
 	}
 	for i := range v.NumField() {
 		name := v.Type().Field(i).Name

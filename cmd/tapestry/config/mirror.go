@@ -44,15 +44,21 @@ func (c Config) validateMirror() error {
 	if c.MirrorRemember < time.Second {
 		errs = append(errs, fmt.Errorf("mirror_remember: %v: want a duration of at least 1s, such as 72h", c.MirrorRemember))
 	}
-	for _, pattern := range c.MirrorOrigin {
-		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
-			errs = append(errs, fmt.Errorf("mirror_origin: %q: want a host without a scheme or path, such as docker.io, "+
-				"registry.example.org:5000 or *.example.org", pattern))
-		}
-	}
+	errs = append(errs, validateHostPatterns("mirror_origin", c.MirrorOrigin), validateHostPatterns("mirror_outage_trust", c.MirrorOutageTrust))
 	for _, host := range c.MirrorHosts {
 		if !hostAndPort.MatchString(strings.TrimPrefix(host, "*.")) || strings.Contains(host, ":") {
 			errs = append(errs, fmt.Errorf("mirror_hosts: %q: want a host name without a scheme or port, such as mirror.example.org", host))
+		}
+	}
+	return errors.Join(errs...)
+}
+
+func validateHostPatterns(key string, patterns []string) error {
+	var errs []error
+	for _, pattern := range patterns {
+		if _, err := path.Match(pattern, ""); err != nil || strings.ContainsAny(pattern, "/@ ") {
+			errs = append(errs, fmt.Errorf("%s: %q: want a host without a scheme or path, such as docker.io, "+
+				"registry.example.org:5000 or *.example.org", key, pattern))
 		}
 	}
 	return errors.Join(errs...)

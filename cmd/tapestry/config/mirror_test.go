@@ -63,6 +63,7 @@ func TestMirrorSettingsInvalid(t *testing.T) {
 		"mirror_origin: https://reg.test":                            "without a scheme or path",
 		"mirror_origin: docker.io/library":                           "without a scheme or path",
 		"mirror_origin: '[a'":                                        "mirror_origin",
+		"mirror_outage_trust: https://registry.test":                 "mirror_outage_trust",
 		"mirror_hosts: http://mirror.test":                           "mirror_hosts",
 		"mirror_hub: ftp://hub.test":                                 "mirror_hub",
 		"mirror_remember: 0s":                                        "at least 1s",

@@ -40,7 +40,7 @@ func (d *Daemon) openMirror() (err error) {
 		Folder: filepath.Join(d.cfg.State, mirrorDir), MaxBytes: int64(d.cfg.MirrorMaxBytes), Shared: d.cfg.MirrorShare,
 		Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Registries: d.cfg.MirrorRegistries, CertDirs: certDirs,
 		CredentialsFile: d.cfg.MirrorCredentials, Hosts: d.cfg.MirrorHosts,
-		Offline: d.cfg.MirrorOffline, Remember: d.cfg.MirrorRemember,
+		Offline: d.cfg.MirrorOffline, Remember: d.cfg.MirrorRemember, OutageTrust: d.cfg.MirrorOutageTrust,
 		Private: len(d.access.By) > 0, // only a restart can change this
 	})
 	if err != nil {
@@ -75,6 +75,10 @@ func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
 	if cfg.MirrorCredentials != "" {
 		all = append(all, fmt.Sprintf("every client of the mirror at %s can read whatever the credentials in --mirror-credentials %s can",
 			cfg.Mirror, cfg.MirrorCredentials))
+	}
+	for _, host := range cfg.MirrorOutageTrust {
+		all = append(all, fmt.Sprintf("while %s is unavailable, every client of the mirror at %s can read its cached private content "+
+			"with any password, because of --mirror-outage-trust", host, cfg.Mirror))
 	}
 	for _, host := range slices.Sorted(maps.Keys(cfg.MirrorRegistries)) {
 		if cert := cfg.MirrorRegistries[host].Cert; cert != "" {

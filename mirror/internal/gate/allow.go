@@ -2,10 +2,10 @@ package gate
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
-	"encoding/json"
 	"io"
 	"slices"
 	"time"
@@ -32,15 +32,19 @@ func (r *request) allow(ctx context.Context, consent *Consent, copy cache.Copy) 
 		return false
 	}
 	if consent == nil {
-		ok = r.allowInOutage(ctx, nil, c)
+		ok = r.allowInOutage(ctx, c)
 	} else if consent, ok = r.allowWithConsent(ctx, consent, c); ok && consent != nil && !c.Peer && !c.Partial {
-		r.gate.prove(r.Digest, r.grant(*consent))
+		r.gate.prove(r.Digest, r.grants(*consent)...)
 	}
 	r.mu.Lock()
 	r.unconfirmed = r.unconfirmed || ok && consent == nil
 	r.mu.Unlock()
-	if ok && c.Peer && len(c.Grants) > 0 {
-		r.gate.prove(r.Digest, slices.DeleteFunc(c.Grants, func(g provenance.Grant) bool { return r.gate.refusedHere(g.Scope, g.Principal) })...)
+	switch {
+	case ok && c.Peer && c.Known():
+		r.gate.merge(r.Digest, c.Record)
+	case ok && c.Peer && consent == nil && !c.exposed:
+		// The grant under which the download has started does not cover these bytes.
+		r.gate.Ledger.Start(r.Digest, *cmp.Or(c.Pending, &provenance.Grant{Principal: nobody, Time: time.Now()}))
 	}
 	return ok
 }
@@ -58,9 +62,10 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 		c.exposed = true
 	case !c.Released:
 		data, err := copy.Record(ctx, provenanceKind)
-		if err != nil || json.Unmarshal(data, &c.Record) != nil {
-			return c, false
+		if err == nil {
+			c.Record, err = provenance.Parse(data)
 		}
+		return c, err == nil
 	}
 	return c, true
 }
@@ -68,34 +73,72 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 // allowWithConsent checks that the consent is for this blob, and that the origin has the blob. It
 // returns the consent that has decided, which is nil if the origin turned out to be unavailable.
 func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c candidate) (*Consent, bool) {
-	if consent.ticket {
-		if c.exposed || c.In(r.Scope) || c.Pending != nil && c.Pending.Scope == r.Scope {
-			return consent, true
-		}
-		checked, allowed, err := await(ctx, r.gate, r.Host, r.startCheck(), func() bool { return r.allowInOutage(ctx, consent, c) })
-		if allowed || err != nil {
-			return nil, allowed
-		}
-		if checked.Credential != consent.Credential {
-			return nil, false // the download would be recorded under the ticket's credential
-		}
-		consent = &checked
+	if !consent.ticket {
+		return consent, r.matches(consent, c) && r.originHas(ctx, consent, c)
 	}
-	// Object stores report no digest. A sign-in page does not happen to have the size of a large blob.
-	if !consent.Exact && (c.Size != consent.Size || c.Size <= sampleSize) && !c.exposed && !r.resumes(consent, c) {
-		return nil, false
+	pending := c.Pending != nil && c.Pending.Scope == r.Scope
+	if c.exposed || r.covers(c.Record, consent.Credential) || pending && r.includes(*c.Pending, consent.Credential) {
+		return consent, true
 	}
+	checked, allowed, err := r.startCheck().await(ctx, grace, func() bool { return r.allowInOutage(ctx, c) })
+	switch {
+	case allowed || err != nil:
+		return nil, allowed
+	case checked.Credential != consent.Credential:
+		return nil, false // the download would be recorded under the ticket's credential
+	case (pending || c.In(r.Scope)) && checked.Size == c.Size:
+		return &checked, true
+	}
+	return r.allowWithConsent(ctx, &checked, c)
+}
+
+// covers reports whether a record shows that the blob is in the request's scope, and that the
+// origin gives it to credential c if it gives c anything there.
+func (r *request) covers(record provenance.Record, c origin.Credential) bool {
+	if !record.In(r.Scope) {
+		return false
+	}
+	location, _ := record.At(r.Scope)
+	return location.Public || r.isKnownReader(c) ||
+		slices.ContainsFunc(record.Grants, func(g provenance.Grant) bool { return r.includes(g, c) })
+}
+
+// includes is like covers for one grant.
+func (r *request) includes(g provenance.Grant, c origin.Credential) bool {
+	own := g.Principal == r.gate.principal(r.Access, c) && !r.gate.responses.Expired(g.Time)
+	return g.Scope == r.Scope && (own || g.Principal == provenance.Everyone || r.isKnownReader(c))
+}
+
+func (r *request) isKnownReader(c origin.Credential) bool {
+	return !c.Anonymous() && r.gate.admittedHere(r.gate.subject(r.Access, c), ever)
+}
+
+// matches reports whether a consent is for this blob. Object stores report no digest, but a sign-in
+// page does not happen to have the size of a large blob.
+func (r *request) matches(consent *Consent, c candidate) bool {
+	return consent.Exact || c.Size == consent.Size && c.Size > sampleSize || c.exposed || r.resumes(consent, c)
+}
+
+// originHas reports whether the origin has proven that it has the blob, or need not.
+func (r *request) originHas(ctx context.Context, consent *Consent, c candidate) bool {
 	switch {
 	case c.From(r.originID()), c.Pending != nil && c.Pending.Origin == r.originID():
-		return consent, true
+		return true
 	case r.PlainFile && !(c.Peer && c.exposed):
-		return consent, c.Pending == nil && (c.Public() || !c.Known()) && r.sample(ctx, consent, c)
-	case c.exposed, c.Public():
-		return consent, true
+		return c.Pending == nil && (r.stillPublic(ctx, c) || !c.Known()) && r.sample(ctx, consent, c)
+	case c.exposed, r.stillPublic(ctx, c):
+		return true
 	case c.Known() || c.Pending != nil:
-		return nil, false // it is private, and from another origin
+		return false // it is private, and from another origin
 	}
-	return consent, r.Trusted || !r.manifest && r.sample(ctx, consent, c)
+	return r.Trusted || !r.manifest && r.sample(ctx, consent, c)
+}
+
+// stillPublic reports whether a copy has a grant for everyone that no refusal overrides.
+func (r *request) stillPublic(ctx context.Context, c candidate) bool {
+	return slices.ContainsFunc(c.Grants, func(g provenance.Grant) bool {
+		return g.Principal == provenance.Everyone && !r.gate.suspended(ctx, subject{g.Scope, g.Principal}, g.Time)
+	})
 }
 
 // resumes reports whether a copy is left from a download of the same client, or of anyone if it is
@@ -106,43 +149,6 @@ func (r *request) resumes(consent *Consent, c candidate) bool {
 		return g.Scope == own.Scope && (g.Principal == own.Principal || g.Principal == provenance.Everyone)
 	}
 	return c.Partial && (c.Pending != nil && same(*c.Pending) || slices.ContainsFunc(c.Grants, same))
-}
-
-// allowInOutage reports whether earlier decisions of origins let the client have a copy. The ticket
-// may be nil.
-func (r *request) allowInOutage(ctx context.Context, ticket *Consent, c candidate) bool {
-	g := r.gate
-	credentials := g.Origin.Candidates(r.Host, r.Client)
-	for _, grant := range slices.Backward(c.Grants) {
-		i := slices.IndexFunc(credentials, func(c origin.Credential) bool { return g.principal(r.Access, c) == grant.Principal })
-		// The grant may be from another repository: runtimes do not pull a base layer twice.
-		if grant.Principal != provenance.Everyone && (i < 0 || grant.Origin != r.originID() || g.responses.Expired(grant.Time)) ||
-			grant.Scope != "" && g.refusedSince(ctx, grant.Scope, grant.Principal, grant.Time) {
-			continue
-		}
-		if grant.Scope == "" && r.refused(credentials) {
-			continue
-		}
-		if i >= 0 && grant.Scope == r.Scope {
-			r.mu.Lock()
-			r.granted = &Consent{Credential: credentials[i], Time: grant.Time}
-			r.mu.Unlock()
-		}
-		return true
-	}
-	if c.Known() || c.Pending != nil && c.Pending.Principal != nobody {
-		return c.Partial && c.Pending != nil && c.Pending.Principal == provenance.Everyone
-	}
-	// In a release without provenance, a tag vouched for all parts of its image. Its tags still do.
-	vouched := ticket != nil && ticket.legacy
-	return g.cfg.Origin.Offline || vouched || (c.exposed || c.Partial && !g.cfg.Private && c.Pending != nil) && !r.refused(credentials)
-}
-
-// refused reports whether the origin has refused all of these credentials in the request's scope.
-func (r *request) refused(credentials []origin.Credential) bool {
-	return !slices.ContainsFunc(credentials, func(c origin.Credential) bool {
-		return !r.gate.refusedHere(r.Scope, r.gate.principal(r.Access, c))
-	})
 }
 
 const (
@@ -169,7 +175,7 @@ func (r *request) sample(ctx context.Context, consent *Consent, c candidate) boo
 	if symbols := slices.Compact(slices.Sorted(slices.Values(want))); len(symbols) < minSampleSymbols && !c.Public() {
 		return false
 	}
-	q := origin.Request{URL: r.URL, Credential: consent.Credential, Repository: r.Repository}
+	q := origin.Request{URL: r.URL, Header: r.Header, Credential: consent.Credential, Repository: r.Repository}
 	d, err := r.gate.Origin.Open(ctx, q, offset, offset+sampleSize, consent.Size)
 	if err != nil {
 		return false

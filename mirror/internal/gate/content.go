@@ -48,10 +48,19 @@ type Consent struct {
 	ticket bool // the consent is for a manifest that names the content
 	stale  bool // the origin is unavailable
 	legacy bool
+	public time.Time // as in Result
 }
 
 // ticketTTL is how long the consent for a manifest covers its parts.
 const ticketTTL = 5 * time.Minute
+
+// rangeTTL is how long the consent for a range of a blob covers further ranges.
+const rangeTTL = 10 * time.Second
+
+type clientKey struct {
+	scope  string
+	client origin.Credential
+}
 
 type ticketKey struct {
 	scope  string
@@ -63,14 +72,27 @@ type ticketKey struct {
 // its parts, once. A ticket saves the origin a request. It is no proof that the part is in the
 // scope, because anyone may have written the manifest.
 func (g *Gate) IssueTicket(a Access, consent Consent, d blobs.Digest, size int64) {
-	consent.Size, consent.Exact, consent.ticket = size, false, true
-	g.tickets.Put(ticketKey{a.Scope, a.Client, d}, consent)
+	g.tickets.Put(ticketKey{a.Scope, a.Client, d}, Consent{
+		Credential: consent.Credential, Time: consent.Time, Size: size, ticket: true, stale: consent.stale, legacy: consent.legacy,
+	})
+}
+
+// IssueTagTicket is IssueTicket for the manifest that the origin itself has named in r.
+func (g *Gate) IssueTagTicket(a Access, r Result, d blobs.Digest) {
+	g.IssueTicket(a, r.Consent(), d, 0)
+	if !r.public.IsZero() {
+		g.public.Put(publicKey{a.Scope, d.String()}, r.public)
+	}
 }
 
 // redeemTicket sets c.Consent if the client has a valid ticket.
 func (g *Gate) redeemTicket(c *Content, consume bool) {
 	key := ticketKey{c.Scope, c.Client, c.Digest}
-	if t, ok := g.tickets.Get(key); ok && c.Consent == nil && !g.refusedHere(c.Scope, g.principal(c.Access, t.Credential)) {
+	t, ok := g.tickets.Get(key)
+	if !ok && !consume && !c.PlainFile {
+		t, ok = g.ranges.Get(key)
+	}
+	if ok && c.Consent == nil && (t.stale && !t.legacy || !g.refusedHere(g.subject(c.Access, t.Credential), t.Time)) {
 		c.Consent = &t
 	}
 	if consume {
@@ -86,7 +108,11 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 	}
 	req := &request{gate: g, Content: c}
 	return req.run(r.Context(), func(b cache.Blob, direct bool) error {
-		if consent := req.consent(); r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
+		consent := req.consent()
+		if c.Consent == nil && consent != nil && r.Header.Get("Range") != "" {
+			g.ranges.Put(ticketKey{c.Scope, c.Client, c.Digest}, *consent)
+		}
+		if r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
 			// Only the size is needed, and the origin has just sent it.
 			http.ServeContent(w, r, "", time.Time{}, io.NewSectionReader(bytes.NewReader(nil), 0, consent.Size))
 			return nil
@@ -99,9 +125,8 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 }
 
 // ReadManifest returns a verified manifest. It also returns the consent under which the client gets
-// it, which is nil if the origin is unavailable and the manifest is merely public elsewhere. Unless
-// useTicket is set, it asks the origin even if the client has a ticket.
-func (g *Gate) ReadManifest(ctx context.Context, c Content, useTicket bool) (data []byte, consent *Consent, err error) {
+// it. Unless useTicket is set, it asks the origin even if the client has a ticket.
+func (g *Gate) ReadManifest(ctx context.Context, c Content, useTicket bool) (data []byte, consent Consent, err error) {
 	if useTicket {
 		g.redeemTicket(&c, true)
 	}
@@ -145,13 +170,5 @@ func (g *Gate) CountServed(n int) { g.cfg.Cache.Meter.Served.Add(float64(n)) }
 func (g *Gate) CountFromOrigin(r Result) {
 	if !r.Stale {
 		g.cfg.Cache.Meter.Origin.Add(float64(len(r.Body)))
-	}
-}
-
-// prove records grants, and announces the blob if they make it public.
-func (g *Gate) prove(d blobs.Digest, grants ...provenance.Grant) {
-	public := g.Ledger.Public(d)
-	if g.Ledger.Prove(d, grants...); g.Ledger.Public(d) != public && !g.cfg.Private {
-		g.Cache.Reannounce(d)
 	}
 }

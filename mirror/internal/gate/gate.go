@@ -1,9 +1,11 @@
 // Package gate decides what a client of the mirror may have, and where it comes from.
 //
-// The origin decides, as long as it responds. Its responses and grants are recorded, and apply
-// while it does not. A copy of a private blob is used only for an origin that has proven to have
-// the blob. The registry, hub and file fronts translate their protocols to a Query, for a small
-// response, or to a Content, for something that has a digest.
+// The origin decides, as long as it responds. Its responses, the scopes in which it has a blob, and
+// the clients that it admits to a scope are recorded, and apply while it does not.
+//
+// A copy of a private blob is used only for an origin that has proven to have the blob. The
+// registry, hub and file fronts translate their protocols to a Query, for a small response, or to a
+// Content, for something that has a digest.
 package gate
 
 import (
@@ -25,6 +27,7 @@ import (
 	lru "github.com/hashicorp/golang-lru/v2"
 	logging "github.com/ipfs/go-log/v2"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
@@ -49,6 +52,11 @@ type Config struct {
 	TTL time.Duration
 	// Failed counts a request that failed because of its origin.
 	Failed func(host, reason string)
+	// Stale counts a stored response that a client gets in place of the origin's.
+	Stale func(host string)
+	// OutageTrust lists patterns of the hosts in whose outages any credential that they have not
+	// refused may read.
+	OutageTrust []string
 }
 
 // Gate is safe for concurrent use.
@@ -64,23 +72,32 @@ type Gate struct {
 	secret    string        // selects samples
 
 	principals *lru.Cache[principalKey, provenance.Principal]
-	public     *recent.Map[string, bool] // by scope: whether anonymous requests work
+	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
+	private    *recent.Map[subject, time.Time]   // when a trial was refused
+	paused     *recent.Map[subject, struct{}]    // a trial had no result
 	noHead     *recent.Map[string, struct{}]
-	slow       *recent.Map[string, time.Time] // by host: when a request last gave up waiting for it
+	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
 	announced  *recent.Map[blobs.Digest, struct{}]
+	locations  *lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
 	tickets    *recent.Map[ticketKey, Consent]
+	ranges     *recent.Map[ticketKey, Consent] // the consent for a recent range request
+	unsaved    *lru.Cache[subject, time.Time]  // refusals that could not be stored
 
-	callsMu sync.Mutex
-	calls   map[string]int // in flight, by host
+	deciding [256]sync.Mutex
+	calls    counter[string]    // in flight, by host
+	serving  counter[clientKey] // requests for content in progress
 
-	mu      sync.Mutex
-	queries map[queryKey]*call[Result] // in flight
+	mu         sync.Mutex
+	queries    map[queryKey]*call[Result] // in flight
+	trials     map[string]chan struct{}   // by scope: closed when its last trial has ended
+	confirming map[ticketKey]bool
 }
 
 const (
 	maxResponseBytes = 256 << 20
 	maxEntries       = 10_000 // of each map in memory
 	maxTickets       = 100_000
+	maxLocations     = 100_000
 	// hintTTL is how long a gate relies on what it has learned about an origin's behavior.
 	hintTTL = 10 * time.Minute
 )
@@ -91,13 +108,18 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	g := &Gate{
 		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(),
 		principals: recent.NewLRU[principalKey, provenance.Principal](maxEntries),
-		public:     recent.NewMap[string, bool](maxEntries, hintTTL),
+		public:     recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
+		private:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
+		paused:     recent.NewMap[subject, struct{}](maxEntries, trialPause),
 		noHead:     recent.NewMap[string, struct{}](maxEntries, hintTTL),
-		slow:       recent.NewMap[string, time.Time](maxEntries, slowTTL),
+		stale:      recent.NewMap[seriesKey, struct{}](maxEntries, grace),
 		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
 		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
-		calls:      map[string]int{},
+		ranges:     recent.NewMap[ticketKey, Consent](maxEntries, rangeTTL),
+		unsaved:    recent.NewLRU[subject, time.Time](maxEntries),
 		queries:    map[queryKey]*call[Result]{},
+		trials:     map[string]chan struct{}{},
+		confirming: map[ticketKey]bool{},
 	}
 	if cfg.Origin.Offline {
 		cfg.TTL = math.MaxInt64
@@ -112,7 +134,12 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if g.Ledger, migrated, err = provenance.Open(filepath.Join(cfg.Cache.Dir, "provenance"), g.stored); err != nil {
 		return nil, err
 	}
-	cfg.Cache.Records, cfg.Cache.Announced = g.record, g.sharedResponses
+	g.locations, err = lru.NewWithEvict(maxLocations, func(key, _ blobs.Digest) { g.Cache.Withdraw(key) })
+	if err != nil {
+		return nil, err
+	}
+	cfg.Cache.Records = g.record
+	cfg.Cache.Announced = func() []blobs.Digest { return append(g.sharedResponses(), g.sharedLocations()...) }
 	cfg.Cache.Private = func(d blobs.Digest) bool { return !cfg.Private && !g.Ledger.Public(d) }
 	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
 		return nil, err
@@ -120,6 +147,9 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	close(g.opened)
 	if !migrated {
 		g.migrate(parts)
+	}
+	if cfg.Private {
+		cfg.Cache.Node.Handle(refusalApp, tapestry.HandlerFunc(g.receiveNotice))
 	}
 	return g, nil
 }
@@ -141,8 +171,10 @@ func (g *Gate) stored(d blobs.Digest) bool {
 func (g *Gate) Permits(host string) bool { return len(g.cfg.Origins) == 0 || g.Lists(host) }
 
 // Lists reports whether the operator has listed host as an origin.
-func (g *Gate) Lists(host string) bool {
-	return slices.ContainsFunc(g.cfg.Origins, func(pattern string) bool {
+func (g *Gate) Lists(host string) bool { return matchesHost(g.cfg.Origins, host) }
+
+func matchesHost(patterns []string, host string) bool {
+	return slices.ContainsFunc(patterns, func(pattern string) bool {
 		matched, _ := path.Match(pattern, strings.ToLower(host))
 		return matched || pattern == strings.ToLower(host) // an IPv6 address is not a character class
 	})
@@ -152,7 +184,7 @@ func (g *Gate) Lists(host string) bool {
 type Access struct {
 	Host string
 	// Scope names the unit of access control, such as a repository, uniquely among all origins. A
-	// refusal revokes all grants to the same principal in the scope.
+	// refusal suspends its principal in the whole scope.
 	Scope string
 	// Inner lists the scopes to which a refusal in Scope extends.
 	Inner []string
@@ -160,8 +192,12 @@ type Access struct {
 	Repository origin.Repository
 	// Client is the credential that the client has presented.
 	Client origin.Credential
+	// Unchallenged means that the client may have a credential, and present it after ErrLogin.
+	Unchallenged bool
 	// Personal means that the response depends on the client, so no anonymous request can replace it.
 	Personal bool
+	// ClientOnly rules out the mirror's own credentials.
+	ClientOnly bool
 	// Auxiliary marks a request that origins may restrict on its own, such as a list of tags. Its
 	// outcome says nothing about the scope.
 	Auxiliary bool

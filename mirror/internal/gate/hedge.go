@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"errors"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
@@ -11,84 +12,59 @@ import (
 const (
 	// grace is how long a client waits for an origin if something stored can take its place.
 	grace = 3 * time.Second
-	// shortGrace replaces grace once an origin has exceeded it. Only one request per retryInterval
-	// waits at all.
-	shortGrace    = 300 * time.Millisecond
-	retryInterval = time.Second
-	// slowTTL is how long an origin is considered slow unless it responds in time.
-	slowTTL = time.Minute
-	// maxSlowCalls limits the calls in flight to a slow origin. Their clients may have left.
-	maxSlowCalls = 256
+	// maxCalls is the number of calls in flight to a host above which those that have been
+	// answered from the store are canceled.
+	maxCalls = 256
 	// callTimeout bounds a request for metadata with all its round trips.
 	callTimeout = 2 * time.Minute
 )
 
-var (
-	errClosed  = errors.New("the mirror is shutting down")
-	errBacklog = errors.New("too many requests are waiting for the origin")
-)
+var errClosed = errors.New("the mirror is shutting down")
 
 // call is a request to an origin. It runs to its end even if no client waits for it any longer, so
 // that a slow origin still updates what is stored.
 type call[T any] struct {
+	began time.Time
+	// abandon cancels the call if its host has too many.
+	abandon func()
+
 	done   chan struct{}
 	result T
 	err    error
 }
 
-// start starts a call. If it cannot, it returns a failed call and false.
-func start[T any](g *Gate, host string, f func(context.Context) (T, error)) (c *call[T], started bool) {
-	c = &call[T]{done: make(chan struct{})}
-	if g.countCall(host, 1) > maxSlowCalls && g.slow.Has(host) {
-		c.err = errBacklog
-	} else if g.group.Go(func() {
-		defer close(c.done)
-		defer g.countCall(host, -1)
-		ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
-		defer cancel()
-		began := time.Now()
-		c.result, c.err = f(ctx)
-		if time.Since(began) < grace && (c.err == nil || origin.Status(c.err) != 0) {
-			g.slow.Remove(host)
+// start starts a call.
+func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *call[T] {
+	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
+	c := &call[T]{began: time.Now(), done: make(chan struct{})}
+	c.abandon = func() {
+		if g.calls.add(host, 0) > maxCalls {
+			cancel()
 		}
-	}) {
-		return c, true
-	} else {
+	}
+	started := g.group.Go(func() {
+		defer close(c.done)
+		defer cancel()
+		g.calls.add(host, 1)
+		defer g.calls.add(host, -1)
+		c.result, c.err = f(ctx)
+	})
+	if !started {
+		cancel()
 		c.err = errClosed
+		close(c.done)
 	}
-	g.countCall(host, -1)
-	close(c.done)
-	return c, false
+	return c
 }
 
-// countCall adds n to the number of calls in flight to host, and returns the sum.
-func (g *Gate) countCall(host string, n int) int {
-	g.callsMu.Lock()
-	defer g.callsMu.Unlock()
-	if g.calls[host] += n; g.calls[host] == 0 {
-		delete(g.calls, host)
-	}
-	return g.calls[host]
-}
-
-// await waits for a call. If the origin is unavailable or slow, it calls fallback, and reports
-// whether that has handled the request. Otherwise the result of the call applies.
-func await[T any](ctx context.Context, g *Gate, host string, c *call[T], fallback func() bool) (result T, handled bool, err error) {
-	wait := grace
-	if last, slow := g.slow.Get(host); slow && time.Since(last) < retryInterval {
-		wait = 0
-	} else if slow {
-		wait = shortGrace
-	}
-	timer := time.NewTimer(wait)
-	defer timer.Stop()
+// await waits for the call. If the origin is unavailable or takes longer than patience, await calls
+// fallback, and reports whether that has handled the request. Otherwise the call's result applies.
+func (c *call[T]) await(ctx context.Context, patience time.Duration, fallback func() bool) (result T, handled bool, err error) {
 	select {
 	case <-c.done:
-	case <-timer.C:
-		if wait > 0 {
-			g.slow.Put(host, time.Now())
-		}
+	case <-time.After(patience):
 		if !c.finished() && fallback() {
+			c.abandon()
 			return result, true, nil
 		}
 	case <-ctx.Done():
@@ -108,4 +84,24 @@ func (c *call[T]) finished() bool {
 	default:
 		return false
 	}
+}
+
+// counter counts what is in progress, by key. The zero value is ready to use.
+type counter[K comparable] struct {
+	mu     sync.Mutex
+	counts map[K]int
+}
+
+// add adds n to the count of key, and returns the sum.
+func (c *counter[K]) add(key K, n int) int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.counts == nil {
+		c.counts = map[K]int{}
+	}
+	c.counts[key] += n
+	if c.counts[key] == 0 {
+		delete(c.counts, key)
+	}
+	return c.counts[key]
 }

@@ -76,7 +76,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	if q.Header = q.Header.Clone(); q.Header == nil {
 		q.Header = http.Header{}
 	}
-	for _, name := range []string{"Accept", "Range", "If-Range"} {
+	for _, name := range []string{"Accept", "Range", "If-Range", "User-Agent"} {
 		if values := r.Header.Values(name); len(values) > 0 {
 			q.Header[name] = values
 		}
@@ -84,7 +84,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	q.Method, q.Repository, q.Download = r.Method, a.Repository, true
 	var resp *http.Response
 	a.Auxiliary = true
-	if _, err := g.negotiate(a, func(c origin.Credential, _ bool) (err error) {
+	if _, err := g.negotiate(a, func(c origin.Credential) (err error) {
 		q.Credential = c
 		resp, err = g.Origin.Do(r.Context(), q)
 		return err

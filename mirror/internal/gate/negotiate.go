@@ -3,11 +3,10 @@ package gate
 import (
 	"errors"
 	"net/http"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
 var (
@@ -18,45 +17,65 @@ var (
 	errUnconfirmed = errors.New("the response has no digest")
 )
 
-// negotiate calls try with one credential after another until the origin accepts one, which it
-// returns. It tries an anonymous request first, because only that shows whether content is public.
-func (g *Gate) negotiate(a Access, try func(c origin.Credential, last bool) error) (c origin.Credential, err error) {
-	candidates := g.Origin.Candidates(a.Host, a.Client)
-	public, known := g.public.Get(a.Scope)
-	if len(candidates) > 1 && (a.Personal || known && !public) {
-		candidates = candidates[1:]
+// candidates returns the credentials that a request may use. The first is anonymous.
+func (g *Gate) candidates(a Access) []origin.Credential {
+	return slices.DeleteFunc(g.Origin.Candidates(a.Host, a.Client), func(c origin.Credential) bool {
+		return a.ClientOnly && !c.Anonymous() && c != a.Client
+	})
+}
+
+// credentials returns those to try, in order: the client's, as in a direct request; none; and the
+// mirror's own.
+func (g *Gate) credentials(a Access) []origin.Credential {
+	all := g.candidates(a)
+	anonymous, named := all[0], all[1:]
+	switch {
+	case len(named) == 0:
+		return all
+	case a.Personal:
+		return named
+	case g.refusedHere(g.subject(a, anonymous), time.Now().Add(-hintTTL)):
+		return append(named, anonymous)
+	case named[0] == a.Client:
+		return slices.Insert(named, 1, anonymous)
 	}
-	for i := range candidates {
-		c = candidates[i]
-		err = try(c, i == len(candidates)-1)
+	return all
+}
+
+// negotiate calls try with one credential after another until the origin accepts one, which it
+// returns. It records refusals. If all attempts fail, it returns the last one with credentials.
+func (g *Gate) negotiate(a Access, try func(origin.Credential) error) (used origin.Credential, failure error) {
+	all := g.credentials(a)
+	for i, c := range all {
+		last := !slices.ContainsFunc(all[i+1:], func(c origin.Credential) bool { return !c.Anonymous() })
+		err := try(c)
+		if i == 0 || !c.Anonymous() {
+			used, failure = c, err
+		}
 		switch {
-		case errors.Is(err, errUnconfirmed):
-			if public || i == len(candidates)-1 {
-				return c, nil
-			}
-		case err == nil && a.Auxiliary:
-			return c, nil
-		case err == nil:
-			if c.Anonymous() || i > 0 {
-				g.public.Put(a.Scope, c.Anonymous())
-			}
-			g.discard(refusalKey(a.Scope).For(string(g.principal(a, c))))
+		case err == nil, errors.Is(err, errUnconfirmed) && (last || g.isPublic(a)), errors.Is(err, errRedacted) && last:
 			return c, nil
 		case origin.Denied(err), origin.Hidden(err), isSignIn(err) && !c.Anonymous():
 			if !a.Auxiliary {
-				g.revoke(a, c)
+				g.refuse(a, c)
 			}
 		case origin.Missing(err):
-			if c.Anonymous() && (public || isDefinite(err)) {
+			if last && !c.Anonymous() || isDefinite(err) || g.isPublic(a) {
 				return c, err // otherwise the origin may be hiding a private repository
 			}
-		case origin.Status(err) == http.StatusTooManyRequests, errors.Is(err, origin.ErrNotContent), errors.Is(err, errRedacted),
-			errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err):
-		default:
-			return c, err
+		case !dependsOnCredential(err):
+			return used, failure
 		}
 	}
-	return c, err
+	return used, failure
+}
+
+// dependsOnCredential reports whether a request that was not refused may work with another
+// credential.
+func dependsOnCredential(err error) bool {
+	return origin.Status(err) == http.StatusTooManyRequests || errors.Is(err, origin.ErrNotContent) ||
+		errors.Is(err, errRedacted) || errors.Is(err, errUnconfirmed) ||
+		errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err)
 }
 
 // isSignIn reports whether err is a redirect to a page. A page in place of the content is more
@@ -69,26 +88,4 @@ func isSignIn(err error) bool {
 func isDefinite(err error) bool {
 	e, _ := errors.AsType[*origin.Error](err)
 	return e != nil && e.Header.Get("X-Repo-Commit") != ""
-}
-
-// refusalKey is the key under which the latest refusal in a scope is stored.
-func refusalKey(scope string) responses.Key { return responses.Key{Method: "REFUSAL", URL: scope} }
-
-// revoke records that the origin has refused credential c, so that no outage restores its access.
-func (g *Gate) revoke(a Access, c origin.Credential) {
-	p := g.principal(a, c)
-	for _, scope := range append([]string{a.Scope}, a.Inner...) {
-		g.store(refusalKey(scope).For(string(p)), responses.Refusal(time.Now()))
-		for _, d := range g.Ledger.Revoke(scope, p) {
-			if p == provenance.Everyone {
-				g.Cache.Reannounce(d)
-			}
-		}
-	}
-}
-
-// refusedHere reports whether this machine has seen p refused in scope, and not admitted since.
-func (g *Gate) refusedHere(scope string, p provenance.Principal) bool {
-	_, refused := g.responses.Get(refusalKey(scope).For(string(p)))
-	return refused
 }

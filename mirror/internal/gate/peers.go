@@ -4,11 +4,9 @@ import (
 	"context"
 	"encoding/json"
 	"net/http"
-	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
-	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -16,6 +14,7 @@ import (
 const (
 	responseKind   = "answer"
 	provenanceKind = "provenance"
+	locationKind   = "location"
 )
 
 const (
@@ -29,6 +28,8 @@ const (
 type peerResponse struct {
 	responses.Response
 	Age time.Duration `json:"age"`
+	// Clock is the time of the response on the peer's clock.
+	Clock time.Time `json:"time"`
 	// Provenance is false in the responses of a release that kept none.
 	Provenance bool `json:"provenance"`
 }
@@ -36,23 +37,24 @@ type peerResponse struct {
 // shares reports whether peers may have a response.
 func (g *Gate) shares(n responses.Name) bool { return g.cfg.Private || !n.Private }
 
-// store persists a response and announces it.
-func (g *Gate) store(n responses.Name, r responses.Response) {
+// store persists a response and announces it. It reports whether it has succeeded.
+func (g *Gate) store(n responses.Name, r responses.Response) bool {
 	r.Header = storableHeader(r.Header)
 	evicted, err := g.responses.Put(n, r)
 	if err != nil {
 		logger.Warnw("cannot store a response for outages", "error", err)
-		if r.Status >= 400 {
+		if r.Status >= 400 && r.Status != http.StatusForbidden {
 			g.discard(n) // the previous response is no longer true
 		}
 	}
 	for _, old := range evicted {
 		g.withdraw(old.Digest)
 	}
-	if g.shares(n) && (g.cfg.Private || r.Status < 400) && !g.announced.Has(n.Digest) {
+	if g.shares(n) && (g.cfg.Private || r.Status < 400 && !r.Lasting()) && !g.announced.Has(n.Digest) {
 		g.announced.Put(n.Digest, struct{}{})
 		g.Cache.Announce(n.Digest)
 	}
+	return err == nil
 }
 
 // discard removes a stored response.
@@ -95,12 +97,21 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 			g.withdraw(d)
 			return nil, false
 		}
-		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), true})
+		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), r.Time, true})
 	case kind == provenanceKind && g.cfg.Private:
 		r := g.Ledger.Get(d)
 		if g.stored(d) {
 			r.Pending = nil // the peer would get the complete copy, which Pending does not describe
 		}
+		data, err = json.Marshal(r)
+	case kind == locationKind:
+		blob, ok := g.locations.Get(d)
+		r := g.Ledger.Get(blob)
+		if !ok || !r.Known() {
+			g.locations.Remove(d)
+			return nil, false
+		}
+		r.Pending = nil
 		data, err = json.Marshal(r)
 	default:
 		return nil, false
@@ -111,7 +122,9 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 // latest returns the latest response of this machine and, in a private overlay, of its peers. It
 // waits up to timeout for peers, but only briefly if this machine has a response.
 func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Duration) (best Result, found bool) {
-	best.Response, found = g.responses.Get(n)
+	if r, ok := g.responses.Get(n); ok {
+		best, found = Result{Response: r}, true
+	}
 	if !g.cfg.Private {
 		return best, found
 	}
@@ -126,50 +139,23 @@ func (g *Gate) latest(ctx context.Context, n responses.Name, timeout time.Durati
 		if json.Unmarshal(data, &r) != nil || r.Age < 0 || r.Status < 200 || r.Status > 599 {
 			continue
 		}
-		if r.Time = asked.Add(-r.Age); g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
+		r.Time = r.localTime(asked)
+		if g.responses.Valid(r.Response) && (!found || r.Time.After(best.Time)) {
 			best, found = Result{Response: r.Response, legacy: !r.Provenance}, true
 		}
 	}
 	return best, found
 }
 
-// refusedSince reports whether any machine has seen p refused in scope at time t or later.
-func (g *Gate) refusedSince(ctx context.Context, scope string, p provenance.Principal, t time.Time) bool {
-	refusal, ok := g.latest(ctx, refusalKey(scope).For(string(p)), recheckTimeout)
-	return ok && !refusal.Time.Before(t)
-}
-
-// lookup returns the latest stored response for key that the client may have. A success for one of
-// its credentials outranks a 404 for another, because origins hide private repositories that way.
-func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Result, found bool) {
-	candidates := g.Origin.Candidates(a.Host, a.Client)
-	if a.Personal && len(candidates) > 1 {
-		candidates = candidates[1:]
+// localTime returns the time of r on this machine's clock, for a peer that was asked at the given
+// time. Unless the clocks agree, it errs towards less access.
+func (r peerResponse) localTime(asked time.Time) time.Time {
+	earliest, latest := asked.Add(-r.Age), time.Now().Add(-r.Age)
+	switch {
+	case !r.Clock.Before(earliest) && !r.Clock.After(latest):
+		return r.Clock
+	case r.Status == http.StatusForbidden:
+		return latest
 	}
-	results := make([]Result, len(candidates))
-	var wg sync.WaitGroup
-	for i, c := range candidates {
-		wg.Go(func() {
-			p := g.principal(a, c)
-			r, ok := g.latest(ctx, key.For(string(p)), peerTimeout)
-			if !ok && c.Authorization != "" {
-				r.Response, ok = g.responses.Get(key.For(c.Authorization))
-				r.legacy = true
-			}
-			if ok && !g.refusedSince(ctx, a.Scope, p, r.Time) {
-				results[i] = Result{Response: r.Response, Credential: c, Stale: true, legacy: r.legacy}
-			}
-		})
-	}
-	wg.Wait()
-	for _, r := range results {
-		if r.Status == 0 {
-			continue
-		}
-		success, bestSuccess := r.Status < http.StatusBadRequest, best.Status < http.StatusBadRequest
-		if !found || success && !bestSuccess || success == bestSuccess && r.Time.After(best.Time) {
-			best, found = r, true
-		}
-	}
-	return best, found
+	return earliest
 }

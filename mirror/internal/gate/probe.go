@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"io"
+	"maps"
 	"net/http"
 	"strconv"
 	"strings"
@@ -17,11 +18,12 @@ func (r *request) startCheck() *call[Consent] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.check == nil {
-		r.check, _ = start(r.gate, r.Host, func(ctx context.Context) (consent Consent, err error) {
+		r.check = start(r.gate, r.Host, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
-			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential, _ bool) (err error) {
-				if consent, err = r.probe(ctx, c); origin.Missing(err) {
-					r.revokeBlob(c)
+			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
+				consent, err = r.probe(ctx, c)
+				if origin.Missing(err) && !origin.Hidden(err) {
+					r.markGone(c)
 				}
 				if err == nil && !consent.Exact {
 					return errUnconfirmed
@@ -29,18 +31,36 @@ func (r *request) startCheck() *call[Consent] {
 				return err
 			})
 			consent.Credential, consent.Time = credential, sent
+			if err == nil && credential.Anonymous() && r.conclusive(consent) {
+				r.gate.admit(r.gate.subject(r.Access, credential), sent)
+			}
 			return consent, err
 		})
 	}
 	return r.check
 }
 
-// revokeBlob records that the origin no longer has the blob in this scope for credential c.
-func (r *request) revokeBlob(c origin.Credential) {
-	if len(r.gate.Ledger.Revoke(r.Scope, r.gate.principal(r.Access, c), r.Digest)) > 0 {
-		r.gate.Cache.Reannounce(r.Digest)
+// markGone records that the origin has reported the blob missing to credential c. To a stranger, it
+// may say that of everything.
+func (r *request) markGone(c origin.Credential) {
+	g := r.gate
+	s := g.subject(r.Access, c)
+	revoked := g.Ledger.Revoke(s.Scope, s.Principal, r.Digest)
+	if len(revoked) > 0 || g.admittedHere(s, ever) {
+		g.Ledger.MarkGone(r.Digest, r.Scope)
 	}
+	g.reannounce(revoked)
 }
+
+// NeedsGet reports whether err, the result of a HEAD request for a manifest, is inconclusive. Only
+// the body of a 404 shows whether the registry hides the whole repository, unless the manifest is
+// known to exist.
+func NeedsGet(err error, exists bool) bool {
+	return origin.RejectsHead(err) || origin.Missing(err) && !exists
+}
+
+// drainTimeout bounds the wait for the one byte of a probe's body.
+const drainTimeout = 50 * time.Millisecond
 
 // probe checks that the origin would send the content in response to credential c.
 func (r *request) probe(ctx context.Context, c origin.Credential) (Consent, error) {
@@ -56,7 +76,9 @@ func (r *request) probe(ctx context.Context, c origin.Credential) (Consent, erro
 	}
 	// Some registries reject HEAD for blobs, or redirect to storage that does. So GET decides, which
 	// also has an error body for the client.
-	q.Method, q.Header = http.MethodGet, http.Header{"Range": {"bytes=0-0"}}
+	q.Method = http.MethodGet
+	q.Header = http.Header{"Range": {"bytes=0-0"}}
+	maps.Copy(q.Header, r.Header)
 	consent, err := r.send(ctx, q)
 	if origin.Status(err) == http.StatusRequestedRangeNotSatisfiable {
 		return Consent{}, nil // the blob is empty
@@ -67,11 +89,13 @@ func (r *request) probe(ctx context.Context, c origin.Credential) (Consent, erro
 	return consent, err
 }
 
-// probeManifest uses HEAD, which registries do not count against rate limits, if there is a copy.
-// Otherwise, or if HEAD is inconclusive, it downloads the manifest.
+// probeManifest uses HEAD, which registries do not count against rate limits, if there is a copy
+// or an earlier consent. Otherwise, or if HEAD is inconclusive, it downloads the manifest.
 func (r *request) probeManifest(ctx context.Context, q origin.Request) (Consent, error) {
-	if r.gate.stored(r.Digest) || r.gate.Cache.OnPeers(ctx, r.Digest) {
-		if consent, err := r.send(ctx, q); consent.Exact || err != nil && !origin.RejectsHead(err) {
+	earlier := r.consent()
+	exists := earlier != nil && earlier.Credential != q.Credential
+	if earlier != nil || r.gate.stored(r.Digest) || r.gate.Cache.OnPeers(ctx, r.Digest) {
+		if consent, err := r.send(ctx, q); consent.Exact || err != nil && !NeedsGet(err, exists) {
 			return consent, err
 		}
 	}
@@ -99,6 +123,7 @@ func (r *request) send(ctx context.Context, q origin.Request) (Consent, error) {
 	size, _ := strconv.ParseInt(resp.Header.Get("Content-Length"), 10, 64) // 0 if it is unknown
 	if resp.StatusCode == http.StatusPartialContent {
 		_, size, _ = origin.ContentRange(resp.Header)
+		defer time.AfterFunc(drainTimeout, func() { resp.Body.Close() }).Stop()
 		io.CopyN(io.Discard, resp.Body, 1) // so that the connection is reused
 	} else if resp.StatusCode != http.StatusOK {
 		return Consent{}, origin.ErrNotContent

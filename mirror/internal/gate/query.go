@@ -1,14 +1,20 @@
 package gate
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
+	"slices"
+	"strings"
+	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
@@ -25,6 +31,29 @@ type Query struct {
 	Derive func(responses.Response) map[responses.Key]responses.Response
 	// Recall, if not nil, finds the response during an outage. The default looks up Key.
 	Recall func(Lookup) (Result, bool)
+	// Series, if not empty, names what several queries resolve alike, such as a branch. Once one has
+	// given up on the origin, those that follow it closely do not wait either.
+	Series string
+	// Conclusive, if not nil, reports whether whoever gets this success may read the whole scope. By
+	// default, that holds for every success.
+	Conclusive func(responses.Response) bool
+	// OpensInner, if not nil, reports whether an anonymous success also admits to the inner scopes.
+	OpensInner func(responses.Response) bool
+	// Edition, if not nil, names the immutable set to which a response belongs, such as a commit, or
+	// returns "". EditionIsPublic then asks the origin whether everyone may read all of that set.
+	Edition         func(responses.Response) string
+	EditionIsPublic func(ctx context.Context, edition string) bool
+}
+
+func (q Query) conclusive(r responses.Response) bool {
+	return !q.Auxiliary && r.Status < http.StatusBadRequest && (q.Conclusive == nil || q.Conclusive(r))
+}
+
+func (q Query) edition(r responses.Response) string {
+	if q.Edition == nil {
+		return ""
+	}
+	return q.Edition(r)
 }
 
 // Lookup returns the latest stored response that the client of a query may have.
@@ -39,11 +68,16 @@ type Result struct {
 	Stale bool
 	// legacy means that a release without provenance stored it.
 	legacy bool
+	// public is when an anonymous request has had the same result, if Credential is not anonymous.
+	public time.Time
+	trial  <-chan struct{} // closed when public can be set; may be nil
 }
+
+func (r Result) success() bool { return r.Status < http.StatusBadRequest }
 
 // Consent returns the origin's consent that r implies.
 func (r Result) Consent() Consent {
-	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, legacy: r.legacy}
+	return Consent{Credential: r.Credential, Time: r.Time, stale: r.Stale, legacy: r.legacy, public: r.public}
 }
 
 // ErrStored marks an *origin.Error that is a stored response.
@@ -54,81 +88,181 @@ type queryKey struct {
 	client origin.Credential
 }
 
-// Resolve returns the origin's response to q or, if the origin is unavailable or slow, the latest
-// stored one. An unsuccessful response is an *origin.Error.
+type seriesKey struct {
+	clientKey
+	name string
+}
+
+// Resolve returns the origin's response to q or, if the origin is unavailable or slow to respond to
+// q, the latest stored one. An unsuccessful response is an *origin.Error.
 func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 	var stored Result
-	result, stale, err := await(ctx, g, q.Host, g.startQuery(q), func() (ok bool) {
-		lookup := func(key responses.Key) (Result, bool) { return g.lookup(ctx, q.Access, key) }
-		if q.Recall != nil {
-			stored, ok = q.Recall(lookup)
-		} else {
-			stored, ok = lookup(q.Key)
-		}
-		return ok
-	})
-	if !stale {
-		return result, err
+	var found bool
+	recall := func() bool {
+		stored, found = g.recall(ctx, q)
+		return found || g.needsLogin(ctx, q.Access)
 	}
-	logger.Infow("origin is unavailable; using a stored response", "url", q.Key.URL, "from", stored.Time, "error", err)
-	if stored.Status >= 400 {
+	patience := grace
+	if g.stale.Has(q.series()) {
+		patience = 0
+	}
+	c := g.joinQuery(q)
+	result, stale, err := c.await(ctx, patience, recall)
+	if found && patience > 0 && errors.Is(err, origin.ErrUnreachable) {
+		// Other requests have failed, but this one has not been sent.
+		c = start(g, q.Host, func(ctx context.Context) (Result, error) { return g.ask(origin.WithoutBreaker(ctx), q) })
+		result, stale, err = c.await(ctx, patience, func() bool { return true })
+	}
+	if stale && c.finished() && !origin.Unavailable(c.err) { // during the search for a stored response
+		return g.classified(ctx, q, c.result), c.err
+	}
+	switch {
+	case !stale:
+		return g.classified(ctx, q, result), err
+	case !found:
+		return Result{}, g.askForLogin(q.Host, err)
+	case q.Series != "" && patience > 0 && err == nil:
+		g.stale.Put(q.series(), struct{}{})
+	}
+	g.reportStale(q, stored, cmp.Or(err, errSlow))
+	if !stored.success() {
 		return Result{}, fmt.Errorf("%w: %w", ErrStored, &origin.Error{Status: stored.Status, Header: stored.Header, Text: stored.Body})
 	}
 	return stored, nil
 }
 
-// startQuery sends q to the origin, or joins an identical query in flight.
-func (g *Gate) startQuery(q Query) *call[Result] {
+func (q Query) series() seriesKey { return seriesKey{clientKey{q.Scope, q.Client}, q.Series} }
+
+var errSlow = fmt.Errorf("no response within %v", grace)
+
+func (g *Gate) reportStale(q Query, r Result, cause error) {
+	g.cfg.Stale(q.Host)
+	log := logger.Warnw
+	if g.cfg.Origin.Offline {
+		log = logger.Infow
+	}
+	url, _, _ := strings.Cut(q.Key.URL, "?")
+	log("origin is unavailable; using a stored response, which may be stale", "url", url, "from", r.Time, "error", fmt.Sprintf("%.200s", cause))
+}
+
+func (g *Gate) recall(ctx context.Context, q Query) (Result, bool) {
+	lookup := func(key responses.Key) (Result, bool) { return g.lookup(ctx, q.Access, key) }
+	if q.Recall != nil {
+		return q.Recall(lookup)
+	}
+	return lookup(q.Key)
+}
+
+// classified returns r with the result of its trial.
+func (g *Gate) classified(ctx context.Context, q Query, r Result) Result {
+	if r.trial == nil {
+		return r
+	}
+	awaitTrial(ctx, r.trial)
+	for _, name := range []string{q.edition(r.Response), fingerprint(q.Key, r.Response)} {
+		if t, ok := g.publicSince(q.Access, name); ok {
+			r.public = t
+		}
+	}
+	return r
+}
+
+// joinWindow is the age up to which a query in flight is shared. An older one may be stuck.
+const joinWindow = 250 * time.Millisecond
+
+// joinQuery sends q to the origin, or joins an identical query that has just been sent.
+func (g *Gate) joinQuery(q Query) *call[Result] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	key := queryKey{q.Key, q.Client}
-	if c, ok := g.queries[key]; ok {
+	if c, ok := g.queries[key]; ok && time.Since(c.began) < joinWindow {
 		return c
 	}
-	c, started := start(g, q.Host, func(ctx context.Context) (result Result, err error) {
-		defer func() {
-			g.mu.Lock()
-			defer g.mu.Unlock()
-			delete(g.queries, key)
-		}()
-		result.Credential, err = g.negotiate(q.Access, func(c origin.Credential, last bool) (err error) {
-			result.Response, err = g.fetch(ctx, q, c, last)
-			return err
-		})
+	g.queries[key] = start(g, q.Host, func(ctx context.Context) (Result, error) {
+		result, err := g.ask(ctx, q)
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.queries, key)
 		return result, err
 	})
-	if started {
-		g.queries[key] = c
+	return g.queries[key]
+}
+
+// ask sends q to the origin, and records what its response shows.
+func (g *Gate) ask(ctx context.Context, q Query) (r Result, err error) {
+	r.Credential, err = g.negotiate(q.Access, func(c origin.Credential) (err error) {
+		r.Response, err = g.fetch(ctx, q, c)
+		return err
+	})
+	if !origin.Unavailable(err) {
+		g.stale.Remove(q.series())
 	}
-	return c
+	if !r.Credential.Anonymous() && (err == nil || origin.Missing(err) && !origin.Hidden(err) && !r.success()) {
+		r.trial = g.classifyResult(q, r)
+	}
+	return r, err
 }
 
 // fetch sends q with one credential and stores the response.
-func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential, last bool) (responses.Response, error) {
+func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential) (responses.Response, error) {
+	s := g.subject(q.Access, c)
 	sent := time.Now()
 	r, err := q.Fetch(ctx, c)
+	r.Time = sent
 	switch e, _ := errors.AsType[*origin.Error](err); {
-	case origin.Missing(err):
-		r = responses.Response{Status: e.Status, Header: e.Header, Body: e.Text}
-	case origin.Denied(err):
-		g.discard(q.Key.For(string(g.principal(q.Access, c))))
+	case origin.Denied(err), origin.Hidden(err):
+		if q.Auxiliary { // its refusal suspends nobody
+			g.discard(q.Key.For(string(s.Principal)))
+		}
 		return r, err
+	case origin.Missing(err):
+		r = responses.Response{Status: e.Status, Header: e.Header, Body: e.Text, Time: sent}
 	case err != nil:
 		return r, err
-	case !last && c.Anonymous() && q.Redacted != nil && q.Redacted(r):
+	case c.Anonymous() && q.Redacted != nil && q.Redacted(r) && len(g.candidates(q.Access)) > 1:
 		return r, errRedacted
 	}
-	r.Time = sent
-	principal := string(g.principal(q.Access, c))
-	g.store(q.Key.For(principal), r)
-	if q.Derive != nil {
-		for key, derived := range q.Derive(r) {
-			if derived.Time = sent; key != q.Key {
-				g.store(key.For(principal), derived)
+	if _, public := g.publicSince(q.Access, q.edition(r)); public {
+		g.keep(q, r, g.principal(q.Access, origin.Credential{}))
+	} else {
+		g.keep(q, r, g.audience(q.Access, c, r)...)
+	}
+	if c.Anonymous() && q.conclusive(r) {
+		g.admit(s, sent)
+		if q.OpensInner != nil && q.OpensInner(r) {
+			for _, scope := range q.Inner {
+				g.admit(subject{scope, s.Principal}, sent)
 			}
 		}
 	}
 	return r, err
+}
+
+// audience returns the principals for which a response to credential c is stored. A stranger's 404
+// says nothing about what readers get.
+func (g *Gate) audience(a Access, c origin.Credential, r responses.Response) []provenance.Principal {
+	s := g.subject(a, c)
+	if c.Anonymous() || a.Auxiliary || r.Status >= http.StatusBadRequest && !g.admittedHere(s, ever) {
+		return []provenance.Principal{s.Principal}
+	}
+	return []provenance.Principal{s.Principal, readers}
+}
+
+// keep stores a response to q, and those that follow from it.
+func (g *Gate) keep(q Query, r responses.Response, audience ...provenance.Principal) {
+	all := map[responses.Key]responses.Response{}
+	if q.Derive != nil {
+		maps.Copy(all, q.Derive(r))
+	}
+	all[q.Key] = r
+	var wg sync.WaitGroup // each write waits for the disk
+	for key, each := range all {
+		each.Time = r.Time
+		for _, p := range audience {
+			wg.Go(func() { g.store(key.For(string(p)), each) })
+		}
+	}
+	wg.Wait()
 }
 
 // maxBody is the size limit of a stored response.
@@ -157,22 +291,49 @@ func (g *Gate) Send(ctx context.Context, q origin.Request) (responses.Response, 
 	return r, err
 }
 
-// Stored returns the response that this machine has stored for key and credential c.
+// storedNames returns the names under which the response to credential c may have been stored.
+func (g *Gate) storedNames(a Access, c origin.Credential, key responses.Key) []responses.Name {
+	anonymous := key.For(string(g.principal(a, origin.Credential{})))
+	if c.Anonymous() {
+		return []responses.Name{anonymous}
+	}
+	return []responses.Name{key.For(string(readers)), anonymous}
+}
+
+// Stored returns a response that this machine has stored for key. Unless c is anonymous, it may be
+// another client's, so the origin must confirm it before the client gets it.
 func (g *Gate) Stored(a Access, c origin.Credential, key responses.Key) (responses.Response, bool) {
-	return g.responses.Get(key.For(string(g.principal(a, c))))
+	for _, name := range g.storedNames(a, c, key) {
+		if r, ok := g.responses.Get(name); ok {
+			return r, true
+		}
+	}
+	return responses.Response{}, false
 }
 
 // Renew stores r again, because the origin has confirmed it with another result.
 func (g *Gate) Renew(a Access, confirmation Result, key responses.Key, r responses.Response) {
-	if r.Time = confirmation.Time; !confirmation.Stale {
-		g.store(key.For(string(g.principal(a, confirmation.Credential))), r)
+	if confirmation.Stale {
+		return
 	}
+	c := confirmation.Credential
+	if !confirmation.public.IsZero() {
+		c = origin.Credential{}
+	}
+	r.Time = confirmation.Time
+	g.keep(Query{Key: key}, r, g.audience(a, c, r)...)
 }
 
-// OnPeers reports whether a peer has stored a response for key and credential c.
-func (g *Gate) OnPeers(ctx context.Context, a Access, c origin.Credential, key responses.Key) bool {
-	name := key.For(string(g.principal(a, c)))
-	return g.shares(name) && g.Cache.OnPeers(ctx, name.Digest)
+// Seen reports whether this machine has stored a success for key, or else a peer any response.
+func (g *Gate) Seen(ctx context.Context, a Access, key responses.Key) bool {
+	candidates := g.candidates(a)
+	c := candidates[len(candidates)-1]
+	if r, ok := g.Stored(a, c, key); ok {
+		return r.Status == http.StatusOK
+	}
+	return slices.ContainsFunc(g.storedNames(a, c, key), func(n responses.Name) bool {
+		return g.shares(n) && g.Cache.OnPeers(ctx, n.Digest)
+	})
 }
 
 // Import stores a response for everyone that does not come from an origin. A response with status 0

@@ -20,10 +20,11 @@ type request struct {
 	gate *Gate
 	Content
 	manifest bool
+	// recalled is the consent that a stored response implies, if the request has come with one.
+	recalled Consent
 
 	mu      sync.Mutex
 	check   *call[Consent] // the request for the origin's consent, once started
-	granted *Consent       // a stored grant in this scope that applies during an outage
 	failure error          // the latest error of the origin
 	// unconfirmed means that a copy was used without the origin's word that it is in this scope.
 	unconfirmed bool
@@ -32,26 +33,52 @@ type request struct {
 
 // run calls use with a blob that the client may have. If direct is set, use must not read a copy.
 func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) error) error {
-	if r.Consent == nil {
-		consent, handled, err := await(ctx, r.gate, r.Host, r.startCheck(), func() bool {
-			return use(r.blob(nil), false) == nil
-		})
-		if handled {
+	g := r.gate
+	g.serving.add(clientKey{r.Scope, r.Client}, 1)
+	defer g.serving.add(clientKey{r.Scope, r.Client}, -1)
+	if r.Consent != nil && r.Consent.stale {
+		r.recalled = *r.Consent
+		r.Consent = nil
+		if use(r.blob(nil), false) == nil {
 			return nil
 		}
-		if err != nil {
+	}
+	if r.Consent == nil {
+		var served bool
+		consent, handled, err := r.startCheck().await(ctx, grace, func() bool {
+			served = use(r.blob(nil), false) == nil
+			return served || g.needsLogin(ctx, r.Access)
+		})
+		switch {
+		case served:
+			return nil
+		case handled:
+			return g.askForLogin(r.Host, err)
+		case err != nil:
 			return err
 		}
 		r.mu.Lock()
 		r.Consent = &consent
 		r.mu.Unlock()
 	}
-	if b := r.blob(r.Consent); r.Consent.stale {
-		b.Origin = nil // or a small range would wait for it
-		if use(b, false) == nil {
-			return nil
-		}
+	if !r.Consent.public.IsZero() {
+		g.public.Put(publicKey{r.Scope, r.Digest.String()}, r.Consent.public)
 	}
+	if !g.cfg.Private && !r.manifest {
+		awaitTrial(ctx, r.classify(*r.Consent)) // peers can follow only a public download
+		return r.runWithConsent(ctx, use)
+	}
+	if err := r.runWithConsent(ctx, use); err != nil {
+		return err
+	}
+	done := r.classify(*r.Consent) // not earlier, because a peer's record may have the result
+	if r.manifest {
+		awaitTrial(ctx, done)
+	}
+	return nil
+}
+
+func (r *request) runWithConsent(ctx context.Context, use func(b cache.Blob, direct bool) error) error {
 	err := use(r.blob(r.Consent), false)
 	r.mu.Lock()
 	failure, mismatch := r.failure, r.mismatch
@@ -85,14 +112,17 @@ func (r *request) consent() *Consent {
 	return r.Consent
 }
 
-// scopeConsent returns the present or stored consent for the request's scope, or nil.
-func (r *request) scopeConsent() *Consent {
+// scopeConsent returns the request's consent. That of an outage grants nothing, but spares the
+// requests that follow the wait for the origin.
+func (r *request) scopeConsent() Consent {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.Consent != nil {
-		return r.Consent
+		return *r.Consent
 	}
-	return r.granted
+	c := r.recalled
+	c.stale = true
+	return c
 }
 
 // originID names the origin in provenance records.
@@ -107,6 +137,14 @@ func (r *request) grant(c Consent) provenance.Grant {
 	return provenance.Grant{Origin: r.originID(), Scope: r.Scope, Principal: r.gate.principal(r.Access, c.Credential), Time: c.Time}
 }
 
+// grants returns the grants that a consent implies, the widest first.
+func (r *request) grants(c Consent) []provenance.Grant {
+	if public, ok := r.publicGrant(); ok {
+		return []provenance.Grant{public, r.grant(c)}
+	}
+	return []provenance.Grant{r.grant(c)}
+}
+
 // blob describes the content to the cache. Without consent, the origin is not used.
 func (r *request) blob(consent *Consent) cache.Blob {
 	b := cache.Blob{
@@ -115,7 +153,7 @@ func (r *request) blob(consent *Consent) cache.Blob {
 		Started: func() {
 			pending := provenance.Grant{Principal: nobody, Time: time.Now()}
 			if r.confirmed(consent) {
-				pending = r.grant(*consent)
+				pending = r.grants(*consent)[0]
 			}
 			r.gate.Ledger.Start(r.Digest, pending)
 		},
@@ -123,6 +161,7 @@ func (r *request) blob(consent *Consent) cache.Blob {
 	}
 	if consent != nil {
 		b.Origin = &source{request: r, credential: consent.Credential}
+		b.SizeHint = consent.Size
 		if !consent.ticket {
 			b.Size = consent.Size
 		}
@@ -141,7 +180,7 @@ func (r *request) confirmed(consent *Consent) bool {
 func (r *request) done(consent *Consent) {
 	switch {
 	case r.confirmed(consent):
-		r.gate.prove(r.Digest, r.grant(*consent))
+		r.gate.prove(r.Digest, r.grants(*consent)...)
 	case consent != nil || r.gate.cfg.Private || r.gate.Ledger.Get(r.Digest).Known():
 		r.gate.prove(r.Digest) // allow has recorded any grants of the peers
 	default:

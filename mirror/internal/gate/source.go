@@ -8,7 +8,6 @@ import (
 	"hash"
 	"io"
 	"net/http"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
@@ -29,10 +28,10 @@ func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64
 	d, err := s.gate.Origin.Open(ctx, q, from, to, s.consent().Size)
 	if err != nil {
 		switch {
-		case origin.Denied(err) && s.Repository != (origin.Repository{}):
-			s.gate.revoke(s.Access, s.credential)
+		case (origin.Denied(err) || origin.Hidden(err)) && s.Repository != (origin.Repository{}):
+			s.gate.refuse(s.Access, s.credential)
 		case origin.Missing(err):
-			s.revokeBlob(s.credential)
+			s.markGone(s.credential)
 		}
 		return nil, 0, s.fail(err)
 	}
@@ -86,7 +85,7 @@ func (b *body) Read(p []byte) (int, error) {
 		b.hash.Write(p[:n])
 		if b.remaining -= int64(n); b.remaining == 0 || err == io.EOF {
 			if s := b.source; blobs.Digest(b.hash.Sum(nil)) == s.Digest {
-				s.gate.prove(s.Digest, s.grant(Consent{Credential: s.credential, Time: time.Now()}))
+				s.gate.prove(s.Digest, s.grants(*s.consent())...)
 			}
 			b.hash = nil
 		}

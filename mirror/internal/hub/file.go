@@ -57,8 +57,11 @@ func withContentType(h http.Header, value string) http.Header {
 // describeFile returns the hub's response to a HEAD request for the file.
 func (q *request) describeFile() (gate.Result, error) {
 	key := headKey{q.target, q.access.Client}
+	ranged := q.r.Header.Get("Range") != "" // more ranges are likely to follow
 	if head, ok := q.heads.Get(key); ok && q.r.Method == http.MethodGet {
-		q.heads.Remove(key)
+		if !ranged {
+			q.heads.Remove(key)
+		}
 		return head, nil
 	}
 	query := q.query(responses.Key{Method: http.MethodHead, URL: q.url + q.target})
@@ -71,7 +74,8 @@ func (q *request) describeFile() (gate.Result, error) {
 		return r, err
 	}
 	head, err := q.gate.Resolve(q.r.Context(), query)
-	if q.heads.Remove(key); err == nil && q.r.Method == http.MethodHead {
+	q.heads.Remove(key)
+	if err == nil && (q.r.Method == http.MethodHead || ranged) {
 		q.heads.Put(key, head)
 	}
 	return head, err
@@ -123,6 +127,7 @@ func (q *request) serveSmallFile(head gate.Result) error {
 		q.gate.Renew(q.access, head, pinned, file)
 	} else {
 		query := q.query(key)
+		query.Edition = func(responses.Response) string { return commitOf(head.Response) }
 		query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
 			return q.gate.Send(ctx, origin.Request{Method: http.MethodGet, URL: q.smallFileURL(head), Header: q.header, Credential: c})
 		}

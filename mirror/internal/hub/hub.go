@@ -75,6 +75,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		}
 	} else {
 		q.access.Personal, q.access.Auxiliary = true, true
+		q.access.ClientOnly = !repositoryAPI.MatchString(path)
 	}
 	var err error
 	switch {
@@ -109,6 +110,7 @@ func (q *request) serveAPI() error {
 	query := q.query(responses.Key{Method: send.Method, URL: send.URL, Body: string(body)})
 	query.Redacted = isGated
 	query.Fetch = func(ctx context.Context, c origin.Credential) (responses.Response, error) {
+		send := send
 		send.Credential = c
 		return q.gate.Send(ctx, send)
 	}

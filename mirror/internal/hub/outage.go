@@ -17,6 +17,8 @@ import (
 func (q *request) query(key responses.Key) gate.Query {
 	query := gate.Query{Access: q.access, Key: key}
 	if q.resource.verb != "" {
+		q.describeAccess(&query)
+		query.Series = q.resource.revision
 		query.Derive = func(r responses.Response) map[responses.Key]responses.Response { return q.derive(key, r) }
 		query.Recall = func(lookup gate.Lookup) (gate.Result, bool) { return q.recall(key, lookup) }
 	}

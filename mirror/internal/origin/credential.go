@@ -43,9 +43,9 @@ func (c Credential) exchangeable() (auth.Credential, bool) {
 	return auth.Credential{Username: user, Password: password}, strings.EqualFold(scheme, "Basic") && err == nil && ok
 }
 
-// Candidates returns the credentials with which a request for host may be sent, in the order to try
-// them: none, the client's, and the mirror's own. A client's credential is for the registry that it
-// named, so an upstream on another host does not get it.
+// Candidates returns the credentials with which a request for host may be sent: none, the client's,
+// and the mirror's own. A client's credential is for the registry that it named, so an upstream on
+// another host does not get it.
 func (c *Client) Candidates(host string, client Credential) []Credential {
 	all := []Credential{{}}
 	target := host

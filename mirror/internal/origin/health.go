@@ -28,6 +28,16 @@ const (
 	failureTTL = time.Hour
 )
 
+// ErrUnreachable marks a request that was not sent, because its host's circuit breaker is open.
+var ErrUnreachable = errors.New("unreachable")
+
+type breakerKey struct{}
+
+// WithoutBreaker returns a context whose requests are sent even to hosts that seem unreachable.
+func WithoutBreaker(ctx context.Context) context.Context {
+	return context.WithValue(ctx, breakerKey{}, true)
+}
+
 // Failure describes a host whose latest request got no response.
 type Failure struct {
 	Host  string
@@ -83,6 +93,9 @@ func (h *health) failing(host string) bool { return h.hosts.Contains(host) }
 
 // admit returns an error if the breaker of u's host is open and stays so for probeWait.
 func (h *health) admit(ctx context.Context, u *url.URL, transport http.RoundTripper) error {
+	if ctx.Value(breakerKey{}) != nil {
+		return nil
+	}
 	probe, err := h.check(u, transport)
 	if err == nil {
 		return nil
@@ -118,7 +131,7 @@ func (h *health) check(u *url.URL, transport http.RoundTripper) (probe <-chan st
 			close(done)
 		})
 	}
-	return state.probe, fmt.Errorf("%s is unreachable: %w", u.Host, state.err)
+	return state.probe, fmt.Errorf("%s is %w: %w", u.Host, ErrUnreachable, state.err)
 }
 
 func (h *health) probe(u *url.URL, transport http.RoundTripper) {

@@ -150,9 +150,7 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 			r.Header = header.Clone()
 		}
 		r.Header.Set("User-Agent", "tapestry-preheat")
-		if c.Authorization != "" {
-			r.Header.Set("Authorization", c.Authorization)
-		}
+		r.Header.Set("Authorization", c.Authorization) // even an empty one prevents a challenge
 		w := &response{header: http.Header{}, body: body}
 		w.serve(c.Mirror, r)
 		switch {

@@ -78,7 +78,7 @@ func Open(path string, stored func(blobs.Digest) bool) (l *Ledger, existed bool,
 			continue // torn by a crash
 		}
 		if d, err := blobs.ParseDigest(parsed.Digest); err == nil {
-			l.entries[d] = entry{Record: parsed.Record, changed: parsed.latest()}
+			l.entries[d] = entry{Record: parsed.located(), changed: parsed.latest()}
 		}
 	}
 	return l, true, nil
@@ -91,6 +91,11 @@ func (r Record) latest() (t time.Time) {
 	for _, g := range r.Grants {
 		if g.Time.After(t) {
 			t = g.Time
+		}
+	}
+	for _, l := range r.Locations {
+		if l.Time.After(t) {
+			t = l.Time
 		}
 	}
 	return t
@@ -117,6 +122,13 @@ func (l *Ledger) Get(d blobs.Digest) Record {
 	return l.entries[d].Record
 }
 
+// Digests returns the blobs that have a record.
+func (l *Ledger) Digests() []blobs.Digest {
+	l.mu.RLock()
+	defer l.mu.RUnlock()
+	return slices.Collect(maps.Keys(l.entries))
+}
+
 // Public reports whether everyone may read the local copy of a blob, complete or not.
 func (l *Ledger) Public(d blobs.Digest) bool {
 	l.mu.RLock()
@@ -135,20 +147,27 @@ func (l *Ledger) Start(d blobs.Digest, g Grant) {
 	l.persist(false, d)
 }
 
-// Prove records grants from origins that have the blob.
-func (l *Ledger) Prove(d blobs.Digest, grants ...Grant) {
+// Merge adds the locations and grants of more to the record of a blob, and clears Pending. Of a
+// grant that is not valid, it adds only the location. Calls of valid do not overlap with Revoke.
+func (l *Ledger) Merge(d blobs.Digest, more Record, valid func(Grant) bool) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	r := l.Get(d)
-	changed := r.Pending != nil
-	for _, g := range grants {
-		// A blob in demand is renewed all the time. Once a minute is precise enough.
-		if !slices.ContainsFunc(r.Grants, func(old Grant) bool { return g.renews(old) && g.Time.Sub(old.Time) < time.Minute }) {
-			r, changed = r.with(g), true
+	old := l.Get(d)
+	r := old
+	r.Pending = nil
+	for _, origin := range more.Origins {
+		r = r.withOrigin(origin)
+	}
+	for _, at := range more.Locations {
+		r = r.withLocation(at)
+	}
+	for _, g := range more.Grants {
+		r = r.withLocation(g.location())
+		if valid(g) {
+			r = r.with(g)
 		}
 	}
-	if changed {
-		r.Pending = nil
+	if old.Pending != nil || len(r.Origins) != len(old.Origins) || !slices.Equal(r.Locations, old.Locations) || !slices.Equal(r.Grants, old.Grants) {
 		l.set(d, entry{Record: r, changed: time.Now()})
 		l.persist(false, d)
 	}
@@ -165,7 +184,7 @@ func (l *Ledger) Seed(public []blobs.Digest) {
 }
 
 // Revoke removes a principal's grants in a scope, for the given blobs or else for all. It returns
-// the blobs that had one.
+// the blobs that had one. Their locations remain.
 func (l *Ledger) Revoke(scope string, p Principal, only ...blobs.Digest) (revoked []blobs.Digest) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
@@ -184,6 +203,36 @@ func (l *Ledger) Revoke(scope string, p Principal, only ...blobs.Digest) (revoke
 		l.persist(true, revoked...)
 	}
 	return revoked
+}
+
+// Reopen restores the grants for everyone in a scope, to which the origin has admitted an anonymous
+// request at time t. It returns the blobs concerned.
+func (l *Ledger) Reopen(scope string, t time.Time) (restored []blobs.Digest) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	for d, e := range l.entries {
+		if at, _ := e.At(scope); at.Public {
+			e.Record = e.with(Grant{Origin: at.Origin, Scope: scope, Time: t})
+			l.set(d, e)
+			restored = append(restored, d)
+		}
+	}
+	if len(restored) > 0 {
+		l.persist(false, restored...)
+	}
+	return restored
+}
+
+// MarkGone records that a blob is no longer in a scope.
+func (l *Ledger) MarkGone(d blobs.Digest, scope string) {
+	l.writeMu.Lock()
+	defer l.writeMu.Unlock()
+	e := l.entries[d]
+	if at, ok := e.At(scope); ok && !at.Gone {
+		e.Record = e.withLocation(Location{Origin: at.Origin, Scope: scope, Gone: true, Time: time.Now()})
+		l.set(d, e)
+		l.persist(true, d)
+	}
 }
 
 func (l *Ledger) set(d blobs.Digest, e entry) {

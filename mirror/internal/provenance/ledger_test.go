@@ -30,9 +30,9 @@ func TestLedgerSurvivesCrash(t *testing.T) {
 	path := filepath.Join(t.TempDir(), "ledger")
 	public, revoked, started := blobs.Digest{1}, blobs.Digest{2}, blobs.Digest{3}
 	l := open(t, path)
-	l.Prove(revoked, grant(Everyone), grant("alice"))
+	prove(l, revoked, grant(Everyone), grant("alice"))
 	l.Revoke("host/app", Everyone)
-	l.Prove(public, grant(Everyone))
+	prove(l, public, grant(Everyone))
 	if l.Start(started, grant(Everyone)); !l.Public(started) {
 		t.Error("an anonymous download is not public")
 	}
@@ -48,7 +48,7 @@ func TestLedgerSurvivesCrash(t *testing.T) {
 		if l.Public(started) || l.Get(started).Pending == nil {
 			t.Errorf("interrupted download: %+v", l.Get(started))
 		}
-		l.Prove(blobs.Digest{5}, grant("alice"))
+		prove(l, blobs.Digest{5}, grant("alice"))
 	}
 	if !l.Get(blobs.Digest{5}).From("host") {
 		t.Error("the write after the torn line is lost")
@@ -59,12 +59,12 @@ func TestLedgerStaysBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path, stored := filepath.Join(t.TempDir(), "ledger"), blobs.Digest{1}
 		l := open(t, path)
-		l.Prove(stored, grant(Everyone))
+		prove(l, stored, grant(Everyone))
 		for i := range 5000 {
 			time.Sleep(time.Hour)
-			l.Prove(blobs.Digest{2, byte(i), byte(i >> 8)}, grant(Everyone))
+			prove(l, blobs.Digest{2, byte(i), byte(i >> 8)}, grant(Everyone))
 			if i%50 == 0 {
-				l.Prove(stored, grant(Principal(fmt.Sprint(i))))
+				prove(l, stored, grant(Principal(fmt.Sprint(i))))
 			}
 		}
 		data, _ := os.ReadFile(path)
@@ -81,14 +81,44 @@ func TestLedgerRetriesFailedWrite(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "missing", "ledger")
 		l := open(t, path)
-		l.Prove(blobs.Digest{1}, grant("alice"))
+		prove(l, blobs.Digest{1}, grant("alice"))
 		if err := os.Mkdir(filepath.Dir(path), 0o700); err != nil {
 			t.Fatal(err)
 		}
 		time.Sleep(retryInterval)
-		l.Prove(blobs.Digest{2}, grant("alice"))
+		prove(l, blobs.Digest{2}, grant("alice"))
 		if !open(t, path).Get(blobs.Digest{1}).Known() {
 			t.Error("the first record is lost")
 		}
 	})
+}
+
+func prove(l *Ledger, d blobs.Digest, grants ...Grant) {
+	l.Merge(d, Record{Grants: grants}, func(Grant) bool { return true })
+}
+
+func TestReopenRestoresOnlyWhatWasPublic(t *testing.T) {
+	path := filepath.Join(t.TempDir(), "ledger")
+	public, private, deleted := blobs.Digest{1}, blobs.Digest{2}, blobs.Digest{3}
+	l := open(t, path)
+	prove(l, public, grant(Everyone))
+	prove(l, private, grant("alice"))
+	prove(l, deleted, grant(Everyone))
+	l.MarkGone(deleted, "host/app")
+	l.Revoke("host/app", Everyone)
+	l = open(t, path)
+	l.Reopen("host/app", time.Now())
+	if !l.Public(public) || l.Public(private) || l.Public(deleted) {
+		t.Errorf("got %+v", l.entries)
+	}
+}
+
+func TestRecordKeepsLatestLocations(t *testing.T) {
+	var r Record
+	for n := 1; n <= maxLocations+1; n++ {
+		r = r.withLocation(Location{Origin: "host", Scope: fmt.Sprint(n)})
+		if len(r.Locations) != min(n, maxLocations) || !r.In(fmt.Sprint(n)) || r.In("1") != (n <= maxLocations) {
+			t.Fatalf("after %d scopes: %v", n, r.Scopes())
+		}
+	}
 }

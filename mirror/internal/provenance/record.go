@@ -1,6 +1,7 @@
 package provenance
 
 import (
+	"encoding/json"
 	"slices"
 	"time"
 )
@@ -22,19 +23,57 @@ type Grant struct {
 	Time      time.Time `json:"time"`
 }
 
+// Location is an origin's confirmation that a blob is in a scope. No refusal changes it.
+type Location struct {
+	Origin string `json:"origin"`
+	Scope  string `json:"scope"`
+	// Public means that the origin has given the blob to an anonymous request in this scope. That
+	// applies while the origin admits such requests.
+	Public bool `json:"public,omitempty"`
+	// Gone means that the origin has since reported the blob missing.
+	Gone bool      `json:"gone,omitempty"`
+	Time time.Time `json:"time"`
+}
+
 // Record is what is known about one blob. The zero value means that its provenance is unknown.
 type Record struct {
 	// Origins have proven that they have the blob.
 	Origins []string `json:"origins,omitempty"`
-	// Grants are from those origins, oldest first.
+	// Locations are at those origins, least recently confirmed first.
+	Locations []Location `json:"locations,omitempty"`
+	// Grants are from those origins, oldest first. Release 0.3.0 reads them too, so they never
+	// include those of a suspended principal.
 	Grants []Grant `json:"grants,omitempty"`
 	// Pending is the grant under which an incomplete copy was started. It describes the bytes of
 	// that copy, and proves nothing about the blob.
 	Pending *Grant `json:"pending,omitempty"`
 }
 
-// maxEntries limits the origins and the grants of a record.
-const maxEntries = 64
+const (
+	// maxEntries limits the origins and the grants of a record.
+	maxEntries   = 64
+	maxLocations = 256
+)
+
+// Parse parses a record in JSON.
+func Parse(data []byte) (r Record, err error) {
+	err = json.Unmarshal(data, &r)
+	return r.located(), err
+}
+
+// located adds the locations to a record of release 0.3.0, which has only grants.
+func (r Record) located() Record {
+	if len(r.Locations) == 0 {
+		for _, g := range r.Grants {
+			r = r.withLocation(g.location())
+		}
+	}
+	return r
+}
+
+func (g Grant) location() Location {
+	return Location{Origin: g.Origin, Scope: g.Scope, Public: g.Principal == Everyone, Time: g.Time}
+}
 
 // Known reports whether an origin has proven that it has the blob.
 func (r Record) Known() bool { return len(r.Origins) > 0 }
@@ -49,19 +88,57 @@ func (r Record) From(origin string) bool { return slices.Contains(r.Origins, ori
 
 // In reports whether the blob is known to be in scope.
 func (r Record) In(scope string) bool {
-	return slices.ContainsFunc(r.Grants, func(g Grant) bool { return g.Scope == scope })
+	l, ok := r.At(scope)
+	return ok && !l.Gone
 }
+
+// At returns the blob's location in scope.
+func (r Record) At(scope string) (Location, bool) {
+	for _, l := range r.Locations {
+		if l.Scope == scope {
+			return l, true
+		}
+	}
+	return Location{}, false
+}
+
+// withOrigin returns r with an origin added, if there is room.
+func (r Record) withOrigin(origin string) Record {
+	if !r.From(origin) && len(r.Origins) < maxEntries {
+		r.Origins = append(slices.Clip(r.Origins), origin)
+	}
+	return r
+}
+
+// withLocation returns r with a location added or updated. It does not modify the slices of r.
+func (r Record) withLocation(l Location) Record {
+	r = r.withOrigin(l.Origin)
+	if l.Scope == "" || !r.From(l.Origin) {
+		return r
+	}
+	if old, ok := r.At(l.Scope); ok {
+		public := old.Public || l.Public
+		if old.Gone == l.Gone && l.Time.Sub(old.Time) < precision || l.Time.Before(old.Time) {
+			l = old
+		}
+		l.Public = public && !l.Gone
+		if l == old {
+			return r
+		}
+	}
+	others := slices.DeleteFunc(slices.Clone(r.Locations), func(old Location) bool { return old.Scope == l.Scope })
+	r.Locations = append(others[max(len(others)+1-maxLocations, 0):], l)
+	return r
+}
+
+// precision is that of the times in a record. A blob in demand is renewed all the time.
+const precision = time.Minute
 
 // with returns r with a grant added or renewed. It does not modify the slices of r.
 func (r Record) with(g Grant) Record {
-	if !r.From(g.Origin) {
-		if len(r.Origins) == maxEntries {
-			return r
-		}
-		r.Origins = append(slices.Clip(r.Origins), g.Origin)
-	}
+	r = r.withOrigin(g.Origin)
 	i := slices.IndexFunc(r.Grants, g.renews)
-	if i >= 0 && !g.Time.After(r.Grants[i].Time) {
+	if !r.From(g.Origin) || i >= 0 && g.Time.Sub(r.Grants[i].Time) < precision {
 		return r
 	}
 	r.Grants = append(slices.DeleteFunc(slices.Clone(r.Grants), g.renews), g)
@@ -76,11 +153,11 @@ func (g Grant) renews(old Grant) bool { return g.Scope == old.Scope && g.Princip
 
 // Scopes returns the scopes in which the blob is known to be, in alphabetical order.
 func (r Record) Scopes() (all []string) {
-	for _, g := range r.Grants {
-		if g.Scope != "" {
-			all = append(all, g.Scope)
+	for _, l := range r.Locations {
+		if !l.Gone {
+			all = append(all, l.Scope)
 		}
 	}
 	slices.Sort(all)
-	return slices.Compact(all)
+	return all
 }

@@ -17,10 +17,11 @@ import (
 func (p *pull) serveList(path string) error {
 	access := p.access
 	access.Auxiliary = true
-	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: http.Header{"Accept": p.r.Header.Values("Accept")}, Repository: access.Repository}
+	q := origin.Request{Method: p.r.Method, URL: p.url(path), Header: p.accepting(p.r.Header), Repository: access.Repository}
 	result, err := p.gate.Resolve(p.r.Context(), gate.Query{
 		Access: access, Key: responses.Key{Method: q.Method, URL: q.URL},
 		Fetch: func(ctx context.Context, c origin.Credential) (responses.Response, error) {
+			q := q
 			q.Credential = c
 			return p.gate.Send(ctx, q)
 		},

@@ -80,10 +80,23 @@ func Parts(data []byte) (all []blobs.Digest) {
 	return all
 }
 
+// parts implements gate.PartsFunc.
+func (p *pull) parts(data []byte) (manifests, layers []gate.Content) {
+	m, _ := parseManifest(data)
+	children := manifest{Manifests: m.Manifests}.parts()
+	for d := range m.parts() {
+		if _, ok := children[d]; ok {
+			manifests = append(manifests, p.content("manifests", d))
+		} else {
+			layers = append(layers, p.content("blobs", d))
+		}
+	}
+	return manifests, layers
+}
+
 // serveManifest serves the manifest with digest d, which the client has requested as ref.
 func (p *pull) serveManifest(d blobs.Digest, ref string, useTicket bool) error {
 	c := p.content("manifests", d)
-	c.Header = acceptManifests
 	data, consent, err := p.gate.ReadManifest(p.r.Context(), c, useTicket)
 	if err != nil {
 		return p.relayAfter(err, ref)
@@ -92,14 +105,13 @@ func (p *pull) serveManifest(d blobs.Digest, ref string, useTicket bool) error {
 	if !ok {
 		return p.relayManifest(ref)
 	}
-	if consent != nil {
-		if p.r.Method == http.MethodHead {
-			p.gate.IssueTicket(p.access, *consent, d, int64(len(data)))
-		}
-		for part, size := range m.parts() {
-			p.gate.IssueTicket(p.access, *consent, part, size)
-		}
+	if p.r.Method == http.MethodHead {
+		p.gate.IssueTicket(p.access, consent, d, int64(len(data)))
 	}
+	for part, size := range m.parts() {
+		p.gate.IssueTicket(p.access, consent, part, size)
+	}
+	p.gate.Confirm(c, consent, p.parts)
 	setContentHeaders(p.w.Header(), m.MediaType, d)
 	http.ServeContent(p.w, p.r, "", time.Time{}, bytes.NewReader(data))
 	if p.r.Method == http.MethodGet {

@@ -5,9 +5,11 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"regexp"
 	"strings"
+	"sync/atomic"
 
 	"github.com/distribution/reference"
 	logging "github.com/ipfs/go-log/v2"
@@ -36,8 +38,12 @@ type pull struct {
 	w      http.ResponseWriter
 	r      *http.Request
 	access gate.Access
+	// header goes with every request to the origin.
+	header http.Header
 	// ownToken means that the client has authenticated with the mirror rather than the origin.
 	ownToken bool
+	// tagExists means that the latest attempt to resolve the requested tag has succeeded.
+	tagExists atomic.Bool
 }
 
 // ServeHTTP implements http.Handler.
@@ -71,7 +77,9 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		challenge(w, r)
 	default:
 		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
+		p.header = origin.ClientHeader(r)
 		p.access.Client, p.ownToken = credential(r)
+		p.access.Unchallenged = unchallenged(r)
 		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
 			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says
 		}
@@ -133,7 +141,19 @@ func parseDigest(text string) (blobs.Digest, bool) {
 }
 
 func (p *pull) content(kind string, d blobs.Digest) gate.Content {
-	return gate.Content{Access: p.access, Digest: d, URL: p.access.Repository.URL(kind + "/sha256:" + d.String()), Trusted: p.gate.Lists(p.access.Host)}
+	c := gate.Content{Access: p.access, Digest: d, URL: p.access.Repository.URL(kind + "/sha256:" + d.String()), Trusted: p.gate.Lists(p.access.Host)}
+	c.Header = p.header
+	if kind == "manifests" {
+		c.Header = p.accepting(acceptManifests)
+	}
+	return c
+}
+
+// accepting returns the headers for the origin, with the Accept header of from.
+func (p *pull) accepting(from http.Header) http.Header {
+	h := http.Header{"Accept": from.Values("Accept")}
+	maps.Copy(h, p.header)
+	return h
 }
 
 func setContentHeaders(h http.Header, mediaType string, d blobs.Digest) {
@@ -176,6 +196,9 @@ func (p *pull) withErrorBody(err error, relay func() error) error {
 
 // fail responds with an error.
 func (p *pull) fail(err error) {
+	if unchallenged(p.r) {
+		err = p.asChallenge(err)
+	}
 	if origin.Status(err) == 0 {
 		logger.Infow("pull failed", "repository", p.access.Scope, "path", p.r.URL.Path, "error", err)
 	}
@@ -189,11 +212,19 @@ func (p *pull) fail(err error) {
 
 // writeError responds with an error of the mirror's own, in the format of the specification.
 func writeError(w http.ResponseWriter, status int, code, message string) {
+	w.Header().Set("Content-Type", "application/json")
+	w.WriteHeader(status)
+	w.Write(errorBody(code, message))
+}
+
+func errorBody(code, message string) []byte {
 	type detail struct {
 		Code    string `json:"code"`
 		Message string `json:"message"`
 	}
-	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(status)
-	json.NewEncoder(w).Encode(map[string][]detail{"errors": {{code, "tapestry mirror: " + message}}})
+	body, err := json.Marshal(map[string][]detail{"errors": {{code, "tapestry mirror: " + message}}})
+	if err != nil {
+		panic(err) // it has only strings
+	}
+	return append(body, '\n')
 }

@@ -24,7 +24,9 @@ func (p *pull) serveTag(tag string) error {
 	result, err := p.gate.Resolve(p.r.Context(), gate.Query{
 		Access: p.access, Key: key,
 		Fetch: func(ctx context.Context, c origin.Credential) (responses.Response, error) {
-			return p.fetchTag(ctx, key, c, get)
+			r, err := p.fetchTag(ctx, key, c, get)
+			p.tagExists.Store(err == nil)
+			return r, err
 		},
 	})
 	if err != nil {
@@ -34,9 +36,10 @@ func (p *pull) serveTag(tag string) error {
 	if !ok {
 		return origin.ErrNotContent
 	}
-	p.gate.IssueTicket(p.access, result.Consent(), d, 0)
+	p.gate.IssueTagTicket(p.access, result, d)
 	gate.CopyHeader(p.w.Header(), result.Header) // with the rate limits
 	if size, _ := strconv.Atoi(result.Header.Get("Content-Length")); !get && size > 0 && isManifestType(result.Header) {
+		p.gate.Confirm(p.content("manifests", d), result.Consent(), p.parts) // the client may have the whole image
 		return nil
 	}
 	p.w.Header().Del("Content-Length")
@@ -51,14 +54,13 @@ func isManifestType(h http.Header) bool {
 // fetchTag resolves a tag at the origin. Registries count only GET against their rate limits, so it
 // uses HEAD, unless the client wants the manifest and no machine is likely to have it.
 func (p *pull) fetchTag(ctx context.Context, key responses.Key, c origin.Credential, wantManifest bool) (responses.Response, error) {
-	q := origin.Request{Method: http.MethodHead, URL: key.URL, Header: acceptManifests, Credential: c, Repository: p.access.Repository}
-	stored, known := p.gate.Stored(p.access, c, key)
-	if !wantManifest || known && stored.Status == http.StatusOK || !known && p.gate.OnPeers(ctx, p.access, c, key) {
+	q := origin.Request{Method: http.MethodHead, URL: key.URL, Header: p.accepting(acceptManifests), Credential: c, Repository: p.access.Repository}
+	if !wantManifest || p.gate.Seen(ctx, p.access, key) {
 		r, err := p.gate.Send(ctx, q)
 		if _, ok := parseDigest(r.Header.Get("Docker-Content-Digest")); err == nil && ok {
 			return r, nil
 		}
-		if err != nil && !origin.RejectsHead(err) {
+		if err != nil && !gate.NeedsGet(err, p.tagExists.Load()) {
 			return r, err
 		}
 	}

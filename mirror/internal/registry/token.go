@@ -3,11 +3,14 @@ package registry
 import (
 	"encoding/base64"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net/http"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
@@ -26,35 +29,68 @@ const (
 	maxTokenForm  = 64 << 10
 )
 
-// awaitsChallenge reports whether r is from a runtime that withholds its credentials until it is
-// challenged.
-func awaitsChallenge(r *http.Request) bool {
-	return r.Header.Get("Authorization") == "" && (strings.HasPrefix(r.UserAgent(), "containerd/") || isDocker(r))
+// unchallenged reports whether the client may be withholding its credentials.
+func unchallenged(r *http.Request) bool { return r.Header["Authorization"] == nil }
+
+// acceptsManifests reports whether r names the types of manifests, as registry clients do. Plain
+// HTTP clients cannot answer a challenge.
+func acceptsManifests(r *http.Request) bool {
+	return strings.Contains(strings.Join(r.Header.Values("Accept"), ","), "application/vnd.")
 }
 
+// awaitsChallenge reports whether r begins a pull by the protocol for registry proxies, whose
+// clients do not request /v2/. Without a challenge, they would pull public images anonymously.
+func awaitsChallenge(r *http.Request) bool {
+	return unchallenged(r) && r.Method == http.MethodHead && r.URL.Query().Has("ns") && acceptsManifests(r)
+}
+
+// isDocker reports whether r is from the Docker daemon. Nothing else in a request shows that its
+// credential is for Docker Hub whatever the path says, or that its ping needs a 401.
 func isDocker(r *http.Request) bool { return strings.HasPrefix(r.UserAgent(), "docker/") }
 
-func setChallenge(w http.ResponseWriter, r *http.Request) {
+// asChallenge returns the mirror's challenge in place of err if credentials may help. With the
+// origin's, the client would present a new token in each pull, and none during an outage.
+func (p *pull) asChallenge(err error) error {
+	e, ok := errors.AsType[*origin.Error](err)
+	switch {
+	case errors.Is(err, gate.ErrLogin):
+		e = &origin.Error{Header: http.Header{"Content-Type": {"application/json"}}, Text: errorBody("UNAUTHORIZED", err.Error())}
+	case !ok:
+		return err
+	case e.Status == http.StatusUnauthorized:
+		if !strings.Contains(strings.ToLower(strings.Join(e.Header.Values("Www-Authenticate"), ",")), "bearer ") {
+			return err // the client will present its password
+		}
+	case !acceptsManifests(p.r), e.Status != http.StatusTooManyRequests && !origin.Denied(err) && !origin.Hidden(err):
+		return err
+	}
+	header := http.Header{}
+	maps.Copy(header, e.Header)
+	setChallenge(header, p.r)
+	return &origin.Error{Status: http.StatusUnauthorized, Header: header, Text: e.Text}
+}
+
+func setChallenge(h http.Header, r *http.Request) {
 	scheme := "http"
 	if r.TLS != nil {
 		scheme = "https"
 	}
-	w.Header().Set("Www-Authenticate", fmt.Sprintf(`Bearer realm=%q,service="tapestry"`, scheme+"://"+r.Host+tokenPath))
+	h.Set("Www-Authenticate", fmt.Sprintf(`Bearer realm=%q,service="tapestry"`, scheme+"://"+r.Host+tokenPath))
 }
 
 func challenge(w http.ResponseWriter, r *http.Request) {
-	setChallenge(w, r)
+	setChallenge(w.Header(), r)
 	writeError(w, http.StatusUnauthorized, "UNAUTHORIZED", "request a token, with or without credentials")
 }
 
 // servePing responds to GET /v2/. Podman accepts a challenge with status 200, which health checks
 // expect. Docker needs a 401.
 func servePing(w http.ResponseWriter, r *http.Request) {
-	if awaitsChallenge(r) {
+	if unchallenged(r) && isDocker(r) {
 		challenge(w, r)
 		return
 	}
-	setChallenge(w, r)
+	setChallenge(w.Header(), r)
 	w.Header().Set("Content-Type", "application/json")
 	io.WriteString(w, "{}")
 }

@@ -40,6 +40,16 @@ type Response struct {
 // grants that it overrides may not.
 func Refusal(t time.Time) Response { return Response{Status: http.StatusForbidden, Time: t} }
 
+// PublicAdmission returns the response that stands for the admission of anonymous requests at time
+// t. Like the refusals that it overrides, it does not expire.
+func PublicAdmission(t time.Time) Response { return Response{Status: statusPublic, Time: t} }
+
+// statusPublic is a status that no origin sends to the mirror.
+const statusPublic = 299
+
+// Lasting reports whether r is a Refusal or a PublicAdmission.
+func (r Response) Lasting() bool { return r.Status == http.StatusForbidden || r.Status == statusPublic }
+
 // Key identifies a request, apart from its credentials.
 type Key struct{ Method, URL, Body string }
 
@@ -60,9 +70,9 @@ func (k Key) For(principal string) Name {
 }
 
 const (
-	privateSuffix  = ".private"
-	blockSize      = 4096 // the least space that a file takes
-	maxRefusalSize = 64   // bytes of JSON
+	privateSuffix   = ".private"
+	blockSize       = 4096 // the least space that a file takes
+	maxDecisionSize = 64   // bytes of JSON
 )
 
 // Store is a directory of responses. It is safe for concurrent use.
@@ -74,7 +84,7 @@ type Store struct {
 	// Writes wait for the disk, so those of different responses run concurrently.
 	evicting sync.RWMutex    // read-locked during a write
 	writing  [256]sync.Mutex // by the first byte of the digest
-	bytes    atomic.Int64    // an upper bound
+	bytes    atomic.Int64
 }
 
 // Open opens or creates the store in dir. Responses expire after ttl, and the oldest are evicted
@@ -150,16 +160,29 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 		return nil, os.Chtimes(path, r.Time, r.Time)
 	}
 	size := max(int64(len(data)), blockSize)
-	if s.bytes.Load()+size > s.maxBytes {
+	if s.bytes.Load()+size-spaceOf(path) > s.maxBytes {
 		s.evicting.RUnlock()
 		evicted, err = s.makeRoom(size)
 		s.evicting.RLock()
 	}
-	s.bytes.Add(size)
-	return evicted, errors.Join(err, atomicfile.Rewrite(path, func(f *os.File) error {
+	s.bytes.Add(size - spaceOf(path))
+	writeErr := atomicfile.Rewrite(path, func(f *os.File) error {
 		_, err := f.Write(data)
 		return errors.Join(err, os.Chtimes(f.Name(), r.Time, r.Time))
-	}))
+	})
+	if writeErr != nil {
+		s.bytes.Add(spaceOf(path) - size)
+	}
+	return evicted, errors.Join(err, writeErr)
+}
+
+// spaceOf returns the space that a file takes, or 0 if it does not exist.
+func spaceOf(path string) int64 {
+	info, err := os.Stat(path)
+	if err != nil {
+		return 0
+	}
+	return max(info.Size(), blockSize)
 }
 
 // makeRoom evicts half of the store, unless a concurrent call has made room for size bytes.
@@ -175,7 +198,7 @@ func (s *Store) makeRoom(size int64) (evicted []Name, err error) {
 // Get returns a response that has not expired. One that cannot be read is treated as absent.
 func (s *Store) Get(n Name) (r Response, ok bool) {
 	info, err := os.Stat(s.path(n))
-	if err != nil || s.Expired(info.ModTime()) && info.Size() > maxRefusalSize {
+	if err != nil || s.Expired(info.ModTime()) && info.Size() > maxDecisionSize {
 		return r, false
 	}
 	data, err := os.ReadFile(s.path(n))
@@ -187,13 +210,26 @@ func (s *Store) Get(n Name) (r Response, ok bool) {
 }
 
 // Valid reports whether a response has not expired.
-func (s *Store) Valid(r Response) bool { return r.Status == http.StatusForbidden || !s.Expired(r.Time) }
+func (s *Store) Valid(r Response) bool {
+	return r.Lasting() || !s.Expired(r.Time)
+}
 
 // Expired reports whether something that an origin sent at time t is too old to be used.
 func (s *Store) Expired(t time.Time) bool { return time.Since(t) > s.ttl }
 
 // Remove deletes a response, and reports whether there was one.
-func (s *Store) Remove(n Name) bool { return os.Remove(s.path(n)) == nil }
+func (s *Store) Remove(n Name) bool {
+	s.writing[n.Digest[0]].Lock()
+	defer s.writing[n.Digest[0]].Unlock()
+	s.evicting.RLock()
+	defer s.evicting.RUnlock()
+	size := spaceOf(s.path(n))
+	if os.Remove(s.path(n)) != nil {
+		return false
+	}
+	s.bytes.Add(-size)
+	return true
+}
 
 // Names yields the names of the responses that have not expired.
 func (s *Store) Names() iter.Seq[Name] {

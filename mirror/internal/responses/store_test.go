@@ -75,3 +75,15 @@ func TestStoreKeepsResponseAfterFailedWrite(t *testing.T) {
 		t.Errorf("got %v, %v", r, ok)
 	}
 }
+
+func TestReplacedAndRemovedResponsesFreeTheirSpace(t *testing.T) {
+	s := open(t, t.TempDir())
+	for i := range 60 { // fills the store exactly, three times
+		if i >= 40 {
+			s.Remove(name(i % 20))
+		}
+		if evicted, err := s.Put(name(i%20), Response{Status: i, Time: time.Now()}); err != nil || len(evicted) > 0 {
+			t.Fatalf("response %d evicted %d: %v", i, len(evicted), err)
+		}
+	}
+}

@@ -1,0 +1,223 @@
+package gate
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"fmt"
+	"net/http"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
+)
+
+// A success with credentials does not show whether they were needed. The mirror therefore repeats
+// some requests anonymously. If that works, the content is public. If it is refused, the origin has
+// chosen this client, who is then admitted to the whole scope.
+
+const (
+	// trialWait is how long a client waits for a trial.
+	trialWait = time.Second
+	// trialPause follows a trial without a result, such as one that exceeds the anonymous quota.
+	trialPause = 30 * time.Second
+)
+
+// trial is the anonymous repetition of a request with credentials.
+type trial struct {
+	Access
+	credential origin.Credential
+	sent       time.Time // of the request with credentials
+	// conclusive means that whoever gets the same response may read the whole scope.
+	conclusive bool
+	// repeat sends the anonymous request, and records a success.
+	repeat func(context.Context) error
+}
+
+// publicKey names something in a scope that an anonymous request has received.
+type publicKey struct{ scope, name string }
+
+// publicSince returns the time of a recent anonymous success for name, unless a refusal has
+// followed.
+func (g *Gate) publicSince(a Access, name string) (t time.Time, ok bool) {
+	t, ok = g.public.Get(publicKey{a.Scope, name})
+	return t, ok && !g.refusedHere(g.subject(a, origin.Credential{}), t)
+}
+
+// isPublic reports whether the origin has recently admitted anonymous requests to a's scope.
+func (g *Gate) isPublic(a Access) bool {
+	return g.admittedHere(g.subject(a, origin.Credential{}), time.Now().Add(-hintTTL))
+}
+
+// settle applies the result of an earlier trial to t, and reports whether there is one.
+func (g *Gate) settle(t trial) bool {
+	if t.credential.Anonymous() || t.Personal {
+		return true
+	}
+	s := g.subject(t.Access, t.credential)
+	since, private := g.private.Get(s)
+	if !private || g.admittedHere(g.subject(t.Access, origin.Credential{}), since) {
+		return g.paused.Has(s)
+	}
+	if !t.conclusive {
+		return true
+	}
+	if !g.admittedHere(s, ever) {
+		return g.paused.Has(s)
+	}
+	g.admit(s, t.sent)
+	return true
+}
+
+// startTrial runs t in the background, if it is needed. The channel is closed when it has ended.
+func (g *Gate) startTrial(t trial) <-chan struct{} {
+	done := make(chan struct{})
+	if g.settle(t) {
+		close(done)
+		return done
+	}
+	// The trials of a scope take turns, because one often makes the others unnecessary.
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	previous := g.trials[t.Scope]
+	g.trials[t.Scope] = done
+	started := g.group.Go(func() {
+		defer close(done)
+		if previous != nil {
+			<-previous
+		}
+		if !g.settle(t) {
+			g.runTrial(t)
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		if g.trials[t.Scope] == done {
+			delete(g.trials, t.Scope)
+		}
+	})
+	if !started {
+		close(done)
+	}
+	return done
+}
+
+func (g *Gate) runTrial(t trial) {
+	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
+	defer cancel()
+	s := g.subject(t.Access, t.credential)
+	err := t.repeat(ctx)
+	refused := origin.Denied(err) || origin.Missing(err) && !isDefinite(err) // the client has received it
+	if refused && !t.Auxiliary {
+		g.refuse(t.Access, origin.Credential{})
+	}
+	switch {
+	case err == nil, t.Auxiliary, isDefinite(err):
+	case refused, isSignIn(err):
+		g.private.Put(s, time.Now())
+		if t.conclusive {
+			g.admit(s, t.sent)
+		}
+	default:
+		g.paused.Put(s, struct{}{})
+	}
+}
+
+// awaitTrial waits briefly for a trial, whose result saves the rest of a pull more of them.
+func awaitTrial(ctx context.Context, done <-chan struct{}) {
+	select {
+	case <-done:
+	case <-time.After(trialWait):
+	case <-ctx.Done():
+	}
+}
+
+// classify finds out whether the blob is public, if the origin has given it to a credential.
+func (r *request) classify(consent Consent) <-chan struct{} {
+	g := r.gate
+	repeat := func(ctx context.Context) error {
+		location, _ := g.Ledger.Get(r.Digest).At(r.Scope)
+		if r.PlainFile || consent.ticket && location.Public {
+			return nil
+		}
+		if _, known := g.publicSince(r.Access, r.Digest.String()); !known {
+			if err := r.probeAnonymously(ctx, consent.Size); err != nil {
+				return err
+			}
+		}
+		if grant, ok := r.publicGrant(); ok && g.Ledger.Get(r.Digest).In(r.Scope) {
+			g.prove(r.Digest, grant)
+		}
+		return nil
+	}
+	return g.startTrial(trial{r.Access, consent.Credential, consent.Time, r.conclusive(consent), repeat})
+}
+
+// conclusive reports whether a consent for the blob is one for its whole scope.
+func (r *request) conclusive(c Consent) bool { return c.Exact && r.Repository != (origin.Repository{}) }
+
+// probeAnonymously notes that the blob is public, or returns an error. Its size may be 0 for
+// unknown.
+func (r *request) probeAnonymously(ctx context.Context, size int64) error {
+	g := r.gate
+	sent := time.Now()
+	got, err := r.probe(ctx, origin.Credential{})
+	switch {
+	case err != nil:
+		return err
+	case r.conclusive(got):
+		g.admit(g.subject(r.Access, origin.Credential{}), sent)
+	case !got.Exact && (!g.isPublic(r.Access) || got.Size != size && got.Size != 0):
+		return nil // it may be a sign-in page
+	}
+	g.public.Put(publicKey{r.Scope, r.Digest.String()}, sent)
+	return nil
+}
+
+// publicGrant returns the grant for anonymous requests, if a trial has shown the blob to be public.
+// It is no proof that the origin has the blob.
+func (r *request) publicGrant() (provenance.Grant, bool) {
+	t, ok := r.gate.publicSince(r.Access, r.Digest.String())
+	return r.grant(Consent{Time: t}), ok
+}
+
+// classifyResult finds out whether the response to q is public.
+func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
+	repeat := func(ctx context.Context) error {
+		if _, public := g.publicSince(q.Access, q.edition(r.Response)); public {
+			g.keep(q, r.Response, g.principal(q.Access, origin.Credential{}))
+			return nil
+		}
+		name := fingerprint(q.Key, r.Response)
+		if _, public := g.publicSince(q.Access, name); public {
+			if stored, ok := g.Stored(q.Access, origin.Credential{}, q.Key); ok && fingerprint(q.Key, stored) == name {
+				return nil
+			}
+		}
+		sent := time.Now()
+		got, err := g.fetch(ctx, q, origin.Credential{})
+		if origin.Missing(err) && !origin.Hidden(err) && r.Status >= http.StatusBadRequest || errors.Is(err, errRedacted) {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		g.public.Put(publicKey{q.Scope, fingerprint(q.Key, got)}, sent)
+		if edition := q.edition(got); edition != "" && q.EditionIsPublic(ctx, edition) {
+			g.public.Put(publicKey{q.Scope, edition}, sent)
+		}
+		return nil
+	}
+	return g.startTrial(trial{q.Access, r.Credential, r.Time, q.conclusive(r.Response), repeat})
+}
+
+// fingerprint identifies a request and the content of its response.
+func fingerprint(key responses.Key, r responses.Response) string {
+	hash := sha256.New()
+	fmt.Fprintf(hash, "%q %d", key, r.Status)
+	for _, name := range []string{"Docker-Content-Digest", "X-Linked-Etag", "X-Repo-Commit"} {
+		fmt.Fprintf(hash, "%q", r.Header.Get(name))
+	}
+	hash.Write(r.Body)
+	return string(hash.Sum(nil))
+}

@@ -1,0 +1,168 @@
+package gate
+
+import (
+	"context"
+	"errors"
+	"io"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
+)
+
+// Runtimes do not request the parts of an image that they have, so the mirror asks the origin about
+// those itself. Otherwise their copies could not be used during an outage.
+
+const (
+	// confirmDelay is the interval at which a confirmation checks whether its client has finished.
+	confirmDelay = time.Second
+	// confirmRetry is the first delay after a failure of the origin. It doubles up to ticketTTL.
+	confirmRetry     = 5 * time.Second
+	maxConfirmations = 1000
+	confirmWorkers   = 4 // per manifest
+	maxIndexDepth    = 4
+)
+
+// PartsFunc returns what a manifest names.
+type PartsFunc func(manifest []byte) (manifests, layers []Content)
+
+// confirmation is the background work for one manifest.
+type confirmation struct {
+	gate       *Gate
+	credential origin.Credential
+	parts      PartsFunc
+	seen       map[blobs.Digest]bool
+	failed     atomic.Bool // the origin was unavailable
+}
+
+// Confirm has the origin confirm, in the background, that a manifest and its parts are in their
+// scope. It skips those that the client requests itself, and those of which there is no copy.
+func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
+	key := ticketKey{manifest.Scope, manifest.Client, manifest.Digest}
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	if consent.stale || g.confirming[key] || len(g.confirming) >= maxConfirmations {
+		return
+	}
+	g.confirming[key] = true
+	g.group.Go(func() {
+		ctx := g.group.Context()
+		g.awaitIdle(ctx, manifest.Access)
+		for delay := confirmRetry; ctx.Err() == nil; delay *= 2 {
+			c := &confirmation{gate: g, credential: consent.Credential, parts: parts, seen: map[blobs.Digest]bool{}}
+			c.walk(ctx, manifest, maxIndexDepth)
+			if !c.failed.Load() || delay > ticketTTL {
+				break
+			}
+			job.Sleep(ctx, delay)
+		}
+		g.mu.Lock()
+		defer g.mu.Unlock()
+		delete(g.confirming, key)
+	})
+}
+
+// awaitIdle waits until a client has no request in progress in its scope.
+func (g *Gate) awaitIdle(ctx context.Context, a Access) {
+	for range ticketTTL / confirmDelay {
+		if !job.Sleep(ctx, confirmDelay) || g.serving.add(clientKey{a.Scope, a.Client}, 0) == 0 {
+			return
+		}
+	}
+}
+
+func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
+	if depth == 0 || c.seen[manifest.Digest] || !c.gate.stored(manifest.Digest) {
+		return
+	}
+	c.seen[manifest.Digest] = true
+	c.confirm(ctx, &request{gate: c.gate, Content: manifest, manifest: true})
+	if !c.gate.Ledger.Get(manifest.Digest).In(manifest.Scope) {
+		return // asking about its parts would reveal their digests to the origin
+	}
+	data, err := c.gate.Cache.ReadAll(ctx, cache.Blob{Digest: manifest.Digest, Allow: isLocal}, MaxManifest)
+	if err != nil {
+		return // it has been evicted
+	}
+	manifests, layers := c.parts(data)
+	var wg sync.WaitGroup
+	for chunk := range slices.Chunk(layers, len(layers)/confirmWorkers+1) {
+		wg.Go(func() {
+			for _, layer := range chunk {
+				c.confirm(ctx, &request{gate: c.gate, Content: layer})
+			}
+		})
+	}
+	wg.Wait()
+	for _, m := range manifests {
+		c.walk(ctx, m, depth-1)
+	}
+}
+
+// confirm records what a request of the client for the blob would record.
+func (c *confirmation) confirm(ctx context.Context, r *request) {
+	if c.failed.Load() || !c.needed(ctx, r) {
+		return
+	}
+	check := r.startCheck()
+	<-check.done
+	err := check.err
+	if err == nil {
+		r.Consent = &check.result
+		err = r.proveCopy(ctx)
+		<-r.classify(check.result)
+	}
+	if origin.Unavailable(err) && !errors.Is(err, blobs.ErrWrong) {
+		c.failed.Store(true)
+	}
+}
+
+func (c *confirmation) needed(ctx context.Context, r *request) bool {
+	g := c.gate
+	covers := func(record provenance.Record) bool { return r.covers(record, c.credential) }
+	switch {
+	case covers(g.Ledger.Get(r.Digest)):
+		return false
+	case g.stored(r.Digest):
+		return true
+	}
+	// In an open overlay, the copies of peers are public.
+	return g.cfg.Private && g.Cache.OnPeers(ctx, r.Digest) && !slices.ContainsFunc(r.peerRecords(ctx), covers)
+}
+
+// proveCopy has the origin, which has consented, prove that it has the blob. It transfers no copy.
+func (r *request) proveCopy(ctx context.Context) error {
+	g := r.gate
+	var proven atomic.Bool
+	b := r.blob(nil)
+	b.Allow = func(ctx context.Context, copy cache.Copy) bool {
+		c, ok := r.describe(ctx, copy)
+		if ok && !c.Partial && c.Pending == nil && !proven.Load() && r.matches(r.Consent, c) && r.originHas(ctx, r.Consent, c) {
+			proven.Store(true)
+		}
+		return false
+	}
+	_ = g.Cache.Fetch(ctx, b, nil) // It fails, because Allow rejects every copy.
+	if proven.Load() {
+		g.prove(r.Digest, r.grants(*r.Consent)...)
+		return nil
+	}
+	size, stored := g.Cache.Stat(ctx, r.Digest)
+	if !stored && r.Consent.Size > sampleSize {
+		return nil
+	}
+	body, _, err := (&source{request: r, credential: r.Consent.Credential, proof: true}).Open(ctx, 0, 0)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	n, err := io.Copy(io.Discard, io.LimitReader(g.cfg.Cache.Limits.Reader(ctx, body), max(size, sampleSize)+1))
+	g.cfg.Cache.Meter.Origin.Add(float64(n))
+	return err
+}
