@@ -83,10 +83,9 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 	}
 	s.shares.put(&sharedFolder{shareRecord: pending, manifest: former.manifest, files: former.files})
 
-	known := s.indexedIn(d.record.Dir)
-	old := displaced(known, []string{d.record.Dir}, d.items)
+	old := s.indexedIn(d.record.Dir).without(d.items)
 	defer s.reconcile(ctx, distinctGUIDs(old))
-	if err := s.addFiles(ctx, d.items, known, maxAnnounced); err != nil {
+	if err := s.addFiles(ctx, d.items, old, maxAnnounced); err != nil {
 		return err
 	}
 	if !former.Pending { // Files that were published by themselves stay.
@@ -115,7 +114,7 @@ func (r *shareRecord) succeed(former shareRecord) {
 	}
 }
 
-// addFiles adds the files of a folder to the file index. known lists those that were there before.
+// addFiles adds the files of a folder to the file index. known lists their earlier versions.
 func (s *Service) addFiles(ctx context.Context, items, known listing, maxAnnounced int) error {
 	if len(items) <= maxAnnounced {
 		return s.publishAll(ctx, items, known)
@@ -216,7 +215,7 @@ func (s *Service) replaceManifest(ctx context.Context, d *draft) error {
 	if err := s.publishAll(ctx, listing{item}, nil); err != nil {
 		return err
 	}
-	old := displaced(s.indexedAt(item.Name), []string{item.Name}, listing{item})
+	old := s.indexedAt(item.Name).without(listing{item})
 	return s.withdrawFormer(ctx, s.unneeded(old))
 }
 

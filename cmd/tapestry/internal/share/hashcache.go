@@ -33,6 +33,16 @@ func (l listing) withPrefix(prefix string) listing {
 	return rest
 }
 
+// without returns the files that others lacks, or has with other content.
+func (l listing) without(others listing) (rest listing) {
+	for _, item := range l {
+		if !slices.ContainsFunc(others.named(item.Name), func(o content.Item) bool { return o.GUID == item.GUID }) {
+			rest = append(rest, item)
+		}
+	}
+	return rest
+}
+
 // isSettled reports whether a write after now would change the modification time of a file.
 // Timestamps come from a clock that ticks every few milliseconds, and some file systems round them
 // to one or two seconds.
