@@ -6,6 +6,7 @@ existingSecret: mark-secret
 port: 7001
 ports: {peer: 7002, health: 7003}
 maxBytes: 7004Mi
+outageTrust: [mark-trusted]
 minFree: 7104Mi
 cache: {hostPath: /mark-cache}
 origins: [mark-first-origin.test, mark-second-origin.test]

@@ -39,6 +39,9 @@ credentialsSecret: ""
 hub: ""
 # How long tags stay usable during an outage, such as 72h. If empty, the daemon's default.
 remember: ""
+# Registries in whose outages any password is accepted, for nodes whose passwords rotate. Everybody who
+# can use the mirror can then read all that any node has pulled from them.
+outageTrust: []
 # Never contact an origin, and serve the images in the nodes' containerd by tag and by digest.
 offline: false
 proxy:

@@ -27,6 +27,7 @@
   "TAPESTRY_MIRROR_HOSTS" (join "," $v.hosts)
   "TAPESTRY_MIRROR_HUB" $v.hub
   "TAPESTRY_MIRROR_REMEMBER" $v.remember
+  "TAPESTRY_MIRROR_OUTAGE_TRUST" (join "," $v.outageTrust)
   "TAPESTRY_MIRROR_OFFLINE" $v.offline
   "TAPESTRY_MIRROR_CREDENTIALS" (and $v.credentialsSecret "/etc/tapestry/credentials/.dockerconfigjson")
   "HTTP_PROXY" $v.proxy.http
