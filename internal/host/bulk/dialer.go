@@ -73,7 +73,8 @@ func NewDialer(key crypto.PrivKey, p protocol.ID, jobs *job.Group) *Dialer {
 func (d *Dialer) newHost() (host.Host, error) {
 	h, err := libp2p.New(
 		libp2p.NoListenAddrs, libp2p.Transport(tcp.NewTCPTransport, tcp.DisableReuseport()),
-		libp2p.Security(libp2ptls.ID, libp2ptls.New), libp2p.Muxer(yamux.ID, yamux.DefaultTransport),
+		libp2p.Security(libp2ptls.ID, libp2ptls.New),
+		libp2p.Muxer(MuxerID, yamux.DefaultTransport), libp2p.Muxer(yamux.ID, yamux.DefaultTransport),
 		libp2p.DisableRelay(), libp2p.DisableMetrics(), libp2p.Ping(false), libp2p.ConnectionManager(connmgr.NullConnMgr{}),
 		libp2p.IPv6BlackHoleSuccessCounter(nil),
 	)

@@ -72,7 +72,7 @@ func (l *loop) Emit(ev env.Event) {
 		l.setUse(ev)
 	case *env.Measured:
 		if p, ok := l.peer(ev.Peer); ok {
-			l.host.Peerstore().RecordLatency(p, ev.RTT)
+			recordRTT(l.host.Peerstore(), p, ev.RTT)
 		}
 	case *env.NeighborChanged:
 		l.neighborChanged(ev)

@@ -37,7 +37,7 @@ func Option(hasSwarmKey bool) (libp2p.Option, error) {
 	}
 	return libp2p.ChainOptions(
 		security,
-		libp2p.DefaultMuxers, libp2p.Muxer(bulk.SingleID, bulk.Single{}),
+		libp2p.DefaultMuxers, libp2p.Muxer(bulk.MuxerID, bulk.Muxer()), libp2p.Muxer(bulk.SingleID, bulk.Single{}),
 		libp2p.Transport(tcp.NewTCPTransport),
 		libp2p.Transport(libp2pquic.NewTransport, libp2pquic.WithTLSIdentityOption(libp2ptls.WithCertTemplate(template))),
 		libp2p.Transport(websocket.New),
