@@ -17,6 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 )
 
 // CrowdApp is the application under which a [Crowd] must be registered.
@@ -71,7 +72,7 @@ type place struct {
 func (c *Crowd) place() place {
 	rtts := map[peer.ID]time.Duration{c.Host.ID(): 0}
 	for _, p := range c.Host.Network().Peers() {
-		if rtt := c.Host.Peerstore().LatencyEWMA(p); rtt > 0 {
+		if rtt := p2p.MinRTT(c.Host.Peerstore(), p); rtt > 0 {
 			rtts[p] = rtt
 		}
 	}
@@ -125,8 +126,8 @@ type verdict struct {
 
 // A plan is a line of JSON from a tracker to a member.
 type plan struct {
-	// Upstream lists the member's predecessor, that one's predecessor, and so on. If it is empty, the
-	// member uses servers.
+	// Upstream lists the member's predecessor, that one's predecessor, and so on. If it is empty,
+	// the member uses servers.
 	Upstream []peer.AddrInfo `json:"upstream,omitempty"`
 	// Turn grows when the member is to race a server against its predecessor.
 	Turn int `json:"turn,omitempty"`

@@ -13,8 +13,8 @@ const (
 	margin = 1.4
 	// maxCatchUp is how long a member waits for a new predecessor that is behind it.
 	maxCatchUp = stallTimeout / 2
-	// maxMoves is how often a member may be moved back, or have another one moved back. It is also the
-	// number of moves in a chain before any member has shown that it can be faster.
+	// maxMoves is how often a member may be moved back, or have another one moved back. It is also
+	// the number of moves in a chain before any member has shown that it can be faster.
 	maxMoves = 3
 )
 
@@ -40,8 +40,8 @@ type member struct {
 	sent        *plan
 }
 
-// A chain is the order of a crowd. Each member gets the data from the one before it, so every uplink
-// carries one copy. A chain is a state machine: the caller provides the time and locking.
+// A chain is the order of a crowd. Each member gets the data from the one before it, so every
+// uplink carries one copy. A chain is a state machine: the caller provides the time and locking.
 type chain struct {
 	origin  place // of the tracker
 	members []*member
@@ -101,7 +101,7 @@ func (c *chain) remove(m *member) {
 
 func (c *chain) leave(m *member, now time.Time) {
 	m.gone = true
-	if float64(m.left) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
+	if float64(min(m.left, c.size)) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
 		c.remove(m)
 	}
 	c.arrange(now)
@@ -212,8 +212,8 @@ func (m *member) sendPlan() {
 	}
 }
 
-// inspect lets one member race a server: the first at which the rate drops, or now and then the one
-// that has waited longest. One race at a time suffices, since a slow member delays all behind it.
+// inspect lets a member race a server: at once if the rate drops steeply there, and otherwise now
+// and then. One race at a time suffices, since a slow member delays all behind it.
 func (c *chain) inspect(now time.Time) {
 	if c.racer != nil {
 		if c.racer.gone || now.After(c.raceEnds) {
@@ -222,15 +222,21 @@ func (c *chain) inspect(now time.Time) {
 		return
 	}
 	var suspect, next *member
+	steepest := 1.0
 	for _, m := range c.members {
 		if m.predecessor == nil || now.Before(m.settled) || !m.pacer.due(now, peerPrice, m.rate, 0, m.left) {
 			continue
 		}
-		if c.followsDrop(m) && (suspect == nil || m.losses < suspect.losses) {
+		drop := c.dropAt(m)
+		if drop > float64(originPrice) && (suspect == nil || m.losses < suspect.losses) {
 			suspect = m
 		}
-		if next == nil || m.turn < next.turn {
+		drop = max(drop/math.Pow(margin, float64(m.losses)), 1)
+		if next == nil || drop > margin*steepest || steepest == 1 && m.turn < next.turn {
 			next = m
+			if drop > margin {
+				steepest = drop
+			}
 		}
 	}
 	switch {
@@ -241,19 +247,19 @@ func (c *chain) inspect(now time.Time) {
 	}
 }
 
-// followsDrop reports whether the rate drops at m or shortly before it.
-func (c *chain) followsDrop(m *member) bool {
+// dropAt returns the factor by which the rate drops at m or shortly before it.
+func (c *chain) dropAt(m *member) float64 {
+	var ahead float64
 	p := m.predecessor
 	for range maxMoves + 1 {
 		if p == nil {
-			return peerPrice.beats(c.serverRate, m.rate)
+			ahead = max(ahead, c.serverRate)
+			break
 		}
-		if p.rate > margin*m.rate {
-			return true
-		}
+		ahead = max(ahead, p.rate)
 		p = p.predecessor
 	}
-	return false
+	return ahead / max(m.rate, 1)
 }
 
 func (c *chain) beginRace(m *member, now time.Time) {
@@ -275,11 +281,13 @@ func (c *chain) judge(v verdict, now time.Time) {
 	c.racer = nil
 	c.serverRate = max(c.serverRate, v.Server)
 	rate := max(v.Before, v.Predecessor)
-	// The race takes a part of the server's uplink. If that slows the predecessor, it is not the limit.
+	// The race takes a part of the server's uplink. If that slows the predecessor, it is not the
+	// limit.
 	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Server > margin*rate &&
 		(v.Server > rate || v.Predecessor > rate/math.Sqrt(margin))
 	lagging := c.usual > margin*rate
-	guess := !lagging && v.Server > margin*rate && c.guesses < maxMoves
+	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "usual", c.usual, "gained", gained)
+	guess := gained && !lagging && c.guesses < maxMoves && (v.Server > margin*rate || originPrice.beats(m.predecessor.rate, rate))
 	switch {
 	case gained && m.predecessor.followers == 1 && (lagging || guess) && c.moveBack(m, rate):
 		m.losses = 0
@@ -287,7 +295,8 @@ func (c *chain) judge(v verdict, now time.Time) {
 			c.guesses++
 		}
 	case gained && originPrice.beats(v.Server, rate):
-		// If all uplinks are thin, the crowd becomes direct downloads in a logarithmic number of races.
+		// If all uplinks are thin, the crowd becomes direct downloads in a logarithmic number of
+		// races.
 		rest := c.members[slices.Index(c.members, m):]
 		c.promotions = min(max(2*c.promotions, 1), len(rest))
 		for _, next := range rest[:c.promotions] {

@@ -20,6 +20,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
@@ -101,13 +102,13 @@ func startHosts(t *testing.T, hosts []crowdHost, servers int, store transfer.Sto
 			replicas = append(replicas, tapestry.Replica{ID: n.ID(), Peer: *host.InfoFromHost(n.Host()), RTT: 2 * latency(i, len(hosts)-1), Measured: true})
 		}
 	}
-	time.Sleep(5 * time.Second) // The nodes measure their neighbors.
+	job.Sleep(t.Context(), 5*time.Second) // The nodes measure their neighbors.
 	return replicas
 }
 
 // download gets the files, and checks each chunk.
 func (h *crowdHost) download(t *testing.T, d transfer.Download, servers []tapestry.Replica, files [][]byte, items []transfer.Item) {
-	time.Sleep(h.delay)
+	job.Sleep(t.Context(), h.delay)
 	ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(h.quits, time.Hour))
 	defer cancel()
 	left := 0
@@ -148,12 +149,15 @@ func runCrowd(t *testing.T, hosts []crowdHost, files ...[]byte) {
 	var downloads sync.WaitGroup
 	for i := 1; i < len(hosts); i++ {
 		downloads.Go(func() { hosts[i].download(t, transfer.Download{Crowd: hosts[i].crowd}, servers, files, items) })
-		time.Sleep(50 * time.Millisecond)
+		job.Sleep(t.Context(), 50*time.Millisecond)
 	}
 	downloads.Wait()
 }
 
 func TestCrowd(t *testing.T) {
+	if testing.Short() {
+		t.Skip("it transfers over 1 GB")
+	}
 	const size, slow = 24 * chunk, linkRate / 10
 	data := random(1, size)
 	for _, c := range []struct {

@@ -7,6 +7,9 @@
 // start: it needs no list of hashes, a lying server is caught at its first wrong chunk, and a
 // [Checkpoint] of 48 bytes suffices to resume.
 //
+// Sources are judged by their measured rates, which a [History] carries from one download to the
+// next. With a [Crowd], hosts that download at the same time serve each other.
+//
 // A [Forward] download proceeds from the start instead, so that an object can be used and passed on
 // while it arrives. It needs one honest server, or an origin, to catch a lie early.
 //

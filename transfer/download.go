@@ -56,8 +56,8 @@ type Download struct {
 	// Write is called with one chunk at a time: item after item, each from its end to its start. It
 	// must not retain Data. An error ends the download.
 	Write func(Chunk) error
-	// Received, if not nil, is called concurrently whenever bytes of a chunk arrive, before they are
-	// verified.
+	// Received, if not nil, is called concurrently whenever bytes of a chunk arrive, before they
+	// are verified.
 	Received func(bytes int)
 
 	// History, if not nil, carries the performance of servers from one download to the next.
@@ -68,8 +68,9 @@ type Download struct {
 	Resumed bool
 	// Crowd, if not nil, exchanges chunks with others that download the same items.
 	Crowd *Crowd
-	// ReadBack, if not nil, fills p with bytes that were passed to Write, for members of the crowd that
-	// are far behind. It is called concurrently, also after Run has returned. The bytes are verified.
+	// ReadBack, if not nil, fills p with bytes that were passed to Write, for members of the crowd
+	// that are far behind. It is called concurrently, also after Run has returned. The bytes are
+	// verified.
 	ReadBack func(item int, p []byte, offset int64) error
 }
 

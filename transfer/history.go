@@ -24,7 +24,8 @@ var historyPolicy = replicas.Policy{MinEjection: 30 * time.Second, MaxEjection: 
 // A History remembers how sources have performed, so that a slow or dead one delays only the first
 // of many downloads. The name of a peer is its ID, converted to a string.
 //
-// It is safe for concurrent use. The zero value is ready to use, and a nil *History remembers nothing.
+// It is safe for concurrent use. The zero value is ready to use, and a nil *History remembers
+// nothing.
 type History struct {
 	mu      sync.Mutex
 	sources *simplelru.LRU[string, *performance]
@@ -80,8 +81,8 @@ func (h *History) Banned(name string) (banned bool) {
 	return banned
 }
 
-// Healthy reports whether a source is not banned and has not failed recently. One that has failed is
-// still better than none.
+// Healthy reports whether a source is not banned and has not failed recently. One that has failed
+// is still better than none.
 func (h *History) Healthy(name string) (healthy bool) {
 	now := time.Now()
 	h.with(name, func(p *performance) { healthy = p.Healthy(now) && !now.Before(p.bannedUntil) })

@@ -179,8 +179,10 @@ func (r *scheduler) blame(s *server, item int) {
 	r.wake.Notify()
 }
 
-// drop stops using a server that has failed. It is tried again later if the cause may be the network.
+// drop stops using a server that has failed. It is tried again later if the cause may be the
+// network.
 func (r *scheduler) drop(s *server, err error) {
+	logger.Debugw("dropped a source", "peer", s.Peer.ID, "error", err)
 	s.err = err
 	if s.failing.IsZero() {
 		s.failing = time.Now()

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"os"
 	"sync"
 	"time"
 
@@ -89,7 +90,7 @@ func (s Server) serve(ctx context.Context, stream Conn, relay *relay) {
 	defer keepalive.Wait()
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { stream.Close() })()
-	c := &session{store: s.Store, relay: relay, mu: semaphore.NewWeighted(1), out: bufio.NewWriterSize(deadlineWriter{stream}, bufferSize)}
+	c := &session{store: s.Store, relay: relay, mu: semaphore.NewWeighted(1), out: bufio.NewWriterSize(&rampWriter{to: deadlineWriter{stream}}, bufferSize)}
 	defer c.closeObject()
 	keepalive.Go(func() {
 		defer cancel()
@@ -103,6 +104,10 @@ func (s Server) serve(ctx context.Context, stream Conn, relay *relay) {
 		}
 		q, err := readRequest(in)
 		if err == io.EOF {
+			return
+		}
+		if s, ok := stream.(streamConn); ok && os.IsTimeout(err) {
+			s.Stream.Close() // On a slow link, a reset would discard responses that are still in flight.
 			return
 		}
 		if err != nil || c.respond(ctx, q) != nil {

@@ -123,7 +123,7 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 	})
 	sent := make(chan *task, cap(s.requests))
 	helpers.Go(func() { s.send(ctx, stream, sent) })
-	in := bufio.NewReaderSize(stallReader{stream}, bufferSize)
+	in := bufio.NewReaderSize(&gapReader{conn: stream}, bufferSize)
 	for {
 		var t *task
 		select {

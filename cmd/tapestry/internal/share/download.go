@@ -110,8 +110,8 @@ const outageTimeout = time.Minute
 
 var errOutage = fmt.Errorf("no server of the folder answers: %w", tapestry.ErrUnknown)
 
-// downloadFromFolder gets the items that any server of a folder has, unless they are here. It updates
-// the items' checkpoints, and marks the complete ones as done.
+// downloadFromFolder gets the items that any server of a folder has, unless they are here. It
+// updates the items' checkpoints, and marks the complete ones as done.
 func (s *Service) downloadFromFolder(ctx context.Context, q control.DownloadRequest, done []bool, emit func(control.Frame) error) error {
 	var remote []transfer.Item
 	var indexes []int
@@ -162,7 +162,8 @@ func (s *Service) newSink(ctx context.Context, q control.DownloadRequest, i int,
 	}
 }
 
-// copyLocal passes item i to emit if this node has an intact copy. It updates the item's checkpoint.
+// copyLocal passes item i to emit if this node has an intact copy. It updates the item's
+// checkpoint.
 func (s *Service) copyLocal(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) (got control.Fetched, ok bool) {
 	g := q.Items[i].GUID
 	if !s.index.Has(g) {
@@ -179,7 +180,8 @@ func (s *Service) copyLocal(ctx context.Context, q control.DownloadRequest, i in
 	return control.Fetched{GUID: g, Size: size, Replica: apiconv.Replica(here), Attempts: 1}, true
 }
 
-// fetch passes item i to emit, from the local file index if possible and from the overlay otherwise.
+// fetch passes item i to emit, from the local file index if possible and from the overlay
+// otherwise.
 func (s *Service) fetch(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) (control.Fetched, error) {
 	if got, ok := s.copyLocal(ctx, q, i, emit); ok {
 		return got, nil
