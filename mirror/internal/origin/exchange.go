@@ -266,7 +266,7 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(r.Context())
 	timer, start := time.AfterFunc(timeout, func() { cancel(errTimeout) }), time.Now()
 	sent := r.Clone(ctx)
-	sent.Header.Set("User-Agent", extendUserAgent(x.request.Header))
+	sent.Header.Set("User-Agent", x.request.userAgent())
 	resp, err := x.transport.RoundTrip(sent)
 	if !timer.Stop() {
 		if err == nil {

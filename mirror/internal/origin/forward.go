@@ -14,6 +14,15 @@ func extendUserAgent(header http.Header) string {
 	return strings.TrimSpace(header.Get("User-Agent") + " " + userAgent)
 }
 
+// userAgent returns the User-Agent for q. For a registry, the mirror's name comes first, so that
+// its log tells the mirror apart from a runtime that has fallen back to it.
+func (q Request) userAgent() string {
+	if q.Repository == (Repository{}) {
+		return extendUserAgent(q.Header)
+	}
+	return strings.TrimSpace(userAgent + " " + q.Header.Get("User-Agent"))
+}
+
 // Forwarder is the http.RoundTripper for requests that may change something at an origin. It adds
 // none of the mirror's credentials, and leaves timeouts, redirects and retries to the client.
 type Forwarder struct{ Client *Client }

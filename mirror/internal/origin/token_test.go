@@ -30,7 +30,7 @@ func TestTokenExpiry(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				issued, rejected := map[string]time.Time{}, 0
 				client, err := New(Config{Transport: handlerTransport(func(w http.ResponseWriter, r *http.Request) {
-					if r.UserAgent() != "tool/1 tapestry-mirror" {
+					if r.UserAgent() != "tapestry-mirror tool/1" {
 						t.Errorf("%s: User-Agent %q", r.URL, r.UserAgent())
 					}
 					switch at, ok := issued[r.Header.Get("Authorization")]; {
