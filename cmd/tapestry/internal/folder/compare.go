@@ -31,6 +31,7 @@ type plan struct {
 	debris    []string             // temporary files of a killed process
 	namesakes map[string]*occupant // the unlisted files of earlier versions, by their last element
 	older     []Entry              // the entries of earlier versions that must stay on record
+	found     []*Entry             // the entries that the user has put in place, or may have
 	conflicts ConflictError
 	occupied  bool // the directory holds a part of this version or of an earlier one
 	private   bool // not everybody may read some missing file
@@ -93,7 +94,11 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 			}
 			delete(unlisted, other)
 		}
-		if err := c.skip(child, c.compareListed(child, group, private)); err != nil {
+		err := c.compareListed(child, group, private)
+		if err != nil {
+			c.found = append(c.found, group...)
+		}
+		if err := c.skip(child, err); err != nil {
 			return err
 		}
 	}
@@ -130,6 +135,9 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	}
 	switch {
 	case o.mode.IsDir() && want.Kind == Dir:
+		if _, wasDir := c.history.at(p); !wasDir && entries[0].Path == p {
+			c.found = append(c.found, entries[0])
+		}
 		c.planMode(o, &want)
 		return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess)
 	case o.mode.IsDir():
@@ -143,6 +151,9 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 		}
 	}
 	unedited := slices.ContainsFunc(former, o.equals)
+	if o.equals(want) && !unedited {
+		c.found = append(c.found, entries[0])
+	}
 	switch {
 	case o.equals(want) && want.Kind == Link:
 		return nil

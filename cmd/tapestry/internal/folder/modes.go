@@ -42,19 +42,33 @@ func withExecutable(mode fs.FileMode, executable bool) fs.FileMode {
 	return mode.Perm() &^ 0o111
 }
 
-// perm returns the permissions of the new file e. It inherits those of a file that it replaces.
+// perm returns the permissions of the new file e. It inherits those of a file that it replaces, but
+// its owner can always read it.
 func (t *Target) perm(e *Entry) fs.FileMode {
 	perm := 0o666 &^ t.umask
 	if e.Executable {
 		perm = 0o777 &^ t.umask
 	}
 	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() {
-		perm = o.mode.Perm()
+		perm = o.mode.Perm() | 0o400
 	} else if b := t.bySum[e.SHA256]; b != nil && b.moved {
 		perm = b.source.mode.Perm()
 	}
 	return withExecutable(perm, e.Executable) &^ t.hints.Mask(e.Path)
 }
+
+// setPerm gives f the permissions of the new file e. Inherited permissions are meant for the group
+// of the old file, so any other group gets no more than everybody.
+func (t *Target) setPerm(f *os.File, e *Entry) error {
+	perm := t.perm(e)
+	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() && !o.owner.passGroupTo(f) {
+		perm = withoutGroup(perm)
+	}
+	return t.chmod(f, perm)
+}
+
+// withoutGroup removes the permissions of the group that others lack.
+func withoutGroup(perm fs.FileMode) fs.FileMode { return perm & (0o707 | perm<<3) }
 
 // fixedMode returns the mode for o, which has the content of e. A hint applies only if o has more
 // readers than its source, so that a copy can be made writable for a group.
@@ -90,7 +104,7 @@ func (c *comparison) planTopMode() error {
 	top := &Entry{Kind: Dir}
 	switch {
 	case c.fixedMode(o, top) == o.mode:
-	case len(c.foreign) == 0 && o.mode&fs.ModeSticky == 0 && ownedByUser(info):
+	case len(c.foreign) == 0 && o.mode&fs.ModeSticky == 0 && o.owner.isUser():
 		c.planMode(o, top)
 		c.private = true
 	default:

@@ -16,6 +16,7 @@ import (
 type occupant struct {
 	path      string
 	mode      fs.FileMode
+	owner     owner
 	size      int64
 	allocated int64
 	modTime   time.Time
@@ -29,7 +30,7 @@ type occupant struct {
 func newOccupant(p string, info fs.FileInfo) *occupant {
 	return &occupant{
 		path: p, mode: info.Mode(), size: info.Size(), allocated: space.Allocated(info),
-		modTime: info.ModTime(), linked: hardLinked(info),
+		modTime: info.ModTime(), linked: hardLinked(info), owner: ownerOf(info),
 	}
 }
 

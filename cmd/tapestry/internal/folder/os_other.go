@@ -15,7 +15,13 @@ const (
 	syncFlag         = os.O_RDWR
 )
 
-func ownedByUser(fs.FileInfo) bool { return true }
+type owner struct{}
+
+func ownerOf(fs.FileInfo) owner { return owner{} }
+
+func (owner) isUser() bool { return true }
+
+func (owner) passGroupTo(*os.File) bool { return true }
 
 func hardLinked(fs.FileInfo) bool { return false }
 

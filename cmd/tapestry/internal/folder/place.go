@@ -25,14 +25,18 @@ func isSiblingName(name string) bool {
 func (t *Target) writeNew(dir *os.Root, name string, e *Entry, content io.Reader) error {
 	testHookStep()
 	perm := t.perm(e)
+	inherits := t.replace[e.Path] != nil
+	if inherits {
+		perm = withoutGroup(perm)
+	}
 	f, err := createNew(dir, name, perm)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
 	testHookStep()
-	if t.replace[e.Path] != nil { // The umask does not apply to inherited permissions.
-		if err := t.chmod(f, perm); err != nil {
+	if inherits { // The umask does not apply to inherited permissions.
+		if err := t.setPerm(f, e); err != nil {
 			return err
 		}
 	}
@@ -70,7 +74,7 @@ func (t *Target) moveStaged(b *blob, i int) error {
 	if err != nil {
 		return err
 	}
-	if err := errors.Join(t.chmod(f, t.perm(e)), f.Close()); err != nil {
+	if err := errors.Join(t.setPerm(f, e), f.Close()); err != nil {
 		return err
 	}
 	dir, _, err := t.cursor.parent(e.Path, t.mkdir)

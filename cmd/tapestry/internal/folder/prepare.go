@@ -92,6 +92,9 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, []*Ent
 	t.bySum = make(map[[32]byte]*blob)
 	t.replace = make(map[string]*occupant)
 	t.namesakes = make(map[string]*occupant)
+	if len(v.Modes) == 0 && hasExecutableBit {
+		t.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
+	}
 	entries := make([]*Entry, 0, len(m.Entries))
 	for i, e := range m.Entries {
 		if e.Kind == File {
@@ -138,7 +141,7 @@ func (t *Target) saveRecord(switching bool) error {
 		return nil
 	}
 	testHookStep()
-	return t.recordFailed(t.record.save(t.version, t.older, switching))
+	return t.recordFailed(t.record.save(t.version, t.older, t.found, switching))
 }
 
 func (t *Target) compare(entries []*Entry) error {
@@ -153,9 +156,25 @@ func (t *Target) compare(entries []*Entry) error {
 	if t.options.Update && t.record.Manifest == nil && t.occupied && len(c.foreign) > 0 {
 		t.warn("no earlier version of %s is on record, so nothing is deleted", t.root.Name())
 	}
+	c.adopt()
 	t.deferred = t.options.Update && t.occupied
 	c.findSources()
 	return errors.Join(c.planTopMode(), t.canceled())
+}
+
+// adopt decides whether the correct files of a directory without a record count as a copy, which
+// updates may change. They do if the directory is exactly the folder, or with Force, which gives up
+// whatever is at the folder's paths. Otherwise they may be the user's originals.
+func (c *comparison) adopt() {
+	if c.record == nil || c.record.Manifest != nil || len(c.found) == 0 || c.conflicts.orNil() != nil {
+		return
+	}
+	if c.options.Force || !c.failed && len(c.blobs)+len(c.others)+len(c.foreign) == 0 {
+		c.found = nil
+		return
+	}
+	c.warn("%s already had %d of the folder's entries, which updates will treat as yours; if it is only a copy, delete %s and get the folder with --force",
+		c.root.Name(), len(c.found), c.record.path)
 }
 
 func (t *Target) prepare(entries []*Entry) error {

@@ -46,6 +46,8 @@ type recordHeader struct {
 	ManifestSize int    `json:"manifest_size"`
 	Switching    bool   `json:"switching,omitempty"` // Version is staged, but not all in place
 	Version             // the latest
+	// Found lists the paths of Version that a restore has found in place instead of writing them.
+	Found [][]byte `json:"found,omitempty"`
 }
 
 // ReadRecord returns the record of dir that the directory store holds, or an empty one.
@@ -113,7 +115,7 @@ func appendParsed(entries []Entry, lines []byte) []Entry {
 }
 
 // save replaces the record durably. The caller must have locked the directory that it describes.
-func (r *Record) save(v Version, older []Entry, switching bool) error {
+func (r *Record) save(v Version, older []Entry, found []*Entry, switching bool) error {
 	store := filepath.Dir(r.path)
 	if err := os.MkdirAll(store, 0o700); err != nil {
 		return err
@@ -125,6 +127,10 @@ func (r *Record) save(v Version, older []Entry, switching bool) error {
 	r.ManifestSize = len(v.Manifest)
 	r.Switching = switching
 	r.older = older
+	r.Found = nil
+	for _, e := range found {
+		r.Found = append(r.Found, []byte(e.Path))
+	}
 	var lines []byte
 	for i := range older {
 		lines = appendEntry(lines, &older[i])
@@ -166,7 +172,13 @@ func (r *Record) history() history {
 	if r == nil {
 		return nil
 	}
-	h := appendParsed(slices.Clone(r.older), bytes.TrimPrefix(r.Manifest, []byte(header)))
+	found := make(map[string]bool, len(r.Found))
+	for _, p := range r.Found {
+		found[string(p)] = true
+	}
+	h := appendParsed(nil, bytes.TrimPrefix(r.Manifest, []byte(header)))
+	h = slices.DeleteFunc(h, func(e Entry) bool { return found[e.Path] })
+	h = append(h, r.older...)
 	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
 	return h
 }

@@ -5,6 +5,7 @@ import (
 	"io"
 	"os"
 	"path"
+	"slices"
 )
 
 // bytesPerLookup is roughly how much a fast network delivers while one path is examined.
@@ -52,15 +53,28 @@ func (c *comparison) offer(o *occupant, sizes map[int64]int) {
 	if !o.mode.IsRegular() || sizes[o.size] <= 0 || o.sum == [32]byte{} && c.read(o) != nil {
 		return
 	}
-	if b := c.wanted(o.sum); b != nil {
+	if b := c.wanted(o.sum); b != nil && c.mayCopy(o) {
 		b.source = o
 		sizes[o.size]--
 	}
 }
 
+// mayCopy reports whether o, which has been read, is from an earlier version or is not private. A
+// manifest must not be able to copy a private file of the user by naming its digest.
+func (c *comparison) mayCopy(o *occupant) bool {
+	if former, _ := c.history.at(o.path); slices.ContainsFunc(former, o.equals) {
+		return true
+	}
+	for p, _ := split(o.path); p != ""; p, _ = split(p) {
+		if dir, err := c.examine(p); err != nil || dir.mode&dirAccess != dirAccess {
+			return false
+		}
+	}
+	return o.mode&fileAccess == fileAccess
+}
+
 // searchForeign offers the files that are not on record, breadth first. The target may be a home
-// directory, so it examines at most budget paths. It skips what is private, which a manifest must
-// not be able to copy by naming its digest.
+// directory, so it examines at most budget paths. It skips what is private.
 func (c *comparison) searchForeign(sizes map[int64]int, budget int64) {
 	for queue := c.foreign; len(queue) > 0 && c.canceled() == nil; queue = queue[1:] {
 		o := queue[0]

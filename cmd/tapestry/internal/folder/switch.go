@@ -10,6 +10,7 @@ import (
 	"path"
 	"slices"
 	"sync"
+	"syscall"
 )
 
 // syncers is the number of files that are synced at once, so that they share a journal commit.
@@ -18,6 +19,9 @@ const syncers = 32
 // switchVersion replaces the old version with the staged one. It needs no journal: the record lists
 // both versions meanwhile, so the next run plans the remaining steps like any other update.
 func (t *Target) switchVersion() error {
+	if err := t.checkWritable(); err != nil {
+		return err
+	}
 	if t.failed {
 		return fmt.Errorf("nothing was updated, because %w", t.failure())
 	}
@@ -57,6 +61,38 @@ func (t *Target) switchVersion() error {
 	}
 	t.sync(slices.Collect(maps.Keys(parents))) // Some are gone, and not all systems sync directories.
 	return nil
+}
+
+// checkWritable fails the changes in read-only directories, at which the switch would stop halfway.
+func (t *Target) checkWritable() error {
+	results := make(map[string]error)
+	for _, c := range t.changes() {
+		if c.Action == Chmod {
+			continue
+		}
+		parent, _ := split(c.Path)
+		if _, ok := results[parent]; !ok {
+			results[parent] = t.tryWrite(parent)
+		}
+		if err := t.skip(c.Path, results[parent]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// tryWrite creates and removes a file in the directory p, or in its deepest existing ancestor.
+func (t *Target) tryWrite(p string) error {
+	dir, _ := t.cursor.enter(p, nil)
+	name := new(Entry).siblingName()
+	f, err := createNew(dir, name, 0o600)
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // The switch may make room.
+		return nil
+	}
+	if err != nil {
+		return fmt.Errorf("cannot write to its directory: %w", cmp.Or(errors.Unwrap(err), err))
+	}
+	return errors.Join(f.Close(), dir.Remove(name))
 }
 
 // outgoing returns what the plan deletes or replaces, in canonical order.
@@ -158,6 +194,9 @@ func (t *Target) sync(paths []string) error {
 
 func syncPath(root *os.Root, p string) error {
 	f, err := root.OpenFile(p, syncFlag, 0)
+	if errors.Is(err, fs.ErrPermission) { // Windows cannot sync a read-only file.
+		return nil
+	}
 	if err != nil {
 		return err
 	}

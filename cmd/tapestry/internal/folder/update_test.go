@@ -4,6 +4,7 @@ package folder
 
 import (
 	"errors"
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -242,5 +243,98 @@ func TestRecordRetention(t *testing.T) {
 	must(t, os.Remove(r.dir))
 	if !survives(recordRetention-time.Hour) || survives(recordRetention+time.Hour) {
 		t.Error("the record of an absent directory did not expire on time")
+	}
+}
+
+func TestUpdateKeepsFilesThatItFound(t *testing.T) {
+	mine := []string{"d/f", "mine", "dir", "/", "empty", "", "link", "->d"}
+	more := append([]string{"other", "1"}, mine...)
+	for name, c := range map[string]struct {
+		had, version             []string
+		recorded, force, adopted bool
+	}{
+		"a record":            {had: mine, version: mine, recorded: true},
+		"a record, and force": {had: mine, version: more, recorded: true, force: true},
+		"fewer files":         {had: mine, version: more},
+		"more files":          {had: more, version: mine},
+		"an exact copy":       {had: mine, version: mine, adopted: true},
+		"force":               {had: mine, version: more, force: true, adopted: true},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := &replica{t, t.TempDir(), Options{Update: true, Force: c.force, Records: t.TempDir()}}
+			if c.recorded {
+				r.get(build(t))
+			}
+			must(t, os.CopyFS(r.dir, os.DirFS(build(t, c.had...))))
+			want := dump(t, r.dir)
+			if c.adopted {
+				want = ""
+			}
+			r.get(build(t, c.version...))
+			r.get(build(t, c.version...))
+			r.get(build(t))
+			wantTree(t, r.dir, want)
+		})
+	}
+}
+
+func TestManifestCannotCopyPrivateFiles(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	r := newReplica(t, build(t, "edited", "old"))
+	must(t, os.WriteFile(filepath.Join(r.dir, "edited"), []byte("secret 1"), 0o666))
+	must(t, os.CopyFS(r.dir, os.DirFS(build(t, "listed/key", "secret 2", "closed/key", "secret 3"))))
+	for p, mode := range map[string]fs.FileMode{"edited": 0o600, "listed": 0o700, "closed": 0o744} {
+		must(t, os.Chmod(filepath.Join(r.dir, p), mode))
+	}
+	r.Update = false
+	target := r.prepare(build(t, "1", "secret 1", "2", "secret 2", "3", "secret 3", "listed", "/"))
+	defer target.Close()
+	wantHidden(t, r.dir)
+}
+
+func TestInheritedPermissions(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	for _, c := range []struct {
+		stranger  int // is added to the user and group of the old file
+		old, want fs.FileMode
+	}{{0, 0o640, 0o640}, {1, 0o640, 0o600}, {1, 0o644, 0o644}, {0, 0o200, 0o600}} {
+		src := build(t, "a", "1", "b", "22") // See supply.
+		r := newReplica(t, build(t, "a", "old", "b", "old"))
+		r.Force = true
+		must(t, os.Chmod(filepath.Join(r.dir, "a"), c.old))
+		must(t, os.Chmod(filepath.Join(r.dir, "b"), c.old))
+		target := r.prepare(src)
+		for _, o := range target.replace {
+			o.owner.user += c.stranger
+			o.owner.group += c.stranger
+		}
+		supply(t, src, target)
+		must(t, errors.Join(target.Finish(), target.Close()))
+		wantTree(t, r.dir, fmt.Sprintf("\"/a\" %v \"1\"\n\"/b\" %[1]v \"22\"\n", c.want))
+	}
+}
+
+func TestReadOnlyDirectoryKeepsOldVersion(t *testing.T) {
+	next := build(t, "a", "new", "d/f", "old", "d/sub/f", "new")
+	r := newReplica(t, build(t, "a", "old", "d/f", "old"))
+	d := filepath.Join(r.dir, "d")
+	must(t, os.MkdirAll(filepath.Join(d, new(Entry).siblingName(), "x"), 0o777)) // This stops root too.
+	must(t, os.Chmod(d, 0o555))
+	defer os.Chmod(d, 0o755)
+	target := r.prepare(next)
+	defer target.Close()
+	supply(t, next, target)
+	before := dump(t, r.dir)
+	if err := target.Finish(); err == nil || !strings.Contains(err.Error(), "d/sub/f") {
+		t.Errorf("Finish = %v", err)
+	}
+	wantTree(t, r.dir, before)
+}
+
+func TestWarnsWithoutModes(t *testing.T) {
+	p, err := DryRun(t.Context(), t.TempDir(), encode(t, of(file("key", "1"))), Options{Records: t.TempDir()})
+	must(t, err)
+	if len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "no modes") {
+		t.Errorf("the warnings are %q", p.Warnings)
 	}
 }
