@@ -36,7 +36,7 @@ func versionOf(data []byte, size int64) folder.Version {
 
 func TestTooLargeForDisk(t *testing.T) {
 	const size = 1 << 59
-	dir, data := t.TempDir(), make([]byte, transfer.ChunkSize)
+	dir, data := t.TempDir(), bytes.Repeat([]byte{1}, transfer.ChunkSize)
 	check := func(what string, err error) {
 		if left, _ := os.ReadDir(dir); !errors.Is(err, syscall.ENOSPC) || len(left) > 0 {
 			t.Errorf("%s: %v, leaving %v", what, err, left)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"slices"
 	"syscall"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -66,7 +67,7 @@ func newGuard(f *os.File, available func(string) int64) *Guard {
 func (g *Guard) MaxClaim() int64 { return max(g.available(g.dir)-g.reserve+g.allocated(), 1) }
 
 // Admit is called before the data of a frame is written. It returns an [*Error] if the rest of the
-// file does not fit.
+// file does not fit. A file that has been mostly holes so far continues down to the reserve.
 func (g *Guard) Admit(f control.Frame) error {
 	if g.unchecked -= int64(len(f.Data)); g.unchecked >= 0 {
 		return nil
@@ -75,6 +76,9 @@ func (g *Guard) Admit(f control.Frame) error {
 	// The first is too large without sparse files, and the second with compression.
 	need := min(f.Size-f.Progress()+int64(len(f.Data)), f.Size-g.allocated())
 	free := g.available(g.dir)
+	if f.Verified && need > free && g.looksSparse(f) && free > g.reserve+checkInterval {
+		return nil
+	}
 	if !f.Verified {
 		free = max(free-g.reserve, 0)
 	}
@@ -82,6 +86,17 @@ func (g *Guard) Admit(f control.Frame) error {
 		return &Error{g.dir, need, free}
 	}
 	return nil
+}
+
+// looksSparse reports whether less than half of the bytes up to and including f take space.
+func (g *Guard) looksSparse(f control.Frame) bool {
+	used := g.allocated()
+	for block := range slices.Chunk(f.Data, blockSize) {
+		if !isZero(block) {
+			used += int64(len(block))
+		}
+	}
+	return used < f.Progress()/2
 }
 
 func (g *Guard) allocated() int64 {

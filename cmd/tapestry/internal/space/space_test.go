@@ -1,6 +1,7 @@
 package space
 
 import (
+	"bytes"
 	"errors"
 	"os"
 	"path/filepath"
@@ -22,13 +23,15 @@ func emptyFile(t *testing.T) *os.File {
 	return f
 }
 
-var chunk = make([]byte, transfer.ChunkSize)
+var chunk = bytes.Repeat([]byte{1}, transfer.ChunkSize)
 
 func frame(size, offset int64, verified bool) control.Frame {
 	return control.Frame{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size, Offset: offset}, Data: chunk}, Verified: verified}
 }
 
 func TestAdmit(t *testing.T) {
+	hole := frame(5*gib, 5*gib-transfer.ChunkSize, true)
+	hole.Data = make([]byte, transfer.ChunkSize)
 	for name, c := range map[string]struct {
 		free  int64
 		frame control.Frame
@@ -36,6 +39,9 @@ func TestAdmit(t *testing.T) {
 	}{
 		"verified size fills the disk": {5 * gib, frame(5*gib, 5*gib-transfer.ChunkSize, true), true},
 		"verified size is too large":   {5*gib - 1, frame(5*gib, 5*gib-transfer.ChunkSize, true), false},
+		"a hole":                       {2*checkInterval + 1, hole, true},
+		"a hole at the reserve":        {2 * checkInterval, hole, false},
+		"data after holes":             {gib, frame(5*gib, 4*gib, true), true},
 		"the rest fits":                {2 * gib, frame(5*gib, gib, true), true},
 		"claim leaves 1 GiB":           {5 * gib, frame(4*gib, 0, false), true},
 		"claim leaves less":            {5 * gib, frame(4*gib+1, 0, false), false},
