@@ -155,6 +155,7 @@ func TestBadServers(t *testing.T) {
 		{"dead and alone", []remote{{perByte: time.Hour}}, all, 10},
 		{"waiting", []remote{{store: hungStore{}}, {}}, few, 1},
 		{"trickling", []remote{{perByte: time.Second}, {}}, few, 1},
+		{"trickling after a failure", []remote{{cut: 1, once: true}, {perByte: time.Second}}, all, 2},
 		{"trickling deltas", []remote{trickle, {}}, few, 2},
 		{"trickling deltas and alone", []remote{trickle}, changed, 2},
 		{"slow link", []remote{{perByte: 5 * time.Millisecond}}, few, 60},

@@ -58,6 +58,7 @@ type remote struct {
 	perByte time.Duration
 	corrupt int  // it changes the byte at this position of each stream
 	cut     int  // it ends each stream after this many bytes
+	once    bool // it is fast and honest after the first stream
 	appOnly bool // it is fast and honest in the application transfer
 }
 
@@ -99,10 +100,10 @@ func (d *fakeDaemon) Sources(context.Context, control.SourcesRequest) (reply con
 }
 
 func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (io.ReadCloser, error) {
-	d.streams.Add(1)
+	stream := d.streams.Add(1)
 	d.exchanged.Add(int64(len(q.Requests)))
 	r := d.remotes[q.Server.ID[0]]
-	if r.appOnly && q.App != App {
+	if r.appOnly && q.App != App || r.once && stream > 1 {
 		r = remote{}
 	}
 	if r.store == nil {
@@ -147,6 +148,9 @@ func (l *link) Read(p []byte) (int, error) {
 	l.read += n
 	l.total.Add(int64(n))
 	job.Sleep(l.ctx, time.Duration(n)*l.perByte)
+	if l.ctx.Err() != nil { // The bytes were still on their way.
+		return 0, l.ctx.Err()
+	}
 	return n, err
 }
 

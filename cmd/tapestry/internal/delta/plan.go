@@ -102,7 +102,7 @@ func (p *plan) askSizes(ctx context.Context, files []*file) {
 			queries = append(queries, stateQuery(f.GUID, 0, func(size int64, _ transfer.State) { f.Size = size }))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, 0)
+	p.ask(ctx, transfer.App, queries, basisBytes(files))
 }
 
 func (p *plan) askStates(ctx context.Context, files []*file) {
@@ -115,7 +115,14 @@ func (p *plan) askStates(ctx context.Context, files []*file) {
 			}))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, 0)
+	p.ask(ctx, transfer.App, queries, basisBytes(files))
+}
+
+func basisBytes(files []*file) (n int64) {
+	for _, f := range files {
+		n += f.basisSize
+	}
+	return n
 }
 
 // findBlocks sets the sources of the chunks that are worth a patch. Each list belongs to one file.
@@ -206,7 +213,7 @@ func (p *plan) proveSize(ctx context.Context, f *file) {
 			c.patch = p.spool.add(c.encodePatch(data))
 			c.held = c.patch != nil
 		}
-	})}, 0)
+	})}, f.basisSize)
 	if !f.proven {
 		p.release(f.chunks...)
 	}

@@ -39,23 +39,26 @@ type sources struct {
 }
 
 // ask passes the queries to one server after another, until all are answered or no server is left.
-// saving is the number of bytes of a normal download that queries of App can replace.
+// saving is the number of bytes of a normal download that the queries can replace.
 func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query, saving int64) {
 	order := slices.Clone(s.servers)
 	for i, server := range order {
 		if len(queries) == 0 || ctx.Err() != nil {
 			return
 		}
-		// The alternative to App is a download from any server. That to transfer is the next server.
-		rivals, cost := order, saving
-		if app == transfer.App {
-			rivals, cost = order[i+1:], advantage*responseBytes(queries)
-		}
 		attempt, cancel := context.WithCancel(ctx)
 		var watchers sync.WaitGroup
-		for _, rival := range rivals {
+		for j, rival := range order {
+			// The alternative is a download from the rival, or to pass queries of transfer on to it.
+			cost := saving
+			switch {
+			case app == transfer.App && j == i:
+				continue
+			case app == transfer.App && j > i:
+				cost = advantage * responseBytes(queries)
+			}
 			watchers.Go(func() {
-				if s.outruns(attempt, rival, cost, cost/probeShare/int64(len(rivals))) {
+				if s.outruns(attempt, rival, cost, cost/probeShare/int64(len(order))) {
 					cancel()
 				}
 			})

@@ -4,8 +4,12 @@ import (
 	"context"
 	"fmt"
 	"io"
+	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
@@ -14,8 +18,13 @@ import (
 
 var _ control.Exchanger = (*Service)(nil)
 
-// sourcesWait is how long Sources waits for slow servers if it has found another.
-const sourcesWait = time.Second / 2
+const (
+	// sourcesWait is how long Sources waits for slow servers if it has found another.
+	sourcesWait = time.Second / 2
+	// exchangeSilence is how long an exchange must have lasted without a response to count against
+	// its server. A client turns to another server after a second.
+	exchangeSilence = 3 * time.Second / 4
+)
 
 func (s *Service) serveDeltas() {
 	s.node.Handle(delta.App, limitedServer{delta.NewServer(watchedStore{s}), s.cfg.Limits})
@@ -33,12 +42,25 @@ func (s *Service) Sources(ctx context.Context, q control.SourcesRequest) (contro
 	if len(servers) == 0 && brief.Err() != nil {
 		servers = content.LocalServersFirst(s.node, q.GUID)(ctx)
 	}
+	servers = slices.DeleteFunc(servers, func(r tapestry.Replica) bool { return r.ID == s.node.ID() })
+	if q.Folder {
+		servers = s.downloads.remember(q.GUID, servers)
+	}
+	reply.Servers = healthyFirst(&s.downloads.history, servers)
+	return reply, nil
+}
+
+// healthyFirst returns the servers, with those that have failed recently at the end.
+func healthyFirst(history *transfer.History, servers []tapestry.Replica) []peer.AddrInfo {
+	var healthy, failed []peer.AddrInfo
 	for _, r := range servers {
-		if r.ID != s.node.ID() {
-			reply.Servers = append(reply.Servers, r.Peer)
+		if history.Healthy(string(r.Peer.ID)) {
+			healthy = append(healthy, r.Peer)
+		} else {
+			failed = append(failed, r.Peer)
 		}
 	}
-	return reply, nil
+	return append(healthy, failed...)
 }
 
 // Exchange implements control.Exchanger.
@@ -46,14 +68,16 @@ func (s *Service) Exchange(ctx context.Context, q control.ExchangeRequest) (io.R
 	if q.App != transfer.App && q.App != delta.App {
 		return nil, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf("request: the application is %q, want %q or %q", q.App, transfer.App, delta.App)}
 	}
+	r := newResponses(ctx, &s.downloads.history, q.Server.ID)
 	stream, err := s.node.OpenStreamTo(ctx, q.Server, q.GUID, q.App)
 	if err != nil {
+		r.Close()
 		return nil, err
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	context.AfterFunc(ctx, func() { stream.Reset() })
+	r.stream = stream
+	context.AfterFunc(r.ctx, func() { stream.Reset() })
 	go stream.Write(q.Requests) // If this fails, so does reading.
-	return responses{ctx, cancel, stream}, nil
+	return r, nil
 }
 
 // responses is the result of Exchange.
@@ -61,17 +85,31 @@ type responses struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	stream io.Reader
+
+	history  *transfer.History
+	server   peer.ID
+	began    time.Time
+	answered bool
 }
 
-func (r responses) Read(p []byte) (int, error) {
+func newResponses(ctx context.Context, history *transfer.History, server peer.ID) *responses {
+	ctx, cancel := context.WithCancel(ctx)
+	return &responses{ctx: ctx, cancel: cancel, history: history, server: server, began: time.Now()}
+}
+
+func (r *responses) Read(p []byte) (int, error) {
 	n, err := r.stream.Read(p)
 	if !delta.IsKeepalive(p[:n]) {
+		r.answered = true
 		control.Touch(r.ctx)
 	}
 	return n, err
 }
 
-func (r responses) Close() error {
+func (r *responses) Close() error {
 	r.cancel()
+	if !r.answered && time.Since(r.began) >= exchangeSilence {
+		r.history.Failed(string(r.server))
+	}
 	return nil
 }
