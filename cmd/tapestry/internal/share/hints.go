@@ -8,7 +8,7 @@ import (
 	"io"
 	"iter"
 	"slices"
-	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -17,7 +17,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -29,9 +28,6 @@ const (
 	hintSilence = 15 * time.Second
 	// hintIdle is how long a client may neither send nor read.
 	hintIdle = time.Minute
-	// hintHedge is the time after which a second server is asked. It doubles for each further one,
-	// so that a slow link is not filled with copies.
-	hintHedge = 250 * time.Millisecond
 )
 
 // A hintServer sends the hints that the function returns for a folder.
@@ -45,7 +41,7 @@ func (hintServer) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 // Stream implements tapestry.StreamHandler.
 func (lookup hintServer) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	if lookup.respond(g, idleStream{stream, hintIdle}) != nil {
+	if lookup.respond(g, idleStream{stream, hintIdle, new(atomic.Int64)}) != nil {
 		stream.Reset()
 		return
 	}
@@ -80,115 +76,55 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 	if own := s.shares.versionOf(q.Folder); own.Origin == originScan {
 		return own.Hints, nil
 	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	return raceHints(ctx, q, s.hintServers(ctx, q.Folder), s.askHints)
+	return fetchHints(ctx, q, &s.downloads.history, s.hintServers, s.askHints)
 }
 
-// hintServers yields the servers of a folder, and then former ones, which may have shared a new
-// version since. This node is last, because its copy of the hints may be out of date.
+// hintServers yields the last known servers of a folder, which have usually just sent its manifest,
+// and then the others. Those that have sent wrong bytes come late. This node is last, because its
+// copy of the hints may be out of date.
 func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
 	return func(yield func(tapestry.Replica, error) bool) {
-		asked := map[tapestry.ID]bool{s.node.ID(): true}
-		for server, err := range s.node.LocateObject(ctx, g, content.App, tapestry.All()) {
-			if !asked[server.ID] && !yield(server, err) {
+		var last []tapestry.Replica
+		seen := map[tapestry.ID]bool{s.node.ID(): true}
+		offer := func(server tapestry.Replica, err error) bool {
+			if seen[server.ID] {
+				return true
+			}
+			seen[server.ID] = true
+			if s.downloads.history.Banned(string(server.Peer.ID)) {
+				last = append(last, server)
+				return true
+			}
+			return yield(server, err)
+		}
+		known, _ := s.downloads.servers.Get(g)
+		for _, server := range known {
+			if !offer(server, nil) {
 				return
 			}
-			asked[server.ID] = true
 		}
-		former, _ := s.downloads.servers.Get(g)
-		for _, server := range former {
-			if !asked[server.ID] && !yield(server, nil) {
+		for server, err := range s.node.LocateObject(ctx, g, content.App, tapestry.All()) {
+			if !offer(server, err) {
 				return
 			}
 		}
 		if s.index.Has(g) {
-			yield(tapestry.Replica{ID: s.node.ID()}, nil)
+			last = append(last, tapestry.Replica{ID: s.node.ID()})
 		}
-	}
-}
-
-// A hintClient asks one server for hints.
-type hintClient func(context.Context, control.HintsRequest, tapestry.Replica) (control.Hints, error)
-
-// raceHints asks one server after another, without waiting for slow ones, until one has all that q
-// asks for. Otherwise it returns the best answer. The caller then cancels ctx.
-func raceHints(ctx context.Context, q control.HintsRequest, servers iter.Seq2[tapestry.Replica, error], ask hintClient) (control.Hints, error) {
-	var best control.Hints
-	failure := tapestry.ErrNotFound
-	for a := range askInTurn(ctx, q, servers, ask) {
-		switch {
-		case a.err != nil && failure != nil:
-			failure = a.err
-		case a.err != nil:
-		case satisfies(a.Hints, q):
-			return a.Hints, nil
-		case best.Modes == nil:
-			best = a.Hints
-			failure = nil
-		}
-	}
-	if ctx.Err() != nil {
-		return control.Hints{}, ctx.Err()
-	}
-	return best, failure
-}
-
-func satisfies(h control.Hints, q control.HintsRequest) bool {
-	return h.Modes != nil && (h.Times != nil || !q.Times)
-}
-
-type hintAnswer struct {
-	control.Hints
-	err error
-}
-
-// askInTurn asks the next server whenever an answer is insufficient or late. It closes the result
-// after the last answer.
-func askInTurn(ctx context.Context, q control.HintsRequest, servers iter.Seq2[tapestry.Replica, error], ask hintClient) <-chan hintAnswer {
-	answers := make(chan hintAnswer)
-	send := func(h control.Hints, err error) {
-		select {
-		case answers <- hintAnswer{h, err}:
-		case <-ctx.Done():
-		}
-	}
-	go func() {
-		defer close(answers)
-		var asking sync.WaitGroup
-		defer asking.Wait()
-		next := job.NewSignal()
-		delay := hintHedge
-		for server, err := range servers {
-			if err != nil {
-				send(control.Hints{}, err)
-				continue
-			}
-			asking.Go(func() {
-				h, err := ask(ctx, q, server)
-				send(h, err)
-				if err != nil || !satisfies(h, q) {
-					next.Notify()
-				}
-			})
-			select {
-			case <-next:
-			case <-time.After(delay):
-				delay *= 2
-			case <-ctx.Done():
+		for _, server := range last {
+			if !yield(server, nil) {
 				return
 			}
 		}
-	}()
-	return answers
+	}
 }
 
 // askHints is a hintClient. A server of a release without hints counts as one that has none.
-func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica) (control.Hints, error) {
+func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	if server.ID == s.node.ID() {
 		return s.hintsOf(q.Folder), nil
 	}
-	h, err := s.askRemote(ctx, q, server)
+	h, err := s.askRemote(ctx, q, server, received)
 	if errors.Is(err, tapestry.ErrNoHandler) || errors.Is(err, errNoHandler) {
 		return control.Hints{}, nil
 	}
@@ -199,7 +135,7 @@ func (s *Service) askHints(ctx context.Context, q control.HintsRequest, server t
 // (docs/protocol/extensions.md §8).
 var errNoHandler = &network.StreamError{ErrorCode: 0x7a01, Remote: true}
 
-func (s *Service) askRemote(ctx context.Context, q control.HintsRequest, server tapestry.Replica) (control.Hints, error) {
+func (s *Service) askRemote(ctx context.Context, q control.HintsRequest, server tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 	opening, cancel := context.WithTimeout(ctx, hintSilence)
 	defer cancel()
 	stream, err := s.node.OpenStreamTo(opening, server.Peer, q.Folder, hintsApp)
@@ -208,7 +144,7 @@ func (s *Service) askRemote(ctx context.Context, q control.HintsRequest, server 
 	}
 	defer stream.Reset()
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	return requestHints(idleStream{stream, hintSilence}, q)
+	return requestHints(idleStream{stream, hintSilence, received}, q)
 }
 
 // requestHints sends a request, and reads and checks the response.
@@ -244,13 +180,16 @@ type idleStream struct {
 		io.ReadWriter
 		SetDeadline(time.Time) error
 	}
-	timeout time.Duration
+	timeout  time.Duration
+	received *atomic.Int64 // in bytes
 }
 
 // Read implements io.Reader.
 func (s idleStream) Read(p []byte) (int, error) {
 	s.extend()
-	return s.stream.Read(p)
+	n, err := s.stream.Read(p)
+	s.received.Add(int64(n))
+	return n, err
 }
 
 // Write implements io.Writer.

@@ -3,19 +3,23 @@ package share
 import (
 	"context"
 	"io"
+	"iter"
 	"net"
 	"reflect"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // A trickle pauses before each byte that it writes.
@@ -37,15 +41,21 @@ func TestRaceHints(t *testing.T) {
 	modes, times, _ := folder.ReadHints(t.Context(), t.TempDir(), new(folder.Manifest))
 	all := control.Hints{Modes: modes, Times: times}
 	has := map[string]control.Hints{
-		"good": all, "slow": all, "silent": all, "modes": {Modes: modes},
-		"liar": {Modes: times, Times: modes}, "huge": {Modes: make([]byte, folder.MaxHintSize(1)+1)},
+		"good": all, "slow": all, "silent": all, "late": all, "later": all, "busy": all, "trickle": all, "steady": all,
+		"modes": {Modes: modes},
+		"liar":  {Modes: times, Times: modes}, "huge": {Modes: make([]byte, folder.MaxHintSize(1)+1)},
 	}
-	pauses := map[string]time.Duration{"slow": hintSilence - 1, "silent": hintSilence + 1}
-	ask := func(ctx context.Context, q control.HintsRequest, r tapestry.Replica) (control.Hints, error) {
+	pauses := map[string]time.Duration{"slow": hintSilence - 1, "silent": hintSilence + 1, "trickle": time.Second, "steady": time.Second / 4}
+	delays := map[string]time.Duration{"late": hintPatience - 1, "later": hintPatience + 1}
+	var began time.Time
+	ask := func(ctx context.Context, q control.HintsRequest, r tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
+		if r.Zone == "busy" && time.Since(began) < time.Second || !job.Sleep(ctx, delays[r.Zone]) {
+			return control.Hints{}, tapestry.ErrBusy
+		}
 		client, server := net.Pipe()
 		context.AfterFunc(ctx, func() { client.Close() })
 		go hintServer(func(tapestry.GUID) control.Hints { return has[r.Zone] }).respond(q.Folder, trickle{server, ctx, pauses[r.Zone]})
-		return requestHints(idleStream{client, hintSilence}, q)
+		return requestHints(idleStream{client, hintSilence, received}, q)
 	}
 	for _, c := range []struct {
 		servers, want string
@@ -56,17 +66,38 @@ func TestRaceHints(t *testing.T) {
 		{strings.Repeat("none ", 40) + "liar huge modes good", "good", 0},
 		{"none modes none liar", "modes", 0},
 		{"silent slow good", "good", time.Second},
-		{"none slow", "good", time.Hour},
+		{strings.Repeat("silent ", 8) + "good", "good", 8 * hintHedge},
+		{"slow", "good", time.Hour},
+		{"busy", "good", 2 * time.Second},
+		{"none late", "good", hintPatience},
+		{"none later", "none", hintPatience},
+		{"none steady", "good", hintSilence},
+		{"none trickle", "none", hintSilence + time.Second},
+		{"silent none", "none", hintPatience},
 		{"liar silent", "error", hintSilence},
 	} {
 		synctest.Test(t, func(t *testing.T) {
-			servers := func(yield func(tapestry.Replica, error) bool) {
-				strings.FieldsSeq(c.servers)(func(kind string) bool { return yield(tapestry.Replica{Zone: kind}, nil) })
+			servers := func(context.Context, tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
+				return func(yield func(tapestry.Replica, error) bool) {
+					strings.FieldsSeq(c.servers)(func(kind string) bool {
+						return yield(tapestry.Replica{Zone: kind, Peer: peer.AddrInfo{ID: peer.ID(kind)}}, nil)
+					})
+				}
 			}
-			began := time.Now()
-			got, err := raceHints(t.Context(), control.HintsRequest{Paths: 1, Times: true}, servers, ask)
+			var history transfer.History
+			fetch := func() (control.Hints, error) {
+				began = time.Now()
+				return fetchHints(t.Context(), control.HintsRequest{Paths: 1, Times: true}, &history, servers, ask)
+			}
+			got, err := fetch()
 			if err != nil != (c.want == "error") || !reflect.DeepEqual(got, has[c.want]) || time.Since(began) > c.within {
 				t.Errorf("%+v: got %v, %v after %v", c, got, err, time.Since(began))
+			}
+			if c.want != "none" || !strings.Contains(c.servers, "silent") {
+				return
+			}
+			if _, err := fetch(); err != nil || time.Since(began) > hintHedge {
+				t.Errorf("%+v: the second request returns %v after %v", c, err, time.Since(began))
 			}
 		})
 	}
