@@ -35,7 +35,7 @@ files in it, except those that another shared folder has. Daemon state directori
 
 --exclude and --follow-links are remembered until --reset or unpublish; new patterns add to the
 former ones. If entries cannot be read, all are named and nothing changes. --skip-unreadable
-shares the rest and prints its GUID; the exit code is 1 in both cases.`,
+shares the rest and prints its GUID, but exits with 1.`,
 		Example: `  tapestry share photos --exclude '*.tmp' --exclude .git`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -48,12 +48,10 @@ shares the rest and prints its GUID; the exit code is 1 in both cases.`,
 			bar := c.NewBar()
 			defer bar.Clear()
 			a, err := c.shareDir(cmd.Context(), cmd, bar, q)
-			if err != nil && control.CodeOf(err) == control.BadRequest {
+			if err != nil {
 				return markInaccessible(err, err.Error(), q.Dir)
 			}
-			if err == nil {
-				err = c.printShared(q, a)
-			}
+			err = c.printShared(q, a)
 			if err == nil && len(a.Unreadable) > 0 {
 				return fmt.Errorf("the folder is shared, but lacks %s", termui.Count(len(a.Unreadable), "unreadable path"))
 			}

@@ -33,7 +33,7 @@ that were published from it, including those modified or deleted since. An objec
 published while another published file has the same content. With --app, withdraw objects that
 were published with "publish --from", given as arguments or with --from.
 
-A shared folder is withdrawn by its own directory or GUID. No other directory selects its files.
+A file that is not published itself selects its published copies, except those in shared folders.
 
 The exit code is 3 if some of the files were not published, and 1 if some could not be read
 or withdrawn. The others are withdrawn in both cases.`,
@@ -107,6 +107,7 @@ type selection struct {
 	published map[string][]control.Object        // by path; nil until loadPublished is called
 	copies    map[tapestry.GUID][]control.Object // the same files, by object
 	folders   []control.Object                   // the manifests among them
+	withdrawn []string                           // see control.StatusReply.WithdrawnFolders
 }
 
 // requests splits the selection into chunks for the daemon. A file is omitted if its whole object
@@ -150,6 +151,7 @@ func (n *selection) withdraw(ctx context.Context, client *control.Client, bar *t
 		reply.GUIDs, reply.Missing = append(reply.GUIDs, a.GUIDs...), append(reply.Missing, a.Missing...)
 		reply.Failed, reply.Kept = append(reply.Failed, a.Failed...), append(reply.Kept, a.Kept...)
 	}
+	slices.SortFunc(n.missing, func(a, b control.Object) int { return strings.Compare(a.Path, b.Path) })
 	for _, o := range n.missing {
 		if _, reported := n.names[o.GUID]; !reported {
 			n.names[o.GUID] = o.Path
@@ -202,6 +204,7 @@ func (n *selection) loadPublished(ctx context.Context, client *control.Client) e
 		return err
 	}
 	n.published = map[string][]control.Object{} // a path has several GUIDs if it was changed and published again
+	n.withdrawn = a.WithdrawnFolders
 	n.copies = map[tapestry.GUID][]control.Object{}
 	for _, o := range a.Objects {
 		n.copies[o.GUID] = append(n.copies[o.GUID], o)
@@ -233,18 +236,18 @@ func (n *selection) addFolder(dir, name string) (found bool) {
 	return found
 }
 
-// addPublished selects the file at path, or the files below it that belong to no shared folder. It
-// reports whether anything is published there.
+// addPublished selects the files at or below path, and reports whether there are any. If path is a
+// folder that is already withdrawn, other folders keep their files.
 func (n *selection) addPublished(path string, shown func(string) string) (found bool) {
 	before := len(n.guids)
-	needed := ""
+	repeated := slices.Contains(n.withdrawn, filepath.Clean(path))
 	for at, all := range n.published { // unordered: sorted below, and in requests
 		for _, o := range all {
 			switch {
 			case at != path && (o.Folder != "" || !isBelow(at, path)):
 				continue
-			case at != path && o.Shares > 0:
-				needed = max(needed, at)
+			case at != path && repeated && o.Shares > 0:
+				n.missing = append(n.missing, control.Object{GUID: o.GUID, Path: shown(at)})
 			default:
 				n.addFile(o, shown(at))
 			}
@@ -254,28 +257,12 @@ func (n *selection) addPublished(path string, shown func(string) string) (found 
 	slices.SortFunc(n.guids[before:], func(a, b tapestry.GUID) int {
 		return cmp.Or(strings.Compare(n.names[a], n.names[b]), bytes.Compare(a[:], b[:]))
 	})
-	if needed != "" {
-		n.refuse(shown(path), needed)
-	}
 	return found
 }
 
 func isBelow(path, dir string) bool { return strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/") }
 
-// refuse reports that name stays published, because a shared folder lists the file at path.
-func (n *selection) refuse(name, path string) {
-	dir := ""
-	for _, o := range n.folders {
-		if isBelow(path, o.Folder) {
-			dir = max(dir, o.Folder)
-		}
-	}
-	reason := fmt.Sprintf("the shared folder %s needs it: unpublish that, or share it again with --exclude", fileText(dir))
-	n.failed = append(n.failed, control.Failure{Path: name, Reason: reason})
-}
-
-// addPath selects what was published from a file or directory, also under a former name or through
-// a symbolic link.
+// addPath selects what was published from a file or directory, and the copies of what is there now.
 func (n *selection) addPath(arg string) error {
 	path, err := control.ParsePath(arg)
 	if err != nil {
@@ -310,7 +297,7 @@ func (n *selection) addPath(arg string) error {
 }
 
 // walk hashes the files under path that are not published under their own path, and selects their
-// other names.
+// copies.
 func (n *selection) walk(path string, shown func(string) string) error {
 	root := path
 	if info, err := os.Stat(path); err == nil && info.IsDir() { // Follow a link to a directory, as publish does.
@@ -331,32 +318,34 @@ func (n *selection) walk(path string, shown func(string) string) error {
 		}
 		if !seen[item.GUID] {
 			seen[item.GUID] = true
-			n.addOtherNames(item.GUID, path, shown(name))
+			n.addCopies(item.GUID, path, shown(name))
 		}
 		return nil
 	})
 }
 
-// addOtherNames selects the published files with the content g that lead to or below path, or that
-// are gone and may have moved there. Other files with that content are copies, which stay.
-func (n *selection) addOtherNames(g tapestry.GUID, path, name string) {
-	if resolved, err := filepath.EvalSymlinks(path); err == nil {
-		path = resolved
-	}
-	found := false
-	for _, o := range n.copies[g] {
-		at, err := filepath.EvalSymlinks(o.Path)
-		switch same := at == path || isBelow(at, path); {
-		case same && o.Shares > 0:
-			n.refuse(name, o.Path)
-		case same, o.Shares == 0 && errors.Is(err, fs.ErrNotExist):
-			n.addFile(o, name)
-		default:
-			continue
-		}
-		found = true
-	}
-	if !found {
+// addCopies selects the published files with the content g, which was found at or below path. Those
+// of shared folders stay, unless path leads to the very same files.
+func (n *selection) addCopies(g tapestry.GUID, path, name string) {
+	repeated := slices.Contains(n.withdrawn, filepath.Clean(path))
+	selected := slices.DeleteFunc(slices.Clone(n.copies[g]), func(o control.Object) bool {
+		return o.Shares > 0 && (repeated || !resolvesInto(o.Path, path))
+	})
+	switch len(selected) {
+	case len(n.copies[g]):
+		n.addGUID(g, name)
+	case 0:
 		n.missing = append(n.missing, control.Object{GUID: g, Path: name})
+	default:
+		for _, o := range selected {
+			n.addFile(o, name)
+		}
 	}
+}
+
+// resolvesInto reports whether file is at or below path once symbolic links are resolved.
+func resolvesInto(file, path string) bool {
+	file, fileErr := filepath.EvalSymlinks(file)
+	path, pathErr := filepath.EvalSymlinks(path)
+	return fileErr == nil && pathErr == nil && (file == path || isBelow(file, path))
 }

@@ -244,6 +244,8 @@ type StatusReply struct {
 	Access  Access          `json:"access"`
 	// Logged lists the distinct warnings and errors of the last hour, oldest first.
 	Logged []LogEntry `json:"logged"`
+	// WithdrawnFolders lists the directories that are no longer shared, but overlap one that is.
+	WithdrawnFolders []string `json:"withdrawn_folders,omitempty"`
 }
 
 // Access describes who may join the daemon's overlay.

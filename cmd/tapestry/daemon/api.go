@@ -248,5 +248,6 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 		})
 	}
 	reply.Objects = a.Objects(q.Files)
+	reply.WithdrawnFolders = a.WithdrawnFolders()
 	return reply, nil
 }

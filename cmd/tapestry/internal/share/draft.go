@@ -24,6 +24,7 @@ type draft struct {
 	record   shareRecord
 	items    listing // the files that have been hashed
 	manifest []byte
+	unlisted bool // some entries could not even be listed
 }
 
 // listFolder returns a draft with the options and the entries that q asks for. former may be nil.
@@ -37,6 +38,9 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 	r, err := s.newRecord(q)
 	if err != nil {
 		return nil, err
+	}
+	if former != nil {
+		r.Withdrawn = slices.DeleteFunc(slices.Clone(former.Withdrawn), isAbsent)
 	}
 	d := &draft{record: r}
 	if q.Manifest != nil {
@@ -56,9 +60,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 	if err == nil && former != nil && !q.Force {
 		err = former.checkMounted(r, d.Manifest)
 	}
-	if err == nil && former != nil && former.Current.Origin == originRelease && !q.Reset && len(q.Exclude) == 0 {
-		err = former.checkNotExcluded(d.Manifest)
-	}
+	d.unlisted = len(d.Unreadable) > 0
 	return d, err
 }
 
@@ -189,6 +191,9 @@ func (d *draft) unreadableError(q control.ShareRequest) error {
 			break
 		}
 		fmt.Fprintf(&text, "\n  %q: %s", e.Path, e.Reason)
+	}
+	if d.unlisted || len(d.items) == 0 {
+		return &control.Error{Code: control.BadRequest, Message: text.String()}
 	}
 	return errors.New(text.String())
 }

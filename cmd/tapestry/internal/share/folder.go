@@ -65,12 +65,13 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 		return err
 	}
 	defer s.shares.changing.unlock()
-	switch path := s.store.manifestPath(d.record.Dir); {
-	case s.shares.at(path) != former:
+	path := s.store.manifestPath(d.record.Dir)
+	switch current := s.shares.at(path); {
+	case current != nil && current != former: // After an unpublish, only d still has the options.
 		return errSuperseded
 	case s.node.Status().Draining:
 		return fmt.Errorf("publish: %w", tapestry.ErrDraining)
-	case former == nil:
+	case current == nil:
 		former = &sharedFolder{manifest: path}
 	}
 	d.record.succeed(former.shareRecord)

@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"io/fs"
 	"os"
-	"path"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -52,50 +51,36 @@ func (sh *sharedFolder) checkMounted(next shareRecord, m *folder.Manifest) error
 		}
 	}
 	hasFiles := slices.ContainsFunc(m.Entries, func(e folder.Entry) bool { return e.Kind == folder.File })
-	if !hasFiles && sh.hasLostFileIn(sh.Dir) {
+	relinked := sh.Resolved != "" && sh.Resolved != next.Resolved
+	if !hasFiles && !relinked && len(sh.files) > 0 && sh.hasVanished(sh.files[0].path) {
 		return fmt.Errorf("all files of %s are gone; %s", sh.Dir, advice)
 	}
 	return nil
 }
 
 func (sh *sharedFolder) hasLostFileIn(dir string) bool {
-	return slices.ContainsFunc(sh.files, func(f sharedFile) bool {
-		if !isWithin(f.path, dir) {
-			return false
-		}
-		_, err := os.Lstat(f.path)
-		return errors.Is(err, fs.ErrNotExist)
-	})
+	return slices.ContainsFunc(sh.files, func(f sharedFile) bool { return isWithin(f.path, dir) && isAbsent(f.path) })
 }
 
-// checkNotExcluded returns an error if m adds a file that was already there when release 0.3.0
-// shared the folder. It must have been excluded, but that release did not record the patterns.
-func (sh *sharedFolder) checkNotExcluded(m *folder.Manifest) error {
-	listed := map[string]bool{sh.Dir: true}
-	for _, f := range sh.files {
-		for p := f.path; !listed[p]; p = filepath.Dir(p) {
-			listed[p] = true
-		}
-	}
-	for _, e := range m.Entries {
-		excluded := e.Kind == folder.File && !listed[pathIn(sh.Dir, e.Path)]
-		// A file in a directory that was moved here since is new, however old it is.
-		for p := e.Path; excluded && !listed[pathIn(sh.Dir, p)]; p = path.Dir(p) {
-			excluded = sh.isNewerThan(pathIn(sh.Dir, p))
-		}
-		if excluded {
-			return fmt.Errorf("an earlier release shared %s without %q: repeat --exclude once, or use --reset to share everything", sh.Dir, e.Path)
-		}
-	}
-	return nil
+func isAbsent(name string) bool {
+	_, err := os.Lstat(name)
+	return errors.Is(err, fs.ErrNotExist)
 }
 
-// isNewerThan reports whether the share is known to be newer than the last change of a file.
-func (sh *sharedFolder) isNewerThan(name string) bool {
-	info, err := os.Lstat(name)
-	if err != nil {
+// hasVanished reports whether a file is gone although nobody has deleted it, which would have
+// changed the nearest directory that remains. That reveals mounts that the record does not list.
+func (sh *sharedFolder) hasVanished(name string) bool {
+	if !isAbsent(name) {
 		return false
 	}
-	changed := content.InodeOf(info).Changed
-	return changed != 0 && time.Unix(0, changed).Before(sh.Shared)
+	for name != sh.Dir {
+		name = filepath.Dir(name)
+		info, err := os.Stat(name)
+		if err != nil {
+			continue
+		}
+		changed := time.Unix(0, max(content.InodeOf(info).Changed, info.ModTime().UnixNano()))
+		return isSettled(changed, sh.Shared)
+	}
+	return false
 }

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"errors"
@@ -31,11 +32,21 @@ type shareRecord struct {
 	Exclude     []string `json:"exclude,omitempty"`
 	FollowLinks bool     `json:"follow_links,omitempty"`
 
+	// Withdrawn lists overlapping folders that are no longer shared. Withdrawing one of them again
+	// must not take files from this one.
+	Withdrawn []string `json:"withdrawn,omitempty"`
+
 	Current version `json:"current"`
 	// Other is the version that Current has replaced, or the one that is about to replace it.
 	Other version `json:"other,omitzero"`
 	// Pending means that a request has begun to add files, which no manifest may list.
 	Pending bool `json:"pending,omitempty"`
+}
+
+// overlaps reports whether one of two folders contains the other.
+func (r shareRecord) overlaps(other shareRecord) bool {
+	nested := func(a, b string) bool { return isWithin(a, b) || isWithin(b, a) }
+	return nested(r.Dir, other.Dir) || nested(cmp.Or(r.Resolved, r.Dir), cmp.Or(other.Resolved, other.Dir))
 }
 
 // A version is one manifest of a shared folder.
@@ -154,6 +165,9 @@ func (s *Service) restoreShare(ctx context.Context, r shareRecord) error {
 	item, indexed := s.index.Lookup(f.guid, path)
 	switch {
 	case readErr != nil || !indexed:
+		if _, lost := s.index.Lookup(r.Current.GUID, path); lost { // No manifest lists its files now.
+			r.Pending = true
+		}
 		if !r.Shared.IsZero() { // The options remain for the next request.
 			s.shares.put(s.newShare(r, nil))
 		}

@@ -8,6 +8,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"sync"
 	"testing"
 	"time"
 
@@ -73,9 +74,7 @@ func TestShareOfReleaseIsMigrated(t *testing.T) {
 		f.want(manifest, "a")
 		f.wantHealth("served", 0)
 	}
-	if _, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir}); !strings.Contains(fmt.Sprint(err), `without "dir/.env"`) {
-		t.Fatalf("sharing without the former pattern: %v", err)
-	}
+	f.want(f.shareAll(2), "a", "dir/.env")
 	f.shareAll(1, ".env")
 	f.shareAll(1)
 	f.want(manifest, "a")
@@ -236,5 +235,51 @@ func TestUnreadableFilesAreNamedOrSkipped(t *testing.T) {
 	want := f.shareAll(0, "secret", "growing")
 	if string(d.manifest) != want || !slices.Equal(d.record.Current.Hints.Modes, f.s.hintsOf(guidOf(want)).Modes) {
 		t.Errorf("got %q; want %q, with equal hints", d.manifest, want)
+	}
+}
+
+func TestShareOvertakenByUnpublishKeepsItsOptions(t *testing.T) {
+	f := newFileFixture(t)
+	f.fill("a", ".env")
+	manifest := f.shareAll(maxAnnounced, ".env")
+	unpublish := sync.OnceFunc(func() {
+		_, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf(manifest)}})
+		f.must(err)
+	})
+	ctx := control.WithProgress(t.Context(), func(control.Progress) { unpublish() })
+	_, err := f.s.Share(ctx, control.ShareRequest{Dir: f.dir})
+	f.must(err)
+	f.want(manifest, "a")
+}
+
+func TestExclusionAfterManifestIsLost(t *testing.T) {
+	f := newFileFixture(t)
+	f.fill("a", ".env")
+	f.shareAll(maxAnnounced)
+	f.must(os.Truncate(f.s.store.manifestPath(f.dir), 0))
+	f.restart()
+	f.want(f.shareAll(maxAnnounced, ".env"), "a")
+}
+
+func TestFolderIsWithdrawnWithItsLastFile(t *testing.T) {
+	f := newFileFixture(t)
+	f.fill("a")
+	f.shareAll(maxAnnounced)
+	_, err := f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("a")}})
+	f.must(err)
+	f.s.probeShares(t.Context())
+	f.want()
+}
+
+func TestEmptiedDirectoryIsNoMountPoint(t *testing.T) {
+	dir := t.TempDir()
+	for age, refused := range map[time.Duration]bool{-time.Hour: false, time.Hour: true} {
+		sh := &sharedFolder{
+			shareRecord: shareRecord{Dir: dir, Shared: time.Now().Add(age)},
+			files:       []sharedFile{{path: pathIn(dir, "sub/a")}},
+		}
+		if err := sh.checkMounted(sh.shareRecord, new(folder.Manifest)); err != nil != refused {
+			t.Errorf("last changed %v before it was shared: %v", age, err)
+		}
 	}
 }

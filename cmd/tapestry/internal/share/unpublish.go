@@ -26,6 +26,9 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 	leaving := slices.DeleteFunc(s.shares.all(), func(sh *sharedFolder) bool {
 		return !named[sh.Current.GUID] && !slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == sh.manifest })
 	})
+	if err := s.noteWithdrawn(ctx, leaving); err != nil {
+		s.cfg.Log.Warn("could not update the records of overlapping folders", "error", err)
+	}
 	var items []content.Item
 	for _, sh := range leaving {
 		items = append(items, s.indexedAt(sh.manifest)...)
@@ -34,6 +37,7 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 	items = slices.DeleteFunc(items, func(i content.Item) bool { return named[i.GUID] })
 	q.Files = slices.Concat(q.Files, s.unneeded(items, leaving...))
 	reply, err := s.withdraw(ctx, q)
+	s.watch.failed.Store(true) // A folder may have lost its last file.
 	for _, sh := range leaving {
 		if _, stays := s.index.Lookup(sh.Current.GUID, sh.manifest); !stays {
 			s.shares.remove(sh)
@@ -41,6 +45,33 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 		}
 	}
 	return reply, err
+}
+
+// noteWithdrawn adds the folders that are leaving to the records of those that they overlap.
+func (s *Service) noteWithdrawn(ctx context.Context, leaving []*sharedFolder) (err error) {
+	for _, sh := range s.shares.all() {
+		r := sh.shareRecord
+		for _, other := range leaving {
+			if (r.FollowLinks || r.overlaps(other.shareRecord)) && !slices.Contains(r.Withdrawn, other.Dir) {
+				r.Withdrawn = append(slices.Clip(r.Withdrawn), other.Dir)
+			}
+		}
+		if len(r.Withdrawn) > len(sh.Withdrawn) && !slices.Contains(leaving, sh) {
+			s.shares.put(&sharedFolder{shareRecord: r, manifest: sh.manifest, files: sh.files})
+			err = errors.Join(err, s.store.writeShare(ctx, r))
+		}
+	}
+	return err
+}
+
+// WithdrawnFolders returns the value of control.StatusReply.WithdrawnFolders.
+func (s *Service) WithdrawnFolders() (dirs []string) {
+	for _, sh := range s.shares.all() {
+		dirs = append(dirs, sh.Withdrawn...)
+	}
+	dirs = slices.DeleteFunc(dirs, func(dir string) bool { return s.shares.at(s.store.manifestPath(dir)) != nil })
+	slices.Sort(dirs)
+	return slices.Compact(dirs)
 }
 
 // withdraw is like Unpublish, but leaves the files of a folder's manifest alone.
