@@ -198,7 +198,7 @@ func (d *draft) unreadableError(q control.ShareRequest) error {
 	return errors.New(text.String())
 }
 
-// reply describes a complete draft.
+// reply describes a draft.
 func (d *draft) reply() control.ShareReply {
 	a := control.ShareReply{
 		GUID: d.record.Current.GUID, Skipped: []control.Skipped{}, OutsideLinks: d.OutsideLinks,

@@ -45,6 +45,8 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 	if err == nil {
 		err = d.encode(ctx, q)
 	}
+	reply := d.reply()
+	d.Manifest = nil // The entries of a large folder take much memory.
 	if err == nil {
 		err = s.replaceShare(ctx, former, d, maxAnnounced)
 	}
@@ -52,7 +54,6 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 		s.shares.unpublished.Store(new(d.items))
 		return control.ShareReply{}, err
 	}
-	reply := d.reply()
 	reply.Unannounced = len(d.items) > maxAnnounced
 	reply.StillServed = s.stillServed(d)
 	return reply, nil

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"bytes"
 	"context"
 	"maps"
 	"path/filepath"
@@ -31,6 +32,7 @@ type sharedFolder struct {
 // newShare returns the share with the given record and manifest, which may be nil.
 func (s *Service) newShare(r shareRecord, manifest []byte) *sharedFolder {
 	sh := &sharedFolder{shareRecord: r, manifest: s.store.manifestPath(r.Dir)}
+	sh.files = make([]sharedFile, 0, bytes.Count(manifest, []byte("\n")))
 	for e := range folder.Files(manifest) {
 		f := sharedFile{tapestry.GUID(e.SHA256[:]), pathIn(r.Dir, e.Path)}
 		if item, ok := s.index.Lookup(f.guid, f.path); ok {
