@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"net/http"
+	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -18,16 +19,17 @@ import (
 
 // Rules 1 to 3 hold in random histories of a registry, three machines and their clients.
 func TestHistories(t *testing.T) {
-	for seed := range uint64(sizetest.Of(2, 6, 500)) {
+	seeds := append(sizetest.Regressions[uint64](78, 7, 46, 57), sizetest.Seeds(0, sizetest.Of(1, 6, 500))...)
+	for _, seed := range slices.Compact(slices.Sorted(slices.Values(seeds))) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
 				h := newHistory(t, seed)
 				events := []func(){
 					h.pull, h.pull, h.pull, h.pull, h.pull, h.pull, h.outage, h.outage, h.outage, h.snoop,
-					h.push, h.push, h.changePassword, h.changeVisibility, h.refuseAll, h.exhaustQuota, h.restartMirror,
+					h.push, h.rollOut, h.changePassword, h.changeVisibility, h.refuseAll, h.exhaustQuota, h.restartMirror,
 				}
-				for step := 0; step < 50 && !t.Failed(); step++ {
+				for step := 0; step < 40 && !t.Failed(); step++ {
 					pick(h.rng, events)()
 					time.Sleep(3 * time.Second) // for the work in the background
 				}
@@ -113,7 +115,11 @@ func (h *history) decide(r *http.Request, repo, password string) bool {
 }
 
 func (h *history) drawClient(event string) (reader, puller) {
-	r := reader{h.rng.IntN(len(h.machines)), pick(h.rng, historyRepos), pick(h.rng, historyPasswords)}
+	return h.drawClientWith(event, pick(h.rng, historyPasswords))
+}
+
+func (h *history) drawClientWith(event, password string) (reader, puller) {
+	r := reader{h.rng.IntN(len(h.machines)), pick(h.rng, historyRepos), password}
 	p := pick(h.rng, []puller{{}, {podman: true}, {lazy: true}})
 	p.password = r.password
 	h.t.Logf("%s: %+v, %+v", event, r, p)
@@ -135,6 +141,17 @@ func (h *history) pushTo(repo string) {
 }
 
 func (h *history) pull() { h.compare(h.drawClient("pull")) }
+
+// rollOut has each machine pull another version with a password of its own, before an outage.
+func (h *history) rollOut() {
+	repo := pick(h.rng, historyRepos)
+	for i, password := range historyPasswords[1:] {
+		h.pushTo(repo)
+		h.compare(reader{i, repo, password}, puller{password: password})
+		time.Sleep(3 * time.Second) // bubble: that of the test
+	}
+	h.outage()
+}
 
 // compare checks that a pull has the result of a direct one.
 func (h *history) compare(r reader, p puller) {
@@ -178,8 +195,8 @@ func (h *history) outage() {
 		outage = outages[0]
 	}
 	h.origin.set(func() { h.origin.outage = outage.respond })
-	for range 3 {
-		r, p := h.drawClient("registry " + outage.name)
+	for _, password := range historyPasswords {
+		r, p := h.drawClientWith("registry "+outage.name, password)
 		got, err := p.pull(h.machines[r.machine], r.repo, "latest")
 		h.origin.set(func() {
 			if want, ok := h.model.must(r); ok && !got.equal(want) {

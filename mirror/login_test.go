@@ -236,3 +236,24 @@ func TestFormat2LedgerWidensNoGrant(t *testing.T) {
 		check("", 0)
 	})
 }
+
+// An admission covers the images that others have pulled, until it expires.
+func TestAdmissionCoversRepository(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin := newFakeRegistry(quirks{Tokens: true})
+		origin.policy = func(_ *http.Request, _, password string) bool { return password != "" }
+		all := cluster(t, 2, nil, func(_ int, c *mirror.Config) { c.Transport, c.Private, c.Remember = origin, true, time.Minute })
+		bob := puller{password: basic("bob")}
+		expiry := time.Now().Add(time.Minute)
+		mustPull(t, "first", bob, all[1], "team/app", "latest", origin.push("team/app", layer(1, 1000)))
+		time.Sleep(30 * time.Second)
+		second := origin.push("team/app", layer(2, 1000))
+		mustPull(t, "second", containerdAlice, all[0], "team/app", "latest", second)
+		origin.goDown()
+		time.Sleep(time.Until(expiry) - time.Second)
+		mustPull(t, "before the expiry", bob, all[1], "team/app", "latest", second)
+		time.Sleep(2 * time.Second)
+		checkPull(t, "after the expiry", bob, all[1], "team/app", false)
+		checkRefused(t, "after the expiry", all[1].request(blobURL("team/app", second.blobs[1]), bob.password), second.blobs[1])
+	})
+}

@@ -57,7 +57,8 @@ func (g *Gate) settle(t trial) bool {
 	}
 	s := g.subject(t.Access, t.credential)
 	since, private := g.private.Get(s)
-	if !private || g.admittedHere(g.subject(t.Access, origin.Credential{}), since) {
+	reopened, _ := g.reopened.Get(g.subject(t.Access, origin.Credential{}))
+	if !private || !reopened.Before(since) {
 		return g.paused.Has(s)
 	}
 	if !t.conclusive {

@@ -125,7 +125,11 @@ func (c *confirmation) confirm(ctx context.Context, r *request) {
 
 func (c *confirmation) needed(ctx context.Context, r *request) bool {
 	g := c.gate
-	covers := func(record provenance.Record) bool { return r.covers(record, c.credential) }
+	credential := c.credential
+	if g.isPublic(r.Access) {
+		credential = origin.Credential{} // the blob may be known only from when the scope was private
+	}
+	covers := func(record provenance.Record) bool { return r.covers(record, credential) }
 	switch {
 	case covers(g.Ledger.Get(r.Digest)):
 		return false

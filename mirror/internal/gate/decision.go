@@ -29,6 +29,19 @@ type subject struct {
 func (s subject) refusal() responses.Name   { return refusalKey(s.Scope).For(string(s.Principal)) }
 func (s subject) admission() responses.Name { return admissionKey(s.Scope).For(string(s.Principal)) }
 
+// use names the marker that this machine has served s. It grants nothing.
+func (s subject) use() responses.Name {
+	return responses.Key{Method: "USE", URL: s.Scope}.For(string(s.Principal))
+}
+
+// markUse makes peers report a refusal of credential c, which may hold tickets and grants here even
+// without an admission.
+func (g *Gate) markUse(a Access, c origin.Credential) {
+	if g.cfg.Private && !c.Anonymous() && !a.Auxiliary {
+		g.store(g.subject(a, c).use(), responses.Response{Status: http.StatusOK, Time: time.Now()})
+	}
+}
+
 func (g *Gate) subject(a Access, c origin.Credential) subject {
 	return subject{a.Scope, g.principal(a, c)}
 }
@@ -52,6 +65,7 @@ func (g *Gate) admit(s subject, t time.Time) {
 		r = responses.PublicAdmission(t)
 	}
 	g.store(s.admission(), r)
+	g.reopened.Put(s, t)
 	if !suspended {
 		return
 	}
@@ -72,12 +86,14 @@ func (g *Gate) suspend(s subject, t time.Time) (hadAccess bool) {
 	if !g.store(s.refusal(), responses.Refusal(t)) {
 		g.unsaved.Add(s, t)
 	}
+	_, used := g.responses.Get(s.use())
+	g.discard(s.use())
 	g.discard(s.admission())
 	revoked := g.Ledger.Revoke(s.Scope, s.Principal)
 	if s.Principal == provenance.Everyone {
 		g.reannounce(revoked)
 	}
-	return admitted || len(revoked) > 0
+	return admitted || used || len(revoked) > 0
 }
 
 // reannounce announces or withdraws blobs that may have become public or private.
@@ -100,7 +116,8 @@ func (g *Gate) refuse(a Access, c origin.Credential) {
 		}
 		g.group.Go(func() {
 			// Most refusals are of clients that never had access, which is no news.
-			if hadAccess || g.Cache.OnPeers(g.group.Context(), n.admission().Digest) {
+			ctx := g.group.Context()
+			if hadAccess || g.Cache.OnPeers(ctx, n.admission().Digest) || g.Cache.OnPeers(ctx, n.use().Digest) {
 				g.multicast(n)
 			}
 		})

@@ -74,6 +74,7 @@ type Gate struct {
 	principals *lru.Cache[principalKey, provenance.Principal]
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
 	private    *recent.Map[subject, time.Time]   // when a trial was refused
+	reopened   *recent.Map[subject, time.Time]   // the latest admission, even if a refusal has followed
 	paused     *recent.Map[subject, struct{}]    // a trial had no result
 	noHead     *recent.Map[string, struct{}]
 	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
@@ -110,6 +111,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		principals: recent.NewLRU[principalKey, provenance.Principal](maxEntries),
 		public:     recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
 		private:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
+		reopened:   recent.NewMap[subject, time.Time](maxEntries, hintTTL),
 		paused:     recent.NewMap[subject, struct{}](maxEntries, trialPause),
 		noHead:     recent.NewMap[string, struct{}](maxEntries, hintTTL),
 		stale:      recent.NewMap[seriesKey, struct{}](maxEntries, grace),

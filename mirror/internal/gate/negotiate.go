@@ -54,6 +54,7 @@ func (g *Gate) negotiate(a Access, try func(origin.Credential) error) (used orig
 		}
 		switch {
 		case err == nil, errors.Is(err, errUnconfirmed) && (last || g.isPublic(a)), errors.Is(err, errRedacted) && last:
+			g.markUse(a, c)
 			return c, nil
 		case origin.Denied(err), origin.Hidden(err), isSignIn(err) && !c.Anonymous():
 			if !a.Auxiliary {
