@@ -13,8 +13,8 @@ import (
 )
 
 const (
-	// maxSources is the number of servers that share the work. Challengers and spares come on top, up
-	// to maxStreams.
+	// maxSources is the number of servers that share the work. Challengers and spares come on top,
+	// up to maxStreams.
 	maxSources = 3
 	maxStreams = 8
 	// maxServers is the number of servers that a download remembers.
@@ -46,6 +46,8 @@ func (r *run) choose() error {
 		r.sampled = time.Now()
 		r.overall.sample(elapsed)
 		r.dropOvertaken()
+		r.closeIdle()
+		r.checkCrowd()
 		r.updateRace()
 		r.reportProgress()
 	}
@@ -64,6 +66,15 @@ func (r *run) choose() error {
 	}
 	r.locate()
 	return nil
+}
+
+// closeIdle closes unused streams before their servers do, which would look like a failure.
+func (r *run) closeIdle() {
+	for _, s := range slices.Clone(r.sources) {
+		if s.inFlight == 0 && min(time.Since(s.began), time.Since(s.lastAsked)) > idleTimeout/2 {
+			r.disconnect(s.server)
+		}
+	}
 }
 
 // locate looks for more servers in the background, unless it has just done so.
@@ -169,7 +180,9 @@ func (r *run) addSpares() bool {
 			continue
 		}
 		refused := slices.ContainsFunc(r.servers, func(s *server) bool { return !t.mayBeAt(s) }) && len(r.queue.items) > 1
-		useful := func(s *server) bool { return t.mayBeAt(s) && (s.mayRecover() || !refused && r.outlasts(s)) }
+		useful := func(s *server) bool {
+			return t.mayBeAt(s) && (s.mayRecover() || s.failures == 1 && !s.Banned() || !refused && r.outlasts(s))
+		}
 		i := slices.IndexFunc(candidates, useful)
 		switch {
 		case i >= 0:
@@ -211,7 +224,14 @@ func (s *server) mayRecover() bool {
 
 // outlasts reports whether the download waits for the end of an outage of s.
 func (r *run) outlasts(s *server) bool {
-	return !s.Banned() && (s.mayRecover() || time.Since(r.lastWrite) < retryTimeout)
+	return !s.Banned() && (s.mayRecover() || r.inOutage())
+}
+
+// inOutage reports whether the download has worked until recently.
+func (r *run) inOutage() bool {
+	// A server that has refused shows that the network works.
+	resumed := r.Resumed && time.Since(r.began) < retryTimeout && !slices.ContainsFunc(r.servers, (*server).Banned)
+	return resumed || time.Since(r.lastWrite) < retryTimeout
 }
 
 // exhausted returns an error if there is no point in trying the servers again.
@@ -220,7 +240,7 @@ func (r *run) exhausted() error {
 		return nil
 	}
 	if len(r.servers) == 0 {
-		if time.Since(r.lastWrite) < retryTimeout {
+		if r.inOutage() {
 			return nil
 		}
 		return fmt.Errorf("no server: %w", tapestry.ErrUnknown)

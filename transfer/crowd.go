@@ -121,7 +121,7 @@ type verdict struct {
 	Turn        int     `json:"turn"`
 	Before      float64 `json:"before"`
 	Predecessor float64 `json:"predecessor"`
-	Server      float64 `json:"server"`
+	Rival       float64 `json:"rival"`
 }
 
 // A plan is a line of JSON from a tracker to a member.
@@ -129,8 +129,12 @@ type plan struct {
 	// Upstream lists the member's predecessor, that one's predecessor, and so on. If it is empty,
 	// the member uses servers.
 	Upstream []peer.AddrInfo `json:"upstream,omitempty"`
-	// Turn grows when the member is to race a server against its predecessor.
-	Turn int `json:"turn,omitempty"`
+	// Turn grows when the member is to race Rival, which is in Upstream, against its
+	// predecessor. Without a rival, it races the tracker.
+	Turn  int     `json:"turn,omitempty"`
+	Rival peer.ID `json:"rival,omitempty"`
+	// Final means that the tracker wants no reports.
+	Final bool `json:"final,omitempty"`
 }
 
 const (

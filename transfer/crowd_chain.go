@@ -20,12 +20,13 @@ const (
 
 // A member is a downloader, as its tracker sees it.
 type member struct {
-	peer  peer.AddrInfo
-	place place
-	plans chan plan
-	left  int64
-	rate  float64
-	gone  bool // its stream has ended; it stays while it has a follower
+	peer    peer.AddrInfo
+	place   place
+	plans   chan plan
+	left    int64
+	rate    float64
+	gone    bool // its stream has ended; it stays while it has a follower, and until it expires
+	expires time.Time
 
 	predecessor *member // nil if it uses servers
 	followers   int
@@ -37,6 +38,8 @@ type member struct {
 	pacer       racePacer
 	losses      int // races since the last one that it has won
 	turn        int
+	rival       peer.ID // of its last race; empty for a server
+	reported    time.Time
 	sent        *plan
 }
 
@@ -59,10 +62,10 @@ type chain struct {
 }
 
 // join adds a member where it lengthens the chain the least, which is at the end of its site. It
-// returns nil if the peer is a member already.
+// returns nil if the peer is a member already, or the chain is full.
 func (c *chain) join(r report, now time.Time) *member {
 	i := slices.IndexFunc(c.members, func(m *member) bool { return m.peer.ID == r.Peer.ID })
-	if i >= 0 && !c.members[i].gone {
+	if i >= 0 && !c.members[i].gone || len(c.members) >= maxMembers {
 		return nil
 	}
 	if i >= 0 {
@@ -107,6 +110,17 @@ func (c *chain) leave(m *member, now time.Time) {
 	c.arrange(now)
 }
 
+// detach keeps a member that will not report, so that the next one can follow it.
+func (c *chain) detach(m *member, now time.Time) {
+	m.gone = true
+	m.expires = now.Add(stallTimeout)
+}
+
+// ended reports whether no member reports any more.
+func (c *chain) ended() bool {
+	return !slices.ContainsFunc(c.members, func(m *member) bool { return !m.gone })
+}
+
 func (c *chain) setLeft(m *member, left int64) {
 	m.left = min(max(left, 0), maxSize)
 	if m.left < maxSize {
@@ -116,6 +130,7 @@ func (c *chain) setLeft(m *member, left int64) {
 
 func (c *chain) report(m *member, r report, now time.Time) {
 	c.setLeft(m, r.Left)
+	m.reported = now
 	m.rate = min(max(r.Rate, 0), maxSize)
 	switch {
 	case m.predecessor != nil && r.Failed == m.predecessor.peer.ID:
@@ -177,7 +192,7 @@ func (c *chain) arrange(now time.Time) {
 		}
 		m.sendPlan()
 	}
-	c.members = slices.DeleteFunc(c.members, func(m *member) bool { return m.gone && m.followers == 0 })
+	c.members = slices.DeleteFunc(c.members, func(m *member) bool { return m.gone && m.followers == 0 && !now.Before(m.expires) })
 }
 
 // predecessorOf returns the last of ahead that is worth waiting for, and how long that takes at
@@ -201,7 +216,7 @@ func (c *chain) predecessorOf(m *member, ahead []*member, rate float64) (*member
 }
 
 func (m *member) sendPlan() {
-	next := plan{Turn: m.turn}
+	next := plan{Turn: m.turn, Rival: m.rival}
 	for p := m.predecessor; p != nil && len(next.Upstream) < maxUpstream; p = p.predecessor {
 		next.Upstream = append(next.Upstream, p.peer)
 	}
@@ -212,11 +227,11 @@ func (m *member) sendPlan() {
 	}
 }
 
-// inspect lets a member race a server: at once if the rate drops steeply there, and otherwise now
+// inspect lets a member race: at once if the rate drops steeply there, and otherwise now
 // and then. One race at a time suffices, since a slow member delays all behind it.
 func (c *chain) inspect(now time.Time) {
 	if c.racer != nil {
-		if c.racer.gone || now.After(c.raceEnds) {
+		if c.racer.gone || now.After(c.raceEnds) || now.Sub(c.racer.reported) > 4*reportInterval {
 			c.judge(verdict{Before: c.racer.rate}, now)
 		}
 		return
@@ -264,7 +279,14 @@ func (c *chain) dropAt(m *member) float64 {
 
 func (c *chain) beginRace(m *member, now time.Time) {
 	c.racer = m
-	c.raceEnds = now.Add(4 * raceTime(min(c.origin.distance(m.place), sampleTime/2)))
+	c.raceEnds = now.Add(stallTimeout)
+	// A faster neighbor shows its rate sooner than a distant server, and disturbs fewer members.
+	m.rival = ""
+	for i, p := 1, m.predecessor.predecessor; i < maxUpstream && p != nil && m.rival == ""; i, p = i+1, p.predecessor {
+		if p.rate > margin*m.rate && p.place.distance(m.place)+policy.NearSlack < c.origin.distance(m.place) {
+			m.rival = p.peer.ID
+		}
+	}
 	c.usual = 0
 	for p := m.predecessor; p.predecessor != nil; p = p.predecessor {
 		c.usual = max(c.usual, p.rate)
@@ -279,22 +301,24 @@ func (c *chain) beginRace(m *member, now time.Time) {
 func (c *chain) judge(v verdict, now time.Time) {
 	m := c.racer
 	c.racer = nil
-	c.serverRate = max(c.serverRate, v.Server)
+	if m.rival == "" {
+		c.serverRate = max(c.serverRate, v.Rival)
+	}
 	rate := max(v.Before, v.Predecessor)
-	// The race takes a part of the server's uplink. If that slows the predecessor, it is not the
+	// The race takes a part of the rival's uplink. If that slows the predecessor, it is not the
 	// limit.
-	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Server > margin*rate &&
-		(v.Server > rate || v.Predecessor > rate/math.Sqrt(margin))
+	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Rival > margin*rate &&
+		(v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
 	lagging := c.usual > margin*rate
 	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "usual", c.usual, "gained", gained)
-	guess := gained && !lagging && c.guesses < maxMoves && (v.Server > margin*rate || originPrice.beats(m.predecessor.rate, rate))
+	guess := gained && !lagging && c.guesses < maxMoves && (v.Rival > margin*rate || originPrice.beats(m.predecessor.rate, rate))
 	switch {
 	case gained && m.predecessor.followers == 1 && (lagging || guess) && c.moveBack(m, rate):
 		m.losses = 0
 		if guess {
 			c.guesses++
 		}
-	case gained && originPrice.beats(v.Server, rate):
+	case gained && m.rival == "" && originPrice.beats(v.Rival, rate):
 		// If all uplinks are thin, the crowd becomes direct downloads in a logarithmic number of
 		// races.
 		rest := c.members[slices.Index(c.members, m):]
@@ -309,7 +333,7 @@ func (c *chain) judge(v verdict, now time.Time) {
 	}
 	c.pacer.lost(now, v.Before)
 	c.arrange(now)
-	if v.Server > c.usual/raceBackoff { // The race has disturbed the other rates.
+	if v.Rival > c.usual/raceBackoff { // The race has disturbed the other rates.
 		c.inspected = now.Add(sampleTime)
 	}
 }

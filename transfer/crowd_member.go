@@ -29,10 +29,11 @@ type membership struct {
 	plans   chan plan // closed when the stream has ended
 	stop    context.CancelFunc
 
-	plan     plan
-	planned  bool // a plan has arrived
-	verdict  verdict
-	reported time.Time
+	plan        plan
+	planned     bool // a plan has arrived
+	verdict     verdict
+	unreachable int // members that have not accepted a stream in time
+	reported    time.Time
 }
 
 // joinCrowd registers with a server. Hosts in one site that need the same largest item choose the
@@ -73,6 +74,9 @@ func (r *run) joinCrowd() {
 			p.Upstream = p.Upstream[:min(len(p.Upstream), maxUpstream)]
 			replace(m.plans, p)
 			r.wake.Notify()
+			if p.Final {
+				return
+			}
 		}
 	})
 }
@@ -124,9 +128,9 @@ func (r *run) member(p peer.AddrInfo) *server {
 	}
 	s := r.newServer(tapestry.Replica{ID: tapestry.NodeIDFromPeer(p.ID), Peer: p, RTT: p2p.MinRTT(r.Crowd.Host.Peerstore(), p.ID)})
 	s.member = true
-	s.dropped = func(error) { s.aborts++ }
-	if len(r.members) >= maxServers {
-		r.members = slices.DeleteFunc(r.members, func(s *server) bool { return s.source == nil && s.sent == 0 && s.err == nil })
+	s.dropped = nil
+	if !r.History.Healthy(s.name()) {
+		s.err = ErrSlow
 	}
 	if len(r.members) >= maxMembers || p.ID == r.Crowd.Host.ID() {
 		s.err = errUnused
@@ -151,7 +155,7 @@ func (r *run) upstream() (usable []*server) {
 
 // usable reports whether a member can be followed. An aborted chunk is seldom its own fault.
 func (s *server) usable() bool {
-	return s.err == nil || errors.Is(s.err, errAborted) && s.aborts <= maxMoves
+	return s.err == nil || errors.Is(s.err, errAborted) && s.failures <= maxMoves
 }
 
 // following reports whether the download's primary source is another downloader.
@@ -188,6 +192,23 @@ func (r *run) reportProgress() {
 		}
 	}
 	replace(m.reports, next)
+}
+
+// checkCrowd gives up members that cannot be reached, and a crowd that wastes time or bytes.
+func (r *run) checkCrowd() {
+	if r.crowd == nil {
+		return
+	}
+	for _, s := range slices.Clone(r.sources) {
+		if s.server.member && !s.open && time.Since(s.began) > 4*raceTime(s.server.RTT) {
+			r.History.Failed(s.server.name())
+			r.drop(s.server, ErrSlow)
+			r.crowd.unreachable++
+		}
+	}
+	if r.crowd.unreachable > 1 || r.overall.total > 2*(r.result().Bytes+maxQueued) {
+		r.leaveCrowd()
+	}
 }
 
 // leaveCrowd makes the download use servers. It still serves its followers.

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"context"
+	"encoding/json"
 	"flag"
 	"fmt"
 	"maps"
@@ -155,12 +156,9 @@ func runCrowd(t *testing.T, hosts []crowdHost, files ...[]byte) {
 }
 
 func TestCrowd(t *testing.T) {
-	if testing.Short() {
-		t.Skip("it transfers over 1 GB")
-	}
 	const size, slow = 24 * chunk, linkRate / 10
 	data := random(1, size)
-	for _, c := range []struct {
+	cases := []struct {
 		name         string
 		hosts        []crowdHost
 		time, copies float64 // limits for the healthy hosts and the server, relative to one download
@@ -171,12 +169,17 @@ func TestCrowd(t *testing.T) {
 		{"slow uplink first", []crowdHost{1: {up: slow}, 5: {}}, 1.3, 1.3},
 		{"slow downlink", []crowdHost{3: {down: slow}, 5: {}}, 1.3, 1.3},
 		{"slow uplink", []crowdHost{3: {up: slow}, 5: {}}, 1.3, 1.3},
+		{"slow uplink in another site", []crowdHost{{}, {site: 1}, {site: 1, up: slow}, {site: 1}, {site: 1}}, 1.3, 1.3},
 		{"half an uplink", []crowdHost{3: {up: linkRate / 2}, 5: {}}, 1.3, 1.3},
 		{"quitter", []crowdHost{2: {quits: 3 * time.Second}, 5: {}}, 1.3, 1.3},
 		{"liar", []crowdHost{2: {lies: true}, 5: {}}, 1.3, 1.3},
 		{"latecomer", []crowdHost{3: {delay: 8 * time.Second}}, 1.15, 1.2},
 		{"thin uplinks", []crowdHost{{up: 4 * linkRate}, {up: slow}, {up: slow}, {up: slow}, {up: slow}}, 1.3, 4.5},
-	} {
+	}
+	if testing.Short() {
+		cases = cases[:1]
+	}
+	for _, c := range cases {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				runCrowd(t, c.hosts, data)
@@ -267,4 +270,51 @@ func TestSlowServerIsReplacedOnce(t *testing.T) {
 			})
 		}
 	}
+}
+
+// lyingTracker keeps a member busy with predecessors that trickle, and with races.
+type lyingTracker struct {
+	transfer.Server
+	members []peer.AddrInfo
+}
+
+func (l lyingTracker) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
+	for turn := 1; ; turn++ {
+		member, _ := json.Marshal(l.members[turn%2])
+		if _, err := fmt.Fprintf(s, `{"upstream": [%s], "turn": %d}`+"\n", member, turn); err != nil || !job.Sleep(ctx, 300*time.Millisecond) {
+			return
+		}
+	}
+}
+
+func TestLeavesLyingTracker(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		files := [][]byte{random(1, 8*chunk)}
+		hosts := []crowdHost{{up: transfer.MinRate}, {site: 1, up: linkRate / 4}, {up: transfer.MinRate}, {up: transfer.MinRate}, {}}
+		servers := startHosts(t, hosts, 4, storeOf(files...))
+		hosts[2].crowd.Store = storeOf(files...)
+		hosts[3].crowd.Store = storeOf(files...)
+		hosts[0].node.Handle(transfer.CrowdApp, lyingTracker{members: []peer.AddrInfo{servers[2].Peer, servers[3].Peer}})
+		hosts[4].download(t, transfer.Download{Crowd: hosts[4].crowd}, servers[:2], files, itemsOf(files))
+		if took := hosts[4].took; took > 30*time.Second {
+			t.Errorf("took %v; the honest server needs 16 s", took)
+		}
+	})
+}
+
+func TestManySharingDownloadsQueue(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var files [][]byte
+		for i := range byte(80) {
+			files = append(files, random(i, 70_000))
+		}
+		hosts := []crowdHost{{up: linkRate / 8}, {}}
+		servers := startHosts(t, hosts, 1, storeOf(files...))
+		var downloads sync.WaitGroup
+		for one := range slices.Chunk(files, 1) {
+			h := &crowdHost{node: hosts[1].node, peers: hosts[1].peers}
+			downloads.Go(func() { h.download(t, transfer.Download{Crowd: hosts[1].crowd}, servers, one, itemsOf(one)) })
+		}
+		downloads.Wait()
+	})
 }

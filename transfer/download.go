@@ -145,9 +145,6 @@ func (d *Download) newRun(ctx context.Context, items []Item) *run {
 	for _, l := range d.Local {
 		r.queue.local[position{l.Item, l.Offset}] = l
 	}
-	if d.Resumed {
-		r.lastWrite = time.Now()
-	}
 	if d.Crowd != nil && r.queue.left() > maxUnpooled {
 		r.offer = d.Crowd.relay.add(items, d.ReadBack)
 	}

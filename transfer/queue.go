@@ -140,7 +140,8 @@ func (q *queue) hedge(s *source, all []*source, slower func(*source) bool) {
 }
 
 func (t *task) ask(s *source) {
-	t.asked = append(t.asked, asked{s, time.Now()})
+	s.lastAsked = time.Now()
+	t.asked = append(t.asked, asked{s, s.lastAsked})
 	s.inFlight += t.cost
 	s.requests <- t // The channel holds a full window.
 }

@@ -66,8 +66,8 @@ func (r *run) updateRace() {
 		}
 	case slices.ContainsFunc(challengers, sends):
 		r.race.started = time.Now()
-		for _, s := range r.sources {
-			r.race.bytes[s.server] = s.server.meter.total
+		for _, s := range slices.Concat(r.servers, r.members) {
+			r.race.bytes[s] = s.meter.total
 		}
 	case r.silent():
 		if time.Since(r.race.entered) >= duration {
@@ -87,20 +87,35 @@ func (r *run) beginRace() {
 	next := &race{before: r.overall.rate(), bytes: map[*server]int64{}}
 	incumbent := primaries[0]
 	switch {
-	case r.following() && r.crowd.plan.Turn > r.crowd.verdict.Turn:
-		next.turn = r.crowd.plan.Turn
-		r.enter(next, r.outlasts)
 	case r.silent():
 		r.locate()
 		r.enter(next, r.outlasts)
-	case time.Since(incumbent.began) < raceTime(incumbent.server.RTT) || r.overall.total == 0:
-	case r.following() && time.Since(r.began) < stallTimeout:
-	default:
-		if r.following() { // Its rate dips whenever the chain changes.
-			next.before = max(next.before, float64(r.overall.total)/time.Since(r.began).Seconds())
-		}
+	case r.following():
+		r.raceInCrowd(next, incumbent.server)
+	case time.Since(incumbent.began) >= raceTime(incumbent.server.RTT) && r.overall.total > 0:
 		r.challenge(next, incumbent.server)
 	}
+}
+
+// raceInCrowd begins the download's own race if that is due, or else the one in the plan.
+func (r *run) raceInCrowd(next *race, predecessor *server) {
+	if elapsed := time.Since(r.began); elapsed >= stallTimeout {
+		own := *next
+		own.before = max(own.before, float64(r.overall.total)/elapsed.Seconds()) // The rate dips whenever the chain changes.
+		r.challenge(&own, predecessor)
+	}
+	plan := r.crowd.plan
+	if r.race != nil || plan.Turn <= r.crowd.verdict.Turn {
+		return
+	}
+	next.turn = plan.Turn
+	for _, s := range r.upstream() {
+		if s.Peer.ID == plan.Rival && s != predecessor {
+			r.addChallenger(next, s)
+			return
+		}
+	}
+	r.enter(next, func(s *server) bool { return s == r.crowd.tracker })
 }
 
 // challenge begins a race with a server that may be much faster than the sources in use.
@@ -112,7 +127,7 @@ func (r *run) challenge(next *race, incumbent *server) {
 	r.enter(next, func(s *server) bool {
 		// The tracker paces the races against itself. Those against others guard against its lies.
 		isTracker := r.following() && s == r.crowd.tracker
-		return !isTracker && s.works() && r.pacer.due(now, priceOf(s, incumbent), next.before, r.History.rate(s.name()), left)
+		return !isTracker && r.outlasts(s) && r.pacer.due(now, priceOf(s, incumbent), next.before, r.History.rate(s.name()), left)
 	})
 	if r.race == nil && !r.locating {
 		if r.lookups > 1 {
@@ -130,14 +145,16 @@ func priceOf(s, incumbent *server) price {
 	return peerPrice
 }
 
-// enter adds the best eligible server to a race, and makes that the current one.
+// enter adds the best eligible server to a race.
 func (r *run) enter(race *race, eligible func(*server) bool) {
 	candidates := r.candidates()
-	i := slices.IndexFunc(candidates, eligible)
-	if i < 0 || !r.freeStream() {
-		return
+	if i := slices.IndexFunc(candidates, eligible); i >= 0 && r.freeStream() {
+		r.addChallenger(race, candidates[i])
 	}
-	s := candidates[i]
+}
+
+// addChallenger adds s to a race, and makes that the current one.
+func (r *run) addChallenger(race *race, s *server) {
 	r.connect(s, challenger)
 	race.entered = time.Now()
 	race.bytes[s] = s.meter.total
@@ -170,7 +187,7 @@ func (r *run) judge() {
 		best.role = primary
 		best.server.err = nil
 		for _, s := range r.withRole(primary) {
-			if s != best {
+			if s != best && rate(best) > r.race.before { // Otherwise they are needed too.
 				r.drop(s.server, ErrSlow)
 			}
 		}

@@ -184,6 +184,7 @@ func (r *scheduler) blame(s *server, item int) {
 func (r *scheduler) drop(s *server, err error) {
 	logger.Debugw("dropped a source", "peer", s.Peer.ID, "error", err)
 	s.err = err
+	s.failures++
 	if s.failing.IsZero() {
 		s.failing = time.Now()
 	}

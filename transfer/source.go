@@ -27,13 +27,13 @@ type server struct {
 	offer    *offer          // gets the bytes as they arrive; may be nil
 	member   bool            // it is another downloader, not a server of the whole object
 
-	source  *source // nil if it is not in use
-	meter   meter
-	sent    int64        // verified bytes
-	err     error        // its latest failure
-	failing time.Time    // since when it fails; zero if it works
-	aborts  int          // how many streams to a member have failed
-	damaged map[int]bool // the items for which it has sent wrong bytes
+	source   *source // nil if it is not in use
+	meter    meter
+	sent     int64        // verified bytes
+	err      error        // its latest failure
+	failing  time.Time    // since when it fails; zero if it works
+	failures int          // how many of its streams have failed
+	damaged  map[int]bool // the items for which it has sent wrong bytes
 }
 
 // name returns the server's name in a History.
@@ -60,6 +60,7 @@ type source struct {
 	window    int64 // limit of inFlight
 	role      role
 	began     time.Time
+	lastAsked time.Time
 	waited    time.Duration // for its responses, since the last sample
 	overtaken bool          // another source has delivered a chunk that this one was asked for first
 }
@@ -114,7 +115,8 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 		return
 	}
 	report(event{})
-	var helpers sync.WaitGroup
+	var helpers, hashing sync.WaitGroup
+	defer hashing.Wait()
 	defer helpers.Wait()
 	defer s.stop()
 	helpers.Go(func() {
@@ -136,13 +138,14 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
 		case err != nil:
+			hashing.Wait() // The chunks before the failure still count.
 			report(event{task: t, err: explain(err)})
 			return
 		case len(c.data) <= maxUnpooled:
 			c.hash()
 			report(event{task: t, chunk: c})
 		default: // Hash on another core. The window bounds the number of these goroutines.
-			helpers.Go(func() {
+			hashing.Go(func() {
 				c.hash()
 				report(event{task: t, chunk: c})
 			})
@@ -207,13 +210,20 @@ func receiveWith(in *bufio.Reader, q request, arrived func(c *chunk, from, to in
 	return c, nil
 }
 
-// codeNoHandler is the code with which a node resets a stream for an application that it does not
-// have (docs/protocol/extensions.md §8).
-const codeNoHandler = 0x7a01
+// The codes with which a node resets a stream (docs/protocol/extensions.md §8).
+const (
+	codeNoHandler = 0x7a01
+	codeBusy      = 0x7a02
+)
 
 func explain(err error) error {
-	if reset := new(network.StreamError); errors.As(err, &reset) && reset.Remote && reset.ErrorCode == codeNoHandler {
-		return ErrUnsupported
+	if reset, ok := errors.AsType[*network.StreamError](err); ok && reset.Remote {
+		switch reset.ErrorCode {
+		case codeNoHandler:
+			return ErrUnsupported
+		case codeBusy, network.StreamResourceLimitExceeded:
+			return errStreamLimit
+		}
 	}
 	return err
 }

@@ -144,13 +144,13 @@ func (f *fetch) noneLeft() error {
 // fault.
 func (f *fetch) once(ctx context.Context, attempt int) (Fetched, error) {
 	timeout := attemptTimeout
-	hedge := attempt == 1 && f.canChunk()
-	if hedge {
+	if attempt == 1 && f.canChunk() {
 		timeout = hedgeTimeout
 	}
+	began := time.Now()
 	d, err := f.request(ctx, timeout)
-	if hedge && err != nil && d.Replica.ID.IsZero() && !final(err) && ctx.Err() == nil {
-		got := Fetched{Streamed: true}
+	if err != nil && (d.Replica.ID.IsZero() || time.Since(began) >= timeout/2) && !final(err) && ctx.Err() == nil {
+		got := Fetched{From: d.Replica, Streamed: true}
 		if ok, err := f.chunked(ctx, &got); ok {
 			return got, err
 		}

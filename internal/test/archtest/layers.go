@@ -79,7 +79,7 @@ var layers = []Package{
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
 	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/job", "internal/replicas", "internal/shastate"}},
-	{Path: "transfer", Layer: 9, Only: []string{".", "internal/frame", "internal/host/p2p", "internal/job", "internal/replicas", "internal/shastate"}},
+	{Path: "transfer", Layer: 9, Only: []string{".", "internal/frame", "internal/host", "internal/job", "internal/replicas", "internal/shastate"}},
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/replicas", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},

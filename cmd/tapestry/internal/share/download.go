@@ -68,21 +68,23 @@ func (s *Service) Download(ctx context.Context, q control.DownloadRequest, emit 
 			return outage
 		}
 	}
-	succeeded := time.Now()
+	var failing time.Time // the end of the first of consecutive failures
 	var failure error
 	for i := range q.Items {
 		if done[i] {
 			continue
 		}
 		frame := control.Frame{Chunk: transfer.Chunk{Item: i}}
-		if failure == nil || time.Since(succeeded) < outageTimeout { // Otherwise the rest fail alike.
+		if failing.IsZero() || time.Since(failing) < outageTimeout { // Otherwise the rest fail alike.
 			var got control.Fetched
 			got, failure = s.fetch(ctx, q, i, emit)
 			if failure == nil {
 				frame.Done = &got
 			}
 			if failure == nil || control.CodeOf(failure) == control.NotFound {
-				succeeded = time.Now()
+				failing = time.Time{}
+			} else if failing.IsZero() {
+				failing = time.Now()
 			}
 		}
 		switch {

@@ -1,0 +1,86 @@
+package transfer
+
+import (
+	"bufio"
+	"fmt"
+	"io"
+	"net"
+	"os"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+func TestTrackerLimits(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var tr tracker
+		join := func(crowd byte, name int) (reports bool, predecessor peer.ID) {
+			id := peer.ID(fmt.Sprint(name))
+			m, p := tr.join(tapestry.GUID{crowd}, id, report{Peer: &peer.AddrInfo{ID: id}, Place: new(place), Left: 1 << 30}, func() place { return place{} })
+			if m != nil {
+				p = <-m.plans
+			}
+			if len(p.Upstream) > 0 {
+				predecessor = p.Upstream[0].ID
+			}
+			return m != nil, predecessor
+		}
+		for i := range byte(maxReportersPerPeer + 1) {
+			if reports, _ := join(i, 0); reports != (i < maxReportersPerPeer) {
+				t.Errorf("crowd %d of one peer: reports = %v", i, reports)
+			}
+		}
+		if reports, predecessor := join(0, 0); reports || predecessor != "" {
+			t.Error("a peer has joined a crowd twice")
+		}
+		for i := 1; i <= maxMembers; i++ {
+			want := peer.ID(fmt.Sprint(i - 1))
+			if i == maxMembers {
+				want = ""
+			}
+			if reports, predecessor := join(0, i); predecessor != want || reports != (i+maxReportersPerPeer <= maxReporters) {
+				t.Fatalf("member %d follows %q; reports = %v", i, string(predecessor), reports)
+			}
+		}
+	})
+}
+
+func TestWindowFollowsDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		q := newQueue([]Item{{Checkpoint: Checkpoint{Size: 1 << 30}}})
+		s := &source{server: new(server), open: true, window: minWindow, requests: make(chan *task, maxRequests)}
+		q.assign(s, nil)
+		for _, want := range []int64{minWindow + ChunkSize, minWindow} {
+			time.Sleep(targetDelay * 2 / 3)
+			q.received(s, <-s.requests, &chunk{received: time.Now()})
+			if s.window != want {
+				t.Errorf("window = %d, want %d", s.window, want)
+			}
+		}
+	})
+}
+
+// The link delivers whole frames, at 2 kB/s.
+func TestOnlySilenceTimesOut(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const size = 300_000
+		client, near := net.Pipe()
+		far, server := net.Pipe()
+		defer server.Close()
+		go func() {
+			frame := make([]byte, bufferSize)
+			for n, err := far.Read(frame); err == nil; n, err = far.Read(frame) {
+				time.Sleep(time.Duration(n) * time.Second / 2000)
+				near.Write(frame[:n])
+			}
+		}()
+		go (&rampWriter{to: deadlineWriter{server}}).Write(make([]byte, size))
+		if n, err := io.Copy(io.Discard, bufio.NewReaderSize(&gapReader{conn: client}, bufferSize)); n != size || !os.IsTimeout(err) {
+			t.Errorf("got %d of %d bytes: %v", n, size, err)
+		}
+	})
+}
