@@ -40,6 +40,7 @@ type Config struct {
 	MaxBytes int64
 	// MinFree is the space that the cache leaves free on its file system, on Linux, macOS and FreeBSD.
 	// Below it, blobs are evicted, and new ones are served without being stored. See RecommendedFloor.
+	// An Offline mirror evicts nothing for it.
 	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub.

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
 
 // PauseHashing takes all hashing slots until resume is called.
@@ -19,6 +20,11 @@ func (m *Mirror) KeepFree(floor int64, free func() int64) {
 
 // PinBlob pins the blob with this content.
 func (m *Mirror) PinBlob(data []byte) error { return m.cache.Pin(sha256.Sum256(data), true) }
+
+// PinImage pins blobs under one name, and returns how many are only in a shared directory.
+func (m *Mirror) PinImage(digests ...cache.Digest) (shared int, err error) {
+	return m.pins.add(preheat.Name{}, "", digests)
+}
 
 // Of returns the floor of a file system.
 func (f Floor) Of(size int64) int64 { return f.of(size) }

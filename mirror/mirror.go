@@ -81,6 +81,11 @@ func New(cfg Config) (*Mirror, error) {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
 	m.pins = newPins(m.cache, cfg.Folder)
+	if cfg.Offline { // the cache may have the only copies
+		m.cache.Retain()
+	} else {
+		m.cache.DropDuplicates()
+	}
 	if cfg.MinFree != (Floor{}) {
 		m.cache.KeepFree(m.space)
 	}
@@ -88,8 +93,6 @@ func New(cfg Config) (*Mirror, error) {
 	m.servePreheats()
 	if cfg.Offline {
 		m.group.Go(func() { registry.ImportTags(m.group.Context(), m.gate, cfg.Shared, cfg.Folder) })
-	} else {
-		m.cache.DropDuplicates()
 	}
 	return m, nil
 }

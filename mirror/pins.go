@@ -89,7 +89,7 @@ func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest) 
 	if err := p.save(both); err != nil {
 		return 0, err
 	}
-	for _, d := range digests {
+	for _, d := range p.cache.StoredFirst(digests) { // copying a shared file may evict the others
 		err := p.cache.Pin(d, true)
 		if errors.Is(err, cache.ErrShared) {
 			shared++

@@ -1,6 +1,7 @@
 package mirror_test
 
 import (
+	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -99,6 +100,54 @@ func TestDiskFillsDuringDownload(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if got := blobBytes(dir); got != int64(len(pinned)+manifest) {
 			t.Errorf("the cache has %d bytes, want the pinned blob and the manifest", got)
+		}
+	})
+}
+
+// writeBlob stores data in dir under its SHA-256.
+func writeBlob(t *testing.T, dir string, data []byte) {
+	t.Helper()
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(data))), data, 0o600); err != nil {
+		t.Fatal(err)
+	}
+}
+
+func TestOfflineCacheSurvivesFullDisk(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const floor, size = 10 << 30, 100_000
+		only, added, dir, shared := layer(1, 2<<20), layer(2, size), t.TempDir(), t.TempDir()
+		writeBlob(t, filepath.Join(dir, "sha256"), only)
+		writeBlob(t, shared, added)
+		m := cluster(t, 1, newRegistry(), func(_ int, cfg *mirror.Config) {
+			cfg.Folder, cfg.Shared, cfg.Offline = dir, []string{shared}, true
+		})[0]
+		var free atomic.Int64
+		m.KeepFree(floor, free.Load)
+		for _, c := range []struct{ free, grows int64 }{{0, 0}, {floor + 2*size - 1, 0}, {floor + 2*size, size}} {
+			free.Store(c.free)
+			time.Sleep(2 * time.Second)
+			err := m.PinBlob(added)
+			if got := blobBytes(dir) - int64(len(only)); got != c.grows {
+				t.Errorf("with %d bytes free, the cache grew by %d, want %d: %v", c.free, got, c.grows, err)
+			}
+		}
+	})
+}
+
+func TestPinningSharedLayerKeepsRestOfImage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		base, top, dir, shared := layer(1, 100_000), layer(2, 110_000), t.TempDir(), t.TempDir()
+		writeBlob(t, shared, base)
+		writeBlob(t, filepath.Join(dir, "sha256"), top)
+		m := cluster(t, 1, newRegistry(), func(_ int, cfg *mirror.Config) {
+			cfg.Folder, cfg.Shared, cfg.MaxBytes = dir, []string{shared}, 200_000
+		})[0]
+		left, err := m.PinImage(sha256.Sum256(base), sha256.Sum256(top))
+		if got := blobBytes(dir); left != 1 || err != nil || got != int64(len(top)) {
+			t.Errorf("%d layers are only shared and %d bytes cached, want 1 and %d: %v", left, got, len(top), err)
 		}
 	})
 }

@@ -17,6 +17,14 @@ func (s *Store) KeepFree(surplus func() int64) {
 	s.surplus = surplus
 }
 
+// Retain makes the floor refuse new blobs, but evict none. It is for blobs that cannot be fetched
+// again.
+func (s *Store) Retain() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.retains = true
+}
+
 // Trim evicts blobs until the floor is free, and returns them. Because another program needs the
 // space at once, it does not call the drop function.
 func (s *Store) Trim() []Digest {
@@ -31,7 +39,7 @@ func (s *Store) Trim() []Digest {
 
 // capacity returns how many bytes the floor allows the store to hold. The caller holds s.mu.
 func (s *Store) capacity() int64 {
-	if s.surplus == nil {
+	if s.surplus == nil || s.retains {
 		return math.MaxInt64
 	}
 	return max(s.bytes+s.evicting+s.surplus(), s.pinnedBytes()+minCapacity)
@@ -44,7 +52,11 @@ func (s *Store) fitsAboveFloor(size int64) bool {
 	if s.surplus == nil || 0 < size && size <= maxExempt {
 		return true
 	}
-	room := (s.bytes + s.evicting + s.surplus() - s.pinnedBytes()) / 2
+	room := s.surplus()
+	if !s.retains {
+		room += s.bytes + s.evicting - s.pinnedBytes()
+	}
+	room /= 2
 	for _, l := range s.downloads { // unordered: a sum
 		l.mu.Lock()
 		if l.window == nil {

@@ -37,6 +37,7 @@ type Store struct {
 	bytes     int64        // of both, and reserved for downloads
 	evicting  int64        // bytes of blobs that are no longer listed, but still on the disk
 	surplus   func() int64 // nil without a floor; see KeepFree
+	retains   bool         // see Retain
 	downloads map[Digest]*Download
 	pins      map[Digest]struct{}
 	spare     map[Digest]struct{} // complete blobs that are evicted first

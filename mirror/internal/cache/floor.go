@@ -28,6 +28,9 @@ func (c *Cache) KeepFree(measure func() Space) {
 	c.group.Go(func() { c.watchSpace(measure) })
 }
 
+// Retain makes the floor evict nothing. Call it before KeepFree.
+func (c *Cache) Retain() { c.store.Retain() }
+
 func (c *Cache) watchSpace(measure func() Space) {
 	var warned time.Time
 	for {

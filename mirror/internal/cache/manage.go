@@ -56,6 +56,19 @@ func (c *Cache) Remove(d Digest) error {
 	return nil
 }
 
+// StoredFirst returns the digests, starting with those of which the cache has its own copy.
+func (c *Cache) StoredFirst(digests []Digest) []Digest {
+	var stored, others []Digest
+	for _, d := range digests {
+		if c.store.Has(d) {
+			stored = append(stored, d)
+		} else {
+			others = append(others, d)
+		}
+	}
+	return append(stored, others...)
+}
+
 // Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin. It copies a shared
 // file into the cache, and returns ErrShared if it cannot.
 func (c *Cache) Pin(d Digest, pinned bool) error {
