@@ -20,6 +20,9 @@ const (
 // pullStart matches the first request of a pull: the ping, or a manifest by tag.
 var pullStart = regexp.MustCompile(`^/v2/(.+/manifests/[^/:]+)?$`)
 
+// attachment matches the tag of a signature or a list of referrers, which a running pull may need.
+var attachment = regexp.MustCompile(`/manifests/sha(256|512)-[^/]+$`)
+
 // pullTracker lets the mirror's clients finish their pulls before the listener closes. Finishing
 // their requests is not enough: Podman and the hub's clients do not change sources within a pull.
 type pullTracker struct {
@@ -44,7 +47,7 @@ func (p *pullTracker) wrap(h http.Handler) http.Handler {
 func (p *pullTracker) begin(r *http.Request) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	if p.draining && pullStart.MatchString(r.URL.Path) {
+	if p.draining && pullStart.MatchString(r.URL.Path) && !attachment.MatchString(r.URL.Path) {
 		return false
 	}
 	p.active++

@@ -37,6 +37,7 @@ func TestDrainWaitsForWholePulls(t *testing.T) {
 			}
 			check("/v2/", http.StatusServiceUnavailable)
 			check("/v2/app/manifests/latest", http.StatusServiceUnavailable)
+			check("/v2/app/manifests/sha256-1.sig", http.StatusOK)
 			check("/v2/app/manifests/sha256:1", http.StatusOK)
 		})
 	}
