@@ -186,9 +186,13 @@ func mapValues[V any](m map[string]V, keys []string) (values []V) {
 func (d hostDir) sources() (endpoints []string) {
 	for _, host := range d.order {
 		list := d.Hosts[host].Capabilities
-		reads := len(list) == 0 || slices.ContainsFunc(list, func(c string) bool {
-			return strings.EqualFold(c, "pull") || strings.EqualFold(c, "resolve")
-		})
+		can := func(want string) bool {
+			return len(list) == 0 || slices.ContainsFunc(list, func(c string) bool { return strings.EqualFold(c, want) })
+		}
+		reads := can("pull") || can("resolve")
+		if sameSource(host, d.registry) { // with one capability, it leaves the other to the next host
+			reads = can("pull") && can("resolve")
+		}
 		if reads && !slices.Contains(d.installed(), host) {
 			endpoints = append(endpoints, host)
 		}

@@ -15,6 +15,7 @@ func TestInstallKeepsExistingCache(t *testing.T) {
 		{"containerd", hosts, "server = 'http://cache.test:80/'\n", "http://cache.test:80"},
 		{"containerd", hosts, "[host.a]\ncapabilities = ['push']\n[host.'cache.test']\ncapabilities = ['pull']\n", "https://cache.test"},
 		{"containerd", hosts, "[host.'https://cache.test/v2/hub']\noverride_path = true\n", "https://cache.test/v2/hub"},
+		{"containerd", hosts, "[host.'registry-1.docker.io']\ncapabilities = ['resolve']\n[host.'cache.test']\n", "https://cache.test"},
 		{"docker", daemonJSON, `{"registry-mirrors": ["https://user:password@cache.test/"]}`, "https://cache.test"},
 		{"k3s", k3sYAML, "mirrors: {docker.io: {endpoint: ['https://cache.test']}}\n", "https://cache.test"},
 		{"rke2", "etc/rancher/rke2/registries.yaml", "mirrors: {docker.io: {endpoint: [cache.test]}}\n", "https://cache.test"},
