@@ -59,8 +59,9 @@ func TestChainOfMachines(t *testing.T) {
 		alone := time.Duration(len(data)) * time.Second / rate
 		t.Logf("%d machines: the origin sent %.2f times the size; the last finished after %v, %.2f times as long as one alone",
 			len(all), float64(origin.sent)/float64(len(data)), took, took.Seconds()/alone.Seconds())
-		// Each follower requests one byte, to confirm the size.
-		if origin.sent > len(data)+len(all) || took > max(alone*14/10, alone+1500*time.Millisecond) {
+		// Each follower requests one byte, to confirm the size. In a long download, the first one
+		// also takes a sample, to tell a slow head from a slow origin.
+		if origin.sent > len(data)+len(all)+sizetest.Of(0, 0, 1<<20) || took > max(alone*14/10, alone+1500*time.Millisecond) {
 			t.Error("want one copy from the origin, and 1.4 times as long as one alone")
 		}
 	})
@@ -76,7 +77,8 @@ func TestCrowdQueuesForChain(t *testing.T) {
 		all := clusterOn(t, network, 32, origin, nil)
 		took := pullTogether(t, all, "/v2/app/blobs/"+blob, data, 100*time.Millisecond)
 		alone := time.Duration(len(data)/origin.rate) * time.Second
-		if origin.sent > len(data)+len(all) || took > alone*14/10 {
+		const sample = 512 << 10 // for the first follower only
+		if origin.sent > len(data)+len(all)+sample || took > alone*14/10 {
 			t.Errorf("the origin sent %.1f times the size, and the last machine took %v", float64(origin.sent)/float64(len(data)), took)
 		}
 	})

@@ -188,6 +188,7 @@ func TestPeersSendChunksConcurrently(t *testing.T) {
 		data := layer(1, parts*blobs.PartSize)
 		origin := newRegistry()
 		_, blob := origin.image("app", "latest", data)
+		origin.rate = blobs.PartSize // It gets to send one sample.
 		all := cluster(t, 7, origin, nil)
 		for _, i := range []int{2, 4, 6} { // in the same zone
 			source := liar{data: data, states: statesOf(t, data), pause: time.Second}
@@ -196,7 +197,7 @@ func TestPeersSendChunksConcurrently(t *testing.T) {
 		began := time.Now()
 		checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 		t.Logf("%d parts took %v, from %v", parts, time.Since(began), all[0].received(t))
-		if took := time.Since(began); took > parts*time.Second/2 || all[0].received(t)["origin"] > 0 {
+		if took := time.Since(began); took > parts*time.Second/2 || all[0].received(t)["origin"] > blobs.PartSize {
 			t.Error("too slow")
 		}
 	})
@@ -219,7 +220,7 @@ func TestSlowPeerIsReplaced(t *testing.T) {
 				began := time.Now()
 				checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
 				t.Logf("it took %v, from %v", time.Since(began), all[0].received(t))
-				if took := time.Since(began); took > 10*time.Second || all[0].received(t)["zone"] > 4*blobs.PartSize {
+				if took := time.Since(began); took > 3*time.Second || all[0].received(t)["zone"] > 4*blobs.PartSize {
 					t.Error("too slow")
 				}
 			})
@@ -238,7 +239,7 @@ func TestTricklingPeerIsReplaced(t *testing.T) {
 		slow.offer(t, all[1], data)
 		began := time.Now()
 		checkBody(t, "the client", all[0].get("/v2/app/blobs/"+blob), data)
-		if took := time.Since(began); took > 30*time.Second {
+		if took := time.Since(began); took > 2*time.Second {
 			t.Errorf("it took %v, from %v", took, all[0].received(t))
 		}
 	})

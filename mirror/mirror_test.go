@@ -121,7 +121,7 @@ func (r *registry) RoundTrip(q *http.Request) (*http.Response, error) {
 		answer.Header.Del("Content-Length")
 	}
 	if r.rate > 0 {
-		answer.Body = &slow{answer.Body, r}
+		answer.Body = &slow{answer.Body, r, q}
 	}
 	return answer, nil
 }
@@ -130,6 +130,7 @@ func (r *registry) RoundTrip(q *http.Request) (*http.Response, error) {
 type slow struct {
 	io.ReadCloser
 	of *registry
+	q  *http.Request
 }
 
 func (s *slow) Read(b []byte) (int, error) {
@@ -141,7 +142,9 @@ func (s *slow) Read(b []byte) (int, error) {
 	s.of.free = s.of.free.Add(time.Duration(n) * time.Second / time.Duration(s.of.rate))
 	wait := time.Until(s.of.free)
 	s.of.mu.Unlock()
-	time.Sleep(wait) // bubble: that of the test
+	if err := sleep(s.q, wait); err != nil {
+		return 0, err
+	}
 	return n, err
 }
 
@@ -598,10 +601,11 @@ func TestDownloadSurvivesStalledPeer(t *testing.T) {
 		all := clusterOn(t, p2ptest.Config{Seed: 1, Rate: 2 << 20}, 3, origin, nil)
 		checkBody(t, "the source", all[0].get("/v2/app/blobs/"+blob), data)
 		time.Sleep(time.Second)
+		origin.set(func() { origin.rate = 2 << 20 })
 		time.AfterFunc(2*time.Second, func() { all[0].net.Crash(0) })
 		began := time.Now()
 		checkBody(t, "the client", all[1].get("/v2/app/blobs/"+blob), data)
-		if from := all[1].received(t); time.Since(began) > 15*time.Second || from["elsewhere"] == 0 || from["origin"] == 0 || from["origin"] >= len(data) {
+		if from := all[1].received(t); time.Since(began) > 8*time.Second || from["elsewhere"] == 0 || from["origin"] == 0 || from["origin"] >= len(data) {
 			t.Errorf("it took %v, from %v", time.Since(began), from)
 		}
 	})

@@ -19,6 +19,7 @@ func TestRestartResumesDownload(t *testing.T) {
 				const parts = 9
 				data, origin := layer(1, parts*blobs.PartSize), newRegistry()
 				_, blob := origin.image("app", "latest", data)
+				origin.rate = blobs.PartSize // no faster than the peer
 				var cfg mirror.Config
 				all := cluster(t, 3, origin, func(i int, c *mirror.Config) {
 					if i == 0 {

@@ -23,6 +23,8 @@ func TestPullUsesFirstPeerWithRoomForStream(t *testing.T) {
 					nodetest.Saturate(t, all[2].node, all[i].node, d)
 				}
 			}
+			// If all are saturated, the machine waits only because the origin is down.
+			origin.set(func() { origin.down = min(busy[0], busy[1]) > 0 })
 			began := time.Now()
 			checkBody(t, "layer", all[2].get("/v2/app/blobs/"+blob), data)
 			if took, got := time.Since(began), all[2].received(t); took > min(busy[0], busy[1])+time.Second || got["origin"] > 0 {

@@ -46,8 +46,9 @@ func (r *forwardRun) follow(l *link) error {
 	}
 	for i := start; i < r.chunks() && err == nil; i++ {
 		var after State
-		if after, err = r.relay(l, body); err == nil {
-			witnesses, err = r.confirm(l, witnesses, after)
+		var arrived time.Time
+		if after, arrived, err = r.relay(l, body); err == nil {
+			witnesses, err = r.confirm(l, witnesses, after, arrived.Add(witnessTimeout))
 		}
 		if err == nil && i+1 < r.chunks() {
 			body, err = r.nextBody(l, i+1)
@@ -72,41 +73,41 @@ func (r *forwardRun) follow(l *link) error {
 
 // nextBody reads the header of chunk i. It has the peer's own state before that chunk.
 func (r *forwardRun) nextBody(l *link, i int) (*body, error) {
-	defer r.watch(l, i, crawlTimeout)()
+	defer r.gauge.await(l)()
 	return readBody(l.in, r.request(i))
 }
 
-// relay appends a chunk as it arrives, and returns the state after it.
-func (r *forwardRun) relay(l *link, b *body) (after State, err error) {
+// relay appends a chunk as it arrives, and returns the state after it. arrived is when all but its
+// last byte were here, which the peer holds back while it waits for its own witnesses.
+func (r *forwardRun) relay(l *link, b *body) (after State, arrived time.Time, err error) {
 	i := len(r.States)
 	buf, h := getBuffer(ChunkSize), shastate.Resume(before(r.States, i), b.Offset)
 	defer putBuffer(buf)
-	defer r.watch(l, i, crawlTimeout)()
+	defer r.gauge.await(l)()
 	for {
 		n, err := b.Read(buf)
 		if n > 0 {
-			if l.Received != nil {
-				l.Received(n)
+			l.received(n)
+			if b.left > 0 || n > 1 {
+				arrived = time.Now()
 			}
-			r.appending.Store(true)
-			err := r.Sink.Append(buf[:n])
-			if r.appending.Store(false); err != nil {
-				return after, err
+			if err := r.append(buf[:n]); err != nil {
+				return after, arrived, err
 			}
 			h.Write(buf[:n])
 		}
 		switch {
 		case err == io.EOF:
-			return stateAfter(h, i+1 == r.chunks()), nil
+			return stateAfter(h, i+1 == r.chunks()), arrived, nil
 		case err != nil:
-			return after, l.fail(err)
+			return after, arrived, l.fail(err)
 		}
 	}
 }
 
 // confirm checks the state after the current chunk against the object's SHA-256 or the witnesses.
 // It returns the witnesses that remain useful.
-func (r *forwardRun) confirm(l *link, witnesses []witness, after State) ([]witness, error) {
+func (r *forwardRun) confirm(l *link, witnesses []witness, after State, deadline time.Time) ([]witness, error) {
 	i := len(r.States)
 	if i+1 == r.chunks() {
 		if after != r.Sum {
@@ -114,7 +115,7 @@ func (r *forwardRun) confirm(l *link, witnesses []witness, after State) ([]witne
 		}
 		return nil, nil
 	}
-	deadline, claims := time.Now().Add(witnessTimeout), map[*link]State{}
+	claims := map[*link]State{}
 	witnesses = slices.DeleteFunc(witnesses, func(w witness) bool {
 		state, ok := w.next(deadline)
 		if ok && state != after {

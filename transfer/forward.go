@@ -8,11 +8,9 @@ import (
 	"io"
 	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // A Sink receives an object from its start to its end. One goroutine calls its methods, and any
@@ -33,13 +31,16 @@ type Sink interface {
 
 // A Peer is a server that a [Forward] download may use. The functions are called concurrently.
 type Peer struct {
+	// Name identifies the peer to the [Referee], and RTT is its round-trip time. Both are optional.
+	Name string
+	RTT  time.Duration
 	// Dial opens a connection to the peer's [Server]. If bulk is false, it carries only states and
 	// a few chunks. A peer that refuses a bulk connection is asked for the other kind.
 	Dial func(ctx context.Context, bulk bool) (Conn, error)
 	// Witness means that the peer is not asked for a bulk connection.
 	Witness bool
 	// Replaceable, if not nil, reports whether another peer has the whole object. It is called when
-	// this one has stalled, and the reference is no faster.
+	// this one has stalled, and no rival is faster.
 	Replaceable func(context.Context) bool
 	// Received, if not nil, is called whenever bytes of a chunk arrive.
 	Received func(bytes int)
@@ -70,9 +71,15 @@ type Forward struct {
 	// Peers lists the servers, of which the first is essential. If it has the whole object, up to
 	// three share the work. Otherwise it sends everything, and the others confirm its states.
 	Peers []Peer
-	// Reference, if not nil, fills p from a trusted origin. It replaces slow peers, and settles
-	// disputes between peers that do not have the whole object.
+	// Reference, if not nil, fills p from a trusted origin. It settles disputes between peers that do
+	// not have the whole object.
 	Reference func(ctx context.Context, p []byte, offset int64) error
+	// Rivals returns the sources to race against the peers, in order of preference. It is called from
+	// time to time, by one goroutine at once. If it is nil, the only rival is Reference.
+	Rivals func(context.Context, Pace) []Rival
+	// Referee, if not nil, is shared with other downloads. A peer that becomes unhealthy in its
+	// history is given up.
+	Referee *Referee
 	// Buffer, if not nil, returns how many bytes may be requested but not yet appended. The default
 	// and maximum is 32 MiB.
 	Buffer func() int64
@@ -81,10 +88,6 @@ type Forward struct {
 const (
 	// witnessTimeout is how long a download waits for the states of a peer other than the first.
 	witnessTimeout = 500 * time.Millisecond
-	// slowTimeout is how long a peer may take for a chunk that it has, and crawlTimeout for one that
-	// it is still receiving. Then the reference is tried, for up to slowTimeout.
-	slowTimeout  = 4 * time.Second
-	crawlTimeout = 15 * time.Second
 	// maxRepairs is the number of damaged chunks up to which the rest of a sink's data is reused.
 	maxRepairs = 8
 )
@@ -94,8 +97,7 @@ type forwardRun struct {
 	Forward // States grows with each commit
 	ctx     context.Context
 	jobs    sync.WaitGroup
-
-	appending atomic.Bool // a delay is due to the sink, not to a peer
+	gauge   gauge
 }
 
 // Run downloads the rest of the object. When it fails, the sink holds only committed chunks.
@@ -104,10 +106,14 @@ func (f Forward) Run(ctx context.Context) error {
 		return fmt.Errorf("%d peers for %d bytes: %w", len(f.Peers), f.Size, ErrNoPeers)
 	}
 	f.States, f.Peers = slices.Clone(f.States), f.Peers[:min(len(f.Peers), maxSources)]
+	if f.Referee == nil {
+		f.Referee = new(Referee)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	r := &forwardRun{Forward: f, ctx: ctx}
 	defer r.jobs.Wait()
 	defer cancel()
+	r.jobs.Go(r.watch)
 	err := r.run()
 	if err != nil && ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -123,7 +129,9 @@ func (r *forwardRun) run() error {
 	if r.chunks() == 1 {
 		return r.fetchSmall(first)
 	}
+	stop := r.gauge.await(first)
 	complete, err := first.describe()
+	stop()
 	if err != nil {
 		return first.fail(err)
 	}
@@ -161,6 +169,7 @@ func (r *forwardRun) fetchSmall(l *link) error {
 // begin prepares the sink for chunk i.
 func (r *forwardRun) begin(i int, proven bool) error {
 	r.States = r.States[:i]
+	r.gauge.update(func() { r.gauge.offset = int64(i) * ChunkSize })
 	if err := r.Sink.Rewind(i); err != nil {
 		return err
 	}
@@ -169,13 +178,24 @@ func (r *forwardRun) begin(i int, proven bool) error {
 
 // write appends and commits the next chunk.
 func (r *forwardRun) write(c *chunk) error {
-	if err := r.Sink.Append(c.data); err != nil {
+	if err := r.append(c.data); err != nil {
 		return err
 	}
 	return r.commit(c.after)
 }
 
+// append passes bytes to the sink. The time that this takes does not count against the peers.
+func (r *forwardRun) append(p []byte) error {
+	r.gauge.update(func() { r.gauge.blocked = true })
+	defer r.gauge.update(func() {
+		r.gauge.blocked = false
+		r.gauge.offset += int64(len(p))
+	})
+	return r.Sink.Append(p)
+}
+
 func (r *forwardRun) commit(after State) error {
+	r.gauge.update(func() { r.gauge.committed = r.gauge.meter.observed })
 	r.States = append(r.States, after)
 	return r.Sink.Commit(after)
 }
@@ -204,40 +224,18 @@ func (r *forwardRun) reference(ctx context.Context, i int, state State) (*chunk,
 	if r.Reference == nil {
 		return nil, errors.ErrUnsupported
 	}
-	ctx, cancel := context.WithTimeout(ctx, slowTimeout)
+	ctx, cancel := context.WithTimeout(ctx, stallTimeout)
 	defer cancel()
 	return r.load(i, state, func(p []byte, offset int64) error { return r.Reference(ctx, p, offset) })
 }
 
-// watch fails l with ErrSlow if, before stop is called and after the given time, the reference
-// delivers chunk i. It tries again at growing intervals, until l is exhausted.
-func (r *forwardRun) watch(l *link, i int, after time.Duration) (stop func()) {
-	ctx, cancel := context.WithCancel(r.ctx)
-	r.jobs.Go(func() {
-		for began := time.Now(); job.Sleep(ctx, after); after *= 2 {
-			if r.appending.Load() {
-				continue
-			}
-			c, err := r.reference(ctx, i, State{})
-			if err == nil {
-				putBuffer(c.data)
-			}
-			if ctx.Err() == nil && (err == nil || l.exhausted(ctx, time.Since(began))) {
-				l.cancel(ErrSlow)
-				return
-			}
-		}
-	})
-	return cancel
-}
-
 // fetch gets and hashes a single chunk.
 func (r *forwardRun) fetch(l *link, i int) (*chunk, error) {
-	defer r.watch(l, i, slowTimeout)()
+	defer r.gauge.await(l)()
 	if err := l.send(r.request(i)); err != nil {
 		return nil, err
 	}
-	c, err := receive(l.in, r.request(i), l.Received)
+	c, err := receive(l.in, r.request(i), l.received)
 	if err == nil {
 		c.hash()
 	}

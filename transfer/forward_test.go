@@ -244,6 +244,7 @@ func TestFollowAsksReferenceWhoLies(t *testing.T) {
 			objects[liar] = arrivingAt(objectOf(flip(data, chunk)), time.Second)
 			r := newForwardRig(t, data, objects...)
 			r.Sink, r.Reference = checkedSink{r.sink, data}, referenceOf(data)
+			r.Rivals = func(context.Context, transfer.Pace) []transfer.Rival { return nil }
 			if r.complete(t, data); !slices.Equal(r.blamed, []int{liar}) || r.received.Load() > 5*chunk {
 				t.Errorf("blamed %v, want %d; received %d bytes", r.blamed, liar, r.received.Load())
 			}

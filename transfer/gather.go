@@ -56,7 +56,7 @@ func (r *forwardRun) prove(l *link) (last *chunk, err error) {
 	if last.after != r.Sum {
 		return nil, ErrCorrupt
 	}
-	defer r.watch(l, 0, slowTimeout)()
+	defer r.gauge.await(l)()
 	if err = l.readStates(); err == nil && !leads(l.states, last) {
 		err = ErrCorrupt
 	}
@@ -181,49 +181,16 @@ func (r *forwardRun) schedule(links []*link, states []State) error {
 	defer s.jobs.Wait()
 	defer cancel()
 	s.write = func(_ int, c *chunk) error { return r.write(c) }
-	linkOf := map[*server]*link{}
 	for _, l := range links {
-		from := &server{received: l.Received, dropped: func(err error) { l.fail(err) }}
-		linkOf[from] = l
+		from := &server{received: l.received, dropped: func(err error) { l.fail(err) }}
 		s.use(from, func(context.Context) (Conn, error) { return l.conn, nil })
 	}
-	timeout := slowTimeout
 	s.check = func() error {
 		if len(s.sources) == 0 {
 			return ErrNoPeers
 		}
-		if time.Since(s.progress) < slowTimeout {
-			timeout = slowTimeout
-		}
-		if time.Since(s.progress) < timeout {
-			return nil
-		}
-		timeout *= 2
-		return r.replaceSlow(s, states, linkOf)
+		return nil
 	}
+	defer r.gauge.await(links...)()
 	return s.loop()
-}
-
-// replaceSlow tries to get the next chunk from the reference. If that works, it drops the servers
-// that were asked for the chunk.
-func (r *forwardRun) replaceSlow(s *scheduler, states []State, linkOf map[*server]*link) error {
-	if len(s.queue.tasks) == 0 {
-		return nil
-	}
-	t, i := s.queue.tasks[0], len(r.States)
-	c, err := r.reference(r.ctx, i, before(states, i))
-	for _, a := range slices.Clone(t.asked) {
-		if err == nil || linkOf[a.source.server].exhausted(r.ctx, time.Since(s.progress)) {
-			s.drop(a.source.server, ErrSlow)
-		}
-	}
-	if err != nil || !leads(states, c) {
-		return nil
-	}
-	c.from = new(server)
-	s.queue.supply(t, c)
-	if err := s.commit(); err != nil || len(s.sources) > 0 || s.queue.done() {
-		return err
-	}
-	return ErrNoPeers
 }

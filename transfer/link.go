@@ -16,6 +16,8 @@ type link struct {
 	ctx    context.Context // the connection closes when it is done
 	cancel context.CancelCauseFunc
 	failed sync.Once
+	// wasHealthy is what the history said of the peer when the link was made.
+	wasHealthy bool
 
 	conn   Conn
 	in     *bufio.Reader
@@ -27,7 +29,7 @@ type link struct {
 var errUnused = errors.New("the connection is not needed")
 
 func (r *forwardRun) newLink(p Peer) *link {
-	l := &link{Peer: p, run: r}
+	l := &link{Peer: p, run: r, wasHealthy: r.Referee.Healthy(p.Name)}
 	l.ctx, l.cancel = context.WithCancelCause(r.ctx)
 	return l
 }
@@ -56,9 +58,12 @@ func (l *link) fail(err error) error {
 	return fmt.Errorf("%w: %w", ErrNoPeers, err)
 }
 
-// exhausted reports whether to give up a peer that has not delivered a chunk for the given time.
-func (l *link) exhausted(ctx context.Context, waited time.Duration) bool {
-	return waited > maxWait || waited >= crawlTimeout && l.Replaceable != nil && l.Replaceable(ctx)
+// received counts bytes of a chunk.
+func (l *link) received(n int) {
+	l.run.gauge.meter.add(n)
+	if l.Received != nil {
+		l.Received(n)
+	}
 }
 
 func (l *link) send(q request) error {
@@ -88,7 +93,6 @@ func (l *link) sendAll(first int, states bool) {
 
 // describe checks the peer's size, and reports whether the peer has the whole object.
 func (l *link) describe() (complete bool, err error) {
-	defer l.run.watch(l, 0, slowTimeout)()
 	if err := l.send(l.run.request(0).forState()); err != nil {
 		return false, err
 	}

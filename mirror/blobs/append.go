@@ -1,6 +1,7 @@
 package blobs
 
 import (
+	"bytes"
 	"fmt"
 	"io/fs"
 	"slices"
@@ -33,11 +34,39 @@ func (l *Download) Commit(after State) error {
 	return nil
 }
 
-// Discard drops the bytes that have been appended but not committed.
+// Discard drops the bytes that have been appended but not committed. Peers that have read them can
+// continue if the next source sends the same ones, so a chain survives a change of source.
 func (l *Download) Discard() {
-	if l.pending > 0 {
-		l.rewind(l.have - l.pending)
+	if l.pending == 0 {
+		return
 	}
+	l.change(func() {
+		l.discarded = max(l.discarded, l.have)
+		l.before = max(l.before, l.have)
+		l.have -= l.pending
+	})
+	l.pending = 0
+}
+
+// checkDiscarded fails the readers of discarded bytes unless b, which replaces them, is equal.
+func (l *Download) checkDiscarded(b []byte) {
+	if l.discarded <= l.have {
+		return
+	}
+	old := make([]byte, min(int64(len(b)), l.discarded-l.have))
+	if _, err := l.ReadAt(old, l.have); err != nil || !bytes.HasPrefix(b, old) {
+		l.change(func() {
+			l.rewinds = append(l.rewinds, l.have)
+			l.discarded = 0
+		})
+	}
+}
+
+// Reach returns the number of bytes that peers may have read. It exceeds Have after Discard.
+func (l *Download) Reach() int64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return max(l.have, l.discarded)
 }
 
 // Rehash hashes what an earlier run has left. Other methods do that when they need to.
@@ -64,7 +93,7 @@ func (l *Download) ReadAt(b []byte, off int64) (int, error) {
 	}
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	if off < l.window.floor || off+int64(len(b)) > l.have {
+	if off < l.window.floor || off+int64(len(b)) > max(l.have, l.discarded) {
 		return 0, fs.ErrNotExist
 	}
 	l.window.read(b, off)

@@ -27,17 +27,18 @@ type Download struct {
 	pending  int64   // bytes at the end that hash has not read
 	verified bool    // the last part was committed
 
-	mu       sync.Mutex
-	changed  chan struct{} // closed at each change
-	have     int64
-	accepted int64   // bytes that clients may read
-	rewinds  []int64 // the offset of each rewind
-	before   int64   // the largest offset before a rewind
-	reserved int64   // in the store
-	size     int64   // -1 until it is known
-	right    bool    // the digest was checked
-	ended    bool
-	err      error // the cause of the failure
+	mu        sync.Mutex
+	changed   chan struct{} // closed at each change
+	have      int64
+	accepted  int64   // bytes that clients may read
+	discarded int64   // the end of the bytes that Discard has dropped, while they may be right
+	rewinds   []int64 // the offset of each rewind
+	before    int64   // the largest offset before a rewind
+	reserved  int64   // in the store
+	size      int64   // -1 until it is known
+	right     bool    // the digest was checked
+	ended     bool
+	err       error // the cause of the failure
 }
 
 func newDownload(s *Store, d Digest) (*Download, error) {

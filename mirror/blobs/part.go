@@ -28,6 +28,7 @@ func (l *Download) put(b []byte) (int, error) {
 	if err := l.reread(); err != nil {
 		return 0, err
 	}
+	l.checkDiscarded(b)
 	if l.window != nil {
 		if err := l.putWindow(b); err != nil {
 			return 0, err
@@ -90,6 +91,7 @@ func (l *Download) rewind(to int64) {
 	l.change(func() {
 		l.rewinds, l.before = append(l.rewinds, to), max(l.before, l.have)
 		l.have, l.accepted = to, min(l.accepted, to)
+		l.discarded = 0
 		if l.window != nil {
 			l.window.floor = min(l.window.floor, to)
 		}

@@ -101,7 +101,7 @@ func (r *Reader) readWindow(b []byte) (n int, err error) {
 		switch {
 		case r.at < w.floor:
 			err = ErrNoRoom
-		case r.at+int64(len(b)) > r.from.have: // rewound meanwhile
+		case r.at+int64(len(b)) > max(r.from.have, r.from.discarded): // rewound meanwhile
 			err = ErrWrong
 		default:
 			w.read(b, r.at)

@@ -3,6 +3,7 @@ package cache
 import (
 	"context"
 	"errors"
+	"math"
 	"net/http"
 	"strconv"
 	"strings"
@@ -22,7 +23,10 @@ const (
 	// rangeTTL is how long after the last range of a file its ranges are still added up.
 	rangeTTL = 10 * time.Minute
 	// rangeWait is how long a range waits for a download in progress to reach it.
-	rangeWait      = time.Second
+	rangeWait = time.Second
+	// copyPerRange is how many bytes from a peer are worth one request to the origin. A file is copied
+	// from a peer once its ranges have paid for that.
+	copyPerRange   = 32 << 20
 	maxRangedFiles = 10_000
 )
 
@@ -33,46 +37,71 @@ type rangeTracker struct {
 }
 
 type rangeUsage struct {
-	bytes int64
-	last  time.Time
+	bytes   int64
+	count   int64
+	last    time.Time
+	copyAt  int64     // the count at which to look for a peer again
+	copying time.Time // when a copy from a peer was started for these ranges
+}
+
+// update applies f to the usage of a file, and returns the result.
+func (t *rangeTracker) update(d blobs.Digest, f func(*rangeUsage)) rangeUsage {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	usage, _ := t.files.Get(d)
+	if time.Since(usage.last) >= rangeTTL {
+		usage = rangeUsage{}
+	}
+	f(&usage)
+	usage.last = time.Now()
+	t.files.Add(d, usage)
+	return usage
 }
 
 // add records n more bytes of a file and returns the total.
 func (t *rangeTracker) add(d blobs.Digest, n int64) int64 {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	if usage, ok := t.files.Get(d); ok && time.Since(usage.last) < rangeTTL {
-		n += usage.bytes
-	}
-	t.files.Add(d, rangeUsage{n, time.Now()})
-	return n
+	return t.update(d, func(u *rangeUsage) { u.bytes += n }).bytes
 }
 
 // proxyRange serves a small range of an uncached blob from the origin, and reports whether the
-// request is done.
-//
-// Peers are not used, because a chunk from a peer cannot be verified without the rest of the blob.
-// If the origin fails, the caller falls back to a whole download, which does use them.
+// request is done. If the origin fails, the caller falls back to a whole download.
 func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done bool, err error) {
 	if b.Origin == nil || !isPlainRange(w, r) || c.has(b.Digest) {
 		return false, nil
 	}
-	if b.Size > 0 && !c.isSmallRange(r, b.Digest, b.Size) || c.downloadServes(r, b.Digest) {
+	size := b.probableSize()
+	waited := c.store.Arrives(b.Digest) // cacheServes waits for that download
+	if size > 0 && !c.isSmallRange(r, b.Digest, size) || c.cacheServes(r, b) {
+		return false, nil
+	}
+	// A range that starts the download is served by it, so that the origin sends its bytes once.
+	want, counted := requestedRange(r, size)
+	if counted && c.countRange(r.Context(), b, want, size) && !waited && c.downloadServes(r, b.Digest) {
 		return false, nil
 	}
 	resp, err := c.openInTime(w, r, b)
 	if err != nil {
 		return errors.Is(err, ErrRange), err
 	}
-	if !resp.partial || !c.isSmallRange(r, b.Digest, resp.size) {
+	if !resp.partial || resp.size != size && !c.isSmallRange(r, b.Digest, resp.size) {
 		resp.Close()
 		return false, nil
 	}
-	if c.ranges.add(b.Digest, resp.span.length()) > resp.size/rangeShare && c.store.Fits(resp.size) && c.admitShard(r.Context(), b) {
-		c.prefetch(r.Context(), b)
+	if !counted {
+		c.countRange(r.Context(), b, resp.span, resp.size)
 	}
 	c.relay(w, r, b, resp)
 	return true, nil
+}
+
+// countRange adds a range to those of a blob, and starts the download if they are too many. It
+// reports whether they are, and the range is long enough for a segment.
+func (c *Cache) countRange(ctx context.Context, b Blob, want span, size int64) bool {
+	if c.ranges.add(b.Digest, want.length()) <= size/rangeShare || !c.store.Fits(size) || !c.admitShard(ctx, b) {
+		return false
+	}
+	c.prefetch(ctx, b)
+	return want.length() >= minSegment
 }
 
 // isPlainRange reports whether r requests one range of a blob, with no precondition that may fail.
@@ -96,8 +125,46 @@ func (c *Cache) isSmallRange(r *http.Request, d blobs.Digest, size int64) bool {
 		(want.length() <= maxShortRange || c.ranges.add(d, 0)+want.length() <= limit)
 }
 
-// downloadServes reports whether a download in progress should serve r: the range is large, or the
-// download reaches its end within rangeWait.
+// cacheServes reports whether a download should serve the small range that r requests.
+//
+// A peer's chunk cannot be verified without the rest of the blob, and a client that reads little of
+// a blob cannot verify it either. So it gets a peer's bytes only from a complete copy.
+func (c *Cache) cacheServes(r *http.Request, b Blob) bool {
+	usage := c.ranges.update(b.Digest, func(u *rangeUsage) { u.count++ })
+	size := b.probableSize()
+	if size > 0 && size <= usage.count*copyPerRange && usage.count >= usage.copyAt && c.store.Fits(size) && !c.store.Arrives(b.Digest) {
+		usage = c.copyFromPeer(r.Context(), b)
+	}
+	if usage.copying.IsZero() || usage.bytes > size/rangeShare {
+		return c.downloadServes(r, b.Digest)
+	}
+	ctx, cancel := context.WithDeadline(r.Context(), usage.copying.Add(rangeWait))
+	defer cancel()
+	file, err := c.store.Open(ctx, b.Digest)
+	if err != nil {
+		return false
+	}
+	defer file.Close()
+	_ = file.Await(ctx, math.MaxInt64) // until the download has ended
+	return file.Verified()
+}
+
+// copyFromPeer starts the download of a blob if a peer has all of it.
+func (c *Cache) copyFromPeer(ctx context.Context, b Blob) rangeUsage {
+	search := &download{Cache: c, blob: b, digest: b.Digest}
+	search.lookUp(ctx, localGrace)
+	if !search.anyWhole(ctx, search.known) {
+		return c.ranges.update(b.Digest, func(u *rangeUsage) { u.copyAt = 2 * u.count })
+	}
+	usage := c.ranges.update(b.Digest, func(u *rangeUsage) { u.copying = time.Now() })
+	if c.admitShard(ctx, b) {
+		c.prefetch(ctx, b)
+	}
+	return usage
+}
+
+// downloadServes reports whether a download in progress should serve r: the range is large, is
+// worth a segment, or arrives within rangeWait.
 func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), rangeWait)
 	defer cancel()
@@ -111,7 +178,16 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 		return false
 	}
 	want, _ := requestedRange(r, size)
-	return !c.isSmallRange(r, d, size) || file.Await(ctx, want.to-1) == nil
+	_, fromOrigin := c.segments.Load(d)
+	if !c.isSmallRange(r, d, size) || fromOrigin && c.suitsSegment(want, size) {
+		return true
+	}
+	if at := c.chains.get(d).position; at.intake != nil && time.Since(at.since) > rangeWait {
+		if float64(want.to-file.Have()) > at.rate()*rangeWait.Seconds() {
+			return false
+		}
+	}
+	return file.Await(ctx, want.to-1) == nil
 }
 
 // requestedRange returns the bytes that r requests of a file of the given size. It returns false

@@ -125,10 +125,8 @@ type Config struct {
 }
 
 const (
-	// banTime is how long a peer is not used after it has sent corrupt data.
-	banTime   = time.Hour
-	maxBanned = 10_000
-	maxZones  = 10_000
+	maxLocations = 10_000
+	maxOrigins   = 1000
 )
 
 // Cache is a store of blobs that is filled from peers and origins. It is safe for concurrent use.
@@ -138,12 +136,16 @@ type Cache struct {
 	store     *blobs.Store
 	chains    chains
 	shared    shared
-	zones     *lru.Cache[peer.ID, string]
-	banned    *lru.Cache[peer.ID, time.Time]
+	locations *lru.Cache[peer.ID, location]
 	verifier  verifier
 	shardSets *lru.Cache[string, *shardSet]
 	ranges    rangeTracker
 	meter     Meter
+
+	sources     transfer.Referee                  // how peers and origins have performed
+	originTimes *lru.Cache[string, time.Duration] // per MiB of the last download, by OriginID
+	waste       budget
+	segments    sync.Map // Digest to the *segments of its download from the origin
 
 	peerDownloads atomic.Int32    // number of downloads from peers
 	arriving      sync.Map        // Digest to the OriginID of its download
@@ -158,7 +160,7 @@ type Cache struct {
 func Open(cfg Config) (*Cache, error) {
 	c := &Cache{
 		cfg: cfg, node: cfg.Node, meter: cfg.Meter, shared: shared{dirs: cfg.Shared},
-		banned: newCache[peer.ID, time.Time](maxBanned), zones: newCache[peer.ID, string](maxZones),
+		locations: newCache[peer.ID, location](maxLocations), originTimes: newCache[string, time.Duration](maxOrigins),
 		verifier: verifier{
 			latest: newCache[Digest, *verification](maxVerifications),
 			slots:  make(chan struct{}, maxHashing),
@@ -173,6 +175,9 @@ func Open(cfg Config) (*Cache, error) {
 	}
 	var err error
 	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.withdraw); err != nil {
+		return nil, err
+	}
+	if err := c.removeSegments(); err != nil {
 		return nil, err
 	}
 	c.group = job.NewGroup()

@@ -2,6 +2,8 @@ package cache
 
 import (
 	"sync"
+	"sync/atomic"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 )
@@ -23,8 +25,33 @@ type chainLink struct {
 	follower peer.AddrInfo
 	streams  int           // of the follower
 	last     peer.AddrInfo // the latest requester that was rejected
-	head     bool          // this machine downloads from the origin
-	hops     int           // otherwise, its distance from the head
+	position
+}
+
+// A position describes where a machine gets a blob.
+type position struct {
+	small   bool           // the blob probably needs no chain
+	head    bool           // the machine downloads from the origin
+	source  *peer.AddrInfo // or else from this peer, if any
+	hops    int            // its distance from the head
+	*intake                // from that source
+}
+
+// An intake measures what arrives from a source.
+type intake struct {
+	since  time.Time
+	bytes  atomic.Int64
+	latest atomic.Int64 // the time of the last bytes, as a time.Duration after since
+}
+
+func (in *intake) add(bytes int) {
+	in.bytes.Add(int64(bytes))
+	in.latest.Store(int64(time.Since(in.since)))
+}
+
+// rate returns the average bytes per second.
+func (in *intake) rate() float64 {
+	return float64(in.bytes.Load()) / max(time.Since(in.since), time.Millisecond).Seconds()
 }
 
 // update applies f to the link for d, and returns the result.
@@ -36,7 +63,7 @@ func (c *chains) update(d Digest, f func(*chainLink)) chainLink {
 	if c.links == nil {
 		c.links = map[Digest]chainLink{}
 	}
-	if c.links[d] = link; link.streams == 0 && !link.head && link.hops == 0 {
+	if c.links[d] = link; link.streams == 0 && link.position == (position{}) {
 		delete(c.links, d)
 	}
 	return link
@@ -44,8 +71,17 @@ func (c *chains) update(d Digest, f func(*chainLink)) chainLink {
 
 func (c *chains) get(d Digest) chainLink { return c.update(d, func(*chainLink) {}) }
 
-func (c *chains) setPosition(d Digest, head bool, hops int) {
-	c.update(d, func(l *chainLink) { l.head, l.hops = head, hops })
+func (c *chains) setPosition(d Digest, at position) {
+	c.update(d, func(l *chainLink) { l.position = at })
+}
+
+// moveTo records that the download turns to another source.
+func (d *download) moveTo(at position) {
+	size := d.blob.probableSize()
+	at.small = 0 < size && size <= small
+	d.intake = &intake{since: time.Now()}
+	at.intake = d.intake
+	d.chains.setPosition(d.digest, at)
 }
 
 // join makes p the follower. If there is another one, it returns the peers that p should try.

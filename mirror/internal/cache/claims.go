@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -12,6 +12,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 )
 
 // When many machines want a new blob at the same time, one of them downloads it from the origin.
@@ -22,19 +23,40 @@ const (
 	claimRenewal = 2 * time.Second
 	claimTimeout = time.Second
 	maxClaims    = 100_000
+	// claimQuota is the number of claims and renewals that a root records for a machine in claimTTL.
+	claimQuota = 4096
+	// maxClaimants is the number of machines whose quotas a root tracks.
+	maxClaimants = 10_000
+	// These bound the bytes of a request, of its zone, and of the addresses that a root keeps.
+	maxClaimSize = 64 << 10
+	maxZoneSize  = 256
+	maxAddrsSize = 1024
 )
 
 // Claims handles claims at the root of a blob's GUID.
 type Claims struct {
-	mu sync.Mutex
-	of map[tapestry.GUID]claim
+	mu      sync.Mutex
+	holders *recent.Map[tapestry.GUID, peer.AddrInfo]
+	quotas  quotas
 
 	queues queues
 }
 
-type claim struct {
-	by    peer.AddrInfo
-	until time.Time
+// quotas counts the requests of each machine, in periods of claimTTL.
+type quotas struct{ used *recent.Map[peer.ID, *int] }
+
+// take counts a request, and reports whether it is within the limit.
+func (q *quotas) take(p peer.ID, limit int) bool {
+	if q.used == nil {
+		q.used = recent.NewMap[peer.ID, *int](maxClaimants, claimTTL)
+	}
+	used, ok := q.used.Get(p)
+	if !ok {
+		used = new(int)
+		q.used.Put(p, used)
+	}
+	*used++
+	return *used <= limit
 }
 
 // claimRequest is the message to the root, as JSON.
@@ -50,65 +72,81 @@ type claimRequest struct {
 // Deliver responds to a claim with the machine that holds it, or with a place in the queue.
 func (c *Claims) Deliver(_ context.Context, in tapestry.Message) ([]byte, error) {
 	var q claimRequest
-	if err := json.Unmarshal(in.Payload, &q); err != nil || q.By.ID.Validate() != nil {
+	if len(in.Payload) > maxClaimSize || json.Unmarshal(in.Payload, &q) != nil || q.By.ID.Validate() != nil || len(q.Zone) > maxZoneSize {
 		return nil, errors.New("want a claim")
 	}
+	if tapestry.NodeIDFromPeer(q.By.ID) != in.From {
+		return nil, errors.New("want a claim in the sender's own name")
+	}
+	q.By = trimAddrs(q.By)
 	if q.Queue {
 		return json.Marshal(c.queues.join(queueKey{in.Key, q.Zone}, q.By))
 	}
 	return json.Marshal(c.take(in.Key, q))
 }
 
-// take returns the holder of the claim.
+// trimAddrs returns p with those of its addresses that fit into maxAddrsSize.
+func trimAddrs(p peer.AddrInfo) peer.AddrInfo {
+	trimmed, left := peer.AddrInfo{ID: p.ID}, maxAddrsSize
+	for _, addr := range p.Addrs {
+		if size := len(addr.String()); 0 < size && size <= left {
+			trimmed.Addrs = append(trimmed.Addrs, addr)
+			left -= size
+		}
+	}
+	return trimmed
+}
+
+// take returns the holder of the claim. A machine beyond its quota gets a free claim too, but
+// nobody is referred to it.
 func (c *Claims) take(g tapestry.GUID, q claimRequest) peer.AddrInfo {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	now := time.Now()
-	held, known := c.of[g]
-	mine := held.by.ID == q.By.ID
-	for _, id := range q.Failed {
-		known = known && id != tapestry.NodeIDFromPeer(held.by.ID)
+	if c.holders == nil {
+		c.holders = recent.NewMap[tapestry.GUID, peer.AddrInfo](maxClaims, claimTTL)
 	}
+	holder, held := c.holders.Get(g)
+	mine := holder.ID == q.By.ID
 	switch {
 	case q.Over:
 		if mine {
-			delete(c.of, g)
+			c.holders.Remove(g)
 		}
-		return q.By
-	case known && !mine && now.Before(held.until):
-		return held.by
-	}
-	if c.of == nil || len(c.of) >= maxClaims {
-		maps.DeleteFunc(c.of, func(_ tapestry.GUID, held claim) bool { return now.After(held.until) })
-	}
-	if c.of == nil {
-		c.of = map[tapestry.GUID]claim{}
-	}
-	if len(c.of) < maxClaims {
-		c.of[g] = claim{q.By, now.Add(claimTTL)}
+	case held && !mine && !slices.Contains(q.Failed, tapestry.NodeIDFromPeer(holder.ID)):
+		return holder
+	case c.quotas.take(q.By.ID, claimQuota):
+		c.holders.Put(g, q.By)
 	}
 	return q.By
 }
 
-// claim returns the holder of the claim, or true if that is this machine. If the root does not
-// respond, this machine acts as the holder.
-func (d *download) claim(ctx context.Context) (holder peer.AddrInfo, mine bool) {
-	holder, err := d.sendClaim(ctx, claimRequest{Failed: d.failures()})
-	if err == nil && holder.ID != d.cfg.Host.ID() {
-		if !d.usable(holder.ID) { // the next claim replaces it
-			d.fail(holder.ID)
+// claim reports whether this machine gets the claim, and otherwise sets d.holder. If the root does
+// not respond in time, this machine acts as the holder.
+func (d *download) claim(ctx context.Context) (mine bool) {
+	began := time.Now()
+	asking, done := d.withinBudget(ctx)
+	holder, err := d.sendClaim(asking, claimRequest{Failed: d.exclusions()})
+	taken := err == nil && holder.ID != d.cfg.Host.ID()
+	done(taken && d.usable(holder.ID))
+	if taken {
+		d.holder = holder
+		d.remember(holder)
+		if d.rtt == 0 {
+			d.rtt = time.Since(began)
 		}
-		return holder, false
+		if !d.usable(holder.ID) { // the next claim replaces it
+			d.exclude(holder.ID)
+		}
+		return false
 	}
 	d.claimed = true
-	d.chains.setPosition(d.digest, true, 0)
 	ctx, d.endClaim = context.WithCancel(ctx)
 	d.group.Go(func() {
 		for job.Sleep(ctx, claimRenewal) {
 			d.sendClaim(ctx, claimRequest{}) // after a failure, the next renewal follows soon
 		}
 	})
-	return holder, true
+	return true
 }
 
 func (d *download) sendClaim(ctx context.Context, q claimRequest) (holder peer.AddrInfo, err error) {

@@ -7,9 +7,11 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -34,9 +36,16 @@ type download struct {
 	digest     Digest
 	file       *blobs.Download
 	transient  bool
-	originOnly bool // the last attempt does not depend on peers
+	originOnly bool // peers are used only if the origin fails
 
 	known     []peer.AddrInfo
+	rtt       time.Duration // to the furthest of them
+	holder    peer.AddrInfo // of the claim, if that is another machine
+	winner    peer.AddrInfo // of the latest race, until it is asked
+	intake    *intake       // from the current source
+	headRace  headRace
+	surveys   int       // number of peers that have been considered as rivals
+	size      int64     // as the latest peer has reported it
 	suspects  []peer.ID // are responsible for the size and the bytes from peers
 	furthest  int64     // the most bytes that the file has had
 	originErr error     // why the origin has failed in mid-transfer
@@ -46,15 +55,17 @@ type download struct {
 	senders   sync.Map // set of the peer.IDs that have sent bytes in the current transfer
 	allowedAt sync.Map // peer.ID to time.Time
 
-	mu     sync.Mutex
-	failed []tapestry.ID
+	mu       sync.Mutex
+	excluded []tapestry.ID
 }
 
 // fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
 // because peers may want the blob too.
 func (c *Cache) fetch(file *blobs.Download, b Blob) {
 	transient := c.store.IsTransient(b.Digest)
-	c.Reannounce(b.Digest)
+	if !b.isTiny() { // Until a tiny blob is complete, its claim leads to it.
+		c.Reannounce(b.Digest)
+	}
 	var err error
 	for attempt := 1; ; attempt++ {
 		originOnly := attempt == maxAttempts && b.Origin != nil
@@ -71,13 +82,21 @@ func (c *Cache) fetch(file *blobs.Download, b Blob) {
 		c.withdraw([]Digest{b.Digest})
 	} else if err != nil {
 		c.reannounce(b.Digest)
+	} else if b.isTiny() {
+		c.Reannounce(b.Digest)
 	}
 }
 
 func (d *download) run(ctx context.Context) (err error) {
 	defer func() { d.releaseClaim(err == nil && !d.transient && !d.private(d.digest)) }()
-	defer d.chains.setPosition(d.digest, false, 0)
+	defer d.chains.setPosition(d.digest, position{})
+	began := time.Now()
+	d.originOnly = d.originOnly || d.blob.isTiny() && d.waste.left() < maxWaste/2
 	err = d.receive(ctx)
+	if d.blob.isTiny() && !d.originOnly && d.hasOrigin() {
+		worth, _ := d.worth()
+		d.waste.spend(time.Since(began) - worth)
+	}
 	if err == nil {
 		if valid, _ := d.file.Complete(); valid && d.blob.Done != nil {
 			d.blob.Done()
@@ -86,7 +105,7 @@ func (d *download) run(ctx context.Context) (err error) {
 	}
 	if errors.Is(err, blobs.ErrWrong) {
 		for _, p := range d.suspects {
-			d.ban(p)
+			d.sources.Ban(string(p))
 		}
 	}
 	return err
@@ -97,25 +116,25 @@ func (d *download) receive(ctx context.Context) error {
 	if err := d.file.Rehash(); err != nil {
 		return err
 	}
-	for forgiven := false; ; {
-		s, r := d.findPeer(ctx)
+	for {
+		d.moveTo(position{})
+		var s *peerStream
+		var r *round
+		if !d.originOnly || !d.hasOrigin() {
+			s, r = d.findPeer(ctx)
+		}
+		if s == nil && d.originErr != nil {
+			return d.originErr
+		}
 		if s == nil {
-			err := d.originErr
-			if err == nil {
-				err = d.fromOrigin(ctx)
-			}
+			err := d.fromOrigin(ctx)
 			if !errors.Is(err, ErrUnavailable) || ctx.Err() != nil {
 				return err
 			}
 			// A peer may have the blob by now, and a slow one is better than none.
-			if d.originErr = err; !forgiven {
-				forgiven, d.failed = true, nil
-			}
-			r = d.newRound(true)
-			r.mayQueue = false
-			if s = d.tryKnown(ctx, r); s == nil {
-				return err
-			}
+			d.originErr = err
+			d.excluded = nil
+			continue
 		}
 		err := d.fromPeers(ctx, s, r)
 		if !errors.Is(err, transfer.ErrNoPeers) || ctx.Err() != nil {
@@ -123,7 +142,7 @@ func (d *download) receive(ctx context.Context) error {
 		}
 		logger.Infow("a peer has failed; trying another source", "sha256", d.digest, "peer", s.peer.ID, "error", err)
 		if d.file.Have() <= d.furthest {
-			d.fail(s.peer.ID)
+			d.exclude(s.peer.ID)
 		}
 		d.furthest = max(d.furthest, d.file.Have())
 	}
@@ -136,7 +155,8 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	defer first.close()
 	d.peerDownloads.Add(1)
 	defer d.peerDownloads.Add(-1)
-	d.chains.setPosition(d.digest, false, first.hops+1)
+	d.size = first.size
+	d.moveTo(position{source: &first.peer, hops: first.hops + 1})
 	states, err := d.file.Resume()
 	if err != nil {
 		return err
@@ -146,8 +166,10 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	d.senders.Store(first.peer.ID, true)
 	f := transfer.Forward{
 		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
-		Peers:  []transfer.Peer{d.newPeer(ctx, first.peer)},
-		Buffer: func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
+		Peers:   []transfer.Peer{d.newPeer(ctx, first.peer)},
+		Referee: &d.sources,
+		Rivals:  func(ctx context.Context, pace transfer.Pace) []transfer.Rival { return d.rivals(ctx, first, pace) },
+		Buffer:  func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
 	}
 	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.conn(ctx, first, bulkPath), nil }
 	others := r.referrers
@@ -161,11 +183,14 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 			f.Peers = append(f.Peers, helper)
 		}
 	}
-	if d.blob.Origin != nil && d.originErr == nil {
+	if d.hasOrigin() {
 		f.Reference = d.readOrigin
 	}
 	err = f.Run(ctx)
 	d.file.Discard()
+	if err == nil && d.sources.Healthy(string(first.peer.ID)) {
+		d.sources.Succeeded(string(first.peer.ID))
+	}
 	if out.used {
 		if out.proven { // what contradicted these peers has been discarded
 			d.suspects = nil
@@ -186,61 +211,84 @@ func (d *download) plausible(ctx context.Context, size int64) bool {
 	if size <= maxUnconfirmed || size == d.blob.Size {
 		return true
 	}
-	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
-	defer cancel()
-	if body, actual, err := d.openOrigin(ctx, d.blob, span{0, 1}); err == nil {
-		if body.Close(); actual >= 0 {
-			return size == actual
-		}
+	if actual, err := d.originSize(ctx); err == nil && actual >= 0 {
+		return size == actual
 	}
 	return size <= d.cfg.MaxBytes-d.store.Bytes()
 }
 
-// wholeElsewhere reports whether a usable peer other than p has the whole blob.
-func (d *download) wholeElsewhere(ctx context.Context, p peer.ID) bool {
-	return slices.ContainsFunc(d.locate(ctx, d.digest, d.failures()...), func(other peer.AddrInfo) bool {
-		if other.ID == p || !d.usable(other.ID) {
+// originSize asks the origin for the size of the blob, which is -1 if it does not tell.
+func (d *download) originSize(ctx context.Context) (int64, error) {
+	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
+	defer cancel()
+	body, size, err := d.openOrigin(ctx, d.blob, span{0, 1})
+	if err == nil {
+		body.Close()
+	}
+	return size, err
+}
+
+// anyWhole reports whether one of the peers has the whole blob, and may be used.
+func (d *download) anyWhole(ctx context.Context, peers []peer.AddrInfo) bool {
+	peers = slices.DeleteFunc(slices.Clone(peers), func(p peer.AddrInfo) bool { return !d.usable(p.ID) })
+	for {
+		s := d.connect(ctx, peers, singlePath, joinNow, func(peer.AddrInfo, error) {})
+		if s == nil {
 			return false
 		}
-		s, err := d.connect(ctx, other, singlePath, joinNow)
-		if err == nil {
-			s.close()
+		s.close()
+		if s.whole {
+			return true
 		}
-		return err == nil && s.whole
-	})
+		peers = peers[1+slices.IndexFunc(peers, func(p peer.AddrInfo) bool { return p.ID == s.peer.ID }):]
+	}
+}
+
+// counter returns the counter for the bytes from p.
+func (c *Cache) counter(p peer.ID) Counter {
+	if c.inZone(p) {
+		return c.meter.Zone
+	}
+	return c.meter.Elsewhere
 }
 
 // newPeer returns a peer whose connections end with ctx at the latest.
 func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
-	counter := d.meter.Elsewhere
-	if d.inZone(p.ID) {
-		counter = d.meter.Zone
-	}
+	counter := d.counter(p.ID)
+	at, _ := d.locations.Get(p.ID)
 	return transfer.Peer{
+		Name: string(p.ID), RTT: at.rtt,
 		Dial: func(dialCtx context.Context, bulk bool) (transfer.Conn, error) {
 			path := singlePath
 			if bulk {
 				path = bulkPath
 			}
-			s, err := d.connect(dialCtx, p, path, joinNow)
+			s, err := d.connectTo(job.WithoutQueuing(dialCtx), p, path, joinNow)
 			if err != nil {
 				return nil, err
 			}
 			return d.conn(ctx, s, path), nil
 		},
-		Replaceable: func(ctx context.Context) bool { return d.wholeElsewhere(ctx, p.ID) },
+		Replaceable: func(ctx context.Context) bool {
+			return d.anyWhole(ctx, d.locate(ctx, d.digest, append(d.exclusions(), tapestry.NodeIDFromPeer(p.ID))...))
+		},
 		Received: func(n int) {
 			counter.Add(float64(n))
+			d.intake.add(n)
 			d.senders.LoadOrStore(p.ID, true)
 		},
 		Failed: func(err error) {
 			if errors.Is(err, transfer.ErrCorrupt) {
 				logger.Warnw("a peer has sent corrupt data and is banned for an hour", "sha256", d.digest, "peer", p.ID)
-				d.ban(p.ID)
+				d.sources.Ban(string(p.ID))
 				d.group.Go(func() { d.reportCorruption(p, d.digest) })
 			}
-			if errors.Is(err, transfer.ErrCorrupt) || errors.Is(err, transfer.ErrSlow) {
-				d.fail(p.ID)
+			if errors.Is(err, transfer.ErrSlow) {
+				// If another download has given the peer up, this one may have no better source.
+				if d.hasOrigin() || d.sources.Healthy(string(p.ID)) {
+					d.exclude(p.ID)
+				}
+				d.sources.Failed(string(p.ID))
 			}
 		},
 	}
@@ -255,7 +303,8 @@ func (c *Cache) conn(ctx context.Context, s *peerStream, path string) transfer.C
 
 // fromOrigin downloads the rest of the blob from its origin.
 func (d *download) fromOrigin(ctx context.Context) error {
-	d.chains.setPosition(d.digest, true, 0)
+	d.moveTo(position{head: true})
+	began, had := time.Now(), d.file.Have()
 	body, size, err := d.openOrigin(ctx, d.blob, span{from: d.file.Have()})
 	if errors.Is(err, ErrRange) && d.file.Have() > 0 { // an earlier run has left all of it, or garbage
 		if valid, err := d.file.Complete(); err != nil || valid {
@@ -270,11 +319,16 @@ func (d *download) fromOrigin(ctx context.Context) error {
 	if size < 0 {
 		return errNoSize
 	}
+	ahead := d.beginSegments(ctx, size)
+	defer ahead.end()
 	if err := d.file.SetSize(size); err != nil {
 		return err
 	}
+	in := &assembler{segments: ahead, body: body, at: had, until: size}
+	defer in.closeSource()
 	for buf := make([]byte, min(originBuffer, size+1)); d.file.Have() < size; {
-		n, err := body.Read(buf)
+		n, err := in.Read(buf)
+		d.intake.add(n)
 		if _, err := d.file.Write(buf[:n]); err != nil {
 			return err
 		}
@@ -282,6 +336,7 @@ func (d *download) fromOrigin(ctx context.Context) error {
 			return fmt.Errorf("interrupted after %d of %d bytes: %w", d.file.Have(), size, err)
 		}
 	}
+	d.noteOriginTime(size-had, time.Since(began))
 	return nil
 }
 

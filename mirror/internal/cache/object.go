@@ -13,8 +13,8 @@ import (
 )
 
 // statesTimeout is how long a peer waits for the states of a file that is being hashed. After that,
-// the file is served like one that is still arriving.
-const statesTimeout = 2 * time.Second
+// the file is served like one that is still arriving. A longer wait would look like a stall.
+const statesTimeout = 250 * time.Millisecond
 
 // OpenObject implements transfer.Store for the blob of an upgraded stream.
 func (s *session) OpenObject(ctx context.Context, g tapestry.GUID) (transfer.Object, error) {

@@ -48,6 +48,7 @@ type peerStream struct {
 type refusal struct {
 	status  int
 	whole   bool // the peer has the whole blob
+	head    bool // it is waiting for the origin
 	instead []peer.AddrInfo
 }
 
@@ -55,6 +56,9 @@ type refusal struct {
 func (r *refusal) Error() string { return fmt.Sprintf("the peer responds with status %d", r.status) }
 
 func (r *refusal) temporary() bool { return r.status == http.StatusServiceUnavailable }
+
+// follower returns the follower of a peer that refers to others.
+func (r *refusal) follower() peer.AddrInfo { return r.instead[len(r.instead)-1] }
 
 // dial opens a stream to p and sends the first request. header may be nil.
 func (c *Cache) dial(ctx context.Context, p peer.AddrInfo, d Digest, path string, want span, header http.Header) (*peerStream, error) {
@@ -109,7 +113,7 @@ func (s *peerStream) roundTrip(path string, want span, header http.Header) (*htt
 	if resp.StatusCode == http.StatusPartialContent || resp.StatusCode == http.StatusSwitchingProtocols && header != nil {
 		return resp, s.stream.SetDeadline(time.Time{})
 	}
-	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true"}
+	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true", head: resp.Header.Get(headerHead) == "true"}
 	if json.Unmarshal([]byte(resp.Header.Get(headerAsk)), &r.instead) != nil {
 		r.instead = nil
 	}

@@ -103,6 +103,9 @@ func (s *session) reply(status int, header http.Header, body io.Reader, length i
 // refuse writes a response without a body, which refers the requester to other peers.
 func (s *session) refuse(status int, instead ...peer.AddrInfo) error {
 	header := http.Header{}
+	if status == http.StatusServiceUnavailable && s.chains.get(s.digest).head {
+		header.Set(headerHead, "true")
+	}
 	if len(instead) > 0 {
 		text, err := json.Marshal(instead)
 		if err != nil {
@@ -188,7 +191,8 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 // never becomes a cycle.
 func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead []peer.AddrInfo) {
 	link := s.chains.get(s.digest)
-	if r.path == bulkPath && !s.file.Retains(r.want.from) {
+	start := r.want.from / blobs.PartSize * blobs.PartSize
+	if r.path == bulkPath && !s.file.Retains(start) {
 		return http.StatusNotFound, link.referrals(s.peer)
 	}
 	ahead := func() bool { return s.file.Whole() || s.file.Have() > r.want.from }
@@ -196,7 +200,7 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 		return http.StatusServiceUnavailable, nil
 	}
 	size, known := s.file.KnownSize()
-	if r.path == bulkPath && r.mode != joinLeaf && (!known || size > small) {
+	if r.path == bulkPath && r.mode != joinLeaf && (!known && !link.small || size > small) {
 		if instead := s.chains.join(s.digest, r.from); instead != nil {
 			return http.StatusServiceUnavailable, instead
 		}
@@ -219,7 +223,7 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 		return http.StatusServiceUnavailable, nil
 	}
 	if s.admitted = r.path == bulkPath; s.admitted {
-		s.file.Follow(r.want.from)
+		s.file.Follow(start)
 	}
 	return http.StatusOK, nil
 }

@@ -17,6 +17,7 @@ const (
 	headerHops  = "Tapestry-Hops"  // the server's distance from the head of its chain
 	headerWhole = "Tapestry-Whole" // "true" if the server has the whole blob
 	headerAsk   = "Tapestry-Ask"   // peers to try instead, as JSON
+	headerHead  = "Tapestry-Head"  // "true" if the server is waiting for the origin
 	headerJoin  = "Tapestry-Join"  // a joinMode
 
 	upgradeProtocol = "tapestry-transfer"

@@ -4,7 +4,6 @@ import (
 	"context"
 	"encoding/json"
 	"errors"
-	"slices"
 	"sync"
 	"time"
 
@@ -21,7 +20,11 @@ import (
 const (
 	// queueTTL is how long a root remembers the last machine in a queue.
 	queueTTL  = 6 * time.Second
-	maxQueues = 1024
+	maxQueues = 4096
+	// maxPlaces is the number of places that a root remembers, and queueQuota the number that it gives
+	// one machine in claimTTL.
+	maxPlaces  = 16_384
+	queueQuota = 128
 	// A machine waits positionDelay longer for each position, up to maxPosition. If the chain grows
 	// slowly or is stuck, the machines then do not all turn to the origin at once.
 	positionDelay = 200 * time.Millisecond
@@ -39,6 +42,13 @@ type queues struct {
 	mu     sync.Mutex
 	last   *recent.Map[queueKey, *peer.AddrInfo]
 	length *recent.Map[tapestry.GUID, int]
+	places *recent.Map[placeKey, place]
+	quotas quotas
+}
+
+type placeKey struct {
+	guid tapestry.GUID
+	peer peer.ID
 }
 
 type queueKey struct {
@@ -46,31 +56,37 @@ type queueKey struct {
 	zone string
 }
 
-// join appends p to a queue.
+// join appends p to a queue. A machine has one place for a blob, and none beyond its quota.
 func (q *queues) join(key queueKey, p peer.AddrInfo) place {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	if q.last == nil {
 		q.last = recent.NewMap[queueKey, *peer.AddrInfo](maxQueues, queueTTL)
 		q.length = recent.NewMap[tapestry.GUID, int](maxQueues, queueTTL)
+		q.places = recent.NewMap[placeKey, place](maxPlaces, queueTTL)
+	}
+	if at, ok := q.places.Get(placeKey{key.guid, p.ID}); ok || !q.quotas.take(p.ID, queueQuota) {
+		return at
 	}
 	after, _ := q.last.Get(key)
 	length, _ := q.length.Get(key.guid)
 	q.last.Put(key, &p)
 	q.length.Put(key.guid, length+1)
-	return place{after, length + 1}
+	at := place{after, length + 1}
+	q.places.Put(placeKey{key.guid, p.ID}, at)
+	return at
 }
 
 // mayQueue reports whether the download may join the queue. One that has data could be ahead of its
 // predecessor, and a private one serves no successor.
 func (d *download) mayQueue() bool {
-	return !d.queued && d.file.Have() == 0 && !d.private(d.digest)
+	return !d.queued && d.originErr == nil && d.reach() == 0 && !d.private(d.digest)
 }
 
 // queue joins the queue for the blob, and returns a stream to the predecessor once that has data.
 // Without a predecessor it starts at a peer that has referred it in the round r. It returns nil if
-// the root has no queues, or if a peer fails or takes too long. The search started at began.
-func (d *download) queue(ctx context.Context, r *round, began time.Time) *peerStream {
+// the root has no queues, or if a peer fails or takes too long.
+func (d *download) queue(ctx context.Context, r *round) *peerStream {
 	d.queued = true
 	var at place
 	reply, err := d.askRoot(ctx, claimRequest{Queue: true, Over: true, Zone: d.cfg.Zone})
@@ -84,13 +100,14 @@ func (d *download) queue(ctx context.Context, r *round, began time.Time) *peerSt
 	if r.busy { // A peer has the whole blob, and can serve this machine as a leaf.
 		timeout = chainTimeout
 	}
-	ctx, cancel := context.WithDeadline(ctx, began.Add(timeout))
+	ctx, cancel := context.WithDeadline(ctx, r.began.Add(timeout))
 	defer cancel()
 	// Each attempt starts at the predecessor. A peer that it refers to may since have joined the queue
 	// behind this machine, and the two would wait for each other.
 	for {
+		next := time.Now().Add(minInterval)
 		s, retry := d.joinChainAt(ctx, r, *at.After)
-		if !retry || !job.Sleep(ctx, retryDelay) {
+		if !retry || !job.Sleep(ctx, time.Until(next)) {
 			return s
 		}
 	}
@@ -101,23 +118,21 @@ func (d *download) queue(ctx context.Context, r *round, began time.Time) *peerSt
 func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (s *peerStream, retry bool) {
 	for asked := map[peer.ID]bool{}; !asked[p.ID] && len(asked) < maxKnown && d.usable(p.ID); {
 		asked[p.ID] = true
-		s, err := d.connect(ctx, p, bulkPath, joinWait)
+		s, err := d.connectTo(ctx, p, bulkPath, joinWait)
 		refused := new(refusal)
+		errors.As(err, &refused)
 		switch {
 		case err == nil, ctx.Err() != nil:
 			return s, false
-		case errors.Is(err, tapestry.ErrBusy):
-			return nil, true
-		case !errors.As(err, &refused) || !refused.temporary():
-			d.fail(p.ID)
+		case !d.mayRetry(err) || d.isStuck(p.ID, refused):
+			d.exclude(p.ID)
 			return nil, false
 		case len(refused.instead) == 0:
 			return nil, true
 		}
-		if d.remember(p); !slices.ContainsFunc(r.referrers, func(o peer.AddrInfo) bool { return o.ID == p.ID }) {
-			r.referrers = append(r.referrers, p)
-		}
-		p = refused.instead[len(refused.instead)-1] // its follower
+		d.remember(p)
+		r.referrers = appendPeer(r.referrers, p)
+		p = refused.follower()
 	}
 	return nil, false
 }

@@ -64,10 +64,14 @@ func (c *Cache) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind 
 
 // sendRecord responds to a peer's AskPeers.
 func (s *session) sendRecord(kind string, d Digest) error {
-	if s.cfg.Records == nil {
-		return s.refuse(http.StatusNotFound)
+	var record []byte
+	var ok bool
+	switch {
+	case kind == progressKind:
+		record, ok = s.progressRecord(d)
+	case s.cfg.Records != nil:
+		record, ok = s.cfg.Records(kind, d)
 	}
-	record, ok := s.cfg.Records(kind, d)
 	if !ok {
 		return s.refuse(http.StatusNotFound)
 	}

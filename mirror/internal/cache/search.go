@@ -2,275 +2,220 @@ package cache
 
 import (
 	"context"
-	"crypto/sha256"
 	"errors"
-	"fmt"
-	"iter"
-	"net/http"
 	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
 const (
-	// locateTimeout bounds the lookup of peers with a blob.
-	locateTimeout = 500 * time.Millisecond
-	// searchTimeout is how long a download waits for peers that are busy or have nothing yet, before
+	// searchTimeout is how long a download waits for peers that respond but have nothing yet, before
 	// it uses the origin.
 	searchTimeout = 10 * time.Second
 	// chainTimeout is how long a download looks for the end of a chain, before it asks a peer that
 	// has the whole blob to serve it as well.
 	chainTimeout = 2 * time.Second
-	retryDelay   = 100 * time.Millisecond
+	// minInterval is the least time between the starts of two equal attempts. A peer holds a request
+	// until it has data, so this applies only if it refuses at once.
+	minInterval = 100 * time.Millisecond
 	// maxKnown is the number of peers that a download remembers.
 	maxKnown = 256
-	// allowTTL is how long the result of Blob.Allow for a peer is reused.
-	allowTTL = 3 * time.Second
 )
-
-// locate returns the peers that announce d. Those in this machine's zone come first.
-func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) []peer.AddrInfo {
-	peers, _ := c.locateWithin(ctx, d, 0, without...)
-	return peers
-}
-
-// localGrace is how many round trips a lookup waits for more peers after the first local one.
-const localGrace = 2
-
-// locateWithin is like locate. If rtts is not 0, it ends that many round trips after it has found a
-// peer, and reports whether there may be more.
-func (c *Cache) locateWithin(ctx context.Context, d Digest, rtts int, without ...tapestry.ID) (peers []peer.AddrInfo, more bool) {
-	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
-	defer cancel()
-	opts := []tapestry.LocateOption{tapestry.Limit(maxPeers), tapestry.Without(append(without, c.node.ID())...)}
-	if c.cfg.Zone != "" {
-		opts = append(opts, tapestry.Prefer(""))
-	}
-	search := func(ctx context.Context) iter.Seq2[tapestry.Replica, error] {
-		return c.node.LocateObject(ctx, guid(d), c.cfg.App, opts...)
-	}
-	found, more := job.CollectFirst(ctx, search, func(r tapestry.Replica) time.Duration { return time.Duration(rtts) * r.RTT })
-	for _, r := range found {
-		peers = append(peers, r.Peer)
-		c.zones.Add(r.Peer.ID, r.Zone)
-	}
-	return peers, more
-}
-
-// inZone reports whether a peer is known to be in this machine's zone.
-func (c *Cache) inZone(p peer.ID) bool {
-	zone, ok := c.zones.Get(p)
-	_, within := replicas.ZoneMatch(c.cfg.Zone, zone)
-	return ok && c.cfg.Zone != "" && within
-}
 
 // A round is one attempt to find a peer.
 type round struct {
-	leaf      bool // peers with the whole blob are asked to serve even if they have a follower
-	tried     map[peer.ID]bool
-	referrers []peer.AddrInfo // the peers that have a follower; they are further up the chain
-	busy      bool            // one of them has the whole blob, or a peer has no room for a stream
-	pending   bool            // some peer may be able to serve later
-	mayQueue  bool
-	metChain  bool // mayQueue is set, and a peer without the whole blob has a follower
+	began     time.Time // of the whole search
+	asked     map[peer.ID]bool
+	empty     map[peer.ID]bool // the peers that had no data, and have not been asked to wait for it
+	referrals []peer.AddrInfo  // the peers to ask next
+	referrers []peer.AddrInfo  // the peers that have a follower; they are further up the chain
+	forks     []fork           // the same peers
+	busy      bool             // one of them has the whole blob
+	pending   bool             // some peer may be able to serve later
+	metChain  bool             // the download may queue, and a referrer lacks the whole blob
+}
+
+// A fork is a peer that could serve this machine in addition to its follower.
+type fork struct {
+	peer     peer.AddrInfo
+	follower peer.ID
+	whole    bool
+}
+
+func newRound(began time.Time) *round {
+	return &round{began: began, asked: map[peer.ID]bool{}, empty: map[peer.ID]bool{}}
 }
 
 // findPeer returns a stream to the nearest peer that has the blob or is receiving it, or nil if
 // this machine should use the origin.
 func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
-	// A failed queue is followed by another round, however long it has taken.
-	for began, again := time.Now(), false; !d.claimed && !d.originOnly && (again || time.Since(began) < searchTimeout); {
-		r := d.newRound(time.Since(began) > chainTimeout)
-		if s := d.tryKnown(ctx, r); s != nil {
-			return s, r
-		}
-		switch {
-		case r.metChain, r.busy, r.pending && d.blob.Origin == nil:
-		case d.blob.Origin == nil || d.originErr != nil || d.private(d.digest):
-			return nil, nil
-		default:
-			holder, mine := d.claim(ctx)
-			if mine {
+	for began := time.Now(); ; {
+		r := newRound(began)
+		next, excluded := time.Now().Add(minInterval), len(d.exclusions())
+		s := d.tryKnown(ctx, r)
+		if s == nil && !r.metChain && !r.busy {
+			if !d.hasOrigin() && !r.pending || d.hasOrigin() && (d.private(d.digest) || d.claim(ctx)) {
 				return nil, nil
 			}
-			d.remember(holder)
-			r = d.newRound(false)
-			if s := d.try(ctx, r, holder, joinWait); s != nil {
-				return s, r
+			if d.hasOrigin() {
+				delete(r.asked, d.holder.ID)
+				r.referrals = []peer.AddrInfo{d.holder}
+				s = d.tryChain(ctx, r)
 			}
 		}
-		if again = r.metChain; again {
-			if s := d.queue(ctx, r, began); s != nil {
-				return s, r
-			}
-			continue
+		if s == nil && r.metChain {
+			s = d.queue(ctx, r)
 		}
-		if !job.Sleep(ctx, retryDelay) {
-			break
+		switch {
+		case s != nil:
+			return s, r
+		case r.metChain: // A failed queue is followed by another round, however long it has taken.
+		case time.Since(began) > searchTimeout, ctx.Err() != nil:
+			return nil, nil
+		case len(d.exclusions()) == excluded:
+			job.Sleep(ctx, time.Until(next))
 		}
 	}
-	return nil, nil
-}
-
-func (d *download) newRound(leaf bool) *round {
-	return &round{leaf: leaf, mayQueue: d.mayQueue(), tried: map[peer.ID]bool{}}
 }
 
 // tryKnown looks peers up, and tries each known one. Local peers do not wait for distant ones.
 func (d *download) tryKnown(ctx context.Context, r *round) *peerStream {
 	ctx, cancel := context.WithTimeout(ctx, searchTimeout)
 	defer cancel()
-	peers, more := d.locateWithin(ctx, d.digest, localGrace, d.failures()...)
-	if s := d.tryAll(ctx, r, peers); s != nil || !more {
-		return s
-	}
-	return d.tryAll(ctx, r, d.locate(ctx, d.digest, d.failures()...))
-}
-
-// tryAll adds peers to the known ones, and tries each of those.
-func (d *download) tryAll(ctx context.Context, r *round, peers []peer.AddrInfo) *peerStream {
-	for _, p := range peers {
-		d.remember(p)
-	}
-	for i, located := 0, len(d.known); i < located || i < len(d.known) && !r.metChain; i++ { // referrals are appended
-		mode := joinNow
-		if i >= located {
-			mode = joinWait
-		}
-		if s := d.try(ctx, r, d.known[i], mode); s != nil {
+	if winner := d.winner; winner.ID != "" {
+		d.winner = peer.AddrInfo{}
+		if s, err := d.connectTo(ctx, winner, bulkPath, joinLeaf); err == nil {
 			return s
 		}
 	}
-	return nil
-}
-
-// try asks a peer for the blob, and follows its referrals down the chain. The referrals of a peer
-// with the whole blob are only remembered, because another such peer may be idle. So are all
-// referrals once the machine is going to queue.
-func (d *download) try(ctx context.Context, r *round, p peer.AddrInfo, mode joinMode) *peerStream {
-	if r.tried[p.ID] || len(r.tried) >= maxKnown || !d.usable(p.ID) || ctx.Err() != nil {
-		return nil
-	}
-	r.tried[p.ID] = true
-	s, err := d.connect(ctx, p, bulkPath, mode)
-	refused := new(refusal)
-	if r.leaf && errors.As(err, &refused) && refused.whole {
-		s, err = d.connect(ctx, p, bulkPath, joinLeaf)
-	}
-	if err == nil {
-		return s
-	}
-	switch {
-	case errors.Is(err, tapestry.ErrBusy):
-		r.pending, r.busy = true, true
-	case errors.As(err, &refused) && refused.temporary():
-		r.pending, r.busy = true, r.busy || refused.whole
-	default:
-		d.fail(p.ID)
-	}
-	if len(refused.instead) > 0 {
-		r.referrers = append(r.referrers, p)
-		r.metChain = r.metChain || r.mayQueue && refused.temporary() && !refused.whole
-	}
-	for _, next := range refused.instead {
-		if d.remember(next); !refused.whole && !r.metChain {
-			if s := d.try(ctx, r, next, joinWait); s != nil {
-				return s
-			}
+	for _, rtts := range []int{localGrace, 0} {
+		more := d.lookUp(ctx, rtts)
+		if s := d.try(ctx, r, d.known, joinNow); s != nil {
+			return s
+		}
+		if !more {
+			break
 		}
 	}
-	return nil
+	return d.tryChain(ctx, r)
 }
 
-// emptyDigest is the digest of an empty blob.
-var emptyDigest = Digest(sha256.Sum256(nil))
-
-// connect opens a stream for package transfer to a peer that may be used. It does not wait for room
-// for the stream, because other peers may have some.
-func (d *download) connect(ctx context.Context, p peer.AddrInfo, path string, mode joinMode) (*peerStream, error) {
-	if d.private(d.digest) { // this machine would break the chain
-		mode = joinLeaf
+// lookUp adds the peers that announce the blob to the known ones. See locateWithin.
+func (d *download) lookUp(ctx context.Context, rtts int) (more bool) {
+	ctx, done := d.withinBudget(ctx)
+	peers, more := d.locateWithin(ctx, d.digest, rtts, d.exclusions()...)
+	found := false
+	for _, p := range peers {
+		d.remember(p)
+		if !d.usable(p.ID) {
+			d.exclude(p.ID) // to make room for others in the next lookup
+			continue
+		}
+		at, _ := d.locations.Get(p.ID)
+		d.rtt = max(d.rtt, at.rtt)
+		found = true
 	}
-	// The range is empty, so that a peer that does not upgrade the stream sends no bytes yet.
-	var want span
-	if path == bulkPath {
-		want.from = d.file.Have() / blobs.PartSize * blobs.PartSize
-		want.to = want.from
-	}
-	s, err := d.dial(job.WithoutQueuing(ctx), p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
-	if err != nil {
-		return nil, err
-	}
-	switch {
-	case s.size < 0 || (s.size == 0) != (d.digest == emptyDigest) || d.blob.checkSize(s.size) != nil,
-		!d.transient && !d.store.Fits(s.size), s.size > maxBlob, !s.upgraded && s.length != 0:
-		err = fmt.Errorf("implausible response for a blob of %d bytes", s.size)
-	case !d.allowed(ctx, s):
-		err = ErrNotAllowed
-	default:
-		return s, nil
-	}
-	s.close()
-	return nil, err
+	done(found)
+	return more
 }
 
-// maxBlob bounds the size that a peer may claim, and so the memory for its states.
-const maxBlob = 1 << 40
-
-// allowed applies Blob.Allow to a peer.
-func (d *download) allowed(ctx context.Context, s *peerStream) bool {
-	if d.blob.Allow == nil {
-		return true
+// tryChain follows the referrals, unless the machine is going to queue. If the end of the chain is
+// of no use, it asks a referrer to serve this machine as well.
+func (d *download) tryChain(ctx context.Context, r *round) *peerStream {
+	resumes := d.reach() > 0 // The end of the chain is probably behind this machine.
+	for len(r.referrals) > 0 && !r.metChain && ctx.Err() == nil {
+		p := r.referrals[0]
+		r.referrals = r.referrals[1:]
+		mode := joinWait
+		if resumes && p.ID != d.holder.ID {
+			mode = joinNow
+		} else if r.empty[p.ID] {
+			delete(r.empty, p.ID)
+			delete(r.asked, p.ID)
+		}
+		if s := d.try(ctx, r, []peer.AddrInfo{p}, mode); s != nil {
+			return s
+		}
 	}
-	if at, ok := d.allowedAt.Load(s.peer.ID); ok && time.Since(at.(time.Time)) < allowTTL {
-		return true
+	var peers []peer.AddrInfo
+	for _, f := range r.forks {
+		if resumes || !r.metChain && !d.usable(f.follower) || f.whole && time.Since(r.began) > chainTimeout {
+			delete(r.asked, f.peer.ID)
+			peers = append(peers, f.peer)
+		}
 	}
-	ok := d.blob.Allow(ctx, Copy{
-		Peer: true, Released: !s.upgraded, Size: s.size,
-		Record: func(ctx context.Context, kind string) ([]byte, error) {
-			return d.readRecord(ctx, s.peer, d.digest, kind)
-		},
-		ReadAt: func(ctx context.Context, p []byte, off int64) error { return d.readPeer(ctx, s.peer, d.digest, p, off) },
-	})
-	if ok {
-		d.allowedAt.Store(s.peer.ID, time.Now())
-	}
-	return ok
+	return d.try(ctx, r, peers, joinLeaf)
 }
 
-func (d *download) remember(p peer.AddrInfo) {
-	if len(d.known) < maxKnown && !slices.ContainsFunc(d.known, func(k peer.AddrInfo) bool { return k.ID == p.ID }) {
-		d.known = append(d.known, p)
+// try asks those of the peers for the blob that are usable and have not been asked in this round.
+func (d *download) try(ctx context.Context, r *round, peers []peer.AddrInfo, mode joinMode) *peerStream {
+	var fresh []peer.AddrInfo
+	for _, p := range peers {
+		if !r.asked[p.ID] && len(r.asked) < maxKnown && d.usable(p.ID) {
+			r.asked[p.ID] = true
+			fresh = append(fresh, p)
+		}
+	}
+	return d.connect(ctx, fresh, bulkPath, mode, func(p peer.AddrInfo, err error) { d.noteRefusal(r, p, mode, err) })
+}
+
+// noteRefusal records why a peer does not serve this machine.
+func (d *download) noteRefusal(r *round, p peer.AddrInfo, mode joinMode, err error) {
+	refused := new(refusal)
+	errors.As(err, &refused)
+	if !d.mayRetry(err) || d.isStuck(p.ID, refused) {
+		d.exclude(p.ID)
+	} else if d.originErr == nil || refused.status == 0 || len(refused.instead) > 0 {
+		r.pending = true // An origin that has failed here will not supply a peer without data either.
+	}
+	if len(refused.instead) == 0 {
+		r.empty[p.ID] = mode == joinNow
+		return
+	}
+	for _, next := range refused.instead {
+		d.remember(next)
+	}
+	r.referrers = appendPeer(r.referrers, p)
+	r.referrals = slices.Concat(refused.instead, r.referrals)
+	if refused.temporary() {
+		r.forks = append(r.forks, fork{p, refused.follower().ID, refused.whole})
+		r.busy = r.busy || refused.whole
+		r.metChain = r.metChain || !refused.whole && d.mayQueue()
 	}
 }
 
-// usable reports whether p is another machine that has not failed or been banned.
+// appendPeer appends p to a list unless the list has it or is full.
+func appendPeer(peers []peer.AddrInfo, p peer.AddrInfo) []peer.AddrInfo {
+	if len(peers) >= maxKnown || slices.ContainsFunc(peers, func(other peer.AddrInfo) bool { return other.ID == p.ID }) {
+		return peers
+	}
+	return append(peers, p)
+}
+
+func (d *download) remember(p peer.AddrInfo) { d.known = appendPeer(d.known, p) }
+
+// usable reports whether p may be asked. A slow or silent peer is better than no source at all.
 func (d *download) usable(p peer.ID) bool {
-	return p != d.cfg.Host.ID() && !d.isBanned(p) && !slices.Contains(d.failures(), tapestry.NodeIDFromPeer(p))
+	if p == d.cfg.Host.ID() || slices.Contains(d.exclusions(), tapestry.NodeIDFromPeer(p)) {
+		return false
+	}
+	return d.sources.Healthy(string(p)) || !d.hasOrigin() && !d.sources.Banned(string(p))
 }
 
-// fail excludes a peer from this download.
-func (d *download) fail(p peer.ID) {
+// exclude records that a peer is of no use for this blob.
+func (d *download) exclude(p peer.ID) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	d.failed = append(d.failed, tapestry.NodeIDFromPeer(p))
+	if id := tapestry.NodeIDFromPeer(p); !slices.Contains(d.excluded, id) {
+		d.excluded = append(d.excluded, id)
+	}
 }
 
-func (d *download) failures() []tapestry.ID {
+func (d *download) exclusions() []tapestry.ID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return slices.Clone(d.failed)
-}
-
-// ban excludes a peer from all downloads for banTime.
-func (c *Cache) ban(p peer.ID) { c.banned.Add(p, time.Now()) }
-
-func (c *Cache) isBanned(p peer.ID) bool {
-	since, ok := c.banned.Get(p)
-	return ok && time.Since(since) < banTime
+	return slices.Clone(d.excluded)
 }

@@ -69,7 +69,7 @@ func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
 	}
 	for deadline := time.Now().Add(commitWait); ; {
 		admitted, retry := c.startShard(ctx, set, b)
-		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, retryDelay) {
+		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, minInterval) {
 			return admitted
 		}
 	}

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -22,6 +23,8 @@ const (
 	stallTimeout = 30 * time.Second
 	// maxUnsized is the size up to which a response without a length is buffered to learn its length.
 	maxUnsized = 4 << 20
+	// minBulk is the length from which a download gets a connection of its own.
+	minBulk = 1 << 20
 )
 
 // Download reads a range of a file from its origin, and resumes after interruptions.
@@ -42,6 +45,9 @@ type Download struct {
 // Open starts to download the bytes from one offset up to another, or to the end if that is 0. The
 // size of the file is 0 if it is unknown.
 func (c *Client) Open(ctx context.Context, q Request, from, to, size int64) (*Download, error) {
+	if cmp.Or(to, size)-from >= minBulk {
+		ctx = context.WithValue(ctx, bulkKey{}, true)
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	q.Method, q.Download = http.MethodGet, true
 	d := &Download{Size: size, ctx: ctx, cancel: cancel, client: c, request: q, next: from, end: to}
@@ -185,7 +191,7 @@ func (d *Download) Read(p []byte) (int, error) {
 			}
 		}
 		delay := time.Duration(d.attempts*d.attempts) * 250 * time.Millisecond
-		if d.attempts++; d.attempts == maxAttempts || !Unavailable(err) || !job.Sleep(d.ctx, delay) {
+		if d.attempts++; d.attempts == maxAttempts || d.ctx.Err() != nil || !Unavailable(err) || !job.Sleep(d.ctx, delay) {
 			if err == io.EOF {
 				err = io.ErrUnexpectedEOF
 			}

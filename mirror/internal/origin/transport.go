@@ -47,8 +47,27 @@ func refuseLinkLocal(_, address string, _ syscall.RawConn) error {
 // hostTransport is the transport for one origin.
 type hostTransport struct {
 	*http.Transport
+	bulk     *http.Transport   // without HTTP/2
 	checksum [sha256.Size]byte // of the files that configure it
 	loaded   time.Time
+}
+
+// bulkKey marks the context of a large download. Such downloads do not share a connection, as they
+// would with HTTP/2, because many origins limit the rate of each.
+type bulkKey struct{}
+
+// RoundTrip implements http.RoundTripper.
+func (t hostTransport) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.Context().Value(bulkKey{}) != nil {
+		return t.bulk.RoundTrip(r)
+	}
+	return t.Transport.RoundTrip(r)
+}
+
+// CloseIdleConnections closes the connections of both kinds that are not in use.
+func (t hostTransport) CloseIdleConnections() {
+	t.Transport.CloseIdleConnections()
+	t.bulk.CloseIdleConnections()
 }
 
 // transport returns the transport for the origin named host, which also applies to its token
@@ -59,23 +78,24 @@ func (c *Client) transport(host string) (http.RoundTripper, error) {
 	}
 	old, ok := c.transports.Get(host)
 	if age := time.Since(old.loaded); ok && age < reloadInterval && (age < time.Second || !c.health.failing(host)) {
-		return old.Transport, nil
+		return old, nil
 	}
 	config, checksum, err := c.loadTLS(host)
-	t := hostTransport{c.defaultTransport, checksum, time.Now()}
+	t := hostTransport{c.defaultTransport, newTransport(config.Clone()), checksum, time.Now()}
+	t.bulk.ForceAttemptHTTP2 = false
 	switch {
 	case err != nil && !ok:
 		return nil, err
 	case err != nil: // perhaps between the replacement of a certificate and that of its key
 		logger.Warnw("cannot reload certificates; keeping the previous ones", "host", host, "error", err)
-		t.Transport, t.checksum = old.Transport, old.checksum
+		t.Transport, t.bulk, t.checksum = old.Transport, old.bulk, old.checksum
 	case ok && checksum == old.checksum:
-		t.Transport = old.Transport
+		t.Transport, t.bulk = old.Transport, old.bulk
 	case config != nil:
 		t.Transport = newTransport(config)
 	}
 	c.transports.Add(host, t)
-	return t.Transport, nil
+	return t, nil
 }
 
 // loadTLS reads the TLS settings of host. It returns nil if there are none.

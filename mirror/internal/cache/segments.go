@@ -1,0 +1,296 @@
+package cache
+
+import (
+	"context"
+	"errors"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+)
+
+// A download proceeds from the start of a blob, and many origins limit the rate of a connection. So
+// if a client requests a range further on, that gets a connection and a temporary file of its own.
+// The download takes the bytes from that file when it gets there, and the origin sends them once.
+
+const (
+	segmentsDir = "segments"
+	// minSegment is the least length of a segment. A shorter range is not worth the reconnection that
+	// it costs the download.
+	minSegment = 1 << 20
+	// maxSegmentConns is the number of segments of a blob that arrive at once.
+	maxSegmentConns = 128
+)
+
+// removeSegments deletes the files that a crash has left.
+func (c *Cache) removeSegments() error { return os.RemoveAll(filepath.Join(c.cfg.Dir, segmentsDir)) }
+
+// A segment is a range of a blob that comes from the origin ahead of the download.
+type segment struct {
+	span
+	path   string
+	remove context.CancelFunc
+
+	mu      sync.Mutex
+	have    int64         // bytes in the file
+	changed chan struct{} // closed at each change; nil once no more bytes will arrive
+}
+
+// segments holds the segments of one download.
+type segments struct {
+	*download
+	ctx    context.Context
+	cancel context.CancelFunc
+	size   int64
+
+	mu    sync.Mutex
+	list  []*segment // ordered and disjoint
+	conns int
+}
+
+// beginSegments lets clients add segments until end is called.
+func (d *download) beginSegments(ctx context.Context, size int64) *segments {
+	s := &segments{download: d, size: size}
+	s.ctx, s.cancel = context.WithCancel(ctx)
+	if !d.transient {
+		d.segments.Store(d.digest, s)
+	}
+	return s
+}
+
+func (s *segments) end() {
+	s.segments.CompareAndDelete(s.digest, s)
+	s.cancel()
+}
+
+// suitsSegment reports whether a range of a blob is long enough for a segment, and has room. Its
+// bytes take space twice until the download has passed it.
+func (c *Cache) suitsSegment(want span, size int64) bool {
+	return want.length() >= minSegment && size+want.length() <= c.cfg.MaxBytes && c.store.Fits(want.length())
+}
+
+// segmentFor returns the segment that holds want, which it starts if necessary. It returns nil if
+// the blob is not coming from the origin, or the download is about to reach want.
+func (c *Cache) segmentFor(d Digest, want span) *segment {
+	found, ok := c.segments.Load(d)
+	if !ok {
+		return nil
+	}
+	s := found.(*segments)
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	i := slices.IndexFunc(s.list, func(g *segment) bool { return g.to > want.from })
+	switch {
+	case i < 0:
+		i = len(s.list)
+	case s.list[i].from <= want.from:
+		return s.list[i]
+	default:
+		want.to = min(want.to, s.list[i].from)
+	}
+	if !c.suitsSegment(want, s.size) || want.from <= s.file.Have()+originBuffer || s.conns == maxSegmentConns {
+		return nil
+	}
+	g, err := s.start(want)
+	if err != nil {
+		return nil // The client waits for the download instead.
+	}
+	s.list = slices.Insert(s.list, i, g)
+	s.conns++
+	return g
+}
+
+// start starts to fetch a segment.
+func (s *segments) start(want span) (*segment, error) {
+	dir := filepath.Join(s.cfg.Dir, segmentsDir)
+	if err := os.MkdirAll(dir, 0o700); err != nil {
+		return nil, err
+	}
+	file, err := os.CreateTemp(dir, "")
+	if err != nil {
+		return nil, err
+	}
+	ctx, cancel := context.WithCancel(s.ctx)
+	g := &segment{span: want, path: file.Name(), remove: cancel, changed: make(chan struct{})}
+	run := func() {
+		if release, err := s.store.Reserve(want.length()); err == nil {
+			defer release()
+			s.fill(ctx, g, file)
+		}
+		file.Close()
+		g.advance(0, nil)
+		s.mu.Lock()
+		s.conns--
+		s.mu.Unlock()
+		<-ctx.Done()
+		_ = os.Remove(g.path) // else at the next start
+	}
+	if !s.group.Go(run) {
+		return nil, errors.Join(errClosed, file.Close())
+	}
+	return g, nil
+}
+
+// fill copies a segment from the origin to its file. After an error, the download gets the rest.
+func (s *segments) fill(ctx context.Context, g *segment, file *os.File) {
+	body, size, err := s.openOrigin(ctx, s.blob, g.span)
+	if err != nil {
+		return
+	}
+	defer body.Close()
+	for buf := make([]byte, originBuffer); err == nil && size == s.size; {
+		var n int
+		n, err = body.Read(buf)
+		if _, err := file.Write(buf[:n]); err != nil {
+			return
+		}
+		g.advance(n, make(chan struct{}))
+	}
+}
+
+// advance records n more bytes, and replaces g.changed by next.
+func (g *segment) advance(n int, next chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	g.have += int64(n)
+	close(g.changed)
+	g.changed = next
+}
+
+// state returns the offset in the blob up to which bytes have arrived, and g.changed.
+func (g *segment) state() (end int64, changed <-chan struct{}) {
+	g.mu.Lock()
+	defer g.mu.Unlock()
+	return g.from + g.have, g.changed
+}
+
+// read reads from the segment's file at an offset of the blob. It waits for at least one byte, and
+// returns 0 if there will be none.
+func (g *segment) read(ctx context.Context, file *os.File, p []byte, off int64) int {
+	for off >= g.from && ctx.Err() == nil {
+		end, changed := g.state()
+		if off < end {
+			n, _ := file.ReadAt(p[:min(int64(len(p)), end-off)], off-g.from) // The caller has another source.
+			return n
+		}
+		if changed == nil {
+			break
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+	return 0
+}
+
+// first returns the first segment, or nil.
+func (s *segments) first() *segment {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if len(s.list) == 0 {
+		return nil
+	}
+	return s.list[0]
+}
+
+func (s *segments) remove(g *segment) {
+	g.remove()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.list = slices.DeleteFunc(s.list, func(other *segment) bool { return other == g })
+}
+
+// An assembler reads a blob in order: from the segments, and from the origin between them.
+type assembler struct {
+	*segments
+	at int64
+
+	// At most one source is open.
+	body    io.ReadCloser
+	until   int64 // where body ends
+	current *segment
+	data    *os.File // of current
+}
+
+// Read implements io.Reader.
+func (a *assembler) Read(p []byte) (n int, err error) {
+	for n == 0 && err == nil {
+		switch next := a.first(); {
+		case a.current != nil:
+			if n = a.current.read(a.ctx, a.data, p, a.at); n == 0 {
+				a.closeSource()
+			}
+		case next == nil:
+			n, err = a.readGap(p, a.size)
+		case next.from > a.at:
+			n, err = a.readGap(p, next.from)
+		default:
+			a.enter(next)
+		}
+	}
+	a.at += int64(n)
+	return n, err
+}
+
+// enter makes g the source, unless the open response is as far as g.
+func (a *assembler) enter(g *segment) {
+	if end, _ := g.state(); a.body == nil || end > a.at {
+		if data, err := os.Open(g.path); err == nil {
+			a.closeSource()
+			a.current, a.data = g, data
+			return
+		}
+	}
+	a.remove(g)
+}
+
+// readGap reads from the origin, but not beyond end.
+func (a *assembler) readGap(p []byte, end int64) (n int, err error) {
+	if a.body == nil {
+		if a.body, _, err = a.openOrigin(a.ctx, a.blob, span{a.at, end}); err != nil {
+			return 0, err
+		}
+		a.until = end
+	}
+	n, err = a.body.Read(p[:min(int64(len(p)), end-a.at)])
+	if a.at+int64(n) == a.until {
+		a.closeSource()
+		return n, nil
+	}
+	return n, err
+}
+
+func (a *assembler) closeSource() {
+	if a.body != nil {
+		a.body.Close()
+		a.body = nil
+	}
+	if a.current != nil {
+		a.data.Close()
+		a.remove(a.current)
+		a.current = nil
+	}
+}
+
+// A segmentReader reads a blob for a client: from a segment if possible, or else from the download.
+type segmentReader struct {
+	*fallbackReader
+	ctx     context.Context
+	segment *segment
+	data    *os.File
+}
+
+// Read implements io.Reader.
+func (r segmentReader) Read(p []byte) (int, error) {
+	at, err := r.Seek(0, io.SeekCurrent)
+	if err != nil {
+		return 0, err
+	}
+	if n := r.segment.read(r.ctx, r.data, p, at); n > 0 {
+		_, err = r.Seek(int64(n), io.SeekCurrent)
+		return n, err
+	}
+	return r.fallbackReader.Read(p)
+}
