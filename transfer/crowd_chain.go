@@ -11,6 +11,8 @@ import (
 const (
 	// margin is the factor between two rates that is more than noise.
 	margin = 1.4
+	// averageTime is the time over which a drop in rate must show. Shorter stalls are common.
+	averageTime = 4 * sampleTime
 	// maxCatchUp is how long a member waits for a new predecessor that is behind it.
 	maxCatchUp = stallTimeout / 2
 	// maxMoves is how often a member may be moved back, or have another one moved back. It is also
@@ -25,7 +27,8 @@ type member struct {
 	plans   chan plan
 	left    int64
 	rate    float64
-	gone    bool // its stream has ended; it stays while it has a follower, and until it expires
+	average float64 // of rate, since the member has settled
+	gone    bool    // its stream has ended; it stays while it has a follower, and until it expires
 	expires time.Time
 
 	predecessor *member // nil if it uses servers
@@ -52,12 +55,13 @@ type chain struct {
 
 	racer      *member // nil if no race is running
 	usual      float64 // the best rate of the followers ahead of the racer
+	drop       float64 // dropAt the racer, within its site
 	serverRate float64 // the best that a race has shown
 	raceEnds   time.Time
 	inspected  time.Time
 	turns      int
 	pacer      racePacer // for races without a suspicion
-	guesses    int       // moves for racers that were not lagging
+	guesses    int       // moves although no follower was faster
 	promotions int       // members that the last race has sent to the servers
 }
 
@@ -73,13 +77,12 @@ func (c *chain) join(r report, now time.Time) *member {
 	}
 	m := &member{peer: *r.Peer, place: *r.Place, plans: make(chan plan, 1)}
 	c.setLeft(m, r.Left)
-	c.members = slices.Insert(c.members, c.bestIndex(m), m)
+	c.insert(m, c.bestIndex(m))
 	c.arrange(now)
 	return m
 }
 
-// bestIndex returns the last index at which inserting m adds about the least distance. A member
-// stays ahead of those that have proved slower.
+// bestIndex returns the last index at which inserting m adds about the least distance.
 func (c *chain) bestIndex(m *member) int {
 	costs := make([]time.Duration, len(c.members)+1)
 	previous := c.origin
@@ -92,10 +95,15 @@ func (c *chain) bestIndex(m *member) int {
 	for least := slices.Min(costs); costs[i] > max(least, 0)+policy.NearSlack; {
 		i--
 	}
+	return i
+}
+
+// insert inserts m at index i, but ahead of those there that have proved slower.
+func (c *chain) insert(m *member, i int) {
 	for i > 0 && c.members[i-1].moved > 0 && (m.moved == 0 || m.limit > margin*c.members[i-1].limit) {
 		i--
 	}
-	return i
+	c.members = slices.Insert(c.members, i, m)
 }
 
 func (c *chain) remove(m *member) {
@@ -130,8 +138,10 @@ func (c *chain) setLeft(m *member, left int64) {
 
 func (c *chain) report(m *member, r report, now time.Time) {
 	c.setLeft(m, r.Left)
-	m.reported = now
 	m.rate = min(max(r.Rate, 0), maxSize)
+	weight := now.Sub(m.reported).Seconds() / min(max(now.Sub(m.settled), tick), averageTime).Seconds()
+	m.average += min(weight, 1) * (m.rate - m.average)
+	m.reported = now
 	switch {
 	case m.predecessor != nil && r.Failed == m.predecessor.peer.ID:
 		m.direct = !c.moveBack(m, 0)
@@ -161,10 +171,10 @@ func (c *chain) moveBack(m *member, rate float64) bool {
 	m.complaints++
 	c.remove(slow)
 	i := c.bestIndex(slow)
-	if i <= slices.Index(c.members, m) {
+	if i <= slices.Index(c.members, m) || originPrice.beats(slow.average, rate) && rate > 0 { // It would delay the next site.
 		i = len(c.members)
 	}
-	c.members = slices.Insert(c.members, i, slow)
+	c.insert(slow, i)
 	return true
 }
 
@@ -242,7 +252,7 @@ func (c *chain) inspect(now time.Time) {
 		if m.predecessor == nil || now.Before(m.settled) || !m.pacer.due(now, peerPrice, m.rate, 0, m.left) {
 			continue
 		}
-		drop := c.dropAt(m)
+		drop, _ := c.dropAt(m)
 		if drop > float64(originPrice) && (suspect == nil || m.losses < suspect.losses) {
 			suspect = m
 		}
@@ -262,19 +272,23 @@ func (c *chain) inspect(now time.Time) {
 	}
 }
 
-// dropAt returns the factor by which the rate drops at m or shortly before it.
-func (c *chain) dropAt(m *member) float64 {
-	var ahead float64
+// dropAt returns the factor by which the rate drops at m or shortly before it, in all and within
+// its site.
+func (c *chain) dropAt(m *member) (all, local float64) {
+	own := max(m.rate, m.average, 1)
 	p := m.predecessor
 	for range maxMoves + 1 {
 		if p == nil {
-			ahead = max(ahead, c.serverRate)
+			all = max(all, c.serverRate/own)
 			break
 		}
-		ahead = max(ahead, p.rate)
+		all = max(all, p.average/own)
+		if p.place.distance(m.place) <= policy.NearSlack {
+			local = max(local, p.average/own)
+		}
 		p = p.predecessor
 	}
-	return ahead / max(m.rate, 1)
+	return all, local
 }
 
 func (c *chain) beginRace(m *member, now time.Time) {
@@ -287,6 +301,7 @@ func (c *chain) beginRace(m *member, now time.Time) {
 			m.rival = p.peer.ID
 		}
 	}
+	_, c.drop = c.dropAt(m)
 	c.usual = 0
 	for p := m.predecessor; p.predecessor != nil; p = p.predecessor {
 		c.usual = max(c.usual, p.rate)
@@ -309,11 +324,12 @@ func (c *chain) judge(v verdict, now time.Time) {
 	// limit.
 	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Rival > margin*rate &&
 		(v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
-	lagging := c.usual > margin*rate
-	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "usual", c.usual, "gained", gained)
-	guess := gained && !lagging && c.guesses < maxMoves && (v.Rival > margin*rate || originPrice.beats(m.predecessor.rate, rate))
+	// Between sites, a second connection often adds something, although no member is slow.
+	blamed := gained && (c.drop > margin || originPrice.beats(v.Rival, rate) || m.predecessor.predecessor == nil && v.Rival > margin*rate)
+	guess := c.usual <= margin*rate
+	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "drop", c.drop, "blamed", blamed)
 	switch {
-	case gained && m.predecessor.followers == 1 && (lagging || guess) && c.moveBack(m, rate):
+	case blamed && m.predecessor.followers == 1 && (!guess || c.guesses < maxMoves) && c.moveBack(m, rate):
 		m.losses = 0
 		if guess {
 			c.guesses++
