@@ -165,7 +165,9 @@ func TestHeadWithoutResponseIsReplaced(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			took := pullLayers(t, all[1:], layers)
-			if got := fromOrigin(t, all); took > 2*time.Second || got > test.layers*len(layers[0]) {
+			// Each machine may have to find out for itself, but not for each layer.
+			limit := time.Duration(test.machines) * 1600 * time.Millisecond
+			if got := fromOrigin(t, all); took > limit || got > test.layers*len(layers[0]) {
 				t.Errorf("the pull took %v, and the origin sent %d bytes", took, got)
 			}
 		})
