@@ -103,22 +103,32 @@ func (c *Client) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, Fet
 	if err != nil {
 		return nil, Fetched{}, err
 	}
-	response, err := c.send(r)
+	ctx, stop := c.whileResponsive(ctx)
+	response, err := c.send(r.WithContext(ctx))
 	if err != nil {
+		stop()
 		return nil, Fetched{}, err
 	}
 	var got Fetched
 	if err := json.Unmarshal([]byte(response.Header.Get(fetchedHeader)), &got); err != nil {
 		response.Body.Close()
+		stop()
 		return nil, got, fmt.Errorf("daemon response: header %s: %w", fetchedHeader, err)
 	}
-	return body{response.Body, c}, got, nil
+	return body{response.Body, c, stop}, got, nil
 }
 
 // body wraps a response body to detect a daemon that exits before the body is complete.
 type body struct {
 	io.ReadCloser
 	client *Client
+	stop   context.CancelFunc
+}
+
+// Close implements io.Closer.
+func (b body) Close() error {
+	defer b.stop()
+	return b.ReadCloser.Close()
 }
 
 // Read implements io.Reader.
@@ -177,7 +187,10 @@ func (c *Client) send(r *http.Request) (*http.Response, error) {
 	}
 	response, err := c.http.Do(requestProgress(r))
 	var dialing *net.OpError
+	var cause *Error
 	switch {
+	case errors.As(err, &cause):
+		return nil, cause
 	case errors.As(err, &dialing) && dialing.Op == "dial":
 		return nil, &Error{NoDaemon, fmt.Sprintf("no daemon answers at %s: %v", c.socket, dialing.Err)}
 	case errors.Is(err, context.Canceled):

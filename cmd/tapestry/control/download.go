@@ -151,7 +151,9 @@ func (c *Client) Download(ctx context.Context, q DownloadRequest, emit func(Fram
 	if err != nil {
 		return err
 	}
-	r, err := http.NewRequestWithContext(ctx, http.MethodPost, url("download"), bytes.NewReader(text))
+	watched, stop := c.whileResponsive(ctx)
+	defer stop()
+	r, err := http.NewRequestWithContext(watched, http.MethodPost, url("download"), bytes.NewReader(text))
 	if err != nil {
 		return err
 	}

@@ -26,9 +26,11 @@ type Hints struct {
 	Times []byte `json:"times,omitempty"`
 }
 
-// Hints implements Hinter. The client's timeout does not apply, because the daemon gives up on
-// servers that are silent.
+// Hints implements Hinter. The client's timeout applies only to a daemon that does not respond,
+// because the daemon gives up on servers that are silent.
 func (c *Client) Hints(ctx context.Context, q HintsRequest) (Hints, error) {
+	ctx, stop := c.whileResponsive(ctx)
+	defer stop()
 	patient := *c
 	patient.timeout = 0
 	return call[Hints](ctx, &patient, "hints", q)
