@@ -136,6 +136,19 @@ func CheckHints(count int, modes, times []byte) error {
 	return new(Hints).decode(count, modes, times)
 }
 
+// MergeModes returns the encoded modes a of count paths, less the permissions that b removes. If
+// either is empty or invalid, it returns a.
+func MergeModes(count int, a, b []byte) []byte {
+	var merged, other Hints
+	if len(a) == 0 || bytes.Equal(a, b) || merged.decode(count, a, nil) != nil || other.decode(count, b, nil) != nil {
+		return a
+	}
+	for i, mode := range other.modes {
+		merged.modes[i] |= mode & maskable
+	}
+	return deflateHints(merged.modes)
+}
+
 // MaxHintSize returns the largest size of either encoded part of the hints of count paths.
 func MaxHintSize(count int) int { return 64 + count*(maxTimeSize+1) }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -24,6 +25,9 @@ const (
 	hintRoundTrips = 8
 	// hintByteTime is the time that such a server earns with each byte, beyond hintSilence.
 	hintByteTime = time.Millisecond
+	// After a complete answer, hintWitnesses further servers have hintWindow to send their modes.
+	hintWitnesses = 4
+	hintWindow    = 300 * time.Millisecond
 )
 
 // A hintLocator lists the servers of a folder.
@@ -39,6 +43,9 @@ func fetchHints(ctx context.Context, q control.HintsRequest, history *transfer.H
 	for pause := hintHedge; ; pause *= 2 {
 		r := hintRace{q: q, history: history, client: ask, answers: make(chan hintAnswer), answered: make(chan struct{})}
 		h, err := r.run(ctx, locate)
+		if r.isComplete(hintAnswer{h, err}) { // Otherwise all servers have been asked.
+			h.Modes = r.tighten(ctx, locate, h.Modes)
+		}
 		if err == nil || errors.Is(err, tapestry.ErrNotFound) || time.Since(began) > hintPatience || !job.Sleep(ctx, pause) {
 			return h, err
 		}
@@ -52,6 +59,7 @@ type hintRace struct {
 	client   hintClient
 	answers  chan hintAnswer // closed after the last one
 	answered chan struct{}   // closed after the first valid answer
+	asked    sync.Map        // a set of peer IDs
 }
 
 type hintAnswer struct {
@@ -59,7 +67,7 @@ type hintAnswer struct {
 	err error
 }
 
-// run returns the first answer that is complete, or else the best one.
+// run returns the first answer that is complete, or else the best one, with the strictest modes.
 func (r *hintRace) run(ctx context.Context, locate hintLocator) (best control.Hints, failure error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -68,6 +76,7 @@ func (r *hintRace) run(ctx context.Context, locate hintLocator) (best control.Hi
 	for a := range r.answers {
 		switch {
 		case r.isComplete(a):
+			a.Modes = folder.MergeModes(r.q.Paths, a.Modes, best.Modes)
 			return a.Hints, nil
 		case a.err != nil && failure != nil:
 			failure = a.err
@@ -78,12 +87,44 @@ func (r *hintRace) run(ctx context.Context, locate hintLocator) (best control.Hi
 			best = a.Hints
 		case best.Modes == nil:
 			best = a.Hints
+		default:
+			best.Modes = folder.MergeModes(r.q.Paths, best.Modes, a.Modes)
 		}
 	}
 	if ctx.Err() != nil {
 		return control.Hints{}, ctx.Err()
 	}
 	return best, failure
+}
+
+// tighten merges modes with those of a few more servers. A change of modes keeps the GUID, so the
+// server that has answered may not know of it.
+func (r *hintRace) tighten(ctx context.Context, locate hintLocator, modes []byte) []byte {
+	ctx, cancel := context.WithTimeout(ctx, hintWindow)
+	defer cancel()
+	q := r.q
+	q.Times = false
+	answers := make(chan hintAnswer, hintWitnesses)
+	pending := 0
+	for server, err := range locate(ctx, q.Folder) {
+		if _, asked := r.asked.Load(server.Peer.ID); asked || err != nil || r.history.Banned(string(server.Peer.ID)) {
+			continue
+		}
+		go func() {
+			h, err := r.client(ctx, q, server, new(atomic.Int64))
+			answers <- hintAnswer{h, err}
+		}()
+		pending++
+		if pending == hintWitnesses {
+			break
+		}
+	}
+	for range pending {
+		if a := <-answers; a.err == nil {
+			modes = folder.MergeModes(q.Paths, modes, a.Modes)
+		}
+	}
+	return modes
 }
 
 func (r *hintRace) isComplete(a hintAnswer) bool {
@@ -109,6 +150,7 @@ func (r *hintRace) askInTurn(ctx context.Context, servers iter.Seq2[tapestry.Rep
 			r.send(ctx, hintAnswer{err: err})
 			continue
 		}
+		r.asked.Store(server.Peer.ID, true)
 		seemsDead := !server.Measured && !r.history.Healthy(string(server.Peer.ID))
 		patience := hintPatience
 		if seemsDead {

@@ -5,7 +5,9 @@ import (
 	"io"
 	"iter"
 	"net"
+	"os"
 	"reflect"
+	"strconv"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -132,5 +134,49 @@ func TestHintsArePassedOn(t *testing.T) {
 		if got := ask(third, second, true); got.Times == nil || !reflect.DeepEqual(got, want) {
 			t.Errorf("passed on %v; want %v", got, want)
 		}
+	}
+}
+
+func TestStrictestModesWin(t *testing.T) {
+	hints := func(mode os.FileMode) control.Hints {
+		dir := t.TempDir()
+		if err := os.Chmod(dir, mode); err != nil {
+			t.Fatal(err)
+		}
+		modes, times, _ := folder.ReadHints(t.Context(), dir, new(folder.Manifest))
+		return control.Hints{Modes: modes, Times: times}
+	}
+	private := hints(0o700)
+	has := map[string]control.Hints{
+		"stale": hints(0o755), "group": hints(0o750), "others": hints(0o705),
+		"private": private, "near": private, "far": private, "modes": {Modes: private.Modes},
+	}
+	delays := map[string]time.Duration{"near": hintWindow - 1, "far": hintWindow + 1}
+	ask := func(ctx context.Context, _ control.HintsRequest, r tapestry.Replica, _ *atomic.Int64) (control.Hints, error) {
+		job.Sleep(ctx, delays[r.Zone])
+		return has[r.Zone], ctx.Err()
+	}
+	crowd := strings.Repeat("stale ", hintWitnesses)
+	for kinds, want := range map[string]string{
+		"private stale none": "private", "group others": "private", "modes stale": "private",
+		"stale far near": "private", "stale far": "stale",
+		crowd + "private": "private", crowd + "stale private": "stale",
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			servers := func(context.Context, tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
+				return func(yield func(tapestry.Replica, error) bool) {
+					for i, kind := range strings.Fields(kinds) {
+						if !yield(tapestry.Replica{Zone: kind, Peer: peer.AddrInfo{ID: peer.ID(strconv.Itoa(i))}}, nil) {
+							return
+						}
+					}
+				}
+			}
+			began := time.Now()
+			got, err := fetchHints(t.Context(), control.HintsRequest{Paths: 1, Times: true}, new(transfer.History), servers, ask)
+			if err != nil || !reflect.DeepEqual(got.Modes, has[want].Modes) || time.Since(began) > hintWindow {
+				t.Errorf("%s: got %v, %v after %v; want the %s modes", kinds, got, err, time.Since(began), want)
+			}
+		})
 	}
 }
