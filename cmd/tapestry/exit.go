@@ -76,7 +76,7 @@ func (c *cli) hint(err error) string {
 		return "the result omits those nodes; try again, and update nodes that run the first release"
 	case errors.As(err, &inaccessible):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
-			"file system; copy the file to a world-readable directory such as /srv, or give the daemon access to its directory (docs/operations.md)"
+			"file system; give the daemon access to the file and its directory, or run a daemon as the file's owner (docs/operations.md)"
 	case cmdline.IsUsage(err):
 		return "see " + c.commandPath + " --help"
 	case errors.Is(err, tapestry.ErrNotAdmitted):

@@ -5,6 +5,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"os"
+	"slices"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -33,7 +35,12 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 	if g.dryRun {
 		return g.preview(ctx, v, got)
 	}
+	breaksShare := !g.share && (g.options.Update || g.options.Force) && g.sharesOtherVersion(ctx)
 	restored, err := g.getter.ToFolder(ctx, v, g.to, g.options)
+	if err == nil && breaksShare {
+		restored.Warnings = append(restored.Warnings,
+			g.to+" is still shared as another version, which may now be incomplete; repeat the command with --share, or unpublish the directory")
+	}
 	g.bar.Clear()
 	result := struct {
 		control.Fetched
@@ -58,6 +65,22 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 			row += fmt.Sprintf(", %s deleted", termui.Count(restored.Deleted, "old file"))
 		}
 		termui.Row(w, row)
+	})
+}
+
+// sharesOtherVersion reports whether the daemon is known to serve another folder from the target.
+func (g *getCommand) sharesOtherVersion(ctx context.Context) bool {
+	target, err := os.Stat(g.to)
+	if err != nil {
+		return false
+	}
+	status, err := g.daemon.Status(ctx, control.StatusRequest{})
+	return err == nil && slices.ContainsFunc(status.Objects, func(o control.Object) bool {
+		if o.Folder == "" || o.GUID == g.guid {
+			return false
+		}
+		shared, err := os.Stat(o.Folder)
+		return err == nil && os.SameFile(shared, target)
 	})
 }
 

@@ -61,10 +61,24 @@ func (t *Target) perm(e *Entry) fs.FileMode {
 // of the old file, so any other group gets no more than everybody.
 func (t *Target) setPerm(f *os.File, e *Entry) error {
 	perm := t.perm(e)
-	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() && !o.owner.passGroupTo(f) {
+	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() && !t.inheritOwner(f, e, o) {
 		perm = withoutGroup(perm)
 	}
 	return t.chmod(f, perm)
+}
+
+// inheritOwner gives f the user and the group of o, or warns. It reports whether f has the group.
+// Another user must not obtain a private file by putting something in its way.
+func (t *Target) inheritOwner(f *os.File, e *Entry, o *occupant) bool {
+	var user, group bool
+	if !o.forced || o.owner.isUser() || !t.privateAtSource(e) || t.modeless {
+		user, group = o.owner.passTo(f)
+	}
+	if !(user && group) && !t.ownerLost {
+		t.ownerLost = true
+		t.warn("some replaced files cannot keep their owner or group, who may lose access; the first is %q", e.Path)
+	}
+	return group
 }
 
 // withoutGroup removes the permissions of the group that others lack.

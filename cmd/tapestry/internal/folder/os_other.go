@@ -21,7 +21,7 @@ func ownerOf(fs.FileInfo) owner { return owner{} }
 
 func (owner) isUser() bool { return true }
 
-func (owner) passGroupTo(*os.File) bool { return true }
+func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
 func hardLinked(fs.FileInfo) bool { return false }
 

@@ -25,13 +25,16 @@ func ownerOf(info fs.FileInfo) owner {
 // isUser reports whether o is the user of this process.
 func (o owner) isUser() bool { return o.user == syscall.Geteuid() }
 
-// passGroupTo tries to give f the group of o, unless another user has chosen it. It reports whether
-// f has that group.
-func (o owner) passGroupTo(f *os.File) bool {
-	if info, err := f.Stat(); err == nil && ownerOf(info).group == o.group {
-		return true
+// passTo tries to give f the user and the group of o, and reports which of them f has.
+func (o owner) passTo(f *os.File) (user, group bool) {
+	info, err := f.Stat()
+	if err != nil {
+		return false, false
 	}
-	return o.isUser() && f.Chown(-1, o.group) == nil
+	has := ownerOf(info)
+	group = has.group == o.group || f.Chown(-1, o.group) == nil
+	user = has.user == o.user || f.Chown(o.user, -1) == nil
+	return user, group
 }
 
 // hardLinked reports whether a file has other names, which may be outside the target.

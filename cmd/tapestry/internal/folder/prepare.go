@@ -164,17 +164,21 @@ func (t *Target) compare(entries []*Entry) error {
 
 // adopt decides whether the correct files of a directory without a record count as a copy, which
 // updates may change. They do if the directory is exactly the folder, or with Force, which gives up
-// whatever is at the folder's paths. Otherwise they may be the user's originals.
+// whatever is at the folder's paths. Otherwise they may be the user's originals. A forced
+// update adopts them even if there is a record.
 func (c *comparison) adopt() {
-	if c.record == nil || c.record.Manifest != nil || len(c.found) == 0 || c.conflicts.orNil() != nil {
+	if c.record == nil || len(c.found) == 0 || c.conflicts.orNil() != nil {
+		return
+	}
+	if c.record.Manifest != nil && !(c.options.Update && c.options.Force) {
 		return
 	}
 	if c.options.Force || !c.failed && len(c.blobs)+len(c.others)+len(c.foreign) == 0 {
 		c.found = nil
 		return
 	}
-	c.warn("%s already had %d of the folder's entries, which updates will treat as yours; if it is only a copy, delete %s and get the folder with --force",
-		c.root.Name(), len(c.found), c.record.path)
+	c.warn("%s already had %d of the folder's entries, which updates will treat as yours; if it is only a copy, get this version again with --update --force",
+		c.root.Name(), len(c.found))
 }
 
 func (t *Target) prepare(entries []*Entry) error {

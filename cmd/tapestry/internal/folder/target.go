@@ -35,10 +35,11 @@ type Target struct {
 	modeless bool // the file system has no modes
 
 	plan
-	report   Report
-	deferred bool // files stay staged until Finish
-	failed   bool // an entry has failed that another run may restore
-	complete bool // nothing that is staged is needed any longer
+	report    Report
+	deferred  bool // files stay staged until Finish
+	failed    bool // an entry has failed that another run may restore
+	ownerLost bool // a replaced file could not keep its user or group
+	complete  bool // nothing that is staged is needed any longer
 }
 
 // Missing returns the files that must still be fetched, in canonical order: one for each distinct
@@ -139,6 +140,9 @@ func (t *Target) reject(p string, err error) {
 	switch e := err.(type) {
 	case *fs.PathError:
 		err = e.Err
+		if errors.Is(err, fs.ErrPermission) {
+			err = fmt.Errorf("no access to the local copy: %w", err)
+		}
 	case *os.LinkError:
 		err = fmt.Errorf("the file system cannot create it: %w", e.Err)
 	}
@@ -156,7 +160,7 @@ func (t *Target) failure() error {
 		return nil
 	}
 	slices.SortStableFunc(failed, func(a, b Failure) int { return comparePaths(a.Path, b.Path) })
-	return fmt.Errorf("the folder lacks %d of its files; the first is %q: %w", len(failed), failed[0].Path, failed[0].err)
+	return fmt.Errorf("cannot restore %d of the folder's files; the first is %q: %w", len(failed), failed[0].Path, failed[0].err)
 }
 
 // Finish completes the restore, and returns an error if any entry has failed. An update leaves the

@@ -254,7 +254,7 @@ func TestUpdateKeepsFilesThatItFound(t *testing.T) {
 		recorded, force, adopted bool
 	}{
 		"a record":            {had: mine, version: mine, recorded: true},
-		"a record, and force": {had: mine, version: more, recorded: true, force: true},
+		"a record, and force": {had: mine, version: more, recorded: true, force: true, adopted: true},
 		"fewer files":         {had: mine, version: more},
 		"more files":          {had: more, version: mine},
 		"an exact copy":       {had: mine, version: mine, adopted: true},
@@ -299,6 +299,15 @@ func TestInheritedPermissions(t *testing.T) {
 		old, want fs.FileMode
 	}{{0, 0o640, 0o640}, {1, 0o640, 0o600}, {1, 0o644, 0o644}, {0, 0o200, 0o600}} {
 		src := build(t, "a", "1", "b", "22") // See supply.
+		// Only a privileged user can keep a stranger's ownership.
+		info, err := os.Stat(src)
+		must(t, err)
+		want := owner{ownerOf(info).user + c.stranger, ownerOf(info).group + c.stranger}
+		probe := t.TempDir()
+		if c.stranger > 0 && os.Chown(probe, -1, want.group) == nil {
+			c.want = c.old
+		}
+		permitted := os.Chown(probe, want.user, want.group) == nil
 		r := newReplica(t, build(t, "a", "old", "b", "old"))
 		r.Force = true
 		must(t, os.Chmod(filepath.Join(r.dir, "a"), c.old))
@@ -311,6 +320,13 @@ func TestInheritedPermissions(t *testing.T) {
 		supply(t, src, target)
 		must(t, errors.Join(target.Finish(), target.Close()))
 		wantTree(t, r.dir, fmt.Sprintf("\"/a\" %v \"1\"\n\"/b\" %[1]v \"22\"\n", c.want))
+		for _, name := range []string{"a", "b"} {
+			info, err := os.Stat(filepath.Join(r.dir, name))
+			must(t, err)
+			if warnings := target.Report().Warnings; (ownerOf(info) == want) != permitted || (warnings == nil) != permitted {
+				t.Errorf("%+v: %s belongs to %v, and the warnings are %q", c, name, ownerOf(info), warnings)
+			}
+		}
 	}
 }
 
@@ -336,5 +352,28 @@ func TestWarnsWithoutModes(t *testing.T) {
 	must(t, err)
 	if len(p.Warnings) != 1 || !strings.Contains(p.Warnings[0], "no modes") {
 		t.Errorf("the warnings are %q", p.Warnings)
+	}
+}
+
+func TestStrangerDoesNotInheritPrivateFile(t *testing.T) {
+	src := build(t, "key", "secret")
+	must(t, os.Chmod(filepath.Join(src, "key"), 0o600))
+	r := &replica{t, build(t, "key", "bait"), Options{Force: true, Records: t.TempDir()}}
+	target := r.prepare(src)
+	target.replace["key"].owner.user++
+	supply(t, src, target)
+	must(t, errors.Join(target.Finish(), target.Close()))
+	info, err := os.Stat(filepath.Join(r.dir, "key"))
+	must(t, err)
+	if warnings := target.Report().Warnings; !ownerOf(info).isUser() || len(warnings) != 1 {
+		t.Errorf("the key belongs to %v, and the warnings are %q", ownerOf(info), warnings)
+	}
+}
+
+func TestPermissionErrorNamesLocalCopy(t *testing.T) {
+	var target Target
+	target.reject("a", &fs.PathError{Err: syscall.EACCES})
+	if err := target.failure(); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "local copy") {
+		t.Errorf("failure = %v", err)
 	}
 }

@@ -201,8 +201,11 @@ func (s *Service) fetch(ctx context.Context, q control.DownloadRequest, i int, e
 	if errors.Is(err, context.Canceled) && sink.ctx.Err() == nil {
 		err = tapestry.ErrUnknown
 	}
+	if errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) {
+		err = fmt.Errorf("%w: no host serves %s", tapestry.ErrNotFound, g)
+	}
 	if err != nil {
-		return control.Fetched{}, s.noteIsolation(apiconv.WithApp(err, content.App))
+		return control.Fetched{}, s.noteIsolation(err)
 	}
 	if q.Folder.IsZero() { // It may be a manifest.
 		s.downloads.remember(g, []tapestry.Replica{got.From})
