@@ -45,9 +45,14 @@ func blobURL(repo string, data []byte) string {
 }
 
 // request sends a GET request, and returns the response even if the mirror cuts it off.
-func (m *machine) request(url, authorization string) (w *httptest.ResponseRecorder) {
-	w, r := httptest.NewRecorder(), httptest.NewRequest(http.MethodGet, url, nil)
+func (m *machine) request(url, authorization string) *httptest.ResponseRecorder {
+	r := httptest.NewRequest(http.MethodGet, url, nil)
 	r.Header.Set("Authorization", authorization)
+	return m.record(r)
+}
+
+func (m *machine) record(r *http.Request) (w *httptest.ResponseRecorder) {
+	w = httptest.NewRecorder()
 	defer func() {
 		if p := recover(); p != nil && p != http.ErrAbortHandler {
 			panic(p)

@@ -45,7 +45,7 @@ type Config struct {
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
 	// it is empty, the mirror may contact any registry, and the hub.
 	Origins []string
-	// Hub is the URL of the model hub.
+	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile.
 	Hub string
 	// Shared lists read-only directories of other programs whose files are served too. The files are
 	// named by their SHA-256, as in containerd's content store. The cache directory of the Hugging
@@ -106,7 +106,8 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	}
 	cfg.MaxBytes, cfg.Hub, cfg.Remember = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Hub, DefaultHub), cmp.Or(cfg.Remember, DefaultRemember)
 	if hub, err = url.Parse(cfg.Hub); err != nil || hub.Host == "" || hub.Scheme != "https" && hub.Scheme != "http" || hub.RawQuery != "" {
-		return cfg, nil, fmt.Errorf("hub %q: want a URL such as %s", cfg.Hub, DefaultHub)
+		withoutPassword := cfg.Hub[strings.LastIndex(cfg.Hub, "@")+1:]
+		return cfg, nil, fmt.Errorf("hub %q: want a URL such as %s", withoutPassword, DefaultHub)
 	}
 	if !cfg.MinFree.valid() {
 		return cfg, nil, fmt.Errorf("floor %+v: want a percentage from 0 to 100, and a size that is not negative", cfg.MinFree)

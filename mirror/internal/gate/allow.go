@@ -2,7 +2,6 @@ package gate
 
 import (
 	"bytes"
-	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/binary"
@@ -44,7 +43,7 @@ func (r *request) allow(ctx context.Context, consent *Consent, copy cache.Copy) 
 		r.gate.merge(r.Digest, c.Record)
 	case ok && c.Peer && consent == nil && !c.exposed:
 		// The grant under which the download has started does not cover these bytes.
-		r.gate.Ledger.Start(r.Digest, *cmp.Or(c.Pending, &provenance.Grant{Principal: nobody, Time: time.Now()}))
+		r.gate.Ledger.Start(r.Digest, provenance.Grant{Principal: nobody, Time: time.Now()})
 	}
 	return ok
 }
@@ -63,7 +62,7 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 	case !c.Released:
 		data, err := copy.Record(ctx, provenanceKind)
 		if err == nil {
-			c.Record, err = provenance.Parse(data)
+			c.Record, err = r.gate.parsePeerRecord(data)
 		}
 		return c, err == nil
 	}

@@ -22,6 +22,13 @@ const (
 	trialWait = time.Second
 	// trialPause follows a trial without a result, such as one that exceeds the anonymous quota.
 	trialPause = 30 * time.Second
+	// maxTrialDelay is how long after a success a trial may start and still admit. The scope may have
+	// become private in between.
+	maxTrialDelay = 5 * time.Second
+	// maxBacklog limits the bytes that the unfinished trials of a host hold. Each counts as at least
+	// minTrialCost.
+	maxBacklog   = 4 * maxBody
+	minTrialCost = maxBacklog / 256
 )
 
 // trial is the anonymous repetition of a request with credentials.
@@ -29,10 +36,18 @@ type trial struct {
 	Access
 	credential origin.Credential
 	sent       time.Time // of the request with credentials
+	succeeded  time.Time // when the origin consented to that very request; zero if it has not
+	size       int       // of the response that repeat holds
 	// conclusive means that whoever gets the same response may read the whole scope.
 	conclusive bool
 	// repeat sends the anonymous request, and records a success.
 	repeat func(context.Context) error
+}
+
+// pauseKey names the trials that pause together.
+type pauseKey struct {
+	subject
+	auxiliary bool
 }
 
 // publicKey names something in a scope that an anonymous request has received.
@@ -59,13 +74,13 @@ func (g *Gate) settle(t trial) bool {
 	since, private := g.private.Get(s)
 	reopened, _ := g.reopened.Get(g.subject(t.Access, origin.Credential{}))
 	if !private || !reopened.Before(since) {
-		return g.paused.Has(s)
+		return g.paused.Has(pauseKey{s, t.Auxiliary})
 	}
 	if !t.conclusive {
 		return true
 	}
 	if !g.admittedHere(s, ever) {
-		return g.paused.Has(s)
+		return g.paused.Has(pauseKey{s, t.Auxiliary})
 	}
 	g.admit(s, t.sent)
 	return true
@@ -81,10 +96,17 @@ func (g *Gate) startTrial(t trial) <-chan struct{} {
 	// The trials of a scope take turns, because one often makes the others unnecessary.
 	g.mu.Lock()
 	defer g.mu.Unlock()
+	cost := max(t.size, minTrialCost)
+	if g.backlog.add(t.Host, 0)+cost > maxBacklog {
+		close(done)
+		return done
+	}
+	g.backlog.add(t.Host, cost)
 	previous := g.trials[t.Scope]
 	g.trials[t.Scope] = done
 	started := g.group.Go(func() {
 		defer close(done)
+		defer g.backlog.add(t.Host, -cost)
 		if previous != nil {
 			<-previous
 		}
@@ -107,20 +129,27 @@ func (g *Gate) runTrial(t trial) {
 	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
 	defer cancel()
 	s := g.subject(t.Access, t.credential)
+	timely := time.Since(t.succeeded) <= maxTrialDelay
 	err := t.repeat(ctx)
 	refused := origin.Denied(err) || origin.Missing(err) && !isDefinite(err) // the client has received it
 	if refused && !t.Auxiliary {
 		g.refuse(t.Access, origin.Credential{})
 	}
+	consent := responses.Response{Status: http.StatusOK, Time: t.sent}
 	switch {
-	case err == nil, t.Auxiliary, isDefinite(err):
-	case refused, isSignIn(err):
+	case err == nil, isDefinite(err):
+	case !t.Auxiliary && (refused || isSignIn(err)):
 		g.private.Put(s, time.Now())
-		if t.conclusive {
+		if timely && t.conclusive {
 			g.admit(s, t.sent)
+		} else if timely {
+			g.store(s.consent(), consent)
 		}
 	default:
-		g.paused.Put(s, struct{}{})
+		g.paused.Put(pauseKey{s, t.Auxiliary}, struct{}{})
+		if t.conclusive {
+			g.store(s.consent(), consent)
+		}
 	}
 }
 
@@ -142,7 +171,11 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 			return nil
 		}
 		if _, known := g.publicSince(r.Access, r.Digest.String()); !known {
-			if err := r.probeAnonymously(ctx, consent.Size); err != nil {
+			err := r.probeAnonymously(ctx, consent.Size)
+			if consent.ticket && origin.Missing(err) && !origin.Hidden(err) {
+				return nil // a manifest may name what the registry lacks
+			}
+			if err != nil {
 				return err
 			}
 		}
@@ -151,7 +184,11 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 		}
 		return nil
 	}
-	return g.startTrial(trial{r.Access, consent.Credential, consent.Time, r.conclusive(consent), repeat})
+	t := trial{Access: r.Access, credential: consent.Credential, sent: consent.Time, conclusive: r.conclusive(consent), repeat: repeat}
+	if consent.Exact {
+		t.succeeded = consent.Time
+	}
+	return g.startTrial(t)
 }
 
 // conclusive reports whether a consent for the blob is one for its whole scope.
@@ -209,7 +246,11 @@ func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 		}
 		return nil
 	}
-	return g.startTrial(trial{q.Access, r.Credential, r.Time, q.conclusive(r.Response), repeat})
+	t := trial{Access: q.Access, credential: r.Credential, sent: r.Time, size: len(r.Body), conclusive: q.conclusive(r.Response), repeat: repeat}
+	if r.success() {
+		t.succeeded = time.Now()
+	}
+	return g.startTrial(t)
 }
 
 // fingerprint identifies a request and the content of its response.

@@ -27,6 +27,10 @@ const (
 	maxConfirmations = 1000
 	confirmWorkers   = 4 // per manifest
 	maxIndexDepth    = 4
+	// maxParts limits the parts of one confirmation. Runtimes mount at most about 128 layers.
+	maxParts = 1024
+	// confirmTimeout bounds a confirmation, which may have to download layers as proof.
+	confirmTimeout = 30 * time.Minute
 )
 
 // PartsFunc returns what a manifest names.
@@ -38,6 +42,7 @@ type confirmation struct {
 	credential origin.Credential
 	parts      PartsFunc
 	seen       map[blobs.Digest]bool
+	listed     int         // parts so far
 	failed     atomic.Bool // the origin was unavailable
 }
 
@@ -45,6 +50,10 @@ type confirmation struct {
 // scope. It skips those that the client requests itself, and those of which there is no copy.
 func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 	key := ticketKey{manifest.Scope, manifest.Client, manifest.Digest}
+	public := g.isPublic(manifest.Access)
+	if then, ok := g.confirmed.Get(key); ok && then == public {
+		return
+	}
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if consent.stale || g.confirming[key] || len(g.confirming) >= maxConfirmations {
@@ -52,11 +61,15 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 	}
 	g.confirming[key] = true
 	g.group.Go(func() {
-		ctx := g.group.Context()
+		ctx, cancel := context.WithTimeout(g.group.Context(), confirmTimeout)
+		defer cancel()
 		g.awaitIdle(ctx, manifest.Access)
 		for delay := confirmRetry; ctx.Err() == nil; delay *= 2 {
 			c := &confirmation{gate: g, credential: consent.Credential, parts: parts, seen: map[blobs.Digest]bool{}}
 			c.walk(ctx, manifest, maxIndexDepth)
+			if !c.failed.Load() && c.listed > 0 {
+				g.confirmed.Put(key, public)
+			}
 			if !c.failed.Load() || delay > ticketTTL {
 				break
 			}
@@ -78,7 +91,7 @@ func (g *Gate) awaitIdle(ctx context.Context, a Access) {
 }
 
 func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
-	if depth == 0 || c.seen[manifest.Digest] || !c.gate.stored(manifest.Digest) {
+	if depth == 0 || ctx.Err() != nil || c.seen[manifest.Digest] || !c.gate.stored(manifest.Digest) {
 		return
 	}
 	c.seen[manifest.Digest] = true
@@ -91,6 +104,8 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 		return // it has been evicted
 	}
 	manifests, layers := c.parts(data)
+	layers = c.limit(layers)
+	manifests = c.limit(manifests)
 	var wg sync.WaitGroup
 	for chunk := range slices.Chunk(layers, len(layers)/confirmWorkers+1) {
 		wg.Go(func() {
@@ -105,9 +120,16 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 	}
 }
 
+// limit returns as many of the parts as maxParts still allows.
+func (c *confirmation) limit(parts []Content) []Content {
+	n := min(len(parts), maxParts-c.listed)
+	c.listed += n
+	return slices.Clone(parts[:n]) // frees the rest
+}
+
 // confirm records what a request of the client for the blob would record.
 func (c *confirmation) confirm(ctx context.Context, r *request) {
-	if c.failed.Load() || !c.needed(ctx, r) {
+	if c.failed.Load() || ctx.Err() != nil || !c.needed(ctx, r) {
 		return
 	}
 	check := r.startCheck()

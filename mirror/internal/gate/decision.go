@@ -34,6 +34,12 @@ func (s subject) use() responses.Name {
 	return responses.Key{Method: "USE", URL: s.Scope}.For(string(s.Principal))
 }
 
+// consent names the record of a success that ends a suspension of s, but is no admission. It
+// restores only what s has received itself.
+func (s subject) consent() responses.Name {
+	return responses.Key{Method: "CONSENT", URL: s.Scope}.For(string(s.Principal))
+}
+
 // markUse makes peers report a refusal of credential c, which may hold tickets and grants here even
 // without an admission.
 func (g *Gate) markUse(a Access, c origin.Credential) {
@@ -80,20 +86,32 @@ func (g *Gate) admit(s subject, t time.Time) {
 func (g *Gate) suspend(s subject, t time.Time) (hadAccess bool) {
 	defer g.lock(s)()
 	admission, admitted := g.responses.Get(s.admission())
-	if admitted && admission.Time.After(t) && !admission.Time.After(time.Now()) {
+	if admitted && provenance.Follows(admission.Time, t) {
 		return false
 	}
 	if !g.store(s.refusal(), responses.Refusal(t)) {
 		g.unsaved.Add(s, t)
 	}
-	_, used := g.responses.Get(s.use())
-	g.discard(s.use())
+	used := g.discardUpTo(s.use(), t)
+	g.discardUpTo(s.consent(), t)
+	g.private.Remove(s) // the next success needs a trial
+	g.paused.Remove(pauseKey{subject: s})
 	g.discard(s.admission())
-	revoked := g.Ledger.Revoke(s.Scope, s.Principal)
+	revoked := g.Ledger.Suspend(s.Scope, s.Principal, t)
 	if s.Principal == provenance.Everyone {
 		g.reannounce(revoked)
 	}
 	return admitted || used || len(revoked) > 0
+}
+
+// discardUpTo removes a response unless it follows time t, and reports whether it has done so.
+func (g *Gate) discardUpTo(n responses.Name, t time.Time) bool {
+	r, ok := g.responses.Get(n)
+	if provenance.Follows(r.Time, t) {
+		return false
+	}
+	g.discard(n)
+	return ok
 }
 
 // reannounce announces or withdraws blobs that may have become public or private.
@@ -109,7 +127,7 @@ func (g *Gate) reannounce(digests []blobs.Digest) {
 // refuse suspends credential c, which the origin has just refused, on all machines.
 func (g *Gate) refuse(a Access, c origin.Credential) {
 	for _, scope := range append([]string{a.Scope}, a.Inner...) {
-		n := refusalNotice{subject{scope, g.principal(a, c)}, time.Now()}
+		n := refusalNotice{subject: subject{scope, g.principal(a, c)}, Time: time.Now()}
 		hadAccess := g.suspend(n.subject, n.Time)
 		if !g.cfg.Private {
 			continue
@@ -127,8 +145,8 @@ func (g *Gate) refuse(a Access, c origin.Credential) {
 const (
 	refusalApp    tapestry.AppID = "mirror/refusal"
 	noticeTimeout                = 10 * time.Second
-	// maxNoticeAge is the age up to which the sender's clock is believed about a refusal.
-	maxNoticeAge = 2 * time.Second
+	// maxNoticeDelay is the delay up to which the sender's clock is believed about a refusal.
+	maxNoticeDelay = 2 * time.Second
 )
 
 // refusalNotice tells the members of a private overlay about a refusal. Those that miss it find the
@@ -136,11 +154,14 @@ const (
 type refusalNotice struct {
 	subject
 	Time time.Time `json:"time"`
+	// Age is that of the refusal when the notice is sent.
+	Age time.Duration `json:"age"`
 }
 
 func (g *Gate) multicast(n refusalNotice) {
 	ctx, cancel := context.WithTimeout(g.group.Context(), noticeTimeout)
 	defer cancel()
+	n.Age = time.Since(n.Time)
 	payload, err := json.Marshal(n)
 	if err == nil {
 		_, err = g.cfg.Cache.Node.Multicast(ctx, tapestry.Prefix{}, refusalApp, payload)
@@ -155,8 +176,9 @@ func (g *Gate) receiveNotice(_ context.Context, m tapestry.Message) ([]byte, err
 	if err := json.Unmarshal(m.Payload, &n); err != nil {
 		return nil, err
 	}
-	if age := time.Since(n.Time); age < 0 || age > maxNoticeAge {
-		n.Time = time.Now()
+	latest := time.Now().Add(-max(n.Age, 0))
+	if delay := latest.Sub(n.Time); delay < 0 || delay > maxNoticeDelay {
+		n.Time = latest
 	}
 	if !g.group.Go(func() { g.suspend(n.subject, n.Time) }) {
 		return nil, errClosed
@@ -188,11 +210,17 @@ func (g *Gate) admittedHere(s subject, t time.Time) bool {
 // ever precedes all decisions.
 var ever time.Time
 
-// latestRefusal returns the time of the latest refusal of s on any machine, or the zero time.
+// latestRefusal returns the time of the latest refusal of s on any machine, or the zero time. It
+// stores a peer's refusal, which the next lookup may miss, and passes it on if it is news.
 func (g *Gate) latestRefusal(ctx context.Context, s subject) time.Time {
 	r, _ := g.latest(ctx, s.refusal(), recheckTimeout)
-	if t, _ := g.localRefusal(s); t.After(r.Time) {
-		return t
+	local, _ := g.localRefusal(s)
+	if local.After(r.Time) {
+		return local
+	}
+	// The same refusal may seem later by the duration of the lookup.
+	if r.Time.Sub(local) > recheckTimeout && g.suspend(s, r.Time) {
+		g.group.Go(func() { g.multicast(refusalNotice{subject: s, Time: r.Time}) })
 	}
 	return r.Time
 }
@@ -211,6 +239,15 @@ func (g *Gate) admittedAfter(ctx context.Context, s subject, t time.Time) bool {
 	return true
 }
 
+// restoredAfter reports whether any machine has an admission or a consent for s after time t.
+func (g *Gate) restoredAfter(ctx context.Context, s subject, t time.Time) bool {
+	if admitted := g.admittedAfter(ctx, s, t); admitted || s.Principal == provenance.Everyone {
+		return admitted
+	}
+	r, ok := g.latest(ctx, s.consent(), recheckTimeout)
+	return ok && r.Time.After(t)
+}
+
 // admitted reports whether the origin's latest decision about s is an admission.
 func (g *Gate) admitted(ctx context.Context, s subject) bool {
 	return g.admittedAfter(ctx, s, g.latestRefusal(ctx, s))
@@ -219,7 +256,7 @@ func (g *Gate) admitted(ctx context.Context, s subject) bool {
 // suspended reports whether a refusal overrides what the origin has given to s at time t.
 func (g *Gate) suspended(ctx context.Context, s subject, t time.Time) bool {
 	refusal := g.latestRefusal(ctx, s)
-	return !refusal.IsZero() && !refusal.Before(t) && !g.admittedAfter(ctx, s, refusal)
+	return !refusal.IsZero() && !refusal.Before(t) && !g.restoredAfter(ctx, s, refusal)
 }
 
 // isReader reports whether credential c may read all of a's scope during an outage.

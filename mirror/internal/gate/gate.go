@@ -75,7 +75,8 @@ type Gate struct {
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
 	private    *recent.Map[subject, time.Time]   // when a trial was refused
 	reopened   *recent.Map[subject, time.Time]   // the latest admission, even if a refusal has followed
-	paused     *recent.Map[subject, struct{}]    // a trial had no result
+	paused     *recent.Map[pauseKey, struct{}]   // a trial had no result
+	confirmed  *recent.Map[ticketKey, bool]      // whether the scope was public at the time
 	noHead     *recent.Map[string, struct{}]
 	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
 	announced  *recent.Map[blobs.Digest, struct{}]
@@ -86,6 +87,7 @@ type Gate struct {
 
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host
+	backlog  counter[string]    // the cost of unfinished trials, by host
 	serving  counter[clientKey] // requests for content in progress
 
 	mu         sync.Mutex
@@ -112,7 +114,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		public:     recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
 		private:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
 		reopened:   recent.NewMap[subject, time.Time](maxEntries, hintTTL),
-		paused:     recent.NewMap[subject, struct{}](maxEntries, trialPause),
+		paused:     recent.NewMap[pauseKey, struct{}](maxEntries, trialPause),
+		confirmed:  recent.NewMap[ticketKey, bool](maxEntries, trialPause),
 		noHead:     recent.NewMap[string, struct{}](maxEntries, hintTTL),
 		stale:      recent.NewMap[seriesKey, struct{}](maxEntries, grace),
 		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
@@ -194,6 +197,8 @@ type Access struct {
 	Repository origin.Repository
 	// Client is the credential that the client has presented.
 	Client origin.Credential
+	// Own is a credential of the mirror for this request, in addition to that for the host.
+	Own origin.Credential
 	// Unchallenged means that the client may have a credential, and present it after ErrLogin.
 	Unchallenged bool
 	// Personal means that the response depends on the client, so no anonymous request can replace it.

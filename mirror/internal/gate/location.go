@@ -64,9 +64,27 @@ func (r *request) peerRecords(ctx context.Context) (all []provenance.Record) {
 	ctx, cancel := context.WithTimeout(ctx, peerTimeout)
 	defer cancel()
 	for _, data := range r.gate.Cache.AskPeers(ctx, locationDigest(r.Scope, r.Digest), locationKind) {
-		if record, err := provenance.Parse(data); err == nil {
+		if record, err := r.gate.parsePeerRecord(data); err == nil {
 			all = append(all, record)
 		}
 	}
 	return all
+}
+
+// parsePeerRecord parses a peer's record. The peer's clock may be ahead, so none of its grants
+// counts as later than a refusal that stands here.
+func (g *Gate) parsePeerRecord(data []byte) (provenance.Record, error) {
+	record, err := provenance.Parse(data)
+	backdate := func(grant *provenance.Grant) {
+		if refusal, ok := g.localRefusal(subject{grant.Scope, grant.Principal}); ok && grant.Time.After(refusal) {
+			grant.Time = refusal
+		}
+	}
+	for i := range record.Grants {
+		backdate(&record.Grants[i])
+	}
+	if record.Pending != nil {
+		backdate(record.Pending)
+	}
+	return record, err
 }

@@ -19,7 +19,11 @@ var (
 
 // candidates returns the credentials that a request may use. The first is anonymous.
 func (g *Gate) candidates(a Access) []origin.Credential {
-	return slices.DeleteFunc(g.Origin.Candidates(a.Host, a.Client), func(c origin.Credential) bool {
+	all := g.Origin.Candidates(a.Host, a.Client)
+	if !slices.Contains(all, a.Own) {
+		all = append(all, a.Own)
+	}
+	return slices.DeleteFunc(all, func(c origin.Credential) bool {
 		return a.ClientOnly && !c.Anonymous() && c != a.Client
 	})
 }
@@ -44,8 +48,20 @@ func (g *Gate) credentials(a Access) []origin.Credential {
 
 // negotiate calls try with one credential after another until the origin accepts one, which it
 // returns. It records refusals. If all attempts fail, it returns the last one with credentials.
-func (g *Gate) negotiate(a Access, try func(origin.Credential) error) (used origin.Credential, failure error) {
-	all := g.credentials(a)
+func (g *Gate) negotiate(a Access, try func(origin.Credential) error) (origin.Credential, error) {
+	var unconfirmed bool
+	used, err := g.tryEach(a, g.credentials(a), func(c origin.Credential) error {
+		err := try(c)
+		unconfirmed = unconfirmed || c == a.Client && errors.Is(err, errUnconfirmed)
+		return err
+	})
+	if err != nil && unconfirmed { // the mirror's credentials have done worse than the client's
+		return g.tryEach(a, []origin.Credential{a.Client}, try)
+	}
+	return used, err
+}
+
+func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Credential) error) (used origin.Credential, failure error) {
 	for i, c := range all {
 		last := !slices.ContainsFunc(all[i+1:], func(c origin.Credential) bool { return !c.Anonymous() })
 		err := try(c)

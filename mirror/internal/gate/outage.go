@@ -16,11 +16,12 @@ import (
 
 // allowInOutage reports whether earlier decisions of origins let the client have a copy.
 func (r *request) allowInOutage(ctx context.Context, c candidate) bool {
+	here, _ := r.gate.Ledger.Get(r.Digest).At(r.Scope)
+	if there, _ := c.At(r.Scope); here.Gone && !there.Time.After(here.Time) {
+		return false
+	}
 	if r.entitled(ctx, c.Record) || r.allowUnrecorded(ctx, c) {
 		return true
-	}
-	if location, _ := r.gate.Ledger.Get(r.Digest).At(r.Scope); location.Gone {
-		return false
 	}
 	if c.Peer && r.entitled(ctx, r.gate.Ledger.Get(r.Digest)) {
 		return true
@@ -44,12 +45,21 @@ func (r *request) entitled(ctx context.Context, record provenance.Record) bool {
 			return true
 		}
 	}
+	for _, grant := range record.Dormant {
+		s := subject{grant.Scope, grant.Principal}
+		if r.holds(ctx, credentials, grant) && g.restoredAfter(ctx, s, g.latestRefusal(ctx, s)) {
+			return true
+		}
+	}
 	location, ok := record.At(r.Scope)
 	if !ok || location.Gone || r.PlainFile {
 		return false
 	}
-	return location.Public && g.admitted(ctx, subject{r.Scope, provenance.Everyone}) ||
-		slices.ContainsFunc(credentials, func(c origin.Credential) bool { return g.isReader(ctx, r.Access, c) })
+	return location.Public && g.admitted(ctx, subject{r.Scope, provenance.Everyone}) || r.anyReader(ctx, credentials)
+}
+
+func (r *request) anyReader(ctx context.Context, credentials []origin.Credential) bool {
+	return slices.ContainsFunc(credentials, func(c origin.Credential) bool { return r.gate.isReader(ctx, r.Access, c) })
 }
 
 // holds reports whether a grant is in force, and for everyone or one of these credentials. It may
@@ -63,7 +73,7 @@ func (r *request) holds(ctx context.Context, credentials []origin.Credential, gr
 		}
 	}
 	if grant.Scope == "" {
-		return !r.refused(ctx, credentials)
+		return !g.suspended(ctx, g.subject(r.Access, origin.Credential{}), ever) || r.anyReader(ctx, credentials)
 	}
 	return !g.suspended(ctx, subject{grant.Scope, grant.Principal}, grant.Time)
 }
@@ -77,7 +87,7 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 	case r.recalled.Exact && r.Trusted && (c.From(r.originID()) || !c.Known() && !pending):
 		return true // the hub has named this digest, in a response that the client may have
 	case pending:
-		return r.holds(ctx, credentials, *c.Pending)
+		return c.Pending.Origin == r.originID() && r.holds(ctx, credentials, *c.Pending)
 	case c.Known():
 		return false
 	case g.cfg.Origin.Offline, r.recalled.legacy:

@@ -34,7 +34,7 @@ type peerResponse struct {
 	Provenance bool `json:"provenance"`
 }
 
-// shares reports whether peers may have a response.
+// shares reports whether peers may know of a response.
 func (g *Gate) shares(n responses.Name) bool { return g.cfg.Private || !n.Private }
 
 // store persists a response and announces it. It reports whether it has succeeded.
@@ -79,7 +79,8 @@ func (g *Gate) sharedResponses() (all []blobs.Digest) {
 	return all
 }
 
-// record returns a record for a peer.
+// record returns a record for a peer. An open overlay gets none, because a stored response may be
+// from a scope that has since become private.
 func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 	select {
 	case <-g.opened:
@@ -88,9 +89,11 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 	}
 	var err error
 	switch {
+	case !g.cfg.Private:
+		return nil, false
 	case kind == responseKind:
 		r, ok := g.responses.Get(responses.Name{Digest: d})
-		if !ok && g.cfg.Private {
+		if !ok {
 			r, ok = g.responses.Get(responses.Name{Digest: d, Private: true})
 		}
 		if !ok {
@@ -98,7 +101,7 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 			return nil, false
 		}
 		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), r.Time, true})
-	case kind == provenanceKind && g.cfg.Private:
+	case kind == provenanceKind:
 		r := g.Ledger.Get(d)
 		if g.stored(d) {
 			r.Pending = nil // the peer would get the complete copy, which Pending does not describe

@@ -23,7 +23,7 @@ func (r *request) startCheck() *call[Consent] {
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
 				consent, err = r.probe(ctx, c)
 				if origin.Missing(err) && !origin.Hidden(err) {
-					r.markGone(c)
+					r.recordMissing(ctx, c)
 				}
 				if err == nil && !consent.Exact {
 					return errUnconfirmed
@@ -38,18 +38,6 @@ func (r *request) startCheck() *call[Consent] {
 		})
 	}
 	return r.check
-}
-
-// markGone records that the origin has reported the blob missing to credential c. To a stranger, it
-// may say that of everything.
-func (r *request) markGone(c origin.Credential) {
-	g := r.gate
-	s := g.subject(r.Access, c)
-	revoked := g.Ledger.Revoke(s.Scope, s.Principal, r.Digest)
-	if len(revoked) > 0 || g.admittedHere(s, ever) {
-		g.Ledger.MarkGone(r.Digest, r.Scope)
-	}
-	g.reannounce(revoked)
 }
 
 // NeedsGet reports whether err, the result of a HEAD request for a manifest, is inconclusive. Only

@@ -216,6 +216,7 @@ func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential) (respons
 		}
 		return r, err
 	case origin.Missing(err):
+		g.refuseIfHidden(ctx, q, c)
 		r = responses.Response{Status: e.Status, Header: e.Header, Body: e.Text, Time: sent}
 	case err != nil:
 		return r, err

@@ -12,8 +12,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 )
 
-// nobody is the principal of a download from peers that starts without an origin's consent.
-const nobody provenance.Principal = "nobody"
+const (
+	// nobody is the principal of a download from peers that starts without an origin's consent.
+	nobody provenance.Principal = "nobody"
+	// mixed is that of a download that adds an origin's bytes to others, which it has not confirmed.
+	mixed provenance.Principal = "mixed"
+)
 
 // request is one client's request for a Content. A download that it starts may outlive it.
 type request struct {
@@ -149,15 +153,9 @@ func (r *request) grants(c Consent) []provenance.Grant {
 func (r *request) blob(consent *Consent) cache.Blob {
 	b := cache.Blob{
 		Digest: r.Digest, OriginID: r.originID(), Set: r.Set, ListSet: r.ListSet,
-		Allow: func(ctx context.Context, c cache.Copy) bool { return r.allow(ctx, consent, c) },
-		Started: func() {
-			pending := provenance.Grant{Principal: nobody, Time: time.Now()}
-			if r.confirmed(consent) {
-				pending = r.grants(*consent)[0]
-			}
-			r.gate.Ledger.Start(r.Digest, pending)
-		},
-		Done: func() { r.done(consent) },
+		Allow:   func(ctx context.Context, c cache.Copy) bool { return r.allow(ctx, consent, c) },
+		Started: func() { r.started(consent) },
+		Done:    func() { r.done(consent) },
 	}
 	if consent != nil {
 		b.Origin = &source{request: r, credential: consent.Credential}
@@ -176,12 +174,32 @@ func (r *request) confirmed(consent *Consent) bool {
 	return consent != nil && !r.unconfirmed
 }
 
+// started records who may read a download before it is complete.
+func (r *request) started(consent *Consent) {
+	r.mu.Lock()
+	resumed := r.unconfirmed
+	r.mu.Unlock()
+	old := r.gate.Ledger.Get(r.Digest).Pending
+	pending := provenance.Grant{Principal: nobody, Time: time.Now()}
+	switch {
+	case r.confirmed(consent):
+		pending = r.grants(*consent)[0]
+	case consent != nil:
+		pending.Principal = mixed
+	case resumed && (old == nil || old.Principal != provenance.Everyone):
+		return // the copy stays private; allow accounts for the bytes that peers add
+	}
+	r.gate.Ledger.Start(r.Digest, pending)
+}
+
 // done records the provenance of a completed download.
 func (r *request) done(consent *Consent) {
+	record := r.gate.Ledger.Get(r.Digest)
+	public := record.Pending != nil && (record.Pending.Principal == nobody || record.Pending.Principal == provenance.Everyone)
 	switch {
 	case r.confirmed(consent):
 		r.gate.prove(r.Digest, r.grants(*consent)...)
-	case consent != nil || r.gate.cfg.Private || r.gate.Ledger.Get(r.Digest).Known():
+	case consent != nil || r.gate.cfg.Private || record.Known() || !public:
 		r.gate.prove(r.Digest) // allow has recorded any grants of the peers
 	default:
 		r.gate.prove(r.Digest, provenance.Grant{Time: time.Now()}) // a peer gives it to everyone

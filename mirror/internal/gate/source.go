@@ -31,7 +31,7 @@ func (s *source) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64
 		case (origin.Denied(err) || origin.Hidden(err)) && s.Repository != (origin.Repository{}):
 			s.gate.refuse(s.Access, s.credential)
 		case origin.Missing(err):
-			s.markGone(s.credential)
+			s.recordMissing(ctx, s.credential)
 		}
 		return nil, 0, s.fail(err)
 	}

@@ -69,7 +69,6 @@ func (q *request) rewriteResponse(resp *http.Response, target *url.URL) error {
 		if err != nil {
 			return err
 		}
-		u.User = nil // a password in the hub's URL is the mirror's
 		resp.Header.Set("Location", q.atMirror(u.String()))
 	}
 	if q.r.Method == http.MethodPost && creationAPI.MatchString(q.target) {

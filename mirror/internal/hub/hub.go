@@ -30,12 +30,19 @@ type Handler struct {
 	gate  *gate.Gate
 	url   string // without a trailing slash
 	host  string
+	own   origin.Credential
 	heads *headCache
 }
 
-// New returns the handler for the hub at u.
+// New returns the handler for the hub at u. A password in u is the mirror's own credential.
 func New(g *gate.Gate, u *url.URL) *Handler {
-	return &Handler{gate: g, url: strings.TrimRight(u.String(), "/"), host: strings.ToLower(u.Host), heads: newHeadCache()}
+	password, _ := u.User.Password()
+	bare := *u
+	bare.User = nil
+	return &Handler{
+		gate: g, url: strings.TrimRight(bare.String(), "/"), host: strings.ToLower(u.Host),
+		own: origin.Password(u.User.Username(), password), heads: newHeadCache(),
+	}
 }
 
 // request is a client's request.
@@ -67,7 +74,7 @@ func (h *Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if r.URL.RawQuery != "" {
 		q.target += "?" + r.URL.RawQuery
 	}
-	q.access = gate.Access{Host: h.host, Scope: h.host + path, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
+	q.access = gate.Access{Host: h.host, Scope: h.host + path, Own: h.own, Client: origin.Credential{Authorization: r.Header.Get("Authorization")}}
 	if q.resource, ok = parseResource(path, r.URL.RawQuery); ok {
 		q.access.Scope = h.host + "/" + q.resource.scope()
 		if files := (resource{kind: q.resource.kind, name: q.resource.name, verb: "resolve"}); q.resource.verb != files.verb {

@@ -148,7 +148,7 @@ func (l *Ledger) Start(d blobs.Digest, g Grant) {
 }
 
 // Merge adds the locations and grants of more to the record of a blob, and clears Pending. Of a
-// grant that is not valid, it adds only the location. Calls of valid do not overlap with Revoke.
+// grant that is not valid, it adds only the location. Calls of valid do not overlap with Suspend.
 func (l *Ledger) Merge(d blobs.Digest, more Record, valid func(Grant) bool) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
@@ -163,7 +163,7 @@ func (l *Ledger) Merge(d blobs.Digest, more Record, valid func(Grant) bool) {
 	}
 	for _, g := range more.Grants {
 		r = r.withLocation(g.location())
-		if valid(g) {
+		if at, _ := r.At(g.Scope); !at.Gone && valid(g) {
 			r = r.with(g)
 		}
 	}
@@ -183,21 +183,24 @@ func (l *Ledger) Seed(public []blobs.Digest) {
 	l.rewrite(false)
 }
 
-// Revoke removes a principal's grants in a scope, for the given blobs or else for all. It returns
+// Suspend ends the grants that a principal had in a scope when it was refused at time t. It returns
 // the blobs that had one. Their locations remain.
-func (l *Ledger) Revoke(scope string, p Principal, only ...blobs.Digest) (revoked []blobs.Digest) {
+func (l *Ledger) Suspend(scope string, p Principal, t time.Time) (revoked []blobs.Digest) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	match, digests := Grant{Scope: scope, Principal: p}.renews, slices.Values(only)
-	if len(only) == 0 {
-		digests = maps.Keys(l.entries) // only holders of writeMu modify the map
-	}
-	for d := range digests {
-		if e := l.entries[d]; slices.ContainsFunc(e.Grants, match) {
-			e.Grants = slices.DeleteFunc(slices.Clone(e.Grants), match)
-			l.set(d, e)
-			revoked = append(revoked, d)
+	match := Grant{Scope: scope, Principal: p}.renews
+	for d, e := range l.entries { // only holders of writeMu modify the map
+		i := slices.IndexFunc(e.Grants, match)
+		if i < 0 || Follows(e.Grants[i].Time, t) {
+			continue
 		}
+		if p != Everyone { // Reopen restores those
+			others := without(e.Dormant, match)
+			e.Dormant = append(others[max(len(others)+1-maxEntries, 0):], e.Grants[i])
+		}
+		e.Grants = without(e.Grants, match)
+		l.set(d, e)
+		revoked = append(revoked, d)
 	}
 	if len(revoked) > 0 {
 		l.persist(true, revoked...)
@@ -223,13 +226,16 @@ func (l *Ledger) Reopen(scope string, t time.Time) (restored []blobs.Digest) {
 	return restored
 }
 
-// MarkGone records that a blob is no longer in a scope.
+// MarkGone records that a blob is no longer in a scope, and removes its grants there.
 func (l *Ledger) MarkGone(d blobs.Digest, scope string) {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
 	e := l.entries[d]
 	if at, ok := e.At(scope); ok && !at.Gone {
 		e.Record = e.withLocation(Location{Origin: at.Origin, Scope: scope, Gone: true, Time: time.Now()})
+		inScope := func(g Grant) bool { return g.Scope == scope }
+		e.Grants = without(e.Grants, inScope)
+		e.Dormant = without(e.Dormant, inScope)
 		l.set(d, e)
 		l.persist(true, d)
 	}

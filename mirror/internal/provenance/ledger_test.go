@@ -31,7 +31,7 @@ func TestLedgerSurvivesCrash(t *testing.T) {
 	public, revoked, started := blobs.Digest{1}, blobs.Digest{2}, blobs.Digest{3}
 	l := open(t, path)
 	prove(l, revoked, grant(Everyone), grant("alice"))
-	l.Revoke("host/app", Everyone)
+	l.Suspend("host/app", Everyone, time.Now())
 	prove(l, public, grant(Everyone))
 	if l.Start(started, grant(Everyone)); !l.Public(started) {
 		t.Error("an anonymous download is not public")
@@ -105,7 +105,7 @@ func TestReopenRestoresOnlyWhatWasPublic(t *testing.T) {
 	prove(l, private, grant("alice"))
 	prove(l, deleted, grant(Everyone))
 	l.MarkGone(deleted, "host/app")
-	l.Revoke("host/app", Everyone)
+	l.Suspend("host/app", Everyone, time.Now())
 	l = open(t, path)
 	l.Reopen("host/app", time.Now())
 	if !l.Public(public) || l.Public(private) || l.Public(deleted) {

@@ -44,6 +44,9 @@ type Record struct {
 	// Grants are from those origins, oldest first. Release 0.3.0 reads them too, so they never
 	// include those of a suspended principal.
 	Grants []Grant `json:"grants,omitempty"`
+	// Dormant are the grants of credentials that have been refused. They apply again once the origin
+	// consents.
+	Dormant []Grant `json:"dormant,omitempty"`
 	// Pending is the grant under which an incomplete copy was started. It describes the bytes of
 	// that copy, and proves nothing about the blob.
 	Pending *Grant `json:"pending,omitempty"`
@@ -141,13 +144,21 @@ func (r Record) with(g Grant) Record {
 	if !r.From(g.Origin) || i >= 0 && g.Time.Sub(r.Grants[i].Time) < precision {
 		return r
 	}
-	r.Grants = append(slices.DeleteFunc(slices.Clone(r.Grants), g.renews), g)
+	r.Grants = append(without(r.Grants, g.renews), g)
 	if len(r.Grants) > maxEntries { // rotating credentials must not displace the public grant
 		i := slices.IndexFunc(r.Grants, func(g Grant) bool { return g.Principal != Everyone })
 		r.Grants = slices.Delete(r.Grants, max(i, 0), max(i, 0)+1)
 	}
 	return r
 }
+
+// without returns a copy of grants without those that match.
+func without(grants []Grant, match func(Grant) bool) []Grant {
+	return slices.DeleteFunc(slices.Clone(grants), match)
+}
+
+// Follows reports whether time t is after a refusal. A time in the future is from a wrong clock.
+func Follows(t, refusal time.Time) bool { return t.After(refusal) && !t.After(time.Now()) }
 
 func (g Grant) renews(old Grant) bool { return g.Scope == old.Scope && g.Principal == old.Principal }
 
