@@ -4,9 +4,11 @@ import (
 	"context"
 	"errors"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -78,7 +80,7 @@ func (c *Cache) tryAnnounce(d Digest) (err error) {
 	for c.ctx.Err() == nil {
 		offered := c.offered(d)
 		if err = nil; offered {
-			err = c.node.PublishObject(c.ctx, guid(d), c.cfg.App)
+			err = c.publish(d)
 		} else {
 			c.withdraw([]Digest{d})
 		}
@@ -132,4 +134,80 @@ func (c *Cache) withdraw(digests []Digest) {
 	if _, err := c.node.UnpublishObjects(ctx, c.cfg.App, guids(gone)); err != nil && c.ctx.Err() == nil {
 		logger.Infow("cannot withdraw evicted files", "files", len(gone), "error", err)
 	}
+}
+
+const (
+	// singleBurst is the number of blobs in quick succession that are announced one by one. Further
+	// ones wait for each other, because a batch needs only one signature.
+	singleBurst = 8
+	// A batch ends after a pause of batchDelay, at minBatch blobs, or after maxBatchDelay. Until
+	// then, peers find a blob through its claim.
+	batchDelay    = 300 * time.Millisecond
+	minBatch      = 32 // see tapestry.Node.PublishObjects
+	maxBatchDelay = claimTTL / 2
+)
+
+// A batcher collects the blobs that are announced together.
+type batcher struct {
+	mu     sync.Mutex
+	last   time.Time // of the latest announcement
+	streak int       // announcements since the last pause of batchDelay
+	open   *batch    // nil if none is collecting
+}
+
+type batch struct {
+	digests []Digest
+	done    chan struct{}
+	err     error
+}
+
+// add returns the batch for d, and whether the caller must send it. It returns nil if d should be
+// announced at once.
+func (b *batcher) add(d Digest) (_ *batch, first bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	if time.Since(b.last) >= batchDelay {
+		b.streak = 0
+	}
+	b.last = time.Now()
+	b.streak++
+	if b.streak <= singleBurst {
+		return nil, false
+	}
+	first = b.open == nil
+	if first {
+		b.open = &batch{done: make(chan struct{})}
+	}
+	if !slices.Contains(b.open.digests, d) {
+		b.open.digests = append(b.open.digests, d)
+	}
+	return b.open, first
+}
+
+// collect waits until the open batch is complete, and closes it.
+func (b *batcher) collect(ctx context.Context) {
+	for began, complete := time.Now(), false; !complete; {
+		stopped := !job.Sleep(ctx, batchDelay)
+		b.mu.Lock()
+		complete = stopped || time.Since(b.last) >= batchDelay || len(b.open.digests) >= minBatch || time.Since(began) >= maxBatchDelay
+		if complete {
+			b.open = nil
+		}
+		b.mu.Unlock()
+	}
+}
+
+// publish announces d, alone or in a batch.
+func (c *Cache) publish(d Digest) error {
+	b, first := c.batcher.add(d)
+	if b == nil {
+		return c.node.PublishObject(c.ctx, guid(d), c.cfg.App)
+	}
+	if first {
+		c.batcher.collect(c.ctx)
+		_, b.err = c.node.PublishObjects(c.ctx, c.cfg.App, guids(b.digests))
+		close(b.done)
+	}
+	<-b.done
+	return b.err
 }

@@ -138,6 +138,7 @@ type Cache struct {
 	shared    shared
 	locations *lru.Cache[peer.ID, location]
 	verifier  verifier
+	batcher   batcher
 	shardSets *lru.Cache[string, *shardSet]
 	ranges    rangeTracker
 	meter     Meter
