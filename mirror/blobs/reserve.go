@@ -12,3 +12,25 @@ func (s *Store) Reserve(size int64) (release func(), err error) {
 		s.bytes -= size
 	}, nil
 }
+
+// CanReserve reports whether size bytes of temporary files leave room for the running downloads.
+func (s *Store) CanReserve(size int64) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	room := s.limit - s.pinnedBytes()
+	for _, l := range s.downloads { // unordered: a sum
+		l.mu.Lock()
+		if l.window == nil {
+			room -= max(l.size, 0)
+		}
+		l.mu.Unlock()
+	}
+	return size <= room && s.fitsAboveFloor(size)
+}
+
+// FloorCapacity returns how many bytes the floor of free space allows the store to hold.
+func (s *Store) FloorCapacity() int64 {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.capacity()
+}

@@ -18,6 +18,8 @@ const (
 	// followerWait is how long followers may delay a transient download, in addition to half of its
 	// duration.
 	followerWait = 5 * time.Second
+	// graceInterval is how often a paused download asks whether a follower is still expected.
+	graceInterval = 250 * time.Millisecond
 )
 
 var errAbandoned = errors.New("nobody reads the transient download")
@@ -32,6 +34,8 @@ type window struct {
 	began   time.Time
 	grace   time.Time     // until then, byte 0 is kept for a follower that has not come yet
 	delayed time.Duration // by followers
+
+	expected func() bool // see ExpectFollower
 }
 
 // BeginTransient begins a download that is not stored, and returns the reader that sets its pace.
@@ -56,6 +60,10 @@ func (s *Store) BeginTransient(ctx, readerCtx context.Context, d Digest, grace t
 	s.windows++
 	return l, r, nil
 }
+
+// ExpectFollower makes a transient download pause for its grace period only while expected returns
+// true. Call it before the first write.
+func (l *Download) ExpectFollower(expected func() bool) { l.window.expected = expected }
 
 // endTransient forgets a transient download. Its readers can still drain the window.
 func (s *Store) endTransient(l *Download) {
@@ -124,11 +132,13 @@ func (w *window) read(b []byte, off int64) {
 // putWindow appends at most one part, once the readers no longer need the bytes that it replaces.
 func (l *Download) putWindow(b []byte) error {
 	w, floor := l.window, max(l.have+int64(len(b))-windowSize, 0)
+	var asked time.Time
 	for {
 		began := time.Now()
 		l.mu.Lock()
 		changed, abandoned := l.changed, len(w.readers) == 0
 		wait, forFollower := w.mustWait(floor)
+		inGrace := floor > 0 && began.Before(w.grace)
 		if wait == 0 {
 			w.floor = max(w.floor, floor)
 		}
@@ -138,6 +148,12 @@ func (l *Download) putWindow(b []byte) error {
 		}
 		if wait == 0 {
 			break
+		}
+		if inGrace && wait <= graceInterval && w.expected != nil && time.Since(asked) >= graceInterval {
+			if !w.expected() {
+				l.change(func() { w.grace = time.Time{} })
+			}
+			asked = time.Now()
 		}
 		select {
 		case <-changed:
@@ -169,7 +185,7 @@ func (w *window) mustWait(floor int64) (wait time.Duration, forFollower bool) {
 		return time.Hour, false
 	}
 	if wait := time.Until(w.grace); floor > 0 && wait > 0 {
-		return wait, false
+		return min(wait, graceInterval), false
 	}
 	budget := followerWait + time.Since(w.began)/2 - w.delayed
 	for _, at := range w.readers { // unordered: any will do

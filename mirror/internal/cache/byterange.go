@@ -28,6 +28,8 @@ const (
 	// from a peer once its ranges have paid for that.
 	copyPerRange   = 32 << 20
 	maxRangedFiles = 10_000
+	// maxMissed is the number of proxied ranges that a download fetches again in parallel.
+	maxMissed = 16
 )
 
 // rangeTracker adds up the proxied ranges of each file.
@@ -42,6 +44,7 @@ type rangeUsage struct {
 	last    time.Time
 	copyAt  int64     // the count at which to look for a peer again
 	copying time.Time // when a copy from a peer was started for these ranges
+	missed  []span    // proxied ranges that are long enough for a segment
 }
 
 // update applies f to the usage of a file, and returns the result.
@@ -58,9 +61,13 @@ func (t *rangeTracker) update(d blobs.Digest, f func(*rangeUsage)) rangeUsage {
 	return usage
 }
 
-// add records n more bytes of a file and returns the total.
-func (t *rangeTracker) add(d blobs.Digest, n int64) int64 {
-	return t.update(d, func(u *rangeUsage) { u.bytes += n }).bytes
+// total returns the sum of the proxied ranges of a file.
+func (t *rangeTracker) total(d blobs.Digest) int64 { return t.update(d, func(*rangeUsage) {}).bytes }
+
+// takeMissed returns and forgets the long proxied ranges of a file.
+func (t *rangeTracker) takeMissed(d blobs.Digest) (missed []span) {
+	t.update(d, func(u *rangeUsage) { missed, u.missed = u.missed, nil })
+	return missed
 }
 
 // proxyRange serves a small range of an uncached blob from the origin, and reports whether the
@@ -79,7 +86,11 @@ func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done
 	if counted && c.countRange(r.Context(), b, want, size) && !waited && c.downloadServes(r, b.Digest) {
 		return false, nil
 	}
-	resp, err := c.openInTime(w, r, b)
+	direct := b
+	if c.store.Arrives(b.Digest) || c.store.Fits(size) { // One download costs less than many prefixes.
+		direct = b.ranged()
+	}
+	resp, err := c.openInTime(w, r, direct)
 	if err != nil {
 		return errors.Is(err, ErrRange), err
 	}
@@ -97,7 +108,13 @@ func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done
 // countRange adds a range to those of a blob, and starts the download if they are too many. It
 // reports whether they are, and the range is long enough for a segment.
 func (c *Cache) countRange(ctx context.Context, b Blob, want span, size int64) bool {
-	if c.ranges.add(b.Digest, want.length()) <= size/rangeShare || !c.store.Fits(size) || !c.admitShard(ctx, b) {
+	usage := c.ranges.update(b.Digest, func(u *rangeUsage) {
+		u.bytes += want.length()
+		if want.length() >= minSegment && len(u.missed) < maxMissed {
+			u.missed = append(u.missed, want)
+		}
+	})
+	if usage.bytes <= size/rangeShare || !c.store.Fits(size) || !c.admitShard(ctx, b) {
 		return false
 	}
 	c.prefetch(ctx, b)
@@ -122,7 +139,7 @@ func (c *Cache) isSmallRange(r *http.Request, d blobs.Digest, size int64) bool {
 	}
 	limit := size / rangeShare
 	return size > small && want.length() <= limit &&
-		(want.length() <= maxShortRange || c.ranges.add(d, 0)+want.length() <= limit)
+		(want.length() <= maxShortRange || c.ranges.total(d)+want.length() <= limit)
 }
 
 // cacheServes reports whether a download should serve the small range that r requests.
@@ -164,7 +181,7 @@ func (c *Cache) copyFromPeer(ctx context.Context, b Blob) rangeUsage {
 }
 
 // downloadServes reports whether a download in progress should serve r: the range is large, is
-// worth a segment, or arrives within rangeWait.
+// worth a segment, or arrives within rangeWait. A peer's bytes count once the blob is verified.
 func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), rangeWait)
 	defer cancel()
@@ -178,16 +195,25 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 		return false
 	}
 	want, _ := requestedRange(r, size)
-	_, fromOrigin := c.segments.Load(d)
-	if !c.isSmallRange(r, d, size) || fromOrigin && c.suitsSegment(want, size) {
+	fromOrigin := c.originSupplies(d, want.from)
+	if file.Verified() || !c.isSmallRange(r, d, size) || fromOrigin && c.suitsSegment(want) {
 		return true
+	}
+	if !fromOrigin && want.length() >= minSegment && c.ranges.total(d) > size/rangeShare {
+		// This client probably needs the whole blob, so it loses little by waiting for that.
+		ctx, cancel := context.WithTimeout(r.Context(), bypassTimeout)
+		defer cancel()
+		return file.Await(ctx, size) == nil || file.Verified()
+	}
+	if !fromOrigin {
+		want.to = size + 1 // until the download has ended
 	}
 	if at := c.chains.get(d).position; at.intake != nil && time.Since(at.since) > rangeWait {
 		if float64(want.to-file.Have()) > at.rate()*rangeWait.Seconds() {
 			return false
 		}
 	}
-	return file.Await(ctx, want.to-1) == nil
+	return file.Await(ctx, want.to-1) == nil || file.Verified()
 }
 
 // requestedRange returns the bytes that r requests of a file of the given size. It returns false

@@ -9,7 +9,6 @@ import (
 	"hash"
 	"io"
 	"net/http"
-	"os"
 	"strconv"
 	"strings"
 	"time"
@@ -59,9 +58,9 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		}}
 		defer rest.end()
 		from = rest
-		if g, data := c.openSegment(w, r, b.Digest, size); g != nil {
-			defer data.Close()
-			from = segmentReader{rest, r.Context(), g, data}
+		if ranged := c.newRangeReader(w, r, b, rest, size); ranged != nil {
+			defer ranged.closeSources()
+			from = ranged
 		}
 	} else if v := c.verifier.pending(b.Digest, body); v != nil && r.Method != http.MethodHead {
 		ranged := r.Header.Get("Range") != "" && ifRangeHolds(w, r)
@@ -77,20 +76,6 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		c.verifier.noteTransfer(b.Digest)
 	}
 	return nil
-}
-
-// openSegment returns the segment for the range that r requests, and its file, or else nil.
-func (c *Cache) openSegment(w http.ResponseWriter, r *http.Request, d Digest, size int64) (*segment, *os.File) {
-	want, ok := requestedRange(r, size)
-	if !ok || !isPlainRange(w, r) {
-		return nil, nil
-	}
-	if g := c.segmentFor(d, want); g != nil {
-		if data, err := os.Open(g.path); err == nil {
-			return g, data
-		}
-	}
-	return nil, nil
 }
 
 // serveTransient serves all of a blob for which there is no room, from peers or the origin, while

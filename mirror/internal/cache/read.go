@@ -9,7 +9,6 @@ import (
 	"io"
 	"io/fs"
 	"math"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
@@ -209,7 +208,7 @@ func (c *Cache) start(ctx context.Context, b Blob, transient bool) (*blobs.Reade
 	if b.Started != nil {
 		b.Started()
 	}
-	l, r, err := c.begin(ctx, b.Digest, transient)
+	l, r, err := c.begin(ctx, b, transient)
 	if err != nil {
 		return nil, err
 	}
@@ -225,22 +224,15 @@ func (c *Cache) start(ctx context.Context, b Blob, transient bool) (*blobs.Reade
 	return r, nil
 }
 
-// followerGrace is how long a transient download keeps its first bytes for peers that start late.
-const followerGrace = 3 * time.Second
-
-func (c *Cache) begin(ctx context.Context, d Digest, transient bool) (*blobs.Download, *blobs.Reader, error) {
+func (c *Cache) begin(ctx context.Context, b Blob, transient bool) (*blobs.Download, *blobs.Reader, error) {
 	if transient {
-		grace := followerGrace
-		if c.private(d) {
-			grace = 0
-		}
-		return c.store.BeginTransient(c.ctx, ctx, d, grace)
+		return c.beginTransient(ctx, b)
 	}
-	l, began, err := c.store.Begin(d)
+	l, began, err := c.store.Begin(b.Digest)
 	if err != nil || !began {
 		return nil, nil, cmp.Or(err, fs.ErrExist)
 	}
-	r, err := c.store.Open(ctx, d)
+	r, err := c.store.Open(ctx, b.Digest)
 	if err != nil {
 		l.Fail(err)
 	}
@@ -267,7 +259,37 @@ func (c *Cache) openOrigin(ctx context.Context, b Blob, want span) (io.ReadClose
 		body.Close()
 		return nil, 0, err
 	}
+	if p, ok := body.(prefixed); ok && p.Prefix().N > 0 {
+		prefix := meteredBody{c.cfg.Limits.Reader(ctx, p.Prefix()), body, c.meter.Origin}
+		_, _ = io.Copy(io.Discard, prefix) // After an error, body reconnects or fails.
+	}
 	return meteredBody{c.cfg.Limits.Reader(ctx, body), body, c.meter.Origin}, size, nil
+}
+
+// A prefixed body exposes the bytes before the requested ones, if its origin ignores ranges.
+type prefixed interface{ Prefix() *io.LimitedReader }
+
+var errNoRanges = errors.New("the origin ignores ranges")
+
+// A rangedOrigin fails with errNoRanges rather than read a long prefix.
+type rangedOrigin struct{ Origin }
+
+// Open implements Origin.
+func (o rangedOrigin) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64, error) {
+	body, size, err := o.Origin.Open(ctx, from, to)
+	if p, ok := body.(prefixed); ok && err == nil && p.Prefix().N > originBuffer {
+		body.Close()
+		return nil, 0, errNoRanges
+	}
+	return body, size, err
+}
+
+// ranged returns b with a rangedOrigin.
+func (b Blob) ranged() Blob {
+	if b.Origin != nil {
+		b.Origin = rangedOrigin{b.Origin}
+	}
+	return b
 }
 
 type meteredBody struct {

@@ -8,6 +8,9 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // A download proceeds from the start of a blob, and many origins limit the rate of a connection. So
@@ -21,6 +24,10 @@ const (
 	minSegment = 1 << 20
 	// maxSegmentConns is the number of segments of a blob that arrive at once.
 	maxSegmentConns = 128
+	// A download that has given up its connection for a segment retries gapRetries times to get a new
+	// one. The delay starts at gapDelay, and doubles.
+	gapRetries = 5
+	gapDelay   = 250 * time.Millisecond
 )
 
 // removeSegments deletes the files that a crash has left.
@@ -30,6 +37,7 @@ func (c *Cache) removeSegments() error { return os.RemoveAll(filepath.Join(c.cfg
 type segment struct {
 	span
 	path   string
+	stop   context.CancelFunc // closes the connection, and keeps the file
 	remove context.CancelFunc
 
 	mu      sync.Mutex
@@ -43,15 +51,17 @@ type segments struct {
 	ctx    context.Context
 	cancel context.CancelFunc
 	size   int64
+	base   int64 // the offset from which the bytes of the download are the origin's
 
 	mu    sync.Mutex
 	list  []*segment // ordered and disjoint
 	conns int
+	limit int // of conns; it falls when the origin refuses one
 }
 
 // beginSegments lets clients add segments until end is called.
 func (d *download) beginSegments(ctx context.Context, size int64) *segments {
-	s := &segments{download: d, size: size}
+	s := &segments{download: d, size: size, base: d.file.Have(), limit: maxSegmentConns}
 	s.ctx, s.cancel = context.WithCancel(ctx)
 	if !d.transient {
 		d.segments.Store(d.digest, s)
@@ -66,8 +76,14 @@ func (s *segments) end() {
 
 // suitsSegment reports whether a range of a blob is long enough for a segment, and has room. Its
 // bytes take space twice until the download has passed it.
-func (c *Cache) suitsSegment(want span, size int64) bool {
-	return want.length() >= minSegment && size+want.length() <= c.cfg.MaxBytes && c.store.Fits(want.length())
+func (c *Cache) suitsSegment(want span) bool {
+	return want.length() >= minSegment && c.store.CanReserve(want.length())
+}
+
+// originSupplies reports whether a running download takes the bytes from offset on from the origin.
+func (c *Cache) originSupplies(d Digest, offset int64) bool {
+	s, ok := c.segments.Load(d)
+	return ok && s.(*segments).base <= offset
 }
 
 // segmentFor returns the segment that holds want, which it starts if necessary. It returns nil if
@@ -89,7 +105,7 @@ func (c *Cache) segmentFor(d Digest, want span) *segment {
 	default:
 		want.to = min(want.to, s.list[i].from)
 	}
-	if !c.suitsSegment(want, s.size) || want.from <= s.file.Have()+originBuffer || s.conns == maxSegmentConns {
+	if want.from <= s.file.Have()+originBuffer || s.conns >= s.limit || !c.suitsSegment(want) {
 		return nil
 	}
 	g, err := s.start(want)
@@ -112,11 +128,12 @@ func (s *segments) start(want span) (*segment, error) {
 		return nil, err
 	}
 	ctx, cancel := context.WithCancel(s.ctx)
-	g := &segment{span: want, path: file.Name(), remove: cancel, changed: make(chan struct{})}
+	fillCtx, stop := context.WithCancel(ctx)
+	g := &segment{span: want, path: file.Name(), stop: stop, remove: cancel, changed: make(chan struct{})}
 	run := func() {
 		if release, err := s.store.Reserve(want.length()); err == nil {
 			defer release()
-			s.fill(ctx, g, file)
+			s.fill(fillCtx, g, file)
 		}
 		file.Close()
 		g.advance(0, nil)
@@ -134,8 +151,11 @@ func (s *segments) start(want span) (*segment, error) {
 
 // fill copies a segment from the origin to its file. After an error, the download gets the rest.
 func (s *segments) fill(ctx context.Context, g *segment, file *os.File) {
-	body, size, err := s.openOrigin(ctx, s.blob, g.span)
+	body, size, err := s.openOrigin(ctx, s.blob.ranged(), g.span)
 	if err != nil {
+		if ctx.Err() == nil {
+			s.refused(err)
+		}
 		return
 	}
 	defer body.Close()
@@ -146,6 +166,28 @@ func (s *segments) fill(ctx context.Context, g *segment, file *os.File) {
 			return
 		}
 		g.advance(n, make(chan struct{}))
+	}
+}
+
+// refused lowers the number of connections after the origin has refused one.
+func (s *segments) refused(err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.limit = min(s.limit, s.conns-1)
+	if errors.Is(err, errNoRanges) {
+		s.limit = 0
+	}
+}
+
+// stopFurthest closes the connection of the last segment that has one.
+func (s *segments) stopFurthest() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, g := range slices.Backward(s.list) {
+		if _, changed := g.state(); changed != nil {
+			g.stop()
+			return
+		}
 	}
 }
 
@@ -249,7 +291,7 @@ func (a *assembler) enter(g *segment) {
 // readGap reads from the origin, but not beyond end.
 func (a *assembler) readGap(p []byte, end int64) (n int, err error) {
 	if a.body == nil {
-		if a.body, _, err = a.openOrigin(a.ctx, a.blob, span{a.at, end}); err != nil {
+		if a.body, err = a.openGap(end); err != nil {
 			return 0, err
 		}
 		a.until = end
@@ -262,6 +304,23 @@ func (a *assembler) readGap(p []byte, end int64) (n int, err error) {
 	return n, err
 }
 
+// openGap connects to the origin. If that limits its connections, segments give way.
+func (a *assembler) openGap(end int64) (io.ReadCloser, error) {
+	for try := 0; ; try++ {
+		began := time.Now()
+		body, _, err := a.openOrigin(a.ctx, a.blob, span{a.at, end})
+		timedOut := time.Since(began) > bypassTimeout
+		if !errors.Is(err, ErrUnavailable) || timedOut || try == gapRetries {
+			return body, err
+		}
+		a.refused(err)
+		a.stopFurthest()
+		if !job.Sleep(a.ctx, gapDelay<<try) {
+			return nil, err
+		}
+	}
+}
+
 func (a *assembler) closeSource() {
 	if a.body != nil {
 		a.body.Close()
@@ -272,25 +331,4 @@ func (a *assembler) closeSource() {
 		a.remove(a.current)
 		a.current = nil
 	}
-}
-
-// A segmentReader reads a blob for a client: from a segment if possible, or else from the download.
-type segmentReader struct {
-	*fallbackReader
-	ctx     context.Context
-	segment *segment
-	data    *os.File
-}
-
-// Read implements io.Reader.
-func (r segmentReader) Read(p []byte) (int, error) {
-	at, err := r.Seek(0, io.SeekCurrent)
-	if err != nil {
-		return 0, err
-	}
-	if n := r.segment.read(r.ctx, r.data, p, at); n > 0 {
-		_, err = r.Seek(int64(n), io.SeekCurrent)
-		return n, err
-	}
-	return r.fallbackReader.Read(p)
 }

@@ -78,23 +78,31 @@ func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
 // planShards sets the quota of shards that do not fit into the cache. The caller has locked set.
 func (c *Cache) planShards(set *shardSet, name string, shards []Member) {
 	var total, largest int64
-	available := c.cfg.MaxBytes - c.store.Bytes()
+	others := c.store.Bytes()
 	for _, s := range shards {
 		total, largest = total+s.Size, max(largest, s.Size)
 		if c.store.Has(s.Digest) {
-			available += s.Size
+			others -= s.Size
 		}
 	}
 	set.shards, set.head = nil, 0
+	// The floor must also leave room for the client's copy of a shard.
+	limit := min(c.cfg.MaxBytes, max(c.store.FloorCapacity()-largest, 0))
 	if c.store.Fits(total) {
 		return
 	}
-	set.shards, set.quota = shards, min(max(available, c.cfg.MaxBytes/2, largest), c.cfg.MaxBytes)
+	set.shards, set.quota = shards, min(max(limit-others, limit/2, largest), limit)
 	for left := set.quota; set.head < len(shards) && shards[set.head].Size <= left; set.head++ {
 		left -= shards[set.head].Size
 	}
-	logger.Warnw("model is larger than the cache, so only some shards are kept; raise --mirror-max-bytes",
-		"files", name, "bytes", total, "cache_bytes", c.cfg.MaxBytes)
+	advice := "raise --mirror-max-bytes"
+	if limit < c.cfg.MaxBytes {
+		advice = "free disk space or lower --mirror-min-free"
+	}
+	if set.head < len(shards) {
+		logger.Warnw("model is larger than the cache, so only some shards are kept; "+advice,
+			"files", name, "bytes", total, "cache_bytes", limit)
+	}
 }
 
 // startShard starts the download of a shard if it fits into the quota, if necessary in place of

@@ -35,9 +35,10 @@ type Download struct {
 	ctx        context.Context
 	client     *Client
 	request    Request
-	next, end  int64     // end is 0 while the size is unknown
-	body       io.Reader // nil between requests
-	attempts   int       // since the last progress
+	next, end  int64            // end is 0 while the size is unknown
+	body       io.Reader        // nil between requests
+	prefix     io.LimitedReader // the part of body before next
+	attempts   int              // since the last progress
 	cancel     context.CancelFunc
 	bodyCancel context.CancelFunc
 }
@@ -106,7 +107,7 @@ func (d *Download) connect(first bool) error {
 	return nil
 }
 
-// position advances the body of resp to d.next, and returns the size of the whole file.
+// position finds d.next in the body of resp, and returns the size of the whole file.
 func (d *Download) position(resp *http.Response) (size int64, err error) {
 	var start int64
 	switch {
@@ -135,9 +136,13 @@ func (d *Download) position(resp *http.Response) (size int64, err error) {
 	if size >= 0 && d.next > size {
 		return 0, &Error{Status: http.StatusRequestedRangeNotSatisfiable, Header: http.Header{"Content-Range": {fmt.Sprintf("bytes */%d", size)}}}
 	}
-	_, err = io.CopyN(io.Discard, readerFunc(d.readBody), d.next-start) // if the origin ignores ranges
-	return size, err
+	d.prefix = io.LimitedReader{R: readerFunc(d.readBody), N: d.next - start}
+	return size, nil
 }
+
+// Prefix returns the bytes that an origin sends before the requested ones if it ignores ranges.
+// Read discards those that the caller has not read.
+func (d *Download) Prefix() *io.LimitedReader { return &d.prefix }
 
 // ContentRange returns the first offset of a 206 response and the size of the whole file, which is
 // -1 if the origin does not report it.
@@ -173,6 +178,11 @@ func (d *Download) Read(p []byte) (int, error) {
 		var err error
 		if d.body == nil {
 			err = d.connect(false)
+		}
+		if err == nil && d.prefix.N > 0 {
+			if _, err = io.CopyN(io.Discard, &d.prefix, d.prefix.N); err != nil {
+				d.disconnect()
+			}
 		}
 		if err == nil {
 			var n int
