@@ -247,3 +247,23 @@ func TestFormat1CacheIsMigrated(t *testing.T) {
 		}
 	})
 }
+
+func TestImageIsConfirmedAfterNextScan(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		origin, dir := newFakeRegistry(quirks{}), t.TempDir()
+		pushed := origin.push("team/app", layer(1, 70_000))
+		m := cluster(t, 1, nil, func(_ int, c *mirror.Config) { c.Transport, c.Shared = origin, []string{dir} })[0]
+		synctest.Wait()
+		shareDir(t, dir, pushed)
+		present := map[string][]byte{}
+		for _, data := range append(pushed.blobs, pushed.manifest) {
+			present[digestOf(data)] = data
+		}
+		if _, err := containerd.pullMissing(m, "team/app", "latest", present); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(15 * time.Second)
+		origin.goDown()
+		mustPull(t, "outage", containerd, m, "team/app", "latest", pushed)
+	})
+}

@@ -19,8 +19,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
-// scanInterval is how often the shared directories are listed.
-const scanInterval = 10 * time.Second
+// ScanInterval is how often the shared directories are listed.
+const ScanInterval = 10 * time.Second
 
 // shared tracks the read-only directories of other programs, such as containerd, whose files are
 // named by their SHA-256.
@@ -194,7 +194,7 @@ func (c *Cache) share() {
 		if err = errors.Join(err, offered, withdrawn); err != nil && c.ctx.Err() == nil {
 			logger.Warnw("cannot announce all shared files", "error", err)
 		}
-		if !job.Sleep(c.ctx, scanInterval) {
+		if !job.Sleep(c.ctx, ScanInterval) {
 			return
 		}
 	}

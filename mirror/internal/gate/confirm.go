@@ -44,6 +44,7 @@ type confirmation struct {
 	seen       map[blobs.Digest]bool
 	listed     int         // parts so far
 	failed     atomic.Bool // the origin was unavailable
+	absent     atomic.Bool // a part had no local copy
 }
 
 // Confirm has the origin confirm, in the background, that a manifest and its parts are in their
@@ -54,6 +55,14 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 	if then, ok := g.confirmed.Get(key); ok && then == public {
 		return
 	}
+	g.startConfirmation(manifest, consent, parts, len(g.cfg.Cache.Shared) > 0)
+}
+
+// startConfirmation starts the work of Confirm. If recheck is set, parts without a copy get another
+// chance once the shared directories have been listed again.
+func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsFunc, recheck bool) {
+	key := ticketKey{manifest.Scope, manifest.Client, manifest.Digest}
+	public := g.isPublic(manifest.Access)
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	if consent.stale || g.confirming[key] || len(g.confirming) >= maxConfirmations {
@@ -64,9 +73,11 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 		ctx, cancel := context.WithTimeout(g.group.Context(), confirmTimeout)
 		defer cancel()
 		g.awaitIdle(ctx, manifest.Access)
+		absent := false
 		for delay := confirmRetry; ctx.Err() == nil; delay *= 2 {
 			c := &confirmation{gate: g, credential: consent.Credential, parts: parts, seen: map[blobs.Digest]bool{}}
 			c.walk(ctx, manifest, maxIndexDepth)
+			absent = c.absent.Load()
 			if !c.failed.Load() && c.listed > 0 {
 				g.confirmed.Put(key, public)
 			}
@@ -76,8 +87,11 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 			job.Sleep(ctx, delay)
 		}
 		g.mu.Lock()
-		defer g.mu.Unlock()
 		delete(g.confirming, key)
+		g.mu.Unlock()
+		if recheck && absent && job.Sleep(ctx, cache.ScanInterval) {
+			g.startConfirmation(manifest, consent, parts, false)
+		}
 	})
 }
 
@@ -91,7 +105,7 @@ func (g *Gate) awaitIdle(ctx context.Context, a Access) {
 }
 
 func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
-	if depth == 0 || ctx.Err() != nil || c.seen[manifest.Digest] || !c.gate.stored(manifest.Digest) {
+	if depth == 0 || ctx.Err() != nil || c.seen[manifest.Digest] || !c.stored(manifest.Digest) {
 		return
 	}
 	c.seen[manifest.Digest] = true
@@ -118,6 +132,14 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 	for _, m := range manifests {
 		c.walk(ctx, m, depth-1)
 	}
+}
+
+func (c *confirmation) stored(d blobs.Digest) bool {
+	stored := c.gate.stored(d)
+	if !stored {
+		c.absent.Store(true)
+	}
+	return stored
 }
 
 // limit returns as many of the parts as maxParts still allows.
@@ -155,7 +177,7 @@ func (c *confirmation) needed(ctx context.Context, r *request) bool {
 	switch {
 	case covers(g.Ledger.Get(r.Digest)):
 		return false
-	case g.stored(r.Digest):
+	case c.stored(r.Digest):
 		return true
 	}
 	// In an open overlay, the copies of peers are public.
