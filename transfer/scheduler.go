@@ -105,14 +105,6 @@ func (r *scheduler) sample() {
 	}
 }
 
-// rate returns the bytes per second of all sources.
-func (r *scheduler) rate() (sum float64) {
-	for _, s := range r.sources {
-		sum += s.server.meter.rate()
-	}
-	return sum
-}
-
 func (r *scheduler) handle(e event) {
 	s := e.source
 	switch {
