@@ -32,6 +32,7 @@ func addRuntimeBypasses(s *control.MirrorStatus, o pullers.Options) {
 			if r.Problem != nil {
 				add("*", "its configuration has a fault; run \"tapestry doctor\"")
 			}
+			s.SkippedCaches = append(s.SkippedCaches, r.Skipped...)
 			for _, b := range r.Bypassed {
 				add(b.Registry, b.Reason)
 			}

@@ -44,9 +44,10 @@ type MirrorStatus struct {
 	MaxBytes    int64               `json:"max_bytes"`
 	Unreachable []UnreachableOrigin `json:"unreachable"`
 	// MissingBytes is how far the disk's free space is below mirror_min_free.
-	MissingBytes int64             `json:"missing_bytes,omitempty"`
-	Upstreams    map[string]string `json:"upstreams,omitempty"` // by registry
-	Bypassed     []MirrorBypass    `json:"bypassed,omitempty"`
+	MissingBytes  int64             `json:"missing_bytes,omitempty"`
+	Upstreams     map[string]string `json:"upstreams,omitempty"` // by registry
+	Bypassed      []MirrorBypass    `json:"bypassed,omitempty"`
+	SkippedCaches []string          `json:"skipped_caches,omitempty"` // descriptions
 }
 
 // MirrorBypass is a registry whose pulls, or some of them, do not go through the mirror.

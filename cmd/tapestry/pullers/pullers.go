@@ -85,6 +85,8 @@ type Report struct {
 	Problem  *Problem // nil if nothing keeps the runtime from using the mirror
 	Bypassed []Bypass
 	Notes    []string
+	// Skipped repeats the notes on caches that pulls through the mirror no longer use.
+	Skipped []string
 }
 
 // Bypass is a registry whose pulls, or some of them, do not go through the mirror.

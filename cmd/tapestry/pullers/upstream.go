@@ -73,6 +73,7 @@ func (o Options) upstreamObstacle(file, registry string, endpoints []string) str
 func (o Options) noteSkipped(r *Report, registry string, endpoints []string) {
 	if server, ok := o.skippedServer(registry, endpoints); ok {
 		r.note("%v", Bypass{registry, fmt.Sprintf("pulls skip %s unless it is the mirror's upstream; %s", &server, upstreamAdvice(registry, server))})
+		r.Skipped = append(r.Skipped, r.Notes[len(r.Notes)-1])
 	}
 }
 
