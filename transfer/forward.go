@@ -77,8 +77,8 @@ type Forward struct {
 	// Rivals returns the sources to race against the peers, in order of preference. It is called from
 	// time to time, by one goroutine at once. If it is nil, the only rival is Reference.
 	Rivals func(context.Context, Pace) []Rival
-	// Referee, if not nil, is shared with other downloads. A peer that becomes unhealthy in its
-	// history is given up.
+	// Referee, if not nil, is shared with other downloads. A peer is given up if it is banned, or if
+	// one of them finds it too slow.
 	Referee *Referee
 	// Buffer, if not nil, returns how many bytes may be requested but not yet appended. The default
 	// and maximum is 32 MiB.

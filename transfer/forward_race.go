@@ -36,6 +36,7 @@ type Referee struct {
 
 	mu     sync.Mutex
 	flows  map[string]int  // the number of downloads, by their first peer
+	links  map[*link]bool  // the open links that share their results
 	racing map[string]bool // the peers that are in a race
 	waited time.Duration   // for peers, by all downloads since the last race
 	// A peer with this rate has won the last race, at this time.
@@ -74,6 +75,43 @@ func (f *Referee) addFlows(peer string, n int) int {
 		delete(f.flows, peer)
 	}
 	return f.flows[peer]
+}
+
+// TimedOut records that a peer has not responded to a request in time. That is a failure unless
+// downloads from the peer are running: they may be what keeps it busy, and they measure its rate.
+func (f *Referee) TimedOut(name string) {
+	if f.addFlows(name, 0) == 0 {
+		f.Failed(name)
+	}
+}
+
+// addLink subjects l to the results of other downloads, until it is closed.
+func (f *Referee) addLink(l *link) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if f.links == nil {
+		f.links = map[*link]bool{}
+	}
+	f.links[l] = true
+	context.AfterFunc(l.ctx, func() {
+		f.mu.Lock()
+		defer f.mu.Unlock()
+		delete(f.links, l)
+	})
+}
+
+// giveUp closes slow links, and tells the other downloads from their peers.
+func (f *Referee) giveUp(slow ...*link) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	for _, l := range slow {
+		l.cancel(ErrSlow)
+		for other := range f.links { // unordered: each is marked independently
+			if other.Name == l.Name && other.run != l.run {
+				other.outpaced.Store(true)
+			}
+		}
+	}
 }
 
 // addWait records that a download has waited, and returns the total since the last race.
@@ -154,8 +192,10 @@ func (g *gauge) await(links ...*link) (stop func()) {
 func (g *gauge) read(passed time.Duration) (now reading) {
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	if !g.blocked {
-		now.links = g.links
+	for _, l := range g.links {
+		if !g.blocked && l.ctx.Err() == nil {
+			now.links = append(now.links, l)
+		}
 	}
 	if now.links != nil && passed > 0 {
 		g.meter.sample(passed)
@@ -170,13 +210,6 @@ func (g *gauge) read(passed time.Duration) (now reading) {
 // upperRate returns the rate that the peers may have, given that their bytes may arrive in bursts.
 func (now reading) upperRate(size int64) float64 {
 	return max(now.rate, float64(min(size, minSample))/max(now.sinceCommit, sampleTime).Seconds())
-}
-
-// giveUp closes the links of a reading.
-func (now reading) giveUp() {
-	for _, l := range now.links {
-		l.cancel(ErrSlow)
-	}
 }
 
 // A monitor compares the peers of a forward download with their rivals.
@@ -198,10 +231,10 @@ func (r *forwardRun) watch() {
 			continue
 		}
 		if now.sinceCommit > maxWait {
-			now.giveUp()
+			r.Referee.giveUp(now.links...)
 		}
 		for _, l := range now.links {
-			if l.wasHealthy && !r.Referee.Healthy(l.Name) { // Another download has given it up.
+			if l.outpaced.Load() || r.Referee.Banned(l.Name) {
 				l.cancel(ErrSlow)
 			}
 		}
@@ -238,8 +271,10 @@ func (m *monitor) survey(now reading, waited time.Duration) {
 		pace.Peers = append(pace.Peers, l.Name)
 	}
 	replaceable := now.links[0].Replaceable
-	if m.raceAll(pace) || pace.Stalled && replaceable != nil && replaceable(m.ctx) {
-		now.giveUp()
+	if m.raceAll(pace) {
+		m.Referee.giveUp(now.links...)
+	} else if pace.Stalled && replaceable != nil && replaceable(m.ctx) {
+		m.Referee.giveUp(now.links[0]) // Its replacement may be one of the others.
 	}
 	pause := min(max(now.observed/surveyShare, sampleTime), maxSurveyPause)
 	m.surveys = racePacer{next: time.Now().Add(pause), rate: now.rate}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"sync"
+	"sync/atomic"
 	"time"
 )
 
@@ -16,8 +17,8 @@ type link struct {
 	ctx    context.Context // the connection closes when it is done
 	cancel context.CancelCauseFunc
 	failed sync.Once
-	// wasHealthy is what the history said of the peer when the link was made.
-	wasHealthy bool
+	// outpaced means that another download has given the peer up since the link was made.
+	outpaced atomic.Bool
 
 	conn   Conn
 	in     *bufio.Reader
@@ -29,8 +30,11 @@ type link struct {
 var errUnused = errors.New("the connection is not needed")
 
 func (r *forwardRun) newLink(p Peer) *link {
-	l := &link{Peer: p, run: r, wasHealthy: r.Referee.Healthy(p.Name)}
+	l := &link{Peer: p, run: r}
 	l.ctx, l.cancel = context.WithCancelCause(r.ctx)
+	if r.Referee.Healthy(p.Name) { // Otherwise the caller has no better source.
+		r.Referee.addLink(l)
+	}
 	return l
 }
 

@@ -221,12 +221,6 @@ func (q *queue) received(s *source, t *task, c *chunk) {
 	t.chunk = c
 }
 
-// supply stores a chunk that has not come from a source.
-func (q *queue) supply(t *task, c *chunk) {
-	t.chunk = c
-	q.retry = slices.DeleteFunc(q.retry, func(other *task) bool { return other == t })
-}
-
 // notAt records that the server of s does not have the chunk.
 func (q *queue) notAt(s *source, t *task) {
 	t.answered(s)
