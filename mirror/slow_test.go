@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/transfer"
@@ -145,7 +146,7 @@ func TestSlowHolderOfSmallLayersIsReplaced(t *testing.T) {
 }
 
 func TestHeadWithoutResponseIsReplaced(t *testing.T) {
-	for _, test := range []struct{ machines, layers int }{{1, 3}, {3, 1}} {
+	for _, test := range []struct{ machines, layers int }{{1, 3}, {2, 1}, {3, 1}, {sizetest.Of(6, 12, 48), 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newRegistry()
 			layers := origin.layers(test.layers, blobs.PartSize+1)
@@ -165,8 +166,8 @@ func TestHeadWithoutResponseIsReplaced(t *testing.T) {
 			}
 			time.Sleep(time.Second)
 			took := pullLayers(t, all[1:], layers)
-			// Each machine may have to find out for itself, but not for each layer.
-			limit := time.Duration(test.machines) * 1600 * time.Millisecond
+			t.Logf("%d machines took %v", test.machines, took)
+			limit := min(time.Duration(test.machines)*1600*time.Millisecond, 2*time.Second)
 			if got := fromOrigin(t, all); took > limit || got > test.layers*len(layers[0]) {
 				t.Errorf("the pull took %v, and the origin sent %d bytes", took, got)
 			}

@@ -139,6 +139,9 @@ func (d *download) claim(ctx context.Context) (mine bool) {
 		}
 		return false
 	}
+	if d.claimed { // It is being renewed.
+		return true
+	}
 	d.claimed = true
 	ctx, d.endClaim = context.WithCancel(ctx)
 	d.group.Go(func() {

@@ -52,7 +52,7 @@ func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mo
 		}
 		s, err := d.dial(dialing, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
 		if err != nil && dialing.Err() != nil {
-			d.sources.Failed(string(p.ID))
+			d.sources.TimedOut(string(p.ID))
 			d.waste.spend(patience) // Lookups will wait for that peer too.
 		}
 		select {
@@ -130,12 +130,20 @@ var emptyDigest = Digest(sha256.Sum256(nil))
 func (d *download) check(ctx context.Context, s *peerStream) error {
 	switch {
 	case s.size < 0 || (s.size == 0) != (d.digest == emptyDigest) || d.blob.checkSize(s.size) != nil,
-		!d.transient && !d.store.Fits(s.size), s.size > maxBlob, !s.upgraded && s.length != 0:
+		!d.fits(s.size), s.size > maxBlob, !s.upgraded && s.length != 0:
 		return fmt.Errorf("implausible response for a blob of %d bytes", s.size)
 	case !d.allowed(ctx, s):
 		return ErrNotAllowed
 	}
 	return nil
+}
+
+// fits reports whether there is room for the blob. A mere search for peers has no file.
+func (d *download) fits(size int64) bool {
+	if d.file == nil {
+		return d.transient || d.store.Fits(size)
+	}
+	return d.file.Fits(size)
 }
 
 // maxBlob bounds the size that a peer may claim, and so the memory for its states.

@@ -36,7 +36,8 @@ type download struct {
 	digest     Digest
 	file       *blobs.Download
 	transient  bool
-	originOnly bool // peers are used only if the origin fails
+	originOnly bool // peers are used only if the origin fails or crawls
+	distrust   bool // peers have sent corrupt data, and do not replace an origin that crawls
 
 	known     []peer.AddrInfo
 	rtt       time.Duration // to the furthest of them
@@ -55,8 +56,13 @@ type download struct {
 	senders   sync.Map // set of the peer.IDs that have sent bytes in the current transfer
 	allowedAt sync.Map // peer.ID to time.Time
 
+	witnesses []peer.AddrInfo   // of transfers that were given up as slow; they check later ones
+	readmitAt int64             // the least value of furthest at which slow peers get another chance
+	sampledAt map[peer.ID]int64 // the origin's bytes per crawlTime when a peer was last compared
+
 	mu       sync.Mutex
 	excluded []tapestry.ID
+	slow     []tapestry.ID // those that are excluded only for their rate
 }
 
 // fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
@@ -69,7 +75,7 @@ func (c *Cache) fetch(file *blobs.Download, b Blob) {
 	var err error
 	for attempt := 1; ; attempt++ {
 		originOnly := attempt == maxAttempts && b.Origin != nil
-		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient, originOnly: originOnly}).run(c.ctx)
+		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient, originOnly: originOnly, distrust: originOnly}).run(c.ctx)
 		if !errors.Is(err, blobs.ErrWrong) || attempt == maxAttempts || file.Restart() != nil {
 			break
 		}
@@ -123,11 +129,18 @@ func (d *download) receive(ctx context.Context) error {
 		if !d.originOnly || !d.hasOrigin() {
 			s, r = d.findPeer(ctx)
 		}
+		if s == nil && !d.hasOrigin() && d.readmitSlow() {
+			continue
+		}
 		if s == nil && d.originErr != nil {
 			return d.originErr
 		}
 		if s == nil {
-			err := d.fromOrigin(ctx)
+			err := d.raceOrigin(ctx)
+			if errors.Is(err, errOriginSlow) {
+				d.originOnly = false
+				continue
+			}
 			if !errors.Is(err, ErrUnavailable) || ctx.Err() != nil {
 				return err
 			}
@@ -172,22 +185,23 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 		Buffer:  func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
 	}
 	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.conn(ctx, first, bulkPath), nil }
-	others := r.referrers
-	if first.whole {
-		others = d.known
-	}
-	for _, p := range others {
-		if p.ID != first.peer.ID && d.usable(p.ID) && len(f.Peers) <= maxHelpers {
-			helper := d.newPeer(ctx, p)
-			helper.Witness = d.inZone(first.peer.ID) && !d.inZone(p.ID)
-			f.Peers = append(f.Peers, helper)
-		}
+	helpers := d.helpers(first, r)
+	for _, p := range helpers {
+		helper := d.newPeer(ctx, p)
+		helper.Witness = !d.usable(p.ID) || d.inZone(first.peer.ID) && !d.inZone(p.ID)
+		f.Peers = append(f.Peers, helper)
 	}
 	if d.hasOrigin() {
 		f.Reference = d.readOrigin
 	}
 	err = f.Run(ctx)
 	d.file.Discard()
+	if d.isSlow(first.peer.ID) {
+		if first.whole { // Otherwise its states would arrive as slowly as its bytes.
+			d.witnesses = append(d.witnesses, first.peer)
+		}
+		d.witnesses = append(d.witnesses, helpers...)
+	}
 	if err == nil && d.sources.Healthy(string(first.peer.ID)) {
 		d.sources.Succeeded(string(first.peer.ID))
 	}
@@ -200,6 +214,26 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 		}
 	}
 	return err
+}
+
+// helpers returns the peers that share the work of the one on first, or confirm its states. Those
+// that it has displaced come first, because a liar can win a race.
+func (d *download) helpers(first *peerStream, r *round) (peers []peer.AddrInfo) {
+	for _, p := range d.witnesses {
+		if p.ID != first.peer.ID && !d.sources.Banned(string(p.ID)) {
+			peers = appendPeer(peers, p)
+		}
+	}
+	others := r.referrers
+	if first.whole {
+		others = d.known
+	}
+	for _, p := range others {
+		if p.ID != first.peer.ID && d.usable(p.ID) {
+			peers = appendPeer(peers, p)
+		}
+	}
+	return peers[:min(len(peers), maxHelpers)]
 }
 
 // maxUnconfirmed is the size in bytes up to which an unproven size needs no confirmation.
@@ -284,10 +318,7 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 				d.group.Go(func() { d.reportCorruption(p, d.digest) })
 			}
 			if errors.Is(err, transfer.ErrSlow) {
-				// If another download has given the peer up, this one may have no better source.
-				if d.hasOrigin() || d.sources.Healthy(string(p.ID)) {
-					d.exclude(p.ID)
-				}
+				d.excludeSlow(p.ID)
 				d.sources.Failed(string(p.ID))
 			}
 		},
@@ -303,7 +334,6 @@ func (c *Cache) conn(ctx context.Context, s *peerStream, path string) transfer.C
 
 // fromOrigin downloads the rest of the blob from its origin.
 func (d *download) fromOrigin(ctx context.Context) error {
-	d.moveTo(position{head: true})
 	began, had := time.Now(), d.file.Have()
 	body, size, err := d.openOrigin(ctx, d.blob, span{from: d.file.Have()})
 	if errors.Is(err, ErrRange) && d.file.Have() > 0 { // an earlier run has left all of it, or garbage

@@ -103,7 +103,7 @@ func (s *session) reply(status int, header http.Header, body io.Reader, length i
 // refuse writes a response without a body, which refers the requester to other peers.
 func (s *session) refuse(status int, instead ...peer.AddrInfo) error {
 	header := http.Header{}
-	if status == http.StatusServiceUnavailable && s.chains.get(s.digest).head {
+	if status == http.StatusServiceUnavailable && s.awaitsOrigin() {
 		header.Set(headerHead, "true")
 	}
 	if len(instead) > 0 {
@@ -115,6 +115,15 @@ func (s *session) refuse(status int, instead ...peer.AddrInfo) error {
 		header.Set(headerWhole, strconv.FormatBool(s.file.Whole()))
 	}
 	return s.reply(status, header, nil, 0)
+}
+
+// awaitsOrigin reports whether this machine is a head to which the origin has not responded yet.
+func (s *session) awaitsOrigin() bool {
+	if s.file == nil || !s.chains.get(s.digest).head {
+		return false
+	}
+	_, known := s.file.KnownSize()
+	return !known
 }
 
 type peerRequest struct {

@@ -118,6 +118,10 @@ func (d *download) queue(ctx context.Context, r *round) *peerStream {
 func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (s *peerStream, retry bool) {
 	for asked := map[peer.ID]bool{}; !asked[p.ID] && len(asked) < maxKnown && d.usable(p.ID); {
 		asked[p.ID] = true
+		if d.remainsStuck(ctx, p) {
+			d.exclude(p.ID)
+			break
+		}
 		s, err := d.connectTo(ctx, p, bulkPath, joinWait)
 		refused := new(refusal)
 		errors.As(err, &refused)

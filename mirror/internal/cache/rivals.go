@@ -27,13 +27,14 @@ const (
 
 // A progress describes a machine's copy of a blob, as JSON.
 type progress struct {
-	Have   int64          `json:"have"`
-	Whole  bool           `json:"whole,omitempty"`
-	Head   bool           `json:"head,omitempty"`   // it downloads from the origin
-	Source *peer.AddrInfo `json:"source,omitempty"` // or else from this peer, if any
-	Age    time.Duration  `json:"age,omitempty"`    // since it has turned to that source
-	Rate   float64        `json:"rate,omitempty"`   // bytes per second in that time
-	Idle   time.Duration  `json:"idle,omitempty"`   // since bytes have last arrived
+	Have    int64          `json:"have"`
+	Whole   bool           `json:"whole,omitempty"`
+	Head    bool           `json:"head,omitempty"`    // it downloads from the origin
+	Waiting bool           `json:"waiting,omitempty"` // which has not responded yet
+	Source  *peer.AddrInfo `json:"source,omitempty"`  // the peer that it downloads from, if any
+	Age     time.Duration  `json:"age,omitempty"`     // since it has turned to that source
+	Rate    float64        `json:"rate,omitempty"`    // bytes per second in that time
+	Idle    time.Duration  `json:"idle,omitempty"`    // since bytes have last arrived
 }
 
 // progressRecord returns the progress of a blob that peers may have.
@@ -46,6 +47,8 @@ func (c *Cache) progressRecord(d Digest) ([]byte, bool) {
 	p := progress{Have: file.Have(), Whole: file.Verified()}
 	if at := c.chains.get(d).position; at.intake != nil {
 		p.Head, p.Source = at.head, at.source
+		_, sized := file.KnownSize()
+		p.Waiting = at.head && !sized
 		p.Age = time.Since(at.since)
 		p.Rate = at.rate()
 		p.Idle = p.Age - time.Duration(at.latest.Load())
@@ -150,16 +153,18 @@ type headRace struct {
 }
 
 // isStuck reports whether a peer that has refused a request is the head of a chain, and still waits
-// for an origin that has since responded to this machine.
+// for an origin that has since responded to this machine. A referral counts too, so that machines
+// find out at the same time, and not each in its turn as the head's follower.
 func (d *download) isStuck(p peer.ID, refused *refusal) bool {
-	if !d.hasOrigin() || len(refused.instead) > 0 || !refused.head && p != d.holder.ID {
+	referred := len(refused.instead) > 0
+	if !d.hasOrigin() || !refused.head && (referred || p != d.holder.ID) {
 		return false
 	}
 	race := &d.headRace
 	if race.head != p {
 		*race = headRace{head: p, began: time.Now()}
 	}
-	if race.answered == nil && (refused.head || time.Since(race.began) >= joinTimeout) {
+	if race.answered == nil && (refused.head && !referred || time.Since(race.began) >= joinTimeout) {
 		answered := make(chan time.Time, 1)
 		race.answered = answered
 		d.group.Go(func() {
@@ -168,14 +173,29 @@ func (d *download) isStuck(p peer.ID, refused *refusal) bool {
 			}
 		})
 	}
+	stuck := d.isOverdue(p)
+	if stuck {
+		d.sources.Failed(string(p))
+	}
+	return stuck
+}
+
+// remainsStuck is like isStuck, but needs no request for the blob, which the head would hold.
+func (d *download) remainsStuck(ctx context.Context, p peer.AddrInfo) bool {
+	if !d.isOverdue(p.ID) {
+		return false
+	}
+	at, _ := d.progressOf(ctx, p)
+	return at.Waiting && d.isStuck(p.ID, &refusal{head: true})
+}
+
+// isOverdue reports whether p is a head to which the origin should have responded by now.
+func (d *download) isOverdue(p peer.ID) bool {
+	race := &d.headRace
 	select {
 	case at := <-race.answered:
 		race.deadline = at.Add(d.patience() - joinTimeout)
 	default:
 	}
-	stuck := !race.deadline.IsZero() && time.Now().After(race.deadline)
-	if stuck {
-		d.sources.Failed(string(p))
-	}
-	return stuck
+	return race.head == p && !race.deadline.IsZero() && time.Now().After(race.deadline)
 }

@@ -214,6 +214,34 @@ func (d *download) exclude(p peer.ID) {
 	}
 }
 
+// excludeSlow excludes a peer for as long as there is another source.
+func (d *download) excludeSlow(p peer.ID) {
+	d.exclude(p)
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	d.slow = append(d.slow, tapestry.NodeIDFromPeer(p))
+}
+
+func (d *download) isSlow(p peer.ID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return slices.Contains(d.slow, tapestry.NodeIDFromPeer(p))
+}
+
+// readmitSlow ends the exclusion of slow peers, and reports whether there were any. It does so
+// again only after the download has advanced.
+func (d *download) readmitSlow() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if len(d.slow) == 0 || d.furthest < d.readmitAt {
+		return false
+	}
+	d.excluded = slices.DeleteFunc(d.excluded, func(id tapestry.ID) bool { return slices.Contains(d.slow, id) })
+	d.slow = nil
+	d.readmitAt = d.furthest + 1
+	return true
+}
+
 func (d *download) exclusions() []tapestry.ID {
 	d.mu.Lock()
 	defer d.mu.Unlock()
