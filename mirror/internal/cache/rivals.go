@@ -124,8 +124,8 @@ func (d *download) pullsAway(at progress, pace transfer.Pace) bool {
 }
 
 func (d *download) originRival() transfer.Rival {
-	open := func(ctx context.Context, offset, length int64) (io.ReadCloser, error) {
-		body, _, err := d.openOrigin(ctx, d.blob, span{offset, offset + length})
+	open := func(ctx context.Context, _, length int64) (io.ReadCloser, error) {
+		body, _, err := d.openOrigin(ctx, d.blob, span{0, length}) // An origin without ranges would send the prefix too.
 		return body, err
 	}
 	return transfer.Rival{Name: "origin " + d.blob.OriginID, Costly: true, Open: open}
