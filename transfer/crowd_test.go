@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"context"
 	"encoding/json"
-	"flag"
 	"fmt"
 	"maps"
 	"math/rand/v2"
@@ -24,6 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -176,10 +176,7 @@ func TestCrowd(t *testing.T) {
 		{"latecomer", []crowdHost{3: {delay: 8 * time.Second}}, 1.15, 1.2},
 		{"thin uplinks", []crowdHost{{up: 4 * linkRate}, {up: slow}, {up: slow}, {up: slow}, {up: slow}}, 1.3, 4.5},
 	}
-	if testing.Short() {
-		cases = cases[:1]
-	}
-	for _, c := range cases {
+	for _, c := range cases[:sizetest.Of(1, len(cases), len(cases))] {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				runCrowd(t, c.hosts, data)
@@ -202,11 +199,9 @@ func TestCrowd(t *testing.T) {
 	}
 }
 
-var crowdSeeds = flag.Uint64("crowd-seeds", 4, "the number of random crowds")
-
 // Whatever the others do, a host gets its files, and not much later than if all used the server.
 func TestRandomCrowds(t *testing.T) {
-	for seed := range *crowdSeeds {
+	for _, seed := range sizetest.Seeds(0, sizetest.Of(2, 4, 200)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(seed, 0))
