@@ -31,12 +31,14 @@ type member struct {
 	gone    bool    // its stream has ended; it stays while it has a follower, and until it expires
 	expires time.Time
 
-	predecessor *member // nil if it uses servers
-	followers   int
+	predecessor *member   // nil if it uses servers
+	followers   int       // other than leaves
 	direct      bool      // servers have proved much faster than other members
 	settled     time.Time // from when its rate reflects its position
+	relays      time.Time // from when those of its followers do
 	moved       int       // how often it has been moved back
 	limit       float64   // the rate of its follower before the last move; 0 if it has not been moved
+	leaf        bool      // it has proved too slow for followers
 	complaints  int       // how often it has had its predecessor moved back
 	pacer       racePacer
 	losses      int // races since the last one that it has won
@@ -144,7 +146,7 @@ func (c *chain) report(m *member, r report, now time.Time) {
 	m.reported = now
 	switch {
 	case m.predecessor != nil && r.Failed == m.predecessor.peer.ID:
-		m.direct = !c.moveBack(m, 0)
+		m.direct = !c.moveBack(m, 0, false)
 		c.arrange(now)
 	case m == c.racer && r.Verdict.Turn == m.turn:
 		c.judge(r.Verdict, now)
@@ -155,8 +157,8 @@ func (c *chain) report(m *member, r report, now time.Time) {
 }
 
 // moveBack moves the predecessor of m, which sends at the given rate, to the end of its site or, if
-// it is there, of the chain.
-func (c *chain) moveBack(m *member, rate float64) bool {
+// it is there or the drop is steep, of the chain.
+func (c *chain) moveBack(m *member, rate float64, steep bool) bool {
 	slow := m.predecessor
 	if slow.gone {
 		c.remove(slow)
@@ -167,11 +169,12 @@ func (c *chain) moveBack(m *member, rate float64) bool {
 	}
 	slow.moved++
 	slow.limit = rate
+	slow.leaf = steep
 	slow.direct = false
 	m.complaints++
 	c.remove(slow)
 	i := c.bestIndex(slow)
-	if i <= slices.Index(c.members, m) || originPrice.beats(slow.average, rate) && rate > 0 { // It would delay the next site.
+	if i <= slices.Index(c.members, m) || steep {
 		i = len(c.members)
 	}
 	c.insert(slow, i)
@@ -185,24 +188,26 @@ func (c *chain) arrange(now time.Time) {
 		best = max(best, m.rate)
 		m.followers = 0
 	}
+	followed := map[*member]bool{}
 	for i, m := range c.members {
 		p, wait := c.predecessorOf(m, c.members[:i], best)
-		switch {
-		case m.sent == nil:
-			m.settled = now.Add(sampleTime + reportInterval)
-		case p != m.predecessor: // It requests its current chunk again.
-			m.settled = now.Add(2*sampleTime + wait + time.Duration(ChunkSize/best*float64(time.Second)))
+		if m.sent == nil || p != m.predecessor && !m.gone {
+			m.settled = now.Add(sampleTime + reportInterval + wait)
+			if m.rate > 0 { // It requests its current chunk again.
+				m.relays = m.settled.Add(time.Duration(ChunkSize / best * float64(time.Second)))
+			}
 		}
 		m.predecessor = p
 		if p != nil {
-			p.followers++
-			if p.settled.After(m.settled) {
-				m.settled = p.settled
+			m.settled = slices.MaxFunc([]time.Time{m.settled, p.settled, p.relays}, time.Time.Compare)
+			if !m.leaf {
+				p.followers++
 			}
+			followed[p] = true
 		}
 		m.sendPlan()
 	}
-	c.members = slices.DeleteFunc(c.members, func(m *member) bool { return m.gone && m.followers == 0 && !now.Before(m.expires) })
+	c.members = slices.DeleteFunc(c.members, func(m *member) bool { return m.gone && !followed[m] && !now.Before(m.expires) })
 }
 
 // predecessorOf returns the last of ahead that is worth waiting for, and how long that takes at
@@ -213,6 +218,9 @@ func (c *chain) predecessorOf(m *member, ahead []*member, rate float64) (*member
 	}
 	left := min(m.left, c.size)
 	for _, p := range slices.Backward(ahead) {
+		if p.leaf {
+			continue
+		}
 		if p == m.predecessor || p.gone {
 			return p, 0
 		}
@@ -295,9 +303,10 @@ func (c *chain) beginRace(m *member, now time.Time) {
 	c.racer = m
 	c.raceEnds = now.Add(stallTimeout)
 	// A faster neighbor shows its rate sooner than a distant server, and disturbs fewer members.
+	// Its own uplink may be slow, so the two take turns.
 	m.rival = ""
 	for i, p := 1, m.predecessor.predecessor; i < maxUpstream && p != nil && m.rival == ""; i, p = i+1, p.predecessor {
-		if p.rate > margin*m.rate && p.place.distance(m.place)+policy.NearSlack < c.origin.distance(m.place) {
+		if !p.gone && m.losses%2 == 0 && p.rate > margin*m.rate && p.place.distance(m.place)+policy.NearSlack < c.origin.distance(m.place) {
 			m.rival = p.peer.ID
 		}
 	}
@@ -326,15 +335,16 @@ func (c *chain) judge(v verdict, now time.Time) {
 		(v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
 	// Between sites, a second connection often adds something, although no member is slow.
 	blamed := gained && (c.drop > margin || originPrice.beats(v.Rival, rate) || m.predecessor.predecessor == nil && v.Rival > margin*rate)
+	steep := gained && originPrice.beats(max(v.Rival, m.predecessor.average), rate)
 	guess := c.usual <= margin*rate
 	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "drop", c.drop, "blamed", blamed)
 	switch {
-	case blamed && m.predecessor.followers == 1 && (!guess || c.guesses < maxMoves) && c.moveBack(m, rate):
+	case blamed && m.predecessor.followers <= 1 && !m.leaf && (!guess || c.guesses < maxMoves) && c.moveBack(m, rate, steep):
 		m.losses = 0
 		if guess {
 			c.guesses++
 		}
-	case gained && m.rival == "" && originPrice.beats(v.Rival, rate):
+	case gained && originPrice.beats(v.Rival, rate):
 		// If all uplinks are thin, the crowd becomes direct downloads in a logarithmic number of
 		// races.
 		rest := c.members[slices.Index(c.members, m):]
