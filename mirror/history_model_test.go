@@ -66,7 +66,7 @@ func (m *accessModel) may(client reader, digest string) bool {
 	for r, rights := range m.rights { // unordered: any one suffices
 		has := slices.Contains(rights.visible, digest) || rights.chosen && slices.Contains(m.content[r.repo], digest)
 		own := r.password == client.password && r.machine == m.view(client).machine
-		// An open overlay cannot take back what was public.
+		// An open overlay cannot withdraw what was public.
 		if has && (own || r.password == "") && (!rights.refused || r.password == "" && !m.privateOverlay) {
 			return true
 		}

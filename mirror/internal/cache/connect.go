@@ -16,7 +16,7 @@ import (
 const (
 	// allowTTL is how long the result of Blob.Allow for a peer is reused.
 	allowTTL = 3 * time.Second
-	// hedgeShare determines when a download asks further peers: after 1/hedgeShare of its patience.
+	// hedgeShare determines when a download asks further peers: after 1/hedgeShare of peerTimeout.
 	hedgeShare = 4
 )
 
@@ -40,12 +40,12 @@ func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mo
 		want.from = d.reach()
 		want.to = want.from
 	}
-	patience := d.patience()
+	peerTimeout := d.peerTimeout()
 	if mode == joinWait {
-		patience += joinTimeout
+		peerTimeout += joinTimeout
 	}
 	d.group.Go(func() { // It fails only when the cache is closed.
-		dialing, cancel := context.WithTimeout(d.ctx, patience)
+		dialing, cancel := context.WithTimeout(d.ctx, peerTimeout)
 		defer cancel()
 		if !job.MayQueue(ctx) {
 			dialing = job.WithoutQueuing(dialing)
@@ -53,7 +53,7 @@ func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mo
 		s, err := d.dial(dialing, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
 		if err != nil && dialing.Err() != nil {
 			d.sources.TimedOut(string(p.ID))
-			d.waste.spend(patience) // Lookups will wait for that peer too.
+			d.waste.spend(peerTimeout) // Lookups will wait for that peer too.
 		}
 		select {
 		case answers <- answer{p, s, err}:
@@ -95,7 +95,7 @@ func (d *download) connect(ctx context.Context, peers []peer.AddrInfo, path stri
 				a.stream.close()
 			}
 			refused(a.peer, a.err)
-		case <-time.After(min(d.patience(), requestTimeout) / hedgeShare):
+		case <-time.After(min(d.peerTimeout(), requestTimeout) / hedgeShare):
 			limit = maxPeers
 		case <-ctx.Done():
 			return nil

@@ -59,7 +59,7 @@ func (c *Cache) progressRecord(d Digest) ([]byte, bool) {
 
 // progressOf asks a peer for its progress. Older releases do not report it.
 func (d *download) progressOf(ctx context.Context, p peer.AddrInfo) (at progress, ok bool) {
-	ctx, cancel := context.WithTimeout(job.WithoutQueuing(ctx), d.patience())
+	ctx, cancel := context.WithTimeout(job.WithoutQueuing(ctx), d.peerTimeout())
 	defer cancel()
 	text, err := d.readRecord(ctx, p, d.digest, progressKind)
 	if err != nil || json.Unmarshal(text, &at) != nil {
@@ -106,11 +106,11 @@ func (d *download) lookAhead(ctx context.Context, first *peerStream, pace transf
 	began, had := time.Now(), d.file.Have()
 	at, ok := d.progressOf(ctx, first.peer)
 	if !ok {
-		silent := time.Since(began) >= d.patience() && d.file.Have() == had
+		silent := time.Since(began) >= d.peerTimeout() && d.file.Have() == had
 		return nil, silent
 	}
 	// A peer that has just changed its source, or gets whole chunks, is faster than it seems.
-	if !d.pullsAway(at, pace) && (at.Age < minPatience || at.Rate > leadFactor*pace.Rate && at.Idle < minPatience) {
+	if !d.pullsAway(at, pace) && (at.Age < minPeerTimeout || at.Rate > leadFactor*pace.Rate && at.Idle < minPeerTimeout) {
 		return nil, false
 	}
 	if at.Source != nil {
@@ -194,7 +194,7 @@ func (d *download) isOverdue(p peer.ID) bool {
 	race := &d.headRace
 	select {
 	case at := <-race.answered:
-		race.deadline = at.Add(d.patience() - joinTimeout)
+		race.deadline = at.Add(d.peerTimeout() - joinTimeout)
 	default:
 	}
 	return race.head == p && !race.deadline.IsZero() && time.Now().After(race.deadline)

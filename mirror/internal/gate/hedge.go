@@ -57,12 +57,13 @@ func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *cal
 	return c
 }
 
-// await waits for the call. If the origin is unavailable or takes longer than patience, await calls
-// fallback, and reports whether that has handled the request. Otherwise the call's result applies.
-func (c *call[T]) await(ctx context.Context, patience time.Duration, fallback func() bool) (result T, handled bool, err error) {
+// await waits for the call. If the origin is unavailable or takes longer than staleAfter, await
+// calls fallback, and reports whether that has handled the request. Otherwise the call's result
+// applies.
+func (c *call[T]) await(ctx context.Context, staleAfter time.Duration, fallback func() bool) (result T, handled bool, err error) {
 	select {
 	case <-c.done:
-	case <-time.After(patience):
+	case <-time.After(staleAfter):
 		if !c.finished() && fallback() {
 			c.abandon()
 			return result, true, nil

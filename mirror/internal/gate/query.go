@@ -31,16 +31,17 @@ type Query struct {
 	Derive func(responses.Response) map[responses.Key]responses.Response
 	// Recall, if not nil, finds the response during an outage. The default looks up Key.
 	Recall func(Lookup) (Result, bool)
-	// Series, if not empty, names what several queries resolve alike, such as a branch. Once one has
-	// given up on the origin, those that follow it closely do not wait either.
+	// Series, if not empty, names what several queries resolve alike, such as a branch. Once one
+	// has given up on the origin, those that follow it closely do not wait either.
 	Series string
-	// Conclusive, if not nil, reports whether whoever gets this success may read the whole scope. By
-	// default, that holds for every success.
+	// Conclusive, if not nil, reports whether whoever gets this success may read the whole scope.
+	// By default, that holds for every success.
 	Conclusive func(responses.Response) bool
 	// OpensInner, if not nil, reports whether an anonymous success also admits to the inner scopes.
 	OpensInner func(responses.Response) bool
-	// Edition, if not nil, names the immutable set to which a response belongs, such as a commit, or
-	// returns "". EditionIsPublic then asks the origin whether everyone may read all of that set.
+	// Edition, if not nil, names the immutable set to which a response belongs, such as a commit,
+	// or returns "". EditionIsPublic then asks the origin whether everyone may read all of that
+	// set.
 	Edition         func(responses.Response) string
 	EditionIsPublic func(ctx context.Context, edition string) bool
 }
@@ -102,16 +103,16 @@ func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 		stored, found = g.recall(ctx, q)
 		return found || g.needsLogin(ctx, q.Access)
 	}
-	patience := grace
+	staleAfter := grace
 	if g.stale.Has(q.series()) {
-		patience = 0
+		staleAfter = 0
 	}
 	c := g.joinQuery(q)
-	result, stale, err := c.await(ctx, patience, recall)
-	if found && patience > 0 && errors.Is(err, origin.ErrUnreachable) {
+	result, stale, err := c.await(ctx, staleAfter, recall)
+	if found && staleAfter > 0 && errors.Is(err, origin.ErrUnreachable) {
 		// Other requests have failed, but this one has not been sent.
 		c = start(g, q.Host, func(ctx context.Context) (Result, error) { return g.ask(origin.WithoutBreaker(ctx), q) })
-		result, stale, err = c.await(ctx, patience, func() bool { return true })
+		result, stale, err = c.await(ctx, staleAfter, func() bool { return true })
 	}
 	if stale && c.finished() && !origin.Unavailable(c.err) { // during the search for a stored response
 		return g.classified(ctx, q, c.result), c.err
@@ -121,7 +122,7 @@ func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 		return g.classified(ctx, q, result), err
 	case !found:
 		return Result{}, g.askForLogin(q.Host, err)
-	case q.Series != "" && patience > 0 && err == nil:
+	case q.Series != "" && staleAfter > 0 && err == nil:
 		g.stale.Put(q.series(), struct{}{})
 	}
 	g.reportStale(q, stored, cmp.Or(err, errSlow))

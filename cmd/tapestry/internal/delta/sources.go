@@ -19,8 +19,8 @@ import (
 const (
 	// stallTimeout is how long a server may be silent.
 	stallTimeout = 10 * time.Second
-	// patience is how long a server may take before it is compared with the alternatives.
-	patience = time.Second
+	// compareDelay is how long a server may take before it is compared with the alternatives.
+	compareDelay = time.Second
 	// advantage is how many times faster another server must be to take over the same queries.
 	advantage = 4
 	// maxQueries is the number of queries in one request to the daemon.
@@ -49,7 +49,8 @@ func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query, 
 		attempt, cancel := context.WithCancel(ctx)
 		var watchers sync.WaitGroup
 		for j, rival := range order {
-			// The alternative is a download from the rival, or to pass queries of transfer on to it.
+			// The alternative is a download from the rival, or to pass queries of transfer on to
+			// it.
 			cost := saving
 			switch {
 			case app == transfer.App && j == i:
@@ -86,14 +87,14 @@ func (s *sources) outruns(ctx context.Context, rival peer.AddrInfo, cost, maxPro
 	began := time.Now()
 	probe := stateQuery(s.guid, 0, func(int64, transfer.State) {})
 	maxProbe = min(maxProbe, int64(maxQueries*probe.length))
-	for wait, size := patience, minProbe; job.Sleep(ctx, wait-time.Since(began)); wait, size = 2*wait, 4*size {
+	for wait, size := compareDelay, minProbe; job.Sleep(ctx, wait-time.Since(began)); wait, size = 2*wait, 4*size {
 		sent := time.Now()
 		if len(s.askServer(ctx, rival, transfer.App, slices.Repeat([]query{probe}, size/probe.length))) > 0 {
 			return false
 		}
 		took := time.Since(sent)
 		needed := time.Duration(min(float64(took)*max(float64(cost)/float64(size), advantage), 1<<62))
-		if needed < 2*wait || took > patience/2 || int64(4*size) > maxProbe {
+		if needed < 2*wait || took > compareDelay/2 || int64(4*size) > maxProbe {
 			return job.Sleep(ctx, needed-time.Since(began))
 		}
 	}

@@ -19,10 +19,10 @@ const (
 	// hintHedge is the time after which another server is asked. It doubles with each one that has
 	// begun to answer, so that a slow link is not filled with copies.
 	hintHedge = 250 * time.Millisecond
-	// Once one server has answered, another has hintPatience and hintRoundTrips to begin a better
-	// answer. That allows for a handshake with a lost packet.
-	hintPatience   = 1500 * time.Millisecond
-	hintRoundTrips = 8
+	// Once one server has answered, another has hintStartTimeout and hintRoundTrips to begin a
+	// better answer. That allows for a handshake with a lost packet.
+	hintStartTimeout = 1500 * time.Millisecond
+	hintRoundTrips   = 8
 	// hintByteTime is the time that such a server earns with each byte, beyond hintSilence.
 	hintByteTime = time.Millisecond
 	// After a complete answer, hintWitnesses further servers have hintWindow to send their modes.
@@ -46,7 +46,7 @@ func fetchHints(ctx context.Context, q control.HintsRequest, history *transfer.H
 		if r.isComplete(hintAnswer{h, err}) { // Otherwise all servers have been asked.
 			h.Modes = r.tighten(ctx, locate, h.Modes)
 		}
-		if err == nil || errors.Is(err, tapestry.ErrNotFound) || time.Since(began) > hintPatience || !job.Sleep(ctx, pause) {
+		if err == nil || errors.Is(err, tapestry.ErrNotFound) || time.Since(began) > hintStartTimeout || !job.Sleep(ctx, pause) {
 			return h, err
 		}
 	}
@@ -152,13 +152,13 @@ func (r *hintRace) askInTurn(ctx context.Context, servers iter.Seq2[tapestry.Rep
 		}
 		r.asked.Store(server.Peer.ID, true)
 		seemsDead := !server.Measured && !r.history.Healthy(string(server.Peer.ID))
-		patience := hintPatience
+		startTimeout := hintStartTimeout
 		if seemsDead {
-			patience = hintHedge
+			startTimeout = hintHedge
 		}
 		var received atomic.Int64
 		asking.Go(func() {
-			a := r.ask(ctx, server, patience+hintRoundTrips*server.RTT, &received)
+			a := r.ask(ctx, server, startTimeout+hintRoundTrips*server.RTT, &received)
 			r.send(ctx, a)
 			if !r.isComplete(a) {
 				next.Notify()
@@ -180,7 +180,7 @@ func (r *hintRace) askInTurn(ctx context.Context, servers iter.Seq2[tapestry.Rep
 }
 
 // ask asks one server. Its time is limited only once another has answered.
-func (r *hintRace) ask(ctx context.Context, server tapestry.Replica, patience time.Duration, received *atomic.Int64) hintAnswer {
+func (r *hintRace) ask(ctx context.Context, server tapestry.Replica, startTimeout time.Duration, received *atomic.Int64) hintAnswer {
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := time.Now()
@@ -188,7 +188,7 @@ func (r *hintRace) ask(ctx context.Context, server tapestry.Replica, patience ti
 		if n := received.Load(); n > 0 {
 			return hintSilence + time.Duration(n)*hintByteTime - time.Since(began)
 		}
-		return patience - time.Since(began)
+		return startTimeout - time.Since(began)
 	}
 	go func() {
 		defer cancel()

@@ -48,7 +48,7 @@ func TestRaceHints(t *testing.T) {
 		"liar":  {Modes: times, Times: modes}, "huge": {Modes: make([]byte, folder.MaxHintSize(1)+1)},
 	}
 	pauses := map[string]time.Duration{"slow": hintSilence - 1, "silent": hintSilence + 1, "trickle": time.Second, "steady": time.Second / 4}
-	delays := map[string]time.Duration{"late": hintPatience - 1, "later": hintPatience + 1}
+	delays := map[string]time.Duration{"late": hintStartTimeout - 1, "later": hintStartTimeout + 1}
 	var began time.Time
 	ask := func(ctx context.Context, q control.HintsRequest, r tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
 		if r.Zone == "busy" && time.Since(began) < time.Second || !job.Sleep(ctx, delays[r.Zone]) {
@@ -71,11 +71,11 @@ func TestRaceHints(t *testing.T) {
 		{strings.Repeat("silent ", 8) + "good", "good", 8 * hintHedge},
 		{"slow", "good", time.Hour},
 		{"busy", "good", 2 * time.Second},
-		{"none late", "good", hintPatience},
-		{"none later", "none", hintPatience},
+		{"none late", "good", hintStartTimeout},
+		{"none later", "none", hintStartTimeout},
 		{"none steady", "good", hintSilence},
 		{"none trickle", "none", hintSilence + time.Second},
-		{"silent none", "none", hintPatience},
+		{"silent none", "none", hintStartTimeout},
 		{"liar silent", "error", hintSilence},
 	} {
 		synctest.Test(t, func(t *testing.T) {

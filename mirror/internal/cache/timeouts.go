@@ -11,17 +11,17 @@ import (
 // larger a blob, the more a needless copy from the origin costs.
 
 const (
-	// A peer may take minPatience, patienceRTTs round trips and patiencePerMiB to respond, up to
-	// requestTimeout. minPatience exceeds peerVerifyWait.
-	minPatience    = 750 * time.Millisecond
-	patienceRTTs   = 6
-	patiencePerMiB = 30 * time.Millisecond
+	// A peer may take minPeerTimeout, timeoutRTTs round trips and timeoutPerMiB to respond, up to
+	// requestTimeout. minPeerTimeout exceeds peerVerifyWait.
+	minPeerTimeout = 750 * time.Millisecond
+	timeoutRTTs    = 6
+	timeoutPerMiB  = 30 * time.Millisecond
 	// All downloads together may waste maxWaste on lookups and claims, and then 1/wasteShare of
 	// the time.
 	maxWaste   = 500 * time.Millisecond
 	wasteShare = 10
-	// A blob of up to tiny bytes costs the origin little more than a request. All the time that peers
-	// add to its download is waste, and they are not asked once half of the budget is spent.
+	// A blob of up to tiny bytes costs the origin little more than a request. All the time that
+	// peers add to its download is waste, and they are not asked once half of the budget is spent.
 	tiny = 64 << 10
 )
 
@@ -33,12 +33,12 @@ func (b Blob) isTiny() bool { return 0 < b.probableSize() && b.probableSize() <=
 // hasOrigin reports whether the origin is an alternative to peers.
 func (d *download) hasOrigin() bool { return d.blob.Origin != nil && d.originErr == nil }
 
-// patience returns how long a peer may take to respond.
-func (d *download) patience() time.Duration {
+// peerTimeout returns how long a peer may take to respond.
+func (d *download) peerTimeout() time.Duration {
 	if !d.hasOrigin() {
 		return 2 * requestTimeout // to accept a stream, and then to respond
 	}
-	return min(minPatience+patienceRTTs*d.rtt+time.Duration(d.blob.probableSize()>>20)*patiencePerMiB, requestTimeout)
+	return min(minPeerTimeout+timeoutRTTs*d.rtt+time.Duration(d.blob.probableSize()>>20)*timeoutPerMiB, requestTimeout)
 }
 
 // A budget limits the time that is lost to roots that are slow, or dead but not yet known to be.
@@ -68,7 +68,7 @@ func (d *download) noteOriginTime(size int64, took time.Duration) {
 func (d *download) worth() (_ time.Duration, known bool) {
 	size := d.blob.probableSize()
 	perMiB, measured := d.originTimes.Get(d.blob.OriginID)
-	perMiB = min(max(perMiB+perMiB/4, patiencePerMiB), searchTimeout)
+	perMiB = min(max(perMiB+perMiB/4, timeoutPerMiB), searchTimeout)
 	return time.Duration(max(size>>20, 1)) * perMiB, size > 0 && (measured || size <= small)
 }
 
