@@ -1,7 +1,9 @@
 package tapestry
 
 import (
+	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
@@ -9,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -33,6 +36,8 @@ type Status struct {
 	Relays       []ID   `json:"relays"` // for a client, the routers that also relay streams to it
 	// Connections lists the members that the host is connected to, including non-neighbors.
 	Connections []Connection `json:"connections"`
+	// Conditions lists the node's current problems, with their severities and fixes.
+	Conditions []Condition `json:"conditions,omitempty"`
 	// Warnings lists problems that need an operator, but do not keep the node from serving.
 	Warnings []string `json:"warnings"`
 	// Troubles lists the node's current problems. Each entry has the form "problem: cause".
@@ -170,7 +175,6 @@ func (n *Node) Status() Status {
 	progress, runs := n.services.Publisher.Status()
 	s.Resume = resumeOf(progress)
 	s.Draining = n.overlay.Draining()
-	s.Troubles = append(n.troubles(), certificateTroubles(w)...)
 	s.Store.MemoryLimit = n.settings.limits.Memory
 	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
 	s.Mode = ModeServer.String()
@@ -185,6 +189,7 @@ func (n *Node) Status() Status {
 	}
 	s.setNetwork(w, state == StateActive || state == StateDraining)
 	s.setUnplaced(runs)
+	n.setConditions(&s, w)
 	return s
 }
 
@@ -204,14 +209,11 @@ type PlacementRefusal struct {
 	Objects int    `json:"objects"`
 }
 
-// setUnplaced sets Unplaced, and adds a warning for each refusal.
 func (s *Status) setUnplaced(runs pointers.RunStatus) {
 	s.Unplaced = Unplaced{Objects: runs.Unplaced, Refusals: []PlacementRefusal{}}
 	for _, r := range runs.Refusals {
 		limit := env.LimitOf(r.Limit).String()
 		s.Unplaced.Refusals = append(s.Unplaced.Refusals, PlacementRefusal{r.By, limit, r.Objects})
-		s.Warnings = append(s.Warnings, fmt.Sprintf("member %s has no capacity for %d of this node's objects: "+
-			"raise --max-pointer-memory or the other limits on pointers there (WithLimits)", r.By.Short(), r.Objects))
 	}
 	if runs.Unplaced == 0 {
 		return
@@ -226,15 +228,11 @@ func (s *Status) setUnplaced(runs pointers.RunStatus) {
 	}
 }
 
-// isolatedTrouble is the entry of Status.Troubles for Status.Isolated.
-const isolatedTrouble = "isolated: this node has lost all its neighbors, and keeps dialing them"
-
 // setNetwork sets the fields that describe the node's connectivity.
 func (s *Status) setNetwork(w p2p.Status, joined bool) {
 	s.Isolated = joined && w.Isolated
 	if s.Isolated {
 		s.Ready = false
-		s.Troubles = append(s.Troubles, isolatedTrouble)
 	}
 	for _, p := range w.Relays {
 		s.Relays = append(s.Relays, NodeIDFromPeer(p))
@@ -244,33 +242,6 @@ func (s *Status) setNetwork(w p2p.Status, joined bool) {
 			s.Connections = append(s.Connections, Connection{p.ID, string(p.Kind), p.Addr})
 		}
 	}
-}
-
-// troubles returns entries for Status.Troubles. The part before ": " must not contain paths or
-// addresses, because package delegated serves it to anonymous clients at /readyz.
-func (n *Node) troubles() []string {
-	all := []string{}
-	if err := n.overlay.JoinError(); err != nil {
-		all = append(all, fmt.Sprintf("the last try to join an overlay has failed: %v", err))
-	}
-	if store, ok := n.settings.store.(interface{ Err() error }); ok {
-		if err := store.Err(); err != nil {
-			all = append(all, fmt.Sprintf("nothing can be published or withdrawn, because the datastore takes no writes: %v", err))
-		}
-	}
-	return all
-}
-
-// certificateTroubles returns the entry for Status.Troubles if the node's certificate has expired
-// or is being rejected. A rejection by one peer is reported only while the node has no links.
-func certificateTroubles(w p2p.Status) []string {
-	switch {
-	case !w.AdmittedUntil.IsZero() && !time.Now().Before(w.AdmittedUntil):
-		return []string{"this node's certificate has run out, and others refuse it: have an operator sign a new one"}
-	case w.Refused != "" && w.Node.Links == 0:
-		return []string{"this node has no neighbors: one refuses its certificate, " + w.Refused}
-	}
-	return nil
 }
 
 // useName returns "none", "spare", "sole", "starved" or "leaf".
@@ -308,7 +279,7 @@ func statusOf(w p2p.Status) Status {
 
 		Peer: w.Peer, Addrs: w.Addrs, Generation: w.Generation, AdmittedUntil: w.AdmittedUntil,
 		Private: w.Private, Reachability: strings.ToLower(w.Reachability.String()),
-		Relays: []ID{}, Connections: []Connection{}, Warnings: append([]string{}, w.Warnings...),
+		Relays: []ID{}, Connections: []Connection{}, Warnings: []string{}, Troubles: []string{},
 		Known: w.Known, Calls: w.Calls, Handlers: w.Handlers, Streams: w.Bodies,
 		Dials: w.Dials, DialsFailed: w.DialsFailed, StreamDials: w.BodyDials, DialsFor: w.DialsFor,
 		FramesIn: w.FramesIn, FramesOut: w.FramesOut, BytesIn: w.BytesIn, BytesOut: w.BytesOut,
@@ -331,4 +302,133 @@ func statusOf(w p2p.Status) Status {
 		})
 	}
 	return to
+}
+
+// A Condition is a current problem of a node: its Kind and Subject identify it, Text describes it,
+// and Fix says what to do. Its Severity is "critical" if the node is not ready because of it,
+// "error" if one part does not work, and otherwise "warning". Only the daemon sets Since.
+type Condition = health.Condition
+
+// setConditions sets Conditions, and the older Troubles and Warnings, which list some of them.
+func (n *Node) setConditions(s *Status, w p2p.Status) {
+	troubles := slices.Concat(n.troubles(), s.networkTroubles(w.Refused))
+	for _, c := range troubles {
+		s.Troubles = append(s.Troubles, c.Text)
+	}
+	warnings := slices.Concat(w.Conditions, s.refusals())
+	for _, c := range warnings {
+		s.Warnings = append(s.Warnings, c.Text+": "+c.Fix)
+	}
+	s.Conditions = slices.Concat(s.membershipConditions(), troubles, warnings, s.capacityConditions())
+}
+
+func (n *Node) troubles() (all []Condition) {
+	if err := n.overlay.JoinError(); err != nil {
+		c := Condition{
+			Kind: "join_failed", Severity: health.Critical, Text: fmt.Sprintf("the last try to join an overlay has failed: %v", err),
+			Fix: "check the seeds and the firewall; the daemon joins when a seed responds",
+		}
+		if errors.Is(err, ErrNotAdmitted) {
+			c.Fix = "join with a new token (tapestry invite) or certificate (tapestry admit)"
+		}
+		all = append(all, c)
+	}
+	if store, ok := n.settings.store.(interface{ Err() error }); ok {
+		if err := store.Err(); err != nil {
+			all = append(all, Condition{
+				Kind: "datastore_unwritable", Severity: health.Critical,
+				Text: fmt.Sprintf("nothing can be published or withdrawn, because the datastore takes no writes: %v", err),
+				Fix:  "df -h     # free up space, or repair the disk; the daemon then recovers",
+			})
+		}
+	}
+	return all
+}
+
+const renewCertificate = "tapestry reload     # with a new certificate (tapestry admit) in its file"
+
+// networkTroubles reports why the node has no peers. refused is why a peer has rejected its
+// certificate, which counts only while it has no links.
+func (s *Status) networkTroubles(refused string) (all []Condition) {
+	switch {
+	case !s.AdmittedUntil.IsZero() && !time.Now().Before(s.AdmittedUntil):
+		all = append(all, Condition{
+			Kind: "certificate_expired", Severity: health.Critical, Fix: renewCertificate,
+			Text: "this node's certificate has run out, and others refuse it: have an operator sign a new one",
+		})
+	case refused != "" && s.Links == 0:
+		all = append(all, Condition{
+			Kind: "certificate_refused", Severity: health.Critical, Fix: renewCertificate,
+			Text: "this node has no neighbors: one refuses its certificate, " + refused,
+		})
+	}
+	if s.Isolated { // Not critical: a load balancer must not drop the last node that survives.
+		all = append(all, Condition{
+			Kind: "isolated", Severity: health.Error, Text: "isolated: this node has lost all its neighbors, and keeps dialing them",
+			Fix: "check the network and the other nodes; this node reconnects by itself",
+		})
+	}
+	return all
+}
+
+func (s *Status) membershipConditions() (all []Condition) {
+	if !s.Ready && !s.Isolated {
+		all = append(all, Condition{
+			Kind: health.NotMember, Severity: health.Critical, Text: "the node is not an active member of an overlay: it is " + s.State,
+			Fix: "tapestry status --wait",
+		})
+	}
+	if left := time.Until(s.AdmittedUntil); 0 < left && left < RenewalTime {
+		all = append(all, Condition{
+			Kind: "certificate_expiring", Severity: health.Warning, Fix: renewCertificate,
+			Text: "this node's certificate is expiring: it is valid until " + s.AdmittedUntil.UTC().Format(time.DateTime),
+		})
+	}
+	for _, conflict := range s.VersionConflicts {
+		p, _, _ := strings.Cut(conflict, ":")
+		all = append(all, Condition{
+			Kind: "incompatible_peer", Subject: p, Severity: health.Error, Text: "cannot speak with " + conflict,
+			Fix: "sudo systemctl restart tapestry     # after the update",
+		})
+	}
+	return all
+}
+
+func (s *Status) refusals() (all []Condition) {
+	for _, r := range s.Unplaced.Refusals {
+		all = append(all, Condition{
+			Kind: "placement_refused", Subject: r.By.String(), Severity: health.Error,
+			Text: fmt.Sprintf("member %s has no capacity for %d of this node's objects", r.By.Short(), r.Objects),
+			Fix:  "raise --max-pointer-memory or the other limits on pointers there",
+		})
+	}
+	return all
+}
+
+// fullStore is the fraction of a limit on pointers from which the store counts as full. A large
+// batch or a single neighbor is refused earlier, so after refusals half of that counts.
+const fullStore = 0.8
+
+func (s *Status) capacityConditions() (all []Condition) {
+	if store := s.Store; store.Used >= fullStore || store.Used >= fullStore/2 && store.Refused > 0 {
+		all = append(all, Condition{
+			Kind: "pointer_store_full", Severity: health.Error,
+			Text: fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, and %d were refused since the start", 100*store.Used, store.Refused),
+			Fix:  "raise --max-pointer-memory and, if set, --max-pointers and --max-pointer-bytes",
+		})
+	}
+	if s.Unplaced.Objects > 0 {
+		all = append(all, Condition{
+			Kind: "objects_unplaced", Severity: health.Warning,
+			Text: fmt.Sprintf("lookups may miss %d of this node's objects: %s", s.Unplaced.Objects, s.Unplaced.Reason),
+			Fix:  "if this lasts, check the other members; this node keeps retrying",
+		})
+	}
+	if late := time.Duration(s.LateS) * time.Second; late >= time.Minute {
+		all = append(all, Condition{
+			Kind: "republishing_late", Severity: health.Warning, Text: fmt.Sprintf("republishing is behind schedule: by %v", late),
+			Fix: "check this host's CPU load and network, or publish fewer objects",
+		})
+	}
+	return all
 }

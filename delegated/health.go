@@ -3,12 +3,11 @@ package delegated
 import (
 	"encoding/json"
 	"net/http"
-	"slices"
-	"strings"
 	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
 // Readiness is the response of /readyz.
@@ -41,20 +40,8 @@ func (r *readiness) current() Readiness {
 	defer r.mu.Unlock()
 	if now := time.Now(); now.Sub(r.updated) >= readinessTTL {
 		s := r.node.Status()
-		if s.Isolated { // A load balancer must not drop the last node that survives.
-			s.Ready, s.Troubles = true, slices.DeleteFunc(s.Troubles, func(t string) bool { return strings.HasPrefix(t, "isolated: ") })
-		}
-		r.updated, r.last = now, Readiness{Ready: s.Ready, State: s.State, Reasons: []string{}}
-		if !s.Ready {
-			r.last.Reasons = append(r.last.Reasons, "the node is not an active member of an overlay: it is "+s.State)
-		}
-		r.last.Ready = s.Ready && len(s.Troubles) == 0
-		for _, trouble := range s.Troubles {
-			if summary, _, _ := strings.Cut(trouble, ": "); !r.details {
-				trouble = summary
-			}
-			r.last.Reasons = append(r.last.Reasons, trouble)
-		}
+		reasons := health.Reasons(s.Conditions, r.details)
+		r.updated, r.last = now, Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}
 	}
 	return r.last
 }

@@ -4,7 +4,10 @@
 // cannot outlive its cause. See docs/adr/0073-conditions.md.
 package health
 
-import "time"
+import (
+	"strings"
+	"time"
+)
 
 // Severity says what a condition means for the node.
 type Severity string
@@ -13,7 +16,7 @@ type Severity string
 const (
 	Warning  Severity = "warning"  // possibly intended, or a problem of another host
 	Error    Severity = "error"    // one part does not work, and needs an operator
-	Critical Severity = "critical" // the node is not ready
+	Critical Severity = "critical" // the node is not ready; only the node itself reports these
 )
 
 // A Condition is a current problem.
@@ -31,3 +34,22 @@ type Condition struct {
 	// Since is when the problem began. If it is zero, a Registry sets it to the first observation.
 	Since time.Time `json:"since,omitzero"`
 }
+
+// Reasons returns why a node with the given conditions is not ready, with or without the causes.
+func Reasons(all []Condition, causes bool) []string {
+	reasons := []string{}
+	for _, c := range all {
+		if c.Severity != Critical {
+			continue
+		}
+		if !causes && c.Kind != NotMember {
+			c.Text, _, _ = strings.Cut(c.Text, ": ")
+		}
+		reasons = append(reasons, c.Text)
+	}
+	return reasons
+}
+
+// NotMember is the kind of condition of a node that has not joined yet, or is leaving. It is part
+// of every start and stop.
+const NotMember = "not_member"

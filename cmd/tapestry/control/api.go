@@ -242,7 +242,10 @@ type StatusReply struct {
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
 	Mirror  *MirrorStatus   `json:"mirror,omitempty"` // nil if the mirror is disabled
 	Access  Access          `json:"access"`
-	// Logged lists the distinct warnings and errors of the last hour, oldest first.
+	// Conditions lists the current problems of all parts, the most severe first. It is nil for
+	// daemons up to 0.3.0.
+	Conditions []tapestry.Condition `json:"conditions"`
+	// Logged lists the other distinct warnings and errors of the last hour, oldest first.
 	Logged []LogEntry `json:"logged"`
 	// WithdrawnFolders lists the directories that are no longer shared, but overlap one that is.
 	WithdrawnFolders []string `json:"withdrawn_folders,omitempty"`

@@ -240,9 +240,10 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
 		Node: a.d.node.Status(), IPFS: a.d.ipfs.state(), Access: a.d.Access(), Logged: []control.LogEntry{},
-		Mirror: a.d.mirrorStatus(),
+		Mirror: a.d.mirrorStatus(), Conditions: a.d.health.Conditions(0),
 	}
-	if a.d.recentLog != nil { // Leave out what the status already says.
+	reply.Node.Conditions = nil // reply.Conditions includes them.
+	if a.d.recentLog != nil {   // Leave out what the status already says.
 		reply.Logged = slices.DeleteFunc(append(reply.Logged, a.d.recentLog()...), func(e control.LogEntry) bool {
 			return slices.Contains(reply.Node.Warnings, e.Text) || slices.Contains(reply.Access.Warnings, e.Text)
 		})

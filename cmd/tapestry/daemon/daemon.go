@@ -27,6 +27,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/state"
@@ -40,6 +41,7 @@ type Daemon struct {
 	cfg     config.Config
 	version string
 	log     *slog.Logger
+	health  *health.Registry
 	started time.Time
 	limits  *transfer.Limits // shared by downloads, published files and the mirror
 
@@ -89,7 +91,7 @@ type Options struct {
 func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
-		recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
+		health: health.New(opts.Log), recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
@@ -230,7 +232,7 @@ func (d *Daemon) startWatcher() error {
 	ctx, stop := context.WithCancel(context.Background())
 	d.stopWatcher = stop
 	go d.files.Watch(ctx)
-	return nil
+	return d.watchHealth(ctx)
 }
 
 // setAttributes sets the attributes that tapestry nodes shows for this daemon.

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -121,16 +122,22 @@ func nameOf(seed peer.AddrInfo) string {
 }
 
 // SeedProblems lists the problems with this node's seeds, for the user.
-func (b *Bootstrapper) SeedProblems() (all []string) {
+func (b *Bootstrapper) SeedProblems() (all []health.Condition) {
 	s := b.seeds
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	for _, problem := range s.problems {
-		all = append(all, problem)
+	for id, problem := range s.problems {
+		all = append(all, health.Condition{
+			Kind: "seed_refused", Subject: id.String(), Severity: health.Error, Text: problem,
+			Fix: "correct the seed, or its secret or network",
+		})
 	}
-	slices.Sort(all)
+	slices.SortFunc(all, func(a, b health.Condition) int { return cmp.Compare(a.Text, b.Text) })
 	if len(all) == 0 && s.missing != "" {
-		return []string{s.missing}
+		return []health.Condition{{
+			Kind: "seed_missing", Severity: health.Warning, Text: s.missing,
+			Fix: "start that host, or give this node another seed",
+		}}
 	}
 	return all[:min(len(all), maxSeedErrors)]
 }

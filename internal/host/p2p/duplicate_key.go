@@ -4,14 +4,19 @@ import (
 	"errors"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
 // faultDuplicateKey is counted when another node with the same key has displaced a link of this
 // node.
 const faultDuplicateKey = "another node has this one's key"
 
-const duplicateKeyText = "another node runs with this node's key, and the two keep displacing each other: " +
-	"stop one of them, delete the key in its state directory, and start it again"
+var duplicateKey = health.Condition{
+	Kind: "duplicate_key", Severity: health.Error,
+	Text: "another node runs with this node's key, and the two keep displacing each other",
+	Fix:  "stop one of them, delete the key in its state directory, and start it again",
+}
 
 // isSupplanted reports whether err means that the peer reset a stream because it received a newer
 // stream from the same peer ID.
@@ -29,6 +34,8 @@ func (l *loop) reportDuplicateKey(k *link) {
 		return
 	}
 	l.reportFault(faultDuplicateKey, k.id)
-	l.warnings.add(duplicateKeyText)
-	l.duplicateKey.Do(func() { logger.Errorw(duplicateKeyText, "network", l.cfg.Network, "node", l.self, "reported_by", k.id) })
+	l.warnings.add(duplicateKey)
+	l.duplicateKey.Do(func() {
+		logger.Errorw(duplicateKey.Text+": "+duplicateKey.Fix, "condition", duplicateKey.Kind, "network", l.cfg.Network, "node", l.self, "reported_by", k.id)
+	})
 }

@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -57,7 +58,7 @@ type Status struct {
 
 	Private      bool                 `json:"private"`  // peers need to be allowed, or need credentials
 	Isolated     bool                 `json:"isolated"` // the node has lost all its neighbors
-	Warnings     []string             `json:"warnings"`
+	Conditions   []health.Condition   `json:"conditions"`
 	Reachability network.Reachability `json:"reachability"`
 	Relays       []peer.ID            `json:"relays"` // the routers that relay connections to this client
 	Paths        []Path               `json:"paths"`  // one for each connected member
@@ -104,7 +105,7 @@ func (n *Node) Status() Status {
 		s.Addrs = append(s.Addrs, a.String())
 	}
 	s.Private, s.Reachability, s.Relays, s.Paths = n.cfg.Allow != nil || n.gate.Closed(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
-	s.Warnings = append(n.warnings.current(), n.bootstrap.SeedProblems()...)
+	s.Conditions = append(n.warnings.current(), n.bootstrap.SeedProblems()...)
 	s.LaysOut, s.LaysBytes = n.PointerTraffic()
 	n.calls.mu.Lock()
 	s.Calls = len(n.calls.waiting)

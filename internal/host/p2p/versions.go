@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 )
 
@@ -121,7 +122,7 @@ func (n *Node) conflict(p peer.ID, theirs int) {
 	}
 	if n.conflicts.add(p, advice) {
 		n.conflicts.log.Do(func() {
-			logger.Warnw("incompatible node: "+advice, "network", n.cfg.Network, "peer", p)
+			logger.Warnw("incompatible node: "+advice, "condition", "incompatible_peer", "network", n.cfg.Network, "peer", p)
 		})
 	}
 	n.bootstrap.Incompatible(p, advice)
@@ -133,7 +134,10 @@ func (n *Node) linkFailed(k *link, err error) {
 	n.bootstrap.LinkFailed(k.peer, err)
 	n.gate.Certificates.NoteRefusal(err)
 	if why := records.SecretRefusal(err); why != "" {
-		n.warnings.add("another node has refused this one, because " + why)
+		n.warnings.add(health.Condition{
+			Kind: "secret_refused", Severity: health.Error, Text: "another node has refused this one, because " + why,
+			Fix: "tapestry invite     # at a member; run what it prints on the node that lacks the secret",
+		})
 	}
 	if advice := n.conflicts.of(k.peer); advice != "" {
 		n.bootstrap.Incompatible(k.peer, advice)

@@ -76,7 +76,7 @@ var layers = []Package{
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},
-	{Path: "delegated", Layer: 9, Only: []string{".", "internal/host", "internal/input", "internal/job"}},
+	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/input", "internal/job"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
 	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/job", "internal/replicas", "internal/shastate"}},

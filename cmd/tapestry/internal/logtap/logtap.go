@@ -79,8 +79,11 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 	if r.Level >= slog.LevelWarn {
 		var err string
 		for a := range r.Attrs {
-			if a.Key == "error" {
+			switch a.Key {
+			case "error":
 				err = a.Value.String()
+			case "condition": // The status lists it for as long as it lasts.
+				return h.Handler.Handle(ctx, r)
 			}
 		}
 		h.tap.add(r.Message, err)
@@ -114,6 +117,9 @@ func (t *Tap) FollowLibraries(log *slog.Logger) (stop func()) {
 
 // forward logs one line of go-log's JSON output.
 func forward(log *slog.Logger, line map[string]json.RawMessage) {
+	if line["condition"] != nil { // The registry of conditions logs it.
+		return
+	}
 	text := func(key string) (s string) {
 		if json.Unmarshal(line[key], &s) != nil {
 			return string(line[key])
