@@ -13,7 +13,11 @@ import (
 // in an object is an error, because one of its values would be lost silently. If strict is true,
 // unknown keys are errors too.
 func JSON(r io.Reader, into any, strict bool) error {
-	text, err := io.ReadAll(newByteReader(r))
+	return decodeUTF8(newByteReader(r), into, strict)
+}
+
+func decodeUTF8(r io.Reader, into any, strict bool) error {
+	text, err := io.ReadAll(r)
 	if err != nil {
 		return err
 	}
