@@ -29,14 +29,11 @@ func (c *cli) admit() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "admit [PEER]",
 		Short: "Issue a certificate that admits a node to an overlay",
-		Long: `Issue a certificate for the node with the given peer ID and print it on one line. Pass it to
-that node's daemon with --certificate-file. Other daemons accept the certificate if their
---operator flag lists the signing key.
+		Long: `Print a certificate for a node's --certificate-file. Daemons accept it if their --operator lists
+the signing key. Its serial number, needed to revoke it, goes to standard error.
 
-Generate an operator key first with --new-key, which prints the ID to use for --operator. Keep
-the key secret and off the nodes: anyone who has it can admit any node.
-
-The certificate's serial number, needed to revoke it, is printed to standard error.`,
+First generate a key with --new-key, which prints the ID for --operator. Keep it secret and off
+the nodes: it can admit any node.`,
 		Example: `  # Generate an operator key
   tapestry admit --new-key operator.key
 

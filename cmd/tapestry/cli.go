@@ -81,9 +81,9 @@ mirror install and mirror uninstall do not need a running daemon.`,
 	flags := root.PersistentFlags()
 	flags.BoolVar(&c.JSON, "json", false, "print output as JSON")
 	flags.DurationVar(&c.timeout, "timeout", 0, "timeout for overlay operations (default: depends on the command)")
-	flags.String("config", "", "path of the config file (default: config.yaml in the state directory, if it exists)")
+	flags.String("config", "", "config file (default: config.yaml in the state directory)")
 	flags.String("state", "", "state directory (default: tapestry in $XDG_DATA_HOME or ~/.local/share)")
-	flags.String("socket", "", "path of the control socket (default: control.sock in the state directory, otherwise the system service's socket)")
+	flags.String("socket", "", "control socket (default: control.sock in the state directory, otherwise the system service's socket)")
 	root.AddCommand(
 		c.daemon(), c.invite(), c.join(), c.publish(), c.share(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
 		c.expose(), c.connect(), c.services(),
@@ -91,6 +91,7 @@ mirror install and mirror uninstall do not need a running daemon.`,
 	)
 	root.AddCommand(c.fullBuildCommands()...)
 	root.AddCommand(chart.Command())
+	groupCommands(root)
 	cmdline.SuggestCommands(root)
 	for _, sub := range root.Commands() {
 		c.wrapTree(sub)

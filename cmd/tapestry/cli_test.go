@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"os/exec"
+	"regexp"
 	"strings"
 	"testing"
 	"time"
@@ -14,6 +15,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
@@ -154,4 +156,21 @@ func TestHelpCoversEverySubcommand(t *testing.T) {
 			t.Errorf("%s has no description or no RunE", cmd.Name())
 		}
 	}
+}
+
+func TestHelpListsCommandsAndFlagsInGroups(t *testing.T) {
+	root := new(cli).root()
+	for _, cmd := range root.Commands() {
+		listed := regexp.MustCompile(`\n\w+ Commands:\n(  .*\n)*  ` + cmd.Name() + ` `).MatchString(root.UsageString())
+		if listed == cmd.Hidden {
+			t.Errorf("%s: listed in a group: %v, hidden: %v", cmd.Name(), listed, cmd.Hidden)
+		}
+	}
+	cmd := find(t, "daemon")
+	usage := cmd.UsageString()
+	cmd.LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if !regexp.MustCompile(`\w Flags:\n(  .*\n)* {6}--` + f.Name + `[ \[]`).MatchString(usage) {
+			t.Errorf("--%s is in no group", f.Name)
+		}
+	})
 }

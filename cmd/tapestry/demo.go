@@ -20,14 +20,12 @@ func (c *cli) demo() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "demo",
 		Short: "Run a demo overlay on this host",
-		Long: `Start an overlay of libp2p hosts in this process. Each host is in a city, and its packets are
-delayed according to distance. The demo publishes files, fetches and verifies them, and compares
-the copy that each fetch chose with a random one. It withdraws a file, kills the nearest server,
-then more nodes, a third in all, and fetches the files again. Without --dir, it publishes this
-project's documentation. It needs neither privileges nor a network.
+		Long: `Run libp2p hosts in this process, with the latencies between cities. The demo publishes and
+fetches files, compares each chosen copy with a random one, withdraws a file, kills a third of
+the nodes, and fetches again. It needs neither privileges nor a network.
 
-The exit code is 0 only if every file with a live server arrived intact. --timeout applies to
-each join and each download (default: 1m).`,
+Exits with 0 only if every file with a live server arrived intact. --timeout applies to each
+join and download (default: 1m).`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {

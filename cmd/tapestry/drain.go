@@ -18,9 +18,8 @@ func (c *cli) drain() *cobra.Command {
 	return &cobra.Command{
 		Use:   "drain",
 		Short: "Withdraw all objects before a shutdown, but keep routing",
-		Long: `Withdraw every object that the daemon publishes, so that lookups no longer return it. The
-daemon stays in the overlay and keeps routing for other nodes. Run drain before stopping a
-busy daemon. After a restart, the daemon republishes all its objects.`,
+		Long: `Withdraw all objects until the next restart, but keep routing for other nodes. Run this before
+stopping a busy daemon.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, drainTimeout)

@@ -48,34 +48,31 @@ func (c *cli) get() *cobra.Command {
 	g.cmd = &cobra.Command{
 		Use:   "get GUID [-o PATH]",
 		Short: "Download a file or folder from the nearest servers",
-		Long: `Download a published file or a shared folder from the nearest servers, and verify it. It can
-be given by its GUID, its full SHA-256 or its raw CID.
+		Long: `Download and verify a file or shared folder, given by GUID, SHA-256 or raw CID. Content that
+PATH already has is reused.
 
-A file is written to PATH or standard output. An existing file is replaced only when the
-download is complete. If PATH is a directory, the file is put there, named by its GUID.
+A file replaces PATH only when complete. If PATH is a directory, the file is put there, named by
+its GUID.
 
-A folder is restored in the directory PATH. Files that are already right are skipped, and other
-content is replaced only with --force. Files that are not part of the folder are kept and
-reported. What is private at the source stays private. If an entry fails, the others are restored.
+A folder is restored in PATH. Extra files are kept and reported, private files stay private, and
+a failed entry does not stop the others.
 
---update makes an earlier copy equal to this version. It replaces and deletes the files that get
-has put there, once all new content has arrived. If one of them has been edited, nothing changes;
---force overwrites it, or keeps it if the folder no longer has it.
+--update replaces and deletes the files of an earlier get, once all new content has arrived. If
+one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
+it.
 
-Content that PATH already has is not downloaded again.
-
-A download to PATH waits a minute for a server or the daemon to restart, and otherwise resumes
-when the command is run again. --timeout limits only the time in which no data arrives.`,
+A download to PATH waits a minute for a server or the daemon to restart, and resumes when
+repeated. --timeout limits only the time without data.`,
 		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg
   tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
 	}
 	g.cmd.Flags().StringVarP(&g.to, "output", "o", "", "write to this file or directory (default: standard output)")
-	g.cmd.Flags().BoolVar(&g.options.Force, "force", false, "replace files that differ from those of the folder")
+	g.cmd.Flags().BoolVar(&g.options.Force, "force", false, "replace files that differ from the folder's")
 	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
-	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "replace and delete the unchanged files of the folder's earlier version")
-	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "list what would change in the folder, and change nothing")
+	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
+	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
 	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
 }

@@ -18,9 +18,8 @@ func (c *cli) id() *cobra.Command {
 	return &cobra.Command{
 		Use:   "id",
 		Short: "Print this node's IDs",
-		Long: `Print the node ID and the libp2p peer ID. They are derived from the key in the state
-directory, so the daemon does not need to be running. If there is no key yet, the command
-creates it. The output can be appended to an allow file.`,
+		Long: `Print the node ID and libp2p peer ID, in the format of an allow file. This needs no daemon, and
+creates the state directory's key if necessary.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			cfg, err := c.loadConfig(cmd)

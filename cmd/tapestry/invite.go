@@ -19,10 +19,9 @@ func (c *cli) invite() *cobra.Command {
 		Use:        "invite",
 		SuggestFor: []string{"token"},
 		Short:      "Print the command with which another host joins",
-		Long: `Print a command with a token for one or more other hosts. Any member of a private overlay can
-invite. The token contains the overlay's name, its secret and the addresses of a few members.
-
-Treat the token like a password: it is valid until the secret is rotated.`,
+		Long: `Print a command with which other hosts join this private overlay. Any member can invite. The
+token contains the overlay's name, its secret and some members' addresses. Treat it like a
+password: it is valid until the secret is rotated.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
@@ -57,11 +56,8 @@ func (c *cli) join() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "join TOKEN",
 		Short: "Run a node of a private overlay",
-		Long: `Join a private overlay with a token from "tapestry invite". This is the same as
-"tapestry daemon --join TOKEN". The daemon remembers the overlay, so later starts need only
-"tapestry daemon".
-
-Instead of the argument, TAPESTRY_JOIN or --join-file keeps the token out of process lists.`,
+		Long: `The same as "tapestry daemon --join TOKEN"; later starts need only "tapestry daemon".
+TAPESTRY_JOIN or --join-file keeps the token out of process lists.`,
 		Args: cobra.MaximumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {

@@ -21,16 +21,11 @@ func (c *cli) locate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "locate GUID",
 		Short: "List the servers of an object, nearest first",
-		Long: `Look up the servers of an object and measure the round-trip time to the nearest ones. Estimated
-times are prefixed with "~". A published file can also be given by its SHA-256 or its raw CID.
+		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A file's
+SHA-256 or raw CID works too.
 
-With --prefer, servers are ordered by how closely their zone matches the given one. With
---local-only, only servers in the given zone are listed. --fresh queries the object's roots
-directly, so that a server that has just withdrawn the object is not listed. --watch lists the
-servers again whenever they change, until interrupted.
-
-The exit code is 3 if the roots agree that the object has no server, and 4 if the roots are
-unreachable or no server responds.`,
+Exits with 3 if the roots agree that there is no server, and 4 if the roots or all servers are
+unreachable.`,
 		Example: `  tapestry locate 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c
   tapestry locate --prefer eu/frankfurt 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c`,
 		Args: cobra.ExactArgs(1),
@@ -63,11 +58,11 @@ unreachable or no server responds.`,
 	appFlag(cmd, &app)
 	cmd.Flags().BoolVar(&q.First, "first", false, "return the first response, without measuring round-trip times")
 	cmd.Flags().BoolVar(&q.All, "all", false, "list every server known to any root, in the order received")
-	cmd.Flags().BoolVar(&q.Fresh, "fresh", false, "accept responses only from the object's roots")
-	cmd.Flags().StringVar(&prefer, "prefer", "", "list servers in this zone first")
+	cmd.Flags().BoolVar(&q.Fresh, "fresh", false, "query only the object's roots, which omit just withdrawn servers")
+	cmd.Flags().StringVar(&prefer, "prefer", "", "sort by similarity to this zone")
 	cmd.Flags().StringVar(&only, "local-only", "", "list only servers in this zone")
 	cmd.MarkFlagsMutuallyExclusive("prefer", "local-only")
-	cmd.Flags().BoolVar(&watch, "watch", false, "keep running, and list the servers after each change")
+	cmd.Flags().BoolVar(&watch, "watch", false, "list the servers after each change")
 	cmd.MarkFlagsMutuallyExclusive("watch", "first")
 	cmd.Flags().IntVar(&q.Limit, "limit", 0, "maximum number of servers to list (default: 4)")
 	return cmd
@@ -92,11 +87,9 @@ func (c *cli) explain() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explain GUID",
 		Short: "Trace an object lookup hop by hop",
-		Long: `Look up an object and show the path to each of its roots. For every hop, print the routing
-rule that chose the next node, the neighbor map slot (level and digit), the number of pointers
-to the object, the link's round-trip time and the processing time.
-
-The exit code is 0 even if the object does not exist.`,
+		Long: `Show a lookup's path to each root of an object. Each hop has its routing rule, neighbor map slot
+(level and digit), pointer count, round-trip time and processing time. Exits with 0 even if the
+object does not exist.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			g, err := parseGUID(tapestry.AppID(app), args[0])

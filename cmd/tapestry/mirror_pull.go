@@ -24,15 +24,15 @@ func (c *cli) mirrorPull() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "pull IMAGE|hf://MODEL",
 		Short: "Load an image or a model into the caches of this or all nodes",
-		Long: `Load an image or a model into the mirror's cache before it is needed, and print the result for
-each node. Nodes that pull together get each file from its origin once.
+		Long: `Cache an image or model in advance, and print each node's result. Together, the nodes get each
+file from its origin once.
 
-This node uses your credentials, from Docker's config.json or HF_TOKEN. They are never sent to
-other nodes, which use their own --mirror-credentials. In an open overlay, other nodes pull only
-public content from well-known or listed registries, and do not pin it.
+Only this node gets your credentials (Docker's config.json or HF_TOKEN); others use their
+--mirror-credentials. In an open overlay, they pull only public content from well-known or
+listed registries, and do not pin it.
 
-The exit code is 1 if a node failed, refused or runs an older release, and otherwise 4 if a node
-did not respond or finish in time. Nodes without a mirror do not count as failures.`,
+Exits with 1 if a node failed, refused or runs an older release, otherwise with 4 if one timed
+out. Nodes without a mirror are ignored.`,
 		Example: `  tapestry mirror pull ghcr.io/org/app:1.0 --everywhere
   tapestry mirror pull hf://org/model@v2 --zone eu --include '*.gguf' --pin`,
 		Args: cobra.ExactArgs(1),

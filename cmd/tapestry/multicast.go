@@ -17,11 +17,8 @@ func (c *cli) multicast() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "multicast MESSAGE",
 		Short: "Send a message to all nodes, or to all under an ID prefix",
-		Long: `Send a message of up to 64 KiB to every node of the overlay, including this one. With --prefix,
-send it only to the nodes whose ID starts with the given hex digits.
-
-The command waits for the acknowledgements and prints how many nodes received the message and
-how many handled it. The exit code is 4 if part of the overlay did not respond in time.`,
+		Long: `Send up to 64 KiB to every node, including this one, and print how many received and handled it.
+Exits with 4 if some did not respond.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if _, err := tapestry.ParsePrefix(prefix); err != nil {

@@ -22,10 +22,8 @@ func (c *cli) nodes() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List all nodes of the overlay and their attributes",
-		Long: `Query all nodes and print their addresses and attributes: host name, version, zone, mode, and
-any that were set with "tapestry daemon --attribute NAME=VALUE".
-
-The exit code is 4 if part of the overlay did not respond in time.`,
+		Long: `List all nodes with their address, host name, version, zone, mode and --attribute values. Exits
+with 4 if some did not respond.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
@@ -76,7 +74,7 @@ type nodesOptions struct {
 
 func (q *nodesOptions) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&q.prefix, "prefix", "", "node ID prefix, in hex digits (default: all nodes)")
-	cmd.Flags().BoolVar(&q.watch, "watch", false, "repeat the query every two seconds until interrupted")
+	cmd.Flags().BoolVar(&q.watch, "watch", false, "repeat every two seconds")
 }
 
 // watchInterval is the polling interval of --watch.

@@ -18,12 +18,11 @@ func (c *cli) objects() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "objects",
 		Short: "List the files that this daemon publishes",
-		Long: `List the files that this daemon publishes and whether it can serve them. A file that was
-modified or deleted after publishing is not served; publish it again or unpublish it.
-"tapestry unpublish" accepts the path, the GUID or the CID, even if the file no longer exists.
+		Long: `List the published files and whether they can be served. Republish or unpublish those that were
+modified or deleted.
 
-A shared folder is "incomplete" if some of its files cannot be served, and "gone" if none can.
-A folder that is gone is withdrawn until its files are back.`,
+A shared folder is "incomplete" if some files cannot be served. If none can, it is "gone", and
+withdrawn until they return.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, 0)

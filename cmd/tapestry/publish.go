@@ -20,18 +20,16 @@ func (c *cli) publish() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "publish FILE…",
 		Short: "Publish files, directories, or another application's objects",
-		Long: `Publish files, and directories recursively. A file's GUID is its SHA-256, truncated to 40 hex
-digits. The daemon serves the files in place until they are unpublished, across restarts and
-crashes. A file that changes or disappears is withdrawn until it is back.
+		Long: `Publish files, and directories recursively. A file's GUID is the first 40 hex digits of its
+SHA-256. The daemon serves files in place, across restarts, and withdraws them while they are
+changed or missing. Publishing is idempotent.
 
-Unreadable files are listed as failed and the others are still published. Symbolic links inside
-directories are skipped, as are daemon state directories, which contain private keys.
+Unreadable files are reported and skipped. Symbolic links inside directories and daemon state
+directories are skipped too.
 
-With --from, publish objects that another application on this host serves; --app gives its
-application ID. The list has one GUID, CID, multihash or line of sha256sum output per line.
-Blank lines and lines that start with # are ignored. Publishing is idempotent. IPFS clients find the objects published
-with "--app providers". To publish the content of a Kubo node, use "tapestry daemon --ipfs"
-instead.`,
+--from and --app publish another local application's objects. The list may have sha256sum
+output, blank lines and # comments. IPFS clients find the objects of "--app providers"; for
+Kubo, use "tapestry daemon --ipfs".`,
 		Example: `  # Publish all files in a directory
   tapestry publish photos
 

@@ -3,6 +3,7 @@
 package main
 
 import (
+	"cmp"
 	"flag"
 	"fmt"
 	"os"
@@ -15,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 //go:generate go test -run ^TestReferenceIsCurrent$ -update
@@ -48,103 +49,175 @@ func TestReferenceIsCurrent(t *testing.T) {
 	}
 }
 
-// settingsReference returns a table of the settings, in alphabetical order.
+// settingsReference lists the settings in the groups of the daemon's help.
 func settingsReference(root *cobra.Command) string {
-	flags := pflag.NewFlagSet("settings", pflag.ContinueOnError)
 	daemon, _, _ := root.Find([]string{"daemon"})
-	flags.AddFlagSet(daemon.Flags())
-	flags.AddFlagSet(root.PersistentFlags())
 	var b strings.Builder
-	b.WriteString("\n| setting | type | default | description |\n| --- | --- | --- | --- |\n")
-	flags.VisitAll(func(f *pflag.Flag) {
-		if isSetting(f) {
-			b.WriteString(flagRow(settingKey(f), f))
-		}
-	})
+	for _, group := range termui.FlagGroups(daemon.LocalFlags()) {
+		fmt.Fprintf(&b, "\n## %s settings\n\n", group.Title)
+		group.Flags.VisitAll(func(f *pflag.Flag) { b.WriteString(flagItem(settingKey(f), f)) })
+	}
 	return b.String()
 }
 
 func settingKey(f *pflag.Flag) string { return strings.ReplaceAll(f.Name, "-", "_") }
 
-func isSetting(f *pflag.Flag) bool { return slices.Contains(config.Keys(), settingKey(f)) }
+// A reference is the page of the commands. It has the text of each flag and paragraph only once.
+type reference struct {
+	strings.Builder
+	flags      map[string]describedFlag // by name and description
+	paragraphs map[string]bool
+}
 
-// commandsReference returns the global flags, an index of the commands, and a section for each.
+// A describedFlag is the first occurrence of a flag in the reference.
+type describedFlag struct {
+	cmd          *cobra.Command
+	defaultValue string
+}
+
+// commandsReference returns the global flags, and a section for each command, by group.
 func commandsReference(root *cobra.Command) string {
-	var b strings.Builder
-	b.WriteString("\n## Global flags\n" + flagTable(root.PersistentFlags(), nil))
-	b.WriteString("\n## Index\n\n| command | purpose |\n| --- | --- |\n")
-	commands := descendants(root)
-	for _, cmd := range commands {
-		name := strings.TrimPrefix(cmd.CommandPath(), "tapestry ")
-		fmt.Fprintf(&b, "| [%s](#tapestry-%s) | %s |\n", name, strings.ReplaceAll(name, " ", "-"), markdown(cmd.Short))
-	}
-	for _, cmd := range commands {
-		b.WriteString(commandSection(cmd))
-	}
-	return b.String()
-}
-
-// descendants returns the visible commands below cmd, each followed by its own.
-func descendants(cmd *cobra.Command) (all []*cobra.Command) {
-	for _, sub := range cmd.Commands() {
-		if sub.IsAvailableCommand() {
-			all = slices.Concat(all, []*cobra.Command{sub}, descendants(sub))
+	r := &reference{flags: map[string]describedFlag{}, paragraphs: map[string]bool{}}
+	r.WriteString("\n## Global flags\n")
+	r.writeFlags(root, root.PersistentFlags())
+	for _, group := range root.Groups() {
+		fmt.Fprintf(r, "\n## %s commands\n", group.ID)
+		for _, cmd := range root.Commands() {
+			if cmd.GroupID == group.ID {
+				r.writeCommand(cmd)
+			}
 		}
 	}
-	return all
+	return r.String()
 }
 
-func commandSection(cmd *cobra.Command) string {
-	var b strings.Builder
-	fmt.Fprintf(&b, "\n## %s\n\n`%s %s`\n", cmd.CommandPath(), cmd.Parent().CommandPath(), cmd.Use)
-	description := cmd.Long
-	if description == "" {
-		description = cmd.Short + "."
+// writeCommand writes the sections of cmd and its subcommands.
+func (r *reference) writeCommand(cmd *cobra.Command) {
+	if !cmd.IsAvailableCommand() {
+		return
 	}
-	for paragraph := range strings.SplitSeq(description, "\n\n") {
+	fmt.Fprintf(r, "\n### %s\n", cmd.CommandPath())
+	if cmd.Use != cmd.Name() {
+		fmt.Fprintf(r, "\n`%s %s`\n", cmd.Parent().CommandPath(), cmd.Use)
+	}
+	for paragraph := range strings.SplitSeq(cmp.Or(cmd.Long, cmd.Short+"."), "\n\n") {
+		key := cmd.Parent().Name() + paragraph
+		if cmd.Parent().HasParent() && r.paragraphs[key] { // shared by the subcommands of one command
+			continue
+		}
+		r.paragraphs[key] = true
 		if strings.HasPrefix(paragraph, " ") { // preformatted
-			fmt.Fprintf(&b, "\n```text\n%s\n```\n", unindent(paragraph))
+			fmt.Fprintf(r, "\n```text\n%s\n```\n", unindent(paragraph))
 		} else {
-			fmt.Fprintf(&b, "\n%s\n", markdown(strings.ReplaceAll(paragraph, "\n", " ")))
+			fmt.Fprintf(r, "\n%s\n", markdown(strings.ReplaceAll(paragraph, "\n", " ")))
 		}
 	}
-	if cmd.Example != "" {
-		fmt.Fprintf(&b, "\n```sh\n%s\n```\n", unindent(cmd.Example))
+	groups := termui.FlagGroups(cmd.LocalFlags())
+	if len(groups) > 1 {
+		r.WriteString("\nEvery [setting](settings.md) is a flag.\n")
 	}
-	if cmd.Name() == "daemon" || cmd.Name() == "join" {
-		return b.String() + "\nEvery [setting](settings.md) is a flag of this command.\n" + flagTable(cmd.LocalFlags(), isSetting)
+	for _, group := range groups {
+		if group.Title == "" {
+			r.writeFlags(cmd, group.Flags)
+		}
 	}
-	return b.String() + flagTable(cmd.LocalFlags(), nil)
+	for _, sub := range cmd.Commands() {
+		r.writeCommand(sub)
+	}
 }
 
-// flagTable returns a table of the visible flags, or "" if there are none. omit may be nil.
-func flagTable(flags *pflag.FlagSet, omit func(*pflag.Flag) bool) string {
-	var rows strings.Builder
+// writeFlags lists the flags of cmd, and refers to earlier commands for those that they share.
+func (r *reference) writeFlags(cmd *cobra.Command, flags *pflag.FlagSet) {
+	var items []string
+	var owners []*cobra.Command
+	shared := map[*cobra.Command][]string{}
 	flags.VisitAll(func(f *pflag.Flag) {
-		if f.Hidden || omit != nil && omit(f) {
+		if f.Hidden {
 			return
 		}
-		name := "--" + f.Name
-		if f.Shorthand != "" {
-			name = "-" + f.Shorthand + ", " + name
+		usage, value := describe(f)
+		first, ok := r.flags[f.Name+usage]
+		switch {
+		case !ok:
+			r.flags[f.Name+usage] = describedFlag{cmd, value}
+			items = append(items, flagItem(flagNames(f), f))
+			return
+		case first.defaultValue != value:
+			shared[first.cmd] = append(shared[first.cmd], fmt.Sprintf("`--%s` (default: %s)", f.Name, cmp.Or(value, f.DefValue)))
+		case first.cmd != cmd.Parent() || !sharesMostFlags(cmd):
+			shared[first.cmd] = append(shared[first.cmd], "`--"+f.Name+"`")
 		}
-		rows.WriteString(flagRow(name, f))
+		if !slices.Contains(owners, first.cmd) {
+			owners = append(owners, first.cmd)
+		}
 	})
-	if rows.Len() == 0 {
-		return ""
+	for _, owner := range owners {
+		items = append(items, sharedItem(cmd, owner, shared[owner]))
 	}
-	return "\n| flag | type | default | description |\n| --- | --- | --- | --- |\n" + rows.String()
+	if len(items) > 0 {
+		r.WriteString("\n" + strings.Join(items, ""))
+	}
 }
 
-func flagRow(name string, f *pflag.Flag) string {
-	_, usage := pflag.UnquoteUsage(f)
-	value := f.DefValue
-	if m := statedDefault.FindStringSubmatch(usage); m != nil {
-		usage, value = m[1], m[2]
-	} else if slices.Contains([]string{"", "[]", "0", "0s"}, value) { // as in the help
-		value = ""
+// sharedItem returns the list item that refers from cmd to flags of owner.
+func sharedItem(cmd, owner *cobra.Command, flags []string) string {
+	path := owner.CommandPath()
+	link := fmt.Sprintf("[%s](#%s)", strings.TrimPrefix(path, "tapestry "), strings.ReplaceAll(path, " ", "-"))
+	if owner != cmd.Parent() || !sharesMostFlags(cmd) {
+		return fmt.Sprintf("- %s: see %s\n", strings.Join(flags, ", "), link)
 	}
-	return fmt.Sprintf("| `%s` | %s | %s | %s |\n", name, flagType(f), markdown(value), markdown(usage))
+	item := "- The flags of " + link
+	if _, lacks := parentFlags(cmd); len(lacks) > 0 {
+		item += " except " + strings.Join(lacks, ", ")
+	}
+	if len(flags) > 0 {
+		item += ", with " + strings.Join(flags, ", ")
+	}
+	return item + "\n"
+}
+
+// parentFlags divides the flags of cmd's parent into those that cmd has too, and the others.
+func parentFlags(cmd *cobra.Command) (has, lacks []string) {
+	cmd.Parent().LocalFlags().VisitAll(func(f *pflag.Flag) {
+		if own := cmd.Flag(f.Name); own != nil && !own.Hidden {
+			has = append(has, "`--"+f.Name+"`")
+		} else if !f.Hidden {
+			lacks = append(lacks, "`--"+f.Name+"`")
+		}
+	})
+	return has, lacks
+}
+
+func sharesMostFlags(cmd *cobra.Command) bool {
+	has, lacks := parentFlags(cmd)
+	return len(has) > len(lacks)
+}
+
+func flagNames(f *pflag.Flag) string {
+	if f.Shorthand != "" {
+		return "-" + f.Shorthand + ", --" + f.Name
+	}
+	return "--" + f.Name
+}
+
+func flagItem(name string, f *pflag.Flag) string {
+	usage, value := describe(f)
+	if value != "" {
+		usage += " (default: " + value + ")"
+	}
+	return fmt.Sprintf("- `%s%s`: %s\n", name, placeholder(f), markdown(usage))
+}
+
+// describe returns the description of a flag and its default, which is empty for a zero value.
+func describe(f *pflag.Flag) (usage, value string) {
+	_, usage = pflag.UnquoteUsage(f)
+	if m := statedDefault.FindStringSubmatch(usage); m != nil {
+		return m[1], m[2]
+	}
+	if slices.Contains([]string{"[]", "0", "0s", "false"}, f.DefValue) {
+		return usage, ""
+	}
+	return usage, strings.Trim(f.DefValue, "[]")
 }
 
 // statedDefault matches the usage of a flag whose default is not its Go value.
@@ -153,20 +226,21 @@ var statedDefault = regexp.MustCompile(`^(.*) \(default: (.*)\)$`)
 // sizeFlag matches the names of the flags that take units; see cmdline.LenientFlags.
 var sizeFlag = regexp.MustCompile(`(-bytes|-memory|load-rate)$`)
 
-func flagType(f *pflag.Flag) string {
+// placeholder returns the form of a flag's value, such as "=SIZE", or "" for a boolean.
+func placeholder(f *pflag.Flag) string {
 	switch name, _ := pflag.UnquoteUsage(f); {
 	case f.Value.Type() == "bool":
-		return "boolean"
-	case name == "stringArray", name == "strings":
-		return "list"
+		return ""
+	case strings.HasPrefix(name, "string"):
+		return "=TEXT"
 	case name == "int" && sizeFlag.MatchString(f.Name):
-		return "size"
+		return "=SIZE"
 	case name == "int", name == "uint":
-		return "integer"
+		return "=N"
 	case name == "float":
-		return "number"
+		return "=NUMBER"
 	default:
-		return markdown(name)
+		return "=" + strings.ToUpper(name)
 	}
 }
 

@@ -20,11 +20,7 @@ func (c *cli) route() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "route GUID|NODE MESSAGE",
 		Short: "Send a message to an object's nearest server, or to a node",
-		Long: `Send a message of up to 64 KiB and print the reply. By default, the message goes to the nearest
-server of the object GUID and is delivered at most once.
-
-With --node, it goes to the node with the given node ID or libp2p peer ID. With --surrogate, it
-goes to the node responsible for the ID (its root), even if no node has exactly that ID.`,
+		Long: `Send up to 64 KiB to an object's nearest server or to a node, at most once, and print the reply.`,
 		Args: cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
@@ -58,8 +54,8 @@ goes to the node responsible for the ID (its root), even if no node has exactly 
 	}
 	appFlag(cmd, &app)
 	cmd.Flags().BoolVar(&node, "node", false, "send to the node with this ID")
-	cmd.Flags().BoolVar(&surrogate, "surrogate", false, "send to the node responsible for this ID")
-	cmd.Flags().BoolVar(&raced, "raced", false, "send copies over several paths; faster, but more than one server may receive the message")
+	cmd.Flags().BoolVar(&surrogate, "surrogate", false, "send to the node responsible for this ID (its root)")
+	cmd.Flags().BoolVar(&raced, "raced", false, "use several paths; faster, but several servers may receive the message")
 	return cmd
 }
 

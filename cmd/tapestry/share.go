@@ -24,18 +24,15 @@ func (c *cli) share() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "share DIR",
 		Short: "Publish a folder as one object",
-		Long: `Publish the files of a directory and a manifest of the tree, and print the manifest's GUID.
-"tapestry get GUID -o DIR" restores the tree with its names, executable bits, symbolic links and
-empty directories. Equal trees have equal GUIDs. If there are at most 10,000 files, each can also
-be downloaded by its own GUID.
+		Long: `Publish a directory and print its GUID, which is equal for equal trees. "tapestry get GUID -o
+DIR" restores names, executable bits, symbolic links and empty directories. In folders of up to
+10,000 files, each is also available by its own GUID. Daemon state directories are omitted.
 
-The daemon serves the files in place. After a change, share the directory again: that gives a
-new GUID and withdraws the former version. "tapestry unpublish DIR" withdraws the folder and all
-files in it, except those that another shared folder has. Daemon state directories are left out.
+Files are served in place. After a change, share again: a new GUID replaces the former.
+"tapestry unpublish DIR" withdraws the folder and the files that no other shared folder has.
 
---exclude and --follow-links are remembered until --reset or unpublish; new patterns add to the
-former ones. If entries cannot be read, all are named and nothing changes. --skip-unreadable
-shares the rest and prints its GUID, but exits with 1.`,
+--exclude patterns accumulate and, like --follow-links, persist until --reset or unpublish. If
+entries are unreadable, they are listed and nothing changes.`,
 		Example: `  tapestry share photos --exclude '*.tmp' --exclude .git`,
 		Args:    cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) (err error) {
@@ -60,8 +57,8 @@ shares the rest and prints its GUID, but exits with 1.`,
 	}
 	cmd.Flags().StringArrayVar(&q.Exclude, "exclude", nil, "leave out names that match this pattern, or paths if it has a slash; repeatable")
 	cmd.Flags().BoolVar(&follow, "follow-links", false, "share the targets of symbolic links that leave the folder")
-	cmd.Flags().BoolVar(&q.Reset, "reset", false, "forget the options that the directory was shared with")
-	cmd.Flags().BoolVar(&q.SkipUnreadable, "skip-unreadable", false, "share the folder without the entries that cannot be read")
+	cmd.Flags().BoolVar(&q.Reset, "reset", false, "discard the saved options")
+	cmd.Flags().BoolVar(&q.SkipUnreadable, "skip-unreadable", false, "share the readable entries, but exit with 1")
 	cmd.Flags().BoolVar(&q.Force, "force", false, "replace the former version even if its disk seems to be unmounted")
 	return cmd
 }

@@ -44,12 +44,11 @@ func (c *cli) peers() *cobra.Command {
 	return &cobra.Command{
 		Use:   "peers",
 		Short: "List the daemon's neighbors",
-		Long: `List the nodes that the daemon has links to, with the round-trip time, the level in the
-neighbor map, and each side's use of the link: leaf (ring neighbor), sole (the only known node
-for a slot of the neighbor map), spare or none.
+		Long: `List the neighbors, with round-trip time, neighbor map level, and each side's use of the link:
+leaf (ring neighbor), sole (only node for a map slot), spare or none.
 
-PATH is direct, punched (direct, through the NATs of both hosts) or relayed. Nodes that are not
-neighbors are listed too while a punched or relayed connection to them is open.`,
+PATH is direct, punched (through both hosts' NATs) or relayed. Punched and relayed connections
+to non-neighbors are listed too.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			a, err := c.requestStatus(cmd, control.StatusRequest{})

@@ -28,15 +28,13 @@ func (c *cli) unpublish() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "unpublish GUID|FILE…",
 		Short: "Withdraw published files or objects",
-		Long: `Withdraw files that this daemon publishes, given by GUID or path. A directory selects all files
-that were published from it, including those modified or deleted since. An object stays
-published while another published file has the same content. With --app, withdraw objects that
-were published with "publish --from", given as arguments or with --from.
+		Long: `Withdraw files by GUID, CID or path, even if modified or deleted since. A directory selects all
+files published from it. An unpublished file selects its published copies outside shared
+folders. An object stays published while another published file has its content. --app withdraws
+the objects of "publish --from".
 
-A file that is not published itself selects its published copies, except those in shared folders.
-
-The exit code is 3 if some of the files were not published, and 1 if some could not be read
-or withdrawn. The others are withdrawn in both cases.`,
+Exits with 3 if some files were not published, and 1 if some failed; the others are still
+withdrawn.`,
 		Example: `  tapestry unpublish photos
   tapestry unpublish --app weather --from objects.txt`,
 		Args: many.args(1),

@@ -41,14 +41,9 @@ func newChurn(ui *termui.UI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "churn",
 		Short: "Compare protocols at several churn rates",
-		Long: `Run one scenario for each combination of --transports, --sessions and --protocols, and print a
-table of the completed and correct lookups, the stretch and the traffic per node. --churn-trace
-adds runs with the measured sessions from a file. --json prints an array of reports instead,
-and --out plots them together.
-
-By default, each of 1000 nodes looks up a key every 10 s for 30 minutes, after 10 minutes of
-warm-up. Packet loss is 2 %, uplinks carry 10 Mbit/s, and nodes always leave by crashing. Most
-flags of "tapestry sim" apply.`,
+		Long: `Compare lookups, stretch and traffic for each combination of --transports, --sessions and
+--protocols. Nodes leave by crashing. --churn-trace adds runs with measured sessions. --json
+prints an array of reports, and --out plots them together.`,
 		Example: `  tapestry sim churn --churn-trace churn-skype.csv.gz
   tapestry sim churn --nodes 300 --sessions 0,84s --protocols tapestry,chord`,
 		Args: cobra.NoArgs,

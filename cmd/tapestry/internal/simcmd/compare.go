@@ -22,13 +22,9 @@ func newCompare(ui *termui.UI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "compare",
 		Short: "Compare tapestry with other protocols in one scenario",
-		Long: `Run the same scenario with several protocols in turn and print one table. tapestry runs its
-real implementation. Kademlia, Chord, a central index (Napster) and flooding (Gnutella) are
-models based on their papers. --json prints an array of reports instead, and --out plots them
-together.
-
-The flags of "tapestry sim" apply, but --check and --trace affect only tapestry. Models always
-start with a converged overlay.`,
+		Long: `Run one scenario with tapestry and with models of Kademlia, Chord, a central index (Napster) and
+flooding (Gnutella). Models start converged, and ignore --check and --trace. --json prints an
+array of reports, and --out plots them together.`,
 		Example: `  tapestry sim compare --nodes 500
   tapestry sim compare --protocols tapestry,chord --session-median 84s`,
 		Args: cobra.NoArgs,

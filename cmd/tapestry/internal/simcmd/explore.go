@@ -19,10 +19,9 @@ func newExplore(ui *termui.UI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "explore",
 		Short: "Search for bugs with random fault scenarios",
-		Long: `Run random scenarios of 10 to 60 nodes, each for up to a few minutes of virtual time, with
-packet loss, crashes, partitions and other faults, and check the invariants of all nodes'
-tables. If a check fails, shrink the scenario to the smallest one that still fails, print the
-command that reproduces it, and exit with code 1.`,
+		Long: `Check the invariants in short random scenarios of 10 to 60 nodes, with loss, crashes, partitions
+and other faults. On failure, print the command for the smallest failing scenario, and exit with
+1.`,
 		Example: `  tapestry sim explore --runs 200 --seed 7`,
 		Args:    cobra.NoArgs,
 		RunE: func(*cobra.Command, []string) error {

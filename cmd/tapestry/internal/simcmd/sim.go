@@ -37,17 +37,11 @@ func New(ui *termui.UI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "sim",
 		Short: "Simulate an overlay of thousands of nodes",
-		Long: `Run an overlay in virtual time. The nodes run the real protocol and only the network is
-simulated: measured or generated latencies, packet loss, slow uplinks, churn and stalled nodes.
-Throughout the run, nodes look up random keys and objects. Each result is compared with the
-ground truth, and a report is printed at the end.
+		Long: `Run the real protocol on a simulated network. Nodes look up random keys and objects, and a
+report compares the results with the ground truth.
 
-Runs are deterministic: the same flags and seed give the same result. All times are virtual and
-count from the start of the measurement, after the overlay has converged and --warmup has
-passed.
-
-With --check, the invariants of all nodes' tables are checked every five seconds. Violations
-are printed, and the exit code is then 1.`,
+The same flags give the same result. Times are virtual, and count from the end of convergence
+and --warmup.`,
 		Example: `  tapestry sim --nodes 1000 --check
   tapestry sim --rtt-matrix planetlab-490.rtt.csv.gz --session-median 84s
   tapestry sim --kill 0.3@20s --duration 1m --out report
@@ -110,7 +104,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.Recovery, "recovery", c.Recovery, "periodic (exchange tables at fixed intervals) or reactive (after every change, for comparison)")
 	f.StringVar(&c.Warm, "warm", c.Warm, "always (start with a converged overlay), never (join nodes one by one) or auto (converged above 2000 nodes)")
 	f.Lookup("warm").NoOptDefVal = "always"
-	f.BoolVar(&c.Check, "check", false, "check the invariants of all nodes' tables every five seconds")
+	f.BoolVar(&c.Check, "check", false, "check all invariants every 5s; violations exit with 1")
 	f.BoolVar(&c.Reconcile, "reconcile", false, "measure how long pointers are misplaced after the first --kill, --leave or --join")
 	f.BoolVar(&c.Fast, "fast", c.Fast, "skip message encoding")
 	f.StringVar(&s.scenario, "scenario", "", "YAML `FILE` that sets any of these flags; the command line takes precedence")

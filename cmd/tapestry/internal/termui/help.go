@@ -11,8 +11,8 @@ import (
 const HelpWidth = 80
 
 // WrapHelp wraps the help of root and all its subcommands to HelpWidth. Flag descriptions are
-// wrapped by post-processing the usage text, because a custom template would link in text/template
-// and grow the binary by a fifth.
+// grouped and wrapped by post-processing the usage text, because a custom template would link in
+// text/template and grow the binary by a fifth.
 func WrapHelp(root *cobra.Command) {
 	wrapLong(root)
 	plain := root.UsageFunc()
@@ -24,12 +24,9 @@ func WrapHelp(root *cobra.Command) {
 			return err
 		}
 		usage := text.String()
-		for _, flags := range []interface {
-			FlagUsages() string
-			FlagUsagesWrapped(int) string
-		}{cmd.LocalFlags(), cmd.InheritedFlags()} {
-			usage = strings.Replace(usage, strings.TrimSpace(flags.FlagUsages()), strings.TrimSpace(flags.FlagUsagesWrapped(HelpWidth)), 1)
-		}
+		local, inherited := cmd.LocalFlags(), cmd.InheritedFlags()
+		usage = strings.Replace(usage, "\nFlags:\n"+local.FlagUsages(), groupedUsages(local), 1)
+		usage = strings.Replace(usage, inherited.FlagUsages(), inherited.FlagUsagesWrapped(HelpWidth), 1)
 		_, err := out.Write([]byte(usage))
 		return err
 	})
