@@ -21,10 +21,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// nodesApp is the reserved application for querying the attributes of nodes.
-const nodesApp = "/tapestry/nodes"
+// App is the reserved application for querying the attributes of nodes.
+const App = "/tapestry/nodes"
 
-// placesQuery is the payload of nodesApp that requests network coordinates too.
+// placesQuery is the payload of App that requests network coordinates too.
 const placesQuery = "place"
 
 // Info is the reply of one node, which is sent as JSON.
@@ -58,8 +58,8 @@ func New(n *overlay.Node, g *gather.Service) *Service {
 
 // Start registers the handlers.
 func (s *Service) Start() {
-	s.node.Handle(nodesApp, overlay.Handler{Deliver: s.handle})
-	s.node.HandleMerge(nodesApp, mergeNodes)
+	s.node.Handle(App, overlay.Handler{Deliver: s.handle})
+	s.node.HandleMerge(App, mergeNodes)
 }
 
 var attributeName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,31}$`)
@@ -103,7 +103,7 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 	if withPlaces {
 		query = []byte(placesQuery)
 	}
-	g, err := s.gather.Gather(ctx, to, nodesApp, query, maxAge)
+	g, err := s.gather.Gather(ctx, to, App, query, maxAge)
 	if err != nil {
 		return nil, g.Missing, err
 	}
