@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"os"
 	"path/filepath"
 	"sync"
@@ -30,40 +31,59 @@ var errReopening = errors.New("datastore is reopening after a write error")
 // after one has failed, even if the disk was full only briefly. It is safe for concurrent use.
 type Store struct {
 	open     func() (datastore.Batching, error)
-	probe    func() error // tests whether the disk is writable, before the old database is closed
-	onChange func(error)  // called with the error when writes start to fail, and with nil on recovery
+	openView func() (reader, error) // the fallback if open fails
+	probe    func() error           // tests whether the disk is writable, before the old database is closed
+	onChange func(error)            // called with the error when writes start to fail, and with nil on recovery
 
-	dbMu    sync.RWMutex       // write-locked while the database is replaced
-	db      datastore.Batching // nil if reopening failed
-	queries int                // open queries, which closing the database would truncate; guarded by mu
+	dbMu    sync.RWMutex // write-locked while the database is replaced
+	db      reader       // a view, or nil, if open has failed
+	queries int          // open queries, which closing the database would truncate; guarded by mu
 
-	reopenMu sync.Mutex // serializes attempts to reopen
+	reopenMu sync.Mutex // serializes attempts to reopen; guards deferred
+	deferred []change   // see job.Deferrable
 	mu       sync.Mutex
 	writeErr error // error of the last failed write; nil while healthy; guarded by mu
 
 	group *job.Group // runs reopenLoop; canceled by Close
 }
 
+// A reader is a database that may not support writes.
+type reader interface {
+	datastore.Read
+	io.Closer
+}
+
+// A change modifies a database.
+type change func(context.Context, datastore.Batching) error
+
 var _ datastore.Batching = (*Store)(nil)
 
 // Open opens or creates the LevelDB database in dir. onChange is called with the error when writes
-// start to fail, and with nil when they succeed again.
+// start to fail, and with nil when they succeed again. If the database can only be read, Open
+// succeeds, and Err reports the cause.
 func Open(dir string, onChange func(error)) (*Store, error) {
-	return newStore(openLevelDB(dir), spaceProbe(dir), onChange)
+	return newStore(openLevelDB(dir), func() (reader, error) { return openView(dir) }, spaceProbe(dir), onChange)
 }
 
-// newStore opens a store with the given database and disk probe.
-func newStore(open func() (datastore.Batching, error), probe func() error, onChange func(error)) (*Store, error) {
-	first, err := open()
-	if err != nil {
-		return nil, err
+// newStore opens a store with the given database, view and disk probe.
+func newStore(open func() (datastore.Batching, error), view func() (reader, error), probe func() error, onChange func(error)) (*Store, error) {
+	s := &Store{open: open, openView: view, probe: probe, onChange: onChange, group: job.NewGroup()}
+	err := s.openDB()
+	if s.db == nil || errors.Is(err, os.ErrPermission) { // The process probably runs as the wrong user.
+		return nil, errors.Join(err, s.Close())
 	}
-	return &Store{open: open, probe: probe, onChange: onChange, db: first, group: job.NewGroup()}, nil
+	if err != nil {
+		s.recordFailure(err)
+	}
+	return s, nil
 }
 
 // openLevelDB returns a function that opens the database in dir.
 func openLevelDB(dir string) func() (datastore.Batching, error) {
 	return func() (datastore.Batching, error) {
+		if err := repairManifest(dir); err != nil {
+			return nil, err
+		}
 		// LevelDB would write a large batch as a transaction, which never releases its lock if the disk
 		// is full.
 		db, err := leveldb.NewDatastore(dir, &leveldb.Options{DisableLargeBatchTransaction: true})
@@ -78,6 +98,9 @@ func openLevelDB(dir string) func() (datastore.Batching, error) {
 // database in dir. On opening, LevelDB rewrites its write-ahead log as a table.
 func spaceProbe(dir string) func() error {
 	return func() error {
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return err
+		}
 		logs, err := filepath.Glob(filepath.Join(dir, "*.log"))
 		if err != nil {
 			return err
@@ -115,7 +138,7 @@ func (s *Store) Err() error {
 }
 
 // use calls f with the current database.
-func (s *Store) use(f func(datastore.Batching) error) error {
+func (s *Store) use(f func(reader) error) error {
 	s.dbMu.RLock()
 	defer s.dbMu.RUnlock()
 	if s.db == nil {
@@ -124,15 +147,40 @@ func (s *Store) use(f func(datastore.Batching) error) error {
 	return f(s.db)
 }
 
-// write is like use for operations that modify the database. If an earlier write failed, it first
-// tries to reopen the database.
-func (s *Store) write(f func(datastore.Batching) error) error {
+// write applies a change. If an earlier write failed, it first tries to reopen the database.
+func (s *Store) write(ctx context.Context, c change) error {
+	if job.IsDeferrable(ctx) && !s.isClosed() {
+		return s.writeOrDefer(ctx, c)
+	}
 	if s.Err() != nil {
 		if err := s.reopen(); err != nil {
 			return err
 		}
 	}
-	err := s.use(f)
+	return s.apply(ctx, c)
+}
+
+// writeOrDefer applies a change, or leaves it to reopen if writes fail.
+func (s *Store) writeOrDefer(ctx context.Context, c change) error {
+	s.reopenMu.Lock()
+	defer s.reopenMu.Unlock()
+	if s.Err() == nil {
+		if err := s.apply(ctx, c); err == nil || s.Err() == nil {
+			return err
+		}
+	}
+	s.deferred = append(s.deferred, c)
+	return nil
+}
+
+// apply applies a change to the current database, and records a failure.
+func (s *Store) apply(ctx context.Context, c change) error {
+	err := s.use(func(r reader) error {
+		if db, ok := r.(datastore.Batching); ok {
+			return c(ctx, db)
+		}
+		return errReopening
+	})
 	if err != nil && !errors.Is(err, context.Canceled) && !errors.Is(err, context.DeadlineExceeded) {
 		s.recordFailure(err)
 	}
@@ -171,6 +219,13 @@ func (s *Store) reopen() error {
 	if err := s.replaceDB(); err != nil {
 		return err
 	}
+	for len(s.deferred) > 0 {
+		if err := s.apply(context.Background(), s.deferred[0]); err != nil {
+			return err
+		}
+		s.deferred = s.deferred[1:]
+	}
+	s.deferred = nil
 	s.mu.Lock()
 	s.writeErr = nil
 	s.mu.Unlock()
@@ -198,9 +253,16 @@ func (s *Store) replaceDB() error {
 		_ = s.db.Close() // Close only repeats the error of the failed write
 		s.db = nil
 	}
-	next, err := s.open()
+	return s.openDB()
+}
+
+// openDB opens the database. If that fails, it returns the error, but keeps a view if it can.
+func (s *Store) openDB() error {
+	db, err := s.open()
 	if err == nil {
-		s.db = next
+		s.db = db
+	} else if view, viewErr := s.openView(); viewErr == nil {
+		s.db = view
 	}
 	return err
 }
@@ -224,26 +286,26 @@ func (s *Store) Close() error {
 
 // Get implements datastore.Read.
 func (s *Store) Get(ctx context.Context, k datastore.Key) (value []byte, err error) {
-	err = s.use(func(d datastore.Batching) (err error) { value, err = d.Get(ctx, k); return err })
+	err = s.use(func(d reader) (err error) { value, err = d.Get(ctx, k); return err })
 	return value, err
 }
 
 // Has implements datastore.Read.
 func (s *Store) Has(ctx context.Context, k datastore.Key) (has bool, err error) {
-	err = s.use(func(d datastore.Batching) (err error) { has, err = d.Has(ctx, k); return err })
+	err = s.use(func(d reader) (err error) { has, err = d.Has(ctx, k); return err })
 	return has, err
 }
 
 // GetSize implements datastore.Read.
 func (s *Store) GetSize(ctx context.Context, k datastore.Key) (size int, err error) {
 	size = -1
-	err = s.use(func(d datastore.Batching) (err error) { size, err = d.GetSize(ctx, k); return err })
+	err = s.use(func(d reader) (err error) { size, err = d.GetSize(ctx, k); return err })
 	return size, err
 }
 
 // Query implements datastore.Read. The database is not reopened until the results are closed.
 func (s *Store) Query(ctx context.Context, q query.Query) (all query.Results, err error) {
-	err = s.use(func(d datastore.Batching) (err error) {
+	err = s.use(func(d reader) (err error) {
 		all, err = d.Query(ctx, q)
 		if err == nil {
 			s.addQueries(1)
@@ -282,17 +344,17 @@ func (r *results) Rest() ([]query.Entry, error) {
 
 // Put implements datastore.Write.
 func (s *Store) Put(ctx context.Context, k datastore.Key, value []byte) error {
-	return s.write(func(d datastore.Batching) error { return d.Put(ctx, k, value) })
+	return s.write(ctx, func(ctx context.Context, d datastore.Batching) error { return d.Put(ctx, k, value) })
 }
 
 // Delete implements datastore.Write.
 func (s *Store) Delete(ctx context.Context, k datastore.Key) error {
-	return s.write(func(d datastore.Batching) error { return d.Delete(ctx, k) })
+	return s.write(ctx, func(ctx context.Context, d datastore.Batching) error { return d.Delete(ctx, k) })
 }
 
 // Sync implements datastore.Datastore.
 func (s *Store) Sync(ctx context.Context, prefix datastore.Key) error {
-	return s.write(func(d datastore.Batching) error { return d.Sync(ctx, prefix) })
+	return s.write(ctx, func(ctx context.Context, d datastore.Batching) error { return d.Sync(ctx, prefix) })
 }
 
 // Batch implements datastore.Batching. The batch stays valid if the database is reopened before
@@ -319,7 +381,7 @@ func (b *batch) Delete(_ context.Context, k datastore.Key) error {
 
 // Commit implements datastore.Batch.
 func (b *batch) Commit(ctx context.Context) error {
-	return b.store.write(func(d datastore.Batching) error {
+	return b.store.write(ctx, func(ctx context.Context, d datastore.Batching) error {
 		to, err := d.Batch(ctx)
 		for _, change := range b.changes {
 			if err == nil {

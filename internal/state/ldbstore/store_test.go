@@ -15,6 +15,8 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/disktest"
 )
 
 // volume is a fake disk whose databases fail like LevelDB: after one failed write they reject all
@@ -63,7 +65,7 @@ func (b *database) Batch(context.Context) (datastore.Batch, error) {
 func openFake(t *testing.T, d *volume) (s *Store, events *[]error) {
 	t.Helper()
 	events = new([]error)
-	s, err := newStore(d.open, d.probe, func(err error) { *events = append(*events, err) })
+	s, err := newStore(d.open, func() (reader, error) { return d.values, nil }, d.probe, func(err error) { *events = append(*events, err) })
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -148,33 +150,16 @@ func TestReopenWaitsForOpenQueries(t *testing.T) {
 	})
 }
 
-// limitFileSize simulates a full disk by limiting the size of the files that this process writes,
-// until the test ends or free is called.
-func limitFileSize(t *testing.T, bytes uint64) (free func()) {
-	t.Helper()
-	var before syscall.Rlimit
-	if err := syscall.Getrlimit(syscall.RLIMIT_FSIZE, &before); err != nil {
-		t.Fatal(err)
-	}
-	free = func() {
-		if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &before); err != nil {
-			t.Error(err)
-		}
-	}
-	t.Cleanup(free)
-	if err := syscall.Setrlimit(syscall.RLIMIT_FSIZE, &syscall.Rlimit{Cur: bytes, Max: before.Max}); err != nil {
-		t.Fatal(err)
-	}
-	return free
-}
-
 func TestFullDiskLosesNoData(t *testing.T) {
+	if disktest.Delegate(t) {
+		return
+	}
 	dir := t.TempDir()
 	s, err := Open(dir, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	free, written := limitFileSize(t, 64<<10), 0
+	free, written := disktest.Limit(t, 64<<10), 0
 	for value := make([]byte, 1000); err == nil; written++ {
 		err = s.Put(t.Context(), datastore.NewKey(fmt.Sprint(written)), value)
 	}
@@ -205,12 +190,15 @@ func TestFullDiskLosesNoData(t *testing.T) {
 
 // A batch larger than the free space must not leave LevelDB's write lock held.
 func TestFullDiskWithLargeBatch(t *testing.T) {
+	if disktest.Delegate(t) {
+		return
+	}
 	dir := t.TempDir()
 	s, err := Open(dir, func(error) {})
 	if err != nil {
 		t.Fatal(err)
 	}
-	free := limitFileSize(t, 64<<10)
+	free := disktest.Limit(t, 64<<10)
 	b, err := s.Batch(t.Context())
 	if err != nil {
 		t.Fatal(err)
