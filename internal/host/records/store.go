@@ -5,6 +5,7 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"math/rand/v2"
 	"sync"
 	"time"
 
@@ -15,6 +16,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -56,20 +58,49 @@ var generations = struct {
 }{last: map[string]uint64{}}
 
 // NextGeneration returns a generation that exceeds above and all earlier generations, and is at
-// least now in Unix seconds. It persists the generation before returning it.
+// least now in Unix seconds. It persists the generation before returning it, unless the datastore
+// defers the write. In that case it ensures that the next run picks another generation.
 func (m *Store) NextGeneration(ctx context.Context, now time.Time, above uint64) (uint64, error) {
+	next, wait, err := m.reserveGeneration(ctx, now, above)
+	if err != nil {
+		return 0, fmt.Errorf("%w: generation: %w", ErrDatastore, err)
+	}
+	if wait > 0 {
+		job.Sleep(ctx, wait)
+	}
+	return next, nil
+}
+
+// A generation that is not persisted is used only after the clock has passed it. If it is more than
+// maxGenerationLead seconds ahead, up to maxGenerationSkip generations are skipped at random
+// instead: peers notify a node whose generation is too low, but not one that repeats it.
+const (
+	maxGenerationLead = 3
+	maxGenerationSkip = 1 << 16
+)
+
+// reserveGeneration returns the next generation, and how long to wait before using it.
+func (m *Store) reserveGeneration(ctx context.Context, now time.Time, above uint64) (next uint64, wait time.Duration, err error) {
 	generations.Lock()
 	defer generations.Unlock()
 	last, err := m.lastGeneration(ctx)
 	if err != nil {
-		return 0, fmt.Errorf("%w: generation: %w", ErrDatastore, err)
+		return 0, 0, err
 	}
-	next := max(uint64(now.Unix()), last+1, generations.last[m.key]+1, above+1)
-	if err := m.put(ctx, generationKey, binary.BigEndian.AppendUint64(nil, next)); err != nil {
-		return 0, fmt.Errorf("%w: generation: %w", ErrDatastore, err)
+	next = max(uint64(now.Unix()), last+1, generations.last[m.key]+1, above+1)
+	err = m.put(ctx, generationKey, binary.BigEndian.AppendUint64(nil, next))
+	if err != nil {
+		if next <= uint64(now.Unix())+maxGenerationLead {
+			wait = time.Unix(int64(next)+1, 0).Sub(now)
+		} else {
+			next += 1 + rand.Uint64N(maxGenerationSkip)
+		}
+		err = m.put(job.Deferrable(ctx), generationKey, binary.BigEndian.AppendUint64(nil, next))
 	}
-	generations.last[m.key] = next
-	return next, nil
+	if err == nil {
+		generations.last[m.key] = next
+	}
+	return next, wait, err
 }
 
 func (m *Store) lastGeneration(ctx context.Context) (uint64, error) {

@@ -5,15 +5,18 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 func newDatastore() datastore.Datastore { return dssync.MutexWrap(datastore.NewMapDatastore()) }
@@ -80,4 +83,37 @@ func TestGenerationDatastoreErrors(t *testing.T) {
 	if _, err := startAt(time.Now(), "bad", ds); err == nil || !strings.Contains(err.Error(), "1 bytes, want 8") {
 		t.Errorf("corrupt value: error = %v", err)
 	}
+}
+
+// deferringDatastore is a full datastore that loses its deferred writes in a crash.
+type deferringDatastore struct{ datastore.Datastore }
+
+func (deferringDatastore) Put(ctx context.Context, _ datastore.Key, _ []byte) error {
+	if job.IsDeferrable(ctx) {
+		return nil
+	}
+	return errFull
+}
+
+func TestUnsavedGenerationIsNotRepeated(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, lead := range []int64{-1, 0, maxGenerationLead - 1, maxGenerationLead, 1e6} {
+			saved := uint64(time.Now().Unix() + lead)
+			used := []uint64{saved}
+			for range 4 {
+				ds, network := newDatastore(), uniqueNetwork() // like a new process
+				if err := ds.Put(t.Context(), generationKeyOf(network), binary.BigEndian.AppendUint64(nil, saved)); err != nil {
+					t.Fatal(err)
+				}
+				got, err := startAt(time.Now(), network, deferringDatastore{ds})
+				if err != nil || got <= saved || lead < maxGenerationLead && got <= slices.Max(used) {
+					t.Fatalf("lead %d: generation %d, %v after %v", lead, got, err, used)
+				}
+				used = append(used, got)
+			}
+			if slices.Min(used[1:]) == slices.Max(used) {
+				t.Errorf("lead %d: generations %v", lead, used)
+			}
+		}
+	})
 }

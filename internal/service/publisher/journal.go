@@ -147,12 +147,16 @@ func (p *Publisher) replayedPublication() change {
 	}
 }
 
-// recordRegrouped journals that published objects now form a run.
+// recordRegrouped journals that published objects now form a run. If that fails, their own records
+// remain valid, so a full disk does not keep them from being published.
 func recordRegrouped(ctx context.Context, entries *journal.Entries, run *catalog.List) error {
 	if run == nil {
 		return nil
 	}
-	return entries.Regroup(ctx, *run)
+	if err := entries.Regroup(ctx, *run); err != nil {
+		logger.Infow("cannot journal republished objects as a segment", "error", err)
+	}
+	return nil
 }
 
 // replayedWithdrawal completes withdrawals from before a restart, until the pointers have expired.

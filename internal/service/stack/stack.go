@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
@@ -68,6 +69,7 @@ type Stack struct {
 // Open creates the services and loads their persistent state, before n starts. It starts no
 // goroutines, so a failure needs no cleanup. It returns the segments that the core starts with.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments []catalog.Contents, err error) {
+	ctx = job.Deferrable(ctx) // Opening writes only stamps, and deletes what is obsolete.
 	if n.Store != nil {
 		// Reject a datastore from a newer release before reading anything else from it.
 		if err := formats.Check(ctx, n.Store, datastore.NewKey(n.StoreKey("formats")), storeFormats); err != nil {
