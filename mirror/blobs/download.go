@@ -42,6 +42,9 @@ type Download struct {
 }
 
 func newDownload(s *Store, d Digest) (*Download, error) {
+	if err := s.makeDirs(); err != nil {
+		return nil, noRoom(err)
+	}
 	f, err := os.OpenFile(s.partPath(d), os.O_RDWR|os.O_CREATE, 0o600)
 	if err != nil {
 		return nil, noRoom(err)

@@ -1,17 +1,15 @@
 package blobs
 
 import (
-	"errors"
 	"fmt"
-	"syscall"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // noRoom makes the error of a full disk an ErrNoRoom, and leaves others as they are.
 func noRoom(err error) error {
-	for _, full := range []error{syscall.ENOSPC, syscall.EDQUOT, syscall.EFBIG, syscall.EROFS} {
-		if errors.Is(err, full) {
-			return fmt.Errorf("%w: %w", ErrNoRoom, err)
-		}
+	if atomicfile.DiskUnwritable(err) {
+		return fmt.Errorf("%w: %w", ErrNoRoom, err)
 	}
 	return err
 }

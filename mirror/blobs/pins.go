@@ -21,9 +21,6 @@ func (s *Store) loadPins() error {
 			s.pins[d] = struct{}{}
 		}
 	}
-	if errors.Is(err, fs.ErrNotExist) {
-		return nil
-	}
 	return err
 }
 

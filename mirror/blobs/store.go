@@ -13,6 +13,8 @@ import (
 	"time"
 
 	lru "github.com/hashicorp/golang-lru/v2/simplelru"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // ErrNoRoom reports that a blob does not fit into the store, or that the disk is full.
@@ -58,15 +60,20 @@ func Open(folder string, limit int64, drop func([]Digest)) (*Store, error) {
 			return nil, err
 		}
 	}
-	for _, dir := range []string{wholeDir, partDir, statesDir} {
-		if err := os.MkdirAll(filepath.Join(folder, dir), 0o700); err != nil {
-			return nil, err
-		}
-	}
-	if err := s.removeOldParts(); err != nil {
+	if err := errors.Join(s.makeDirs(), s.removeOldParts()); err != nil && !atomicfile.DiskUnwritable(err) {
 		return nil, err
 	}
 	return s, errors.Join(s.load(wholeDir, s.whole), s.load(partDir, s.parts), s.removeOldStates(), s.loadPins())
+}
+
+// makeDirs creates the store's directories, which Open cannot do on a full disk.
+func (s *Store) makeDirs() error {
+	for _, dir := range []string{wholeDir, partDir, statesDir} {
+		if err := os.MkdirAll(filepath.Join(s.folder, dir), 0o700); err != nil {
+			return err
+		}
+	}
+	return nil
 }
 
 func (s *Store) wholePath(d Digest) string { return filepath.Join(s.folder, wholeDir, d.String()) }
@@ -93,9 +100,12 @@ func (s *Store) removeOldParts() error {
 	return err
 }
 
-// filesIn lists the regular files in a directory, oldest first.
+// filesIn lists the regular files in a directory, oldest first. A missing directory is empty.
 func filesIn(folder string) (infos []fs.FileInfo, err error) {
 	entries, err := os.ReadDir(folder)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil, nil
+	}
 	for _, e := range entries {
 		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
 			infos = append(infos, info)

@@ -121,6 +121,23 @@ func (c *Cache) announceAll() {
 		logger.Warnw("cannot announce all files", "error", err)
 	}
 	c.withdraw(all) // those that have been evicted or become private meanwhile
+	if errors.Is(err, tapestry.ErrDatastore) {
+		c.group.Go(func() { c.retryAnnounce(all) })
+	}
+}
+
+// retryAnnounce publishes those of the digests that are still offered, once the datastore accepts
+// writes again.
+func (c *Cache) retryAnnounce(digests []Digest) {
+	backoff := job.Backoff{Min: time.Second, Max: 30 * time.Second}
+	for job.Sleep(c.ctx, backoff.Next()) {
+		digests = slices.DeleteFunc(digests, func(d Digest) bool { return !c.offered(d) })
+		_, err := c.node.PublishObjects(c.ctx, c.cfg.App, guids(digests))
+		c.withdraw(digests)
+		if !errors.Is(err, tapestry.ErrDatastore) {
+			return
+		}
+	}
 }
 
 // withdraw withdraws those of the digests that are no longer offered.

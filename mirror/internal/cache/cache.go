@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/transfer"
@@ -178,7 +179,7 @@ func Open(cfg Config) (*Cache, error) {
 	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.withdraw); err != nil {
 		return nil, err
 	}
-	if err := c.removeSegments(); err != nil {
+	if err := c.removeSegments(); err != nil && !atomicfile.DiskUnwritable(err) {
 		return nil, err
 	}
 	c.group = job.NewGroup()

@@ -91,11 +91,14 @@ type Store struct {
 // when all exceed maxBytes.
 func Open(dir string, ttl time.Duration, maxBytes int64) (*Store, error) {
 	s := &Store{dir: dir, ttl: ttl, maxBytes: maxBytes}
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+	err := os.MkdirAll(dir, 0o700)
+	if err == nil {
+		_, err = s.evict(maxBytes)
+	}
+	if err != nil && !atomicfile.DiskUnwritable(err) { // Put repeats both steps.
 		return nil, err
 	}
-	_, err := s.evict(maxBytes)
-	return s, err
+	return s, nil
 }
 
 func (s *Store) path(n Name) string {
@@ -158,6 +161,9 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	}
 	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
 		return nil, os.Chtimes(path, r.Time, r.Time)
+	}
+	if err := os.MkdirAll(s.dir, 0o700); err != nil {
+		return nil, err
 	}
 	size := max(int64(len(data)), blockSize)
 	if s.bytes.Load()+size-spaceOf(path) > s.maxBytes {
