@@ -40,7 +40,7 @@ var ErrNoKey = errors.New("no key yet: the daemon generates one at its first sta
 // lock. The directory may also hold files of the user.
 func Lock(dir string) (unlock func() error, err error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("state directory: %w", err)
+		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
 	}
 	if err := checkNoForeignStore(dir); err != nil {
 		return nil, err
@@ -48,13 +48,14 @@ func Lock(dir string) (unlock func() error, err error) {
 	lock := flock.New(filepath.Join(dir, lockFile))
 	switch locked, err := lock.TryLock(); {
 	case err != nil:
-		return nil, fmt.Errorf("state directory: %w", err)
+		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
 	case !locked:
 		return nil, fmt.Errorf("state directory %s: %w", dir, ErrLocked)
 	}
-	if err := stamp(dir); err != nil {
+	if err := stampIfWritable(dir); err != nil {
 		return nil, errors.Join(err, lock.Unlock())
 	}
+	restrictModes(dir)
 	return lock.Unlock, nil
 }
 
@@ -65,7 +66,7 @@ func StorePath(dir string) string { return filepath.Join(dir, storeDir) }
 func OpenStore(dir string, onChange func(error)) (*ldbstore.Store, error) {
 	store, err := ldbstore.Open(StorePath(dir), onChange)
 	if err != nil {
-		return nil, fmt.Errorf("%s: %w: %w", StorePath(dir), overlay.ErrDatastore, err)
+		return nil, fmt.Errorf("%s: %w: %w", StorePath(dir), overlay.ErrDatastore, withAdvice(dir, err))
 	}
 	return store, nil
 }
@@ -94,23 +95,41 @@ func ReadKey(dir string) (crypto.PrivKey, error) {
 		return nil, fmt.Errorf("%s: %w", path, ErrNoKey)
 	}
 	if err != nil {
-		return nil, err
+		return nil, withAdvice(dir, err)
 	}
 	key, err := crypto.UnmarshalPrivateKey(b)
 	if _, newer := checkFormats(dir); err != nil && newer != nil {
 		return nil, newer
 	}
 	if err != nil {
-		return nil, fmt.Errorf("key file %s: %w", path, err)
+		return nil, damagedKeyError(dir, err)
 	}
 	return key, nil
+}
+
+func damagedKeyError(dir string, cause error) error {
+	return fmt.Errorf("key file %s is damaged (%w): restore it from a backup, or delete it to get a new identity and publish again",
+		filepath.Join(dir, keyFile), cause)
+}
+
+// isKeyPair reports whether the two halves of a key match, which parsing does not check.
+func isKeyPair(key crypto.PrivKey) bool {
+	signature, err := key.Sign(nil)
+	valid, _ := key.GetPublic().Verify(nil, signature)
+	return err == nil && valid
 }
 
 // OpenKey reads the key in dir, or generates one that only the current user can read.
 func OpenKey(dir string) (crypto.PrivKey, error) {
 	key, err := ReadKey(dir)
+	if err == nil && !isKeyPair(key) {
+		return nil, damagedKeyError(dir, errors.New("its signatures are invalid"))
+	}
 	if !errors.Is(err, ErrNoKey) {
 		return key, err
+	}
+	if _, err := os.Stat(filepath.Join(StorePath(dir), "CURRENT")); err == nil {
+		logger.Warnw("the key is missing, so the node gets a new identity: publish again, or restore the key from a backup", "path", dir)
 	}
 	key, _, err = crypto.GenerateEd25519Key(rand.Reader)
 	if err != nil {
@@ -124,14 +143,14 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 	path := filepath.Join(dir, keyFile)
 	fresh := path + "." + rand.Text()
 	if err := atomicfile.Write(fresh, b); err != nil {
-		return nil, err
+		return nil, fmt.Errorf("cannot save a new key: %w", withAdvice(dir, err))
 	}
 	defer os.Remove(fresh)
 	if err := os.Link(fresh, path); errors.Is(err, fs.ErrExist) {
 		return ReadKey(dir)
 	}
 	// Writing it again syncs the directory, and covers file systems without hard links.
-	return key, atomicfile.Write(path, b)
+	return key, withAdvice(dir, atomicfile.Write(path, b))
 }
 
 // CreateKey is like ReadKey, but creates the state directory and the key if they are missing.
@@ -143,7 +162,7 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 		return nil, err
 	}
 	if err := os.MkdirAll(dir, 0o700); err != nil {
-		return nil, fmt.Errorf("state directory: %w", err)
+		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
 	}
 	return OpenKey(dir)
 }
@@ -167,12 +186,14 @@ func readJSON[T any](path string, into *T) (found bool, err error) {
 	if errors.Is(err, fs.ErrNotExist) {
 		return false, nil
 	}
-	if err == nil {
-		err = input.JSON(bytes.NewReader(b), into, false)
-	}
 	if err != nil {
+		return true, withAdvice(filepath.Dir(path), err)
+	}
+	var value T
+	if err := input.JSON(bytes.NewReader(b), &value, false); err != nil {
 		return true, fmt.Errorf("%s: %w", path, err)
 	}
+	*into = value
 	return true, nil
 }
 
@@ -184,9 +205,13 @@ func writeJSON[T any](path string, value T) error {
 	return writeFile(path, append(b, '\n'))
 }
 
+// writeFile replaces a file. It needs no disk space if the file already holds data.
 func writeFile(path string, data []byte) error {
+	if old, err := os.ReadFile(path); err == nil && bytes.Equal(old, data) {
+		return nil
+	}
 	if err := atomicfile.Write(path, data); err != nil {
-		return fmt.Errorf("state directory: %w", err)
+		return fmt.Errorf("state directory: %w", withAdvice(filepath.Dir(path), err))
 	}
 	return nil
 }

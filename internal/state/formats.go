@@ -9,6 +9,7 @@ import (
 	"os"
 	"path/filepath"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
 )
 
@@ -39,7 +40,10 @@ func formatsOf(dir string, written []byte) formats.Parts {
 func checkFormats(dir string) ([]byte, error) {
 	written, err := os.ReadFile(filepath.Join(dir, formatsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("state directory: %w", err)
+		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
+	}
+	if isBlank(written) { // The datastore has stamps of its own.
+		written = nil
 	}
 	next, err := formats.Update(written, formatsOf(dir, written), formats.Program())
 	if err != nil {
@@ -48,12 +52,21 @@ func checkFormats(dir string) ([]byte, error) {
 	return next, nil
 }
 
-// stamp checks the directory's formats and updates formatsFile. It must run before anything
+// Stamp checks the directory's formats and updates formatsFile. It must run before anything
 // else in the directory is modified.
-func stamp(dir string) error {
+func Stamp(dir string) error {
 	next, err := checkFormats(dir)
 	if next == nil {
 		return err
 	}
 	return writeFile(filepath.Join(dir, formatsFile), next)
+}
+
+// stampIfWritable is like Stamp, but tolerates a disk that is full or read-only. That is safe as
+// long as opening a directory converts none of its data.
+func stampIfWritable(dir string) error {
+	if err := Stamp(dir); !atomicfile.DiskUnwritable(err) {
+		return err
+	}
+	return nil
 }

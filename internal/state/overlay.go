@@ -47,26 +47,35 @@ type Overlay struct {
 	Provisional bool
 	// HasInfo and HasSecret report what ReadOverlay has found in the state directory.
 	HasInfo, HasSecret bool
+	// SecretDamaged is set by Inspect.
+	SecretDamaged bool
 
-	dir string
+	dir        string
+	infoDamage error // why OverlayFile cannot be parsed
+	infoLost   bool  // ReadOverlay found OverlayFile damaged, or only a secret
 }
 
-// ReadOverlay returns the overlay that is saved in dir, without its secrets.
+// ReadOverlay returns the overlay that is saved in dir, without its secrets. The caller must call
+// Inspect, and check Damage unless it has the secrets from another source.
 func ReadOverlay(dir string) (o Overlay, err error) {
 	o = Overlay{dir: dir, Path: filepath.Join(dir, secretFile)}
 	o.HasInfo, err = readJSON(filepath.Join(dir, OverlayFile), &o.OverlayInfo)
 	_, statErr := os.Stat(o.Path)
 	o.HasSecret = !errors.Is(statErr, fs.ErrNotExist) && !o.External
 	o.Provisional = o.Unconfirmed
+	if isDamage(err) {
+		o.infoDamage, err = err, nil
+	}
+	o.infoLost = o.infoDamage != nil || o.HasSecret && !o.HasInfo
 	return o, err
 }
 
 // LoadSecrets reads the saved secrets.
 func (o *Overlay) LoadSecrets() (err error) {
 	if o.Secrets, err = ReadSecrets(o.Path); err != nil {
-		return err
+		return withAdvice(o.dir, err)
 	}
-	return stamp(o.dir)
+	return stampIfWritable(o.dir)
 }
 
 // UseToken replaces the overlay, in memory only, with that of an unconfirmed token.
@@ -99,7 +108,11 @@ func (o *Overlay) OtherSeeds(own []multiaddr.Multiaddr) []string {
 // Save writes the secrets and the OverlayInfo. If that replaces a different secret that has worked,
 // Save returns the path of a backup.
 func (o *Overlay) Save() (backup string, err error) {
-	if old, err := os.ReadFile(o.Path); err == nil && !bytes.Equal(old, secretText(o.Secrets)) && !o.Provisional {
+	if o.SecretDamaged {
+		if err := keepDamaged(o.Path); err != nil {
+			return "", err
+		}
+	} else if old, err := os.ReadFile(o.Path); err == nil && !bytes.Equal(old, secretText(o.Secrets)) && !o.Provisional {
 		backup = o.Path + ".old"
 		if err := writeFile(backup, old); err != nil {
 			return "", err
@@ -108,15 +121,29 @@ func (o *Overlay) Save() (backup string, err error) {
 	if err := writeFile(o.Path, secretText(o.Secrets)); err != nil {
 		return backup, err
 	}
+	if o.SecretDamaged {
+		logger.Warnw("replaced a damaged file", "path", o.Path)
+		o.SecretDamaged = false
+	}
 	return backup, o.SaveInfo()
 }
 
 // SaveInfo writes the OverlayInfo alone.
 func (o *Overlay) SaveInfo() error {
-	if err := writeJSON(filepath.Join(o.dir, OverlayFile), o.OverlayInfo); err != nil {
+	path := filepath.Join(o.dir, OverlayFile)
+	if o.infoDamage != nil {
+		if err := keepDamaged(path); err != nil {
+			return err
+		}
+	}
+	if err := writeJSON(path, o.OverlayInfo); err != nil {
 		return err
 	}
-	return stamp(o.dir)
+	if o.infoDamage != nil {
+		logger.Warnw("replaced a damaged file", "path", path)
+		o.infoDamage = nil
+	}
+	return Stamp(o.dir)
 }
 
 // Discard deletes the saved overlay if it is provisional.

@@ -59,11 +59,12 @@ type Program struct {
 // OpenProgram locks and loads the state for r. The caller must call Close unless it fails.
 func OpenProgram(r Request) (*Program, error) {
 	p := &Program{dir: r.Dir}
-	err := p.load()
+	err := p.load(r)
 	if err == nil {
 		err = p.selectOverlay(r)
 	}
 	if err == nil {
+		p.Overlay.RecoverNetwork(p.Store, r.Network, r.DefaultNetwork)
 		p.Overlay.Network, err = p.Overlay.NetworkFor(r.Network, r.DefaultNetwork)
 	}
 	if err != nil {
@@ -72,7 +73,7 @@ func OpenProgram(r Request) (*Program, error) {
 	return p, nil
 }
 
-func (p *Program) load() (err error) {
+func (p *Program) load(r Request) (err error) {
 	if p.dir == "" {
 		p.Store = dssync.MutexWrap(datastore.NewMapDatastore())
 		p.Key, _, err = crypto.GenerateEd25519Key(rand.Reader)
@@ -92,13 +93,38 @@ func (p *Program) load() (err error) {
 		return err
 	}
 	p.Store = store
-	if _, err = readJSON(filepath.Join(p.dir, programFile), &p.info); err != nil {
+	if err := p.loadOverlay(r); err != nil {
 		return err
 	}
-	if p.Overlay, err = ReadOverlay(p.dir); err != nil || !p.Overlay.HasSecret {
+	_, err = readJSON(filepath.Join(p.dir, programFile), &p.info)
+	if !isDamage(err) {
 		return err
 	}
-	return p.Overlay.LoadSecrets()
+	if !p.Overlay.HasSecret && !r.HasSeeds && r.Token == "" { // The file may name an open overlay.
+		return fmt.Errorf("%w; the file is damaged: restore it from a backup, or pass WithSeeds", err)
+	}
+	logger.Errorw("the saved ports are lost, so earlier invitations may not reach this node", "error", err)
+	return nil
+}
+
+// loadOverlay reads the saved overlay. A token or secret in r stands in for damaged files.
+func (p *Program) loadOverlay(r Request) (err error) {
+	o := &p.Overlay
+	if *o, err = ReadOverlay(p.dir); err != nil {
+		return err
+	}
+	var given *token.Token
+	if t, err := token.Parse(r.Token); err == nil { // useToken reports an invalid one.
+		given = &t
+	}
+	o.Inspect(given)
+	if err := o.Damage(); err != nil && r.Token == "" && r.Secret == nil {
+		return err
+	}
+	if !o.HasSecret || o.SecretDamaged {
+		return nil
+	}
+	return o.LoadSecrets()
 }
 
 // selectOverlay sets Overlay and Member.
@@ -149,7 +175,7 @@ func (o *Overlay) sharesSecret(secrets []string) bool {
 // useToken selects the overlay of a token. A member takes only the token's seeds.
 func (p *Program) useToken(text string) error {
 	o := &p.Overlay
-	p.Member = p.Member && o.HasSecret
+	p.Member = p.Member && o.Secrets != nil
 	t, err := token.Parse(text)
 	switch {
 	case err != nil:

@@ -8,6 +8,7 @@ import (
 	"errors"
 	"fmt"
 	"log/slog"
+	"net"
 	"net/http"
 	"os"
 	"slices"
@@ -30,6 +31,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -52,6 +54,8 @@ type Daemon struct {
 	host        host.Host
 	node        *tapestry.Node
 	server      http.Server
+	socket      net.Listener // of server
+	retries     *job.Group   // see writeOrRetry
 	edge        edge
 	traces      traces
 	ipfs        ipfsFollower
@@ -109,34 +113,15 @@ func (d *Daemon) openState() (err error) {
 	if d.cfg.State == "" {
 		return fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
 	}
+	d.retries = job.NewGroup()
 	d.unlock, err = state.Lock(d.cfg.State)
 	return err
-}
-
-// openStore opens the datastore, which holds the state that survives a restart.
-func (d *Daemon) openStore() error {
-	store, err := state.OpenStore(d.cfg.State, d.logStoreState)
-	if err != nil {
-		return err
-	}
-	d.store = store
-	return d.keepNetwork(store)
 }
 
 func (d *Daemon) openSecrets() error {
 	s, err := readSecrets(d.cfg)
 	d.secrets.Store(&s)
 	return err
-}
-
-// logStoreState logs that datastore writes have started to fail or, if err is nil, have recovered.
-func (d *Daemon) logStoreState(err error) {
-	if err == nil {
-		d.log.Info("the datastore is writable again", "path", d.storePath())
-	} else {
-		d.log.Error("datastore write failed: publishing and withdrawing are unavailable until the disk is writable again",
-			"path", d.storePath(), "error", err)
-	}
 }
 
 func (d *Daemon) storePath() string { return state.StorePath(d.cfg.State) }
@@ -232,6 +217,7 @@ func (d *Daemon) startWatcher() error {
 	ctx, stop := context.WithCancel(context.Background())
 	d.stopWatcher = stop
 	go d.files.Watch(ctx)
+	d.health.Register("shares", d.files.Conditions)
 	return d.watchHealth(ctx)
 }
 
@@ -310,11 +296,14 @@ func (d *Daemon) Leave() error {
 
 // Close stops all components, in the reverse order of Start.
 func (d *Daemon) Close() error {
+	if d.retries != nil {
+		d.retries.Stop()
+	}
 	if d.stopWatcher != nil {
 		d.stopWatcher()
 	}
 	d.ipfs.stop()
-	err := errors.Join(d.edge.close(), d.server.Close())
+	err := errors.Join(d.edge.close(), d.closeSocket())
 	if m := d.mirror.Load(); m != nil {
 		err = errors.Join(err, m.Close())
 	}

@@ -19,17 +19,20 @@ func (d *Daemon) openPrivateOverlay() (err error) {
 		return err
 	}
 	t, err := readJoinToken(d.cfg)
+	p.Inspect(t)
 	known, hasSecret := p.HasInfo, p.HasSecret
 	replaceable := p.Unconfirmed || !hasSecret && !known
 	switch {
 	case err != nil:
 		return err
-	case t != nil && (t.Fingerprint() != p.Token || !hasSecret):
+	case t != nil && (t.Fingerprint() != p.Token || !hasSecret || p.Damage() != nil):
 		err = d.useToken(*t, replaceable)
 	case d.cfg.SecretFile != "":
 		err = d.useSecretFile(known)
 	case d.cfg.Private && t == nil && replaceable:
 		err = d.createSecret()
+	case p.Damage() != nil:
+		err = p.Damage()
 	case hasSecret:
 		err = p.LoadSecrets()
 	case known:
@@ -67,7 +70,7 @@ func (d *Daemon) useSecretFile(known bool) (err error) {
 	if p.Secrets, err = state.ReadSecrets(p.Path); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	if known && external == wasExternal || !known && d.cfg.SecretOptional {
+	if known && external == wasExternal && p.Damage() == nil || !known && d.cfg.SecretOptional {
 		return nil
 	}
 	p.External = external
@@ -91,15 +94,20 @@ func (d *Daemon) savePrivateOverlay() error {
 	return err
 }
 
-// confirmToken persists a new token after the daemon has joined with it.
+// confirmToken persists a new token after the daemon has joined with it. That can wait for disk
+// space, because the state directory already belongs to a private overlay.
 func (d *Daemon) confirmToken() error {
-	d.reloadMu.Lock()
-	defer d.reloadMu.Unlock()
-	if !d.private.Unconfirmed {
-		return nil
-	}
-	d.private.Unconfirmed = false
-	return d.savePrivateOverlay()
+	return d.writeOrRetry("the token", func() error {
+		d.reloadMu.Lock()
+		defer d.reloadMu.Unlock()
+		if !d.private.Unconfirmed {
+			return nil
+		}
+		d.private.Unconfirmed = false
+		err := d.savePrivateOverlay()
+		d.private.Unconfirmed = err != nil // A reload must not bring back the former secret.
+		return err
+	})
 }
 
 // discardToken deletes a new token that the overlay has rejected, if it has been stored.
@@ -137,7 +145,7 @@ func (d *Daemon) checkOwnToken() error {
 	if !p.Unconfirmed || len(d.cfg.Seed) > 0 || d.cfg.SeedFile != "" {
 		return nil
 	}
-	if stored, err := state.ReadSecrets(p.Path); err == nil && !slices.Contains(p.Secrets, stored[0]) {
+	if stored, err := state.ReadSecrets(p.Path); err == nil && !p.SecretDamaged && !slices.Contains(p.Secrets, stored[0]) {
 		return fmt.Errorf("%w: join: %s", tapestry.ErrOption, problem)
 	}
 	d.log.Warn(problem)

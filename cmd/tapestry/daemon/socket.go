@@ -7,18 +7,40 @@ import (
 	"net"
 	"net/http"
 	"os"
+	"path/filepath"
 	"syscall"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
+
+// spareInodeFile is an empty file in the state directory of a stopped daemon. It reserves an inode
+// for the control socket, through which the next run reports a disk that has none left.
+const spareInodeFile = "control.spare"
+
+// wsaConnRefused is what Windows returns in place of syscall.ECONNREFUSED.
+const wsaConnRefused = syscall.Errno(10061)
 
 // openSocket serves the control API on the control socket.
 func (d *Daemon) openSocket() error {
-	listener, err := listenAt(d.cfg.ControlSocket())
+	_ = os.Remove(filepath.Join(d.cfg.State, spareInodeFile)) // After a crash, the stale socket is the spare.
+	d.server.Handler = control.Serve(d.api())
+	err := d.writeOrRetry("the control socket", d.serveSocket)
 	if err != nil {
 		return fmt.Errorf("control socket: %w", err)
 	}
-	d.server.Handler = control.Serve(d.api())
+	return nil
+}
+
+func (d *Daemon) serveSocket() error {
+	listener, err := listenAt(d.cfg.ControlSocket(), d.cfg.Socket == "")
+	if atomicfile.DiskUnwritable(err) {
+		return fmt.Errorf("%w; commands cannot reach the daemon, unless --socket names a path on another disk", err)
+	}
+	if err != nil {
+		return err
+	}
+	d.socket = listener
 	go func() {
 		if err := d.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
 			d.log.Error("control socket", "error", err)
@@ -27,9 +49,24 @@ func (d *Daemon) openSocket() error {
 	return nil
 }
 
-// listenAt opens a Unix socket that only the current user can connect to.
-func listenAt(path string) (net.Listener, error) {
-	if err := removeStaleSocket(path); err != nil {
+// closeSocket stops the control API. The retries must have been stopped.
+func (d *Daemon) closeSocket() error {
+	err := d.server.Close()
+	if d.socket == nil {
+		return err
+	}
+	_ = d.socket.Close() // The server may not have begun to use it.
+	d.socket = nil
+	if d.cfg.Socket == "" {
+		_ = os.WriteFile(filepath.Join(d.cfg.State, spareInodeFile), nil, 0o600) // It is rarely needed.
+	}
+	return err
+}
+
+// listenAt opens a Unix socket that only the current user can connect to. locked means that the
+// lock of the state directory covers the path.
+func listenAt(path string, locked bool) (net.Listener, error) {
+	if err := removeStaleSocket(path, locked); err != nil {
 		return nil, err
 	}
 	listener, err := net.Listen("unix", path)
@@ -45,15 +82,17 @@ func listenAt(path string) (net.Listener, error) {
 	return listener, nil
 }
 
-// removeStaleSocket removes the socket left by a crashed daemon. It refuses to remove anything
-// else, because --socket may point to any file.
-func removeStaleSocket(path string) error {
+// removeStaleSocket removes the socket left by a crashed daemon. At a locked path, it also removes
+// the empty file that some backup tools make of one. --socket, however, may point to any file.
+func removeStaleSocket(path string, locked bool) error {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil
 	case err != nil:
 		return err
+	case locked && info.Mode().IsRegular() && info.Size() == 0:
+		return os.Remove(path)
 	case info.Mode().Type() != fs.ModeSocket:
 		return fmt.Errorf("%s exists and is not a socket: move it away, or choose another path with --socket", path)
 	}
@@ -61,7 +100,7 @@ func removeStaleSocket(path string) error {
 	switch {
 	case err == nil:
 		return errors.Join(fmt.Errorf("%s is in use by a running daemon: stop it, or choose another path with --socket", path), c.Close())
-	case errors.Is(err, syscall.ECONNREFUSED):
+	case locked, errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, wsaConnRefused):
 		return os.Remove(path)
 	}
 	return err

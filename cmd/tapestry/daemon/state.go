@@ -3,6 +3,7 @@ package daemon
 import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
@@ -22,4 +23,30 @@ func CreateKey(dir string) (crypto.PrivKey, error) {
 		return nil, config.ErrNoState
 	}
 	return state.CreateKey(dir)
+}
+
+// openStore opens the datastore, which holds the state that survives a restart, and completes the
+// state directory. Of its writes, only that of a new key must succeed.
+func (d *Daemon) openStore() (err error) {
+	if _, err := state.OpenKey(d.cfg.State); err != nil {
+		return err
+	}
+	d.store, err = state.OpenStore(d.cfg.State, func(error) {}) // The node reports a condition.
+	if err != nil {
+		return err
+	}
+	if err := d.keepNetwork(d.store); err != nil {
+		return err
+	}
+	save := func() error { return state.Stamp(d.cfg.State) }
+	if d.private.RecoverNetwork(d.store, d.cfg.Network, tapestry.DefaultNetwork) {
+		d.cfg.Network = d.private.Network
+		d.log.Warn(state.OverlayFile+" was lost: the daemon stays in the network of its datastore", "network", d.cfg.Network)
+		save = d.private.SaveInfo
+	}
+	return d.writeOrRetry("the state directory", func() error {
+		d.reloadMu.Lock()
+		defer d.reloadMu.Unlock()
+		return save()
+	})
 }

@@ -83,7 +83,7 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 	if err := s.store.writeShare(ctx, pending); err != nil {
 		return err
 	}
-	s.shares.put(&sharedFolder{shareRecord: pending, manifest: former.manifest, files: former.files})
+	s.shares.put(&sharedFolder{shareRecord: pending, manifest: former.manifest, files: former.files, lost: former.lost})
 
 	old := s.indexedIn(d.record.Dir).without(d.items)
 	defer s.reconcile(ctx, distinctGUIDs(old))

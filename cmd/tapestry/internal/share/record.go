@@ -159,17 +159,22 @@ func (s *Service) restoreShare(ctx context.Context, r shareRecord) error {
 	path := s.store.manifestPath(r.Dir)
 	manifest, readErr := os.ReadFile(path)
 	f := sharedFile{tapestry.GUIDFromBytes(manifest), path}
-	if err := s.relocateManifest(ctx, r.Dir, f); err != nil {
-		return err
+	for _, g := range []tapestry.GUID{f.guid, r.Current.GUID} { // They differ if the file is damaged.
+		if err := s.relocateManifest(ctx, r.Dir, sharedFile{g, path}); err != nil {
+			return err
+		}
 	}
 	item, indexed := s.index.Lookup(f.guid, path)
 	switch {
 	case readErr != nil || !indexed:
-		if _, lost := s.index.Lookup(r.Current.GUID, path); lost { // No manifest lists its files now.
+		_, lost := s.index.Lookup(r.Current.GUID, path)
+		if lost { // No manifest lists its files now.
 			r.Pending = true
 		}
 		if !r.Shared.IsZero() { // The options remain for the next request.
-			s.shares.put(s.newShare(r, nil))
+			sh := s.newShare(r, nil)
+			sh.lost = lost
+			s.shares.put(sh)
 		}
 		return nil
 	case f.guid == r.Current.GUID:

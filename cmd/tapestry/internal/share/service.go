@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -66,7 +67,7 @@ func Open(ctx context.Context, cfg Config) (*Service, error) {
 	s.node.Handle(content.App, limitedServer{watchedServer{server, s.suspect}, cfg.Limits})
 	s.node.Handle(hintsApp, limitedServer{hintServer(s.hintsOf), cfg.Limits})
 	s.serveDeltas()
-	if err := s.restoreIndex(ctx); err != nil {
+	if err := s.restoreIndex(job.Deferrable(ctx)); err != nil {
 		return nil, err
 	}
 	return s, nil

@@ -26,6 +26,7 @@ type sharedFolder struct {
 	shareRecord
 	manifest string       // the path of the stored manifest
 	files    []sharedFile // those that it lists
+	lost     bool         // the stored manifest was missing or damaged at the start
 	cursor   atomic.Int64 // the index in files at which the next probe begins
 }
 

@@ -57,7 +57,7 @@ func (s *Service) noteWithdrawn(ctx context.Context, leaving []*sharedFolder) (e
 			}
 		}
 		if len(r.Withdrawn) > len(sh.Withdrawn) && !slices.Contains(leaving, sh) {
-			s.shares.put(&sharedFolder{shareRecord: r, manifest: sh.manifest, files: sh.files})
+			s.shares.put(&sharedFolder{shareRecord: r, manifest: sh.manifest, files: sh.files, lost: sh.lost})
 			err = errors.Join(err, s.store.writeShare(ctx, r))
 		}
 	}

@@ -1,0 +1,40 @@
+package daemon
+
+import (
+	"fmt"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// writeRetryInterval separates the attempts of writeOrRetry.
+const writeRetryInterval = time.Second
+
+// writeOrRetry performs a write without which the daemon can run safely. If the disk is full or
+// read-only, it returns nil, reports a condition, and retries until the write succeeds.
+func (d *Daemon) writeOrRetry(what string, write func() error) error {
+	err := write()
+	if !atomicfile.DiskUnwritable(err) {
+		return err
+	}
+	var done atomic.Bool
+	d.health.Register(what, func() []health.Condition {
+		if done.Load() {
+			return nil
+		}
+		return []health.Condition{{
+			Kind: "state_unwritable", Subject: what, Severity: health.Error,
+			Text: fmt.Sprintf("cannot write %s: %v", what, err),
+			Fix:  "df -h; df -i     # free up space, or make the disk writable; the daemon then recovers",
+		}}
+	})
+	d.retries.Go(func() {
+		for !done.Load() && job.Sleep(d.retries.Context(), writeRetryInterval) {
+			done.Store(write() == nil)
+		}
+	})
+	return nil
+}

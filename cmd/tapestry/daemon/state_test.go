@@ -1,0 +1,175 @@
+package daemon
+
+import (
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/internal/test/disktest"
+)
+
+// A stateFixture runs daemons one after the other in one state directory.
+type stateFixture struct {
+	*testing.T
+	cfg config.Config
+	d   *Daemon
+}
+
+func newStateFixture(t *testing.T) *stateFixture {
+	cfg, err := config.Load(config.Sources{Home: t.TempDir()})
+	f := &stateFixture{T: t, cfg: cfg}
+	f.must(err)
+	f.cfg.State = t.TempDir()
+	f.cfg.Listen = []string{"/ip4/127.0.0.1/tcp/0"}
+	t.Cleanup(f.stop)
+	return f
+}
+
+func (f *stateFixture) must(err error) {
+	f.Helper()
+	if err != nil {
+		f.Fatal(err)
+	}
+}
+
+func (f *stateFixture) stop() {
+	if f.d != nil {
+		f.must(f.d.Close())
+		f.d = nil
+	}
+}
+
+func (f *stateFixture) restart() (err error) {
+	f.stop()
+	if f.d, err = Start(f.cfg, Options{Version: "test", Log: slog.New(slog.DiscardHandler)}); err != nil {
+		return err
+	}
+	return f.d.Join(f.Context())
+}
+
+func (f *stateFixture) await(done func() bool) {
+	for !done() {
+		job.Sleep(f.Context(), 10*time.Millisecond)
+	}
+}
+
+func (f *stateFixture) reports(kind string) bool {
+	return slices.ContainsFunc(f.d.health.Conditions(0), func(c health.Condition) bool { return c.Kind == kind })
+}
+
+func TestStartOnFullDisk(t *testing.T) {
+	t.Parallel()
+	if disktest.Delegate(t) {
+		return
+	}
+	f := newStateFixture(t)
+	f.must(f.restart())
+	const objects = 40 // enough for the replay to form a run
+	object := func(i int) tapestry.GUID { return tapestry.GUIDFromBytes(fmt.Append(nil, i)) }
+	for i := range objects {
+		f.must(f.d.node.PublishObject(t.Context(), object(i), "test"))
+	}
+	id := f.d.ID()
+
+	free := disktest.Limit(t, 0)
+	f.cfg.Private = true
+	if err := f.restart(); err == nil || !strings.Contains(err.Error(), "free up disk space") {
+		t.Fatalf("with a secret that cannot be saved: %v", err)
+	}
+	free()
+	saved, err := state.ReadOverlay(f.cfg.State)
+	f.must(err)
+	f.must(saved.UseToken(token.Token{Secrets: []string{tapestry.NewSecret()}}))
+	_, err = saved.Save()
+	f.must(err)
+	f.must(os.Remove(filepath.Join(f.cfg.State, "formats.json")))
+	f.cfg.Private = false
+	f.cfg.Mirror = "127.0.0.1:0"
+
+	free = disktest.Limit(t, 0)
+	f.must(f.restart())
+	f.await(func() bool { return f.reports("state_unwritable") && f.d.node.Status().Resume.Left == 0 })
+	if s := f.d.node.Status(); f.d.ID() != id || len(f.d.Access().By) != 1 || len(s.Troubles) != 1 || s.Published < objects {
+		t.Fatalf("access %+v, status %+v", f.d.Access(), s)
+	}
+	if f.d.node.PublishObject(t.Context(), object(-1), "test") == nil || f.d.node.UnpublishObject(t.Context(), object(0), "test") == nil {
+		t.Fatal("a failed write was acknowledged")
+	}
+	free()
+	f.must(f.d.node.UnpublishObject(t.Context(), object(1), "test"))
+	f.await(func() bool { return !f.reports("state_unwritable") })
+	if saved, err := state.ReadOverlay(f.cfg.State); err != nil || saved.Unconfirmed {
+		t.Errorf("the token is not confirmed: %v", err)
+	}
+	f.must(f.restart())
+	if got := slices.Collect(f.d.node.PublishedIn("test")); len(got) != objects-1 || slices.Contains(got, object(1)) {
+		t.Errorf("published after a restart: %v", got)
+	}
+}
+
+func TestRestoredState(t *testing.T) {
+	t.Parallel()
+	f := newStateFixture(t)
+	f.cfg.Private = true
+	f.cfg.Network = "home"
+	f.must(f.restart())
+	secret := f.d.private.Secrets[0]
+	shared := control.ShareRequest{Dir: t.TempDir()}
+	f.must(os.WriteFile(filepath.Join(shared.Dir, "a"), []byte("a"), 0o600))
+	_, err := f.d.files.Share(t.Context(), shared)
+	f.must(err)
+	f.stop()
+
+	moved := t.TempDir()
+	f.must(os.CopyFS(moved, os.DirFS(f.cfg.State)))
+	f.cfg.State = moved
+	f.cfg.Network = tapestry.DefaultNetwork
+	write := func(name, text string) { f.must(os.WriteFile(filepath.Join(moved, name), []byte(text), 0o600)) }
+	write("control.sock", "")
+	write(control.ManifestName(shared.Dir), "")
+	f.must(os.Chmod(filepath.Join(moved, "key"), 0o644))
+	f.must(os.Remove(filepath.Join(moved, state.OverlayFile)))
+	f.must(f.restart())
+	if info, err := os.Stat(filepath.Join(moved, "key")); err != nil || info.Mode().Perm() != 0o600 || f.d.Network() != "home" {
+		t.Fatalf("key %v, %v; network %s", info, err, f.d.Network())
+	}
+	f.await(func() bool { return f.reports("manifest_lost") })
+	_, err = f.d.files.Share(t.Context(), shared)
+	f.must(err)
+	if all := f.d.files.Objects(true); len(all) != 2 || all[0].State != "served" || all[1].State != "served" || f.d.files.Conditions() != nil {
+		t.Errorf("after sharing again: %+v, %v", all, f.d.files.Conditions())
+	}
+
+	write("secret", "")
+	if err := f.restart(); err == nil || !strings.Contains(err.Error(), "start with a token") {
+		t.Fatalf("without a token: %v", err)
+	}
+	f.cfg.Private = false
+	member := newStateFixture(t)
+	member.cfg.Network = "home"
+	f.must(os.WriteFile(filepath.Join(member.cfg.State, "secret"), []byte(secret), 0o600))
+	f.must(member.restart())
+	f.cfg.Join = token.Token{Network: "home", Secrets: []string{secret}, Seeds: member.d.Addrs()}.Encode()
+	for _, damage := range [][2]string{{"secret", ""}, {"secret", secret[:20]}, {state.OverlayFile, "{"}} {
+		write(damage[0], damage[1])
+		f.must(f.restart())
+		saved, err := state.ReadOverlay(moved)
+		f.must(err)
+		f.must(saved.LoadSecrets())
+		if saved.Network != "home" || saved.Secrets[0] != secret {
+			t.Errorf("after %q: %+v", damage, saved)
+		}
+	}
+}

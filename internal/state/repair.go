@@ -1,0 +1,120 @@
+package state
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"regexp"
+	"runtime"
+	"slices"
+	"strings"
+
+	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/query"
+
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+// withAdvice adds what to do to an error from accessing the state directory dir.
+func withAdvice(dir string, err error) error {
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return fmt.Errorf("%w: run as the owner of %s, or give this user access to it with chown -R and chmod -R u+rwX", err, dir)
+	case atomicfile.DiskUnwritable(err):
+		return fmt.Errorf("%w: free up disk space, or make the disk writable", err)
+	}
+	return err
+}
+
+// isDamage reports whether err concerns the contents of a file, rather than access to it.
+func isDamage(err error) bool {
+	_, access := errors.AsType[*fs.PathError](err)
+	return err != nil && !access
+}
+
+// isBlank reports whether a file is empty or zero-filled, as a power failure can leave it.
+func isBlank(data []byte) bool { return len(bytes.Trim(data, "\x00 \r\n")) == 0 }
+
+// keepDamaged copies a damaged file that is about to be replaced, unless it is empty.
+func keepDamaged(path string) error {
+	data, err := os.ReadFile(path)
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil || len(data) == 0 {
+		return err
+	}
+	return writeFile(path+".damaged", data)
+}
+
+// restrictModes makes the key and the secrets private if a restore has opened them to all users.
+func restrictModes(dir string) {
+	if runtime.GOOS == "windows" {
+		return // Modes do not describe access there.
+	}
+	for _, name := range []string{keyFile, secretFile, secretFile + ".old", secretFile + ".damaged"} {
+		path := filepath.Join(dir, name)
+		info, err := os.Lstat(path)
+		if err != nil || !info.Mode().IsRegular() || info.Mode()&0o006 == 0 {
+			continue
+		}
+		if err := os.Chmod(path, 0o600); err != nil {
+			logger.Warnw("the mode of a secret file gives all users access", "error", err)
+		}
+	}
+}
+
+// truncatedSecret matches a generated secret that has lost its end, but is long enough to be valid.
+var truncatedSecret = regexp.MustCompile(`^[A-Z2-7]{16,25}$`)
+
+// Inspect looks for damage to the saved secrets. t is the token of this start, or nil.
+func (o *Overlay) Inspect(t *token.Token) {
+	if !o.HasSecret {
+		return
+	}
+	_, err := ReadSecrets(o.Path)
+	text, _ := ReadText(o.Path)
+	isLonger := func(secret string) bool { return secret != text && strings.HasPrefix(secret, text) }
+	o.SecretDamaged = isDamage(err) || err == nil && t != nil && slices.ContainsFunc(t.Secrets, isLonger)
+	if t == nil && truncatedSecret.MatchString(text) {
+		logger.Warnw("the secret seems to be truncated: "+restoreAdvice+", or copy the file from another member", "path", o.Path)
+	}
+}
+
+const restoreAdvice = "start with a token from a member of the overlay, restore the file from a backup"
+
+// Damage returns an error that says what to do if a file of the overlay is damaged. Save repairs it.
+func (o *Overlay) Damage() error {
+	switch {
+	case o.SecretDamaged:
+		return fmt.Errorf("%s is empty or damaged: %s, or copy it from another member", o.Path, restoreAdvice)
+	case o.infoDamage != nil && o.HasSecret:
+		return fmt.Errorf("%w; the file is damaged: %s, or delete it if %s holds the current secret", o.infoDamage, restoreAdvice, o.Path)
+	case o.infoDamage != nil:
+		return fmt.Errorf("%w; the file is damaged: %s, or pass the overlay's secret", o.infoDamage, restoreAdvice)
+	}
+	return nil
+}
+
+// RecoverNetwork takes the overlay's name from the datastore if it was lost with OverlayFile, and
+// reports whether it has done so. The node would otherwise start alone, without its data.
+func (o *Overlay) RecoverNetwork(store datastore.Datastore, setting, byDefault string) bool {
+	if !o.infoLost || o.Network != "" || setting != byDefault {
+		return false
+	}
+	var only string
+	for e, err := range datastore.QueryIter(context.Background(), store, query.Query{Prefix: "/tapestry", KeysOnly: true}) {
+		name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, "/tapestry/"), "/")
+		if err != nil || name == byDefault || only != "" && name != only {
+			return false
+		}
+		only = name
+	}
+	o.Network = only
+	return only != ""
+}
