@@ -249,7 +249,10 @@ func serviceTable(w io.Writer, services []control.Service) {
 	}
 	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "STATE")
 	for _, s := range services {
-		if len(s.Replicas) == 0 {
+		for _, reason := range s.Down {
+			termui.Row(w, s.Name, "-", "-", "-", "down on this host: "+reason)
+		}
+		if len(s.Replicas)+len(s.Down) == 0 {
 			termui.Row(w, s.Name, "-", "-", "-", cmp.Or(s.Error, "no replicas"))
 		}
 		for _, r := range s.Replicas {

@@ -170,7 +170,4 @@ func mirrorRows(w io.Writer, s control.MirrorStatus) {
 	for _, text := range s.SkippedCaches {
 		termui.Row(w, "warning", text)
 	}
-	for _, o := range s.Unreachable {
-		termui.Row(w, "unreachable", fmt.Sprintf("%s for %v: %s", o.Host, time.Since(o.Since).Round(time.Second), strings.ReplaceAll(o.Error, "\n", "; ")))
-	}
 }

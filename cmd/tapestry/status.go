@@ -5,15 +5,16 @@ import (
 	"fmt"
 	"io"
 	"slices"
-	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -93,12 +94,7 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	termui.Row(w, "node", n.ID)
 	termui.Row(w, "network", n.Network)
 	termui.Row(w, "state", state)
-	for _, trouble := range n.Troubles {
-		termui.Row(w, "trouble", strings.ReplaceAll(trouble, "\n", "; "))
-	}
-	for _, warning := range slices.Concat(n.Warnings, a.Access.Warnings) {
-		termui.Row(w, "warning", strings.ReplaceAll(warning, "\n", "; "))
-	}
+	conditionRows(w, doctor.Conditions(a))
 	for _, e := range a.Logged {
 		termui.Row(w, "logged", e)
 	}
@@ -140,10 +136,21 @@ func statusTable(w io.Writer, a control.StatusReply) {
 		mirrorRows(w, *a.Mirror)
 	}
 	termui.Row(w, "version", a.Version)
-	if len(n.VersionConflicts) > 0 {
-		termui.Row(w, "cannot speak with", termui.Lines(n.VersionConflicts))
-	}
 	termui.Row(w, "address", termui.Lines(a.Addrs))
+}
+
+// conditionRows prints each condition, and one fix for consecutive conditions that share it.
+func conditionRows(w io.Writer, all []tapestry.Condition) {
+	for i, c := range all {
+		label := "trouble"
+		if c.Severity == health.Warning {
+			label = "warning"
+		}
+		termui.Row(w, label, c)
+		if c.Fix != "" && (i == len(all)-1 || all[i+1].Fix != c.Fix) {
+			termui.Row(w, "", "fix: "+c.Fix)
+		}
+	}
 }
 
 var reachabilityTexts = map[string]string{"public": "yes, from the Internet", "private": "no: behind a NAT or firewall"}

@@ -5,6 +5,7 @@
 package health
 
 import (
+	"fmt"
 	"strings"
 	"time"
 )
@@ -33,6 +34,14 @@ type Condition struct {
 	Fix string `json:"fix"`
 	// Since is when the problem began. If it is zero, a Registry sets it to the first observation.
 	Since time.Time `json:"since,omitzero"`
+}
+
+// String returns the text with the condition's age.
+func (c Condition) String() string {
+	if c.Since.IsZero() {
+		return c.Text
+	}
+	return fmt.Sprintf("%s (for %v)", c.Text, max(0, time.Since(c.Since)).Round(time.Second))
 }
 
 // Reasons returns why a node with the given conditions is not ready, with or without the causes.

@@ -25,7 +25,8 @@ const (
 // A Registry collects the conditions of several parts, and logs when each begins, changes and ends.
 // It is safe for concurrent use.
 type Registry struct {
-	log *slog.Logger
+	log     *slog.Logger
+	changed chan struct{}
 
 	mu      sync.Mutex
 	parts   []*part
@@ -49,7 +50,9 @@ type entry struct {
 }
 
 // New returns an empty Registry.
-func New(log *slog.Logger) *Registry { return &Registry{log: log} }
+func New(log *slog.Logger) *Registry {
+	return &Registry{log: log, changed: make(chan struct{}, 1)}
+}
 
 // Register adds a part. report returns its present conditions. It is called from any goroutine, but
 // never concurrently with itself.
@@ -66,10 +69,19 @@ func (r *Registry) Run(ctx context.Context) {
 	for {
 		select {
 		case <-ticker.C:
-			r.Conditions(0)
+		case <-r.changed:
 		case <-ctx.Done():
 			return
 		}
+		r.Conditions(0)
+	}
+}
+
+// Update makes Run query the parts now. It does not block.
+func (r *Registry) Update() {
+	select {
+	case r.changed <- struct{}{}:
+	default:
 	}
 }
 
@@ -101,7 +113,7 @@ func (r *Registry) query(maxAge time.Duration) (running []<-chan struct{}) {
 		if p.running == nil && time.Since(p.began) >= maxAge {
 			p.began = time.Now()
 			p.running = make(chan struct{})
-			go r.update(p)
+			go r.collect(p)
 		}
 		if p.running != nil && time.Since(p.began) < readTimeout {
 			running = append(running, p.running)
@@ -110,7 +122,7 @@ func (r *Registry) query(maxAge time.Duration) (running []<-chan struct{}) {
 	return running
 }
 
-func (r *Registry) update(p *part) {
+func (r *Registry) collect(p *part) {
 	all := p.report()
 	r.mu.Lock()
 	defer r.mu.Unlock()

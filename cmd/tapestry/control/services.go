@@ -45,6 +45,8 @@ type Service struct {
 	Name     string           `json:"name"`
 	Replicas []ServiceReplica `json:"replicas"`
 	Error    string           `json:"error,omitempty"` // why the replicas are unknown
+	// Down has the reason for each backend of this daemon that gets no connections.
+	Down []string `json:"down,omitempty"`
 }
 
 // ServiceReplica is one replica of a service.

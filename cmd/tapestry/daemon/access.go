@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
 // checkAccess determines who may join, and warns of settings that do not restrict access as their
@@ -36,10 +37,14 @@ func (d *Daemon) checkAccess() error {
 		a, err := multiaddr.NewMultiaddr(text)
 		return err == nil && !manet.IsIPLoopback(a)
 	})
+	var conditions []health.Condition
 	for _, w := range append(accessWarnings(d.cfg, d.access), mirrorWarnings(d.cfg, d.access)...) {
-		d.log.Warn(w)
 		d.access.Warnings = append(d.access.Warnings, w)
+		conditions = append(conditions, health.Condition{
+			Kind: "access", Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
+		})
 	}
+	d.health.Register("access", func() []health.Condition { return conditions })
 	return nil
 }
 

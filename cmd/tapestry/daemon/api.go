@@ -243,10 +243,8 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 		Mirror: a.d.mirrorStatus(), Conditions: a.d.health.Conditions(0),
 	}
 	reply.Node.Conditions = nil // reply.Conditions includes them.
-	if a.d.recentLog != nil {   // Leave out what the status already says.
-		reply.Logged = slices.DeleteFunc(append(reply.Logged, a.d.recentLog()...), func(e control.LogEntry) bool {
-			return slices.Contains(reply.Node.Warnings, e.Text) || slices.Contains(reply.Access.Warnings, e.Text)
-		})
+	if a.d.recentLog != nil {
+		reply.Logged = append(reply.Logged, a.d.recentLog()...)
 	}
 	reply.Objects = a.Objects(q.Files)
 	reply.WithdrawnFolders = a.WithdrawnFolders()

@@ -1,17 +1,24 @@
 package daemon
 
-import "os"
+import (
+	"os"
 
-// checkBuffers warns if the UDP buffers are too small. It replaces quic-go's warning, which does
-// not mention the consequences.
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
+)
+
+// checkBuffers reads the size of the UDP buffers. A condition replaces quic-go's warning about
+// small ones, which does not mention the consequences.
 func (d *Daemon) checkBuffers() error {
-	if !usesUDP(d.cfg) {
-		return nil
-	}
-	if got, err := udpBuffer(); err == nil && got < wantBuffer {
-		d.log.Warn("UDP buffers are too small, so packets will be lost under load; "+
-			"run as root: sysctl -w net.core.rmem_max=7500000 net.core.wmem_max=7500000",
-			"have_kib", got>>10, "want_kib", wantBuffer>>10)
-	}
+	d.examined.Store(&doctor.Daemon{ExamineReply: control.ExamineReply{Machine: buffersOf(d.cfg)}})
 	return os.Setenv("QUIC_GO_DISABLE_RECEIVE_BUFFER_WARNING", "true")
+}
+
+func buffersOf(cfg config.Config) control.Machine {
+	m := control.Machine{UDP: usesUDP(cfg), UDPBufferWant: wantBuffer, Routes: []control.Route{}}
+	if bytes, err := udpBuffer(); err == nil && m.UDP {
+		m.UDPBuffer = bytes
+	}
+	return m
 }

@@ -25,6 +25,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
@@ -57,6 +58,7 @@ type Daemon struct {
 	socket      net.Listener // of server
 	retries     *job.Group   // see writeOrRetry
 	edge        edge
+	examined    atomic.Pointer[doctor.Daemon] // the latest readings of the host and its network
 	traces      traces
 	ipfs        ipfsFollower
 	secretCount atomic.Int32                  // len(private.Secrets), for readers that must not wait for a reload
@@ -195,6 +197,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	}
 	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
+		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
 		err = errors.Join(err, d.openFiles(show))

@@ -17,6 +17,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/collectors"
 	"github.com/prometheus/client_golang/prometheus/promhttp"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/sameorigin"
@@ -120,7 +121,7 @@ func (d *Daemon) monitoringHandler(public http.Handler) *http.ServeMux {
 	mux.Handle("GET /metrics", promhttp.HandlerFor(d.edge.metrics(), promhttp.HandlerOpts{Registry: d.edge.metrics()}))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.Handle("GET /healthz", public)
-	mux.Handle("GET /readyz", d.edge.withShutdown(delegated.FullReadiness(d.node)))
+	mux.Handle("GET /readyz", d.edge.withShutdown(http.HandlerFunc(d.serveReadiness)))
 	return mux
 }
 

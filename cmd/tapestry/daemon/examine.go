@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -18,9 +19,12 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // maxProbes is the number of neighbors that are asked to dial this node back.
@@ -32,21 +36,39 @@ func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.Ex
 	for i, r := range machine.Routes {
 		machine.Routes[i].Open = a.d.hasQUICConn(r.Seed)
 	}
-	return control.ExamineReply{
+	reply := control.ExamineReply{
 		Machine: machine, Process: a.d.process(), Mode: a.d.cfg.Mode,
 		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.probeNeighbors(ctx),
 		MirrorAddress: strings.TrimPrefix(a.d.Mirror(), "http://"), MirrorOrigins: a.d.cfg.MirrorOrigin,
-	}, nil
+	}
+	if ctx.Err() == nil { // An interrupted probe proves nothing.
+		a.d.examined.Store(&doctor.Daemon{ExamineReply: reply, Status: control.StatusReply{Node: a.d.node.Status(), Addrs: a.d.Addrs()}})
+	}
+	return reply, nil
+}
+
+// examinePeriodically repeats the probes of tapestry doctor, so that what they find becomes a
+// condition without an operator. The intervals are long, because each makes neighbors dial.
+func (d *Daemon) examinePeriodically(ctx context.Context) {
+	intervals := job.Backoff{Min: 2 * time.Minute, Max: 15 * time.Minute}
+	for job.Sleep(ctx, job.Jitter(intervals.Next())) {
+		_, _ = d.api().Examine(ctx, control.ExamineRequest{}) // It does not fail.
+	}
+}
+
+// hostConditions judges the process's present use of resources, and the latest probes.
+func (d *Daemon) hostConditions() []health.Condition {
+	readings := *d.examined.Load()
+	readings.Process = d.process()
+	readings.Status.Node.MaxLinks = d.cfg.MaxLinks
+	return doctor.HostConditions(readings)
 }
 
 // Machine collects the readings of the host that do not need a running daemon.
 func Machine(cfg config.Config) control.Machine {
-	m := control.Machine{UDP: usesUDP(cfg), UDPBufferWant: wantBuffer, Routes: []control.Route{}}
+	m := buffersOf(cfg)
 	if !m.UDP {
 		return m
-	}
-	if bytes, err := udpBuffer(); err == nil {
-		m.UDPBuffer = bytes
 	}
 	for _, seed := range quicOnlySeeds(cfg) {
 		if mtu, err := routeMTU(seed); err == nil {

@@ -2,13 +2,99 @@ package daemon
 
 import (
 	"context"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"os"
+	"time"
 
+	"github.com/prometheus/client_golang/prometheus"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
+	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
-// watchHealth registers the parts that are open by now, and logs their conditions until ctx is done.
+// scrapeMaxAge is how long probes and scrapes reuse the conditions, which bounds their cost.
+const scrapeMaxAge = 200 * time.Millisecond
+
+// watchHealth registers the remaining parts, and logs the conditions of all until ctx is done.
 func (d *Daemon) watchHealth(ctx context.Context) error {
-	d.health.Register("node", func() []health.Condition { return d.node.Status().Conditions })
+	d.health.Register("files", d.files.Conditions)
+	d.health.Register("mirror", d.mirrorConditions)
+	d.health.Register("host", d.hostConditions)
+	d.health.Conditions(0) // Log the problems of the start before "ready".
 	go d.health.Run(ctx)
-	return nil
+	go d.examinePeriodically(ctx)
+	return errors.Join(d.watchNeighbors(ctx), d.edge.metrics().Register(conditionCollector{d.health}))
+}
+
+func (d *Daemon) nodeConditions() []health.Condition {
+	if d.edge.leaving.Load() {
+		return []health.Condition{{
+			Kind: health.NotMember, Severity: health.Critical, Text: "the daemon is shutting down", Fix: "wait, and start it again",
+		}}
+	}
+	s := d.node.Status()
+	if s.Draining {
+		s.Conditions = append(s.Conditions, health.Condition{
+			Kind: "drained", Severity: health.Warning, Text: "this node is drained, so lookups do not return it",
+			Fix: "restart the daemon to publish its objects again",
+		})
+	}
+	return s.Conditions
+}
+
+// serveReadiness is /readyz for operators: it includes the causes, and all conditions.
+func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
+	state := d.node.Status().State
+	all := d.health.Conditions(scrapeMaxAge)
+	reasons := health.Reasons(all, true)
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Cache-Control", "no-store")
+	if len(reasons) > 0 {
+		w.WriteHeader(http.StatusServiceUnavailable)
+	}
+	_ = json.NewEncoder(w).Encode(struct { // It fails only if the client has disconnected.
+		delegated.Readiness
+		Conditions []health.Condition `json:"conditions,omitempty"`
+	}{delegated.Readiness{Ready: len(reasons) == 0, State: state, Reasons: reasons}, all})
+}
+
+// A conditionCollector counts conditions. Subjects are not labels, because peers and clients
+// choose some of them.
+type conditionCollector struct{ registry *health.Registry }
+
+var conditionsDesc = prometheus.NewDesc("tapestry_conditions", "Current problems. tapestry status describes each, with its fix.",
+	[]string{"kind", "severity"}, nil)
+
+func (conditionCollector) Describe(ch chan<- *prometheus.Desc) { ch <- conditionsDesc }
+
+func (c conditionCollector) Collect(ch chan<- prometheus.Metric) {
+	counts := map[[2]string]float64{}
+	for _, c := range c.registry.Conditions(scrapeMaxAge) {
+		counts[[2]string{c.Kind, string(c.Severity)}]++
+	}
+	for labels, n := range counts { // unordered: the exposition is sorted
+		ch <- prometheus.MustNewConstMetric(conditionsDesc, prometheus.GaugeValue, n, labels[:]...)
+	}
+}
+
+func (d *Daemon) mirrorConditions() (all []health.Condition) {
+	s := d.mirrorStatus()
+	if s == nil {
+		return nil
+	}
+	for _, dir := range d.cfg.MirrorShare {
+		f, err := os.Open(dir)
+		if err == nil {
+			f.Close()
+			continue
+		}
+		all = append(all, health.Condition{
+			Kind: "mirror_share_unreadable", Subject: dir, Severity: health.Warning, Text: "--mirror-share cannot be read: " + err.Error(),
+			Fix: "correct the path or its permissions, unless its program creates it later",
+		})
+	}
+	return append(all, doctor.MirrorConditions(*s)...)
 }

@@ -34,6 +34,7 @@ func (d *Daemon) openFollower() error {
 	group := job.NewGroup()
 	f := &kubo.Follower{Node: d.node, API: api, Strategy: d.cfg.IPFSPublish, Log: d.log}
 	d.ipfs = ipfsFollower{follower: f, group: group}
+	d.health.Register("ipfs", f.Conditions)
 	group.Go(func() { f.Run(group.Context()) })
 	return nil
 }

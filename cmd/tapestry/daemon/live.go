@@ -59,6 +59,9 @@ func (l *serviceList) update(d *Daemon) {
 	l.all = []live.Service{}
 	for _, s := range reply.Services {
 		row := live.Service{Name: s.Name, Replicas: len(s.Replicas), Error: s.Error}
+		if len(s.Replicas) == 0 && len(s.Down) > 0 {
+			row.Error = "down on this host"
+		}
 		if len(s.Replicas) > 0 {
 			row.Zone, row.RTTMs = s.Replicas[0].Zone, s.Replicas[0].RTTMs
 		}
@@ -76,6 +79,10 @@ func (s liveOverlay) Look(ctx context.Context, _ string) (live.View, error) {
 		objects = append(objects, live.Object{GUID: item.GUID.String(), Name: filepath.Base(item.Name)})
 	}
 	v, err := live.Of(ctx, s.node, objects)
+	v.Conditions = s.health.Conditions(scrapeMaxAge)
+	if err != nil && len(v.Conditions) > 0 { // They explain why the nodes cannot be listed.
+		v.Missing, err = 1, nil
+	}
 	v.Services = s.services.get(s.Daemon)
 	if m := s.mirrorStatus(); m != nil {
 		v.Mirror = &live.Mirror{ServedBytes: m.ServedBytes, OriginBytes: m.OriginBytes, PeerBytes: m.PeerBytes, Saved: m.Saved}

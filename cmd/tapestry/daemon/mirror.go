@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 	"net/http"
-	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -63,11 +62,6 @@ func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
 	if len(cfg.MirrorShare) > 0 && len(access.By) == 0 {
 		all = append(all, fmt.Sprintf("the overlay is open, so anyone who joins it can read the files in --mirror-share %s, "+
 			"including private images and models: make the overlay private", strings.Join(cfg.MirrorShare, ", ")))
-	}
-	for _, dir := range cfg.MirrorShare {
-		if _, err := os.ReadDir(dir); err != nil { // the other program may create it later
-			all = append(all, fmt.Sprintf("--mirror-share could not be read at the start: %v", err))
-		}
 	}
 	if cfg.MirrorMaxBytes < 1<<20 {
 		all = append(all, fmt.Sprintf("--mirror-max-bytes is only %d bytes: give a unit, as in 20GiB", cfg.MirrorMaxBytes))

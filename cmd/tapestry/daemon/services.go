@@ -2,7 +2,10 @@ package daemon
 
 import (
 	"context"
+	"maps"
 	"net"
+	"slices"
+	"strings"
 	"time"
 
 	"golang.org/x/sync/errgroup"
@@ -33,7 +36,13 @@ func (d *Daemon) openServices() error {
 	// Leave needs the other half of its time for the node.
 	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
 	d.forwarder.OpenOverlay = len(d.access.By) == 0
-	return d.configureServices(d.cfg)
+	d.health.Register("services", d.forwarder.Conditions)
+	settings, err := d.cfg.Forwarding()
+	if err != nil {
+		return err
+	}
+	settings.RetryPorts = true
+	return d.forwarder.Configure(settings, d.logService)
 }
 
 // isServiceSetting reports whether configureServices applies the setting.
@@ -50,9 +59,12 @@ func (d *Daemon) configureServices(cfg config.Config) error {
 }
 
 func (d *Daemon) logService(e forward.Event) {
-	if e.Warning {
+	switch {
+	case e.Lasting:
+		d.health.Update() // The problem may be over before the next poll.
+	case e.Warning:
 		d.log.Warn(e.Text)
-	} else {
+	default:
 		d.log.Info(e.Text)
 	}
 }
@@ -96,12 +108,16 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 			return reply, &control.Error{Code: control.BadRequest, Message: err.Error()}
 		}
 	}
+	failures := a.d.forwarder.Failures()
 	if len(q.Names) == 0 {
 		listing, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
 		defer cancel()
 		if q.Names, err = service.Names(listing, a.d.node); err != nil {
 			return reply, err
 		}
+		q.Names = slices.AppendSeq(q.Names, maps.Keys(failures))
+		slices.Sort(q.Names)
+		q.Names = slices.Compact(q.Names)
 	}
 	reply.Services = make([]control.Service, len(q.Names))
 	var inspections errgroup.Group
@@ -110,6 +126,7 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 		inspections.Go(func() error {
 			if ctx.Err() == nil {
 				reply.Services[i] = inspectService(ctx, a.d.node, name)
+				reply.Services[i].Down = failures[strings.ToLower(name)]
 			}
 			return ctx.Err()
 		})

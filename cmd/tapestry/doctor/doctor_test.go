@@ -6,6 +6,7 @@ import (
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
@@ -115,6 +116,12 @@ func TestFaultsHaveFixes(t *testing.T) {
 		"a full pointer store": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.Store.Used = 0.81
 		}, "daemon", "use 81 % of a limit", "--max-pointer-memory"},
+		"a condition": {func(_ *control.Machine, d *doctor.Daemon) {
+			d.Status.Conditions = []tapestry.Condition{
+				{Kind: "backend_down", Severity: "error", Text: "web is not published", Fix: "start it"},
+				{Kind: "host_failed", Severity: "warning", Text: "db-7 has stopped responding"},
+			}
+		}, "daemon", "web is not published", "start it"},
 		"trouble": {func(_ *control.Machine, d *doctor.Daemon) {
 			d.Status.Node.Troubles = []string{"nothing can be published or withdrawn, because the datastore takes no writes: disk full"}
 		}, "daemon", "disk full", "df -h"},

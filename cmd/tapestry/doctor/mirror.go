@@ -5,8 +5,10 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
 // Runtime holds the readings of a container runtime's configuration.
@@ -40,26 +42,34 @@ func mirror(d Daemon, runtimes []Runtime) (all []Finding) {
 		text := "registries other than " + strings.Join(d.MirrorOrigins, ", ") + " bypass the mirror, because of --mirror-origin"
 		all = append(all, Finding{Check: check, State: Warning, Text: text})
 	}
-	if status := d.Status.Mirror; status != nil {
-		if status.MissingBytes > 0 {
-			all = append(all, Finding{Check: check, State: Warning, Text: "caches nothing, because the disk has less free space than --mirror-min-free"})
-		}
-		for _, o := range status.Unreachable {
-			all = append(all, unreachableOrigin(o))
-		}
+	return all
+}
+
+// MirrorConditions returns the problems in a mirror's status.
+func MirrorConditions(s control.MirrorStatus) (all []tapestry.Condition) {
+	if s.MissingBytes > 0 {
+		all = append(all, health.Condition{
+			Kind: "mirror_disk_low", Severity: health.Warning, Fix: "free up space, or lower --mirror-min-free",
+			Text: "the mirror caches nothing, because the disk has less free space than --mirror-min-free",
+		})
+	}
+	for _, o := range s.Unreachable {
+		all = append(all, health.Condition{
+			Kind: "mirror_origin_unreachable", Subject: o.Host, Severity: health.Warning, Since: o.Since, Fix: originFix(o),
+			Text: fmt.Sprintf("cannot reach %s, so the mirror serves only what is cached: %s", o.Host, o.Error),
+		})
 	}
 	return all
 }
 
-func unreachableOrigin(o control.UnreachableOrigin) Finding {
-	f := Finding{Check: "mirror", State: Warning, Text: fmt.Sprintf("cannot reach %s, so it serves only what is cached: %s", o.Host, o.Error)}
+func originFix(o control.UnreachableOrigin) string {
 	switch {
 	case strings.Contains(o.Error, "unknown authority"):
-		f.Fix = []string{fmt.Sprintf("in config.yaml: mirror_registries: {%q: {ca: FILE}}", o.Host)}
+		return fmt.Sprintf("in config.yaml: mirror_registries: {%q: {ca: FILE}}", o.Host)
 	case strings.Contains(o.Error, "HTTP response to HTTPS client"), strings.Contains(o.Error, "does not look like a TLS handshake"):
-		f.Fix = []string{fmt.Sprintf("in config.yaml: mirror_registries: {%q: {plain_http: true}}", o.Host)}
+		return fmt.Sprintf("in config.yaml: mirror_registries: {%q: {plain_http: true}}", o.Host)
 	}
-	return f
+	return "check the network, DNS and proxy; this ends with the next successful pull"
 }
 
 func containerRuntime(r Runtime) (all []Finding) {

@@ -8,7 +8,6 @@ import (
 	"maps"
 	"net/netip"
 	"os"
-	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -69,7 +68,7 @@ type backend struct {
 
 	// Forwarder.mu guards these.
 	configured bool // started by Configure
-	health     health
+	health     backendState
 	err        error          // why the backend is down
 	socket     netip.AddrPort // the address to look for in the socket table, if any
 	listening  bool           // the socket table had a listener at the last reading
@@ -171,12 +170,8 @@ func (b *backend) announce(cfg *backendConfig, report func(Event)) {
 func (b *backend) status() (status Event, known bool) {
 	b.f.mu.Lock()
 	defer b.f.mu.Unlock()
-	e := b.exposure
-	switch {
-	case b.health == down && slices.ContainsFunc(e.backends, func(other *backend) bool { return other.health != down }):
-		return warningf("%s is not served by %s: %v", b.name, b.address, b.err), true
-	case b.health == down && !e.published, e.err != nil:
-		return warningf("%s is not published: %v", b.name, cmp.Or(e.err, b.err)), true
+	if c, ok := b.condition(); ok {
+		return Event{Text: c.Text, Warning: true, Lasting: true}, true
 	}
-	return infof("%s is published, and served by %s", b.name, b.address), b.health == up && e.published
+	return infof("%s is published, and served by %s", b.name, b.address), b.health == up && b.exposure.published
 }

@@ -16,6 +16,8 @@ type Settings struct {
 	Expose  []ExposeSpec
 	Connect []ConnectSpec
 	Proxy   ProxySpec
+	// RetryPorts makes an unavailable port of Connect a condition instead of an error.
+	RetryPorts bool
 }
 
 // Configure replaces the services of its previous call, or changes nothing and returns an error.
@@ -62,7 +64,7 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 		return nil, fmt.Errorf("expose: %w", err)
 	}
 	var plan portPlan
-	f.planPorts(&plan, s.Connect, report)
+	f.planPorts(&plan, s, report)
 	f.planProxy(&plan, s.Proxy, report)
 	if err := plan.apply(); err != nil {
 		return nil, err
@@ -135,16 +137,24 @@ type portPlan struct {
 
 type newListener struct {
 	setting, address string
+	retry            bool
 	start            func(net.Listener)
 }
 
-func (f *Forwarder) planPorts(plan *portPlan, specs []ConnectSpec, report func(Event)) {
+func (n newListener) listen() (net.Listener, error) {
+	if n.retry {
+		return listenOrRetry(n.address)
+	}
+	return net.Listen("tcp", n.address)
+}
+
+func (f *Forwarder) planPorts(plan *portPlan, s Settings, report func(Event)) {
 	old := slices.DeleteFunc(slices.Clone(f.ports), func(p *port) bool { return !p.configured || p.ctx.Err() != nil })
-	for _, spec := range specs {
+	for _, spec := range s.Connect {
 		i := slices.IndexFunc(old, func(p *port) bool { return p.name == spec.Name && p.route.Load().Listen == spec.Listen })
 		if i < 0 {
 			start := func(l net.Listener) { f.startPort(context.Background(), spec, l, report).configured = true }
-			plan.added = append(plan.added, newListener{"connect: " + spec.Name, spec.Listen, start})
+			plan.added = append(plan.added, newListener{"connect: " + spec.Name, spec.Listen, s.RetryPorts, start})
 			continue
 		}
 		p := old[i]
@@ -166,7 +176,7 @@ func (f *Forwarder) planProxy(plan *portPlan, spec ProxySpec, report func(Event)
 		plan.updates = append(plan.updates, func() { f.proxy = nil })
 	}
 	if spec.Listen != "" {
-		plan.added = append(plan.added, newListener{"proxy", spec.Listen, func(l net.Listener) { f.startProxy(spec, l, report) }})
+		plan.added = append(plan.added, newListener{"proxy", spec.Listen, false, func(l net.Listener) { f.startProxy(spec, l, report) }})
 	}
 }
 
@@ -181,7 +191,7 @@ func (plan *portPlan) apply() error {
 	}
 	var listeners []net.Listener
 	for _, n := range plan.added {
-		l, err := net.Listen("tcp", n.address)
+		l, err := n.listen()
 		if err != nil {
 			return errors.Join(fmt.Errorf("%s: %w", n.setting, err), rollBack(listeners, freed))
 		}
@@ -206,7 +216,7 @@ func rollBack(opened []net.Listener, freed []*acceptor) error {
 	}
 	var errs []error
 	for _, a := range freed {
-		l, err := net.Listen("tcp", a.listener.Addr().String())
+		l, err := listenOrRetry(a.listener.Addr().String())
 		if err != nil {
 			errs = append(errs, fmt.Errorf("a previous port is lost until the next reload: %w", err))
 			a.cancel()

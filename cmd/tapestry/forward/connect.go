@@ -12,6 +12,7 @@ import (
 	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -57,8 +58,9 @@ type port struct {
 // A route is one version of a port's options.
 type route struct {
 	ConnectSpec
-	ctx    context.Context // canceled when the route is replaced, or the port starts to drain
-	cancel context.CancelFunc
+	ctx      context.Context // canceled when the route is replaced, or the port starts to drain
+	cancel   context.CancelFunc
+	unserved atomic.Bool // no replica is available
 }
 
 // startPort requires f.mu, and that f has not stopped.
@@ -91,7 +93,12 @@ func (p *port) reconfigure(spec ConnectSpec) {
 
 func (p *port) run() {
 	defer close(p.done)
-	p.report(infof("%s is reachable at %s", p.name, p.addr))
+	p.f.mu.Lock()
+	listening := p.listenError() == nil
+	p.f.mu.Unlock()
+	if listening {
+		p.report(infof("%s is reachable at %s", p.name, p.addr))
+	}
 	p.warnIfPublic(p.name)
 	for p.ctx.Err() == nil {
 		r := p.route.Load()
@@ -99,7 +106,7 @@ func (p *port) run() {
 			p.report(warningf("the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", p.name))
 		}
 		d := p.f.dialers.acquire(r.ConnectSpec)
-		p.f.watchReplicas(r.ctx, d.Dialer, p.name, p.report)
+		p.f.watchReplicas(r, d.Dialer, p.report)
 		<-r.ctx.Done()
 		d.release()
 	}
@@ -107,6 +114,9 @@ func (p *port) run() {
 	p.f.mu.Lock()
 	defer p.f.mu.Unlock()
 	p.f.ports = without(p.f.ports, p)
+	if !slices.ContainsFunc(p.f.ports, func(other *port) bool { return other.name == p.name }) {
+		p.f.metrics.replicas.DeletePartialMatch(prometheus.Labels{"service": p.name})
+	}
 }
 
 func (p *port) forward(ctx context.Context, local net.Conn) {
@@ -192,7 +202,9 @@ func (f *Forwarder) inherit(spec ConnectSpec) ConnectSpec {
 }
 
 // watchReplicas reports the number of available replicas, and maintains the metric of all.
-func (f *Forwarder) watchReplicas(ctx context.Context, d *service.Dialer, name string, report func(Event)) {
+func (f *Forwarder) watchReplicas(r *route, d *service.Dialer, report func(Event)) {
+	ctx, name := r.ctx, r.Name
+	f.metrics.replicas.WithLabelValues(name, string(service.Active)) // An alert needs the zero.
 	var previous []service.Replica
 	count := func(replicas []service.Replica, sign float64) {
 		for _, r := range replicas {
@@ -214,7 +226,8 @@ func (f *Forwarder) watchReplicas(ctx context.Context, d *service.Dialer, name s
 		}
 		if available != reported && !Connecting(replicas) {
 			reported = available
-			report(Event{Text: fmt.Sprintf("%s: replicas available: %d", name, available), Warning: available == 0})
+			r.unserved.Store(available == 0)
+			report(Event{Text: fmt.Sprintf("%s: replicas available: %d", name, available), Warning: available == 0, Lasting: available == 0})
 		}
 	}
 }

@@ -167,7 +167,7 @@ func (e *exposure) update(ctx context.Context) error {
 }
 
 // wanted returns the best health and the longest explicit grace among the backends.
-func (e *exposure) wanted() (best health, grace time.Duration) {
+func (e *exposure) wanted() (best backendState, grace time.Duration) {
 	e.f.mu.Lock()
 	defer e.f.mu.Unlock()
 	for _, b := range e.backends {

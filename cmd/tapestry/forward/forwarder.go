@@ -41,6 +41,8 @@ type Forwarder struct {
 type Event struct {
 	Text    string `json:"text"`
 	Warning bool   `json:"warning,omitempty"`
+	// Lasting marks the beginning of a problem that Forwarder.Conditions lists.
+	Lasting bool `json:"-"`
 }
 
 func infof(format string, args ...any) Event { return Event{Text: fmt.Sprintf(format, args...)} }

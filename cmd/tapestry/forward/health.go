@@ -22,11 +22,11 @@ const (
 	minRetryDelay = 50 * time.Millisecond
 )
 
-// health is the state of a backend. Greater is better.
-type health int
+// A backendState is the health of a backend. Greater is better.
+type backendState int
 
 const (
-	down health = iota
+	down backendState = iota
 	unchecked
 	up
 )

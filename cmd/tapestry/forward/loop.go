@@ -107,7 +107,7 @@ func (f *Forwarder) portAt(a netip.AddrPort) *port {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, p := range f.ports {
-		if p.addr.Port() == a.Port() && p.ctx.Err() == nil && reaches(a, p.addr) {
+		if p.addr.Port() == a.Port() && p.ctx.Err() == nil && p.listenError() == nil && reaches(a, p.addr) {
 			return p
 		}
 	}

@@ -1,6 +1,7 @@
 package kubo
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"log/slog"
@@ -13,6 +14,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -43,8 +45,9 @@ type Follower struct {
 	Strategy string
 	Log      *slog.Logger
 
-	mu    sync.Mutex
-	state State
+	mu      sync.Mutex
+	state   State
+	syncErr error // of the latest attempt to publish Kubo's content
 }
 
 // State is a Follower's view of its Kubo node.
@@ -58,6 +61,22 @@ func (f *Follower) State() State {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.state
+}
+
+// Conditions reports whether Kubo responds, and whether its content is published.
+func (f *Follower) Conditions() []tapestry.Condition {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	switch {
+	case f.state.Trouble != "":
+		return []health.Condition{{Kind: "ipfs_down", Severity: health.Error, Text: "the IPFS node does not answer: " + f.state.Trouble, Fix: "ipfs daemon"}}
+	case f.syncErr != nil:
+		return []health.Condition{{
+			Kind: "ipfs_unpublished", Severity: health.Warning, Text: "some of the IPFS node's content may not be published: " + f.syncErr.Error(),
+			Fix: "check the IPFS node and the overlay's capacity; the daemon keeps retrying",
+		}}
+	}
+	return nil
 }
 
 // setState replaces the state and returns the previous one.
@@ -201,17 +220,21 @@ func (f *Follower) publishLoop(ctx context.Context, at *tapestry.Delegation, kub
 		// A single slow listing does not count, because Kubo may have been paused during it.
 		wait := max(listInterval, listDutyFactor*min(l.took, previous))
 		previous = l.took
-		switch {
-		case ctx.Err() != nil:
+		if ctx.Err() != nil {
 			return
+		}
+		f.mu.Lock()
+		f.syncErr = cmp.Or(l.err, err)
+		f.mu.Unlock()
+		switch {
 		case l.err != nil:
-			f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "error", err)
+			f.Log.Warn("cannot list the IPFS node's content: keeping what is published", "condition", "ipfs_unpublished", "error", err)
 			wait = max(wait, listRetry.Next())
 		case err != nil:
 			listRetry.Reset()
 			wait, logged = max(wait, publishRetry.Next()), -1
 			missing, of := at.Missing()
-			f.Log.Warn("could not publish some of the IPFS node's content", "missing", missing, "of", of, "again", wait, "error", err)
+			f.Log.Warn("could not publish some of the IPFS node's content", "condition", "ipfs_unpublished", "missing", missing, "of", of, "again", wait, "error", err)
 		default:
 			listRetry.Reset()
 			publishRetry.Reset()
@@ -236,7 +259,7 @@ func (f *Follower) reportError(ctx context.Context, err error) {
 	}
 	now := State{Peer: f.State().Peer, Trouble: err.Error()}
 	if before := f.setState(now); before != now {
-		f.Log.Warn("the IPFS node is not responding", "at", f.API.redacted(), "error", err)
+		f.Log.Warn("the IPFS node is not responding", "condition", "ipfs_down", "at", f.API.redacted(), "error", err)
 	}
 }
 

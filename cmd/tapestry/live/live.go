@@ -15,6 +15,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/sameorigin"
 )
 
@@ -48,6 +49,9 @@ type View struct {
 	Dead     []Node    `json:"dead,omitempty"`    // nodes that a Stage has killed
 	Services []Service `json:"services,omitzero"` // nil if the overlay does not list services
 	Mirror   *Mirror   `json:"mirror,omitempty"`  // nil if the observing node has no mirror
+
+	// Conditions lists the problems of the observing daemon.
+	Conditions []tapestry.Condition `json:"conditions,omitempty"`
 }
 
 // Service summarizes the replicas of a service.

@@ -48,7 +48,7 @@ func (c *Cache) watchSpace(measure func() Space) {
 			if time.Since(warned) >= spaceWarningInterval {
 				warned = time.Now()
 				logger.Warnw("the disk has less free space than --mirror-min-free, so content is served without caching",
-					"free_bytes", s.Free, "min_free_bytes", s.Floor)
+					"condition", "mirror_disk_low", "free_bytes", s.Free, "min_free_bytes", s.Floor)
 			}
 		}
 		if !job.Sleep(c.ctx, max(wait, minSpaceInterval)) {

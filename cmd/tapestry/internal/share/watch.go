@@ -45,6 +45,8 @@ type watcher struct {
 
 	mu         sync.Mutex
 	state      map[tapestry.GUID]suspension // modified only under the files lock
+	withdrawn  int                          // the entries of state that are suspended
+	reason     error                        // for the latest suspension
 	generation int                          // counts the requests that have added or removed files
 }
 
@@ -97,6 +99,12 @@ func (w *watcher) set(guids []tapestry.GUID, s suspension) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	for _, g := range guids {
+		if w.state[g] == suspended {
+			w.withdrawn--
+		}
+		if s == suspended {
+			w.withdrawn++
+		}
 		if s == notSuspended {
 			delete(w.state, g)
 		} else {
@@ -285,6 +293,9 @@ func (s *Service) suspend(ctx context.Context, guids []tapestry.GUID, reason err
 	s.watch.set(guids, inTransition)
 	var done []tapestry.GUID
 	_, err := s.node.UnpublishObjects(ctx, content.App, slices.Values(guids), successes(&done))
+	s.watch.mu.Lock()
+	s.watch.reason = reason
+	s.watch.mu.Unlock()
 	s.watch.set(done, suspended)
 	if len(done) > 0 {
 		s.cfg.Log.Info("withdrew objects whose files cannot be served", "objects", len(done), "first", reason)

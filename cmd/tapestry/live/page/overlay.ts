@@ -29,6 +29,14 @@ export interface View {
   dead?: Node[];
   services?: Service[];
   mirror?: Mirror;
+  conditions?: Condition[];
+}
+
+export interface Condition {
+  severity: "warning" | "error" | "critical";
+  text: string;
+  fix: string;
+  since: string;
 }
 
 export interface Service {

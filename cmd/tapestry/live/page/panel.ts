@@ -129,6 +129,14 @@ function drawDaemon({ view: { services, mirror } }: State) {
     `${bytes(mirror.served_bytes)} served; ${bytes(mirror.origin_bytes)} from origins, ${bytes(mirror.peer_bytes)} from other nodes`);
 }
 
+function drawConditions({ view: { conditions = [] } }: State) {
+  const since = (time: string) => new Date(time).toLocaleString([], { dateStyle: "medium", timeStyle: "short", hour12: false });
+  select("#conditions").selectAll("li").data(conditions).join("li").attr("class", (c) => c.severity)
+    .selectAll("p").data((c) => [`${c.severity} since ${since(c.since)}`, c.text, `Fix: ${c.fix}`]).join("p").text((line) => line);
+  setText("conditions-count", String(conditions.length));
+  element("conditions-card").hidden = !conditions.length;
+}
+
 export function drawPanel(s: State) {
   const states = [...s.members.values()].map((m) => m.state);
   const others = (["unresponsive", "dead"] as const).map((state) => [states.filter((x) => x === state).length, state]).filter(([n]) => n);
@@ -137,5 +145,5 @@ export function drawPanel(s: State) {
   document.body.className = `${s.view.stage ? "demo" : "daemon"} ${s.layout}${s.searching ? " searching" : ""}`;
   setText("latency", s.view.stage ? "Map" : "Latency");
   ["latency", "ring"].forEach((id) => element(id).setAttribute("aria-pressed", String(id === s.layout)));
-  [drawHeadline, drawForm, drawCopies, drawRoute, drawSelected, drawDaemon].forEach((draw) => draw(s));
+  [drawHeadline, drawForm, drawCopies, drawRoute, drawSelected, drawDaemon, drawConditions].forEach((draw) => draw(s));
 }

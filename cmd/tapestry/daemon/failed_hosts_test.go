@@ -1,0 +1,55 @@
+package daemon
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+func TestFailedHosts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var alive sync.Map
+		f := &failedHosts{name: tapestry.ID.Short, responds: func(_ context.Context, id tapestry.ID) bool {
+			_, ok := alive.Load(id)
+			return ok
+		}}
+		expect := func(after time.Duration, want ...tapestry.ID) {
+			t.Helper()
+			time.Sleep(after)
+			synctest.Wait()
+			if got := f.conditions(); !slices.EqualFunc(got, want, func(c tapestry.Condition, id tapestry.ID) bool { return c.Subject == id.String() }) {
+				t.Fatalf("got %v, want %v", got, want)
+			}
+		}
+		var ids []tapestry.ID
+		for i := range maxFailedHosts + 1 {
+			ids = append(ids, tapestry.ID{byte(i), byte(i >> 8)})
+		}
+		dead, cutOff, cutOffAndDead := ids[0], ids[1], ids[2]
+		alive.Store(cutOff, true)
+		f.add(t.Context(), dead, true)
+		f.add(t.Context(), dead, true)
+		f.add(t.Context(), cutOff, false)
+		f.add(t.Context(), cutOffAndDead, false)
+		expect(0, dead)
+		expect(failedHostProbes.Min, dead, cutOffAndDead)
+
+		f.remove(dead) // It rejoins, and fails again before its prober has ended.
+		f.add(t.Context(), dead, true)
+		expect(time.Hour, cutOffAndDead, dead)
+		alive.Store(cutOffAndDead, true)
+		expect(failedHostProbes.Max, dead)
+		expect(failedHostTTL-time.Hour-failedHostProbes.Max-1, dead)
+		expect(1)
+
+		for i, id := range ids {
+			f.add(t.Context(), id, true)
+			expect(0, ids[max(0, i+1-maxFailedHosts):i+1]...)
+		}
+	})
+}
