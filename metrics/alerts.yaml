@@ -2,6 +2,37 @@
 groups:
   - name: tapestry
     rules:
+      # A target is a daemon if its job has tapestry in its name, or if it was one in the last week.
+      - alert: TapestryDown
+        expr: up{job=~".*tapestry.*"} == 0 or (up == 0 and on (job, instance) last_over_time(tapestry_ready[7d]))
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} cannot be scraped"
+          description: "The daemon or its host is down. Run systemctl status tapestry there."
+      # TapestryNotReady covers the excluded kinds.
+      - alert: TapestryCriticalCondition
+        expr: tapestry_conditions{severity="critical", kind!~"not_member|join_failed"} > 0
+        for: 2m
+        labels: {severity: critical}
+        annotations:
+          summary: "{{ $labels.instance }} is not ready ({{ $labels.kind }})"
+          description: "tapestry status gives the cause and the fix."
+      - alert: TapestryDegraded
+        expr: tapestry_conditions{severity="error"} > 0
+        for: 5m
+        labels: {severity: warning}
+        annotations:
+          summary: "A part of {{ $labels.instance }} does not work ({{ $labels.kind }})"
+          description: "tapestry status gives the cause and the fix."
+      # One alert for each kind, because all neighbors report a failed host. Access is a choice.
+      - alert: TapestryWarning
+        expr: count by (job, kind) (tapestry_conditions{severity="warning", kind!="access"} > 0)
+        for: 15m
+        labels: {severity: info}
+        annotations:
+          summary: "{{ $labels.kind }} is reported by {{ $value }} of the daemons"
+          description: "tapestry status gives the cause and the fix."
       - alert: TapestryNotReady
         expr: tapestry_ready == 0
         for: 2m

@@ -97,11 +97,13 @@ func TestDashboardAndAlertsUseExistingMetrics(t *testing.T) {
 	for d := range described {
 		known = append(known, metricName.FindString(d.String()))
 	}
-	mirrors, err := os.ReadFile("../mirror/meter.go")
-	if err != nil {
-		t.Fatal(err)
+	for _, file := range []string{"../mirror/meter.go", "../cmd/tapestry/daemon/health.go"} {
+		source, err := os.ReadFile(file)
+		if err != nil {
+			t.Fatal(err)
+		}
+		known = append(known, metricName.FindAllString(string(source), -1)...)
 	}
-	known = append(known, metricName.FindAllString(string(mirrors), -1)...)
 	for _, file := range []string{"dashboard.json", "alerts.yaml"} {
 		text, err := os.ReadFile(file)
 		if err != nil {
