@@ -6,8 +6,9 @@ import (
 	"net/netip"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"golang.org/x/time/rate"
+
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 const (
@@ -80,7 +81,7 @@ func withBodyLimits(w http.ResponseWriter, r *http.Request) *http.Request {
 
 // limiterOf returns a client's rate limiter, creating it if necessary. A new client's concurrent
 // first requests may each create one; this race is harmless.
-func limiterOf(clients *lru.Cache[netip.Prefix, *rate.Limiter], client netip.Prefix, perSecond float64) *rate.Limiter {
+func limiterOf(clients lru.Cache[netip.Prefix, *rate.Limiter], client netip.Prefix, perSecond float64) *rate.Limiter {
 	l, ok := clients.Get(client)
 	if !ok {
 		l = rate.NewLimiter(rate.Limit(perSecond), max(1, int(burstSeconds*perSecond)))

@@ -4,8 +4,7 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
@@ -28,7 +27,7 @@ var historyPolicy = replicas.Policy{MinEjection: 30 * time.Second, MaxEjection: 
 // nothing.
 type History struct {
 	mu      sync.Mutex
-	sources *simplelru.LRU[string, *performance]
+	sources lru.Cache[string, *performance]
 }
 
 type performance struct {
@@ -47,7 +46,7 @@ func (h *History) with(name string, f func(*performance)) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	if h.sources == nil {
-		h.sources, _ = simplelru.NewLRU[string, *performance](maxHistory, nil) // The size is valid.
+		h.sources, _ = lru.New[string, *performance](maxHistory) // The size is valid.
 	}
 	p, ok := h.sources.Get(name)
 	if !ok {

@@ -9,7 +9,6 @@ import (
 	"slices"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
@@ -17,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -150,7 +150,7 @@ const maxDecodedServers = 64
 // A serverCache holds the decoded node records of recently used servers, because parsing their
 // addresses is a large part of a call's CPU time. It is safe for concurrent use.
 type serverCache struct {
-	entries *lru.Cache[idspace.ID, *decodedServer]
+	entries lru.Cache[idspace.ID, *decodedServer]
 }
 
 // A decodedServer is immutable.

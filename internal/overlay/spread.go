@@ -7,10 +7,9 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -41,7 +40,7 @@ type chooser struct {
 
 	mu      sync.Mutex
 	rng     *rand.Rand
-	objects *simplelru.LRU[target, *object]
+	objects lru.Cache[target, *object]
 }
 
 type object struct {
@@ -60,7 +59,7 @@ type server struct {
 // newChooser returns a chooser. lookup must not block. It finds the best servers of a target in the
 // background, all with the same zone match and nearest first, and passes them to its callback.
 func newChooser(lookup func(target, func([]env.Replica))) *chooser {
-	objects, _ := simplelru.NewLRU[target, *object](maxObjects, nil) // Fails only for a size below 1.
+	objects, _ := lru.New[target, *object](maxObjects) // Fails only for a size below 1.
 	return &chooser{lookup: lookup, rng: rand.New(rand.NewPCG(rand.Uint64(), 0)), objects: objects}
 }
 

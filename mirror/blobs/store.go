@@ -12,9 +12,8 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
-
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // ErrNoRoom reports that a blob does not fit into the store, or that the disk is full.
@@ -34,8 +33,8 @@ type Store struct {
 	drop   func([]Digest)
 
 	mu        sync.Mutex
-	whole     *sizes
-	parts     *sizes       // the beginnings of blobs, kept for the next download
+	whole     sizes
+	parts     sizes        // the beginnings of blobs, kept for the next download
 	bytes     int64        // of both, and reserved for downloads
 	evicting  int64        // bytes of blobs that are no longer listed, but still on the disk
 	surplus   func() int64 // nil without a floor; see KeepFree
@@ -48,15 +47,15 @@ type Store struct {
 }
 
 // sizes maps blobs to their sizes, in order of last use.
-type sizes = lru.LRU[Digest, int64]
+type sizes = lru.Cache[Digest, int64]
 
 // Open opens a store with a size limit in bytes. The store calls drop before it evicts blobs.
 func Open(folder string, limit int64, drop func([]Digest)) (*Store, error) {
 	s := &Store{folder: folder, limit: limit, drop: drop, downloads: map[Digest]*Download{}, stamps: map[Digest]touched{}}
 	s.pins, s.spare = map[Digest]struct{}{}, map[Digest]struct{}{}
-	for _, list := range []**sizes{&s.whole, &s.parts} {
+	for _, list := range []*sizes{&s.whole, &s.parts} {
 		var err error
-		if *list, err = lru.NewLRU[Digest, int64](math.MaxInt, nil); err != nil {
+		if *list, err = lru.New[Digest, int64](math.MaxInt); err != nil {
 			return nil, err
 		}
 	}
@@ -80,7 +79,7 @@ func (s *Store) wholePath(d Digest) string { return filepath.Join(s.folder, whol
 func (s *Store) partPath(d Digest) string  { return filepath.Join(s.folder, partDir, d.String()) }
 
 // load lists the files from an earlier run.
-func (s *Store) load(dir string, list *sizes) error {
+func (s *Store) load(dir string, list sizes) error {
 	infos, err := filesIn(filepath.Join(s.folder, dir))
 	for _, info := range infos {
 		if d, err := ParseDigest(info.Name()); err == nil {
@@ -259,13 +258,13 @@ func (s *Store) shrink(target int64) (gone []Digest, freed int64) {
 }
 
 // add adds a file to a list. The caller holds s.mu.
-func (s *Store) add(list *sizes, d Digest, size int64) {
+func (s *Store) add(list sizes, d Digest, size int64) {
 	list.Add(d, size)
 	s.bytes += size
 }
 
 // forget removes a file from a list, if it is there. The caller holds s.mu.
-func (s *Store) forget(list *sizes, d Digest) {
+func (s *Store) forget(list sizes, d Digest) {
 	size, _ := list.Peek(d)
 	if list.Remove(d) {
 		s.bytes -= size

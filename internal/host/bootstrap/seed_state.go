@@ -7,7 +7,6 @@ import (
 	"slices"
 	"sync"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
@@ -17,12 +16,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // seedState is what a running node knows about its seeds. A seed that has been reinstalled or
 // replaced may be running an overlay of its own, which is invisible otherwise.
 type seedState struct {
-	learned *lru.Cache[peer.ID, struct{}] // the peer IDs that come from handshakes, not from the user
+	learned lru.Cache[peer.ID, struct{}] // the peer IDs that come from handshakes, not from the user
 
 	mu       sync.Mutex
 	current  map[idspace.ID]peer.AddrInfo // the result of the latest discovery

@@ -7,7 +7,6 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/connmgr"
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -21,6 +20,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 const (
@@ -50,7 +50,7 @@ type Dialer struct {
 	start    func() (host.Host, error) // creates the second host on first use
 
 	mu    sync.Mutex
-	dials *lru.Cache[peer.ID, *dial]
+	dials lru.Cache[peer.ID, *dial]
 	used  map[peer.ID]time.Time // when a stream was last open or wanted; only connected servers
 }
 

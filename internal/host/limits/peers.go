@@ -6,9 +6,10 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
+
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // Throttle limits the rates at which one peer's frames are read and its signatures are verified.
@@ -57,12 +58,12 @@ const maxBanned = 4096
 // BanList is a set of temporarily banned peers. It is safe for concurrent use.
 type BanList struct {
 	mu    sync.Mutex
-	until *lru.LRU[peer.ID, time.Time]
+	until lru.Cache[peer.ID, time.Time]
 }
 
 // NewBanList returns an empty list.
 func NewBanList() *BanList {
-	until, _ := lru.NewLRU[peer.ID, time.Time](maxBanned, nil) // fails only for a size below 1
+	until, _ := lru.New[peer.ID, time.Time](maxBanned) // fails only for a size below 1
 	return &BanList{until: until}
 }
 

@@ -8,7 +8,6 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -16,6 +15,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -35,7 +35,7 @@ type ownAddrs struct {
 	mu           sync.Mutex
 	local        addrs.Interfaces
 	removed      map[netip.Addr]bool // former interface addresses that libp2p still lists
-	observations *lru.LRU[peer.ID, observation]
+	observations lru.Cache[peer.ID, observation]
 	observed     map[netip.Addr]bool // the interface addresses at which members see this host
 	external     []external
 }
@@ -55,7 +55,7 @@ type external struct {
 }
 
 func newOwnAddrs() *ownAddrs {
-	observations, _ := lru.NewLRU[peer.ID, observation](maxObservations, nil) // fails only for a size below 1
+	observations, _ := lru.New[peer.ID, observation](maxObservations) // fails only for a size below 1
 	return &ownAddrs{local: addrs.Local(), observations: observations, observed: map[netip.Addr]bool{}}
 }
 

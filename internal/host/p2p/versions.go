@@ -8,13 +8,13 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // version is the protocol version that this code implements. It is the major number in the protocol
@@ -51,8 +51,8 @@ const maxUnreadable = 4096
 // create any number of peer IDs.
 type conflicts struct {
 	mu         sync.Mutex
-	advice     *lru.LRU[peer.ID, string] // for each peer, which side to update
-	unreadable *lru.LRU[peer.ID, bool]   // peers that have sent undecodable frames
+	advice     lru.Cache[peer.ID, string] // for each peer, which side to update
+	unreadable lru.Cache[peer.ID, bool]   // peers that have sent undecodable frames
 	log        rate.Sometimes
 }
 
@@ -164,8 +164,8 @@ func (n *Node) warnUnreadable(p peer.ID, f *fault) {
 	})
 }
 
-func newLRU[K comparable, V any](size int) *lru.LRU[K, V] {
-	l, err := lru.NewLRU[K, V](size, nil)
+func newLRU[K comparable, V any](size int) lru.Cache[K, V] {
+	l, err := lru.New[K, V](size)
 	if err != nil {
 		panic(err) // NewLRU fails only for a size below 1.
 	}

@@ -3,11 +3,11 @@ package records
 import (
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -18,9 +18,9 @@ import (
 // dialed. A flood of records therefore cannot fill the peerstore.
 type Book struct {
 	self    idspace.ID // this node, which is never stored
-	entries *lru.Cache[idspace.ID, bookEntry]
-	seeds   *lru.Cache[idspace.ID, peer.AddrInfo]
-	routers *lru.Cache[idspace.ID, struct{}] // the nodes that clients name as their routers
+	entries lru.Cache[idspace.ID, bookEntry]
+	seeds   lru.Cache[idspace.ID, peer.AddrInfo]
+	routers lru.Cache[idspace.ID, struct{}] // the nodes that clients name as their routers
 }
 
 // maxSeeds bounds the number of stored seeds, because sources may keep returning new ones.

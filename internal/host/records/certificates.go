@@ -7,12 +7,12 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/admission"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -42,7 +42,7 @@ const RenewalTime = 14 * 24 * time.Hour
 type Certificates struct {
 	rules  admission.Rules
 	self   peer.ID
-	opened *lru.Cache[[sha256.Size]byte, openedCertificate]
+	opened lru.Cache[[sha256.Size]byte, openedCertificate]
 
 	mu      sync.Mutex
 	own     admission.Certificate

@@ -7,11 +7,11 @@ import (
 	"fmt"
 	"runtime"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -21,7 +21,7 @@ type Verifier struct {
 	network string
 	slots   chan struct{}
 	// valid maps the hash of each verified record to the node's ID, or to zero for a batch record.
-	valid *lru.Cache[[sha256.Size]byte, idspace.ID]
+	valid lru.Cache[[sha256.Size]byte, idspace.ID]
 	book  *Book
 	gate  Gate // decides which nodes are added to the book
 }

@@ -9,13 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -29,7 +29,7 @@ type Service struct {
 	node         sender
 	cfg          Config
 	inbox        *inbox
-	last         *lru.Cache[string, audience] // recipients of the last message to each object
+	last         lru.Cache[string, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
 	repairs      repairQueue
 	lastFailure  atomic.Pointer[time.Time] // see NeighborFailed

@@ -6,9 +6,8 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // A Cache is an LRU cache of computed results. Concurrent callers that want the same key share one
@@ -17,7 +16,7 @@ type Cache[T any] struct {
 	group *job.Group
 
 	mu      sync.Mutex
-	results *lru.Cache[string, *result[T]]
+	results lru.Cache[string, *result[T]]
 	running map[string]*result[T]
 }
 

@@ -8,9 +8,8 @@ import (
 	"slices"
 	"sync"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
-
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -36,13 +35,13 @@ var errNoPage = errors.New("the transfer of a large value was interrupted")
 // A pageCache holds the large values that other nodes are sending or fetching, by digest.
 type pageCache struct {
 	mu     sync.Mutex
-	values *simplelru.LRU[uint64, []byte] // incomplete while a value is being received
+	values lru.Cache[uint64, []byte] // incomplete while a value is being received
 }
 
 const maxTransfers = 32
 
 func newPageCache() *pageCache {
-	values, err := simplelru.NewLRU[uint64, []byte](maxTransfers, nil)
+	values, err := lru.New[uint64, []byte](maxTransfers)
 	if err != nil {
 		panic(err) // maxTransfers is positive
 	}

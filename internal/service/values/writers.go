@@ -11,12 +11,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -43,7 +43,7 @@ type writers struct {
 
 	mu    sync.Mutex
 	inUse map[string]*writer
-	idle  *simplelru.LRU[string, *writer]
+	idle  lru.Cache[string, *writer]
 }
 
 // A writer is this node's state for updating one merged value.
@@ -62,7 +62,7 @@ type writer struct {
 }
 
 func newWriters(store datastore.Batching, prefix string) *writers {
-	idle, err := simplelru.NewLRU[string, *writer](maxIdleWriters, nil)
+	idle, err := lru.New[string, *writer](maxIdleWriters)
 	if err != nil {
 		panic(err) // maxIdleWriters is positive
 	}

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -35,7 +35,7 @@ const (
 // rangeTracker adds up the proxied ranges of each file.
 type rangeTracker struct {
 	mu    sync.Mutex
-	files *lru.Cache[blobs.Digest, rangeUsage]
+	files lru.Cache[blobs.Digest, rangeUsage]
 }
 
 type rangeUsage struct {

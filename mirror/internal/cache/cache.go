@@ -10,13 +10,13 @@ import (
 	"sync/atomic"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -137,15 +137,15 @@ type Cache struct {
 	store     *blobs.Store
 	chains    chains
 	shared    shared
-	locations *lru.Cache[peer.ID, location]
+	locations lru.Cache[peer.ID, location]
 	verifier  verifier
 	batcher   batcher
-	shardSets *lru.Cache[string, *shardSet]
+	shardSets lru.Cache[string, *shardSet]
 	ranges    rangeTracker
 	meter     Meter
 
-	sources     transfer.Referee                  // how peers and origins have performed
-	originTimes *lru.Cache[string, time.Duration] // per MiB of the last download, by OriginID
+	sources     transfer.Referee                 // how peers and origins have performed
+	originTimes lru.Cache[string, time.Duration] // per MiB of the last download, by OriginID
 	waste       budget
 	segments    sync.Map // Digest to the *segments of its download from the origin
 
@@ -215,7 +215,7 @@ func (c *Cache) PauseHashing() (resume func()) {
 // Verifications returns the number of blobs with a running or finished verification.
 func (c *Cache) Verifications() int { return c.verifier.latest.Len() }
 
-func newCache[K comparable, V any](size int) *lru.Cache[K, V] {
+func newCache[K comparable, V any](size int) lru.Cache[K, V] {
 	c, err := lru.New[K, V](size)
 	if err != nil {
 		panic(err) // size is positive

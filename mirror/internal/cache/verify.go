@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -39,7 +39,7 @@ const (
 // verifier tracks the latest verification of each stored or shared file.
 type verifier struct {
 	mu     sync.Mutex
-	latest *lru.Cache[blobs.Digest, *verification]
+	latest lru.Cache[blobs.Digest, *verification]
 	slots  chan struct{} // semaphore with capacity maxHashing
 }
 

@@ -24,11 +24,11 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
 	logging "github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
@@ -71,7 +71,7 @@ type Gate struct {
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
 
-	principals *lru.Cache[principalKey, provenance.Principal]
+	principals lru.Cache[principalKey, provenance.Principal]
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
 	private    *recent.Map[subject, time.Time]   // when a trial was refused
 	reopened   *recent.Map[subject, time.Time]   // the latest admission, even if a refusal has followed
@@ -80,10 +80,10 @@ type Gate struct {
 	noHead     *recent.Map[string, struct{}]
 	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
 	announced  *recent.Map[blobs.Digest, struct{}]
-	locations  *lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
+	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
 	tickets    *recent.Map[ticketKey, Consent]
 	ranges     *recent.Map[ticketKey, Consent] // the consent for a recent range request
-	unsaved    *lru.Cache[subject, time.Time]  // refusals that could not be stored
+	unsaved    lru.Cache[subject, time.Time]   // refusals that could not be stored
 
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host

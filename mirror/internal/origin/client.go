@@ -9,9 +9,8 @@ import (
 	"net/http"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 )
 
@@ -34,8 +33,8 @@ type Client struct {
 	cfg              Config
 	registries       map[string]registry
 	defaultTransport *http.Transport
-	transports       *lru.Cache[string, hostTransport]
-	tokens           *lru.Cache[tokenKey, *tokenStore]
+	transports       lru.Cache[string, hostTransport]
+	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
 	health           health

@@ -12,9 +12,8 @@ import (
 	"sync"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 const (
@@ -51,7 +50,7 @@ type health struct {
 	group *job.Group
 
 	mu    sync.Mutex
-	hosts *lru.Cache[string, *hostHealth] // only those that fail
+	hosts lru.Cache[string, *hostHealth] // only those that fail
 }
 
 type hostHealth struct {

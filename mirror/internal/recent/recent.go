@@ -4,11 +4,11 @@ package recent
 import (
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // NewLRU returns a cache of at most size entries. The size must be positive.
-func NewLRU[K comparable, V any](size int) *lru.Cache[K, V] {
+func NewLRU[K comparable, V any](size int) lru.Cache[K, V] {
 	c, err := lru.New[K, V](size)
 	if err != nil {
 		panic(err)
@@ -20,7 +20,7 @@ func NewLRU[K comparable, V any](size int) *lru.Cache[K, V] {
 // library's expirable cache, it runs no goroutine.
 type Map[K comparable, V any] struct {
 	ttl     time.Duration
-	entries *lru.Cache[K, entry[V]]
+	entries lru.Cache[K, entry[V]]
 }
 
 type entry[V any] struct {

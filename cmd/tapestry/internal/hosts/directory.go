@@ -11,11 +11,11 @@ import (
 	"sync"
 	"time"
 
-	"github.com/hashicorp/golang-lru/v2/simplelru"
 	"golang.org/x/sync/semaphore"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
 )
 
@@ -49,7 +49,7 @@ type Directory struct {
 	queries *semaphore.Weighted
 
 	mu      sync.Mutex
-	entries *simplelru.LRU[tapestry.ID, *entry]
+	entries lru.Cache[tapestry.ID, *entry]
 }
 
 // An entry is guarded by Directory.mu.
@@ -63,7 +63,7 @@ type entry struct {
 
 // New returns an empty Directory. The caller must close it.
 func New(o Overlay) *Directory {
-	entries, _ := simplelru.NewLRU[tapestry.ID, *entry](maxEntries, nil) // The size is valid.
+	entries, _ := lru.New[tapestry.ID, *entry](maxEntries) // The size is valid.
 	return &Directory{overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries), entries: entries}
 }
 

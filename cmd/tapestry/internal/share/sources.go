@@ -7,11 +7,10 @@ import (
 	"path/filepath"
 	"slices"
 
-	lru "github.com/hashicorp/golang-lru/v2"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -24,7 +23,7 @@ type downloads struct {
 	crowd   transfer.Crowd
 	// servers has the last known servers of recent folders. One that shares a new version withdraws
 	// the manifest, but still has most of its files.
-	servers *lru.Cache[tapestry.GUID, []tapestry.Replica]
+	servers lru.Cache[tapestry.GUID, []tapestry.Replica]
 }
 
 func newDownloads(cfg Config, store transfer.Store) *downloads {
