@@ -28,6 +28,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
@@ -54,6 +55,7 @@ type Daemon struct {
 	stopWatcher context.CancelFunc
 	host        host.Host
 	node        *tapestry.Node
+	hosts       *hosts.Directory
 	server      http.Server
 	socket      net.Listener // of server
 	retries     *job.Group   // see writeOrRetry
@@ -197,6 +199,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	}
 	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
+		d.hosts = hosts.New(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
@@ -311,6 +314,7 @@ func (d *Daemon) Close() error {
 		err = errors.Join(err, m.Close())
 	}
 	if d.node != nil {
+		d.hosts.Close()
 		err = errors.Join(err, d.node.Close())
 	}
 	if d.forwarder != nil {
