@@ -20,7 +20,6 @@ const scrapeMaxAge = 200 * time.Millisecond
 
 // watchHealth registers the remaining parts, and logs the conditions of all until ctx is done.
 func (d *Daemon) watchHealth(ctx context.Context) error {
-	d.health.Register("files", d.files.Conditions)
 	d.health.Register("mirror", d.mirrorConditions)
 	d.health.Register("host", d.hostConditions)
 	d.health.Conditions(0) // Log the problems of the start before "ready".

@@ -9,7 +9,13 @@ import (
 // Conditions lists the shared folders and published files that the disk no longer has.
 func (s *Service) Conditions() (all []health.Condition) {
 	for _, sh := range s.shares.all() {
-		if s.watch.stateOf(sh.Current.GUID) == suspended {
+		if sh.lost {
+			all = append(all, health.Condition{
+				Kind: "manifest_lost", Subject: sh.Dir, Severity: health.Error,
+				Text: fmt.Sprintf("the folder %q is not served: its manifest %s is missing or damaged", sh.Dir, sh.manifest),
+				Fix:  "tapestry share DIR     # an unchanged folder keeps its GUID",
+			})
+		} else if s.watch.stateOf(sh.Current.GUID) == suspended {
 			all = append(all, health.Condition{
 				Kind: "folder_missing", Subject: sh.Dir, Severity: health.Error,
 				Text: fmt.Sprintf("the shared folder %s is not served: its files are missing, changed or unreadable", sh.Dir),

@@ -3,14 +3,12 @@ package share
 import (
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -45,20 +43,6 @@ func (s *Service) Objects(check bool) []control.Object {
 		}
 	}
 	return objects
-}
-
-// Conditions reports the folders that cannot be served because their stored manifests are lost.
-func (s *Service) Conditions() (all []health.Condition) {
-	for _, sh := range s.shares.all() {
-		if sh.lost {
-			all = append(all, health.Condition{
-				Kind: "manifest_lost", Subject: sh.Dir, Severity: health.Error,
-				Text: fmt.Sprintf("the folder %q is not served: its manifest %s is missing or damaged", sh.Dir, sh.manifest),
-				Fix:  "tapestry share DIR     # an unchanged folder keeps its GUID",
-			})
-		}
-	}
-	return all
 }
 
 // describe is like objectOf, but adds what the share table knows.
