@@ -93,7 +93,8 @@ func (c *cli) hint(err error) string {
 	switch control.CodeOf(err) {
 	case control.NoDaemon:
 		if strings.Contains(err.Error(), syscall.EACCES.Error()) {
-			return "the daemon may belong to another user: try it with sudo"
+			return "the daemon may belong to another user: try it with sudo; to get and share files as yourself, put TAPESTRY_JOIN=TOKEN " +
+				"(from sudo tapestry invite) into ~/.config/tapestry/tapestry.env, and run: systemctl --user enable --now tapestry"
 		}
 		return "start a daemon with: tapestry daemon; or select a running one with --state"
 	case control.NotJoined:

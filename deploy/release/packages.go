@@ -62,12 +62,15 @@ func packageContents(p *binary, a *assets) (files.Contents, error) {
 		return os.WriteFile(path, data, 0o644)
 	}
 	add(p.path, "/usr/bin/tapestry", 0o755)
-	unit, err := os.ReadFile(filepath.Join(a.source, "deploy", "tapestry.service"))
-	if err != nil {
-		return nil, err
-	}
-	if err := addGenerated("tapestry.service", "/usr/lib/systemd/system/tapestry.service", bytes.ReplaceAll(unit, []byte("/usr/local/bin"), []byte("/usr/bin"))); err != nil {
-		return nil, err
+	for _, u := range []struct{ file, manager string }{{"tapestry.service", "system"}, {"tapestry-user.service", "user"}} {
+		unit, err := os.ReadFile(filepath.Join(a.source, "deploy", u.file))
+		if err != nil {
+			return nil, err
+		}
+		unit = bytes.ReplaceAll(unit, []byte("/usr/local/bin"), []byte("/usr/bin"))
+		if err := addGenerated(u.file, "/usr/lib/systemd/"+u.manager+"/tapestry.service", unit); err != nil {
+			return nil, err
+		}
 	}
 	pages, err := os.ReadDir(a.man)
 	if err != nil {

@@ -39,7 +39,7 @@ func TestPackageIsReproducibleAndSelfContained(t *testing.T) {
 	unpack(t, packages[0], root)
 	for _, name := range []string{
 		"usr/lib/systemd/system/tapestry.service", "usr/share/man/man1/tapestry-publish.1.gz", "usr/share/man/man1/tapestry.1.gz",
-		"usr/share/bash-completion/completions/tapestry", "usr/share/doc/tapestry/THIRD-PARTY-LICENSES.gz",
+		"usr/lib/systemd/user/tapestry.service", "usr/share/bash-completion/completions/tapestry", "usr/share/doc/tapestry/THIRD-PARTY-LICENSES.gz",
 	} {
 		if s, err := os.Stat(filepath.Join(root, name)); err != nil || s.Size() < 200 {
 			t.Errorf("%s: %v, %v", name, s, err)

@@ -93,7 +93,13 @@ func TestKubernetesManifest(t *testing.T) {
 
 // systemd gives a stopped daemon enough time to leave the overlay.
 func TestSystemdUnit(t *testing.T) {
-	b, err := os.ReadFile("../../../deploy/tapestry.service")
+	for _, name := range []string{"tapestry.service", "tapestry-user.service"} {
+		t.Run(name, func(t *testing.T) { checkUnit(t, "../../../deploy/"+name) })
+	}
+}
+
+func checkUnit(t *testing.T, path string) {
+	b, err := os.ReadFile(path)
 	if err != nil {
 		t.Fatal(err)
 	}
