@@ -13,9 +13,10 @@ import (
 const (
 	// pollInterval bounds how late the log learns of a change.
 	pollInterval = 2 * time.Second
-	// readTimeout is how long a reader waits for a part, before it uses the part's previous report.
-	// Kubernetes gives a probe one second.
-	readTimeout = 500 * time.Millisecond
+	// How long a reader waits for a part, before it uses the part's previous report: a probe, which
+	// Kubernetes gives one second, and a reader that wants fresh reports.
+	probeTimeout = 500 * time.Millisecond
+	readTimeout  = 5 * time.Second
 	// stallTimeout is the duration from which a missing report is a condition itself.
 	stallTimeout = 30 * time.Second
 	// relogInterval is the minimum time between two log lines about one lasting condition.
@@ -86,16 +87,16 @@ func (r *Registry) Update() {
 }
 
 // Conditions returns the current conditions, the most severe first, and then the most recent. It
-// reuses reports that are younger than maxAge. A part that hangs does not block it.
+// reuses reports that are younger than maxAge, and with a positive maxAge it is quick enough for
+// probes. A part that hangs only delays it.
 func (r *Registry) Conditions(maxAge time.Duration) []Condition {
-	ctx, cancel := context.WithTimeout(context.Background(), readTimeout)
-	defer cancel()
-	for _, done := range r.query(maxAge) {
-		select {
-		case <-done:
-		case <-ctx.Done():
-		}
+	timeout := probeTimeout
+	if maxAge == 0 {
+		timeout = readTimeout
+		r.wait(timeout) // The reports in flight may predate the call.
 	}
+	r.query(maxAge)
+	r.wait(timeout)
 	all := r.merge()
 	order := []Severity{Critical, Error, Warning}
 	slices.SortFunc(all, func(a, b Condition) int {
@@ -105,8 +106,8 @@ func (r *Registry) Conditions(maxAge time.Duration) []Condition {
 	return all
 }
 
-// query starts the reports that are due, and returns those that are worth waiting for.
-func (r *Registry) query(maxAge time.Duration) (running []<-chan struct{}) {
+// query starts the reports that are due.
+func (r *Registry) query(maxAge time.Duration) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	for _, p := range r.parts {
@@ -115,11 +116,25 @@ func (r *Registry) query(maxAge time.Duration) (running []<-chan struct{}) {
 			p.running = make(chan struct{})
 			go r.collect(p)
 		}
-		if p.running != nil && time.Since(p.began) < readTimeout {
-			running = append(running, p.running)
+	}
+}
+
+// wait waits until each report in flight has ended, or has run for timeout.
+func (r *Registry) wait(timeout time.Duration) {
+	var inFlight []part
+	r.mu.Lock()
+	for _, p := range r.parts {
+		if p.running != nil {
+			inFlight = append(inFlight, *p)
 		}
 	}
-	return running
+	r.mu.Unlock()
+	for _, p := range inFlight {
+		select {
+		case <-p.running:
+		case <-time.After(timeout - time.Since(p.began)):
+		}
+	}
 }
 
 func (r *Registry) collect(p *part) {

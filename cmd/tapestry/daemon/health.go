@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 	"os"
+	"slices"
 	"time"
 
 	"github.com/prometheus/client_golang/prometheus"
@@ -29,12 +30,12 @@ func (d *Daemon) watchHealth(ctx context.Context) error {
 }
 
 func (d *Daemon) nodeConditions() []health.Condition {
-	if d.edge.leaving.Load() {
-		return []health.Condition{{
-			Kind: health.NotMember, Severity: health.Critical, Text: "the daemon is shutting down", Fix: "wait, and start it again",
-		}}
-	}
 	s := d.node.Status()
+	if d.edge.leaving.Load() {
+		return slices.Insert(s.Conditions, 0, health.Condition{
+			Kind: health.NotMember, Severity: health.Critical, Text: "the daemon is shutting down", Fix: "wait, and start it again",
+		})
+	}
 	if s.Draining {
 		s.Conditions = append(s.Conditions, health.Condition{
 			Kind: "drained", Severity: health.Warning, Text: "this node is drained, so lookups do not return it",
@@ -46,9 +47,12 @@ func (d *Daemon) nodeConditions() []health.Condition {
 
 // serveReadiness is /readyz for operators: it includes the causes, and all conditions.
 func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
-	state := d.node.Status().State
+	s := d.node.Status()
+	reasons := health.Reasons(s.Conditions, true)
 	all := d.health.Conditions(scrapeMaxAge)
-	reasons := health.Reasons(all, true)
+	if len(health.Reasons(all, true)) != len(reasons) { // Readiness has just changed.
+		all = d.health.Conditions(time.Nanosecond)
+	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
 	if len(reasons) > 0 {
@@ -57,7 +61,7 @@ func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	_ = json.NewEncoder(w).Encode(struct { // It fails only if the client has disconnected.
 		delegated.Readiness
 		Conditions []health.Condition `json:"conditions,omitempty"`
-	}{delegated.Readiness{Ready: len(reasons) == 0, State: state, Reasons: reasons}, all})
+	}{delegated.Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}, all})
 }
 
 // A conditionCollector counts conditions. Subjects are not labels, because peers and clients
