@@ -35,6 +35,7 @@ type performance struct {
 	rate        float64 // bytes per second
 	measured    time.Time
 	bannedUntil time.Time
+	used        time.Time
 }
 
 // with calls f with the record of a source.
@@ -55,6 +56,19 @@ func (h *History) with(name string, f func(*performance)) {
 	f(p)
 	if !ok && *p != (performance{}) {
 		h.sources.Add(name, p)
+	}
+	p.used = time.Now()
+	h.expire()
+}
+
+// expire deletes the records that have been unused for banTime, which outlasts all their contents.
+func (h *History) expire() {
+	for {
+		_, p, ok := h.sources.GetOldest()
+		if !ok || time.Since(p.used) <= banTime {
+			return
+		}
+		h.sources.RemoveOldest()
 	}
 }
 

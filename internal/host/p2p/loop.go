@@ -79,6 +79,7 @@ func (l *loop) run() {
 	defer timer.Stop()
 	sweep := time.NewTicker(l.cfg.IdleGrace / 3)
 	defer sweep.Stop()
+	expiry := l.clock.now().Add(expiryInterval)
 	l.step(func() { l.machine.Start(l) })
 	for {
 		l.flush()
@@ -103,6 +104,10 @@ func (l *loop) run() {
 		case <-sweep.C:
 			l.recheckCredentials()
 			l.sweep()
+			if expiry.Before(l.now) {
+				expiry = l.now.Add(expiryInterval)
+				l.expireRecords()
+			}
 		case <-l.pendingReady():
 		}
 		l.runPending()

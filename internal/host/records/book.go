@@ -1,6 +1,8 @@
 package records
 
 import (
+	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -21,6 +23,7 @@ type Book struct {
 	entries lru.Cache[idspace.ID, bookEntry]
 	seeds   lru.Cache[idspace.ID, peer.AddrInfo]
 	routers lru.Cache[idspace.ID, struct{}] // the nodes that clients name as their routers
+	mu      sync.Mutex                      // serializes Add and touch with Expire
 }
 
 // maxSeeds bounds the number of stored seeds, because sources may keep returning new ones.
@@ -30,6 +33,7 @@ type bookEntry struct {
 	peer        peer.ID
 	record      *wire.NodeRecord // nil if only the peer ID is known
 	restartedAt time.Time        // when a record of a higher generation last replaced another
+	used        *atomic.Bool     // since the last Expire
 }
 
 // NewBook returns an address book for node self that holds up to size records.
@@ -46,7 +50,7 @@ func NewBook(self idspace.ID, size int) (*Book, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &Book{self, entries, seeds, routers}, nil
+	return &Book{self: self, entries: entries, seeds: seeds, routers: routers}, nil
 }
 
 // IDOf returns the node ID of a peer (docs/protocol.md §2.1).
@@ -58,7 +62,13 @@ func (b *Book) Add(r *wire.NodeRecord) {
 	if id == b.self {
 		return
 	}
-	e, _ := b.entries.Peek(id)
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	e, ok := b.entries.Peek(id)
+	if !ok {
+		e.used = new(atomic.Bool)
+	}
+	e.used.Store(true)
 	if e.record != nil && !r.Newer(e.record) {
 		return
 	}
@@ -69,6 +79,40 @@ func (b *Book) Add(r *wire.NodeRecord) {
 	b.entries.Add(id, e)
 	for _, router := range wire.IDs(r.Routers) {
 		b.routers.Add(router, struct{}{})
+	}
+}
+
+// touch is like Contains, and marks the record as used.
+func (b *Book) touch(id idspace.ID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	e, ok := b.entries.Peek(id)
+	if ok {
+		e.used.Store(true)
+	}
+	return ok || id == b.self
+}
+
+// Expire deletes the records that are not needed, and have been neither received nor read by Peer
+// since the previous call. It starts with the oldest, and leaves at least minLen.
+func (b *Book) Expire(minLen int, needed func(idspace.ID, peer.ID) bool) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	named := map[idspace.ID]bool{}
+	for _, e := range b.entries.Values() {
+		id, used := IDOf(e.peer), e.used.Swap(false)
+		if !used && b.Len() > minLen && !needed(id, e.peer) {
+			b.entries.Remove(id)
+			continue
+		}
+		for _, router := range wire.IDs(e.record.Routers) {
+			named[router] = true
+		}
+	}
+	for _, router := range b.routers.Keys() {
+		if !named[router] {
+			b.routers.Remove(router)
+		}
 	}
 }
 
@@ -90,6 +134,7 @@ func (b *Book) Len() int { return b.entries.Len() }
 // Peer returns the peer ID of a node.
 func (b *Book) Peer(id idspace.ID) (peer.ID, bool) {
 	if e, ok := b.entries.Get(id); ok {
+		e.used.Store(true)
 		return e.peer, true
 	}
 	s, ok := b.seeds.Get(id)

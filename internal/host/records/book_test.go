@@ -49,3 +49,26 @@ func TestBookKeepsNewestRecordAndSeedAddrs(t *testing.T) {
 		t.Errorf("peer %v", q)
 	}
 }
+
+func TestBookExpiresUnusedRecords(t *testing.T) {
+	const read, received, needed, older, newer = 0, 1, 2, 3, 4
+	for minLen, want := range map[int]int{0: 3, 3: 3, 4: 4, 5: 5, 6: 5} {
+		b, _ := NewBook(idspace.ID{}, 10)
+		var ids, routers [5]idspace.ID
+		for i := range ids {
+			p := fmt.Sprint("peer ", i)
+			ids[i], routers[i] = IDOf(peer.ID(p)), idspace.ID{1, byte(i)}
+			b.Add(&wire.NodeRecord{Peer: []byte(p), Routers: routers[i][:]})
+		}
+		isNeeded := func(id idspace.ID, _ peer.ID) bool { return id == ids[needed] }
+		b.Expire(minLen, isNeeded)
+		b.Peer(ids[read])
+		b.touch(ids[received])
+		b.Expire(minLen, isNeeded)
+		for rank, i := range []int{read, received, needed, newer, older} {
+			if kept := rank < want; b.Contains(ids[i]) != kept || b.IsRouter(routers[i]) != kept {
+				t.Errorf("minLen %d, node %d: record %v, router %v, want %v", minLen, i, b.Contains(ids[i]), b.IsRouter(routers[i]), kept)
+			}
+		}
+	}
+}

@@ -67,7 +67,7 @@ func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle
 	}
 	hash := sha256.Sum256(raw)
 	if id, ok := v.valid.Get(hash); ok {
-		if id.IsZero() || v.book.Contains(id) {
+		if id.IsZero() || v.book.touch(id) {
 			return nil
 		}
 		rec, err := r.Node() // The record is valid, but was evicted from the book.
