@@ -147,7 +147,7 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	defer cancel()
 	spec.Name = strings.ToLower(spec.Name)
 	spec = f.inherit(spec)
-	t := f.newTunnels(spec.Name, "connect", spec.trusts)
+	t := f.newTunnels(f.metrics.piped.label(spec.Name), "connect", spec.trusts)
 	d := f.dialers.acquire(spec)
 	defer d.release()
 	remote, err := d.DialContext(ctx, "tcp", spec.Name)

@@ -3,10 +3,14 @@ package forward
 import (
 	"fmt"
 	"sync"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/service"
 )
+
+// dialerTTL is how long an unused dialer is kept at least.
+const dialerTTL = 24 * time.Hour
 
 // A dialerCache shares one dialer among all users of a service with the same options. A dialer is
 // closed with its last user unless keep was called, so that a request to the proxy for a name that
@@ -19,10 +23,11 @@ type dialerCache struct {
 
 type cachedDialer struct {
 	*service.Dialer
-	cache *dialerCache
-	key   string
-	users int
-	kept  bool
+	cache    *dialerCache
+	key      string
+	users    int
+	kept     bool
+	released time.Time
 }
 
 // acquire returns the dialer for spec, which the caller must release.
@@ -33,11 +38,22 @@ func (c *dialerCache) acquire(spec ConnectSpec) *cachedDialer {
 	defer c.mu.Unlock()
 	d := c.entries[key]
 	if d == nil {
+		c.expire()
 		d = &cachedDialer{Dialer: service.NewDialer(c.node, spec.dialOptions()...), cache: c, key: key}
 		c.entries[key] = d
 	}
 	d.users++
 	return d
+}
+
+// expire closes the dialers that have been unused for dialerTTL. Their connections stay open.
+func (c *dialerCache) expire() {
+	for key, d := range c.entries {
+		if d.users == 0 && time.Since(d.released) > dialerTTL {
+			delete(c.entries, key)
+			d.Close()
+		}
+	}
 }
 
 // keep retains the dialer for later users. An idle dialer ends its watch and sessions by itself.
@@ -51,6 +67,7 @@ func (d *cachedDialer) release() {
 	d.cache.mu.Lock()
 	defer d.cache.mu.Unlock()
 	d.users--
+	d.released = time.Now()
 	if d.users == 0 && !d.kept {
 		delete(d.cache.entries, d.key)
 		d.Close()

@@ -1,6 +1,8 @@
 package forward
 
 import (
+	"sync"
+
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/prometheus/client_golang/prometheus/promauto"
 )
@@ -9,6 +11,27 @@ import (
 type metrics struct {
 	connections, bytes                  *prometheus.CounterVec
 	open, published, backends, replicas *prometheus.GaugeVec
+	piped                               *labelSet // the services of Pipe, which its callers choose
+}
+
+// maxLabels is the capacity of a labelSet.
+const maxLabels = 256
+
+// A labelSet bounds the number of values of a label.
+type labelSet struct {
+	mu    sync.Mutex
+	names map[string]bool
+}
+
+// label returns name, or "*" if the set is full of others.
+func (s *labelSet) label(name string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if !s.names[name] && len(s.names) == maxLabels {
+		return "*"
+	}
+	s.names[name] = true
+	return name
 }
 
 func newMetrics(r prometheus.Registerer) metrics {
@@ -19,6 +42,7 @@ func newMetrics(r prometheus.Registerer) metrics {
 		return promauto.With(r).NewGaugeVec(prometheus.GaugeOpts{Name: name, Help: help}, labels)
 	}
 	return metrics{
+		piped:       &labelSet{names: map[string]bool{}},
 		connections: counter("tapestry_service_connections_total", "Connections that were forwarded, that were denied, or that failed to reach the backend or a replica.", "service", "role", "result"),
 		bytes:       counter("tapestry_service_bytes_total", "Bytes sent to and received from the overlay.", "service", "role", "direction"),
 		open:        gauge("tapestry_service_open_connections", "Connections that are being forwarded.", "service", "role"),
