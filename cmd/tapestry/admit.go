@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // admitOptions holds the flags of the admit command.
@@ -53,7 +54,11 @@ the nodes: it can admit any node.`,
 			if err != nil {
 				return err
 			}
-			return c.certify(args[0], cfg.Network, a)
+			node, err := c.toPeerID(cmd, args[0])
+			if err != nil {
+				return cmdline.Usage(err)
+			}
+			return c.certify(node, cfg.Network, a)
 		},
 	}
 	flags := cmd.Flags()
@@ -99,7 +104,7 @@ func (c *cli) certify(node, network string, a admitOptions) error {
 	}
 	p, err := peer.Decode(node)
 	if err != nil {
-		return cmdline.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, err))
+		return cmdline.Usage(fmt.Errorf("%q is not a peer ID (see tapestry id): %w", node, input.IdentityError(node, err)))
 	}
 	if a.validity < time.Second {
 		return cmdline.Usage(fmt.Errorf("--for %v: want a duration such as 8760h", a.validity))

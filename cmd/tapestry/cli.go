@@ -25,6 +25,9 @@ import (
 type cli struct {
 	termui.UI
 
+	socket      string          // of the daemon that the subcommand uses, if any
+	namesClient *control.Client // see requestHosts
+
 	timeout     time.Duration // --timeout; 0 selects the subcommand's default
 	running     bool          // argument validation has passed and the subcommand has started
 	commandPath string        // for example "tapestry locate"
@@ -86,7 +89,7 @@ mirror install and mirror uninstall do not need a running daemon.`,
 	flags.String("socket", "", "control socket (default: control.sock in the state directory, otherwise the system service's socket)")
 	root.AddCommand(
 		c.daemon(), c.invite(), c.join(), c.publish(), c.share(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
-		c.expose(), c.connect(), c.services(),
+		c.expose(), c.connect(), c.services(), c.ping(),
 		c.drain(), c.reload(), c.status(), c.doctor(), c.peers(), c.id(), c.admit(), c.mirror(), c.version(), c.demo(),
 	)
 	root.AddCommand(c.fullBuildCommands()...)
@@ -203,7 +206,8 @@ func (c *cli) client(cmd *cobra.Command, timeout time.Duration) (*control.Client
 	if c.timeout != 0 {
 		timeout = c.timeout
 	}
-	return control.NewClient(selectSocket(cfg, defaultState(), serviceState), timeout), nil
+	c.socket = selectSocket(cfg, defaultState(), serviceState)
+	return control.NewClient(c.socket, timeout), nil
 }
 
 // defaultState returns the state directory that applies without a setting, or "" if there is none.

@@ -45,7 +45,7 @@ func accessFlags(flags *pflag.FlagSet) {
 	flags.String("allow-file", "", "file with the peer IDs or node IDs of all nodes of a private overlay, one per line (default: any node may join)")
 	flags.StringArray("operator", nil, "ID of a trusted operator; the daemon accepts only nodes with a certificate from one (see tapestry admit); repeatable (default: no certificates required)")
 	flags.String("certificate-file", "", "file with this node's certificate, required by daemons that run with --operator")
-	flags.String("revoked-file", "", "file of revoked certificates, one serial number or peer ID per line")
+	flags.String("revoked-file", "", "file of revoked certificates, one serial number, peer ID or node ID per line")
 	flags.String("swarm-key-file", "", "file with the pre-shared key of a private network, in IPFS format; TCP only")
 }
 

@@ -124,17 +124,18 @@ func (c *cli) hint(err error) string {
 
 // printError prints err and its hint to standard error.
 func (c *cli) printError(err error) {
+	text := c.annotate(token.Redact(err.Error()))
 	if c.JSON {
 		name := control.CodeOf(err)
 		if exitCode(err) == exitUsage {
 			name = "usage"
 		}
 		termui.WriteJSON(c.Err, map[string]any{"error": map[string]any{
-			"code": name, "message": token.Redact(err.Error()), "hint": c.hint(err),
+			"code": name, "message": text, "hint": c.hint(err),
 		}})
 		return
 	}
-	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(token.Redact(strings.TrimPrefix(err.Error(), "tapestry: "))))
+	fmt.Fprintf(c.Err, "tapestry: %s\n", termui.Escape(strings.TrimPrefix(text, "tapestry: ")))
 	if h := c.hint(err); h != "" {
 		fmt.Fprintf(c.Err, "hint: %s\n", h)
 	}

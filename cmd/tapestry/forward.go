@@ -112,7 +112,12 @@ To keep the port open permanently, use the daemon's setting connect.`,
 		},
 		RunE: func(cmd *cobra.Command, args []string) error {
 			spec := forward.ConnectSpec{Name: args[0]}
-			err := setOptions(options, spec.Set)
+			err := setOptions(options, func(key, value string) (err error) {
+				if key == "peer" {
+					value, err = c.toPeerID(cmd, value)
+				}
+				return cmp.Or(err, spec.Set(key, value))
+			})
 			if err == nil && !stdio {
 				spec.Listen = forward.ExpandAddress(args[1])
 				err = spec.Validate()
@@ -215,6 +220,7 @@ func (c *cli) keepRunning(ctx context.Context, run func(emit func(forward.Event)
 
 // printEvent prints a change of a service. A closed output does not stop the service.
 func (c *cli) printEvent(e forward.Event) {
+	e.Text = c.annotate(e.Text)
 	if e.Warning && !c.JSON {
 		fmt.Fprintln(c.Err, "warning:", termui.Escape(e.Text))
 	} else {
@@ -237,6 +243,7 @@ replica is active if this host's connections would go to it, and standby if near
 			if err != nil {
 				return err
 			}
+			c.fillHosts(serviceHosts(a.Services))
 			return c.Print(a, func(w io.Writer) { serviceTable(w, a.Services) })
 		},
 	}
@@ -247,20 +254,20 @@ func serviceTable(w io.Writer, services []control.Service) {
 		fmt.Fprintln(w, "no services")
 		return
 	}
-	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "STATE")
+	termui.Row(w, "SERVICE", "PEER", "ZONE", "RTT", "HOST", "STATE")
 	for _, s := range services {
 		for _, reason := range s.Down {
-			termui.Row(w, s.Name, "-", "-", "-", "down on this host: "+reason)
+			termui.Row(w, s.Name, "-", "-", "-", "-", "down on this host: "+reason)
 		}
 		if len(s.Replicas)+len(s.Down) == 0 {
-			termui.Row(w, s.Name, "-", "-", "-", cmp.Or(s.Error, "no replicas"))
+			termui.Row(w, s.Name, "-", "-", "-", "-", cmp.Or(s.Error, "no replicas"))
 		}
 		for _, r := range s.Replicas {
 			rtt := "-"
 			if r.RTTMs > 0 {
 				rtt = termui.Millis(r.RTTMs)
 			}
-			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, r.State)
+			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, cmp.Or(r.Host, "-"), r.State)
 		}
 	}
 }

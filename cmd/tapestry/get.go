@@ -1,6 +1,7 @@
 package main
 
 import (
+	"bufio"
 	"cmp"
 	"context"
 	"errors"
@@ -14,6 +15,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"golang.org/x/term"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
@@ -22,6 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -132,7 +135,7 @@ func (g *getCommand) toStream(ctx context.Context) error {
 	defer body.Close()
 	g.bar.Clear() // The output may be the terminal that shows the bar.
 	if g.to == "" {
-		return download.CopyVerified(g.Out, body, g.guid)
+		return g.toStdout(bufio.NewReader(body))
 	}
 	f, err := os.OpenFile(g.to, os.O_WRONLY, 0)
 	if err != nil {
@@ -142,6 +145,20 @@ func (g *getCommand) toStream(ctx context.Context) error {
 		return err
 	}
 	return g.printFile(g.to, got)
+}
+
+// toStdout writes the object to standard output, but not a folder's manifest to a terminal.
+func (g *getCommand) toStdout(body *bufio.Reader) error {
+	if f, ok := g.Out.(*os.File); ok && term.IsTerminal(int(f.Fd())) {
+		start, err := body.Peek(len(folder.Magic) + 1)
+		if err != nil && err != io.EOF {
+			return err
+		}
+		if download.BeginsManifest(start) {
+			return cmdline.Usage(fmt.Errorf("the object is a folder; download it with: tapestry get %s -o DIR%s", g.guid, stateFlag(g.cmd)))
+		}
+	}
+	return download.CopyVerified(g.Out, body, g.guid)
 }
 
 // toDisk writes a file or folder to g.to, following symbolic links. old describes what is there, or
@@ -232,10 +249,19 @@ func (g *getCommand) progress(done, total int64) { g.bar.AdvanceBytes("fetching"
 
 func (g *getCommand) printFile(path string, got control.Fetched) error {
 	g.bar.Clear()
+	got = g.withHost(got)
 	return g.Print(got, func(w io.Writer) {
-		termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", path, termui.Size(got.Size), got.Replica.ID,
+		termui.Row(w, fmt.Sprintf("%s, %s from %s, %s away, %s", path, termui.Size(got.Size), hosts.Label(got.Replica.ID, got.Replica.Host),
 			rtt(got.Replica), termui.Count(got.Hops, "hop")))
 	})
+}
+
+// withHost adds the host name of the server, if one was needed.
+func (g *getCommand) withHost(got control.Fetched) control.Fetched {
+	if id := got.Replica.ID; !id.IsZero() {
+		got.Replica.Host = g.hostNames(id)[id]
+	}
+	return got
 }
 
 func (g *getCommand) publishFile(ctx context.Context, path string) error {

@@ -22,7 +22,7 @@ const maxPathsShown = 10
 func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Version, error) {
 	m, err := folder.Decode(manifest)
 	if err != nil {
-		return folder.Version{}, fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself", err)
+		return folder.Version{}, fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself to a pipe", err)
 	}
 	hints, err := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: m.HintCount(), Times: g.options.Times || g.share})
 	if err != nil && !errors.Is(err, control.ErrOldDaemon) {
@@ -32,6 +32,9 @@ func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Ve
 }
 
 func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control.Fetched) error {
+	if g.JSON {
+		got = g.withHost(got)
+	}
 	if g.dryRun {
 		return g.preview(ctx, v, got)
 	}

@@ -1,8 +1,12 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
 	"io"
+	"regexp"
+	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -52,6 +56,7 @@ unreachable.`,
 			if a.Incomplete != "" {
 				fmt.Fprintln(c.Err, "warning:", termui.Escape(a.Incomplete))
 			}
+			c.fillHosts(replicaHosts(a.Replicas))
 			return c.Print(a, func(w io.Writer) { replicaTable(w, a.Replicas) })
 		},
 	}
@@ -71,9 +76,10 @@ unreachable.`,
 // printWatchEvent prints the current servers of a watched object.
 func (c *cli) printWatchEvent(e control.WatchEvent) {
 	if e.Error != "" {
-		fmt.Fprintln(c.Err, "warning:", termui.Escape(e.Error))
+		fmt.Fprintln(c.Err, "warning:", termui.Escape(c.annotate(e.Error)))
 		return
 	}
+	c.fillHosts(replicaHosts(e.Replicas))
 	_ = c.Print(e.LocateReply, func(w io.Writer) { // A closed pipe ends the process by SIGPIPE.
 		fmt.Fprintf(w, "%s  %s\n", time.Now().Format(time.TimeOnly), termui.Count(len(e.Replicas), "server"))
 		if len(e.Replicas) > 0 {
@@ -104,20 +110,49 @@ object does not exist.`,
 			if err != nil {
 				return err
 			}
+			fields := replicaHosts(a.Replicas)
+			for _, p := range slices.Concat(a.Paths, a.Laid) {
+				for i, h := range p.Hops {
+					fields[&p.Hops[i].Host] = h.Node
+				}
+			}
+			names := c.fillHosts(fields)
 			text := a.Text
 			a.Text = ""
-			return c.Print(a, func(w io.Writer) { fmt.Fprint(w, text) })
+			return c.Print(a, func(w io.Writer) { traceTables(w, text, names) })
 		},
 	}
 	appFlag(cmd, &app)
 	return cmd
 }
 
+// The lines of tapestry.Explanation.String that show a node, and the gaps between their cells.
+var (
+	traceRow = regexp.MustCompile(`^(  server )?([0-9a-f]{40}|NODE)  `)
+	traceGap = regexp.MustCompile(`\b  +`)
+)
+
+// traceTables writes the text of a trace with an additional column of host names.
+func traceTables(w io.Writer, text string, names map[tapestry.ID]string) {
+	for line := range strings.Lines(text) {
+		m := traceRow.FindStringSubmatch(line)
+		if m == nil {
+			fmt.Fprint(w, line)
+			continue
+		}
+		host := "HOST"
+		if id, err := tapestry.ParseID(m[2]); err == nil {
+			host = cmp.Or(names[id], "-")
+		}
+		termui.Row(w, termui.Cells(traceGap.ReplaceAllString(strings.TrimSuffix(line, "\n"), "\t")), host)
+	}
+}
+
 // replicaTable writes one row per replica, in the given order (nearest first).
 func replicaTable(w io.Writer, replicas []control.Replica) {
-	termui.Row(w, "SERVER", "RTT", "PEER", "ADDRESS")
+	termui.Row(w, "SERVER", "RTT", "PEER", "ADDRESS", "HOST")
 	for _, r := range replicas {
-		termui.Row(w, r.ID, rtt(r), r.Peer, firstAddr(r))
+		termui.Row(w, r.ID, rtt(r), r.Peer, firstAddr(r), cmp.Or(r.Host, "-"))
 	}
 }
 

@@ -9,6 +9,13 @@
 // subcommands call a running daemon (package daemon) through its control API (package control).
 package main
 
-import "os"
+import (
+	"os"
 
-func main() { os.Exit(run(os.Args[1:])) }
+	"github.com/tapestry-dolr/tapestry/internal/health"
+)
+
+func main() {
+	health.OmitGoAdvice()
+	os.Exit(run(os.Args[1:]))
+}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
@@ -134,7 +135,7 @@ func preheatTable(w io.Writer, report mirror.PreheatReport) {
 		if n.Reason != "" {
 			result += ": " + n.Reason
 		}
-		termui.Row(w, fmt.Sprintf("%.12s", n.Node), cmp.Or(n.Host, "-"), cmp.Or(n.Zone, "-"), size, result)
+		termui.Row(w, fmt.Sprintf("%.12s", n.Node), cmp.Or(hosts.Clean(n.Host), "-"), cmp.Or(n.Zone, "-"), size, result)
 	}
 	for _, part := range report.Missing {
 		termui.Row(w, part.Prefix.String()+"…", "-", "-", "-", "not listed: "+part.Reason)

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -27,12 +28,26 @@ with 4 if some did not respond.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
-				return c.Print(nodes, func(w io.Writer) { nodesTable(w, nodes) })
+				return c.Print(namedNodes(nodes), func(w io.Writer) { nodesTable(w, nodes) })
 			})
 		},
 	}
 	q.flags(cmd)
 	return cmd
+}
+
+// A namedNode is a node in the output of nodes --json.
+type namedNode struct {
+	tapestry.NodeInfo
+	Host string `json:"host,omitempty"`
+}
+
+func namedNodes(nodes []tapestry.NodeInfo) []namedNode {
+	all := []namedNode{}
+	for _, n := range nodes {
+		all = append(all, namedNode{n, hosts.NameOf(n)})
+	}
+	return all
 }
 
 func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
@@ -57,6 +72,9 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 		columns = []any{n.ID}
 		for _, name := range names {
 			value := n.Attributes[name]
+			if name == "host" {
+				value = hosts.NameOf(n)
+			}
 			if value == "" {
 				value = "-"
 			}

@@ -1,15 +1,17 @@
 package main
 
 import (
+	"context"
 	"errors"
+	"fmt"
 	"io"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
@@ -20,8 +22,8 @@ func (c *cli) route() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "route GUID|NODE MESSAGE",
 		Short: "Send a message to an object's nearest server, or to a node",
-		Long: `Send up to 64 KiB to an object's nearest server or to a node, at most once, and print the reply.`,
-		Args: cobra.ExactArgs(2),
+		Long:  `Send up to 64 KiB to an object's nearest server or to a node, at most once, and print the reply. NODE is a host name or an ID, as for ping; a complete node ID needs --node.`,
+		Args:  cobra.ExactArgs(2),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if node && surrogate {
 				return cmdline.Usage(errors.New("--node and --surrogate are mutually exclusive"))
@@ -29,19 +31,22 @@ func (c *cli) route() *cobra.Command {
 			if raced && (node || surrogate) {
 				return cmdline.Usage(errors.New("--raced applies only to messages to objects"))
 			}
-			to, target, err := parseTarget(tapestry.AppID(app), args[0])
+			client, err := c.client(cmd, tapestry.DefaultTimeout)
 			if err != nil {
 				return err
 			}
+			to, target, err := parseTarget(tapestry.AppID(app), args[0])
+			if err != nil && !surrogate && !raced {
+				target = control.ToNode
+				to, err = resolveTarget(cmd.Context(), client, args[0], err)
+			}
 			switch {
+			case err != nil:
+				return err
 			case surrogate:
 				target = control.ToSurrogate
 			case node:
 				target = control.ToNode
-			}
-			client, err := c.client(cmd, tapestry.DefaultTimeout)
-			if err != nil {
-				return err
 			}
 			a, err := client.Route(cmd.Context(), control.RouteRequest{
 				To: to, Target: target, App: tapestry.AppID(app), Message: args[1], Raced: raced,
@@ -49,7 +54,9 @@ func (c *cli) route() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			return c.Print(a, func(w io.Writer) { routeTable(w, a) })
+			names := c.hostNames(append(a.Path, a.Replica.ID)...)
+			a.Replica.Host = names[a.Replica.ID]
+			return c.Print(a, func(w io.Writer) { routeTable(w, a, names) })
 		},
 	}
 	appFlag(cmd, &app)
@@ -67,19 +74,28 @@ func parseTarget(app tapestry.AppID, text string) (tapestry.ID, control.Target, 
 	if id, err := tapestry.ParseID(inner); err == nil {
 		return id, control.ToObject, nil
 	}
-	if p, err := peer.Decode(inner); err == nil {
-		return tapestry.NodeIDFromPeer(p), control.ToNode, nil
+	if id, ok := hosts.ParseIdentity(text); ok {
+		return id, control.ToNode, nil
 	}
 	id, err := parseGUID(app, text)
 	return id, control.ToObject, err
 }
 
-func routeTable(w io.Writer, a control.RouteReply) {
+// resolveTarget looks for a node after parseTarget has rejected text with the error invalid.
+func resolveTarget(ctx context.Context, client *control.Client, text string, invalid error) (tapestry.ID, error) {
+	id, err := resolveNode(ctx, client, text)
+	if code := control.CodeOf(err); code == control.NotFound || code == control.NoDaemon {
+		err = fmt.Errorf("%w, and %v", invalid, err)
+	}
+	return id, err
+}
+
+func routeTable(w io.Writer, a control.RouteReply, names map[tapestry.ID]string) {
 	termui.Row(w, "reply", a.Reply)
-	termui.Row(w, "from", a.Replica.ID)
+	termui.Row(w, "from", hosts.Label(a.Replica.ID, a.Replica.Host))
 	termui.Row(w, "rtt", termui.Millis(a.RTTMs))
 	termui.Row(w, "hops", a.Hops)
 	for i, id := range a.Path {
-		termui.Row(w, map[bool]string{true: "path", false: ""}[i == 0], id)
+		termui.Row(w, map[bool]string{true: "path", false: ""}[i == 0], hosts.Label(id, names[id]))
 	}
 }

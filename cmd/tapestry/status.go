@@ -33,6 +33,10 @@ func (c *cli) status() *cobra.Command {
 			if a.Mirror != nil {
 				addRuntimeBypasses(a.Mirror, runtimes)
 			}
+			for i, condition := range a.Conditions {
+				a.Conditions[i].Text = c.annotate(condition.Text)
+			}
+			a.Node.Unplaced.Reason = c.annotate(a.Node.Unplaced.Reason)
 			return c.Print(a, func(w io.Writer) { statusTable(w, a) })
 		},
 	}
@@ -57,6 +61,11 @@ to non-neighbors are listed too.`,
 				return err
 			}
 			peers := peersOf(a.Node)
+			fields := hostFields{}
+			for i, p := range peers {
+				fields[&peers[i].Host] = p.ID
+			}
+			c.fillHosts(fields)
 			return c.Print(peers, func(w io.Writer) { peersTable(w, peers) })
 		},
 	}
@@ -92,6 +101,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 		state += ", draining"
 	}
 	termui.Row(w, "node", n.ID)
+	if a.Host != "" {
+		termui.Row(w, "host", a.Host)
+	}
 	termui.Row(w, "network", n.Network)
 	termui.Row(w, "state", state)
 	conditionRows(w, doctor.Conditions(a))
@@ -200,6 +212,7 @@ type peerRow struct {
 	tapestry.Neighbor
 	Path    string `json:"path"` // empty without a connection
 	Address string `json:"address"`
+	Host    string `json:"host,omitempty"`
 }
 
 func peersOf(s tapestry.Status) []peerRow {
@@ -211,14 +224,14 @@ func peersOf(s tapestry.Status) []peerRow {
 		if i := slices.IndexFunc(rows, func(r peerRow) bool { return r.ID == c.ID }); i >= 0 {
 			rows[i].Path, rows[i].Address = c.Path, c.Address
 		} else if c.Path != "direct" {
-			rows = append(rows, peerRow{tapestry.Neighbor{ID: c.ID, Mine: "none", Theirs: "none", Level: -1}, c.Path, c.Address})
+			rows = append(rows, peerRow{Neighbor: tapestry.Neighbor{ID: c.ID, Mine: "none", Theirs: "none", Level: -1}, Path: c.Path, Address: c.Address})
 		}
 	}
 	return rows
 }
 
 func peersTable(w io.Writer, neighbors []peerRow) {
-	termui.Row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE", "PATH")
+	termui.Row(w, "NODE", "RTT", "MINE", "THEIRS", "LEVEL", "STATE", "HOST", "PATH")
 	for _, nb := range neighbors {
 		level, state, rtt := fmt.Sprint(nb.Level), "ok", "-"
 		if nb.Level < 0 {
@@ -230,7 +243,7 @@ func peersTable(w io.Writer, neighbors []peerRow) {
 		if nb.RTTMs > 0 {
 			rtt = termui.Millis(nb.RTTMs)
 		}
-		termui.Row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state, cmp.Or(nb.Path, "-"))
+		termui.Row(w, nb.ID, rtt, nb.Mine, nb.Theirs, level, state, cmp.Or(nb.Host, "-"), cmp.Or(nb.Path, "-"))
 	}
 }
 

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -134,18 +135,18 @@ func (e *LimitError) Error() string {
 	if e.RetryAfter > 0 {
 		fmt.Fprintf(&b, "; try again in %v", e.RetryAfter.Round(time.Millisecond))
 	} else if len(e.Refusals) > 0 && limitSettings[e.Refusals[0].Limit] != "" {
-		b.WriteString("; raise " + limitSettings[e.Refusals[0].Limit])
+		b.WriteString("; raise " + limitSettings[e.Refusals[0].Limit] + health.GoAdvice(" (WithLimits)"))
 	}
 	return b.String()
 }
 
 // limitSettings maps each LimitRefusal.Limit to the settings that can cause it.
 var limitSettings = map[string]string{
-	env.LimitOf(wire.Limit_LIMIT_SERVER).String(): "--max-pointer-memory, or --max-server-pointers if it is set, on that node (WithLimits)",
-	env.LimitOf(wire.Limit_LIMIT_NODE).String():   "--max-pointers on that node (WithLimits)",
-	env.LimitOf(wire.Limit_LIMIT_BYTES).String():  "--max-pointer-memory, or --max-pointer-bytes if it is set, on that node (WithLimits)",
-	env.LimitOf(wire.Limit_LIMIT_PEER).String():   "--max-pointer-memory, or --max-pointers if it is set, on that node (WithLimits)",
-	env.LimitServed.String():                      "--max-published (WithLimits)",
+	env.LimitOf(wire.Limit_LIMIT_SERVER).String(): "--max-pointer-memory, or --max-server-pointers if it is set, on that node",
+	env.LimitOf(wire.Limit_LIMIT_NODE).String():   "--max-pointers on that node",
+	env.LimitOf(wire.Limit_LIMIT_BYTES).String():  "--max-pointer-memory, or --max-pointer-bytes if it is set, on that node",
+	env.LimitOf(wire.Limit_LIMIT_PEER).String():   "--max-pointer-memory, or --max-pointers if it is set, on that node",
+	env.LimitServed.String():                      "--max-published",
 }
 
 // Unwrap returns ErrLimit.

@@ -7,6 +7,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -39,7 +40,7 @@ func (c Config) Operators() (all []peer.ID, err error) {
 	for _, text := range c.Operator {
 		id, err := peer.Decode(text)
 		if err != nil {
-			return nil, fmt.Errorf("operator: %q: want an ID printed by tapestry admit --new-key: %w", text, err)
+			return nil, fmt.Errorf("operator: %q: want an ID printed by tapestry admit --new-key: %w", text, input.IdentityError(text, err))
 		}
 		all = append(all, id)
 	}

@@ -144,6 +144,7 @@ type Replica struct {
 	Addrs    []string    `json:"addrs"`
 	RTTMs    float64     `json:"rtt_ms"`
 	Measured bool        `json:"measured"`
+	Host     string      `json:"host,omitempty"`
 }
 
 // RouteRequest asks to send a message to an object or a node.
@@ -223,6 +224,7 @@ type Hop struct {
 	Pointers int         `json:"pointers"`
 	RTTMs    float64     `json:"rtt_ms"`
 	HeldMs   float64     `json:"held_ms"`
+	Host     string      `json:"host,omitempty"`
 }
 
 // StatusRequest asks for the state of the daemon. With Wait, the daemon replies only after it has
@@ -242,6 +244,7 @@ type StatusReply struct {
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
 	Mirror  *MirrorStatus   `json:"mirror,omitempty"` // nil if the mirror is disabled
 	Access  Access          `json:"access"`
+	Host    string          `json:"host,omitempty"`
 	// Conditions lists the current problems of all parts, the most severe first. It is nil for
 	// daemons up to 0.3.0.
 	Conditions []tapestry.Condition `json:"conditions"`

@@ -61,6 +61,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(ServiceAPI); ok {
 		serveServices(mux, api)
 	}
+	if api, ok := api.(HostAPI); ok {
+		serveHosts(mux, api)
+	}
 	if api, ok := api.(Piper); ok {
 		mux.Handle("POST /v1/pipe", servePipe(api))
 	}

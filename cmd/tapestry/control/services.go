@@ -55,6 +55,7 @@ type ServiceReplica struct {
 	Zone  string  `json:"zone"`
 	RTTMs float64 `json:"rtt_ms"`
 	State string  `json:"state"` // a service.State
+	Host  string  `json:"host,omitempty"`
 }
 
 // WatchEvent holds the current servers of an object, or the reason why they are unknown for now.

@@ -21,12 +21,12 @@ import (
 type credentials struct {
 	certificate string // the daemon's own certificate; empty if it needs none
 	serials     map[uint64]bool
-	peers       map[peer.ID]bool
+	peers       map[tapestry.ID]bool
 }
 
 // revokes reports whether c is revoked, by serial number or by peer ID.
 func (a *credentials) revokes(c admission.Certificate) bool {
-	return a.serials[c.Serial] || a.peers[c.Peer]
+	return a.serials[c.Serial] || a.peers[tapestry.NodeIDFromPeer(c.Peer)]
 }
 
 // openAdmission reads the certificate and revocation files at startup.
@@ -90,14 +90,14 @@ func readCertificate(path string, rules admission.Rules, self peer.ID) (string, 
 	return text, err
 }
 
-// readRevoked reads a revocation list: one serial number or peer ID per line.
+// readRevoked reads a revocation list: one serial number, peer ID or node ID per line.
 func (a *credentials) readRevoked(path string) error {
 	f, err := os.Open(path)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	a.serials, a.peers = map[uint64]bool{}, map[peer.ID]bool{}
+	a.serials, a.peers = map[uint64]bool{}, map[tapestry.ID]bool{}
 	for line, err := range input.Lines(path, f) {
 		if err != nil {
 			return err
@@ -106,11 +106,11 @@ func (a *credentials) readRevoked(path string) error {
 			a.serials[serial] = true
 			continue
 		}
-		p, err := peer.Decode(line.Text)
+		id, err := parseNode(line.Text)
 		if err != nil {
-			return line.Wrap(fmt.Errorf("%q is neither a certificate serial number nor a peer ID: %w", line.Text, err))
+			return line.Wrap(fmt.Errorf("%q is neither a certificate serial number nor a peer ID or node ID: %w", line.Text, err))
 		}
-		a.peers[p] = true
+		a.peers[id] = true
 	}
 	return nil
 }

@@ -135,7 +135,10 @@ func parseNode(text string) (tapestry.ID, error) {
 		text = id
 	}
 	p, err := peer.Decode(text)
-	return tapestry.NodeIDFromPeer(p), err
+	if err != nil {
+		return tapestry.ID{}, input.IdentityError(text, err)
+	}
+	return tapestry.NodeIDFromPeer(p), nil
 }
 
 func isNode(text string) bool {

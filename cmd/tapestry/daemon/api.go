@@ -193,7 +193,9 @@ func (a *api) Multicast(ctx context.Context, q control.MulticastRequest) (contro
 
 // Nodes lists the nodes of the overlay.
 func (a *api) Nodes(ctx context.Context, q control.NodesRequest) (tapestry.NodeList, error) {
-	return a.d.node.Nodes(ctx, q.Prefix)
+	list, err := a.d.node.Nodes(ctx, q.Prefix)
+	a.d.hosts.Learn(list.Nodes)
+	return list, err
 }
 
 // Explain traces a lookup hop by hop.
@@ -248,5 +250,6 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	}
 	reply.Objects = a.Objects(q.Files)
 	reply.WithdrawnFolders = a.WithdrawnFolders()
+	reply.Host = a.d.hostName()
 	return reply, nil
 }

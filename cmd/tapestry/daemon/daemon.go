@@ -200,6 +200,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		d.hosts = hosts.New(d.node)
+		hosts.AcceptPings(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
 		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})

@@ -63,7 +63,7 @@ func (d *Daemon) logService(e forward.Event) {
 	case e.Lasting:
 		d.health.Update() // The problem may be over before the next poll.
 	case e.Warning:
-		d.log.Warn(e.Text)
+		d.log.Warn(d.hosts.Annotate(e.Text))
 	default:
 		d.log.Info(e.Text)
 	}

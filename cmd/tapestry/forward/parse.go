@@ -119,7 +119,7 @@ func (s *ConnectSpec) Set(key, value string) (err error) {
 func (s *ConnectSpec) Pin(text string) error {
 	id, err := peer.Decode(text)
 	if err != nil {
-		return fmt.Errorf("peer %q: want a peer ID, as printed by tapestry id or tapestry services", text)
+		return fmt.Errorf("peer %q: want a peer ID, as printed by tapestry id or tapestry services: %w", text, input.IdentityError(text, err))
 	}
 	s.Peers = append(s.Peers, id)
 	return nil

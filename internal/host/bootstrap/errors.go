@@ -16,6 +16,7 @@ import (
 	"github.com/multiformats/go-multistream"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -192,7 +193,7 @@ func causedByBan(old string, err error) bool {
 const reasonNoNode = "it is no node of this network: compare the networks' names"
 
 // reasonSeedFull explains a connection that the seed closed because of its resource limits.
-const reasonSeedFull = "its host accepts no more connections: try again in a minute, name more seeds, or open its host with tapestry.HostOptions"
+const reasonSeedFull = "its host accepts no more connections: try again in a minute, or name more seeds"
 
 // isRemote reports whether err was sent by the remote host, which proves that the host is
 // reachable.
@@ -209,7 +210,7 @@ func seedErrorText(err error) string {
 	var closed *network.ConnError
 	switch {
 	case errors.As(err, &closed) && closed.Remote && closed.ErrorCode == network.ConnResourceLimitExceeded:
-		return reasonSeedFull
+		return reasonSeedFull + health.GoAdvice(", or open its host with tapestry.HostOptions")
 	case errors.As(err, &dial) && len(dial.DialErrors) > 0:
 		var all []string
 		for _, e := range dial.DialErrors {

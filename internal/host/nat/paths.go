@@ -19,6 +19,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
 
@@ -236,7 +237,7 @@ func (e *RelayLimitError) Error() string {
 		limits = append(limits, e.Time.String())
 	}
 	return fmt.Sprintf("there is no direct path, and the relay %v limits a connection to %s: its operator can raise "+
-		"--relay-max-bytes and --relay-max-time (WithRelayLimits), or make the overlay private", e.Relay, strings.Join(limits, " and "))
+		"--relay-max-bytes and --relay-max-time%s, or make the overlay private", e.Relay, strings.Join(limits, " and "), health.GoAdvice(" (WithRelayLimits)"))
 }
 
 // A relayedStream counts its bytes toward the limits of its connection.

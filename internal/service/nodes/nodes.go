@@ -72,7 +72,7 @@ func (s *Service) SetAttribute(name, value string) error {
 	var why string
 	switch {
 	case name == "mode" || name == "zone":
-		why = "this attribute is built in (WithMode, WithZone)"
+		why = "this attribute is built in: set the node's mode or zone instead"
 	case !attributeName.MatchString(name):
 		why = "a name has 1 to 32 letters, digits and '_', and does not begin with a digit"
 	case !utf8.ValidString(value):

@@ -70,7 +70,7 @@ func (s *Service) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, err
 // parsePeerReply parses and verifies a reply with the addresses of p, which comes from p's own node
 // or from a node that publishes for p.
 func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
-	info, err := parsePeerRecord(reply)
+	info, err := ParseRecord(reply)
 	if err != nil {
 		info, err = guests.ParsePeerReply(p, reply)
 	}
@@ -83,8 +83,8 @@ func parsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
 	return info, nil
 }
 
-// parsePeerRecord parses and verifies the signed peer record that a node sends for its own host.
-func parsePeerRecord(reply []byte) (peer.AddrInfo, error) {
+// ParseRecord parses and verifies the signed peer record that a node sends for its own host.
+func ParseRecord(reply []byte) (peer.AddrInfo, error) {
 	envelope, rec, err := record.ConsumeEnvelope(reply, peer.PeerRecordEnvelopeDomain)
 	if err != nil {
 		return peer.AddrInfo{}, fmt.Errorf("%w: %w", overlay.ErrInvalid, err)
@@ -124,7 +124,7 @@ func (s *Service) rootAddrs(ctx context.Context, key idspace.ID) (peer.AddrInfo,
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	info, err := parsePeerRecord(d.Reply)
+	info, err := ParseRecord(d.Reply)
 	if err == nil && overlay.IDOf(info.ID) != d.Replica.ID {
 		err = fmt.Errorf("%w: the record does not belong to its sender %s", overlay.ErrInvalid, d.Replica.ID.Short())
 	}

@@ -116,6 +116,7 @@ var beside = map[[2]string]bool{
 	{"internal/service", "internal/frame"}:           true,
 	{"internal/host", "internal/socket"}:             true,
 	{"internal/overlay", "internal/host"}:            true,
+	{"internal/overlay", "internal/health"}:          true,
 	{"internal/overlay", "internal/job"}:             true,
 	{"internal/service", "internal/overlay"}:         true,
 	{"internal/state", "internal/atomicfile"}:        true,

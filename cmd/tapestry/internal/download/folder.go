@@ -1,6 +1,7 @@
 package download
 
 import (
+	"bytes"
 	"cmp"
 	"context"
 	"errors"
@@ -19,10 +20,17 @@ import (
 // Manifest returns the bytes of f if they are a folder's manifest, and nil otherwise.
 func (f *File) Manifest() ([]byte, error) {
 	start := make([]byte, len(folder.Magic)+1)
-	if n, _ := f.ReadAt(start, 0); n < len(start) || string(start[:n-1]) != folder.Magic || start[n-1] < '0' || start[n-1] > '9' {
+	n, _ := f.ReadAt(start, 0)
+	if !BeginsManifest(start[:n]) {
 		return nil, nil
 	}
 	return io.ReadAll(io.NewSectionReader(f, 0, folder.MaxManifest+1)) // Decode rejects the extra byte.
+}
+
+// BeginsManifest reports whether start is the beginning of a manifest of any version.
+func BeginsManifest(start []byte) bool {
+	version, ok := bytes.CutPrefix(start, []byte(folder.Magic))
+	return ok && len(version) > 0 && '0' <= version[0] && version[0] <= '9'
 }
 
 // A Restored describes a restored folder.

@@ -21,8 +21,8 @@ import (
 
 const (
 	maxEntries = 4096
-	maxQueries = 256             // in flight
-	nameTTL    = 5 * time.Second // after which the use of a name refreshes it
+	maxQueries = 256         // in flight
+	nameTTL    = time.Second // after which the use of a name refreshes it
 
 	// How long Names waits for the first query to a node, and for a later one. Queries continue in
 	// the background.

@@ -58,6 +58,11 @@ var mention = regexp.MustCompile(`\b([0-9a-f]{8}|[0-9a-f]{40}|(12D3KooW|Qm)\w{44
 // MentionsNode reports whether Annotate might change text.
 func MentionsNode(text string) bool { return mention.MatchString(text) }
 
+// isLabeled reports whether text already has the name of n beside its ID.
+func isLabeled(text string, n tapestry.NodeInfo) bool {
+	return strings.Contains(text, Label(n.ID, NameOf(n))) || strings.Contains(text, NameOf(n)+" ("+n.ID.Short())
+}
+
 // Annotate appends the cached names of the nodes whose IDs occur in a message. It does no I/O.
 func (d *Directory) Annotate(text string) string {
 	words := mention.FindAllString(text, maxListed)
@@ -75,7 +80,7 @@ func (d *Directory) Annotate(text string) string {
 			short = "…" + word[len(word)-minDigits:]
 		}
 		for _, n := range known {
-			if !hasDigits(n.ID, digits) || NameOf(n) == "" {
+			if !hasDigits(n.ID, digits) || NameOf(n) == "" || isLabeled(text, n) {
 				continue
 			}
 			if note := short + " is " + NameOf(n); !slices.Contains(notes, note) {

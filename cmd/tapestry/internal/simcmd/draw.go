@@ -23,7 +23,7 @@ func newDraw(ui *termui.UI) *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "draw [NAME=]REPORT...",
 		Short: "Plot saved reports together",
-		Long: `Plot reports of "tapestry sim --json" or "--out" together. NAME is the label in the legends.`,
+		Long:  `Plot reports of "tapestry sim --json" or "--out" together. NAME is the label in the legends.`,
 		Example: `  for n in 100 1000; do tapestry sim --nodes $n --warm --json >$n.json; done
   tapestry sim draw --out sizes 100.json 1000.json
   tapestry sim draw --out roots "one root"=1.json "four roots"=4.json`,
