@@ -32,7 +32,8 @@ func ParseID(s string) (ID, error) { return idspace.Parse(s) }
 
 // ParseGUID parses an object identifier: a GUID of 40 hex digits, a CID, or a multihash in hex or
 // base58. It also accepts common pasted forms: surrounding quotes or spaces, a 0x prefix,
-// /ipfs/CID, ipfs://CID and gateway URLs.
+// /ipfs/CID, ipfs://CID and gateway URLs. An identifier may have up to 350 characters in base58 or
+// base36, and 8192 in other bases.
 func ParseGUID(s string) (GUID, error) {
 	g, err := parseGUID(s)
 	if err == nil {
@@ -47,6 +48,9 @@ func ParseGUID(s string) (GUID, error) {
 }
 
 func parseGUID(s string) (GUID, error) {
+	if err := input.CheckIdentifier(s); err != nil {
+		return GUID{}, err
+	}
 	if g, err := ParseID(s); err == nil {
 		return g, nil
 	}
@@ -58,6 +62,9 @@ func parseGUID(s string) (GUID, error) {
 	}
 	if m, err := multihash.FromHexString(s); err == nil && !isEmpty(m) {
 		return GUIDFromMultihash(m), nil
+	}
+	if len(s) > input.MaxBase58 {
+		return GUID{}, fmt.Errorf("%s is not a CID, and too long for a GUID or a multihash", input.Excerpt(s))
 	}
 	if m, err := multihash.FromB58String(s); err == nil && !isEmpty(m) {
 		return GUIDFromMultihash(m), nil

@@ -8,12 +8,14 @@ import (
 
 	"golang.org/x/time/rate"
 
+	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 const (
 	burstSeconds = 4      // a client's burst size, in seconds of its request rate
 	maxClients   = 10_000 // number of clients whose rate limiters are cached
+	largeBodies  = 2      // bodies of the maximum size that one class of clients may have in memory
 )
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
@@ -24,7 +26,7 @@ func guard(h http.Handler, cfg Config, hasToken func(*http.Request) bool) (http.
 	if err != nil {
 		return nil, err
 	}
-	anonymous, authenticated := newSlots(cfg.Requests), newSlots(cfg.Requests)
+	anonymous, authenticated := newSlots(cfg.Requests, routingTimeout), newSlots(cfg.Requests, publishTimeout)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		// The rate limit comes first, because it also limits guessing the token.
 		if cfg.Rate > 0 && !limiterOf(clients, clientOf(r), cfg.Rate).Allow() {
@@ -44,17 +46,24 @@ func guard(h http.Handler, cfg Config, hasToken func(*http.Request) bool) (http.
 				return
 			}
 		}
-		limited := withBodyLimits(w, r)
+		body, release := pool.bytes.Open(w, r)
+		defer release()
+		// net/http needs the original body in r to reject a request without waiting for the rest.
+		limited := r.WithContext(r.Context())
+		limited.Body = body
 		h.ServeHTTP(w, limited)
 		r.Pattern = limited.Pattern // tracing middleware names spans after the pattern
 	}), nil
 }
 
 // slots holds the semaphores for one class of clients. Slow uploads can take only half the slots.
-type slots struct{ requests, bodies chan struct{} }
+type slots struct {
+	requests, bodies chan struct{}
+	bytes            *httpbody.Budget
+}
 
-func newSlots(requests int) slots {
-	return slots{make(chan struct{}, requests), make(chan struct{}, max(1, requests/2))}
+func newSlots(requests int, maxWait time.Duration) slots {
+	return slots{make(chan struct{}, requests), make(chan struct{}, max(1, requests/2)), httpbody.NewBudget(largeBodies, maxBody, maxWait)}
 }
 
 func (s slots) neededBy(r *http.Request) []chan struct{} {
@@ -62,21 +71,6 @@ func (s slots) neededBy(r *http.Request) []chan struct{} {
 		return []chan struct{}{s.requests, s.bodies}
 	}
 	return []chan struct{}{s.requests}
-}
-
-// withBodyLimits returns a copy of r whose body is limited to maxBody bytes and must arrive within
-// readTimeout, unless the server has its own read timeout. r is not modified: net/http needs to see
-// the original body in order to reject a request without waiting for the rest of that body.
-func withBodyLimits(w http.ResponseWriter, r *http.Request) *http.Request {
-	server, ok := r.Context().Value(http.ServerContextKey).(*http.Server)
-	if ok && server.ReadTimeout <= 0 && r.ContentLength != 0 {
-		// net/http clears the deadline once the body has been read. The error is ignored because some
-		// writers do not support deadlines.
-		_ = http.NewResponseController(w).SetReadDeadline(time.Now().Add(readTimeout))
-	}
-	r = r.WithContext(r.Context())
-	r.Body = http.MaxBytesReader(w, r.Body, maxBody)
-	return r
 }
 
 // limiterOf returns a client's rate limiter, creating it if necessary. A new client's concurrent

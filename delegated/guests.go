@@ -32,6 +32,9 @@ func (m *multibaseBytes) UnmarshalJSON(b []byte) error {
 	if err := json.Unmarshal(b, &text); err != nil {
 		return err
 	}
+	if err := input.CheckIdentifier(text); err != nil {
+		return fmt.Errorf("signature: %w", err)
+	}
 	_, decoded, err := multibase.Decode(text)
 	*m = decoded
 	return err
@@ -53,8 +56,8 @@ func provide(n *tapestry.Node) http.HandlerFunc {
 			return
 		}
 		var q struct{ Providers []signedRecord }
-		if err := input.JSON(r.Body, &q, false); err != nil {
-			writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+		if err := readJSON(r, &q, maxProviders, false); err != nil {
+			writeError(w, err)
 			return
 		}
 		reply := struct{ ProvideResults []provideResult }{[]provideResult{}}
@@ -65,7 +68,7 @@ func provide(n *tapestry.Node) http.HandlerFunc {
 			}
 			until, err := n.PublishFor(r.Context(), tapestry.SignedProvider{Payload: p.Payload, Signature: p.Signature})
 			if errors.Is(err, tapestry.ErrWord) {
-				http.Error(w, err.Error(), http.StatusForbidden)
+				writeText(w, err.Error(), http.StatusForbidden)
 				return
 			}
 			if err != nil {

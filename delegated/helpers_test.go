@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/recordtest"
 )
 
 // newOverlay starts an overlay of count nodes on a simulated network. Each node has its own zone,
@@ -107,7 +108,7 @@ func serve(t *testing.T, n *tapestry.Node, cfg delegated.Config, change ...func(
 		<-stopped
 		time.Sleep(time.Second) // bubble: net/http lingers before closing a rejected connection
 	})
-	return &service{t, &http.Client{Transport: transport}, p}
+	return &service{t, &http.Client{Transport: recordtest.Transport(transport)}, p}
 }
 
 // reply is an HTTP response whose body has been read.

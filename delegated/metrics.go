@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"slices"
 
 	"github.com/prometheus/client_golang/prometheus"
 	metrics "github.com/slok/go-http-metrics/metrics/prometheus"
@@ -42,8 +43,18 @@ func newMeter(r prometheus.Registerer) (meter, error) {
 
 // measure wraps h to record its requests, with path as the handler label.
 func (m meter) measure(path string, h http.Handler) http.Handler {
-	return std.Handler(path, m.Middleware, h)
+	h = std.Handler(path, m.Middleware, h)
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if !slices.Contains(standardMethods, r.Method) {
+			r = r.WithContext(r.Context())
+			r.Method = "OTHER"
+		}
+		h.ServeHTTP(w, r)
+	})
 }
+
+// standardMethods have their own time series. A client can send any word as the method.
+var standardMethods = []string{"CONNECT", "DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT", "TRACE"}
 
 // safeRegisterer is a Registerer whose MustRegister stores the error instead of panicking.
 type safeRegisterer struct {

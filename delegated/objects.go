@@ -15,6 +15,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
@@ -156,14 +157,12 @@ var errRequest = errors.New("request")
 var errSlowBody = errors.New("timed out reading the request body")
 
 func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, names map[tapestry.GUID]string, err error) {
-	if err := input.JSON(r.Body, &q, true); err != nil {
-		return q, nil, nil, fmt.Errorf("%w: %w: want {\"objects\": [\"…\", \"…\"]}", errRequest, err)
+	if err := readJSON(r, &q, MaxObjects, true); err != nil {
+		return q, nil, nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]}", err)
 	}
 	switch {
 	case len(q.Objects) == 0:
 		return q, nil, nil, fmt.Errorf("%w: objects: the list is empty", errRequest)
-	case len(q.Objects) > MaxObjects:
-		return q, nil, nil, fmt.Errorf("%w: objects: %d, at most %d per request", errRequest, len(q.Objects), MaxObjects)
 	case q.App == "":
 		q.App = tapestry.ProvidersApp
 	}
@@ -275,6 +274,8 @@ func writeError(w http.ResponseWriter, err error) {
 	switch {
 	case errors.As(err, &large):
 		status = http.StatusRequestEntityTooLarge
+	case errors.Is(err, httpbody.ErrBusy):
+		status, retry, err = http.StatusServiceUnavailable, time.Second, httpbody.ErrBusy
 	case errors.Is(err, errRequest) && isTimeout(err):
 		status, err = http.StatusRequestTimeout, errSlowBody
 	case errors.Is(err, errRequest):
@@ -282,7 +283,7 @@ func writeError(w http.ResponseWriter, err error) {
 	}
 	setRetryAfter(w.Header(), retry)
 	w.Header().Set("Cache-Control", "no-store")
-	http.Error(w, publicError(err).Error(), status)
+	writeText(w, publicError(err).Error(), status)
 }
 
 func writeJSON(w http.ResponseWriter, a any) {

@@ -22,6 +22,7 @@ func routingV1(n *tapestry.Node, metered meter) http.Handler {
 	boxo := server.Handler(&router{n.LocateObject, n.Routing()},
 		server.WithRecordsLimit(MaxRecords), server.WithStreamingRecordsLimit(MaxStreamed),
 		server.WithRoutingTimeout(routingTimeout), server.WithPrometheusRegistry(prometheus.NewRegistry()))
+	boxo = withURLLimits(boxo)
 	records, names, provider := asJSON(withResultInfo(boxo, http.StatusUnprocessableEntity)), withResultInfo(boxo, http.StatusBadRequest), provide(n)
 	mux := http.NewServeMux()
 	for _, route := range []struct {
@@ -40,7 +41,7 @@ func routingV1(n *tapestry.Node, metered meter) http.Handler {
 		mux.Handle(route.path, metered.measure(route.metered, byMethod(route.methods)))
 	}
 	mux.HandleFunc("/routing/v1/", func(w http.ResponseWriter, r *http.Request) {
-		http.Error(w, r.URL.Path+" is not a path of Delegated Routing V1", http.StatusBadRequest)
+		http.Error(w, fmt.Sprintf("%.200s is not a path of Delegated Routing V1", r.URL.Path), http.StatusBadRequest)
 	})
 	return anyOrigin(mux)
 }
@@ -55,7 +56,7 @@ func byMethod(methods map[string]http.Handler) http.Handler {
 		}
 		h, ok := methods[method]
 		if !ok {
-			http.Error(w, fmt.Sprintf("%s %s is not supported", r.Method, r.URL.Path), http.StatusNotImplemented)
+			http.Error(w, fmt.Sprintf("%s %.200s is not supported", r.Method, r.URL.Path), http.StatusNotImplemented)
 			return
 		}
 		if method != r.Method {

@@ -24,6 +24,8 @@ func TestStatusCodesFollowSpecification(t *testing.T) {
 		}{
 			{"GET", "/providers/" + content, "", 200, "application/json"},
 			{"HEAD", "/providers/" + content, "", 200, "application/json"},
+			{"GET", "/dht/closest/peers/" + content, "", 200, "application/json"},
+			{"GET", "/peers/" + me, "Accept: application/x-ndjson", 200, "application/x-ndjson"},
 			{"HEAD", "/peers/" + me, "", 200, "application/json"},
 			{"GET", "/providers/" + content, "Accept: text/html", 200, "application/json"},
 			{"GET", "/providers/" + content, "Accept: text/html, image/gif, *; q=.2, */*; q=.2", 200, "application/json"},
@@ -65,10 +67,12 @@ func TestCORSAllowsCustomHeaders(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		s := serve(t, newOverlay(t, 1)[0], delegated.Config{})
-		r := s.request(http.MethodOptions, "/routing/v1/providers/"+cidOf(t, "content").String(), "",
-			"Origin: https://example.org", "Access-Control-Request-Method: GET", "Access-Control-Request-Headers: traceparent")
-		if r.status != http.StatusNoContent || r.header.Get("Access-Control-Allow-Headers") != "*" {
-			t.Errorf("%d %v", r.status, r.header)
+		for _, path := range []string{"providers", "providers/", "providers/x", "peers/x", "dht/closest/peers/x", "ipns/x"} {
+			r := s.request(http.MethodOptions, "/routing/v1/"+path, "",
+				"Origin: https://example.org", "Access-Control-Request-Method: GET", "Access-Control-Request-Headers: traceparent")
+			if r.status != http.StatusNoContent || r.header.Get("Access-Control-Allow-Headers") != "*" {
+				t.Errorf("%s: %d %v", path, r.status, r.header)
+			}
 		}
 	})
 }

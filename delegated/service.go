@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 )
 
 // Config defaults and fixed limits.
@@ -27,7 +28,6 @@ const (
 	routingTimeout = 25 * time.Second // limits a lookup, including the streaming of its results
 	publishTimeout = 5 * time.Minute  // limits publishing or withdrawing the objects of a request
 	headerTimeout  = 5 * time.Second
-	readTimeout    = 30 * time.Second
 	writeTimeout   = time.Minute
 	idleTimeout    = 2 * time.Minute
 )
@@ -86,7 +86,8 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 		return nil, fmt.Errorf("delegated: metrics: %w", err)
 	}
 	mux := http.NewServeMux()
-	mux.Handle("/routing/v1/", compress(routingV1(n, metered)))
+	v1 := routingV1(n, metered)
+	mux.Handle("/routing/v1/", withOverflow(compress(v1), maxCompressors, v1))
 	o := &objects{n, cfg}
 	mux.HandleFunc("GET /tapestry/v1/objects/{object}", o.locate)
 	mux.Handle("GET /tapestry/v1/objects/{object}/watch", newWatches(o))
@@ -117,7 +118,7 @@ func newCompressor() (func(http.Handler) http.HandlerFunc, error) {
 func NewServer(h http.Handler) *http.Server {
 	return &http.Server{
 		Handler: trackRequests(h), ConnContext: trackConn, ReadHeaderTimeout: headerTimeout,
-		ReadTimeout: readTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
+		ReadTimeout: httpbody.ReadTimeout, WriteTimeout: writeTimeout, IdleTimeout: idleTimeout, MaxHeaderBytes: maxHeader,
 	}
 }
 

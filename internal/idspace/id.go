@@ -41,7 +41,7 @@ func FromBytes(b []byte) (ID, error) {
 func Parse(s string) (ID, error) {
 	b, err := hex.DecodeString(s)
 	if err != nil || len(b) != Size {
-		return ID{}, fmt.Errorf("identifier %q: want %d hex digits", s, 2*Size)
+		return ID{}, fmt.Errorf("identifier %.200q: want %d hex digits", s, 2*Size)
 	}
 	return ID(b), nil
 }

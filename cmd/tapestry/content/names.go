@@ -14,6 +14,9 @@ import (
 // with the GUID. That hash may be in hex, a multihash, or the CID of a raw block.
 func ParseGUID(text string) (tapestry.GUID, error) {
 	s := input.Identifier(text)
+	if err := input.CheckLength(s, input.MaxBase58); err != nil {
+		return tapestry.GUID{}, err
+	}
 	if g, err := tapestry.ParseID(s); err == nil {
 		return g, nil
 	}

@@ -17,7 +17,7 @@ func CanonicalName(name string) (string, error) {
 		return (c < 'a' || c > 'z') && (c < 'A' || c > 'Z') && (c < '0' || c > '9') && c != '.' && c != '_' && c != '-'
 	}
 	if name == "" || len(name) > maxName || strings.ContainsFunc(name, invalid) {
-		return "", fmt.Errorf("service name %q: want 1 to %d letters, digits, '.', '_' and '-'", name, maxName)
+		return "", fmt.Errorf("service name %.300q: want 1 to %d letters, digits, '.', '_' and '-'", name, maxName)
 	}
 	return strings.ToLower(name), nil
 }

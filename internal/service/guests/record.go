@@ -14,6 +14,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -62,6 +63,9 @@ func Open(signed *wire.GuestWord, now time.Time) (r Record, err error) {
 	if err := json.Unmarshal(signed.Payload, &p); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
 	}
+	if err := input.CheckPeerID(p.ID); err != nil {
+		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+	}
 	r.Signed = signed
 	if r.Peer.ID, err = peer.Decode(p.ID); err != nil {
 		return r, fmt.Errorf("%w: %w", ErrInvalidRecord, err)
@@ -102,6 +106,9 @@ func (r *Record) read(p *payload) error {
 		return fmt.Errorf("%w: it lists no content", ErrInvalidRecord)
 	}
 	for _, text := range p.Keys {
+		if err := input.CheckIdentifier(text); err != nil {
+			return fmt.Errorf("%w: %w", ErrInvalidRecord, err)
+		}
 		c, err := cid.Decode(text)
 		if err != nil {
 			return fmt.Errorf("%w: %w", ErrInvalidRecord, err)
@@ -111,6 +118,9 @@ func (r *Record) read(p *payload) error {
 	slices.SortFunc(r.GUIDs, idspace.Compare)
 	r.GUIDs = slices.Compact(r.GUIDs)
 	for _, text := range p.Addrs {
+		if len(text) > input.MaxAddress {
+			continue
+		}
 		a, err := multiaddr.NewMultiaddr(text)
 		if err != nil {
 			continue // Skip an unknown transport; the other addresses may work.
@@ -120,7 +130,7 @@ func (r *Record) read(p *payload) error {
 		}
 	}
 	slices.SortStableFunc(r.Peer.Addrs, func(a, b multiaddr.Multiaddr) int { return cmp.Compare(scope(a), scope(b)) })
-	r.Peer.Addrs = r.Peer.Addrs[:min(len(r.Peer.Addrs), wire.MaxAddrs)]
+	r.Peer.Addrs = slices.Clone(r.Peer.Addrs[:min(len(r.Peer.Addrs), wire.MaxAddrs)])
 	return nil
 }
 
