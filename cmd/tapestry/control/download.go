@@ -110,21 +110,13 @@ func writeFrame(w io.Writer, kind byte, f Frame) (err error) {
 
 // download returns the handler for Downloader.Download.
 func download(api Downloader) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := idleContext(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
-		var q DownloadRequest
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, 2*maxMany)).Decode(&q); err != nil || len(q.Items) > MaxDownloadItems {
-			writeError(w, &Error{BadRequest, fmt.Sprintf("request: want up to %d items: %v", MaxDownloadItems, err)})
-			return
+	return operation(2*maxMany, idleContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q DownloadRequest) error {
+		if len(q.Items) > MaxDownloadItems {
+			return malformed(fmt.Errorf("%d items, want up to %d", len(q.Items), MaxDownloadItems))
 		}
 		out := bufio.NewWriterSize(w, frameBuffer)
 		defer out.Flush() // A write error means that the client has disconnected.
-		err = api.Download(ctx, q, func(f Frame) error {
+		err := api.Download(ctx, q, func(f Frame) error {
 			if f.Verified || len(f.Data) == 0 {
 				defer Touch(ctx)
 			}
@@ -138,7 +130,8 @@ func download(api Downloader) http.HandlerFunc {
 		} else {
 			_ = writeFrame(out, frameEnd, Frame{})
 		}
-	}
+		return nil
+	})
 }
 
 // ErrOldDaemon means that the daemon runs a release that does not have an operation.

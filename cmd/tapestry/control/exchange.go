@@ -65,27 +65,16 @@ func (c *Client) Exchange(ctx context.Context, q ExchangeRequest) (io.ReadCloser
 
 // exchange returns the handler for Exchanger.Exchange.
 func exchange(api Exchanger) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := idleContext(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
-		var q ExchangeRequest
-		if err := decodeRequest(w, r, maxMany, &q); err != nil {
-			writeError(w, err)
-			return
-		}
+	return operation(maxMany, idleContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q ExchangeRequest) error {
 		responses, err := api.Exchange(ctx, q)
 		if err != nil {
-			writeError(w, explainIdle(ctx, err))
-			return
+			return explainIdle(ctx, err)
 		}
 		defer responses.Close()
 		w.Header().Set("Content-Type", "application/octet-stream")
 		_, _ = io.Copy(flushingWriter{w}, responses) // After an error, the client sees a short body.
-	}
+		return nil
+	})
 }
 
 // A flushingWriter sends each write immediately.

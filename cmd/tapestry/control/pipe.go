@@ -26,19 +26,8 @@ type Piper interface {
 }
 
 func servePipe(api Piper) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := requestContext(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
-		var q forward.ConnectSpec
-		if err := decodeRequest(w, r, maxRequest, &q); err != nil {
-			writeError(w, err)
-			return
-		}
-		err = api.Pipe(ctx, q, func() (net.Conn, error) {
+	return operation(maxRequest, requestContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q forward.ConnectSpec) error {
+		return api.Pipe(ctx, q, func() (net.Conn, error) {
 			c, _, err := http.NewResponseController(w).Hijack()
 			if err != nil {
 				return nil, err
@@ -47,10 +36,7 @@ func servePipe(api Piper) http.HandlerFunc {
 			fmt.Fprintf(c, "HTTP/1.1 101 Switching Protocols\r\nConnection: Upgrade\r\nUpgrade: %s\r\n\r\n", pipeProtocol)
 			return chunkedConn{c, httputil.NewChunkedWriter(c)}, nil
 		})
-		if err != nil {
-			writeError(w, err)
-		}
-	}
+	})
 }
 
 // A chunkedConn is the daemon's end of a pipe.

@@ -72,40 +72,17 @@ func Serve(api API) http.Handler {
 }
 
 // verb returns the handler for one operation. limit is the maximum body size in bytes.
-func verb[Q, A any](limit int64, do func(context.Context, Q) (A, error)) http.HandlerFunc {
-	return func(w http.ResponseWriter, r *http.Request) {
-		ctx, cancel, err := requestContext(r)
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		defer cancel()
-		var q Q
-		if err := decodeRequest(w, r, limit, &q); err != nil {
-			writeError(w, err)
-			return
-		}
+func verb[Q, A any](limit int, do func(context.Context, Q) (A, error)) http.HandlerFunc {
+	return operation(limit, requestContext, func(ctx context.Context, w http.ResponseWriter, r *http.Request, q Q) error {
 		ctx, end := startProgress(ctx, w, r)
 		defer end() // in case do panics
 		a, err := do(ctx, q)
 		end()
-		if err != nil {
-			writeError(w, err)
-			return
+		if err == nil {
+			writeJSON(w, http.StatusOK, a)
 		}
-		writeJSON(w, http.StatusOK, a)
-	}
-}
-
-// decodeRequest reads a JSON body of at most limit bytes. It rejects unknown fields, so that an
-// option of a newer command is not ignored.
-func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int64, q *Q) error {
-	d := json.NewDecoder(http.MaxBytesReader(w, r.Body, limit))
-	d.DisallowUnknownFields()
-	if err := d.Decode(q); err != nil {
-		return &Error{BadRequest, "request: " + err.Error()}
-	}
-	return nil
+		return err
+	})
 }
 
 // object returns the handler that serves a file's content.

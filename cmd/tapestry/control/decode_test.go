@@ -1,0 +1,37 @@
+package control
+
+import (
+	"fmt"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+)
+
+func decodeAs[Q any](body string) error {
+	return decodeRequest(httptest.NewRecorder(), httptest.NewRequest(http.MethodPost, "/", strings.NewReader(body)), maxMany, new(Q))
+}
+
+func TestDecodeRequestLimits(t *testing.T) {
+	id := "Qm" + strings.Repeat("2", 10_000)
+	for i, c := range []struct {
+		err  error
+		want string
+	}{
+		{decodeAs[PublishRequest](`{"paths":["/a"` + strings.Repeat(`,"/a"`, 99_999) + `]}`), "<nil>"},
+		{decodeAs[DownloadRequest](`{"newer":1}`), "<nil>"},
+		{decodeAs[DownloadRequest](`{"local":[{}` + strings.Repeat(`,{}`, 1e6) + `]}`), "empty values"},
+		{decodeAs[forward.ConnectSpec](`{"` + id + `":1}`), "unknown field"},
+		{decodeAs[forward.ConnectSpec](`{"peers":["` + id + `"],"peers":[]}`), "too long"},
+		{decodeAs[ExchangeRequest](`{"server":{"ID":"` + id + `"}}`), "too long"},
+		{decodeAs[ExchangeRequest](`{"server":{"Addrs":["/p2p/` + id + `"]}}`), "too long"},
+		{decodeAs[InviteRequest](`{"addresses":["/p2p/` + id + `"]}`), "too long"},
+		{decodeAs[LocateRequest](`{"guid":"` + id + `"}`), "40 hex digits"},
+	} {
+		if got := fmt.Sprint(c.err); !strings.Contains(got, c.want) || len(got) > 600 {
+			t.Errorf("request %d: %.700s, want %s", i, got, c.want)
+		}
+	}
+}
