@@ -7,10 +7,12 @@ import (
 	"sync"
 	"sync/atomic"
 	"time"
+	"unicode/utf8"
 
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
 // byteCounter implements cache.Counter.
@@ -46,7 +48,7 @@ func newMeter() *meter {
 func (m *meter) label(host string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if !m.hosts[host] && len(m.hosts) >= maxHostLabels {
+	if len(host) > origin.MaxHost || !utf8.ValidString(host) || !m.hosts[host] && len(m.hosts) >= maxHostLabels {
 		host = "other"
 	}
 	m.hosts[host] = true

@@ -110,8 +110,12 @@ func (m *Mirror) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) 
 
 // ServeHTTP serves a client.
 func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	if status, err := checkLimits(r); err != nil {
+		http.Error(w, "tapestry mirror: "+err.Error(), status)
+		return
+	}
 	if !m.acceptsHost(r) {
-		http.Error(w, fmt.Sprintf("tapestry mirror: unknown host name %q; its operator can add it with --mirror-hosts", r.Host), http.StatusForbidden)
+		http.Error(w, fmt.Sprintf("tapestry mirror: unknown host name %.300q; its operator can add it with --mirror-hosts", r.Host), http.StatusForbidden)
 		return
 	}
 	// Content from all origins shares one web origin here, so browsers must not run any of it.

@@ -29,6 +29,11 @@ import (
 // drainTimeout is how long a leaving daemon waits for in-flight HTTP requests.
 const drainTimeout = 2 * time.Second
 
+const (
+	maxAdminBody    = 1 << 20  // bytes; only pprof sends a body, with the addresses to symbolize
+	maxMirrorHeader = 64 << 10 // bytes, which allow for large tokens and lists of ranges
+)
+
 // edge holds the daemon's HTTP servers. Clients, monitoring and operators get separate listeners,
 // so that clients cannot exhaust the connections that health probes need.
 type edge struct {
@@ -118,7 +123,7 @@ func (d *Daemon) delegated() (http.Handler, error) {
 // cheap to slow the daemon down.
 func (d *Daemon) monitoringHandler(public http.Handler) *http.ServeMux {
 	mux := http.NewServeMux()
-	mux.Handle("GET /metrics", promhttp.HandlerFor(d.edge.metrics(), promhttp.HandlerOpts{Registry: d.edge.metrics()}))
+	mux.Handle("GET /metrics", oneAtATime(promhttp.HandlerFor(d.edge.metrics(), promhttp.HandlerOpts{Registry: d.edge.metrics()})))
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	mux.Handle("GET /healthz", public)
 	mux.Handle("GET /readyz", d.edge.withShutdown(http.HandlerFunc(d.serveReadiness)))
@@ -132,7 +137,7 @@ func adminHandler(h, page http.Handler) http.Handler {
 	mux.Handle("/live/", page)
 	mux.Handle("GET /{$}", http.RedirectHandler("/live/", http.StatusFound))
 	mux.Handle("/debug/pprof/", sameorigin.Only(pprofHandler()))
-	return mux
+	return http.MaxBytesHandler(mux, maxAdminBody)
 }
 
 // pprofHandler serves profiles. It omits the daemon's arguments, which may hold secrets.

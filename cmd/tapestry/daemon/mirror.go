@@ -50,7 +50,7 @@ func (d *Daemon) openMirror() (err error) {
 		return fmt.Errorf("mirror: %w", err)
 	}
 	// There is no write timeout, because an image download can take arbitrarily long.
-	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute}, d.log)
+	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: maxMirrorHeader}, d.log)
 	return nil
 }
 

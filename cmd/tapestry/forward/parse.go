@@ -138,6 +138,9 @@ func parseIdentity(text string) (tapestry.ID, bool) {
 	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
 		return tapestry.ID(raw), true
 	}
+	if input.CheckPeerID(text) != nil {
+		return tapestry.ID{}, false
+	}
 	p, err := peer.Decode(text)
 	return tapestry.NodeIDFromPeer(p), err == nil
 }

@@ -20,6 +20,9 @@ import (
 // proxyIdleTimeout closes an HTTP client's connection that has no request.
 const proxyIdleTimeout = 2 * time.Minute
 
+// maxProxyHeader limits the headers of a plain HTTP request, in bytes. Tunnels have no such limit.
+const maxProxyHeader = 128 << 10
+
 // discardLog drops the messages of package http, which are about single clients.
 var discardLog = log.New(io.Discard, "", 0)
 
@@ -27,7 +30,7 @@ var discardLog = log.New(io.Discard, "", 0)
 func (p *proxy) serveHTTP(ctx context.Context, local net.Conn, first []byte) {
 	closed := make(chan struct{})
 	c := &peekedConn{local.(duplex), io.MultiReader(bytes.NewReader(first), local), sync.OnceFunc(func() { close(closed) })}
-	server := http.Server{ReadHeaderTimeout: handshakeTimeout, IdleTimeout: proxyIdleTimeout, ErrorLog: discardLog}
+	server := http.Server{ReadHeaderTimeout: handshakeTimeout, IdleTimeout: proxyIdleTimeout, MaxHeaderBytes: maxProxyHeader, ErrorLog: discardLog}
 	server.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
 		case r.Method == http.MethodConnect:

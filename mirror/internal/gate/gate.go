@@ -70,6 +70,7 @@ type Gate struct {
 	group     *job.Group
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
+	staleLog  origin.LimitedLog
 
 	principals lru.Cache[principalKey, provenance.Principal]
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
@@ -85,6 +86,7 @@ type Gate struct {
 	ranges     *recent.Map[ticketKey, Consent] // the consent for a recent range request
 	unsaved    lru.Cache[subject, time.Time]   // refusals that could not be stored
 
+	deriving sync.Mutex // limits the hashing of new passwords to one CPU
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host
 	backlog  counter[string]    // the cost of unfinished trials, by host
@@ -109,7 +111,7 @@ const (
 // Open calls parts with each stored manifest that is known to be public, to learn its parts.
 func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err error) {
 	g := &Gate{
-		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(),
+		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(), staleLog: origin.NewLimitedLog(),
 		principals: recent.NewLRU[principalKey, provenance.Principal](maxEntries),
 		public:     recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
 		private:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
@@ -214,7 +216,7 @@ type Access struct {
 
 type principalKey struct {
 	host string
-	origin.Credential
+	origin.Fingerprint
 }
 
 // kdfIterations makes it expensive to guess a password from its principal, which is persisted and
@@ -232,12 +234,14 @@ func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
 	case c.Anonymous():
 		return provenance.Everyone
 	}
-	key := principalKey{a.Host, c}
+	key := principalKey{a.Host, c.Fingerprint()}
 	p, ok := g.principals.Get(key)
 	if !ok {
 		iterations := 1 // tokens are random
 		if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
 			iterations = kdfIterations
+			g.deriving.Lock()
+			defer g.deriving.Unlock()
 		}
 		sum, err := pbkdf2.Key(sha256.New, cmp.Or(c.Authorization, c.RefreshToken), []byte("tapestry mirror "+a.Host), iterations, sha256.Size)
 		if err != nil {

@@ -138,7 +138,7 @@ var errSlow = fmt.Errorf("no response within %v", grace)
 
 func (g *Gate) reportStale(q Query, r Result, cause error) {
 	g.cfg.Stale(q.Host)
-	log := logger.Warnw
+	log := g.staleLog.Warnw
 	if g.cfg.Origin.Offline {
 		log = logger.Infow
 	}

@@ -11,9 +11,12 @@ import (
 	"io"
 	"net/http"
 	"net/url"
+	"os"
 	"regexp"
 	"strings"
+	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
@@ -25,13 +28,17 @@ const Prefix = "/hf"
 // maxRequestBody limits the body of a request, which is a list of paths.
 const maxRequestBody = 1 << 20
 
+// largeBodies is how many bodies of that size may be in memory.
+const largeBodies = 8
+
 // Handler serves the clients of one hub.
 type Handler struct {
-	gate  *gate.Gate
-	url   string // without a trailing slash
-	host  string
-	own   origin.Credential
-	heads *headCache
+	gate   *gate.Gate
+	url    string // without a trailing slash
+	host   string
+	own    origin.Credential
+	heads  *headCache
+	bodies *httpbody.Budget
 }
 
 // New returns the handler for the hub at u. A password in u is the mirror's own credential.
@@ -42,6 +49,7 @@ func New(g *gate.Gate, u *url.URL) *Handler {
 	return &Handler{
 		gate: g, url: strings.TrimRight(bare.String(), "/"), host: strings.ToLower(u.Host),
 		own: origin.Password(u.User.Username(), password), heads: newHeadCache(),
+		bodies: httpbody.NewBudget(largeBodies, maxRequestBody, time.Minute),
 	}
 }
 
@@ -105,9 +113,11 @@ var dotSegment = regexp.MustCompile(`/\.\.?(/|$)`)
 
 // serveAPI serves everything but files.
 func (q *request) serveAPI() error {
-	body, err := io.ReadAll(http.MaxBytesReader(q.w, q.r.Body, maxRequestBody))
+	in, release := q.bodies.Open(q.w, q.r)
+	defer release()
+	body, err := io.ReadAll(in)
 	if err != nil {
-		http.Error(q.w, err.Error(), http.StatusRequestEntityTooLarge)
+		http.Error(q.w, err.Error(), statusOfBodyError(err))
 		return nil
 	}
 	send := origin.Request{Method: q.r.Method, URL: q.url + q.target, Body: body, Header: q.header.Clone()}
@@ -142,6 +152,16 @@ func (q *request) serveAPI() error {
 	q.w.WriteHeader(result.Status)
 	q.w.Write(result.Body)
 	return nil
+}
+
+func statusOfBodyError(err error) int {
+	switch {
+	case errors.Is(err, httpbody.ErrBusy):
+		return http.StatusServiceUnavailable
+	case errors.Is(err, os.ErrDeadlineExceeded):
+		return http.StatusRequestTimeout
+	}
+	return http.StatusRequestEntityTooLarge
 }
 
 func (q *request) relay(send origin.Request) error {

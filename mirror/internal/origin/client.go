@@ -38,11 +38,12 @@ type Client struct {
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
 	health           health
+	warnings         LimitedLog
 }
 
 type tokenKey struct {
 	Repository
-	Credential
+	Fingerprint
 }
 
 const (
@@ -56,7 +57,7 @@ const (
 // New returns a client. It reports settings that are invalid or refer to unreadable files.
 func New(cfg Config) (*Client, error) {
 	c := &Client{
-		cfg: cfg, registries: map[string]registry{}, defaultTransport: newTransport(nil),
+		cfg: cfg, registries: map[string]registry{}, defaultTransport: newTransport(nil), warnings: NewLimitedLog(),
 		transports: recent.NewLRU[string, hostTransport](maxHosts),
 		tokens:     recent.NewLRU[tokenKey, *tokenStore](maxTokens),
 		challenges: recent.NewMap[Repository, string](maxTokens, challengeTTL),

@@ -2,6 +2,7 @@ package origin
 
 import (
 	"context"
+	"crypto/sha256"
 	"encoding/base64"
 	"fmt"
 	"os"
@@ -32,6 +33,15 @@ func Password(user, password string) Credential {
 // Anonymous reports whether c is the zero value.
 func (c Credential) Anonymous() bool { return c == Credential{} }
 
+// A Fingerprint stands for a credential in the keys of caches, because clients choose the size of
+// their credentials.
+type Fingerprint [2][sha256.Size]byte
+
+// Fingerprint returns the fingerprint of c.
+func (c Credential) Fingerprint() Fingerprint {
+	return Fingerprint{sha256.Sum256([]byte(c.Authorization)), sha256.Sum256([]byte(c.RefreshToken))}
+}
+
 // exchangeable returns c in the form that a token service accepts, and false if c is opaque.
 func (c Credential) exchangeable() (auth.Credential, bool) {
 	if c.Authorization == "" {
@@ -57,7 +67,7 @@ func (c *Client) Candidates(host string, client Credential) []Credential {
 	}
 	own, err := c.ownCredential(target)
 	if err != nil {
-		logger.Warnw("cannot read the mirror's credentials", "host", target, "error", err)
+		c.warnings.Warnw("cannot read the mirror's credentials", "host", target, "error", err)
 	}
 	if !own.Anonymous() && own != all[len(all)-1] {
 		all = append(all, own)

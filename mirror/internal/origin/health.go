@@ -146,7 +146,10 @@ func (h *health) probe(u *url.URL, transport http.RoundTripper) {
 	}
 }
 
-// Failures lists the hosts that currently fail, in alphabetical order.
+// maxFailures keeps the status and the log short, however many hosts the clients name.
+const maxFailures = 20
+
+// Failures lists the most recently requested hosts that currently fail, in alphabetical order.
 func (c *Client) Failures() (all []Failure) {
 	c.health.mu.Lock()
 	defer c.health.mu.Unlock()
@@ -155,6 +158,7 @@ func (c *Client) Failures() (all []Failure) {
 			all = append(all, Failure{host, state.err.Error(), state.since})
 		}
 	}
+	all = all[max(0, len(all)-maxFailures):]
 	slices.SortFunc(all, func(a, b Failure) int { return strings.Compare(a.Host, b.Host) })
 	return all
 }

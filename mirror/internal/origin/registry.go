@@ -33,10 +33,13 @@ type registry struct {
 
 var hostForm = regexp.MustCompile(`^([A-Za-z0-9_.-]+|\[[0-9A-Fa-f:]+\])(:[0-9]{1,5})?$`)
 
+// MaxHost is the length of the longest DNS name with a port.
+const MaxHost = 253 + len(".:65535")
+
 // ParseHost returns the canonical form of a registry's name.
 func ParseHost(name string) (string, error) {
-	if !hostForm.MatchString(name) || strings.HasPrefix(name, ".") {
-		return "", fmt.Errorf("%q: want a host name with an optional port, such as registry.example.org:5000", name)
+	if len(name) > MaxHost || !hostForm.MatchString(name) || strings.HasPrefix(name, ".") {
+		return "", fmt.Errorf("%.300q: want a host name with an optional port, such as registry.example.org:5000", name)
 	}
 	name = strings.ToLower(name)
 	if name == "index.docker.io" || name == "registry-1.docker.io" {

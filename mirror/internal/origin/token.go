@@ -109,7 +109,7 @@ func tokenLifetime(response []byte) time.Duration {
 // tries once more with a new one.
 func (x *exchange) sendWithToken(client auth.Client, r *http.Request, credential Credential) (*http.Response, error) {
 	store := new(tokenStore)
-	if existing, ok, _ := x.client.tokens.PeekOrAdd(tokenKey{x.request.Repository, credential}, store); ok {
+	if existing, ok, _ := x.client.tokens.PeekOrAdd(tokenKey{x.request.Repository, credential.Fingerprint()}, store); ok {
 		store = existing
 	}
 	send := func() (*http.Response, error) {

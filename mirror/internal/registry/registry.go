@@ -105,9 +105,10 @@ func parseRepository(ns, name string) (origin.Repository, error) {
 		return origin.Repository{}, fmt.Errorf("registry %w", err)
 	}
 	if _, err := reference.WithName("registry.example/" + name); err != nil {
-		return origin.Repository{}, fmt.Errorf("repository %q: %w", name, err)
+		return origin.Repository{}, fmt.Errorf("repository %.300q: %w", name, err)
 	}
-	return origin.Repository{Host: host, Name: name}, nil
+	// Caches keep these strings, which would otherwise retain the whole URL.
+	return origin.Repository{Host: strings.Clone(host), Name: strings.Clone(name)}, nil
 }
 
 // serve responds to a request for one kind of resource. It returns an error if it has not.
