@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
+	"github.com/tapestry-dolr/tapestry/internal/test/recordtest"
 )
 
 func request(ts *testscript.TestScript, neg bool, args []string) { pollHTTP(ts, neg, args, 0) }
@@ -60,7 +61,8 @@ func send(ts *testscript.TestScript, method, url string, body []byte, heads []st
 		name, value, _ := strings.Cut(h, ": ")
 		r.Header.Set(name, value)
 	}
-	resp, err := http.DefaultClient.Do(r)
+	client := http.Client{Transport: recordtest.Transport(http.DefaultTransport)}
+	resp, err := client.Do(r)
 	if err != nil {
 		return 0, err.Error()
 	}
