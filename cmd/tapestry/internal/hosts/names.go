@@ -47,6 +47,9 @@ func ParseIdentity(text string) (tapestry.ID, bool) {
 	if i := strings.LastIndex(text, "/p2p/"); i >= 0 {
 		text = text[i+len("/p2p/"):]
 	}
+	if input.CheckPeerID(text) != nil {
+		return tapestry.ID{}, false
+	}
 	p, err := peer.Decode(text)
 	// A short name such as "11" is a valid multihash too.
 	return tapestry.NodeIDFromPeer(p), err == nil && len(p) >= len(tapestry.ID{})
