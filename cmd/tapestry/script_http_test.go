@@ -61,7 +61,10 @@ func send(ts *testscript.TestScript, method, url string, body []byte, heads []st
 		name, value, _ := strings.Cut(h, ": ")
 		r.Header.Set(name, value)
 	}
-	client := http.Client{Transport: recordtest.Transport(http.DefaultTransport)}
+	var client http.Client
+	if !strings.HasPrefix(r.URL.Path, "/live/") { // The page's routes are not part of the API.
+		client.Transport = recordtest.Transport(http.DefaultTransport)
+	}
 	resp, err := client.Do(r)
 	if err != nil {
 		return 0, err.Error()
