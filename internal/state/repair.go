@@ -88,7 +88,7 @@ func (o *Overlay) Inspect(t *token.Token) {
 
 const restoreAdvice = "start with a token from a member of the overlay, restore the file from a backup"
 
-// Damage returns an error that says what to do if a file of the overlay is damaged. Save repairs it.
+// Damage returns an error with advice if a file of the overlay is damaged. Save repairs it.
 func (o *Overlay) Damage() error {
 	switch {
 	case o.SecretDamaged:

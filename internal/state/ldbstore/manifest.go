@@ -4,6 +4,8 @@ import (
 	"bytes"
 	"encoding/binary"
 	"io"
+	"os"
+	"path/filepath"
 	"slices"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -14,22 +16,44 @@ import (
 
 var logger = logging.Logger("tapestry/net")
 
-// repairManifest rebuilds the manifest, which lists the files of the database in dir, if it is
-// damaged. LevelDB would accept a truncated one, and delete or overwrite the tables that it omits.
-func repairManifest(dir string) error {
+// recoverFiles prepares the database in dir for use.
+//
+// It rebuilds the manifest, the list of files, if that is damaged. LevelDB would accept a truncated
+// one, and delete or overwrite the tables that it omits.
+//
+// It also converts the write-ahead log to a table. The session that does so never deletes that
+// table, from which a later rebuild would restore deleted keys.
+func recoverFiles(dir string) error {
 	v, err := openView(dir)
 	if err != nil {
 		return err
 	}
-	if err := v.Close(); err != nil || !v.damaged {
+	if err := v.Close(); err != nil || !v.damaged && logBytes(dir) == 0 {
 		return err
 	}
-	db, err := leveldb.RecoverFile(dir, nil)
+	open := leveldb.OpenFile
+	if v.damaged {
+		open = leveldb.RecoverFile
+	}
+	db, err := open(dir, nil)
 	if err != nil {
 		return err
 	}
-	logger.Warnw("the datastore was damaged, and has been rebuilt from its remaining files: check what this node publishes", "path", dir)
+	if v.damaged {
+		logger.Warnw("the datastore was damaged, and has been rebuilt from its remaining files: check what this node publishes", "path", dir)
+	}
 	return db.Close()
+}
+
+// logBytes returns the size of the write-ahead logs in dir.
+func logBytes(dir string) (size int64) {
+	entries, _ := os.ReadDir(dir) // Opening the database reports the error.
+	for _, e := range entries {
+		if info, err := e.Info(); err == nil && filepath.Ext(e.Name()) == ".log" {
+			size += info.Size()
+		}
+	}
+	return size
 }
 
 // manifestIsStale reports whether a database has tables, but not the write-ahead log that its

@@ -81,7 +81,7 @@ func newStore(open func() (datastore.Batching, error), view func() (reader, erro
 // openLevelDB returns a function that opens the database in dir.
 func openLevelDB(dir string) func() (datastore.Batching, error) {
 	return func() (datastore.Batching, error) {
-		if err := repairManifest(dir); err != nil {
+		if err := recoverFiles(dir); err != nil {
 			return nil, err
 		}
 		// LevelDB would write a large batch as a transaction, which never releases its lock if the disk
@@ -101,20 +101,11 @@ func spaceProbe(dir string) func() error {
 		if err := os.MkdirAll(dir, 0o700); err != nil {
 			return err
 		}
-		logs, err := filepath.Glob(filepath.Join(dir, "*.log"))
-		if err != nil {
-			return err
-		}
-		size := int64(256 << 10)
-		for _, log := range logs {
-			if info, err := os.Stat(log); err == nil {
-				size += info.Size()
-			}
-		}
+		size := 256<<10 + logBytes(dir)
 		// With a fixed name, crashes at this point leave at most one file behind.
 		f, err := os.Create(filepath.Join(dir, "room"))
 		if err != nil {
-			return err
+			return fmt.Errorf("%s: %w", dir, errors.Unwrap(err))
 		}
 		defer os.Remove(f.Name())
 		zeros := make([]byte, 64<<10)

@@ -13,8 +13,8 @@ import (
 var vagueName = regexp.MustCompile(`^(util|utils|common|helper|helpers|misc|manager|managers|handler|handlers|types|models)$`)
 
 // allowedGetters lists method names that external interfaces require: libp2p's routing.ValueStore,
-// boxo's DelegatedRouter, go-datastore, and oras-go's auth.Cache.
-var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetSize", "GetToken"}
+// boxo's DelegatedRouter, go-datastore, oras-go's auth.Cache, and LevelDB's storage.Storage.
+var allowedGetters = []string{"GetValue", "GetIPNS", "GetClosestPeers", "GetSize", "GetToken", "GetMeta"}
 
 // naming checks that no package has a vague name, and that no function name starts with Get.
 func naming(t *Tree) (found []Finding) {
