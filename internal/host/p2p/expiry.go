@@ -3,6 +3,7 @@ package p2p
 import (
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -21,8 +22,20 @@ const (
 // overlays, and would otherwise grow for months in a small one.
 func (l *loop) expireRecords() {
 	l.verifier.Purge()
+	l.jobs.Go(func() { clearExpiredAddrs(l.host) })
 	if l.core != nil && len(l.uses) > 0 { // An isolated node may need any address to rejoin.
 		l.book.Expire(minBookLen, l.needsRecord)
+	}
+}
+
+// clearExpiredAddrs frees the addresses of former peers. The in-memory peerstore of go-libp2p v0.52
+// hides an expired address, but never collects it if its peer was once connected.
+func clearExpiredAddrs(h host.Host) {
+	store := h.Peerstore()
+	for _, p := range store.PeersWithAddrs() {
+		if len(h.Network().ConnsToPeer(p)) == 0 && len(store.Addrs(p)) == 0 {
+			store.ClearAddrs(p)
+		}
 	}
 }
 
