@@ -1,0 +1,65 @@
+//go:build long
+
+package soak
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"runtime"
+	"runtime/pprof"
+	"testing"
+	"testing/synctest"
+)
+
+const (
+	days = 7
+	// warmDays is when the steady state begins. Values live for two days, and the visitors fill a
+	// node's directory of peers on the third.
+	warmDays = 4
+	// maxDailyGrowth is the bound for each resident in the steady state: 100 bytes per visitor.
+	maxDailyGrowth = 100 * 24 * visitorsPerHour
+)
+
+// To find a leak, run with -artifacts -memprofilerate 4096 and compare the profiles of two days.
+func TestWeek(t *testing.T) {
+	profiles := t.ArtifactDir()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		var heap, running [days + 1]int
+		for day := 1; day <= days; day++ {
+			for range 24 {
+				f.hour()
+				heap[day] += liveHeap() / 24
+			}
+			running[day] = goroutines()
+			t.Logf("day %d: mean live heap %d KiB, %d goroutines", day, heap[day]>>10, running[day])
+			writeHeapProfile(t, filepath.Join(profiles, fmt.Sprint("day", day)))
+		}
+		if growth := (heap[days] - heap[warmDays]) / (days - warmDays) / residents; growth > maxDailyGrowth {
+			t.Errorf("a node grows by %d bytes a day, want at most %d", growth, maxDailyGrowth)
+		}
+		if running[days] > running[1] {
+			t.Errorf("goroutines grew from %d to %d", running[1], running[days])
+		}
+	})
+}
+
+func liveHeap() int {
+	runtime.GC()
+	runtime.GC() // A sync.Pool keeps its contents for one cycle.
+	var stats runtime.MemStats
+	runtime.ReadMemStats(&stats)
+	return int(stats.HeapAlloc)
+}
+
+func writeHeapProfile(t *testing.T, name string) {
+	var profile bytes.Buffer
+	if err := pprof.WriteHeapProfile(&profile); err != nil {
+		t.Fatal(err)
+	}
+	if err := os.WriteFile(name, profile.Bytes(), 0o644); err != nil {
+		t.Fatal(err)
+	}
+}
