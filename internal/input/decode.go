@@ -12,7 +12,7 @@ import (
 )
 
 // NewReader returns a reader that decodes r to UTF-8, drops the BOM and converts line endings to
-// . It streams: a read returns the text received so far without waiting for more.
+// LF. It streams: a read returns the text received so far without waiting for more.
 func NewReader(r io.Reader) io.Reader {
 	b := bufio.NewReader(r)
 	return transform.NewReader(b, transform.Chain(detectEncoding(b).NewDecoder(), &newlineNormalizer{}))
@@ -57,9 +57,7 @@ func detectEncoding(b *bufio.Reader) encoding.Encoding {
 	return unicode.UTF8BOM
 }
 
-// newlineNormalizer is a transform.Transformer that converts \r
-// (Windows) and \r (classic Mac OS) to
-// .
+// newlineNormalizer is a transform.Transformer that converts CRLF and CR to LF.
 type newlineNormalizer struct{ afterCR bool }
 
 // Reset implements transform.Transformer.

@@ -3,6 +3,7 @@ package input
 import (
 	"fmt"
 	"io"
+	"regexp"
 	"strings"
 )
 
@@ -54,4 +55,17 @@ func Unquote(text string) string {
 		}
 	}
 	return text
+}
+
+// trailingComment matches a value and the start of its comment. After a short word, the # needs a
+// space on both sides, because "my #1 password" is more likely one value.
+var trailingComment = regexp.MustCompile(`^(?:(\S{16,}?)[\s\pZ]+#|(.+?)[\s\pZ]+#+(?:\s|$))`)
+
+// CutComment returns a value without its quotes and the # comment after it, if there is a comment.
+func CutComment(text string) (value string, found bool) {
+	m := trailingComment.FindStringSubmatch(text)
+	if m == nil {
+		return text, false
+	}
+	return Unquote(m[1] + m[2]), true
 }

@@ -17,8 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// ParseExpose parses a value of the setting expose: "NAME=[HOST:]PORT [KEY=VALUE]...". A backslash
-// escapes a space in a value.
+// ParseExpose parses a value of the setting expose: "NAME=[HOST:]PORT [KEY=VALUE]...". A value may
+// be quoted, and a backslash escapes a space in it.
 func ParseExpose(text string) (s ExposeSpec, err error) {
 	s.Name, s.Backend, err = parseSpec(text, s.Set)
 	return s, specError(text, err, s.Validate())
@@ -152,20 +152,28 @@ func parseSpec(text string, set func(key, value string) error) (name, address st
 	if address == "" {
 		return "", "", errors.New("want NAME=HOST:PORT, followed by options of the form KEY=VALUE")
 	}
-	return name, ExpandAddress(address), err
+	return input.Unquote(name), ExpandAddress(input.Unquote(address)), err
 }
 
-// fieldPattern matches a word, which may contain escaped spaces.
-var fieldPattern = regexp.MustCompile(`(\\ |[^\s\pZ])+`)
+// fieldPattern matches a word, which may contain escaped spaces and a quoted value.
+var fieldPattern = regexp.MustCompile(`[\w.-]+=("[^"]*"|'[^']*'|“[^”]*”|„[^“]*“|‘[^’]*’)[^\s\pZ]*|(\\ |[^\s\pZ])+`)
+
+// strayQuote matches a value whose quotes do not enclose it, or enclose a further option.
+var strayQuote = regexp.MustCompile(`^["'“„‘]|^[^"“]*["”]$|[^\\]\s[\w-]+=`)
 
 // parseOptions returns the first word of text, and calls set for each KEY=VALUE that follows.
 func parseOptions(text string, set func(key, value string) error) (first string, err error) {
 	for i, field := range fieldPattern.FindAllString(text, -1) {
 		key, value, hasValue := strings.Cut(field, "=")
 		key = strings.ReplaceAll(key, "_", "-")
+		value = input.Unquote(value)
 		switch {
 		case i == 0:
 			first = field
+		case field[0] == '#':
+			err = errors.New("a comment is part of the entry: move it to a line of its own")
+		case strayQuote.MatchString(value):
+			err = fmt.Errorf(`option %q has a misplaced quote: want KEY=VALUE or KEY="VALUE"`, key)
 		case key == "proxy-protocol" && !hasValue:
 			err = set(key, "true")
 		case value == "":

@@ -1,15 +1,21 @@
 package origin
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
+	"encoding/json"
 	"fmt"
-	"os"
+	"io"
+	"maps"
+	"slices"
 	"strings"
 
 	"oras.land/oras-go/v2/registry/remote/auth"
 	"oras.land/oras-go/v2/registry/remote/credentials"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // Credential is what a client presents to an origin. The zero value is anonymous.
@@ -81,16 +87,17 @@ func (c *Client) ownCredential(host string) (Credential, error) {
 	if c.cfg.CredentialsFile == "" {
 		return Credential{}, nil
 	}
-	if _, err := os.Stat(c.cfg.CredentialsFile); err != nil {
+	text, err := input.ReadFile(c.cfg.CredentialsFile)
+	if err != nil {
 		return Credential{}, err
 	}
-	store, err := credentials.NewFileStore(c.cfg.CredentialsFile)
-	if err != nil {
-		return Credential{}, fmt.Errorf("%s: want a Docker config.json: %w", c.cfg.CredentialsFile, err)
+	var file dockerConfig
+	if err := json.NewDecoder(bytes.NewReader(text)).Decode(&file); err != nil && err != io.EOF {
+		return Credential{}, fmt.Errorf("%s: want a Docker config.json, without comments or trailing commas: %w", c.cfg.CredentialsFile, err)
 	}
-	found, err := store.Get(context.Background(), credentials.ServerAddressFromRegistry(host))
+	found, err := file.get(credentials.ServerAddressFromRegistry(host))
 	if err == nil && found == auth.EmptyCredential {
-		found, err = store.Get(context.Background(), host) // Podman's name for Docker Hub
+		found, err = file.get(host) // Podman's name for Docker Hub
 	}
 	switch {
 	case err != nil:
@@ -102,4 +109,28 @@ func (c *Client) ownCredential(host string) (Credential, error) {
 		return Credential{RefreshToken: found.RefreshToken}, nil
 	}
 	return Password(found.Username, found.Password), nil
+}
+
+// dockerConfig is a Docker config.json. credentials.FileStore rejects one with a byte-order mark.
+type dockerConfig struct {
+	Auths map[string]json.RawMessage `json:"auths"`
+}
+
+// get decodes only the entry for address, so that a malformed one does not affect the others.
+func (c dockerConfig) get(address string) (auth.Credential, error) {
+	entry := c.Auths[address]
+	for _, key := range slices.Sorted(maps.Keys(c.Auths)) { // Older files have URLs as keys.
+		host, _, _ := strings.Cut(strings.TrimPrefix(strings.TrimPrefix(key, "http://"), "https://"), "/")
+		if entry == nil && host == address {
+			entry = c.Auths[key]
+		}
+	}
+	if entry == nil {
+		return auth.EmptyCredential, nil
+	}
+	store, err := credentials.NewMemoryStoreFromDockerConfig(fmt.Appendf(nil, `{"auths":{"host":%s}}`, entry))
+	if err != nil {
+		return auth.EmptyCredential, err
+	}
+	return store.Get(context.Background(), "host")
 }

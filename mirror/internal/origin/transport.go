@@ -1,6 +1,7 @@
 package origin
 
 import (
+	"cmp"
 	"crypto/sha256"
 	"crypto/tls"
 	"crypto/x509"
@@ -15,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 const (
@@ -108,7 +111,7 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 	config = &tls.Config{InsecureSkipVerify: r.InsecureSkipVerify}
 	hash := sha256.New()
 	for _, path := range cas {
-		pem, err := os.ReadFile(path)
+		pem, err := input.ReadPEM(path)
 		if err != nil {
 			return nil, checksum, err
 		}
@@ -123,7 +126,7 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 		hash.Write(pem)
 	}
 	for _, p := range pairs {
-		pair, err := tls.LoadX509KeyPair(p.cert, p.key)
+		pair, err := p.load()
 		if err != nil {
 			return nil, checksum, fmt.Errorf("client certificate %s: %w", p.cert, err)
 		}
@@ -134,6 +137,15 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 }
 
 type keyPair struct{ cert, key string }
+
+func (p keyPair) load() (tls.Certificate, error) {
+	cert, certErr := input.ReadPEM(p.cert)
+	key, keyErr := input.ReadPEM(p.key)
+	if err := cmp.Or(certErr, keyErr); err != nil {
+		return tls.Certificate{}, err
+	}
+	return tls.X509KeyPair(cert, key)
+}
 
 // certificateFiles lists the configured files of host, and the CA files in the runtimes'
 // directories. Client certificates in those directories are not used: they would give the runtime's
