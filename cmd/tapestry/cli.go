@@ -8,7 +8,6 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -31,7 +30,8 @@ type cli struct {
 	timeout     time.Duration // --timeout; 0 selects the subcommand's default
 	running     bool          // argument validation has passed and the subcommand has started
 	commandPath string        // for example "tapestry locate"
-	printMu     sync.Mutex    // serializes the printing of received messages
+	configErr   error         // see loadConfig
+	output      daemonOutput
 }
 
 // run executes the command line and returns the exit code.
@@ -46,8 +46,10 @@ func run(args []string) int {
 	if err != nil && !c.running {
 		err = cmdline.Usage(err)
 	}
+	c.output.flush()
 	if err != nil {
 		c.printError(err)
+		c.output.flush()
 	}
 	return int(exitCode(err))
 }
@@ -171,8 +173,8 @@ func exitAtInterrupt() {
 	}()
 }
 
-// loadConfig merges the subcommand's flags with the environment, the config file and the defaults.
-func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
+// configSources returns the environment, and the flags of cmd that are settings.
+func configSources(cmd *cobra.Command) config.Sources {
 	set := map[string]any{}
 	known := map[string]bool{"config": true}
 	for _, key := range config.Keys() {
@@ -189,11 +191,7 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 			set[key] = f.Value.String()
 		}
 	})
-	cfg, err := config.Load(config.Sources{Environ: os.Environ(), Home: config.HomeDir(), Flags: set})
-	if err != nil {
-		return cfg, cmdline.Usage(err)
-	}
-	return cfg, nil
+	return config.Sources{Environ: os.Environ(), Home: config.HomeDir(), Flags: set}
 }
 
 // client returns a client for the daemon's control API. timeout applies to each request unless
@@ -207,6 +205,9 @@ func (c *cli) client(cmd *cobra.Command, timeout time.Duration) (*control.Client
 		timeout = c.timeout
 	}
 	c.socket = selectSocket(cfg, defaultState(), serviceState)
+	if c.configErr != nil && noDaemonAt(c.socket) { // The error is the likely cause.
+		return nil, c.configErr
+	}
 	return control.NewClient(c.socket, timeout), nil
 }
 

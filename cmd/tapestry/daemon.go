@@ -7,10 +7,8 @@ import (
 	"io"
 	"log/slog"
 	"os"
-	"os/signal"
 	"slices"
 	"strings"
-	"syscall"
 	"time"
 	"unicode"
 
@@ -68,38 +66,49 @@ Flags override environment variables, which override the YAML config file. For e
 }
 
 func (c *cli) runDaemon(cmd *cobra.Command) error {
-	cfg, err := c.loadConfig(cmd)
+	ctx, hangups := handleSignals(cmd.Context())
+	if err := c.openOutput(); err != nil {
+		return err
+	}
+	log := c.output.log
+	defer c.output.tap.FollowLibraries(log)()
+	slog.SetLogLoggerLevel(slog.LevelWarn)
+	slog.SetDefault(log) // also capture the logs of libraries
+	defer context.AfterFunc(ctx, func() { log.Info("leaving", "signal", context.Cause(ctx).Error()) })()
+	err := c.serve(ctx, cmd, hangups)
+	if errors.Is(err, errAbandoned) {
+		return nil
+	}
+	return err
+}
+
+// serve runs a daemon until ctx is done.
+func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.Signal) error {
+	load := func() (config.Config, error) { return daemonConfig(cmd) }
+	cfg, err := interruptible(ctx, load)
 	if err != nil {
 		return err
+	}
+	if cmd.Name() == "join" && cfg.Join == "" && cfg.JoinFile == "" {
+		return cmdline.Usage(errors.New("missing token: run tapestry invite at a member"))
 	}
 	if err := errors.Join(cfg.CheckToken(), cfg.CheckSeedFile()); err != nil {
 		return cmdline.Usage(err)
 	}
-	return c.serve(cmd, cfg)
-}
-
-// serve runs a daemon until it receives a stop signal or the command's context is canceled.
-func (c *cli) serve(cmd *cobra.Command, cfg config.Config) error {
-	tap := &logtap.Tap{Ignore: routineLogs}
-	log := slog.New(tap.Wrap(c.logger(cfg).Handler()))
-	defer tap.FollowLibraries(log)()
-	signal.Ignore(syscall.SIGPIPE) // keep running if the reader of stdout exits
-	slog.SetLogLoggerLevel(slog.LevelWarn)
-	slog.SetDefault(log) // also capture the logs of libraries
-	ctx, stop := untilSignal(cmd.Context(), log)
-	defer stop()
+	log := c.output.log
+	c.output.level.Set(cfg.Level())
 	manageMemory(ctx, log)
 	notify := func(state string) { c.notify(log, state) }
-	d, err := daemon.Start(cfg, daemon.Options{
-		Version: buildVersion(), Log: log, Show: c.printMessage,
-		Settings:  func() (config.Config, error) { return c.loadConfig(cmd) },
+	options := daemon.Options{
+		Version: buildVersion(), Log: log, Show: c.printMessage, Settings: load, Conditions: c.output.conditions,
 		Trying:    func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
-		RecentLog: func() []control.LogEntry { return logEntries(tap.Recent()) },
-	})
+		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
+	}
+	d, err := interruptible(ctx, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
 	if err != nil {
 		return err
 	}
-	defer onHangup(d.Reread, log)()
+	go reloadOn(ctx, hangups, d, log)
 	defer func() {
 		if err := d.Close(); err != nil {
 			log.Warn("close", "error", err)
@@ -177,67 +186,11 @@ func extendStartup(joinTimeout time.Duration, notify func(string)) (done func())
 // semicolons, because the status must be a single line.
 func statusText(text string) string { return "STATUS=" + strings.ReplaceAll(text, "\n", "; ") }
 
-// onHangup calls reload on each SIGHUP until stop is called.
-func onHangup(reload func() (later []string, err error), log *slog.Logger) (stop func()) {
-	signals := make(chan os.Signal, 1)
-	signal.Notify(signals, syscall.SIGHUP)
-	go func() {
-		for range signals {
-			if later, err := reload(); err != nil {
-				log.Error("configuration reload failed", "error", err)
-			} else {
-				log.Warn("configuration reloaded", "restart_for", later)
-			}
-		}
-	}()
-	return func() {
-		signal.Stop(signals)
-		close(signals)
-	}
-}
-
 // notify sends an sd_notify message. It does nothing if the daemon does not run under systemd.
 func (c *cli) notify(log *slog.Logger, state string) {
 	if _, err := systemd.SdNotify(false, state); err != nil {
 		log.Warn("cannot notify systemd", "error", err)
 	}
-}
-
-// untilSignal returns a child of ctx that is canceled by SIGINT or SIGTERM. A second signal exits
-// the process immediately.
-func untilSignal(ctx context.Context, log *slog.Logger) (context.Context, func()) {
-	ctx, cancel := context.WithCancel(ctx)
-	signals := make(chan os.Signal, 2)
-	signal.Notify(signals, os.Interrupt, syscall.SIGTERM)
-	go func() {
-		first := true
-		for s := range signals {
-			if !first {
-				os.Exit(int(exitError))
-			}
-			first = false
-			log.Info("leaving", "signal", s.String())
-			cancel()
-		}
-	}()
-	return ctx, func() {
-		signal.Stop(signals)
-		close(signals)
-		cancel()
-	}
-}
-
-func (c *cli) logger(cfg config.Config) *slog.Logger {
-	options := &slog.HandlerOptions{Level: cfg.Level(), ReplaceAttr: func(_ []string, a slog.Attr) slog.Attr {
-		if a.Key == "error" { // It may quote a token that is in the wrong place.
-			a.Value = slog.StringValue(token.Redact(a.Value.String()))
-		}
-		return a
-	}}
-	if c.JSON {
-		return slog.New(slog.NewJSONHandler(c.Err, options))
-	}
-	return slog.New(slog.NewTextHandler(c.Err, options))
 }
 
 // printReady prints the daemon's IDs and addresses once it has joined.
@@ -307,8 +260,6 @@ func (c *cli) printMessage(m tapestry.Message) {
 		GUID          tapestry.GUID `json:"guid"`
 		Message       string        `json:"message"`
 	}{"message", m.From, m.Authenticated, m.GUID, string(m.Payload)}
-	c.printMu.Lock()
-	defer c.printMu.Unlock()
 	// Ignore the error: the daemon keeps running even if stdout is closed.
 	_ = c.Print(about, func(w io.Writer) { fmt.Fprintf(w, "message from %s: %q\n", about.From, about.Message) })
 }

@@ -1,7 +1,6 @@
 package main
 
 import (
-	"errors"
 	"fmt"
 	"strings"
 
@@ -9,7 +8,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -64,9 +62,6 @@ TAPESTRY_JOIN or --join-file keeps the token out of process lists.`,
 				if err := cmd.Flags().Set("join", args[0]); err != nil {
 					return err
 				}
-			}
-			if cfg, err := c.loadConfig(cmd); err == nil && cfg.Join == "" && cfg.JoinFile == "" {
-				return cmdline.Usage(errors.New("missing token: run tapestry invite at a member"))
 			}
 			return c.runDaemon(cmd)
 		},

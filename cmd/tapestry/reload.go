@@ -7,6 +7,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
@@ -30,6 +31,9 @@ If the new configuration is invalid, the command fails and the daemon keeps the 
 				return err
 			}
 			a, err := client.Reload(cmd.Context(), control.ReloadRequest{})
+			if err != nil && c.configErr != nil {
+				return cmdline.Usage(err)
+			}
 			if err != nil {
 				return err
 			}

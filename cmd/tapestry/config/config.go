@@ -25,6 +25,8 @@ import (
 
 // Config holds all settings of the command.
 type Config struct {
+	// File is the path of the config file, which need not exist.
+	File string `koanf:"-"`
 	// State is the directory that holds the daemon's key, datastore, lock and control socket.
 	State string `koanf:"state"`
 	// Socket is the path of the control socket. If empty, it is control.sock in State.

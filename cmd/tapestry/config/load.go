@@ -15,6 +15,7 @@ import (
 
 	"github.com/knadh/koanf/providers/confmap"
 	"github.com/knadh/koanf/v2"
+
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
@@ -36,11 +37,15 @@ type Sources struct {
 
 // Load merges all sources over the defaults and validates the result.
 func Load(src Sources) (Config, error) {
+	return src.load(src.file(defaultState(DataHome(src.Environ, src.Home))))
+}
+
+// load is Load with a given config file, which must exist if it is named.
+func (src Sources) load(file string, named bool) (Config, error) {
 	k := koanf.New(".")
 	if err := k.Load(confmap.Provider(defaults(DataHome(src.Environ, src.Home)), ""), nil); err != nil {
 		return Config{}, err
 	}
-	file, named := src.file(k.String("state"))
 	former, emptyInFile := "", []string(nil)
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
@@ -67,7 +72,7 @@ func Load(src Sources) (Config, error) {
 			former = ""
 		}
 	}
-	var c Config
+	c := Config{File: file}
 	if err := k.Unmarshal("", &c); err != nil {
 		return Config{}, err
 	}
@@ -118,12 +123,16 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	}
 	list, isList := value.([]string)
 	if t.Kind() == reflect.Slice {
+		split, clean := func(text string) []string { return strings.Split(text, ",") }, input.Clean
+		if addressKeys[key] != "" || key == "proxy_names" {
+			split, clean = splitEntries, cleanEntry
+		}
 		if !isList {
-			list = strings.Split(fmt.Sprint(value), ",")
+			list = split(fmt.Sprint(value))
 		}
 		cleaned := []string{}
 		for _, text := range list {
-			if text = input.Clean(text); text != "" {
+			if text = clean(text); text != "" {
 				cleaned = append(cleaned, text)
 			}
 		}

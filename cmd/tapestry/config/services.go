@@ -2,8 +2,11 @@ package config
 
 import (
 	"fmt"
+	"regexp"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // Forwarding parses the settings expose, connect, proxy and proxy_names.
@@ -33,4 +36,32 @@ func (c Config) Services() (exposed []forward.ExposeSpec, connected []forward.Co
 		connected = append(connected, spec)
 	}
 	return exposed, connected, nil
+}
+
+// openQuote matches an entry that ends inside a quoted value.
+var openQuote = regexp.MustCompile(`(^|\s)[\w.-]+=("[^"]*|'[^']*|“[^”]*|„[^“]*|‘[^’]*)$`)
+
+// splitEntries splits a list of services at the commas outside quoted values.
+func splitEntries(text string) (entries []string) {
+	for part := range strings.SplitSeq(text, ",") {
+		if last := len(entries) - 1; last >= 0 && openQuote.MatchString(entries[last]) {
+			entries[last] += "," + part
+		} else {
+			entries = append(entries, part)
+		}
+	}
+	return entries
+}
+
+// cleanEntry is like input.Clean, but keeps the quote that closes the last value.
+func cleanEntry(text string) string {
+	entry := input.Clean(text)
+	_, trimmed, _ := strings.Cut(input.StripInvisible(text), entry)
+	for _, r := range trimmed {
+		if !openQuote.MatchString(entry) {
+			break
+		}
+		entry += string(r)
+	}
+	return entry
 }

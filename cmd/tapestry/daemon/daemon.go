@@ -91,6 +91,8 @@ type Options struct {
 	Trying func(why error)
 	// RecentLog returns the latest warnings and errors of the process, for the status. It may be nil.
 	RecentLog func() []control.LogEntry
+	// Conditions returns the problems of the process that runs the daemon. It may be nil.
+	Conditions func() []tapestry.Condition
 }
 
 // Start creates a daemon: it locks the state directory, starts a libp2p host and a node, and opens
@@ -100,6 +102,9 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
 		health: health.New(opts.Log), recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
+	}
+	if opts.Conditions != nil {
+		d.health.Register("process", opts.Conditions)
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,

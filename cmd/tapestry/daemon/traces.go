@@ -11,7 +11,6 @@ import (
 	"time"
 
 	"github.com/go-logr/logr"
-	"github.com/tapestry-dolr/tapestry"
 	"go.opentelemetry.io/contrib/instrumentation/net/http/otelhttp"
 	"go.opentelemetry.io/contrib/propagators/autoprop"
 	"go.opentelemetry.io/otel"
@@ -22,6 +21,8 @@ import (
 	"go.opentelemetry.io/otel/sdk/resource"
 	"go.opentelemetry.io/otel/sdk/trace"
 	semconv "go.opentelemetry.io/otel/semconv/v1.43.0"
+
+	"github.com/tapestry-dolr/tapestry"
 )
 
 // flushTimeout is how long a stopping daemon waits to export its last spans.
@@ -69,7 +70,7 @@ func newExporter(ctx context.Context, where string) (trace.SpanExporter, error) 
 	case "none":
 		return nil, nil
 	case "console":
-		return stdouttrace.New()
+		return stdouttrace.New(stdouttrace.WithWriter(os.Stdout)) // The default predates logtap.Intercept.
 	case "otlp":
 	default:
 		return nil, fmt.Errorf("%q: want otlp, console or none", where)

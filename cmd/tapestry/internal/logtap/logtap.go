@@ -1,5 +1,6 @@
 // Package logtap remembers the latest warnings and errors of a process's logs, so that tapestry
-// status and tapestry doctor can show them.
+// status and tapestry doctor can show them. It also keeps a stalled reader of the logs from
+// blocking the process.
 package logtap
 
 import (
@@ -97,6 +98,7 @@ func (h handler) Handle(ctx context.Context, r slog.Record) error {
 func (t *Tap) FollowLibraries(log *slog.Logger) (stop func()) {
 	if slices.ContainsFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "GOLOG_") }) {
 		log = slog.New(t.Wrap(slog.NewTextHandler(io.Discard, nil)))
+		golog.SetupLogging(golog.GetConfig()) // Intercept may have replaced the standard streams.
 	} else {
 		golog.SetupLogging(golog.Config{Level: golog.LevelError})
 		_ = golog.SetLogLevelRegex("^tapestry", "warn") // Both arguments are valid.

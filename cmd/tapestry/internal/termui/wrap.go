@@ -1,7 +1,6 @@
 package termui
 
 import (
-	"os"
 	"strings"
 	"unicode/utf8"
 
@@ -14,7 +13,7 @@ const minColumns = 40
 // Columns returns the width of the terminal on standard output. It returns 0, which disables
 // wrapping, for files, pipes and very narrow terminals.
 func (u *UI) Columns() int {
-	f, ok := u.Out.(*os.File)
+	f, ok := u.Out.(interface{ Fd() uintptr })
 	if !ok {
 		return 0
 	}
