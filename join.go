@@ -159,6 +159,17 @@ func WithSeeds(sources ...SeedSource) Option {
 	}
 }
 
+// SetSeeds replaces the sources given to [WithSeeds], for later calls of [Node.Join] and for
+// rejoining. A member contacts the new seeds in the background, and merges their overlay with its
+// own.
+func (n *Node) SetSeeds(sources ...SeedSource) {
+	b := n.overlay.Bootstrapper()
+	b.SetSource(combineSources(slices.Clone(sources)))
+	if n.State() == StateActive {
+		b.Refresh()
+	}
+}
+
 // A streamingSource reports seeds as it finds them, before its lookup has finished.
 type streamingSource interface {
 	each(ctx context.Context, found func([]peer.AddrInfo)) error

@@ -99,11 +99,23 @@ type Registry struct {
 	Upstream string
 }
 
+// Check returns the error that New would return for the settings of cfg and the files that they
+// refer to. It ignores Node, Host and Folder, and has no side effects.
+func (cfg Config) Check() error {
+	cfg, _, err := cfg.normalize()
+	if err != nil {
+		return fmt.Errorf("mirror: %w: %w", tapestry.ErrOption, err)
+	}
+	client, err := origin.New(cfg.origin())
+	if err != nil {
+		return fmt.Errorf("mirror: %w", err)
+	}
+	client.Close()
+	return nil
+}
+
 // normalize validates cfg and returns it with defaults and canonical names, and the hub's URL.
 func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
-	if cfg.Node == nil || cfg.Host == nil || cfg.Folder == "" {
-		return cfg, nil, errors.New("want a Node, its Host and a Folder")
-	}
 	cfg.MaxBytes, cfg.Hub, cfg.Remember = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Hub, DefaultHub), cmp.Or(cfg.Remember, DefaultRemember)
 	if hub, err = url.Parse(cfg.Hub); err != nil || hub.Host == "" || hub.Scheme != "https" && hub.Scheme != "http" || hub.RawQuery != "" {
 		withoutPassword := cfg.Hub[strings.LastIndex(cfg.Hub, "@")+1:]

@@ -60,6 +60,9 @@ var (
 
 // New returns a mirror that offers its cache to peers. Close it before the node.
 func New(cfg Config) (*Mirror, error) {
+	if cfg.Node == nil || cfg.Host == nil || cfg.Folder == "" {
+		return nil, fmt.Errorf("mirror: %w: want a Node, its Host and a Folder", tapestry.ErrOption)
+	}
 	cfg, hubURL, err := cfg.normalize()
 	if err != nil {
 		return nil, fmt.Errorf("mirror: %w: %w", tapestry.ErrOption, err)

@@ -92,15 +92,12 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 	if cmd.Name() == "join" && cfg.Join == "" && cfg.JoinFile == "" {
 		return cmdline.Usage(errors.New("missing token: run tapestry invite at a member"))
 	}
-	if err := errors.Join(cfg.CheckToken(), cfg.CheckSeedFile()); err != nil {
-		return cmdline.Usage(err)
-	}
 	log := c.output.log
 	c.output.level.Set(cfg.Level())
 	manageMemory(ctx, log)
 	notify := func(state string) { c.notify(log, state) }
 	options := daemon.Options{
-		Version: buildVersion(), Log: log, Show: c.printMessage, Settings: load, Conditions: c.output.conditions,
+		Version: buildVersion(), Log: log, Level: &c.output.level, Show: c.printMessage, Settings: load, Conditions: c.output.conditions,
 		Trying:    func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
 		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
 	}
@@ -108,7 +105,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 	if err != nil {
 		return err
 	}
-	go reloadOn(ctx, hangups, d, log)
+	go reloadOn(ctx, hangups, d)
 	defer func() {
 		if err := d.Close(); err != nil {
 			log.Warn("close", "error", err)
@@ -143,7 +140,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 
 // routineLogs are the beginnings of warnings that the status need not repeat. It reports a failed
 // join itself, and doctor checks the buffers.
-var routineLogs = []string{"join", "some sources of seeds", "configuration reloaded", "UDP buffers are too small"}
+var routineLogs = []string{"join", "some sources of seeds", "configuration reload", "UDP buffers are too small"}
 
 func logEntries(recent []logtap.Entry) (all []control.LogEntry) {
 	for _, e := range recent {

@@ -3,7 +3,6 @@ package main
 import (
 	"context"
 	"errors"
-	"log/slog"
 	"os"
 	"os/signal"
 	"syscall"
@@ -60,17 +59,13 @@ func interruptible[T any](ctx context.Context, step func() (T, error)) (zero T, 
 }
 
 // reloadOn reloads the configuration at each signal, until ctx is done.
-func reloadOn(ctx context.Context, signals <-chan os.Signal, d *daemon.Daemon, log *slog.Logger) {
+func reloadOn(ctx context.Context, signals <-chan os.Signal, d *daemon.Daemon) {
 	for {
 		select {
 		case <-signals:
+			_, _ = d.Reread() // The daemon logs the outcome.
 		case <-ctx.Done():
 			return
-		}
-		if later, err := d.Reread(); err != nil {
-			log.Error("configuration reload failed", "error", err)
-		} else {
-			log.Warn("configuration reloaded", "restart_for", later)
 		}
 	}
 }

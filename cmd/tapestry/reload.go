@@ -18,12 +18,11 @@ func (c *cli) reload() *cobra.Command {
 	return &cobra.Command{
 		Use:   "reload",
 		Short: "Reload the daemon's configuration",
-		Long: `Make the daemon reread its config file and the files given by --secret-file (or the secret in
-the state directory), --allow-file, --certificate-file, --revoked-file, --http-token-file and
---ipfs-auth-file. Changes to the contents of those files take effect immediately, as do changes
-to expose, connect, proxy and proxy_names. Other changes need a restart, and the command lists them.
+		Long: `Apply changes to services, seeds and the log level, and to the contents of the secret, allow,
+certificate, revoked, HTTP token and IPFS auth files. The command lists what it has applied,
+and what needs a restart.
 
-If the new configuration is invalid, the command fails and the daemon keeps the old one.`,
+If a start would reject the configuration, the command fails and the daemon keeps the old one.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, reloadTimeout)
@@ -39,6 +38,9 @@ If the new configuration is invalid, the command fails and the daemon keeps the 
 			}
 			return c.Print(a, func(w io.Writer) {
 				termui.Row(w, "read again")
+				if len(a.Applied) > 0 {
+					termui.Row(w, "applied", termui.Lines(a.Applied))
+				}
 				if len(a.Restart) > 0 {
 					termui.Row(w, "restart for", termui.Lines(a.Restart))
 				}

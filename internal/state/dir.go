@@ -119,12 +119,18 @@ func isKeyPair(key crypto.PrivKey) bool {
 	return err == nil && valid
 }
 
-// OpenKey reads the key in dir, or generates one that only the current user can read.
-func OpenKey(dir string) (crypto.PrivKey, error) {
+// readKeyPair is like ReadKey, but also rejects a key that cannot sign.
+func readKeyPair(dir string) (crypto.PrivKey, error) {
 	key, err := ReadKey(dir)
 	if err == nil && !isKeyPair(key) {
 		return nil, damagedKeyError(dir, errors.New("its signatures are invalid"))
 	}
+	return key, err
+}
+
+// OpenKey reads the key in dir, or generates one that only the current user can read.
+func OpenKey(dir string) (crypto.PrivKey, error) {
+	key, err := readKeyPair(dir)
 	if !errors.Is(err, ErrNoKey) {
 		return key, err
 	}

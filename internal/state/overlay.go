@@ -72,10 +72,8 @@ func ReadOverlay(dir string) (o Overlay, err error) {
 
 // LoadSecrets reads the saved secrets.
 func (o *Overlay) LoadSecrets() (err error) {
-	if o.Secrets, err = ReadSecrets(o.Path); err != nil {
-		return withAdvice(o.dir, err)
-	}
-	return stampIfWritable(o.dir)
+	o.Secrets, err = ReadSecrets(o.Path)
+	return withAdvice(o.dir, err)
 }
 
 // UseToken replaces the overlay, in memory only, with that of an unconfirmed token.

@@ -270,3 +270,20 @@ func TestNoDefaultStateWithoutHome(t *testing.T) {
 		t.Errorf("state %q, %v", c.State, err)
 	}
 }
+
+func TestQuotedOptions(t *testing.T) {
+	for entry, zone := range map[string]string{ // no zone: an error
+		`web=1 local-only="eu"`: "eu", `web="1" local-only='eu west' grace="1s"`: "eu west", `web=1 local-only=“a,b”`: "a,b",
+		`web=1 local-only=d'or`: "d'or", `web=1 local-only="eu`: "", `web=1 local-only=""`: "", `web=1 local-only="eu grace=1s"`: "",
+	} {
+		variable := sources(t, "")
+		variable.Environ = append(variable.Environ, "TAPESTRY_CONNECT="+entry)
+		for _, src := range []config.Sources{variable, sources(t, "connect:\n- "+entry+" # comment")} {
+			c, err := config.Load(src)
+			_, specs, _ := c.Services()
+			if (err != nil) != (zone == "") || err == nil && specs[0].LocalOnly != zone {
+				t.Errorf("%s: %+v, %v; want the zone %q", entry, specs, err, zone)
+			}
+		}
+	}
+}

@@ -45,7 +45,7 @@ func findValue(text, key string) string {
 	for _, form := range []string{ // at the top level, in braces, and wrongly indented or separated
 		`^["']?KEY["']? *:\s*(.*)`,
 		`^[^#\n]*[{,]\s*["']?KEY["']? *:\s*("[^"]*"|[^,}\n]*)`,
-		`^[ \t]*KEY[ \t:=]+(.*)`,
+		`^[ \t]*"?KEY"?[ \t:=]+(.*)`,
 	} {
 		if m := regexp.MustCompile("(?im)" + strings.Replace(form, "KEY", key, 1)).FindStringSubmatch(text); m != nil {
 			candidates = append(candidates, key+": "+m[1], key+": "+input.Clean(m[1]))

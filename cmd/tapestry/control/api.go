@@ -248,6 +248,8 @@ type StatusReply struct {
 	// Conditions lists the current problems of all parts, the most severe first. It is nil for
 	// daemons up to 0.3.0.
 	Conditions []tapestry.Condition `json:"conditions"`
+	// Ports lists the ports that the settings have opened, such as "4160/udp".
+	Ports []string `json:"ports,omitempty"`
 	// Logged lists the other distinct warnings and errors of the last hour, oldest first.
 	Logged []LogEntry `json:"logged"`
 	// WithdrawnFolders lists the directories that are no longer shared, but overlap one that is.

@@ -9,6 +9,8 @@ type ReloadRequest struct{}
 type ReloadReply struct {
 	// Restart lists the changed settings that need a restart.
 	Restart []string `json:"restart"`
+	// Applied lists the settings whose changes, or whose files' changes, have taken effect.
+	Applied []string `json:"applied,omitempty"`
 }
 
 // Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns

@@ -16,40 +16,40 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
-// checkAccess determines who may join, and warns of settings that do not restrict access as their
+// accessOf determines who may join, and warns of settings that do not restrict access as their
 // author probably expects.
-func (d *Daemon) checkAccess() error {
-	hasSecret := d.private.Secrets != nil
-	d.access = control.Access{By: []string{}, SecretOptional: hasSecret && d.cfg.SecretOptional}
-	d.secretCount.Store(int32(len(d.private.Secrets)))
+func accessOf(cfg config.Config, hasSecret bool) control.Access {
+	access := control.Access{By: []string{}, SecretOptional: hasSecret && cfg.SecretOptional}
 	for _, r := range []struct {
 		name string
 		on   bool
 	}{
-		{"secret", hasSecret && !d.cfg.SecretOptional}, {"allow file", d.cfg.AllowFile != ""},
-		{"certificate", len(d.cfg.Operator) > 0}, {"swarm key", d.cfg.SwarmKeyFile != ""},
+		{"secret", hasSecret && !cfg.SecretOptional}, {"allow file", cfg.AllowFile != ""},
+		{"certificate", len(cfg.Operator) > 0}, {"swarm key", cfg.SwarmKeyFile != ""},
 	} {
 		if r.on {
-			d.access.By = append(d.access.By, r.name)
+			access.By = append(access.By, r.name)
 		}
 	}
-	d.access.Exposed = slices.ContainsFunc(d.cfg.Listen, func(text string) bool {
+	access.Exposed = slices.ContainsFunc(cfg.Listen, func(text string) bool {
 		a, err := multiaddr.NewMultiaddr(text)
 		return err == nil && !manet.IsIPLoopback(a)
 	})
-	var conditions []health.Condition
-	for _, w := range append(accessWarnings(d.cfg, d.access), mirrorWarnings(d.cfg, d.access)...) {
-		d.access.Warnings = append(d.access.Warnings, w)
-		conditions = append(conditions, health.Condition{
+	access.Warnings = append(accessWarnings(cfg, access), mirrorWarnings(cfg, access)...)
+	return access
+}
+
+func accessConditions(access control.Access) (all []health.Condition) {
+	for _, w := range access.Warnings {
+		all = append(all, health.Condition{
 			Kind: "access", Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
 		})
 	}
-	d.health.Register("access", func() []health.Condition { return conditions })
-	return nil
+	return all
 }
 
 // strayFiles are files that the daemon does not read, although their names suggest it.
-var strayFiles = []string{"config.yml", "swarm.key", "secret.txt", "allow", "allow.txt"}
+var strayFiles = []string{"swarm.key", "secret.txt", "allow", "allow.txt"}
 
 func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 	effect := "nothing"

@@ -4,17 +4,14 @@ import (
 	"errors"
 	"fmt"
 	"io/fs"
+	"maps"
 	"os"
 	"strconv"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/admission"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/input"
-	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // credentials holds the contents of the certificate and revocation files.
@@ -29,13 +26,6 @@ func (a *credentials) revokes(c admission.Certificate) bool {
 	return a.serials[c.Serial] || a.peers[tapestry.NodeIDFromPeer(c.Peer)]
 }
 
-// openAdmission reads the certificate and revocation files at startup.
-func (d *Daemon) openAdmission() error {
-	read, err := d.readAdmission(d.cfg)
-	d.credentials.Store(&read)
-	return err
-}
-
 // admissionOptions returns the node's admission option, or nil if no certificate is configured.
 func (d *Daemon) admissionOptions() ([]tapestry.Option, error) {
 	operators, err := d.cfg.Operators()
@@ -46,36 +36,29 @@ func (d *Daemon) admissionOptions() ([]tapestry.Option, error) {
 	return []tapestry.Option{tapestry.WithAdmission(operators, d.credentials.Load().certificate, revoked)}, nil
 }
 
-// readAdmission reads the certificate and revocation files of cfg. Errors name the setting, and for
+// readAdmission reads the certificate and revocation files. Errors name the setting, and for
 // an invalid certificate also the command that issues a new one.
-func (d *Daemon) readAdmission(cfg config.Config) (a credentials, err error) {
+func (p *plan) readAdmission() error {
+	cfg, a := p.cfg, &p.credentials
 	operators, err := cfg.Operators()
 	if cfg.CertificateFile == "" || err != nil {
-		return a, err
+		return err
 	}
 	if cfg.RevokedFile != "" {
 		if err := a.readRevoked(cfg.RevokedFile); err != nil {
-			return a, fmt.Errorf("revoked_file: %w", err)
+			return fmt.Errorf("revoked_file: %w", err)
 		}
 	}
-	key, err := state.OpenKey(cfg.State)
-	if err != nil {
-		return a, err
-	}
-	self, err := peer.IDFromPrivateKey(key)
-	if err != nil {
-		return a, err
-	}
 	rules := admission.Rules{Network: cfg.Network, Operators: operators, Revoked: a.revokes}
-	if a.certificate, err = readCertificate(cfg.CertificateFile, rules, self); err != nil {
-		return a, fmt.Errorf("certificate_file: %s: %w: ask the operator for the output of tapestry admit %v --network %s",
-			cfg.CertificateFile, err, self, cfg.Network)
+	if a.certificate, err = p.readCertificate(cfg.CertificateFile, rules); err != nil {
+		return fmt.Errorf("certificate_file: %s: %w: ask the operator for the output of tapestry admit %s --network %s",
+			cfg.CertificateFile, err, p.selfText(), cfg.Network)
 	}
-	return a, nil
+	return nil
 }
 
-// readCertificate reads a certificate and verifies that it admits self.
-func readCertificate(path string, rules admission.Rules, self peer.ID) (string, error) {
+// readCertificate reads a certificate and verifies that it admits this node.
+func (p *plan) readCertificate(path string, rules admission.Rules) (string, error) {
 	text, err := readToken(path)
 	if errors.Is(err, fs.ErrNotExist) {
 		return "", errors.New("no such file")
@@ -83,11 +66,15 @@ func readCertificate(path string, rules admission.Rules, self peer.ID) (string, 
 	if err != nil {
 		return "", err
 	}
+	text, _ = input.CutComment(text)
 	c, err := admission.Parse(text)
-	if err == nil {
-		err = rules.Check(c, self, time.Now())
+	if err != nil {
+		return "", err
 	}
-	return text, err
+	if c.Network == p.cfg.FormerNetwork { // see keepNetwork
+		rules.Network = c.Network
+	}
+	return text, rules.Check(c, p.self, time.Now())
 }
 
 // readRevoked reads a revocation list: one serial number, peer ID or node ID per line.
@@ -118,27 +105,28 @@ func (a *credentials) readRevoked(path string) error {
 // applyCredentials applies reloaded credentials, provided that their file paths are unchanged. A
 // certificate from an operator that the running node does not trust takes effect at the next start,
 // together with the changed operator setting.
-func (d *Daemon) applyCredentials(next config.Config, read credentials) error {
-	if d.cfg.CertificateFile == "" || next.CertificateFile == "" {
-		return nil
+func (d *Daemon) applyCredentials(next *plan) (applied []string, _ error) {
+	if d.cfg.CertificateFile == "" || next.cfg.CertificateFile == "" {
+		return nil, nil
 	}
-	now := *d.credentials.Load()
-	if next.RevokedFile == d.cfg.RevokedFile {
+	now, read := *d.credentials.Load(), next.credentials
+	if next.cfg.RevokedFile == d.cfg.RevokedFile && !(maps.Equal(now.serials, read.serials) && maps.Equal(now.peers, read.peers)) {
 		now.serials, now.peers = read.serials, read.peers
 		d.credentials.Store(&now)
+		applied = append(applied, "revoked_file")
 	}
-	if next.CertificateFile != d.cfg.CertificateFile || read.certificate == now.certificate {
-		return nil
+	if next.cfg.CertificateFile != d.cfg.CertificateFile || read.certificate == now.certificate {
+		return applied, nil
 	}
 	err := d.node.RenewCertificate(read.certificate)
 	if errors.Is(err, admission.ErrForeign) {
-		return nil
+		return applied, nil
 	}
 	if err != nil {
-		return fmt.Errorf("certificate_file: %w", err)
+		return nil, fmt.Errorf("certificate_file: %w", err)
 	}
 	renewed := now
 	renewed.certificate = read.certificate
 	d.credentials.Store(&renewed)
-	return nil
+	return append(applied, "certificate_file"), nil
 }

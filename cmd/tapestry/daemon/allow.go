@@ -6,8 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"io"
-	"os"
+	"maps"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -18,7 +17,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/input"
-	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // allowList holds the node IDs of the members of a private overlay.
@@ -34,26 +32,48 @@ func (d *Daemon) Reload() error {
 	if d.cfg.AllowFile == "" {
 		return nil
 	}
-	peers, err := d.readAllowFile(d.cfg.AllowFile)
-	if err != nil {
-		return err
+	peers, err := readAllowFile(d.cfg.AllowFile, d.Peer().String())
+	if err == nil {
+		d.setAllowed(peers)
 	}
-	before := d.allow.peers.Swap(&peers)
-	if before == nil { // first load, at startup
+	return err
+}
+
+// applyAllowed applies the contents of the allow file. A new path takes effect at the next start.
+func (d *Daemon) applyAllowed(next *plan) (applied []string) {
+	before := *d.allow.peers.Load()
+	if next.cfg.AllowFile == d.cfg.AllowFile {
+		d.setAllowed(next.allowed)
+	} else if err := d.Reload(); err != nil {
+		d.log.Warn("the allowed nodes stay as they are until the restart", "error", err)
+	}
+	if maps.Equal(before, *d.allow.peers.Load()) {
 		return nil
 	}
+	return []string{"allow_file"}
+}
+
+func (d *Daemon) setAllowed(peers map[tapestry.ID]bool) {
+	before := d.allow.peers.Swap(&peers)
 	for _, p := range d.host.Network().Peers() {
 		if id := tapestry.NodeIDFromPeer(p); (*before)[id] && !peers[id] {
 			_ = d.host.Network().ClosePeer(p) // the connection may be closed already
 		}
 	}
-	return nil
+}
+
+func (p *plan) readAllowed() (err error) {
+	if p.cfg.AllowFile != "" {
+		p.allowed, err = readAllowFile(p.cfg.AllowFile, p.selfText())
+	}
+	return err
 }
 
 // readAllowFile reads an allow file, which must list at least one peer.
-func (d *Daemon) readAllowFile(path string) (peers map[tapestry.ID]bool, err error) {
+func readAllowFile(path, self string) (peers map[tapestry.ID]bool, err error) {
 	if peers, err = readPeers(path); err == nil && len(peers) == 0 {
-		err = d.emptyAllowFileError(path)
+		err = fmt.Errorf("%s lists no peers, so the daemon would reject every node: add the peer IDs of all nodes, one per line; its own is %s",
+			path, self)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("allow_file: %w", err)
@@ -65,12 +85,7 @@ func (d *Daemon) readAllowFile(path string) (peers map[tapestry.ID]bool, err err
 // ID, or a line of the output of tapestry id or tapestry nodes, as text or JSON. Blank lines and #
 // comments are skipped.
 func readPeers(path string) (map[tapestry.ID]bool, error) {
-	f, err := os.Open(path)
-	if err != nil {
-		return nil, err
-	}
-	defer f.Close()
-	text, err := io.ReadAll(input.NewReader(f))
+	text, err := input.ReadFile(path)
 	if err != nil {
 		return nil, err
 	}
@@ -144,21 +159,6 @@ func parseNode(text string) (tapestry.ID, error) {
 func isNode(text string) bool {
 	_, err := parseNode(text)
 	return err == nil && len(text) >= 40
-}
-
-// emptyAllowFileError returns the error for an allow file without peers. It includes the daemon's
-// own peer ID, which the user needs to fill the file.
-func (d *Daemon) emptyAllowFileError(path string) error {
-	key, err := state.OpenKey(d.cfg.State)
-	if err != nil {
-		return err
-	}
-	self, err := peer.IDFromPrivateKey(key)
-	if err != nil {
-		return err
-	}
-	return fmt.Errorf("%s lists no peers, so the daemon would reject every node: add the peer IDs of all nodes, one per line; its own is %v",
-		path, self)
 }
 
 // privateNetwork returns the libp2p option for a private network with the pre-shared key, or a

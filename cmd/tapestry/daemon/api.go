@@ -248,6 +248,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	if a.d.recentLog != nil {
 		reply.Logged = append(reply.Logged, a.d.recentLog()...)
 	}
+	reply.Ports = a.d.ports()
 	reply.Objects = a.Objects(q.Files)
 	reply.WithdrawnFolders = a.WithdrawnFolders()
 	reply.Host = a.d.hostName()

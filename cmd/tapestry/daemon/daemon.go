@@ -20,7 +20,6 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
@@ -72,9 +71,15 @@ type Daemon struct {
 	recentLog   func() []control.LogEntry
 	credentials atomic.Pointer[credentials]
 	secrets     atomic.Pointer[secrets]
-	// loadConfig reloads the configuration for Reread. If it is nil, the configuration is fixed.
+	reloadMu    sync.Mutex
+
 	loadConfig func() (config.Config, error)
-	reloadMu   sync.Mutex
+	initial    *plan
+	settings   atomic.Pointer[settings] // nil during Start
+	rereadMu   sync.Mutex               // serializes Start and reloads; unlike reloadMu, it is held while files are read
+	level      *slog.LevelVar
+	tokenSeeds []tapestry.SeedSource
+	newSeeds   job.Signal // a reload has changed the seeds
 
 	onJoinFailure func(why error)
 }
@@ -83,6 +88,8 @@ type Daemon struct {
 type Options struct {
 	Version string
 	Log     *slog.Logger
+	// Level, if not nil, is the level of Log, which a reload then changes.
+	Level *slog.LevelVar
 	// Settings reloads the configuration from its sources. If it is nil, the configuration is fixed.
 	Settings func() (config.Config, error)
 	// Show is called for each text message that this node receives, to display it.
@@ -102,14 +109,20 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
 		health: health.New(opts.Log), recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
+		level: opts.Level, newSeeds: job.NewSignal(),
 	}
+	if d.loadConfig == nil {
+		d.loadConfig = func() (config.Config, error) { return cfg, nil }
+	}
+	d.rereadMu.Lock()
+	defer d.rereadMu.Unlock()
 	if opts.Conditions != nil {
 		d.health.Register("process", opts.Conditions)
 	}
 	for _, step := range []func() error{
-		d.openState, d.openPrivateOverlay, d.openStore, d.Reload, d.openAdmission, d.openSecrets, d.checkAccess, d.checkBuffers, d.openHost,
+		d.openState, d.openPlan, d.openStore, d.checkBuffers, d.openHost,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
-		d.startWatcher,
+		d.watchConfig, d.startWatcher,
 	} {
 		if err := step(); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -120,17 +133,34 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 
 func (d *Daemon) openState() (err error) {
 	if d.cfg.State == "" {
-		return fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
+		return errNoState
 	}
 	d.retries = job.NewGroup()
 	d.unlock, err = state.Lock(d.cfg.State)
 	return err
 }
 
-func (d *Daemon) openSecrets() error {
-	s, err := readSecrets(d.cfg)
-	d.secrets.Store(&s)
-	return err
+// openPlan validates the configuration, and adopts it.
+func (d *Daemon) openPlan() error {
+	if d.cfg.AllowFile != "" || d.cfg.CertificateFile != "" { // Their errors include the peer ID.
+		if _, err := state.OpenKey(d.cfg.State); err != nil {
+			return err
+		}
+	}
+	p, err := prepare(d.cfg, predecessor{})
+	if err != nil {
+		return err
+	}
+	d.initial, d.cfg, d.private, d.access = p, p.cfg, p.private, p.access
+	d.allow.peers.Store(&p.allowed)
+	d.credentials.Store(&p.credentials)
+	d.secrets.Store(&p.secrets)
+	d.secretCount.Store(int32(len(p.private.Secrets)))
+	d.health.Register("access", func() []health.Condition { return accessConditions(p.access) })
+	if p.save == nil {
+		return nil
+	}
+	return p.save(d)
 }
 
 func (d *Daemon) storePath() string { return state.StorePath(d.cfg.State) }
@@ -138,9 +168,6 @@ func (d *Daemon) storePath() string { return state.StorePath(d.cfg.State) }
 func (d *Daemon) openHost() error {
 	key, err := state.OpenKey(d.cfg.State)
 	if err != nil {
-		return err
-	}
-	if err := checkListen(d.cfg.Listen); err != nil {
 		return err
 	}
 	secured, err := transports.Option(d.cfg.SwarmKeyFile != "")
@@ -153,35 +180,14 @@ func (d *Daemon) openHost() error {
 	}
 	d.host, err = libp2p.New(privateNetwork(d.secrets.Load().swarm), announced, secured, libp2p.PrometheusRegisterer(d.edge.metrics()),
 		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks))
-	if errors.Is(err, tapestry.ErrOption) {
-		return fmt.Errorf("max_links: %w", err)
-	}
 	return err
 }
 
-// checkListen returns an error if any listen address is unusable.
-func checkListen(listen []string) error {
-	for _, text := range listen {
-		a, err := multiaddr.NewMultiaddr(text)
-		if err != nil {
-			return fmt.Errorf("listen: %q: %w", text, err)
-		}
-		if err := transports.CheckListen(a); err != nil {
-			return fmt.Errorf("listen: %w with --listen", err)
-		}
-	}
-	return nil
-}
-
 func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
-	mode, err := tapestry.ParseMode(d.cfg.Mode)
-	if err != nil {
-		return err
-	}
 	options := []tapestry.Option{
-		tapestry.WithMode(mode), tapestry.WithGuests(d.cfg.HTTPGuests), tapestry.WithNetwork(d.cfg.Network), tapestry.WithMaxLinks(d.cfg.MaxLinks), tapestry.WithZone(d.cfg.Zone),
-		tapestry.WithoutJoinWait(), // Clients get an answer while the daemon retries, and pulls go to the origin.
-		tapestry.WithDatastore(d.store), tapestry.WithLimits(pointerLimits(d.cfg, availableMemory())),
+		tapestry.WithNetwork(d.cfg.Network), // The datastore may have overridden the setting.
+		tapestry.WithoutJoinWait(),          // Clients get an answer while the daemon retries, and pulls go to the origin.
+		tapestry.WithDatastore(d.store),
 	}
 	if d.cfg.AllowFile != "" {
 		options = append(options, tapestry.WithAllow(d.allow.has))
@@ -197,12 +203,8 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 	if err != nil {
 		return err
 	}
-	options = slices.Concat(options, admission, private, d.delegationOptions(), d.natOptions())
-	sources, err := d.cfg.Sources()
-	if err != nil {
-		return err
-	}
-	options = append(append(options, tapestry.WithSeeds(sources...)), d.traces.option()...)
+	options = slices.Concat(d.initial.options, options, admission, private, d.delegationOptions(), d.natOptions())
+	options = append(append(options, tapestry.WithSeeds(d.initial.seeds...)), d.traces.option()...)
 	if d.node, err = tapestry.New(d.host, options...); err == nil {
 		d.hosts = hosts.New(d.node)
 		hosts.AcceptPings(d.node)
@@ -260,7 +262,10 @@ func (d *Daemon) Join(ctx context.Context) error {
 	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
 	const maxRefusals = 2
 	refusals := 0
-	err := bootstrap.Retry(ctx, tapestry.DefaultTimeout, func(ctx context.Context) error {
+	err := d.retryJoin(ctx, func(ctx context.Context) error {
+		if d.node.State() == tapestry.StateActive { // A canceled attempt has succeeded.
+			return nil
+		}
 		err := d.node.Join(ctx)
 		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
 			if refusals++; refusals == maxRefusals || !errors.Is(err, context.DeadlineExceeded) {
@@ -268,7 +273,7 @@ func (d *Daemon) Join(ctx context.Context) error {
 				return errors.Join(err, d.discardToken())
 			}
 		}
-		if err != nil {
+		if err != nil && context.Cause(ctx) != errNewSeeds {
 			d.joinFailed(err)
 		}
 		return err
@@ -280,6 +285,27 @@ func (d *Daemon) Join(ctx context.Context) error {
 		return err
 	}
 	return d.node.WaitReady(ctx)
+}
+
+var errNewSeeds = errors.New("the seeds have changed")
+
+// retryJoin is like bootstrap.Retry, but starts over when a reload changes the seeds.
+func (d *Daemon) retryJoin(ctx context.Context, try func(context.Context) error) error {
+	for {
+		round, cancel := context.WithCancelCause(ctx)
+		go func() {
+			select {
+			case <-d.newSeeds:
+				cancel(errNewSeeds)
+			case <-round.Done():
+			}
+		}()
+		err := bootstrap.Retry(round, tapestry.DefaultTimeout, try)
+		cancel(nil)
+		if err == nil || context.Cause(round) != errNewSeeds {
+			return err
+		}
+	}
 }
 
 func (d *Daemon) joinFailed(err error) {

@@ -67,7 +67,7 @@ func (d *Daemon) openEdge() error {
 	if err != nil {
 		return err
 	}
-	handler = d.edge.withShutdown(handler)
+	handler = d.edge.withShutdown(d.withBareToken(handler))
 	clients := delegated.Limits{Connections: d.cfg.HTTPConnections, PerClient: d.cfg.HTTPClientConnections}
 	if clients.PerClient == 0 {
 		clients.PerClient = -1

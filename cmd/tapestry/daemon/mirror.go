@@ -30,18 +30,12 @@ func (d *Daemon) openMirror() (err error) {
 		d.withdrawMirrored()
 		return nil
 	}
-	floor, err := d.cfg.MirrorFloor()
+	cfg, err := mirrorConfig(d.cfg, d.access)
 	if err != nil {
 		return err
 	}
-	m, err := mirror.New(mirror.Config{
-		Node: d.node, Host: d.host, Zone: d.cfg.Zone, Metrics: d.edge.metrics(), Limits: d.limits, MinFree: floor,
-		Folder: filepath.Join(d.cfg.State, mirrorDir), MaxBytes: int64(d.cfg.MirrorMaxBytes), Shared: d.cfg.MirrorShare,
-		Origins: d.cfg.MirrorOrigin, Hub: d.cfg.MirrorHub, Registries: d.cfg.MirrorRegistries, CertDirs: certDirs,
-		CredentialsFile: d.cfg.MirrorCredentials, Hosts: d.cfg.MirrorHosts,
-		Offline: d.cfg.MirrorOffline, Remember: d.cfg.MirrorRemember, OutageTrust: d.cfg.MirrorOutageTrust,
-		Private: len(d.access.By) > 0, // only a restart can change this
-	})
+	cfg.Node, cfg.Host, cfg.Metrics, cfg.Limits = d.node, d.host, d.edge.metrics(), d.limits
+	m, err := mirror.New(cfg)
 	if err != nil {
 		return err
 	}
@@ -52,6 +46,19 @@ func (d *Daemon) openMirror() (err error) {
 	// There is no write timeout, because an image download can take arbitrarily long.
 	d.edge.mirror.serve(&http.Server{Handler: d.edge.pulls.wrap(m), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: time.Minute, MaxHeaderBytes: maxMirrorHeader}, d.log)
 	return nil
+}
+
+// mirrorConfig returns the part of the mirror's configuration that the settings determine.
+func mirrorConfig(cfg config.Config, access control.Access) (mirror.Config, error) {
+	floor, err := cfg.MirrorFloor()
+	return mirror.Config{
+		Zone: cfg.Zone, MinFree: floor,
+		Folder: filepath.Join(cfg.State, mirrorDir), MaxBytes: int64(cfg.MirrorMaxBytes), Shared: cfg.MirrorShare,
+		Origins: cfg.MirrorOrigin, Hub: cfg.MirrorHub, Registries: cfg.MirrorRegistries, CertDirs: certDirs,
+		CredentialsFile: cfg.MirrorCredentials, Hosts: cfg.MirrorHosts,
+		Offline: cfg.MirrorOffline, Remember: cfg.MirrorRemember, OutageTrust: cfg.MirrorOutageTrust,
+		Private: len(access.By) > 0, // only a restart can change this
+	}, err
 }
 
 // mirrorWarnings describes the mirror's settings that probably do not do what their author expects.

@@ -5,85 +5,95 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
-// openPrivateOverlay determines the overlay's secret, name and seeds from the settings and the
+// selectOverlay determines the overlay's secret, name and seeds from the settings and the
 // state directory.
-func (d *Daemon) openPrivateOverlay() (err error) {
-	p := &d.private
-	if *p, err = state.ReadOverlay(d.cfg.State); err != nil {
+func (p *plan) selectOverlay() (err error) {
+	o := &p.private
+	if *o, err = state.ReadOverlay(p.cfg.State); err != nil {
 		return err
 	}
-	t, err := readJoinToken(d.cfg)
-	p.Inspect(t)
-	known, hasSecret := p.HasInfo, p.HasSecret
-	replaceable := p.Unconfirmed || !hasSecret && !known
+	t := p.running.token
+	if t == nil {
+		t, err = readJoinToken(p.cfg)
+	}
+	p.token = t
+	o.Inspect(t)
+	known, hasSecret := o.HasInfo, o.HasSecret
+	replaceable := o.Unconfirmed || !hasSecret && !known
 	switch {
 	case err != nil:
 		return err
-	case t != nil && (t.Fingerprint() != p.Token || !hasSecret || p.Damage() != nil):
-		err = d.useToken(*t, replaceable)
-	case d.cfg.SecretFile != "":
-		err = d.useSecretFile(known)
-	case d.cfg.Private && t == nil && replaceable:
-		err = d.createSecret()
-	case p.Damage() != nil:
-		err = p.Damage()
+	case t != nil && (t.Fingerprint() != o.Token || !hasSecret || o.Damage() != nil):
+		err = p.useToken(*t, replaceable)
+	case p.cfg.SecretFile != "":
+		err = p.useSecretFile(known)
+	case p.cfg.Private && t == nil && replaceable:
+		err = p.createSecret()
+	case o.Damage() != nil:
+		err = o.Damage()
 	case hasSecret:
-		err = p.LoadSecrets()
+		err = o.LoadSecrets()
 	case known:
 		err = fmt.Errorf("state directory %s belongs to a private overlay, but has no secret: pass --secret-file or --join, "+
-			"or delete %s there to reset it", d.cfg.State, state.OverlayFile)
-	case d.cfg.SecretOptional:
+			"or delete %s there to reset it", p.cfg.State, state.OverlayFile)
+	case p.cfg.SecretOptional:
 		err = fmt.Errorf("%w: secret_optional: requires private, join or secret_file", tapestry.ErrOption)
 	}
 	if err == nil {
-		d.cfg.Network, err = p.NetworkFor(d.cfg.Network, tapestry.DefaultNetwork)
+		p.cfg.Network, err = o.NetworkFor(p.cfg.Network, tapestry.DefaultNetwork)
 	}
 	return err
 }
 
 // useToken adopts a new token. A secret that has worked before is kept on disk until the token has
 // worked too, so that a wrong token loses nothing.
-func (d *Daemon) useToken(t token.Token, replace bool) error {
-	p := &d.private
-	invalid := p.UseToken(t)
-	_, err := p.NetworkFor(d.cfg.Network, tapestry.DefaultNetwork)
+func (p *plan) useToken(t token.Token, replace bool) error {
+	o := &p.private
+	invalid := o.UseToken(t)
+	_, err := o.NetworkFor(p.cfg.Network, tapestry.DefaultNetwork)
 	if err = errors.Join(err, invalid); err != nil || !replace {
 		return err
 	}
-	p.Provisional = true
-	return d.savePrivateOverlay()
+	o.Provisional = true
+	p.save = (*Daemon).savePrivateOverlay
+	return nil
 }
 
-func (d *Daemon) useSecretFile(known bool) (err error) {
-	p := &d.private
-	if p.Unconfirmed {
-		p.OverlayInfo, known = state.OverlayInfo{}, false
+func (p *plan) useSecretFile(known bool) (err error) {
+	o := &p.private
+	if o.Unconfirmed {
+		o.OverlayInfo, known = state.OverlayInfo{}, false
 	}
-	external, wasExternal := d.cfg.SecretFile != p.Path, p.External
-	p.Path = d.cfg.SecretFile
-	if p.Secrets, err = state.ReadSecrets(p.Path); err != nil {
+	external, wasExternal := p.cfg.SecretFile != o.Path, o.External
+	o.Path = p.cfg.SecretFile
+	if o.Secrets, err = state.ReadSecrets(o.Path); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	if known && external == wasExternal && p.Damage() == nil || !known && d.cfg.SecretOptional {
+	if known && external == wasExternal && o.Damage() == nil || !known && p.cfg.SecretOptional {
 		return nil
 	}
-	p.External = external
-	return p.SaveInfo()
+	o.External = external
+	p.save = func(d *Daemon) error { return d.private.SaveInfo() }
+	return nil
 }
 
-func (d *Daemon) createSecret() error {
-	if (len(d.cfg.Seed) > 0 || d.cfg.SeedFile != "") && !d.cfg.SecretOptional {
+func (p *plan) createSecret() error {
+	if (len(p.cfg.Seed) > 0 || p.cfg.SeedFile != "") && !p.cfg.SecretOptional {
 		return fmt.Errorf("%w: private: creates a new secret, which the seeds would not have: "+
 			"join their overlay with --join or --secret-file", tapestry.ErrOption)
 	}
-	d.private.OverlayInfo, d.private.Secrets = state.OverlayInfo{Network: d.cfg.Network}, []string{tapestry.NewSecret()}
-	return d.savePrivateOverlay()
+	p.private.OverlayInfo, p.private.Secrets = state.OverlayInfo{Network: p.cfg.Network}, []string{tapestry.NewSecret()}
+	p.save = (*Daemon).savePrivateOverlay
+	return nil
 }
 
 func (d *Daemon) savePrivateOverlay() error {
@@ -130,41 +140,51 @@ func (d *Daemon) privateOptions() (options []tapestry.Option, err error) {
 	}
 	seeds := p.OtherSeeds(d.host.Addrs())
 	if len(seeds) == 0 {
-		return options, d.checkOwnToken()
+		untried, err := d.initial.checkOwnToken()
+		if untried {
+			d.log.Warn(ownTokenProblem)
+		}
+		return options, err
 	}
 	source, err := tapestry.ParseSeeds(seeds...)
+	d.tokenSeeds = []tapestry.SeedSource{source}
 	return append(options, tapestry.WithSeeds(source)), err
 }
 
-// checkOwnToken handles a token that names only this host's addresses. That is right for the
-// inviting machine itself, but such a token cannot be tried, so it must not replace a secret.
-func (d *Daemon) checkOwnToken() error {
-	const problem = "the token names only this host's own addresses; if it comes from another host, " +
-		"create one there with tapestry invite --address HOST"
-	p := &d.private
-	if !p.Unconfirmed || len(d.cfg.Seed) > 0 || d.cfg.SeedFile != "" {
-		return nil
+// checkTokenSeeds checks the seeds of the token against the addresses that the host will have.
+func (p *plan) checkTokenSeeds() error {
+	own, err := p.cfg.Announced()
+	if err != nil {
+		return err
 	}
-	if stored, err := state.ReadSecrets(p.Path); err == nil && !p.SecretDamaged && !slices.Contains(p.Secrets, stored[0]) {
-		return fmt.Errorf("%w: join: %s", tapestry.ErrOption, problem)
+	if len(own) == 0 {
+		for _, text := range p.cfg.Listen { // checkListen has parsed them.
+			own = append(own, multiaddr.StringCast(text))
+		}
+		own, _ = manet.ResolveUnspecifiedAddresses(own, nil) // privateOptions checks the actual ones.
 	}
-	d.log.Warn(problem)
-	return nil
+	if seeds := p.private.OtherSeeds(own); len(seeds) > 0 {
+		_, err = tapestry.ParseSeeds(seeds...)
+	} else {
+		_, err = p.checkOwnToken()
+	}
+	return err
 }
 
-// rereadSecrets returns the current contents of the secret file. The caller must hold reloadMu.
-func (d *Daemon) rereadSecrets(next config.Config) (secrets []string, err error) {
-	if next.SecretFile != "" && next.SecretFile != d.cfg.SecretFile { // Only validate: a new path takes effect at the next start.
-		_, err = state.ReadSecrets(next.SecretFile)
+const ownTokenProblem = "the token names only this host's own addresses; if it comes from another host, " +
+	"create one there with tapestry invite --address HOST"
+
+// checkOwnToken handles a token that names only this host's addresses. That is right for the
+// inviting machine itself, but such a token cannot be tried, so it must not replace a secret.
+func (p *plan) checkOwnToken() (untried bool, _ error) {
+	o := &p.private
+	if !o.Unconfirmed || len(p.seeds) > 0 {
+		return false, nil
 	}
-	secrets = d.private.Secrets
-	if err == nil && secrets != nil && !d.private.Unconfirmed {
-		secrets, err = state.ReadSecrets(d.private.Path)
+	if stored, err := state.ReadSecrets(o.Path); err == nil && !o.Provisional && !o.SecretDamaged && !slices.Contains(o.Secrets, stored[0]) {
+		return false, fmt.Errorf("%w: join: %s", tapestry.ErrOption, ownTokenProblem)
 	}
-	if err != nil {
-		return nil, fmt.Errorf("secret_file: %w", err)
-	}
-	return secrets, nil
+	return true, nil
 }
 
 // readJoinToken returns the configured token, or nil if there is none.

@@ -2,73 +2,190 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
+	"reflect"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
-// Reread reloads the configuration and the files that it refers to. Changes to the services, and to
-// the contents of the secret file, allow file, certificate, revocation list, HTTP token and IPFS
-// secret take effect immediately. later lists the changed settings that need a restart. On error
-// the daemon keeps its previous configuration.
+// settings is the outcome of the start or of the latest reload. It is immutable.
+type settings struct {
+	plan    *plan    // the latest one that was accepted
+	restart []string // its settings that are not in effect
+	failure error    // of a later reload
+}
+
+// isReloadable reports whether a change of the setting takes effect without a restart.
+func isReloadable(key string) bool {
+	return slices.Contains([]string{"expose", "connect", "proxy", "proxy_names", "seed", "seed_file", "log_level"}, key)
+}
+
+// Reread reloads the configuration and the files that it refers to. Changes to the services, seeds
+// and log level, and to the contents of the secret file, allow file, certificate, revocation list,
+// HTTP token and IPFS secret take effect immediately. later lists the changed settings that need a
+// restart. On error the daemon keeps its previous configuration.
 func (d *Daemon) Reread() (later []string, err error) {
-	d.reloadMu.Lock()
-	defer d.reloadMu.Unlock()
-	next := d.cfg
-	if d.loadConfig != nil {
-		if next, err = d.loadConfig(); err != nil {
-			return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
-		}
-	}
-	if next.FormerNetwork != "" && next.FormerNetwork == d.cfg.Network { // repeat the substitution that keepNetwork makes at startup
-		next.Network = d.cfg.Network
-	}
-	if name, err := d.private.NetworkFor(next.Network, tapestry.DefaultNetwork); err == nil {
-		next.Network = name
-	}
-	read, err := readSecrets(next)
-	var shared []string
-	if err == nil {
-		shared, err = d.rereadSecrets(next)
-	}
-	for _, path := range []string{next.AllowFile, d.cfg.AllowFile} { // only validate: a new path takes effect at the next start
-		if err == nil && path != "" {
-			_, err = d.readAllowFile(path)
-		}
-	}
-	if err == nil {
-		err = next.CheckSeedFile()
-	}
-	var admits credentials
-	if err == nil {
-		admits, err = d.readAdmission(next)
-	}
-	if err == nil { // the first change, because a port may be in use
-		err = d.configureServices(next)
-	}
-	if err == nil {
-		err = d.Reload()
-	}
-	if err == nil {
-		err = d.applyCredentials(next, admits)
-	}
-	if err == nil && shared != nil {
-		d.private.Secrets, err = shared, d.node.SetSecrets(shared...)
-		d.secretCount.Store(int32(len(shared)))
-	}
-	if err != nil {
-		return nil, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
-	}
-	later = append(slices.DeleteFunc(config.Changed(d.cfg, next), isServiceSetting), d.applySecrets(next, read)...)
-	slices.Sort(later)
-	return slices.Compact(later), nil
+	reply, err := d.reread()
+	return reply.Restart, err
 }
 
 // Reload implements control.API.
 func (a *api) Reload(context.Context, control.ReloadRequest) (control.ReloadReply, error) {
-	later, err := a.d.Reread()
-	return control.ReloadReply{Restart: append([]string{}, later...)}, err
+	return a.d.reread()
+}
+
+func (d *Daemon) reread() (reply control.ReloadReply, err error) {
+	defer d.health.Conditions(0) // logs their changes now
+	d.rereadMu.Lock()
+	defer d.rereadMu.Unlock()
+	now := d.settings.Load()
+	if now == nil {
+		return reply, errors.New("the daemon has failed to start")
+	}
+	_, next, err := d.prepareNext()
+	if err == nil {
+		reply.Applied, err = d.apply(now.plan, next)
+	}
+	if err != nil {
+		d.log.Error("configuration reload failed", "error", err) // The condition may exist already.
+		d.settings.Store(&settings{now.plan, now.restart, err})
+		return reply, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
+	}
+	reply.Restart = d.needRestart(next)
+	d.settings.Store(&settings{plan: next, restart: reply.Restart})
+	d.log.Warn("configuration reloaded", "applied", reply.Applied, "restart_for", reply.Restart)
+	return reply, nil
+}
+
+// prepareNext reads the configuration as the next start would.
+func (d *Daemon) prepareNext() (config.Config, *plan, error) {
+	cfg, err := d.loadConfig()
+	if err != nil {
+		return cfg, nil, err
+	}
+	running := predecessor{socket: d.cfg.ControlSocket(), ports: d.ports()}
+	if cfg.JoinFile == d.cfg.JoinFile && isStream(cfg.JoinFile) {
+		running.token = d.initial.token
+	}
+	next, err := prepare(cfg, running)
+	return cfg, next, err
+}
+
+// apply replaces the plan now by next, and returns the settings whose changes have taken effect.
+func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
+	shared, err := d.overlaySecrets(next)
+	if err != nil {
+		return nil, err
+	}
+	services, deferred := d.startableServices(next)
+	// This comes first, because it depends on other programs' ports, and on commands that are running.
+	if err := d.forwarder.Configure(services, d.logService); err != nil {
+		return nil, err
+	}
+	if applied, err = d.applyCredentials(next); err != nil {
+		return nil, err
+	}
+	rotated, err := d.applyOverlaySecrets(shared)
+	if err != nil {
+		return nil, err
+	}
+	changed := slices.DeleteFunc(config.Changed(now.cfg, next.cfg), func(key string) bool { return !isReloadable(key) || slices.Contains(deferred, key) })
+	if !reflect.DeepEqual(now.fileSeeds, next.fileSeeds) {
+		changed = append(changed, "seed_file")
+	}
+	applied = slices.Concat(applied, rotated, changed, d.applyAllowed(next), d.applySecrets(next))
+	if slices.Contains(changed, "seed") || slices.Contains(changed, "seed_file") {
+		d.node.SetSeeds(slices.Concat(d.tokenSeeds, next.seeds)...)
+		d.newSeeds.Notify()
+	}
+	if d.level != nil {
+		d.level.Set(next.cfg.Level())
+	}
+	slices.Sort(applied)
+	return slices.Compact(applied), nil
+}
+
+// startableServices returns the services of next, except for those that take over the port of a
+// setting such as http. deferred lists their settings, which need a restart too.
+func (d *Daemon) startableServices(next *plan) (s forward.Settings, deferred []string) {
+	taken := func(address string) bool {
+		l, err := newListener("", "tcp", address)
+		return err == nil && slices.ContainsFunc(d.initial.listeners, func(old listener) bool {
+			return !old.isService() && (old.covers(l) || l.covers(old))
+		})
+	}
+	s = next.services
+	s.Connect = slices.DeleteFunc(slices.Clone(s.Connect), func(c forward.ConnectSpec) bool { return taken(c.Listen) })
+	if len(s.Connect) < len(next.services.Connect) {
+		deferred = append(deferred, "connect")
+	}
+	if taken(s.Proxy.Listen) {
+		s.Proxy = forward.ProxySpec{}
+		deferred = append(deferred, "proxy")
+	}
+	return s, deferred
+}
+
+// overlaySecrets returns the current contents of the secret file that the daemon has started with,
+// or nil if its secrets stay as they are.
+func (d *Daemon) overlaySecrets(next *plan) ([]string, error) {
+	d.reloadMu.Lock()
+	private := d.private
+	d.reloadMu.Unlock()
+	if private.Secrets == nil || private.Unconfirmed {
+		return nil, nil
+	}
+	if next.cfg.SecretFile == private.Path {
+		return next.private.Secrets, nil
+	}
+	secrets, err := state.ReadSecrets(private.Path)
+	switch {
+	case err == nil:
+		return secrets, nil
+	case next.cfg.SecretFile == "" && next.token == nil: // A restart would leave the overlay.
+		return nil, fmt.Errorf("secret_file: %w", err)
+	}
+	d.log.Warn("the secret stays as it is until the restart", "error", err)
+	return nil, nil
+}
+
+func (d *Daemon) applyOverlaySecrets(secrets []string) (applied []string, err error) {
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
+	if secrets == nil || slices.Equal(secrets, d.private.Secrets) {
+		return nil, nil
+	}
+	if err := d.node.SetSecrets(secrets...); err != nil {
+		return nil, err
+	}
+	d.private.Secrets = secrets
+	d.secretCount.Store(int32(len(secrets)))
+	return []string{"secret_file"}, nil
+}
+
+// needRestart returns the settings of next that only a start applies.
+func (d *Daemon) needRestart(next *plan) []string {
+	cfg := next.cfg
+	if cfg.Network == d.initial.cfg.Network { // The datastore may have had another name for it.
+		cfg.Network = d.cfg.Network
+	}
+	later := append([]string{}, slices.DeleteFunc(config.Changed(d.cfg, cfg), isReloadable)...)
+	_, deferred := d.startableServices(next)
+	later = append(later, deferred...)
+	if d.level == nil && cfg.LogLevel != d.cfg.LogLevel {
+		later = append(later, "log_level")
+	}
+	if !slices.Equal(d.initial.secrets.swarm, next.secrets.swarm) {
+		later = append(later, "swarm_key_file")
+	}
+	if cfg.JoinFile != "" && !reflect.DeepEqual(d.initial.token, next.token) {
+		later = append(later, "join_file")
+	}
+	slices.Sort(later)
+	return slices.Compact(later)
 }

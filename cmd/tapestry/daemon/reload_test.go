@@ -3,70 +3,53 @@ package daemon
 import (
 	"log/slog"
 	"os"
-	"path/filepath"
-	"slices"
+	"strings"
 	"testing"
-
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
-	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
-// Reread lists a setting only if its change needs a restart.
-func TestRereadListsSettingsThatNeedRestart(t *testing.T) {
-	path := filepath.Join(t.TempDir(), "token")
-	save := func(text string) {
+func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
+	t.Chdir(t.TempDir())
+	saveFile(t, "token", "one\n")
+	text := "http: 127.0.0.1:0\nhttp_token_file: token\nnetwork: 0123\n"
+	saveConfig(t, strings.Replace(text, "0123", "83", 1)) // as earlier versions read it
+	d, err := startSaved()
+	if err != nil {
+		t.Fatal(err)
+	}
+	d.Close()
+	saveConfig(t, text)
+	if d, err = startSaved(); err != nil || d.Network() != "83" {
+		t.Fatalf("the daemon is not in its former network: %v", err)
+	}
+	defer d.Close()
+	expect := func(line, applied, restart string) {
 		t.Helper()
-		if err := os.WriteFile(path, []byte(text), 0o600); err != nil {
-			t.Fatal(err)
+		text += line + "\n"
+		saveConfig(t, text)
+		if got, err := d.reread(); err != nil || strings.Join(got.Applied, " ") != applied || strings.Join(got.Restart, " ") != restart {
+			t.Errorf("got %+v, %v; want %q applied, and a restart for %q", got, err, applied, restart)
 		}
 	}
-	save("one\n")
-	next := config.Config{Network: "0123", FormerNetwork: "83", HTTPTokenFile: path}
-	d := &Daemon{cfg: next, loadConfig: func() (config.Config, error) { return next, nil }}
-	d.cfg.Network = "83" // as set by keepNetwork
-	if err := d.openSecrets(); err != nil {
+	expect("", "", "")
+	saveFile(t, "token", "\uFEFF\"one\"\r\n")
+	expect("", "", "")
+	saveFile(t, "token", "two\n")
+	expect("", "http_token_file", "")
+	expect("connect: web=0\nlog_level: debug", "connect log_level", "")
+	saveFile(t, "seeds", "")
+	expect("seed_file: seeds", "seed_file", "")
+	saveFile(t, "seeds", "127.0.0.1:1")
+	expect("", "seed_file", "")
+	expect("zone: eu", "", "zone")
+	text = strings.Replace(text, "0123", "other", 1)
+	expect("", "", "network zone")
+	saveFile(t, "psk", swarm)
+	expect("swarm_key_file: psk", "", "network swarm_key_file zone")
+	if err := os.Remove("token"); err != nil {
 		t.Fatal(err)
 	}
-	overlay := tapestrytest.NewOverlay()
-	defer overlay.Close()
-	d.node = overlay.Add("")
-	d.log = slog.New(slog.DiscardHandler)
-	if err := d.openServices(); err != nil {
-		t.Fatal(err)
-	}
-	defer d.forwarder.Stop()
-	expect := func(when string, want ...string) {
-		t.Helper()
-		if got, err := d.Reread(); err != nil || !slices.Equal(got, want) {
-			t.Errorf("%s: a restart for %q, %v; want %q", when, got, err, want)
-		}
-	}
-	expect("nothing has changed")
-	save("\uFEFF\"one\"\r\n")
-	expect("the same token")
-	save("two\n")
-	expect("another token")
-	if d.token() != "two" {
-		t.Errorf("the token is %q", d.token())
-	}
-	next.Connect = []string{"web=0"}
-	expect("a service")
-	next.Zone = "eu"
-	expect("a zone", "zone")
-	next.Network, next.FormerNetwork = "other", ""
-	expect("another network", "network", "zone")
-	next.SwarmKeyFile = filepath.Join(t.TempDir(), "key")
-	if err := os.WriteFile(next.SwarmKeyFile, []byte(swarm), 0o600); err != nil {
-		t.Fatal(err)
-	}
-	expect("a swarm key", "network", "swarm_key_file", "zone")
-	if err := os.Remove(path); err != nil {
-		t.Fatal(err)
-	}
-	if later, err := d.Reread(); err == nil {
-		t.Errorf("without the token: a restart for %q", later)
-	}
-	if d.token() != "two" {
-		t.Errorf("after a reload that failed the token is %q", d.token())
+	saveConfig(t, strings.Replace(text, "debug", "error", 1))
+	if _, err := d.Reread(); err == nil || d.token() != "two" || d.level.Level() != slog.LevelDebug {
+		t.Errorf("without the token file: error %v, token %q, level %v", err, d.token(), d.level)
 	}
 }

@@ -2,13 +2,14 @@ package daemon
 
 import (
 	"bytes"
+	"crypto/subtle"
 	"fmt"
+	"net/http"
 	"os"
-	"slices"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/pnet"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
@@ -17,31 +18,33 @@ import (
 type secrets struct {
 	token         string   // bearer token for publishing over HTTP
 	swarm         pnet.PSK // pre-shared key of a private network, or nil
+	ipfs          string   // secret of the IPFS node
 	authorization string   // Authorization header for the IPFS node
 }
 
-// readSecrets reads the secret files of cfg. Errors name the setting.
-func readSecrets(cfg config.Config) (s secrets, err error) {
+// readSecrets reads the secret files of the settings. Errors name the setting.
+func (p *plan) readSecrets() (err error) {
+	cfg, s := p.cfg, &p.secrets
 	if path := cfg.HTTPTokenFile; path != "" {
 		if s.token, err = readToken(path); err != nil {
-			return s, fmt.Errorf("http_token_file: %w", err)
+			return fmt.Errorf("http_token_file: %w", err)
 		}
 	}
 	if path := cfg.SwarmKeyFile; path != "" {
 		if s.swarm, err = readSwarmKey(path); err != nil {
-			return s, fmt.Errorf("swarm_key_file: %w", err)
+			return fmt.Errorf("swarm_key_file: %w", err)
 		}
 	}
 	if path := cfg.IPFSAuthFile; path != "" {
-		secret, err := readToken(path)
+		s.ipfs, err = readToken(path)
 		if err == nil {
-			s.authorization, err = kubo.Authorization(secret)
+			s.authorization, err = kubo.Authorization(s.ipfs)
 		}
 		if err != nil {
-			return s, fmt.Errorf("ipfs_auth_file: %s: %w", path, err)
+			return fmt.Errorf("ipfs_auth_file: %s: %w", path, err)
 		}
 	}
-	return s, nil
+	return nil
 }
 
 // token returns the token that HTTP clients need to publish.
@@ -50,21 +53,35 @@ func (d *Daemon) token() string { return d.secrets.Load().token }
 // authorization returns the Authorization header for the IPFS node.
 func (d *Daemon) authorization() string { return d.secrets.Load().authorization }
 
-// applySecrets applies reloaded secrets, provided that their file paths are unchanged. It returns
-// the settings that need a restart: libp2p reads the swarm key only when the host starts.
-func (d *Daemon) applySecrets(next config.Config, read secrets) (later []string) {
-	now := *d.secrets.Load()
-	if next.HTTPTokenFile == d.cfg.HTTPTokenFile {
+// withBareToken lets clients of h omit the comment after the token in its file. The whole line
+// stays valid, for the clients that send the file's contents.
+func (d *Daemon) withBareToken(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		line := d.token()
+		bare, hasComment := input.CutComment(line)
+		scheme, presented, _ := strings.Cut(r.Header.Get("Authorization"), " ")
+		if hasComment && bare != "" && subtle.ConstantTimeCompare([]byte(input.Unquote(presented)), []byte(bare)) == 1 {
+			r = r.Clone(r.Context())
+			r.Header.Set("Authorization", scheme+" "+line)
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// applySecrets applies reloaded secrets, provided that their file paths are unchanged. libp2p reads
+// the swarm key only when the host starts.
+func (d *Daemon) applySecrets(next *plan) (applied []string) {
+	now, read := *d.secrets.Load(), next.secrets
+	if next.cfg.HTTPTokenFile == d.cfg.HTTPTokenFile && now.token != read.token {
 		now.token = read.token
+		applied = append(applied, "http_token_file")
 	}
-	if next.IPFSAuthFile == d.cfg.IPFSAuthFile {
-		now.authorization = read.authorization
+	if next.cfg.IPFSAuthFile == d.cfg.IPFSAuthFile && now.ipfs != read.ipfs {
+		now.ipfs, now.authorization = read.ipfs, read.authorization
+		applied = append(applied, "ipfs_auth_file")
 	}
 	d.secrets.Store(&now)
-	if !slices.Equal(now.swarm, read.swarm) {
-		later = append(later, "swarm_key_file")
-	}
-	return later
+	return applied
 }
 
 // readToken reads a file that holds a single line apart from comments.

@@ -11,7 +11,6 @@ import (
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
@@ -37,24 +36,8 @@ func (d *Daemon) openServices() error {
 	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
 	d.forwarder.OpenOverlay = len(d.access.By) == 0
 	d.health.Register("services", d.forwarder.Conditions)
-	settings, err := d.cfg.Forwarding()
-	if err != nil {
-		return err
-	}
+	settings := d.initial.services
 	settings.RetryPorts = true
-	return d.forwarder.Configure(settings, d.logService)
-}
-
-// isServiceSetting reports whether configureServices applies the setting.
-func isServiceSetting(key string) bool {
-	return key == "expose" || key == "connect" || key == "proxy" || key == "proxy_names"
-}
-
-func (d *Daemon) configureServices(cfg config.Config) error {
-	settings, err := cfg.Forwarding()
-	if err != nil {
-		return err
-	}
 	return d.forwarder.Configure(settings, d.logService)
 }
 

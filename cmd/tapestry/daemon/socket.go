@@ -66,13 +66,14 @@ func (d *Daemon) closeSocket() error {
 // listenAt opens a Unix socket that only the current user can connect to. locked means that the
 // lock of the state directory covers the path.
 func listenAt(path string, locked bool) (net.Listener, error) {
-	if err := removeStaleSocket(path, locked); err != nil {
+	stale, err := isStaleSocket(path, locked)
+	if stale {
+		err = os.Remove(path)
+	}
+	if err != nil {
 		return nil, err
 	}
 	listener, err := net.Listen("unix", path)
-	if errors.Is(err, syscall.EINVAL) {
-		return nil, fmt.Errorf("%s: a path of %d bytes is too long for a socket: choose a shorter one with --socket", path, len(path))
-	}
 	if err != nil {
 		return nil, err
 	}
@@ -82,26 +83,26 @@ func listenAt(path string, locked bool) (net.Listener, error) {
 	return listener, nil
 }
 
-// removeStaleSocket removes the socket left by a crashed daemon. At a locked path, it also removes
-// the empty file that some backup tools make of one. --socket, however, may point to any file.
-func removeStaleSocket(path string, locked bool) error {
+// isStaleSocket reports whether path is the socket left by a crashed daemon or, if it is locked,
+// the empty file that some backup tools make of one. Anything else there is an error.
+func isStaleSocket(path string, locked bool) (bool, error) {
 	info, err := os.Lstat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil
+		return false, nil
 	case err != nil:
-		return err
+		return false, err
 	case locked && info.Mode().IsRegular() && info.Size() == 0:
-		return os.Remove(path)
+		return true, nil
 	case info.Mode().Type() != fs.ModeSocket:
-		return fmt.Errorf("%s exists and is not a socket: move it away, or choose another path with --socket", path)
+		return false, fmt.Errorf("%s exists and is not a socket: move it away, or choose another path with --socket", path)
 	}
 	c, err := net.Dial("unix", path)
 	switch {
 	case err == nil:
-		return errors.Join(fmt.Errorf("%s is in use by a running daemon: stop it, or choose another path with --socket", path), c.Close())
+		return false, errors.Join(fmt.Errorf("%s is in use by a running daemon: stop it, or choose another path with --socket", path), c.Close())
 	case locked, errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, wsaConnRefused):
-		return os.Remove(path)
+		return true, nil
 	}
-	return err
+	return false, err
 }

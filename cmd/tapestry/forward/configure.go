@@ -8,7 +8,11 @@ import (
 	"slices"
 	"strings"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/service"
 )
 
 // Settings are the permanent services of a daemon.
@@ -20,26 +24,48 @@ type Settings struct {
 	RetryPorts bool
 }
 
+// Check returns the error that Configure would return at a node with the given peer ID and zone,
+// if it has no other services and the ports are free.
+func (s Settings) Check(self peer.ID, zone string) error {
+	if _, err := s.normalize(); err != nil {
+		return err
+	}
+	if err := s.checkConflicts(self, zone); err != nil {
+		return fmt.Errorf("expose: %w", err)
+	}
+	return nil
+}
+
+// normalize validates each entry, reads its files, and replaces it by its canonical form.
+func (s *Settings) normalize() (backends []*backendConfig, _ error) {
+	s.Expose = slices.Clone(s.Expose)
+	for i, spec := range s.Expose {
+		cfg, err := newBackendConfig(spec)
+		if err != nil {
+			return nil, badRequest(fmt.Errorf("expose: %s: %w", spec.Name, err))
+		}
+		s.Expose[i] = cfg.ExposeSpec
+		backends = append(backends, cfg)
+	}
+	s.Connect = slices.Clone(s.Connect)
+	for i, spec := range s.Connect {
+		if err := spec.Validate(); err != nil {
+			return nil, badRequest(fmt.Errorf("connect: %w", err))
+		}
+		s.Connect[i].Name = strings.ToLower(spec.Name)
+	}
+	return backends, nil
+}
+
 // Configure replaces the services of its previous call, or changes nothing and returns an error.
 // report gets the events of the services that it starts, from several goroutines.
 //
 // An entry is identified by its name and address. If only its options change, its connections stay
 // open, unless their remote peer is no longer allowed or pinned. Entries that are gone are drained.
 func (f *Forwarder) Configure(s Settings, report func(Event)) error {
-	var backends []*backendConfig
-	for _, spec := range s.Expose {
-		cfg, err := newBackendConfig(spec)
-		if err != nil {
-			return badRequest(fmt.Errorf("expose: %s: %w", spec.Name, err))
-		}
-		backends = append(backends, cfg)
-	}
-	s.Connect = slices.Clone(s.Connect)
-	for i, spec := range s.Connect {
-		if err := spec.Validate(); err != nil {
-			return badRequest(fmt.Errorf("connect: %w", err))
-		}
-		s.Connect[i].Name = strings.ToLower(spec.Name)
+	backends, err := s.normalize()
+	if err != nil {
+		return err
 	}
 	proxy, err := f.configure(s, backends, report)
 	if proxy != nil {
@@ -57,9 +83,7 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 	}
 	all := f.specs(func(configured bool) bool { return !configured })
 	all.Connect = append(all.Connect, s.Connect...)
-	for _, cfg := range backends {
-		all.Expose = append(all.Expose, cfg.ExposeSpec)
-	}
+	all.Expose = append(all.Expose, s.Expose...)
 	if err := f.checkConflicts(all); err != nil {
 		return nil, fmt.Errorf("expose: %w", err)
 	}
@@ -96,15 +120,20 @@ type entryKey struct{ name, address string }
 
 // checkConflicts returns an error if all has a backend twice, or a loop.
 func (f *Forwarder) checkConflicts(all Settings) error {
+	e := endpoint.Of(f.node)
+	return all.checkConflicts(e.Self, e.Zone)
+}
+
+func (s Settings) checkConflicts(self peer.ID, zone string) error {
 	seen := map[entryKey]bool{}
-	for _, spec := range all.Expose {
+	for _, spec := range s.Expose {
 		key := entryKey{spec.Name, spec.Backend}
 		if seen[key] {
 			return fmt.Errorf("this daemon already exposes %s, at %s", spec.Name, spec.Backend)
 		}
 		seen[key] = true
 	}
-	return f.checkLoops(all)
+	return checkLoops(s, service.Addr{Peer: self}, zone)
 }
 
 func (f *Forwarder) replaceBackends(configs []*backendConfig, report func(Event)) {

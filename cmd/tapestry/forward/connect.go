@@ -39,7 +39,7 @@ func (f *Forwarder) Connect(ctx context.Context, spec ConnectSpec, report func(E
 	}
 	all := f.active()
 	all.Connect = append(all.Connect, spec)
-	if err := f.checkLoops(all); err != nil {
+	if err := f.checkConflicts(all); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
 	return f.startPort(ctx, spec, l, report).done, nil

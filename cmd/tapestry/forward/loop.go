@@ -12,16 +12,14 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
 // checkLoops returns an error if the backends and ports of this daemon form a cycle.
-func (f *Forwarder) checkLoops(all Settings) error {
-	self := service.Addr{Peer: endpoint.Of(f.node).Self}
+func checkLoops(all Settings, self service.Addr, zone string) error {
 	ports := map[uint16][]ConnectSpec{}
 	for _, c := range all.Connect {
-		if number, _ := portOf(c.Listen); c.trusts(self) && f.inZone(c.LocalOnly) {
+		if number, _ := portOf(c.Listen); c.trusts(self) && inZone(zone, c.LocalOnly) {
 			ports[number] = append(ports[number], c)
 		}
 	}
@@ -42,9 +40,9 @@ func (f *Forwarder) checkLoops(all Settings) error {
 	return nil
 }
 
-// inZone reports whether the node is in a zone or below it. The empty zone contains all.
-func (f *Forwarder) inZone(zone string) bool {
-	return zone == "" || strings.HasPrefix(endpoint.Of(f.node).Zone+"/", zone+"/")
+// inZone reports whether own is a zone or below it. The empty zone contains all.
+func inZone(own, zone string) bool {
+	return zone == "" || strings.HasPrefix(own+"/", zone+"/")
 }
 
 func hasPath(edges map[string][]string, from, to string) bool {

@@ -38,6 +38,7 @@ const (
 // source has finished.
 type discovery struct {
 	b         *Bootstrapper
+	source    Source // may be nil
 	stop      context.CancelFunc
 	anySeed   chan struct{} // closed when a node other than this one has been found
 	firstSeed sync.Once     // closes anySeed
@@ -47,6 +48,49 @@ type discovery struct {
 	found   []peer.AddrInfo // the nodes found so far, possibly including this one
 	err     error           // the source's error; set when done is closed
 	changed func()          // see onChange; may be nil
+}
+
+// SetSource replaces Config.Source for the discoveries that start from now on.
+func (b *Bootstrapper) SetSource(s Source) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	b.cfg.Source = s
+}
+
+func (b *Bootstrapper) source() Source {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.cfg.Source
+}
+
+// Refresh passes the source's current seeds to a member, and probes those that may be in another
+// overlay. It does not block.
+func (b *Bootstrapper) Refresh() {
+	b.CheckIsolation()
+	b.jobs.Go(func() {
+		ctx, cancel := context.WithTimeout(b.jobs.Context(), discoveryTimeout)
+		defer cancel()
+		d := b.discover(ctx)
+		probed := map[idspace.ID]bool{}
+		d.onChange(func() {
+			for _, id := range d.others() {
+				if !probed[id] {
+					probed[id] = true
+					b.jobs.Go(func() { b.probeSeed(id) })
+				}
+			}
+		})
+		<-d.done
+		if ids := d.seeds(b.sampleSaved()).IDs; len(ids) > 0 {
+			b.sendSeeds(ids)
+		}
+	})
+}
+
+func (b *Bootstrapper) probeSeed(id idspace.ID) {
+	if _, ok := b.firstReachable(b.jobs.Context(), []idspace.ID{id}, discoveryTimeout); ok {
+		b.node.Probe(id)
+	}
 }
 
 // discover calls discoverWith for the seeds passed to the latest Join.
@@ -61,15 +105,15 @@ func (b *Bootstrapper) discover(ctx context.Context) *discovery {
 // shortly before the deadline of ctx. It ignores cancellation of ctx, because seeds found after a
 // successful join are still useful.
 func (b *Bootstrapper) discoverWith(ctx context.Context, given []peer.AddrInfo) *discovery {
-	d := &discovery{b: b, anySeed: make(chan struct{}), done: make(chan struct{})}
+	d := &discovery{b: b, source: b.source(), anySeed: make(chan struct{}), done: make(chan struct{})}
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(-min(sourceMargin, time.Until(deadline)/10)))
 	unregister := context.AfterFunc(b.jobs.Context(), cancel)
 	d.stop = func() { unregister(); cancel() }
 	given = slices.Clone(given)
 	d.add(given)
-	complete := b.cfg.Source == nil && !slices.ContainsFunc(given, needsID)
-	if complete || !b.jobs.Go(func() { d.finish(d.collect(ctx, given, b.cfg.Source)) }) {
+	complete := d.source == nil && !slices.ContainsFunc(given, needsID)
+	if complete || !b.jobs.Go(func() { d.finish(d.collect(ctx, given, d.source)) }) {
 		d.finish(nil)
 	}
 	return d
@@ -198,7 +242,7 @@ func (d *discovery) onlySelf() (bool, error) {
 		return true, nil
 	case d.err != nil && (len(d.found) == 0 || errors.Is(d.err, ErrNoResponse) || errors.Is(d.err, errSilentSeed)):
 		return false, fmt.Errorf("%w: %w", ErrNoSeeds, d.err)
-	case len(d.found) == 0 && d.b.cfg.Source != nil && !d.b.first.mayFound.Load():
+	case len(d.found) == 0 && d.source != nil && !d.b.first.mayFound.Load():
 		return false, fmt.Errorf("%w: the sources list no node", ErrNoSeeds)
 	}
 	return true, nil

@@ -101,7 +101,7 @@ func (b *Bootstrapper) streamSeeds() bool {
 		}
 	})
 	<-d.done
-	return sent > 0 || b.cfg.Source != nil
+	return sent > 0 || d.source != nil
 }
 
 // refreshSeeds runs a seed discovery and passes the complete result to the node.

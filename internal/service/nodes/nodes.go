@@ -48,7 +48,7 @@ type Service struct {
 	gather *gather.Service
 
 	mu     sync.Mutex
-	values map[string]string
+	values Attributes
 }
 
 // New returns a Service without attributes.
@@ -64,11 +64,12 @@ func (s *Service) Start() {
 
 var attributeName = regexp.MustCompile(`^[A-Za-z_][A-Za-z0-9_]{0,31}$`)
 
-// SetAttribute sets an attribute, or deletes it if value is empty.
-func (s *Service) SetAttribute(name, value string) error {
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	_, known := s.values[name]
+// Attributes are the attributes of a node, by name.
+type Attributes map[string]string
+
+// Set validates and sets an attribute, or deletes it if value is empty.
+func (a Attributes) Set(name, value string) error {
+	_, known := a[name]
 	var why string
 	switch {
 	case name == "mode" || name == "zone":
@@ -79,15 +80,25 @@ func (s *Service) SetAttribute(name, value string) error {
 		why = "value is not valid UTF-8"
 	case len(value) > wire.MaxAttributeValue:
 		why = fmt.Sprintf("value of %d bytes, at most %d allowed", len(value), wire.MaxAttributeValue)
-	case value != "" && !known && len(s.values) == wire.MaxAttributes:
+	case value != "" && !known && len(a) == wire.MaxAttributes:
 		why = fmt.Sprintf("the node has %d attributes already", wire.MaxAttributes)
 	}
 	if why != "" {
 		return &overlay.OpError{Op: "set attribute", Err: fmt.Errorf("%w: %q: %s", overlay.ErrOption, name, why)}
 	}
-	s.values[name] = value
+	a[name] = value
 	if value == "" {
-		delete(s.values, name)
+		delete(a, name)
+	}
+	return nil
+}
+
+// SetAttribute sets an attribute, or deletes it if value is empty.
+func (s *Service) SetAttribute(name, value string) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if err := s.values.Set(name, value); err != nil {
+		return err
 	}
 	var pairs []string
 	for _, name := range slices.Sorted(maps.Keys(s.values)) {

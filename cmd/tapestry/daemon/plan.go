@@ -1,0 +1,161 @@
+package daemon
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+// A plan is a valid configuration, with the contents of the files that it refers to.
+type plan struct {
+	cfg         config.Config
+	running     predecessor
+	self        peer.ID // empty if there is no key yet
+	token       *token.Token
+	private     state.Overlay
+	save        func(*Daemon) error // persists private at the start; nil if there is no need
+	access      control.Access
+	allowed     map[tapestry.ID]bool
+	credentials credentials
+	secrets     secrets
+	seeds       []tapestry.SeedSource
+	fileSeeds   []bootstrap.Seed
+	options     []tapestry.Option // those that depend on the settings alone
+	services    forward.Settings
+	listeners   []listener
+}
+
+// A predecessor is a running daemon, whose socket and ports a restart would free.
+type predecessor struct {
+	socket string       // empty if there is no daemon
+	ports  []string     // see listener.port; nil if the daemon does not report them
+	token  *token.Token // for a join file that is a pipe, and so cannot be read again
+}
+
+// prepare decides whether a configuration is valid, for Start, Reread and Check alike. Every check
+// of a setting belongs here or in config.Load. It writes nothing.
+func prepare(cfg config.Config, running predecessor) (*plan, error) {
+	p := &plan{cfg: cfg, running: running}
+	for _, step := range []func() error{
+		p.readSeeds, p.readState, p.selectOverlay, p.readAllowed, p.readAdmission, p.readSecrets, p.checkListen,
+		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkSocket, p.checkMirror, p.checkListeners,
+	} {
+		if err := step(); err != nil {
+			return nil, err
+		}
+	}
+	return p, nil
+}
+
+// Check returns the error that Start and Reread would return for cfg, or else its warnings. socket
+// is the control socket of the running daemon that cfg is for, or empty if there is none. Check
+// writes nothing, and does not open the datastore.
+func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Condition, error) {
+	running := predecessor{socket: socket}
+	if socket != "" { // Without a response, any busy port may be the daemon's.
+		status, _ := control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
+		running.ports = status.Ports
+	}
+	p, err := prepare(cfg, running)
+	if err != nil {
+		return nil, err
+	}
+	return append(p.warnings(), accessConditions(p.access)...), nil
+}
+
+func (p *plan) readSeeds() (err error) {
+	if err := p.cfg.CheckToken(); err != nil {
+		return cmdline.Usage(err)
+	}
+	if p.cfg.SeedFile != "" {
+		if p.fileSeeds, err = bootstrap.ReadFile(p.cfg.SeedFile); err != nil {
+			return cmdline.Usage(fmt.Errorf("seed_file: %w", err))
+		}
+	}
+	p.seeds, err = p.cfg.Sources()
+	return err
+}
+
+var errNoState = fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
+
+func (p *plan) readState() (err error) {
+	if p.cfg.State == "" {
+		return errNoState
+	}
+	p.self, err = state.Check(p.cfg.State)
+	return err
+}
+
+// selfText returns the node's peer ID for a message.
+func (p *plan) selfText() string { return cmp.Or(p.self.String(), "PEER (see tapestry id)") }
+
+func (p *plan) selectOptions() error {
+	cfg := p.cfg
+	mode, err := tapestry.ParseMode(cfg.Mode)
+	if err != nil {
+		return err
+	}
+	p.access = accessOf(cfg, p.private.Secrets != nil)
+	for _, o := range []struct {
+		setting string
+		option  tapestry.Option
+	}{
+		{"mode", tapestry.WithMode(mode)},
+		{"network", tapestry.WithNetwork(cfg.Network)},
+		{"zone", tapestry.WithZone(cfg.Zone)},
+		{"max_links", tapestry.WithMaxLinks(cfg.MaxLinks)},
+		{"http_guests", tapestry.WithGuests(cfg.HTTPGuests)},
+		{"max_pointers, max_server_pointers or max_pointer_bytes", tapestry.WithLimits(pointerLimits(cfg, availableMemory()))},
+	} {
+		if err := tryOption(o.option); err != nil {
+			return fmt.Errorf("%s: %w: %w", o.setting, tapestry.ErrOption, err)
+		}
+		p.options = append(p.options, o.option)
+	}
+	return nil
+}
+
+// tryOption applies an option to empty settings, whose type package tapestry does not export.
+func tryOption[S any](option func(*S) error) error { return option(new(S)) }
+
+func (p *plan) checkAttributes() error {
+	all := nodes.Attributes{"version": "any"} // see setAttributes
+	for _, a := range p.cfg.Attribute {
+		name, value, _ := strings.Cut(a, "=")
+		if err := all.Set(name, value); err != nil {
+			return fmt.Errorf("attribute: %w", err)
+		}
+	}
+	return nil
+}
+
+func (p *plan) checkServices() (err error) {
+	if p.services, err = p.cfg.Forwarding(); err != nil {
+		return err
+	}
+	return p.services.Check(p.self, p.cfg.Zone)
+}
+
+func (p *plan) checkMirror() error {
+	if p.cfg.Mirror == "" {
+		return nil
+	}
+	cfg, err := mirrorConfig(p.cfg, p.access)
+	if err != nil {
+		return err
+	}
+	return cfg.Check()
+}
