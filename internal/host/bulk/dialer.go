@@ -19,6 +19,7 @@ import (
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
@@ -44,6 +45,9 @@ var ErrUnavailable = errors.New("no dedicated connection")
 
 // A Dialer opens streams on connections of their own. It is safe for concurrent use.
 type Dialer struct {
+	// OnStart, if set, is called with the network of the second host, before its first dial.
+	OnStart func(network.Network)
+
 	key      crypto.PrivKey
 	protocol protocol.ID
 	jobs     *job.Group
@@ -72,7 +76,7 @@ func NewDialer(key crypto.PrivKey, p protocol.ID, jobs *job.Group) *Dialer {
 
 func (d *Dialer) newHost() (host.Host, error) {
 	h, err := libp2p.New(
-		libp2p.NoListenAddrs, libp2p.Transport(tcp.NewTCPTransport, tcp.DisableReuseport()),
+		libp2p.NoListenAddrs, libp2p.Transport(stall.NewTCP, tcp.DisableReuseport()),
 		libp2p.Security(libp2ptls.ID, libp2ptls.New),
 		libp2p.Muxer(MuxerID, yamux.DefaultTransport), libp2p.Muxer(yamux.ID, yamux.DefaultTransport),
 		libp2p.DisableRelay(), libp2p.DisableMetrics(), libp2p.Ping(false), libp2p.ConnectionManager(connmgr.NullConnMgr{}),
@@ -88,6 +92,9 @@ func (d *Dialer) newHost() (host.Host, error) {
 		}
 	}) {
 		return nil, errors.Join(context.Canceled, h.Close())
+	}
+	if d.OnStart != nil {
+		d.OnStart(h.Network())
 	}
 	return h, nil
 }

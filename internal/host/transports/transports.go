@@ -13,12 +13,12 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/security/noise"
 	libp2ptls "github.com/libp2p/go-libp2p/p2p/security/tls"
 	libp2pquic "github.com/libp2p/go-libp2p/p2p/transport/quic"
-	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
 	libp2pwebrtc "github.com/libp2p/go-libp2p/p2p/transport/webrtc"
 	"github.com/libp2p/go-libp2p/p2p/transport/websocket"
 	libp2pwebtransport "github.com/libp2p/go-libp2p/p2p/transport/webtransport"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
+	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 )
 
 // Option returns libp2p's transports with a clock-independent TLS certificate. libp2p's default
@@ -29,7 +29,7 @@ import (
 func Option(hasSwarmKey bool) (libp2p.Option, error) {
 	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, bulk.NewTLS))
 	if hasSwarmKey {
-		return libp2p.ChainOptions(security, libp2p.DefaultPrivateTransports), nil
+		return libp2p.ChainOptions(security, libp2p.Transport(stall.NewTCP), libp2p.Transport(websocket.New)), nil
 	}
 	template, err := certificate()
 	if err != nil {
@@ -38,7 +38,7 @@ func Option(hasSwarmKey bool) (libp2p.Option, error) {
 	return libp2p.ChainOptions(
 		security,
 		libp2p.DefaultMuxers, libp2p.Muxer(bulk.MuxerID, bulk.Muxer()), libp2p.Muxer(bulk.SingleID, bulk.Single{}),
-		libp2p.Transport(tcp.NewTCPTransport),
+		libp2p.Transport(stall.NewTCP),
 		libp2p.Transport(libp2pquic.NewTransport, libp2pquic.WithTLSIdentityOption(libp2ptls.WithCertTemplate(template))),
 		libp2p.Transport(websocket.New),
 		libp2p.Transport(libp2pwebtransport.New),

@@ -115,6 +115,14 @@ func (n *Net) SetLoss(share float64) {
 	n.packets.loss = share
 }
 
+// SetMTU drops the IP packets of a host that are larger than size. Zero means no limit.
+func (n *Net) SetMTU(from, size int) {
+	n.requireQUIC("SetMTU")
+	n.packets.mu.Lock()
+	defer n.packets.mu.Unlock()
+	n.packets.mtu[from] = size
+}
+
 func (n *Net) requireQUIC(method string) {
 	if n.packets == nil {
 		n.t.Fatalf("p2ptest: %s requires Config.QUIC", method)

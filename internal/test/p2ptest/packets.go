@@ -29,13 +29,14 @@ type packetNet struct {
 	mu    sync.Mutex
 	index map[netip.AddrPort]int
 	loss  float64
+	mtu   map[int]int // by sender
 	rand  *rand.Rand
 
 	sentBytes, sentPackets atomic.Uint64
 }
 
 func newPacketNet(t testing.TB, faults *memnet.Faults, cfg Config) *packetNet {
-	n := &packetNet{faults: faults, latency: cfg.Latency, index: map[netip.AddrPort]int{}, loss: cfg.Loss, rand: rand.New(rand.NewPCG(cfg.Seed, 1))}
+	n := &packetNet{faults: faults, latency: cfg.Latency, index: map[netip.AddrPort]int{}, mtu: map[int]int{}, loss: cfg.Loss, rand: rand.New(rand.NewPCG(cfg.Seed, 1))}
 	// Only the router of simnet is used. Its links would also simulate bandwidth, but they cost two
 	// more goroutines per packet.
 	if cfg.Rate > 0 {
@@ -99,6 +100,12 @@ func (n *packetNet) lost() bool {
 	return n.loss > 0 && n.rand.Float64() < n.loss
 }
 
+func (n *packetNet) exceedsMTU(from, size int) bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.mtu[from] > 0 && size+overhead > n.mtu[from]
+}
+
 // addrPort returns a UDP address in a comparable form.
 func addrPort(a net.Addr) netip.AddrPort {
 	u := a.(*net.UDPAddr).AddrPort()
@@ -114,7 +121,7 @@ type socket struct {
 
 func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 	receiver := s.net.indexOf(to)
-	if !s.net.faults.Leaves(s.index, receiver) {
+	if !s.net.faults.Leaves(s.index, receiver) || s.net.exceedsMTU(s.index, len(b)) {
 		return len(b), nil
 	}
 	s.net.sentBytes.Add(uint64(len(b)))

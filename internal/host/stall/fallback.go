@@ -1,0 +1,147 @@
+package stall
+
+import (
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+// ConditionKind is the kind of the condition that a Monitor reports.
+const ConditionKind = "transport_fallback"
+
+const (
+	// reconnectTimeout is how long a fallback outlasts the last TCP connection to its peer.
+	reconnectTimeout = 30 * time.Second
+	// retestInterval is the time between two QUIC handshakes that test whether a path has recovered.
+	retestInterval = 30 * time.Second
+	// maxNamed is the number of addresses that the condition lists.
+	maxNamed = 3
+)
+
+// A fallback follows a peer whose connection has ended, for as long as TCP is used in its place.
+// Its fields are guarded by Monitor.mu.
+type fallback struct {
+	restore func() // ends the use of small segments; nil unless the path is known to be faulty
+	addr    string // the peer's IP address while the fallback is in force
+}
+
+// replace closes a stalled connection. The next dial needs no advice on the transport: a QUIC
+// handshake succeeds only if its padded packets pass, and then discovers the MTU again.
+func (m *Monitor) replace(c *conn) {
+	logger.Warnw("replacing a connection that passes no data", "peer", c.node(), "address", c.RemoteMultiaddr())
+	if c.owner != m.network || c.node() != c.RemotePeer() { // Its user falls back to the host's.
+		c.Close()
+		return
+	}
+	m.mu.Lock()
+	m.confirm(m.follow(c.RemotePeer()), c)
+	m.mu.Unlock()
+	c.Close()
+	m.overlay.Redial(m.jobs.Context(), c.RemotePeer())
+}
+
+// closed handles the end of c, which the peer may have replaced. The caller must hold m.mu.
+func (m *Monitor) closed(c *conn) {
+	if c.quic && m.overlay.Knows(c.RemotePeer()) {
+		m.follow(c.RemotePeer())
+	}
+}
+
+// follow returns the fallback for p, starting it if necessary. The caller must hold m.mu.
+func (m *Monitor) follow(p peer.ID) *fallback {
+	f := m.fallbacks[p]
+	if f != nil {
+		return f
+	}
+	f = new(fallback)
+	m.fallbacks[p] = f
+	m.jobs.Go(func() {
+		m.awaitRecovery(p, f)
+		m.mu.Lock()
+		defer m.mu.Unlock()
+		delete(m.fallbacks, p)
+		if f.restore != nil {
+			f.restore()
+		}
+	})
+	return f
+}
+
+// confirm records that the path of c is faulty. The caller must hold m.mu.
+func (m *Monitor) confirm(f *fallback, c network.Conn) {
+	if f.restore == nil {
+		f.restore = tcpOf(m.network).useSmallSegments(addrs.IP(c.RemoteMultiaddr()))
+	}
+}
+
+// awaitRecovery returns when a QUIC handshake with p succeeds, or TCP has not been in use for
+// reconnectTimeout.
+func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
+	var testedAt time.Time
+	for seen := time.Now(); time.Since(seen) < reconnectTimeout && job.Sleep(m.jobs.Context(), sampleInterval); {
+		conns := slices.DeleteFunc(m.network.ConnsToPeer(p), func(c network.Conn) bool { return addrs.IsRelayed(c.RemoteMultiaddr()) })
+		if len(conns) == 0 || slices.ContainsFunc(conns, isQUIC) {
+			m.setInForce(f, nil, false)
+			continue
+		}
+		seen = time.Now()
+		m.setInForce(f, conns[0], false)
+		if time.Since(testedAt) < retestInterval || m.overlay.IsClient(p) {
+			continue
+		}
+		testedAt = time.Now()
+		at := m.addrsBeside(p, conns[0], multiaddr.P_UDP)
+		if works, _ := m.handshake(p, at); works {
+			return
+		}
+		m.setInForce(f, conns[0], len(at) > 0 && !conns[0].IsClosed())
+	}
+}
+
+// setInForce records the TCP connection that is in use, or nil, and whether QUIC has just failed.
+func (m *Monitor) setInForce(f *fallback, c network.Conn, quicFailed bool) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if quicFailed {
+		m.confirm(f, c)
+	}
+	f.addr = ""
+	if c != nil && f.restore != nil {
+		f.addr = addrs.IP(c.RemoteMultiaddr()).String()
+	}
+}
+
+// Conditions returns a warning if TCP is in use in place of a stalled connection.
+func (m *Monitor) Conditions() []health.Condition {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	var all []string
+	for _, f := range m.fallbacks {
+		if f.addr != "" {
+			all = append(all, f.addr)
+		}
+	}
+	if len(all) == 0 {
+		return nil
+	}
+	slices.Sort(all)
+	all = slices.Compact(all)
+	names := strings.Join(all[:min(len(all), maxNamed)], ", ")
+	if len(all) > maxNamed {
+		names += fmt.Sprintf(" and %d more", len(all)-maxNamed)
+	}
+	return []health.Condition{{
+		Kind: ConditionKind, Severity: health.Warning,
+		Text: "fell back to TCP for " + names + ": the path's MTU has shrunk, or UDP is blocked",
+		Fix:  "let UDP and ICMP pass, and give tunnels an MTU of at least 1328; until then, transfers may be slower",
+	}}
+}

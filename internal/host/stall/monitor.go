@@ -1,0 +1,204 @@
+// Package stall replaces connections that no longer pass data, although their peer is reachable.
+//
+// quic-go never lowers its packet size, and Linux lowers that of TCP only on an ICMP error. When
+// the path MTU falls, small packets keep such a connection open indefinitely. A Monitor works in
+// three steps, none of which needs more from the peer than libp2p's ping:
+//
+//	suspicion.go   the transport's counters suggest a stall; this sends nothing
+//	probe.go       probes keep failing while new handshakes with the peer succeed
+//	fallback.go    the connection is closed, and the peer is dialed again
+//
+// See docs/adr/0076-stalled-connections.md.
+package stall
+
+import (
+	"context"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	logging "github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+var logger = logging.Logger("tapestry/net")
+
+const (
+	// sampleInterval is the time between two readings of a connection's counters.
+	sampleInterval = time.Second
+	// echoInterval is the minimum time between two large probes of a working connection.
+	echoInterval = 5 * time.Second
+)
+
+// Overlay is the node on whose behalf a Monitor works.
+type Overlay interface {
+	// LinkProtocol returns the protocol of the streams that are open even when the node is idle.
+	LinkProtocol() protocol.ID
+	// Knows reports whether p is a node or a seed. Connections to other peers are left alone.
+	Knows(p peer.ID) bool
+	// IsClient reports whether p is a client, which may not accept connections.
+	IsClient(p peer.ID) bool
+	// AddrsOf returns the addresses at which p may be dialed.
+	AddrsOf(p peer.ID) []multiaddr.Multiaddr
+	// PeerAt identifies the host at a by a handshake that leaves no connection.
+	PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error)
+	// Redial connects to p.
+	Redial(ctx context.Context, p peer.ID)
+}
+
+// A Monitor watches the connections of a node. It is safe for concurrent use.
+type Monitor struct {
+	network network.Network
+	overlay Overlay
+	jobs    *job.Group
+	added   job.Signal
+	echoes  chan struct{} // semaphore; see firstProbe
+
+	mu        sync.Mutex
+	conns     map[network.Conn]*conn
+	fallbacks map[peer.ID]*fallback
+}
+
+// A conn is a watched connection.
+type conn struct {
+	network.Conn
+	owner     network.Network
+	quic      bool
+	read      func() counters
+	delegator atomic.Pointer[peer.ID] // see Monitor.Delegated
+
+	// The following fields are guarded by Monitor.mu.
+	suspicion
+	checking bool
+}
+
+// node returns the peer ID of the node at the other end.
+func (c *conn) node() peer.ID {
+	if p := c.delegator.Load(); p != nil {
+		return *p
+	}
+	return c.RemotePeer()
+}
+
+// NewMonitor returns a monitor for a node's host, whose goroutines will run in jobs.
+func NewMonitor(n network.Network, overlay Overlay, jobs *job.Group) *Monitor {
+	return &Monitor{
+		network: n, overlay: overlay, jobs: jobs, added: job.NewSignal(), echoes: make(chan struct{}, maxEchoes),
+		conns: map[network.Conn]*conn{}, fallbacks: map[peer.ID]*fallback{},
+	}
+}
+
+// Start starts the background work, which ends with the job group.
+func (m *Monitor) Start() {
+	m.Watch(m.network)
+	m.jobs.Go(m.run)
+}
+
+// Watch adds the connections of another host of the node. They are closed, but not redialed.
+func (m *Monitor) Watch(n network.Network) {
+	notifiee := &network.NotifyBundle{ConnectedF: m.add}
+	n.Notify(notifiee)
+	context.AfterFunc(m.jobs.Context(), func() { n.StopNotify(notifiee) })
+	for _, c := range n.Conns() {
+		m.add(n, c)
+	}
+}
+
+// add watches c if its transport has counters.
+func (m *Monitor) add(n network.Network, c network.Conn) {
+	read := quicCounters(c)
+	if read == nil {
+		read = tcpOf(n).counters(c)
+	}
+	if read == nil {
+		return
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.conns[c] = &conn{Conn: c, owner: n, quic: isQUIC(c), read: read, suspicion: suspicion{last: read()}}
+	m.added.Notify()
+}
+
+// Delegated records that c comes from a second host of the node p.
+func (m *Monitor) Delegated(c network.Conn, p peer.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if watched := m.conns[c]; watched != nil {
+		watched.delegator.Store(&p)
+	}
+}
+
+// Suspect has the connections to p checked, because a response is overdue. It does not block.
+func (m *Monitor) Suspect(p peer.ID) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.conns {
+		if c.node() == p {
+			c.smallDue, c.largeDue = true, true
+		}
+	}
+}
+
+func (m *Monitor) run() {
+	for {
+		select {
+		case <-m.added:
+		case <-m.jobs.Done():
+			return
+		}
+		for more := true; more && job.Sleep(m.jobs.Context(), sampleInterval); {
+			more = m.sample()
+		}
+	}
+}
+
+// sample starts the checks that are due, and reports whether any connection remains.
+func (m *Monitor) sample() bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	for _, c := range m.conns {
+		if c.IsClosed() {
+			delete(m.conns, c.Conn)
+			m.closed(c)
+			continue
+		}
+		_, newest := m.dataStreams(c)
+		c.update(c.read(), newest)
+		if size := c.due(); size != noProbe && !c.checking {
+			c.checking = true
+			m.jobs.Go(func() { m.check(c, size) })
+		}
+	}
+	return len(m.conns) > 0
+}
+
+// dataStreams counts the streams of c other than links and probes, and returns when the newest one
+// was opened.
+func (m *Monitor) dataStreams(c *conn) (count int, newest time.Time) {
+	for _, s := range c.GetStreams() {
+		if p := s.Protocol(); p == m.overlay.LinkProtocol() || p == probeProtocol {
+			continue
+		}
+		count++
+		if opened := s.Stat().Opened; opened.After(newest) {
+			newest = opened
+		}
+	}
+	return count, newest
+}
+
+// check replaces c if it has stalled.
+func (m *Monitor) check(c *conn, size probeSize) {
+	if m.overlay.Knows(c.node()) && m.hasStalled(c, size) {
+		m.replace(c)
+	}
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	c.checking = false
+	c.checked(size)
+}

@@ -1,0 +1,187 @@
+package stall
+
+import (
+	"context"
+	"io"
+	"math/rand/v2"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+// A pair is two hosts with a QUIC connection. Only host 0 has a monitor, as if host 1 ran an older
+// release. Handshakes suffer neither loss nor a low rate, which favors a replacement.
+type pair struct {
+	*p2ptest.Net
+	t       *testing.T
+	hosts   []host.Host
+	conn    network.Conn
+	monitor *Monitor
+	down    atomic.Bool
+	delay   atomic.Int64 // added to the latency
+	redials atomic.Int32
+}
+
+func (p *pair) LinkProtocol() protocol.ID             { return "/link" }
+func (p *pair) Knows(peer.ID) bool                    { return true }
+func (p *pair) IsClient(peer.ID) bool                 { return false }
+func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return nil }
+func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }
+
+func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr) (peer.ID, error) {
+	inTime := job.Sleep(ctx, 2*time.Duration(p.delay.Load()))
+	if !inTime || p.down.Load() {
+		return "", io.EOF
+	}
+	return p.hosts[1].ID(), nil
+}
+
+func newPair(t *testing.T, cfg p2ptest.Config) *pair {
+	cfg.QUIC = true
+	p := &pair{t: t}
+	cfg.Latency = func(int, int) time.Duration { return time.Duration(p.delay.Load()) + 5*time.Millisecond }
+	p.Net = p2ptest.NewNet(t, cfg)
+	p.hosts = p.Hosts(2)
+	for _, h := range p.hosts {
+		h.SetStreamHandler("/read", func(s network.Stream) { io.Copy(io.Discard, s) })
+		h.SetStreamHandler("/unread", func(network.Stream) {})
+	}
+	jobs := job.NewGroup()
+	t.Cleanup(jobs.Stop)
+	p.monitor = NewMonitor(p.hosts[0].Network(), p, jobs)
+	p.monitor.Start()
+	if err := p.hosts[0].Connect(t.Context(), *host.InfoFromHost(p.hosts[1])); err != nil {
+		t.Fatal(err)
+	}
+	p.conn = p.hosts[0].Network().Conns()[0]
+	return p
+}
+
+// send opens a stream, and writes size bytes to it after half a second.
+func (p *pair) send(from int, id protocol.ID, size int) {
+	s, err := p.hosts[from].NewStream(p.t.Context(), p.hosts[1-from].ID(), id)
+	if err != nil {
+		p.t.Fatal(err)
+	}
+	s.Write([]byte{0})
+	time.AfterFunc(time.Second/2, func() { s.Write(make([]byte, size)) })
+}
+
+func (p *pair) setOutage(down bool) {
+	p.down.Store(down)
+	p.HealPartitions()
+	if down {
+		p.Partition(1)
+	}
+}
+
+// eachSender runs a test for both directions of the data.
+func eachSender(t *testing.T, test func(t *testing.T, from int)) {
+	for from, name := range []string{"sending", "receiving"} {
+		t.Run(name, func(t *testing.T) { synctest.Test(t, func(t *testing.T) { test(t, from) }) })
+	}
+}
+
+func TestStalledConnectionIsReplaced(t *testing.T) {
+	for name, c := range map[string]struct {
+		mtu, size int
+		after     time.Duration
+		redials   int32
+	}{
+		"from the start":  {1280, 1 << 20, 0, 1},
+		"small transfer":  {1200, 2000, 0, 1},
+		"in mid-transfer": {1280, 2 << 20, 7 * time.Second, 1},
+		"UDP blocked":     {1, 2 << 20, 7 * time.Second, 1},
+		"just too small":  {1307, 2 << 20, 3 * time.Second, 1},
+		"large enough":    {1308, 1 << 20, 0, 0},
+	} {
+		t.Run(name, func(t *testing.T) {
+			eachSender(t, func(t *testing.T, from int) {
+				p := newPair(t, p2ptest.Config{Rate: 100_000})
+				time.Sleep(time.Minute)
+				p.send(from, "/read", c.size)
+				time.Sleep(c.after)
+				p.SetMTU(from, c.mtu)
+				time.Sleep(20 * time.Second)
+				if p.redials.Load() != c.redials || p.conn.IsClosed() != (c.redials > 0) {
+					t.Errorf("%d redials, want %d; closed: %v", p.redials.Load(), c.redials, p.conn.IsClosed())
+				}
+			})
+		})
+	}
+}
+
+func TestUnreadStreamsAreNoStall(t *testing.T) {
+	eachSender(t, func(t *testing.T, from int) {
+		p := newPair(t, p2ptest.Config{})
+		for range 3 { // enough to use up the connection's window
+			p.send(from, "/unread", 1<<20)
+		}
+		for range 12 {
+			time.Sleep(10 * time.Second)
+			p.monitor.Suspect(p.hosts[1].ID())
+		}
+		if p.conn.IsClosed() {
+			t.Error("the connection was closed")
+		}
+	})
+}
+
+// No history of low rates, delay, loss and outages makes the monitor replace a connection.
+func TestWorkingConnectionIsKept(t *testing.T) {
+	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(4, 12, 200)), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			p := newPair(t, p2ptest.Config{Seed: seed, Rate: 16_000 << random.IntN(3)})
+			for range 1 + random.IntN(20) {
+				p.send(random.IntN(2), "/read", 100_000)
+			}
+			for range 8 {
+				p.SetLoss(float64(random.IntN(3)) / 20)
+				p.delay.Store(random.Int64N(int64(2 * time.Second >> random.IntN(8))))
+				p.setOutage(random.IntN(2) == 0)
+				time.Sleep(time.Duration(random.Int64N(int64(14 * time.Second))))
+				p.setOutage(false)
+				p.monitor.Suspect(p.hosts[1].ID())
+				time.Sleep(20 * time.Second)
+			}
+			if p.redials.Load() > 0 {
+				t.Error("the connection was replaced")
+			}
+		})
+	})
+}
+
+func TestIdleConnectionIsNotProbed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, p2ptest.Config{})
+		p.send(0, "/read", 100_000)
+		time.Sleep(time.Minute)
+		p.hosts[1].SetStreamHandler(probeProtocol, func(network.Stream) { t.Error("got a probe") })
+		time.Sleep(10 * time.Minute)
+	})
+}
+
+func TestTCPProgress(t *testing.T) {
+	for after, want := range map[counters]bool{
+		{acks: fullPacket}:                               true,
+		{received: fullPacket}:                           true,
+		{windowFull: true}:                               true,
+		{acks: fullPacket - 1, received: fullPacket - 1}: false,
+	} {
+		if got := new(conn).progressed(counters{}, after); got != want {
+			t.Errorf("progressed(%+v) = %v, want %v", after, got, want)
+		}
+	}
+}

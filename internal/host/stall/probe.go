@@ -1,0 +1,212 @@
+package stall
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"io"
+	"net"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
+	"github.com/multiformats/go-multiaddr"
+	"github.com/multiformats/go-multistream"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+const (
+	probeProtocol protocol.ID = ping.ID
+	// echoSize is the size of a large probe, in bytes. It fills packets in both directions.
+	echoSize = 128 * ping.PingSize
+	// maxEchoes is the number of checks that may begin with a large probe concurrently.
+	maxEchoes = 4
+	// minTimeout is how long a probe may take on a path without delay.
+	minTimeout = 2 * time.Second
+	// minFailures is the number of probes that must fail after the peer has proved reachable.
+	minFailures = 2
+	// handshakeTimeout bounds a handshake, and maxHandshakes the addresses that are tried.
+	handshakeTimeout = 5 * time.Second
+	maxHandshakes    = 3
+	// quicIdleTimeout is the length of the outage that closes a QUIC connection.
+	quicIdleTimeout = 30 * time.Second
+)
+
+// probeSize selects what a probe proves.
+type probeSize uint8
+
+const (
+	noProbe    probeSize = iota
+	emptyProbe           // a stream is ended and reset, which flow control does not delay
+	smallProbe           // a few bytes pass in both directions
+	largeProbe           // full packets pass in both directions
+)
+
+// hasStalled probes c until it passes data or closes, or until a stall is certain.
+func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
+	began := time.Now().Add(-2 * sampleInterval)
+	if !m.firstProbe(c, size) {
+		return false
+	}
+	m.Suspect(c.node()) // Its other connections take the same path.
+	var (
+		failures int
+		certain  time.Time
+		previous time.Duration
+	)
+	for failures < minFailures || time.Now().Before(certain) {
+		reachable, took := m.reach(c, began)
+		if !reachable || took > 2*previous+time.Second { // A late response hides an outage.
+			failures = 0
+		}
+		if failures == 0 {
+			// An outage may have ended just now. Retransmissions back off exponentially, so the next one
+			// comes within as much time again.
+			certain = time.Now().Add(time.Since(began))
+		}
+		if !m.fails(c, largeProbe, took) {
+			return false
+		}
+		if reachable {
+			failures++
+		}
+		previous = took
+		logger.Debugw("a probe has failed", "address", c.RemoteMultiaddr(), "reachable", reachable, "handshake", took, "failures", failures)
+	}
+	return !m.isFlowControlled(c) && !c.IsClosed() && m.jobs.Context().Err() == nil
+}
+
+// firstProbe reports whether c fails a probe of the given size. A congested link makes all its
+// connections suspect, so large probes take turns, and use at most a fifth of its time.
+func (m *Monitor) firstProbe(c *conn, size probeSize) (failed bool) {
+	failed = m.fails(c, smallProbe, 0)
+	if failed || size == smallProbe || !c.quic {
+		return failed
+	}
+	select {
+	case m.echoes <- struct{}{}:
+	case <-m.jobs.Done():
+		return false
+	}
+	start := time.Now()
+	failed = m.fails(c, largeProbe, 0)
+	rest := 4 * time.Since(start)
+	if failed {
+		rest = 0
+	}
+	m.jobs.Go(func() {
+		job.Sleep(m.jobs.Context(), rest)
+		<-m.echoes
+	})
+	return failed
+}
+
+// isFlowControlled reports whether unread streams have used up the window of the whole connection.
+// No data passes then, but control frames always do.
+func (m *Monitor) isFlowControlled(c *conn) bool {
+	if !c.quic {
+		return false
+	}
+	for range 3 {
+		if m.fails(c, emptyProbe, 0) {
+			return false
+		}
+	}
+	return m.fails(c, smallProbe, 0)
+}
+
+// fails reports whether a probe times out while c makes no progress. Any other error is a response
+// or a local failure. handshake is how long a handshake with the peer takes, if that is known.
+func (m *Monitor) fails(c *conn, size probeSize, handshake time.Duration) bool {
+	before := c.read()
+	// A probe takes turns with the other streams, at two packets per round trip in the worst case.
+	streams, _ := m.dataStreams(c)
+	ctx, cancel := context.WithTimeout(m.jobs.Context(), minTimeout+2*handshake+time.Duration(6+3*streams)*before.rtt)
+	defer cancel()
+	timeout, ok := errors.AsType[net.Error](c.probe(ctx, size))
+	return ok && timeout.Timeout() && !c.IsClosed() && !c.progressed(before, c.read())
+}
+
+// probe sends a probe, and waits for the response or the deadline of ctx.
+func (c *conn) probe(ctx context.Context, size probeSize) error {
+	s, err := c.NewStream(ctx)
+	if err != nil {
+		if c.quic {
+			return nil // QUIC waits only for the peer's limit on streams.
+		}
+		return err
+	}
+	// Over TCP, a reset waits for space in the socket, so it must not run in this goroutine.
+	context.AfterFunc(ctx, func() {
+		s.SetDeadline(time.Now())
+		s.ResetWithError(network.StreamNoError)
+	})
+	if err := c.exchange(s, size); err != nil {
+		return cmp.Or(ctx.Err(), err)
+	}
+	return nil
+}
+
+func (c *conn) exchange(s network.Stream, size probeSize) error {
+	if err := s.SetProtocol(probeProtocol); err != nil {
+		return err
+	}
+	if size == emptyProbe {
+		s.CloseWrite()
+		_, err := s.Read(make([]byte, 1))
+		return err
+	}
+	err := multistream.SelectProtoOrFail(probeProtocol, s)
+	if err != nil || size == smallProbe || !c.quic { // In TCP, nothing overtakes a lost packet.
+		return err
+	}
+	echo := make([]byte, echoSize)
+	if _, err := s.Write(echo); err != nil {
+		return err
+	}
+	_, err = io.ReadFull(s, echo)
+	return err
+}
+
+// reach reports whether a new connection could replace c, and how long its handshake takes.
+func (m *Monitor) reach(c *conn, stalledSince time.Time) (ok bool, took time.Duration) {
+	p := c.node()
+	if c.quic && m.overlay.IsClient(p) {
+		// It dials again or is reached through a relay, so any proof that it is running will do.
+		return time.Since(stalledSince) > quicIdleTimeout || !m.fails(c, smallProbe, 0), 0
+	}
+	return m.handshake(p, append(m.addrsBeside(p, c, multiaddr.P_TCP), m.addrsBeside(p, c, multiaddr.P_UDP)...))
+}
+
+// addrsBeside returns the TCP or UDP addresses of p that may take the same path as c.
+func (m *Monitor) addrsBeside(p peer.ID, c network.Conn, transport int) []multiaddr.Multiaddr {
+	all := m.overlay.AddrsOf(p)
+	if c.Stat().Direction == network.DirOutbound {
+		all = append(all, c.RemoteMultiaddr())
+	}
+	all = slices.DeleteFunc(multiaddr.Unique(all), func(a multiaddr.Multiaddr) bool {
+		return len(a) < 2 || a[1].Code() != transport || addrs.IsRelayed(a)
+	})
+	return slices.DeleteFunc(all, func(a multiaddr.Multiaddr) bool {
+		return !addrs.IsName(a) && addrs.IP(a) != addrs.IP(c.RemoteMultiaddr())
+	})
+}
+
+// handshake reports whether p completes a handshake at one of the addresses, and how long it takes.
+func (m *Monitor) handshake(p peer.ID, at []multiaddr.Multiaddr) (ok bool, took time.Duration) {
+	for _, a := range at[:min(len(at), maxHandshakes)] {
+		start := time.Now()
+		ctx, cancel := context.WithTimeout(m.jobs.Context(), handshakeTimeout)
+		found, err := m.overlay.PeerAt(ctx, a)
+		cancel()
+		if err == nil && found == p {
+			return true, time.Since(start)
+		}
+	}
+	return false, 0
+}
