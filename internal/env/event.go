@@ -72,10 +72,6 @@ type (
 	// Routers reports that this node, a client, has a new set of routers. The host adds their IDs to
 	// the node record.
 	Routers struct{ IDs []idspace.ID }
-	// StaleGeneration reports that peers still hold a record of this node from before a restart, with
-	// a higher generation than the current one. They would reject this node's current records as
-	// stale, so the host must switch to a higher generation.
-	StaleGeneration struct{ Generation uint64 }
 	// AttributesChanged reports that a neighbor's attributes have changed. Pairs holds alternating
 	// names and values.
 	AttributesChanged struct {
@@ -120,6 +116,5 @@ func (*Removed) event()           {}
 func (*RunsChanged) event()       {}
 func (*RepublishLag) event()      {}
 func (*Routers) event()           {}
-func (*StaleGeneration) event()   {}
 func (*Measured) event()          {}
 func (*AttributesChanged) event() {}

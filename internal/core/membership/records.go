@@ -8,26 +8,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// noteSelf handles a copy of this node's own record that a peer has sent. If the copy has a higher
-// generation than the current record, it comes from an earlier run whose clock was ahead. Peers
-// that hold the copy would reject the current record, so noteSelf asks the host to raise the
-// generation.
-func (m *Member) noteSelf(e env.Env, record *wire.SignedRecord, own wire.Stamp) (idspace.ID, error) {
-	node, err := record.Node()
-	if err != nil {
-		return idspace.ID{}, err
-	}
-	if node.Generation > own.Generation {
-		e.Emit(&env.StaleGeneration{Generation: node.Generation})
-	}
-	return m.tables.Self, nil
-}
-
-// checkGeneration handles a peer's claim, in its Hello, to have a record of this node with a higher
-// generation than the current one. The claim alone is not trusted, so this node requests that
-// record. The record is proof, because only this node can have signed it.
+// checkGeneration handles a peer's claim, in its Hello, to have a record of this node that is newer
+// than the current one. The claim alone is not trusted, so this node requests that record. The host
+// acts on it when it has verified the signature.
 func (m *Member) checkGeneration(e env.Env, from idspace.ID, h *wire.Hello) {
-	if own := m.known.find(m.tables.Self).stamp.Generation; h.KnownGeneration > own {
+	if m.known.find(m.tables.Self).stamp.Before(h.Known()) {
 		e.Send(from, &wire.RecordRequest{Refs: wire.AppendRef(nil, wire.RefTo(m.tables.Self, h.KnownGeneration))})
 	}
 }
@@ -37,7 +22,7 @@ func (m *Member) checkGeneration(e env.Env, from idspace.ID, h *wire.Hello) {
 // addresses, and note emits a NeighborChanged event.
 func (m *Member) note(e env.Env, record *wire.SignedRecord) (idspace.ID, error) {
 	if own := m.known.find(m.tables.Self); bytes.Equal(record.PublicKey, own.record.PublicKey) {
-		return m.noteSelf(e, record, own.stamp)
+		return m.tables.Self, nil
 	}
 	before := m.known.renewals
 	id, err := m.known.learn(record)

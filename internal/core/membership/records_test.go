@@ -8,28 +8,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A peer may claim that this node once had a higher generation. The node raises its generation only
-// if it sees a record of that generation with its own signature.
-func TestGenerationRaisedOnlyByOwnRecord(t *testing.T) {
-	const raised = "*env.StaleGeneration"
+// A peer may claim to have a newer record of this node. The node requests it, but never adopts it.
+func TestNewerOwnRecordIsRequested(t *testing.T) {
 	c := newExchangeFixture(t, "amy")
-	amy := c.ID("amy")
+	amy, own := c.ID("amy"), c.member.Known(c.Self)
 	c.Drain()
-	c.member.OnHello(c, amy, &wire.Hello{KnownGeneration: 1 << 60})
-	c.member.OnRecords(c, amy, &wire.Records{Records: []*wire.SignedRecord{
-		envtest.Seal(wire.NodeKind, "amy", &wire.NodeRecord{Network: envtest.Network, Peer: []byte("amy"), Generation: 1 << 60}),
-		envtest.Node("me", 9), // own record, but of the current generation
-	}})
-	if out := c.Drain(); strings.Contains(out, raised) {
-		t.Errorf("generation raised on a peer's claim: %s", out)
+	for claim, want := range map[wire.Stamp]bool{
+		{}: false, own: false, {Generation: 1 << 60}: true, {Generation: own.Generation, Version: own.Version + 1}: true,
+	} {
+		c.member.OnHello(c, amy, &wire.Hello{KnownGeneration: claim.Generation, KnownVersion: claim.Version})
+		if out := c.Drain(); strings.Contains(strings.ToLower(out), "request") != want {
+			t.Errorf("claim %v: got %q, want a request: %v", claim, out, want)
+		}
 	}
 	c.member.OnRecords(c, amy, &wire.Records{Records: []*wire.SignedRecord{
 		envtest.Seal(wire.NodeKind, "me", &wire.NodeRecord{Network: envtest.Network, Peer: []byte("me"), Generation: 7}),
 	}})
-	if out := c.Drain(); !strings.Contains(out, raised) {
-		t.Errorf("generation not raised by the node's own record: %s", out)
-	}
-	if own := c.member.Known(c.Self); own.Generation != 1 {
-		t.Errorf("own generation = %d before the host signed a new record, want 1", own.Generation)
+	if got := c.member.Known(c.Self); got != own {
+		t.Errorf("own stamp = %v before the host signed a new record, want %v", got, own)
 	}
 }

@@ -249,11 +249,6 @@ func (pl *Placer) resolveServer(e env.Env, signed *wire.SignedRecord, from idspa
 		return nil, 0, err
 	}
 	id := pl.cfg.Space.Truncate(node.ID())
-	if id == pl.cfg.Self && from != pl.cfg.Self {
-		if own, err := pl.cfg.Record.Node(); err == nil && node.Generation > own.Generation {
-			e.Emit(&env.StaleGeneration{Generation: node.Generation})
-		}
-	}
 	switch {
 	case node.Network != pl.cfg.Network:
 		return nil, 0, fmt.Errorf("record of network %q", node.Network)

@@ -88,6 +88,7 @@ func (n *Node) acceptBulk(s network.Stream) {
 		return
 	}
 	p := delegated.Conn().RemotePeer()
+	n.stalls.Delegated(s.Conn(), p)
 	counts := &n.bulkStreams
 	if isSession(s) {
 		counts = &n.dedicatedStreams

@@ -8,6 +8,7 @@
 //	records     signing, verifying and storing node records; admission certificates
 //	bootstrap   finding seeds, joining and rejoining (adapter: join.go)
 //	nat         switching between member and client mode (adapter: mode.go)
+//	stall       replacing connections that pass no data (adapter: stalls.go)
 //
 // One goroutine, the event loop, owns the state machine, its timers and the table of links. Other
 // goroutines reach it only through a bounded mailbox:

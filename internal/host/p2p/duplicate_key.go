@@ -2,10 +2,16 @@ package p2p
 
 import (
 	"errors"
+	"slices"
+	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // faultDuplicateKey is counted when another node with the same key has displaced a link of this
@@ -25,17 +31,135 @@ func isSupplanted(err error) bool {
 	return errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamSupplanted
 }
 
-// reportDuplicateKey is called when the peer has supplanted link k although this node opened no
-// newer stream. That means that another node uses this node's key, for example on a cloned virtual
-// machine, and the two keep displacing each other. Nothing else would alert the operator. Recently
-// opened links are ignored, because an earlier stream of this node may have arrived late.
-func (l *loop) reportDuplicateKey(k *link) {
-	if k.opened == 0 || l.clock.now().Sub(k.opened) < stableAfter {
+const (
+	// raiseInterval is the minimum time between two raises of the generation. Each republishes all
+	// objects. It does not grow, because it also bounds the recovery after a clone has stopped.
+	raiseInterval = 12 * time.Second
+	// reopenTime is how long after a raise this node's own streams may supplant each other.
+	reopenTime = 2 * time.Second
+	// proofTTL is how long after a rival's record a supplanted link counts as its work. Older releases
+	// stop signing records after three raises.
+	proofTTL = 10 * time.Minute
+	// duplicateTTL is how long the condition outlasts its evidence: two of the rival's raises.
+	duplicateTTL = 30 * time.Second
+)
+
+// rival is what this node knows about another run with its key: a clone, or an earlier run with a
+// higher generation. Peers believe the newer record, so this node has to exceed the rival's.
+type rival struct {
+	wake   job.Signal
+	logged sync.Once
+
+	mu         sync.Mutex
+	generation uint64 // the highest that the rival is known to have signed
+	raisesDue  int
+	provedAt   time.Time // when a record of the rival last hid this node's
+	raisedAt   time.Time
+	activeAt   time.Time // when the rival last showed that it is running
+}
+
+// checkOwnRecord handles a verified record with this node's key.
+func (n *Node) checkOwnRecord(record *wire.NodeRecord) {
+	if !n.selfRecord.HiddenBy(record) {
 		return
 	}
-	l.reportFault(faultDuplicateKey, k.id)
-	l.warnings.add(duplicateKey)
-	l.duplicateKey.Do(func() {
-		logger.Errorw(duplicateKey.Text+": "+duplicateKey.Fix, "condition", duplicateKey.Kind, "network", l.cfg.Network, "node", l.self, "reported_by", k.id)
+	r := &n.rival
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if record.Generation > r.generation && time.Since(r.raisedAt) < proofTTL {
+		n.rivalIsActive() // An earlier run would not respond to a raise.
+	}
+	r.generation, r.provedAt = max(r.generation, record.Generation), time.Now()
+	r.scheduleRaises()
+}
+
+// scheduleRaises schedules two raises, so that one comes after the rival has stopped. A rival that
+// leaves withdraws this node's objects and links, even if its generation is lower.
+func (r *rival) scheduleRaises() {
+	r.raisesDue = 2
+	r.wake.Notify()
+}
+
+// rivalIsActive begins or extends the condition. The caller must hold rival.mu.
+func (n *Node) rivalIsActive() {
+	n.rival.activeAt = time.Now()
+	n.rival.logged.Do(func() {
+		logger.Errorw(duplicateKey.Text+": "+duplicateKey.Fix, "condition", duplicateKey.Kind, "network", n.cfg.Network, "node", n.self)
 	})
+}
+
+func (r *rival) conditions() []health.Condition {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if time.Since(r.activeAt) >= duplicateTTL {
+		return nil
+	}
+	return []health.Condition{duplicateKey}
+}
+
+// supplanted is called when the peer has supplanted link k although this node opened no newer
+// stream. The peer may be lying, and a recent link may have been overtaken by an earlier stream of
+// this node. So this node requests the peer's copy of its record as proof.
+func (l *loop) supplanted(k *link) {
+	request := &wire.RecordRequest{Refs: wire.AppendRef(nil, wire.RefTo(l.self, 0))}
+	if l.core != nil {
+		l.step(func() { l.Send(k.id, request) })
+	}
+	r := &l.rival
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	proved := time.Since(r.provedAt) < proofTTL && time.Since(r.raisedAt) > reopenTime
+	if proved {
+		r.scheduleRaises()
+	}
+	if proved || k.opened != 0 && l.clock.now().Sub(k.opened) >= stableAfter {
+		l.reportFault(faultDuplicateKey, k.id)
+		l.rivalIsActive()
+	}
+}
+
+// keepIdentity performs the scheduled raises, until the node closes.
+func (n *Node) keepIdentity() {
+	for {
+		select {
+		case <-n.rival.wake:
+		case <-n.jobs.Done():
+			return
+		}
+		n.nat.Exclusive(func() { n.raiseGeneration(n.rival.beginRaise()) })
+		if !job.Sleep(n.jobs.Context(), raiseInterval+job.Jitter(raiseInterval/8)) {
+			return
+		}
+	}
+}
+
+// beginRaise accounts for a raise, and returns the generation to exceed.
+func (r *rival) beginRaise() uint64 {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.raisedAt = time.Now()
+	r.raisesDue--
+	if r.raisesDue > 0 {
+		r.wake.Notify()
+	}
+	return r.generation
+}
+
+// raiseGeneration starts a generation above the given one. The state machine then republishes all
+// objects, and the peers treat this node as restarted.
+func (n *Node) raiseGeneration(above uint64) {
+	generation := n.nextGeneration(max(above, n.selfRecord.Stamp().Generation))
+	if !signed(n.selfRecord.SetGeneration(generation)) {
+		return
+	}
+	logger.Infow("peers had a record from another run with this node's key: continuing with a higher generation", "network", n.cfg.Network)
+	n.reopenLinks()
+	members := slices.DeleteFunc(n.host.Network().Peers(), func(p peer.ID) bool { return !n.isMember(p) })
+	n.loop.inspect(func(l *loop) {
+		clear(l.failures) // The rival has broken these links.
+		for _, p := range members {
+			l.greet(p)
+		}
+	})
+	n.announce(nil)
 }

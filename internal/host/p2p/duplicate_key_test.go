@@ -5,8 +5,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -28,4 +31,43 @@ func TestDuplicateKeyIsReported(t *testing.T) {
 			t.Errorf("faults: %v", faults)
 		}
 	})
+}
+
+// Only a record that bears the node's signature and would hide its own raises its generation.
+func TestGenerationRaisedOnlyByOwnRecord(t *testing.T) {
+	for name, c := range map[string]struct {
+		signer int
+		change func(*wire.NodeRecord)
+		raises int
+	}{
+		"current":           {1, func(*wire.NodeRecord) {}, 0},
+		"older":             {1, func(r *wire.NodeRecord) { r.Generation-- }, 0},
+		"forged":            {0, func(r *wire.NodeRecord) { r.Generation++ }, 0},
+		"higher generation": {1, func(r *wire.NodeRecord) { r.Generation += 1000 }, 2},
+		"higher version":    {1, func(r *wire.NodeRecord) { r.Version++ }, 2},
+		"same stamp":        {1, func(r *wire.NodeRecord) { r.Zone = "other" }, 2},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := p2ptest.NewNet(t, p2ptest.Config{}).Hosts(2)
+			a, b := start(t, hosts[0], p2p.Config{}), start(t, hosts[1], p2p.Config{})
+			introduce(a, b)
+			own, _ := b.Record().Node()
+			record := proto.CloneOf(own)
+			record.Peer = nil
+			c.change(record)
+			payload, _ := proto.Marshal(record)
+			signed := p2p.Seal(wire.NodeKind, payload, hosts[c.signer].Peerstore().PrivKey(hosts[c.signer].ID()))
+			signed.PublicKey = b.Record().PublicKey
+			for range 4 { // A replay has no effect.
+				a.Act(func(w env.World) { w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{signed}}) })
+				time.Sleep(20 * time.Second)
+				if got := b.Status().Conditions; len(got) > 0 {
+					t.Errorf("%s: conditions without a running rival: %v", name, got)
+				}
+			}
+			if got := count(b.fakeMachine, func(*env.SelfChanged) bool { return true }); got != c.raises {
+				t.Errorf("%s: %d raises, want %d", name, got, c.raises)
+			}
+		})
+	}
 }

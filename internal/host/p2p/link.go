@@ -296,13 +296,13 @@ func (t lostTask) run(l *loop) {
 	if current != k {
 		return
 	}
-	if t.supplanted {
-		l.reportDuplicateKey(k)
-	}
 	delete(l.links, k.id)
 	k.closeReplaced()
 	if k.opened != 0 {
 		l.recordFailure(k, t.refused)
+	}
+	if t.supplanted {
+		l.supplanted(k)
 	}
 	switch {
 	case k.reportUnreachable && k.opened == 0:

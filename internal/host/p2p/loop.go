@@ -3,7 +3,6 @@ package p2p
 import (
 	"math/rand/v2"
 	"runtime"
-	"sync"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
@@ -58,9 +57,8 @@ type loop struct {
 	// when neither the overlay nor another protocol uses it.
 	dialed map[idspace.ID]bool
 
-	duplicateKey sync.Once     // logs a duplicate key only once
-	pending      []env.Local   // local messages caused by a step, to be run as later steps
-	done         chan struct{} // closed when the loop has exited
+	pending []env.Local   // local messages caused by a step, to be run as later steps
+	done    chan struct{} // closed when the loop has exited
 }
 
 func newLoop(n *Node, core machine, random *rand.Rand) *loop {

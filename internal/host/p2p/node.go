@@ -32,6 +32,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -87,7 +88,8 @@ type Node struct {
 	addrsMu          sync.Mutex    // serializes updateAddrs
 	reverseDials     chan struct{} // semaphore that bounds handleReverse
 	warnings         warnings
-	generationRaises int // number of raiseGeneration calls that took effect; guarded by nat.Exclusive
+	rival            rival
+	stalls           *stall.Monitor
 
 	conflicts *conflicts
 
@@ -155,6 +157,8 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.jobs.Go(n.watchHost)
 	n.jobs.Go(n.bootstrap.Run)
 	n.jobs.Go(n.nat.Run)
+	n.jobs.Go(n.keepIdentity)
+	n.stalls.Start()
 	n.jobs.Go(n.keepNeighborsSaved)
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
@@ -217,6 +221,9 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.traversal, n.reverseDials = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT), make(chan struct{}, maxReverseDials)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.bulk = bulk.NewDialer(key, bulkProtocol(cfg.Network), n.jobs)
+	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{natOverlay{n}}, n.jobs)
+	n.bulk.OnStart = n.stalls.Watch
+	n.rival.wake, v.OnOwn = job.NewSignal(), n.checkOwnRecord
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,

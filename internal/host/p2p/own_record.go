@@ -33,27 +33,6 @@ func (n *Node) nextGeneration(above uint64) uint64 {
 	return max(generation, above+1)
 }
 
-// maxGenerationRaises limits how often raiseGeneration takes effect. One raise is enough after the
-// clock was set back, but two nodes with the same key would outbid each other forever.
-const maxGenerationRaises = 3
-
-// raiseGeneration raises this node's generation above former, which peers remember from an earlier
-// run. That happens if the clock was ahead in that run and the saved generation has been lost.
-func (n *Node) raiseGeneration(former uint64) {
-	n.nat.Exclusive(func() {
-		if n.selfRecord.Stamp().Generation > former || n.generationRaises == maxGenerationRaises {
-			return
-		}
-		n.generationRaises++
-		if !signed(n.selfRecord.SetGeneration(n.nextGeneration(former))) {
-			return
-		}
-		logger.Warnw("this node had a higher generation before its restart, because its clock was ahead: continuing above that generation", "network", n.cfg.Network)
-		n.reopenLinks()
-		n.announce(nil)
-	})
-}
-
 // reopenLinks closes all links. The next message to each peer opens a new stream, which starts with
 // this node's current record.
 func (n *Node) reopenLinks() {

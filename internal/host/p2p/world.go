@@ -81,17 +81,19 @@ func (l *loop) Emit(ev env.Event) {
 		}
 	case *env.Routers:
 		l.setRouters(ev.IDs)
-	case *env.StaleGeneration:
-		l.jobs.Go(func() { l.raiseGeneration(ev.Generation) })
 	case *env.Dropped:
 		l.counts.drops.add(ev.Why)
 	}
 	l.observe(ev)
 }
 
-// neighborChanged keeps the saved neighbors and the bootstrapper up to date.
+// neighborChanged keeps the saved neighbors, the bootstrapper and the stall monitor up to date.
 func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 	switch ev.State {
+	case env.NeighborSuspected:
+		if p, ok := l.peer(ev.Peer); ok {
+			l.stalls.Suspect(p)
+		}
 	case env.NeighborJoined, env.NeighborRenewed:
 		l.neighbors.changed.Notify()
 		l.bootstrap.NeighborJoined(ev.Peer)

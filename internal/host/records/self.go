@@ -106,6 +106,14 @@ func (o *Self) Stamp() wire.Stamp {
 	return o.record.Stamp()
 }
 
+// HiddenBy reports whether a peer that has r, a record with this node's key, would keep it in place
+// of the current record. Only another run can have signed such a record.
+func (o *Self) HiddenBy(r *wire.NodeRecord) bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return !o.record.Newer(r) && !proto.Equal(o.record, r)
+}
+
 // Credentials returns this node's certificate and proofs.
 func (o *Self) Credentials() Credentials {
 	o.mu.Lock()

@@ -18,6 +18,9 @@ import (
 // Verifier verifies signed records and caches the hashes of valid ones. It runs at most
 // GOMAXPROCS-1 verifications concurrently (but at least one), to leave a CPU for the event loop.
 type Verifier struct {
+	// OnOwn, if set, is called with each newly verified node record that bears this node's key.
+	OnOwn func(*wire.NodeRecord)
+
 	network string
 	slots   chan struct{}
 	// valid maps the hash of each verified record to the node's ID, or to zero for a batch record.
@@ -115,6 +118,9 @@ func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, e
 			return idspace.ID{}, ErrOtherNetwork
 		case peer.ID(rec.Peer) != by:
 			return idspace.ID{}, errors.New("node record signed by another node")
+		}
+		if v.OnOwn != nil && rec.ID() == v.book.self {
+			v.OnOwn(rec)
 		}
 		v.learn(rec)
 		return rec.ID(), nil
