@@ -49,7 +49,7 @@ func Judge(r Readings) (all []Finding) {
 	d := r.Daemon
 	if d == nil {
 		all = append(all, Finding{"daemon", Unknown, "not running; the remaining checks need a daemon", []string{"sudo systemctl start tapestry"}})
-		return append(append(all, buffers(r.Machine)), routes(r.Machine)...)
+		return append(append(all, buffers(r.Machine)), routes(r.Machine, nil)...)
 	}
 	all = append(all, state(d.Status)...)
 	all = append(all, access(d.Status.Access)...)
@@ -65,7 +65,7 @@ func Judge(r Readings) (all []Finding) {
 // hostChecks checks the daemon's host and its network.
 func hostChecks(m control.Machine, d Daemon) []Finding {
 	return slices.Concat(
-		[]Finding{clock(d.Members), buffers(m)}, routes(m), ports(d), paths(d.Status.Node),
+		[]Finding{clock(d.Members), buffers(m)}, routes(m, d.Status.Conditions), ports(d), paths(d.Status.Node),
 		[]Finding{files(d.Process, d.Status.Node), memory(d.Process)},
 	)
 }

@@ -10,6 +10,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 )
 
 // maxClockSkew is the tolerated clock offset. Nodes reject signed records dated more than two
@@ -81,8 +83,9 @@ func requiredMTU(addr string) int {
 
 var overQUIC = regexp.MustCompile(`/udp/(\d+)/quic-v1`)
 
-// routes checks that QUIC packets fit the path MTU to each seed.
-func routes(m control.Machine) (all []Finding) {
+// routes checks that QUIC packets fit the path MTU to each seed. It reports no success while a
+// condition says that they do not.
+func routes(m control.Machine, conditions []health.Condition) (all []Finding) {
 	const check = "MTU"
 	for _, r := range m.Routes {
 		if need := requiredMTU(r.Seed); r.MTU < need && !r.Open {
@@ -91,7 +94,7 @@ func routes(m control.Machine) (all []Finding) {
 		}
 	}
 	switch {
-	case len(all) > 0:
+	case len(all) > 0, slices.ContainsFunc(conditions, func(c health.Condition) bool { return c.Kind == stall.ConditionKind }):
 		return all
 	case len(m.Routes) == 0:
 		return []Finding{{Check: check, State: OK, Text: "no seed has only a QUIC address"}}
