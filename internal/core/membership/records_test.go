@@ -16,7 +16,7 @@ func TestNewerOwnRecordIsRequested(t *testing.T) {
 	for claim, want := range map[wire.Stamp]bool{
 		{}: false, own: false, {Generation: 1 << 60}: true, {Generation: own.Generation, Version: own.Version + 1}: true,
 	} {
-		c.member.OnHello(c, amy, &wire.Hello{KnownGeneration: claim.Generation, KnownVersion: claim.Version})
+		c.member.OnHello(c.fixture, amy, &wire.Hello{KnownGeneration: claim.Generation, KnownVersion: claim.Version})
 		if out := c.Drain(); strings.Contains(strings.ToLower(out), "request") != want {
 			t.Errorf("claim %v: got %q, want a request: %v", claim, out, want)
 		}

@@ -103,7 +103,10 @@ func (m *Monitor) Start() {
 func (m *Monitor) Watch(n network.Network) {
 	notifiee := &network.NotifyBundle{ConnectedF: m.add}
 	n.Notify(notifiee)
-	context.AfterFunc(m.jobs.Context(), func() { n.StopNotify(notifiee) })
+	m.jobs.Go(func() {
+		<-m.jobs.Done()
+		n.StopNotify(notifiee)
+	})
 	for _, c := range n.Conns() {
 		m.add(n, c)
 	}
