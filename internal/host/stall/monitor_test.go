@@ -109,11 +109,11 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			eachSender(t, func(t *testing.T, from int) {
 				p := newPair(t, p2ptest.Config{Rate: 100_000})
-				time.Sleep(time.Minute)
+				time.Sleep(time.Minute) // bubble: eachSender
 				p.send(from, "/read", c.size)
-				time.Sleep(c.after)
+				time.Sleep(c.after) // bubble: eachSender
 				p.SetMTU(from, c.mtu)
-				time.Sleep(20 * time.Second)
+				time.Sleep(20 * time.Second) // bubble: eachSender
 				if p.redials.Load() != c.redials || p.conn.IsClosed() != (c.redials > 0) {
 					t.Errorf("%d redials, want %d; closed: %v", p.redials.Load(), c.redials, p.conn.IsClosed())
 				}
@@ -129,7 +129,7 @@ func TestUnreadStreamsAreNoStall(t *testing.T) {
 			p.send(from, "/unread", 1<<20)
 		}
 		for range 12 {
-			time.Sleep(10 * time.Second)
+			time.Sleep(10 * time.Second) // bubble: eachSender
 			p.monitor.Suspect(p.hosts[1].ID())
 		}
 		if p.conn.IsClosed() {

@@ -45,7 +45,7 @@ func runClone(t *testing.T, seed uint64) {
 	listener, err := services.Listen(t.Context(), original.Node, "db")
 	check(t, err)
 	defer listener.Close()
-	time.Sleep(upTo(20 * time.Second))
+	time.Sleep(upTo(20 * time.Second)) // bubble: the caller's
 
 	// The clone's calls may fail, because the two displace each other.
 	lifetime, graceful := upTo(time.Minute>>random.IntN(5)), random.IntN(2) == 0
@@ -72,7 +72,7 @@ func runClone(t *testing.T, seed uint64) {
 	c.Net.Crash(len(c.Live))
 	clone.Close()
 
-	time.Sleep(30 * time.Second)
+	time.Sleep(30 * time.Second) // bubble: the caller's
 	for _, m := range c.Live {
 		checkLocates(t, m, sample, original)
 		checkLocates(t, m, theirs, others[0])
@@ -86,7 +86,7 @@ func runClone(t *testing.T, seed uint64) {
 	check(t, err)
 	conn.Close()
 
-	time.Sleep(15 * time.Second)
+	time.Sleep(15 * time.Second) // bubble: the caller's
 	ctx, cancel = context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	if reportsDuplicate(original.Node) || countGenerations(ctx, original.Node) > 1 {
