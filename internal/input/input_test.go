@@ -9,11 +9,12 @@ import (
 	"testing"
 	"testing/iotest"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
 	"golang.org/x/text/encoding"
 	"golang.org/x/text/encoding/charmap"
 	"golang.org/x/text/encoding/unicode"
 	"golang.org/x/text/encoding/unicode/utf32"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // savedForms returns text in various encodings and with various line endings, by name.
@@ -150,4 +151,15 @@ func FuzzLines(f *testing.F) {
 			last = line.Number
 		}
 	})
+}
+
+func TestCutComment(t *testing.T) {
+	for text, want := range map[string]string{
+		"abc # CI # old": "abc", "\"abc\"\t# CI": "abc", "0123456789abcdef #CI": "0123456789abcdef",
+		"my #1 password": "my #1 password", "0123456789abcdef#1": "0123456789abcdef#1", "#1": "#1",
+	} {
+		if got, found := input.CutComment(text); got != want || found != (text != want) {
+			t.Errorf("%q: %q, %t; want %q", text, got, found, want)
+		}
+	}
 }

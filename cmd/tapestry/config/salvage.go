@@ -7,6 +7,7 @@ import (
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/textfile"
 )
 
 // Salvage is for clients of a running daemon, after Load has failed. It takes only state, socket
@@ -35,7 +36,7 @@ func readRegular(path string) (string, error) {
 	if info, err := os.Stat(path); err != nil || !info.Mode().IsRegular() {
 		return "", cmp.Or(err, os.ErrInvalid)
 	}
-	text, err := input.ReadFile(path)
+	text, err := textfile.Read(path)
 	return string(text), err
 }
 

@@ -17,6 +17,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/textfile"
 )
 
 // allowList holds the node IDs of the members of a private overlay.
@@ -85,7 +86,7 @@ func readAllowFile(path, self string) (peers map[tapestry.ID]bool, err error) {
 // ID, or a line of the output of tapestry id or tapestry nodes, as text or JSON. Blank lines and #
 // comments are skipped.
 func readPeers(path string) (map[tapestry.ID]bool, error) {
-	text, err := input.ReadFile(path)
+	text, err := textfile.Read(path)
 	if err != nil {
 		return nil, err
 	}

@@ -45,7 +45,7 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	defer d.rereadMu.Unlock()
 	now := d.settings.Load()
 	if now == nil {
-		return reply, errors.New("the daemon has failed to start")
+		return reply, errors.New("the daemon has not started")
 	}
 	_, next, err := d.prepareNext()
 	if err == nil {

@@ -15,8 +15,8 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/textfile"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -39,7 +39,7 @@ func newBackendConfig(spec ExposeSpec) (*backendConfig, error) {
 	if err != nil || spec.CheckCA == "" {
 		return cfg, err
 	}
-	pem, err := input.ReadPEM(spec.CheckCA)
+	pem, err := textfile.ReadPEM(spec.CheckCA)
 	if err != nil {
 		return nil, fmt.Errorf("check-ca: the daemon cannot read the file: %w", err)
 	}

@@ -17,7 +17,7 @@ import (
 	"syscall"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/textfile"
 )
 
 const (
@@ -111,7 +111,7 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 	config = &tls.Config{InsecureSkipVerify: r.InsecureSkipVerify}
 	hash := sha256.New()
 	for _, path := range cas {
-		pem, err := input.ReadPEM(path)
+		pem, err := textfile.ReadPEM(path)
 		if err != nil {
 			return nil, checksum, err
 		}
@@ -139,8 +139,8 @@ func (c *Client) loadTLS(host string) (config *tls.Config, checksum [sha256.Size
 type keyPair struct{ cert, key string }
 
 func (p keyPair) load() (tls.Certificate, error) {
-	cert, certErr := input.ReadPEM(p.cert)
-	key, keyErr := input.ReadPEM(p.key)
+	cert, certErr := textfile.ReadPEM(p.cert)
+	key, keyErr := textfile.ReadPEM(p.key)
 	if err := cmp.Or(certErr, keyErr); err != nil {
 		return tls.Certificate{}, err
 	}

@@ -1,27 +1,30 @@
-package input
+// Package textfile reads files that people have saved, in the encodings of package input.
+package textfile
 
 import (
 	"bytes"
 	"io"
 	"os"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
-// ReadFile reads a text file through NewReader.
-func ReadFile(path string) ([]byte, error) {
+// Read reads a file through input.NewReader.
+func Read(path string) ([]byte, error) {
 	f, err := os.Open(path)
 	if err != nil {
 		return nil, err
 	}
 	defer f.Close()
-	return io.ReadAll(NewReader(f))
+	return io.ReadAll(input.NewReader(f))
 }
 
 // ReadPEM reads a file for encoding/pem, which silently skips a block that is indented or quoted,
 // or follows a byte-order mark.
 func ReadPEM(path string) (pem []byte, err error) {
-	text, err := ReadFile(path)
+	text, err := Read(path)
 	for line := range bytes.Lines(text) {
-		pem = append(pem, Clean(string(line))...)
+		pem = append(pem, input.Clean(string(line))...)
 		pem = append(pem, '\n')
 	}
 	// Files without a final newline may have been concatenated.
