@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -19,7 +20,8 @@ import (
 // by its ID. Package peers handles its messages.
 const PeerApp = "/tapestry/peer"
 
-// clientsApp is the reserved application of the objects that list clients by their first digit.
+// clientsApp is the reserved application of the objects that list clients by their first digit,
+// and by their IP network.
 const clientsApp = "/tapestry/clients"
 
 // PresenceKeys returns the objects that a client publishes about itself: its ID, and the first
@@ -31,6 +33,26 @@ func (n *Node) PresenceKeys() []pointers.Key {
 
 func firstDigitKey(id idspace.ID) pointers.Key {
 	return pointers.Key{GUID: idspace.ID{id[0] & 0xf0}, App: clientsApp}
+}
+
+// NetworkKey returns the object that lists the clients in this client's IP network. It is zero for
+// a member, and unknown during an outage.
+func (n *Node) NetworkKey() (key pointers.Key, known bool) {
+	if !n.IsClient() || n.CutOff() {
+		return key, !n.CutOff()
+	}
+	network := n.ObservedNetwork()
+	return pointers.Key{GUID: idspace.Hash([]byte(network.String())), App: clientsApp}, network.IsValid()
+}
+
+// FindLocalPeers looks up the clients that publish a NetworkKey, and passes them to the host.
+func (n *Node) FindLocalPeers(ctx context.Context, key pointers.Key) {
+	found, _ := n.Locate(ctx, key, Lookup{All: true, Limit: p2p.MaxLocalPeers / 2}) // The caller repeats it.
+	var ids []idspace.ID
+	for _, r := range found {
+		ids = append(ids, r.Server)
+	}
+	n.AddLocalPeers(ids)
 }
 
 // clientsOf returns the clients that serve an object, according to a quorum of its roots. more

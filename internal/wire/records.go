@@ -217,3 +217,6 @@ func signedInLocateReply(m *Routed) ([]*SignedRecord, error) {
 	}
 	return append(records, b.Nearest...), nil
 }
+
+// NeedsRouters reports whether the node is a client or an interim member. r may be nil.
+func (r *NodeRecord) NeedsRouters() bool { return r.GetClient() || r.GetInterim() }

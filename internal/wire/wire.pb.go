@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1057,7 +1058,9 @@ type NodeRecord struct {
 	// An operator's certificate for the node (an AdmissionRecord), if the overlay requires one.
 	Admission *SignedRecord `protobuf:"bytes,12,opt,name=admission,proto3" json:"admission,omitempty"`
 	// If the overlay has a shared secret: the node's concatenated proofs, one for each of its secrets.
-	Proofs        []byte `protobuf:"bytes,13,opt,name=proofs,proto3" json:"proofs,omitempty"`
+	Proofs []byte `protobuf:"bytes,13,opt,name=proofs,proto3" json:"proofs,omitempty"`
+	// The node is a client that acts as a member while it reaches no router.
+	Interim       bool `protobuf:"varint,14,opt,name=interim,proto3" json:"interim,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1181,6 +1184,13 @@ func (x *NodeRecord) GetProofs() []byte {
 		return x.Proofs
 	}
 	return nil
+}
+
+func (x *NodeRecord) GetInterim() bool {
+	if x != nil {
+		return x.Interim
+	}
+	return false
 }
 
 // AdmissionRecord is a certificate, signed by an operator, that admits a node to a network.
@@ -7189,7 +7199,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xf0\x02\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\x8a\x03\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -7207,7 +7217,8 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\bR\x06guests\x12\x1a\n" +
 	"\bfeatures\x18\v \x01(\x04R\bfeatures\x12<\n" +
 	"\tadmission\x18\f \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\x12\x16\n" +
-	"\x06proofs\x18\r \x01(\fR\x06proofs\"m\n" +
+	"\x06proofs\x18\r \x01(\fR\x06proofs\x12\x18\n" +
+	"\ainterim\x18\x0e \x01(\bR\ainterim\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +

@@ -11,6 +11,7 @@
 //   - join.go: joining an overlay, or creating one.
 //   - rejoin.go: repeating the discovery, periodically and while the node is isolated.
 //   - reconnect.go: redialing lost neighbors and seeds.
+//   - moved.go: finding the members that have taken over former addresses.
 //   - errors.go, seed_state.go: explaining a failed join, or a problem with a seed, to the user.
 //
 // Invariants: a node creates a new overlay only if it is certain that its seeds list no other node.

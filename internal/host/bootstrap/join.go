@@ -37,6 +37,12 @@ const (
 type Node interface {
 	// AddAddrs makes a seed dialable at the given addresses.
 	AddAddrs(seed peer.AddrInfo)
+	// AddrsOf returns the known addresses of a node. It never blocks.
+	AddrsOf(id idspace.ID) []multiaddr.Multiaddr
+	// ConnectedAt reports whether there is a connection to a node at one of the given addresses.
+	ConnectedAt(id idspace.ID, at []multiaddr.Multiaddr) bool
+	// IsMember reports whether the node has a record that admits p.
+	IsMember(p peer.ID) bool
 	// Identify returns the peer ID of the host at the given addresses.
 	Identify(ctx context.Context, addrs []multiaddr.Multiaddr) (peer.ID, error)
 	// Responds dials a node, and reports whether it runs.
@@ -67,6 +73,10 @@ type Config struct {
 	Self   peer.ID      // this node, which is skipped if it is listed as a seed
 	Source Source       // may be nil
 	Saved  []idspace.ID // neighbors from the previous run, which the node must be able to dial
+	// FormerAddrs are this node's addresses in the previous run.
+	FormerAddrs []multiaddr.Multiaddr
+	// Private means that a secret, certificates or a list decide which nodes are admitted.
+	Private bool
 	// HasSecret means that members prove a secret, so a seed need not have a particular peer ID.
 	HasSecret bool
 	// Resume means that the node has been a member, and continues alone if it reaches no seed.
@@ -86,6 +96,8 @@ type Bootstrapper struct {
 	errs          seedErrors
 	seeds         *seedState
 	lost          *losses
+	moves         moves
+	firstJoin     sync.Once
 	first         firstNode
 	founded       atomic.Bool // see Founded
 
@@ -95,7 +107,10 @@ type Bootstrapper struct {
 
 // New returns a Bootstrapper for node. Its goroutines run in jobs and end with that group.
 func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
-	return &Bootstrapper{cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses()}
+	return &Bootstrapper{
+		cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses(),
+		moves: moves{added: job.NewSignal()},
+	}
 }
 
 // setGiven keeps the seeds of a join for later discoveries.
@@ -105,11 +120,20 @@ func (b *Bootstrapper) setGiven(given []peer.AddrInfo) {
 	b.given = slices.Clone(given)
 }
 
-// sampleSaved returns up to MaxNeighborSeeds random neighbors from the previous run.
+// sampleSaved returns up to MaxNeighborSeeds nodes: those given to AddNeighborSeed, and random
+// neighbors from the previous run.
 func (b *Bootstrapper) sampleSaved() []idspace.ID {
-	all := slices.Clone(b.cfg.Saved)
+	found := b.moves.foundNodes()
+	all := slices.DeleteFunc(slices.Clone(b.cfg.Saved), func(id idspace.ID) bool { return slices.Contains(found, id) })
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all[:min(len(all), MaxNeighborSeeds)]
+	return append(found, all[:min(len(all), MaxNeighborSeeds-len(found))]...)
+}
+
+// Contacts returns a few seeds and saved neighbors. The choice is not random.
+func (b *Bootstrapper) Contacts() []idspace.ID {
+	seeds := b.seeds.others(b.cfg.Self)
+	slices.SortFunc(seeds, idspace.Compare)
+	return slices.Concat(seeds[:min(len(seeds), commonSeeds)], b.cfg.Saved[:min(len(b.cfg.Saved), commonSeeds)], b.moves.foundNodes())
 }
 
 // Join joins the overlay through the given seeds, the seeds of Config.Source and the saved
@@ -125,6 +149,7 @@ func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Ou
 	if len(given) > 0 {
 		b.first.cancel()
 	}
+	b.firstJoin.Do(b.watchSaved)
 	defer b.CheckIsolation()
 	d := b.discoverWith(ctx, given)
 	b.seeds.setJoining(d)

@@ -75,6 +75,10 @@ func (n *fakeNode) Probe(idspace.ID)                          {}
 func (n *fakeNode) Responds(context.Context, idspace.ID) bool { return false }
 func (n *fakeNode) UpdateSeeds(seeds *env.Seeds)              { n.updates <- seeds.IDs }
 
+func (n *fakeNode) IsMember(peer.ID) bool                              { return false }
+func (n *fakeNode) AddrsOf(idspace.ID) []multiaddr.Multiaddr           { return nil }
+func (n *fakeNode) ConnectedAt(idspace.ID, []multiaddr.Multiaddr) bool { return false }
+
 func (n *fakeNode) Neighbors() (ids []idspace.ID, joined bool) {
 	if n.isolated.Load() {
 		return nil, true

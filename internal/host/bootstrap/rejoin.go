@@ -53,6 +53,7 @@ func (b *Bootstrapper) Run() {
 		b.onSignal(b.lost.neighborSignal, b.redial)
 	}
 	b.onSignal(b.lost.seedSignal, b.watchSeeds)
+	b.onSignal(b.moves.added, b.findMoved)
 	refresh := time.NewTimer(job.Jitter(refreshInterval))
 	defer refresh.Stop()
 	save := time.NewTimer(firstSaveDelay)

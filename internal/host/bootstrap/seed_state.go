@@ -113,6 +113,12 @@ func (s *seedState) setJoining(d *discovery) {
 	s.joining = d
 }
 
+func (s *seedState) joinDiscovery() *discovery {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.joining
+}
+
 // nameOf returns a seed's first address as the user would write it.
 func nameOf(seed peer.AddrInfo) string {
 	if len(seed.Addrs) == 0 {

@@ -14,6 +14,7 @@
 //   - punch.go: repeating hole punching while a connection is relayed.
 //   - roaming.go, observe.go: noticing that a client has a new address.
 //   - switch.go: changing between member and client mode.
+//   - interim.go: acting as a member while no router is reachable.
 //
 // In Auto mode, the Switch has the node leave the overlay, start a new generation in the other mode
 // and rejoin whenever the reachability changes:

@@ -31,6 +31,7 @@ func (t *Traversal) watchInterfaces() {
 			continue
 		}
 		last = current
+		t.dropCachedAddrs()
 		t.HostAddrsChanged()
 		t.overlay.AddrsChanged()
 		local := t.own.interfaces()
@@ -38,6 +39,14 @@ func (t *Traversal) watchInterfaces() {
 			t.overlay.SendRecord()
 		}
 		former = local
+	}
+}
+
+// dropCachedAddrs makes libp2p read the interfaces again. It refuses to dial what it takes for its
+// own address, which another member may have by now.
+func (t *Traversal) dropCachedAddrs() {
+	if s, ok := t.host.Network().(interface{ ListenClose(...multiaddr.Multiaddr) }); ok {
+		s.ListenClose() // closes no listener
 	}
 }
 

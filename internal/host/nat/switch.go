@@ -32,6 +32,10 @@ type Node interface {
 	IsClient() bool
 	// Restart starts a new generation of the node, as a client or as a member.
 	Restart(client bool)
+	// IsInterim reports whether the node's record describes an interim member.
+	IsInterim() bool
+	// RestartInterim starts a new generation of the node, as an interim member.
+	RestartInterim()
 	// Neighbors returns some neighbors through which the node could rejoin, and whether it has
 	// joined an overlay.
 	Neighbors() (ids []idspace.ID, joined bool)
@@ -146,10 +150,13 @@ func (s *Switch) change(client bool) bool {
 		return false // Retry later: a join can block for as long as its caller allows.
 	}
 	defer s.joins.Unlock()
+	neighbors, joined := s.node.Neighbors()
+	if joined && s.node.IsInterim() {
+		return false // Retry after EndInterim.
+	}
 	if client == s.node.IsClient() {
 		return true
 	}
-	neighbors, joined := s.node.Neighbors()
 	if !joined {
 		s.node.Restart(client)
 		return true
@@ -163,7 +170,7 @@ func (s *Switch) change(client bool) bool {
 	// Alternate between the modes until a join succeeds: members may have no capacity for a client.
 	for asClient := client; ; asClient = !asClient {
 		s.node.Restart(asClient)
-		if s.rejoin(neighbors) {
+		if s.rejoin(s.ctx, neighbors) {
 			logger.Infow("the node has changed its mode", "network", s.network, "client", asClient)
 			return asClient == client
 		}
@@ -175,19 +182,19 @@ func (s *Switch) change(client bool) bool {
 
 // leave leaves the overlay temporarily. The node's objects stay published.
 func (s *Switch) leave() bool {
-	return s.do(func(call env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: call, Return: true} })
+	return s.do(s.ctx, func(call env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: call, Return: true} })
 }
 
 // rejoin joins through the given seeds, in the mode that the node's record specifies.
-func (s *Switch) rejoin(seeds []idspace.ID) bool {
-	return s.do(func(call env.Call, _ mono.Time) env.Local {
+func (s *Switch) rejoin(ctx context.Context, seeds []idspace.ID) bool {
+	return s.do(ctx, func(call env.Call, _ mono.Time) env.Local {
 		return &env.JoinRequest{Call: call, Seeds: seeds, Client: s.node.IsClient()}
 	})
 }
 
 // do runs a request and reports whether it succeeded within stepTimeout.
-func (s *Switch) do(request func(env.Call, mono.Time) env.Local) bool {
-	ctx, cancel := context.WithTimeout(s.ctx, stepTimeout)
+func (s *Switch) do(ctx context.Context, request func(env.Call, mono.Time) env.Local) bool {
+	ctx, cancel := context.WithTimeout(ctx, stepTimeout)
 	defer cancel()
 	out, err := s.node.Do(ctx, request)
 	return err == nil && out.Status == env.OK

@@ -19,6 +19,7 @@ import (
 type fakeNode struct {
 	mu            sync.Mutex
 	client        bool
+	interim       bool
 	neighbors     int  // 0 means that the node has not joined
 	alone         bool // the node has joined, but has no neighbors
 	rejectClients bool
@@ -34,8 +35,21 @@ func (n *fakeNode) IsClient() bool {
 func (n *fakeNode) Restart(client bool) {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	n.client = client
+	n.client, n.interim = client, false
 	n.log = append(n.log, map[bool]string{true: "client", false: "member"}[client])
+}
+
+func (n *fakeNode) IsInterim() bool {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	return n.interim
+}
+
+func (n *fakeNode) RestartInterim() {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	n.client, n.interim = false, true
+	n.log = append(n.log, "interim")
 }
 
 func (n *fakeNode) Neighbors() ([]idspace.ID, bool) {
@@ -127,4 +141,16 @@ func TestEnsureMember(t *testing.T) {
 			t.Errorf("mode %d: EnsureMember = %v, client = %v", mode, got, n.client)
 		}
 	}
+}
+
+func TestInterimMemberStaysOneIfRejected(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := &fakeNode{client: true, neighbors: 1, rejectClients: true}
+		s := startSwitch(t, n, Auto)
+		s.BeginInterim()
+		s.ReachabilityChanged(network.ReachabilityPrivate)
+		n.expect(t, time.Minute, "leave interim join")
+		s.EndInterim(make([]idspace.ID, 1))
+		n.expect(t, time.Minute, "leave client rejected leave interim join")
+	})
 }

@@ -37,7 +37,7 @@ const responseTimeout = 2 * time.Second
 type Overlay interface {
 	// IsMember reports whether p has presented valid credentials. It includes clients.
 	IsMember(p peer.ID) bool
-	// IsClient reports whether p, which may be this node, is known to be a client.
+	// IsClient reports whether p, which may be this node, is a client or an interim member.
 	IsClient(p peer.ID) bool
 	// AddrsOf returns the addresses in the record of p.
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr

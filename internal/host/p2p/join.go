@@ -3,12 +3,12 @@ package p2p
 import (
 	"context"
 	"fmt"
-	"maps"
 	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -36,7 +36,7 @@ func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, e
 	defer endJoin()
 	ctx, cancel := n.withTimeout(ctx)
 	defer cancel()
-	out, err := n.bootstrap.Join(ctx, given)
+	out, err := n.joinOrContinue(ctx, given)
 	if err == nil && out.Status == env.OK && n.IsClient() {
 		ctx, cancel := context.WithTimeout(ctx, reservationTimeout)
 		defer cancel()
@@ -55,6 +55,18 @@ type bootstrapNode struct{ *Node }
 func (n bootstrapNode) AddAddrs(seed peer.AddrInfo) {
 	n.book.AddSeed(seed)
 	n.conns.clearDialBackoff(seed.ID)
+}
+
+// AddrsOf implements bootstrap.Node.
+func (n bootstrapNode) AddrsOf(id idspace.ID) []multiaddr.Multiaddr { return n.book.Addrs(id) }
+
+// IsMember implements bootstrap.Node.
+func (n bootstrapNode) IsMember(p peer.ID) bool { return n.isMember(p) }
+
+// ConnectedAt implements bootstrap.Node.
+func (n bootstrapNode) ConnectedAt(id idspace.ID, at []multiaddr.Multiaddr) bool {
+	p, _ := n.book.Peer(id)
+	return slices.ContainsFunc(n.host.Network().ConnsToPeer(p), func(c network.Conn) bool { return multiaddr.Contains(at, c.RemoteMultiaddr()) })
 }
 
 // FirstReachable implements bootstrap.Node.
@@ -109,9 +121,10 @@ func (n bootstrapNode) Responds(ctx context.Context, id idspace.ID) bool {
 	})
 }
 
-// DialedByMember implements bootstrap.Node.
+// DialedByMember implements bootstrap.Node. For a former client, such a dial is from a local peer,
+// and no reason to found a regular overlay.
 func (n bootstrapNode) DialedByMember() bool {
-	return slices.ContainsFunc(n.host.Network().Conns(), func(c network.Conn) bool {
+	return !n.selfRecord.IsInterim() && slices.ContainsFunc(n.host.Network().Conns(), func(c network.Conn) bool {
 		return c.Stat().Direction == network.DirInbound && !c.Stat().Limited && n.isMember(c.RemotePeer())
 	})
 }
@@ -216,9 +229,13 @@ func (n bootstrapNode) ReleaseSeeds(ids []idspace.ID) {
 	}
 }
 
-// Neighbors implements bootstrap.Node.
+// Neighbors implements bootstrap.Node. A node that is cut off must keep looking for its overlay, so
+// its fellow clients do not count.
 func (n bootstrapNode) Neighbors() (ids []idspace.ID, joined bool) {
-	n.loop.inspect(func(l *loop) { ids, joined = slices.Collect(maps.Keys(l.uses)), n.core == nil || n.core.Active() })
+	ids, joined = n.linked()
+	if n.CutOff() {
+		ids = n.regular(ids)
+	}
 	return ids, joined
 }
 

@@ -15,11 +15,18 @@ func (n *Node) FreezeMode() { n.nat.Stop() }
 // natNode adapts a Node to nat.Node.
 type natNode struct{ *Node }
 
-// Restart starts a new generation, so that peers discard their state about this node. It reopens
+func (n natNode) IsInterim() bool { return n.selfRecord.IsInterim() }
+
+func (n natNode) Restart(client bool) { n.restartAs(client, false) }
+
+func (n natNode) RestartInterim() { n.restartAs(false, true) }
+
+// restartAs starts a new generation, so that peers discard their state about this node. It reopens
 // all links, so that each peer receives the new record before any other message.
-func (n natNode) Restart(client bool) {
+func (n natNode) restartAs(client, interim bool) {
+	defer n.outages.wake.Notify()
 	n.traversal.SetRouters(nil)
-	chain, err := n.selfRecord.Restart(n.nextGeneration(n.selfRecord.Stamp().Generation), client)
+	chain, err := n.selfRecord.Restart(n.nextGeneration(n.selfRecord.Stamp().Generation), client, interim)
 	if signed(err) {
 		n.announce(chain)
 		n.reopenLinks()

@@ -7,6 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -23,13 +24,31 @@ const (
 // savedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
 // that restarts without seeds and with stale neighbors would start an overlay of its own.
 type savedNeighbors struct {
-	fromLastRun bool       // the previous run has saved neighbors
-	changed     job.Signal // a neighbor has appeared or has a new record
+	fromLastRun bool        // the previous run has saved neighbors
+	met         atomic.Bool // this run has had a neighbor
+	changed     job.Signal  // a neighbor has appeared or has a new record
 	last        atomic.Pointer[[]*wire.SignedRecord]
 }
 
 // HadNeighbors reports whether the previous run of this node has saved neighbors.
 func (n *Node) HadNeighbors() bool { return n.neighbors.fromLastRun }
+
+// overlayConditions reports whether a node that has joined is outside its overlay.
+func (l *loop) overlayConditions() []health.Condition {
+	switch {
+	case l.core == nil || !l.core.Active():
+		return nil
+	case l.CutOff() && len(l.uses) > 0:
+		return []health.Condition{cutOffCondition}
+	case l.neighbors.fromLastRun && !l.neighbors.met.Load() && len(l.uses) == 0:
+		return []health.Condition{{
+			Kind: "alone", Severity: health.Warning,
+			Text: "this node runs alone: it has reached none of its former neighbors since it started",
+			Fix:  "start the other nodes; if they have new addresses, give this node one of them as a seed",
+		}}
+	}
+	return nil
+}
 
 // SaveNeighbors saves the current neighbors. Close also calls it. A node that leaves the overlay
 // must call it first, while it still has neighbors.
@@ -39,14 +58,24 @@ func (n *Node) SaveNeighbors() {
 	}
 }
 
+// neighborhood returns the neighbors to save. Those of an outage would displace the routers.
 func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
+	if n.selfRecord.IsInterim() {
+		return nil
+	}
 	n.loop.inspect(func(*loop) { neighbors = n.core.Neighborhood(records.MaxSavedNeighbors) })
-	return neighbors
+	return slices.DeleteFunc(neighbors, func(signed *wire.SignedRecord) bool {
+		r, _ := signed.Node()
+		return r.GetInterim()
+	})
 }
 
 // save saves neighbors. If they are few, it keeps former ones too: when all nodes of an overlay
 // stop one after the other, those may be the first to return.
 func (n *Node) save(neighbors []*wire.SignedRecord) {
+	if len(neighbors) > 0 {
+		n.saveOwnAddrs()
+	}
 	if last := n.neighbors.last.Load(); last != nil {
 		for _, old := range *last {
 			current := slices.ContainsFunc(neighbors, func(r *wire.SignedRecord) bool { return bytes.Equal(r.PublicKey, old.PublicKey) })
@@ -75,6 +104,8 @@ func (n *Node) keepNeighborsSaved() {
 		}
 		if current := n.neighborhood(); 4*n.neighbors.unsaved(current) >= max(len(current), 1) {
 			n.save(current)
+		} else if len(current) > 0 {
+			n.saveOwnAddrs()
 		}
 		job.Sleep(n.jobs.Context(), minSaveInterval)
 	}

@@ -73,6 +73,8 @@ type Node struct {
 	joinSeeds        atomic.Pointer[env.Seeds] // the latest seeds of the join in progress
 	saved            *records.Store
 	neighbors        savedNeighbors
+	surroundings     surroundings
+	outages          outages
 	refuseStreams    sync.Once
 	apps             *apps
 	calls            *calls
@@ -159,6 +161,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.jobs.Go(n.nat.Run)
 	n.jobs.Go(n.keepIdentity)
 	n.stalls.Start()
+	n.jobs.Go(n.watchRouters)
 	n.jobs.Go(n.keepNeighborsSaved)
 	h.SetStreamHandler(n.linkProtocol, n.accept)
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
@@ -216,6 +219,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
 		conflicts: newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
+	n.outages.wake = job.NewSignal()
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
 	n.traversal, n.reverseDials = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT), make(chan struct{}, maxReverseDials)
@@ -245,16 +249,18 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
 	n.neighbors.fromLastRun = len(neighbors) > 0
+	former := n.loadSurroundings()
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
 		Redial: limits.FromHostOptions(n.host), Resume: n.cfg.Resume,
+		FormerAddrs: former.Addrs, Private: n.cfg.Allow != nil || n.gate.Closed(),
 	})
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
 		Client: n.cfg.Mode == nat.Client, Guests: n.cfg.Guests, Admission: certificate,
-		Proofs: n.gate.Secrets.Proofs(n.host.ID()),
+		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: n.cfg.Mode == nat.Auto && former.Client && len(former.Peers) > 0,
 	})
 	_, err = n.selfRecord.SetAddrs(n.traversal.Addrs())
 	return err

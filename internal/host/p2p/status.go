@@ -116,7 +116,8 @@ func (n *Node) Status() Status {
 		}
 		s.Timers = l.timers.Len()
 		s.Links = l.status()
-		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.bootstrap.LostLastNeighbor())
+		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.bootstrap.LostLastNeighbor())
+		s.Conditions = append(s.Conditions, l.overlayConditions()...)
 	})
 	return s
 }

@@ -28,9 +28,9 @@ func (n natOverlay) IsMember(p peer.ID) bool { return n.isMember(p) }
 
 func (n natOverlay) IsClient(p peer.ID) bool {
 	if p == n.host.ID() {
-		return n.Node.IsClient()
+		return n.Node.IsClient() || n.selfRecord.IsInterim()
 	}
-	return n.book.Record(records.IDOf(p)).GetClient()
+	return n.book.Record(records.IDOf(p)).NeedsRouters()
 }
 
 func (n natOverlay) AddrsOf(p peer.ID) []multiaddr.Multiaddr { return n.book.Addrs(records.IDOf(p)) }
@@ -51,8 +51,12 @@ func (n natOverlay) ReachabilityChanged(r network.Reachability) { n.nat.Reachabi
 func (n *Node) updateAddrs() {
 	n.addrsMu.Lock()
 	defer n.addrsMu.Unlock()
-	if changed, err := n.selfRecord.SetAddrs(n.traversal.Addrs()); signed(err) && changed {
+	former, _ := n.Record().Node() // This node has encoded it.
+	current := n.traversal.Addrs()
+	if changed, err := n.selfRecord.SetAddrs(current); signed(err) && changed {
 		n.announce(nil)
+		n.watchFormerAddrs(records.AddrsOf(former), current)
+		n.neighbors.changed.Notify()
 	}
 }
 

@@ -95,10 +95,12 @@ func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 			l.stalls.Suspect(p)
 		}
 	case env.NeighborJoined, env.NeighborRenewed:
+		l.neighbors.met.Store(true)
 		l.neighbors.changed.Notify()
 		l.bootstrap.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
-		if !l.book.Record(ev.Peer).GetClient() { // A client cannot be dialed, and comes back by itself.
+		if !l.book.Record(ev.Peer).NeedsRouters() { // A client cannot be dialed, and comes back by itself.
+			l.bootstrap.WatchAddrs(ev.Peer, l.book.Addrs(ev.Peer))
 			l.bootstrap.NeighborGone(ev.Peer, ev.State != env.NeighborLeft)
 		}
 	}

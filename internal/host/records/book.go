@@ -1,6 +1,7 @@
 package records
 
 import (
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -147,6 +148,16 @@ func (b *Book) Record(id idspace.ID) *wire.NodeRecord {
 	return e.record
 }
 
+// Members returns up to limit regular members, the most recently used first.
+func (b *Book) Members(limit int) (ids []idspace.ID) {
+	for _, id := range slices.Backward(b.entries.Keys()) {
+		if len(ids) < limit && !b.Record(id).NeedsRouters() {
+			ids = append(ids, id)
+		}
+	}
+	return ids
+}
+
 // Generation returns the generation of a node's record, or 0.
 func (b *Book) Generation(id idspace.ID) uint64 { return b.Record(id).GetGeneration() }
 
@@ -164,11 +175,11 @@ func (b *Book) Addrs(id idspace.ID) []multiaddr.Multiaddr {
 	if !ok || e.record == nil {
 		return all
 	}
-	return append(all, recordAddrs(e.record)...)
+	return append(all, AddrsOf(e.record)...)
 }
 
-// recordAddrs returns the addresses in a record, skipping those that cannot be parsed.
-func recordAddrs(r *wire.NodeRecord) (all []multiaddr.Multiaddr) {
+// AddrsOf returns the addresses in a record, skipping those that cannot be parsed.
+func AddrsOf(r *wire.NodeRecord) (all []multiaddr.Multiaddr) {
 	for _, raw := range r.Addrs {
 		if a, err := multiaddr.NewMultiaddrBytes(raw); err == nil {
 			all = append(all, a)

@@ -84,11 +84,11 @@ func (o *Self) RenewLease() (*lease.Chain, error) {
 // Restart changes the record as if the node had restarted as a client or as a member. The
 // generation rises to at least the given one, the routers are cleared and a new lease starts.
 // Restart returns the token chain of that lease.
-func (o *Self) Restart(generation uint64, client bool) (*lease.Chain, error) {
+func (o *Self) Restart(generation uint64, client, interim bool) (*lease.Chain, error) {
 	chain, anchor := NewLease()
 	return chain, o.update(func(r *wire.NodeRecord) {
 		r.Generation, r.Version = max(generation, r.Generation+1), 0
-		r.Client, r.Routers, r.Lease = client, nil, anchor
+		r.Client, r.Interim, r.Routers, r.Lease = client, interim, nil, anchor
 	})
 }
 
@@ -98,6 +98,16 @@ func (o *Self) IsClient() bool {
 	defer o.mu.Unlock()
 	return o.record.Client
 }
+
+// IsInterim reports whether the record describes an interim member.
+func (o *Self) IsInterim() bool {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	return o.record.Interim
+}
+
+// EndInterim turns an interim member into a regular one.
+func (o *Self) EndInterim() error { return o.update(func(r *wire.NodeRecord) { r.Interim = false }) }
 
 // Stamp returns the record's generation and version.
 func (o *Self) Stamp() wire.Stamp {

@@ -134,7 +134,7 @@ func (m *Store) LoadNeighbors(ctx context.Context, v *Verifier) (ids []idspace.I
 		if !v.book.Contains(rec.ID()) {
 			// The saved certificate is no longer valid. Keep the neighbor dialable as a seed: it may
 			// present a new certificate in its hello.
-			v.book.AddSeed(peer.AddrInfo{ID: peer.ID(rec.Peer), Addrs: recordAddrs(rec)})
+			v.book.AddSeed(peer.AddrInfo{ID: peer.ID(rec.Peer), Addrs: AddrsOf(rec)})
 		}
 	}
 	return ids, nil

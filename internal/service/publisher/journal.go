@@ -113,7 +113,7 @@ func (p *Publisher) withdrawal() change {
 		finish: func(ctx context.Context, keys []pointers.Key, failed failures) {
 			var partitioned bool
 			p.node.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
-			if !partitioned {
+			if !partitioned && !p.node.CutOff() {
 				p.removeWithdrawn(ctx, succeeded(keys, failed))
 			}
 		},

@@ -99,6 +99,7 @@ func (p *Publisher) announce(ctx context.Context) error {
 	if client == p.announced.Load() {
 		return nil
 	}
+	p.networkOnce.Do(func() { p.node.Spawn(p.announceNetwork) })
 	var calls errgroup.Group
 	for _, key := range p.node.PresenceKeys() {
 		calls.Go(func() error {
@@ -116,11 +117,14 @@ func (p *Publisher) announce(ctx context.Context) error {
 }
 
 // Announced returns the number of objects that the node currently publishes about itself.
-func (p *Publisher) Announced() int {
-	if !p.announced.Load() {
-		return 0
+func (p *Publisher) Announced() (count int) {
+	if p.announced.Load() {
+		count = len(p.node.PresenceKeys())
 	}
-	return len(p.node.PresenceKeys())
+	if key := p.network.Load(); key != nil && p.node.Serves(*key) {
+		count++
+	}
+	return count
 }
 
 // merge publishes fragments again as large batches (pointers.Served.Fragments), and queues the next

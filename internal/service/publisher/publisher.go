@@ -4,6 +4,7 @@ import (
 	"context"
 	"iter"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
@@ -32,12 +33,14 @@ type Config struct {
 type Publisher struct {
 	Queue *Queue
 
-	cfg        Config
-	node       *overlay.Node
-	journal    *journal.Journal // nil without a datastore
-	journaling job.Detacher     // runs everything that locks records of the journal
-	replay     *replay
-	announced  atomic.Bool // the node has published its own ID
+	cfg         Config
+	node        *overlay.Node
+	journal     *journal.Journal // nil without a datastore
+	journaling  job.Detacher     // runs everything that locks records of the journal
+	replay      *replay
+	announced   atomic.Bool                  // the node has published its own ID
+	network     atomic.Pointer[pointers.Key] // see announceNetwork
+	networkOnce sync.Once
 
 	opened    time.Time
 	restored  int  // objects in the journal's runs when it was opened

@@ -103,7 +103,8 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 			responded++
 		}
 	}
-	if 2*responded < len(live) || responded == 0 && suspects > 0 {
+	// During an outage, neither the holders nor the register's other members need be reachable.
+	if 2*responded < len(live) || responded == 0 && suspects > 0 || v.service.node.CutOff() {
 		return false, errNoHolders
 	}
 	return false, nil

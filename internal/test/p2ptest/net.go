@@ -91,6 +91,13 @@ func (n *Net) Reinstall(earlier int, opts ...libp2p.Option) host.Host {
 	return n.host(earlier, Key(n.seed, n.nextIndex()), opts)
 }
 
+// Move adds a host with the key of one earlier host at the address of another, which must have been
+// closed.
+func (n *Net) Move(earlier, to int, opts ...libp2p.Option) host.Host {
+	n.t.Helper()
+	return n.host(to, Key(n.seed, earlier), opts)
+}
+
 // Hosts adds several hosts.
 func (n *Net) Hosts(count int, opts ...libp2p.Option) []host.Host {
 	n.t.Helper()
