@@ -39,7 +39,8 @@ type formerHost struct {
 // isDue reports whether h should be checked now. A node with many neighbors checks rarely, because
 // as many nodes check the same addresses.
 func (h *formerHost) isDue(neighbors int, minInterval time.Duration) bool {
-	interval := min(max(h.checked.Sub(h.since)/4, minInterval), maxSeedPoll)
+	age := h.checked.Sub(h.since)
+	interval := max(minInterval, min(age/4, maxSeedPoll), min(age/30, refreshInterval/2))
 	return time.Since(h.checked) >= interval*time.Duration(max(1, neighbors/2))
 }
 

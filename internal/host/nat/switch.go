@@ -150,12 +150,13 @@ func (s *Switch) change(client bool) bool {
 		return false // Retry later: a join can block for as long as its caller allows.
 	}
 	defer s.joins.Unlock()
-	neighbors, joined := s.node.Neighbors()
-	if joined && s.node.IsInterim() {
-		return false // Retry after EndInterim.
-	}
-	if client == s.node.IsClient() {
+	interim := s.node.IsInterim()
+	if client == s.node.IsClient() && !interim {
 		return true
+	}
+	neighbors, joined := s.node.Neighbors()
+	if joined && interim {
+		return false // Retry after EndInterim.
 	}
 	if !joined {
 		s.node.Restart(client)

@@ -31,8 +31,8 @@ const (
 	// The interval between dials grows with the length of the outage, within these bounds.
 	minContactInterval = time.Second
 	maxContactInterval = 30 * time.Second
-	// mergeTime is how long an interim member stays one after it has regained the overlay. Pointers and
-	// values move in that time, and an uplink that fails again causes no change of role.
+	// mergeTime is how long an interim member stays one after it has regained the overlay. Pointers
+	// and values move in that time, and an uplink that fails again causes no change of role.
 	mergeTime = 10 * time.Second
 )
 
