@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"regexp"
 	"strings"
 	"syscall"
 
@@ -122,9 +123,21 @@ func (c *cli) hint(err error) string {
 	return ""
 }
 
+// goOption matches the Go option, and its argument, in the text of a tapestry.ErrOption.
+var goOption = regexp.MustCompile(`invalid option: (?:With)?(Network|Zone|MaxLinks|Guests|Limits?)(?:\((.*?)\))?: `)
+
+// withoutGoOption rewrites, for example, "WithMaxLinks(1)" as "max links 1" in an error message.
+func withoutGoOption(text string) string {
+	return goOption.ReplaceAllStringFunc(text, func(match string) string {
+		m := goOption.FindStringSubmatch(match)
+		name := strings.ToLower(strings.Replace(m[1], "Max", "max ", 1))
+		return "invalid option: " + strings.TrimSpace(name+" "+m[2]) + ": "
+	})
+}
+
 // printError prints err and its hint to standard error.
 func (c *cli) printError(err error) {
-	text := c.annotate(token.Redact(err.Error()))
+	text := c.annotate(token.Redact(withoutGoOption(err.Error())))
 	if c.JSON {
 		name := control.CodeOf(err)
 		if exitCode(err) == exitUsage {
