@@ -118,6 +118,9 @@ func (p *Program) loadOverlay(r Request) (err error) {
 		given = &t
 	}
 	o.Inspect(given)
+	if err := o.CheckRepair(given); err != nil {
+		return err
+	}
 	if err := o.Damage(); err != nil && r.Token == "" && r.Secret == nil {
 		return err
 	}

@@ -80,7 +80,9 @@ func (o *Overlay) Inspect(t *token.Token) {
 	_, err := ReadSecrets(o.Path)
 	text, _ := ReadText(o.Path)
 	isLonger := func(secret string) bool { return secret != text && strings.HasPrefix(secret, text) }
-	o.SecretDamaged = isDamage(err) || err == nil && t != nil && slices.ContainsFunc(t.Secrets, isLonger)
+	raw, _ := os.ReadFile(o.Path)
+	mayBeCut := err == nil && t != nil && !slices.Contains(t.Secrets, text) && !bytes.HasSuffix(raw, []byte("\n"))
+	o.SecretDamaged = isDamage(err) || mayBeCut && slices.ContainsFunc(t.Secrets, isLonger)
 	if t == nil && truncatedSecret.MatchString(text) {
 		logger.Warnw("the secret seems to be truncated: "+restoreAdvice+", or copy the file from another member", "path", o.Path)
 	}
@@ -99,6 +101,19 @@ func (o *Overlay) Damage() error {
 		return fmt.Errorf("%w; the file is damaged: %s, or pass the overlay's secret", o.infoDamage, restoreAdvice)
 	}
 	return nil
+}
+
+// CheckRepair refuses to repair OverlayFile with a token that contradicts an intact secret. Only
+// that file could show whether the token is new, or older than a rotation of the secret.
+func (o *Overlay) CheckRepair(t *token.Token) error {
+	if t == nil || o.infoDamage == nil || o.SecretDamaged {
+		return nil
+	}
+	stored, err := ReadSecrets(o.Path)
+	if err != nil || slices.Contains(t.Secrets, stored[0]) {
+		return nil
+	}
+	return fmt.Errorf("%w; the file is damaged, and the token lacks the secret in %s: use a current token, or delete both files", o.infoDamage, o.Path)
 }
 
 // RecoverNetwork takes the overlay's name from the datastore if it was lost with OverlayFile, and

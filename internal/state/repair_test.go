@@ -85,3 +85,18 @@ func TestProgramOpensOnFullDisk(t *testing.T) {
 		t.Errorf("first start: %v", err)
 	}
 }
+
+func TestRepairKeepsIntactSecret(t *testing.T) {
+	dir := t.TempDir()
+	must(t, runProgram(t, dir, homeToken.Encode()))
+	other := homeToken
+	other.Secrets = []string{homeToken.Secrets[0] + "-staging"}
+	if runProgram(t, dir, other.Encode()) == nil {
+		t.Error("a longer secret has replaced the saved one")
+	}
+	must(t, os.WriteFile(filepath.Join(dir, OverlayFile), nil, 0o600))
+	if err := runProgram(t, dir, other.Encode()); err == nil || !strings.Contains(err.Error(), "use a current token") {
+		t.Errorf("repair with another secret: %v", err)
+	}
+	must(t, runProgram(t, dir, homeToken.Encode()))
+}

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -27,6 +28,7 @@ func (p *plan) selectOverlay() (err error) {
 	}
 	p.token = t
 	o.Inspect(t)
+	err = cmp.Or(err, o.CheckRepair(t))
 	known, hasSecret := o.HasInfo, o.HasSecret
 	replaceable := o.Unconfirmed || !hasSecret && !known
 	switch {
