@@ -477,11 +477,8 @@ components:
           description: The current problems. Only on --health and --admin.
           items:
             type: object
-            required: [kind, severity, text, fix]
+            required: [kind, severity, since]
             properties:
               kind: {type: string, example: backend_down}
-              subject: {type: string, description: "The service, host or file."}
               severity: {type: string, enum: [warning, error, critical], description: Only critical makes the node unready.}
-              text: {type: string, description: What is wrong.}
-              fix: {type: string, description: What to do.}
               since: {type: string, format: date-time}

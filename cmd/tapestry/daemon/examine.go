@@ -41,7 +41,8 @@ func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.Ex
 		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.probeNeighbors(ctx),
 		MirrorAddress: strings.TrimPrefix(a.d.Mirror(), "http://"), MirrorOrigins: a.d.cfg.MirrorOrigin,
 	}
-	if ctx.Err() == nil { // An interrupted probe proves nothing.
+	dialed := slices.ContainsFunc(reply.Members, func(m control.Member) bool { return m.Tried != nil })
+	if ctx.Err() == nil && (dialed || len(reply.Members) == 0) { // Busy neighbors prove nothing.
 		a.d.examined.Store(&doctor.Daemon{ExamineReply: reply, Status: control.StatusReply{Node: a.d.node.Status(), Addrs: a.d.Addrs()}})
 	}
 	return reply, nil

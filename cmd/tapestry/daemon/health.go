@@ -45,13 +45,25 @@ func (d *Daemon) nodeConditions() []health.Condition {
 	return s.Conditions
 }
 
-// serveReadiness is /readyz for operators: it includes the causes, and all conditions.
+// A conditionSummary is what /readyz reveals of a condition. The text may hold a secret, such as a
+// token in the URL of a check.
+type conditionSummary struct {
+	Kind     string          `json:"kind"`
+	Severity health.Severity `json:"severity"`
+	Since    time.Time       `json:"since"`
+}
+
+// serveReadiness is /readyz for monitoring: it adds the causes, and a summary of all conditions.
 func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	s := d.node.Status()
 	reasons := health.Reasons(s.Conditions, true)
 	all := d.health.Conditions(scrapeMaxAge)
 	if len(health.Reasons(all, true)) != len(reasons) { // Readiness has just changed.
 		all = d.health.Conditions(time.Nanosecond)
+	}
+	var summaries []conditionSummary
+	for _, c := range all {
+		summaries = append(summaries, conditionSummary{c.Kind, c.Severity, c.Since})
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.Header().Set("Cache-Control", "no-store")
@@ -60,8 +72,8 @@ func (d *Daemon) serveReadiness(w http.ResponseWriter, _ *http.Request) {
 	}
 	_ = json.NewEncoder(w).Encode(struct { // It fails only if the client has disconnected.
 		delegated.Readiness
-		Conditions []health.Condition `json:"conditions,omitempty"`
-	}{delegated.Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}, all})
+		Conditions []conditionSummary `json:"conditions,omitempty"`
+	}{delegated.Readiness{Ready: len(reasons) == 0, State: s.State, Reasons: reasons}, summaries})
 }
 
 // A conditionCollector counts conditions. Subjects are not labels, because peers and clients

@@ -71,9 +71,13 @@ func openFiles() (open, maxOpen int) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return 0, 0
 	}
+	maxOpen = int(min(limit.Cur, 1<<31))
 	files, err := os.ReadDir("/proc/self/fd")
+	if errors.Is(err, syscall.EMFILE) {
+		return maxOpen, maxOpen
+	}
 	if err != nil {
 		return 0, 0
 	}
-	return len(files), int(min(limit.Cur, 1<<31))
+	return len(files), maxOpen
 }

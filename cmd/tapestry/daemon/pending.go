@@ -20,9 +20,11 @@ func (d *Daemon) writeOrRetry(what string, write func() error) error {
 	if !atomicfile.DiskUnwritable(err) {
 		return err
 	}
-	var done atomic.Bool
+	var latest atomic.Pointer[error]
+	latest.Store(&err)
 	d.health.Register(what, func() []health.Condition {
-		if done.Load() {
+		err := *latest.Load()
+		if err == nil {
 			return nil
 		}
 		return []health.Condition{{
@@ -32,8 +34,9 @@ func (d *Daemon) writeOrRetry(what string, write func() error) error {
 		}}
 	})
 	d.retries.Go(func() {
-		for !done.Load() && job.Sleep(d.retries.Context(), writeRetryInterval) {
-			done.Store(write() == nil)
+		for *latest.Load() != nil && job.Sleep(d.retries.Context(), writeRetryInterval) {
+			err := write()
+			latest.Store(&err)
 		}
 	})
 	return nil

@@ -70,7 +70,7 @@ func (p *port) conditions() (all []health.Condition) {
 		all = append(all, health.Condition{
 			Kind: "port_unavailable", Subject: subject, Severity: health.Error,
 			Text: fmt.Sprintf("connect %s cannot use its port: %v", p.name, err),
-			Fix:  "free the port, or choose another and reload; the daemon keeps retrying",
+			Fix:  "free the port, or correct the address and reload; the daemon keeps retrying",
 		})
 	}
 	if r := p.route.Load(); r.unserved.Load() {

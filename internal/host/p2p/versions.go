@@ -51,24 +51,32 @@ const maxUnreadable = 4096
 // create any number of peer IDs.
 type conflicts struct {
 	mu         sync.Mutex
-	advice     lru.Cache[peer.ID, string] // for each peer, which side to update
-	unreadable lru.Cache[peer.ID, bool]   // peers that have sent undecodable frames
+	advice     lru.Cache[peer.ID, conflict] // for each peer, which side to update
+	unreadable lru.Cache[peer.ID, bool]     // peers that have sent undecodable frames
 	log        rate.Sometimes
 }
 
 func newConflicts() *conflicts {
 	return &conflicts{
-		advice: newLRU[peer.ID, string](maxConflicts), unreadable: newLRU[peer.ID, bool](maxUnreadable),
+		advice: newLRU[peer.ID, conflict](maxConflicts), unreadable: newLRU[peer.ID, bool](maxUnreadable),
 		log: rate.Sometimes{First: maxConflicts, Interval: time.Minute},
 	}
+}
+
+// conflictTTL is how long Status lists a conflict with a peer that has not connected again.
+const conflictTTL = time.Hour
+
+type conflict struct {
+	advice string
+	seen   time.Time
 }
 
 // of returns the advice for a peer with an incompatible version, or "" if no conflict is known.
 func (c *conflicts) of(p peer.ID) string {
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	advice, _ := c.advice.Get(p)
-	return advice
+	known, _ := c.advice.Get(p)
+	return known.advice
 }
 
 // add records a conflict, and reports whether it is new.
@@ -76,8 +84,8 @@ func (c *conflicts) add(p peer.ID, advice string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	old, _ := c.advice.Get(p)
-	c.advice.Add(p, advice)
-	return old != advice
+	c.advice.Add(p, conflict{advice, time.Now()})
+	return old.advice != advice
 }
 
 // remove deletes a peer's conflict.
@@ -93,8 +101,9 @@ func (c *conflicts) all() []string {
 	defer c.mu.Unlock()
 	all := []string{}
 	for _, p := range c.advice.Keys() {
-		advice, _ := c.advice.Peek(p)
-		all = append(all, fmt.Sprintf("%s: %s", p, advice))
+		if known, _ := c.advice.Peek(p); time.Since(known.seen) < conflictTTL {
+			all = append(all, fmt.Sprintf("%s: %s", p, known.advice))
+		}
 	}
 	slices.Sort(all)
 	return all
