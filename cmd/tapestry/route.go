@@ -84,7 +84,7 @@ func parseTarget(app tapestry.AppID, text string) (tapestry.ID, control.Target, 
 // resolveTarget looks for a node after parseTarget has rejected text with the error invalid.
 func resolveTarget(ctx context.Context, client *control.Client, text string, invalid error) (tapestry.ID, error) {
 	id, err := resolveNode(ctx, client, text)
-	if code := control.CodeOf(err); code == control.NotFound || code == control.NoDaemon {
+	if err != nil && control.CodeOf(err) != control.BadRequest { // That one is an ambiguous name.
 		err = fmt.Errorf("%w, and %v", invalid, err)
 	}
 	return id, err

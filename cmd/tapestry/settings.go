@@ -2,6 +2,7 @@ package main
 
 import (
 	"fmt"
+	"os"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -29,7 +30,7 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 		return cfg, nil
 	}
 	cfg, err := config.Salvage(configSources(cmd))
-	if err != nil {
+	if err != nil || !toleratesTypo(cmd, cfg) {
 		return cfg, invalid
 	}
 	if c.configErr == nil && !c.JSON {
@@ -38,4 +39,17 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	}
 	c.configErr = invalid
 	return cfg, nil
+}
+
+// toleratesTypo reports whether cmd may run with a salvaged configuration. The typo may be in the
+// line that selects the daemon or the network, and a command must not change the wrong one.
+func toleratesTypo(cmd *cobra.Command, salvaged config.Config) bool {
+	switch cmd.Name() {
+	case "status", "doctor", "peers", "nodes", "services", "objects", "ping", "locate", "explain", "ask", "reload", "version":
+		return true
+	case "admit":
+		return cmd.Flags().Changed("network")
+	}
+	namedFile := cmd.Flags().Changed("config") || os.Getenv(config.Prefix+"CONFIG") != ""
+	return !namedFile || cmd.Flags().Changed("state") || salvaged.Socket != "" || salvaged.State != defaultState()
 }

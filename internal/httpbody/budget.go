@@ -16,6 +16,8 @@ const (
 	Small = 64 << 10
 	// ReadTimeout limits the time that a body takes to arrive, unless the server has its own limit.
 	ReadTimeout = 30 * time.Second
+	// stallTimeout is how long a body may hold its share of a budget without any data arriving.
+	stallTimeout = 10 * time.Second
 )
 
 // ErrBusy is the error of a body that has waited too long for its share of a budget.
@@ -50,6 +52,7 @@ type body struct {
 	w              http.ResponseWriter
 	r              *http.Request
 	read, reserved int64
+	deadline       time.Time
 	err            error
 }
 
@@ -60,8 +63,15 @@ func (b *body) Read(p []byte) (n int, _ error) {
 	if b.err != nil {
 		return 0, b.err
 	}
+	if b.reserved > 0 {
+		b.setTimeout(min(stallTimeout, time.Until(b.deadline)))
+	}
 	n, b.err = b.ReadCloser.Read(p)
 	b.read += int64(n)
+	if b.err != nil && b.reserved > b.read { // The length was unknown.
+		b.budget.bytes.Release(b.reserved - b.read)
+		b.reserved = b.read
+	}
 	return n, b.err
 }
 
@@ -89,5 +99,10 @@ func (b *body) restartTimeout() {
 	if server, ok := b.r.Context().Value(http.ServerContextKey).(*http.Server); ok && server.ReadTimeout > 0 {
 		timeout = server.ReadTimeout
 	}
+	b.deadline = time.Now().Add(timeout)
+	b.setTimeout(timeout)
+}
+
+func (b *body) setTimeout(timeout time.Duration) {
 	_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(timeout)) // Some writers have none.
 }

@@ -39,6 +39,7 @@ func TestBudgetAgainstModel(t *testing.T) {
 			if _, err := io.Copy(io.Discard, body); !errors.Is(err, want) {
 				t.Fatalf("step %d: %d bytes with %d free: %v, want %v", step, size, free, err, want)
 			}
+			share = min(share, size)
 			free -= share
 			open = append(open, func() {
 				release()

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"errors"
 	"fmt"
+	"io/fs"
 	"slices"
 
 	"github.com/multiformats/go-multiaddr"
@@ -28,6 +29,9 @@ func (p *plan) selectOverlay() (err error) {
 	}
 	p.token = t
 	o.Inspect(t)
+	if errors.Is(err, fs.ErrNotExist) && o.HasSecret && o.Token != "" && !o.Unconfirmed {
+		err = nil // The join file may be deleted after its token has worked.
+	}
 	err = cmp.Or(err, o.CheckRepair(t))
 	known, hasSecret := o.HasInfo, o.HasSecret
 	replaceable := o.Unconfirmed || !hasSecret && !known

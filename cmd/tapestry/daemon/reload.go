@@ -183,7 +183,7 @@ func (d *Daemon) needRestart(next *plan) []string {
 	if !slices.Equal(d.initial.secrets.swarm, next.secrets.swarm) {
 		later = append(later, "swarm_key_file")
 	}
-	if cfg.JoinFile != "" && !reflect.DeepEqual(d.initial.token, next.token) {
+	if cfg.JoinFile != "" && next.token != nil && !reflect.DeepEqual(d.initial.token, next.token) {
 		later = append(later, "join_file")
 	}
 	slices.Sort(later)

@@ -242,6 +242,9 @@ func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
 			iterations = kdfIterations
 			g.deriving.Lock()
 			defer g.deriving.Unlock()
+			if p, ok := g.principals.Get(key); ok { // A concurrent request had the same password.
+				return p
+			}
 		}
 		sum, err := pbkdf2.Key(sha256.New, cmp.Or(c.Authorization, c.RefreshToken), []byte("tapestry mirror "+a.Host), iterations, sha256.Size)
 		if err != nil {

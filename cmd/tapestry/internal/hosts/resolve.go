@@ -42,7 +42,7 @@ func (d *Directory) resolve(ctx context.Context, text string) (tapestry.ID, erro
 	for _, n := range matching(d.known(), text) {
 		listed := slices.ContainsFunc(live, func(other tapestry.NodeInfo) bool { return other.ID == n.ID })
 		unreached := slices.ContainsFunc(list.Missing, func(m tapestry.Missing) bool { return hasDigits(n.ID, m.Prefix.String()) })
-		if len(live) == 0 || unreached && !listed {
+		if len(live) == 0 || !listed && (unreached || matchesID(n, text)) {
 			list.Nodes = append(list.Nodes, n)
 		}
 	}
@@ -80,15 +80,26 @@ func candidates(nodes []tapestry.NodeInfo) string {
 	return b.String()
 }
 
-func matching(nodes []tapestry.NodeInfo, text string) (found []tapestry.NodeInfo) {
+// matching prefers IDs to names, because a node can give itself another's ID as its name.
+func matching(nodes []tapestry.NodeInfo, text string) []tapestry.NodeInfo {
 	name := Clean(input.Clean(text))
-	digits := strings.ToLower(strings.TrimSuffix(name, "…"))
+	var byID, byName []tapestry.NodeInfo
 	for _, n := range nodes {
-		if name != "" && strings.EqualFold(NameOf(n), name) || len(digits) >= minDigits && hasDigits(n.ID, digits) {
-			found = append(found, n)
+		if matchesID(n, text) {
+			byID = append(byID, n)
+		} else if name != "" && strings.EqualFold(NameOf(n), name) {
+			byName = append(byName, n)
 		}
 	}
-	return found
+	if len(byID) > 0 {
+		return byID
+	}
+	return byName
+}
+
+func matchesID(n tapestry.NodeInfo, text string) bool {
+	digits := strings.ToLower(strings.TrimSuffix(input.Clean(text), "…"))
+	return len(digits) >= minDigits && hasDigits(n.ID, digits)
 }
 
 func hasDigits(id tapestry.ID, digits string) bool { return strings.HasPrefix(id.String(), digits) }
