@@ -90,6 +90,9 @@ func (h *home) checkLookups(servers []int, random *rand.Rand) {
 			want = tapestry.ErrNotFound
 		}
 		ids, err := nodetest.Replicas(h.t, h.nodes[from], guid(object))
+		if server >= laptops && err == nil { // A laptop may hold its pointer from an earlier merge.
+			want = nil
+		}
 		if !errors.Is(err, want) || err == nil && ids[0] != h.nodes[server].ID() {
 			h.t.Errorf("uplink down: %v; node %d finds object %d of node %d at %v: %v, want %v", h.down, from, object, server, ids, err, want)
 		}
