@@ -143,7 +143,8 @@ type outage struct {
 	since    time.Time
 	members  []idspace.ID // some that were known when it began
 	returnAt time.Time    // when to become a client again; zero while the overlay is unreachable
-	retry    job.Backoff  // delays the attempts to become a client
+	retryAt  time.Time    // the earliest time of another attempt, if no router accepted the last
+	retry    job.Backoff
 
 	mu       sync.Mutex
 	contacts map[idspace.ID]*contact
@@ -210,13 +211,13 @@ func (o *outage) returnIfMerged(members, neighbors []idspace.ID) {
 	switch {
 	case len(routers) == 0:
 		o.returnAt = time.Time{}
-		o.retry.Reset()
 	case o.returnAt.IsZero():
-		o.returnAt = time.Now().Add(o.retry.Next())
-	case time.Now().After(o.returnAt):
+		o.returnAt = time.Now().Add(mergeTime)
+	case time.Now().After(o.returnAt) && time.Now().After(o.retryAt):
 		o.returnAt = time.Time{}
 		if slices.ContainsFunc(routers[:min(len(routers), 2)], o.responds) {
 			o.nat.EndInterim(routers)
+			o.retryAt = time.Now().Add(o.retry.Next())
 			o.suspendAbsence()
 			o.resetContacts()
 		}
