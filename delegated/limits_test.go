@@ -133,7 +133,7 @@ func TestLargeBodiesAreQueued(t *testing.T) {
 		}{
 			{"POST", objectsPath, list(1), withToken, 0},
 			{"PUT", providePath, padding + "{}", "Accept: */*", 0},
-			{"POST", objectsPath, list(delegated.MaxObjects), withToken, time.Minute},
+			{"POST", objectsPath, list(delegated.MaxObjects), withToken, 20 * time.Second},
 		} {
 			began := time.Now()
 			r := s.request(c.method, c.path, c.body, c.header)

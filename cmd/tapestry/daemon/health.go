@@ -12,6 +12,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 )
@@ -22,6 +23,7 @@ const scrapeMaxAge = 200 * time.Millisecond
 // watchHealth registers the remaining parts, and logs the conditions of all until ctx is done.
 func (d *Daemon) watchHealth(ctx context.Context) error {
 	d.health.Register("mirror", d.mirrorConditions)
+	d.health.Register("disk", d.diskConditions)
 	d.health.Register("host", d.hostConditions)
 	d.health.Conditions(0) // Log the problems of the start before "ready".
 	go d.health.Run(ctx)
@@ -93,6 +95,16 @@ func (c conditionCollector) Collect(ch chan<- prometheus.Metric) {
 	for labels, n := range counts { // unordered: the exposition is sorted
 		ch <- prometheus.MustNewConstMetric(conditionsDesc, prometheus.GaugeValue, n, labels[:]...)
 	}
+}
+
+// diskConditions reports a full disk before a write has failed. An idle daemon rarely writes.
+func (d *Daemon) diskConditions() []health.Condition {
+	if !space.Full(d.cfg.State) {
+		return nil
+	}
+	return []health.Condition{{
+		Kind: "disk_full", Severity: health.Error, Text: "the disk of the state directory " + d.cfg.State + " is full", Fix: "free up space",
+	}}
 }
 
 func (d *Daemon) mirrorConditions() (all []health.Condition) {

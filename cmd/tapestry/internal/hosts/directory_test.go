@@ -110,10 +110,10 @@ func TestNamesBeyondCacheSize(t *testing.T) {
 func TestResolve(t *testing.T) {
 	o, d := newDirectory(t)
 	d.Learn([]tapestry.NodeInfo{info(tapestry.ID{7}, "gone"), info(tapestry.ID{8}, "web")})
-	for i, name := range []string{"", "web", "twin", "Twin", "a b\x1b\n\u202e", "02000000"} {
+	for i, name := range []string{"", "web", "twin", "Twin", "a b\x1b\n\u202e", "02000000", "07000000"} {
 		o.live.Store(tapestry.ID{byte(i)}, name)
 	}
-	for text, want := range map[string]byte{"web": 1, "WEB": 1, "01000000": 1, "030000000000": 3, "a_b___": 4, "gone": 7} {
+	for text, want := range map[string]byte{"web": 1, "WEB": 1, "01000000": 1, "030000000000": 3, "a_b___": 4, "gone": 7, "02000000": 2, "07000000": 7} {
 		if id, err := d.Resolve(t.Context(), text); err != nil || id != (tapestry.ID{want}) {
 			t.Errorf("%q: %v, %v", text, id, err)
 		}
@@ -131,7 +131,6 @@ func TestResolve(t *testing.T) {
 		}
 	}
 	fails("twin", control.BadRequest, 2, 3)
-	fails("02000000", control.BadRequest, 2, 5)
 	fails("0100000", control.NotFound)
 	fails(" ", control.NotFound)
 	o.missing = []tapestry.Missing{{}}

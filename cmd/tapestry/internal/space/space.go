@@ -30,6 +30,9 @@ func (e *Error) Unwrap() error { return syscall.ENOSPC }
 // unknown is the available space of a file system that does not report it.
 const unknown = 1 << 62
 
+// Full reports whether the disk of dir has too little space left even for small files.
+func Full(dir string) bool { return available(dir) < 64<<10 }
+
 // Require returns an [*Error] unless size more bytes fit into dir.
 func Require(dir string, size int64) error {
 	if free := available(dir); size > free {
