@@ -41,8 +41,8 @@ const (
 	// lifetime does not reflect this time, because each hop subtracts only its own holding time.
 	transitMargin = time.Second
 	// maxIdleEntries is the number of message IDs at which a timer is started to discard them. Fewer
-	// IDs take at most 160 kB, and an idle node may keep them indefinitely.
-	maxIdleEntries = 8192
+	// IDs take at most 20 kB, and an idle node may keep them indefinitely.
+	maxIdleEntries = 1024
 )
 
 var rotateTimer = env.TimerKey{Machine: env.Messages, What: timerRotate}

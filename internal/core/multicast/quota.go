@@ -2,8 +2,10 @@ package multicast
 
 import (
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
 // A pool is a budget of running multicasts. Each application may use half of what the others leave,
@@ -47,6 +49,7 @@ func (c *Caster) register(s *multicastState) bool {
 			return false
 		}
 	}
+	c.expireEnded(s.deadline)
 	c.evictEnded()
 	c.charge(s, 1)
 	c.multicasts[s.key] = s
@@ -73,5 +76,21 @@ func (c *Caster) evictEnded() {
 		i := slices.IndexFunc(c.order, func(key uint64) bool { return c.multicasts[key].ended })
 		delete(c.multicasts, c.order[i])
 		c.order = slices.Delete(c.order, i, i+1)
+	}
+}
+
+// endedTTL is how long an ended multicast is kept, unless newer ones displace it. A copy can come
+// late from a host that was suspended.
+const endedTTL = 24 * time.Hour
+
+// expireEnded removes the multicasts whose deadlines are more than endedTTL before latest.
+func (c *Caster) expireEnded(latest mono.Time) {
+	for len(c.order) > 0 {
+		s := c.multicasts[c.order[0]]
+		if !s.ended || latest.Sub(s.deadline) <= endedTTL {
+			return
+		}
+		delete(c.multicasts, c.order[0])
+		c.order = c.order[1:]
 	}
 }

@@ -5,6 +5,7 @@ package soak
 import (
 	"bytes"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"runtime"
@@ -29,11 +30,14 @@ func TestWeek(t *testing.T) {
 		f := newFleet(t)
 		var heap, running [days + 1]int
 		for day := 1; day <= days; day++ {
-			for range 24 {
+			running[day] = math.MaxInt
+			for hour := range 24 {
 				f.hour()
+				if hour >= 12 { // Several samples, because a dial may be in flight.
+					running[day] = min(running[day], goroutines())
+				}
 				heap[day] += liveHeap() / 24
 			}
-			running[day] = goroutines()
 			t.Logf("day %d: mean live heap %d KiB, %d goroutines", day, heap[day]>>10, running[day])
 			writeHeapProfile(t, filepath.Join(profiles, fmt.Sprint("day", day)))
 		}
