@@ -103,7 +103,7 @@ func (d *Daemon) diskConditions() []health.Condition {
 		return nil
 	}
 	return []health.Condition{{
-		Kind: "disk_full", Severity: health.Error, Text: "the disk of the state directory " + d.cfg.State + " is full", Fix: "free up space",
+		Kind: "disk_full", Severity: health.Error, Text: "the disk of the state directory " + d.cfg.State + " is full, so publishing will fail", Fix: "free up space",
 	}}
 }
 

@@ -34,10 +34,13 @@ type watcher struct {
 	err     error // of the latest yield
 }
 
+// watcherKey marks the context of a watcher's lookups. A client also makes lookups of its own.
+type watcherKey struct{}
+
 func startWatcher(t *testing.T, n *tapestry.Node) *watcher {
 	w := &watcher{t: t}
 	go func() {
-		for replicas, err := range n.WatchObject(t.Context(), watched, "app") {
+		for replicas, err := range n.WatchObject(context.WithValue(t.Context(), watcherKey{}, true), watched, "app") {
 			w.mu.Lock()
 			w.err = err
 			if err == nil {
@@ -279,7 +282,7 @@ type countingTracer struct {
 }
 
 func (c countingTracer) Start(ctx context.Context, name string, opts ...trace.SpanStartOption) (context.Context, trace.Span) {
-	if strings.Contains(name, "locate") {
+	if strings.Contains(name, "locate") && ctx.Value(watcherKey{}) != nil {
 		c.count.Add(1)
 	}
 	return c.Tracer.Start(ctx, name, opts...)
