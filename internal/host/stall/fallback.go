@@ -23,6 +23,9 @@ const (
 	reconnectTimeout = 30 * time.Second
 	// retestInterval is the time between two QUIC handshakes that test whether a path has recovered.
 	retestInterval = 30 * time.Second
+	// fallbackTTL is how long a fallback outlasts its evidence. The paths to clients and to peers
+	// without QUIC cannot be tested.
+	fallbackTTL = 10 * time.Minute
 	// maxNamed is the number of addresses that the condition lists.
 	maxNamed = 3
 )
@@ -32,6 +35,7 @@ const (
 type fallback struct {
 	restore func() // ends the use of small segments; nil unless the path is known to be faulty
 	addr    string // the peer's IP address while the fallback is in force
+	expires time.Time
 }
 
 // replace closes a stalled connection. The next dial needs no advice on the transport: a QUIC
@@ -45,8 +49,21 @@ func (m *Monitor) replace(c *conn) {
 	m.mu.Lock()
 	m.confirm(m.follow(c.RemotePeer()), c)
 	m.mu.Unlock()
+	m.expectRedial()
 	c.Close()
 	m.overlay.Redial(m.jobs.Context(), c.RemotePeer())
+}
+
+// expectRedial limits the segments of inbound connections for as long as a peer needs to reconnect.
+func (m *Monitor) expectRedial() {
+	restore := tcpOf(m.network).limitInbound()
+	started := m.jobs.Go(func() {
+		job.Sleep(m.jobs.Context(), reconnectTimeout)
+		restore()
+	})
+	if !started {
+		restore()
+	}
 }
 
 // closed handles the end of c, which the peer may have replaced. The caller must hold m.mu.
@@ -62,7 +79,7 @@ func (m *Monitor) follow(p peer.ID) *fallback {
 	if f != nil {
 		return f
 	}
-	f = new(fallback)
+	f = &fallback{expires: time.Now().Add(fallbackTTL)}
 	m.fallbacks[p] = f
 	m.jobs.Go(func() {
 		m.awaitRecovery(p, f)
@@ -78,16 +95,23 @@ func (m *Monitor) follow(p peer.ID) *fallback {
 
 // confirm records that the path of c is faulty. The caller must hold m.mu.
 func (m *Monitor) confirm(f *fallback, c network.Conn) {
+	f.expires = time.Now().Add(fallbackTTL)
 	if f.restore == nil {
 		f.restore = tcpOf(m.network).useSmallSegments(addrs.IP(c.RemoteMultiaddr()))
 	}
 }
 
-// awaitRecovery returns when a QUIC handshake with p succeeds, or TCP has not been in use for
-// reconnectTimeout.
+func (m *Monitor) hasExpired(f *fallback) bool {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return time.Now().After(f.expires)
+}
+
+// awaitRecovery returns when a QUIC handshake with p succeeds, f expires, or TCP has not been in
+// use for reconnectTimeout.
 func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
 	var testedAt time.Time
-	for seen := time.Now(); time.Since(seen) < reconnectTimeout && job.Sleep(m.jobs.Context(), sampleInterval); {
+	for seen := time.Now(); time.Since(seen) < reconnectTimeout && !m.hasExpired(f) && job.Sleep(m.jobs.Context(), sampleInterval); {
 		conns := slices.DeleteFunc(m.network.ConnsToPeer(p), func(c network.Conn) bool { return addrs.IsRelayed(c.RemoteMultiaddr()) })
 		if len(conns) == 0 || slices.ContainsFunc(conns, isQUIC) {
 			m.setInForce(f, nil, false)

@@ -185,3 +185,51 @@ func TestTCPProgress(t *testing.T) {
 		}
 	}
 }
+
+// The readers resume at each step of a check.
+func TestResumingReaderIsNoStall(t *testing.T) {
+	for pause := 6 * time.Second; pause < 20*time.Second; pause += 1500 * time.Millisecond {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPair(t, p2ptest.Config{})
+			p.hosts[1].SetStreamHandler("/unread", func(s network.Stream) {
+				time.Sleep(pause)
+				io.Copy(io.Discard, s)
+			})
+			for range 3 {
+				p.send(0, "/unread", 400<<10)
+			}
+			time.Sleep(time.Second)
+			p.monitor.Suspect(p.hosts[1].ID())
+			time.Sleep(30 * time.Second)
+			if p.conn.IsClosed() {
+				t.Errorf("a pause of %v has closed the connection", pause)
+			}
+		})
+	}
+}
+
+// clients is an Overlay in which all peers are clients.
+type clients struct{ Overlay }
+
+func (clients) IsClient(peer.ID) bool { return true }
+
+func TestUntestableFallbackExpires(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts := p2ptest.NewNet(t, p2ptest.Config{}).Hosts(2)
+		if err := hosts[0].Connect(t.Context(), *host.InfoFromHost(hosts[1])); err != nil {
+			t.Fatal(err)
+		}
+		jobs := job.NewGroup()
+		defer jobs.Stop()
+		m := NewMonitor(hosts[0].Network(), clients{}, jobs)
+		m.mu.Lock()
+		m.confirm(m.follow(hosts[1].ID()), hosts[0].Network().Conns()[0])
+		m.mu.Unlock()
+		time.Sleep(fallbackTTL - sampleInterval)
+		before := m.Conditions()
+		time.Sleep(3 * sampleInterval)
+		if after := m.Conditions(); len(before) != 1 || len(after) != 0 {
+			t.Errorf("conditions before the expiry: %v; after it: %v", before, after)
+		}
+	})
+}

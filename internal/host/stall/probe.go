@@ -78,7 +78,7 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 		previous = took
 		logger.Debugw("a probe has failed", "address", c.RemoteMultiaddr(), "reachable", reachable, "handshake", took, "failures", failures)
 	}
-	return !m.isFlowControlled(c) && !c.IsClosed() && m.jobs.Context().Err() == nil
+	return !m.isFlowControlled(c, previous) && !c.IsClosed() && m.jobs.Context().Err() == nil
 }
 
 // firstProbe reports whether c fails a probe of the given size. A congested link makes all its
@@ -108,7 +108,7 @@ func (m *Monitor) firstProbe(c *conn, size probeSize) (failed bool) {
 
 // isFlowControlled reports whether unread streams have used up the window of the whole connection.
 // No data passes then, but control frames always do.
-func (m *Monitor) isFlowControlled(c *conn) bool {
+func (m *Monitor) isFlowControlled(c *conn, handshake time.Duration) bool {
 	if !c.quic {
 		return false
 	}
@@ -117,19 +117,33 @@ func (m *Monitor) isFlowControlled(c *conn) bool {
 			return false
 		}
 	}
-	return m.fails(c, smallProbe, 0)
+	if m.fails(c, smallProbe, 0) {
+		return true
+	}
+	// The small probe also passes if a reader has just resumed, but then so does a large one. Only an
+	// echo counts, because the peer may refuse a probe while earlier ones are open.
+	progressed, err := m.try(c, largeProbe, handshake)
+	logger.Debugw("the last probe has ended", "address", c.RemoteMultiaddr(), "error", err)
+	return progressed || err == nil
 }
 
 // fails reports whether a probe times out while c makes no progress. Any other error is a response
 // or a local failure. handshake is how long a handshake with the peer takes, if that is known.
 func (m *Monitor) fails(c *conn, size probeSize, handshake time.Duration) bool {
+	progressed, err := m.try(c, size, handshake)
+	timeout, ok := errors.AsType[net.Error](err)
+	return ok && timeout.Timeout() && !c.IsClosed() && !progressed
+}
+
+// try sends a probe with a timeout, and reports whether c has made progress meanwhile.
+func (m *Monitor) try(c *conn, size probeSize, handshake time.Duration) (progressed bool, err error) {
 	before := c.read()
 	// A probe takes turns with the other streams, at two packets per round trip in the worst case.
 	streams, _ := m.dataStreams(c)
 	ctx, cancel := context.WithTimeout(m.jobs.Context(), minTimeout+2*handshake+time.Duration(6+3*streams)*before.rtt)
 	defer cancel()
-	timeout, ok := errors.AsType[net.Error](c.probe(ctx, size))
-	return ok && timeout.Timeout() && !c.IsClosed() && !c.progressed(before, c.read())
+	err = c.probe(ctx, size)
+	return c.progressed(before, c.read()), err
 }
 
 // probe sends a probe, and waits for the response or the deadline of ctx.

@@ -33,6 +33,7 @@ type TCP struct {
 	sockets   map[string]syscall.RawConn // by endpoints
 	pruneAt   int                        // the size at which closed sockets are removed
 	listeners []syscall.RawConn
+	limits    int                // the number of limitInbound calls in force
 	faulty    map[netip.Addr]int // the number of fallbacks for each address
 }
 
@@ -80,8 +81,7 @@ func (t *TCP) DialWithUpdates(ctx context.Context, a multiaddr.Multiaddr, p peer
 	return t.TcpTransport.DialWithUpdates(ctx, a, p, updates)
 }
 
-// useSmallSegments applies smallSegment to new connections with ip, until restore is called. A
-// listener cannot tell its clients apart, so it applies to all inbound connections. t may be nil.
+// useSmallSegments applies smallSegment to dials to ip, until restore is called. t may be nil.
 func (t *TCP) useSmallSegments(ip netip.Addr) (restore func()) {
 	if t == nil {
 		return func() {}
@@ -97,8 +97,24 @@ func (t *TCP) countFaulty(ip netip.Addr, delta int) {
 	if t.faulty[ip] == 0 {
 		delete(t.faulty, ip)
 	}
+}
+
+// limitInbound applies smallSegment to all new inbound connections, until restore is called. A
+// listener cannot tell its clients apart. t may be nil.
+func (t *TCP) limitInbound() (restore func()) {
+	if t == nil {
+		return func() {}
+	}
+	t.countLimits(1)
+	return func() { t.countLimits(-1) }
+}
+
+func (t *TCP) countLimits(delta int) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.limits += delta
 	size := 0
-	if len(t.faulty) > 0 {
+	if t.limits > 0 {
 		size = smallSegment
 	}
 	for _, l := range t.listeners {

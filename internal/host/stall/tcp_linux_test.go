@@ -15,6 +15,9 @@ func TestSmallSegments(t *testing.T) {
 		for _, restored := range []bool{false, true} {
 			hosts := []host.Host{tcpHost(t), tcpHost(t)}
 			restore := tcpOf(hosts[faulty].Network()).useSmallSegments(netip.MustParseAddr("127.0.0.1"))
+			if faulty == 1 {
+				restore = tcpOf(hosts[1].Network()).limitInbound()
+			}
 			if restored {
 				restore()
 			}
