@@ -121,19 +121,20 @@ func (b *Bootstrapper) setGiven(given []peer.AddrInfo) {
 }
 
 // sampleSaved returns up to MaxNeighborSeeds nodes: those given to AddNeighborSeed, and random
-// neighbors from the previous run.
+// neighbors from the previous run. Found nodes that are not admitted yet follow in addition.
 func (b *Bootstrapper) sampleSaved() []idspace.ID {
-	found := b.moves.foundNodes()
-	all := slices.DeleteFunc(slices.Clone(b.cfg.Saved), func(id idspace.ID) bool { return slices.Contains(found, id) })
+	found, candidates := b.foundNodes()
+	all := slices.DeleteFunc(slices.Clone(b.cfg.Saved), func(id idspace.ID) bool { return slices.Contains(found, id) || slices.Contains(candidates, id) })
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return append(found, all[:min(len(all), MaxNeighborSeeds-len(found))]...)
+	return slices.Concat(found, all[:min(len(all), MaxNeighborSeeds-len(found))], candidates)
 }
 
 // Contacts returns a few seeds and saved neighbors. The choice is not random.
 func (b *Bootstrapper) Contacts() []idspace.ID {
 	seeds := b.seeds.others(b.cfg.Self)
 	slices.SortFunc(seeds, idspace.Compare)
-	return slices.Concat(seeds[:min(len(seeds), commonSeeds)], b.cfg.Saved[:min(len(b.cfg.Saved), commonSeeds)], b.moves.foundNodes())
+	found, _ := b.foundNodes()
+	return slices.Concat(seeds[:min(len(seeds), commonSeeds)], b.cfg.Saved[:min(len(b.cfg.Saved), commonSeeds)], found)
 }
 
 // Join joins the overlay through the given seeds, the seeds of Config.Source and the saved

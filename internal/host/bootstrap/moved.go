@@ -25,6 +25,8 @@ const (
 	maxEndpoints   = 3
 	// minCheckInterval is the shortest time between two checks of one former host.
 	minCheckInterval = 2 * time.Second
+	// candidateTTL is how long a found node is used without a record that admits it.
+	candidateTTL = time.Minute
 )
 
 // A formerHost holds addresses that a member had.
@@ -44,13 +46,19 @@ func (h *formerHost) isDue(neighbors int, minInterval time.Duration) bool {
 	return time.Since(h.checked) >= interval*time.Duration(max(1, neighbors/2))
 }
 
+// A foundNode is a node that was given to AddNeighborSeed.
+type foundNode struct {
+	peer peer.ID
+	at   time.Time
+}
+
 // moves is the state of the search at former addresses.
 type moves struct {
 	added job.Signal
 
 	mu    sync.Mutex
 	hosts []*formerHost // oldest first
-	found []idspace.ID  // see AddNeighborSeed; latest first
+	found []foundNode   // see AddNeighborSeed; latest first
 }
 
 // WatchAddrs reports addresses that a member, possibly this one, may have given up. It never
@@ -136,7 +144,7 @@ func (b *Bootstrapper) checkEndpoint(ctx context.Context, former idspace.ID, at 
 	}
 	seed, _, _ := b.seeds.get(id)
 	b.node.AddAddrs(peer.AddrInfo{ID: p, Addrs: multiaddr.Unique(slices.Concat(at, seed.Addrs))})
-	b.AddNeighborSeed(id)
+	b.AddNeighborSeed(p)
 	if !slices.Contains(neighbors, id) {
 		b.reachAll(ctx, []idspace.ID{id})
 	}
@@ -152,20 +160,33 @@ func (b *Bootstrapper) mayReplace(former idspace.ID, p peer.ID) bool {
 }
 
 // AddNeighborSeed has a dialable node used like a saved neighbor, also by a join in progress.
-func (b *Bootstrapper) AddNeighborSeed(id idspace.ID) {
+func (b *Bootstrapper) AddNeighborSeed(p peer.ID) {
+	const limit = MaxNeighborSeeds / 2
+	members, _ := b.foundNodes()
 	m := &b.moves
 	m.mu.Lock()
-	if !slices.Contains(m.found, id) {
-		m.found = slices.Insert(m.found[:min(len(m.found), MaxNeighborSeeds/2-1)], 0, id)
+	m.found = slices.DeleteFunc(m.found, func(f foundNode) bool { return f.peer == p })
+	if len(m.found) == limit {
+		m.found = slices.DeleteFunc(m.found, func(f foundNode) bool { return !slices.Contains(members, records.IDOf(f.peer)) })
 	}
+	m.found = slices.Insert(m.found[:min(len(m.found), limit-1)], 0, foundNode{p, time.Now()})
 	m.mu.Unlock()
 	if d := b.seeds.joinDiscovery(); d != nil {
 		b.sendSeeds(d.seeds(b.sampleSaved()).IDs)
 	}
 }
 
-func (m *moves) foundNodes() []idspace.ID {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	return slices.Clone(m.found)
+// foundNodes returns the found nodes that are admitted, and the recent ones that may yet be.
+func (b *Bootstrapper) foundNodes() (members, candidates []idspace.ID) {
+	b.moves.mu.Lock()
+	found := slices.Clone(b.moves.found)
+	b.moves.mu.Unlock()
+	for _, f := range found {
+		if b.node.IsMember(f.peer) {
+			members = append(members, records.IDOf(f.peer))
+		} else if time.Since(f.at) < candidateTTL {
+			candidates = append(candidates, records.IDOf(f.peer))
+		}
+	}
+	return members, candidates
 }

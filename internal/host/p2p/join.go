@@ -202,8 +202,13 @@ func (n bootstrapNode) UpdateSeeds(seeds *env.Seeds) {
 	n.post(seeds)
 }
 
-// CreateOverlay implements bootstrap.Node.
+// CreateOverlay implements bootstrap.Node. A former client founds an interim overlay, because its
+// regular one probably continues elsewhere.
 func (n bootstrapNode) CreateOverlay(ctx context.Context) (*env.Outcome, error) {
+	_, joined := n.linked()
+	if !joined && n.cfg.Mode == nat.Auto && n.wasClient() && !n.selfRecord.IsInterim() {
+		natNode(n).RestartInterim()
+	}
 	if !n.nat.EnsureMember() {
 		return nil, fmt.Errorf("%w: a client cannot found an overlay", bootstrap.ErrNoSeeds)
 	}

@@ -60,7 +60,7 @@ func (n *Node) SaveNeighbors() {
 
 // neighborhood returns the neighbors to save. Those of an outage would displace the routers.
 func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
-	if n.selfRecord.IsInterim() {
+	if n.CutOff() {
 		return nil
 	}
 	n.loop.inspect(func(*loop) { neighbors = n.core.Neighborhood(records.MaxSavedNeighbors) })

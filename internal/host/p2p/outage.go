@@ -41,19 +41,20 @@ var errCutOff = errors.New("only clients respond")
 
 // outages is the part of watchRouters' state that other goroutines use.
 type outages struct {
-	wake           job.Signal                              // the role may have changed
-	cancelJoin     atomic.Pointer[context.CancelCauseFunc] // non-nil during a Join
-	interimRouters atomic.Bool                             // this client has no other routers
+	wake       job.Signal                              // the role may have changed
+	cancelJoin atomic.Pointer[context.CancelCauseFunc] // non-nil during a Join
+	// via is non-nil while a node that is no interim member is in the overlay of these ones.
+	via atomic.Pointer[[]idspace.ID]
 }
 
 // CutOff reports whether this node is part of an overlay of interim members. The absence of a
 // pointer, a value or a vote then proves nothing.
-func (n *Node) CutOff() bool { return n.selfRecord.IsInterim() || n.outages.interimRouters.Load() }
+func (n *Node) CutOff() bool { return n.selfRecord.IsInterim() || n.outages.via.Load() != nil }
 
 var cutOffCondition = health.Condition{
 	Kind: "cut_off", Severity: health.Error,
 	Text: "cut off from the overlay: this node has lost its routers, and continues with the clients that it can reach",
-	Fix:  "check the uplink and the public nodes; this node rejoins by itself. If they are gone permanently, give it a new seed",
+	Fix:  "check the uplink and the public nodes; this node rejoins by itself. If they are gone permanently, give it a new seed or run it in server mode",
 }
 
 // linked returns the neighbors, and whether the node has joined.
@@ -72,8 +73,40 @@ func (n *Node) regular(ids []idspace.ID) []idspace.ID {
 	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return n.book.Record(id).NeedsRouters() })
 }
 
+// interim returns the interim members among ids.
+func (n *Node) interim(ids []idspace.ID) []idspace.ID {
+	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return !n.book.Record(id).GetInterim() })
+}
+
+// ofOverlay returns the neighbors that are evidence of the regular overlay: known members and
+// remote ones. Any other may have joined on the local network during the outage.
+func (n *Node) ofOverlay(neighbors, known []idspace.ID) []idspace.ID {
+	return slices.DeleteFunc(n.regular(neighbors), func(id idspace.ID) bool {
+		p, _ := n.book.Peer(id)
+		return !slices.Contains(known, id) && !n.traversal.IsRemote(p)
+	})
+}
+
+// reviewCutOff updates outages.via. That the interim members have stopped does not end an outage,
+// but that they have returned to another role does.
+func (n *Node) reviewCutOff(neighbors, known []idspace.ID) {
+	interim, via := n.interim(neighbors), n.outages.via.Load()
+	returned := func(id idspace.ID) bool {
+		r := n.book.Record(id)
+		return r != nil && !r.Interim
+	}
+	switch {
+	case n.selfRecord.IsInterim() || len(n.ofOverlay(neighbors, known)) > 0:
+		n.outages.via.Store(nil)
+	case len(interim) > 0:
+		n.outages.via.Store(&interim)
+	case via != nil && len(neighbors) > 0 && slices.ContainsFunc(*via, returned):
+		n.outages.via.Store(nil)
+	}
+}
+
 // joinOrContinue runs the bootstrapper's join. A former client joins with an interim record, which
-// it keeps if it finds only other clients.
+// it keeps unless it finds the overlay.
 func (n *Node) joinOrContinue(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
 	joining, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -87,17 +120,30 @@ func (n *Node) joinOrContinue(ctx context.Context, given []peer.AddrInfo) (*env.
 		}
 		return bootstrapNode{n}.CreateOverlay(ctx)
 	}
-	if err != nil || out.Status != env.OK || !n.selfRecord.IsInterim() {
-		return out, err
+	if err == nil && out.Status == env.OK {
+		n.reviewJoin()
 	}
+	return out, err
+}
+
+// reviewJoin decides whether the overlay that this node has just entered is the regular one.
+func (n *Node) reviewJoin() {
 	neighbors, _ := n.linked()
-	if len(neighbors) == 0 || len(n.regular(neighbors)) > 0 {
+	regular, contacts := n.regular(neighbors), n.bootstrap.Contacts()
+	if len(regular) == 0 || len(n.interim(contacts)) > 0 {
+		n.reviewCutOff(neighbors, contacts)
+	}
+	found := len(n.ofOverlay(neighbors, contacts)) > 0 || len(regular) > 0 && len(n.interim(neighbors)) == 0
+	if found && n.selfRecord.IsInterim() {
 		signed(n.selfRecord.EndInterim())
 		n.announce(nil)
 		natOverlay{n}.SendRecord()
 		n.SaveNeighbors()
 	}
-	return out, nil
+	if n.CutOff() {
+		n.suspendAbsence()
+		n.outages.wake.Notify()
+	}
 }
 
 // watchRouters handles the outages of a client, until the node closes.
@@ -107,10 +153,10 @@ func (n *Node) watchRouters() {
 	for n.awaitOutageTick() {
 		n.AddLocalPeers(n.connectedClients())
 		neighbors, joined := n.linked()
-		regular, client := n.regular(neighbors), n.IsClient()
-		n.outages.interimRouters.Store(client && len(neighbors) > 0 && len(regular) == 0)
+		n.reviewCutOff(neighbors, slices.Concat(routers, n.bootstrap.Contacts()))
+		regular := n.regular(neighbors)
 		switch {
-		case client && len(regular) > 0:
+		case !n.CutOff() && len(regular) > 0:
 			routers, current = regular, nil
 		case len(n.localPeers()) > 0 && (joined || n.outages.cancelJoin.Load() != nil) || joined && n.CutOff():
 			if current == nil {
@@ -121,14 +167,13 @@ func (n *Node) watchRouters() {
 	}
 }
 
-// awaitOutageTick waits for the next tick at which the node is a client or an interim member. It
+// awaitOutageTick waits for the next tick at which the node is a client or is cut off. It
 // returns false if the node closes.
 func (n *Node) awaitOutageTick() bool {
 	for job.Sleep(n.jobs.Context(), outageTick) {
-		if n.IsClient() || n.selfRecord.IsInterim() {
+		if n.IsClient() || n.CutOff() {
 			return true
 		}
-		n.outages.interimRouters.Store(false)
 		select {
 		case <-n.outages.wake:
 		case <-n.jobs.Done():
@@ -159,10 +204,11 @@ type contact struct {
 }
 
 func (n *Node) newOutage(routers []idspace.ID) *outage {
-	return &outage{
-		Node: n, since: time.Now(), members: slices.Concat(routers, n.book.Members(bootstrap.MaxNeighborSeeds/2)),
-		retry: job.Backoff{Min: mergeTime, Max: 5 * time.Minute}, contacts: map[idspace.ID]*contact{},
+	o := &outage{Node: n, since: time.Now(), retry: job.Backoff{Min: mergeTime, Max: 5 * time.Minute}, contacts: map[idspace.ID]*contact{}}
+	if len(routers) > 0 { // After a start during the outage, the book may hold newcomers.
+		o.members = slices.Concat(routers, n.book.Members(bootstrap.MaxNeighborSeeds/2))
 	}
+	return o
 }
 
 func (o *outage) step(neighbors []idspace.ID, joined bool) {
@@ -174,6 +220,9 @@ func (o *outage) step(neighbors []idspace.ID, joined bool) {
 	}
 	if joined && interim {
 		o.returnIfMerged(members, neighbors)
+		return
+	}
+	if joined && !o.IsClient() { // A newcomer keeps its role.
 		return
 	}
 	if !overlayDown || !peerUp || o.cfg.Mode != nat.Auto || time.Since(o.since) < contactTimeout {
@@ -190,8 +239,8 @@ func (o *outage) step(neighbors []idspace.ID, joined bool) {
 }
 
 // suspendAbsence keeps the state machine from reporting objects as absent, as during a merge.
-func (o *outage) suspendAbsence() {
-	o.loop.inspect(func(l *loop) { l.local(&env.Strangers{Until: l.clock.now().Add(mergeTime)}) })
+func (n *Node) suspendAbsence() {
+	n.loop.inspect(func(l *loop) { l.local(&env.Strangers{Until: l.clock.now().Add(mergeTime)}) })
 }
 
 // resetContacts makes all dials due, so that the peers learn of a new role.
@@ -201,13 +250,9 @@ func (o *outage) resetContacts() {
 	clear(o.contacts)
 }
 
-// returnIfMerged makes an interim member a client once it has been in the overlay for mergeTime. A
-// node that has joined on the local network during the outage is no evidence of the overlay.
+// returnIfMerged makes an interim member a client once it has been in the overlay for mergeTime.
 func (o *outage) returnIfMerged(members, neighbors []idspace.ID) {
-	routers := slices.DeleteFunc(o.regular(neighbors), func(id idspace.ID) bool {
-		p, _ := o.book.Peer(id)
-		return !slices.Contains(members, id) && !o.traversal.IsRemote(p)
-	})
+	routers := o.ofOverlay(neighbors, members)
 	switch {
 	case len(routers) == 0:
 		o.returnAt = time.Time{}
@@ -230,7 +275,8 @@ func (o *outage) responds(id idspace.ID) bool {
 	return bootstrapNode{o.Node}.Responds(ctx, id)
 }
 
-// dialMembers dials regular members, and reports whether all have failed to respond.
+// dialMembers dials regular members, and reports whether all have failed to respond. A host that is
+// not admitted may have taken over the address of a seed, and does not count.
 func (o *outage) dialMembers(members, neighbors []idspace.ID) (down bool) {
 	if slices.ContainsFunc(members, func(id idspace.ID) bool { return slices.Contains(neighbors, id) }) {
 		return false
@@ -238,7 +284,8 @@ func (o *outage) dialMembers(members, neighbors []idspace.ID) (down bool) {
 	down = true
 	for _, id := range members {
 		c := o.poll(id, time.Since(o.since)/120, bootstrapNode{o.Node}.Probe)
-		down = down && !c.ended.IsZero() && !c.responds
+		p, _ := o.book.Peer(id)
+		down = down && !c.ended.IsZero() && !(c.responds && o.isMember(p))
 	}
 	return down
 }
@@ -268,7 +315,7 @@ func (o *outage) meet(id idspace.ID) {
 		return
 	}
 	if o.cfg.Mode == nat.Client {
-		o.bootstrap.AddNeighborSeed(id)
+		o.bootstrap.AddNeighborSeed(p)
 	}
 	bootstrapNode{o.Node}.Probe(id)
 }

@@ -61,6 +61,13 @@ func (n *Node) saveOwnAddrs() {
 	n.updateSurroundings(func(s *records.Surroundings) { s.Addrs, s.Client = own, client })
 }
 
+// wasClient reports whether this node was a client when it last had neighbors.
+func (n *Node) wasClient() bool {
+	n.surroundings.mu.Lock()
+	defer n.surroundings.mu.Unlock()
+	return n.surroundings.current.Client
+}
+
 // ObservedNetwork returns the IP network in which this client's routers see it, or the zero Prefix.
 func (n *Node) ObservedNetwork() netip.Prefix { return n.traversal.ObservedNetwork() }
 

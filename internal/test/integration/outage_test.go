@@ -200,3 +200,71 @@ func TestOutageEndsWithNewPublicNode(t *testing.T) {
 		checkAllPairs(t, "with the new one", h.nodes)
 	})
 }
+
+// checkGuarded checks that n neither reports an object as absent nor creates a register.
+func checkGuarded(t *testing.T, name string, n *tapestry.Node) {
+	t.Helper()
+	if _, err := nodetest.Replicas(t, n, guid(0)); err == nil || errors.Is(err, tapestry.ErrNotFound) {
+		t.Errorf("%s: lookup: %v", name, err)
+	}
+	r, err := n.Register(within(t, 15*time.Second), name, n.ID())
+	if err == nil {
+		_, err = r.Lead(within(t, 5*time.Second), time.Minute)
+	}
+	if err == nil {
+		t.Errorf("%s has won an election", name)
+	}
+}
+
+func TestOutageGuardsClientThatRestartsAlone(t *testing.T) {
+	t.Parallel()
+	for _, knowsNAT := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t, 1, 2)
+			f.startAll()
+			setReachability(t, f.hosts[1], network.ReachabilityPrivate)
+			time.Sleep(outageSettleTime)
+			f.Partition(1)
+			f.stop(1)
+			f.move(1, 1)
+			if knowsNAT {
+				setReachability(t, f.hosts[1], network.ReachabilityPrivate)
+			}
+			f.start(1)
+			time.Sleep(12 * time.Minute)
+			checkGuarded(t, "laptop", f.nodes[1])
+			f.HealPartitions()
+			time.Sleep(outageSettleTime)
+			if s := f.nodes[1].Status(); !s.Ready || s.Mode != "client" {
+				t.Errorf("after the outage: a %s with %v", s.Mode, s.Conditions)
+			}
+		})
+	}
+}
+
+func TestOutageIsNotEndedByNewcomer(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h := newHome(t, 1, 1)
+		late := h.Hosts(1, fleetHost)[0]
+		h.down = true
+		h.Partition(laptops)
+		time.Sleep(outageSettleTime)
+		newcomer := nodetest.Start(t, late, tapestry.WithSecret(oldSecret), withSeeds(t, addressOf(h.hosts[1])))
+		checkGuarded(t, "newcomer", newcomer)
+		for _, i := range []int{0, 2, fixedClient} {
+			h.stop(i)
+			h.move(i, i)
+			h.boot(i)
+			time.Sleep(outageSettleTime)
+			h.checkRoles()
+		}
+		checkGuarded(t, "newcomer", newcomer)
+		h.setUplink(false)
+		time.Sleep(outageSettleTime)
+		h.checkRoles()
+		if _, err := nodetest.Replicas(t, newcomer, guid(0)); !errors.Is(err, tapestry.ErrNotFound) {
+			t.Errorf("a lookup after the outage: %v", err)
+		}
+	})
+}
