@@ -40,6 +40,8 @@ const (
 	// proofTTL is how long after a rival's record a supplanted link counts as its work. Older releases
 	// stop signing records after three raises.
 	proofTTL = 10 * time.Minute
+	// promptClaims is how many supplanted links per peer and proof cause raises without delay.
+	promptClaims = 4
 	// duplicateTTL is how long the condition outlasts its evidence: two of the rival's raises.
 	duplicateTTL = 30 * time.Second
 )
@@ -55,7 +57,43 @@ type rival struct {
 	raisesDue  int
 	provedAt   time.Time // when a record of the rival last hid this node's
 	raisedAt   time.Time
-	activeAt   time.Time // when the rival last showed that it is running
+	activeAt   time.Time           // when the rival last showed that it is running
+	claims     map[peer.ID]*claims // since provedAt
+}
+
+// claims tracks the links that one peer has supplanted.
+type claims struct {
+	honored int
+	pending *time.Timer // may be nil
+}
+
+// claim schedules raises for a link that p has supplanted. p may be lying, so its later claims take
+// effect only after a pause in them, which doubles each time. The last claim, after which the rival
+// has stopped, is thus never lost. The caller must hold r.mu.
+func (r *rival) claim(p peer.ID) {
+	c := r.claims[p]
+	if c == nil {
+		c = new(claims)
+		r.claims[p] = c
+	}
+	honor := func() {
+		if r.raisesDue < 2 { // Otherwise the claim adds no raise.
+			c.honored++
+		}
+		r.scheduleRaises()
+	}
+	if c.honored < promptClaims {
+		honor()
+		return
+	}
+	if c.pending != nil {
+		c.pending.Stop()
+	}
+	c.pending = time.AfterFunc(raiseInterval<<(c.honored-promptClaims), func() {
+		r.mu.Lock()
+		defer r.mu.Unlock()
+		honor()
+	})
 }
 
 // checkOwnRecord handles a verified record with this node's key.
@@ -70,6 +108,7 @@ func (n *Node) checkOwnRecord(record *wire.NodeRecord) {
 		n.rivalIsActive() // An earlier run would not respond to a raise.
 	}
 	r.generation, r.provedAt = max(r.generation, record.Generation), time.Now()
+	r.claims = map[peer.ID]*claims{}
 	r.scheduleRaises()
 }
 
@@ -110,7 +149,7 @@ func (l *loop) supplanted(k *link) {
 	defer r.mu.Unlock()
 	proved := time.Since(r.provedAt) < proofTTL && time.Since(r.raisedAt) > reopenTime
 	if proved {
-		r.scheduleRaises()
+		r.claim(k.peer)
 	}
 	if proved || k.opened != 0 && l.clock.now().Sub(k.opened) >= stableAfter {
 		l.reportFault(faultDuplicateKey, k.id)
