@@ -117,8 +117,9 @@ func (o *outbound) resumeOnHost(ctx context.Context) (mux.Transport, error) {
 			interrupt(nil)
 			return t, err
 		}
+		next := time.Now().Add(min(job.Jitter(backoff.Next()), backoff.Max)) // The lookup is part of the delay.
 		found = e.relocate(attempt, o.peer)
-		job.Sleep(attempt, job.Jitter(backoff.Next()))
+		job.Sleep(attempt, time.Until(next))
 		if context.Cause(attempt) == errMoved {
 			e.CloseDeadConns(o.peer)
 		}
