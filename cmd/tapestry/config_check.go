@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"io"
 	"os"
 
@@ -19,7 +20,12 @@ func (c *cli) config() *cobra.Command {
 		SuggestFor: []string{"validate", "test"},
 		Long: `Run the checks of a start or reload, with the exit code of a start. Use the daemon's flags,
 environment and user. The daemon may be running, and nothing is written.`,
-		Args: cobra.NoArgs,
+		Args: func(_ *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return errors.New("a file needs a flag: tapestry config check --config FILE")
+			}
+			return nil
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error { return c.checkConfig(cmd) },
 	}
 	daemonFlags(check.Flags())

@@ -41,6 +41,9 @@ If a start would reject the configuration, the command fails and the daemon keep
 				if len(a.Applied) > 0 {
 					termui.Row(w, "applied", termui.Lines(a.Applied))
 				}
+				if len(a.Retrying) > 0 {
+					termui.Row(w, "retrying", termui.Lines(a.Retrying))
+				}
 				if len(a.Restart) > 0 {
 					termui.Row(w, "restart for", termui.Lines(a.Restart))
 				}

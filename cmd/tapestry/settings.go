@@ -33,7 +33,7 @@ func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	if err != nil || !toleratesTypo(cmd, cfg) {
 		return cfg, invalid
 	}
-	if c.configErr == nil && !c.JSON {
+	if c.configErr == nil && !c.JSON && cmd.Name() != "reload" { // That fails with the same error.
 		text, _, _ := strings.Cut(invalid.Error(), " (known: ")
 		fmt.Fprintf(c.Err, "warning: %s\n", termui.Escape(token.Redact(text)))
 	}

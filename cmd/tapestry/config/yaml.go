@@ -10,8 +10,9 @@ import (
 	"strconv"
 	"strings"
 
-	"github.com/tapestry-dolr/tapestry/internal/input"
 	"go.yaml.in/yaml/v3"
+
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // Entry is a top-level key of a YAML file. Its values are kept verbatim, without YAML's type
@@ -74,6 +75,12 @@ var atLine = regexp.MustCompile(`^(?:yaml: )?line (\d+): `)
 
 // withFileAndLine rewrites a YAML error in the usual "file:line: message" form.
 func withFileAndLine(file string, err error) error {
+	switch text := err.Error(); {
+	case strings.HasSuffix(text, "cannot start any token"):
+		err = fmt.Errorf("%w: indent with spaces instead of tabs, and quote values that begin with a symbol", err)
+	case strings.HasSuffix(text, "could not find expected ':'"):
+		err = fmt.Errorf("%w: a key needs a colon and a space", err)
+	}
 	if m := atLine.FindStringSubmatch(err.Error()); m != nil {
 		return fmt.Errorf("%s:%s: %s", file, m[1], err.Error()[len(m[0]):])
 	}

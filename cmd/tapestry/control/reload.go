@@ -11,6 +11,8 @@ type ReloadReply struct {
 	Restart []string `json:"restart"`
 	// Applied lists the settings whose changes, or whose files' changes, have taken effect.
 	Applied []string `json:"applied,omitempty"`
+	// Retrying describes the ports of connect that are not available yet.
+	Retrying []string `json:"retrying,omitempty"`
 }
 
 // Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns

@@ -146,6 +146,7 @@ func (p *plan) checkServices() (err error) {
 	if p.services, err = p.cfg.Forwarding(); err != nil {
 		return err
 	}
+	p.services.RetryPorts = true
 	return p.services.Check(p.self, p.cfg.Zone)
 }
 

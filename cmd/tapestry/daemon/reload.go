@@ -56,6 +56,11 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 		d.settings.Store(&settings{now.plan, now.restart, err})
 		return reply, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
 	}
+	for _, c := range d.forwarder.Conditions() {
+		if c.Kind == "port_unavailable" {
+			reply.Retrying = append(reply.Retrying, c.Text)
+		}
+	}
 	reply.Restart = d.needRestart(next)
 	d.settings.Store(&settings{plan: next, restart: reply.Restart})
 	d.log.Warn("configuration reloaded", "applied", reply.Applied, "restart_for", reply.Restart)

@@ -36,9 +36,7 @@ func (d *Daemon) openServices() error {
 	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
 	d.forwarder.OpenOverlay = len(d.access.By) == 0
 	d.health.Register("services", d.forwarder.Conditions)
-	settings := d.initial.services
-	settings.RetryPorts = true
-	return d.forwarder.Configure(settings, d.logService)
+	return d.forwarder.Configure(d.initial.services, d.logService)
 }
 
 func (d *Daemon) logService(e forward.Event) {

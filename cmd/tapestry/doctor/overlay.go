@@ -3,10 +3,12 @@ package doctor
 import (
 	"fmt"
 	"maps"
+	"net"
 	"slices"
 	"strings"
 
 	"github.com/multiformats/go-multiaddr"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
@@ -120,7 +122,7 @@ func portOf(addr string) string {
 // notAnnounced returns the finding for a node whose observed IP address is not among its advertised
 // ones, which indicates port forwarding, NAT or a container network.
 func notAnnounced(d Daemon, seen string) Finding {
-	if d.Announced { // inbound and outbound traffic may use different addresses
+	if d.Announced || net.ParseIP(seen).IsLoopback() { // inbound and outbound traffic may use different addresses
 		return Finding{Check: portsCheck, State: Unknown, Text: "neighbors see this node at " + seen + ", and probe no other address"}
 	}
 	port := "4160"
@@ -128,7 +130,7 @@ func notAnnounced(d Daemon, seen string) Finding {
 		_, port, _ = strings.Cut(portOf(d.Status.Addrs[0]), " ")
 	}
 	return Finding{
-		portsCheck, Wrong, fmt.Sprintf("others see this node at %s, which it does not announce: forward the port, and set", seen),
+		portsCheck, Wrong, fmt.Sprintf("others see this node at %s, which it does not announce: forward the port, and announce it", seen),
 		[]string{"--announce " + seen + ":" + port, "--mode client     # instead, if the port cannot be forwarded"},
 	}
 }
