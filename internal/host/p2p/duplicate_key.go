@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -57,8 +59,9 @@ type rival struct {
 	raisesDue  int
 	provedAt   time.Time // when a record of the rival last hid this node's
 	raisedAt   time.Time
-	activeAt   time.Time           // when the rival last showed that it is running
-	claims     map[peer.ID]*claims // since provedAt
+	activeAt   time.Time             // when the rival last showed that it is running
+	claims     map[peer.ID]*claims   // since provedAt
+	displaced  map[peer.ID]time.Time // when each peer last supplanted a link for the rival
 }
 
 // claims tracks the links that one peer has supplanted.
@@ -147,14 +150,34 @@ func (l *loop) supplanted(k *link) {
 	r := &l.rival
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	proved := time.Since(r.provedAt) < proofTTL && time.Since(r.raisedAt) > reopenTime
+	// A raise explains one lost link. After a second, the backoff has dropped the request, and only
+	// another raise would contact the peer again.
+	reopening := time.Since(r.raisedAt) <= reopenTime && l.failures[k.id].count <= 1
+	proved := time.Since(r.provedAt) < proofTTL && !reopening
 	if proved {
+		r.noteDisplaced(k.peer)
 		r.claim(k.peer)
 	}
 	if proved || k.opened != 0 && l.clock.now().Sub(k.opened) >= stableAfter {
 		l.reportFault(faultDuplicateKey, k.id)
 		l.rivalIsActive()
 	}
+}
+
+// noteDisplaced records that p has switched to the rival. The caller must hold r.mu.
+func (r *rival) noteDisplaced(p peer.ID) {
+	if r.displaced == nil {
+		r.displaced = map[peer.ID]time.Time{}
+	}
+	r.displaced[p] = time.Now()
+}
+
+// displacedAt returns the peers that have recently switched to the rival.
+func (r *rival) displacedAt() []peer.ID {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	maps.DeleteFunc(r.displaced, func(_ peer.ID, at time.Time) bool { return time.Since(at) >= proofTTL })
+	return slices.Collect(maps.Keys(r.displaced))
 }
 
 // keepIdentity performs the scheduled raises, until the node closes.
@@ -201,4 +224,11 @@ func (n *Node) raiseGeneration(above uint64) {
 		}
 	})
 	n.announce(nil)
+	// A peer that uses the rival's connection closes this node's as an unused duplicate. It has only
+	// the rival's addresses, so this node has to dial.
+	for _, p := range n.rival.displacedAt() {
+		if id := records.IDOf(p); !slices.Contains(members, p) && !n.book.Record(id).NeedsRouters() {
+			bootstrapNode{n}.Probe(id)
+		}
+	}
 }

@@ -71,3 +71,33 @@ func TestGenerationRaisedOnlyByOwnRecord(t *testing.T) {
 		})
 	}
 }
+
+// A clone displaces a node just after its raise, and the peer then closes the node's connection.
+func TestDisplacedNodeProbesPeer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{})
+		hosts := net.Hosts(2)
+		a, b := start(t, hosts[0], p2p.Config{}), start(t, hosts[1], p2p.Config{Generation: 1})
+		twin := start(t, net.Again(1), p2p.Config{Generation: 2})
+		introduce(a, b)
+		a.Act(func(w env.World) { w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{twin.Record()}}) })
+		for count(b.fakeMachine, func(*env.SelfChanged) bool { return true }) < 2 {
+			time.Sleep(100 * time.Millisecond)
+		}
+		introduce(a, twin)
+		for want := range 2 { // The raise explains the first reset.
+			b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+			time.Sleep(200 * time.Millisecond)
+			twin.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2)) })
+			time.Sleep(200 * time.Millisecond)
+			if got := b.Status().Conditions; len(got) != want {
+				t.Errorf("conditions after %d resets: %v", want+1, got)
+			}
+		}
+		hosts[0].Network().ClosePeer(hosts[1].ID())
+		time.Sleep(15 * time.Second)
+		if got := count(b.fakeMachine, func(r *env.Reachable) bool { return r.Peer == a.ID() }); got != 1 {
+			t.Errorf("%d probes of the peer, want 1", got)
+		}
+	})
+}
