@@ -93,7 +93,7 @@ func TestStalledPart(t *testing.T) {
 		expect(readTimeout, "full")
 		time.Sleep(stallTimeout - readTimeout - 1)
 		expect(0, "full")
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		expect(0, "part_stalled", "full")
 		close(reports)
 		synctest.Wait()

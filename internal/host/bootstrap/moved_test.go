@@ -31,7 +31,7 @@ func TestUnadmittedHostsDisplaceNothing(t *testing.T) {
 		if slices.Contains(b.Contacts(), stranger) || !slices.Contains(b.sampleSaved(), stranger) {
 			t.Error("an unadmitted host should be a seed, but no contact")
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if got := len(b.sampleSaved()); got != MaxNeighborSeeds {
 			t.Errorf("%d seeds remain, want %d", got, MaxNeighborSeeds)
 		}
