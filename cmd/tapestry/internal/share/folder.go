@@ -97,7 +97,7 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 		return err
 	}
 	if err := s.replaceManifest(ctx, d); err != nil {
-		return err
+		return fmt.Errorf("%w; the files are already served: share the folder again, or unpublish it", err)
 	}
 	return s.store.writeShare(ctx, d.record)
 }
