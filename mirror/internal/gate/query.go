@@ -34,7 +34,7 @@ type Query struct {
 	// Series, if not empty, names what several queries resolve alike, such as a branch. Once one
 	// has given up on the origin, those that follow it closely do not wait either.
 	Series string
-	// Conclusive, if not nil, reports whether whoever gets this success may read the whole scope.
+	// Conclusive, if not nil, reports whether a client with this success may read the whole scope.
 	// By default, that holds for every success.
 	Conclusive func(responses.Response) bool
 	// OpensInner, if not nil, reports whether an anonymous success also admits to the inner scopes.
