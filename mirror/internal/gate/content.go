@@ -59,12 +59,12 @@ const rangeTTL = 10 * time.Second
 
 type clientKey struct {
 	scope  string
-	client origin.Credential
+	client origin.Fingerprint
 }
 
 type ticketKey struct {
 	scope  string
-	client origin.Credential
+	client origin.Fingerprint
 	digest blobs.Digest
 }
 
@@ -72,7 +72,7 @@ type ticketKey struct {
 // its parts, once. A ticket saves the origin a request. It is no proof that the part is in the
 // scope, because anyone may have written the manifest.
 func (g *Gate) IssueTicket(a Access, consent Consent, d blobs.Digest, size int64) {
-	g.tickets.Put(ticketKey{a.Scope, a.Client, d}, Consent{
+	g.tickets.Put(ticketKey{a.Scope, a.Client.Fingerprint(), d}, Consent{
 		Credential: consent.Credential, Time: consent.Time, Size: size, ticket: true, stale: consent.stale, legacy: consent.legacy,
 	})
 }
@@ -87,7 +87,7 @@ func (g *Gate) IssueTagTicket(a Access, r Result, d blobs.Digest) {
 
 // redeemTicket sets c.Consent if the client has a valid ticket.
 func (g *Gate) redeemTicket(c *Content, consume bool) {
-	key := ticketKey{c.Scope, c.Client, c.Digest}
+	key := ticketKey{c.Scope, c.Client.Fingerprint(), c.Digest}
 	t, ok := g.tickets.Get(key)
 	if !ok && !consume && !c.PlainFile {
 		t, ok = g.ranges.Get(key)
@@ -103,6 +103,9 @@ func (g *Gate) redeemTicket(c *Content, consume bool) {
 // Serve responds to a GET or HEAD request for a blob. The caller has set Content-Type and Etag.
 // Serve returns an error only if it has written nothing.
 func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
+	if err := g.identify(r.Context(), c.Access); err != nil {
+		return err
+	}
 	if r.Method == http.MethodGet {
 		g.redeemTicket(&c, r.Header.Get("Range") == "")
 	}
@@ -110,7 +113,7 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 	return req.run(r.Context(), func(b cache.Blob, direct bool) error {
 		consent := req.consent()
 		if c.Consent == nil && consent != nil && r.Header.Get("Range") != "" {
-			g.ranges.Put(ticketKey{c.Scope, c.Client, c.Digest}, *consent)
+			g.ranges.Put(ticketKey{c.Scope, c.Client.Fingerprint(), c.Digest}, *consent)
 		}
 		if r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
 			// Only the size is needed, and the origin has just sent it.
@@ -127,6 +130,9 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 // ReadManifest returns a verified manifest. It also returns the consent under which the client gets
 // it. Unless useTicket is set, it asks the origin even if the client has a ticket.
 func (g *Gate) ReadManifest(ctx context.Context, c Content, useTicket bool) (data []byte, consent Consent, err error) {
+	if err := g.identify(ctx, c.Access); err != nil {
+		return nil, Consent{}, err
+	}
 	if useTicket {
 		g.redeemTicket(&c, true)
 	}

@@ -89,9 +89,7 @@ func (g *Gate) suspend(s subject, t time.Time) (hadAccess bool) {
 	if admitted && provenance.Follows(admission.Time, t) {
 		return false
 	}
-	if !g.store(s.refusal(), responses.Refusal(t)) {
-		g.unsaved.Add(s, t)
-	}
+	g.storeRefusal(s, t)
 	used := g.discardUpTo(s.use(), t)
 	g.discardUpTo(s.consent(), t)
 	g.private.Remove(s) // the next success needs a trial
@@ -184,15 +182,6 @@ func (g *Gate) receiveNotice(_ context.Context, m tapestry.Message) ([]byte, err
 		return nil, errClosed
 	}
 	return nil, nil
-}
-
-// localRefusal returns the time of the refusal that this machine has stored for s.
-func (g *Gate) localRefusal(s subject) (t time.Time, ok bool) {
-	r, stored := g.responses.Get(s.refusal())
-	if t, ok := g.unsaved.Get(s); ok && t.After(r.Time) {
-		return t, true
-	}
-	return r.Time, stored
 }
 
 // refusedHere reports whether this machine has stored a refusal of s from time t or later.

@@ -9,12 +9,8 @@
 package gate
 
 import (
-	"cmp"
 	"context"
-	"crypto/pbkdf2"
 	"crypto/rand"
-	"crypto/sha256"
-	"encoding/hex"
 	"errors"
 	"math"
 	"path"
@@ -85,8 +81,9 @@ type Gate struct {
 	tickets    *recent.Map[ticketKey, Consent]
 	ranges     *recent.Map[ticketKey, Consent] // the consent for a recent range request
 	unsaved    lru.Cache[subject, time.Time]   // refusals that could not be stored
+	saveFailed chan struct{}                   // wakes retryRefusals
 
-	deriving sync.Mutex // limits the hashing of new passwords to one CPU
+	deriving chan struct{} // limits the hashing of new passwords to one CPU
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host
 	backlog  counter[string]    // the cost of unfinished trials, by host
@@ -124,6 +121,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
 		ranges:     recent.NewMap[ticketKey, Consent](maxEntries, rangeTTL),
 		unsaved:    recent.NewLRU[subject, time.Time](maxEntries),
+		saveFailed: make(chan struct{}, 1),
+		deriving:   make(chan struct{}, 1),
 		queries:    map[queryKey]*call[Result]{},
 		trials:     map[string]chan struct{}{},
 		confirming: map[ticketKey]bool{},
@@ -152,6 +151,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		return nil, err
 	}
 	close(g.opened)
+	g.group.Go(g.retryRefusals)
 	if !migrated {
 		g.migrate(parts)
 	}
@@ -164,6 +164,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 // Close stops all requests and downloads.
 func (g *Gate) Close() error {
 	g.group.Stop()
+	g.saveRefusals()
 	err := g.Cache.Close()
 	g.Origin.Close()
 	return errors.Join(err, g.Ledger.Close())
@@ -212,46 +213,4 @@ type Access struct {
 	Auxiliary bool
 	// Secret is a credential that is part of the URL, such as a signature.
 	Secret string
-}
-
-type principalKey struct {
-	host string
-	origin.Fingerprint
-}
-
-// kdfIterations makes it expensive to guess a password from its principal, which is persisted and
-// known to the members of a private overlay.
-const kdfIterations = 50_000
-
-// principal returns the principal that the origin sees in a request with credential c.
-func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
-	switch {
-	case a.Secret != "":
-		sum := sha256.Sum256([]byte(a.Secret + "\n" + c.Authorization))
-		return provenance.Principal(hex.EncodeToString(sum[:]))
-	case c.Anonymous() && g.Origin.Identifies(a.Host):
-		return "client certificate"
-	case c.Anonymous():
-		return provenance.Everyone
-	}
-	key := principalKey{a.Host, c.Fingerprint()}
-	p, ok := g.principals.Get(key)
-	if !ok {
-		iterations := 1 // tokens are random
-		if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
-			iterations = kdfIterations
-			g.deriving.Lock()
-			defer g.deriving.Unlock()
-			if p, ok := g.principals.Get(key); ok { // A concurrent request had the same password.
-				return p
-			}
-		}
-		sum, err := pbkdf2.Key(sha256.New, cmp.Or(c.Authorization, c.RefreshToken), []byte("tapestry mirror "+a.Host), iterations, sha256.Size)
-		if err != nil {
-			panic(err) // only for invalid lengths
-		}
-		p = provenance.Principal(hex.EncodeToString(sum))
-		g.principals.Add(key, p)
-	}
-	return p
 }

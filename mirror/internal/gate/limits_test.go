@@ -2,11 +2,13 @@ package gate
 
 import (
 	"context"
+	"errors"
 	"testing"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/recent"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
@@ -67,5 +69,22 @@ func TestOpenOverlayGetsNoResponses(t *testing.T) {
 		if _, ok := g.record(responseKind, name.Digest); ok != g.cfg.Private {
 			t.Errorf("private overlay: %v, served: %v", g.cfg.Private, ok)
 		}
+	}
+}
+
+func TestCanceledRequestDoesNotWaitForHashing(t *testing.T) {
+	g := &Gate{principals: recent.NewLRU[principalKey, provenance.Principal](2), deriving: make(chan struct{}, 1)}
+	known := Access{Client: origin.Password("a", "known")}
+	if err := g.identify(t.Context(), known); err != nil {
+		t.Fatal(err)
+	}
+	g.deriving <- struct{}{} // another password is being hashed
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	if err := g.identify(ctx, known); err != nil {
+		t.Errorf("a known password: %v", err)
+	}
+	if _, err := g.Resolve(ctx, Query{Access: Access{Client: origin.Password("a", "new")}}); !errors.Is(err, context.Canceled) {
+		t.Errorf("a new password: %v, want %v", err, context.Canceled)
 	}
 }

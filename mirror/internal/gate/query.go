@@ -97,6 +97,9 @@ type seriesKey struct {
 // Resolve returns the origin's response to q or, if the origin is unavailable or slow to respond to
 // q, the latest stored one. An unsuccessful response is an *origin.Error.
 func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
+	if err := g.identify(ctx, q.Access); err != nil {
+		return Result{}, err
+	}
 	var stored Result
 	var found bool
 	recall := func() bool {
@@ -132,7 +135,9 @@ func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 	return stored, nil
 }
 
-func (q Query) series() seriesKey { return seriesKey{clientKey{q.Scope, q.Client}, q.Series} }
+func (q Query) series() seriesKey {
+	return seriesKey{clientKey{q.Scope, q.Client.Fingerprint()}, q.Series}
+}
 
 var errSlow = fmt.Errorf("no response within %v", grace)
 

@@ -38,8 +38,8 @@ type request struct {
 // run calls use with a blob that the client may have. If direct is set, use must not read a copy.
 func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) error) error {
 	g := r.gate
-	g.serving.add(clientKey{r.Scope, r.Client}, 1)
-	defer g.serving.add(clientKey{r.Scope, r.Client}, -1)
+	g.serving.add(clientKey{r.Scope, r.Client.Fingerprint()}, 1)
+	defer g.serving.add(clientKey{r.Scope, r.Client.Fingerprint()}, -1)
 	if r.Consent != nil && r.Consent.stale {
 		r.recalled = *r.Consent
 		r.Consent = nil
