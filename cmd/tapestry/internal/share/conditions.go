@@ -3,29 +3,26 @@ package share
 import (
 	"fmt"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
-// Conditions lists the shared folders and published files that the disk no longer has.
+// Conditions lists the shared folders and published files that are not served as requested.
 func (s *Service) Conditions() (all []health.Condition) {
+	manifests := map[tapestry.GUID]bool{} // those that are suspended
 	for _, sh := range s.shares.all() {
-		if sh.lost {
-			all = append(all, health.Condition{
-				Kind: "manifest_lost", Subject: sh.Dir, Severity: health.Error,
-				Text: fmt.Sprintf("the folder %q is not served: its manifest %s is missing or damaged", sh.Dir, sh.manifest),
-				Fix:  "tapestry share DIR     # an unchanged folder keeps its GUID",
-			})
-		} else if s.watch.stateOf(sh.Current.GUID) == suspended {
-			all = append(all, health.Condition{
-				Kind: "folder_missing", Subject: sh.Dir, Severity: health.Error,
-				Text: fmt.Sprintf("the shared folder %s is not served: its files are missing, changed or unreadable", sh.Dir),
-				Fix:  "mount or restore it, share it again, or unpublish it",
-			})
+		if c, ok := s.conditionOf(sh); ok {
+			all = append(all, c)
+		}
+		for _, v := range []version{sh.Current, sh.Other} {
+			if s.watch.stateOf(v.GUID) == suspended {
+				manifests[v.GUID] = true
+			}
 		}
 	}
 	s.watch.mu.Lock()
 	defer s.watch.mu.Unlock()
-	if files := s.watch.withdrawn - len(all); files > 0 {
+	if files := s.watch.withdrawn - len(manifests); files > 0 {
 		text := fmt.Sprintf("published files are missing, changed or unreadable: %d not served", files)
 		if s.watch.reason != nil {
 			text += fmt.Sprintf("; the latest was %v", s.watch.reason)
@@ -36,4 +33,28 @@ func (s *Service) Conditions() (all []health.Condition) {
 		})
 	}
 	return all
+}
+
+// conditionOf returns what is wrong with a share, if anything.
+func (s *Service) conditionOf(sh *sharedFolder) (c health.Condition, ok bool) {
+	if r := s.shares.replacing.Load(); !sh.lost && (r != nil && r.Dir == sh.Dir || s.shares.at(sh.manifest) != sh) {
+		return c, false // A request is changing it.
+	}
+	c = health.Condition{Subject: sh.Dir, Severity: health.Error}
+	switch {
+	case sh.lost:
+		c.Kind = "manifest_lost"
+		c.Text = fmt.Sprintf("the folder %q is not served: its manifest %s is missing or damaged", sh.Dir, sh.manifest)
+		c.Fix = "tapestry share DIR     # an unchanged folder keeps its GUID"
+	case s.watch.stateOf(sh.Current.GUID) == suspended:
+		c.Kind = "folder_missing"
+		c.Text = fmt.Sprintf("the shared folder %s is not served: its files are missing, changed or unreadable", sh.Dir)
+		c.Fix = "mount or restore it, share it again, or unpublish it"
+	case sh.Pending:
+		c.Kind = "share_incomplete"
+		c.Severity = health.Warning
+		c.Text = fmt.Sprintf("sharing the folder %s failed or was interrupted: some of its files may be served without a manifest", sh.Dir)
+		c.Fix = "share it again, or unpublish it"
+	}
+	return c, c.Kind != ""
 }

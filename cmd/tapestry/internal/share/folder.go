@@ -76,6 +76,8 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 		former = &sharedFolder{manifest: path}
 	}
 	d.record.succeed(former.shareRecord)
+	s.shares.replacing.Store(new(d.record))
+	defer s.shares.replacing.Store(nil)
 	pending := d.record
 	pending.Current = former.Current
 	pending.Other = d.record.Current

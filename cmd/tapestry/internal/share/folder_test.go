@@ -47,3 +47,25 @@ func TestLargeFolderIsServedButNotAnnounced(t *testing.T) {
 	share(2)
 	f.want(share(3), "a", "edited", "c")
 }
+
+func TestFailedShareIsReported(t *testing.T) {
+	f := newFileFixture(t)
+	f.write("a", "a", longAgo)
+	obstacle := f.s.store.manifestPath(f.dir) + dirSuffix
+	f.must(os.MkdirAll(obstacle, 0o700))
+	if _, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir}); err == nil {
+		t.Fatal("a share without a manifest succeeded")
+	}
+	for restarts := range 2 {
+		if got := f.s.Conditions(); len(got) != 1 || got[0].Kind != "share_incomplete" {
+			t.Errorf("after %d restarts: %+v, want only share_incomplete", restarts, got)
+		}
+		f.restart()
+	}
+	f.must(os.Remove(obstacle))
+	_, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
+	f.must(err)
+	if got := f.s.Conditions(); len(got) > 0 {
+		t.Errorf("after the second attempt: %+v", got)
+	}
+}

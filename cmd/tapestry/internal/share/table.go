@@ -70,6 +70,8 @@ func (s *Service) indexedAt(path string) listing {
 type shareTable struct {
 	// changing serializes the requests that change shares. It is taken before the files lock.
 	changing semaphore
+	// replacing is the record that a request is publishing at the moment, or nil.
+	replacing atomic.Pointer[shareRecord]
 	// unpublished holds the files that the last failed request has hashed, for the next attempt.
 	unpublished atomic.Pointer[listing]
 
