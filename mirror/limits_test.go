@@ -10,7 +10,7 @@ import (
 
 func TestRequestLimits(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		m, file, _ := mirrorOfTwoFiles(t, newRegistry(), 2000)
+		m, file, _ := mirrorOfTwoFiles(t, newRegistry(), 100_000) // large enough to be served from the cache
 		for _, c := range []struct {
 			url, ranges string
 			want        int
