@@ -101,26 +101,13 @@ func (r Record) latest() (t time.Time) {
 	return t
 }
 
-// Flush repeats a failed write, and reports whether none is left to repeat.
-func (l *Ledger) Flush() bool {
-	l.writeMu.Lock()
-	defer l.writeMu.Unlock()
-	return l.flush()
-}
-
-func (l *Ledger) flush() bool {
-	if l.file != nil || l.failed.IsZero() || l.closed {
-		return true
-	}
-	l.rewrite(false)
-	return l.file != nil
-}
-
 // Close writes what is not yet persisted. Later changes are kept in memory only.
 func (l *Ledger) Close() error {
 	l.writeMu.Lock()
 	defer l.writeMu.Unlock()
-	l.flush()
+	if l.file == nil && !l.failed.IsZero() && !l.closed {
+		l.rewrite(false)
+	}
 	file := l.file
 	if l.file, l.closed = nil, true; file == nil {
 		return nil

@@ -182,36 +182,6 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	return evicted, errors.Join(err, writeErr)
 }
 
-// Mark stores only the time of a response, as an empty file, for which a full disk still has room.
-// A response that exists gets that time, unless it has a later one.
-func (s *Store) Mark(n Name, t time.Time) error {
-	s.writing[n.Digest[0]].Lock()
-	defer s.writing[n.Digest[0]].Unlock()
-	s.evicting.RLock()
-	defer s.evicting.RUnlock()
-	path := s.path(n)
-	info, err := os.Stat(path)
-	if err == nil && info.ModTime().After(t) {
-		return nil
-	}
-	if err != nil {
-		if err := os.WriteFile(path, nil, 0o600); err != nil {
-			return err
-		}
-		s.bytes.Add(blockSize)
-	}
-	return errors.Join(os.Chtimes(path, t, t), atomicfile.SyncDir(s.dir))
-}
-
-// Marked returns the time that Mark has stored, until Put or Remove is called.
-func (s *Store) Marked(n Name) (t time.Time, ok bool) {
-	info, err := os.Stat(s.path(n))
-	if err != nil || info.Size() > 0 {
-		return time.Time{}, false
-	}
-	return info.ModTime(), true
-}
-
 // spaceOf returns the space that a file takes, or 0 if it does not exist.
 func spaceOf(path string) int64 {
 	info, err := os.Stat(path)

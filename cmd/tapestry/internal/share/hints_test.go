@@ -33,7 +33,9 @@ type trickle struct {
 
 func (w trickle) Write(p []byte) (n int, err error) {
 	for ; n < len(p) && err == nil; n++ {
-		job.Sleep(w.ctx, w.pause)
+		if !job.Sleep(w.ctx, w.pause) {
+			return n, w.ctx.Err()
+		}
 		_, err = w.ReadWriter.Write(p[n : n+1])
 	}
 	return n, err
