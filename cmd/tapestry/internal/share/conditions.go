@@ -50,11 +50,25 @@ func (s *Service) conditionOf(sh *sharedFolder) (c health.Condition, ok bool) {
 		c.Kind = "folder_missing"
 		c.Text = fmt.Sprintf("the shared folder %s is not served: its files are missing, changed or unreadable", sh.Dir)
 		c.Fix = "mount or restore it, share it again, or unpublish it"
-	case sh.Pending:
+	case sh.Pending && s.countUnlisted(sh) > 0:
 		c.Kind = "share_incomplete"
 		c.Severity = health.Warning
-		c.Text = fmt.Sprintf("sharing the folder %s failed or was interrupted: some of its files may be served without a manifest", sh.Dir)
+		c.Text = fmt.Sprintf("sharing the folder %s failed or was interrupted: some of its files are served without a manifest", sh.Dir)
 		c.Fix = "share it again, or unpublish it"
 	}
 	return c, c.Kind != ""
+}
+
+// An unlistedCount is a result of countUnlisted, for one generation of the file index.
+type unlistedCount struct{ generation, files int }
+
+// countUnlisted returns the number of served files in a share's directory that no manifest lists.
+func (s *Service) countUnlisted(sh *sharedFolder) int {
+	generation := s.watch.advance(0)
+	c := sh.unlisted.Load()
+	if c == nil || c.generation != generation {
+		c = &unlistedCount{generation, len(s.unneeded(s.indexedIn(sh.Dir)))}
+		sh.unlisted.Store(c)
+	}
+	return c.files
 }

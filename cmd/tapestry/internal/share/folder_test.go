@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
 func TestLargeFolderIsServedButNotAnnounced(t *testing.T) {
@@ -49,23 +50,35 @@ func TestLargeFolderIsServedButNotAnnounced(t *testing.T) {
 }
 
 func TestFailedShareIsReported(t *testing.T) {
-	f := newFileFixture(t)
-	f.write("a", "a", longAgo)
-	obstacle := f.s.store.manifestPath(f.dir) + dirSuffix
-	f.must(os.MkdirAll(obstacle, 0o700))
-	if _, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir}); err == nil {
-		t.Fatal("a share without a manifest succeeded")
-	}
-	for restarts := range 2 {
-		if got := f.s.Conditions(); len(got) != 1 || got[0].Kind != "share_incomplete" {
-			t.Errorf("after %d restarts: %+v, want only share_incomplete", restarts, got)
+	for _, remedy := range []string{"share", "unpublish the manifest", "unpublish the file"} {
+		f := newFileFixture(t)
+		f.write("a", "a", longAgo)
+		manifest := f.s.store.manifestPath(f.dir)
+		f.must(os.MkdirAll(manifest+dirSuffix, 0o700))
+		_, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
+		if err == nil {
+			t.Fatal("a share without a manifest succeeded")
 		}
+		before := f.s.Conditions()
 		f.restart()
-	}
-	f.must(os.Remove(obstacle))
-	_, err := f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
-	f.must(err)
-	if got := f.s.Conditions(); len(got) > 0 {
-		t.Errorf("after the second attempt: %+v", got)
+		for _, got := range [][]health.Condition{before, f.s.Conditions()} {
+			if len(got) != 1 || got[0].Kind != "share_incomplete" {
+				t.Errorf("%+v, want only share_incomplete", got)
+			}
+		}
+		f.must(os.Remove(manifest + dirSuffix))
+		switch remedy {
+		case "share":
+			_, err = f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir})
+		case "unpublish the manifest":
+			_, err = f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: distinctGUIDs(f.s.indexedAt(manifest))})
+		default:
+			_, err = f.s.Unpublish(t.Context(), control.UnpublishRequest{GUIDs: []tapestry.GUID{guidOf("a")}})
+		}
+		f.must(err)
+		f.wantServed(remedy == "share", "a")
+		if got := f.s.Conditions(); len(got) > 0 {
+			t.Errorf("%s: %+v remains", remedy, got)
+		}
 	}
 }

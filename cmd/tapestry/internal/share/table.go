@@ -21,13 +21,14 @@ type sharedFile struct {
 	path string
 }
 
-// A sharedFolder is a share in memory. Only its cursor changes once it is in the table.
+// A sharedFolder is a share in memory. Only its atomic fields change once it is in the table.
 type sharedFolder struct {
 	shareRecord
 	manifest string       // the path of the stored manifest
 	files    []sharedFile // those that it lists
 	lost     bool         // the stored manifest was missing or damaged at the start
 	cursor   atomic.Int64 // the index in files at which the next probe begins
+	unlisted atomic.Pointer[unlistedCount]
 }
 
 // newShare returns the share with the given record and manifest, which may be nil.

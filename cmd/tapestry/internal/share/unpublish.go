@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"slices"
@@ -24,7 +25,8 @@ func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (co
 		named[g] = true
 	}
 	leaving := slices.DeleteFunc(s.shares.all(), func(sh *sharedFolder) bool {
-		return !named[sh.Current.GUID] && !slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == sh.manifest })
+		manifest := cmp.Or(sh.Current.GUID, sh.Other.GUID) // A failed first share has only the latter.
+		return !named[manifest] && !slices.ContainsFunc(q.Files, func(o control.Object) bool { return o.Path == sh.manifest })
 	})
 	if err := s.noteWithdrawn(ctx, leaving); err != nil {
 		s.cfg.Log.Warn("could not update the records of overlapping folders", "error", err)
@@ -183,6 +185,7 @@ func (s *Service) drop(guids []tapestry.GUID) {
 	for _, g := range guids {
 		items = append(items, s.unindex(g)...)
 	}
+	s.watch.advance(1)
 	ctx, cancel := context.WithTimeout(context.Background(), tapestry.DefaultTimeout)
 	defer cancel()
 	if err := s.store.remove(ctx, items); err != nil && !errors.Is(err, context.Canceled) {
