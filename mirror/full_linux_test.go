@@ -2,6 +2,7 @@ package mirror_test
 
 import (
 	"errors"
+	"fmt"
 	"os"
 	"path/filepath"
 	"strings"
@@ -26,45 +27,82 @@ func TestFullDiskStillServesLayer(t *testing.T) {
 	})
 }
 
-func TestRefusalOnFullDiskOutlastsRestart(t *testing.T) {
+// A refusal that could not be written as usual still applies after a restart, also on a peer.
+func TestRefusalOutlastsFailedWrite(t *testing.T) {
 	if disktest.Delegate(t) {
 		return
 	}
-	synctest.Test(t, func(t *testing.T) {
-		origin := newFakeRegistry(quirks{})
-		origin.push("private/app", layer(1, 1000))
-		all, restart := restartable(t, 1, func(_ int, c *mirror.Config) { c.Transport = origin })
-		checkPull(t, "at first", containerdAlice, all[0], "private/app", true)
-		time.Sleep(3 * time.Second)
-		free := disktest.Limit(t, 0)
-		origin.set(func() { origin.revoked = true })
-		checkPull(t, "revoked", containerdAlice, all[0], "private/app", false)
-		origin.goDown()
-		restart(0)
-		free()
-		checkPull(t, "after the restart", containerdAlice, all[0], "private/app", false)
-	})
+	for _, full := range []bool{true, false} {
+		synctest.Test(t, func(t *testing.T) {
+			origin := newFakeRegistry(quirks{})
+			origin.push("private/app", layer(1, 1000))
+			var answers string // of the second mirror
+			all, restart := restartable(t, 2, func(_ int, c *mirror.Config) {
+				c.Transport, c.Private = origin, true
+				answers = filepath.Join(c.Folder, "answers")
+			})
+			for _, m := range all {
+				checkPull(t, "at first", containerdAlice, m, "private/app", true)
+			}
+			time.Sleep(3 * time.Second)
+			all[0].Close()
+			origin.set(func() { origin.revoked = true })
+			if full {
+				free := disktest.Limit(t, 0)
+				checkPull(t, "revoked", containerdAlice, all[1], "private/app", false)
+				restart(1)
+				free()
+			} else {
+				restore := obstruct(t, answers)
+				checkPull(t, "revoked", containerdAlice, all[1], "private/app", false)
+				time.Sleep(time.Minute)
+				restore()
+				time.Sleep(time.Minute)
+			}
+			origin.goDown()
+			restart(0)
+			for i, m := range all {
+				checkPull(t, fmt.Sprintf("mirror %d, full disk: %v", i, full), containerdAlice, m, "private/app", false)
+			}
+		})
+	}
 }
 
-func TestRefusalReachesPeersOnceDiskHasRoom(t *testing.T) {
+// obstruct replaces a directory by a file, until restore is called.
+func obstruct(t *testing.T, dir string) (restore func()) {
+	if err := errors.Join(os.Rename(dir, dir+".away"), os.WriteFile(dir, nil, 0o600)); err != nil {
+		t.Fatal(err)
+	}
+	return func() {
+		if err := errors.Join(os.Remove(dir), os.Rename(dir+".away", dir)); err != nil {
+			t.Fatal(err)
+		}
+	}
+}
+
+// A repository turns private while the disk is full, and the mirror restarts.
+func TestFullDiskDoesNotKeepBlobPublic(t *testing.T) {
 	if disktest.Delegate(t) {
 		return
 	}
 	synctest.Test(t, func(t *testing.T) {
-		origin := newFakeRegistry(quirks{})
-		origin.push("private/app", layer(1, 1000))
-		all, restart := restartable(t, 2, func(_ int, c *mirror.Config) { c.Transport, c.Private = origin, true })
-		checkPull(t, "at first", containerdAlice, all[0], "private/app", true)
+		origin, data := newRegistry(), layer(1, 1000)
+		_, blob := origin.image("app", "latest", data)
+		url := "/v2/app/blobs/" + blob
+		all, restart := restartable(t, 2, func(_ int, c *mirror.Config) { c.Transport = origin })
+		checkBody(t, "public", all[0].request(url, ""), data)
 		time.Sleep(3 * time.Second)
-		all[0].Close()
 		free := disktest.Limit(t, 0)
-		origin.set(func() { origin.revoked = true })
-		checkPull(t, "revoked", containerdAlice, all[1], "private/app", false)
-		time.Sleep(time.Minute)
-		free()
-		time.Sleep(time.Minute)
-		origin.goDown()
+		origin.set(func() { origin.secret = alice })
+		checkRefused(t, "private", all[0].request(url, ""), data)
 		restart(0)
-		checkPull(t, "on the peer", containerdAlice, all[0], "private/app", false)
+		free()
+		time.Sleep(3 * time.Second)
+		origin.outage(func() { checkRefused(t, "on a peer", all[1].request(url, ""), data) })
+
+		origin.set(func() { origin.secret = "" })
+		checkBody(t, "public again", all[0].request(url, ""), data)
+		time.Sleep(time.Minute)
+		origin.outage(func() { checkBody(t, "public again, on a peer", all[1].request(url, ""), data) })
 	})
 }

@@ -140,6 +140,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if g.Ledger, migrated, err = provenance.Open(filepath.Join(cfg.Cache.Dir, "provenance"), g.stored); err != nil {
 		return nil, err
 	}
+	g.reapplyRefusals()
 	g.locations, err = lru.NewWithEvict(maxLocations, func(key, _ blobs.Digest) { g.Cache.Withdraw(key) })
 	if err != nil {
 		return nil, err
@@ -164,13 +165,19 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 // Close stops all requests and downloads.
 func (g *Gate) Close() error {
 	g.group.Stop()
-	g.saveRefusals()
+	ctx, cancel := context.WithTimeout(context.Background(), lastSaveTimeout)
+	defer cancel()
+	g.saveRefusals(ctx)
 	err := g.Cache.Close()
 	g.Origin.Close()
 	return errors.Join(err, g.Ledger.Close())
 }
 
+// stored reports whether the cache has a blob. Until the cache is open, it may have any.
 func (g *Gate) stored(d blobs.Digest) bool {
+	if g.Cache == nil {
+		return true
+	}
 	_, ok := g.Cache.Stat(context.Background(), d)
 	return ok
 }

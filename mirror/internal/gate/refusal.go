@@ -1,26 +1,29 @@
 package gate
 
 import (
+	"context"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/provenance"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
-// refusalRetry separates the attempts to persist refusals while writes fail.
-const refusalRetry = 10 * time.Second
+const (
+	// refusalRetry separates the attempts to persist refusals while writes fail.
+	refusalRetry = 10 * time.Second
+	// lastSaveTimeout bounds the attempt that Close makes.
+	lastSaveTimeout = 2 * time.Second
+)
 
-// storeRefusal stores that the origin has refused s at time t. The grants that a refusal overrides
-// are on disk, so it must outlast a restart even if that is full. The caller holds the lock of s.
+// storeRefusal stores that the origin has refused s at time t, in memory if the disk fails. The
+// caller holds the lock of s.
 func (g *Gate) storeRefusal(s subject, t time.Time) {
 	if g.store(s.refusal(), responses.Refusal(t)) {
 		return
 	}
 	if known, ok := g.unsaved.Peek(s); !ok || t.After(known) {
 		g.unsaved.Add(s, t)
-	}
-	if err := g.responses.Mark(s.refusal(), t); err != nil {
-		logger.Warnw("a refusal is kept only in memory; will retry", "scope", s.Scope, "error", err)
 	}
 	select {
 	case g.saveFailed <- struct{}{}:
@@ -30,11 +33,7 @@ func (g *Gate) storeRefusal(s subject, t time.Time) {
 
 // localRefusal returns the time of the refusal that this machine has stored for s.
 func (g *Gate) localRefusal(s subject) (t time.Time, ok bool) {
-	// A concurrent retry moves a refusal from each of these places to a later one.
-	t, ok = g.unsaved.Get(s)
-	if marked, found := g.responses.Marked(s.refusal()); found && marked.After(t) {
-		t, ok = marked, true
-	}
+	t, ok = g.unsaved.Get(s) // first, because a concurrent retry moves it to the disk
 	if r, found := g.responses.Get(s.refusal()); found && r.Time.After(t) {
 		t, ok = r.Time, true
 	}
@@ -51,7 +50,7 @@ func (g *Gate) retryRefusals() {
 		case <-g.saveFailed:
 		}
 		for job.Sleep(ctx, refusalRetry) {
-			if g.saveRefusals() && g.Ledger.Flush() {
+			if g.saveRefusals(ctx) {
 				break
 			}
 		}
@@ -59,9 +58,9 @@ func (g *Gate) retryRefusals() {
 }
 
 // saveRefusals persists the unsaved refusals, and reports whether it has succeeded.
-func (g *Gate) saveRefusals() bool {
+func (g *Gate) saveRefusals(ctx context.Context) bool {
 	for _, s := range g.unsaved.Keys() {
-		if !g.saveRefusal(s) {
+		if ctx.Err() != nil || !g.saveRefusal(s) {
 			return false
 		}
 	}
@@ -76,4 +75,21 @@ func (g *Gate) saveRefusal(s subject) bool {
 	}
 	g.unsaved.Remove(s)
 	return true
+}
+
+// reapplyRefusals ends the public grants that stored refusals override. The ledger may have failed
+// to persist that, and it alone decides what the peers in an open overlay get.
+func (g *Gate) reapplyRefusals() {
+	checked := map[string]bool{}
+	for _, d := range g.Ledger.Digests() {
+		for _, grant := range g.Ledger.Get(d).Grants {
+			if grant.Principal != provenance.Everyone || checked[grant.Scope] {
+				continue
+			}
+			checked[grant.Scope] = true
+			if t, ok := g.localRefusal(subject{grant.Scope, provenance.Everyone}); ok {
+				g.Ledger.Suspend(grant.Scope, provenance.Everyone, t)
+			}
+		}
+	}
 }

@@ -1,7 +1,8 @@
 // Package responses stores the small responses of origins for use during outages: which manifest a
 // tag names, which files a model has, who was refused.
 //
-// Each response is a JSON file whose modification time is when the origin last sent it.
+// Each response is a JSON file whose modification time is when the origin last sent it. A
+// refusal for which the disk has no room is a marker instead: an empty file with a suffix.
 package responses
 
 import (
@@ -71,6 +72,7 @@ func (k Key) For(principal string) Name {
 
 const (
 	privateSuffix   = ".private"
+	markerSuffix    = ".refusal"
 	blockSize       = 4096 // the least space that a file takes
 	maxDecisionSize = 64   // bytes of JSON
 )
@@ -109,7 +111,7 @@ func (s *Store) path(n Name) string {
 }
 
 func parseName(file string) (Name, bool) {
-	hex, private := strings.CutSuffix(file, privateSuffix)
+	hex, private := strings.CutSuffix(strings.TrimSuffix(file, markerSuffix), privateSuffix)
 	d, err := blobs.ParseDigest(hex)
 	return Name{d, private}, err == nil
 }
@@ -156,6 +158,11 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	s.evicting.RLock()
 	defer s.evicting.RUnlock()
 	path := s.path(n)
+	refusal := r.Status == http.StatusForbidden
+	if refusal && spaceOf(path+markerSuffix) > 0 {
+		path += markerSuffix
+		data = nil
+	}
 	if info, err := os.Stat(path); err == nil && info.ModTime().After(r.Time) && !info.ModTime().After(time.Now()) {
 		return nil, nil // a later request has finished first
 	}
@@ -178,8 +185,21 @@ func (s *Store) Put(n Name, r Response) (evicted []Name, err error) {
 	})
 	if writeErr != nil {
 		s.bytes.Add(spaceOf(path) - size)
+		if refusal {
+			writeErr = s.mark(n, r.Time)
+		}
 	}
 	return evicted, errors.Join(err, writeErr)
+}
+
+// mark creates the marker of a refusal at time t.
+func (s *Store) mark(n Name, t time.Time) error {
+	path := s.path(n) + markerSuffix
+	if err := os.WriteFile(path, nil, 0o600); err != nil {
+		return err
+	}
+	s.bytes.Add(blockSize)
+	return errors.Join(os.Chtimes(path, t, t), atomicfile.SyncDir(s.dir))
 }
 
 // spaceOf returns the space that a file takes, or 0 if it does not exist.
@@ -203,6 +223,9 @@ func (s *Store) makeRoom(size int64) (evicted []Name, err error) {
 
 // Get returns a response that has not expired. One that cannot be read is treated as absent.
 func (s *Store) Get(n Name) (r Response, ok bool) {
+	if marker, err := os.Stat(s.path(n) + markerSuffix); err == nil {
+		return Refusal(marker.ModTime()), true
+	}
 	info, err := os.Stat(s.path(n))
 	if err != nil || s.Expired(info.ModTime()) && info.Size() > maxDecisionSize {
 		return r, false
@@ -224,17 +247,18 @@ func (s *Store) Valid(r Response) bool {
 func (s *Store) Expired(t time.Time) bool { return time.Since(t) > s.ttl }
 
 // Remove deletes a response, and reports whether there was one.
-func (s *Store) Remove(n Name) bool {
+func (s *Store) Remove(n Name) (removed bool) {
 	s.writing[n.Digest[0]].Lock()
 	defer s.writing[n.Digest[0]].Unlock()
 	s.evicting.RLock()
 	defer s.evicting.RUnlock()
-	size := spaceOf(s.path(n))
-	if os.Remove(s.path(n)) != nil {
-		return false
+	for _, path := range []string{s.path(n), s.path(n) + markerSuffix} {
+		if size := spaceOf(path); size > 0 && os.Remove(path) == nil {
+			s.bytes.Add(-size)
+			removed = true
+		}
 	}
-	s.bytes.Add(-size)
-	return true
+	return removed
 }
 
 // Names yields the names of the responses that have not expired.
