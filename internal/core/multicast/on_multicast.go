@@ -18,7 +18,7 @@ func (c *Caster) OnMulticast(e env.Env, from idspace.ID, m *wire.Multicast) {
 		return
 	}
 	s := c.newState(e, from, m)
-	if !c.wellFormed(m) || !c.originMatches(e, from, s) || !c.register(s) {
+	if !c.wellFormed(m) || !c.originMatches(e, from, s) || !c.register(e.Now(), s) {
 		e.Send(from, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
 		return
 	}

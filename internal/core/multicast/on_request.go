@@ -41,7 +41,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	if r.Deadline != 0 {
 		s.deadline = min(r.Deadline, e.Now().Add(math.MaxUint32*time.Millisecond))
 	}
-	if !c.register(s) {
+	if !c.register(e.Now(), s) {
 		limit := fmt.Sprintf("the application has used its share of the %d multicasts that a node takes part in", 2*maxRunning)
 		e.Deliver(&env.Outcome{Call: r.Call, Status: env.Busy, RetryAfter: c.Router.RetryAfter(e), Error: limit})
 		return
@@ -69,7 +69,7 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 		Call: e.Rand().Uint64(), Prefix: r.Node[:], Digits: uint32(r.Digits), Level: uint32(r.Digits), Insertion: r.Insertion,
 	}
 	s := c.newState(e, c.cfg.Self, m)
-	if !c.register(s) {
+	if !c.register(e.Now(), s) {
 		e.Post(&env.Inserted{Node: r.Node, Insertion: r.Insertion, Failed: 1})
 		return
 	}

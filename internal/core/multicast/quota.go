@@ -43,13 +43,13 @@ func (c *Caster) hasRoom(p pool, app string) bool {
 }
 
 // register adds s to the known multicasts. It returns false if one of its pools has no room.
-func (c *Caster) register(s *multicastState) bool {
+func (c *Caster) register(now mono.Time, s *multicastState) bool {
 	for _, p := range c.poolsOf(s) {
 		if !c.hasRoom(p, s.appMessage().GetApp()) {
 			return false
 		}
 	}
-	c.expireEnded(s.deadline)
+	c.expireEnded(now)
 	c.evictEnded()
 	c.charge(s, 1)
 	c.multicasts[s.key] = s
@@ -83,11 +83,11 @@ func (c *Caster) evictEnded() {
 // late from a host that was suspended.
 const endedTTL = 24 * time.Hour
 
-// expireEnded removes the multicasts whose deadlines are more than endedTTL before latest.
-func (c *Caster) expireEnded(latest mono.Time) {
+// expireEnded removes the multicasts whose deadlines are more than endedTTL ago.
+func (c *Caster) expireEnded(now mono.Time) {
 	for len(c.order) > 0 {
 		s := c.multicasts[c.order[0]]
-		if !s.ended || latest.Sub(s.deadline) <= endedTTL {
+		if !s.ended || now.Sub(s.deadline) <= endedTTL {
 			return
 		}
 		delete(c.multicasts, c.order[0])

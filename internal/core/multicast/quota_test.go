@@ -2,8 +2,10 @@ package multicast
 
 import (
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -12,7 +14,7 @@ func TestSlowApplicationsLeaveRoomForOthers(t *testing.T) {
 	var key uint64
 	fill := func(m *wire.Multicast, first, last byte) (accepted int) {
 		for peer := first; peer <= last; peer++ {
-			for c.register(&multicastState{key: key, from: idspace.ID{peer}, msg: m}) {
+			for c.register(0, &multicastState{key: key, from: idspace.ID{peer}, msg: m}) {
 				key++
 				accepted++
 			}
@@ -48,6 +50,21 @@ func TestSlowApplicationsLeaveRoomForOthers(t *testing.T) {
 		}
 		if remembered != round*(maxEnded-1) || len(c.running) > 0 {
 			t.Errorf("round %d: %d ended multicasts were kept, and %d accounts remain", round, remembered, len(c.running))
+		}
+	}
+}
+
+func TestEndedMulticastsExpireByTheLocalClock(t *testing.T) {
+	var start mono.Time
+	for _, age := range []time.Duration{0, endedTTL, endedTTL + 1} {
+		c := New(Config{}.WithDefaults(), Deps{})
+		first := &multicastState{key: 1, msg: new(wire.Multicast), deadline: start}
+		c.register(start, first)
+		first.ended = true
+		c.charge(first, -1)
+		c.register(start.Add(age), &multicastState{key: 2, msg: new(wire.Multicast), deadline: start.Add(40 * endedTTL)})
+		if kept := c.multicasts[first.key] != nil; kept != (age <= endedTTL) {
+			t.Errorf("after %v: kept %t", age, kept)
 		}
 	}
 }

@@ -37,7 +37,7 @@ func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wi
 		return false
 	}
 	s.key = e.Rand().Uint64()
-	if m.Insertion != nil || !c.wellFormed(m) || !c.originMatches(e, from, s) || len(own.takenOver) == maxTakenOver || !c.register(s) {
+	if m.Insertion != nil || !c.wellFormed(m) || !c.originMatches(e, from, s) || len(own.takenOver) == maxTakenOver || !c.register(e.Now(), s) {
 		e.Send(from, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
 		return true
 	}
