@@ -176,6 +176,17 @@ func (b *Bootstrapper) AddNeighborSeed(p peer.ID) {
 	}
 }
 
+// IsGuess reports whether p is contacted only because it was found, for example at a former
+// address. It may belong to another overlay, so its refusal says nothing about this node.
+func (b *Bootstrapper) IsGuess(p peer.ID) bool {
+	if _, _, isSeed := b.seeds.get(records.IDOf(p)); isSeed || b.node.IsMember(p) {
+		return false
+	}
+	b.moves.mu.Lock()
+	defer b.moves.mu.Unlock()
+	return slices.ContainsFunc(b.moves.found, func(f foundNode) bool { return f.peer == p })
+}
+
 // foundNodes returns the found nodes that are admitted, and the recent ones that may yet be.
 func (b *Bootstrapper) foundNodes() (members, candidates []idspace.ID) {
 	b.moves.mu.Lock()

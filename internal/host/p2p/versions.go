@@ -142,7 +142,7 @@ func (n *Node) conflict(p peer.ID, theirs int) {
 func (n *Node) linkFailed(k *link, err error) {
 	n.bootstrap.LinkFailed(k.peer, err)
 	n.gate.Certificates.NoteRefusal(err)
-	if why := records.SecretRefusal(err); why != "" {
+	if why := records.SecretRefusal(err); why != "" && !n.bootstrap.IsGuess(k.peer) {
 		n.warnings.add(health.Condition{
 			Kind: "secret_refused", Severity: health.Error, Text: "another node has refused this one, because " + why,
 			Fix: "tapestry invite     # at a member; run what it prints on the node that lacks the secret",

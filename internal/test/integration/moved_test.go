@@ -144,6 +144,11 @@ func TestRejoinWithNewKeyAtFormerAddress(t *testing.T) {
 				if links := fresh.Status().Links; links != c.links {
 					t.Errorf("the new host has %d links, want %d", links, c.links)
 				}
+				for i, n := range f.nodes[:2] {
+					if hasCondition(n, "secret_refused") {
+						t.Errorf("node %d blames its own secret: %v", i, n.Status().Conditions)
+					}
+				}
 				f.stop(0)
 				f.stop(1)
 				f.move(1, 1)
