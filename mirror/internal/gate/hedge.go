@@ -12,9 +12,11 @@ import (
 const (
 	// grace is how long a client waits for an origin if something stored can take its place.
 	grace = 3 * time.Second
-	// maxCalls is the number of calls in flight to a host above which those that have been
-	// answered from the store are canceled.
+	// maxCalls is the number of calls in flight to a host above which a call is canceled when its
+	// last waiter leaves.
 	maxCalls = 256
+	// callBytes is about the memory of a call. Each such part of a request's body counts as a call.
+	callBytes = 64 << 10
 	// callTimeout bounds a request for metadata with all its round trips.
 	callTimeout = 2 * time.Minute
 )
@@ -22,34 +24,42 @@ const (
 var errClosed = errors.New("the mirror is shutting down")
 
 // call is a request to an origin. It runs to its end even if no client waits for it any longer, so
-// that a slow origin still updates what is stored.
+// that a slow origin still updates what is stored, unless its host has too many calls.
 type call[T any] struct {
 	began time.Time
-	// abandon cancels the call if its host has too many.
-	abandon func()
+	// shed cancels the call if its host has too many, and reports whether it has.
+	shed func() bool
+
+	mu       sync.Mutex
+	waiters  int
+	canceled bool
 
 	done   chan struct{}
 	result T
 	err    error
 }
 
-// start starts a call.
-func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *call[T] {
+// start starts a call that holds size bytes of a client's request. The caller is its first waiter.
+func start[T any](g *Gate, host string, size int, f func(context.Context) (T, error)) *call[T] {
 	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
-	c := &call[T]{began: time.Now(), done: make(chan struct{})}
-	c.abandon = func() {
-		if g.calls.add(host, 0) > maxCalls {
-			cancel()
+	c := &call[T]{began: time.Now(), waiters: 1, done: make(chan struct{})}
+	c.shed = func() bool {
+		if g.calls.add(host, 0) <= maxCalls {
+			return false
 		}
+		cancel()
+		return true
 	}
+	weight := 1 + size/callBytes
+	g.calls.add(host, weight)
 	started := g.group.Go(func() {
 		defer close(c.done)
 		defer cancel()
-		g.calls.add(host, 1)
-		defer g.calls.add(host, -1)
+		defer g.calls.add(host, -weight)
 		c.result, c.err = f(ctx)
 	})
 	if !started {
+		g.calls.add(host, -weight)
 		cancel()
 		c.err = errClosed
 		close(c.done)
@@ -57,15 +67,36 @@ func start[T any](g *Gate, host string, f func(context.Context) (T, error)) *cal
 	return c
 }
 
-// await waits for the call. If the origin is unavailable or takes longer than staleAfter, await
-// calls fallback, and reports whether that has handled the request. Otherwise the call's result
-// applies.
+// join adds a waiter. It returns false if the call has been canceled.
+func (c *call[T]) join() bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if c.canceled {
+		return false
+	}
+	c.waiters++
+	return true
+}
+
+// leave removes a waiter.
+func (c *call[T]) leave() {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.waiters--
+	if c.waiters == 0 && !c.finished() {
+		c.canceled = c.shed()
+	}
+}
+
+// await waits for the call, and then leaves it. If the origin is unavailable or takes longer than
+// staleAfter, await calls fallback, and reports whether that has handled the request. Otherwise the
+// call's result applies.
 func (c *call[T]) await(ctx context.Context, staleAfter time.Duration, fallback func() bool) (result T, handled bool, err error) {
+	defer c.leave()
 	select {
 	case <-c.done:
 	case <-time.After(staleAfter):
 		if !c.finished() && fallback() {
-			c.abandon()
 			return result, true, nil
 		}
 	case <-ctx.Done():

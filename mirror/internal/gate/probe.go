@@ -13,12 +13,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
 )
 
-// startCheck asks the origin for its consent, unless the request has already done so.
+// startCheck asks the origin for its consent, unless the request has already done so. The
+// caller becomes a waiter of the call.
 func (r *request) startCheck() *call[Consent] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if r.check == nil {
-		r.check = start(r.gate, r.Host, func(ctx context.Context) (consent Consent, err error) {
+	if r.check == nil || !r.check.join() {
+		r.check = start(r.gate, r.Host, 0, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
 				consent, err = r.probe(ctx, c)

@@ -114,7 +114,7 @@ func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
 	result, stale, err := c.await(ctx, staleAfter, recall)
 	if found && staleAfter > 0 && errors.Is(err, origin.ErrUnreachable) {
 		// Other requests have failed, but this one has not been sent.
-		c = start(g, q.Host, func(ctx context.Context) (Result, error) { return g.ask(origin.WithoutBreaker(ctx), q) })
+		c = start(g, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) { return g.ask(origin.WithoutBreaker(ctx), q) })
 		result, stale, err = c.await(ctx, staleAfter, func() bool { return true })
 	}
 	if stale && c.finished() && !origin.Unavailable(c.err) { // during the search for a stored response
@@ -181,10 +181,10 @@ func (g *Gate) joinQuery(q Query) *call[Result] {
 	g.mu.Lock()
 	defer g.mu.Unlock()
 	key := queryKey{q.Key, q.Client}
-	if c, ok := g.queries[key]; ok && time.Since(c.began) < joinWindow {
+	if c, ok := g.queries[key]; ok && time.Since(c.began) < joinWindow && c.join() {
 		return c
 	}
-	g.queries[key] = start(g, q.Host, func(ctx context.Context) (Result, error) {
+	g.queries[key] = start(g, q.Host, len(q.Key.Body), func(ctx context.Context) (Result, error) {
 		result, err := g.ask(ctx, q)
 		g.mu.Lock()
 		defer g.mu.Unlock()
