@@ -33,6 +33,8 @@ type OverlayInfo struct {
 	Token string `json:"token,omitempty"`
 	// Unconfirmed means that no join with the token has succeeded yet.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
+	// Rotated means that a secret of that token has been retired, so the token must not restore it.
+	Rotated bool `json:"rotated,omitempty"`
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
 	External bool `json:"external,omitempty"`
@@ -81,6 +83,22 @@ func (o *Overlay) UseToken(t token.Token) error {
 	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true}
 	o.Secrets = t.Secrets
 	return records.CheckSecrets(t.Secrets)
+}
+
+// NoteRotation compares the secrets with those of t, if that is the last token. It reports whether
+// Rotated has changed, which the caller must then save.
+func (o *Overlay) NoteRotation(t *token.Token) (changed bool) {
+	if !o.hasUsed(t) {
+		return false
+	}
+	before := o.Rotated
+	o.Rotated = slices.ContainsFunc(t.Secrets, func(s string) bool { return !slices.Contains(o.Secrets, s) })
+	return o.Rotated != before
+}
+
+// hasUsed reports whether t is the token with which the node has last joined.
+func (o *Overlay) hasUsed(t *token.Token) bool {
+	return t != nil && t.Fingerprint() == o.Token && !o.Unconfirmed
 }
 
 // NetworkFor returns the overlay's name, which the setting must not contradict unless it has its

@@ -52,6 +52,7 @@ type Program struct {
 	Member  bool // an earlier run has been in the overlay
 
 	dir    string
+	token  *token.Token // of the request, if it has a valid one
 	info   programInfo
 	unlock func() error
 }
@@ -113,12 +114,11 @@ func (p *Program) loadOverlay(r Request) (err error) {
 	if *o, err = ReadOverlay(p.dir); err != nil {
 		return err
 	}
-	var given *token.Token
 	if t, err := token.Parse(r.Token); err == nil { // useToken reports an invalid one.
-		given = &t
+		p.token = &t
 	}
-	o.Inspect(given)
-	if err := o.CheckRepair(given); err != nil {
+	o.Inspect(p.token)
+	if err := o.CheckRepair(p.token); err != nil {
 		return err
 	}
 	if err := o.Damage(); err != nil && r.Token == "" && r.Secret == nil {
@@ -235,6 +235,7 @@ func (p *Program) Commit(secrets []string) error {
 		o.Secrets = secrets
 		o.Unconfirmed = false
 		o.External = false
+		o.NoteRotation(p.token)
 		if _, err := o.Save(); err != nil {
 			return err
 		}
@@ -250,7 +251,13 @@ func (p *Program) SaveSecrets(secrets []string) error {
 	if err := checkStorable(secrets); err != nil {
 		return err
 	}
-	return writeFile(p.Overlay.Path, secretText(secrets))
+	o := p.Overlay
+	o.Secrets = secrets
+	o.NoteRotation(p.token)
+	if err := o.SaveInfo(); err != nil {
+		return err
+	}
+	return writeFile(o.Path, secretText(secrets))
 }
 
 // Close closes the datastore and releases the lock.

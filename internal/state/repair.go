@@ -12,6 +12,8 @@ import (
 	"runtime"
 	"slices"
 	"strings"
+	"unicode"
+	"unicode/utf8"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
@@ -37,8 +39,11 @@ func isDamage(err error) bool {
 	return err != nil && !access
 }
 
-// isBlank reports whether a file is empty or zero-filled, as a power failure can leave it.
-func isBlank(data []byte) bool { return len(bytes.Trim(data, "\x00 \r\n")) == 0 }
+// blank holds the characters that a power failure can leave in place of a file's contents.
+const blank = "\x00 \r\n"
+
+// isBlank reports whether a file is empty or zero-filled.
+func isBlank(data []byte) bool { return len(bytes.Trim(data, blank)) == 0 }
 
 // keepDamaged copies a damaged file that is about to be replaced, unless it is empty.
 func keepDamaged(path string) error {
@@ -103,12 +108,38 @@ func (o *Overlay) Damage() error {
 	return nil
 }
 
-// CheckRepair refuses to repair OverlayFile with a token that contradicts an intact secret. Only
-// that file could show whether the token is new, or older than a rotation of the secret.
+// CheckRepair refuses a repair with t that could bring back a retired secret.
 func (o *Overlay) CheckRepair(t *token.Token) error {
-	if t == nil || o.infoDamage == nil || o.SecretDamaged {
-		return nil
+	switch {
+	case o.SecretDamaged && o.hasUsed(t):
+		return o.checkSecretRepair(t)
+	case !o.SecretDamaged && o.infoDamage != nil && t != nil:
+		return o.checkInfoRepair(t)
 	}
+	return nil
+}
+
+// checkSecretRepair checks a token that is left over from an earlier start. A crash truncates or
+// garbles a file, so any other text is an operator's mistake, perhaps during a rotation.
+func (o *Overlay) checkSecretRepair(t *token.Token) error {
+	text, _ := ReadText(o.Path)
+	text = strings.Trim(text, blank)
+	edited := !strings.ContainsFunc(text, isBinary) && !bytes.HasPrefix(secretText(t.Secrets), []byte(text))
+	if _, err := ReadSecrets(o.Path); err != nil && edited {
+		return fmt.Errorf("%w; correct the file, or start with a new token from a member", err)
+	}
+	if o.Rotated {
+		return fmt.Errorf("%s is empty or damaged, and the secret has been rotated since this token was used: "+
+			"start with a new token from a member, or copy the file from one", o.Path)
+	}
+	return nil
+}
+
+func isBinary(r rune) bool { return r == utf8.RuneError || unicode.IsControl(r) && !unicode.IsSpace(r) }
+
+// checkInfoRepair refuses a token that contradicts an intact secret. Only OverlayFile could show
+// whether the token is new, or older than a rotation of the secret.
+func (o *Overlay) checkInfoRepair(t *token.Token) error {
 	stored, err := ReadSecrets(o.Path)
 	if err != nil || slices.Contains(t.Secrets, stored[0]) {
 		return nil

@@ -102,3 +102,31 @@ func TestRepairKeepsIntactSecret(t *testing.T) {
 	}
 	must(t, runProgram(t, dir, homeToken.Encode()))
 }
+
+func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
+	dir := t.TempDir()
+	path := filepath.Join(dir, secretFile)
+	request := Request{Dir: dir, Token: homeToken.Encode(), Network: "main", DefaultNetwork: "main"}
+	must(t, runProgram(t, dir, request.Token))
+	must(t, os.WriteFile(path, []byte("\x01\xfe\x00\x02"), 0o600))
+	must(t, runProgram(t, dir, request.Token))
+
+	p, err := OpenProgram(request)
+	must(t, err)
+	current := homeToken
+	current.Secrets = []string{rand.Text()}
+	must(t, errors.Join(p.SaveSecrets(current.Secrets), p.Close()))
+	for _, damaged := range []string{"", "short\n", "\x01\xfe\x00\x02"} {
+		must(t, os.WriteFile(path, []byte(damaged), 0o600))
+		if err := runProgram(t, dir, request.Token); err == nil || !strings.Contains(err.Error(), "a new token") {
+			t.Errorf("the secret is %q: got %v, want advice", damaged, err)
+		}
+	}
+	request.Token = current.Encode()
+	p, err = OpenProgram(request)
+	must(t, err)
+	must(t, errors.Join(p.Commit(p.Overlay.Secrets), p.Close()))
+	if saved, err := ReadSecrets(path); err != nil || !slices.Equal(saved, current.Secrets) {
+		t.Errorf("after a repair with a new token: %q, %v", saved, err)
+	}
+}

@@ -71,10 +71,6 @@ func summarize(err error) string {
 }
 
 func (w *configWatcher) check(s *settings) {
-	if slices.ContainsFunc(w.files, isStream) { // Reading would block, or consume the data.
-		w.invalid = nil
-		return
-	}
 	stamp := stampOf(w.files)
 	if s == w.settings && stamp == w.stamp && (w.invalid == nil || time.Since(w.checked) < recheckInterval) {
 		return
@@ -84,11 +80,27 @@ func (w *configWatcher) check(s *settings) {
 		return
 	}
 	defer w.d.rereadMu.Unlock()
-	cfg, _, err := w.d.prepareNext()
-	w.settings, w.stamp, w.checked, w.invalid = s, stamp, time.Now(), err
+	w.settings = s
+	w.stamp = stamp
+	w.invalid = w.validate()
+	w.checked = time.Now()
+}
+
+// validate returns the error of the next start. It opens no stream, because reading one would
+// block, or consume the data.
+func (w *configWatcher) validate() error {
+	if isStream(w.d.cfg.File) {
+		return nil
+	}
+	cfg, err := w.d.loadConfig()
 	if cfg.State != "" {
 		w.files = inputFiles(cfg)
 	}
+	if err != nil || slices.ContainsFunc(w.files, isStream) {
+		return err
+	}
+	_, err = w.d.prepareNext(cfg)
+	return err
 }
 
 // inputFiles returns the paths of the files that prepare reads. Some are empty.

@@ -120,7 +120,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 		d.health.Register("process", opts.Conditions)
 	}
 	for _, step := range []func() error{
-		d.openState, d.openPlan, d.openStore, d.checkBuffers, d.openHost,
+		d.openState, d.openPlan, d.openStore, d.saveRotation, d.checkBuffers, d.openHost,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 		d.watchConfig, d.startWatcher,
 	} {

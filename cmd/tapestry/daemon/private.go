@@ -126,6 +126,22 @@ func (d *Daemon) confirmToken() error {
 	})
 }
 
+// saveRotation records that the token in the settings is out of date, if it is. That keeps it from
+// replacing a damaged secret with a retired one.
+func (d *Daemon) saveRotation() error {
+	d.reloadMu.Lock()
+	changed := d.private.NoteRotation(d.initial.token)
+	d.reloadMu.Unlock()
+	if !changed {
+		return nil
+	}
+	return d.writeOrRetry(state.OverlayFile, func() error {
+		d.reloadMu.Lock()
+		defer d.reloadMu.Unlock()
+		return d.private.SaveInfo()
+	})
+}
+
 // discardToken deletes a new token that the overlay has rejected, if it has been stored.
 func (d *Daemon) discardToken() error {
 	d.reloadMu.Lock()

@@ -47,7 +47,11 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	if now == nil {
 		return reply, errors.New("the daemon has not started")
 	}
-	_, next, err := d.prepareNext()
+	var next *plan
+	cfg, err := d.loadConfig()
+	if err == nil {
+		next, err = d.prepareNext(cfg)
+	}
 	if err == nil {
 		reply.Applied, err = d.apply(now.plan, next)
 	}
@@ -67,18 +71,13 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	return reply, nil
 }
 
-// prepareNext reads the configuration as the next start would.
-func (d *Daemon) prepareNext() (config.Config, *plan, error) {
-	cfg, err := d.loadConfig()
-	if err != nil {
-		return cfg, nil, err
-	}
+// prepareNext validates cfg as the next start would.
+func (d *Daemon) prepareNext(cfg config.Config) (*plan, error) {
 	running := predecessor{socket: d.cfg.ControlSocket(), ports: d.ports()}
 	if cfg.JoinFile == d.cfg.JoinFile && isStream(cfg.JoinFile) {
 		running.token = d.initial.token
 	}
-	next, err := prepare(cfg, running)
-	return cfg, next, err
+	return prepare(cfg, running)
 }
 
 // apply replaces the plan now by next, and returns the settings whose changes have taken effect.
@@ -98,6 +97,9 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	rotated, err := d.applyOverlaySecrets(shared)
 	if err != nil {
 		return nil, err
+	}
+	if err := d.saveRotation(); err != nil { // The new secrets are in effect all the same.
+		d.log.Error("cannot record the rotation of the secret", "error", err)
 	}
 	changed := slices.DeleteFunc(config.Changed(now.cfg, next.cfg), func(key string) bool { return !isReloadable(key) || slices.Contains(deferred, key) })
 	if !reflect.DeepEqual(now.fileSeeds, next.fileSeeds) {

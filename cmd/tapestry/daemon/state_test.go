@@ -9,6 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"time"
 
@@ -172,6 +173,62 @@ func TestRestoredState(t *testing.T) {
 		f.must(saved.LoadSecrets())
 		if saved.Network != "home" || saved.Secrets[0] != secret {
 			t.Errorf("after %q: %+v", damage, saved)
+		}
+	}
+}
+
+// The token of the first start stays in the settings, as it does in tapestry.env.
+func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
+	t.Parallel()
+	for name, apply := range map[string]func(*stateFixture) error{
+		"reload": func(f *stateFixture) error {
+			_, err := f.d.Reread()
+			return err
+		},
+		"restart": (*stateFixture).restart,
+	} {
+		t.Run(name, func(t *testing.T) {
+			member, f := newStateFixture(t), newStateFixture(t)
+			retired, current := tapestry.NewSecret(), tapestry.NewSecret()
+			saveFile(t, filepath.Join(member.cfg.State, "secret"), retired+"\n"+current)
+			f.must(member.restart())
+			f.cfg.Join = token.Token{Network: tapestry.DefaultNetwork, Secrets: []string{retired}, Seeds: member.d.Addrs()}.Encode()
+			f.must(f.restart())
+			path := filepath.Join(f.cfg.State, "secret")
+			saveFile(t, path, retired+"\nshort\n")
+			if _, err := f.d.Reread(); err == nil || !strings.Contains(err.Error(), "correct the file") {
+				t.Errorf("reload of a mistyped secret: %v", err)
+			}
+			saveFile(t, path, current+"\n")
+			f.must(apply(f))
+			saveFile(t, path, "")
+			if err := apply(f); err == nil || !strings.Contains(err.Error(), "has been rotated") {
+				t.Errorf("with an empty file after the rotation: %v", err)
+			}
+		})
+	}
+}
+
+// A watcher that opened the pipe would block, and with it every reload.
+func TestConfigWatcherOpensNoPipe(t *testing.T) {
+	t.Chdir(t.TempDir())
+	saveConfig(t, "")
+	d, err := startSaved()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	if err := syscall.Mkfifo("pipe", 0o600); err != nil {
+		t.Fatal(err)
+	}
+	w := &configWatcher{d: d, files: inputFiles(d.cfg)}
+	for _, c := range []struct {
+		text  string
+		valid bool
+	}{{"http: 127.0.0.1:0\nhttp_token_file: pipe", true}, {"http_token_file: pipe\ntypo: 1", false}, {"", true}} {
+		saveConfig(t, c.text)
+		if err := w.validate(); (err == nil) != c.valid {
+			t.Errorf("%q: got %v, want valid: %t", c.text, err, c.valid)
 		}
 	}
 }
