@@ -32,7 +32,12 @@ const maxProbes = 5
 
 // Examine collects the readings that tapestry doctor checks.
 func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.ExamineReply, error) {
-	machine := Machine(a.d.cfg)
+	cfg := a.d.cfg
+	if s := a.d.settings.Load(); s != nil { // A reload may have changed the seeds.
+		cfg.Seed = s.plan.cfg.Seed
+		cfg.SeedFile = s.plan.cfg.SeedFile
+	}
+	machine := Machine(cfg)
 	for i, r := range machine.Routes {
 		machine.Routes[i].Open = a.d.hasQUICConn(r.Seed)
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 )
 
@@ -131,16 +132,35 @@ func (p *plan) addListener(setting, address string, retried bool) error {
 	}
 	p.listeners = append(p.listeners, l)
 	if retried && l.addr.Port() != 0 {
+		p.retried = append(p.retried, l)
 		return nil
 	}
+	return p.tryListen(l, address)
+}
+
+// tryListen checks that a start could open l, whose setting has the given address.
+func (p *plan) tryListen(l listener, address string) error {
 	if p.running.holds(l) {
 		address = netip.AddrPortFrom(l.addr.Addr(), 0).String()
 	}
 	probe, err := net.Listen("tcp", address)
 	if err != nil {
-		return fmt.Errorf("%s: %w", setting, err)
+		return fmt.Errorf("%s: %w", l.setting, err)
 	}
 	return probe.Close()
+}
+
+// portWarnings returns a warning for each port without which the daemon would start.
+func (p *plan) portWarnings() (all []health.Condition) {
+	for _, l := range p.retried {
+		if err := p.tryListen(l, l.addr.String()); err != nil {
+			all = append(all, health.Condition{
+				Kind: "port_unavailable", Subject: l.addr.String(), Severity: health.Warning, Text: err.Error(),
+				Fix: "free the port, or correct the address; the daemon would start without it, and keep retrying",
+			})
+		}
+	}
+	return all
 }
 
 func (p *plan) checkSocket() error {
@@ -156,6 +176,9 @@ func (p *plan) checkSocket() error {
 	stateDir, _ := filepath.Abs(p.cfg.State)
 	if below, _ := filepath.Rel(dir, stateDir); err == nil && !filepath.IsLocal(below) { // Otherwise the daemon creates dir.
 		_, err = os.Stat(dir)
+	}
+	if err == nil {
+		err = checkWritable(dir)
 	}
 	if err != nil {
 		return fmt.Errorf("control socket: %w", err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -36,6 +37,7 @@ type plan struct {
 	options     []tapestry.Option // those that depend on the settings alone
 	services    forward.Settings
 	listeners   []listener
+	retried     []listener // those that need not be available at the start
 }
 
 // A predecessor is a running daemon, whose socket and ports a restart would free.
@@ -73,7 +75,7 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 	if err != nil {
 		return nil, err
 	}
-	return append(p.warnings(), accessConditions(p.access)...), nil
+	return slices.Concat(p.warnings(), p.portWarnings(), accessConditions(p.access)), nil
 }
 
 func (p *plan) readSeeds() (err error) {
@@ -94,6 +96,9 @@ var errNoState = fmt.Errorf("%w: %w", tapestry.ErrOption, config.ErrNoState)
 func (p *plan) readState() (err error) {
 	if p.cfg.State == "" {
 		return errNoState
+	}
+	if err := checkCreatable(p.cfg.State); err != nil {
+		return fmt.Errorf("state: %w", err)
 	}
 	p.self, err = state.Check(p.cfg.State)
 	return err
@@ -157,6 +162,9 @@ func (p *plan) checkMirror() error {
 	cfg, err := mirrorConfig(p.cfg, p.access)
 	if err != nil {
 		return err
+	}
+	if err := checkCreatable(cfg.Folder); err != nil {
+		return fmt.Errorf("mirror: %w", err)
 	}
 	return cfg.Check()
 }

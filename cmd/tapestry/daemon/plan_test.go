@@ -157,6 +157,57 @@ func TestStartReloadAndCheckAgree(t *testing.T) {
 	}
 }
 
+// Root may write to any directory, so some of these are valid for it.
+func TestStartAndCheckAgreeOnDirectories(t *testing.T) {
+	t.Chdir(t.TempDir())
+	saveConfig(t, "")
+	saveFile(t, "mirror", "")
+	if err := errors.Join(os.Mkdir("closed", 0o500), os.Symlink("missing", "dangling")); err != nil {
+		t.Fatal(err)
+	}
+	for name, change := range map[string]func(*config.Config){
+		"new state":          func(c *config.Config) { c.State = "a/b/c" },
+		"closed parent":      func(c *config.Config) { c.State = "closed/a/b" },
+		"dangling link":      func(c *config.Config) { c.State = "dangling" },
+		"below a link":       func(c *config.Config) { c.State = "dangling/a" },
+		"below a file":       func(c *config.Config) { c.State = "mirror/a" },
+		"closed socket":      func(c *config.Config) { c.Socket = "closed/socket" },
+		"file for the cache": func(c *config.Config) { c.Mirror = "127.0.0.1:0" },
+	} {
+		cfg, err := loadSaved()
+		if err != nil {
+			t.Fatal(err)
+		}
+		change(&cfg)
+		_, check := Check(t.Context(), cfg, "")
+		d, start := Start(cfg, Options{Version: "test", Log: slog.New(slog.DiscardHandler)})
+		if start == nil {
+			d.Close()
+		}
+		if (check == nil) != (start == nil) {
+			t.Errorf("%s: check: %v; start: %v", name, check, start)
+		}
+	}
+}
+
+func TestCheckWarnsOfBusyConnectPort(t *testing.T) {
+	t.Chdir(t.TempDir())
+	busy, err := net.Listen("tcp", "127.0.0.1:0")
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer busy.Close()
+	saveConfig(t, fmt.Sprintf("private: true\nconnect: [busy=%s, free=%s]", busy.Addr(), freeAddress(t)))
+	cfg, err := loadSaved()
+	if err != nil {
+		t.Fatal(err)
+	}
+	warnings, err := Check(t.Context(), cfg, "")
+	if err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0].Text, "connect: busy: ") {
+		t.Errorf("got %v, %v; want one warning", warnings, err)
+	}
+}
+
 // freeAddress returns a loopback address with a port that the kernel does not assign by itself.
 func freeAddress(t *testing.T) string {
 	t.Helper()
