@@ -326,7 +326,7 @@ func (n *Node) troubles() (all []Condition) {
 	if err := n.overlay.JoinError(); err != nil {
 		c := Condition{
 			Kind: "join_failed", Severity: health.Critical, Text: fmt.Sprintf("the last try to join an overlay has failed: %v", err),
-			Fix: "check the seeds and the firewall; the daemon joins when a seed responds",
+			Fix: "check the seeds and the firewall, or use a new token if their addresses have changed; the daemon keeps trying",
 		}
 		if errors.Is(err, ErrNotAdmitted) {
 			c.Fix = "join with a new token (tapestry invite) or certificate (tapestry admit)"

@@ -58,7 +58,7 @@ A file replaces PATH only when complete. If PATH is a directory, the file is put
 its GUID.
 
 A folder is restored in PATH. Extra files are kept and reported, private files stay private, and
-a failed entry does not stop the others.
+a failed entry does not stop the others. Without PATH, a pipe gets only the folder's manifest.
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has

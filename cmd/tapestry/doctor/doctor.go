@@ -48,7 +48,9 @@ type Finding struct {
 func Judge(r Readings) (all []Finding) {
 	d := r.Daemon
 	if d == nil {
-		all = append(all, Finding{"daemon", Unknown, "not running; the remaining checks need a daemon", []string{"sudo systemctl start tapestry"}})
+		all = append(all, Finding{"daemon", Unknown, "not running, so only this host is checked", []string{
+			"sudo systemctl start tapestry     # or however this daemon is started",
+		}})
 		return append(append(all, buffers(r.Machine)), routes(r.Machine, nil)...)
 	}
 	all = append(all, state(d.Status)...)
