@@ -2,6 +2,8 @@ package state
 
 import (
 	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -33,8 +35,9 @@ type OverlayInfo struct {
 	Token string `json:"token,omitempty"`
 	// Unconfirmed means that no join with the token has succeeded yet.
 	Unconfirmed bool `json:"unconfirmed,omitempty"`
-	// Rotated means that a secret of that token has been retired, so the token must not restore it.
-	Rotated bool `json:"rotated,omitempty"`
+	// InUse has the digests of the secrets that were last in effect, if there is a Token. It keeps
+	// that token from replacing a lost file with a retired secret.
+	InUse []string `json:"in_use,omitempty"`
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
 	External bool `json:"external,omitempty"`
@@ -85,15 +88,27 @@ func (o *Overlay) UseToken(t token.Token) error {
 	return records.CheckSecrets(t.Secrets)
 }
 
-// NoteRotation compares the secrets with those of t, if that is the last token. It reports whether
-// Rotated has changed, which the caller must then save.
-func (o *Overlay) NoteRotation(t *token.Token) (changed bool) {
-	if !o.hasUsed(t) {
+// NoteSecrets updates InUse, and reports whether that has changed and must be saved.
+func (o *Overlay) NoteSecrets() (changed bool) {
+	if o.Token == "" || o.Unconfirmed || o.External {
 		return false
 	}
-	before := o.Rotated
-	o.Rotated = slices.ContainsFunc(t.Secrets, func(s string) bool { return !slices.Contains(o.Secrets, s) })
-	return o.Rotated != before
+	before := o.InUse
+	o.InUse = nil
+	for _, s := range o.Secrets {
+		o.InUse = append(o.InUse, digestOf(s))
+	}
+	return !slices.Equal(before, o.InUse)
+}
+
+// isRetired reports whether secret is known to be no longer in effect.
+func (o *Overlay) isRetired(secret string) bool {
+	return len(o.InUse) > 0 && !slices.Contains(o.InUse, digestOf(secret))
+}
+
+func digestOf(secret string) string {
+	sum := sha256.Sum256([]byte("tapestry secret in use\n" + secret))
+	return hex.EncodeToString(sum[:8])
 }
 
 // hasUsed reports whether t is the token with which the node has last joined.
@@ -141,6 +156,7 @@ func (o *Overlay) Save() (backup string, err error) {
 		logger.Warnw("replaced a damaged file", "path", o.Path)
 		o.SecretDamaged = false
 	}
+	o.NoteSecrets()
 	return backup, o.SaveInfo()
 }
 

@@ -52,7 +52,6 @@ type Program struct {
 	Member  bool // an earlier run has been in the overlay
 
 	dir    string
-	token  *token.Token // of the request, if it has a valid one
 	info   programInfo
 	unlock func() error
 }
@@ -114,11 +113,12 @@ func (p *Program) loadOverlay(r Request) (err error) {
 	if *o, err = ReadOverlay(p.dir); err != nil {
 		return err
 	}
+	var given *token.Token
 	if t, err := token.Parse(r.Token); err == nil { // useToken reports an invalid one.
-		p.token = &t
+		given = &t
 	}
-	o.Inspect(p.token)
-	if err := o.CheckRepair(p.token); err != nil {
+	o.Inspect(given)
+	if err := o.CheckRepair(given); err != nil {
 		return err
 	}
 	if err := o.Damage(); err != nil && r.Token == "" && r.Secret == nil {
@@ -235,7 +235,6 @@ func (p *Program) Commit(secrets []string) error {
 		o.Secrets = secrets
 		o.Unconfirmed = false
 		o.External = false
-		o.NoteRotation(p.token)
 		if _, err := o.Save(); err != nil {
 			return err
 		}
@@ -253,7 +252,7 @@ func (p *Program) SaveSecrets(secrets []string) error {
 	}
 	o := p.Overlay
 	o.Secrets = secrets
-	o.NoteRotation(p.token)
+	o.NoteSecrets()
 	if err := o.SaveInfo(); err != nil {
 		return err
 	}

@@ -111,7 +111,7 @@ func (o *Overlay) Damage() error {
 // CheckRepair refuses a repair with t that could bring back a retired secret.
 func (o *Overlay) CheckRepair(t *token.Token) error {
 	switch {
-	case o.SecretDamaged && o.hasUsed(t):
+	case (o.SecretDamaged || !o.HasSecret && !o.External) && o.hasUsed(t):
 		return o.checkSecretRepair(t)
 	case !o.SecretDamaged && o.infoDamage != nil && t != nil:
 		return o.checkInfoRepair(t)
@@ -128,8 +128,8 @@ func (o *Overlay) checkSecretRepair(t *token.Token) error {
 	if _, err := ReadSecrets(o.Path); err != nil && edited {
 		return fmt.Errorf("%w; correct the file, or start with a new token from a member", err)
 	}
-	if o.Rotated {
-		return fmt.Errorf("%s is empty or damaged, and the secret has been rotated since this token was used: "+
+	if slices.ContainsFunc(t.Secrets, o.isRetired) {
+		return fmt.Errorf("%s is missing or damaged, and the secret has been rotated since this token was used: "+
 			"start with a new token from a member, or copy the file from one", o.Path)
 	}
 	return nil

@@ -111,13 +111,16 @@ func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
 	must(t, os.WriteFile(path, []byte("\x01\xfe\x00\x02"), 0o600))
 	must(t, runProgram(t, dir, request.Token))
 
-	p, err := OpenProgram(request)
+	p, err := OpenProgram(Request{Dir: dir, Network: "main", DefaultNetwork: "main"}) // without the token
 	must(t, err)
 	current := homeToken
 	current.Secrets = []string{rand.Text()}
 	must(t, errors.Join(p.SaveSecrets(current.Secrets), p.Close()))
-	for _, damaged := range []string{"", "short\n", "\x01\xfe\x00\x02"} {
+	for _, damaged := range []string{"", "short\n", "\x01\xfe\x00\x02", "missing"} {
 		must(t, os.WriteFile(path, []byte(damaged), 0o600))
+		if damaged == "missing" {
+			must(t, os.Remove(path))
+		}
 		if err := runProgram(t, dir, request.Token); err == nil || !strings.Contains(err.Error(), "a new token") {
 			t.Errorf("the secret is %q: got %v, want advice", damaged, err)
 		}

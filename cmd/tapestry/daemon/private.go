@@ -126,11 +126,10 @@ func (d *Daemon) confirmToken() error {
 	})
 }
 
-// saveRotation records that the token in the settings is out of date, if it is. That keeps it from
-// replacing a damaged secret with a retired one.
+// saveRotation records which secrets are in effect, if they have changed.
 func (d *Daemon) saveRotation() error {
 	d.reloadMu.Lock()
-	changed := d.private.NoteRotation(d.initial.token)
+	changed := d.private.NoteSecrets()
 	d.reloadMu.Unlock()
 	if !changed {
 		return nil

@@ -186,6 +186,13 @@ func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
 			return err
 		},
 		"restart": (*stateFixture).restart,
+		"restart without the token": func(f *stateFixture) error {
+			join := f.cfg.Join
+			f.cfg.Join = ""
+			_ = f.restart() // fails without a secret
+			f.cfg.Join = join
+			return f.restart()
+		},
 	} {
 		t.Run(name, func(t *testing.T) {
 			member, f := newStateFixture(t), newStateFixture(t)
@@ -204,6 +211,10 @@ func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
 			saveFile(t, path, "")
 			if err := apply(f); err == nil || !strings.Contains(err.Error(), "has been rotated") {
 				t.Errorf("with an empty file after the rotation: %v", err)
+			}
+			f.must(os.Remove(path))
+			if err := apply(f); err == nil || !strings.Contains(err.Error(), "has been rotated") {
+				t.Errorf("without a file after the rotation: %v", err)
 			}
 		})
 	}
