@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"net"
 	"net/netip"
@@ -150,10 +151,17 @@ func (p *plan) tryListen(l listener, address string) error {
 	return probe.Close()
 }
 
-// portWarnings returns a warning for each port without which the daemon would start.
-func (p *plan) portWarnings() (all []health.Condition) {
+// portWarnings returns a warning for each port without which the daemon would start. current has
+// the conditions of the running daemon, which knows best about the ports that it has tried.
+func (p *plan) portWarnings(current []health.Condition) (all []health.Condition) {
 	for _, l := range p.retried {
-		if err := p.tryListen(l, l.addr.String()); err != nil {
+		err := p.tryListen(l, l.addr.String())
+		for _, c := range current {
+			if c.Kind == "port_unavailable" && strings.HasSuffix(c.Subject, "="+l.addr.String()) {
+				err = errors.New(c.Text)
+			}
+		}
+		if err != nil {
 			all = append(all, health.Condition{
 				Kind: "port_unavailable", Subject: l.addr.String(), Severity: health.Warning, Text: err.Error(),
 				Fix: "free the port, or correct the address; the daemon would start without it, and keep retrying",

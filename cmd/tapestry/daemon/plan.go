@@ -67,15 +67,16 @@ func prepare(cfg config.Config, running predecessor) (*plan, error) {
 // writes nothing, and does not open the datastore.
 func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Condition, error) {
 	running := predecessor{socket: socket}
+	var status control.StatusReply
 	if socket != "" { // Without a response, any busy port may be the daemon's.
-		status, _ := control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
+		status, _ = control.NewClient(socket, tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
 		running.ports = status.Ports
 	}
 	p, err := prepare(cfg, running)
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(p.warnings(), p.portWarnings(), accessConditions(p.access)), nil
+	return slices.Concat(p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
 }
 
 func (p *plan) readSeeds() (err error) {

@@ -202,10 +202,19 @@ func TestCheckWarnsOfBusyConnectPort(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	warnings, err := Check(t.Context(), cfg, "")
-	if err != nil || len(warnings) != 1 || !strings.HasPrefix(warnings[0].Text, "connect: busy: ") {
-		t.Errorf("got %v, %v; want one warning", warnings, err)
+	expectWarning := func(socket string) {
+		warnings, err := Check(t.Context(), cfg, socket)
+		if err != nil || len(warnings) != 1 || warnings[0].Subject != busy.Addr().String() {
+			t.Errorf("socket %q: got %v, %v; want one warning", socket, warnings, err)
+		}
 	}
+	expectWarning("")
+	d, err := startSaved()
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer d.Close()
+	expectWarning(cfg.ControlSocket())
 }
 
 // freeAddress returns a loopback address with a port that the kernel does not assign by itself.
