@@ -14,6 +14,7 @@ import (
 	"github.com/ipfs/go-datastore/query"
 	leveldb "github.com/ipfs/go-ds-leveldb"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -272,6 +273,9 @@ func (s *Store) Close() error {
 	}
 	err := s.db.Close()
 	s.db = nil
+	if atomicfile.DiskUnwritable(err) { // It is the error of a compaction, which has lost nothing.
+		return nil
+	}
 	return err
 }
 

@@ -27,6 +27,8 @@ type volume struct {
 	full   atomic.Bool
 	opened int
 	values *datastore.MapDatastore
+
+	compactionErr error // returned by Close
 }
 
 type database struct {
@@ -60,6 +62,8 @@ func (b *database) Put(ctx context.Context, k datastore.Key, value []byte) error
 	return b.MapDatastore.Put(ctx, k, value)
 }
 
+func (b *database) Close() error { return b.on.compactionErr }
+
 func (b *database) Batch(context.Context) (datastore.Batch, error) {
 	return datastore.NewBasicBatch(b), nil
 }
@@ -86,6 +90,15 @@ func commit(t *testing.T, s *Store, name string) error {
 		t.Fatal(err)
 	}
 	return errors.Join(b.Put(t.Context(), datastore.NewKey(name), nil), b.Commit(t.Context()))
+}
+
+func TestCloseIgnoresCompactionOnFullDisk(t *testing.T) {
+	for cause, want := range map[error]error{syscall.ENOSPC: nil, syscall.EIO: syscall.EIO} {
+		s, _ := openFake(t, &volume{values: datastore.NewMapDatastore(), compactionErr: cause})
+		if err := s.Close(); !errors.Is(err, want) {
+			t.Errorf("after %v: got %v, want %v", cause, err, want)
+		}
+	}
 }
 
 func TestReopenAfterFullDisk(t *testing.T) {

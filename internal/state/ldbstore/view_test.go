@@ -19,6 +19,7 @@ import (
 	"github.com/syndtr/goleveldb/leveldb/storage"
 	"github.com/syndtr/goleveldb/leveldb/util"
 
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/disktest"
 )
@@ -89,6 +90,7 @@ func TestStoreMatchesModel(t *testing.T) {
 		for run := range 10 {
 			const plenty = 1 << 30
 			limit := []uint64{0, random.Uint64N(400), plenty}[random.IntN(3)]
+			wasLimited := limit != plenty
 			free := disktest.Limit(t, limit)
 			s := mustOpen(t, dir)
 			if mayRestore {
@@ -120,7 +122,10 @@ func TestStoreMatchesModel(t *testing.T) {
 					t.Fatalf("seed %d, run %d: %v; the store reports %v", seed, run, err, s.Err())
 				}
 				if limit == plenty && random.IntN(3) == 0 { // This appends to the manifest.
-					must(t, s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{}))
+					err := s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{})
+					if !wasLimited || !atomicfile.DiskUnwritable(err) { // LevelDB repeats an earlier error.
+						must(t, err)
+					}
 				}
 			}
 			must(t, s.Close())
