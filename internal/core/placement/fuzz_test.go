@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -141,8 +142,25 @@ func fuzzMessage(f *testing.F, kind wire.Kind, seeds ...func(*harness) wire.Mess
 			s.advance(500 * time.Millisecond)
 		}
 		s.advance(5 * time.Minute)
+		s.expireSlowServers(t)
 		s.requireBounded(t)
 	})
+}
+
+// expireSlowServers waits for the longer deadline of the pointers whose tokens have announced the
+// slow rate. All other pointers of other servers must have expired already.
+func (s *harness) expireSlowServers(t *testing.T) {
+	var wait time.Duration
+	for p := range s.store.All() {
+		if p.Server.ID == s.Self {
+			continue
+		}
+		if p.Server.SlowAfter == 0 {
+			t.Fatalf("%v did not expire", p)
+		}
+		wait = lease.PointerLife(true)
+	}
+	s.advance(wait)
 }
 
 // decodeAsReceiver passes a protobuf payload through framing and validation, as a receiver would.
@@ -183,7 +201,7 @@ func (s *harness) requireBounded(t *testing.T) {
 }
 
 // maxLines is the most lines of test output that one fuzz input may cause. Each input is three
-// messages followed by five minutes of timers.
+// messages followed by at least five minutes of timers.
 const maxLines = 500
 
 func FuzzRefresh(f *testing.F) {
@@ -193,6 +211,10 @@ func FuzzRefresh(f *testing.F) {
 		packed := wire.AppendBranch(nil, wire.Branch{Server: wire.ServerRefTo(s.ID("s"))})
 		packed = wire.AppendBranch(packed, wire.Branch{Server: wire.ServerRefTo(s.ID("nobody")), Count: math.MaxUint32})
 		return &wire.Refresh{Branches: wire.AppendBranch(packed, validDigest(s, "t", wire.Copy_COPY_HEIR))}
+	}, func(s *harness) wire.Message {
+		slow := validDigest(s, "t", wire.Copy_COPY_PATH)
+		slow.Seldom = true
+		return &wire.Refresh{Branches: wire.AppendBranch(nil, slow)}
 	}, func(s *harness) wire.Message {
 		refs := wire.ServerRefTo(s.ID("s"))
 		own := wire.ServerRefTo(s.Self)
