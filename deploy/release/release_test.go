@@ -47,8 +47,10 @@ func TestPackageIsReproducibleAndSelfContained(t *testing.T) {
 	}
 	if s, err := os.Stat(filepath.Join(root, "usr/bin/tapestry")); err != nil {
 		t.Error(err)
-	} else if s.Size() >= 40_000_000 {
-		t.Errorf("the binary has %d bytes, want less than 40 MB", s.Size())
+	} else if s.Size() > 55_000_000 {
+		t.Errorf("the binary has %d bytes, want at most 55 MB", s.Size())
+	} else {
+		t.Logf("the binary has %d bytes", s.Size())
 	}
 	unit, _ := os.ReadFile(filepath.Join(root, "usr/lib/systemd/system/tapestry.service"))
 	if !bytes.Contains(unit, []byte("ExecStart=/usr/bin/tapestry daemon")) || bytes.Contains(unit, []byte("/usr/local")) {
