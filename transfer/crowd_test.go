@@ -201,7 +201,7 @@ func TestCrowd(t *testing.T) {
 
 // Whatever the others do, a host gets its files, and not much later than if all used the server.
 func TestRandomCrowds(t *testing.T) {
-	for _, seed := range sizetest.Seeds(0, sizetest.Of(2, 4, 200)) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(2, 4, 4)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				rnd := rand.New(rand.NewPCG(seed, 0))

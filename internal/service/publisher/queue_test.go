@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // A lifetime is for how long an object is provided.
@@ -131,7 +132,7 @@ func (h *history) step(r *rand.Rand) {
 }
 
 func TestQueueMatchesModel(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range sizetest.Search(t, 0, 200) {
 		t.Run(fmt.Sprint("seed ", seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				r := rand.New(rand.NewPCG(seed, 0))

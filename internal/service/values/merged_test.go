@@ -222,7 +222,7 @@ func TestMergeValueSurvivesJoinsAfterWrite(t *testing.T) {
 // token to After sees every update that the other node saw. All nodes converge in the end.
 func TestMergeValueUnderRandomFaults(t *testing.T) {
 	t.Parallel()
-	for seed := range sizetest.Of[uint64](1, 2, 1000) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(1, 2, 2)) {
 		synctest.Test(t, func(t *testing.T) {
 			const hosts = 8
 			rng := rand.New(rand.NewPCG(seed, 0))

@@ -4,9 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"os"
 	"slices"
-	"strconv"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -18,8 +16,6 @@ import (
 )
 
 const (
-	modelSeedsVariable = "TAPESTRY_MODEL_SEEDS"
-
 	modelServers   = 3    // the first members publish; the others only hold
 	modelObjects   = 4000 // objects are numbered from 0
 	modelSameDigit = 2500 // from this object on, all GUIDs have the same first digit
@@ -33,19 +29,12 @@ const (
 // TestModel applies random publishes, withdrawals, restarts and joins to an overlay, and compares
 // Published and lookups with a model after each of them.
 //
-// TAPESTRY_MODEL_SEEDS sets the number of seeds. A failure prints the operations and a command that
-// repeats them. The seed does not determine goroutine scheduling, so a race may need -count.
+// A failure prints the operations and a command that repeats them. The seed does not determine
+// goroutine scheduling, so a race may need -count.
 func TestModel(t *testing.T) {
 	t.Parallel()
-	seeds := sizetest.Of(1, 1, 10)
-	if text := os.Getenv(modelSeedsVariable); text != "" {
-		var err error
-		seeds, err = strconv.Atoi(text)
-		check(t, err)
-	}
-	sizetest.EachSeed(t, sizetest.Seeds(sizetest.Shift(t, 1), seeds), func(t *testing.T, seed uint64) {
-		t.Logf("replay: %s=%d %s=1 go test -run '^TestModel$' ./internal/test/integration",
-			sizetest.OffsetVariable, seed-1, modelSeedsVariable)
+	sizetest.EachSeed(t, sizetest.Search(t, 1, 1), func(t *testing.T, seed uint64) {
+		t.Logf("replay: %s=%d go test -run '^TestModel$' ./internal/test/integration", sizetest.OffsetVariable, seed-1)
 		synctest.Test(t, func(t *testing.T) { newModel(t, seed).run() })
 	})
 }

@@ -89,7 +89,7 @@ func hasCondition(n *tapestry.Node, kind string) bool {
 // All hosts restart at random times with each other's addresses. Even seeds have an open overlay.
 func TestRejoinAfterAddressesAreShuffled(t *testing.T) {
 	t.Parallel()
-	for seed := range sizetest.Of[uint64](6, 8, 120) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(6, 8, 8)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				random, size := rand.New(rand.NewPCG(seed, 0)), 2+int(seed/2%4)

@@ -102,7 +102,7 @@ func (h *home) checkLookups(servers []int, random *rand.Rand) {
 // Laptops that have never exchanged anything go through random outages, flaps and restarts.
 func TestOutageRandomHistories(t *testing.T) {
 	t.Parallel()
-	for seed := range sizetest.Of[uint64](1, 2, 30) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(1, 2, 2)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				random := rand.New(rand.NewPCG(seed, 0))

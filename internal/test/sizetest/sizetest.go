@@ -56,6 +56,16 @@ func Seeds(first uint64, n int) []uint64 {
 	return seeds
 }
 
+// Search returns the seeds for a test of random histories: n consecutive ones, starting with the
+// shifted value of first. .ci/long finds the tests that call it, repeats them with new offsets for as
+// long as its budget lasts, and counts their seeds from the log.
+func Search(t testing.TB, first uint64, n int) []uint64 {
+	t.Helper()
+	first = Shift(t, first)
+	t.Logf("searching %d seeds from %d", n, first)
+	return Seeds(first, n)
+}
+
 // Regressions returns cases that once failed: all of them, or only the first under go test -short.
 func Regressions[T any](cases ...T) []T { return cases[:Of(1, len(cases), len(cases))] }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -178,7 +179,7 @@ func TestBadServers(t *testing.T) {
 }
 
 func TestRandomUpdates(t *testing.T) {
-	for seed := range uint64(60) {
+	for _, seed := range sizetest.Search(t, 0, 60) {
 		bubble(t, fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			d := newDaemon()

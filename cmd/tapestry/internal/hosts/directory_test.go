@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // fakeOverlay maps the live nodes to their names. Messages to other nodes time out.
@@ -53,7 +54,7 @@ func newDirectory(t *testing.T) (*fakeOverlay, *Directory) {
 }
 
 func TestNamesFollowRandomHistories(t *testing.T) {
-	for seed := range uint64(20) {
+	for _, seed := range sizetest.Search(t, 0, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			o, d := newDirectory(t)
 			r := rand.New(rand.NewPCG(seed, 0))

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 var (
@@ -42,7 +43,7 @@ type shareModel struct {
 }
 
 func TestShareHistories(t *testing.T) {
-	for seed := range uint64(4) {
+	for _, seed := range sizetest.Search(t, 0, 4) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := shareModel{newFileFixture(t), rand.New(rand.NewPCG(seed, 0)), map[string]modelFile{}, map[string]modelShare{}}
 			for _, dir := range modelDirs {
