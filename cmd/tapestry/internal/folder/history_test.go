@@ -5,7 +5,6 @@ package folder_test
 import (
 	"context"
 	"errors"
-	"flag"
 	"fmt"
 	"io/fs"
 	"maps"
@@ -22,15 +21,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
-
-var seeds = flag.Uint64("seeds", 12, "the number of seeds of TestRandomHistories")
 
 // TestRandomHistories downloads random versions of a tree over a copy that its user edits, with
 // crashes and faulty servers.
 func TestRandomHistories(t *testing.T) {
-	for seed := range *seeds {
+	for _, seed := range sizetest.Search(t, 0, 12) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), src: t.TempDir(), dst: t.TempDir(), records: t.TempDir()}
@@ -190,6 +188,7 @@ func (w *world) round() {
 		w.edit(true)
 	}
 	a := attempt{Options: folder.Options{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}}
+	a.Update = a.Update || w.looksUnrelated()
 	for range 1 + w.IntN(3) {
 		a.servers = append(a.servers, server{fault(w.IntN(int(faults))), w.IntN(1 << w.IntN(22))})
 	}
@@ -200,6 +199,13 @@ func (w *world) round() {
 		a.editAt = 1 + w.IntN(10)
 	}
 	w.get(a)
+}
+
+// looksUnrelated reports whether a plain get would take the version for another folder. This model
+// has one folder; TestRandomFoldersInOneDirectory has several.
+func (w *world) looksUnrelated() bool {
+	preview, _ := folder.DryRun(w.Context(), w.dst, w.version, folder.Options{Records: w.records})
+	return slices.ContainsFunc(preview.Warnings, func(s string) bool { return strings.Contains(s, "another folder") })
 }
 
 // run carries out an attempt.

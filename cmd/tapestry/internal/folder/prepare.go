@@ -141,13 +141,19 @@ func (t *Target) saveRecord(switching bool) error {
 		return nil
 	}
 	testHookStep()
-	return t.recordFailed(t.record.save(t.version, t.older, t.found, switching))
+	return t.recordFailed(t.record.save(t.version, &t.plan, switching))
 }
 
 func (t *Target) compare(entries []*Entry) error {
-	c := comparison{Target: t, history: t.record.history()}
+	own, others := t.splitRecord(entries)
+	c := comparison{Target: t, history: own}
 	if err := c.compareDir("", entries, false); err != nil {
 		return err
+	}
+	t.mixed = t.record != nil && t.record.Mixed && len(c.foreign) > 0
+	if slices.ContainsFunc(others, t.exists) {
+		t.mixed = true
+		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())
 	}
 	if t.failed { // A part of the tree is unknown.
 		t.older = slices.Compact(c.history)

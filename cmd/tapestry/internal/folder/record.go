@@ -30,8 +30,8 @@ type Version struct {
 	Times    []byte `json:"times,omitempty"`
 }
 
-// A Record lists what restores have put into a directory. It is saved before the tree changes, so
-// it may list too much, but never too little.
+// A Record lists what restores of the latest folder have put into a directory. It is saved before
+// the tree changes, so it may list too much, but never too little.
 //
 // Its file has a line of JSON, the manifest, and a line for each older entry.
 type Record struct {
@@ -48,6 +48,11 @@ type recordHeader struct {
 	Version             // the latest
 	// Found lists the paths of Version that a restore has found in place instead of writing them.
 	Found [][]byte `json:"found,omitempty"`
+	// OneFolder means that the older entries are from versions of the latest folder. Release 0.4.0
+	// lacks it, and has recorded those of unrelated folders too.
+	OneFolder bool `json:"one_folder,omitempty"`
+	// Mixed means that the directory also holds folders that are no longer on record.
+	Mixed bool `json:"mixed,omitempty"`
 }
 
 // ReadRecord returns the record of dir that the directory store holds, or an empty one.
@@ -114,8 +119,23 @@ func appendParsed(entries []Entry, lines []byte) []Entry {
 	return entries
 }
 
+func (r *Record) foundPaths() map[string]bool {
+	found := make(map[string]bool, len(r.Found))
+	for _, p := range r.Found {
+		found[string(p)] = true
+	}
+	return found
+}
+
+// written returns the entries of the latest version that a restore has written.
+func (r *Record) written() []Entry {
+	found := r.foundPaths()
+	entries := appendParsed(nil, bytes.TrimPrefix(r.Manifest, []byte(header)))
+	return slices.DeleteFunc(entries, func(e Entry) bool { return found[e.Path] })
+}
+
 // save replaces the record durably. The caller must have locked the directory that it describes.
-func (r *Record) save(v Version, older []Entry, found []*Entry, switching bool) error {
+func (r *Record) save(v Version, p *plan, switching bool) error {
 	store := filepath.Dir(r.path)
 	if err := os.MkdirAll(store, 0o700); err != nil {
 		return err
@@ -126,14 +146,16 @@ func (r *Record) save(v Version, older []Entry, found []*Entry, switching bool) 
 	r.Version = v
 	r.ManifestSize = len(v.Manifest)
 	r.Switching = switching
-	r.older = older
+	r.OneFolder = true
+	r.Mixed = p.mixed
+	r.older = p.older
 	r.Found = nil
-	for _, e := range found {
+	for _, e := range p.found {
 		r.Found = append(r.Found, []byte(e.Path))
 	}
 	var lines []byte
-	for i := range older {
-		lines = appendEntry(lines, &older[i])
+	for i := range r.older {
+		lines = appendEntry(lines, &r.older[i])
 	}
 	return atomicfile.Rewrite(r.path, func(f *os.File) error {
 		if err := json.NewEncoder(f).Encode(r.recordHeader); err != nil {
@@ -163,35 +185,4 @@ func pruneRecords(store string) {
 			os.Remove(path)
 		}
 	}
-}
-
-// A history is the entries of a record in canonical order. A path may have several.
-type history []Entry
-
-func (r *Record) history() history {
-	if r == nil {
-		return nil
-	}
-	found := make(map[string]bool, len(r.Found))
-	for _, p := range r.Found {
-		found[string(p)] = true
-	}
-	h := appendParsed(nil, bytes.TrimPrefix(r.Manifest, []byte(header)))
-	h = slices.DeleteFunc(h, func(e Entry) bool { return found[e.Path] })
-	h = append(h, r.older...)
-	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
-	return h
-}
-
-// at returns the distinct files and links that p has been, and whether it has been a directory.
-func (h history) at(p string) (entries []Entry, wasDir bool) {
-	i, _ := slices.BinarySearchFunc(h, p, func(e Entry, p string) int { return comparePaths(e.Path, p) })
-	for ; i < len(h) && h[i].Path == p; i++ {
-		if h[i].Kind == Dir {
-			wasDir = true
-		} else if !slices.Contains(entries, h[i]) {
-			entries = append(entries, h[i])
-		}
-	}
-	return entries, wasDir || i < len(h) && below(h[i].Path, p)
 }

@@ -16,6 +16,8 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // build creates a tree from pairs of a path and its content. "/" stands for a directory, a leading
@@ -130,7 +132,7 @@ func restore(t *testing.T, src, dst string, force bool) (int, error) {
 }
 
 func TestRandomTrees(t *testing.T) {
-	for seed := range uint64(40) {
+	for _, seed := range sizetest.Search(t, 0, 40) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			r := rand.New(rand.NewPCG(seed, 0))
 			outside := build(t, "a", "outside")

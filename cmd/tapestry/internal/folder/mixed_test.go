@@ -1,0 +1,104 @@
+//go:build unix
+
+package folder
+
+import (
+	"bytes"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+func (r *replica) has(p string) bool {
+	_, err := os.Lstat(filepath.Join(r.dir, p))
+	return err == nil
+}
+
+func TestPlainGetContinuesHistoryIfMostFilesRecur(t *testing.T) {
+	for name, c := range map[string]struct {
+		first, second []string
+		continues     bool
+	}{
+		"no file":         {[]string{"old", "->a"}, []string{"a", "1"}, false},
+		"none of one":     {[]string{"old", "0"}, []string{"a", "1"}, false},
+		"one of one":      {[]string{"old", "0"}, []string{"renamed", "0"}, true},
+		"half":            {[]string{"old", "0", "a", "1"}, []string{"a", "1", "twin", "1"}, false},
+		"most by path":    {[]string{"old", "0", "a", "1", "b", "2"}, []string{"a", "3", "b", "4"}, true},
+		"most by content": {[]string{"old", "0", "a", "1", "b", "2"}, []string{"d/a", "1", "d/b", "2"}, true},
+		"only empty ones": {[]string{"old", "0", "a", "", "b", ""}, []string{"a", "", "b", ""}, false},
+	} {
+		t.Run(name, func(t *testing.T) {
+			r := newReplica(t, build(t, c.first...))
+			second := build(t, c.second...)
+			r.Update, r.Force = false, true
+			r.get(second)
+			r.Update, r.Force = true, false
+			r.get(second)
+			if r.has("old") == c.continues {
+				t.Errorf("after the update, the tree is\n%s", dump(t, r.dir))
+			}
+		})
+	}
+}
+
+// Release 0.4.0 has recorded all folders of a directory as versions of each other.
+func TestReleasedRecordOfSeveralFolders(t *testing.T) {
+	for _, switching := range []bool{false, true} {
+		r := newReplica(t, build(t, "photo", "1", "text", "2", "draft", "3"))
+		record, err := ReadRecord(r.Records, r.dir)
+		must(t, err)
+		must(t, record.save(describe(t, build(t, "text", "2", "draft", "3")), &plan{older: []Entry{file("photo", "1")}}, switching))
+		released := bytes.Replace(readFile(t, record.path, ""), []byte(`,"one_folder":true`), nil, 1)
+		must(t, os.WriteFile(record.path, released, 0o600))
+		r.get(build(t, "text", "4"))
+		if r.has("photo") == switching || r.has("draft") {
+			t.Errorf("switching %v: the tree is\n%s", switching, dump(t, r.dir))
+		}
+	}
+}
+
+// Three folders with a common file are downloaded into one directory, and updated in any order. No
+// download deletes a file of another folder, and an update of the latest one deletes its own.
+func TestRandomFoldersInOneDirectory(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, 10) {
+		t.Run(fmt.Sprint(seed), func(t *testing.T) {
+			random := rand.New(rand.NewPCG(seed, 0))
+			r := &replica{t, t.TempDir(), Options{Force: true, Records: t.TempDir()}}
+			var files [3][]string
+			latest, added := -1, ""
+			for step := range 12 {
+				i := random.IntN(len(files))
+				r.Update = files[i] != nil && random.IntN(4) > 0
+				if random.IntN(4) == 0 { // All names change.
+					files[i] = nil
+				}
+				exact := r.Update && i == latest && files[i] != nil
+				dropped := added
+				files[i] = slices.DeleteFunc(files[i], func(p string) bool { return p == dropped })
+				for n := range 2 {
+					added = fmt.Sprint([]string{"", "d/"}[random.IntN(2)], step, "-", n)
+					files[i] = append(files[i], added)
+				}
+				version := []string{"LICENSE", "common"}
+				for _, p := range files[i] {
+					version = append(version, p, fmt.Sprint(p, random.IntN(2)))
+				}
+				r.get(build(t, version...))
+				latest = i
+				for _, p := range slices.Concat(files[:]...) {
+					if !r.has(p) {
+						t.Fatalf("step %d: %s is lost", step, p)
+					}
+				}
+				if exact && r.has(dropped) {
+					t.Fatalf("step %d: %s remains", step, dropped)
+				}
+			}
+		})
+	}
+}
