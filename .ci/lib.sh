@@ -4,7 +4,7 @@
 # The released commits, oldest first. Their protocol and state formats stay supported
 # (docs/protocol.md §9).
 # shellcheck disable=SC2034 # used by callers
-releases=(925132a eaa536a1 ba19e893)
+releases=(925132a eaa536a1 ba19e893 527e144b)
 
 # Exit status of a check that could not run. The step runner reports it as skipped.
 skipped=77
@@ -137,13 +137,8 @@ packages_importing() {
 		awk -v imports=" ($1) " '$0 ~ imports { print $1 }'
 }
 
-# concurrent_packages lists the packages whose tests are worth repeating. It omits the simulator, which
-# is slow and almost entirely sequential. $sequential_tests matches the command's tests of it.
-concurrent_packages() {
-	packages_importing 'sync|net/http|testing/synctest|github.com/libp2p/go-libp2p' ./... | grep -v '/internal/sim$'
-}
-# shellcheck disable=SC2034 # used by callers
-sequential_tests='^TestScripts$/^sim'
+# packages_with_bubbles PATTERN… lists the packages whose tests use synctest.
+packages_with_bubbles() { packages_importing 'testing/synctest|[^ ]*/internal/test/p2ptest[^ ]*' "$@"; }
 
 # wait_for_line FILE REGEXP waits up to a minute for a line that starts with REGEXP, and prints the
 # rest of that line. On a timeout it prints the file and fails.

@@ -26,7 +26,7 @@ race() {
 	shift
 	go list "$@" >"$scratch/race-all"
 	[ -s "$scratch/race-all" ] || fail "no packages match $*"
-	packages_importing 'testing/synctest|[^ ]*/internal/test/p2ptest[^ ]*' "$@" >"$scratch/race-serial"
+	packages_with_bubbles "$@" >"$scratch/race-serial"
 	mapfile -t serial <"$scratch/race-serial"
 	mapfile -t parallel < <(grep -vxFf "$scratch/race-serial" "$scratch/race-all")
 	[ ${#serial[@]} -eq 0 ] || go_test "${flags[@]}" -cpu 1 "${serial[@]}"
@@ -43,9 +43,22 @@ step_clean() { tree_state | diff "$scratch/start" - || fail 'the checks modified
 step_hf() { run .ci/interop/hf/run; }
 step_helm() { run .ci/interop/helm/run; }
 
+# check_release COMMIT checks the compatibility with the daemon and state directory of a release.
+check_release() {
+	run .ci/older "$1"
+	[ "$1" != "${releases[0]}" ] || return 0 # it has no mirror
+	run .ci/older-mirror "$1"
+	run .ci/older-access "$1"
+}
+
 # run_steps [STEP…] runs the given steps, or the default ones, and prints a summary.
+# run_steps --list prints the default steps.
 run_steps() {
 	local step status began outcome summary=() passed=0 failed=0 not_run=0
+	if [ "$*" = --list ]; then
+		printf '%s\n' "${steps[@]}"
+		return
+	fi
 	tree_state >"$scratch/start"
 	[ $# -eq 0 ] || steps=("$@")
 	for step in "${steps[@]}"; do
@@ -67,12 +80,12 @@ run_steps() {
 		else
 			outcome=FAILED failed=$((failed + 1))
 		fi
-		summary+=("$(printf '%-16s %-8s %5d s' "$step" $outcome $((SECONDS - began)))")
+		summary+=("$(printf '%-20s %-8s %5d s' "$step" $outcome $((SECONDS - began)))")
 		echo "== $step $outcome, $((SECONDS - began)) s"
 		[ $failed -eq 0 ] || $keep_going || break
 	done
 	printf '\n== summary\n'
-	grep -E '^(\$ .*go test|ok|FAIL|--- FAIL|panic:)' "$scratch/results" || true
+	grep -E '^(\$ .*go test|ok|FAIL|--- FAIL|panic:|covered )' "$scratch/results" || true
 	printf '%s\n' "${summary[@]}"
 	echo "== $passed of ${#steps[@]} steps passed, $failed failed, $not_run skipped, in $SECONDS s"
 	[ $failed -eq 0 ]

@@ -15,7 +15,7 @@ concurrency:
 jobs:
   run:
     runs-on: ubuntu-latest
-    timeout-minutes: 60 # with cold caches
+    timeout-minutes: 120 # a run with cold caches on two cores can take 70
     # The scripts install Debian packages and start containerd, which requires root.
     container:
       image: golang:1.26-bookworm

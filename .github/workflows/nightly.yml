@@ -4,27 +4,38 @@ on:
   schedule:
     - cron: "17 2 * * *"
   workflow_dispatch:
+    inputs:
+      search_seconds:
+        description: The time budget of each search, at most 18000 seconds
+        default: "600"
 
 permissions:
   contents: read
 
 jobs:
-  long:
-    name: ${{ matrix.steps }}
+  list:
     runs-on: ubuntu-latest
-    timeout-minutes: 360
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.list.outputs.steps }}
+    steps:
+      - uses: actions/checkout@v5
+      - id: list
+        shell: bash
+        run: .ci/long --list | jq -Rnr '"steps=\([inputs] - ["clean"])"' >>"$GITHUB_OUTPUT"
+
+  long:
+    needs: list
+    name: ${{ matrix.step }}
+    # The cluster needs cgroups v1, so it fails unless this variable names a runner that has them.
+    runs-on: ${{ matrix.step == 'cluster' && vars.CLUSTER_RUNNER || 'ubuntu-latest' }}
+    timeout-minutes: ${{ inputs.search_seconds && 360 || 45 }} # 20 for the step, and the rest for cold caches
     strategy:
       fail-fast: false
       matrix:
-        # All steps of .ci/long, split so that each job stays within the time limit.
-        steps:
-          - simulations
-          - race
-          - stress
-          - model scale rolling
-          - explore fuzz compare
-          - kubo hf helm workflows vulnerabilities
-          - lab doctor nat network roaming services release debian systemd
+        step: ${{ fromJSON(needs.list.outputs.steps) }}
+    env:
+      SEARCH_SECONDS: ${{ inputs.search_seconds }}
     # The scripts install Debian packages and create network namespaces, which requires root.
     container:
       image: golang:1.26-bookworm
@@ -41,4 +52,16 @@ jobs:
         with:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
-      - run: .ci/long ${{ matrix.steps }} clean
+      # The build cache includes the fuzzer's corpus.
+      - uses: actions/cache@v4
+        if: contains(fromJSON('["fuzz", "race", "stress"]'), matrix.step)
+        with:
+          path: ~/.cache/go-build
+          key: ${{ matrix.step }}-${{ github.run_id }}
+          restore-keys: ${{ matrix.step }}-
+      - run: .ci/long ${{ matrix.step }} clean
+      - uses: actions/upload-artifact@v4
+        if: failure() && matrix.step == 'fuzz'
+        with:
+          name: fuzz-inputs
+          path: "**/testdata/fuzz"

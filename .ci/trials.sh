@@ -1,0 +1,98 @@
+# The targets and trials of the searches in .ci/long (see .ci/search.sh). A trial's output is in $log.
+# shellcheck shell=bash disable=SC2154 # variables of search
+
+# enter_package DIR FLAG… changes to a package's directory, and sets $binary to its tests, which are
+# built once per search.
+enter_package() {
+	binary=$results/${1//[.\/]/_}.test
+	run cd "$1" || exit
+	{
+		flock 4
+		[ -e "$binary" ] || go test -c -o "$binary" "${@:2}"
+	} 4>"$binary.lock"
+	build_flags=("${@:2}")
+}
+
+# run_tests -FLAG[=VALUE]… runs those tests, and prints a command that does the same. With the default
+# budget, the timeout keeps a step within 20 minutes.
+run_tests() {
+	echo "\$ go test ${build_flags[*]} ${*@Q}"
+	"$binary" -test.v -test.paniconexit0 -test.timeout=9m "${@/#-/-test.}"
+}
+
+count_passed_tests() { awk '/^--- PASS/ { n++ } END { print n }' "$log" >&3; }
+
+# histories PATHSPEC… lists the tests that take their seeds from sizetest.Search, as DIR TEST.
+histories() {
+	git grep --show-function -F 'sizetest.Search(' -- "$@" | sed -nE 's|^(.*/)?[^/]*_test\.go=func (Test[A-Za-z0-9_]*)\(.*|./\1 \2|p'
+}
+
+history_trial() { # SEED DIR TEST
+	enter_package "$2" -tags invariants
+	run export TAPESTRY_SEED_OFFSET="$1"
+	run_tests -run="^$3\$"
+	awk '/: searching [0-9]+ seeds from / { n += $3 } END { print n }' "$log" >&3
+}
+
+# fuzz_targets lists DIR TARGET.
+fuzz_targets() { git grep -o '^func Fuzz[A-Za-z0-9_]*' -- '*_test.go' | sed -E 's|^(.*/)?[^/]*:func |./\1 |'; }
+
+# The fuzzer takes no seed, but saves a failing input in testdata, and its corpus in the build cache.
+# A target's time starts after it has replayed that corpus. An interrupt ends it, because -fuzztime
+# sometimes reports its own deadline as a failure. By default, minimizing one input may take a minute.
+fuzz_trial() { # SEED DIR TARGET
+	local fuzzer deadline=$((SECONDS + 480))
+	enter_package "$2" -fuzz .
+	"$binary" -test.run '^$' -test.fuzz "^$3\$" -test.parallel 1 -test.fuzzminimizetime 20x \
+		-test.fuzzcachedir "$(go env GOCACHE)/fuzz/$(go list)" &
+	fuzzer=$!
+	while kill -0 $fuzzer 2>/dev/null && ! grep -qE 'now fuzzing|execs: ' "$log" && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+	sleep "$fuzz_seconds"
+	kill -INT $fuzzer || true
+	wait $fuzzer
+	sed -nE 's/.* execs: ([0-9]+) .*/\1/p' "$log" | tail -n 1 >&3
+}
+
+# concurrent_dirs lists the packages whose tests are worth repeating. It omits the simulator, which is
+# slow and almost entirely sequential. $sequential_tests matches the command's tests of it.
+concurrent_dirs() {
+	packages_importing 'context|sync[^ ]*|net/http|testing/synctest|github.com/libp2p/go-libp2p' ./... | grep -vE '/internal/sim(/|$)' |
+		xargs go list -f '{{if or .TestGoFiles .XTestGoFiles}}.{{slice .ImportPath (len .Module.Path)}}{{end}}'
+}
+sequential_tests='^TestScripts$/^sim'
+
+# race_targets lists DIR TEST…, in random groups, because a whole package can exceed the timeout.
+race_targets() {
+	local dir
+	for dir in $(concurrent_dirs); do
+		sed -nE 's/^func ((Test|Example|Fuzz)[A-Za-z0-9_]*)\(.*/\1/p' "$dir"/*_test.go | shuffle | xargs -r -n 10 echo "$dir"
+	done
+}
+
+race_trial() { # SEED DIR TEST…
+	local tests="${*:3}" threads
+	threads=$(nproc)
+	[ -z "$(packages_with_bubbles "$2")" ] || threads=1 # see race in .ci/steps.sh
+	enter_package "$2" -race -tags invariants
+	run_tests -shuffle="$1" -cpu="$threads" -run="^(${tests// /|})\$" -skip="$sequential_tests"
+	count_passed_tests
+}
+
+# stress_targets lists DIR THREADS, and DIR THREADS busy for a run beside one busy loop per CPU.
+stress_targets() { concurrent_dirs | awk '{ print $1, 2; print $1, 4; print $1, 16; print $1, 2, "busy" }'; }
+
+stress_trial() { # SEED DIR THREADS [busy]
+	enter_package "$2"
+	if [ "${4-}" = busy ]; then
+		trap 'jobs -p | xargs -r kill' EXIT
+		for _ in $(seq "$(nproc)"); do timeout 9m sh -c 'while :; do :; done' & done
+	fi
+	run export GOMAXPROCS="$3"
+	run_tests -short -shuffle="$1" -skip="$sequential_tests"
+	count_passed_tests
+}
+
+chaos_trial() { # SEED MINUTES
+	run "$scratch/chaos" -seed "$1" -duration "$2m"
+	echo "$2" >&3
+}
