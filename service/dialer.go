@@ -59,6 +59,10 @@ func SpillAt(n int) DialOption { return func(d *Dialer) { d.policy.SpillAt = n }
 // ClientAffinity overrides [SpillAt].
 func ClientAffinity() DialOption { return func(d *Dialer) { d.policy.Affinity = true } }
 
+// DisableCompression stops [Dialer.Transport] from requesting gzip on its own and decompressing the
+// response, like the field of [net/http.Transport]. A proxy needs it to pass bodies on unchanged.
+func DisableCompression() DialOption { return func(d *Dialer) { d.disableCompression = true } }
+
 // A Dialer connects to services by name. It is safe for concurrent use, and should be reused.
 //
 // For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
@@ -76,6 +80,8 @@ type Dialer struct {
 	pinned   map[peer.ID]bool // nil allows all peers
 	policy   replicas.Policy
 	grace    *time.Duration // nil unless it is explicit
+
+	disableCompression bool
 
 	mu    sync.Mutex
 	pools map[string]*pool // by service name; nil after Close

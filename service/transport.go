@@ -45,6 +45,7 @@ func newHTTPTransport(k *link) *http.Transport {
 		},
 		MaxIdleConnsPerHost: maxIdleConns, IdleConnTimeout: idleConnTimeout,
 		TLSHandshakeTimeout: 10 * time.Second, ExpectContinueTimeout: time.Second,
+		DisableCompression: k.pool.dialer.disableCompression,
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"net/http"
 	"net/http/httptrace"
 	"net/http/httputil"
-	"strings"
 	"sync"
 	"time"
 
@@ -85,17 +84,14 @@ func (p *proxy) serveRequest(conn context.Context, w http.ResponseWriter, r *htt
 		Transport: d.Transport(), FlushInterval: -1, ErrorLog: discardLog,
 		Rewrite: func(r *httputil.ProxyRequest) {
 			r.Out.URL.Host = target.Name
-			// Restore what ReverseProxy removes.
-			r.Out.URL.RawQuery = r.In.URL.RawQuery
-			for key, values := range r.In.Header {
-				if key == "Forwarded" || strings.HasPrefix(key, "X-Forwarded-") {
-					r.Out.Header[key] = values
-				}
-			}
+			restoreRequest(r.Out, r.In)
+		},
+		ModifyResponse: func(resp *http.Response) error {
+			preserveResponse(w.Header(), resp)
+			return nil
 		},
 		ErrorHandler: func(w http.ResponseWriter, _ *http.Request, err error) { p.writeError(w, err) },
 	}
-	w.Header()["Content-Type"] = nil // Do not guess one.
 	_ = http.NewResponseController(w).EnableFullDuplex()
 	relay.ServeHTTP(w, r.WithContext(httptrace.WithClientTrace(ctx, trace)))
 }

@@ -140,7 +140,8 @@ func (s ConnectSpec) trusts(replica service.Addr) bool {
 	return len(s.Peers) == 0 || slices.Contains(s.Peers, replica.Peer)
 }
 
-func (s ConnectSpec) dialOptions() (opts []service.DialOption) {
+func (s ConnectSpec) dialOptions() []service.DialOption {
+	opts := []service.DialOption{service.DisableCompression()}
 	if len(s.Peers) > 0 {
 		opts = append(opts, service.OnlyPeers(s.Peers...))
 	}

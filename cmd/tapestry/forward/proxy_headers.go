@@ -1,0 +1,70 @@
+package forward
+
+import (
+	"bufio"
+	"net/http"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+)
+
+// restoreRequest undoes the changes of packages http and httputil to the end-to-end parts of in.
+func restoreRequest(out, in *http.Request) {
+	out.URL.RawQuery = in.URL.RawQuery
+	if !strings.HasPrefix(in.URL.RawPath, "//") { // In Opaque, that would begin a host name.
+		out.URL.Opaque = in.URL.RawPath
+	}
+	out.Trailer = in.Trailer // The values arrive after the body, so a copy lacks them.
+	for _, key := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
+		if !isConnectionOption(in.Header, key) {
+			out.Header[key] = in.Header[key]
+		}
+	}
+	if agents := out.Header["User-Agent"]; len(agents) > 1 || slices.Contains(agents, "") {
+		forceHeader(out.Header, out.Header, "User-Agent")
+		out.Header.Del("User-Agent")
+	}
+	sendsZeroLength := slices.Contains([]string{http.MethodPost, http.MethodPut, http.MethodPatch}, in.Method)
+	if in.ContentLength == 0 && !sendsZeroLength {
+		forceHeader(out.Header, in.Header, "Content-Length")
+	}
+	removeImpliedCacheControl(out.Header)
+}
+
+// preserveResponse prepares out, so that the server neither adds to the headers of resp nor drops any.
+func preserveResponse(out http.Header, resp *http.Response) {
+	out["Content-Type"] = nil
+	out["Date"] = nil
+	if resp.StatusCode == http.StatusNotModified {
+		forceHeader(out, resp.Header, "Content-Type")
+	}
+	if resp.StatusCode == http.StatusNotModified || resp.StatusCode == http.StatusNoContent {
+		forceHeader(out, resp.Header, "Content-Length")
+	}
+	removeImpliedCacheControl(resp.Header)
+}
+
+// forceHeader copies a header that package http would omit under its canonical key.
+func forceHeader(dst, src http.Header, key string) { dst[strings.ToLower(key)] = src[key] }
+
+// isConnectionOption reports whether the header Connection declares key as hop-by-hop.
+func isConnectionOption(h http.Header, key string) bool {
+	options := strings.Split(strings.Join(h["Connection"], ","), ",")
+	return slices.ContainsFunc(options, func(option string) bool { return strings.EqualFold(strings.TrimSpace(option), key) })
+}
+
+// removeImpliedCacheControl removes the Cache-Control that package http adds when it parses
+// "Pragma: no-cache". Only its address distinguishes that constant from a value that was received.
+func removeImpliedCacheControl(h http.Header) {
+	value := h.Get("Cache-Control")
+	if value != "" && reflect.ValueOf(value).Pointer() == reflect.ValueOf(impliedCacheControl()).Pointer() {
+		h.Del("Cache-Control")
+	}
+}
+
+var impliedCacheControl = sync.OnceValue(func() string {
+	const valid = "GET / HTTP/1.0\r\nPragma: no-cache\r\n\r\n"
+	r, _ := http.ReadRequest(bufio.NewReader(strings.NewReader(valid)))
+	return r.Header.Get("Cache-Control")
+})
