@@ -3,24 +3,16 @@ package service
 import (
 	"cmp"
 	"context"
+	"errors"
 	"fmt"
 	"math"
 	"net"
 	"slices"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
-
-// defaultPolicy is the policy of a Dialer without options.
-var defaultPolicy = replicas.Policy{
-	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
-	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
-}
 
 // ready reports whether the replica has a working session.
 func (r *replica) ready() bool {
@@ -47,24 +39,6 @@ func (p *pool) rank() {
 	}
 	p.picker.Rank(time.Now(), func(a, b *replica) int { return cmp.Compare(b.Score, a.Score) })
 	p.failOver()
-}
-
-// A selection is the state of one dial or request across its attempts.
-type selection struct {
-	only      peer.ID // if not empty, no other replica is eligible
-	tried     []*link
-	errs      []error
-	refreshed bool
-}
-
-func (s *selection) eligible(r *replica) bool {
-	return (s.only == "" || s.only == r.id) && !slices.Contains(s.tried, r.link)
-}
-
-// exclude records a failed attempt. The replica becomes eligible again with its next session.
-func (s *selection) exclude(c call, err error) {
-	s.tried = append(s.tried, c.link)
-	s.errs = append(s.errs, fmt.Errorf("%s: %w", c.replica.id, err))
 }
 
 // pick starts a call to the best replica. It waits while there is none, but one may become ready:
@@ -104,8 +78,12 @@ func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	c, ok := p.startCall(s.eligible)
+	if !ok && s.readmitSlow() {
+		c, ok = p.startCall(s.eligible)
+	}
 	switch {
 	case ok:
+		c.mode = s.modeFor(c.replica)
 		return c, nil
 	case p.settling():
 	case !p.resolved:
@@ -131,7 +109,7 @@ func (p *pool) startCall(eligible func(*replica) bool) (c call, ok bool) {
 	}
 	p.explore(r, now)
 	p.lastCall = now
-	return call{r, r.link, now}, true
+	return call{replica: r, link: r.link, began: now}, true
 }
 
 // settling reports whether the first call with affinity should wait for more replicas. Otherwise
@@ -154,6 +132,10 @@ func (p *pool) failure(s *selection) error {
 		if s.eligible(r) && (r.listed || r.Connecting) {
 			errs = append(errs, fmt.Errorf("%s: %w", r.id, cmp.Or(r.err, mux.ErrUnresponsive)))
 		}
+	}
+	// A denial comes first, because no retry helps against it.
+	if i := slices.IndexFunc(errs, func(err error) bool { return errors.Is(err, mux.Denied) }); i > 0 {
+		errs[0], errs[i] = errs[i], errs[0]
 	}
 	switch {
 	case len(errs) > 1:

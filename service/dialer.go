@@ -89,7 +89,7 @@ type Dialer struct {
 
 // NewDialer returns a dialer that uses node. It runs until it or the node is closed.
 func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
-	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: defaultPolicy, pools: map[string]*pool{}}
+	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: balancing.DefaultPolicy, pools: map[string]*pool{}}
 	d.pickerSlot = func(name string) balancing.Picker { return sharedPicker{d, name} }
 	for _, o := range opts {
 		o(d)

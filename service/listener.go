@@ -20,7 +20,7 @@ import (
 const (
 	defaultMaxConns        = 10_000
 	defaultMaxConnsPerPeer = defaultMaxConns / 2
-	admitTimeout           = 5 * time.Second
+	defaultAdmitTimeout    = 5 * time.Second
 )
 
 // A ListenOption configures [Listen].
@@ -55,11 +55,15 @@ func SourceAddr(c net.Conn) (netip.AddrPort, bool) {
 // admit fails, the connection is refused and the client tries another replica. Otherwise Accept
 // returns the connection, unless the listener has been closed.
 //
-// admit runs in its own goroutine, and must return when ctx is done, which is after five seconds.
+// admit runs in its own goroutine, and must return when ctx is done, which is after [AdmitTimeout].
 // It cannot read from the connection yet. The connection's RemoteAddr is an [Addr].
 func Admit(admit func(ctx context.Context, c net.Conn) error) ListenOption {
 	return func(l *Listener) { l.admit = admit }
 }
+
+// AdmitTimeout limits the time for the function of [Admit]. 0 selects the default of five seconds.
+// A client waits for 10 seconds if it has another replica, and otherwise for 35.
+func AdmitTimeout(d time.Duration) ListenOption { return func(l *Listener) { l.admitTimeout = d } }
 
 // A Listener is one replica of a service. It implements [net.Listener].
 type Listener struct {
@@ -67,6 +71,7 @@ type Listener struct {
 	quota        quota
 	maxGrace     atomic.Int64
 	admit        func(context.Context, net.Conn) error
+	admitTimeout time.Duration
 	registration *endpoint.Registration
 	ctx          context.Context // canceled by Close
 	cancel       context.CancelFunc
@@ -98,6 +103,9 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 	}
 	if err == nil && l.quota.maxPerPeer < 1 {
 		err = fmt.Errorf("MaxConnsPerPeer(%d): want at least 1", l.quota.maxPerPeer)
+	}
+	if err == nil && l.admitTimeout < 0 {
+		err = fmt.Errorf("AdmitTimeout(%v): must not be negative", l.admitTimeout)
 	}
 	if err != nil {
 		return nil, opError("listen", nil, fmt.Errorf("%w: %w", tapestry.ErrOption, err))
@@ -203,11 +211,14 @@ func (l *Listener) onOpen(c *mux.Conn) {
 }
 
 func (l *Listener) check(c *mux.Conn) {
-	ctx, cancel := context.WithTimeout(l.ctx, admitTimeout)
+	ctx, cancel := context.WithTimeout(l.ctx, cmp.Or(l.admitTimeout, defaultAdmitTimeout))
 	defer cancel()
-	if l.admit(ctx, c) == nil {
+	switch err := l.admit(ctx, c).(type) {
+	case nil:
 		l.enqueue(c)
-	} else {
+	case mux.Code: // A wrapped code would be about another connection.
+		c.Refuse(err)
+	default:
 		c.Refuse(mux.Refused)
 	}
 }

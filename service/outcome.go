@@ -14,11 +14,12 @@ type call struct {
 	replica *replica
 	link    *link
 	began   time.Time
+	mode    openMode
 }
 
 // open opens a connection, and reports whether the replica has accepted it.
 func (c call) open(ctx context.Context) (*mux.Conn, error) {
-	conn, err := c.link.open(ctx)
+	conn, err := c.link.open(ctx, c.mode)
 	if err != nil {
 		c.report(ctx, err)
 		return nil, err

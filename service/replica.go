@@ -18,11 +18,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
-// openTimeout bounds the wait for a replica to accept or refuse a connection.
-const openTimeout = admitTimeout + 5*time.Second
-
-var errOpenTimeout = errors.New("replica has neither accepted nor refused the connection")
-
 // reconnectBackoff gives the delays between attempts to open a session.
 var reconnectBackoff = job.Backoff{Min: 100 * time.Millisecond, Max: 5 * time.Second}
 
@@ -243,26 +238,6 @@ func (k *link) retire() {
 	close(k.retired)
 	k.channel.Drain()
 	k.http.CloseIdleConnections()
-}
-
-// A dialError is the failure to open a connection, after which nothing has reached the replica's
-// application.
-type dialError struct{ error }
-
-func (e dialError) Unwrap() error { return e.error }
-
-// open opens a connection, unless the link is abandoned or openTimeout passes first.
-func (k *link) open(ctx context.Context) (*mux.Conn, error) {
-	ctx, cancel := context.WithCancelCause(ctx)
-	defer cancel(nil)
-	defer k.onAbandon(cancel)()
-	ctx, stop := context.WithTimeoutCause(ctx, openTimeout, errOpenTimeout)
-	defer stop()
-	c, err := k.channel.Open(ctx)
-	if err != nil {
-		return nil, dialError{err}
-	}
-	return c, nil
 }
 
 // onAbandon arranges for cancel to be called when the link is abandoned.

@@ -51,7 +51,7 @@ func (p *pool) linkTo(id peer.ID) (c call, changed <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if r := p.find(id); r != nil && r.ready() {
-		c = call{r, r.link, time.Now()}
+		c = call{replica: r, link: r.link, began: time.Now()}
 	}
 	return c, p.changed
 }

@@ -37,7 +37,8 @@ type transport struct{ dialer *Dialer }
 func newHTTPTransport(k *link) *http.Transport {
 	return &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			c, err := k.open(ctx)
+			mode, _ := ctx.Value(openModeKey{}).(openMode)
+			c, err := k.open(ctx, mode)
 			if err != nil {
 				return nil, err
 			}
@@ -96,6 +97,7 @@ func expired(ctx context.Context) bool {
 // roundTrip makes one attempt. It ends the call, at the latest with the body of the response.
 func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, error) {
 	ctx, cancel := context.WithCancelCause(req.Context())
+	ctx = context.WithValue(ctx, openModeKey{}, c.mode)
 	end := sync.OnceFunc(func() { cancel(nil); c.end() })
 	unread := func() bool { return false }
 	if !isIdempotent(req) {

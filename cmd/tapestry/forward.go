@@ -32,7 +32,7 @@ func (c *cli) expose() *cobra.Command {
 	options.Bool("proxy-protocol", false, "send the caller's address, and its peer ID as TLV 0xE0, in a PROXY protocol v2 header")
 	options.String("check", "", "health check: a URL that must respond with a status below 400, tcp or none (default: judge by the callers' connections)")
 	options.Duration("check-interval", 0, "time between health checks, or between probes of a server that is down (default: 1s)")
-	options.Duration("check-timeout", 0, "timeout of a health check (default: 10s)")
+	options.Duration("check-timeout", 0, "timeout of a health check (default: 10s, or 30s for a host name without --check)")
 	options.String("check-ca", "", "PEM file with the certificate authorities for an https check (default: the system's)")
 	options.Duration("grace", 0, "longest time for which connections wait for an unreachable caller (default: what the caller asks for, up to 24h)")
 	cmd := &cobra.Command{

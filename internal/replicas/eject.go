@@ -26,8 +26,9 @@ type health struct {
 // Report records an outcome. If that ejects the replica, it returns for how long. Failures during
 // an ejection do not extend it, because concurrent calls tend to fail together.
 //
-// The callers, each with its Policy, are service/outcome.go (a refused connection),
-// transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a busy object's call).
+// The callers, each with its Policy, are service/outcome.go and cmd/tapestry/forward/call.go (a
+// refused connection), transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a busy
+// object's call).
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 	switch o {
 	case Success:

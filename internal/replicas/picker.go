@@ -106,12 +106,27 @@ func (p *Picker[R]) Pick(now time.Time, rng *rand.Rand, eligible func(R) bool) (
 	default:
 		r = lessLoaded(best, rng)
 	}
-	s := r.state()
+	p.start(r.state(), now)
+	return r, len(best)
+}
+
+// PickByScore is like Pick, but takes the replica with the highest score instead of a less loaded
+// one. It provides affinity where several clients share the picker.
+func (p *Picker[R]) PickByScore(now time.Time, score func(R) uint64, eligible func(R) bool) (r R, among int) {
+	best := p.choices(nil, now, eligible)
+	if len(best) == 0 {
+		return r, 0
+	}
+	r = slices.MaxFunc(best, func(a, b R) int { return cmp.Compare(score(a), score(b)) })
+	p.start(r.state(), now)
+	return r, len(best)
+}
+
+func (p *Picker[R]) start(s *State, now time.Time) {
 	p.picks++
 	s.lastPick = p.picks
 	s.inFlight++
 	p.startTrial(s, now)
-	return r, len(best)
 }
 
 func lessLoaded[R Replica](all []R, rng *rand.Rand) R {

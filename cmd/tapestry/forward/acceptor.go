@@ -11,6 +11,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
 // acceptRetryDelay is the wait after a failed accept, such as for lack of file descriptors.
@@ -27,6 +28,7 @@ type acceptor struct {
 	ctx      context.Context // canceled when the acceptor starts to drain
 	cancel   context.CancelFunc
 	failures rate.Sometimes
+	denials  rate.Sometimes // separate, so that another failure does not hide the reason
 	loops    sync.WaitGroup
 	listener net.Listener // guarded by Forwarder.mu
 }
@@ -34,6 +36,7 @@ type acceptor struct {
 // newAcceptor returns an acceptor for l. The caller sets tunnels and serve, and calls accept.
 func (f *Forwarder) newAcceptor(ctx context.Context, l net.Listener, report func(Event)) *acceptor {
 	a := &acceptor{f: f, addr: addrPortOf(l.Addr()), report: report, failures: rate.Sometimes{Interval: failureReportInterval}}
+	a.denials.Interval = failureReportInterval
 	a.ctx, a.cancel = job.WithCancelOf(ctx, f.running.Context())
 	return a
 }
@@ -58,13 +61,16 @@ func (a *acceptor) accept(l net.Listener) {
 
 // fail counts a connection that could not be forwarded, and sometimes reports it.
 func (a *acceptor) fail(err error) {
-	if errors.Is(err, errNotListed) {
-		a.tunnels.meter.denied.Inc()
-	} else {
-		a.tunnels.meter.failed.Inc()
+	a.tunnels.meter.countFailure(err)
+	limit := &a.failures
+	if isDenial(err) {
+		limit = &a.denials
 	}
-	a.failures.Do(func() { a.report(warningf("%v", err)) })
+	limit.Do(func() { a.report(warningf("%v", err)) })
 }
+
+// isDenial reports whether the settings of this daemon or of a replica forbid a connection.
+func isDenial(err error) bool { return errors.Is(err, errNotListed) || errors.Is(err, mux.Denied) }
 
 // warnIfPublic warns if other hosts can use what the acceptor offers.
 func (a *acceptor) warnIfPublic(what string) {

@@ -16,6 +16,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/internal/textfile"
 	"github.com/tapestry-dolr/tapestry/service"
 )
@@ -33,6 +35,10 @@ func newBackendConfig(spec ExposeSpec) (*backendConfig, error) {
 	}
 	spec.Name = strings.ToLower(spec.Name)
 	spec.CheckInterval = cmp.Or(spec.CheckInterval, defaultCheckInterval)
+	if spec.Check == checkPassive && !parseAddrPort(spec.Backend).Addr().IsValid() {
+		// Slow DNS must not fail the probe of a backend that callers can reach.
+		spec.CheckTimeout = cmp.Or(spec.CheckTimeout, balancing.BackendTimeout)
+	}
 	spec.CheckTimeout = cmp.Or(spec.CheckTimeout, defaultCheckTimeout)
 	callers, err := spec.allowed()
 	cfg := &backendConfig{ExposeSpec: spec, callers: callers}
@@ -57,7 +63,6 @@ type backend struct {
 	exposure      *exposure
 	config        atomic.Pointer[backendConfig]
 	tunnels       *tunnels
-	load          atomic.Int64    // connections that are open or being dialed
 	ctx           context.Context // canceled when the backend starts to drain
 	cancel        context.CancelFunc
 	done          chan struct{}
@@ -67,7 +72,9 @@ type backend struct {
 	denied        chan peer.ID // a caller to report
 
 	// Forwarder.mu guards these.
-	configured bool // started by Configure
+	replicas.State
+	affine     map[peer.ID]int // the number of open calls with affinity that have had a response, by caller
+	configured bool            // started by Configure
 	health     backendState
 	err        error          // why the backend is down
 	socket     netip.AddrPort // the address to look for in the socket table, if any
@@ -78,7 +85,7 @@ type backend struct {
 func (f *Forwarder) startBackend(ctx context.Context, cfg *backendConfig, report func(Event)) *backend {
 	b := &backend{
 		f: f, name: cfg.Name, address: cfg.Backend, health: unchecked, done: make(chan struct{}), checked: make(chan struct{}),
-		checkNow: job.NewSignal(), changed: job.NewSignal(), denied: make(chan peer.ID, 1),
+		checkNow: job.NewSignal(), changed: job.NewSignal(), denied: make(chan peer.ID, 1), affine: map[peer.ID]int{},
 	}
 	b.config.Store(cfg)
 	b.tunnels = f.newTunnels(b.name, "expose", b.allows)

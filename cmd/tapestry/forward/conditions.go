@@ -48,7 +48,7 @@ func (b *backend) condition() (c health.Condition, ok bool) {
 		Fix: "start or repair the server at " + b.address + ", or correct its check",
 	}
 	switch {
-	case b.health == down && slices.ContainsFunc(e.backends, func(other *backend) bool { return other.health != down }):
+	case b.health == down && slices.ContainsFunc(e.backends.Replicas, func(other *backend) bool { return other.health != down }):
 		c.Text = fmt.Sprintf("%s is not served by %s: %v", b.name, b.address, b.err)
 	case e.err != nil:
 		c.Kind, c.Subject = "service_unpublished", b.name

@@ -152,7 +152,7 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	defer d.release()
 	remote, err := d.DialContext(ctx, "tcp", spec.Name)
 	if err != nil {
-		t.meter.failed.Inc()
+		t.meter.countFailure(err)
 		return err
 	}
 	d.keep()

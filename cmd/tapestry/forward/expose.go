@@ -2,6 +2,7 @@ package forward
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"strings"
 	"sync"
@@ -9,6 +10,8 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -59,6 +62,8 @@ func (f *Forwarder) stopBackend(name string, matches func(*backend) bool) {
 	<-b.done
 }
 
+type backendPicker = replicas.Picker[*backend]
+
 // An exposure is this node's replica of one service. It ends with its last backend.
 type exposure struct {
 	f       *Forwarder
@@ -68,9 +73,9 @@ type exposure struct {
 	done    chan struct{}
 
 	// Forwarder.mu guards these.
-	backends  []*backend // without those that are draining
-	shared    bool       // there have been several backends at a time
-	turn      int        // rotates among equally loaded backends
+	rng       *rand.Rand
+	backends  backendPicker // without those that are draining
+	shared    bool          // there have been several backends at a time
 	published bool
 	err       error // why publishing has failed
 
@@ -85,13 +90,15 @@ func (f *Forwarder) attach(b *backend) {
 	if e == nil {
 		ctx, cancel := context.WithCancel(f.running.Context())
 		e = &exposure{f: f, name: b.name, changed: job.NewSignal(), cancel: cancel, done: make(chan struct{})}
+		e.backends.Policy = balancing.DefaultPolicy
+		e.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
 		f.exposed[b.name] = e
 		f.metrics.published.WithLabelValues(b.name).Set(0)
 		f.running.Go(func() { e.run(ctx) })
 	} else {
 		e.shared = true
 	}
-	e.backends = append(e.backends, b)
+	e.backends.Replicas = append(e.backends.Replicas, b)
 	b.exposure = e
 }
 
@@ -100,11 +107,11 @@ func (f *Forwarder) detach(b *backend) (last bool) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	e := b.exposure
-	e.backends = without(e.backends, b)
-	if !slices.ContainsFunc(e.backends, func(successor *backend) bool { return successor.address == b.address }) {
+	e.backends.Replicas = without(e.backends.Replicas, b)
+	if !slices.ContainsFunc(e.backends.Replicas, func(successor *backend) bool { return successor.address == b.address }) {
 		f.metrics.backends.DeleteLabelValues(b.name, b.address)
 	}
-	if len(e.backends) > 0 {
+	if len(e.backends.Replicas) > 0 {
 		e.changed.Notify()
 		return false
 	}
@@ -170,7 +177,7 @@ func (e *exposure) update(ctx context.Context) error {
 func (e *exposure) wanted() (best backendState, grace time.Duration) {
 	e.f.mu.Lock()
 	defer e.f.mu.Unlock()
-	for _, b := range e.backends {
+	for _, b := range e.backends.Replicas {
 		best = max(best, b.health)
 		grace = max(grace, b.config.Load().Grace)
 	}
@@ -187,7 +194,7 @@ func (e *exposure) setResult(ctx context.Context, err error) {
 	e.published = err == nil && e.listener != nil
 	e.err = err
 	setBool(e.f.metrics.published.WithLabelValues(e.name), e.published)
-	for _, b := range e.backends {
+	for _, b := range e.backends.Replicas {
 		b.changed.Notify()
 	}
 }

@@ -3,6 +3,7 @@ package forward
 import (
 	"context"
 	"fmt"
+	"net"
 	"sync"
 	"time"
 
@@ -29,6 +30,7 @@ type Forwarder struct {
 	drainTimeout time.Duration
 	running      *job.Group
 	dialers      dialerCache
+	dial         func(ctx context.Context, address string) (net.Conn, error) // dialBackend, except in tests
 
 	mu       sync.Mutex
 	exposed  map[string]*exposure // by name in lower case
@@ -58,6 +60,7 @@ func New(node *tapestry.Node, r prometheus.Registerer, drainTimeout time.Duratio
 		node: node, metrics: newMetrics(r), drainTimeout: drainTimeout, running: job.NewGroup(),
 		dialers: dialerCache{node: node, entries: map[string]*cachedDialer{}}, exposed: map[string]*exposure{},
 	}
+	f.dial = f.dialBackend
 	f.running.Go(f.poll)
 	return f
 }

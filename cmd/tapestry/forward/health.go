@@ -103,6 +103,13 @@ func (b *backend) dialFailed(err error) {
 	b.checkNow.Notify()
 }
 
+// dialAbandoned probes a backend without a check, whose dial was too slow to show whether it is up.
+func (b *backend) dialAbandoned() {
+	if b.config.Load().Check == checkPassive {
+		b.checkNow.Notify()
+	}
+}
+
 // checkListeners probes the backends whose listener has left the kernel's socket table. Absence
 // alone proves nothing: a port may be redirected, for example into a container.
 func (f *Forwarder) checkListeners() {
@@ -156,7 +163,7 @@ func (b *backend) check(cfg *backendConfig) (socket netip.AddrPort, err error) {
 
 // dialForCheck dials address, with the PROXY header if that is the backend's port and needs one.
 func (b *backend) dialForCheck(ctx context.Context, cfg *backendConfig, address string) (net.Conn, error) {
-	c, err := b.f.dialBackend(ctx, address)
+	c, err := b.f.dial(ctx, address)
 	if err == nil && cfg.ProxyProtocol && parseAddrPort(address).Port() == parseAddrPort(b.address).Port() {
 		return sendHeader(c, []byte(localHeader))
 	}

@@ -72,7 +72,9 @@ func (f *Forwarder) dialBackend(ctx context.Context, address string) (net.Conn, 
 	select {
 	case p.chained <- struct{}{}:
 		defer func() { <-p.chained }()
-	case <-time.After(dialTimeout / 2): // Less than the earlier dials of a loop wait.
+	case <-ctx.Done():
+		return nil, ctx.Err()
+	case <-time.After(slowDialDelay / 2): // Less than the earlier dials of a loop wait.
 		return nil, fmt.Errorf("%s leads to the service %s, which is overloaded or a forwarding loop", address, p.name)
 	}
 	onward := f.dialers.acquire(p.route.Load().ConnectSpec)

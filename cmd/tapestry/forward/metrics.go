@@ -66,6 +66,15 @@ func (m metrics) meter(name, role string) meter {
 	}
 }
 
+// countFailure counts a connection that has reached no replica.
+func (m meter) countFailure(err error) {
+	if isDenial(err) {
+		m.denied.Inc()
+	} else {
+		m.failed.Inc()
+	}
+}
+
 func setBool(g prometheus.Gauge, on bool) {
 	if on {
 		g.Set(1)

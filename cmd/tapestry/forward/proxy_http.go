@@ -98,7 +98,7 @@ func (p *proxy) serveRequest(conn context.Context, w http.ResponseWriter, r *htt
 
 func (p *proxy) writeError(w http.ResponseWriter, err error) {
 	status := http.StatusBadGateway
-	if errors.Is(err, errNotListed) {
+	if isDenial(err) {
 		status = http.StatusForbidden
 	}
 	http.Error(w, err.Error(), status)

@@ -45,7 +45,7 @@ func (p *proxy) serveSOCKS(ctx context.Context, local net.Conn) {
 		socksReply(local, socksSucceeded)
 		p.tunnels.forward(ctx, local, remote)
 		return
-	case errors.Is(err, errNotListed):
+	case isDenial(err):
 		socksReply(local, socksNotAllowed)
 	case errors.Is(err, tapestry.ErrNotFound):
 		socksReply(local, socksHostUnreachable)

@@ -114,7 +114,11 @@ type sink struct {
 }
 
 func newSink(c net.Conn, bytes prometheus.Counter) *sink {
-	return &sink{duplex: c.(duplex), socket: socket.NewWriter(c), bytes: bytes}
+	raw := c
+	if wrapper, ok := c.(*backendConn); ok {
+		raw = wrapper.duplex
+	}
+	return &sink{duplex: c.(duplex), socket: socket.NewWriter(raw), bytes: bytes}
 }
 
 func (s *sink) Write(p []byte) (int, error) {

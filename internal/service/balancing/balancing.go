@@ -1,5 +1,6 @@
-// Package balancing lets a client that keeps connections of its own, as gRPC does, use the picker
-// of a service.Dialer. It adds nothing to the dialer's exported methods.
+// Package balancing has what a service.Dialer shares with the other balancers of services. A daemon
+// applies its policy to backends, and a client that keeps connections of its own, as gRPC does, uses
+// its picker. The package adds nothing to the dialer's exported methods.
 package balancing
 
 import (
@@ -8,7 +9,18 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
+
+// BackendTimeout bounds a replica's wait for its backends. It allows for several DNS timeouts.
+const BackendTimeout = 30 * time.Second
+
+// DefaultPolicy is the policy for backends, and that of a dialer without options.
+var DefaultPolicy = replicas.Policy{
+	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
+	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
+}
 
 // A ConnState is the state of a client's connection to a replica.
 type ConnState uint8

@@ -23,7 +23,15 @@ type Target struct {
 	Local, Remote net.Addr
 	Grace         time.Duration // how long they wait for an unresponsive server
 	Affinity      bool          // a server with several backends should pass them all to one
+
+	alternative bool // set for each connection: see Channel.OpenUnlessSlow
 }
+
+// The flags of frameDial.
+const (
+	flagAffinity = 1 << iota
+	flagAlternative
+)
 
 const targetSize = idspace.Size + 5
 
@@ -33,14 +41,21 @@ func (t Target) frame() frame {
 	seconds := min(max(0, math.Ceil(t.Grace.Seconds())), math.MaxUint32)
 	binary.BigEndian.PutUint32(b[idspace.Size:], uint32(seconds))
 	if t.Affinity {
-		b[targetSize-1] = 1
+		b[targetSize-1] |= flagAffinity
+	}
+	if t.alternative {
+		b[targetSize-1] |= flagAlternative
 	}
 	return withPayload(frameDial, b)
 }
 
 func parseTarget(b []byte) Target {
 	seconds := binary.BigEndian.Uint32(b[idspace.Size:])
-	return Target{Service: idspace.ID(b), Grace: time.Duration(seconds) * time.Second, Affinity: b[targetSize-1]&1 != 0}
+	flags := b[targetSize-1]
+	return Target{
+		Service: idspace.ID(b), Grace: time.Duration(seconds) * time.Second,
+		Affinity: flags&flagAffinity != 0, alternative: flags&flagAlternative != 0,
+	}
 }
 
 // A Channel is a client's use of one service in a session. The session ends with its last channel.
@@ -126,7 +141,12 @@ func (ch *Channel) Moved() {
 
 // Open opens a connection, and waits until the server has accepted it. After an error, the server's
 // application has received no data. A refusal is a Code.
-func (ch *Channel) Open(ctx context.Context) (*Conn, error) {
+func (ch *Channel) Open(ctx context.Context) (*Conn, error) { return ch.open(ctx, false) }
+
+// OpenUnlessSlow is like Open, for a client that has an alternative. The server may refuse with Slow.
+func (ch *Channel) OpenUnlessSlow(ctx context.Context) (*Conn, error) { return ch.open(ctx, true) }
+
+func (ch *Channel) open(ctx context.Context, alternative bool) (*Conn, error) {
 	s := ch.session
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -142,6 +162,7 @@ func (ch *Channel) Open(ctx context.Context) (*Conn, error) {
 	}
 	c := s.newConn(s.lastID, ch.target.Local, ch.target.Remote, ch.target.Grace)
 	c.channel = ch
+	c.alternative = alternative
 	ch.conns[c] = struct{}{}
 	c.sendOpen()
 	defer context.AfterFunc(ctx, func() { s.locked(c.wake) })()
@@ -159,7 +180,9 @@ func (ch *Channel) Open(ctx context.Context) (*Conn, error) {
 func (c *Conn) sendOpen() {
 	f := frame{typ: frameOpen}
 	if !c.session.cfg.Version1 {
-		f = c.channel.target.frame()
+		t := c.channel.target
+		t.alternative = c.alternative
+		f = t.frame()
 	}
 	f.id = c.id
 	c.session.request(f)

@@ -19,6 +19,7 @@ type Conn struct {
 	source        netip.AddrPort
 	grace         time.Duration
 	affinity      bool
+	alternative   bool
 	channel       *Channel // on a client
 	release       func()   // on a server: see Service.Release
 
@@ -239,6 +240,9 @@ func (c *Conn) Source() netip.AddrPort { return c.source }
 
 // Affinity returns the client's Target.Affinity to a server.
 func (c *Conn) Affinity() bool { return c.affinity }
+
+// HasAlternative reports to a server whether it may refuse the connection with Slow.
+func (c *Conn) HasAlternative() bool { return c.alternative }
 
 func (c *Conn) opError(op string, err error) error {
 	if err == io.EOF {

@@ -104,6 +104,8 @@ const (
 	Busy                 // the server has reached its limit of connections
 	Draining             // the server is shutting down
 	Refused              // the server's application has rejected the connection
+	Denied               // the server does not allow this client
+	Slow                 // the server needs more time, and the client has an alternative
 )
 
 // Error describes the code.
@@ -115,6 +117,10 @@ func (c Code) Error() string {
 		return "replica is shutting down"
 	case Refused:
 		return "connection refused"
+	case Denied:
+		return "access denied: the replica's allow list does not include this host"
+	case Slow:
+		return "replica is slow to reach its backend"
 	}
 	return "connection reset by peer"
 }

@@ -92,6 +92,7 @@ func (s *Session) handleOpen(p *path, id uint32, t Target) (then func(), err err
 	default:
 		c := s.newConn(id, service.Local, service.Remote, min(t.Grace, service.MaxGrace))
 		c.affinity = t.Affinity
+		c.alternative = t.alternative
 		c.source = p.Source
 		c.release = service.Release
 		return func() { service.OnOpen(c) }, nil

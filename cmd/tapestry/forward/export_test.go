@@ -1,0 +1,11 @@
+package forward
+
+import (
+	"context"
+	"net"
+)
+
+// SetDial replaces the network between f and its backends. Call it before exposing any.
+func (f *Forwarder) SetDial(dial func(ctx context.Context, address string) (net.Conn, error)) {
+	f.dial = dial
+}
