@@ -82,7 +82,7 @@ To expose a server permanently, use the daemon's setting expose.`,
 func (c *cli) connect() *cobra.Command {
 	var stdio bool
 	options := pflag.NewFlagSet("connect", pflag.ContinueOnError)
-	options.StringArray("peer", nil, "use only the replica with this peer ID; repeatable (default: any)")
+	options.StringArray("peer", nil, "use only the replica with this peer ID; repeatable (default: the daemon's other pins for NAME, or any)")
 	options.String("prefer", "", "prefer replicas in this zone, even if others are nearer")
 	options.String("local-only", "", "use only replicas in this zone")
 	options.String("affinity", "", "client keeps all connections of this host on one replica; none spreads them (default: none)")
@@ -95,7 +95,7 @@ service NAME. Connections are spread among replicas that are about equally near,
 that fail. HOST is 127.0.0.1 by default.
 
 With --stdio, forward one connection from standard input and output instead. Options that are not
-given are then taken from the daemon's ports for NAME, if it has any.
+given are then taken from the daemon's ports and proxy_names for NAME.
 
 Any member of the overlay can publish any name. Unless you trust them all, list the peer IDs of the
 genuine replicas with --peer. "tapestry id" prints the peer ID on a replica's host.

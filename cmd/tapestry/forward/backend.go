@@ -96,13 +96,12 @@ func (f *Forwarder) startBackend(ctx context.Context, cfg *backendConfig, report
 	return b
 }
 
-// reconfigure changes the options. Only the connections of callers that cfg excludes are affected.
+// reconfigure changes the options. Forwarder.recheck applies them to open connections.
 func (b *backend) reconfigure(cfg *backendConfig) {
 	old := b.config.Swap(cfg)
 	if old.ExposeSpec == cfg.ExposeSpec {
 		return
 	}
-	b.tunnels.recheck()
 	b.checkNow.Notify()
 	b.exposure.changed.Notify()
 }

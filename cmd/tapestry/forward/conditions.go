@@ -79,7 +79,7 @@ func (p *port) conditions() (all []health.Condition) {
 			Text: fmt.Sprintf("%s has no available replica, so connections to %s fail", p.name, p.addr),
 			Fix:  "check the name, and tapestry status on the hosts that expose it",
 		}
-		if len(r.Peers) > 0 || r.LocalOnly != "" {
+		if r.hasPins() || r.LocalOnly != "" {
 			c.Text += "; its options peer or local-only may exclude some"
 		}
 		all = append(all, c)

@@ -67,34 +67,38 @@ func (f *Forwarder) Configure(s Settings, report func(Event)) error {
 	if err != nil {
 		return err
 	}
-	proxy, err := f.configure(s, backends, report)
-	if proxy != nil {
-		proxy.tunnels.recheck()
+	if err := f.configure(s, backends, report); err != nil {
+		return err
 	}
-	return err
+	f.recheck()
+	return nil
 }
 
-// configure does the part of Configure that needs f.mu, and returns the proxy, if any.
-func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func(Event)) (*proxy, error) {
+// configure does the part of Configure that needs f.mu.
+func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func(Event)) error {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	if f.stopped() {
-		return nil, tapestry.ErrDraining
+		return tapestry.ErrDraining
 	}
 	all := f.specs(func(configured bool) bool { return !configured })
 	all.Connect = append(all.Connect, s.Connect...)
 	all.Expose = append(all.Expose, s.Expose...)
 	if err := f.checkConflicts(all); err != nil {
-		return nil, fmt.Errorf("expose: %w", err)
+		return fmt.Errorf("expose: %w", err)
 	}
 	var plan portPlan
 	f.planPorts(&plan, s, report)
 	f.planProxy(&plan, s.Proxy, report)
+	plan.updates = append(plan.updates, func() {
+		f.entries = slices.Concat(s.Connect, s.Proxy.Names)
+		f.updateOptions()
+	})
 	if err := plan.apply(); err != nil {
-		return nil, err
+		return err
 	}
 	f.replaceBackends(backends, report)
-	return f.proxy, nil
+	return nil
 }
 
 // active returns the backends and ports that are not draining. It requires f.mu.
@@ -109,7 +113,7 @@ func (f *Forwarder) specs(include func(configured bool) bool) (s Settings) {
 	}
 	for _, p := range f.ports {
 		if p.ctx.Err() == nil && include(p.configured) {
-			s.Connect = append(s.Connect, p.route.Load().ConnectSpec)
+			s.Connect = append(s.Connect, p.spec)
 		}
 	}
 	return s
@@ -180,15 +184,19 @@ func (n newListener) listen() (net.Listener, error) {
 func (f *Forwarder) planPorts(plan *portPlan, s Settings, report func(Event)) {
 	old := slices.DeleteFunc(slices.Clone(f.ports), func(p *port) bool { return !p.configured || p.ctx.Err() != nil })
 	for _, spec := range s.Connect {
-		i := slices.IndexFunc(old, func(p *port) bool { return p.name == spec.Name && p.route.Load().Listen == spec.Listen })
+		i := slices.IndexFunc(old, func(p *port) bool { return p.name == spec.Name && p.spec.Listen == spec.Listen })
 		if i < 0 {
-			start := func(l net.Listener) { f.startPort(context.Background(), spec, l, report).configured = true }
+			start := func(l net.Listener) {
+				p := f.newPort(context.Background(), spec, l, report)
+				p.configured = true
+				p.start(l)
+			}
 			plan.added = append(plan.added, newListener{"connect: " + spec.Name, spec.Listen, s.RetryPorts, start})
 			continue
 		}
 		p := old[i]
 		old = slices.Delete(old, i, i+1)
-		plan.updates = append(plan.updates, func() { p.reconfigure(spec) })
+		plan.updates = append(plan.updates, func() { p.spec = spec })
 	}
 	for _, p := range old {
 		plan.removed = append(plan.removed, p.acceptor)

@@ -1,7 +1,6 @@
 package forward
 
 import (
-	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -11,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -42,7 +40,10 @@ func (f *Forwarder) Connect(ctx context.Context, spec ConnectSpec, report func(E
 	if err := f.checkConflicts(all); err != nil {
 		return nil, errors.Join(err, l.Close())
 	}
-	return f.startPort(ctx, spec, l, report).done, nil
+	p := f.newPort(ctx, spec, l, report)
+	p.start(l)
+	f.updateOptions()
+	return p.done, nil
 }
 
 // A port is a local address that leads to a service.
@@ -52,10 +53,11 @@ type port struct {
 	route      atomic.Pointer[route]
 	chained    chan struct{} // a semaphore for Forwarder.dialBackend
 	done       chan struct{}
-	configured bool // started by Configure; guarded by Forwarder.mu
+	configured bool        // started by Configure
+	spec       ConnectSpec // without inherited options; guarded by Forwarder.mu
 }
 
-// A route is one version of a port's options.
+// A route is one version of the options in effect for a port.
 type route struct {
 	ConnectSpec
 	ctx      context.Context // canceled when the route is replaced, or the port starts to drain
@@ -63,21 +65,25 @@ type route struct {
 	unserved atomic.Bool // no replica is available
 }
 
-// startPort requires f.mu, and that f has not stopped.
-func (f *Forwarder) startPort(ctx context.Context, spec ConnectSpec, l net.Listener, report func(Event)) *port {
+func (f *Forwarder) newPort(ctx context.Context, spec ConnectSpec, l net.Listener, report func(Event)) *port {
 	p := &port{acceptor: f.newAcceptor(ctx, l, report), name: spec.Name, chained: make(chan struct{}, maxChainedDials), done: make(chan struct{})}
 	p.tunnels = f.newTunnels(p.name, "connect", func(replica service.Addr) bool { return p.route.Load().trusts(replica) })
 	p.serve = p.forward
-	p.reconfigure(spec)
-	p.accept(l)
-	f.ports = append(f.ports, p)
-	f.running.Go(p.run)
+	p.spec = spec
 	return p
 }
 
-// reconfigure changes the options. Only the connections to replicas that the pinned peers exclude
-// are affected. It requires Forwarder.mu.
-func (p *port) reconfigure(spec ConnectSpec) {
+// start requires Forwarder.mu, and that the Forwarder has not stopped.
+func (p *port) start(l net.Listener) {
+	p.updateRoute()
+	p.accept(l)
+	p.f.ports = append(p.f.ports, p)
+	p.f.running.Go(p.run)
+}
+
+// updateRoute applies the port's options and the table to new connections. It requires Forwarder.mu.
+func (p *port) updateRoute() {
+	spec := p.f.options.forPort(p.spec, p.configured)
 	old := p.route.Load()
 	if old != nil && reflect.DeepEqual(old.ConnectSpec, spec) {
 		return
@@ -87,7 +93,6 @@ func (p *port) reconfigure(spec ConnectSpec) {
 	p.route.Store(r)
 	if old != nil {
 		old.cancel()
-		p.tunnels.recheck()
 	}
 }
 
@@ -102,13 +107,18 @@ func (p *port) run() {
 	p.warnIfPublic(p.name)
 	for p.ctx.Err() == nil {
 		r := p.route.Load()
-		if p.f.OpenOverlay && len(r.Peers) == 0 {
+		if p.f.OpenOverlay && !r.hasPins() {
 			p.report(warningf("the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", p.name))
 		}
 		d := p.f.dialers.acquire(r.ConnectSpec)
 		p.f.watchReplicas(r, d.Dialer, p.report)
 		<-r.ctx.Done()
 		d.release()
+	}
+	if !p.configured {
+		p.f.mu.Lock()
+		p.f.updateOptions()
+		p.f.mu.Unlock()
 	}
 	p.drain()
 	p.f.mu.Lock()
@@ -132,7 +142,7 @@ func (p *port) forward(ctx context.Context, local net.Conn) {
 }
 
 // Pipe forwards one connection to a replica, and returns when it has ended. It ignores spec.Listen,
-// and takes the options that spec lacks from the ports of the same service. Once a replica has
+// and takes the options that spec lacks from the other entries of the service. Once a replica has
 // accepted, Pipe calls open for the local end, which must have a CloseWrite method. ctx bounds only
 // the dial.
 func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net.Conn, error)) error {
@@ -146,9 +156,9 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	ctx, cancel := job.WithCancelOf(ctx, f.running.Context())
 	defer cancel()
 	spec.Name = strings.ToLower(spec.Name)
-	spec = f.inherit(spec)
-	t := f.newTunnels(f.metrics.piped.label(spec.Name), "connect", spec.trusts)
-	d := f.dialers.acquire(spec)
+	permits := func(replica service.Addr) bool { return f.resolve(spec).trusts(replica) }
+	t := f.newTunnels(f.metrics.piped.label(spec.Name), "connect", permits)
+	d := f.dialers.acquire(f.resolve(spec))
 	defer d.release()
 	remote, err := d.DialContext(ctx, "tcp", spec.Name)
 	if err != nil {
@@ -164,7 +174,7 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	ended := make(chan struct{})
 	t.start(func(ctx context.Context) {
 		defer close(ended)
-		t.splice(ctx, local, remote)
+		t.forward(ctx, local, remote)
 	})
 	select {
 	case <-ended:
@@ -174,31 +184,6 @@ func (f *Forwarder) Pipe(ctx context.Context, spec ConnectSpec, open func() (net
 	defer cancelDrain()
 	t.stop(drain)
 	return nil
-}
-
-// inherit fills in the options that spec lacks from the ports of the same service, so that another
-// way to a service does not bypass its pinned peers.
-func (f *Forwarder) inherit(spec ConnectSpec) ConnectSpec {
-	f.mu.Lock()
-	defer f.mu.Unlock()
-	var pinned []peer.ID
-	for _, p := range f.ports {
-		if p.name != spec.Name || p.ctx.Err() != nil {
-			continue
-		}
-		r := p.route.Load()
-		pinned = append(pinned, r.Peers...)
-		if spec.Prefer == "" && spec.LocalOnly == "" {
-			spec.Prefer = r.Prefer
-			spec.LocalOnly = r.LocalOnly
-		}
-		spec.Affinity = cmp.Or(spec.Affinity, r.Affinity)
-		spec.Grace = cmp.Or(spec.Grace, r.Grace)
-	}
-	if len(spec.Peers) == 0 {
-		spec.Peers = pinned
-	}
-	return spec
 }
 
 // watchReplicas reports the number of available replicas, and maintains the metric of all.

@@ -30,13 +30,16 @@ type Forwarder struct {
 	drainTimeout time.Duration
 	running      *job.Group
 	dialers      dialerCache
+	guarded      sync.Map                                                    // the keys are of type *guardedConn
 	dial         func(ctx context.Context, address string) (net.Conn, error) // dialBackend, except in tests
 
 	mu       sync.Mutex
 	exposed  map[string]*exposure // by name in lower case
 	backends []*backend           // oldest first, including those that are draining
 	ports    []*port
-	proxy    *proxy // may be nil
+	proxy    *proxy        // may be nil
+	entries  []ConnectSpec // the ports and proxy names of the settings
+	options  optionTable
 }
 
 // An Event reports a change in the state of an exposed or connected service.

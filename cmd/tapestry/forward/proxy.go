@@ -69,7 +69,7 @@ func (p *proxy) target(host string) (ConnectSpec, error) {
 		spec = names[i]
 	}
 	spec.Name = name
-	return p.f.inherit(spec), nil
+	return p.f.resolve(spec), nil
 }
 
 // newTarget is like target, but fails while the proxy drains. The ports whose pinned peers it

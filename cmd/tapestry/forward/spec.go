@@ -135,14 +135,16 @@ func (s ConnectSpec) validateTarget() error {
 	return err
 }
 
+func (s ConnectSpec) hasPins() bool { return len(s.Peers) > 0 }
+
 // trusts reports whether the pinned peers, if there are any, include the replica.
 func (s ConnectSpec) trusts(replica service.Addr) bool {
-	return len(s.Peers) == 0 || slices.Contains(s.Peers, replica.Peer)
+	return !s.hasPins() || slices.Contains(s.Peers, replica.Peer)
 }
 
 func (s ConnectSpec) dialOptions() []service.DialOption {
 	opts := []service.DialOption{service.DisableCompression()}
-	if len(s.Peers) > 0 {
+	if s.hasPins() {
 		opts = append(opts, service.OnlyPeers(s.Peers...))
 	}
 	if s.Prefer != "" {

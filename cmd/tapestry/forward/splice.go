@@ -37,6 +37,10 @@ func (t *tunnels) splice(ctx context.Context, tcp, overlay net.Conn) {
 		reset(tcp)
 		reset(overlay)
 	}
+	if ctx.Err() != nil { // Data that is waiting must not reach a peer that was forbidden during the dial.
+		abort()
+		return
+	}
 	defer context.AfterFunc(ctx, abort)()
 	var sendErr error
 	var sending sync.WaitGroup

@@ -16,17 +16,18 @@ type tunnels struct {
 	open  job.Tracker
 	// permits reports whether the current settings allow a connection with the remote end.
 	permits func(remote service.Addr) bool
-	guarded sync.Map // the keys are of type *guardedConn
+	guarded *sync.Map // Forwarder.guarded
 }
 
 // A guardedConn is a connection that is canceled if it is no longer permitted.
 type guardedConn struct {
-	remote service.Addr
-	cancel context.CancelFunc
+	remote  service.Addr
+	permits func(remote service.Addr) bool
+	cancel  context.CancelFunc
 }
 
 func (f *Forwarder) newTunnels(name, role string, permits func(service.Addr) bool) *tunnels {
-	return &tunnels{meter: f.metrics.meter(name, role), group: job.NewGroup(), permits: permits}
+	return &tunnels{meter: f.metrics.meter(name, role), group: job.NewGroup(), permits: permits, guarded: &f.guarded}
 }
 
 // start runs tunnel in the background. After stop, it runs it with a canceled context.
@@ -51,7 +52,7 @@ func (t *tunnels) forward(ctx context.Context, local, overlay net.Conn) {
 
 // guard calls cancel if the connection is or becomes forbidden before stop is called.
 func (t *tunnels) guard(overlay net.Conn, cancel context.CancelFunc) (stop func()) {
-	c := &guardedConn{remoteOf(overlay), cancel}
+	c := &guardedConn{remoteOf(overlay), t.permits, cancel}
 	t.guarded.Store(c, nil)
 	if !t.permits(c.remote) {
 		cancel()
@@ -59,10 +60,10 @@ func (t *tunnels) guard(overlay net.Conn, cancel context.CancelFunc) (stop func(
 	return func() { t.guarded.Delete(c) }
 }
 
-// recheck resets the connections that changed settings forbid.
-func (t *tunnels) recheck() {
-	for key := range t.guarded.Range {
-		if c := key.(*guardedConn); !t.permits(c.remote) {
+// recheck resets the connections that changed settings forbid. f.mu must not be held.
+func (f *Forwarder) recheck() {
+	for key := range f.guarded.Range {
+		if c := key.(*guardedConn); !c.permits(c.remote) {
 			c.cancel()
 		}
 	}
