@@ -28,7 +28,7 @@ const servicesTimeout = 30 * time.Second
 
 func (c *cli) expose() *cobra.Command {
 	options := pflag.NewFlagSet("expose", pflag.ContinueOnError)
-	options.StringArray("allow", nil, "peer ID or node ID of a host that may connect; repeatable (default: every member)")
+	options.StringArray("allow", nil, "peer ID or node ID of a host that may connect, or '[]' for none; repeatable (default: every member)")
 	options.Bool("proxy-protocol", false, "send the caller's address, and its peer ID as TLV 0xE0, in a PROXY protocol v2 header")
 	options.String("check", "", "health check: a URL that must respond with a status below 400, tcp or none (default: judge by the callers' connections)")
 	options.Duration("check-interval", 0, "time between health checks, or between probes of a server that is down (default: 1s)")

@@ -153,7 +153,8 @@ type Config struct {
 	Connect []string `koanf:"connect"`
 	// Proxy is the [HOST:]PORT of a SOCKS5 and HTTP proxy for services. It is optional.
 	Proxy string `koanf:"proxy"`
-	// ProxyNames lists the services that the proxy reaches. If empty, it reaches all.
+	// ProxyNames lists the services that the proxy reaches. If empty, it reaches all. An empty list
+	// in the config file becomes the single element forward.EmptyList.
 	ProxyNames []string `koanf:"proxy_names"`
 	// HTTPRate limits the requests per second of each client. 0 means unlimited.
 	HTTPRate float64 `koanf:"http_rate"`
@@ -178,6 +179,8 @@ type Config struct {
 	LeaveTimeout time.Duration `koanf:"leave_timeout"`
 	// LogLevel is debug, info, warn or error.
 	LogLevel string `koanf:"log_level"`
+
+	mappings serviceMappings `koanf:"-"`
 }
 
 // defaults returns the default settings, except for listen, which depends on other settings (see

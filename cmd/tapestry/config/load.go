@@ -16,6 +16,7 @@ import (
 	"github.com/knadh/koanf/providers/confmap"
 	"github.com/knadh/koanf/v2"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
@@ -46,11 +47,11 @@ func (src Sources) load(file string, named bool) (Config, error) {
 	if err := k.Load(confmap.Provider(defaults(DataHome(src.Environ, src.Home)), ""), nil); err != nil {
 		return Config{}, err
 	}
-	former, emptyInFile := "", []string(nil)
+	var inFile fileSettings
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
-			set, former, emptyInFile, err = fromFile(file, named)
-			return set, "config file " + file, err
+			inFile, err = fromFile(file, named)
+			return inFile.values, "config file " + file, err
 		},
 		src.fromEnvironment,
 		src.fromFlags,
@@ -69,10 +70,10 @@ func (src Sources) load(file string, named bool) (Config, error) {
 			return Config{}, fmt.Errorf("%s: %w", where, err)
 		}
 		if _, again := set["network"]; again && !strings.HasPrefix(where, "config file") {
-			former = ""
+			inFile.formerNetwork = ""
 		}
 	}
-	c := Config{File: file}
+	c := Config{File: file, mappings: inFile.mappings}
 	if err := k.Unmarshal("", &c); err != nil {
 		return Config{}, err
 	}
@@ -83,12 +84,12 @@ func (src Sources) load(file string, named bool) (Config, error) {
 	if c.Listen, err = c.expandListen(c.Listen); err != nil {
 		return c, err
 	}
-	c.EmptyRestrictions = slices.Concat(emptyInFile, src.emptyVariables(), src.emptyFlags())
+	c.EmptyRestrictions = slices.Concat(inFile.empty, src.emptyVariables(), src.emptyFlags())
 	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
 		c.Zone = ""
 	}
-	if former != c.Network {
-		c.FormerNetwork = former
+	if inFile.formerNetwork != c.Network {
+		c.FormerNetwork = inFile.formerNetwork
 	}
 	return c, c.validate()
 }
@@ -109,7 +110,7 @@ func (src Sources) typed(set map[string]any) (map[string]any, error) {
 			return nil, fmt.Errorf("%s: %w", key, err)
 		}
 		if list, _ := value.([]string); key == "proxy_names" && len(list) == 0 { // It would allow all.
-			return nil, errors.New("proxy_names is empty: give it a value, or remove it")
+			return nil, errors.New("proxy_names is empty: want a name, or '[]' to allow no service")
 		}
 		all[key] = value
 	}
@@ -210,46 +211,58 @@ func (src Sources) variable(key string) string {
 	return input.Unquote(lookup(src.Environ, Prefix+strings.ToUpper(key)))
 }
 
-// fromFile reads the config file. former is the network name as earlier versions parsed it. empty
-// names the restrictions without a value.
-func fromFile(path string, named bool) (set map[string]any, former string, empty []string, err error) {
+// fileSettings is the content of the config file.
+type fileSettings struct {
+	values        map[string]any
+	mappings      serviceMappings
+	formerNetwork string   // see Config.FormerNetwork
+	empty         []string // the restrictions without a value
+}
+
+// fromFile reads the config file.
+func fromFile(path string, named bool) (fileSettings, error) {
+	s := fileSettings{values: map[string]any{}, mappings: serviceMappings{}}
 	f, err := os.Open(path)
 	if os.IsNotExist(err) && !named {
-		return nil, "", nil, nil
+		return s, nil
 	}
 	if err != nil {
-		return nil, "", nil, err
+		return s, err
 	}
 	defer f.Close()
 	entries, err := readEntries(path, f, checkKey)
-	set = map[string]any{}
 	for _, e := range entries {
-		if e.mapping != nil {
-			if set[e.Key], err = readRegistries(path, e.mapping); err != nil {
-				return nil, "", nil, err
-			}
-		}
-		if isRestriction(e.Key) && isBlank(strings.Join(e.Values, "")) {
-			empty = append(empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
-		}
-		for i, v := range e.Values {
-			if isPathKey(e.Key) || e.Key == "mirror_share" || e.Key == "ipfs" {
-				e.Values[i] = besideFile(path, v)
-			}
-			if e.Key == "expose" {
-				e.Values[i] = resolveCheckCA(path, v)
-			}
-		}
-		if e.List || e.Key == "proxy_names" && len(e.Values) == 0 {
-			set[e.Key] = e.Values
-		} else if len(e.Values) > 0 {
-			set[e.Key] = e.Values[0]
-		}
-		if e.Key == "network" {
-			former = e.Former
+		if err := s.add(path, e); err != nil {
+			return s, err
 		}
 	}
-	return set, former, empty, err
+	return s, err
+}
+
+func (s *fileSettings) add(path string, e Entry) (err error) {
+	if blank := isBlank(strings.Join(e.Values, "")); blank && e.Key == "proxy_names" {
+		e.Values = []string{forward.EmptyList}
+	} else if blank && isRestriction(e.Key) {
+		s.empty = append(s.empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
+	}
+	switch {
+	case e.mapping != nil:
+		s.values[e.Key], err = readRegistries(path, e.mapping)
+	case isPathKey(e.Key) || e.Key == "mirror_share" || e.Key == "ipfs":
+		for i, v := range e.Values {
+			e.Values[i] = besideFile(path, v)
+		}
+	case addressKeys[e.Key] != "":
+		s.mappings.add(path, e)
+	case e.Key == "network":
+		s.formerNetwork = e.Former
+	}
+	if e.List {
+		s.values[e.Key] = e.Values
+	} else if len(e.Values) > 0 {
+		s.values[e.Key] = e.Values[0]
+	}
+	return err
 }
 
 func isBlank(value string) bool { return input.Clean(strings.ReplaceAll(value, ",", "")) == "" }

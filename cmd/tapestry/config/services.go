@@ -22,14 +22,14 @@ func (c Config) Forwarding() (s forward.Settings, err error) {
 // Services parses the settings expose and connect.
 func (c Config) Services() (exposed []forward.ExposeSpec, connected []forward.ConnectSpec, err error) {
 	for _, text := range c.Expose {
-		spec, err := forward.ParseExpose(text)
+		spec, err := c.mappings.exposeSpec(text)
 		if err != nil {
 			return nil, nil, fmt.Errorf("expose: %w", err)
 		}
 		exposed = append(exposed, spec)
 	}
 	for _, text := range c.Connect {
-		spec, err := forward.ParseConnect(text)
+		spec, err := c.mappings.connectSpec(text)
 		if err != nil {
 			return nil, nil, fmt.Errorf("connect: %w", err)
 		}

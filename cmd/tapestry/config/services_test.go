@@ -44,20 +44,31 @@ func TestServiceMappings(t *testing.T) {
 	if err != nil || len(s.Connect[0].Peers) != 1 || s.Connect[0].Affinity != "client" || s.Connect[0].Grace != 24*time.Hour {
 		t.Errorf("%+v, %v", s.Connect, err)
 	}
+	s, err = load(`connect: {db: {listen: 1, prefer: "'a\tgrace=1s,"}}`)
+	if err != nil || s.Connect[0].Prefer != "'a\tgrace=1s," {
+		t.Errorf("a value was parsed as text: %+v, %v", s.Connect, err)
+	}
+	for _, empty := range []string{"[]", "", "''", "['']", "null", "\n    # - ID", "\n    -"} {
+		s, err := load("expose:\n  db:\n    backend: 1\n    allow: " + empty + "\nconnect:\n  db:\n    listen: 2\n    peer: " + empty)
+		if err != nil || s.Expose[0].Allow != forward.EmptyList || !s.Connect[0].OnlyPeers {
+			t.Errorf("mappings with %q: %+v, %v", empty, s, err)
+		}
+	}
+	for _, empty := range []string{"[]", "", "''"} {
+		s, err := load(strings.ReplaceAll("expose:\n- db=1 allow=X grace=1s\nconnect: db=2 peer=X\nproxy: 3\nproxy_names: X", "X", empty))
+		if err != nil || s.Expose[0].Allow != forward.EmptyList || !s.Connect[0].OnlyPeers || !s.Proxy.OnlyNames {
+			t.Errorf("texts with %q: %+v, %v", empty, s, err)
+		}
+	}
 	for text, want := range map[string]string{
-		"expose:\n  db:\n    backend: 1\n    allow: []": "line 4: allow is empty",
-		"expose:\n  db:\n    backend: 1\n    allow:":    "allow is empty",
 		"expose:\n  db: 1\n  allow: ID":                 "want host and port",
 		"expose:\n- db: 1\n  allow: ID":                 "want a name and an address",
-		"expose: {db: {backend: 1, allow: ''}}":         "has no value",
+		"expose: {db: {backend: 1, check: ''}}":         "has no value",
 		"expose: {db: {backend: 1, allow: laptop}}":     "not authenticated",
 		"expose: {db: {backend: 1, allow: {zone: eu}}}": "allow: want a value",
-		"expose: {db: {backend: 1, alow: ID}}":          `unknown option "alow"`,
+		"expose: {db: {backend: 1, alow: ID}}":          `db, line 1: unknown option "alow"`,
 		"expose: {db: {backend: [1, 2]}}":               "one per entry",
 		"connect: {db: {listen: 1, grace: 30}}":         "want a duration",
-		"proxy: 1\nproxy_names: []":                     "proxy_names is empty",
-		"proxy: 1\nproxy_names: ['']":                   "proxy_names is empty",
-		"proxy: 1\nproxy_names:":                        "proxy_names is empty",
 		"exposes: {x: 1}":                               `:1: unknown key "exposes" (known:`,
 		"exposes: [{x: 1}]":                             `:1: unknown key "exposes" (known:`,
 		"zone: {x: 1}":                                  "zone takes a single value",

@@ -10,98 +10,120 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // addressKeys has the settings that list services, and the key of an entry's address in a mapping.
 var addressKeys = map[string]string{"expose": "backend", "connect": "listen"}
 
-// flattenServices rewrites the mappings in the value of expose or connect as strings. The value
-// maps names to entries, or is a list whose items are strings, mappings of one name, or options
-// with the key name. An entry is an address, a mapping of options, or a list of those.
-func flattenServices(setting string, value *yaml.Node) (*yaml.Node, error) {
-	f := serviceFlattener{addressKey: addressKeys[setting]}
-	switch value.Kind {
-	case yaml.MappingNode:
-		f.addMapping(value)
-	case yaml.SequenceNode:
-		for _, item := range elements(value) {
-			switch {
-			case item.Kind != yaml.MappingNode:
-				f.items = append(f.items, item)
-			case len(item.Content) != 2:
-				f.addOptions("", item)
-			default:
-				f.addMapping(item)
-			}
+// decodeServices decodes the value of expose or connect into e. The value maps names to entries, or
+// is a list whose items are strings, mappings of one name, or options with the key name. An entry
+// is an address, a mapping of options, or a list of those.
+func decodeServices(e *Entry, value *yaml.Node) error {
+	e.List = true
+	d := serviceDecoder{into: e, addressKey: addressKeys[e.Key]}
+	for _, item := range elements(value) {
+		switch {
+		case isOmitted(item):
+		case item.Kind != yaml.MappingNode:
+			d.add(d.scalar(e.Key, item), nil)
+		case item == value || len(item.Content) == 2:
+			d.addNamed(item)
+		default:
+			d.addOptions("", item)
 		}
-	default:
-		return value, nil
 	}
-	return &yaml.Node{Kind: yaml.SequenceNode, Content: f.items}, errors.Join(f.errs...)
+	return errors.Join(d.errs...)
 }
 
-type serviceFlattener struct {
+type serviceDecoder struct {
+	into       *Entry
 	addressKey string
-	items      []*yaml.Node
 	errs       []error
 }
 
-func (f *serviceFlattener) failf(at *yaml.Node, format string, args ...any) {
-	f.errs = append(f.errs, fmt.Errorf("line %d: %s", at.Line, fmt.Sprintf(format, args...)))
+func (d *serviceDecoder) failf(at *yaml.Node, format string, args ...any) {
+	d.errs = append(d.errs, fmt.Errorf("%s: line %d: %s", d.into.Key, at.Line, fmt.Sprintf(format, args...)))
 }
 
-func (f *serviceFlattener) add(text string) {
-	f.items = append(f.items, &yaml.Node{Kind: yaml.ScalarNode, Style: yaml.DoubleQuotedStyle, Value: text})
+func (d *serviceDecoder) add(text string, m *serviceMapping) {
+	d.into.Values = append(d.into.Values, text)
+	d.into.services = append(d.into.services, m)
 }
 
-// addMapping adds a mapping from names to entries.
-func (f *serviceFlattener) addMapping(mapping *yaml.Node) {
+// addNamed adds a mapping from names to entries.
+func (d *serviceDecoder) addNamed(mapping *yaml.Node) {
 	for pair := range slices.Chunk(mapping.Content, 2) {
-		name := escapeSpaces(pair[0].Value)
-		for _, entry := range f.values(pair[0], pair[1]) {
+		name := input.Unquote(pair[0].Value)
+		entries := slices.DeleteFunc(elements(pair[1]), isOmitted)
+		if len(entries) == 0 {
+			d.failf(pair[0], "%s is empty: want an address, or options such as {%s: 8080}", name, d.addressKey)
+		}
+		for _, entry := range entries {
 			if entry.Kind == yaml.MappingNode {
-				f.addOptions(name, entry)
-			} else {
-				f.add(name + "=" + entry.Value)
+				d.addOptions(name, entry)
+			} else { // Options in text form may follow the address.
+				d.add(escapeSpaces(name)+"="+d.scalar(name, entry), nil)
 			}
 		}
 	}
 }
 
 // addOptions adds one entry. If name is empty, the options must have it.
-func (f *serviceFlattener) addOptions(name string, mapping *yaml.Node) {
-	var address, options string
+func (d *serviceDecoder) addOptions(name string, mapping *yaml.Node) {
+	m := &serviceMapping{line: mapping.Line, name: name}
 	for pair := range slices.Chunk(mapping.Content, 2) {
-		key := strings.ToLower(pair[0].Value)
-		for _, value := range f.values(pair[0], pair[1]) {
-			text := escapeSpaces(strings.TrimSpace(value.Value))
+		key := strings.ReplaceAll(strings.ToLower(pair[0].Value), "_", "-")
+		for _, value := range d.optionValues(key, pair[1]) {
 			switch {
-			case value.Kind != yaml.ScalarNode || strings.HasSuffix(text, `\`):
-				f.failf(value, "%s: want a value, or a list of values", key)
-			case key == "name" && name != "", key == f.addressKey && address != "":
-				f.failf(value, "%s: want one per entry", key)
+			case key == "name" && m.name != "", key == d.addressKey && m.address != "":
+				d.failf(pair[0], "%s: want one per entry", key)
 			case key == "name":
-				name = text
-			case key == f.addressKey:
-				address = text
+				m.name = value
+			case key == d.addressKey:
+				m.address = value
 			default:
-				options += " " + escapeSpaces(key) + "=" + text
+				m.options = append(m.options, serviceOption{pair[0].Line, key, value})
 			}
 		}
 	}
-	if name == "" || address == "" {
-		f.failf(mapping, "want a name and an address, such as {name: web, %s: 8080}", f.addressKey)
+	if m.name == "" || m.address == "" {
+		d.failf(mapping, "want a name and an address, such as {name: web, %s: 8080}", d.addressKey)
 	}
-	f.add(name + "=" + address + options)
+	d.add(m.String(), m)
 }
 
-// values returns the values of a key. An empty list is an error: for allow, it would mean everyone.
-func (f *serviceFlattener) values(key, value *yaml.Node) []*yaml.Node {
-	all := slices.DeleteFunc(elements(value), isOmitted)
+// optionValues returns the values of an option. A list of hosts may be empty in any notation,
+// because an error would fail the reload, and leave access to the host that was removed.
+func (d *serviceDecoder) optionValues(key string, value *yaml.Node) (all []string) {
+	listsHosts := key == "allow" || key == "peer"
+	for _, n := range elements(value) {
+		text := input.Unquote(d.scalar(key, n))
+		if listsHosts && n.Tag == "!!null" {
+			continue
+		}
+		if listsHosts {
+			text = input.Clean(text)
+		}
+		if text != "" {
+			all = append(all, text)
+		}
+	}
+	if len(all) == 0 && listsHosts {
+		return []string{forward.EmptyList}
+	}
 	if len(all) == 0 {
-		f.failf(key, "%s is empty: give it a value, or remove it", key.Value)
+		d.failf(value, "%s has no value", key)
 	}
 	return all
+}
+
+func (d *serviceDecoder) scalar(key string, n *yaml.Node) string {
+	text, err := scalarText(n)
+	if err != nil {
+		d.failf(n, "%s: %v", key, err)
+	}
+	return text
 }
 
 // elements returns the items of a list, or else n itself, with aliases resolved.
@@ -114,15 +136,4 @@ func elements(n *yaml.Node) (all []*yaml.Node) {
 		all = append(all, cmp.Or(item.Alias, item))
 	}
 	return all
-}
-
-func escapeSpaces(text string) string { return strings.ReplaceAll(text, " ", `\ `) }
-
-// resolveCheckCA applies besideFile to the option check-ca of an entry of expose.
-func resolveCheckCA(file, entry string) string {
-	spec, err := forward.ParseExpose(entry)
-	if err != nil || spec.CheckCA == "" {
-		return entry
-	}
-	return entry + " check-ca=" + escapeSpaces(besideFile(file, spec.CheckCA)) // The last one counts.
 }

@@ -24,7 +24,8 @@ type Entry struct {
 	List   bool   // the values were written as a list
 	Former string // the value as earlier versions parsed it, for example "83" for 0123
 
-	mapping *yaml.Node // the value of RegistriesKey
+	mapping  *yaml.Node        // the value of RegistriesKey
+	services []*serviceMapping // for each value of a list of services; nil for one in text form
 }
 
 // ReadYAML reads a flat YAML mapping, omitting keys without a value. file is the name to use in
@@ -116,12 +117,9 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	if value.Kind == yaml.AliasNode {
 		value = value.Alias
 	}
-	if addressKeys[e.Key] != "" {
-		flat, err := flattenServices(e.Key, value)
-		if err != nil {
-			return e, fmt.Errorf("%s: %w", e.Key, err)
-		}
-		value = flat
+	if addressKeys[e.Key] != "" && value.Kind != yaml.ScalarNode {
+		err := decodeServices(&e, value)
+		return e, err
 	}
 	values := []*yaml.Node{value}
 	switch {
@@ -137,22 +135,28 @@ func entry(key, value *yaml.Node) (Entry, error) {
 		if v.Kind == yaml.AliasNode {
 			v = v.Alias
 		}
-		switch {
-		case v.Kind != yaml.ScalarNode:
-			return e, fmt.Errorf("%s: want a value, or a list of values", e.Key)
-		case isOmitted(v):
+		if isOmitted(v) {
 			continue
 		}
-		text := v.Value
-		if v.Style == 0 { // unquoted for YAML, but possibly in typographic quotes such as “ and ”
-			text = input.Unquote(text)
-		}
-		if err := input.CheckText(text); err != nil {
+		text, err := scalarText(v)
+		if err != nil {
 			return e, fmt.Errorf("%s: %w", e.Key, err)
 		}
 		e.Values, e.Former = append(e.Values, text), former(v)
 	}
 	return e, nil
+}
+
+// scalarText returns the text of a node that must be a single value.
+func scalarText(n *yaml.Node) (string, error) {
+	if n.Kind != yaml.ScalarNode {
+		return "", errors.New("want a value, or a list of values")
+	}
+	text := n.Value
+	if n.Style == 0 { // unquoted for YAML, but possibly in typographic quotes such as “ and ”
+		text = input.Unquote(text)
+	}
+	return text, input.CheckText(text)
 }
 
 // former returns a value as earlier versions read it: decoded as a YAML number or boolean, then

@@ -79,7 +79,7 @@ func (c *Client) OpenPipe(ctx context.Context, q forward.ConnectSpec) (*Pipe, er
 	r.Header.Set("Upgrade", pipeProtocol)
 	response, err := c.send(r)
 	if err != nil {
-		return nil, err
+		return nil, explainUnknownOption(err)
 	}
 	p.chunks = httputil.NewChunkedReader(response.Body)
 	return &p, nil

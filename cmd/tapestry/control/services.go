@@ -1,6 +1,7 @@
 package control
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -64,8 +65,24 @@ type WatchEvent struct {
 	Error string `json:"error,omitempty"`
 }
 
+// An exposeRequest distinguishes an empty allow from an omitted one.
+type exposeRequest struct {
+	forward.ExposeSpec
+	Allow *string `json:"allow"`
+}
+
+func (q exposeRequest) spec() forward.ExposeSpec {
+	spec := q.ExposeSpec
+	if q.Allow != nil {
+		spec.Allow = cmp.Or(*q.Allow, forward.EmptyList)
+	}
+	return spec
+}
+
 func serveServices(mux *http.ServeMux, api ServiceAPI) {
-	mux.Handle("POST /v1/expose", streamVerb(api.Expose))
+	mux.Handle("POST /v1/expose", streamVerb(func(ctx context.Context, q exposeRequest, emit func(forward.Event)) error {
+		return api.Expose(ctx, q.spec(), emit)
+	}))
 	mux.Handle("POST /v1/unexpose", verb(maxRequest, api.Unexpose))
 	mux.Handle("POST /v1/connect", streamVerb(api.Connect))
 	mux.Handle("POST /v1/services", verb(maxRequest, api.Services))
@@ -87,10 +104,13 @@ func (c *Client) Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, err
 }
 
 // explainUnknownOption recognizes the refusal of a request with a newer option. Daemons of all
-// releases refuse unknown fields, so a restriction is never dropped.
+// releases refuse unknown fields and values, so a restriction is never dropped.
 func explainUnknownOption(err error) error {
 	if CodeOf(err) != BadRequest {
 		return err
+	}
+	if strings.Contains(err.Error(), `allow "[]"`) || strings.HasSuffix(err.Error(), `unknown field "only_peers"`) {
+		return fmt.Errorf("an empty list: %w", ErrOldDaemon)
 	}
 	if field, ok := strings.CutPrefix(err.Error(), "request: json: unknown field "); ok {
 		option := strings.TrimSuffix(strings.Trim(field, `"`), "_ns")

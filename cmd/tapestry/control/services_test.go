@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"encoding/json"
 	"errors"
 	"io"
 	"net"
@@ -37,6 +38,15 @@ func TestOlderDaemonRefusesNewOptions(t *testing.T) {
 	}
 	if _, err := c.Unexpose(t.Context(), UnexposeRequest{Name: "web", Backend: "h:1"}); err != nil {
 		t.Errorf("unexpose: %v", err)
+	}
+}
+
+func TestEmptyAllowIsNotOmitted(t *testing.T) {
+	for body, want := range map[string]string{`{}`: "", `{"allow":"x"}`: "x", `{"allow":""}`: forward.EmptyList, `{"allow":"[]"}`: forward.EmptyList} {
+		var q exposeRequest
+		if err := json.Unmarshal([]byte(body), &q); err != nil || q.spec().Allow != want {
+			t.Errorf("%s: %+v, %v", body, q.spec(), err)
+		}
 	}
 }
 

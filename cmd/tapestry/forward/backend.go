@@ -5,7 +5,6 @@ import (
 	"context"
 	"crypto/x509"
 	"fmt"
-	"maps"
 	"net/netip"
 	"strings"
 	"sync"
@@ -139,7 +138,7 @@ func (b *backend) reportChanges(report func(Event)) {
 	var last Event
 	denials := rate.Sometimes{Interval: failureReportInterval}
 	for b.ctx.Err() == nil {
-		if cfg := b.config.Load(); announced == nil || cfg.ProxyProtocol != announced.ProxyProtocol || !maps.Equal(cfg.callers, announced.callers) {
+		if cfg := b.config.Load(); announced == nil || cfg.ProxyProtocol != announced.ProxyProtocol || cfg.Allow != announced.Allow {
 			announced = cfg
 			b.announce(cfg, report)
 		}
@@ -159,7 +158,9 @@ func (b *backend) reportChanges(report func(Event)) {
 // announce says who can connect, and as whom.
 func (b *backend) announce(cfg *backendConfig, report func(Event)) {
 	who := "every member of the overlay can connect (see tapestry expose --allow)"
-	if cfg.callers != nil {
+	if cfg.Allow == EmptyList {
+		who = "allow is an empty list, so no host can connect"
+	} else if cfg.callers != nil {
 		who = "only " + strings.ReplaceAll(cfg.Allow, ",", ", ") + " can connect"
 	}
 	as := "callers appear to come from this host, and get any trust that it has"

@@ -168,7 +168,7 @@ func TestParseSpecs(t *testing.T) {
 	if s, err := forward.ParseConnect("db=:5432 peer=" + id + " prefer=eu"); err != nil || len(s.Peers) != 1 || s.Prefer != "eu" || s.Listen != ":5432" {
 		t.Errorf("%+v, %v", s, err)
 	}
-	for _, text := range []string{"", "web", "web h:80", "web=65536", "web=80 grace=0s", "web=80 affinity=ip", "web=80 allow=,", "web=80 proxy-protocol=v1", "web=80 check-ca=ca.pem", "web=h:http", "web=h:65536", "w/b=h:80", "web=h:80 peers=" + id, "web=h:80 peer=", "web=h:80 peer=x", "web=h:80 check=/healthz", "web=h:80 prefer=a local-only=b"} {
+	for _, text := range []string{"", "web", "web h:80", "web=65536", "web=80 grace=0s", "web=80 affinity=ip", "web=80 allow=,", "web=80 proxy-protocol=v1", "web=80 check-ca=ca.pem", "web=h:http", "web=h:65536", "w/b=h:80", "web=h:80 peers=" + id, "web=h:80 peer", "web=80 allow", "web=80 allow= " + id, "web=h:80 peer=x", "web=h:80 check=/healthz", "web=h:80 prefer=a local-only=b"} {
 		_, exposeErr := forward.ParseExpose(text)
 		if _, connectErr := forward.ParseConnect(text); exposeErr == nil || connectErr == nil {
 			t.Errorf("%q: errors %v and %v", text, exposeErr, connectErr)

@@ -102,6 +102,9 @@ func TestPinsHoldForEveryWay(t *testing.T) {
 			}
 		}
 	}
+	c.reload("name svc peer=[]")
+	awaitEnd(open)
+	c.expect("")
 	if ask(own) != "a" {
 		t.Error("the settings have overridden the pin of a pipe")
 	}
@@ -115,7 +118,7 @@ func TestRemovedCallerIsToldWhy(t *testing.T) {
 	server.configure(entry + c.id.String())
 	server.await("is published")
 	open := c.expect("a")
-	server.configure(entry + server.id.String())
+	server.configure(entry + forward.EmptyList)
 	awaitEnd(open)
 	c.send(c.port, "", 1)
 	c.await("access denied")

@@ -31,9 +31,10 @@ func ParseConnect(text string) (s ConnectSpec, err error) {
 }
 
 // ParseProxy parses the settings proxy, "[HOST:]PORT", and proxy_names. Each name may be followed
-// by options of connect.
+// by options of connect. If the only name is EmptyList, the proxy reaches no service.
 func ParseProxy(listen string, names []string) (ProxySpec, error) {
-	p := ProxySpec{Listen: ExpandAddress(listen)}
+	p := ProxySpec{Listen: ExpandAddress(listen), OnlyNames: slices.Contains(names, EmptyList)}
+	names = without(slices.Clone(names), EmptyList)
 	if strings.HasPrefix(listen, ":") { // Other interfaces have to be named.
 		p.Listen = "127.0.0.1" + listen
 	}
@@ -67,13 +68,7 @@ func ExpandAddress(text string) string {
 func (s *ExposeSpec) Set(key, value string) (err error) {
 	switch key {
 	case "allow":
-		if value == "" {
-			return errors.New("allow is empty: list the callers, or omit it to allow every member")
-		}
-		if s.Allow != "" {
-			s.Allow += ","
-		}
-		s.Allow += value
+		return s.addCaller(value)
 	case "check":
 		s.Check = value
 	case "check-ca":
@@ -96,6 +91,18 @@ func (s *ExposeSpec) Set(key, value string) (err error) {
 	return err
 }
 
+func (s *ExposeSpec) addCaller(id string) error {
+	switch {
+	case id == "":
+		return errors.New("allow is empty: want a peer ID or node ID, or '[]' to allow no caller")
+	case s.Allow == "" || s.Allow == EmptyList:
+		s.Allow = id
+	case id != EmptyList:
+		s.Allow += "," + id
+	}
+	return nil
+}
+
 // Set sets the option that has the same name as a flag of tapestry connect.
 func (s *ConnectSpec) Set(key, value string) (err error) {
 	switch key {
@@ -106,7 +113,10 @@ func (s *ConnectSpec) Set(key, value string) (err error) {
 	case "local-only":
 		s.LocalOnly = value
 	case "peer":
-		return s.Pin(value)
+		if value != EmptyList {
+			return s.Pin(value)
+		}
+		s.OnlyPeers = true
 	case "prefer":
 		s.Prefer = value
 	default:
@@ -176,6 +186,8 @@ func parseOptions(text string, set func(key, value string) error) (first string,
 			err = fmt.Errorf(`option %q has a misplaced quote: want KEY=VALUE or KEY="VALUE"`, key)
 		case key == "proxy-protocol" && !hasValue:
 			err = set(key, "true")
+		case value == "" && hasValue && (key == "allow" || key == "peer"):
+			err = set(key, EmptyList)
 		case value == "":
 			err = fmt.Errorf("option %q has no value: want KEY=VALUE", key)
 		default:

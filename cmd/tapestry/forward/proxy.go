@@ -61,12 +61,12 @@ func (p *proxy) target(host string) (ConnectSpec, error) {
 		return ConnectSpec{}, fmt.Errorf("%w: %w", errNotListed, err)
 	}
 	spec := ConnectSpec{}
-	if names := p.spec.Load().Names; len(names) > 0 {
-		i := slices.IndexFunc(names, func(s ConnectSpec) bool { return strings.EqualFold(s.Name, name) })
+	if own := p.spec.Load(); own.OnlyNames || len(own.Names) > 0 {
+		i := slices.IndexFunc(own.Names, func(s ConnectSpec) bool { return strings.EqualFold(s.Name, name) })
 		if i < 0 {
 			return spec, fmt.Errorf("%s: %w: proxy_names does not list it", name, errNotListed)
 		}
-		spec = names[i]
+		spec = own.Names[i]
 	}
 	spec.Name = name
 	return p.f.resolve(spec), nil

@@ -55,6 +55,8 @@ func TestProxyReachesOnlyServices(t *testing.T) {
 	expect(map[string]string{"a": "a", "b": ""})
 	client.configure("proxy 0", "name a peer="+client.id.String(), "name b")
 	expect(map[string]string{"a": "", "b": "b"})
+	client.configure("proxy 0", "name []")
+	expect(map[string]string{"a": "", "b": ""})
 	client.configure("proxy 0", "connect b=0 peer="+client.id.String())
 	expect(map[string]string{"a": "a", "b": "", "B.": ""})
 }

@@ -20,6 +20,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
+// EmptyList is the text form of an explicitly empty list of callers, pinned peers or proxy names.
+// Unlike an omitted list, it permits nothing.
+const EmptyList = "[]"
+
 // An ExposeSpec describes a TCP server to publish as a replica of a service. Zero values select the
 // defaults.
 type ExposeSpec struct {
@@ -32,7 +36,7 @@ type ExposeSpec struct {
 	CheckTimeout  time.Duration `json:"check_timeout_ns,omitempty"`
 	CheckCA       string        `json:"check_ca,omitempty"` // path of a PEM file
 	// Allow has the peer IDs or node IDs of the callers, separated by commas. If it is empty, every
-	// member may call.
+	// member may call. If it is EmptyList, none may.
 	Allow         string        `json:"allow,omitempty"`
 	ProxyProtocol bool          `json:"proxy_protocol,omitempty"`
 	Grace         time.Duration `json:"grace_ns,omitempty"` // see service.MaxGrace
@@ -47,12 +51,16 @@ type ConnectSpec struct {
 	LocalOnly string        `json:"local_only,omitempty"`
 	Affinity  string        `json:"affinity,omitempty"` // "client" or "none"
 	Grace     time.Duration `json:"grace_ns,omitempty"` // see service.Grace
+	// OnlyPeers makes Peers apply even if it is empty, in which case no replica is used.
+	OnlyPeers bool `json:"only_peers,omitempty"`
 }
 
 // A ProxySpec describes a SOCKS5 and HTTP proxy that reaches services by name.
 type ProxySpec struct {
 	Listen string        // HOST:PORT; if empty, there is no proxy
 	Names  []ConnectSpec // if not empty, only these services are reachable; Listen is unused
+	// OnlyNames makes Names apply even if it is empty, in which case no service is reachable.
+	OnlyNames bool
 }
 
 // The values of ExposeSpec.Check other than URLs.
@@ -100,6 +108,9 @@ func (s ExposeSpec) allowed() (map[tapestry.ID]bool, error) {
 		return nil, nil
 	}
 	ids := map[tapestry.ID]bool{}
+	if s.Allow == EmptyList {
+		return ids, nil
+	}
 	for text := range strings.SplitSeq(s.Allow, ",") {
 		id, ok := parseIdentity(strings.TrimSpace(text))
 		if !ok {
@@ -135,7 +146,7 @@ func (s ConnectSpec) validateTarget() error {
 	return err
 }
 
-func (s ConnectSpec) hasPins() bool { return len(s.Peers) > 0 }
+func (s ConnectSpec) hasPins() bool { return s.OnlyPeers || len(s.Peers) > 0 }
 
 // trusts reports whether the pinned peers, if there are any, include the replica.
 func (s ConnectSpec) trusts(replica service.Addr) bool {
