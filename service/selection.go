@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
-// maxSlow is the number of slow replicas that a call skips. More suggest a common cause, such as DNS.
+// maxSlow is the number of slow replicas that a call skips. More suggest a common cause.
 const maxSlow = 3
 
 // A selection is the state of one dial or request across its attempts.

@@ -27,8 +27,8 @@ type health struct {
 // an ejection do not extend it, because concurrent calls tend to fail together.
 //
 // The callers, each with its Policy, are service/outcome.go and cmd/tapestry/forward/call.go (a
-// refused connection), transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a busy
-// object's call).
+// refused connection), transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a
+// busy object's call).
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 	switch o {
 	case Success:

@@ -81,7 +81,7 @@ func (p *port) start(l net.Listener) {
 	p.f.running.Go(p.run)
 }
 
-// updateRoute applies the port's options and the table to new connections. It requires Forwarder.mu.
+// updateRoute applies the current options to new connections. It requires Forwarder.mu.
 func (p *port) updateRoute() {
 	spec := p.f.options.forPort(p.spec, p.configured)
 	old := p.route.Load()

@@ -32,7 +32,7 @@ func restoreRequest(out, in *http.Request) {
 	removeImpliedCacheControl(out.Header)
 }
 
-// preserveResponse prepares out, so that the server neither adds to the headers of resp nor drops any.
+// preserveResponse prepares out, so that the server neither adds nor drops headers of resp.
 func preserveResponse(out http.Header, resp *http.Response) {
 	out["Content-Type"] = nil
 	out["Date"] = nil

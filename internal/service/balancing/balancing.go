@@ -1,6 +1,6 @@
 // Package balancing has what a service.Dialer shares with the other balancers of services. A daemon
-// applies its policy to backends, and a client that keeps connections of its own, as gRPC does, uses
-// its picker. The package adds nothing to the dialer's exported methods.
+// applies its policy to backends, and a client that keeps connections of its own, as gRPC does,
+// uses its picker. The package adds nothing to the dialer's exported methods.
 package balancing
 
 import (

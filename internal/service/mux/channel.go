@@ -143,7 +143,7 @@ func (ch *Channel) Moved() {
 // application has received no data. A refusal is a Code.
 func (ch *Channel) Open(ctx context.Context) (*Conn, error) { return ch.open(ctx, false) }
 
-// OpenUnlessSlow is like Open, for a client that has an alternative. The server may refuse with Slow.
+// OpenUnlessSlow is like Open, for a client with an alternative. The server may refuse with Slow.
 func (ch *Channel) OpenUnlessSlow(ctx context.Context) (*Conn, error) { return ch.open(ctx, true) }
 
 func (ch *Channel) open(ctx context.Context, alternative bool) (*Conn, error) {
