@@ -3,6 +3,7 @@ package bulk
 import (
 	"context"
 	"errors"
+	"maps"
 	"slices"
 	"sync"
 	"time"
@@ -117,6 +118,18 @@ func (d *Dialer) closeIdle(h host.Host) {
 	d.mu.Unlock()
 	for _, c := range idle {
 		c.Close()
+	}
+}
+
+// Retain closes the connections of Open, except those to the servers for which keep returns true.
+func (d *Dialer) Retain(keep func(peer.ID) bool) {
+	d.mu.Lock()
+	servers := slices.Collect(maps.Keys(d.used))
+	d.mu.Unlock()
+	for _, p := range slices.DeleteFunc(servers, keep) {
+		if h, err := d.start(); err == nil {
+			_ = h.Network().ClosePeer(p) // The connection may be closed already.
+		}
 	}
 }
 

@@ -15,9 +15,19 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// admissionFault converts an error of records.Gate.Check to a fault.
+// checkAdmitted returns an error unless p is allowed, and c admits it.
+func (n *Node) checkAdmitted(c records.Credentials, p peer.ID) error {
+	if !n.cfg.allows(p) {
+		return errNotAllowed
+	}
+	return n.gate.Check(c, p)
+}
+
+// admissionFault converts an error of checkAdmitted to a fault.
 func admissionFault(err error) *fault {
 	switch {
+	case errors.Is(err, errNotAllowed):
+		return &fault{reason: faultNotAllowed, code: network.StreamGated}
 	case errors.Is(err, records.ErrNoSecret):
 		return &fault{faultNoSecret, records.CodeNoSecret, err}
 	case errors.Is(err, records.ErrWrongSecret):
@@ -35,7 +45,7 @@ func admissionFault(err error) *fault {
 // checkCredentials returns a fault if c does not admit p. It also logs the rejection, and reports
 // it to the bootstrapper in case p is a seed.
 func (n *Node) checkCredentials(c records.Credentials, p peer.ID) *fault {
-	err := n.gate.Check(c, p)
+	err := n.checkAdmitted(c, p)
 	if err == nil {
 		return nil
 	}
@@ -54,7 +64,7 @@ func (n *Node) checkCredentials(c records.Credentials, p peer.ID) *fault {
 // isMember reports whether this node has a record that currently admits p.
 func (n *Node) isMember(p peer.ID) bool {
 	r := n.book.Record(records.IDOf(p))
-	return r != nil && n.cfg.allows(p) && n.gate.Check(records.CredentialsOf(r), p) == nil
+	return r != nil && n.checkAdmitted(records.CredentialsOf(r), p) == nil
 }
 
 // SetSecrets replaces the overlay's secrets, and disconnects the peers that have none of the new
@@ -113,10 +123,10 @@ func (n *Node) RenewCertificate(text string) error {
 	return nil
 }
 
-// recheckCredentials disconnects the peers whose credentials have become invalid since their hello.
+// recheckCredentials disconnects the peers that were admitted at their hello, but no longer are.
 // It also resets the direct streams of such peers, which need not be neighbors.
 func (l *loop) recheckCredentials() {
-	if !l.gate.Closed() {
+	if !l.isPrivate() {
 		return
 	}
 	l.recheckStreams()

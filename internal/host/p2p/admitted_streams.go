@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // credentialsApp names a session without data. Its hello renews the credentials of the sender's
@@ -25,6 +26,7 @@ const credentialsApp = "/tapestry/credentials"
 type admittedStreams struct {
 	mu      sync.Mutex
 	streams map[network.Stream]records.Credentials
+	resets  job.Tracker // of recheckStreams
 }
 
 func (a *admittedStreams) add(s network.Stream, c records.Credentials) (remove func()) {
@@ -60,8 +62,12 @@ func (n *Node) recheckStreams() {
 	n.admitted.mu.Unlock()
 	for s, c := range streams {
 		p := s.Conn().RemotePeer()
-		if err := n.gate.Check(c, p); err != nil && !n.isMember(p) {
-			n.jobs.Go(func() { s.ResetWithError(admissionFault(err).code) })
+		if err := n.checkAdmitted(c, p); err != nil && !n.isMember(p) {
+			reset := n.admitted.resets.Begin()
+			n.jobs.Go(func() {
+				defer n.admitted.resets.End(reset)
+				s.ResetWithError(admissionFault(err).code)
+			})
 		}
 	}
 }

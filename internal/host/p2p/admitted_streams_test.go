@@ -116,3 +116,24 @@ func TestStreamsSurviveCertificateRenewal(t *testing.T) {
 		}
 	})
 }
+
+func TestSetAllowEndsStreamsImmediately(t *testing.T) {
+	for _, reason := range []string{"unlisted", "revoked"} {
+		synctest.Test(t, func(t *testing.T) {
+			c := newCertifiedPair(t, time.Hour, time.Hour)
+			c.server.SetAllow(func(p peer.ID) bool { return p == c.client.host.ID() })
+			if ended := c.use(15 * time.Second); len(ended) > 0 {
+				t.Fatalf("of an allowed peer: %v", ended)
+			}
+			if reason == "revoked" {
+				c.revoked.Store(c.client.host.ID())
+				c.server.SetAllow(nil)
+			} else {
+				c.server.SetAllow(func(peer.ID) bool { return false })
+			}
+			if ended := c.use(time.Second); len(ended) != len(c.streams) {
+				t.Errorf("%s: only these have ended: %v", reason, ended)
+			}
+		})
+	}
+}

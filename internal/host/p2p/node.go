@@ -60,6 +60,7 @@ type Node struct {
 	jobs             *job.Group
 	mailbox          *mailbox.Mailbox[task]
 	book             *records.Book
+	allow            allowFilter
 	gate             records.Gate
 	credentialsMu    sync.Mutex     // serializes changes of this node's credentials
 	logRefused       rate.Sometimes // rate limit for logging refused peers
@@ -167,7 +168,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
 	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
 	h.SetStreamHandler(n.sessionProtocol, n.acceptBody)
-	if n.cfg.Allow == nil { // Removing a peer from the list would not close its bulk connections.
+	if !n.allow.isSet() { // Bulk connections come from temporary identities, which are on no list.
 		h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
 		h.SetStreamHandler(dedicatedProtocol(n.cfg.Network), n.acceptBulk)
 	}
@@ -219,6 +220,8 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
 		conflicts: newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
+	n.allow.set(cfg.Allow)
+	n.cfg.Allow = n.allow.allows
 	n.outages.wake = job.NewSignal()
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
@@ -253,7 +256,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
 		Redial: limits.FromHostOptions(n.host), Resume: n.cfg.Resume,
-		FormerAddrs: former.Addrs, Private: n.cfg.Allow != nil || n.gate.Closed(),
+		FormerAddrs: former.Addrs, Private: n.isPrivate(),
 	})
 	var anchor []byte
 	n.lease, anchor = records.NewLease()

@@ -45,7 +45,7 @@ func isSession(s network.Stream) bool {
 // OpenDedicatedSession is like OpenSession, but the stream gets a TCP connection of its own. That
 // requires Config.BulkConns.
 func (n *Node) OpenDedicatedSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	if !n.cfg.BulkConns || n.cfg.Allow != nil {
+	if !n.cfg.BulkConns || n.allow.isSet() {
 		return nil, bulk.ErrUnavailable
 	}
 	s, err := n.bulk.OpenDedicated(ctx, n.withKnownAddrs(server), dedicatedProtocol(n.cfg.Network))
@@ -162,7 +162,7 @@ func (s *sessionStream) Read(p []byte) (int, error) {
 		}
 		credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
 		context.AfterFunc(s.ctx, s.node.admitted.add(s, credentials))
-		if err := s.node.gate.Check(credentials, s.Conn().RemotePeer()); err != nil {
+		if err := s.node.checkAdmitted(credentials, s.Conn().RemotePeer()); err != nil {
 			return 0, fmt.Errorf("%w: %w", errCredentials, err)
 		}
 		s.admitted = true

@@ -104,7 +104,7 @@ func (n *Node) Status() Status {
 	for _, a := range n.traversal.DirectAddrs() {
 		s.Addrs = append(s.Addrs, a.String())
 	}
-	s.Private, s.Reachability, s.Relays, s.Paths = n.cfg.Allow != nil || n.gate.Closed(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
+	s.Private, s.Reachability, s.Relays, s.Paths = n.isPrivate(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
 	s.Conditions = slices.Concat(n.warnings.current(), n.bootstrap.SeedProblems(), n.rival.conditions(), n.stalls.Conditions())
 	s.LaysOut, s.LaysBytes = n.PointerTraffic()
 	n.calls.mu.Lock()

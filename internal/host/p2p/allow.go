@@ -1,0 +1,41 @@
+package p2p
+
+import (
+	"context"
+	"sync/atomic"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+)
+
+// allowFilter holds Config.Allow or its latest replacement.
+type allowFilter struct {
+	allowed atomic.Pointer[func(peer.ID) bool]
+}
+
+func (f *allowFilter) set(allowed func(peer.ID) bool) { f.allowed.Store(&allowed) }
+
+func (f *allowFilter) isSet() bool { return *f.allowed.Load() != nil }
+
+func (f *allowFilter) allows(p peer.ID) bool {
+	allowed := *f.allowed.Load()
+	return allowed == nil || allowed(p)
+}
+
+// isPrivate reports whether the node admits only some peers.
+func (n *Node) isPrivate() bool { return n.allow.isSet() || n.gate.Closed() }
+
+// expelTimeout bounds how long SetAllow waits for stream resets, which can block if the peer has
+// stopped reading.
+const expelTimeout = time.Second
+
+// SetAllow replaces Config.Allow, and disconnects the peers that are no longer admitted, whether
+// because of allowed or because of their credentials.
+func (n *Node) SetAllow(allowed func(peer.ID) bool) {
+	n.allow.set(allowed)
+	n.loop.inspect((*loop).recheckCredentials)
+	n.bulk.Retain(n.allow.allows)
+	ctx, cancel := context.WithTimeout(n.jobs.Context(), expelTimeout)
+	defer cancel()
+	n.admitted.resets.Wait(ctx)
+}
