@@ -37,6 +37,9 @@ The daemon joins through the token or the bootstrap peers given with --seed, ret
 responds. Without either, it rejoins through the neighbors saved by its last run, or starts a
 new overlay if there are none.
 
+A daemon that lacks a restriction of an earlier run, such as --operator or --allow-file, warns
+until you run "tapestry reload --confirm-access". At a terminal, it first waits 10 s for Ctrl-C.
+
 After joining, the daemon prints its IDs and addresses and republishes the objects that it
 published before the restart.
 
@@ -84,7 +87,13 @@ func (c *cli) runDaemon(cmd *cobra.Command) error {
 
 // serve runs a daemon until ctx is done.
 func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.Signal) error {
-	load := func() (config.Config, error) { return daemonConfig(cmd) }
+	load := func() (config.Config, error) {
+		cfg, err := daemonConfig(cmd)
+		if err != nil {
+			cfg.AllowFile, cfg.RevokedFile = config.SalvageLists(configSources(cmd))
+		}
+		return cfg, err
+	}
 	cfg, err := interruptible(ctx, load)
 	if err != nil {
 		return err
@@ -99,6 +108,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 	options := daemon.Options{
 		Version: buildVersion(), Log: log, Level: &c.output.level, Show: c.printMessage, Settings: load, Conditions: c.output.conditions,
 		Trying:    func(why error) { notify(statusText("not joined yet, retrying: " + why.Error())) },
+		Widened:   func(warnings []tapestry.Condition) error { return c.warnOfWidenedAccess(ctx, warnings) },
 		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
 	}
 	d, err := interruptible(ctx, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
@@ -223,6 +233,7 @@ func (c *cli) printReady(cmd *cobra.Command, d *daemon.Daemon, cfg config.Config
 		if text := about.Access.Text(); text != "" {
 			termui.Row(w, "access", text)
 		}
+		droppedRow(w, about.Access.Dropped)
 		switch {
 		case slices.Contains(about.Access.By, "secret") || about.Access.SecretOptional:
 			termui.Row(w, "invite", "tapestry invite"+stateFlag(cmd))

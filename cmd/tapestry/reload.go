@@ -15,21 +15,23 @@ import (
 const reloadTimeout = 30 * time.Second
 
 func (c *cli) reload() *cobra.Command {
-	return &cobra.Command{
+	var q control.ReloadRequest
+	cmd := &cobra.Command{
 		Use:   "reload",
 		Short: "Reload the daemon's configuration",
-		Long: `Apply changes to services, seeds and the log level, and to the contents of the secret, allow,
-certificate, revoked, HTTP token and IPFS auth files. The command lists what it has applied,
-and what needs a restart.
+		Long: `Apply changes to services, seeds, the log level and the allow and revoked files, and to the
+contents of the secret, certificate, HTTP token and IPFS auth files. The command lists what it
+has applied, and what needs a restart, such as the removal of allow_file or revoked_file.
 
-If a start would reject the configuration, the command fails and the daemon keeps the old one.`,
+If a start would reject the configuration, the command fails and the daemon keeps the old one.
+It still disconnects the nodes that the allow, revoked or secret file no longer admits.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, reloadTimeout)
 			if err != nil {
 				return err
 			}
-			a, err := client.Reload(cmd.Context(), control.ReloadRequest{})
+			a, err := client.Reload(cmd.Context(), q)
 			if err != nil && c.configErr != nil {
 				return cmdline.Usage(err)
 			}
@@ -47,7 +49,13 @@ If a start would reject the configuration, the command fails and the daemon keep
 				if len(a.Restart) > 0 {
 					termui.Row(w, "restart for", termui.Lines(a.Restart))
 				}
+				if len(a.Confirmed) > 0 {
+					termui.Row(w, "confirmed without", termui.Lines(a.Confirmed))
+				}
+				droppedRow(w, a.Dropped)
 			})
 		},
 	}
+	cmd.Flags().BoolVar(&q.ConfirmAccess, "confirm-access", false, "confirm that the daemon is meant to run without its former restrictions, which ends the warning")
+	return cmd
 }

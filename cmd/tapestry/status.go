@@ -36,6 +36,7 @@ func (c *cli) status() *cobra.Command {
 			for i, condition := range a.Conditions {
 				a.Conditions[i].Text = c.annotate(condition.Text)
 			}
+			a.Access.Summary = a.Access.Summarize()
 			a.Node.Unplaced.Reason = c.annotate(a.Node.Unplaced.Reason)
 			return c.Print(a, func(w io.Writer) { statusTable(w, a) })
 		},
@@ -110,9 +111,7 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	for _, e := range a.Logged {
 		termui.Row(w, "logged", e)
 	}
-	if text := a.Access.Text(); text != "" {
-		termui.Row(w, "access", text)
-	}
+	termui.Row(w, "access", a.Access.Summary)
 	if !n.AdmittedUntil.IsZero() {
 		termui.Row(w, "admitted", admittedText(n.AdmittedUntil))
 	}

@@ -267,6 +267,21 @@ type Access struct {
 	Secrets        int  `json:"secrets,omitempty"` // number of valid secrets: two during a rotation
 	// Warnings lists the settings that restrict less than they seem to.
 	Warnings []string `json:"warnings,omitempty"`
+	// Dropped lists the settings that used to restrict access, and whose removal is not confirmed.
+	Dropped []string `json:"dropped,omitempty"`
+	// Summary is the result of Summarize. Daemons up to 0.4.0 omit it.
+	Summary string `json:"summary,omitempty"`
+}
+
+// Summarize describes who has access. Unlike Text, it is never empty.
+func (a Access) Summarize() string {
+	switch text := a.Text(); {
+	case text != "":
+		return text
+	case a.By == nil:
+		return "unknown: this version of the daemon does not report it"
+	}
+	return "open: anyone on this host, and any node that the daemon connects to, can fetch what is published"
 }
 
 // Text describes the access for the user, including how to restrict it. It is empty for an open

@@ -3,7 +3,10 @@ package control
 import "context"
 
 // ReloadRequest asks the daemon to reload its configuration.
-type ReloadRequest struct{}
+type ReloadRequest struct {
+	// ConfirmAccess confirms that the restrictions in Access.Dropped were removed on purpose.
+	ConfirmAccess bool `json:"confirm_access,omitempty"`
+}
 
 // ReloadReply confirms that the configuration is valid and was reloaded.
 type ReloadReply struct {
@@ -13,10 +16,15 @@ type ReloadReply struct {
 	Applied []string `json:"applied,omitempty"`
 	// Retrying describes the ports of connect that are not available yet.
 	Retrying []string `json:"retrying,omitempty"`
+	// Confirmed lists the restrictions whose removal the request has confirmed.
+	Confirmed []string `json:"confirmed,omitempty"`
+	// Dropped is Access.Dropped after the reload.
+	Dropped []string `json:"dropped,omitempty"`
 }
 
 // Reload makes the daemon reload its configuration. If the new one is invalid, the daemon returns
-// an error and keeps the old one.
+// an error and keeps the old one, except that revocations take effect.
 func (c *Client) Reload(ctx context.Context, q ReloadRequest) (ReloadReply, error) {
-	return call[ReloadReply](ctx, c, "reload", q)
+	reply, err := call[ReloadReply](ctx, c, "reload", q)
+	return reply, explainUnknownOption(err)
 }

@@ -79,9 +79,27 @@ func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 
 // Access describes who may join the daemon's overlay.
 func (d *Daemon) Access() control.Access {
-	access := d.access
-	access.Secrets = int(d.secretCount.Load())
+	secrets := int(d.secretCount.Load())
+	access := accessOf(d.configWithLists(), secrets > 0)
+	access.Secrets = secrets
+	access.Dropped = d.restrictions.Load().droppedKeys()
+	access.Summary = access.Summarize()
 	return access
+}
+
+func (d *Daemon) accessConditions() []health.Condition {
+	access := d.Access()
+	return append(d.restrictions.Load().conditions(access), accessConditions(access)...)
+}
+
+// controlsAccess reports whether a setting determines who can use the daemon, or what for.
+func controlsAccess(key string) bool {
+	return slices.Contains([]string{
+		"private", "join", "join_file", "secret_file", "secret_optional", "allow_file", "operator", "revoked_file", "swarm_key_file",
+		"listen", "port_mapping", "socket", "health", "admin", "http", "http_token_file", "http_guests", "ipfs", "ipfs_publish",
+		"mirror", "mirror_origin", "mirror_share", "mirror_hosts", "mirror_outage_trust", "mirror_offline", "mirror_remember",
+		"mirror_credentials", "mirror_registries",
+	}, key)
 }
 
 // natOptions returns the node's options for relaying, port mapping and bulk connections.

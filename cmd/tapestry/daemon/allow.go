@@ -6,10 +6,8 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"maps"
 	"slices"
 	"strings"
-	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -20,52 +18,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/textfile"
 )
 
-// allowList holds the node IDs of the members of a private overlay.
-type allowList struct {
-	peers atomic.Pointer[map[tapestry.ID]bool]
-}
-
-// has reports whether p is allowed.
-func (a *allowList) has(p peer.ID) bool { return (*a.peers.Load())[tapestry.NodeIDFromPeer(p)] }
-
-// Reload rereads the allow file and disconnects the peers that were removed from it.
-func (d *Daemon) Reload() error {
-	if d.cfg.AllowFile == "" {
-		return nil
-	}
-	peers, err := readAllowFile(d.cfg.AllowFile, d.Peer().String())
-	if err == nil {
-		d.setAllowed(peers)
-	}
-	return err
-}
-
-// applyAllowed applies the contents of the allow file. A new path takes effect at the next start.
-func (d *Daemon) applyAllowed(next *plan) (applied []string) {
-	before := *d.allow.peers.Load()
-	if next.cfg.AllowFile == d.cfg.AllowFile {
-		d.setAllowed(next.allowed)
-	} else if err := d.Reload(); err != nil {
-		d.log.Warn("the allowed nodes stay as they are until the restart", "error", err)
-	}
-	if maps.Equal(before, *d.allow.peers.Load()) {
-		return nil
-	}
-	return []string{"allow_file"}
-}
-
-func (d *Daemon) setAllowed(peers map[tapestry.ID]bool) {
-	before := d.allow.peers.Swap(&peers)
-	for _, p := range d.host.Network().Peers() {
-		if id := tapestry.NodeIDFromPeer(p); (*before)[id] && !peers[id] {
-			_ = d.host.Network().ClosePeer(p) // the connection may be closed already
-		}
-	}
-}
-
 func (p *plan) readAllowed() (err error) {
 	if p.cfg.AllowFile != "" {
-		p.allowed, err = readAllowFile(p.cfg.AllowFile, p.selfText())
+		p.lists.allowFile = p.cfg.AllowFile
+		p.lists.allowed, err = readAllowFile(p.cfg.AllowFile, p.selfText())
 	}
 	return err
 }

@@ -31,7 +31,7 @@ func (d *Daemon) api() *api { return &api{d.files, d} }
 // Share publishes a folder, and reports whether the overlay is open to everybody.
 func (a *api) Share(ctx context.Context, q control.ShareRequest) (control.ShareReply, error) {
 	reply, err := a.Service.Share(ctx, q)
-	reply.Open = len(a.d.access.By) == 0
+	reply.Open = len(a.d.Access().By) == 0
 	return reply, err
 }
 

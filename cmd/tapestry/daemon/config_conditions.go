@@ -46,7 +46,7 @@ func (w *configWatcher) conditions() []health.Condition {
 	if s.failure != nil {
 		all = append(all, health.Condition{
 			Kind: "reload_failed", Severity: health.Error, Text: "the latest configuration reload failed: " + summarize(s.failure),
-			Fix: "correct that, and run tapestry reload; until then, the previous configuration applies",
+			Fix: "correct that, and run tapestry reload; until then, the previous configuration applies, except that revoked nodes stay out",
 		})
 	}
 	if w.invalid != nil && (s.failure == nil || s.failure.Error() != w.invalid.Error()) {
@@ -56,10 +56,11 @@ func (w *configWatcher) conditions() []health.Condition {
 		})
 	}
 	if len(s.restart) > 0 {
-		all = append(all, health.Condition{
-			Kind: "restart_needed", Severity: health.Warning, Text: "changed settings are not in effect: " + strings.Join(s.restart, ", "),
-			Fix: "restart the daemon",
-		})
+		text := "changed settings are not in effect: " + strings.Join(s.restart, ", ")
+		if slices.ContainsFunc(s.restart, controlsAccess) {
+			text += "; the former access rules apply until the restart"
+		}
+		all = append(all, health.Condition{Kind: "restart_needed", Severity: health.Warning, Text: text, Fix: "restart the daemon"})
 	}
 	return all
 }

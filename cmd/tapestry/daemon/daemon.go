@@ -65,11 +65,11 @@ type Daemon struct {
 	secretCount atomic.Int32                  // len(private.Secrets), for readers that must not wait for a reload
 	mirror      atomic.Pointer[mirror.Mirror] // nil if the mirror is disabled or not open yet
 	forwarder   *forward.Forwarder
-	allow       allowList
-	private     state.Overlay // guarded by reloadMu after Start
-	access      control.Access
+	lists       atomic.Pointer[accessLists]
+	private     state.Overlay  // guarded by reloadMu after Start
+	access      control.Access // at the start; see Access
 	recentLog   func() []control.LogEntry
-	credentials atomic.Pointer[credentials]
+	certificate string // guarded by rereadMu
 	secrets     atomic.Pointer[secrets]
 	reloadMu    sync.Mutex
 
@@ -81,6 +81,7 @@ type Daemon struct {
 	tokenSeeds []tapestry.SeedSource
 	newSeeds   job.Signal // a reload has changed the seeds
 
+	restrictions  atomic.Pointer[restrictionRecord]
 	onJoinFailure func(why error)
 }
 
@@ -91,6 +92,7 @@ type Options struct {
 	// Level, if not nil, is the level of Log, which a reload then changes.
 	Level *slog.LevelVar
 	// Settings reloads the configuration from its sources. If it is nil, the configuration is fixed.
+	// Even with an error, the revocations in the result's AllowFile and RevokedFile take effect.
 	Settings func() (config.Config, error)
 	// Show is called for each text message that this node receives, to display it.
 	Show func(m tapestry.Message)
@@ -100,6 +102,9 @@ type Options struct {
 	RecentLog func() []control.LogEntry
 	// Conditions returns the problems of the process that runs the daemon. It may be nil.
 	Conditions func() []tapestry.Condition
+	// Widened, if not nil, is called before the daemon opens any port, if it lacks restrictions
+	// that it used to run with. An error aborts the start.
+	Widened func(warnings []tapestry.Condition) error
 }
 
 // Start creates a daemon: it locks the state directory, starts a libp2p host and a node, and opens
@@ -120,7 +125,8 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 		d.health.Register("process", opts.Conditions)
 	}
 	for _, step := range []func() error{
-		d.openState, d.openPlan, d.openStore, d.saveRotation, d.checkBuffers, d.openHost,
+		d.openState, d.openPlan, func() error { return d.openRestrictions(opts.Widened) }, d.saveOverlay,
+		d.openStore, d.saveRotation, d.checkBuffers, d.openHost,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 		d.watchConfig, d.startWatcher,
 	} {
@@ -152,15 +158,19 @@ func (d *Daemon) openPlan() error {
 		return err
 	}
 	d.initial, d.cfg, d.private, d.access = p, p.cfg, p.private, p.access
-	d.allow.peers.Store(&p.allowed)
-	d.credentials.Store(&p.credentials)
+	d.lists.Store(&p.lists)
+	d.certificate = p.certificate
 	d.secrets.Store(&p.secrets)
 	d.secretCount.Store(int32(len(p.private.Secrets)))
-	d.health.Register("access", func() []health.Condition { return accessConditions(p.access) })
-	if p.save == nil {
+	d.health.Register("access", d.accessConditions)
+	return nil
+}
+
+func (d *Daemon) saveOverlay() error {
+	if d.initial.save == nil {
 		return nil
 	}
-	return p.save(d)
+	return d.initial.save(d)
 }
 
 func (d *Daemon) storePath() string { return state.StorePath(d.cfg.State) }
@@ -190,7 +200,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		tapestry.WithDatastore(d.store),
 	}
 	if d.cfg.AllowFile != "" {
-		options = append(options, tapestry.WithAllow(d.allow.has))
+		options = append(options, tapestry.WithAllow(d.lists.Load().filter()))
 	}
 	if d.secrets.Load().swarm != nil {
 		options = append(options, tapestry.WithTrustedMembers())

@@ -29,8 +29,8 @@ type plan struct {
 	private     state.Overlay
 	save        func(*Daemon) error // persists private at the start; nil if there is no need
 	access      control.Access
-	allowed     map[tapestry.ID]bool
-	credentials credentials
+	lists       accessLists
+	certificate string // the daemon's own; empty if it needs none
 	secrets     secrets
 	seeds       []tapestry.SeedSource
 	fileSeeds   []bootstrap.Seed
@@ -76,7 +76,8 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 	if err != nil {
 		return nil, err
 	}
-	return slices.Concat(p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
+	widened := readRestrictionRecord(cfg.State).with(cfg).conditions(p.access)
+	return slices.Concat(widened, p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
 }
 
 func (p *plan) readSeeds() (err error) {

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"reflect"
 	"slices"
+	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -25,18 +26,24 @@ func isReloadable(key string) bool {
 	return slices.Contains([]string{"expose", "connect", "proxy", "proxy_names", "seed", "seed_file", "log_level"}, key)
 }
 
-// Reread reloads the configuration and the files that it refers to. Changes to the services, seeds
-// and log level, and to the contents of the secret file, allow file, certificate, revocation list,
+// Reread reloads the configuration and the files that it refers to. Changes to the services, seeds,
+// log level, allow list and revocation list, and to the contents of the secret file, certificate,
 // HTTP token and IPFS secret take effect immediately. later lists the changed settings that need a
-// restart. On error the daemon keeps its previous configuration.
+// restart, such as the removal of a list. On error the daemon keeps its previous configuration, but
+// still disconnects the nodes that the lists or the secret file no longer admit.
 func (d *Daemon) Reread() (later []string, err error) {
 	reply, err := d.reread()
 	return reply.Restart, err
 }
 
 // Reload implements control.API.
-func (a *api) Reload(context.Context, control.ReloadRequest) (control.ReloadReply, error) {
-	return a.d.reread()
+func (a *api) Reload(_ context.Context, q control.ReloadRequest) (control.ReloadReply, error) {
+	reply, err := a.d.reread()
+	if err == nil && q.ConfirmAccess {
+		reply.Confirmed = a.d.confirmAccess()
+	}
+	reply.Dropped = a.d.restrictions.Load().droppedKeys()
+	return reply, err
 }
 
 func (d *Daemon) reread() (reply control.ReloadReply, err error) {
@@ -47,6 +54,8 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	if now == nil {
 		return reply, errors.New("the daemon has not started")
 	}
+	defer d.noteRestrictions()
+	lists := *d.lists.Load()
 	var next *plan
 	cfg, err := d.loadConfig()
 	if err == nil {
@@ -56,9 +65,11 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 		reply.Applied, err = d.apply(now.plan, next)
 	}
 	if err != nil {
-		d.log.Error("configuration reload failed", "error", err) // The condition may exist already.
+		d.narrowListsDespiteError(cfg)
+		revoked := append(d.lists.Load().changedSince(lists), d.retireSecretsDespiteError()...)
+		d.log.Error("configuration reload failed", "error", err, "revocations_applied", revoked) // The condition may exist already.
 		d.settings.Store(&settings{now.plan, now.restart, err})
-		return reply, fmt.Errorf("the daemon keeps its previous configuration: %w", err)
+		return reply, reloadError(err, revoked)
 	}
 	for _, c := range d.forwarder.Conditions() {
 		if c.Kind == "port_unavailable" {
@@ -69,6 +80,15 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	d.settings.Store(&settings{plan: next, restart: reply.Restart})
 	d.log.Warn("configuration reloaded", "applied", reply.Applied, "restart_for", reply.Restart)
 	return reply, nil
+}
+
+// reloadError describes a failed reload that has applied the revocations of the given settings.
+func reloadError(cause error, revoked []string) error {
+	exception := ""
+	if len(revoked) > 0 {
+		exception = "; only the revocations in " + strings.Join(revoked, " and ") + " have taken effect"
+	}
+	return fmt.Errorf("the daemon keeps its previous configuration: %w%s", cause, exception)
 }
 
 // prepareNext validates cfg as the next start would.
@@ -82,30 +102,30 @@ func (d *Daemon) prepareNext(cfg config.Config) (*plan, error) {
 
 // apply replaces the plan now by next, and returns the settings whose changes have taken effect.
 func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
+	lists := *d.lists.Load()
+	d.narrowLists(next.lists) // A new service must never be open to the nodes that next excludes.
 	shared, err := d.overlaySecrets(next)
 	if err != nil {
 		return nil, err
 	}
 	services, deferred := d.startableServices(next)
-	// This comes first, because it depends on other programs' ports, and on commands that are running.
+	// This precedes the rest, because it depends on other programs' ports and on running commands.
 	if err := d.forwarder.Configure(services, d.logService); err != nil {
 		return nil, err
 	}
-	if applied, err = d.applyCredentials(next); err != nil {
+	if applied, err = d.applyCertificate(next); err != nil {
 		return nil, err
 	}
 	rotated, err := d.applyOverlaySecrets(shared)
 	if err != nil {
 		return nil, err
 	}
-	if err := d.saveRotation(); err != nil { // The new secrets are in effect all the same.
-		d.log.Error("cannot record the rotation of the secret", "error", err)
-	}
+	d.applyLists(next.lists)
 	changed := slices.DeleteFunc(config.Changed(now.cfg, next.cfg), func(key string) bool { return !isReloadable(key) || slices.Contains(deferred, key) })
 	if !reflect.DeepEqual(now.fileSeeds, next.fileSeeds) {
 		changed = append(changed, "seed_file")
 	}
-	applied = slices.Concat(applied, rotated, changed, d.applyAllowed(next), d.applySecrets(next))
+	applied = slices.Concat(applied, rotated, changed, d.lists.Load().changedSince(lists), d.applySecrets(next))
 	if slices.Contains(changed, "seed") || slices.Contains(changed, "seed_file") {
 		d.node.SetSeeds(slices.Concat(d.tokenSeeds, next.seeds)...)
 		d.newSeeds.Notify()
@@ -141,9 +161,7 @@ func (d *Daemon) startableServices(next *plan) (s forward.Settings, deferred []s
 // overlaySecrets returns the current contents of the secret file that the daemon has started with,
 // or nil if its secrets stay as they are.
 func (d *Daemon) overlaySecrets(next *plan) ([]string, error) {
-	d.reloadMu.Lock()
-	private := d.private
-	d.reloadMu.Unlock()
+	private := d.privateOverlay()
 	if private.Secrets == nil || private.Unconfirmed {
 		return nil, nil
 	}
@@ -161,7 +179,38 @@ func (d *Daemon) overlaySecrets(next *plan) ([]string, error) {
 	return nil, nil
 }
 
+// retireSecretsDespiteError applies the secret file during a failed reload, if that file is valid
+// and lacks a secret that is in effect.
+func (d *Daemon) retireSecretsDespiteError() (applied []string) {
+	private := d.privateOverlay()
+	p := &plan{cfg: d.initial.cfg, running: predecessor{token: d.initial.token}}
+	if isStream(private.Path) || p.selectOverlay() != nil {
+		return nil
+	}
+	secrets, err := d.overlaySecrets(p)
+	if err == nil && slices.ContainsFunc(private.Secrets, func(s string) bool { return !slices.Contains(secrets, s) }) {
+		applied, _ = d.applyOverlaySecrets(secrets) // The reload already fails with an error.
+	}
+	return applied
+}
+
+func (d *Daemon) privateOverlay() state.Overlay {
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
+	return d.private
+}
+
 func (d *Daemon) applyOverlaySecrets(secrets []string) (applied []string, err error) {
+	if applied, err = d.setOverlaySecrets(secrets); err != nil {
+		return nil, err
+	}
+	if err := d.saveRotation(); err != nil { // The new secrets are in effect all the same.
+		d.log.Error("cannot record the rotation of the secret", "error", err)
+	}
+	return applied, nil
+}
+
+func (d *Daemon) setOverlaySecrets(secrets []string) (applied []string, err error) {
 	d.reloadMu.Lock()
 	defer d.reloadMu.Unlock()
 	if secrets == nil || slices.Equal(secrets, d.private.Secrets) {
@@ -181,7 +230,7 @@ func (d *Daemon) needRestart(next *plan) []string {
 	if cfg.Network == d.initial.cfg.Network { // The datastore may have had another name for it.
 		cfg.Network = d.cfg.Network
 	}
-	later := append([]string{}, slices.DeleteFunc(config.Changed(d.cfg, cfg), isReloadable)...)
+	later := append([]string{}, slices.DeleteFunc(config.Changed(d.configWithLists(), cfg), isReloadable)...)
 	_, deferred := d.startableServices(next)
 	later = append(later, deferred...)
 	if d.level == nil && cfg.LogLevel != d.cfg.LogLevel {
@@ -189,6 +238,9 @@ func (d *Daemon) needRestart(next *plan) []string {
 	}
 	if !slices.Equal(d.initial.secrets.swarm, next.secrets.swarm) {
 		later = append(later, "swarm_key_file")
+	}
+	if d.secretCount.Load() == 0 && next.private.HasSecret { // It has been copied into the state directory.
+		later = append(later, "secret_file")
 	}
 	if cfg.JoinFile != "" && next.token != nil && !reflect.DeepEqual(d.initial.token, next.token) {
 		later = append(later, "join_file")

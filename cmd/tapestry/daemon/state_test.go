@@ -122,6 +122,31 @@ func TestStartOnFullDisk(t *testing.T) {
 	}
 }
 
+func TestRestrictionsOnFullDisk(t *testing.T) {
+	t.Parallel()
+	if disktest.Delegate(t) {
+		return
+	}
+	f := newStateFixture(t)
+	f.must(f.restart())
+	f.cfg.AllowFile = filepath.Join(t.TempDir(), "peers")
+	saveFile(t, f.cfg.AllowFile, onePeer)
+	free := disktest.Limit(t, 0)
+	f.must(f.restart())
+	free()
+	f.await(func() bool { return !f.reports("state_unwritable") })
+
+	f.cfg.AllowFile = ""
+	defer disktest.Limit(t, 0)()
+	for _, want := range []bool{true, false} {
+		f.must(f.restart())
+		if got := f.reports("access_widened"); got != want {
+			t.Errorf("warning: %t, want %t", got, want)
+		}
+		f.d.confirmAccess()
+	}
+}
+
 func TestRestoredState(t *testing.T) {
 	t.Parallel()
 	f := newStateFixture(t)

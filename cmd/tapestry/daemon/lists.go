@@ -1,0 +1,166 @@
+package daemon
+
+import (
+	"errors"
+	"maps"
+	"slices"
+	"strings"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+)
+
+// accessLists holds the allow list and the revocation list. Its maps are never modified.
+type accessLists struct {
+	allowFile   string // empty if all peers are allowed
+	allowed     map[tapestry.ID]bool
+	revokedFile string
+	revoked     revocations
+}
+
+func (l accessLists) allows(id tapestry.ID) bool { return l.allowFile == "" || l.allowed[id] }
+
+// filter returns the allow list as a function, or nil if there is none.
+func (l accessLists) filter() func(peer.ID) bool {
+	if l.allowFile == "" {
+		return nil
+	}
+	return func(p peer.ID) bool { return l.allows(tapestry.NodeIDFromPeer(p)) }
+}
+
+// replacedBy returns the lists of next, and those of l that next lacks.
+func (l accessLists) replacedBy(next accessLists) accessLists {
+	if next.allowFile != "" {
+		l.allowFile, l.allowed = next.allowFile, next.allowed
+	}
+	if next.revokedFile != "" {
+		l.revokedFile, l.revoked = next.revokedFile, next.revoked
+	}
+	return l
+}
+
+// narrowedBy returns lists that admit only the peers that both l and next admit.
+func (l accessLists) narrowedBy(next accessLists) accessLists {
+	next.allowed = maps.Clone(next.allowed)
+	maps.DeleteFunc(next.allowed, func(id tapestry.ID, _ bool) bool { return !l.allows(id) })
+	both := revocations{}
+	maps.Copy(both, l.revoked)
+	maps.Copy(both, next.revoked)
+	next.revoked = both
+	return l.replacedBy(next)
+}
+
+// changedSince returns the keys of the lists whose path or contents differ from those of former.
+func (l accessLists) changedSince(former accessLists) (keys []string) {
+	if l.allowFile != former.allowFile || !maps.Equal(l.allowed, former.allowed) {
+		keys = append(keys, "allow_file")
+	}
+	if l.revokedFile != former.revokedFile || !maps.Equal(l.revoked, former.revoked) {
+		keys = append(keys, "revoked_file")
+	}
+	return keys
+}
+
+// salvageLists returns what is usable of the lists in two files, whose paths may be empty. Each
+// valid line of a revocation list counts. An allow list must be valid as a whole, because a
+// mistyped line would exclude a member. Streams cannot be read again.
+func (d *Daemon) salvageLists(allowFile, revokedFile string) (l accessLists, _ error) {
+	var allowErr, revokedErr error
+	if allowFile != "" && !isStream(allowFile) {
+		l.allowed, allowErr = readPeers(allowFile)
+		// An empty list counts only if its last entry has been removed.
+		if allowErr == nil && (len(l.allowed) > 0 || allowFile == d.lists.Load().allowFile) {
+			l.allowFile = allowFile
+		}
+	}
+	if revokedFile != "" && !isStream(revokedFile) {
+		l.revoked, revokedErr = readRevoked(revokedFile)
+		if len(l.revoked) > 0 {
+			l.revokedFile = revokedFile
+		}
+	}
+	return l, errors.Join(allowErr, revokedErr)
+}
+
+// narrowLists disconnects the peers that next does not admit, and admits no new ones.
+func (d *Daemon) narrowLists(next accessLists) { d.setLists(d.lists.Load().narrowedBy(next)) }
+
+// narrowListsDespiteError applies the revocations of an invalid configuration. Where that names no
+// usable list, it takes them from the file in effect.
+func (d *Daemon) narrowListsDespiteError(cfg config.Config) {
+	now := d.lists.Load()
+	// The reload already fails with an error.
+	reread, _ := d.salvageLists(now.allowFile, now.revokedFile)
+	named, _ := d.salvageLists(cfg.AllowFile, cfg.RevokedFile)
+	d.narrowLists(reread.replacedBy(named))
+}
+
+// applyLists applies the lists of a valid configuration. One that the settings no longer name stays
+// in effect until the restart, and is still read from its file.
+func (d *Daemon) applyLists(next accessLists) {
+	now := *d.lists.Load()
+	var allowFile, revokedFile string
+	if next.allowFile == "" {
+		allowFile = now.allowFile
+	}
+	if next.revokedFile == "" {
+		revokedFile = now.revokedFile
+	}
+	retained, err := d.salvageLists(allowFile, revokedFile)
+	if err != nil {
+		d.log.Warn("cannot read a list that stays in effect until the restart", "error", err)
+		retained = now.narrowedBy(retained)
+	}
+	d.setLists(now.replacedBy(retained).replacedBy(next))
+}
+
+// setLists puts next into effect, also for existing connections. The caller holds rereadMu.
+func (d *Daemon) setLists(next accessLists) {
+	if len(d.cfg.Operator) == 0 { // The node checks no certificates until the restart.
+		next.revokedFile, next.revoked = "", nil
+	}
+	former := d.lists.Swap(&next)
+	if len(next.changedSince(*former)) == 0 {
+		return
+	}
+	// Other peers of the host are not nodes. They include the temporary identities under which allowed
+	// nodes download.
+	nodes := map[tapestry.ID]bool{}
+	maps.Copy(nodes, former.allowed)
+	for _, c := range d.node.Status().Connections {
+		nodes[c.ID] = true
+	}
+	d.node.SetAllow(next.filter())
+	for _, p := range d.host.Network().Peers() {
+		if id := tapestry.NodeIDFromPeer(p); nodes[id] && !next.allows(id) {
+			_ = d.host.Network().ClosePeer(p) // The connection may be closed already.
+		}
+	}
+}
+
+// Reload rereads the allow file and disconnects the peers that were removed from it.
+func (d *Daemon) Reload() (err error) {
+	d.rereadMu.Lock()
+	defer d.rereadMu.Unlock()
+	next := *d.lists.Load()
+	if next.allowFile == "" {
+		return nil
+	}
+	if next.allowed, err = readAllowFile(next.allowFile, d.Peer().String()); err == nil {
+		d.setLists(next)
+	}
+	return err
+}
+
+// configWithLists returns the settings of the start, with the paths of the lists in effect.
+func (d *Daemon) configWithLists() config.Config {
+	cfg, l := d.cfg, d.lists.Load()
+	cfg.EmptyRestrictions = slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
+		key, _, _ := strings.Cut(source, " ")
+		return key == "allow_file" && l.allowFile != cfg.AllowFile || key == "revoked_file" && l.revokedFile != cfg.RevokedFile
+	})
+	cfg.AllowFile, cfg.RevokedFile = l.allowFile, l.revokedFile
+	return cfg
+}

@@ -1,0 +1,163 @@
+package daemon
+
+import (
+	"fmt"
+	"maps"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+)
+
+// A restriction is a setting whose omission widens access. The secret is not among them, because a
+// daemon that has had one does not start without it.
+type restriction struct {
+	key     string
+	values  []string // empty if the setting is omitted
+	applies bool     // the part of the daemon that it restricts is enabled
+	effect  string   // of the omission
+}
+
+func restrictionsOf(cfg config.Config) []restriction {
+	return []restriction{
+		{"operator", cfg.Operator, true, "nodes need no certificate"},
+		{"revoked_file", pathValues(cfg.RevokedFile), true, "revoked nodes are admitted again"},
+		{"allow_file", pathValues(cfg.AllowFile), true, "unlisted nodes are admitted"},
+		{"swarm_key_file", pathValues(cfg.SwarmKeyFile), true, "nodes need no swarm key"},
+		{"mirror_origin", cfg.MirrorOrigin, cfg.Mirror != "", "the mirror contacts any origin"},
+		{"proxy_names", cfg.ProxyNames, cfg.Proxy != "", "the proxy reaches all services"},
+	}
+}
+
+// pathValues returns the values of a setting that is a path, in a form that is valid in any working
+// directory.
+func pathValues(path string) []string {
+	if path == "" {
+		return nil
+	}
+	if abs, err := filepath.Abs(path); err == nil {
+		path = abs
+	}
+	return []string{path}
+}
+
+// A restrictionRecord holds the restrictions that the daemon has had, until the operator confirms
+// their removal. It is immutable.
+type restrictionRecord struct {
+	usual      state.Restrictions
+	dropped    []restriction // the usual ones that are not in effect
+	unreadable error         // why usual is unknown
+}
+
+func readRestrictionRecord(dir string) (r restrictionRecord) {
+	r.usual, r.unreadable = state.ReadRestrictions(dir)
+	return r
+}
+
+// with returns the record of a daemon that runs with cfg. Any restriction replaces a record that is
+// unreadable.
+func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
+	next := restrictionRecord{usual: state.Restrictions{}, unreadable: r.unreadable}
+	maps.Copy(next.usual, r.usual)
+	for _, s := range restrictionsOf(cfg) {
+		switch {
+		case !s.applies:
+		case len(s.values) > 0:
+			next.usual[s.key] = s.values
+			next.unreadable = nil
+		case len(r.usual[s.key]) > 0:
+			next.dropped = append(next.dropped, s)
+		}
+	}
+	return next
+}
+
+// confirmed returns the record without the dropped restrictions.
+func (r restrictionRecord) confirmed() restrictionRecord {
+	usual := maps.Clone(r.usual)
+	for _, s := range r.dropped {
+		delete(usual, s.key)
+	}
+	return restrictionRecord{usual: usual}
+}
+
+func (r restrictionRecord) droppedKeys() (keys []string) {
+	for _, s := range r.dropped {
+		keys = append(keys, s.key)
+	}
+	return keys
+}
+
+// conditions returns a warning for each dropped restriction.
+func (r restrictionRecord) conditions(access control.Access) (all []health.Condition) {
+	warn := func(subject, text string) {
+		if len(access.By) == 0 {
+			text += "; the overlay is open to anyone who can reach it"
+		}
+		all = append(all, health.Condition{
+			Kind: "access_widened", Subject: subject, Severity: health.Warning, Text: text,
+			Fix: "restart the daemon with its former settings; if the change is intended, run tapestry reload --confirm-access",
+		})
+	}
+	if r.unreadable != nil {
+		warn("", fmt.Sprintf("a restriction may be missing, because the record of the former ones is unreadable: %v", r.unreadable))
+	}
+	for _, s := range r.dropped {
+		flag := " --" + strings.ReplaceAll(s.key, "_", "-") + " "
+		warn(s.key, fmt.Sprintf("a restriction is missing, so %s: the daemon used to run with%s", s.effect, flag+strings.Join(r.usual[s.key], flag)))
+	}
+	return all
+}
+
+// openRestrictions compares the restrictions of this start with the record, and updates it.
+func (d *Daemon) openRestrictions(onWidened func([]health.Condition) error) error {
+	saved := readRestrictionRecord(d.cfg.State)
+	next := saved.with(d.cfg)
+	if warnings := next.conditions(d.access); len(warnings) > 0 && onWidened != nil {
+		if err := onWidened(warnings); err != nil {
+			return err
+		}
+	}
+	d.restrictions.Store(&saved)
+	d.setRestrictions(next)
+	return nil
+}
+
+// noteRestrictions records the restrictions that are in effect after a reload.
+func (d *Daemon) noteRestrictions() {
+	cfg, reloaded := d.configWithLists(), d.settings.Load().plan.cfg
+	cfg.Proxy, cfg.ProxyNames = reloaded.Proxy, reloaded.ProxyNames
+	d.setRestrictions(d.restrictions.Load().with(cfg))
+}
+
+// confirmAccess ends the warnings of dropped restrictions, and returns their keys.
+func (d *Daemon) confirmAccess() []string {
+	d.rereadMu.Lock()
+	defer d.rereadMu.Unlock()
+	r := d.restrictions.Load()
+	d.setRestrictions(r.confirmed())
+	d.health.Update()
+	return r.droppedKeys()
+}
+
+// setRestrictions replaces the record, and persists it if it has changed. The daemon runs even if
+// that fails. The caller holds rereadMu.
+func (d *Daemon) setRestrictions(next restrictionRecord) {
+	former := d.restrictions.Swap(&next)
+	repaired := former.unreadable != nil && next.unreadable == nil
+	if !repaired && maps.EqualFunc(former.usual, next.usual, slices.Equal) {
+		return
+	}
+	err := d.writeOrRetry("the record of access restrictions", func() error {
+		d.reloadMu.Lock()
+		defer d.reloadMu.Unlock()
+		return state.SaveRestrictions(d.cfg.State, d.restrictions.Load().usual)
+	})
+	if err != nil {
+		d.log.Error("cannot record the access restrictions", "error", err)
+	}
+}

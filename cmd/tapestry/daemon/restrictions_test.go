@@ -1,0 +1,62 @@
+package daemon
+
+import (
+	"slices"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+)
+
+// expectWidened starts a daemon with the settings in text, expects warnings of the given subjects
+// before and after a reload, and then confirms them if requested.
+func expectWidened(t *testing.T, text string, confirm bool, want ...string) {
+	t.Helper()
+	saveConfig(t, text)
+	d := must(startSaved())
+	defer d.Close()
+	for _, q := range []control.ReloadRequest{{}, {ConfirmAccess: confirm}} {
+		if got, _ := subjects(d, "access_widened"); !slices.Equal(got, want) {
+			t.Errorf("%q: warnings of %q, want %q", text, got, want)
+		}
+		must(d.api().Reload(t.Context(), q))
+	}
+}
+
+func TestDroppedRestrictionWarnsUntilConfirmedOrRestored(t *testing.T) {
+	t.Chdir(t.TempDir())
+	saveFile(t, "peers", onePeer)
+	saveFile(t, "psk", swarm)
+	certified := certify(t)
+	for _, c := range []struct{ key, setting, others string }{
+		{"allow_file", "allow_file: peers", ""},
+		{"swarm_key_file", "swarm_key_file: psk", ""},
+		{"mirror_origin", "mirror_origin: r.test", "mirror: 127.0.0.1:0\n"},
+		{"proxy_names", "proxy_names: db", "proxy: 127.0.0.1:0\n"},
+		{"revoked_file", "revoked_file: peers", certified},
+		{"operator", certified, "private: true\n"},
+	} {
+		expectWidened(t, c.others+c.setting, false)
+		expectWidened(t, c.others, false, c.key)
+		expectWidened(t, c.others, false, c.key)
+		expectWidened(t, c.others+c.setting, true)
+		expectWidened(t, c.others, true, c.key)
+		expectWidened(t, c.others, false)
+	}
+}
+
+func TestDroppedRestrictionOfDisabledPart(t *testing.T) {
+	t.Chdir(t.TempDir())
+	expectWidened(t, "proxy: 127.0.0.1:0\nproxy_names: db", false)
+	expectWidened(t, "", true)
+	expectWidened(t, "proxy: 127.0.0.1:0", false, "proxy_names")
+}
+
+func TestDamagedRecordOfRestrictions(t *testing.T) {
+	t.Chdir(t.TempDir())
+	for _, damaged := range []string{"", `{"allow_file": [`} {
+		saveFile(t, "restrictions.json", damaged)
+		expectWidened(t, "", false, "")
+		expectWidened(t, "", true, "")
+		expectWidened(t, "", false)
+	}
+}
