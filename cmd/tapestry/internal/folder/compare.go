@@ -34,7 +34,7 @@ type plan struct {
 	found     []*Entry             // the entries that the user has put in place, or may have
 	conflicts ConflictError
 	occupied  bool // the directory holds a part of this version or of an earlier one
-	mixed     bool // it also holds other downloaded folders
+	mixed     bool // it may also hold other downloaded folders
 	private   bool // not everybody may read some missing file
 }
 

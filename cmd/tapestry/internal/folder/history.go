@@ -22,14 +22,15 @@ func (h history) at(p string) (entries []Entry, wasDir bool) {
 	return entries, wasDir || i < len(h) && below(h[i].Path, p)
 }
 
-// recurring counts the non-empty files of h, and those of them whose path or content is in entries.
-func (h history) recurring(entries []*Entry) (recurring, files int) {
+// resembles reports whether most non-empty files of h recur in entries, by path or by content.
+func (h history) resembles(entries []*Entry) bool {
 	contents := make(map[[32]byte]bool)
 	for _, e := range entries {
 		if e.hasData() {
 			contents[e.SHA256] = true
 		}
 	}
+	var files, recurring int
 	var counted, matched string // the latest paths, so that each counts once
 	for _, e := range h {
 		if !e.hasData() {
@@ -39,65 +40,55 @@ func (h history) recurring(entries []*Entry) (recurring, files int) {
 			counted = e.Path
 			files++
 		}
-		if e.Path != matched && (contents[e.SHA256] || lists(entries, e.Path)) {
+		_, listed := slices.BinarySearchFunc(entries, e.Path, func(e *Entry, p string) int { return comparePaths(e.Path, p) })
+		if e.Path != matched && (listed || contents[e.SHA256]) {
 			matched = e.Path
 			recurring++
 		}
 	}
-	return recurring, files
+	return 2*recurring > files
 }
 
-// lists reports whether one of entries, which are in canonical order, has the path p.
-func lists(entries []*Entry, p string) bool {
-	_, ok := slices.BinarySearchFunc(entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) })
-	return ok
-}
-
-// splitRecord divides the recorded entries into the history of the version with the given entries,
-// and those that may belong to another folder.
-func (t *Target) splitRecord(entries []*Entry) (own history, others []Entry) {
+// selectHistory returns the history of the version with the given entries. dropped reports that the
+// record has more, which may belong to another folder.
+func (t *Target) selectHistory(entries []*Entry) (h history, dropped bool) {
 	r := t.record
-	if r == nil {
-		return nil, nil
+	if r == nil || r.Manifest == nil {
+		return nil, false
 	}
-	own = r.written()
+	same := bytes.Equal(r.Manifest, t.version.Manifest)
+	resumes := same && r.Switching && t.options.Update
+	latest := r.written()
+	h = latest
 	for _, e := range r.older {
-		if r.OneFolder || r.Switching || lists(entries, e.Path) {
-			own = append(own, e)
+		if former, wasDir := latest.at(e.Path); r.OneFolder || resumes || wasDir || len(former) > 0 {
+			h = append(h, e)
 		} else {
-			others = append(others, e)
+			dropped = true
 		}
 	}
-	slices.SortFunc(own, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
-	if bytes.Equal(r.Manifest, t.version.Manifest) || t.continues(own, entries) {
-		return own, others
+	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+	// An update says that the version belongs to a folder in the directory, but not to which.
+	unambiguous := t.options.Update && !r.Mixed && !dropped
+	if same || unambiguous || h.resembles(entries) || t.options.Update && t.overlapsOnly(h, entries) {
+		return h, dropped
 	}
-	return nil, append(others, own...)
+	return nil, true
 }
 
-// continues reports whether entries are a version of the folder whose history is h. An update says
-// that they are, but in a directory with several folders it may mean one of the others.
-func (t *Target) continues(h history, entries []*Entry) bool {
-	if t.options.Update && !t.record.Mixed {
-		return true
-	}
-	recurring, files := h.recurring(entries)
-	if 2*recurring > files {
-		return true
-	}
-	return t.options.Update && recurring > 0 && 2*recurring == files && !t.hasUnrecorded(h, entries)
-}
-
-// hasUnrecorded reports whether the path of one of entries exists, but is not on record.
-func (t *Target) hasUnrecorded(h history, entries []*Entry) bool {
+// overlapsOnly reports whether entries have the path of a non-empty file of h, and none that exists
+// but is not on record.
+func (t *Target) overlapsOnly(h history, entries []*Entry) (overlaps bool) {
 	found := t.record.foundPaths()
-	return slices.ContainsFunc(entries, func(e *Entry) bool {
+	for _, e := range entries {
 		former, wasDir := h.at(e.Path)
-		return len(former) == 0 && !wasDir && !found[e.Path] && t.exists(*e)
-	})
-}
-
-func (t *Target) exists(e Entry) bool {
-	_, err := t.examine(e.Path)
-	return err == nil
+		overlaps = overlaps || slices.ContainsFunc(former, func(e Entry) bool { return e.hasData() })
+		if len(former) > 0 || wasDir || found[e.Path] {
+			continue
+		}
+		if _, err := t.examine(e.Path); err == nil {
+			return false
+		}
+	}
+	return overlaps
 }

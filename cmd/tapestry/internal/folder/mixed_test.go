@@ -4,6 +4,7 @@ package folder
 
 import (
 	"bytes"
+	"errors"
 	"fmt"
 	"math/rand/v2"
 	"os"
@@ -46,20 +47,57 @@ func TestPlainGetContinuesHistoryIfMostFilesRecur(t *testing.T) {
 	}
 }
 
-// Release 0.4.0 has recorded all folders of a directory as versions of each other.
-func TestReleasedRecordOfSeveralFolders(t *testing.T) {
-	for _, switching := range []bool{false, true} {
-		r := newReplica(t, build(t, "photo", "1", "text", "2", "draft", "3"))
-		record, err := ReadRecord(r.Records, r.dir)
-		must(t, err)
-		must(t, record.save(describe(t, build(t, "text", "2", "draft", "3")), &plan{older: []Entry{file("photo", "1")}}, switching))
-		released := bytes.Replace(readFile(t, record.path, ""), []byte(`,"one_folder":true`), nil, 1)
-		must(t, os.WriteFile(record.path, released, 0o600))
-		r.get(build(t, "text", "4"))
-		if r.has("photo") == switching || r.has("draft") {
-			t.Errorf("switching %v: the tree is\n%s", switching, dump(t, r.dir))
+func TestUpdateBesideAnotherFolder(t *testing.T) {
+	report := []string{"text", "1", "draft", "2", "notes", "3"}
+	photos := []string{"photo", "4"}
+	for name, c := range map[string]struct {
+		first, second, next []string
+		conflict            bool
+		want                []string
+	}{
+		"the latest, mostly new": {photos, report, []string{"text", "5"}, false, []string{"text", "5"}},
+		"the earlier, renamed":   {report, photos, []string{"new", "5"}, false, append([]string{"new", "5"}, report...)},
+		"the earlier, changed":   {report, photos, []string{"text", "5", "draft", "2", "notes", "3"}, true, report},
+	} {
+		for _, released := range []bool{false, true} {
+			t.Run(fmt.Sprint(name, ", released=", released), func(t *testing.T) {
+				r := newReplica(t, build(t, c.first...))
+				r.Update = false
+				r.get(build(t, c.second...))
+				if released {
+					r.recordAsReleased(build(t, c.first...), false)
+				}
+				r.Update = true
+				next := build(t, c.next...)
+				if !c.conflict {
+					r.get(next)
+				} else if _, err := Prepare(t.Context(), r.dir, describe(t, next), r.Options); !errors.As(err, new(*ConflictError)) {
+					t.Errorf("Prepare = %v, want a conflict", err)
+				}
+				wantTree(t, r.dir, dump(t, build(t, slices.Concat(photos, c.want)...)))
+			})
 		}
 	}
+}
+
+// recordAsReleased rewrites the record as release 0.4.0 has it, with earlier as an older version.
+func (r *replica) recordAsReleased(earlier string, switching bool) {
+	m, err := Decode(describe(r.T, earlier).Manifest)
+	must(r, err)
+	record, err := ReadRecord(r.Records, r.dir)
+	must(r, err)
+	must(r, record.save(record.Version, &plan{older: m.Entries}, switching))
+	released := bytes.Replace(readFile(r.T, record.path, ""), []byte(`,"one_folder":true`), nil, 1)
+	must(r, os.WriteFile(record.path, released, 0o600))
+}
+
+func TestUpdateCompletesReleasedSwitch(t *testing.T) {
+	old, next := build(t, "old", "1"), build(t, "new", "2")
+	r := newReplica(t, next)
+	must(t, os.CopyFS(r.dir, os.DirFS(old)))
+	r.recordAsReleased(old, true)
+	r.get(next)
+	wantTree(t, r.dir, dump(t, next))
 }
 
 // Three folders with a common file are downloaded into one directory, and updated in any order. No
@@ -74,7 +112,9 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 			for step := range 12 {
 				i := random.IntN(len(files))
 				r.Update = files[i] != nil && random.IntN(4) > 0
+				license := "LICENSE"
 				if random.IntN(4) == 0 { // All names change.
+					license += fmt.Sprint(step)
 					files[i] = nil
 				}
 				exact := r.Update && i == latest && files[i] != nil
@@ -84,7 +124,7 @@ func TestRandomFoldersInOneDirectory(t *testing.T) {
 					added = fmt.Sprint([]string{"", "d/"}[random.IntN(2)], step, "-", n)
 					files[i] = append(files[i], added)
 				}
-				version := []string{"LICENSE", "common"}
+				version := []string{license, "common"}
 				for _, p := range files[i] {
 					version = append(version, p, fmt.Sprint(p, random.IntN(2)))
 				}

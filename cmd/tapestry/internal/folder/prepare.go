@@ -145,14 +145,13 @@ func (t *Target) saveRecord(switching bool) error {
 }
 
 func (t *Target) compare(entries []*Entry) error {
-	own, others := t.splitRecord(entries)
+	own, dropped := t.selectHistory(entries)
 	c := comparison{Target: t, history: own}
 	if err := c.compareDir("", entries, false); err != nil {
 		return err
 	}
-	t.mixed = t.record != nil && t.record.Mixed && len(c.foreign) > 0
-	if slices.ContainsFunc(others, t.exists) {
-		t.mixed = true
+	t.mixed = len(c.foreign) > 0 && (dropped || t.record != nil && t.record.Mixed)
+	if dropped && (c.occupied || t.mixed) {
 		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())
 	}
 	if t.failed { // A part of the tree is unknown.

@@ -51,7 +51,7 @@ type recordHeader struct {
 	// OneFolder means that the older entries are from versions of the latest folder. Release 0.4.0
 	// lacks it, and has recorded those of unrelated folders too.
 	OneFolder bool `json:"one_folder,omitempty"`
-	// Mixed means that the directory also holds folders that are no longer on record.
+	// Mixed means that the directory may also hold folders that are no longer on record.
 	Mixed bool `json:"mixed,omitempty"`
 }
 
@@ -128,7 +128,7 @@ func (r *Record) foundPaths() map[string]bool {
 }
 
 // written returns the entries of the latest version that a restore has written.
-func (r *Record) written() []Entry {
+func (r *Record) written() history {
 	found := r.foundPaths()
 	entries := appendParsed(nil, bytes.TrimPrefix(r.Manifest, []byte(header)))
 	return slices.DeleteFunc(entries, func(e Entry) bool { return found[e.Path] })
