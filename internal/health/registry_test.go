@@ -11,11 +11,13 @@ import (
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // The model is the map from each present problem to its beginning.
 func TestRandomHistories(t *testing.T) {
-	for seed := range uint64(20) {
+	for _, seed := range sizetest.Search(t, 0, 20) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			var log bytes.Buffer

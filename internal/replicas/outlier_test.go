@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // A server fails a share of its calls.
@@ -158,7 +160,7 @@ func TestOutlierReturns(t *testing.T) {
 }
 
 func TestRandomResultsKeepInvariants(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range sizetest.Search(t, 0, 200) {
 		c := newClient(seed, 0, 1, make([]float64, 1+seed%5)...)
 		c.Affinity = seed%2 == 0
 		var open []*server

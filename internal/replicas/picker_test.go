@@ -5,6 +5,8 @@ import (
 	"slices"
 	"testing"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // A model is a replica with the test's own record of its history.
@@ -49,7 +51,7 @@ func best(all []*model, now time.Time) []*model {
 }
 
 func TestPickerAgreesWithModel(t *testing.T) {
-	for seed := range uint64(200) {
+	for _, seed := range sizetest.Search(t, 0, 200) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		p := Picker[*model]{Policy: Policy{
 			NearFactor: 2, NearSlack: 1, Hysteresis: 1, SpillAt: rng.IntN(3), PreferenceTimeout: 5,

@@ -8,6 +8,7 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // The model of a directory is the secret of its last successful start or rotation.
@@ -17,7 +18,7 @@ func TestProgramMatchesModel(t *testing.T) {
 		{Network: "n", Secrets: []string{"first secret, 16+"}, Seeds: []string{"b"}},
 		{Network: "n", Secrets: []string{"second secret, 16+"}, Seeds: []string{"a"}},
 	}
-	for seed := range uint64(10) {
+	for _, seed := range sizetest.Search(t, 0, 10) {
 		random := rand.New(rand.NewPCG(seed, 0))
 		dir := t.TempDir()
 		var secret, lastToken string

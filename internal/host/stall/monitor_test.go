@@ -140,7 +140,7 @@ func TestUnreadStreamsAreNoStall(t *testing.T) {
 
 // No history of low rates, delay, loss and outages makes the monitor replace a connection.
 func TestWorkingConnectionIsKept(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Seeds(1, sizetest.Of(4, 12, 200)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(4, 12, 12)), func(t *testing.T, seed uint64) {
 		synctest.Test(t, func(t *testing.T) {
 			random := rand.New(rand.NewPCG(seed, 0))
 			p := newPair(t, p2ptest.Config{Seed: seed, Rate: 16_000 << random.IntN(3)})

@@ -3,7 +3,6 @@ package mux
 import (
 	"bytes"
 	"errors"
-	"flag"
 	"fmt"
 	"io"
 	"math/rand/v2"
@@ -15,8 +14,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
-
-var seeds = flag.Int("seeds", 60, "number of random histories")
 
 // A flow is the model of one direction of a connection.
 type flow struct {
@@ -163,7 +160,7 @@ func (n *testNet) move(rng *rand.Rand) {
 func TestRandomHistories(t *testing.T) {
 	content := make([]byte, 4<<20)
 	rand.NewChaCha8([32]byte{}).Read(content)
-	for seed := range uint64(sizetest.Of(8, *seeds, *seeds)) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(8, 60, 60)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) { runHistory(t, seed, content) })
 		})
