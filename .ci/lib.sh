@@ -161,6 +161,9 @@ start_mirror() {
 	wait_for_line "$scratch/$1.out" 'read' >/dev/null
 }
 
+# no_disk_floor PROGRAM prints the flag that lets its mirror cache on a nearly full disk, if it has one.
+no_disk_floor() { [[ $("$1" daemon --help) != *--mirror-min-free* ]] || echo --mirror-min-free=0; }
+
 # mirror_of NAME and address_of NAME print a daemon's mirror as HOST:PORT, and its libp2p address.
 mirror_of() { wait_for_line "$scratch/$1.out" 'mirror  *http://'; }
 address_of() { wait_for_line "$scratch/$1.out" 'address  *'; }

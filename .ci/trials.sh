@@ -31,6 +31,7 @@ history_trial() { # SEED DIR TEST
 	enter_package "$2" -tags invariants
 	run export TAPESTRY_SEED_OFFSET="$1"
 	run_tests -run="^$3\$"
+	grep -q "^--- PASS: $3 " "$log" || fail "$3 has not run"
 	awk '/: searching [0-9]+ seeds from / { n += $3 } END { print n }' "$log" >&3
 }
 
@@ -41,16 +42,25 @@ fuzz_targets() { git grep -o '^func Fuzz[A-Za-z0-9_]*' -- '*_test.go' | sed -E '
 # A target's time starts after it has replayed that corpus. An interrupt ends it, because -fuzztime
 # sometimes reports its own deadline as a failure. By default, minimizing one input may take a minute.
 fuzz_trial() { # SEED DIR TARGET
-	local fuzzer deadline=$((SECONDS + 480))
+	local fuzzer
 	enter_package "$2" -fuzz .
-	"$binary" -test.run '^$' -test.fuzz "^$3\$" -test.parallel 1 -test.fuzzminimizetime 20x \
-		-test.fuzzcachedir "$(go env GOCACHE)/fuzz/$(go list)" &
+	timeout --foreground $((fuzz_seconds + 480)) "$binary" -test.run '^$' -test.fuzz "^$3\$" -test.parallel 1 \
+		-test.fuzzminimizetime 20x -test.fuzzcachedir "$(go env GOCACHE)/fuzz/$(go list)" &
 	fuzzer=$!
-	while kill -0 $fuzzer 2>/dev/null && ! grep -qE 'now fuzzing|execs: ' "$log" && [ $SECONDS -lt $deadline ]; do sleep 0.2; done
+	await_progress
 	sleep "$fuzz_seconds"
+	await_progress # An interrupt would hide an input that hangs, which the fuzzer reports after 10 s.
 	kill -INT $fuzzer || true
 	wait $fuzzer
-	sed -nE 's/.* execs: ([0-9]+) .*/\1/p' "$log" | tail -n 1 >&3
+	fuzzed_inputs >&3
+}
+
+fuzzed_inputs() { sed -nE 's/.* execs: ([0-9]+) .*/\1/p' "$log" | tail -n 1; }
+
+await_progress() {
+	local before
+	before=$(fuzzed_inputs)
+	while kill -0 "$fuzzer" 2>/dev/null && [ "$(fuzzed_inputs)" = "$before" ]; do sleep 0.5; done
 }
 
 # concurrent_dirs lists the packages whose tests are worth repeating. It omits the simulator, which is
@@ -64,7 +74,7 @@ sequential_tests='^TestScripts$/^sim'
 # race_targets lists DIR TEST…, in random groups, because a whole package can exceed the timeout.
 race_targets() {
 	local dir
-	for dir in $(concurrent_dirs); do
+	concurrent_dirs | while read -r dir; do
 		sed -nE 's/^func ((Test|Example|Fuzz)[A-Za-z0-9_]*)\(.*/\1/p' "$dir"/*_test.go | shuffle | xargs -r -n 10 echo "$dir"
 	done
 }
@@ -85,7 +95,7 @@ stress_trial() { # SEED DIR THREADS [busy]
 	enter_package "$2"
 	if [ "${4-}" = busy ]; then
 		trap 'jobs -p | xargs -r kill' EXIT
-		for _ in $(seq "$(nproc)"); do timeout 9m sh -c 'while :; do :; done' & done
+		for _ in $(seq "$(nproc)"); do timeout --foreground 9m sh -c 'while :; do :; done' & done
 	fi
 	run export GOMAXPROCS="$3"
 	run_tests -short -shuffle="$1" -skip="$sequential_tests"
@@ -93,6 +103,6 @@ stress_trial() { # SEED DIR THREADS [busy]
 }
 
 chaos_trial() { # SEED MINUTES
-	run "$scratch/chaos" -seed "$1" -duration "$2m"
+	run go run ./internal/test/chaos -seed "$1" -duration "$2m"
 	echo "$2" >&3
 }

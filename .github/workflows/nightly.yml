@@ -53,13 +53,19 @@ jobs:
           micromamba-binary-path: /usr/local/bin/micromamba
           init-shell: none
       # The build cache includes the fuzzer's corpus.
-      - uses: actions/cache@v4
+      - uses: actions/cache/restore@v4
+        id: cache
         if: contains(fromJSON('["fuzz", "race", "stress"]'), matrix.step)
         with:
           path: ~/.cache/go-build
           key: ${{ matrix.step }}-${{ github.run_id }}
           restore-keys: ${{ matrix.step }}-
       - run: .ci/long ${{ matrix.step }} clean
+      - uses: actions/cache/save@v4
+        if: always() && steps.cache.outcome == 'success'
+        with:
+          path: ~/.cache/go-build
+          key: ${{ steps.cache.outputs.cache-primary-key }}
       - uses: actions/upload-artifact@v4
         if: failure() && matrix.step == 'fuzz'
         with:
