@@ -24,11 +24,17 @@ import (
 type fakeBackend struct {
 	delay time.Duration  // of each dial after the first probe
 	serve func(net.Conn) // nil refuses those dials
+
+	halfClose bool // serve can still write after the caller has ended its direction
 }
 
 type pipeConn struct{ net.Conn }
 
 func (c pipeConn) CloseWrite() error { return c.Close() }
+
+type halfClosableConn struct{ net.Conn }
+
+func (halfClosableConn) CloseWrite() error { return nil }
 
 // exposeFakes adds a replica of the service svc.
 func exposeFakes(t *testing.T, o *tapestrytest.Overlay, zone string, backends ...fakeBackend) *forward.Forwarder {
@@ -48,6 +54,9 @@ func exposeFakes(t *testing.T, o *tapestrytest.Overlay, zone string, backends ..
 				defer server.Close()
 				b.serve(server)
 			}()
+		}
+		if b.halfClose {
+			return halfClosableConn{client}, nil
 		}
 		return pipeConn{client}, nil
 	})
@@ -127,7 +136,7 @@ func TestAffinitySurvivesCancelRequests(t *testing.T) {
 func TestSlowDials(t *testing.T) {
 	t.Parallel()
 	after := func(seconds time.Duration) fakeBackend {
-		return fakeBackend{seconds * time.Second, func(c net.Conn) {
+		return fakeBackend{delay: seconds * time.Second, serve: func(c net.Conn) {
 			readMessage(c)
 			io.WriteString(c, "HTTP/1.0 200 OK\r\n\r\n")
 		}}
@@ -173,4 +182,33 @@ func TestSlowDials(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestBackendThatClosesAfterHalfCloseIsEjected(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOverlay(t)
+		reply := func(text string) fakeBackend {
+			return fakeBackend{halfClose: true, serve: func(c net.Conn) {
+				job.Sleep(t.Context(), 200*time.Millisecond)
+				if text != "" {
+					io.WriteString(c, text)
+				}
+			}}
+		}
+		exposeFakes(t, o, "", reply("ok"), reply(""))
+		d := service.NewDialer(o.Add(""))
+		failures := 0
+		for range 200 {
+			c := must(d.DialContext(t.Context(), "tcp", "svc"))
+			c.(interface{ CloseWrite() error }).CloseWrite()
+			if got, _ := io.ReadAll(c); len(got) == 0 {
+				failures++
+			}
+			c.Close()
+		}
+		if failures > 30 {
+			t.Errorf("%d of 200 calls have failed", failures)
+		}
+	})
 }

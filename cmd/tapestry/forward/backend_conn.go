@@ -29,11 +29,23 @@ func (c *backendConn) judge(n int, err error) {
 	switch {
 	case n > 0:
 		c.call.succeeded()
+		if c.callerDone.Load() {
+			c.call.backend.exposure.respondsAfterEOF.Store(true)
+		}
 	case errors.Is(err, net.ErrClosed): // The caller or the daemon has aborted the call.
-	case err == io.EOF && (c.callerDone.Load() || c.call.accompanies()): // No response may be due.
+	case err == io.EOF && !c.expectsResponse():
 	default:
 		c.call.failed()
 	}
+}
+
+// expectsResponse reports whether a regular end without data is the backend's fault.
+func (c *backendConn) expectsResponse() bool {
+	if !c.callerDone.Load() {
+		return !c.call.accompanies()
+	}
+	// Empty connections count against all backends alike, unless affinity sends them to one.
+	return c.call.backend.exposure.respondsAfterEOF.Load() && !c.call.caller.Affinity()
 }
 
 func (c *backendConn) CloseWrite() error {

@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -71,6 +72,8 @@ type exposure struct {
 	changed job.Signal
 	cancel  context.CancelFunc
 	done    chan struct{}
+
+	respondsAfterEOF atomic.Bool // a backend has begun a response after its caller's half-close
 
 	// Forwarder.mu guards these.
 	rng       *rand.Rand
