@@ -212,3 +212,38 @@ func TestBackendThatClosesAfterHalfCloseIsEjected(t *testing.T) {
 		}
 	})
 }
+
+func TestAffinityIgnoresFailuresOfOtherCallers(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOverlay(t)
+		var first string
+		// The first backend closes after any byte but '?', and the other always replies.
+		serve := func(name string) func(net.Conn) {
+			return func(c net.Conn) {
+				replyWith(name)(c)
+				if name != first {
+					io.WriteString(c, "bye")
+				}
+			}
+		}
+		exposeFakes(t, o, "", fakeBackend{serve: serve("a")}, fakeBackend{serve: serve("b")})
+		affine, other := service.NewDialer(o.Add(""), service.ClientAffinity()), service.NewDialer(o.Add(""))
+		dial := func(d *service.Dialer) net.Conn { return must(d.DialContext(t.Context(), "tcp", "svc")) }
+		first = ask(dial(affine))
+		for range 10 {
+			var conns []net.Conn
+			for range 30 {
+				conns = append(conns, dial(other))
+			}
+			for _, c := range conns {
+				io.WriteString(c, "x")
+				io.ReadAll(c)
+				c.Close()
+			}
+			if got := ask(dial(affine)); got != first {
+				t.Fatalf("the caller has moved from %q to %q", first, got)
+			}
+		}
+	})
+}

@@ -72,8 +72,8 @@ type backend struct {
 
 	// Forwarder.mu guards these.
 	replicas.State
-	affine     map[peer.ID]int // the number of open calls with affinity that have had a response, by caller
-	configured bool            // started by Configure
+	affine     map[peer.ID]map[*call]bool // open calls with affinity and a response
+	configured bool                       // started by Configure
 	health     backendState
 	err        error          // why the backend is down
 	socket     netip.AddrPort // the address to look for in the socket table, if any
@@ -84,7 +84,7 @@ type backend struct {
 func (f *Forwarder) startBackend(ctx context.Context, cfg *backendConfig, report func(Event)) *backend {
 	b := &backend{
 		f: f, name: cfg.Name, address: cfg.Backend, health: unchecked, done: make(chan struct{}), checked: make(chan struct{}),
-		checkNow: job.NewSignal(), changed: job.NewSignal(), denied: make(chan peer.ID, 1), affine: map[peer.ID]int{},
+		checkNow: job.NewSignal(), changed: job.NewSignal(), denied: make(chan peer.ID, 1), affine: map[peer.ID]map[*call]bool{},
 	}
 	b.config.Store(cfg)
 	b.tunnels = f.newTunnels(b.name, "expose", b.allows)

@@ -26,7 +26,6 @@ type call struct {
 	caller  *mux.Conn
 	began   time.Time
 	endTask func()
-	affine  bool // the call counts in backend.affine; guarded by Forwarder.mu
 }
 
 // pick starts a call to a backend that allows the caller and has not been tried, or returns nil.
@@ -35,9 +34,14 @@ func (e *exposure) pick(caller *mux.Conn, tried []*backend) *call {
 	score := func(b *backend) uint64 { return b.affinityScore(remote.Peer) }
 	e.f.mu.Lock()
 	defer e.f.mu.Unlock()
-	for _, health := range []backendState{up, unchecked} {
+	for _, inTier := range []func(*backend) bool{
+		// The failures of other callers may eject this backend, but must not separate related calls.
+		func(b *backend) bool { return b.health == up && b.isTiedTo(caller) },
+		func(b *backend) bool { return b.health == up },
+		func(b *backend) bool { return b.health == unchecked },
+	} {
 		eligible := func(b *backend) bool {
-			return b.health == health && b.ctx.Err() == nil && b.allows(remote) && !slices.Contains(tried, b)
+			return inTier(b) && b.ctx.Err() == nil && b.allows(remote) && !slices.Contains(tried, b)
 		}
 		var b *backend
 		if caller.Affinity() {
@@ -52,12 +56,14 @@ func (e *exposure) pick(caller *mux.Conn, tried []*backend) *call {
 	return nil
 }
 
-// affinityScore favors the backend that has the caller's open calls, and otherwise uses rendezvous
-// hashing. It requires Forwarder.mu.
+// isTiedTo reports whether a caller with affinity has an open call that the backend has served since
+// it last failed that caller. It requires Forwarder.mu.
+func (b *backend) isTiedTo(caller *mux.Conn) bool {
+	return caller.Affinity() && len(b.affine[remoteOf(caller).Peer]) > 0
+}
+
+// affinityScore orders the backends for a caller by rendezvous hashing.
 func (b *backend) affinityScore(caller peer.ID) uint64 {
-	if b.affine[caller] > 0 {
-		return math.MaxUint64
-	}
 	sum := sha256.Sum256([]byte(string(caller) + b.address))
 	return math.MaxUint64 - binary.BigEndian.Uint64(sum[:])
 }
@@ -74,11 +80,10 @@ func (c *call) end() {
 	b.f.mu.Lock()
 	defer b.f.mu.Unlock()
 	b.Done()
-	if id := remoteOf(c.caller).Peer; c.affine {
-		b.affine[id]--
-		if b.affine[id] == 0 {
-			delete(b.affine, id)
-		}
+	id := remoteOf(c.caller).Peer
+	delete(b.affine[id], c)
+	if len(b.affine[id]) == 0 {
+		delete(b.affine, id)
 	}
 }
 
@@ -132,15 +137,24 @@ func (c *call) refused() {
 func (c *call) succeeded() {
 	c.report(func(p *backendPicker) {
 		p.Succeeded(c.backend)
-		if c.caller.Affinity() {
-			c.affine = true
-			c.backend.affine[remoteOf(c.caller).Peer]++
+		if !c.caller.Affinity() {
+			return
 		}
+		id := remoteOf(c.caller).Peer
+		if c.backend.affine[id] == nil {
+			c.backend.affine[id] = map[*call]bool{}
+		}
+		c.backend.affine[id][c] = true
 	})
 }
 
 func (c *call) failed() {
-	c.report(func(p *backendPicker) { p.Failed(c.backend, time.Now(), time.Since(c.began)) })
+	c.report(func(p *backendPicker) {
+		p.Failed(c.backend, time.Now(), time.Since(c.began))
+		if c.caller.Affinity() {
+			delete(c.backend.affine, remoteOf(c.caller).Peer)
+		}
+	})
 }
 
 // report calls update with the lock held, unless the backend is draining, and so leaves the picker.
@@ -159,5 +173,5 @@ func (c *call) accompanies() bool {
 	b := c.backend
 	b.f.mu.Lock()
 	defer b.f.mu.Unlock()
-	return c.caller.Affinity() && b.affine[remoteOf(c.caller).Peer] > 0
+	return b.isTiedTo(c.caller)
 }
