@@ -15,6 +15,10 @@ import (
 // slowDialDelay is the time after which a dial is slow, and another backend or replica is tried.
 const slowDialDelay = 2 * time.Second
 
+// suspectDialDelay replaces slowDialDelay after a slow dial, for as long as the probe of the backend
+// may take. Otherwise a backend that drops packets would delay many callers.
+const suspectDialDelay = 250 * time.Millisecond
+
 // listen publishes the service. A backend is dialed before a connection is admitted, so that the
 // client can still turn to another replica.
 func (e *exposure) listen(ctx context.Context, grace time.Duration) error {
@@ -78,7 +82,7 @@ func (e *exposure) admit(ctx context.Context, caller *mux.Conn) (*backendConn, e
 			reportSlow(dials.pending)
 			return nil, mux.Slow
 		}
-		if conn := dials.wait(slowDialDelay); conn != nil {
+		if conn := dials.wait(); conn != nil {
 			return conn, nil
 		}
 	}

@@ -247,3 +247,39 @@ func TestAffinityIgnoresFailuresOfOtherCallers(t *testing.T) {
 		}
 	})
 }
+
+func TestSlowDialDelaysOnlyFirstCall(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOverlay(t)
+		exposeFakes(t, o, "preferred", fakeBackend{delay: time.Hour})
+		exposeFakes(t, o, "other", fakeBackend{serve: replyWith("ok")})
+		d := service.NewDialer(o.Add("other"), service.Prefer("preferred"))
+		for i := range 10 {
+			began := time.Now()
+			must(d.DialContext(t.Context(), "tcp", "svc")).Close()
+			if took := time.Since(began); i > 0 && took > time.Second {
+				t.Errorf("call %d has taken %v", i, took)
+			}
+			job.Sleep(t.Context(), 2*time.Second)
+		}
+	})
+}
+
+func TestSlowDialThatFailsDoesNotCutNextShort(t *testing.T) {
+	t.Parallel()
+	for broken := range 2 { // With affinity, the order of the backends is fixed.
+		synctest.Test(t, func(t *testing.T) {
+			o := newOverlay(t)
+			works := fakeBackend{delay: time.Second, serve: replyWith("near")}
+			backends := []fakeBackend{works, works}
+			backends[broken] = fakeBackend{delay: 2100 * time.Millisecond}
+			exposeFakes(t, o, "preferred", backends...)
+			exposeFakes(t, o, "other", fakeBackend{serve: replyWith("far")})
+			d := service.NewDialer(o.Add("other"), service.Prefer("preferred"), service.ClientAffinity())
+			if got := ask(must(d.DialContext(t.Context(), "tcp", "svc"))); got != "near" {
+				t.Errorf("the call has reached %q", got)
+			}
+		})
+	}
+}

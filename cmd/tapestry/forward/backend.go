@@ -9,6 +9,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
@@ -72,6 +73,7 @@ type backend struct {
 
 	// Forwarder.mu guards these.
 	replicas.State
+	lastSlow   time.Time                  // when a dial was last abandoned as slow
 	affine     map[peer.ID]map[*call]bool // open calls with affinity and a response
 	configured bool                       // started by Configure
 	health     backendState

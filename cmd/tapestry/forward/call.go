@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 	"github.com/tapestry-dolr/tapestry/service"
 )
@@ -22,10 +23,11 @@ var errBackendDown = errors.New("the backend is down")
 // A call is a caller's use of a backend, from the dial on. Until it ends, it counts toward the
 // backend's load, and a drain waits for it. It reports its outcome to the picker of the exposure.
 type call struct {
-	backend *backend
-	caller  *mux.Conn
-	began   time.Time
-	endTask func()
+	backend   *backend
+	caller    *mux.Conn
+	began     time.Time
+	headStart time.Duration // how long the dial runs before an alternative is tried
+	endTask   func()
 }
 
 // pick starts a call to a backend that allows the caller and has not been tried, or returns nil.
@@ -68,9 +70,15 @@ func (b *backend) affinityScore(caller peer.ID) uint64 {
 	return math.MaxUint64 - binary.BigEndian.Uint64(sum[:])
 }
 
+// newCall requires Forwarder.mu.
 func (b *backend) newCall(caller *mux.Conn) *call {
 	task := b.tunnels.open.Begin()
-	return &call{backend: b, caller: caller, began: time.Now(), endTask: func() { b.tunnels.open.End(task) }}
+	c := &call{backend: b, caller: caller, began: time.Now(), headStart: slowDialDelay}
+	c.endTask = func() { b.tunnels.open.End(task) }
+	if time.Since(b.lastSlow) < balancing.BackendTimeout {
+		c.headStart = suspectDialDelay
+	}
+	return c
 }
 
 // end must be called once for each call.

@@ -29,21 +29,26 @@ func (r *dialRace) start(c *call) {
 	go func() { r.results <- dialResult{c, c.dial(r.ctx)} }()
 }
 
-// wait returns the winner, or nil after a failed dial or the timeout.
-func (r *dialRace) wait(timeout time.Duration) *backendConn {
-	select {
-	case result := <-r.results:
-		if result.conn == nil {
-			result.call.end()
-		} else {
-			overtaken := r.pending[:slices.Index(r.pending, result.call)]
-			reportSlow(overtaken)
+// wait returns the winner, or nil once the latest dial has failed or used up its head start.
+func (r *dialRace) wait() (winner *backendConn) {
+	latest := r.pending[len(r.pending)-1]
+	timeout := time.After(latest.headStart)
+	for winner == nil && slices.Contains(r.pending, latest) {
+		select {
+		case result := <-r.results:
+			if result.conn == nil {
+				result.call.end()
+			} else {
+				overtaken := r.pending[:slices.Index(r.pending, result.call)]
+				reportSlow(overtaken)
+			}
+			r.pending = without(r.pending, result.call)
+			winner = result.conn
+		case <-timeout:
+			return nil
 		}
-		r.pending = without(r.pending, result.call)
-		return result.conn
-	case <-time.After(timeout):
-		return nil
 	}
+	return winner
 }
 
 // stop cancels the pending dials, and waits for them.
@@ -64,5 +69,8 @@ func reportSlow(calls []*call) {
 		c.refused()
 		c.failed() // Each attempt delays a caller, so repeated ones justify an outlier's longer ejection.
 		c.backend.dialAbandoned()
+		if time.Since(c.began) >= slowDialDelay {
+			c.report(func(*backendPicker) { c.backend.lastSlow = time.Now() })
+		}
 	}
 }
