@@ -30,6 +30,7 @@ func (s sharedPicker) Dial(ctx context.Context, id peer.ID) (net.Conn, error) {
 	for {
 		c, changed := p.linkTo(id)
 		if c.link != nil {
+			c.mode = openLast // Meanwhile, the client uses its connections to other replicas.
 			conn, err := c.open(ctx)
 			if err == nil {
 				return conn, nil

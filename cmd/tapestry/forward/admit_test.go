@@ -16,6 +16,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -282,4 +283,17 @@ func TestSlowDialThatFailsDoesNotCutNextShort(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestSlowDialOfSharedPicker(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := newOverlay(t)
+		exposeFakes(t, o, "", fakeBackend{delay: 15 * time.Second, serve: replyWith("ok")})
+		d := service.NewDialer(o.Add(""))
+		replica := must(d.DialContext(t.Context(), "tcp", "svc")).RemoteAddr().(service.Addr)
+		if _, err := balancing.Of(d, "svc").Dial(t.Context(), replica.Peer); err != nil {
+			t.Error(err)
+		}
+	})
 }
