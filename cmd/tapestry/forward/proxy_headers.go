@@ -2,6 +2,8 @@ package forward
 
 import (
 	"bufio"
+	"io"
+	"maps"
 	"net/http"
 	"reflect"
 	"slices"
@@ -15,7 +17,9 @@ func restoreRequest(out, in *http.Request) {
 	if !strings.HasPrefix(in.URL.RawPath, "//") { // In Opaque, that would begin a host name.
 		out.URL.Opaque = in.URL.RawPath
 	}
-	out.Trailer = in.Trailer // The values arrive after the body, so a copy lacks them.
+	if out.Body != nil && out.Trailer != nil {
+		out.Body = trailerBody{out.Body, sync.OnceFunc(func() { maps.Copy(out.Trailer, in.Trailer) })}
+	}
 	for _, key := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
 		if !isConnectionOption(in.Header, key) {
 			out.Header[key] = in.Header[key]
@@ -30,6 +34,21 @@ func restoreRequest(out, in *http.Request) {
 		forceHeader(out.Header, in.Header, "Content-Length")
 	}
 	removeImpliedCacheControl(out.Header)
+}
+
+// A trailerBody copies the trailer of a request, which arrives after the body. The two requests
+// cannot share the map, because the server also fills it when it discards an unread body.
+type trailerBody struct {
+	io.ReadCloser
+	copyTrailer func()
+}
+
+func (b trailerBody) Read(p []byte) (int, error) {
+	n, err := b.ReadCloser.Read(p)
+	if err == io.EOF {
+		b.copyTrailer()
+	}
+	return n, err
 }
 
 // preserveResponse prepares out, so that the server neither adds nor drops headers of resp.
