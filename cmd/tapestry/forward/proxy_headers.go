@@ -1,11 +1,9 @@
 package forward
 
 import (
-	"bufio"
 	"io"
 	"maps"
 	"net/http"
-	"reflect"
 	"slices"
 	"strings"
 	"sync"
@@ -33,7 +31,6 @@ func restoreRequest(out, in *http.Request) {
 	if in.ContentLength == 0 && !sendsZeroLength {
 		forceHeader(out.Header, in.Header, "Content-Length")
 	}
-	removeImpliedCacheControl(out.Header)
 }
 
 // A trailerBody copies the trailer of a request, which arrives after the body. The two requests
@@ -61,7 +58,6 @@ func preserveResponse(out http.Header, resp *http.Response) {
 	if resp.StatusCode == http.StatusNotModified || resp.StatusCode == http.StatusNoContent {
 		forceHeader(out, resp.Header, "Content-Length")
 	}
-	removeImpliedCacheControl(resp.Header)
 }
 
 // forceHeader copies a header that package http would omit under its canonical key.
@@ -72,18 +68,3 @@ func isConnectionOption(h http.Header, key string) bool {
 	options := strings.Split(strings.Join(h["Connection"], ","), ",")
 	return slices.ContainsFunc(options, func(option string) bool { return strings.EqualFold(strings.TrimSpace(option), key) })
 }
-
-// removeImpliedCacheControl removes the Cache-Control that package http adds when it parses
-// "Pragma: no-cache". Only its address distinguishes that constant from a value that was received.
-func removeImpliedCacheControl(h http.Header) {
-	value := h.Get("Cache-Control")
-	if value != "" && reflect.ValueOf(value).Pointer() == reflect.ValueOf(impliedCacheControl()).Pointer() {
-		h.Del("Cache-Control")
-	}
-}
-
-var impliedCacheControl = sync.OnceValue(func() string {
-	const valid = "GET / HTTP/1.0\r\nPragma: no-cache\r\n\r\n"
-	r, _ := http.ReadRequest(bufio.NewReader(strings.NewReader(valid)))
-	return r.Header.Get("Cache-Control")
-})

@@ -60,7 +60,7 @@ func TestProxyChangesNoMessage(t *testing.T) {
 		{get + "Accept-Encoding: br\nUser-Agent: a\n\n", ok + "Date: today\nContent-Type: a/b\nSet-Cookie: a\nSet-Cookie: b\n" + body},
 		{get + "User-Agent:\n\n", "HTTP/1.1 103 Early Hints\n\n" + ok + body},
 		{get + "User-Agent: a\nUser-Agent: b\n\n", "HTTP/1.1 304 Not Modified\nContent-Type: a/b\nContent-Length: 6\n\n"},
-		{get + "Pragma: no-cache\n\n", ok + "Pragma: no-cache\n" + body},
+		{get + "Pragma: no-cache\nCache-Control: max-age=1\n\n", ok + "Pragma: no-cache\nCache-Control: private\n" + body},
 		{get + noCache + "\n", ok + noCache + body},
 		{"GET /a%2fb|{c}?d;e" + version + "Forwarded: a\nX-Forwarded-For: b\nX-Forwarded-Port: 1\n\n", ok + body},
 		{"DELETE //a%2Fb" + version + "Content-Length: 0\n\n", "HTTP/1.1 204 No Content\nContent-Length: 0\n\n"},
