@@ -15,7 +15,7 @@ import (
 // slowDialDelay is the time after which a dial is slow, and another backend or replica is tried.
 const slowDialDelay = 2 * time.Second
 
-// suspectDialDelay replaces slowDialDelay after a slow dial, for as long as the probe of the backend
+// suspectDialDelay replaces slowDialDelay after a slow dial, for as long as a probe
 // may take. Otherwise a backend that drops packets would delay many callers.
 const suspectDialDelay = 250 * time.Millisecond
 

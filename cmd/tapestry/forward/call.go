@@ -58,7 +58,7 @@ func (e *exposure) pick(caller *mux.Conn, tried []*backend) *call {
 	return nil
 }
 
-// isTiedTo reports whether a caller with affinity has an open call that the backend has served since
+// isTiedTo reports whether a caller with affinity has an open call that b has served since
 // it last failed that caller. It requires Forwarder.mu.
 func (b *backend) isTiedTo(caller *mux.Conn) bool {
 	return caller.Affinity() && len(b.affine[remoteOf(caller).Peer]) > 0
