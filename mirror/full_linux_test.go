@@ -56,6 +56,7 @@ func TestRefusalOutlastsFailedWrite(t *testing.T) {
 				restore := obstruct(t, answers)
 				checkPull(t, "revoked", containerdAlice, all[1], "private/app", false)
 				time.Sleep(time.Minute)
+				synctest.Wait() // A retry at this instant would create the directory during restore.
 				restore()
 				time.Sleep(time.Minute)
 			}
