@@ -32,7 +32,9 @@ type Config struct {
 	// Node is this machine's node, and Host the host that it runs on. Both are required.
 	Node *tapestry.Node
 	Host host.Host
-	// Folder is the cache directory. It is required.
+	// Folder is the cache directory. It is required. The mirror owns the files provenance and
+	// pinned-names.json in it, and those in its subdirectories answers, pinned, segments, sha256,
+	// states and unfinished that are named by a SHA-256 or tapestry-segment-N. It leaves others alone.
 	Folder string
 	// Zone is the node's zone (tapestry.WithZone). Peers in it are preferred.
 	Zone string

@@ -5,6 +5,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"testing"
@@ -74,6 +75,52 @@ func TestCacheKeepsFilesOfUser(t *testing.T) {
 			if _, err := os.Stat(path); err != nil {
 				t.Error(err)
 			}
+		}
+	})
+}
+
+func TestCacheDeletesOnlyItsLeftovers(t *testing.T) {
+	hex := strings.Repeat("ab", 32)
+	own := []string{"segments/tapestry-segment-123", "states/" + hex, "states/" + hex + ".123", "unfinished/" + hex, "answers/" + hex + ".new"}
+	upper, other := strings.ToUpper(hex), strings.Repeat("cd", 32)
+	foreign := []string{
+		"segments/000001.log", "segments/123", "segments/tapestry-segment-1.txt", "segments/tapestry-segment-2/a",
+		"states/" + hex + ".json", "states/" + hex + ".", "states/" + upper + ".1", "unfinished/" + strings.ToUpper(other),
+		"answers/" + other + ".new/a", "answers/" + strings.Repeat("EF", 32) + ".new",
+	}
+	for _, linked := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			folder := t.TempDir()
+			var err error
+			if linked {
+				err = os.Symlink(t.TempDir(), filepath.Join(folder, "segments"))
+			}
+			for _, name := range slices.Concat(own, foreign) {
+				path := filepath.Join(folder, name)
+				err = errors.Join(err, os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600), os.Chtimes(path, time.Time{}, time.Unix(1, 0)))
+			}
+			if err != nil {
+				t.Fatal(err)
+			}
+			cluster(t, 1, newRegistry(), func(_ int, cfg *mirror.Config) { cfg.Folder = folder })[0].Close()
+			for _, name := range slices.Concat(own, foreign) {
+				if _, err := os.Stat(filepath.Join(folder, name)); (err == nil) != slices.Contains(foreign, name) {
+					t.Errorf("%s: exists is %v", name, err == nil)
+				}
+			}
+		})
+	}
+}
+
+func TestCacheKeepsFileNamedSegments(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		path := filepath.Join(t.TempDir(), "segments")
+		if err := os.WriteFile(path, nil, 0o600); err != nil {
+			t.Fatal(err)
+		}
+		cluster(t, 1, newRegistry(), func(_ int, cfg *mirror.Config) { cfg.Folder = filepath.Dir(path) })
+		if _, err := os.Stat(path); err != nil {
+			t.Error(err)
 		}
 	})
 }

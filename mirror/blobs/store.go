@@ -8,6 +8,7 @@ import (
 	"math"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -99,14 +100,17 @@ func (s *Store) removeOldParts() error {
 	return err
 }
 
-// filesIn lists the regular files in a directory, oldest first. A missing directory is empty.
+// ownName matches the names of the store's files: a digest, with a number if the file is temporary.
+var ownName = regexp.MustCompile(`^[0-9a-f]{64}(\.[0-9]+)?$`)
+
+// filesIn lists the store's own files in a directory, oldest first. A missing directory is empty.
 func filesIn(folder string) (infos []fs.FileInfo, err error) {
 	entries, err := os.ReadDir(folder)
 	if errors.Is(err, fs.ErrNotExist) {
 		return nil, nil
 	}
 	for _, e := range entries {
-		if info, err := e.Info(); err == nil && info.Mode().IsRegular() {
+		if info, err := e.Info(); err == nil && info.Mode().IsRegular() && ownName.MatchString(e.Name()) {
 			infos = append(infos, info)
 		}
 	}

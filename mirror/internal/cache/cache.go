@@ -14,7 +14,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -179,9 +178,7 @@ func Open(cfg Config) (*Cache, error) {
 	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.withdraw); err != nil {
 		return nil, err
 	}
-	if err := c.removeSegments(); err != nil && !atomicfile.DiskUnwritable(err) {
-		return nil, err
-	}
+	c.removeSegments()
 	c.group = job.NewGroup()
 	c.ctx = c.group.Context()
 	c.group.Go(func() {

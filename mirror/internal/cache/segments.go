@@ -6,6 +6,7 @@ import (
 	"io"
 	"os"
 	"path/filepath"
+	"regexp"
 	"slices"
 	"sync"
 	"time"
@@ -18,7 +19,8 @@ import (
 // The download takes the bytes from that file when it gets there, and the origin sends them once.
 
 const (
-	segmentsDir = "segments"
+	segmentsDir   = "segments"
+	segmentPrefix = "tapestry-segment-"
 	// minSegment is the least length of a segment. A shorter range is not worth the reconnection that
 	// it costs the download.
 	minSegment = 1 << 20
@@ -30,8 +32,18 @@ const (
 	gapDelay   = 250 * time.Millisecond
 )
 
-// removeSegments deletes the files that a crash has left.
-func (c *Cache) removeSegments() error { return os.RemoveAll(filepath.Join(c.cfg.Dir, segmentsDir)) }
+var segmentName = regexp.MustCompile(`^` + segmentPrefix + `[0-9]+$`)
+
+// removeSegments deletes the files that a crash has left. The directory may also hold the user's.
+func (c *Cache) removeSegments() {
+	dir := filepath.Join(c.cfg.Dir, segmentsDir)
+	entries, _ := os.ReadDir(dir) // Downloads work without the directory.
+	for _, e := range entries {
+		if e.Type().IsRegular() && segmentName.MatchString(e.Name()) {
+			_ = os.Remove(filepath.Join(dir, e.Name())) // else at the next start
+		}
+	}
+}
 
 // A segment is a range of a blob that comes from the origin ahead of the download.
 type segment struct {
@@ -123,7 +135,7 @@ func (s *segments) start(want span) (*segment, error) {
 	if err := os.MkdirAll(dir, 0o700); err != nil {
 		return nil, err
 	}
-	file, err := os.CreateTemp(dir, "")
+	file, err := os.CreateTemp(dir, segmentPrefix)
 	if err != nil {
 		return nil, err
 	}

@@ -113,7 +113,7 @@ func (s *Store) path(n Name) string {
 func parseName(file string) (Name, bool) {
 	hex, private := strings.CutSuffix(strings.TrimSuffix(file, markerSuffix), privateSuffix)
 	d, err := blobs.ParseDigest(hex)
-	return Name{d, private}, err == nil
+	return Name{d, private}, err == nil && hex == d.String()
 }
 
 // evict removes the oldest responses beyond limit bytes. Expired ones are removed only then, so
@@ -123,7 +123,7 @@ func (s *Store) evict(limit int64) (evicted []Name, err error) {
 	var all []fs.FileInfo
 	for _, e := range entries {
 		_, own := parseName(strings.TrimSuffix(e.Name(), ".new"))
-		if info, err := e.Info(); err == nil && own {
+		if info, err := e.Info(); err == nil && own && info.Mode().IsRegular() {
 			all = append(all, info)
 		}
 	}
