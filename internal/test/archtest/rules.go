@@ -13,6 +13,7 @@ func Rules() []Rule {
 		{"command-packages", commandPackages},
 		{"purity", purity},
 		{"map-order", mapOrder},
+		{"remove-all", removals},
 		{"package-doc", packageDocs},
 		{"exported-doc", exportedDocs},
 		{"comment-name", namedComments},
