@@ -84,9 +84,14 @@ func newHistory(t *testing.T, seed uint64) *history {
 	q := drawQuirks(h.rng)
 	q.Pause = 0
 	q.TokenLife = pick(h.rng, []time.Duration{0, 20 * time.Second})
-	t.Logf("%+v; private overlay: %v", q, h.model.privateOverlay)
+	signed := seed%4 == 0 // tokens outlive a revocation
+	q.Tokens = q.Tokens || signed
+	t.Logf("%+v; private overlay: %v; signed tokens: %v", q, h.model.privateOverlay, signed)
 	h.origin = newFakeRegistry(q)
 	h.origin.policy = h.decide
+	if signed {
+		h.origin.signedRights = h.admits
+	}
 	for i, repo := range historyRepos {
 		h.model.private[repo] = i == 0 || h.rng.IntN(3) == 0
 		for _, password := range historyPasswords[1:] {
@@ -105,9 +110,14 @@ func newHistory(t *testing.T, seed uint64) *history {
 	return h
 }
 
+// admits reports whether a password may read a repository now.
+func (h *history) admits(repo, password string) bool {
+	return !h.refusing && (!h.model.private[repo] || h.valid[reader{0, repo, password}])
+}
+
 // decide is the registry's policy.
 func (h *history) decide(r *http.Request, repo, password string) bool {
-	admitted := !h.refusing && (!h.model.private[repo] || h.valid[reader{0, repo, password}])
+	admitted := h.admits(repo, password)
 	if machine, err := strconv.Atoi(r.Header.Get(machineHeader)); err == nil {
 		h.model.decide(reader{machine, repo, password}, admitted)
 	}

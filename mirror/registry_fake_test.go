@@ -51,7 +51,10 @@ type fakeRegistry struct {
 	revoked    bool // alice has lost her access
 	allPrivate bool
 	// policy, if not nil, decides who may read. It is called with the lock.
-	policy         func(r *http.Request, repo, password string) bool
+	policy func(r *http.Request, repo, password string) bool
+	// signedRights, if not nil, decides what a token allows when it is issued. That overrides
+	// policy for the token's lifetime. It is called with the lock.
+	signedRights   func(repo, password string) bool
 	quotaExhausted bool // anonymous requests get 429
 	tagDelay       time.Duration
 	// outage, if not nil, replaces the response. It is called without the lock.
@@ -64,6 +67,7 @@ type fakeRegistry struct {
 type fakeToken struct {
 	password, scope string
 	issued          time.Time
+	allowed         bool // by signedRights
 }
 
 func newFakeRegistry(q quirks) *fakeRegistry {
@@ -213,7 +217,10 @@ func (f *fakeRegistry) serve(w http.ResponseWriter, r *http.Request) (isBlob boo
 	}
 	if r.URL.Path == "/token" {
 		token := fmt.Sprint("t", len(f.tokens))
-		f.tokens["Bearer "+token] = fakeToken{authorization, strings.Join(r.URL.Query()["scope"], " "), time.Now()}
+		scope := strings.Join(r.URL.Query()["scope"], " ")
+		repo := strings.TrimSuffix(strings.TrimPrefix(scope, "repository:"), ":pull")
+		allowed := f.signedRights != nil && f.signedRights(repo, authorization)
+		f.tokens["Bearer "+token] = fakeToken{authorization, scope, time.Now(), allowed}
 		fmt.Fprintf(w, `{"token":%q,"expires_in":%.0f}`, token, cmp.Or(f.TokenLife, time.Hour).Seconds())
 		return false
 	}
@@ -245,6 +252,8 @@ func (f *fakeRegistry) admit(w http.ResponseWriter, r *http.Request, repo, kind 
 	case password == "" && f.quotaExhausted:
 		ociError(w, http.StatusTooManyRequests, "TOOMANYREQUESTS")
 		return false
+	case f.signedRights != nil && (f.policy == nil || token.allowed != f.signedRights(repo, password)):
+		forbidden = !token.allowed // An outdated token is no decision, so policy does not see it.
 	case f.policy != nil:
 		forbidden = !f.policy(r, repo, password)
 	}

@@ -38,6 +38,8 @@ type trial struct {
 	sent       time.Time // of the request with credentials
 	succeeded  time.Time // when the origin consented to that very request; zero if it has not
 	size       int       // of the response that repeat holds
+	// existed accepts the tokens that are newer than the content.
+	existed origin.Freshness
 	// conclusive means that whoever gets the same response may read the whole scope.
 	conclusive bool
 	// repeat sends the anonymous request, and records a success.
@@ -80,7 +82,8 @@ func (g *Gate) settle(t trial) bool {
 		return true
 	}
 	if !g.admittedHere(s, ever) {
-		return g.paused.Has(pauseKey{s, t.Auxiliary})
+		// A trial admits only after a success of its own request.
+		return t.succeeded.IsZero() || g.paused.Has(pauseKey{s, t.Auxiliary})
 	}
 	g.admit(s, t.sent)
 	return true
@@ -130,7 +133,7 @@ func (g *Gate) runTrial(t trial) {
 	defer cancel()
 	s := g.subject(t.Access, t.credential)
 	timely := time.Since(t.succeeded) <= maxTrialDelay
-	err := t.repeat(ctx)
+	err := t.repeat(g.withFreshness(ctx, t.Access, origin.Credential{}, t.existed))
 	refused := origin.Denied(err) || origin.Missing(err) && !isDefinite(err) // the client has received it
 	if refused && !t.Auxiliary {
 		g.refuse(t.Access, origin.Credential{})
@@ -185,7 +188,8 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 		return nil
 	}
 	t := trial{Access: r.Access, credential: consent.Credential, sent: consent.Time, conclusive: r.conclusive(consent), repeat: repeat}
-	if consent.Exact {
+	t.existed = consent.existed
+	if consent.Exact && !consent.reused { // An earlier token may date from when the scope was public.
 		t.succeeded = consent.Time
 	}
 	return g.startTrial(t)
@@ -247,6 +251,7 @@ func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 		return nil
 	}
 	t := trial{Access: q.Access, credential: r.Credential, sent: r.Time, size: len(r.Body), conclusive: q.conclusive(r.Response), repeat: repeat}
+	t.existed = g.Origin.FromNow()
 	if r.success() {
 		t.succeeded = time.Now()
 	}

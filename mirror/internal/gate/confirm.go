@@ -40,6 +40,7 @@ type PartsFunc func(manifest []byte) (manifests, layers []Content)
 type confirmation struct {
 	gate       *Gate
 	credential origin.Credential
+	pulled     time.Time // when the origin consented
 	parts      PartsFunc
 	seen       map[blobs.Digest]bool
 	listed     int         // parts so far
@@ -75,7 +76,7 @@ func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsF
 		g.awaitIdle(ctx, manifest.Access)
 		absent := false
 		for delay := confirmRetry; ctx.Err() == nil; delay *= 2 {
-			c := &confirmation{gate: g, credential: consent.Credential, parts: parts, seen: map[blobs.Digest]bool{}}
+			c := &confirmation{gate: g, credential: consent.Credential, pulled: consent.Time, parts: parts, seen: map[blobs.Digest]bool{}}
 			c.walk(ctx, manifest, maxIndexDepth)
 			absent = c.absent.Load()
 			if !c.failed.Load() && c.listed > 0 {
@@ -109,7 +110,7 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 		return
 	}
 	c.seen[manifest.Digest] = true
-	c.confirm(ctx, &request{gate: c.gate, Content: manifest, manifest: true})
+	c.confirm(ctx, &request{gate: c.gate, Content: manifest, manifest: true, pulled: c.pulled})
 	if !c.gate.Ledger.Get(manifest.Digest).In(manifest.Scope) {
 		return // asking about its parts would reveal their digests to the origin
 	}
@@ -124,7 +125,7 @@ func (c *confirmation) walk(ctx context.Context, manifest Content, depth int) {
 	for chunk := range slices.Chunk(layers, len(layers)/confirmWorkers+1) {
 		wg.Go(func() {
 			for _, layer := range chunk {
-				c.confirm(ctx, &request{gate: c.gate, Content: layer})
+				c.confirm(ctx, &request{gate: c.gate, Content: layer, pulled: c.pulled})
 			}
 		})
 	}

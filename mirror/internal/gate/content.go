@@ -49,6 +49,10 @@ type Consent struct {
 	stale  bool // the origin is unavailable
 	legacy bool
 	public time.Time // as in Result
+	// existed accepts the tokens that are newer than the content.
+	existed origin.Freshness
+	// reused means that the token may have been older than the request.
+	reused bool
 }
 
 // ticketTTL is how long the consent for a manifest covers its parts.
@@ -72,8 +76,13 @@ type ticketKey struct {
 // its parts, once. A ticket saves the origin a request. It is no proof that the part is in the
 // scope, because anyone may have written the manifest.
 func (g *Gate) IssueTicket(a Access, consent Consent, d blobs.Digest, size int64) {
-	g.tickets.Put(ticketKey{a.Scope, a.Client.Fingerprint(), d}, Consent{
+	key := ticketKey{a.Scope, a.Client.Fingerprint(), d}
+	if !consent.stale {
+		g.named.Put(key, consent.Time)
+	}
+	g.tickets.Put(key, Consent{
 		Credential: consent.Credential, Time: consent.Time, Size: size, ticket: true, stale: consent.stale, legacy: consent.legacy,
+		existed: origin.Since(consent.Time),
 	})
 }
 

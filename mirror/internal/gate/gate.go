@@ -79,9 +79,10 @@ type Gate struct {
 	announced  *recent.Map[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
 	tickets    *recent.Map[ticketKey, Consent]
-	ranges     *recent.Map[ticketKey, Consent] // the consent for a recent range request
-	unsaved    lru.Cache[subject, time.Time]   // refusals that could not be stored
-	saveFailed chan struct{}                   // wakes retryRefusals
+	named      *recent.Map[ticketKey, time.Time] // the time of a ticket, also after its use
+	ranges     *recent.Map[ticketKey, Consent]   // the consent for a recent range request
+	unsaved    lru.Cache[subject, time.Time]     // refusals that could not be stored
+	saveFailed chan struct{}                     // wakes retryRefusals
 
 	deriving chan struct{} // limits the hashing of new passwords to one CPU
 	deciding [256]sync.Mutex
@@ -119,6 +120,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		stale:      recent.NewMap[seriesKey, struct{}](maxEntries, grace),
 		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
 		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
+		named:      recent.NewMap[ticketKey, time.Time](maxEntries, ticketTTL),
 		ranges:     recent.NewMap[ticketKey, Consent](maxEntries, rangeTTL),
 		unsaved:    recent.NewLRU[subject, time.Time](maxEntries),
 		saveFailed: make(chan struct{}, 1),
@@ -205,6 +207,8 @@ type Access struct {
 	Inner []string
 	// Repository is set for a registry.
 	Repository origin.Repository
+	// Arrival accepts the registry's tokens that are newer than the client's request.
+	Arrival origin.Freshness
 	// Client is the credential that the client has presented.
 	Client origin.Credential
 	// Own is a credential of the mirror for this request, in addition to that for the host.

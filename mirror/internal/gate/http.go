@@ -86,7 +86,7 @@ func (g *Gate) Relay(w http.ResponseWriter, r *http.Request, a Access, q origin.
 	a.Auxiliary = true
 	if _, err := g.negotiate(a, func(c origin.Credential) (err error) {
 		q.Credential = c
-		resp, err = g.Origin.Do(r.Context(), q)
+		resp, err = g.Origin.Do(origin.WithFreshness(r.Context(), a.Arrival), q)
 		return err
 	}); err != nil {
 		return err

@@ -19,9 +19,11 @@ func (r *request) startCheck() *call[Consent] {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.check == nil || !r.check.join() {
+		fresh, reused := r.freshness()
 		r.check = start(r.gate, r.Host, 0, func(ctx context.Context) (consent Consent, err error) {
 			sent := time.Now()
 			credential, err := r.gate.negotiate(r.Access, func(c origin.Credential) (err error) {
+				ctx := r.gate.withFreshness(ctx, r.Access, c, fresh)
 				consent, err = r.probe(ctx, c)
 				if origin.Missing(err) && !origin.Hidden(err) {
 					r.recordMissing(ctx, c)
@@ -32,6 +34,11 @@ func (r *request) startCheck() *call[Consent] {
 				return err
 			})
 			consent.Credential, consent.Time = credential, sent
+			consent.reused = reused
+			consent.existed = fresh
+			if !reused {
+				consent.existed = r.gate.Origin.FromNow()
+			}
 			if err == nil && credential.Anonymous() && r.conclusive(consent) {
 				r.gate.admit(r.gate.subject(r.Access, credential), sent)
 			}

@@ -196,6 +196,7 @@ func (g *Gate) joinQuery(q Query) *call[Result] {
 
 // ask sends q to the origin, and records what its response shows.
 func (g *Gate) ask(ctx context.Context, q Query) (r Result, err error) {
+	ctx = origin.WithFreshness(ctx, q.Arrival)
 	r.Credential, err = g.negotiate(q.Access, func(c origin.Credential) (err error) {
 		r.Response, err = g.fetch(ctx, q, c)
 		return err

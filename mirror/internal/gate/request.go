@@ -26,6 +26,8 @@ type request struct {
 	manifest bool
 	// recalled is the consent that a stored response implies, if the request has come with one.
 	recalled Consent
+	// pulled is the start of the pull that this request confirms, or zero for that of a client.
+	pulled time.Time
 
 	mu      sync.Mutex
 	check   *call[Consent] // the request for the origin's consent, once started

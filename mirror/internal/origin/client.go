@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -37,6 +38,7 @@ type Client struct {
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
 	localTLS         *recent.Map[string, struct{}]   // loopback registries that turned out to use TLS
+	serial           atomic.Uint64                   // of the latest Freshness
 	health           health
 	warnings         LimitedLog
 }

@@ -19,36 +19,53 @@ const (
 	maxTokenResponse     = 128 << 10
 )
 
-// tokenStore holds the tokens of one credential for one repository. It adds expiry to the cache of
-// oras-go, which keeps a token until the registry responds with 401. Some respond otherwise.
+// tokenCache adds age and expiry to the cache of oras-go, which keeps a token until the registry
+// responds with 401. Some respond otherwise.
+type tokenCache struct {
+	auth.Cache
+	created Freshness
+	expires time.Time // zero while the cache has no token; guarded by tokenStore.mu
+}
+
+// tokenStore holds the tokens of one credential for one repository.
 type tokenStore struct {
-	mu      sync.Mutex
-	cache   auth.Cache
-	expires time.Time // zero while the cache has no token
+	mu sync.Mutex
+	// pending replaces ready once it has a token, so that running pulls do not depend on the token
+	// service. Either may be nil.
+	ready, pending *tokenCache
 }
 
-// current returns a cache without expired tokens.
-func (s *tokenStore) current() auth.Cache {
+// current returns a cache whose tokens are fresh enough and have not expired.
+func (s *tokenStore) current(want, now Freshness) *tokenCache {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if s.cache == nil || !s.expires.IsZero() && !time.Now().Before(s.expires) {
-		s.cache, s.expires = auth.NewCache(), time.Time{}
+	if s.ready != nil && s.ready.created.meets(want) && time.Now().Before(s.ready.expires) {
+		return s.ready
 	}
-	return s.cache
+	if s.pending == nil || !s.pending.created.meets(want) {
+		s.pending = &tokenCache{Cache: auth.NewCache(), created: now}
+	}
+	return s.pending
 }
 
-// expire ends the use of cache at t, unless it ends earlier.
-func (s *tokenStore) expire(cache auth.Cache, t time.Time) {
+// useUntil records that cache has a token. Its use ends at t, unless it ends earlier.
+func (s *tokenStore) useUntil(cache *tokenCache, t time.Time) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if cache == s.cache && (s.expires.IsZero() || t.Before(s.expires)) {
-		s.expires = t
+	if cache.expires.IsZero() || t.Before(cache.expires) {
+		cache.expires = t
+	}
+	if s.ready == nil || cache.created.serial > s.ready.created.serial {
+		s.ready = cache
+	}
+	if cache == s.pending {
+		s.pending = nil
 	}
 }
 
 // tokenUse is the auth.Cache for one attempt at a request.
 type tokenUse struct {
-	auth.Cache
+	*tokenCache
 	store    *tokenStore
 	reused   bool // the latest token is from an earlier request
 	fetching bool // round trips go to the token service
@@ -72,7 +89,7 @@ func (u *tokenUse) Set(ctx context.Context, host string, scheme auth.Scheme, key
 		u.fetching = false
 		if err == nil && scheme == auth.SchemeBearer {
 			// The margin lets the last request reach the registry in time.
-			u.store.expire(u.Cache, requested.Add(u.lifetime-u.lifetime/10))
+			u.store.useUntil(u.tokenCache, requested.Add(u.lifetime-u.lifetime/10))
 		}
 		return token, err
 	})
@@ -114,7 +131,7 @@ func (x *exchange) sendWithToken(client auth.Client, r *http.Request, credential
 	}
 	send := func() (*http.Response, error) {
 		x.eager = credential
-		x.token = tokenUse{Cache: store.current(), store: store}
+		x.token = tokenUse{tokenCache: store.current(freshnessOf(r.Context()), x.client.FromNow()), store: store}
 		client.Cache = &x.token
 		return client.Do(r)
 	}
@@ -123,7 +140,7 @@ func (x *exchange) sendWithToken(client auth.Client, r *http.Request, credential
 		return resp, err
 	}
 	resp.Body.Close()
-	store.expire(x.token.Cache, time.Now())
+	store.useUntil(x.token.tokenCache, time.Now())
 	rejection := x.failure
 	retried, err := send()
 	if err != nil && rejection.Status != http.StatusBadRequest {

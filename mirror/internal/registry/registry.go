@@ -79,6 +79,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
 		p.header = origin.ClientHeader(r)
 		p.access.Client, p.ownToken = credential(r)
+		p.access.Arrival = h.Gate.Origin.FromNow()
 		p.access.Unchallenged = unchallenged(r)
 		if isDocker(r) && repo.Host != "docker.io" && !r.URL.Query().Has("ns") {
 			p.access.Client = origin.Credential{} // it is for Docker Hub, whatever the image's name says
