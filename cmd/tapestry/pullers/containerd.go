@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strconv"
 	"strings"
+	"sync"
 	"time"
 )
 
@@ -22,6 +23,7 @@ type containerd struct {
 	*tree
 	Options
 	process   process
+	release   func() release    // 0 if it is unknown; may run containerd
 	config    *containerdConfig // nil if Options.HostsDirs is set, or after configErr
 	configErr error             // does not keep the mirror from being removed
 	roots     []string          // the hosts directories, in the order of lookup
@@ -33,20 +35,23 @@ func openContainerd(t *tree, o Options) (runtime, error) {
 	if !ok && o.ContainerdVersion != "" {
 		return nil, fmt.Errorf("containerd version %q: %w", o.ContainerdVersion, ErrVersion)
 	}
+	c.release = sync.OnceValue(func() release {
+		if r == 0 && t.isHost() {
+			return installedRelease()
+		}
+		return r
+	})
 	if len(c.roots) > 0 {
 		return c, nil
 	}
 	if t.isHost() {
 		c.process = findContainerd("/proc")
-		if r == 0 {
-			r = installedRelease()
-		}
 	}
 	name := path.Join("/", cmp.Or(o.ContainerdConfig, c.process.config, containerdDir+"/config.toml"))
 	if o.ContainerdConfig != "" && !t.exists(name) {
 		return nil, fmt.Errorf("%s does not exist", t.display(name))
 	}
-	if c.config, c.configErr = loadContainerdConfig(t, name, r); c.configErr == nil {
+	if c.config, c.configErr = loadContainerdConfig(t, name, c.release()); c.configErr == nil {
 		c.roots = splitDirs(c.config.configPath)
 	}
 	if len(c.roots) == 0 {
@@ -102,6 +107,9 @@ func (c *containerd) hostDirs() (used, hidden []hostDir, err error) {
 			if d.doc.bom != "" && c.config != nil && c.config.release >= release20 {
 				d.invalid = errors.New("it starts with a byte order mark")
 			}
+			if d.listsIPv6() && c.rejectsIPv6() {
+				d.invalid = errors.New("an IPv6 address in a table header requires containerd 2.0")
+			}
 			switch {
 			case seen[d.registry]:
 			case afterDefault:
@@ -127,6 +135,9 @@ func (c *containerd) edit(d hostDir) (text []byte, obstacle string) {
 	if !d.pulls() && !c.Force {
 		return nil, d.file() + " restricts the capabilities of the registry; give the mirror an upstream in mirror_registries, and install with --force"
 	}
+	if hasIPv6(c.Mirror) && c.rejectsIPv6() {
+		return nil, ipv6Limit
+	}
 	text, err := d.withMirror(c.Mirror)
 	if err != nil {
 		return nil, fmt.Sprintf("cannot edit %s: %v", d.file(), err)
@@ -143,6 +154,12 @@ func (c *containerd) install() (string, error) {
 	}
 	if c.config != nil && c.config.legacy() {
 		return "", nil
+	}
+	if err := c.checkIPv6(); err != nil {
+		if c.brokenByIPv6() != "" {
+			return "", nil // The transaction removes that installation, and inspect reports why.
+		}
+		return "", err
 	}
 	dirs, _, err := c.hostDirs()
 	if err != nil {
@@ -220,6 +237,9 @@ func (c *containerd) reinstall() []string {
 		add("--root", c.root)
 	}
 	add("--containerd-config", c.ContainerdConfig)
+	if hasIPv6(c.Mirror) {
+		add("--containerd-version", c.ContainerdVersion)
+	}
 	for _, dir := range c.HostsDirs {
 		add("--hosts-dir", dir)
 	}
@@ -282,6 +302,7 @@ func (c *containerd) inspectHosts(r *Report) error {
 	if mirrored == 0 {
 		r.Problem = &Problem{Text: "no registry is pulled through the mirror"}
 	}
+	c.inspectIPv6(r)
 	return nil
 }
 

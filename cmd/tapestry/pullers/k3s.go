@@ -281,6 +281,9 @@ func (k *k3s) inspect(r *Report) error {
 			r.note("to reach %s, the mirror needs its TLS settings in mirror_registries", registry)
 		}
 	}
+	if hasIPv6(k.Mirror) {
+		r.note("%s; if %s includes such a version, %s", ipv6Limit, k.name, ipv6Advice)
+	}
 	if len(r.Mirrors) == 0 {
 		r.Problem = &Problem{Text: "no registry is pulled through the mirror"}
 	} else if stale {
