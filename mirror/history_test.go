@@ -4,10 +4,8 @@ import (
 	"bytes"
 	"encoding/base64"
 	"errors"
-	"fmt"
 	"math/rand/v2"
 	"net/http"
-	"slices"
 	"strconv"
 	"testing"
 	"testing/synctest"
@@ -19,23 +17,25 @@ import (
 
 // Rules 1 to 3 hold in random histories of a registry, three machines and their clients.
 func TestHistories(t *testing.T) {
-	seeds := append(sizetest.Regressions[uint64](78, 7, 46, 57), sizetest.Seeds(0, sizetest.Of(1, 6, 500))...)
-	for _, seed := range slices.Compact(slices.Sorted(slices.Values(seeds))) {
-		t.Run(fmt.Sprint(seed), func(t *testing.T) {
-			t.Parallel()
-			synctest.Test(t, func(t *testing.T) {
-				h := newHistory(t, seed)
-				events := []func(){
-					h.pull, h.pull, h.pull, h.pull, h.pull, h.pull, h.outage, h.outage, h.outage, h.snoop,
-					h.push, h.rollOut, h.changePassword, h.changeVisibility, h.refuseAll, h.exhaustQuota, h.restartMirror,
-				}
-				for step := 0; step < 40 && !t.Failed(); step++ {
-					pick(h.rng, events)()
-					time.Sleep(3 * time.Second) // for the work in the background
-				}
-			})
-		})
-	}
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 5, 5)), testHistory)
+}
+
+func TestHistoriesThatFailed(t *testing.T) {
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](78, 7, 46, 57, 0), testHistory)
+}
+
+func testHistory(t *testing.T, seed uint64) {
+	synctest.Test(t, func(t *testing.T) {
+		h := newHistory(t, seed)
+		events := []func(){
+			h.pull, h.pull, h.pull, h.pull, h.pull, h.pull, h.outage, h.outage, h.outage, h.snoop,
+			h.push, h.rollOut, h.changePassword, h.changeVisibility, h.refuseAll, h.exhaustQuota, h.restartMirror,
+		}
+		for step := 0; step < 40 && !t.Failed(); step++ {
+			pick(h.rng, events)()
+			time.Sleep(3 * time.Second) // for the work in the background
+		}
+	})
 }
 
 func pick[T any](rng *rand.Rand, from []T) T { return from[rng.IntN(len(from))] }

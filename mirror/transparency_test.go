@@ -47,7 +47,7 @@ func drawQuirks(rng *rand.Rand) quirks {
 // takes about as long, and costs the registry about as many requests. Later pulls cost it no
 // layers.
 func TestPullMatchesDirectPull(t *testing.T) {
-	for seed := range uint64(sizetest.Of(30, 100, 2000)) {
+	for _, seed := range sizetest.Search(t, 0, sizetest.Of(30, 100, 100)) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { comparePulls(t, rand.New(rand.NewPCG(seed, 0))) })

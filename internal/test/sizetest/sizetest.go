@@ -57,8 +57,8 @@ func Seeds(first uint64, n int) []uint64 {
 }
 
 // Search returns the seeds for a test of random histories: n consecutive ones, starting with the
-// shifted value of first. .ci/long finds the tests that call it, repeats them with new offsets for as
-// long as its budget lasts, and counts their seeds from the log.
+// shifted value of first. .ci/long finds the tests that call it, repeats them with new offsets while
+// its budget lasts, and counts their seeds from the log.
 func Search(t testing.TB, first uint64, n int) []uint64 {
 	t.Helper()
 	first = Shift(t, first)
