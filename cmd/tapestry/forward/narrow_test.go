@@ -1,0 +1,54 @@
+package forward_test
+
+import (
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+)
+
+func (h *host) expectNarrowed(keys string, s forward.Settings) {
+	h.t.Helper()
+	if got := strings.Join(h.Narrow(s), " "); got != keys {
+		h.t.Fatalf("%+v has narrowed %q, want %q", s, got, keys)
+	}
+}
+
+func TestNarrowOnlyExcludes(t *testing.T) {
+	t.Parallel()
+	o := newOverlay(t)
+	server, c := newHost(t, o), newCaller(newHost(t, o))
+	entry := "svc=" + named(t, "a")
+	server.configure("expose " + entry)
+	server.await("is published")
+	exposing := func(text string) forward.Settings {
+		return forward.Settings{Expose: []forward.ExposeSpec{must(forward.ParseExpose(text))}}
+	}
+	server.expectNarrowed("", exposing("other=1 allow=[]"))
+	server.expectNarrowed("expose", exposing(entry+" allow="+c.id.String()))
+
+	for keys, settings := range map[string]func(options string) forward.Settings{
+		"connect": func(options string) forward.Settings {
+			return forward.Settings{Connect: []forward.ConnectSpec{must(forward.ParseConnect("SVC=1 " + options))}}
+		},
+		"proxy_names": func(options string) forward.Settings {
+			return forward.Settings{Proxy: must(forward.ParseProxy("1", []string{"svc " + options}))}
+		},
+	} {
+		c.expectNarrowed(keys, settings("peer="+server.id.String()))
+		open := c.expect("a")
+		c.expectNarrowed(keys, settings("peer="+c.id.String()))
+		awaitEnd(open)
+		c.expectNarrowed("", settings("peer="+server.id.String()))
+		c.expectNarrowed("", settings(""))
+		c.expect("")
+		c.reload()
+	}
+
+	open := c.expect("a")
+	server.expectNarrowed("expose", exposing("SVC=1 allow="+server.id.String()))
+	awaitEnd(open)
+	server.expectNarrowed("", exposing(entry+" allow="+c.id.String()))
+	server.expectNarrowed("", exposing(entry))
+	c.expect("")
+}
