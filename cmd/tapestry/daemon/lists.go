@@ -109,6 +109,9 @@ func (d *Daemon) applyLists(next accessLists) {
 		revokedFile = now.revokedFile
 	}
 	retained, err := d.salvageLists(allowFile, revokedFile)
+	if len(retained.allowed) == 0 { // Removing the setting and its entries is meant to lift the restriction.
+		retained.allowFile = ""
+	}
 	if err != nil {
 		d.log.Warn("cannot read a list that stays in effect until the restart", "error", err)
 		retained = now.narrowedBy(retained)

@@ -62,6 +62,7 @@ func TestReloadAppliesLists(t *testing.T) {
 			{"y", "B C", "allow_file: y", "BC", "[allow_file] []"},
 			{"y", "B typo", "allow_file: y", "BC", "error"},
 			{"y", "B C", "", "BC", "[] [allow_file]"},
+			{"y", "", "", "BC", "[] [allow_file]"},
 			{"y", "A C", "", "AC", "[allow_file] [allow_file]"},
 			{"y", "A", "allow_file: missing", "A", "error"},
 			{"y", "", "allow_file: y", "", "error"},
