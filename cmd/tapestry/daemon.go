@@ -90,7 +90,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 	load := func() (config.Config, error) {
 		cfg, err := daemonConfig(cmd)
 		if err != nil {
-			cfg.AllowFile, cfg.RevokedFile = config.SalvageLists(configSources(cmd))
+			cfg = config.SalvageAccess(configSources(cmd), cfg)
 		}
 		return cfg, err
 	}

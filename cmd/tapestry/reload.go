@@ -24,7 +24,8 @@ contents of the secret, certificate, HTTP token and IPFS auth files. The command
 has applied, and what needs a restart, such as the removal of allow_file or revoked_file.
 
 If a start would reject the configuration, the command fails and the daemon keeps the old one.
-It still disconnects the nodes that the allow, revoked or secret file no longer admits.`,
+It still disconnects the nodes that the allow, revoked or secret file no longer admits, and
+the callers and replicas that the valid service entries exclude.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			client, err := c.client(cmd, reloadTimeout)

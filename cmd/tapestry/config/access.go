@@ -1,7 +1,6 @@
 package config
 
 import (
-	"cmp"
 	"errors"
 	"fmt"
 	"slices"
@@ -16,20 +15,6 @@ import (
 var restrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "revoked_file", "swarm_key_file", "mirror_origin", "proxy_names"}
 
 func isRestriction(key string) bool { return slices.Contains(restrictions, key) }
-
-// SalvageLists is for a running daemon, after Load has failed. It returns the settings allow_file
-// and revoked_file as far as they can be read, so that a typo elsewhere delays no revocation.
-func SalvageLists(src Sources) (allowFile, revokedFile string) {
-	file, _ := src.file(defaultState(DataHome(src.Environ, src.Home)))
-	text, _ := readRegular(file) // Load has reported the error.
-	path := func(key string) string {
-		if flag, isSet := src.Flags[key].(string); isSet {
-			return src.path(flag)
-		}
-		return src.path(cmp.Or(src.variable(key), besideFile(file, findValue(text, key))))
-	}
-	return path("allow_file"), path("revoked_file")
-}
 
 // validateSecret checks the settings for an overlay with a shared secret.
 func (c Config) validateSecret() error {

@@ -92,7 +92,7 @@ type Options struct {
 	// Level, if not nil, is the level of Log, which a reload then changes.
 	Level *slog.LevelVar
 	// Settings reloads the configuration from its sources. If it is nil, the configuration is fixed.
-	// Even with an error, the revocations in the result's AllowFile and RevokedFile take effect.
+	// Even with an error, the revocations in the result take effect; see config.SalvageAccess.
 	Settings func() (config.Config, error)
 	// Show is called for each text message that this node receives, to display it.
 	Show func(m tapestry.Message)

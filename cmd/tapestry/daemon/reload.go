@@ -19,6 +19,7 @@ type settings struct {
 	plan    *plan    // the latest one that was accepted
 	restart []string // its settings that are not in effect
 	failure error    // of a later reload
+	revoked []string // the settings whose revocations the failed reloads have applied
 }
 
 // isReloadable reports whether a change of the setting takes effect without a restart.
@@ -30,7 +31,7 @@ func isReloadable(key string) bool {
 // log level, allow list and revocation list, and to the contents of the secret file, certificate,
 // HTTP token and IPFS secret take effect immediately. later lists the changed settings that need a
 // restart, such as the removal of a list. On error the daemon keeps its previous configuration, but
-// still disconnects the nodes that the lists or the secret file no longer admit.
+// still disconnects the nodes that the lists, the secret file or the services no longer admit.
 func (d *Daemon) Reread() (later []string, err error) {
 	reply, err := d.reread()
 	return reply.Restart, err
@@ -66,10 +67,14 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	}
 	if err != nil {
 		d.narrowListsDespiteError(cfg)
-		revoked := append(d.lists.Load().changedSince(lists), d.retireSecretsDespiteError()...)
+		secrets := d.retireSecretsDespiteError()
+		services := d.forwarder.Narrow(cfg.SalvageForwarding())
+		revoked := slices.Concat(now.revoked, d.lists.Load().changedSince(lists), secrets, services)
+		slices.Sort(revoked)
+		revoked = slices.Compact(revoked)
 		d.log.Error("configuration reload failed", "error", err, "revocations_applied", revoked) // The condition may exist already.
-		d.settings.Store(&settings{now.plan, now.restart, err})
-		return reply, reloadError(err, revoked)
+		d.settings.Store(&settings{now.plan, now.restart, err, revoked})
+		return reply, fmt.Errorf("the daemon keeps its previous configuration: %w; %s", err, accessAfterFailure(revoked))
 	}
 	for _, c := range d.forwarder.Conditions() {
 		if c.Kind == "port_unavailable" {
@@ -82,13 +87,14 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	return reply, nil
 }
 
-// reloadError describes a failed reload that has applied the revocations of the given settings.
-func reloadError(cause error, revoked []string) error {
-	exception := ""
-	if len(revoked) > 0 {
-		exception = "; only the revocations in " + strings.Join(revoked, " and ") + " have taken effect"
+// accessAfterFailure describes the effect of a failed reload that has applied the revocations of
+// the given settings.
+func accessAfterFailure(revoked []string) string {
+	const former = "the former access still applies"
+	if len(revoked) == 0 {
+		return former
 	}
-	return fmt.Errorf("the daemon keeps its previous configuration: %w%s", cause, exception)
+	return "only the revocations in " + strings.Join(revoked, " and ") + " have taken effect, and otherwise " + former
 }
 
 // prepareNext validates cfg as the next start would.
@@ -110,7 +116,7 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	}
 	services, deferred := d.startableServices(next)
 	// This precedes the rest, because it depends on other programs' ports and on running commands.
-	if err := d.forwarder.Configure(services, d.logService); err != nil {
+	if err := d.forwarder.Configure(services, d.withoutStaleWarnings(d.logService)); err != nil {
 		return nil, err
 	}
 	if applied, err = d.applyCertificate(next); err != nil {
@@ -152,7 +158,7 @@ func (d *Daemon) startableServices(next *plan) (s forward.Settings, deferred []s
 		deferred = append(deferred, "connect")
 	}
 	if taken(s.Proxy.Listen) {
-		s.Proxy = forward.ProxySpec{}
+		s.Proxy.Listen = "" // The pins of its names also hold for ports and pipes.
 		deferred = append(deferred, "proxy")
 	}
 	return s, deferred
