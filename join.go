@@ -345,7 +345,7 @@ func (n *Node) JoinAddrs() []string {
 // nodes of the overlay should allow the same peers. WithAllow implies [WithTrustedMembers].
 //
 // allowed is called for every stream, from any goroutine, and must not block. Its result may change
-// over time: links and streams from a peer close within about ten seconds after it becomes false.
+// over time, but existing links stay open until [Node.SetAllow] is called.
 //
 // [WithSecret] is an alternative that needs no list.
 func WithAllow(allowed func(peer.ID) bool) Option {
@@ -362,6 +362,7 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 // SetAllow replaces the function given to [WithAllow], or sets one; nil allows all peers. It
 // immediately ends the links, service connections and inbound streams of the peers that are not
 // allowed, or whose certificates are revoked. Unlike WithAllow, it implies no other option.
+// allowed must neither block nor call the methods of the node.
 func (n *Node) SetAllow(allowed func(peer.ID) bool) { n.overlay.SetAllow(allowed) }
 
 // RenewalTime is how long before its certificate expires a node starts to warn. See

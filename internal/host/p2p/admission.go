@@ -15,9 +15,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// checkAdmitted returns an error unless p is allowed, and c admits it.
+// checkAdmitted returns an error if SetAllow has excluded p, or c does not admit it.
 func (n *Node) checkAdmitted(c records.Credentials, p peer.ID) error {
-	if !n.cfg.allows(p) {
+	if n.allow.expels.Load() && !n.allow.allows(p) {
 		return errNotAllowed
 	}
 	return n.gate.Check(c, p)
@@ -64,7 +64,7 @@ func (n *Node) checkCredentials(c records.Credentials, p peer.ID) *fault {
 // isMember reports whether this node has a record that currently admits p.
 func (n *Node) isMember(p peer.ID) bool {
 	r := n.book.Record(records.IDOf(p))
-	return r != nil && n.checkAdmitted(records.CredentialsOf(r), p) == nil
+	return r != nil && n.cfg.allows(p) && n.gate.Check(records.CredentialsOf(r), p) == nil
 }
 
 // SetSecrets replaces the overlay's secrets, and disconnects the peers that have none of the new

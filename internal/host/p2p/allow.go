@@ -11,6 +11,7 @@ import (
 // allowFilter holds Config.Allow or its latest replacement.
 type allowFilter struct {
 	allowed atomic.Pointer[func(peer.ID) bool]
+	expels  atomic.Bool // it is a replacement; Config.Allow leaves existing links open
 }
 
 func (f *allowFilter) set(allowed func(peer.ID) bool) { f.allowed.Store(&allowed) }
@@ -33,6 +34,7 @@ const expelTimeout = time.Second
 // because of allowed or because of their credentials.
 func (n *Node) SetAllow(allowed func(peer.ID) bool) {
 	n.allow.set(allowed)
+	n.allow.expels.Store(true)
 	n.loop.inspect((*loop).recheckCredentials)
 	n.bulk.Retain(n.allow.allows)
 	ctx, cancel := context.WithTimeout(n.jobs.Context(), expelTimeout)

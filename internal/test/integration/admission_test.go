@@ -265,6 +265,12 @@ func TestPrivateOverlayAdmitsOnlyAllowedPeers(t *testing.T) {
 		if err := join(t, stranger, hosts[0]); err != nil {
 			t.Errorf("join after the peer was allowed: %v", err)
 		}
+		time.Sleep(time.Minute)
+		welcome.Store(false)
+		time.Sleep(time.Minute)
+		if links := nodes[0].Status().Links; links != 3 {
+			t.Errorf("%d links, want the existing ones to stay open", links)
+		}
 	})
 }
 
