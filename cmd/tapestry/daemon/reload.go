@@ -116,7 +116,7 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	}
 	services, deferred := d.startableServices(next)
 	// This precedes the rest, because it depends on other programs' ports and on running commands.
-	if err := d.forwarder.Configure(services, d.withoutStaleWarnings(d.logService)); err != nil {
+	if err := d.forwarder.Configure(services, d.logService); err != nil {
 		return nil, err
 	}
 	if applied, err = d.applyCertificate(next); err != nil {

@@ -36,17 +36,7 @@ func (d *Daemon) openServices() error {
 	d.forwarder = forward.New(d.node, d.edge.metrics(), d.cfg.LeaveTimeout/2)
 	d.forwarder.OpenOverlay = len(d.access.By) == 0
 	d.health.Register("services", d.forwarder.Conditions)
-	return d.forwarder.Configure(d.initial.services, d.withoutStaleWarnings(d.logService))
-}
-
-// withoutStaleWarnings omits the warnings of Forwarder.OpenOverlay, which is fixed at the start,
-// once a reload has added an allow list.
-func (d *Daemon) withoutStaleWarnings(report func(forward.Event)) func(forward.Event) {
-	return func(e forward.Event) {
-		if d.lists.Load().allowFile == "" || !strings.HasPrefix(e.Text, "the overlay is open") {
-			report(e)
-		}
-	}
+	return d.forwarder.Configure(d.initial.services, d.logService)
 }
 
 func (d *Daemon) logService(e forward.Event) {
@@ -67,12 +57,12 @@ func (a *api) Pipe(ctx context.Context, q forward.ConnectSpec, open func() (net.
 
 // Expose implements control.ServiceAPI.
 func (a *api) Expose(ctx context.Context, q forward.ExposeSpec, emit func(forward.Event)) error {
-	return wait(a.d.forwarder.Expose(ctx, q, a.d.withoutStaleWarnings(emit)))
+	return wait(a.d.forwarder.Expose(ctx, q, emit))
 }
 
 // Connect implements control.ServiceAPI.
 func (a *api) Connect(ctx context.Context, q forward.ConnectSpec, emit func(forward.Event)) error {
-	return wait(a.d.forwarder.Connect(ctx, q, a.d.withoutStaleWarnings(emit)))
+	return wait(a.d.forwarder.Connect(ctx, q, emit))
 }
 
 func wait(done <-chan struct{}, err error) error {

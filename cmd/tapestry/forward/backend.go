@@ -170,7 +170,7 @@ func (b *backend) announce(cfg *backendConfig, report func(Event)) {
 		as = "callers appear with their own address and peer ID, by the PROXY protocol"
 	}
 	report(infof("%s: %s; to %s, %s", b.name, who, b.address, as))
-	if b.f.OpenOverlay && cfg.callers == nil {
+	if b.f.isOpen() && cfg.callers == nil {
 		report(warningf("the overlay is open, so anyone who joins it can connect to %s; for a private one, start the daemon with --private", b.address))
 	}
 }

@@ -107,7 +107,7 @@ func (p *port) run() {
 	p.warnIfPublic(p.name)
 	for p.ctx.Err() == nil {
 		r := p.route.Load()
-		if p.f.OpenOverlay && !r.hasPins() {
+		if p.f.isOpen() && !r.hasPins() {
 			p.report(warningf("the overlay is open, so anyone who joins it can pose as %s; pin the replicas' peer IDs (see tapestry connect --help)", p.name))
 		}
 		d := p.f.dialers.acquire(r.ConnectSpec)

@@ -94,3 +94,6 @@ func (f *Forwarder) poll() {
 		e.changed.Notify()
 	}
 }
+
+// isOpen reports whether anyone can still join. A running node can gain an allow list.
+func (f *Forwarder) isOpen() bool { return f.OpenOverlay && !f.node.Status().Private }

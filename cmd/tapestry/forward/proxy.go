@@ -42,7 +42,7 @@ func (f *Forwarder) startProxy(spec ProxySpec, l net.Listener, report func(Event
 	f.running.Go(func() {
 		report(infof("services are reachable by name through the SOCKS5 and HTTP proxy at %s", p.addr))
 		p.warnIfPublic("the proxy, with this host's identity")
-		if f.OpenOverlay {
+		if f.isOpen() {
 			report(warningf("the overlay is open, so anyone who joins it can pose as a service whose peer IDs proxy_names or connect does not pin"))
 		}
 		<-p.ctx.Done()
