@@ -30,6 +30,8 @@ func (c *containerd) checkIPv6() error {
 	switch {
 	case !hasIPv6(c.Mirror) || c.release() >= release20:
 		return nil
+	case c.config != nil && c.config.release >= release20: // Its config version requires that.
+		return nil
 	case c.rejectsIPv6():
 		return fmt.Errorf("mirror address %q: %s: %s", c.Mirror, ipv6Limit, ipv6Advice)
 	}

@@ -48,3 +48,13 @@ func TestIPv6InstallationIsRepaired(t *testing.T) {
 		}
 	}
 }
+
+func TestIPv6FollowsConfigVersion(t *testing.T) {
+	for config, works := range map[string]bool{"version = 2\n": false, "version = 3\n": true} {
+		root := system(t, files{"etc/containerd/config.toml": config})
+		_, err := find(t, "containerd").Apply(pullers.Options{Root: root, Mirror: ipv6Address})
+		if (err == nil) != works {
+			t.Errorf("%q: error %v", config, err)
+		}
+	}
+}
