@@ -165,3 +165,35 @@ func TestTokenServiceOutageSparesRunningPull(t *testing.T) {
 		checkBody(t, "layer", m.request(blobURL("team/app", pushed.blobs[1]), ""), pushed.blobs[1])
 	})
 }
+
+// A success with an earlier token does not outdate a refusal whose notice is still on its way.
+func TestTokenReuseYieldsToLateRefusal(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRevocation(t, basic("b"), false, true)
+		mustPull(t, "owner", containerdAlice, r.machines[0], "team/app", "latest", r.after)
+		layer := blobURL("team/app", r.before.blobs[1])
+		r.machines[1].request(blobURL("team/app", r.after.blobs[1]), basic("b"))
+		time.Sleep(time.Microsecond)
+		checkBody(t, "before the notice", r.machines[0].request(layer, basic("b")), r.before.blobs[1])
+		r.startOutage()
+		r.checkRefused(t, blobURL("team/app", r.after.blobs[1]), basic("b"))
+	})
+}
+
+// Anyone may have kept a token from when the repository was public.
+func TestTokenOfClientAdmitsNobody(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const token = "Bearer t0" // the first that the registry has issued
+		r := newRevocation(t, "", true, true)
+		m := r.machines[0]
+		received := blobURL("team/app", r.after.blobs[1])
+		checkBody(t, "tag", m.request(tagURL("team/app", "latest"), token), r.after.manifest)
+		checkBody(t, "layer", m.request(received, token), r.after.blobs[1])
+		time.Sleep(2 * time.Hour) // The token expires.
+		later := r.origin.push("team/app", layer(3, 1000))
+		mustPull(t, "owner", containerdAlice, m, "team/app", "latest", later)
+		r.startOutage()
+		r.checkRefused(t, blobURL("team/app", later.blobs[1]), token)
+		checkBody(t, "the same layer", m.request(received, token), r.after.blobs[1])
+	})
+}

@@ -78,12 +78,11 @@ func (g *Gate) settle(t trial) bool {
 	if !private || !reopened.Before(since) {
 		return g.paused.Has(pauseKey{s, t.Auxiliary})
 	}
-	if !t.conclusive {
-		return true
+	if !t.conclusive || t.succeeded.IsZero() {
+		return true // An earlier token must not renew an admission, which would outdate a refusal.
 	}
 	if !g.admittedHere(s, ever) {
-		// A trial admits only after a success of its own request.
-		return t.succeeded.IsZero() || g.paused.Has(pauseKey{s, t.Auxiliary})
+		return g.paused.Has(pauseKey{s, t.Auxiliary})
 	}
 	g.admit(s, t.sent)
 	return true
@@ -91,6 +90,9 @@ func (g *Gate) settle(t trial) bool {
 
 // startTrial runs t in the background, if it is needed. The channel is closed when it has ended.
 func (g *Gate) startTrial(t trial) <-chan struct{} {
+	if t.Repository != (origin.Repository{}) && t.credential == t.Client && t.Client.Opaque() {
+		t.conclusive = false // The client's token may date from when the repository was public.
+	}
 	done := make(chan struct{})
 	if g.settle(t) {
 		close(done)

@@ -48,6 +48,12 @@ func (c Credential) Fingerprint() Fingerprint {
 	return Fingerprint{sha256.Sum256([]byte(c.Authorization)), sha256.Sum256([]byte(c.RefreshToken))}
 }
 
+// Opaque reports whether c goes to a registry as it is, rather than to its token service.
+func (c Credential) Opaque() bool {
+	_, ok := c.exchangeable()
+	return !ok
+}
+
 // exchangeable returns c in the form that a token service accepts, and false if c is opaque.
 func (c Credential) exchangeable() (auth.Credential, bool) {
 	if c.Authorization == "" {
