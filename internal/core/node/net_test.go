@@ -93,7 +93,7 @@ func (q *eventQueue) Pop() any {
 func newNet(t testing.TB, seed uint64) *net {
 	return &net{
 		t: t, rng: rand.New(rand.NewPCG(sizetest.Shift(t, seed), 1)), now: mono.Time(time.Hour),
-		byID: make(map[idspace.ID]*host), config: func(*node.Config) {},
+		byID: make(map[idspace.ID]*host), config: func(*node.Config) {}, features: wire.Features,
 	}
 }
 

@@ -19,7 +19,6 @@ import (
 
 func newRunNet(t *testing.T, seed uint64, size int, limits pointers.Limits) *net {
 	n := newNet(t, seed)
-	n.features = wire.Catalogs | wire.Runs
 	n.config = func(c *node.Config) { c.Trusting, c.Pointers = true, limits }
 	n.overlay(size)
 	n.run(10 * time.Second)
@@ -278,7 +277,7 @@ type runHistory struct {
 
 func (m *runHistory) step() {
 	server, other := m.hosts[0], m.hosts[1+m.rng.IntN(len(m.hosts)-1)]
-	m.features = wire.Catalogs | wire.Runs
+	m.features = wire.Features
 	if m.mixed && m.rng.IntN(2) == 0 {
 		m.features = 0
 	}
@@ -302,7 +301,7 @@ func (m *runHistory) step() {
 	case 7:
 		other.reboot(nil)
 	case 8:
-		m.features = wire.Catalogs | wire.Runs
+		m.features = wire.Features
 		server.reboot(server.node.Runs())
 		m.run(10 * time.Second)
 	case 9:

@@ -24,6 +24,7 @@ import (
 //	new [per-server=N] [per-object=N] [per-node=N] [window=N] [many=N]
 //	know NODE=RTT …          add neighbors to the tables
 //	forget NODE …            remove neighbors from the tables
+//	legacy                   give all neighbors no optional features
 //	lifetime DURATION        set the estimated lifetime of neighbors
 //	route OBJECT#SALT …      print the next hop and the successors
 //	store                    print the stored pointers
@@ -128,6 +129,8 @@ func (s *harness) do(d *datadriven.TestData) {
 	case "self":
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})
+	case "legacy":
+		s.placer.Peers = uniformPeers(0)
 	case "activated":
 		s.placer.OnActivated(s)
 	case "audited":

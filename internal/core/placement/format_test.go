@@ -55,6 +55,12 @@ func serverOf(names envtest.Names, ref wire.ServerRef) string {
 func formatRefresh(names envtest.Names, m *wire.Refresh) string {
 	var b strings.Builder
 	b.WriteString("refresh" + formatSeq(m.Seq))
+	if m.HandingOver {
+		b.WriteString(" handing-over")
+	}
+	if m.HandedOver {
+		b.WriteString(" handed-over")
+	}
 	for _, br := range wire.Branches(m.Branches) {
 		fmt.Fprintf(&b, " [%s %s n=%d token=%d age=%v]", serverOf(names, br.Server), br.Copy.Name(), br.Count, br.Index, br.Age)
 		if br.Seldom {

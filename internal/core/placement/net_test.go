@@ -55,6 +55,7 @@ func nodeRecord(name string, generation, version uint64) *wire.SignedRecord {
 	anchor := chainOf(name, generation).Anchor()
 	return envtest.Seal(wire.NodeKind, name, &wire.NodeRecord{
 		Network: envtest.Network, Peer: []byte(name), Generation: generation, Version: version, Lease: anchor[:],
+		Features: uint64(wire.Features),
 	})
 }
 
@@ -79,8 +80,14 @@ func newNodeTables(space idspace.Space, self idspace.ID, limits pointers.Limits)
 }
 
 func (r nodeTables) deps() placement.Deps {
-	return placement.Deps{Router: router(r.tables, r.links), Tables: r.tables, Links: r.links, Store: r.store}
+	return placement.Deps{Router: router(r.tables, r.links), Tables: r.tables, Links: r.links, Store: r.store, Peers: uniformPeers(wire.Features)}
 }
+
+// uniformPeers describes peers that all have the same features.
+type uniformPeers wire.Feature
+
+func (uniformPeers) Known(idspace.ID) wire.Stamp        { return wire.Stamp{} }
+func (p uniformPeers) Features(idspace.ID) wire.Feature { return wire.Feature(p) }
 
 // addNeighbor inserts a node into the link table, neighbor map and leaf set, or updates its RTT.
 func (r nodeTables) addNeighbor(id idspace.ID, rtt time.Duration) {
