@@ -96,7 +96,7 @@ func (r *run) publishBatches() {
 
 // batchRequest returns the request with which a server publishes objects.
 func (r *run) batchRequest(call env.Call, objects []*object, by *member) (env.Local, error) {
-	asRun := len(objects) >= minRun && r.cfg.features(by.host.ID())&wire.Runs != 0
+	asRun := len(objects) >= MinRun && by.host.Features()&wire.Runs != 0
 	var guids []idspace.ID
 	for _, o := range objects {
 		guids = append(guids, o.guid)

@@ -1,6 +1,7 @@
 package sim
 
 import (
+	"encoding/binary"
 	"fmt"
 	"runtime"
 	"time"
@@ -163,8 +164,13 @@ func (r *run) network() world.Config {
 		c.Codec = world.None
 	}
 	c.Node = r.cfg.node
-	c.Features = r.cfg.features
+	c.Legacy = r.cfg.isLegacy
 	return c
+}
+
+// isLegacy reports whether a node is among the fraction that --legacy selects.
+func (c *Config) isLegacy(id idspace.ID) bool {
+	return float64(binary.BigEndian.Uint32(id[idspace.Size-8:]))/(1<<32) < c.Legacy
 }
 
 // node applies the scenario's settings to the configuration of a node.

@@ -1,7 +1,6 @@
 package sim
 
 import (
-	"encoding/binary"
 	"fmt"
 	"iter"
 	"slices"
@@ -16,8 +15,8 @@ import (
 // This file is about the runs of docs/protocol/runs.md, and not about the type run.
 
 const (
-	// minRun is the size from which a batch is published as a run, like foreach.MinRun.
-	minRun = 1000
+	// MinRun is the size from which a batch is published as a run, like foreach.MinRun.
+	MinRun = 1000
 	// maxBatch fills one run for each first digit.
 	maxBatch = 16 * wire.MaxItems
 	// auditPlacements is the number of objects whose roots each audit checks.
@@ -30,19 +29,10 @@ func (c *Config) validateRuns() error {
 		return fmt.Errorf("--legacy %v: want a share from 0 to 1", c.Legacy)
 	case c.MaxPointers < 0:
 		return fmt.Errorf("--max-pointers-per-server %d: must not be negative", c.MaxPointers)
-	case c.Reconcile && c.Batch >= minRun && c.Legacy < 1:
-		return fmt.Errorf("--reconcile tracks only individual pointers: give a --batch below %d, or --legacy 1", minRun)
+	case c.Reconcile && c.Batch >= MinRun && c.Legacy < 1:
+		return fmt.Errorf("--reconcile tracks only individual pointers: give a --batch below %d, or --legacy 1", MinRun)
 	}
 	return nil
-}
-
-// features returns what a node advertises. With wire.Catalogs, its join does not wait for the end
-// of a large hand-over. Scenarios without large batches need neither feature.
-func (c *Config) features(id idspace.ID) wire.Feature {
-	if c.Batch < minRun || float64(binary.BigEndian.Uint32(id[idspace.Size-8:]))/(1<<32) < c.Legacy {
-		return 0
-	}
-	return wire.Catalogs | wire.Runs
 }
 
 // byDigit divides a batch as package foreach does: by the first digit of the GUIDs, except that the
@@ -56,7 +46,7 @@ func byDigit(objects []*object) (parts [][]*object) {
 	var rest []*object
 	for _, group := range groups {
 		for part := range slices.Chunk(group, wire.MaxItems) {
-			if len(part) >= minRun {
+			if len(part) >= MinRun {
 				parts = append(parts, part)
 			} else {
 				rest = append(rest, part...)

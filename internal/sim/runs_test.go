@@ -15,7 +15,7 @@ import (
 func withRuns(seed uint64) Config {
 	c := small(sizetest.Of(20, 24, 60))
 	c.Seed, c.Check = seed, true
-	c.Objects, c.Batch, c.Replicas = 3*minRun, minRun, 1
+	c.Objects, c.Batch, c.Replicas = 3*MinRun, MinRun, 1
 	c.LookupEvery, c.PublishEvery, c.LocateEvery = 0, 0, 200*time.Millisecond
 	return c
 }
@@ -46,7 +46,7 @@ func churn(c *Config) {
 func TestRunsUnderChurn(t *testing.T) {
 	eachRunScenario(t, func(t *testing.T, c Config) {
 		churn(&c)
-		c.Objects, c.Batch, c.Replicas = 16*minRun, 16*minRun, 2 // half of the digits get their own run
+		c.Objects, c.Batch, c.Replicas = 16*MinRun, 16*MinRun, 2 // half of the digits get their own run
 		wantFound(t, played(t, c))
 	})
 }
@@ -62,7 +62,7 @@ func TestRunsWithMixedVersions(t *testing.T) {
 		}
 		wantFound(t, out)
 		for _, m := range r.people.active {
-			if c.features(m.host.ID()) == 0 && m.host.Node().Pointers().NumRuns() > 0 {
+			if c.isLegacy(m.host.ID()) && m.host.Node().Pointers().NumRuns() > 0 {
 				t.Errorf("%v lacks the feature, but was offered a run", m.host)
 			}
 		}
@@ -72,7 +72,7 @@ func TestRunsWithMixedVersions(t *testing.T) {
 func TestRunsWithFullStores(t *testing.T) {
 	eachRunScenario(t, func(t *testing.T, c Config) {
 		churn(&c)
-		c.MaxPointers = 6 * minRun / c.Nodes // 1.5 times the share of the average root
+		c.MaxPointers = 6 * MinRun / c.Nodes // 1.5 times the share of the average root
 		r := played(t, c)
 		if placed := r.Publish.Batches.PlacedRatio; placed == 0 || placed == 1 || len(r.Violations) > 0 {
 			t.Errorf("%.4f placed, want only a part; %v: %v", placed, r.Oracles, r.Violations)

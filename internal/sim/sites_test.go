@@ -36,7 +36,7 @@ func (d dataCenters) OneWay(a, b int) time.Duration {
 // inSites grows a private overlay in data centers, and lets it run for five minutes.
 func inSites(t *testing.T, seed uint64, sites, hosts int) *run {
 	c := trusting(Default())
-	c.Seed, c.Nodes, c.Warm, c.Fast, c.Batch, c.Jitter, c.Bandwidth = seed, sites*hosts, "never", true, minRun, 0, 0
+	c.Seed, c.Nodes, c.Warm, c.Fast, c.Batch, c.Jitter, c.Bandwidth = seed, sites*hosts, "never", true, MinRun, 0, 0
 	r := prepared(t, c)
 	rng := rand.New(rand.NewPCG(r.cfg.Seed, 0))
 	var network dataCenters
@@ -148,7 +148,7 @@ func testSites(t *testing.T, r *run) {
 		r.world.Run(3 * time.Second)
 		checkSites(t, r, fmt.Sprint(copies, " copies"), objects)
 	}
-	for _, size := range []int{100, minRun} {
+	for _, size := range []int{100, MinRun} {
 		r.objects = nil
 		r.cfg.Objects, r.cfg.Batch, r.cfg.Replicas = size, size, 6
 		r.publishBatches()

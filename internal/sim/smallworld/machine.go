@@ -47,7 +47,7 @@ const network = "small"
 
 func newMachine(s *scene, number int) (*machine, error) {
 	peer := fmt.Appendf(nil, "machine %d of %d", number, s.plan.Salt)
-	payload, err := proto.Marshal(&wire.NodeRecord{Network: network, Peer: peer, Generation: 1})
+	payload, err := proto.Marshal(&wire.NodeRecord{Network: network, Peer: peer, Generation: 1, Features: uint64(wire.Features)})
 	if err != nil {
 		return nil, fmt.Errorf("record of machine %d: %w", number, err)
 	}

@@ -34,6 +34,7 @@ type Host struct {
 	working mono.Time  // the node is busy with its latest event until this time
 	uplink  mono.Time  // time at which the uplink queue will be empty
 	muted   bool       // drop outgoing messages; set while Settle fills the tables
+	legacy  bool       // see Config.Legacy
 
 	down       bool
 	generation uint64
@@ -67,12 +68,9 @@ func (w *World) Add(b Birth) (*Host, error) {
 	h.rng = rand.New(rand.NewPCG(w.cfg.Seed, uint64(h.number)+1))
 	chain := lease.New([4]uint64{w.cfg.Seed, uint64(h.number), h.generation})
 	anchor := chain.Anchor()
-	var features wire.Feature
-	if w.cfg.Features != nil {
-		features = w.cfg.Features(h.id)
-	}
+	h.legacy = w.cfg.Legacy != nil && w.cfg.Legacy(h.id)
 	payload, err := proto.Marshal(&wire.NodeRecord{
-		Network: w.cfg.Network, Generation: h.generation, Lease: anchor[:], Features: uint64(features),
+		Network: w.cfg.Network, Generation: h.generation, Lease: anchor[:], Features: uint64(h.Features()),
 		Addrs: [][]byte{{4, 10, byte(h.place >> 16), byte(h.place >> 8), byte(h.place), 0x91, 2, 0x10, 0x40, 0xcc, 3}},
 	})
 	if err != nil {
@@ -129,6 +127,14 @@ func (h *Host) Number() int { return int(h.number) }
 
 // Place returns the host's place in the topology.
 func (h *Host) Place() int { return int(h.place) }
+
+// Features returns the features that the node advertises.
+func (h *Host) Features() wire.Feature {
+	if h.legacy {
+		return 0
+	}
+	return wire.Features
+}
 
 // Node returns the host's node for inspection by oracles, or nil if the host is down.
 func (h *Host) Node() *node.Node { return h.node }

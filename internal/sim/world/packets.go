@@ -83,10 +83,11 @@ func (w *World) load(number int32, m wire.Message) {
 			return
 		}
 	}
+	onWire := wire.For(p.from.Features()&p.to.Features(), m)
 	size := 0
 	if w.cfg.Codec == Real {
 		before := len(p.frames)
-		frames, err := wire.AppendFrame(p.frames, wire.For(wire.Features, m))
+		frames, err := wire.AppendFrame(p.frames, onWire)
 		if err != nil {
 			p.from.Emit(&env.Dropped{Why: "encoding: " + err.Error(), Peer: p.to.id})
 			return
@@ -95,7 +96,7 @@ func (w *World) load(number int32, m wire.Message) {
 		size = len(frames) - before
 	} else {
 		p.msgs = append(p.msgs, m)
-		size = proto.Size(wire.For(wire.Features, m)) + frameOverhead
+		size = proto.Size(onWire) + frameOverhead
 	}
 	headers := 0
 	if p.size == overhead {

@@ -96,7 +96,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.IntVar(&c.Replicas, "replicas", c.Replicas, "number of servers per object")
 	f.IntVar(&c.Batch, "batch", c.Batch, "objects per batch in the initial publish; 0 publishes them individually")
 	f.IntVar(&c.Servers, "servers", c.Servers, "number of nodes that publish batches")
-	f.Float64Var(&c.Legacy, "legacy", c.Legacy, "fraction of nodes that store large batches as individual pointers, like older releases")
+	f.Float64Var(&c.Legacy, "legacy", c.Legacy, "fraction of nodes that behave like older releases: they join only after receiving their pointers, and store large batches as individual pointers")
 	f.IntVar(&c.MaxPointers, "max-pointers-per-server", c.MaxPointers, "maximum number of one server's pointers at a node; 0 means 100000")
 	f.IntVar(&c.Roots, "roots", c.Roots, "number of roots (responsible nodes) per object")
 	f.IntVar(&c.MaxLinks, "max-links", c.MaxLinks, "maximum number of links per node")
