@@ -5,6 +5,6 @@
 // The scenarios contain only faults that the overlay must survive. The oracles tolerate the effects
 // of a fault for as long as its repair may take.
 //
-// Invariants: the same Options give the same Result. A shrunk scenario keeps the seed and violates
-// the same oracle.
+// Invariants: the same seed and number of runs give the same Result. A shrunk scenario keeps the
+// seed and violates the same oracle.
 package explore

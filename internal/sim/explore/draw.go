@@ -4,6 +4,8 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
 // Draw generates the i-th random scenario for a seed.
@@ -19,7 +21,25 @@ func Draw(seed uint64, i int) Scenario {
 		f := Fault{Name: k.name, Flags: k.flags(rng, &s)}
 		s.Faults = append(s.Faults, f)
 	}
+	s.Batch = batchSize(rng)
+	s.Objects += s.Batch // at least one batch is full
+	if rng.IntN(3) == 0 {
+		s.LegacyPercent = 10 * (1 + rng.IntN(10))
+	}
 	return s
+}
+
+// batchSize returns 0 for half of the scenarios. Half of the others get batches that become runs.
+func batchSize(rng *rand.Rand) int {
+	switch rng.IntN(8) {
+	case 0:
+		return 2 + rng.IntN(20)
+	case 1:
+		return 2 + rng.IntN(sim.MinRun-2)
+	case 2, 3:
+		return sim.MinRun + rng.IntN(sim.MinRun/2)
+	}
+	return 0
 }
 
 // kind is a type of fault, with a generator for its flags. Faults are scheduled early enough for

@@ -5,14 +5,18 @@ import (
 	"maps"
 	"runtime/debug"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
 
 // Options configures an exploration.
 type Options struct {
-	Runs int    // scenarios to run
+	Runs int    // maximum number of scenarios
 	Seed uint64 // determines all scenarios
+	// Budget is the real time after which no further scenario starts. The current one is completed,
+	// and shrunk if it fails. 0 means no limit.
+	Budget time.Duration
 	// Progress is called before each scenario runs, including during shrinking. It may be nil.
 	Progress func(Progress)
 }
@@ -27,9 +31,9 @@ type Progress struct {
 // Result summarizes an exploration.
 type Result struct {
 	Seed     uint64         `json:"seed"`
-	Runs     int            `json:"runs"`
+	Runs     int            `json:"runs"`   // scenarios 0 to Runs-1 of the seed were run
 	Events   uint64         `json:"events"` // messages and timers in all measurement phases
-	Faults   map[string]int `json:"faults"` // how many scenarios had each fault
+	Faults   map[string]int `json:"faults"` // how many scenarios had each fault, batches or legacy nodes
 	Failures []Failure      `json:"failures"`
 }
 
@@ -60,17 +64,22 @@ type runFunc func(Scenario) (outcome, error)
 func Run(o Options) (Result, error) { return run(o, simulate) }
 
 func run(o Options, try runFunc) (Result, error) {
-	r := Result{Seed: o.Seed, Runs: o.Runs, Faults: map[string]int{}, Failures: []Failure{}}
+	r := Result{Seed: o.Seed, Faults: map[string]int{}, Failures: []Failure{}}
+	began := time.Now()
 	for i := range o.Runs {
+		if o.Budget > 0 && time.Since(began) >= o.Budget {
+			break
+		}
 		s := Draw(o.Seed, i)
 		o.progress(Progress{Done: i, Runs: o.Runs, Scenario: s})
 		v, err := try(s)
 		if err != nil {
 			return r, fmt.Errorf("scenario %d: %s: %w", i, s.Command(), err)
 		}
+		r.Runs++
 		r.Events += v.events
-		for _, f := range s.Faults {
-			r.Faults[f.Name]++
+		for _, label := range s.labels() {
+			r.Faults[label]++
 		}
 		if len(v.oracles) == 0 {
 			continue

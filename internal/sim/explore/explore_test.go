@@ -5,7 +5,10 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
+	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/sim"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
@@ -37,8 +40,14 @@ func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 		if err := cfg.Validate(); err != nil {
 			t.Fatalf("%s: %v", s.Command(), err)
 		}
-		for _, f := range s.Faults {
-			seen[f.Name] = true
+		for _, label := range s.labels() {
+			seen[label] = true
+		}
+		seen["runs among legacy nodes"] = seen["runs among legacy nodes"] || min(cfg.Batch, cfg.Objects) >= sim.MinRun && cfg.Legacy > 0
+	}
+	for _, label := range []string{"small-batch", "large-batch", "legacy", "runs among legacy nodes"} {
+		if !seen[label] {
+			t.Errorf("%s was never drawn", label)
 		}
 	}
 	for _, k := range faults {
@@ -83,5 +92,40 @@ func TestViolationIncludesCommand(t *testing.T) {
 	v, err := simulate(s)
 	if err != nil || len(v.oracles) == 0 || !strings.Contains(strings.Join(v.texts, "\n"), s.Command()) {
 		t.Errorf("%+v, %v", v, err)
+	}
+}
+
+func TestShrinkKeepsNecessaryBatchAndLegacyNodes(t *testing.T) {
+	broken := func(s Scenario) (v outcome, err error) {
+		if min(s.Batch, s.Objects) >= sim.MinRun && s.LegacyPercent > 0 {
+			v.oracles = []string{"placement"}
+		}
+		return v, nil
+	}
+	drawn := Scenario{Seed: 1, Nodes: 20, Seconds: 60, Objects: 2 * sim.MinRun, Batch: 2 * sim.MinRun, LegacyPercent: 40}
+	s := shrinker{oracle: "placement", try: broken, best: drawn, progress: func(Scenario) {}}
+	s.shrink()
+	const want = "tapestry sim --check --nodes=2 --duration=5s --seed=1 --objects=1000 --warm=always --batch=1000 --legacy=0.01"
+	if got := s.best.Command(); got != want {
+		t.Errorf("got %s, want %s", got, want)
+	}
+}
+
+func TestBudgetLimitsRuns(t *testing.T) {
+	for budget, want := range map[time.Duration]int{0: 5, 1: 1, time.Second: 1, time.Second + 1: 2, time.Hour: 5} {
+		synctest.Test(t, func(t *testing.T) {
+			ran := 0
+			r, err := run(Options{Runs: 5, Seed: 7, Budget: budget}, func(s Scenario) (outcome, error) {
+				if !s.same(Draw(7, ran)) {
+					t.Errorf("budget %v changes scenario %d", budget, ran)
+				}
+				ran++
+				time.Sleep(time.Second)
+				return outcome{}, nil
+			})
+			if err != nil || ran != want || r.Runs != want {
+				t.Errorf("budget %v: ran %d scenarios and reported %d, want %d; error %v", budget, ran, r.Runs, want, err)
+			}
+		})
 	}
 }

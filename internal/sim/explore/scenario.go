@@ -11,12 +11,14 @@ import (
 
 // Scenario is a random scenario, in terms of the flags of tapestry sim.
 type Scenario struct {
-	Seed    uint64
-	Nodes   int
-	Seconds int
-	Objects int
-	Grown   bool // the nodes join; otherwise they start with full tables
-	Faults  []Fault
+	Seed          uint64
+	Nodes         int
+	Seconds       int
+	Objects       int
+	Batch         int  // objects per batch; 0: they are published individually
+	LegacyPercent int  // share of the nodes that have no optional features
+	Grown         bool // the nodes join; otherwise they start with full tables
+	Faults        []Fault
 }
 
 // Fault is a fault, and the flags that cause it.
@@ -37,6 +39,12 @@ func (s Scenario) Command() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "tapestry sim --check --nodes=%d --duration=%ds --seed=%d --objects=%d --warm=%s",
 		s.Nodes, s.Seconds, s.Seed, s.Objects, warm)
+	if s.Batch > 0 {
+		fmt.Fprintf(&b, " --batch=%d", s.Batch)
+	}
+	if s.LegacyPercent > 0 {
+		fmt.Fprintf(&b, " --legacy=%v", s.legacy())
+	}
 	for _, f := range s.Faults {
 		for _, x := range f.Flags {
 			fmt.Fprintf(&b, " --%s=%s", x.Name, x.Value)
@@ -45,11 +53,31 @@ func (s Scenario) Command() string {
 	return b.String()
 }
 
+func (s Scenario) legacy() float64 { return float64(s.LegacyPercent) / 100 }
+
+// labels returns the keys of Result.Faults under which the scenario is counted.
+func (s Scenario) labels() (labels []string) {
+	for _, f := range s.Faults {
+		labels = append(labels, f.Name)
+	}
+	switch {
+	case s.Batch >= sim.MinRun:
+		labels = append(labels, "large-batch")
+	case s.Batch > 0:
+		labels = append(labels, "small-batch")
+	}
+	if s.LegacyPercent > 0 {
+		labels = append(labels, "legacy")
+	}
+	return labels
+}
+
 // Config returns the configuration that the command line describes.
 func (s Scenario) Config() (sim.Config, error) {
 	c := sim.Default()
 	c.Check, c.Nodes, c.Seed, c.Objects = true, s.Nodes, s.Seed, s.Objects
 	c.Duration, c.Warm, c.Command = time.Duration(s.Seconds)*time.Second, "always", s.Command()
+	c.Batch, c.Legacy = s.Batch, s.legacy()
 	if s.Grown {
 		c.Warm = "never"
 	}

@@ -15,8 +15,8 @@ type shrinker struct {
 	tries    int
 }
 
-// shrink removes faults one by one, then nodes, time and objects, until nothing more can be
-// removed.
+// shrink removes faults one by one, then legacy nodes, nodes, time, objects and batches, until
+// nothing more can be removed.
 func (s *shrinker) shrink() {
 	for again := true; again; {
 		again = s.fewerFaults()
@@ -24,9 +24,11 @@ func (s *shrinker) shrink() {
 			of    func(*Scenario) *int
 			least int
 		}{
+			{func(x *Scenario) *int { return &x.LegacyPercent }, 0},
 			{func(x *Scenario) *int { return &x.Nodes }, 2},
 			{func(x *Scenario) *int { return &x.Seconds }, 5},
 			{func(x *Scenario) *int { return &x.Objects }, 0},
+			{func(x *Scenario) *int { return &x.Batch }, 0},
 		} {
 			again = s.less(number.of, number.least) || again
 		}
