@@ -120,6 +120,10 @@ func (g *getCommand) explainConflict(err error) error {
 	if !g.options.Update {
 		advice += "; --update replaces only what an earlier get has written"
 	}
+	if conflict.Mixed {
+		advice += "; this directory has received several folders, and only the latest is on record: " +
+			"to update another, first get its present version with --update --force"
+	}
 	if len(conflict.Paths) > maxPathsShown && !g.dryRun {
 		advice += "; --dry-run lists all conflicts"
 	}
@@ -145,7 +149,7 @@ func (g *getCommand) printRemarks(r folder.Report) {
 		fmt.Fprintf(g.Err, "Kept, but not part of the folder: %s.\n", strings.Join(leftovers, ", "))
 	}
 	if r.Outdated {
-		fmt.Fprintln(g.Err, "Files of an earlier version remain; --update deletes them.")
+		fmt.Fprintln(g.Err, "Files of an earlier version remain; --update deletes them. If they belong to another folder, move them first.")
 	}
 	if len(r.Failed) == 1 { // The error names it.
 		return

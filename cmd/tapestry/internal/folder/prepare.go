@@ -151,6 +151,7 @@ func (t *Target) compare(entries []*Entry) error {
 		return err
 	}
 	t.mixed = len(c.foreign) > 0 && (dropped || t.record != nil && t.record.Mixed)
+	t.conflicts.Mixed = dropped && t.options.Update
 	if dropped && (c.occupied || t.mixed) {
 		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())
 	}

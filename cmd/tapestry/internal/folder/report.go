@@ -51,6 +51,8 @@ type ConflictError struct {
 	NonEmpty []string
 	// Edited is the subset of Paths that have changed since they were restored.
 	Edited []string
+	// Mixed means that the paths may be from a folder that is no longer on record.
+	Mixed bool
 }
 
 // Error lists the first few paths.
