@@ -51,7 +51,7 @@ the callers and replicas that the valid service entries exclude.`,
 					termui.Row(w, "restart for", termui.Lines(a.Restart))
 				}
 				if len(a.Confirmed) > 0 {
-					termui.Row(w, "confirmed without", termui.Lines(a.Confirmed))
+					termui.Row(w, "removal confirmed", termui.Lines(a.Confirmed))
 				}
 				droppedRow(w, a.Dropped)
 			})

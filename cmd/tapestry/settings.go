@@ -1,6 +1,7 @@
 package main
 
 import (
+	"errors"
 	"fmt"
 	"os"
 	"strings"
@@ -27,6 +28,10 @@ func daemonConfig(cmd *cobra.Command) (config.Config, error) {
 func (c *cli) loadConfig(cmd *cobra.Command) (config.Config, error) {
 	cfg, invalid := daemonConfig(cmd)
 	if invalid == nil {
+		return cfg, nil
+	}
+	if errors.Is(invalid, config.ErrNoOperator) { // The daemon may have that setting as a flag.
+		c.configErr = invalid
 		return cfg, nil
 	}
 	cfg, err := config.Salvage(configSources(cmd))

@@ -47,6 +47,10 @@ func (c Config) Operators() (all []peer.ID, err error) {
 	return all, nil
 }
 
+// ErrNoOperator reports a revoked_file without an operator, in settings that are otherwise valid.
+var ErrNoOperator = errors.New("operator: missing: required with revoked_file, which revokes certificates; " +
+	"in an overlay without them, exclude a host with allow_file or a new secret")
+
 // validateAdmission checks the settings for certificate-based admission.
 func (c Config) validateAdmission() error {
 	switch _, err := c.Operators(); {
@@ -54,8 +58,6 @@ func (c Config) validateAdmission() error {
 		return err
 	case len(c.Operator) > 0 && c.CertificateFile == "":
 		return errors.New("certificate_file: missing: required with operator (see tapestry admit)")
-	case len(c.Operator) == 0 && c.RevokedFile != "":
-		return errors.New("operator: missing: required with revoked_file")
 	}
 	return nil
 }

@@ -310,7 +310,13 @@ func (c Config) validate() error {
 	if l.UnmarshalText([]byte(c.LogLevel)) != nil {
 		errs = append(errs, fmt.Errorf("log_level: %q: want debug, info, warn or error", c.LogLevel))
 	}
-	return errors.Join(errs...)
+	if err := errors.Join(errs...); err != nil {
+		return err
+	}
+	if len(c.Operator) == 0 && c.RevokedFile != "" {
+		return ErrNoOperator
+	}
+	return nil
 }
 
 // validateEdge checks the settings of the HTTP listeners.

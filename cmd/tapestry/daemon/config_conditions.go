@@ -47,7 +47,7 @@ func (w *configWatcher) conditions() []health.Condition {
 		all = append(all, health.Condition{
 			Kind: "reload_failed", Severity: health.Error,
 			Text: "the latest configuration reload failed: " + summarize(s.failure) + "; " + accessAfterFailure(s.revoked),
-			Fix:  "correct that, and run tapestry reload; until then, the previous configuration applies, except that revoked nodes stay out",
+			Fix:  "correct that, and run tapestry reload; until then, the previous configuration applies",
 		})
 	}
 	if w.invalid != nil && (s.failure == nil || s.failure.Error() != w.invalid.Error()) {

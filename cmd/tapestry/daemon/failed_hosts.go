@@ -29,6 +29,7 @@ var failedHostProbes = job.Backoff{Min: 5 * time.Second, Max: 5 * time.Minute}
 type failedHosts struct {
 	name     func(tapestry.ID) string
 	responds func(context.Context, tapestry.ID) bool
+	excluded func(tapestry.ID) bool // the operator has shut it out, which is no failure
 
 	mu  sync.Mutex
 	all []*failedHost // oldest first
@@ -54,6 +55,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 	failed := &failedHosts{name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
+	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) }
 	d.health.Register("neighbors", failed.conditions)
 	go func() {
 		for e := range events.Out() {
@@ -108,7 +110,7 @@ func (f *failedHosts) add(ctx context.Context, id tapestry.ID, confirmed bool) {
 
 func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 	defer f.removeFunc(func(other *failedHost) bool { return other == h })
-	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)); attempt++ {
+	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && !f.excluded(h.id); attempt++ {
 		probe, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
 		responds := f.responds(probe, h.id)
 		cancel()
@@ -136,7 +138,7 @@ func (f *failedHosts) conditions() (all []health.Condition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, h := range f.all {
-		if h.confirmed.Load() {
+		if h.confirmed.Load() && !f.excluded(h.id) {
 			all = append(all, h.Condition)
 		}
 	}

@@ -18,6 +18,8 @@ func TestFailedHosts(t *testing.T) {
 			_, ok := alive.Load(id)
 			return ok
 		}}
+		revoked := tapestry.ID{2: 1}
+		f.excluded = accessLists{revoked: revocations{{node: revoked}: true}}.excludes
 		expect := func(after time.Duration, want ...tapestry.ID) {
 			t.Helper()
 			time.Sleep(after)
@@ -36,6 +38,7 @@ func TestFailedHosts(t *testing.T) {
 		f.add(t.Context(), dead, true)
 		f.add(t.Context(), cutOff, false)
 		f.add(t.Context(), cutOffAndDead, false)
+		f.add(t.Context(), revoked, true)
 		expect(0, dead)
 		expect(failedHostProbes.Min, dead, cutOffAndDead)
 

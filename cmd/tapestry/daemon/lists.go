@@ -22,6 +22,11 @@ type accessLists struct {
 
 func (l accessLists) allows(id tapestry.ID) bool { return l.allowFile == "" || l.allowed[id] }
 
+// excludes reports whether the lists shut out a node, whatever certificate it has.
+func (l accessLists) excludes(id tapestry.ID) bool {
+	return !l.allows(id) || l.revoked[revocation{node: id}]
+}
+
 // filter returns the allow list as a function, or nil if there is none.
 func (l accessLists) filter() func(peer.ID) bool {
 	if l.allowFile == "" {

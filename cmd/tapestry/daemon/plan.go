@@ -77,6 +77,10 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 		return nil, err
 	}
 	widened := readRestrictionRecord(cfg.State).with(cfg).conditions(p.access)
+	for i := range widened {
+		widened[i].Text = "after a start with these settings, " + widened[i].Text
+		widened[i].Fix = "give the daemon that setting, unless the change is intended"
+	}
 	return slices.Concat(widened, p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
 }
 

@@ -100,7 +100,7 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 		}
 		all = append(all, health.Condition{
 			Kind: "access_widened", Subject: subject, Severity: health.Warning, Text: text,
-			Fix: "restart the daemon with its former settings; if the change is intended, run tapestry reload --confirm-access",
+			Fix: "restart the daemon with its former settings; if the change is intended, run tapestry reload --confirm-access while the daemon runs",
 		})
 	}
 	if r.unreadable != nil {
