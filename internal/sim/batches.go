@@ -94,9 +94,14 @@ func (r *run) publishBatches() {
 	st.batchReport.FirstHopShareMax = shares.sorted().at(1)
 }
 
+// becomesRun reports whether a server publishes these objects as a run.
+func becomesRun(objects []*object, by *member) bool {
+	return len(objects) >= MinRun && by.host.Features()&wire.Runs != 0
+}
+
 // batchRequest returns the request with which a server publishes objects.
 func (r *run) batchRequest(call env.Call, objects []*object, by *member) (env.Local, error) {
-	asRun := len(objects) >= MinRun && by.host.Features()&wire.Runs != 0
+	asRun := becomesRun(objects, by)
 	var guids []idspace.ID
 	for _, o := range objects {
 		guids = append(guids, o.guid)
@@ -139,7 +144,7 @@ func (r *run) publishBatch(objects []*object, by *member, then func()) {
 			case !left[o.guid] && (out.Status == env.OK || out.Status == env.TimedOut || len(left) > 0):
 				st.placed++
 				st.published++
-				o.servers = append(o.servers, server{by, r.world.Now()})
+				o.servers = append(o.servers, server{member: by, since: r.world.Now(), inRun: becomesRun(objects, by)})
 				r.history.done(o, by)
 			case b != nil:
 				b.missing++

@@ -312,7 +312,7 @@ func (s *script) request(verb string, args []string) error {
 		}
 		h.done = func(out *env.Outcome) {
 			if out.Status == env.OK {
-				o.servers = append(o.servers, server{m, s.world.Now()})
+				o.servers = append(o.servers, server{member: m, since: s.world.Now()})
 			}
 		}
 		request = func(c env.Call) env.Local { return &env.PublishRequest{Call: c, GUID: guid, App: app, Deadline: until} }

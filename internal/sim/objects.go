@@ -23,6 +23,7 @@ type object struct {
 type server struct {
 	member *member
 	since  mono.Time
+	inRun  bool // this server has published the object in a run
 }
 
 func (o *object) key() pointers.Key { return pointers.Key{GUID: o.guid, App: app} }
@@ -65,7 +66,7 @@ func (r *run) publish(o *object, by *member, done func(*publishing, *env.Outcome
 	p.done = func(out *env.Outcome) {
 		if out.Status == env.OK {
 			st.placed++
-			o.servers = append(o.servers, server{by, r.world.Now()})
+			o.servers = append(o.servers, server{member: by, since: r.world.Now()})
 			r.history.done(o, by)
 		}
 		if done != nil {

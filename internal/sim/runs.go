@@ -144,7 +144,7 @@ func (a *auditor) placements() {
 	for i := 0; i < len(r.objects); i += max(1, len(r.objects)/auditPlacements) {
 		o := r.objects[i]
 		for _, s := range o.living() {
-			if o.inRun && r.world.Now().Sub(s.since) > deadline {
+			if s.inRun && r.world.Now().Sub(s.since) > deadline {
 				a.placed(o, s.member.host.ID())
 			}
 		}
