@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim"
 )
@@ -65,8 +66,8 @@ var faults = []kind{
 		low := 50 + rng.IntN(350)
 		return one("stall", fmt.Sprintf("%s:%dms-%dms", share(rng, 5, 100), low, min(low+rng.IntN(200), 500)))
 	}},
-	{"busy", func(rng *rand.Rand, _ *Scenario) []Flag {
-		return one("busy", fmt.Sprintf("%dms", 1+rng.IntN(10)))
+	{"busy", func(rng *rand.Rand, s *Scenario) []Flag {
+		return busy(time.Duration(1+rng.IntN(10))*time.Millisecond, s.Nodes)
 	}},
 	{"churn", func(rng *rand.Rand, _ *Scenario) []Flag {
 		return one("session-median", fmt.Sprintf("%ds", 60+rng.IntN(60)))
@@ -75,6 +76,15 @@ var faults = []kind{
 	{"shuffle", func(rng *rand.Rand, _ *Scenario) []Flag {
 		return one("shuffle-every", fmt.Sprintf("%dms", 100+rng.IntN(900)))
 	}},
+}
+
+// maxBusyPerNode, times the number of nodes, limits the processing time of an event. Overlays of
+// all sizes get the same load, which would saturate a few slow nodes. Their queues would grow
+// throughout the run, and no repair could meet the oracles' deadlines.
+const maxBusyPerNode = 200 * time.Microsecond
+
+func busy(perEvent time.Duration, nodes int) []Flag {
+	return one("busy", min(perEvent, time.Duration(nodes)*maxBusyPerNode).String())
 }
 
 func one(name, value string) []Flag { return []Flag{{name, value}} }

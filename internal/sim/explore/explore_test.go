@@ -129,3 +129,14 @@ func TestBudgetLimitsRuns(t *testing.T) {
 		})
 	}
 }
+
+// With the full 10 ms per event, the nodes of this regression seed are too far behind to detect the
+// crashes in time.
+func TestBusyNodesAreNotSaturated(t *testing.T) {
+	s := Scenario{Seed: 25, Nodes: 10, Seconds: 140, Objects: 20, Grown: true, Faults: []Fault{
+		{"busy", busy(10*time.Millisecond, 10)}, {"stall", one("stall", "1:300ms-500ms")}, {"kill", one("kill", "0.3@9s")},
+	}}
+	if v, err := simulate(s); err != nil || len(v.oracles) > 0 {
+		t.Errorf("%+v, %v", v, err)
+	}
+}
