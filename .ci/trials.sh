@@ -29,7 +29,7 @@ histories() {
 
 history_trial() { # SEED DIR TEST
 	enter_package "$2" -tags invariants
-	run export TAPESTRY_SEED_OFFSET="$1"
+	run export TAPESTRY_FIRST_SEED="$1"
 	run_tests -run="^$3\$"
 	grep -q "^--- PASS: $3 " "$log" || fail "$3 has not run"
 	awk '/: searching [0-9]+ seeds from / { n += $3 } END { print n }' "$log" >&3

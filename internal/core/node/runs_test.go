@@ -225,7 +225,7 @@ func TestRestartOfServerSendsNoObjects(t *testing.T) {
 // The first hops are full long before the roots. They pass on what they cannot store.
 func TestFullNodesForwardAndNeverVoteAbsent(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(1, 2, 40)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(1, 2, 2)), func(t *testing.T, seed uint64) {
 		n := newRunNet(t, seed, 24, pointers.Limits{})
 		server := n.hosts[0]
 		guids := server.publishRuns(200)
@@ -332,7 +332,7 @@ func (m *runHistory) withdraw(count int) {
 
 func TestRunsMatchModel(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Seeds(0, sizetest.Of(2, 8, 200)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 8, 8)), func(t *testing.T, seed uint64) {
 		m := &runHistory{net: newRunNet(t, seed, 2+int(seed*7%23), pointers.Limits{}), mixed: seed%2 == 1}
 		if m.mixed {
 			m.features = 0

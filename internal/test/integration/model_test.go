@@ -34,7 +34,7 @@ const (
 func TestModel(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, 1), func(t *testing.T, seed uint64) {
-		t.Logf("replay: %s=%d go test -run '^TestModel$' ./internal/test/integration", sizetest.OffsetVariable, seed-1)
+		t.Logf("replay: %s=%d go test -run '^TestModel$' ./internal/test/integration", sizetest.SearchVariable, seed)
 		synctest.Test(t, func(t *testing.T) { newModel(t, seed).run() })
 	})
 }

@@ -21,6 +21,8 @@ const (
 	Variable = "TAPESTRY_LONG_TESTS"
 	// OffsetVariable is the environment variable that holds the number that Shift adds to seeds.
 	OffsetVariable = "TAPESTRY_SEED_OFFSET"
+	// SearchVariable is the environment variable that holds the first seed of Search.
+	SearchVariable = "TAPESTRY_FIRST_SEED"
 )
 
 // Of returns small under go test -short, long in the long run, and usual otherwise. It is for
@@ -56,12 +58,12 @@ func Seeds(first uint64, n int) []uint64 {
 	return seeds
 }
 
-// Search returns the seeds for a test of random histories: n consecutive ones, starting with the
-// shifted value of first. .ci/long finds the tests that call it, repeats them with new offsets while
-// its budget lasts, and counts their seeds from the log.
+// Search returns the seeds for a test of random histories: n consecutive ones, starting with first
+// or with the value of SearchVariable. .ci/long finds the tests that call it, repeats them with new
+// seeds while its budget lasts, and counts those from the log.
 func Search(t testing.TB, first uint64, n int) []uint64 {
 	t.Helper()
-	first = Shift(t, first)
+	first = number(t, SearchVariable, first)
 	t.Logf("searching %d seeds from %d", n, first)
 	return Seeds(first, n)
 }
@@ -84,13 +86,19 @@ func EachSeed(t *testing.T, seeds []uint64, test func(t *testing.T, seed uint64)
 // through Shift, so that one can check that a test does not depend on its particular seeds.
 func Shift(t testing.TB, seed uint64) uint64 {
 	t.Helper()
-	text := os.Getenv(OffsetVariable)
+	return seed + number(t, OffsetVariable, 0)
+}
+
+// number returns the value of an environment variable, or unset if it is empty.
+func number(t testing.TB, variable string, unset uint64) uint64 {
+	t.Helper()
+	text := os.Getenv(variable)
 	if text == "" {
-		return seed
+		return unset
 	}
-	offset, err := strconv.ParseUint(text, 10, 64)
+	n, err := strconv.ParseUint(text, 10, 64)
 	if err != nil {
-		t.Fatalf("%s: %v", OffsetVariable, err)
+		t.Fatalf("%s: %v", variable, err)
 	}
-	return seed + offset
+	return n
 }
