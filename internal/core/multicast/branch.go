@@ -61,7 +61,8 @@ const (
 // openBranches returns the branches (child subtrees) to which this node forwards s. There is one
 // for each nonempty routing table slot in the levels that s covers, and one for each joining node
 // that needs a copy. A slot whose last node has just died gets a branch too, because another node
-// may fill the slot.
+// may fill the slot. So does an empty slot whose subtree is expected to have nodes, unless s is an
+// insertion.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
@@ -71,8 +72,9 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 		}
 	}
 	for level := range m.Levels() {
+		full := s.msg.Insertion == nil && c.expectsFullRow(level)
 		for d := range idspace.Digit(space.Radix()) {
-			if len(m.Slot(level, d)) > 0 {
+			if len(m.Slot(level, d)) > 0 || full && d != space.Digit(c.cfg.Self, level) {
 				open(level, d)
 			}
 		}
@@ -252,7 +254,7 @@ func (b *branch) awaitRefill() bool {
 	return b.refillChecks <= maxRefillChecks
 }
 
-// maxRefillChecks is how many times a branch checks whether its emptied routing table slot has a
+// maxRefillChecks is how many times a branch checks whether its empty routing table slot has a
 // new node. Table repair needs a moment to find one.
 const maxRefillChecks = 5
 

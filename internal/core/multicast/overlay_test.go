@@ -55,19 +55,24 @@ func newOverlay(seed uint64, count, perSlot int) *overlay {
 	for _, n := range o.rng.Perm(27)[:count] { // 27 IDs: three digits with three values each, for large subtrees
 		digits := []byte{0x1, 0x8, 0xa}
 		id := idspace.ID{digits[n/9]<<4 | digits[n/3%3], digits[n%3] << 4}
-		m := &member{Env: envtest.New("me"), o: o, number: byte(len(o.members)), sent: map[idspace.ID]mono.Time{}, lost: map[idspace.ID]bool{}}
-		m.Self = id
-		m.tables = &surrogate.Tables{
-			Space: idspace.Hex, Self: id, Map: neighbormap.New(idspace.Hex, id, perSlot), Leaves: leafset.New(id, 4),
-		}
-		cfg := multicast.Config{Self: id, Network: "test"}.WithDefaults()
-		m.caster = multicast.New(cfg, multicast.Deps{Tables: m.tables, Links: m, Router: m})
-		o.members = append(o.members, m)
+		o.add(id, perSlot)
 	}
 	for _, m := range o.members {
 		m.fill()
 	}
 	return o
+}
+
+// add adds a member with empty tables.
+func (o *overlay) add(id idspace.ID, perSlot int) {
+	m := &member{Env: envtest.New("me"), o: o, number: byte(len(o.members)), sent: map[idspace.ID]mono.Time{}, lost: map[idspace.ID]bool{}}
+	m.Self = id
+	m.tables = &surrogate.Tables{
+		Space: idspace.Hex, Self: id, Map: neighbormap.New(idspace.Hex, id, perSlot), Leaves: leafset.New(id, 4),
+	}
+	cfg := multicast.Config{Self: id, Network: "test"}.WithDefaults()
+	m.caster = multicast.New(cfg, multicast.Deps{Tables: m.tables, Links: m, Router: m})
+	o.members = append(o.members, m)
 }
 
 func (o *overlay) between(least, limit time.Duration) time.Duration {
