@@ -137,6 +137,12 @@ packages_importing() {
 		awk -v imports=" ($1) " '$0 ~ imports { print $1 }'
 }
 
+# exactly TEST… prints a pattern for -run or -skip that matches these tests.
+exactly() {
+	local IFS='|'
+	echo "^($*)\$"
+}
+
 # packages_with_bubbles PATTERN… lists the packages whose tests use synctest.
 packages_with_bubbles() { packages_importing 'testing/synctest|[^ ]*/internal/test/p2ptest[^ ]*' "$@"; }
 

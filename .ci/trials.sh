@@ -80,11 +80,11 @@ race_targets() {
 }
 
 race_trial() { # SEED DIR TEST…
-	local tests="${*:3}" threads
+	local threads
 	threads=$(nproc)
 	[ -z "$(packages_with_bubbles "$2")" ] || threads=1 # see race in .ci/steps.sh
 	enter_package "$2" -race -tags invariants
-	run_tests -shuffle="$1" -cpu="$threads" -run="^(${tests// /|})\$" -skip="$sequential_tests"
+	run_tests -shuffle="$1" -cpu="$threads" -run="$(exactly "${@:3}")" -skip="$sequential_tests"
 	count_passed_tests
 }
 

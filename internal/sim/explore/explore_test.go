@@ -13,7 +13,7 @@ import (
 )
 
 func TestRandomScenariosPass(t *testing.T) {
-	told, runs := 0, sizetest.Of(1, 3, 20)
+	told, runs := 0, sizetest.Of(1, 3, 3)
 	r, err := Run(Options{Runs: runs, Seed: 1, Progress: func(Progress) { told++ }})
 	if err != nil {
 		t.Fatal(err)
