@@ -47,7 +47,8 @@ func drawQuirks(rng *rand.Rand) quirks {
 // takes about as long, and costs the registry about as many requests. Later pulls cost it no
 // layers.
 func TestPullMatchesDirectPull(t *testing.T) {
-	for _, seed := range sizetest.Search(t, 0, sizetest.Of(30, 100, 100)) {
+	failed := sizetest.Regressions[uint64](1050170391, 1050170448, 1050170455)
+	for _, seed := range append(sizetest.Search(t, 0, sizetest.Of(30, 100, 100)), failed...) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { comparePulls(t, rand.New(rand.NewPCG(seed, 0))) })

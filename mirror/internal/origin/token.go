@@ -152,7 +152,8 @@ func (x *exchange) sendWithToken(client auth.Client, r *http.Request, credential
 
 // rejectsToken reports whether resp may be due to an expired token. oras-go handles a challenge.
 func (x *exchange) rejectsToken(resp *http.Response) bool {
-	if resp.StatusCode < 400 || resp.Request.URL.Host != x.target.Host {
+	downgraded := x.target.Scheme == "https" && resp.Request.URL.Scheme != "https" // It got no token.
+	if resp.StatusCode < 400 || resp.Request.URL.Host != x.target.Host || downgraded {
 		return false
 	}
 	return resp.StatusCode == http.StatusBadRequest || Denied(x.failure) || Hidden(x.failure)
