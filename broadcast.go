@@ -29,6 +29,9 @@ type MulticastReport struct {
 // acknowledgement per node. The handlers' replies are discarded; use [Node.Gather] to collect them.
 // A node without a handler for app counts as reached. Clients (see [Mode]) are included, unless
 // they or their routers run an older release.
+//
+// Multicasts are not relayed. A member that the forwarding member cannot connect to counts as
+// failed, also for up to ten minutes after it has stopped.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)

@@ -61,13 +61,13 @@ const (
 // openBranches returns the branches (child subtrees) to which this node forwards s. There is one
 // for each nonempty routing table slot in the levels that s covers, and one for each joining node
 // that needs a copy. A slot whose last node has just died gets a branch too, because another node
-// may fill the slot. So does an empty slot whose subtree is expected to have nodes, unless s is an
-// insertion.
+// may fill the slot. So does an empty slot whose subtree is expected or known to have nodes, unless
+// s is an insertion.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
 		b := &branch{kind: slotBranch, level: level, digit: d}
-		if level >= s.level && level < s.below && !slices.ContainsFunc(branches, b.sameSubtree) {
+		if s.covers(level) && !slices.ContainsFunc(branches, b.sameSubtree) {
 			branches = append(branches, b)
 		}
 	}
@@ -85,6 +85,9 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 			open(level, space.Digit(id, level))
 		}
 	}
+	if s.msg.Insertion == nil {
+		branches = c.withCutOff(s, branches)
+	}
 	for _, id := range m.Pins() {
 		if c.mustCopyTo(s, id) {
 			branches = append(branches, &branch{kind: pinnedBranch, to: id})
@@ -92,6 +95,9 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	}
 	return branches
 }
+
+// covers reports whether this node forwards s in the given level of its routing table.
+func (s *multicastState) covers(level int) bool { return s.level <= level && level < s.below }
 
 // mustCopyTo reports whether this node must send a copy of s to the joining (pinned) node id. This
 // is needed if s announces another joining node, because nodes that join concurrently must learn of
@@ -120,6 +126,8 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 			c.failBranch(s, b, "refused: too busy, or of an older version")
 		case s.msg.Question != nil && c.mayHaveMore(s, b):
 			c.failBranch(s, b, "no live node is known in this subtree")
+		default:
+			c.failCutOff(s, b)
 		}
 		c.close(e, s, b)
 		return

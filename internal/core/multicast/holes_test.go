@@ -63,6 +63,60 @@ func TestQueryWithEmptySlot(t *testing.T) {
 	}
 }
 
+// TestMulticastWithCutOffNode has a node that its only possible parent cannot reach.
+func TestMulticastWithCutOffNode(t *testing.T) {
+	t.Parallel()
+	parentID, cutOff := idspace.ID{0x31}, idspace.ID{0x37, 0x12}
+	for _, c := range []struct {
+		name            string
+		query, late     bool // late: the parent finds out after it has sent the message
+		digits          int
+		reached, failed int
+	}{
+		{name: "announcement", reached: 2, failed: 1},
+		{name: "query", query: true, reached: 2, failed: 1},
+		{name: "query in flight", query: true, late: true, reached: 2, failed: 1},
+		{name: "query for both", query: true, digits: 1, reached: 1, failed: 1},
+		{name: "query for its slot", query: true, digits: 2, failed: 1},
+		{name: "query for almost its ID", query: true, digits: idspace.Hex.Digits() - 1, failed: 1},
+		{name: "query for its ID", query: true, digits: idspace.Hex.Digits()},
+	} {
+		t.Run(c.name, func(t *testing.T) {
+			o := &overlay{rng: rand.New(rand.NewPCG(1, 1)), now: mono.Time(time.Second)}
+			for _, id := range []idspace.ID{{0x88}, parentID} {
+				o.add(id, 1)
+			}
+			origin, parent := o.members[0], o.members[1]
+			origin.fill()
+			o.add(cutOff, 1)
+			parent.fill()
+			parent.lost[cutOff] = true
+			cut := func() {
+				parent.tables.Map.Remove(cutOff)
+				parent.tables.Away = []idspace.ID{cutOff}
+				parent.caster.OnChanged(parent, &env.Changed{Removed: []idspace.ID{cutOff}})
+			}
+			limit := 500 * time.Millisecond // A node that is known to be cut off causes no delay.
+			if c.late {
+				o.members[2].down, limit = true, 3*time.Second
+				o.after(80*time.Millisecond, cut)
+				o.after(time.Second, func() { parent.caster.OnUnreachable(parent, &env.Unreachable{Peer: cutOff}) })
+			} else {
+				cut()
+			}
+			o.run(time.Millisecond)
+			origin.caster.OnRequest(origin, &env.MulticastRequest{Call: 7, App: "poll", Question: c.query, Prefix: cutOff, Digits: c.digits})
+			o.run(limit)
+			if o.outcome == nil || o.outcome.Spread.Reached != c.reached || o.outcome.Spread.Failed != c.failed {
+				t.Fatalf("got %+v, want %d reached and %d failed", o.outcome, c.reached, c.failed)
+			}
+			if listed := o.outcome.Unanswered; c.query && c.failed > 0 && (wire.ID(listed[0].Prefix) != cutOff || int(listed[0].Digits) != idspace.Hex.Digits()) {
+				t.Errorf("unanswered: %v, want the node's ID", listed)
+			}
+		})
+	}
+}
+
 // evenLeaves returns a leaf set with count members, spaced as in an overlay of size nodes.
 func evenLeaves(self idspace.ID, count, size int) *leafset.Set {
 	leaves := leafset.New(self, 8)
