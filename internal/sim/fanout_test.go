@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
 	"sync"
 	"testing"
 	"testing/synctest"
@@ -235,6 +236,51 @@ func (w *crowd) count(_, to *world.Host, m wire.Message) {
 	}
 }
 
+// subscribe lets the given nodes publish the object news.
+func (w *crowd) subscribe(hosts []*world.Host) {
+	w.while(func() {
+		var all sync.WaitGroup
+		for _, h := range hosts {
+			l := w.listeners[h]
+			l.serves = true
+			all.Go(func() {
+				if _, err := l.ask(w.t.Context(), func(c env.Call, until mono.Time) env.Local {
+					return &env.PublishRequest{Call: c, GUID: news, App: app, Deadline: until}
+				}); err != nil {
+					w.t.Error(err)
+				}
+			})
+		}
+		all.Wait()
+	})
+}
+
+// announce sends text to the servers of news, and then runs the simulation for the time repair.
+func (w *crowd) announce(from *world.Host, text []byte, repair time.Duration) (report fanout.Report, took time.Duration) {
+	w.payload, w.arrived, w.repeated = text, make(map[*world.Host]int), 0
+	w.while(func() {
+		began := time.Now()
+		var err error
+		report, err = w.listeners[from].Send(w.t.Context(), pointers.Key{GUID: news, App: app}, text)
+		took = time.Since(began)
+		if err != nil {
+			w.t.Error(err)
+		}
+		time.Sleep(repair) // bubble: that of the test
+	})
+	return report, took
+}
+
+// wantOnce checks that each of the servers has received text exactly once.
+func (w *crowd) wantOnce(servers []*world.Host, text []byte) {
+	w.t.Helper()
+	for _, h := range servers {
+		if times := w.listeners[h].got[string(text)]; times != 1 {
+			w.t.Errorf("server %v of %d received %.9q %d times", h, len(servers), text, times)
+		}
+	}
+}
+
 // TestFanoutDeliversOnceUnderLoss checks that every server gets each message exactly once, although
 // 20 % of the packets are lost and a quarter of the nodes stall repeatedly for seconds.
 func TestFanoutDeliversOnceUnderLoss(t *testing.T) {
@@ -248,52 +294,54 @@ func TestFanoutDeliversOnceUnderLoss(t *testing.T) {
 			w.loading = true
 			w.stalls()
 			hosts := w.world.Hosts()
-			w.while(func() {
-				var all sync.WaitGroup
-				for _, h := range hosts[:servers] {
-					l := w.listeners[h]
-					l.serves = true
-					all.Go(func() {
-						if _, err := l.ask(t.Context(), func(c env.Call, until mono.Time) env.Local {
-							return &env.PublishRequest{Call: c, GUID: news, App: app, Deadline: until}
-						}); err != nil {
-							t.Error(err)
-						}
-					})
-				}
-				all.Wait()
-			})
+			w.subscribe(hosts[:servers])
 			for i := range 3 {
 				text := bytes.Repeat(fmt.Appendf(nil, "message %d ", i), 100)
-				w.payload, w.arrived, w.repeated = text, make(map[*world.Host]int), 0
-				var took time.Duration
-				var told fanout.Report
-				w.while(func() {
-					began := time.Now()
-					var err error
-					told, err = w.listeners[hosts[len(hosts)-1]].Send(t.Context(), pointers.Key{GUID: news, App: app}, text)
-					took = time.Since(began)
-					if err != nil {
-						t.Error(err)
-					}
-					time.Sleep(time.Minute) // bubble: that of the test
-				})
-				missing := 0
-				for _, h := range hosts[:servers] {
-					if times := w.listeners[h].got[string(text)]; times > 1 {
-						t.Errorf("a server has got message %d %d times", i, times)
-					} else if times == 0 {
-						missing++
-					}
-				}
+				told, took := w.announce(hosts[len(hosts)-1], text, time.Minute)
 				t.Logf("%d servers, message %d: %+v after %v, %d nodes had it, %d copies too many", servers, i, told, took, len(w.arrived), w.repeated)
 				if servers >= 1000 && 20*w.repeated > len(w.arrived) {
 					t.Errorf("more than one copy in twenty came to a node that had the message")
 				}
-				if missing > 0 {
-					t.Errorf("%d of %d servers lack message %d", missing, servers, i)
-				}
+				w.wantOnce(hosts[:servers], text)
 			}
 		})
 	}
+}
+
+// TestFanoutReachesServersThatAreCutOff has servers that their parents in the multicast tree cannot
+// reach. In the long run, there are more of them than the answer to one query can list.
+func TestFanoutReachesServersThatAreCutOff(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := small(sizetest.Of(120, 120, 1500))
+		c.Objects, c.LookupEvery, c.LocateEvery, c.PublishEvery, c.Fast = 0, 0, 0, 0, true
+		c.Nontransitive = 0.1
+		w := newCrowd(t, c)
+		// The initial tables include links that cannot exist. They all fail together, so some neighbors
+		// are considered dead until they are probed again.
+		w.world.Run(150 * time.Second)
+		time.Sleep(150 * time.Second) // bubble: that of the test
+		hosts := w.world.Hosts()
+		w.subscribe(hosts)
+		alive := slices.DeleteFunc(slices.Clone(hosts), w.isConsideredDead)
+		if 10*len(alive) < 9*len(hosts) {
+			t.Fatalf("only %d of %d nodes are considered alive", len(alive), len(hosts))
+		}
+		text := bytes.Repeat([]byte("message "), 100)
+		report, took := w.announce(hosts[0], text, time.Minute)
+		t.Logf("%d nodes are considered alive; %+v after %v", len(alive), report, took)
+		if took >= fanout.MaxSendTime {
+			t.Error("the call has waited for its deadline")
+		}
+		w.wantOnce(alive, text)
+	})
+}
+
+// isConsideredDead reports whether some node has an empty slot for h, and does not know h as cut
+// off. That happens if the neighbors that probe h for it cannot reach h either.
+func (w *crowd) isConsideredDead(h *world.Host) bool {
+	return slices.ContainsFunc(w.world.Hosts(), func(other *world.Host) bool {
+		tables := other.Node().Tables()
+		return other != h && tables.Map.FillsHole(h.ID()) && !slices.Contains(tables.Away, h.ID())
+	})
 }

@@ -181,7 +181,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 			case err == nil && reached(answer) > len(answer.Lacking)/idspace.Size:
 				// The list of lacking servers is full, so query the subtree again.
 				d.applySubtreeAnswer(sub, answer, []*wire.Unanswered{sub.Unanswered})
-			case errors.Is(err, ErrNoNodes): // The subtree's nodes may only appear dead.
+			case errors.Is(err, errNoNodes): // The subtree's nodes may only appear dead.
 				d.unreachable = append(d.unreachable, sub.Unanswered)
 				if sub.before != nil {
 					d.add(sub.before)

@@ -114,6 +114,7 @@ func (q *repairQueue) prune() []*delivery {
 
 // repair resends queued messages to servers that may lack them, until ctx is done.
 func (s *Service) repair(ctx context.Context) {
+	var querying atomic.Bool // A slow query must not delay the servers that are known.
 	for {
 		select {
 		case <-s.repairs.added:
@@ -125,11 +126,22 @@ func (s *Service) repair(ctx context.Context) {
 			if len(deliveries) == 0 {
 				break
 			}
-			s.findLacking(ctx, deliveries)
-			for key, backlog := range s.repairs.takeBacklogs(deliveries) {
-				s.group.Go(func() { s.drain(ctx, key, backlog) })
+			s.startDraining(ctx, deliveries)
+			if querying.CompareAndSwap(false, true) {
+				s.group.Go(func() {
+					defer querying.Store(false)
+					s.findLacking(ctx, deliveries)
+					s.startDraining(ctx, s.repairs.prune())
+				})
 			}
 		}
+	}
+}
+
+// startDraining sends the servers the deliveries that they lack, in the background.
+func (s *Service) startDraining(ctx context.Context, deliveries []*delivery) {
+	for key, backlog := range s.repairs.takeBacklogs(deliveries) {
+		s.group.Go(func() { s.drain(ctx, key, backlog) })
 	}
 }
 
@@ -242,7 +254,7 @@ func (s *Service) queryAbout(ctx context.Context, o object, messages []*delivery
 		query.Recent = append(query.Recent, d.message.Id)
 		due = d.due() || due
 	}
-	if due {
+	if due && !slices.ContainsFunc(subtrees, func(p *wire.Unanswered) bool { return p.Digits == 0 }) {
 		subtrees = append(subtrees, wholeOverlay()...)
 	}
 	if len(subtrees) == 0 {
@@ -279,8 +291,11 @@ func allUnreachable(messages []*delivery) (subtrees []*wire.Unanswered) {
 
 // querySubtrees asks the nodes of the given subtrees whether they lack a message. It returns the
 // packed IDs of the nodes that do, and the subtrees that did not answer.
+//
+// Each level of the tree shortens the timeout, so a short one would cut off the lowest levels on a
+// slow network. A long one costs nothing if all nodes answer.
 func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered, query *wire.ServersMessage) (lacking []byte, unreachable []*wire.Unanswered) {
-	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
+	ctx, cancel := context.WithTimeout(ctx, maxRoundTimeout)
 	defer cancel()
 	var calls errgroup.Group
 	calls.SetLimit(maxConcurrentSends)

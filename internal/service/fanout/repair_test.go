@@ -3,6 +3,7 @@ package fanout
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -10,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -79,6 +81,61 @@ func TestRepairReachesRecoveredServer(t *testing.T) {
 		defer h.mu.Unlock()
 		if h.got != 1 {
 			t.Errorf("server received the message %d times, want 1", h.got)
+		}
+	})
+}
+
+// slowOverlay is a flakyOverlay in which a query takes several seconds, and must then be repeated.
+type slowOverlay struct {
+	flakyOverlay
+	delay            time.Duration
+	running, maxRuns atomic.Int32 // concurrent queries
+	answered         atomic.Int32
+}
+
+// Query lists the server as a client, which is sent the message directly.
+func (h *slowOverlay) Query(context.Context, idspace.ID, string, []byte) (overlay.Delivery, error) {
+	return overlay.Delivery{Reply: wire.Pack(&wire.ServersReply{More: true, Clients: h.server[:]})}, nil
+}
+
+func (h *slowOverlay) QueryAll(ctx context.Context, _ overlay.Prefix, _ string, payload []byte) (*env.Outcome, error) {
+	m, err := wire.Unpack(payload, new(wire.ServersMessage))
+	if len(m.GetRecent()) == 0 {
+		return &env.Outcome{Spread: env.Spread{Reached: 1}}, err
+	}
+	h.maxRuns.Store(max(h.maxRuns.Load(), h.running.Add(1)))
+	defer h.running.Add(-1)
+	if !job.Sleep(ctx, h.delay) {
+		return nil, ctx.Err()
+	}
+	h.answered.Add(1)
+	return &env.Outcome{Spread: env.Spread{Reached: 1, Failed: 1}}, nil
+}
+
+// A repair query waits for a slow overlay. It is neither duplicated nor does it delay the retries
+// to a known server.
+func TestRepairWithSlowQueries(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &slowOverlay{delay: maxRoundTimeout - time.Millisecond}
+		h.server, h.until = idspace.ID{0xab}, time.Now().Add(5*time.Second)
+		s, err := Open(t.Context(), h, Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.group.Go(func() { s.repair(s.group.Context()) })
+		defer s.Stop()
+		if report, err := s.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil || report.Failed != 1 {
+			t.Fatalf("got %+v, %v; want one failure", report, err)
+		}
+		time.Sleep(time.Until(h.until) + repairInterval) // bubble: the test's virtual time
+		h.mu.Lock()
+		if h.got != 1 {
+			t.Errorf("server received the message %d times, want 1", h.got)
+		}
+		h.mu.Unlock()
+		time.Sleep(time.Minute) // bubble: the test's virtual time
+		if h.answered.Load() < 2 || h.maxRuns.Load() != 1 {
+			t.Errorf("%d queries were answered, and %d ran concurrently", h.answered.Load(), h.maxRuns.Load())
 		}
 	})
 }

@@ -16,7 +16,7 @@ func TestAnswerOfIgnoresMalformedAnswers(t *testing.T) {
 		[]byte("no answer"), wire.Pack(&wire.ServersAnswer{Handled: a[:]}),
 		wire.Pack(&wire.ServersAnswer{Handled: a[:3], MoreHandled: 9}), wire.Pack(&wire.ServersAnswer{Failed: b[:]}), nil,
 	}
-	got, missing, err := AnswerOf(new(wire.Unanswered), &env.Outcome{Spread: env.Spread{Reached: 5}, Answers: answers})
+	got, missing, err := answerOfSubtree(new(wire.Unanswered), &env.Outcome{Spread: env.Spread{Reached: 5}, Answers: answers})
 	if err != nil || !bytes.Equal(got.Handled, a[:]) || !bytes.Equal(got.Failed, b[:]) || got.MoreHandled != 0 || len(missing) > 0 {
 		t.Errorf("%v, missing %v: %v", got, missing, err)
 	}
