@@ -31,7 +31,8 @@ type MulticastReport struct {
 // they or their routers run an older release.
 //
 // Multicasts are not relayed. A member that the forwarding member cannot connect to counts as
-// failed, also for up to ten minutes after it has stopped.
+// failed, also for up to ten minutes after it has stopped. If it is the only node with the prefix,
+// Reached is 0 instead.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)

@@ -61,8 +61,8 @@ const (
 // openBranches returns the branches (child subtrees) to which this node forwards s. There is one
 // for each nonempty routing table slot in the levels that s covers, and one for each joining node
 // that needs a copy. A slot whose last node has just died gets a branch too, because another node
-// may fill the slot. So does an empty slot whose subtree is expected or known to have nodes, unless
-// s is an insertion.
+// may fill the slot. So does an empty slot whose subtree is expected to have nodes, unless s is an
+// insertion.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
@@ -84,9 +84,6 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 			level := space.CommonPrefix(c.cfg.Self, id)
 			open(level, space.Digit(id, level))
 		}
-	}
-	if s.msg.Insertion == nil {
-		branches = c.withCutOff(s, branches)
 	}
 	for _, id := range m.Pins() {
 		if c.mustCopyTo(s, id) {
@@ -126,8 +123,6 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 			c.failBranch(s, b, "refused: too busy, or of an older version")
 		case s.msg.Question != nil && c.mayHaveMore(s, b):
 			c.failBranch(s, b, "no live node is known in this subtree")
-		default:
-			c.failCutOff(s, b)
 		}
 		c.close(e, s, b)
 		return

@@ -76,6 +76,7 @@ type multicastState struct {
 	ticket       uint64 // identifies the pending call to the application; 0 if none
 	localDone    bool   // this node's own handling of the message is complete
 	postponed    bool   // forwarding is postponed until the neighbor map is filled
+	opened       bool   // the message has been forwarded to the slots of the neighbor map
 	awaited      bool   // a parent has polled since the last call of checkLease
 	ended        bool
 	sum          wire.MulticastAck // the counts so far

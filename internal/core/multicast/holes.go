@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // denseLeaves is the number of close ring neighbors that expectsFullRow requires. It is less than a
@@ -36,36 +37,38 @@ func distance(a, b idspace.ID) uint64 {
 	return binary.BigEndian.Uint64(d[:])
 }
 
-// withCutOff adds a branch to branches for each empty slot of s in which a cut-off node belongs: a
-// live node that this node cannot reach (ADR 15). That can last, so the branch does not wait for
-// the slot to be filled.
-func (c *Caster) withCutOff(s *multicastState, branches []*branch) []*branch {
-	space := c.Tables.Space
+// failCutOff counts each cut-off node that s has left out as failed. Such a node is alive, but this
+// node cannot reach it (ADR 15), so it gets the message only through another node of its slot.
+func (c *Caster) failCutOff(s *multicastState) {
+	if s.msg.Insertion != nil {
+		return
+	}
+	if s.msg.Question == nil && s.sum.Reached == 0 {
+		return // The totals would look like a refusal; see declines.
+	}
 	for _, id := range c.Tables.Away {
-		level := space.CommonPrefix(c.cfg.Self, id)
-		b := &branch{kind: slotBranch, level: level, digit: space.Digit(id, level), refillChecks: maxRefillChecks}
-		if s.covers(level) && !slices.ContainsFunc(branches, b.sameSubtree) {
-			branches = append(branches, b)
+		if c.isResponsibleFor(s, id) && !c.isAccountedFor(s, id) {
+			s.fail(id, c.Tables.Space.Digits(), "no connection from the node that forwards to it")
 		}
 	}
-	return branches
 }
 
-// failCutOff counts the cut-off nodes in the subtree of b as failed, after no node has taken b.
-func (c *Caster) failCutOff(s *multicastState, b *branch) {
+// isResponsibleFor reports whether s must forward the message toward the cut-off node id. A
+// multicast to that node alone is exempt: a requester that repeats a query for each part listed as
+// unanswered would never finish.
+func (c *Caster) isResponsibleFor(s *multicastState, id idspace.ID) bool {
 	space := c.Tables.Space
-	prefix, digits := c.subtreeOf(s, b)
-	switch {
-	case b.late, s.msg.Insertion != nil:
-		return
-	case b.kind == onwardBranch && s.msg.Question == nil:
-		return // The totals would look like a refusal; see declines.
-	case digits == space.Digits():
-		return // A requester that queries each listed part again would never finish.
+	if s.opened {
+		return s.covers(space.CommonPrefix(c.cfg.Self, id))
 	}
-	for _, id := range c.Tables.Away {
-		if space.CommonPrefix(id, prefix) >= digits {
-			s.fail(id, space.Digits(), "no connection from the node that forwards to it")
-		}
-	}
+	digits := int(s.msg.Digits)
+	return !c.isTarget(s.msg) && digits < space.Digits() && space.CommonPrefix(id, wire.ID(s.msg.Prefix)) >= digits
+}
+
+// isAccountedFor reports whether a branch of s that includes node id has reported or failed.
+func (c *Caster) isAccountedFor(s *multicastState, id idspace.ID) bool {
+	return slices.ContainsFunc(s.branches, func(b *branch) bool {
+		prefix, digits := c.subtreeOf(s, b)
+		return (b.counted || b.elsewhere || b.failed) && c.Tables.Space.CommonPrefix(id, prefix) >= digits
+	})
 }

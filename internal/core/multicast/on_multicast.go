@@ -136,7 +136,8 @@ func (c *Caster) begin(e env.Env, s *multicastState) {
 
 // open forwards s to this node's subtree.
 func (c *Caster) open(e env.Env, s *multicastState) {
-	s.postponed, s.branches = false, c.openBranches(s)
+	s.postponed, s.opened = false, true
+	s.branches = c.openBranches(s)
 	for _, b := range s.branches {
 		c.assign(e, s, b)
 	}
