@@ -35,6 +35,8 @@ type delivery struct {
 	incomplete   bool                    // a subtree did not answer, or a server lacked the message
 	handled      map[wire.ServerRef]bool // for each server that has the message, whether its handler succeeded
 	counted      Report                  // servers that answers counted without identifying them
+	beforeSplit  *wire.ServersAnswer     // largest count-only answer of a subtree that was split; a lower bound
+	queryTimeout time.Duration           // of the next repair query; it grows while subtrees do not answer
 	repairs      int                     // number of repair attempts that have been due; see due
 }
 
@@ -172,15 +174,15 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 	d.subtrees, d.unconfirmed = nil, nil
 	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
 		calls.Go(func() error {
-			answer, missing, err := d.sendToSubtree(ctx, sub.Unanswered, m)
+			r, err := d.sendToSubtree(ctx, sub.Unanswered, m)
 			mu.Lock()
 			defer mu.Unlock()
 			switch {
-			case err == nil && len(answer.Lacking) <= maxLackingBytes-idspace.Size:
-				d.applySubtreeAnswer(sub, answer, missing)
-			case err == nil && reached(answer) > len(answer.Lacking)/idspace.Size:
+			case err == nil && len(r.answer.Lacking) <= maxLackingBytes-idspace.Size:
+				d.applySubtreeResult(sub, r)
+			case err == nil && reached(r.answer) > len(r.answer.Lacking)/idspace.Size:
 				// The list of lacking servers is full, so query the subtree again.
-				d.applySubtreeAnswer(sub, answer, []*wire.Unanswered{sub.Unanswered})
+				d.applySubtreeResult(sub, subtreeResult{answer: r.answer, missing: []*wire.Unanswered{sub.Unanswered}})
 			case errors.Is(err, errNoNodes): // The subtree's nodes may only appear dead.
 				d.unreachable = append(d.unreachable, sub.Unanswered)
 				if sub.before != nil {
@@ -246,13 +248,14 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 
 // reached returns the number of servers that, according to a, received the message.
 func reached(a *wire.ServersAnswer) int {
-	return len(wire.ServerRefs(a.Handled)) + len(wire.ServerRefs(a.Failed)) + int(a.MoreHandled) + int(a.MoreFailed)
+	return len(wire.ServerRefs(a.GetHandled())) + len(wire.ServerRefs(a.GetFailed())) + int(a.GetMoreHandled()) + int(a.GetMoreFailed())
 }
 
-// applySubtreeAnswer records the answer of the subtree sub, and the smaller subtrees missing from
-// it. If sub itself is missing, sub is queried again. A count-only answer is then held back, so
-// that its servers are not counted twice.
-func (d *delivery) applySubtreeAnswer(sub unconfirmedSubtree, answer *wire.ServersAnswer, missing []*wire.Unanswered) {
+// applySubtreeResult records the answer of the subtree sub, and the smaller subtrees missing from
+// it. If all of sub is queried again, a count-only answer is held back, so that its servers are not
+// counted twice.
+func (d *delivery) applySubtreeResult(sub unconfirmedSubtree, r subtreeResult) {
+	answer, missing := r.answer, r.missing
 	if len(d.unconfirmed)+len(missing) > maxSubtrees {
 		missing = []*wire.Unanswered{sub.Unanswered}
 	}
@@ -271,8 +274,12 @@ func (d *delivery) applySubtreeAnswer(sub unconfirmedSubtree, answer *wire.Serve
 	for _, subtree := range missing {
 		d.unconfirmed = append(d.unconfirmed, unconfirmedSubtree{Unanswered: subtree})
 	}
-	if before != nil {
+	switch {
+	case before == nil:
+	case !r.split:
 		d.add(before)
+	case reached(before) > reached(d.beforeSplit):
+		d.beforeSplit = before
 	}
 }
 
@@ -348,5 +355,7 @@ func (d *delivery) result() Report {
 			all.Handled++
 		}
 	}
+	all.Reached = max(all.Reached, reached(d.beforeSplit))
+	all.Handled = max(all.Handled, int(d.beforeSplit.GetMoreHandled()))
 	return all
 }

@@ -8,5 +8,5 @@
 //
 // Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
 // retries are safe. After Send returns, a background repair loop keeps retrying unresponsive
-// servers, within limits of time and memory (repair.go).
+// servers, within limits of time and memory (repair.go, lacking.go).
 package fanout

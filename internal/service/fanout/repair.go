@@ -25,6 +25,7 @@ type repairQueue struct {
 	deliveries []*delivery // oldest first
 	bytes      int         // total size of the deliveries
 	draining   map[backlogKey]bool
+	querying   map[object]bool
 }
 
 // A backlogKey identifies the messages to one object that one server lacks.
@@ -48,13 +49,6 @@ const (
 	deliveryOverhead  = 768
 	recipientOverhead = 128
 )
-
-// queryAges are the ages of a multicast message at which all nodes are asked whether they lack it:
-// at every age if the last attempt was incomplete, otherwise at every second age. Later queries
-// follow at intervals of lateQueryInterval.
-var queryAges = [...]time.Duration{2 * time.Second, 5 * time.Second, 10 * time.Second, 25 * time.Second, 45 * time.Second}
-
-const lateQueryInterval = 12 * time.Second
 
 // add queues a delivery, unless it needs no repair.
 func (q *repairQueue) add(d *delivery) {
@@ -114,7 +108,6 @@ func (q *repairQueue) prune() []*delivery {
 
 // repair resends queued messages to servers that may lack them, until ctx is done.
 func (s *Service) repair(ctx context.Context) {
-	var querying atomic.Bool // A slow query must not delay the servers that are known.
 	for {
 		select {
 		case <-s.repairs.added:
@@ -127,13 +120,7 @@ func (s *Service) repair(ctx context.Context) {
 				break
 			}
 			s.startDraining(ctx, deliveries)
-			if querying.CompareAndSwap(false, true) {
-				s.group.Go(func() {
-					defer querying.Store(false)
-					s.findLacking(ctx, deliveries)
-					s.startDraining(ctx, s.repairs.prune())
-				})
-			}
+			s.startQueries(ctx, deliveries)
 		}
 	}
 }
@@ -207,111 +194,4 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	d.noteAttempt(to, began, answer, err)
 	to.answered = ok
 	return ok
-}
-
-// due advances d past the query times that it has reached. It reports whether all nodes should be
-// asked for the message now.
-func (d *delivery) due() (query bool) {
-	for {
-		last := min(d.repairs, len(queryAges)-1)
-		if time.Since(d.began) < queryAges[last]+time.Duration(d.repairs-last)*lateQueryInterval {
-			return query
-		}
-		query = query || d.incomplete || d.repairs%2 == 0
-		d.repairs++
-	}
-}
-
-// findLacking queries the overlay for servers that lack multicast messages. One query covers up to
-// wire.MaxServers messages to an object. Subtrees that did not answer an earlier query are queried
-// again.
-func (s *Service) findLacking(ctx context.Context, deliveries []*delivery) {
-	about := make(map[object][]*delivery)
-	for _, d := range deliveries {
-		if d.multicast {
-			about[d.object()] = append(about[d.object()], d)
-		}
-	}
-	var calls errgroup.Group
-	calls.SetLimit(maxConcurrentQueries)
-	for o, all := range about {
-		for messages := range slices.Chunk(all, wire.MaxServers) {
-			calls.Go(func() error {
-				s.queryAbout(ctx, o, messages)
-				return nil
-			})
-		}
-	}
-	_ = calls.Wait() // always nil
-}
-
-const maxConcurrentQueries = 16
-
-// queryAbout adds the servers that lack any of the given messages to o to their recipients.
-func (s *Service) queryAbout(ctx context.Context, o object, messages []*delivery) {
-	query, subtrees, due := &wire.ServersMessage{Guid: o.guid[:], App: o.app}, allUnreachable(messages), false
-	for _, d := range messages {
-		query.Recent = append(query.Recent, d.message.Id)
-		due = d.due() || due
-	}
-	if due && !slices.ContainsFunc(subtrees, func(p *wire.Unanswered) bool { return p.Digits == 0 }) {
-		subtrees = append(subtrees, wholeOverlay()...)
-	}
-	if len(subtrees) == 0 {
-		return
-	}
-	lacking, unreachable := s.querySubtrees(ctx, subtrees, query)
-	s.repairs.mu.Lock()
-	defer s.repairs.mu.Unlock()
-	for _, d := range messages {
-		d.incomplete, d.unreachable = len(lacking)+len(unreachable) > 0, unreachable
-		if d.needsRepair() { // Otherwise it has expired, or has been dropped from the queue.
-			d.addLacking(lacking)
-			s.repairs.resize(d)
-		}
-	}
-}
-
-// allUnreachable returns the distinct subtrees that did not answer a query about messages.
-func allUnreachable(messages []*delivery) (subtrees []*wire.Unanswered) {
-	type subtree struct {
-		prefix idspace.ID
-		digits uint32
-	}
-	listed := make(map[subtree]bool)
-	for _, d := range messages {
-		for _, p := range d.unreachable {
-			if at := (subtree{wire.ID(p.Prefix), p.Digits}); !listed[at] {
-				listed[at], subtrees = true, append(subtrees, p)
-			}
-		}
-	}
-	return subtrees
-}
-
-// querySubtrees asks the nodes of the given subtrees whether they lack a message. It returns the
-// packed IDs of the nodes that do, and the subtrees that did not answer.
-//
-// Each level of the tree shortens the timeout, so a short one would cut off the lowest levels on a
-// slow network. A long one costs nothing if all nodes answer.
-func (s *Service) querySubtrees(ctx context.Context, subtrees []*wire.Unanswered, query *wire.ServersMessage) (lacking []byte, unreachable []*wire.Unanswered) {
-	ctx, cancel := context.WithTimeout(ctx, maxRoundTimeout)
-	defer cancel()
-	var calls errgroup.Group
-	calls.SetLimit(maxConcurrentSends)
-	var mu sync.Mutex
-	for _, subtree := range subtrees {
-		calls.Go(func() error {
-			answer, missing, err := s.node.sendToSubtree(ctx, subtree, query)
-			mu.Lock()
-			defer mu.Unlock()
-			if err != nil || len(unreachable)+len(missing) > maxSubtrees {
-				missing = []*wire.Unanswered{subtree}
-			}
-			lacking, unreachable = append(lacking, answer.GetLacking()...), append(unreachable, missing...)
-			return nil
-		})
-	}
-	calls.Wait() // always nil
-	return lacking, unreachable
 }

@@ -139,3 +139,42 @@ func TestRepairWithSlowQueries(t *testing.T) {
 		}
 	})
 }
+
+// laggingOverlay is a flakyOverlay whose server misses every multicast. A slow branch makes each
+// query take most of its timeout.
+type laggingOverlay struct{ flakyOverlay }
+
+func (h *laggingOverlay) QueryAll(ctx context.Context, _ overlay.Prefix, _ string, payload []byte) (*env.Outcome, error) {
+	out := &env.Outcome{Spread: env.Spread{Reached: 1}}
+	m, err := wire.Unpack(payload, new(wire.ServersMessage))
+	if len(m.GetRecent()) > 0 {
+		deadline, _ := ctx.Deadline()
+		job.Sleep(ctx, time.Until(deadline)*9/10)
+		out.Answers = [][]byte{wire.Pack(&wire.ServersAnswer{Lacking: h.server[:]})}
+	}
+	return out, err
+}
+
+// Slow queries leave time to repair each message, also with many objects or a short RepairTime.
+func TestRepairFinishesBeforeMessagesExpire(t *testing.T) {
+	for objects, repairTime := range map[int]time.Duration{1: 6 * time.Second, maxQueriedObjects + 1: 10 * time.Second, 200: time.Minute} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &laggingOverlay{flakyOverlay{server: idspace.ID{0xab}}}
+			s, err := Open(t.Context(), h, Config{RepairTime: repairTime, RepairBytes: 1 << 20})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.group.Go(func() { s.repair(s.group.Context()) })
+			for i := range objects {
+				if _, err := s.Send(t.Context(), pointers.Key{GUID: idspace.ID{byte(i)}, App: "app"}, nil); err != nil {
+					t.Error(err)
+				}
+			}
+			time.Sleep(2 * repairTime) // bubble: the test's virtual time
+			s.Stop()
+			if h.got != objects {
+				t.Errorf("server received %d of %d messages within %v", h.got, objects, repairTime)
+			}
+		})
+	}
+}

@@ -1,7 +1,6 @@
 package fanout
 
 import (
-	"cmp"
 	"context"
 	"errors"
 
@@ -34,22 +33,35 @@ func (s sender) sendToServer(ctx context.Context, to idspace.ID, m *wire.Servers
 	return wire.Unpack(d.Reply, new(wire.ServersAnswer))
 }
 
-// sendToSubtree multicasts a message to a subtree. It returns the merged answer and the smaller
-// subtrees that did not respond. After an error the whole subtree must be retried.
-func (s sender) sendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (*wire.ServersAnswer, []*wire.Unanswered, error) {
+// A subtreeResult is the result of a multicast to a subtree.
+type subtreeResult struct {
+	answer  *wire.ServersAnswer // merged
+	missing []*wire.Unanswered  // the parts to query next
+	// split is set if more parts have failed than one answer can list. The same query would overflow
+	// the list again, so missing holds all children of the subtree.
+	split bool
+}
+
+// sendToSubtree multicasts a message to a subtree. After an error, all of it must be retried.
+func (s sender) sendToSubtree(ctx context.Context, subtree *wire.Unanswered, m *wire.ServersMessage) (subtreeResult, error) {
 	to := overlay.Prefix{ID: wire.ID(subtree.Prefix), Digits: int(subtree.Digits)}
 	out, err := s.QueryAll(ctx, to, app, wire.Pack(m))
 	if err != nil {
-		return nil, nil, err
+		return subtreeResult{}, err
 	}
-	answer, missing, err := answerOfSubtree(subtree, out)
-	if errors.Is(err, errNoNodes) && to.Digits == idspace.Hex.Digits() {
-		// A multicast cannot reach a node that is cut off from its parent, but a unicast is relayed.
-		if answer, err := s.sendToServer(ctx, to.ID, m); err == nil || isPermanent(err) {
-			return cmp.Or(answer, new(wire.ServersAnswer)), nil, nil
+	if out.Spread.Reached+out.Spread.Failed > 0 {
+		return resultOf(subtree, out), nil
+	}
+	// A multicast cannot reach a node that is cut off from its parent, but a unicast is relayed.
+	if to.Digits == idspace.Hex.Digits() {
+		switch answer, err := s.sendToServer(ctx, to.ID, m); {
+		case err == nil:
+			return subtreeResult{answer: answer}, nil
+		case errors.Is(err, overlay.ErrNoHandler):
+			return subtreeResult{answer: new(wire.ServersAnswer)}, nil
 		}
 	}
-	return answer, missing, err
+	return subtreeResult{}, errNoNodes
 }
 
 // isUndelivered reports whether an error of sendToServer proves that the message was not delivered.
@@ -65,26 +77,22 @@ func isPermanent(err error) bool {
 // errNoNodes reports that a multicast found no node in a subtree.
 var errNoNodes = errors.New("no known node under this prefix")
 
-// answerOfSubtree merges the answers in the outcome of a multicast to subtree, and returns the
-// subtrees to query next: those that did not respond, or all of subtree if they are not all listed.
-func answerOfSubtree(subtree *wire.Unanswered, o *env.Outcome) (*wire.ServersAnswer, []*wire.Unanswered, error) {
-	if o.Spread.Reached+o.Spread.Failed == 0 {
-		return nil, nil, errNoNodes
-	}
+// resultOf merges the answers in the outcome of a multicast to subtree.
+func resultOf(subtree *wire.Unanswered, o *env.Outcome) subtreeResult {
 	var all []byte
 	for _, a := range o.Answers {
 		all = mergeAnswers(all, a)
 	}
-	answer := readAnswer(all)
+	r := subtreeResult{answer: readAnswer(all)}
 	switch {
 	case o.Spread.Failed <= len(o.Unanswered):
-		return answer, o.Unanswered, nil
-	case len(o.Unanswered) < wire.MaxUnanswered || int(subtree.Digits) >= idspace.Hex.Digits():
-		return answer, []*wire.Unanswered{subtree}, nil
+		r.missing = o.Unanswered
+	case len(o.Unanswered) == wire.MaxUnanswered && int(subtree.Digits) < idspace.Hex.Digits():
+		r.missing, r.split = childrenOf(subtree), true
+	default:
+		r.missing = []*wire.Unanswered{subtree}
 	}
-	// The same query would overflow the list again. The children count their servers themselves.
-	answer.MoreHandled, answer.MoreFailed = 0, 0
-	return answer, childrenOf(subtree), nil
+	return r
 }
 
 // childrenOf returns the subtrees whose prefixes extend that of subtree by one digit.

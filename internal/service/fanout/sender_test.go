@@ -21,13 +21,18 @@ import (
 type cutOffOverlay struct {
 	flakyOverlay
 	counted uint32 // further servers under each first digit, which multicasts reach and only count
+	stalled bool   // queries for a first digit time out
 
 	servers sync.Mutex
 	got     map[idspace.ID]int // deliveries by server
 	toAll   int                // multicasts to the whole overlay
 }
 
-func (h *cutOffOverlay) QueryAll(_ context.Context, to overlay.Prefix, _ string, _ []byte) (*env.Outcome, error) {
+func (h *cutOffOverlay) QueryAll(ctx context.Context, to overlay.Prefix, _ string, _ []byte) (*env.Outcome, error) {
+	if h.stalled && to.Digits == 1 {
+		<-ctx.Done()
+		return nil, ctx.Err()
+	}
 	h.servers.Lock()
 	defer h.servers.Unlock()
 	out := new(env.Outcome)
@@ -94,4 +99,23 @@ func TestSendReachesCutOffServers(t *testing.T) {
 			})
 		})
 	}
+}
+
+// Servers that a subtree has counted stay counted if its children do not answer.
+func TestSendKeepsCountOfSplitSubtree(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h := &cutOffOverlay{counted: 1000, stalled: true, got: make(map[idspace.ID]int)}
+		for i := range byte(wire.MaxUnanswered + 1) {
+			h.got[idspace.ID{i, 1}] = 0
+		}
+		s, err := Open(t.Context(), h, Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Stop()
+		want := Report{Reached: 16_000, Handled: 16_000, Failed: 16}
+		if report, err := s.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil || report != want {
+			t.Errorf("got %+v, %v; want %+v", report, err, want)
+		}
+	})
 }

@@ -11,6 +11,7 @@ import (
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
+	"golang.org/x/sync/semaphore"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -33,6 +34,9 @@ type Service struct {
 	unresponsive unresponsiveSet
 	repairs      repairQueue
 	lastFailure  atomic.Pointer[time.Time] // see NeighborFailed
+
+	queriedObjects   *semaphore.Weighted // see maxQueriedObjects
+	repairMulticasts *semaphore.Weighted // see maxRepairMulticasts
 }
 
 // Config configures a Service.
@@ -77,7 +81,10 @@ func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	}
 	return &Service{
 		group: job.NewGroup(), node: sender{n}, cfg: cfg, last: last, inbox: in,
-		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool)},
+		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool), querying: make(map[object]bool)},
+
+		queriedObjects:   semaphore.NewWeighted(maxQueriedObjects),
+		repairMulticasts: semaphore.NewWeighted(maxRepairMulticasts),
 	}, nil
 }
 

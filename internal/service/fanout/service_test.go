@@ -10,14 +10,14 @@ import (
 )
 
 // Malformed answers must not affect the valid answers that they are merged with.
-func TestAnswerOfIgnoresMalformedAnswers(t *testing.T) {
+func TestResultIgnoresMalformedAnswers(t *testing.T) {
 	a, b := wire.ServerRefTo(idspace.ID{1}), wire.ServerRefTo(idspace.ID{2})
 	answers := [][]byte{
 		[]byte("no answer"), wire.Pack(&wire.ServersAnswer{Handled: a[:]}),
 		wire.Pack(&wire.ServersAnswer{Handled: a[:3], MoreHandled: 9}), wire.Pack(&wire.ServersAnswer{Failed: b[:]}), nil,
 	}
-	got, missing, err := answerOfSubtree(new(wire.Unanswered), &env.Outcome{Spread: env.Spread{Reached: 5}, Answers: answers})
-	if err != nil || !bytes.Equal(got.Handled, a[:]) || !bytes.Equal(got.Failed, b[:]) || got.MoreHandled != 0 || len(missing) > 0 {
-		t.Errorf("%v, missing %v: %v", got, missing, err)
+	r := resultOf(new(wire.Unanswered), &env.Outcome{Spread: env.Spread{Reached: 5}, Answers: answers})
+	if got := r.answer; !bytes.Equal(got.Handled, a[:]) || !bytes.Equal(got.Failed, b[:]) || got.MoreHandled != 0 || len(r.missing) > 0 {
+		t.Errorf("%v, missing %v", got, r.missing)
 	}
 }
