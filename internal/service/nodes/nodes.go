@@ -5,6 +5,7 @@ import (
 	"bytes"
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"io"
 	"maps"
@@ -114,6 +115,8 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 	if withPlaces {
 		query = []byte(placesQuery)
 	}
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
 	g, err := s.gather.Gather(ctx, to, App, query, maxAge)
 	if err != nil {
 		return nil, g.Missing, err
@@ -122,8 +125,48 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 	if err != nil {
 		return list, g.Missing, &overlay.OpError{Op: "nodes", Err: err}
 	}
+	more, missing := s.queryMissing(ctx, g.Missing, query)
+	list = append(list, more...)
 	slices.SortFunc(list, func(a, b Info) int { return idspace.Compare(a.ID, b.ID) })
-	return list, g.Missing, nil
+	return slices.CompactFunc(list, func(a, b Info) bool { return a.ID == b.ID }), missing, nil
+}
+
+// queryMissing sends query to each missing part that is one node. Unlike a multicast, a unicast is
+// relayed to a node that is cut off. It returns the replies, and the parts that are still missing.
+func (s *Service) queryMissing(ctx context.Context, parts []*wire.Unanswered, query []byte) (found []Info, missing []*wire.Unanswered) {
+	replies := make([][]Info, len(parts))
+	missing = slices.Clone(parts)
+	var calls sync.WaitGroup
+	for i, part := range parts {
+		if int(part.Digits) != idspace.Hex.Digits() {
+			continue
+		}
+		calls.Go(func() {
+			var err error
+			if replies[i], err = s.queryNode(ctx, wire.ID(part.Prefix), query); err == nil {
+				missing[i] = nil
+			}
+		})
+	}
+	calls.Wait()
+	return slices.Concat(replies...), slices.DeleteFunc(missing, func(part *wire.Unanswered) bool { return part == nil })
+}
+
+// queryNode returns the reply of one node, or no reply if the node is gone or too old to reply.
+func (s *Service) queryNode(ctx context.Context, id idspace.ID, query []byte) ([]Info, error) {
+	d, err := s.node.SendTo(ctx, id, App, query)
+	if errors.Is(err, overlay.ErrNoRoute) || errors.Is(err, overlay.ErrNoHandler) {
+		return nil, nil
+	}
+	if err != nil {
+		return nil, err
+	}
+	var info Info
+	if err := json.Unmarshal(d.Reply, &info); err != nil {
+		return nil, err
+	}
+	info.ID = id
+	return []Info{info}, nil
 }
 
 // decodeNodes decodes a sequence of JSON values.

@@ -3,9 +3,11 @@ package nodes_test
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -39,5 +41,38 @@ func TestNodesListsAttributes(t *testing.T) {
 				t.Errorf("%+v", n)
 			}
 		}
+	})
+}
+
+// A node that the caller cannot connect to is listed while it runs, and not missed afterwards.
+func TestNodesListsCutOffNode(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c := nodetest.NewCluster(t)
+		for range 8 {
+			c.Add()
+		}
+		time.Sleep(nodetest.SettleTime) // bubble: the test's virtual time
+		// No other node forwards a multicast to a node that is alone with its first digit.
+		at := slices.IndexFunc(c.Live[1:], func(m *nodetest.Member) bool {
+			return !slices.ContainsFunc(c.Live, func(o *nodetest.Member) bool { return o != m && o.ID().String()[0] == m.ID().String()[0] })
+		})
+		caller, cutOff := c.Live[0], c.Live[1+at]
+		c.Net.Cut(caller.Index, cutOff.Index)
+		c.Net.Cut(cutOff.Index, caller.Index)
+		time.Sleep(30 * time.Second) // bubble: the test's virtual time
+		if report, err := caller.Multicast(t.Context(), tapestry.Everybody, "app", nil); err != nil || report.Reached != 7 || report.Failed != 1 {
+			t.Errorf("multicast: %+v, %v; want 7 reached and 1 failed", report, err)
+		}
+		wantAll := func() {
+			t.Helper()
+			if list, err := caller.Nodes(t.Context(), tapestry.Everybody); err != nil || len(list.Nodes) != len(c.Live) || len(list.Missing) > 0 {
+				t.Errorf("got %d of %d nodes, missing %v: %v", len(list.Nodes), len(c.Live), list.Missing, err)
+			}
+		}
+		wantAll()
+		c.Kill(cutOff)
+		time.Sleep(30 * time.Second) // bubble: the test's virtual time
+		wantAll()
 	})
 }
