@@ -188,7 +188,7 @@ func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
 				if sub.before != nil {
 					d.add(sub.before)
 				}
-			case err == nil, errors.Is(err, overlay.ErrBusy): // Few nodes got the message, so send it again.
+			case err == nil, errors.Is(err, overlay.ErrBusy) && len(m.Recent) == 0: // Few nodes got the message, so send it again.
 				d.subtrees = append(d.subtrees, sub.Unanswered)
 			default: // Many nodes may have the message, so only query them.
 				d.unconfirmed = append(d.unconfirmed, sub)

@@ -21,20 +21,23 @@ import (
 type cutOffOverlay struct {
 	flakyOverlay
 	counted uint32 // further servers under each first digit, which multicasts reach and only count
-	stalled bool   // queries for a first digit time out
+	busy    bool   // queries for a first digit are refused
 
 	servers sync.Mutex
 	got     map[idspace.ID]int // deliveries by server
 	toAll   int                // multicasts to the whole overlay
+	copies  int                // multicasts that carry the message
 }
 
-func (h *cutOffOverlay) QueryAll(ctx context.Context, to overlay.Prefix, _ string, _ []byte) (*env.Outcome, error) {
-	if h.stalled && to.Digits == 1 {
-		<-ctx.Done()
-		return nil, ctx.Err()
-	}
+func (h *cutOffOverlay) QueryAll(_ context.Context, to overlay.Prefix, _ string, payload []byte) (*env.Outcome, error) {
 	h.servers.Lock()
 	defer h.servers.Unlock()
+	if m, _ := wire.Unpack(payload, new(wire.ServersMessage)); len(m.Recent) == 0 {
+		h.copies++
+	}
+	if h.busy && to.Digits == 1 {
+		return nil, overlay.ErrBusy
+	}
 	out := new(env.Outcome)
 	if to.Digits == idspace.Hex.Digits() {
 		return out, nil
@@ -101,10 +104,11 @@ func TestSendReachesCutOffServers(t *testing.T) {
 	}
 }
 
-// Servers that a subtree has counted stay counted if its children do not answer.
-func TestSendKeepsCountOfSplitSubtree(t *testing.T) {
+// If the children of a split subtree cannot be queried, their servers stay counted, and are not
+// sent the message again.
+func TestSendWithRefusedQueries(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		h := &cutOffOverlay{counted: 1000, stalled: true, got: make(map[idspace.ID]int)}
+		h := &cutOffOverlay{counted: 1000, busy: true, got: make(map[idspace.ID]int)}
 		for i := range byte(wire.MaxUnanswered + 1) {
 			h.got[idspace.ID{i, 1}] = 0
 		}
@@ -116,6 +120,9 @@ func TestSendKeepsCountOfSplitSubtree(t *testing.T) {
 		want := Report{Reached: 16_000, Handled: 16_000, Failed: 16}
 		if report, err := s.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil || report != want {
 			t.Errorf("got %+v, %v; want %+v", report, err, want)
+		}
+		if h.copies != 1 {
+			t.Errorf("the message was multicast %d times, want 1", h.copies)
 		}
 	})
 }
