@@ -7,6 +7,7 @@ import (
 	"math"
 	"math/rand/v2"
 	"slices"
+	"sync"
 	"testing"
 	"time"
 
@@ -90,8 +91,31 @@ func (r *run) firstServer(from *member, g idspace.ID, request func(env.Call, ids
 	return server, took
 }
 
+// siteExits counts, for each kind of object and call, the calls from a site with a copy, and those
+// that leave it. A node finds the others of its site by chance, so a few take long. One overlay has
+// too few such calls for a bound of one percent.
+type siteExits struct {
+	mu          sync.Mutex
+	calls, left map[string]int
+}
+
+func (e *siteExits) add(kind string, calls, left int) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	e.calls[kind] += calls
+	e.left[kind] += left
+}
+
+func (e *siteExits) check(t *testing.T) {
+	for kind, calls := range e.calls {
+		if 100*e.left[kind] > calls {
+			t.Errorf("%s: %d of %d calls leave the site", kind, e.left[kind], calls)
+		}
+	}
+}
+
 // checkSites makes each kind of call from 40 nodes to each object.
-func checkSites(t *testing.T, r *run, label string, objects []*object) {
+func checkSites(t *testing.T, r *run, exits *siteExits, label string, objects []*object) {
 	for _, call := range siteCalls {
 		var local samples
 		var total, near, left int
@@ -119,7 +143,8 @@ func checkSites(t *testing.T, r *run, label string, objects []*object) {
 		}
 		frames = r.kinds.bodies[wire.BodyKind_BODY_LOCATE].messages - frames
 		p90, report := local.sorted().at(0.9), t.Logf
-		if 100*left > len(local) || p90 > 5 || call.name == "nearest" && 100*near < 97*total {
+		exits.add(label+", "+call.name, len(local), left)
+		if p90 > 5 || call.name == "nearest" && 100*near < 97*total {
 			report = t.Errorf
 		}
 		report("%s, %s: %.1f %% near, %d of %d leave the site, p90 %.0f local round trips, %.1f frames",
@@ -130,12 +155,14 @@ func checkSites(t *testing.T, r *run, label string, objects []*object) {
 // A call to an object with a copy in the caller's site goes there, and waits for no other site.
 func TestSites(t *testing.T) {
 	t.Parallel()
+	exits := &siteExits{calls: make(map[string]int), left: make(map[string]int)}
+	t.Cleanup(func() { exits.check(t) }) // after the parallel subtests
 	sizetest.EachSeed(t, sizetest.Seeds(1, 5), func(t *testing.T, seed uint64) {
-		testSites(t, inSites(t, seed, sizetest.Of(8, 12, 30), 10))
+		testSites(t, inSites(t, seed, sizetest.Of(8, 12, 30), 10), exits)
 	})
 }
 
-func testSites(t *testing.T, r *run) {
+func testSites(t *testing.T, r *run, exits *siteExits) {
 	for _, copies := range []int{3, 12, r.cfg.Nodes / 3} {
 		var objects []*object
 		for range 12 {
@@ -146,12 +173,12 @@ func testSites(t *testing.T, r *run) {
 			}
 		}
 		r.world.Run(3 * time.Second)
-		checkSites(t, r, fmt.Sprint(copies, " copies"), objects)
+		checkSites(t, r, exits, fmt.Sprint(copies, " copies"), objects)
 	}
 	for _, size := range []int{100, MinRun} {
 		r.objects = nil
 		r.cfg.Objects, r.cfg.Batch, r.cfg.Replicas = size, size, 6
 		r.publishBatches()
-		checkSites(t, r, fmt.Sprint("batches of ", size), r.objects[:12])
+		checkSites(t, r, exits, fmt.Sprint("batches of ", size), r.objects[:12])
 	}
 }
