@@ -15,7 +15,11 @@ func restoreRequest(out, in *http.Request) {
 	if !strings.HasPrefix(in.URL.RawPath, "//") { // In Opaque, that would begin a host name.
 		out.URL.Opaque = in.URL.RawPath
 	}
-	if out.Body != nil && out.Trailer != nil {
+	if out.Body != nil && in.ContentLength < 0 {
+		if out.Trailer == nil { // A trailer need not be announced.
+			out.Trailer = http.Header{}
+		}
+		// The requests cannot share the map, because the server also fills it when it discards a body.
 		out.Body = trailerBody{out.Body, sync.OnceFunc(func() { maps.Copy(out.Trailer, in.Trailer) })}
 	}
 	for _, key := range []string{"Forwarded", "X-Forwarded-For", "X-Forwarded-Host", "X-Forwarded-Proto"} {
@@ -33,17 +37,16 @@ func restoreRequest(out, in *http.Request) {
 	}
 }
 
-// A trailerBody copies the trailer of a request, which arrives after the body. The two requests
-// cannot share the map, because the server also fills it when it discards an unread body.
+// A trailerBody calls onTrailer at the end of the body, when the trailer has arrived.
 type trailerBody struct {
 	io.ReadCloser
-	copyTrailer func()
+	onTrailer func()
 }
 
 func (b trailerBody) Read(p []byte) (int, error) {
 	n, err := b.ReadCloser.Read(p)
 	if err == io.EOF {
-		b.copyTrailer()
+		b.onTrailer()
 	}
 	return n, err
 }
@@ -52,6 +55,14 @@ func (b trailerBody) Read(p []byte) (int, error) {
 func preserveResponse(out http.Header, resp *http.Response) {
 	out["Content-Type"] = nil
 	out["Date"] = nil
+	if len(resp.Trailer) > 0 && resp.StatusCode != http.StatusSwitchingProtocols {
+		// The server would repeat a header in the trailer of the same name.
+		resp.Body = trailerBody{resp.Body, func() {
+			for key := range resp.Trailer {
+				delete(out, key)
+			}
+		}}
+	}
 	if resp.StatusCode == http.StatusNotModified {
 		forceHeader(out, resp.Header, "Content-Type")
 	}

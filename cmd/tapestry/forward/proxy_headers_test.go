@@ -55,6 +55,7 @@ func TestProxyChangesNoMessage(t *testing.T) {
 		chunked = "Transfer-Encoding: chunked\nTrailer: Digest\n\n2\nab\n0\nDigest: x\n\n"
 		noCache = "Pragma: no-cache\nCache-Control: no-cache\n"
 	)
+	unannounced := strings.Replace(chunked, "Trailer: Digest\n", "", 1)
 	for _, c := range []struct{ request, response string }{
 		{get + "\n", ok + "Content-Encoding: gzip\nEtag: \"1\"\n" + body},
 		{get + "Accept-Encoding: br\nUser-Agent: a\n\n", ok + "Date: today\nContent-Type: a/b\nSet-Cookie: a\nSet-Cookie: b\n" + body},
@@ -66,6 +67,8 @@ func TestProxyChangesNoMessage(t *testing.T) {
 		{"DELETE //a%2Fb" + version + "Content-Length: 0\n\n", "HTTP/1.1 204 No Content\nContent-Length: 0\n\n"},
 		{"POST /" + version + "Content-Length: 0\n\n", "HTTP/1.1 204 No Content\n\n"},
 		{"PUT /" + version + "Content-Encoding: gzip\n" + chunked, ok + chunked},
+		{"PUT /" + version + "Digest: y\n" + chunked, ok + "Digest: y\n" + chunked},
+		{"PUT /" + version + unannounced, ok + unannounced},
 	} {
 		request := strings.ReplaceAll(c.request, "\n", "\r\n")
 		response := strings.ReplaceAll(c.response, "\n", "\r\n")

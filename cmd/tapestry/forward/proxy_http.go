@@ -82,9 +82,9 @@ func (p *proxy) serveRequest(conn context.Context, w http.ResponseWriter, r *htt
 	}}
 	relay := httputil.ReverseProxy{
 		Transport: d.Transport(), FlushInterval: -1, ErrorLog: discardLog,
-		Rewrite: func(r *httputil.ProxyRequest) {
-			r.Out.URL.Host = target.Name
-			restoreRequest(r.Out, r.In)
+		Rewrite: func(relayed *httputil.ProxyRequest) {
+			relayed.Out.URL.Host = target.Name
+			restoreRequest(relayed.Out, r) // relayed.In is a copy, which misses an unannounced trailer.
 		},
 		ModifyResponse: func(resp *http.Response) error {
 			preserveResponse(w.Header(), resp)
