@@ -9,6 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
@@ -16,21 +17,44 @@ import (
 // A restriction is a setting whose omission widens access. The secret is not among them, because a
 // daemon that has had one does not start without it.
 type restriction struct {
-	key     string
+	key     string   // of the setting; for an option of a service, followed by a space and more
 	values  []string // empty if the setting is omitted
 	applies bool     // the part of the daemon that it restricts is enabled
 	effect  string   // of the omission
 }
 
 func restrictionsOf(cfg config.Config) []restriction {
-	return []restriction{
+	return append([]restriction{
 		{"operator", cfg.Operator, true, "nodes need no certificate"},
 		{"revoked_file", pathValues(cfg.RevokedFile), true, "revoked nodes are admitted again"},
 		{"allow_file", pathValues(cfg.AllowFile), true, "unlisted nodes are admitted"},
 		{"swarm_key_file", pathValues(cfg.SwarmKeyFile), true, "nodes need no swarm key"},
 		{"mirror_origin", cfg.MirrorOrigin, cfg.Mirror != "", "the mirror contacts any origin"},
 		{"proxy_names", cfg.ProxyNames, cfg.Proxy != "", "the proxy reaches all services"},
+	}, serviceRestrictions(cfg)...)
+}
+
+// serviceRestrictions returns the allow list of each exposed service. One backend without a list
+// opens the service to all members.
+func serviceRestrictions(cfg config.Config) (all []restriction) {
+	exposed, _, _ := cfg.Services() // cfg has been validated.
+	backends := map[string][]forward.ExposeSpec{}
+	for _, s := range exposed {
+		name := strings.ToLower(s.Name)
+		backends[name] = append(backends[name], s)
 	}
+	for _, name := range slices.Sorted(maps.Keys(backends)) {
+		r := restriction{key: "expose " + name + " allow", applies: true, effect: "every member may call " + name}
+		for _, s := range backends[name] {
+			if s.Allow == "" {
+				r.values = nil
+				break
+			}
+			r.values = append(r.values, fmt.Sprintf("'%s=%s allow=%s'", name, s.Backend, s.Allow))
+		}
+		all = append(all, r)
+	}
+	return all
 }
 
 // pathValues returns the values of a setting that is a path, in a form that is valid in any working
@@ -107,7 +131,8 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 		warn("", fmt.Sprintf("a restriction may be missing, because the record of the former ones is unreadable: %v", r.unreadable))
 	}
 	for _, s := range r.dropped {
-		flag := " --" + strings.ReplaceAll(s.key, "_", "-") + " "
+		setting, _, _ := strings.Cut(s.key, " ")
+		flag := " --" + strings.ReplaceAll(setting, "_", "-") + " "
 		warn(s.key, fmt.Sprintf("a restriction is missing, so %s: the daemon used to run with%s", s.effect, flag+strings.Join(r.usual[s.key], flag)))
 	}
 	return all
@@ -129,8 +154,11 @@ func (d *Daemon) openRestrictions(onWidened func([]health.Condition) error) erro
 
 // noteRestrictions records the restrictions that are in effect after a reload.
 func (d *Daemon) noteRestrictions() {
-	cfg, reloaded := d.configWithLists(), d.settings.Load().plan.cfg
-	cfg.Proxy, cfg.ProxyNames = reloaded.Proxy, reloaded.ProxyNames
+	cfg, running := d.settings.Load().plan.cfg, d.configWithLists()
+	// The services are those of the reload. The other settings may be waiting for a restart.
+	cfg.Operator, cfg.RevokedFile, cfg.AllowFile = running.Operator, running.RevokedFile, running.AllowFile
+	cfg.SwarmKeyFile = running.SwarmKeyFile
+	cfg.Mirror, cfg.MirrorOrigin = running.Mirror, running.MirrorOrigin
 	d.setRestrictions(d.restrictions.Load().with(cfg))
 }
 

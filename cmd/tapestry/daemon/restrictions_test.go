@@ -60,3 +60,26 @@ func TestDamagedRecordOfRestrictions(t *testing.T) {
 		expectWidened(t, "", false)
 	}
 }
+
+func TestDroppedAllowListOfService(t *testing.T) {
+	t.Chdir(t.TempDir())
+	const key, open, closed = "expose db allow", "expose: {db: 5432}", "expose: {DB: {backend: 5432, allow: []}}"
+	expectWidened(t, closed, false)
+	expectWidened(t, "expose: {web: 80}", true)
+	expectWidened(t, open, false, key)
+	expectWidened(t, closed, false)
+	expectWidened(t, "expose: ['db=5432 allow=[]', db=5433]", true, key)
+	expectWidened(t, open, false)
+
+	d := must(startSaved())
+	defer d.Close()
+	for _, c := range []struct {
+		text string
+		want []string
+	}{{closed, nil}, {open, []string{key}}, {closed, nil}} {
+		saveConfig(t, c.text)
+		if reply := must(d.api().Reload(t.Context(), control.ReloadRequest{})); !slices.Equal(reply.Dropped, c.want) {
+			t.Errorf("%q: a reload has dropped %q, want %q", c.text, reply.Dropped, c.want)
+		}
+	}
+}
