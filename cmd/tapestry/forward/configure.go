@@ -61,7 +61,8 @@ func (s *Settings) normalize() (backends []*backendConfig, _ error) {
 // report gets the events of the services that it starts, from several goroutines.
 //
 // An entry is identified by its name and address. If only its options change, its connections stay
-// open, unless their remote peer is no longer allowed or pinned. Entries that are gone are drained.
+// open. Entries that are gone are drained. In both cases, a connection is reset if the entries of
+// its name no longer allow or pin the remote peer.
 func (f *Forwarder) Configure(s Settings, report func(Event)) error {
 	backends, err := s.normalize()
 	if err != nil {
@@ -87,6 +88,7 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 	if err := f.checkConflicts(all); err != nil {
 		return fmt.Errorf("expose: %w", err)
 	}
+	proxy := f.proxy
 	var plan portPlan
 	f.planPorts(&plan, s, report)
 	f.planProxy(&plan, s.Proxy, report)
@@ -98,6 +100,7 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 		return err
 	}
 	f.replaceBackends(backends, report)
+	f.narrowDraining(s, proxy)
 	return nil
 }
 

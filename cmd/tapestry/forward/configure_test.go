@@ -30,8 +30,12 @@ type host struct {
 }
 
 func newHost(t *testing.T, o *tapestrytest.Overlay) *host {
+	return newDrainingHost(t, o, time.Millisecond)
+}
+
+func newDrainingHost(t *testing.T, o *tapestrytest.Overlay, drainTimeout time.Duration) *host {
 	node := o.Add("")
-	f := forward.New(node, prometheus.NewRegistry(), time.Millisecond)
+	f := forward.New(node, prometheus.NewRegistry(), drainTimeout)
 	t.Cleanup(f.Stop)
 	return &host{f, make(events, 10_000), t, endpoint.Of(node).Self, service.NewDialer(node)}
 }

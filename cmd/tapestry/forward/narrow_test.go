@@ -3,6 +3,7 @@ package forward_test
 import (
 	"strings"
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
@@ -51,4 +52,31 @@ func TestNarrowOnlyExcludes(t *testing.T) {
 	server.expectNarrowed("", exposing(entry+" allow="+c.id.String()))
 	server.expectNarrowed("", exposing(entry))
 	c.expect("")
+}
+
+// An entry whose address changes is drained, but not for a peer that the new entry excludes.
+func TestChangeOfAddressDelaysNoRevocation(t *testing.T) {
+	t.Parallel()
+	o := newOverlay(t)
+	server, c := newDrainingHost(t, o, time.Hour), newCaller(newDrainingHost(t, o, time.Hour))
+	server.configure("expose svc=" + named(t, "a"))
+	server.await("is published")
+
+	open := c.expect("a")
+	server.configure("expose svc=" + named(t, "a") + " allow=" + c.id.String())
+	for way, conn := range open {
+		if ask(conn) != "a" {
+			t.Fatalf("the connection through the %s was not drained", way)
+		}
+	}
+	server.configure("expose svc=" + named(t, "a") + " allow=[]")
+	awaitEnd(open)
+
+	server = newHost(t, o)
+	server.configure("expose svc=" + named(t, "b"))
+	server.await("is published")
+	c.configure("proxy 0", "connect svc=0 peer="+server.id.String(), "name svc peer="+server.id.String())
+	open = c.expect("b")
+	c.configure("proxy localhost:0", "connect svc=localhost:0 peer=[]", "name svc peer=[]")
+	awaitEnd(open)
 }
