@@ -126,6 +126,9 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 		return list, g.Missing, &overlay.OpError{Op: "nodes", Err: err}
 	}
 	more, missing := s.queryMissing(ctx, g.Missing, query)
+	if g.Failed > len(g.Missing) && len(missing) < len(g.Missing) {
+		missing = append(missing, &wire.Unanswered{Prefix: to.ID[:], Digits: uint32(to.Digits), Why: "more parts have failed than a reply can list"})
+	}
 	list = append(list, more...)
 	slices.SortFunc(list, func(a, b Info) int { return idspace.Compare(a.ID, b.ID) })
 	return slices.CompactFunc(list, func(a, b Info) bool { return a.ID == b.ID }), missing, nil
