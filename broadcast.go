@@ -18,7 +18,7 @@ type MulticastReport struct {
 	Handled int // nodes whose handler returned no error
 	// Failed counts the subtrees of the overlay that did not respond, and for RouteToAll also the
 	// individual servers. A subtree has an unknown number of nodes, some of which may have received
-	// the message.
+	// the message. See Multicast for members that cannot connect to each other.
 	Failed int
 }
 

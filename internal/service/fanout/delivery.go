@@ -356,6 +356,6 @@ func (d *delivery) result() Report {
 		}
 	}
 	all.Reached = max(all.Reached, reached(d.beforeSplit))
-	all.Handled = max(all.Handled, int(d.beforeSplit.GetMoreHandled()))
+	all.Handled = max(all.Handled, len(wire.ServerRefs(d.beforeSplit.GetHandled()))+int(d.beforeSplit.GetMoreHandled()))
 	return all
 }

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"context"
+	"math/rand/v2"
 	"slices"
 	"sync"
 	"time"
@@ -94,8 +95,11 @@ func (s *Service) queryAbout(ctx context.Context, o object, messages []*delivery
 		query.Recent = append(query.Recent, d.message.Id)
 		due = d.due() || due
 	}
-	if due && !slices.ContainsFunc(subtrees, func(p *wire.Unanswered) bool { return p.Digits == 0 }) {
-		subtrees = append(subtrees, wholeOverlay()...)
+	// Slow subtrees can use up the timeout, so none may always be last, and all nodes go first.
+	rand.Shuffle(len(subtrees), func(i, j int) { subtrees[i], subtrees[j] = subtrees[j], subtrees[i] })
+	isAll := func(p *wire.Unanswered) bool { return p.Digits == 0 }
+	if due || slices.ContainsFunc(subtrees, isAll) {
+		subtrees = append(wholeOverlay(), slices.DeleteFunc(subtrees, isAll)...)
 	}
 	timeout := s.repairs.queryTimeout(messages)
 	if len(subtrees) == 0 || timeout == 0 {

@@ -1,6 +1,7 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"sync"
 	"sync/atomic"
@@ -174,6 +175,54 @@ func TestRepairFinishesBeforeMessagesExpire(t *testing.T) {
 			s.Stop()
 			if h.got != objects {
 				t.Errorf("server received %d of %d messages within %v", h.got, objects, repairTime)
+			}
+		})
+	}
+}
+
+// stalledOverlay is a flakyOverlay with subtrees that never answer. Its server is elsewhere, and
+// reports that it lacks the message after it has recovered.
+type stalledOverlay struct {
+	flakyOverlay
+	stalled byte
+}
+
+func (h *stalledOverlay) QueryAll(ctx context.Context, to overlay.Prefix, _ string, payload []byte) (*env.Outcome, error) {
+	if to.Digits > 0 {
+		<-ctx.Done()
+	}
+	out := &env.Outcome{Spread: env.Spread{Reached: 1}}
+	m, err := wire.Unpack(payload, new(wire.ServersMessage))
+	if len(m.GetRecent()) == 0 || ctx.Err() != nil {
+		return out, cmp.Or(err, ctx.Err())
+	}
+	for i := range h.stalled {
+		prefix := idspace.ID{i}
+		out.Unanswered = append(out.Unanswered, &wire.Unanswered{Prefix: prefix[:], Digits: 2})
+	}
+	if !time.Now().Before(h.until) {
+		out.Answers = [][]byte{wire.Pack(&wire.ServersAnswer{Lacking: h.server[:]})}
+	}
+	return out, nil
+}
+
+// Subtrees that do not answer keep no query from reaching the other nodes.
+func TestRepairWithStalledSubtrees(t *testing.T) {
+	for _, stalled := range []byte{0, 1, maxRepairMulticasts - 1, maxRepairMulticasts, wire.MaxUnanswered} {
+		synctest.Test(t, func(t *testing.T) {
+			h := &stalledOverlay{flakyOverlay{server: idspace.ID{0xab}, until: time.Now().Add(8 * time.Second)}, stalled}
+			s, err := Open(t.Context(), h, Config{RepairTime: time.Minute, RepairBytes: 1 << 20})
+			if err != nil {
+				t.Fatal(err)
+			}
+			s.group.Go(func() { s.repair(s.group.Context()) })
+			if _, err := s.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil {
+				t.Error(err)
+			}
+			time.Sleep(time.Minute) // bubble: the test's virtual time
+			s.Stop()
+			if h.got != 1 {
+				t.Errorf("with %d stalled subtrees, the server received the message %d times", stalled, h.got)
 			}
 		})
 	}
