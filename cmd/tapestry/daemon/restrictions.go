@@ -50,7 +50,7 @@ func serviceRestrictions(cfg config.Config) (all []restriction) {
 				r.values = nil
 				break
 			}
-			r.values = append(r.values, fmt.Sprintf("'%s=%s allow=%s'", name, s.Backend, s.Allow))
+			r.values = append(r.values, fmt.Sprintf("'%s=… allow=%s'", name, s.Allow))
 		}
 		all = append(all, r)
 	}
