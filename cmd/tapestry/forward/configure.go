@@ -88,7 +88,6 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 	if err := f.checkConflicts(all); err != nil {
 		return fmt.Errorf("expose: %w", err)
 	}
-	proxy := f.proxy
 	var plan portPlan
 	f.planPorts(&plan, s, report)
 	f.planProxy(&plan, s.Proxy, report)
@@ -100,7 +99,11 @@ func (f *Forwarder) configure(s Settings, backends []*backendConfig, report func
 		return err
 	}
 	f.replaceBackends(backends, report)
-	f.narrowDraining(s, proxy)
+	for _, b := range f.backends {
+		if b.configured && b.ctx.Err() != nil {
+			b.narrow(s.Expose) // A change of address must not delay a revocation.
+		}
+	}
 	return nil
 }
 

@@ -67,10 +67,16 @@ type route struct {
 
 func (f *Forwarder) newPort(ctx context.Context, spec ConnectSpec, l net.Listener, report func(Event)) *port {
 	p := &port{acceptor: f.newAcceptor(ctx, l, report), name: spec.Name, chained: make(chan struct{}, maxChainedDials), done: make(chan struct{})}
-	p.tunnels = f.newTunnels(p.name, "connect", func(replica service.Addr) bool { return p.route.Load().trusts(replica) })
+	p.tunnels = f.newTunnels(p.name, "connect", p.permits)
 	p.serve = p.forward
 	p.spec = spec
 	return p
+}
+
+// permits reports whether a connection to a replica may stay open.
+func (p *port) permits(replica service.Addr) bool {
+	draining := p.configured && p.ctx.Err() != nil
+	return p.route.Load().trusts(replica) && (!draining || p.f.settingsTrust(p.name, replica))
 }
 
 // start requires Forwarder.mu, and that the Forwarder has not stopped.

@@ -18,7 +18,10 @@ func (f *Forwarder) Narrow(s Settings) (keys []string) {
 	defer f.recheck()
 	f.mu.Lock()
 	defer f.mu.Unlock()
-	next := s.options()
+	next := optionTable{}
+	for _, entry := range slices.Concat(s.Connect, s.Proxy.Names) {
+		next.add(entry, true)
+	}
 	for _, b := range f.backends {
 		if b.configured && b.narrow(s.Expose) {
 			keys = append(keys, "expose")
@@ -37,34 +40,6 @@ func (f *Forwarder) Narrow(s Settings) (keys []string) {
 	}
 	f.updateOptions()
 	return slices.Compact(keys)
-}
-
-// narrowDraining excludes from the removed entries what s excludes, so that a change of address
-// does not delay a revocation. proxy is the one before s was applied, or nil. It requires f.mu.
-func (f *Forwarder) narrowDraining(s Settings, proxy *proxy) {
-	next := s.options()
-	for _, b := range f.backends {
-		if b.configured && b.ctx.Err() != nil {
-			b.narrow(s.Expose)
-		}
-	}
-	for _, p := range f.ports {
-		if p.configured && p.ctx.Err() != nil {
-			p.narrow(s.Connect, next)
-		}
-	}
-	if proxy != nil && proxy != f.proxy {
-		proxy.narrow(s.Proxy, next)
-	}
-	f.updateOptions()
-}
-
-func (s Settings) options() optionTable {
-	t := optionTable{}
-	for _, entry := range slices.Concat(s.Connect, s.Proxy.Names) {
-		t.add(entry, true)
-	}
-	return t
 }
 
 // successors returns the entries with the key own or, if the address has changed, with its name.

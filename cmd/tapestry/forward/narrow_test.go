@@ -75,8 +75,22 @@ func TestChangeOfAddressDelaysNoRevocation(t *testing.T) {
 	server = newHost(t, o)
 	server.configure("expose svc=" + named(t, "b"))
 	server.await("is published")
-	c.configure("proxy 0", "connect svc=0 peer="+server.id.String(), "name svc peer="+server.id.String())
-	open = c.expect("b")
-	c.configure("proxy localhost:0", "connect svc=localhost:0 peer=[]", "name svc peer=[]")
-	awaitEnd(open)
+	pin := " peer=" + server.id.String()
+	for _, revocation := range [][]string{
+		{"proxy localhost:0", "connect svc=localhost:0 peer=[]"},
+		{"proxy localhost:0", "name svc peer=[]"},
+		{"proxy localhost:0", "name other", "connect svc=localhost:0 peer=[]"},
+	} {
+		c := newCaller(newDrainingHost(t, o, time.Hour))
+		c.configure("proxy 0", "connect svc=0"+pin, "name svc"+pin)
+		open := c.expect("b")
+		c.configure("proxy localhost:0", "connect svc=localhost:0"+pin)
+		for way, conn := range open {
+			if ask(conn) != "b" {
+				t.Fatalf("the connection through the %s was not drained", way)
+			}
+		}
+		c.configure(revocation...)
+		awaitEnd(open)
+	}
 }

@@ -4,6 +4,8 @@ import (
 	"cmp"
 	"slices"
 	"strings"
+
+	"github.com/tapestry-dolr/tapestry/service"
 )
 
 // An optionTable has the options of the connected services by name, in lower case. Ports, the proxy
@@ -88,4 +90,12 @@ func (f *Forwarder) resolve(spec ConnectSpec) ConnectSpec {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	return f.options.forName(spec)
+}
+
+// settingsTrust reports whether any entry of the settings may use a replica of the named service.
+// Entries that are draining must satisfy this besides their own pins.
+func (f *Forwarder) settingsTrust(name string, replica service.Addr) bool {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	return f.options[name].settings.trusts(replica)
 }

@@ -32,10 +32,7 @@ func (f *Forwarder) startProxy(spec ProxySpec, l net.Listener, report func(Event
 	p := &proxy{acceptor: f.newAcceptor(context.Background(), l, report)}
 	p.spec.Store(&spec)
 	// Clients choose the names, so these cannot be the labels of metrics.
-	p.tunnels = f.newTunnels("*", "proxy", func(replica service.Addr) bool {
-		target, err := p.target(replica.Service)
-		return err == nil && target.trusts(replica)
-	})
+	p.tunnels = f.newTunnels("*", "proxy", p.permits)
 	p.serve = p.serveConn
 	p.accept(l)
 	f.proxy = p
@@ -48,6 +45,25 @@ func (f *Forwarder) startProxy(spec ProxySpec, l net.Listener, report func(Event
 		<-p.ctx.Done()
 		p.drain()
 	})
+}
+
+// permits reports whether a connection to a replica may stay open. If the proxy has been replaced,
+// its successor must list the name too.
+func (p *proxy) permits(replica service.Addr) bool {
+	target, err := p.target(replica.Service)
+	if err != nil || !target.trusts(replica) {
+		return false
+	}
+	if p.ctx.Err() == nil {
+		return true
+	}
+	p.f.mu.Lock()
+	successor := p.f.proxy
+	p.f.mu.Unlock()
+	if successor != nil {
+		_, err = successor.target(replica.Service)
+	}
+	return err == nil && p.f.settingsTrust(target.Name, replica)
 }
 
 // target returns the service and the options for a host name.
