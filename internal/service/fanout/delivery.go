@@ -3,12 +3,9 @@ package fanout
 import (
 	"context"
 	"errors"
-	"maps"
 	"slices"
 	"sync"
 	"time"
-
-	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -154,9 +151,6 @@ func (d *delivery) addLacking(ids []byte) {
 	d.addRecipients(ids, false)
 }
 
-// maxConcurrentSends is the number of servers and subtrees that are contacted concurrently.
-const maxConcurrentSends = 64
-
 // maxSubtrees limits the subtrees that are tracked individually, because a malicious node can
 // report any number of them. Above the limit, the enclosing subtree is retried as a whole.
 const maxSubtrees = 1024
@@ -164,63 +158,80 @@ const maxSubtrees = 1024
 // sendPending sends the message to all servers and subtrees that have not received it, and asks the
 // unconfirmed subtrees which of their servers lack it.
 func (d *delivery) sendPending(ctx context.Context, timeout time.Duration) {
-	ctx, cancel := context.WithTimeout(ctx, timeout)
-	defer cancel()
-	var calls errgroup.Group
-	calls.SetLimit(maxConcurrentSends)
+	// Slow subtrees must not delay the servers, so they have separate groups.
+	toServers, toSubtrees := newCallGroup(timeout), newCallGroup(timeout)
 	var mu sync.Mutex // guards d against the concurrent calls below
-	subtrees, unconfirmed, waiting := d.subtrees, d.unconfirmed, maps.Clone(d.servers)
-	maps.DeleteFunc(waiting, func(id idspace.ID, to *recipient) bool { return !to.waits() || d.unresponsive.has(id) })
-	d.subtrees, d.unconfirmed = nil, nil
+	locked := func(f func()) {
+		mu.Lock()
+		defer mu.Unlock()
+		f()
+	}
 	sendToSubtree := func(sub unconfirmedSubtree, m *wire.ServersMessage) {
-		calls.Go(func() error {
+		toSubtrees.start(ctx, func(ctx context.Context) {
 			r, err := d.sendToSubtree(ctx, sub.Unanswered, m)
-			mu.Lock()
-			defer mu.Unlock()
-			switch {
-			case err == nil && len(r.answer.Lacking) <= maxLackingBytes-idspace.Size:
-				d.applySubtreeResult(sub, r)
-			case err == nil && reached(r.answer) > len(r.answer.Lacking)/idspace.Size:
-				// The list of lacking servers is full, so query the subtree again.
-				d.applySubtreeResult(sub, subtreeResult{answer: r.answer, missing: []*wire.Unanswered{sub.Unanswered}})
-			case errors.Is(err, errNoNodes): // The subtree's nodes may only appear dead.
-				d.unreachable = append(d.unreachable, sub.Unanswered)
-				if sub.before != nil {
-					d.add(sub.before)
-				}
-			case err == nil, errors.Is(err, overlay.ErrBusy) && len(m.Recent) == 0: // Few nodes got the message, so send it again.
-				d.subtrees = append(d.subtrees, sub.Unanswered)
-			default: // Many nodes may have the message, so only query them.
-				d.unconfirmed = append(d.unconfirmed, sub)
-			}
-			return nil
-		})
+			locked(func() { d.noteSubtree(sub, m, r, err) })
+		}, func() { locked(func() { d.repeat(sub, m) }) })
 	}
-	copies := make(map[idspace.ID]*wire.ServersMessage, len(waiting))
-	for id, to := range waiting {
-		copies[id] = d.copyFor(to)
-	}
+	mu.Lock()
+	subtrees, unconfirmed := d.subtrees, d.unconfirmed
+	d.subtrees, d.unconfirmed = nil, nil
 	forSubtrees, began := d.copyFor(nil), time.Now()
+	for id, to := range d.servers {
+		if !to.waits() || d.unresponsive.has(id) {
+			continue
+		}
+		m := d.copyFor(to)
+		toServers.start(ctx, func(ctx context.Context) {
+			answer, err := d.sendToServer(ctx, id, m)
+			locked(func() {
+				d.noteAttempt(to, began, answer, err)
+				d.applyServerAnswer(id, to, answer, err)
+			})
+		}, func() {})
+	}
 	if len(subtrees) > 0 && d.multicastAt.IsZero() {
 		d.multicastAt = began
 	}
+	mu.Unlock()
 	for _, subtree := range subtrees {
 		sendToSubtree(unconfirmedSubtree{Unanswered: subtree}, forSubtrees)
 	}
 	for _, sub := range unconfirmed {
 		sendToSubtree(sub, &wire.ServersMessage{Guid: d.message.Guid, App: d.message.App, Recent: []uint64{d.message.Id}})
 	}
-	for id, to := range waiting {
-		calls.Go(func() error {
-			answer, err := d.sendToServer(ctx, id, copies[id])
-			mu.Lock()
-			defer mu.Unlock()
-			d.noteAttempt(to, began, answer, err)
-			d.applyServerAnswer(id, to, answer, err)
-			return nil
-		})
+	toServers.wait()
+	toSubtrees.wait()
+}
+
+// noteSubtree records the result of multicasting m, the message or a query, to sub.
+func (d *delivery) noteSubtree(sub unconfirmedSubtree, m *wire.ServersMessage, r subtreeResult, err error) {
+	switch {
+	case err == nil && len(r.answer.Lacking) <= maxLackingBytes-idspace.Size:
+		d.applySubtreeResult(sub, r)
+	case err == nil && reached(r.answer) > len(r.answer.Lacking)/idspace.Size:
+		// The list of lacking servers is full, so query the subtree again.
+		d.applySubtreeResult(sub, subtreeResult{answer: r.answer, missing: []*wire.Unanswered{sub.Unanswered}})
+	case err == nil: // Few nodes got the message, so send it again.
+		d.subtrees = append(d.subtrees, sub.Unanswered)
+	case errors.Is(err, errNoNodes): // The subtree's nodes may only appear dead.
+		d.unreachable = append(d.unreachable, sub.Unanswered)
+		if sub.before != nil {
+			d.add(sub.before)
+		}
+	case errors.Is(err, overlay.ErrBusy):
+		d.repeat(sub, m)
+	default: // Many nodes may have the message, so only query them.
+		d.unconfirmed = append(d.unconfirmed, sub)
 	}
-	calls.Wait() // always nil
+}
+
+// repeat schedules m, which has not been sent to sub, for the next attempt.
+func (d *delivery) repeat(sub unconfirmedSubtree, m *wire.ServersMessage) {
+	if len(m.Recent) > 0 {
+		d.unconfirmed = append(d.unconfirmed, sub)
+	} else {
+		d.subtrees = append(d.subtrees, sub.Unanswered)
+	}
 }
 
 // applyServerAnswer records the result of sending the message to one server.
