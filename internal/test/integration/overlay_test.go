@@ -126,6 +126,12 @@ var maintenanceDials = []string{"beacon", "record-request", "routed self-probe"}
 // to each, and routes to random keys. None of these operations may open a connection.
 func exercise(o *nodetest.Runtimes, seed, objects, requesters int) {
 	o.T.Helper()
+	exerciseWithAudits(o, seed, objects, requesters, 0)
+}
+
+// exerciseWithAudits is like exercise, but allows maxDials connections for iterative lookups.
+func exerciseWithAudits(o *nodetest.Runtimes, seed, objects, requesters int, maxDials uint64) {
+	o.T.Helper()
 	rng := rand.New(rand.NewPCG(uint64(seed), 3))
 	servers := make([]int, objects)
 	before := dialsByReason(o)
@@ -159,7 +165,7 @@ func exercise(o *nodetest.Runtimes, seed, objects, requesters int) {
 		n -= before[what]
 		if n > 0 {
 			meanwhile[what] = n
-			if !slices.Contains(maintenanceDials, what) {
+			if !slices.Contains(maintenanceDials, what) && (what != "routed locate" || n > maxDials) {
 				o.T.Errorf("%d dials for %s", n, what)
 			}
 		}
@@ -220,24 +226,39 @@ func noSampling() p2p.Config {
 	return cfg
 }
 
+// A private overlay opens no connection for a request. An open one verifies its own position, and
+// the root of about one key in 200, by querying nodes directly.
 func TestOverlayOfManyHosts(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		size := sizetest.Of(16, 32, 100)
-		_, o := simulated(t, size, noSampling())
-		time.Sleep(time.Minute)
-		exercise(o, size, 2*size, 3)
-		if holes := falseHoles(o); len(holes) > 0 {
-			t.Errorf("false holes: %v", holes)
-		}
-		for i := range o.Nodes {
-			o.Nodes[i].Inspect(func(n *node.Node) {
-				if err := n.Check(); err != nil {
-					t.Error(err)
-				}
+	size := sizetest.Of(16, 32, 100)
+	objects := 2 * size
+	for name, maxDials := range map[string]int{"private": 0, "open": objects / 50} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			synctest.Test(t, func(t *testing.T) {
+				cfg := noSampling()
+				cfg.Node.Trusting = name == "private"
+				_, o := simulated(t, size, cfg)
+				time.Sleep(time.Minute)
+				exerciseWithAudits(o, size, objects, 3, uint64(maxDials))
+				checkTables(o)
 			})
-		}
-	})
+		})
+	}
+}
+
+func checkTables(o *nodetest.Runtimes) {
+	o.T.Helper()
+	if holes := falseHoles(o); len(holes) > 0 {
+		o.T.Errorf("false holes: %v", holes)
+	}
+	for i := range o.Nodes {
+		o.Nodes[i].Inspect(func(n *node.Node) {
+			if err := n.Check(); err != nil {
+				o.T.Error(err)
+			}
+		})
+	}
 }
 
 func TestOverlayRespectsLinkLimit(t *testing.T) {
