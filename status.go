@@ -13,9 +13,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+func init() {
+	overlay.Of = func(public any) *overlay.Node { return public.(*Node).overlay }
+}
 
 // Status is a snapshot of a node's state and counters. It is plain data and can be encoded as JSON.
 type Status struct {
@@ -30,8 +35,8 @@ type Status struct {
 	// and serves what it can alone.
 	Isolated bool `json:"isolated"`
 	Private  bool `json:"private"` // peers need a secret, a certificate or an entry in WithAllow
-	// Reachability is "public" if a member with a public address can dial this node, "private" if not,
-	// and "unknown" without such a member.
+	// Reachability is "public" if a member with a public address can dial this node, "private" if
+	// members have failed to dial it through a NAT or firewall, and "unknown" otherwise.
 	Reachability string `json:"reachability"`
 	Relays       []ID   `json:"relays"` // for a client, the routers that also relay streams to it
 	// Connections lists the members that the host is connected to, including non-neighbors.

@@ -72,6 +72,10 @@ type (
 	Inbound = p2p.Inbound
 )
 
+// Of returns the Node behind a *tapestry.Node, for diagnostics that the public API does not have.
+// The root package sets it.
+var Of func(public any) *Node
+
 // IDOf returns the ID of the node on the host p.
 func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
 

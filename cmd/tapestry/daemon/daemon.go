@@ -26,13 +26,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -220,7 +220,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		hosts.AcceptPings(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
-		d.node.Handle(dialback.App, &dialback.Server{NewHost: d.newProbeHost, RouteMTU: routeMTU})
+		overlay.Of(d.node).ServeLegacyDialBacks()
 		err = errors.Join(err, d.openFiles(show))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {

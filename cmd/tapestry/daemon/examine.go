@@ -6,11 +6,8 @@ import (
 	"runtime/metrics"
 	"slices"
 	"strings"
-	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -20,11 +17,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/doctor"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
-	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // maxProbes is the number of neighbors that are asked to dial this node back.
@@ -66,6 +64,10 @@ func (d *Daemon) examinePeriodically(ctx context.Context) {
 func (d *Daemon) hostConditions() []health.Condition {
 	readings := *d.examined.Load()
 	readings.Process = d.process()
+	if len(readings.Members) > 0 { // The node may have changed its mode since the probes.
+		s := d.node.Status()
+		readings.Status.Node.Mode, readings.Status.Node.Reachability = s.Mode, s.Reachability
+	}
 	readings.Status.Node.MaxLinks = d.cfg.MaxLinks
 	return doctor.HostConditions(readings)
 }
@@ -77,7 +79,7 @@ func Machine(cfg config.Config) control.Machine {
 		return m
 	}
 	for _, seed := range quicOnlySeeds(cfg) {
-		if mtu, err := routeMTU(seed); err == nil {
+		if mtu, err := dialback.RouteMTU(seed); err == nil {
 			m.Routes = append(m.Routes, control.Route{Seed: seed.String(), MTU: mtu})
 		}
 	}
@@ -149,36 +151,33 @@ func (d *Daemon) process() control.Process {
 	return p
 }
 
-// probeNeighbors runs the dial-back probe with up to maxProbes neighbors and returns the results of
-// those that respond.
+// probeNeighbors has the node run its reachability probe with up to maxProbes neighbors, and
+// returns the results of those that respond.
 func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
-	results, addrs := []control.Member{}, d.resolvedAddrs(ctx)
-	var mu sync.Mutex
-	var wg sync.WaitGroup
-	for _, p := range d.neighbors(maxProbes) {
-		wg.Go(func() {
-			m, err := dialback.Probe(ctx, d.node, p, addrs)
-			if err != nil {
-				d.log.Debug("doctor", "neighbor", p, "error", err)
-				return
-			}
-			mu.Lock()
-			defer mu.Unlock()
-			results = append(results, m)
-		})
+	results := []control.Member{}
+	reports := overlay.Of(d.node).Examine(ctx, d.neighbors(maxProbes))
+	announced := d.resolvedAddrs(ctx)
+	for p, r := range reports { // unordered: sorted below
+		results = append(results, memberOf(p, r, announced))
 	}
-	wg.Wait()
 	slices.SortFunc(results, func(a, b control.Member) int { return strings.Compare(a.Peer, b.Peer) })
 	return results
 }
 
-// newProbeHost returns a dial-only host with a new identity, for serving a dial-back probe.
-func (d *Daemon) newProbeHost() (host.Host, error) {
-	secured, err := transports.Option(d.cfg.SwarmKeyFile != "")
-	if err != nil {
-		return nil, err
+// memberOf converts the report of p. It keeps the results for the announced addresses that have the
+// observed IP.
+func memberOf(p peer.ID, r dialback.Report, announced []multiaddr.Multiaddr) control.Member {
+	m := control.Member{Peer: p.String(), AheadS: r.Ahead.Seconds(), SeenAs: r.SeenAs, Here: r.Here}
+	if r.Tried != nil {
+		m.Tried = []control.Tried{}
 	}
-	return libp2p.New(privateNetwork(d.secrets.Load().swarm), secured, libp2p.NoListenAddrs, libp2p.DisableMetrics())
+	for _, a := range announced {
+		i := slices.IndexFunc(r.Tried, func(t dialback.Tried) bool { return t.Addr == a.String() })
+		if i >= 0 && addrs.IP(a).String() == r.SeenAs {
+			m.Tried = append(m.Tried, control.Tried(r.Tried[i]))
+		}
+	}
+	return m
 }
 
 // neighbors returns up to limit connected neighbors that are not suspected.
@@ -195,16 +194,11 @@ func (d *Daemon) neighbors(limit int) (all []peer.ID) {
 	return all
 }
 
-// resolvedAddrs returns the host's advertised addresses with DNS names resolved to IP addresses.
-func (d *Daemon) resolvedAddrs(ctx context.Context) (all []string) {
-	for _, a := range d.host.Addrs() {
-		resolved, err := madns.DefaultResolver.Resolve(ctx, a)
-		if err != nil {
-			continue // an unresolvable address cannot be dialed
-		}
-		for _, r := range resolved {
-			all = append(all, r.String())
-		}
+// resolvedAddrs returns the addresses in the node's record, with DNS names resolved.
+func (d *Daemon) resolvedAddrs(ctx context.Context) (all []multiaddr.Multiaddr) {
+	for _, a := range overlay.Of(d.node).Addrs() {
+		resolved, _ := madns.DefaultResolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
+		all = append(all, resolved...)
 	}
 	return all
 }

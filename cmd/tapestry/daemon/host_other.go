@@ -2,20 +2,11 @@
 
 package daemon
 
-import (
-	"errors"
-
-	"github.com/multiformats/go-multiaddr"
-)
-
 // wantBuffer is the UDP send and receive buffer size that quic-go requests, in bytes.
 const wantBuffer = 7 << 20
 
 // udpBuffer always reports a sufficient size, because the check is implemented only for Linux.
 func udpBuffer() (bytes int, err error) { return wantBuffer, nil }
-
-// routeMTU is implemented only for Linux.
-func routeMTU(multiaddr.Multiaddr) (bytes int, err error) { return 0, errors.ErrUnsupported }
 
 // openFiles returns zeros, meaning unknown. It is implemented only for Linux.
 func openFiles() (open, maxOpen int) { return 0, 0 }

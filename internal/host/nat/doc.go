@@ -1,12 +1,14 @@
 // Package nat adapts a node to NATs and firewalls (docs/protocol/membership.md §5.13,
-// docs/adr/0046-nat-traversal.md). The protocols are libp2p's: AutoNAT, circuit relay v2, hole
-// punching (DCUtR), UPnP and NAT-PMP. This package decides when to use them, and with which peers.
+// docs/adr/0046-nat-traversal.md). Except for package dialback, the protocols are libp2p's:
+// circuit relay v2, hole punching (DCUtR), UPnP and NAT-PMP. This package decides when to use them,
+// and with which peers.
 //
 // A member routes for other nodes, so they must be able to dial it. A node that cannot be dialed
 // runs as a client: it connects to a few members, its routers, and appears in no routing table.
 //
 //   - traversal.go: the Traversal, which owns the parts below.
-//   - reachability.go: asking members to dial this host back, and mapping ports if they cannot.
+//   - reachability.go: deciding whether this host can be dialed, and mapping ports if it cannot.
+//   - probe.go: asking members to dial this host back.
 //   - own_addrs.go: the addresses that the node announces.
 //   - relay.go: relaying connections to this node's clients.
 //   - reservations.go: making this node's routers its relays.

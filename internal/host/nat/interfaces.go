@@ -66,7 +66,7 @@ func (t *Traversal) wildcardListeners() []multiaddr.Multiaddr {
 // HostAddrsChanged reports that the host has new addresses. It does not block.
 func (t *Traversal) HostAddrsChanged() {
 	if t.own.readInterfaces(addrs.Local, t.host.Addrs()) {
-		t.reachability.recheck()
+		t.reachability.moved()
 	}
 }
 

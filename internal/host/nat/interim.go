@@ -86,5 +86,5 @@ func (t *Traversal) IsRemote(p peer.ID) bool {
 			return false
 		}
 	}
-	return t.reachability.canHelp(p)
+	return t.reachability.atPublicAddr(p)
 }

@@ -46,7 +46,7 @@ type observation struct {
 	conn string // the connection's ID, which unlike the connection keeps no memory alive
 }
 
-// external holds public addresses that no interface has, but at which a member has reached this
+// external holds addresses that no interface has, but at which a member has reached this
 // host: through a forwarded port, or a cloud provider's one-to-one NAT.
 type external struct {
 	addrs []multiaddr.Multiaddr
@@ -80,11 +80,12 @@ func (t *Traversal) useObservation(p peer.ID) {
 	if !ok {
 		return
 	}
+	t.reachability.observedBy(p)
 	changed := t.own.markObserved(addrs.IP(seen.addr))
 	dialedUs := slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
 		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
 	})
-	if dialedUs && t.cfg.Enabled && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
+	if dialedUs && manet.IsPublicAddr(seen.addr) && t.cfg.Enabled && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
 		changed = t.setExternal(p, t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
 	}
 	if changed {
@@ -121,7 +122,7 @@ func (t *Traversal) listenAddrsAt(ip netip.Addr, port string) (all []multiaddr.M
 // the host already announces a name or a public address of that IP version. They do not replace
 // those from another member that is still connected, because p may lie.
 func (t *Traversal) setExternal(p peer.ID, reached []multiaddr.Multiaddr) (changed bool) {
-	if len(reached) == 0 || !manet.IsPublicAddr(reached[0]) {
+	if len(reached) == 0 {
 		return false
 	}
 	version := reached[0][0].Code()

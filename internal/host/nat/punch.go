@@ -145,7 +145,7 @@ func (p *puncher) dial(ctx context.Context) error {
 // punchAddrs returns this host's public addresses. Those that its routers observe come first.
 func (t *Traversal) punchAddrs() []multiaddr.Multiaddr {
 	var observed []multiaddr.Multiaddr
-	others := t.reachability.allHelpers()
+	others := t.reachability.publicMembers()
 	slices.Sort(others) // The result must not change unless an address does.
 	for _, p := range append(t.reservations.routers(), others...) {
 		if _, a := t.observedConn(p); a != nil {

@@ -31,6 +31,12 @@ func (starOverlay) AddrsChanged()                            {}
 func (starOverlay) SendRecord()                              {}
 func (starOverlay) ReachabilityChanged(network.Reachability) {}
 
+func (starOverlay) ServesDialBack(peer.ID) bool { return false }
+
+func (starOverlay) OpenDialBack(context.Context, peer.ID) (network.Stream, error) {
+	return nil, network.ErrNoConn
+}
+
 func (starOverlay) Responds(c network.Conn, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()

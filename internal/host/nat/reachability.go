@@ -2,7 +2,7 @@ package nat
 
 import (
 	"context"
-	"math/rand/v2"
+	"net/netip"
 	"slices"
 	"sync"
 	"sync/atomic"
@@ -10,27 +10,23 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/libp2p/go-libp2p/p2p/host/autonat"
 	basichost "github.com/libp2p/go-libp2p/p2p/host/basic"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
+	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
-// An AutoNAT server reports a successful dial at once, but a failed one only after 15 s. So a
-// server that is alive and has reported nothing for a few seconds counts as having failed.
 const (
 	// minPause is the shortest time between two probes.
 	minPause = 2 * time.Second
-	// quickTimeout is that time before a join, where a wrong result costs only a later mode change.
+	// quickTimeout bounds the probe before a join, where a wrong result costs only a later mode
+	// change.
 	quickTimeout = 2500 * time.Millisecond
-	probeTimeout = 8 * time.Second
-)
-
-const (
 	// maxHelpers is the number of members that are asked together. One success is enough, so a single
 	// liar cannot make this node a client.
 	maxHelpers = 3
@@ -48,18 +44,35 @@ type detector struct {
 
 	rechecks atomic.Uint32 // number of calls of recheck
 
+	identified broadcast // a peer has reported the address at which it sees this host
+
 	mu       sync.Mutex
 	result   network.Reachability
-	probed   bool // result comes from a probe of this detector
-	forced   bool // the host's reachability was set before it had any peer
-	outdated bool // a probe is needed although there is a result
+	scope    scope                 // of the probe that gave the result; noScope after a move
+	probed   bool                  // result comes from a probe of this detector
+	forced   bool                  // the host's reachability was set before it had any peer
+	outdated bool                  // a probe is needed although there is a result
+	internal bool                  // result is that of a private network
+	mapped   []multiaddr.Multiaddr // the result of mappedAddrs at the latest check
+	// translations holds the addresses at which members have seen this host, and that it does not own.
+	translations    lru.Cache[netip.Addr, bool]
+	translationRate *rate.Limiter // keeps a lying member from causing probes at will
 }
 
-// Reachability returns whether other hosts can dial this one, as far as is known.
+func newDetector(t *Traversal) *detector {
+	translations, _ := lru.New[netip.Addr, bool](maxObservations) // fails only for a size below 1
+	return &detector{Traversal: t, wake: job.NewSignal(), translations: translations, translationRate: rate.NewLimiter(rate.Every(time.Minute), 2)}
+}
+
+// Reachability returns whether other hosts can dial this one, as far as is known. A success within
+// a private network gives no information about the Internet, and is reported as unknown.
 func (t *Traversal) Reachability() network.Reachability {
 	d := t.reachability
 	d.mu.Lock()
 	defer d.mu.Unlock()
+	if d.internal && d.result == network.ReachabilityPublic {
+		return network.ReachabilityUnknown
+	}
 	return d.result
 }
 
@@ -81,16 +94,48 @@ func (t *Traversal) HostReachabilityChanged(r network.Reachability) {
 	d.overlay.ReachabilityChanged(r)
 }
 
-func (d *detector) needsProbe() bool {
+// needsProbe reports whether a probe of scope s can tell anything new.
+func (d *detector) needsProbe(s scope) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Enabled && !d.forced && (!d.probed || d.outdated)
+	return d.cfg.Enabled && !d.forced && (s > d.scope || s == d.scope && d.outdated)
 }
 
 func (d *detector) helperAppeared() {
-	if d.needsProbe() {
+	if d.needsProbe(publicScope) {
 		d.wake.Notify()
 	}
+}
+
+// observedBy requests a probe if the member p sees this host at a new address that it does not own.
+func (d *detector) observedBy(p peer.ID) {
+	if !d.overlay.IsClient(p) && d.addTranslation(p) {
+		d.recheck()
+	}
+}
+
+// addTranslation records the address at which p sees this host, and reports whether it is a new one
+// that the host does not own.
+func (d *detector) addTranslation(p peer.ID) bool {
+	ip := d.seenBy(p)
+	if !d.isTranslated(ip) {
+		return false
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	if _, known := d.translations.Get(ip); known || !d.translationRate.Allow() {
+		return false
+	}
+	d.translations.Add(ip, true)
+	return true
+}
+
+// moved requests a probe of any scope, because the host is in another network.
+func (d *detector) moved() {
+	d.mu.Lock()
+	d.scope = noScope
+	d.mu.Unlock()
+	d.recheck()
 }
 
 func (d *detector) recheck() {
@@ -101,36 +146,62 @@ func (d *detector) recheck() {
 	d.wake.Notify()
 }
 
-// setResult records the result of a probe. It returns false if it wants a second probe first,
-// because a host that was reachable should not leave the overlay over one lost packet.
-func (d *detector) setResult(r network.Reachability, second bool) bool {
+// setResult records the result of a probe, and updates the announced addresses. It returns false if
+// it wants a second probe first, because a host that was reachable should not leave the overlay
+// over one lost packet.
+func (d *detector) setResult(v verdict, second bool) bool {
 	d.mu.Lock()
-	defer d.mu.Unlock()
-	if r == network.ReachabilityPrivate && d.probed && d.result == network.ReachabilityPublic && !second {
+	if v.result == network.ReachabilityPrivate && d.probed && d.result == network.ReachabilityPublic && !second {
+		d.mu.Unlock()
 		return false
 	}
-	d.result, d.probed, d.outdated = r, true, false
-	d.overlay.ReachabilityChanged(r)
+	d.result, d.scope, d.internal = v.result, v.scope, v.scope == privateScope
+	d.probed, d.outdated = true, v.rechecks != d.rechecks.Load()
+	d.overlay.ReachabilityChanged(v.result)
+	d.mu.Unlock()
+	if v.result == network.ReachabilityPrivate {
+		d.own.clearExternal()
+	}
+	d.setExternal(v.by, v.external)
+	d.overlay.AddrsChanged()
 	return true
 }
 
 // WantsQuickProbe reports whether QuickProbe can tell anything new.
-func (t *Traversal) WantsQuickProbe() bool { return t.reachability.needsProbe() }
+func (t *Traversal) WantsQuickProbe() bool { return t.reachability.needsProbe(publicScope) }
 
 // QuickProbe asks a connected seed to dial this host back, so that the node can join in the right
-// mode. A thorough probe follows after the join.
+// mode. After a failure, a thorough probe follows the join.
 func (t *Traversal) QuickProbe(ctx context.Context, seed peer.ID) network.Reachability {
 	d := t.reachability
-	if !d.canHelp(seed) {
+	d.awaitObservation(ctx, seed)
+	helpers, s := d.helpersAmong([]peer.ID{seed})
+	if len(helpers) == 0 || !d.needsProbe(s) {
 		return network.ReachabilityUnknown
 	}
-	r := d.probe(ctx, seed, quickTimeout, nil)
+	d.addTranslation(seed)
+	v := d.probeAll(ctx, helpers, s, quickTimeout)
+	if v.result == network.ReachabilityPublic {
+		d.setResult(v, false)
+	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	if !d.probed {
-		d.result = r
+		d.result = v.result
 	}
-	return r
+	return v.result
+}
+
+// awaitObservation waits until the identify protocol has revealed at which address p sees this
+// host.
+func (d *detector) awaitObservation(ctx context.Context, p peer.ID) {
+	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
+	defer cancel()
+	d.identified.await(ctx, func() bool {
+		served, _ := d.host.Peerstore().GetProtocols(p)
+		observable := d.hasDirectConn(p, func(a multiaddr.Multiaddr) bool { return addrs.Short(a) != "" })
+		return len(served) > 0 && (!observable || d.seenBy(p).IsValid())
+	})
 }
 
 func (d *detector) run() {
@@ -153,7 +224,7 @@ func (d *detector) run() {
 		case <-ctx.Done():
 			return
 		}
-		if !d.needsProbe() || len(d.helpers()) == 0 {
+		if helpers, s := d.helpers(); len(helpers) == 0 || !d.needsProbe(s) {
 			continue
 		}
 		if d.check(ctx) {
@@ -164,35 +235,80 @@ func (d *detector) run() {
 	}
 }
 
-// pause waits between two probes. It ends early, but not before minPause, if a new helper appears
-// or a recheck is requested.
+// pause waits between two probes. It ends early, but not before minPause, if a recheck is requested
+// or all helpers have been replaced.
 func (d *detector) pause(ctx context.Context, length time.Duration) {
-	known, rechecks := d.allHelpers(), d.rechecks.Load()
+	known, _ := d.helpersAmong(d.connectedMembers())
+	rechecks := d.rechecks.Load()
 	for end := time.Now().Add(length); job.Sleep(ctx, minPause) && time.Now().Before(end); {
-		if d.rechecks.Load() != rechecks || slices.ContainsFunc(d.allHelpers(), func(p peer.ID) bool { return !slices.Contains(known, p) }) {
+		current, _ := d.helpersAmong(d.connectedMembers())
+		if d.rechecks.Load() != rechecks || !slices.ContainsFunc(current, func(p peer.ID) bool { return slices.Contains(known, p) }) {
 			return
 		}
 	}
 }
 
-// check probes the host's reachability, and tries port mapping if it is unreachable. It reports
-// whether there is a result.
+// check probes the host's reachability, and tries port mapping if it is unreachable from the
+// Internet. It reports whether there is a result.
 func (d *detector) check(ctx context.Context) bool {
-	r := d.probeAll(ctx)
-	if r != network.ReachabilityUnknown && !d.setResult(r, false) {
-		if r = d.probeAll(ctx); r != network.ReachabilityUnknown {
-			d.setResult(r, true)
+	mapped := d.mappedAddrs()
+	d.mu.Lock()
+	d.mapped = mapped
+	d.mu.Unlock()
+	for second := false; ; second = true {
+		helpers, s := d.helpers()
+		if !d.needsProbe(s) {
+			return false
 		}
+		v := d.probeAll(ctx, helpers, s, dialback.Timeout)
+		if v.result == network.ReachabilityUnknown {
+			return false
+		}
+		if !d.setResult(v, second) {
+			continue
+		}
+		if v.result == network.ReachabilityPrivate && s == publicScope && d.mapPorts(ctx) {
+			d.recheck()
+		}
+		return true
 	}
-	if r != network.ReachabilityPrivate {
-		return r == network.ReachabilityPublic
+}
+
+// Examine asks the given neighbors to dial all ports of this host, and returns the reports of those
+// that respond. If they contradict the current result, the detector probes again.
+func (t *Traversal) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dialback.Report {
+	d := t.reachability
+	members := d.connectedMembers()
+	helpers, s := d.helpersAmong(members)
+	reports := map[peer.ID]dialback.Report{}
+	var v verdict
+	var mu sync.Mutex
+	var probes sync.WaitGroup
+	for _, p := range neighbors {
+		probes.Go(func() {
+			ctx, cancel := context.WithTimeout(ctx, dialback.Timeout)
+			defer cancel()
+			r, _, err := d.request(ctx, p, func(dialback.Tried) bool { return false })
+			if err != nil {
+				logger.Debugw("a neighbor did not dial back", "peer", p, "error", err)
+				return
+			}
+			mu.Lock()
+			defer mu.Unlock()
+			reports[p] = r
+			if slices.Contains(helpers, p) {
+				v = v.merge(d.judge(p, r))
+			}
+		})
 	}
-	d.own.clearExternal()
-	d.overlay.AddrsChanged()
-	if d.mapPorts(ctx) {
+	probes.Wait()
+	d.mu.Lock()
+	contradicted := v.result != network.ReachabilityUnknown && v.result != d.result && s >= d.scope
+	d.mu.Unlock()
+	if contradicted {
 		d.recheck()
 	}
-	return true
+	return reports
 }
 
 // mapPorts asks the local router to forward the listen ports. It reports whether there are new
@@ -224,79 +340,4 @@ func (d *detector) mappedAddrs() (mapped []multiaddr.Multiaddr) {
 		}
 	}
 	return multiaddr.Unique(mapped)
-}
-
-// allHelpers returns the members that can test this host's reachability.
-func (d *detector) allHelpers() []peer.ID {
-	return slices.DeleteFunc(d.host.Network().Peers(), func(p peer.ID) bool {
-		return !d.canHelp(p) || !d.overlay.IsMember(p) || d.overlay.IsClient(p) || !d.serves(p, autonat.AutoNATProto)
-	})
-}
-
-// helpers returns up to maxHelpers random ones.
-func (d *detector) helpers() []peer.ID {
-	all := d.allHelpers()
-	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
-	return all[:min(len(all), maxHelpers)]
-}
-
-// canHelp reports whether this host is connected to p at a public address, without a punched hole.
-func (d *detector) canHelp(p peer.ID) bool {
-	return slices.ContainsFunc(d.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
-		return !isRelayed(c) && !d.paths.followsRelay(c) && manet.IsPublicAddr(c.RemoteMultiaddr())
-	})
-}
-
-func (t *Traversal) serves(p peer.ID, id protocol.ID) bool {
-	supported, err := t.host.Peerstore().SupportsProtocols(p, id)
-	return err == nil && len(supported) > 0
-}
-
-// probeAll asks several helpers at once. If one reaches this host, its address is announced.
-func (d *detector) probeAll(ctx context.Context) network.Reachability {
-	helpers, mapped := d.helpers(), d.mappedAddrs()
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	results := make([]network.Reachability, len(helpers))
-	var probes sync.WaitGroup
-	for i, p := range helpers {
-		probes.Go(func() {
-			if results[i] = d.probe(ctx, p, probeTimeout, mapped); results[i] == network.ReachabilityPublic {
-				cancel()
-			}
-		})
-	}
-	probes.Wait()
-	i := slices.Index(results, network.ReachabilityPublic)
-	switch {
-	case i < 0 && slices.Contains(results, network.ReachabilityPrivate):
-		return network.ReachabilityPrivate
-	case i < 0:
-		return network.ReachabilityUnknown
-	}
-	reached := mapped
-	if seen, ok := d.own.observationOf(helpers[i]); ok && len(mapped) == 0 {
-		reached = d.listenAddrsAt(addrs.IP(seen.addr), "")
-	}
-	if d.setExternal(helpers[i], reached) {
-		d.overlay.AddrsChanged()
-	}
-	return network.ReachabilityPublic
-}
-
-// probe asks p to dial this host back. The server dials the address of the connection, and the
-// ports of the given addresses at that IP address.
-func (d *detector) probe(parent context.Context, p peer.ID, timeout time.Duration, mapped []multiaddr.Multiaddr) network.Reachability {
-	end := time.Now().Add(timeout)
-	ctx, cancel := context.WithDeadline(parent, end)
-	defer cancel()
-	h := &cancelingHost{Host: d.host}
-	err := autonat.NewAutoNATClient(h, func() []multiaddr.Multiaddr { return slices.Concat(mapped, d.DirectAddrs()) }, nil).DialBack(ctx, p)
-	switch {
-	case err == nil:
-		return network.ReachabilityPublic
-	case autonat.IsDialError(err), !time.Now().Before(end) && parent.Err() == nil && h.conn != nil && d.overlay.Responds(h.conn, responseTimeout):
-		return network.ReachabilityPrivate
-	}
-	return network.ReachabilityUnknown
 }

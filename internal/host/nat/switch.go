@@ -65,8 +65,8 @@ func NewSwitch(ctx context.Context, node Node, network string, mode Mode) *Switc
 }
 
 // ReachabilityChanged reports whether the host can be dialed. It never blocks, and must not be
-// called concurrently. Unknown reachability is ignored, because AutoNAT never reaches a result in a
-// private network, where nodes must remain members.
+// called concurrently. Unknown reachability is ignored, because nodes of a private network
+// without NATs are never probed, and must remain members.
 func (s *Switch) ReachabilityChanged(r network.Reachability) {
 	if s.mode != Auto || r == network.ReachabilityUnknown {
 		return

@@ -14,11 +14,12 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/holepunch"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
-// HostOptions enables the parts of NAT traversal that only a host's constructor can: the AutoNAT
-// service and hole punching. Settings that the user has made stay.
+// HostOptions enables the parts of NAT traversal that only a host's constructor can: dial-backs,
+// the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.
 func HostOptions(cfg *libp2p.Config) error {
 	cfg.AutoNATConfig.EnableService = true
 	if cfg.ThrottleInterval == 0 { // The default of 30 requests a minute is too low for a seed.
@@ -27,7 +28,7 @@ func HostOptions(cfg *libp2p.Config) error {
 	if !cfg.EnableHolePunching {
 		cfg.EnableHolePunching, cfg.HolePunchingOptions = true, []holepunch.Option{holepunch.DirectDialTimeout(directDialTimeout)}
 	}
-	return nil
+	return dialback.HostOption(cfg)
 }
 
 // responseTimeout is how long a live host may take to respond to a probe.
@@ -43,6 +44,11 @@ type Overlay interface {
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
 	// Responds reports whether the host at the other end of c responds in time.
 	Responds(c network.Conn, within time.Duration) bool
+	// ServesDialBack reports whether p advertises the dial-back protocol.
+	ServesDialBack(p peer.ID) bool
+	// OpenDialBack opens a stream of that protocol to a connected peer, or else one of
+	// dialback.LegacyApp.
+	OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error)
 	// AddrsChanged reports that Traversal.Addrs may have a new result.
 	AddrsChanged()
 	// SendRecord sends the node's current record to the peers to which it has links.
@@ -85,7 +91,7 @@ func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Tr
 	cfg.Enabled = cfg.Enabled && canUseRelays(h)
 	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs()}
 	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
-	t.reachability = &detector{Traversal: t, wake: job.NewSignal()}
+	t.reachability = newDetector(t)
 	t.reservations = &reservations{Traversal: t, wake: job.NewSignal()}
 	t.roamer = newRoamer(t)
 	return t
@@ -143,6 +149,7 @@ func (t *Traversal) connected(n network.Network, c network.Conn) {
 // Identified handles the result of libp2p's identify protocol. It does not block.
 func (t *Traversal) Identified(ev event.EvtPeerIdentificationCompleted) {
 	t.own.remember(ev)
+	t.reachability.identified.notifyAll()
 	if t.overlay.IsMember(ev.Peer) {
 		t.useObservation(ev.Peer)
 		t.reachability.helperAppeared()

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -22,9 +23,9 @@ const (
 	minSeedIdle = time.Second
 	// reservationTimeout is how long a client's Join waits for its first relay.
 	reservationTimeout = 2 * time.Second
-	// publicSeedTimeout is how long a node looks for a public seed that can test its reachability.
-	publicSeedTimeout = 2 * time.Second
-	maxPublicSeeds    = 3
+	// probeSeedTimeout is how long a node looks for a seed that can test its reachability.
+	probeSeedTimeout = 2 * time.Second
+	maxPublicSeeds   = 3
 )
 
 // Join joins the overlay of the given seeds, of Config.Seeds or of the saved neighbors, or creates
@@ -108,17 +109,26 @@ func (n bootstrapNode) isIdle() (idle bool) {
 	return idle
 }
 
-// isBehindNAT reports whether a seed with a public address has failed to dial this host back.
+// isBehindNAT reports whether a seed has failed to dial this host back.
 func (n bootstrapNode) isBehindNAT(ctx context.Context, seeds []idspace.ID) bool {
 	if n.cfg.Mode != nat.Auto || n.IsClient() || !n.traversal.WantsQuickProbe() {
 		return false
 	}
-	public := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return !slices.ContainsFunc(n.book.Addrs(id), manet.IsPublicAddr) })
-	dialing, cancel := context.WithTimeout(ctx, publicSeedTimeout)
+	dialing, cancel := context.WithTimeout(ctx, probeSeedTimeout)
 	defer cancel()
-	id, ok := n.FirstReachable(dialing, public[:min(len(public), maxPublicSeeds)])
+	id, ok := n.FirstReachable(dialing, n.probeSeeds(seeds))
 	p, _ := n.book.Peer(id)
 	return ok && n.traversal.QuickProbe(ctx, p) == network.ReachabilityPrivate
+}
+
+// probeSeeds returns the seeds to dial for a test of this host's reachability. A private seed
+// counts only if the join has to dial it anyway.
+func (n bootstrapNode) probeSeeds(seeds []idspace.ID) []idspace.ID {
+	if len(seeds) == 1 && slices.ContainsFunc(n.book.Addrs(seeds[0]), func(a multiaddr.Multiaddr) bool { return !manet.IsIPLoopback(a) }) {
+		return seeds
+	}
+	public := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return !slices.ContainsFunc(n.book.Addrs(id), manet.IsPublicAddr) })
+	return public[:min(len(public), maxPublicSeeds)]
 }
 
 // UpdateSeeds implements bootstrap.Node.

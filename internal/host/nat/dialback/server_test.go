@@ -15,9 +15,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/transport"
 	"github.com/multiformats/go-multiaddr"
-
-	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
 // The requester's open and closed addresses, and an address of a third party.
@@ -66,29 +63,29 @@ func (fakeTransport) Dial(_ context.Context, a multiaddr.Multiaddr, _ peer.ID) (
 }
 
 func TestServerResponses(t *testing.T) {
-	srv := &Server{
-		NewHost:  func() (host.Host, error) { return fakeHost{}, nil },
-		RouteMTU: func(multiaddr.Multiaddr) (int, error) { return 1280, nil },
-	}
-	probe := func() (tried []control.Tried, err error) {
+	srv := newServer(func() (host.Host, error) { return fakeHost{}, nil })
+	srv.mtu = func(multiaddr.Multiaddr) (int, error) { return 1280, nil }
+	probe := func() (tried []Tried, err error) {
 		s := &fakeStream{request: strings.NewReader(`["` + openAddr + `","` + foreignAddr + `","` + closedAddr + `"]`)}
-		srv.Stream(t.Context(), tapestry.GUID{}, s)
+		srv.ServeLegacy(t.Context(), s)
 		dec := json.NewDecoder(strings.NewReader(s.response.String()))
 		var hello greeting
 		if err := dec.Decode(&hello); err != nil || hello.SeenAs != "192.0.2.7" || hello.Time.IsZero() {
 			t.Fatalf("greeting %+v, %v", hello, err)
 		}
 		err = dec.Decode(&tried)
+		slices.SortFunc(tried, func(a, b Tried) int { return strings.Compare(a.Addr, b.Addr) })
 		return tried, err
 	}
 
-	want := []control.Tried{{Addr: openAddr}, {Addr: closedAddr, Failure: "timeout", MTU: 1280}}
+	want := []Tried{{Addr: openAddr}, {Addr: closedAddr, Failure: "timeout", MTU: 1280}}
 	if got, err := probe(); err != nil || !slices.Equal(got, want) {
 		t.Errorf("idle server: %+v, %v; want %+v", got, err, want)
 	}
 
-	srv.busy.Lock()
-	defer srv.busy.Unlock()
+	for range maxPeerProbes {
+		srv.acquire("requester")
+	}
 	if got, err := probe(); !errors.Is(err, io.EOF) {
 		t.Errorf("busy server: %+v, %v; want only the greeting", got, err)
 	}

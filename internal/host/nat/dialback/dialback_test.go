@@ -6,7 +6,6 @@ import (
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
 // A requester must not be able to direct dials at third parties.
@@ -17,19 +16,19 @@ func TestServerDialsOnlyRequesterIP(t *testing.T) {
 		"/ip4/192.0.2.7/tcp/4160", "/ip6/::ffff:192.0.2.7/tcp/4161",
 	}
 	requester := ipOf(multiaddr.StringCast("/ip4/192.0.2.7/udp/31000/quic-v1"))
-	if got := fmt.Sprint(withIP(addrs, requester)); got != "[/ip4/192.0.2.7/udp/4160/quic-v1 /ip4/192.0.2.7/tcp/4160 /ip6/::ffff:192.0.2.7/tcp/4161]" {
+	if got := fmt.Sprint(targetsOf(addrs, requester, false)); got != "[/ip4/192.0.2.7/udp/4160/quic-v1 /ip4/192.0.2.7/tcp/4160 /ip6/::ffff:192.0.2.7/tcp/4161]" {
 		t.Errorf("dials %s", got)
 	}
 	if ip := ipOf(multiaddr.StringCast(relay)); ip != nil {
 		t.Errorf("a node behind a relay has the relay's address %v", ip)
 	}
-	if got := withIP(addrs, nil); len(got) > 0 {
+	if got := targetsOf(addrs, nil, false); len(got) > 0 {
 		t.Errorf("dials %v for a node without an address", got)
 	}
 	for range 2 * maxDials {
 		addrs = append(addrs, addrs[0])
 	}
-	if got := withIP(addrs, requester); len(got) != maxDials {
+	if got := targetsOf(addrs, requester, false); len(got) != maxDials {
 		t.Errorf("dials %d addresses, want %d", len(got), maxDials)
 	}
 }
@@ -56,9 +55,16 @@ func TestCheckResponse(t *testing.T) {
 		{"192.0.2.7", asked[0], true}, {"2001:db8::7", asked[0], true}, {"", asked[0], true},
 		{"192.0.2.7; reboot", asked[0], false}, {"fe80::1%x;reboot", asked[0], false}, {"192.0.2.7", "TCP 1 -j ACCEPT; reboot", false}, {"192.0.2.7", "/ip4/192.0.2.7/tcp/22", false},
 	} {
-		err := checkResponse(control.Member{SeenAs: c.seen, Tried: []control.Tried{{Addr: c.tried}}}, asked)
+		err := checkResponse(Report{SeenAs: c.seen, Tried: []Tried{{Addr: c.tried}}}, asked)
 		if (err == nil) != c.right {
 			t.Errorf("seen as %q, tried %q: %v", c.seen, c.tried, err)
 		}
+	}
+}
+
+func TestTargetsInPrivateNetwork(t *testing.T) {
+	addrs := []string{"/ip4/10.0.0.1/tcp/1", "/ip4/10.244.0.5/tcp/1", "/ip4/127.0.0.1/tcp/1", "/ip6/fe80::1/tcp/1", "/ip4/11.0.0.1/tcp/1", "/ip4/0.0.0.0/tcp/1"}
+	if got := targetsOf(addrs, ipOf(multiaddr.StringCast(addrs[0])), true); fmt.Sprint(got) != fmt.Sprint(addrs[:2]) {
+		t.Errorf("dials %v", got)
 	}
 }

@@ -12,43 +12,58 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/peer"
-
-	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
-// Probe asks the neighbor p for its clock and for this node's observed IP address, and to dial
-// this node at addrs.
-func Probe(ctx context.Context, node *tapestry.Node, p peer.ID, addrs []string) (m control.Member, err error) {
-	ctx, cancel := context.WithTimeout(ctx, probeTimeout)
-	defer cancel()
-	s, err := node.OpenStreamTo(ctx, peer.AddrInfo{ID: p}, tapestry.GUID{}, App)
-	if err != nil {
-		return m, err
-	}
+// A Report is the result of a probe: how one peer sees this host.
+type Report struct {
+	Ahead  time.Duration // minimum offset of the peer's clock from this host's
+	SeenAs string        // this host's IP address as the peer observes it; empty through a relay
+	Here   bool          // the peer runs on this host, so its dials bypass the firewall
+	Tried  []Tried       // nil if the peer was too busy to dial
+}
+
+// Tried is the result of dialing an address.
+type Tried struct {
+	Addr    string `json:"addr"`
+	Failure string `json:"failure,omitempty"` // empty if the dial succeeded
+	MTU     int    `json:"mtu,omitempty"`     // path MTU in bytes after a failure; 0 if unknown
+}
+
+// Request asks the peer of s to dial this host at addrs, and resets s. It returns early if enough
+// accepts a result. With an error, the report holds the valid responses received so far.
+func Request(ctx context.Context, s network.Stream, addrs []string, enough func(Tried) bool) (Report, error) {
 	defer s.Reset()
 	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	sent := time.Now()
 	if err := json.NewEncoder(s).Encode(addrs); err != nil {
-		return m, err
+		return Report{}, err
 	}
 	dec := json.NewDecoder(io.LimitReader(s, maxMessageSize))
 	var hello greeting
 	if err := dec.Decode(&hello); err != nil {
-		return m, err
+		return Report{}, err
 	}
-	m = control.Member{Peer: p.String(), AheadS: clockOffset(hello.Time, sent, time.Now()).Seconds(), SeenAs: hello.SeenAs, Here: isLocal(s.Conn())}
-	// A server that is busy with another probe closes the stream after the greeting.
-	if err := dec.Decode(&m.Tried); err != nil && !errors.Is(err, io.EOF) {
-		return m, err
+	r := Report{Ahead: clockOffset(hello.Time, sent, time.Now()), SeenAs: hello.SeenAs, Here: isLocal(s.Conn())}
+	var err error
+	for err == nil && !slices.ContainsFunc(r.Tried, enough) {
+		var more []Tried
+		err = dec.Decode(&more)
+		if err == nil && more != nil {
+			r.Tried = append(more, r.Tried...)
+		}
 	}
-	return m, checkResponse(m, addrs)
+	if invalid := checkResponse(r, addrs); invalid != nil {
+		return Report{}, invalid
+	}
+	if errors.Is(err, io.EOF) {
+		return r, nil
+	}
+	return r, err
 }
 
 // checkResponse rejects responses that an honest server cannot send. This prevents command
 // injection: parts of the response appear in commands that doctor suggests, some with sudo.
-func checkResponse(m control.Member, requested []string) error {
+func checkResponse(m Report, requested []string) error {
 	if ip, err := netip.ParseAddr(m.SeenAs); (err != nil || ip.Zone() != "") && m.SeenAs != "" { // an IPv6 zone can hold arbitrary text
 		return fmt.Errorf("observed address %q is not an IP address", m.SeenAs)
 	}

@@ -1,0 +1,93 @@
+package p2p
+
+import (
+	"context"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// dialBackProtocol returns the protocol ID of reachability probes. A stream begins with the hello
+// of a direct stream, because the requester may not have joined yet.
+func (n *Node) dialBackProtocol() protocol.ID {
+	return protocol.ID("/tapestry/" + n.cfg.Network + "/dialback/1.0.0")
+}
+
+// serveDialBacks serves reachability probes until the node closes, if the host can.
+func (n *Node) serveDialBacks() {
+	srv := dialback.ServerOf(n.host)
+	if srv == nil {
+		return
+	}
+	n.host.SetStreamHandler(n.dialBackProtocol(), func(s network.Stream) {
+		if !n.jobs.Enter() {
+			s.Reset()
+			return
+		}
+		defer n.jobs.Leave()
+		defer context.AfterFunc(n.jobs.Context(), func() { s.Reset() })()
+		if !n.admitsDialBack(s) {
+			s.Reset()
+			return
+		}
+		srv.Serve(n.jobs.Context(), s)
+	})
+	n.jobs.Go(func() {
+		<-n.jobs.Done()
+		n.host.RemoveStreamHandler(n.dialBackProtocol())
+	})
+}
+
+// admitsDialBack reads the hello of s, and reports whether its sender may join this overlay.
+func (n *Node) admitsDialBack(s network.Stream) bool {
+	p := s.Conn().RemotePeer()
+	if !n.cfg.allows(p) || limits.Reserve(s) != nil {
+		return false
+	}
+	s.SetReadDeadline(time.Now().Add(helloTimeout))
+	hello, err := readBodyHello(s)
+	return err == nil && n.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
+}
+
+// ServeLegacyDialBacks serves the probes of older daemons. Only a daemon calls it, because their
+// application ID is not reserved.
+func (n *Node) ServeLegacyDialBacks() {
+	if srv := dialback.ServerOf(n.host); srv != nil {
+		n.Handle(dialback.LegacyApp, Handler{Stream: func(ctx context.Context, _ idspace.ID, s network.Stream) { srv.ServeLegacy(ctx, s) }})
+	}
+}
+
+// Examine has neighbors dial this host back. See nat.Traversal.Examine.
+func (n *Node) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dialback.Report {
+	return n.traversal.Examine(ctx, neighbors)
+}
+
+// ServesDialBack implements nat.Overlay.
+func (n natOverlay) ServesDialBack(p peer.ID) bool {
+	served, _ := n.host.Peerstore().SupportsProtocols(p, n.dialBackProtocol())
+	return len(served) > 0
+}
+
+// OpenDialBack implements nat.Overlay.
+func (n natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error) {
+	proto, app := n.dialBackProtocol(), ""
+	if !n.ServesDialBack(p) {
+		proto, app = n.bodyProtocol, dialback.LegacyApp
+	}
+	s, err := n.conns.openStream(ctx, p, proto)
+	if err != nil {
+		return nil, err
+	}
+	if err := writeBodyHello(s, n.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
+		s.Reset()
+		return nil, err
+	}
+	return s, nil
+}
