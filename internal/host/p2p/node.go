@@ -156,6 +156,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.Handle(reverseApp, Handler{Deliver: n.handleReverse})
 	n.Handle(messageStreamApp, Handler{Session: n.serveMessageStream})
 	n.traversal.Start()
+	n.serveDialBacks()
 	n.jobs.Go(n.loop.run)
 	n.jobs.Go(n.watchHost)
 	n.jobs.Go(n.bootstrap.Run)
