@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -24,7 +25,8 @@ func (c *cli) nodes() *cobra.Command {
 		Use:   "nodes",
 		Short: "List all nodes of the overlay and their attributes",
 		Long: `List all nodes with their address, host name, version, zone, mode and --attribute values. Exits
-with 4 if some did not respond.`,
+with 4 if some did not respond. Warns if this node is cut off from the overlay, or if the list lacks
+one of its neighbors.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
@@ -113,16 +115,42 @@ func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.Node
 		if err == nil {
 			err = show(list.Nodes)
 		}
-		switch {
-		case err != nil:
+		if err != nil {
 			return err
-		case !q.watch:
+		}
+		status, _ := client.Status(cmd.Context(), control.StatusRequest{}) // The list stands without it.
+		if why := q.whyIncomplete(list, status.Node); why != "" {
+			fmt.Fprintln(c.Err, "warning: the list is incomplete:", termui.Escape(why))
+		}
+		if !q.watch {
 			return missingParts(list)
 		}
 		if !job.Sleep(cmd.Context(), watchInterval) {
 			return context.Cause(cmd.Context())
 		}
 	}
+}
+
+// whyIncomplete returns the evidence that list omits nodes, unless the command's error reports it.
+func (q *nodesOptions) whyIncomplete(list tapestry.NodeList, s tapestry.Status) string {
+	if err := missingParts(list); err != nil {
+		if q.watch {
+			return err.Error()
+		}
+		return ""
+	}
+	for _, c := range s.Conditions {
+		if c.Kind == "isolated" || c.Kind == "cut_off" || c.Kind == "alone" {
+			return c.Text
+		}
+	}
+	for _, nb := range s.Neighbors {
+		listed := slices.ContainsFunc(list.Nodes, func(n tapestry.NodeInfo) bool { return n.ID == nb.ID })
+		if !listed && strings.HasPrefix(nb.ID.String(), strings.ToLower(q.prefix)) {
+			return "it lacks the neighbor " + nb.ID.String()
+		}
+	}
+	return ""
 }
 
 func missingParts(list tapestry.NodeList) error {
