@@ -4,12 +4,14 @@ import (
 	"bytes"
 	"context"
 	"slices"
+	"sync"
 	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -24,14 +26,15 @@ const (
 // savedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
 // that restarts without seeds and with stale neighbors would start an overlay of its own.
 type savedNeighbors struct {
-	fromLastRun bool        // the previous run has saved neighbors
-	met         atomic.Bool // this run has had a neighbor
-	changed     job.Signal  // a neighbor has appeared or has a new record
-	last        atomic.Pointer[[]*wire.SignedRecord]
+	ofLastRun []idspace.ID // the neighbors that the previous run has saved
+	awaited   sync.Once    // see AwaitSavedNeighbors
+	met       atomic.Bool  // this run has had a neighbor
+	changed   job.Signal   // a neighbor has appeared or has a new record
+	last      atomic.Pointer[[]*wire.SignedRecord]
 }
 
 // HadNeighbors reports whether the previous run of this node has saved neighbors.
-func (n *Node) HadNeighbors() bool { return n.neighbors.fromLastRun }
+func (n *Node) HadNeighbors() bool { return len(n.neighbors.ofLastRun) > 0 }
 
 // overlayConditions reports whether a node that has joined is outside its overlay.
 func (l *loop) overlayConditions() []health.Condition {
@@ -40,7 +43,7 @@ func (l *loop) overlayConditions() []health.Condition {
 		return nil
 	case l.CutOff() && len(l.uses) > 0:
 		return []health.Condition{cutOffCondition}
-	case l.neighbors.fromLastRun && !l.neighbors.met.Load() && len(l.uses) == 0:
+	case l.HadNeighbors() && !l.neighbors.met.Load() && len(l.uses) == 0:
 		return []health.Condition{{
 			Kind: "alone", Severity: health.Warning,
 			Text: "this node runs alone: it has reached none of its former neighbors since it started",

@@ -252,7 +252,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if err != nil {
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
-	n.neighbors.fromLastRun = len(neighbors) > 0
+	n.neighbors.ofLastRun = neighbors
 	former := n.loadSurroundings()
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
