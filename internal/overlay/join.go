@@ -152,6 +152,7 @@ func (n *Node) becomeReady() {
 		return
 	}
 	n.Spawn(func(context.Context) {
+		n.AwaitSavedNeighbors()
 		n.SaveNeighbors()
 		activate()
 	})
