@@ -165,7 +165,7 @@ func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
 }
 
 // memberOf converts the report of p. It keeps the results for the announced addresses that have the
-// observed IP.
+// observed IP, or at which p has reached this host nevertheless, as it can a pod.
 func memberOf(p peer.ID, r dialback.Report, announced []multiaddr.Multiaddr) control.Member {
 	m := control.Member{Peer: p.String(), AheadS: r.Ahead.Seconds(), SeenAs: r.SeenAs, Here: r.Here}
 	if r.Tried != nil {
@@ -173,7 +173,7 @@ func memberOf(p peer.ID, r dialback.Report, announced []multiaddr.Multiaddr) con
 	}
 	for _, a := range announced {
 		i := slices.IndexFunc(r.Tried, func(t dialback.Tried) bool { return t.Addr == a.String() })
-		if i >= 0 && addrs.IP(a).String() == r.SeenAs {
+		if i >= 0 && (addrs.IP(a).String() == r.SeenAs || r.Tried[i].Failure == "") {
 			m.Tried = append(m.Tried, control.Tried(r.Tried[i]))
 		}
 	}
