@@ -1,4 +1,4 @@
-.PHONY: check test bench compare gen demo long fuzz release
+.PHONY: check test bench compare compare-churn gen demo long fuzz release
 
 check: ; @.ci/run format vet staticcheck generated test
 test: ; go test ./...
@@ -8,6 +8,13 @@ bench: ; go test -run '^$$' -bench . -benchmem ./...
 compare:
 	@cd bench && for hosts in $(or $(HOSTS),100); do for seed in $(or $(SEED),1); do \
 		go test -run '^TestCompare$$/$(ONLY)' -count 1 -timeout 0 -args -hosts $$hosts -seed $$seed || exit; \
+	done; done
+	@$(MAKE) --no-print-directory compare-churn
+# The part of compare with churn and slow links.
+compare-churn:
+	@cd bench && for seed in $(or $(SEED),1); do for flags in '' '-hosts 64 -churn.session 10m -churn.warmup 4m -churn.for 4m30s' \
+		'-churn.kbit 256' '-churn.kbit 256 -churn.queue 1s' '-churn.kbit 256 -churn.session 0 -churn.warmup 1m -churn.for 1m'; do \
+		go test -run '^TestChurn$$/$(ONLY)' -count 1 -timeout 0 -args -hosts 32 -churn.for 8m30s -seed $$seed $$flags || exit; \
 	done; done
 gen: ; go generate ./...
 demo: ; go run ./cmd/tapestry demo

@@ -71,6 +71,8 @@ type NeighborEvent struct {
 	Network string
 	ID      ID
 	Peer    peer.ID
+	// Closed means that the neighbor has reported a call of [Node.Close], so it has not crashed.
+	Closed bool `json:",omitempty"`
 }
 
 const (
@@ -156,7 +158,7 @@ func isPublic(ev env.Event) bool {
 
 func (n *Node) neighborEvent(id ID) NeighborEvent {
 	p, _ := n.overlay.PeerInfo(id)
-	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p}
+	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p, Closed: n.overlay.HasClosed(id)}
 }
 
 // mapOf converts a list of alternating names and values to a map.

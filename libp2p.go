@@ -2,6 +2,7 @@ package tapestry
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -15,6 +16,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multihash"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -111,7 +113,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			sent++
 			return sent != count
 		}
-		for replica, err := range r.node.LocateObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp, All()) {
+		for replica, err := range r.locateProviders(ctx, GUIDFromMultihash(c.Hash())) {
 			if err != nil {
 				break // The interface cannot report errors; the caller sees the closed channel.
 			}
@@ -129,6 +131,22 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 		}
 	}()
 	return found
+}
+
+// locateProviders is like LocateObject, but waits while this node's link is congested.
+func (r *Routing) locateProviders(ctx context.Context, g GUID) iter.Seq2[Replica, error] {
+	return func(yield func(Replica, error) bool) {
+		backoff := job.Backoff{Min: 100 * time.Millisecond, Max: time.Second}
+		for busy := true; busy; {
+			busy = false
+			for replica, err := range r.node.LocateObject(ctx, g, ProvidersApp, All()) {
+				busy = errors.Is(err, ErrBusy) && job.Sleep(ctx, job.Jitter(backoff.Next()))
+				if !busy && !yield(replica, err) {
+					return
+				}
+			}
+		}
+	}
 }
 
 // remember adds a peer's addresses to the peerstore, so that callers can dial it by ID as they can

@@ -194,8 +194,9 @@ func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.
 // The exception is a call into a stalled datastore: Close cancels its context, and waits about a
 // second for it. A node from [Open] waits until its datastore has closed and its directory is free.
 //
-// Close spends up to half a second on releasing the node's leaderships, but does not notify the
-// overlay: the neighbors treat the node as failed. [Node.Shutdown] stops a node gracefully.
+// Close spends up to half a second on releasing the node's leaderships, and as long on telling
+// its neighbors that it stops on purpose. They treat the node as failed, but do not search for it;
+// see [NeighborEvent]. [Node.Shutdown] stops a node gracefully.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
 		n.closeErr = n.services.Close()

@@ -289,8 +289,8 @@ func WithLimits(l Limits) Option {
 //
 // It sets a resource manager with capacity for the links, and a connection manager that keeps them
 // open. libp2p's default of 8 connections per IPv4 address is too low for nodes that share a host
-// or a gateway. It also lets the node redial lost neighbors every few seconds, even after long runs
-// of failures, so that it recovers quickly from an outage.
+// or a gateway. It also keeps libp2p from blocking dials after long runs of failures, so that the
+// node recovers quickly from an outage.
 //
 // It also turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed,
 // and if not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off.
@@ -320,7 +320,7 @@ type Mode uint8
 
 // The values of Mode.
 const (
-	// ModeAuto selects client mode while AutoNAT reports that the host cannot be dialed, and server
+	// ModeAuto selects client mode while members report that the host cannot be dialed, and server
 	// mode otherwise. That includes hosts of unknown reachability, as in a private network.
 	ModeAuto Mode = iota
 	ModeServer

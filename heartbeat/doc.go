@@ -17,6 +17,7 @@
 //   - A neighbor that routing correctness depends on is declared dead only if indirect probes fail
 //     too (indirect.go, docs/adr/0015-links-are-not-transitive.md).
 //   - A node that suspects several neighbors in quick succession alerts the rest (alarm.go).
+//   - A link that is only slow gets more time, and no repeated beacons (transport.go).
 //   - A node that is slow itself lengthens its timeouts (health.go).
 //   - The beacon period adapts to the failure rate, and other traffic substitutes for beacons
 //     (tune.go, docs/adr/0009-adaptive-beacons.md). A new node starts from its neighbors'

@@ -59,6 +59,7 @@ type watch struct {
 	first      sentBeacon   // first beacon of the series
 	more       []sentBeacon // later beacons; a response to any of them ends the series
 	evidence   *evidence    // other nodes' reports and indirect probes; nil if none
+	conn       env.Conn     // the state of the link at the latest beacon or timeout
 	timeoutDue mono.Time    // when the latest beacon times out
 
 	due             mono.Time     // time of the next routine beacon
@@ -126,7 +127,11 @@ func (m *Monitor) Start(e env.Env) {
 // tables, unless it is a client. OnJoin also closes the links that only the peer uses. Such links
 // remain from before this node last left the overlay, and their peers have been told that it left.
 func (m *Monitor) OnJoin(e env.Env, j *env.JoinRequest) {
+	resumes := m.open && m.client == j.Client
 	m.open, m.client = true, j.Client
+	if resumes {
+		return
+	}
 	for _, l := range slices.Clone(m.links.All()) {
 		if l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE {
 			m.closeLink(e, l.ID)

@@ -80,6 +80,9 @@ func (m *Monitor) dropBackpointer(e env.Env, l *links.Link) {
 func (m *Monitor) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 	if w := m.watches.Find(x.Peer); w != nil && w.seq != 0 {
 		w.first = sentBeacon{w.seq, e.Now()}
+		if c := e.Conn(x.Peer); c.Holds(w.conn) {
+			w.conn = c
+		}
 		w.setTimeout(e, m.beaconTimeout(x.Peer, w))
 	}
 }

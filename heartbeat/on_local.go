@@ -1,6 +1,8 @@
 package heartbeat
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -23,7 +25,7 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	w.probes = append(w.probes, *p)
 	if w.seq == 0 {
 		w.tries = 0
-	} else if p.Use == wire.Use_USE_NONE {
+	} else if p.Use == wire.Use_USE_NONE && e.Conn(p.Peer).State != env.Queued {
 		return // a beacon is already in flight, and will produce the result
 	}
 	m.sendBeacon(e, p.Peer, w)
@@ -141,11 +143,19 @@ func (m *Monitor) OnUnheard(e env.Env, x *env.Unheard) {
 
 // OnLinkClosed suspects and probes a neighbor whose connection has closed.
 func (m *Monitor) OnLinkClosed(e env.Env, x *env.LinkClosed) {
-	if m.links.Linked(x.Peer) {
-		m.watch(x.Peer).closed = true
-		m.suspectAndProbe(e, x.Peer)
+	l := m.links.Link(x.Peer)
+	if l == nil {
+		return
 	}
+	if l.Mine != wire.Use_USE_NONE || l.Client || e.Now().Sub(l.Heard) < idleTimeout {
+		m.watch(x.Peer).closed = true
+	}
+	m.suspectAndProbe(e, x.Peer)
 }
+
+// idleTimeout is the silence after which a transport gives up a connection. A peer that has been
+// silent for so long is dialed only if this node uses it. Otherwise that is up to the peer.
+const idleTimeout = 30 * time.Second
 
 // suspectAndProbe suspects a neighbor and starts a series, unless one is already in progress.
 func (m *Monitor) suspectAndProbe(e env.Env, id idspace.ID) {

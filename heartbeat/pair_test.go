@@ -40,8 +40,8 @@ func (s *side) Send(_ idspace.ID, m wire.Message) {
 	s.out = append(s.out, m)
 }
 
-func (s *side) SendDial(to idspace.ID, m wire.Message) { s.Send(to, m) }
-func (s *side) Post(env.Local)                         {}
+func (s *side) SendDial(to idspace.ID, m wire.Message, _ env.Priority) { s.Send(to, m) }
+func (s *side) Post(env.Local)                                         {}
 
 func (s *side) Emit(ev env.Event) {
 	if u, ok := ev.(*env.LinkUsed); ok && u.Theirs == wire.Use_USE_NONE {

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -28,9 +29,9 @@ func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
 	w.Env.Send(to, m)
 }
 
-func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	w.note(to, m)
-	w.Env.SendDial(to, m)
+	w.Env.SendDial(to, m, env.Required)
 }
 
 func (w *recordingEnv) note(to idspace.ID, m wire.Message) {

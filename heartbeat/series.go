@@ -77,10 +77,11 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 		b.Coord = m.links.Coord() // omitted from retries, whose target is probably dead
 	}
 	if w.closed || len(w.probes) > 0 {
-		e.SendDial(id, b)
+		e.SendDial(id, b, w.dialPriority())
 	} else {
 		e.Send(id, b)
 	}
+	w.conn = e.Conn(id)
 	w.setTimeout(e, m.beaconTimeout(id, w)+m.helperTimeout(w))
 }
 
@@ -170,6 +171,9 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	}
 	m.noteLag(e, w)
 	m.suspect(e, id)
+	if m.awaitTransport(e, w) {
+		return
+	}
 	if m.mayGiveUp(e, id, w) {
 		m.giveUp(e, id, w)
 		return
@@ -177,7 +181,7 @@ func (m *Monitor) onBeaconTimeout(e env.Env, id idspace.ID) {
 	if w.tries == m.seriesLength(id, w)-1 {
 		m.probeIndirectly(e, id, w)
 	}
-	m.sendBeacon(e, id, w)
+	m.retry(e, w)
 }
 
 // mayGiveUp reports whether peer id has left enough beacons unanswered, and nothing suggests that

@@ -43,7 +43,7 @@ func newFixture() *fixture {
 	return w
 }
 
-func (w *fixture) SendDial(to idspace.ID, m wire.Message) { w.Send(to, m) }
+func (w *fixture) SendDial(to idspace.ID, m wire.Message, _ env.Priority) { w.Send(to, m) }
 
 func (w *fixture) Send(to idspace.ID, m wire.Message) {
 	b, ok := m.(*wire.Beacon)

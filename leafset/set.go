@@ -43,6 +43,9 @@ func New(self idspace.ID, perSide int) *Set {
 	return &Set{self: self, perSide: perSide}
 }
 
+// PerSide returns the capacity of each side.
+func (s *Set) PerSide() int { return s.perSide }
+
 // CW returns the members clockwise from self (increasing IDs), closest first. The caller must not
 // retain or modify the slice.
 func (s *Set) CW() []idspace.ID { return s.cw }

@@ -56,7 +56,7 @@ func (l *Locator) onGatherTimer(e env.Env, a *lookup) {
 	switch {
 	case a.phase == gathering:
 		l.measure(e, a)
-	case len(a.found) == 0:
+	case len(a.found) == 0 && !e.Congested():
 		l.startOrContinueFallback(e, a)
 	}
 }
@@ -66,6 +66,10 @@ func (l *Locator) onGatherTimer(e env.Env, a *lookup) {
 func (l *Locator) onRetry(e env.Env, call env.Call) {
 	q, ok := l.queries[call]
 	if !ok || q.near {
+		return
+	}
+	if e.Congested() && e.Now().Sub(q.lookup.started) < 2*l.cfg.Retry { // The query is probably on its way.
+		l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
 		return
 	}
 	if len(q.lookup.found) == 0 {

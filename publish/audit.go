@@ -22,6 +22,9 @@ const (
 	auditInterval   = 50 * time.Millisecond
 	recheckDelay    = time.Second // delay of a repeat audit that is urgent; see OnSurveyed
 
+	// maxAuditDeferral is how long an audit waits for the end of congestion, which is the more likely
+	// cause of a late acknowledgement.
+	maxAuditDeferral = 30 * time.Second
 	// minHolders is the number of nodes closest to a key that an audit must find holding the pointer.
 	// Such an audit result substitutes for the root's acknowledgement.
 	minHolders = 2
@@ -103,6 +106,9 @@ func (p *Publisher) armAudit(e env.Env) {
 
 // onAuditTimer starts the next due audit, skipping objects that are no longer served.
 func (p *Publisher) onAuditTimer(e env.Env) {
+	if e.Congested() && len(p.audits) > 0 && e.Now().Sub(p.audits[0].due) < maxAuditDeferral {
+		p.nextAudit = e.Now().Add(recheckDelay)
+	}
 	for len(p.audits) > 0 && max(p.audits[0].due, p.nextAudit) <= e.Now() {
 		l := p.audits[0]
 		p.audits = slices.Delete(p.audits, 0, 1)

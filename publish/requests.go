@@ -187,7 +187,14 @@ func (p *Publisher) onRetry(e env.Env, call env.Call) {
 		p.countWithdrawn(e, a.pub)
 		return
 	}
-	p.auditUnansweredRoots(e, a.pub)
+	if e.Congested() && a.tries == 1 { // The request is probably still on its way.
+		a.tries++
+		p.awaitReply(e, call, a)
+		return
+	}
+	if !e.Congested() || a.tries > maxRetryDoublings {
+		p.auditUnansweredRoots(e, a.pub)
+	}
 	p.request(e, a)
 }
 

@@ -37,7 +37,7 @@ func (s *sink) Send(to idspace.ID, m wire.Message) {
 		s.frame, _ = wire.AppendFrame(s.frame[:0], m)
 	}
 }
-func (s *sink) SendDial(idspace.ID, wire.Message)                      {}
+func (s *sink) SendDial(idspace.ID, wire.Message, env.Priority)        {}
 func (s *sink) Post(env.Local)                                         {}
 func (s *sink) Deliver(env.Delivery)                                   {}
 func (s *sink) Emit(env.Event)                                         {}
@@ -156,3 +156,6 @@ func BenchmarkNear(b *testing.B) {
 		}
 	}
 }
+
+func (*sink) Conn(idspace.ID) env.Conn { return env.Conn{} }
+func (*sink) Congested() bool          { return false }

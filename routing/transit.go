@@ -123,7 +123,7 @@ func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 	}
 	timeout := t.backOff(r.links.Timeout(hop.To))
 	if t.dial > 0 {
-		e.SendDial(hop.To, out)
+		e.SendDial(hop.To, out, env.Awaited)
 		timeout, t.dial = max(timeout, t.dial), 0
 	} else {
 		e.Send(hop.To, out)

@@ -99,6 +99,7 @@ func (o *Overlay) Add(zone string, opts ...tapestry.Option) *tapestry.Node {
 func (o *Overlay) Kill(n *tapestry.Node) {
 	r := o.runOf(n)
 	o.net.Crash(r.index)
+	r.host.Network().Close() // The node would wait for its neighbors to learn that it closes.
 	o.stop(r)
 }
 

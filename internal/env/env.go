@@ -36,7 +36,12 @@ type World interface {
 	// SendDial is like Send, but opens a link if there is none. It is used only for joins, for probes
 	// of servers and of candidates for the routing tables, and for requests with an explicit first
 	// hop. If the dial fails, the host posts Unreachable.
-	SendDial(to idspace.ID, m wire.Message)
+	SendDial(to idspace.ID, m wire.Message, p Priority)
+	// Conn returns the state of the connection to a node.
+	Conn(to idspace.ID) Conn
+	// Congested reports whether this node's dials or packets queue up behind a slow link. A timeout
+	// then says little about the peer, and work that can wait should.
+	Congested() bool
 
 	// Deliver passes the result of a request, or an incoming message, to the application.
 	Deliver(d Delivery)

@@ -226,6 +226,8 @@ type Probe struct {
 	Peer idspace.ID
 	Use  wire.Use // the intended use of the link; USE_NONE only measures the RTT
 	For  Machine  // the state machine that receives the Verdict
+
+	Priority Priority // of a dial for package membership; For determines that of the others
 }
 
 // Verdict is the result of a Probe. If Peer responds after the probe has timed out, heartbeat posts

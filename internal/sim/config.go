@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
+	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
 )
 
 // Config describes a scenario. All times are virtual, and count from the start of the measurement
@@ -28,6 +29,8 @@ type Config struct {
 	RTTMatrix string // file; see topology.LoadMatrix
 	Coords    string // file; see topology.LoadCoords
 	Topology  string // "transit-stub"; used if neither file is given
+	// Delays, if set, replaces the files and Topology.
+	Delays topology.Delays
 
 	Transport     string // "stream" or "datagram"
 	Loss          float64
@@ -62,6 +65,7 @@ type Config struct {
 	Replicas     int
 	Batch        int // batch size for publishing the initial objects; 0: no batches
 	Servers      int // nodes that publish batches
+	Echoes       Echoes
 
 	Roots    int // roots per object
 	MaxLinks int // link limit per node

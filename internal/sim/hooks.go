@@ -39,6 +39,9 @@ func (r *run) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 func (r *run) event(h *world.Host, ev env.Event) {
 	switch ev := ev.(type) {
 	case *env.Ready:
+		if r.loading && of(h).at < 0 {
+			r.startEchoes(of(h))
+		}
 		r.joined(of(h))
 		r.people.activate(of(h))
 	case *env.NeighborChanged:

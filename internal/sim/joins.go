@@ -14,6 +14,7 @@ type joins struct {
 	watched, real int
 	time          samples
 	bytes         samples
+	handshakes    samples
 }
 
 // sent counts a message by type. If the message is from, to or about a joining node, its size is
@@ -66,6 +67,7 @@ func (r *run) joined(m *member) {
 	if m.at < 0 && m.joining != 0 && r.loading && r.late(m) {
 		r.stats.joins.time.ms(r.world.Now().Sub(m.host.Born()))
 		r.stats.joins.bytes.add(float64(m.bytes))
+		r.stats.joins.handshakes.add(float64(m.host.Handshakes()))
 		r.watchJoin(m)
 	}
 }
@@ -81,5 +83,8 @@ func (r *run) joinOneByOne() {
 }
 
 func (j *joins) report() report.Joins {
-	return report.Joins{Total: len(j.time), Failed: j.failed, Ms: j.time.quantiles(), BytesMean: j.bytes.mean(), Watched: j.watched, RealRatio: ratio(j.real, j.watched)}
+	return report.Joins{
+		Total: len(j.time), Failed: j.failed, Ms: j.time.quantiles(), BytesMean: j.bytes.mean(), HandshakesMean: j.handshakes.mean(),
+		Watched: j.watched, RealRatio: ratio(j.real, j.watched),
+	}
 }

@@ -21,6 +21,7 @@ type member struct {
 	slow    bool      // the node stalls periodically
 	upset   mono.Time // when it was last disturbed (population.disturb); 0: never
 	bytes   int       // bytes sent for its join, until it is a member
+	served  []*object // its objects for Config.Echoes
 }
 
 func of(h *world.Host) *member { return h.Mark.(*member) }

@@ -48,6 +48,7 @@ type run struct {
 	// count that phase only.
 	measured              traffic
 	packets, bytes, dials uint64
+	wireBefore, wireAfter world.WireTotals // at the start and the end of that phase
 
 	audit   *auditor   // nil without --check
 	history *historian // nil without --check
@@ -119,6 +120,8 @@ func prepare(cfg Config) (*run, error) {
 
 func (r *run) delays(places int) (topology.Delays, error) {
 	switch {
+	case r.cfg.Delays != nil:
+		return r.cfg.Delays, nil
 	case r.cfg.RTTMatrix != "":
 		return topology.LoadMatrix(r.cfg.RTTMatrix)
 	case r.cfg.Coords != "":
@@ -343,6 +346,7 @@ func (r *run) warmUp() {
 func (r *run) measure() {
 	clock := time.Now()
 	before := r.world.Totals()
+	r.wireBefore = r.world.WireTotals()
 	r.stats.from = r.kinds
 	r.stats.deaths, r.stats.falseDeaths, r.stats.falseSuspicions, r.stats.detection = 0, 0, 0, nil
 	r.stats.located, r.stats.joins = 0, joins{}
@@ -355,6 +359,7 @@ func (r *run) measure() {
 		r.progress("running", time.Duration(i+1)*windowLength, r.cfg.Duration)
 	}
 	after := r.world.Totals()
+	r.wireAfter = r.world.WireTotals()
 	r.measured, r.packets, r.bytes = r.kinds, after.Packets-before.Packets, after.Bytes-before.Bytes
 	r.dials = after.Dials - before.Dials
 	r.stats.events = r.world.Events()
@@ -365,6 +370,9 @@ func (r *run) measure() {
 
 // load starts the periodic requests.
 func (r *run) load() {
+	for _, m := range r.people.active {
+		r.startEchoes(m)
+	}
 	for _, l := range []struct {
 		every time.Duration
 		do    func()

@@ -4,6 +4,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/sim/report"
+	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -196,7 +197,22 @@ func (r *run) trafficReport() report.Traffic {
 	t.ByKind["packet"] = 60 * float64(r.packets) / per
 	t.BytesPerNodeS, t.Dials = float64(r.bytes)/per, int(r.dials)
 	t.MessagesPerNodeS = float64(messages) / per
+	t.Wire = wireReport(r.wireBefore, r.wireAfter, per)
 	return t
+}
+
+func wireReport(before, after world.WireTotals, nodeSeconds float64) *report.Wire {
+	rate := func(bytes uint64) float64 { return float64(bytes) / nodeSeconds }
+	w := &report.Wire{
+		Data:            rate(after.Data - before.Data),
+		Handshakes:      rate(after.Handshakes - before.Handshakes),
+		FailedDials:     rate(after.FailedDials - before.FailedDials),
+		Acks:            rate(after.Acks - before.Acks),
+		Retransmissions: rate(after.Retransmissions - before.Retransmissions),
+		KeepAlives:      rate(after.KeepAlives - before.KeepAlives),
+	}
+	w.BytesPerNodeS = w.Data + w.Handshakes + w.FailedDials + w.Acks + w.Retransmissions + w.KeepAlives
+	return w
 }
 
 // nodeSeconds returns the total uptime of all nodes during the measurement phase, in seconds.

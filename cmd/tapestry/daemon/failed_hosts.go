@@ -66,10 +66,16 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 			case tapestry.EvtNeighborChanged: // It may have restarted under another name.
 				go d.hosts.Names(ctx, []tapestry.ID{e.ID})
 			case tapestry.EvtNeighborDead:
-				failed.add(ctx, e.ID, true)
+				if e.Closed {
+					d.log.Info(d.describeHost(e.ID) + " has stopped")
+				} else {
+					failed.add(ctx, e.ID, true)
+				}
 			case tapestry.EvtNeighborCutOff:
-				d.log.Info("lost the link to " + d.describeHost(e.ID) + ", which other nodes still reach")
-				failed.add(ctx, e.ID, false)
+				if !e.Closed {
+					d.log.Info("lost the link to " + d.describeHost(e.ID) + ", which other nodes still reach")
+					failed.add(ctx, e.ID, false)
+				}
 			case tapestry.EvtNeighborLeft:
 				d.log.Info(d.describeHost(e.ID) + " has left the overlay")
 				failed.remove(e.ID)

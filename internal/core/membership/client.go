@@ -59,8 +59,8 @@ func (m *Member) findRouters(e env.Env) {
 		return
 	}
 	for _, seed := range m.partition.seeds {
-		if _, busy := m.candidates.probing[seed]; !busy && len(m.candidates.probing) < maxRouterProbes {
-			m.probe(e, seed, wire.Use_USE_SOLE)
+		if _, busy := m.candidates.probing[seed]; !busy && len(m.candidates.probing) < maxRouterProbes && affordable(e, seed) {
+			m.startProbe(e, &env.Probe{Peer: seed, Use: wire.Use_USE_SOLE, Priority: env.Optional})
 		}
 	}
 }
@@ -75,8 +75,8 @@ func (m *Member) requestCandidates(e env.Env, to idspace.ID) {
 
 // measureRouter probes a router candidate to measure its RTT.
 func (m *Member) measureRouter(e env.Env, p *knownNode) {
-	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !m.measuredRecently(e, p)) {
-		m.probe(e, p.id, wire.Use_USE_NONE)
+	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !m.measuredRecently(e, p)) && affordable(e, p.id) {
+		m.measure(e, p.id)
 	}
 }
 

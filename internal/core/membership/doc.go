@@ -57,6 +57,6 @@
 //
 // # Invariants
 //
-// Heartbeat knows the link use of every table entry (reportedUses). At most Config.Probes
-// candidates are probed concurrently. All state learned from peers is bounded.
+// Heartbeat knows the link use of every table entry (reportedUses). At most twice
+// Config.Probes candidates are probed concurrently. All state learned from peers is bounded.
 package membership

@@ -239,10 +239,12 @@ const (
 
 // schedule sets timer what, for the next leaf set or row exchange. period is the base interval. The
 // actual interval is shorter right after the join and while two overlays merge. It is longer while
-// the tables are stable or exchanges go unanswered.
+// the tables are stable, exchanges go unanswered or the link is congested.
 func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	soonest := period / time.Duration(m.cfg.Eager)
 	switch age := e.Now().Sub(m.activated); {
+	case e.Congested() && (age < EagerFor || m.partition.merging(e.Now())):
+		period = max(period/2, m.cfg.LeafPeriod)
 	case m.partition.merging(e.Now()):
 		period = soonest
 	case age < EagerFor:

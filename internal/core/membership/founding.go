@@ -35,7 +35,7 @@ const quickRounds = 5
 // answered, this node founds the overlay instead. Repeated refusals of one request are ignored, so
 // that a seed cannot keep delaying the next attempt.
 func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
-	if m.join.stage != seeking {
+	if m.join.stage != seeking || m.join.suspended() {
 		return
 	}
 	f := &m.foundingClaim

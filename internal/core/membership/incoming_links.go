@@ -48,7 +48,7 @@ func (m *Member) reportOtherJoiners(e env.Env, joiner idspace.ID) {
 		refs = wire.AppendRef(refs, m.known.ref(id))
 	}
 	if len(refs) > 0 {
-		e.SendDial(joiner, &wire.Row{Refs: refs})
+		e.SendDial(joiner, &wire.Row{Refs: refs}, env.Required)
 	}
 }
 

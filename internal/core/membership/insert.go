@@ -28,6 +28,7 @@ type insertion struct {
 	result      *wire.Inserted  // result of the multicast; nil until the multicast ends
 	calls       []uint64        // IDs of the multicasts that wait for this node to finish its part
 	stage       insertStage
+	takesKeys   bool // the joiner becomes the root of keys that this node has been the root of
 	probed      bool // this insertion has started a probe of the joiner
 }
 
@@ -117,7 +118,7 @@ func (m *Member) insert(e env.Env, id idspace.ID) {
 	m.reportOtherJoiners(e, id)
 	i.holes = m.holes(m.tables.Space.CommonPrefix(m.tables.Self, id))
 	if records := m.recordsAfterReply(id); len(records) > 0 {
-		e.SendDial(id, &wire.Records{Records: records})
+		e.SendDial(id, &wire.Records{Records: records}, env.Required)
 	}
 }
 
@@ -131,7 +132,7 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 		return nil
 	case i == nil || i.generation != p.stamp.Generation:
 		m.finishPart(e, id, joinerUnknown) // the joiner restarted, so fail the earlier multicast
-		i = &insertion{generation: p.stamp.Generation, record: p.record}
+		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: m.losesKeysTo(id)}
 		m.inserting[id] = i
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
@@ -182,7 +183,16 @@ func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	if use == wire.Use_USE_SOLE && m.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED // request the link with higher priority
 	}
-	m.probe(e, id, use)
+	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: m.joinerPriority(id)})
+}
+
+// joinerPriority returns the priority of a dial to a joining node. Its join depends only on its
+// surrogate, and on the nodes whose keys it takes over.
+func (m *Member) joinerPriority(id idspace.ID) env.Priority {
+	if i := m.inserting[id]; i != nil && (i.asSurrogate || i.takesKeys) {
+		return env.Awaited
+	}
+	return env.Announced
 }
 
 // OnLinkOpened handles a new connection. If this node has just dialed a joining node for which it
@@ -313,7 +323,9 @@ func (m *Member) OnSpread(e env.Env, x *env.Inserted) {
 	}
 }
 
-func (m *Member) sendInserted(e env.Env, id idspace.ID, i *insertion) { e.SendDial(id, i.result) }
+func (m *Member) sendInserted(e env.Env, id idspace.ID, i *insertion) {
+	e.SendDial(id, i.result, env.Required)
+}
 
 // joinerState is the outcome of this node's part in inserting a joining node. joinerKnown means
 // success: the joining node is in this node's tables or is not needed there. joinerUnknown means

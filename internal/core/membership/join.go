@@ -38,17 +38,18 @@ type joinAttempt struct {
 	call  env.Call // the application's pending join call
 	stage joinStage
 
-	seeds        []idspace.ID
-	more         bool         // seed discovery is still in progress
-	turn         int          // number of attempts so far, over all rounds
-	seedAnswered bool         // the current seed has responded to a probe
-	slow         int          // attempts that timed out although the seed was alive
-	request      uint64       // call ID of the join request in flight; 0 if none
-	surrogate    idspace.ID   // the node that inserts this one; zero until its reply arrives
-	unreachable  []idspace.ID // surrogates that failed to insert this node, to be avoided
-	former       []idspace.ID // earlier attempts' surrogates, whose success reports still count
-	insertedBy   []idspace.ID // nodes whose success report arrived before the join reply
-	failure      string       // why this attempt has not succeeded, for the error message
+	seeds          []idspace.ID
+	more           bool         // seed discovery is still in progress
+	turn           int          // number of attempts so far, over all rounds
+	seedAnswered   bool         // the current seed has responded to a probe
+	slow           int          // attempts that timed out although the seed was alive
+	request        uint64       // call ID of the join request in flight; 0 if none
+	earlierRequest uint64       // that of the previous attempt
+	surrogate      idspace.ID   // the node that inserts this one; zero until its reply arrives
+	unreachable    []idspace.ID // surrogates that failed to insert this node, to be avoided
+	former         []idspace.ID // earlier attempts' surrogates, whose success reports still count
+	insertedBy     []idspace.ID // nodes whose success report arrived before the join reply
+	failure        string       // why this attempt has not succeeded, for the error message
 
 	// notJoinedRefusals counts the attempts that reached only nodes that are still joining. These
 	// attempts do not count towards JoinRounds, so only the caller's deadline ends such a join.
@@ -61,6 +62,10 @@ type joinAttempt struct {
 	// on, the join no longer waits for prospective ring neighbors that have not responded. Later
 	// attempts keep the flag if inserted is set.
 	late bool
+	// extensions counts how often the insertion has been given more time; see extendJoin.
+	extensions int
+	// suspendedUntil is set while a canceled join waits for its caller to retry; see suspendJoin.
+	suspendedUntil mono.Time
 }
 
 // advance moves the attempt to stage s, unless it is already draining: no message from a peer may
@@ -69,6 +74,13 @@ func (j *joinAttempt) advance(s joinStage) {
 	if j.stage != draining {
 		j.stage = s
 	}
+}
+
+func (j *joinAttempt) suspended() bool { return j.suspendedUntil != 0 }
+
+// awaits reports whether r replies to the join request, or belatedly accepts the previous one.
+func (j *joinAttempt) awaits(r *wire.Routed) bool {
+	return r.Call == j.request || r.Call != 0 && r.Call == j.earlierRequest && r.Refusal == wire.Refusal_REFUSAL_NONE
 }
 
 // finishedJoin records the last successful join, in case the caller canceled the join just as it
@@ -81,6 +93,9 @@ type finishedJoin struct {
 
 // OnJoin starts joining an overlay through j.Seeds. Without seeds, it founds a new overlay.
 func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
+	if m.join.suspended() && m.resumeJoin(e, j) {
+		return
+	}
 	if m.tables.Phase != surrogate.Idle {
 		if m.lastJoin.callerGone && m.lastJoin.as == m.tables.Phase && j.Client == m.tables.Client {
 			m.lastJoin = finishedJoin{}
@@ -131,9 +146,9 @@ func (m *Member) askSeed(e env.Env) {
 	m.join = joinAttempt{
 		stage: seeking, call: m.join.call, seeds: m.join.seeds, more: m.join.more, turn: m.join.turn + 1, notJoinedRefusals: m.join.notJoinedRefusals, slow: slow, unreachable: m.join.unreachable,
 		former: former[max(0, len(former)-wire.MaxExclude):], inserted: m.join.inserted, late: m.join.late && m.join.inserted,
-		failure: "no reply to the join request",
+		failure: "no reply to the join request", earlierRequest: m.join.request,
 	}
-	if m.join.turn == 2 && !m.tables.Client {
+	if m.join.turn == 2 && !m.tables.Client && !e.Congested() {
 		e.Post(&env.Settle{By: m.join.seeds}) // find more seeds: a node on the path may drop requests
 	}
 	if m.tables.Client {
@@ -228,7 +243,7 @@ func (m *Member) isSeed(id idspace.ID) bool {
 // OnReply handles the surrogate's reply to this node's join request. The reply carries node records
 // from the surrogate, and neighbor map rows from the nodes on the request's path.
 func (m *Member) OnReply(e env.Env, r *wire.Routed) {
-	if m.tables.Phase != surrogate.Joining || m.join.request != r.Call || !m.join.surrogate.IsZero() {
+	if m.tables.Phase != surrogate.Joining || !m.join.awaits(r) || !m.join.surrogate.IsZero() {
 		return
 	}
 	if r.Refusal != wire.Refusal_REFUSAL_NONE {
@@ -291,7 +306,7 @@ func (m *Member) requestRowRecords(e env.Env, l *wire.Loan) {
 		}
 	}
 	if len(unknown) > 0 {
-		e.SendDial(source, &wire.RecordRequest{Refs: unknown})
+		e.SendDial(source, &wire.RecordRequest{Refs: unknown}, env.Required)
 	}
 }
 
@@ -326,6 +341,10 @@ func (m *Member) OnInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
 func (m *Member) joinTimeout(e env.Env) {
 	switch {
 	case m.tables.Phase != surrogate.Joining:
+	case e.Now() < m.join.suspendedUntil:
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.join.suspendedUntil.Sub(e.Now()))
+	case m.join.suspended():
+		m.abandon(e)
 	case m.join.stage == draining:
 		m.activate(e)
 	case !m.join.surrogate.IsZero() && !m.join.late:
@@ -333,6 +352,8 @@ func (m *Member) joinTimeout(e env.Env) {
 		m.expectLinksOf(e, idspace.ID{}) // stop waiting to be dialed: peers may be slow or unable to dial
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, m.attemptTimeout()*2/3)
 		m.joinProgress(e)
+	case m.joinAdvances(e):
+		m.extendJoin(e)
 	default:
 		m.askSeed(e)
 	}
@@ -342,7 +363,7 @@ func (m *Member) joinTimeout(e env.Env) {
 // has reported the insertion complete, and the closest ring neighbors have added this node to their
 // tables.
 func (m *Member) joinProgress(e env.Env) {
-	if m.tables.Phase != surrogate.Joining || m.join.stage == draining || !m.join.inserted {
+	if m.tables.Phase != surrogate.Joining || m.join.stage == draining || !m.join.inserted || m.join.suspended() {
 		return
 	}
 	if !m.ringConfirmed() {
@@ -398,7 +419,7 @@ const confirmers = 2
 
 // activate makes this node a member: it may now answer as root, and periodic exchanges start.
 func (m *Member) activate(e env.Env) {
-	m.positionChecks = 0
+	m.positionChecks, m.activated = 0, e.Now()
 	m.checkPosition(e, m.join.seeds)
 	m.finishJoin(e, surrogate.Active)
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
@@ -430,7 +451,7 @@ func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 func (m *Member) OnCancel(e env.Env, call env.Call) {
 	switch {
 	case m.tables.Phase == surrogate.Joining && m.join.call == call:
-		m.abandon(e)
+		m.suspendJoin(e)
 	case m.lastJoin.call == call && call != 0:
 		m.lastJoin.callerGone = true
 	}
@@ -439,14 +460,19 @@ func (m *Member) OnCancel(e env.Env, call env.Call) {
 // abandon rolls back a failed join. It closes all links, so that peers stop routing requests to
 // this node. The peers get an Unlink rather than a Leave message, because this node may join again.
 func (m *Member) abandon(e env.Env) {
+	m.unlinkAll(e)
+	e.Post(&env.Departing{})
+	m.forgetAll(e)
+}
+
+// unlinkAll ends the join attempt, and tells all peers to close their links.
+func (m *Member) unlinkAll(e env.Env) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.router.Defer(e, m.seed()) // forward held and future requests to the seed
 	m.join, m.incoming = joinAttempt{}, incomingLinks{}
 	for _, l := range m.links.All() {
 		e.Send(l.ID, &wire.Unlink{})
 	}
-	e.Post(&env.Departing{})
-	m.forgetAll(e)
 }
 
 var _ routing.Upcall = (*Member)(nil)

@@ -12,13 +12,11 @@ import (
 )
 
 // lostNode is a former neighbor that disappeared without a graceful leave. The cause may have been
-// a network partition, so the lost node is probed periodically.
+// a network partition, so package dial searches for the node.
 type lostNode struct {
 	id     idspace.ID
 	record *wire.SignedRecord // kept here because the directory may evict it
 	at     mono.Time          // when the node was found dead
-	tries  int                // number of probes since then
-	due    mono.Time          // earliest time of the next probe
 }
 
 // lostList holds the recently lost neighbors, oldest first.
@@ -51,28 +49,6 @@ func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
 		}
 	}
 	return count
-}
-
-// maxRetriedLost is how many of the most recently lost neighbors this node tries to add to its
-// tables again on its own initiative. Other dead nodes are retried only if a peer reports them, but
-// a very small overlay may have no peer left to do so.
-const maxRetriedLost = 4
-
-// lostRecently reports whether id is among the last maxRetriedLost lost neighbors.
-func (l lostList) lostRecently(id idspace.ID) bool {
-	return slices.ContainsFunc(l[max(0, len(l)-maxRetriedLost):], func(n lostNode) bool { return n.id == id })
-}
-
-// next returns the lost node to probe next: the one that has been probed least often or, on a tie,
-// was lost most recently. It returns nil if the list is empty.
-func (l *lostList) next() *lostNode {
-	var best *lostNode
-	for i := range *l {
-		if n := &(*l)[i]; best == nil || n.tries <= best.tries {
-			best = n
-		}
-	}
-	return best
 }
 
 // markGone records that node id was found dead or has left. Until the given time, the node is not

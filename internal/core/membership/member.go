@@ -120,34 +120,35 @@ type Member struct {
 	router *routing.Router
 	group  func(idspace.ID, *wire.SignedRecord) string
 
-	lastJoin            finishedJoin
-	secret              uint64       // random hash key for choosing sampled peers; 0 until needed
-	sampled             sampledPeers // one sampled peer per slot, regardless of RTT
-	positionChecks      int          // lookups of this node's ring position scheduled since the join
-	positionCheckVia    []idspace.ID // nodes at which those lookups start
-	foundRingNeighbors  bool         // a lookup found unknown ring neighbors since the last check
-	activated           mono.Time
-	known               *directory
-	candidates          probeQueue
-	incoming            incomingLinks
-	reportedUses        []env.Use                      // link uses last reported to heartbeat, sorted by ID
-	useChanges          uint64                         // number of changes to reportedUses
-	wokeAt              mono.Time                      // end of the last stall; 0 once recovered from it
-	unreachable         map[idspace.ID]unreachableNode // live nodes that this node cannot reach directly
-	join                joinAttempt
-	inserting           map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
-	departure           departure
-	partition           *partitionHealer
-	foundingClaim       foundingClaim
-	lastRecheckInterval time.Duration // last result of recheckInterval
-	recheckShortenedAt  mono.Time     // when recheckInterval last decreased
-	lastExploration     mono.Time     // time of the last exploration probe
-	lastRefill          mono.Time     // time of the last row request for an emptied slot
-	offeredLosses       uint32        // leaf set losses when offerAcross last refilled the leaf set
-	exchanges           [listKinds]exchangeState
-	seeksRouters        bool                                  // this node is a client and is looking for routers
-	advertisedRouters   []idspace.ID                          // routers listed in this client's record
-	digests             map[idspace.ID]*[listKinds]digestPair // exchange digests of each linked peer
+	lastJoin              finishedJoin
+	secret                uint64       // random hash key for choosing sampled peers; 0 until needed
+	sampled               sampledPeers // one sampled peer per slot, regardless of RTT
+	positionChecks        int          // lookups of this node's ring position scheduled since the join
+	positionCheckVia      []idspace.ID // nodes at which those lookups start
+	positionCheckDeferred bool         // such a lookup waits for the end of congestion
+	foundRingNeighbors    bool         // a lookup found unknown ring neighbors since the last check
+	activated             mono.Time
+	known                 *directory
+	candidates            probeQueue
+	incoming              incomingLinks
+	reportedUses          []env.Use                      // link uses last reported to heartbeat, sorted by ID
+	useChanges            uint64                         // number of changes to reportedUses
+	wokeAt                mono.Time                      // end of the last stall; 0 once recovered from it
+	unreachable           map[idspace.ID]unreachableNode // live nodes that this node cannot reach directly
+	join                  joinAttempt
+	inserting             map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
+	departure             departure
+	partition             *partitionHealer
+	foundingClaim         foundingClaim
+	lastRecheckInterval   time.Duration // last result of recheckInterval
+	recheckShortenedAt    mono.Time     // when recheckInterval last decreased
+	lastExploration       mono.Time     // time of the last exploration probe
+	lastRefill            mono.Time     // time of the last row request for an emptied slot
+	offeredLosses         uint32        // leaf set losses when offerAcross last refilled the leaf set
+	exchanges             [listKinds]exchangeState
+	seeksRouters          bool                                  // this node is a client and is looking for routers
+	advertisedRouters     []idspace.ID                          // routers listed in this client's record
+	digests               map[idspace.ID]*[listKinds]digestPair // exchange digests of each linked peer
 }
 
 // Deps holds the tables that a Member updates and the components that it calls.
@@ -226,8 +227,12 @@ func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 		e.Emit(&env.Dropped{Why: "own record: " + err.Error()})
 		return
 	}
-	if m.tables.Phase == surrogate.Joining && m.join.stage != draining && m.Known(m.tables.Self).Generation != before {
-		m.join.former, m.join.inserted = nil, false
+	switch {
+	case m.tables.Phase != surrogate.Joining || m.join.stage == draining || m.Known(m.tables.Self).Generation == before:
+	case m.join.suspended():
+		m.abandon(e)
+	default:
+		m.join.former, m.join.inserted, m.join.request = nil, false, 0
 		m.askSeed(e)
 	}
 }
@@ -252,7 +257,7 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	case timerStalled:
 		m.checkStallRecovery(e)
 	case timerPositionCheck:
-		if m.tables.Phase == surrogate.Active && m.foundRingNeighbors && !m.links.ShortLived() {
+		if m.tables.Phase == surrogate.Active && (m.positionCheckDeferred || m.foundRingNeighbors && !m.links.ShortLived()) {
 			m.checkPosition(e, m.positionCheckVia)
 		}
 	}

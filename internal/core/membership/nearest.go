@@ -100,6 +100,12 @@ func (m *Member) checkPosition(e env.Env, by []idspace.ID) {
 	if len(by) == 0 {
 		return // this node founded the overlay, so there is nothing to verify
 	}
+	m.positionCheckDeferred = e.Congested() && e.Now().Sub(m.activated) < EagerFor
+	if m.positionCheckDeferred {
+		m.positionCheckVia = by
+		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, time.Second)
+		return
+	}
 	m.foundRingNeighbors = false
 	e.Post(&env.Settle{By: by})
 	if m.positionChecks < len(positionCheckDelays) {

@@ -62,7 +62,6 @@ type partitionHealer struct {
 	seeds []idspace.ID
 	lost  lostList
 
-	turn        int        // number of self-probes started
 	postponed   bool       // the next self-probe was delayed by idleFactor
 	candidate   idspace.ID // intended first hop, while its liveness is checked; else zero
 	call        uint64     // call ID of the self-probe in flight
@@ -107,8 +106,8 @@ func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	}
 }
 
-// OnReachable probes a lost neighbor or a seed that the host has just reached, without waiting for
-// its turn. A client asks it to become a router.
+// OnReachable probes a lost neighbor or a seed that the host has just reached, and routes a
+// self-probe through it. A client asks it to become a router.
 func (m *Member) OnReachable(e env.Env, r *env.Reachable) {
 	p := m.partition
 	if i := slices.IndexFunc(p.lost, func(n lostNode) bool { return n.id == r.Peer }); i >= 0 {
@@ -167,8 +166,8 @@ func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerProbe}, env.Jitter(e, in))
 }
 
-// startProbe begins a self-probe, which checks for a partition. It chooses the first hop and checks
-// that the hop is alive. Once the hop has responded, onProbeResult sends the self-probe.
+// startProbe begins a self-probe, which checks for a partition. It chooses a seed and checks
+// that it is alive. Once the seed has responded, onProbeResult sends the self-probe.
 func (p *partitionHealer) startProbe(e env.Env) {
 	if p.m.tables.Phase != surrogate.Active {
 		return
@@ -178,36 +177,14 @@ func (p *partitionHealer) startProbe(e env.Env) {
 		return
 	}
 	p.lost.expire(e.Now(), lostTTL)
-	p.turn++
-	p.candidate, p.call = p.choose(e), 0
-	if p.candidate.IsZero() {
+	seeds := slices.DeleteFunc(slices.Clone(p.seeds), func(id idspace.ID) bool { return !affordable(e, id) })
+	if len(seeds) == 0 {
 		return
 	}
+	p.candidate, p.call = seeds[e.Rand().IntN(len(seeds))], 0
 	if _, busy := p.m.candidates.probing[p.candidate]; !busy {
-		p.m.probe(e, p.candidate, wire.Use_USE_NONE)
+		p.m.measure(e, p.candidate)
 	}
-}
-
-// maxLostDoublings limits how many times the retry interval of a lost node doubles.
-const maxLostDoublings = 3
-
-// choose returns the first hop for a self-probe, alternating between lost nodes and seeds. It
-// returns the zero ID if there is none.
-func (p *partitionHealer) choose(e env.Env) idspace.ID {
-	n := p.lost.next()
-	if n != nil && n.due <= e.Now() && (p.turn%2 == 1 || len(p.seeds) == 0) {
-		n.due = e.Now().Add(p.cfg.Period << min(n.tries, maxLostDoublings))
-		if p.isolated {
-			n.due = e.Now()
-		}
-		n.tries++
-		p.restoreRecord(e, n)
-		return n.id
-	}
-	if len(p.seeds) > 0 {
-		return p.seeds[e.Rand().IntN(len(p.seeds))]
-	}
-	return idspace.ID{}
 }
 
 // restoreRecord puts a lost node's record back into the directory if it was evicted.

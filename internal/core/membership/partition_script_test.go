@@ -5,6 +5,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -49,6 +50,8 @@ func (s *script) runPartition(t *testing.T, d *datadriven.TestData) bool {
 		for _, name := range names(arg) {
 			s.addNeighbor(name)
 		}
+	case "reachable":
+		s.member.OnReachable(s.recordingEnv, &env.Reachable{Peer: s.ID(arg)})
 	case "seeds":
 		var ids []idspace.ID
 		for _, name := range names(arg) {

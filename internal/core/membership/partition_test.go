@@ -4,9 +4,10 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"pgregory.net/rapid"
 )
 
 // A malicious peer can request merge windows of any length at any time. The window must still be
@@ -41,11 +42,6 @@ func TestLostListIsBoundedAndFair(t *testing.T) {
 				l.add(lostNode{id: idspace.ID{rapid.Byte().Draw(t, "id")}, at: now}, most)
 			},
 			"find": func(t *rapid.T) { l.drop(idspace.ID{rapid.Byte().Draw(t, "id")}) },
-			"look": func(*rapid.T) {
-				if n := l.next(); n != nil {
-					n.tries++
-				}
-			},
 			"wait": func(t *rapid.T) {
 				now = now.Add(time.Minute)
 				l.expire(now, 5*time.Minute)
@@ -57,9 +53,6 @@ func TestLostListIsBoundedAndFair(t *testing.T) {
 						t.Fatalf("%v is duplicated or expired", n.id)
 					}
 					seen[n.id] = true
-					if next := l.next(); n.tries < next.tries {
-						t.Fatalf("%v has %d tries, but next is %v with %d", n.id, n.tries, next.id, next.tries)
-					}
 				}
 				if len(l) > most || l.countSince(now, 5*time.Minute) != len(l) {
 					t.Fatalf("%d lost, at most %d", len(l), most)

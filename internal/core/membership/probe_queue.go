@@ -34,12 +34,55 @@ func (m *Member) want(id idspace.ID) wire.Use {
 		return wire.Use_USE_SOLE
 	case m.wantsLeaf(id):
 		return wire.Use_USE_LEAF
+	}
+	return m.wantInMap(id)
+}
+
+func (m *Member) wantInMap(id idspace.ID) wire.Use {
+	switch {
 	case m.tables.Map.FillsHole(id):
 		return wire.Use_USE_SOLE
 	case m.wantsSlot(id, unknownRTT):
 		return wire.Use_USE_SPARE
 	}
 	return wire.Use_USE_NONE
+}
+
+// need is like want, but assumes that the probes in flight will succeed. It also returns the
+// priority of a dial. An empty leaf set has room for any node, and a joiner would otherwise dial
+// all that it hears of.
+func (m *Member) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
+	use := m.want(id)
+	if use == wire.Use_USE_LEAF {
+		switch rank := m.ringRank(id); {
+		case rank < confirmers && m.tables.Phase == surrogate.Joining:
+			return use, env.Awaited
+		case rank >= m.tables.Leaves.PerSide() && e.Conn(id).State < env.Queued:
+			use = m.wantInMap(id)
+		}
+	}
+	if use <= wire.Use_USE_SPARE {
+		return use, env.Optional
+	}
+	return use, env.Required
+}
+
+// ringRank counts the ring neighbors and candidates between this node and id, on the side with
+// fewer of them.
+func (m *Member) ringRank(id idspace.ID) int {
+	others := m.tables.Leaves.All()
+	for other, use := range m.candidates.probing { // only counts, so iteration order does not matter
+		if use == wire.Use_USE_LEAF && !m.tables.Leaves.Has(other) {
+			others = append(others, other)
+		}
+	}
+	before, arc := 0, idspace.Clockwise(m.tables.Self, id)
+	for _, other := range others {
+		if idspace.Compare(idspace.Clockwise(m.tables.Self, other), arc) < 0 {
+			before++
+		}
+	}
+	return min(before, len(others)-before)
 }
 
 // consider starts adding node id to the tables, if the node is known and a table has room for it.
@@ -56,10 +99,11 @@ func (m *Member) consider(e env.Env, id idspace.ID) {
 		m.measureRouter(e, p)
 		return
 	}
-	if m.enoughProbing(id) || m.expectsLinkFrom(id) {
+	need, priority := m.need(e, id)
+	if need == wire.Use_USE_NONE || m.enoughProbing(id, need) || m.expectsLinkFrom(id) || priority == env.Optional && !affordable(e, id) {
 		return
 	}
-	if len(m.candidates.probing) >= m.cfg.Probes {
+	if len(m.candidates.probing) >= m.cfg.Probes && !m.mayExceedProbes(e, id, priority) {
 		m.enqueue(id)
 		return
 	}
@@ -67,7 +111,13 @@ func (m *Member) consider(e env.Env, id idspace.ID) {
 	if use == wire.Use_USE_SOLE && p.refusals > 0 && m.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED
 	}
-	m.probe(e, id, use)
+	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: priority})
+}
+
+// mayExceedProbes reports whether a probe need not wait behind those whose dials are queued,
+// because it needs no dial, or the join waits for it.
+func (m *Member) mayExceedProbes(e env.Env, id idspace.ID, p env.Priority) bool {
+	return len(m.candidates.probing) < 2*m.cfg.Probes && (p == env.Awaited && e.Congested() || e.Conn(id).State > env.Queued)
 }
 
 // maxPerHole is the number of nodes that are probed concurrently to fill one empty slot. It is more
@@ -78,8 +128,8 @@ const maxPerHole = 2
 // being probed for the same slot. id gets another chance if those nodes are dead (see fillSlot) or
 // a peer reports id again. The result is always false if this node would wrongly act as root for
 // id's keys, because requests are then waiting for the slot to be filled.
-func (m *Member) enoughProbing(id idspace.ID) bool {
-	want, room := m.want(id), 0
+func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
+	room := 0
 	switch want {
 	case wire.Use_USE_SOLE:
 		if !m.wouldBeWrongRoot(id) {
@@ -112,11 +162,16 @@ const urgentFactor = 15
 // empty (docs/protocol.md §2.4). Otherwise the missing entry costs only one extra hop, through the
 // next nonempty slot.
 func (m *Member) wouldBeWrongRoot(id idspace.ID) bool {
+	return !m.tables.Map.Has(id) && m.losesKeysTo(id)
+}
+
+// losesKeysTo reports whether the slots from id's digit up to this node's hold no other node.
+func (m *Member) losesKeysTo(id idspace.ID) bool {
 	s := m.tables.Space
 	level := s.CommonPrefix(m.tables.Self, id)
 	own, mask := s.Digit(m.tables.Self, level), idspace.Digit(s.Radix()-1)
 	for d := s.Digit(id, level); d != own; d = (d + 1) & mask {
-		if len(m.tables.Map.Slot(level, d)) > 0 {
+		if slot := m.tables.Map.Slot(level, d); len(slot) > 1 || len(slot) == 1 && slot[0].ID != id {
 			return false
 		}
 	}
@@ -130,12 +185,25 @@ func (m *Member) enqueue(id idspace.ID) {
 }
 
 func (m *Member) probe(e env.Env, id idspace.ID, use wire.Use) {
-	if _, away := m.unreachable[id]; away {
-		use = max(use, wire.Use_USE_SOLE) // requests indirect probes too, as id may still be unreachable
+	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: env.Required})
+}
+
+// measure probes a node on which nothing depends. It must be affordable.
+func (m *Member) measure(e env.Env, id idspace.ID) {
+	m.startProbe(e, &env.Probe{Peer: id, Priority: env.Optional})
+}
+
+// affordable reports whether an optional probe of id needs no dial, or fits the budget for dials.
+func affordable(e env.Env, id idspace.ID) bool { return e.Conn(id).State != env.Unaffordable }
+
+func (m *Member) startProbe(e env.Env, p *env.Probe) {
+	if _, away := m.unreachable[p.Peer]; away {
+		p.Use = max(p.Use, wire.Use_USE_SOLE) // requests indirect probes too, as it may still be unreachable
 	}
-	m.candidates.probing[id] = use
-	m.known.retain(id) // the record is needed to add the node to the tables
-	e.Post(&env.Probe{Peer: id, Use: use, For: env.Membership})
+	p.For = env.Membership
+	m.candidates.probing[p.Peer] = p.Use
+	m.known.retain(p.Peer) // the record is needed to add the node to the tables
+	e.Post(p)
 }
 
 // explorationDue reports whether it is time to measure another random non-neighbor (see explore).
@@ -166,10 +234,15 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 		_, busy := m.candidates.probing[p.id]
 		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || m.measuredRecently(e, p)
 	})
-	if len(among) > 0 {
-		m.probe(e, among[e.Rand().IntN(len(among))].id, wire.Use_USE_NONE)
+	if len(among) == 0 {
+		return false
 	}
-	return len(among) > 0
+	id := among[e.Rand().IntN(len(among))].id
+	if !affordable(e, id) {
+		return false
+	}
+	m.measure(e, id)
+	return true
 }
 
 // OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on

@@ -143,8 +143,8 @@ func (m *Member) improve(e env.Env) {
 		limit = 1
 	}
 	for _, id := range m.bestGains(e, limit) {
-		if len(m.candidates.probing) < m.cfg.Probes {
-			m.probe(e, id, wire.Use_USE_NONE)
+		if len(m.candidates.probing) < m.cfg.Probes && affordable(e, id) {
+			m.measure(e, id)
 		}
 	}
 }

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -63,9 +64,9 @@ func (w *recordingEnv) Send(to idspace.ID, m wire.Message) {
 	w.Env.Send(to, m)
 }
 
-func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message) {
+func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	w.recordCall(m)
-	w.Env.SendDial(to, m)
+	w.Env.SendDial(to, m, env.Required)
 }
 
 type script struct {

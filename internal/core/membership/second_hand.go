@@ -30,10 +30,9 @@ func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
 }
 
 // goneAndUnreported reports whether p has left or died, and no peer has listed it as alive since
-// p.ignoredUntil. The most recently lost neighbors are exempt. Without this check, nodes would keep
-// dialing every former member.
+// p.ignoredUntil. Without this check, nodes would keep dialing every former member.
 func (m *Member) goneAndUnreported(p *knownNode) bool {
-	return p.gone && p.lastReported < p.ignoredUntil && !m.partition.lost.lostRecently(p.id)
+	return p.gone && p.lastReported < p.ignoredUntil
 }
 
 // notWorthProbing reports whether to skip probing p for a link with the given use. A node is

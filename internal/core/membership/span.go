@@ -122,7 +122,7 @@ func (m *Member) OnNamed(e env.Env, n *env.HoleCandidate) {
 		e.Post(&env.HoleCandidateResult{Peer: id})
 	case m.freshRelay(e, id) != idspace.ID{}:
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: m.freshRelay(e, id)})
-	case probed:
+	case probed && e.Conn(id).State != env.Queued:
 		m.candidates.forHoleCheck[id] = true
 	default:
 		m.candidates.forHoleCheck[id] = true

@@ -146,7 +146,7 @@ func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 		}
 	}
 	if len(refs) > 0 {
-		e.SendDial(joiner, &wire.Row{Refs: refs})
+		e.SendDial(joiner, &wire.Row{Refs: refs}, m.joinerPriority(joiner))
 	}
 }
 

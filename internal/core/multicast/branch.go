@@ -180,7 +180,7 @@ func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 		Insertion:  s.msg.Insertion, Announcement: s.msg.Announcement, Question: s.msg.Question,
 	}
 	if b.kind == pinnedBranch {
-		e.SendDial(b.to, m) // a joining node is not a neighbor yet
+		e.SendDial(b.to, m, env.Required) // a joining node is not a neighbor yet
 		return
 	}
 	if s.msg.Insertion == nil {
@@ -331,7 +331,7 @@ func (c *Caster) replaceNode(e env.Env, s *multicastState, b *branch, gone bool)
 func (c *Caster) poll(e env.Env, s *multicastState, b *branch) {
 	send := e.Send
 	if !c.Tables.Map.Has(b.to) {
-		send = e.SendDial
+		send = func(to idspace.ID, m wire.Message) { e.SendDial(to, m, env.Required) }
 	}
 	send(b.to, &wire.Multicast{Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: s.msg.Digits})
 	b.polled = true

@@ -15,10 +15,11 @@ import (
 
 // The Caster's timers. TimerKey.N is the key of a multicastState.
 const (
-	timerBranch uint8 = iota // the child node TimerKey.Peer has not responded in time
-	timerEnd                 // the deadline of the multicast has passed
-	timerOpen                // the neighbor map is now filled, so the multicast can be forwarded
-	timerLease               // it is time to check that a caller still waits for the multicast
+	timerBranch  uint8 = iota // the child node TimerKey.Peer has not responded in time
+	timerEnd                  // the deadline of the multicast has passed
+	timerOpen                 // the neighbor map is now filled, so the multicast can be forwarded
+	timerLease                // it is time to check that a caller still waits for the multicast
+	timerRelease              // a joining node has waited for bystanderTimeout
 )
 
 // Links provides the acknowledgement timeout for each neighbor.
@@ -78,6 +79,8 @@ type multicastState struct {
 	postponed    bool   // forwarding is postponed until the neighbor map is filled
 	opened       bool   // the message has been forwarded to the slots of the neighbor map
 	awaited      bool   // a parent has polled since the last call of checkLease
+	overdue      bool   // an insertion that began here has taken bystanderTimeout
+	released     bool   // its result has been reported early
 	ended        bool
 	sum          wire.MulticastAck // the counts so far
 	replies      replySet          // the replies so far, if the multicast is a query
@@ -126,6 +129,10 @@ func (c *Caster) OnTimer(e env.Env, k env.TimerKey) {
 		return
 	case timerLease:
 		c.checkLease(e, s)
+		return
+	case timerRelease:
+		s.overdue = true
+		c.finish(e, s)
 		return
 	case timerOpen:
 		c.open(e, s)

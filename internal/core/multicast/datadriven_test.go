@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -34,9 +35,9 @@ func (s *harness) Send(to idspace.ID, m wire.Message) {
 	s.Env.Send(to, m)
 }
 
-func (s *harness) SendDial(to idspace.ID, m wire.Message) {
+func (s *harness) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	s.noteCall(m)
-	s.Env.SendDial(to, m)
+	s.Env.SendDial(to, m, env.Required)
 }
 
 func (s *harness) noteCall(m wire.Message) {

@@ -18,6 +18,7 @@ func (c *Caster) close(e env.Env, s *multicastState, b *branch) {
 // finish ends the multicast s at this node if nothing is outstanding: the message has been handled
 // locally, all subtrees have reported, and the replies are merged.
 func (c *Caster) finish(e env.Env, s *multicastState) {
+	c.releaseJoiner(e, s)
 	if s.ended || !s.localDone || s.postponed || slices.ContainsFunc(s.branches, s.waitsFor) {
 		return
 	}
@@ -91,7 +92,9 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 		c.finish(e, s.into)
 	case s.from != c.cfg.Self:
 		c.sendSum(e, s)
+	case insertion && s.released:
 	case insertion:
+		e.StopTimer(releaseTimer(s))
 		e.Post(&env.Inserted{
 			Node: wire.ID(s.msg.Prefix), Insertion: s.msg.Insertion, Reached: int(s.sum.Reached), Failed: int(s.sum.Failed),
 		})

@@ -6,9 +6,10 @@ import (
 	"math"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // OnRequest starts the multicast of an application message to all nodes under a prefix.
@@ -73,6 +74,7 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 		e.Post(&env.Inserted{Node: r.Node, Insertion: r.Insertion, Failed: 1})
 		return
 	}
+	e.SetTimer(releaseTimer(s), bystanderTimeout)
 	c.begin(e, s)
 }
 

@@ -151,7 +151,7 @@ func (m *member) Send(to idspace.ID, sent wire.Message) {
 	})
 }
 
-func (m *member) SendDial(to idspace.ID, sent wire.Message) {
+func (m *member) SendDial(to idspace.ID, sent wire.Message, _ env.Priority) {
 	m.Send(to, sent)
 	if slices.ContainsFunc(m.o.members, func(p *member) bool { return p.Self == to && p.down }) {
 		m.o.after(time.Second, func() { m.caster.OnUnreachable(m, &env.Unreachable{Peer: to}) })

@@ -278,7 +278,7 @@ func readUvarint(b []byte) (v uint64, n int) {
 	return 0, n + 1
 }
 
-func (h *host) SendDial(to idspace.ID, m wire.Message) {
+func (h *host) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	h.net.storm.see(m)
 	other := h.net.byID[to]
 	if other != nil && h.open[to] {
@@ -410,3 +410,6 @@ func (n *net) wrongRoots(keys int) (wrong, mostHops int) {
 	}
 	return wrong, mostHops
 }
+
+func (*host) Conn(idspace.ID) env.Conn { return env.Conn{} }
+func (*host) Congested() bool          { return false }

@@ -22,6 +22,9 @@ func (n *Node) Pending() int { return n.router.Pending() }
 // Linked reports whether this node has a link to node id, used by either side.
 func (n *Node) Linked(id idspace.ID) bool { return n.links.Linked(id) }
 
+// LinkCount returns the number of links.
+func (n *Node) LinkCount() int { return n.links.Count() }
+
 // Suspects reports whether node id has recently failed to respond.
 func (n *Node) Suspects(id idspace.ID) bool { return n.links.Suspect(id) }
 

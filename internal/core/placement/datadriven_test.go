@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -87,7 +88,7 @@ func (s *harness) Send(to idspace.ID, m wire.Message) {
 }
 
 // SendDial records the dial and then the message.
-func (s *harness) SendDial(to idspace.ID, m wire.Message) {
+func (s *harness) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	s.Line("dial %s", s.Of(to))
 	s.Send(to, m)
 }

@@ -112,7 +112,7 @@ type dialer struct {
 // Send sends m, dialing first if the receiver is a direct replica without a link.
 func (d dialer) Send(to idspace.ID, m wire.Message) {
 	if d.dialUntil[to] > d.Now() && !d.Links.Linked(to) {
-		d.SendDial(to, m)
+		d.SendDial(to, m, env.Required)
 		return
 	}
 	d.Env.Send(to, m)

@@ -17,6 +17,8 @@ import (
 // the transfers have finished (pointers.Store.Incomplete).
 
 const (
+	// fewPointers fill about two packets. A notice must not queue behind more on a slow link.
+	fewPointers = 8
 	// noticeDelay is how long a join waits for the hand-over of a few pointers.
 	noticeDelay = 500 * time.Millisecond
 	// noticeInterval is the interval at which a notice is repeated.
@@ -31,7 +33,8 @@ func (pl *Placer) allowEarlyJoin(e env.Env, h *handOver) {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
-	if !h.cursor.Done() || len(pl.expectedCatalogs(e, h.to)) > 0 {
+	to := pl.findHolder(h.to)
+	if !h.cursor.Done() || to != nil && len(to.queue) > fewPointers || len(pl.expectedCatalogs(e, h.to)) > 0 {
 		h.noticeAt = e.Now()
 		pl.sendNotice(e, h)
 	}

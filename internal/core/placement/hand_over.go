@@ -64,8 +64,8 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 	if !h.cursor.Done() {
 		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
-	pl.flush(e)
 	pl.allowEarlyJoin(e, h)
+	pl.flush(e)
 	pl.endHandOvers(e)
 }
 

@@ -9,6 +9,8 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -23,7 +25,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
-	"google.golang.org/protobuf/proto"
 )
 
 const (
@@ -294,11 +295,11 @@ func (h *host) step(do func()) {
 	}
 }
 
-func (h *host) Now() mono.Time                    { return h.net.now }
-func (h *host) Rand() *rand.Rand                  { return h.rng }
-func (h *host) SendDial(idspace.ID, wire.Message) { h.net.t.Fatalf("%s dials", h.name) }
-func (h *host) Deliver(d env.Delivery)            { h.net.t.Fatalf("%s delivers %T", h.name, d) }
-func (h *host) StopTimer(k env.TimerKey)          { delete(h.timers, k) }
+func (h *host) Now() mono.Time                                  { return h.net.now }
+func (h *host) Rand() *rand.Rand                                { return h.rng }
+func (h *host) SendDial(idspace.ID, wire.Message, env.Priority) { h.net.t.Fatalf("%s dials", h.name) }
+func (h *host) Deliver(d env.Delivery)                          { h.net.t.Fatalf("%s delivers %T", h.name, d) }
+func (h *host) StopTimer(k env.TimerKey)                        { delete(h.timers, k) }
 func (h *host) SetTimer(k env.TimerKey, d time.Duration) {
 	h.stamp++
 	stamp := h.stamp
@@ -551,3 +552,6 @@ func (h *host) arrive(m *wire.Publish, from idspace.ID, spent time.Duration) {
 	}
 	h.net.transmit(h, hop.To, func(o *host) { o.arrive(m, h.id, spent+h.net.rtts[pair(h, o)]/2) })
 }
+
+func (*host) Conn(idspace.ID) env.Conn { return env.Conn{} }
+func (*host) Congested() bool          { return false }

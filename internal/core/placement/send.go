@@ -21,6 +21,7 @@ type flight struct {
 	digestsSent []*pointers.Branch // the branches whose digests were in the latest request
 	retryAt     mono.Time          // when the request is repeated
 	retries     int
+	conn        env.Conn // the link at the latest request
 }
 
 // Bounds of the congestion window, which limits the total number of unconfirmed pointers to all
@@ -123,6 +124,9 @@ func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.B
 	f.weight, f.retries, f.branches = f.weight+weight, 0, append(f.branches, branches...)
 	slices.SortFunc(f.branches, compareBranches)
 	f.branches = slices.Compact(f.branches)
+	for _, b := range branches {
+		b.Changed = true
+	}
 	pl.requestConfirm(e, h)
 }
 
@@ -218,7 +222,8 @@ func (pl *Placer) secondsUntil(e env.Env, until mono.Time) uint32 {
 }
 
 // requestConfirm asks h to confirm the pointers in flight, by sending the digests of their branches
-// and requesting a reply. Two kinds of branches get no digest:
+// and requesting a reply. Three kinds of branches get no digest:
+//   - An unchanged branch whose digest the link still holds.
 //   - A branch with pointers still queued, because its digest would mismatch. The reply then shows
 //     only that h has processed the earlier deposits.
 //   - A deleted branch, because a new branch may now have the same name.
@@ -227,22 +232,31 @@ func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 	f.seq = e.Rand().Uint64() | 1
 	f.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << f.retries)
 	var packed []byte
+	var held []*pointers.Branch
+	if f.retries == 0 && e.Conn(h.peer).Holds(f.conn) {
+		held = f.digestsSent
+	}
 	f.digestsSent = nil
 	for _, b := range f.branches {
-		if b.Unsent == 0 && len(packed) < maxDigestBytes && b.Server.Branch(h.peer, b.Copy, true) == b {
-			packed = pl.appendDigest(e, packed, b)
-			f.digestsSent = append(f.digestsSent, b)
+		if b.Unsent > 0 || len(packed) >= maxDigestBytes || b.Server.Branch(h.peer, b.Copy, true) != b {
+			continue
 		}
+		if b.Changed || !slices.Contains(held, b) {
+			packed = pl.appendDigest(e, packed, b)
+		}
+		f.digestsSent = append(f.digestsSent, b)
 	}
 	h.lastRefresh = e.Now()
 	e.Send(h.peer, &wire.Refresh{Seq: f.seq, Branches: packed})
+	f.conn = e.Conn(h.peer)
 	pl.arm(e, timerHolders, f.retryAt)
 }
 
 // retryConfirm repeats a confirmation request that has timed out. After maxConfirmAttempts it gives
 // up, and the next digest detects any loss within a lease period. The first timeout halves the
 // congestion window. It also frees the capacity that the unconfirmed pointers use, so that an
-// unresponsive neighbor does not block sends to others.
+// unresponsive neighbor does not block sends to others. While the link holds the request, only
+// the last attempt repeats it, in case the reply was lost.
 func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.retries++
@@ -251,6 +265,10 @@ func (pl *Placer) retryConfirm(e env.Env, h *holder) {
 		pl.window.Cut(0.5)
 	}
 	f.weight, f.shared = 0, 0
+	if f.retries < maxConfirmAttempts-1 && pl.isNeighbor(h.peer) && e.Conn(h.peer).Holds(f.conn) {
+		f.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << f.retries)
+		return
+	}
 	if f.retries < maxConfirmAttempts {
 		pl.requestConfirm(e, h)
 		return

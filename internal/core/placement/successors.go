@@ -4,6 +4,7 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // spareSuccessors is the number of further successors, beyond the first successorCopies, among
@@ -17,6 +18,8 @@ const spareSuccessors = 2
 func (pl *Placer) successors(key idspace.ID) []idspace.ID {
 	switch {
 	case pl.cfg.NoCopies:
+		return nil
+	case pl.Tables.Phase == surrogate.Joining: // The former root has them, and the tables are filling.
 		return nil
 	case pl.Network == nil:
 		return pl.Tables.Heirs(key, successorCopies)

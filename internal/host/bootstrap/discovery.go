@@ -38,7 +38,8 @@ const (
 // source has finished.
 type discovery struct {
 	b         *Bootstrapper
-	source    Source // may be nil
+	source    Source       // may be nil
+	priority  env.Priority // of its handshakes
 	stop      context.CancelFunc
 	anySeed   chan struct{} // closed when a node other than this one has been found
 	firstSeed sync.Once     // closes anySeed
@@ -70,7 +71,7 @@ func (b *Bootstrapper) Refresh() {
 	b.jobs.Go(func() {
 		ctx, cancel := context.WithTimeout(b.jobs.Context(), discoveryTimeout)
 		defer cancel()
-		d := b.discover(ctx)
+		d := b.discover(ctx, env.Awaited)
 		probed := map[idspace.ID]bool{}
 		d.onChange(func() {
 			for _, id := range d.others() {
@@ -94,18 +95,18 @@ func (b *Bootstrapper) probeSeed(id idspace.ID) {
 }
 
 // discover calls discoverWith for the seeds passed to the latest Join.
-func (b *Bootstrapper) discover(ctx context.Context) *discovery {
+func (b *Bootstrapper) discover(ctx context.Context, p env.Priority) *discovery {
 	b.mu.Lock()
 	given := b.given
 	b.mu.Unlock()
-	return b.discoverWith(ctx, given)
+	return b.discoverWith(ctx, given, p)
 }
 
 // discoverWith starts to collect the given seeds and those of the source. Discovery ends
 // shortly before the deadline of ctx. It ignores cancellation of ctx, because seeds found after a
 // successful join are still useful.
-func (b *Bootstrapper) discoverWith(ctx context.Context, given []peer.AddrInfo) *discovery {
-	d := &discovery{b: b, source: b.source(), anySeed: make(chan struct{}), done: make(chan struct{})}
+func (b *Bootstrapper) discoverWith(ctx context.Context, given []peer.AddrInfo, p env.Priority) *discovery {
+	d := &discovery{b: b, priority: p, source: b.source(), anySeed: make(chan struct{}), done: make(chan struct{})}
 	deadline, _ := ctx.Deadline()
 	ctx, cancel := context.WithDeadline(context.WithoutCancel(ctx), deadline.Add(-min(sourceMargin, time.Until(deadline)/10)))
 	unregister := context.AfterFunc(b.jobs.Context(), cancel)

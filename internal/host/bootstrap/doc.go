@@ -10,7 +10,8 @@
 //   - discovery.go, identify.go: collecting seeds from sources that respond at different speeds.
 //   - join.go: joining an overlay, or creating one.
 //   - rejoin.go: repeating the discovery, periodically and while the node is isolated.
-//   - reconnect.go: redialing lost neighbors and seeds.
+//   - reconnect.go: reporting lost neighbors and seeds to the dial scheduler.
+//   - find.go: one attempt to reach such a node.
 //   - moved.go: finding the members that have taken over former addresses.
 //   - errors.go, seed_state.go: explaining a failed join, or a problem with a seed, to the user.
 //

@@ -8,6 +8,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -62,7 +63,7 @@ func (b *Bootstrapper) Founded() bool { return b.founded.Load() }
 // in turn, until merged reports true for one or ctx is done. ctx must have a deadline.
 func (b *Bootstrapper) Merge(ctx context.Context, given []peer.AddrInfo, merged func(context.Context, idspace.ID) bool) error {
 	b.setGiven(given)
-	d := b.discoverWith(ctx, given)
+	d := b.discoverWith(ctx, given, env.Awaited)
 	defer d.stop()
 	if err := waitEither(ctx, d.anySeed, d.done); err != nil {
 		return err

@@ -9,9 +9,9 @@ import (
 	"slices"
 	"sync"
 	"sync/atomic"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"golang.org/x/sync/errgroup"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
@@ -23,8 +23,6 @@ const (
 	// commonSeeds is how many of these are the same for all nodes, so that nodes that start together
 	// agree on one overlay. The others are random, to spread the load.
 	commonSeeds = 4
-	// identifyTimeout bounds the handshake that reveals a seed's peer ID.
-	identifyTimeout = 3 * time.Second
 )
 
 // errSilentSeed marks the error of a seed address at which nothing responded. A node may run there,
@@ -65,9 +63,7 @@ func silence(err error) int {
 }
 
 func (d *discovery) identifyOne(ctx context.Context, host peer.AddrInfo) (err error) {
-	ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
-	defer cancel()
-	if host.ID, err = d.b.node.Identify(ctx, host.Addrs); err == nil {
+	if host.ID, err = d.b.node.Identify(ctx, host.Addrs, d.priority); err == nil {
 		d.b.seeds.learned.Add(host.ID, struct{}{})
 		d.add([]peer.AddrInfo{host})
 		return nil
@@ -76,7 +72,7 @@ func (d *discovery) identifyOne(ctx context.Context, host peer.AddrInfo) (err er
 	switch {
 	case IsDefinitive(err):
 		return fmt.Errorf("seed %s: connection refused: no node listens on that port", name)
-	case ctx.Err() != nil:
+	case ctx.Err() != nil || errors.Is(err, context.DeadlineExceeded) || errors.Is(err, swarm.ErrDialBackoff):
 		return fmt.Errorf("seed %s: %w: check the address, and that its firewall lets the port through", name, errSilentSeed)
 	}
 	return fmt.Errorf("seed %s: %w: %w", name, errSilentSeed, err)

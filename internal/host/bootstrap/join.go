@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -39,14 +40,20 @@ type Node interface {
 	AddAddrs(seed peer.AddrInfo)
 	// AddrsOf returns the known addresses of a node. It never blocks.
 	AddrsOf(id idspace.ID) []multiaddr.Multiaddr
-	// ConnectedAt reports whether there is a connection to a node at one of the given addresses.
-	ConnectedAt(id idspace.ID, at []multiaddr.Multiaddr) bool
 	// IsMember reports whether the node has a record that admits p.
 	IsMember(p peer.ID) bool
-	// Identify returns the peer ID of the host at the given addresses.
-	Identify(ctx context.Context, addrs []multiaddr.Multiaddr) (peer.ID, error)
-	// Responds dials a node, and reports whether it runs.
-	Responds(ctx context.Context, id idspace.ID) bool
+	// Identify waits for a turn to dial, and returns the peer ID of the host at the given addresses.
+	Identify(ctx context.Context, addrs []multiaddr.Multiaddr, p env.Priority) (peer.ID, error)
+	// PeerAt is Identify for Bootstrapper.Find, whose turn it is.
+	PeerAt(ctx context.Context, addrs []multiaddr.Multiaddr) (peer.ID, error)
+	// Ping reports whether a node responds on an existing connection.
+	Ping(id idspace.ID) bool
+	// Reconnect connects to a node that has just completed a handshake, and pings it.
+	Reconnect(ctx context.Context, id idspace.ID) bool
+	// Search has the dial scheduler call Bootstrapper.Find for a node until EndSearch. It returns
+	// how many calls in a row have succeeded. Neither blocks.
+	Search(id idspace.ID, r dial.Role) (reached int)
+	EndSearch(id idspace.ID)
 	// DialedByMember reports whether an admitted node has opened a direct connection to this one.
 	DialedByMember() bool
 	// Probe has the state machine check now whether a node is in the same overlay.
@@ -81,9 +88,6 @@ type Config struct {
 	HasSecret bool
 	// Resume means that the node has been a member, and continues alone if it reaches no seed.
 	Resume bool
-	// Redial enables frequent dials to lost neighbors. libp2p's default limits allow one connection in
-	// five seconds per address, so they would make those dials counterproductive.
-	Redial bool
 }
 
 // A Bootstrapper joins a node to an overlay and reconnects it when it becomes isolated. It is safe
@@ -109,7 +113,6 @@ type Bootstrapper struct {
 func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
 	return &Bootstrapper{
 		cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses(),
-		moves: moves{added: job.NewSignal()},
 	}
 }
 
@@ -152,7 +155,7 @@ func (b *Bootstrapper) Join(ctx context.Context, given []peer.AddrInfo) (*env.Ou
 	}
 	b.firstJoin.Do(b.watchSaved)
 	defer b.CheckIsolation()
-	d := b.discoverWith(ctx, given)
+	d := b.discoverWith(ctx, given, env.Awaited)
 	b.seeds.setJoining(d)
 	defer b.seeds.setJoining(nil)
 	ctx, cancel := context.WithCancelCause(ctx)

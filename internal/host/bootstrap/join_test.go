@@ -16,6 +16,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -67,17 +68,19 @@ func startNode(t *testing.T, source Source) *fakeNode {
 	return n
 }
 
-func (n *fakeNode) AddAddrs(peer.AddrInfo)                    {}
-func (n *fakeNode) ReleaseSeeds([]idspace.ID)                 {}
-func (n *fakeNode) SaveNeighbors()                            {}
-func (n *fakeNode) DialedByMember() bool                      { return false }
-func (n *fakeNode) Probe(idspace.ID)                          {}
-func (n *fakeNode) Responds(context.Context, idspace.ID) bool { return false }
-func (n *fakeNode) UpdateSeeds(seeds *env.Seeds)              { n.updates <- seeds.IDs }
+func (n *fakeNode) AddAddrs(peer.AddrInfo)                     {}
+func (n *fakeNode) ReleaseSeeds([]idspace.ID)                  {}
+func (n *fakeNode) SaveNeighbors()                             {}
+func (n *fakeNode) DialedByMember() bool                       { return false }
+func (n *fakeNode) Probe(idspace.ID)                           {}
+func (n *fakeNode) Reconnect(context.Context, idspace.ID) bool { return false }
+func (n *fakeNode) UpdateSeeds(seeds *env.Seeds)               { n.updates <- seeds.IDs }
 
-func (n *fakeNode) IsMember(peer.ID) bool                              { return false }
-func (n *fakeNode) AddrsOf(idspace.ID) []multiaddr.Multiaddr           { return nil }
-func (n *fakeNode) ConnectedAt(idspace.ID, []multiaddr.Multiaddr) bool { return false }
+func (n *fakeNode) IsMember(peer.ID) bool                    { return false }
+func (n *fakeNode) AddrsOf(idspace.ID) []multiaddr.Multiaddr { return nil }
+func (n *fakeNode) Ping(idspace.ID) bool                     { return false }
+func (n *fakeNode) Search(idspace.ID, dial.Role) int         { return 0 }
+func (n *fakeNode) EndSearch(idspace.ID)                     {}
 
 func (n *fakeNode) Neighbors() (ids []idspace.ID, joined bool) {
 	if n.isolated.Load() {
@@ -86,7 +89,11 @@ func (n *fakeNode) Neighbors() (ids []idspace.ID, joined bool) {
 	return testIDs(9), true
 }
 
-func (n *fakeNode) Identify(context.Context, []multiaddr.Multiaddr) (peer.ID, error) {
+func (n *fakeNode) Identify(ctx context.Context, at []multiaddr.Multiaddr, _ env.Priority) (peer.ID, error) {
+	return n.PeerAt(ctx, at)
+}
+
+func (n *fakeNode) PeerAt(context.Context, []multiaddr.Multiaddr) (peer.ID, error) {
 	return "", errors.New("no network")
 }
 

@@ -1,7 +1,6 @@
 package bootstrap
 
 import (
-	"context"
 	"slices"
 	"sync"
 	"time"
@@ -9,10 +8,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // A dial fails if another node has taken over the address, as after new DHCP leases or the
@@ -20,11 +19,8 @@ import (
 // the former addresses of its neighbors, and at its own.
 
 const (
-	// maxFormerHosts bounds the list of former hosts, and maxEndpoints the checked endpoints of each.
+	// maxFormerHosts bounds the list of former hosts.
 	maxFormerHosts = 2*MaxNeighborSeeds + 1
-	maxEndpoints   = 3
-	// minCheckInterval is the shortest time between two checks of one former host.
-	minCheckInterval = 2 * time.Second
 	// candidateTTL is how long a found node is used without a record that admits it.
 	candidateTTL = time.Minute
 )
@@ -33,17 +29,6 @@ const (
 type formerHost struct {
 	id    idspace.ID
 	addrs []multiaddr.Multiaddr
-	since time.Time
-
-	checked time.Time // used only by findMoved
-}
-
-// isDue reports whether h should be checked now. A node with many neighbors checks rarely, because
-// as many nodes check the same addresses.
-func (h *formerHost) isDue(neighbors int, minInterval time.Duration) bool {
-	age := h.checked.Sub(h.since)
-	interval := max(minInterval, min(age/4, maxSeedPoll), min(age/30, refreshInterval/2))
-	return time.Since(h.checked) >= interval*time.Duration(max(1, neighbors/2))
 }
 
 // A foundNode is a node that was given to AddNeighborSeed.
@@ -54,8 +39,6 @@ type foundNode struct {
 
 // moves is the state of the search at former addresses.
 type moves struct {
-	added job.Signal
-
 	mu    sync.Mutex
 	hosts []*formerHost // oldest first
 	found []foundNode   // see AddNeighborSeed; latest first
@@ -67,86 +50,54 @@ func (b *Bootstrapper) WatchAddrs(id idspace.ID, at []multiaddr.Multiaddr) {
 	if len(at) == 0 {
 		return
 	}
-	m, now := &b.moves, time.Now()
+	m := &b.moves
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	m.hosts = slices.DeleteFunc(m.hosts, func(h *formerHost) bool {
 		return h.id == id && slices.EqualFunc(h.addrs, at, multiaddr.Multiaddr.Equal)
 	})
-	m.hosts = append(m.hosts[max(0, len(m.hosts)-maxFormerHosts+1):], &formerHost{id: id, addrs: at, since: now, checked: now})
-	m.added.Notify()
+	m.hosts = append(m.hosts[max(0, len(m.hosts)-maxFormerHosts+1):], &formerHost{id: id, addrs: at})
 }
 
 // watchSaved starts the search at the addresses from the previous run.
 func (b *Bootstrapper) watchSaved() {
 	for _, id := range b.sampleSaved() {
 		b.WatchAddrs(id, b.node.AddrsOf(id))
+		b.node.Search(id, dial.Neighbor)
 	}
 	b.WatchAddrs(records.IDOf(b.cfg.Self), b.cfg.FormerAddrs)
 }
 
-// wanted returns the former hosts, or nil if no former neighbor is missing.
-func (m *moves) wanted(self idspace.ID, neighbors []idspace.ID) []*formerHost {
-	m.mu.Lock()
-	defer m.mu.Unlock()
-	m.hosts = slices.DeleteFunc(m.hosts, func(h *formerHost) bool { return len(neighbors) > 0 && time.Since(h.since) > watchFor })
-	if !slices.ContainsFunc(m.hosts, func(h *formerHost) bool { return h.id != self && !slices.Contains(neighbors, h.id) }) {
-		return nil
-	}
-	return slices.Clone(m.hosts)
-}
-
-// findMoved checks the former hosts until no former neighbor is missing.
-func (b *Bootstrapper) findMoved() {
-	ctx, minInterval := b.jobs.Context(), minCheckInterval
-	if !b.cfg.Redial {
-		minInterval = maxSeedPoll
-	}
-	for job.Sleep(ctx, minInterval) {
-		neighbors, _ := b.node.Neighbors()
-		hosts := b.moves.wanted(records.IDOf(b.cfg.Self), neighbors)
-		if len(hosts) == 0 {
-			return
-		}
-		var checks sync.WaitGroup
-		for _, h := range hosts {
-			if !h.isDue(len(neighbors), minInterval) {
-				continue
-			}
-			h.checked = time.Now()
-			for _, at := range endpoints(h.addrs) {
-				checks.Go(func() { b.checkEndpoint(ctx, h.id, at, neighbors) })
+// vacated returns the endpoints that this node has had, and those that other members have given up.
+func (b *Bootstrapper) vacated() (all []formerHost) {
+	b.moves.mu.Lock()
+	hosts := slices.Clone(b.moves.hosts)
+	b.moves.mu.Unlock()
+	for _, h := range hosts {
+		current := b.node.AddrsOf(h.id)
+		for _, at := range endpoints(h.addrs) {
+			if !multiaddr.Contains(current, at[0]) {
+				all = append(all, formerHost{h.id, at})
 			}
 		}
-		checks.Wait()
 	}
+	return all
 }
 
-// endpoints groups the first addresses by host and port.
-func endpoints(all []multiaddr.Multiaddr) (groups [][]multiaddr.Multiaddr) {
-	names := addrs.ShortForms(all)
-	for _, name := range names[:min(len(names), maxEndpoints)] {
-		group := slices.DeleteFunc(slices.Clone(all), func(a multiaddr.Multiaddr) bool { return addrs.Short(a) != name })
-		groups = append(groups, multiaddr.Unique(group))
+// replaced handles the node p, which has taken over an endpoint of a former host.
+func (b *Bootstrapper) replaced(former formerHost, p peer.ID, neighbors []idspace.ID) {
+	if seed, _, isSeed := b.seeds.get(former.id); isSeed && slices.Contains(addrs.ShortForms(seed.Addrs), addrs.Short(former.addrs[0])) {
+		b.keyChanged(seed, p)
 	}
-	return groups
-}
-
-// checkEndpoint contacts the node that has taken over an endpoint of former, if there is one.
-func (b *Bootstrapper) checkEndpoint(ctx context.Context, former idspace.ID, at []multiaddr.Multiaddr, neighbors []idspace.ID) {
-	if slices.Contains(neighbors, former) && b.node.ConnectedAt(former, at) {
-		return
-	}
-	p := b.peerAt(ctx, peer.AddrInfo{Addrs: at})
 	id := records.IDOf(p)
-	if p == "" || p == b.cfg.Self || id == former || !b.mayReplace(former, p) {
+	if slices.Contains(neighbors, id) || !b.mayReplace(former.id, p) {
 		return
 	}
 	seed, _, _ := b.seeds.get(id)
-	b.node.AddAddrs(peer.AddrInfo{ID: p, Addrs: multiaddr.Unique(slices.Concat(at, seed.Addrs))})
+	b.node.AddAddrs(peer.AddrInfo{ID: p, Addrs: multiaddr.Unique(slices.Concat(former.addrs, seed.Addrs))})
 	b.AddNeighborSeed(p)
-	if !slices.Contains(neighbors, id) {
-		b.reachAll(ctx, []idspace.ID{id})
+	if b.node.Reconnect(b.jobs.Context(), id) {
+		b.node.Probe(id)
 	}
 }
 

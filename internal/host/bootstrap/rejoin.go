@@ -2,8 +2,10 @@ package bootstrap
 
 import (
 	"context"
+	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -27,10 +29,7 @@ const (
 )
 
 // CheckIsolation makes Run check whether the node has lost all its neighbors. It never blocks.
-func (b *Bootstrapper) CheckIsolation() {
-	b.maybeIsolated.Notify()
-	b.lost.neighborSignal.Notify()
-}
+func (b *Bootstrapper) CheckIsolation() { b.maybeIsolated.Notify() }
 
 // onSignal calls f after each notification, until the job group is canceled.
 func (b *Bootstrapper) onSignal(s job.Signal, f func()) {
@@ -49,11 +48,7 @@ func (b *Bootstrapper) onSignal(s job.Signal, f func()) {
 // Run rejoins the overlay when the node is isolated, and periodically refreshes the seeds and saves
 // the neighbors. It returns when the job group is canceled.
 func (b *Bootstrapper) Run() {
-	if b.cfg.Redial {
-		b.onSignal(b.lost.neighborSignal, b.redial)
-	}
 	b.onSignal(b.lost.seedSignal, b.watchSeeds)
-	b.onSignal(b.moves.added, b.findMoved)
 	refresh := time.NewTimer(job.Jitter(refreshInterval))
 	defer refresh.Stop()
 	save := time.NewTimer(firstSaveDelay)
@@ -78,9 +73,19 @@ func (b *Bootstrapper) Run() {
 func (b *Bootstrapper) rejoin() {
 	backoff := job.Backoff{Min: minRejoinDelay, Max: maxRejoinDelay}
 	for job.Sleep(b.jobs.Context(), job.Jitter(backoff.Next())) && b.isolated() {
+		b.searchSeeds()
 		if !b.streamSeeds() {
 			return
 		}
+	}
+}
+
+// searchSeeds has an isolated node search for some seeds, although they were not its neighbors.
+func (b *Bootstrapper) searchSeeds() {
+	seeds := b.seeds.others(b.cfg.Self)
+	slices.SortFunc(seeds, idspace.Compare)
+	for _, id := range seeds[:min(len(seeds), commonSeeds)] {
+		b.node.Search(id, dial.Seed)
 	}
 }
 
@@ -94,7 +99,7 @@ func (b *Bootstrapper) isolated() bool {
 func (b *Bootstrapper) streamSeeds() bool {
 	ctx, cancel := context.WithTimeout(b.jobs.Context(), discoveryTimeout)
 	defer cancel()
-	d, saved, sent := b.discover(ctx), b.sampleSaved(), 0
+	d, saved, sent := b.discover(ctx, env.Background), b.sampleSaved(), 0
 	d.onChange(func() {
 		if ids := d.seedsLocked(saved).IDs; len(ids) > sent {
 			sent = len(ids)
@@ -116,7 +121,7 @@ func (b *Bootstrapper) refreshSeeds() {
 func (b *Bootstrapper) lookUp() *discovery {
 	ctx, cancel := context.WithTimeout(b.jobs.Context(), discoveryTimeout)
 	defer cancel()
-	d := b.discover(ctx)
+	d := b.discover(ctx, env.Background)
 	<-d.done
 	return d
 }

@@ -37,6 +37,12 @@ func (starOverlay) OpenDialBack(context.Context, peer.ID) (network.Stream, error
 	return nil, network.ErrNoConn
 }
 
+func (o starOverlay) CloseIfDead(c network.Conn, within time.Duration) {
+	if !o.Responds(c, within) {
+		c.Close()
+	}
+}
+
 func (starOverlay) Responds(c network.Conn, within time.Duration) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), within)
 	defer cancel()

@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
-	"github.com/quic-go/quic-go"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -187,21 +186,7 @@ func (t *Traversal) closeReplaced(earlier []network.Conn, by network.Conn) {
 func (t *Traversal) closeDead(conns []network.Conn, within time.Duration) {
 	var probes sync.WaitGroup
 	for _, c := range conns {
-		probes.Go(func() {
-			before := packetsReceived(c) // A congested connection responds late, but is not silent.
-			if !t.overlay.Responds(c, within) && packetsReceived(c) == before {
-				c.CloseWithError(network.ConnSupplanted)
-			}
-		})
+		probes.Go(func() { t.overlay.CloseIfDead(c, within) })
 	}
 	probes.Wait()
-}
-
-// packetsReceived returns 0 unless c is a QUIC connection.
-func packetsReceived(c network.Conn) uint64 {
-	var q *quic.Conn
-	if !c.As(&q) {
-		return 0
-	}
-	return q.ConnectionStats().PacketsReceived
 }

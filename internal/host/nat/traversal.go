@@ -44,6 +44,8 @@ type Overlay interface {
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
 	// Responds reports whether the host at the other end of c responds in time.
 	Responds(c network.Conn, within time.Duration) bool
+	// CloseIfDead closes c if it neither responds in time nor receives a packet.
+	CloseIfDead(c network.Conn, within time.Duration)
 	// ServesDialBack reports whether p advertises the dial-back protocol.
 	ServesDialBack(p peer.ID) bool
 	// OpenDialBack opens a stream of that protocol to a connected peer, or else one of

@@ -17,7 +17,7 @@ const oneWayDelay = 5 * time.Millisecond
 // linked returns two nodes, with an open link from the first to the second.
 func linked(t *testing.T) (a, b *testNode) {
 	_, s := startNodes(t, 2, p2p.Config{})
-	s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1)) })
+	s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1), env.Required) })
 	time.Sleep(time.Second) // bubble: the calling test's
 	return s[0], s[1]
 }

@@ -60,7 +60,7 @@ func TestRevokedPeerDoesNotBlockLoop(t *testing.T) {
 			}}}))
 		}
 		introduce(s...)
-		s[1].Act(func(w env.World) { w.SendDial(s[0].ID(), beacon(1)) })
+		s[1].Act(func(w env.World) { w.SendDial(s[0].ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		revoked.Store(true)
 		time.Sleep(time.Minute)

@@ -41,7 +41,7 @@ func BenchmarkFrames(b *testing.B) {
 		}
 		from.Act(func(w env.World) {
 			for range atOnce {
-				w.SendDial(id, m)
+				w.SendDial(id, m, env.Required)
 			}
 		})
 		for sent-arrived.Load() > ahead {

@@ -9,6 +9,7 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -83,7 +84,7 @@ type Config struct {
 	Timeout time.Duration
 	// DialTimeout bounds opening one link. If zero, it is 5 s.
 	DialTimeout time.Duration
-	// Dials is the maximum number of concurrent dials for links. If zero, it is 64.
+	// Dials is the maximum number of concurrent dials. If zero, it is 64.
 	Dials int
 	// IdleGrace is how long a link that neither end uses stays open. If zero, it is 30 s.
 	IdleGrace time.Duration
@@ -122,8 +123,8 @@ func (c Config) withDefaults() Config {
 func (c *Config) settings() []setting.Setting {
 	return []setting.Setting{
 		setting.Of("Timeout", &c.Timeout, 30*time.Second),
-		setting.Of("DialTimeout", &c.DialTimeout, 5*time.Second),
-		setting.Of("Dials", &c.Dials, 64),
+		setting.Of("DialTimeout", &c.DialTimeout, dial.Timeout),
+		setting.Of("Dials", &c.Dials, dial.MaxInFlight),
 		setting.Of("IdleGrace", &c.IdleGrace, 30*time.Second),
 		setting.Of("Mailbox", &c.Mailbox, 1024),
 		setting.Of("Credit", &c.Credit, 128),

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -32,36 +33,52 @@ type connector struct {
 	senders      *senders
 	counts       *counts
 	linkProtocol protocol.ID
-	dialSlots    chan struct{} // semaphore that bounds concurrent dials
+	dials        *dialQueue
 }
 
-// connect dials the peer of k if k may dial and there is no connection. It reports whether it
+// connect dials the peer of k if k has a turn and there is no connection. It reports whether it
 // opened a connection.
 func (cn *connector) connect(k *link) (dialed bool, err error) {
+	if k.turn == nil {
+		return false, nil
+	}
 	if k.restarted {
 		cn.closeDeadConns(k.peer, cn.book.Generation(k.id))
 	}
-	if !k.mayDial || cn.host.Network().Connectedness(k.peer) == network.Connected {
-		return false, nil
-	}
-	select {
-	case cn.dialSlots <- struct{}{}:
-		defer func() { <-cn.dialSlots }()
-	case <-k.removed:
-		return false, context.Canceled
-	case <-cn.jobs.Done():
-		return false, context.Canceled
-	}
-	if cn.host.Network().Connectedness(k.peer) == network.Connected {
-		return false, nil // The peer connected while this dial was waiting for a slot.
+	if err := cn.awaitTurn(k); err != nil || cn.isConnected(k.peer) {
+		cn.dials.skip(k.turn)
+		return false, err
 	}
 	cn.counts.dials.Add(1)
 	cn.counts.dialsFor.add(k.purpose)
-	err = cn.dialPeer(cn.jobs.Context(), k.id, k.peer)
+	err = cn.dials.perform(cn.jobs.Context(), k.turn, func(ctx context.Context) (network.Conn, error) {
+		c, err := cn.dialDirect(ctx, k.id, k.peer)
+		dialed = err == nil
+		return c, err
+	})
 	if err != nil {
 		cn.counts.dialsFailed.Add(1)
 	}
-	return err == nil, err
+	return dialed, err
+}
+
+// awaitTurn waits until k may dial, or need not.
+func (cn *connector) awaitTurn(k *link) error {
+	if cn.isConnected(k.peer) {
+		return nil
+	}
+	select {
+	case <-k.turn.ready:
+		return nil
+	case <-k.removed:
+	case <-cn.jobs.Done():
+	}
+	return context.Canceled
+}
+
+// isConnected reports whether there is a direct connection to p.
+func (cn *connector) isConnected(p peer.ID) bool {
+	return cn.host.Network().Connectedness(p) == network.Connected
 }
 
 var errNotAllowed = errors.New(faultNotAllowed)
@@ -85,16 +102,24 @@ func (c *Config) checkPeer(p peer.ID) error {
 	return nil
 }
 
-// dialPeer opens a direct connection to a node. The only addresses that it adds to the peerstore
-// come from the node's own signed record or from the user.
-func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) error {
+// dialPeer opens a direct connection to a node, unless there is one.
+func (cn *connector) dialPeer(ctx context.Context, p peer.ID, priority env.Priority) error {
+	if cn.isConnected(p) && cn.cfg.allows(p) {
+		return nil
+	}
+	id := records.IDOf(p)
+	return cn.dials.do(ctx, id, priority, func(ctx context.Context) (network.Conn, error) { return cn.dialDirect(ctx, id, p) })
+}
+
+// dialDirect is dialPeer for a caller whose turn it is. The only addresses that it adds to the
+// peerstore come from the node's own signed record or from the user.
+func (cn *connector) dialDirect(ctx context.Context, id idspace.ID, p peer.ID) (network.Conn, error) {
 	if !cn.cfg.allows(p) {
-		return fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
+		return nil, fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
 	}
 	cn.host.Peerstore().AddAddrs(p, slices.DeleteFunc(cn.book.Addrs(id), addrs.IsRelayed), peerstore.AddressTTL)
-	ctx, cancel := context.WithTimeout(ctx, cn.cfg.DialTimeout)
-	defer cancel()
 	ctx = network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout)
+	cn.clearHostBackoff(p)
 	c, err := cn.host.Network().DialPeer(ctx, p)
 	if err == nil && c.Stat().Limited {
 		// libp2p returned an existing relayed connection instead of dialing, so force a direct dial. The
@@ -103,17 +128,19 @@ func (cn *connector) dialPeer(ctx context.Context, id idspace.ID, p peer.ID) err
 		c, err = cn.host.Network().DialPeer(network.WithForceDirectDial(ctx, "a link needs a direct connection"), p)
 	}
 	if err != nil {
-		return fmt.Errorf("dialing %s: %w", id.Short(), err)
+		return nil, fmt.Errorf("dialing %s: %w", id.Short(), err)
 	}
 	if c.Stat().Limited {
-		return fmt.Errorf("dialing %s: %w", id.Short(), network.ErrLimitedConn)
+		return nil, fmt.Errorf("dialing %s: %w", id.Short(), network.ErrLimitedConn)
 	}
-	return nil
+	return c, nil
 }
 
-// clearDialBackoff clears libp2p's dial backoff for p, so that a seed is dialed immediately even if
-// recent dials failed.
-func (cn *connector) clearDialBackoff(p peer.ID) {
+// clearDialBackoff lets p be dialed immediately, even if recent dials have failed.
+func (cn *connector) clearDialBackoff(p peer.ID) { cn.dials.clearBackoff(records.IDOf(p)) }
+
+// clearHostBackoff clears libp2p's backoff for p, because the scheduler has applied its own.
+func (cn *connector) clearHostBackoff(p peer.ID) {
 	if s, ok := cn.host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
 		s.Backoff().Clear(p)
 	}
@@ -176,9 +203,12 @@ func (cn *connector) closeUnused(conns []network.Conn) {
 // closeLinkOnlyConns closes the outbound connections to p that carry no streams other than links.
 func (cn *connector) closeLinkOnlyConns(p peer.ID) {
 	for _, c := range cn.host.Network().ConnsToPeer(p) {
-		others := slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool { return s.Protocol() != cn.linkProtocol })
-		if c.Stat().Direction == network.DirOutbound && !others {
+		if c.Stat().Direction == network.DirOutbound && cn.carriesOnlyLinks(c) {
 			c.CloseWithError(network.ConnGarbageCollected)
 		}
 	}
+}
+
+func (cn *connector) carriesOnlyLinks(c network.Conn) bool {
+	return !slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool { return s.Protocol() != cn.linkProtocol })
 }

@@ -43,7 +43,7 @@ func TestDialDirectDespiteRelayedConn(t *testing.T) {
 		connectViaRelay(t, a, relay, b)
 		from, to := start(t, a, p2p.Config{}), start(t, b, p2p.Config{})
 		introduce(from, to)
-		from.Act(func(w env.World) { w.SendDial(to.ID(), beacon(1)) })
+		from.Act(func(w env.World) { w.SendDial(to.ID(), beacon(1), env.Required) })
 		time.Sleep(10 * time.Second)
 		if got := len(to.got(wire.KindBeacon)); got != 1 {
 			t.Errorf("%d messages arrived, want 1", got)
@@ -67,7 +67,7 @@ func TestDialsAreBounded(t *testing.T) {
 		}
 		n.Act(func(w env.World) {
 			for _, id := range ids {
-				w.SendDial(id, beacon(1))
+				w.SendDial(id, beacon(1), env.Required)
 			}
 		})
 		unreachable := func() int { return count(n.fakeMachine, func(*env.Unreachable) bool { return true }) }
@@ -94,7 +94,7 @@ func TestDialReportsResourceLimit(t *testing.T) {
 		introduce(append(peers, full)...)
 		full.Act(func(w env.World) {
 			for _, p := range peers {
-				w.SendDial(p.ID(), beacon(1))
+				w.SendDial(p.ID(), beacon(1), env.Required)
 			}
 		})
 		time.Sleep(10 * time.Second)

@@ -8,24 +8,43 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
 // AddAddrs implements bootstrap.Node.
 func (n bootstrapNode) AddAddrs(seed peer.AddrInfo) {
+	known := n.book.Addrs(records.IDOf(seed.ID))
+	moved := slices.ContainsFunc(seed.Addrs, func(a multiaddr.Multiaddr) bool { return !multiaddr.Contains(known, a) })
 	n.book.AddSeed(seed)
-	n.conns.clearDialBackoff(seed.ID)
+	if joining := n.outages.cancelJoin.Load() != nil; joining || moved {
+		n.conns.clearDialBackoff(seed.ID)
+	}
 }
 
 // AddrsOf implements bootstrap.Node.
-func (n bootstrapNode) AddrsOf(id idspace.ID) []multiaddr.Multiaddr { return n.book.Addrs(id) }
+func (n bootstrapNode) AddrsOf(id idspace.ID) []multiaddr.Multiaddr {
+	if id == n.self {
+		return n.Addrs()
+	}
+	return n.book.Addrs(id)
+}
 
-// ConnectedAt implements bootstrap.Node.
-func (n bootstrapNode) ConnectedAt(id idspace.ID, at []multiaddr.Multiaddr) bool {
-	p, _ := n.book.Peer(id)
-	return slices.ContainsFunc(n.host.Network().ConnsToPeer(p), func(c network.Conn) bool { return multiaddr.Contains(at, c.RemoteMultiaddr()) })
+// Search implements bootstrap.Node.
+func (n bootstrapNode) Search(id idspace.ID, r dial.Role) (reached int) {
+	n.conns.dials.update(func(s *dial.Scheduler, now mono.Time) {
+		s.Search(now, id, r)
+		reached = s.Reached(id)
+	})
+	return reached
+}
+
+// EndSearch implements bootstrap.Node.
+func (n bootstrapNode) EndSearch(id idspace.ID) {
+	n.conns.dials.update(func(s *dial.Scheduler, _ mono.Time) { s.Forget(id) })
 }
 
 // FirstReachable implements bootstrap.Node.
@@ -34,7 +53,7 @@ func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (
 	for _, id := range seeds {
 		p, known := n.book.Peer(id)
 		if !known || !n.jobs.Go(func() {
-			if n.dialSeed(ctx, id, p) != nil {
+			if n.dialSeed(ctx, p) != nil {
 				id = idspace.ID{}
 			}
 			results <- id
@@ -51,37 +70,47 @@ func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (
 }
 
 // dialSeed dials a node. The bootstrapper learns of a failure, because the dial for a link would
-// only run into libp2p's backoff.
-func (n bootstrapNode) dialSeed(ctx context.Context, id idspace.ID, p peer.ID) error {
-	err := n.conns.dialPeer(ctx, id, p)
+// only run into the backoff.
+func (n bootstrapNode) dialSeed(ctx context.Context, p peer.ID) error {
+	err := n.conns.dialPeer(ctx, p, env.Awaited)
 	if err != nil && ctx.Err() == nil {
 		n.bootstrap.LinkFailed(p, err)
 	}
 	return err
 }
 
-// Responds implements bootstrap.Node.
+// Responds dials a node unless it is connected, and reports whether it runs.
 func (n bootstrapNode) Responds(ctx context.Context, id idspace.ID) bool {
 	p, known := n.book.Peer(id)
-	if !known {
-		return false
-	}
-	if !limits.FromHostOptions(n.host) && n.host.Network().Connectedness(p) != network.Connected {
-		// Such a host would take many failed dials for a black hole, and stop dialing. A bare handshake
-		// does not count as a dial.
-		at := n.book.Addrs(id)
-		if _, err := n.Identify(ctx, at[:min(len(at), 4)]); err != nil {
-			return false
+	return known && n.dialSeed(ctx, p) == nil && n.Ping(id)
+}
+
+// Ping implements bootstrap.Node.
+func (n bootstrapNode) Ping(id idspace.ID) bool {
+	p, _ := n.book.Peer(id)
+	return n.cfg.allows(p) && slices.ContainsFunc(n.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+		return !c.Stat().Limited && n.conns.probeConn(c, 2*probeTimeout) == probeInconclusive && !c.IsClosed()
+	})
+}
+
+// Reconnect implements bootstrap.Node. It spares connections with other streams than links, which
+// may yet recover from an outage.
+func (n bootstrapNode) Reconnect(ctx context.Context, id idspace.ID) bool {
+	p, _ := n.book.Peer(id)
+	for _, c := range n.host.Network().ConnsToPeer(p) {
+		if !c.Stat().Limited && n.conns.carriesOnlyLinks(c) {
+			n.conns.closeIfDead(c, probeTimeout)
 		}
 	}
 	n.conns.clearDialBackoff(p)
-	return n.dialSeed(ctx, id, p) == nil && slices.ContainsFunc(n.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
-		return !c.Stat().Limited && n.conns.probeConn(c, probeTimeout) == probeInconclusive && !c.IsClosed()
-	})
+	return n.Responds(ctx, id)
 }
 
 // Probe implements bootstrap.Node.
 func (n bootstrapNode) Probe(id idspace.ID) {
+	if n.book.Record(id).GetClient() {
+		return
+	}
 	n.loop.inspect(func(l *loop) { delete(l.failures, id) }) // The outage may have caused a backoff.
 	n.post(&env.Reachable{Peer: id})
 }

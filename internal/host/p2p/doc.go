@@ -51,8 +51,8 @@
 //   - The state machine receives only messages that are decoded, validated and verified.
 //   - A peer that sends too much is throttled, and one that violates the protocol is disconnected.
 //     Neither delays other peers by more than the message in progress.
-//   - Only SendDial and OpenStream dial. They use addresses from the peer's own signed record, from
-//     the user, or already in the host's peerstore.
+//   - Every dial waits for its turn (dial_queue.go). It uses addresses from the peer's own signed
+//     record, from the user, or already in the host's peerstore.
 //   - The loop never waits for a peer, a handler or a disk.
 //   - If admission is configured, messages from a peer without a valid certificate are not
 //     processed (admission.go).

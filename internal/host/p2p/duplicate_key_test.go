@@ -17,7 +17,7 @@ func TestDuplicateKeyIsReported(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
-		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1), env.Required) })
 		useLink(b, a, wire.Use_USE_LEAF)
 		time.Sleep(time.Minute)
 		if faults := b.Status().Faults; len(faults) != 0 {
@@ -25,7 +25,7 @@ func TestDuplicateKeyIsReported(t *testing.T) {
 		}
 		twin := start(t, net.Again(1), p2p.Config{Generation: 2})
 		introduce(a, twin)
-		twin.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2)) })
+		twin.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2), env.Required) })
 		time.Sleep(time.Second)
 		if faults := b.Status().Faults; faults["another node has this one's key"] != 1 {
 			t.Errorf("faults: %v", faults)
@@ -59,7 +59,9 @@ func TestGenerationRaisedOnlyByOwnRecord(t *testing.T) {
 			signed := p2p.Seal(wire.NodeKind, payload, hosts[c.signer].Peerstore().PrivKey(hosts[c.signer].ID()))
 			signed.PublicKey = b.Record().PublicKey
 			for range 4 { // A replay has no effect.
-				a.Act(func(w env.World) { w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{signed}}) })
+				a.Act(func(w env.World) {
+					w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{signed}}, env.Required)
+				})
 				time.Sleep(20 * time.Second)
 				if got := b.Status().Conditions; len(got) > 0 {
 					t.Errorf("%s: conditions without a running rival: %v", name, got)
@@ -80,15 +82,17 @@ func TestDisplacedNodeProbesPeer(t *testing.T) {
 		a, b := start(t, hosts[0], p2p.Config{}), start(t, hosts[1], p2p.Config{Generation: 1})
 		twin := start(t, net.Again(1), p2p.Config{Generation: 2})
 		introduce(a, b)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{twin.Record()}}) })
+		a.Act(func(w env.World) {
+			w.SendDial(b.ID(), &wire.Records{Records: []*wire.SignedRecord{twin.Record()}}, env.Required)
+		})
 		for count(b.fakeMachine, func(*env.SelfChanged) bool { return true }) < 2 {
 			time.Sleep(100 * time.Millisecond)
 		}
 		introduce(a, twin)
 		for want := range 2 { // The raise explains the first reset.
-			b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+			b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1), env.Required) })
 			time.Sleep(200 * time.Millisecond)
-			twin.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2)) })
+			twin.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2), env.Required) })
 			time.Sleep(200 * time.Millisecond)
 			if got := b.Status().Conditions; len(got) != want {
 				t.Errorf("conditions after %d resets: %v", want+1, got)

@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/core/transport"
@@ -16,8 +17,10 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -27,10 +30,35 @@ const nobody peer.ID = "\x00\x06nobody"
 // identifyStagger is the delay between the handshakes over a host's transports.
 const identifyStagger = 250 * time.Millisecond
 
-// Identify implements bootstrap.Node. libp2p cannot dial without a peer ID, but a handshake that
+// identifyTimeout bounds a handshake of Identify.
+const identifyTimeout = 3 * time.Second
+
+// Identify implements bootstrap.Node.
+func (n bootstrapNode) Identify(ctx context.Context, at []multiaddr.Multiaddr, priority env.Priority) (p peer.ID, err error) {
+	if priority == env.Awaited { // A join paces its own attempts.
+		n.conns.dials.clearBackoff(endpointID(at))
+	}
+	err = n.conns.dials.do(ctx, endpointID(at), priority, func(ctx context.Context) (network.Conn, error) {
+		ctx, cancel := context.WithTimeout(ctx, identifyTimeout)
+		defer cancel()
+		p, err = n.PeerAt(ctx, at)
+		if err != nil && ctx.Err() != nil && !bootstrap.IsDefinitive(err) {
+			err = ctx.Err()
+		}
+		return nil, err
+	})
+	return p, err
+}
+
+// endpointID returns the scheduler's key for the transports of one host and port.
+func endpointID(at []multiaddr.Multiaddr) idspace.ID {
+	return idspace.Hash([]byte(cmp.Or(addrs.Short(at[0]), at[0].String())))
+}
+
+// PeerAt implements bootstrap.Node. libp2p cannot dial without a peer ID, but a handshake that
 // expects the wrong one fails with an error that names the right one. The dial that follows then
 // authenticates it.
-func (n bootstrapNode) Identify(ctx context.Context, at []multiaddr.Multiaddr) (peer.ID, error) {
+func (n bootstrapNode) PeerAt(ctx context.Context, at []multiaddr.Multiaddr) (peer.ID, error) {
 	own, _ := n.host.Network().InterfaceListenAddresses()
 	if slices.ContainsFunc(at, func(a multiaddr.Multiaddr) bool { return multiaddr.Contains(own, a) }) {
 		return n.host.ID(), nil
@@ -57,6 +85,7 @@ func (n bootstrapNode) Identify(ctx context.Context, at []multiaddr.Multiaddr) (
 	}
 	handshakes.Wait()
 	if p := cmp.Or(ids...); p != "" {
+		n.conns.dials.clearBackoff(endpointID(at))
 		return p, nil
 	}
 	if i := slices.IndexFunc(errs, bootstrap.IsDefinitive); i >= 0 {

@@ -38,7 +38,7 @@ type link struct {
 	peer        peer.ID
 	queue       *sendQueue
 	removed     chan struct{} // closed by the loop when the link is no longer needed
-	mayDial     bool          // the writer may open a connection
+	turn        *turn         // lets the writer open a connection; nil if it may not
 	purpose     string        // the type of message that caused the dial; see purposeOf
 	knownRecord wire.Stamp    // the version of the peer's record that this node has
 	restarted   bool          // the peer has restarted, so existing connections may be dead
@@ -51,6 +51,7 @@ type link struct {
 	created           mono.Time
 	opened            mono.Time    // when the stream was opened; 0 until then
 	conn              network.Conn // the stream's connection; nil until the stream is open
+	droppedAt         mono.Time    // when the queue last dropped a frame
 	lastUsed          mono.Time    // when a frame was last sent or received
 	replaced          *link        // the link that this one replaces, until that link has ended
 }
@@ -87,10 +88,10 @@ func (l *loop) link(to idspace.ID) (k *link, reason string) {
 
 // dial returns a new link whose writer first opens a connection, in order to send m. If restarted
 // is set, the writer probes the existing connections to the peer before it dials.
-func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, reason string) {
+func (l *loop) dial(to idspace.ID, m wire.Message, priority env.Priority, restarted bool) (k *link, reason string) {
 	opening := 0
 	for _, k := range l.links {
-		if k.mayDial && k.opened == 0 {
+		if k.turn != nil && k.opened == 0 {
 			opening++
 		}
 	}
@@ -98,7 +99,11 @@ func (l *loop) dial(to idspace.ID, m wire.Message, restarted bool) (k *link, rea
 		return nil, tooManyDials
 	}
 	p, _ := l.book.Peer(to)
-	return l.newLink(link{id: to, peer: p, mayDial: true, purpose: purposeOf(m), restarted: restarted})
+	if time.Since(l.book.RestartedAt(to)) < time.Second {
+		l.conns.dials.clearBackoff(to)
+	}
+	t := l.conns.dials.request(to, priority)
+	return l.newLink(link{id: to, peer: p, turn: t, purpose: purposeOf(m), restarted: restarted})
 }
 
 // purposeOf returns the key under which Status.DialsFor counts a dial for m. The counts make it
@@ -148,6 +153,7 @@ func (l *loop) addFrame(k *link, m wire.Message) {
 		divisor = nonNeighborDivisor
 	}
 	if reason := k.queue.dropReason(m.Kind(), divisor); reason != "" {
+		k.droppedAt = l.now
 		l.drop(reason, k.id)
 		return
 	}
@@ -380,6 +386,7 @@ func (l *loop) sweep() {
 			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
 		}
 	}
+	l.countMembers() // A neighbor may have changed its role.
 	l.senders.sweep()
 	l.jobs.Go(l.traversal.Sweep)
 }

@@ -26,9 +26,9 @@ func TestDialsAreCountedByPurpose(t *testing.T) {
 		key := a.ID()
 		publish := &wire.Routed{Key: key[:], BodyKind: wire.BodyKind_BODY_PUBLISH}
 		a.Act(func(w env.World) {
-			w.SendDial(s[1].ID(), beacon(1))
-			w.SendDial(s[1].ID(), publish) // reuses the first connection
-			w.SendDial(s[2].ID(), publish)
+			w.SendDial(s[1].ID(), beacon(1), env.Required)
+			w.SendDial(s[1].ID(), publish, env.Required) // reuses the first connection
+			w.SendDial(s[2].ID(), publish, env.Required)
 		})
 		time.Sleep(time.Second)
 		want := map[string]uint64{"beacon": 1, "routed publish": 1}
@@ -43,14 +43,14 @@ func TestLinkDetectsCrash(t *testing.T) {
 		net, s := startQUICNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		useLink(a, b, wire.Use_USE_LEAF)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		net.Crash(1)
 		time.Sleep(time.Minute)
 		if count(a.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) == 0 {
 			t.Error("no LinkClosed for a dead connection")
 		}
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(10 * time.Second)
 		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
 			t.Error("the crashed peer was not reported unreachable")
@@ -63,14 +63,14 @@ func TestLinkDetectsCloseImmediately(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		useLink(a, b, wire.Use_USE_LEAF)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		b.Close() // The host and its connection stay open.
 		time.Sleep(100 * time.Millisecond)
 		if count(a.fakeMachine, func(c *env.LinkClosed) bool { return c.Peer == b.ID() }) != 1 {
 			t.Error("no LinkClosed for a closed node")
 		}
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(100 * time.Millisecond)
 		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == b.ID() }) != 1 {
 			t.Error("a host without the node was not reported unreachable")
@@ -89,7 +89,7 @@ func TestLinkBackoff(t *testing.T) {
 			s.Reset()
 		})
 		for range 60 {
-			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 			time.Sleep(time.Second)
 		}
 		if n := opened.Load(); n < 3 || n > 10 {
@@ -109,14 +109,14 @@ func TestLinkBackoffResetsOnPeerRestart(t *testing.T) {
 		b.Close()
 		b.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) { s.Reset() })
 		for range 8 {
-			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 			time.Sleep(time.Second)
 		}
 		before := a.Status().Dropped["link is backing off"]
 		b.host.RemoveStreamHandler(p2p.Protocol(overlay))
 		b = start(t, b.host, p2p.Config{Generation: 2})
 		introduce(a, b)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(time.Second)
 		if n := len(b.got(wire.KindBeacon)); n != 1 || before == 0 {
 			t.Errorf("%d beacons arrived, want 1; %d were dropped during the backoff, want some", n, before)
@@ -134,7 +134,7 @@ func TestSweepClosesIdleLinksAndConns(t *testing.T) {
 					w.Send(from, &wire.BeaconAck{})
 				}
 			})
-			a.Act(func(w env.World) { w.SendDial(x.ID(), beacon(1)) })
+			a.Act(func(w env.World) { w.SendDial(x.ID(), beacon(1), env.Required) })
 		}
 		useLink(a, neighbor, wire.Use_USE_SPARE)
 		useLink(neighbor, a, wire.Use_USE_SPARE)
@@ -170,8 +170,8 @@ func twoConnections(t *testing.T) (a, b *testNode) {
 	}
 	useLink(a, b, wire.Use_USE_SPARE)
 	useLink(b, a, wire.Use_USE_SPARE)
-	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
-	b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
+	b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1), env.Required) })
 	time.Sleep(5 * time.Second) // bubble: the calling test's
 	if len(b.host.Network().ConnsToPeer(a.host.ID())) != 2 {
 		t.Fatal("there is no second connection")
@@ -250,9 +250,9 @@ func TestSweepClosesDuplicateConn(t *testing.T) {
 			a, b := s[i], s[i+1]
 			useLink(a, b, wire.Use_USE_SPARE)
 			useLink(b, a, wire.Use_USE_SPARE)
-			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 			time.Sleep(time.Duration(i) * time.Millisecond)
-			b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+			b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1), env.Required) })
 		}
 		time.Sleep(5 * time.Second)
 		if unused() == 0 {
@@ -281,7 +281,7 @@ func TestSweepKeepsForeignConn(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		connect(t, a.host, b.host)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(2 * time.Minute)
 		if len(a.Status().Links) != 0 {
 			t.Error("an idle link was left open")
@@ -299,7 +299,7 @@ func TestNetworksAreIsolated(t *testing.T) {
 		red, blue := start(t, h[0], p2p.Config{Network: "red"}), start(t, h[1], p2p.Config{Network: "blue"})
 		both := start(t, h[1], p2p.Config{Network: "purple"})
 		introduce(red, blue)
-		red.Act(func(w env.World) { w.SendDial(blue.ID(), beacon(1)) })
+		red.Act(func(w env.World) { w.SendDial(blue.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		if count(red.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == blue.ID() }) != 1 {
 			t.Error("a node of another network was not reported unreachable")

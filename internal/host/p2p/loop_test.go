@@ -38,7 +38,7 @@ func latencies(t *testing.T, flood bool) (p99, local time.Duration) {
 		_, s := startNodes(t, neighbors+2, p2p.Config{QueueFrames: 1 << 16})
 		node, flooder, others := s[0], s[1], s[2:]
 		for _, x := range s[1:] {
-			x.Act(func(w env.World) { w.SendDial(node.ID(), beacon(0)) })
+			x.Act(func(w env.World) { w.SendDial(node.ID(), beacon(0), env.Required) })
 		}
 		time.Sleep(time.Second)
 		var mu sync.Mutex
@@ -109,7 +109,7 @@ func TestLoopUrgentMessagesOvertake(t *testing.T) {
 			}
 		})
 		neighbor.Act(func(w env.World) {
-			w.SendDial(node.ID(), beacon(0))
+			w.SendDial(node.ID(), beacon(0), env.Required)
 			for range 60 {
 				w.Send(node.ID(), &wire.RefreshReply{})
 			}
@@ -146,7 +146,7 @@ func TestLoopProcessesLeaveLast(t *testing.T) {
 		})
 		neighbor.Act(func(w env.World) {
 			for i := range many {
-				w.SendDial(node.ID(), beacon(i))
+				w.SendDial(node.ID(), beacon(i), env.Required)
 			}
 			w.Send(node.ID(), &wire.Leave{})
 		})

@@ -35,6 +35,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -94,7 +95,8 @@ type Node struct {
 	rival            rival
 	stalls           *stall.Monitor
 
-	conflicts *conflicts
+	conflicts   *conflicts
+	closedPeers lru.Cache[idspace.ID, struct{}] // see HasClosed
 
 	// The fields of loop belong to the loop's goroutine. Other goroutines must use loop.inspect.
 	loop      *loop
@@ -159,6 +161,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.serveDialBacks()
 	n.jobs.Go(n.loop.run)
 	n.jobs.Go(n.watchHost)
+	n.jobs.Go(n.conns.dials.run)
 	n.jobs.Go(n.bootstrap.Run)
 	n.jobs.Go(n.nat.Run)
 	n.jobs.Go(n.keepIdentity)
@@ -219,7 +222,8 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		logRefused: rate.Sometimes{First: 10, Interval: time.Minute},
 		saved:      records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
 		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
-		conflicts: newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
+		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers),
+		conflicts:   newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
 	n.allow.set(cfg.Allow)
 	n.cfg.Allow = n.allow.allows
@@ -235,7 +239,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
-		linkProtocol: n.linkProtocol, dialSlots: make(chan struct{}, cfg.Dials),
+		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, n.clock, n.jobs),
 	}
 	return n, n.restore(own)
 }
@@ -256,9 +260,10 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	former := n.loadSurroundings()
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
-		Redial: limits.FromHostOptions(n.host), Resume: n.cfg.Resume,
+		Resume:      n.cfg.Resume,
 		FormerAddrs: former.Addrs, Private: n.isPrivate(),
 	})
+	n.conns.dials.search = n.bootstrap.Find
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
@@ -307,7 +312,9 @@ func (n *Node) watchHost() {
 				n.traversal.Identified(ev)
 				n.greetRelay(ev.Peer)
 			case event.EvtPeerConnectednessChanged:
-				if ev.Connectedness != network.Connected {
+				if ev.Connectedness == network.Connected {
+					n.conns.dials.connected(records.IDOf(ev.Peer))
+				} else {
 					n.mailbox.Put(disconnectedTask{ev.Peer})
 				}
 			}

@@ -136,7 +136,7 @@ func TestCloseLeavesNoGoroutines(t *testing.T) {
 			Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { wait(ctx); return nil, nil },
 			Stream:  func(_ context.Context, _ idspace.ID, s network.Stream) { io.ReadAll(s) },
 		})
-		peer.Act(func(w env.World) { w.SendDial(n.ID(), beacon(1)) })
+		peer.Act(func(w env.World) { w.SendDial(n.ID(), beacon(1), env.Required) })
 		body, err := peer.OpenStream(context.Background(), n.ID(), n.Record(), "app", n.ID())
 		if err != nil {
 			t.Fatal(err)
@@ -144,7 +144,7 @@ func TestCloseLeavesNoGoroutines(t *testing.T) {
 		time.Sleep(time.Second)
 		n.Act(func(w env.World) {
 			w.Send(peer.ID(), beacon(1))
-			w.SendDial(firewalled.ID(), beacon(1)) // still dialing when Close is called
+			w.SendDial(firewalled.ID(), beacon(1), env.Required) // still dialing when Close is called
 			w.SetTimer(env.TimerKey{}, time.Hour)
 			w.Deliver(&env.Upcall{App: "app"})
 		})
@@ -211,7 +211,7 @@ func TestClosedNodeRejectsCalls(t *testing.T) {
 		// After Close, the host can run another node of the same network.
 		again := start(t, n.host, p2p.Config{})
 		introduce(again, s[1])
-		s[1].Act(func(w env.World) { w.SendDial(again.ID(), beacon(1)) })
+		s[1].Act(func(w env.World) { w.SendDial(again.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		if len(again.got(wire.KindBeacon)) != 1 {
 			t.Error("the second node on the host received nothing")
@@ -222,10 +222,10 @@ func TestClosedNodeRejectsCalls(t *testing.T) {
 func TestCloseAfterHostClosed(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
-		s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1)) })
+		s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		s[0].host.Close()
-		s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(2)) })
+		s[0].Act(func(w env.World) { w.SendDial(s[1].ID(), beacon(2), env.Required) })
 		time.Sleep(10 * time.Second)
 		if err := s[0].Close(); err != nil {
 			t.Error(err)

@@ -10,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
@@ -28,9 +29,9 @@ const (
 	outageTick = 500 * time.Millisecond
 	// contactTimeout bounds a dial. No role changes sooner, so that a router may restart.
 	contactTimeout = 3 * time.Second
-	// The interval between dials grows with the length of the outage, within these bounds.
-	minContactInterval = time.Second
-	maxContactInterval = 30 * time.Second
+	// The interval between pings grows with the length of the outage, within these bounds.
+	minPingInterval = time.Second
+	maxPingInterval = 30 * time.Second
 	// mergeTime is how long an interim member stays one after it has regained the overlay. Pointers
 	// and values move in that time, and an uplink that fails again causes no change of role.
 	mergeTime = 10 * time.Second
@@ -195,10 +196,10 @@ type outage struct {
 	contacts map[idspace.ID]*contact
 }
 
-// A contact is the state of the dials to one node.
+// A contact is the state of the checks of one node.
 type contact struct {
-	dialing    bool
-	responds   bool      // the result of the last dial
+	checking   bool
+	responds   bool      // the result of the last check
 	ended      time.Time // when that ended
 	generation uint64    // of the node's record when that began
 }
@@ -243,7 +244,7 @@ func (n *Node) suspendAbsence() {
 	n.loop.inspect(func(l *loop) { l.local(&env.Strangers{Until: l.clock.now().Add(mergeTime)}) })
 }
 
-// resetContacts makes all dials due, so that the peers learn of a new role.
+// resetContacts makes all checks due, so that the peers learn of a new role.
 func (o *outage) resetContacts() {
 	o.mu.Lock()
 	defer o.mu.Unlock()
@@ -283,7 +284,7 @@ func (o *outage) dialMembers(members, neighbors []idspace.ID) (down bool) {
 	}
 	down = true
 	for _, id := range members {
-		c := o.poll(id, time.Since(o.since)/120, bootstrapNode{o.Node}.Probe)
+		c := o.poll(id, dial.Seed, bootstrapNode{o.Node}.Probe)
 		p, _ := o.book.Peer(id)
 		down = down && !c.ended.IsZero() && !(c.responds && o.isMember(p))
 	}
@@ -301,7 +302,7 @@ func (o *outage) dialPeers(neighbors []idspace.ID) (up bool) {
 		if len(o.book.Addrs(id)) == 0 {
 			o.book.AddSeed(p)
 		}
-		c := o.poll(id, time.Since(o.since)/8, o.meet)
+		c := o.poll(id, dial.Neighbor, o.meet)
 		up = up || c.responds && o.isMember(p.ID)
 	}
 	return up
@@ -320,28 +321,36 @@ func (o *outage) meet(id idspace.ID) {
 	bootstrapNode{o.Node}.Probe(id)
 }
 
-// poll returns the state of a contact. If the interval has passed or the node has restarted, it
-// dials the node in the background, and calls reached if it responds.
-func (o *outage) poll(id idspace.ID, interval time.Duration, reached func(idspace.ID)) contact {
+// poll returns the state of a contact. If that is out of date, it checks the node in the
+// background, and calls reached if it responds. Only the first check dials. After that, the dial
+// scheduler searches for the node.
+func (o *outage) poll(id idspace.ID, role dial.Role, reached func(idspace.ID)) contact {
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	c, generation := o.contacts[id], o.book.Generation(id)
+	node := bootstrapNode{o.Node}
+	c, generation, check := o.contacts[id], o.book.Generation(id), node.Ping
 	if c == nil {
-		c = new(contact)
+		c, check = new(contact), o.responds
 		o.contacts[id] = c
 	}
-	if c.dialing || c.generation == generation && time.Since(c.ended) < min(max(interval, minContactInterval), maxContactInterval) {
+	interval := minPingInterval
+	if c.responds {
+		interval = min(max(time.Since(o.since)/8, interval), maxPingInterval)
+	}
+	if c.checking || c.generation == generation && time.Since(c.ended) < interval {
 		return *c
 	}
-	c.dialing, c.generation = true, generation
+	c.checking, c.generation = true, generation
 	o.jobs.Go(func() {
-		responds := o.responds(id)
+		responds := check(id)
 		if responds {
 			reached(id)
+		} else {
+			node.Search(id, role)
 		}
 		o.mu.Lock()
 		defer o.mu.Unlock()
-		c.dialing, c.responds, c.ended = false, responds, time.Now()
+		c.checking, c.responds, c.ended = false, responds, time.Now()
 	})
 	return *c
 }

@@ -203,6 +203,7 @@ func (r *reader) admit(record *wire.NodeRecord) error {
 		return f
 	}
 	r.senders.setCredentials(r.sender, c)
+	r.closedPeers.Remove(r.sender.id)
 	r.bootstrap.Admitted(r.sender.peer)
 	r.traversal.Admitted(r.sender.peer)
 	return nil

@@ -120,7 +120,7 @@ func TestReaderFrameRateLimit(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{FrameRate: 100})
 		node, good := s[0], s[1]
-		good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1)) })
+		good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1), env.Required) })
 		r := newRawPeer(t, node)
 		r.write(r.greet(), bytes.Repeat(frame(beacon(7)), 300))
 		of := func(seq uint64) (n int) {
@@ -154,7 +154,7 @@ func TestReaderProtocolViolations(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				_, s := startNodes(t, 2, p2p.Config{Backoff: 10 * time.Second})
 				node, good := s[0], s[1]
-				good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1)) })
+				good.Act(func(w env.World) { w.SendDial(node.ID(), beacon(1), env.Required) })
 				r := newRawPeer(t, node)
 				stream := r.open()
 				for _, b := range bad.send(r) {
@@ -306,7 +306,7 @@ func TestReaderBackpressure(t *testing.T) {
 		_, s := startNodes(t, 3, p2p.Config{Credit: credit, QueueFrames: 2 * sent})
 		slow, fast, other := s[0], s[1], s[2]
 		for _, x := range s[1:] {
-			x.Act(func(w env.World) { w.SendDial(slow.ID(), beacon(0)) })
+			x.Act(func(w env.World) { w.SendDial(slow.ID(), beacon(0), env.Required) })
 		}
 		time.Sleep(time.Second)
 		busy := make(chan struct{})
@@ -417,12 +417,14 @@ func TestDialUsesSecondHandRecord(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b, c := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})
 		introduce(a, b)
-		b.Act(func(w env.World) { w.SendDial(a.ID(), &wire.Records{Records: []*wire.SignedRecord{c.Record()}}) })
+		b.Act(func(w env.World) {
+			w.SendDial(a.ID(), &wire.Records{Records: []*wire.SignedRecord{c.Record()}}, env.Required)
+		})
 		time.Sleep(time.Second)
 		if len(a.host.Peerstore().Addrs(c.host.ID())) != 0 {
 			t.Error("a second-hand record was added to the host's peerstore")
 		}
-		a.Act(func(w env.World) { w.SendDial(c.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(c.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		if len(c.got(wire.KindBeacon)) != 1 {
 			t.Error("not reached")

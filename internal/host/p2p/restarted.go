@@ -2,12 +2,9 @@ package p2p
 
 import (
 	"bytes"
-	"context"
 	"errors"
-	"net"
 	"slices"
 	"sync"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -30,7 +27,7 @@ import (
 // has none, so a connection from before its restart is assumed to lead to an earlier generation.
 func (l *loop) generationFor(k *link) uint64 {
 	latest := l.book.Generation(k.id)
-	if k.mayDial {
+	if k.turn != nil {
 		return latest
 	}
 	if generation := l.senders.generation(k.peer); generation > 0 {
@@ -62,7 +59,7 @@ func (l *loop) helloSinceRestart(k *link) bool {
 // longer runs the node. The signs are that the host rejected the protocol on the previous link, and
 // that the node's record lists other addresses.
 func (l *loop) leadsToOldHost(k *link) bool {
-	return k.opened == 0 && !k.mayDial && l.failures[k.id].refused &&
+	return k.opened == 0 && k.turn == nil && l.failures[k.id].refused &&
 		l.senders.conn(k.peer, l.book.Generation(k.id)) == nil &&
 		slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool {
 			return l.conns.hasMovedFrom(k.peer, c.RemoteMultiaddr())
@@ -106,14 +103,9 @@ func (cn *connector) closeDeadConns(p peer.ID, generation uint64) {
 	var all sync.WaitGroup
 	for _, c := range cn.host.Network().ConnsToPeer(p) {
 		all.Go(func() {
-			switch cn.probeConn(c, timeout) {
-			case probeTimedOut:
+			if cn.closeIfDead(c, timeout) == probeNoNode && cn.hasMovedFrom(p, c.RemoteMultiaddr()) {
+				cn.host.Peerstore().ClearAddrs(p) // Otherwise libp2p would dial the old host again.
 				c.CloseWithError(network.ConnSupplanted)
-			case probeNoNode:
-				if cn.hasMovedFrom(p, c.RemoteMultiaddr()) {
-					cn.host.Peerstore().ClearAddrs(p) // Otherwise libp2p would dial the old host again.
-					c.CloseWithError(network.ConnSupplanted)
-				}
 			}
 		})
 	}
@@ -127,39 +119,4 @@ func (cn *connector) hasMovedFrom(p peer.ID, addr multiaddr.Multiaddr) bool {
 	record := cn.book.Record(records.IDOf(p))
 	return !record.GetClient() && len(record.GetAddrs()) > 0 &&
 		!slices.ContainsFunc(record.GetAddrs(), func(raw []byte) bool { return bytes.Equal(raw, addr.Bytes()) })
-}
-
-// probeTimeout is the maximum time to wait for the response to a connection probe.
-const probeTimeout = time.Second
-
-// probeResult is the result of opening a link stream in order to probe a connection.
-type probeResult uint8
-
-const (
-	probeInconclusive probeResult = iota // the node responded, or the probe failed locally
-	probeTimedOut                        // no response in time
-	probeNoNode                          // the host responded, but runs no node of this network
-)
-
-// probeConn tests whether a connection still leads to the node. Local failures, such as this node
-// closing or a resource limit, are inconclusive.
-func (cn *connector) probeConn(c network.Conn, within time.Duration) probeResult {
-	ctx, cancel := context.WithTimeout(cn.jobs.Context(), within)
-	defer cancel()
-	s, err := c.NewStream(ctx)
-	if err == nil {
-		defer s.ResetWithError(network.StreamNoError)
-		s.SetDeadline(time.Now().Add(within))
-		err = multistream.SelectProtoOrFail(cn.linkProtocol, s)
-	}
-	var netErr net.Error
-	switch {
-	case cn.jobs.Context().Err() != nil:
-		return probeInconclusive
-	case errors.As(err, &netErr) && netErr.Timeout():
-		return probeTimedOut
-	case isProtocolRefused(err):
-		return probeNoNode
-	}
-	return probeInconclusive
 }

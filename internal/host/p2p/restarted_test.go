@@ -23,11 +23,11 @@ func TestProbeKeepsResponsiveConn(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		before := a.host.Network().ConnsToPeer(b.host.ID())
 		introduce(a, start(t, net.Again(1), p2p.Config{Generation: 2}))
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(5 * time.Second)
 		if after := a.host.Network().ConnsToPeer(b.host.ID()); len(before) != 1 || len(after) != 1 || before[0] != after[0] {
 			t.Errorf("connections before %v, after %v", before, after)
@@ -44,12 +44,12 @@ func TestRestartedPeerIsDialedAtNewAddress(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, s := startQUICNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		net.Crash(1)
 		again := start(t, net.Again(1), p2p.Config{Generation: 2})
 		introduce(a, again)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(2 * time.Second)
 		if again.seen() == 0 {
 			t.Error("the beacon did not arrive")
@@ -66,14 +66,14 @@ func TestRestartedPeerWithOldHostRunning(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		b.Close()
 		time.Sleep(time.Second)
 		again := start(t, net.Again(1), p2p.Config{Generation: 2})
 		introduce(a, again)
 		for i := range 2 { // The first message only detects that the node has left the old host.
-			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2+i)) })
+			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2+i), env.Required) })
 			time.Sleep(time.Second)
 		}
 		if again.seen() == 0 {
@@ -90,12 +90,12 @@ func TestProbeKeepsConnToHostOfClosedNode(t *testing.T) {
 		if err := a.host.Connect(t.Context(), *host.InfoFromHost(b.host)); err != nil {
 			t.Fatal(err)
 		}
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		before := a.host.Network().ConnsToPeer(b.host.ID())
 		b.Close()
 		for i := range 4 {
-			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2+i)) })
+			a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2+i), env.Required) })
 			time.Sleep(3 * time.Second)
 		}
 		if after := a.host.Network().ConnsToPeer(b.host.ID()); len(before) != 1 || len(after) != 1 || before[0] != after[0] {
@@ -117,13 +117,13 @@ func TestProbeLocalFailureKeepsConn(t *testing.T) {
 				streams := &streamLimit{ResourceManager: &network.NullResourceManager{}}
 				a, b := start(t, net.Host(libp2p.ResourceManager(streams)), p2p.Config{Generation: 1}), start(t, net.Host(), p2p.Config{Generation: 1})
 				introduce(a, b)
-				a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+				a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 				time.Sleep(time.Second)
 				net.Crash(1)
 				introduce(a, start(t, net.Again(1), p2p.Config{Generation: 2}))
 				before := a.host.Network().ConnsToPeer(b.host.ID())
 				a.Act(func(w env.World) {
-					w.SendDial(b.ID(), beacon(2))
+					w.SendDial(b.ID(), beacon(2), env.Required)
 					hinder(a, streams)
 				})
 				time.Sleep(2 * time.Second)
@@ -154,12 +154,12 @@ func TestRestartedPeerHelloRedirectsLink(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, s := startNodes(t, 2, p2p.Config{Generation: 1})
 		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		net.Crash(1)
 		again := start(t, net.Again(1), p2p.Config{Generation: 2})
 		again.Learn(a.Record())
-		again.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2)) })
+		again.Act(func(w env.World) { w.SendDial(a.ID(), beacon(2), env.Required) })
 		time.Sleep(time.Second)
 		a.Act(func(w env.World) { w.Send(b.ID(), beacon(3)) })
 		time.Sleep(time.Second)
@@ -179,12 +179,12 @@ func TestRestartedPeerGetsRecordAgain(t *testing.T) {
 			t.Fatal(err)
 		}
 		b.setKnown(a.ID(), record.Stamp())
-		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1)) })
+		b.Act(func(w env.World) { w.SendDial(a.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		net.Crash(1)
 		again := start(t, net.Again(1), p2p.Config{Generation: 2})
 		a.Learn(again.Record())
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(2), env.Required) })
 		time.Sleep(2 * time.Second)
 		if n, faults := len(again.got(wire.KindBeacon)), again.Status().Faults; n != 1 || len(faults) > 0 {
 			t.Errorf("%d beacons arrived, want 1, faults %v", n, faults)

@@ -3,11 +3,14 @@ package p2p
 import (
 	"context"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // stallOverlay adapts a Node to stall.Overlay.
@@ -20,15 +23,19 @@ func (n stallOverlay) Knows(p peer.ID) bool {
 	return known && n.cfg.allows(p)
 }
 
-func (n stallOverlay) PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error) {
-	return n.conns.peerAt(ctx, a)
+func (n stallOverlay) PeerAt(ctx context.Context, a multiaddr.Multiaddr) (p peer.ID, err error) {
+	err = n.conns.dials.do(ctx, idspace.Hash(a.Bytes()), env.Background, func(ctx context.Context) (network.Conn, error) {
+		p, err = n.conns.peerAt(ctx, a)
+		return nil, err
+	})
+	return p, err
 }
 
 // Redial also has the state machine probe p, which it may have declared dead during the stall.
 func (n stallOverlay) Redial(ctx context.Context, p peer.ID) {
 	id := records.IDOf(p)
 	n.conns.clearDialBackoff(p)
-	if n.conns.dialPeer(ctx, id, p) == nil && !n.IsClient(p) {
+	if n.conns.dialPeer(ctx, p, env.Required) == nil && !n.IsClient(p) {
 		bootstrapNode{n.Node}.Probe(id)
 	}
 }

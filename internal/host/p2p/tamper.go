@@ -52,9 +52,9 @@ func (l tamperedWorld) Send(to idspace.ID, m wire.Message) {
 	}
 }
 
-func (l tamperedWorld) SendDial(to idspace.ID, m wire.Message) {
+func (l tamperedWorld) SendDial(to idspace.ID, m wire.Message, p env.Priority) {
 	m = l.tamper.Say(l.self, to, m)
 	if m != nil {
-		l.World.SendDial(to, m)
+		l.World.SendDial(to, m, p)
 	}
 }

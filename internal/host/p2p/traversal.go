@@ -39,6 +39,8 @@ func (n natOverlay) Responds(c network.Conn, within time.Duration) bool {
 	return n.conns.probeConn(c, within) != probeTimedOut && !c.IsClosed()
 }
 
+func (n natOverlay) CloseIfDead(c network.Conn, within time.Duration) { n.conns.closeIfDead(c, within) }
+
 func (n natOverlay) AddrsChanged() { n.updateAddrs() }
 
 // SendRecord renews the links, because only a hello carries the record. QUIC keeps a link open when
@@ -99,7 +101,9 @@ func (n *Node) connectForStream(ctx context.Context, p peer.ID) error {
 		}
 	}
 	if n.host.Network().Connectedness(p) == network.Limited {
-		n.jobs.Go(func() { _ = n.conns.dialPeer(n.jobs.Context(), records.IDOf(p), p) }) // It may be dialable too.
+		if n.conns.dials.affords(records.IDOf(p)) { // It may be dialable too.
+			n.jobs.Go(func() { _ = n.conns.dialPeer(n.jobs.Context(), p, env.Optional) })
+		}
 		n.traversal.AwaitPunch(ctx, p)
 	}
 	return nil
@@ -197,9 +201,11 @@ func (cn *connector) dialAnyPath(ctx context.Context, p peer.ID) error {
 	if len(relayed) > 0 {
 		cn.clearDialBackoff(p) // A relay that lacked the reservation a moment ago may have it now.
 	}
-	ctx, cancel := context.WithTimeout(ctx, cn.cfg.DialTimeout)
-	defer cancel()
-	if _, err := cn.host.Network().DialPeer(network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout), p); err != nil {
+	err := cn.dials.do(ctx, id, env.Awaited, func(ctx context.Context) (network.Conn, error) {
+		cn.clearHostBackoff(p)
+		return cn.host.Network().DialPeer(network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout), p)
+	})
+	if err != nil {
 		return fmt.Errorf("dialing %s: %w", id.Short(), err)
 	}
 	return nil

@@ -23,7 +23,7 @@ func joinError(t *testing.T, n *testNode, by host.Host) error {
 	t.Helper()
 	n.fakeMachine.onLocal.set(func(w env.World, l env.Local) {
 		if _, ok := l.(*env.JoinRequest); ok {
-			w.SendDial(p2p.IDOf(by), beacon(1))
+			w.SendDial(p2p.IDOf(by), beacon(1), env.Required)
 		}
 	})
 	ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)

@@ -6,6 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -33,22 +34,47 @@ func (l *loop) Send(to idspace.ID, m wire.Message) {
 }
 
 // SendDial sends m to a node, and dials it if there is no connection.
-func (l *loop) SendDial(to idspace.ID, m wire.Message) {
+func (l *loop) SendDial(to idspace.ID, m wire.Message, priority env.Priority) {
 	k, reason := l.link(to)
 	if k == nil && reason == noLink {
-		k, reason = l.dial(to, m, false)
+		k, reason = l.dial(to, m, priority, false)
 	} else if k != nil && (l.outdated(k) || l.leadsToOldHost(k)) {
 		l.remove(k)
-		k, reason = l.dial(to, m, true)
+		k, reason = l.dial(to, m, priority, true)
 	}
 	if k == nil {
 		l.drop(reason, to)
 		l.pending = append(l.pending, &env.Unreachable{Peer: to})
 		return
 	}
+	if k.turn.isWaiting() {
+		l.conns.dials.raise(k.turn, priority)
+	}
 	k.reportUnreachable = true
 	l.enqueue(k, m)
 }
+
+// Conn returns the state of the connection to a node.
+func (l *loop) Conn(to idspace.ID) env.Conn {
+	switch k := l.links[to]; {
+	case k == nil:
+		if p, _ := l.book.Peer(to); !l.conns.isConnected(p) && !l.conns.dials.affords(to) {
+			return env.Conn{State: env.Unaffordable}
+		}
+		return env.Conn{}
+	case l.outdated(k) || k.droppedAt == l.now:
+		return env.Conn{}
+	case k.opened != 0:
+		return env.Conn{State: env.Open, Since: max(k.created, k.droppedAt), Packets: packetsReceived(k.conn)}
+	case k.turn.isWaiting():
+		return env.Conn{State: env.Queued, Since: max(k.created, k.droppedAt)}
+	default:
+		return env.Conn{State: env.Dialing, Since: max(k.created, k.droppedAt)}
+	}
+}
+
+// Congested reports whether handshakes or packets queue up behind a slow link.
+func (l *loop) Congested() bool { return l.conns.dials.congested() || l.stalls.Congested() }
 
 // Sign signs a record with this node's key.
 func (l *loop) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
@@ -90,18 +116,17 @@ func (l *loop) Emit(ev env.Event) {
 // neighborChanged keeps the saved neighbors, the bootstrapper and the stall monitor up to date.
 func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 	switch ev.State {
-	case env.NeighborSuspected:
-		if p, ok := l.peer(ev.Peer); ok {
-			l.stalls.Suspect(p)
-		}
 	case env.NeighborJoined, env.NeighborRenewed:
 		l.neighbors.met.Store(true)
 		l.neighbors.changed.Notify()
 		l.bootstrap.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
+		failed := ev.State != env.NeighborLeft && !l.HasClosed(ev.Peer)
+		if p, ok := l.peer(ev.Peer); ok && failed {
+			l.stalls.Suspect(p)
+		}
 		if !l.book.Record(ev.Peer).NeedsRouters() { // A client cannot be dialed, and comes back by itself.
-			l.bootstrap.WatchAddrs(ev.Peer, l.book.Addrs(ev.Peer))
-			l.bootstrap.NeighborGone(ev.Peer, ev.State != env.NeighborLeft)
+			l.bootstrap.NeighborGone(ev.Peer, failed)
 		}
 	}
 }
@@ -129,7 +154,11 @@ func (l *loop) setUse(ev *env.LinkUsed) {
 		next.peer = p
 	}
 	limits.SetPriority(l.host.ConnManager(), next.peer, old.Priority, next.Priority)
-	if next.Priority != (limits.Priority{}) {
+	used := next.Priority != (limits.Priority{})
+	if used != known {
+		defer l.countMembers()
+	}
+	if used {
 		l.uses[ev.Peer] = next
 		return
 	}
@@ -137,6 +166,17 @@ func (l *loop) setUse(ev *env.LinkUsed) {
 	if len(l.uses) == 0 {
 		l.bootstrap.CheckIsolation()
 	}
+}
+
+// countMembers tells the dial scheduler how many neighbors are regular members.
+func (l *loop) countMembers() {
+	count := 0
+	for id := range l.uses {
+		if !l.book.Record(id).NeedsRouters() {
+			count++
+		}
+	}
+	l.conns.dials.update(func(s *dial.Scheduler, now mono.Time) { s.SetNeighbors(now, count) })
 }
 
 // peer returns the peer ID of a node that has a link or is in the address book.

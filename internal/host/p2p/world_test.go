@@ -20,7 +20,7 @@ func TestFramesFlowBothWays(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		b.answerBeacons()
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(7)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(7), env.Required) })
 		time.Sleep(time.Second)
 		acks := a.got(wire.KindBeaconAck)
 		if len(acks) != 1 || acks[0].from != b.ID() || acks[0].m.(*wire.BeaconAck).Seq != 7 {
@@ -55,7 +55,7 @@ func TestFramesFlowOverTCP(t *testing.T) {
 		}
 	})
 	introduce(a, b)
-	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(9)) })
+	a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(9), env.Required) })
 	if seq := <-arrived; seq != 9 {
 		t.Errorf("reply has sequence number %d, want 9", seq)
 	}
@@ -91,9 +91,9 @@ func TestSendDialReportsUnreachable(t *testing.T) {
 		net.Firewall(1)
 		unknown := idspace.Hash([]byte("nobody"))
 		a.Act(func(w env.World) {
-			w.SendDial(firewalled.ID(), beacon(1))
-			w.SendDial(unknown, beacon(1))
-			w.SendDial(a.ID(), beacon(1))
+			w.SendDial(firewalled.ID(), beacon(1), env.Required)
+			w.SendDial(unknown, beacon(1), env.Required)
+			w.SendDial(a.ID(), beacon(1), env.Required)
 		})
 		synctest.Wait()
 		if count(a.fakeMachine, func(u *env.Unreachable) bool { return u.Peer == unknown || u.Peer == a.ID() }) != 2 {
@@ -118,7 +118,7 @@ func TestConnManagerPriorities(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b := start(t, net.Host(opt), p2p.Config{}), start(t, net.Host(), p2p.Config{})
 		introduce(a, b)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		cm, p := a.host.ConnManager(), b.host.ID()
 		tag := func() int {

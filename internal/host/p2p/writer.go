@@ -117,6 +117,11 @@ func (w *writer) open() error {
 // sends no data on this stream.
 func (w *writer) watchEnd() {
 	defer close(w.broken)
+	defer func() {
+		if isShutdown(w.reason) {
+			w.closedPeers.Add(w.link.id, struct{}{})
+		}
+	}()
 	_, w.reason = w.stream.Read(nil) // A zero-length read completes the protocol negotiation.
 	if w.reason != nil {
 		return
@@ -193,6 +198,12 @@ func (w *writer) close() {
 	if w.send(func() time.Time { return end }) != nil {
 		w.stream.Reset()
 		return
+	}
+	if w.jobs.Context().Err() != nil {
+		// The host may close next, and would discard what has not arrived. The peer ends the stream
+		// when it has read everything, or else resetAfterClose does.
+		w.stream.Stream.CloseWrite()
+		<-w.broken
 	}
 	w.stream.Stream.Close()
 }

@@ -23,7 +23,7 @@ func TestWriterIsolatesStalledPeer(t *testing.T) {
 		r.host.SetStreamHandler(p2p.Protocol(overlay), func(s network.Stream) {}) // never reads or closes
 		n.Learn(r.record(overlay))
 		stuck := p2p.IDOf(r.host)
-		n.Act(func(w env.World) { w.SendDial(good.ID(), beacon(0)) })
+		n.Act(func(w env.World) { w.SendDial(good.ID(), beacon(0), env.Required) })
 		big := &wire.Routed{Key: stuck[:], Body: make([]byte, 60<<10)}
 		for range 300 {
 			n.Act(func(w env.World) {
@@ -56,7 +56,7 @@ func TestWriterCoalescesFramesOfOneStep(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0), env.Required) })
 		time.Sleep(time.Second)
 		before := a.Status().Flushes
 		a.Act(func(w env.World) {
@@ -86,7 +86,7 @@ func TestWriterCoalescesAcrossSteps(t *testing.T) {
 		_, s := startNodes(t, 2, p2p.Config{})
 		a, b := s[0], s[1]
 		b.answerBeacons()
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0), env.Required) })
 		time.Sleep(time.Second)
 		before := b.Status().Flushes
 		go b.Act(func(env.World) { time.Sleep(time.Second) })
@@ -113,7 +113,7 @@ func TestWriterSurvivesPermanentBacklog(t *testing.T) {
 		introduce(a, b)
 		b.quiet.Store(true) // Recording the frames would retain 100 MB.
 		key, body := b.ID(), make([]byte, 20_000)
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(0), env.Required) })
 		time.Sleep(time.Second)
 		for i := range 6000 { // 100 frames/s for a minute; the peer reads 90/s
 			a.Act(func(w env.World) {
@@ -145,9 +145,9 @@ func TestHelloOmitsKnownRecord(t *testing.T) {
 			t.Fatal(err)
 		}
 		a.setKnown(b.ID(), record.Stamp())
-		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		a.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		c.setKnown(b.ID(), wire.Stamp{Generation: record.Generation, Version: record.Version - 1})
-		c.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1)) })
+		c.Act(func(w env.World) { w.SendDial(b.ID(), beacon(1), env.Required) })
 		time.Sleep(time.Second)
 		for _, x := range []struct {
 			at   *testNode

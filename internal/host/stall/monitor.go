@@ -8,6 +8,7 @@
 //	probe.go       probes keep failing while new handshakes with the peer succeed
 //	fallback.go    the connection is closed, and the peer is dialed again
 //
+// The same counters show when the host's link is congested (congestion.go).
 // See docs/adr/0076-stalled-connections.md.
 package stall
 
@@ -21,6 +22,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/protocol/identify"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -31,6 +33,8 @@ var logger = logging.Logger("tapestry/net")
 const (
 	// sampleInterval is the time between two readings of a connection's counters.
 	sampleInterval = time.Second
+	// minStreamAge is the age from which a stream may cause a probe. Most end earlier.
+	minStreamAge = 2 * time.Second
 	// echoInterval is the minimum time between two large probes of a working connection.
 	echoInterval = 5 * time.Second
 )
@@ -45,7 +49,8 @@ type Overlay interface {
 	IsClient(p peer.ID) bool
 	// AddrsOf returns the addresses at which p may be dialed.
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
-	// PeerAt identifies the host at a by a handshake that leaves no connection.
+	// PeerAt identifies the host at a by a handshake that leaves no connection. It waits for the
+	// dial scheduler, and fails immediately while the address is in backoff.
 	PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error)
 	// Redial connects to p.
 	Redial(ctx context.Context, p peer.ID)
@@ -58,6 +63,8 @@ type Monitor struct {
 	jobs    *job.Group
 	added   job.Signal
 	echoes  chan struct{} // semaphore; see firstProbe
+
+	congestedAt atomic.Pointer[time.Time]
 
 	mu        sync.Mutex
 	conns     map[network.Conn]*conn
@@ -74,6 +81,7 @@ type conn struct {
 
 	// The following fields are guarded by Monitor.mu.
 	suspicion
+	streams  int // data streams at the last sample
 	checking bool
 }
 
@@ -136,7 +144,7 @@ func (m *Monitor) Delegated(c network.Conn, p peer.ID) {
 	}
 }
 
-// Suspect has the connections to p checked, because a response is overdue. It does not block.
+// Suspect has the connections to p checked, because it has stopped responding. It does not block.
 func (m *Monitor) Suspect(p peer.ID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
@@ -164,31 +172,43 @@ func (m *Monitor) run() {
 func (m *Monitor) sample() bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
+	var count census
 	for _, c := range m.conns {
 		if c.IsClosed() {
 			delete(m.conns, c.Conn)
 			m.closed(c)
 			continue
 		}
-		_, newest := m.dataStreams(c)
-		c.update(c.read(), newest)
+		now := c.read()
+		if c.quic {
+			count.add(c.last, now)
+		}
+		if now != c.last || c.streams > 0 { // A stream cannot begin without a packet.
+			var newest time.Time
+			c.streams, newest = m.dataStreams(c)
+			c.update(now, newest)
+		}
 		if size := c.due(); size != noProbe && !c.checking {
 			c.checking = true
 			m.jobs.Go(func() { m.check(c, size) })
 		}
 	}
+	if count.congested() {
+		m.congestedAt.Store(new(time.Now()))
+	}
 	return len(m.conns) > 0
 }
 
-// dataStreams counts the streams of c other than links and probes, and returns when the newest one
-// was opened.
+// dataStreams counts the streams of c other than links, probes and identify, and returns when the
+// newest one reached minStreamAge.
 func (m *Monitor) dataStreams(c *conn) (count int, newest time.Time) {
 	for _, s := range c.GetStreams() {
-		if p := s.Protocol(); p == m.overlay.LinkProtocol() || p == probeProtocol {
+		switch s.Protocol() {
+		case m.overlay.LinkProtocol(), probeProtocol, identify.ID, identify.IDPush:
 			continue
 		}
 		count++
-		if opened := s.Stat().Opened; opened.After(newest) {
+		if opened := s.Stat().Opened.Add(minStreamAge); opened.After(newest) && opened.Before(time.Now()) {
 			newest = opened
 		}
 	}

@@ -30,9 +30,8 @@ const (
 	minTimeout = 2 * time.Second
 	// minFailures is the number of probes that must fail after the peer has proved reachable.
 	minFailures = 2
-	// handshakeTimeout bounds a handshake, and maxHandshakes the addresses that are tried.
-	handshakeTimeout = 5 * time.Second
-	maxHandshakes    = 3
+	// maxHandshakes bounds the addresses that are tried.
+	maxHandshakes = 3
 	// quicIdleTimeout is the length of the outage that closes a QUIC connection.
 	quicIdleTimeout = 30 * time.Second
 )
@@ -50,8 +49,12 @@ const (
 // hasStalled probes c until it passes data or closes, or until a stall is certain.
 func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 	began := time.Now().Add(-2 * sampleInterval)
+	before := c.read()
 	if !m.firstProbe(c, size) {
 		return false
+	}
+	if streams, _ := m.dataStreams(c); streams == 0 && c.quic && c.read().packetsReceived == before.packetsReceived {
+		return false // The peer is most likely dead. Otherwise the search for it replaces c.
 	}
 	m.Suspect(c.node()) // Its other connections take the same path.
 	var (
@@ -215,9 +218,7 @@ func (m *Monitor) addrsBeside(p peer.ID, c network.Conn, transport int) []multia
 func (m *Monitor) handshake(p peer.ID, at []multiaddr.Multiaddr) (ok bool, took time.Duration) {
 	for _, a := range at[:min(len(at), maxHandshakes)] {
 		start := time.Now()
-		ctx, cancel := context.WithTimeout(m.jobs.Context(), handshakeTimeout)
-		found, err := m.overlay.PeerAt(ctx, a)
-		cancel()
+		found, err := m.overlay.PeerAt(m.jobs.Context(), a)
 		if err == nil && found == p {
 			return true, time.Since(start)
 		}

@@ -22,8 +22,9 @@ type counters struct {
 	packetsSent          int64
 	packetsReceived      int64
 	// acks changes when the peer acknowledges new data. For TCP, it counts those bytes.
-	acks int64
-	rtt  time.Duration // the mean plus its deviation
+	acks   int64
+	rtt    time.Duration // the mean plus its deviation
+	queued time.Duration // the latest RTT less the lowest; only QUIC reports it
 	// windowFull means that data waits for the peer to read. Only TCP reports it.
 	windowFull bool
 }
@@ -42,13 +43,14 @@ func quicCounters(c network.Conn) func() counters {
 			sent: int64(s.BytesSent), received: int64(s.BytesReceived), lost: int64(s.BytesLost),
 			packetsSent: int64(s.PacketsSent), packetsReceived: int64(s.PacketsReceived),
 			// quic-go does not count acknowledged bytes, but each acknowledgement is an RTT sample.
-			acks: int64(s.LatestRTT + s.MeanDeviation), rtt: s.SmoothedRTT + s.MeanDeviation,
+			acks: int64(s.LatestRTT + s.MeanDeviation), rtt: s.SmoothedRTT + s.MeanDeviation, queued: s.LatestRTT - s.MinRTT,
 		}
 	}
 }
 
-// suspicion decides from successive counters when a connection needs a probe. A false suspicion
-// costs only that probe.
+// suspicion decides from successive counters when a connection needs a probe. A connection that
+// carries only links is left to the failure detector: under congestion, all of them lose packets,
+// and their probes would sustain it.
 type suspicion struct {
 	smallDue bool      // the connection has gone quiet
 	largeDue bool      // full packets may be getting lost
@@ -79,7 +81,7 @@ func (s *suspicion) checked(size probeSize) {
 	}
 }
 
-// update takes the next sample. newest is when the newest data stream was opened, or zero.
+// update takes the next sample. newest is the time from Monitor.dataStreams, or zero.
 func (s *suspicion) update(now counters, newest time.Time) {
 	sent, received, lost := now.sent-s.last.sent, now.received-s.last.received, now.lost-s.last.lost
 	acked, inUse := now.acks != s.last.acks, !newest.IsZero()
@@ -91,8 +93,8 @@ func (s *suspicion) update(now counters, newest time.Time) {
 	ceased := inUse && s.receiving && received < fullPacket
 	// A receiver cannot see what is lost, only that little arrives on a new or formerly fast stream.
 	slow := inUse && (newest.After(s.largeAt) || s.flowedAt.After(s.largeAt))
-	s.smallDue = s.smallDue || unacked || ceased || s.unanswered > maxUnanswered
-	s.largeDue = s.largeDue || unacked || slow || lost >= fullPacket
+	s.smallDue = s.smallDue || unacked || ceased || inUse && s.unanswered > maxUnanswered
+	s.largeDue = s.largeDue || unacked || slow || inUse && lost >= fullPacket
 	if received >= flowing || sent >= flowing && acked && lost < sent/8 {
 		s.smallDue, s.largeDue, s.flowedAt = false, false, time.Now()
 	}

@@ -207,21 +207,38 @@ type Joins struct {
 	Failed    int       `json:"failed"` // nodes that gave up
 	Ms        Quantiles `json:"ms"`     // from the request until the node was a member
 	BytesMean float64   `json:"bytes_mean"`
+	// HandshakesMean counts the handshakes of a node until it was a member. BytesMean excludes them.
+	HandshakesMean float64 `json:"handshakes_mean"`
 	// With malicious nodes, Watched counts the honest nodes checked 30 s after they joined, and
 	// RealRatio is the fraction of them that had found their honest ring neighbors.
 	Watched   int     `json:"watched,omitempty"`
 	RealRatio float64 `json:"real_ratio,omitempty"`
 }
 
-// Traffic is the outgoing traffic of the nodes, including packet headers.
+// Traffic is the outgoing traffic of the nodes. Except in Wire, it consists of frames and packet
+// headers.
 type Traffic struct {
 	BytesPerNodeS    float64 `json:"bytes_per_node_s"`
 	MessagesPerNodeS float64 `json:"messages_per_node_s"`
-	Dials            int     `json:"dials"` // all dials in the measurement phase
+	Dials            int     `json:"dials"` // dials for links in the measurement phase
 	// ByKind is the bytes per node and second by message type. The key "packet" holds the packet
 	// headers.
 	ByKind         map[string]float64 `json:"by_kind"`
 	MessagesByKind map[string]float64 `json:"messages_by_kind"`
+
+	Wire *Wire `json:"wire,omitempty"` // nil for a model
+}
+
+// Wire is the traffic that libp2p hosts with QUIC would send, in bytes of UDP payload per node and
+// second.
+type Wire struct {
+	BytesPerNodeS   float64 `json:"bytes_per_node_s"` // the sum of the other fields
+	Data            float64 `json:"data"`             // frames and their QUIC headers
+	Handshakes      float64 `json:"handshakes"`       // with live hosts, including identify
+	FailedDials     float64 `json:"failed_dials"`     // including searches for lost contacts
+	Acks            float64 `json:"acks"`             // packets with only a QUIC acknowledgement
+	Retransmissions float64 `json:"retransmissions"`  // after loss, and to dead hosts
+	KeepAlives      float64 `json:"keep_alives"`
 }
 
 // Detector measures the speed and accuracy of the failure detector.

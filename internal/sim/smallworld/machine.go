@@ -6,12 +6,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // machine is a simulated host. It runs one node and implements the node's env.World.
@@ -147,7 +148,7 @@ func (m *machine) Send(to idspace.ID, msg wire.Message) {
 
 // SendDial is like Send, but first dials if necessary. The dial is queued on the link as a nil
 // message.
-func (m *machine) SendDial(to idspace.ID, msg wire.Message) {
+func (m *machine) SendDial(to idspace.ID, msg wire.Message, _ env.Priority) {
 	peer := m.scene.find(to)
 	if peer == nil || peer == m {
 		return
@@ -159,6 +160,12 @@ func (m *machine) SendDial(to idspace.ID, msg wire.Message) {
 	}
 	m.scene.push(m, peer, msg)
 }
+
+// Conn reports nothing, so that the node repeats its messages and dials without limit.
+func (m *machine) Conn(idspace.ID) env.Conn { return env.Conn{} }
+
+// Congested reports false, because links have no rate.
+func (m *machine) Congested() bool { return false }
 
 // Deliver notes the outcome of a join or leave.
 func (m *machine) Deliver(d env.Delivery) {

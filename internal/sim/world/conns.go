@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -15,6 +16,8 @@ type conn struct {
 	peer         *Host           // the remote host, or a placeholder marked down if its ID is unknown
 	last         mono.Time       // arrival time of the last message sent; keeps a stream in order
 	queued       *[]wire.Message // messages that wait until the connection is open
+	dial         *dial.Dial      // the dial that is to open it, or nil
+	since        mono.Time       // when it was created
 	open         bool
 	hasOurRecord bool // the peer's hello reported that it has this host's record
 	helloPending bool // the peer dialed, and this host has not sent its hello yet
@@ -24,8 +27,6 @@ type conn struct {
 func (c *conn) Key() *idspace.ID { return &c.peer.id }
 
 const (
-	// dialTimeout is how long a dial to an unreachable node takes to fail, as in internal/host/p2p.
-	dialTimeout = 5 * time.Second
 	// idleTimeout is how long a connection stays open when neither side uses it.
 	idleTimeout = 30 * time.Second
 	// maxQueued limits the messages that wait for a connection.
@@ -51,58 +52,6 @@ func (h *Host) Send(to idspace.ID, m wire.Message) {
 	}
 }
 
-// SendDial is like Send, but first dials the node if there is no link. A dial takes two round
-// trips.
-func (h *Host) SendDial(to idspace.ID, m wire.Message) {
-	if h.muted || h.conns.Find(to) != nil {
-		h.Send(to, m)
-		return
-	}
-	w := h.world
-	w.totals.Dials++
-	if w.Hooks.Dialed != nil {
-		w.Hooks.Dialed(h, to, m)
-	}
-	peer := w.byID[to]
-	if peer == nil {
-		peer = &Host{id: to, down: true}
-	}
-	c := &conn{peer: peer, queued: &[]wire.Message{m}}
-	h.conns.Set(c)
-	if peer == h || peer.down || !w.Reachable(h, peer) {
-		w.After(dialTimeout, func() { h.unreachable(to, c) })
-		return
-	}
-	rtt := w.oneWay(h, peer) + w.oneWay(peer, h)
-	w.After(2*rtt, func() { h.dialed(to, c) })
-}
-
-func (h *Host) unreachable(to idspace.ID, c *conn) {
-	if h.conns.Find(to) != c || c.open {
-		return // the peer has dialed meanwhile
-	}
-	h.conns.Delete(to)
-	h.local(&env.Unreachable{Peer: to})
-}
-
-// dialed completes a dial: it opens both ends of the connection, or reports the peer unreachable.
-func (h *Host) dialed(to idspace.ID, c *conn) {
-	switch {
-	case h.down || h.conns.Find(to) != c || c.open:
-		return
-	case c.peer.down || !h.world.Reachable(h, c.peer):
-		h.unreachable(to, c)
-		return
-	}
-	other := c.peer.conns.Find(h.id)
-	if other == nil || other.peer != h {
-		other = &conn{peer: h}
-		c.peer.conns.Set(other)
-	}
-	c.peer.opened(other, peerDialed)
-	h.opened(c, weDialed)
-}
-
 // dialer identifies the side that opened a connection.
 type dialer uint8
 
@@ -115,6 +64,11 @@ const (
 // as on the side that was dialed, the hello is deferred until the first Send.
 func (h *Host) opened(c *conn, by dialer) {
 	c.open = true
+	h.dials.ClearBackoff(c.peer.id)
+	if c.dial != nil && !c.dial.Started() {
+		h.dials.Done(h.world.now, c.dial, dial.Canceled)
+	}
+	c.dial = nil
 	c.helloPending = c.queued == nil
 	if !c.helloPending {
 		h.greet(c)
@@ -152,6 +106,7 @@ func (h *Host) greeted(by *Host, hello *wire.Hello) {
 // Link connects two hosts immediately, without a handshake. It is used to build overlays that start
 // with full tables.
 func (w *World) Link(a, b *Host) {
+	w.meter.open(w.now, a, b)
 	for _, end := range [...][2]*Host{{a, b}, {b, a}} {
 		if end[0].conns.Find(end[1].id) == nil {
 			end[0].conns.Set(&conn{peer: end[1], open: true})
@@ -180,6 +135,7 @@ func (h *Host) idle(c *conn) {
 			peer.conns.Delete(h.id)
 		}
 		h.conns.Delete(peer.id)
+		h.world.meter.close(h.world.now, h, peer)
 	})
 }
 
@@ -240,6 +196,7 @@ func (w *World) Crash(h *Host) {
 			w.timers[i].host = gone
 		}
 	}
+	h.dials = nil
 	h.node, h.conns, h.timers, h.out = nil, idspace.Index[*conn]{}, timerTable{}, nil
 }
 

@@ -7,13 +7,15 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // Host is one run of a node, from start to stop, and implements the node's env.World. A stopped
@@ -35,6 +37,12 @@ type Host struct {
 	uplink  mono.Time  // time at which the uplink queue will be empty
 	muted   bool       // drop outgoing messages; set while Settle fills the tables
 	legacy  bool       // see Config.Legacy
+
+	dials  *dial.Scheduler
+	seeds  []idspace.ID
+	pollAt mono.Time // when pollDials runs next
+
+	handshakes int
 
 	down       bool
 	generation uint64
@@ -66,6 +74,7 @@ func (w *World) Add(b Birth) (*Host, error) {
 	}
 	h.id = idspace.Hash(wire.PeerOf(key))
 	h.rng = rand.New(rand.NewPCG(w.cfg.Seed, uint64(h.number)+1))
+	h.dials = dial.New(dial.MaxInFlight, dial.Timeout, h.rng)
 	chain := lease.New([4]uint64{w.cfg.Seed, uint64(h.number), h.generation})
 	anchor := chain.Anchor()
 	h.legacy = w.cfg.Legacy != nil && w.cfg.Legacy(h.id)
@@ -154,11 +163,22 @@ func (h *Host) Timers() int { return h.timers.count }
 // Conns returns the number of connections, including dials in progress.
 func (h *Host) Conns() int { return h.conns.Len() }
 
+// Handshakes returns the number of handshakes with live hosts so far, in both directions.
+func (h *Host) Handshakes() int { return h.handshakes }
+
 // String is the host's name in traces.
 func (h *Host) String() string { return fmt.Sprintf("%d:%s", h.number, h.id.Short()) }
 
 // Request passes an application request to the node.
-func (h *Host) Request(l env.Local) { h.local(l) }
+func (h *Host) Request(l env.Local) {
+	switch l := l.(type) {
+	case *env.JoinRequest:
+		h.seeds = l.Seeds
+	case *env.Seeds:
+		h.seeds = l.IDs
+	}
+	h.local(l)
+}
 
 func (h *Host) local(l env.Local) {
 	switch {
@@ -205,8 +225,11 @@ func (h *Host) Deliver(d env.Delivery) {
 
 // Emit closes unused links, and passes all events to the scenario.
 func (h *Host) Emit(ev env.Event) {
-	if use, ok := ev.(*env.LinkUsed); ok {
-		h.used(use)
+	switch ev := ev.(type) {
+	case *env.LinkUsed:
+		h.used(ev)
+	case *env.NeighborChanged:
+		h.neighborChanged(ev)
 	}
 	if f := h.world.Hooks.Event; f != nil {
 		f(h, ev)

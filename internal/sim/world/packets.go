@@ -135,6 +135,7 @@ func (w *World) transmit(c *conn, number int32) {
 	p := &w.packets[number]
 	w.totals.Packets++
 	w.totals.Bytes += uint64(p.size)
+	w.meter.send(w.now, p)
 	leaves, ok := w.depart(p)
 	if !ok || !w.passes(p.from, p.to) {
 		w.totals.Lost++
@@ -209,6 +210,7 @@ func (w *World) retransmitDelay(p *packet) (late time.Duration) {
 		}
 		late += rto
 		rto *= 2
+		w.meter.Retransmissions += p.wireBytes()
 		w.totals.Packets++
 		w.totals.Bytes += uint64(p.size)
 	}
@@ -224,9 +226,11 @@ func (w *World) arrive(e calendar.Event) {
 	case w.deferred(p.to, e):
 		return
 	case w.cfg.Codec == Real:
+		w.meter.receive(w.now, &p)
 		w.note(uint64(p.from.number)<<32|uint64(p.to.number), xxhash.Sum64(p.frames))
 		w.deliverFrames(p)
 	default:
+		w.meter.receive(w.now, &p)
 		w.note(uint64(p.from.number)<<32|uint64(p.to.number), uint64(p.size)<<8|uint64(len(p.msgs)))
 		for _, m := range p.msgs {
 			w.deliver(p.from, p.to, m)

@@ -132,12 +132,13 @@ type World struct {
 	events     uint64
 	hash       uint64
 	totals     Totals
+	meter      meter
 }
 
 // Totals holds cumulative network counters.
 type Totals struct {
 	Packets, Messages, Bytes uint64 // Bytes includes the headers of packets
-	Lost, Dials              uint64
+	Lost, Dials              uint64 // Dials counts those for links, not searches for lost contacts
 	// Overdue counts packets dropped by a full uplink.
 	Overdue uint64
 }
@@ -156,7 +157,7 @@ const Start = mono.Time(time.Hour)
 // New returns an empty network.
 func New(cfg Config) *World {
 	return &World{
-		cfg: cfg, now: Start, queue: calendar.New(), freeTimer: -1,
+		cfg: cfg, now: Start, queue: calendar.New(), freeTimer: -1, meter: meter{conns: make(map[hostPair]*meteredConn)},
 		rng:  rand.New(rand.NewPCG(cfg.Seed, 0x6e6574)),
 		byID: make(map[idspace.ID]*Host), records: make(map[string]*wire.SignedRecord), hash: cfg.Seed ^ 0x9e3779b97f4a7c15,
 	}

@@ -11,7 +11,7 @@
 //	// unordered: why the iteration order of this map is unobservable
 //	// bubble: why this sleep runs in virtual time
 //
-// The file removeall.txt lists the permitted calls of RemoveAll.
+// The file removeall.txt lists the permitted calls of RemoveAll, and dials.txt the dials.
 //
 // The package has no layer, because no other package imports it.
 package archtest

@@ -52,6 +52,7 @@ var layers = []Package{
 	{Path: "neighbormap", Layer: 2},
 	{Path: "leafset", Layer: 2},
 	{Path: "internal/core/pointers", Layer: 2},
+	{Path: "internal/core/dial", Layer: 2},
 	{Path: "internal/core/links", Layer: 2},
 	{Path: "surrogate", Layer: 3},
 	{Path: "routing", Layer: 4},

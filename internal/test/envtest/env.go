@@ -113,9 +113,15 @@ func (e *Env) Rand() *rand.Rand { return e.rng }
 func (e *Env) Send(to idspace.ID, m wire.Message) { e.Line("send %s: %s", e.Of(to), wire.Describe(m)) }
 
 // SendDial implements env.World.
-func (e *Env) SendDial(to idspace.ID, m wire.Message) {
+func (e *Env) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	e.Line("dial %s: %s", e.Of(to), wire.Describe(m))
 }
+
+// Conn implements env.World.
+func (e *Env) Conn(idspace.ID) env.Conn { return env.Conn{} }
+
+// Congested implements env.World.
+func (e *Env) Congested() bool { return false }
 
 // Post implements env.Env.
 func (e *Env) Post(m env.Local) { e.Line("post %s", e.describeLocal(m)) }

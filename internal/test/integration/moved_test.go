@@ -137,6 +137,7 @@ func TestRejoinWithNewKeyAtFormerAddress(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				f := newFleet(t, 1, 3)
 				f.startAll(c.before...)
+				f.hosts[2].Network().Close() // The others would not search for a node that says it closes.
 				f.stop(2)
 				time.Sleep(time.Minute)
 				fresh := nodetest.Start(t, f.Reinstall(2, fleetHost), c.after...)

@@ -8,15 +8,16 @@ import (
 	"github.com/marcopolo/simnet"
 )
 
-// maxQueueDelay is how long a packet may wait for a host's link before it is dropped.
-const maxQueueDelay = 100 * time.Millisecond
+// defaultQueue is the default of Config.Queue.
+const defaultQueue = 100 * time.Millisecond
 
 // overhead is the size of the IP and UDP headers, in bytes.
 const overhead = 28
 
 // links models the limited bandwidth of each host's access link.
 type links struct {
-	rate int // bytes per second in each direction
+	rate  int           // bytes per second in each direction
+	queue time.Duration // how long a packet may wait before it is dropped
 
 	mu      sync.Mutex
 	free    map[direction]time.Time // when each link will have drained its queue
@@ -40,7 +41,7 @@ func (l *links) enqueue(link direction, size int) (delay time.Duration, lost boo
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	wait := max(time.Until(l.free[link]), 0)
-	if wait > maxQueueDelay {
+	if wait > l.queue {
 		return 0, true
 	}
 	delay = wait + time.Duration(size+overhead)*time.Second/time.Duration(l.rate)

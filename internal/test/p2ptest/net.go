@@ -34,6 +34,8 @@ type Config struct {
 	Loss float64
 	// Rate is how many bytes per second each host can send, and receive. Zero means no limit.
 	Rate int
+	// Queue is how long a packet may wait for a link of that rate. Zero means 100 ms.
+	Queue time.Duration
 }
 
 // Net is a simulated network of hosts. It lives in one synctest bubble. When the test ends, it

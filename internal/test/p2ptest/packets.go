@@ -1,6 +1,7 @@
 package p2ptest
 
 import (
+	"cmp"
 	"math/rand/v2"
 	"net"
 	"net/netip"
@@ -40,7 +41,7 @@ func newPacketNet(t testing.TB, faults *memnet.Faults, cfg Config) *packetNet {
 	// Only the router of simnet is used. Its links would also simulate bandwidth, but they cost two
 	// more goroutines per packet.
 	if cfg.Rate > 0 {
-		n.links = &links{rate: cfg.Rate, free: map[direction]time.Time{}}
+		n.links = &links{rate: cfg.Rate, queue: cmp.Or(cfg.Queue, defaultQueue), free: map[direction]time.Time{}}
 	}
 	n.router.LatencyFunc = func(p *simnet.Packet) time.Duration {
 		if n.links != nil {

@@ -52,6 +52,10 @@ func simTable(w io.Writer, r report.Report) {
 		}
 	}
 	termui.Row(w, "traffic", fmt.Sprintf("%.0f bytes and %.1f messages per node and second", r.Traffic.BytesPerNodeS, r.Traffic.MessagesPerNodeS))
+	if x := r.Traffic.Wire; x != nil {
+		termui.Row(w, "wire", fmt.Sprintf("%.0f bytes per node and second with QUIC: data %.0f, handshakes %.0f, failed dials %.0f, acks %.0f, retransmissions %.0f, keep-alives %.0f",
+			x.BytesPerNodeS, x.Data, x.Handshakes, x.FailedDials, x.Acks, x.Retransmissions, x.KeepAlives))
+	}
 	if d := r.Detector; d.Deaths+d.FalseDeaths+d.WellDeaths+d.FalseSuspicions > 0 {
 		termui.Row(w, "deaths", fmt.Sprintf("%d, known after %.1f s (p99 %.1f s); %d false, %d of nodes that do not stall; %d false suspicions, %s",
 			d.Deaths, d.DetectionS.P50, d.DetectionS.P99, d.FalseDeaths, d.WellDeaths, d.FalseSuspicions, termui.Count(d.Flaps, "flap")))

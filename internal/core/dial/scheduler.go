@@ -1,0 +1,250 @@
+// Package dial decides when a node may start a handshake (docs/adr/0078-one-dial-scheduler.md).
+//
+// A handshake costs as much as a hundred beacons, and one with a dead host costs the most. Nodes
+// that answer failures with dials congest their links, which looks like more failures. So a node
+// has one Scheduler, which the host and the simulator both run:
+//
+//   - window.go: handshakes in flight are limited and paced, and the most urgent one goes first.
+//   - budget.go: dials that nothing depends on share one budget, which failures use up.
+//   - contacts.go: each contact has one backoff, and lost contacts are searched for.
+//
+// The owner reports events, calls Poll after each and at the time that Poll returns, and performs
+// the dials that Poll starts.
+package dial
+
+import (
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+const (
+	// Timeout is how long a dial may take by default.
+	Timeout = 5 * time.Second
+	// These end before QUIC sends its first packets for the fifth and the fourth time.
+	minFirstTimeout  = 2900 * time.Millisecond
+	minSearchTimeout = 1300 * time.Millisecond
+	// MaxInFlight is the default limit on concurrent dials.
+	MaxInFlight = 64
+)
+
+// A Dial is one attempt to reach a contact.
+type Dial struct {
+	To      idspace.ID    // a node, or the hash of an address
+	Search  bool          // it was not requested, but is part of the search for a lost contact
+	Timeout time.Duration // set when it starts
+
+	priority env.Priority
+	due      mono.Time // the earliest start
+	started  bool
+	shared   bool      // it uses the handshake of another dial, which accounts for both
+	since    mono.Time // when it started
+}
+
+// Started reports whether Poll has returned d.
+func (d *Dial) Started() bool { return d.started }
+
+// Raise raises the priority of a waiting dial to at least p.
+func (d *Dial) Raise(p env.Priority) {
+	if !d.started {
+		d.priority = max(d.priority, p)
+	}
+	if p > env.Announced {
+		d.due = 0
+	}
+}
+
+// Result is how a Dial has ended.
+type Result uint8
+
+// The results of a dial.
+const (
+	Canceled  Result = iota // it was not needed after all
+	Connected               // the handshake was completed promptly
+	Congested               // the handshake was completed after loss or queueing
+	Refused                 // it failed before its timeout
+	TimedOut
+)
+
+func (r Result) failed() bool { return r >= Refused }
+
+// A Scheduler turns time and events into dials. It is not safe for concurrent use.
+type Scheduler struct {
+	timeout  time.Duration
+	waiting  []*Dial // in order of arrival
+	window   handshakeWindow
+	budget   budget
+	contacts contacts
+}
+
+// New returns a Scheduler that keeps at most maxInFlight dials in flight, each for at most
+// timeout.
+func New(maxInFlight int, timeout time.Duration, random *rand.Rand) *Scheduler {
+	return &Scheduler{timeout: timeout, window: newHandshakeWindow(maxInFlight), contacts: contacts{random: random}}
+}
+
+// Request queues a dial, which must be ended with Done. It returns nil if the contact is in
+// backoff.
+func (s *Scheduler) Request(now mono.Time, to idspace.ID, p env.Priority) *Dial {
+	if s.contacts.find(to).backsOff(now, p) {
+		return nil
+	}
+	d := &Dial{To: to, priority: p}
+	if p == env.Announced { // The dials on which a join depends get a head start.
+		d.due = now.Add(time.Duration((0.25 + s.contacts.random.Float64()) * float64(s.window.stagger())))
+	}
+	s.waiting = append(s.waiting, d)
+	return d
+}
+
+// Affords reports whether a dial of priority env.Optional should be requested now. A lost contact
+// is left to the search.
+func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
+	c := s.contacts.find(to)
+	return !c.isLost() && !c.backsOff(now, env.Optional) && s.budget.availableAt(1, s.refillInterval()) <= now
+}
+
+// Congested reports whether the window has shrunk below its initial size, and holds dials back.
+func (s *Scheduler) Congested(now mono.Time) bool {
+	w := &s.window
+	return w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
+}
+
+// Done ends a dial, whether it has started or not.
+func (s *Scheduler) Done(now mono.Time, d *Dial, r Result) {
+	if !d.started {
+		s.waiting = slices.DeleteFunc(s.waiting, func(o *Dial) bool { return o == d })
+		return
+	}
+	if d.shared {
+		return
+	}
+	s.window.end(now, d, r)
+	switch {
+	case d.priority == env.Background && !r.failed():
+		s.budget.add(now, 1, s.refillInterval())
+	case d.priority == env.Optional && r.failed():
+		s.budget.add(now, -1, s.refillInterval())
+	}
+	s.contacts.record(now, d, r)
+}
+
+// Poll returns the dials that start now, and the time of the next call, or 0 if only an event can
+// start another.
+func (s *Scheduler) Poll(now mono.Time) (start []*Dial, next mono.Time) {
+	s.contacts.expire(now)
+	start = s.share(nil)
+	for !s.window.isFull() {
+		d, at := s.nextDial(now)
+		if d == nil {
+			break
+		}
+		if at == now {
+			at = s.window.opensAt(now, d.priority)
+		}
+		if now < at {
+			return start, at
+		}
+		s.begin(now, d)
+		start = s.share(append(start, d))
+	}
+	return start, 0
+}
+
+// share starts the awaited dials whose contact has a handshake in flight, and appends them to start.
+// libp2p merges concurrent dials to one peer, so they need no place in the window.
+func (s *Scheduler) share(start []*Dial) []*Dial {
+	s.waiting = slices.DeleteFunc(s.waiting, func(d *Dial) bool {
+		if d.priority != env.Awaited || !s.window.isDialing(d.To) {
+			return false
+		}
+		d.started, d.shared, d.Timeout = true, true, s.timeout
+		start = append(start, d)
+		return true
+	})
+	return start
+}
+
+// nextDial returns the dial that is due first, or nil, and when. Among those that are due already,
+// it returns the most urgent.
+func (s *Scheduler) nextDial(now mono.Time) (next *Dial, at mono.Time) {
+	affordableAt := s.budget.availableAt(2, s.refillInterval()) // The last token is for env.Optional.
+	consider := func(d *Dial) {
+		due := max(d.due, now)
+		if d.priority == env.Background {
+			due = max(due, affordableAt)
+		}
+		if next == nil || due < at || due == at && d.priority > next.priority {
+			next, at = d, due
+		}
+	}
+	for _, d := range s.waiting {
+		consider(d)
+	}
+	if c, due := s.contacts.nextSearch(now); c != nil {
+		consider(&Dial{To: c.id, Search: true, priority: env.Background, due: due})
+	}
+	return next, at
+}
+
+// timeoutOf saves a node with many neighbors the last retransmissions to dead hosts. Some attempts
+// get the full time, for hosts that are much slower than the others.
+func (s *Scheduler) timeoutOf(d *Dial) time.Duration {
+	switch c := s.contacts.find(d.To); {
+	case d.priority == env.Awaited || s.contacts.inOutage():
+		return s.timeout
+	case d.Search && c.failures%4 != 3:
+		return min(max(4*s.window.mean, minSearchTimeout), s.timeout)
+	case c == nil && s.window.mean > 0:
+		return min(max(8*s.window.mean, minFirstTimeout), s.timeout)
+	}
+	return s.timeout
+}
+
+func (s *Scheduler) begin(now mono.Time, d *Dial) {
+	d.started, d.since, d.Timeout = true, now, s.timeoutOf(d)
+	s.waiting = slices.DeleteFunc(s.waiting, func(o *Dial) bool { return o == d })
+	s.window.begin(d)
+	if d.priority == env.Background {
+		s.budget.add(now, -1, s.refillInterval())
+	}
+	if d.Search {
+		s.contacts.beginSearch(now, d.To)
+	}
+}
+
+// refillInterval returns the time in which the budget earns one failure.
+func (s *Scheduler) refillInterval() time.Duration {
+	return min(s.contacts.searchGap(), maxRefillInterval)
+}
+
+// SetNeighbors reports the number of members to which the node has links.
+func (s *Scheduler) SetNeighbors(now mono.Time, count int) {
+	s.budget.add(now, 0, s.refillInterval())
+	s.contacts.neighbors = count
+}
+
+// Search starts the search for a lost contact. If that is in progress, it only raises the role.
+func (s *Scheduler) Search(now mono.Time, id idspace.ID, r Role) { s.contacts.search(now, id, r) }
+
+// Reached returns the number of consecutive searches that have reached a contact.
+func (s *Scheduler) Reached(id idspace.ID) int {
+	if c := s.contacts.find(id); c != nil {
+		return c.reached
+	}
+	return 0
+}
+
+// ClearBackoff reports that a contact has been heard from, or has new addresses.
+func (s *Scheduler) ClearBackoff(id idspace.ID) {
+	if c := s.contacts.find(id); c != nil {
+		c.failures = 0
+	}
+}
+
+// Forget ends the search for a contact, and its backoff.
+func (s *Scheduler) Forget(id idspace.ID) { s.contacts.remove(id) }

@@ -1,0 +1,68 @@
+package sim
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Echoes is the workload of internal/test/p2ptest/churntest. Each member serves objects of its own,
+// and repeatedly finds the server of another object, connects to it and waits for an echo. Only the
+// traffic of these calls is reported. The zero value disables them.
+type Echoes struct {
+	Objects  int           // per member
+	Interval time.Duration // mean time between the calls of a member
+}
+
+// startEchoes has a member publish its objects, and begin its calls.
+func (r *run) startEchoes(m *member) {
+	if r.cfg.Echoes.Interval <= 0 {
+		return
+	}
+	r.world.After(0, func() {
+		for range r.cfg.Echoes.Objects {
+			o := &object{guid: r.guid()}
+			r.publish(o, m, func(_ *publishing, out *env.Outcome) {
+				if out.Status == env.OK {
+					m.served = append(m.served, o)
+				}
+			})
+		}
+		r.echoes(m)
+	})
+}
+
+// echoes has m call a random other member, and reschedules itself.
+func (r *run) echoes(m *member) {
+	if !r.loading || m.host.Down() {
+		return
+	}
+	random := r.world.Rand()
+	r.world.After(time.Duration(random.ExpFloat64()*float64(r.cfg.Echoes.Interval)), func() { r.echoes(m) })
+	server := r.people.random()
+	if server == nil || server == m || len(server.served) == 0 {
+		return
+	}
+	o := server.served[random.IntN(len(server.served))]
+	r.ask(m, &echo{r, m, server}, func(call env.Call) env.Local {
+		return &env.LocateRequest{ // as in Routing.FindProvidersAsync
+			Call: call, GUID: o.guid, App: app, Limit: wire.MaxFound, All: true, Paged: true, Early: true,
+			Deadline: r.world.Now().Add(deadline),
+		}
+	})
+}
+
+// echo is the pending lookup of a call.
+type echo struct {
+	run            *run
+	caller, server *member
+}
+
+func (*echo) arrived(*member) {}
+
+func (e *echo) ended(o *env.Outcome) {
+	if o.Status == env.OK {
+		e.run.world.ChargeEcho(e.caller.host, e.server.host)
+	}
+}

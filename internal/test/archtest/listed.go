@@ -1,0 +1,117 @@
+package archtest
+
+import (
+	"errors"
+	"go/ast"
+	"go/types"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+)
+
+// A callList is a rule that permits certain calls outside tests only where a file lists them. It
+// goes by name, which covers the files of all platforms.
+type callList struct {
+	file    string
+	advice  string
+	matches func(d *Folder, n ast.Node) bool
+}
+
+// removals exists because the product deletes only what it has created.
+var removals = callList{
+	file:   "internal/test/archtest/removeall.txt",
+	advice: "RemoveAll may delete a user's files: delete by name",
+	matches: func(_ *Folder, n ast.Node) bool {
+		sel, ok := n.(*ast.SelectorExpr)
+		return ok && sel.Sel.Name == "RemoveAll"
+	},
+}
+
+// dials exists because a loop that dials by its own rules answers failures with more traffic.
+var dials = callList{
+	file:    "internal/test/archtest/dials.txt",
+	advice:  "this starts a handshake: use the dial scheduler",
+	matches: startsHandshake,
+}
+
+// startsHandshake recognizes the dials of a libp2p host, network or transport.
+func startsHandshake(d *Folder, n ast.Node) bool {
+	call, ok := n.(*ast.CallExpr)
+	if !ok || slices.ContainsFunc([]string{"bench", "examples", "internal/test/"}, func(p string) bool { return strings.HasPrefix(d.Path, p) }) {
+		return false
+	}
+	sel, ok := call.Fun.(*ast.SelectorExpr)
+	if !ok {
+		return false
+	}
+	name, args := sel.Sel.Name, len(call.Args)
+	return name == "DialPeer" || name == "Connect" && args == 2 || name == "Dial" && args == 3 && !call.Ellipsis.IsValid()
+}
+
+// check reports the calls without a line, and the lines without a call.
+func (l callList) check(t *Tree) []Finding {
+	permitted, found := l.permitted(t)
+	for _, d := range t.Folders {
+		for _, f := range d.Files {
+			if !strings.HasSuffix(f.Path, "_test.go") {
+				found = append(found, l.match(t, d, f, permitted)...)
+			}
+		}
+	}
+	for caller, lines := range permitted {
+		for _, line := range lines {
+			found = append(found, Finding{Path: l.file, Line: line, Text: caller + " has no such call: delete the line"})
+		}
+	}
+	return found
+}
+
+// permitted returns the line numbers of l.file by caller.
+func (l callList) permitted(t *Tree) (permitted map[string][]int, found []Finding) {
+	text, err := os.ReadFile(filepath.Join(t.Dir, l.file))
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, []Finding{{Path: l.file, Line: 1, Text: err.Error()}}
+	}
+	permitted = map[string][]int{}
+	for i, line := range strings.Split(string(text), "\n") {
+		switch caller, reason, _ := strings.Cut(strings.TrimSpace(line), ":"); {
+		case caller == "" || strings.HasPrefix(caller, "#"):
+		case reason == "":
+			found = append(found, Finding{Path: l.file, Line: i + 1, Text: "want DIRECTORY FUNCTION: reason"})
+		default:
+			permitted[caller] = append(permitted[caller], i+1)
+		}
+	}
+	return permitted, found
+}
+
+// match takes one line out of permitted for each use in f, and reports those without one.
+func (l callList) match(t *Tree, d *Folder, f *File, permitted map[string][]int) (found []Finding) {
+	for _, decl := range f.Decls {
+		caller := d.Path + " " + callerName(decl)
+		for n := range ast.Preorder(decl) {
+			switch {
+			case !l.matches(d, n):
+			case len(permitted[caller]) > 0:
+				permitted[caller] = permitted[caller][1:]
+			default:
+				found = append(found, t.find(f, n, "%s, or add %q to %s", l.advice, caller+": reason", l.file))
+			}
+		}
+	}
+	return found
+}
+
+// callerName returns "function", "Type.method" or, outside of functions, "var".
+func callerName(decl ast.Decl) string {
+	f, ok := decl.(*ast.FuncDecl)
+	switch {
+	case !ok:
+		return "var"
+	case f.Recv == nil:
+		return f.Name.Name
+	}
+	return strings.TrimPrefix(types.ExprString(f.Recv.List[0].Type), "*") + "." + f.Name.Name
+}
