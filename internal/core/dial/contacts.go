@@ -37,6 +37,8 @@ const (
 	// outageInterval is the longest time between the starts of two searches for one contact during
 	// an outage. A handshake is retransmitted for three seconds of it.
 	outageInterval = 8 * time.Second
+	// lossSpread is the time within which a node notices all losses that have one cause.
+	lossSpread = time.Minute
 	// After longOutage, intervals and gaps are longOutageFactor times as long.
 	longOutage       = 10 * time.Minute
 	longOutageFactor = 3
@@ -91,6 +93,8 @@ type contacts struct {
 	gapFrom  mono.Time // the start of the current gap between searches for neighbors
 	lastLoss mono.Time
 	lastRole Role // of the last search
+	// earlierTurn is set if the last search for a neighbor was for one of the latest outage.
+	earlierTurn bool
 }
 
 func (t *contacts) find(id idspace.ID) *contact {
@@ -107,17 +111,20 @@ func (t *contacts) findOrAdd(id idspace.ID) *contact {
 		return c
 	}
 	if len(t.all) == maxContacts {
-		t.evict(notLost)
+		t.evict(func(c *contact) bool { return !c.isLost() })
 	}
 	c := &contact{id: id}
 	t.all = append(t.all, c)
 	return c
 }
 
-// evict removes the oldest contact of a role. There must be one.
-func (t *contacts) evict(r Role) {
-	i := slices.IndexFunc(t.all, func(c *contact) bool { return c.role == r })
-	t.all = slices.Delete(t.all, i, i+1)
+// evict removes the oldest contact that matches, and reports whether there was one.
+func (t *contacts) evict(matches func(*contact) bool) bool {
+	i := slices.IndexFunc(t.all, matches)
+	if i >= 0 {
+		t.all = slices.Delete(t.all, i, i+1)
+	}
+	return i >= 0
 }
 
 func (t *contacts) remove(id idspace.ID) {
@@ -150,9 +157,14 @@ func (t *contacts) search(now mono.Time, id idspace.ID, r Role) {
 	if c.role >= r {
 		return
 	}
+	hadChance := func(o *contact) bool {
+		return o.role == r && (o.searchedAt > o.lostAt || now.Sub(o.lostAt) > lossSpread)
+	}
 	switch count := t.count(r); {
 	case count == maxLost:
-		t.evict(r)
+		if !t.evict(hadChance) {
+			return
+		}
 	case count == 0 && r == Neighbor: // All its neighbors notice a loss at about the same time.
 		t.gapFrom = max(t.gapFrom, now.Add(-time.Duration(t.random.Float64()*float64(t.searchGap()))))
 	}
@@ -192,34 +204,50 @@ func (t *contacts) interval(c *contact) time.Duration {
 	return min(interval, neighborInterval)
 }
 
-// firstDue returns the contact of a role that is due first, or nil, and when.
-func (t *contacts) firstDue(r Role) (first *contact, at mono.Time) {
+// A dueContact is a contact, or nil, with the time of its next search.
+type dueContact struct {
+	contact *contact
+	at      mono.Time
+}
+
+// sooner returns the one that is due first. A tie goes to b if it is b's turn.
+func sooner(a, b dueContact, turnOfB bool) dueContact {
+	if a.contact == nil || b.contact != nil && (b.at < a.at || b.at == a.at && turnOfB) {
+		return b
+	}
+	return a
+}
+
+// isLatest reports whether c was lost together with the contact that was lost last.
+func (t *contacts) isLatest(c *contact) bool { return t.lastLoss.Sub(c.lostAt) <= lossSpread }
+
+// firstDue returns the matching contact that is due first.
+func (t *contacts) firstDue(notBefore mono.Time, matches func(*contact) bool) (first dueContact) {
 	for _, c := range t.all {
-		if c.role != r || c.searching {
+		if c.searching || !matches(c) {
 			continue
 		}
 		due := c.searchedAt.Add(time.Duration(c.jitter * float64(t.interval(c))))
-		if first == nil || due < at {
-			first, at = c, due
+		if first.contact == nil || due < first.at {
+			first = dueContact{c, due}
 		}
 	}
-	return first, at
+	first.at = max(first.at, notBefore)
+	return first
 }
 
-// nextSearch returns the contact to search for next, or nil, and when. Seeds and neighbors take
-// turns if both are due.
-func (t *contacts) nextSearch(now mono.Time) (*contact, mono.Time) {
+// nextSearch returns the contact to search for next. Seeds and neighbors take turns if both are
+// due. So do the neighbors of the latest outage and those lost earlier, which are more likely dead.
+func (t *contacts) nextSearch(now mono.Time) dueContact {
 	gap := t.searchGap()
 	if t.gapFrom.Sub(t.lastLoss) > longOutage {
 		gap = max(gap, longOutageFactor*minSearchGap)
 	}
-	seed, seedAt := t.firstDue(Seed)
-	neighbor, neighborAt := t.firstDue(Neighbor)
-	seedAt, neighborAt = max(seedAt, now), max(neighborAt, now, t.gapFrom.Add(gap))
-	if neighbor == nil || seed != nil && (seedAt < neighborAt || seedAt == neighborAt && t.lastRole != Seed) {
-		return seed, seedAt
-	}
-	return neighbor, neighborAt
+	gapEnd := max(now, t.gapFrom.Add(gap))
+	latest := t.firstDue(gapEnd, func(c *contact) bool { return c.role == Neighbor && t.isLatest(c) })
+	earlier := t.firstDue(gapEnd, func(c *contact) bool { return c.role == Neighbor && !t.isLatest(c) })
+	seed := t.firstDue(now, func(c *contact) bool { return c.role == Seed })
+	return sooner(sooner(latest, earlier, t.earlierTurn), seed, t.lastRole != Seed)
 }
 
 func (t *contacts) beginSearch(now mono.Time, id idspace.ID) {
@@ -227,7 +255,7 @@ func (t *contacts) beginSearch(now mono.Time, id idspace.ID) {
 	c.searching, c.searchedAt, c.jitter = true, now, t.newJitter()
 	t.lastRole = c.role
 	if c.role == Neighbor {
-		t.gapFrom = now
+		t.gapFrom, t.earlierTurn = now, t.isLatest(c)
 	}
 }
 
@@ -263,7 +291,7 @@ func (t *contacts) found(now mono.Time, c *contact) {
 	}
 	c.failures = 0
 	c.reached++
-	if c.reached >= maxReached && t.neighbors > 0 || c.role == Neighbor && !t.inOutage() {
+	if c.reached >= maxReached && t.neighbors > 0 {
 		c.role = notLost
 	}
 }

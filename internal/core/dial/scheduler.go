@@ -79,6 +79,8 @@ type Scheduler struct {
 	window   handshakeWindow
 	budget   budget
 	contacts contacts
+
+	searchTurn bool // the last background dial was no search
 }
 
 // New returns a Scheduler that keeps at most maxInFlight dials in flight, each for at most
@@ -108,11 +110,15 @@ func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
 	return !c.isLost() && !c.backsOff(now, env.Optional) && s.budget.availableAt(1, s.refillInterval()) <= now
 }
 
-// Congested reports whether the window has shrunk below its initial size, and holds dials back.
+// Congested reports whether the window has just shrunk to one, or is below its initial size and
+// holds dials back.
 func (s *Scheduler) Congested(now mono.Time) bool {
 	w := &s.window
-	return w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
+	return w.isCollapsed(now) || w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
 }
+
+// Accepted reports that a peer has completed a handshake with this node.
+func (s *Scheduler) Accepted(now mono.Time) { s.window.acceptedAt = now }
 
 // Done ends a dial, whether it has started or not.
 func (s *Scheduler) Done(now mono.Time, d *Dial, r Result) {
@@ -155,8 +161,8 @@ func (s *Scheduler) Poll(now mono.Time) (start []*Dial, next mono.Time) {
 	return start, 0
 }
 
-// share starts the awaited dials whose contact has a handshake in flight, and appends them to start.
-// libp2p merges concurrent dials to one peer, so they need no place in the window.
+// share starts the awaited dials whose contact has a handshake in flight, and appends them to
+// start. libp2p merges concurrent dials to one peer, so they need no place in the window.
 func (s *Scheduler) share(start []*Dial) []*Dial {
 	s.waiting = slices.DeleteFunc(s.waiting, func(d *Dial) bool {
 		if d.priority != env.Awaited || !s.window.isDialing(d.To) {
@@ -178,17 +184,23 @@ func (s *Scheduler) nextDial(now mono.Time) (next *Dial, at mono.Time) {
 		if d.priority == env.Background {
 			due = max(due, affordableAt)
 		}
-		if next == nil || due < at || due == at && d.priority > next.priority {
+		if next == nil || due < at || due == at && s.precedes(d, next) {
 			next, at = d, due
 		}
 	}
 	for _, d := range s.waiting {
 		consider(d)
 	}
-	if c, due := s.contacts.nextSearch(now); c != nil {
-		consider(&Dial{To: c.id, Search: true, priority: env.Background, due: due})
+	if due := s.contacts.nextSearch(now); due.contact != nil {
+		consider(&Dial{To: due.contact.id, Search: true, priority: env.Background, due: due.at})
 	}
 	return next, at
+}
+
+// precedes reports whether d starts before a dial that has been waiting. Searches take turns with
+// the other background dials.
+func (s *Scheduler) precedes(d, waiting *Dial) bool {
+	return d.priority > waiting.priority || d.priority == waiting.priority && d.Search && s.searchTurn
 }
 
 // timeoutOf saves a node with many neighbors the last retransmissions to dead hosts. Some attempts
@@ -211,6 +223,7 @@ func (s *Scheduler) begin(now mono.Time, d *Dial) {
 	s.window.begin(d)
 	if d.priority == env.Background {
 		s.budget.add(now, -1, s.refillInterval())
+		s.searchTurn = !d.Search
 	}
 	if d.Search {
 		s.contacts.beginSearch(now, d.To)

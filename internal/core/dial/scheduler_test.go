@@ -128,3 +128,80 @@ func TestOverdraftIsBounded(t *testing.T) {
 		t.Errorf("the next token is available after %v; want %v", got, want)
 	}
 }
+
+// longestPause returns the longest time between from and end without the start of a dial to id.
+func longestPause(all []*Dial, id idspace.ID, from, end mono.Time) (pause time.Duration) {
+	for _, d := range all {
+		if d.To == id {
+			pause, from = max(pause, d.since.Sub(from)), d.since
+		}
+	}
+	return max(pause, end.Sub(from))
+}
+
+func TestEarlierLossesDoNotDelayRejoin(t *testing.T) {
+	// The documented time, and that for which a handshake is retransmitted.
+	const limit = 10*time.Second + 3*time.Second
+	for _, dead := range []int{0, 1, maxLost - 1, maxLost, maxLost + 1} {
+		s := newScheduler(1)
+		for i := range dead {
+			s.Search(start, idOf(1+i), Neighbor)
+		}
+		now := start.Add(2 * lossSpread)
+		s.Search(now, idOf(0), Neighbor)
+		s.Search(now, idOf(99), Seed)
+		all, _ := run(s, now, now.Add(longOutage), Timeout, TimedOut)
+		if pause := longestPause(all, idOf(0), now, now.Add(longOutage)); pause > limit {
+			t.Errorf("%d dead: the last neighbor is not dialed for %v", dead, pause)
+		}
+	}
+}
+
+func TestBackgroundDialsDoNotStarveTheSearch(t *testing.T) {
+	s := newScheduler(1)
+	s.SetNeighbors(start, 30)
+	s.Search(start, idOf(0), Seed)
+	for i := range 100 {
+		s.Request(start, idOf(1+i), env.Background)
+	}
+	end := start.Add(10 * time.Minute)
+	all, _ := run(s, start, end, time.Second, TimedOut)
+	if pause := longestPause(all, idOf(0), start, end); pause > seedInterval+2*maxRefillInterval {
+		t.Errorf("the seed is not dialed for %v", pause)
+	}
+}
+
+func TestAllOfTooManySeedsGetATurn(t *testing.T) {
+	s := newScheduler(1)
+	dialed := map[idspace.ID]bool{}
+	for now := start; now < start.Add(5*time.Minute); now = now.Add(time.Second) {
+		for i := range maxLost + 1 {
+			s.Search(now, idOf(i), Seed)
+		}
+		all, _ := run(s, now, now.Add(time.Second), 0, Refused)
+		for _, d := range all {
+			dialed[d.To] = true
+		}
+	}
+	if len(dialed) != maxLost+1 {
+		t.Errorf("%d of %d seeds were dialed", len(dialed), maxLost+1)
+	}
+}
+
+func TestSlowLinkYieldsToInboundHandshakes(t *testing.T) {
+	for r, yields := range map[Result]bool{Connected: false, Congested: true} {
+		s, now := newScheduler(1), start.Add(2*time.Second)
+		s.Request(start, idOf(0), env.Required)
+		run(s, start, now, time.Second, r)
+		s.Accepted(now)
+		d := s.Request(now, idOf(1), env.Required)
+		if s.Poll(now); d.Started() == yields {
+			t.Errorf("result %d: started beside an inbound handshake: %v", r, d.Started())
+		}
+		now = now.Add(collapseTTL)
+		s.Accepted(now)
+		if s.Poll(now); !d.Started() {
+			t.Errorf("result %d: inbound handshakes starve the dial", r)
+		}
+	}
+}

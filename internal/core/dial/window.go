@@ -25,6 +25,8 @@ const (
 	// crowd is about how many nodes dial a joining node that fills an empty slot.
 	crowd      = 24
 	maxStagger = 10 * time.Second
+	// collapseTTL is how long a congested handshake says something about the link.
+	collapseTTL = 6 * time.Second
 	// slowStartDelay is the time without congestion after which slow start begins again.
 	slowStartDelay = time.Minute
 )
@@ -33,12 +35,13 @@ const (
 // grows with prompt handshakes, and halves with one that has met loss or a queue. A timeout does
 // not change it, because dead hosts say nothing about this node's link.
 type handshakeWindow struct {
-	size     window.Window
-	limit    int
-	inFlight []*Dial       // oldest first
-	mean     time.Duration // of completed handshakes; 0 before the first
-	heldAt   mono.Time     // when it last held a dial back
-	cutAt    mono.Time
+	size       window.Window
+	limit      int
+	inFlight   []*Dial       // oldest first
+	mean       time.Duration // of completed handshakes; 0 before the first
+	heldAt     mono.Time     // when it last held a dial back
+	cutAt      mono.Time
+	acceptedAt mono.Time // when a peer last connected to this node
 }
 
 func newHandshakeWindow(limit int) handshakeWindow {
@@ -46,6 +49,11 @@ func newHandshakeWindow(limit int) handshakeWindow {
 }
 
 func (w *handshakeWindow) isFull() bool { return len(w.inFlight) >= w.limit }
+
+// isCollapsed reports whether a recent handshake has cut the window down to one.
+func (w *handshakeWindow) isCollapsed(now mono.Time) bool {
+	return w.size.Steady() && w.size.Size() < 2 && now.Sub(w.cutAt) < collapseTTL
+}
 
 // isDialing reports whether a requested handshake with id is in flight.
 func (w *handshakeWindow) isDialing(id idspace.ID) bool {
@@ -62,6 +70,9 @@ func (w *handshakeWindow) opensAt(now mono.Time, p env.Priority) (at mono.Time) 
 		size += min(size, awaitedHeadroom)
 	} else if count > 0 {
 		at = w.inFlight[count-1].since.Add(w.mean / time.Duration(size))
+	}
+	if p < env.Awaited && w.isCollapsed(now) { // Inbound handshakes share the link, and cannot be paced.
+		at = max(at, w.acceptedAt.Add(w.mean))
 	}
 	if count >= size {
 		at = max(at, w.inFlight[count-size].since.Add(min(max(2*w.mean, minOverdue), maxOverdue)))

@@ -45,7 +45,7 @@ func (cn *connector) connect(k *link) (dialed bool, err error) {
 	if k.restarted {
 		cn.closeDeadConns(k.peer, cn.book.Generation(k.id))
 	}
-	if err := cn.awaitTurn(k); err != nil || cn.isConnected(k.peer) {
+	if err := cn.awaitTurn(k); err != nil || k.turn.isWaiting() || cn.isConnected(k.peer) {
 		cn.dials.skip(k.turn)
 		return false, err
 	}
@@ -79,6 +79,10 @@ func (cn *connector) awaitTurn(k *link) error {
 // isConnected reports whether there is a direct connection to p.
 func (cn *connector) isConnected(p peer.ID) bool {
 	return cn.host.Network().Connectedness(p) == network.Connected
+}
+
+func (cn *connector) hasInboundConn(p peer.ID) bool {
+	return slices.ContainsFunc(cn.host.Network().ConnsToPeer(p), func(c network.Conn) bool { return c.Stat().Direction == network.DirInbound })
 }
 
 var errNotAllowed = errors.New(faultNotAllowed)

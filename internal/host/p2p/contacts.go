@@ -72,7 +72,11 @@ func (n bootstrapNode) FirstReachable(ctx context.Context, seeds []idspace.ID) (
 // dialSeed dials a node. The bootstrapper learns of a failure, because the dial for a link would
 // only run into the backoff.
 func (n bootstrapNode) dialSeed(ctx context.Context, p peer.ID) error {
+	wasConnected := n.conns.isConnected(p)
 	err := n.conns.dialPeer(ctx, p, env.Awaited)
+	if err == nil && !wasConnected { // The connection is closed when no link needs it.
+		n.loop.inspect(func(l *loop) { l.dialed[records.IDOf(p)] = true })
+	}
 	if err != nil && ctx.Err() == nil {
 		n.bootstrap.LinkFailed(p, err)
 	}

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/quic-go/quic-go"
 
@@ -21,6 +22,7 @@ import (
 // A dialQueue runs a dial.Scheduler in real time. It is safe for concurrent use.
 type dialQueue struct {
 	clock  clock
+	addrs  peerstore.AddrBook
 	jobs   *job.Group
 	search func(*dial.Dial) dial.Result // looks for a lost contact; set before the first use
 	timer  *time.Timer
@@ -38,9 +40,9 @@ type turn struct {
 	abandon context.CancelFunc
 }
 
-func newDialQueue(cfg *Config, c clock, jobs *job.Group) *dialQueue {
+func newDialQueue(cfg *Config, addrs peerstore.AddrBook, c clock, jobs *job.Group) *dialQueue {
 	return &dialQueue{
-		clock: c, jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
+		clock: c, addrs: addrs, jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
 		scheduler: dial.New(cfg.Dials, cfg.DialTimeout, rand.New(randomSource(cfg.Seed))),
 	}
 }
@@ -135,11 +137,25 @@ func (q *dialQueue) perform(ctx context.Context, t *turn, h handshake) error {
 	q.mu.Unlock()
 	began := time.Now()
 	c, err := h(dialing)
-	q.done(t.dial, resultOf(c, err, time.Since(began)))
+	q.done(t.dial, resultOf(c, err, time.Since(began)-q.rankingDelay(c)))
 	if dialing.Err() == context.Canceled && ctx.Err() == nil {
 		return nil
 	}
 	return err
+}
+
+// rankingDelay returns how long libp2p may have waited for other addresses before it dialed that of
+// c, which may be nil. It is no sign of congestion.
+func (q *dialQueue) rankingDelay(c network.Conn) time.Duration {
+	if c == nil {
+		return 0
+	}
+	for _, ranked := range swarm.DefaultDialRanker(q.addrs.Addrs(c.RemotePeer())) {
+		if ranked.Addr.Equal(c.RemoteMultiaddr()) {
+			return ranked.Delay
+		}
+	}
+	return 0
 }
 
 // abandonDelay is how long a dial continues after its peer has connected. The peer may be using the
@@ -148,9 +164,12 @@ const abandonDelay = 100 * time.Millisecond
 
 // connected ends the backoff and the dials of a node that has a direct connection. libp2p would let
 // a dial run on, and the frames for the node would wait for it.
-func (q *dialQueue) connected(id idspace.ID) {
+func (q *dialQueue) connected(id idspace.ID, inbound bool) {
 	q.update(func(s *dial.Scheduler, now mono.Time) {
 		s.ClearBackoff(id)
+		if inbound {
+			s.Accepted(now)
+		}
 		for d, t := range q.turns {
 			switch {
 			case d.To != id:

@@ -239,7 +239,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
-		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, n.clock, n.jobs),
+		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
 	}
 	return n, n.restore(own)
 }
@@ -313,7 +313,7 @@ func (n *Node) watchHost() {
 				n.greetRelay(ev.Peer)
 			case event.EvtPeerConnectednessChanged:
 				if ev.Connectedness == network.Connected {
-					n.conns.dials.connected(records.IDOf(ev.Peer))
+					n.conns.dials.connected(records.IDOf(ev.Peer), n.conns.hasInboundConn(ev.Peer))
 				} else {
 					n.mailbox.Put(disconnectedTask{ev.Peer})
 				}

@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"context"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -23,12 +24,14 @@ func (n stallOverlay) Knows(p peer.ID) bool {
 	return known && n.cfg.allows(p)
 }
 
-func (n stallOverlay) PeerAt(ctx context.Context, a multiaddr.Multiaddr) (p peer.ID, err error) {
-	err = n.conns.dials.do(ctx, idspace.Hash(a.Bytes()), env.Background, func(ctx context.Context) (network.Conn, error) {
+func (n stallOverlay) PeerAt(ctx context.Context, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error) {
+	err = n.conns.dials.do(ctx, idspace.Hash(a.Bytes()), priority, func(ctx context.Context) (network.Conn, error) {
+		began := time.Now()
 		p, err = n.conns.peerAt(ctx, a)
+		took = time.Since(began)
 		return nil, err
 	})
-	return p, err
+	return p, took, err
 }
 
 // Redial also has the state machine probe p, which it may have declared dead during the stall.

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -124,7 +125,7 @@ func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
 		}
 		testedAt = time.Now()
 		at := m.addrsBeside(p, conns[0], multiaddr.P_UDP)
-		if works, _ := m.handshake(p, at); works {
+		if works, _ := m.handshake(p, at, env.Background); works {
 			return
 		}
 		m.setInForce(f, conns[0], len(at) > 0 && !conns[0].IsClosed())

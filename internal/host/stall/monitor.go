@@ -25,6 +25,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/identify"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -50,8 +51,8 @@ type Overlay interface {
 	// AddrsOf returns the addresses at which p may be dialed.
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
 	// PeerAt identifies the host at a by a handshake that leaves no connection. It waits for the
-	// dial scheduler, and fails immediately while the address is in backoff.
-	PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error)
+	// dial scheduler, and fails immediately while the address is in backoff. took excludes the wait.
+	PeerAt(ctx context.Context, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error)
 	// Redial connects to p.
 	Redial(ctx context.Context, p peer.ID)
 }

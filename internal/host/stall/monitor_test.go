@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -39,12 +40,13 @@ func (p *pair) IsClient(peer.ID) bool                 { return false }
 func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return nil }
 func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }
 
-func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr) (peer.ID, error) {
-	inTime := job.Sleep(ctx, 2*time.Duration(p.delay.Load()))
+func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr, _ env.Priority) (peer.ID, time.Duration, error) {
+	took := 2 * time.Duration(p.delay.Load())
+	inTime := job.Sleep(ctx, took)
 	if !inTime || p.down.Load() {
-		return "", io.EOF
+		return "", took, io.EOF
 	}
-	return p.hosts[1].ID(), nil
+	return p.hosts[1].ID(), took, nil
 }
 
 func newPair(t *testing.T, cfg p2ptest.Config) *pair {

@@ -16,6 +16,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -197,7 +198,11 @@ func (m *Monitor) reach(c *conn, stalledSince time.Time) (ok bool, took time.Dur
 		// It dials again or is reached through a relay, so any proof that it is running will do.
 		return time.Since(stalledSince) > quicIdleTimeout || !m.fails(c, smallProbe, 0), 0
 	}
-	return m.handshake(p, append(m.addrsBeside(p, c, multiaddr.P_TCP), m.addrsBeside(p, c, multiaddr.P_UDP)...))
+	priority := env.Background
+	if streams, _ := m.dataStreams(c); streams > 0 {
+		priority = env.Required
+	}
+	return m.handshake(p, append(m.addrsBeside(p, c, multiaddr.P_TCP), m.addrsBeside(p, c, multiaddr.P_UDP)...), priority)
 }
 
 // addrsBeside returns the TCP or UDP addresses of p that may take the same path as c.
@@ -215,12 +220,11 @@ func (m *Monitor) addrsBeside(p peer.ID, c network.Conn, transport int) []multia
 }
 
 // handshake reports whether p completes a handshake at one of the addresses, and how long it takes.
-func (m *Monitor) handshake(p peer.ID, at []multiaddr.Multiaddr) (ok bool, took time.Duration) {
+func (m *Monitor) handshake(p peer.ID, at []multiaddr.Multiaddr, priority env.Priority) (ok bool, took time.Duration) {
 	for _, a := range at[:min(len(at), maxHandshakes)] {
-		start := time.Now()
-		found, err := m.overlay.PeerAt(m.jobs.Context(), a)
+		found, took, err := m.overlay.PeerAt(m.jobs.Context(), a, priority)
 		if err == nil && found == p {
-			return true, time.Since(start)
+			return true, took
 		}
 	}
 	return false, 0
