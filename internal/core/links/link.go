@@ -111,7 +111,14 @@ func (l *Link) sample(rtt time.Duration) {
 // minimum raises the minimum by 1/minRTTDrift of the difference.
 const minRTTDrift = 64
 
+// minStartupDelay is the excess from which a new lowest sample restarts the estimate. The earlier
+// samples have then met the queue of a join, and would delay failure detection for minutes.
+const minStartupDelay = 200 * time.Millisecond
+
 func (t *timing) sample(rtt time.Duration) {
+	if rtt < t.lowest && t.srtt > 2*rtt+minStartupDelay {
+		t.srtt = 0
+	}
 	if t.lowest == 0 || rtt < t.lowest {
 		t.lowest = rtt
 	}

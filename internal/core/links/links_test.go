@@ -152,3 +152,16 @@ func TestLinkLookup(t *testing.T) {
 		}
 	})
 }
+
+func TestQueueOfAJoinIsForgotten(t *testing.T) {
+	const ms = time.Millisecond
+	for first, forgotten := range map[time.Duration]bool{400 * ms: false, 401 * ms: true, 3000 * ms: true} {
+		table := links.New(links.Config{}.WithDefaults())
+		table.Open(id(1)).Mine = wire.Use_USE_LEAF
+		table.Sample(id(1), first)
+		table.Sample(id(1), 100*ms)
+		if got := table.Timeout(id(1)); (got == 410*ms) != forgotten {
+			t.Errorf("after samples of %v and 100 ms, the timeout is %v", first, got)
+		}
+	}
+}
