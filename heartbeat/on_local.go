@@ -23,9 +23,9 @@ func (m *Monitor) OnProbe(e env.Env, p *env.Probe) {
 	}
 	w := m.watch(p.Peer)
 	w.probes = append(w.probes, *p)
-	if w.seq == 0 {
+	if w.seq == 0 || e.Conn(p.Peer).State == env.Queued { // No beacon has left this node.
 		w.tries = 0
-	} else if p.Use == wire.Use_USE_NONE && e.Conn(p.Peer).State != env.Queued {
+	} else if p.Use == wire.Use_USE_NONE {
 		return // a beacon is already in flight, and will produce the result
 	}
 	m.sendBeacon(e, p.Peer, w)

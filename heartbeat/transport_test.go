@@ -6,6 +6,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // A silentLink is a side whose peer responds to no beacon.
@@ -51,5 +52,22 @@ func TestTransportDecidesRetries(t *testing.T) {
 	})
 	if took < time.Minute+crash || took > time.Minute+2*crash || beacons != 1 {
 		t.Errorf("a dial that waits a minute: %d beacons in %v", beacons, took)
+	}
+}
+
+func TestProbesDuringQueuedDialUseNoRetries(t *testing.T) {
+	untilGivenUp := func(probes int) (took time.Duration) {
+		s, peer := &silentLink{newSide("ann", 0), env.Conn{State: env.Queued}}, newSide("bob", 0)
+		for range probes {
+			s.monitor.OnProbe(s, &env.Probe{Peer: peer.Self, Use: wire.Use_USE_SPARE, For: env.Membership})
+		}
+		s.conn.State = env.Dialing
+		for ; s.links.Linked(peer.Self) && took < time.Hour; took += time.Second {
+			s.Advance(time.Second, func(k env.TimerKey) { s.monitor.OnTimer(s, k) })
+		}
+		return took
+	}
+	if one, five := untilGivenUp(1), untilGivenUp(5); one != five || one == 0 || one > time.Minute {
+		t.Errorf("the peer has %v after one probe, and %v after five", one, five)
 	}
 }
