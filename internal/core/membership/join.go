@@ -93,7 +93,8 @@ type finishedJoin struct {
 
 // OnJoin starts joining an overlay through j.Seeds. Without seeds, it founds a new overlay.
 func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
-	if m.join.suspended() && m.resumeJoin(e, j) {
+	if m.join.suspended() {
+		m.resumeJoin(e, j)
 		return
 	}
 	if m.tables.Phase != surrogate.Idle {
@@ -460,19 +461,14 @@ func (m *Member) OnCancel(e env.Env, call env.Call) {
 // abandon rolls back a failed join. It closes all links, so that peers stop routing requests to
 // this node. The peers get an Unlink rather than a Leave message, because this node may join again.
 func (m *Member) abandon(e env.Env) {
-	m.unlinkAll(e)
-	e.Post(&env.Departing{})
-	m.forgetAll(e)
-}
-
-// unlinkAll ends the join attempt, and tells all peers to close their links.
-func (m *Member) unlinkAll(e env.Env) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.router.Defer(e, m.seed()) // forward held and future requests to the seed
 	m.join, m.incoming = joinAttempt{}, incomingLinks{}
 	for _, l := range m.links.All() {
 		e.Send(l.ID, &wire.Unlink{})
 	}
+	e.Post(&env.Departing{})
+	m.forgetAll(e)
 }
 
 var _ routing.Upcall = (*Member)(nil)

@@ -51,17 +51,16 @@ func (m *Member) suspendJoin(e env.Env) {
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, suspensionTimeout)
 }
 
-// resumeJoin continues a suspended join for j, or else drops it and returns false.
-func (m *Member) resumeJoin(e env.Env, j *env.JoinRequest) bool {
+// resumeJoin continues a suspended join for j. If j is for another overlay or role, it starts over.
+func (m *Member) resumeJoin(e env.Env, j *env.JoinRequest) {
 	if j.Client || !slices.ContainsFunc(j.Seeds, func(id idspace.ID) bool { return slices.Contains(m.join.seeds, id) }) {
-		m.unlinkAll(e)
-		m.forgetAll(e)
-		return false
+		m.abandon(e)
+		e.Post(j)
+		return
 	}
 	m.join.call, m.join.suspendedUntil, m.join.extensions = j.Call, 0, 0
 	m.addSeeds(&env.Seeds{IDs: j.Seeds})
 	m.join.more = j.More
 	m.partition.setSeeds(m.join.seeds)
 	m.extendJoin(e)
-	return true
 }
