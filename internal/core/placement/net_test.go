@@ -130,6 +130,8 @@ type net struct {
 	window      int
 	skipChecks  bool // skip the invariant checks after each step, for speed
 	trace       func(string, ...any)
+	conn        env.Conn                // of all links
+	drops       func(wire.Message) bool // may be nil
 }
 
 type event struct {
@@ -382,7 +384,9 @@ func (h *host) Send(to idspace.ID, m wire.Message) {
 	if *tracing {
 		n.trace("%v %s → %s: %s", n.now, h.name, n.names.Of(to), formatMessage(n.names, m))
 	}
-	n.transmit(h, to, func(o *host) { o.receive(n.t, h.id, frame) })
+	if n.drops == nil || !n.drops(m) {
+		n.transmit(h, to, func(o *host) { o.receive(n.t, h.id, frame) })
+	}
 }
 
 // transmit runs do on the destination host after the link delay, subject to loss, duplication and
@@ -553,5 +557,5 @@ func (h *host) arrive(m *wire.Publish, from idspace.ID, spent time.Duration) {
 	h.net.transmit(h, hop.To, func(o *host) { o.arrive(m, h.id, spent+h.net.rtts[pair(h, o)]/2) })
 }
 
-func (*host) Conn(idspace.ID) env.Conn { return env.Conn{} }
-func (*host) Congested() bool          { return false }
+func (h *host) Conn(idspace.ID) env.Conn { return h.net.conn }
+func (*host) Congested() bool            { return false }

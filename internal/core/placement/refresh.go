@@ -135,7 +135,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		if b == nil {
 			continue
 		}
-		b.Known = pointers.ServerInfo{}
+		h.doubt(b)
 		if pl.allowListing(e, b) {
 			// The holder may have an outdated node record of the server.
 			copy := name.Copy
@@ -149,6 +149,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		// The mismatch may be due to pointers that are still queued or in flight, so compare again later.
 		for _, b := range differ {
 			b.Changed = true
+			h.doubt(b)
 		}
 		h.mismatchPending = h.mismatchPending || len(differ) > 0
 	} else {
@@ -156,6 +157,9 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		if h.mismatchPending {
 			h.mismatchPending = false
 			pl.refreshSoon(e, h)
+			if len(pl.handOvers) > 0 { // It must not end before the repair.
+				pl.confirmChanged(e, h)
+			}
 		}
 	}
 	pl.flush(e)

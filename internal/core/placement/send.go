@@ -159,15 +159,20 @@ func (pl *Placer) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branc
 // in its place.
 func (pl *Placer) confirmCopies(e env.Env) {
 	for _, h := range pl.holders {
-		var unconfirmed []*pointers.Branch
-		for _, b := range h.branches {
-			if b.Changed && b.Len() > 0 && b.Unsent == 0 {
-				unconfirmed = append(unconfirmed, b)
-			}
+		pl.confirmChanged(e, h)
+	}
+}
+
+// confirmChanged asks h to confirm the branches that have changed since their last digest.
+func (pl *Placer) confirmChanged(e env.Env, h *holder) {
+	var unconfirmed []*pointers.Branch
+	for _, b := range h.branches {
+		if b.Changed && b.Len() > 0 && b.Unsent == 0 {
+			unconfirmed = append(unconfirmed, b)
 		}
-		if len(unconfirmed) > 0 {
-			pl.awaitConfirmation(e, h, unconfirmed, 0)
-		}
+	}
+	if len(unconfirmed) > 0 {
+		pl.awaitConfirmation(e, h, unconfirmed, 0)
 	}
 }
 
@@ -293,5 +298,14 @@ func (pl *Placer) onConfirmed(h *holder) {
 	// OnRefreshReply undoes this for branches whose digests mismatched.
 	for _, b := range f.digestsSent {
 		b.Known = b.Sent
+	}
+}
+
+// doubt records that h has objected to the digest of b. The confirmation of the pointers in flight
+// then proves nothing about b, because its request may have omitted that digest.
+func (h *holder) doubt(b *pointers.Branch) {
+	b.Known = pointers.ServerInfo{}
+	if f := h.flight; f != nil {
+		f.digestsSent = slices.DeleteFunc(f.digestsSent, func(sent *pointers.Branch) bool { return sent == b })
 	}
 }
