@@ -77,17 +77,15 @@ func (b *Bootstrapper) whereToLook(id idspace.ID) (hosts []formerHost) {
 	return hosts
 }
 
-// endpoints groups QUIC and TCP addresses by host and port. Without those, it returns the other
-// direct addresses.
+// endpoints groups QUIC and TCP addresses by host and port. The other direct addresses follow.
 func endpoints(all []multiaddr.Multiaddr) (groups [][]multiaddr.Multiaddr) {
 	for _, name := range addrs.ShortForms(all) {
 		group := slices.DeleteFunc(slices.Clone(all), func(a multiaddr.Multiaddr) bool { return addrs.Short(a) != name })
 		groups = append(groups, multiaddr.Unique(group))
 	}
-	if len(groups) > 0 {
-		return groups
-	}
-	return slices.Collect(slices.Chunk(slices.DeleteFunc(slices.Clone(all), addrs.IsRelayed), 1))
+	grouped := slices.Concat(groups...)
+	others := slices.DeleteFunc(slices.Clone(all), func(a multiaddr.Multiaddr) bool { return addrs.IsRelayed(a) || multiaddr.Contains(grouped, a) })
+	return slices.AppendSeq(groups, slices.Chunk(others, 1))
 }
 
 // noteResponse wakes watchSeeds if id is a seed.

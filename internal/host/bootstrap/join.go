@@ -107,12 +107,14 @@ type Bootstrapper struct {
 
 	mu    sync.Mutex
 	given []peer.AddrInfo // the seeds passed to the latest Join
+	saved []idspace.ID    // Config.Saved, without the nodes that have stopped on purpose since
 }
 
 // New returns a Bootstrapper for node. Its goroutines run in jobs and end with that group.
 func New(node Node, jobs *job.Group, cfg Config) *Bootstrapper {
 	return &Bootstrapper{
 		cfg: cfg, node: node, jobs: jobs, maybeIsolated: job.NewSignal(), seeds: newSeedState(), lost: newLosses(),
+		saved: slices.Clone(cfg.Saved),
 	}
 }
 
@@ -123,11 +125,24 @@ func (b *Bootstrapper) setGiven(given []peer.AddrInfo) {
 	b.given = slices.Clone(given)
 }
 
+// dropSaved stops using a node as a seed, and reports whether it was a saved neighbor.
+func (b *Bootstrapper) dropSaved(id idspace.ID) bool {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	i := slices.Index(b.saved, id)
+	if i >= 0 {
+		b.saved = slices.Delete(b.saved, i, i+1)
+	}
+	return i >= 0
+}
+
 // sampleSaved returns up to MaxNeighborSeeds nodes: those given to AddNeighborSeed, and random
 // neighbors from the previous run. Found nodes that are not admitted yet follow in addition.
 func (b *Bootstrapper) sampleSaved() []idspace.ID {
 	found, candidates := b.foundNodes()
-	all := slices.DeleteFunc(slices.Clone(b.cfg.Saved), func(id idspace.ID) bool { return slices.Contains(found, id) || slices.Contains(candidates, id) })
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	all := slices.DeleteFunc(slices.Clone(b.saved), func(id idspace.ID) bool { return slices.Contains(found, id) || slices.Contains(candidates, id) })
 	rand.Shuffle(len(all), func(i, j int) { all[i], all[j] = all[j], all[i] })
 	return slices.Concat(found, all[:min(len(all), MaxNeighborSeeds-len(found))], candidates)
 }

@@ -221,3 +221,27 @@ func TestJoinWithUnresponsiveSourceCreatesNoOverlay(t *testing.T) {
 		}
 	})
 }
+
+func TestStoppedNeighborIsNoLongerASeed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n, jobs := &fakeNode{updates: make(chan []idspace.ID, 1)}, job.NewGroup()
+		defer jobs.Stop()
+		saved := testIDs(1, 2)
+		b := New(n, jobs, Config{Self: testPeer(0).ID, Saved: saved})
+		b.NeighborGone(saved[0], true)
+		b.NeighborGone(saved[1], false)
+		if seeds := <-n.updates; !slices.Equal(seeds, saved[:1]) {
+			t.Errorf("the seeds are %v, want only the failed neighbor", seeds)
+		}
+	})
+}
+
+func TestSearchCoversAllDirectTransports(t *testing.T) {
+	var all []multiaddr.Multiaddr
+	for _, transport := range []string{"tcp/1", "udp/1/quic-v1", "tcp/2/ws", "tcp/3/p2p-circuit"} {
+		all = append(all, multiaddr.StringCast("/ip4/192.0.2.1/"+transport))
+	}
+	if got := endpoints(all); len(got) != 2 || len(got[0]) != 2 || !got[1][0].Equal(all[2]) {
+		t.Errorf("the endpoints are %v, want TCP with QUIC, and WebSocket", got)
+	}
+}

@@ -47,6 +47,8 @@ func (b *Bootstrapper) NeighborGone(id idspace.ID, failed bool) {
 		b.node.Search(id, dial.Seed)
 	} else if failed {
 		b.node.Search(id, dial.Neighbor)
+	} else if b.dropSaved(id) {
+		b.jobs.Go(func() { b.sendSeeds(append(b.seeds.others(b.cfg.Self), b.sampleSaved()...)) })
 	}
 }
 
