@@ -67,7 +67,7 @@ func (d *detector) helpersAmong(peers []peer.ID) ([]peer.ID, scope) {
 		return public, publicScope
 	}
 	private := filter(peers, func(p peer.ID) bool {
-		return d.overlay.ServesDialBack(p) && d.hasDirectConn(p, func(a multiaddr.Multiaddr) bool { return !d.owns(addrs.IP(a)) })
+		return !d.atPublicAddr(p) && d.overlay.ServesDialBack(p) && d.hasDirectConn(p, func(a multiaddr.Multiaddr) bool { return !d.owns(addrs.IP(a)) })
 	})
 	if d.Reachability() == network.ReachabilityPrivate || slices.ContainsFunc(private, d.seesTranslation) {
 		return private, privateScope

@@ -51,6 +51,7 @@ func TestReachabilityDecidesMode(t *testing.T) {
 	}{
 		"own address":           {seed: office, own: "10.201.0.2", seen: "10.201.0.2", want: "server unknown"},
 		"pod":                   {seed: office, own: "10.202.0.2", seen: "10.201.0.2", want: "server unknown"},
+		"seed behind a proxy":   {seed: public, own: "11.0.0.2", seen: "172.17.0.1", want: "server unknown"},
 		"office NAT":            {seed: office, own: "10.202.0.2", seen: "10.201.0.2", blocked: true, want: "client private"},
 		"office NAT, two seeds": {seed: office, own: "10.202.0.2", seen: "10.201.0.2", blocked: true, twoSeeds: true, want: "client private"},
 		"public":                {seed: public, own: "11.0.0.2", seen: "11.0.0.2", want: "server public"},
