@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"math"
 	"os"
 	"runtime/metrics"
 	"slices"
@@ -30,34 +31,53 @@ const maxProbes = 5
 
 // Examine collects the readings that tapestry doctor checks.
 func (a *api) Examine(ctx context.Context, _ control.ExamineRequest) (control.ExamineReply, error) {
-	cfg := a.d.cfg
-	if s := a.d.settings.Load(); s != nil { // A reload may have changed the seeds.
+	return a.d.examine(ctx, a.d.probeNeighbors(ctx, maxProbes)), nil
+}
+
+// examine adds the local readings to the results of the probes, and keeps them for hostConditions.
+func (d *Daemon) examine(ctx context.Context, members []control.Member) control.ExamineReply {
+	cfg := d.cfg
+	if s := d.settings.Load(); s != nil { // A reload may have changed the seeds.
 		cfg.Seed = s.plan.cfg.Seed
 		cfg.SeedFile = s.plan.cfg.SeedFile
 	}
 	machine := Machine(cfg)
 	for i, r := range machine.Routes {
-		machine.Routes[i].Open = a.d.hasQUICConn(r.Seed)
+		machine.Routes[i].Open = d.hasQUICConn(r.Seed)
 	}
 	reply := control.ExamineReply{
-		Machine: machine, Process: a.d.process(), Mode: a.d.cfg.Mode,
-		Announced: len(a.d.cfg.Announce) > 0, Members: a.d.probeNeighbors(ctx),
-		MirrorAddress: strings.TrimPrefix(a.d.Mirror(), "http://"), MirrorOrigins: a.d.cfg.MirrorOrigin,
+		Machine: machine, Process: d.process(), Mode: d.cfg.Mode,
+		Announced: len(d.cfg.Announce) > 0, Members: members,
+		MirrorAddress: strings.TrimPrefix(d.Mirror(), "http://"), MirrorOrigins: d.cfg.MirrorOrigin,
 	}
 	dialed := slices.ContainsFunc(reply.Members, func(m control.Member) bool { return m.Tried != nil })
 	if ctx.Err() == nil && (dialed || len(reply.Members) == 0) { // Busy neighbors prove nothing.
-		a.d.examined.Store(&doctor.Daemon{ExamineReply: reply, Status: control.StatusReply{Node: a.d.node.Status(), Addrs: a.d.Addrs()}})
+		d.examined.Store(&doctor.Daemon{ExamineReply: reply, Status: control.StatusReply{Node: d.node.Status(), Addrs: d.Addrs()}})
 	}
-	return reply, nil
+	return reply
 }
 
 // examinePeriodically repeats the probes of tapestry doctor, so that what they find becomes a
-// condition without an operator. The intervals are long, because each makes neighbors dial.
+// condition without an operator. Each probe costs handshakes, so the intervals are long, and one
+// neighbor is enough while nothing is suspicious.
 func (d *Daemon) examinePeriodically(ctx context.Context) {
 	intervals := job.Backoff{Min: 2 * time.Minute, Max: 15 * time.Minute}
 	for job.Sleep(ctx, job.Jitter(intervals.Next())) {
-		_, _ = d.api().Examine(ctx, control.ExamineRequest{}) // It does not fail.
+		var members []control.Member
+		if !slices.ContainsFunc(d.examined.Load().Members, isSuspicious) {
+			members = d.probeNeighbors(ctx, 1)
+		}
+		if len(members) == 0 || isSuspicious(members[0]) {
+			members = d.probeNeighbors(ctx, maxProbes)
+		}
+		d.examine(ctx, members)
 	}
+}
+
+// isSuspicious reports whether a probe has failed to prove that the ports and the clock are right.
+func isSuspicious(m control.Member) bool {
+	failed := slices.ContainsFunc(m.Tried, func(t control.Tried) bool { return t.Failure != "" })
+	return failed || len(m.Tried) == 0 || m.Here || math.Abs(m.AheadS) > 1
 }
 
 // hostConditions judges the process's present use of resources, and the latest probes.
@@ -151,11 +171,11 @@ func (d *Daemon) process() control.Process {
 	return p
 }
 
-// probeNeighbors has the node run its reachability probe with up to maxProbes neighbors, and
+// probeNeighbors has the node run its reachability probe with up to limit neighbors, and
 // returns the results of those that respond.
-func (d *Daemon) probeNeighbors(ctx context.Context) []control.Member {
+func (d *Daemon) probeNeighbors(ctx context.Context, limit int) []control.Member {
 	results := []control.Member{}
-	reports := overlay.Of(d.node).Examine(ctx, d.neighbors(maxProbes))
+	reports := overlay.Of(d.node).Examine(ctx, d.neighbors(limit))
 	announced := d.resolvedAddrs(ctx)
 	for p, r := range reports { // unordered: sorted below
 		results = append(results, memberOf(p, r, announced))

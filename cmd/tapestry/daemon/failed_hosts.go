@@ -19,6 +19,9 @@ const (
 	failedHostTTL = 24 * time.Hour
 	// maxFailedHosts bounds the list. The oldest failure makes way for a new one.
 	maxFailedHosts = 256
+	// failedProbePause is the pause of all probes after one has failed, so that their traffic does
+	// not grow with the number of failures.
+	failedProbePause = 20 * time.Second
 )
 
 // failedHostProbes spaces the probes of a failed host. They are needed because in a large overlay,
@@ -30,6 +33,7 @@ type failedHosts struct {
 	name     func(tapestry.ID) string
 	responds func(context.Context, tapestry.ID) bool
 	excluded func(tapestry.ID) bool // the operator has shut it out, which is no failure
+	turn     chan struct{}          // has a capacity of one, and is full during a probe and its pause
 
 	mu  sync.Mutex
 	all []*failedHost // oldest first
@@ -52,7 +56,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 		return err
 	}
 	context.AfterFunc(ctx, func() { events.Close() })
-	failed := &failedHosts{name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
+	failed := &failedHosts{turn: make(chan struct{}, 1), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
 	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) }
@@ -117,13 +121,20 @@ func (f *failedHosts) add(ctx context.Context, id tapestry.ID, confirmed bool) {
 func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 	defer f.removeFunc(func(other *failedHost) bool { return other == h })
 	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && !f.excluded(h.id); attempt++ {
+		select {
+		case f.turn <- struct{}{}:
+		case <-ctx.Done():
+			return
+		}
 		probe, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
 		responds := f.responds(probe, h.id)
 		cancel()
 		if responds {
+			<-f.turn
 			return
 		}
 		h.confirmed.Store(true)
+		time.AfterFunc(failedProbePause, func() { <-f.turn })
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -14,7 +15,9 @@ import (
 func TestFailedHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		var alive sync.Map
-		f := &failedHosts{name: tapestry.ID.Short, responds: func(_ context.Context, id tapestry.ID) bool {
+		var probes atomic.Int64
+		f := &failedHosts{turn: make(chan struct{}, 1), name: tapestry.ID.Short, responds: func(_ context.Context, id tapestry.ID) bool {
+			probes.Add(1)
 			_, ok := alive.Load(id)
 			return ok
 		}}
@@ -40,7 +43,7 @@ func TestFailedHosts(t *testing.T) {
 		f.add(t.Context(), cutOffAndDead, false)
 		f.add(t.Context(), revoked, true)
 		expect(0, dead)
-		expect(failedHostProbes.Min, dead, cutOffAndDead)
+		expect(failedHostProbes.Min+failedProbePause, dead, cutOffAndDead)
 
 		f.remove(dead) // It rejoins, and fails again before its prober has ended.
 		f.add(t.Context(), dead, true)
@@ -53,6 +56,12 @@ func TestFailedHosts(t *testing.T) {
 		for i, id := range ids {
 			f.add(t.Context(), id, true)
 			expect(0, ids[max(0, i+1-maxFailedHosts):i+1]...)
+		}
+		alive.Clear()
+		probes.Store(0)
+		expect(2*time.Hour, ids[1:]...)
+		if got, want := probes.Load(), int64(2*time.Hour/failedProbePause); got > want || got < maxFailedHosts {
+			t.Errorf("%d probes in two hours, want one per host and at most %d", got, want)
 		}
 	})
 }
