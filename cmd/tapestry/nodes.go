@@ -119,7 +119,7 @@ func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.Node
 			return err
 		}
 		status, _ := client.Status(cmd.Context(), control.StatusRequest{}) // The list stands without it.
-		if why := q.whyIncomplete(list, status.Node); why != "" {
+		if why := q.whyIncomplete(list, status); why != "" {
 			fmt.Fprintln(c.Err, "warning: the list is incomplete:", termui.Escape(why))
 		}
 		if !q.watch {
@@ -132,7 +132,7 @@ func (q *nodesOptions) run(cmd *cobra.Command, c *cli, show func([]tapestry.Node
 }
 
 // whyIncomplete returns the evidence that list omits nodes, unless the command's error reports it.
-func (q *nodesOptions) whyIncomplete(list tapestry.NodeList, s tapestry.Status) string {
+func (q *nodesOptions) whyIncomplete(list tapestry.NodeList, s control.StatusReply) string {
 	if err := missingParts(list); err != nil {
 		if q.watch {
 			return err.Error()
@@ -144,7 +144,7 @@ func (q *nodesOptions) whyIncomplete(list tapestry.NodeList, s tapestry.Status) 
 			return c.Text
 		}
 	}
-	for _, nb := range s.Neighbors {
+	for _, nb := range s.Node.Neighbors {
 		listed := slices.ContainsFunc(list.Nodes, func(n tapestry.NodeInfo) bool { return n.ID == nb.ID })
 		if !listed && strings.HasPrefix(nb.ID.String(), strings.ToLower(q.prefix)) {
 			return "it lacks the neighbor " + nb.ID.String()

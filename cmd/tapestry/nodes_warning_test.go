@@ -4,22 +4,23 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
 func TestNodesWarnsOfIncompleteList(t *testing.T) {
 	id := tapestry.ID{0xab}
-	linked := tapestry.Status{Neighbors: []tapestry.Neighbor{{ID: id}}}
+	linked := control.StatusReply{Node: tapestry.Status{Neighbors: []tapestry.Neighbor{{ID: id}}}}
 	partial := tapestry.NodeList{Missing: []tapestry.Missing{{}}}
 	for name, c := range map[string]struct {
 		options nodesOptions
 		list    tapestry.NodeList
-		status  tapestry.Status
+		status  control.StatusReply
 		warns   bool
 	}{
 		"complete":                {list: tapestry.NodeList{Nodes: []tapestry.NodeInfo{{ID: id}}}, status: linked},
 		"unlisted neighbor":       {status: linked, warns: true},
 		"other prefix":            {options: nodesOptions{prefix: "c"}, status: linked},
-		"isolated":                {status: tapestry.Status{Conditions: []tapestry.Condition{{Kind: "isolated", Text: "isolated"}}}, warns: true},
+		"isolated":                {status: control.StatusReply{Conditions: []tapestry.Condition{{Kind: "isolated", Text: "isolated"}}}, warns: true},
 		"missing part":            {list: partial},
 		"missing part with watch": {options: nodesOptions{watch: true}, list: partial, warns: true},
 	} {
