@@ -71,8 +71,3 @@ func (c *Config) settings() []setting.Setting {
 		setting.Of("Asks", &c.Asks, 1024),
 	}
 }
-
-// absentQuorum returns the number of roots that must report "no pointer" before an object counts as
-// absent. The quorum is a majority of the roots. It also exceeds Roots-Acks, the number of roots
-// that may lack the pointer after a successful publish.
-func (c Config) absentQuorum() int { return max(c.Roots/2+1, c.Roots-c.Acks+1) }

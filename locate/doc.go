@@ -8,16 +8,13 @@
 // It also queries one near node in each of three RTT tiers, because nearby servers store pointers
 // there too. On each path, the first node that has pointers replies with the servers nearest to the
 // requester, ranked by network coordinates. The first reply often misses the nearest replica, so
-// the requester waits briefly for more replies and then probes the best few servers (lookup.go).
+// the requester waits briefly for more replies and then probes the best few servers (measure.go).
 // If all members are trusted and near, a lookup queries one root first (hedge.go). A lookup for
 // all servers pages through the lists of the roots (pages.go). A server in the requester's own site
 // is reported without waiting for other sites (site.go).
 //
-//	racing ──► gathering ──► measuring ──► finished
-//	   └── all roots have replied, or the deadline has passed ──┘
-//
-// A lookup has three possible results: found; absent, if a quorum of roots has no pointer; and
-// unknown. One pointer outweighs any number of votes for "absent", and a refusal is not a vote.
+// Begin with decide.go: it has what a lookup has learned, and when it answers found, absent or
+// unknown. The other files collect that evidence and carry out the decisions.
 //
 // Malicious nodes can drop or forge routed replies, so three tasks use an iterative lookup
 // (iterative.go), which queries the nodes closest to a key directly:

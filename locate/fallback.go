@@ -23,7 +23,7 @@ func (l *Locator) startOrContinueFallback(e env.Env, a *lookup) bool {
 		l.startFallback(e, a)
 	}
 	a.fallback.advance(e)
-	return a.phase != finished && !l.fallbackDone(a)
+	return a.phase != finished && !l.fallbackDone(e, a)
 }
 
 // startFallback creates the iterative lookup that the object lookup a falls back to. It adds the
@@ -84,37 +84,17 @@ func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.R
 // waits for the roots that have not replied.
 func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	a.fallback.advance(e)
-	if a.phase != racing || !l.fallbackDone(a) {
+	if a.phase != racing || !l.fallbackDone(e, a) {
 		return
 	}
-	switch {
-	case a.votes() < l.cfg.absentQuorum():
+	switch s := l.situation(e, a); {
+	case s.votes() < l.cfg.absentQuorum():
 		l.evaluate(e, a)
-	case l.expectsReports(e, a):
+	case s.expectsReports():
 		a.awaitsReports = true
 	default:
 		l.conclude(e, a)
 	}
-}
-
-// expectsReports reports whether some roots, but too few, have reported an unresponsive server (see
-// unresponsiveServer), and the others may yet confirm it. Responses to iterative queries carry no
-// such reports. A report is only diagnostic and may be a lie, so it is not worth a retry.
-func (l *Locator) expectsReports(e env.Env, a *lookup) bool {
-	if e.Now().Sub(a.started) >= l.cfg.Retry {
-		return false
-	}
-	var reports, pending int
-	for _, at := range a.roots {
-		switch {
-		case !at.unresponsive.Server.IsZero():
-			reports++
-		case !at.answered && !at.unsure:
-			pending++
-		}
-	}
-	required := l.cfg.Roots - l.cfg.Acks + 1
-	return reports > 0 && reports < required && reports+pending >= required
 }
 
 // fallbackDone reports whether the iterative fallback lookup has heard from enough nodes. Normally
@@ -123,39 +103,18 @@ func (l *Locator) expectsReports(e env.Env, a *lookup) bool {
 // The very last response is often slow, because it comes from a distant node that must be dialed.
 // That response is not awaited if a quorum already says "absent" and the root of the remaining key
 // has reported no pointer.
-func (l *Locator) fallbackDone(a *lookup) bool {
+func (l *Locator) fallbackDone(e env.Env, a *lookup) bool {
 	open := 0
 	for _, k := range a.fallback.keys {
 		if k.done {
 			continue
 		}
 		open++
-		if open > 1 || !k.almostDone || !a.roots[k.salt].empty {
+		if open > 1 || !k.almostDone || a.roots[k.salt].reply != noPointer {
 			return false
 		}
 	}
-	return open == 0 || len(a.dead) == 0 && a.votes() >= l.cfg.absentQuorum()
-}
-
-// fallbackIsReliable reports whether an iterative fallback lookup has started and its results can
-// replace the roots' replies. This requires that most responders listed other nodes to query. Nodes
-// that run the first release do not, so the iterative lookup makes no progress among them.
-func (a *lookup) fallbackIsReliable() bool {
-	if a.fallback == nil {
-		return false
-	}
-	current, legacy := 0, 0
-	for _, k := range a.fallback.keys {
-		for _, c := range k.contacts { // unordered: only counts
-			switch {
-			case c.responded && c.listsNodes:
-				current++
-			case c.responded:
-				legacy++
-			}
-		}
-	}
-	return current > legacy
+	return open == 0 || len(a.dead) == 0 && l.situation(e, a).votes() >= l.cfg.absentQuorum()
 }
 
 // fallbackVotes counts the keys for which the iterative lookup has shown that the closest nodes
@@ -178,7 +137,7 @@ func (l *Locator) corroboratedVotes(e env.Env, a *lookup) (n int) {
 		return 0
 	}
 	for _, k := range a.fallback.keys {
-		if root := a.roots[k.salt]; root.empty && k.remoteResponses() > 0 && !l.Directory.Doubts(e, root.by, k.key) {
+		if root := a.roots[k.salt]; root.reply == noPointer && k.remoteResponses() > 0 && !l.Directory.Doubts(e, root.by, k.key) {
 			n++
 		}
 	}

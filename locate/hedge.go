@@ -29,7 +29,7 @@ func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
 func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
 	a.hedging = true
 	if salt := l.ownSalt(e, a); salt >= 0 {
-		a.roots[salt] = rootState{tries: 1, answered: true, by: l.cfg.Self, isSelf: true, list: rootList{state: listComplete}}
+		a.roots[salt] = rootState{rootQuery: rootQuery{tries: 1}, reply: somePointer, by: l.cfg.Self, isSelf: true, list: rootList{state: listComplete}}
 		l.evaluate(e, a)
 		return
 	}

@@ -78,59 +78,6 @@ type Locator struct {
 
 var _ routing.Upcall = (*Locator)(nil)
 
-// lookup is the state of a running search for an object's servers.
-type lookup struct {
-	env.LocateRequest
-	key           pointers.Key
-	started       mono.Time
-	roots         []rootState // indexed by salt
-	found         []*replica  // one entry per server, in order of arrival
-	phase         phase
-	site          siteState
-	probed        []idspace.ID     // the servers whose RTT probes were started
-	near          []env.Call       // queries sent to near nodes
-	otherTraces   []env.Way        // route traces of replies from nodes other than roots
-	unresponsive  env.Silent       // a server that was found but failed its probe
-	awaitsReports bool             // the object is absent, and only Locator.expectsReports delays the result
-	dead          []idspace.ID     // all servers that failed their probes
-	likelyAbsent  bool             // a credible root has reported that it has no pointer
-	hedging       bool             // at most one root has been queried; see hedge.go
-	pagingAt      mono.Time        // when paging begins at the latest; see requestPages
-	fallback      *iterativeLookup // nil unless the lookup has fallen back to an iterative one
-
-	tombstones map[idspace.ID]pointers.Sequence // highest tombstone sequence seen for each server
-}
-
-func (a *lookup) zone() zone { return zone{a.Zone, a.Local} }
-
-type phase uint8
-
-const (
-	racing    phase = iota // no server found yet
-	gathering              // a server was found; waiting briefly for nearer ones
-	measuring
-	finished
-)
-
-// rootState is a lookup's state for the root of one salted key.
-type rootState struct {
-	calls        []env.Call // the last Config.Tries queries; late replies to them are accepted
-	tries        int
-	answered     bool
-	by           idspace.ID // the node that replied
-	rootOnly     bool       // ask the root itself, because earlier hops know only some servers
-	congested    bool       // the last query was refused locally because of congestion
-	empty        bool       // the reply had no usable pointer: a vote for "absent"
-	unsure       bool       // the root could not tell if the object exists (REFUSAL_UNSURE)
-	isSelf       bool       // this node is the root
-	unresponsive env.Silent
-	trace        env.Way
-	list         rootList
-	// listed holds the servers in the root's replies, including withdrawn ones. It is set only if the
-	// last one had the maximum number of replicas, and so may have omitted some servers.
-	listed []idspace.ID
-}
-
 // query identifies the lookup and the root to which a routed call belongs.
 type query struct {
 	lookup *lookup
@@ -159,7 +106,7 @@ type replica struct {
 // timerStep, of the query.
 const (
 	timerDeadline uint8 = iota
-	timerGather
+	timerReplies        // the lookup has waited long enough for further replies
 	timerProbe
 	timerRetry
 	timerStep

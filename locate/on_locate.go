@@ -57,7 +57,7 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 		l.queryRoot(e, a, salt)
 	}
 	if a.phase == racing && !l.cfg.Trusting && !a.Explain {
-		l.setTimer(e, timerGather, a.Call, e.Now().Add(fallbackDelay))
+		l.setTimer(e, timerReplies, a.Call, e.Now().Add(fallbackDelay))
 	}
 }
 

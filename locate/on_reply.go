@@ -57,7 +57,10 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 		if trail := wire.IDs(r.Trail); len(trail) > 0 {
 			at.by = trail[len(trail)-1]
 		}
-		at.answered, at.empty, at.trace, at.isSelf, at.unresponsive = true, empty, way, via(r) == nil, l.unresponsiveIn(e, m)
+		at.reply, at.trace, at.isSelf, at.unresponsive = somePointer, way, via(r) == nil, l.unresponsiveIn(e, m)
+		if empty {
+			at.reply = noPointer
+		}
 		if listed := serversIfFull(m); listed != nil {
 			at.listed = append(at.listed, listed...)
 		} else {

@@ -100,24 +100,3 @@ func (l *Locator) requestPages(e env.Env, a *lookup) {
 		}
 	}
 }
-
-// lists counts the roots whose lists are in the given state.
-func (a *lookup) lists(state listState) (n int) {
-	for _, at := range a.roots {
-		if at.list.state == state {
-			n++
-		}
-	}
-	return n
-}
-
-// isIncomplete reports whether a lookup with Paged set may have missed a server. Every publish has
-// reached one of any Roots-Acks+1 roots, so that many complete lists suffice, unless as many roots
-// contradict them.
-func (l *Locator) isIncomplete(a *lookup) bool {
-	quorum := l.cfg.Roots - l.cfg.Acks + 1
-	if a.hedging {
-		quorum = 1
-	}
-	return a.Paged && (a.lists(listComplete) < quorum || a.lists(listOverflowed) >= quorum)
-}

@@ -1,0 +1,254 @@
+package locate
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// This file decides what a lookup does next (docs/protocol/objects.md §7.3). Its functions have no
+// effects. A lookup queries R roots, of which W have acknowledged each publish and each withdrawal.
+//
+//	racing ── a server ──► gathering ── afterReply, afterTimeout ──► measuring
+//	 │  ▲                                                                │
+//	 │  └── no usable server: ask further nodes ──┐                      │
+//	 └───── afterReply, or the deadline ────► conclusion ◄───────────────┘
+//	                                              └──► found, absent or unknown
+//
+// A caller that takes any server skips gathering and measuring, and so does one that wants all.
+// While the site node may yet name a nearer server, the decisions wait for it (site.go).
+
+// A step is what a lookup does next.
+type step uint8
+
+const (
+	wait            step = iota
+	askOtherRoots        // send the queries that hedging has deferred
+	askClosestNodes      // query the nodes around the keys directly, unless all members are trusted
+	measure              // probe the nearest servers, and then conclude
+	conclude             // discard the dead and unconfirmed servers; see situation.conclusion
+	answerFound
+	answerAbsent
+	answerUnknown
+)
+
+// evidence is what a lookup has learned.
+type evidence struct {
+	roots      []rootState                      // indexed by salt
+	found      []*replica                       // one entry per server
+	dead       []idspace.ID                     // the servers that failed their probes, in that order
+	tombstones map[idspace.ID]pointers.Sequence // the highest one of each server
+
+	hedging       bool // at most one root has been queried; see hedge.go
+	likelyAbsent  bool // a credible root has no pointer, so the closest nodes are queried together
+	awaitsReports bool // the object is absent, and only expectsReports delays the result
+}
+
+// rootState is what a lookup knows of the root of one salted key.
+type rootState struct {
+	rootQuery
+	reply        reply
+	unsure       bool       // it has refused the last query, because it may lack pointers (on_down.go)
+	by           idspace.ID // the node that replied
+	isSelf       bool       // this node is the root
+	unresponsive env.Silent // the object's last server, if the root reports it as unresponsive
+	list         rootList
+
+	// listed holds the servers in the root's replies, including withdrawn ones. It is set only if the
+	// last one had the maximum number of replicas, and so may have omitted some servers.
+	listed []idspace.ID
+}
+
+// A reply classifies the latest reply of a root. A refusal is no reply.
+type reply uint8
+
+const (
+	noReply     reply = iota
+	noPointer         // at most withdrawn and excluded servers: a vote for "absent"
+	somePointer       // no vote, even if the pointers are invalid
+)
+
+func (at *rootState) isSilent() bool { return at.reply == noReply && !at.unsure }
+
+// fallbackResult is what the nodes closest to the keys have said when asked directly (fallback.go).
+type fallbackResult struct {
+	reliable     bool // they have been asked, and most of them support such queries
+	votes        int  // the keys whose closest nodes are sure that they have no pointer
+	corroborated int  // the plausible roots without a pointer, near which another node has responded
+}
+
+// A situation is everything that a decision depends on.
+type situation struct {
+	*evidence
+	cfg      *Config
+	request  *env.LocateRequest
+	phase    phase
+	fallback fallbackResult
+	merging  bool // two overlays are merging, so roots may not have their pointers yet
+	overdue  bool // the first queries have timed out
+	expired  bool // the deadline has passed
+}
+
+// afterReply decides after a root has replied, refused or been given up on. It normally waits for
+// all roots. A fresh lookup proceeds as soon as enough of them have confirmed one server.
+func (s situation) afterReply() step {
+	hasServer := len(s.found) > 0
+	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
+	switch {
+	case !hasServer && (s.awaitsReports && !s.expectsReports() || s.retryIsUseless()):
+		return conclude
+	case s.awaitsRoot() && !confirmed:
+		return wait
+	case hasServer && !s.request.First && !s.request.All:
+		return measure
+	case hasServer || s.replies(noReply) == 0 || s.hasAbsentQuorum():
+		return conclude
+	}
+	return wait // The roots are retried until the deadline.
+}
+
+// afterTimeout decides when the lookup has waited long enough for further replies. If there is no
+// server, malicious nodes may have dropped the queries, unless congestion explains the delay.
+func (s situation) afterTimeout(congested bool) step {
+	switch {
+	case s.phase == gathering:
+		return measure
+	case len(s.found) == 0 && !congested:
+		return askClosestNodes
+	}
+	return wait
+}
+
+// conclusion decides after the unusable servers have been discarded. hadPointer tells whether there
+// was any server before. After askClosestNodes, withoutServer decides if nobody is left to ask.
+func (s situation) conclusion(hadPointer bool) step {
+	switch {
+	case len(s.found) > 0:
+		return answerFound
+	case s.hedging && !s.expired:
+		return askOtherRoots
+	case !s.request.Fresh && !s.expired:
+		return askClosestNodes
+	}
+	return s.withoutServer(hadPointer)
+}
+
+// withoutServer is the only source of the answer "absent". One pointer to a server that is
+// unreachable or unconfirmed outweighs any number of votes.
+func (s situation) withoutServer(hadPointer bool) step {
+	if s.hasAbsentQuorum() && !hadPointer && len(s.dead) == 0 && !s.merging {
+		return answerAbsent
+	}
+	return answerUnknown
+}
+
+// overlap returns how many roots include one that has acknowledged any given write.
+func (c Config) overlap() int { return c.Roots - c.Acks + 1 }
+
+// absentQuorum returns the votes that "absent" needs: three with the default four roots.
+func (c Config) absentQuorum() int { return max(c.Roots/2+1, c.overlap()) }
+
+func (s situation) hasAbsentQuorum() bool {
+	return max(s.votes(), s.fallback.corroborated) >= s.cfg.absentQuorum()
+}
+
+// votes counts the keys that have no pointer. A routed reply may be forged, so the direct responses
+// replace those of the roots.
+func (s situation) votes() int {
+	if s.fallback.reliable {
+		return s.fallback.votes
+	}
+	return s.replies(noPointer)
+}
+
+// awaitsRoot reports whether a root owes a reply or a page, and has not been given up on.
+func (s situation) awaitsRoot() bool {
+	return s.count(func(at *rootState) bool {
+		deferred := s.hedging && at.tries == 0
+		asked := at.reply == noReply && !deferred || at.list.state == listRequested
+		return asked && at.tries < s.cfg.Tries || at.list.state == listPending
+	}) > 0
+}
+
+// retryIsUseless reports whether querying the roots again would yield nothing new in the next few
+// seconds. This is the case if every root has replied or refused as unsure, and one of the
+// following holds:
+//   - The object's last server is known to be unresponsive.
+//   - This node has no neighbors, and so is the root of every key. A lookup for a message keeps
+//     waiting for a server.
+func (s situation) retryIsUseless() bool {
+	open := s.count(func(at *rootState) bool {
+		return at.isSilent() || at.list.state == listPending || at.list.state == listRequested && !at.unsure
+	})
+	own := s.count(func(at *rootState) bool { return at.isSelf && (at.reply != noReply || at.tries > 1) })
+	alone := own == len(s.roots) && s.request.For == env.Application
+	return open == 0 && (alone || !s.unresponsiveServer().Server.IsZero())
+}
+
+// isConfirmed reports whether r may be returned to the caller. A fresh lookup needs so many replies
+// that one would show a withdrawal. A reply that may be truncated counts only if it lists r.
+func (s situation) isConfirmed(r *replica) bool {
+	return !s.request.Fresh || s.count(func(at *rootState) bool {
+		return at.reply != noReply && (at.listed == nil || slices.Contains(at.listed, r.Server))
+	}) >= s.cfg.overlap()
+}
+
+// isIncomplete reports whether a paged lookup may have missed a server. Enough complete lists
+// include every publish, unless as many roots contradict them.
+func (s situation) isIncomplete() bool {
+	quorum := s.cfg.overlap()
+	if s.hedging {
+		quorum = 1
+	}
+	return s.request.Paged && (s.lists(listComplete) < quorum || s.lists(listOverflowed) >= quorum)
+}
+
+// unresponsiveServer explains a lookup that found no live server: it returns the object's last
+// known server, which has stopped responding, or the zero value.
+//
+// A server that failed this lookup's probe takes precedence. Otherwise it is the most recently
+// active of those that the roots report. So many must report one that a withdrawal would be known.
+func (s situation) unresponsiveServer() (last env.Silent) {
+	if len(s.dead) > 0 {
+		return env.Silent{Server: s.dead[len(s.dead)-1]}
+	}
+	if s.count(hasReport) < s.cfg.overlap() {
+		return env.Silent{}
+	}
+	for _, at := range s.roots {
+		if hasReport(&at) && (last.Server.IsZero() || at.unresponsive.For < last.For) {
+			last = at.unresponsive
+		}
+	}
+	return last
+}
+
+// expectsReports reports whether too few roots have reported an unresponsive server, but the others
+// may yet confirm it. Direct responses carry no such reports. A report is only diagnostic and may
+// be a lie, so it is not worth a retry.
+func (s situation) expectsReports() bool {
+	reports := s.count(hasReport)
+	possible := s.count(func(at *rootState) bool { return hasReport(at) || at.isSilent() })
+	return !s.overdue && reports > 0 && reports < s.cfg.overlap() && possible >= s.cfg.overlap()
+}
+
+func hasReport(at *rootState) bool { return !at.unresponsive.Server.IsZero() }
+
+func (v *evidence) replies(r reply) int {
+	return v.count(func(at *rootState) bool { return at.reply == r })
+}
+
+func (v *evidence) lists(state listState) int {
+	return v.count(func(at *rootState) bool { return at.list.state == state })
+}
+
+func (v *evidence) count(matches func(*rootState) bool) (n int) {
+	for i := range v.roots {
+		if matches(&v.roots[i]) {
+			n++
+		}
+	}
+	return n
+}

@@ -1,0 +1,83 @@
+package locate
+
+import (
+	"fmt"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+)
+
+// streamReplicas delivers newly found replicas to an application that has set All, sorted by
+// expected time to the first response. Fresh lookups do not stream, because their replicas are
+// confirmed only at the end.
+func (l *Locator) streamReplicas(e env.Env, a *lookup) {
+	if !a.All || a.Fresh || a.For != env.Application {
+		return
+	}
+	a.dropWithdrawn()
+	var some []env.Replica
+	for _, r := range a.found {
+		l.fillKnownRTT(e, r)
+	}
+	slices.SortFunc(a.found, compareFirstResponse)
+	for _, r := range a.found {
+		if !r.streamed {
+			r.streamed = true
+			some = append(some, r.Replica)
+		}
+	}
+	if len(some) > 0 {
+		e.Deliver(&env.Found{Call: a.Call, Replicas: some})
+	}
+}
+
+// report passes the result of a lookup to its caller, which is the application or a local state
+// machine. If an application has set First, the replicas are sorted by expected time to the first
+// response.
+func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
+	order := compareReplicas
+	if a.First && a.For == env.Application {
+		order = compareFirstResponse
+		for _, r := range a.found {
+			l.fillKnownRTT(e, r)
+		}
+	}
+	slices.SortFunc(a.found, order)
+	var replicas []env.Replica
+	for i, r := range a.found {
+		if i < a.Limit || a.All {
+			replicas = append(replicas, r.Replica)
+		}
+	}
+	s := l.situation(e, a)
+	ways, silent := a.traces(), env.Silent{}
+	if status == env.Absent || status == env.Unknown {
+		silent = s.unresponsiveServer()
+	}
+	if a.For == env.Application {
+		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Incomplete: s.isIncomplete()}
+		if status == env.Busy {
+			o.RetryAfter = l.Router.RetryAfter(e)
+			o.Error = "too many concurrent lookups for this node's congestion window"
+			if l.running() >= l.cfg.Asks {
+				o.Error = fmt.Sprintf("this node has reached its limit of %d concurrent lookups", l.cfg.Asks)
+			}
+		}
+		e.Deliver(o)
+	} else {
+		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Iterative: a.fallback != nil})
+	}
+}
+
+// traces returns the route traces of the replies, if the caller has set Explain or Traced.
+func (a *lookup) traces() (traces []env.Way) {
+	if a.Explain || a.Traced {
+		for _, at := range a.roots {
+			traces = append(traces, at.trace)
+		}
+	}
+	if a.Traced {
+		traces = append(traces, a.otherTraces...)
+	}
+	return traces
+}
