@@ -63,8 +63,8 @@ func situationOf(b ballot, acks int) situation {
 	return s
 }
 
-// isQuorum is the rule of docs/protocol/objects.md §7.3: the votes are a majority, and too few other
-// roots remain to have acknowledged a publish.
+// isQuorum is the rule of docs/protocol/objects.md §7.3: the votes are a majority, and too few
+// other roots remain to have acknowledged a publish.
 func isQuorum(votes int, c *Config) bool { return 2*votes > c.Roots && c.Roots-votes < c.Acks }
 
 func TestAnswerFollowsTheSpecification(t *testing.T) {
