@@ -48,7 +48,8 @@
 //     run_plan.go and run_forward.go divide the ranges, run_offer.go and run_send.go are the
 //     sending side, run_receive.go, run_pull.go and run_trim.go the receiving side, and run_own.go
 //     the server's;
-//   - older releases: run_expand.go turns ranges into pointers, and catalogs.go receives catalogs;
+//   - older releases: compat_expand.go turns ranges into pointers, and compat_catalogs.go receives
+//     catalogs;
 //   - server liveness: tokens.go issues and verifies lease tokens, and liveness.go probes servers
 //     that are in demand and hides the pointers of dead ones.
 //

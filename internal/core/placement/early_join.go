@@ -1,7 +1,6 @@
 package placement
 
 import (
-	"bytes"
 	"slices"
 	"time"
 
@@ -56,20 +55,6 @@ func (pl *Placer) sendNotice(e env.Env, h *handOver) {
 	pl.arm(e, timerSweep, h.noticeAt)
 }
 
-// expectedCatalogs returns packed references to the servers that will send a catalog to a joining
-// node.
-func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte) {
-	refs := append(pl.Store.AwaitedCatalogs(e.Now()), pl.listedCatalogs()...)
-	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
-	refs = slices.Compact(refs)
-	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
-		if ref != wire.ServerRefTo(joining) {
-			packed = append(packed, ref[:]...)
-		}
-	}
-	return packed
-}
-
 // onNoticeConfirmed lets the join of a node proceed if seq confirms a notice to it.
 func (pl *Placer) onNoticeConfirmed(e env.Env, from idspace.ID, seq uint64) {
 	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == from && h.notice == seq })
@@ -92,12 +77,7 @@ func (pl *Placer) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
 	case m.HandingOver && (joining || pl.Store.Awaits(t, e.Now())):
 		pl.Store.Await(t, e.Now())
 	}
-	if !joining {
-		return
-	}
-	for _, ref := range wire.ServerRefs(m.Catalogs) {
-		if !slices.Contains(pl.listedCatalogs(), ref) {
-			pl.Store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
-		}
+	if joining {
+		pl.awaitCatalogs(e, m.Catalogs)
 	}
 }

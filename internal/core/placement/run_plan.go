@@ -42,15 +42,6 @@ type rangePlans struct {
 	at    mono.Time
 }
 
-// expands reports whether any plan has a neighbor that gets pointers.
-func (p *rangePlans) expands() bool {
-	return slices.ContainsFunc(p.of[:], func(p *rangePlan) bool { return p != nil && p.expands() })
-}
-
-func (p *rangePlan) expands() bool {
-	return slices.ContainsFunc(p.routes, func(r route) bool { return r.old })
-}
-
 // rangePlanOf returns the plan for a run under a salt.
 func (pl *Placer) rangePlanOf(e env.Env, st *runState, salt int) *rangePlan {
 	kind, plans := planOfOthers, &pl.runs.plans
@@ -211,10 +202,6 @@ func (p *rangePlan) keysOf(to pointers.Destination) keyrange.Range {
 		return r.keys
 	}
 	return keyrange.None
-}
-
-func (pl *Placer) understandsRuns(peer idspace.ID) bool {
-	return pl.understands(peer, wire.Runs)
 }
 
 // OnHello is called when a peer has opened a link. It may have restarted, possibly as another

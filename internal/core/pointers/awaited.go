@@ -61,16 +61,6 @@ func (s *Store) Received(t Transfer, now mono.Time) {
 // Incomplete reports whether any transfer is unfinished.
 func (s *Store) Incomplete(now mono.Time) bool { return s.awaited.last() > now }
 
-// AwaitedCatalogs reports the servers whose catalogs are on their way, in no particular order.
-func (s *Store) AwaitedCatalogs(now mono.Time) (servers []wire.ServerRef) {
-	for t, until := range s.awaited.until { // unordered: documented above
-		if t.Catalog && until > now {
-			servers = append(servers, t.From)
-		}
-	}
-	return servers
-}
-
 func (a *awaited) last() (last mono.Time) {
 	for _, until := range a.until { // unordered: selects the maximum
 		last = max(last, until)

@@ -8,6 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// Release 0.3.0 exported these names, so programs written for it need them.
+
 // CatalogStore stored this node's own catalog.
 //
 // Deprecated: Runs have replaced catalogs. Use RunPlacement.

@@ -5,6 +5,8 @@ import (
 	"fmt"
 )
 
+// Only servers of release 0.3.0 send catalogs.
+
 // Limits on a CatalogUpdate (docs/protocol/catalogs.md).
 const (
 	MaxCatalogUpdate   = 1 << 20 // bytes

@@ -15,9 +15,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// A neighbor that lacks wire.Runs gets pointers. This node deposits the objects of that neighbor's
-// ranges with itself, under the run's header. From there they are sent, acknowledged, compared and
-// moved like other pointers, but only to such neighbors.
+// Releases 0.1.0 to 0.3.0 lack wire.Runs, so such a neighbor gets pointers. This node deposits the
+// objects of that neighbor's ranges with itself, under the run's header. From there they are sent,
+// acknowledged, compared and moved like other pointers, but only to such neighbors.
 
 // An expansion is the part of a salt's input that goes to those neighbors.
 type expansion struct {
@@ -309,4 +309,17 @@ func (pl *Placer) onlyExpanded(on path) bool {
 func (pl *Placer) withoutRunPeers(w plan) plan {
 	w.onward = slices.DeleteFunc(w.onward, func(to pointers.Destination) bool { return pl.understandsRuns(to.Peer) })
 	return w
+}
+
+func (pl *Placer) understandsRuns(peer idspace.ID) bool {
+	return pl.understands(peer, wire.Runs)
+}
+
+// expands reports whether any plan has a neighbor that gets pointers.
+func (p *rangePlans) expands() bool {
+	return slices.ContainsFunc(p.of[:], func(p *rangePlan) bool { return p != nil && p.expands() })
+}
+
+func (p *rangePlan) expands() bool {
+	return slices.ContainsFunc(p.routes, func(r route) bool { return r.old })
 }

@@ -1,9 +1,11 @@
 package placement
 
 import (
+	"bytes"
 	"errors"
 	"fmt"
 	"maps"
+	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
@@ -200,4 +202,27 @@ func (pl *Placer) listedCatalogs() (servers []wire.ServerRef) {
 		}
 	}
 	return servers
+}
+
+// expectedCatalogs returns packed references to the servers that will send a catalog to a joining
+// node.
+func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte) {
+	refs := append(pl.Store.AwaitedCatalogs(e.Now()), pl.listedCatalogs()...)
+	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
+	refs = slices.Compact(refs)
+	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
+		if ref != wire.ServerRefTo(joining) {
+			packed = append(packed, ref[:]...)
+		}
+	}
+	return packed
+}
+
+// awaitCatalogs records the catalogs that a neighbor announces, unless they have arrived already.
+func (pl *Placer) awaitCatalogs(e env.Env, packed []byte) {
+	for _, ref := range wire.ServerRefs(packed) {
+		if !slices.Contains(pl.listedCatalogs(), ref) {
+			pl.Store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
+		}
+	}
 }

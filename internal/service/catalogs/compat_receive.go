@@ -23,6 +23,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// Only servers of release 0.3.0 need this package.
+
 // App is the application of the streams that carry updates.
 const App = "/tapestry/catalog"
 
