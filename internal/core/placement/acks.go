@@ -105,7 +105,7 @@ func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
 		pl.enqueue(next)
 		return
 	}
-	hop := pl.Tables.Course(pl.key(a.path))
+	hop := pl.Tables.Course(a.key(pl.cfg.Space))
 	switch {
 	case hop.Wait || hop.To != pl.cfg.Self:
 		pl.resolveOutcome(e, a, lost)
@@ -117,6 +117,14 @@ func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
 		pl.arm(e, timerAcks, e.Now().Add(confirmTimeout))
 	default:
 		pl.resolveOutcome(e, a, lost)
+	}
+}
+
+// redirectAck makes the acknowledgement that waits for x, if any, wait for the current next hop.
+func (pl *Placer) redirectAck(e env.Env, x *pendingSend) {
+	if ack := x.ack; ack != nil {
+		x.ack, x.ackID = nil, 0
+		pl.awaitNextHop(e, ackItem{ack, pathOf(x.Placement)})
 	}
 }
 
@@ -227,9 +235,16 @@ const (
 // OnPlaced handles a Placed message: a next hop's acknowledgement of a deposit, which lists the
 // pointers that did not reach their roots.
 func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
+	if pl.onPlaced(e, from, m) {
+		pl.flush(e)
+	}
+}
+
+// onPlaced resolves the pointers that an acknowledgement covers.
+func (pl *Placer) onPlaced(e env.Env, from idspace.ID, m *wire.Placed) (expected bool) {
 	i := slices.IndexFunc(pl.expected, func(a *expectedAck) bool { return a.id == m.Ask && a.peer == from })
 	if i < 0 {
-		return // the request has already timed out
+		return false // the request has already timed out
 	}
 	a := pl.expected[i]
 	pl.expected = slices.Delete(pl.expected, i, i+1)
@@ -254,7 +269,7 @@ func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
 			pl.resolveSend(e, x, result)
 		}
 	}
-	pl.flush(e)
+	return true
 }
 
 // onAckTimeouts times out the acknowledgements that next hops have not sent in time. It also

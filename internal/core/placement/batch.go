@@ -33,6 +33,11 @@ func (pl *Placer) SetPublisher(p Publisher) { pl.publisher = p }
 // at a time. Pointers that do not reach their roots are retried until the given time. Each outcome
 // is reported to Publisher.OnPlaced, with id as the batch ID.
 func (pl *Placer) Serve(e env.Env, id uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
+	pl.serveBatch(e, id, signed, part, until)
+}
+
+// serveBatch queues an own batch for onBatches.
+func (pl *Placer) serveBatch(e env.Env, id uint64, signed *wire.SignedRecord, part *batch.Part, until mono.Time) {
 	rec, err := signed.Batch()
 	if err != nil {
 		panic(fmt.Sprintf("placement: invalid header of own batch: %v", err))
@@ -66,9 +71,9 @@ const (
 // onBatches handles timerBatches: it stores the next chunk of this node's own batches and queues
 // the pointers for sending.
 func (pl *Placer) onBatches(e env.Env) {
-	pl.coalescing = true
+	pl.beginCoalescing()
 	pl.placeBatchChunk(e)
-	pl.coalescing = false
+	pl.endCoalescing()
 	pl.coalescedChunks++
 	if len(pl.batches) == 0 || pl.coalescedChunks == maxCoalescedChunks {
 		pl.releaseCoalesced()
@@ -83,11 +88,7 @@ func (pl *Placer) onBatches(e env.Env) {
 // message.
 func (pl *Placer) releaseCoalesced() {
 	pl.coalescedChunks = 0
-	for _, h := range pl.holders {
-		if h.sendAfter == forever {
-			h.sendAfter = 0
-		}
-	}
+	pl.unblockQueues()
 }
 
 func (pl *Placer) placeBatchChunk(e env.Env) {
@@ -97,7 +98,7 @@ func (pl *Placer) placeBatchChunk(e env.Env) {
 		a := pl.batches[0]
 		d := &a.slices[0]
 		d.Server = own
-		d.LifeLeft = pl.remainingTTL(*d, d.Record.LifeS)
+		d.LifeLeft = remainingTTL(*d, d.Record.LifeS)
 		// The batch was just signed, so the store cannot hold a newer record. a.newer therefore stays
 		// empty and need not be sent.
 		left -= pl.storeFromSlice(e, a, left)

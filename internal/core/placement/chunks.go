@@ -40,6 +40,12 @@ func (pl *Placer) Unfinished(from idspace.ID) bool { return len(pl.unfinished[fr
 // Continue runs the next chunk of work for the last message from a neighbor. Unfinished must be
 // true for that neighbor.
 func (pl *Placer) Continue(e env.Env, from idspace.ID) {
+	pl.continueTask(e, from)
+	pl.flush(e)
+}
+
+// continueTask runs the next chunk of the oldest task for a neighbor.
+func (pl *Placer) continueTask(e env.Env, from idspace.ID) {
 	left := pl.unfinished[from]
 	if !left[0](e) {
 		left = left[1:]
@@ -48,7 +54,6 @@ func (pl *Placer) Continue(e env.Env, from idspace.ID) {
 	if len(left) == 0 {
 		delete(pl.unfinished, from)
 	}
-	pl.flush(e)
 }
 
 // incomingDeposit tracks the progress of a deposit that is stored in chunks.
@@ -71,8 +76,8 @@ func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
 		// stale. Discard the rest of the deposit; the next digest comparison recovers it.
 		a.singles, a.parts, a.slices = nil, nil, nil
 	}
-	pl.coalescing = true
-	defer func() { pl.coalescing = false }()
+	pl.beginCoalescing()
+	defer pl.endCoalescing()
 	for left := chunkSize; left > 0; {
 		switch {
 		case len(a.singles) > 0:
@@ -124,7 +129,7 @@ func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) 
 		return
 	}
 	d.Signed, d.Record, d.Roots = part.Header, rec, rec.Salts()
-	d.LifeLeft, d.Latency = pl.remainingTTL(d, part.LeftS), pl.latencyVia(d.From, part.LatencyUs)
+	d.LifeLeft, d.Latency = remainingTTL(d, part.LeftS), pl.latencyVia(d.From, part.LatencyUs)
 	if len(part.Lists) == 0 {
 		pl.acceptHeader(e, d, a.newer)
 		return
@@ -154,6 +159,11 @@ func (pl *Placer) finishDeposit(e env.Env, a *incomingDeposit) {
 		pl.sendBundle(e, a.From, a.newer)
 	}
 	pl.releaseCoalesced()
+}
+
+// dropBranch removes all pointers from an incoming branch, in chunks.
+func (pl *Placer) dropBranch(e env.Env, b *pointers.Branch) {
+	pl.runChunked(e, b.Peer, func(e env.Env) bool { return pl.dropChunk(e, b) })
 }
 
 // dropChunk removes up to chunkSize pointers from b, and reports whether any remain.

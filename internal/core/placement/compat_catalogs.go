@@ -47,11 +47,19 @@ var (
 
 // AcceptsCatalog reports whether a server is a neighboring member, or was when its session began.
 func (pl *Placer) AcceptsCatalog(server idspace.ID) bool {
+	return pl.acceptsCatalog(server)
+}
+
+func (pl *Placer) acceptsCatalog(server idspace.ID) bool {
 	return pl.Links.Linked(server) && !pl.Links.IsClient(server) || pl.runs.catalogs[server] != nil
 }
 
 // BeginUpdate starts applying an update. The caller must have verified its node record's signature.
 func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
+	return pl.beginUpdate(e, from, m)
+}
+
+func (pl *Placer) beginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
 	node, err := m.Server.Node()
 	switch {
 	case err != nil:
@@ -97,6 +105,10 @@ func (pl *Placer) catalogOf(e env.Env, s CatalogSession) (*heldCatalog, error) {
 // PutSegment stores or updates a segment whose header has leftS seconds to live. The caller must
 // have verified the header's signature, and the list if there is one.
 func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
+	return pl.putSegment(e, s, seg, leftS)
+}
+
+func (pl *Placer) putSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
 	c, err := pl.catalogOf(e, s)
 	rec, count := seg.Record, int(seg.Record.Objects())
 	switch {
@@ -121,7 +133,7 @@ func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSeg
 		seg.Objects = r.Whole()
 	}
 	if seg.Objects != nil {
-		u.Removed = u.Removed.With(pl.removedHeads(seg.Objects, seg.Removed, nil, 0, 1))
+		u.Removed = u.Removed.With(removedHeads(pl.cfg.Space, seg.Objects, seg.Removed, nil, 0, 1))
 	}
 	src := pl.Store.PutSource(u, e.Now())
 	if src == nil {
@@ -146,6 +158,10 @@ func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSeg
 // EndUpdate completes an update. Once its session has listed all segments, an update proves that
 // the server is alive and the catalog is current.
 func (pl *Placer) EndUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
+	return pl.endUpdate(e, s, m)
+}
+
+func (pl *Placer) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
 	c, err := pl.catalogOf(e, s)
 	if err != nil || !m.Listed && !m.Withdrawn {
 		return err

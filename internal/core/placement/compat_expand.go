@@ -126,7 +126,7 @@ func (pl *Placer) dropExpanded(e env.Env, x *expansion, wanted pointers.Offer) {
 			continue
 		}
 		x.states[i], d.Index = unexpanded, int32(i)
-		pl.runs.work += withdrawalCost
+		pl.charge(withdrawalCost)
 		p := pl.Store.Find(d.Key(), d.Server.ID)
 		if p == nil || !p.Header().Expanded || p.Sequence().Above(pointers.SequenceOf(d.Record)) {
 			continue
@@ -178,7 +178,7 @@ func (pl *Placer) prepareExpansion(e env.Env, st *runState, salt int, keys keyra
 	}
 	d.Slice = pointers.NewBatchSlice(d.Signed, rec, x.list)
 	x.reindex(renewed)
-	pl.runs.work += x.list.Len()
+	pl.charge(x.list.Len())
 }
 
 // reindex carries the states over to a new slice. Under a new sequence, all pointers are due again.
@@ -271,7 +271,7 @@ func (pl *Placer) depositExpanded(e env.Env, st *runState, x *expansion, chunk [
 	}
 	x.inFlight = true
 	pl.runs.expanding++
-	pl.runs.work += withdrawalCost * len(chunk)
+	pl.charge(withdrawalCost * len(chunk))
 	pl.acceptSlice(e, d, onPath, ack, new(bundle))
 	pl.acceptSlice(e, d, offPath, nil, new(bundle))
 	pl.releaseAck(e, ack)
@@ -293,12 +293,12 @@ func (x *expansion) record(indexes []int32, ack *owedAck) {
 }
 
 // onlyExpanded reports whether a pointer is on a path only because this node has expanded it.
-func (pl *Placer) onlyExpanded(on path) bool {
+func (on path) onlyExpanded(self idspace.ID) bool {
 	if !on.p.Header().Expanded {
 		return false
 	}
 	for l := range on.p.Placements() {
-		if b := l.Branch(); !b.Out && b.Copy == wire.Copy_COPY_PATH && b.Peer != pl.cfg.Self && pathOf(l) == on {
+		if b := l.Branch(); !b.Out && b.Copy == wire.Copy_COPY_PATH && b.Peer != self && pathOf(l) == on {
 			return false
 		}
 	}
@@ -307,13 +307,11 @@ func (pl *Placer) onlyExpanded(on path) bool {
 
 // withoutRunPeers removes from a plan the neighbors that get the run itself.
 func (pl *Placer) withoutRunPeers(w plan) plan {
-	w.onward = slices.DeleteFunc(w.onward, func(to pointers.Destination) bool { return pl.understandsRuns(to.Peer) })
+	w.onward = slices.DeleteFunc(w.onward, func(to pointers.Destination) bool { return understandsRuns(pl.Peers, to.Peer) })
 	return w
 }
 
-func (pl *Placer) understandsRuns(peer idspace.ID) bool {
-	return pl.understands(peer, wire.Runs)
-}
+func understandsRuns(peers Peers, id idspace.ID) bool { return understands(peers, id, wire.Runs) }
 
 // expands reports whether any plan has a neighbor that gets pointers.
 func (p *rangePlans) expands() bool {

@@ -26,6 +26,10 @@ type copyWait struct {
 // uses this so that it does not complete while some node still returns the object in lookups. A
 // publish uses it if no other node has the pointer.
 func (pl *Placer) Settled(e env.Env, p *pointers.Pointer) bool {
+	return pl.settled(e, p)
+}
+
+func (pl *Placer) settled(e env.Env, p *pointers.Pointer) bool {
 	if p.State == pointers.Live && pl.copyWaitOf[p] == nil {
 		pl.confirmCopiesOf(e, p)
 	}

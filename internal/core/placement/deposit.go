@@ -25,6 +25,15 @@ type Arrival struct {
 // Arrive stores the pointer carried by a routed publish request (JSAC Fig. 2) and sends its
 // off-path copies. The caller forwards the request itself to the next hop.
 func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
+	result, err := pl.arrive(e, a)
+	if err == nil {
+		pl.flush(e)
+	}
+	return result, err
+}
+
+// arrive verifies, stores and places the pointer of a routed publish request.
+func (pl *Placer) arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	m := a.Publish
 	sv, until, err := pl.resolveServer(e, m.Server, a.From, m.Pulse)
 	if err != nil {
@@ -44,7 +53,7 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	if rtt, ok := pl.Links.RTT(sv.ID); ok {
 		d.Latency = rtt
 	}
-	d.LifeLeft = pl.remainingTTL(d, m.LeftS)
+	d.LifeLeft = remainingTTL(d, m.LeftS)
 	pl.beforeDeposit(e, a.From)
 	result := pl.put(e, d)
 	if result.Pointer != nil && result.Kind != pointers.Older {
@@ -53,7 +62,6 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 			pl.armToken(e)
 		}
 	}
-	pl.flush(e)
 	return result, nil
 }
 
@@ -63,6 +71,7 @@ func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 func (pl *Placer) OnDeposit(e env.Env, from idspace.ID, m *wire.Deposit) {
 	if d, ok := pl.acceptServer(e, from, m); ok {
 		pl.acceptDeposit(e, m, d)
+		pl.flush(e)
 	}
 }
 
@@ -130,7 +139,6 @@ func (pl *Placer) acceptDeposit(e env.Env, m *wire.Deposit, d pointers.Deposit) 
 	}
 	a := &incomingDeposit{Deposit: d, singles: m.Laid, parts: m.Parts, ack: ack, newer: newer}
 	pl.runChunked(e, d.From, func(e env.Env) bool { return pl.storeChunk(e, a) })
-	pl.flush(e)
 }
 
 // acceptSingle stores a pointer that was sent on its own, not within a batch part.
@@ -147,7 +155,7 @@ func (pl *Placer) acceptSingle(e env.Env, d pointers.Deposit, l *wire.Laid, ack 
 	}
 	d.Signed, d.Record, d.Slice, d.Index = proven.Signed, rec, proven.Slice, proven.Index
 	d.Salt, d.Roots = int(l.Salt), int(l.Roots)
-	d.LifeLeft, d.Latency = pl.remainingTTL(d, l.LeftS), pl.latencyVia(d.From, l.LatencyUs)
+	d.LifeLeft, d.Latency = remainingTTL(d, l.LeftS), pl.latencyVia(d.From, l.LatencyUs)
 	pl.acceptHeader(e, d, newer)
 	pl.accept(e, d, ack, newer)
 }
@@ -301,7 +309,7 @@ func (pl *Placer) readHeader(signed *wire.SignedRecord, server *pointers.Server)
 
 // remainingTTL returns the remaining lifetime of the record in d. The sender claims leftS seconds.
 // The claim is capped by maxRecordTTL, and by the record's signed lifetime minus its minimum age.
-func (pl *Placer) remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
+func remainingTTL(d pointers.Deposit, leftS uint32) time.Duration {
 	return min(inSeconds(leftS), inSeconds(d.Record.LifeS)-minAge(d), maxRecordTTL)
 }
 

@@ -49,20 +49,33 @@ func (pl *Placer) OnSurveyed(e env.Env, m *env.Surveyed) {
 			if m.Sample {
 				digits = r.Digits
 			}
-			pl.setDirectReplicas(e, path{p, salt, len(m.Roots)}, digits, r)
+			pl.onAudited(e, path{p, salt, len(m.Roots)}, digits, r)
 		}
 	}
 	pl.flush(e)
 }
 
-// setDirectReplicas updates the direct replicas for the path's key from the audit result r.
+// onAudited moves the pointers whose direct replicas the audit result r changes.
+func (pl *Placer) onAudited(e env.Env, on path, digits int, r env.Surrounding) {
+	if !pl.setDirectReplicas(e, on.key(pl.cfg.Space), digits, r) {
+		return
+	}
+	switch {
+	case digits < pl.cfg.Space.Digits():
+		// The change affects all keys with this prefix, so recompute where every pointer belongs.
+		pl.sweepAll(e)
+	case pl.Store.Find(on.p.Key(), pl.cfg.Self) == on.p: // not the temporary pointer of a run
+		pl.place(e, on)
+	}
+}
+
+// setDirectReplicas updates the direct replicas for key from the audit result r.
 // Existing replicas stay if they hold the pointer, and nodes that lack the pointer are added. The
 // result applies to every key with the same prefix; digits is the length of that prefix.
-func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrounding) {
-	key := pl.key(on)
+func (pl *Placer) setDirectReplicas(e env.Env, key idspace.ID, digits int, r env.Surrounding) (changed bool) {
 	before, known := pl.directReplicas.Get(key, digits)
 	if !known && pl.directReplicas.Len() >= maxDirectReplicaSets {
-		return
+		return false
 	}
 	nodes := slices.DeleteFunc(slices.Clone(before.nodes), func(id idspace.ID) bool { return !slices.Contains(r.Have, id) })
 	nodes = append(nodes, r.Lack...)
@@ -79,14 +92,7 @@ func (pl *Placer) setDirectReplicas(e env.Env, on path, digits int, r env.Surrou
 			pl.dialUntil[id] = e.Now().Add(removalGrace)
 		}
 	}
-	switch {
-	case slices.Equal(before.nodes, nodes):
-	case digits < pl.cfg.Space.Digits():
-		// The change affects all keys with this prefix, so recompute where every pointer belongs.
-		pl.sweepAll(e)
-	case pl.Store.Find(on.p.Key(), pl.cfg.Self) == on.p: // not the temporary pointer of a run
-		pl.place(e, on)
-	}
+	return !slices.Equal(before.nodes, nodes)
 }
 
 // HasOutposts reports whether this node has direct replicas for key: nodes to
@@ -95,6 +101,9 @@ func (pl *Placer) HasOutposts(key idspace.ID) bool {
 	_, has := pl.directReplicas.Find(key)
 	return has
 }
+
+// isDialed reports whether peer is a direct replica, or has been one recently.
+func (pl *Placer) isDialed(peer idspace.ID) bool { return pl.dialUntil[peer] != 0 }
 
 // withDialing wraps e so that Send dials direct replicas that are not connected.
 func (pl *Placer) withDialing(e env.Env) env.Env {
@@ -119,11 +128,9 @@ func (d dialer) Send(to idspace.ID, m wire.Message) {
 }
 
 // expireDirectReplicas deletes the direct replicas that no audit has renewed within their TTL.
-func (pl *Placer) expireDirectReplicas(now mono.Time) {
+func (pl *Placer) expireDirectReplicas(now mono.Time) (changed bool) {
 	before := pl.directReplicas.Len()
 	pl.directReplicas.DeleteFunc(func(o directReplicaSet) bool { return o.expires <= now })
-	if pl.directReplicas.Len() != before {
-		pl.runs.plans.state = unknownState
-	}
 	maps.DeleteFunc(pl.dialUntil, func(_ idspace.ID, until mono.Time) bool { return until <= now })
+	return pl.directReplicas.Len() != before
 }

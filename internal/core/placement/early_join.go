@@ -28,7 +28,7 @@ const (
 
 // allowEarlyJoin schedules the first notice of a hand-over that has just begun.
 func (pl *Placer) allowEarlyJoin(e env.Env, h *handOver) {
-	if h.to.IsZero() || !pl.understands(h.to, wire.Catalogs) {
+	if h.to.IsZero() || !understands(pl.Peers, h.to, wire.Catalogs) {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)

@@ -67,6 +67,8 @@ func (pl *Placer) listedIndex(b *pointers.Branch) *fingerprintIndex {
 	return pl.currentIndex(b)
 }
 
+func (pl *Placer) clearIndexes() { pl.indexes = nil }
+
 func compareFingerprints(a, b indexEntry) int { return cmp.Compare(a.fingerprint, b.fingerprint) }
 
 // find returns the entry with the given fingerprint. ok is false if there is none, or if the

@@ -1,9 +1,12 @@
 package placement
 
 import (
+	"maps"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -36,3 +39,7 @@ func (pl *Placer) markFull(e env.Env, b fullBranch) {
 }
 
 func (pl *Placer) isFull(e env.Env, b fullBranch) bool { return pl.full[b] > e.Now() }
+
+func (pl *Placer) expireFull(e env.Env) {
+	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
+}

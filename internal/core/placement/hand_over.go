@@ -30,11 +30,18 @@ type handOver struct {
 // sends its pointers to its successors instead (JSAC §III-C). It posts env.HandedOver when all
 // pointers are confirmed, or after handOverTimeout, or when the joining node has confirmed that it
 // expects more.
+func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
+	pl.beginHandOver(e, m)
+	pl.flush(e)
+	pl.endHandOvers(e)
+}
+
+// beginHandOver starts a hand-over, in place of any earlier one to the same node.
 //
 // A joining node may have restarted and lost the pointers that it was sent before, so these are
 // resent. Any node can claim to be joining again, so they are resent only once per generation of
 // that node.
-func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
+func (pl *Placer) beginHandOver(e env.Env, m *env.HandOver) {
 	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == m.To })
 	if i < 0 {
 		i = len(pl.handOvers)
@@ -43,7 +50,7 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 	h := &handOver{to: m.To, generation: m.Generation, cursor: pl.Store.NewCursor(), deadline: e.Now().Add(handOverTimeout)}
 	pl.handOvers[i] = h
 	if m.To.IsZero() && !pl.frozen {
-		pl.frozen = true
+		pl.freeze()
 		pl.confirmCopies(e)
 	}
 	if to := pl.findHolder(m.To); to != nil && to.handOverGeneration == m.Generation && m.Generation != 0 {
@@ -65,8 +72,17 @@ func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
 		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
 	pl.allowEarlyJoin(e, h)
-	pl.flush(e)
-	pl.endHandOvers(e)
+}
+
+// handingOver reports whether any hand-over is in progress.
+func (pl *Placer) handingOver() bool { return len(pl.handOvers) > 0 }
+
+// continueHandOvers processes the next chunk of each hand-over.
+func (pl *Placer) continueHandOvers(e env.Env) (more bool) {
+	for _, h := range pl.handOvers {
+		pl.handOverChunk(e, h)
+	}
+	return slices.ContainsFunc(pl.handOvers, func(h *handOver) bool { return !h.cursor.Done() })
 }
 
 // handOverChunk visits the next chunk of stored pointers, and queues those that the hand-over h
@@ -84,7 +100,7 @@ func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
 		for _, l := range p.PlacementList() {
 			switch {
 			case l.Branch().Peer != h.to:
-			case pl.isOldTombstone(e, p):
+			case isOldTombstone(e, p):
 				pl.Store.RemovePlacement(l)
 			default:
 				pl.enqueue(l)
@@ -111,11 +127,20 @@ func (pl *Placer) endHandOvers(e env.Env) {
 	}
 }
 
+// abandonHandOvers ends the hand-overs to nodes that have been removed from the tables.
+func (pl *Placer) abandonHandOvers(e env.Env, removed []idspace.ID) {
+	for _, h := range slices.Clone(pl.handOvers) {
+		if slices.Contains(removed, h.to) {
+			pl.endHandOver(e, h)
+		}
+	}
+}
+
 // isBusy reports whether the hand-over h still has queued or unconfirmed pointers. If this node is
 // leaving, the pointers for all neighbors count, but not those for a former neighbor, which cannot
 // confirm them.
 func (pl *Placer) isBusy(h *handOver) bool {
-	return pl.runsAreBusy(h) || slices.ContainsFunc(pl.holders, func(to *holder) bool {
+	return pl.runsAreBusy(h.to) || slices.ContainsFunc(pl.holders, func(to *holder) bool {
 		return (to.peer == h.to || h.to.IsZero() && pl.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil && len(to.flight.branches) > 0)
 	})
 }

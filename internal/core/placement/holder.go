@@ -20,7 +20,7 @@ type holder struct {
 	branches []*pointers.Branch
 	queue    []*pendingSend
 	// sendAfter is the earliest time at which queue may be sent. The value forever blocks the queue
-	// until releaseCoalesced is called.
+	// until unblockQueues is called.
 	sendAfter   mono.Time
 	headers     []pendingHeader // renewed headers, sent ahead of the queue
 	flight      *flight         // the unconfirmed sends; nil if there are none
@@ -120,6 +120,21 @@ func (pl *Placer) enqueueLater(e env.Env, l pointers.Placement) {
 	h.add(pl.ensurePending(l), b.Copy != wire.Copy_COPY_PATH)
 }
 
+// beginCoalescing holds back the pointers that are queued before endCoalescing, so that more can
+// share a message. They stay queued until unblockQueues.
+func (pl *Placer) beginCoalescing() { pl.coalescing = true }
+
+func (pl *Placer) endCoalescing() { pl.coalescing = false }
+
+// unblockQueues lets the next flush send what was queued while coalescing.
+func (pl *Placer) unblockQueues() {
+	for _, h := range pl.holders {
+		if h.sendAfter == forever {
+			h.sendAfter = 0
+		}
+	}
+}
+
 // add appends x to the send queue unless it is already queued.
 func (h *holder) add(x *pendingSend, neverSent bool) {
 	if !x.queued {
@@ -129,35 +144,47 @@ func (h *holder) add(x *pendingSend, neverSent bool) {
 	}
 }
 
-// flush sends each neighbor as many queued pointers as the flow-control windows allow, and any
-// pending reports of dead servers. It also schedules a digest for each outgoing branch that has
-// become empty, so that the neighbor drops its copies and the branch can be deleted.
+// flush ends a step by sending the pointers, offers and slices that the parts have queued. It also
+// schedules a digest for each outgoing branch that has become empty, so that the neighbor drops its
+// copies and the branch can be deleted.
 func (pl *Placer) flush(e env.Env) {
 	e = pl.withDialing(e)
-	for _, h := range pl.holders {
-		for before := -1; before != len(h.queue)+len(h.headers) && pl.mayFlush(e, h); {
-			before = len(h.queue) + len(h.headers)
-			pl.sendQueued(e, h)
-		}
-		if len(h.deadServers) > 0 {
-			e.Send(h.peer, &wire.Refresh{Dead: h.deadServers})
-			h.deadServers = nil
-		}
-	}
+	pl.flushQueues(e, urgency{leaving: pl.frozen, handingOver: pl.handingOver()})
 	pl.flushRuns(e)
 	for _, b := range pl.Store.Emptied() {
 		pl.refreshSoon(e, pl.holder(b.Peer))
 	}
 }
 
-func (pl *Placer) mayFlush(e env.Env, h *holder) bool {
-	return (len(h.queue) > 0 && pl.isDue(e, h) || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
+// urgency holds the reasons for which a send must not be delayed.
+type urgency struct {
+	leaving     bool // copies do not wait for others to share a message
+	handingOver bool // every send is confirmed, and none is left to the next digest
+}
+
+// flushQueues sends each neighbor as many queued pointers as the windows allow, and any pending
+// reports of dead servers.
+func (pl *Placer) flushQueues(e env.Env, u urgency) {
+	for _, h := range pl.holders {
+		for before := -1; before != len(h.queue)+len(h.headers) && pl.mayFlush(e, h, u); {
+			before = len(h.queue) + len(h.headers)
+			pl.sendQueued(e, h, u)
+		}
+		if len(h.deadServers) > 0 {
+			e.Send(h.peer, &wire.Refresh{Dead: h.deadServers})
+			h.deadServers = nil
+		}
+	}
+}
+
+func (pl *Placer) mayFlush(e env.Env, h *holder, u urgency) bool {
+	return (len(h.queue) > 0 && h.isDue(e, u) || len(h.headers) > 0) && pl.capacity(h) >= pl.minCapacity(h)
 }
 
 // isDue reports whether the queue of h may be sent. A node that is leaving does not wait for more
 // copies to share the message.
-func (pl *Placer) isDue(e env.Env, h *holder) bool {
-	return h.sendAfter <= e.Now() || pl.frozen && h.sendAfter != forever
+func (h *holder) isDue(e env.Env, u urgency) bool {
+	return h.sendAfter <= e.Now() || u.leaving && h.sendAfter != forever
 }
 
 // scheduleRefresh schedules the next digests to the holder h. They are due half a lease period
@@ -219,8 +246,6 @@ func (pl *Placer) onHolders(e env.Env) {
 	if next < forever {
 		pl.arm(e, timerHolders, next)
 	}
-	pl.endHandOvers(e)
-	pl.endCopyWaits(e)
 }
 
 // sendDigests sends h a digest for each branch whose contents or lease token have changed. A branch
@@ -274,7 +299,7 @@ func (pl *Placer) needsRefresh(e env.Env, b *pointers.Branch) bool {
 func (pl *Placer) appendDigest(e env.Env, packed []byte, b *pointers.Branch) []byte {
 	index, token, _ := b.Server.Lease.Newest()
 	b.SentToken, b.Changed = index+1, false
-	if b.Copy.OfRuns() && !pl.understandsRuns(b.Peer) {
+	if b.Copy.OfRuns() && !understandsRuns(pl.Peers, b.Peer) {
 		return packed // The peer has been downgraded.
 	}
 	count, sum := b.Digest()

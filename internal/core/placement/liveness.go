@@ -24,10 +24,14 @@ import (
 // returning the same server.
 const demandInterval = 3 * time.Second
 
-// Asked records that a lookup returned the server sv, so that its liveness gets checked. It
-// notifies the neighbors that sent this node the server's pointers. If there are none, or the
-// server sent the pointers itself, this node probes the server.
+// Asked records that a lookup returned the server sv, so that its liveness gets checked.
 func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
+	pl.noteDemand(e, sv)
+}
+
+// noteDemand notifies the neighbors that sent this node the pointers of a server that is in demand.
+// If there are none, or the server sent the pointers itself, this node probes the server.
+func (pl *Placer) noteDemand(e env.Env, sv *pointers.Server) {
 	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.ReportedDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
 	}

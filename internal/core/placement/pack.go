@@ -187,7 +187,7 @@ func (p *part) halves() []*part {
 func (pl *Placer) packSingle(e env.Env, i item) *wire.Laid {
 	proof, under := i.p.Proof()
 	return &wire.Laid{
-		Pointer: i.p.Record(), Salt: uint32(i.salt), Roots: uint32(i.roots), LeftS: pl.secondsUntil(e, i.p.Expires()),
+		Pointer: i.p.Record(), Salt: uint32(i.salt), Roots: uint32(i.roots), LeftS: secondsUntil(e, i.p.Expires()),
 		LatencyUs: uint64(pl.latencyTo(i.p).Microseconds()), Proof: proof, Under: uint32(under),
 	}
 }
@@ -195,7 +195,7 @@ func (pl *Placer) packSingle(e env.Env, i item) *wire.Laid {
 // packPart encodes p. The wire format has one TTL and one latency per part, so packPart uses the
 // shortest remaining TTL and the mean latency of the pointers.
 func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
-	packed := &wire.BatchPart{Header: p.header.Signed, LeftS: pl.secondsUntil(e, p.header.Expires())}
+	packed := &wire.BatchPart{Header: p.header.Signed, LeftS: secondsUntil(e, p.header.Expires())}
 	if p.salts == nil {
 		return packed
 	}
@@ -210,7 +210,7 @@ func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 		for j, i := range items {
 			indexes[j] = i.index
 			latency += pl.latencyTo(i.p)
-			packed.LeftS = min(packed.LeftS, pl.secondsUntil(e, i.p.Expires()))
+			packed.LeftS = min(packed.LeftS, secondsUntil(e, i.p.Expires()))
 		}
 		n += len(items)
 		packed.Lists[salt] = items[0].slice.Prove(indexes)

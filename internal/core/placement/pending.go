@@ -2,6 +2,7 @@ package placement
 
 import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -62,6 +63,13 @@ func (pl *Placer) releaseIfIdle(x *pendingSend) {
 	}
 }
 
+// shrinkPending releases the memory of an empty map of pending sends. Go maps never shrink.
+func (pl *Placer) shrinkPending() {
+	if len(pl.pending) == 0 {
+		pl.pending = make(map[*pointers.Pointer]*pendingSend)
+	}
+}
+
 // removing reports whether the pointer of l is scheduled for removal from the neighbor that holds
 // it.
 func (pl *Placer) removing(l pointers.Placement) bool {
@@ -70,6 +78,26 @@ func (pl *Placer) removing(l pointers.Placement) bool {
 	}
 	x := pl.pendingAt(l)
 	return x != nil && x.removeAt != 0
+}
+
+// scheduleRemoval has l removed after removalDelay. It returns nil if that is already scheduled.
+func (pl *Placer) scheduleRemoval(e env.Env, l pointers.Placement) *pendingSend {
+	x := pl.ensurePending(l)
+	if x.removeAt != 0 {
+		return nil
+	}
+	x.removeAt = e.Now().Add(removalDelay)
+	pl.removals = append(pl.removals, x)
+	pl.arm(e, timerRemovals, x.removeAt)
+	return x
+}
+
+func (pl *Placer) cancelRemoval(l pointers.Placement) {
+	if pl.removing(l) {
+		x := pl.pendingAt(l)
+		x.removeAt = 0
+		pl.releaseIfIdle(x)
+	}
 }
 
 // nextHopPlacement returns the Placement that records the pointer's copy at the current next hop of

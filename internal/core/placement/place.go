@@ -92,11 +92,7 @@ func (pl *Placer) applyPlan(e env.Env, on path, w plan) (next pointers.Placement
 // from there. fresh reports whether the destination is new.
 func (pl *Placer) assign(on path, to pointers.Destination) (l pointers.Placement, fresh bool) {
 	l, fresh = pl.Store.AddOutgoing(on.p, to.Peer, to.Copy, on.salt, on.roots)
-	if pl.removing(l) {
-		x := pl.pendingAt(l)
-		x.removeAt = 0
-		pl.releaseIfIdle(x)
-	}
+	pl.cancelRemoval(l)
 	if fresh && l.Branch().Len() == 1 {
 		pl.addBranch(l.Branch())
 	}
@@ -107,20 +103,12 @@ func (pl *Placer) assign(on path, to pointers.Destination) (l pointers.Placement
 // delay gives the new next hop time to forward the pointer, and lets requests in flight complete.
 // An acknowledgement that was waiting for the old next hop now waits for the new one.
 func (pl *Placer) removeLater(e env.Env, l pointers.Placement) {
-	x := pl.ensurePending(l)
-	if x.removeAt != 0 {
-		return
-	}
-	x.removeAt = e.Now().Add(removalDelay)
-	pl.removals = append(pl.removals, x)
-	pl.arm(e, timerRemovals, x.removeAt)
-	if ack := x.ack; ack != nil {
-		x.ack, x.ackID = nil, 0
-		pl.awaitNextHop(e, ackItem{ack, pathOf(l)})
+	if x := pl.scheduleRemoval(e, l); x != nil {
+		pl.redirectAck(e, x)
 	}
 }
 
-// onRemovals carries out the removals that removeLater scheduled and that are now due. Each
+// onRemovals carries out the scheduled removals that are now due. Each
 // affected neighbor learns from the next digest that it should drop the pointer.
 func (pl *Placer) onRemovals(e env.Env) {
 	n := 0

@@ -2,7 +2,6 @@ package placement
 
 import (
 	"fmt"
-	"maps"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
@@ -30,8 +29,9 @@ type Peers interface {
 	Features(id idspace.ID) wire.Feature
 }
 
-func (pl *Placer) understands(peer idspace.ID, f wire.Feature) bool {
-	return pl.Peers != nil && pl.Peers.Features(peer)&f == f
+// understands reports whether a node has the features f. peers may be nil.
+func understands(peers Peers, id idspace.ID, f wire.Feature) bool {
+	return peers != nil && peers.Features(id)&f == f
 }
 
 // Deps holds the lower-layer components that a Placer uses.
@@ -138,12 +138,15 @@ func New(cfg Config, deps Deps) *Placer {
 
 // OnTimer handles the expiry of one of the Placer's timers.
 func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
-	pl.armed[t.What] = 0
+	pl.fired(t.What)
 	switch t.What {
 	case timerToken:
 		pl.onToken(e)
 	case timerHolders:
-		pl.onHolders(pl.withDialing(e))
+		dialing := pl.withDialing(e)
+		pl.onHolders(dialing)
+		pl.endHandOvers(dialing)
+		pl.endCopyWaits(dialing)
 	case timerSweep:
 		pl.onSweep(e)
 	case timerExpire:
@@ -158,6 +161,7 @@ func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 		pl.onAckTimeouts(e)
 	case timerRuns:
 		pl.onRuns(e)
+		pl.endHandOvers(e)
 	case timerPlans:
 		pl.replan(e)
 	default:
@@ -176,19 +180,21 @@ func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
 	e.SetTimer(env.TimerKey{Machine: env.Placement, What: what}, at.Sub(e.Now()))
 }
 
+func (pl *Placer) fired(what uint8) { pl.armed[what] = 0 }
+
 // onCheck runs once per lease period. If next hops have changed, it starts a sweep to move the
 // pointers. It also frees caches and expired entries.
 func (pl *Placer) onCheck(e env.Env) {
 	pl.sweepIfChanged(e)
 	pl.armCheck(e)
-	pl.indexes, pl.runs.tries = nil, nil
-	clear(pl.runs.relayed)
-	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
-	pl.expireDirectReplicas(e.Now())
-	// Go maps never shrink, so replace the empty map to release its memory.
-	if len(pl.pending) == 0 {
-		pl.pending = make(map[*pointers.Pointer]*pendingSend)
+	pl.clearIndexes()
+	pl.clearTries()
+	pl.clearRelayed()
+	pl.expireFull(e)
+	if pl.expireDirectReplicas(e.Now()) {
+		pl.invalidatePlans()
 	}
+	pl.shrinkPending()
 }
 
 // armCheck schedules the next onCheck if the store holds any pointers.
@@ -220,9 +226,14 @@ func (pl *Placer) armExpiry(e env.Env, wait time.Duration) {
 // OnSelf installs this node's new node record. It sends the record to all neighbors that hold
 // pointers to this node, so that lookups do not return stale addresses.
 func (pl *Placer) OnSelf(e env.Env, m *env.SelfChanged) {
+	pl.onSelf(e, m)
+}
+
+// onSelf replaces this node's record, and its lease if m has one.
+func (pl *Placer) onSelf(e env.Env, m *env.SelfChanged) {
 	pl.cfg.Record = m.Record
 	if m.Lease != nil {
-		pl.cfg.Lease, pl.own.start = m.Lease, 0
+		pl.restartLease(m.Lease)
 	}
 	if sv := pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)); sv != nil {
 		pl.sendRecord(e, pl.ownServer(e), idspace.ID{})

@@ -21,8 +21,8 @@ type path struct {
 func pathOf(l pointers.Placement) path { return path{l.Pointer, l.Salt, l.Roots} }
 
 // key returns the salted key toward which a path is routed.
-func (pl *Placer) key(on path) idspace.ID {
-	return pl.cfg.Space.Salted(on.p.GUID(), on.salt, on.roots)
+func (on path) key(space idspace.Space) idspace.ID {
+	return space.Salted(on.p.GUID(), on.salt, on.roots)
 }
 
 // plan lists the neighbors to which this node should send a pointer, under one salt. All decisions
@@ -71,8 +71,8 @@ func (pl *Placer) planFor(onward []pointers.Destination, server, key idspace.ID,
 // planOf computes the plan for a pointer on one of its paths. The result is valid only until the
 // next call.
 func (pl *Placer) planOf(on path) plan {
-	w := pl.planFor(pl.onward[:0], on.p.Server.ID, pl.key(on), on.salt)
-	if pl.onlyExpanded(on) {
+	w := pl.planFor(pl.onward[:0], on.p.Server.ID, on.key(pl.cfg.Space), on.salt)
+	if on.onlyExpanded(pl.cfg.Self) {
 		w = pl.withoutRunPeers(w)
 	}
 	pl.onward = w.onward

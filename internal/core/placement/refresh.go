@@ -49,7 +49,7 @@ func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef)
 		switch sv := pl.Store.Server(ref); {
 		case sv == nil || !sv.SentTo(from):
 		case sv.Alive() && !sv.ReportedDead():
-			pl.Asked(e, sv)
+			pl.noteDemand(e, sv)
 		default:
 			dead = append(dead, ref[:]...)
 		}
@@ -81,7 +81,7 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 		return true, true
 	case b.Count == 0:
 		if held != nil {
-			pl.runChunked(e, from, func(e env.Env) bool { return pl.dropChunk(e, held) })
+			pl.dropBranch(e, held)
 		}
 		return true, true
 	case held == nil && (full || !b.Copy.OfRuns() && pl.Store.FullFor(from)):
@@ -136,7 +136,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 			continue
 		}
 		h.doubt(b)
-		if pl.allowListing(e, b) {
+		if allowListing(e, b) {
 			// The holder may have an outdated node record of the server.
 			copy := name.Copy
 			if copy.OfRuns() { // A Deposit cannot name such a branch, and an empty one needs none.
@@ -157,7 +157,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		if h.mismatchPending {
 			h.mismatchPending = false
 			pl.refreshSoon(e, h)
-			if len(pl.handOvers) > 0 { // It must not end before the repair.
+			if pl.handingOver() { // It must not end before the repair.
 				pl.confirmChanged(e, h)
 			}
 		}
@@ -205,7 +205,7 @@ const maxListings = 4
 // allowListing reports whether this node may answer another mismatch report for b with a
 // fingerprint list or a node record. If the rate limit is exceeded, it marks b as changed, so that
 // the next digest retries the repair.
-func (pl *Placer) allowListing(e env.Env, b *pointers.Branch) bool {
+func allowListing(e env.Env, b *pointers.Branch) bool {
 	allowed := countListing(e, b, maxListings)
 	b.Changed = b.Changed || !allowed
 	return allowed
@@ -258,7 +258,7 @@ func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 // requested the missing pointers and dropped the extra ones.
 func (pl *Placer) sendListings(e env.Env, h *holder, differ []*pointers.Branch) {
 	slices.SortFunc(differ, compareBranches)
-	differ = slices.DeleteFunc(slices.Compact(differ), func(b *pointers.Branch) bool { return pl.deferListing(e, h, b) || !pl.allowListing(e, b) })
+	differ = slices.DeleteFunc(slices.Compact(differ), func(b *pointers.Branch) bool { return pl.deferListing(e, h, b) || !allowListing(e, b) })
 	for _, b := range differ {
 		pl.sendListing(e, b)
 	}

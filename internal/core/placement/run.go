@@ -75,7 +75,7 @@ func (pl *Placer) ArmRuns(e env.Env) {
 	if r == nil || at >= forever {
 		return
 	}
-	if pl.runs.work >= runStepWork {
+	if pl.stepIsFull() {
 		at = max(at, e.Now().Add(runStepDelay))
 	}
 	pl.arm(e, timerRuns, at)
@@ -83,11 +83,11 @@ func (pl *Placer) ArmRuns(e env.Env) {
 
 // onRuns handles timerRuns.
 func (pl *Placer) onRuns(e env.Env) {
-	for pl.runs.work = 0; ; pl.runs.work += reconcileWork {
+	for pl.beginStep(); ; pl.charge(reconcileWork) {
 		if !pl.runIsDue(e) {
 			pl.wakeWaitingRuns(e)
 		}
-		if !pl.runIsDue(e) || pl.runs.work >= runStepWork {
+		if !pl.runIsDue(e) || pl.stepIsFull() {
 			break
 		}
 		r, _ := pl.Store.NextRun()
@@ -96,13 +96,19 @@ func (pl *Placer) onRuns(e env.Env) {
 	pl.sendReceipts(e)
 	pl.armExpiry(e, 0)
 	pl.armCheck(e)
-	pl.endHandOvers(e)
 }
 
 func (pl *Placer) runIsDue(e env.Env) bool {
 	r, at := pl.Store.NextRun()
 	return r != nil && at <= e.Now()
 }
+
+func (pl *Placer) beginStep() { pl.runs.work = 0 }
+
+// charge counts work, in objects hashed, toward the limit of the current step.
+func (pl *Placer) charge(work int) { pl.runs.work += work }
+
+func (pl *Placer) stepIsFull() bool { return pl.runs.work >= runStepWork }
 
 func (pl *Placer) stateOf(r *pointers.Run) *runState {
 	st := pl.runs.states[r]
@@ -111,6 +117,11 @@ func (pl *Placer) stateOf(r *pointers.Run) *runState {
 		pl.runs.states[r] = st
 	}
 	return st
+}
+
+func (pl *Placer) deleteRun(st *runState) {
+	delete(pl.runs.states, st.Run)
+	pl.Store.DeleteRun(st.Run)
 }
 
 // due reports whether a deadline has passed. If not, it has the run woken then.
@@ -150,8 +161,7 @@ func (pl *Placer) reconcile(e env.Env, st *runState) {
 	}
 	pl.report(e, st)
 	if len(st.Sources) == 0 && st.NumHeld() == 0 {
-		delete(pl.runs.states, st.Run)
-		pl.Store.DeleteRun(st.Run)
+		pl.deleteRun(st)
 		return
 	}
 	pl.Store.Sleep(st.Run, st.wakeAt)
@@ -206,7 +216,7 @@ func (pl *Placer) listOf(r *pointers.Run, salt int) *batch.CompactList {
 			return t.list
 		}
 	}
-	pl.runs.work += stored.Len()
+	pl.charge(stored.Len())
 	list, _ := batch.OpenGUIDs(pl.cfg.Space, r.Record, salt, stored.GUIDs()) // nil on an error
 	if len(pl.runs.tries) == maxCachedTries {
 		pl.runs.tries = slices.Delete(pl.runs.tries, 0, 1)
@@ -214,3 +224,5 @@ func (pl *Placer) listOf(r *pointers.Run, salt int) *batch.CompactList {
 	pl.runs.tries = append(pl.runs.tries, cachedTrie{r, list})
 	return list
 }
+
+func (pl *Placer) clearTries() { pl.runs.tries = nil }

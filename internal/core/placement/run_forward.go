@@ -156,9 +156,9 @@ func (pl *Placer) delayRepair(e env.Env, st *runState, o *offer, planned keyrang
 	if o.answered && !o.to.Copy.OnPath() {
 		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
 	}
-	moved := st.createdAt <= pl.runs.movedAt || st.Own != nil && st.Own.State.Restoring
+	moved := st.createdAt <= pl.plansChangedAt() || st.Own != nil && st.Own.State.Restoring
 	if o.holdUntil == 0 && moved && (st.Own != nil || !o.to.Copy.OnPath()) && !o.Keys.Covers(planned) {
-		o.heldAt, o.holdUntil = e.Now(), pl.runs.movedAt.Add(repairDelay)
+		o.heldAt, o.holdUntil = e.Now(), pl.plansChangedAt().Add(repairDelay)
 	}
 	if o.releaseAt() <= e.Now() {
 		o.holdUntil = 0
@@ -292,5 +292,5 @@ func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.
 
 // responds reports whether a holder is worth waiting for.
 func (pl *Placer) responds(peer idspace.ID) bool {
-	return (pl.Links.Link(peer) != nil || pl.dialUntil[peer] != 0) && !pl.Links.Suspect(peer)
+	return (pl.Links.Link(peer) != nil || pl.isDialed(peer)) && !pl.Links.Suspect(peer)
 }

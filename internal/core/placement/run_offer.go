@@ -144,6 +144,12 @@ func (pl *Placer) poll(e env.Env, st *runState, o *offer) {
 
 // OnReceipt handles a neighbor's reports on offers, and its pulls.
 func (pl *Placer) OnReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
+	pl.onReceipt(e, from, m)
+	pl.flush(e)
+}
+
+// onReceipt records the reports and pulls in m, and wakes their runs.
+func (pl *Placer) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 	for _, s := range m.States {
 		o := pl.runs.offers[s.Id]
 		switch {
@@ -166,7 +172,6 @@ func (pl *Placer) OnReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 			pl.onPull(o, request{keyrange.Range(p.Keys).Intersect(o.Keys), p.Whole})
 		}
 	}
-	pl.flush(e)
 }
 
 func unpackProgress(s *wire.RangeState, of pointers.Offer) pointers.Progress {
@@ -215,7 +220,7 @@ func (pl *Placer) supply(st *runState, o *offer) {
 			return
 		}
 		m.Data = held.List.Prove(held.List.Select(r.keys).Indexes)
-		pl.runs.work += len(m.Data) / idspace.Size
+		pl.charge(len(m.Data) / idspace.Size)
 	}
 	m.Size = uint32(len(m.Data))
 	o.transfer = &transfer{request: r, next: m}
@@ -244,15 +249,22 @@ func (pl *Placer) onOffersWanted(b *pointers.Branch, fingerprints []uint64) {
 	}
 }
 
-// runsAreBusy reports whether a hand-over must wait for runs. A joining node only has to know what
-// it should hold. A leaving node waits until others have pulled what they need from it.
-func (pl *Placer) runsAreBusy(h *handOver) bool {
-	if r, at := pl.Store.NextRun(); r != nil && at < 0 || pl.runs.expanding > 0 && !pl.understandsRuns(h.to) {
+// runsAreBusy reports whether a hand-over must wait for runs. to is the joining node, or zero if
+// this node is leaving.
+func (pl *Placer) runsAreBusy(to idspace.ID) bool {
+	if r, at := pl.Store.NextRun(); r != nil && at < 0 || pl.runs.expanding > 0 && !understandsRuns(pl.Peers, to) {
 		return true
 	}
+	return pl.offersAreBusy(to)
+}
+
+// offersAreBusy reports whether a hand-over must wait for offers. A joining node only has to know
+// what it should hold. A leaving node, for which to is zero, waits until others have pulled what
+// they need from it.
+func (pl *Placer) offersAreBusy(to idspace.ID) bool {
 	for _, o := range pl.runs.offers { // unordered: any will do
-		needed := h.to.IsZero() && !o.Pending && o.progress.Missing != o.progress.Refused && o.run.Server.Alive()
-		if o.to.Peer == h.to && !o.answered || needed && pl.isNeighbor(o.to.Peer) && pl.responds(o.to.Peer) {
+		needed := to.IsZero() && !o.Pending && o.progress.Missing != o.progress.Refused && o.run.Server.Alive()
+		if o.to.Peer == to && !o.answered || needed && pl.isNeighbor(o.to.Peer) && pl.responds(o.to.Peer) {
 			return true
 		}
 	}

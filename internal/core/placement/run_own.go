@@ -7,6 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -21,9 +22,13 @@ type RunPublisher interface {
 // SetRunPublisher registers the RunPublisher.
 func (pl *Placer) SetRunPublisher(p RunPublisher) { pl.runPublisher = p }
 
-// ServeRun places, renews or withdraws one of this node's runs under a new header. The server is
-// the first node on every path, so it offers the run to itself.
+// ServeRun places, renews or withdraws one of this node's runs under a new header.
 func (pl *Placer) ServeRun(e env.Env, seg *pointers.Segment, signed *wire.SignedRecord, rec *wire.BatchRecord) {
+	pl.serveRun(e, seg, signed, rec)
+}
+
+// serveRun offers an own run to this node, which is the first on every path.
+func (pl *Placer) serveRun(e env.Env, seg *pointers.Segment, signed *wire.SignedRecord, rec *wire.BatchRecord) {
 	pl.beforeDeposit(e, pl.cfg.Self)
 	u := pointers.SourceUpdate{Deposit: pointers.Deposit{
 		Server: pl.ownServer(e), From: pl.cfg.Self, Copy: wire.Copy_COPY_RUN_PATH,
@@ -32,7 +37,7 @@ func (pl *Placer) ServeRun(e env.Env, seg *pointers.Segment, signed *wire.Signed
 	removed := seg.Contents().Removed
 	for salt := range rec.Salts() {
 		u.Offer = pointers.Offer{Salt: salt, Keys: pl.Store.Span(seg, salt, rec.Salts()), Count: seg.Objects.Len()}
-		u.Removed = u.Removed.With(pl.removedHeads(seg.Objects, removed, nil, salt, rec.Salts()))
+		u.Removed = u.Removed.With(removedHeads(pl.cfg.Space, seg.Objects, removed, nil, salt, rec.Salts()))
 		r := pl.Store.PutSource(u, e.Now()).Run
 		r.Own, seg.State.Run = seg, r
 		if rec.SinceCounter == 0 {
@@ -44,11 +49,11 @@ func (pl *Placer) ServeRun(e env.Env, seg *pointers.Segment, signed *wire.Signed
 }
 
 // removedHeads returns the keys of the objects of a list that are in removed, but not in known.
-func (pl *Placer) removedHeads(list *batch.CompactList, removed, known catalog.Bitmap, salt, roots int) (heads []uint64) {
+func removedHeads(space idspace.Space, list *batch.CompactList, removed, known catalog.Bitmap, salt, roots int) (heads []uint64) {
 	for i := range 8 * len(removed) {
 		if removed.Has(i) && !known.Has(i) {
 			guid, _ := list.GUID(i)
-			heads = append(heads, keyrange.Head(pl.cfg.Space.Salted(guid, salt, roots)))
+			heads = append(heads, keyrange.Head(space.Salted(guid, salt, roots)))
 		}
 	}
 	return heads
@@ -64,7 +69,7 @@ func (pl *Placer) syncOwn(e env.Env, st *runState) {
 		if st.Own.State.Dropped {
 			pl.Store.DropSource(src, e.Now())
 		} else {
-			src.Removed = src.Removed.With(pl.removedHeads(st.Own.Objects, removed, st.ownRemoved, src.Salt, len(st.salts)))
+			src.Removed = src.Removed.With(removedHeads(pl.cfg.Space, st.Own.Objects, removed, st.ownRemoved, src.Salt, len(st.salts)))
 		}
 	}
 	st.ownRemoved = removed

@@ -80,7 +80,7 @@ func (pl *Placer) replan(e env.Env) {
 			p := pl.newRangePlan(kind)
 			changed = changed || p.root != old.root || p.blocked != old.blocked || !slices.Equal(p.routes, old.routes)
 			plans.of[kind] = p
-			if slices.ContainsFunc(old.routes, func(r route) bool { return r.old == pl.understandsRuns(r.Peer) }) {
+			if slices.ContainsFunc(old.routes, func(r route) bool { return r.old == understandsRuns(pl.Peers, r.Peer) }) {
 				pl.sweep.state = unknownState // A neighbor runs another release, so expanded pointers move.
 				pl.startSweep(e)
 			}
@@ -97,6 +97,12 @@ func (pl *Placer) invalidateRuns(e env.Env) {
 		pl.Store.Invalidate(r)
 	}
 }
+
+// invalidatePlans makes the next call of sweepIfChanged recompute the plans for runs.
+func (pl *Placer) invalidatePlans() { pl.runs.plans.state = unknownState }
+
+// plansChangedAt returns when the plans for runs last changed.
+func (pl *Placer) plansChangedAt() mono.Time { return pl.runs.movedAt }
 
 // newRangePlan applies the rules of planFor to one key of each range in which their result is the
 // same.
@@ -124,7 +130,7 @@ func (pl *Placer) newRangePlan(kind int) *rangePlan {
 	}
 	for i := range p.routes {
 		r := &p.routes[i]
-		r.old = !pl.understandsRuns(r.Peer)
+		r.old = !understandsRuns(pl.Peers, r.Peer)
 		if r.Copy == wire.Copy_COPY_RUN_SPARE {
 			r.keys = r.keys.Minus(p.keysOf(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH}))
 		}

@@ -260,6 +260,8 @@ func (pl *Placer) relay(e env.Env, st *runState, in *inbound, slice pointers.Sli
 	}
 }
 
+func (pl *Placer) clearRelayed() { clear(pl.runs.relayed) }
+
 // beginPull adds p to its supplier's window. If that is full, it has the run woken later instead.
 func (pl *Placer) beginPull(e env.Env, p *pull) bool {
 	s := pl.findSupplier(p.in.Branch.Peer)
@@ -297,30 +299,38 @@ func (pl *Placer) sendPull(e env.Env, st *runState, in *inbound) {
 
 // OnSlice handles a part of the answer to a pull. After a gap, the pull is repeated.
 func (pl *Placer) OnSlice(e env.Env, from idspace.ID, m *wire.Slice) {
+	if pl.onSlice(e, from, m) {
+		pl.flush(e)
+	}
+}
+
+// onSlice appends m to the answer that is being received, and accepts the answer at its end.
+func (pl *Placer) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bool) {
 	s := pl.findSupplier(from)
 	if s == nil {
-		return
+		return false
 	}
 	i := slices.IndexFunc(s.pulls, func(p *pull) bool { return p.in.ID == m.Id })
 	if i < 0 {
-		return
+		return false
 	}
 	p := s.pulls[i]
 	if m.Offset == 0 {
 		s.receiving, s.received = p, slices.Grow(s.received[:0], int(m.Size))
 	}
 	if s.receiving != p || int(m.Offset) != len(s.received) {
-		return
+		return false
 	}
 	s.received = append(s.received, m.Data...)
 	for _, queued := range s.pulls[i:] { // Later pulls wait behind this one, however slow the link is.
 		queued.tries = 1
 		queued.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout))
 	}
-	if len(s.received) == int(m.Size) {
-		pl.acceptAnswer(e, p, m.Whole, s.received)
-		pl.flush(e)
+	if len(s.received) != int(m.Size) {
+		return false
 	}
+	pl.acceptAnswer(e, p, m.Whole, s.received)
+	return true
 }
 
 // acceptAnswer verifies the answer to a pull, and stores it or passes it on.

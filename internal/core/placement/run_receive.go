@@ -58,6 +58,13 @@ const awaitTimeout = 10 * time.Minute
 
 // OnOffer records the ranges that a neighbor offers. The host has verified the signatures.
 func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
+	if pl.onOffer(e, from, m) {
+		pl.flush(e)
+	}
+}
+
+// onOffer updates the sources of the offered ranges, if m names a valid server.
+func (pl *Placer) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted bool) {
 	d, ok := pl.acceptServer(e, from, m)
 	if !ok && m.Server == nil {
 		for _, r := range m.Ranges {
@@ -66,7 +73,7 @@ func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
 		pl.sendReceipts(e)
 	}
 	if !ok || d.Server.ID == pl.cfg.Self {
-		return
+		return false
 	}
 	pl.beforeDeposit(e, from)
 	if d.Server.Node().Understands(wire.Runs) {
@@ -79,11 +86,11 @@ func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
 			continue
 		}
 		d.Signed, d.Record = r.Header, rec
-		d.LifeLeft, d.Latency = pl.remainingTTL(d, r.LeftS), pl.latencyVia(from, r.LatencyUs)
+		d.LifeLeft, d.Latency = remainingTTL(d, r.LeftS), pl.latencyVia(from, r.LatencyUs)
 		pl.acceptRange(e, d, r)
 	}
 	pl.sendReceipts(e)
-	pl.flush(e)
+	return true
 }
 
 func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange) {

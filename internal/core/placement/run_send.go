@@ -135,7 +135,7 @@ func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
 
 func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {
 	r := &wire.OfferedRange{
-		Id: o.ID, Version: o.Version, Header: o.signed, LeftS: pl.secondsUntil(e, o.header.Expires()),
+		Id: o.ID, Version: o.Version, Header: o.signed, LeftS: secondsUntil(e, o.header.Expires()),
 		LatencyUs: uint64(o.latency.Microseconds()), Salt: uint32(o.Salt), Keys: []byte(o.Keys),
 		Count: uint32(o.Count), Pending: o.Pending, Ready: []byte(o.Ready), Whole: o.Whole, RemovedSum: o.Removed.Sum(),
 	}

@@ -90,11 +90,11 @@ func (pl *Placer) shrink(st *runState, within keyrange.Range) bool {
 				return false
 			}
 			held = pointers.Slice{List: list.Subset(list.Select(keys).Indexes), Keys: keys}
-			pl.runs.work += held.List.Len()
+			pl.charge(held.List.Len())
 		}
 		kept = append(kept, held)
 	}
-	pl.runs.work += st.NumHeld()
+	pl.charge(st.NumHeld())
 	return pl.Store.Shrink(st.Run, kept)
 }
 

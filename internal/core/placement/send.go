@@ -48,7 +48,7 @@ func (pl *Placer) capacity(h *holder) int {
 // sharesWindow reports whether sends to h use the congestion window. Those to a former neighbor do
 // not: they are usually dropped, and its silence is no sign of congestion.
 func (pl *Placer) sharesWindow(h *holder) bool {
-	return pl.isNeighbor(h.peer) || pl.dialUntil[h.peer] != 0
+	return pl.isNeighbor(h.peer) || pl.isDialed(h.peer)
 }
 
 // minCapacity returns how much window capacity must be free before this node sends to h. Without
@@ -85,16 +85,16 @@ func (pl *Placer) sendable(h *holder, headers int) (n, weight int) {
 
 // sendQueued sends h as many queued headers and pointers as the windows allow, and normally
 // requests a confirmation.
-func (pl *Placer) sendQueued(e env.Env, h *holder) {
+func (pl *Placer) sendQueued(e env.Env, h *holder, u urgency) {
 	headers := h.headers[:min(len(h.headers), pl.capacity(h))]
 	h.headers = h.headers[len(headers):]
 	n, weight := 0, len(headers)
-	if pl.isDue(e, h) {
+	if h.isDue(e, u) {
 		n, weight = pl.sendable(h, len(headers))
 	}
 	chunk := h.queue[:n]
 	h.queue = h.queue[n:]
-	mayWait := len(headers)+len(pl.handOvers) == 0 && h.flight == nil && mayWaitForDigest(chunk)
+	mayWait := len(headers) == 0 && !u.handingOver && h.flight == nil && mayWaitForDigest(chunk)
 	branches := pl.sendChunk(e, h.peer, chunk, headers)
 	clear(chunk)
 	if len(h.queue) == 0 {
@@ -197,7 +197,7 @@ func (pl *Placer) sendChunk(e env.Env, to idspace.ID, chunk []*pendingSend, head
 		if x.neverSent && x.removeAt != 0 && x.CurrentBranch() == b {
 			pl.Store.RemovePlacement(x.Placement)
 		}
-		if x.CurrentBranch() != b || pl.secondsUntil(e, x.Expires()) == 0 {
+		if x.CurrentBranch() != b || secondsUntil(e, x.Expires()) == 0 {
 			pl.resolveSend(e, x, lost)
 			continue
 		}
@@ -222,7 +222,7 @@ func compareBranches(a, b *pointers.Branch) int {
 	return int(a.Copy) - int(b.Copy)
 }
 
-func (pl *Placer) secondsUntil(e env.Env, until mono.Time) uint32 {
+func secondsUntil(e env.Env, until mono.Time) uint32 {
 	return uint32(max(until.Sub(e.Now())/time.Second, 0))
 }
 

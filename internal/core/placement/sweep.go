@@ -46,7 +46,7 @@ var unknownState = tableState{version: math.MaxUint64}
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
 		pl.markDead(e, dead)
-		pl.runs.plans.state = unknownState // A near node need not be in the tables.
+		pl.invalidatePlans() // A near node need not be in the tables.
 	}
 	for _, added := range m.Added {
 		if sv := pl.Store.Server(wire.ServerRefTo(added)); sv != nil && sv.ID == added {
@@ -56,11 +56,7 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 			pl.refreshAll(e, h)
 		}
 	}
-	for _, h := range slices.Clone(pl.handOvers) {
-		if slices.Contains(m.Removed, h.to) {
-			pl.endHandOver(e, h)
-		}
-	}
+	pl.abandonHandOvers(e, m.Removed)
 	pl.sweepIfChanged(e)
 	pl.flush(e)
 }
@@ -68,6 +64,14 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 // OnActivated is called when this node becomes a member of the overlay. It starts a sweep that
 // recomputes where every stored pointer belongs.
 func (pl *Placer) OnActivated(e env.Env) {
+	pl.resume(e)
+}
+
+// freeze keeps sweeps from starting and the plans for runs from changing.
+func (pl *Placer) freeze() { pl.frozen = true }
+
+// resume undoes freeze, and recomputes where every pointer and run belongs.
+func (pl *Placer) resume(e env.Env) {
 	pl.frozen = false
 	pl.runs.plans = rangePlans{}
 	pl.invalidateRuns(e)
@@ -176,6 +180,16 @@ func (pl *Placer) beginSweep(e env.Env) {
 
 // onSweep processes the next chunk of the sweep and of each hand-over.
 func (pl *Placer) onSweep(e env.Env) {
+	sweeping := pl.sweepChunk(e)
+	handingOver := pl.continueHandOvers(e)
+	if sweeping || handingOver {
+		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
+	}
+	pl.endHandOvers(e)
+}
+
+// sweepChunk processes the next chunk of the sweep.
+func (pl *Placer) sweepChunk(e env.Env) (more bool) {
 	for budget := sweepChunkSize; budget > 0 && !pl.sweep.cursor.Done(); budget-- {
 		switch p := pl.Store.Next(&pl.sweep.cursor); {
 		case p == nil:
@@ -188,13 +202,7 @@ func (pl *Placer) onSweep(e env.Env) {
 			pl.beginSweep(e)
 		}
 	}
-	for _, h := range pl.handOvers {
-		pl.handOverChunk(e, h)
-	}
-	if !pl.sweep.cursor.Done() || slices.ContainsFunc(pl.handOvers, func(h *handOver) bool { return !h.cursor.Done() }) {
-		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
-	}
-	pl.endHandOvers(e)
+	return !pl.sweep.cursor.Done()
 }
 
 // placeAgain recomputes the destinations of p on each path on which this node received it.
@@ -212,7 +220,7 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 		// responsible for the pointer.
 		return
 	}
-	old := pl.isOldTombstone(e, p)
+	old := isOldTombstone(e, p)
 	var buf [8]pointers.Placement
 	for _, l := range slices.AppendSeq(buf[:0], p.Placements()) {
 		b := l.CurrentBranch()
@@ -228,7 +236,7 @@ func (pl *Placer) placeAgain(e env.Env, p *pointers.Pointer) {
 // An old tombstone is kept to block replays of the withdrawn record, but is not sent to nodes that
 // join later. Such a node forwards a replayed record to its successors, which still hold the
 // tombstone (docs/adr/0033-tombstone-handover.md).
-func (pl *Placer) isOldTombstone(e env.Env, p *pointers.Pointer) bool {
+func isOldTombstone(e env.Env, p *pointers.Pointer) bool {
 	return p.State == pointers.Withdrawn && p.Header().Age(e.Now()) > lease.PointerLife(p.Server.SlowRate())+lease.Life
 }
 

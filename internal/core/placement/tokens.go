@@ -30,7 +30,10 @@ type ownLease struct {
 
 // Pulse returns the message that proves that this node is alive: its newest lease token, together
 // with its network coordinates and relay neighbors. The first call starts the lease.
-func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
+func (pl *Placer) Pulse(now mono.Time) *wire.Pulse { return pl.pulse(now) }
+
+// pulse returns this node's newest lease token in wire form. The first call starts the lease.
+func (pl *Placer) pulse(now mono.Time) *wire.Pulse {
 	if pl.cfg.Lease == nil {
 		return &wire.Pulse{Token: make([]byte, lease.Size)}
 	}
@@ -56,10 +59,17 @@ func (pl *Placer) Pulse(now mono.Time) *wire.Pulse {
 // Date stamps rec with this node's lease ID and current token index, from which holders derive the
 // record's age. Call it before signing rec.
 func (pl *Placer) Date(now mono.Time, rec *wire.BatchRecord) {
+	pl.date(now, rec)
+}
+
+func (pl *Placer) date(now mono.Time, rec *wire.BatchRecord) {
 	if pl.cfg.Lease != nil {
-		rec.Token, rec.Lease = pl.Pulse(now).Index, leaseID(pl.cfg.Lease.Anchor())
+		rec.Token, rec.Lease = pl.pulse(now).Index, leaseID(pl.cfg.Lease.Anchor())
 	}
 }
+
+// restartLease replaces this node's lease with one that has not started.
+func (pl *Placer) restartLease(chain *lease.Chain) { pl.cfg.Lease, pl.own.start = chain, 0 }
 
 // leaseID returns the short ID of a lease: the first four bytes of the anchor of its hash chain.
 func leaseID(anchor lease.Token) uint32 { return binary.BigEndian.Uint32(anchor[:]) }
@@ -89,7 +99,7 @@ func (pl *Placer) relays(now mono.Time) []byte {
 // pulseOf returns the newest lease token of sv that this node knows, in wire form.
 func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 	if sv.ID == pl.cfg.Self {
-		return pl.Pulse(e.Now())
+		return pl.pulse(e.Now())
 	}
 	index, token, _ := sv.Lease.Newest()
 	return &wire.Pulse{
@@ -102,7 +112,7 @@ func (pl *Placer) pulseOf(e env.Env, sv *pointers.Server) *wire.Pulse {
 // estimate, based on the lowest age that any neighbor has reported.
 func (pl *Placer) tokenAge(e env.Env, sv *pointers.Server) time.Duration {
 	if sv.ID == pl.cfg.Self {
-		return time.Duration(pl.Pulse(e.Now()).AgeMs) * time.Millisecond
+		return time.Duration(pl.pulse(e.Now()).AgeMs) * time.Millisecond
 	}
 	return e.Now().Sub(sv.TokenIssuedAt)
 }
@@ -123,7 +133,7 @@ func (pl *Placer) ownServer(e env.Env) *pointers.Server {
 		panic(fmt.Sprintf("placement: invalid own node record: %v", err))
 	}
 	sv := pl.Store.UpdateServer(pl.cfg.Self, pl.cfg.Record, node)
-	pl.acceptToken(e, sv, pl.Pulse(e.Now()), lease.Length)
+	pl.acceptToken(e, sv, pl.pulse(e.Now()), lease.Length)
 	return sv
 }
 
@@ -157,7 +167,7 @@ func (pl *Placer) chooseRate(e env.Env) {
 }
 
 func (pl *Placer) armToken(e env.Env) {
-	pulse, after := pl.Pulse(e.Now()), uint32(1)
+	pulse, after := pl.pulse(e.Now()), uint32(1)
 	if pl.own.slowRate {
 		after = lease.SlowRatePeriods
 	}
