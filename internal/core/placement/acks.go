@@ -4,11 +4,13 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // The publisher of a batch needs to know when the roots have stored the batch. A batch travels hop
@@ -17,6 +19,29 @@ import (
 // node acknowledges once all its next hops have. Each hop's timeout is shorter than the previous
 // hop's. Pointers that are unacknowledged at the timeout are reported to the previous hop as
 // missing.
+
+// acks tracks the end-to-end acknowledgements that this node owes and expects.
+//
+// Invariant: an owed acknowledgement is sent once, when all its pointers have an outcome.
+type acks struct {
+	self     idspace.ID
+	space    idspace.Space
+	tables   *surrogate.Tables
+	links    *links.Table
+	isolated func() bool // may be nil
+	timers   *timers
+	holders  *holders
+	outbox   *outbox
+
+	publisher Publisher // may be nil
+	owed      map[ackKey]*owedAck
+	expected  []*expectedAck
+	// deferred are pointers that this node cannot acknowledge yet: it appears to be their root only
+	// because it is isolated.
+	deferred   []ackItem
+	copyWaits  []*copyWait
+	copyWaitOf map[*pointers.Pointer]*copyWait // index into copyWaits
+}
 
 // owedAck is an acknowledgement that this node owes to a neighbor or to the local publisher.
 type owedAck struct {
@@ -61,78 +86,78 @@ type expectedAck struct {
 // covers reports whether the pointer sent as x is still waiting for the acknowledgement a.
 func (a *expectedAck) covers(x *pendingSend) bool { return x.ack != nil && x.ackID == a.id }
 
-// beginAck records that this node owes an acknowledgement for a deposit. It returns nil for a
-// duplicate request, because only the first is answered. The caller must call releaseAck after
+// begin records that this node owes an acknowledgement for a deposit. It returns nil for a
+// duplicate request, because only the first is answered. The caller must call release after
 // processing all pointers of the deposit.
-func (pl *Placer) beginAck(to idspace.ID, id uint64, until mono.Time) *owedAck {
+func (ak *acks) begin(to idspace.ID, id uint64, until mono.Time) *owedAck {
 	key := ackKey{to, id}
-	if pl.owed[key] != nil {
+	if ak.owed[key] != nil {
 		return nil
 	}
-	pl.owed[key] = &owedAck{ackKey: key, outstanding: 1, deadline: until}
-	return pl.owed[key]
+	ak.owed[key] = &owedAck{ackKey: key, outstanding: 1, deadline: until}
+	return ak.owed[key]
 }
 
-// releaseAck decrements the number of unresolved pointers of ack, and sends the acknowledgement
+// release decrements the number of unresolved pointers of ack, and sends the acknowledgement
 // when it reaches zero.
-func (pl *Placer) releaseAck(e env.Env, ack *owedAck) {
+func (ak *acks) release(e env.Env, ack *owedAck) {
 	ack.outstanding--
 	if ack.outstanding > 0 {
 		return
 	}
-	delete(pl.owed, ack.ackKey)
+	delete(ak.owed, ack.ackKey)
 	if ack.done != nil {
 		ack.done()
-	} else if ack.to != pl.cfg.Self {
+	} else if ack.to != ak.self {
 		e.Send(ack.to, &wire.Placed{Ask: ack.id, Missing: ack.missing, Refused: ack.refused})
 	}
 }
 
 // await makes the acknowledgement a.ack wait until it is known whether the stored pointer a.p has
 // reached its root.
-func (pl *Placer) await(e env.Env, a ackItem) {
+func (ak *acks) await(e env.Env, a ackItem) {
 	a.ack.outstanding++
-	pl.awaitNextHop(e, a)
+	ak.awaitNextHop(e, a)
 }
 
 // awaitNextHop queues the pointer for its next hop, whose acknowledgement will tell whether the
 // pointer reached its root. If there is no next hop, this node decides the outcome itself.
-func (pl *Placer) awaitNextHop(e env.Env, a ackItem) {
-	if next, ok := pl.nextHopPlacement(a.path); ok {
-		pl.resolveSend(e, pl.pendingAt(next), lost) // the new request supersedes any earlier one
-		x := pl.ensurePending(next)
+func (ak *acks) awaitNextHop(e env.Env, a ackItem) {
+	if next, ok := ak.outbox.nextHopPlacement(a.path); ok {
+		ak.resolveSend(e, ak.outbox.pendingAt(next), lost) // the new request supersedes any earlier one
+		x := ak.outbox.ensurePending(next)
 		x.ack, x.ackID = a.ack, 0
-		pl.enqueue(next)
+		ak.outbox.enqueue(next)
 		return
 	}
-	hop := pl.Tables.Course(a.key(pl.cfg.Space))
+	hop := ak.tables.Course(a.key(ak.space))
 	switch {
-	case hop.Wait || hop.To != pl.cfg.Self:
-		pl.resolveOutcome(e, a, lost)
-	case pl.Isolated == nil || !pl.Isolated():
-		pl.resolveOutcome(e, a, arrived)
+	case hop.Wait || hop.To != ak.self:
+		ak.resolveOutcome(e, a, lost)
+	case ak.isolated == nil || !ak.isolated():
+		ak.resolveOutcome(e, a, arrived)
 	case e.Now() < a.ack.deadline:
 		// This node is isolated, so it is probably not the real root. Check again later.
-		pl.deferredAcks = append(pl.deferredAcks, a)
-		pl.arm(e, timerAcks, e.Now().Add(confirmTimeout))
+		ak.deferred = append(ak.deferred, a)
+		ak.timers.arm(e, timerAcks, e.Now().Add(confirmTimeout))
 	default:
-		pl.resolveOutcome(e, a, lost)
+		ak.resolveOutcome(e, a, lost)
 	}
 }
 
-// redirectAck makes the acknowledgement that waits for x, if any, wait for the current next hop.
-func (pl *Placer) redirectAck(e env.Env, x *pendingSend) {
+// redirect makes the acknowledgement that waits for x, if any, wait for the current next hop.
+func (ak *acks) redirect(e env.Env, x *pendingSend) {
 	if ack := x.ack; ack != nil {
 		x.ack, x.ackID = nil, 0
-		pl.awaitNextHop(e, ackItem{ack, pathOf(x.Placement)})
+		ak.awaitNextHop(e, ackItem{ack, pathOf(x.Placement)})
 	}
 }
 
 // ackWithoutPointer records in ack the outcome of the deposit d, which this node did not store.
-func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit, result outcome) {
+func (ak *acks) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit, result outcome) {
 	switch {
-	case ack.to == pl.cfg.Self:
-		pl.publisher.OnPlaced(e, ack.id, d.Key().GUID, result == arrived)
+	case ack.to == ak.self:
+		ak.publisher.OnPlaced(e, ack.id, d.Key().GUID, result == arrived)
 	case result == refused:
 		ack.refused = wire.AppendPrint(ack.refused, d.Fingerprint())
 	}
@@ -141,71 +166,71 @@ func (pl *Placer) ackWithoutPointer(e env.Env, ack *owedAck, d pointers.Deposit,
 // resolveOutcome records in a.ack whether a stored pointer has reached its root. A withdrawal
 // counts as arrived only after the holders of off-path copies have confirmed it too, so the outcome
 // may be recorded later.
-func (pl *Placer) resolveOutcome(e env.Env, a ackItem, result outcome) {
+func (ak *acks) resolveOutcome(e env.Env, a ackItem, result outcome) {
 	if result == arrived && a.p.State == pointers.Withdrawn {
-		if w := pl.waitForCopies(e, a.p); w != nil {
+		if w := ak.waitForCopies(e, a.p); w != nil {
 			w.acks = append(w.acks, a)
 			return
 		}
 	}
-	pl.addToAck(e, a, result)
+	ak.addToAck(e, a, result)
 }
 
 // addToAck records the final outcome of a pointer in the acknowledgement that covers it.
-func (pl *Placer) addToAck(e env.Env, a ackItem, result outcome) {
+func (ak *acks) addToAck(e env.Env, a ackItem, result outcome) {
 	if result == refused && a.p.State == pointers.Withdrawn {
 		// A node refuses a tombstone only if it has no pointer to withdraw, which counts as success.
 		result = arrived
 	}
 	switch ack := a.ack; {
-	case ack.to == pl.cfg.Self:
-		pl.publisher.OnPlaced(e, ack.id, a.p.GUID(), result == arrived)
+	case ack.to == ak.self:
+		ak.publisher.OnPlaced(e, ack.id, a.p.GUID(), result == arrived)
 	case result == lost:
 		ack.missing = wire.AppendPrint(ack.missing, a.p.FingerprintForSalt(a.salt, a.roots))
 	case result == refused:
 		ack.refused = wire.AppendPrint(ack.refused, a.p.FingerprintForSalt(a.salt, a.roots))
 	}
-	pl.releaseAck(e, a.ack)
+	ak.release(e, a.ack)
 }
 
 // resolveSend records the outcome of a forwarded pointer in the acknowledgement that waits for it.
 // If x is nil or no acknowledgement is waiting, resolveSend does nothing.
-func (pl *Placer) resolveSend(e env.Env, x *pendingSend, result outcome) {
+func (ak *acks) resolveSend(e env.Env, x *pendingSend, result outcome) {
 	if x == nil || x.ack == nil {
 		return
 	}
 	ack := x.ack
 	x.ack, x.ackID = nil, 0
-	pl.releaseIfIdle(x)
-	pl.resolveOutcome(e, ackItem{ack, pathOf(x.Placement)}, result)
+	ak.outbox.releaseIfIdle(x)
+	ak.resolveOutcome(e, ackItem{ack, pathOf(x.Placement)}, result)
 }
 
 // onMissing handles a pointer that the next hop reported as missing or did not acknowledge in time.
 // This node's own pointers are retried until the publisher's deadline; all others count as lost.
-func (pl *Placer) onMissing(e env.Env, x *pendingSend) {
-	if x.ack.to == pl.cfg.Self && x.CurrentBranch() != nil && x.removeAt == 0 && e.Now() < x.ack.deadline {
+func (ak *acks) onMissing(e env.Env, x *pendingSend) {
+	if x.ack.to == ak.self && x.CurrentBranch() != nil && x.removeAt == 0 && e.Now() < x.ack.deadline {
 		x.ackID = 0
-		pl.enqueueLater(e, x.Placement)
+		ak.outbox.enqueueLater(e, x.Placement)
 		return
 	}
-	pl.resolveSend(e, x, lost)
+	ak.resolveSend(e, x, lost)
 }
 
 // requestAck makes the deposit m request an acknowledgement if this node owes one for any pointer
 // in m. A pointer counts as lost if the previous hop's timeout leaves too little time to wait for
 // the next hop.
-func (pl *Placer) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
+func (ak *acks) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
 	a := &expectedAck{peer: to}
 	wait := ackTimeout
 	for _, x := range sends {
 		if x.ack == nil {
 			continue
 		}
-		if x.ack.to != pl.cfg.Self {
+		if x.ack.to != ak.self {
 			// Reserve a quarter of the remaining time for the return path.
 			left := x.ack.deadline.Sub(e.Now()) * 3 / 4
 			if left < minAckTimeout {
-				pl.resolveSend(e, x, lost)
+				ak.resolveSend(e, x, lost)
 				continue
 			}
 			wait = min(wait, left)
@@ -220,8 +245,8 @@ func (pl *Placer) requestAck(e env.Env, to idspace.ID, m *wire.Deposit, sends []
 		x.ackID = a.id
 	}
 	m.Ask, m.PatienceMs = a.id, uint32(wait.Milliseconds())
-	pl.expected = append(pl.expected, a)
-	pl.arm(e, timerAcks, a.deadline)
+	ak.expected = append(ak.expected, a)
+	ak.timers.arm(e, timerAcks, a.deadline)
 }
 
 const (
@@ -232,22 +257,14 @@ const (
 	maxAckTimeout = time.Minute
 )
 
-// OnPlaced handles a Placed message: a next hop's acknowledgement of a deposit, which lists the
-// pointers that did not reach their roots.
-func (pl *Placer) OnPlaced(e env.Env, from idspace.ID, m *wire.Placed) {
-	if pl.onPlaced(e, from, m) {
-		pl.flush(e)
-	}
-}
-
 // onPlaced resolves the pointers that an acknowledgement covers.
-func (pl *Placer) onPlaced(e env.Env, from idspace.ID, m *wire.Placed) (expected bool) {
-	i := slices.IndexFunc(pl.expected, func(a *expectedAck) bool { return a.id == m.Ask && a.peer == from })
+func (ak *acks) onPlaced(e env.Env, from idspace.ID, m *wire.Placed) (expected bool) {
+	i := slices.IndexFunc(ak.expected, func(a *expectedAck) bool { return a.id == m.Ask && a.peer == from })
 	if i < 0 {
 		return false // the request has already timed out
 	}
-	a := pl.expected[i]
-	pl.expected = slices.Delete(pl.expected, i, i+1)
+	a := ak.expected[i]
+	ak.expected = slices.Delete(ak.expected, i, i+1)
 	failed := make(map[uint64]outcome)
 	for _, fingerprint := range wire.Prints(m.Missing) {
 		failed[fingerprint] = lost
@@ -264,36 +281,36 @@ func (pl *Placer) onPlaced(e env.Env, from idspace.ID, m *wire.Placed) (expected
 			result = failed[x.Fingerprint()]
 		}
 		if result == lost {
-			pl.onMissing(e, x)
+			ak.onMissing(e, x)
 		} else {
-			pl.resolveSend(e, x, result)
+			ak.resolveSend(e, x, result)
 		}
 	}
 	return true
 }
 
-// onAckTimeouts times out the acknowledgements that next hops have not sent in time. It also
+// onTimer times out the acknowledgements that next hops have not sent in time. It also
 // retries the pointers whose outcome was deferred because this node was isolated.
-func (pl *Placer) onAckTimeouts(e env.Env) {
-	deferred := pl.deferredAcks
-	pl.deferredAcks = nil
+func (ak *acks) onTimer(e env.Env) {
+	deferred := ak.deferred
+	ak.deferred = nil
 	for _, a := range deferred {
-		pl.awaitNextHop(e, a)
+		ak.awaitNextHop(e, a)
 	}
 	next := forever
-	pl.expected = slices.DeleteFunc(pl.expected, func(a *expectedAck) bool {
+	ak.expected = slices.DeleteFunc(ak.expected, func(a *expectedAck) bool {
 		if a.deadline > e.Now() {
 			next = min(next, a.deadline)
 			return false
 		}
 		for _, x := range a.sends {
 			if a.covers(x) {
-				pl.onMissing(e, x)
+				ak.onMissing(e, x)
 			}
 		}
 		return true
 	})
 	if next < forever {
-		pl.arm(e, timerAcks, next)
+		ak.timers.arm(e, timerAcks, next)
 	}
 }

@@ -28,31 +28,21 @@ type chunkedTask func(e env.Env) (more bool)
 
 // runChunked runs the first chunk of the work that a neighbor's message causes; Continue runs the
 // rest. If earlier work for that neighbor is unfinished, the whole task is queued behind that work.
-func (pl *Placer) runChunked(e env.Env, from idspace.ID, task chunkedTask) {
-	if len(pl.unfinished[from]) > 0 || task(e) {
-		pl.unfinished[from] = append(pl.unfinished[from], task)
+func (ds *deposits) runChunked(e env.Env, from idspace.ID, task chunkedTask) {
+	if len(ds.unfinished[from]) > 0 || task(e) {
+		ds.unfinished[from] = append(ds.unfinished[from], task)
 	}
-}
-
-// Unfinished reports whether work remains for the last message from a neighbor.
-func (pl *Placer) Unfinished(from idspace.ID) bool { return len(pl.unfinished[from]) > 0 }
-
-// Continue runs the next chunk of work for the last message from a neighbor. Unfinished must be
-// true for that neighbor.
-func (pl *Placer) Continue(e env.Env, from idspace.ID) {
-	pl.continueTask(e, from)
-	pl.flush(e)
 }
 
 // continueTask runs the next chunk of the oldest task for a neighbor.
-func (pl *Placer) continueTask(e env.Env, from idspace.ID) {
-	left := pl.unfinished[from]
+func (ds *deposits) continueTask(e env.Env, from idspace.ID) {
+	left := ds.unfinished[from]
 	if !left[0](e) {
 		left = left[1:]
 	}
-	pl.unfinished[from] = left
+	ds.unfinished[from] = left
 	if len(left) == 0 {
-		delete(pl.unfinished, from)
+		delete(ds.unfinished, from)
 	}
 }
 
@@ -70,30 +60,30 @@ type incomingDeposit struct {
 
 // storeChunk stores the next chunk of a deposit's pointers. They are not forwarded until the whole
 // deposit is stored, so that they share messages.
-func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
-	if current := pl.Store.Server(wire.ServerRefTo(a.Server.ID)); current != nil && current != a.Server {
+func (ds *deposits) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
+	if current := ds.store.Server(wire.ServerRefTo(a.Server.ID)); current != nil && current != a.Server {
 		// The store deleted and recreated its entry for the server since the last chunk, so a.Server is
 		// stale. Discard the rest of the deposit; the next digest comparison recovers it.
 		a.singles, a.parts, a.slices = nil, nil, nil
 	}
-	pl.beginCoalescing()
-	defer pl.endCoalescing()
+	ds.outbox.beginCoalescing()
+	defer ds.outbox.endCoalescing()
 	for left := chunkSize; left > 0; {
 		switch {
 		case len(a.singles) > 0:
-			pl.acceptSingle(e, a.Deposit, a.singles[0], a.ack, a.newer)
+			ds.acceptSingle(e, a.Deposit, a.singles[0], a.ack, a.newer)
 			a.singles = a.singles[1:]
 			left--
 		case len(a.slices) > 0:
-			left -= pl.storeFromSlice(e, a, left)
+			left -= ds.storeFromSlice(e, a, left)
 		case len(a.parts) > 0:
 			for _, list := range a.parts[0].Lists {
 				left -= len(list) / proofBytesPerPointer
 			}
-			pl.openPart(e, a, a.parts[0])
+			ds.openPart(e, a, a.parts[0])
 			a.parts = a.parts[1:]
 		default:
-			pl.finishDeposit(e, a)
+			ds.finishDeposit(e, a)
 			return false
 		}
 	}
@@ -103,43 +93,43 @@ func (pl *Placer) storeChunk(e env.Env, a *incomingDeposit) (more bool) {
 // storeFromSlice stores the next objects of a.slices[0] until budget is used up, and returns the
 // amount used. A pointer costs 1 and a withdrawal withdrawalCost. If the slice has no objects left,
 // storeFromSlice advances to the next slice.
-func (pl *Placer) storeFromSlice(e env.Env, a *incomingDeposit, budget int) int {
+func (ds *deposits) storeFromSlice(e env.Env, a *incomingDeposit, budget int) int {
 	d, cost := a.slices[0], 1
 	if d.Record.Withdrawn {
 		cost = withdrawalCost
 	}
 	items := d.Slice.Indexes(a.index, (budget+cost-1)/cost)
 	if len(items) > 0 {
-		pl.acceptSlice(e, d, items, a.ack, a.newer)
+		ds.acceptSlice(e, d, items, a.ack, a.newer)
 		a.index = items[len(items)-1] + 1
 		return len(items) * cost
 	}
-	pl.Store.Compact(d.Slice)
+	ds.store.Compact(d.Slice)
 	a.slices, a.index = a.slices[1:], 0
 	return 0
 }
 
 // openPart verifies the header and proofs of a received part of a batch, and queues its objects in
 // a.slices for storing. A part without objects only renews the stored header.
-func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) {
+func (ds *deposits) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) {
 	d := a.Deposit
-	rec, err := pl.readHeader(part.Header, d.Server)
+	rec, err := ds.servers.readHeader(part.Header, d.Server)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad record", Peer: d.From})
 		return
 	}
 	d.Signed, d.Record, d.Roots = part.Header, rec, rec.Salts()
-	d.LifeLeft, d.Latency = remainingTTL(d, part.LeftS), pl.latencyVia(d.From, part.LatencyUs)
+	d.LifeLeft, d.Latency = remainingTTL(d, part.LeftS), ds.servers.latencyVia(d.From, part.LatencyUs)
 	if len(part.Lists) == 0 {
-		pl.acceptHeader(e, d, a.newer)
+		ds.acceptHeader(e, d, a.newer)
 		return
 	}
-	opened, err := batch.Open(pl.cfg.Space, rec, part.Lists)
+	opened, err := batch.Open(ds.space, rec, part.Lists)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "deposit: bad proof", Peer: d.From})
 		return
 	}
-	pl.acceptHeader(e, d, a.newer)
+	ds.acceptHeader(e, d, a.newer)
 	for salt, run := range opened.Compact() {
 		if run != nil {
 			d.Salt, d.Slice = salt, pointers.NewBatchSlice(part.Header, rec, run)
@@ -151,28 +141,28 @@ func (pl *Placer) openPart(e env.Env, a *incomingDeposit, part *wire.BatchPart) 
 // finishDeposit runs after all pointers of a deposit are stored. It lets the acknowledgement
 // complete, sends the sender any records that were newer locally, and starts forwarding the
 // pointers.
-func (pl *Placer) finishDeposit(e env.Env, a *incomingDeposit) {
+func (ds *deposits) finishDeposit(e env.Env, a *incomingDeposit) {
 	if a.ack != nil {
-		pl.releaseAck(e, a.ack)
+		ds.acks.release(e, a.ack)
 	}
 	if a.Copy != wire.Copy_COPY_NEWER {
-		pl.sendBundle(e, a.From, a.newer)
+		ds.outbox.sendBundle(e, a.From, a.newer)
 	}
-	pl.releaseCoalesced()
+	ds.releaseCoalesced()
 }
 
 // dropBranch removes all pointers from an incoming branch, in chunks.
-func (pl *Placer) dropBranch(e env.Env, b *pointers.Branch) {
-	pl.runChunked(e, b.Peer, func(e env.Env) bool { return pl.dropChunk(e, b) })
+func (ds *deposits) dropBranch(e env.Env, b *pointers.Branch) {
+	ds.runChunked(e, b.Peer, func(e env.Env) bool { return ds.dropChunk(e, b) })
 }
 
 // dropChunk removes up to chunkSize pointers from b, and reports whether any remain.
-func (pl *Placer) dropChunk(e env.Env, b *pointers.Branch) (more bool) {
+func (ds *deposits) dropChunk(e env.Env, b *pointers.Branch) (more bool) {
 	for range chunkSize {
 		if b.Len() == 0 {
 			return false
 		}
-		pl.drop(e, b.Any())
+		ds.mover.drop(e, b.Any())
 	}
 	return b.Len() > 0
 }

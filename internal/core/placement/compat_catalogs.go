@@ -9,6 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -21,6 +22,19 @@ import (
 // (docs/protocol/catalogs.md). This node only receives them, and stores each segment as a run that
 // the server has offered whole. Package internal/service/catalogs verifies an update outside the
 // event loop, and applies it in several steps: BeginUpdate, PutSegment for each segment, EndUpdate.
+
+// catalogs receives the catalogs of servers.
+//
+// Invariant: a server has at most one session, and updates of any other are rejected.
+type catalogs struct {
+	space   idspace.Space
+	network string
+	store   *pointers.Store
+	links   *links.Table
+	servers *servers
+
+	held map[idspace.ID]*heldCatalog // by server
+}
 
 // A CatalogSession identifies a sequence of updates from one server.
 type CatalogSession struct {
@@ -45,39 +59,29 @@ var (
 	ErrCatalogFull    = errors.New("no capacity for the segment")
 )
 
-// AcceptsCatalog reports whether a server is a neighboring member, or was when its session began.
-func (pl *Placer) AcceptsCatalog(server idspace.ID) bool {
-	return pl.acceptsCatalog(server)
+func (cs *catalogs) accepts(server idspace.ID) bool {
+	return cs.links.Linked(server) && !cs.links.IsClient(server) || cs.held[server] != nil
 }
 
-func (pl *Placer) acceptsCatalog(server idspace.ID) bool {
-	return pl.Links.Linked(server) && !pl.Links.IsClient(server) || pl.runs.catalogs[server] != nil
-}
-
-// BeginUpdate starts applying an update. The caller must have verified its node record's signature.
-func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
-	return pl.beginUpdate(e, from, m)
-}
-
-func (pl *Placer) beginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
+func (cs *catalogs) beginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
 	node, err := m.Server.Node()
 	switch {
 	case err != nil:
 		return CatalogSession{}, err
-	case pl.cfg.Space.Truncate(node.ID()) != from || node.Network != pl.cfg.Network:
+	case cs.space.Truncate(node.ID()) != from || node.Network != cs.network:
 		return CatalogSession{}, errors.New("the node record is not the sender's")
 	}
-	maps.DeleteFunc(pl.runs.catalogs, func(_ idspace.ID, c *heldCatalog) bool { return c.expires <= e.Now() })
+	maps.DeleteFunc(cs.held, func(_ idspace.ID, c *heldCatalog) bool { return c.expires <= e.Now() })
 	s := CatalogSession{from, pointers.Sequence{Generation: node.Generation, Counter: m.Session}}
-	if c := pl.runs.catalogs[from]; m.First && (c == nil || s.Number.Above(c.number)) {
-		pl.runs.catalogs[from] = &heldCatalog{number: s.Number, segments: make(map[catalog.ID]*pointers.Source), expires: e.Now().Add(lease.Life)}
+	if c := cs.held[from]; m.First && (c == nil || s.Number.Above(c.number)) {
+		cs.held[from] = &heldCatalog{number: s.Number, segments: make(map[catalog.ID]*pointers.Source), expires: e.Now().Add(lease.Life)}
 	}
-	c, err := pl.catalogOf(e, s)
+	c, err := cs.catalogOf(e, s)
 	if err != nil {
 		return s, err
 	}
 	c.record, c.node = m.Server, node
-	pl.Store.UpdateServer(from, c.record, c.node)
+	cs.store.UpdateServer(from, c.record, c.node)
 	for _, id := range m.Dropped {
 		dropped := c.segments[catalog.ID(id)]
 		delete(c.segments, catalog.ID(id))
@@ -89,53 +93,47 @@ func (pl *Placer) beginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate)
 		}
 	}
 	if len(m.Dropped) > 0 && m.Listed {
-		pl.dropUnlisted(e, from, c.segments) // now, to free capacity
+		cs.dropUnlisted(e, from, c.segments) // now, to free capacity
 	}
 	return s, nil
 }
 
-func (pl *Placer) catalogOf(e env.Env, s CatalogSession) (*heldCatalog, error) {
-	c := pl.runs.catalogs[s.Server]
+func (cs *catalogs) catalogOf(e env.Env, s CatalogSession) (*heldCatalog, error) {
+	c := cs.held[s.Server]
 	if c == nil || c.number != s.Number || c.expires <= e.Now() {
 		return nil, ErrUnknownSession
 	}
 	return c, nil
 }
 
-// PutSegment stores or updates a segment whose header has leftS seconds to live. The caller must
-// have verified the header's signature, and the list if there is one.
-func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
-	return pl.putSegment(e, s, seg, leftS)
-}
-
-func (pl *Placer) putSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
-	c, err := pl.catalogOf(e, s)
+func (cs *catalogs) putSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
+	c, err := cs.catalogOf(e, s)
 	rec, count := seg.Record, int(seg.Record.Objects())
 	switch {
 	case err != nil:
 		return err
-	case rec.Network != pl.cfg.Network || wire.ID(rec.Server) != s.Server:
+	case rec.Network != cs.network || wire.ID(rec.Server) != s.Server:
 		return errors.New("the header is not the sender's")
 	case rec.Withdrawn || rec.Salts() != 1 || count > wire.MaxItems || !seg.Removed.Below(count):
 		return fmt.Errorf("malformed segment of %d objects", count)
-	case len(c.segments) > 2*pl.Store.NumRuns(): // IDs for the same list
+	case len(c.segments) > 2*cs.store.NumRuns(): // IDs for the same list
 		return ErrCatalogFull
 	}
 	u := pointers.SourceUpdate{
 		Offer: pointers.Offer{Keys: keyrange.All, Count: count, Pending: true},
 		Deposit: pointers.Deposit{
-			Server: pl.Store.UpdateServer(s.Server, c.record, c.node), From: s.Server, Copy: wire.Copy_COPY_RUN_SPARE,
-			Signed: seg.Signed, Record: rec, Deadline: c.expires, Latency: pl.latencyVia(s.Server, 0),
+			Server: cs.store.UpdateServer(s.Server, c.record, c.node), From: s.Server, Copy: wire.Copy_COPY_RUN_SPARE,
+			Signed: seg.Signed, Record: rec, Deadline: c.expires, Latency: cs.servers.latencyVia(s.Server, 0),
 			LifeLeft: min(inSeconds(leftS), inSeconds(rec.LifeS), maxRecordTTL),
 		},
 	}
-	if r := pl.Store.FindRun(u.Server, rec); r != nil && seg.Objects == nil {
+	if r := cs.store.FindRun(u.Server, rec); r != nil && seg.Objects == nil {
 		seg.Objects = r.Whole()
 	}
 	if seg.Objects != nil {
-		u.Removed = u.Removed.With(removedHeads(pl.cfg.Space, seg.Objects, seg.Removed, nil, 0, 1))
+		u.Removed = u.Removed.With(removedHeads(cs.space, seg.Objects, seg.Removed, nil, 0, 1))
 	}
-	src := pl.Store.PutSource(u, e.Now())
+	src := cs.store.PutSource(u, e.Now())
 	if src == nil {
 		return ErrCatalogFull
 	}
@@ -143,87 +141,81 @@ func (pl *Placer) putSegment(e env.Env, s CatalogSession, seg pointers.SignedSeg
 	var limit wire.Limit
 	var ok bool
 	if seg.Objects != nil {
-		limit, ok = pl.Store.AddSlice(src.Run, pointers.Slice{List: seg.Objects, Keys: keyrange.All}, s.Server)
+		limit, ok = cs.store.AddSlice(src.Run, pointers.Slice{List: seg.Objects, Keys: keyrange.All}, s.Server)
 	} else {
-		limit, ok = pl.Store.HasSpaceFor(src.Run, s.Server, count)
+		limit, ok = cs.store.HasSpaceFor(src.Run, s.Server, count)
 		err = ErrNoList
 	}
 	if !ok {
-		pl.Store.CountRefusal(limit, count)
+		cs.store.CountRefusal(limit, count)
 		return ErrCatalogFull
 	}
 	return err
 }
 
-// EndUpdate completes an update. Once its session has listed all segments, an update proves that
-// the server is alive and the catalog is current.
-func (pl *Placer) EndUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
-	return pl.endUpdate(e, s, m)
-}
-
-func (pl *Placer) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
-	c, err := pl.catalogOf(e, s)
+func (cs *catalogs) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
+	c, err := cs.catalogOf(e, s)
 	if err != nil || !m.Listed && !m.Withdrawn {
 		return err
 	}
-	pl.Store.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())
+	cs.store.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())
 	if m.Withdrawn {
-		pl.dropCatalog(e, s.Server)
+		cs.drop(e, s.Server)
 		return nil
 	}
 	c.listed, c.expires = true, e.Now().Add(lease.Life)
-	pl.dropUnlisted(e, s.Server, c.segments)
-	if b := pl.catalogBranch(s.Server); b != nil {
-		pl.markAlive(e, b.Server, e.Now())
-		pl.Store.ExtendDeadline(b, c.expires)
+	cs.dropUnlisted(e, s.Server, c.segments)
+	if b := cs.branch(s.Server); b != nil {
+		cs.servers.markAlive(e, b.Server, e.Now())
+		cs.store.ExtendDeadline(b, c.expires)
 	}
 	return nil
 }
 
-func (pl *Placer) catalogBranch(server idspace.ID) *pointers.Branch {
-	if sv := pl.Store.Server(wire.ServerRefTo(server)); sv != nil {
+func (cs *catalogs) branch(server idspace.ID) *pointers.Branch {
+	if sv := cs.store.Server(wire.ServerRefTo(server)); sv != nil {
 		return sv.Branch(server, wire.Copy_COPY_RUN_SPARE, false)
 	}
 	return nil
 }
 
 // dropUnlisted drops the segments of a server other than the given ones.
-func (pl *Placer) dropUnlisted(e env.Env, server idspace.ID, segments map[catalog.ID]*pointers.Source) {
+func (cs *catalogs) dropUnlisted(e env.Env, server idspace.ID, segments map[catalog.ID]*pointers.Source) {
 	listed := make(map[*pointers.Source]bool)
 	for _, src := range segments { // unordered: the result is a set
 		listed[src] = true
 	}
-	if b := pl.catalogBranch(server); b != nil {
+	if b := cs.branch(server); b != nil {
 		for _, src := range b.Sources() {
 			if !listed[src] {
-				pl.Store.DropSource(src, e.Now())
+				cs.store.DropSource(src, e.Now())
 			}
 		}
 	}
 }
 
-// dropCatalog ends the catalog of a server, if it has one.
-func (pl *Placer) dropCatalog(e env.Env, server idspace.ID) {
-	if pl.runs.catalogs[server] != nil {
-		delete(pl.runs.catalogs, server)
-		pl.dropUnlisted(e, server, nil)
+// drop ends the catalog of a server, if it has one.
+func (cs *catalogs) drop(e env.Env, server idspace.ID) {
+	if cs.held[server] != nil {
+		delete(cs.held, server)
+		cs.dropUnlisted(e, server, nil)
 	}
 }
 
-// listedCatalogs returns the live servers that have listed a catalog here, in no particular order.
-func (pl *Placer) listedCatalogs() (servers []wire.ServerRef) {
-	for server, c := range pl.runs.catalogs { // unordered: documented above
-		if b := pl.catalogBranch(server); c.listed && b != nil && b.Server.Alive() {
+// listed returns the live servers that have listed a catalog here, in no particular order.
+func (cs *catalogs) listed() (servers []wire.ServerRef) {
+	for server, c := range cs.held { // unordered: documented above
+		if b := cs.branch(server); c.listed && b != nil && b.Server.Alive() {
 			servers = append(servers, wire.ServerRefTo(server))
 		}
 	}
 	return servers
 }
 
-// expectedCatalogs returns packed references to the servers that will send a catalog to a joining
+// expected returns packed references to the servers that will send a catalog to a joining
 // node.
-func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte) {
-	refs := append(pl.Store.AwaitedCatalogs(e.Now()), pl.listedCatalogs()...)
+func (cs *catalogs) expected(e env.Env, joining idspace.ID) (packed []byte) {
+	refs := append(cs.store.AwaitedCatalogs(e.Now()), cs.listed()...)
 	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
 	refs = slices.Compact(refs)
 	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
@@ -234,11 +226,33 @@ func (pl *Placer) expectedCatalogs(e env.Env, joining idspace.ID) (packed []byte
 	return packed
 }
 
-// awaitCatalogs records the catalogs that a neighbor announces, unless they have arrived already.
-func (pl *Placer) awaitCatalogs(e env.Env, packed []byte) {
+// await records the catalogs that a neighbor announces, unless they have arrived already.
+func (cs *catalogs) await(e env.Env, packed []byte) {
 	for _, ref := range wire.ServerRefs(packed) {
-		if !slices.Contains(pl.listedCatalogs(), ref) {
-			pl.Store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
+		if !slices.Contains(cs.listed(), ref) {
+			cs.store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
 		}
 	}
+}
+
+// AcceptsCatalog reports whether a server is a neighboring member, or was when its session began.
+func (pl *Placer) AcceptsCatalog(server idspace.ID) bool {
+	return pl.catalogs.accepts(server)
+}
+
+// BeginUpdate starts applying an update. The caller must have verified its node record's signature.
+func (pl *Placer) BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
+	return pl.catalogs.beginUpdate(e, from, m)
+}
+
+// PutSegment stores or updates a segment whose header has leftS seconds to live. The caller must
+// have verified the header's signature, and the list if there is one.
+func (pl *Placer) PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error {
+	return pl.catalogs.putSegment(e, s, seg, leftS)
+}
+
+// EndUpdate completes an update. Once its session has listed all segments, an update proves that
+// the server is alive and the catalog is current.
+func (pl *Placer) EndUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
+	return pl.catalogs.endUpdate(e, s, m)
 }

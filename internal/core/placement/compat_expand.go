@@ -19,6 +19,23 @@ import (
 // objects of that neighbor's ranges with itself, under the run's header. From there they are sent,
 // acknowledged, compared and moved like other pointers, but only to such neighbors.
 
+// expander turns ranges of runs into pointers.
+//
+// Invariant: an expansion has at most one chunk in flight, and all together at most maxExpanding.
+type expander struct {
+	self       idspace.ID
+	store      *pointers.Store
+	timers     *timers
+	holders    *holders
+	states     *runStates
+	drop       func(env.Env, pointers.Placement)
+	sendHeader func(h *pointers.Header, except idspace.ID)
+	deposit    func(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle)
+	releaseAck func(env.Env, *owedAck)
+
+	inFlight int // chunks that await their acknowledgements
+}
+
 // An expansion is the part of a salt's input that goes to those neighbors.
 type expansion struct {
 	extent
@@ -91,7 +108,7 @@ func (s *saltState) planExpansion(now mono.Time, plan rangePlan, moves bool) {
 }
 
 // expand brings the pointers of a salt's expansion in line with its extent, one chunk at a time.
-func (pl *Placer) expand(e env.Env, st *runState, salt int) {
+func (ex *expander) expand(e env.Env, st *runState, salt int) {
 	s := &st.salts[salt]
 	x := s.expansion
 	if x == nil {
@@ -101,48 +118,48 @@ func (pl *Placer) expand(e env.Env, st *runState, salt int) {
 	wanted := pointers.Offer{Keys: keys, Removed: s.removed}
 	if x.stale {
 		x.stale = false
-		pl.dropExpanded(e, x, wanted)
+		ex.dropExpanded(e, x, wanted)
 		if x.current == keyrange.None {
 			s.expansion = nil
 			return
 		}
-		pl.prepareExpansion(e, st, salt, keys)
+		ex.prepareExpansion(e, st, salt, keys)
 		x.progress.Missing, x.progress.Settling = x.current, s.header.Withdraws()
 	}
 	switch {
 	case x.inFlight || x.progress.Missing == keyrange.None:
-	case pl.runs.expanding >= maxExpanding:
+	case ex.inFlight >= maxExpanding:
 		st.wakeBy(e.Now().Add(expandDelay))
 	default:
-		pl.expandChunk(e, st, x, wanted)
+		ex.expandChunk(e, st, x, wanted)
 	}
 }
 
 // dropExpanded deletes the pointers of an expansion that are no longer wanted.
-func (pl *Placer) dropExpanded(e env.Env, x *expansion, wanted pointers.Offer) {
+func (ex *expander) dropExpanded(e env.Env, x *expansion, wanted pointers.Offer) {
 	d := x.deposit
 	for i, state := range x.states {
 		if state == unexpanded || wanted.Includes(x.heads[i]) {
 			continue
 		}
 		x.states[i], d.Index = unexpanded, int32(i)
-		pl.charge(withdrawalCost)
-		p := pl.Store.Find(d.Key(), d.Server.ID)
+		ex.states.charge(withdrawalCost)
+		p := ex.store.Find(d.Key(), d.Server.ID)
 		if p == nil || !p.Header().Expanded || p.Sequence().Above(pointers.SequenceOf(d.Record)) {
 			continue
 		}
 		for _, l := range p.PlacementList() {
 			if b := l.Branch(); b.Out {
-				pl.refreshSoon(e, pl.holder(b.Peer))
-			} else if b.Peer == pl.cfg.Self && l.Salt == d.Salt {
-				pl.drop(e, l)
+				ex.holders.refreshSoon(e, ex.holders.ensure(b.Peer))
+			} else if b.Peer == ex.self && l.Salt == d.Salt {
+				ex.drop(e, l)
 			}
 		}
 	}
 }
 
 // prepareExpansion makes the header and the slice of an expansion current.
-func (pl *Placer) prepareExpansion(e env.Env, st *runState, salt int, keys keyrange.Range) {
+func (ex *expander) prepareExpansion(e env.Env, st *runState, salt int, keys keyrange.Range) {
 	s := &st.salts[salt]
 	x := s.expansion
 	rec, err := s.header.Signed.Batch()
@@ -150,20 +167,20 @@ func (pl *Placer) prepareExpansion(e env.Env, st *runState, salt int, keys keyra
 		panic(fmt.Sprintf("placement: invalid stored header: %v", err))
 	}
 	if h := st.Server.Header(rec); h != nil && s.header.Version.Above(h.Version) {
-		pl.Store.RenewHeader(h, s.header.Signed, rec, s.header.Expires())
-		pl.sendHeader(h, pl.cfg.Self)
+		ex.store.RenewHeader(h, s.header.Signed, rec, s.header.Expires())
+		ex.sendHeader(h, ex.self)
 	}
 	d := &x.deposit
 	renewed := d.Record != nil && pointers.SequenceOf(d.Record) == s.header.Sequence
 	*d = pointers.Deposit{
-		Signed: s.header.Signed, Record: rec, Slice: d.Slice, Server: st.Server, From: pl.cfg.Self,
+		Signed: s.header.Signed, Record: rec, Slice: d.Slice, Server: st.Server, From: ex.self,
 		Salt: salt, Roots: rec.Salts(), Latency: s.latency, Expanded: true,
 	}
 	if renewed && x.listed.Covers(keys) || keys == keyrange.None {
 		return
 	}
 	if more := keys.Minus(x.listed); more != keyrange.None {
-		list := pl.listOf(st.Run, salt)
+		list := ex.states.listOf(st.Run, salt)
 		if list == nil {
 			return
 		}
@@ -178,7 +195,7 @@ func (pl *Placer) prepareExpansion(e env.Env, st *runState, salt int, keys keyra
 	}
 	d.Slice = pointers.NewBatchSlice(d.Signed, rec, x.list)
 	x.reindex(renewed)
-	pl.charge(x.list.Len())
+	ex.states.charge(x.list.Len())
 }
 
 // reindex carries the states over to a new slice. Under a new sequence, all pointers are due again.
@@ -200,7 +217,7 @@ func (x *expansion) reindex(sameSequence bool) {
 
 // expandChunk deposits the next pointers that are due. At the end of a pass over the slice, it sets
 // the progress, and schedules another pass if any have failed.
-func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted pointers.Offer) {
+func (ex *expander) expandChunk(e env.Env, st *runState, x *expansion, wanted pointers.Offer) {
 	if x.list == nil || !st.due(e, x.retryAt) {
 		return
 	}
@@ -217,7 +234,7 @@ func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted poin
 	}
 	if len(chunk) > 0 {
 		x.next = chunk[len(chunk)-1] + 1
-		pl.depositExpanded(e, st, x, chunk)
+		ex.depositExpanded(e, st, x, chunk)
 		st.wakeBy(e.Now())
 		return
 	}
@@ -226,7 +243,7 @@ func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted poin
 		x.retries = 0
 		return
 	}
-	pl.arm(e, timerPlans, e.Now()) // New pointers follow the tables, which may be ahead of the plan.
+	ex.timers.arm(e, timerPlans, e.Now()) // New pointers follow the tables, which may be ahead of the plan.
 	x.progress.Missing = x.current
 	if worst == refusedAgain {
 		objects := 0
@@ -235,7 +252,7 @@ func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted poin
 				objects++
 			}
 		}
-		x.progress.Refused, x.progress.Refusal = x.current, pointers.Refusal{By: cmp.Or(x.nextHop, pl.cfg.Self), Objects: objects}
+		x.progress.Refused, x.progress.Refusal = x.current, pointers.Refusal{By: cmp.Or(x.nextHop, ex.self), Objects: objects}
 	}
 	x.retryAt = e.Now().Add(coalesceDelay << min(x.retries, maxPollDoublings+2))
 	x.retries++
@@ -243,7 +260,7 @@ func (pl *Placer) expandChunk(e env.Env, st *runState, x *expansion, wanted poin
 }
 
 // depositExpanded deposits the objects at the given indexes, and records their outcomes.
-func (pl *Placer) depositExpanded(e env.Env, st *runState, x *expansion, chunk []int32) {
+func (ex *expander) depositExpanded(e env.Env, st *runState, x *expansion, chunk []int32) {
 	d := x.deposit
 	d.LifeLeft = st.salts[d.Salt].header.Expires().Sub(e.Now())
 	for _, src := range st.Sources {
@@ -251,7 +268,7 @@ func (pl *Placer) depositExpanded(e env.Env, st *runState, x *expansion, chunk [
 	}
 	var onPath, offPath []int32
 	for _, d.Index = range chunk {
-		switch p := pl.Store.Find(d.Key(), d.Server.ID); {
+		switch p := ex.store.Find(d.Key(), d.Server.ID); {
 		case p != nil && p.Sequence().Above(pointers.SequenceOf(d.Record)):
 			x.states[d.Index] = expanded
 		case x.path.Has(x.heads[d.Index]):
@@ -263,18 +280,18 @@ func (pl *Placer) depositExpanded(e env.Env, st *runState, x *expansion, chunk [
 	ack := &owedAck{outstanding: 1, deadline: e.Now().Add(maxAckTimeout)}
 	ack.done = func() {
 		x.inFlight = false
-		pl.runs.expanding--
+		ex.inFlight--
 		if x.deposit.Slice == d.Slice {
 			x.record(onPath, ack)
 		}
-		pl.wake(st)
+		ex.states.wake(st)
 	}
 	x.inFlight = true
-	pl.runs.expanding++
-	pl.charge(withdrawalCost * len(chunk))
-	pl.acceptSlice(e, d, onPath, ack, new(bundle))
-	pl.acceptSlice(e, d, offPath, nil, new(bundle))
-	pl.releaseAck(e, ack)
+	ex.inFlight++
+	ex.states.charge(withdrawalCost * len(chunk))
+	ex.deposit(e, d, onPath, ack, new(bundle))
+	ex.deposit(e, d, offPath, nil, new(bundle))
+	ex.releaseAck(e, ack)
 }
 
 // record sets the states of the pointers that ack covers.
@@ -306,8 +323,8 @@ func (on path) onlyExpanded(self idspace.ID) bool {
 }
 
 // withoutRunPeers removes from a plan the neighbors that get the run itself.
-func (pl *Placer) withoutRunPeers(w plan) plan {
-	w.onward = slices.DeleteFunc(w.onward, func(to pointers.Destination) bool { return understandsRuns(pl.Peers, to.Peer) })
+func (pn *planner) withoutRunPeers(w plan) plan {
+	w.onward = slices.DeleteFunc(w.onward, func(to pointers.Destination) bool { return understandsRuns(pn.peers, to.Peer) })
 	return w
 }
 

@@ -72,6 +72,7 @@ type harness struct {
 	t       testing.TB
 	placer  *placement.Placer
 	lastSeq map[idspace.ID]uint64 // ID of the last confirmation request to each neighbor
+	peers   uniformPeers
 }
 
 var _ env.Env = (*harness)(nil)
@@ -100,12 +101,17 @@ func newHarnessFromArgs(t *testing.T, d *datadriven.TestData) *harness {
 	return newHarness(t, limits, placement.Config{Window: int(number(t, d, "window", 0)), ManyServers: int(number(t, d, "many", 0))})
 }
 
-func newHarness(t testing.TB, limits pointers.Limits, cfg placement.Config) *harness {
-	s := &harness{Env: envtest.New("me"), t: t, lastSeq: make(map[idspace.ID]uint64)}
+func newHarness(t testing.TB, limits pointers.Limits, cfg placement.Config, adjust ...func(*placement.Deps)) *harness {
+	s := &harness{Env: envtest.New("me"), t: t, peers: uniformPeers(wire.Features), lastSeq: make(map[idspace.ID]uint64)}
 	s.nodeTables = newNodeTables(idspace.Hex, s.Self, limits)
 	cfg.Space, cfg.Self, cfg.Network = idspace.Hex, s.Self, envtest.Network
 	cfg.Record, cfg.Lease = nodeRecord("me", 1, 1), chainOf("me", 1)
-	s.placer = placement.New(cfg, s.deps())
+	deps := s.deps()
+	deps.Peers = &s.peers
+	for _, f := range adjust {
+		f(&deps)
+	}
+	s.placer = placement.New(cfg, deps)
 	return s
 }
 
@@ -131,7 +137,7 @@ func (s *harness) do(d *datadriven.TestData) {
 		version, _ := strconv.ParseUint(d.CmdArgs[0].Key, 10, 64)
 		s.placer.OnSelf(s, &env.SelfChanged{Record: nodeRecord("me", 1, version)})
 	case "legacy":
-		s.placer.Peers = uniformPeers(0)
+		s.peers = 0
 	case "activated":
 		s.placer.OnActivated(s)
 	case "audited":

@@ -31,27 +31,28 @@
 //   - direct replicas: nodes near a key at which an audit found the pointer missing (COPY_BACKUP);
 //   - near nodes: low-latency neighbors of the server (COPY_NEAR).
 //
-// The files, by topic:
-//   - placement decisions: plan.go and successors.go compute the destinations, direct_replicas.go
-//     adds those found by audits, and place.go updates the placements to match;
-//   - receiving: deposit.go stores pointers from neighbors and routed requests, chunks.go splits
-//     large messages into chunks, and headers.go handles renewed batch headers;
-//   - sending: holder.go has the per-neighbor state, pending.go the per-pointer state, send.go the
-//     flow control, and pack.go the message encoding;
-//   - anti-entropy: refresh.go compares digests and listings, fingerprint_index.go looks up listed
-//     pointers, and full.go suppresses repairs for which the store has no capacity;
-//   - acknowledgements: acks.go relays them to the server, copy_wait.go makes withdrawals wait for
-//     off-path copies, and batch.go places this node's own batches;
-//   - routing table changes: sweep.go moves pointers whose next hop has changed, and hand_over.go
-//     transfers pointers when a node joins or this node leaves;
-//   - runs, which are large batches that are placed by key range: run.go is the main loop,
-//     run_plan.go and run_forward.go divide the ranges, run_offer.go and run_send.go are the
-//     sending side, run_receive.go, run_pull.go and run_trim.go the receiving side, and run_own.go
-//     the server's;
-//   - older releases: compat_expand.go turns ranges into pointers, and compat_catalogs.go receives
-//     catalogs;
-//   - server liveness: tokens.go issues and verifies lease tokens, and liveness.go probes servers
-//     that are in demand and hides the pointers of dead ones.
+// To learn when a pointer moves, read the rules in move.go and the events in on_change.go.
+//
+// The Placer only connects its parts. Its entry points are in on_message.go, on_change.go, own.go
+// and, for anti-entropy, refresh.go. No part knows the Placer, and each uses only parts that are
+// listed before it, except that the outbox reports to acks through an interface:
+//
+//	leases          tokens.go           issues this node's lease tokens
+//	directReplicas  direct_replicas.go  holds the results of audits
+//	planner         plan.go             decides where pointers and key ranges belong
+//	holders         holder.go           sends digests, and limits what is unconfirmed
+//	outbox          outbox.go           queues, encodes and sends pointers
+//	acks            acks.go             relays acknowledgements to the server
+//	mover           move.go             decides when pointers and key ranges move
+//	servers         servers.go          verifies records and tokens, and tracks liveness
+//	deposits        deposit.go          stores arriving pointers, in chunks
+//	catalogs        compat_catalogs.go  receives the catalogs of release 0.3.0
+//	runStates       run_state.go        holds runs: large batches that are placed by key range
+//	offers          run_offer.go        offers ranges, and supplies their objects
+//	pulls           run_pull.go         fetches and releases the objects of offered ranges
+//	expander        compat_expand.go    turns ranges into pointers for releases before 0.4.0
+//	runs            run.go              reconciles offers and pulls with a run's sources
+//	handOvers       hand_over.go        transfers pointers when a node joins or this one leaves
 //
 // Invariants:
 //   - another server's pointer expires unless a lease token renews it;

@@ -27,57 +27,57 @@ const (
 )
 
 // allowEarlyJoin schedules the first notice of a hand-over that has just begun.
-func (pl *Placer) allowEarlyJoin(e env.Env, h *handOver) {
-	if h.to.IsZero() || !understands(pl.Peers, h.to, wire.Catalogs) {
+func (ho *handOvers) allowEarlyJoin(e env.Env, h *handOver) {
+	if h.to.IsZero() || !understands(ho.peers, h.to, wire.Catalogs) {
 		return
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
-	to := pl.findHolder(h.to)
-	if !h.cursor.Done() || to != nil && len(to.queue) > fewPointers || len(pl.expectedCatalogs(e, h.to)) > 0 {
+	to := ho.holders.find(h.to)
+	if !h.cursor.Done() || to != nil && len(to.queue) > fewPointers || len(ho.catalogs.expected(e, h.to)) > 0 {
 		h.noticeAt = e.Now()
-		pl.sendNotice(e, h)
+		ho.sendNotice(e, h)
 	}
 }
 
 // sendNotice tells the joining node, if that is due, that the hand-over continues.
-func (pl *Placer) sendNotice(e env.Env, h *handOver) {
+func (ho *handOvers) sendNotice(e env.Env, h *handOver) {
 	if h.noticeAt <= e.Now() {
 		m := &wire.Refresh{HandingOver: true}
 		if h.notice == 0 {
 			h.notice = e.Rand().Uint64() | 1
 		}
 		if !h.released {
-			m.Seq, m.Catalogs = h.notice, pl.expectedCatalogs(e, h.to)
+			m.Seq, m.Catalogs = h.notice, ho.catalogs.expected(e, h.to)
 		}
 		e.Send(h.to, m)
 		h.noticeAt = e.Now().Add(noticeInterval)
 	}
-	pl.arm(e, timerSweep, h.noticeAt)
+	ho.timers.arm(e, timerSweep, h.noticeAt)
 }
 
 // onNoticeConfirmed lets the join of a node proceed if seq confirms a notice to it.
-func (pl *Placer) onNoticeConfirmed(e env.Env, from idspace.ID, seq uint64) {
-	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == from && h.notice == seq })
-	if seq == 0 || i < 0 || pl.handOvers[i].released {
+func (ho *handOvers) onNoticeConfirmed(e env.Env, from idspace.ID, seq uint64) {
+	i := slices.IndexFunc(ho.all, func(h *handOver) bool { return h.to == from && h.notice == seq })
+	if seq == 0 || i < 0 || ho.all[i].released {
 		return
 	}
-	h := pl.handOvers[i]
+	h := ho.all[i]
 	h.released, h.deadline = true, e.Now().Add(lateHandOverTimeout)
 	e.Post(&env.HandedOver{To: from})
-	pl.endHandOvers(e)
+	ho.endFinished(e)
 }
 
 // onNotice records what a neighbor says is still on its way to this node. Only a joining node
 // accepts the announcement of a new transfer.
-func (pl *Placer) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
-	t, joining := pointers.Transfer{From: wire.ServerRefTo(from)}, !pl.Tables.Phase.Joined()
+func (ho *handOvers) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
+	t, joining := pointers.Transfer{From: wire.ServerRefTo(from)}, !ho.tables.Phase.Joined()
 	switch {
 	case m.HandedOver:
-		pl.Store.Received(t, e.Now())
-	case m.HandingOver && (joining || pl.Store.Awaits(t, e.Now())):
-		pl.Store.Await(t, e.Now())
+		ho.store.Received(t, e.Now())
+	case m.HandingOver && (joining || ho.store.Awaits(t, e.Now())):
+		ho.store.Await(t, e.Now())
 	}
 	if joining {
-		pl.awaitCatalogs(e, m.Catalogs)
+		ho.catalogs.await(e, m.Catalogs)
 	}
 }

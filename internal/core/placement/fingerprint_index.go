@@ -8,6 +8,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// indexCache holds the fingerprint indexes of at most maxIndexes branches.
+type indexCache struct {
+	recent []*fingerprintIndex // most recently used first
+}
+
 // fingerprintIndex finds the pointers and batch headers of one branch by their fingerprints (64-bit
 // hashes). The index is cached because resynchronizing a large branch takes many Listing and Wanted
 // messages. Without the cache, a node with 300,000 pointers was so busy hashing that no other node
@@ -31,19 +36,19 @@ type indexEntry struct {
 // neighbors may resynchronize concurrently. The cache is cleared once per lease period.
 const maxIndexes = 4
 
-// currentIndex returns an up-to-date index of b, or an empty index if b is nil. The index is valid
+// current returns an up-to-date index of b, or an empty index if b is nil. The index is valid
 // until a pointer is added to or removed from the branch.
-func (pl *Placer) currentIndex(b *pointers.Branch) *fingerprintIndex {
+func (ic *indexCache) current(b *pointers.Branch) *fingerprintIndex {
 	if b == nil {
 		return new(fingerprintIndex)
 	}
 	x := &fingerprintIndex{branch: b}
-	if i := slices.IndexFunc(pl.indexes, func(o *fingerprintIndex) bool { return o.branch == b }); i >= 0 {
-		x = pl.indexes[i]
-		pl.indexes = slices.Delete(pl.indexes, i, i+1)
+	if i := slices.IndexFunc(ic.recent, func(o *fingerprintIndex) bool { return o.branch == b }); i >= 0 {
+		x = ic.recent[i]
+		ic.recent = slices.Delete(ic.recent, i, i+1)
 	}
-	pl.indexes = slices.Insert(pl.indexes, 0, x)
-	pl.indexes = slices.Delete(pl.indexes, min(len(pl.indexes), maxIndexes), len(pl.indexes))
+	ic.recent = slices.Insert(ic.recent, 0, x)
+	ic.recent = slices.Delete(ic.recent, min(len(ic.recent), maxIndexes), len(ic.recent))
 	if count, sum := b.Digest(); x.sorted == nil || x.count != count || x.sum != sum {
 		x.count, x.sum, x.sorted = count, sum, make([]indexEntry, 0, b.Len())
 		for l := range b.All() {
@@ -57,17 +62,17 @@ func (pl *Placer) currentIndex(b *pointers.Branch) *fingerprintIndex {
 	return x
 }
 
-// listedIndex returns the index for answering a peer's request for pointers from a listing of b. A
+// listed returns the index for answering a peer's request for pointers from a listing of b. A
 // cached index is used even if b has changed since, because the peer can request only pointers that
-// were listed. If none is cached, listedIndex builds one.
-func (pl *Placer) listedIndex(b *pointers.Branch) *fingerprintIndex {
-	if i := slices.IndexFunc(pl.indexes, func(x *fingerprintIndex) bool { return x.branch == b }); i >= 0 {
-		return pl.indexes[i]
+// were listed. If none is cached, listed builds one.
+func (ic *indexCache) listed(b *pointers.Branch) *fingerprintIndex {
+	if i := slices.IndexFunc(ic.recent, func(x *fingerprintIndex) bool { return x.branch == b }); i >= 0 {
+		return ic.recent[i]
 	}
-	return pl.currentIndex(b)
+	return ic.current(b)
 }
 
-func (pl *Placer) clearIndexes() { pl.indexes = nil }
+func (ic *indexCache) clear() { ic.recent = nil }
 
 func compareFingerprints(a, b indexEntry) int { return cmp.Compare(a.fingerprint, b.fingerprint) }
 

@@ -15,6 +15,12 @@ import (
 // fullBranchTTL that the digests match, and only then requests the missing pointers again. An
 // explicit confirmation request (Refresh.Seq != 0) still gets the result of the real comparison.
 
+// fullBranches lists the incoming branches on which a store limit has refused a pointer, at most
+// maxFullBranches of them.
+type fullBranches struct {
+	until map[fullBranch]mono.Time
+}
+
 // fullBranch identifies an incoming branch (sender, server and kind of copy) on which this node
 // refused a pointer for lack of capacity. It is not a *pointers.Branch, because none exists if
 // every pointer was refused.
@@ -29,17 +35,17 @@ func branchOf(from, server idspace.ID, kind wire.Copy) fullBranch {
 
 const (
 	fullBranchTTL   = lease.Life
-	maxFullBranches = 1 << 16 // limit on the size of Placer.full
+	maxFullBranches = 1 << 16
 )
 
-func (pl *Placer) markFull(e env.Env, b fullBranch) {
-	if len(pl.full) < maxFullBranches {
-		pl.full[b] = e.Now().Add(fullBranchTTL)
+func (fb *fullBranches) add(e env.Env, b fullBranch) {
+	if len(fb.until) < maxFullBranches {
+		fb.until[b] = e.Now().Add(fullBranchTTL)
 	}
 }
 
-func (pl *Placer) isFull(e env.Env, b fullBranch) bool { return pl.full[b] > e.Now() }
+func (fb *fullBranches) has(e env.Env, b fullBranch) bool { return fb.until[b] > e.Now() }
 
-func (pl *Placer) expireFull(e env.Env) {
-	maps.DeleteFunc(pl.full, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
+func (fb *fullBranches) expire(e env.Env) {
+	maps.DeleteFunc(fb.until, func(_ fullBranch, until mono.Time) bool { return until <= e.Now() })
 }

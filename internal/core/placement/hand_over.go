@@ -8,7 +8,27 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
+
+// handOvers transfers pointers to joining nodes, and to the successors when this node leaves.
+//
+// Invariant: there is at most one hand-over per node. Unless another replaces it, it posts
+// env.HandedOver exactly once, within handOverTimeout.
+type handOvers struct {
+	store        *pointers.Store
+	tables       *surrogate.Tables
+	peers        Peers
+	timers       *timers
+	holders      *holders
+	outbox       *outbox
+	mover        *mover
+	catalogs     *catalogs
+	repeatOffers func(to idspace.ID)
+	runsAreBusy  func(to idspace.ID) bool
+
+	all []*handOver
+}
 
 // handOver is the state of a transfer of pointers to a node that has just joined, or to this node's
 // successors when it leaves.
@@ -26,74 +46,64 @@ type handOver struct {
 	noticeAt mono.Time // when the next notice is due
 }
 
-// OnHandOver sends a joining node the pointers that now belong there. If this node is leaving, it
-// sends its pointers to its successors instead (JSAC §III-C). It posts env.HandedOver when all
-// pointers are confirmed, or after handOverTimeout, or when the joining node has confirmed that it
-// expects more.
-func (pl *Placer) OnHandOver(e env.Env, m *env.HandOver) {
-	pl.beginHandOver(e, m)
-	pl.flush(e)
-	pl.endHandOvers(e)
-}
-
-// beginHandOver starts a hand-over, in place of any earlier one to the same node.
+// begin starts a hand-over, in place of any earlier one to the same node.
 //
 // A joining node may have restarted and lost the pointers that it was sent before, so these are
 // resent. Any node can claim to be joining again, so they are resent only once per generation of
 // that node.
-func (pl *Placer) beginHandOver(e env.Env, m *env.HandOver) {
-	i := slices.IndexFunc(pl.handOvers, func(h *handOver) bool { return h.to == m.To })
+func (ho *handOvers) begin(e env.Env, m *env.HandOver) {
+	i := slices.IndexFunc(ho.all, func(h *handOver) bool { return h.to == m.To })
 	if i < 0 {
-		i = len(pl.handOvers)
-		pl.handOvers = append(pl.handOvers, nil)
+		i = len(ho.all)
+		ho.all = append(ho.all, nil)
 	}
-	h := &handOver{to: m.To, generation: m.Generation, cursor: pl.Store.NewCursor(), deadline: e.Now().Add(handOverTimeout)}
-	pl.handOvers[i] = h
-	if m.To.IsZero() && !pl.frozen {
-		pl.freeze()
-		pl.confirmCopies(e)
+	h := &handOver{to: m.To, generation: m.Generation, cursor: ho.store.NewCursor(), deadline: e.Now().Add(handOverTimeout)}
+	ho.all[i] = h
+	if m.To.IsZero() && !ho.mover.frozen {
+		ho.mover.freeze()
+		ho.holders.confirmCopies(e)
 	}
-	if to := pl.findHolder(m.To); to != nil && to.handOverGeneration == m.Generation && m.Generation != 0 {
+	if to := ho.holders.find(m.To); to != nil && to.handOverGeneration == m.Generation && m.Generation != 0 {
 		h.repeated = true
-		pl.refreshAll(e, to)
+		ho.holders.refreshAll(e, to)
 	} else if to != nil {
 		for _, b := range to.branches {
 			b.Known = pointers.ServerInfo{}
 		}
 	}
-	if !m.To.IsZero() && pl.Store.NumRuns() > 0 {
-		pl.replan(e)
+	if !m.To.IsZero() && ho.store.NumRuns() > 0 {
+		ho.mover.replan(e)
 		if !h.repeated {
-			pl.offerAgain(m.To)
+			ho.repeatOffers(m.To)
 		}
 	}
-	pl.handOverChunk(e, h)
+	ho.handOverChunk(e, h)
 	if !h.cursor.Done() {
-		pl.arm(e, timerSweep, e.Now().Add(chunkDelay))
+		ho.timers.arm(e, timerSweep, e.Now().Add(chunkDelay))
 	}
-	pl.allowEarlyJoin(e, h)
+	ho.allowEarlyJoin(e, h)
 }
 
-// handingOver reports whether any hand-over is in progress.
-func (pl *Placer) handingOver() bool { return len(pl.handOvers) > 0 }
+// active reports whether any hand-over is in progress.
+func (ho *handOvers) active() bool { return len(ho.all) > 0 }
 
-// continueHandOvers processes the next chunk of each hand-over.
-func (pl *Placer) continueHandOvers(e env.Env) (more bool) {
-	for _, h := range pl.handOvers {
-		pl.handOverChunk(e, h)
+// advance processes the next chunk of each hand-over.
+func (ho *handOvers) advance(e env.Env) (more bool) {
+	for _, h := range ho.all {
+		ho.handOverChunk(e, h)
 	}
-	return slices.ContainsFunc(pl.handOvers, func(h *handOver) bool { return !h.cursor.Done() })
+	return slices.ContainsFunc(ho.all, func(h *handOver) bool { return !h.cursor.Done() })
 }
 
 // handOverChunk visits the next chunk of stored pointers, and queues those that the hand-over h
 // must transfer.
-func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
+func (ho *handOvers) handOverChunk(e env.Env, h *handOver) {
 	for budget := sweepChunkSize; budget > 0; budget-- {
-		p := pl.Store.Next(&h.cursor)
+		p := ho.store.Next(&h.cursor)
 		if p == nil {
 			break
 		}
-		pl.placeAgain(e, p)
+		ho.mover.placeAgain(e, p)
 		if h.repeated {
 			continue
 		}
@@ -101,37 +111,37 @@ func (pl *Placer) handOverChunk(e env.Env, h *handOver) {
 			switch {
 			case l.Branch().Peer != h.to:
 			case isOldTombstone(e, p):
-				pl.Store.RemovePlacement(l)
+				ho.store.RemovePlacement(l)
 			default:
-				pl.enqueue(l)
+				ho.outbox.enqueue(l)
 			}
 		}
 	}
 }
 
-// endHandOvers ends the hand-overs that are complete or have timed out.
-func (pl *Placer) endHandOvers(e env.Env) {
-	for _, h := range slices.Clone(pl.handOvers) {
-		done := h.cursor.Done() && !pl.isBusy(h) && (h.notice == 0 || h.released)
-		if to := pl.findHolder(h.to); done && to != nil {
+// endFinished ends the hand-overs that are complete or have timed out.
+func (ho *handOvers) endFinished(e env.Env) {
+	for _, h := range slices.Clone(ho.all) {
+		done := h.cursor.Done() && !ho.isBusy(h) && (h.notice == 0 || h.released)
+		if to := ho.holders.find(h.to); done && to != nil {
 			to.handOverGeneration = h.generation
 		}
 		if done || e.Now() >= h.deadline {
-			pl.endHandOver(e, h)
+			ho.end(e, h)
 		} else if h.early {
-			pl.sendNotice(e, h)
+			ho.sendNotice(e, h)
 		}
 	}
-	for _, h := range pl.handOvers {
-		pl.arm(e, timerSweep, h.deadline)
+	for _, h := range ho.all {
+		ho.timers.arm(e, timerSweep, h.deadline)
 	}
 }
 
-// abandonHandOvers ends the hand-overs to nodes that have been removed from the tables.
-func (pl *Placer) abandonHandOvers(e env.Env, removed []idspace.ID) {
-	for _, h := range slices.Clone(pl.handOvers) {
+// abandon ends the hand-overs to nodes that have been removed from the tables.
+func (ho *handOvers) abandon(e env.Env, removed []idspace.ID) {
+	for _, h := range slices.Clone(ho.all) {
 		if slices.Contains(removed, h.to) {
-			pl.endHandOver(e, h)
+			ho.end(e, h)
 		}
 	}
 }
@@ -139,14 +149,14 @@ func (pl *Placer) abandonHandOvers(e env.Env, removed []idspace.ID) {
 // isBusy reports whether the hand-over h still has queued or unconfirmed pointers. If this node is
 // leaving, the pointers for all neighbors count, but not those for a former neighbor, which cannot
 // confirm them.
-func (pl *Placer) isBusy(h *handOver) bool {
-	return pl.runsAreBusy(h.to) || slices.ContainsFunc(pl.holders, func(to *holder) bool {
-		return (to.peer == h.to || h.to.IsZero() && pl.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil && len(to.flight.branches) > 0)
+func (ho *handOvers) isBusy(h *handOver) bool {
+	return ho.runsAreBusy(h.to) || slices.ContainsFunc(ho.holders.all, func(to *holder) bool {
+		return (to.peer == h.to || h.to.IsZero() && ho.holders.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil && len(to.flight.branches) > 0)
 	})
 }
 
-func (pl *Placer) endHandOver(e env.Env, h *handOver) {
-	pl.handOvers = slices.DeleteFunc(pl.handOvers, func(o *handOver) bool { return o == h })
+func (ho *handOvers) end(e env.Env, h *handOver) {
+	ho.all = slices.DeleteFunc(ho.all, func(o *handOver) bool { return o == h })
 	if h.notice != 0 {
 		e.Send(h.to, &wire.Refresh{HandedOver: true})
 	}

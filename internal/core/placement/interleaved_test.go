@@ -67,7 +67,7 @@ func BenchmarkInterleavedListings(b *testing.B) {
 		}
 	}
 	server := s.ID("s")
-	sv := s.placer.Store.Server(wire.ServerRefTo(server))
+	sv := s.store.Server(wire.ServerRefTo(server))
 	fingerprints := s.placer.Fingerprints(sv.Branch(senders[0], wire.Copy_COPY_PATH, false))
 	for b.Loop() {
 		low := uint64(0)

@@ -26,9 +26,11 @@ func (a placedCounter) OnPlaced(_ env.Env, _ uint64, guid idspace.ID, placed boo
 // An isolated node is the root of every key according to its own routing tables. It must not tell
 // the publisher that a batch has reached its roots until it knows that no other node exists.
 func TestBatchNotAcknowledgedWhileIsolated(t *testing.T) {
-	s, placed, isolated := newHarness(t, pointers.Limits{}, placement.Config{}), make(placedCounter), true
+	placed, isolated := make(placedCounter), true
+	s := newHarness(t, pointers.Limits{}, placement.Config{}, func(d *placement.Deps) {
+		d.Isolated = func() bool { return isolated }
+	})
 	s.placer.SetPublisher(placed)
-	s.placer.Isolated = func() bool { return isolated }
 	guids := []idspace.ID{s.ID("x"), s.ID("y")}
 	part, err := batch.Build(idspace.Hex, guids, roots)
 	if err != nil {

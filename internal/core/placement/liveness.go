@@ -24,21 +24,16 @@ import (
 // returning the same server.
 const demandInterval = 3 * time.Second
 
-// Asked records that a lookup returned the server sv, so that its liveness gets checked.
-func (pl *Placer) Asked(e env.Env, sv *pointers.Server) {
-	pl.noteDemand(e, sv)
-}
-
 // noteDemand notifies the neighbors that sent this node the pointers of a server that is in demand.
 // If there are none, or the server sent the pointers itself, this node probes the server.
-func (pl *Placer) noteDemand(e env.Env, sv *pointers.Server) {
-	if sv.ID == pl.cfg.Self || !sv.Alive() || sv.ReportedDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
+func (ss *servers) noteDemand(e env.Env, sv *pointers.Server) {
+	if sv.ID == ss.self || !sv.Alive() || sv.ReportedDead() || sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval {
 		return
 	}
 	sv.DemandReportedAt = e.Now()
-	upstream := pl.upstreamPeers(sv)
+	upstream := ss.upstreamPeers(sv)
 	if len(upstream) == 0 {
-		pl.probe(e, sv)
+		ss.probe(e, sv)
 	}
 	ref := wire.ServerRefTo(sv.ID)
 	for _, peer := range upstream {
@@ -49,14 +44,14 @@ func (pl *Placer) noteDemand(e env.Env, sv *pointers.Server) {
 // upstreamPeers returns the connected neighbors that sent this node pointers of sv. Senders of
 // off-path copies count only if no pointer of sv arrived along a path. The result is nil if the
 // server itself is one of the counted senders.
-func (pl *Placer) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
+func (ss *servers) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
 	onPath := slices.ContainsFunc(sv.Branches(), func(b *pointers.Branch) bool { return !b.Out && b.Copy.OnPath() })
 	for _, b := range sv.Branches() {
 		switch {
 		case b.Out, onPath && !b.Copy.OnPath():
 		case b.Peer == sv.ID:
 			return nil
-		case pl.Links.Link(b.Peer) != nil && !slices.Contains(peers, b.Peer):
+		case ss.links.Link(b.Peer) != nil && !slices.Contains(peers, b.Peer):
 			peers = append(peers, b.Peer)
 		}
 	}
@@ -64,8 +59,8 @@ func (pl *Placer) upstreamPeers(sv *pointers.Server) (peers []idspace.ID) {
 }
 
 // probe requests a liveness probe of sv, unless a message from it has arrived recently.
-func (pl *Placer) probe(e env.Env, sv *pointers.Server) {
-	link := pl.Links.Link(sv.ID)
+func (ss *servers) probe(e env.Env, sv *pointers.Server) {
+	link := ss.links.Link(sv.ID)
 	if link != nil && e.Now().Sub(link.Heard) < probeIdleTimeout {
 		return
 	}
@@ -75,57 +70,37 @@ func (pl *Placer) probe(e env.Env, sv *pointers.Server) {
 	e.Post(&env.Probe{Peer: sv.ID, Use: wire.Use_USE_NONE, For: env.Placement})
 }
 
-// Sought notifies the publisher that a lookup for key has reached this node, which may serve
-// the object without having published it yet.
-func (pl *Placer) Sought(e env.Env, key pointers.Key) {
-	if pl.publisher != nil {
-		pl.publisher.OnSought(e, key)
-	}
-}
-
-// OnVerdict handles the result (env.Verdict) of a liveness probe of a server: it hides or
-// restores the server's pointers.
-func (pl *Placer) OnVerdict(e env.Env, v *env.Verdict) {
-	switch sv := pl.Store.Server(wire.ServerRefTo(v.Peer)); {
-	case v.Alive && sv != nil && sv.ID == v.Peer:
-		pl.markAlive(e, sv, e.Now())
-	case !v.Alive && v.By.IsZero():
-		pl.markDead(e, v.Peer)
-		pl.flush(e)
-	}
-}
-
 // markDead hides the pointers of a server that was found dead, and reports its death to the
 // downstream holders.
-func (pl *Placer) markDead(e env.Env, dead idspace.ID) {
-	for _, hidden := range pl.Store.HidePointers(dead, e.Now()) {
+func (ss *servers) markDead(e env.Env, dead idspace.ID) {
+	for _, hidden := range ss.store.HidePointers(dead, e.Now()) {
 		e.Emit(&env.Removed{GUID: hidden.GUID(), Server: dead, Why: "server dead"})
 	}
-	if sv := pl.Store.Server(wire.ServerRefTo(dead)); sv != nil && sv.ID == dead {
-		pl.reportDead(sv)
+	if sv := ss.store.Server(wire.ServerRefTo(dead)); sv != nil && sv.ID == dead {
+		ss.reportDead(sv)
 	}
 }
 
 // markAlive records that sv was alive at the given time. If the server was found dead before that
 // time, its hidden pointers become live again.
-func (pl *Placer) markAlive(e env.Env, sv *pointers.Server, at mono.Time) {
-	revived := pl.Store.RestorePointers(sv, at)
+func (ss *servers) markAlive(e env.Env, sv *pointers.Server, at mono.Time) {
+	revived := ss.store.RestorePointers(sv, at)
 	for _, p := range revived {
 		e.Emit(&env.Stored{GUID: p.GUID(), Server: sv.ID})
 	}
 	if len(revived) > 0 {
 		// While the pointers were hidden, they were not moved after routing table changes. Recompute
 		// where they belong.
-		pl.sweepAll(e)
+		ss.onRevived(e)
 	}
 }
 
 // reportDead queues a death report about sv for each neighbor to which this node has sent pointers
 // of sv.
-func (pl *Placer) reportDead(sv *pointers.Server) {
+func (ss *servers) reportDead(sv *pointers.Server) {
 	ref := wire.ServerRefTo(sv.ID)
 	for _, b := range oneBranchPerPeer(sv, func(*pointers.Branch) bool { return true }) {
-		if h := pl.holder(b.Peer); len(h.deadServers) < maxDeadReports*len(ref) {
+		if h := ss.holders.ensure(b.Peer); len(h.deadServers) < maxDeadReports*len(ref) {
 			h.deadServers = append(h.deadServers, ref[:]...)
 		}
 	}
@@ -138,9 +113,28 @@ const maxDeadReports = 256
 // last in lookups and forwards the report to the downstream holders. Reports are unsigned, so the
 // server's next lease token overrides them. A neighbor that was wrong twice about a server is no
 // longer believed about that server.
-func (pl *Placer) onReportedDead(e env.Env, from idspace.ID, ref wire.ServerRef) {
-	sv := pl.Store.Server(ref)
-	if sv != nil && sv.ReceivedFrom(from) && pl.Store.RankLast(sv, from, e.Now()) {
-		pl.reportDead(sv)
+func (ss *servers) onReportedDead(e env.Env, from idspace.ID, ref wire.ServerRef) {
+	sv := ss.store.Server(ref)
+	if sv != nil && sv.ReceivedFrom(from) && ss.store.RankLast(sv, from, e.Now()) {
+		ss.reportDead(sv)
+	}
+}
+
+// onDemand handles a downstream neighbor's report that it returned these servers in lookups. For
+// live servers, the report is forwarded toward the server. Servers that are believed dead are
+// reported back to the neighbor.
+func (ss *servers) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef) {
+	var dead []byte
+	for _, ref := range servers {
+		switch sv := ss.store.Server(ref); {
+		case sv == nil || !sv.SentTo(from):
+		case sv.Alive() && !sv.ReportedDead():
+			ss.noteDemand(e, sv)
+		default:
+			dead = append(dead, ref[:]...)
+		}
+	}
+	if len(dead) > 0 {
+		e.Send(from, &wire.Refresh{Dead: dead})
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -84,22 +85,22 @@ const (
 
 // sendBundle sends b in as many Deposit messages as necessary, and requests acknowledgements for
 // the pointers that need them.
-func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
+func (ob *outbox) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 	var m *wire.Deposit
 	var sends []*pendingSend
 	size := 0
 	reserve := func(bytes int) {
 		full := m != nil && (size >= maxDeposit || len(m.Laid) == wire.MaxLaid || len(m.Parts) == wire.MaxParts)
 		if full {
-			pl.sendDeposit(e, to, m, sends)
+			ob.sendDeposit(e, to, m, sends)
 		}
 		if full || m == nil {
-			m, sends, size = pl.shortDeposit(e, b.server, b.copy, b.server.Branch(to, b.copy, true)), nil, 0
+			m, sends, size = ob.leases.shortDeposit(e, b.server, b.copy, b.server.Branch(to, b.copy, true)), nil, 0
 		}
 		size += bytes
 	}
 	for _, i := range b.singles {
-		one := pl.packSingle(e, i)
+		one := ob.packSingle(e, i)
 		reserve(len(one.Pointer.Payload) + len(one.Proof) + 256)
 		m.Laid = append(m.Laid, one)
 		if i.send != nil {
@@ -107,7 +108,7 @@ func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 		}
 	}
 	for _, p := range b.withHeaders() {
-		for piece, packed := range pl.packPieces(e, p) {
+		for piece, packed := range ob.packPieces(e, p) {
 			reserve(sizeOf(packed))
 			m.Parts = append(m.Parts, packed)
 			for _, i := range slices.Concat(piece.salts...) {
@@ -116,12 +117,12 @@ func (pl *Placer) sendBundle(e env.Env, to idspace.ID, b *bundle) {
 		}
 	}
 	if m != nil {
-		pl.sendDeposit(e, to, m, sends)
+		ob.sendDeposit(e, to, m, sends)
 	}
 }
 
-func (pl *Placer) sendDeposit(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
-	pl.requestAck(e, to, m, sends)
+func (ob *outbox) sendDeposit(e env.Env, to idspace.ID, m *wire.Deposit, sends []*pendingSend) {
+	ob.acks.requestAck(e, to, m, sends)
 	e.Send(to, m)
 }
 
@@ -147,15 +148,15 @@ func sizeOf(packed *wire.BatchPart) int {
 
 // packPieces encodes p, halving it recursively until each piece fits in maxPart. It yields each
 // piece with its encoding.
-func (pl *Placer) packPieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
+func (ob *outbox) packPieces(e env.Env, p *part) iter.Seq2[*part, *wire.BatchPart] {
 	return func(yield func(*part, *wire.BatchPart) bool) {
-		packed, halves := pl.packPart(e, p), p.halves()
+		packed, halves := ob.packPart(e, p), p.halves()
 		if sizeOf(packed) <= maxPart || halves == nil {
 			yield(p, packed)
 			return
 		}
 		for _, half := range halves {
-			for piece, packed := range pl.packPieces(e, half) {
+			for piece, packed := range ob.packPieces(e, half) {
 				if !yield(piece, packed) {
 					return
 				}
@@ -184,17 +185,17 @@ func (p *part) halves() []*part {
 	return []*part{first, rest}
 }
 
-func (pl *Placer) packSingle(e env.Env, i item) *wire.Laid {
+func (ob *outbox) packSingle(e env.Env, i item) *wire.Laid {
 	proof, under := i.p.Proof()
 	return &wire.Laid{
 		Pointer: i.p.Record(), Salt: uint32(i.salt), Roots: uint32(i.roots), LeftS: secondsUntil(e, i.p.Expires()),
-		LatencyUs: uint64(pl.latencyTo(i.p).Microseconds()), Proof: proof, Under: uint32(under),
+		LatencyUs: uint64(ob.latencyTo(i.p).Microseconds()), Proof: proof, Under: uint32(under),
 	}
 }
 
 // packPart encodes p. The wire format has one TTL and one latency per part, so packPart uses the
 // shortest remaining TTL and the mean latency of the pointers.
-func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
+func (ob *outbox) packPart(e env.Env, p *part) *wire.BatchPart {
 	packed := &wire.BatchPart{Header: p.header.Signed, LeftS: secondsUntil(e, p.header.Expires())}
 	if p.salts == nil {
 		return packed
@@ -209,7 +210,7 @@ func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 		indexes := make([]int32, len(items))
 		for j, i := range items {
 			indexes[j] = i.index
-			latency += pl.latencyTo(i.p)
+			latency += ob.latencyTo(i.p)
 			packed.LeftS = min(packed.LeftS, secondsUntil(e, i.p.Expires()))
 		}
 		n += len(items)
@@ -219,35 +220,17 @@ func (pl *Placer) packPart(e env.Env, p *part) *wire.BatchPart {
 	return packed
 }
 
-// shortDeposit is like fullDeposit, but omits the server's node record and relay neighbors if the
-// receiver is known to have them. on is the outgoing branch to the receiver; if it is nil, nothing
-// is omitted.
-func (pl *Placer) shortDeposit(e env.Env, sv *pointers.Server, copy wire.Copy, on *pointers.Branch) *wire.Deposit {
-	m := pl.fullDeposit(e, sv, copy)
-	if on == nil {
-		return m
+// latencyTo returns the estimated latency from this node to the server of p.
+func (ob *outbox) latencyTo(p *pointers.Pointer) time.Duration {
+	if p.Server.ID == ob.self {
+		return 0
 	}
-	on.Sent = pointers.ServerInfo{Record: sv.Record, Relays: string(m.Pulse.Doors)}
-	if on.Sent.Record == on.Known.Record {
-		ref := wire.ServerRefTo(sv.ID)
-		m.Server, m.Ref = nil, ref[:]
+	if rtt, ok := ob.links.RTT(p.Server.ID); ok {
+		return rtt
 	}
-	if on.Sent.Relays == on.Known.Relays {
-		m.Pulse.Doors = nil
-	}
-	return m
+	return p.Latency
 }
 
-// fullDeposit returns an empty Deposit that carries the server's node record and newest lease
-// token.
-func (pl *Placer) fullDeposit(e env.Env, sv *pointers.Server, copy wire.Copy) *wire.Deposit {
-	return &wire.Deposit{Server: sv.Record, Copy: copy, Pulse: pl.pulseOf(e, sv)}
-}
-
-// sendRecord sends the node record of sv to each neighbor, other than except, that holds pointers
-// of sv from this node.
-func (pl *Placer) sendRecord(e env.Env, sv *pointers.Server, except idspace.ID) {
-	for _, b := range oneBranchPerPeer(sv, func(b *pointers.Branch) bool { return b.Peer != except }) {
-		e.Send(b.Peer, pl.fullDeposit(e, sv, wire.Copy_COPY_PATH))
-	}
+func secondsUntil(e env.Env, until mono.Time) uint32 {
+	return uint32(max(until.Sub(e.Now())/time.Second, 0))
 }

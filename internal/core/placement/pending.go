@@ -1,6 +1,8 @@
 package placement
 
 import (
+	"slices"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -22,11 +24,11 @@ type pendingSend struct {
 }
 
 // pendingAt returns the pendingSend of placement l, or nil.
-func (pl *Placer) pendingAt(l pointers.Placement) *pendingSend {
-	if len(pl.pending) == 0 {
+func (ob *outbox) pendingAt(l pointers.Placement) *pendingSend {
+	if len(ob.pending) == 0 {
 		return nil
 	}
-	x := pl.pending[l.Pointer]
+	x := ob.pending[l.Pointer]
 	for x != nil && x.Placement != l {
 		x = x.next
 	}
@@ -34,22 +36,22 @@ func (pl *Placer) pendingAt(l pointers.Placement) *pendingSend {
 }
 
 // ensurePending returns the pendingSend of placement l, creating it if necessary.
-func (pl *Placer) ensurePending(l pointers.Placement) *pendingSend {
-	x := pl.pendingAt(l)
+func (ob *outbox) ensurePending(l pointers.Placement) *pendingSend {
+	x := ob.pendingAt(l)
 	if x == nil {
-		x = &pendingSend{Placement: l, next: pl.pending[l.Pointer]}
-		pl.pending[l.Pointer] = x
+		x = &pendingSend{Placement: l, next: ob.pending[l.Pointer]}
+		ob.pending[l.Pointer] = x
 	}
 	return x
 }
 
 // releaseIfIdle deletes x unless it is queued, awaits an acknowledgement or is scheduled for
 // removal.
-func (pl *Placer) releaseIfIdle(x *pendingSend) {
+func (ob *outbox) releaseIfIdle(x *pendingSend) {
 	if x.queued || x.removeAt != 0 || x.ack != nil {
 		return
 	}
-	first := pl.pending[x.Pointer]
+	first := ob.pending[x.Pointer]
 	for at := &first; *at != nil; at = &(*at).next {
 		if *at == x {
 			*at = x.next
@@ -57,56 +59,78 @@ func (pl *Placer) releaseIfIdle(x *pendingSend) {
 		}
 	}
 	if first == nil {
-		delete(pl.pending, x.Pointer)
+		delete(ob.pending, x.Pointer)
 	} else {
-		pl.pending[x.Pointer] = first
+		ob.pending[x.Pointer] = first
 	}
 }
 
 // shrinkPending releases the memory of an empty map of pending sends. Go maps never shrink.
-func (pl *Placer) shrinkPending() {
-	if len(pl.pending) == 0 {
-		pl.pending = make(map[*pointers.Pointer]*pendingSend)
+func (ob *outbox) shrinkPending() {
+	if len(ob.pending) == 0 {
+		ob.pending = make(map[*pointers.Pointer]*pendingSend)
 	}
 }
 
 // removing reports whether the pointer of l is scheduled for removal from the neighbor that holds
 // it.
-func (pl *Placer) removing(l pointers.Placement) bool {
-	if len(pl.removals) == 0 {
+func (ob *outbox) removing(l pointers.Placement) bool {
+	if len(ob.removals) == 0 {
 		return false
 	}
-	x := pl.pendingAt(l)
+	x := ob.pendingAt(l)
 	return x != nil && x.removeAt != 0
 }
 
 // scheduleRemoval has l removed after removalDelay. It returns nil if that is already scheduled.
-func (pl *Placer) scheduleRemoval(e env.Env, l pointers.Placement) *pendingSend {
-	x := pl.ensurePending(l)
+func (ob *outbox) scheduleRemoval(e env.Env, l pointers.Placement) *pendingSend {
+	x := ob.ensurePending(l)
 	if x.removeAt != 0 {
 		return nil
 	}
 	x.removeAt = e.Now().Add(removalDelay)
-	pl.removals = append(pl.removals, x)
-	pl.arm(e, timerRemovals, x.removeAt)
+	ob.removals = append(ob.removals, x)
+	ob.timers.arm(e, timerRemovals, x.removeAt)
 	return x
 }
 
-func (pl *Placer) cancelRemoval(l pointers.Placement) {
-	if pl.removing(l) {
-		x := pl.pendingAt(l)
+func (ob *outbox) cancelRemoval(l pointers.Placement) {
+	if ob.removing(l) {
+		x := ob.pendingAt(l)
 		x.removeAt = 0
-		pl.releaseIfIdle(x)
+		ob.releaseIfIdle(x)
 	}
 }
 
 // nextHopPlacement returns the Placement that records the pointer's copy at the current next hop of
 // the path. ok is false if the pointer has not been forwarded.
-func (pl *Placer) nextHopPlacement(on path) (l pointers.Placement, ok bool) {
+func (ob *outbox) nextHopPlacement(on path) (l pointers.Placement, ok bool) {
 	for l = range on.p.NextHops(on.salt, on.roots) {
-		if !pl.removing(l) {
+		if !ob.removing(l) {
 			return l, true
 		}
 	}
 	return pointers.Placement{}, false
+}
+
+// onRemovals carries out the scheduled removals that are now due. Each
+// affected neighbor learns from the next digest that it should drop the pointer.
+func (ob *outbox) onRemovals(e env.Env) {
+	n := 0
+	for ; n < len(ob.removals) && ob.removals[n].removeAt <= e.Now(); n++ {
+		x := ob.removals[n]
+		if x.removeAt == 0 {
+			continue // the removal was canceled
+		}
+		x.removeAt = 0
+		ob.releaseIfIdle(x)
+		if b := x.CurrentBranch(); b != nil {
+			ob.store.RemovePlacement(x.Placement)
+			ob.holders.refreshSoon(e, ob.holders.ensure(b.Peer))
+		}
+	}
+	ob.removals = slices.Delete(ob.removals, 0, n)
+	if len(ob.removals) > 0 {
+		ob.timers.arm(e, timerRemovals, max(ob.removals[0].removeAt, e.Now()))
+	}
 }

@@ -2,9 +2,7 @@ package placement
 
 import (
 	"fmt"
-	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/core/window"
@@ -53,190 +51,196 @@ type Deps struct {
 	Tiers func() [][]idspace.ID
 }
 
-// Placer is the state machine that keeps pointers at the right nodes. See the package
-// documentation.
+// Placer is the state machine that keeps pointers at the right nodes. It passes each event to the
+// parts that own the state, and then sends what they have queued. See the package documentation.
 type Placer struct {
-	cfg Config
-	Deps
-	publisher    Publisher    // may be nil
-	runPublisher RunPublisher // needed only for own runs
-	runs         runs
-	own          ownLease
-	armed        [timerKinds]mono.Time // due time of each timer; 0 if not set
+	self      idspace.ID
+	space     idspace.Space
+	store     *pointers.Store
+	tables    *surrogate.Tables
+	peers     Peers
+	publisher Publisher // may be nil
 
-	// State for sending pointers.
-	holders         []*holder // sorted by peer ID
-	window          window.Window
-	inFlight        int                                // sum of flight.shared over all holders
-	pending         map[*pointers.Pointer]*pendingSend // head of each pointer's list of pending sends
-	removals        []*pendingSend                     // scheduled removals, oldest first; canceled if removeAt is 0
-	coalescing      bool                               // hold back queued pointers until more of the batch is stored
-	coalescedChunks int                                // chunks of own batches awaiting a send
-
-	// unfinished holds the remaining work for messages that are processed in chunks, by sender.
-	unfinished map[idspace.ID][]chunkedTask
-
-	// State for digest comparison and acknowledgements.
-	indexes  []*fingerprintIndex // cache, most recently used first
-	owed     map[ackKey]*owedAck
-	expected []*expectedAck
-	// deferredAcks are pointers that this node cannot acknowledge yet: it appears to be their root
-	// only because it is isolated.
-	deferredAcks []ackItem
-	copyWaits    []*copyWait
-	copyWaitOf   map[*pointers.Pointer]*copyWait // index into copyWaits
-	batches      []*incomingDeposit              // own batches that are being placed, oldest first
-	// full lists the incoming branches on which a store limit refused a pointer. Until the given time,
-	// this node pretends that their digests match (see full.go).
-	full map[fullBranch]mono.Time
-
-	// State for reacting to routing table changes.
-	sweep          sweep
-	handOvers      []*handOver
-	directReplicas *idspace.Regions[directReplicaSet] // by salted key or key prefix
-	dialUntil      map[idspace.ID]mono.Time           // until when each direct replica may be dialed
-	onward         []pointers.Destination             // scratch buffer of planOf
-	// frozen is set while this node is leaving or has left. Routing table changes then no longer move
-	// pointers.
-	frozen bool
+	timers    *timers
+	leases    *leases
+	direct    *directReplicas
+	holders   *holders
+	outbox    *outbox
+	acks      *acks
+	mover     *mover
+	servers   *servers
+	full      *fullBranches
+	indexes   *indexCache
+	deposits  *deposits
+	catalogs  *catalogs
+	states    *runStates
+	offers    *offers
+	pulls     *pulls
+	runs      *runs
+	handOvers *handOvers
 }
-
-// Timers of the Placer.
-const (
-	timerToken    uint8 = iota // reveal this node's next lease token
-	timerHolders               // send due digests, retry confirmation requests
-	timerSweep                 // process the next chunk of a sweep or hand-over
-	timerExpire                // remove expired pointers
-	timerRemovals              // remove pointers from former holders
-	timerCheck                 // check once per lease period for changed next hops
-	timerBatches               // place the next chunk of an own batch
-	timerAcks                  // time out acknowledgements
-	timerRuns                  // reconcile the runs that are due
-	timerPlans                 // recompute the plans for runs
-	timerKinds
-)
-
-// chunkDelay is the delay between two chunks of a sweep, hand-over or expiry.
-const chunkDelay = 10 * time.Millisecond
-
-// forever is a time that is never reached. It is the deadline of this node's own pointers.
-const forever = mono.Time(1 << 62)
 
 // New returns a Placer. cfg must be valid.
 func New(cfg Config, deps Deps) *Placer {
-	return &Placer{
-		runs: runs{
-			states: make(map[*pointers.Run]*runState), offers: make(map[uint64]*offer), catalogs: make(map[idspace.ID]*heldCatalog),
-			relayed: make(map[*saltState]pointers.Slice),
-		},
+	cfg = cfg.withDefaults()
+	pl := &Placer{
+		self: cfg.Self, space: cfg.Space, store: deps.Store, tables: deps.Tables, peers: deps.Peers,
+	}
+	pl.buildPointerParts(cfg, deps)
+	pl.buildRunParts(cfg, deps)
+	pl.handOvers = &handOvers{
+		store: deps.Store, tables: deps.Tables, peers: deps.Peers,
+		timers: pl.timers, holders: pl.holders, outbox: pl.outbox, mover: pl.mover, catalogs: pl.catalogs,
+		repeatOffers: pl.offers.repeatAll, runsAreBusy: pl.runs.busy,
+	}
+	return pl
+}
+
+// buildPointerParts builds the parts that place pointers, each from earlier ones.
+func (pl *Placer) buildPointerParts(cfg Config, deps Deps) {
+	pl.timers = &timers{store: deps.Store}
+	pl.leases = &leases{
+		self: cfg.Self, manyServers: cfg.ManyServers, noRelays: cfg.NoRelays, store: deps.Store, tables: deps.Tables,
+		links:  deps.Links,
+		timers: pl.timers,
+		chain:  cfg.Lease,
+	}
+	pl.direct = &directReplicas{
+		links: deps.Links,
+		sets:  idspace.NewRegions[directReplicaSet](cfg.Space), dialUntil: make(map[idspace.ID]mono.Time),
+	}
+	planner := &planner{
+		self: cfg.Self, space: cfg.Space, noCopies: cfg.NoCopies, tables: deps.Tables, router: deps.Router,
+		peers: deps.Peers, ipNetwork: deps.Network, tiers: deps.Tiers,
+		direct: pl.direct,
+	}
+	pl.holders = &holders{
+		perHolder: cfg.Window, store: deps.Store, links: deps.Links, peers: deps.Peers,
+		timers: pl.timers, leases: pl.leases,
+		isDialed: pl.direct.isDialed,
+		window:   window.New(initialWindow, maxWindow),
+	}
+	pl.outbox = &outbox{
+		self: cfg.Self, store: deps.Store, links: deps.Links,
+		timers: pl.timers, leases: pl.leases, holders: pl.holders,
+		pending: make(map[*pointers.Pointer]*pendingSend),
+	}
+	pl.acks = &acks{
+		self: cfg.Self, space: cfg.Space, tables: deps.Tables, links: deps.Links, isolated: deps.Isolated,
+		timers: pl.timers, holders: pl.holders, outbox: pl.outbox,
+		owed: make(map[ackKey]*owedAck), copyWaitOf: make(map[*pointers.Pointer]*copyWait),
+	}
+	pl.outbox.acks = pl.acks
+	pl.mover = &mover{
+		self: cfg.Self, store: deps.Store, tables: deps.Tables, links: deps.Links, router: deps.Router,
+		peers:  deps.Peers,
+		timers: pl.timers, planner: planner, holders: pl.holders, outbox: pl.outbox, acks: pl.acks,
+	}
+	pl.servers = &servers{
+		self: cfg.Self, space: cfg.Space, network: cfg.Network, store: deps.Store, links: deps.Links,
+		leases: pl.leases, holders: pl.holders,
+		onRevived: pl.mover.sweepAll,
+		record:    cfg.Record,
+	}
+	pl.full = &fullBranches{until: make(map[fullBranch]mono.Time)}
+	pl.indexes = new(indexCache)
+	pl.deposits = &deposits{
+		self: cfg.Self, space: cfg.Space, store: deps.Store, links: deps.Links,
+		timers: pl.timers, planner: planner, holders: pl.holders, outbox: pl.outbox, acks: pl.acks, mover: pl.mover,
+		servers: pl.servers, full: pl.full,
+		armToken:   pl.leases.armToken,
 		unfinished: make(map[idspace.ID][]chunkedTask),
-		cfg:        cfg.withDefaults(), Deps: deps, window: window.New(initialWindow, maxWindow),
-		pending: make(map[*pointers.Pointer]*pendingSend), copyWaitOf: make(map[*pointers.Pointer]*copyWait),
-		full: make(map[fullBranch]mono.Time), owed: make(map[ackKey]*owedAck), directReplicas: idspace.NewRegions[directReplicaSet](cfg.Space), dialUntil: make(map[idspace.ID]mono.Time),
+	}
+}
+
+// buildRunParts builds the parts that place runs, on top of those for pointers.
+func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
+	pl.catalogs = &catalogs{
+		space: cfg.Space, network: cfg.Network, store: deps.Store, links: deps.Links,
+		servers: pl.servers,
+		held:    make(map[idspace.ID]*heldCatalog),
+	}
+	pl.states = &runStates{space: cfg.Space, store: deps.Store, byRun: make(map[*pointers.Run]*runState)}
+	receipts := new(receipts)
+	pl.offers = &offers{
+		store: deps.Store, links: deps.Links, peers: deps.Peers,
+		leases: pl.leases, holders: pl.holders, states: pl.states,
+		byID: make(map[uint64]*offer), relayed: make(map[*saltState]pointers.Slice),
+	}
+	pl.pulls = &pulls{
+		space: cfg.Space, store: deps.Store, links: deps.Links,
+		states: pl.states, receipts: receipts, offers: pl.offers,
+		responds: pl.holders.responds, planOf: pl.mover.rangePlanOf,
+	}
+	expander := &expander{
+		self: cfg.Self, store: deps.Store,
+		timers: pl.timers, holders: pl.holders, states: pl.states,
+		drop: pl.mover.drop, sendHeader: pl.outbox.sendHeader, deposit: pl.deposits.acceptSlice,
+		releaseAck: pl.acks.release,
+	}
+	pl.runs = &runs{
+		self: cfg.Self, space: cfg.Space, store: deps.Store, tables: deps.Tables, peers: deps.Peers,
+		isolated: deps.Isolated,
+		timers:   pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
+		receipts: receipts, offers: pl.offers, pulls: pl.pulls, expander: expander,
+		responds: pl.holders.responds, armToken: pl.leases.armToken, dropCatalog: pl.catalogs.drop,
 	}
 }
 
 // OnTimer handles the expiry of one of the Placer's timers.
 func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
-	pl.fired(t.What)
+	pl.timers.fired(t.What)
 	switch t.What {
 	case timerToken:
-		pl.onToken(e)
+		pl.servers.onToken(e)
 	case timerHolders:
-		dialing := pl.withDialing(e)
-		pl.onHolders(dialing)
-		pl.endHandOvers(dialing)
-		pl.endCopyWaits(dialing)
+		dialing := pl.direct.withDialing(e)
+		pl.holders.onTimer(dialing)
+		pl.handOvers.endFinished(dialing)
+		pl.acks.endCopyWaits(dialing)
 	case timerSweep:
 		pl.onSweep(e)
 	case timerExpire:
 		pl.onExpire(e)
 	case timerRemovals:
-		pl.onRemovals(e)
+		pl.outbox.onRemovals(e)
 	case timerCheck:
 		pl.onCheck(e)
 	case timerBatches:
-		pl.onBatches(e)
+		pl.deposits.onBatches(e)
 	case timerAcks:
-		pl.onAckTimeouts(e)
+		pl.acks.onTimer(e)
 	case timerRuns:
-		pl.onRuns(e)
-		pl.endHandOvers(e)
+		pl.runs.onTimer(e)
+		pl.handOvers.endFinished(e)
 	case timerPlans:
-		pl.replan(e)
+		pl.mover.replan(e)
 	default:
 		panic(fmt.Sprintf("placement: unknown timer %d", t.What))
 	}
 	pl.flush(e)
 }
 
-// arm sets a timer to fire at the given time, unless it is already set to fire earlier.
-func (pl *Placer) arm(e env.Env, what uint8, at mono.Time) {
-	at = max(at, e.Now())
-	if set := pl.armed[what]; set != 0 && set <= at {
+// ArmRuns sets the timer for the run that is due next. It must be called at the end of each step.
+func (pl *Placer) ArmRuns(e env.Env) {
+	r, at := pl.store.NextRun()
+	if r == nil || at >= forever {
 		return
 	}
-	pl.armed[what] = at
-	e.SetTimer(env.TimerKey{Machine: env.Placement, What: what}, at.Sub(e.Now()))
+	if pl.states.stepIsFull() {
+		at = max(at, e.Now().Add(runStepDelay))
+	}
+	pl.timers.arm(e, timerRuns, at)
 }
 
-func (pl *Placer) fired(what uint8) { pl.armed[what] = 0 }
-
-// onCheck runs once per lease period. If next hops have changed, it starts a sweep to move the
-// pointers. It also frees caches and expired entries.
-func (pl *Placer) onCheck(e env.Env) {
-	pl.sweepIfChanged(e)
-	pl.armCheck(e)
-	pl.clearIndexes()
-	pl.clearTries()
-	pl.clearRelayed()
-	pl.expireFull(e)
-	if pl.expireDirectReplicas(e.Now()) {
-		pl.invalidatePlans()
-	}
-	pl.shrinkPending()
-}
-
-// armCheck schedules the next onCheck if the store holds any pointers.
-func (pl *Placer) armCheck(e env.Env) {
-	if pl.Store.Len()+pl.Store.NumRuns() > 0 {
-		pl.arm(e, timerCheck, e.Now().Add(lease.Period))
-	}
-}
-
-// onExpire removes a chunk of the pointers whose lease token or record has expired.
-func (pl *Placer) onExpire(e env.Env) {
-	gone, off := pl.Store.Expire(e.Now(), sweepChunkSize)
-	for _, p := range gone {
-		e.Emit(&env.Removed{GUID: p.GUID(), Server: p.Server.ID, Why: "expired"})
-	}
-	for _, l := range off {
-		pl.leavePath(e, pathOf(l))
-	}
-	pl.armExpiry(e, chunkDelay)
-}
-
-// armExpiry schedules onExpire for the next expiry in the store, but at least wait from now.
-func (pl *Placer) armExpiry(e env.Env, wait time.Duration) {
-	if at, ok := pl.Store.NextExpiry(); ok && at < forever {
-		pl.arm(e, timerExpire, max(at, e.Now().Add(wait)))
-	}
-}
-
-// OnSelf installs this node's new node record. It sends the record to all neighbors that hold
-// pointers to this node, so that lookups do not return stale addresses.
-func (pl *Placer) OnSelf(e env.Env, m *env.SelfChanged) {
-	pl.onSelf(e, m)
-}
-
-// onSelf replaces this node's record, and its lease if m has one.
-func (pl *Placer) onSelf(e env.Env, m *env.SelfChanged) {
-	pl.cfg.Record = m.Record
-	if m.Lease != nil {
-		pl.restartLease(m.Lease)
-	}
-	if sv := pl.Store.Server(wire.ServerRefTo(pl.cfg.Self)); sv != nil {
-		pl.sendRecord(e, pl.ownServer(e), idspace.ID{})
-		pl.armToken(e)
+// flush ends a step by sending the pointers, offers and slices that the parts have queued. It also
+// schedules a digest for each outgoing branch that has become empty, so that the neighbor drops its
+// copies and the branch can be deleted.
+func (pl *Placer) flush(e env.Env) {
+	e = pl.direct.withDialing(e)
+	pl.outbox.flush(e, urgency{leaving: pl.mover.frozen, handingOver: pl.handOvers.active()})
+	pl.offers.flush(e)
+	for _, b := range pl.store.Emptied() {
+		pl.holders.refreshSoon(e, pl.holders.ensure(b.Peer))
 	}
 }

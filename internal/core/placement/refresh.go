@@ -20,7 +20,7 @@ func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 	badTokens := 0
 	for _, b := range wire.Branches(m.Branches) {
 		name := wire.BranchName{Server: b.Server, Copy: b.Copy}
-		full := m.Seq == 0 && pl.isFull(e, fullBranch{from, name})
+		full := m.Seq == 0 && pl.full.has(e, fullBranch{from, name})
 		switch match, tokenOK := pl.compareDigest(e, from, b, full, badTokens < maxBadTokens); {
 		case !tokenOK:
 			badTokens++
@@ -29,34 +29,15 @@ func (pl *Placer) OnRefresh(e env.Env, from idspace.ID, m *wire.Refresh) {
 			reply.Differ = wire.AppendBranchName(reply.Differ, name)
 		}
 	}
-	pl.onNotice(e, from, m)
-	pl.onDemand(e, from, wire.ServerRefs(m.Asked))
+	pl.handOvers.onNotice(e, from, m)
+	pl.servers.onDemand(e, from, wire.ServerRefs(m.Asked))
 	for _, ref := range wire.ServerRefs(m.Dead) {
-		pl.onReportedDead(e, from, ref)
+		pl.servers.onReportedDead(e, from, ref)
 	}
 	if m.Seq != 0 || len(reply.Differ)+len(reply.Stale) > 0 {
 		e.Send(from, reply)
 	}
 	pl.flush(e)
-}
-
-// onDemand handles a downstream neighbor's report that it returned these servers in lookups. For
-// live servers, the report is forwarded toward the server. Servers that are believed dead are
-// reported back to the neighbor.
-func (pl *Placer) onDemand(e env.Env, from idspace.ID, servers []wire.ServerRef) {
-	var dead []byte
-	for _, ref := range servers {
-		switch sv := pl.Store.Server(ref); {
-		case sv == nil || !sv.SentTo(from):
-		case sv.Alive() && !sv.ReportedDead():
-			pl.noteDemand(e, sv)
-		default:
-			dead = append(dead, ref[:]...)
-		}
-	}
-	if len(dead) > 0 {
-		e.Send(from, &wire.Refresh{Dead: dead})
-	}
 }
 
 // maxBadTokens is the number of invalid lease tokens in one message after which the remaining
@@ -68,7 +49,7 @@ const maxBadTokens = 64
 // pointers, so a mismatch is ignored. tokenOK is false if the lease token in b is invalid, or if it
 // would have to be verified and mayCheck is false.
 func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full, mayCheck bool) (match, tokenOK bool) {
-	sv := pl.Store.Server(b.Server)
+	sv := pl.store.Server(b.Server)
 	var held *pointers.Branch
 	if sv != nil {
 		held = sv.Branch(from, b.Copy, false)
@@ -76,15 +57,15 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	switch {
 	case b.Count == 0 && held != nil && b.Copy.OfRuns():
 		for _, src := range held.Sources() {
-			pl.endSource(e, src)
+			pl.runs.endSource(e, src)
 		}
 		return true, true
 	case b.Count == 0:
 		if held != nil {
-			pl.dropBranch(e, held)
+			pl.deposits.dropBranch(e, held)
 		}
 		return true, true
-	case held == nil && (full || !b.Copy.OfRuns() && pl.Store.FullFor(from)):
+	case held == nil && (full || !b.Copy.OfRuns() && pl.store.FullFor(from)):
 		return true, true // the missing pointers would be refused anyway
 	case sv == nil:
 		// The token cannot be checked without the server's record, which arrives with the pointers.
@@ -92,7 +73,7 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	case !mayCheck:
 		return false, false
 	}
-	until, ok := pl.acceptToken(e, sv, &wire.Pulse{
+	until, ok := pl.servers.acceptToken(e, sv, &wire.Pulse{
 		Index: b.Index, Token: b.Token[:], AgeMs: uint32(b.Age.Milliseconds()), Seldom: b.Seldom, Coord: b.Coord.Packed(),
 	}, lease.MaxHashesUnsigned)
 	if !ok {
@@ -104,31 +85,21 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	if count, sum := held.Digest(); !full && (count != b.Count || sum != b.Sum) {
 		return false, true
 	}
-	pl.Store.ExtendDeadline(held, until)
+	pl.store.ExtendDeadline(held, until)
 	return true, true
-}
-
-// drop removes the incoming placement l, because its sender no longer stores the pointer at this
-// node. The pointer itself is deleted if it has no other incoming placement.
-func (pl *Placer) drop(e env.Env, l pointers.Placement) {
-	if pl.Store.ExpirePlacement(l, e.Now()) {
-		e.Emit(&env.Removed{GUID: l.GUID(), Server: l.Server.ID, Why: "moved"})
-		return
-	}
-	pl.leavePath(e, pathOf(l))
 }
 
 // OnRefreshReply handles a holder's reply to this node's digests. The reply confirms the pointers
 // in flight, which frees window capacity. It also names the branches whose digest mismatched
 // (Differ) or whose lease token was rejected (Stale); these are resynchronized.
 func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshReply) {
-	pl.onNoticeConfirmed(e, from, m.Seq)
-	h := pl.findHolder(from)
+	pl.handOvers.onNoticeConfirmed(e, from, m.Seq)
+	h := pl.holders.find(from)
 	if h == nil {
 		return
 	}
 	if h.flight != nil && m.Seq == h.flight.seq {
-		pl.onConfirmed(h)
+		pl.holders.onConfirmed(h)
 	}
 	for _, name := range wire.BranchNames(m.Stale) {
 		b := pl.branchTo(from, name)
@@ -142,7 +113,7 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 			if copy.OfRuns() { // A Deposit cannot name such a branch, and an empty one needs none.
 				copy = wire.Copy_COPY_PATH
 			}
-			e.Send(from, pl.fullDeposit(e, b.Server, copy))
+			e.Send(from, pl.leases.fullDeposit(e, b.Server, copy))
 		}
 	}
 	if differ := pl.mismatchedBranches(e, from, m.Differ); len(h.queue) > 0 || h.flight != nil {
@@ -156,15 +127,15 @@ func (pl *Placer) OnRefreshReply(e env.Env, from idspace.ID, m *wire.RefreshRepl
 		pl.sendListings(e, h, differ)
 		if h.mismatchPending {
 			h.mismatchPending = false
-			pl.refreshSoon(e, h)
-			if pl.handingOver() { // It must not end before the repair.
-				pl.confirmChanged(e, h)
+			pl.holders.refreshSoon(e, h)
+			if pl.handOvers.active() { // It must not end before the repair.
+				pl.holders.confirmChanged(e, h)
 			}
 		}
 	}
 	pl.flush(e)
-	pl.endHandOvers(e)
-	pl.endCopyWaits(e)
+	pl.handOvers.endFinished(e)
+	pl.acks.endCopyWaits(e)
 }
 
 // mismatchedBranches returns the outgoing branches for which a neighbor reported a digest mismatch.
@@ -189,7 +160,7 @@ func (pl *Placer) mismatchedBranches(e env.Env, from idspace.ID, names []byte) (
 // branchTo returns the outgoing branch to peer with the given name, or nil if it is missing or
 // empty.
 func (pl *Placer) branchTo(peer idspace.ID, name wire.BranchName) *pointers.Branch {
-	if sv := pl.Store.Server(name.Server); sv != nil {
+	if sv := pl.store.Server(name.Server); sv != nil {
 		if b := sv.Branch(peer, name.Copy, true); b != nil && b.Len() > 0 {
 			return b
 		}
@@ -249,7 +220,7 @@ func (pl *Placer) deferListing(e env.Env, h *holder, b *pointers.Branch) bool {
 		return false
 	}
 	b.MismatchSum, b.Changed = sum, true
-	pl.refreshSoon(e, h)
+	pl.holders.refreshSoon(e, h)
 	return true
 }
 
@@ -264,19 +235,19 @@ func (pl *Placer) sendListings(e env.Env, h *holder, differ []*pointers.Branch) 
 	}
 	if len(differ) > 0 {
 		h.flight = &flight{branches: differ}
-		pl.requestConfirm(e, h)
+		pl.holders.requestConfirm(e, h)
 	}
 }
 
 // sendListing sends the fingerprints of all pointers and headers on b, in as many Listing messages
 // as necessary.
 func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
-	pulse := pl.pulseOf(e, b.Server)
+	pulse := pl.leases.pulseOf(e, b.Server)
 	var sorted []indexEntry
 	if b.Copy.OfRuns() {
-		sorted = pl.listOffers(b)
+		sorted = pl.offers.list(b)
 	} else {
-		sorted = pl.currentIndex(b).sorted
+		sorted = pl.indexes.current(b).sorted
 	}
 	low := uint64(0)
 	b.OpenListings = 0
@@ -303,7 +274,7 @@ func (pl *Placer) sendListing(e env.Env, b *pointers.Branch) {
 // that branch's pointers that are not listed, and requests the listed ones that are missing.
 func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	wanted := &wire.Wanted{Server: m.Server, Copy: m.Copy}
-	sv := pl.Store.Server(wire.ServerRefTo(wire.ID(m.Server)))
+	sv := pl.store.Server(wire.ServerRefTo(wire.ID(m.Server)))
 	if sv == nil {
 		wanted.Prints = m.Prints
 		e.Send(from, wanted)
@@ -316,16 +287,16 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 		return
 	}
 	if m.Copy.OfRuns() {
-		wanted.Prints = pl.onOfferListing(e, b, m)
+		wanted.Prints = pl.runs.onOfferListing(e, b, m)
 	} else {
 		wanted.Prints = pl.onPointerListing(e, b, m)
 	}
-	full := pl.isFull(e, branchOf(from, sv.ID, m.Copy))
-	switch until, ok := pl.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned); {
+	full := pl.full.has(e, branchOf(from, sv.ID, m.Copy))
+	switch until, ok := pl.servers.acceptToken(e, sv, m.Pulse, lease.MaxHashesUnsigned); {
 	case len(wanted.Prints) > 0 && !full:
 		e.Send(from, wanted)
 	case ok && b != nil && b.Len() > 0:
-		pl.Store.ExtendDeadline(b, until)
+		pl.store.ExtendDeadline(b, until)
 	}
 	pl.flush(e)
 }
@@ -333,14 +304,14 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 // onPointerListing drops the pointers of b that are not listed, and returns the fingerprints that
 // this node lacks.
 func (pl *Placer) onPointerListing(e env.Env, b *pointers.Branch, m *wire.Listing) (wanted []byte) {
-	have, listed := pl.currentIndex(b), wire.Prints(m.Prints)
+	have, listed := pl.indexes.current(b), wire.Prints(m.Prints)
 	for _, fingerprint := range listed {
 		if _, here := have.find(fingerprint); !here {
 			wanted = wire.AppendPrint(wanted, fingerprint)
 		}
 	}
 	for _, l := range have.unlisted(m.Low, m.High, listed) {
-		pl.drop(e, l)
+		pl.mover.drop(e, l)
 	}
 	have.keepAfterDrops()
 	return wanted
@@ -354,18 +325,18 @@ func (pl *Placer) OnWanted(e env.Env, from idspace.ID, m *wire.Wanted) {
 	}
 	b.OpenListings--
 	if b.Copy.OfRuns() {
-		pl.onOffersWanted(b, wire.Prints(m.Prints))
+		pl.offers.onWanted(b, wire.Prints(m.Prints))
 		pl.flush(e)
 		return
 	}
-	have := pl.listedIndex(b)
+	have := pl.indexes.listed(b)
 	for _, fingerprint := range wire.Prints(m.Prints) {
 		switch p, ok := have.find(fingerprint); {
 		case !ok:
 		case p.header != nil:
-			pl.enqueueHeader(p.header, b)
+			pl.outbox.enqueueHeader(p.header, b)
 		default:
-			pl.enqueue(p.Placement)
+			pl.outbox.enqueue(p.Placement)
 		}
 	}
 	pl.flush(e)

@@ -2,13 +2,11 @@ package placement
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -29,7 +27,7 @@ type input struct {
 // hostile ranges could grow exponentially.
 const maxInputRange = wire.MaxRange / 4
 
-func (pl *Placer) inputOf(st *runState, salt int) (in input) {
+func (rn *runs) inputOf(st *runState, salt int) (in input) {
 	var sources []*inbound
 	for _, src := range st.inbound {
 		if src.Salt != salt || !src.Branch.Copy.OnPath() {
@@ -50,13 +48,13 @@ func (pl *Placer) inputOf(st *runState, salt int) (in input) {
 		}
 	}
 	if len(sources) > 1 {
-		pl.uniteRemovals(st, &in, sources)
+		rn.uniteRemovals(st, &in, sources)
 	}
 	return in
 }
 
 // uniteRemovals keeps one of several sources from removing what the others offer.
-func (pl *Placer) uniteRemovals(st *runState, in *input, sources []*inbound) {
+func (rn *runs) uniteRemovals(st *runState, in *input, sources []*inbound) {
 	salt := sources[0].Salt
 	// Removals are not signed, so a neighbor can only remove what no other offers.
 	in.removed = in.removed.Filter(func(head uint64) bool {
@@ -66,7 +64,7 @@ func (pl *Placer) uniteRemovals(st *runState, in *input, sources []*inbound) {
 		return
 	}
 	// Some are made up, and the next hop would reject so many.
-	if list := pl.listOf(st.Run, salt); list != nil {
+	if list := rn.states.listOf(st.Run, salt); list != nil {
 		var heads keyrange.Heads
 		for _, i := range list.Select(keyrange.All).Indexes {
 			heads = append(heads, list.Head(int(i)))
@@ -115,20 +113,20 @@ func (st *runState) delayEnds(e env.Env) (ends bool) {
 }
 
 // forward divides the input of a salt among the destinations of the plan.
-func (pl *Placer) forward(e env.Env, st *runState, salt int) {
+func (rn *runs) forward(e env.Env, st *runState, salt int) {
 	s := &st.salts[salt]
-	s.input = pl.inputOf(st, salt)
+	s.input = rn.inputOf(st, salt)
 	s.root, s.stuck = keyrange.None, s.keys
 	// Nothing moves for a server that is dead or has withdrawn the run, or during a join.
 	moves := s.header != nil && !s.header.Withdraws() && st.Server.Alive() &&
-		pl.Tables.Phase.Joined() && (st.Own != nil || !pl.Tables.Client)
+		rn.tables.Phase.Joined() && (st.Own != nil || !rn.tables.Client)
 	var routes rangePlan
 	if moves {
-		routes = pl.routesOf(e, st, salt)
+		routes = rn.routesOf(e, st, salt)
 	}
 	for _, r := range routes.routes {
 		if !r.old && s.offerTo(r.Destination) == nil {
-			s.offers = append(s.offers, pl.newOffer(e, st, salt, r.Destination))
+			s.offers = append(s.offers, rn.offers.add(e, st, salt, r.Destination))
 		}
 	}
 	s.offers = slices.DeleteFunc(s.offers, func(o *offer) bool {
@@ -138,9 +136,9 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 		} else if !moves {
 			planned = o.planned.Intersect(s.keys)
 		}
-		pl.delayRepair(e, st, o, planned)
+		rn.delayRepair(e, st, o, planned)
 		o.update(e.Now(), s.keys, planned, s.moving)
-		pl.revise(st, o)
+		rn.offers.revise(st, o)
 		return o.Keys == keyrange.None
 	})
 	s.planExpansion(e.Now(), routes, moves)
@@ -152,13 +150,13 @@ func (pl *Placer) forward(e env.Env, st *runState, salt int) {
 const repairDelay = 5 * time.Second
 
 // delayRepair prepares an offer for newly planned keys.
-func (pl *Placer) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.Range) {
+func (rn *runs) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.Range) {
 	if o.answered && !o.to.Copy.OnPath() {
 		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
 	}
-	moved := st.createdAt <= pl.plansChangedAt() || st.Own != nil && st.Own.State.Restoring
+	moved := st.createdAt <= rn.mover.plansChangedAt() || st.Own != nil && st.Own.State.Restoring
 	if o.holdUntil == 0 && moved && (st.Own != nil || !o.to.Copy.OnPath()) && !o.Keys.Covers(planned) {
-		o.heldAt, o.holdUntil = e.Now(), pl.plansChangedAt().Add(repairDelay)
+		o.heldAt, o.holdUntil = e.Now(), rn.mover.plansChangedAt().Add(repairDelay)
 	}
 	if o.releaseAt() <= e.Now() {
 		o.holdUntil = 0
@@ -185,8 +183,8 @@ func (s *saltState) offerTo(to pointers.Destination) *offer {
 
 // routesOf returns the routes of the plan that have objects of a salt's input. It also sets the
 // salt's root and stuck.
-func (pl *Placer) routesOf(e env.Env, st *runState, salt int) (result rangePlan) {
-	s, plan := &st.salts[salt], pl.rangePlanOf(e, st, salt)
+func (rn *runs) routesOf(e env.Env, st *runState, salt int) (result rangePlan) {
+	s, plan := &st.salts[salt], rn.mover.rangePlanOf(e, st, salt)
 	s.root, s.stuck = s.keys.Intersect(plan.root), s.keys.Intersect(plan.blocked)
 	for _, r := range plan.routes {
 		r.keys = r.keys.Intersect(s.keys).Widen(wire.MaxRange)
@@ -196,7 +194,7 @@ func (pl *Placer) routesOf(e env.Env, st *runState, salt int) (result rangePlan)
 		switch {
 		case r.old || s.offerTo(r.Destination) != nil || s.density*r.keys.Fraction() >= surelyOccupied:
 		case st.Held(salt).Covers(r.keys):
-			if list := pl.listOf(st.Run, salt); list == nil || list.Select(r.keys).Inside == 0 {
+			if list := rn.states.listOf(st.Run, salt); list == nil || list.Select(r.keys).Inside == 0 {
 				continue
 			}
 		case !s.relayed:
@@ -215,52 +213,17 @@ func (pl *Placer) routesOf(e env.Env, st *runState, salt int) (result rangePlan)
 // may be empty, and offering it would involve every node of a large overlay in every run.
 const surelyOccupied = 8
 
-// revise makes an offer match its extent and its salt's input, and queues it if it has changed.
-func (pl *Placer) revise(st *runState, o *offer) {
-	s, was := &st.salts[o.Salt], o.Offer
-	o.Keys = o.current
-	if o.Keys == keyrange.None {
-		pl.endOffer(o)
-		return
-	}
-	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
-	o.Removed = s.removed.Filter(o.Keys.Has)
-	withheld := o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
-	o.Ready = o.Keys.Intersect(st.Held(o.Salt)) // One source that never delivers must not block the others.
-	o.Pending = withheld || o.Ready != o.Keys && !s.relayed
-	if withheld || !o.Pending || len(o.Ready) > wire.MaxRange {
-		o.Ready = keyrange.None
-	}
-	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
-	o.Whole, o.latency = st.Whole() != nil, s.latency
-	removes := !slices.Equal(o.Removed, was.Removed)
-	if o.signed == s.header.Signed && o.Keys == was.Keys && o.Available() == was.Available() && !removes {
-		o.header = s.header
-		return
-	}
-	p := &o.progress
-	p.Missing, p.Refused = p.Missing.Intersect(o.Keys).Union(o.Keys.Minus(was.Keys)), p.Refused.Intersect(o.Keys)
-	if o.header == nil || o.header.Sequence != s.header.Sequence {
-		*p = pointers.Progress{Missing: o.Keys}
-	}
-	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
-	o.header, o.signed = s.header, s.header.Signed
-	o.Version++
-	o.answered, o.polls = false, 0
-	pl.enqueueOffer(o)
-}
-
 // progress returns how far the input of a salt has been placed.
-func (pl *Placer) progress(e env.Env, st *runState, salt int) pointers.Progress {
+func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	s := &st.salts[salt]
 	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
-	if s.root != keyrange.None && pl.Isolated != nil && pl.Isolated() {
+	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {
 		p.Missing = p.Missing.Union(s.root)
 		st.wakeBy(e.Now().Add(confirmTimeout))
 	}
 	for _, in := range st.inbound {
 		if in.Salt == salt && in.Branch.Copy.OnPath() {
-			addProgress(&p, pl.localProgress(in), s.root.Union(s.expansion.pathKeys()))
+			addProgress(&p, rn.localProgress(in), s.root.Union(s.expansion.pathKeys()))
 		}
 	}
 	for _, o := range s.offers {
@@ -268,7 +231,7 @@ func (pl *Placer) progress(e env.Env, st *runState, salt int) pointers.Progress 
 		if o.to.Copy.OnPath() {
 			counted = o.planned
 		}
-		downstream.Settling = downstream.Settling && pl.responds(o.to.Peer)
+		downstream.Settling = downstream.Settling && rn.responds(o.to.Peer)
 		addProgress(&p, downstream, counted)
 	}
 	if x := s.expansion; x != nil {
@@ -288,9 +251,4 @@ func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.
 	if more.Refusal.Objects > p.Refusal.Objects {
 		p.Refusal = more.Refusal
 	}
-}
-
-// responds reports whether a holder is worth waiting for.
-func (pl *Placer) responds(peer idspace.ID) bool {
-	return (pl.Links.Link(peer) != nil || pl.isDialed(peer)) && !pl.Links.Suspect(peer)
 }

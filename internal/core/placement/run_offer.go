@@ -2,9 +2,11 @@ package placement
 
 import (
 	"cmp"
+	"math"
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -12,6 +14,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// offers is the sending side of runs. It keeps key ranges at neighbors, and answers their pulls.
+//
+// Invariant: an offer is repeated until its receiver reports the current version as placed, and the
+// digest of its branch covers the version that was sent last.
+type offers struct {
+	store   *pointers.Store
+	links   *links.Table
+	peers   Peers
+	leases  *leases
+	holders *holders
+	states  *runStates
+
+	byID    map[uint64]*offer
+	sending []*holder                     // those with offers or slices to send, in the order of their turns
+	relayed map[*saltState]pointers.Slice // see relay
+}
 
 // An offer is a key range of a run that this node keeps at a neighbor.
 type offer struct {
@@ -52,22 +71,57 @@ type transfer struct {
 	flight *flight     // in which the end was sent
 }
 
-func (pl *Placer) newOffer(e env.Env, st *runState, salt int, to pointers.Destination) *offer {
+func (of *offers) add(e env.Env, st *runState, salt int, to pointers.Destination) *offer {
 	o := &offer{Offer: pointers.Offer{ID: e.Rand().Uint64(), Salt: salt}, run: st, to: to}
-	pl.runs.offers[o.ID] = o
-	if h := pl.holder(to.Peer); h.generation == 0 {
-		h.generation = pl.Peers.Known(to.Peer).Generation
+	of.byID[o.ID] = o
+	if h := of.holders.ensure(to.Peer); h.generation == 0 {
+		h.generation = of.peers.Known(to.Peer).Generation
 	}
 	return o
 }
 
-// endOffer tells the neighbor, once, that an offer has ended. A digest detects a loss.
-func (pl *Placer) endOffer(o *offer) {
-	delete(pl.runs.offers, o.ID)
+// revise makes an offer match its extent and its salt's input, and queues it if it has changed.
+func (of *offers) revise(st *runState, o *offer) {
+	s, was := &st.salts[o.Salt], o.Offer
+	o.Keys = o.current
+	if o.Keys == keyrange.None {
+		of.end(o)
+		return
+	}
+	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
+	o.Removed = s.removed.Filter(o.Keys.Has)
+	withheld := o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
+	o.Ready = o.Keys.Intersect(st.Held(o.Salt)) // One source that never delivers must not block the others.
+	o.Pending = withheld || o.Ready != o.Keys && !s.relayed
+	if withheld || !o.Pending || len(o.Ready) > wire.MaxRange {
+		o.Ready = keyrange.None
+	}
+	o.Count = int(min(math.Ceil(s.density*o.Keys.Fraction()), float64(st.Record.Count)))
+	o.Whole, o.latency = st.Whole() != nil, s.latency
+	removes := !slices.Equal(o.Removed, was.Removed)
+	if o.signed == s.header.Signed && o.Keys == was.Keys && o.Available() == was.Available() && !removes {
+		o.header = s.header
+		return
+	}
+	p := &o.progress
+	p.Missing, p.Refused = p.Missing.Intersect(o.Keys).Union(o.Keys.Minus(was.Keys)), p.Refused.Intersect(o.Keys)
+	if o.header == nil || o.header.Sequence != s.header.Sequence {
+		*p = pointers.Progress{Missing: o.Keys}
+	}
+	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
+	o.header, o.signed = s.header, s.header.Signed
+	o.Version++
+	o.answered, o.polls = false, 0
+	of.enqueue(o)
+}
+
+// end tells the neighbor, once, that an offer has ended. A digest detects a loss.
+func (of *offers) end(o *offer) {
+	delete(of.byID, o.ID)
 	o.cancelTransfer()
 	o.Removed = nil
 	o.Version++
-	pl.enqueueOffer(o)
+	of.enqueue(o)
 }
 
 func (o *offer) cancelTransfer() {
@@ -78,8 +132,8 @@ func (o *offer) cancelTransfer() {
 }
 
 // offersTo returns the offers to a neighbor, in a deterministic order.
-func (pl *Placer) offersTo(peer idspace.ID) (all []*offer) {
-	for _, o := range pl.runs.offers { // unordered: sorted below
+func (of *offers) offersTo(peer idspace.ID) (all []*offer) {
+	for _, o := range of.byID { // unordered: sorted below
 		if o.to.Peer == peer {
 			all = append(all, o)
 		}
@@ -88,12 +142,12 @@ func (pl *Placer) offersTo(peer idspace.ID) (all []*offer) {
 	return all
 }
 
-// offerAgain repeats all offers to a neighbor that has restarted.
-func (pl *Placer) offerAgain(peer idspace.ID) {
-	for _, o := range pl.offersTo(peer) {
-		pl.repeatOffer(o)
+// repeatAll repeats all offers to a neighbor that has restarted.
+func (of *offers) repeatAll(peer idspace.ID) {
+	for _, o := range of.offersTo(peer) {
+		of.repeat(o)
 	}
-	if h := pl.findHolder(peer); h != nil && h.flight != nil && len(h.offers) > 0 {
+	if h := of.holders.find(peer); h != nil && h.flight != nil && len(h.offers) > 0 {
 		h.flight.retries = 0
 	}
 }
@@ -105,11 +159,11 @@ func (o *offer) includeRecord() {
 	}
 }
 
-// repeatOffer sends an offer that the neighbor may have lost.
-func (pl *Placer) repeatOffer(o *offer) {
+// repeat sends an offer that the neighbor may have lost.
+func (of *offers) repeat(o *offer) {
 	o.answered, o.polls, o.progress.Missing = false, 0, o.Keys
 	o.includeRecord()
-	pl.enqueueOffer(o)
+	of.enqueue(o)
 }
 
 const (
@@ -121,55 +175,49 @@ const (
 
 // poll repeats an offer until the neighbor reports that it is placed. Receipts therefore need no
 // acknowledgement.
-func (pl *Placer) poll(e env.Env, st *runState, o *offer) {
+func (of *offers) poll(e env.Env, st *runState, o *offer) {
 	if o.queued || o.answered && o.progress == (pointers.Progress{}) {
 		return
 	}
-	wait := pl.Links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
+	wait := of.links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
 	if o.answered && !o.progress.Settling && o.progress.Missing == o.progress.Refused {
 		wait = refusedPollInterval
 	}
 	if !st.due(e, o.sentAt.Add(wait)) {
 		return
 	}
-	if heard, ok := pl.Links.Heard(o.to.Peer); ok && heard <= o.sentAt {
+	if heard, ok := of.links.Heard(o.to.Peer); ok && heard <= o.sentAt {
 		e.Post(&env.Unheard{Peer: o.to.Peer})
 	}
 	if !o.answered {
 		o.includeRecord()
 	}
 	o.polls++
-	pl.enqueueOffer(o)
-}
-
-// OnReceipt handles a neighbor's reports on offers, and its pulls.
-func (pl *Placer) OnReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
-	pl.onReceipt(e, from, m)
-	pl.flush(e)
+	of.enqueue(o)
 }
 
 // onReceipt records the reports and pulls in m, and wakes their runs.
-func (pl *Placer) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
+func (of *offers) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 	for _, s := range m.States {
-		o := pl.runs.offers[s.Id]
+		o := of.byID[s.Id]
 		switch {
 		case o == nil || o.to.Peer != from || o.Version != s.Version:
 		case s.Resend && !o.allRemoved:
 			o.allRemoved = true
 			o.includeRecord()
-			pl.enqueueOffer(o)
+			of.enqueue(o)
 		case !s.Resend:
 			p := unpackProgress(s, o.Offer)
 			if p != o.progress {
 				o.polls, o.sentAt = 0, e.Now()
 			}
 			o.answered, o.allRemoved, o.progress = true, false, p
-			pl.wake(o.run)
+			of.states.wake(o.run)
 		}
 	}
 	for _, p := range m.Pulls {
-		if o := pl.runs.offers[p.Id]; o != nil && o.to.Peer == from {
-			pl.onPull(o, request{keyrange.Range(p.Keys).Intersect(o.Keys), p.Whole})
+		if o := of.byID[p.Id]; o != nil && o.to.Peer == from {
+			of.onPull(o, request{keyrange.Range(p.Keys).Intersect(o.Keys), p.Whole})
 		}
 	}
 }
@@ -184,28 +232,28 @@ func unpackProgress(s *wire.RangeState, of pointers.Offer) pointers.Progress {
 }
 
 // onPull records a request, unless it is a retry that has crossed its answer.
-func (pl *Placer) onPull(o *offer, r request) {
-	if t := o.transfer; t != nil && t.request == r && (t.next != nil || t.flight == pl.holder(o.to.Peer).flight) {
+func (of *offers) onPull(o *offer, r request) {
+	if t := o.transfer; t != nil && t.request == r && (t.next != nil || t.flight == of.holders.ensure(o.to.Peer).flight) {
 		return
 	}
 	o.cancelTransfer()
 	o.wanted = r
-	pl.wake(o.run)
+	of.states.wake(o.run)
 }
 
 // supply queues the answer to the neighbor's request, if this node has the objects: in its store,
 // or in the slice that it is relaying.
-func (pl *Placer) supply(st *runState, o *offer) {
+func (of *offers) supply(st *runState, o *offer) {
 	r, held := o.wanted, st.Slice(o.Salt)
 	stored := held.Keys.Covers(r.keys)
 	if !stored {
-		held = pl.runs.relayed[&st.salts[o.Salt]]
+		held = of.relayed[&st.salts[o.Salt]]
 	}
 	if r.keys == keyrange.None || !held.Keys.Covers(r.keys) {
 		return
 	}
 	o.wanted = request{}
-	h := pl.holder(o.to.Peer)
+	h := of.holders.ensure(o.to.Peer)
 	if h.queuedBytes() > 2*pullWindow*idspace.Size {
 		return // The neighbor exceeds its window, and will ask again.
 	}
@@ -214,23 +262,59 @@ func (pl *Placer) supply(st *runState, o *offer) {
 		m.Data = st.Whole().GUIDs()
 	} else {
 		if stored {
-			held.List = pl.listOf(st.Run, o.Salt)
+			held.List = of.states.listOf(st.Run, o.Salt)
 		}
 		if held.List == nil {
 			return
 		}
 		m.Data = held.List.Prove(held.List.Select(r.keys).Indexes)
-		pl.charge(len(m.Data) / idspace.Size)
+		of.states.charge(len(m.Data) / idspace.Size)
 	}
 	m.Size = uint32(len(m.Data))
 	o.transfer = &transfer{request: r, next: m}
 	h.transfers = append(h.transfers, o.transfer)
-	pl.awaitTurn(h)
+	of.awaitTurn(h)
 }
 
-// listOffers returns the entries for a Listing of an outgoing branch of runs.
-func (pl *Placer) listOffers(b *pointers.Branch) (sorted []indexEntry) {
-	for _, o := range pl.offersTo(b.Peer) {
+// wantedOf returns the keys of a source that other nodes have requested, and this node lacks.
+func (of *offers) wantedOf(st *runState, in *inbound) (keys keyrange.Range) {
+	for _, o := range st.salts[in.Salt].offers {
+		if !st.Held(in.Salt).Covers(o.wanted.keys) {
+			keys = keys.Union(o.Keys.Intersect(in.Available()))
+		}
+	}
+	return keys.Minus(of.relayed[&st.salts[in.Salt]].Keys)
+}
+
+// maxRelayed is how many slices a full node keeps for requests that span several sources.
+const maxRelayed = 16
+
+// relay answers the waiting requests from a slice that this node does not store.
+func (of *offers) relay(e env.Env, st *runState, in *inbound, slice pointers.Slice) {
+	s := &st.salts[in.Salt]
+	slice, ok := st.Join(of.relayed[s], slice)
+	if ok {
+		of.relayed[s] = slice
+	}
+	waiting := false
+	for _, o := range s.offers {
+		of.supply(st, o)
+		waiting = waiting || o.wanted.keys != keyrange.None
+	}
+	if ok && waiting && len(of.relayed) <= maxRelayed {
+		return
+	}
+	delete(of.relayed, s)
+	if waiting {
+		in.failPull(e.Now())
+	}
+}
+
+func (of *offers) clearRelayed() { clear(of.relayed) }
+
+// list returns the entries for a Listing of an outgoing branch of runs.
+func (of *offers) list(b *pointers.Branch) (sorted []indexEntry) {
+	for _, o := range of.offersTo(b.Peer) {
 		if o.branch == b {
 			sorted = append(sorted, indexEntry{fingerprint: o.sent.Fingerprint()})
 		}
@@ -239,32 +323,23 @@ func (pl *Placer) listOffers(b *pointers.Branch) (sorted []indexEntry) {
 	return sorted
 }
 
-// onOffersWanted repeats the listed offers that the neighbor lacks.
-func (pl *Placer) onOffersWanted(b *pointers.Branch, fingerprints []uint64) {
+// onWanted repeats the listed offers that the neighbor lacks.
+func (of *offers) onWanted(b *pointers.Branch, fingerprints []uint64) {
 	wanted := keyrange.Heads(nil).With(fingerprints)
-	for _, o := range pl.offersTo(b.Peer) {
+	for _, o := range of.offersTo(b.Peer) {
 		if o.branch == b && wanted.Has(o.sent.Fingerprint()) {
-			pl.repeatOffer(o)
+			of.repeat(o)
 		}
 	}
 }
 
-// runsAreBusy reports whether a hand-over must wait for runs. to is the joining node, or zero if
-// this node is leaving.
-func (pl *Placer) runsAreBusy(to idspace.ID) bool {
-	if r, at := pl.Store.NextRun(); r != nil && at < 0 || pl.runs.expanding > 0 && !understandsRuns(pl.Peers, to) {
-		return true
-	}
-	return pl.offersAreBusy(to)
-}
-
-// offersAreBusy reports whether a hand-over must wait for offers. A joining node only has to know
+// busy reports whether a hand-over must wait for offers. A joining node only has to know
 // what it should hold. A leaving node, for which to is zero, waits until others have pulled what
 // they need from it.
-func (pl *Placer) offersAreBusy(to idspace.ID) bool {
-	for _, o := range pl.runs.offers { // unordered: any will do
+func (of *offers) busy(to idspace.ID) bool {
+	for _, o := range of.byID { // unordered: any will do
 		needed := to.IsZero() && !o.Pending && o.progress.Missing != o.progress.Refused && o.run.Server.Alive()
-		if o.to.Peer == to && !o.answered || needed && pl.isNeighbor(o.to.Peer) && pl.responds(o.to.Peer) {
+		if o.to.Peer == to && !o.answered || needed && of.holders.isNeighbor(o.to.Peer) && of.holders.responds(o.to.Peer) {
 			return true
 		}
 	}

@@ -1,13 +1,9 @@
 package placement
 
 import (
-	"slices"
-
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
@@ -35,102 +31,33 @@ const (
 	planKinds
 )
 
-// rangePlans caches the plans between changes of the routing tables.
-type rangePlans struct {
-	of    [planKinds]*rangePlan // nil until needed
-	state tableState
-	at    mono.Time
-}
-
-// rangePlanOf returns the plan for a run under a salt.
-func (pl *Placer) rangePlanOf(e env.Env, st *runState, salt int) *rangePlan {
-	kind, plans := planOfOthers, &pl.runs.plans
-	if st.Own != nil {
-		kind = planOfOwnFirstSalt - min(salt, 1)
-	}
-	if *plans == (rangePlans{}) {
-		plans.state, plans.at = pl.state(), e.Now()
-	}
-	if plans.of[kind] == nil {
-		plans.of[kind] = pl.newRangePlan(kind)
-	}
-	return plans.of[kind]
-}
-
-// replanIfChanged schedules replan if next hops may have changed, by the same rule as a sweep.
-func (pl *Placer) replanIfChanged(e env.Env, now tableState) {
-	switch plans := &pl.runs.plans; {
-	case pl.Store.NumRuns() == 0:
-		*plans = rangePlans{}
-	case now != plans.state && !pl.postpone(e, plans.state, now, plans.at):
-		pl.arm(e, timerPlans, e.Now().Add(sweepDelay))
-	}
-}
-
-// replan recomputes the plans, and has the runs follow those that have changed.
-func (pl *Placer) replan(e env.Env) {
-	if pl.frozen {
-		return
-	}
-	plans := &pl.runs.plans
-	plans.state, plans.at = pl.state(), e.Now()
-	changed := false
-	for kind, old := range plans.of {
-		if old != nil {
-			p := pl.newRangePlan(kind)
-			changed = changed || p.root != old.root || p.blocked != old.blocked || !slices.Equal(p.routes, old.routes)
-			plans.of[kind] = p
-			if slices.ContainsFunc(old.routes, func(r route) bool { return r.old == understandsRuns(pl.Peers, r.Peer) }) {
-				pl.sweep.state = unknownState // A neighbor runs another release, so expanded pointers move.
-				pl.startSweep(e)
-			}
-		}
-	}
-	if changed {
-		pl.invalidateRuns(e)
-	}
-}
-
-func (pl *Placer) invalidateRuns(e env.Env) {
-	pl.runs.movedAt = e.Now()
-	for _, r := range pl.Store.Runs() {
-		pl.Store.Invalidate(r)
-	}
-}
-
-// invalidatePlans makes the next call of sweepIfChanged recompute the plans for runs.
-func (pl *Placer) invalidatePlans() { pl.runs.plans.state = unknownState }
-
-// plansChangedAt returns when the plans for runs last changed.
-func (pl *Placer) plansChangedAt() mono.Time { return pl.runs.movedAt }
-
 // newRangePlan applies the rules of planFor to one key of each range in which their result is the
 // same.
-func (pl *Placer) newRangePlan(kind int) *rangePlan {
+func (pn *planner) newRangePlan(kind int) *rangePlan {
 	p := new(rangePlan)
-	for _, c := range pl.cells() {
-		switch hop := pl.Tables.Course(c.Key); {
+	for _, c := range pn.cells() {
+		switch hop := pn.tables.Course(c.Key); {
 		case hop.Wait:
 			p.blocked = p.blocked.Union(c.Range)
-		case hop.To == pl.cfg.Self:
+		case hop.To == pn.self:
 			p.root = p.root.Union(c.Range)
-			p.add(wire.Copy_COPY_RUN_SPARE, c.Range, pl.successors(c.Key)...)
+			p.add(wire.Copy_COPY_RUN_SPARE, c.Range, pn.successors(c.Key)...)
 		default:
 			p.add(wire.Copy_COPY_RUN_PATH, c.Range, hop.To)
 			if kind != planOfOthers {
-				p.add(wire.Copy_COPY_RUN_SPARE, c.Range, pl.backups(hop)...)
+				p.add(wire.Copy_COPY_RUN_SPARE, c.Range, pn.backups(hop)...)
 			}
 		}
 	}
 	if kind != planOfOthers {
-		pl.addDirectReplicas(p)
+		pn.addDirectReplicas(p)
 	}
 	if kind == planOfOwnFirstSalt {
-		pl.addNearNodes(p)
+		pn.addNearNodes(p)
 	}
 	for i := range p.routes {
 		r := &p.routes[i]
-		r.old = !understandsRuns(pl.Peers, r.Peer)
+		r.old = !understandsRuns(pn.peers, r.Peer)
 		if r.Copy == wire.Copy_COPY_RUN_SPARE {
 			r.keys = r.keys.Minus(p.keysOf(pointers.Destination{Peer: r.Peer, Copy: wire.Copy_COPY_RUN_PATH}))
 		}
@@ -139,24 +66,24 @@ func (pl *Placer) newRangePlan(kind int) *rangePlan {
 }
 
 // cells divides all keys into ranges with the same next hop and the same successors.
-func (pl *Placer) cells() (all []keyrange.Cell) {
+func (pn *planner) cells() (all []keyrange.Cell) {
 	var known, firsts []idspace.ID // one node stands for its slot
-	for _, n := range pl.Tables.Map.All() {
+	for _, n := range pn.tables.Map.All() {
 		known = append(known, n.ID)
-		level := pl.cfg.Space.CommonPrefix(pl.cfg.Self, n.ID)
-		if pl.Tables.Map.Slot(level, pl.cfg.Space.Digit(n.ID, level))[0].ID == n.ID {
+		level := pn.space.CommonPrefix(pn.self, n.ID)
+		if pn.tables.Map.Slot(level, pn.space.Digit(n.ID, level))[0].ID == n.ID {
 			firsts = append(firsts, n.ID)
 		}
 	}
-	if pl.Tables.Client {
-		return keyrange.Partition(pl.cfg.Space, keyrange.All, known, 1)
+	if pn.tables.Client {
+		return keyrange.Partition(pn.space, keyrange.All, known, 1)
 	}
-	known = append(append(known, pl.cfg.Self), pl.Tables.Leaves.All()...)
-	for _, c := range keyrange.Partition(pl.cfg.Space, keyrange.All, append(firsts, pl.cfg.Self), 1) {
-		if pl.Tables.Course(c.Key).Rule == wire.Rule_RULE_SLOT {
+	known = append(append(known, pn.self), pn.tables.Leaves.All()...)
+	for _, c := range keyrange.Partition(pn.space, keyrange.All, append(firsts, pn.self), 1) {
+		if pn.tables.Course(c.Key).Rule == wire.Rule_RULE_SLOT {
 			all = append(all, c)
 		} else {
-			all = append(all, keyrange.Partition(pl.cfg.Space, c.Range, known, 1+successorCopies+spareSuccessors)...)
+			all = append(all, keyrange.Partition(pn.space, c.Range, known, 1+successorCopies+spareSuccessors)...)
 		}
 	}
 	return all
@@ -164,19 +91,19 @@ func (pl *Placer) cells() (all []keyrange.Cell) {
 
 // addDirectReplicas adds the direct replicas of key prefixes. Those of single keys belong to single
 // objects.
-func (pl *Placer) addDirectReplicas(p *rangePlan) {
-	for _, r := range pl.directReplicas.All() {
-		if r.Digits < pl.cfg.Space.Digits() {
-			p.add(wire.Copy_COPY_RUN_SPARE, keyrange.Prefix(pl.cfg.Space, r.Low, r.Digits), r.Value.nodes...)
+func (pn *planner) addDirectReplicas(p *rangePlan) {
+	for _, r := range pn.direct.sets.All() {
+		if r.Digits < pn.space.Digits() {
+			p.add(wire.Copy_COPY_RUN_SPARE, keyrange.Prefix(pn.space, r.Low, r.Digits), r.Value.nodes...)
 		}
 	}
 }
 
-func (pl *Placer) addNearNodes(p *rangePlan) {
-	for _, tier := range pl.Tiers() {
-		tier = append(tier, pl.cfg.Self)
-		for _, c := range keyrange.Partition(pl.cfg.Space, keyrange.All, tier, 1) {
-			if near := surrogate.Root(pl.cfg.Space, tier, c.Key); near != pl.cfg.Self {
+func (pn *planner) addNearNodes(p *rangePlan) {
+	for _, tier := range pn.tiers() {
+		tier = append(tier, pn.self)
+		for _, c := range keyrange.Partition(pn.space, keyrange.All, tier, 1) {
+			if near := surrogate.Root(pn.space, tier, c.Key); near != pn.self {
 				p.add(wire.Copy_COPY_RUN_SPARE, c.Range, near)
 			}
 		}
@@ -208,19 +135,4 @@ func (p *rangePlan) keysOf(to pointers.Destination) keyrange.Range {
 		return r.keys
 	}
 	return keyrange.None
-}
-
-// OnHello is called when a peer has opened a link. It may have restarted, possibly as another
-// release, and the join that follows need not involve this node.
-func (pl *Placer) OnHello(e env.Env, from idspace.ID) {
-	h := pl.findHolder(from)
-	if h == nil || pl.Store.NumRuns() == 0 {
-		return
-	}
-	if generation := pl.Peers.Known(from).Generation; generation != h.generation {
-		h.generation = generation
-		pl.replan(e)
-		pl.offerAgain(from)
-		pl.flush(e)
-	}
 }

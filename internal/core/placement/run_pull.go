@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -14,6 +15,24 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// pulls fetches the objects of the ranges that neighbors offer, and releases those that are no
+// longer needed (run_trim.go).
+//
+// Invariant: a source has at most one pull, and none begins while its supplier's window is full.
+type pulls struct {
+	space    idspace.Space
+	store    *pointers.Store
+	links    *links.Table
+	states   *runStates
+	receipts *receipts
+	offers   *offers
+	responds func(peer idspace.ID) bool
+	planOf   func(e env.Env, st *runState, salt int) *rangePlan
+
+	suppliers []*supplier
+	lastLimit wire.Limit // the last one that a slice has reached
+}
 
 // A supplier is a neighbor from which this node pulls slices.
 type supplier struct {
@@ -52,8 +71,8 @@ const (
 	maxWholeWait = 2 * time.Minute
 )
 
-func (pl *Placer) findSupplier(peer idspace.ID) *supplier {
-	for _, s := range pl.runs.suppliers {
+func (ps *pulls) findSupplier(peer idspace.ID) *supplier {
+	for _, s := range ps.suppliers {
 		if s.peer == peer {
 			return s
 		}
@@ -70,14 +89,14 @@ func (s *supplier) hasSpace() bool {
 }
 
 // wakeWaitingRuns wakes a run for each supplier whose window has space, and forgets idle suppliers.
-func (pl *Placer) wakeWaitingRuns(e env.Env) {
-	pl.runs.suppliers = slices.DeleteFunc(pl.runs.suppliers, func(s *supplier) bool {
+func (ps *pulls) wakeWaitingRuns(e env.Env) {
+	ps.suppliers = slices.DeleteFunc(ps.suppliers, func(s *supplier) bool {
 		for len(s.waiting) > 0 && s.hasSpace() {
 			in := s.waiting[0]
 			in.waiting, s.waiting[0] = false, nil
 			s.waiting = s.waiting[1:]
-			if st := pl.runs.states[in.Run]; st != nil {
-				pl.wake(st)
+			if st := ps.states.byRun[in.Run]; st != nil {
+				ps.states.wake(st)
 				break
 			}
 		}
@@ -105,7 +124,7 @@ func (in *inbound) failPull(now mono.Time) {
 }
 
 // pullLacking requests the objects of a run that this node should hold, but does not.
-func (pl *Placer) pullLacking(e env.Env, st *runState) {
+func (ps *pulls) pullLacking(e env.Env, st *runState) {
 	lacks := slices.ContainsFunc(st.inbound, func(in *inbound) bool { return in.Lacking() != keyrange.None })
 	if !lacks || !st.Server.Alive() {
 		for _, in := range st.inbound {
@@ -117,7 +136,7 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 	st.wakeBy(e.Now().Add(lease.Period)) // Capacity may be free by then.
 	var ready []*inbound
 	for _, in := range st.inbound {
-		if s := pl.findSupplier(in.Branch.Peer); s != nil && s.deliveredAt != 0 {
+		if s := ps.findSupplier(in.Branch.Peer); s != nil && s.deliveredAt != 0 {
 			in.AwaitUntil = max(in.AwaitUntil, s.deliveredAt.Add(awaitTimeout))
 		}
 		if in.pull == nil && in.Available() != keyrange.None && !in.Header.Withdraws() && st.due(e, in.retryAt) {
@@ -125,7 +144,7 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 		}
 	}
 	slices.SortStableFunc(ready, func(a, b *inbound) int { return cmp.Compare(a.failures, b.failures) })
-	waits := pl.pullWhole(e, st, ready)
+	waits := ps.pullWhole(e, st, ready)
 	// Each source has its own deadlines, so that another cannot delay it forever.
 	defers := func(until *mono.Time, delay time.Duration) bool {
 		*until = cmp.Or(*until, e.Now().Add(delay))
@@ -135,47 +154,47 @@ func (pl *Placer) pullLacking(e env.Env, st *runState) {
 		switch {
 		case in.pull != nil || in.pullable() == keyrange.None:
 		case waits && defers(&in.waitUntil, maxWholeWait):
-		case pl.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) && defers(&in.hedgeAt, pullHedgeDelay):
+		case ps.isPulling(e, st, func(p *pull) bool { return p.whole || p.in.Salt == in.Salt }) && defers(&in.hedgeAt, pullHedgeDelay):
 		default:
-			pl.pullRange(e, st, in)
+			ps.pullRange(e, st, in)
 		}
 	}
 	for _, in := range st.inbound {
-		pl.sendPull(e, st, in)
+		ps.send(e, st, in)
 	}
 }
 
 // isPulling reports whether a matching pull of a run is likely to be answered soon.
-func (pl *Placer) isPulling(e env.Env, st *runState, match func(*pull) bool) bool {
+func (ps *pulls) isPulling(e env.Env, st *runState, match func(*pull) bool) bool {
 	return slices.ContainsFunc(st.inbound, func(in *inbound) bool {
 		p := in.pull
-		return p != nil && match(p) && (p.tries <= 1 || pl.responds(p.from.peer)) && !st.due(e, p.began.Add(pullHedgeDelay))
+		return p != nil && match(p) && (p.tries <= 1 || ps.responds(p.from.peer)) && !st.due(e, p.began.Add(pullHedgeDelay))
 	})
 }
 
 // pullWhole pulls a whole run if that takes hardly more memory than its slices. So a node holds an
 // object at most once, under however many salts it is offered. waits reports that all suppliers of
 // the whole run are busy.
-func (pl *Placer) pullWhole(e env.Env, st *runState, ready []*inbound) (waits bool) {
+func (ps *pulls) pullWhole(e env.Env, st *runState, ready []*inbound) (waits bool) {
 	count := int(st.Record.Count)
 	if 8*st.neededObjects(keyrange.All) < 7*count || st.Server.CrowdedUntil > e.Now() {
 		return false
 	}
 	due := slices.ContainsFunc(ready, func(in *inbound) bool { return in.pullable() != keyrange.None })
-	if !due || pl.isPulling(e, st, func(p *pull) bool { return p.whole }) {
+	if !due || ps.isPulling(e, st, func(p *pull) bool { return p.whole }) {
 		return false
 	}
 	for _, in := range ready {
 		if !in.Whole || in.Pending || in.failures > 0 {
 			continue
 		}
-		if _, ok := pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
+		if _, ok := ps.store.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
 			continue
 		}
-		if pl.beginPull(e, &pull{request: request{in.Keys, true}, in: in, objects: count}) {
+		if ps.begin(e, &pull{request: request{in.Keys, true}, in: in, objects: count}) {
 			return false
 		}
-		waits = waits || pl.findSupplier(in.Branch.Peer).isPrompt(e.Now())
+		waits = waits || ps.findSupplier(in.Branch.Peer).isPrompt(e.Now())
 	}
 	return waits
 }
@@ -185,24 +204,24 @@ func (s *supplier) isPrompt(now mono.Time) bool { return now.Sub(s.pulls[0].bega
 
 // pullRange pulls what this node lacks of a source. If it has no capacity for that, it pulls the
 // objects of which it is the root, or else those that other nodes are waiting for.
-func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
+func (ps *pulls) pullRange(e env.Env, st *runState, in *inbound) {
 	p := &pull{request: request{keys: in.pullable()}, in: in}
 	fits := func() (ok bool) {
 		var limit wire.Limit
-		limit, ok = pl.Store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
+		limit, ok = ps.store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
 		if !ok {
-			in.limit, pl.runs.lastLimit = limit, limit
+			in.limit, ps.lastLimit = limit, limit
 		}
 		return ok
 	}
 	root := keyrange.None
 	if in.Branch.Copy.OnPath() {
-		root = p.keys.Intersect(pl.rangePlanOf(e, st, in.Salt).root)
+		root = p.keys.Intersect(ps.planOf(e, st, in.Salt).root)
 	}
-	in.limit = cmp.Or(in.limit, pl.runs.lastLimit)
+	in.limit = cmp.Or(in.limit, ps.lastLimit)
 	refused := st.Server.CrowdedUntil > e.Now() && root != p.keys || !fits()
 	if refused && !in.refused {
-		pl.Store.CountRefusal(in.limit, in.estimate(p.keys))
+		ps.store.CountRefusal(in.limit, in.estimate(p.keys))
 		e.Emit(&env.Dropped{Why: "publish: limit", Peer: st.Server.ID})
 	}
 	st.Stale = st.Stale || refused != in.refused
@@ -213,8 +232,8 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 			return
 		}
 		p.keys = root
-		if p.keys == keyrange.None || !pl.shedUntil(e, st.Server, fits) {
-			p.keys, p.relay = pl.wantedOf(st, in), true
+		if p.keys == keyrange.None || !ps.shedUntil(e, st.Server, fits) {
+			p.keys, p.relay = ps.offers.wantedOf(st, in), true
 		}
 	}
 	if len(p.keys) > wire.MaxRange {
@@ -222,52 +241,16 @@ func (pl *Placer) pullRange(e env.Env, st *runState, in *inbound) {
 	}
 	if p.keys != keyrange.None {
 		p.objects = in.estimate(p.keys)
-		pl.beginPull(e, p)
+		ps.begin(e, p)
 	}
 }
 
-// wantedOf returns the keys of a source that other nodes have requested, and this node lacks.
-func (pl *Placer) wantedOf(st *runState, in *inbound) (keys keyrange.Range) {
-	for _, o := range st.salts[in.Salt].offers {
-		if !st.Held(in.Salt).Covers(o.wanted.keys) {
-			keys = keys.Union(o.Keys.Intersect(in.Available()))
-		}
-	}
-	return keys.Minus(pl.runs.relayed[&st.salts[in.Salt]].Keys)
-}
-
-// maxRelayed is how many slices a full node keeps for requests that span several sources.
-const maxRelayed = 16
-
-// relay answers the waiting requests from a slice that this node does not store.
-func (pl *Placer) relay(e env.Env, st *runState, in *inbound, slice pointers.Slice) {
-	s := &st.salts[in.Salt]
-	slice, ok := st.Join(pl.runs.relayed[s], slice)
-	if ok {
-		pl.runs.relayed[s] = slice
-	}
-	waiting := false
-	for _, o := range s.offers {
-		pl.supply(st, o)
-		waiting = waiting || o.wanted.keys != keyrange.None
-	}
-	if ok && waiting && len(pl.runs.relayed) <= maxRelayed {
-		return
-	}
-	delete(pl.runs.relayed, s)
-	if waiting {
-		in.failPull(e.Now())
-	}
-}
-
-func (pl *Placer) clearRelayed() { clear(pl.runs.relayed) }
-
-// beginPull adds p to its supplier's window. If that is full, it has the run woken later instead.
-func (pl *Placer) beginPull(e env.Env, p *pull) bool {
-	s := pl.findSupplier(p.in.Branch.Peer)
+// begin adds p to its supplier's window. If that is full, it has the run woken later instead.
+func (ps *pulls) begin(e env.Env, p *pull) bool {
+	s := ps.findSupplier(p.in.Branch.Peer)
 	if s == nil {
 		s = &supplier{peer: p.in.Branch.Peer}
-		pl.runs.suppliers = append(pl.runs.suppliers, s)
+		ps.suppliers = append(ps.suppliers, s)
 	}
 	if !s.hasSpace() {
 		if !p.in.waiting {
@@ -280,8 +263,8 @@ func (pl *Placer) beginPull(e env.Env, p *pull) bool {
 	return true
 }
 
-// sendPull sends the pull of a source if it is new, or has made no progress.
-func (pl *Placer) sendPull(e env.Env, st *runState, in *inbound) {
+// send sends the pull of a source if it is new, or has made no progress.
+func (ps *pulls) send(e env.Env, st *runState, in *inbound) {
 	p := in.pull
 	switch {
 	case p == nil || !st.due(e, p.retryAt):
@@ -289,24 +272,17 @@ func (pl *Placer) sendPull(e env.Env, st *runState, in *inbound) {
 		in.failPull(e.Now())
 		st.wakeBy(in.retryAt)
 	default:
-		m := pl.receiptTo(p.from.peer)
+		m := ps.receipts.to(p.from.peer)
 		m.Pulls = append(m.Pulls, &wire.Pull{Id: in.ID, Keys: []byte(p.keys), Whole: p.whole})
-		p.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << p.tries)
+		p.retryAt = e.Now().Add(ps.links.Stretched(confirmTimeout) << p.tries)
 		p.tries++
 		st.wakeBy(p.retryAt)
 	}
 }
 
-// OnSlice handles a part of the answer to a pull. After a gap, the pull is repeated.
-func (pl *Placer) OnSlice(e env.Env, from idspace.ID, m *wire.Slice) {
-	if pl.onSlice(e, from, m) {
-		pl.flush(e)
-	}
-}
-
 // onSlice appends m to the answer that is being received, and accepts the answer at its end.
-func (pl *Placer) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bool) {
-	s := pl.findSupplier(from)
+func (ps *pulls) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bool) {
+	s := ps.findSupplier(from)
 	if s == nil {
 		return false
 	}
@@ -324,27 +300,27 @@ func (pl *Placer) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete b
 	s.received = append(s.received, m.Data...)
 	for _, queued := range s.pulls[i:] { // Later pulls wait behind this one, however slow the link is.
 		queued.tries = 1
-		queued.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout))
+		queued.retryAt = e.Now().Add(ps.links.Stretched(confirmTimeout))
 	}
 	if len(s.received) != int(m.Size) {
 		return false
 	}
-	pl.acceptAnswer(e, p, m.Whole, s.received)
+	ps.acceptAnswer(e, p, m.Whole, s.received)
 	return true
 }
 
 // acceptAnswer verifies the answer to a pull, and stores it or passes it on.
-func (pl *Placer) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
-	in, st := p.in, pl.stateOf(p.in.Run)
+func (ps *pulls) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
+	in, st := p.in, ps.states.ensure(p.in.Run)
 	in.endPull()
-	pl.wake(st)
+	ps.states.wake(st)
 	var err error
 	slice := pointers.Slice{Keys: keyrange.All}
 	if whole && p.whole {
-		slice.List, err = batch.OpenGUIDs(pl.cfg.Space, st.Record, st.saltToSplit(), data)
+		slice.List, err = batch.OpenGUIDs(ps.space, st.Record, st.saltToSplit(), data)
 	} else {
 		slice.Keys = p.keys.Intersect(in.Keys)
-		slice.List, err = batch.OpenRange(pl.cfg.Space, st.Record, in.Salt, data, slice.Keys)
+		slice.List, err = batch.OpenRange(ps.space, st.Record, in.Salt, data, slice.Keys)
 		in.Whole = in.Whole && !p.whole
 	}
 	if err != nil {
@@ -354,10 +330,10 @@ func (pl *Placer) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
 	}
 	p.from.deliveredAt = e.Now()
 	if p.relay {
-		pl.relay(e, st, in, slice)
+		ps.offers.relay(e, st, in, slice)
 		return
 	}
-	if _, ok := pl.Store.AddSlice(st.Run, slice, p.from.peer); ok {
+	if _, ok := ps.store.AddSlice(st.Run, slice, p.from.peer); ok {
 		in.failures, st.margin, st.shedFor = 0, 0, keyrange.None
 		st.trimAt = cmp.Or(st.trimAt, e.Now().Add(trimDelay))
 		return

@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// inbound is the Placer's state for a source.
+// inbound is the placement state of a source.
 type inbound struct {
 	*pointers.Source
 
@@ -56,50 +56,43 @@ func (in *inbound) estimate(keys keyrange.Range) int {
 // on the range that it has offered.
 const awaitTimeout = 10 * time.Minute
 
-// OnOffer records the ranges that a neighbor offers. The host has verified the signatures.
-func (pl *Placer) OnOffer(e env.Env, from idspace.ID, m *wire.Offer) {
-	if pl.onOffer(e, from, m) {
-		pl.flush(e)
-	}
-}
-
 // onOffer updates the sources of the offered ranges, if m names a valid server.
-func (pl *Placer) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted bool) {
-	d, ok := pl.acceptServer(e, from, m)
+func (rn *runs) onOffer(e env.Env, from idspace.ID, m *wire.Offer) (accepted bool) {
+	d, ok := rn.servers.accept(e, from, m)
 	if !ok && m.Server == nil {
 		for _, r := range m.Ranges {
-			pl.addState(from, &wire.RangeState{Id: r.Id, Version: r.Version, Resend: true})
+			rn.receipts.addState(from, &wire.RangeState{Id: r.Id, Version: r.Version, Resend: true})
 		}
-		pl.sendReceipts(e)
+		rn.receipts.send(e)
 	}
-	if !ok || d.Server.ID == pl.cfg.Self {
+	if !ok || d.Server.ID == rn.self {
 		return false
 	}
-	pl.beforeDeposit(e, from)
+	rn.mover.beforeDeposit(e, from)
 	if d.Server.Node().Understands(wire.Runs) {
-		pl.dropCatalog(e, d.Server.ID)
+		rn.dropCatalog(e, d.Server.ID)
 	}
 	for _, r := range m.Ranges {
-		rec, err := pl.readHeader(r.Header, d.Server)
+		rec, err := rn.servers.readHeader(r.Header, d.Server)
 		if err != nil || int(r.Salt) >= rec.Salts() || rec.Count > wire.MaxItems {
 			e.Emit(&env.Dropped{Why: "offer: bad record", Peer: from})
 			continue
 		}
 		d.Signed, d.Record = r.Header, rec
-		d.LifeLeft, d.Latency = remainingTTL(d, r.LeftS), pl.latencyVia(from, r.LatencyUs)
-		pl.acceptRange(e, d, r)
+		d.LifeLeft, d.Latency = remainingTTL(d, r.LeftS), rn.servers.latencyVia(from, r.LatencyUs)
+		rn.acceptRange(e, d, r)
 	}
-	pl.sendReceipts(e)
+	rn.receipts.send(e)
 	return true
 }
 
-func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange) {
+func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange) {
 	o := pointers.Offer{
 		ID: r.Id, Version: r.Version, Salt: int(r.Salt), Keys: keyrange.Range(r.Keys),
 		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Ready: keyrange.Range(r.Ready), Whole: r.Whole,
 	}
 	var old pointers.Offer
-	src := pl.Store.FindRun(d.Server, d.Record).Source(d.From, d.Copy, o.Salt)
+	src := rn.store.FindRun(d.Server, d.Record).Source(d.From, d.Copy, o.Salt)
 	if src != nil {
 		old = src.Offer
 	}
@@ -108,14 +101,14 @@ func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRang
 	case same && o.Version < old.Version:
 		return
 	case same && o.Keys == keyrange.None:
-		pl.Store.DropSource(src, e.Now())
+		rn.store.DropSource(src, e.Now())
 		return
 	case o.Keys == keyrange.None || d.LifeLeft <= 0 || d.Deadline <= e.Now():
 		return
 	case same && o.Version == old.Version:
 		src.EndAt = 0
-		pl.stateOf(src.Run).inboundOf(src).owed = true
-		pl.Store.Wake(src.Run)
+		rn.states.ensure(src.Run).inboundOf(src).owed = true
+		rn.store.Wake(src.Run)
 		return
 	}
 	listed := keyrange.Heads(nil).With(wire.Prints(r.Removed))
@@ -124,17 +117,17 @@ func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRang
 		o.Removed = listed.Filter(o.Keys.Has)
 	}
 	if o.Removed.Sum() != r.RemovedSum || len(o.Removed) > int(d.Record.Count) {
-		pl.addState(d.From, &wire.RangeState{Id: o.ID, Version: o.Version, Resend: true})
+		rn.receipts.addState(d.From, &wire.RangeState{Id: o.ID, Version: o.Version, Resend: true})
 		return
 	}
-	src = pl.Store.PutSource(pointers.SourceUpdate{Offer: o, Deposit: d}, e.Now())
+	src = rn.store.PutSource(pointers.SourceUpdate{Offer: o, Deposit: d}, e.Now())
 	if src == nil {
-		pl.markFull(e, branchOf(d.From, d.Server.ID, d.Copy))
-		refusal := pointers.Refusal{By: pl.cfg.Self, Limit: wire.Limit_LIMIT_BYTES, Objects: o.Count}
-		pl.addState(d.From, packProgress(o, pointers.Progress{Missing: o.Keys, Refused: o.Keys, Refusal: refusal}))
+		rn.full.add(e, branchOf(d.From, d.Server.ID, d.Copy))
+		refusal := pointers.Refusal{By: rn.self, Limit: wire.Limit_LIMIT_BYTES, Objects: o.Count}
+		rn.receipts.addState(d.From, packProgress(o, pointers.Progress{Missing: o.Keys, Refused: o.Keys, Refusal: refusal}))
 		return
 	}
-	in := pl.stateOf(src.Run).inboundOf(src)
+	in := rn.states.ensure(src.Run).inboundOf(src)
 	in.owed = true
 	if !same || o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys) {
 		in.endPull()
@@ -146,14 +139,14 @@ func (pl *Placer) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRang
 
 // onOfferListing is OnListing for an incoming branch of runs, which may be nil. It returns the
 // fingerprints that this node lacks.
-func (pl *Placer) onOfferListing(e env.Env, b *pointers.Branch, m *wire.Listing) (wanted []byte) {
+func (rn *runs) onOfferListing(e env.Env, b *pointers.Branch, m *wire.Listing) (wanted []byte) {
 	listed, have := keyrange.Heads(nil).With(wire.Prints(m.Prints)), make(map[uint64]bool)
 	if b != nil {
 		for _, src := range b.Sources() {
 			fingerprint := src.Fingerprint()
 			have[fingerprint] = src.EndAt == 0
 			if m.Low <= fingerprint && fingerprint <= m.High && !listed.Has(fingerprint) {
-				pl.endSource(e, src)
+				rn.endSource(e, src)
 			}
 		}
 	}
@@ -167,16 +160,16 @@ func (pl *Placer) onOfferListing(e env.Env, b *pointers.Branch, m *wire.Listing)
 
 // endSource drops a source that its sender does not know, after removalDelay. A sender that has
 // restarted may be about to offer it again.
-func (pl *Placer) endSource(e env.Env, src *pointers.Source) {
+func (rn *runs) endSource(e env.Env, src *pointers.Source) {
 	src.EndAt = cmp.Or(src.EndAt, e.Now().Add(removalDelay))
-	pl.Store.Wake(src.Run)
+	rn.store.Wake(src.Run)
 }
 
 // localProgress returns what this node itself lacks of a source.
-func (pl *Placer) localProgress(in *inbound) pointers.Progress {
+func (rn *runs) localProgress(in *inbound) pointers.Progress {
 	p := pointers.Progress{Missing: in.Lacking()}
 	if in.refused && p.Missing != keyrange.None {
-		p.Refusal = pointers.Refusal{By: pl.cfg.Self, Limit: in.limit, Objects: in.estimate(p.Missing)}
+		p.Refusal = pointers.Refusal{By: rn.self, Limit: in.limit, Objects: in.estimate(p.Missing)}
 		if !in.waiting && (in.pull == nil || in.pull.relay) {
 			p.Refused = p.Missing
 		}
@@ -186,13 +179,13 @@ func (pl *Placer) localProgress(in *inbound) pointers.Progress {
 
 // report tells the senders of a run's sources how far their ranges are placed. A range that is
 // still in progress is reported at most once per coalesceDelay.
-func (pl *Placer) report(e env.Env, st *runState) {
+func (rn *runs) report(e env.Env, st *runState) {
 	if st.Own != nil {
-		pl.runPublisher.OnRunProgress(e, st.Own)
+		rn.publisher.OnRunProgress(e, st.Own)
 		return
 	}
 	for _, in := range st.inbound {
-		p := pl.localProgress(in)
+		p := rn.localProgress(in)
 		if s := &st.salts[in.Salt]; in.Branch.Copy.OnPath() {
 			p = pointers.Progress{Missing: in.Keys.Minus(s.keys)}
 			addProgress(&p, st.Progress[in.Salt], in.Keys)
@@ -203,7 +196,7 @@ func (pl *Placer) report(e env.Env, st *runState) {
 		urgent := in.owed || p.Missing == p.Refused || p.Settling != in.reported.Settling
 		if urgent || st.due(e, in.reportedAt.Add(coalesceDelay)) {
 			in.owed, in.reported, in.reportedAt = false, p, e.Now()
-			pl.addState(in.Branch.Peer, packProgress(in.Offer, p))
+			rn.receipts.addState(in.Branch.Peer, packProgress(in.Offer, p))
 		}
 	}
 }
@@ -217,33 +210,4 @@ func packProgress(o pointers.Offer, p pointers.Progress) *wire.RangeState {
 		s.Full, s.Limit, s.Lacking = r.By[:], r.Limit, uint32(r.Objects)
 	}
 	return s
-}
-
-// An outgoingReceipt collects what one step has to tell a neighbor.
-type outgoingReceipt struct {
-	to idspace.ID
-	*wire.Receipt
-}
-
-func (pl *Placer) receiptTo(to idspace.ID) *wire.Receipt {
-	for _, r := range pl.runs.receipts {
-		if r.to == to && len(r.States)+len(r.Pulls) < wire.MaxOffered {
-			return r.Receipt
-		}
-	}
-	m := new(wire.Receipt)
-	pl.runs.receipts = append(pl.runs.receipts, outgoingReceipt{to, m})
-	return m
-}
-
-func (pl *Placer) addState(to idspace.ID, s *wire.RangeState) {
-	m := pl.receiptTo(to)
-	m.States = append(m.States, s)
-}
-
-func (pl *Placer) sendReceipts(e env.Env) {
-	for _, r := range pl.runs.receipts {
-		e.Send(r.to, r.Receipt)
-	}
-	pl.runs.receipts = nil
 }

@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Offers and slices share the windows and the confirmations of pointers (send.go).
+// Offers and slices share the windows and the confirmations of pointers (flight.go).
 
 const (
 	// bytesPerPointer is the size that takes as much of a window as one pointer.
@@ -22,18 +22,18 @@ const (
 	maxUnaskedRemoved = 32
 )
 
-func (pl *Placer) enqueueOffer(o *offer) {
+func (of *offers) enqueue(o *offer) {
 	if !o.queued {
-		h := pl.holder(o.to.Peer)
+		h := of.holders.ensure(o.to.Peer)
 		o.queued, h.offers = true, append(h.offers, o)
-		pl.awaitTurn(h)
+		of.awaitTurn(h)
 	}
 }
 
-func (pl *Placer) awaitTurn(h *holder) {
+func (of *offers) awaitTurn(h *holder) {
 	if !h.awaitsTurn {
 		h.awaitsTurn = true
-		pl.runs.sending = append(pl.runs.sending, h)
+		of.sending = append(of.sending, h)
 	}
 }
 
@@ -46,21 +46,21 @@ func (h *holder) queuedBytes() (size int) {
 	return size
 }
 
-// flushRuns gives each neighbor a turn, as far as the windows allow.
-func (pl *Placer) flushRuns(e env.Env) {
+// flush gives each neighbor a turn, as far as the windows allow.
+func (of *offers) flush(e env.Env) {
 	var served []*holder
-	pl.runs.sending = slices.DeleteFunc(pl.runs.sending, func(h *holder) bool {
-		budget := pl.runCapacity(h) * bytesPerPointer
+	of.sending = slices.DeleteFunc(of.sending, func(h *holder) bool {
+		budget := of.holders.runCapacity(h) * bytesPerPointer
 		if budget == 0 {
 			return false
 		}
 		sent := 0
 		for sent < budget && len(h.offers) > 0 {
-			sent += pl.sendOffers(e, h, min(budget-sent, maxRunFrame))
+			sent += of.sendOffers(e, h, min(budget-sent, maxRunFrame))
 		}
 		ended := h.sendSlices(e, &sent, budget)
 		if sent > 0 {
-			pl.awaitConfirmation(e, h, nil, (sent+bytesPerPointer-1)/bytesPerPointer)
+			of.holders.awaitConfirmation(e, h, nil, (sent+bytesPerPointer-1)/bytesPerPointer)
 		}
 		for _, t := range ended {
 			t.flight = h.flight
@@ -71,20 +71,7 @@ func (pl *Placer) flushRuns(e env.Env) {
 		}
 		return true
 	})
-	pl.runs.sending = append(pl.runs.sending, served...)
-}
-
-// runCapacity is like capacity, but leaves a quarter of the congestion window to pointers. It is
-// zero while a confirmation is overdue, or if only a small frame would fit.
-func (pl *Placer) runCapacity(h *holder) int {
-	free, quarter := pl.capacity(h), int(pl.window.Size())/4
-	if pl.sharesWindow(h) {
-		free = min(free, pl.window.Available(pl.inFlight+quarter))
-	}
-	if h.flight != nil && h.flight.retries > 0 || free < min(quarter, pl.cfg.Window/4) {
-		return 0
-	}
-	return max(free, 0)
+	of.sending = append(of.sending, served...)
 }
 
 // sendSlices sends queued slices until *sent reaches budget, and returns the transfers that end.
@@ -106,20 +93,20 @@ func (h *holder) sendSlices(e env.Env, sent *int, budget int) (ended []*transfer
 }
 
 // sendOffers sends one frame with queued offers of one branch, and returns its approximate size.
-func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
+func (of *offers) sendOffers(e env.Env, h *holder, budget int) (size int) {
 	sv, copy := h.offers[0].run.Server, h.offers[0].to.Copy
-	d := pl.shortDeposit(e, sv, copy, sv.Branch(h.peer, copy, true))
+	d := of.leases.shortDeposit(e, sv, copy, sv.Branch(h.peer, copy, true))
 	m := &wire.Offer{Server: d.Server, Ref: d.Ref, Copy: copy, Pulse: d.Pulse}
 	h.offers = slices.DeleteFunc(h.offers, func(o *offer) bool {
 		if size >= budget || len(m.Ranges) == wire.MaxOffered || o.run.Server != sv || o.to.Copy != m.Copy {
 			return false
 		}
 		if o.Keys != keyrange.None || o.branch != nil {
-			r := pl.packOffer(e, o)
+			r := of.packOffer(e, o)
 			m.Ranges = append(m.Ranges, r)
 			size += r.Header.Size() + len(r.Keys) + len(r.Ready) + len(r.Removed)
 		}
-		pl.markSent(e, o)
+		of.markSent(e, o)
 		return true
 	})
 	if len(m.Ranges) == 0 {
@@ -133,7 +120,7 @@ func (pl *Placer) sendOffers(e env.Env, h *holder, budget int) (size int) {
 	return size
 }
 
-func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {
+func (of *offers) packOffer(e env.Env, o *offer) *wire.OfferedRange {
 	r := &wire.OfferedRange{
 		Id: o.ID, Version: o.Version, Header: o.signed, LeftS: secondsUntil(e, o.header.Expires()),
 		LatencyUs: uint64(o.latency.Microseconds()), Salt: uint32(o.Salt), Keys: []byte(o.Keys),
@@ -151,15 +138,15 @@ func (pl *Placer) packOffer(e env.Env, o *offer) *wire.OfferedRange {
 }
 
 // markSent updates the digest of an offer's branch, and has the next poll scheduled.
-func (pl *Placer) markSent(e env.Env, o *offer) {
+func (of *offers) markSent(e env.Env, o *offer) {
 	old := o.branch
 	if o.Keys != keyrange.None {
-		o.branch = pl.Store.AddOffer(o.run.Server, o.to, o.Offer)
-		pl.addBranch(o.branch)
-		pl.wake(o.run)
+		o.branch = of.store.AddOffer(o.run.Server, o.to, o.Offer)
+		of.holders.addBranch(o.branch)
+		of.states.wake(o.run)
 	}
 	if old != nil {
-		pl.Store.RemoveOffer(old, o.sent)
+		of.store.RemoveOffer(old, o.sent)
 	}
 	o.queued, o.sent, o.sentAt = false, o.Offer, e.Now()
 }

@@ -20,7 +20,7 @@ const (
 )
 
 // trim releases the objects that the sources of a run have not needed for some time.
-func (pl *Placer) trim(e env.Env, st *runState) {
+func (ps *pulls) trim(e env.Env, st *runState) {
 	if st.Own != nil {
 		return
 	}
@@ -41,7 +41,7 @@ func (pl *Placer) trim(e env.Env, st *runState) {
 	}
 	st.trimAt = 0
 	if st.Whole() == nil || 4*st.neededObjects(keyrange.All) < 3*int(st.Record.Count) {
-		pl.shrink(st, keyrange.All)
+		ps.shrink(st, keyrange.All)
 	}
 }
 
@@ -76,7 +76,7 @@ func (st *runState) neededObjects(within keyrange.Range) (objects int) {
 
 // shrink reduces the slices of a run to the needed keys within a range, and reports whether that
 // has freed anything.
-func (pl *Placer) shrink(st *runState, within keyrange.Range) bool {
+func (ps *pulls) shrink(st *runState, within keyrange.Range) bool {
 	var kept []pointers.Slice
 	for salt, s := range st.salts {
 		held := st.Slice(salt)
@@ -85,38 +85,38 @@ func (pl *Placer) shrink(st *runState, within keyrange.Range) bool {
 			continue
 		}
 		if keys != held.Keys {
-			list := pl.listOf(st.Run, salt)
+			list := ps.states.listOf(st.Run, salt)
 			if list == nil {
 				return false
 			}
 			held = pointers.Slice{List: list.Subset(list.Select(keys).Indexes), Keys: keys}
-			pl.charge(held.List.Len())
+			ps.states.charge(held.List.Len())
 		}
 		kept = append(kept, held)
 	}
-	pl.charge(st.NumHeld())
-	return pl.Store.Shrink(st.Run, kept)
+	ps.states.charge(st.NumHeld())
+	return ps.store.Shrink(st.Run, kept)
 }
 
 // shedUntil releases objects of a server of which this node is not the root, until fits returns
 // true. It returns the last result of fits. Otherwise the first hops, which get a quarter of all
 // objects, would limit the capacity of an overlay of any size.
-func (pl *Placer) shedUntil(e env.Env, sv *pointers.Server, fits func() bool) bool {
+func (ps *pulls) shedUntil(e env.Env, sv *pointers.Server, fits func() bool) bool {
 	if fits() {
 		return true
 	}
 	sv.CrowdedUntil = e.Now().Add(2 * lease.Period) // or what is shed would be pulled again
-	for _, r := range pl.Store.Runs() {
+	for _, r := range ps.store.Runs() {
 		if r.Server != sv || r.NumHeld() == 0 {
 			continue
 		}
-		st := pl.stateOf(r)
-		root := pl.rangePlanOf(e, st, 0).root
+		st := ps.states.ensure(r)
+		root := ps.planOf(e, st, 0).root
 		if st.shedFor == root {
 			continue
 		}
 		st.shedFor = root
-		if st.neededObjects(root) < r.NumHeld() && pl.shrink(st, root) && fits() {
+		if st.neededObjects(root) < r.NumHeld() && ps.shrink(st, root) && fits() {
 			return true
 		}
 	}

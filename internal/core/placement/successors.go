@@ -15,21 +15,21 @@ const spareSuccessors = 2
 // the root next, in order. If they are all in one IP network, the last is replaced by a nearby node
 // from another network, if there is one. The object then remains reachable even if a whole network
 // fails or its operator suppresses the pointer.
-func (pl *Placer) successors(key idspace.ID) []idspace.ID {
+func (pn *planner) successors(key idspace.ID) []idspace.ID {
 	switch {
-	case pl.cfg.NoCopies:
+	case pn.noCopies:
 		return nil
-	case pl.Tables.Phase == surrogate.Joining: // The former root has them, and the tables are filling.
+	case pn.tables.Phase == surrogate.Joining: // The former root has them, and the tables are filling.
 		return nil
-	case pl.Network == nil:
-		return pl.Tables.Heirs(key, successorCopies)
+	case pn.ipNetwork == nil:
+		return pn.tables.Heirs(key, successorCopies)
 	}
-	near := pl.Tables.Heirs(key, successorCopies+spareSuccessors)
+	near := pn.tables.Heirs(key, successorCopies+spareSuccessors)
 	if len(near) <= successorCopies {
 		return near
 	}
-	network := pl.Network(near[0])
-	other := slices.IndexFunc(near, func(id idspace.ID) bool { return pl.Network(id) != network })
+	network := pn.ipNetwork(near[0])
+	other := slices.IndexFunc(near, func(id idspace.ID) bool { return pn.ipNetwork(id) != network })
 	if network != "" && other >= successorCopies {
 		near[successorCopies-1] = near[other]
 	}

@@ -25,16 +25,18 @@ func TestSuccessorsSpanIPNetworks(t *testing.T) {
 		"fourth differs":   {[4]string{one, one, one, two}, [2]int{0, 3}},
 		"third differs":    {[4]string{one, one, two, none}, [2]int{0, 2}},
 	} {
-		s := newHarness(t, pointers.Limits{}, placement.Config{})
+		var near []idspace.ID
+		s := newHarness(t, pointers.Limits{}, placement.Config{}, func(d *placement.Deps) {
+			d.Network = func(id idspace.ID) string { return c.networks[slices.Index(near, id)] }
+		})
 		for _, n := range []string{"a", "b", "c", "d"} {
 			s.addNeighbor(s.ID(n), 10*time.Millisecond)
 		}
 		key := s.Self
-		near := s.tables.Heirs(key, 4)
+		near = s.tables.Heirs(key, 4)
 		if len(near) != 4 {
 			t.Fatal(near)
 		}
-		s.placer.Network = func(id idspace.ID) string { return c.networks[slices.Index(near, id)] }
 		if got, want := s.placer.PlanFor(key).To(wire.Copy_COPY_HEIR), []idspace.ID{near[c.want[0]], near[c.want[1]]}; !slices.Equal(got, want) {
 			t.Errorf("%s: %v, want %v", name, got, want)
 		}

@@ -2,7 +2,6 @@ package placement
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -34,91 +33,39 @@ const (
 )
 
 // capacity returns how many more pointers the global and per-holder windows allow to be sent to h.
-func (pl *Placer) capacity(h *holder) int {
-	free := pl.cfg.Window
+func (hs *holders) capacity(h *holder) int {
+	free := hs.perHolder
 	if h.flight != nil {
 		free -= h.flight.weight
 	}
-	if pl.sharesWindow(h) {
-		free = min(free, pl.window.Available(pl.inFlight))
+	if hs.sharesWindow(h) {
+		free = min(free, hs.window.Available(hs.inFlight))
 	}
 	return free
 }
 
 // sharesWindow reports whether sends to h use the congestion window. Those to a former neighbor do
 // not: they are usually dropped, and its silence is no sign of congestion.
-func (pl *Placer) sharesWindow(h *holder) bool {
-	return pl.isNeighbor(h.peer) || pl.isDialed(h.peer)
+func (hs *holders) sharesWindow(h *holder) bool {
+	return hs.isNeighbor(h.peer) || hs.isDialed(h.peer)
 }
 
 // minCapacity returns how much window capacity must be free before this node sends to h. Without
 // this threshold, a long queue would drain in many small messages, one per confirmation. The
 // threshold is always met once everything in flight is confirmed.
-func (pl *Placer) minCapacity(h *holder) int {
-	return max(1, min(len(h.queue)/batchedPerSingle, pl.cfg.Window/2, int(pl.window.Size())/4))
-}
-
-// batchedPerSingle is the number of pointers in a batch that take as many bytes on the wire as one
-// pointer sent on its own.
-const batchedPerSingle = 8
-
-// sendable returns how many queued pointers of h fit in the window after the given number of batch
-// headers. weight is the window capacity that the headers and pointers use together. A header or an
-// unbatched pointer uses 1, and a batched pointer 1/batchedPerSingle.
-func (pl *Placer) sendable(h *holder, headers int) (n, weight int) {
-	free, singles, batched := pl.capacity(h), headers, 0
-	weight = headers
-	for _, x := range h.queue {
-		if slice, _ := x.SliceForSalt(x.Salt); slice != nil {
-			batched++
-		} else {
-			singles++
-		}
-		sum := singles + (batched+batchedPerSingle-1)/batchedPerSingle
-		if sum > free {
-			break
-		}
-		n, weight = n+1, sum
-	}
-	return n, weight
-}
-
-// sendQueued sends h as many queued headers and pointers as the windows allow, and normally
-// requests a confirmation.
-func (pl *Placer) sendQueued(e env.Env, h *holder, u urgency) {
-	headers := h.headers[:min(len(h.headers), pl.capacity(h))]
-	h.headers = h.headers[len(headers):]
-	n, weight := 0, len(headers)
-	if h.isDue(e, u) {
-		n, weight = pl.sendable(h, len(headers))
-	}
-	chunk := h.queue[:n]
-	h.queue = h.queue[n:]
-	mayWait := len(headers) == 0 && !u.handingOver && h.flight == nil && mayWaitForDigest(chunk)
-	branches := pl.sendChunk(e, h.peer, chunk, headers)
-	clear(chunk)
-	if len(h.queue) == 0 {
-		h.queue = nil
-	}
-	if len(branches) == 0 {
-		return
-	}
-	if mayWait {
-		pl.leaveToDigest(e, h, branches)
-		return
-	}
-	pl.awaitConfirmation(e, h, branches, weight)
+func (hs *holders) minCapacity(h *holder) int {
+	return max(1, min(len(h.queue)/batchedPerSingle, hs.perHolder/2, int(hs.window.Size())/4))
 }
 
 // awaitConfirmation records that the pointers just sent to h on the given branches are unconfirmed.
 // It then asks h to confirm everything that is in flight.
-func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.Branch, weight int) {
+func (hs *holders) awaitConfirmation(e env.Env, h *holder, branches []*pointers.Branch, weight int) {
 	if h.flight == nil {
 		h.flight = &flight{}
 	}
 	f := h.flight
-	if pl.sharesWindow(h) {
-		pl.inFlight += weight
+	if hs.sharesWindow(h) {
+		hs.inFlight += weight
 		f.shared += weight
 	}
 	f.weight, f.retries, f.branches = f.weight+weight, 0, append(f.branches, branches...)
@@ -127,44 +74,30 @@ func (pl *Placer) awaitConfirmation(e env.Env, h *holder, branches []*pointers.B
 	for _, b := range branches {
 		b.Changed = true
 	}
-	pl.requestConfirm(e, h)
-}
-
-// maxUnconfirmedCopies is the largest number of off-path copies that may be sent at once without
-// asking the receiver to confirm them.
-const maxUnconfirmedCopies = 16
-
-// mayWaitForDigest reports whether chunk can be sent without a confirmation request, leaving the
-// next periodic digest to detect any loss. This holds for a few off-path copies, provided that none
-// is a withdrawal or awaits an acknowledgement.
-func mayWaitForDigest(chunk []*pendingSend) bool {
-	return len(chunk) <= maxUnconfirmedCopies && !slices.ContainsFunc(chunk, func(x *pendingSend) bool {
-		b := x.CurrentBranch()
-		return b == nil || b.Copy == wire.Copy_COPY_PATH || x.State == pointers.Withdrawn || x.ack != nil
-	})
+	hs.requestConfirm(e, h)
 }
 
 // leaveToDigest schedules digests of the given branches within half a lease period, in place of a
 // confirmation request. The digests detect any pointers that were lost. This is cheaper than a
 // confirmation, because loss is rare and matching digests get no reply.
-func (pl *Placer) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branch) {
+func (hs *holders) leaveToDigest(e env.Env, h *holder, branches []*pointers.Branch) {
 	for _, b := range branches {
 		b.Known, b.Changed = b.Sent, true
 	}
-	pl.refreshBy(e, h, e.Now().Add(lease.Period/2))
+	hs.refreshBy(e, h, e.Now().Add(lease.Period/2))
 }
 
 // confirmCopies asks the holders to confirm now all pointers that were sent without a confirmation
 // request. It is called when this node leaves, because its successors are about to answer lookups
 // in its place.
-func (pl *Placer) confirmCopies(e env.Env) {
-	for _, h := range pl.holders {
-		pl.confirmChanged(e, h)
+func (hs *holders) confirmCopies(e env.Env) {
+	for _, h := range hs.all {
+		hs.confirmChanged(e, h)
 	}
 }
 
 // confirmChanged asks h to confirm the branches that have changed since their last digest.
-func (pl *Placer) confirmChanged(e env.Env, h *holder) {
+func (hs *holders) confirmChanged(e env.Env, h *holder) {
 	var unconfirmed []*pointers.Branch
 	for _, b := range h.branches {
 		if b.Changed && b.Len() > 0 && b.Unsent == 0 {
@@ -172,47 +105,8 @@ func (pl *Placer) confirmChanged(e env.Env, h *holder) {
 		}
 	}
 	if len(unconfirmed) > 0 {
-		pl.awaitConfirmation(e, h, unconfirmed, 0)
+		hs.awaitConfirmation(e, h, unconfirmed, 0)
 	}
-}
-
-// sendChunk sends the given pointers and batch headers to a neighbor. It skips those that have
-// expired, or no longer belong at that neighbor, since they were queued. It returns the branches on
-// which it sent anything.
-func (pl *Placer) sendChunk(e env.Env, to idspace.ID, chunk []*pendingSend, headers []pendingHeader) (branches []*pointers.Branch) {
-	bundles := make(map[*pointers.Branch]*bundle)
-	bundleOf := func(b *pointers.Branch) *bundle {
-		if bundles[b] == nil {
-			bundles[b] = &bundle{server: b.Server, copy: b.Copy}
-			branches = append(branches, b)
-		}
-		return bundles[b]
-	}
-	for _, x := range chunk {
-		b := x.Branch()
-		x.queued = false
-		pl.releaseIfIdle(x)
-		b.Unsent--
-		// This copy is scheduled for removal but was never sent, so remove it now instead of sending it.
-		if x.neverSent && x.removeAt != 0 && x.CurrentBranch() == b {
-			pl.Store.RemovePlacement(x.Placement)
-		}
-		if x.CurrentBranch() != b || secondsUntil(e, x.Expires()) == 0 {
-			pl.resolveSend(e, x, lost)
-			continue
-		}
-		bundleOf(b).add(x, pathOf(x.Placement))
-	}
-	for _, h := range headers {
-		if h.branch.Has(h.Header) {
-			b := bundleOf(h.branch)
-			b.headers = append(b.headers, h.Header)
-		}
-	}
-	for _, b := range branches {
-		pl.sendBundle(e, to, bundles[b])
-	}
-	return branches
 }
 
 func compareBranches(a, b *pointers.Branch) int {
@@ -222,20 +116,16 @@ func compareBranches(a, b *pointers.Branch) int {
 	return int(a.Copy) - int(b.Copy)
 }
 
-func secondsUntil(e env.Env, until mono.Time) uint32 {
-	return uint32(max(until.Sub(e.Now())/time.Second, 0))
-}
-
 // requestConfirm asks h to confirm the pointers in flight, by sending the digests of their branches
 // and requesting a reply. Three kinds of branches get no digest:
 //   - An unchanged branch whose digest the link still holds.
 //   - A branch with pointers still queued, because its digest would mismatch. The reply then shows
 //     only that h has processed the earlier deposits.
 //   - A deleted branch, because a new branch may now have the same name.
-func (pl *Placer) requestConfirm(e env.Env, h *holder) {
+func (hs *holders) requestConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.seq = e.Rand().Uint64() | 1
-	f.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << f.retries)
+	f.retryAt = e.Now().Add(hs.links.Stretched(confirmTimeout) << f.retries)
 	var packed []byte
 	var held []*pointers.Branch
 	if f.retries == 0 && e.Conn(h.peer).Holds(f.conn) {
@@ -247,14 +137,14 @@ func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 			continue
 		}
 		if b.Changed || !slices.Contains(held, b) {
-			packed = pl.appendDigest(e, packed, b)
+			packed = hs.appendDigest(e, packed, b)
 		}
 		f.digestsSent = append(f.digestsSent, b)
 	}
 	h.lastRefresh = e.Now()
 	e.Send(h.peer, &wire.Refresh{Seq: f.seq, Branches: packed})
 	f.conn = e.Conn(h.peer)
-	pl.arm(e, timerHolders, f.retryAt)
+	hs.timers.arm(e, timerHolders, f.retryAt)
 }
 
 // retryConfirm repeats a confirmation request that has timed out. After maxConfirmAttempts it gives
@@ -262,36 +152,36 @@ func (pl *Placer) requestConfirm(e env.Env, h *holder) {
 // congestion window. It also frees the capacity that the unconfirmed pointers use, so that an
 // unresponsive neighbor does not block sends to others. While the link holds the request, only
 // the last attempt repeats it, in case the reply was lost.
-func (pl *Placer) retryConfirm(e env.Env, h *holder) {
+func (hs *holders) retryConfirm(e env.Env, h *holder) {
 	f := h.flight
 	f.retries++
 	if f.shared > 0 {
-		pl.inFlight -= f.shared
-		pl.window.Cut(0.5)
+		hs.inFlight -= f.shared
+		hs.window.Cut(0.5)
 	}
 	f.weight, f.shared = 0, 0
-	if f.retries < maxConfirmAttempts-1 && pl.isNeighbor(h.peer) && e.Conn(h.peer).Holds(f.conn) {
-		f.retryAt = e.Now().Add(pl.Links.Stretched(confirmTimeout) << f.retries)
+	if f.retries < maxConfirmAttempts-1 && hs.isNeighbor(h.peer) && e.Conn(h.peer).Holds(f.conn) {
+		f.retryAt = e.Now().Add(hs.links.Stretched(confirmTimeout) << f.retries)
 		return
 	}
 	if f.retries < maxConfirmAttempts {
-		pl.requestConfirm(e, h)
+		hs.requestConfirm(e, h)
 		return
 	}
 	for _, b := range f.branches {
 		b.Changed = true
 	}
-	pl.refreshBy(e, h, e.Now().Add(lease.Period))
+	hs.refreshBy(e, h, e.Now().Add(lease.Period))
 	h.flight = nil
 }
 
 // onConfirmed records that h has confirmed all pointers in flight. The congestion window grows only
 // if no retry was needed, because a reply to a retry is no evidence of spare capacity.
-func (pl *Placer) onConfirmed(h *holder) {
+func (hs *holders) onConfirmed(h *holder) {
 	f := h.flight
-	pl.inFlight -= f.shared
+	hs.inFlight -= f.shared
 	if f.retries == 0 {
-		pl.window.Acked(f.shared)
+		hs.window.Acked(f.shared)
 	}
 	h.flight = nil
 	// Assume that the holder now has the node records and relay neighbors that were sent.
@@ -308,4 +198,17 @@ func (h *holder) doubt(b *pointers.Branch) {
 	if f := h.flight; f != nil {
 		f.digestsSent = slices.DeleteFunc(f.digestsSent, func(sent *pointers.Branch) bool { return sent == b })
 	}
+}
+
+// runCapacity is like capacity, but leaves a quarter of the congestion window to pointers. It is
+// zero while a confirmation is overdue, or if only a small frame would fit.
+func (hs *holders) runCapacity(h *holder) int {
+	free, quarter := hs.capacity(h), int(hs.window.Size())/4
+	if hs.sharesWindow(h) {
+		free = min(free, hs.window.Available(hs.inFlight+quarter))
+	}
+	if h.flight != nil && h.flight.retries > 0 || free < min(quarter, hs.perHolder/4) {
+		return 0
+	}
+	return max(free, 0)
 }
