@@ -23,6 +23,51 @@ const (
 	maxRouterProbes = 3
 )
 
+// routerSet decides which members a client takes as routers. The routers themselves are the entries
+// of its neighbor map.
+//
+// Invariant: the client's record never lists more routers than the client keeps.
+type routerSet struct {
+	tables *surrogate.Tables
+
+	seeking    bool         // the client is looking for routers
+	advertised []idspace.ID // routers listed in the client's record
+}
+
+func (s *routerSet) startSearch() { s.seeking = true }
+
+// updateSearch starts or ends the search for routers, and reports whether it is on. age is the time
+// since the join.
+func (s *routerSet) updateSearch(age time.Duration) bool {
+	s.seeking = s.tables.Map.Len() < routers || age < EagerFor
+	return s.seeking
+}
+
+// wants reports whether member id is a candidate for a router.
+func (s *routerSet) wants(id idspace.ID) bool { return s.seeking && !s.tables.Map.Has(id) }
+
+// accepts reports whether a member with the given RTT should become one of this client's
+// routers. That is the case if a router is missing, or if rtt is below two thirds of the farthest
+// router's RTT. The margin is large because changing routers costs one message per published
+// object.
+func (s *routerSet) accepts(rtt time.Duration) bool {
+	return s.tables.Map.Len() < routers || rtt < s.farthest().RTT*2/3
+}
+
+// farthest returns the router with the highest RTT.
+func (s *routerSet) farthest() neighbormap.Neighbor {
+	return slices.MaxFunc(s.tables.Map.All(), func(a, b neighbormap.Neighbor) int { return int(a.RTT - b.RTT) })
+}
+
+// advertise asks the host to list the routers ids in this client's record, so that other
+// nodes can reach the client.
+func (s *routerSet) advertise(e env.Env, ids []idspace.ID) {
+	if len(ids) <= routers && !slices.Equal(ids, s.advertised) { // if there are more, one is about to be dropped
+		s.advertised = ids
+		e.Emit(&env.Routers{IDs: ids})
+	}
+}
+
 // becomeClient completes the join of a client that has found its first router.
 func (m *Member) becomeClient(e env.Env) {
 	m.finishJoin(e, surrogate.Client)
@@ -37,7 +82,7 @@ func (m *Member) becomeClient(e env.Env) {
 // therefore searches more often, and also retries the nodes that it had found dead.
 func (m *Member) findRouters(e env.Env) {
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
-	if m.partition.hasNoNeighbors() {
+	if m.neighbors.isEmpty() {
 		m.known.clearAllGone(e.Now())
 		again := m.cfg.RowPeriod
 		if e.Now() < m.partition.eagerUntil {
@@ -45,8 +90,7 @@ func (m *Member) findRouters(e env.Env) {
 		}
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, env.Jitter(e, again))
 	}
-	m.seeksRouters = m.tables.Map.Len() < routers || e.Now().Sub(m.activated) < EagerFor
-	if !m.seeksRouters {
+	if !m.routers.updateSearch(m.neighbors.age(e.Now())) {
 		return
 	}
 	known := slices.Clone(m.known.order)
@@ -54,7 +98,7 @@ func (m *Member) findRouters(e env.Env) {
 	for _, p := range known {
 		m.consider(e, p.id)
 	}
-	if to, ok := m.randomOf(e, m.tables.Map.All()); ok {
+	if to, ok := randomOf(e, m.tables.Map.All()); ok {
 		m.requestCandidates(e, to)
 		return
 	}
@@ -75,7 +119,7 @@ func (m *Member) requestCandidates(e env.Env, to idspace.ID) {
 
 // measureRouter probes a router candidate to measure its RTT.
 func (m *Member) measureRouter(e env.Env, p *knownNode) {
-	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !m.measuredRecently(e, p)) && affordable(e, p.id) {
+	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !p.measuredRecently(e.Now())) && affordable(e, p.id) {
 		m.measure(e, p.id)
 	}
 }
@@ -90,42 +134,19 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 		m.requestCandidates(e, v.Peer)
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)
-		m.dropExtraRouter(e)
+		m.neighbors.dropExtraRouter(e)
 		if m.tables.Phase == surrogate.Joining && m.tables.Map.Len() > 0 {
 			m.becomeClient(e)
 		}
-	case m.nearerRouter(v.RTT):
+	case m.routers.accepts(v.RTT):
 		m.probe(e, v.Peer, wire.Use_USE_SOLE)
 	}
 }
 
-// nearerRouter reports whether a member with the given RTT should become one of this client's
-// routers. That is the case if a router is missing, or if rtt is below two thirds of the farthest
-// router's RTT. The margin is large because changing routers costs one message per published
-// object.
-func (m *Member) nearerRouter(rtt time.Duration) bool {
-	return m.tables.Map.Len() < routers || rtt < m.farthest().RTT*2/3
-}
-
-// farthest returns the router with the highest RTT.
-func (m *Member) farthest() neighbormap.Neighbor {
-	return slices.MaxFunc(m.tables.Map.All(), func(a, b neighbormap.Neighbor) int { return int(a.RTT - b.RTT) })
-}
-
-// advertiseRouters asks the host to list the current routers in this client's record, so that other
-// nodes can reach the client.
-func (m *Member) advertiseRouters(e env.Env) {
-	ids := m.partition.neighbors()
-	if len(ids) <= routers && !slices.Equal(ids, m.advertisedRouters) { // if there are more, one is about to be dropped
-		m.advertisedRouters = ids
-		e.Emit(&env.Routers{IDs: ids})
-	}
-}
-
 // dropExtraRouter drops the farthest router if the client has too many.
-func (m *Member) dropExtraRouter(e env.Env) {
-	if m.tables.Map.Len() > routers {
-		m.tables.Map.Remove(m.farthest().ID)
-		m.announceChanges(e, new(env.Changed))
+func (t *neighborTables) dropExtraRouter(e env.Env) {
+	if t.tables.Map.Len() > routers {
+		t.tables.Map.Remove(t.routers.farthest().ID)
+		t.announceChanges(e, new(env.Changed))
 	}
 }

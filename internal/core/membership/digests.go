@@ -5,7 +5,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -30,8 +29,6 @@ const (
 // exchangeState tracks this node's periodic exchanges of one kind of list (leaf set or row) with
 // its neighbors.
 type exchangeState struct {
-	changed    mono.Time  // when a neighbor was last added or removed
-	losses     uint32     // neighbors lost, not counting those replaced by a better one
 	partner    idspace.ID // peer whose reply to the last exchange is pending; zero if none
 	digestOnly bool       // the last exchange sent only the digest
 	unanswered int        // consecutive exchanges that got no reply
@@ -45,8 +42,8 @@ const stableAfter = 20 * time.Second
 // stretch returns the interval until the next table exchange. The interval starts at period and
 // grows the longer the table stays unchanged, or the more exchanges go unanswered. It is at most
 // maxFactor times period.
-func (u *exchangeState) stretch(now mono.Time, period time.Duration, maxFactor int) time.Duration {
-	quiet := period + time.Duration(float64(period)*float64(now.Sub(u.changed))/float64(stableAfter))
+func (u *exchangeState) stretch(unchangedFor, period time.Duration, maxFactor int) time.Duration {
+	quiet := period + time.Duration(float64(period)*float64(unchangedFor)/float64(stableAfter))
 	return min(max(quiet, period*time.Duration(1+u.unanswered)), period*time.Duration(maxFactor))
 }
 
@@ -54,7 +51,7 @@ func (u *exchangeState) stretch(now mono.Time, period time.Duration, maxFactor i
 type digestPair struct {
 	mine   uint32 // digest of this node's list as the peer has it; 0 if the peer has none
 	theirs uint32 // digest of the peer's list that this node fully processed; 0 if none
-	losses uint32 // exchangeState.losses when the field theirs was last set
+	losses uint32 // neighborTables.losses when the field theirs was last set
 	refs   []byte // the peer's last full leaf set; see handleSpanClaim
 }
 
@@ -114,7 +111,7 @@ func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, hav
 	if s == nil {
 		return digest, 0
 	}
-	if s.losses == m.exchanges[d.list].losses && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
+	if s.losses == m.neighbors.losses[d.list] && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
 		have = s.theirs
 	}
 	brief := s.mine == digest
@@ -163,7 +160,7 @@ func (m *Member) updateDigests(a incomingList) (lacking bool) {
 	}
 	s.mine = a.have
 	if a.complete {
-		s.theirs, s.losses = a.digest, u.losses
+		s.theirs, s.losses = a.digest, m.neighbors.losses[a.list]
 	} else if s.theirs != a.digest {
 		s.theirs = 0
 	}

@@ -6,7 +6,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -170,7 +169,6 @@ func TestDigestStateOnlyForLinkedPeers(t *testing.T) {
 // exchanges go unanswered.
 func TestExchangeIntervalStretch(t *testing.T) {
 	const period = 4 * time.Second
-	now := mono.Time(time.Hour)
 	for _, tc := range []struct {
 		quiet  time.Duration
 		missed int
@@ -179,8 +177,8 @@ func TestExchangeIntervalStretch(t *testing.T) {
 		{0, 0, period}, {stableAfter / 2, 0, period * 3 / 2}, {stableAfter, 0, 2 * period}, {time.Hour - 1, 0, 3 * period},
 		{0, 1, 2 * period}, {0, 2, 3 * period}, {0, 3, 3 * period}, {stableAfter, 1, 2 * period},
 	} {
-		u := exchangeState{changed: now.Add(-tc.quiet), unanswered: tc.missed}
-		if got := u.stretch(now, period, 3); got != tc.want {
+		u := exchangeState{unanswered: tc.missed}
+		if got := u.stretch(tc.quiet, period, 3); got != tc.want {
 			t.Errorf("after %v without changes and %d unanswered: %v, want %v", tc.quiet, tc.missed, got, tc.want)
 		}
 	}

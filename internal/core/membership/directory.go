@@ -46,12 +46,9 @@ type directory struct {
 	byID     idspace.Index[*knownNode]
 	order    []*knownNode
 	same     func(*wire.SignedRecord) *wire.SignedRecord // deduplicates records; see Deps.Same
+	group    func(idspace.ID, *wire.SignedRecord) string // see Deps.Group; may be nil
 	isClient func(idspace.ID) bool                       // reports this node's clients, which stay; may be nil
 	renewals int                                         // number of records replaced by a newer version
-}
-
-func newDirectory(size int, same func(*wire.SignedRecord) *wire.SignedRecord) *directory {
-	return &directory{size: size, same: same}
 }
 
 func (b *directory) find(id idspace.ID) *knownNode { return b.byID.Find(id) }
@@ -172,3 +169,117 @@ func (b *directory) ref(id idspace.ID) wire.Ref {
 // unknownRTT is the RTT assumed for an unmeasured node. Because it is the maximum, such a node can
 // fill a free position in a slot but never displaces a neighbor.
 const unknownRTT = time.Duration(math.MaxInt64)
+
+// record returns the signed record of node id, or nil if the node is unknown.
+func (b *directory) record(id idspace.ID) *wire.SignedRecord {
+	if p := b.find(id); p != nil {
+		return p.record
+	}
+	return nil
+}
+
+// resolveRefs converts packed short references to node IDs. A short reference holds only a prefix
+// of the ID, so for a node that is not in the directory, only that prefix of the result is correct.
+func (b *directory) resolveRefs(e env.Env, refs []byte) []idspace.ID {
+	ids := make([]idspace.ID, 0, wire.CountRefs(refs))
+	for _, r := range wire.Refs(refs) {
+		if p := b.resolve(r); p != nil {
+			p.lastReported = e.Now() // handleRefs does not do this for a digest-only message
+			ids = append(ids, p.id)
+		} else {
+			ids = append(ids, r.Guess())
+		}
+	}
+	return ids
+}
+
+// markGone records that node id was found dead or has left. Until the given time, the node is not
+// probed even if peers still list it. After that time, a peer's report makes it eligible for a
+// probe again (see goneAndUnreported). Direct evidence that the node is alive clears the mark
+// immediately: a probe response, a newer record, or a link that the node opens.
+func (b *directory) markGone(id idspace.ID, until mono.Time) {
+	if p := b.find(id); p != nil {
+		p.gone, p.ignoredUntil, p.ignoredUse = true, max(p.ignoredUntil, until), anyUse
+	}
+}
+
+// clearGone undoes markGone, and treats node id as if a peer had just reported it alive.
+func (b *directory) clearGone(id idspace.ID, now mono.Time) {
+	if p := b.find(id); p != nil && p.gone {
+		p.gone, p.ignoredUntil, p.lastReported = false, 0, now
+	}
+}
+
+// clearAllGone undoes markGone for every node. It is called after a partition, because the nodes
+// that were found dead may only have been unreachable.
+func (b *directory) clearAllGone(now mono.Time) {
+	for _, p := range b.order {
+		b.clearGone(p.id, now)
+	}
+}
+
+// foundDeadRecently reports whether this node itself recently found id dead or saw it leave.
+func (b *directory) foundDeadRecently(e env.Env, id idspace.ID) bool {
+	p := b.find(id)
+	return p != nil && p.gone && e.Now().Before(p.ignoredUntil)
+}
+
+// noteReported records that node id was just reported alive, by itself or by a peer.
+func (b *directory) noteReported(e env.Env, id idspace.ID) {
+	if p := b.find(id); p != nil {
+		p.lastReported = e.Now()
+	}
+}
+
+// noteReportedCoord records that a peer has listed node p as alive, with network coordinate c. The
+// coordinate is ignored if this node has recently measured the RTT to p. p may be nil.
+func (b *directory) noteReportedCoord(e env.Env, p *knownNode, c wire.Coord) {
+	if p == nil {
+		return
+	}
+	p.lastReported = e.Now()
+	if c.Known() && !p.measuredRecently(e.Now()) {
+		p.coord, p.rttUs, p.distanceUpdatedAt = c, 0, e.Now()
+	}
+}
+
+// noteMeasured records the RTT that a successful probe measured, and the network coordinate that
+// the probed node sent in its response.
+func (b *directory) noteMeasured(e env.Env, v *env.Verdict) {
+	p := b.find(v.Peer)
+	if p == nil || !v.Alive || v.Refused {
+		return
+	}
+	p.lastReported = e.Now()
+	p.rttUs, p.distanceUpdatedAt = uint32(min(max(v.RTT.Microseconds(), 1), math.MaxUint32)), e.Now()
+	if v.Coord.Known() {
+		p.coord = v.Coord
+	}
+}
+
+// measuredRecently reports whether the last RTT measurement of p is still valid.
+func (p *knownNode) measuredRecently(now mono.Time) bool {
+	return p.rttUs > 0 && now.Sub(p.distanceUpdatedAt) < MeasurementTTL
+}
+
+// groupOf returns the label of a node's IP network, or "" if the node is unknown or has none.
+// b.group must not be nil.
+func (b *directory) groupOf(id idspace.ID) string {
+	p := b.find(id)
+	if p == nil {
+		return ""
+	}
+	if p.group == nil {
+		b.updateGroup(id)
+	}
+	return *p.group
+}
+
+// updateGroup recomputes a node's IP network label. Once the node is connected, the connection's
+// address is more reliable than the addresses in its record.
+func (b *directory) updateGroup(id idspace.ID) {
+	if p := b.find(id); p != nil && b.group != nil {
+		label := b.group(id, p.record)
+		p.group = &label
+	}
+}

@@ -19,48 +19,18 @@ import (
 // in a slot or leaf set side that holds size entries.
 func groupQuota(size int) int { return max(2, size/2) }
 
-// groupOf returns the label of a node's IP network, or "" if the node is unknown or has none.
-// m.group must not be nil.
-func (m *Member) groupOf(id idspace.ID) string {
-	p := m.known.find(id)
-	if p == nil {
-		return ""
-	}
-	if p.group == nil {
-		m.updateGroup(id)
-	}
-	return *p.group
-}
-
-// Network returns the label of a known node's IP network, or "" if it has none.
-func (m *Member) Network(id idspace.ID) string {
-	if m.group == nil {
-		return ""
-	}
-	return m.groupOf(id)
-}
-
-// updateGroup recomputes a node's IP network label. Once the node is connected, the connection's
-// address is more reliable than the addresses in its record.
-func (m *Member) updateGroup(id idspace.ID) {
-	if p := m.known.find(id); p != nil && m.group != nil {
-		label := m.group(id, p.record)
-		p.group = &label
-	}
-}
-
 // evictionIndex chooses the entry to evict if node id enters a full slot or a full side of the leaf
 // set. rivals holds the current entries, closest first, and the result is an index into rivals.
 // Normally the farthest entry is evicted. If id's IP network has reached its quota, the farthest
 // entry of that network is evicted instead.
-func (m *Member) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
+func (t *neighborTables) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 	last := len(rivals) - 1
-	if m.group == nil || m.groupOf(id) == "" {
+	if t.known.group == nil || t.known.groupOf(id) == "" {
 		return last
 	}
-	group, have, farthest := m.groupOf(id), 0, last
+	group, have, farthest := t.known.groupOf(id), 0, last
 	for i, rival := range rivals {
-		if m.groupOf(rival) == group {
+		if t.known.groupOf(rival) == group {
 			have, farthest = have+1, i
 		}
 	}
@@ -72,15 +42,15 @@ func (m *Member) evictionIndex(id idspace.ID, rivals []idspace.ID) (at int) {
 
 // wantsLeaf reports whether the leaf set would accept node id, taking the quota per IP network into
 // account.
-func (m *Member) wantsLeaf(id idspace.ID) bool {
-	if m.tables.Client || !m.tables.Leaves.Wants(id) {
+func (t *neighborTables) wantsLeaf(id idspace.ID) bool {
+	if t.tables.Client || !t.tables.Leaves.Wants(id) {
 		return false
 	}
-	if m.group == nil {
+	if t.known.group == nil {
 		return true
 	}
-	for _, c := range m.tables.Leaves.Contests(id) {
-		if m.evictionIndex(id, c.Side) < c.At {
+	for _, c := range t.tables.Leaves.Contests(id) {
+		if t.evictionIndex(id, c.Side) < c.At {
 			return false
 		}
 	}
@@ -88,54 +58,54 @@ func (m *Member) wantsLeaf(id idspace.ID) bool {
 }
 
 // enterLeaves adds id to the leaf set if wantsLeaf allows it, and reports whether it did.
-func (m *Member) enterLeaves(id idspace.ID) bool {
-	if !m.wantsLeaf(id) {
+func (t *neighborTables) enterLeaves(id idspace.ID) bool {
+	if !t.wantsLeaf(id) {
 		return false
 	}
-	if m.group != nil {
-		for _, c := range m.tables.Leaves.Contests(id) {
-			if at := m.evictionIndex(id, c.Side); at < len(c.Side)-1 {
-				m.tables.Leaves.Remove(c.Side[at])
+	if t.known.group != nil {
+		for _, c := range t.tables.Leaves.Contests(id) {
+			if at := t.evictionIndex(id, c.Side); at < len(c.Side)-1 {
+				t.tables.Leaves.Remove(c.Side[at])
 			}
 		}
 	}
-	_, ok := m.tables.Leaves.Insert(id)
+	_, ok := t.tables.Leaves.Insert(id)
 	return ok
 }
 
 // wantsSlot reports whether the neighbor map would accept node id with the given RTT, taking the
 // quota per IP network into account.
-func (m *Member) wantsSlot(id idspace.ID, rtt time.Duration) bool {
-	if !m.tables.Map.Wants(id, rtt) {
+func (t *neighborTables) wantsSlot(id idspace.ID, rtt time.Duration) bool {
+	if !t.tables.Map.Wants(id, rtt) {
 		return false
 	}
-	rival, contested := m.rival(id)
+	rival, contested := t.rival(id)
 	return !contested || rival.YieldsTo(rtt)
 }
 
 // rival returns the neighbor that node id would evict from its slot in the neighbor map. contested
 // is false if the slot has room, or if the quota per IP network is disabled.
-func (m *Member) rival(id idspace.ID) (n neighbormap.Neighbor, contested bool) {
-	slot := m.tables.Map.Contest(id)
-	if m.group == nil || len(slot) == 0 {
+func (t *neighborTables) rival(id idspace.ID) (n neighbormap.Neighbor, contested bool) {
+	slot := t.tables.Map.Contest(id)
+	if t.known.group == nil || len(slot) == 0 {
 		return n, false
 	}
 	ids := make([]idspace.ID, len(slot))
 	for i := range slot {
 		ids[i] = slot[i].ID
 	}
-	return slot[m.evictionIndex(id, ids)], true
+	return slot[t.evictionIndex(id, ids)], true
 }
 
 // enterSlot adds n to the neighbor map if wantsSlot allows it, and reports whether it did.
-func (m *Member) enterSlot(n neighbormap.Neighbor) bool {
-	if !m.wantsSlot(n.ID, n.RTT) {
+func (t *neighborTables) enterSlot(n neighbormap.Neighbor) bool {
+	if !t.wantsSlot(n.ID, n.RTT) {
 		return false
 	}
-	if rival, contested := m.rival(n.ID); contested {
-		m.tables.Map.Replace(rival.ID, n)
+	if rival, contested := t.rival(n.ID); contested {
+		t.tables.Map.Replace(rival.ID, n)
 		return true
 	}
-	_, ok := m.tables.Map.Insert(n)
+	_, ok := t.tables.Map.Insert(n)
 	return ok
 }

@@ -28,7 +28,7 @@ func (m *Member) exchangeLeaves(e env.Env) {
 }
 
 func (m *Member) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
-	l := listContent{refs: m.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
+	l := listContent{refs: m.neighbors.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
 	digest, have := m.abridge(e, outgoingList{to, leafList, why}, &l)
 	up, down := m.spanClaim()
 	e.Send(to, &wire.LeafSet{
@@ -37,51 +37,15 @@ func (m *Member) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
 	})
 }
 
-// exchangeRow performs the periodic maintenance of the neighbor map. It re-sorts the slots by the
-// latest RTTs and probes nodes that might improve the map. It then exchanges one row of the map
-// with a random neighbor, preferring rows of low levels.
-func (m *Member) exchangeRow(e env.Env) {
-	if m.tables.Phase == surrogate.Client {
-		m.findRouters(e)
-		return
-	}
-	m.adjustSlotSize(e)
-	m.remeasure(e)
-	m.forgetDigests()
-	if m.considerKnown(e) {
-		m.exchanges[rowList].changed = e.Now() // exchange often while a table has a gap to fill
-	}
-	m.schedule(e, timerRow, m.cfg.RowPeriod)
-	stable := m.mapIsStable(e)
-	if stable {
-		m.exploreKnown(e)
-	}
-	m.improve(e)
-	m.exchangeInSite(e)
-	levels := m.tables.Map.Levels()
-	if levels == 0 {
-		return
-	}
-	row := m.tables.Map.Row(min(e.Rand().IntN(levels), e.Rand().IntN(levels)))
-	if stable {
-		row = m.preferKnownRows(e, row)
-	}
-	if to, ok := m.randomOf(e, row); ok {
-		level := m.tables.Space.CommonPrefix(m.tables.Self, to)
-		m.beginExchange(rowList, to)
-		m.sendRow(e, to, rowToSend{level: level, ask: true})
-	}
-}
-
 // exchangeInSite exchanges the first row with a random neighbor in this node's site, while the map
 // is being built. That row lists the other nodes of the site, which all need links to each other to
 // agree on their near nodes.
 func (m *Member) exchangeInSite(e env.Env) {
-	if e.Now().Sub(m.activated) > mapBuildTime || m.links.ShortLived() {
+	if m.neighbors.age(e.Now()) > mapBuildTime || m.links.ShortLived() {
 		return
 	}
 	local := slices.DeleteFunc(m.tables.Map.All(), func(n neighbormap.Neighbor) bool { return !m.sharesSite(n.ID) })
-	if to, ok := m.randomOf(e, local); ok {
+	if to, ok := randomOf(e, local); ok {
 		m.sendRow(e, to, rowToSend{ask: true})
 	}
 }
@@ -94,13 +58,6 @@ func (m *Member) sharesSite(id idspace.ID) bool {
 	return l != nil && l.InSite() && leaves.Len() == len(leaves.CW())+len(leaves.CCW()) && !m.links.AllWithin(links.SiteRTT)
 }
 
-// mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Row messages
-// include network coordinates only while the map is stable. Coordinates make up more than half of
-// such a message and only fine-tune the map, so they are not worth their cost under churn.
-func (m *Member) mapIsStable(e env.Env) bool {
-	return e.Now().Sub(m.exchanges[rowList].changed) > stableAfter
-}
-
 // preferKnownRows narrows the choice of partner for a row exchange, to save bandwidth. Seven times
 // in eight, it returns only those neighbors in row whose own row this node already has, so that the
 // exchange needs just a digest. A uniform choice among a hundred neighbors would rarely repeat a
@@ -108,25 +65,12 @@ func (m *Member) mapIsStable(e env.Env) bool {
 func (m *Member) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighbormap.Neighbor {
 	known := slices.DeleteFunc(slices.Clone(row), func(n neighbormap.Neighbor) bool {
 		s := m.digests[n.ID]
-		return n.Suspect || s == nil || s[rowList].theirs == 0 || s[rowList].losses != m.exchanges[rowList].losses
+		return n.Suspect || s == nil || s[rowList].theirs == 0 || s[rowList].losses != m.neighbors.losses[rowList]
 	})
 	if len(known) == 0 || e.Rand().IntN(8) == 0 {
 		return row
 	}
 	return known
-}
-
-// remeasure re-sorts the slots by the current RTT estimates.
-func (m *Member) remeasure(e env.Env) {
-	reordered := false
-	for _, n := range m.tables.Map.All() {
-		if rtt, ok := m.links.RTT(n.ID); ok {
-			reordered = m.tables.Map.Update(n.ID, roundRTT(rtt)) || reordered
-		}
-	}
-	if reordered {
-		m.announceChanges(e, &env.Changed{})
-	}
 }
 
 // considerKnown looks for new table entries among the nodes that this node already knows:
@@ -144,7 +88,7 @@ func (m *Member) considerKnown(e env.Env) (lacking bool) {
 		}
 	}
 	for _, p := range m.known.order {
-		if use := m.want(p.id); use >= wire.Use_USE_SOLE {
+		if use := m.neighbors.want(p.id); use >= wire.Use_USE_SOLE {
 			lacking = lacking || !m.notWorthProbing(e, p, use)
 			m.consider(e, p.id)
 		}
@@ -157,11 +101,11 @@ func (m *Member) considerKnown(e env.Env) (lacking bool) {
 // neighbor. The directory is the only source of such nodes in a stable overlay, where peers
 // exchange only digests.
 func (m *Member) exploreKnown(e env.Env) {
-	if m.measureOne(e, m.staleSampledPeers(e)) || !m.explorationDue(e) {
+	if m.measureOne(e, m.sampler.stale(e)) || !m.explorationDue(e) {
 		return
 	}
 	m.explore(e, slices.DeleteFunc(slices.Clone(m.known.order), func(p *knownNode) bool {
-		return p.id == m.tables.Self || m.inTable(p.id)
+		return p.id == m.tables.Self || m.neighbors.has(p.id)
 	}))
 }
 
@@ -173,10 +117,10 @@ type rowToSend struct {
 
 func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	row := m.tables.Map.Row(r.level)
-	unbiased := m.unbiased(e, r.level)
+	unbiased := m.sampler.unbiased(e, r.level)
 	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
 	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
-	withCoords := m.mapIsStable(e) || m.sharesSite(to)
+	withCoords := m.neighbors.mapIsStable(e) || m.sharesSite(to)
 	if withCoords {
 		l.coords = make([]byte, 0, maxRefs*wire.CoordSize)
 	}
@@ -210,25 +154,6 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	})
 }
 
-// unbiased returns the extra nodes that a Row message lists regardless of their RTT: the sampled
-// peers of the row's level, and this node's immediate ring neighbors. A row otherwise lists only
-// low-latency neighbors, so distant nodes would never learn of these nodes.
-func (m *Member) unbiased(e env.Env, level int) []idspace.ID {
-	if m.cfg.NoDrawn {
-		return nil
-	}
-	return append(m.sampledAt(e, level), m.tables.Leaves.Nearest(1)...)
-}
-
-func (m *Member) leafRefs() []byte {
-	ids := m.tables.Leaves.All()
-	refs := make([]byte, 0, len(ids)*wire.RefSize)
-	for _, id := range ids {
-		refs = wire.AppendRef(refs, m.known.ref(id))
-	}
-	return refs
-}
-
 const (
 	// ageDivisor sets a new member's interval between table exchanges. The interval is the time since
 	// the join divided by ageDivisor.
@@ -242,7 +167,7 @@ const (
 // the tables are stable, exchanges go unanswered or the link is congested.
 func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	soonest := period / time.Duration(m.cfg.Eager)
-	switch age := e.Now().Sub(m.activated); {
+	switch age := m.neighbors.age(e.Now()); {
 	case e.Congested() && (age < EagerFor || m.partition.merging(e.Now())):
 		period = max(period/2, m.cfg.LeafPeriod)
 	case m.partition.merging(e.Now()):
@@ -250,18 +175,18 @@ func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
 	case age < EagerFor:
 		period = min(max(age/ageDivisor, soonest), period)
 	case what == timerLeaf:
-		period = m.exchanges[leafList].stretch(e.Now(), period, MaxStretch)
+		period = m.exchanges[leafList].stretch(m.neighbors.unchangedFor(leafList, e.Now()), period, MaxStretch)
 	case age > mapBuildTime:
-		period = m.exchanges[rowList].stretch(e.Now(), 2*period, MaxStretch)
+		period = m.exchanges[rowList].stretch(m.neighbors.unchangedFor(rowList, e.Now()), 2*period, MaxStretch)
 	default:
-		period = m.exchanges[rowList].stretch(e.Now(), period, MaxStretch)
+		period = m.exchanges[rowList].stretch(m.neighbors.unchangedFor(rowList, e.Now()), period, MaxStretch)
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: what}, env.Jitter(e, period))
 }
 
 // randomOf returns a random neighbor from among. It skips suspects, so that an overloaded node gets
 // no extra work. It modifies among, so callers must pass a copy.
-func (m *Member) randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
+func randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
 	alive := slices.DeleteFunc(among, func(n neighbormap.Neighbor) bool { return n.Suspect })
 	if len(alive) == 0 {
 		return idspace.ID{}, false
@@ -316,14 +241,14 @@ func (m *Member) handleRefs(e env.Env, from idspace.ID, packed, coords []byte) (
 	var redundant []*knownNode
 	for i, r := range wire.Refs(packed) {
 		p, coord := m.known.resolve(r), wire.CoordAt(coords, i)
-		m.noteReportedCoord(e, p, coord)
+		m.known.noteReportedCoord(e, p, coord)
 		switch {
-		case p == nil && (m.want(r.Guess()) != wire.Use_USE_NONE || m.seemsNearer(r.Guess(), coord) || m.wouldSample(r.Guess())):
+		case p == nil && (m.neighbors.want(r.Guess()) != wire.Use_USE_NONE || m.seemsNearer(r.Guess(), coord) || m.sampler.wouldSample(r.Guess())):
 			unknown = wire.AppendRef(unknown, r)
 		case p == nil || p.id == m.tables.Self:
 		case wire.RefTo(p.id, p.stamp.Generation) != r:
 			unknown = wire.AppendRef(unknown, r) // the generations differ, so one record is out of date
-		case m.want(p.id) != wire.Use_USE_NONE:
+		case m.neighbors.want(p.id) != wire.Use_USE_NONE:
 			m.consider(e, p.id)
 		case !m.tables.Map.Has(p.id) && !m.tables.Leaves.Has(p.id):
 			redundant = append(redundant, p)
@@ -361,7 +286,7 @@ func (m *Member) OnRecords(e env.Env, from idspace.ID, r *wire.Records) {
 // node already has the record.
 func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
 	m.known.clearGone(from, e.Now()) // opening a link proves the peer alive
-	m.noteReported(e, from)
+	m.known.noteReported(e, from)
 	m.noteLinkFrom(from)
 	m.checkGeneration(e, from, h)
 	p := m.known.find(from)
@@ -386,11 +311,26 @@ func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte)
 			continue
 		}
 		p := m.known.find(id)
-		m.noteReportedCoord(e, p, wire.CoordAt(coords, i))
+		m.known.noteReportedCoord(e, p, wire.CoordAt(coords, i))
 		candidates = append(candidates, p)
 	}
 	m.rank(e, candidates)
 	for _, p := range candidates {
 		m.consider(e, p.id)
+	}
+}
+
+// refill looks for a new node for the slot that the lost neighbor gone has left empty. It probes
+// the known nodes that fit the slot. Subject to a rate limit, it also asks one neighbor of the same
+// level for its row.
+func (m *Member) refill(e env.Env, gone idspace.ID) {
+	m.fillSlot(e, gone)
+	if m.lastRefill != 0 && e.Now().Sub(m.lastRefill) < m.cfg.LeafPeriod/4 {
+		return
+	}
+	m.lastRefill = e.Now()
+	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
+	if to, ok := randomOf(e, m.tables.Map.Row(level)); ok {
+		m.sendRow(e, to, rowToSend{level: level, ask: true})
 	}
 }

@@ -132,7 +132,7 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 		return nil
 	case i == nil || i.generation != p.stamp.Generation:
 		m.finishPart(e, id, joinerUnknown) // the joiner restarted, so fail the earlier multicast
-		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: m.losesKeysTo(id)}
+		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: m.neighbors.losesKeysTo(id)}
 		m.inserting[id] = i
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
@@ -154,7 +154,7 @@ func (m *Member) atInsertionLimit(id idspace.ID) bool {
 			continue
 		}
 		all++
-		if m.group != nil && m.groupOf(id) != "" && m.groupOf(other) == m.groupOf(id) {
+		if m.known.group != nil && m.known.groupOf(id) != "" && m.known.groupOf(other) == m.known.groupOf(id) {
 			same++
 		}
 	}
@@ -179,8 +179,8 @@ func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 		return
 	}
 	i.probed = true
-	use := m.want(id)
-	if use == wire.Use_USE_SOLE && m.wouldBeWrongRoot(id) {
+	use := m.neighbors.want(id)
+	if use == wire.Use_USE_SOLE && m.neighbors.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED // request the link with higher priority
 	}
 	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: m.joinerPriority(id)})
@@ -212,7 +212,7 @@ func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
 	switch {
 	case err != nil || m.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
-	case id == m.tables.Self || m.tables.Phase.IsLeaving() || !m.inTable(id) && m.want(id) < wire.Use_USE_SOLE:
+	case id == m.tables.Self || m.tables.Phase.IsLeaving() || !m.neighbors.has(id) && m.neighbors.want(id) < wire.Use_USE_SOLE:
 		if m.tables.Phase == surrogate.Active && m.closerThanSurrogate(id, x.Insertion.Holes) {
 			m.sendFillers(e, id, x.Insertion.Holes)
 		}
@@ -245,12 +245,12 @@ func (m *Member) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
 	case i.stage == partDone:
 		m.finishPart(e, id, joinerKnown)
 	case i.stage == handingOver:
-	case m.inTable(id):
+	case m.neighbors.has(id):
 		if m.known.find(id).inserted == i.generation { // retried join: a probe re-announces the link
 			e.Post(&env.Probe{Peer: id, For: env.Heartbeat})
 		}
 		m.handOver(e, id, i) // the joiner may have restarted and lost its pointers
-	case !m.freshRelay(e, id).IsZero() && m.unreachable[id].generation == i.generation:
+	case !m.unreachable.freshRelay(e, id).IsZero() && m.unreachable.generation(id) == i.generation:
 		m.finishPart(e, id, joinerKnown) // the joiner was recently found unreachable
 	default:
 		m.probeJoiner(e, id, i)
@@ -287,10 +287,10 @@ func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 // one extra hop.
 func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 	switch {
-	case m.inTable(id):
+	case m.neighbors.has(id):
 		i.stage = handingOver
 		e.Post(&env.HandOver{To: id, Generation: i.generation})
-	case m.tables.Map.FillsHole(id) && m.wouldBeWrongRoot(id):
+	case m.tables.Map.FillsHole(id) && m.neighbors.wouldBeWrongRoot(id):
 		m.finishPart(e, id, joinerUnknown)
 	default:
 		m.finishPart(e, id, joinerKnown)

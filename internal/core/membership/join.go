@@ -114,7 +114,7 @@ func (m *Member) OnJoin(e env.Env, j *env.JoinRequest) {
 	m.tables.Phase, m.tables.Client = surrogate.Joining, j.Client
 	m.join = joinAttempt{call: j.Call, seeds: seeds, more: j.More}
 	m.partition.setSeeds(seeds)
-	m.tables.Map.Bound(m.perSlot())
+	m.tables.Map.Bound(m.neighbors.perSlot())
 	if len(seeds) == 0 {
 		m.activate(e)
 		return
@@ -153,7 +153,7 @@ func (m *Member) askSeed(e env.Env) {
 		e.Post(&env.Settle{By: m.join.seeds}) // find more seeds: a node on the path may drop requests
 	}
 	if m.tables.Client {
-		m.seeksRouters = true // if the seed has no capacity, try the nodes that it knows
+		m.routers.startSearch() // if the seed has no capacity, try the nodes that it knows
 		m.probe(e, m.seed(), wire.Use_USE_SOLE)
 	} else {
 		m.probe(e, m.seed(), wire.Use_USE_NONE)
@@ -302,7 +302,7 @@ func (m *Member) requestRowRecords(e env.Env, l *wire.Loan) {
 	for _, r := range wire.Refs(l.Refs) {
 		if p := m.known.resolve(r); p != nil {
 			m.consider(e, p.id)
-		} else if m.want(r.Guess()) >= wire.Use_USE_SOLE {
+		} else if m.neighbors.want(r.Guess()) >= wire.Use_USE_SOLE {
 			unknown = wire.AppendRef(unknown, r)
 		}
 	}
@@ -420,14 +420,14 @@ const confirmers = 2
 
 // activate makes this node a member: it may now answer as root, and periodic exchanges start.
 func (m *Member) activate(e env.Env) {
-	m.positionChecks, m.activated = 0, e.Now()
+	m.positionChecks, m.neighbors.joinedAt = 0, e.Now()
 	m.checkPosition(e, m.join.seeds)
 	m.finishJoin(e, surrogate.Active)
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
 	m.partition.begin(e)
 	for level := range m.tables.Map.Levels() {
-		if to, ok := m.randomOf(e, m.tables.Map.Row(level)); ok {
+		if to, ok := randomOf(e, m.tables.Map.Row(level)); ok {
 			m.sendRow(e, to, rowToSend{level: level, ask: true})
 		}
 	}
@@ -436,7 +436,7 @@ func (m *Member) activate(e env.Env) {
 // finishJoin reports a successful join to the caller and clears the join state.
 func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
-	m.tables.Phase, m.activated = as, e.Now()
+	m.neighbors.setJoined(as, e.Now())
 	m.expectLinksOf(e, idspace.ID{})
 	m.incoming = incomingLinks{}
 	e.Post(&env.Activated{})
@@ -468,7 +468,7 @@ func (m *Member) abandon(e env.Env) {
 		e.Send(l.ID, &wire.Unlink{})
 	}
 	e.Post(&env.Departing{})
-	m.forgetAll(e)
+	m.neighbors.reset(e)
 }
 
 var _ routing.Upcall = (*Member)(nil)

@@ -82,7 +82,7 @@ const maxReplacements = 4
 // leaving node. These are this node's leaf set, and a few neighbors whose IDs share a longer prefix
 // with this node's ID than the peer's ID does.
 func (m *Member) replacements(to idspace.ID) []byte {
-	refs := m.leafRefs()
+	refs := m.neighbors.leafRefs()
 	level, named := m.tables.Space.CommonPrefix(m.tables.Self, to)+1, 0
 	for ; level < m.tables.Map.Levels(); level++ {
 		for _, n := range m.tables.Map.Row(level) {
@@ -122,19 +122,7 @@ func (m *Member) leaveTimeout(e env.Env) {
 
 // finishLeave completes a graceful leave and notifies the caller.
 func (m *Member) finishLeave(e env.Env) {
-	m.forgetAll(e)
+	m.neighbors.reset(e)
 	e.Deliver(&env.Outcome{Call: m.departure.call})
 	m.departure = departure{}
-}
-
-// forgetAll empties the tables and returns this node to the Idle phase.
-func (m *Member) forgetAll(e env.Env) {
-	m.tables.Phase = surrogate.Idle
-	for _, u := range m.uses() {
-		m.tables.Map.Remove(u.Peer)
-		m.tables.Leaves.Remove(u.Peer)
-	}
-	clear(m.unreachable)
-	m.tables.Away = nil
-	m.announceChanges(e, &env.Changed{})
 }

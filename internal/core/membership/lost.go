@@ -51,42 +51,6 @@ func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
 	return count
 }
 
-// markGone records that node id was found dead or has left. Until the given time, the node is not
-// probed even if peers still list it. After that time, a peer's report makes it eligible for a
-// probe again (see goneAndUnreported). Direct evidence that the node is alive clears the mark
-// immediately: a probe response, a newer record, or a link that the node opens.
-func (b *directory) markGone(id idspace.ID, until mono.Time) {
-	if p := b.find(id); p != nil {
-		p.gone, p.ignoredUntil, p.ignoredUse = true, max(p.ignoredUntil, until), anyUse
-	}
-}
-
-// clearGone undoes markGone, and treats node id as if a peer had just reported it alive.
-func (b *directory) clearGone(id idspace.ID, now mono.Time) {
-	if p := b.find(id); p != nil && p.gone {
-		p.gone, p.ignoredUntil, p.lastReported = false, 0, now
-	}
-}
-
-// OnMet handles a probe result that this package was not waiting for: another state machine
-// requested the probe, or the response came late. If a node that was considered dead or unreachable
-// has responded, it may enter the tables again.
-func (m *Member) OnMet(e env.Env, v *env.Verdict) {
-	p := m.known.find(v.Peer)
-	if _, away := m.unreachable[v.Peer]; v.Alive && p != nil && (p.gone || away) {
-		m.known.ignoreUntil(v.Peer, 0)
-		m.consider(e, v.Peer)
-	}
-}
-
-// clearAllGone undoes markGone for every node. It is called after a partition, because the nodes
-// that were found dead may only have been unreachable.
-func (b *directory) clearAllGone(now mono.Time) {
-	for _, p := range b.order {
-		b.clearGone(p.id, now)
-	}
-}
-
 // onDown handles the loss of a neighbor. A failed neighbor is added to the lost list, and peers'
 // reports that it is alive are ignored for a while. If this node has no neighbors left and lost
 // several of them recently, it considers itself isolated.
@@ -109,14 +73,14 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer
 		}
 	}
-	if p.m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
+	if p.m.tables.Phase == surrogate.Client && p.m.neighbors.isEmpty() {
 		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	if d.Why == env.CutOff {
 		return // the peer is alive, so do not mark it gone
 	}
 	p.m.known.markGone(d.Peer, e.Now().Add(deathTTL))
-	if p.m.tables.Phase == surrogate.Active && p.hasNoNeighbors() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
+	if p.m.tables.Phase == surrogate.Active && p.m.neighbors.isEmpty() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
 		p.becomeIsolated(e)
 	}
 }
@@ -125,10 +89,6 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 // conclude that it is itself cut off from the network. With fewer losses, the neighbors may really
 // have crashed: in an overlay of three nodes, two may well fail.
 const minLostForIsolation = 3
-
-func (p *partitionHealer) hasNoNeighbors() bool {
-	return len(p.m.tables.Leaves.All()) == 0 && len(p.m.tables.Map.All()) == 0
-}
 
 // becomeIsolated handles the loss of all neighbors. This node is more likely to be disconnected
 // than to be the only survivor, so it stops answering as root. It also schedules an early

@@ -118,37 +118,29 @@ type Member struct {
 	tables *surrogate.Tables
 	links  *links.Table
 	router *routing.Router
-	group  func(idspace.ID, *wire.SignedRecord) string
 
 	lastJoin              finishedJoin
-	secret                uint64       // random hash key for choosing sampled peers; 0 until needed
-	sampled               sampledPeers // one sampled peer per slot, regardless of RTT
 	positionChecks        int          // lookups of this node's ring position scheduled since the join
 	positionCheckVia      []idspace.ID // nodes at which those lookups start
 	positionCheckDeferred bool         // such a lookup waits for the end of congestion
 	foundRingNeighbors    bool         // a lookup found unknown ring neighbors since the last check
-	activated             mono.Time
 	known                 *directory
 	candidates            probeQueue
 	incoming              incomingLinks
-	reportedUses          []env.Use                      // link uses last reported to heartbeat, sorted by ID
-	useChanges            uint64                         // number of changes to reportedUses
-	wokeAt                mono.Time                      // end of the last stall; 0 once recovered from it
-	unreachable           map[idspace.ID]unreachableNode // live nodes that this node cannot reach directly
+	wokeAt                mono.Time // end of the last stall; 0 once recovered from it
 	join                  joinAttempt
 	inserting             map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
 	departure             departure
 	partition             *partitionHealer
 	foundingClaim         foundingClaim
-	lastRecheckInterval   time.Duration // last result of recheckInterval
-	recheckShortenedAt    mono.Time     // when recheckInterval last decreased
-	lastExploration       mono.Time     // time of the last exploration probe
-	lastRefill            mono.Time     // time of the last row request for an emptied slot
-	offeredLosses         uint32        // leaf set losses when offerAcross last refilled the leaf set
+	lastExploration       mono.Time // time of the last exploration probe
+	lastRefill            mono.Time // time of the last row request for an emptied slot
 	exchanges             [listKinds]exchangeState
-	seeksRouters          bool                                  // this node is a client and is looking for routers
-	advertisedRouters     []idspace.ID                          // routers listed in this client's record
 	digests               map[idspace.ID]*[listKinds]digestPair // exchange digests of each linked peer
+	unreachable           *unreachableSet
+	routers               *routerSet
+	neighbors             *neighborTables
+	sampler               *peerSampler
 }
 
 // Deps holds the tables that a Member updates and the components that it calls.
@@ -169,12 +161,25 @@ type Deps struct {
 // record.
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
-		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router, group: d.Group,
-		known: newDirectory(cfg.Known, d.Same), digests: make(map[idspace.ID]*[listKinds]digestPair),
-		unreachable: make(map[idspace.ID]unreachableNode), inserting: make(map[idspace.ID]*insertion),
+		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router,
+		known:      &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
+		digests:    make(map[idspace.ID]*[listKinds]digestPair),
+		inserting:  make(map[idspace.ID]*insertion),
 		candidates: probeQueue{probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool)},
 	}
-	m.known.isClient = func(id idspace.ID) bool { return m.links.IsClient(id) }
+	m.unreachable = &unreachableSet{
+		tables: m.tables, links: m.links, known: m.known,
+		nodes: make(map[idspace.ID]unreachableNode),
+	}
+	m.routers = &routerSet{tables: m.tables}
+	m.neighbors = &neighborTables{
+		tables: m.tables, links: m.links, known: m.known,
+		unreachable: m.unreachable, routers: m.routers,
+	}
+	m.sampler = &peerSampler{
+		disabled: cfg.NoDrawn, tables: m.tables, links: m.links,
+		known: m.known, neighbors: m.neighbors,
+	}
 	m.partition = newPartition(m, cfg.Partition)
 	if err := m.setOwn(d.Own); err != nil {
 		return nil, fmt.Errorf("own record: %w", err)
@@ -194,31 +199,6 @@ func (m *Member) setOwn(own *wire.SignedRecord) error {
 	return nil
 }
 
-// Record returns the signed record of node id, or nil if the node is unknown.
-func (m *Member) Record(id idspace.ID) *wire.SignedRecord {
-	if p := m.known.find(id); p != nil {
-		return p.record
-	}
-	return nil
-}
-
-// Known returns the stamp (generation and version) of the cached record of node id, or the zero
-// stamp if the node is unknown.
-func (m *Member) Known(id idspace.ID) wire.Stamp {
-	if p := m.known.find(id); p != nil {
-		return p.stamp
-	}
-	return wire.Stamp{}
-}
-
-// Features returns the features in the cached record of node id, or none if the node is unknown.
-func (m *Member) Features(id idspace.ID) wire.Feature {
-	if p := m.known.find(id); p != nil {
-		return p.features
-	}
-	return 0
-}
-
 // OnSelf stores a new version of this node's own record. If the record's generation changes during
 // a join, the join restarts, because other nodes tie an insertion to the joining node's generation.
 func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
@@ -234,31 +214,5 @@ func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 	default:
 		m.join.former, m.join.inserted, m.join.request = nil, false, 0
 		m.askSeed(e)
-	}
-}
-
-// OnTimer handles the expiry of a timer that this state machine set.
-func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
-	switch k.What {
-	case timerLeaf:
-		m.exchangeLeaves(e)
-	case timerRow:
-		m.exchangeRow(e)
-	case timerJoin:
-		m.joinTimeout(e)
-	case timerLeave:
-		m.leaveTimeout(e)
-	case timerInsertion:
-		m.insertionTimeout(e, k.Peer)
-	case timerProbe:
-		m.partition.startProbe(e)
-	case timerIsolation:
-		m.partition.endIsolation(e)
-	case timerStalled:
-		m.checkStallRecovery(e)
-	case timerPositionCheck:
-		if m.tables.Phase == surrogate.Active && (m.positionCheckDeferred || m.foundRingNeighbors && !m.links.ShortLived()) {
-			m.checkPosition(e, m.positionCheckVia)
-		}
 	}
 }

@@ -52,7 +52,7 @@ func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
 			p.m.known.clearGone(node.ID(), e.Now())
 		}
 	}
-	p.announceMerge(e, p.neighbors())
+	p.announceMerge(e, p.m.neighbors.all())
 }
 
 // openMergeWindow opens or extends the merge window to last at least span from now. Nodes that were
@@ -74,16 +74,6 @@ func (p *partitionHealer) openMergeWindow(e env.Env, span time.Duration) {
 
 // merging reports whether the merge window is open.
 func (p *partitionHealer) merging(now mono.Time) bool { return now < p.merge.until }
-
-// neighbors returns all nodes in the tables, sorted by ID.
-func (p *partitionHealer) neighbors() (ids []idspace.ID) {
-	ids = slices.Clone(p.m.tables.Leaves.All())
-	for _, n := range p.m.tables.Map.All() {
-		ids = append(ids, n.ID)
-	}
-	slices.SortFunc(ids, idspace.Compare)
-	return slices.Compact(ids)
-}
 
 // announceMerge sends the given peers a Strangers message, which reports that another overlay was
 // found and carries the time left in the merge window.
@@ -110,7 +100,7 @@ func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 		return
 	}
 	p.openMergeWindow(e, left)
-	p.announceMerge(e, slices.DeleteFunc(p.neighbors(), func(id idspace.ID) bool { return id == from }))
+	p.announceMerge(e, slices.DeleteFunc(p.m.neighbors.all(), func(id idspace.ID) bool { return id == from }))
 	if e.Now().Sub(p.sent) > mergeWindowLength {
 		p.probeIn(e, mergeWindowLength/5)
 	}

@@ -45,7 +45,7 @@ func (m *Member) Learn(e env.Env, named []*wire.SignedRecord) (ids []idspace.ID)
 			e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 		} else if p := m.known.find(id); p != nil && !p.client && !p.gone {
 			ids = append(ids, id)
-			m.foundRingNeighbors = m.foundRingNeighbors || m.want(id) == wire.Use_USE_LEAF
+			m.foundRingNeighbors = m.foundRingNeighbors || m.neighbors.want(id) == wire.Use_USE_LEAF
 			m.consider(e, id)
 		}
 	}
@@ -100,7 +100,7 @@ func (m *Member) checkPosition(e env.Env, by []idspace.ID) {
 	if len(by) == 0 {
 		return // this node founded the overlay, so there is nothing to verify
 	}
-	m.positionCheckDeferred = e.Congested() && e.Now().Sub(m.activated) < EagerFor
+	m.positionCheckDeferred = e.Congested() && m.neighbors.age(e.Now()) < EagerFor
 	if m.positionCheckDeferred {
 		m.positionCheckVia = by
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, time.Second)
@@ -126,7 +126,7 @@ func (m *Member) Doubts(e env.Env, root, key idspace.ID) bool {
 		return false
 	}
 	for _, id := range m.Nearest(key, 1) {
-		if id != root && m.tables.Space.Closer(id, root, key) && (m.inTable(id) || e.Now().Sub(m.known.find(id).lastReported) < deadRetryDelay) {
+		if id != root && m.tables.Space.Closer(id, root, key) && (m.neighbors.has(id) || e.Now().Sub(m.known.find(id).lastReported) < deadRetryDelay) {
 			return true
 		}
 	}

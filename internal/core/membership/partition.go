@@ -98,10 +98,10 @@ func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	if m.tables.Phase == surrogate.Joining {
 		m.addSeeds(s)
 	}
-	if m.tables.Phase == surrogate.Client && p.hasNoNeighbors() {
+	if m.tables.Phase == surrogate.Client && p.m.neighbors.isEmpty() {
 		m.findRouters(e)
 	}
-	if m.tables.Phase == surrogate.Active && (hasNew || p.hasNoNeighbors()) {
+	if m.tables.Phase == surrogate.Active && (hasNew || p.m.neighbors.isEmpty()) {
 		p.probeIn(e, p.cfg.Eager/2)
 	}
 }
@@ -140,7 +140,7 @@ func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
 // begin schedules the first self-probe after this node has become a member. The founder of an
 // overlay probes more often at first, because another node may have founded one too.
 func (p *partitionHealer) begin(e env.Env) {
-	if p.hasNoNeighbors() {
+	if p.m.neighbors.isEmpty() {
 		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	p.schedule(e)
@@ -154,7 +154,7 @@ func (p *partitionHealer) schedule(e env.Env) {
 	switch {
 	case p.isolated || e.Now() < p.eagerUntil:
 		period = p.cfg.Eager
-	case len(p.lost) == 0 && p.m.mapIsStable(e) && !p.m.tables.Leaves.Wraps():
+	case len(p.lost) == 0 && p.m.neighbors.mapIsStable(e) && !p.m.tables.Leaves.Wraps():
 		period *= idleFactor // in a large, stable overlay, other nodes' probes suffice
 	}
 	p.probeIn(e, period)

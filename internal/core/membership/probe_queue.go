@@ -2,12 +2,10 @@ package membership
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
@@ -23,42 +21,17 @@ type probeQueue struct {
 // candidates are dropped; peers will report them again in later table exchanges.
 const maxQueued = 256
 
-// want returns the role (link use) that node id would have in the tables: leaf set member, only
-// node of a slot, or backup. It returns USE_NONE if no table has room for id. The node's RTT is not
-// taken into account.
-func (m *Member) want(id idspace.ID) wire.Use {
-	switch {
-	case id == m.tables.Self || m.tables.Client && (!m.seeksRouters || m.tables.Map.Has(id)):
-		return wire.Use_USE_NONE
-	case m.tables.Client:
-		return wire.Use_USE_SOLE
-	case m.wantsLeaf(id):
-		return wire.Use_USE_LEAF
-	}
-	return m.wantInMap(id)
-}
-
-func (m *Member) wantInMap(id idspace.ID) wire.Use {
-	switch {
-	case m.tables.Map.FillsHole(id):
-		return wire.Use_USE_SOLE
-	case m.wantsSlot(id, unknownRTT):
-		return wire.Use_USE_SPARE
-	}
-	return wire.Use_USE_NONE
-}
-
 // need is like want, but assumes that the probes in flight will succeed. It also returns the
 // priority of a dial. An empty leaf set has room for any node, and a joiner would otherwise dial
 // all that it hears of.
 func (m *Member) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
-	use := m.want(id)
+	use := m.neighbors.want(id)
 	if use == wire.Use_USE_LEAF {
 		switch rank := m.ringRank(id); {
 		case rank < confirmers && m.tables.Phase == surrogate.Joining:
 			return use, env.Awaited
 		case rank >= m.tables.Leaves.PerSide() && e.Conn(id).State < env.Queued:
-			use = m.wantInMap(id)
+			use = m.neighbors.wantInMap(id)
 		}
 	}
 	if use <= wire.Use_USE_SPARE {
@@ -89,10 +62,10 @@ func (m *Member) ringRank(id idspace.ID) int {
 // The first step is a probe, which is queued if too many probes are running.
 func (m *Member) consider(e env.Env, id idspace.ID) {
 	p := m.known.find(id)
-	if p == nil || p.client || m.notWorthProbing(e, p, m.want(id)) || m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
+	if p == nil || p.client || m.notWorthProbing(e, p, m.neighbors.want(id)) || m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
 		return
 	}
-	if _, busy := m.candidates.probing[id]; busy || m.want(id) == wire.Use_USE_NONE {
+	if _, busy := m.candidates.probing[id]; busy || m.neighbors.want(id) == wire.Use_USE_NONE {
 		return
 	}
 	if m.tables.Client {
@@ -107,8 +80,8 @@ func (m *Member) consider(e env.Env, id idspace.ID) {
 		m.enqueue(id)
 		return
 	}
-	use := m.want(id)
-	if use == wire.Use_USE_SOLE && p.refusals > 0 && m.wouldBeWrongRoot(id) {
+	use := m.neighbors.want(id)
+	if use == wire.Use_USE_SOLE && p.refusals > 0 && m.neighbors.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED
 	}
 	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: priority})
@@ -132,7 +105,7 @@ func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
 	room := 0
 	switch want {
 	case wire.Use_USE_SOLE:
-		if !m.wouldBeWrongRoot(id) {
+		if !m.neighbors.wouldBeWrongRoot(id) {
 			room = maxPerHole
 		}
 	case wire.Use_USE_SPARE:
@@ -143,7 +116,7 @@ func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
 	}
 	for at, use := range m.candidates.probing { // only counts, so iteration order does not matter
 		rival := use == want || want == wire.Use_USE_SOLE && use > want
-		if rival && m.sameSlot(id, at) {
+		if rival && m.neighbors.sameSlot(id, at) {
 			room--
 			if room == 0 {
 				return true
@@ -156,27 +129,6 @@ func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
 // urgentFactor is the factor by which the backoff after a refused link is shortened if the link is
 // urgent. It is urgent if this node would otherwise wrongly act as root for the other node's keys.
 const urgentFactor = 15
-
-// wouldBeWrongRoot reports whether, without id in its map, this node would wrongly act as root for
-// keys that belong to id. That is the case if all slots from id's digit up to this node's digit are
-// empty (docs/protocol.md §2.4). Otherwise the missing entry costs only one extra hop, through the
-// next nonempty slot.
-func (m *Member) wouldBeWrongRoot(id idspace.ID) bool {
-	return !m.tables.Map.Has(id) && m.losesKeysTo(id)
-}
-
-// losesKeysTo reports whether the slots from id's digit up to this node's hold no other node.
-func (m *Member) losesKeysTo(id idspace.ID) bool {
-	s := m.tables.Space
-	level := s.CommonPrefix(m.tables.Self, id)
-	own, mask := s.Digit(m.tables.Self, level), idspace.Digit(s.Radix()-1)
-	for d := s.Digit(id, level); d != own; d = (d + 1) & mask {
-		if slot := m.tables.Map.Slot(level, d); len(slot) > 1 || len(slot) == 1 && slot[0].ID != id {
-			return false
-		}
-	}
-	return true
-}
 
 func (m *Member) enqueue(id idspace.ID) {
 	if len(m.candidates.queue) < maxQueued && !slices.Contains(m.candidates.queue, id) {
@@ -197,7 +149,7 @@ func (m *Member) measure(e env.Env, id idspace.ID) {
 func affordable(e env.Env, id idspace.ID) bool { return e.Conn(id).State != env.Unaffordable }
 
 func (m *Member) startProbe(e env.Env, p *env.Probe) {
-	if _, away := m.unreachable[p.Peer]; away {
+	if m.unreachable.has(p.Peer) {
 		p.Use = max(p.Use, wire.Use_USE_SOLE) // requests indirect probes too, as it may still be unreachable
 	}
 	p.For = env.Membership
@@ -211,7 +163,7 @@ func (m *Member) startProbe(e env.Env, p *env.Probe) {
 // unchanged, the interval therefore grows sixfold after each probe, up to MeasurementTTL. A change
 // to the map resets the interval.
 func (m *Member) explorationDue(e env.Env) bool {
-	settled := m.lastExploration.Sub(m.exchanges[rowList].changed)
+	settled := m.lastExploration.Sub(m.neighbors.changed[rowList])
 	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, MeasurementTTL))
 }
 
@@ -232,7 +184,7 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 	}
 	among = slices.DeleteFunc(among, func(p *knownNode) bool {
 		_, busy := m.candidates.probing[p.id]
-		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || m.measuredRecently(e, p)
+		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || p.measuredRecently(e.Now())
 	})
 	if len(among) == 0 {
 		return false
@@ -245,94 +197,13 @@ func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
 	return true
 }
 
-// OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on
-// the result, the probed node enters the tables or is ignored for a while.
-func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
-	use, asked := m.candidates.probing[v.Peer]
-	delete(m.candidates.probing, v.Peer)
-	m.noteMeasured(e, v)
-	if p := m.known.find(v.Peer); p != nil && v.Alive {
-		p.lastSeen = e.Now()
-	}
-	if asked && !m.isNeighbor(v.Peer) {
-		m.known.release(v.Peer) // retained again if the node enters the tables
-	}
-	if asked {
-		m.applyProbeResult(e, v, use)
-		m.continueInsertion(e, v)
-		m.notifyHoleCheck(e, v)
-	}
-	m.probeQueued(e)
-	m.joinProgress(e)
-}
-
-// applyProbeResult acts on the result of a probe that requested a link for the given use.
-func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
-	switch {
-	case m.tables.Phase == surrogate.Idle:
-		e.Post(&env.Use{Peer: v.Peer}) // release the link: this node has left or abandoned its join
-		return
-	case m.tables.Client:
-		m.onRouterProbed(e, v, use)
-		return
-	case m.isSeed(v.Peer):
-		m.join.seedAnswered = v.Alive
-		return
-	}
-	if handled := m.partition.onProbeResult(e, v, use); handled {
-		return
-	}
-	switch {
-	case !v.Alive && !v.By.IsZero():
-		m.markUnreachable(e, v.Peer, v.By)
-	case !v.Alive:
-		if m.retryBeforeDeath(e, v.Peer) {
-			return
-		}
-		m.clearUnreachable(v.Peer)
-		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
-		m.fillSlot(e, v.Peer)
-	case v.Refused && m.tables.Map.FillsHole(v.Peer) && m.wouldBeWrongRoot(v.Peer):
-		m.known.backOff(e, v.Peer, use, refusedRetryDelay/urgentFactor)
-	case v.Refused:
-		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
-	case use == wire.Use_USE_NONE:
-		m.onMeasured(e, v)
-	default:
-		m.admit(e, v)
-	}
-}
-
 // onMeasured handles the result of a probe that only measured a node's RTT. If the node is clearly
 // closer than a neighbor in its slot, a second probe requests a link, so that the node can replace
 // that neighbor.
 func (m *Member) onMeasured(e env.Env, v *env.Verdict) {
-	if m.wantsSlot(v.Peer, roundRTT(v.RTT)) && !m.tables.Map.Has(v.Peer) {
+	if m.neighbors.wantsSlot(v.Peer, roundRTT(v.RTT)) && !m.tables.Map.Has(v.Peer) {
 		m.probe(e, v.Peer, wire.Use_USE_SPARE)
 	}
-}
-
-// admit adds node v.Peer, which has responded to its probe, to each table that has room for it.
-func (m *Member) admit(e env.Env, v *env.Verdict) {
-	p := m.known.find(v.Peer)
-	if p == nil || p.client || !m.offerToTables(v.Peer, v.RTT) {
-		e.Post(&env.Use{Peer: v.Peer}) // release the link: no room is left, or the record is unknown
-		return
-	}
-	p.refusals = 0
-	m.clearUnreachable(v.Peer)
-	m.partition.admitted(e, v.Peer)
-	e.Emit(&env.NeighborChanged{Peer: v.Peer, State: env.NeighborJoined})
-	m.announceChanges(e, &env.Changed{Added: []idspace.ID{v.Peer}})
-	m.reactToEntry(e, v.Peer)
-}
-
-// offerToTables offers node id to both tables and reports whether either now contains it.
-func (m *Member) offerToTables(id idspace.ID, rtt time.Duration) bool {
-	m.updateGroup(id)
-	m.enterLeaves(id)
-	m.enterSlot(neighbormap.Neighbor{ID: id, RTT: roundRTT(rtt)})
-	return m.tables.Map.Has(id) || m.tables.Leaves.Has(id)
 }
 
 // probeQueued starts probes for the queued candidates for the tables, best first, until the limit
@@ -343,7 +214,7 @@ func (m *Member) probeQueued(e env.Env) {
 	}
 	uses := make([]wire.Use, len(m.candidates.queue)) // computed once: starting a probe changes no table
 	for i, id := range m.candidates.queue {
-		uses[i] = m.want(id)
+		uses[i] = m.neighbors.want(id)
 	}
 	for len(m.candidates.probing) < m.cfg.Probes {
 		at := m.firstInQueue(e, uses)
@@ -357,8 +228,11 @@ func (m *Member) probeQueued(e env.Env) {
 	}
 }
 
-// roundRTT rounds rtt to 250 µs, so that jitter does not reorder slots. Smaller differences do not
-// matter for routing.
-func roundRTT(rtt time.Duration) time.Duration {
-	return rtt.Round(250 * time.Microsecond)
+// fillSlot probes the known nodes that could take the place of node dead, if its slot is now empty.
+func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
+	for _, p := range m.known.order {
+		if p.id != dead && m.tables.Map.FillsHole(p.id) && m.neighbors.sameSlot(p.id, dead) {
+			m.consider(e, p.id)
+		}
+	}
 }

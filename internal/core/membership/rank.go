@@ -2,7 +2,6 @@ package membership
 
 import (
 	"cmp"
-	"math"
 	"slices"
 	"time"
 
@@ -15,37 +14,6 @@ import (
 // (docs/adr/0010-network-coordinates.md). Coordinates are unverified, so only the measured RTT
 // decides whether a node enters the neighbor map. Occasional random probes (see explore) ensure
 // that a false coordinate cannot hide a close node forever.
-
-// noteReportedCoord records that a peer has listed node p as alive, with network coordinate c. The
-// coordinate is ignored if this node has recently measured the RTT to p. p may be nil.
-func (m *Member) noteReportedCoord(e env.Env, p *knownNode, c wire.Coord) {
-	if p == nil {
-		return
-	}
-	p.lastReported = e.Now()
-	if c.Known() && !m.measuredRecently(e, p) {
-		p.coord, p.rttUs, p.distanceUpdatedAt = c, 0, e.Now()
-	}
-}
-
-// noteMeasured records the RTT that a successful probe measured, and the network coordinate that
-// the probed node sent in its response.
-func (m *Member) noteMeasured(e env.Env, v *env.Verdict) {
-	p := m.known.find(v.Peer)
-	if p == nil || !v.Alive || v.Refused {
-		return
-	}
-	p.lastReported = e.Now()
-	p.rttUs, p.distanceUpdatedAt = uint32(min(max(v.RTT.Microseconds(), 1), math.MaxUint32)), e.Now()
-	if v.Coord.Known() {
-		p.coord = v.Coord
-	}
-}
-
-// measuredRecently reports whether the last RTT measurement of p is still valid.
-func (m *Member) measuredRecently(e env.Env, p *knownNode) bool {
-	return p.rttUs > 0 && e.Now().Sub(p.distanceUpdatedAt) < MeasurementTTL
-}
 
 // coord returns the best known network coordinate of p. If p has a link to this node, the
 // coordinate that p itself sent is preferred, because it is newer than any that other peers passed
@@ -75,7 +43,7 @@ func (m *Member) distance(e env.Env, p *knownNode) time.Duration {
 	if rtt, ok := m.links.RTT(p.id); ok {
 		return rtt
 	}
-	if m.measuredRecently(e, p) {
+	if p.measuredRecently(e.Now()) {
 		return time.Duration(p.rttUs) * time.Microsecond
 	}
 	if rtt, ok := m.links.Estimate(m.coord(p)); ok {
@@ -92,7 +60,7 @@ type priority struct {
 }
 
 func (m *Member) priorityOf(e env.Env, p *knownNode) priority {
-	has := priority{use: m.want(p.id), distance: m.distance(e, p)}
+	has := priority{use: m.neighbors.want(p.id), distance: m.distance(e, p)}
 	if has.use == wire.Use_USE_LEAF {
 		has.ring = idspace.RingDistance(m.tables.Self, p.id)
 	}
@@ -139,7 +107,7 @@ func (m *Member) improve(e env.Env) {
 	switch {
 	case m.links.ShortLived():
 		limit = min(limit, 2) // under high churn, the map has little time to converge
-	case !m.mapIsStable(e):
+	case !m.neighbors.mapIsStable(e):
 		limit = 1
 	}
 	for _, id := range m.bestGains(e, limit) {
@@ -177,7 +145,7 @@ func (m *Member) gainOf(e env.Env, p *knownNode) time.Duration {
 		return 0 // the slot is not full (see consider), or p is not worth a probe
 	}
 	far := m.distance(e, p)
-	if far == unknownRTT || !m.wantsSlot(p.id, far) || m.tables.Leaves.Has(p.id) {
+	if far == unknownRTT || !m.neighbors.wantsSlot(p.id, far) || m.tables.Leaves.Has(p.id) {
 		return 0
 	}
 	if _, busy := m.candidates.probing[p.id]; busy {
@@ -191,5 +159,5 @@ func (m *Member) gainOf(e env.Env, p *knownNode) time.Duration {
 // prefix is known.
 func (m *Member) seemsNearer(guess idspace.ID, c wire.Coord) bool {
 	far, ok := m.links.Estimate(c)
-	return ok && m.wantsSlot(guess, far)
+	return ok && m.neighbors.wantsSlot(guess, far)
 }

@@ -29,17 +29,17 @@ func (m *Member) note(e env.Env, record *wire.SignedRecord) (idspace.ID, error) 
 	if err != nil {
 		return id, err
 	}
-	m.noteReported(e, id)
+	m.known.noteReported(e, id)
 	if p := m.known.find(id); p != nil {
-		m.samplePeer(e, p)
+		m.sampler.offer(e, p)
 	}
 	if _, at := m.candidates.probing[id]; at {
 		m.known.retain(id) // a seed is probed before its record is known
 	}
-	if m.isNeighbor(id) && m.known.renewals != before {
+	if m.neighbors.isReported(id) && m.known.renewals != before {
 		e.Emit(&env.NeighborChanged{Peer: id, State: env.NeighborRenewed})
-		if m.inTable(id) {
-			m.reportUse(e, m.useOf(id)) // a restarted neighbor must be told of the link again
+		if m.neighbors.has(id) {
+			m.neighbors.reportUse(e, m.neighbors.useOf(id)) // a restarted neighbor must be told of the link again
 		}
 	}
 	return id, nil

@@ -4,8 +4,11 @@ import (
 	"encoding/binary"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // Peer sampling defends against malicious nodes that take over the neighbor map by appearing to
@@ -38,19 +41,35 @@ func (d *sampledPeers) at(s slotAt) *knownNode {
 	return d[s.level][s.digit]
 }
 
+// peerSampler chooses the sampled peers.
+//
+// Invariant: a directory entry is marked as sampled exactly if it is in slots.
+type peerSampler struct {
+	disabled  bool // Config.NoDrawn
+	tables    *surrogate.Tables
+	links     *links.Table
+	known     *directory
+	neighbors *neighborTables
+
+	slots               sampledPeers
+	secret              uint64        // random hash key for sampleRank; 0 until needed
+	lastRecheckInterval time.Duration // last result of recheckInterval
+	recheckShortenedAt  mono.Time     // when recheckInterval last decreased
+}
+
 // slotOf returns the slot that id belongs in, or false if its level has no sampled peers.
-func (m *Member) slotOf(id idspace.ID) (slotAt, bool) {
-	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
+func (s *peerSampler) slotOf(id idspace.ID) (slotAt, bool) {
+	level := s.tables.Space.CommonPrefix(s.tables.Self, id)
 	if level >= sampledLevels {
 		return slotAt{}, false
 	}
-	return slotAt{level, m.tables.Space.Digit(id, level)}, true
+	return slotAt{level, s.tables.Space.Digit(id, level)}, true
 }
 
 // sampleRank returns a keyed hash of the first 8 bytes of id. Of the nodes that belong in a slot,
 // the one with the lowest hash becomes the slot's sampled peer.
-func (m *Member) sampleRank(id idspace.ID) uint64 {
-	x := binary.BigEndian.Uint64(id[:]) ^ m.secret
+func (s *peerSampler) sampleRank(id idspace.ID) uint64 {
+	x := binary.BigEndian.Uint64(id[:]) ^ s.secret
 	x *= 0x9e3779b97f4a7c15
 	x ^= x >> 32
 	x *= 0xd6e8feb86659fd93
@@ -59,63 +78,63 @@ func (m *Member) sampleRank(id idspace.ID) uint64 {
 
 // wouldSample reports whether node id would become the sampled peer of its slot. Sampling is off if
 // nodes live for only minutes, because most sampled peers would die before being used.
-func (m *Member) wouldSample(id idspace.ID) bool {
-	at, ok := m.slotOf(id)
-	if !ok || m.tables.Client || m.cfg.NoDrawn || m.links.ShortLived() {
+func (s *peerSampler) wouldSample(id idspace.ID) bool {
+	at, ok := s.slotOf(id)
+	if !ok || s.tables.Client || s.disabled || s.links.ShortLived() {
 		return false
 	}
-	current := m.sampled.at(at)
-	return current == nil || current.gone || current.client || m.sampleRank(id) < m.sampleRank(current.id)
+	current := s.slots.at(at)
+	return current == nil || current.gone || current.client || s.sampleRank(id) < s.sampleRank(current.id)
 }
 
-// samplePeer makes p the sampled peer of its slot if the slot has none, or if p has a lower
+// offer makes p the sampled peer of its slot if the slot has none, or if p has a lower
 // sampleRank than the current one.
-func (m *Member) samplePeer(e env.Env, p *knownNode) {
-	if m.secret == 0 {
-		m.secret = e.Rand().Uint64() | 1
+func (s *peerSampler) offer(e env.Env, p *knownNode) {
+	if s.secret == 0 {
+		s.secret = e.Rand().Uint64() | 1
 	}
-	if p.client || p.gone || p.id == m.tables.Self || !m.wouldSample(p.id) {
+	if p.client || p.gone || p.id == s.tables.Self || !s.wouldSample(p.id) {
 		return
 	}
-	at, _ := m.slotOf(p.id)
-	if m.sampled[at.level] == nil {
-		m.sampled[at.level] = make([]*knownNode, m.tables.Space.Radix())
+	at, _ := s.slotOf(p.id)
+	if s.slots[at.level] == nil {
+		s.slots[at.level] = make([]*knownNode, s.tables.Space.Radix())
 	}
-	if former := m.sampled.at(at); former != nil {
+	if former := s.slots.at(at); former != nil {
 		former.sampled = false
 	}
-	m.sampled[at.level][at.digit], p.sampled, p.lastSeen = p, true, e.Now()
+	s.slots[at.level][at.digit], p.sampled, p.lastSeen = p, true, e.Now()
 }
 
-// PutBack removes an unresponsive node from the sampled peers, so that another node can be sampled
+// remove removes an unresponsive node from the sampled peers, so that another node can be sampled
 // for its slot.
-func (m *Member) PutBack(id idspace.ID) {
-	p := m.known.find(id)
+func (s *peerSampler) remove(id idspace.ID) {
+	p := s.known.find(id)
 	if p == nil || !p.sampled {
 		return
 	}
 	p.sampled = false
-	at, _ := m.slotOf(id)
-	m.sampled[at.level][at.digit] = nil
+	at, _ := s.slotOf(id)
+	s.slots[at.level][at.digit] = nil
 }
 
 // sampledAt returns the sampled peers of one level of the neighbor map, in digit order. It first
 // discards sampled peers that have died, left or become clients, or have not responded for a long
 // time. Otherwise row exchanges would keep passing on references to such nodes forever.
-func (m *Member) sampledAt(e env.Env, level int) []idspace.ID {
-	if m.links.ShortLived() {
+func (s *peerSampler) sampledAt(e env.Env, level int) []idspace.ID {
+	if s.links.ShortLived() {
 		return nil
 	}
-	forgetAfter := 2 * m.recheckInterval(e)
+	forgetAfter := 2 * s.recheckInterval(e)
 	if level >= sampledLevels {
 		return nil
 	}
-	ids := make([]idspace.ID, 0, len(m.sampled[level]))
-	for _, p := range m.sampled[level] {
+	ids := make([]idspace.ID, 0, len(s.slots[level]))
+	for _, p := range s.slots[level] {
 		switch {
 		case p == nil:
-		case p.gone || p.client || min(m.timeSinceSeen(e, p), e.Now().Sub(m.recheckShortenedAt)) > forgetAfter:
-			m.PutBack(p.id)
+		case p.gone || p.client || min(s.timeSinceSeen(e, p), e.Now().Sub(s.recheckShortenedAt)) > forgetAfter:
+			s.remove(p.id)
 		default:
 			ids = append(ids, p.id)
 		}
@@ -136,31 +155,41 @@ const (
 //
 // Whenever the interval shrinks, the time is recorded in recheckShortenedAt. This keeps sampledAt
 // from discarding peers as unresponsive before they could be probed at the new rate.
-func (m *Member) recheckInterval(e env.Env) time.Duration {
-	after := min(max(m.links.LongLifetime()/rechecksPerLifetime, minRecheckInterval), maxRecheckInterval)
-	if after < m.lastRecheckInterval {
-		m.recheckShortenedAt = e.Now()
+func (s *peerSampler) recheckInterval(e env.Env) time.Duration {
+	after := min(max(s.links.LongLifetime()/rechecksPerLifetime, minRecheckInterval), maxRecheckInterval)
+	if after < s.lastRecheckInterval {
+		s.recheckShortenedAt = e.Now()
 	}
-	m.lastRecheckInterval = after
+	s.lastRecheckInterval = after
 	return after
 }
 
 // timeSinceSeen returns the time since sampled peer p last responded. It is zero for a neighbor,
 // because heartbeat monitors neighbors continuously.
-func (m *Member) timeSinceSeen(e env.Env, p *knownNode) time.Duration {
-	if m.inTable(p.id) {
+func (s *peerSampler) timeSinceSeen(e env.Env, p *knownNode) time.Duration {
+	if s.neighbors.has(p.id) {
 		p.lastSeen = e.Now()
 	}
 	return e.Now().Sub(p.lastSeen)
 }
 
-// staleSampledPeers returns the sampled peers that are due for a probe.
-func (m *Member) staleSampledPeers(e env.Env) (all []*knownNode) {
-	after := m.recheckInterval(e)
-	for _, p := range m.known.order {
-		if p.sampled && m.timeSinceSeen(e, p) > after {
+// stale returns the sampled peers that are due for a probe.
+func (s *peerSampler) stale(e env.Env) (all []*knownNode) {
+	after := s.recheckInterval(e)
+	for _, p := range s.known.order {
+		if p.sampled && s.timeSinceSeen(e, p) > after {
 			all = append(all, p)
 		}
 	}
 	return all
+}
+
+// unbiased returns the extra nodes that a Row message lists regardless of their RTT: the sampled
+// peers of the row's level, and this node's immediate ring neighbors. A row otherwise lists only
+// low-latency neighbors, so distant nodes would never learn of these nodes.
+func (s *peerSampler) unbiased(e env.Env, level int) []idspace.ID {
+	if s.disabled {
+		return nil
+	}
+	return append(s.sampledAt(e, level), s.tables.Leaves.Nearest(1)...)
 }

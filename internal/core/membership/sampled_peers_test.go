@@ -18,7 +18,7 @@ func sampleInOrder(t *testing.T, order []int) (*fixture, []idspace.ID) {
 	for _, i := range order {
 		v.member.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a' + i)))})
 	}
-	return v, v.member.sampledAt(v, 0)
+	return v, v.member.sampler.sampledAt(v, 0)
 }
 
 // The choice of sampled peers depends neither on the order in which a member learns of nodes, nor
@@ -41,10 +41,10 @@ func TestSamplingIgnoresReportOrderAndFrequency(t *testing.T) {
 func TestSamplingDropsDeadPeers(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.markGone(drawn[0], v.Now().Add(time.Minute))
-	if slices.Contains(v.member.sampledAt(v, 0), drawn[0]) {
+	if slices.Contains(v.member.sampler.sampledAt(v, 0), drawn[0]) {
 		t.Error("a dead sampled peer is still advertised")
 	}
-	if !v.member.wouldSample(drawn[0]) {
+	if !v.member.sampler.wouldSample(drawn[0]) {
 		t.Error("the slot is not open to a new sampled peer")
 	}
 }
@@ -58,7 +58,7 @@ func TestSampledPeersSurviveEviction(t *testing.T) {
 			kept++
 		}
 	}
-	inSlots := len(slices.DeleteFunc(slices.Concat(v.member.sampled[:]...), func(p *knownNode) bool { return p == nil }))
+	inSlots := len(slices.DeleteFunc(slices.Concat(v.member.sampler.slots[:]...), func(p *knownNode) bool { return p == nil }))
 	if kept != inSlots || kept > 16*sampledLevels || len(v.member.known.order) > v.member.cfg.Known+kept {
 		t.Errorf("%d nodes marked as sampled, %d in slots, %d in the directory", kept, inSlots, len(v.member.known.order))
 	}
@@ -76,11 +76,11 @@ func TestSampledNeighborsNeverExpire(t *testing.T) {
 	v.member.tables.Leaves.Insert(drawn[0])
 	for range 3 {
 		v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
-		if silent := v.member.staleSampledPeers(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(drawn[0])) {
+		if silent := v.member.sampler.stale(v); len(silent) == 0 || slices.Contains(silent, v.member.known.find(drawn[0])) {
 			t.Errorf("%d stale peers; want some, and not the neighbor", len(silent))
 		}
 	}
-	if got := v.member.sampledAt(v, 0); !slices.Equal(got, drawn[:1]) {
+	if got := v.member.sampler.sampledAt(v, 0); !slices.Equal(got, drawn[:1]) {
 		t.Errorf("remaining sampled peers = %s, want %s", v.List(got), v.List(drawn[:1]))
 	}
 }
@@ -90,7 +90,7 @@ func TestSampledNeighborsNeverExpire(t *testing.T) {
 func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.Advance(minRecheckInterval+time.Second, func(env.TimerKey) {})
-	for _, p := range v.member.staleSampledPeers(v) {
+	for _, p := range v.member.sampler.stale(v) {
 		v.member.known.ignoreUntil(p.id, v.Now().Add(time.Minute))
 	}
 	clear(v.member.candidates.probing)
@@ -104,10 +104,10 @@ func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 func TestSamplingDropsClients(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.member.known.find(drawn[0]).client = true
-	if !v.member.wouldSample(drawn[0]) {
+	if !v.member.sampler.wouldSample(drawn[0]) {
 		t.Error("the slot is not open to a new sampled peer")
 	}
-	if slices.Contains(v.member.sampledAt(v, 0), drawn[0]) {
+	if slices.Contains(v.member.sampler.sampledAt(v, 0), drawn[0]) {
 		t.Error("a client is still advertised")
 	}
 }
@@ -117,11 +117,11 @@ func TestSampledPeersRarelyProbedUnderLowChurn(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
 	v.Advance(maxRecheckInterval-time.Second, func(env.TimerKey) {})
-	if n := len(v.member.staleSampledPeers(v)); n > 0 {
+	if n := len(v.member.sampler.stale(v)); n > 0 {
 		t.Errorf("%d sampled peers are stale within an hour, want 0", n)
 	}
 	v.Advance(2*time.Second, func(env.TimerKey) {})
-	if n := len(v.member.staleSampledPeers(v)); n < len(drawn) || len(v.member.sampledAt(v, 0)) != len(drawn) {
+	if n := len(v.member.sampler.stale(v)); n < len(drawn) || len(v.member.sampler.sampledAt(v, 0)) != len(drawn) {
 		t.Errorf("after an hour %d peers are stale; want all %d stale and still sampled", n, len(drawn))
 	}
 }
@@ -130,15 +130,15 @@ func TestSampledPeersProbedBeforeExpiry(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLongLifetime(24 * time.Hour)
 	v.Advance(50*time.Minute, func(env.TimerKey) {})
-	if len(v.member.staleSampledPeers(v)) > 0 {
+	if len(v.member.sampler.stale(v)) > 0 {
 		t.Error("sampled peers are stale within an hour")
 	}
 	v.links.SetLongLifetime(time.Hour) // churn rises, so the recheck interval shrinks
-	if n := len(v.member.sampledAt(v, 0)); n != len(drawn) || len(v.member.staleSampledPeers(v)) < n {
+	if n := len(v.member.sampler.sampledAt(v, 0)); n != len(drawn) || len(v.member.sampler.stale(v)) < n {
 		t.Errorf("%d of %d sampled peers remain; want all, due for a probe", n, len(drawn))
 	}
 	v.Advance(21*time.Minute, func(env.TimerKey) {})
-	if n := len(v.member.sampledAt(v, 0)); n > 0 {
+	if n := len(v.member.sampler.sampledAt(v, 0)); n > 0 {
 		t.Errorf("%d unresponsive sampled peers remain, want 0", n)
 	}
 }
@@ -146,7 +146,7 @@ func TestSampledPeersProbedBeforeExpiry(t *testing.T) {
 // While the map is unchanged, the interval between exploration probes grows from 20 s to 10 min.
 func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 	v, _ := sampleInOrder(t, nil)
-	v.member.exchanges[rowList].changed = v.Now()
+	v.member.neighbors.changed[rowList] = v.Now()
 	count := 0
 	for range 360 {
 		v.Advance(10*time.Second, func(env.TimerKey) {})
@@ -158,7 +158,7 @@ func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 	if count < 6 || count > 10 {
 		t.Errorf("%d exploration probes in an hour, want 6 to 10", count)
 	}
-	v.member.exchanges[rowList].changed = v.Now()
+	v.member.neighbors.changed[rowList] = v.Now()
 	v.Advance(20*time.Second, func(env.TimerKey) {})
 	if !v.member.explorationDue(v) {
 		t.Error("no exploration probe is due 20 s after a change")
@@ -169,15 +169,15 @@ func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 func TestSamplingDisabledUnderHighChurn(t *testing.T) {
 	v, drawn := sampleInOrder(t, rand.New(rand.NewPCG(1, 1)).Perm(300))
 	v.links.SetLifetime(2 * time.Minute)
-	if named := v.member.sampledAt(v, 0); len(named) > 0 {
+	if named := v.member.sampler.sampledAt(v, 0); len(named) > 0 {
 		t.Errorf("%s are advertised under high churn", v.List(named))
 	}
 	v.member.PutBack(drawn[0])
-	if v.member.wouldSample(drawn[0]) {
+	if v.member.sampler.wouldSample(drawn[0]) {
 		t.Error("a peer would be sampled under high churn")
 	}
 	v.links.SetLifetime(time.Hour)
-	if !v.member.wouldSample(drawn[0]) {
+	if !v.member.sampler.wouldSample(drawn[0]) {
 		t.Error("no peer would be sampled under low churn")
 	}
 }

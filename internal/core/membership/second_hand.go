@@ -2,7 +2,6 @@ package membership
 
 import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -15,13 +14,6 @@ import (
 // mean neighbor lifetime divided by reportTTLDivisor.
 const reportTTLDivisor = 4
 
-// noteReported records that node id was just reported alive, by itself or by a peer.
-func (m *Member) noteReported(e env.Env, id idspace.ID) {
-	if p := m.known.find(id); p != nil {
-		p.lastReported = e.Now()
-	}
-}
-
 // reportExpired reports whether p was last reported alive so long ago that it is probably dead.
 // Reports expire only under high churn.
 func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
@@ -31,7 +23,7 @@ func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
 
 // goneAndUnreported reports whether p has left or died, and no peer has listed it as alive since
 // p.ignoredUntil. Without this check, nodes would keep dialing every former member.
-func (m *Member) goneAndUnreported(p *knownNode) bool {
+func (p *knownNode) goneAndUnreported() bool {
 	return p.gone && p.lastReported < p.ignoredUntil
 }
 
@@ -39,5 +31,5 @@ func (m *Member) goneAndUnreported(p *knownNode) bool {
 // skipped if it is in backoff, has died or left, or has not been reported alive recently. The last
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map.
 func (m *Member) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	return p.ignored(e.Now(), use) || m.goneAndUnreported(p) || m.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !m.wouldBeWrongRoot(p.id))
+	return p.ignored(e.Now(), use) || p.goneAndUnreported() || m.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !m.neighbors.wouldBeWrongRoot(p.id))
 }

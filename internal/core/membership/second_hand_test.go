@@ -44,7 +44,7 @@ func TestReportsExpireUnderChurn(t *testing.T) {
 		c.links.SetLifetime(x.life)
 		c.Pass(x.ago)
 		if x.again {
-			c.member.noteReportedCoord(c, c.member.known.find(amy), wire.Coord{})
+			c.member.known.noteReportedCoord(c, c.member.known.find(amy), wire.Coord{})
 		}
 		if got := c.probes(amy); got != x.asked {
 			t.Errorf("%+v: probed = %v", x, got)
@@ -69,7 +69,7 @@ func TestExpiredReportProbedIfRootDependsOnIt(t *testing.T) {
 	c.links.SetLifetime(2 * time.Minute)
 	var sole []idspace.ID
 	for _, name := range names[4:296] {
-		if id := c.addRecord(name); c.member.want(id) == wire.Use_USE_SOLE {
+		if id := c.addRecord(name); c.member.neighbors.want(id) == wire.Use_USE_SOLE {
 			sole = append(sole, id)
 		}
 	}
@@ -77,7 +77,7 @@ func TestExpiredReportProbedIfRootDependsOnIt(t *testing.T) {
 	needed := 0
 	for _, id := range sole {
 		clear(c.member.candidates.probing)
-		stands := c.member.wouldBeWrongRoot(id)
+		stands := c.member.neighbors.wouldBeWrongRoot(id)
 		if c.probes(id) != stands {
 			t.Fatalf("wouldBeWrongRoot = %v, but probed = %v", stands, !stands)
 		}

@@ -28,7 +28,7 @@ func (p *partitionHealer) send(e env.Env, via, key idspace.ID, excluded []byte) 
 	p.call, p.sent, p.viaNeighbor, p.withoutSelf, p.unconfirmed = e.Rand().Uint64(), e.Now(), p.knows(via), false, nil
 	p.m.router.RouteVia(e, &wire.Routed{
 		Call: p.call, Key: key[:], BodyKind: wire.BodyKind_BODY_SELF_PROBE,
-		Body: wire.Pack(&wire.SelfProbe{Record: p.m.Record(p.m.tables.Self)}), Excluded: excluded,
+		Body: wire.Pack(&wire.SelfProbe{Record: p.m.known.record(p.m.tables.Self)}), Excluded: excluded,
 	}, via)
 }
 
@@ -90,7 +90,7 @@ func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeRepl
 	var all recordBudget
 	seen := map[idspace.ID]bool{requester: true}
 	add := func(to *[]*wire.SignedRecord, id idspace.ID) {
-		record := p.m.Record(id)
+		record := p.m.known.record(id)
 		if record != nil && !seen[id] && all.add(record) {
 			seen[id] = true
 			*to = append(*to, record)

@@ -20,10 +20,10 @@ const longLifetime = 25 * time.Minute
 // adjustSlotSize adapts the number of nodes per slot to the current churn. If the number changes,
 // it probes known nodes to fill any free positions.
 func (m *Member) adjustSlotSize(e env.Env) {
-	if !m.tables.Map.Bound(m.perSlot()) {
+	if !m.tables.Map.Bound(m.neighbors.perSlot()) {
 		return
 	}
-	m.announceChanges(e, &env.Changed{}) // leaf set members may now fit in the map
+	m.neighbors.announceChanges(e, &env.Changed{}) // leaf set members may now fit in the map
 	known := slices.Clone(m.known.order)
 	m.rank(e, known)
 	for _, p := range known {
@@ -32,11 +32,11 @@ func (m *Member) adjustSlotSize(e env.Env) {
 }
 
 // perSlot returns the slot capacity that suits the estimated neighbor lifetime.
-func (m *Member) perSlot() int {
+func (t *neighborTables) perSlot() int {
 	switch {
-	case m.links.Lifetime() >= longLifetime:
+	case t.links.Lifetime() >= longLifetime:
 		return math.MaxInt // limited only by the map's own slot size
-	case m.links.ShortLived():
+	case t.links.ShortLived():
 		return 1
 	}
 	return 2 // medium or still unknown lifetime

@@ -28,7 +28,7 @@ func (m *Member) joinAdvances(e env.Env) bool {
 	if m.join.stage != inserting || m.join.extensions == maxExtensions || e.Conn(m.join.surrogate).State != env.Open {
 		return false
 	}
-	return m.links.Linked(m.join.surrogate) && e.Now().Sub(m.exchanges[rowList].changed) < 2*extensionTime
+	return m.links.Linked(m.join.surrogate) && m.neighbors.unchangedFor(rowList, e.Now()) < 2*extensionTime
 }
 
 func (m *Member) extendJoin(e env.Env) {

@@ -42,10 +42,10 @@ func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) 
 	if wire.Digest(refs) != msg.Digest || msg.Up == 0 || msg.Down == 0 {
 		return
 	}
-	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: m.resolveRefs(e, refs)}
+	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: m.known.resolveRefs(e, refs)}
 	c.Reach(int(msg.Up-1), int(msg.Down-1), m.tables.Self)
-	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.inTable(id) && m.foundDeadRecently(e, id) })
-	m.expireUnreachable(e)
+	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.neighbors.has(id) && m.known.foundDeadRecently(e, id) })
+	m.unreachable.expire(e)
 	c.Named = append(c.Named, m.tables.Away...) // these are alive, even if the sender omits them
 	m.tables.Leaves.Vouch(c)
 	m.probeOmitted(e, c)
@@ -72,21 +72,6 @@ func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
 	}
 }
 
-// resolveRefs converts packed short references to node IDs. A short reference holds only a prefix
-// of the ID, so for a node that is not in the directory, only that prefix of the result is correct.
-func (m *Member) resolveRefs(e env.Env, refs []byte) []idspace.ID {
-	ids := make([]idspace.ID, 0, wire.CountRefs(refs))
-	for _, r := range wire.Refs(refs) {
-		if p := m.known.resolve(r); p != nil {
-			p.lastReported = e.Now() // handleRefs does not do this for a digest-only message
-			ids = append(ids, p.id)
-		} else {
-			ids = append(ids, r.Guess())
-		}
-	}
-	return ids
-}
-
 // leafPartner chooses the ring neighbor for the next leaf set exchange, normally at random. The
 // choice differs while the covered span (the arc in which this node knows every node) ends before
 // the end of the leaf set. Every second exchange then goes to the last node in the span, whose
@@ -97,13 +82,7 @@ func (m *Member) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.
 	if last.withEdge {
 		return l.Edge(), true
 	}
-	return m.randomOf(e, leaves)
-}
-
-// foundDeadRecently reports whether this node itself recently found id dead or saw it leave.
-func (m *Member) foundDeadRecently(e env.Env, id idspace.ID) bool {
-	p := m.known.find(id)
-	return p != nil && p.gone && e.Now().Before(p.ignoredUntil)
+	return randomOf(e, leaves)
 }
 
 // OnNamed is called by package holecheck when a witness has named a node that belongs in one of
@@ -116,12 +95,12 @@ func (m *Member) OnNamed(e env.Env, n *env.HoleCandidate) {
 	switch {
 	case err != nil:
 		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
-	case m.inTable(id):
+	case m.neighbors.has(id):
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
-	case m.foundDeadRecently(e, id) || m.tables.Phase != surrogate.Active:
+	case m.known.foundDeadRecently(e, id) || m.tables.Phase != surrogate.Active:
 		e.Post(&env.HoleCandidateResult{Peer: id})
-	case m.freshRelay(e, id) != idspace.ID{}:
-		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: m.freshRelay(e, id)})
+	case m.unreachable.freshRelay(e, id) != idspace.ID{}:
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: m.unreachable.freshRelay(e, id)})
 	case probed && e.Conn(id).State != env.Queued:
 		m.candidates.forHoleCheck[id] = true
 	default:
@@ -136,7 +115,7 @@ func (m *Member) notifyHoleCheck(e env.Env, v *env.Verdict) {
 		delete(m.candidates.forHoleCheck, v.Peer)
 		by := v.By
 		if by.IsZero() {
-			by = m.freshRelay(e, v.Peer)
+			by = m.unreachable.freshRelay(e, v.Peer)
 		}
 		e.Post(&env.HoleCandidateResult{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
 	}

@@ -119,7 +119,7 @@ func TestHoleCheckCandidatesAreProbed(t *testing.T) {
 	if !slices.Equal(l.judged, want) || len(l.probed) != 2 {
 		t.Errorf("judged %v, want %v; probed %v", l.judged, want, l.probed)
 	}
-	if !l.member.inTable(l.ID("amy")) || l.member.inTable(l.ID("bob")) {
+	if !l.member.neighbors.has(l.ID("amy")) || l.member.neighbors.has(l.ID("bob")) {
 		t.Error("want only the live node in the tables")
 	}
 }
@@ -193,7 +193,7 @@ func TestLateResponseRestoresCandidate(t *testing.T) {
 // This expiry is needed because peers do not list dead nodes, so no probe would detect the death.
 func TestUnreachableNodeLimitsSpan(t *testing.T) {
 	c, first, second, third, fourth := newGap(t)
-	c.member.markUnreachable(c, c.ID(third), c.ID(fourth))
+	c.member.unreachable.add(c, c.ID(third), c.ID(fourth))
 	c.member.OnLeafSet(c, c.ID(first), c.claims(1, 1, "me", second))
 	c.member.OnLeafSet(c, c.ID(first), c.claims(2, 1, "me", second))
 	c.member.OnLeafSet(c, c.ID(second), c.claims(2, 1, "me", first, fourth))
@@ -215,7 +215,7 @@ func TestUnreachableNodeGetsSecondProbe(t *testing.T) {
 		c.addNeighbor(name)
 	}
 	cid := c.ID("cid")
-	c.member.markUnreachable(c, cid, c.ID("amy"))
+	c.member.unreachable.add(c, cid, c.ID("amy"))
 	for try, out := range []bool{true, false} {
 		c.Advance(2*time.Minute, func(env.TimerKey) {})
 		c.member.probe(c, cid, wire.Use_USE_NONE)
@@ -223,7 +223,7 @@ func TestUnreachableNodeGetsSecondProbe(t *testing.T) {
 		if got := slices.Contains(c.member.tables.Away, cid); got != out {
 			t.Errorf("after failed probe %d: unreachable = %v, want %v", try+1, got, out)
 		}
-		if by := c.member.freshRelay(c, cid); out != (by == c.ID("amy")) {
+		if by := c.member.unreachable.freshRelay(c, cid); out != (by == c.ID("amy")) {
 			t.Errorf("after failed probe %d: relay = %s", try+1, by.Short())
 		}
 	}

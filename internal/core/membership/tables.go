@@ -3,133 +3,174 @@ package membership
 import (
 	"fmt"
 	"slices"
+	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
+// neighborTables decides which nodes the neighbor map and the leaf set have room for, adds and
+// removes them, and announces each change. It neither probes nor sends messages.
+//
+// Invariants, which check verifies: heartbeat knows the use of every table entry, and neither table
+// has room for an entry of the other.
+type neighborTables struct {
+	tables      *surrogate.Tables
+	links       *links.Table
+	known       *directory
+	unreachable *unreachableSet
+	routers     *routerSet
+
+	joinedAt      mono.Time            // when this node became a member or a client
+	changed       [listKinds]mono.Time // when a neighbor was last added or removed
+	losses        [listKinds]uint32    // neighbors lost, not counting those replaced by a better one
+	offeredLosses uint32               // leaf set losses when offerAcross last refilled the leaf set
+	reportedUses  []env.Use            // link uses last reported to heartbeat, sorted by ID
+	useChanges    uint64               // number of changes to reportedUses
+}
+
+// setJoined records that this node became a member or a client at the given time.
+func (t *neighborTables) setJoined(as surrogate.Phase, at mono.Time) {
+	t.tables.Phase, t.joinedAt = as, at
+}
+
+// age returns the time since the join.
+func (t *neighborTables) age(now mono.Time) time.Duration { return now.Sub(t.joinedAt) }
+
+// unchangedFor returns the time since table l last gained or lost a neighbor.
+func (t *neighborTables) unchangedFor(l listKind, now mono.Time) time.Duration {
+	return now.Sub(t.changed[l])
+}
+
+// markUnstable treats the neighbor map as if it had just changed.
+func (t *neighborTables) markUnstable(now mono.Time) { t.changed[rowList] = now }
+
 // announceChanges must be called after every change to the neighbor map or the leaf set. It first
 // fills free positions in each table with entries of the other. It then tells heartbeat which links
 // have changed their use, and posts c to the other state machines.
-func (m *Member) announceChanges(e env.Env, c *env.Changed) {
-	moved := m.moved(e)
-	m.offerAcross()
-	moved = append(moved, m.moved(e)...)
+func (t *neighborTables) announceChanges(e env.Env, c *env.Changed) {
+	moved := t.moved(e)
+	t.offerAcross()
+	moved = append(moved, t.moved(e)...)
 	slices.SortFunc(moved, idspace.Compare)
 	moved = slices.Compact(moved)
-	if m.tables.Client && len(moved) > 0 {
-		defer m.advertiseRouters(e)
-	}
 	for _, id := range moved {
-		if m.inTable(id) {
-			m.reportUse(e, m.useOf(id))
+		if t.has(id) {
+			t.reportUse(e, t.useOf(id))
 		}
 	}
 	for _, id := range moved {
-		if at, told := m.findReported(id); told && !m.inTable(id) {
+		if at, told := t.findReported(id); told && !t.has(id) {
 			e.Post(&env.Use{Peer: id})
-			m.exchanges[rowList].changed = e.Now()
-			m.reportedUses = slices.Delete(m.reportedUses, at, at+1)
-			m.useChanges++
-			m.known.release(id)
-			m.noteReported(e, id)
+			t.changed[rowList] = e.Now()
+			t.reportedUses = slices.Delete(t.reportedUses, at, at+1)
+			t.useChanges++
+			t.known.release(id)
+			t.known.noteReported(e, id)
 			if !slices.Contains(c.Removed, id) {
 				c.Removed = append(c.Removed, id)
 			}
 		}
 	}
 	e.Post(c)
+	if t.tables.Client && len(moved) > 0 {
+		t.routers.advertise(e, t.all())
+	}
 }
 
-// inTable reports whether id is in the neighbor map or the leaf set.
-func (m *Member) inTable(id idspace.ID) bool { return m.tables.Map.Has(id) || m.tables.Leaves.Has(id) }
+// has reports whether id is in the neighbor map or the leaf set.
+func (t *neighborTables) has(id idspace.ID) bool {
+	return t.tables.Map.Has(id) || t.tables.Leaves.Has(id)
+}
 
 // reportUse tells heartbeat what a neighbor's link is used for, unless the use is unchanged.
-func (m *Member) reportUse(e env.Env, u env.Use) {
-	at, told := m.findReported(u.Peer)
+func (t *neighborTables) reportUse(e env.Env, u env.Use) {
+	at, told := t.findReported(u.Peer)
 	switch {
 	case !told:
-		m.exchanges[rowList].changed = e.Now()
-		m.reportedUses = slices.Insert(m.reportedUses, at, u)
-		m.known.retain(u.Peer)
-	case m.reportedUses[at] == u:
+		t.changed[rowList] = e.Now()
+		t.reportedUses = slices.Insert(t.reportedUses, at, u)
+		t.known.retain(u.Peer)
+	case t.reportedUses[at] == u:
 		return
 	default:
-		m.reportedUses[at] = u
+		t.reportedUses[at] = u
 	}
-	m.useChanges++
+	t.useChanges++
 	e.Post(&u)
 }
 
 // findReported returns the index of id in reportedUses, or the index at which to insert it.
-func (m *Member) findReported(id idspace.ID) (at int, found bool) {
-	return slices.BinarySearchFunc(m.reportedUses, id, func(u env.Use, id idspace.ID) int {
+func (t *neighborTables) findReported(id idspace.ID) (at int, found bool) {
+	return slices.BinarySearchFunc(t.reportedUses, id, func(u env.Use, id idspace.ID) int {
 		return idspace.Compare(u.Peer, id)
 	})
 }
 
-// isNeighbor reports whether id has been reported to heartbeat as a table entry.
-func (m *Member) isNeighbor(id idspace.ID) bool {
-	_, found := m.findReported(id)
+// isReported reports whether id has been reported to heartbeat as a table entry.
+func (t *neighborTables) isReported(id idspace.ID) bool {
+	_, found := t.findReported(id)
 	return found
 }
 
 // moved returns the nodes whose position in a table may have changed since the last call.
-func (m *Member) moved(e env.Env) []idspace.ID {
-	leaves, entries := m.tables.Leaves.Moved(), m.tables.Map.Moved()
+func (t *neighborTables) moved(e env.Env) []idspace.ID {
+	leaves, entries := t.tables.Leaves.Moved(), t.tables.Map.Moved()
 	if len(leaves) > 0 {
-		m.exchanges[leafList].changed = e.Now()
+		t.changed[leafList] = e.Now()
 	}
 	return append(leaves, entries...)
 }
 
 // offerAcross fills free positions in each table with nodes from the other table, which is cheap
 // because their links already exist. Leaf set members are always offered to the neighbor map. Map
-// entries are offered to the leaf set only after it has lost a member, because offerToTables
+// entries are offered to the leaf set only after it has lost a member, because offer
 // already offered each of them when it was added.
-func (m *Member) offerAcross() {
-	for _, id := range m.tables.Leaves.All() {
-		if !m.tables.Map.Has(id) {
-			rtt, _ := m.links.RTT(id)
-			m.enterSlot(neighbormap.Neighbor{ID: id, RTT: roundRTT(rtt), Suspect: m.tables.Leaves.Suspected(id)})
+func (t *neighborTables) offerAcross() {
+	for _, id := range t.tables.Leaves.All() {
+		if !t.tables.Map.Has(id) {
+			rtt, _ := t.links.RTT(id)
+			t.enterSlot(neighbormap.Neighbor{ID: id, RTT: roundRTT(rtt), Suspect: t.tables.Leaves.Suspected(id)})
 		}
 	}
-	losses := m.exchanges[leafList].losses
-	if m.offeredLosses == losses {
+	losses := t.losses[leafList]
+	if t.offeredLosses == losses {
 		return
 	}
-	m.offeredLosses = losses
-	for _, n := range m.tables.Map.All() {
-		if m.enterLeaves(n.ID) && n.Suspect {
-			m.tables.Leaves.SetState(n.ID, leafset.Suspect)
+	t.offeredLosses = losses
+	for _, n := range t.tables.Map.All() {
+		if t.enterLeaves(n.ID) && n.Suspect {
+			t.tables.Leaves.SetState(n.ID, leafset.Suspect)
 		}
 	}
 }
 
-// Changes returns a counter that increases whenever the state that Check inspects changes.
-func (m *Member) Changes() uint64 {
-	return m.tables.Map.Changes() + m.tables.Leaves.Changes() + m.useChanges
+// changes returns a counter that increases whenever the state that check inspects changes.
+func (t *neighborTables) changes() uint64 {
+	return t.tables.Map.Changes() + t.tables.Leaves.Changes() + t.useChanges
 }
 
-// Check returns an error for the first violated invariant:
+// check returns an error for the first violated invariant:
 //   - heartbeat knows the current use of every table entry, and of no other node;
 //   - neither table has room for an entry of the other table.
-func (m *Member) Check() error {
-	uses := m.uses()
-	if len(uses) != len(m.reportedUses) {
-		return fmt.Errorf("membership: %d in the tables, heartbeat was told of %d", len(uses), len(m.reportedUses))
+func (t *neighborTables) check() error {
+	uses := t.uses()
+	if len(uses) != len(t.reportedUses) {
+		return fmt.Errorf("membership: %d in the tables, heartbeat was told of %d", len(uses), len(t.reportedUses))
 	}
 	for i, u := range uses {
-		told := m.reportedUses[i]
+		told := t.reportedUses[i]
 		u.Generation = told.Generation // ignore the generation: a newer record may have just arrived
 		if told != u {
 			return fmt.Errorf("membership: %s is used as %s, heartbeat was told %s", u.Peer.Short(), u.Use.Name(), told.Use.Name())
 		}
-		if !m.tables.Map.Has(u.Peer) && m.tables.Map.Wants(u.Peer, unknownRTT) || m.wantsLeaf(u.Peer) {
+		if !t.tables.Map.Has(u.Peer) && t.tables.Map.Wants(u.Peer, unknownRTT) || t.wantsLeaf(u.Peer) {
 			return fmt.Errorf("membership: %s is in one table, and the other has room for it", u.Peer.Short())
 		}
 	}
@@ -138,130 +179,181 @@ func (m *Member) Check() error {
 
 // uses returns the link use of every table entry, sorted by ID. It recomputes from scratch what
 // reportedUses maintains incrementally.
-func (m *Member) uses() []env.Use {
-	leaves := m.tables.Leaves.All()
-	ids := slices.Clone(leaves)
-	for _, n := range m.tables.Map.All() {
-		ids = append(ids, n.ID)
-	}
-	slices.SortFunc(ids, idspace.Compare)
-	ids = slices.Compact(ids)
+func (t *neighborTables) uses() []env.Use {
+	ids := t.all()
 	uses := make([]env.Use, 0, len(ids))
 	for _, id := range ids {
-		uses = append(uses, m.useOf(id))
+		uses = append(uses, t.useOf(id))
 	}
 	return uses
 }
 
-func (m *Member) useOf(id idspace.ID) env.Use {
+func (t *neighborTables) useOf(id idspace.ID) env.Use {
 	u := env.Use{Peer: id, Use: wire.Use_USE_SPARE}
-	if p := m.known.find(id); p != nil {
+	if p := t.known.find(id); p != nil {
 		u.Generation = p.stamp.Generation
 	}
-	level, primary := m.tables.Map.Primary(id)
+	level, primary := t.tables.Map.Primary(id)
 	switch {
-	case m.tables.Leaves.Has(id):
+	case t.tables.Leaves.Has(id):
 		u.Use = wire.Use_USE_LEAF
-	case m.tables.Map.Sole(id):
+	case t.tables.Map.Sole(id):
 		u.Use = wire.Use_USE_SOLE
 	}
-	u.Protect = u.Use == wire.Use_USE_LEAF || primary && level <= 1 || m.tables.Client
+	u.Protect = u.Use == wire.Use_USE_LEAF || primary && level <= 1 || t.tables.Client
 	return u
 }
 
-// OnPointed is called when a peer has added this node to its tables. The peer becomes a candidate
-// for this node's tables in turn, because using it needs no additional link.
-func (m *Member) OnPointed(e env.Env, p *env.BackpointerAdded) {
-	m.known.ignoreUntil(p.Peer, 0)
-	m.noteReported(e, p.Peer)
-	m.consider(e, p.Peer)
-	m.joinProgress(e)
-}
-
-// OnUp clears a neighbor's suspect mark in the tables, so that routing uses the neighbor again.
-func (m *Member) OnUp(e env.Env, x *env.Up) {
-	m.tables.Map.SetState(x.Peer, neighbormap.Alive)
-	m.tables.Leaves.SetState(x.Peer, leafset.Alive)
+// onUp clears a neighbor's suspect mark in the tables, so that routing uses the neighbor again.
+func (t *neighborTables) onUp(e env.Env, x *env.Up) {
+	t.tables.Map.SetState(x.Peer, neighbormap.Alive)
+	t.tables.Leaves.SetState(x.Peer, leafset.Alive)
 	e.Post(&env.Changed{})
 }
 
-// OnSuspect marks a neighbor as suspect in the tables, so that routing avoids it.
-func (m *Member) OnSuspect(e env.Env, x *env.Suspect) {
-	m.tables.Map.SetState(x.Peer, neighbormap.Suspect)
-	m.tables.Leaves.SetState(x.Peer, leafset.Suspect)
+// onSuspect marks a neighbor as suspect in the tables, so that routing avoids it.
+func (t *neighborTables) onSuspect(e env.Env, x *env.Suspect) {
+	t.tables.Map.SetState(x.Peer, neighbormap.Suspect)
+	t.tables.Leaves.SetState(x.Peer, leafset.Suspect)
 	e.Post(&env.Changed{})
-}
-
-// OnDown removes a neighbor from the tables. The backups in its slot take over immediately.
-func (m *Member) OnDown(e env.Env, d *env.Down) {
-	c := &env.Changed{}
-	switch d.Why {
-	case env.CutOff:
-		m.markUnreachable(e, d.Peer, d.By)
-	case env.Dead:
-		if m.retryBeforeDeath(e, d.Peer) {
-			d = &env.Down{Peer: d.Peer, Why: env.CutOff}
-		}
-	}
-	lives := d.Why == env.Unlinked || d.Why == env.CutOff
-	if !lives {
-		c.Dead = []idspace.ID{d.Peer}
-	}
-	inMap, inLeaves := m.tables.Map.Remove(d.Peer), false
-	if lives {
-		inLeaves = m.tables.Leaves.Remove(d.Peer)
-	} else {
-		inLeaves = m.tables.Leaves.Bury(d.Peer) // unlike Remove, keeps the arc known to be complete
-	}
-	if inMap || inLeaves {
-		c.Removed = []idspace.ID{d.Peer}
-		m.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
-	}
-	if d.Why == env.Unlinked {
-		m.known.ignoreForUse(d.Peer, max(m.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, refusedRetryDelay)))
-	}
-	if inMap {
-		m.exchanges[rowList].losses++
-	}
-	if inLeaves {
-		m.exchanges[leafList].losses++
-	}
-	m.announceChanges(e, c)
-	m.partition.onDown(e, d)
-	if inMap && m.tables.Phase == surrogate.Client {
-		m.findRouters(e)
-	} else if inMap && m.tables.Map.FillsHole(d.Peer) {
-		m.refill(e, d.Peer)
-	}
-	m.handleRefs(e, d.Peer, d.Heirs, nil)
-	m.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
-}
-
-// refill looks for a new node for the slot that the lost neighbor gone has left empty. It probes
-// the known nodes that fit the slot. Subject to a rate limit, it also asks one neighbor of the same
-// level for its row.
-func (m *Member) refill(e env.Env, gone idspace.ID) {
-	m.fillSlot(e, gone)
-	if m.lastRefill != 0 && e.Now().Sub(m.lastRefill) < m.cfg.LeafPeriod/4 {
-		return
-	}
-	m.lastRefill = e.Now()
-	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
-	if to, ok := m.randomOf(e, m.tables.Map.Row(level)); ok {
-		m.sendRow(e, to, rowToSend{level: level, ask: true})
-	}
-}
-
-// fillSlot probes the known nodes that could take the place of node dead, if its slot is now empty.
-func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
-	for _, p := range m.known.order {
-		if p.id != dead && m.tables.Map.FillsHole(p.id) && m.sameSlot(p.id, dead) {
-			m.consider(e, p.id)
-		}
-	}
 }
 
 // sameSlot reports whether a and b belong in the same slot of the neighbor map.
-func (m *Member) sameSlot(a, b idspace.ID) bool {
-	return m.tables.Space.CommonPrefix(a, b) > m.tables.Space.CommonPrefix(m.tables.Self, b)
+func (t *neighborTables) sameSlot(a, b idspace.ID) bool {
+	return t.tables.Space.CommonPrefix(a, b) > t.tables.Space.CommonPrefix(t.tables.Self, b)
+}
+
+// all returns all nodes in the tables, sorted by ID.
+func (t *neighborTables) all() (ids []idspace.ID) {
+	ids = slices.Clone(t.tables.Leaves.All())
+	for _, n := range t.tables.Map.All() {
+		ids = append(ids, n.ID)
+	}
+	slices.SortFunc(ids, idspace.Compare)
+	return slices.Compact(ids)
+}
+
+func (t *neighborTables) isEmpty() bool {
+	return len(t.tables.Leaves.All()) == 0 && len(t.tables.Map.All()) == 0
+}
+
+// remove takes a lost neighbor out of the tables, and reports which of them contained it. The
+// caller must call announceChanges.
+func (t *neighborTables) remove(d *env.Down) (inMap, inLeaves bool) {
+	inMap = t.tables.Map.Remove(d.Peer)
+	if stillAlive(d) {
+		inLeaves = t.tables.Leaves.Remove(d.Peer)
+	} else {
+		inLeaves = t.tables.Leaves.Bury(d.Peer) // unlike Remove, keeps the arc known to be complete
+	}
+	if inMap {
+		t.losses[rowList]++
+	}
+	if inLeaves {
+		t.losses[leafList]++
+	}
+	return inMap, inLeaves
+}
+
+// stillAlive reports whether only the link to a neighbor was lost.
+func stillAlive(d *env.Down) bool { return d.Why == env.Unlinked || d.Why == env.CutOff }
+
+// offer offers node id to both tables and reports whether either now contains it.
+func (t *neighborTables) offer(id idspace.ID, rtt time.Duration) bool {
+	t.known.updateGroup(id)
+	t.enterLeaves(id)
+	t.enterSlot(neighbormap.Neighbor{ID: id, RTT: roundRTT(rtt)})
+	return t.tables.Map.Has(id) || t.tables.Leaves.Has(id)
+}
+
+// roundRTT rounds rtt to 250 µs, so that jitter does not reorder slots. Smaller differences do not
+// matter for routing.
+func roundRTT(rtt time.Duration) time.Duration {
+	return rtt.Round(250 * time.Microsecond)
+}
+
+// remeasure re-sorts the slots by the current RTT estimates.
+func (t *neighborTables) remeasure(e env.Env) {
+	reordered := false
+	for _, n := range t.tables.Map.All() {
+		if rtt, ok := t.links.RTT(n.ID); ok {
+			reordered = t.tables.Map.Update(n.ID, roundRTT(rtt)) || reordered
+		}
+	}
+	if reordered {
+		t.announceChanges(e, &env.Changed{})
+	}
+}
+
+// reset empties the tables and returns this node to the Idle phase.
+func (t *neighborTables) reset(e env.Env) {
+	t.tables.Phase = surrogate.Idle
+	for _, u := range t.uses() {
+		t.tables.Map.Remove(u.Peer)
+		t.tables.Leaves.Remove(u.Peer)
+	}
+	t.unreachable.reset()
+	t.announceChanges(e, &env.Changed{})
+}
+
+// mapIsStable reports whether the neighbor map has been unchanged for stableAfter. Row messages
+// include network coordinates only while the map is stable. Coordinates make up more than half of
+// such a message and only fine-tune the map, so they are not worth their cost under churn.
+func (t *neighborTables) mapIsStable(e env.Env) bool {
+	return t.unchangedFor(rowList, e.Now()) > stableAfter
+}
+
+func (t *neighborTables) leafRefs() []byte {
+	ids := t.tables.Leaves.All()
+	refs := make([]byte, 0, len(ids)*wire.RefSize)
+	for _, id := range ids {
+		refs = wire.AppendRef(refs, t.known.ref(id))
+	}
+	return refs
+}
+
+// want returns the role (link use) that node id would have in the tables: leaf set member, only
+// node of a slot, or backup. It returns USE_NONE if no table has room for id. The node's RTT is not
+// taken into account.
+func (t *neighborTables) want(id idspace.ID) wire.Use {
+	switch {
+	case id == t.tables.Self || t.tables.Client && !t.routers.wants(id):
+		return wire.Use_USE_NONE
+	case t.tables.Client:
+		return wire.Use_USE_SOLE
+	case t.wantsLeaf(id):
+		return wire.Use_USE_LEAF
+	}
+	return t.wantInMap(id)
+}
+
+func (t *neighborTables) wantInMap(id idspace.ID) wire.Use {
+	switch {
+	case t.tables.Map.FillsHole(id):
+		return wire.Use_USE_SOLE
+	case t.wantsSlot(id, unknownRTT):
+		return wire.Use_USE_SPARE
+	}
+	return wire.Use_USE_NONE
+}
+
+// wouldBeWrongRoot reports whether, without id in its map, this node would wrongly act as root for
+// keys that belong to id. That is the case if all slots from id's digit up to this node's digit are
+// empty (docs/protocol.md §2.4). Otherwise the missing entry costs only one extra hop, through the
+// next nonempty slot.
+func (t *neighborTables) wouldBeWrongRoot(id idspace.ID) bool {
+	return !t.tables.Map.Has(id) && t.losesKeysTo(id)
+}
+
+// losesKeysTo reports whether the slots from id's digit up to this node's hold no other node.
+func (t *neighborTables) losesKeysTo(id idspace.ID) bool {
+	s := t.tables.Space
+	level := s.CommonPrefix(t.tables.Self, id)
+	own, mask := s.Digit(t.tables.Self, level), idspace.Digit(s.Radix()-1)
+	for d := s.Digit(id, level); d != own; d = (d + 1) & mask {
+		if slot := t.tables.Map.Slot(level, d); len(slot) > 1 || len(slot) == 1 && slot[0].ID != id {
+			return false
+		}
+	}
+	return true
 }

@@ -5,6 +5,8 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -14,7 +16,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
-	"pgregory.net/rapid"
 )
 
 // fataler is implemented by both *testing.T and *rapid.T.
@@ -66,7 +67,7 @@ func (v *fixture) anyName(t *rapid.T) string {
 func (v *fixture) admit(t *rapid.T) {
 	name := v.anyName(t)
 	id := v.ID(name)
-	if v.member.inTable(id) {
+	if v.member.neighbors.has(id) {
 		return
 	}
 	rtt := time.Duration(rapid.IntRange(1, 40).Draw(t, "ms")) * time.Millisecond
@@ -131,7 +132,7 @@ func (v *fixture) check(t *rapid.T) {
 	if err := v.member.Check(); err != nil {
 		t.Fatal(err)
 	}
-	uses := v.member.uses()
+	uses := v.member.neighbors.uses()
 	for _, u := range uses {
 		if v.known[u.Peer] != u {
 			t.Fatalf("%s is used as %v, heartbeat was told %v", v.Of(u.Peer), u, v.known[u.Peer])

@@ -4,9 +4,11 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // unreachableNode is a live node that other nodes can reach but this node cannot
@@ -28,24 +30,48 @@ const (
 	unreachableTTL = 10 * time.Minute
 )
 
-// markUnreachable records that node id is alive but reachable only through node by, and suspends
+// unreachableSet tracks the live nodes that this node cannot reach directly.
+//
+// Invariant: nodes and tables.Away hold the same nodes, at most maxUnreachable.
+type unreachableSet struct {
+	tables *surrogate.Tables
+	links  *links.Table
+	known  *directory
+
+	nodes map[idspace.ID]unreachableNode
+}
+
+func (u *unreachableSet) has(id idspace.ID) bool {
+	_, ok := u.nodes[id]
+	return ok
+}
+
+// generation returns the generation in which node id was found unreachable.
+func (u *unreachableSet) generation(id idspace.ID) uint64 { return u.nodes[id].generation }
+
+func (u *unreachableSet) reset() {
+	clear(u.nodes)
+	u.tables.Away = nil
+}
+
+// add records that node id is alive but reachable only through node by, and suspends
 // probes of id for over a minute. The pause is long because a failed probe does harm: it also
 // closes any link that id has opened to this node.
-func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
+func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 	until := e.Now().Add(deadRetryDelay + env.Jitter(e, deadRetryDelay/4))
-	m.known.ignoreUntil(id, until)
-	if _, known := m.unreachable[id]; !known {
+	u.known.ignoreUntil(id, until)
+	if !u.has(id) {
 		e.Post(&env.OutOfReach{Peer: id})
 	}
-	m.clearUnreachable(id)
-	m.expireUnreachable(e)
-	if len(m.unreachable) < maxUnreachable {
+	u.remove(id)
+	u.expire(e)
+	if len(u.nodes) < maxUnreachable {
 		a := unreachableNode{reachedBy: by, confirmedAt: e.Now(), retryAt: until}
-		if p := m.known.find(id); p != nil {
+		if p := u.known.find(id); p != nil {
 			a.generation = p.stamp.Generation
 		}
-		m.unreachable[id] = a
-		m.tables.Away = append(m.tables.Away, id)
+		u.nodes[id] = a
+		u.tables.Away = append(u.tables.Away, id)
 	}
 }
 
@@ -56,52 +82,52 @@ func (m *Member) markUnreachable(e env.Env, id, by idspace.ID) {
 // The retry is needed because the probe of a non-neighbor goes through only a few neighbors and
 // does not wait for their replies, so a single lost packet would look like a death. Until the
 // retry, hole checks query the neighbor that last reached id.
-func (m *Member) retryBeforeDeath(e env.Env, id idspace.ID) bool {
-	a, ok := m.unreachable[id]
+func (u *unreachableSet) retryBeforeDeath(e env.Env, id idspace.ID) bool {
+	a, ok := u.nodes[id]
 	if !ok || a.nobodyReached && !e.Now().Before(a.retryAt) {
 		return false
 	}
 	if !a.nobodyReached {
 		a.nobodyReached, a.retryAt = true, e.Now().Add(env.Jitter(e, deadRetryDelay/4))
-		m.unreachable[id] = a
-		m.known.ignoreUntil(id, a.retryAt)
+		u.nodes[id] = a
+		u.known.ignoreUntil(id, a.retryAt)
 	}
 	return true
 }
 
-// clearUnreachable stops tracking id as unreachable, because it has responded or is dead.
-func (m *Member) clearUnreachable(id idspace.ID) {
-	if _, ok := m.unreachable[id]; ok {
-		delete(m.unreachable, id)
-		m.tables.Away = slices.DeleteFunc(m.tables.Away, func(at idspace.ID) bool { return at == id })
+// remove stops tracking id as unreachable, because it has responded or is dead.
+func (u *unreachableSet) remove(id idspace.ID) {
+	if u.has(id) {
+		delete(u.nodes, id)
+		u.tables.Away = slices.DeleteFunc(u.tables.Away, func(at idspace.ID) bool { return at == id })
 	}
 }
 
-// expireUnreachable forgets the unreachable nodes that no neighbor has reached for unreachableTTL.
+// expire forgets the unreachable nodes that no neighbor has reached for unreachableTTL.
 // Without expiry, such a node would be tracked forever after its death: peers stop listing a dead
 // node, so it would never be probed again.
-func (m *Member) expireUnreachable(e env.Env) {
-	for _, id := range slices.Clone(m.tables.Away) {
-		if e.Now().Sub(m.unreachable[id].confirmedAt) > unreachableTTL {
-			m.clearUnreachable(id)
+func (u *unreachableSet) expire(e env.Env) {
+	for _, id := range slices.Clone(u.tables.Away) {
+		if e.Now().Sub(u.nodes[id].confirmedAt) > unreachableTTL {
+			u.remove(id)
 		}
 	}
 }
 
-// Reaches returns the linked neighbor that last reached the unreachable node id, or the zero ID if
+// relay returns the linked neighbor that last reached the unreachable node id, or the zero ID if
 // there is none.
-func (m *Member) Reaches(id idspace.ID) (by idspace.ID) {
-	if a, ok := m.unreachable[id]; ok && m.links.Linked(a.reachedBy) {
+func (u *unreachableSet) relay(id idspace.ID) (by idspace.ID) {
+	if a, ok := u.nodes[id]; ok && u.links.Linked(a.reachedBy) {
 		return a.reachedBy
 	}
 	return by
 }
 
-// freshRelay returns a neighbor that can reach the unreachable node id, like Reaches. It returns
+// freshRelay returns a neighbor that can reach the unreachable node id, like relay. It returns
 // the zero ID if that information is old enough that id is due for another probe.
-func (m *Member) freshRelay(e env.Env, id idspace.ID) (by idspace.ID) {
-	if e.Now().Before(m.unreachable[id].retryAt) {
-		return m.Reaches(id)
+func (u *unreachableSet) freshRelay(e env.Env, id idspace.ID) (by idspace.ID) {
+	if e.Now().Before(u.nodes[id].retryAt) {
+		return u.relay(id)
 	}
 	return by
 }

@@ -20,22 +20,27 @@ type InitialNeighbor struct {
 // overlay. The nodes in seats enter the tables without a probe, as far as there is room. The caller
 // must already have opened the links to these nodes and supplied their records.
 func (m *Member) Warm(e env.Env, seats []InitialNeighbor) {
-	m.tables.Map.Grow(len(seats))
-	m.reportedUses = slices.Grow(m.reportedUses, len(seats))
-	for _, s := range seats {
-		m.offerToTables(s.Peer, s.RTT)
-	}
-	m.tables.Leaves.VouchAll()
-	for _, s := range seats {
-		if !m.tables.Map.Has(s.Peer) && !m.tables.Leaves.Has(s.Peer) {
-			e.Post(&env.Use{Peer: s.Peer})
-		}
-	}
-	m.announceChanges(e, &env.Changed{})
-	m.tables.Phase, m.activated = surrogate.Active, e.Now().Add(-EagerFor)
+	m.neighbors.fill(e, seats)
+	m.neighbors.setJoined(surrogate.Active, e.Now().Add(-EagerFor))
 	e.Post(&env.Activated{})
 	e.Emit(&env.Ready{})
 	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
 	m.schedule(e, timerRow, m.cfg.RowPeriod)
 	m.partition.begin(e)
+}
+
+// fill adds the nodes in seats to the tables, and releases the links of those that do not fit.
+func (t *neighborTables) fill(e env.Env, seats []InitialNeighbor) {
+	t.tables.Map.Grow(len(seats))
+	t.reportedUses = slices.Grow(t.reportedUses, len(seats))
+	for _, s := range seats {
+		t.offer(s.Peer, s.RTT)
+	}
+	t.tables.Leaves.VouchAll()
+	for _, s := range seats {
+		if !t.tables.Map.Has(s.Peer) && !t.tables.Leaves.Has(s.Peer) {
+			e.Post(&env.Use{Peer: s.Peer})
+		}
+	}
+	t.announceChanges(e, &env.Changed{})
 }

@@ -1,0 +1,173 @@
+package membership
+
+import (
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+// Table maintenance involves several parts. This file has the order in which they act on a probe
+// result, on the loss of a neighbor, and in each period.
+
+// OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on
+// the result, the probed node enters the tables or is ignored for a while.
+func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
+	use, asked := m.candidates.probing[v.Peer]
+	delete(m.candidates.probing, v.Peer)
+	m.known.noteMeasured(e, v)
+	if p := m.known.find(v.Peer); p != nil && v.Alive {
+		p.lastSeen = e.Now()
+	}
+	if asked && !m.neighbors.isReported(v.Peer) {
+		m.known.release(v.Peer) // retained again if the node enters the tables
+	}
+	if asked {
+		m.applyProbeResult(e, v, use)
+		m.continueInsertion(e, v)
+		m.notifyHoleCheck(e, v)
+	}
+	m.probeQueued(e)
+	m.joinProgress(e)
+}
+
+// applyProbeResult acts on the result of a probe that requested a link for the given use.
+func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
+	switch {
+	case m.tables.Phase == surrogate.Idle:
+		e.Post(&env.Use{Peer: v.Peer}) // release the link: this node has left or abandoned its join
+		return
+	case m.tables.Client:
+		m.onRouterProbed(e, v, use)
+		return
+	case m.isSeed(v.Peer):
+		m.join.seedAnswered = v.Alive
+		return
+	}
+	if handled := m.partition.onProbeResult(e, v, use); handled {
+		return
+	}
+	switch {
+	case !v.Alive && !v.By.IsZero():
+		m.unreachable.add(e, v.Peer, v.By)
+	case !v.Alive:
+		if m.unreachable.retryBeforeDeath(e, v.Peer) {
+			return
+		}
+		m.unreachable.remove(v.Peer)
+		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
+		m.fillSlot(e, v.Peer)
+	case v.Refused && m.tables.Map.FillsHole(v.Peer) && m.neighbors.wouldBeWrongRoot(v.Peer):
+		m.known.backOff(e, v.Peer, use, refusedRetryDelay/urgentFactor)
+	case v.Refused:
+		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
+	case use == wire.Use_USE_NONE:
+		m.onMeasured(e, v)
+	default:
+		m.admit(e, v)
+	}
+}
+
+// admit adds node v.Peer, which has responded to its probe, to each table that has room for it.
+func (m *Member) admit(e env.Env, v *env.Verdict) {
+	p := m.known.find(v.Peer)
+	if p == nil || p.client || !m.neighbors.offer(v.Peer, v.RTT) {
+		e.Post(&env.Use{Peer: v.Peer}) // release the link: no room is left, or the record is unknown
+		return
+	}
+	p.refusals = 0
+	m.unreachable.remove(v.Peer)
+	m.partition.admitted(e, v.Peer)
+	e.Emit(&env.NeighborChanged{Peer: v.Peer, State: env.NeighborJoined})
+	m.neighbors.announceChanges(e, &env.Changed{Added: []idspace.ID{v.Peer}})
+	m.reactToEntry(e, v.Peer)
+}
+
+// OnMet handles a probe result that this package was not waiting for: another state machine
+// requested the probe, or the response came late. If a node that was considered dead or unreachable
+// has responded, it may enter the tables again.
+func (m *Member) OnMet(e env.Env, v *env.Verdict) {
+	p := m.known.find(v.Peer)
+	if v.Alive && p != nil && (p.gone || m.unreachable.has(v.Peer)) {
+		m.known.ignoreUntil(v.Peer, 0)
+		m.consider(e, v.Peer)
+	}
+}
+
+// OnPointed is called when a peer has added this node to its tables. The peer becomes a candidate
+// for this node's tables in turn, because using it needs no additional link.
+func (m *Member) OnPointed(e env.Env, p *env.BackpointerAdded) {
+	m.known.ignoreUntil(p.Peer, 0)
+	m.known.noteReported(e, p.Peer)
+	m.consider(e, p.Peer)
+	m.joinProgress(e)
+}
+
+// OnDown removes a neighbor from the tables. The backups in its slot take over immediately.
+func (m *Member) OnDown(e env.Env, d *env.Down) {
+	c := &env.Changed{}
+	switch d.Why {
+	case env.CutOff:
+		m.unreachable.add(e, d.Peer, d.By)
+	case env.Dead:
+		if m.unreachable.retryBeforeDeath(e, d.Peer) {
+			d = &env.Down{Peer: d.Peer, Why: env.CutOff}
+		}
+	}
+	if !stillAlive(d) {
+		c.Dead = []idspace.ID{d.Peer}
+	}
+	inMap, inLeaves := m.neighbors.remove(d)
+	if inMap || inLeaves {
+		c.Removed = []idspace.ID{d.Peer}
+		m.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
+	}
+	if d.Why == env.Unlinked {
+		m.known.ignoreForUse(d.Peer, max(m.neighbors.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, refusedRetryDelay)))
+	}
+	m.neighbors.announceChanges(e, c)
+	m.partition.onDown(e, d)
+	if inMap && m.tables.Phase == surrogate.Client {
+		m.findRouters(e)
+	} else if inMap && m.tables.Map.FillsHole(d.Peer) {
+		m.refill(e, d.Peer)
+	}
+	m.handleRefs(e, d.Peer, d.Heirs, nil)
+	m.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
+}
+
+// exchangeRow performs the periodic maintenance of the neighbor map. It re-sorts the slots by the
+// latest RTTs and probes nodes that might improve the map. It then exchanges one row of the map
+// with a random neighbor, preferring rows of low levels.
+func (m *Member) exchangeRow(e env.Env) {
+	if m.tables.Phase == surrogate.Client {
+		m.findRouters(e)
+		return
+	}
+	m.adjustSlotSize(e)
+	m.neighbors.remeasure(e)
+	m.forgetDigests()
+	if m.considerKnown(e) {
+		m.neighbors.markUnstable(e.Now()) // exchange often while a table has a gap to fill
+	}
+	m.schedule(e, timerRow, m.cfg.RowPeriod)
+	stable := m.neighbors.mapIsStable(e)
+	if stable {
+		m.exploreKnown(e)
+	}
+	m.improve(e)
+	m.exchangeInSite(e)
+	levels := m.tables.Map.Levels()
+	if levels == 0 {
+		return
+	}
+	row := m.tables.Map.Row(min(e.Rand().IntN(levels), e.Rand().IntN(levels)))
+	if stable {
+		row = m.preferKnownRows(e, row)
+	}
+	if to, ok := randomOf(e, row); ok {
+		level := m.tables.Space.CommonPrefix(m.tables.Self, to)
+		m.beginExchange(rowList, to)
+		m.sendRow(e, to, rowToSend{level: level, ask: true})
+	}
+}
