@@ -81,46 +81,27 @@ func (m *Member) becomeClient(e env.Env) {
 // A client without routers is unreachable and has probably lost its own connectivity. Such a client
 // therefore searches more often, and also retries the nodes that it had found dead.
 func (m *Member) findRouters(e env.Env) {
-	m.schedule(e, timerRow, m.cfg.RowPeriod)
+	m.exchanger.schedule(e, timerRow, m.cfg.RowPeriod)
 	if m.neighbors.isEmpty() {
 		m.known.clearAllGone(e.Now())
 		again := m.cfg.RowPeriod
-		if e.Now() < m.partition.eagerUntil {
-			again = m.partition.cfg.Eager
+		if m.partition.isEager(e.Now()) {
+			again = m.cfg.Partition.Eager
 		}
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerRow}, env.Jitter(e, again))
 	}
 	if !m.routers.updateSearch(m.neighbors.age(e.Now())) {
 		return
 	}
-	known := slices.Clone(m.known.order)
-	m.rank(e, known)
-	for _, p := range known {
-		m.consider(e, p.id)
-	}
+	m.candidates.considerAll(e)
 	if to, ok := randomOf(e, m.tables.Map.All()); ok {
-		m.requestCandidates(e, to)
+		m.exchanger.requestCandidates(e, to)
 		return
 	}
 	for _, seed := range m.partition.seeds {
-		if _, busy := m.candidates.probing[seed]; !busy && len(m.candidates.probing) < maxRouterProbes && affordable(e, seed) {
-			m.startProbe(e, &env.Probe{Peer: seed, Use: wire.Use_USE_SOLE, Priority: env.Optional})
+		if !m.candidates.isProbing(seed) && m.candidates.inFlight() < maxRouterProbes && affordable(e, seed) {
+			m.candidates.startProbe(e, &env.Probe{Peer: seed, Use: wire.Use_USE_SOLE, Priority: env.Optional})
 		}
-	}
-}
-
-// requestCandidates asks the given member for nodes that could serve as this client's routers. It
-// requests two lists: the first row of the member's neighbor map, whose nodes are close to the
-// member, and the member's leaf set, which is nonempty even in a very small overlay.
-func (m *Member) requestCandidates(e env.Env, to idspace.ID) {
-	m.sendRow(e, to, rowToSend{ask: true})
-	m.sendLeaves(e, to, stepRequest)
-}
-
-// measureRouter probes a router candidate to measure its RTT.
-func (m *Member) measureRouter(e env.Env, p *knownNode) {
-	if len(m.candidates.probing) < maxRouterProbes && (m.tables.Map.Len() < routers || !p.measuredRecently(e.Now())) && affordable(e, p.id) {
-		m.measure(e, p.id)
 	}
 }
 
@@ -131,7 +112,7 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 	case v.Refused:
 		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
-		m.requestCandidates(e, v.Peer)
+		m.exchanger.requestCandidates(e, v.Peer)
 	case use != wire.Use_USE_NONE:
 		m.admit(e, v)
 		m.neighbors.dropExtraRouter(e)
@@ -139,7 +120,7 @@ func (m *Member) onRouterProbed(e env.Env, v *env.Verdict, use wire.Use) {
 			m.becomeClient(e)
 		}
 	case m.routers.accepts(v.RTT):
-		m.probe(e, v.Peer, wire.Use_USE_SOLE)
+		m.candidates.probe(e, v.Peer, wire.Use_USE_SOLE)
 	}
 }
 

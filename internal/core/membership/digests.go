@@ -58,23 +58,23 @@ type digestPair struct {
 // digestsWith returns the digests of list l that this node has exchanged with peer, creating the
 // entry if necessary. It returns nil for a peer without a link, so that such peers cannot consume
 // memory.
-func (m *Member) digestsWith(peer idspace.ID, l listKind) *digestPair {
-	if !m.links.Linked(peer) {
+func (x *exchanger) digestsWith(peer idspace.ID, l listKind) *digestPair {
+	if !x.links.Linked(peer) {
 		return nil
 	}
-	s := m.digests[peer]
+	s := x.digests[peer]
 	if s == nil {
 		s = new([listKinds]digestPair)
-		m.digests[peer] = s
+		x.digests[peer] = s
 	}
 	return &s[l]
 }
 
 // forgetDigests deletes the digest state of peers that are no longer linked.
-func (m *Member) forgetDigests() {
-	for peer := range m.digests { // only deletes, so iteration order does not matter
-		if !m.links.Linked(peer) {
-			delete(m.digests, peer)
+func (x *exchanger) forgetDigests() {
+	for peer := range x.digests { // only deletes, so iteration order does not matter
+		if !x.links.Linked(peer) {
+			delete(x.digests, peer)
 		}
 	}
 }
@@ -105,13 +105,13 @@ const fullListOdds = 16
 
 // abridge saves bandwidth by emptying the node list l if the receiver already has it. It returns
 // the values for the message's Digest and Have fields.
-func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, have uint32) {
+func (x *exchanger) abridge(e env.Env, d outgoingList, l *listContent) (digest, have uint32) {
 	digest = wire.Digest(l.refs)
-	s := m.digestsWith(d.to, d.list)
+	s := x.digestsWith(d.to, d.list)
 	if s == nil {
 		return digest, 0
 	}
-	if s.losses == m.neighbors.losses[d.list] && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
+	if s.losses == x.neighbors.losses[d.list] && (d.step == stepReply || e.Rand().IntN(fullListOdds) > 0) {
 		have = s.theirs
 	}
 	brief := s.mine == digest
@@ -120,15 +120,15 @@ func (m *Member) abridge(e env.Env, d outgoingList, l *listContent) (digest, hav
 	}
 	s.mine = digest
 	if d.step == stepRequest {
-		m.exchanges[d.list].digestOnly = brief
+		x.exchanges[d.list].digestOnly = brief
 	}
 	return digest, have
 }
 
 // beginExchange records that this node is starting a table exchange with the given peer. If the
 // previous exchange got no reply, that exchange is counted as unanswered.
-func (m *Member) beginExchange(l listKind, to idspace.ID) {
-	u := &m.exchanges[l]
+func (x *exchanger) beginExchange(l listKind, to idspace.ID) {
+	u := &x.exchanges[l]
 	if u.partner.IsZero() {
 		u.unanswered = 0
 	} else {
@@ -148,9 +148,9 @@ type incomingList struct {
 // updateDigests records, from a received message, which version of each other's list this node and
 // the sender have. It returns true if the sender needs this node's full list: this node's last
 // request carried only a digest, and the reply shows that the sender does not have that version.
-func (m *Member) updateDigests(a incomingList) (lacking bool) {
-	u := &m.exchanges[a.list]
-	s := m.digestsWith(a.from, a.list)
+func (x *exchanger) updateDigests(a incomingList) (lacking bool) {
+	u := &x.exchanges[a.list]
+	s := x.digestsWith(a.from, a.list)
 	if s == nil {
 		return false
 	}
@@ -160,7 +160,7 @@ func (m *Member) updateDigests(a incomingList) (lacking bool) {
 	}
 	s.mine = a.have
 	if a.complete {
-		s.theirs, s.losses = a.digest, m.neighbors.losses[a.list]
+		s.theirs, s.losses = a.digest, x.neighbors.losses[a.list]
 	} else if s.theirs != a.digest {
 		s.theirs = 0
 	}

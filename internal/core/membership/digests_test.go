@@ -91,7 +91,7 @@ func TestDigestMismatchSendsFullList(t *testing.T) {
 	own := c.exchange("amy", 0).Digest
 	c.exchange("amy", own)
 	c.leaves = nil
-	c.member.exchangeLeaves(c)
+	c.member.exchanger.exchangeLeaves(c)
 	if len(c.leaves) != 1 || c.leaves[0].Whole() || !c.leaves[0].WantReply {
 		t.Fatalf("sent %v, want one digest-only request", c.leaves)
 	}
@@ -155,12 +155,12 @@ func TestDigestOfRows(t *testing.T) {
 
 func TestDigestStateOnlyForLinkedPeers(t *testing.T) {
 	c := newExchangeFixture(t, "amy")
-	if a := c.exchange("zoe", 7); a.Have != 0 || len(c.member.digests) > 1 {
-		t.Errorf("digest state for %d peers, want none for the unlinked peer", len(c.member.digests))
+	if a := c.exchange("zoe", 7); a.Have != 0 || len(c.member.exchanger.digests) > 1 {
+		t.Errorf("digest state for %d peers, want none for the unlinked peer", len(c.member.exchanger.digests))
 	}
 	c.links.Close(c.ID("amy"))
-	c.member.forgetDigests()
-	if len(c.member.digests) > 0 {
+	c.member.exchanger.forgetDigests()
+	if len(c.member.exchanger.digests) > 0 {
 		t.Error("digest state kept after the link closed")
 	}
 }
@@ -187,14 +187,14 @@ func TestExchangeIntervalStretch(t *testing.T) {
 func TestExchangeUnansweredCount(t *testing.T) {
 	c := newExchangeFixture(t, "amy")
 	for range 3 {
-		c.member.exchangeLeaves(c)
+		c.member.exchanger.exchangeLeaves(c)
 	}
-	if n := c.member.exchanges[leafList].unanswered; n != 2 {
+	if n := c.member.exchanger.exchanges[leafList].unanswered; n != 2 {
 		t.Errorf("unanswered = %d, want 2", n)
 	}
 	c.member.OnLeafSet(c, c.ID("amy"), &wire.LeafSet{})
-	c.member.exchangeLeaves(c)
-	if n := c.member.exchanges[leafList].unanswered; n != 0 {
+	c.member.exchanger.exchangeLeaves(c)
+	if n := c.member.exchanger.exchanges[leafList].unanswered; n != 0 {
 		t.Errorf("unanswered = %d after a reply, want 0", n)
 	}
 }

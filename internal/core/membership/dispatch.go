@@ -4,6 +4,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
@@ -13,9 +14,9 @@ import (
 func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerLeaf:
-		m.exchangeLeaves(e)
+		m.exchanger.exchangeLeaves(e)
 	case timerRow:
-		m.exchangeRow(e)
+		m.maintainMap(e)
 	case timerJoin:
 		m.joinTimeout(e)
 	case timerLeave:
@@ -27,7 +28,7 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	case timerIsolation:
 		m.partition.endIsolation(e)
 	case timerStalled:
-		m.checkStallRecovery(e)
+		m.stall.check(e)
 	case timerPositionCheck:
 		if m.tables.Phase == surrogate.Active && (m.positionCheckDeferred || m.foundRingNeighbors && !m.links.ShortLived()) {
 			m.checkPosition(e, m.positionCheckVia)
@@ -80,3 +81,39 @@ func (m *Member) OnSuspect(e env.Env, x *env.Suspect) { m.neighbors.onSuspect(e,
 
 // PutBack removes an unresponsive node from the sampled peers.
 func (m *Member) PutBack(id idspace.ID) { m.sampler.remove(id) }
+
+// OnNamed checks whether a node that a hole check has found is alive.
+func (m *Member) OnNamed(e env.Env, n *env.HoleCandidate) { m.candidates.onNamed(e, n) }
+
+// OnLeafSet handles a peer's leaf set.
+func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
+	m.exchanger.onLeafSet(e, from, s)
+}
+
+// OnRow handles a row of a peer's neighbor map.
+func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
+	m.noteOtherJoiners(from)
+	m.exchanger.onRow(e, from, r)
+}
+
+// OnSeeds replaces the list of seeds. If this node is joining, it tries the new seeds next.
+func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
+	m.partition.onSeeds(e, s)
+	if m.tables.Phase == surrogate.Joining {
+		m.addSeeds(s)
+	}
+	if m.tables.Phase == surrogate.Client && m.neighbors.isEmpty() {
+		m.findRouters(e)
+	}
+}
+
+// OnReachable handles a lost neighbor or a seed that the host has just reached.
+func (m *Member) OnReachable(e env.Env, r *env.Reachable) { m.partition.onReachable(e, r) }
+
+// OnStrangers handles a neighbor's notice that another overlay was found.
+func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
+	m.partition.onStrangers(e, from, s)
+}
+
+// SelfProbes returns the handler for routed requests of kind BODY_SELF_PROBE.
+func (m *Member) SelfProbes() routing.Upcall { return m.partition }

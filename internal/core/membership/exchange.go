@@ -7,106 +7,119 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/neighbormap"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
+// exchanger exchanges leaf sets and rows with neighbors (docs/protocol/membership.md §5.5).
+//
+// Invariants: a received list adds no node to the tables and removes none, but only yields
+// candidates. Digests are stored only for linked peers, and deleted in the period after an unlink.
+type exchanger struct {
+	cfg         Config
+	tables      *surrogate.Tables
+	links       *links.Table
+	known       *directory
+	neighbors   *neighborTables
+	unreachable *unreachableSet
+	sampler     *peerSampler
+	candidates  *probeQueue
+	explorer    *explorer
+	merge       *mergeWindow // written by partitionHealer
+
+	exchanges  [listKinds]exchangeState
+	digests    map[idspace.ID]*[listKinds]digestPair // by peer
+	lastRefill mono.Time                             // time of the last row request for an emptied slot
+}
+
 // exchangeLeaves sends the leaf set to one ring neighbor and requests that neighbor's leaf set in
 // return (Bamboo's push-pull).
-func (m *Member) exchangeLeaves(e env.Env) {
-	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
-	ids := m.tables.Leaves.All()
+func (x *exchanger) exchangeLeaves(e env.Env) {
+	x.schedule(e, timerLeaf, x.cfg.LeafPeriod)
+	ids := x.tables.Leaves.All()
 	leaves := make([]neighbormap.Neighbor, len(ids))
 	for i, id := range ids {
-		leaves[i] = neighbormap.Neighbor{ID: id, Suspect: m.tables.Leaves.Suspected(id)}
+		leaves[i] = neighbormap.Neighbor{ID: id, Suspect: x.tables.Leaves.Suspected(id)}
 	}
-	if to, ok := m.leafPartner(e, leaves); ok {
-		m.beginExchange(leafList, to)
-		m.sendLeaves(e, to, stepRequest)
+	if to, ok := x.leafPartner(e, leaves); ok {
+		x.beginExchange(leafList, to)
+		x.sendLeaves(e, to, stepRequest)
 	}
 }
 
-func (m *Member) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
-	l := listContent{refs: m.neighbors.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
-	digest, have := m.abridge(e, outgoingList{to, leafList, why}, &l)
-	up, down := m.spanClaim()
+func (x *exchanger) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
+	l := listContent{refs: x.neighbors.leafRefs()} // no coordinates: leaf set membership does not depend on RTT
+	digest, have := x.abridge(e, outgoingList{to, leafList, why}, &l)
+	up, down := x.spanClaim()
 	e.Send(to, &wire.LeafSet{
 		Refs: l.refs, Coords: l.coords, WantReply: why == stepRequest, Up: up, Down: down,
-		Digest: digest, Have: have, DeadRefs: m.links.Hints(to, e.Now()),
+		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()),
 	})
+}
+
+// exchangeRow exchanges one row of the map with a random neighbor, preferring rows of low levels.
+func (x *exchanger) exchangeRow(e env.Env) {
+	x.exchangeInSite(e)
+	levels := x.tables.Map.Levels()
+	if levels == 0 {
+		return
+	}
+	row := x.tables.Map.Row(min(e.Rand().IntN(levels), e.Rand().IntN(levels)))
+	if x.neighbors.mapIsStable(e) {
+		row = x.preferKnownRows(e, row)
+	}
+	if to, ok := randomOf(e, row); ok {
+		level := x.tables.Space.CommonPrefix(x.tables.Self, to)
+		x.beginExchange(rowList, to)
+		x.sendRow(e, to, rowToSend{level: level, ask: true})
+	}
+}
+
+// requestRows exchanges every row of the map, each with a random neighbor in that row.
+func (x *exchanger) requestRows(e env.Env) {
+	for level := range x.tables.Map.Levels() {
+		if to, ok := randomOf(e, x.tables.Map.Row(level)); ok {
+			x.sendRow(e, to, rowToSend{level: level, ask: true})
+		}
+	}
 }
 
 // exchangeInSite exchanges the first row with a random neighbor in this node's site, while the map
 // is being built. That row lists the other nodes of the site, which all need links to each other to
 // agree on their near nodes.
-func (m *Member) exchangeInSite(e env.Env) {
-	if m.neighbors.age(e.Now()) > mapBuildTime || m.links.ShortLived() {
+func (x *exchanger) exchangeInSite(e env.Env) {
+	if x.neighbors.age(e.Now()) > mapBuildTime || x.links.ShortLived() {
 		return
 	}
-	local := slices.DeleteFunc(m.tables.Map.All(), func(n neighbormap.Neighbor) bool { return !m.sharesSite(n.ID) })
+	local := slices.DeleteFunc(x.tables.Map.All(), func(n neighbormap.Neighbor) bool { return !x.sharesSite(n.ID) })
 	if to, ok := randomOf(e, local); ok {
-		m.sendRow(e, to, rowToSend{ask: true})
+		x.sendRow(e, to, rowToSend{ask: true})
 	}
 }
 
 // sharesSite reports whether id is a neighbor in this node's site, and the site must be discovered:
 // the overlay has other sites, and is larger than the leaf set.
-func (m *Member) sharesSite(id idspace.ID) bool {
-	l := m.links.Link(id)
-	leaves := m.tables.Leaves
-	return l != nil && l.InSite() && leaves.Len() == len(leaves.CW())+len(leaves.CCW()) && !m.links.AllWithin(links.SiteRTT)
+func (x *exchanger) sharesSite(id idspace.ID) bool {
+	l := x.links.Link(id)
+	leaves := x.tables.Leaves
+	return l != nil && l.InSite() && leaves.Len() == len(leaves.CW())+len(leaves.CCW()) && !x.links.AllWithin(links.SiteRTT)
 }
 
 // preferKnownRows narrows the choice of partner for a row exchange, to save bandwidth. Seven times
 // in eight, it returns only those neighbors in row whose own row this node already has, so that the
 // exchange needs just a digest. A uniform choice among a hundred neighbors would rarely repeat a
 // partner. Little is lost, because in a stable overlay a new partner reports few new nodes.
-func (m *Member) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighbormap.Neighbor {
+func (x *exchanger) preferKnownRows(e env.Env, row []neighbormap.Neighbor) []neighbormap.Neighbor {
 	known := slices.DeleteFunc(slices.Clone(row), func(n neighbormap.Neighbor) bool {
-		s := m.digests[n.ID]
-		return n.Suspect || s == nil || s[rowList].theirs == 0 || s[rowList].losses != m.neighbors.losses[rowList]
+		s := x.digests[n.ID]
+		return n.Suspect || s == nil || s[rowList].theirs == 0 || s[rowList].losses != x.neighbors.losses[rowList]
 	})
 	if len(known) == 0 || e.Rand().IntN(8) == 0 {
 		return row
 	}
 	return known
-}
-
-// considerKnown looks for new table entries among the nodes that this node already knows:
-//   - For any free position, it tries the peers that have this node in their tables, because their
-//     links already exist.
-//   - For empty slots and the leaf set, it tries every known node. A node that once refused a link
-//     may have capacity now, and no peer may ever report it again.
-//
-// It returns true if some node that could fill an empty slot or enter the leaf set is worth
-// probing.
-func (m *Member) considerKnown(e env.Env) (lacking bool) {
-	for _, l := range m.links.All() {
-		if l.Mine == wire.Use_USE_NONE && l.Theirs != wire.Use_USE_NONE {
-			m.consider(e, l.ID)
-		}
-	}
-	for _, p := range m.known.order {
-		if use := m.neighbors.want(p.id); use >= wire.Use_USE_SOLE {
-			lacking = lacking || !m.notWorthProbing(e, p, use)
-			m.consider(e, p.id)
-		}
-	}
-	return lacking
-}
-
-// exploreKnown probes one node from the directory. It prefers a sampled peer whose liveness check
-// is due. Otherwise it may measure a random non-neighbor, in case that node is closer than a
-// neighbor. The directory is the only source of such nodes in a stable overlay, where peers
-// exchange only digests.
-func (m *Member) exploreKnown(e env.Env) {
-	if m.measureOne(e, m.sampler.stale(e)) || !m.explorationDue(e) {
-		return
-	}
-	m.explore(e, slices.DeleteFunc(slices.Clone(m.known.order), func(p *knownNode) bool {
-		return p.id == m.tables.Self || m.neighbors.has(p.id)
-	}))
 }
 
 // rowToSend specifies the level of the row to send, and whether to request the receiver's row.
@@ -115,20 +128,20 @@ type rowToSend struct {
 	ask   bool
 }
 
-func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
-	row := m.tables.Map.Row(r.level)
-	unbiased := m.sampler.unbiased(e, r.level)
+func (x *exchanger) sendRow(e env.Env, to idspace.ID, r rowToSend) {
+	row := x.tables.Map.Row(r.level)
+	unbiased := x.sampler.unbiased(e, r.level)
 	maxRefs := min(len(row)+len(unbiased), wire.MaxRefs)
 	l := listContent{refs: make([]byte, 0, maxRefs*wire.RefSize)}
-	withCoords := m.neighbors.mapIsStable(e) || m.sharesSite(to)
+	withCoords := x.neighbors.mapIsStable(e) || x.sharesSite(to)
 	if withCoords {
 		l.coords = make([]byte, 0, maxRefs*wire.CoordSize)
 	}
 	for _, n := range row[:min(len(row), wire.MaxRefs)] {
 		if n.ID != to {
-			l.refs = wire.AppendRef(l.refs, m.known.ref(n.ID))
+			l.refs = wire.AppendRef(l.refs, x.known.ref(n.ID))
 			if withCoords {
-				l.coords = m.appendCoord(l.coords, n.ID)
+				l.coords = x.candidates.appendCoord(l.coords, n.ID)
 			}
 		}
 	}
@@ -138,19 +151,19 @@ func (m *Member) sendRow(e env.Env, to idspace.ID, r rowToSend) {
 	}
 	for _, id := range unbiased {
 		if wire.CountRefs(l.refs) < wire.MaxRefs && id != to && !slices.ContainsFunc(row, func(n neighbormap.Neighbor) bool { return n.ID == id }) {
-			l.refs = wire.AppendRef(l.refs, m.known.ref(id))
+			l.refs = wire.AppendRef(l.refs, x.known.ref(id))
 			if withCoords {
-				l.coords = m.appendCoord(l.coords, id)
+				l.coords = x.candidates.appendCoord(l.coords, id)
 			}
 		}
 	}
 	digest, have := uint32(0), uint32(0)
-	if r.level == m.tables.Space.CommonPrefix(m.tables.Self, to) {
-		digest, have = m.abridge(e, d, &l)
+	if r.level == x.tables.Space.CommonPrefix(x.tables.Self, to) {
+		digest, have = x.abridge(e, d, &l)
 	}
 	e.Send(to, &wire.Row{
 		Level: uint32(r.level), Refs: l.refs, Coords: l.coords, WantReply: r.ask,
-		Digest: digest, Have: have, DeadRefs: m.links.Hints(to, e.Now()),
+		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()),
 	})
 }
 
@@ -162,24 +175,30 @@ const (
 	mapBuildTime = 5 * time.Minute
 )
 
+// scheduleBoth schedules the next leaf set exchange and the next row exchange.
+func (x *exchanger) scheduleBoth(e env.Env) {
+	x.schedule(e, timerLeaf, x.cfg.LeafPeriod)
+	x.schedule(e, timerRow, x.cfg.RowPeriod)
+}
+
 // schedule sets timer what, for the next leaf set or row exchange. period is the base interval. The
 // actual interval is shorter right after the join and while two overlays merge. It is longer while
 // the tables are stable, exchanges go unanswered or the link is congested.
-func (m *Member) schedule(e env.Env, what uint8, period time.Duration) {
-	soonest := period / time.Duration(m.cfg.Eager)
-	switch age := m.neighbors.age(e.Now()); {
-	case e.Congested() && (age < EagerFor || m.partition.merging(e.Now())):
-		period = max(period/2, m.cfg.LeafPeriod)
-	case m.partition.merging(e.Now()):
+func (x *exchanger) schedule(e env.Env, what uint8, period time.Duration) {
+	soonest := period / time.Duration(x.cfg.Eager)
+	switch age := x.neighbors.age(e.Now()); {
+	case e.Congested() && (age < EagerFor || x.merge.isOpen(e.Now())):
+		period = max(period/2, x.cfg.LeafPeriod)
+	case x.merge.isOpen(e.Now()):
 		period = soonest
 	case age < EagerFor:
 		period = min(max(age/ageDivisor, soonest), period)
 	case what == timerLeaf:
-		period = m.exchanges[leafList].stretch(m.neighbors.unchangedFor(leafList, e.Now()), period, MaxStretch)
+		period = x.exchanges[leafList].stretch(x.neighbors.unchangedFor(leafList, e.Now()), period, MaxStretch)
 	case age > mapBuildTime:
-		period = m.exchanges[rowList].stretch(m.neighbors.unchangedFor(rowList, e.Now()), 2*period, MaxStretch)
+		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), 2*period, MaxStretch)
 	default:
-		period = m.exchanges[rowList].stretch(m.neighbors.unchangedFor(rowList, e.Now()), period, MaxStretch)
+		period = x.exchanges[rowList].stretch(x.neighbors.unchangedFor(rowList, e.Now()), period, MaxStretch)
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: what}, env.Jitter(e, period))
 }
@@ -194,36 +213,35 @@ func randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
 	return alive[e.Rand().IntN(len(alive))].ID, true
 }
 
-// OnLeafSet handles a peer's leaf set. The listed nodes become candidates for this node's tables.
+// onLeafSet handles a peer's leaf set. The listed nodes become candidates for this node's tables.
 // This node replies with its own leaf set if the peer requested it or turns out not to have it.
-func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
-	open := m.handleRefs(e, from, s.Refs, s.Coords)
-	m.handleSpanClaim(e, from, s)
-	m.passHints(e, from, s.DeadRefs)
+func (x *exchanger) onLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
+	open := x.handleRefs(e, from, s.Refs, s.Coords)
+	x.handleSpanClaim(e, from, s)
+	x.passHints(e, from, s.DeadRefs)
 	a := incomingList{from, leafList, s.Digest, s.Have, s.Whole() && !open}
-	lacking := m.updateDigests(a)
-	if m.tables.Phase != surrogate.Idle && (s.WantReply || lacking) {
-		m.sendLeaves(e, from, stepReply)
+	lacking := x.updateDigests(a)
+	if x.tables.Phase != surrogate.Idle && (s.WantReply || lacking) {
+		x.sendLeaves(e, from, stepReply)
 	}
 }
 
-// OnRow handles a row of a peer's neighbor map. The listed nodes become candidates for this node's
+// onRow handles a row of a peer's neighbor map. The listed nodes become candidates for this node's
 // tables. This node replies with its own row if the peer requested it or turns out not to have it.
-func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
-	m.noteOtherJoiners(from)
-	open := m.handleRefs(e, from, r.Refs, r.Coords)
-	m.passHints(e, from, r.DeadRefs)
+func (x *exchanger) onRow(e env.Env, from idspace.ID, r *wire.Row) {
+	open := x.handleRefs(e, from, r.Refs, r.Coords)
+	x.passHints(e, from, r.DeadRefs)
 	lacking := false
-	if int(r.Level) == m.tables.Space.CommonPrefix(m.tables.Self, from) {
-		lacking = m.updateDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
+	if int(r.Level) == x.tables.Space.CommonPrefix(x.tables.Self, from) {
+		lacking = x.updateDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
 	}
-	if m.tables.Phase != surrogate.Idle && (r.WantReply && int(r.Level) < m.tables.Space.Digits() || lacking) {
-		m.sendRow(e, from, rowToSend{level: int(r.Level)})
+	if x.tables.Phase != surrogate.Idle && (r.WantReply && int(r.Level) < x.tables.Space.Digits() || lacking) {
+		x.sendRow(e, from, rowToSend{level: int(r.Level)})
 	}
 }
 
 // passHints asks heartbeat to probe the nodes that a neighbor reports as dead.
-func (m *Member) passHints(e env.Env, from idspace.ID, dead []byte) {
+func (x *exchanger) passHints(e env.Env, from idspace.ID, dead []byte) {
 	if len(dead) > 0 {
 		e.Post(&env.Hints{From: from, Refs: dead})
 	}
@@ -235,102 +253,51 @@ func (m *Member) passHints(e env.Env, from idspace.ID, dead []byte) {
 //   - For an unknown node that looks useful by its ID or coordinate, the record is requested.
 //
 // handleRefs reports whether it requested any records.
-func (m *Member) handleRefs(e env.Env, from idspace.ID, packed, coords []byte) (asked bool) {
-	m.consider(e, from)
+func (x *exchanger) handleRefs(e env.Env, from idspace.ID, packed, coords []byte) (asked bool) {
+	x.candidates.consider(e, from)
 	var unknown []byte
 	var redundant []*knownNode
 	for i, r := range wire.Refs(packed) {
-		p, coord := m.known.resolve(r), wire.CoordAt(coords, i)
-		m.known.noteReportedCoord(e, p, coord)
+		p, coord := x.known.resolve(r), wire.CoordAt(coords, i)
+		x.known.noteReportedCoord(e, p, coord)
 		switch {
-		case p == nil && (m.neighbors.want(r.Guess()) != wire.Use_USE_NONE || m.seemsNearer(r.Guess(), coord) || m.sampler.wouldSample(r.Guess())):
+		case p == nil && (x.neighbors.want(r.Guess()) != wire.Use_USE_NONE || x.explorer.seemsNearer(r.Guess(), coord) || x.sampler.wouldSample(r.Guess())):
 			unknown = wire.AppendRef(unknown, r)
-		case p == nil || p.id == m.tables.Self:
+		case p == nil || p.id == x.tables.Self:
 		case wire.RefTo(p.id, p.stamp.Generation) != r:
 			unknown = wire.AppendRef(unknown, r) // the generations differ, so one record is out of date
-		case m.neighbors.want(p.id) != wire.Use_USE_NONE:
-			m.consider(e, p.id)
-		case !m.tables.Map.Has(p.id) && !m.tables.Leaves.Has(p.id):
+		case x.neighbors.want(p.id) != wire.Use_USE_NONE:
+			x.candidates.consider(e, p.id)
+		case !x.tables.Map.Has(p.id) && !x.tables.Leaves.Has(p.id):
 			redundant = append(redundant, p)
 		}
 	}
-	m.explore(e, redundant)
+	x.explorer.explore(e, redundant)
 	if len(unknown) > 0 {
 		e.Send(from, &wire.RecordRequest{Refs: unknown})
 	}
 	return len(unknown) > 0
 }
 
-// OnRecordRequest replies with the requested node records that this node has cached.
-func (m *Member) OnRecordRequest(e env.Env, from idspace.ID, q *wire.RecordRequest) {
-	count := wire.CountRefs(q.Refs)
-	records := make([]*wire.SignedRecord, 0, count)
-	coords := make([]byte, 0, count*wire.CoordSize)
-	var all recordBudget
-	for _, r := range wire.Refs(q.Refs) {
-		if p := m.known.resolve(r); p != nil && !slices.Contains(records, p.record) && all.add(p.record) {
-			records = append(records, p.record)
-			coords = m.appendCoord(coords, p.id)
-		}
-	}
-	e.Send(from, &wire.Records{Records: records, Coords: coords})
-}
-
-// OnRecords stores node records received from a peer, and probes the nodes that could enter the
-// tables. The host has already verified the signatures.
-func (m *Member) OnRecords(e env.Env, from idspace.ID, r *wire.Records) {
-	m.learnAt(e, r.Records, r.Coords)
-}
-
-// OnHello handles the first message on a new link. The peer omits its record if it knows that this
-// node already has the record.
-func (m *Member) OnHello(e env.Env, from idspace.ID, h *wire.Hello) {
-	m.known.clearGone(from, e.Now()) // opening a link proves the peer alive
-	m.known.noteReported(e, from)
-	m.noteLinkFrom(from)
-	m.checkGeneration(e, from, h)
-	p := m.known.find(from)
-	switch {
-	case h.Record != nil:
-		m.learn(e, []*wire.SignedRecord{h.Record})
-	case p != nil:
-		m.consider(e, from)
-	}
-}
-
-func (m *Member) learn(e env.Env, records []*wire.SignedRecord) { m.learnAt(e, records, nil) }
-
-// learnAt stores node records and their network coordinates. It then probes the nodes that could
-// enter the tables, best first.
-func (m *Member) learnAt(e env.Env, records []*wire.SignedRecord, coords []byte) {
-	candidates := make([]*knownNode, 0, len(records))
-	for i, record := range records {
-		id, err := m.note(e, record)
-		if err != nil {
-			e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
-			continue
-		}
-		p := m.known.find(id)
-		m.known.noteReportedCoord(e, p, wire.CoordAt(coords, i))
-		candidates = append(candidates, p)
-	}
-	m.rank(e, candidates)
-	for _, p := range candidates {
-		m.consider(e, p.id)
-	}
-}
-
 // refill looks for a new node for the slot that the lost neighbor gone has left empty. It probes
 // the known nodes that fit the slot. Subject to a rate limit, it also asks one neighbor of the same
 // level for its row.
-func (m *Member) refill(e env.Env, gone idspace.ID) {
-	m.fillSlot(e, gone)
-	if m.lastRefill != 0 && e.Now().Sub(m.lastRefill) < m.cfg.LeafPeriod/4 {
+func (x *exchanger) refill(e env.Env, gone idspace.ID) {
+	x.candidates.fillSlot(e, gone)
+	if x.lastRefill != 0 && e.Now().Sub(x.lastRefill) < x.cfg.LeafPeriod/4 {
 		return
 	}
-	m.lastRefill = e.Now()
-	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
-	if to, ok := randomOf(e, m.tables.Map.Row(level)); ok {
-		m.sendRow(e, to, rowToSend{level: level, ask: true})
+	x.lastRefill = e.Now()
+	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
+	if to, ok := randomOf(e, x.tables.Map.Row(level)); ok {
+		x.sendRow(e, to, rowToSend{level: level, ask: true})
 	}
+}
+
+// requestCandidates asks the given member for nodes that could serve as this client's routers. It
+// requests two lists: the first row of the member's neighbor map, whose nodes are close to the
+// member, and the member's leaf set, which is nonempty even in a very small overlay.
+func (x *exchanger) requestCandidates(e env.Env, to idspace.ID) {
+	x.sendRow(e, to, rowToSend{ask: true})
+	x.sendLeaves(e, to, stepRequest)
 }

@@ -94,7 +94,7 @@ func (m *Member) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, er
 	if err != nil {
 		return nil, idspace.ID{}, err
 	}
-	id, err := m.note(e, b.Record)
+	id, err := m.candidates.note(e, b.Record)
 	if err == nil && id != wire.ID(r.Key) {
 		err = errWrongRecord
 	}
@@ -175,7 +175,7 @@ const (
 // probe may have gone to the node's old address.
 func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	i.stage = probing
-	if _, busy := m.candidates.probing[id]; busy && i.probed {
+	if m.candidates.isProbing(id) && i.probed {
 		return
 	}
 	i.probed = true
@@ -183,7 +183,7 @@ func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	if use == wire.Use_USE_SOLE && m.neighbors.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED // request the link with higher priority
 	}
-	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: m.joinerPriority(id)})
+	m.candidates.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: m.joinerPriority(id)})
 }
 
 // joinerPriority returns the priority of a dial to a joining node. Its join depends only on its
@@ -208,7 +208,7 @@ func (m *Member) OnLinkOpened(e env.Env, x *env.LinkOpened) {
 // tables, it probes the joiner first, because a peer's announcement is not proof that the joiner
 // exists.
 func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
-	id, err := m.note(e, x.Insertion.Record)
+	id, err := m.candidates.note(e, x.Insertion.Record)
 	switch {
 	case err != nil || m.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
@@ -374,7 +374,7 @@ func (m *Member) OnUnpinned(u *env.Unpinned) { m.tables.Map.Unpin(u.Node) }
 // large transfer or a slow probe could never finish.
 func (m *Member) insertionTimeout(e env.Env, id idspace.ID) {
 	i := m.inserting[id]
-	_, beingProbed := m.candidates.probing[id]
+	beingProbed := m.candidates.isProbing(id)
 	if i != nil && (i.stage == handingOver || i.stage == probing && beingProbed || i.announced != nil && i.result == nil) {
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 		return

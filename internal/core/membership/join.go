@@ -154,9 +154,9 @@ func (m *Member) askSeed(e env.Env) {
 	}
 	if m.tables.Client {
 		m.routers.startSearch() // if the seed has no capacity, try the nodes that it knows
-		m.probe(e, m.seed(), wire.Use_USE_SOLE)
+		m.candidates.probe(e, m.seed(), wire.Use_USE_SOLE)
 	} else {
-		m.probe(e, m.seed(), wire.Use_USE_NONE)
+		m.candidates.probe(e, m.seed(), wire.Use_USE_NONE)
 		m.sendJoinRequest(e)
 	}
 	m.setJoinTimer(e)
@@ -277,7 +277,7 @@ func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 		m.expectLinksOf(e, idspace.ID{})
 	}
 	m.expectLinksOf(e, m.join.surrogate)
-	m.learn(e, b.Records)
+	m.candidates.learn(e, b.Records)
 	for _, l := range b.Lent {
 		m.requestRowRecords(e, l)
 	}
@@ -289,19 +289,19 @@ func (m *Member) OnReply(e env.Env, r *wire.Routed) {
 // their records are requested from the row's sender. Nothing is requested from the surrogate, which
 // sends its records anyway.
 func (m *Member) requestRowRecords(e env.Env, l *wire.Loan) {
-	source, err := m.note(e, l.Lender)
+	source, err := m.candidates.note(e, l.Lender)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "join reply: " + err.Error()})
 		return
 	}
-	m.consider(e, source)
+	m.candidates.consider(e, source)
 	if source == m.join.surrogate {
 		return
 	}
 	var unknown []byte
 	for _, r := range wire.Refs(l.Refs) {
 		if p := m.known.resolve(r); p != nil {
-			m.consider(e, p.id)
+			m.candidates.consider(e, p.id)
 		} else if m.neighbors.want(r.Guess()) >= wire.Use_USE_SOLE {
 			unknown = wire.AppendRef(unknown, r)
 		}
@@ -394,15 +394,7 @@ func (m *Member) ringConfirmed() bool {
 		nearest.Insert(id)
 	}
 	if !m.join.late {
-		for id := range m.candidates.probing { // builds a set, so iteration order does not matter
-			nearest.Insert(id)
-		}
-		for _, id := range m.candidates.queue {
-			nearest.Insert(id)
-		}
-		for _, id := range m.incoming.expected {
-			nearest.Insert(id)
-		}
+		m.candidates.addPendingTo(nearest)
 	}
 	for _, id := range nearest.All() {
 		l := m.links.Link(id)
@@ -423,14 +415,9 @@ func (m *Member) activate(e env.Env) {
 	m.positionChecks, m.neighbors.joinedAt = 0, e.Now()
 	m.checkPosition(e, m.join.seeds)
 	m.finishJoin(e, surrogate.Active)
-	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
-	m.schedule(e, timerRow, m.cfg.RowPeriod)
+	m.exchanger.scheduleBoth(e)
 	m.partition.begin(e)
-	for level := range m.tables.Map.Levels() {
-		if to, ok := randomOf(e, m.tables.Map.Row(level)); ok {
-			m.sendRow(e, to, rowToSend{level: level, ask: true})
-		}
-	}
+	m.exchanger.requestRows(e)
 }
 
 // finishJoin reports a successful join to the caller and clears the join state.
@@ -438,7 +425,7 @@ func (m *Member) finishJoin(e env.Env, as surrogate.Phase) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.neighbors.setJoined(as, e.Now())
 	m.expectLinksOf(e, idspace.ID{})
-	m.incoming = incomingLinks{}
+	m.incoming.reset()
 	e.Post(&env.Activated{})
 	e.Emit(&env.Ready{})
 	e.Deliver(&env.Outcome{Call: m.join.call})
@@ -463,7 +450,8 @@ func (m *Member) OnCancel(e env.Env, call env.Call) {
 func (m *Member) abandon(e env.Env) {
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
 	m.router.Defer(e, m.seed()) // forward held and future requests to the seed
-	m.join, m.incoming = joinAttempt{}, incomingLinks{}
+	m.join = joinAttempt{}
+	m.incoming.reset()
 	for _, l := range m.links.All() {
 		e.Send(l.ID, &wire.Unlink{})
 	}

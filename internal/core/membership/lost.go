@@ -58,29 +58,29 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	switch d.Why {
 	case env.Left:
 		p.lost.drop(d.Peer)
-		p.m.known.markGone(d.Peer, e.Now().Add(deadRetryDelay))
+		p.known.markGone(d.Peer, e.Now().Add(deadRetryDelay))
 		return
 	case env.Unlinked:
 		return
 	}
-	node := p.m.known.find(d.Peer)
+	node := p.known.find(d.Peer)
 	if node != nil && node.client {
 		return // a client reconnects to its routers by itself
 	}
 	if node != nil {
 		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, maxLost)
-		if p.postponed && p.m.tables.Phase == surrogate.Active {
+		if p.postponed && p.tables.Phase == surrogate.Active {
 			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer
 		}
 	}
-	if p.m.tables.Phase == surrogate.Client && p.m.neighbors.isEmpty() {
+	if p.tables.Phase == surrogate.Client && p.neighbors.isEmpty() {
 		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	if d.Why == env.CutOff {
 		return // the peer is alive, so do not mark it gone
 	}
-	p.m.known.markGone(d.Peer, e.Now().Add(deathTTL))
-	if p.m.tables.Phase == surrogate.Active && p.m.neighbors.isEmpty() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
+	p.known.markGone(d.Peer, e.Now().Add(deathTTL))
+	if p.tables.Phase == surrogate.Active && p.neighbors.isEmpty() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
 		p.becomeIsolated(e)
 	}
 }
@@ -94,8 +94,7 @@ const minLostForIsolation = 3
 // than to be the only survivor, so it stops answering as root. It also schedules an early
 // self-probe to find the other nodes again (docs/protocol/membership.md §5.10).
 func (p *partitionHealer) becomeIsolated(e env.Env) {
-	p.isolated = true
-	p.m.router.Doubt()
+	p.doubts.add(doubtIsolated)
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation}, isolationTimeout)
 	p.probeIn(e, p.cfg.Eager/2)
 }
@@ -103,9 +102,8 @@ func (p *partitionHealer) becomeIsolated(e env.Env) {
 // endIsolation lets this node answer as root again. It is called when a neighbor is admitted or the
 // isolation timer expires.
 func (p *partitionHealer) endIsolation(e env.Env) {
-	if p.isolated {
-		p.isolated = false
-		p.m.resumeAsRoot()
+	if p.doubts.has(doubtIsolated) {
+		p.doubts.remove(doubtIsolated)
 		e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerIsolation})
 	}
 }
@@ -116,7 +114,7 @@ func (p *partitionHealer) endIsolation(e env.Env) {
 func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
 	p.lost.drop(id)
 	p.endIsolation(e)
-	if now := e.Now(); p.merging(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
+	if now := e.Now(); p.merge.isOpen(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
 		p.probeExcludingSelf(e, id) // otherwise id would route the probe straight back
 	}
 }

@@ -13,21 +13,12 @@ import (
 // OnVerdict handles the result (a Verdict) of a probe that this package requested. Depending on
 // the result, the probed node enters the tables or is ignored for a while.
 func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
-	use, asked := m.candidates.probing[v.Peer]
-	delete(m.candidates.probing, v.Peer)
-	m.known.noteMeasured(e, v)
-	if p := m.known.find(v.Peer); p != nil && v.Alive {
-		p.lastSeen = e.Now()
-	}
-	if asked && !m.neighbors.isReported(v.Peer) {
-		m.known.release(v.Peer) // retained again if the node enters the tables
-	}
-	if asked {
+	if use, asked := m.candidates.finishProbe(e, v); asked {
 		m.applyProbeResult(e, v, use)
 		m.continueInsertion(e, v)
-		m.notifyHoleCheck(e, v)
+		m.candidates.notifyHoleCheck(e, v)
 	}
-	m.probeQueued(e)
+	m.candidates.probeQueued(e)
 	m.joinProgress(e)
 }
 
@@ -56,13 +47,13 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		}
 		m.unreachable.remove(v.Peer)
 		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
-		m.fillSlot(e, v.Peer)
+		m.candidates.fillSlot(e, v.Peer)
 	case v.Refused && m.tables.Map.FillsHole(v.Peer) && m.neighbors.wouldBeWrongRoot(v.Peer):
 		m.known.backOff(e, v.Peer, use, refusedRetryDelay/urgentFactor)
 	case v.Refused:
 		m.known.backOff(e, v.Peer, use, refusedRetryDelay)
 	case use == wire.Use_USE_NONE:
-		m.onMeasured(e, v)
+		m.candidates.onMeasured(e, v)
 	default:
 		m.admit(e, v)
 	}
@@ -80,7 +71,7 @@ func (m *Member) admit(e env.Env, v *env.Verdict) {
 	m.partition.admitted(e, v.Peer)
 	e.Emit(&env.NeighborChanged{Peer: v.Peer, State: env.NeighborJoined})
 	m.neighbors.announceChanges(e, &env.Changed{Added: []idspace.ID{v.Peer}})
-	m.reactToEntry(e, v.Peer)
+	m.exchanger.reactToEntry(e, v.Peer)
 }
 
 // OnMet handles a probe result that this package was not waiting for: another state machine
@@ -90,7 +81,7 @@ func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 	p := m.known.find(v.Peer)
 	if v.Alive && p != nil && (p.gone || m.unreachable.has(v.Peer)) {
 		m.known.ignoreUntil(v.Peer, 0)
-		m.consider(e, v.Peer)
+		m.candidates.consider(e, v.Peer)
 	}
 }
 
@@ -99,7 +90,7 @@ func (m *Member) OnMet(e env.Env, v *env.Verdict) {
 func (m *Member) OnPointed(e env.Env, p *env.BackpointerAdded) {
 	m.known.ignoreUntil(p.Peer, 0)
 	m.known.noteReported(e, p.Peer)
-	m.consider(e, p.Peer)
+	m.candidates.consider(e, p.Peer)
 	m.joinProgress(e)
 }
 
@@ -130,44 +121,30 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	if inMap && m.tables.Phase == surrogate.Client {
 		m.findRouters(e)
 	} else if inMap && m.tables.Map.FillsHole(d.Peer) {
-		m.refill(e, d.Peer)
+		m.exchanger.refill(e, d.Peer)
 	}
-	m.handleRefs(e, d.Peer, d.Heirs, nil)
-	m.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
+	m.exchanger.handleRefs(e, d.Peer, d.Heirs, nil)
+	m.exchanger.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
 }
 
-// exchangeRow performs the periodic maintenance of the neighbor map. It re-sorts the slots by the
+// maintainMap performs the periodic maintenance of the neighbor map. It re-sorts the slots by the
 // latest RTTs and probes nodes that might improve the map. It then exchanges one row of the map
-// with a random neighbor, preferring rows of low levels.
-func (m *Member) exchangeRow(e env.Env) {
+// with a random neighbor.
+func (m *Member) maintainMap(e env.Env) {
 	if m.tables.Phase == surrogate.Client {
 		m.findRouters(e)
 		return
 	}
 	m.adjustSlotSize(e)
 	m.neighbors.remeasure(e)
-	m.forgetDigests()
-	if m.considerKnown(e) {
+	m.exchanger.forgetDigests()
+	if m.candidates.considerKnown(e) {
 		m.neighbors.markUnstable(e.Now()) // exchange often while a table has a gap to fill
 	}
-	m.schedule(e, timerRow, m.cfg.RowPeriod)
-	stable := m.neighbors.mapIsStable(e)
-	if stable {
-		m.exploreKnown(e)
+	m.exchanger.schedule(e, timerRow, m.cfg.RowPeriod)
+	if m.neighbors.mapIsStable(e) {
+		m.explorer.exploreKnown(e)
 	}
-	m.improve(e)
-	m.exchangeInSite(e)
-	levels := m.tables.Map.Levels()
-	if levels == 0 {
-		return
-	}
-	row := m.tables.Map.Row(min(e.Rand().IntN(levels), e.Rand().IntN(levels)))
-	if stable {
-		row = m.preferKnownRows(e, row)
-	}
-	if to, ok := randomOf(e, row); ok {
-		level := m.tables.Space.CommonPrefix(m.tables.Self, to)
-		m.beginExchange(rowList, to)
-		m.sendRow(e, to, rowToSend{level: level, ask: true})
-	}
+	m.explorer.improve(e)
+	m.exchanger.exchangeRow(e)
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
@@ -125,22 +124,20 @@ type Member struct {
 	positionCheckDeferred bool         // such a lookup waits for the end of congestion
 	foundRingNeighbors    bool         // a lookup found unknown ring neighbors since the last check
 	known                 *directory
-	candidates            probeQueue
-	incoming              incomingLinks
-	wokeAt                mono.Time // end of the last stall; 0 once recovered from it
 	join                  joinAttempt
 	inserting             map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
 	departure             departure
-	partition             *partitionHealer
 	foundingClaim         foundingClaim
-	lastExploration       mono.Time // time of the last exploration probe
-	lastRefill            mono.Time // time of the last row request for an emptied slot
-	exchanges             [listKinds]exchangeState
-	digests               map[idspace.ID]*[listKinds]digestPair // exchange digests of each linked peer
 	unreachable           *unreachableSet
 	routers               *routerSet
 	neighbors             *neighborTables
 	sampler               *peerSampler
+	incoming              *incomingLinks
+	candidates            *probeQueue
+	explorer              *explorer
+	exchanger             *exchanger
+	stall                 *stallRecovery
+	partition             *partitionHealer
 }
 
 // Deps holds the tables that a Member updates and the components that it calls.
@@ -162,10 +159,8 @@ type Deps struct {
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
 		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router,
-		known:      &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
-		digests:    make(map[idspace.ID]*[listKinds]digestPair),
-		inserting:  make(map[idspace.ID]*insertion),
-		candidates: probeQueue{probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool)},
+		known:     &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
+		inserting: make(map[idspace.ID]*insertion),
 	}
 	m.unreachable = &unreachableSet{
 		tables: m.tables, links: m.links, known: m.known,
@@ -180,7 +175,27 @@ func New(cfg Config, d Deps) (*Member, error) {
 		disabled: cfg.NoDrawn, tables: m.tables, links: m.links,
 		known: m.known, neighbors: m.neighbors,
 	}
-	m.partition = newPartition(m, cfg.Partition)
+	m.incoming = &incomingLinks{tables: m.tables}
+	m.candidates = &probeQueue{
+		limit: cfg.Probes, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		unreachable: m.unreachable, sampler: m.sampler, incoming: m.incoming,
+		probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool),
+	}
+	m.explorer = &explorer{
+		minInterval: cfg.Sample, tables: m.tables, links: m.links, known: m.known,
+		neighbors: m.neighbors, sampler: m.sampler, candidates: m.candidates,
+	}
+	merge, doubts := new(mergeWindow), &rootDoubts{router: d.Router}
+	m.exchanger = &exchanger{
+		cfg: cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		unreachable: m.unreachable, sampler: m.sampler, candidates: m.candidates, explorer: m.explorer,
+		merge: merge, digests: make(map[idspace.ID]*[listKinds]digestPair),
+	}
+	m.stall = &stallRecovery{tables: m.tables, links: m.links, doubts: doubts}
+	m.partition = &partitionHealer{
+		cfg: cfg.Partition, tables: m.tables, router: m.router, known: m.known, neighbors: m.neighbors,
+		candidates: m.candidates, doubts: doubts, merge: merge, scheduleExchanges: m.exchanger.scheduleBoth,
+	}
 	if err := m.setOwn(d.Own); err != nil {
 		return nil, fmt.Errorf("own record: %w", err)
 	}

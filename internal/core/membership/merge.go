@@ -27,6 +27,8 @@ const (
 	mergeBudgetPeriod = 10 * time.Minute
 )
 
+func (d *mergeWindow) isOpen(now mono.Time) bool { return now < d.until }
+
 // grant decides whether a peer may keep the merge window open for the duration claimed, counted
 // from now. If the budget covers the extension, grant deducts it and returns claimed. Otherwise it
 // returns 0.
@@ -49,10 +51,10 @@ func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
 	p.openMergeWindow(e, mergeWindowLength)
 	for _, record := range records {
 		if node, err := record.Node(); err == nil {
-			p.m.known.clearGone(node.ID(), e.Now())
+			p.known.clearGone(node.ID(), e.Now())
 		}
 	}
-	p.announceMerge(e, p.m.neighbors.all())
+	p.announceMerge(e, p.neighbors.all())
 }
 
 // openMergeWindow opens or extends the merge window to last at least span from now. Nodes that were
@@ -60,20 +62,16 @@ func (p *partitionHealer) beginMerge(e env.Env, records []*wire.SignedRecord) {
 func (p *partitionHealer) openMergeWindow(e env.Env, span time.Duration) {
 	p.merge.until = max(p.merge.until, e.Now().Add(span))
 	e.Post(&env.Strangers{Until: p.merge.until})
-	p.m.known.clearAllGone(e.Now())
+	p.known.clearAllGone(e.Now())
 	for i := range p.lost {
 		p.restoreRecord(e, &p.lost[i])
-		p.m.known.clearGone(p.lost[i].id, e.Now())
-		p.m.consider(e, p.lost[i].id)
+		p.known.clearGone(p.lost[i].id, e.Now())
+		p.candidates.consider(e, p.lost[i].id)
 	}
 	// Table exchanges are more frequent during a merge, so that the two overlays learn of each other's
 	// nodes quickly. Reschedule them at that rate.
-	p.m.schedule(e, timerLeaf, p.m.cfg.LeafPeriod)
-	p.m.schedule(e, timerRow, p.m.cfg.RowPeriod)
+	p.scheduleExchanges(e)
 }
-
-// merging reports whether the merge window is open.
-func (p *partitionHealer) merging(now mono.Time) bool { return now < p.merge.until }
 
 // announceMerge sends the given peers a Strangers message, which reports that another overlay was
 // found and carries the time left in the merge window.
@@ -84,14 +82,13 @@ func (p *partitionHealer) announceMerge(e env.Env, peers []idspace.ID) {
 	}
 }
 
-// OnStrangers handles a Strangers message, a neighbor's notice that another overlay was found. This
+// onStrangers handles a Strangers message, a neighbor's notice that another overlay was found. This
 // node opens its merge window, during which it reports no object as absent, and schedules an early
 // self-probe. It also forwards the notice to its other neighbors, so that all nodes of both
 // overlays open their windows before any root changes.
-func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
-	p := m.partition
+func (p *partitionHealer) onStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 	left := min(time.Duration(s.LeftMs)*time.Millisecond, mergeWindowLength)
-	if m.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < mergeWindowLength/2 {
+	if p.tables.Phase != surrogate.Active || e.Now().Add(left).Sub(max(p.merge.until, e.Now())) < mergeWindowLength/2 {
 		return // this node is not a member, or the notice barely extends the window
 	}
 	left = p.merge.grant(e.Now(), left)
@@ -100,7 +97,7 @@ func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 		return
 	}
 	p.openMergeWindow(e, left)
-	p.announceMerge(e, slices.DeleteFunc(p.m.neighbors.all(), func(id idspace.ID) bool { return id == from }))
+	p.announceMerge(e, slices.DeleteFunc(p.neighbors.all(), func(id idspace.ID) bool { return id == from }))
 	if e.Now().Sub(p.sent) > mergeWindowLength {
 		p.probeIn(e, mergeWindowLength/5)
 	}

@@ -40,13 +40,13 @@ func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
 // the first returned node to its seeds.
 func (m *Member) Learn(e env.Env, named []*wire.SignedRecord) (ids []idspace.ID) {
 	for _, r := range named {
-		id, err := m.note(e, r)
+		id, err := m.candidates.note(e, r)
 		if err != nil {
 			e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 		} else if p := m.known.find(id); p != nil && !p.client && !p.gone {
 			ids = append(ids, id)
 			m.foundRingNeighbors = m.foundRingNeighbors || m.neighbors.want(id) == wire.Use_USE_LEAF
-			m.consider(e, id)
+			m.candidates.consider(e, id)
 		}
 	}
 	if m.tables.Phase == surrogate.Joining && len(ids) > 0 && !m.tables.Client && len(m.join.seeds) < enoughSeeds {

@@ -56,9 +56,20 @@ func (c *PartitionConfig) settings() []setting.Setting {
 // asks a seed or a recently lost neighbor to route a request to this node's own ID. If the request
 // arrives here, both nodes are in the same overlay. If another node answers as root, that node is
 // in another overlay, or in a part that considers this node dead.
+//
+// Invariants: only the reply to the latest self-probe counts; at most maxSeeds seeds and maxLost
+// lost neighbors are kept.
 type partitionHealer struct {
-	m     *Member
-	cfg   PartitionConfig
+	cfg               PartitionConfig
+	tables            *surrogate.Tables
+	router            *routing.Router
+	known             *directory
+	neighbors         *neighborTables
+	candidates        *probeQueue
+	doubts            *rootDoubts
+	scheduleExchanges func(env.Env)
+
+	merge *mergeWindow // while open, no object is reported absent
 	seeds []idspace.ID
 	lost  lostList
 
@@ -73,58 +84,38 @@ type partitionHealer struct {
 
 	overlayFoundAt mono.Time // when a self-probe last found another overlay
 	eagerUntil     mono.Time // until this time, self-probes use the interval cfg.Eager
-
-	isolated bool        // this node has lost all its neighbors
-	merge    mergeWindow // while open, no object is reported absent
 }
 
 var _ routing.Upcall = (*partitionHealer)(nil)
 
-func newPartition(m *Member, cfg PartitionConfig) *partitionHealer {
-	return &partitionHealer{m: m, cfg: cfg}
-}
-
-// SelfProbes returns the handler for routed requests of kind BODY_SELF_PROBE.
-func (m *Member) SelfProbes() routing.Upcall { return m.partition }
-
-// OnSeeds replaces the list of seeds. If this node is joining, it tries the new seeds next. If it
-// is a member that has gained a seed or has no neighbors, it schedules an early self-probe to check
-// for a partition.
-func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
-	p := m.partition
+// onSeeds replaces the list of seeds. A member that has gained a seed or has no neighbors schedules
+// an early self-probe.
+func (p *partitionHealer) onSeeds(e env.Env, s *env.Seeds) {
 	known := p.seeds
 	p.setSeeds(s.IDs)
 	hasNew := slices.ContainsFunc(p.seeds, func(id idspace.ID) bool { return !slices.Contains(known, id) })
-	if m.tables.Phase == surrogate.Joining {
-		m.addSeeds(s)
-	}
-	if m.tables.Phase == surrogate.Client && p.m.neighbors.isEmpty() {
-		m.findRouters(e)
-	}
-	if m.tables.Phase == surrogate.Active && (hasNew || p.m.neighbors.isEmpty()) {
+	if p.tables.Phase == surrogate.Active && (hasNew || p.neighbors.isEmpty()) {
 		p.probeIn(e, p.cfg.Eager/2)
 	}
 }
 
-// OnReachable probes a lost neighbor or a seed that the host has just reached, and routes a
+// onReachable probes a lost neighbor or a seed that the host has just reached, and routes a
 // self-probe through it. A client asks it to become a router.
-func (m *Member) OnReachable(e env.Env, r *env.Reachable) {
-	p := m.partition
+func (p *partitionHealer) onReachable(e env.Env, r *env.Reachable) {
 	if i := slices.IndexFunc(p.lost, func(n lostNode) bool { return n.id == r.Peer }); i >= 0 {
 		p.restoreRecord(e, &p.lost[i])
 	}
-	_, busy := m.candidates.probing[r.Peer]
-	switch m.tables.Phase {
+	switch p.tables.Phase {
 	case surrogate.Active:
 		p.candidate, p.call = r.Peer, 0
-		m.known.clearGone(r.Peer, e.Now())
-		m.consider(e, r.Peer)
-		if _, busy = m.candidates.probing[r.Peer]; !busy {
-			m.probe(e, r.Peer, wire.Use_USE_NONE)
+		p.known.clearGone(r.Peer, e.Now())
+		p.candidates.consider(e, r.Peer)
+		if !p.candidates.isProbing(r.Peer) {
+			p.candidates.probe(e, r.Peer, wire.Use_USE_NONE)
 		}
 	case surrogate.Client:
-		if !busy && m.tables.Map.Len() < routers && !m.tables.Map.Has(r.Peer) {
-			m.probe(e, r.Peer, wire.Use_USE_SOLE)
+		if !p.candidates.isProbing(r.Peer) && p.tables.Map.Len() < routers && !p.tables.Map.Has(r.Peer) {
+			p.candidates.probe(e, r.Peer, wire.Use_USE_SOLE)
 		}
 	}
 }
@@ -133,18 +124,21 @@ func (m *Member) OnReachable(e env.Env, r *env.Reachable) {
 const maxSeeds = 64
 
 func (p *partitionHealer) setSeeds(seeds []idspace.ID) {
-	p.seeds = slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return id == p.m.tables.Self })
+	p.seeds = slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool { return id == p.tables.Self })
 	p.seeds = p.seeds[:min(len(p.seeds), maxSeeds)]
 }
 
 // begin schedules the first self-probe after this node has become a member. The founder of an
 // overlay probes more often at first, because another node may have founded one too.
 func (p *partitionHealer) begin(e env.Env) {
-	if p.m.neighbors.isEmpty() {
+	if p.neighbors.isEmpty() {
 		p.eagerUntil = e.Now().Add(eagerProbeWindow)
 	}
 	p.schedule(e)
 }
+
+// isEager reports whether the search for other nodes uses the interval cfg.Eager.
+func (p *partitionHealer) isEager(now mono.Time) bool { return now < p.eagerUntil }
 
 // idleFactor multiplies the self-probe interval when nothing suggests a partition.
 const idleFactor = 4
@@ -152,9 +146,9 @@ const idleFactor = 4
 func (p *partitionHealer) schedule(e env.Env) {
 	period := p.cfg.Period
 	switch {
-	case p.isolated || e.Now() < p.eagerUntil:
+	case p.doubts.has(doubtIsolated) || p.isEager(e.Now()):
 		period = p.cfg.Eager
-	case len(p.lost) == 0 && p.m.neighbors.mapIsStable(e) && !p.m.tables.Leaves.Wraps():
+	case len(p.lost) == 0 && p.neighbors.mapIsStable(e) && !p.tables.Leaves.Wraps():
 		period *= idleFactor // in a large, stable overlay, other nodes' probes suffice
 	}
 	p.probeIn(e, period)
@@ -169,11 +163,11 @@ func (p *partitionHealer) probeIn(e env.Env, in time.Duration) {
 // startProbe begins a self-probe, which checks for a partition. It chooses a seed and checks
 // that it is alive. Once the seed has responded, onProbeResult sends the self-probe.
 func (p *partitionHealer) startProbe(e env.Env) {
-	if p.m.tables.Phase != surrogate.Active {
+	if p.tables.Phase != surrogate.Active {
 		return
 	}
 	p.schedule(e)
-	if _, waiting := p.m.candidates.probing[p.candidate]; waiting {
+	if p.candidates.isProbing(p.candidate) {
 		return
 	}
 	p.lost.expire(e.Now(), lostTTL)
@@ -182,16 +176,16 @@ func (p *partitionHealer) startProbe(e env.Env) {
 		return
 	}
 	p.candidate, p.call = seeds[e.Rand().IntN(len(seeds))], 0
-	if _, busy := p.m.candidates.probing[p.candidate]; !busy {
-		p.m.measure(e, p.candidate)
+	if !p.candidates.isProbing(p.candidate) {
+		p.candidates.measure(e, p.candidate)
 	}
 }
 
 // restoreRecord puts a lost node's record back into the directory if it was evicted.
 func (p *partitionHealer) restoreRecord(e env.Env, n *lostNode) {
-	if p.m.known.find(n.id) == nil {
-		_, _ = p.m.note(e, n.record) // the record was validated when first received
-		p.m.known.markGone(n.id, e.Now().Add(deathTTL))
+	if p.known.find(n.id) == nil {
+		_, _ = p.candidates.note(e, n.record) // the record was validated when first received
+		p.known.markGone(n.id, e.Now().Add(deathTTL))
 	}
 }
 
@@ -200,9 +194,9 @@ func (p *partitionHealer) restoreRecord(e env.Env, n *lostNode) {
 // other purpose, so that the caller need not handle v further.
 func (p *partitionHealer) onProbeResult(e env.Env, v *env.Verdict, use wire.Use) bool {
 	if v.Alive {
-		p.m.known.clearGone(v.Peer, e.Now())
+		p.known.clearGone(v.Peer, e.Now())
 	}
-	if v.Peer != p.candidate || p.m.tables.Phase != surrogate.Active {
+	if v.Peer != p.candidate || p.tables.Phase != surrogate.Active {
 		return false
 	}
 	p.candidate = idspace.ID{}
@@ -214,6 +208,6 @@ func (p *partitionHealer) onProbeResult(e env.Env, v *env.Verdict, use wire.Use)
 	if use != wire.Use_USE_NONE {
 		return false
 	}
-	p.m.consider(e, v.Peer)
+	p.candidates.consider(e, v.Peer)
 	return true
 }

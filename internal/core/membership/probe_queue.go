@@ -3,15 +3,29 @@ package membership
 import (
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // probeQueue tracks the candidates: nodes that could enter the routing tables. A candidate enters
 // only after it has responded to a probe, which package heartbeat sends.
+//
+// Invariants: consider starts no probe while 2×limit are in flight; queue holds each node once, and
+// at most maxQueued nodes.
 type probeQueue struct {
+	limit       int // Config.Probes
+	tables      *surrogate.Tables
+	links       *links.Table
+	known       *directory
+	neighbors   *neighborTables
+	unreachable *unreachableSet
+	sampler     *peerSampler
+	incoming    *incomingLinks
+
 	probing      map[idspace.ID]wire.Use // candidates being probed, and the link use requested
 	queue        []idspace.ID            // candidates waiting to be probed
 	forHoleCheck map[idspace.ID]bool     // candidates whose probe result package holecheck awaits
@@ -21,17 +35,39 @@ type probeQueue struct {
 // candidates are dropped; peers will report them again in later table exchanges.
 const maxQueued = 256
 
+func (q *probeQueue) isProbing(id idspace.ID) bool {
+	_, ok := q.probing[id]
+	return ok
+}
+
+func (q *probeQueue) inFlight() int { return len(q.probing) }
+
+func (q *probeQueue) isFull() bool { return len(q.probing) >= q.limit }
+
+// addPendingTo inserts the candidates that are being probed, queued or expected to dial into set.
+func (q *probeQueue) addPendingTo(set *leafset.Set) {
+	for id := range q.probing { // builds a set, so iteration order does not matter
+		set.Insert(id)
+	}
+	for _, id := range q.queue {
+		set.Insert(id)
+	}
+	for _, id := range q.incoming.expected {
+		set.Insert(id)
+	}
+}
+
 // need is like want, but assumes that the probes in flight will succeed. It also returns the
 // priority of a dial. An empty leaf set has room for any node, and a joiner would otherwise dial
 // all that it hears of.
-func (m *Member) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
-	use := m.neighbors.want(id)
+func (q *probeQueue) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
+	use := q.neighbors.want(id)
 	if use == wire.Use_USE_LEAF {
-		switch rank := m.ringRank(id); {
-		case rank < confirmers && m.tables.Phase == surrogate.Joining:
+		switch rank := q.ringRank(id); {
+		case rank < confirmers && q.tables.Phase == surrogate.Joining:
 			return use, env.Awaited
-		case rank >= m.tables.Leaves.PerSide() && e.Conn(id).State < env.Queued:
-			use = m.neighbors.wantInMap(id)
+		case rank >= q.tables.Leaves.PerSide() && e.Conn(id).State < env.Queued:
+			use = q.neighbors.wantInMap(id)
 		}
 	}
 	if use <= wire.Use_USE_SPARE {
@@ -42,16 +78,16 @@ func (m *Member) need(e env.Env, id idspace.ID) (wire.Use, env.Priority) {
 
 // ringRank counts the ring neighbors and candidates between this node and id, on the side with
 // fewer of them.
-func (m *Member) ringRank(id idspace.ID) int {
-	others := m.tables.Leaves.All()
-	for other, use := range m.candidates.probing { // only counts, so iteration order does not matter
-		if use == wire.Use_USE_LEAF && !m.tables.Leaves.Has(other) {
+func (q *probeQueue) ringRank(id idspace.ID) int {
+	others := q.tables.Leaves.All()
+	for other, use := range q.probing { // only counts, so iteration order does not matter
+		if use == wire.Use_USE_LEAF && !q.tables.Leaves.Has(other) {
 			others = append(others, other)
 		}
 	}
-	before, arc := 0, idspace.Clockwise(m.tables.Self, id)
+	before, arc := 0, idspace.Clockwise(q.tables.Self, id)
 	for _, other := range others {
-		if idspace.Compare(idspace.Clockwise(m.tables.Self, other), arc) < 0 {
+		if idspace.Compare(idspace.Clockwise(q.tables.Self, other), arc) < 0 {
 			before++
 		}
 	}
@@ -60,37 +96,37 @@ func (m *Member) ringRank(id idspace.ID) int {
 
 // consider starts adding node id to the tables, if the node is known and a table has room for it.
 // The first step is a probe, which is queued if too many probes are running.
-func (m *Member) consider(e env.Env, id idspace.ID) {
-	p := m.known.find(id)
-	if p == nil || p.client || m.notWorthProbing(e, p, m.neighbors.want(id)) || m.tables.Phase == surrogate.Idle || m.tables.Phase.IsLeaving() {
+func (q *probeQueue) consider(e env.Env, id idspace.ID) {
+	p := q.known.find(id)
+	if p == nil || p.client || q.notWorthProbing(e, p, q.neighbors.want(id)) || q.tables.Phase == surrogate.Idle || q.tables.Phase.IsLeaving() {
 		return
 	}
-	if _, busy := m.candidates.probing[id]; busy || m.neighbors.want(id) == wire.Use_USE_NONE {
+	if q.isProbing(id) || q.neighbors.want(id) == wire.Use_USE_NONE {
 		return
 	}
-	if m.tables.Client {
-		m.measureRouter(e, p)
+	if q.tables.Client {
+		q.measureRouter(e, p)
 		return
 	}
-	need, priority := m.need(e, id)
-	if need == wire.Use_USE_NONE || m.enoughProbing(id, need) || m.expectsLinkFrom(id) || priority == env.Optional && !affordable(e, id) {
+	need, priority := q.need(e, id)
+	if need == wire.Use_USE_NONE || q.enoughProbing(id, need) || q.incoming.expectsLinkFrom(id) || priority == env.Optional && !affordable(e, id) {
 		return
 	}
-	if len(m.candidates.probing) >= m.cfg.Probes && !m.mayExceedProbes(e, id, priority) {
-		m.enqueue(id)
+	if q.isFull() && !q.mayExceedProbes(e, id, priority) {
+		q.enqueue(id)
 		return
 	}
-	use := m.neighbors.want(id)
-	if use == wire.Use_USE_SOLE && p.refusals > 0 && m.neighbors.wouldBeWrongRoot(id) {
+	use := q.neighbors.want(id)
+	if use == wire.Use_USE_SOLE && p.refusals > 0 && q.neighbors.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED
 	}
-	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: priority})
+	q.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: priority})
 }
 
 // mayExceedProbes reports whether a probe need not wait behind those whose dials are queued,
 // because it needs no dial, or the join waits for it.
-func (m *Member) mayExceedProbes(e env.Env, id idspace.ID, p env.Priority) bool {
-	return len(m.candidates.probing) < 2*m.cfg.Probes && (p == env.Awaited && e.Congested() || e.Conn(id).State > env.Queued)
+func (q *probeQueue) mayExceedProbes(e env.Env, id idspace.ID, p env.Priority) bool {
+	return len(q.probing) < 2*q.limit && (p == env.Awaited && e.Congested() || e.Conn(id).State > env.Queued)
 }
 
 // maxPerHole is the number of nodes that are probed concurrently to fill one empty slot. It is more
@@ -101,22 +137,22 @@ const maxPerHole = 2
 // being probed for the same slot. id gets another chance if those nodes are dead (see fillSlot) or
 // a peer reports id again. The result is always false if this node would wrongly act as root for
 // id's keys, because requests are then waiting for the slot to be filled.
-func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
+func (q *probeQueue) enoughProbing(id idspace.ID, want wire.Use) bool {
 	room := 0
 	switch want {
 	case wire.Use_USE_SOLE:
-		if !m.neighbors.wouldBeWrongRoot(id) {
+		if !q.neighbors.wouldBeWrongRoot(id) {
 			room = maxPerHole
 		}
 	case wire.Use_USE_SPARE:
-		room = m.tables.Map.Room(id)
+		room = q.tables.Map.Room(id)
 	}
 	if room == 0 {
 		return false
 	}
-	for at, use := range m.candidates.probing { // only counts, so iteration order does not matter
+	for at, use := range q.probing { // only counts, so iteration order does not matter
 		rival := use == want || want == wire.Use_USE_SOLE && use > want
-		if rival && m.neighbors.sameSlot(id, at) {
+		if rival && q.neighbors.sameSlot(id, at) {
 			room--
 			if room == 0 {
 				return true
@@ -130,109 +166,160 @@ func (m *Member) enoughProbing(id idspace.ID, want wire.Use) bool {
 // urgent. It is urgent if this node would otherwise wrongly act as root for the other node's keys.
 const urgentFactor = 15
 
-func (m *Member) enqueue(id idspace.ID) {
-	if len(m.candidates.queue) < maxQueued && !slices.Contains(m.candidates.queue, id) {
-		m.candidates.queue = append(m.candidates.queue, id)
+func (q *probeQueue) enqueue(id idspace.ID) {
+	if len(q.queue) < maxQueued && !slices.Contains(q.queue, id) {
+		q.queue = append(q.queue, id)
 	}
 }
 
-func (m *Member) probe(e env.Env, id idspace.ID, use wire.Use) {
-	m.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: env.Required})
+func (q *probeQueue) probe(e env.Env, id idspace.ID, use wire.Use) {
+	q.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: env.Required})
 }
 
 // measure probes a node on which nothing depends. It must be affordable.
-func (m *Member) measure(e env.Env, id idspace.ID) {
-	m.startProbe(e, &env.Probe{Peer: id, Priority: env.Optional})
+func (q *probeQueue) measure(e env.Env, id idspace.ID) {
+	q.startProbe(e, &env.Probe{Peer: id, Priority: env.Optional})
 }
 
 // affordable reports whether an optional probe of id needs no dial, or fits the budget for dials.
 func affordable(e env.Env, id idspace.ID) bool { return e.Conn(id).State != env.Unaffordable }
 
-func (m *Member) startProbe(e env.Env, p *env.Probe) {
-	if m.unreachable.has(p.Peer) {
+func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
+	if q.unreachable.has(p.Peer) {
 		p.Use = max(p.Use, wire.Use_USE_SOLE) // requests indirect probes too, as it may still be unreachable
 	}
 	p.For = env.Membership
-	m.candidates.probing[p.Peer] = p.Use
-	m.known.retain(p.Peer) // the record is needed to add the node to the tables
+	q.probing[p.Peer] = p.Use
+	q.known.retain(p.Peer) // the record is needed to add the node to the tables
 	e.Post(p)
 }
 
-// explorationDue reports whether it is time to measure another random non-neighbor (see explore).
-// Such a probe costs a handshake and rarely improves a good neighbor map. While the map is
-// unchanged, the interval therefore grows sixfold after each probe, up to MeasurementTTL. A change
-// to the map resets the interval.
-func (m *Member) explorationDue(e env.Env) bool {
-	settled := m.lastExploration.Sub(m.neighbors.changed[rowList])
-	return m.lastExploration == 0 || e.Now().Sub(m.lastExploration) >= max(m.cfg.Sample, min(5*settled, MeasurementTTL))
-}
-
-// explore measures the RTT to a random node of among, if such a probe is due. The node replaces a
-// neighbor if it turns out to be clearly closer (Bamboo's far table). The random choice
-// deliberately ignores network coordinates, which may be false.
-func (m *Member) explore(e env.Env, among []*knownNode) {
-	if m.explorationDue(e) && m.measureOne(e, among) {
-		m.lastExploration = e.Now()
+// finishProbe records the result of a probe. It returns the link use that the probe requested, and
+// whether this queue started it.
+func (q *probeQueue) finishProbe(e env.Env, v *env.Verdict) (wire.Use, bool) {
+	use, asked := q.probing[v.Peer]
+	delete(q.probing, v.Peer)
+	q.known.noteMeasured(e, v)
+	if p := q.known.find(v.Peer); p != nil && v.Alive {
+		p.lastSeen = e.Now()
 	}
-}
-
-// measureOne probes a random node of among that is worth measuring, unless the concurrency limit is
-// reached. It reports whether it started a probe.
-func (m *Member) measureOne(e env.Env, among []*knownNode) bool {
-	if len(m.candidates.probing) >= m.cfg.Probes {
-		return false
+	if asked && !q.neighbors.isReported(v.Peer) {
+		q.known.release(v.Peer) // retained again if the node enters the tables
 	}
-	among = slices.DeleteFunc(among, func(p *knownNode) bool {
-		_, busy := m.candidates.probing[p.id]
-		return busy || m.notWorthProbing(e, p, wire.Use_USE_NONE) || p.measuredRecently(e.Now())
-	})
-	if len(among) == 0 {
-		return false
-	}
-	id := among[e.Rand().IntN(len(among))].id
-	if !affordable(e, id) {
-		return false
-	}
-	m.measure(e, id)
-	return true
+	return use, asked
 }
 
 // onMeasured handles the result of a probe that only measured a node's RTT. If the node is clearly
 // closer than a neighbor in its slot, a second probe requests a link, so that the node can replace
 // that neighbor.
-func (m *Member) onMeasured(e env.Env, v *env.Verdict) {
-	if m.neighbors.wantsSlot(v.Peer, roundRTT(v.RTT)) && !m.tables.Map.Has(v.Peer) {
-		m.probe(e, v.Peer, wire.Use_USE_SPARE)
+func (q *probeQueue) onMeasured(e env.Env, v *env.Verdict) {
+	if q.neighbors.wantsSlot(v.Peer, roundRTT(v.RTT)) && !q.tables.Map.Has(v.Peer) {
+		q.probe(e, v.Peer, wire.Use_USE_SPARE)
 	}
 }
 
 // probeQueued starts probes for the queued candidates for the tables, best first, until the limit
 // on concurrent probes is reached.
-func (m *Member) probeQueued(e env.Env) {
-	if len(m.candidates.queue) == 0 || len(m.candidates.probing) >= m.cfg.Probes {
+func (q *probeQueue) probeQueued(e env.Env) {
+	if len(q.queue) == 0 || q.isFull() {
 		return
 	}
-	uses := make([]wire.Use, len(m.candidates.queue)) // computed once: starting a probe changes no table
-	for i, id := range m.candidates.queue {
-		uses[i] = m.neighbors.want(id)
+	uses := make([]wire.Use, len(q.queue)) // computed once: starting a probe changes no table
+	for i, id := range q.queue {
+		uses[i] = q.neighbors.want(id)
 	}
-	for len(m.candidates.probing) < m.cfg.Probes {
-		at := m.firstInQueue(e, uses)
+	for !q.isFull() {
+		at := q.firstInQueue(e, uses)
 		if at < 0 {
-			m.candidates.queue = nil
+			q.queue = nil
 			return
 		}
-		id := m.candidates.queue[at]
-		m.candidates.queue, uses = slices.Delete(m.candidates.queue, at, at+1), slices.Delete(uses, at, at+1)
-		m.consider(e, id)
+		id := q.queue[at]
+		q.queue, uses = slices.Delete(q.queue, at, at+1), slices.Delete(uses, at, at+1)
+		q.consider(e, id)
 	}
 }
 
 // fillSlot probes the known nodes that could take the place of node dead, if its slot is now empty.
-func (m *Member) fillSlot(e env.Env, dead idspace.ID) {
-	for _, p := range m.known.order {
-		if p.id != dead && m.tables.Map.FillsHole(p.id) && m.neighbors.sameSlot(p.id, dead) {
-			m.consider(e, p.id)
+func (q *probeQueue) fillSlot(e env.Env, dead idspace.ID) {
+	for _, p := range q.known.order {
+		if p.id != dead && q.tables.Map.FillsHole(p.id) && q.neighbors.sameSlot(p.id, dead) {
+			q.consider(e, p.id)
 		}
+	}
+}
+
+// considerAll considers every known node, best first.
+func (q *probeQueue) considerAll(e env.Env) {
+	known := slices.Clone(q.known.order)
+	q.rank(e, known)
+	for _, p := range known {
+		q.consider(e, p.id)
+	}
+}
+
+// considerKnown looks for new table entries among the nodes that this node already knows:
+//   - For any free position, it tries the peers that have this node in their tables, because their
+//     links already exist.
+//   - For empty slots and the leaf set, it tries every known node. A node that once refused a link
+//     may have capacity now, and no peer may ever report it again.
+//
+// It returns true if some node that could fill an empty slot or enter the leaf set is worth
+// probing.
+func (q *probeQueue) considerKnown(e env.Env) (lacking bool) {
+	for _, l := range q.links.All() {
+		if l.Mine == wire.Use_USE_NONE && l.Theirs != wire.Use_USE_NONE {
+			q.consider(e, l.ID)
+		}
+	}
+	for _, p := range q.known.order {
+		if use := q.neighbors.want(p.id); use >= wire.Use_USE_SOLE {
+			lacking = lacking || !q.notWorthProbing(e, p, use)
+			q.consider(e, p.id)
+		}
+	}
+	return lacking
+}
+
+// measureRouter probes a router candidate to measure its RTT.
+func (q *probeQueue) measureRouter(e env.Env, p *knownNode) {
+	if q.inFlight() < maxRouterProbes && (q.tables.Map.Len() < routers || !p.measuredRecently(e.Now())) && affordable(e, p.id) {
+		q.measure(e, p.id)
+	}
+}
+
+// onNamed is called by package holecheck when a witness has named a node that belongs in one of
+// this node's empty slots. onNamed finds out whether the node is alive and posts the answer as
+// Judged. Unless the answer is already known, it probes the node, even if the tables have no room
+// for it.
+func (q *probeQueue) onNamed(e env.Env, n *env.HoleCandidate) {
+	id, err := q.note(e, n.Record)
+	probed := q.isProbing(id)
+	switch {
+	case err != nil:
+		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
+	case q.neighbors.has(id):
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
+	case q.known.foundDeadRecently(e, id) || q.tables.Phase != surrogate.Active:
+		e.Post(&env.HoleCandidateResult{Peer: id})
+	case q.unreachable.freshRelay(e, id) != idspace.ID{}:
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: q.unreachable.freshRelay(e, id)})
+	case probed && e.Conn(id).State != env.Queued:
+		q.forHoleCheck[id] = true
+	default:
+		q.forHoleCheck[id] = true
+		q.probe(e, id, wire.Use_USE_STARVED)
+	}
+}
+
+// notifyHoleCheck posts the probe result to package holecheck if a hole check is waiting for it.
+func (q *probeQueue) notifyHoleCheck(e env.Env, v *env.Verdict) {
+	if q.forHoleCheck[v.Peer] {
+		delete(q.forHoleCheck, v.Peer)
+		by := v.By
+		if by.IsZero() {
+			by = q.unreachable.freshRelay(e, v.Peer)
+		}
+		e.Post(&env.HoleCandidateResult{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
 	}
 }

@@ -41,15 +41,15 @@ func (c Config) reactiveDefaults() Config {
 
 // reactToLoss exchanges tables with other neighbors immediately after a neighbor is lost. It does
 // so only in Reactive recovery.
-func (m *Member) reactToLoss(e env.Env, l loss) {
-	if m.cfg.Recovery != Reactive || m.tables.Phase != surrogate.Active {
+func (x *exchanger) reactToLoss(e env.Env, l loss) {
+	if x.cfg.Recovery != Reactive || x.tables.Phase != surrogate.Active {
 		return
 	}
 	if l.inLeaves {
-		m.broadcastLeaves(e)
+		x.broadcastLeaves(e)
 	}
 	if l.inMap {
-		m.askRow(e, l.of)
+		x.askRow(e, l.of)
 	}
 }
 
@@ -61,26 +61,26 @@ type loss struct {
 
 // reactToEntry exchanges leaf sets with all ring neighbors if the new neighbor id has entered the
 // leaf set. It does so only in Reactive recovery.
-func (m *Member) reactToEntry(e env.Env, id idspace.ID) {
-	if m.cfg.Recovery == Reactive && m.tables.Phase == surrogate.Active && m.tables.Leaves.Has(id) {
-		m.broadcastLeaves(e)
+func (x *exchanger) reactToEntry(e env.Env, id idspace.ID) {
+	if x.cfg.Recovery == Reactive && x.tables.Phase == surrogate.Active && x.tables.Leaves.Has(id) {
+		x.broadcastLeaves(e)
 	}
 }
 
 // broadcastLeaves exchanges leaf sets with every ring neighbor, including suspects.
-func (m *Member) broadcastLeaves(e env.Env) {
-	for _, id := range m.tables.Leaves.All() {
-		m.sendLeaves(e, id, stepRequest)
+func (x *exchanger) broadcastLeaves(e env.Env) {
+	for _, id := range x.tables.Leaves.All() {
+		x.sendLeaves(e, id, stepRequest)
 	}
 }
 
 // askRow looks for a replacement for the lost neighbor gone. It exchanges rows with the primary of
 // every slot in the row that contained that neighbor.
-func (m *Member) askRow(e env.Env, gone idspace.ID) {
-	level := m.tables.Space.CommonPrefix(m.tables.Self, gone)
-	for _, n := range m.tables.Map.Row(level) {
-		if _, first := m.tables.Map.Primary(n.ID); first {
-			m.sendRow(e, n.ID, rowToSend{level: level, ask: true})
+func (x *exchanger) askRow(e env.Env, gone idspace.ID) {
+	level := x.tables.Space.CommonPrefix(x.tables.Self, gone)
+	for _, n := range x.tables.Map.Row(level) {
+		if _, first := x.tables.Map.Primary(n.ID); first {
+			x.sendRow(e, n.ID, rowToSend{level: level, ask: true})
 		}
 	}
 }

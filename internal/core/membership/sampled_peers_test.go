@@ -16,7 +16,7 @@ import (
 func sampleInOrder(t *testing.T, order []int) (*fixture, []idspace.ID) {
 	v := newFixture(t, 4, 3)
 	for _, i := range order {
-		v.member.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a' + i)))})
+		v.member.candidates.learn(v, []*wire.SignedRecord{RecordOf(string(rune('a' + i)))})
 	}
 	return v, v.member.sampler.sampledAt(v, 0)
 }
@@ -94,7 +94,7 @@ func TestSampledPeersDoNotBlockExploration(t *testing.T) {
 		v.member.known.ignoreUntil(p.id, v.Now().Add(time.Minute))
 	}
 	clear(v.member.candidates.probing)
-	v.member.exploreKnown(v)
+	v.member.explorer.exploreKnown(v)
 	if len(v.member.candidates.probing) != 1 {
 		t.Errorf("%d probes with %d sampled peers in backoff, want 1", len(v.member.candidates.probing), len(drawn))
 	}
@@ -150,9 +150,9 @@ func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 	count := 0
 	for range 360 {
 		v.Advance(10*time.Second, func(env.TimerKey) {})
-		if v.member.explorationDue(v) {
+		if v.member.explorer.explorationDue(v) {
 			count++
-			v.member.lastExploration = v.Now()
+			v.member.explorer.lastExploration = v.Now()
 		}
 	}
 	if count < 6 || count > 10 {
@@ -160,7 +160,7 @@ func TestExplorationBacksOffWhileMapIsStable(t *testing.T) {
 	}
 	v.member.neighbors.changed[rowList] = v.Now()
 	v.Advance(20*time.Second, func(env.TimerKey) {})
-	if !v.member.explorationDue(v) {
+	if !v.member.explorer.explorationDue(v) {
 		t.Error("no exploration probe is due 20 s after a change")
 	}
 }

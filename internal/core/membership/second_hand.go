@@ -16,8 +16,8 @@ const reportTTLDivisor = 4
 
 // reportExpired reports whether p was last reported alive so long ago that it is probably dead.
 // Reports expire only under high churn.
-func (m *Member) reportExpired(e env.Env, p *knownNode) bool {
-	life := m.links.Lifetime()
+func (q *probeQueue) reportExpired(e env.Env, p *knownNode) bool {
+	life := q.links.Lifetime()
 	return life > 0 && life < longLifetime && e.Now().Sub(p.lastReported) > life/reportTTLDivisor
 }
 
@@ -30,6 +30,6 @@ func (p *knownNode) goneAndUnreported() bool {
 // notWorthProbing reports whether to skip probing p for a link with the given use. A node is
 // skipped if it is in backoff, has died or left, or has not been reported alive recently. The last
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map.
-func (m *Member) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	return p.ignored(e.Now(), use) || p.goneAndUnreported() || m.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !m.neighbors.wouldBeWrongRoot(p.id))
+func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
+	return p.ignored(e.Now(), use) || p.goneAndUnreported() || q.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !q.neighbors.wouldBeWrongRoot(p.id))
 }

@@ -12,14 +12,14 @@ import (
 
 // addRecord stores the named node's record without probing the node.
 func (c *exchangeFixture) addRecord(name string) idspace.ID {
-	_, _ = c.member.note(c, RecordOf(name))
+	_, _ = c.member.candidates.note(c, RecordOf(name))
 	return c.ID(name)
 }
 
 // probes offers node id to the member's tables, and reports whether the member started a probe of
 // the node.
 func (c *exchangeFixture) probes(id idspace.ID) bool {
-	c.member.consider(c, id)
+	c.member.candidates.consider(c, id)
 	_, asked := c.member.candidates.probing[id]
 	return asked
 }

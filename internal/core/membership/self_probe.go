@@ -16,19 +16,19 @@ import (
 
 // probeOwnID routes a self-probe to this node's own ID. The first hop is via, which has just been
 // found alive.
-func (p *partitionHealer) probeOwnID(e env.Env, via idspace.ID) { p.send(e, via, p.m.tables.Self, nil) }
+func (p *partitionHealer) probeOwnID(e env.Env, via idspace.ID) { p.send(e, via, p.tables.Self, nil) }
 
 // probeExcludingSelf sends a self-probe through via that is routed as if this node did not exist.
 func (p *partitionHealer) probeExcludingSelf(e env.Env, via idspace.ID) {
-	p.send(e, via, p.m.tables.Self, p.m.tables.Self[:])
+	p.send(e, via, p.tables.Self, p.tables.Self[:])
 	p.withoutSelf = true
 }
 
 func (p *partitionHealer) send(e env.Env, via, key idspace.ID, excluded []byte) {
 	p.call, p.sent, p.viaNeighbor, p.withoutSelf, p.unconfirmed = e.Rand().Uint64(), e.Now(), p.knows(via), false, nil
-	p.m.router.RouteVia(e, &wire.Routed{
+	p.router.RouteVia(e, &wire.Routed{
 		Call: p.call, Key: key[:], BodyKind: wire.BodyKind_BODY_SELF_PROBE,
-		Body: wire.Pack(&wire.SelfProbe{Record: p.m.known.record(p.m.tables.Self)}), Excluded: excluded,
+		Body: wire.Pack(&wire.SelfProbe{Record: p.known.record(p.tables.Self)}), Excluded: excluded,
 	}, via)
 }
 
@@ -56,20 +56,20 @@ func (p *partitionHealer) OnHop(e env.Env, r *wire.Routed, at routing.At) routin
 		e.Emit(&env.Dropped{Why: "self-probe: " + err.Error(), Peer: at.From})
 		return routing.Continue
 	}
-	requester, err := p.m.note(e, b.Record)
+	requester, err := p.candidates.note(e, b.Record)
 	switch path := wire.IDs(r.Path); {
 	case err != nil || len(path) == 0 || requester != path[0]:
 		e.Emit(&env.Dropped{Why: "self-probe: record of another node", Peer: at.From})
 		return routing.Continue
-	case requester == p.m.tables.Self:
+	case requester == p.tables.Self:
 		p.probeReturned(e, r)
 		return routing.Consumed
 	case !at.Root:
 		return routing.Continue
 	}
-	p.m.router.Answer(e, r, wire.Pack(p.reply(requester)), wire.Refusal_REFUSAL_NONE)
-	p.m.known.clearGone(requester, e.Now()) // the sender of a request is probably alive
-	p.m.consider(e, requester)
+	p.router.Answer(e, r, wire.Pack(p.reply(requester)), wire.Refusal_REFUSAL_NONE)
+	p.known.clearGone(requester, e.Now()) // the sender of a request is probably alive
+	p.candidates.consider(e, requester)
 	return routing.Consumed
 }
 
@@ -90,19 +90,19 @@ func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeRepl
 	var all recordBudget
 	seen := map[idspace.ID]bool{requester: true}
 	add := func(to *[]*wire.SignedRecord, id idspace.ID) {
-		record := p.m.known.record(id)
+		record := p.known.record(id)
 		if record != nil && !seen[id] && all.add(record) {
 			seen[id] = true
 			*to = append(*to, record)
 		}
 	}
-	add(&reply.Leaves, p.m.tables.Self)
-	for _, id := range p.m.tables.Leaves.All() {
+	add(&reply.Leaves, p.tables.Self)
+	for _, id := range p.tables.Leaves.All() {
 		add(&reply.Leaves, id)
 	}
-	for level := p.m.tables.Map.Levels() - 1; level >= 0; level-- {
-		for _, n := range p.m.tables.Map.Row(level) {
-			if _, primary := p.m.tables.Map.Primary(n.ID); primary {
+	for level := p.tables.Map.Levels() - 1; level >= 0; level-- {
+		for _, n := range p.tables.Map.Row(level) {
+			if _, primary := p.tables.Map.Primary(n.ID); primary {
 				add(&reply.Rows, n.ID)
 			}
 		}
@@ -115,7 +115,7 @@ func (p *partitionHealer) neighborhood(requester idspace.ID) *wire.SelfProbeRepl
 // same overlay, they share most ring neighbors. So if most of the listed ring neighbors are missing
 // from this node's tables, the other node may be in another overlay.
 func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
-	if p.call == 0 || r.Call != p.call || r.Refusal != wire.Refusal_REFUSAL_NONE || p.m.tables.Phase != surrogate.Active {
+	if p.call == 0 || r.Call != p.call || r.Refusal != wire.Refusal_REFUSAL_NONE || p.tables.Phase != surrogate.Active {
 		return
 	}
 	p.call = 0
@@ -127,7 +127,7 @@ func (p *partitionHealer) OnReply(e env.Env, r *wire.Routed) {
 	records, trail := slices.Concat(b.Leaves, b.Rows), wire.IDs(r.Trail)
 	switch {
 	case 2*p.countNonNeighbors(b.Leaves) <= len(b.Leaves):
-		p.m.learn(e, records)
+		p.candidates.learn(e, records)
 	case p.withoutSelf && p.probeNeighborID(e, trail):
 		p.unconfirmed = records
 	default:
@@ -143,7 +143,7 @@ func (p *partitionHealer) mergeWith(e env.Env, records []*wire.SignedRecord, pat
 	if len(path) > 1 && !p.knows(path[1]) {
 		p.announceMerge(e, path[1:2]) // the first hop has a link to this node
 	}
-	p.m.learn(e, records)
+	p.candidates.learn(e, records)
 }
 
 // probeNeighborID double-checks an apparent partition. It routes a second probe through the same
@@ -156,8 +156,8 @@ func (p *partitionHealer) mergeWith(e env.Env, records []*wire.SignedRecord, pat
 //   - also ends at a root whose neighbors are unknown here, or
 //   - is routed back through this node, which the first hop may know only from being dialed by it.
 func (p *partitionHealer) probeNeighborID(e env.Env, trail []idspace.ID) bool {
-	for _, id := range p.m.tables.Leaves.All() {
-		if len(trail) > 1 && id != trail[1] && !p.m.tables.Leaves.Suspected(id) {
+	for _, id := range p.tables.Leaves.All() {
+		if len(trail) > 1 && id != trail[1] && !p.tables.Leaves.Suspected(id) {
 			p.send(e, trail[1], id, nil)
 			return true
 		}
@@ -176,7 +176,7 @@ func (p *partitionHealer) countNonNeighbors(records []*wire.SignedRecord) (count
 }
 
 func (p *partitionHealer) knows(id idspace.ID) bool {
-	return id == p.m.tables.Self || p.m.tables.Leaves.Has(id) || p.m.tables.Map.Has(id)
+	return id == p.tables.Self || p.tables.Leaves.Has(id) || p.tables.Map.Has(id)
 }
 
 // OnLost is called when a self-probe could not be sent. It does nothing, because the timer starts

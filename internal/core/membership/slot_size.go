@@ -2,7 +2,6 @@ package membership
 
 import (
 	"math"
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -24,11 +23,7 @@ func (m *Member) adjustSlotSize(e env.Env) {
 		return
 	}
 	m.neighbors.announceChanges(e, &env.Changed{}) // leaf set members may now fit in the map
-	known := slices.Clone(m.known.order)
-	m.rank(e, known)
-	for _, p := range known {
-		m.consider(e, p.id)
-	}
+	m.candidates.considerAll(e)
 }
 
 // perSlot returns the slot capacity that suits the estimated neighbor lifetime.

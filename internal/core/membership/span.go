@@ -20,20 +20,20 @@ import (
 // spanClaim returns the Up and Down fields for a LeafSet message. They state how many ring
 // neighbors on each side lie in the covered span, the arc in which this node knows every node. Each
 // count is sent plus one, because 0 means that the sender is not a member.
-func (m *Member) spanClaim() (up, down uint32) {
-	if m.tables.Phase != surrogate.Active {
+func (x *exchanger) spanClaim() (up, down uint32) {
+	if x.tables.Phase != surrogate.Active {
 		return 0, 0
 	}
-	u, d := m.tables.Leaves.Span()
+	u, d := x.tables.Leaves.Span()
 	return uint32(u) + 1, uint32(d) + 1
 }
 
 // handleSpanClaim updates the covered span, the arc of the ring in which this node knows every
 // node. It uses the sender's claim, in msg, to know every node in an arc of its own. If msg carries
 // only a digest, the claim refers to the last full leaf set from that sender.
-func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
+func (x *exchanger) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) {
 	refs := msg.Refs
-	if s := m.digestsWith(from, leafList); s != nil {
+	if s := x.digestsWith(from, leafList); s != nil {
 		if msg.Whole() {
 			s.refs = msg.Refs
 		}
@@ -42,16 +42,16 @@ func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) 
 	if wire.Digest(refs) != msg.Digest || msg.Up == 0 || msg.Down == 0 {
 		return
 	}
-	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: m.known.resolveRefs(e, refs)}
-	c.Reach(int(msg.Up-1), int(msg.Down-1), m.tables.Self)
-	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !m.neighbors.has(id) && m.known.foundDeadRecently(e, id) })
-	m.unreachable.expire(e)
-	c.Named = append(c.Named, m.tables.Away...) // these are alive, even if the sender omits them
-	m.tables.Leaves.Vouch(c)
-	m.probeOmitted(e, c)
+	c := &leafset.Claim{Of: from, Up: from, Down: from, Named: x.known.resolveRefs(e, refs)}
+	c.Reach(int(msg.Up-1), int(msg.Down-1), x.tables.Self)
+	c.Named = slices.DeleteFunc(c.Named, func(id idspace.ID) bool { return !x.neighbors.has(id) && x.known.foundDeadRecently(e, id) })
+	x.unreachable.expire(e)
+	c.Named = append(c.Named, x.tables.Away...) // these are alive, even if the sender omits them
+	x.tables.Leaves.Vouch(c)
+	x.probeOmitted(e, c)
 	for _, id := range c.Named {
-		if id != m.tables.Self && !m.tables.Leaves.Has(id) {
-			m.tables.Leaves.Doubt(id) // end the covered span before id, until id is in the leaf set
+		if id != x.tables.Self && !x.tables.Leaves.Has(id) {
+			x.tables.Leaves.Doubt(id) // end the covered span before id, until id is in the leaf set
 		}
 	}
 }
@@ -60,11 +60,11 @@ func (m *Member) handleSpanClaim(e env.Env, from idspace.ID, msg *wire.LeafSet) 
 // list every node in an arc of the ring. If one of this node's ring neighbors lies in that arc but
 // is not listed, heartbeat is asked to probe it. The peer may have detected the neighbor's failure
 // first, since beacons are infrequent, or may just not know the neighbor yet.
-func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
+func (x *exchanger) probeOmitted(e env.Env, c *leafset.Claim) {
 	var refs []byte
-	for _, id := range m.tables.Leaves.All() {
-		if !m.tables.Leaves.Suspected(id) && c.Denies(id) {
-			refs = wire.AppendRef(refs, m.known.ref(id))
+	for _, id := range x.tables.Leaves.All() {
+		if !x.tables.Leaves.Suspected(id) && c.Denies(id) {
+			refs = wire.AppendRef(refs, x.known.ref(id))
 		}
 	}
 	if len(refs) > 0 {
@@ -76,47 +76,11 @@ func (m *Member) probeOmitted(e env.Env, c *leafset.Claim) {
 // choice differs while the covered span (the arc in which this node knows every node) ends before
 // the end of the leaf set. Every second exchange then goes to the last node in the span, whose
 // reply can extend the span.
-func (m *Member) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
-	l, last := m.tables.Leaves, &m.exchanges[leafList]
+func (x *exchanger) leafPartner(e env.Env, leaves []neighbormap.Neighbor) (idspace.ID, bool) {
+	l, last := x.tables.Leaves, &x.exchanges[leafList]
 	last.withEdge = !last.withEdge && !l.Complete() && !l.Suspected(l.Edge())
 	if last.withEdge {
 		return l.Edge(), true
 	}
 	return randomOf(e, leaves)
-}
-
-// OnNamed is called by package holecheck when a witness has named a node that belongs in one of
-// this node's empty slots. OnNamed finds out whether the node is alive and posts the answer as
-// Judged. Unless the answer is already known, it probes the node, even if the tables have no room
-// for it.
-func (m *Member) OnNamed(e env.Env, n *env.HoleCandidate) {
-	id, err := m.note(e, n.Record)
-	_, probed := m.candidates.probing[id]
-	switch {
-	case err != nil:
-		e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
-	case m.neighbors.has(id):
-		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true})
-	case m.known.foundDeadRecently(e, id) || m.tables.Phase != surrogate.Active:
-		e.Post(&env.HoleCandidateResult{Peer: id})
-	case m.unreachable.freshRelay(e, id) != idspace.ID{}:
-		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: m.unreachable.freshRelay(e, id)})
-	case probed && e.Conn(id).State != env.Queued:
-		m.candidates.forHoleCheck[id] = true
-	default:
-		m.candidates.forHoleCheck[id] = true
-		m.probe(e, id, wire.Use_USE_STARVED)
-	}
-}
-
-// notifyHoleCheck posts the probe result to package holecheck if a hole check is waiting for it.
-func (m *Member) notifyHoleCheck(e env.Env, v *env.Verdict) {
-	if m.candidates.forHoleCheck[v.Peer] {
-		delete(m.candidates.forHoleCheck, v.Peer)
-		by := v.By
-		if by.IsZero() {
-			by = m.unreachable.freshRelay(e, v.Peer)
-		}
-		e.Post(&env.HoleCandidateResult{Peer: v.Peer, Alive: v.Alive || !by.IsZero(), By: by})
-	}
 }

@@ -174,7 +174,7 @@ func TestLateResponseRestoresCandidate(t *testing.T) {
 		l.member.OnVerdict(l, &env.Verdict{Peer: l.ID("amy"), For: env.Membership, Alive: true, RTT: time.Millisecond})
 		l.member.OnVerdict(l, silent)
 		l.probed = nil
-		l.member.consider(l, bob)
+		l.member.candidates.consider(l, bob)
 		if len(l.probed) > 0 {
 			t.Fatalf("unresponsive node (reached by %s) was probed on a second-hand report", by)
 		}
@@ -218,7 +218,7 @@ func TestUnreachableNodeGetsSecondProbe(t *testing.T) {
 	c.member.unreachable.add(c, cid, c.ID("amy"))
 	for try, out := range []bool{true, false} {
 		c.Advance(2*time.Minute, func(env.TimerKey) {})
-		c.member.probe(c, cid, wire.Use_USE_NONE)
+		c.member.candidates.probe(c, cid, wire.Use_USE_NONE)
 		c.member.OnVerdict(c, &env.Verdict{Peer: cid})
 		if got := slices.Contains(c.member.tables.Away, cid); got != out {
 			t.Errorf("after failed probe %d: unreachable = %v, want %v", try+1, got, out)

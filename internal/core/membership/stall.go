@@ -3,6 +3,7 @@ package membership
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/leafset"
@@ -25,23 +26,37 @@ func (m *Member) OnStalled(e env.Env, _ *env.Stalled) {
 	if m.tables.Phase != surrogate.Active {
 		return // joins and leaves have their own timeouts
 	}
-	m.wokeAt = e.Now()
-	m.router.Doubt()
-	m.checkStallRecovery(e)
+	m.stall.begin(e)
 	if next := m.tables.Leaves.Nearest(1); len(next) > 0 {
 		m.partition.probeExcludingSelf(e, next[0])
 	}
 }
 
-// checkStallRecovery lets this node answer as root again after a process pause, once the closest
+// stallRecovery decides when a node may answer as root again after a stall.
+//
+// Invariant: timerStalled is set for as long as doubtStalled is.
+type stallRecovery struct {
+	tables *surrogate.Tables
+	links  *links.Table
+	doubts *rootDoubts
+
+	wokeAt mono.Time // end of the last stall
+}
+
+func (s *stallRecovery) begin(e env.Env) {
+	s.wokeAt = e.Now()
+	s.doubts.add(doubtStalled)
+	s.check(e)
+}
+
+// check lets this node answer as root again after a process pause, once the closest
 // ring neighbors have responded or JoinTimeout has passed. Until then it keeps scheduling another
 // check.
-func (m *Member) checkStallRecovery(e env.Env) {
-	since := e.Now().Sub(m.wokeAt)
-	heard := since >= minStallRecovery && m.heardSince(m.wokeAt)
-	if m.tables.Phase != surrogate.Active || heard || since >= JoinTimeout {
-		m.wokeAt = 0
-		m.resumeAsRoot()
+func (s *stallRecovery) check(e env.Env) {
+	since := e.Now().Sub(s.wokeAt)
+	heard := since >= minStallRecovery && s.heardSince(s.wokeAt)
+	if s.tables.Phase != surrogate.Active || heard || since >= JoinTimeout {
+		s.doubts.remove(doubtStalled)
 		return
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerStalled}, stallCheckInterval)
@@ -49,23 +64,15 @@ func (m *Member) checkStallRecovery(e env.Env) {
 
 // heardSince reports whether each of the closest ring neighbors has sent a message at or after time
 // then.
-func (m *Member) heardSince(then mono.Time) bool {
-	nearest := leafset.New(m.tables.Self, confirmers)
-	for _, id := range m.tables.Leaves.All() {
+func (s *stallRecovery) heardSince(then mono.Time) bool {
+	nearest := leafset.New(s.tables.Self, confirmers)
+	for _, id := range s.tables.Leaves.All() {
 		nearest.Insert(id)
 	}
 	for _, id := range nearest.All() {
-		if l := m.links.Link(id); l == nil || l.Heard.Before(then) {
+		if l := s.links.Link(id); l == nil || l.Heard.Before(then) {
 			return false
 		}
 	}
 	return true
-}
-
-// resumeAsRoot lets this node answer as root again, unless it is isolated or still recovering from
-// a stall.
-func (m *Member) resumeAsRoot() {
-	if m.wokeAt == 0 && !m.partition.isolated {
-		m.router.Trust()
-	}
 }

@@ -152,3 +152,34 @@ func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 
 // maxFillers limits the number of nodes that this node reports to a joiner in one message.
 const maxFillers = 64
+
+// otherJoiners returns the nodes that are joining at the same time as joiner, as far as this node
+// takes part in their insertion. It includes only nodes that will receive the multicast that
+// announces joiner.
+func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
+	for id, i := range m.inserting { // the result is sorted below
+		if id != joiner && m.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
+			ids = append(ids, id)
+		}
+	}
+	slices.SortFunc(ids, idspace.Compare)
+	return ids[:min(len(ids), maxFillers)]
+}
+
+// multicastReaches reports whether node id would receive the multicast if this node announced the
+// joining node joiner.
+func (m *Member) multicastReaches(id, joiner idspace.ID) bool {
+	s := m.tables.Space
+	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(m.tables.Self, joiner)
+}
+
+// reportOtherJoiners sends joiner the references of the nodes that are joining concurrently.
+func (m *Member) reportOtherJoiners(e env.Env, joiner idspace.ID) {
+	var refs []byte
+	for _, id := range m.otherJoiners(joiner) {
+		refs = wire.AppendRef(refs, m.known.ref(id))
+	}
+	if len(refs) > 0 {
+		e.SendDial(joiner, &wire.Row{Refs: refs}, env.Required)
+	}
+}

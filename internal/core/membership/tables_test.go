@@ -92,7 +92,7 @@ func (v *fixture) measure(t *rapid.T) {
 	for range 30 {
 		v.links.Sample(id, time.Duration(rapid.IntRange(1, 40).Draw(t, "ms"))*time.Millisecond)
 	}
-	v.member.exchangeRow(v)
+	v.member.maintainMap(v)
 	v.release()
 }
 

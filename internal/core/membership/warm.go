@@ -24,8 +24,7 @@ func (m *Member) Warm(e env.Env, seats []InitialNeighbor) {
 	m.neighbors.setJoined(surrogate.Active, e.Now().Add(-EagerFor))
 	e.Post(&env.Activated{})
 	e.Emit(&env.Ready{})
-	m.schedule(e, timerLeaf, m.cfg.LeafPeriod)
-	m.schedule(e, timerRow, m.cfg.RowPeriod)
+	m.exchanger.scheduleBoth(e)
 	m.partition.begin(e)
 }
 
