@@ -70,7 +70,7 @@ func (s *routerSet) advertise(e env.Env, ids []idspace.ID) {
 
 // becomeClient completes the join of a client that has found its first router.
 func (m *Member) becomeClient(e env.Env) {
-	m.finishJoin(e, surrogate.Client)
+	m.joiner.finish(e, surrogate.Client)
 	m.findRouters(e)
 }
 

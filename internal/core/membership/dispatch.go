@@ -18,11 +18,11 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	case timerRow:
 		m.maintainMap(e)
 	case timerJoin:
-		m.joinTimeout(e)
+		m.joiner.onTimer(e)
 	case timerLeave:
-		m.leaveTimeout(e)
+		m.departure.onTimer(e)
 	case timerInsertion:
-		m.insertionTimeout(e, k.Peer)
+		m.inserter.insertionTimeout(e, k.Peer)
 	case timerProbe:
 		m.partition.startProbe(e)
 	case timerIsolation:
@@ -30,9 +30,7 @@ func (m *Member) OnTimer(e env.Env, k env.TimerKey) {
 	case timerStalled:
 		m.stall.check(e)
 	case timerPositionCheck:
-		if m.tables.Phase == surrogate.Active && (m.positionCheckDeferred || m.foundRingNeighbors && !m.links.ShortLived()) {
-			m.checkPosition(e, m.positionCheckVia)
-		}
+		m.position.onTimer(e)
 	}
 }
 
@@ -92,7 +90,7 @@ func (m *Member) OnLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
 
 // OnRow handles a row of a peer's neighbor map.
 func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
-	m.noteOtherJoiners(from)
+	m.joiner.noteOtherJoiners(from)
 	m.exchanger.onRow(e, from, r)
 }
 
@@ -100,7 +98,7 @@ func (m *Member) OnRow(e env.Env, from idspace.ID, r *wire.Row) {
 func (m *Member) OnSeeds(e env.Env, s *env.Seeds) {
 	m.partition.onSeeds(e, s)
 	if m.tables.Phase == surrogate.Joining {
-		m.addSeeds(s)
+		m.joiner.addSeeds(s)
 	}
 	if m.tables.Phase == surrogate.Client && m.neighbors.isEmpty() {
 		m.findRouters(e)
@@ -117,3 +115,58 @@ func (m *Member) OnStrangers(e env.Env, from idspace.ID, s *wire.Strangers) {
 
 // SelfProbes returns the handler for routed requests of kind BODY_SELF_PROBE.
 func (m *Member) SelfProbes() routing.Upcall { return m.partition }
+
+// OnHandedOver is called when package placement has finished transferring pointers. If h.To is set,
+// the pointers went to that joining node, and this node's part in its insertion is complete. If
+// h.To is zero, this node is leaving and can now send its Leave messages.
+func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
+	if h.To.IsZero() {
+		m.departure.sendLeave(e)
+		return
+	}
+	m.inserter.onHandedOver(e, h.To)
+}
+
+// OnHop handles a join request that is routed through this node.
+func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+	return m.inserter.onHop(e, r, at)
+}
+
+// OnLinkOpened handles a new connection.
+func (m *Member) OnLinkOpened(e env.Env, x *env.LinkOpened) { m.inserter.onLinkOpened(e, x) }
+
+// OnInserting handles a multicast that announces a joiner.
+func (m *Member) OnInserting(e env.Env, x *env.Inserting) { m.inserter.onInserting(e, x) }
+
+// OnSpread handles the end of a multicast with which this node announced a joiner.
+func (m *Member) OnSpread(e env.Env, x *env.Inserted) { m.inserter.onSpread(e, x) }
+
+// OnUnpinned removes a joiner's pin from the neighbor map.
+func (m *Member) OnUnpinned(u *env.Unpinned) { m.inserter.onUnpinned(u) }
+
+// OnWithdrawn continues a graceful leave once this node's objects are withdrawn.
+func (m *Member) OnWithdrawn(e env.Env) { m.departure.onWithdrawn(e) }
+
+// OnReleased handles a peer's acknowledgement of the Leave message.
+func (m *Member) OnReleased(e env.Env, r *env.LeaveAcked) { m.departure.onReleased(e, r) }
+
+// OnLost is called when the join request could not be sent. It does nothing, because the join timer
+// moves on to the next seed.
+func (m *Member) OnLost(env.Env, *wire.Routed, wire.Refusal) {}
+
+// OnJoin starts joining an overlay through r.Seeds. Without seeds, it founds a new overlay.
+func (m *Member) OnJoin(e env.Env, r *env.JoinRequest) { m.joiner.onJoin(e, r) }
+
+// OnReply handles the reply to this node's join request.
+func (m *Member) OnReply(e env.Env, r *wire.Routed) { m.joiner.onReply(e, r) }
+
+// OnInserted handles a surrogate's report on the multicast that announced this node.
+func (m *Member) OnInserted(e env.Env, from idspace.ID, i *wire.Inserted) {
+	m.joiner.onInserted(e, from, i)
+}
+
+// OnDrained completes the join once the requests that this node has forwarded are answered.
+func (m *Member) OnDrained(e env.Env) { m.joiner.onDrained(e) }
+
+// OnCancel handles the cancellation of an application's call.
+func (m *Member) OnCancel(e env.Env, call env.Call) { m.joiner.onCancel(e, call) }

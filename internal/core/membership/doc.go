@@ -2,6 +2,9 @@
 // (JSAC §III-C; Bamboo; docs/protocol/membership.md §5). It is the only writer of the neighbor map
 // and the leaf set, together called "the tables".
 //
+// Member connects parts that own their state and do not know it (member.go), and passes each event
+// to them (dispatch.go).
+//
 // # Joining
 //
 // A joining node, the joiner, is inserted by its surrogate: the current root of the joiner's ID.
@@ -12,38 +15,27 @@
 // to dial it (incoming_links.go). If no seed is a member yet, one node founds the overlay
 // (founding.go).
 //
-// A joiner forwards the requests that it receives. It answers as root only after all forwarded
-// requests have been answered, so a key never has two roots at the same time. Unlike in JSAC, the
-// joiner rather than the surrogate decides when it is a member. A join attempt has these stages:
-//
-//	           surrogate replies                inserted and confirmed
-//	seeking ──────────────────────► inserting ─────────────────────────► draining ──► member
-//	 │    ▲                          │   │
-//	 │    │    try the next seed     │   │ multicast missed nodes
-//	 │    ├──────────────────────────┘   ▼
-//	 │    ├───────────────────────── incomplete
-//	 ▼    │
-//	refused
-//
-// A joiner is inserted when a surrogate reports that the multicast succeeded, and confirmed when
-// its ring neighbors have added it to their tables. A report from the surrogate of an earlier
-// attempt is also accepted, so draining can follow any stage.
+// join.go lists the joiner's steps in order. join_seeds.go has the retries, slow_join.go the joins
+// on slow links, and position_check.go the check that follows a join.
 //
 // # Table maintenance
 //
 // Second-hand information never adds a node to the tables or removes one; it only suggests
 // candidates. A candidate is admitted after it responds to a probe (probe_queue.go), and a neighbor
-// is removed when the failure detector, package heartbeat, reports it down (tables.go).
+// is removed when the failure detector, package heartbeat, reports it down (maintenance.go).
 //
+//   - tables.go adds and removes neighbors, and announces the changes.
 //   - directory.go caches node records, and second_hand.go expires reports from peers.
 //   - rank.go orders the candidates, diversity.go limits the entries per IP network, and
 //     slot_size.go adapts the slot capacity to churn.
+//   - explore.go measures non-neighbors to find closer ones.
 //   - sampled_peers.go keeps one random peer per slot, as a defense against malicious neighbors.
 //   - exchange.go periodically exchanges leaf sets and rows, and digests.go omits unchanged lists.
 //   - span.go tracks the arc of the ring in which this node knows every node.
 //   - partition.go, self_probe.go, lost.go and merge.go detect and heal partitions.
 //   - unreachable.go tracks live nodes that this node cannot reach directly.
 //   - stall.go recovers from a pause of this node's process.
+//   - root_doubts.go keeps a stalled or isolated node from answering as root.
 //   - client.go implements clients, which cannot be dialed and use two routers instead of tables.
 //
 // Maintenance is periodic: a table change triggers no messages, so failures add no load. The

@@ -30,40 +30,40 @@ const foundingDelay = 3 * time.Second
 // waiting for slow DNS does not use up all rounds.
 const quickRounds = 5
 
-// joinRefused handles the refusal of this node's join request. Normally it schedules an attempt
+// onRefused handles the refusal of this node's join request. Normally it schedules an attempt
 // through the next seed. If for a whole round of seeds only non-members with larger IDs have
 // answered, this node founds the overlay instead. Repeated refusals of one request are ignored, so
 // that a seed cannot keep delaying the next attempt.
-func (m *Member) joinRefused(e env.Env, r *wire.Routed) {
-	if m.join.stage != seeking || m.join.suspended() {
+func (j *joiner) onRefused(e env.Env, r *wire.Routed) {
+	if j.attempt.stage != seeking || j.attempt.suspended() {
 		return
 	}
-	f := &m.foundingClaim
-	if f.call != m.join.call {
-		*f = foundingClaim{call: m.join.call}
+	f := &j.foundingClaim
+	if f.call != j.attempt.call {
+		*f = foundingClaim{call: j.attempt.call}
 	}
 	smallest := r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED &&
-		!slices.ContainsFunc(wire.IDs(r.Trail), func(id idspace.ID) bool { return idspace.Compare(id, m.tables.Self) < 0 })
+		!slices.ContainsFunc(wire.IDs(r.Trail), func(id idspace.ID) bool { return idspace.Compare(id, j.tables.Self) < 0 })
 	switch {
-	case !smallest, m.join.more: // a seed that is not yet discovered may be a member
+	case !smallest, j.attempt.more: // a seed that is not yet discovered may be a member
 		f.since = 0
 	case f.since == 0:
-		f.since, f.turn = e.Now(), m.join.turn
-	case e.Now().Sub(f.since) >= foundingDelay && m.join.turn-f.turn >= len(m.join.seeds):
-		m.activate(e)
+		f.since, f.turn = e.Now(), j.attempt.turn
+	case e.Now().Sub(f.since) >= foundingDelay && j.attempt.turn-f.turn >= len(j.attempt.seeds):
+		j.activate(e)
 		return
 	}
 	if trail := wire.IDs(r.Trail); r.Refusal == wire.Refusal_REFUSAL_UNSURE && len(trail) > 0 {
-		m.excludeIfUnreached(trail[len(trail)-1])
+		j.excludeIfUnreached(trail[len(trail)-1])
 	}
 	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED {
-		m.join.notJoinedRefusals++
+		j.attempt.notJoinedRefusals++
 	}
-	m.join.advance(refused)
-	m.join.failure = "join request refused: " + r.Refusal.Name()
+	j.attempt.advance(refused)
+	j.attempt.failure = "join request refused: " + r.Refusal.Name()
 	delay := JoinTimeout / 3
-	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED && m.join.turn <= quickRounds*len(m.join.seeds) {
-		delay /= time.Duration(min(len(m.join.seeds), 4))
+	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED && j.attempt.turn <= quickRounds*len(j.attempt.seeds) {
+		delay /= time.Duration(min(len(j.attempt.seeds), 4))
 	}
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, env.Jitter(e, delay))
+	e.SetTimer(joinTimer, env.Jitter(e, delay))
 }

@@ -69,10 +69,10 @@ func (c *incomingLinks) reset() { *c = incomingLinks{tables: c.tables} }
 // noteOtherJoiners is called for every Row message. A Row that arrives early in this node's join is
 // the surrogate's notice that other nodes are joining too; no other node has a reason to send one
 // then. This node then waits to be dialed instead of dialing (see incomingLinks).
-func (m *Member) noteOtherJoiners(from idspace.ID) {
-	j := &m.join
-	if m.tables.Phase == surrogate.Joining && !j.late && !j.inserted && (j.surrogate.IsZero() || j.surrogate == from) && !slices.Contains(j.insertedBy, from) {
-		m.incoming.await(from)
+func (j *joiner) noteOtherJoiners(from idspace.ID) {
+	a := &j.attempt
+	if j.tables.Phase == surrogate.Joining && !a.late && !a.inserted && (a.surrogate.IsZero() || a.surrogate == from) && !slices.Contains(a.insertedBy, from) {
+		j.incoming.await(from)
 	}
 }
 
@@ -80,8 +80,8 @@ func (m *Member) noteOtherJoiners(from idspace.ID) {
 // surrogate's multicast, rather than those of an earlier surrogate's. A zero ID ends the wait.
 // Nodes that are no longer expected to dial are probed instead. expectLinksOf does nothing unless
 // this node is already waiting.
-func (m *Member) expectLinksOf(e env.Env, surrogate idspace.ID) {
-	for _, id := range m.incoming.redirect(surrogate) {
-		m.candidates.consider(e, id)
+func (j *joiner) expectLinksOf(e env.Env, surrogate idspace.ID) {
+	for _, id := range j.incoming.redirect(surrogate) {
+		j.candidates.consider(e, id)
 	}
 }

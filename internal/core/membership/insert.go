@@ -4,12 +4,29 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
+
+// inserter does this node's part in the joins of other nodes.
+//
+// Invariants: every multicast that announces a joiner gets exactly one InsertingDone. No insertion
+// is added while maxInsertions are in progress, and each has an expiry timer.
+type inserter struct {
+	tables      *surrogate.Tables
+	links       *links.Table
+	router      *routing.Router
+	known       *directory
+	neighbors   *neighborTables
+	unreachable *unreachableSet
+	candidates  *probeQueue
+
+	insertions map[idspace.ID]*insertion // by joiner
+}
 
 // insertion is this node's state for adding one joining node, the joiner, to the overlay (JSAC
 // §III-C; docs/protocol/membership.md §5.7).
@@ -50,25 +67,25 @@ var (
 	errWrongRecord = errors.New("record of another node")
 )
 
-// OnHop handles a join request that is routed through this node. If this node is the root of the
+// onHop handles a join request that is routed through this node. If this node is the root of the
 // joining node's ID, it inserts that node into the overlay. Otherwise it appends one row of its
 // neighbor map to the request. These rows only help the joining node find low-latency neighbors;
 // the entries needed for correct routing come from the root.
-func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
-	b, id, err := m.readJoin(e, r)
+func (in *inserter) onHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+	b, id, err := in.readJoin(e, r)
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "join: " + err.Error(), Peer: at.From})
 		return routing.Continue
 	}
-	if at.From == m.tables.Self || id == m.tables.Self || m.tables.Phase != surrogate.Active {
+	if at.From == in.tables.Self || id == in.tables.Self || in.tables.Phase != surrogate.Active {
 		return routing.Continue
 	}
 	if at.Root || routing.ByWayOfMembers(r) {
-		m.insertAsSurrogate(e, r, b.Lent)
+		in.insertAsSurrogate(e, r, b.Lent)
 		return routing.Consumed
 	}
-	if len(b.Lent) < wire.MaxHops && !m.links.ShortLived() {
-		b.Lent = append(b.Lent, m.rowFor(id))
+	if len(b.Lent) < wire.MaxHops && !in.links.ShortLived() {
+		b.Lent = append(b.Lent, in.rowFor(id))
 		if body := wire.Pack(b); len(body) <= wire.MaxBody {
 			*at.Body = body
 		}
@@ -78,23 +95,23 @@ func (m *Member) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict
 
 // insertAsSurrogate replies to a join request and starts inserting the joiner. It refuses the
 // request if too many insertions are in progress.
-func (m *Member) insertAsSurrogate(e env.Env, r *wire.Routed, lent []*wire.Loan) {
+func (in *inserter) insertAsSurrogate(e env.Env, r *wire.Routed, lent []*wire.Loan) {
 	id := wire.ID(r.Key)
-	if !m.hasRoom(id) {
-		m.router.Answer(e, r, nil, wire.Refusal_REFUSAL_BUSY)
+	if !in.hasRoom(id) {
+		in.router.Answer(e, r, nil, wire.Refusal_REFUSAL_BUSY)
 		return
 	}
-	reply := &wire.JoinReply{Records: m.recordsForReply(id), Lent: lent}
-	m.router.Answer(e, r, wire.Pack(reply), wire.Refusal_REFUSAL_NONE)
-	m.insert(e, id)
+	reply := &wire.JoinReply{Records: in.recordsForReply(id), Lent: lent}
+	in.router.Answer(e, r, wire.Pack(reply), wire.Refusal_REFUSAL_NONE)
+	in.insert(e, id)
 }
 
-func (m *Member) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, error) {
+func (in *inserter) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, error) {
 	b, err := wire.Unpack(r.Body, new(wire.Join))
 	if err != nil {
 		return nil, idspace.ID{}, err
 	}
-	id, err := m.candidates.note(e, b.Record)
+	id, err := in.candidates.note(e, b.Record)
 	if err == nil && id != wire.ID(r.Key) {
 		err = errWrongRecord
 	}
@@ -104,36 +121,36 @@ func (m *Member) readJoin(e env.Env, r *wire.Routed) (*wire.Join, idspace.ID, er
 // insert starts adding the joining node id to the overlay, with this node as its surrogate. If the
 // join request is a repeat, insert only resends the result, if there is one yet. If the node has
 // restarted with a new generation, the insertion starts over.
-func (m *Member) insert(e env.Env, id idspace.ID) {
-	generation := m.known.find(id).stamp.Generation
-	if i := m.inserting[id]; i != nil && i.asSurrogate && i.generation == generation {
+func (in *inserter) insert(e env.Env, id idspace.ID) {
+	generation := in.known.find(id).stamp.Generation
+	if i := in.insertions[id]; i != nil && i.asSurrogate && i.generation == generation {
 		if i.result != nil {
-			m.sendInserted(e, id, i)
+			in.sendInserted(e, id, i)
 		}
 		return
 	}
-	i := m.trackInsertion(e, id)
+	i := in.trackInsertion(e, id)
 	i.asSurrogate = true
-	m.probeJoiner(e, id, i)
-	m.reportOtherJoiners(e, id)
-	i.holes = m.holes(m.tables.Space.CommonPrefix(m.tables.Self, id))
-	if records := m.recordsAfterReply(id); len(records) > 0 {
+	in.probeJoiner(e, id, i)
+	in.reportOtherJoiners(e, id)
+	i.holes = in.holes(in.tables.Space.CommonPrefix(in.tables.Self, id))
+	if records := in.recordsAfterReply(id); len(records) > 0 {
 		e.SendDial(id, &wire.Records{Records: records}, env.Required)
 	}
 }
 
 // trackInsertion returns the insertion state for joiner id, creating it if necessary, and renews
 // its expiry timer. It returns nil if the insertion limits are reached.
-func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
-	p := m.known.find(id)
-	i := m.inserting[id]
+func (in *inserter) trackInsertion(e env.Env, id idspace.ID) *insertion {
+	p := in.known.find(id)
+	i := in.insertions[id]
 	switch {
-	case !m.hasRoom(id):
+	case !in.hasRoom(id):
 		return nil
 	case i == nil || i.generation != p.stamp.Generation:
-		m.finishPart(e, id, joinerUnknown) // the joiner restarted, so fail the earlier multicast
-		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: m.neighbors.losesKeysTo(id)}
-		m.inserting[id] = i
+		in.finishPart(e, id, joinerUnknown) // the joiner restarted, so fail the earlier multicast
+		i = &insertion{generation: p.stamp.Generation, record: p.record, takesKeys: in.neighbors.losesKeysTo(id)}
+		in.insertions[id] = i
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 	return i
@@ -141,20 +158,20 @@ func (m *Member) trackInsertion(e env.Env, id idspace.ID) *insertion {
 
 // hasRoom reports whether this node can take part in the insertion of the joining node id: either
 // it already does, or it is below its limits on insertions.
-func (m *Member) hasRoom(id idspace.ID) bool {
-	return m.inserting[id] != nil || len(m.inserting) < rememberedInsertions*maxInsertions && !m.atInsertionLimit(id)
+func (in *inserter) hasRoom(id idspace.ID) bool {
+	return in.insertions[id] != nil || len(in.insertions) < rememberedInsertions*maxInsertions && !in.atInsertionLimit(id)
 }
 
 // atInsertionLimit reports whether the number of insertions in progress has reached its limit,
 // either in total or for id's IP network.
-func (m *Member) atInsertionLimit(id idspace.ID) bool {
+func (in *inserter) atInsertionLimit(id idspace.ID) bool {
 	all, same := 0, 0
-	for other, i := range m.inserting { // only counts, so iteration order does not matter
+	for other, i := range in.insertions { // only counts, so iteration order does not matter
 		if i.stage == partDone {
 			continue
 		}
 		all++
-		if m.known.group != nil && m.known.groupOf(id) != "" && m.known.groupOf(other) == m.known.groupOf(id) {
+		if in.known.group != nil && in.known.groupOf(id) != "" && in.known.groupOf(other) == in.known.groupOf(id) {
 			same++
 		}
 	}
@@ -173,52 +190,52 @@ const (
 // probeJoiner probes a joining node and requests a link to it. If a probe of the node was already
 // running before this insertion began, probeJoiner still starts a new one, because the earlier
 // probe may have gone to the node's old address.
-func (m *Member) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
+func (in *inserter) probeJoiner(e env.Env, id idspace.ID, i *insertion) {
 	i.stage = probing
-	if m.candidates.isProbing(id) && i.probed {
+	if in.candidates.isProbing(id) && i.probed {
 		return
 	}
 	i.probed = true
-	use := m.neighbors.want(id)
-	if use == wire.Use_USE_SOLE && m.neighbors.wouldBeWrongRoot(id) {
+	use := in.neighbors.want(id)
+	if use == wire.Use_USE_SOLE && in.neighbors.wouldBeWrongRoot(id) {
 		use = wire.Use_USE_STARVED // request the link with higher priority
 	}
-	m.candidates.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: m.joinerPriority(id)})
+	in.candidates.startProbe(e, &env.Probe{Peer: id, Use: use, Priority: in.joinerPriority(id)})
 }
 
 // joinerPriority returns the priority of a dial to a joining node. Its join depends only on its
 // surrogate, and on the nodes whose keys it takes over.
-func (m *Member) joinerPriority(id idspace.ID) env.Priority {
-	if i := m.inserting[id]; i != nil && (i.asSurrogate || i.takesKeys) {
+func (in *inserter) joinerPriority(id idspace.ID) env.Priority {
+	if i := in.insertions[id]; i != nil && (i.asSurrogate || i.takesKeys) {
 		return env.Awaited
 	}
 	return env.Announced
 }
 
-// OnLinkOpened handles a new connection. If this node has just dialed a joining node for which it
+// onLinkOpened handles a new connection. If this node has just dialed a joining node for which it
 // is the surrogate, it starts the multicast that announces that node. The dial has verified the
 // node's address, so waiting for the probe result would only cost another round trip.
-func (m *Member) OnLinkOpened(e env.Env, x *env.LinkOpened) {
-	if i := m.inserting[x.Peer]; i != nil && x.Dialed && i.asSurrogate && i.announced == nil {
-		m.startMulticast(e, x.Peer, i)
+func (in *inserter) onLinkOpened(e env.Env, x *env.LinkOpened) {
+	if i := in.insertions[x.Peer]; i != nil && x.Dialed && i.asSurrogate && i.announced == nil {
+		in.startMulticast(e, x.Peer, i)
 	}
 }
 
-// OnInserting handles a multicast that announces a joiner. If this node needs the joiner in its
+// onInserting handles a multicast that announces a joiner. If this node needs the joiner in its
 // tables, it probes the joiner first, because a peer's announcement is not proof that the joiner
 // exists.
-func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
-	id, err := m.candidates.note(e, x.Insertion.Record)
+func (in *inserter) onInserting(e env.Env, x *env.Inserting) {
+	id, err := in.candidates.note(e, x.Insertion.Record)
 	switch {
-	case err != nil || m.tables.Phase == surrogate.Idle:
+	case err != nil || in.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
-	case id == m.tables.Self || m.tables.Phase.IsLeaving() || !m.neighbors.has(id) && m.neighbors.want(id) < wire.Use_USE_SOLE:
-		if m.tables.Phase == surrogate.Active && m.closerThanSurrogate(id, x.Insertion.Holes) {
-			m.sendFillers(e, id, x.Insertion.Holes)
+	case id == in.tables.Self || in.tables.Phase.IsLeaving() || !in.neighbors.has(id) && in.neighbors.want(id) < wire.Use_USE_SOLE:
+		if in.tables.Phase == surrogate.Active && in.closerThanSurrogate(id, x.Insertion.Holes) {
+			in.sendFillers(e, id, x.Insertion.Holes)
 		}
 		e.Post(&env.InsertingDone{Spread: x.Spread}) // this node does not need the joiner
 	default:
-		m.addJoiner(e, id, x)
+		in.addJoiner(e, id, x)
 	}
 }
 
@@ -228,39 +245,39 @@ func (m *Member) OnInserting(e env.Env, x *env.Inserting) {
 //
 // The result can be true only if the surrogate is not the true root of the joining node's ID
 // (docs/protocol/membership.md §5.7). Such a surrogate knows no nodes with the longer prefix.
-func (m *Member) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
-	return len(holes) > 0 && 2*m.tables.Space.CommonPrefix(m.tables.Self, joiner) >= len(holes)
+func (in *inserter) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
+	return len(holes) > 0 && 2*in.tables.Space.CommonPrefix(in.tables.Self, joiner) >= len(holes)
 }
 
-func (m *Member) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
-	i := m.trackInsertion(e, id)
+func (in *inserter) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
+	i := in.trackInsertion(e, id)
 	if i == nil {
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
 		return
 	}
-	m.tables.Map.Pin(id)
-	m.sendFillers(e, id, x.Insertion.Holes)
+	in.tables.Map.Pin(id)
+	in.sendFillers(e, id, x.Insertion.Holes)
 	i.calls = append(i.calls, x.Spread)
 	switch {
 	case i.stage == partDone:
-		m.finishPart(e, id, joinerKnown)
+		in.finishPart(e, id, joinerKnown)
 	case i.stage == handingOver:
-	case m.neighbors.has(id):
-		if m.known.find(id).inserted == i.generation { // retried join: a probe re-announces the link
+	case in.neighbors.has(id):
+		if in.known.find(id).inserted == i.generation { // retried join: a probe re-announces the link
 			e.Post(&env.Probe{Peer: id, For: env.Heartbeat})
 		}
-		m.handOver(e, id, i) // the joiner may have restarted and lost its pointers
-	case !m.unreachable.freshRelay(e, id).IsZero() && m.unreachable.generation(id) == i.generation:
-		m.finishPart(e, id, joinerKnown) // the joiner was recently found unreachable
+		in.handOver(e, id, i) // the joiner may have restarted and lost its pointers
+	case !in.unreachable.freshRelay(e, id).IsZero() && in.unreachable.generation(id) == i.generation:
+		in.finishPart(e, id, joinerKnown) // the joiner was recently found unreachable
 	default:
-		m.probeJoiner(e, id, i)
+		in.probeJoiner(e, id, i)
 	}
 }
 
 // continueInsertion takes the next step in inserting the joining node v.Peer, now that its probe
 // result v has arrived. It does nothing if v.Peer is not being inserted.
-func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
-	i := m.inserting[v.Peer]
+func (in *inserter) continueInsertion(e env.Env, v *env.Verdict) {
+	i := in.insertions[v.Peer]
 	if i == nil {
 		return
 	}
@@ -272,12 +289,12 @@ func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 	}
 	switch {
 	case !v.Alive:
-		m.finishPart(e, v.Peer, joinerKnown) // a dead joiner need not be added, so this is no failure
-		m.forgetInsertion(e, v.Peer)
+		in.finishPart(e, v.Peer, joinerKnown) // a dead joiner need not be added, so this is no failure
+		in.forgetInsertion(e, v.Peer)
 	case i.asSurrogate && i.announced == nil:
-		m.startMulticast(e, v.Peer, i)
+		in.startMulticast(e, v.Peer, i)
 	default:
-		m.handOver(e, v.Peer, i)
+		in.handOver(e, v.Peer, i)
 	}
 }
 
@@ -285,15 +302,15 @@ func (m *Member) continueInsertion(e env.Env, v *env.Verdict) {
 // tables. It may not have, because one side had no capacity for the link. The insertion then fails
 // only if this node would wrongly act as root for id's keys. Otherwise the missing entry costs just
 // one extra hop.
-func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
+func (in *inserter) handOver(e env.Env, id idspace.ID, i *insertion) {
 	switch {
-	case m.neighbors.has(id):
+	case in.neighbors.has(id):
 		i.stage = handingOver
 		e.Post(&env.HandOver{To: id, Generation: i.generation})
-	case m.tables.Map.FillsHole(id) && m.neighbors.wouldBeWrongRoot(id):
-		m.finishPart(e, id, joinerUnknown)
+	case in.tables.Map.FillsHole(id) && in.neighbors.wouldBeWrongRoot(id):
+		in.finishPart(e, id, joinerUnknown)
 	default:
-		m.finishPart(e, id, joinerKnown)
+		in.finishPart(e, id, joinerKnown)
 	}
 }
 
@@ -301,29 +318,29 @@ func (m *Member) handOver(e env.Env, id idspace.ID, i *insertion) {
 // need to know it. The multicast lists the slots that were empty when this node sent its tables to
 // id. Recipients can then tell id about nodes for those slots, including nodes that have joined
 // since.
-func (m *Member) startMulticast(e env.Env, id idspace.ID, i *insertion) {
-	level := m.tables.Space.CommonPrefix(m.tables.Self, id)
+func (in *inserter) startMulticast(e env.Env, id idspace.ID, i *insertion) {
+	level := in.tables.Space.CommonPrefix(in.tables.Self, id)
 	i.announced = &wire.Insertion{Record: i.record, Holes: i.holes}
 	e.Post(&env.Insert{Node: id, Digits: level, Insertion: i.announced})
 }
 
-// OnSpread handles the end of the multicast that announced a joining node, and sends the result to
+// onSpread handles the end of the multicast that announced a joining node, and sends the result to
 // that node. The node retries its join if the multicast missed a recipient. If the node has
 // restarted in the meantime, the result is dropped, because the node now waits for a newer
 // multicast.
-func (m *Member) OnSpread(e env.Env, x *env.Inserted) {
-	i := m.inserting[x.Node]
+func (in *inserter) onSpread(e env.Env, x *env.Inserted) {
+	i := in.insertions[x.Node]
 	if i == nil || i.announced != x.Insertion {
 		return
 	}
 	i.result = &wire.Inserted{Generation: i.generation, Reached: uint32(x.Reached), Failed: uint32(x.Failed)}
-	m.sendInserted(e, x.Node, i)
+	in.sendInserted(e, x.Node, i)
 	if x.Failed > 0 {
-		m.forgetInsertion(e, x.Node)
+		in.forgetInsertion(e, x.Node)
 	}
 }
 
-func (m *Member) sendInserted(e env.Env, id idspace.ID, i *insertion) {
+func (in *inserter) sendInserted(e env.Env, id idspace.ID, i *insertion) {
 	e.SendDial(id, i.result, env.Required)
 }
 
@@ -339,8 +356,8 @@ const (
 
 // finishPart ends this node's part in inserting the joining node id. It reports the outcome to
 // every multicast that announced id and is waiting for this node's acknowledgement.
-func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
-	i := m.inserting[id]
+func (in *inserter) finishPart(e env.Env, id idspace.ID, how joinerState) {
+	i := in.insertions[id]
 	if i == nil {
 		return
 	}
@@ -351,49 +368,43 @@ func (m *Member) finishPart(e env.Env, id idspace.ID, how joinerState) {
 	i.calls = nil
 }
 
-// OnHandedOver is called when package placement has finished transferring pointers. If h.To is set,
-// the pointers went to that joining node, and this node's part in its insertion is complete. If
-// h.To is zero, this node is leaving and can now send its Leave messages.
-func (m *Member) OnHandedOver(e env.Env, h *env.HandedOver) {
-	if h.To.IsZero() {
-		m.sendLeave(e)
-		return
-	}
-	if i := m.inserting[h.To]; i != nil && i.stage == handingOver {
-		m.finishPart(e, h.To, joinerKnown)
+// onHandedOver completes this node's part once the joining node id has received its pointers.
+func (in *inserter) onHandedOver(e env.Env, id idspace.ID) {
+	if i := in.insertions[id]; i != nil && i.stage == handingOver {
+		in.finishPart(e, id, joinerKnown)
 	}
 }
 
-// OnUnpinned removes a joining node's pin from the neighbor map. While pinned, the node is reported
+// onUnpinned removes a joining node's pin from the neighbor map. While pinned, the node is reported
 // to other nodes that join at the same time.
-func (m *Member) OnUnpinned(u *env.Unpinned) { m.tables.Map.Unpin(u.Node) }
+func (in *inserter) onUnpinned(u *env.Unpinned) { in.tables.Map.Unpin(u.Node) }
 
 // insertionTimeout deletes the insertion state of the joining node id when its TTL expires. If a
 // probe, pointer transfer or multicast is still in progress, it renews the TTL instead; each of
 // these has its own timeout. Otherwise every retry of the join would restart the insertion, and a
 // large transfer or a slow probe could never finish.
-func (m *Member) insertionTimeout(e env.Env, id idspace.ID) {
-	i := m.inserting[id]
-	beingProbed := m.candidates.isProbing(id)
+func (in *inserter) insertionTimeout(e env.Env, id idspace.ID) {
+	i := in.insertions[id]
+	beingProbed := in.candidates.isProbing(id)
 	if i != nil && (i.stage == handingOver || i.stage == probing && beingProbed || i.announced != nil && i.result == nil) {
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 		return
 	}
-	m.forgetInsertion(e, id)
+	in.forgetInsertion(e, id)
 }
 
 // forgetInsertion deletes the insertion state of the joining node id. If this node has not finished
 // its part in the insertion, it reports a failure.
-func (m *Member) forgetInsertion(e env.Env, id idspace.ID) {
-	if i := m.inserting[id]; i != nil {
+func (in *inserter) forgetInsertion(e env.Env, id idspace.ID) {
+	if i := in.insertions[id]; i != nil {
 		if i.stage != partDone {
-			m.finishPart(e, id, joinerUnknown)
+			in.finishPart(e, id, joinerUnknown)
 		}
-		if p := m.known.find(id); p != nil {
+		if p := in.known.find(id); p != nil {
 			p.inserted = i.generation
 		}
 	}
-	delete(m.inserting, id)
-	m.tables.Map.Unpin(id)
+	delete(in.insertions, id)
+	in.tables.Map.Unpin(id)
 	e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id})
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -30,11 +31,27 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 	phase := surrogate.Leaving
 	if m.tables.Phase == surrogate.Joining {
 		phase = surrogate.GivingUp
-		e.Deliver(&env.Outcome{Call: m.join.call, Status: env.NotJoined, Error: "left while joining"})
-		e.StopTimer(env.TimerKey{Machine: env.Membership, What: timerJoin})
-		m.join = joinAttempt{}
+		m.joiner.giveUp(e)
 	}
-	m.tables.Phase, m.departure = phase, departure{call: l.Call}
+	m.departure.begin(e, l, phase)
+}
+
+// departure runs a graceful leave.
+//
+// Invariants: the Leave messages are sent once, and timerLeave is set until the leave is complete.
+type departure struct {
+	tables    *surrogate.Tables
+	links     *links.Table
+	known     *directory
+	neighbors *neighborTables
+
+	call           env.Call
+	unacknowledged []idspace.ID // peers yet to acknowledge the Leave; nil until it is sent
+}
+
+// begin enters the given phase, Leaving or GivingUp, and starts the first step.
+func (d *departure) begin(e env.Env, l *env.LeaveRequest, phase surrogate.Phase) {
+	d.tables.Phase, d.call, d.unacknowledged = phase, l.Call, nil
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveTimeout)
 	if l.Return {
 		e.Post(&env.HandOver{})
@@ -43,33 +60,27 @@ func (m *Member) OnLeave(e env.Env, l *env.LeaveRequest) {
 	e.Post(&env.Withdraw{})
 }
 
-// departure is the state of a graceful leave in progress.
-type departure struct {
-	call           env.Call
-	unacknowledged []idspace.ID // peers yet to acknowledge the Leave; nil until it is sent
-}
-
-// OnWithdrawn is called during a graceful leave when all of this node's objects have been
+// onWithdrawn is called during a graceful leave when all of this node's objects have been
 // withdrawn. It starts the next step, the transfer of pointers to the successors.
-func (m *Member) OnWithdrawn(e env.Env) {
-	if m.tables.Phase.IsLeaving() && m.departure.unacknowledged == nil {
+func (d *departure) onWithdrawn(e env.Env) {
+	if d.tables.Phase.IsLeaving() && d.unacknowledged == nil {
 		e.Post(&env.HandOver{})
 	}
 }
 
 // sendLeave sends a Leave message to every linked peer and starts the acknowledgement timer.
-func (m *Member) sendLeave(e env.Env) {
-	if !m.tables.Phase.IsLeaving() || m.departure.unacknowledged != nil {
+func (d *departure) sendLeave(e env.Env) {
+	if !d.tables.Phase.IsLeaving() || d.unacknowledged != nil {
 		return
 	}
-	m.departure.unacknowledged = []idspace.ID{}
-	for _, l := range m.links.All() {
-		m.departure.unacknowledged = append(m.departure.unacknowledged, l.ID)
-		e.Send(l.ID, &wire.Leave{Refs: m.replacements(l.ID)})
+	d.unacknowledged = []idspace.ID{}
+	for _, l := range d.links.All() {
+		d.unacknowledged = append(d.unacknowledged, l.ID)
+		e.Send(l.ID, &wire.Leave{Refs: d.replacements(l.ID)})
 	}
 	e.Post(&env.Departing{})
 	wait := leaveAckTimeout
-	if len(m.departure.unacknowledged) == 0 {
+	if len(d.unacknowledged) == 0 {
 		wait = 0
 	}
 	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, wait)
@@ -81,13 +92,13 @@ const maxReplacements = 4
 // replacements returns references to the nodes that the given peer could use in place of this
 // leaving node. These are this node's leaf set, and a few neighbors whose IDs share a longer prefix
 // with this node's ID than the peer's ID does.
-func (m *Member) replacements(to idspace.ID) []byte {
-	refs := m.neighbors.leafRefs()
-	level, named := m.tables.Space.CommonPrefix(m.tables.Self, to)+1, 0
-	for ; level < m.tables.Map.Levels(); level++ {
-		for _, n := range m.tables.Map.Row(level) {
-			if named < maxReplacements && !m.tables.Leaves.Has(n.ID) {
-				refs = wire.AppendRef(refs, m.known.ref(n.ID))
+func (d *departure) replacements(to idspace.ID) []byte {
+	refs := d.neighbors.leafRefs()
+	level, named := d.tables.Space.CommonPrefix(d.tables.Self, to)+1, 0
+	for ; level < d.tables.Map.Levels(); level++ {
+		for _, n := range d.tables.Map.Row(level) {
+			if named < maxReplacements && !d.tables.Leaves.Has(n.ID) {
+				refs = wire.AppendRef(refs, d.known.ref(n.ID))
 				named++
 			}
 		}
@@ -95,34 +106,34 @@ func (m *Member) replacements(to idspace.ID) []byte {
 	return refs
 }
 
-// OnReleased records that a peer has acknowledged the Leave message.
-func (m *Member) OnReleased(e env.Env, r *env.LeaveAcked) {
-	i := slices.Index(m.departure.unacknowledged, r.Peer)
-	if !m.tables.Phase.IsLeaving() || i < 0 {
+// onReleased records that a peer has acknowledged the Leave message.
+func (d *departure) onReleased(e env.Env, r *env.LeaveAcked) {
+	i := slices.Index(d.unacknowledged, r.Peer)
+	if !d.tables.Phase.IsLeaving() || i < 0 {
 		return
 	}
-	m.departure.unacknowledged = slices.Delete(m.departure.unacknowledged, i, i+1)
-	if len(m.departure.unacknowledged) == 0 {
+	d.unacknowledged = slices.Delete(d.unacknowledged, i, i+1)
+	if len(d.unacknowledged) == 0 {
 		// Wait briefly for record requests and other messages that are still in flight.
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerLeave}, leaveAckTimeout/4)
 	}
 }
 
-// leaveTimeout handles the leave timer. It sends the Leave messages if the earlier steps took too
+// onTimer handles the leave timer. It sends the Leave messages if the earlier steps took too
 // long, and completes the leave if the messages were already sent.
-func (m *Member) leaveTimeout(e env.Env) {
+func (d *departure) onTimer(e env.Env) {
 	switch {
-	case !m.tables.Phase.IsLeaving():
-	case m.departure.unacknowledged == nil:
-		m.sendLeave(e)
+	case !d.tables.Phase.IsLeaving():
+	case d.unacknowledged == nil:
+		d.sendLeave(e)
 	default:
-		m.finishLeave(e)
+		d.finish(e)
 	}
 }
 
-// finishLeave completes a graceful leave and notifies the caller.
-func (m *Member) finishLeave(e env.Env) {
-	m.neighbors.reset(e)
-	e.Deliver(&env.Outcome{Call: m.departure.call})
-	m.departure = departure{}
+// finish completes a graceful leave and notifies the caller.
+func (d *departure) finish(e env.Env) {
+	d.neighbors.reset(e)
+	e.Deliver(&env.Outcome{Call: d.call})
+	d.call, d.unacknowledged = 0, nil
 }

@@ -15,11 +15,11 @@ import (
 func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 	if use, asked := m.candidates.finishProbe(e, v); asked {
 		m.applyProbeResult(e, v, use)
-		m.continueInsertion(e, v)
+		m.inserter.continueInsertion(e, v)
 		m.candidates.notifyHoleCheck(e, v)
 	}
 	m.candidates.probeQueued(e)
-	m.joinProgress(e)
+	m.joiner.drainIfReady(e)
 }
 
 // applyProbeResult acts on the result of a probe that requested a link for the given use.
@@ -31,8 +31,8 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 	case m.tables.Client:
 		m.onRouterProbed(e, v, use)
 		return
-	case m.isSeed(v.Peer):
-		m.join.seedAnswered = v.Alive
+	case m.joiner.isSeed(v.Peer):
+		m.joiner.onSeedProbed(v)
 		return
 	}
 	if handled := m.partition.onProbeResult(e, v, use); handled {
@@ -91,7 +91,7 @@ func (m *Member) OnPointed(e env.Env, p *env.BackpointerAdded) {
 	m.known.ignoreUntil(p.Peer, 0)
 	m.known.noteReported(e, p.Peer)
 	m.candidates.consider(e, p.Peer)
-	m.joinProgress(e)
+	m.joiner.drainIfReady(e)
 }
 
 // OnDown removes a neighbor from the tables. The backups in its slot take over immediately.
@@ -111,7 +111,7 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	inMap, inLeaves := m.neighbors.remove(d)
 	if inMap || inLeaves {
 		c.Removed = []idspace.ID{d.Peer}
-		m.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
+		m.inserter.forgetInsertion(e, d.Peer) // if the peer rejoins, it must be inserted again
 	}
 	if d.Why == env.Unlinked {
 		m.known.ignoreForUse(d.Peer, max(m.neighbors.want(d.Peer), wire.Use_USE_SPARE), e.Now().Add(env.Jitter(e, refusedRetryDelay)))

@@ -111,34 +111,31 @@ const (
 	timerPositionCheck              // next lookup that verifies this node's ring position
 )
 
-// Member is the membership state machine of one node. It is not safe for concurrent use.
+// Member is the membership state machine of one node. All its state is in its parts, each of which
+// calls only parts that are listed before it. Member is not safe for concurrent use.
 type Member struct {
 	cfg    Config
 	tables *surrogate.Tables
 	links  *links.Table
-	router *routing.Router
 
-	lastJoin              finishedJoin
-	positionChecks        int          // lookups of this node's ring position scheduled since the join
-	positionCheckVia      []idspace.ID // nodes at which those lookups start
-	positionCheckDeferred bool         // such a lookup waits for the end of congestion
-	foundRingNeighbors    bool         // a lookup found unknown ring neighbors since the last check
-	known                 *directory
-	join                  joinAttempt
-	inserting             map[idspace.ID]*insertion // insertions that this node takes part in, by joiner
-	departure             departure
-	foundingClaim         foundingClaim
-	unreachable           *unreachableSet
-	routers               *routerSet
-	neighbors             *neighborTables
-	sampler               *peerSampler
-	incoming              *incomingLinks
-	candidates            *probeQueue
-	explorer              *explorer
-	exchanger             *exchanger
-	stall                 *stallRecovery
-	partition             *partitionHealer
+	known       *directory
+	unreachable *unreachableSet
+	routers     *routerSet
+	neighbors   *neighborTables
+	sampler     *peerSampler
+	incoming    *incomingLinks
+	candidates  *probeQueue
+	explorer    *explorer
+	exchanger   *exchanger
+	stall       *stallRecovery
+	partition   *partitionHealer
+	inserter    *inserter
+	departure   *departure
+	position    *positionCheck
+	joiner      *joiner
 }
+
+var _ routing.Upcall = (*Member)(nil)
 
 // Deps holds the tables that a Member updates and the components that it calls.
 type Deps struct {
@@ -158,10 +155,19 @@ type Deps struct {
 // record.
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
-		cfg: cfg, tables: d.Tables, links: d.Links, router: d.Router,
-		known:     &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
-		inserting: make(map[idspace.ID]*insertion),
+		cfg: cfg, tables: d.Tables, links: d.Links,
+		known: &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
 	}
+	m.buildTables()
+	m.buildProtocols(d.Router)
+	if err := m.setOwn(d.Own); err != nil {
+		return nil, fmt.Errorf("own record: %w", err)
+	}
+	return m, nil
+}
+
+// buildTables creates the parts that choose, probe and store neighbors.
+func (m *Member) buildTables() {
 	m.unreachable = &unreachableSet{
 		tables: m.tables, links: m.links, known: m.known,
 		nodes: make(map[idspace.ID]unreachableNode),
@@ -172,34 +178,45 @@ func New(cfg Config, d Deps) (*Member, error) {
 		unreachable: m.unreachable, routers: m.routers,
 	}
 	m.sampler = &peerSampler{
-		disabled: cfg.NoDrawn, tables: m.tables, links: m.links,
+		disabled: m.cfg.NoDrawn, tables: m.tables, links: m.links,
 		known: m.known, neighbors: m.neighbors,
 	}
 	m.incoming = &incomingLinks{tables: m.tables}
 	m.candidates = &probeQueue{
-		limit: cfg.Probes, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		limit: m.cfg.Probes, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
 		unreachable: m.unreachable, sampler: m.sampler, incoming: m.incoming,
 		probing: make(map[idspace.ID]wire.Use), forHoleCheck: make(map[idspace.ID]bool),
 	}
 	m.explorer = &explorer{
-		minInterval: cfg.Sample, tables: m.tables, links: m.links, known: m.known,
+		minInterval: m.cfg.Sample, tables: m.tables, links: m.links, known: m.known,
 		neighbors: m.neighbors, sampler: m.sampler, candidates: m.candidates,
 	}
-	merge, doubts := new(mergeWindow), &rootDoubts{router: d.Router}
+}
+
+// buildProtocols creates the parts that run a protocol on top of those of buildTables.
+func (m *Member) buildProtocols(router *routing.Router) {
+	merge, doubts := new(mergeWindow), &rootDoubts{router: router}
 	m.exchanger = &exchanger{
-		cfg: cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
+		cfg: m.cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
 		unreachable: m.unreachable, sampler: m.sampler, candidates: m.candidates, explorer: m.explorer,
 		merge: merge, digests: make(map[idspace.ID]*[listKinds]digestPair),
 	}
 	m.stall = &stallRecovery{tables: m.tables, links: m.links, doubts: doubts}
 	m.partition = &partitionHealer{
-		cfg: cfg.Partition, tables: m.tables, router: m.router, known: m.known, neighbors: m.neighbors,
+		cfg: m.cfg.Partition, tables: m.tables, router: router, known: m.known, neighbors: m.neighbors,
 		candidates: m.candidates, doubts: doubts, merge: merge, scheduleExchanges: m.exchanger.scheduleBoth,
 	}
-	if err := m.setOwn(d.Own); err != nil {
-		return nil, fmt.Errorf("own record: %w", err)
+	m.inserter = &inserter{
+		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
+		unreachable: m.unreachable, candidates: m.candidates, insertions: make(map[idspace.ID]*insertion),
 	}
-	return m, nil
+	m.departure = &departure{tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors}
+	m.position = &positionCheck{tables: m.tables, links: m.links}
+	m.joiner = &joiner{
+		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
+		routers: m.routers, incoming: m.incoming, candidates: m.candidates, position: m.position,
+		exchanges: m.exchanger, selfProbes: m.partition,
+	}
 }
 
 func (m *Member) setOwn(own *wire.SignedRecord) error {
@@ -222,12 +239,7 @@ func (m *Member) OnSelf(e env.Env, s *env.SelfChanged) {
 		e.Emit(&env.Dropped{Why: "own record: " + err.Error()})
 		return
 	}
-	switch {
-	case m.tables.Phase != surrogate.Joining || m.join.stage == draining || m.Known(m.tables.Self).Generation == before:
-	case m.join.suspended():
-		m.abandon(e)
-	default:
-		m.join.former, m.join.inserted, m.join.request = nil, false, 0
-		m.askSeed(e)
+	if m.Known(m.tables.Self).Generation != before {
+		m.joiner.restart(e)
 	}
 }

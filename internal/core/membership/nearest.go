@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"math"
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -45,18 +44,17 @@ func (m *Member) Learn(e env.Env, named []*wire.SignedRecord) (ids []idspace.ID)
 			e.Emit(&env.Dropped{Why: "node record: " + err.Error()})
 		} else if p := m.known.find(id); p != nil && !p.client && !p.gone {
 			ids = append(ids, id)
-			m.foundRingNeighbors = m.foundRingNeighbors || m.neighbors.want(id) == wire.Use_USE_LEAF
+			if m.neighbors.want(id) == wire.Use_USE_LEAF {
+				m.position.noteRingNeighbor()
+			}
 			m.candidates.consider(e, id)
 		}
 	}
-	if m.tables.Phase == surrogate.Joining && len(ids) > 0 && !m.tables.Client && len(m.join.seeds) < enoughSeeds {
-		m.addSeeds(&env.Seeds{IDs: ids[:1], More: m.join.more})
+	if len(ids) > 0 {
+		m.joiner.suggestSeed(ids[0])
 	}
 	return ids
 }
-
-// enoughSeeds is the number of seeds at which a joiner stops adding seeds from lookup results.
-const enoughSeeds = 16
 
 // Spacing estimates the mean distance between adjacent nodes on the ring, in units of 2^-64 of the
 // ring. A member derives the estimate from its leaf set. A client has no leaf set, so it derives
@@ -87,31 +85,6 @@ func (m *Member) countMembers() (n int) {
 // isMember reports whether p is currently a member, as far as this node knows.
 func (m *Member) isMember(p *knownNode) bool {
 	return !p.client && !p.gone && (p.id != m.tables.Self || m.tables.Phase == surrogate.Active)
-}
-
-// positionCheckDelays are the delays before the second and third call to checkPosition after a
-// join. Each of these calls happens only if the previous check found unknown ring neighbors.
-var positionCheckDelays = [...]time.Duration{15 * time.Second, time.Minute}
-
-// checkPosition verifies that this node knows its true ring neighbors. It looks them up with an
-// iterative lookup that starts at the nodes in by. This guards against a malicious seed, which may
-// have introduced this node only to other malicious nodes.
-func (m *Member) checkPosition(e env.Env, by []idspace.ID) {
-	if len(by) == 0 {
-		return // this node founded the overlay, so there is nothing to verify
-	}
-	m.positionCheckDeferred = e.Congested() && m.neighbors.age(e.Now()) < EagerFor
-	if m.positionCheckDeferred {
-		m.positionCheckVia = by
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, time.Second)
-		return
-	}
-	m.foundRingNeighbors = false
-	e.Post(&env.Settle{By: by})
-	if m.positionChecks < len(positionCheckDelays) {
-		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerPositionCheck}, env.Jitter(e, positionCheckDelays[m.positionChecks]))
-		m.positionChecks, m.positionCheckVia = m.positionChecks+1, by
-	}
 }
 
 // maxRootDistance is the largest plausible distance between a key and its root, as a multiple of

@@ -19,48 +19,48 @@ const (
 	suspensionTimeout = 2 * time.Second
 )
 
-// joinAdvances reports whether an insertion that has timed out is merely slow: its surrogate is not
+// advances reports whether an insertion that has timed out is merely slow: its surrogate is not
 // known to have failed, and this node is still opening links.
-func (m *Member) joinAdvances(e env.Env) bool {
-	if m.join.stage == seeking { // Only an insertion makes other nodes than the seeds connect.
-		return m.join.turn == 1 && m.join.extensions < 2 && len(m.incoming.opened) > 1
+func (j *joiner) advances(e env.Env) bool {
+	if j.attempt.stage == seeking { // Only an insertion makes other nodes than the seeds connect.
+		return j.attempt.turn == 1 && j.attempt.extensions < 2 && len(j.incoming.opened) > 1
 	}
-	if m.join.stage != inserting || m.join.extensions == maxExtensions || e.Conn(m.join.surrogate).State != env.Open {
+	if j.attempt.stage != inserting || j.attempt.extensions == maxExtensions || e.Conn(j.attempt.surrogate).State != env.Open {
 		return false
 	}
-	return m.links.Linked(m.join.surrogate) && m.neighbors.unchangedFor(rowList, e.Now()) < 2*extensionTime
+	return j.links.Linked(j.attempt.surrogate) && j.neighbors.unchangedFor(rowList, e.Now()) < 2*extensionTime
 }
 
-func (m *Member) extendJoin(e env.Env) {
-	m.join.extensions++
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, extensionTime)
-	if !m.join.inserted {
-		e.Post(&env.Unheard{Peer: m.join.surrogate})
+func (j *joiner) extend(e env.Env) {
+	j.attempt.extensions++
+	e.SetTimer(joinTimer, extensionTime)
+	if !j.attempt.inserted {
+		e.Post(&env.Unheard{Peer: j.attempt.surrogate})
 	}
-	m.joinProgress(e)
+	j.drainIfReady(e)
 }
 
-// suspendJoin handles the cancellation of the join. If that is slow but advances, its links stay
+// suspend handles the cancellation of the join. If that is slow but advances, its links stay
 // briefly, because the caller may retry. The node does not become a member meanwhile.
-func (m *Member) suspendJoin(e env.Env) {
-	if slow := m.join.turn > 1 || m.join.extensions > 0; !slow || m.join.stage == draining || m.tables.Leaves.Len() == 0 {
-		m.abandon(e)
+func (j *joiner) suspend(e env.Env) {
+	if slow := j.attempt.turn > 1 || j.attempt.extensions > 0; !slow || j.attempt.stage == draining || j.tables.Leaves.Len() == 0 {
+		j.abandon(e)
 		return
 	}
-	m.join.suspendedUntil = e.Now().Add(suspensionTimeout)
-	e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerJoin}, suspensionTimeout)
+	j.attempt.suspendedUntil = e.Now().Add(suspensionTimeout)
+	e.SetTimer(joinTimer, suspensionTimeout)
 }
 
-// resumeJoin continues a suspended join for j. If j is for another overlay or role, it starts over.
-func (m *Member) resumeJoin(e env.Env, j *env.JoinRequest) {
-	if j.Client || !slices.ContainsFunc(j.Seeds, func(id idspace.ID) bool { return slices.Contains(m.join.seeds, id) }) {
-		m.abandon(e)
-		e.Post(j)
+// resume continues a suspended join for r. If r is for another overlay or role, it starts over.
+func (j *joiner) resume(e env.Env, r *env.JoinRequest) {
+	if r.Client || !slices.ContainsFunc(r.Seeds, func(id idspace.ID) bool { return slices.Contains(j.attempt.seeds, id) }) {
+		j.abandon(e)
+		e.Post(r)
 		return
 	}
-	m.join.call, m.join.suspendedUntil, m.join.extensions = j.Call, 0, 0
-	m.addSeeds(&env.Seeds{IDs: j.Seeds})
-	m.join.more = j.More
-	m.partition.setSeeds(m.join.seeds)
-	m.extendJoin(e)
+	j.attempt.call, j.attempt.suspendedUntil, j.attempt.extensions = r.Call, 0, 0
+	j.addSeeds(&env.Seeds{IDs: r.Seeds})
+	j.attempt.more = r.More
+	j.selfProbes.setSeeds(j.attempt.seeds)
+	j.extend(e)
 }

@@ -33,11 +33,11 @@ func (p *recordBudget) add(r *wire.SignedRecord) bool {
 
 // rowFor returns the row of this node's neighbor map that is useful to the joining node joiner. The
 // row's level is the length of the prefix that the two nodes' IDs share.
-func (m *Member) rowFor(joiner idspace.ID) *wire.Loan {
-	l := &wire.Loan{Lender: m.known.find(m.tables.Self).record}
-	for _, n := range m.tables.Map.Row(m.tables.Space.CommonPrefix(m.tables.Self, joiner)) {
+func (in *inserter) rowFor(joiner idspace.ID) *wire.Loan {
+	l := &wire.Loan{Lender: in.known.find(in.tables.Self).record}
+	for _, n := range in.tables.Map.Row(in.tables.Space.CommonPrefix(in.tables.Self, joiner)) {
 		if n.ID != joiner && len(l.Refs) < wire.MaxRefs*10 {
-			l.Refs = wire.AppendRef(l.Refs, m.known.ref(n.ID))
+			l.Refs = wire.AppendRef(l.Refs, in.known.ref(n.ID))
 		}
 	}
 	return l
@@ -50,10 +50,10 @@ const leavesInReply = 4
 
 // recordsForReply returns the records for a join reply: this node's own and those of its closest
 // ring neighbors.
-func (m *Member) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
-	records := []*wire.SignedRecord{m.known.find(m.tables.Self).record}
-	for _, id := range m.leavesForReply(joiner) {
-		if p := m.known.find(id); p != nil && id != joiner {
+func (in *inserter) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
+	records := []*wire.SignedRecord{in.known.find(in.tables.Self).record}
+	for _, id := range in.leavesForReply(joiner) {
+		if p := in.known.find(id); p != nil && id != joiner {
 			records = append(records, p.record)
 		}
 	}
@@ -64,36 +64,36 @@ func (m *Member) recordsForReply(joiner idspace.ID) []*wire.SignedRecord {
 // other nodes are joining too, it omits the neighbors that will dial joiner themselves, to avoid
 // duplicate connections. Their records are sent later, once joiner knows not to dial them (see
 // incomingLinks).
-func (m *Member) leavesForReply(joiner idspace.ID) []idspace.ID {
-	nearest := m.tables.Leaves.Nearest(leavesInReply)
-	if len(m.otherJoiners(joiner)) == 0 {
+func (in *inserter) leavesForReply(joiner idspace.ID) []idspace.ID {
+	nearest := in.tables.Leaves.Nearest(leavesInReply)
+	if len(in.otherJoiners(joiner)) == 0 {
 		return nearest
 	}
-	return slices.DeleteFunc(nearest, func(id idspace.ID) bool { return m.multicastReaches(id, joiner) })
+	return slices.DeleteFunc(nearest, func(id idspace.ID) bool { return in.multicastReaches(id, joiner) })
 }
 
 // recordsAfterReply returns the node records that the surrogate sends to joiner after the join
 // reply. The most important come first: the rest of the leaf set, then the primary of each slot
 // (deepest level first), then the backups.
-func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRecord) {
-	ids := m.tables.Leaves.All()
+func (in *inserter) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRecord) {
+	ids := in.tables.Leaves.All()
 	var spares []idspace.ID
-	for level := m.tables.Map.Levels() - 1; level >= 0; level-- {
-		for _, n := range m.tables.Map.Row(level) {
-			if _, primary := m.tables.Map.Primary(n.ID); primary {
+	for level := in.tables.Map.Levels() - 1; level >= 0; level-- {
+		for _, n := range in.tables.Map.Row(level) {
+			if _, primary := in.tables.Map.Primary(n.ID); primary {
 				ids = append(ids, n.ID)
-			} else if !m.links.ShortLived() { // under high churn the joiner keeps no backups
+			} else if !in.links.ShortLived() { // under high churn the joiner keeps no backups
 				spares = append(spares, n.ID)
 			}
 		}
 	}
 	var all recordBudget
 	seen := map[idspace.ID]bool{joiner: true}
-	for _, id := range m.leavesForReply(joiner) {
+	for _, id := range in.leavesForReply(joiner) {
 		seen[id] = true
 	}
 	for _, id := range append(ids, spares...) {
-		p := m.known.find(id)
+		p := in.known.find(id)
 		if p == nil || seen[id] || !all.add(p.record) {
 			continue
 		}
@@ -106,12 +106,12 @@ func (m *Member) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRec
 // holes returns one 16-bit mask of this node's empty slots for each level from 0 to level. A
 // joining node that copies this node's tables has the same empty slots. The masks go into the
 // multicast that announces the node, so that recipients can report nodes for those slots.
-func (m *Member) holes(level int) (masks []byte) {
-	s := m.tables.Space
+func (in *inserter) holes(level int) (masks []byte) {
+	s := in.tables.Space
 	for l := range level + 1 {
 		var mask uint16
 		for d := range idspace.Digit(s.Radix()) {
-			if d != s.Digit(m.tables.Self, l) && len(m.tables.Map.Slot(l, d)) == 0 {
+			if d != s.Digit(in.tables.Self, l) && len(in.tables.Map.Slot(l, d)) == 0 {
 				mask |= 1 << d
 			}
 		}
@@ -127,26 +127,26 @@ func (m *Member) holes(level int) (masks []byte) {
 //
 // holes holds one bit mask of empty slots per level. At levels beyond the last mask, every slot
 // counts as empty, because the surrogate knows no nodes there.
-func (m *Member) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
-	s := m.tables.Space
+func (in *inserter) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
+	s := in.tables.Space
 	var refs []byte
 	fits := func(id idspace.ID) bool {
 		l := s.CommonPrefix(id, joiner)
 		return id != joiner && l < s.Digits() && len(holes) > 0 &&
 			(2*l+2 > len(holes) || binary.BigEndian.Uint16(holes[2*l:])&(1<<s.Digit(id, l)) != 0)
 	}
-	for _, id := range m.tables.Map.Pins() {
-		if id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(m.tables.Self, joiner) || fits(id) {
-			refs = wire.AppendRef(refs, m.known.ref(id))
+	for _, id := range in.tables.Map.Pins() {
+		if id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner) || fits(id) {
+			refs = wire.AppendRef(refs, in.known.ref(id))
 		}
 	}
-	for _, n := range m.tables.Map.All() {
-		if fits(n.ID) && !m.tables.Map.Pinned(n.ID) && len(refs) < maxFillers*10 {
-			refs = wire.AppendRef(refs, m.known.ref(n.ID))
+	for _, n := range in.tables.Map.All() {
+		if fits(n.ID) && !in.tables.Map.Pinned(n.ID) && len(refs) < maxFillers*10 {
+			refs = wire.AppendRef(refs, in.known.ref(n.ID))
 		}
 	}
 	if len(refs) > 0 {
-		e.SendDial(joiner, &wire.Row{Refs: refs}, m.joinerPriority(joiner))
+		e.SendDial(joiner, &wire.Row{Refs: refs}, in.joinerPriority(joiner))
 	}
 }
 
@@ -156,9 +156,9 @@ const maxFillers = 64
 // otherJoiners returns the nodes that are joining at the same time as joiner, as far as this node
 // takes part in their insertion. It includes only nodes that will receive the multicast that
 // announces joiner.
-func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
-	for id, i := range m.inserting { // the result is sorted below
-		if id != joiner && m.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
+func (in *inserter) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
+	for id, i := range in.insertions { // the result is sorted below
+		if id != joiner && in.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
 			ids = append(ids, id)
 		}
 	}
@@ -168,16 +168,16 @@ func (m *Member) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 
 // multicastReaches reports whether node id would receive the multicast if this node announced the
 // joining node joiner.
-func (m *Member) multicastReaches(id, joiner idspace.ID) bool {
-	s := m.tables.Space
-	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(m.tables.Self, joiner)
+func (in *inserter) multicastReaches(id, joiner idspace.ID) bool {
+	s := in.tables.Space
+	return s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner)
 }
 
 // reportOtherJoiners sends joiner the references of the nodes that are joining concurrently.
-func (m *Member) reportOtherJoiners(e env.Env, joiner idspace.ID) {
+func (in *inserter) reportOtherJoiners(e env.Env, joiner idspace.ID) {
 	var refs []byte
-	for _, id := range m.otherJoiners(joiner) {
-		refs = wire.AppendRef(refs, m.known.ref(id))
+	for _, id := range in.otherJoiners(joiner) {
+		refs = wire.AppendRef(refs, in.known.ref(id))
 	}
 	if len(refs) > 0 {
 		e.SendDial(joiner, &wire.Row{Refs: refs}, env.Required)
