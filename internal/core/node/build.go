@@ -71,10 +71,9 @@ type multicastClients struct{ *Node }
 
 func (n multicastClients) Has(id idspace.ID) bool { return n.links.IsClient(id) }
 
-// All omits clients of older releases, which would send their copy back into the overlay.
 func (n multicastClients) All() (ids []idspace.ID) {
 	for _, l := range n.links.All() {
-		if l.Client && n.membership.Features(l.ID)&wire.ClientMulticasts != 0 {
+		if l.Client && n.acceptsMulticasts(l.ID) {
 			ids = append(ids, l.ID)
 		}
 	}

@@ -162,12 +162,6 @@ func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 	}
 }
 
-// StepCatalogs runs f as one step, to apply a part of a catalog update.
-func (n *Node) StepCatalogs(w env.World, f func(env.Env, *placement.Placer)) {
-	defer n.endStep(n.beginStep(w))
-	f(&n.env, n.placement)
-}
-
 // beginStep starts a step. If the process has stalled since the last step, the state machines are
 // notified first, so that they do not act on stale state.
 func (n *Node) beginStep(w env.World) env.Env {
