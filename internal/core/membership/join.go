@@ -438,7 +438,7 @@ func (j *joiner) restart(e env.Env) {
 }
 
 // onCancel handles the cancellation of an application's call. If the call is the join in progress,
-// the join is aborted. If the call is a join that has already succeeded, OnCancel records that the
+// the join is aborted. If the call is a join that has already succeeded, onCancel records that the
 // caller missed the result.
 func (j *joiner) onCancel(e env.Env, call env.Call) {
 	switch {

@@ -120,6 +120,18 @@ func (e *partEnv) newExplorer() *explorer {
 	}
 }
 
+func TestDirectoryEvictsOldestUnretained(t *testing.T) {
+	e := newPartEnv(t, surrogate.Active)
+	e.known.size = 3
+	e.known.retain(e.Self)
+	amy, bob, cid := e.learn("amy"), e.learn("bob"), e.learn("cid")
+	for _, id := range []idspace.ID{e.Self, amy, bob, cid} {
+		if evicted := e.known.record(id) == nil; evicted != (id == amy) {
+			t.Errorf("%s: evicted = %v", e.Of(id), evicted)
+		}
+	}
+}
+
 func TestUnreachableSetExpires(t *testing.T) {
 	e := newPartEnv(t, surrogate.Active)
 	u, amy, bob := e.newUnreachableSet(), e.learn("amy"), e.ID("bob")
