@@ -150,6 +150,9 @@ func (s *model) fits(d put, freed *modelPointer) bool {
 	if freed != nil && freed.from(d.from) {
 		return true
 	}
+	if d.withdrawn && s.count(func(p *modelPointer) bool { return p.server == d.server && !p.withdrawn() }) >= s.limits.PerServer {
+		return true // A server at its limit can withdraw, whatever the share of the neighbor.
+	}
 	needed = d.size()
 	if !s.comesFrom(d.server, d.from) {
 		needed += sizeOfServer(d.server)
