@@ -125,7 +125,7 @@ func (c *Claims) take(g tapestry.GUID, q claimRequest) peer.AddrInfo {
 func (d *download) claim(ctx context.Context) (mine bool) {
 	began := time.Now()
 	asking, done := d.withinBudget(ctx)
-	holder, err := d.sendClaim(asking, claimRequest{Failed: d.exclusions()})
+	holder, err := d.sendClaim(asking, claimRequest{Failed: d.excluded.list()})
 	taken := err == nil && holder.ID != d.cfg.Host.ID()
 	done(taken && d.usable(holder.ID))
 	if taken {
@@ -135,14 +135,13 @@ func (d *download) claim(ctx context.Context) (mine bool) {
 			d.rtt = time.Since(began)
 		}
 		if !d.usable(holder.ID) { // the next claim replaces it
-			d.exclude(holder.ID)
+			d.excluded.add(holder.ID)
 		}
 		return false
 	}
-	if d.claimed { // It is being renewed.
+	if d.endClaim != nil { // It is being renewed.
 		return true
 	}
-	d.claimed = true
 	ctx, d.endClaim = context.WithCancel(ctx)
 	d.group.Go(func() {
 		for job.Sleep(ctx, claimRenewal) {
@@ -175,7 +174,7 @@ func (d *download) askRoot(ctx context.Context, q claimRequest) (reply []byte, e
 // releaseClaim gives up the claim, if this machine holds it. If it has stored the blob, it lets the
 // claim expire instead, for the machines that have just looked for the blob without success.
 func (d *download) releaseClaim(stored bool) {
-	if !d.claimed {
+	if d.endClaim == nil {
 		return
 	}
 	if d.endClaim(); !stored {

@@ -29,7 +29,8 @@ const (
 	maxHelpers = 2
 )
 
-// A download is one attempt to get a blob from peers and its origin.
+// A download is one attempt to get a blob from peers and its origin. states.go has the order of its
+// steps.
 type download struct {
 	*Cache
 	blob       Blob
@@ -39,30 +40,32 @@ type download struct {
 	originOnly bool // peers are used only if the origin fails or crawls
 	distrust   bool // peers have sent corrupt data, and do not replace an origin that crawls
 
+	furthest  int64   // the most bytes that the file has had
+	originErr error   // why the origin has failed in mid-transfer
+	intake    *intake // from the current source
+	err       error   // the result, once the state is ended
+
+	// The search for a peer.
+	round     *round // the latest one
 	known     []peer.AddrInfo
 	rtt       time.Duration // to the furthest of them
+	excluded  exclusions
+	allowedAt sync.Map      // peer.ID to time.Time
 	holder    peer.AddrInfo // of the claim, if that is another machine
-	winner    peer.AddrInfo // of the latest race, until it is asked
-	intake    *intake       // from the current source
+	endClaim  func()        // stops the renewals; nil unless this machine holds the claim
+	queued    bool          // this machine has joined the queue for the blob
 	headRace  headRace
-	surveys   int       // number of peers that have been considered as rivals
-	size      int64     // as the latest peer has reported it
-	suspects  []peer.ID // are responsible for the size and the bytes from peers
-	furthest  int64     // the most bytes that the file has had
-	originErr error     // why the origin has failed in mid-transfer
-	claimed   bool      // this machine holds the claim
-	endClaim  func()
-	queued    bool     // this machine has joined the queue for the blob
-	senders   sync.Map // set of the peer.IDs that have sent bytes in the current transfer
-	allowedAt sync.Map // peer.ID to time.Time
 
-	witnesses []peer.AddrInfo   // of transfers that were given up as slow; they check later ones
-	readmitAt int64             // the least value of furthest at which slow peers get another chance
+	// Transfers from peers.
+	size      int64           // as the latest peer has reported it
+	senders   sync.Map        // set of the peer.IDs that have sent bytes in the current transfer
+	suspects  []peer.ID       // are responsible for the size and the bytes from peers
+	witnesses []peer.AddrInfo // of transfers that were given up as slow; they check later ones
+
+	// Races against the current source.
+	winner    peer.AddrInfo     // of the latest race, until it is asked
+	surveys   int               // number of peers that have been considered as rivals
 	sampledAt map[peer.ID]int64 // the origin's bytes per crawlTime when a peer was last compared
-
-	mu       sync.Mutex
-	excluded []tapestry.ID
-	slow     []tapestry.ID // those that are excluded only for their rate
 }
 
 // fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
@@ -117,50 +120,6 @@ func (d *download) run(ctx context.Context) (err error) {
 	return err
 }
 
-// receive uses one source after the other until the file is complete.
-func (d *download) receive(ctx context.Context) error {
-	if err := d.file.Rehash(); err != nil {
-		return err
-	}
-	for {
-		d.moveTo(position{})
-		var s *peerStream
-		var r *round
-		if !d.originOnly || !d.hasOrigin() {
-			s, r = d.findPeer(ctx)
-		}
-		if s == nil && !d.hasOrigin() && d.readmitSlow() {
-			continue
-		}
-		if s == nil && d.originErr != nil {
-			return d.originErr
-		}
-		if s == nil {
-			err := d.raceOrigin(ctx)
-			if errors.Is(err, errOriginSlow) {
-				d.originOnly = false
-				continue
-			}
-			if !errors.Is(err, ErrUnavailable) || ctx.Err() != nil {
-				return err
-			}
-			// A peer may have the blob by now, and a slow one is better than none.
-			d.originErr = err
-			d.excluded = nil
-			continue
-		}
-		err := d.fromPeers(ctx, s, r)
-		if !errors.Is(err, transfer.ErrNoPeers) || ctx.Err() != nil {
-			return err
-		}
-		logger.Infow("a peer has failed; trying another source", "sha256", d.digest, "peer", s.peer.ID, "error", err)
-		if d.file.Have() <= d.furthest {
-			d.exclude(s.peer.ID)
-		}
-		d.furthest = max(d.furthest, d.file.Have())
-	}
-}
-
 // fromPeers downloads from the peer on first, and from others that it chooses.
 func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) error {
 	ctx, cancel := context.WithCancel(ctx)
@@ -196,7 +155,7 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	}
 	err = f.Run(ctx)
 	d.file.Discard()
-	if d.isSlow(first.peer.ID) {
+	if d.excluded.isSlow(first.peer.ID) {
 		if first.whole { // Otherwise its states would arrive as slowly as its bytes.
 			d.witnesses = append(d.witnesses, first.peer)
 		}
@@ -304,7 +263,7 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 			return d.conn(ctx, s, path), nil
 		},
 		Replaceable: func(ctx context.Context) bool {
-			return d.anyWhole(ctx, d.locate(ctx, d.digest, append(d.exclusions(), tapestry.NodeIDFromPeer(p.ID))...))
+			return d.anyWhole(ctx, d.locate(ctx, d.digest, append(d.excluded.list(), tapestry.NodeIDFromPeer(p.ID))...))
 		},
 		Received: func(n int) {
 			counter.Add(float64(n))
@@ -318,7 +277,7 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 				d.group.Go(func() { d.reportCorruption(p, d.digest) })
 			}
 			if errors.Is(err, transfer.ErrSlow) {
-				d.excludeSlow(p.ID)
+				d.excluded.addSlow(p.ID)
 				d.sources.Failed(string(p.ID))
 			}
 		},

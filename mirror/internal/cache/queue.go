@@ -119,7 +119,7 @@ func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (
 	for asked := map[peer.ID]bool{}; !asked[p.ID] && len(asked) < maxKnown && d.usable(p.ID); {
 		asked[p.ID] = true
 		if d.remainsStuck(ctx, p) {
-			d.exclude(p.ID)
+			d.excluded.add(p.ID)
 			break
 		}
 		s, err := d.connectTo(ctx, p, bulkPath, joinWait)
@@ -129,7 +129,7 @@ func (d *download) joinChainAt(ctx context.Context, r *round, p peer.AddrInfo) (
 		case err == nil, ctx.Err() != nil:
 			return s, false
 		case !d.mayRetry(err) || d.isStuck(p.ID, refused):
-			d.exclude(p.ID)
+			d.excluded.add(p.ID)
 			return nil, false
 		case len(refused.instead) == 0:
 			return nil, true

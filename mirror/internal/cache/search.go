@@ -7,8 +7,6 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 const (
@@ -27,7 +25,11 @@ const (
 
 // A round is one attempt to find a peer.
 type round struct {
-	began     time.Time // of the whole search
+	began    time.Time   // of the whole search
+	next     time.Time   // the earliest start of an equal round
+	excluded int         // number of excluded peers at the start
+	stream   *peerStream // to the peer that has accepted, if any
+
 	asked     map[peer.ID]bool
 	empty     map[peer.ID]bool // the peers that had no data, and have not been asked to wait for it
 	referrals []peer.AddrInfo  // the peers to ask next
@@ -43,42 +45,6 @@ type fork struct {
 	peer     peer.AddrInfo
 	follower peer.ID
 	whole    bool
-}
-
-func newRound(began time.Time) *round {
-	return &round{began: began, asked: map[peer.ID]bool{}, empty: map[peer.ID]bool{}}
-}
-
-// findPeer returns a stream to the nearest peer that has the blob or is receiving it, or nil if
-// this machine should use the origin.
-func (d *download) findPeer(ctx context.Context) (*peerStream, *round) {
-	for began := time.Now(); ; {
-		r := newRound(began)
-		next, excluded := time.Now().Add(minInterval), len(d.exclusions())
-		s := d.tryKnown(ctx, r)
-		if s == nil && !r.metChain && !r.busy {
-			if !d.hasOrigin() && !r.pending || d.hasOrigin() && (d.private(d.digest) || d.claim(ctx)) {
-				return nil, nil
-			}
-			if d.hasOrigin() {
-				delete(r.asked, d.holder.ID)
-				r.referrals = []peer.AddrInfo{d.holder}
-				s = d.tryChain(ctx, r)
-			}
-		}
-		if s == nil && r.metChain {
-			s = d.queue(ctx, r)
-		}
-		switch {
-		case s != nil:
-			return s, r
-		case r.metChain: // A failed queue is followed by another round, however long it has taken.
-		case time.Since(began) > searchTimeout, ctx.Err() != nil:
-			return nil, nil
-		case len(d.exclusions()) == excluded:
-			job.Sleep(ctx, time.Until(next))
-		}
-	}
 }
 
 // tryKnown looks peers up, and tries each known one. Local peers do not wait for distant ones.
@@ -106,12 +72,12 @@ func (d *download) tryKnown(ctx context.Context, r *round) *peerStream {
 // lookUp adds the peers that announce the blob to the known ones. See locateWithin.
 func (d *download) lookUp(ctx context.Context, rtts int) (more bool) {
 	ctx, done := d.withinBudget(ctx)
-	peers, more := d.locateWithin(ctx, d.digest, rtts, d.exclusions()...)
+	peers, more := d.locateWithin(ctx, d.digest, rtts, d.excluded.list()...)
 	found := false
 	for _, p := range peers {
 		d.remember(p)
 		if !d.usable(p.ID) {
-			d.exclude(p.ID) // to make room for others in the next lookup
+			d.excluded.add(p.ID) // to make room for others in the next lookup
 			continue
 		}
 		at, _ := d.locations.Get(p.ID)
@@ -167,7 +133,7 @@ func (d *download) noteRefusal(r *round, p peer.AddrInfo, mode joinMode, err err
 	refused := new(refusal)
 	errors.As(err, &refused)
 	if !d.mayRetry(err) || d.isStuck(p.ID, refused) {
-		d.exclude(p.ID)
+		d.excluded.add(p.ID)
 	} else if d.originErr == nil || refused.status == 0 || len(refused.instead) > 0 {
 		r.pending = true // An origin that has failed here will not supply a peer without data either.
 	}
@@ -199,51 +165,8 @@ func (d *download) remember(p peer.AddrInfo) { d.known = appendPeer(d.known, p) 
 
 // usable reports whether p may be asked. A slow or silent peer is better than no source at all.
 func (d *download) usable(p peer.ID) bool {
-	if p == d.cfg.Host.ID() || slices.Contains(d.exclusions(), tapestry.NodeIDFromPeer(p)) {
+	if p == d.cfg.Host.ID() || d.excluded.has(p) {
 		return false
 	}
 	return d.sources.Healthy(string(p)) || !d.hasOrigin() && !d.sources.Banned(string(p))
-}
-
-// exclude records that a peer is of no use for this blob.
-func (d *download) exclude(p peer.ID) {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if id := tapestry.NodeIDFromPeer(p); !slices.Contains(d.excluded, id) {
-		d.excluded = append(d.excluded, id)
-	}
-}
-
-// excludeSlow excludes a peer for as long as there is another source.
-func (d *download) excludeSlow(p peer.ID) {
-	d.exclude(p)
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	d.slow = append(d.slow, tapestry.NodeIDFromPeer(p))
-}
-
-func (d *download) isSlow(p peer.ID) bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Contains(d.slow, tapestry.NodeIDFromPeer(p))
-}
-
-// readmitSlow ends the exclusion of slow peers, and reports whether there were any. It does so
-// again only after the download has advanced.
-func (d *download) readmitSlow() bool {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	if len(d.slow) == 0 || d.furthest < d.readmitAt {
-		return false
-	}
-	d.excluded = slices.DeleteFunc(d.excluded, func(id tapestry.ID) bool { return slices.Contains(d.slow, id) })
-	d.slow = nil
-	d.readmitAt = d.furthest + 1
-	return true
-}
-
-func (d *download) exclusions() []tapestry.ID {
-	d.mu.Lock()
-	defer d.mu.Unlock()
-	return slices.Clone(d.excluded)
 }

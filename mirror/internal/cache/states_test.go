@@ -1,47 +1,58 @@
 package cache
 
 import (
-	"crypto/sha256"
 	"errors"
-	"os"
-	"path/filepath"
 	"testing"
-
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"testing/synctest"
+	"time"
 )
 
-func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
-	data, dir := make([]byte, blobs.PartSize+1), t.TempDir()
-	d := blobs.Digest(sha256.Sum256(data))
-	store, err := blobs.Open(t.TempDir(), 1<<30, nil)
-	if err != nil {
-		t.Fatal(err)
-	}
-	c := &Cache{store: store, shared: shared{dirs: []string{dir}}, group: job.NewGroup()}
-	c.ctx = c.group.Context()
-	c.verifier.latest = newCache[blobs.Digest, *verification](1)
-	c.verifier.slots = make(chan struct{}, maxHashing)
-	defer c.Close()
-	var versions [2]*blobs.Reader
-	for i := range versions {
-		temp, path := filepath.Join(dir, "temp"), filepath.Join(dir, d.String())
-		if err := errors.Join(os.WriteFile(temp, data, 0o600), os.Rename(temp, path)); err != nil {
-			t.Fatal(err)
+func TestStatesWithoutPeer(t *testing.T) {
+	working := struct{ Origin }{}
+	for _, c := range []struct {
+		name      string
+		origin    Origin
+		originErr error
+		slowPeer  bool
+		want      state
+	}{
+		{"the origin beats a slow peer", working, nil, true, usingOrigin},
+		{"a slow peer beats a failed origin", working, ErrUnavailable, true, starting},
+		{"a slow peer is the only source", nil, nil, true, starting},
+		{"no source is left", working, ErrUnavailable, false, ended},
+	} {
+		d := &download{blob: Blob{Origin: c.origin}, originErr: c.originErr}
+		if c.slowPeer {
+			d.excluded.addSlow("slow")
 		}
-		if _, _, err := c.shared.scan(); err != nil {
-			t.Fatal(err)
-		}
-		if versions[i], err = c.find(t.Context(), d); err != nil {
-			t.Fatal(err)
-		}
-		defer versions[i].Close()
-	}
-	v := c.verifyIf(d, versions[1], (*verification).due)
-	<-v.done
-	for i, file := range versions {
-		if states, _, err := c.statesOf(t.Context(), d, file); err != nil || states != v.states {
-			t.Errorf("version %d: file was hashed again (error %v)", i, err)
+		row := downloadStates[fallingBack]
+		if got := row.next[row.step(d, t.Context())]; got != c.want || errors.Is(d.err, ErrUnavailable) != (got == ended) {
+			t.Errorf("%s: state %d with error %v, want state %d", c.name, got, d.err, c.want)
 		}
 	}
+}
+
+func TestStatesBetweenRounds(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		for _, c := range []struct {
+			searched time.Duration
+			excludes bool
+			want     state
+			delay    time.Duration
+		}{
+			{searchTimeout, false, searching, minInterval},
+			{searchTimeout, true, searching, 0},
+			{searchTimeout + 1, false, fallingBack, 0},
+		} {
+			now := time.Now()
+			d := &download{round: &round{began: now.Add(-c.searched), next: now.Add(minInterval)}}
+			if c.excludes {
+				d.excluded.add("failed")
+			}
+			row := downloadStates[waiting]
+			if got := row.next[row.step(d, t.Context())]; got != c.want || time.Since(now) != c.delay {
+				t.Errorf("%+v: state %d after %v", c, got, time.Since(now))
+			}
+		}
+	})
 }
