@@ -257,7 +257,7 @@ func TestNoticeIsDatedByItsAge(t *testing.T) {
 }
 
 // An anonymous attempt that has waited until the repository is private admits nobody.
-func TestLateTrialAdmitsNoStranger(t *testing.T) {
+func TestLateClassificationAdmitsNoStranger(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("team/app", layer(1, 1000))

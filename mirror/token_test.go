@@ -132,7 +132,7 @@ func TestTokenRequestsDoNotGrowWithLayers(t *testing.T) {
 				})
 			}
 			mustPull(t, "first", containerdAlice, m, repo, "latest", pushed)
-			check("the first pull and its anonymous trial", 2)
+			check("the first pull and its anonymous classification", 2)
 			mustPull(t, "second", containerdAlice, m, repo, "latest", pushed)
 			check("the second pull", 3)
 			time.Sleep(5 * time.Minute)

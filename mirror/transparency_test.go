@@ -91,7 +91,7 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 		}
 		extra := extraRequests(origin.quirks)
 		if p.password != "" && round != 1 {
-			extra += trialRequests(origin.quirks, repo, len(pushed.blobs))
+			extra += classificationRequests(origin.quirks, repo, len(pushed.blobs))
 		}
 		if len(requests) > len(direct)+extra {
 			t.Errorf("round %d: more than %d extra requests:\n%s\ndirect:\n%s", round, extra, strings.Join(requests, "\n"), strings.Join(direct, "\n"))
@@ -114,9 +114,9 @@ func extraRequests(q quirks) (n int) {
 	return n
 }
 
-// trialRequests returns how many anonymous requests a mirror may add to the first pull of a client
-// with credentials, to learn what is public.
-func trialRequests(q quirks, repo string, blobs int) int {
+// classificationRequests returns how many anonymous requests a mirror may add to the first pull of
+// a client with credentials, to learn what is public.
+func classificationRequests(q quirks, repo string, blobs int) int {
 	n := 2 // a challenge, and the manifest
 	if q.Tokens {
 		n++

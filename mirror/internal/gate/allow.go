@@ -72,7 +72,7 @@ func (r *request) describe(ctx context.Context, copy cache.Copy) (c candidate, o
 // allowWithConsent checks that the consent is for this blob, and that the origin has the blob. It
 // returns the consent that has decided, which is nil if the origin turned out to be unavailable.
 func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c candidate) (*Consent, bool) {
-	if !consent.ticket {
+	if !consent.inherited {
 		return consent, r.matches(consent, c) && r.originHas(ctx, consent, c)
 	}
 	pending := c.Pending != nil && c.Pending.Scope == r.Scope
@@ -84,7 +84,7 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 	case allowed || err != nil:
 		return nil, allowed
 	case checked.Credential != consent.Credential:
-		return nil, false // the download would be recorded under the ticket's credential
+		return nil, false // the download would be recorded under the inherited credential
 	case (pending || c.In(r.Scope)) && checked.Size == c.Size:
 		return &checked, true
 	}

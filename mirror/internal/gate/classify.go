@@ -18,21 +18,22 @@ import (
 // chosen this client, who is then admitted to the whole scope.
 
 const (
-	// trialWait is how long a client waits for a trial.
-	trialWait = time.Second
-	// trialPause follows a trial without a result, such as one that exceeds the anonymous quota.
-	trialPause = 30 * time.Second
-	// maxTrialDelay is how long after a success a trial may start and still admit. The scope may have
-	// become private in between.
-	maxTrialDelay = 5 * time.Second
-	// maxBacklog limits the bytes that the unfinished trials of a host hold. Each counts as at least
-	// minTrialCost.
-	maxBacklog   = 4 * maxBody
-	minTrialCost = maxBacklog / 256
+	// classifyWait is how long a client waits for a classification.
+	classifyWait = time.Second
+	// classifyPause follows a classification without a result, such as one that exceeds the anonymous
+	// quota.
+	classifyPause = 30 * time.Second
+	// maxClassifyDelay is how long after a success a classification may start and still admit. The
+	// scope may have become private in between.
+	maxClassifyDelay = 5 * time.Second
+	// maxBacklog limits the bytes that the unfinished classifications of a host hold. Each counts as
+	// at least minClassifyCost.
+	maxBacklog      = 4 * maxBody
+	minClassifyCost = maxBacklog / 256
 )
 
-// trial is the anonymous repetition of a request with credentials.
-type trial struct {
+// A classification is the anonymous repetition of a request with credentials.
+type classification struct {
 	Access
 	credential origin.Credential
 	sent       time.Time // of the request with credentials
@@ -46,7 +47,7 @@ type trial struct {
 	repeat func(context.Context) error
 }
 
-// pauseKey names the trials that pause together.
+// pauseKey names the classifications that pause together.
 type pauseKey struct {
 	subject
 	auxiliary bool
@@ -67,61 +68,62 @@ func (g *Gate) isPublic(a Access) bool {
 	return g.admittedHere(g.subject(a, origin.Credential{}), time.Now().Add(-hintTTL))
 }
 
-// settle applies the result of an earlier trial to t, and reports whether there is one.
-func (g *Gate) settle(t trial) bool {
-	if t.credential.Anonymous() || t.Personal {
+// settle applies the result of an earlier classification to c, and reports whether there is one.
+func (g *Gate) settle(c classification) bool {
+	if c.credential.Anonymous() || c.Personal {
 		return true
 	}
-	s := g.subject(t.Access, t.credential)
+	s := g.subject(c.Access, c.credential)
 	since, private := g.private.Get(s)
-	reopened, _ := g.reopened.Get(g.subject(t.Access, origin.Credential{}))
+	reopened, _ := g.reopened.Get(g.subject(c.Access, origin.Credential{}))
 	if !private || !reopened.Before(since) {
-		return g.paused.Has(pauseKey{s, t.Auxiliary})
+		return g.paused.Has(pauseKey{s, c.Auxiliary})
 	}
-	if !t.conclusive || t.succeeded.IsZero() {
+	if !c.conclusive || c.succeeded.IsZero() {
 		return true // An earlier token must not renew an admission, which would outdate a refusal.
 	}
 	if !g.admittedHere(s, ever) {
-		return g.paused.Has(pauseKey{s, t.Auxiliary})
+		return g.paused.Has(pauseKey{s, c.Auxiliary})
 	}
-	g.admit(s, t.sent)
+	g.admit(s, c.sent)
 	return true
 }
 
-// startTrial runs t in the background, if it is needed. The channel is closed when it has ended.
-func (g *Gate) startTrial(t trial) <-chan struct{} {
-	if t.Repository != (origin.Repository{}) && t.credential == t.Client && t.Client.Opaque() {
-		t.conclusive = false // The client's token may date from when the repository was public.
+// startClassification runs c in the background, if it is needed. The channel is closed when it has
+// ended.
+func (g *Gate) startClassification(c classification) <-chan struct{} {
+	if c.Repository != (origin.Repository{}) && c.credential == c.Client && c.Client.Opaque() {
+		c.conclusive = false // The client's token may date from when the repository was public.
 	}
 	done := make(chan struct{})
-	if g.settle(t) {
+	if g.settle(c) {
 		close(done)
 		return done
 	}
-	// The trials of a scope take turns, because one often makes the others unnecessary.
+	// The classifications of a scope take turns, because one often makes the others unnecessary.
 	g.mu.Lock()
 	defer g.mu.Unlock()
-	cost := max(t.size, minTrialCost)
-	if g.backlog.add(t.Host, 0)+cost > maxBacklog {
+	cost := max(c.size, minClassifyCost)
+	if g.backlog.add(c.Host, 0)+cost > maxBacklog {
 		close(done)
 		return done
 	}
-	g.backlog.add(t.Host, cost)
-	previous := g.trials[t.Scope]
-	g.trials[t.Scope] = done
+	g.backlog.add(c.Host, cost)
+	previous := g.classifying[c.Scope]
+	g.classifying[c.Scope] = done
 	started := g.group.Go(func() {
 		defer close(done)
-		defer g.backlog.add(t.Host, -cost)
+		defer g.backlog.add(c.Host, -cost)
 		if previous != nil {
 			<-previous
 		}
-		if !g.settle(t) {
-			g.runTrial(t)
+		if !g.settle(c) {
+			g.runClassification(c)
 		}
 		g.mu.Lock()
 		defer g.mu.Unlock()
-		if g.trials[t.Scope] == done {
-			delete(g.trials, t.Scope)
+		if g.classifying[c.Scope] == done {
+			delete(g.classifying, c.Scope)
 		}
 	})
 	if !started {
@@ -130,39 +132,40 @@ func (g *Gate) startTrial(t trial) <-chan struct{} {
 	return done
 }
 
-func (g *Gate) runTrial(t trial) {
+func (g *Gate) runClassification(c classification) {
 	ctx, cancel := context.WithTimeout(g.group.Context(), callTimeout)
 	defer cancel()
-	s := g.subject(t.Access, t.credential)
-	timely := time.Since(t.succeeded) <= maxTrialDelay
-	err := t.repeat(g.withFreshness(ctx, t.Access, origin.Credential{}, t.existed))
+	s := g.subject(c.Access, c.credential)
+	timely := time.Since(c.succeeded) <= maxClassifyDelay
+	err := c.repeat(g.withFreshness(ctx, c.Access, origin.Credential{}, c.existed))
 	refused := origin.Denied(err) || origin.Missing(err) && !isDefinite(err) // the client has received it
-	if refused && !t.Auxiliary {
-		g.refuse(t.Access, origin.Credential{})
+	if refused && !c.Auxiliary {
+		g.refuse(c.Access, origin.Credential{})
 	}
-	consent := responses.Response{Status: http.StatusOK, Time: t.sent}
+	consent := responses.Response{Status: http.StatusOK, Time: c.sent}
 	switch {
 	case err == nil, isDefinite(err):
-	case !t.Auxiliary && (refused || isSignIn(err)):
+	case !c.Auxiliary && (refused || isSignIn(err)):
 		g.private.Put(s, time.Now())
-		if timely && t.conclusive {
-			g.admit(s, t.sent)
+		if timely && c.conclusive {
+			g.admit(s, c.sent)
 		} else if timely {
 			g.store(s.consent(), consent)
 		}
 	default:
-		g.paused.Put(pauseKey{s, t.Auxiliary}, struct{}{})
-		if t.conclusive {
+		g.paused.Put(pauseKey{s, c.Auxiliary}, struct{}{})
+		if c.conclusive {
 			g.store(s.consent(), consent)
 		}
 	}
 }
 
-// awaitTrial waits briefly for a trial, whose result saves the rest of a pull more of them.
-func awaitTrial(ctx context.Context, done <-chan struct{}) {
+// awaitClassification waits briefly for a classification, whose result saves the rest of a pull
+// more of them.
+func awaitClassification(ctx context.Context, done <-chan struct{}) {
 	select {
 	case <-done:
-	case <-time.After(trialWait):
+	case <-time.After(classifyWait):
 	case <-ctx.Done():
 	}
 }
@@ -172,12 +175,12 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 	g := r.gate
 	repeat := func(ctx context.Context) error {
 		location, _ := g.Ledger.Get(r.Digest).At(r.Scope)
-		if r.PlainFile || consent.ticket && location.Public {
+		if r.PlainFile || consent.inherited && location.Public {
 			return nil
 		}
 		if _, known := g.publicSince(r.Access, r.Digest.String()); !known {
 			err := r.probeAnonymously(ctx, consent.Size)
-			if consent.ticket && origin.Missing(err) && !origin.Hidden(err) {
+			if consent.inherited && origin.Missing(err) && !origin.Hidden(err) {
 				return nil // a manifest may name what the registry lacks
 			}
 			if err != nil {
@@ -189,12 +192,12 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 		}
 		return nil
 	}
-	t := trial{Access: r.Access, credential: consent.Credential, sent: consent.Time, conclusive: r.conclusive(consent), repeat: repeat}
-	t.existed = consent.existed
+	c := classification{Access: r.Access, credential: consent.Credential, sent: consent.Time, conclusive: r.conclusive(consent), repeat: repeat}
+	c.existed = consent.existed
 	if consent.Exact && !consent.reused { // An earlier token may date from when the scope was public.
-		t.succeeded = consent.Time
+		c.succeeded = consent.Time
 	}
-	return g.startTrial(t)
+	return g.startClassification(c)
 }
 
 // conclusive reports whether a consent for the blob is one for its whole scope.
@@ -218,8 +221,8 @@ func (r *request) probeAnonymously(ctx context.Context, size int64) error {
 	return nil
 }
 
-// publicGrant returns the grant for anonymous requests, if a trial has shown the blob to be public.
-// It is no proof that the origin has the blob.
+// publicGrant returns the grant for anonymous requests, if a classification has shown the blob to
+// be public. It is no proof that the origin has the blob.
 func (r *request) publicGrant() (provenance.Grant, bool) {
 	t, ok := r.gate.publicSince(r.Access, r.Digest.String())
 	return r.grant(Consent{Time: t}), ok
@@ -252,12 +255,12 @@ func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 		}
 		return nil
 	}
-	t := trial{Access: q.Access, credential: r.Credential, sent: r.Time, size: len(r.Body), conclusive: q.conclusive(r.Response), repeat: repeat}
-	t.existed = g.Origin.FromNow()
+	c := classification{Access: q.Access, credential: r.Credential, sent: r.Time, size: len(r.Body), conclusive: q.conclusive(r.Response), repeat: repeat}
+	c.existed = g.Origin.FromNow()
 	if r.success() {
-		t.succeeded = time.Now()
+		c.succeeded = time.Now()
 	}
-	return g.startTrial(t)
+	return g.startClassification(c)
 }
 
 // fingerprint identifies a request and the content of its response.

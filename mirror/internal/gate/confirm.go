@@ -22,7 +22,7 @@ import (
 const (
 	// confirmDelay is the interval at which a confirmation checks whether its client has finished.
 	confirmDelay = time.Second
-	// confirmRetry is the first delay after a failure of the origin. It doubles up to ticketTTL.
+	// confirmRetry is the first delay after a failure of the origin. It doubles up to partTTL.
 	confirmRetry     = 5 * time.Second
 	maxConfirmations = 1000
 	confirmWorkers   = 4 // per manifest
@@ -51,7 +51,7 @@ type confirmation struct {
 // Confirm has the origin confirm, in the background, that a manifest and its parts are in their
 // scope. It skips those that the client requests itself, and those of which there is no copy.
 func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
-	key := ticketKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
+	key := contentKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
 	public := g.isPublic(manifest.Access)
 	if then, ok := g.confirmed.Get(key); ok && then == public {
 		return
@@ -62,7 +62,7 @@ func (g *Gate) Confirm(manifest Content, consent Consent, parts PartsFunc) {
 // startConfirmation starts the work of Confirm. If recheck is set, parts without a copy get another
 // chance once the shared directories have been listed again.
 func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsFunc, recheck bool) {
-	key := ticketKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
+	key := contentKey{manifest.Scope, manifest.Client.Fingerprint(), manifest.Digest}
 	public := g.isPublic(manifest.Access)
 	g.mu.Lock()
 	defer g.mu.Unlock()
@@ -82,7 +82,7 @@ func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsF
 			if !c.failed.Load() && c.listed > 0 {
 				g.confirmed.Put(key, public)
 			}
-			if !c.failed.Load() || delay > ticketTTL {
+			if !c.failed.Load() || delay > partTTL {
 				break
 			}
 			job.Sleep(ctx, delay)
@@ -98,7 +98,7 @@ func (g *Gate) startConfirmation(manifest Content, consent Consent, parts PartsF
 
 // awaitIdle waits until a client has no request in progress in its scope.
 func (g *Gate) awaitIdle(ctx context.Context, a Access) {
-	for range ticketTTL / confirmDelay {
+	for range partTTL / confirmDelay {
 		if !job.Sleep(ctx, confirmDelay) || g.serving.add(clientKey{a.Scope, a.Client.Fingerprint()}, 0) == 0 {
 			return
 		}

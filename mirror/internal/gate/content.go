@@ -45,18 +45,18 @@ type Consent struct {
 	// Exact means that the origin has confirmed the digest.
 	Exact bool
 
-	ticket bool // the consent is for a manifest that names the content
-	stale  bool // the origin is unavailable
-	legacy bool
-	public time.Time // as in Result
+	inherited bool // the consent is for a manifest that names the content
+	stale     bool // the origin is unavailable
+	legacy    bool
+	public    time.Time // as in Result
 	// existed accepts the tokens that are newer than the content.
 	existed origin.Freshness
 	// reused means that the token may have been older than the request.
 	reused bool
 }
 
-// ticketTTL is how long the consent for a manifest covers its parts.
-const ticketTTL = 5 * time.Minute
+// partTTL is how long the consent for a manifest covers its parts.
+const partTTL = 5 * time.Minute
 
 // rangeTTL is how long the consent for a range of a blob covers further ranges.
 const rangeTTL = 10 * time.Second
@@ -66,38 +66,39 @@ type clientKey struct {
 	client origin.Fingerprint
 }
 
-type ticketKey struct {
+// contentKey names a blob as one client requests it.
+type contentKey struct {
 	scope  string
 	client origin.Fingerprint
 	digest blobs.Digest
 }
 
-// IssueTicket lets a client that the origin has just admitted to a tag or manifest request one of
-// its parts, once. A ticket saves the origin a request. It is no proof that the part is in the
-// scope, because anyone may have written the manifest.
-func (g *Gate) IssueTicket(a Access, consent Consent, d blobs.Digest, size int64) {
-	key := ticketKey{a.Scope, a.Client.Fingerprint(), d}
+// ExtendConsent lets one request for a part inherit the consent for its tag or manifest, which
+// saves the origin a request. That is no proof that the part is in the scope, because anyone may
+// have written the manifest.
+func (g *Gate) ExtendConsent(a Access, consent Consent, d blobs.Digest, size int64) {
+	key := contentKey{a.Scope, a.Client.Fingerprint(), d}
 	if !consent.stale {
 		g.named.Put(key, consent.Time)
 	}
-	g.tickets.Put(key, Consent{
-		Credential: consent.Credential, Time: consent.Time, Size: size, ticket: true, stale: consent.stale, legacy: consent.legacy,
+	g.extended.Put(key, Consent{
+		Credential: consent.Credential, Time: consent.Time, Size: size, inherited: true, stale: consent.stale, legacy: consent.legacy,
 		existed: origin.Since(consent.Time),
 	})
 }
 
-// IssueTagTicket is IssueTicket for the manifest that the origin itself has named in r.
-func (g *Gate) IssueTagTicket(a Access, r Result, d blobs.Digest) {
-	g.IssueTicket(a, r.Consent(), d, 0)
+// ExtendTagConsent is ExtendConsent for the manifest that the origin itself has named in r.
+func (g *Gate) ExtendTagConsent(a Access, r Result, d blobs.Digest) {
+	g.ExtendConsent(a, r.Consent(), d, 0)
 	if !r.public.IsZero() {
 		g.public.Put(publicKey{a.Scope, d.String()}, r.public)
 	}
 }
 
-// redeemTicket sets c.Consent if the client has a valid ticket.
-func (g *Gate) redeemTicket(c *Content, consume bool) {
-	key := ticketKey{c.Scope, c.Client.Fingerprint(), c.Digest}
-	t, ok := g.tickets.Get(key)
+// inheritConsent sets c.Consent if an earlier consent extends to the request.
+func (g *Gate) inheritConsent(c *Content, consume bool) {
+	key := contentKey{c.Scope, c.Client.Fingerprint(), c.Digest}
+	t, ok := g.extended.Get(key)
 	if !ok && !consume && !c.PlainFile {
 		t, ok = g.ranges.Get(key)
 	}
@@ -105,7 +106,7 @@ func (g *Gate) redeemTicket(c *Content, consume bool) {
 		c.Consent = &t
 	}
 	if consume {
-		g.tickets.Remove(key)
+		g.extended.Remove(key)
 	}
 }
 
@@ -116,13 +117,13 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 		return err
 	}
 	if r.Method == http.MethodGet {
-		g.redeemTicket(&c, r.Header.Get("Range") == "")
+		g.inheritConsent(&c, r.Header.Get("Range") == "")
 	}
 	req := &request{gate: g, Content: c}
 	return req.run(r.Context(), func(b cache.Blob, direct bool) error {
 		consent := req.consent()
 		if c.Consent == nil && consent != nil && r.Header.Get("Range") != "" {
-			g.ranges.Put(ticketKey{c.Scope, c.Client.Fingerprint(), c.Digest}, *consent)
+			g.ranges.Put(contentKey{c.Scope, c.Client.Fingerprint(), c.Digest}, *consent)
 		}
 		if r.Method == http.MethodHead && consent != nil && consent.Size > 0 {
 			// Only the size is needed, and the origin has just sent it.
@@ -137,13 +138,13 @@ func (g *Gate) Serve(w http.ResponseWriter, r *http.Request, c Content) error {
 }
 
 // ReadManifest returns a verified manifest. It also returns the consent under which the client gets
-// it. Unless useTicket is set, it asks the origin even if the client has a ticket.
-func (g *Gate) ReadManifest(ctx context.Context, c Content, useTicket bool) (data []byte, consent Consent, err error) {
+// it. Unless inherit is set, it asks the origin even if an earlier consent extends to it.
+func (g *Gate) ReadManifest(ctx context.Context, c Content, inherit bool) (data []byte, consent Consent, err error) {
 	if err := g.identify(ctx, c.Access); err != nil {
 		return nil, Consent{}, err
 	}
-	if useTicket {
-		g.redeemTicket(&c, true)
+	if inherit {
+		g.inheritConsent(&c, true)
 	}
 	req := &request{gate: g, Content: c, manifest: true}
 	err = req.run(ctx, func(b cache.Blob, direct bool) (err error) {

@@ -29,22 +29,22 @@ type subject struct {
 func (s subject) refusal() responses.Name   { return refusalKey(s.Scope).For(string(s.Principal)) }
 func (s subject) admission() responses.Name { return admissionKey(s.Scope).For(string(s.Principal)) }
 
-// use names the marker that this machine has served s. It grants nothing.
-func (s subject) use() responses.Name {
+// served names the marker that this machine has served s. It grants nothing.
+func (s subject) served() responses.Name {
 	return responses.Key{Method: "USE", URL: s.Scope}.For(string(s.Principal))
 }
 
-// consent names the record of a success that ends a suspension of s, but is no admission. It
-// restores only what s has received itself.
+// consent names a stored consent that ends a suspension of s, but is no admission. It restores
+// only what s has received itself.
 func (s subject) consent() responses.Name {
 	return responses.Key{Method: "CONSENT", URL: s.Scope}.For(string(s.Principal))
 }
 
-// markUse makes peers report a refusal of credential c, which may hold tickets and grants here even
-// without an admission.
-func (g *Gate) markUse(a Access, c origin.Credential) {
+// markServed makes peers report a refusal of credential c, which may have consents and grants here
+// even without an admission.
+func (g *Gate) markServed(a Access, c origin.Credential) {
 	if g.cfg.Private && !c.Anonymous() && !a.Auxiliary {
-		g.store(g.subject(a, c).use(), responses.Response{Status: http.StatusOK, Time: time.Now()})
+		g.store(g.subject(a, c).served(), responses.Response{Status: http.StatusOK, Time: time.Now()})
 	}
 }
 
@@ -90,16 +90,16 @@ func (g *Gate) suspend(s subject, t time.Time) (hadAccess bool) {
 		return false
 	}
 	g.storeRefusal(s, t)
-	used := g.discardUpTo(s.use(), t)
+	served := g.discardUpTo(s.served(), t)
 	g.discardUpTo(s.consent(), t)
-	g.private.Remove(s) // the next success needs a trial
+	g.private.Remove(s) // the next success needs a classification
 	g.paused.Remove(pauseKey{subject: s})
 	g.discard(s.admission())
 	revoked := g.Ledger.Suspend(s.Scope, s.Principal, t)
 	if s.Principal == provenance.Everyone {
 		g.reannounce(revoked)
 	}
-	return admitted || used || len(revoked) > 0
+	return admitted || served || len(revoked) > 0
 }
 
 // discardUpTo removes a response unless it follows time t, and reports whether it has done so.
@@ -133,7 +133,7 @@ func (g *Gate) refuse(a Access, c origin.Credential) {
 		g.group.Go(func() {
 			// Most refusals are of clients that never had access, which is no news.
 			ctx := g.group.Context()
-			if hadAccess || g.Cache.OnPeers(ctx, n.admission().Digest) || g.Cache.OnPeers(ctx, n.use().Digest) {
+			if hadAccess || g.Cache.OnPeers(ctx, n.admission().Digest) || g.Cache.OnPeers(ctx, n.served().Digest) {
 				g.multicast(n)
 			}
 		})

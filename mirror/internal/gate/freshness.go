@@ -20,7 +20,7 @@ func (r *request) freshness() (f origin.Freshness, reused bool) {
 	switch {
 	case !r.pulled.IsZero():
 		return origin.Since(r.pulled), true
-	case r.Consent != nil && r.Consent.ticket:
+	case r.Consent != nil && r.Consent.inherited:
 		return r.Consent.existed, true
 	case r.manifest:
 		return r.Arrival, false
@@ -28,7 +28,7 @@ func (r *request) freshness() (f origin.Freshness, reused bool) {
 		return r.Arrival, false // Only a new token can end the suspension.
 	}
 	oldest := time.Now().Add(-maxTokenAge)
-	if t, ok := r.gate.named.Get(ticketKey{r.Scope, r.Client.Fingerprint(), r.Digest}); ok {
+	if t, ok := r.gate.named.Get(contentKey{r.Scope, r.Client.Fingerprint(), r.Digest}); ok {
 		return origin.Since(t).After(oldest), true
 	}
 	if record := r.gate.Ledger.Get(r.Digest); r.covers(record, r.Client) {

@@ -6,6 +6,18 @@
 // A copy of a private blob is used only for an origin that has proven to have the blob. The
 // registry, hub and file fronts translate their protocols to a Query, for a small response, or to a
 // Content, for something that has a digest.
+//
+// # Permissions
+//
+// There are three, which differ in what they cover:
+//
+//	consent    one request  the origin's success; the parts of a manifest inherit it (content.go)
+//	grant      one blob     a consent that the ledger has recorded (package provenance)
+//	admission  one scope    a consent that shows the client to be a reader (decision.go)
+//
+// A classification repeats a request anonymously, to learn whether its consent amounts to an
+// admission (classify.go). A refusal suspends its client in the whole scope. During an outage,
+// grants and admissions decide in place of the origin (outage.go).
 package gate
 
 import (
@@ -70,36 +82,36 @@ type Gate struct {
 
 	principals lru.Cache[principalKey, provenance.Principal]
 	public     *recent.Map[publicKey, time.Time] // when an anonymous request succeeded
-	private    *recent.Map[subject, time.Time]   // when a trial was refused
+	private    *recent.Map[subject, time.Time]   // when an anonymous repetition was refused
 	reopened   *recent.Map[subject, time.Time]   // the latest admission, even if a refusal has followed
-	paused     *recent.Map[pauseKey, struct{}]   // a trial had no result
-	confirmed  *recent.Map[ticketKey, bool]      // whether the scope was public at the time
+	paused     *recent.Map[pauseKey, struct{}]   // a classification had no result
+	confirmed  *recent.Map[contentKey, bool]     // whether the scope was public at the time
 	noHead     *recent.Map[string, struct{}]
 	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
 	announced  *recent.Map[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
-	tickets    *recent.Map[ticketKey, Consent]
-	named      *recent.Map[ticketKey, time.Time] // the time of a ticket, also after its use
-	ranges     *recent.Map[ticketKey, Consent]   // the consent for a recent range request
-	unsaved    lru.Cache[subject, time.Time]     // refusals that could not be stored
-	saveFailed chan struct{}                     // wakes retryRefusals
+	extended   *recent.Map[contentKey, Consent]      // the consent that a part inherits
+	named      *recent.Map[contentKey, time.Time]    // the time of such a consent, also after its use
+	ranges     *recent.Map[contentKey, Consent]      // the consent for a recent range request
+	unsaved    lru.Cache[subject, time.Time]         // refusals that could not be stored
+	saveFailed chan struct{}                         // wakes retryRefusals
 
 	deriving chan struct{} // limits the hashing of new passwords to one CPU
 	deciding [256]sync.Mutex
 	calls    counter[string]    // in flight, by host
-	backlog  counter[string]    // the cost of unfinished trials, by host
+	backlog  counter[string]    // the cost of unfinished classifications, by host
 	serving  counter[clientKey] // requests for content in progress
 
-	mu         sync.Mutex
-	queries    map[queryKey]*call[Result] // in flight
-	trials     map[string]chan struct{}   // by scope: closed when its last trial has ended
-	confirming map[ticketKey]bool
+	mu          sync.Mutex
+	queries     map[queryKey]*call[Result] // in flight
+	classifying map[string]chan struct{}   // by scope: closed when its last classification has ended
+	confirming  map[contentKey]bool
 }
 
 const (
 	maxResponseBytes = 256 << 20
 	maxEntries       = 10_000 // of each map in memory
-	maxTickets       = 100_000
+	maxDigests       = 100_000
 	maxLocations     = 100_000
 	// hintTTL is how long a gate relies on what it has learned about an origin's behavior.
 	hintTTL = 10 * time.Minute
@@ -110,24 +122,24 @@ const (
 func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err error) {
 	g := &Gate{
 		cfg: cfg, group: job.NewGroup(), opened: make(chan struct{}), secret: rand.Text(), staleLog: origin.NewLimitedLog(),
-		principals: recent.NewLRU[principalKey, provenance.Principal](maxEntries),
-		public:     recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
-		private:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
-		reopened:   recent.NewMap[subject, time.Time](maxEntries, hintTTL),
-		paused:     recent.NewMap[pauseKey, struct{}](maxEntries, trialPause),
-		confirmed:  recent.NewMap[ticketKey, bool](maxEntries, trialPause),
-		noHead:     recent.NewMap[string, struct{}](maxEntries, hintTTL),
-		stale:      recent.NewMap[seriesKey, struct{}](maxEntries, grace),
-		announced:  recent.NewMap[blobs.Digest, struct{}](maxTickets, time.Hour),
-		tickets:    recent.NewMap[ticketKey, Consent](maxTickets, ticketTTL),
-		named:      recent.NewMap[ticketKey, time.Time](maxEntries, ticketTTL),
-		ranges:     recent.NewMap[ticketKey, Consent](maxEntries, rangeTTL),
-		unsaved:    recent.NewLRU[subject, time.Time](maxEntries),
-		saveFailed: make(chan struct{}, 1),
-		deriving:   make(chan struct{}, 1),
-		queries:    map[queryKey]*call[Result]{},
-		trials:     map[string]chan struct{}{},
-		confirming: map[ticketKey]bool{},
+		principals:  recent.NewLRU[principalKey, provenance.Principal](maxEntries),
+		public:      recent.NewMap[publicKey, time.Time](maxEntries, min(hintTTL, cfg.TTL/2)),
+		private:     recent.NewMap[subject, time.Time](maxEntries, hintTTL),
+		reopened:    recent.NewMap[subject, time.Time](maxEntries, hintTTL),
+		paused:      recent.NewMap[pauseKey, struct{}](maxEntries, classifyPause),
+		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
+		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
+		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, grace),
+		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),
+		extended:    recent.NewMap[contentKey, Consent](maxDigests, partTTL),
+		named:       recent.NewMap[contentKey, time.Time](maxEntries, partTTL),
+		ranges:      recent.NewMap[contentKey, Consent](maxEntries, rangeTTL),
+		unsaved:     recent.NewLRU[subject, time.Time](maxEntries),
+		saveFailed:  make(chan struct{}, 1),
+		deriving:    make(chan struct{}, 1),
+		queries:     map[queryKey]*call[Result]{},
+		classifying: map[string]chan struct{}{},
+		confirming:  map[contentKey]bool{},
 	}
 	if cfg.Origin.Offline {
 		cfg.TTL = math.MaxInt64

@@ -24,9 +24,9 @@ func TestConfirmationLimitsParts(t *testing.T) {
 	}
 }
 
-func TestBacklogOfTrialsIsBounded(t *testing.T) {
+func TestBacklogOfClassificationsIsBounded(t *testing.T) {
 	g := &Gate{
-		group: job.NewGroup(), trials: map[string]chan struct{}{},
+		group: job.NewGroup(), classifying: map[string]chan struct{}{},
 		private:  recent.NewMap[subject, time.Time](1, hintTTL),
 		reopened: recent.NewMap[subject, time.Time](1, hintTTL),
 		paused:   recent.NewMap[pauseKey, struct{}](1, hintTTL),
@@ -42,14 +42,14 @@ func TestBacklogOfTrialsIsBounded(t *testing.T) {
 		}
 		var all []<-chan struct{}
 		for range c.want + 1 {
-			all = append(all, g.startTrial(trial{Access: Access{Secret: "s"}, credential: origin.Password("a", "b"), size: c.size, repeat: repeat}))
+			all = append(all, g.startClassification(classification{Access: Access{Secret: "s"}, credential: origin.Password("a", "b"), size: c.size, repeat: repeat}))
 		}
 		close(release)
 		for _, done := range all {
 			<-done
 		}
 		if ran != c.want {
-			t.Errorf("size %d: %d trials ran, want %d", c.size, ran, c.want)
+			t.Errorf("size %d: %d classifications ran, want %d", c.size, ran, c.want)
 		}
 	}
 }

@@ -70,7 +70,7 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 		}
 		switch {
 		case err == nil, errors.Is(err, errUnconfirmed) && (last || g.isPublic(a)), errors.Is(err, errRedacted) && last:
-			g.markUse(a, c)
+			g.markServed(a, c)
 			return c, nil
 		case origin.Denied(err), origin.Hidden(err), isSignIn(err) && !c.Anonymous():
 			if !a.Auxiliary {

@@ -70,8 +70,8 @@ type Result struct {
 	// legacy means that a release without provenance stored it.
 	legacy bool
 	// public is when an anonymous request has had the same result, if Credential is not anonymous.
-	public time.Time
-	trial  <-chan struct{} // closed when public can be set; may be nil
+	public      time.Time
+	classifying <-chan struct{} // closed when public can be set; may be nil
 }
 
 func (r Result) success() bool { return r.Status < http.StatusBadRequest }
@@ -159,12 +159,12 @@ func (g *Gate) recall(ctx context.Context, q Query) (Result, bool) {
 	return lookup(q.Key)
 }
 
-// classified returns r with the result of its trial.
+// classified returns r with the result of its classification.
 func (g *Gate) classified(ctx context.Context, q Query, r Result) Result {
-	if r.trial == nil {
+	if r.classifying == nil {
 		return r
 	}
-	awaitTrial(ctx, r.trial)
+	awaitClassification(ctx, r.classifying)
 	for _, name := range []string{q.edition(r.Response), fingerprint(q.Key, r.Response)} {
 		if t, ok := g.publicSince(q.Access, name); ok {
 			r.public = t
@@ -205,7 +205,7 @@ func (g *Gate) ask(ctx context.Context, q Query) (r Result, err error) {
 		g.stale.Remove(q.series())
 	}
 	if !r.Credential.Anonymous() && (err == nil || origin.Missing(err) && !origin.Hidden(err) && !r.success()) {
-		r.trial = g.classifyResult(q, r)
+		r.classifying = g.classifyResult(q, r)
 	}
 	return r, err
 }

@@ -71,7 +71,7 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 		g.public.Put(publicKey{r.Scope, r.Digest.String()}, r.Consent.public)
 	}
 	if !g.cfg.Private && !r.manifest {
-		awaitTrial(ctx, r.classify(*r.Consent)) // peers can follow only a public download
+		awaitClassification(ctx, r.classify(*r.Consent)) // peers can follow only a public download
 		return r.runWithConsent(ctx, use)
 	}
 	if err := r.runWithConsent(ctx, use); err != nil {
@@ -79,7 +79,7 @@ func (r *request) run(ctx context.Context, use func(b cache.Blob, direct bool) e
 	}
 	done := r.classify(*r.Consent) // not earlier, because a peer's record may have the result
 	if r.manifest {
-		awaitTrial(ctx, done)
+		awaitClassification(ctx, done)
 	}
 	return nil
 }
@@ -99,7 +99,7 @@ func (r *request) runWithConsent(ctx context.Context, use func(b cache.Blob, dir
 		b := r.blob(r.Consent)
 		b.Origin = &source{request: r, credential: r.Consent.Credential, proof: true}
 		return use(b, true)
-	case r.Consent.ticket && origin.Denied(failure) && r.Consent.Credential != r.Client:
+	case r.Consent.inherited && origin.Denied(failure) && r.Consent.Credential != r.Client:
 		// The manifest is public, but this part is not. Start over with all credentials.
 		return (&request{gate: r.gate, Content: r.withoutConsent(), manifest: r.manifest}).run(ctx, use)
 	}
@@ -162,7 +162,7 @@ func (r *request) blob(consent *Consent) cache.Blob {
 	if consent != nil {
 		b.Origin = &source{request: r, credential: consent.Credential}
 		b.SizeHint = consent.Size
-		if !consent.ticket {
+		if !consent.inherited {
 			b.Size = consent.Size
 		}
 	}

@@ -95,9 +95,9 @@ func (p *pull) parts(data []byte) (manifests, layers []gate.Content) {
 }
 
 // serveManifest serves the manifest with digest d, which the client has requested as ref.
-func (p *pull) serveManifest(d blobs.Digest, ref string, useTicket bool) error {
+func (p *pull) serveManifest(d blobs.Digest, ref string, inherit bool) error {
 	c := p.content("manifests", d)
-	data, consent, err := p.gate.ReadManifest(p.r.Context(), c, useTicket)
+	data, consent, err := p.gate.ReadManifest(p.r.Context(), c, inherit)
 	if err != nil {
 		return p.relayAfter(err, ref)
 	}
@@ -106,10 +106,10 @@ func (p *pull) serveManifest(d blobs.Digest, ref string, useTicket bool) error {
 		return p.relayManifest(ref)
 	}
 	if p.r.Method == http.MethodHead {
-		p.gate.IssueTicket(p.access, consent, d, int64(len(data)))
+		p.gate.ExtendConsent(p.access, consent, d, int64(len(data)))
 	}
 	for part, size := range m.parts() {
-		p.gate.IssueTicket(p.access, consent, part, size)
+		p.gate.ExtendConsent(p.access, consent, part, size)
 	}
 	p.gate.Confirm(c, consent, p.parts)
 	setContentHeaders(p.w.Header(), m.MediaType, d)

@@ -36,7 +36,7 @@ func (p *pull) serveTag(tag string) error {
 	if !ok {
 		return origin.ErrNotContent
 	}
-	p.gate.IssueTagTicket(p.access, result, d)
+	p.gate.ExtendTagConsent(p.access, result, d)
 	gate.CopyHeader(p.w.Header(), result.Header) // with the rate limits
 	if size, _ := strconv.Atoi(result.Header.Get("Content-Length")); !get && size > 0 && isManifestType(result.Header) {
 		p.gate.Confirm(p.content("manifests", d), result.Consent(), p.parts) // the client may have the whole image
