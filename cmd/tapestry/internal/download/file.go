@@ -96,7 +96,7 @@ func (f *File) receive(ctx context.Context, g *Getter, guid tapestry.GUID, to De
 		case to.FolderOnly && frame.Verified && frame.Size > folder.MaxManifest:
 			return ErrNotFolder
 		}
-		if err := guard.Admit(frame); err != nil {
+		if err := guard.Admit(space.Write{Data: frame.Data, Done: frame.Progress(), Size: frame.Size, Verified: frame.Verified}); err != nil {
 			return err
 		}
 		g.Progress(frame.Progress(), frame.Size)

@@ -36,7 +36,7 @@ func (s *Service) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, co
 	guard := space.NewGuard(f)
 	q := control.DownloadRequest{Items: []transfer.Item{{GUID: g}}, MaxClaim: guard.MaxClaim()}
 	got, err := s.fetch(ctx, q, 0, func(frame control.Frame) error {
-		if err := guard.Admit(frame); err != nil {
+		if err := guard.Admit(space.Write{Data: frame.Data, Done: frame.Progress(), Size: frame.Size, Verified: frame.Verified}); err != nil {
 			return fmt.Errorf("%w; with -o FILE, the daemon needs no copy of its own", err)
 		}
 		if report != nil {

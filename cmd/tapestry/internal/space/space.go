@@ -7,8 +7,6 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
-
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
 // An Error reports that a file system lacks space. It matches syscall.ENOSPC.
@@ -69,20 +67,27 @@ func newGuard(f *os.File, available func(string) int64) *Guard {
 // MaxClaim returns the largest unverified size that fits. It is positive.
 func (g *Guard) MaxClaim() int64 { return max(g.available(g.dir)-g.reserve+g.allocated(), 1) }
 
-// Admit is called before the data of a frame is written. It returns an [*Error] if the rest of the
-// file does not fit. A file that has been mostly holes so far continues down to the reserve.
-func (g *Guard) Admit(f control.Frame) error {
-	if g.unchecked -= int64(len(f.Data)); g.unchecked >= 0 {
+// A Write is the next part of a file.
+type Write struct {
+	Data       []byte
+	Done, Size int64 // the bytes that the file has with Data, and when it is complete
+	Verified   bool  // Size is more than a server's claim
+}
+
+// Admit is called before each write. It returns an [*Error] if the rest of the file does not fit.
+// A file that has been mostly holes so far continues down to the reserve.
+func (g *Guard) Admit(w Write) error {
+	if g.unchecked -= int64(len(w.Data)); g.unchecked >= 0 {
 		return nil
 	}
 	g.unchecked = checkInterval
 	// The first is too large without sparse files, and the second with compression.
-	need := min(f.Size-f.Progress()+int64(len(f.Data)), f.Size-g.allocated())
+	need := min(w.Size-w.Done+int64(len(w.Data)), w.Size-g.allocated())
 	free := g.available(g.dir)
-	if f.Verified && need > free && g.looksSparse(f) && free > g.reserve+checkInterval {
+	if w.Verified && need > free && g.looksSparse(w) && free > g.reserve+checkInterval {
 		return nil
 	}
-	if !f.Verified {
+	if !w.Verified {
 		free = max(free-g.reserve, 0)
 	}
 	if need > free {
@@ -91,15 +96,15 @@ func (g *Guard) Admit(f control.Frame) error {
 	return nil
 }
 
-// looksSparse reports whether less than half of the bytes up to and including f take space.
-func (g *Guard) looksSparse(f control.Frame) bool {
+// looksSparse reports whether less than half of the bytes up to and including w take space.
+func (g *Guard) looksSparse(w Write) bool {
 	used := g.allocated()
-	for block := range slices.Chunk(f.Data, blockSize) {
+	for block := range slices.Chunk(w.Data, blockSize) {
 		if !isZero(block) {
 			used += int64(len(block))
 		}
 	}
-	return used < f.Progress()/2
+	return used < w.Done/2
 }
 
 func (g *Guard) allocated() int64 {

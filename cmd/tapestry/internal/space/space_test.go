@@ -8,7 +8,6 @@ import (
 	"syscall"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -25,34 +24,37 @@ func emptyFile(t *testing.T) *os.File {
 
 var chunk = bytes.Repeat([]byte{1}, transfer.ChunkSize)
 
-func frame(size, offset int64, verified bool) control.Frame {
-	return control.Frame{Chunk: transfer.Chunk{Checkpoint: transfer.Checkpoint{Size: size, Offset: offset}, Data: chunk}, Verified: verified}
+func write(size, offset int64, verified bool) Write {
+	if verified { // Such chunks arrive from the end of the file.
+		return Write{chunk, size - offset, size, true}
+	}
+	return Write{chunk, offset + int64(len(chunk)), size, false}
 }
 
 func TestAdmit(t *testing.T) {
-	hole := frame(5*gib, 5*gib-transfer.ChunkSize, true)
+	hole := write(5*gib, 5*gib-transfer.ChunkSize, true)
 	hole.Data = make([]byte, transfer.ChunkSize)
 	for name, c := range map[string]struct {
 		free  int64
-		frame control.Frame
+		write Write
 		fits  bool
 	}{
-		"verified size fills the disk": {5 * gib, frame(5*gib, 5*gib-transfer.ChunkSize, true), true},
-		"verified size is too large":   {5*gib - 1, frame(5*gib, 5*gib-transfer.ChunkSize, true), false},
+		"verified size fills the disk": {5 * gib, write(5*gib, 5*gib-transfer.ChunkSize, true), true},
+		"verified size is too large":   {5*gib - 1, write(5*gib, 5*gib-transfer.ChunkSize, true), false},
 		"a hole":                       {2*checkInterval + 1, hole, true},
 		"a hole at the reserve":        {2 * checkInterval, hole, false},
-		"data after holes":             {gib, frame(5*gib, 4*gib, true), true},
-		"the rest fits":                {2 * gib, frame(5*gib, gib, true), true},
-		"claim leaves 1 GiB":           {5 * gib, frame(4*gib, 0, false), true},
-		"claim leaves less":            {5 * gib, frame(4*gib+1, 0, false), false},
-		"claim leaves less than 10 %":  {100 * gib, frame(91*gib, 0, false), false},
-		"claim on a small disk":        {gib, frame(gib/2, 0, false), true},
+		"data after holes":             {gib, write(5*gib, 4*gib, true), true},
+		"the rest fits":                {2 * gib, write(5*gib, gib, true), true},
+		"claim leaves 1 GiB":           {5 * gib, write(4*gib, 0, false), true},
+		"claim leaves less":            {5 * gib, write(4*gib+1, 0, false), false},
+		"claim leaves less than 10 %":  {100 * gib, write(91*gib, 0, false), false},
+		"claim on a small disk":        {gib, write(gib/2, 0, false), true},
 	} {
 		g := newGuard(emptyFile(t), func(string) int64 { return c.free })
-		if !c.frame.Verified && c.frame.Size <= g.MaxClaim() != c.fits {
+		if !c.write.Verified && c.write.Size <= g.MaxClaim() != c.fits {
 			t.Errorf("%s: MaxClaim is %d", name, g.MaxClaim())
 		}
-		if err := g.Admit(c.frame); c.fits && err != nil || !c.fits && !errors.Is(err, syscall.ENOSPC) {
+		if err := g.Admit(c.write); c.fits && err != nil || !c.fits && !errors.Is(err, syscall.ENOSPC) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
@@ -62,7 +64,7 @@ func TestAdmitKeepsReserveBesideOtherWriters(t *testing.T) {
 	free := int64(5 * gib)
 	g := newGuard(emptyFile(t), func(string) int64 { return free })
 	var written int64
-	for ; written < 3*gib && g.Admit(frame(3*gib, written, false)) == nil; written += transfer.ChunkSize {
+	for ; written < 3*gib && g.Admit(write(3*gib, written, false)) == nil; written += transfer.ChunkSize {
 		free -= 2 * transfer.ChunkSize
 	}
 	if written < gib || free < gib {
