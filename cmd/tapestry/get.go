@@ -236,7 +236,7 @@ func parentDir(path string, create bool) (string, error) {
 
 // newGetter returns a Getter that reuses older versions and outlasts a restart of the daemon.
 func (g *getCommand) newGetter() *download.Getter {
-	deltas := &delta.Client{Daemon: g.daemon}
+	deltas := &download.Reuser{Daemon: g.daemon, Exchanger: g.daemon}
 	resumer := &download.Resumer{Daemon: deltas, Wait: min(download.RestartTimeout, cmp.Or(g.timeout, getTimeout)), Waiting: func() {
 		if g.bar.Clear(); !g.JSON {
 			fmt.Fprintln(g.Err, "The daemon has stopped; waiting for it to restart.")

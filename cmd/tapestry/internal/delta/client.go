@@ -3,62 +3,68 @@ package delta
 import (
 	"cmp"
 	"context"
-	"errors"
 	"io"
 	"slices"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
-// A Daemon downloads files and queries their servers. A *control.Client is one.
-type Daemon interface {
-	control.Downloader
-	control.Exchanger
-	Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, control.Fetched, error)
+// A Network reaches the servers of a file or folder.
+type Network interface {
+	// Servers returns the servers of g, nearest first.
+	Servers(ctx context.Context, g tapestry.GUID) ([]peer.AddrInfo, error)
+	// Exchange sends requests on a new stream, and returns the responses as they arrive.
+	Exchange(ctx context.Context, server peer.AddrInfo, g tapestry.GUID, app tapestry.AppID, requests []byte) (io.ReadCloser, error)
 }
 
-// A Client is a Daemon whose downloads reuse local data. It is not safe for concurrent use.
-type Client struct {
-	Daemon
-	// Basis opens an older version of the object g. Any error means that there is none.
+// Config configures a Plan.
+type Config struct {
+	Network Network
+	// Folder, if set, is an object whose servers probably have all items.
+	Folder tapestry.GUID
+	// Basis, if not nil, opens an older version of the object g. Any error means that there is none.
 	Basis func(g tapestry.GUID) (Basis, error)
 	// Dir is a directory for a temporary file.
 	Dir string
-
-	reused int64
 }
 
-// Reused returns how many bytes of the frames so far have come from a basis.
-func (c *Client) Reused() int64 { return c.reused }
+// A Plan knows which chunks of a download the client can produce, and produces them. It is not safe
+// for concurrent use.
+type Plan struct {
+	sources
+	files []*file // by item; one without a useful basis has no chunks
+	open  func(tapestry.GUID) (Basis, error)
+	spool spool
+	buf   []byte
+}
 
-// Download implements control.Downloader. q.Local must be empty.
-func (c *Client) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
-	var items []*item
-	var files []*file
-	for i, wanted := range q.Items {
+// NewPlan compares the items with their bases. It returns nil if there is no basis or no server.
+func NewPlan(ctx context.Context, c Config, items []transfer.Item) *Plan {
+	var all, useful []*file
+	for _, wanted := range items {
 		f := c.newFile(wanted)
-		items = append(items, &item{index: i, resume: wanted, file: f})
+		all = append(all, f)
 		if f.basisSize >= minBlock && wanted.Valid() {
-			files = append(files, f)
+			useful = append(useful, f)
 		}
 	}
-	if len(files) == 0 {
-		return c.Daemon.Download(ctx, q, emit)
+	if len(useful) == 0 {
+		return nil
 	}
-	g := cmp.Or(q.Folder, files[0].GUID)
-	found, err := c.Sources(ctx, control.SourcesRequest{GUID: g, Folder: !q.Folder.IsZero()})
-	if err != nil || len(found.Servers) == 0 {
-		return c.Daemon.Download(ctx, q, emit)
+	g := cmp.Or(c.Folder, useful[0].GUID)
+	servers, err := c.Network.Servers(ctx, g)
+	if err != nil || len(servers) == 0 {
+		return nil
 	}
-	p := &plan{sources: sources{c.Daemon, g, found.Servers}, open: c.Basis, spool: spool{dir: c.Dir}}
-	defer p.spool.close()
-	p.prepare(ctx, files)
-	return c.run(ctx, p, q, items, emit)
+	p := &Plan{sources: sources{c.Network, g, servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p.prepare(ctx, useful)
+	return p
 }
 
-func (c *Client) newFile(wanted transfer.Item) *file {
+func (c Config) newFile(wanted transfer.Item) *file {
 	f := &file{Item: wanted, proven: wanted.Size > 0}
 	if c.Basis == nil {
 		return f
@@ -73,98 +79,52 @@ func (c *Client) newFile(wanted transfer.Item) *file {
 	return f
 }
 
-// errOutdated ends a request to the daemon whose list of local chunks must be replaced.
-var errOutdated = errors.New("the list of local chunks is outdated")
+// Close releases the temporary file.
+func (p *Plan) Close() { p.spool.close() }
 
-// run downloads the items, and completes the frames of local chunks.
-func (c *Client) run(ctx context.Context, p *plan, q control.DownloadRequest, items []*item, emit func(control.Frame) error) error {
-	for len(items) > 0 {
-		err := c.Daemon.Download(ctx, requestFor(q, items), func(f control.Frame) error {
-			it := items[f.Item]
-			local := it.heldChunk(f)
-			if f.Verified && f.Size > 0 && len(f.Data) == 0 {
-				if local == nil { // The daemon has started the item again.
-					return errOutdated
-				}
-				data, reused, ok := p.produce(local)
-				if !ok { // The basis has changed.
-					p.release(it.file.chunks...)
-					return errOutdated
-				}
-				f.Data = data
-				c.reused += int64(reused)
-			}
-			if local != nil {
-				p.release(local)
-			}
-			it.advance(f, !q.Folder.IsZero())
-			f.Item = it.index
-			err := emit(f)
-			if err == nil && local != nil && !local.offered && (f.Offset > 0 || it.ended) {
-				return errOutdated
-			}
-			return err
-		})
-		if !errors.Is(err, errOutdated) {
-			return err
+// Offer returns the next chunks of an item that the plan can produce, at most limit. Their field
+// Item is not set. If there are any, size is that of the item.
+func (p *Plan) Offer(item, limit int) (local []transfer.LocalChunk, size int64) {
+	f := p.files[item]
+	for _, c := range slices.Backward(f.chunks) {
+		c.offered = c.held && len(local) < limit
+		if c.offered {
+			local = append(local, transfer.LocalChunk{Offset: c.offset, Before: c.before, After: c.after})
 		}
-		items = slices.DeleteFunc(items, func(it *item) bool { return it.ended })
 	}
-	return nil
+	return local, f.Size
 }
 
-// maxLocal is the number of local chunks in one request to the daemon. A download that reaches a
-// further one makes a new request.
-const maxLocal = control.MaxDownloadItems
-
-// requestFor returns the part of q that is about the items, with their next local chunks.
-func requestFor(q control.DownloadRequest, items []*item) control.DownloadRequest {
-	q.Items = nil
-	for i, it := range items {
-		for _, c := range slices.Backward(it.file.chunks) {
-			c.offered = c.held && len(q.Local) < maxLocal
-			if c.offered {
-				q.Local = append(q.Local, transfer.LocalChunk{Item: i, Offset: c.offset, Before: c.before, After: c.after})
-				it.resume.Size = c.Size
-			}
-		}
-		q.Items = append(q.Items, it.resume)
+// Produce returns the bytes of an offered chunk, and how many of them are from the basis. They are
+// valid until the next call. If it fails, the offer is outdated.
+func (p *Plan) Produce(item int, offset int64) (data []byte, reused int, ok bool) {
+	c := p.held(item, offset)
+	if c == nil { // The download has started the item again.
+		return nil, 0, false
 	}
-	if q.Share != nil {
-		share := *q.Share
-		share.Paths = nil
-		for _, it := range items {
-			share.Paths = append(share.Paths, q.Share.Paths[it.index])
-		}
-		q.Share = &share
+	data, reused, ok = p.produce(c)
+	if !ok { // The basis has changed.
+		p.release(c.file.chunks...)
 	}
-	return q
+	return data, reused, ok
 }
 
-// An item is the progress of an item of the caller's request.
-type item struct {
-	index  int
-	resume transfer.Item
-	ended  bool
-	file   *file // has no chunks if there is no useful basis
+// Done drops a chunk that the download has verified. It reports whether the plan had that chunk
+// beyond the limit of its offer, so that a new offer is due.
+func (p *Plan) Done(item int, offset int64) (beyondOffer bool) {
+	c := p.held(item, offset)
+	if c == nil {
+		return false
+	}
+	p.release(c)
+	return !c.offered
 }
 
-// heldChunk returns the chunk that f verifies if the client can produce it, and nil otherwise.
-func (it *item) heldChunk(f control.Frame) *chunk {
-	i := f.Offset / transfer.ChunkSize
-	if !f.Verified || i >= int64(len(it.file.chunks)) || !it.file.chunks[i].held {
+// held returns the chunk at offset if the plan can produce it, and nil otherwise.
+func (p *Plan) held(item int, offset int64) *chunk {
+	chunks, i := p.files[item].chunks, offset/transfer.ChunkSize
+	if i >= int64(len(chunks)) || !chunks[i].held {
 		return nil
 	}
-	return it.file.chunks[i]
-}
-
-func (it *item) advance(f control.Frame, inFolder bool) {
-	switch {
-	case f.Done != nil, f.Failed != nil, f.Verified && f.Offset == 0 && inFolder:
-		it.ended = true
-	case !f.Verified: // It may overwrite verified data.
-		it.resume.Checkpoint = transfer.Checkpoint{Size: it.resume.Size}
-	case f.Offset > 0:
-		it.resume.Checkpoint = f.Checkpoint
-	}
+	return chunks[i]
 }

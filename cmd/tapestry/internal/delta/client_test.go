@@ -1,4 +1,4 @@
-package delta
+package delta_test
 
 import (
 	"context"
@@ -12,14 +12,11 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
-
-func bubble(t *testing.T, name string, f func(*testing.T)) {
-	t.Run(name, func(t *testing.T) { synctest.Test(t, f) })
-}
 
 // splice returns a copy of b in which text replaces n bytes.
 func splice(b []byte, at, n int, text string) []byte {
@@ -73,15 +70,15 @@ func TestManifestWithManyEdits(t *testing.T) {
 }
 
 func TestLimitsOfReuse(t *testing.T) {
-	b, zeros := random(1, mib+1), make([]byte, maxGrowth*minBlock+1)
+	b, zeros := random(1, mib+1), make([]byte, delta.MaxGrowth*delta.MinBlock+1)
 	for _, c := range []struct {
 		basis, want []byte
 		reused      bool
 	}{
 		{nil, b, false}, {b[:1], b, false}, {b, nil, true}, {b, b[:1], false},
-		{b, b[:minBlock-1], false}, {b, b[:minBlock], true}, {b[:minBlock-1], b[:minBlock], false},
-		{b[:minBlock], b[:(1+maxAbsent)*minBlock], true}, {b[:minBlock], b[:(1+maxAbsent)*minBlock+1], false},
-		{zeros[:minBlock], zeros[1:], true}, {zeros[:minBlock], zeros, false},
+		{b, b[:delta.MinBlock-1], false}, {b, b[:delta.MinBlock], true}, {b[:delta.MinBlock-1], b[:delta.MinBlock], false},
+		{b[:delta.MinBlock], b[:(1+delta.MaxAbsent)*delta.MinBlock], true}, {b[:delta.MinBlock], b[:(1+delta.MaxAbsent)*delta.MinBlock+1], false},
+		{zeros[:delta.MinBlock], zeros[1:], true}, {zeros[:delta.MinBlock], zeros, false},
 		{b[1:], b[:mib-1], true}, {b[1:], b[:mib], true}, {b[1:], b, true},
 	} {
 		bubble(t, fmt.Sprint(len(c.basis), " to ", len(c.want)), func(t *testing.T) {
@@ -96,7 +93,7 @@ func TestLimitsOfReuse(t *testing.T) {
 }
 
 func TestLargeFileIsSampled(t *testing.T) {
-	want := random(1, (sampleSize+2)*mib)
+	want := random(1, (delta.SampleSize+2)*mib)
 	bubble(t, "similar", func(t *testing.T) {
 		d := newDaemon(remote{})
 		d.add(want[1:], want)
@@ -117,16 +114,16 @@ func TestLargeFileIsSampled(t *testing.T) {
 func TestManyFilesTakeFewRoundTrips(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		d := newDaemon(remote{})
-		for i := range uint64(maxLocal + 2) {
-			b := random(i, minBlock+1)
-			if i <= maxQueries {
+		for i := range uint64(control.MaxDownloadItems + 2) {
+			b := random(i, delta.MinBlock+1)
+			if i <= delta.MaxQueries {
 				d.add(b, b[1:])
 			} else {
 				d.add(b, b)
 			}
 		}
 		d.get(t, t.TempDir())
-		if d.streams.Load() != 2 || d.downloads != 2 || d.downloaded > minBlock+1 {
+		if d.streams.Load() != 2 || d.downloads != 2 || d.downloaded > delta.MinBlock+1 {
 			t.Errorf("%d streams, and %d downloads of %d bytes; want 2, and 2 of one file", d.streams.Load(), d.downloads, d.downloaded)
 		}
 	})
@@ -215,25 +212,5 @@ func TestRandomUpdates(t *testing.T) {
 			}
 			d.get(t, dir)
 		})
-	}
-}
-
-func TestRepeatedRequestKeepsSharedPaths(t *testing.T) {
-	q := control.DownloadRequest{Share: &control.Sharing{Paths: [][][]byte{{[]byte("a")}, {[]byte("b")}}}}
-	got := requestFor(q, []*item{{index: 1, file: &file{}}})
-	if text := fmt.Sprintf("%s %s", got.Share.Paths, q.Share.Paths); text != "[[b]] [[a] [b]]" {
-		t.Errorf("the new and the old paths are %s", text)
-	}
-}
-
-func TestSpoolShrinks(t *testing.T) {
-	s := spool{dir: t.TempDir()}
-	defer s.close()
-	records := []*record{s.add([]byte("a")), s.add([]byte("bb")), s.add([]byte("ccc"))}
-	for _, step := range []struct{ record, size int64 }{{1, 6}, {2, 1}, {0, 0}} {
-		s.release(records[step.record])
-		if info, err := s.file.Stat(); err != nil || info.Size() != step.size {
-			t.Fatalf("after record %d: %v, %v; want %d bytes", step.record, info, err, step.size)
-		}
 	}
 }

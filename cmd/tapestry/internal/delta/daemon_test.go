@@ -1,13 +1,11 @@
-package delta
+package delta_test
 
 import (
 	"bytes"
 	"cmp"
 	"context"
-	"crypto/sha256"
 	"io"
 	"io/fs"
-	"math/rand/v2"
 	"net"
 	"os"
 	"slices"
@@ -19,37 +17,17 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const mib = transfer.ChunkSize
 
-func random(seed uint64, n int) []byte {
-	b := make([]byte, n)
-	rand.NewChaCha8([32]byte{byte(seed), byte(seed >> 8), byte(seed >> 16)}).Read(b)
-	return b
-}
+var bubble, random, guidOf, objectOf = delta.Bubble, delta.Random, delta.GUIDOf, delta.ObjectOf
 
-func guidOf(b []byte) tapestry.GUID {
-	sum := sha256.Sum256(b)
-	return tapestry.GUID(sum[:])
-}
-
-type store map[tapestry.GUID]transfer.Object
-
-func objectOf(b []byte) transfer.Object {
-	h := transfer.NewHasher()
-	h.Write(b)
-	return transfer.Object{Data: BytesBasis(b), Size: int64(len(b)), States: append(h.States()[:max(len(b)-1, 0)/mib], h.Sum())}
-}
-
-func (s store) OpenObject(_ context.Context, g tapestry.GUID) (transfer.Object, error) {
-	if o, ok := s[g]; ok {
-		return o, nil
-	}
-	return transfer.Object{}, fs.ErrNotExist
-}
+type store = delta.MapStore
 
 // A remote describes a server. The zero value is a fast and honest one.
 type remote struct {
@@ -62,9 +40,9 @@ type remote struct {
 	appOnly bool // it is fast and honest in the application transfer
 }
 
-// A fakeDaemon connects a Client to real servers, and models the normal download.
+// A fakeDaemon connects a download.Reuser to real servers, and models the normal download.
 type fakeDaemon struct {
-	Daemon
+	download.Daemon
 	remotes []remote
 	objects store
 	bases   map[tapestry.GUID][]byte
@@ -103,7 +81,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 	stream := d.streams.Add(1)
 	d.exchanged.Add(int64(len(q.Requests)))
 	r := d.remotes[q.Server.ID[0]]
-	if r.appOnly && q.App != App || r.once && stream > 1 {
+	if r.appOnly && q.App != delta.App || r.once && stream > 1 {
 		r = remote{}
 	}
 	if r.store == nil {
@@ -118,7 +96,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 		if q.App == transfer.App {
 			transfer.Server{Store: r.store}.ServeConn(ctx, far)
 		} else if !r.old {
-			NewServer(r.store).serve(ctx, far)
+			delta.Serve(delta.NewServer(r.store), ctx, far)
 		}
 	}()
 	return &link{ReadCloser: near, remote: r, ctx: ctx, total: &d.exchanged}, nil
@@ -162,7 +140,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 	}
 	for i, item := range q.Items {
 		o := d.objects[item.GUID]
-		if item.Size != 0 && item.Size != o.Size || len(q.Local) > maxLocal {
+		if item.Size != 0 && item.Size != o.Size || len(q.Local) > control.MaxDownloadItems {
 			return fs.ErrInvalid
 		}
 		states := slices.Concat([]transfer.State{{}}, o.States)
@@ -184,7 +162,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 // get runs the request, checks its frames, and returns the bytes that have crossed the network.
 func (d *fakeDaemon) get(t *testing.T, dir string) int {
 	t.Helper()
-	c := &Client{Daemon: d, Dir: dir, Basis: func(g tapestry.GUID) (Basis, error) { return BytesBasis(d.bases[g]), nil }}
+	c := &download.Reuser{Daemon: d, Exchanger: d, Dir: dir, Basis: func(g tapestry.GUID) (delta.Basis, error) { return delta.BytesBasis(d.bases[g]), nil }}
 	var left []int64
 	for i, item := range d.request.Items {
 		left = append(left, cmp.Or(item.Offset, int64(len(d.want[i]))))

@@ -26,7 +26,7 @@ type chunk struct {
 	before, after transfer.State // as a server claims; after the last chunk, the SHA-256
 
 	held    bool    // the client can produce bytes that lead from before to after
-	offered bool    // the current request to the daemon lists it
+	offered bool    // the latest offer lists it
 	sources []int64 // while it is being patched: the offset of each block in the basis
 	patch   *record // the sources and the absent blocks; nil if the chunk is unchanged
 }

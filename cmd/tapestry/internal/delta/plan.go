@@ -5,7 +5,6 @@ import (
 	"encoding/binary"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -23,17 +22,9 @@ const (
 	groupBlocks = 1 << 19
 )
 
-// A plan determines which chunks the client can produce, and produces them.
-type plan struct {
-	sources
-	open  func(tapestry.GUID) (Basis, error)
-	spool spool
-	buf   []byte
-}
-
 // prepare plans the files in groups, which bounds the memory for checksums. A group takes a fixed
 // number of round trips.
-func (p *plan) prepare(ctx context.Context, files []*file) {
+func (p *Plan) prepare(ctx context.Context, files []*file) {
 	p.askSizes(ctx, files)
 	var group []*file
 	var blocks int64
@@ -52,7 +43,7 @@ func (p *plan) prepare(ctx context.Context, files []*file) {
 	p.prepareGroup(ctx, group)
 }
 
-func (p *plan) prepareGroup(ctx context.Context, files []*file) {
+func (p *Plan) prepareGroup(ctx context.Context, files []*file) {
 	p.askStates(ctx, files)
 	var samples, rests [][]*chunk
 	for _, f := range files {
@@ -95,7 +86,7 @@ func splitSample(chunks []*chunk) (sample, rest []*chunk) {
 	return sample, rest
 }
 
-func (p *plan) askSizes(ctx context.Context, files []*file) {
+func (p *Plan) askSizes(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		if !f.proven {
@@ -105,7 +96,7 @@ func (p *plan) askSizes(ctx context.Context, files []*file) {
 	p.ask(ctx, transfer.App, queries, basisBytes(files))
 }
 
-func (p *plan) askStates(ctx context.Context, files []*file) {
+func (p *Plan) askStates(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		for i, c := range f.chunks[1:] {
@@ -126,7 +117,7 @@ func basisBytes(files []*file) (n int64) {
 }
 
 // findBlocks sets the sources of the chunks that are worth a patch. Each list belongs to one file.
-func (p *plan) findBlocks(ctx context.Context, lists [][]*chunk) {
+func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	var queries []query
 	var saving int64
 	sums := map[*chunk][]uint64{}
@@ -147,7 +138,7 @@ func (p *plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	}
 }
 
-func (p *plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk][]uint64) {
+func (p *Plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk][]uint64) {
 	var all []uint64
 	for _, c := range chunks {
 		all = append(all, sums[c]...)
@@ -174,7 +165,7 @@ func (p *plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk
 }
 
 // askBlocks turns the sources of chunks into patches.
-func (p *plan) askBlocks(ctx context.Context, files []*file) {
+func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 	var queries []query
 	var saving int64
 	for _, f := range files {
@@ -202,7 +193,7 @@ func (p *plan) askBlocks(ctx context.Context, files []*file) {
 
 // proveSize gets the last chunk if only a server vouches for the size. With a false size, the
 // download would reject the honest servers.
-func (p *plan) proveSize(ctx context.Context, f *file) {
+func (p *Plan) proveSize(ctx context.Context, f *file) {
 	if f.proven || len(f.lacking()) == len(f.chunks) {
 		return
 	}
@@ -220,7 +211,7 @@ func (p *plan) proveSize(ctx context.Context, f *file) {
 }
 
 // check marks the chunks that can be produced as held, and releases the others.
-func (p *plan) check(ctx context.Context, chunks []*chunk) {
+func (p *Plan) check(ctx context.Context, chunks []*chunk) {
 	for _, c := range chunks {
 		if ctx.Err() != nil {
 			return
@@ -234,7 +225,7 @@ func (p *plan) check(ctx context.Context, chunks []*chunk) {
 
 // produce returns the bytes of c if they fit its states, and how many have come from the basis.
 // They are valid until the next call.
-func (p *plan) produce(c *chunk) (data []byte, reused int, ok bool) {
+func (p *Plan) produce(c *chunk) (data []byte, reused int, ok bool) {
 	basis, err := p.open(c.GUID)
 	if err != nil {
 		return nil, 0, false
@@ -251,7 +242,7 @@ func (p *plan) produce(c *chunk) (data []byte, reused int, ok bool) {
 }
 
 // release forgets how to produce the chunks.
-func (p *plan) release(chunks ...*chunk) {
+func (p *Plan) release(chunks ...*chunk) {
 	for _, c := range chunks {
 		if c.patch != nil {
 			p.spool.release(c.patch)

@@ -11,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -23,7 +22,7 @@ const (
 	compareDelay = time.Second
 	// advantage is how many times faster another server must be to take over the same queries.
 	advantage = 4
-	// maxQueries is the number of queries in one request to the daemon.
+	// maxQueries is the number of queries in one exchange.
 	maxQueries = 1 << 14
 	// minProbe is the size of the first probe of a server's rate, in bytes.
 	minProbe = 1 << 10
@@ -33,7 +32,7 @@ const (
 
 // sources sends queries to the servers of a file or folder.
 type sources struct {
-	daemon  control.Exchanger
+	network Network
 	guid    tapestry.GUID
 	servers []peer.AddrInfo // in the order of preference
 }
@@ -119,11 +118,11 @@ func (s *sources) exchange(ctx context.Context, server peer.AddrInfo, app tapest
 	defer cancel()
 	stall := time.AfterFunc(stallTimeout, cancel)
 	defer stall.Stop()
-	call := control.ExchangeRequest{Server: server, GUID: s.guid, App: app}
+	var requests []byte
 	for _, q := range queries {
-		call.Requests = append(call.Requests, q.request...)
+		requests = append(requests, q.request...)
 	}
-	responses, err := s.daemon.Exchange(ctx, call)
+	responses, err := s.network.Exchange(ctx, server, s.guid, app, requests)
 	if err != nil {
 		return queries, err
 	}

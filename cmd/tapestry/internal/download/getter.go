@@ -22,7 +22,7 @@ type Getter struct {
 	Daemon Daemon
 	// Delta, if not nil, is a client that Daemon passes its requests to. The Getter tells it where
 	// the older versions of files are.
-	Delta *delta.Client
+	Delta *Reuser
 	// Share lets the daemon serve files while they arrive.
 	Share bool
 	// Progress is called with the bytes so far and their total.

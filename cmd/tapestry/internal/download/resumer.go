@@ -3,12 +3,10 @@ package download
 import (
 	"context"
 	"errors"
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
@@ -30,37 +28,16 @@ type Resumer struct {
 
 // Download implements control.Downloader.
 func (r *Resumer) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
-	all, ended := slices.Clone(q.Items), make([]bool, len(q.Items))
 	var stopped time.Time // zero while the daemon works
-	share := q.Share
-	for {
-		var indexes []int
-		q.Items = nil
-		for i, item := range all {
-			if !ended[i] {
-				indexes, q.Items = append(indexes, i), append(q.Items, item)
-			}
-		}
+	for rest := newRemainder(q); ; {
+		next, indexes := rest.request()
 		if len(indexes) == 0 {
 			return nil
 		}
-		if share != nil {
-			q.Share = &control.Sharing{Dir: share.Dir}
-			for _, i := range indexes {
-				q.Share.Paths = append(q.Share.Paths, share.Paths[i])
-			}
-		}
 		var emitErr error
-		err := r.Daemon.Download(ctx, q, func(f control.Frame) error {
+		err := r.Daemon.Download(ctx, next, func(f control.Frame) error {
 			r.began, stopped, f.Item = true, time.Time{}, indexes[f.Item]
-			switch item := &all[f.Item]; {
-			case f.Done != nil, f.Failed != nil, f.Verified && f.Offset == 0 && !q.Folder.IsZero():
-				ended[f.Item] = true
-			case !f.Verified: // It may overwrite verified data.
-				item.Checkpoint = transfer.Checkpoint{Size: item.Size}
-			case f.Offset > 0:
-				item.Checkpoint = f.Checkpoint
-			}
+			rest.advance(f)
 			emitErr = emit(f)
 			return emitErr
 		})

@@ -18,7 +18,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -216,7 +215,7 @@ func (w *world) run(a attempt) (crashed bool, err error) {
 	for _, n := range w.want {
 		o.add([]byte(n.data))
 	}
-	client := &delta.Client{Daemon: o}
+	client := &download.Reuser{Daemon: o, Exchanger: o}
 	g := download.Getter{Daemon: client, Delta: client, Progress: func(_, _ int64) { folder.Step() }}
 	a.Records = w.records
 	steps := 0

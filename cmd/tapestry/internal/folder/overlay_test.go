@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -39,7 +40,7 @@ type server struct {
 
 // An overlay is a daemon with its servers. It runs the real protocols over pipes.
 type overlay struct {
-	delta.Daemon
+	download.Daemon
 	ctx     context.Context // ends the servers
 	servers []server
 	objects map[tapestry.GUID]transfer.Object
