@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
@@ -73,7 +74,8 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 		if reset := sink.Reset(); reset != nil {
 			return got, reset
 		}
-		if !pause(ctx, attempt) {
+		// The delay gives the overlay time to notice a failure.
+		if !job.Sleep(ctx, min(time.Duration(attempt)*100*time.Millisecond, time.Second)) {
 			return got, err
 		}
 	}
@@ -84,18 +86,6 @@ func final(err error) bool {
 	return slices.ContainsFunc([]error{
 		tapestry.ErrNotFound, tapestry.ErrNotJoined, tapestry.ErrClosed, errSink, errNoneLeft, errInterrupted,
 	}, func(e error) bool { return errors.Is(err, e) }) || errors.As(err, new(*SilentError))
-}
-
-// pause gives the overlay time to notice a failure. Each pause is longer than the one before.
-func pause(ctx context.Context, attempt int) bool {
-	t := time.NewTimer(min(time.Duration(attempt)*100*time.Millisecond, time.Second))
-	defer t.Stop()
-	select {
-	case <-t.C:
-		return true
-	case <-ctx.Done():
-		return false
-	}
 }
 
 // fetch is the state of one call of Fetch.

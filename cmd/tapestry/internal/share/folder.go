@@ -62,10 +62,10 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 // replaceShare publishes a draft in place of former, which may be nil. Content that both have is
 // served throughout. After a failure or a crash, one of the two is shared, with the new options.
 func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *draft, maxAnnounced int) error {
-	if err := s.shares.changing.lock(ctx); err != nil {
+	if err := s.shares.changing.LockContext(ctx); err != nil {
 		return err
 	}
-	defer s.shares.changing.unlock()
+	defer s.shares.changing.Unlock()
 	path := s.store.manifestPath(d.record.Dir)
 	switch current := s.shares.at(path); {
 	case current != nil && current != former: // After an unpublish, only d still has the options.

@@ -46,19 +46,19 @@ type Service struct {
 
 	downloads *downloads
 
-	filesSem semaphore // see lockFiles
+	filesMu job.Mutex // see lockFiles
 }
 
 // Open registers the node's handlers for files, and restores the file index of the previous run.
 // The caller then runs Watch.
 func Open(ctx context.Context, cfg Config) (*Service, error) {
 	s := &Service{
-		cfg:      cfg,
-		node:     limitedNode{cfg.Node, cfg.Limits},
-		store:    newStore(cfg.Datastore, cfg.Network, cfg.StateDir),
-		shares:   newShareTable(),
-		watch:    newWatcher(),
-		filesSem: make(semaphore, 1),
+		cfg:     cfg,
+		node:    limitedNode{cfg.Node, cfg.Limits},
+		store:   newStore(cfg.Datastore, cfg.Network, cfg.StateDir),
+		shares:  newShareTable(),
+		watch:   newWatcher(),
+		filesMu: job.NewMutex(),
 	}
 	server := &content.Server{Node: s.node.ID(), Shelf: &s.index, Show: cfg.Show}
 	s.downloads = newDownloads(cfg, watchedStore{s})
@@ -81,9 +81,9 @@ func (s *Service) Items() []content.Item { return s.index.Items() }
 
 // lockFiles serializes the requests that publish or withdraw files. Each updates the node, the file
 // index and the store in separate steps, which must not interleave.
-func (s *Service) lockFiles(ctx context.Context) error { return s.filesSem.lock(ctx) }
+func (s *Service) lockFiles(ctx context.Context) error { return s.filesMu.LockContext(ctx) }
 
-func (s *Service) unlockFiles() { s.filesSem.unlock() }
+func (s *Service) unlockFiles() { s.filesMu.Unlock() }
 
 // restoreIndex fills the file index with the files that the node republishes after a restart. It
 // deletes the records of files that are neither published nor marked.

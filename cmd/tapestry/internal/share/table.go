@@ -2,7 +2,6 @@ package share
 
 import (
 	"bytes"
-	"context"
 	"maps"
 	"path/filepath"
 	"slices"
@@ -13,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // A sharedFile identifies an item of the file index.
@@ -70,7 +70,7 @@ func (s *Service) indexedAt(path string) listing {
 // use.
 type shareTable struct {
 	// changing serializes the requests that change shares. It is taken before the files lock.
-	changing semaphore
+	changing job.Mutex
 	// replacing is the record that a request is publishing at the moment, or nil.
 	replacing atomic.Pointer[shareRecord]
 	// unpublished holds the files that the last failed request has hashed, for the next attempt.
@@ -82,7 +82,7 @@ type shareTable struct {
 }
 
 func newShareTable() *shareTable {
-	return &shareTable{changing: make(semaphore, 1), byManifest: map[string]*sharedFolder{}, references: map[sharedFile]int{}}
+	return &shareTable{changing: job.NewMutex(), byManifest: map[string]*sharedFolder{}, references: map[sharedFile]int{}}
 }
 
 // at returns the share whose manifest is stored at path, or nil.
@@ -152,17 +152,3 @@ func (t *shareTable) versionOf(g tapestry.GUID) (best version) {
 }
 
 func (s *Service) hintsOf(g tapestry.GUID) control.Hints { return s.shares.versionOf(g).Hints }
-
-// A semaphore is a lock whose callers can give up.
-type semaphore chan struct{}
-
-func (s semaphore) lock(ctx context.Context) error {
-	select {
-	case s <- struct{}{}:
-		return nil
-	case <-ctx.Done():
-		return context.Cause(ctx)
-	}
-}
-
-func (s semaphore) unlock() { <-s }

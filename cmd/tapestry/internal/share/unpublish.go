@@ -16,10 +16,10 @@ import (
 // files are removed. With a folder's manifest go its share, and the files in its directory that no
 // other share lists.
 func (s *Service) Unpublish(ctx context.Context, q control.UnpublishRequest) (control.UnpublishReply, error) {
-	if err := s.shares.changing.lock(ctx); err != nil {
+	if err := s.shares.changing.LockContext(ctx); err != nil {
 		return control.UnpublishReply{}, err
 	}
-	defer s.shares.changing.unlock()
+	defer s.shares.changing.Unlock()
 	named := map[tapestry.GUID]bool{}
 	for _, g := range q.GUIDs {
 		named[g] = true

@@ -90,10 +90,12 @@ func TestStaleCheckIsRepeated(t *testing.T) {
 	f.write("a", "a", longAgo)
 	f.publish()
 	f.must(os.Remove(filepath.Join(f.dir, "a")))
+	f.must(f.s.lockFiles(t.Context()))
 	first := true
 	f.s.sweep(observedContext{context.Background(), func() {
 		if first {
 			first = false
+			f.s.unlockFiles()
 			f.write("a", "a", longAgo)
 			f.publish()
 		}
