@@ -1,6 +1,9 @@
 package mirror
 
-import "github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+import (
+	"github.com/tapestry-dolr/tapestry/internal/statfs"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+)
 
 // Floor is an amount of free space on a file system. If both fields are set, the smaller applies.
 // The zero value is no floor.
@@ -28,9 +31,9 @@ const maxSpace = 1 << 60
 
 // space measures the cache's file system.
 func (m *Mirror) space() cache.Space {
-	free, size := diskSpace(m.cfg.Folder)
+	free, size, _ := statfs.Space(m.cfg.Folder)
 	if size == 0 {
 		return cache.Space{Free: maxSpace}
 	}
-	return cache.Space{Free: free, Floor: m.cfg.MinFree.of(size)}
+	return cache.Space{Free: min(free, maxSpace), Floor: m.cfg.MinFree.of(min(size, maxSpace))}
 }

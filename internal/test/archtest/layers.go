@@ -68,6 +68,7 @@ var layers = []Package{
 	{Path: "admission", Layer: 7},
 	{Path: "internal/job", Layer: 7, Only: []string{"internal/job"}},
 	{Path: "internal/atomicfile", Layer: 7, Only: []string{"internal/atomicfile"}},
+	{Path: "internal/statfs", Layer: 7, Only: []string{"internal/statfs"}},
 	{Path: "internal/textfile", Layer: 7},
 	{Path: "internal/frame", Layer: 7, Only: []string{"internal/frame"}},
 	{Path: "internal/health", Layer: 7, Only: []string{"internal/health"}},
@@ -83,10 +84,13 @@ var layers = []Package{
 	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/input", "internal/job", "internal/lru"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
-	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/textfile"}},
+	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/statfs", "internal/textfile"}},
 	{Path: "transfer", Layer: 9, Only: []string{".", "internal/frame", "internal/host", "internal/job", "internal/lru", "internal/replicas", "internal/shastate"}},
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/replicas", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
+	{Path: "cmd/tapestry/internal/space", Layer: 10, Only: []string{"internal/statfs"}},
+	{Path: "cmd/tapestry/internal/folder", Layer: 10, Only: []string{"cmd/tapestry/internal/space", "internal/atomicfile"}},
+	{Path: "cmd/tapestry/internal/delta", Layer: 10, Only: []string{".", "cmd/tapestry/internal/folder", "internal/job", "internal/shastate", "transfer"}},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
 	{Path: "deploy/release", Layer: 10, Only: []string{}},
@@ -103,6 +107,7 @@ var layers = []Package{
 //   - The services call the overlay, which calls the host. All may use job and frame.
 //   - The state directory holds the settings of the host and the data of the services.
 //   - The mirror moves its blobs with transfer.
+//   - The command uses the folder logic, which does not know the control protocol.
 var beside = map[[2]string]bool{
 	{"internal/keyrange", "internal/idspace"}:        true,
 	{"internal/env", "internal/core/catalog"}:        true,
@@ -128,6 +133,12 @@ var beside = map[[2]string]bool{
 	{"internal/state", "internal/overlay"}:           true,
 	{"internal/state", "internal/service"}:           true,
 	{"mirror", "transfer"}:                           true,
+
+	{"cmd/tapestry", "cmd/tapestry/internal/delta"}:                 true,
+	{"cmd/tapestry", "cmd/tapestry/internal/folder"}:                true,
+	{"cmd/tapestry", "cmd/tapestry/internal/space"}:                 true,
+	{"cmd/tapestry/internal/delta", "cmd/tapestry/internal/folder"}: true,
+	{"cmd/tapestry/internal/folder", "cmd/tapestry/internal/space"}: true,
 }
 
 // PackageOf returns the entry with the longest path that matches a directory. A directory whose

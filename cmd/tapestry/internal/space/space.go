@@ -7,6 +7,8 @@ import (
 	"path/filepath"
 	"slices"
 	"syscall"
+
+	"github.com/tapestry-dolr/tapestry/internal/statfs"
 )
 
 // An Error reports that a file system lacks space. It matches syscall.ENOSPC.
@@ -25,8 +27,13 @@ func (e *Error) Error() string {
 // Unwrap returns syscall.ENOSPC.
 func (e *Error) Unwrap() error { return syscall.ENOSPC }
 
-// unknown is the available space of a file system that does not report it.
-const unknown = 1 << 62
+// available returns the free bytes in dir. A file system that does not report them has no limit.
+func available(dir string) int64 {
+	if free, _, ok := statfs.Space(dir); ok {
+		return free
+	}
+	return statfs.Max
+}
 
 // Full reports whether the disk of dir has too little space left even for small files.
 func Full(dir string) bool { return available(dir) < 64<<10 }

@@ -4,7 +4,5 @@ package space
 
 import "io/fs"
 
-func available(string) int64 { return unknown }
-
 // Allocated returns the bytes that a file occupies.
 func Allocated(info fs.FileInfo) int64 { return info.Size() }

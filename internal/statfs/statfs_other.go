@@ -1,0 +1,5 @@
+//go:build !linux && !darwin && !freebsd
+
+package statfs
+
+func space(string) (free, size int64, ok bool) { return 0, 0, false }
