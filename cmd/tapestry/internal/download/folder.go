@@ -127,7 +127,7 @@ func (r *restorer) request(ctx context.Context, entries []folder.Entry) error {
 	r.useBasis(staging, func(g tapestry.GUID) (delta.Basis, error) {
 		return delta.FileBasis(r.target.OpenBasis(entries[indexes[g]]))
 	})
-	return r.download(ctx, q, r.handle)
+	return r.Daemon.Download(ctx, q, r.handle)
 }
 
 func (r *restorer) itemOf(e folder.Entry) transfer.Item {

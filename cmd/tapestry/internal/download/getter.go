@@ -4,7 +4,6 @@ import (
 	"context"
 	"io"
 	"path/filepath"
-	"strings"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -27,17 +26,6 @@ type Getter struct {
 	Share bool
 	// Progress is called with the bytes so far and their total.
 	Progress func(done, total int64)
-}
-
-// download passes q to the daemon. One of release 0.3.0 rejects the field Share, and serves the
-// files only when they are complete.
-func (g *Getter) download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
-	err := g.Daemon.Download(ctx, q, emit)
-	if err == nil || q.Share == nil || !strings.Contains(err.Error(), `unknown field "share"`) {
-		return err
-	}
-	q.Share = nil
-	return g.Daemon.Download(ctx, q, emit)
 }
 
 // useBasis sets the older versions for the following requests, and a directory for temporary data.
