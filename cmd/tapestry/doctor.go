@@ -139,11 +139,3 @@ func (c *cli) readings(cmd *cobra.Command) (r doctor.Readings, err error) {
 	}
 	return doctor.Readings{Machine: x.Machine, Daemon: &doctor.Daemon{ExamineReply: x, Status: status, Nodes: nodes.Nodes}}, nil
 }
-
-// explainOldDaemon adds advice to the error from a daemon that is too old to know the request.
-func explainOldDaemon(err error) error {
-	if errors.As(err, new(*control.Error)) || errors.Is(err, control.ErrOldDaemon) {
-		return err
-	}
-	return fmt.Errorf("the daemon is older than this command: update and restart it (%w)", err)
-}

@@ -87,14 +87,10 @@ func resolveNode(ctx context.Context, client *control.Client, text string) (tape
 		return id, nil
 	}
 	id, err := client.Resolve(ctx, control.ResolveRequest{Name: text})
-	if !errors.Is(err, control.ErrOldDaemon) {
-		return id, err
+	if errors.Is(err, control.ErrOldDaemon) {
+		return resolveByListing(ctx, client, text)
 	}
-	list, err := client.Nodes(ctx, control.NodesRequest{})
-	if err != nil {
-		return id, err
-	}
-	return hosts.Select(list, text)
+	return id, err
 }
 
 // toPeerID replaces a complete node ID by its peer ID, and leaves other text unchanged. The node

@@ -82,9 +82,7 @@ func (c *cli) sendProbes(ctx context.Context, client *control.Client, id tapestr
 func probe(ctx context.Context, client *control.Client, q control.PingRequest) (control.PingReply, error) {
 	reply, err := client.Ping(ctx, q)
 	if errors.Is(err, control.ErrOldDaemon) {
-		var r control.RouteReply
-		r, err = client.Route(ctx, control.RouteRequest{To: q.ID, Target: control.ToNode, App: hosts.ProbeApp})
-		reply = control.PingReply{ID: q.ID, Peer: r.Replica.Peer, Path: hosts.PathOverlay, Hops: r.Hops, RTTMs: r.RTTMs}
+		reply, err = pingByRoute(ctx, client, q)
 	}
 	switch control.CodeOf(err) {
 	case control.NoRoute:

@@ -4,9 +4,7 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"net/http"
-	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
@@ -101,22 +99,6 @@ func (c *Client) Unexpose(ctx context.Context, q UnexposeRequest) (struct{}, err
 		return call[struct{}](ctx, c, "unexpose", UnexposeRequest{Name: q.Name})
 	}
 	return a, err
-}
-
-// explainUnknownOption recognizes the refusal of a request with a newer option. Daemons of all
-// releases refuse unknown fields and values, so a restriction is never dropped.
-func explainUnknownOption(err error) error {
-	if CodeOf(err) != BadRequest {
-		return err
-	}
-	if strings.Contains(err.Error(), `allow "[]"`) || strings.HasSuffix(err.Error(), `unknown field "only_peers"`) {
-		return fmt.Errorf("an empty list: %w", ErrOldDaemon)
-	}
-	if field, ok := strings.CutPrefix(err.Error(), "request: json: unknown field "); ok {
-		option := strings.TrimSuffix(strings.Trim(field, `"`), "_ns")
-		return fmt.Errorf("--%s: %w", strings.ReplaceAll(option, "_", "-"), ErrOldDaemon)
-	}
-	return err
 }
 
 // Connect implements ServiceAPI.

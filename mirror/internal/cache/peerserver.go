@@ -251,12 +251,7 @@ func (s *session) send(ctx context.Context, r peerRequest, size int64) error {
 		}
 		return errUpgraded
 	case r.path == statesPath:
-		states, _, err := s.statesOf(ctx, s.digest, s.file)
-		if err != nil {
-			return s.refuse(http.StatusNotFound)
-		}
-		count := max(blobs.Parts(size)-1, 0)
-		return s.reply(http.StatusPartialContent, header, states.Text(ctx, count), int64(count*len(blobs.State{})))
+		return s.sendStates(ctx, header, size)
 	}
 	if _, err := s.file.Seek(r.want.from, io.SeekStart); err != nil {
 		return err

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"net/http"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
@@ -142,10 +141,8 @@ func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Re
 func (g *Gate) lookupOwn(ctx context.Context, a Access, c origin.Credential, key responses.Key) Result {
 	s := g.subject(a, c)
 	r, ok := g.latest(ctx, key.For(string(s.Principal)), peerTimeout)
-	// Release 0.2.0 used the header in place of a principal. No principal has such a prefix.
-	if !ok && (strings.HasPrefix(c.Authorization, "Basic ") || strings.HasPrefix(c.Authorization, "Bearer ")) {
-		r.Response, ok = g.responses.Get(key.For(c.Authorization))
-		r.legacy = true
+	if !ok {
+		r, ok = g.lookupLegacy(c, key)
 	}
 	if !ok || g.suspended(ctx, s, r.Time) {
 		return Result{}

@@ -64,16 +64,6 @@ func Parse(data []byte) (r Record, err error) {
 	return r.located(), err
 }
 
-// located adds the locations to a record of release 0.3.0, which has only grants.
-func (r Record) located() Record {
-	if len(r.Locations) == 0 {
-		for _, g := range r.Grants {
-			r = r.withLocation(g.location())
-		}
-	}
-	return r
-}
-
 func (g Grant) location() Location {
 	return Location{Origin: g.Origin, Scope: g.Scope, Public: g.Principal == Everyone, Time: g.Time}
 }

@@ -114,22 +114,6 @@ func (f *File) receive(ctx context.Context, g *Getter, guid tapestry.GUID, to De
 	return f.part.Truncate(f.Size)
 }
 
-func (f *File) receiveInOrder(ctx context.Context, d Daemon, g tapestry.GUID) error {
-	body, got, err := d.Fetch(ctx, g)
-	if err != nil {
-		return err
-	}
-	defer body.Close()
-	f.Fetched, f.part.resumable = got, false
-	if err := f.part.Truncate(0); err != nil {
-		return err
-	}
-	if err := space.Require(filepath.Dir(f.part.Name()), got.Size); err != nil {
-		return err
-	}
-	return CopyVerified(f.part, body, g)
-}
-
 // CopyVerified copies the body of Daemon.Fetch and verifies its hash. The daemon has verified the
 // file already, but the connection to the daemon can break too.
 func CopyVerified(to io.Writer, body io.Reader, want tapestry.GUID) error {

@@ -65,10 +65,6 @@ const (
 	originRelease origin = "release" // release 0.3.0, which kept neither options nor hints
 )
 
-// dirSuffix marks the file beside a stored manifest that holds the path of the shared directory.
-// It is all that release 0.3.0 knows of a share.
-const dirSuffix = ".dir"
-
 func shareKey(dir string) datastore.Key {
 	return datastore.NewKey(filepath.Base(control.ManifestName(dir)))
 }
@@ -114,18 +110,7 @@ func (s *store) removeShare(ctx context.Context, dir string) error {
 // readShares returns the records by directory. That of a folder which release 0.3.0 has shared, and
 // may have withdrawn, has only Dir.
 func (s *store) readShares(ctx context.Context) (map[string]shareRecord, error) {
-	all := map[string]shareRecord{}
-	base := filepath.Dir(s.manifestPath("/"))
-	entries, _ := os.ReadDir(base) // What cannot be read cannot be served either.
-	for _, e := range entries {
-		if !strings.HasSuffix(e.Name(), dirSuffix) {
-			continue
-		}
-		if text, err := os.ReadFile(filepath.Join(base, e.Name())); err == nil {
-			dir := filepath.Clean(string(text))
-			all[dir] = shareRecord{Dir: dir}
-		}
-	}
+	all := s.readDirFiles()
 	for entry, err := range datastore.QueryIter(ctx, s.shares, query.Query{}) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: shares: %w", tapestry.ErrDatastore, err)

@@ -5,8 +5,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"os"
-	"path/filepath"
 	"strings"
 	"time"
 	"unicode/utf8"
@@ -65,23 +63,6 @@ func (f fileRecord) path(key datastore.Key) string {
 		return recoverPath(f.Path, key.BaseNamespace())
 	}
 	return f.Path
-}
-
-// recoverPath finds a file with a non-UTF-8 name whose record, written by an earlier version, lacks
-// the raw bytes. It searches the directory for the path with the hash from the record's key, and
-// returns path unchanged if there is none.
-func recoverPath(path, hash string) string {
-	dir := filepath.Dir(path)
-	entries, err := os.ReadDir(dir)
-	if err != nil {
-		return path
-	}
-	for _, e := range entries {
-		if there := filepath.Join(dir, e.Name()); tapestry.GUIDFromBytes([]byte(there)).String() == hash {
-			return there
-		}
-	}
-	return path
 }
 
 func newStore(ds datastore.Batching, network, stateDir string) *store {

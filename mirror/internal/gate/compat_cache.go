@@ -6,7 +6,11 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/origin"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
+
+// This file reads the caches that release 0.2.0 has written.
 
 // migrate creates the ledger of a cache that has none. Such a cache does not say which blobs needed
 // credentials, but its anonymous responses name public manifests and model files. All other blobs
@@ -43,4 +47,14 @@ func (g *Gate) migrate(parts func(manifest []byte) []blobs.Digest) {
 	for _, d := range public {
 		g.Cache.Reannounce(d)
 	}
+}
+
+// lookupLegacy returns a response that is stored under the Authorization header, in place of a
+// principal. No principal has the prefix of such a header.
+func (g *Gate) lookupLegacy(c origin.Credential, key responses.Key) (Result, bool) {
+	if !strings.HasPrefix(c.Authorization, "Basic ") && !strings.HasPrefix(c.Authorization, "Bearer ") {
+		return Result{}, false
+	}
+	r, ok := g.responses.Get(key.For(c.Authorization))
+	return Result{Response: r, legacy: true}, ok
 }

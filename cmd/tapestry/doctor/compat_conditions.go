@@ -10,6 +10,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 )
 
+// This file serves daemons up to release 0.3.0.
+
 // remedies maps substrings of the problems in an older daemon's status to their fixes.
 var remedies = []struct{ part, fix string }{
 	{"tapestry invite", "tapestry invite     # at a member; then run the command that it prints here"},

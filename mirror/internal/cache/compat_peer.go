@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"net/http"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -12,10 +13,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
+// This file serves peers of release 0.2.0, which exchange blobs and hash states over plain HTTP.
+
 // releasedStallTimeout is how long a peer of an older release may send nothing.
 const releasedStallTimeout = 20 * time.Second
 
-// releasedPeer is the client for peers of commit eaa536a1, which do not upgrade a stream. It is a
+// releasedPeer is the client for peers of release 0.2.0, which do not upgrade a stream. It is a
 // transfer.Store, so that a local transfer.Server can translate for the download.
 type releasedPeer struct {
 	*peerStream
@@ -129,3 +132,13 @@ func (p *releasedPeer) request(want span) error {
 
 // Close does nothing, because the streams end with the context of translate.
 func (p *releasedPeer) Close() error { return nil }
+
+// sendStates responds to a request for statesPath.
+func (s *session) sendStates(ctx context.Context, header http.Header, size int64) error {
+	states, _, err := s.statesOf(ctx, s.digest, s.file)
+	if err != nil {
+		return s.refuse(http.StatusNotFound)
+	}
+	count := max(blobs.Parts(size)-1, 0)
+	return s.reply(http.StatusPartialContent, header, states.Text(ctx, count), int64(count*len(blobs.State{})))
+}
