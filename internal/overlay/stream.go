@@ -16,7 +16,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // OpenStream opens a direct stream to a nearby server of an object, other than this node. If
@@ -250,14 +249,6 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, l
 		return nil, err
 	}
 	return s, nil
-}
-
-func (n *Node) confirmsStreams(r env.Replica) bool {
-	if r.Record == nil {
-		return false
-	}
-	s, err := n.servers.decode(r)
-	return err == nil && s.record.Understands(wire.ConfirmedStreams)
 }
 
 // confirmTimeout is how long a server may take to confirm a stream, in addition to twice its

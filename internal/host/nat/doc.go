@@ -9,6 +9,7 @@
 //   - traversal.go: the Traversal, which owns the parts below.
 //   - reachability.go: deciding whether this host can be dialed, and mapping ports if it cannot.
 //   - probe.go: asking members to dial this host back.
+//   - compat_autonat.go: the same with older releases.
 //   - own_addrs.go: the addresses that the node announces.
 //   - relay.go: relaying connections to this node's clients.
 //   - reservations.go: making this node's routers its relays.

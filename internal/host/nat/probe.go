@@ -233,22 +233,3 @@ func (d *detector) request(ctx context.Context, p peer.ID, enough func(dialback.
 		seen = current
 	}
 }
-
-// requestAutoNAT is like request, for a helper of release 0.4.0 or earlier. AutoNAT dials only
-// public addresses, and does not report which port it has reached.
-func (d *detector) requestAutoNAT(ctx context.Context, p peer.ID, _ func(dialback.Tried) bool) (dialback.Report, network.Conn, error) {
-	forwarded := d.forwardedAddrs(d.seenBy(p))
-	h := &cancelingHost{Host: d.host}
-	err := autonat.NewAutoNATClient(h, func() []multiaddr.Multiaddr { return slices.Concat(forwarded, d.DirectAddrs()) }, nil).DialBack(ctx, p)
-	var tried dialback.Tried
-	if len(forwarded) > 0 {
-		tried.Addr = forwarded[0].String()
-	}
-	switch {
-	case autonat.IsDialError(err):
-		tried.Failure = err.Error()
-	case err != nil:
-		return dialback.Report{}, h.conn, err
-	}
-	return dialback.Report{Tried: []dialback.Tried{tried}}, h.conn, nil
-}

@@ -21,10 +21,7 @@ import (
 // HostOptions enables the parts of NAT traversal that only a host's constructor can: dial-backs,
 // the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.
 func HostOptions(cfg *libp2p.Config) error {
-	cfg.AutoNATConfig.EnableService = true
-	if cfg.ThrottleInterval == 0 { // The default of 30 requests a minute is too low for a seed.
-		cfg.ThrottleGlobalLimit, cfg.ThrottlePeerLimit, cfg.ThrottleInterval = 600, 10, time.Minute
-	}
+	serveAutoNAT(cfg)
 	if !cfg.EnableHolePunching {
 		cfg.EnableHolePunching, cfg.HolePunchingOptions = true, []holepunch.Option{holepunch.DirectDialTimeout(directDialTimeout)}
 	}

@@ -56,14 +56,6 @@ func (n *Node) admitsDialBack(s network.Stream) bool {
 	return err == nil && n.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
 }
 
-// ServeLegacyDialBacks serves the probes of older daemons. Only a daemon calls it, because their
-// application ID is not reserved.
-func (n *Node) ServeLegacyDialBacks() {
-	if srv := dialback.ServerOf(n.host); srv != nil {
-		n.Handle(dialback.LegacyApp, Handler{Stream: func(ctx context.Context, _ idspace.ID, s network.Stream) { srv.ServeLegacy(ctx, s) }})
-	}
-}
-
 // Examine has neighbors dial this host back. See nat.Traversal.Examine.
 func (n *Node) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dialback.Report {
 	return n.traversal.Examine(ctx, neighbors)

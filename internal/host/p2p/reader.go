@@ -197,10 +197,7 @@ func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 func (r *reader) admit(record *wire.NodeRecord) error {
 	c := records.CredentialsOf(record)
 	if f := r.checkCredentials(c, r.sender.peer); f != nil {
-		if f.reason == faultNoSecret && !record.Understands(wire.SharedSecrets) {
-			f.code = network.StreamGated
-		}
-		return f
+		return f.downgrade(record)
 	}
 	r.senders.setCredentials(r.sender, c)
 	r.closedPeers.Remove(r.sender.id)

@@ -170,16 +170,6 @@ func (o *outbound) run(s *mux.Session, target mux.Target) *mux.Channel {
 	return ch
 }
 
-func (e *Endpoint) connectVersion1(ctx context.Context, replica peer.AddrInfo, target mux.Target) (*mux.Channel, error) {
-	s, err := e.openStream(ctx, replica, App, target.Service)
-	if err != nil {
-		return nil, err
-	}
-	o := &outbound{endpoint: e, id: e.nextSessionID(), peer: replica.ID}
-	ch := o.run(mux.New(e.transportOf(s, func() {}), mux.Config{Version1: true, Budget: e.clientBudget}), target)
-	return ch, awaitReady(ctx, ch)
-}
-
 // CloseDeadConns prepares a new session with a replica whose previous one became unresponsive.
 func (e *Endpoint) CloseDeadConns(replica peer.ID) {
 	_, _, _ = e.probes.Do(string(replica), func() (any, error) { // A node may have many services.

@@ -8,7 +8,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -101,20 +100,4 @@ func (e *Endpoint) inboundSessions() (all []*mux.Session) {
 		all = append(all, in.Session)
 	}
 	return all
-}
-
-// serveVersion1 serves a session that a client of release 0.3.0 has opened for one service.
-func (e *Endpoint) serveVersion1(ctx context.Context, guid idspace.ID, stream network.Stream) {
-	r := e.registration(guid)
-	if !r.listening() {
-		stream.ResetWithError(overlay.CodeNotServed)
-		return
-	}
-	defer r.Sessions.End(r.Sessions.Begin())
-	s := mux.New(e.transportOf(stream, func() {}), mux.Config{
-		Version1: true, Budget: e.serverBudget,
-		Lookup: func(idspace.ID) (mux.Service, bool) { return r.service(stream.Conn().RemotePeer()) },
-	})
-	defer context.AfterFunc(r.ctx, s.Drain)()
-	_ = s.Run(ctx) // The session's connections report the error.
 }

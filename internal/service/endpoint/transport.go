@@ -41,10 +41,7 @@ const (
 	findTimeout = 3 * time.Second
 )
 
-var (
-	errUnknownSession = fmt.Errorf("%w: the peer has restarted, or its grace has expired", mux.ErrLost)
-	errVersion1       = fmt.Errorf("%w: the peer runs an older release", mux.ErrLost)
-)
+var errUnknownSession = fmt.Errorf("%w: the peer has restarted, or its grace has expired", mux.ErrLost)
 
 // transportOf adapts a stream to package mux. It calls closed when mux is done with the stream.
 func (e *Endpoint) transportOf(s network.Stream, closed func()) mux.Transport {

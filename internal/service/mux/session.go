@@ -144,18 +144,6 @@ func (s *Session) Flush(ctx context.Context) (remaining int) {
 	return remaining
 }
 
-// awaitPongAfter reports whether the server gets what was sent until t. Version 1 has no acks.
-func (s *Session) awaitPongAfter(ctx context.Context, t time.Time) bool {
-	for !t.IsZero() && !s.status.AliveAt.After(t) {
-		if s.err != nil || ctx.Err() != nil {
-			return s.endTimer != nil && s.outage == nil && ctx.Err() == nil // The server has seen the end.
-		}
-		s.main.probeNow.Notify()
-		s.flushed.Wait()
-	}
-	return true
-}
-
 // End tells the peer that the session ends although it may have connections, so that those need not
 // wait for their grace. It returns when the peer has reacted, or ctx is done.
 func (s *Session) End(ctx context.Context) {

@@ -19,8 +19,6 @@ import (
 )
 
 const (
-	// LegacyApp is the application under which daemons up to 0.4.0 request and serve the probe.
-	LegacyApp = "doctor"
 	// Timeout bounds a whole probe, on both sides.
 	Timeout = dialTimeout + 3*time.Second
 	// dialTimeout bounds the server's dials.
@@ -66,9 +64,6 @@ func newServer(newHost func() (host.Host, error)) *Server {
 
 // Serve serves one probe, and sends each result as soon as it is known.
 func (srv *Server) Serve(ctx context.Context, s network.Stream) { srv.serve(ctx, s, false) }
-
-// ServeLegacy serves one probe of LegacyApp, whose requester reads only one list of results.
-func (srv *Server) ServeLegacy(ctx context.Context, s network.Stream) { srv.serve(ctx, s, true) }
 
 func (srv *Server) serve(ctx context.Context, s network.Stream, legacy bool) {
 	defer s.Close()

@@ -8,6 +8,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// Servers of release 0.3.0 send catalogs, which package catalogs receives with these methods.
+
 // StepCatalogs runs f on the event loop, as a step of the core, and waits for it to return. It does
 // not run f if the node is closing. It must not be called from the loop.
 func (n *Node) StepCatalogs(f func(env.Env, *placement.Placer)) {
