@@ -128,7 +128,7 @@ func (b *eventEmitters) close() error {
 // emitEvents forwards the core's events to the bus until the node closes. It uses its own
 // goroutine, because a stalled subscriber blocks Emit.
 func (n *Node) emitEvents() {
-	events, _ := n.overlay.Subscribe(eventQueueSize, isPublic)
+	events, _ := n.overlay.P2P.Subscribe(eventQueueSize, isPublic)
 	go func() {
 		defer close(n.emitters.done)
 		for ev := range events {
@@ -157,8 +157,8 @@ func isPublic(ev env.Event) bool {
 }
 
 func (n *Node) neighborEvent(id ID) NeighborEvent {
-	p, _ := n.overlay.PeerInfo(id)
-	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p, Closed: n.overlay.HasClosed(id)}
+	p, _ := n.overlay.P2P.PeerInfo(id)
+	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p, Closed: n.overlay.P2P.HasClosed(id)}
 }
 
 // mapOf converts a list of alternating names and values to a map.
@@ -189,7 +189,7 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 		return EvtNeighborCutOff{about}
 	}
 	changed := EvtNeighborChanged{NeighborEvent: about}
-	_, record := n.overlay.PeerInfo(ev.Peer)
+	_, record := n.overlay.P2P.PeerInfo(ev.Peer)
 	if record != nil {
 		changed.Generation, changed.Version, changed.Zone = record.Generation, record.Version, record.Zone
 		changed.Addrs, _ = overlay.AddrsOf(record) // Keep the addresses before the first invalid one.
@@ -288,7 +288,7 @@ func (n *Node) trace(t *Tracer) {
 	if t == nil {
 		return
 	}
-	events, _ := n.overlay.Subscribe(traceQueue, nil)
+	events, _ := n.overlay.P2P.Subscribe(traceQueue, nil)
 	n.tracing.Go(func() {
 		for ev := range events {
 			t.dispatch(ev)

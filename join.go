@@ -163,7 +163,7 @@ func WithSeeds(sources ...SeedSource) Option {
 // rejoining. A member contacts the new seeds in the background, and merges their overlay with its
 // own.
 func (n *Node) SetSeeds(sources ...SeedSource) {
-	b := n.overlay.Bootstrapper()
+	b := n.overlay.P2P.Bootstrapper()
 	b.SetSource(combineSources(slices.Clone(sources)))
 	if n.State() == StateActive {
 		b.Refresh()
@@ -289,7 +289,7 @@ func (n *Node) setSecrets(secrets []string) error {
 			return err
 		}
 	}
-	if err := n.overlay.SetSecrets(secrets); err != nil {
+	if err := n.overlay.P2P.SetSecrets(secrets); err != nil {
 		return fmt.Errorf("%w: %w", ErrOption, err)
 	}
 	n.secrets = secrets
@@ -363,7 +363,7 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 // immediately ends the links, service connections and inbound streams of the peers that are not
 // allowed, or whose certificates are revoked. Unlike WithAllow, it implies no other option.
 // allowed must neither block nor call the methods of the node.
-func (n *Node) SetAllow(allowed func(peer.ID) bool) { n.overlay.SetAllow(allowed) }
+func (n *Node) SetAllow(allowed func(peer.ID) bool) { n.overlay.P2P.SetAllow(allowed) }
 
 // RenewalTime is how long before its certificate expires a node starts to warn. See
 // [WithAdmission].
@@ -395,7 +395,7 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 // RenewCertificate replaces the certificate given to [WithAdmission], and announces the new one
 // immediately. If the new certificate is invalid, the node keeps the old one and returns an error.
 func (n *Node) RenewCertificate(certificate string) error {
-	if err := n.overlay.RenewCertificate(certificate); err != nil {
+	if err := n.overlay.P2P.RenewCertificate(certificate); err != nil {
 		return &OpError{Op: "renew certificate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
 	return nil

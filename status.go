@@ -183,7 +183,7 @@ func (n *Node) Status() Status {
 	s.Store.MemoryLimit = n.settings.limits.Memory
 	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
 	s.Mode = ModeServer.String()
-	if n.overlay.IsClient() {
+	if n.overlay.P2P.IsClient() {
 		s.Mode = ModeClient.String()
 	}
 	s.Published = max(0, s.Published-n.services.Publisher.Announced())

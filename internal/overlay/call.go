@@ -88,7 +88,7 @@ func (n *Node) Submit(ctx context.Context, request Request) (*Pending, error) {
 	}
 	deadline, _ := ctx.Deadline()
 	margin := min(maxDeadlineMargin, time.Until(deadline)/10)
-	return n.Node.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-margin)) })
+	return n.P2P.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-margin)) })
 }
 
 // Complete calls run, unless the node is closed. It converts run's error or unsuccessful outcome to

@@ -38,10 +38,10 @@ func firstDigitKey(id idspace.ID) pointers.Key {
 // NetworkKey returns the object that lists the clients in this client's IP network. It is zero for
 // a member, and unknown during an outage.
 func (n *Node) NetworkKey() (key pointers.Key, known bool) {
-	if !n.IsClient() || n.CutOff() {
-		return key, !n.CutOff()
+	if !n.P2P.IsClient() || n.P2P.CutOff() {
+		return key, !n.P2P.CutOff()
 	}
-	network := n.ObservedNetwork()
+	network := n.P2P.ObservedNetwork()
 	return pointers.Key{GUID: idspace.Hash([]byte(network.String())), App: clientsApp}, network.IsValid()
 }
 
@@ -52,7 +52,7 @@ func (n *Node) FindLocalPeers(ctx context.Context, key pointers.Key) {
 	for _, r := range found {
 		ids = append(ids, r.Server)
 	}
-	n.AddLocalPeers(ids)
+	n.P2P.AddLocalPeers(ids)
 }
 
 // clientsOf returns the clients that serve an object, according to a quorum of its roots. more
@@ -79,7 +79,7 @@ func (n *Node) sendExact(ctx context.Context, req *env.SendRequest) (Delivery, e
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	req.Exact = true
-	req.Routers = n.RoutersOf(req.Key)
+	req.Routers = n.P2P.RoutersOf(req.Key)
 	d, err := n.Send(ctx, op, req)
 	if !errors.Is(err, ErrNoRoute) {
 		return d, err

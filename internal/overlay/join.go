@@ -25,7 +25,7 @@ func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	defer cancel()
 	bootstrapping := n.bootstrapping.Load()
 	err := n.join(ctx, seeds)
-	b := n.Bootstrapper()
+	b := n.P2P.Bootstrapper()
 	if !errors.Is(err, ErrBusy) || !(bootstrapping || n.bootstrapping.Load() || b.Contacted()) {
 		return err
 	}
@@ -55,7 +55,7 @@ func (n *Node) mergedWith(ctx context.Context, seed idspace.ID) bool {
 	}
 	quiet := min(100*time.Millisecond+4*time.Since(began), DefaultTimeout/4)
 	nearest := func() (ids []idspace.ID) {
-		n.Inspect(func(core *node.Node) { ids, _ = core.Answers(n.Self, 2) })
+		n.P2P.Inspect(func(core *node.Node) { ids, _ = core.Answers(n.Self, 2) })
 		return ids
 	}
 	for before := nearest(); job.Sleep(ctx, quiet); before = nearest() {
@@ -97,7 +97,7 @@ func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
 	ctx, cancel = job.WithCancelOf(ctx, leaving)
 	defer cancel()
 	s := n.StartSpan(ctx, "join", idspace.ID{})
-	_, err := n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return n.Node.Join(ctx, seeds) })
+	_, err := n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return n.P2P.Join(ctx, seeds) })
 	if err == nil {
 		n.Await(leaving, func(s State) bool { return s != StateJoining }) // See becomeReady.
 	}
@@ -117,8 +117,8 @@ func (n *Node) Bootstrap(hasSources bool) error {
 	if n.joins.Context().Err() != nil {
 		return &OpError{Op: "bootstrap", Err: n.StopError()}
 	}
-	if n.State() == StateNew && !n.IsClient() {
-		n.Bootstrapper().FoundOnContact(n.joinInBackground)
+	if n.State() == StateNew && !n.P2P.IsClient() {
+		n.P2P.Bootstrapper().FoundOnContact(n.joinInBackground)
 	}
 	if hasSources {
 		n.joinInBackground()
@@ -152,8 +152,8 @@ func (n *Node) becomeReady() {
 		return
 	}
 	n.Spawn(func(context.Context) {
-		n.AwaitSavedNeighbors()
-		n.SaveNeighbors()
+		n.P2P.AwaitSavedNeighbors()
+		n.P2P.SaveNeighbors()
 		activate()
 	})
 }
@@ -178,7 +178,7 @@ func (n *Node) Joined() bool {
 
 // Status returns a snapshot of the core and its host.
 func (n *Node) Status() p2p.Status {
-	s := n.Node.Status()
+	s := n.P2P.Status()
 	if s.Node.Ready { // The node has joined since the last failed Join.
 		n.joinErr.Store(nil)
 	}
@@ -196,10 +196,10 @@ func (n *Node) JoinError() error {
 // Leave has the core leave. The core does so even if ctx is done first. was is the node's
 // state when it began to leave.
 func (n *Node) Leave(ctx context.Context, was State) error {
-	n.SaveNeighbors()
+	n.P2P.SaveNeighbors()
 	s := n.StartSpan(ctx, "leave", idspace.ID{})
 	var out *env.Outcome
-	pending, err := n.Node.Submit(context.WithoutCancel(ctx), func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} })
+	pending, err := n.P2P.Submit(context.WithoutCancel(ctx), func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} })
 	if err == nil {
 		out, err = pending.Wait(ctx)
 	}

@@ -4,6 +4,7 @@
 //	call.go        gives a call its deadline, and submits it to the core
 //	state.go       the life cycle, which decides whether a call may run; join.go joins and leaves
 //	errors.go      the errors, which the root package re-exports or converts
+//	handlers.go    registers what a service receives
 //	send.go        messages to a node, a key or an object
 //	locate.go      lookups; servers.go has the roots list all servers of an object
 //	multicast.go   messages and queries to all nodes under a prefix
@@ -48,10 +49,10 @@ type Config struct {
 
 // A Node makes the calls of one node. It is safe for concurrent use.
 type Node struct {
-	*p2p.Node // nil before Start
 	Config
 	*lifecycle
 
+	P2P   *p2p.Node // runs the core; nil before Start. Its calls bypass the life cycle.
 	Self  idspace.ID
 	Jobs  *job.Group  // background work, which stops when the node has left or closes
 	Calls job.Tracker // the application's running calls, which a leaving node lets finish
@@ -64,13 +65,6 @@ type Node struct {
 	bootstrapping atomic.Bool           // Bootstrap is trying to join
 	joinErr       atomic.Pointer[error] // error of the last Join, or nil
 }
-
-// The types with which a service receives messages and streams.
-type (
-	Handler = p2p.Handler
-	Merge   = p2p.Merge
-	Inbound = p2p.Inbound
-)
 
 // Of returns the Node behind a *tapestry.Node, for diagnostics that the public API does not have.
 // The root package sets it.
@@ -106,7 +100,7 @@ func (n *Node) Start(cfg p2p.Config) (err error) {
 			n.becomeReady()
 		}
 	}
-	n.Node, err = p2p.New(n.Host, cfg)
+	n.P2P, err = p2p.New(n.Host, cfg)
 	if err == nil {
 		n.Handle(serversApp, Handler{Deliver: n.handleServersQuery})
 	}
@@ -138,7 +132,7 @@ func (c *Config) ReadQuorum() int { return c.Roots - c.Acks + 1 }
 
 // BestAddress returns the host's best direct address, as HOST:PORT if possible, or "".
 func (n *Node) BestAddress() string {
-	all := n.Addrs()
+	all := n.P2P.Addrs()
 	if len(all) == 0 || addrs.IsRelayed(all[0]) {
 		return ""
 	}

@@ -100,7 +100,7 @@ func (n *Node) handleServersQuery(_ context.Context, in p2p.Inbound) ([]byte, er
 		return nil, err
 	}
 	var reply *wire.ServersReply
-	n.Inspect(func(core *node.Node) { reply, err = ServersOf(core, in.Key, m) })
+	n.P2P.Inspect(func(core *node.Node) { reply, err = ServersOf(core, in.Key, m) })
 	return wire.Pack(reply), err
 }
 

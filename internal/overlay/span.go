@@ -64,7 +64,7 @@ func (s Span) traced(request Request) Request {
 func (s Span) End(out *env.Outcome, err error) {
 	if s.IsRecording() && out != nil {
 		for _, way := range out.Ways {
-			s.addHops(way.Hops, s.node.WallTime(way.Answered))
+			s.addHops(way.Hops, s.node.P2P.WallTime(way.Answered))
 		}
 	}
 	if err != nil && !errors.Is(err, ErrNotFound) {

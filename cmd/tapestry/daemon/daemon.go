@@ -220,7 +220,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		hosts.AcceptPings(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
-		overlay.Of(d.node).ServeLegacyDialBacks()
+		overlay.Of(d.node).P2P.ServeLegacyDialBacks()
 		err = errors.Join(err, d.openFiles(show))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {

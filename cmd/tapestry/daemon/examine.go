@@ -175,7 +175,7 @@ func (d *Daemon) process() control.Process {
 // returns the results of those that respond.
 func (d *Daemon) probeNeighbors(ctx context.Context, limit int) []control.Member {
 	results := []control.Member{}
-	reports := overlay.Of(d.node).Examine(ctx, d.neighbors(limit))
+	reports := overlay.Of(d.node).P2P.Examine(ctx, d.neighbors(limit))
 	announced := d.resolvedAddrs(ctx)
 	for p, r := range reports { // unordered: sorted below
 		results = append(results, memberOf(p, r, announced))
@@ -216,7 +216,7 @@ func (d *Daemon) neighbors(limit int) (all []peer.ID) {
 
 // resolvedAddrs returns the addresses in the node's record, with DNS names resolved.
 func (d *Daemon) resolvedAddrs(ctx context.Context) (all []multiaddr.Multiaddr) {
-	for _, a := range overlay.Of(d.node).Addrs() {
+	for _, a := range overlay.Of(d.node).P2P.Addrs() {
 		resolved, _ := madns.DefaultResolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
 		all = append(all, resolved...)
 	}

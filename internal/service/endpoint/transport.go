@@ -92,7 +92,7 @@ func classify(err error) error {
 	return fmt.Errorf("path lost: %v", err)
 }
 
-// An opener opens a stream for a session, like overlay.Node.OpenSession.
+// An opener opens a stream for a session, like p2p.Node.OpenSession.
 type opener func(ctx context.Context, to peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error)
 
 // handshake opens a stream for an existing session, and waits until the peer has confirmed that.
@@ -135,7 +135,7 @@ func (e *Endpoint) relocate(ctx context.Context, p peer.ID) peer.AddrInfo {
 	if ctx.Err() != nil {
 		return peer.AddrInfo{ID: p}
 	}
-	e.node.CloseDeadConns(p)
+	e.node.P2P.CloseDeadConns(p)
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	found, _ := e.peers.Find(ctx, p) // The known addresses may still work.
@@ -145,11 +145,11 @@ func (e *Endpoint) relocate(ctx context.Context, p peer.ID) peer.AddrInfo {
 
 // openStream opens a session stream to a peer. Without addresses, it looks the peer up.
 func (e *Endpoint) openStream(ctx context.Context, to peer.AddrInfo, app string, guid idspace.ID) (_ network.Stream, err error) {
-	if _, record := e.node.PeerInfo(overlay.IDOf(to.ID)); record == nil && len(to.Addrs) == 0 {
+	if _, record := e.node.P2P.PeerInfo(overlay.IDOf(to.ID)); record == nil && len(to.Addrs) == 0 {
 		to, err = e.peers.Find(ctx, to.ID)
 		if err != nil {
 			return nil, err
 		}
 	}
-	return e.node.OpenSession(ctx, to, app, guid)
+	return e.node.P2P.OpenSession(ctx, to, app, guid)
 }

@@ -105,7 +105,7 @@ func (s *Service) SetAttribute(name, value string) error {
 	for _, name := range slices.Sorted(maps.Keys(s.values)) {
 		pairs = append(pairs, name, s.values[name])
 	}
-	s.node.SetAttributes(pairs)
+	s.node.P2P.SetAttributes(pairs)
 	return nil
 }
 
@@ -217,7 +217,7 @@ func (s *Service) attributes() map[string]string {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	all := map[string]string{"mode": "server"}
-	if s.node.IsClient() {
+	if s.node.P2P.IsClient() {
 		all["mode"] = "client"
 	}
 	if s.node.Zone != "" {

@@ -146,7 +146,7 @@ func (s *Service) handleQuery(_ context.Context, in overlay.Inbound) ([]byte, er
 	if key == nil {
 		return nil, errors.New("the host's private key is not in its peerstore")
 	}
-	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(peer.AddrInfo{ID: s.node.Host.ID(), Addrs: s.node.Addrs()}), key)
+	envelope, err := record.Seal(peer.PeerRecordFromAddrInfo(peer.AddrInfo{ID: s.node.Host.ID(), Addrs: s.node.P2P.Addrs()}), key)
 	if err != nil {
 		return nil, err
 	}

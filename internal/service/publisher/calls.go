@@ -124,7 +124,7 @@ func (p *Publisher) runTraced(ctx context.Context, name, app string, gs iter.Seq
 }
 
 func (p *Publisher) costSince(before Cost) Cost {
-	messages, bytes := p.node.PointerTraffic()
+	messages, bytes := p.node.P2P.PointerTraffic()
 	return Cost{messages - before.Messages, bytes - before.Bytes}
 }
 
@@ -151,7 +151,7 @@ func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastEr
 func (p *Publisher) drainRuns(ctx context.Context, o Observer) (Report, error) {
 	keep := func(app string) bool { return !p.isUserApp(app) }
 	var runs []catalog.Contents
-	p.node.Inspect(func(core *node.Node) { runs = core.Runs() })
+	p.node.P2P.Inspect(func(core *node.Node) { runs = core.Runs() })
 	runs = slices.DeleteFunc(runs, func(c catalog.Contents) bool { return keep(c.App) })
 	if len(runs) == 0 {
 		return Report{}, nil

@@ -97,7 +97,7 @@ func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
 	defer cancel()
 	for {
 		restoring := false
-		p.node.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
+		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
 		if !restoring || !job.Sleep(ctx, restorePollInterval) {
 			return
 		}
@@ -161,7 +161,7 @@ func (p *Publisher) journalAndSubmit(ctx context.Context, c change, keys []point
 	call, err := p.node.Submit(ctx, request)
 	if err != nil && c.withdraw && ctx.Err() != nil {
 		// The core must not go on serving objects that the journal lists as withdrawn.
-		if late, err := p.node.Node.Submit(detached, request); err == nil {
+		if late, err := p.node.P2P.Submit(detached, request); err == nil {
 			_, _ = late.Wait(ctx) // The core completes a withdrawal without a caller.
 		}
 	}

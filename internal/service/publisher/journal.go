@@ -112,8 +112,8 @@ func (p *Publisher) withdrawal() change {
 		},
 		finish: func(ctx context.Context, keys []pointers.Key, failed failures) {
 			var partitioned bool
-			p.node.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
-			if !partitioned && !p.node.CutOff() {
+			p.node.P2P.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
+			if !partitioned && !p.node.P2P.CutOff() {
 				p.removeWithdrawn(ctx, succeeded(keys, failed))
 			}
 		},

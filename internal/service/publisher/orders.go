@@ -95,7 +95,7 @@ func (p *Publisher) ModeChanged() { p.Queue.Add(announce, "", idspace.ID{}) }
 
 // announce publishes the node's ID if it is a client, and withdraws the ID if it no longer is.
 func (p *Publisher) announce(ctx context.Context) error {
-	client := p.node.IsClient()
+	client := p.node.P2P.IsClient()
 	if client == p.announced.Load() {
 		return nil
 	}
@@ -134,7 +134,7 @@ func (p *Publisher) merge(ctx context.Context) {
 	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize}
 	for delay := mergeInterval; job.Sleep(ctx, delay); delay = mergePause {
 		var keys []pointers.Key
-		p.node.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
+		p.node.P2P.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
 		if len(keys) == 0 {
 			return
 		}

@@ -84,7 +84,7 @@ func (p *Publisher) Stop() {
 
 // Status returns the progress of the journal replay, and the placement of the runs.
 func (p *Publisher) Status() (progress Progress, runs pointers.RunStatus) {
-	p.node.Inspect(func(core *node.Node) { runs = core.RunStatus() })
+	p.node.P2P.Inspect(func(core *node.Node) { runs = core.RunStatus() })
 	progress = p.replay.snapshot()
 	progress.Done += p.restored - runs.Restoring
 	progress.Left += runs.Restoring
@@ -111,7 +111,7 @@ func (p *Publisher) Served(wanted func(app string) bool) iter.Seq[pointers.Key] 
 		var from pointers.Key
 		for {
 			var keys []pointers.Key
-			p.node.Inspect(func(core *node.Node) { keys = core.Published(from, inspectChunk, wanted) })
+			p.node.P2P.Inspect(func(core *node.Node) { keys = core.Published(from, inspectChunk, wanted) })
 			for _, key := range keys {
 				if wanted(key.App) && !yield(key) {
 					return
@@ -151,7 +151,7 @@ func (p *Publisher) unplaced(keys []pointers.Key) []pointers.Key {
 func (p *Publisher) split(keys []pointers.Key, match func(*node.Node, pointers.Key) bool) (yes, no []pointers.Key) {
 	yes = make([]pointers.Key, 0, len(keys))
 	for chunk := range slices.Chunk(keys, inspectChunk) {
-		p.node.Inspect(func(core *node.Node) {
+		p.node.P2P.Inspect(func(core *node.Node) {
 			for _, key := range chunk {
 				if match(core, key) {
 					yes = append(yes, key)

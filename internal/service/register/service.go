@@ -133,7 +133,7 @@ func (s *Service) CallError(op string, err error) error {
 
 // isNeighbor reports whether p is this node's host, or has a link to it.
 func (s *Service) isNeighbor(p peer.ID) (yes bool) {
-	s.node.Inspect(func(core *node.Node) { yes = core.Linked(overlay.IDOf(p)) })
+	s.node.P2P.Inspect(func(core *node.Node) { yes = core.Linked(overlay.IDOf(p)) })
 	return yes || p == s.node.Host.ID()
 }
 
@@ -187,7 +187,7 @@ var errAlone = errors.New("this node has no neighbor to confirm that it has not 
 // started an overlay of its own has no log holders, and must not take such a register for a new
 // one.
 func (s *Service) sendShared(ctx context.Context, member idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
-	if member == s.node.Self && s.member != nil && !s.member.Has(q.Name) && s.node.State() != overlay.StateNew && !s.node.IsClient() {
+	if member == s.node.Self && s.member != nil && !s.member.Has(q.Name) && s.node.State() != overlay.StateNew && !s.node.P2P.IsClient() {
 		if live, _ := s.logHolders(); len(live) == 0 {
 			return nil, errAlone
 		}
@@ -221,7 +221,7 @@ func (s *Service) discover(ctx context.Context, name string, found func(*wire.Re
 func (s *Service) advertise(ctx context.Context, name string, isMember bool) error {
 	key := registerKey(name)
 	var placed, served bool
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		placed = core.IsPlaced(key)
 		served = core.Publishes(key)
 	})
@@ -236,7 +236,7 @@ func (s *Service) advertise(ctx context.Context, name string, isMember bool) err
 
 // logHolders returns the node's responsive ring neighbors, and the number of the others.
 func (s *Service) logHolders() (live []idspace.ID, suspects int) {
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		for _, id := range core.Tables().Leaves.All() {
 			if core.Suspects(id) {
 				suspects++

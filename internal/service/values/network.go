@@ -62,7 +62,7 @@ func (s *Service) salted(key string) []idspace.ID {
 func (s *Service) roles(keys []idspace.ID, successors int) []Role {
 	roles := make([]Role, len(keys))
 	peers := make([][]idspace.ID, len(keys))
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		for i, key := range keys {
 			peers[i], roles[i].Root = core.Answers(key, successors)
 			if !roles[i].Root && core.Active() {
@@ -72,7 +72,7 @@ func (s *Service) roles(keys []idspace.ID, successors int) []Role {
 	})
 	for i, ids := range peers {
 		for _, id := range ids {
-			_, record := s.node.PeerInfo(id)
+			_, record := s.node.P2P.PeerInfo(id)
 			roles[i].Peers = append(roles[i].Peers, Peer{ID: id, Generation: record.GetGeneration()})
 		}
 	}
@@ -81,7 +81,7 @@ func (s *Service) roles(keys []idspace.ID, successors int) []Role {
 
 // neighborIDs returns the nodes in this node's routing tables.
 func (s *Service) neighborIDs() (ids []idspace.ID) {
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		for id := range core.Uses {
 			ids = append(ids, id)
 		}
@@ -91,6 +91,6 @@ func (s *Service) neighborIDs() (ids []idspace.ID) {
 
 // lostNeighbors reports whether this node has lost most of its neighbors within the last d.
 func (s *Service) lostNeighbors(d time.Duration) (yes bool) {
-	s.node.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
-	return yes || s.node.CutOff()
+	s.node.P2P.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
+	return yes || s.node.P2P.CutOff()
 }

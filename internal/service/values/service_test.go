@@ -24,7 +24,7 @@ func loneNode(t testing.TB) *overlay.Node {
 	if err := n.Start(p2p.Config{}); err != nil {
 		t.Fatal(err)
 	}
-	t.Cleanup(func() { n.Close() })
+	t.Cleanup(func() { n.P2P.Close() })
 	if err := n.Join(t.Context()); err != nil {
 		t.Fatal(err)
 	}

@@ -81,7 +81,7 @@ const rejoinTime = 3 * fastPollInterval
 // answers its own lookups, so their results say nothing about other servers.
 func (s *Service) recentlyIsolated() bool {
 	alone := false
-	s.node.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
+	s.node.P2P.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
 	isolated := alone && s.node.Status().Isolated // Status is too costly for every lookup.
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -96,8 +96,8 @@ func (s *Service) recentlyIsolated() bool {
 func (s *Service) neighborsAreSilent() bool {
 	silent, _, _ := s.probe.Do("", func() (any, error) {
 		alone := false
-		s.node.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
-		return !alone && !s.node.Connected(""), nil
+		s.node.P2P.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
+		return !alone && !s.node.P2P.Connected(""), nil
 	})
 	return silent.(bool)
 }

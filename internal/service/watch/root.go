@@ -91,7 +91,7 @@ func (s *Service) handleSubscribe(_ context.Context, in overlay.Inbound) ([]byte
 	}
 	var digest uint64
 	err = errNotRoot
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		_, root := core.Answers(in.Key, 0)
 		digest = digestOf(core, r.object)
 		roots := s.digestOfRoots(core, r.object)
@@ -148,7 +148,7 @@ func (s *Service) digestOfRoots(core *node.Node, object pointers.Key) (digest ui
 				}
 			}
 		}
-		_, record := s.node.PeerInfo(closest)
+		_, record := s.node.P2P.PeerInfo(closest)
 		digest += xxhash.Sum64(binary.BigEndian.AppendUint64(closest[:], record.GetGeneration()))
 	}
 	return digest
@@ -279,7 +279,7 @@ func (s *Service) scanInterval() time.Duration {
 func (s *Service) check(subs []*subscription) {
 	digests := map[pointers.Key]uint64{}
 	roots := map[pointers.Key]uint64{}
-	s.node.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core *node.Node) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, sub := range subs {

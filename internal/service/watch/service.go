@@ -108,7 +108,7 @@ func (s *Service) NeighborChanged(neighbor idspace.ID) {
 	for _, w := range s.watches {
 		for i := range w.roots {
 			// Notifications to a client may have been lost with its router.
-			if w.roots[i].id == neighbor || s.node.IsClient() {
+			if w.roots[i].id == neighbor || s.node.P2P.IsClient() {
 				w.roots[i].renew.Notify()
 			}
 		}

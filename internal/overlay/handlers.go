@@ -1,0 +1,28 @@
+package overlay
+
+import (
+	"context"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+)
+
+// The types with which a service receives messages and streams.
+type (
+	Handler = p2p.Handler
+	Merge   = p2p.Merge
+	Inbound = p2p.Inbound
+)
+
+// Handle registers the handler of an application. A zero Handler removes it.
+func (n *Node) Handle(app string, h Handler) { n.P2P.Handle(app, h) }
+
+// HandleMerge registers the function that merges an application's replies. A nil m removes it.
+func (n *Node) HandleMerge(app string, m Merge) { n.P2P.HandleMerge(app, m) }
+
+// MergerOf returns a function that merges a non-empty list of an application's replies, or nil.
+func (n *Node) MergerOf(app string) func([][]byte) ([]byte, error) { return n.P2P.MergerOf(app) }
+
+// DeliverNested passes a message that was wrapped in another one to its handler.
+func (n *Node) DeliverNested(ctx context.Context, m Inbound) error {
+	return n.P2P.DeliverNested(ctx, m)
+}
