@@ -7,6 +7,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/time/rate"
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/admission"
@@ -15,12 +16,42 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
+// admissionControl decides which peers belong to the overlay. A peer must pass the allow filter and
+// have valid credentials, and its direct streams do not outlast the first recheck that it fails. It
+// is safe for concurrent use.
+type admissionControl struct {
+	records.Gate
+	network string
+	book    *records.Book
+	jobs    *job.Group
+	seeds   seedReporter // set before the first use
+
+	allow      allowFilter
+	admitted   admittedStreams
+	logRefused rate.Sometimes
+}
+
+// A seedReporter explains to the user why a seed is of no use. It ignores other peers.
+type seedReporter interface {
+	NoCommonSecret(p peer.ID, why string)
+	Incompatible(p peer.ID, why string)
+}
+
+func newAdmissionControl(cfg *Config, gate records.Gate, book *records.Book, jobs *job.Group) *admissionControl {
+	a := &admissionControl{Gate: gate, network: cfg.Network, book: book, jobs: jobs, logRefused: rate.Sometimes{First: 10, Interval: time.Minute}}
+	a.allow.set(cfg.Allow)
+	return a
+}
+
+// isPrivate reports whether the node admits only some peers.
+func (a *admissionControl) isPrivate() bool { return a.allow.isSet() || a.Closed() }
+
 // checkAdmitted returns an error if SetAllow has excluded p, or c does not admit it.
-func (n *Node) checkAdmitted(c records.Credentials, p peer.ID) error {
-	if n.allow.expels.Load() && !n.allow.allows(p) {
+func (a *admissionControl) checkAdmitted(c records.Credentials, p peer.ID) error {
+	if a.allow.expels.Load() && !a.allow.allows(p) {
 		return errNotAllowed
 	}
-	return n.gate.Check(c, p)
+	return a.Check(c, p)
 }
 
 // admissionFault converts an error of checkAdmitted to a fault.
@@ -44,27 +75,27 @@ func admissionFault(err error) *fault {
 
 // checkCredentials returns a fault if c does not admit p. It also logs the rejection, and reports
 // it to the bootstrapper in case p is a seed.
-func (n *Node) checkCredentials(c records.Credentials, p peer.ID) *fault {
-	err := n.checkAdmitted(c, p)
+func (a *admissionControl) checkCredentials(c records.Credentials, p peer.ID) *fault {
+	err := a.checkAdmitted(c, p)
 	if err == nil {
 		return nil
 	}
 	f := admissionFault(err)
 	if f.reason == faultNoSecret || f.reason == faultWrongSecret {
-		n.bootstrap.NoCommonSecret(p, "it is not a member of this private overlay: "+err.Error())
+		a.seeds.NoCommonSecret(p, "it is not a member of this private overlay: "+err.Error())
 	} else {
-		n.bootstrap.Incompatible(p, "this node refuses it: "+err.Error())
+		a.seeds.Incompatible(p, "this node refuses it: "+err.Error())
 	}
-	n.logRefused.Do(func() {
-		logger.Warnw("refusing a node because of its credentials", "network", n.cfg.Network, "peer", p, "error", err)
+	a.logRefused.Do(func() {
+		logger.Warnw("refusing a node because of its credentials", "network", a.network, "peer", p, "error", err)
 	})
 	return f
 }
 
 // isMember reports whether this node has a record that currently admits p.
-func (n *Node) isMember(p peer.ID) bool {
-	r := n.book.Record(records.IDOf(p))
-	return r != nil && n.cfg.allows(p) && n.gate.Check(records.CredentialsOf(r), p) == nil
+func (a *admissionControl) isMember(p peer.ID) bool {
+	r := a.book.Record(records.IDOf(p))
+	return r != nil && a.allow.allows(p) && a.Check(records.CredentialsOf(r), p) == nil
 }
 
 // SetSecrets replaces the overlay's secrets, and disconnects the peers that have none of the new
@@ -126,12 +157,12 @@ func (n *Node) RenewCertificate(text string) error {
 // recheckCredentials disconnects the peers that were admitted at their hello, but no longer are.
 // It also resets the direct streams of such peers, which need not be neighbors.
 func (l *loop) recheckCredentials() {
-	if !l.isPrivate() {
+	if !l.gate.isPrivate() {
 		return
 	}
-	l.recheckStreams()
+	l.gate.recheckStreams()
 	for p, c := range l.senders.credentials() {
-		if f := l.checkCredentials(c, p); f != nil {
+		if f := l.gate.checkCredentials(c, p); f != nil {
 			l.disconnect(p, f)
 		}
 	}
@@ -159,7 +190,7 @@ func (l *loop) reset(s network.Stream, code network.StreamErrorCode) {
 // address book.
 func (l *loop) disconnect(p peer.ID, f *fault) {
 	id := records.IDOf(p)
-	l.reportFault(f.reason, id)
+	l.faults.report(f.reason, id)
 	if s := l.senders.refuse(p); s != nil {
 		l.reset(s, f.code)
 	}

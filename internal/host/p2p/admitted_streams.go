@@ -54,18 +54,21 @@ func (a *admittedStreams) renew(p peer.ID, c records.Credentials) {
 	}
 }
 
+func (a *admittedStreams) all() map[network.Stream]records.Credentials {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return maps.Clone(a.streams)
+}
+
 // recheckStreams resets the direct streams of peers that neither their credentials nor their latest
 // record admits any longer.
-func (n *Node) recheckStreams() {
-	n.admitted.mu.Lock()
-	streams := maps.Clone(n.admitted.streams)
-	n.admitted.mu.Unlock()
-	for s, c := range streams {
+func (a *admissionControl) recheckStreams() {
+	for s, c := range a.admitted.all() {
 		p := s.Conn().RemotePeer()
-		if err := n.checkAdmitted(c, p); err != nil && !n.isMember(p) {
-			reset := n.admitted.resets.Begin()
-			n.jobs.Go(func() {
-				defer n.admitted.resets.End(reset)
+		if err := a.checkAdmitted(c, p); err != nil && !a.isMember(p) {
+			reset := a.admitted.resets.Begin()
+			a.jobs.Go(func() {
+				defer a.admitted.resets.End(reset)
 				s.ResetWithError(admissionFault(err).code)
 			})
 		}
@@ -85,11 +88,9 @@ func (n *Node) renewStreams() {
 			peers[c.RemotePeer()] = true
 		}
 	}
-	n.admitted.mu.Lock()
-	for s := range n.admitted.streams { // These include the streams on connections of their own.
+	for s := range n.gate.admitted.all() { // These include the streams on connections of their own.
 		peers[s.Conn().RemotePeer()] = true
 	}
-	n.admitted.mu.Unlock()
 	for p := range peers {
 		n.jobs.Go(func() { n.sendCredentials(p) })
 	}

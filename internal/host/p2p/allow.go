@@ -16,15 +16,17 @@ type allowFilter struct {
 
 func (f *allowFilter) set(allowed func(peer.ID) bool) { f.allowed.Store(&allowed) }
 
+func (f *allowFilter) replace(allowed func(peer.ID) bool) {
+	f.set(allowed)
+	f.expels.Store(true)
+}
+
 func (f *allowFilter) isSet() bool { return *f.allowed.Load() != nil }
 
 func (f *allowFilter) allows(p peer.ID) bool {
 	allowed := *f.allowed.Load()
 	return allowed == nil || allowed(p)
 }
-
-// isPrivate reports whether the node admits only some peers.
-func (n *Node) isPrivate() bool { return n.allow.isSet() || n.gate.Closed() }
 
 // expelTimeout bounds how long SetAllow waits for stream resets, which can block if the peer has
 // stopped reading.
@@ -33,11 +35,10 @@ const expelTimeout = time.Second
 // SetAllow replaces Config.Allow, and disconnects the peers that are no longer admitted, whether
 // because of allowed or because of their credentials.
 func (n *Node) SetAllow(allowed func(peer.ID) bool) {
-	n.allow.set(allowed)
-	n.allow.expels.Store(true)
+	n.gate.allow.replace(allowed)
 	n.loop.inspect((*loop).recheckCredentials)
-	n.bulk.Retain(n.allow.allows)
+	n.bulk.Retain(n.gate.allow.allows)
 	ctx, cancel := context.WithTimeout(n.jobs.Context(), expelTimeout)
 	defer cancel()
-	n.admitted.resets.Wait(ctx)
+	n.gate.admitted.resets.Wait(ctx)
 }

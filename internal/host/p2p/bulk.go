@@ -84,7 +84,7 @@ func (n *Node) acceptBulk(s network.Stream) {
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	delegated, err := bulk.Accept(s)
 	if err != nil {
-		n.rejectStream(s, violation(faultBodyHello, err))
+		n.faults.rejectStream(s, violation(faultBodyHello, err))
 		return
 	}
 	p := delegated.Conn().RemotePeer()
@@ -95,7 +95,7 @@ func (n *Node) acceptBulk(s network.Stream) {
 	}
 	defer counts.add(p, -1)
 	if counts.add(p, 1) > maxBulkStreams {
-		n.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
+		n.faults.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}
 	delegate, tag := s.Conn().RemotePeer(), "tapestry/bulk/"+s.ID()

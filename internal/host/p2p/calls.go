@@ -8,11 +8,19 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// calls tracks the pending requests whose callers are waiting for an outcome.
+// calls tracks the pending requests whose callers are waiting for an outcome. The state
+// machine learns of every request that its caller abandons.
 type calls struct {
+	mailbox *mailbox.Mailbox[task]
+	jobs    *job.Group
+	clock   clock
+	timeout time.Duration // see Config.Timeout
+
 	mu      sync.Mutex
 	waiting map[env.Call]waiter
 }
@@ -27,7 +35,15 @@ type waiter struct {
 // most three queries per root and reports one partial result per response.
 const maxFound = 64
 
-func newCalls() *calls { return &calls{waiting: map[env.Call]waiter{}} }
+func newCalls(m *mailbox.Mailbox[task], jobs *job.Group, c clock, timeout time.Duration) *calls {
+	return &calls{mailbox: m, jobs: jobs, clock: c, timeout: timeout, waiting: map[env.Call]waiter{}}
+}
+
+func (c *calls) len() int {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return len(c.waiting)
+}
 
 // begin registers a new call with a random, non-zero 64-bit ID.
 func (c *calls) begin() (env.Call, waiter) {
@@ -64,7 +80,7 @@ func (c *calls) found(f *env.Found) {
 
 // Pending is a request that has been submitted to the state machine and has no outcome yet.
 type Pending struct {
-	node   *Node
+	calls  *calls
 	call   env.Call
 	waiter waiter
 }
@@ -84,18 +100,22 @@ func (n *Node) Do(ctx context.Context, request func(call env.Call, deadline mono
 // after Submit returns are processed after this one. The caller must call Wait or Follow on the
 // result.
 func (n *Node) Submit(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*Pending, error) {
+	return n.calls.submit(ctx, request)
+}
+
+func (c *calls) submit(ctx context.Context, request func(call env.Call, deadline mono.Time) env.Local) (*Pending, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
 	}
 	deadline, ok := ctx.Deadline()
 	if !ok {
-		deadline = time.Now().Add(n.cfg.Timeout)
+		deadline = time.Now().Add(c.timeout)
 	}
-	call, w := n.calls.begin()
-	if n.mailbox.PutContext(ctx, localTask{request(call, n.clock.of(deadline))}) {
-		return &Pending{n, call, w}, nil
+	call, w := c.begin()
+	if c.mailbox.PutContext(ctx, localTask{request(call, c.clock.of(deadline))}) {
+		return &Pending{c, call, w}, nil
 	}
-	n.calls.end(call)
+	c.end(call)
 	return nil, cmp.Or(ctx.Err(), ErrClosed)
 }
 
@@ -124,8 +144,8 @@ func (a *Pending) Follow(ctx context.Context, found func([]env.Replica) bool) (*
 			default:
 				return nil, ctx.Err()
 			}
-		case <-a.node.jobs.Done():
-			a.node.calls.end(a.call)
+		case <-a.calls.jobs.Done():
+			a.calls.end(a.call)
 			return nil, ErrClosed
 		}
 	}
@@ -133,8 +153,8 @@ func (a *Pending) Follow(ctx context.Context, found func([]env.Replica) bool) (*
 
 // cancel unregisters the call and cancels the request.
 func (a *Pending) cancel() {
-	a.node.calls.end(a.call)
-	a.node.cancel(a.call)
+	a.calls.end(a.call)
+	a.calls.cancel(a.call)
 }
 
 // drain passes the buffered partial results to found. It returns out, or nil if found returns
@@ -154,9 +174,9 @@ func (a *Pending) drain(out *env.Outcome, found func([]env.Replica) bool) *env.O
 
 // cancel notifies the state machine that a call was abandoned, without blocking. The notification
 // precedes the caller's next request unless the mailbox is full.
-func (n *Node) cancel(call env.Call) {
+func (c *calls) cancel(call env.Call) {
 	l := &env.Cancel{Call: call}
-	if !n.mailbox.TryPut(localTask{l}) {
-		n.jobs.Go(func() { n.post(l) })
+	if !c.mailbox.TryPut(localTask{l}) {
+		c.jobs.Go(func() { c.mailbox.Put(localTask{l}) })
 	}
 }

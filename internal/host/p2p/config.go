@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"context"
 	"fmt"
 	"strings"
 	"time"
@@ -156,4 +157,12 @@ func (c Config) Validate() error {
 		return fmt.Errorf("p2p: Credit is %d, must not be more than Mailbox, %d", c.Credit, c.Mailbox)
 	}
 	return nil
+}
+
+// withTimeout applies Config.Timeout to ctx, unless ctx already has a deadline.
+func (c *Config) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
+	if _, ok := ctx.Deadline(); ok {
+		return context.WithCancel(ctx)
+	}
+	return context.WithTimeout(ctx, c.Timeout)
 }

@@ -53,7 +53,7 @@ func (n *Node) admitsDialBack(s network.Stream) bool {
 	}
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	hello, err := readBodyHello(s)
-	return err == nil && n.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
+	return err == nil && n.gate.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
 }
 
 // Examine has neighbors dial this host back. See nat.Traversal.Examine.

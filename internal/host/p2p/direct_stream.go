@@ -94,7 +94,7 @@ func (n *Node) openBodyStream(ctx context.Context, proto protocol.ID, app string
 		return nil, ErrClosed
 	}
 	defer n.jobs.Leave()
-	ctx, cancel := n.withTimeout(ctx)
+	ctx, cancel := n.cfg.withTimeout(ctx)
 	defer cancel()
 	defer context.AfterFunc(n.jobs.Context(), cancel)()
 	p, err := find(ctx)
@@ -217,7 +217,7 @@ func (n *Node) acceptBody(s network.Stream) {
 	// Reset the stream when the node closes, so that Close does not wait for a peer.
 	defer context.AfterFunc(n.jobs.Context(), func() { s.ResetWithError(network.StreamShutdown) })()
 	if err := n.serveBody(s); err != nil {
-		n.rejectStream(s, err)
+		n.faults.rejectStream(s, err)
 		return
 	}
 	s.Close()
@@ -239,12 +239,12 @@ func (n *Node) serveBody(s network.Stream) error {
 	}
 	s.SetReadDeadline(time.Time{})
 	credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
-	defer n.admitted.add(s, credentials)()
-	if f := n.checkCredentials(credentials, s.Conn().RemotePeer()); f != nil {
+	defer n.gate.admitted.add(s, credentials)()
+	if f := n.gate.checkCredentials(credentials, s.Conn().RemotePeer()); f != nil {
 		return f
 	}
 	if hello.App == credentialsApp {
-		n.admitted.renew(s.Conn().RemotePeer(), credentials)
+		n.gate.admitted.renew(s.Conn().RemotePeer(), credentials)
 		return nil
 	}
 	h := n.apps.handler(hello.App)

@@ -1,6 +1,7 @@
 package p2p
 
 import (
+	"context"
 	"errors"
 	"maps"
 	"slices"
@@ -12,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -50,9 +52,12 @@ const (
 
 // rival is what this node knows about another run with its key: a clone, or an earlier run with a
 // higher generation. Peers believe the newer record, so this node has to exceed the rival's.
+// Raises are at least raiseInterval apart, and none happens without a record of the rival.
 type rival struct {
-	wake   job.Signal
-	logged sync.Once
+	network string
+	self    idspace.ID
+	wake    job.Signal
+	logged  sync.Once
 
 	mu         sync.Mutex
 	generation uint64 // the highest that the rival is known to have signed
@@ -99,18 +104,14 @@ func (r *rival) claim(p peer.ID) {
 	})
 }
 
-// checkOwnRecord handles a verified record with this node's key.
-func (n *Node) checkOwnRecord(record *wire.NodeRecord) {
-	if !n.selfRecord.HiddenBy(record) {
-		return
-	}
-	r := &n.rival
+// proved handles a verified record of the rival that hides this node's.
+func (r *rival) proved(generation uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
-	if record.Generation > r.generation && time.Since(r.raisedAt) < proofTTL {
-		n.rivalIsActive() // An earlier run would not respond to a raise.
+	if generation > r.generation && time.Since(r.raisedAt) < proofTTL {
+		r.markActive() // An earlier run would not respond to a raise.
 	}
-	r.generation, r.provedAt = max(r.generation, record.Generation), time.Now()
+	r.generation, r.provedAt = max(r.generation, generation), time.Now()
 	r.claims = map[peer.ID]*claims{}
 	r.scheduleRaises()
 }
@@ -122,11 +123,11 @@ func (r *rival) scheduleRaises() {
 	r.wake.Notify()
 }
 
-// rivalIsActive begins or extends the condition. The caller must hold rival.mu.
-func (n *Node) rivalIsActive() {
-	n.rival.activeAt = time.Now()
-	n.rival.logged.Do(func() {
-		logger.Errorw(duplicateKey.Text+": "+duplicateKey.Fix, "condition", duplicateKey.Kind, "network", n.cfg.Network, "node", n.self)
+// markActive begins or extends the condition. The caller must hold r.mu.
+func (r *rival) markActive() {
+	r.activeAt = time.Now()
+	r.logged.Do(func() {
+		logger.Errorw(duplicateKey.Text+": "+duplicateKey.Fix, "condition", duplicateKey.Kind, "network", r.network, "node", r.self)
 	})
 }
 
@@ -147,21 +148,29 @@ func (l *loop) supplanted(k *link) {
 	if l.core != nil {
 		l.step(func() { l.Send(k.id, request) })
 	}
-	r := &l.rival
+	stable := k.opened != 0 && l.clock.now().Sub(k.opened) >= stableAfter
+	if l.rival.supplanted(k.peer, l.failures[k.id].count, stable) {
+		l.faults.report(faultDuplicateKey, k.id)
+	}
+}
+
+// supplanted handles a link that p has supplanted, and reports whether the rival is the cause.
+// failures is the number of recently lost links to p, and stable whether this one had lasted.
+func (r *rival) supplanted(p peer.ID, failures int, stable bool) bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	// A raise explains one lost link. After a second, the backoff has dropped the request, and only
 	// another raise would contact the peer again.
-	reopening := time.Since(r.raisedAt) <= reopenTime && l.failures[k.id].count <= 1
+	reopening := time.Since(r.raisedAt) <= reopenTime && failures <= 1
 	proved := time.Since(r.provedAt) < proofTTL && !reopening
 	if proved {
-		r.noteDisplaced(k.peer)
-		r.claim(k.peer)
+		r.noteDisplaced(p)
+		r.claim(p)
 	}
-	if proved || k.opened != 0 && l.clock.now().Sub(k.opened) >= stableAfter {
-		l.reportFault(faultDuplicateKey, k.id)
-		l.rivalIsActive()
+	if proved || stable {
+		r.markActive()
 	}
+	return proved || stable
 }
 
 // noteDisplaced records that p has switched to the rival. The caller must hold r.mu.
@@ -180,16 +189,16 @@ func (r *rival) displacedAt() []peer.ID {
 	return slices.Collect(maps.Keys(r.displaced))
 }
 
-// keepIdentity performs the scheduled raises, until the node closes.
-func (n *Node) keepIdentity() {
+// run calls raise for each scheduled raise, until ctx is done. raise must call beginRaise.
+func (r *rival) run(ctx context.Context, raise func()) {
 	for {
 		select {
-		case <-n.rival.wake:
-		case <-n.jobs.Done():
+		case <-r.wake:
+		case <-ctx.Done():
 			return
 		}
-		n.nat.Exclusive(func() { n.raiseGeneration(n.rival.beginRaise()) })
-		if !job.Sleep(n.jobs.Context(), raiseInterval+job.Jitter(raiseInterval/8)) {
+		raise()
+		if !job.Sleep(ctx, raiseInterval+job.Jitter(raiseInterval/8)) {
 			return
 		}
 	}
@@ -207,16 +216,17 @@ func (r *rival) beginRaise() uint64 {
 	return r.generation
 }
 
-// raiseGeneration starts a generation above the given one. The state machine then republishes all
+// raiseGeneration starts a generation above the rival's. The state machine then republishes all
 // objects, and the peers treat this node as restarted.
-func (n *Node) raiseGeneration(above uint64) {
+func (n *Node) raiseGeneration() {
+	above := n.rival.beginRaise()
 	generation := n.nextGeneration(max(above, n.selfRecord.Stamp().Generation))
 	if !signed(n.selfRecord.SetGeneration(generation)) {
 		return
 	}
 	logger.Infow("peers had a record from another run with this node's key: continuing with a higher generation", "network", n.cfg.Network)
 	n.reopenLinks()
-	members := slices.DeleteFunc(n.host.Network().Peers(), func(p peer.ID) bool { return !n.isMember(p) })
+	members := slices.DeleteFunc(n.host.Network().Peers(), func(p peer.ID) bool { return !n.gate.isMember(p) })
 	n.loop.inspect(func(l *loop) {
 		clear(l.failures) // The rival has broken these links.
 		for _, p := range members {

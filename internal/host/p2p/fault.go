@@ -1,6 +1,17 @@
 package p2p
 
-import "github.com/libp2p/go-libp2p/core/network"
+import (
+	"errors"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
 
 // fault is a protocol violation by a peer, or another reason to reject its stream. The stream is
 // reset with code.
@@ -64,4 +75,33 @@ func (f *fault) bansPeer() bool {
 		return true
 	}
 	return false
+}
+
+// A faultReporter applies the consequences of a fault. It never waits for the loop.
+type faultReporter struct {
+	bans      *limits.BanList
+	banTime   time.Duration
+	counts    *counts
+	conflicts *conflicts
+	mailbox   *mailbox.Mailbox[task]
+}
+
+// rejectStream resets a stream because of err and counts the fault. Some faults also ban the peer.
+func (r *faultReporter) rejectStream(s network.Stream, err error) {
+	f := &fault{reason: faultMalformed, code: network.StreamProtocolViolation, cause: err}
+	errors.As(err, &f)
+	s.ResetWithError(f.code)
+	p := s.Conn().RemotePeer()
+	if f.bansPeer() {
+		r.bans.Ban(p, r.banTime)
+		r.conflicts.warnUnreadable(p, f)
+	}
+	r.counts.limit(err)
+	r.report(f.reason, records.IDOf(p))
+}
+
+// report counts a peer's fault. It also notifies observers, unless the mailbox is full.
+func (r *faultReporter) report(reason string, peer idspace.ID) {
+	r.counts.faults.add(reason)
+	r.mailbox.TryPut(reportTask{&env.Dropped{Why: reason, Peer: peer}})
 }

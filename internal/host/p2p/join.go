@@ -33,7 +33,7 @@ const (
 func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
 	endJoin := n.nat.BeginJoin()
 	defer endJoin()
-	ctx, cancel := n.withTimeout(ctx)
+	ctx, cancel := n.cfg.withTimeout(ctx)
 	defer cancel()
 	out, err := n.joinOrContinue(ctx, given)
 	if err == nil && out.Status == env.OK && n.IsClient() {
@@ -51,13 +51,13 @@ func (n *Node) Bootstrapper() *bootstrap.Bootstrapper { return n.bootstrap }
 type bootstrapNode struct{ *Node }
 
 // IsMember implements bootstrap.Node.
-func (n bootstrapNode) IsMember(p peer.ID) bool { return n.isMember(p) }
+func (n bootstrapNode) IsMember(p peer.ID) bool { return n.gate.isMember(p) }
 
 // DialedByMember implements bootstrap.Node. For a former client, such a dial is from a local peer,
 // and no reason to found a regular overlay.
 func (n bootstrapNode) DialedByMember() bool {
 	return !n.selfRecord.IsInterim() && slices.ContainsFunc(n.host.Network().Conns(), func(c network.Conn) bool {
-		return c.Stat().Direction == network.DirInbound && !c.Stat().Limited && n.isMember(c.RemotePeer())
+		return c.Stat().Direction == network.DirInbound && !c.Stat().Limited && n.gate.isMember(c.RemotePeer())
 	})
 }
 
@@ -174,7 +174,7 @@ func (n bootstrapNode) ReleaseSeeds(ids []idspace.ID) {
 func (n bootstrapNode) Neighbors() (ids []idspace.ID, joined bool) {
 	ids, joined = n.linked()
 	if n.CutOff() {
-		ids = n.regular(ids)
+		ids = n.cutOff.regular(ids)
 	}
 	return ids, joined
 }

@@ -21,7 +21,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 	"github.com/multiformats/go-multiaddr"
-	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
@@ -61,11 +60,10 @@ type Node struct {
 	jobs             *job.Group
 	mailbox          *mailbox.Mailbox[task]
 	book             *records.Book
-	allow            allowFilter
-	gate             records.Gate
-	credentialsMu    sync.Mutex     // serializes changes of this node's credentials
-	logRefused       rate.Sometimes // rate limit for logging refused peers
-	admitted         admittedStreams
+	gate             *admissionControl
+	faults           *faultReporter
+	cutOff           *cutOffDetector
+	credentialsMu    sync.Mutex // serializes changes of this node's credentials
 	verifier         *records.Verifier
 	selfRecord       *records.Self
 	lease            *lease.Chain // the lease of the node's initial record
@@ -89,8 +87,8 @@ type Node struct {
 	bulk             *bulk.Dialer
 	bulkStreams      streamCounts
 	dedicatedStreams streamCounts
-	addrsMu          sync.Mutex    // serializes updateAddrs
-	reverseDials     chan struct{} // semaphore that bounds handleReverse
+	addrsMu          sync.Mutex // serializes updateAddrs
+	reverser         *reverser
 	warnings         warnings
 	rival            rival
 	stalls           *stall.Monitor
@@ -155,7 +153,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
-	n.Handle(reverseApp, Handler{Deliver: n.handleReverse})
+	n.Handle(reverseApp, Handler{Deliver: n.reverser.serve})
 	n.Handle(messageStreamApp, Handler{Session: n.serveMessageStream})
 	n.traversal.Start()
 	n.serveDialBacks()
@@ -164,7 +162,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.jobs.Go(n.conns.dials.run)
 	n.jobs.Go(n.bootstrap.Run)
 	n.jobs.Go(n.nat.Run)
-	n.jobs.Go(n.keepIdentity)
+	n.jobs.Go(func() { n.rival.run(n.jobs.Context(), func() { n.nat.Exclusive(n.raiseGeneration) }) })
 	n.stalls.Start()
 	n.jobs.Go(n.watchRouters)
 	n.jobs.Go(n.keepNeighborsSaved)
@@ -172,7 +170,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	h.SetStreamHandler(n.bodyProtocol, n.acceptBody)
 	h.SetStreamHandler(n.objectProtocol, n.acceptBody)
 	h.SetStreamHandler(n.sessionProtocol, n.acceptBody)
-	if !n.allow.isSet() { // Bulk connections come from temporary identities, which are on no list.
+	if !n.gate.allow.isSet() { // Bulk connections come from temporary identities, which are on no list.
 		h.SetStreamHandler(bulkProtocol(n.cfg.Network), n.acceptBulk)
 		h.SetStreamHandler(dedicatedProtocol(n.cfg.Network), n.acceptBulk)
 	}
@@ -218,30 +216,51 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()),
 		linkProtocol: Protocol(cfg.Network), bodyProtocol: BodyProtocol(cfg.Network), objectProtocol: objectProtocol(cfg.Network),
 		sessionProtocol: sessionProtocol(cfg.Network),
-		clock:           newClock(), jobs: job.NewGroup(), book: b, verifier: v, gate: gate,
-		logRefused: rate.Sometimes{First: 10, Interval: time.Minute},
-		saved:      records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
-		apps:       newApps(cfg, counts), calls: newCalls(), counts: counts, subscribers: newSubscribers(),
-		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers),
-		conflicts:   newConflicts(), messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
+		clock:           newClock(), jobs: job.NewGroup(), book: b, verifier: v,
+		saved: records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
+		apps:  newApps(cfg, counts), counts: counts, subscribers: newSubscribers(),
+		closedPeers:    newLRU[idspace.ID, struct{}](maxClosedPeers),
+		messageStreams: newMessageStreams(cfg), neighbors: savedNeighbors{changed: job.NewSignal()},
 	}
-	n.allow.set(cfg.Allow)
-	n.cfg.Allow = n.allow.allows
+	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
+	n.cfg.Allow = n.gate.allow.allows
 	n.outages.wake = job.NewSignal()
 	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
-	n.traversal, n.reverseDials = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT), make(chan struct{}, maxReverseDials)
+	n.traversal = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
+	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
 	n.bulk = bulk.NewDialer(key, bulkProtocol(cfg.Network), n.jobs)
 	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{natOverlay{n}}, n.jobs)
 	n.bulk.OnStart = n.stalls.Watch
-	n.rival.wake, v.OnOwn = job.NewSignal(), n.checkOwnRecord
+	n.rival = rival{network: cfg.Network, self: n.self, wake: job.NewSignal()}
+	v.OnOwn = func(r *wire.NodeRecord) {
+		if n.selfRecord.HiddenBy(r) {
+			n.rival.proved(r.Generation)
+		}
+	}
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
 		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
 	}
-	return n, n.restore(own)
+	if err := n.restore(own); err != nil {
+		return nil, err
+	}
+	n.assemble()
+	return n, nil
+}
+
+// assemble creates the parts that depend on this node's record or on the bootstrapper.
+func (n *Node) assemble() {
+	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.bootstrap)
+	n.faults = &faultReporter{bans: n.senders.bans, banTime: n.cfg.Backoff, counts: n.counts, conflicts: n.conflicts, mailbox: n.mailbox}
+	n.cutOff = &cutOffDetector{book: n.book, isInterim: n.selfRecord.IsInterim, isRemote: n.traversal.IsRemote}
+	n.reverser = &reverser{
+		jobs: n.jobs, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord, timeout: n.cfg.DialTimeout,
+		isMember: n.gate.isMember, dial: n.conns.dialAnyPath, awaitConn: n.traversal.AwaitConn, do: n.Do,
+		serving: make(chan struct{}, maxReverseDials),
+	}
 }
 
 // restore loads the state saved by the previous run, creates the bootstrapper, and signs the first
@@ -261,9 +280,9 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
 		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
 		Resume:      n.cfg.Resume,
-		FormerAddrs: former.Addrs, Private: n.isPrivate(),
+		FormerAddrs: former.Addrs, Private: n.gate.isPrivate(),
 	})
-	n.conns.dials.search = n.bootstrap.Find
+	n.conns.dials.search, n.gate.seeds = n.bootstrap.Find, n.bootstrap
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
@@ -308,7 +327,7 @@ func (n *Node) watchHost() {
 			case event.EvtLocalReachabilityChanged:
 				n.traversal.HostReachabilityChanged(ev.Reachability)
 			case event.EvtPeerIdentificationCompleted:
-				n.identified(ev.Peer, ev.Protocols)
+				n.conflicts.identified(ev.Peer, ev.Protocols)
 				n.traversal.Identified(ev)
 				n.greetRelay(ev.Peer)
 			case event.EvtPeerConnectednessChanged:
@@ -377,12 +396,4 @@ func (n *Node) Flush(ctx context.Context) {
 			return
 		}
 	}
-}
-
-// withTimeout applies Config.Timeout to ctx, unless ctx already has a deadline.
-func (n *Node) withTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
-	if _, ok := ctx.Deadline(); ok {
-		return context.WithCancel(ctx)
-	}
-	return context.WithTimeout(ctx, n.cfg.Timeout)
 }

@@ -44,13 +44,11 @@ var errCutOff = errors.New("only clients respond")
 type outages struct {
 	wake       job.Signal                              // the role may have changed
 	cancelJoin atomic.Pointer[context.CancelCauseFunc] // non-nil during a Join
-	// via is non-nil while a node that is no interim member is in the overlay of these ones.
-	via atomic.Pointer[[]idspace.ID]
 }
 
 // CutOff reports whether this node is part of an overlay of interim members. The absence of a
 // pointer, a value or a vote then proves nothing.
-func (n *Node) CutOff() bool { return n.selfRecord.IsInterim() || n.outages.via.Load() != nil }
+func (n *Node) CutOff() bool { return n.cutOff.active() }
 
 var cutOffCondition = health.Condition{
 	Kind: "cut_off", Severity: health.Error,
@@ -67,43 +65,6 @@ func (n *Node) linked() (ids []idspace.ID, joined bool) {
 		joined = n.core == nil || n.core.Active()
 	})
 	return ids, joined
-}
-
-// regular returns those of ids that are not known to be clients or interim members.
-func (n *Node) regular(ids []idspace.ID) []idspace.ID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return n.book.Record(id).NeedsRouters() })
-}
-
-// interim returns the interim members among ids.
-func (n *Node) interim(ids []idspace.ID) []idspace.ID {
-	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return !n.book.Record(id).GetInterim() })
-}
-
-// ofOverlay returns the neighbors that are evidence of the regular overlay: known members and
-// remote ones. Any other may have joined on the local network during the outage.
-func (n *Node) ofOverlay(neighbors, known []idspace.ID) []idspace.ID {
-	return slices.DeleteFunc(n.regular(neighbors), func(id idspace.ID) bool {
-		p, _ := n.book.Peer(id)
-		return !slices.Contains(known, id) && !n.traversal.IsRemote(p)
-	})
-}
-
-// reviewCutOff updates outages.via. That the interim members have stopped does not end an outage,
-// but that they have returned to another role does.
-func (n *Node) reviewCutOff(neighbors, known []idspace.ID) {
-	interim, via := n.interim(neighbors), n.outages.via.Load()
-	returned := func(id idspace.ID) bool {
-		r := n.book.Record(id)
-		return r != nil && !r.Interim
-	}
-	switch {
-	case n.selfRecord.IsInterim() || len(n.ofOverlay(neighbors, known)) > 0:
-		n.outages.via.Store(nil)
-	case len(interim) > 0:
-		n.outages.via.Store(&interim)
-	case via != nil && len(neighbors) > 0 && slices.ContainsFunc(*via, returned):
-		n.outages.via.Store(nil)
-	}
 }
 
 // joinOrContinue runs the bootstrapper's join. A former client joins with an interim record, which
@@ -130,11 +91,11 @@ func (n *Node) joinOrContinue(ctx context.Context, given []peer.AddrInfo) (*env.
 // reviewJoin decides whether the overlay that this node has just entered is the regular one.
 func (n *Node) reviewJoin() {
 	neighbors, _ := n.linked()
-	regular, contacts := n.regular(neighbors), n.bootstrap.Contacts()
-	if len(regular) == 0 || len(n.interim(contacts)) > 0 {
-		n.reviewCutOff(neighbors, contacts)
+	regular, contacts := n.cutOff.regular(neighbors), n.bootstrap.Contacts()
+	if len(regular) == 0 || len(n.cutOff.interim(contacts)) > 0 {
+		n.cutOff.review(neighbors, contacts)
 	}
-	found := len(n.ofOverlay(neighbors, contacts)) > 0 || len(regular) > 0 && len(n.interim(neighbors)) == 0
+	found := len(n.cutOff.ofOverlay(neighbors, contacts)) > 0 || len(regular) > 0 && len(n.cutOff.interim(neighbors)) == 0
 	if found && n.selfRecord.IsInterim() {
 		signed(n.selfRecord.EndInterim())
 		n.announce(nil)
@@ -154,8 +115,8 @@ func (n *Node) watchRouters() {
 	for n.awaitOutageTick() {
 		n.AddLocalPeers(n.connectedClients())
 		neighbors, joined := n.linked()
-		n.reviewCutOff(neighbors, slices.Concat(routers, n.bootstrap.Contacts()))
-		regular := n.regular(neighbors)
+		n.cutOff.review(neighbors, slices.Concat(routers, n.bootstrap.Contacts()))
+		regular := n.cutOff.regular(neighbors)
 		switch {
 		case !n.CutOff() && len(regular) > 0:
 			routers, current = regular, nil
@@ -213,7 +174,7 @@ func (n *Node) newOutage(routers []idspace.ID) *outage {
 }
 
 func (o *outage) step(neighbors []idspace.ID, joined bool) {
-	members := o.regular(slices.Concat(o.members, o.bootstrap.Contacts()))
+	members := o.cutOff.regular(slices.Concat(o.members, o.bootstrap.Contacts()))
 	overlayDown, peerUp := o.dialMembers(members, neighbors), o.dialPeers(neighbors)
 	interim := o.selfRecord.IsInterim()
 	if joined && o.CutOff() {
@@ -253,7 +214,7 @@ func (o *outage) resetContacts() {
 
 // returnIfMerged makes an interim member a client once it has been in the overlay for mergeTime.
 func (o *outage) returnIfMerged(members, neighbors []idspace.ID) {
-	routers := o.ofOverlay(neighbors, members)
+	routers := o.cutOff.ofOverlay(neighbors, members)
 	switch {
 	case len(routers) == 0:
 		o.returnAt = time.Time{}
@@ -286,7 +247,7 @@ func (o *outage) dialMembers(members, neighbors []idspace.ID) (down bool) {
 	for _, id := range members {
 		c := o.poll(id, dial.Seed, bootstrapNode{o.Node}.Probe)
 		p, _ := o.book.Peer(id)
-		down = down && !c.ended.IsZero() && !(c.responds && o.isMember(p))
+		down = down && !c.ended.IsZero() && !(c.responds && o.gate.isMember(p))
 	}
 	return down
 }
@@ -303,7 +264,7 @@ func (o *outage) dialPeers(neighbors []idspace.ID) (up bool) {
 			o.book.AddSeed(p)
 		}
 		c := o.poll(id, dial.Neighbor, o.meet)
-		up = up || c.responds && o.isMember(p.ID)
+		up = up || c.responds && o.gate.isMember(p.ID)
 	}
 	return up
 }

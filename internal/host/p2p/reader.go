@@ -9,11 +9,9 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -60,7 +58,7 @@ func (n *Node) read(s network.Stream) {
 func (n *Node) newReader(s network.Stream) *reader {
 	src, err := n.senders.admit(s)
 	if err != nil {
-		n.rejectStream(s, err)
+		n.faults.rejectStream(s, err)
 		return nil
 	}
 	ctx, cancel := context.WithCancel(n.jobs.Context())
@@ -74,36 +72,16 @@ func (n *Node) newReader(s network.Stream) *reader {
 // end closes the stream, or resets it if err, a fault of the peer or a resource limit, is not nil.
 func (r *reader) end(err error) {
 	r.cancel()
-	defer r.resetAfterClose(r.stream)()
+	defer resetAfterClose(r.jobs.Context(), r.stream)()
 	last := r.senders.remove(r.sender, r.stream)
 	if err != nil {
-		r.rejectStream(r.stream, err)
+		r.faults.rejectStream(r.stream, err)
 	} else {
 		r.stream.Close()
 	}
 	if last {
 		r.mailbox.Put(streamEndedTask{r.sender.id})
 	}
-}
-
-// rejectStream resets a stream because of err and counts the fault. Some faults also ban the peer.
-func (n *Node) rejectStream(s network.Stream, err error) {
-	f := &fault{reason: faultMalformed, code: network.StreamProtocolViolation, cause: err}
-	errors.As(err, &f)
-	s.ResetWithError(f.code)
-	p := s.Conn().RemotePeer()
-	if f.bansPeer() {
-		n.senders.bans.Ban(p, n.cfg.Backoff)
-		n.warnUnreadable(p, f)
-	}
-	n.counts.limit(err)
-	n.reportFault(f.reason, records.IDOf(p))
-}
-
-// reportFault counts a peer's fault. It also notifies observers, unless the mailbox is full.
-func (n *Node) reportFault(reason string, peer idspace.ID) {
-	n.counts.faults.add(reason)
-	n.mailbox.TryPut(reportTask{&env.Dropped{Why: reason, Peer: peer}})
 }
 
 // Read reads from the stream, and saves any error in streamErr.
@@ -165,7 +143,7 @@ func (r *reader) readHello() (*wire.Hello, error) {
 	case hello.Network != r.cfg.Network:
 		return nil, violation(faultForeign, nil)
 	case hello.Version != version:
-		r.conflict(r.sender.peer, int(hello.Version))
+		r.conflicts.report(r.sender.peer, int(hello.Version))
 		return nil, violation(faultVersion, nil)
 	}
 	return hello, r.checkHelloRecord(hello)
@@ -196,7 +174,7 @@ func (r *reader) checkHelloRecord(hello *wire.Hello) error {
 // admit checks the credentials in the peer's record, and saves them for periodic rechecks.
 func (r *reader) admit(record *wire.NodeRecord) error {
 	c := records.CredentialsOf(record)
-	if f := r.checkCredentials(c, r.sender.peer); f != nil {
+	if f := r.gate.checkCredentials(c, r.sender.peer); f != nil {
 		return f.downgrade(record)
 	}
 	r.senders.setCredentials(r.sender, c)
@@ -223,7 +201,7 @@ func (r *reader) next() (wire.Message, int, error) {
 		}
 		m, err := wire.Decode(r.frame)
 		if errors.Is(err, wire.ErrUnknown) {
-			r.reportFault(faultUnknown, r.sender.id)
+			r.faults.report(faultUnknown, r.sender.id)
 			continue
 		}
 		if err != nil {
@@ -233,7 +211,7 @@ func (r *reader) next() (wire.Message, int, error) {
 			if r.ctx.Err() != nil {
 				return nil, 0, nil
 			}
-			r.reportFault(faultBad, r.sender.id)
+			r.faults.report(faultBad, r.sender.id)
 			if !checkedBySender(m) {
 				continue
 			}

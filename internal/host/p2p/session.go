@@ -45,7 +45,7 @@ func isSession(s network.Stream) bool {
 // OpenDedicatedSession is like OpenSession, but the stream gets a TCP connection of its own. That
 // requires Config.BulkConns.
 func (n *Node) OpenDedicatedSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	if !n.cfg.BulkConns || n.allow.isSet() {
+	if !n.cfg.BulkConns || n.gate.allow.isSet() {
 		return nil, bulk.ErrUnavailable
 	}
 	s, err := n.bulk.OpenDedicated(ctx, n.withKnownAddrs(server), dedicatedProtocol(n.cfg.Network))
@@ -138,7 +138,7 @@ func (n *Node) openSession(ctx context.Context, app string, guid idspace.ID, fin
 }
 
 func (n *Node) newSessionStream(s network.Stream) *sessionStream {
-	session := &sessionStream{Stream: s, node: n, unprotect: n.protectSession(s)}
+	session := &sessionStream{Stream: s, gate: n.gate, unprotect: n.protectSession(s)}
 	session.ctx, session.cancel = context.WithCancel(context.Background())
 	return session
 }
@@ -146,7 +146,7 @@ func (n *Node) newSessionStream(s network.Stream) *sessionStream {
 // sessionStream is an outbound session, which its owner must end with Reset.
 type sessionStream struct {
 	network.Stream
-	node      *Node
+	gate      *admissionControl
 	unprotect func()
 	ctx       context.Context // canceled by Reset
 	cancel    context.CancelFunc
@@ -161,8 +161,8 @@ func (s *sessionStream) Read(p []byte) (int, error) {
 			return 0, err
 		}
 		credentials := records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}
-		context.AfterFunc(s.ctx, s.node.admitted.add(s, credentials))
-		if err := s.node.checkAdmitted(credentials, s.Conn().RemotePeer()); err != nil {
+		context.AfterFunc(s.ctx, s.gate.admitted.add(s, credentials))
+		if err := s.gate.checkAdmitted(credentials, s.Conn().RemotePeer()); err != nil {
 			return 0, fmt.Errorf("%w: %w", errCredentials, err)
 		}
 		s.admitted = true

@@ -104,12 +104,10 @@ func (n *Node) Status() Status {
 	for _, a := range n.traversal.DirectAddrs() {
 		s.Addrs = append(s.Addrs, a.String())
 	}
-	s.Private, s.Reachability, s.Relays, s.Paths = n.isPrivate(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
+	s.Private, s.Reachability, s.Relays, s.Paths = n.gate.isPrivate(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
 	s.Conditions = slices.Concat(n.warnings.current(), n.bootstrap.SeedProblems(), n.rival.conditions(), n.stalls.Conditions())
 	s.LaysOut, s.LaysBytes = n.PointerTraffic()
-	n.calls.mu.Lock()
-	s.Calls = len(n.calls.waiting)
-	n.calls.mu.Unlock()
+	s.Calls = n.calls.len()
 	n.loop.inspect(func(l *loop) {
 		if n.core != nil {
 			s.Node = n.core.Status(l.clock.now())

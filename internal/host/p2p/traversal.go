@@ -2,7 +2,6 @@ package p2p
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"slices"
 	"time"
@@ -11,20 +10,17 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/multiformats/go-multiaddr"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // natOverlay adapts a Node to nat.Overlay.
 type natOverlay struct{ *Node }
 
-func (n natOverlay) IsMember(p peer.ID) bool { return n.isMember(p) }
+func (n natOverlay) IsMember(p peer.ID) bool { return n.gate.isMember(p) }
 
 func (n natOverlay) IsClient(p peer.ID) bool {
 	if p == n.host.ID() {
@@ -77,17 +73,6 @@ type greetTask struct{ peer peer.ID }
 
 func (t greetTask) run(l *loop) { l.greet(t.peer) }
 
-// reverseApp is the reserved application with which a node asks another to dial it
-// (docs/protocol/extensions.md §8.3).
-const reverseApp = "/tapestry/reverse"
-
-const (
-	// reverseDelay is how long a node dials before it also asks the peer to dial it.
-	reverseDelay = time.Second
-	// maxReverseDials is the number of such requests that a node serves at a time.
-	maxReverseDials = 16
-)
-
 // connectForStream opens a connection on which a direct stream can run. It may be relayed, but only
 // if hole punching has had its time.
 func (n *Node) connectForStream(ctx context.Context, p peer.ID) error {
@@ -96,7 +81,7 @@ func (n *Node) connectForStream(ctx context.Context, p peer.ID) error {
 	}
 	if len(n.host.Network().ConnsToPeer(p)) == 0 {
 		n.counts.bodyDials.Add(1)
-		if err := n.dialOrReverse(ctx, p); err != nil {
+		if err := n.reverser.dialOrReverse(ctx, p); err != nil {
 			return err
 		}
 	}
@@ -107,80 +92,6 @@ func (n *Node) connectForStream(ctx context.Context, p peer.ID) error {
 		n.traversal.AwaitPunch(ctx, p)
 	}
 	return nil
-}
-
-// dialOrReverse dials p. If either node is a client, it soon also asks p through the overlay to
-// dial this node. That works if p has no relay, or has no IP version in common with this host.
-func (n *Node) dialOrReverse(ctx context.Context, p peer.ID) error {
-	id := records.IDOf(p)
-	if !n.IsClient() && !n.book.Record(id).GetClient() {
-		return n.conns.dialAnyPath(ctx, p)
-	}
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	dialFailed, reversed := make(chan struct{}), make(chan bool, 1)
-	if !n.jobs.Go(func() {
-		select {
-		case <-dialFailed:
-		case <-time.After(reverseDelay):
-		case <-ctx.Done():
-		}
-		ok := n.requestDial(ctx, p)
-		if reversed <- ok; ok {
-			cancel()
-		}
-	}) {
-		return ErrClosed
-	}
-	err := n.conns.dialAnyPath(ctx, p)
-	close(dialFailed)
-	if err == nil || <-reversed {
-		return nil
-	}
-	if client := n.book.Record(id); client.GetClient() && !slices.ContainsFunc(n.book.Addrs(id), addrs.IsRelayed) {
-		return fmt.Errorf("it is behind a NAT and has no relay; it or its routers may run an older version: %w", err)
-	}
-	return err
-}
-
-// requestDial asks p to dial this node, and reports whether a connection has resulted.
-func (n *Node) requestDial(ctx context.Context, p peer.ID) bool {
-	record, err := proto.Marshal(n.Record())
-	if err != nil || ctx.Err() != nil {
-		return false
-	}
-	ctx, cancel := context.WithTimeout(ctx, n.cfg.DialTimeout)
-	defer cancel()
-	id := records.IDOf(p)
-	out, err := n.Do(ctx, func(call env.Call, deadline mono.Time) env.Local {
-		return &env.SendRequest{Call: call, Deadline: deadline, Key: id, Exact: true, Routers: n.RoutersOf(id), App: reverseApp, Payload: record}
-	})
-	return err == nil && out.Status == env.OK && out.Error == "" && n.traversal.AwaitConn(ctx, p)
-}
-
-// handleReverse dials the member whose signed record is the payload.
-func (n *Node) handleReverse(ctx context.Context, in Inbound) ([]byte, error) {
-	select {
-	case n.reverseDials <- struct{}{}:
-		defer func() { <-n.reverseDials }()
-	default:
-		return nil, errors.New("too many dials")
-	}
-	signed := new(wire.SignedRecord)
-	if err := proto.Unmarshal(in.Payload, signed); err != nil || signed.Size() > wire.MaxRecord {
-		return nil, errors.New("malformed record")
-	}
-	record, err := signed.Node()
-	if err == nil {
-		err = n.verifier.Verify(ctx, signed, nil)
-	}
-	if err != nil || record.ID() != in.From || !n.isMember(peer.ID(record.Peer)) {
-		return nil, errors.New("the record is not that of the sending member")
-	}
-	if n.conns.dialAnyPath(ctx, peer.ID(record.Peer)) != nil {
-		return nil, errors.New("the dial has failed") // The cause would let the sender scan ports.
-	}
-	return nil, nil
 }
 
 // dialAnyPath opens a connection to p, directly or through one of its relays.

@@ -12,8 +12,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"golang.org/x/time/rate"
 
-	"github.com/tapestry-dolr/tapestry/internal/health"
-	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
@@ -50,14 +48,19 @@ const maxUnreadable = 4096
 // once. After the first maxConflicts, logging is limited to once a minute, because an attacker can
 // create any number of peer IDs.
 type conflicts struct {
+	network string
+	counts  *counts
+	seeds   seedReporter
+
 	mu         sync.Mutex
 	advice     lru.Cache[peer.ID, conflict] // for each peer, which side to update
 	unreadable lru.Cache[peer.ID, bool]     // peers that have sent undecodable frames
 	log        rate.Sometimes
 }
 
-func newConflicts() *conflicts {
+func newConflicts(network string, counts *counts, seeds seedReporter) *conflicts {
 	return &conflicts{
+		network: network, counts: counts, seeds: seeds,
 		advice: newLRU[peer.ID, conflict](maxConflicts), unreadable: newLRU[peer.ID, bool](maxUnreadable),
 		log: rate.Sometimes{First: maxConflicts, Interval: time.Minute},
 	}
@@ -111,55 +114,38 @@ func (c *conflicts) all() []string {
 
 // identified updates the version conflicts when libp2p's identify protocol has reported the
 // protocols of a peer.
-func (n *Node) identified(p peer.ID, protocols []protocol.ID) {
-	theirs := versionsOf(n.cfg.Network, protocols)
+func (c *conflicts) identified(p peer.ID, protocols []protocol.ID) {
+	theirs := versionsOf(c.network, protocols)
 	if len(theirs) == 0 || slices.Contains(theirs, version) {
-		n.conflicts.remove(p)
+		c.remove(p)
 		return
 	}
-	n.counts.faults.add(faultVersion)
-	n.conflict(p, slices.Max(theirs))
+	c.counts.faults.add(faultVersion)
+	c.report(p, slices.Max(theirs))
 }
 
-// conflict records, and logs once, that p uses the incompatible protocol version theirs.
-func (n *Node) conflict(p peer.ID, theirs int) {
+// report records, and logs once, that p uses the incompatible protocol version theirs.
+func (c *conflicts) report(p peer.ID, theirs int) {
 	advice := fmt.Sprintf("it speaks version %d of the protocol, and this node version %d: ", theirs, version)
 	if theirs > version {
 		advice += "update tapestry on this host"
 	} else {
 		advice += "update tapestry on the other host"
 	}
-	if n.conflicts.add(p, advice) {
-		n.conflicts.log.Do(func() {
-			logger.Warnw("incompatible node: "+advice, "condition", "incompatible_peer", "network", n.cfg.Network, "peer", p)
+	if c.add(p, advice) {
+		c.log.Do(func() {
+			logger.Warnw("incompatible node: "+advice, "condition", "incompatible_peer", "network", c.network, "peer", p)
 		})
 	}
-	n.bootstrap.Incompatible(p, advice)
-}
-
-// linkFailed reports a link error to the components that explain such errors to the user: the
-// bootstrapper, in case the peer is a seed, and the certificate status.
-func (n *Node) linkFailed(k *link, err error) {
-	n.bootstrap.LinkFailed(k.peer, err)
-	n.gate.Certificates.NoteRefusal(err)
-	if why := records.SecretRefusal(err); why != "" && !n.bootstrap.IsGuess(k.peer) {
-		n.warnings.add(health.Condition{
-			Kind: "secret_refused", Severity: health.Error, Text: "another node has refused this one, because " + why,
-			Fix: "tapestry invite     # at a member; run what it prints on the node that lacks the secret",
-		})
-	}
-	if advice := n.conflicts.of(k.peer); advice != "" {
-		n.bootstrap.Incompatible(k.peer, advice)
-	}
+	c.seeds.Incompatible(p, advice)
 }
 
 // warnUnreadable logs once per peer that its frames cannot be decoded. The usual cause is a
 // pre-release build on the peer, but it may also be a bug on either side or an attack.
-func (n *Node) warnUnreadable(p peer.ID, f *fault) {
+func (c *conflicts) warnUnreadable(p peer.ID, f *fault) {
 	if f.reason != faultMalformed && f.reason != faultNoHello {
 		return
 	}
-	c := n.conflicts
 	c.mu.Lock()
 	known := c.unreadable.Contains(p)
 	c.unreadable.Add(p, true)
@@ -169,7 +155,7 @@ func (n *Node) warnUnreadable(p peer.ID, f *fault) {
 	}
 	c.log.Do(func() {
 		logger.Warnw("cannot decode the messages of a node: compare tapestry version on both hosts, and update the older one",
-			"network", n.cfg.Network, "peer", p, "error", f)
+			"network", c.network, "peer", p, "error", f)
 	})
 }
 

@@ -10,6 +10,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -44,14 +46,14 @@ type writer struct {
 func (w *writer) run() {
 	if err := w.open(); err != nil {
 		w.counts.limit(err)
-		w.linkFailed(w.link, err)
+		w.linkFailed(err)
 		w.mailbox.Put(lostTask{link: w.link})
 		return
 	}
-	defer w.resetAfterClose(w.stream)()
+	defer resetAfterClose(w.jobs.Context(), w.stream)()
 	if err := w.write(); err != nil {
 		w.stream.Reset()
-		w.linkFailed(w.link, err)
+		w.linkFailed(err)
 		w.mailbox.Put(lostTask{link: w.link, accepted: w.accepted.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
 		return
 	}
@@ -63,18 +65,34 @@ func (w *writer) run() {
 		}
 		w.stream.Reset()
 		<-w.broken
-		w.linkFailed(w.link, w.reason)
+		w.linkFailed(w.reason)
 		return
 	}
 	w.close()
 }
 
-// resetAfterClose resets s if it is still in use closeTimeout after the node has begun to close.
+// linkFailed reports a link error to the components that explain such errors to the user: the
+// bootstrapper, in case the peer is a seed, and the certificate status.
+func (w *writer) linkFailed(err error) {
+	w.bootstrap.LinkFailed(w.link.peer, err)
+	w.gate.Certificates.NoteRefusal(err)
+	if why := records.SecretRefusal(err); why != "" && !w.bootstrap.IsGuess(w.link.peer) {
+		w.warnings.add(health.Condition{
+			Kind: "secret_refused", Severity: health.Error, Text: "another node has refused this one, because " + why,
+			Fix: "tapestry invite     # at a member; run what it prints on the node that lacks the secret",
+		})
+	}
+	if advice := w.conflicts.of(w.link.peer); advice != "" {
+		w.bootstrap.Incompatible(w.link.peer, advice)
+	}
+}
+
+// resetAfterClose resets s if it is still in use closeTimeout after running is done. The node's
 // Close then depends neither on a peer nor on the transport's support for deadlines. The caller
 // must call stop when it is done with s.
-func (n *Node) resetAfterClose(s network.Stream) (stop func()) {
+func resetAfterClose(running context.Context, s network.Stream) (stop func()) {
 	done := make(chan struct{})
-	disarm := context.AfterFunc(n.jobs.Context(), func() {
+	disarm := context.AfterFunc(running, func() {
 		select {
 		case <-done:
 		case <-time.After(closeTimeout):
