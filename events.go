@@ -128,7 +128,7 @@ func (b *eventEmitters) close() error {
 // emitEvents forwards the core's events to the bus until the node closes. It uses its own
 // goroutine, because a stalled subscriber blocks Emit.
 func (n *Node) emitEvents() {
-	events, _ := n.overlay.P2P.Subscribe(eventQueueSize, isPublic)
+	events, _ := n.overlay.P2P.Subscribers.Subscribe(eventQueueSize, isPublic)
 	go func() {
 		defer close(n.emitters.done)
 		for ev := range events {
@@ -288,7 +288,7 @@ func (n *Node) trace(t *Tracer) {
 	if t == nil {
 		return
 	}
-	events, _ := n.overlay.P2P.Subscribe(traceQueue, nil)
+	events, _ := n.overlay.P2P.Subscribers.Subscribe(traceQueue, nil)
 	n.tracing.Go(func() {
 		for ev := range events {
 			t.dispatch(ev)

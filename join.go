@@ -289,7 +289,7 @@ func (n *Node) setSecrets(secrets []string) error {
 			return err
 		}
 	}
-	if err := n.overlay.P2P.SetSecrets(secrets); err != nil {
+	if err := n.overlay.P2P.Credentials.SetSecrets(secrets); err != nil {
 		return fmt.Errorf("%w: %w", ErrOption, err)
 	}
 	n.secrets = secrets
@@ -395,7 +395,7 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 // RenewCertificate replaces the certificate given to [WithAdmission], and announces the new one
 // immediately. If the new certificate is invalid, the node keeps the old one and returns an error.
 func (n *Node) RenewCertificate(certificate string) error {
-	if err := n.overlay.P2P.RenewCertificate(certificate); err != nil {
+	if err := n.overlay.P2P.Credentials.RenewCertificate(certificate); err != nil {
 		return &OpError{Op: "renew certificate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
 	return nil

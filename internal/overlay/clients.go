@@ -52,7 +52,7 @@ func (n *Node) FindLocalPeers(ctx context.Context, key pointers.Key) {
 	for _, r := range found {
 		ids = append(ids, r.Server)
 	}
-	n.P2P.AddLocalPeers(ids)
+	n.P2P.Surroundings.AddLocalPeers(ids)
 }
 
 // clientsOf returns the clients that serve an object, according to a quorum of its roots. more

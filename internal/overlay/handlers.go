@@ -14,15 +14,15 @@ type (
 )
 
 // Handle registers the handler of an application. A zero Handler removes it.
-func (n *Node) Handle(app string, h Handler) { n.P2P.Handle(app, h) }
+func (n *Node) Handle(app string, h Handler) { n.P2P.Apps.Handle(app, h) }
 
 // HandleMerge registers the function that merges an application's replies. A nil m removes it.
-func (n *Node) HandleMerge(app string, m Merge) { n.P2P.HandleMerge(app, m) }
+func (n *Node) HandleMerge(app string, m Merge) { n.P2P.Apps.HandleMerge(app, m) }
 
 // MergerOf returns a function that merges a non-empty list of an application's replies, or nil.
-func (n *Node) MergerOf(app string) func([][]byte) ([]byte, error) { return n.P2P.MergerOf(app) }
+func (n *Node) MergerOf(app string) func([][]byte) ([]byte, error) { return n.P2P.Apps.MergerOf(app) }
 
 // DeliverNested passes a message that was wrapped in another one to its handler.
 func (n *Node) DeliverNested(ctx context.Context, m Inbound) error {
-	return n.P2P.DeliverNested(ctx, m)
+	return n.P2P.Apps.DeliverNested(ctx, m)
 }

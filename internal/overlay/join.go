@@ -153,7 +153,7 @@ func (n *Node) becomeReady() {
 	}
 	n.Spawn(func(context.Context) {
 		n.P2P.AwaitSavedNeighbors()
-		n.P2P.SaveNeighbors()
+		n.P2P.SavedNeighbors.Save()
 		activate()
 	})
 }
@@ -196,7 +196,7 @@ func (n *Node) JoinError() error {
 // Leave has the core leave. The core does so even if ctx is done first. was is the node's
 // state when it began to leave.
 func (n *Node) Leave(ctx context.Context, was State) error {
-	n.P2P.SaveNeighbors()
+	n.P2P.SavedNeighbors.Save()
 	s := n.StartSpan(ctx, "leave", idspace.ID{})
 	var out *env.Outcome
 	pending, err := n.P2P.Submit(context.WithoutCancel(ctx), func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} })

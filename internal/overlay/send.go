@@ -97,7 +97,7 @@ func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, se
 	sent := false
 	out, err := n.Complete(op, req.Key, func() (*env.Outcome, error) {
 		if !server.Server.IsZero() && n.State() < StateLeft {
-			out, err := n.P2P.SendOnStream(ctx, server, req)
+			out, err := n.P2P.MessageStreams.Send(ctx, server, req)
 			if out != nil || err != nil {
 				sent = true
 				return out, err

@@ -240,7 +240,7 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, l
 	}
 	// Without an existing connection, the handshake proves that the server is alive.
 	alive := r.Measured || o.node.Host.Network().Connectedness(host) != network.Connected
-	s, err := o.node.P2P.OpenStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
+	s, err := o.node.P2P.StreamDialer.OpenStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
 	if err != nil || !o.verifyAlive || alive {
 		return s, err
 	}
@@ -259,7 +259,7 @@ var errNotConfirmed = fmt.Errorf("the server has not confirmed the stream: %w", 
 
 // openConfirmed opens a stream, and waits until the server has passed it to a handler.
 func (o streamOpener) openConfirmed(ctx context.Context, r env.Replica, last bool) (network.Stream, error) {
-	s, err := o.node.P2P.OpenConfirmedStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
+	s, err := o.node.P2P.StreamDialer.OpenConfirmedStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
 	if err != nil {
 		return nil, err
 	}
@@ -298,7 +298,7 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g idspace.I
 	err := n.streams.do(ctx, server, func(ctx context.Context) (idspace.ID, error) {
 		err := n.streams.checkTurn(ctx, server)
 		if err == nil {
-			s, err = n.P2P.OpenStreamTo(ctx, node, app, g)
+			s, err = n.P2P.StreamDialer.OpenStreamTo(ctx, node, app, g)
 		}
 		return server, err
 	})

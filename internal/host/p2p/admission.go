@@ -1,14 +1,12 @@
 package p2p
 
 import (
-	"bytes"
 	"errors"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/time/rate"
-	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -98,60 +96,16 @@ func (a *admissionControl) isMember(p peer.ID) bool {
 	return r != nil && a.allow.allows(p) && a.Check(records.CredentialsOf(r), p) == nil
 }
 
-// SetSecrets replaces the overlay's secrets, and disconnects the peers that have none of the new
-// ones.
-func (n *Node) SetSecrets(secrets []string) error {
-	if n.gate.Secrets == nil {
-		return errors.New("this node was started without a secret")
-	}
-	n.credentialsMu.Lock()
-	defer n.credentialsMu.Unlock()
-	if err := n.gate.Secrets.Set(secrets); err != nil {
-		return err
-	}
-	n.verifier.Purge()
-	proofs := n.gate.Secrets.Proofs(n.host.ID())
-	if bytes.Equal(proofs, n.selfRecord.Credentials().Proofs) {
-		return nil
-	}
-	if err := n.selfRecord.SetProofs(proofs); err != nil {
-		return err
-	}
-	n.presentCredentials()
-	return nil
-}
-
 // presentCredentials sends all neighbors a hello with this node's new credentials at once. A
 // neighbor that still has the former ones would disconnect this node as soon as they are invalid.
 func (n *Node) presentCredentials() {
 	n.announce(nil)
-	n.renewStreams()
+	n.StreamDialer.renewStreams()
 	n.loop.inspect(func(l *loop) {
 		l.recheckCredentials()
 		clear(l.failures) // Peers that have refused the former credentials may accept these.
 		l.renewLinks()
 	})
-}
-
-// RenewCertificate replaces this node's certificate.
-func (n *Node) RenewCertificate(text string) error {
-	if n.gate.Certificates == nil {
-		return errors.New("this node was started without admission")
-	}
-	n.credentialsMu.Lock()
-	defer n.credentialsMu.Unlock()
-	cert, err := n.gate.Certificates.Renew(text)
-	if err != nil {
-		return err
-	}
-	if proto.Equal(cert, n.selfRecord.Credentials().Certificate) {
-		return nil
-	}
-	if err := n.selfRecord.SetCertificate(cert); err != nil {
-		return err
-	}
-	n.presentCredentials()
-	return nil
 }
 
 // recheckCredentials disconnects the peers that were admitted at their hello, but no longer are.

@@ -78,28 +78,27 @@ func (a *admissionControl) recheckStreams() {
 // renewStreams presents this node's new credentials to the peers with which it has direct streams,
 // in the background. Unless they are neighbors, they would otherwise reset those streams when the
 // former credentials become invalid.
-func (n *Node) renewStreams() {
-	isDirect := func(s network.Stream) bool {
-		return s.Protocol() == n.sessionProtocol || s.Protocol() == n.objectProtocol || s.Protocol() == n.bodyProtocol
-	}
+func (d *StreamDialer) renewStreams() {
+	direct := directProtocols(d.cfg.Network)
+	isDirect := func(s network.Stream) bool { return slices.Contains(direct, s.Protocol()) }
 	peers := map[peer.ID]bool{}
-	for _, c := range n.host.Network().Conns() {
+	for _, c := range d.host.Network().Conns() {
 		if slices.ContainsFunc(c.GetStreams(), isDirect) {
 			peers[c.RemotePeer()] = true
 		}
 	}
-	for s := range n.gate.admitted.all() { // These include the streams on connections of their own.
+	for s := range d.gate.admitted.all() { // These include the streams on connections of their own.
 		peers[s.Conn().RemotePeer()] = true
 	}
 	for p := range peers {
-		n.jobs.Go(func() { n.sendCredentials(p) })
+		d.jobs.Go(func() { d.sendCredentials(p) })
 	}
 }
 
 // sendCredentials opens a session for credentialsApp, and waits until p has closed it.
-func (n *Node) sendCredentials(p peer.ID) {
-	ctx := n.jobs.Context()
-	s, err := n.openBodyStream(ctx, n.sessionProtocol, credentialsApp, idspace.ID{}, func(context.Context) (peer.ID, error) { return p, nil })
+func (d *StreamDialer) sendCredentials(p peer.ID) {
+	ctx := d.jobs.Context()
+	s, err := d.openBodyStream(ctx, sessionProtocol(d.cfg.Network), credentialsApp, idspace.ID{}, func(context.Context) (peer.ID, error) { return p, nil })
 	if err == nil {
 		defer s.Reset()
 		s.SetReadDeadline(time.Now().Add(helloTimeout))

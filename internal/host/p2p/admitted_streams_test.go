@@ -49,7 +49,7 @@ func newCertifiedPair(t *testing.T, clientTTL, serverTTL time.Duration) *certifi
 	}
 	c.client, c.server = certified(net.Host(), clientTTL), certified(net.Host(), serverTTL)
 	echo := func(_ context.Context, _ idspace.ID, s network.Stream) { io.Copy(s, s) }
-	c.server.Handle("echo", p2p.Handler{Stream: echo, Session: echo})
+	c.server.Apps.Handle("echo", p2p.Handler{Stream: echo, Session: echo})
 	add := func(kind, app string, open func(context.Context, peer.AddrInfo, string, idspace.ID) (network.Stream, error)) {
 		s, err := open(t.Context(), *host.InfoFromHost(c.server.host), app, idspace.ID{})
 		if err != nil {
@@ -58,9 +58,9 @@ func newCertifiedPair(t *testing.T, clientTTL, serverTTL time.Duration) *certifi
 		t.Cleanup(func() { s.Reset() })
 		c.streams[kind] = s
 	}
-	add("direct stream", "echo", c.client.OpenStreamTo)
-	add("session", "echo", c.client.OpenSession)
-	add("message stream", "/tapestry/messages", c.client.OpenSession)
+	add("direct stream", "echo", c.client.StreamDialer.OpenStreamTo)
+	add("session", "echo", c.client.StreamDialer.OpenSession)
+	add("message stream", "/tapestry/messages", c.client.StreamDialer.OpenSession)
 	return c
 }
 
@@ -107,7 +107,7 @@ func TestStreamsSurviveCertificateRenewal(t *testing.T) {
 		c := newCertifiedPair(t, time.Minute, time.Minute)
 		c.use(time.Second)
 		for _, n := range []*testNode{c.client, c.server} {
-			if err := n.RenewCertificate(c.certificate(n.host, time.Hour)); err != nil {
+			if err := n.Credentials.RenewCertificate(c.certificate(n.host, time.Hour)); err != nil {
 				t.Fatal(err)
 			}
 		}

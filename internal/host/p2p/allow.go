@@ -37,7 +37,7 @@ const expelTimeout = time.Second
 func (n *Node) SetAllow(allowed func(peer.ID) bool) {
 	n.gate.allow.replace(allowed)
 	n.loop.inspect((*loop).recheckCredentials)
-	n.bulk.Retain(n.gate.allow.allows)
+	n.StreamDialer.bulk.Retain(n.gate.allow.allows)
 	ctx, cancel := context.WithTimeout(n.jobs.Context(), expelTimeout)
 	defer cancel()
 	n.gate.admitted.resets.Wait(ctx)

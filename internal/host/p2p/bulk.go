@@ -22,26 +22,26 @@ func bulkProtocol(network string) protocol.ID {
 
 // openBulkStream opens a direct stream on a connection of its own. It returns nil if that is
 // disabled or fails.
-func (n *Node) openBulkStream(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) network.Stream {
-	if !n.cfg.BulkConns || server.ID == n.host.ID() || !n.cfg.allows(server.ID) || !n.jobs.Enter() {
+func (d *StreamDialer) openBulkStream(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) network.Stream {
+	if !d.cfg.BulkConns || server.ID == d.host.ID() || !d.cfg.allows(server.ID) || !d.jobs.Enter() {
 		return nil
 	}
-	defer n.jobs.Leave()
-	s, err := n.bulk.Open(ctx, n.withKnownAddrs(server))
+	defer d.jobs.Leave()
+	s, err := d.bulk.Open(ctx, d.withKnownAddrs(server))
 	if err != nil {
 		logger.Debugw("using the host's connection for a stream", "peer", server.ID, "error", err)
 		return nil
 	}
-	if writeBodyHello(s, n.bodyHello(records.IDOf(server.ID), app, guid)) != nil {
+	if writeBodyHello(s, d.credentials.bodyHello(records.IDOf(server.ID), app, guid)) != nil {
 		s.Reset()
 		return nil
 	}
 	return s
 }
 
-func (n *Node) withKnownAddrs(server peer.AddrInfo) peer.AddrInfo {
-	server.Addrs = slices.Concat(server.Addrs, n.book.Addrs(records.IDOf(server.ID)))
-	for _, c := range n.host.Network().ConnsToPeer(server.ID) {
+func (d *StreamDialer) withKnownAddrs(server peer.AddrInfo) peer.AddrInfo {
+	server.Addrs = slices.Concat(server.Addrs, d.book.Addrs(records.IDOf(server.ID)))
+	for _, c := range d.host.Network().ConnsToPeer(server.ID) {
 		if c.Stat().Direction == network.DirOutbound {
 			server.Addrs = append(server.Addrs, c.RemoteMultiaddr())
 		}
@@ -80,26 +80,26 @@ func (c *streamCounts) add(p peer.ID, delta int) int {
 }
 
 // acceptBulk serves a direct stream that a peer has opened through its second host.
-func (n *Node) acceptBulk(s network.Stream) {
+func (srv *StreamServer) acceptBulk(s network.Stream) {
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	delegated, err := bulk.Accept(s)
 	if err != nil {
-		n.faults.rejectStream(s, violation(faultBodyHello, err))
+		srv.reject(s, violation(faultBodyHello, err))
 		return
 	}
 	p := delegated.Conn().RemotePeer()
-	n.stalls.Delegated(s.Conn(), p)
-	counts := &n.bulkStreams
+	srv.delegated(s.Conn(), p)
+	counts := &srv.bulkStreams
 	if isSession(s) {
-		counts = &n.dedicatedStreams
+		counts = &srv.dedicatedStreams
 	}
 	defer counts.add(p, -1)
 	if counts.add(p, 1) > maxBulkStreams {
-		n.faults.rejectStream(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
+		srv.reject(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}
 	delegate, tag := s.Conn().RemotePeer(), "tapestry/bulk/"+s.ID()
-	n.host.ConnManager().Protect(delegate, tag)
-	defer n.host.ConnManager().Unprotect(delegate, tag)
-	n.acceptBody(delegated)
+	srv.host.ConnManager().Protect(delegate, tag)
+	defer srv.host.ConnManager().Unprotect(delegate, tag)
+	srv.acceptBody(delegated)
 }

@@ -15,6 +15,6 @@ import (
 // application ID is not reserved.
 func (n *Node) ServeLegacyDialBacks() {
 	if srv := dialback.ServerOf(n.host); srv != nil {
-		n.Handle(dialback.LegacyApp, Handler{Stream: func(ctx context.Context, _ idspace.ID, s network.Stream) { srv.ServeLegacy(ctx, s) }})
+		n.Apps.Handle(dialback.LegacyApp, Handler{Stream: func(ctx context.Context, _ idspace.ID, s network.Stream) { srv.ServeLegacy(ctx, s) }})
 	}
 }

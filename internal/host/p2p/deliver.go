@@ -51,8 +51,12 @@ type Handler struct {
 	Session func(ctx context.Context, guid idspace.ID, s network.Stream)
 }
 
-// apps is the registry of application handlers.
-type apps struct {
+// Apps is the registry of application handlers, and runs them. Each upcall is either refused or
+// gets exactly one reply, even if its handler panics. Apps is safe for concurrent use.
+type Apps struct {
+	jobs   *job.Group
+	clock  clock
+	post   func(env.Local) // passes a reply to the state machine
 	counts *counts
 
 	mu       sync.RWMutex
@@ -61,30 +65,29 @@ type apps struct {
 	cancels  map[env.Abandoned]context.CancelFunc // of the running handlers of upcalls
 
 	messages chan struct{} // semaphore that bounds concurrent message handlers
-	streams  chan struct{} // semaphore that bounds concurrent stream handlers
-
-	runningMessages, runningStreams job.Tracker
+	running  job.Tracker
 }
 
-func newApps(cfg Config, counts *counts) *apps {
-	return &apps{
-		counts: counts, handlers: map[string]Handler{}, merges: map[string]Merge{}, cancels: map[env.Abandoned]context.CancelFunc{},
-		messages: make(chan struct{}, cfg.Handlers), streams: make(chan struct{}, maxDirectStreams),
+func newApps(limit int, jobs *job.Group, c clock, counts *counts, post func(env.Local)) *Apps {
+	return &Apps{
+		jobs: jobs, clock: c, post: post, counts: counts,
+		handlers: map[string]Handler{}, merges: map[string]Merge{}, cancels: map[env.Abandoned]context.CancelFunc{},
+		messages: make(chan struct{}, limit),
 	}
 }
 
 // Handle registers the handler of an application. A zero Handler removes it.
-func (n *Node) Handle(app string, h Handler) {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
+func (a *Apps) Handle(app string, h Handler) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if h.Deliver == nil && h.Forward == nil && h.Stream == nil && h.Session == nil {
-		delete(n.apps.handlers, app)
+		delete(a.handlers, app)
 		return
 	}
-	n.apps.handlers[app] = h
+	a.handlers[app] = h
 }
 
-func (a *apps) handler(app string) Handler {
+func (a *Apps) handler(app string) Handler {
 	a.mu.RLock()
 	defer a.mu.RUnlock()
 	return a.handlers[app]
@@ -92,7 +95,7 @@ func (a *apps) handler(app string) Handler {
 
 // forward reports whether the application allows a message to be forwarded. If its handler panics,
 // the message is forwarded.
-func (a *apps) forward(u *env.Upcall) (allow bool) {
+func (a *Apps) forward(u *env.Upcall) (allow bool) {
 	h := a.handler(u.App)
 	allow = true
 	if h.Forward != nil {
@@ -104,7 +107,7 @@ func (a *apps) forward(u *env.Upcall) (allow bool) {
 }
 
 // hasForward reports whether an application has a Forward handler, which could drop messages.
-func (a *apps) hasForward(app string) bool { return a.handler(app).Forward != nil }
+func (a *Apps) hasForward(app string) bool { return a.handler(app).Forward != nil }
 
 // panics runs handler and reports whether it panicked. A panic is recovered and logged with the
 // given text.
@@ -137,32 +140,32 @@ func (l *loop) Deliver(d env.Delivery) {
 			outcome <- d
 		}
 	case *env.Abandoned:
-		l.apps.cancel(*d)
+		l.Apps.cancel(*d)
 	case *env.Upcall:
-		if why := l.startHandler(d); why != wire.Refusal_REFUSAL_NONE {
+		if why := l.Apps.startHandler(d); why != wire.Refusal_REFUSAL_NONE {
 			l.pending = append(l.pending, &env.HandlerReply{For: d.For, Ticket: d.Ticket, Refused: why})
 		}
 	}
 }
 
 // startHandler starts a goroutine that handles u. If it cannot, it returns the reason.
-func (l *loop) startHandler(u *env.Upcall) wire.Refusal {
-	handle := l.handlerOf(u)
+func (a *Apps) startHandler(u *env.Upcall) wire.Refusal {
+	handle := a.handlerOf(u)
 	if handle == nil {
 		return wire.Refusal_REFUSAL_NO_HANDLER
 	}
 	select {
-	case l.apps.messages <- struct{}{}:
+	case a.messages <- struct{}{}:
 	default:
 		return wire.Refusal_REFUSAL_BUSY
 	}
-	task := l.apps.runningMessages.Begin()
-	if !l.jobs.Go(func() {
-		defer l.apps.runningMessages.End(task)
-		l.handle(u, handle)
+	task := a.running.Begin()
+	if !a.jobs.Go(func() {
+		defer a.running.End(task)
+		a.handle(u, handle)
 	}) {
-		l.apps.runningMessages.End(task)
-		<-l.apps.messages
+		a.running.End(task)
+		<-a.messages
 		return wire.Refusal_REFUSAL_BUSY
 	}
 	return wire.Refusal_REFUSAL_NONE
@@ -173,9 +176,9 @@ type handleFunc func(*env.Upcall, *env.HandlerReply) error
 
 // handlerOf returns the function that handles u, which is either a message or a list of replies to
 // merge. It returns nil if the application has registered no such function.
-func (l *loop) handlerOf(u *env.Upcall) handleFunc {
+func (a *Apps) handlerOf(u *env.Upcall) handleFunc {
 	if u.Merge != nil {
-		if merge := l.MergerOf(u.App); merge != nil {
+		if merge := a.MergerOf(u.App); merge != nil {
 			return func(u *env.Upcall, r *env.HandlerReply) error {
 				r.Payload, r.Rejected = MergeValid(merge, u.Merge, u.Sources)
 				return nil
@@ -183,11 +186,11 @@ func (l *loop) handlerOf(u *env.Upcall) handleFunc {
 		}
 		return nil
 	}
-	if h := l.apps.handler(u.App); h.Deliver != nil {
+	if h := a.handler(u.App); h.Deliver != nil {
 		return func(u *env.Upcall, r *env.HandlerReply) error {
-			m, err := l.apps.authenticate(u)
+			m, err := a.authenticate(u)
 			if err == nil {
-				r.Payload, err = l.runHandler(u, h, m)
+				r.Payload, err = a.runHandler(u, h, m)
 			}
 			return err
 		}
@@ -196,12 +199,12 @@ func (l *loop) handlerOf(u *env.Upcall) handleFunc {
 }
 
 // handle runs a handler and passes its reply to the state machine.
-func (n *Node) handle(u *env.Upcall, handle handleFunc) {
+func (a *Apps) handle(u *env.Upcall, handle handleFunc) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
 	err := handle(u, reply)
 	reply.Payload, reply.Error = handlerResult(reply.Payload, err)
-	<-n.apps.messages
-	n.post(reply)
+	<-a.messages
+	a.post(reply)
 }
 
 // handlerResult converts the results of a handler to the payload or error text for the sender.
@@ -224,23 +227,23 @@ func errorText(err error) string {
 
 // AwaitHandlers waits for the message handlers that are running now. If ctx is done first, it
 // returns the number of those that have not returned.
-func (n *Node) AwaitHandlers(ctx context.Context) (running int) {
-	return n.apps.runningMessages.Wait(ctx)
+func (a *Apps) AwaitHandlers(ctx context.Context) (running int) {
+	return a.running.Wait(ctx)
 }
 
 // runHandler calls a handler with the message's deadline. It converts a panic to an error.
-func (n *Node) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
-	ctx, cancel := n.contextUntil(u.Deadline)
+func (a *Apps) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
+	ctx, cancel := a.contextUntil(u.Deadline)
 	key := env.Abandoned{For: u.For, Ticket: u.Ticket}
-	n.apps.mu.Lock()
-	n.apps.cancels[key] = cancel
-	n.apps.mu.Unlock()
-	defer n.apps.cancel(key)
-	return n.apps.callHandler(ctx, h, m)
+	a.mu.Lock()
+	a.cancels[key] = cancel
+	a.mu.Unlock()
+	defer a.cancel(key)
+	return a.callHandler(ctx, h, m)
 }
 
 // cancel cancels the context of an upcall's handler, if that is still running.
-func (a *apps) cancel(key env.Abandoned) {
+func (a *Apps) cancel(key env.Abandoned) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if cancel := a.cancels[key]; cancel != nil {
@@ -251,14 +254,14 @@ func (a *apps) cancel(key env.Abandoned) {
 
 // contextUntil returns a context that is done when the node closes or, if deadline is not 0, at the
 // deadline.
-func (n *Node) contextUntil(deadline mono.Time) (context.Context, context.CancelFunc) {
+func (a *Apps) contextUntil(deadline mono.Time) (context.Context, context.CancelFunc) {
 	if deadline == 0 {
-		return context.WithCancel(n.jobs.Context())
+		return context.WithCancel(a.jobs.Context())
 	}
-	return context.WithDeadline(n.jobs.Context(), n.clock.at(deadline))
+	return context.WithDeadline(a.jobs.Context(), a.clock.at(deadline))
 }
 
-func (a *apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
+func (a *Apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
 	if panics(m.App, "handler panicked", func() { reply, err = h.Deliver(ctx, m) }) {
 		a.counts.faults.add(faultPanic)
 		return nil, errors.New("handler panicked")
@@ -268,20 +271,20 @@ func (a *apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []b
 
 // DeliverNested delivers a message that was wrapped in another message to its application's
 // handler, and discards the reply.
-func (n *Node) DeliverNested(ctx context.Context, m Inbound) error {
-	h := n.apps.handler(m.App)
+func (a *Apps) DeliverNested(ctx context.Context, m Inbound) error {
+	h := a.handler(m.App)
 	if h.Deliver == nil {
 		return fmt.Errorf("no handler for %q", m.App)
 	}
-	defer n.apps.runningMessages.End(n.apps.runningMessages.Begin())
-	_, err := n.apps.callHandler(ctx, h, m)
+	defer a.running.End(a.running.Begin())
+	_, err := a.callHandler(ctx, h, m)
 	return err
 }
 
 // authenticate converts u to an Inbound. If the message is signed, it verifies that the signature
 // is valid and belongs to the sender. The state machine has already checked that the signed record
 // matches the message.
-func (a *apps) authenticate(u *env.Upcall) (Inbound, error) {
+func (a *Apps) authenticate(u *env.Upcall) (Inbound, error) {
 	m := inbound(u)
 	if u.Origin == nil {
 		return m, nil

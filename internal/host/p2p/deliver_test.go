@@ -40,7 +40,7 @@ func TestDeliverAuthenticatesAndReplies(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		var seen []p2p.Inbound
-		n.Handle("echo", p2p.Handler{Deliver: func(_ context.Context, m p2p.Inbound) ([]byte, error) {
+		n.Apps.Handle("echo", p2p.Handler{Deliver: func(_ context.Context, m p2p.Inbound) ([]byte, error) {
 			seen = append(seen, m)
 			return append([]byte("re: "), m.Payload...), nil
 		}})
@@ -76,14 +76,14 @@ func TestHandlerFailuresAreContained(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{Handlers: 2})
 		n := s[0]
 		hold := make(chan struct{})
-		n.Handle("panics", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { panic("oh") }})
-		n.Handle("fails", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
+		n.Apps.Handle("panics", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { panic("oh") }})
+		n.Apps.Handle("fails", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
 			return nil, errors.New(strings.Repeat("long ", 1000))
 		}})
-		n.Handle("large", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
+		n.Apps.Handle("large", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
 			return make([]byte, wire.MaxPayload+1), nil
 		}})
-		n.Handle("waits", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
+		n.Apps.Handle("waits", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) {
 			<-hold
 			return nil, nil
 		}})
@@ -123,7 +123,7 @@ func TestHandlerContextCancellation(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
 		ended := make(chan error, 2)
-		n.Handle("waits", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) {
+		n.Apps.Handle("waits", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) {
 			<-ctx.Done()
 			ended <- ctx.Err()
 			return nil, ctx.Err()
@@ -147,8 +147,8 @@ func TestForwardHandlerFiltersMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
-		n.Handle("gate", p2p.Handler{Forward: func(m p2p.Inbound) bool { return len(m.Payload) < 3 }})
-		n.Handle("panics", p2p.Handler{Forward: func(p2p.Inbound) bool { panic("oh") }})
+		n.Apps.Handle("gate", p2p.Handler{Forward: func(m p2p.Inbound) bool { return len(m.Payload) < 3 }})
+		n.Apps.Handle("panics", p2p.Handler{Forward: func(p2p.Inbound) bool { panic("oh") }})
 		for _, c := range []struct {
 			app, payload string
 			pass         bool
@@ -157,7 +157,7 @@ func TestForwardHandlerFiltersMessages(t *testing.T) {
 				t.Errorf("%s %q: %v", c.app, c.payload, got)
 			}
 		}
-		n.Handle("gate", p2p.Handler{})
+		n.Apps.Handle("gate", p2p.Handler{})
 		if !n.Forward(&env.Upcall{App: "gate", Payload: []byte("long")}) {
 			t.Error("a handler that was removed still stops messages")
 		}

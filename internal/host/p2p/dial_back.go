@@ -16,44 +16,44 @@ import (
 
 // dialBackProtocol returns the protocol ID of reachability probes. A stream begins with the hello
 // of a direct stream, because the requester may not have joined yet.
-func (n *Node) dialBackProtocol() protocol.ID {
-	return protocol.ID("/tapestry/" + n.cfg.Network + "/dialback/1.0.0")
+func dialBackProtocol(network string) protocol.ID {
+	return protocol.ID("/tapestry/" + network + "/dialback/1.0.0")
 }
 
 // serveDialBacks serves reachability probes until the node closes, if the host can.
-func (n *Node) serveDialBacks() {
-	srv := dialback.ServerOf(n.host)
-	if srv == nil {
+func (srv *StreamServer) serveDialBacks() {
+	probes := dialback.ServerOf(srv.host)
+	if probes == nil {
 		return
 	}
-	n.host.SetStreamHandler(n.dialBackProtocol(), func(s network.Stream) {
-		if !n.jobs.Enter() {
+	srv.host.SetStreamHandler(dialBackProtocol(srv.cfg.Network), func(s network.Stream) {
+		if !srv.jobs.Enter() {
 			s.Reset()
 			return
 		}
-		defer n.jobs.Leave()
-		defer context.AfterFunc(n.jobs.Context(), func() { s.Reset() })()
-		if !n.admitsDialBack(s) {
+		defer srv.jobs.Leave()
+		defer context.AfterFunc(srv.jobs.Context(), func() { s.Reset() })()
+		if !srv.admitsDialBack(s) {
 			s.Reset()
 			return
 		}
-		srv.Serve(n.jobs.Context(), s)
+		probes.Serve(srv.jobs.Context(), s)
 	})
-	n.jobs.Go(func() {
-		<-n.jobs.Done()
-		n.host.RemoveStreamHandler(n.dialBackProtocol())
+	srv.jobs.Go(func() {
+		<-srv.jobs.Done()
+		srv.host.RemoveStreamHandler(dialBackProtocol(srv.cfg.Network))
 	})
 }
 
 // admitsDialBack reads the hello of s, and reports whether its sender may join this overlay.
-func (n *Node) admitsDialBack(s network.Stream) bool {
+func (srv *StreamServer) admitsDialBack(s network.Stream) bool {
 	p := s.Conn().RemotePeer()
-	if !n.cfg.allows(p) || limits.Reserve(s) != nil {
+	if !srv.cfg.allows(p) || limits.Reserve(s) != nil {
 		return false
 	}
 	s.SetReadDeadline(time.Now().Add(helloTimeout))
 	hello, err := readBodyHello(s)
-	return err == nil && n.gate.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
+	return err == nil && srv.gate.checkAdmitted(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, p) == nil
 }
 
 // Examine has neighbors dial this host back. See nat.Traversal.Examine.
@@ -63,21 +63,21 @@ func (n *Node) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dia
 
 // ServesDialBack implements nat.Overlay.
 func (n natOverlay) ServesDialBack(p peer.ID) bool {
-	served, _ := n.host.Peerstore().SupportsProtocols(p, n.dialBackProtocol())
+	served, _ := n.host.Peerstore().SupportsProtocols(p, dialBackProtocol(n.cfg.Network))
 	return len(served) > 0
 }
 
 // OpenDialBack implements nat.Overlay.
 func (n natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error) {
-	proto, app := n.dialBackProtocol(), ""
+	proto, app := dialBackProtocol(n.cfg.Network), ""
 	if !n.ServesDialBack(p) {
-		proto, app = n.bodyProtocol, dialback.LegacyApp
+		proto, app = BodyProtocol(n.cfg.Network), dialback.LegacyApp
 	}
 	s, err := n.conns.openStream(ctx, p, proto)
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, n.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
+	if err := writeBodyHello(s, n.Credentials.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
 		s.Reset()
 		return nil, err
 	}

@@ -24,20 +24,20 @@ func TestDirectStreamTransfer(t *testing.T) {
 		a, b := start(t, net.Host(), p2p.Config{}), start(t, net.Host(), p2p.Config{})
 		guid := idspace.Hash([]byte("object"))
 		body := bytes.Repeat([]byte("tapestry"), 1<<17) // 1 MiB
-		b.Handle("store", p2p.Handler{Stream: func(_ context.Context, g idspace.ID, s network.Stream) {
+		b.Apps.Handle("store", p2p.Handler{Stream: func(_ context.Context, g idspace.ID, s network.Stream) {
 			question, _ := io.ReadAll(s)
 			if g == guid && string(question) == "all of it" {
 				s.Write(body)
 			}
 		}})
-		b.Handle("panics", p2p.Handler{Stream: func(context.Context, idspace.ID, network.Stream) { panic("oh") }})
+		b.Apps.Handle("panics", p2p.Handler{Stream: func(context.Context, idspace.ID, network.Stream) { panic("oh") }})
 		ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
 		defer cancel()
-		if _, err := a.OpenStream(ctx, b.ID(), nil, "store", guid); !errors.Is(err, p2p.ErrNoAddress) {
+		if _, err := a.StreamDialer.OpenStream(ctx, b.ID(), nil, "store", guid); !errors.Is(err, p2p.ErrNoAddress) {
 			t.Errorf("without an address: %v", err)
 		}
 		ask := func(app string) ([]byte, error) {
-			s, err := a.OpenStream(ctx, b.ID(), b.Record(), app, guid)
+			s, err := a.StreamDialer.OpenStream(ctx, b.ID(), b.Record(), app, guid)
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -61,7 +61,7 @@ func TestDirectStreamTransfer(t *testing.T) {
 		forged := b.Record()
 		forged.Signature = bytes.Clone(forged.Signature)
 		forged.Signature[0] ^= 1
-		if _, err := a.OpenStream(ctx, b.ID(), forged, "store", guid); err == nil {
+		if _, err := a.StreamDialer.OpenStream(ctx, b.ID(), forged, "store", guid); err == nil {
 			t.Error("a forged record was accepted")
 		}
 	})

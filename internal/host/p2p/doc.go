@@ -47,6 +47,26 @@
 // handles peers that have restarted at another address. The messages to a busy object bypass links
 // and the loop (message_stream.go).
 //
+// A Node connects the loop to the following parts (build.go). None of them refers to the Node or to
+// the loop's state:
+//
+//	Apps               runs the handlers of applications          deliver.go  merge.go
+//	calls              requests that wait for their outcome       calls.go
+//	Subscribers        queues of events                           subscribers.go
+//	connector          opens, probes and closes connections       connector.go
+//	reverser           asks a peer to dial this node              reverse.go
+//	StreamDialer       opens direct streams and sessions          stream_dialer.go
+//	StreamServer       serves them                                stream_server.go
+//	MessageStreams     messages that bypass the core              message_stream.go
+//	admissionControl   which peers belong to the overlay          admission.go
+//	Credentials        this node's certificate and secrets        credentials.go
+//	faultReporter      resets, counts and bans                    fault.go
+//	conflicts          peers of incompatible versions             versions.go
+//	rival              another run with this node's key           duplicate_key.go
+//	SavedNeighbors     the way back after a restart               neighbors.go
+//	Surroundings       former addresses and local peers           surroundings.go
+//	cutOffDetector     whether the overlay is an interim one      cut_off.go
+//
 // Invariants:
 //   - The state machine receives only messages that are decoded, validated and verified.
 //   - A peer that sends too much is throttled, and one that violates the protocol is disconnected.

@@ -276,8 +276,8 @@ func TestHostilePeerCannotExhaustHandlers(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		v := newHostileOverlay(t)
-		v.nodes[0].Handle("quick", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { return nil, nil }})
-		v.nodes[0].Handle("slow", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }})
+		v.nodes[0].Apps.Handle("quick", p2p.Handler{Deliver: func(context.Context, p2p.Inbound) ([]byte, error) { return nil, nil }})
+		v.nodes[0].Apps.Handle("slow", p2p.Handler{Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { <-ctx.Done(); return nil, ctx.Err() }})
 		to := v.nodes[0].ID()
 		for i := range 300 {
 			v.send(&wire.Routed{

@@ -141,7 +141,7 @@ func (n bootstrapNode) UpdateSeeds(seeds *env.Seeds) {
 // regular one probably continues elsewhere.
 func (n bootstrapNode) CreateOverlay(ctx context.Context) (*env.Outcome, error) {
 	_, joined := n.linked()
-	if !joined && n.cfg.Mode == nat.Auto && n.wasClient() && !n.selfRecord.IsInterim() {
+	if !joined && n.cfg.Mode == nat.Auto && n.Surroundings.wasClient() && !n.selfRecord.IsInterim() {
 		natNode(n).RestartInterim()
 	}
 	if !n.nat.EnsureMember() {
@@ -180,4 +180,4 @@ func (n bootstrapNode) Neighbors() (ids []idspace.ID, joined bool) {
 }
 
 // SaveNeighbors implements bootstrap.Node.
-func (n bootstrapNode) SaveNeighbors() { n.Node.SaveNeighbors() }
+func (n bootstrapNode) SaveNeighbors() { n.SavedNeighbors.Save() }

@@ -14,30 +14,30 @@ type Merge func(a, b []byte) ([]byte, error)
 
 // HandleMerge registers the function that merges replies to an application's multicast queries. A
 // nil m removes it.
-func (n *Node) HandleMerge(app string, m Merge) {
-	n.apps.mu.Lock()
-	defer n.apps.mu.Unlock()
+func (a *Apps) HandleMerge(app string, m Merge) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
 	if m == nil {
-		delete(n.apps.merges, app)
+		delete(a.merges, app)
 		return
 	}
-	n.apps.merges[app] = m
+	a.merges[app] = m
 }
 
 // MergerOf returns a function that merges a non-empty list of replies with the application's Merge
 // function, or nil if none is registered.
-func (n *Node) MergerOf(app string) func(answers [][]byte) ([]byte, error) {
-	n.apps.mu.RLock()
-	defer n.apps.mu.RUnlock()
-	merge := n.apps.merges[app]
+func (a *Apps) MergerOf(app string) func(answers [][]byte) ([]byte, error) {
+	a.mu.RLock()
+	defer a.mu.RUnlock()
+	merge := a.merges[app]
 	if merge == nil {
 		return nil
 	}
-	return func(answers [][]byte) ([]byte, error) { return n.apps.mergeAll(app, merge, answers) }
+	return func(answers [][]byte) ([]byte, error) { return a.mergeAll(app, merge, answers) }
 }
 
 // mergeAll merges replies pairwise. It converts a panic to an error.
-func (a *apps) mergeAll(app string, merge Merge, replies [][]byte) (merged []byte, err error) {
+func (a *Apps) mergeAll(app string, merge Merge, replies [][]byte) (merged []byte, err error) {
 	merged = replies[0]
 	if panics(app, "merging panicked", func() {
 		for _, reply := range replies[1:] {

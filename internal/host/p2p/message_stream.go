@@ -10,8 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/msgstream"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -36,8 +34,12 @@ const (
 
 const faultMessageStream = "malformed frame on a message stream"
 
-// messageStreams holds the state of a node's message streams.
-type messageStreams struct {
+// MessageStreams sends and serves the messages that bypass the core. There is at most one stream to
+// each server, and a message that may have been delivered is never left to be routed. It is safe
+// for concurrent use.
+type MessageStreams struct {
+	messageStreamsConfig
+
 	draining context.Context // done when the inbound streams are to end
 	drain    context.CancelFunc
 	// handlers is separate from the limit of routed messages, which the core enforces.
@@ -49,29 +51,40 @@ type messageStreams struct {
 	served   int                            // their total
 }
 
+type messageStreamsConfig struct {
+	cfg    *Config
+	self   idspace.ID
+	clock  clock
+	jobs   *job.Group
+	counts *counts
+	apps   *Apps
+	open   func(context.Context, env.Replica) (network.Stream, error)
+	accept func(batch []msgstream.Message, accepted []bool) // see msgstream.Handler
+}
+
 type outboundStream struct {
 	*msgstream.Client
 	abort context.CancelFunc
 }
 
-func newMessageStreams(cfg Config) *messageStreams {
+func newMessageStreams(c messageStreamsConfig) *MessageStreams {
 	draining, drain := context.WithCancel(context.Background())
-	return &messageStreams{
-		draining: draining, drain: drain, handlers: msgstream.NewSlots(cfg.Handlers / 4),
+	return &MessageStreams{
+		messageStreamsConfig: c, draining: draining, drain: drain, handlers: msgstream.NewSlots(c.cfg.Handlers / 4),
 		outbound: map[idspace.ID]*outboundStream{}, perPeer: map[peer.ID]int{},
 	}
 }
 
-// SendOnStream sends a message to a server of its object on a message stream, and waits for the
+// Send sends a message to a server of its object on a message stream, and waits for the
 // outcome. If it returns nil and no error, the message was not delivered and should be routed; the
 // stream may still be opening. After an error, it may have been delivered. ctx must have a
 // deadline.
-func (n *Node) SendOnStream(ctx context.Context, to env.Replica, req *env.SendRequest) (*env.Outcome, error) {
+func (m *MessageStreams) Send(ctx context.Context, to env.Replica, req *env.SendRequest) (*env.Outcome, error) {
 	// Signatures and Forward handlers exist for the sake of intermediate nodes.
-	if n.cfg.RoutedOnly || req.Signed || to.Server == n.self || len(to.Routers) > 0 || n.apps.hasForward(req.App) || ctx.Err() != nil {
+	if m.cfg.RoutedOnly || req.Signed || to.Server == m.self || len(to.Routers) > 0 || m.apps.hasForward(req.App) || ctx.Err() != nil {
 		return nil, nil
 	}
-	stream := n.messageStreamTo(to)
+	stream := m.streamTo(to)
 	if stream == nil {
 		return nil, nil
 	}
@@ -83,7 +96,7 @@ func (n *Node) SendOnStream(ctx context.Context, to env.Replica, req *env.SendRe
 	switch {
 	case errors.Is(err, msgstream.ErrNotDelivered):
 		return nil, nil
-	case errors.Is(err, msgstream.ErrBroken) && n.jobs.Context().Err() != nil:
+	case errors.Is(err, msgstream.ErrBroken) && m.jobs.Context().Err() != nil:
 		return nil, ErrClosed
 	case errors.Is(err, msgstream.ErrBroken):
 		return &env.Outcome{Status: env.MaybeDelivered, Replica: to}, nil
@@ -91,35 +104,34 @@ func (n *Node) SendOnStream(ctx context.Context, to env.Replica, req *env.SendRe
 		return nil, err
 	}
 	out := &env.Outcome{
-		Status: env.OK, Replica: to, Path: []idspace.ID{n.self, to.Server}, RTT: time.Since(start), Reply: reply.Payload, Error: reply.Error,
+		Status: env.OK, Replica: to, Path: []idspace.ID{m.self, to.Server}, RTT: time.Since(start), Reply: reply.Payload, Error: reply.Error,
 	}
 	if len(req.Span) > 0 {
-		out.Ways = []env.Way{{Answered: n.clock.of(time.Now()), Hops: []*wire.HopNote{
+		out.Ways = []env.Way{{Answered: m.clock.of(time.Now()), Hops: []*wire.HopNote{
 			{Node: out.Path[0][:], RttUs: uint64(min(to.RTT, out.RTT).Microseconds())}, {Node: out.Path[1][:], Rule: wire.Rule_RULE_ROOT},
 		}}}
 	}
 	return out, nil
 }
 
-// messageStreamTo returns the stream to a server, and starts to open one if there is none. It
+// streamTo returns the stream to a server, and starts to open one if there is none. It
 // returns nil if there are too many.
-func (n *Node) messageStreamTo(to env.Replica) *outboundStream {
-	m := n.messageStreams
+func (m *MessageStreams) streamTo(to env.Replica) *outboundStream {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if stream := m.outbound[to.Server]; stream != nil || len(m.outbound) >= maxMessageStreams {
 		return stream
 	}
-	ctx, abort := context.WithCancel(n.jobs.Context())
+	ctx, abort := context.WithCancel(m.jobs.Context())
 	stream := &outboundStream{msgstream.NewClient(to.RTT), abort}
 	m.outbound[to.Server] = stream
-	n.jobs.Go(func() {
+	m.jobs.Go(func() {
 		delay := reopenFailedDelay
-		if n.runMessageStream(ctx, stream.Client, to) {
+		if m.run(ctx, stream.Client, to) {
 			delay = reopenDelay
 		}
 		abort()
-		job.Sleep(n.jobs.Context(), delay)
+		job.Sleep(m.jobs.Context(), delay)
 		m.mu.Lock()
 		defer m.mu.Unlock()
 		delete(m.outbound, to.Server)
@@ -127,9 +139,13 @@ func (n *Node) messageStreamTo(to env.Replica) *outboundStream {
 	return stream
 }
 
-// runMessageStream opens a stream and runs c on it. It reports whether the server has responded.
-func (n *Node) runMessageStream(ctx context.Context, c *msgstream.Client, to env.Replica) bool {
-	s, err := n.openSession(ctx, messageStreamApp, idspace.ID{}, n.finder(to.Server, to.Record))
+func (d *StreamDialer) openMessageStream(ctx context.Context, to env.Replica) (network.Stream, error) {
+	return d.openSession(ctx, messageStreamApp, idspace.ID{}, d.finder(to.Server, to.Record))
+}
+
+// run opens a stream and runs c on it. It reports whether the server has responded.
+func (m *MessageStreams) run(ctx context.Context, c *msgstream.Client, to env.Replica) bool {
+	s, err := m.open(ctx, to)
 	if err != nil {
 		return false
 	}
@@ -141,7 +157,7 @@ func (n *Node) runMessageStream(ctx context.Context, c *msgstream.Client, to env
 }
 
 // abort fails the messages in flight to a server that has died.
-func (m *messageStreams) abort(server idspace.ID) {
+func (m *MessageStreams) abort(server idspace.ID) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if stream := m.outbound[server]; stream != nil {
@@ -149,12 +165,12 @@ func (m *messageStreams) abort(server idspace.ID) {
 	}
 }
 
-// DrainMessageStreams asks the peers to end their message streams to this node as soon as they have
+// Drain asks the peers to end their message streams to this node as soon as they have
 // all replies, and refuses new ones. It does not block.
-func (n *Node) DrainMessageStreams() { n.messageStreams.drain() }
+func (m *MessageStreams) Drain() { m.drain() }
 
 // count adds delta to the number of inbound streams from p, unless that would exceed a limit.
-func (m *messageStreams) count(p peer.ID, delta int) bool {
+func (m *MessageStreams) count(p peer.ID, delta int) bool {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	if m.served+delta > maxMessageStreams || m.perPeer[p]+delta > maxMessageStreamsPerPeer {
@@ -168,54 +184,47 @@ func (m *messageStreams) count(p peer.ID, delta int) bool {
 }
 
 // inboundCount returns the number of inbound streams.
-func (m *messageStreams) inboundCount() int {
+func (m *MessageStreams) inboundCount() int {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.served
 }
 
-// serveMessageStream is the Session handler of messageStreamApp.
-func (n *Node) serveMessageStream(_ context.Context, _ idspace.ID, s network.Stream) {
-	m, p := n.messageStreams, s.Conn().RemotePeer()
-	if n.cfg.RoutedOnly || m.draining.Err() != nil || !m.count(p, 1) {
+// serve is the Session handler of messageStreamApp.
+func (m *MessageStreams) serve(_ context.Context, _ idspace.ID, s network.Stream) {
+	p := s.Conn().RemotePeer()
+	if m.cfg.RoutedOnly || m.draining.Err() != nil || !m.count(p, 1) {
 		s.Reset()
 		return
 	}
 	defer m.count(p, -1)
-	if err := msgstream.Serve(m.draining, s, streamReceiver{n, p, records.IDOf(p)}); errors.Is(err, msgstream.ErrMalformed) {
-		n.counts.faults.add(faultMessageStream)
+	if err := msgstream.Serve(m.draining, s, streamReceiver{m, p, records.IDOf(p)}); errors.Is(err, msgstream.ErrMalformed) {
+		m.counts.faults.add(faultMessageStream)
 	}
 }
 
 // A streamReceiver implements msgstream.Handler for the messages of one peer.
 type streamReceiver struct {
-	*Node
+	*MessageStreams
 	peer peer.ID
 	from idspace.ID
 }
 
-// Accept accepts the messages to objects that this node publishes. Asking the core costs one visit
-// to the event loop per batch, and ensures that no message is accepted after a withdrawal.
 func (r streamReceiver) Accept(batch []msgstream.Message, accepted []bool) {
-	if !r.cfg.allows(r.peer) {
-		return
+	if r.cfg.allows(r.peer) {
+		r.accept(batch, accepted)
 	}
-	r.Inspect(func(core *node.Node) {
-		for i, m := range batch {
-			accepted[i] = core.Publishes(pointers.Key{GUID: m.GUID, App: m.App})
-		}
-	})
 }
 
 func (r streamReceiver) Start(lease context.Context, m msgstream.Message, reply func(*msgstream.Reply)) bool {
 	h := r.apps.handler(m.App)
-	if h.Deliver == nil || !r.messageStreams.handlers.TryAcquire(r.from, m.App) {
+	if h.Deliver == nil || !r.handlers.TryAcquire(r.from, m.App) {
 		return false
 	}
-	task := r.apps.runningMessages.Begin()
+	task := r.apps.running.Begin()
 	end := func() {
-		r.messageStreams.handlers.Release(r.from, m.App)
-		r.apps.runningMessages.End(task)
+		r.handlers.Release(r.from, m.App)
+		r.apps.running.End(task)
 	}
 	started := r.jobs.Go(func() {
 		defer end() // The slot also bounds the replies that wait to be written.

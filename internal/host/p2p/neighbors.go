@@ -23,9 +23,14 @@ const (
 	minSaveInterval = 500 * time.Millisecond
 )
 
-// savedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
-// that restarts without seeds and with stale neighbors would start an overlay of its own.
-type savedNeighbors struct {
+// SavedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
+// that restarts without seeds and with stale neighbors would start an overlay of its own, so the
+// loss of neighbors never empties the saved list. It is safe for concurrent use.
+type SavedNeighbors struct {
+	store        *records.Store
+	current      func() []*wire.SignedRecord // returns the neighbors to save; nil disables saving
+	saveOwnAddrs func()                      // called whenever there are any
+
 	ofLastRun []idspace.ID // the neighbors that the previous run has saved
 	awaited   sync.Once    // see AwaitSavedNeighbors
 	met       atomic.Bool  // this run has had a neighbor
@@ -33,8 +38,8 @@ type savedNeighbors struct {
 	last      atomic.Pointer[[]*wire.SignedRecord]
 }
 
-// HadNeighbors reports whether the previous run of this node has saved neighbors.
-func (n *Node) HadNeighbors() bool { return len(n.neighbors.ofLastRun) > 0 }
+// Restored reports whether the previous run of this node has saved neighbors.
+func (s *SavedNeighbors) Restored() bool { return len(s.ofLastRun) > 0 }
 
 // overlayConditions reports whether a node that has joined is outside its overlay.
 func (l *loop) overlayConditions() []health.Condition {
@@ -43,7 +48,7 @@ func (l *loop) overlayConditions() []health.Condition {
 		return nil
 	case l.CutOff() && len(l.uses) > 0:
 		return []health.Condition{cutOffCondition}
-	case l.HadNeighbors() && !l.neighbors.met.Load() && len(l.uses) == 0:
+	case l.SavedNeighbors.Restored() && !l.SavedNeighbors.met.Load() && len(l.uses) == 0:
 		return []health.Condition{{
 			Kind: "alone", Severity: health.Warning,
 			Text: "this node runs alone: it has reached none of its former neighbors since it started",
@@ -53,11 +58,11 @@ func (l *loop) overlayConditions() []health.Condition {
 	return nil
 }
 
-// SaveNeighbors saves the current neighbors. Close also calls it. A node that leaves the overlay
+// Save saves the current neighbors. Node.Close also calls it. A node that leaves the overlay
 // must call it first, while it still has neighbors.
-func (n *Node) SaveNeighbors() {
-	if n.core != nil && n.cfg.Store != nil {
-		n.save(n.neighborhood())
+func (s *SavedNeighbors) Save() {
+	if s.current != nil {
+		s.save(s.current())
 	}
 }
 
@@ -75,11 +80,11 @@ func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
 
 // save saves neighbors. If they are few, it keeps former ones too: when all nodes of an overlay
 // stop one after the other, those may be the first to return.
-func (n *Node) save(neighbors []*wire.SignedRecord) {
+func (s *SavedNeighbors) save(neighbors []*wire.SignedRecord) {
 	if len(neighbors) > 0 {
-		n.saveOwnAddrs()
+		s.saveOwnAddrs()
 	}
-	if last := n.neighbors.last.Load(); last != nil {
+	if last := s.last.Load(); last != nil {
 		for _, old := range *last {
 			current := slices.ContainsFunc(neighbors, func(r *wire.SignedRecord) bool { return bytes.Equal(r.PublicKey, old.PublicKey) })
 			if !current && len(neighbors) < bootstrap.MaxNeighborSeeds {
@@ -89,33 +94,33 @@ func (n *Node) save(neighbors []*wire.SignedRecord) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
 	defer cancel()
-	if err := n.saved.SaveNeighbors(ctx, neighbors); err != nil {
+	if err := s.store.SaveNeighbors(ctx, neighbors); err != nil {
 		logger.Warnw("cannot save the neighbors", "error", err)
 	}
 	// A failure counts too, so that a full disk is retried only by the periodic save.
-	n.neighbors.last.Store(&neighbors)
+	s.last.Store(&neighbors)
 }
 
-// keepNeighborsSaved saves the neighbors whenever a quarter of them is new. The loss of neighbors
+// run saves the neighbors whenever a quarter of them is new. The loss of neighbors
 // causes no save, because it may be a partition.
-func (n *Node) keepNeighborsSaved() {
-	for n.core != nil && n.cfg.Store != nil {
+func (s *SavedNeighbors) run(ctx context.Context) {
+	for s.current != nil {
 		select {
-		case <-n.neighbors.changed:
-		case <-n.jobs.Done():
+		case <-s.changed:
+		case <-ctx.Done():
 			return
 		}
-		if current := n.neighborhood(); 4*n.neighbors.unsaved(current) >= max(len(current), 1) {
-			n.save(current)
+		if current := s.current(); 4*s.unsaved(current) >= max(len(current), 1) {
+			s.save(current)
 		} else if len(current) > 0 {
-			n.saveOwnAddrs()
+			s.saveOwnAddrs()
 		}
-		job.Sleep(n.jobs.Context(), minSaveInterval)
+		job.Sleep(ctx, minSaveInterval)
 	}
 }
 
 // unsaved returns how many of the given records were not part of the last save.
-func (s *savedNeighbors) unsaved(current []*wire.SignedRecord) (count int) {
+func (s *SavedNeighbors) unsaved(current []*wire.SignedRecord) (count int) {
 	last := s.last.Load()
 	for _, r := range current {
 		if last == nil || !slices.ContainsFunc(*last, func(old *wire.SignedRecord) bool { return bytes.Equal(old.Signature, r.Signature) }) {

@@ -72,7 +72,7 @@ func TestOverlayEndToEnd(t *testing.T) {
 		before := make([]uint64, size)
 		for i, n := range nodes {
 			before[i] = n.Status().Dials
-			n.Handle("app", p2p.Handler{Deliver: func(_ context.Context, m p2p.Inbound) ([]byte, error) {
+			n.Apps.Handle("app", p2p.Handler{Deliver: func(_ context.Context, m p2p.Inbound) ([]byte, error) {
 				return fmt.Appendf(nil, "%d got %s, signed %v", i, m.Payload, m.Authenticated), nil
 			}})
 		}
@@ -132,12 +132,12 @@ func TestCloseLeavesNoGoroutines(t *testing.T) {
 		inFrame := raw.greet()
 		inFrame.Write([]byte{200, 1, 2, 3}) // an incomplete frame
 		wait := func(ctx context.Context) { <-ctx.Done() }
-		n.Handle("app", p2p.Handler{
+		n.Apps.Handle("app", p2p.Handler{
 			Deliver: func(ctx context.Context, _ p2p.Inbound) ([]byte, error) { wait(ctx); return nil, nil },
 			Stream:  func(_ context.Context, _ idspace.ID, s network.Stream) { io.ReadAll(s) },
 		})
 		peer.Act(func(w env.World) { w.SendDial(n.ID(), beacon(1), env.Required) })
-		body, err := peer.OpenStream(context.Background(), n.ID(), n.Record(), "app", n.ID())
+		body, err := peer.StreamDialer.OpenStream(context.Background(), n.ID(), n.Record(), "app", n.ID())
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -148,7 +148,7 @@ func TestCloseLeavesNoGoroutines(t *testing.T) {
 			w.SetTimer(env.TimerKey{}, time.Hour)
 			w.Deliver(&env.Upcall{App: "app"})
 		})
-		events, stop := n.Subscribe(1, nil)
+		events, stop := n.Subscribers.Subscribe(1, nil)
 		defer stop()
 		failed := make(chan error)
 		go func() {
@@ -198,13 +198,13 @@ func TestClosedNodeRejectsCalls(t *testing.T) {
 		if _, err := n.Do(ctx, request); !errors.Is(err, p2p.ErrClosed) {
 			t.Errorf("Do: %v", err)
 		}
-		if _, err := n.OpenStream(ctx, s[1].ID(), nil, "a", s[1].ID()); !errors.Is(err, p2p.ErrClosed) {
+		if _, err := n.StreamDialer.OpenStream(ctx, s[1].ID(), nil, "a", s[1].ID()); !errors.Is(err, p2p.ErrClosed) {
 			t.Errorf("OpenStream: %v", err)
 		}
 		if st := n.Status(); st.Peer != n.host.ID() {
 			t.Errorf("Status: %+v", st)
 		}
-		events, _ := n.Subscribe(1, nil)
+		events, _ := n.Subscribers.Subscribe(1, nil)
 		if _, ok := <-events; ok {
 			t.Error("a subscription to a closed node is open")
 		}

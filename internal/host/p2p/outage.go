@@ -100,7 +100,7 @@ func (n *Node) reviewJoin() {
 		signed(n.selfRecord.EndInterim())
 		n.announce(nil)
 		natOverlay{n}.SendRecord()
-		n.SaveNeighbors()
+		n.SavedNeighbors.Save()
 	}
 	if n.CutOff() {
 		n.suspendAbsence()
@@ -113,14 +113,14 @@ func (n *Node) watchRouters() {
 	var routers []idspace.ID
 	var current *outage
 	for n.awaitOutageTick() {
-		n.AddLocalPeers(n.connectedClients())
+		n.Surroundings.AddLocalPeers(n.conns.connectedClients())
 		neighbors, joined := n.linked()
 		n.cutOff.review(neighbors, slices.Concat(routers, n.bootstrap.Contacts()))
 		regular := n.cutOff.regular(neighbors)
 		switch {
 		case !n.CutOff() && len(regular) > 0:
 			routers, current = regular, nil
-		case len(n.localPeers()) > 0 && (joined || n.outages.cancelJoin.Load() != nil) || joined && n.CutOff():
+		case len(n.Surroundings.localPeers()) > 0 && (joined || n.outages.cancelJoin.Load() != nil) || joined && n.CutOff():
 			if current == nil {
 				current = n.newOutage(routers)
 			}
@@ -254,7 +254,7 @@ func (o *outage) dialMembers(members, neighbors []idspace.ID) (down bool) {
 
 // dialPeers dials the local peers, and reports whether an admitted one responds.
 func (o *outage) dialPeers(neighbors []idspace.ID) (up bool) {
-	for _, p := range o.localPeers() {
+	for _, p := range o.Surroundings.localPeers() {
 		id := records.IDOf(p.ID)
 		if slices.Contains(neighbors, id) {
 			up = true

@@ -4,11 +4,14 @@ import (
 	"context"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-datastore"
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -19,10 +22,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -196,5 +201,140 @@ func TestReverserDialsOnlyTheSendingMember(t *testing.T) {
 		if dialed != c.want || (err == nil) != (c.want != "") {
 			t.Errorf("%+v: dialed %q, error %v", c, dialed, err)
 		}
+	}
+}
+
+func TestAppsRefuseOrReplyOnce(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		replies := make(chan env.Local, 9)
+		a := newApps(1, newJobs(t), newClock(), newCounts(), func(m env.Local) { replies <- m })
+		a.Handle("app", Handler{Deliver: func(ctx context.Context, _ Inbound) ([]byte, error) {
+			<-ctx.Done()
+			return nil, ctx.Err()
+		}})
+		u := &env.Upcall{App: "app", Deadline: a.clock.now().Add(time.Second)}
+		got := []wire.Refusal{a.startHandler(u), a.startHandler(u), a.startHandler(&env.Upcall{App: "other"})}
+		if want := []wire.Refusal{wire.Refusal_REFUSAL_NONE, wire.Refusal_REFUSAL_BUSY, wire.Refusal_REFUSAL_NO_HANDLER}; !slices.Equal(got, want) {
+			t.Errorf("refusals %v, want %v", got, want)
+		}
+		a.AwaitHandlers(t.Context())
+		if r := (<-replies).(*env.HandlerReply); r.Error != context.DeadlineExceeded.Error() || len(replies) > 0 {
+			t.Errorf("reply %+v, and %d more", r, len(replies))
+		}
+	})
+}
+
+func TestSubscribersFilterAndDrop(t *testing.T) {
+	s := newSubscribers()
+	events, _ := s.Subscribe(1, func(ev env.Event) bool { return ev.(*env.Dropped).Why != "a" })
+	for _, why := range []string{"a", "b", "c"} {
+		s.send(&env.Dropped{Why: why})
+	}
+	s.close()
+	if first := (<-events).(*env.Dropped).Why; first != "b" || <-events != nil || s.lost.Load() != 1 {
+		t.Errorf("received %q and lost %d, want only b and 1", first, s.lost.Load())
+	}
+}
+
+// newCredentials returns the credentials of p in the overlay of gateOf(letter).
+func newCredentials(p peer.ID, letter string) *Credentials {
+	_, self := newSelf()
+	c := &Credentials{self: p, selfRecord: self, gate: gateOf(letter), book: newBook(), present: func() {}}
+	c.verifier = must(records.NewVerifier("test", 8, c.book, c.gate))
+	return must(c, c.SetSecrets(secretOf(letter)))
+}
+
+func TestCredentialsPresentOnlyChanges(t *testing.T) {
+	c, presented := newCredentials("amy", "a"), 0
+	c.present = func() { presented++ }
+	for _, letter := range []string{"a", "b", "b"} {
+		must(c, c.SetSecrets(secretOf(letter)))
+	}
+	hello := c.bodyHello(idspace.ID{}, "app", idspace.ID{})
+	if err := gateOf("b").Secrets.Check(hello.Proofs, "amy"); err != nil || presented != 1 {
+		t.Errorf("presented %d times; the hello's proofs: %v", presented, err)
+	}
+}
+
+func TestStreamServerChecksCredentialsOfDialer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, cfg, jobs := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), &Config{Network: "test", Timeout: time.Minute}, newJobs(t)
+		results := make(chan string, 1)
+		srv := &StreamServer{
+			cfg: cfg, host: net.Host(), jobs: jobs, gate: newAdmissionControl(cfg, gateOf("a"), newBook(), jobs), slots: make(chan struct{}, 1),
+			handler: func(app string) Handler {
+				return Handler{Stream: func(context.Context, idspace.ID, network.Stream) { results <- app }}
+			},
+			reject: func(_ network.Stream, err error) { results <- err.(*fault).reason },
+		}
+		srv.gate.seeds = seedReports{}
+		srv.start()
+		for letter, want := range map[string]string{"a": "app", "b": faultWrongSecret} {
+			h := net.Host()
+			d := &StreamDialer{
+				cfg: cfg, host: h, jobs: jobs, counts: newCounts(), credentials: newCredentials(h.ID(), letter),
+				conns:     &connector{cfg: cfg, host: h, book: newBook(), senders: newSenders(cfg, nil)},
+				traversal: nat.NewTraversal(h, nil, jobs, nat.Config{}),
+				dial:      func(ctx context.Context, p peer.ID) error { return h.Connect(ctx, peer.AddrInfo{ID: p}) },
+			}
+			s := must(d.OpenStreamTo(t.Context(), *host.InfoFromHost(srv.host), "app", idspace.ID{}))
+			if got := <-results; got != want {
+				t.Errorf("secret %s: %q, want %q", letter, got, want)
+			}
+			s.Reset()
+		}
+	})
+}
+
+func TestMessageStreamsReopenAfterDelay(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var opens atomic.Int32
+		m := newMessageStreams(messageStreamsConfig{
+			cfg: &Config{}, jobs: newJobs(t), apps: new(Apps),
+			open: func(context.Context, env.Replica) (network.Stream, error) {
+				opens.Add(1)
+				return nil, ErrNoAddress
+			},
+		})
+		ctx, cancel := context.WithTimeout(t.Context(), time.Hour)
+		defer cancel()
+		for _, want := range []int32{1, 1, 2} {
+			out, err := m.Send(ctx, env.Replica{Server: records.IDOf("amy")}, &env.SendRequest{})
+			time.Sleep(reopenFailedDelay * 2 / 3)
+			if out != nil || err != nil || opens.Load() != want {
+				t.Errorf("outcome %v, error %v, %d opens; want routing and %d", out, err, opens.Load(), want)
+			}
+		}
+	})
+}
+
+func newStore() *records.Store {
+	return records.NewStore(datastore.NewMapDatastore(), "test", idspace.ID{})
+}
+
+func TestSavedNeighborsKeepFormerOnes(t *testing.T) {
+	_, amy := newSelf()
+	_, bob := newSelf()
+	s := &SavedNeighbors{store: newStore(), saveOwnAddrs: func() {}}
+	for _, current := range [][]*wire.SignedRecord{{amy.Signed()}, {bob.Signed()}, {bob.Signed()}, {}} {
+		s.current = func() []*wire.SignedRecord { return current }
+		s.Save()
+	}
+	v := must(records.NewVerifier("test", 8, newBook(), records.Gate{}))
+	if ids := must(s.store.LoadNeighbors(t.Context(), v)); len(ids) != 2 {
+		t.Errorf("saved %v, want both neighbors", ids)
+	}
+}
+
+func TestSurroundingsPersistLatestClients(t *testing.T) {
+	s := &Surroundings{store: newStore(), book: newBook()}
+	ids := make([]idspace.ID, MaxLocalPeers+1)
+	for i := range ids {
+		ids[i] = addNode(s.book, &wire.NodeRecord{Client: true})
+	}
+	s.AddLocalPeers(append(ids, addNode(s.book, &wire.NodeRecord{})))
+	got := (&Surroundings{store: s.store}).load(t.Context()).Peers
+	if !slices.EqualFunc(got, ids[1:], func(p peer.AddrInfo, id idspace.ID) bool { return records.IDOf(p.ID) == id }) {
+		t.Errorf("loaded %v, want the last %d clients", got, MaxLocalPeers)
 	}
 }

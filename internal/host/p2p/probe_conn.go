@@ -46,6 +46,11 @@ func (cn *connector) probeConn(c network.Conn, within time.Duration) probeResult
 	return probeInconclusive
 }
 
+// responds reports whether c is open and passes a probe in time.
+func (cn *connector) responds(c network.Conn, within time.Duration) bool {
+	return cn.probeConn(c, within) != probeTimedOut && !c.IsClosed()
+}
+
 // closeIfDead is the one rule for dead connections: it closes c if a probe times out and no packet
 // arrives meanwhile. A congested connection responds late, but is not silent.
 func (cn *connector) closeIfDead(c network.Conn, within time.Duration) probeResult {

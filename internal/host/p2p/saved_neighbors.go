@@ -31,8 +31,8 @@ const (
 // together, several may found an overlay, and each is then the root of keys whose pointers another
 // one has. Call it when the node has joined. The wait runs in the background, and only once.
 func (n *Node) AwaitSavedNeighbors() {
-	n.neighbors.awaited.Do(func() {
-		if missing := n.suspendAbsenceWithout(n.neighbors.ofLastRun); len(missing) > 0 {
+	n.SavedNeighbors.awaited.Do(func() {
+		if missing := n.suspendAbsenceWithout(n.SavedNeighbors.ofLastRun); len(missing) > 0 {
 			n.jobs.Go(func() { n.awaitNeighbors(missing) })
 		}
 	})

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
+	"github.com/libp2p/go-libp2p/core/connmgr"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -44,19 +45,19 @@ func isSession(s network.Stream) bool {
 
 // OpenDedicatedSession is like OpenSession, but the stream gets a TCP connection of its own. That
 // requires Config.BulkConns.
-func (n *Node) OpenDedicatedSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	if !n.cfg.BulkConns || n.gate.allow.isSet() {
+func (d *StreamDialer) OpenDedicatedSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
+	if !d.cfg.BulkConns || d.gate.allow.isSet() {
 		return nil, bulk.ErrUnavailable
 	}
-	s, err := n.bulk.OpenDedicated(ctx, n.withKnownAddrs(server), dedicatedProtocol(n.cfg.Network))
+	s, err := d.bulk.OpenDedicated(ctx, d.withKnownAddrs(server), dedicatedProtocol(d.cfg.Network))
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, n.bodyHello(records.IDOf(server.ID), app, guid)); err != nil {
+	if err := writeBodyHello(s, d.credentials.bodyHello(records.IDOf(server.ID), app, guid)); err != nil {
 		s.Reset()
 		return nil, err
 	}
-	return n.newSessionStream(s), nil
+	return d.newSessionStream(s), nil
 }
 
 // SessionInfo describes a session stream.
@@ -95,17 +96,17 @@ func EndsSession(err error) bool {
 
 // Connected reports whether some peer other than except responds now. It adds probes one by one,
 // the newest connection first, because old ones may lead to peers that have restarted.
-func (n *Node) Connected(except peer.ID) bool {
-	conns := slices.DeleteFunc(n.host.Network().Conns(), func(c network.Conn) bool {
-		return c.RemotePeer() == except || !n.book.Contains(records.IDOf(c.RemotePeer()))
+func (d *StreamDialer) Connected(except peer.ID) bool {
+	conns := slices.DeleteFunc(d.host.Network().Conns(), func(c network.Conn) bool {
+		return c.RemotePeer() == except || !d.book.Contains(records.IDOf(c.RemotePeer()))
 	})
 	slices.SortFunc(conns, func(a, b network.Conn) int { return b.Stat().Opened.Compare(a.Stat().Opened) })
-	ctx, cancel := context.WithTimeout(n.jobs.Context(), 2*probeTimeout)
+	ctx, cancel := context.WithTimeout(d.jobs.Context(), 2*probeTimeout)
 	defer cancel()
 	var responded atomic.Bool
 	for i := 0; i < len(conns) && ctx.Err() == nil; i++ {
-		n.jobs.Go(func() {
-			if (natOverlay{n}).Responds(conns[i], 2*probeTimeout) {
+		d.jobs.Go(func() {
+			if d.conns.responds(conns[i], 2*probeTimeout) {
 				responded.Store(true)
 				cancel()
 			}
@@ -120,25 +121,25 @@ func (n *Node) Connected(except peer.ID) bool {
 
 // OpenSession opens a stream to the Session handler of an application on a server. The stream
 // delivers data only while the server's credentials are valid.
-func (n *Node) OpenSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
-	return n.openSession(ctx, app, guid, func(context.Context) (peer.ID, error) {
-		n.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
-		n.conns.clearDialBackoff(server.ID) // The caller has a backoff of its own.
+func (d *StreamDialer) OpenSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
+	return d.openSession(ctx, app, guid, func(context.Context) (peer.ID, error) {
+		d.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
+		d.conns.clearDialBackoff(server.ID) // The caller has a backoff of its own.
 		return server.ID, nil
 	})
 }
 
 // openSession opens a session with the peer that find returns.
-func (n *Node) openSession(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
-	s, err := n.openBodyStream(ctx, n.sessionProtocol, app, guid, find)
+func (d *StreamDialer) openSession(ctx context.Context, app string, guid idspace.ID, find func(context.Context) (peer.ID, error)) (network.Stream, error) {
+	s, err := d.openBodyStream(ctx, sessionProtocol(d.cfg.Network), app, guid, find)
 	if err != nil {
 		return nil, err
 	}
-	return n.newSessionStream(s), nil
+	return d.newSessionStream(s), nil
 }
 
-func (n *Node) newSessionStream(s network.Stream) *sessionStream {
-	session := &sessionStream{Stream: s, gate: n.gate, unprotect: n.protectSession(s)}
+func (d *StreamDialer) newSessionStream(s network.Stream) *sessionStream {
+	session := &sessionStream{Stream: s, gate: d.gate, unprotect: protectSession(d.host.ConnManager(), s)}
 	session.ctx, session.cancel = context.WithCancel(context.Background())
 	return session
 }
@@ -177,39 +178,32 @@ func (s *sessionStream) Reset() error {
 }
 
 // protectSession keeps the connection manager from closing the connection of a session.
-func (n *Node) protectSession(s network.Stream) (unprotect func()) {
+func protectSession(m connmgr.ConnManager, s network.Stream) (unprotect func()) {
 	p, tag := s.Conn().RemotePeer(), "tapestry/session/"+string(s.Conn().LocalPeer())+s.ID()
-	n.host.ConnManager().Protect(p, tag)
-	return func() { n.host.ConnManager().Unprotect(p, tag) }
+	m.Protect(p, tag)
+	return func() { m.Unprotect(p, tag) }
 }
 
 // CloseDeadConns closes the connections to p that no longer respond, so that the next stream does
 // not use one that leads to a previous run of p.
-func (n *Node) CloseDeadConns(p peer.ID) {
-	n.conns.closeDeadConns(p, n.book.Generation(records.IDOf(p)))
+func (d *StreamDialer) CloseDeadConns(p peer.ID) {
+	d.conns.closeDeadConns(p, d.book.Generation(records.IDOf(p)))
 }
 
-func (n *Node) serveSession(ctx context.Context, h Handler, hello *wire.StreamHello, s network.Stream) error {
+func (srv *StreamServer) serveSession(ctx context.Context, h Handler, hello *wire.StreamHello, s network.Stream) error {
 	if h.Session == nil {
 		return &fault{reason: faultBodyApp, code: BodyNoHandler}
 	}
-	if s.Protocol() != n.sessionProtocol {
-		defer n.dedicatedStreams.add(allPeers, -1)
-		if n.dedicatedStreams.add(allPeers, 1) > maxDedicated {
+	if s.Protocol() != sessionProtocol(srv.cfg.Network) {
+		defer srv.dedicatedStreams.add(allPeers, -1)
+		if srv.dedicatedStreams.add(allPeers, 1) > maxDedicated {
 			return &fault{reason: faultBodyBusy, code: BodyBusy}
 		}
 	}
-	reply, own := &wire.StreamHello{Guid: hello.Guid}, n.selfRecord.Credentials()
-	if hello.Admission != nil {
-		reply.Admission = own.Certificate
-	}
-	if len(hello.Proofs) > 0 {
-		reply.Proofs = own.Proofs
-	}
-	if err := writeBodyHello(s, reply); err != nil {
+	if err := writeBodyHello(s, srv.credentials.sessionReply(hello)); err != nil {
 		return nil // The client has gone.
 	}
-	defer n.protectSession(s)()
+	defer protectSession(srv.host.ConnManager(), s)()
 	h.Session(ctx, wire.ID(hello.Guid), s)
 	return nil
 }

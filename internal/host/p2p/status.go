@@ -87,12 +87,12 @@ type Link struct {
 func (n *Node) Status() Status {
 	s := Status{
 		Peer: n.host.ID(), Generation: n.selfRecord.Stamp().Generation, Addrs: []string{},
-		Mailbox: n.mailbox.Frames.Len(), Handlers: len(n.apps.messages) + n.messageStreams.handlers.Used(), Bodies: len(n.apps.streams),
+		Mailbox: n.mailbox.Frames.Len(), Handlers: len(n.Apps.messages) + n.MessageStreams.handlers.Used(), Bodies: len(n.StreamServer.slots),
 		Known: n.book.Len(), HighWater: n.counts.lowHighWater.Load(),
 		Dials: n.counts.dials.Load(), DialsFailed: n.counts.dialsFailed.Load(), BodyDials: n.counts.bodyDials.Load(),
 		FramesIn: n.counts.framesIn.Load(), FramesOut: n.counts.framesOut.Load(),
 		BytesIn: n.counts.bytesIn.Load(), BytesOut: n.counts.bytesOut.Load(),
-		Flushes: n.counts.flushes.Load(), EventsLost: n.subscribers.lost.Load(), Slowed: n.senders.slowed.Load(),
+		Flushes: n.counts.flushes.Load(), EventsLost: n.Subscribers.lost.Load(), Slowed: n.senders.slowed.Load(),
 		DialsFor: n.counts.dialsFor.all(),
 		Dropped:  n.counts.drops.all(), Faults: n.counts.faults.all(), Limits: n.counts.limits.all(),
 		Conflicts: n.conflicts.all(),

@@ -4,16 +4,12 @@ import (
 	"sync"
 	"sync/atomic"
 
-	"github.com/libp2p/go-libp2p/core/peer"
-
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// subscribers distributes events to observers that may be slow. Each has a bounded queue, and
+// Subscribers distributes events to observers that may be slow. Each has a bounded queue, and
 // events that do not fit are dropped and counted.
-type subscribers struct {
+type Subscribers struct {
 	lost atomic.Uint64
 
 	mu     sync.Mutex
@@ -21,35 +17,28 @@ type subscribers struct {
 	closed bool
 }
 
-func newSubscribers() *subscribers {
-	return &subscribers{wanted: map[chan env.Event]func(env.Event) bool{}}
+func newSubscribers() *Subscribers {
+	return &Subscribers{wanted: map[chan env.Event]func(env.Event) bool{}}
 }
 
 // Subscribe returns a channel, buffered to the given length, that receives future events. If want
 // is not nil, it filters the events. The channel is closed by stop, or when the node closes.
-func (n *Node) Subscribe(length int, want func(env.Event) bool) (events <-chan env.Event, stop func()) {
+func (t *Subscribers) Subscribe(length int, want func(env.Event) bool) (events <-chan env.Event, stop func()) {
 	c := make(chan env.Event, length)
 	if want == nil {
 		want = func(env.Event) bool { return true }
 	}
-	n.subscribers.mu.Lock()
-	defer n.subscribers.mu.Unlock()
-	if n.subscribers.closed {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if t.closed {
 		close(c)
 	} else {
-		n.subscribers.wanted[c] = want
+		t.wanted[c] = want
 	}
-	return c, func() { n.subscribers.remove(c) }
+	return c, func() { t.remove(c) }
 }
 
-// PeerInfo returns a node's peer ID and latest record from the address book. Each is zero if
-// unknown.
-func (n *Node) PeerInfo(id idspace.ID) (peer.ID, *wire.NodeRecord) {
-	p, _ := n.book.Peer(id)
-	return p, n.book.Record(id)
-}
-
-func (t *subscribers) remove(c chan env.Event) {
+func (t *Subscribers) remove(c chan env.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.wanted[c] != nil {
@@ -58,7 +47,7 @@ func (t *subscribers) remove(c chan env.Event) {
 	}
 }
 
-func (t *subscribers) close() {
+func (t *Subscribers) close() {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	t.closed = true
@@ -68,7 +57,7 @@ func (t *subscribers) close() {
 	}
 }
 
-func (t *subscribers) send(ev env.Event) {
+func (t *Subscribers) send(ev env.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for c, want := range t.wanted {
@@ -88,5 +77,5 @@ func (l *loop) observe(ev env.Event) {
 	if l.cfg.Observe != nil {
 		l.cfg.Observe(ev)
 	}
-	l.subscribers.send(ev)
+	l.Subscribers.send(ev)
 }

@@ -12,7 +12,7 @@ func TestSlowSubscriberDropsEvents(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		seen := 0
 		_, s := startNodes(t, 1, p2p.Config{Observe: func(env.Event) { seen++ }})
-		events, stop := s[0].Subscribe(3, nil)
+		events, stop := s[0].Subscribers.Subscribe(3, nil)
 		for range 10 {
 			s[0].Act(func(w env.World) { w.Emit(&env.Ready{}) })
 		}

@@ -19,27 +19,30 @@ import (
 // MaxLocalPeers is the number of other clients that a client dials when it has lost its routers.
 const MaxLocalPeers = 16
 
-// surroundings holds a node's records.Surroundings. The slices are never modified in place.
-type surroundings struct {
+// Surroundings holds a node's records.Surroundings, and persists every change. It has at most
+// MaxLocalPeers peers, and never modifies a slice in place. It is safe for concurrent use.
+type Surroundings struct {
+	store *records.Store
+	book  *records.Book
+
 	mu      sync.Mutex
 	current records.Surroundings
 	saved   records.Surroundings
 }
 
-// loadSurroundings loads and returns the surroundings of the previous run.
-func (n *Node) loadSurroundings() records.Surroundings {
-	s, err := n.saved.LoadSurroundings(n.jobs.Context())
+// load loads and returns the surroundings of the previous run.
+func (s *Surroundings) load(ctx context.Context) records.Surroundings {
+	former, err := s.store.LoadSurroundings(ctx)
 	if err != nil {
 		logger.Warnw("cannot load the saved addresses", "error", err)
 	}
-	s.Peers = s.Peers[:min(len(s.Peers), MaxLocalPeers)]
-	n.surroundings.current, n.surroundings.saved = s, s
-	return s
+	former.Peers = former.Peers[:min(len(former.Peers), MaxLocalPeers)]
+	s.current, s.saved = former, former
+	return former
 }
 
-// updateSurroundings applies a change, and persists the result if it is new.
-func (n *Node) updateSurroundings(change func(*records.Surroundings)) {
-	s := &n.surroundings
+// update applies a change, and persists the result if it is new.
+func (s *Surroundings) update(change func(*records.Surroundings)) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	change(&s.current)
@@ -48,7 +51,7 @@ func (n *Node) updateSurroundings(change func(*records.Surroundings)) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
 	defer cancel()
-	if err := n.saved.SaveSurroundings(ctx, s.current); err != nil {
+	if err := s.store.SaveSurroundings(ctx, s.current); err != nil {
 		logger.Warnw("cannot save the addresses", "error", err)
 		return
 	}
@@ -58,25 +61,25 @@ func (n *Node) updateSurroundings(change func(*records.Surroundings)) {
 // saveOwnAddrs persists the addresses and the role by which the neighbors know this node.
 func (n *Node) saveOwnAddrs() {
 	own, client := n.traversal.DirectAddrs(), n.IsClient()
-	n.updateSurroundings(func(s *records.Surroundings) { s.Addrs, s.Client = own, client })
+	n.Surroundings.update(func(s *records.Surroundings) { s.Addrs, s.Client = own, client })
 }
 
 // wasClient reports whether this node was a client when it last had neighbors.
-func (n *Node) wasClient() bool {
-	n.surroundings.mu.Lock()
-	defer n.surroundings.mu.Unlock()
-	return n.surroundings.current.Client
+func (s *Surroundings) wasClient() bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.current.Client
 }
 
 // ObservedNetwork returns the IP network in which this client's routers see it, or the zero Prefix.
 func (n *Node) ObservedNetwork() netip.Prefix { return n.traversal.ObservedNetwork() }
 
 // AddLocalPeers records clients that this client can probably dial. They displace earlier ones.
-func (n *Node) AddLocalPeers(ids []idspace.ID) {
-	before := n.localPeers()
+func (s *Surroundings) AddLocalPeers(ids []idspace.ID) {
+	before := s.localPeers()
 	peers := slices.Clone(before)
 	for _, id := range ids {
-		r := n.book.Record(id)
+		r := s.book.Record(id)
 		if !r.NeedsRouters() {
 			continue
 		}
@@ -88,22 +91,22 @@ func (n *Node) AddLocalPeers(ids []idspace.ID) {
 		}
 	}
 	if !reflect.DeepEqual(peers, before) {
-		n.updateSurroundings(func(s *records.Surroundings) { s.Peers = peers })
+		s.update(func(r *records.Surroundings) { r.Peers = peers })
 	}
 }
 
-func (n *Node) localPeers() []peer.AddrInfo {
-	n.surroundings.mu.Lock()
-	defer n.surroundings.mu.Unlock()
-	return n.surroundings.current.Peers
+func (s *Surroundings) localPeers() []peer.AddrInfo {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.current.Peers
 }
 
 // connectedClients returns some clients to which this host has a direct connection. They may be
 // far away, so they are too few to displace all local peers.
-func (n *Node) connectedClients() (ids []idspace.ID) {
-	for _, p := range n.host.Network().Peers() {
+func (cn *connector) connectedClients() (ids []idspace.ID) {
+	for _, p := range cn.host.Network().Peers() {
 		id := records.IDOf(p)
-		if n.book.Record(id).NeedsRouters() && n.host.Network().Connectedness(p) == network.Connected {
+		if cn.book.Record(id).NeedsRouters() && cn.host.Network().Connectedness(p) == network.Connected {
 			ids = append(ids, id)
 		}
 	}

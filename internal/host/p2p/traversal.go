@@ -32,7 +32,7 @@ func (n natOverlay) IsClient(p peer.ID) bool {
 func (n natOverlay) AddrsOf(p peer.ID) []multiaddr.Multiaddr { return n.book.Addrs(records.IDOf(p)) }
 
 func (n natOverlay) Responds(c network.Conn, within time.Duration) bool {
-	return n.conns.probeConn(c, within) != probeTimedOut && !c.IsClosed()
+	return n.conns.responds(c, within)
 }
 
 func (n natOverlay) CloseIfDead(c network.Conn, within time.Duration) { n.conns.closeIfDead(c, within) }
@@ -54,7 +54,7 @@ func (n *Node) updateAddrs() {
 	if changed, err := n.selfRecord.SetAddrs(current); signed(err) && changed {
 		n.announce(nil)
 		n.watchFormerAddrs(records.AddrsOf(former), current)
-		n.neighbors.changed.Notify()
+		n.SavedNeighbors.changed.Notify()
 	}
 }
 
@@ -72,27 +72,6 @@ func (n *Node) greetRelay(p peer.ID) {
 type greetTask struct{ peer peer.ID }
 
 func (t greetTask) run(l *loop) { l.greet(t.peer) }
-
-// connectForStream opens a connection on which a direct stream can run. It may be relayed, but only
-// if hole punching has had its time.
-func (n *Node) connectForStream(ctx context.Context, p peer.ID) error {
-	if n.host.Network().Connectedness(p) == network.Limited {
-		n.traversal.CloseWornConns(p)
-	}
-	if len(n.host.Network().ConnsToPeer(p)) == 0 {
-		n.counts.bodyDials.Add(1)
-		if err := n.reverser.dialOrReverse(ctx, p); err != nil {
-			return err
-		}
-	}
-	if n.host.Network().Connectedness(p) == network.Limited {
-		if n.conns.dials.affords(records.IDOf(p)) { // It may be dialable too.
-			n.jobs.Go(func() { _ = n.conns.dialPeer(n.jobs.Context(), p, env.Optional) })
-		}
-		n.traversal.AwaitPunch(ctx, p)
-	}
-	return nil
-}
 
 // dialAnyPath opens a connection to p, directly or through one of its relays.
 func (cn *connector) dialAnyPath(ctx context.Context, p peer.ID) error {

@@ -103,7 +103,7 @@ func (l *loop) Emit(ev env.Event) {
 	case *env.NeighborChanged:
 		l.neighborChanged(ev)
 		if ev.State == env.NeighborDead {
-			l.messageStreams.abort(ev.Peer)
+			l.MessageStreams.abort(ev.Peer)
 		}
 	case *env.Routers:
 		l.setRouters(ev.IDs)
@@ -117,8 +117,8 @@ func (l *loop) Emit(ev env.Event) {
 func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 	switch ev.State {
 	case env.NeighborJoined, env.NeighborRenewed:
-		l.neighbors.met.Store(true)
-		l.neighbors.changed.Notify()
+		l.SavedNeighbors.met.Store(true)
+		l.SavedNeighbors.changed.Notify()
 		l.bootstrap.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
 		failed := ev.State != env.NeighborLeft && !l.HasClosed(ev.Peer)

@@ -173,13 +173,13 @@ func (o *outbound) run(s *mux.Session, target mux.Target) *mux.Channel {
 // CloseDeadConns prepares a new session with a replica whose previous one became unresponsive.
 func (e *Endpoint) CloseDeadConns(replica peer.ID) {
 	_, _, _ = e.probes.Do(string(replica), func() (any, error) { // A node may have many services.
-		e.node.P2P.CloseDeadConns(replica)
+		e.node.P2P.StreamDialer.CloseDeadConns(replica)
 		return nil, nil
 	})
 }
 
 // Connected reports whether this node reaches some peer other than the given one.
 func (e *Endpoint) Connected(except peer.ID) bool {
-	connected, _, _ := e.probes.Do("except "+string(except), func() (any, error) { return e.node.P2P.Connected(except), nil })
+	connected, _, _ := e.probes.Do("except "+string(except), func() (any, error) { return e.node.P2P.StreamDialer.Connected(except), nil })
 	return connected.(bool)
 }

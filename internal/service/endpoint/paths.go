@@ -54,14 +54,14 @@ func (o *outbound) Dial(ctx context.Context, kind mux.Kind) (mux.Transport, erro
 	if kind == mux.Dedicated {
 		ctx, cancel := context.WithTimeout(ctx, dedicatedTimeout+10*o.session.Status().RTT)
 		defer cancel()
-		t, err := o.join(ctx, node.P2P.OpenDedicatedSession, o.addrs())
+		t, err := o.join(ctx, node.P2P.StreamDialer.OpenDedicatedSession, o.addrs())
 		t.Kind = kind
 		return t, err
 	}
 	if node.Host.Network().Connectedness(o.peer) == network.Limited {
 		return mux.Transport{}, errRelayed
 	}
-	t, err := o.join(ctx, node.P2P.OpenSession, o.addrs())
+	t, err := o.join(ctx, node.P2P.StreamDialer.OpenSession, o.addrs())
 	if err == nil && t.Kind != kind {
 		t.Close()
 		err = errRelayed
@@ -112,7 +112,7 @@ func (o *outbound) resumeOnHost(ctx context.Context) (mux.Transport, error) {
 		o.interrupt = interrupt
 		to := peer.AddrInfo{ID: o.peer, Addrs: slices.Concat(o.to.Addrs, found.Addrs)}
 		e.mu.Unlock()
-		t, err := o.join(attempt, e.node.P2P.OpenSession, to)
+		t, err := o.join(attempt, e.node.P2P.StreamDialer.OpenSession, to)
 		if err == nil || errors.Is(err, mux.ErrLost) {
 			interrupt(nil)
 			return t, err

@@ -60,7 +60,7 @@ func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session
 
 // check asks a peer whether it has a session.
 func (e *Endpoint) check(ctx context.Context, to peer.AddrInfo, id idspace.ID) error {
-	s, err := handshake(ctx, e.node.P2P.OpenSession, to, id, purposeCheck)
+	s, err := handshake(ctx, e.node.P2P.StreamDialer.OpenSession, to, id, purposeCheck)
 	if err == nil {
 		s.Reset()
 	}

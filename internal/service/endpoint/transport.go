@@ -92,7 +92,7 @@ func classify(err error) error {
 	return fmt.Errorf("path lost: %v", err)
 }
 
-// An opener opens a stream for a session, like p2p.Node.OpenSession.
+// An opener opens a stream for a session, like p2p.StreamDialer.OpenSession.
 type opener func(ctx context.Context, to peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error)
 
 // handshake opens a stream for an existing session, and waits until the peer has confirmed that.
@@ -135,7 +135,7 @@ func (e *Endpoint) relocate(ctx context.Context, p peer.ID) peer.AddrInfo {
 	if ctx.Err() != nil {
 		return peer.AddrInfo{ID: p}
 	}
-	e.node.P2P.CloseDeadConns(p)
+	e.node.P2P.StreamDialer.CloseDeadConns(p)
 	ctx, cancel := context.WithTimeout(ctx, findTimeout)
 	defer cancel()
 	found, _ := e.peers.Find(ctx, p) // The known addresses may still work.
@@ -151,5 +151,5 @@ func (e *Endpoint) openStream(ctx context.Context, to peer.AddrInfo, app string,
 			return nil, err
 		}
 	}
-	return e.node.P2P.OpenSession(ctx, to, app, guid)
+	return e.node.P2P.StreamDialer.OpenSession(ctx, to, app, guid)
 }

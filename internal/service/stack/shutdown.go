@@ -31,7 +31,7 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 		work, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
 		_, err := s.Drain(work, publisher.Observer{})
 		errs = append(errs, err, s.finishRequests(work))
-		streamsErr = unfinished(work, s.node.P2P.AwaitStreams(work)+s.Endpoint.AwaitSessions(work), "streams")
+		streamsErr = unfinished(work, s.node.P2P.StreamServer.Await(work)+s.Endpoint.AwaitSessions(work), "streams")
 		cancel()
 		fallthrough
 	case overlay.StateJoining:
@@ -40,9 +40,9 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 			errs = append(errs, err)
 		}
 	}
-	s.node.P2P.RefuseStreams()
+	s.node.P2P.StreamServer.Refuse()
 	if streamsErr == nil { // Streams that name this node, and not an object, have been accepted until now.
-		streamsErr = unfinished(ctx, s.node.P2P.AwaitStreams(ctx), "streams")
+		streamsErr = unfinished(ctx, s.node.P2P.StreamServer.Await(ctx), "streams")
 	}
 	return append(errs, streamsErr)
 }
@@ -96,7 +96,7 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 	s.Registers.Stop()
 	err = errors.Join(err, s.node.Leave(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
-	s.node.P2P.AwaitHandlers(waitCtx)
+	s.node.P2P.Apps.AwaitHandlers(waitCtx)
 	flush, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
 	s.node.P2P.Flush(flush)
@@ -111,7 +111,7 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 func (s *Stack) stopPublishing() {
 	s.node.BeginDrain()
 	s.Endpoint.Drain()
-	s.node.P2P.DrainMessageStreams()
+	s.node.P2P.MessageStreams.Drain()
 	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging)
 	s.Guests.Stop()
 }
@@ -119,7 +119,7 @@ func (s *Stack) stopPublishing() {
 // finishRequests waits for the message handlers and the application's calls that are running now.
 // Some calls have no timeout, so those get at most DefaultTimeout.
 func (s *Stack) finishRequests(ctx context.Context) error {
-	err := unfinished(ctx, s.node.P2P.AwaitHandlers(ctx), "handlers")
+	err := unfinished(ctx, s.node.P2P.Apps.AwaitHandlers(ctx), "handlers")
 	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
 	defer cancel()
 	return errors.Join(err, unfinished(ctx, s.node.Calls.Wait(ctx), "calls"))

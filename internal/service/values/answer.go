@@ -104,5 +104,5 @@ func (s *Service) mayBeCutOff() bool {
 	if len(s.neighborIDs()) > 0 {
 		return s.lostNeighbors(resyncInterval)
 	}
-	return s.lostNeighbors(TTL) || s.node.P2P.HadNeighbors() && s.catchUp.startedWithin(TTL)
+	return s.lostNeighbors(TTL) || s.node.P2P.SavedNeighbors.Restored() && s.catchUp.startedWithin(TTL)
 }

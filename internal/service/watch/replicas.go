@@ -97,7 +97,7 @@ func (s *Service) neighborsAreSilent() bool {
 	silent, _, _ := s.probe.Do("", func() (any, error) {
 		alone := false
 		s.node.P2P.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
-		return !alone && !s.node.P2P.Connected(""), nil
+		return !alone && !s.node.P2P.StreamDialer.Connected(""), nil
 	})
 	return silent.(bool)
 }

@@ -37,7 +37,7 @@ func (r *Runtimes) Add(h host.Host, cfg p2p.Config) *p2p.Node {
 		r.T.Fatal(err)
 	}
 	r.T.Cleanup(func() { n.Close() })
-	n.Handle(EchoApp, p2p.Handler{Deliver: func(_ context.Context, in p2p.Inbound) ([]byte, error) { return in.Payload, nil }})
+	n.Apps.Handle(EchoApp, p2p.Handler{Deliver: func(_ context.Context, in p2p.Inbound) ([]byte, error) { return in.Payload, nil }})
 	r.Hosts = append(r.Hosts, h)
 	r.Nodes = append(r.Nodes, n)
 	return n

@@ -1,0 +1,232 @@
+package p2p
+
+import (
+	crand "crypto/rand"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"slices"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/event"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/stall"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// New attaches a node to h and starts it, without joining an overlay. The caller must close the
+// node, and then the host.
+func New(h host.Host, cfg Config) (*Node, error) {
+	return build(h, cfg, func(n *Node) (machine, error) {
+		c := n.cfg.Node
+		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
+		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.Signed(), n.lease, n.Apps.forward, n.conns.group
+		c.Messages.Stops = n.Apps.hasForward
+		if c.Messages.Inbound == 0 {
+			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
+		}
+		core, err := node.New(c)
+		// The core has taken over the objects of the previous run. There may be millions, so release this
+		// copy of the list.
+		n.core, n.cfg.Node.Publish.FromLastRun = core, nil
+		if cfg.Store != nil {
+			n.SavedNeighbors.current = n.neighborhood
+		}
+		if cfg.Tamper != nil && err == nil {
+			return &tamperedMachine{core, cfg.Tamper, n.self}, nil
+		}
+		return core, err
+	})
+}
+
+// build creates and starts a node that runs the state machine returned by newMachine.
+func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*Node, error) {
+	n, err := prepare(h, cfg)
+	if err != nil {
+		return nil, fmt.Errorf("p2p: %w", err)
+	}
+	m, err := newMachine(n)
+	if err != nil {
+		return nil, fmt.Errorf("p2p: %w", err)
+	}
+	n.loop = newLoop(n, m, rand.New(randomSource(n.cfg.Seed)))
+	n.events, err = h.EventBus().Subscribe(
+		[]any{
+			new(event.EvtLocalAddressesUpdated), new(event.EvtPeerConnectednessChanged), new(event.EvtLocalReachabilityChanged),
+			new(event.EvtPeerIdentificationCompleted),
+		}, eventbus.BufSize(256))
+	if err != nil {
+		return nil, fmt.Errorf("p2p: %w", err)
+	}
+	n.traversal.Start()
+	n.StreamServer.serveDialBacks()
+	n.jobs.Go(n.loop.run)
+	n.jobs.Go(n.watchHost)
+	n.jobs.Go(n.conns.dials.run)
+	n.jobs.Go(n.bootstrap.Run)
+	n.jobs.Go(n.nat.Run)
+	n.jobs.Go(func() { n.rival.run(n.jobs.Context(), func() { n.nat.Exclusive(n.raiseGeneration) }) })
+	n.stalls.Start()
+	n.jobs.Go(n.watchRouters)
+	n.jobs.Go(func() { n.SavedNeighbors.run(n.jobs.Context()) })
+	h.SetStreamHandler(n.linkProtocol, n.accept)
+	n.StreamServer.start()
+	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
+	return n, nil
+}
+
+// prepare creates a node's components, except for the state machine. It starts no goroutines.
+func prepare(h host.Host, cfg Config) (*Node, error) {
+	if err := cfg.Validate(); err != nil {
+		return nil, err
+	}
+	cfg = cfg.withDefaults()
+	if slices.Contains(h.Mux().Protocols(), Protocol(cfg.Network)) {
+		return nil, fmt.Errorf("the host already runs a node of network %q", cfg.Network)
+	}
+	key := h.Peerstore().PrivKey(h.ID())
+	if key == nil {
+		return nil, errors.New("the host has no private key")
+	}
+	if err := records.CheckKey(key.GetPublic()); err != nil {
+		return nil, err
+	}
+	b, err := records.NewBook(records.IDOf(h.ID()), cfg.Book)
+	if err != nil {
+		return nil, err
+	}
+	certificates, own, err := records.NewCertificates(cfg.Admission, cfg.Network, h.ID(), verifiedCacheSize)
+	if err != nil {
+		return nil, err
+	}
+	secrets, err := records.NewSecrets(cfg.Secret, cfg.Network)
+	if err != nil {
+		return nil, err
+	}
+	gate := records.Gate{Certificates: certificates, Secrets: secrets}
+	v, err := records.NewVerifier(cfg.Network, verifiedCacheSize, b, gate)
+	if err != nil {
+		return nil, err
+	}
+	n := &Node{
+		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
+		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
+		saved:       records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
+		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers),
+	}
+	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
+	n.Surroundings = &Surroundings{store: n.saved, book: b}
+	n.SavedNeighbors = &SavedNeighbors{store: n.saved, saveOwnAddrs: n.saveOwnAddrs, changed: job.NewSignal()}
+	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
+	n.cfg.Allow = n.gate.allow.allows
+	n.outages.wake = job.NewSignal()
+	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
+	cfg.NAT.Enabled = limits.FromHostOptions(h)
+	n.traversal = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT)
+	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
+	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
+	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{natOverlay{n}}, n.jobs)
+	n.rival = rival{network: cfg.Network, self: n.self, wake: job.NewSignal()}
+	v.OnOwn = func(r *wire.NodeRecord) {
+		if n.selfRecord.HiddenBy(r) {
+			n.rival.proved(r.Generation)
+		}
+	}
+	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
+	n.conns = &connector{
+		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
+		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
+	}
+	if err := n.restore(own); err != nil {
+		return nil, err
+	}
+	n.assemble()
+	return n, nil
+}
+
+// restore loads the state saved by the previous run, creates the bootstrapper, and signs the first
+// record of this run.
+func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
+	if n.cfg.Generation == 0 {
+		if n.cfg.Generation, err = n.saved.NextGeneration(n.jobs.Context(), time.Now(), 0); err != nil {
+			return err
+		}
+	}
+	neighbors, err := n.saved.LoadNeighbors(n.jobs.Context(), n.verifier)
+	if err != nil {
+		logger.Warnw("cannot load the saved neighbors", "error", err)
+	}
+	n.SavedNeighbors.ofLastRun = neighbors
+	former := n.Surroundings.load(n.jobs.Context())
+	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
+		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
+		Resume:      n.cfg.Resume,
+		FormerAddrs: former.Addrs, Private: n.gate.isPrivate(),
+	})
+	n.conns.dials.search, n.gate.seeds = n.bootstrap.Find, n.bootstrap
+	var anchor []byte
+	n.lease, anchor = records.NewLease()
+	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
+		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
+		Client: n.cfg.Mode == nat.Client, Guests: n.cfg.Guests, Admission: certificate,
+		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: n.cfg.Mode == nat.Auto && former.Client && len(former.Peers) > 0,
+	})
+	_, err = n.selfRecord.SetAddrs(n.traversal.Addrs())
+	return err
+}
+
+// assemble creates the parts that depend on this node's record or on the bootstrapper.
+func (n *Node) assemble() {
+	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.bootstrap)
+	n.faults = &faultReporter{bans: n.senders.bans, banTime: n.cfg.Backoff, counts: n.counts, conflicts: n.conflicts, mailbox: n.mailbox}
+	n.cutOff = &cutOffDetector{book: n.book, isInterim: n.selfRecord.IsInterim, isRemote: n.traversal.IsRemote}
+	reversal := &reverser{
+		jobs: n.jobs, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord, timeout: n.cfg.DialTimeout,
+		isMember: n.gate.isMember, dial: n.conns.dialAnyPath, awaitConn: n.traversal.AwaitConn, do: n.Do,
+		serving: make(chan struct{}, maxReverseDials),
+	}
+	n.Credentials = &Credentials{
+		self: n.host.ID(), selfRecord: n.selfRecord, gate: n.gate.Gate, book: n.book, verifier: n.verifier, present: n.presentCredentials,
+	}
+	n.StreamDialer = &StreamDialer{
+		cfg: &n.cfg, host: n.host, jobs: n.jobs, counts: n.counts, book: n.book, verifier: n.verifier, gate: n.gate,
+		credentials: n.Credentials, conns: n.conns, traversal: n.traversal, dial: reversal.dialOrReverse,
+		bulk: bulk.NewDialer(n.key, bulkProtocol(n.cfg.Network), n.jobs),
+	}
+	n.StreamDialer.bulk.OnStart = n.stalls.Watch
+	n.StreamServer = &StreamServer{
+		cfg: &n.cfg, host: n.host, jobs: n.jobs, gate: n.gate, credentials: n.Credentials,
+		handler: n.Apps.handler, publishes: n.publishes, reject: n.faults.rejectStream, delegated: n.stalls.Delegated,
+		slots: make(chan struct{}, maxDirectStreams),
+	}
+	n.MessageStreams = newMessageStreams(messageStreamsConfig{
+		cfg: &n.cfg, self: n.self, clock: n.clock, jobs: n.jobs, counts: n.counts, apps: n.Apps,
+		open: n.StreamDialer.openMessageStream, accept: n.acceptPublished,
+	})
+	n.Apps.Handle(reverseApp, Handler{Deliver: reversal.serve})
+	n.Apps.Handle(messageStreamApp, Handler{Session: n.MessageStreams.serve})
+}
+
+// randomSource returns the state machine's source of random numbers. It is deterministic unless
+// fixed is 0.
+func randomSource(fixed uint64) rand.Source {
+	var s [32]byte
+	if fixed != 0 {
+		binary.BigEndian.PutUint64(s[:], fixed)
+	} else {
+		crand.Read(s[:]) // never fails
+	}
+	return rand.NewChaCha8(s)
+}
