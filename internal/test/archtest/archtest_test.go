@@ -1,6 +1,7 @@
 package archtest_test
 
 import (
+	"cmp"
 	"os"
 	"path/filepath"
 	"regexp"
@@ -9,8 +10,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/test/archtest"
 	"golang.org/x/tools/txtar"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/archtest"
 )
 
 func TestModule(t *testing.T) {
@@ -68,7 +70,8 @@ func TestRulesReportViolations(t *testing.T) {
 }
 
 // unpack writes the files of an archive to a temporary directory, and returns the expected findings
-// from the file "findings". A line "//... N" expands to N empty comment lines.
+// from the file "findings". A line "//... N" expands to N empty comment lines, and "//... N text"
+// to N lines of text.
 func unpack(t *testing.T, file string) (dir string, findings []string) {
 	t.Helper()
 	archive, err := txtar.ParseFile(file)
@@ -96,12 +99,13 @@ func unpack(t *testing.T, file string) (dir string, findings []string) {
 	return dir, findings
 }
 
-var padding = regexp.MustCompile(`(?m)^\t*//\.\.\. (\d+)\n`)
+var padding = regexp.MustCompile(`(?m)^\t*//\.\.\. (\d+)( .*)?\n`)
 
 func expandPadding(data string) string {
 	return padding.ReplaceAllStringFunc(data, func(line string) string {
-		n, _ := strconv.Atoi(padding.FindStringSubmatch(line)[1])
-		return strings.Repeat("//\n", n)
+		match := padding.FindStringSubmatch(line)
+		n, _ := strconv.Atoi(match[1])
+		return strings.Repeat(cmp.Or(match[2], "//")+"\n", n)
 	})
 }
 

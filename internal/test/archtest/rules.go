@@ -19,6 +19,7 @@ func Rules() []Rule {
 		{"exported-doc", exportedDocs},
 		{"comment-name", namedComments},
 		{"size", sizes},
+		{"methods", methodCounts},
 		{"naming", naming},
 		{"errors", errorTexts},
 		{"tests", tests},

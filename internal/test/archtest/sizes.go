@@ -1,12 +1,16 @@
 package archtest
 
-import "go/ast"
+import (
+	"go/ast"
+	"strings"
+)
 
-// Size limits for functions and files. Code that exceeds them tends to mix message handling with
-// state management.
+// Size limits for functions, files and types. Code that exceeds them tends to mix message handling
+// with state management.
 const (
 	maxFunction = 80
 	maxFile     = 600
+	maxMethods  = 120
 )
 
 // sizes checks that no function or file outside tests exceeds its line limit.
@@ -18,6 +22,26 @@ func sizes(t *Tree) (found []Finding) {
 		for _, fn := range functions(f) {
 			if n := t.length(fn); n > maxFunction {
 				found = append(found, t.find(f, fn, "%s has %d lines, at most %d allowed", fn.Name.Name, n, maxFunction))
+			}
+		}
+	})
+	return found
+}
+
+// methodCounts checks that no type outside tests declares too many methods. Each can reach all of
+// the type's fields, however small the files are.
+func methodCounts(t *Tree) (found []Finding) {
+	counts := map[string]int{}
+	t.production(func(d *Folder, f *File) {
+		for _, fn := range functions(f) {
+			receiver, _, isMethod := strings.Cut(callerName(fn), ".")
+			if !isMethod {
+				continue
+			}
+			name := d.Path + "." + receiver
+			counts[name]++
+			if counts[name] == maxMethods+1 {
+				found = append(found, t.find(f, fn, "%s has over %d methods: split it into parts that own their state", receiver, maxMethods))
 			}
 		}
 	})
