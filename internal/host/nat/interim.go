@@ -52,6 +52,7 @@ func (s *Switch) tryChange(change func()) {
 		return
 	}
 	defer s.joins.Unlock()
+	defer s.endChange()
 	change()
 }
 

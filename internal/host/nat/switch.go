@@ -3,6 +3,7 @@ package nat
 import (
 	"context"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -54,6 +55,8 @@ type Switch struct {
 
 	changing sync.Mutex   // held during a mode change
 	joins    sync.RWMutex // write-locked during a mode change, read-locked during a join
+
+	away atomic.Pointer[chan struct{}] // set while the node has left for a mode change; closed afterwards
 }
 
 // NewSwitch returns a switch for a node that is configured with the given mode. The switch stops
@@ -150,6 +153,7 @@ func (s *Switch) change(client bool) bool {
 		return false // Retry later: a join can block for as long as its caller allows.
 	}
 	defer s.joins.Unlock()
+	defer s.endChange()
 	interim := s.node.IsInterim()
 	if client == s.node.IsClient() && !interim {
 		return true
@@ -183,7 +187,28 @@ func (s *Switch) change(client bool) bool {
 
 // leave leaves the overlay temporarily. The node's objects stay published.
 func (s *Switch) leave() bool {
+	s.away.CompareAndSwap(nil, new(make(chan struct{})))
 	return s.do(s.ctx, func(call env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: call, Return: true} })
+}
+
+func (s *Switch) endChange() {
+	if away := s.away.Swap(nil); away != nil {
+		close(*away)
+	}
+}
+
+// AwaitChange waits while the node is out of its overlay for a mode change.
+func (s *Switch) AwaitChange(ctx context.Context) error {
+	away := s.away.Load()
+	if away == nil {
+		return nil
+	}
+	select {
+	case <-*away:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }
 
 // rejoin joins through the given seeds, in the mode that the node's record specifies.

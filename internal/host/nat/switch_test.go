@@ -23,6 +23,7 @@ type fakeNode struct {
 	neighbors     int  // 0 means that the node has not joined
 	alone         bool // the node has joined, but has no neighbors
 	rejectClients bool
+	delay         time.Duration // of each request
 	log           []string
 }
 
@@ -57,6 +58,7 @@ func (n *fakeNode) Neighbors() ([]idspace.ID, bool) {
 }
 
 func (n *fakeNode) Do(_ context.Context, request func(env.Call, mono.Time) env.Local) (*env.Outcome, error) {
+	time.Sleep(n.delay) // bubble: the calling test's
 	join, ok := request(1, 0).(*env.JoinRequest)
 	n.mu.Lock()
 	defer n.mu.Unlock()
@@ -153,4 +155,24 @@ func TestInterimMemberStaysOneIfRejected(t *testing.T) {
 		s.EndInterim(make([]idspace.ID, 1))
 		n.expect(t, time.Minute, "leave client rejected leave interim join")
 	})
+}
+
+func TestCallsWaitForModeChange(t *testing.T) {
+	for want, change := range map[string]func(*Switch){
+		"leave member join":  func(s *Switch) { s.ReachabilityChanged(network.ReachabilityPublic) },
+		"leave interim join": (*Switch).BeginInterim,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			n := &fakeNode{client: true, neighbors: 1, delay: time.Second}
+			s := startSwitch(t, n, Auto)
+			go change(s)
+			synctest.Wait()
+			brief, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if s.AwaitChange(brief) == nil || s.AwaitChange(t.Context()) != nil {
+				t.Error("the wait does not end with its context, or with the change")
+			}
+			n.expect(t, 0, want)
+		})
+	}
 }

@@ -1,6 +1,8 @@
 package p2p
 
 import (
+	"context"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -11,6 +13,9 @@ func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
 
 // FreezeMode stops all changes between member and client mode. Call it before leaving the overlay.
 func (n *Node) FreezeMode() { n.nat.Stop() }
+
+// AwaitMode waits for a change between member and client mode, during which requests would fail.
+func (n *Node) AwaitMode(ctx context.Context) error { return n.nat.AwaitChange(ctx) }
 
 // natNode adapts a Node to nat.Node.
 type natNode struct{ *Node }
