@@ -8,6 +8,7 @@ import (
 )
 
 // A leaf set keeps the closest nodes on each side of a ring, which wraps around from ff to 00.
+// This one belongs to node 10, which the output shows as a bar, and has two nodes per side.
 func Example() {
 	set := leafset.New(tapestry.ID{0x10}, 2)
 	for _, first := range []byte{0x20, 0x50, 0x80, 0xe0, 0xf0} {

@@ -18,6 +18,8 @@ import (
 //	                                              └──► found, absent or unknown
 //
 // A caller that takes any server skips gathering and measuring, and so does one that wants all.
+// A fresh lookup must not return a withdrawn server. It counts only the roots, because only they
+// have acknowledged the withdrawal.
 // While the site node may yet name a nearer server, the decisions wait for it (site.go).
 
 // A step is what a lookup does next.
@@ -150,6 +152,7 @@ func (c Config) overlap() int { return c.Roots - c.Acks + 1 }
 // absentQuorum returns the votes that "absent" needs: three with the default four roots.
 func (c Config) absentQuorum() int { return max(c.Roots/2+1, c.overlap()) }
 
+// hasAbsentQuorum also accepts corroborated roots, for when too few of the closest nodes respond.
 func (s situation) hasAbsentQuorum() bool {
 	return max(s.votes(), s.fallback.corroborated) >= s.cfg.absentQuorum()
 }

@@ -26,7 +26,7 @@ func Example() {
 	if err != nil {
 		log.Fatal(err)
 	}
-	for salt, path := range x.Laid {
+	for salt, path := range x.Laid { // the paths of the publish
 		fmt.Printf("root %d:", salt)
 		for _, hop := range path.Hops {
 			fmt.Printf(" %s (%d pointer)", hop.Node.Short(), hop.Pointers)

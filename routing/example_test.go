@@ -11,7 +11,7 @@ import (
 )
 
 // Each hop keeps a request until the next has acknowledged it. If that node has crashed, the
-// request takes another route, and the caller sees only a delay.
+// request is rerouted: here to the node that takes over the key.
 func Example() {
 	o := tapestrytest.NewOverlay()
 	defer o.Close()

@@ -23,9 +23,10 @@ import (
 //  2. onReply: the surrogate's reply lists nodes. The joiner probes them and those that it learns
 //     of later. Each that responds enters its tables, as far as there is room.
 //  3. onInserted: the surrogate reports that the nodes that need to know the joiner have added it
-//     to their tables, and have handed over the pointers that it is now root for.
-//  4. drainIfReady: once its closest ring neighbors have it in their tables too, it holds back new
-//     requests, and waits for the replies to those that it has forwarded.
+//     to their tables, and have handed over the pointers that it is now root for. A large
+//     hand-over continues afterwards, and the joiner reports no absence until it has ended.
+//  4. drainIfReady: once its closest ring neighbors have it in their tables too, or are
+//     suspected, it holds back new requests, and waits for the replies to those it has forwarded.
 //  5. onDrained, activate: it becomes a member. It starts a lookup that verifies its ring position,
 //     reports success to the caller, and starts table exchanges and self-probes.
 //

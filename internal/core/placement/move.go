@@ -16,10 +16,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// mover decides when pointers and runs move (JSAC §III-C). A pointer moves when it is placed and
-// its plan, which names the next hop and the holders of off-path copies, differs from where it was
-// sent. A new next hop gets the pointer immediately, and other new holders within coalesceDelay.
-// Former holders keep it for removalDelay.
+// mover decides when pointers and runs move (JSAC §III-C). To place a pointer is to compute its
+// plan (plan.go): the next hop and the holders of off-path copies. It moves if that differs from
+// where it was sent. A new next hop gets the pointer immediately, and other new holders within
+// coalesceDelay. Former holders keep it for removalDelay, and then until the next digest.
 //
 // A pointer is placed:
 //   - when it arrives on a path (place, placeRequested);
@@ -31,7 +31,7 @@ import (
 //
 // It is removed from the next hop when no previous hop stores it here any longer (leavePath).
 //
-// A suspected neighbor causes no sweep, and none starts once this node is leaving (freeze).
+// A suspected neighbor causes no sweep, and nor does a change while this node is leaving (freeze).
 // Off-path copies are never forwarded. Sweeps also skip expired pointers, those of dead servers,
 // most old tombstones and, at a client, those of other servers. Runs follow the same events, by key
 // range (replan). The handlers of the events are in on_change.go.
@@ -79,7 +79,7 @@ type tableState struct {
 // check to sweep all pointers.
 var unknownState = tableState{version: math.MaxUint64}
 
-// freeze keeps sweeps from starting and the plans for runs from changing.
+// freeze keeps later changes from causing sweeps, or new plans for runs.
 func (mv *mover) freeze() { mv.frozen = true }
 
 // resume undoes freeze, and recomputes where every pointer and run belongs.
