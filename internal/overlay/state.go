@@ -155,14 +155,9 @@ func (l *lifecycle) StopError() error {
 }
 
 // Admit returns an error if the node's state rules out a request to the overlay. It waits for a
-// join or a mode change in progress. In StateNew it returns nil, because the core applies the local
-// part of some requests, such as a withdrawal.
+// join in progress. In StateNew it returns nil, because the core applies the local part of some
+// requests, such as a withdrawal.
 func (n *Node) Admit(ctx context.Context) error {
-	if !n.NoJoinWait {
-		if err := n.P2P.AwaitMode(ctx); err != nil {
-			return fmt.Errorf("%w: changing between member and client: %w", ErrNotJoined, err)
-		}
-	}
 	s := n.State()
 	if s == StateJoining && !n.NoJoinWait {
 		s = n.Await(ctx, func(s State) bool { return s != StateJoining })

@@ -179,6 +179,7 @@ func (s *Switch) change(client bool) bool {
 			logger.Infow("the node has changed its mode", "network", s.network, "client", asClient)
 			return asClient == client
 		}
+		s.endChange() // This may be an outage, which no call should wait for.
 		if !job.Sleep(s.ctx, job.Jitter(rejoinDelay)) {
 			return false
 		}

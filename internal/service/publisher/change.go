@@ -60,6 +60,11 @@ func (p *Publisher) applyOne(ctx context.Context, c change, key pointers.Key) er
 func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) failures {
 	ctx, cancel := overlay.WithFallbackTimeout(ctx, foreach.TimeFor(len(keys)))
 	defer cancel()
+	if !c.withdraw { // The core accepts a withdrawal at any time.
+		if err := p.node.P2P.AwaitMode(ctx); err != nil {
+			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
+		}
+	}
 	if !c.withdraw && !c.direct && len(keys) > 1 {
 		p.awaitRestore(ctx, keys)
 	}
