@@ -303,3 +303,15 @@ func FuzzFrame(f *testing.F) {
 		}
 	})
 }
+
+func TestAbandonedMessageDoesNotKeepStreamOpen(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := connect(t)
+		ctx, cancel := context.WithTimeout(t.Context(), time.Millisecond)
+		defer cancel()
+		expect(t, "abandoned", f.echo(ctx, "app", time.Minute), context.DeadlineExceeded)
+		time.Sleep(idleTimeout + 2*pingInterval)
+		expect(t, "after the idle timeout", f.echo(t.Context(), "app", 0), ErrNotDelivered)
+		time.Sleep(time.Minute) // Let the handler return.
+	})
+}
