@@ -245,3 +245,21 @@ func TestSearchCoversAllDirectTransports(t *testing.T) {
 		t.Errorf("the endpoints are %v, want TCP with QUIC, and WebSocket", got)
 	}
 }
+
+func TestRefreshPassesSeedsUnlessThereAreNone(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		source := new(fakeSource)
+		n := startNode(t, source.lookup)
+		n.Refresh()
+		synctest.Wait()
+		source.set(testPeers(1, 2), nil)
+		n.Refresh()
+		synctest.Wait()
+		if len(n.updates) != 1 {
+			t.Fatalf("%d updates, want 1", len(n.updates))
+		}
+		if got, want := <-n.updates, testIDs(1, 2); !slices.Equal(got, want) {
+			t.Errorf("seeds = %v, want %v", got, want)
+		}
+	})
+}
