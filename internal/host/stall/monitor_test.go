@@ -235,3 +235,24 @@ func TestUntestableFallbackExpires(t *testing.T) {
 		}
 	})
 }
+
+func TestLargeProbesArePaced(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, p2ptest.Config{})
+		c := &conn{Conn: p.conn, quic: true, read: func() counters { return counters{} }}
+		for range maxEchoes - 1 { // Leave one slot.
+			p.monitor.echoes <- struct{}{}
+		}
+		var took [2]time.Duration
+		for i := range took {
+			began := time.Now()
+			if p.monitor.firstProbe(c, largeProbe) {
+				t.Fatal("the probe has failed")
+			}
+			took[i] = time.Since(began)
+		}
+		if took[1] < 2*took[0] {
+			t.Errorf("two checks took %v, want a pause before the second large probe", took)
+		}
+	})
+}
