@@ -1,0 +1,49 @@
+package nat
+
+import (
+	"io"
+	"slices"
+	"testing"
+	"testing/synctest"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/p2p/host/autonat"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+func TestQuickProbeFailureIsProvisionalResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		seed, h := net.Host(), net.Host(libp2p.EnableRelay())
+		// A dial into a firewall outlasts the probe, so the seed does not respond.
+		seed.SetStreamHandler(autonat.AutoNATProto, func(s network.Stream) { io.Copy(io.Discard, s) })
+		if err := h.Connect(t.Context(), *host.InfoFromHost(seed)); err != nil {
+			t.Fatal(err)
+		}
+		jobs := job.NewGroup()
+		defer jobs.Stop()
+		tr := NewTraversal(h, starOverlay{seed.ID()}, jobs, Config{Enabled: true, NoPortMapping: true})
+		if got := tr.QuickProbe(t.Context(), seed.ID()); got != network.ReachabilityPrivate || tr.Reachability() != got {
+			t.Errorf("probe: %v, reachability: %v, want both private", got, tr.Reachability())
+		}
+		if !tr.reachability.needsProbe(publicScope) {
+			t.Error("no thorough probe follows")
+		}
+	})
+}
+
+func TestForwardedAddrsPreferMappedPorts(t *testing.T) {
+	d := newDetector(&Traversal{host: staleHost{listen: "10.0.0.1"}})
+	d.mapped = []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/1.0.0.1/tcp/9999")}
+	for _, want := range [][]multiaddr.Multiaddr{d.mapped, tcpAddrs("1.0.0.2")} {
+		if got := d.forwardedAddrs(addrs.IP(want[0])); !slices.EqualFunc(got, want, multiaddr.Multiaddr.Equal) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	}
+}
