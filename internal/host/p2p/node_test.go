@@ -12,11 +12,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -229,6 +232,35 @@ func TestCloseAfterHostClosed(t *testing.T) {
 		time.Sleep(10 * time.Second)
 		if err := s[0].Close(); err != nil {
 			t.Error(err)
+		}
+	})
+}
+
+func TestCloseResetsDialBackStreams(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		// HostOption gets its own Config, because p2ptest clears EnableService over QUIC.
+		serve := func(cfg *libp2p.Config) error {
+			var own libp2p.Config
+			own.EnableService = true
+			err := dialback.HostOption(&own)
+			cfg.UserFxOptions = append(cfg.UserFxOptions, own.UserFxOptions...)
+			return err
+		}
+		n, requester := start(t, net.Host(serve), p2p.Config{}), net.Host()
+		if err := requester.Connect(t.Context(), *host.InfoFromHost(n.host)); err != nil {
+			t.Fatal(err)
+		}
+		s, err := requester.NewStream(t.Context(), n.host.ID(), "/tapestry/"+overlay+"/dialback/1.0.0")
+		if err != nil {
+			t.Fatal(err)
+		}
+		s.Write(nil) // Negotiate the protocol, but send no hello.
+		time.Sleep(time.Second)
+		began := time.Now()
+		n.Close()
+		if _, err := s.Read(make([]byte, 1)); !errors.Is(err, network.ErrReset) || time.Since(began) > time.Second {
+			t.Errorf("got %v after %v, want an immediate reset", err, time.Since(began))
 		}
 	})
 }

@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"context"
+	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,6 +11,7 @@ import (
 	"time"
 
 	"github.com/ipfs/go-datastore"
+	"github.com/ipfs/go-datastore/failstore"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
@@ -27,6 +29,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/test/logtest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -336,5 +339,16 @@ func TestSurroundingsPersistLatestClients(t *testing.T) {
 	got := (&Surroundings{store: s.store}).load(t.Context()).Peers
 	if !slices.EqualFunc(got, ids[1:], func(p peer.AddrInfo, id idspace.ID) bool { return records.IDOf(p.ID) == id }) {
 		t.Errorf("loaded %v, want the last %d clients", got, MaxLocalPeers)
+	}
+}
+
+func TestSurroundingsWarnIfUnreadable(t *testing.T) {
+	for _, err := range []error{nil, errors.New("disk failure")} {
+		disk := failstore.NewFailstore(datastore.NewMapDatastore(), func(string) error { return err })
+		s := &Surroundings{store: records.NewStore(disk, "test", idspace.ID{})}
+		logged := logtest.Warnings(t, "tapestry/net", func() { s.load(t.Context()) })
+		if strings.Contains(logged, "cannot load") != (err != nil) {
+			t.Errorf("datastore error %v: logged %q", err, logged)
+		}
 	}
 }
