@@ -13,6 +13,7 @@ import (
 	"sync"
 	"sync/atomic"
 	"testing"
+	"testing/synctest"
 
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
@@ -672,4 +673,24 @@ func TestOpenShrinksLargeTally(t *testing.T) {
 	if got := load(t, s); len(got) != 5000 {
 		t.Errorf("%d records the second time", len(got))
 	}
+}
+
+func TestLockWaitsForSameObjectOnly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		j := open(t, memory())
+		held := j.Lock(key(1))
+		var locked atomic.Bool
+		go func() {
+			defer j.Lock(pointers.Key{GUID: key(1).GUID, App: "other"}).Unlock()
+			locked.Store(true)
+		}()
+		synctest.Wait()
+		j.Lock(key(2)).Unlock()
+		early := locked.Load()
+		held.Unlock()
+		synctest.Wait()
+		if early || !locked.Load() {
+			t.Errorf("locked before Unlock: %v; after it: %v", early, locked.Load())
+		}
+	})
 }
