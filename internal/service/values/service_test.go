@@ -6,6 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p"
 	record "github.com/libp2p/go-libp2p-record"
+	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -20,6 +21,10 @@ func loneNode(t testing.TB) *overlay.Node {
 		t.Fatal(err)
 	}
 	t.Cleanup(func() { h.Close() })
+	return loneNodeOn(t, h)
+}
+
+func loneNodeOn(t testing.TB, h host.Host) *overlay.Node {
 	n := overlay.New(overlay.Config{Host: h, Network: "test", Roots: 1, Acks: 1})
 	if err := n.Start(p2p.Config{}); err != nil {
 		t.Fatal(err)
