@@ -110,11 +110,11 @@ func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
 	return !c.isLost() && !c.backsOff(now, env.Optional) && s.budget.availableAt(1, s.refillInterval()) <= now
 }
 
-// Congested reports whether the window has just shrunk to one, or is below its initial size and
-// holds dials back.
+// Congested reports whether the window has just shrunk to one, pauses for an overload, or is below
+// its initial size and holds dials back.
 func (s *Scheduler) Congested(now mono.Time) bool {
 	w := &s.window
-	return w.isCollapsed(now) || w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
+	return w.isCollapsed(now) || w.overloadPause(now) > 0 || w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
 }
 
 // Accepted reports that a peer has completed a handshake with this node.
@@ -143,6 +143,9 @@ func (s *Scheduler) Done(now mono.Time, d *Dial, r Result) {
 // start another.
 func (s *Scheduler) Poll(now mono.Time) (start []*Dial, next mono.Time) {
 	s.contacts.expire(now)
+	if s.contacts.inOutage() { // That explains the timeouts.
+		s.window.timeouts = timeoutShare{}
+	}
 	start = s.share(nil)
 	for !s.window.isFull() {
 		d, at := s.nextDial(now)

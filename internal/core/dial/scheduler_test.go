@@ -205,3 +205,27 @@ func TestSlowLinkYieldsToInboundHandshakes(t *testing.T) {
 		}
 	}
 }
+
+func TestTimeoutsPauseDialsOnlyUnderOverload(t *testing.T) {
+	for name, c := range map[string]struct {
+		first            Result
+		neighbors, hosts int
+		pauses           bool
+	}{
+		"overload":      {Congested, 30, 40, true},
+		"fast link":     {Connected, 30, 40, false},
+		"outage":        {Congested, 0, 40, false},
+		"one dead host": {Congested, 30, 1, false},
+	} {
+		s, now := newScheduler(1), start.Add(2*time.Second)
+		s.SetNeighbors(start, c.neighbors)
+		s.Request(start, idOf(99), env.Required)
+		run(s, start, now, time.Second, c.first)
+		for i := range 40 {
+			s.Request(now, idOf(i%c.hosts), env.Required)
+		}
+		if all, _ := run(s, now, now.Add(time.Minute), Timeout, TimedOut); (len(all) < 20) != c.pauses {
+			t.Errorf("%s: %d of 40 dials in a minute", name, len(all))
+		}
+	}
+}

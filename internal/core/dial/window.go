@@ -27,21 +27,27 @@ const (
 	maxStagger = 10 * time.Second
 	// collapseTTL is how long a congested handshake says something about the link.
 	collapseTTL = 6 * time.Second
+	// maxOverloadPause is the time between two dials if all of them time out on a slow link.
+	maxOverloadPause = 15 * time.Second
+	// overloadTTL is how long after a congested handshake timeouts count as overload.
+	overloadTTL = 3 * time.Minute
 	// slowStartDelay is the time without congestion after which slow start begins again.
 	slowStartDelay = time.Minute
 )
 
 // A handshakeWindow is the congestion control that transports lack between their connections. It
 // grows with prompt handshakes, and halves with one that has met loss or a queue. A timeout does
-// not change it, because dead hosts say nothing about this node's link.
+// not change it, because dead hosts say nothing about this node's link; but see overloadPause.
 type handshakeWindow struct {
 	size       window.Window
 	limit      int
 	inFlight   []*Dial       // oldest first
 	mean       time.Duration // of completed handshakes; 0 before the first
 	heldAt     mono.Time     // when it last held a dial back
+	beganAt    mono.Time     // when the last dial started
 	cutAt      mono.Time
 	acceptedAt mono.Time // when a peer last connected to this node
+	timeouts   timeoutShare
 }
 
 func newHandshakeWindow(limit int) handshakeWindow {
@@ -55,12 +61,22 @@ func (w *handshakeWindow) isCollapsed(now mono.Time) bool {
 	return w.size.Steady() && w.size.Size() < 2 && now.Sub(w.cutAt) < collapseTTL
 }
 
+// overloadPause returns the time between two dials if most handshakes on a slow link time out, and
+// otherwise 0. Their hosts are then more likely congested than dead.
+func (w *handshakeWindow) overloadPause(now mono.Time) time.Duration {
+	slow := w.size.Steady() && w.size.Size() < 2 && now.Sub(w.cutAt) < overloadTTL
+	if !slow || now.Sub(w.timeouts.lastAt) > 2*maxOverloadPause {
+		return 0
+	}
+	return time.Duration(max(2*w.timeouts.share-1, 0) * float64(maxOverloadPause))
+}
+
 // isDialing reports whether a requested handshake with id is in flight.
 func (w *handshakeWindow) isDialing(id idspace.ID) bool {
 	return slices.ContainsFunc(w.inFlight, func(d *Dial) bool { return d.To == id && !d.Search })
 }
 
-func (w *handshakeWindow) begin(d *Dial) { w.inFlight = append(w.inFlight, d) }
+func (w *handshakeWindow) begin(d *Dial) { w.inFlight, w.beganAt = append(w.inFlight, d), d.since }
 
 // opensAt returns when a dial may start if none ends earlier. Starts are spread over the time of a
 // handshake, because a burst overflows a short queue.
@@ -73,6 +89,11 @@ func (w *handshakeWindow) opensAt(now mono.Time, p env.Priority) (at mono.Time) 
 	}
 	if p < env.Awaited && w.isCollapsed(now) { // Inbound handshakes share the link, and cannot be paced.
 		at = max(at, w.acceptedAt.Add(w.mean))
+	}
+	if pause := w.overloadPause(now); p == env.Awaited {
+		at = max(at, w.beganAt.Add(pause/3))
+	} else {
+		at = max(at, w.beganAt.Add(pause))
 	}
 	if count >= size {
 		at = max(at, w.inFlight[count-size].since.Add(min(max(2*w.mean, minOverdue), maxOverdue)))
@@ -94,6 +115,7 @@ func (w *handshakeWindow) stagger() time.Duration {
 
 func (w *handshakeWindow) end(now mono.Time, d *Dial, r Result) {
 	w.inFlight = slices.DeleteFunc(w.inFlight, func(o *Dial) bool { return o == d })
+	w.timeouts.record(now, d, r)
 	if d.Search || r != Connected && r != Congested { // A search may need no handshake, or several.
 		return
 	}
@@ -109,5 +131,22 @@ func (w *handshakeWindow) end(now mono.Time, d *Dial, r Result) {
 			w.size.Restart(1)
 		}
 		w.size.Acked(1)
+	}
+}
+
+// A timeoutShare is the smoothed share of the handshakes that time out.
+type timeoutShare struct {
+	share  float64
+	last   idspace.ID // the contact that timed out last
+	lastAt mono.Time
+}
+
+func (t *timeoutShare) record(now mono.Time, d *Dial, r Result) {
+	switch {
+	case d.priority == env.Background: // These are expected to fail.
+	case r == TimedOut && d.To != t.last:
+		*t = timeoutShare{share: t.share + (1-t.share)/8, last: d.To, lastAt: now}
+	case r == Connected || r == Congested:
+		t.share -= t.share / 4
 	}
 }
