@@ -250,14 +250,20 @@ func (in *inserter) closerThanSurrogate(joiner idspace.ID, holes []byte) bool {
 }
 
 func (in *inserter) addJoiner(e env.Env, id idspace.ID, x *env.Inserting) {
+	// The dial of a congested node may outlast the multicast, and the join would then start over.
+	bystander := e.Congested() && !in.tables.Map.Has(id) && !in.neighbors.losesKeysTo(id)
 	i := in.trackInsertion(e, id)
 	if i == nil {
-		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
+		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: !bystander})
 		return
 	}
 	in.tables.Map.Pin(id)
 	in.sendFillers(e, id, x.Insertion.Holes)
-	i.calls = append(i.calls, x.Spread)
+	if bystander {
+		e.Post(&env.InsertingDone{Spread: x.Spread})
+	} else {
+		i.calls = append(i.calls, x.Spread)
+	}
 	switch {
 	case i.stage == partDone:
 		in.finishPart(e, id, joinerKnown)

@@ -203,6 +203,7 @@ func (j *joiner) askSeed(e env.Env) {
 		j.abandon(e)
 		return
 	}
+	j.replaceSilentSeed(e)
 	j.nextAttempt()
 	if j.attempt.turn == 2 && !j.tables.Client && !e.Congested() {
 		e.Post(&env.Settle{By: j.attempt.seeds}) // find more seeds: a node on the path may drop requests

@@ -191,3 +191,12 @@ func TestJoinStartsOverForOtherSeedsOrRole(t *testing.T) {
 		e.expect("self-probe seeds "+seed+"\n", "probe "+seed)
 	}
 }
+
+func TestSlowJoinOutlivesItsSeed(t *testing.T) {
+	e := newSeeking(t)
+	e.admit(e.j.neighbors, "bob")
+	e.Drain()
+	e.congested = true
+	e.wait(JoinTimeout)
+	e.expect("bob: join")
+}

@@ -338,3 +338,23 @@ func TestPositionCheckDefersAndRepeats(t *testing.T) {
 		t.Errorf("got %q, want one more lookup", got)
 	}
 }
+
+func TestCongestedBystanderDoesNotDelayAJoin(t *testing.T) {
+	for _, others := range []int{0, 40} {
+		e := newPartEnv(t, surrogate.Active)
+		q := e.newProbeQueue(16)
+		in := &inserter{
+			tables: e.tables, known: e.known, neighbors: q.neighbors, unreachable: q.unreachable,
+			candidates: q, insertions: map[idspace.ID]*insertion{},
+		}
+		for i := range others { // One of them is closer to the joiner than this node.
+			e.tables.Map.Insert(neighbormap.Neighbor{ID: idspace.ID{byte(i * 6), 1}})
+		}
+		e.congested = true
+		in.onInserting(e, &env.Inserting{Spread: 7, Insertion: &wire.Insertion{Record: RecordOf("amy")}})
+		got := e.Drain()
+		if !strings.Contains(got, "post probe") || strings.Contains(got, "inserting-done #7 failed=false") != (others > 0) {
+			t.Errorf("with %d other nodes: %s", others, got)
+		}
+	}
+}

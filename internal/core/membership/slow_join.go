@@ -64,3 +64,12 @@ func (j *joiner) resume(e env.Env, r *env.JoinRequest) {
 	j.selfProbes.setSeeds(j.attempt.seeds)
 	j.extend(e)
 }
+
+// replaceSilentSeed makes a neighbor the next seed if all seeds have been tried and the last has
+// not responded, because a join on a congested link can outlive them.
+func (j *joiner) replaceSilentSeed(e env.Env) {
+	near := j.tables.Leaves.All()
+	if e.Congested() && !j.attempt.seedAnswered && j.attempt.turn >= len(j.attempt.seeds) && len(near) > 0 {
+		j.suggestSeed(near[e.Rand().IntN(len(near))])
+	}
+}
