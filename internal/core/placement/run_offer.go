@@ -27,9 +27,10 @@ type offers struct {
 	holders *holders
 	states  *runStates
 
-	byID    map[uint64]*offer
-	sending []*holder                     // those with offers or slices to send, in the order of their turns
-	relayed map[*saltState]pointers.Slice // see relay
+	byID        map[uint64]*offer
+	sending     []*holder                     // those with offers or slices to send, in the order of their turns
+	lastMinTurn mono.Time                     // see capacity
+	relayed     map[*saltState]pointers.Slice // see relay
 }
 
 // An offer is a key range of a run that this node keeps at a neighbor.

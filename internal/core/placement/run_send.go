@@ -3,6 +3,7 @@ package placement
 import (
 	"cmp"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -15,6 +16,8 @@ import (
 const (
 	// bytesPerPointer is the size that takes as much of a window as one pointer.
 	bytesPerPointer = 512
+	// minRunTurn is the capacity, in pointers, that runs get per second under loss.
+	minRunTurn = initialWindow
 	// maxRunFrame is the size at which a frame ends, so that others do not wait long behind it.
 	maxRunFrame = 32 << 10
 	// maxUnaskedRemoved is the number of removed keys up to which a first offer lists them. After a
@@ -46,11 +49,27 @@ func (h *holder) queuedBytes() (size int) {
 	return size
 }
 
+// capacity returns how much of the windows a turn of h may use. Pointers go first, and would starve
+// runs in a window that loss has shrunk. So while pointers are queued, one turn per second has
+// minRunTurn, unless the link is congested.
+func (of *offers) capacity(e env.Env, h *holder) int {
+	free := of.holders.runCapacity(h)
+	overdue := h.flight != nil && h.flight.retries > 0
+	if of.holders.window.Size() >= minRunTurn || overdue || e.Now().Sub(of.lastMinTurn) < time.Second || e.Congested() {
+		return free
+	}
+	if !slices.ContainsFunc(of.holders.all, func(o *holder) bool { return len(o.queue) > 0 }) {
+		return free
+	}
+	of.lastMinTurn = e.Now()
+	return minRunTurn
+}
+
 // flush gives each neighbor a turn, as far as the windows allow.
 func (of *offers) flush(e env.Env) {
 	var served []*holder
 	of.sending = slices.DeleteFunc(of.sending, func(h *holder) bool {
-		budget := of.holders.runCapacity(h) * bytesPerPointer
+		budget := of.capacity(e, h) * bytesPerPointer
 		if budget == 0 {
 			return false
 		}
