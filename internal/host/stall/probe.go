@@ -65,8 +65,8 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 	)
 	for failures < minFailures || time.Now().Before(certain) {
 		reachable, took := m.reach(c, began)
-		if streams, _ := m.dataStreams(c); !reachable && streams == 0 && c.quic && !m.overlay.IsClient(c.node()) {
-			return false // The path is down or congested, and further probes would add to its load.
+		if streams, _ := m.dataStreams(c); !reachable && streams == 0 && m.Congested() {
+			return false // Further probes would add to the load.
 		}
 		if !reachable || took > 2*previous+time.Second { // A late response hides an outage.
 			failures = 0
