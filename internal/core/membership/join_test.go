@@ -58,6 +58,7 @@ func newSeeking(t *testing.T) joinFixture {
 // newInserting returns a joiner whose surrogate bob has replied and entered its tables.
 func newInserting(t *testing.T) joinFixture {
 	e := newSeeking(t)
+	e.j.onSeedProbed(&env.Verdict{Peer: e.ID("amy"), Alive: true})
 	bob, reply := e.ID("bob"), &wire.JoinReply{Records: []*wire.SignedRecord{RecordOf("bob")}}
 	e.j.onReply(e, &wire.Routed{Call: e.j.attempt.request, Trail: bob[:], Body: wire.Pack(reply)})
 	e.expect("probe bob")
@@ -78,8 +79,9 @@ func newSuspended(t *testing.T) joinFixture {
 
 func (e joinFixture) wait(d time.Duration) { e.run(d, timerJoin, e.j.onTimer) }
 
-// waitAdvancing is like wait, but the tables keep changing.
+// waitAdvancing is like wait, but the link is congested and the tables keep changing.
 func (e joinFixture) waitAdvancing(d time.Duration) {
+	e.congested = true
 	for range d / extensionTime {
 		e.j.neighbors.markUnstable(e.Now())
 		e.wait(extensionTime)
@@ -121,8 +123,17 @@ func TestJoinExtensionLimit(t *testing.T) {
 	e.expectExtensions(maxExtensions)
 }
 
+func TestJoinExtensionNeedsCongestion(t *testing.T) {
+	e := newInserting(t)
+	e.wait(JoinTimeout - extensionTime)
+	e.j.neighbors.markUnstable(e.Now())
+	e.wait(extensionTime)
+	e.expect("amy: join")
+}
+
 func TestJoinExtensionNeedsProgress(t *testing.T) {
 	e := newInserting(t)
+	e.congested = true
 	e.wait(JoinTimeout)
 	e.expect("amy: join")
 }

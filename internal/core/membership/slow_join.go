@@ -28,6 +28,9 @@ func (j *joiner) advances(e env.Env) bool {
 	if j.attempt.stage != inserting || j.attempt.extensions == maxExtensions || e.Conn(j.attempt.surrogate).State != env.Open {
 		return false
 	}
+	if !j.attempt.inserted && !e.Congested() { // The surrogate may be stalling on purpose.
+		return false
+	}
 	return j.links.Linked(j.attempt.surrogate) && j.neighbors.unchangedFor(rowList, e.Now()) < 2*extensionTime
 }
 
