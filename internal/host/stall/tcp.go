@@ -18,16 +18,22 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // smallSegment is the maximum segment size on a faulty path, in bytes (RFC 4821 §7.2). It is
 // announced in the handshake, so it limits both directions.
 const smallSegment = 1024
 
+// maxPunched is the number of peers whose hole punching is remembered.
+const maxPunched = 1024
+
 // TCP is libp2p's TCP transport, with the access to its sockets that a Monitor needs.
 type TCP struct {
 	*tcp.TcpTransport
-	small *tcp.TcpTransport // dials with smallSegment
+	small     *tcp.TcpTransport // dials with smallSegment
+	ephemeral *tcp.TcpTransport // dials from another port than the listener's
+	punched   lru.Cache[peer.ID, struct{}]
 
 	mu        sync.Mutex
 	sockets   map[string]syscall.RawConn // by endpoints
@@ -47,6 +53,14 @@ func NewTCP(u transport.Upgrader, resources network.ResourceManager, opts ...tcp
 	var err error
 	t.small, err = tcp.NewTCPTransport(upgrader{u, t}, resources, nil,
 		tcp.WithDialerForAddr(func(multiaddr.Multiaddr) (tcp.ContextDialer, error) { return dialer, nil }))
+	if err != nil {
+		return nil, err
+	}
+	t.ephemeral, err = tcp.NewTCPTransport(upgrader{u, t}, resources, nil, tcp.DisableReuseport())
+	if err != nil {
+		return nil, err
+	}
+	t.punched, err = lru.New[peer.ID, struct{}](maxPunched)
 	if err != nil {
 		return nil, err
 	}
@@ -75,8 +89,16 @@ func (t *TCP) DialWithUpdates(ctx context.Context, a multiaddr.Multiaddr, p peer
 	t.mu.Lock()
 	faulty := t.faulty[addrs.IP(a)] > 0
 	t.mu.Unlock()
-	if faulty && !punching {
+	switch {
+	case punching:
+		t.punched.Add(p, struct{}{})
+	case faulty:
 		return t.small.DialWithUpdates(ctx, a, p, updates)
+	case t.punched.Contains(p):
+		// A failed dial from the listener's port would leave a mapping in this host's NAT. The next
+		// punch would reach the listener through it, and the NAT would drop the response for its
+		// sequence number.
+		return t.ephemeral.DialWithUpdates(ctx, a, p, updates)
 	}
 	return t.TcpTransport.DialWithUpdates(ctx, a, p, updates)
 }

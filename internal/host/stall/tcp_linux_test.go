@@ -1,11 +1,13 @@
 package stall
 
 import (
+	"context"
 	"net/netip"
 	"testing"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"golang.org/x/sys/unix"
 )
 
@@ -30,6 +32,28 @@ func TestSmallSegments(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestOnlyPunchesUseListenerPortOncePunched(t *testing.T) {
+	for _, punched := range []bool{false, true} {
+		a, b := tcpHost(t), tcpHost(t)
+		transport := tcpOf(a.Network())
+		if punched {
+			ctx, cancel := context.WithCancel(network.WithSimultaneousConnect(t.Context(), true, "test"))
+			cancel()
+			if _, err := transport.Dial(ctx, b.Addrs()[0], b.ID()); err == nil {
+				t.Fatal("a canceled dial has succeeded")
+			}
+		}
+		c, err := transport.Dial(t.Context(), b.Addrs()[0], b.ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.LocalMultiaddr().Equal(a.Addrs()[0]) == punched {
+			t.Errorf("punched: %v: dialed from %v, listening at %v", punched, c.LocalMultiaddr(), a.Addrs()[0])
+		}
+		c.Close()
 	}
 }
 
