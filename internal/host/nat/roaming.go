@@ -116,19 +116,13 @@ func (r *roamer) observe(peers []peer.ID) []multiaddr.Multiaddr {
 				return
 			}
 			observed[i] = seen
-			if !seen.Equal(published) || mayBeIgnored(c) {
+			if !seen.Equal(published) {
 				r.publish(c, seen)
 			}
 		})
 	}
 	requests.Wait()
 	return observed
-}
-
-// mayBeIgnored reports whether libp2p may have discarded the last observation on c. It does so if a
-// TCP connection's local address is not in its list of interfaces, which it caches for a minute.
-func mayBeIgnored(c network.Conn) bool {
-	return c.ConnState().Transport == "tcp" && time.Since(c.Stat().Opened) < time.Minute+2*idleObserveInterval
 }
 
 // observedConn returns the connection on which p has last observed this host, and the address. If
@@ -146,8 +140,8 @@ func (t *Traversal) observedConn(p peer.ID) (conn network.Conn, addr multiaddr.M
 	return conn, nil
 }
 
-// publish replaces the address that the peer of c has observed. libp2p takes the addresses for hole
-// punching only from identify events, so this repeats the peer's event with the new address.
+// publish replaces the address that the peer of c has observed. libp2p takes observations only
+// from identify events, so this repeats the peer's event with the new address.
 func (r *roamer) publish(c network.Conn, seen multiaddr.Multiaddr) {
 	p, store := c.RemotePeer(), r.host.Peerstore()
 	protocols, err := store.GetProtocols(p)

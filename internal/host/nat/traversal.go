@@ -11,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/transport"
-	"github.com/libp2p/go-libp2p/p2p/protocol/holepunch"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
@@ -22,10 +21,7 @@ import (
 // the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.
 func HostOptions(cfg *libp2p.Config) error {
 	serveAutoNAT(cfg)
-	if !cfg.EnableHolePunching {
-		cfg.EnableHolePunching, cfg.HolePunchingOptions = true, []holepunch.Option{holepunch.DirectDialTimeout(directDialTimeout)}
-	}
-	return dialback.HostOption(cfg)
+	return cfg.Apply(enableHolePunching, dialback.HostOption)
 }
 
 // responseTimeout is how long a live host may take to respond to a probe.
@@ -112,6 +108,7 @@ func (t *Traversal) Start() {
 	t.jobs.Go(t.watchInterfaces)
 	stopRelay := func() {}
 	if t.cfg.Enabled {
+		traversals.Store(t.host.Network(), t)
 		stopRelay = t.startRelay()
 		t.jobs.Go(t.reachability.run)
 		t.jobs.Go(t.reservations.run)
@@ -119,6 +116,7 @@ func (t *Traversal) Start() {
 	}
 	t.jobs.Go(func() {
 		<-t.jobs.Done()
+		traversals.CompareAndDelete(t.host.Network(), t)
 		stopRelay()
 		t.host.Network().StopNotify(notifiee)
 	})

@@ -8,9 +8,11 @@ import (
 	"reflect"
 	"sync"
 	"syscall"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/transport"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/libp2p/go-libp2p/p2p/transport/tcp"
@@ -25,15 +27,15 @@ import (
 // announced in the handshake, so it limits both directions.
 const smallSegment = 1024
 
-// maxPunched is the number of peers whose hole punching is remembered.
+// maxPunched is the number of addresses whose last hole punch is remembered.
 const maxPunched = 1024
 
 // TCP is libp2p's TCP transport, with the access to its sockets that a Monitor needs.
 type TCP struct {
 	*tcp.TcpTransport
-	small     *tcp.TcpTransport // dials with smallSegment
-	ephemeral *tcp.TcpTransport // dials from another port than the listener's
-	punched   lru.Cache[peer.ID, struct{}]
+	small     *tcp.TcpTransport            // dials with smallSegment
+	ephemeral *tcp.TcpTransport            // dials from another port than the listener's
+	punched   lru.Cache[string, time.Time] // by address
 
 	mu        sync.Mutex
 	sockets   map[string]syscall.RawConn // by endpoints
@@ -60,7 +62,7 @@ func NewTCP(u transport.Upgrader, resources network.ResourceManager, opts ...tcp
 	if err != nil {
 		return nil, err
 	}
-	t.punched, err = lru.New[peer.ID, struct{}](maxPunched)
+	t.punched, err = lru.New[string, time.Time](maxPunched)
 	if err != nil {
 		return nil, err
 	}
@@ -89,12 +91,19 @@ func (t *TCP) DialWithUpdates(ctx context.Context, a multiaddr.Multiaddr, p peer
 	t.mu.Lock()
 	faulty := t.faulty[addrs.IP(a)] > 0
 	t.mu.Unlock()
+	forced, _ := network.GetForceDirectDial(ctx)
+	punchedAt, punched := t.punched.Get(string(a.Bytes()))
 	switch {
 	case punching:
-		t.punched.Add(p, struct{}{})
+		if manet.IsPublicAddr(a) {
+			t.punched.Add(string(a.Bytes()), time.Now())
+		}
+	case punched && !forced && time.Since(punchedAt) < peerstore.TempAddrTTL:
+		// libp2p would let the next punch wait for this dial, which opens no hole.
+		return nil, swarm.ErrDialBackoff
 	case faulty:
 		return t.small.DialWithUpdates(ctx, a, p, updates)
-	case t.punched.Contains(p):
+	case punched:
 		// A failed dial from the listener's port would leave a mapping in this host's NAT. The next
 		// punch would reach the listener through it, and the NAT would drop the response for its
 		// sequence number.

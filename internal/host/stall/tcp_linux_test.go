@@ -1,13 +1,14 @@
 package stall
 
 import (
-	"context"
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"golang.org/x/sys/unix"
 )
 
@@ -35,18 +36,18 @@ func TestSmallSegments(t *testing.T) {
 	}
 }
 
-func TestOnlyPunchesUseListenerPortOncePunched(t *testing.T) {
+func TestPlainDialsYieldToPunches(t *testing.T) {
 	for _, punched := range []bool{false, true} {
 		a, b := tcpHost(t), tcpHost(t)
-		transport := tcpOf(a.Network())
+		transport, at := tcpOf(a.Network()), b.Addrs()[0]
 		if punched {
-			ctx, cancel := context.WithCancel(network.WithSimultaneousConnect(t.Context(), true, "test"))
-			cancel()
-			if _, err := transport.Dial(ctx, b.Addrs()[0], b.ID()); err == nil {
-				t.Fatal("a canceled dial has succeeded")
+			transport.punched.Add(string(at.Bytes()), time.Now())
+			if _, err := transport.Dial(t.Context(), at, b.ID()); err != swarm.ErrDialBackoff {
+				t.Fatalf("a dial right after a punch returns %v, want a backoff", err)
 			}
+			transport.punched.Add(string(at.Bytes()), time.Now().Add(-peerstore.TempAddrTTL))
 		}
-		c, err := transport.Dial(t.Context(), b.Addrs()[0], b.ID())
+		c, err := transport.Dial(t.Context(), at, b.ID())
 		if err != nil {
 			t.Fatal(err)
 		}
