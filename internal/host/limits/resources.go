@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/libp2p/go-libp2p/x/rate"
 	"github.com/multiformats/go-multiaddr"
 )
@@ -49,9 +50,12 @@ func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
 	// behind. Double that for candidates and non-neighbors.
 	conns := max(512, 6*maxLinks)
 	streams := 8 * conns
+	dials := rcmgr.LimitVal(swarm.DefaultPerPeerRateLimit)
 	lift := rcmgr.PartialLimitConfig{
 		System:    atLeast(base.ToPartialLimitConfig().System, conns, streams),
 		Transient: atLeast(base.ToPartialLimitConfig().Transient, conns/2, streams/4),
+		// Dials to a moved peer's former addresses must leave room for the one that works.
+		PeerDefault: rcmgr.ResourceLimits{Conns: 2 * dials, ConnsOutbound: 2 * dials, FD: 2 * dials},
 		Service: map[string]rcmgr.ResourceLimits{serviceName: {
 			Streams: rcmgr.LimitVal(streams), StreamsInbound: rcmgr.LimitVal(streams), StreamsOutbound: rcmgr.LimitVal(streams),
 			Memory: rcmgr.LimitVal64(256<<20 + int64(maxLinks)<<20),

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multiaddr"
 )
 
@@ -92,5 +93,23 @@ func TestResourceManagerFitsMaxLinks(t *testing.T) {
 	}
 	if hits := Hits(rm); len(hits) == 0 {
 		t.Error("no exceeded limit was counted")
+	}
+}
+
+func TestDialsFitBesideConnections(t *testing.T) {
+	rm, err := ResourceManager(1)
+	if err != nil {
+		t.Fatal(err)
+	}
+	defer rm.Close()
+	const established = 2
+	for i := range established + swarm.DefaultPerPeerRateLimit {
+		c, err := rm.OpenConnection(network.DirOutbound, true, multiaddr.StringCast("/ip4/192.0.2.1/tcp/1"))
+		if err == nil {
+			err = c.SetPeer("peer")
+		}
+		if err != nil {
+			t.Fatalf("connection %d: %v", i, err)
+		}
 	}
 }
