@@ -88,7 +88,7 @@ func (p *Publisher) onBatches(e env.Env) {
 // that too few roots acknowledged. o.Superseded lists the objects for which a later call has
 // reversed this publish or withdrawal.
 func (p *Publisher) addFailures(pub *publication, o *env.Outcome) {
-	o.Missing = p.missing(pub)
+	o.Missing, o.Superseded = p.missing(pub), pub.superseded
 	for _, guid := range pub.objects {
 		if p.Served.Has(pub.key(guid)) == pub.withdrawn {
 			o.Superseded = append(o.Superseded, guid)

@@ -29,17 +29,14 @@ func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 }
 
 // OnUnpublish withdraws an object (JSAC §III-A: UnpublishObject). The node stops serving it
-// immediately, and sends a tombstone along the paths of its pointers. The object may have been
-// published before a restart.
+// immediately, and sends a tombstone along the paths of its pointers, unless removing it from its
+// run is enough. The object may have been published before a restart.
 func (p *Publisher) OnUnpublish(e env.Env, m *env.UnpublishRequest) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
 	if !p.checkCall(e, m.Call, key) {
 		return
 	}
-	w := p.newWaiter(e, m.Call, m.Deadline)
-	pub := &publication{app: m.App, objects: []idspace.ID{m.GUID}, withdrawn: true, waiters: []*waiter{w}}
-	p.stopServing(e, pub)
-	p.beginSingle(e, key, pub)
+	p.withdraw(e, withdrawal{call: m.Call, app: m.App, objects: []idspace.ID{m.GUID}, deadline: p.deadline(e, m.Deadline)})
 }
 
 // OnPublishBatch starts serving the objects of a batch and publishes them. The outcome lists the
@@ -78,13 +75,7 @@ func (p *Publisher) OnUnpublishBatch(e env.Env, m *env.UnpublishBatchRequest) {
 	if !p.checkCall(e, m.Call, pointers.Key{App: m.App}) {
 		return
 	}
-	pub := &publication{app: m.App, objects: objectsOf(m.Part), withdrawn: true}
-	p.stopServing(e, pub)
-	joined := p.checkMember(e, m.Call)
-	p.beginBatch(e, pub, m.Part, p.deadline(e, m.Deadline))
-	if joined { // if not, the call has failed; the roots get the tombstones after a rejoin
-		p.awaitBatch(e, pub, m.Call, m.Deadline)
-	}
+	p.withdraw(e, withdrawal{call: m.Call, app: m.App, objects: objectsOf(m.Part), part: m.Part, deadline: p.deadline(e, m.Deadline)})
 }
 
 func objectsOf(part *batch.Part) (guids []idspace.ID) {

@@ -24,6 +24,7 @@ func (p *Publisher) OnWithdraw(e env.Env) {
 		return
 	}
 	p.leaving = &leaveState{}
+	p.evaluateRemovals(e)
 	if runs := p.withdrawRuns(e, func(string) bool { return false }, env.NotJoined); len(runs) > 0 {
 		pub := &publication{leave: p.leaving}
 		p.leaving.open++

@@ -27,7 +27,8 @@ type publication struct {
 	app        string
 	objects    []idspace.ID
 	withdrawn  bool
-	awaitsRuns bool // see stopServing
+	awaitsRuns bool         // see stopServing
+	superseded []idspace.ID // further objects of the call, which a later one has published again
 	sequence   pointers.Sequence
 	waiters    []*waiter
 	leave      *leaveState     // the graceful leave that this withdrawal is part of, or nil

@@ -61,6 +61,7 @@ type Publisher struct {
 	held          []heldWithdrawal     // withdrawals whose acknowledgement this root is delaying
 	runCalls      []*runCall
 	runWaits      []*runWait
+	removals      []*removal
 
 	audits    []scheduledAudit // scheduled audits, sorted by due time; at most one per object
 	nextAudit mono.Time        // earliest start of the next audit
@@ -105,7 +106,7 @@ func New(cfg Config, deps Deps) *Publisher {
 
 // Outstanding returns the numbers of running publications and of calls waiting for them.
 func (p *Publisher) Outstanding() (publications, calls int) {
-	return len(p.singles) + len(p.batches), len(p.waiters) + len(p.runCalls)
+	return len(p.singles) + len(p.batches) + len(p.removals), len(p.waiters) + len(p.runCalls)
 }
 
 // OnSelf handles a change of this node's signed record. The generation in the record rises if this

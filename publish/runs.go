@@ -141,7 +141,7 @@ func (p *Publisher) outrank(e env.Env, seg *pointers.Segment) {
 // OnRunProgress is called from within package placement, so it defers the calls to a timer.
 func (p *Publisher) OnRunProgress(e env.Env, seg *pointers.Segment) {
 	seg.State.Restoring = seg.State.Restoring && p.Store.Unplaced(seg, p.cfg.Acks) > 0
-	if p.isAwaited(seg) || len(p.runWaits) > 0 {
+	if p.isAwaited(seg) || len(p.runWaits)+len(p.removals) > 0 {
 		p.arm(e, timerRunCalls, e.Now())
 	}
 }
@@ -150,9 +150,10 @@ func (p *Publisher) isAwaited(seg *pointers.Segment) bool {
 	return slices.ContainsFunc(p.runCalls, func(c *runCall) bool { return c.seg == seg })
 }
 
+func inProgress(at pointers.Progress) bool { return at.Missing != at.Refused }
+
 // onRunCalls ends the calls and the waits that are decided or have timed out.
 func (p *Publisher) onRunCalls(e env.Env) {
-	inProgress := func(at pointers.Progress) bool { return at.Missing != at.Refused }
 	for _, c := range slices.Clone(p.runCalls) {
 		switch r := c.seg.State.Run; {
 		case c.seg.State.Dropped || p.Store.Unplaced(c.seg, p.cfg.Acks) == 0:
@@ -165,6 +166,7 @@ func (p *Publisher) onRunCalls(e env.Env) {
 			p.arm(e, timerRunCalls, c.deadline)
 		}
 	}
+	p.evaluateRemovals(e)
 	p.endRunWaits(e)
 }
 
@@ -227,6 +229,7 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		key := pointers.Key{GUID: seg.GUID(i), App: seg.App}
 		for _, earlier := range p.Served.SegmentsOf(key) {
 			p.outrank(e, earlier.Segment)
+			p.expectStrays(e, earlier.Segment)
 		}
 		switch o := p.Served.Find(key); {
 		case o == nil || !o.Signed():
@@ -239,8 +242,20 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		}
 	}
 	if !seg.State.Dropped {
+		places := p.Served.Len()
 		p.Runs.Forget(e, p.Served.MarkSegmentPlaced(seg))
+		if p.Served.Len() < places {
+			p.expectStrays(e, seg)
+		}
 		p.sampleRunLater(e, seg)
+	}
+}
+
+// expectStrays records that objects of seg have left another place, whose holders do not confirm that.
+func (p *Publisher) expectStrays(e env.Env, seg *pointers.Segment) {
+	if r := seg.State.Run; r != nil {
+		r.ExpectStrays(e.Now())
+		p.Store.Wake(r)
 	}
 }
 

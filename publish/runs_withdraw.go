@@ -60,9 +60,13 @@ func (p *Publisher) stopServing(e env.Env, pub *publication) {
 		}
 		p.Served.Remove(pub.key(guid))
 	}
-	if len(segments) == 0 {
-		return
+	if len(segments) > 0 {
+		p.awaitHolders(e, pub, segments)
 	}
+}
+
+// awaitHolders keeps pub from completing while the segments settle.
+func (p *Publisher) awaitHolders(e env.Env, pub *publication, segments []*pointers.Segment) {
 	pub.awaitsRuns = true
 	p.awaitRuns(e, segments, p.deadline(e, 0), func(e env.Env) {
 		pub.awaitsRuns = false

@@ -111,6 +111,9 @@ func (p *Publisher) OnCancel(e env.Env, call env.Call) {
 	if i := slices.IndexFunc(p.runCalls, func(c *runCall) bool { return c.call == call }); i >= 0 {
 		p.endRunCall(e, p.runCalls[i], env.TimedOut)
 	}
+	if i := slices.IndexFunc(p.removals, func(r *removal) bool { return r.call == call }); i >= 0 {
+		p.removals[i].canceled = true
+	}
 	if w := p.waiters[call]; w != nil {
 		p.release(e, w)
 		p.rollBack(e, w.pub, env.TimedOut)

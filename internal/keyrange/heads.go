@@ -16,9 +16,18 @@ func (h Heads) With(more []uint64) Heads {
 	if len(more) == 0 {
 		return h
 	}
-	all := slices.Concat(h, more)
-	slices.Sort(all)
-	return slices.Compact(all)
+	if !slices.IsSorted(more) {
+		more = slices.Clone(more)
+		slices.Sort(more)
+	}
+	all := make(Heads, 0, len(h)+len(more))
+	for _, head := range more {
+		for len(h) > 0 && h[0] < head {
+			all, h = append(all, h[0]), h[1:]
+		}
+		all = append(all, head)
+	}
+	return slices.Compact(append(all, h...))
 }
 
 // Filter returns the heads that satisfy keep. If all do, the result shares the memory of h.

@@ -41,7 +41,7 @@ func anyReceipt(t *rapid.T) wire.Message {
 	for range rapid.IntRange(0, 4).Draw(t, "states") {
 		m.States = append(m.States, &wire.RangeState{
 			Id: rapid.Uint64().Draw(t, "id"), Version: rapid.Uint32().Draw(t, "version"),
-			Resend: rapid.Bool().Draw(t, "resend"), Settling: rapid.Bool().Draw(t, "settling"),
+			Resend: rapid.Bool().Draw(t, "resend"), Settling: rapid.Bool().Draw(t, "settling"), Removable: rapid.Bool().Draw(t, "removable"),
 			Missing: anyKeys.Draw(t, "missing"), Refused: anyKeys.Draw(t, "refused"),
 			Full: packed(idspace.Size, 1).Draw(t, "full"), Lacking: rapid.Uint32().Draw(t, "lacking"),
 			Limit: enum[wire.Limit](wire.Limit_name).Draw(t, "limit"),

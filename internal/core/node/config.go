@@ -111,6 +111,7 @@ func (c Config) share() Config {
 	c.Locate.Roots, c.Locate.Acks = c.Roots, c.Acks
 	if c.Trusting {
 		c.Locate.Trusting, c.Publish.Trusting, c.Messages.Trusting = true, true, true
+		c.Placement.Trusting = true
 	}
 	c.Messages.Space, c.Messages.Roots = c.Space, c.Roots
 	c.Multicast.Self, c.Multicast.Network = c.Self, c.Network

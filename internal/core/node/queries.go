@@ -72,6 +72,9 @@ func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 // enough of its roots have acknowledged the pointer since this node started.
 func (n *Node) IsPlaced(key pointers.Key) bool { return n.served.IsPlaced(key) }
 
+// Removable reports whether withdrawing key is expected to need no tombstone.
+func (n *Node) Removable(key pointers.Key) bool { return n.served.Removable(key) }
+
 // InRun reports whether the object identified by key is in a run that has been placed since this
 // node started.
 func (n *Node) InRun(key pointers.Key) bool {

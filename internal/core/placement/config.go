@@ -25,6 +25,8 @@ type Config struct {
 	// ManyServers is the number of servers that the local store must know before this node may issue
 	// its lease tokens less often (see chooseRate). The default is 32.
 	ManyServers int
+	// Trusting assumes that no member replays withdrawn objects, so runs need no tombstones for that.
+	Trusting bool
 
 	NoRelays bool // for experiments: advertise no relay neighbors
 	NoCopies bool // for experiments: store no copies at successors or backups

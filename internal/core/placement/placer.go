@@ -180,8 +180,8 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 	}
 	pl.runs = &runs{
 		self: cfg.Self, space: cfg.Space, store: deps.Store, tables: deps.Tables, peers: deps.Peers,
-		isolated: deps.Isolated,
-		timers:   pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
+		isolated: deps.Isolated, trusting: cfg.Trusting,
+		timers: pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
 		receipts: receipts, offers: pl.offers, pulls: pl.pulls, expander: expander,
 		responds: pl.holders.responds, armToken: pl.leases.armToken, dropCatalog: pl.catalogs.drop,
 	}

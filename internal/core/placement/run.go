@@ -22,6 +22,7 @@ type runs struct {
 	tables      *surrogate.Tables
 	peers       Peers
 	isolated    func() bool // may be nil
+	trusting    bool
 	timers      *timers
 	mover       *mover
 	servers     *servers
@@ -62,6 +63,7 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 		rn.syncOwn(e, st)
 	}
 	rn.expireSources(e, st)
+	rn.noteStrays(e, st)
 	rn.pulls.trim(e, st)
 	rn.pulls.pullLacking(e, st)
 	if st.Stale || st.delayEnds(e) {

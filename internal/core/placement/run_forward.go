@@ -15,12 +15,13 @@ import (
 // input is what this node has to forward of a run under one salt: the union of the path sources
 // with the newest sequence.
 type input struct {
-	header  *pointers.Header // nil if there is no such source
-	keys    keyrange.Range
-	removed keyrange.Heads
-	density float64 // objects per fraction of all keys
-	latency time.Duration
-	relayed bool // this node is full, and pulls objects only to pass them on
+	header   *pointers.Header // nil if there is no such source
+	keys     keyrange.Range
+	removed  keyrange.Heads
+	density  float64 // objects per fraction of all keys
+	latency  time.Duration
+	relayed  bool // this node is full, and pulls objects only to pass them on
+	disputed bool // one path source still includes objects that another may have removed
 }
 
 // maxInputRange bounds the size of an input's range. A path needs a tenth of that, but the union of
@@ -38,7 +39,9 @@ func (rn *runs) inputOf(st *runState, salt int) (in input) {
 			in.header, in.latency, in.density = src.Header, src.Latency, src.density()
 		}
 	}
-	sources = slices.DeleteFunc(sources, func(src *inbound) bool { return src.Header != in.header })
+	outdated := func(src *inbound) bool { return src.Header != in.header }
+	in.disputed = slices.ContainsFunc(sources, outdated)
+	sources = slices.DeleteFunc(sources, outdated)
 	slices.SortStableFunc(sources, func(a, b *inbound) int { return cmp.Compare(len(a.Keys), len(b.Keys)) })
 	for _, src := range sources {
 		if keys := in.keys.Union(src.Keys); len(keys) <= maxInputRange {
@@ -55,11 +58,12 @@ func (rn *runs) inputOf(st *runState, salt int) (in input) {
 
 // uniteRemovals keeps one of several sources from removing what the others offer.
 func (rn *runs) uniteRemovals(st *runState, in *input, sources []*inbound) {
-	salt := sources[0].Salt
+	salt, claimed := sources[0].Salt, len(in.removed)
 	// Removals are not signed, so a neighbor can only remove what no other offers.
 	in.removed = in.removed.Filter(func(head uint64) bool {
 		return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
 	})
+	in.disputed = in.disputed || len(in.removed) < claimed
 	if len(in.removed) <= int(st.Record.Count) {
 		return
 	}
@@ -138,6 +142,7 @@ func (rn *runs) forward(e env.Env, st *runState, salt int) {
 		}
 		rn.delayRepair(e, st, o, planned)
 		o.update(e.Now(), s.keys, planned, s.moving)
+		rn.offers.noteShrink(e, o)
 		rn.offers.revise(st, o)
 		return o.Keys == keyrange.None
 	})
@@ -217,6 +222,8 @@ const surelyOccupied = 8
 func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	s := &st.salts[salt]
 	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
+	withdrawn := s.header != nil && s.header.Withdraws()
+	p.NeedsTombstones = withdrawn || s.disputed || s.expansion != nil || rn.needsTombstones(e, st)
 	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {
 		p.Missing = p.Missing.Union(s.root)
 		st.wakeBy(e.Now().Add(confirmTimeout))
@@ -231,14 +238,16 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 		if o.to.Copy.OnPath() {
 			counted = o.planned
 		}
-		downstream.Settling = downstream.Settling && rn.responds(o.to.Peer)
+		if p.NeedsTombstones && !rn.responds(o.to.Peer) { // Tombstones need not reach every holder.
+			downstream.Settling = false
+		}
 		addProgress(&p, downstream, counted)
 	}
 	if x := s.expansion; x != nil {
 		addProgress(&p, x.progress, x.pathKeys())
 	}
-	if s.header != nil && s.header.Withdraws() {
-		return pointers.Progress{Settling: p.Settling}
+	if withdrawn {
+		return pointers.Progress{Settling: p.Settling, NeedsTombstones: true}
 	}
 	return p
 }
@@ -248,6 +257,7 @@ func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.
 	p.Missing = p.Missing.Union(more.Missing.Intersect(counted))
 	p.Refused = p.Refused.Union(more.Refused.Intersect(counted))
 	p.Settling = p.Settling || more.Settling
+	p.NeedsTombstones = p.NeedsTombstones || more.NeedsTombstones
 	if more.Refusal.Objects > p.Refusal.Objects {
 		p.Refusal = more.Refusal
 	}

@@ -45,6 +45,8 @@ type offer struct {
 	heldAt    mono.Time
 	holdUntil mono.Time // the offer is pending until then; see repairDelay
 
+	generation uint64 // of the neighbor
+
 	queued     bool
 	sent       pointers.Offer   // the last version sent, which is in the digest of branch
 	branch     *pointers.Branch // nil until then
@@ -74,9 +76,10 @@ type transfer struct {
 
 func (of *offers) add(e env.Env, st *runState, salt int, to pointers.Destination) *offer {
 	o := &offer{Offer: pointers.Offer{ID: e.Rand().Uint64(), Salt: salt}, run: st, to: to}
+	o.generation = of.peers.Known(to.Peer).Generation
 	of.byID[o.ID] = o
 	if h := of.holders.ensure(to.Peer); h.generation == 0 {
-		h.generation = of.peers.Known(to.Peer).Generation
+		h.generation = o.generation
 	}
 	return o
 }
@@ -107,7 +110,7 @@ func (of *offers) revise(st *runState, o *offer) {
 	p := &o.progress
 	p.Missing, p.Refused = p.Missing.Intersect(o.Keys).Union(o.Keys.Minus(was.Keys)), p.Refused.Intersect(o.Keys)
 	if o.header == nil || o.header.Sequence != s.header.Sequence {
-		*p = pointers.Progress{Missing: o.Keys}
+		*p = pointers.Progress{Missing: o.Keys, NeedsTombstones: p.NeedsTombstones}
 	}
 	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
 	o.header, o.signed = s.header, s.header.Signed
@@ -177,7 +180,8 @@ const (
 // poll repeats an offer until the neighbor reports that it is placed. Receipts therefore need no
 // acknowledgement.
 func (of *offers) poll(e env.Env, st *runState, o *offer) {
-	if o.queued || o.answered && o.progress == (pointers.Progress{}) {
+	placed := pointers.Progress{NeedsTombstones: o.progress.NeedsTombstones}
+	if o.queued || o.answered && o.progress == placed {
 		return
 	}
 	wait := of.links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
@@ -224,7 +228,7 @@ func (of *offers) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 }
 
 func unpackProgress(s *wire.RangeState, of pointers.Offer) pointers.Progress {
-	p := pointers.Progress{Missing: keyrange.Range(s.Missing).Intersect(of.Keys), Settling: s.Settling}
+	p := pointers.Progress{Missing: keyrange.Range(s.Missing).Intersect(of.Keys), Settling: s.Settling, NeedsTombstones: !s.Removable}
 	p.Refused = keyrange.Range(s.Refused).Intersect(p.Missing)
 	if len(s.Full) > 0 {
 		p.Refusal = pointers.Refusal{By: wire.ID(s.Full), Limit: s.Limit, Objects: int(min(s.Lacking, uint32(of.Count)))}

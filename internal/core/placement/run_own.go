@@ -29,6 +29,9 @@ func (rn *runs) serve(e env.Env, seg *pointers.Segment, signed *wire.SignedRecor
 			r.Progress[salt] = pointers.Progress{Missing: u.Keys}
 		}
 	}
+	if seg.State.Restoring {
+		u.Server.ExpectStrays(e.Now())
+	}
 	rn.states.ensure(seg.State.Run).ownRemoved = removed
 	rn.armToken(e)
 }
@@ -51,7 +54,7 @@ func (rn *runs) syncOwn(e env.Env, st *runState) {
 	}
 	removed := st.Own.Contents().Removed
 	for _, src := range slices.Clone(st.Sources) {
-		if st.Own.State.Dropped {
+		if st.Own.State.Ended() {
 			rn.store.DropSource(src, e.Now())
 		} else {
 			src.Removed = src.Removed.With(removedHeads(rn.space, st.Own.Objects, removed, st.ownRemoved, src.Salt, len(st.salts)))

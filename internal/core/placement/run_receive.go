@@ -124,7 +124,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	if src == nil {
 		rn.full.add(e, branchOf(d.From, d.Server.ID, d.Copy))
 		refusal := pointers.Refusal{By: rn.self, Limit: wire.Limit_LIMIT_BYTES, Objects: o.Count}
-		rn.receipts.addState(d.From, packProgress(o, pointers.Progress{Missing: o.Keys, Refused: o.Keys, Refusal: refusal}))
+		rn.receipts.addState(d.From, packProgress(o, pointers.Progress{Missing: o.Keys, Refused: o.Keys, Refusal: refusal, NeedsTombstones: true}))
 		return
 	}
 	in := rn.states.ensure(src.Run).inboundOf(src)
@@ -186,6 +186,7 @@ func (rn *runs) report(e env.Env, st *runState) {
 	}
 	for _, in := range st.inbound {
 		p := rn.localProgress(in)
+		p.NeedsTombstones = rn.needsTombstones(e, st)
 		if s := &st.salts[in.Salt]; in.Branch.Copy.OnPath() {
 			p = pointers.Progress{Missing: in.Keys.Minus(s.keys)}
 			addProgress(&p, st.Progress[in.Salt], in.Keys)
@@ -203,7 +204,7 @@ func (rn *runs) report(e env.Env, st *runState) {
 
 func packProgress(o pointers.Offer, p pointers.Progress) *wire.RangeState {
 	s := &wire.RangeState{
-		Id: o.ID, Version: o.Version, Settling: p.Settling,
+		Id: o.ID, Version: o.Version, Settling: p.Settling, Removable: !p.NeedsTombstones,
 		Missing: []byte(p.Missing.Widen(wire.MaxRange)), Refused: []byte(p.Refused.Widen(wire.MaxRange)),
 	}
 	if r := p.Refusal; r.Objects > 0 {

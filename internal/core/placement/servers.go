@@ -135,6 +135,9 @@ func (ss *servers) resolve(e env.Env, signed *wire.SignedRecord, from idspace.ID
 	case id == ss.self:
 		return ss.own(e), ss.leases.selfCopyDeadline(e), nil
 	}
+	if known := ss.store.Server(wire.ServerRefTo(id)); known != nil && known.Node().GetGeneration() < node.Generation {
+		known.ExpectStrays(e.Now()) // The server has restarted, and forgotten its holders.
+	}
 	sv = ss.store.UpdateServer(id, signed, node)
 	until, ok := ss.acceptToken(e, sv, pulse, lease.Length)
 	if !ok {

@@ -38,6 +38,8 @@ type Run struct {
 	withdrawal *Header    // the newest header that withdraws the run, or nil
 	idle       *list.Element
 
+	straysUntil mono.Time // see ExpectStrays
+
 	// If the last source ended because the server was unresponsive: since when it has been, and
 	// when the source's header expires.
 	silentSince, silentUntil mono.Time
@@ -49,6 +51,8 @@ type Progress struct {
 	Refused  keyrange.Range // those of them for which a node lacks capacity
 	Settling bool           // a withdrawal has not reached all holders
 	Refusal  Refusal        // the largest one, which need not be a root's; zero if there is none
+
+	NeedsTombstones bool // a removal may miss copies of its objects, or be undone by a replay
 }
 
 // A Refusal describes a node that lacks capacity.

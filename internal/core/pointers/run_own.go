@@ -34,7 +34,11 @@ type SegmentState struct {
 	Revived catalog.Bitmap
 
 	groups []digitGroup
+	pins   int // see Served.Pin
 }
+
+// Ended reports whether the offers of the run should end.
+func (s *SegmentState) Ended() bool { return s.Dropped && s.pins == 0 }
 
 // IsPlaced reports whether the object at index i has been placed.
 func (s *SegmentState) IsPlaced(i int) bool { return s.Placed && !s.Revived.Has(i) }
@@ -222,10 +226,34 @@ func (s *Served) RemoveFromSegment(seg *Segment, i int) {
 }
 
 func (s *Served) segmentChanged(seg *Segment) {
-	if r := seg.State.Run; r != nil {
+	if r := seg.State.Run; r != nil && r.Own == seg {
 		s.store.runs.version++
 		s.store.Invalidate(r)
 	}
+}
+
+// Pin keeps seg offered until Unpin, even without objects. Holders confirm a removal, but not the
+// end of an offer.
+func (s *Served) Pin(seg *Segment) { seg.State.pins++ }
+
+// Unpin reverses Pin.
+func (s *Served) Unpin(seg *Segment) {
+	seg.State.pins--
+	if seg.State.Ended() {
+		s.segmentChanged(seg)
+	}
+}
+
+// Removable reports whether key is in nothing but one placed run, which needs no tombstones.
+func (s *Served) Removable(key Key) bool {
+	in := s.SegmentsOf(key)
+	return len(in) == 1 && in[0].State.IsPlaced(in[0].Index) && !NeedsTombstones(in[0].Segment) && s.Find(key) == nil
+}
+
+// NeedsTombstones reports whether a removal from seg is not enough to withdraw an object.
+func NeedsTombstones(seg *Segment) bool {
+	r := seg.State.Run
+	return r == nil || r.Own != seg || slices.ContainsFunc(r.Progress, func(p Progress) bool { return p.NeedsTombstones })
 }
 
 // SegmentsOf returns the runs that have key.

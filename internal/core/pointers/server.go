@@ -22,6 +22,7 @@ type Server struct {
 	CrowdedUntil     mono.Time  // until when its runs get space only where this node is the root
 
 	node            *wire.NodeRecord // decoded Record
+	straysUntil     mono.Time        // see ExpectStrays
 	hiddenSince     mono.Time        // when it was found dead; zero if it has been seen alive since
 	reportedDeadAt  mono.Time        // when a neighbor reported it dead; zero if seen alive since
 	deathReports    []deathReport    // one per reporting neighbor, at most maxDeathReports

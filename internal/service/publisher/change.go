@@ -29,6 +29,7 @@ type change struct {
 	withdraw bool
 	existing bool // publish only objects that are still served
 	direct   bool // an application's call, which overrides the orders in the queue
+	split    bool // see applyWithdrawal
 
 	// choose returns those of the locked objects that need the change.
 	choose func(context.Context, *journal.Entries) ([]pointers.Key, error)
@@ -73,6 +74,8 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 		return c.fail(keys, overlay.ErrClosed)
 	case c.direct:
 		return p.applyDirect(ctx, c, keys)
+	case c.withdraw && !c.split && len(keys) > 1:
+		return p.applyWithdrawal(ctx, c, keys)
 	case p.journal == nil || c.choose == nil && c.record == nil:
 		return p.applyVolatile(ctx, c, keys)
 	}

@@ -111,13 +111,16 @@ func (p *Publisher) withdrawal() change {
 			return entries.MarkWithdrawn(ctx)
 		},
 		finish: func(ctx context.Context, keys []pointers.Key, failed failures) {
-			var partitioned bool
-			p.node.P2P.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
-			if !partitioned && !p.node.P2P.CutOff() {
+			if !p.mayBePartitioned() {
 				p.removeWithdrawn(ctx, succeeded(keys, failed))
 			}
 		},
 	}
+}
+
+func (p *Publisher) mayBePartitioned() (partitioned bool) {
+	p.node.P2P.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
+	return partitioned || p.node.P2P.CutOff()
 }
 
 // removeWithdrawn removes the records of keys, unless they have been published again. A record that

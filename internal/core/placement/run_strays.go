@@ -1,0 +1,49 @@
+package placement
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+)
+
+// A removal travels in offers, so it misses a stray copy: one that no current offer leads to. Only
+// a tombstone overrides such a copy. Each holder therefore reports whether there may be any, from
+// itself on (docs/adr/0084-removals-without-tombstones.md).
+
+// noteStrays records the neighbors that may keep objects of a run after their offers have ended.
+// It must precede each change of the offers.
+func (rn *runs) noteStrays(e env.Env, st *runState) {
+	for _, s := range st.salts {
+		if s.expansion != nil {
+			st.ExpectStrays(e.Now())
+		}
+		for _, o := range s.offers {
+			rn.offers.noteLostHolder(e, o)
+		}
+	}
+}
+
+// noteLostHolder checks whether the receiver of o is gone or has restarted. It may only be cut off,
+// and the nodes behind it keep what it has offered.
+func (of *offers) noteLostHolder(e env.Env, o *offer) {
+	generation := of.peers.Known(o.to.Peer).Generation
+	if generation != o.generation || !of.holders.isNeighbor(o.to.Peer) {
+		o.run.Server.ExpectStrays(e.Now())
+	}
+	o.generation = generation
+}
+
+// noteShrink checks whether o is about to lose keys whose holders may not learn of that.
+func (of *offers) noteShrink(e env.Env, o *offer) {
+	if !o.current.Covers(o.Keys) && (o.progress.NeedsTombstones || !of.holders.responds(o.to.Peer)) {
+		o.run.ExpectStrays(e.Now())
+	}
+}
+
+// needsTombstones reports whether this node itself has a reason not to rely on removals from a run.
+// Unless it trusts all members, one of them may replay the run.
+func (rn *runs) needsTombstones(e env.Env, st *runState) bool {
+	disowned := func(src *pointers.Source) bool { return src.EndAt != 0 }
+	return !rn.trusting || slices.ContainsFunc(st.Sources, disowned) || !st.due(e, st.StraysUntil())
+}
