@@ -29,6 +29,29 @@ type runCall struct {
 	omitted  catalog.Bitmap // the objects of the list that the call does not publish
 	deadline mono.Time
 	merge    bool // the objects are served already
+
+	unplaced int       // the lowest number of unplaced objects so far
+	placedAt mono.Time // when that last fell
+}
+
+// mergeIdleTimeout is how long a merge may make no progress. A slow link further down a path shows
+// progress only once per slice.
+const mergeIdleTimeout = 10 * time.Minute
+
+// observe records the current number of unplaced objects.
+func (c *runCall) observe(now mono.Time, unplaced int) {
+	if unplaced < c.unplaced {
+		c.unplaced, c.placedAt = unplaced, now
+	}
+}
+
+// expiry returns when c times out, unless it makes further progress.
+func (c *runCall) expiry() mono.Time {
+	r := c.seg.State.Run
+	if !c.merge || r == nil {
+		return c.deadline
+	}
+	return min(c.deadline, max(c.placedAt, r.SuppliedAt).Add(mergeIdleTimeout))
 }
 
 // OnPublishRun starts serving the objects of a run and publishes them. The outcome lists the
@@ -50,9 +73,12 @@ func (p *Publisher) OnPublishRun(e env.Env, m *env.PublishRunRequest) {
 		p.refuseOverLimit(e, m.Call)
 		return
 	}
-	call := &runCall{m.Call, seg, c.Removed, p.deadline(e, m.Deadline), m.Existing}
+	call := &runCall{
+		call: m.Call, seg: seg, omitted: c.Removed, deadline: p.deadline(e, m.Deadline), merge: m.Existing,
+		unplaced: seg.Len(), placedAt: e.Now(),
+	}
 	p.runCalls = append(p.runCalls, call)
-	p.arm(e, timerRunCalls, call.deadline)
+	p.arm(e, timerRunCalls, call.expiry())
 }
 
 // onlyServed returns c without the objects that are no longer served.
@@ -155,15 +181,16 @@ func inProgress(at pointers.Progress) bool { return at.Missing != at.Refused }
 // onRunCalls ends the calls and the waits that are decided or have timed out.
 func (p *Publisher) onRunCalls(e env.Env) {
 	for _, c := range slices.Clone(p.runCalls) {
+		c.observe(e.Now(), p.Store.Unplaced(c.seg, p.cfg.Acks))
 		switch r := c.seg.State.Run; {
-		case c.seg.State.Dropped || p.Store.Unplaced(c.seg, p.cfg.Acks) == 0:
+		case c.seg.State.Dropped || c.unplaced == 0:
 			e.Deliver(p.endRunCall(e, c, env.OK))
 		case r != nil && !slices.ContainsFunc(r.Progress, inProgress):
 			e.Deliver(p.endRunCall(e, c, env.Limit))
-		case c.deadline <= e.Now():
+		case c.expiry() <= e.Now():
 			e.Deliver(p.endRunCall(e, c, env.TimedOut))
 		default:
-			p.arm(e, timerRunCalls, c.deadline)
+			p.arm(e, timerRunCalls, c.expiry())
 		}
 	}
 	p.evaluateRemovals(e)

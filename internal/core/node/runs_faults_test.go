@@ -162,3 +162,27 @@ func TestRunsArriveOverSlowLink(t *testing.T) {
 		}
 	}
 }
+
+func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
+	t.Parallel()
+	n := newRunNet(t, 1, 3, pointers.Limits{})
+	server, guids := n.hosts[0], n.objects(10_000, -1)
+	server.publishRun(guids[:5000])
+	server.publishRun(guids[5000:])
+	n.run(time.Minute)
+	merge := func(guids []idspace.ID) env.Status {
+		return server.do(15*time.Minute, func(c env.Call) env.Local {
+			return &env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Existing: true, Deadline: server.deadline(time.Hour)}
+		}).Status
+	}
+	n.rate, n.sent[wire.KindSlice] = 3000, 0
+	status := merge(guids)
+	n.run(5 * time.Minute)
+	if sent, once := n.sent[wire.KindSlice], 2*len(guids)*idspace.Size; status != env.OK || sent > once*3/2 {
+		t.Errorf("on a slow link: %v, with %d bytes for copies of %d", status, sent, once)
+	}
+	server.away = true
+	if status := merge(guids[:100]); status != env.TimedOut || server.node.Status(n.now).Served != len(guids) {
+		t.Errorf("without a link: %v, and %d objects are served", status, server.node.Status(n.now).Served)
+	}
+}

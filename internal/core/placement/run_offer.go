@@ -70,6 +70,7 @@ type request struct {
 // A transfer is the answer to a request.
 type transfer struct {
 	request
+	run    *pointers.Run
 	next   *wire.Slice // the part that is not yet sent; nil at the end
 	flight *flight     // in which the end was sent
 }
@@ -276,7 +277,7 @@ func (of *offers) supply(st *runState, o *offer) {
 		of.states.charge(len(m.Data) / idspace.Size)
 	}
 	m.Size = uint32(len(m.Data))
-	o.transfer = &transfer{request: r, next: m}
+	o.transfer = &transfer{request: r, run: st.Run, next: m}
 	h.transfers = append(h.transfers, o.transfer)
 	of.awaitTurn(h)
 }

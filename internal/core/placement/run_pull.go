@@ -139,6 +139,9 @@ func (ps *pulls) pullLacking(e env.Env, st *runState) {
 		if s := ps.findSupplier(in.Branch.Peer); s != nil && s.deliveredAt != 0 {
 			in.AwaitUntil = max(in.AwaitUntil, s.deliveredAt.Add(awaitTimeout))
 		}
+		if st.pullsWholeFrom(in.Branch.Peer) { // A second pull would only queue behind that one.
+			continue
+		}
 		if in.pull == nil && in.Available() != keyrange.None && !in.Header.Withdraws() && st.due(e, in.retryAt) {
 			ready = append(ready, in)
 		}
@@ -162,6 +165,10 @@ func (ps *pulls) pullLacking(e env.Env, st *runState) {
 	for _, in := range st.inbound {
 		ps.send(e, st, in)
 	}
+}
+
+func (st *runState) pullsWholeFrom(peer idspace.ID) bool {
+	return slices.ContainsFunc(st.inbound, func(in *inbound) bool { return in.pull != nil && in.pull.whole && in.Branch.Peer == peer })
 }
 
 // isPulling reports whether a matching pull of a run is likely to be answered soon.
@@ -298,6 +305,9 @@ func (ps *pulls) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bo
 		return false
 	}
 	s.received = append(s.received, m.Data...)
+	for _, passed := range s.pulls[:i] { // These may be lost or queued, so they are repeated, but do not fail.
+		passed.tries = min(passed.tries, maxPullTries-1)
+	}
 	for _, queued := range s.pulls[i:] { // Later pulls wait behind this one, however slow the link is.
 		queued.tries = 1
 		queued.retryAt = e.Now().Add(ps.links.Stretched(confirmTimeout))

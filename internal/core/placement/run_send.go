@@ -106,6 +106,7 @@ func (h *holder) sendSlices(e env.Env, sent *int, budget int) (ended []*transfer
 			m.Data = m.Data[:n]
 			e.Send(h.peer, m)
 			*sent += n
+			t.run.SuppliedAt = e.Now()
 		}
 	}
 	return ended

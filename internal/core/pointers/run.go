@@ -28,8 +28,9 @@ type Run struct {
 	Own     *Segment // set if this node is the server
 
 	// Stale is set by each change. Package placement clears it, and maintains Progress.
-	Stale    bool
-	Progress []Progress // by salt
+	Stale      bool
+	Progress   []Progress // by salt
+	SuppliedAt mono.Time  // when this node last sent a neighbor some of its objects
 
 	slices     []heldSlice
 	used       load

@@ -66,7 +66,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
 		}
 	}
-	if !c.withdraw && !c.direct && len(keys) > 1 {
+	if !c.withdraw && !c.direct && !c.existing && len(keys) > 1 {
 		p.awaitRestore(ctx, keys)
 	}
 	switch {

@@ -22,6 +22,9 @@ const (
 	mergeInterval = 5 * time.Minute
 	// mergePause is the pause between two merges, which leaves the node time for other work.
 	mergePause = 500 * time.Millisecond
+	// mergeTimeoutPerObject is a last resort, which no usable link comes close to. The core ends the
+	// merge of a run much earlier if it makes no progress.
+	mergeTimeoutPerObject = time.Second
 )
 
 // execute is the executor of the Publisher's queue.
@@ -138,7 +141,9 @@ func (p *Publisher) merge(ctx context.Context) {
 		if len(keys) == 0 {
 			return
 		}
-		failed := p.apply(ctx, change{op: "publish", existing: true, record: recordRegrouped}, keys)
+		merging, cancel := context.WithTimeout(ctx, mergeInterval+time.Duration(len(keys))*mergeTimeoutPerObject)
+		failed := p.apply(merging, change{op: "publish", existing: true, record: recordRegrouped}, keys)
+		cancel()
 		if len(failed) > 0 {
 			return
 		}
