@@ -36,6 +36,7 @@ type net struct {
 	config func(*node.Config)
 	dials  int
 	loss   float64
+	drops  wire.Kind     // if not 0, all frames of this kind are lost
 	rate   int           // if not 0, the bytes a second at which a host receives
 	replay time.Duration // if not 0, every frame is delivered again after this delay
 	storm  *storm        // the message fuzzer; nil if unused
@@ -245,7 +246,7 @@ func (h *host) transmit(other *host, m wire.Message) {
 		h.net.t.Fatal(err)
 	}
 	h.net.sent[m.Kind()] += len(frame)
-	if h.away || other.away || h.net.loss > 0 && h.net.rng.Float64() < h.net.loss {
+	if h.away || other.away || m.Kind() == h.net.drops || h.net.loss > 0 && h.net.rng.Float64() < h.net.loss {
 		return
 	}
 	var queued time.Duration

@@ -165,8 +165,9 @@ func TestRunsArriveOverSlowLink(t *testing.T) {
 
 func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
 	t.Parallel()
-	n := newRunNet(t, 1, 3, pointers.Limits{})
+	n := newRunNet(t, 1, 2, pointers.Limits{})
 	server, guids := n.hosts[0], n.objects(10_000, -1)
+	n.rate = 5000
 	server.publishRun(guids[:5000])
 	server.publishRun(guids[5000:])
 	n.run(time.Minute)
@@ -175,14 +176,17 @@ func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
 			return &env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Existing: true, Deadline: server.deadline(time.Hour)}
 		}).Status
 	}
-	n.rate, n.sent[wire.KindSlice] = 3000, 0
+	n.sent[wire.KindSlice] = 0
 	status := merge(guids)
 	n.run(5 * time.Minute)
-	if sent, once := n.sent[wire.KindSlice], 2*len(guids)*idspace.Size; status != env.OK || sent > once*3/2 {
-		t.Errorf("on a slow link: %v, with %d bytes for copies of %d", status, sent, once)
+	// The holder may pull some ranges before further offers make the whole run worthwhile.
+	if sent, once := n.sent[wire.KindSlice], len(guids)*idspace.Size; status != env.OK || sent >= 2*once {
+		t.Errorf("on a slow link: %v, with %d bytes for a run of %d", status, sent, once)
 	}
-	server.away = true
+	n.rate = 0
+	n.overlay(3)
+	n.drops = wire.KindReceipt
 	if status := merge(guids[:100]); status != env.TimedOut || server.node.Status(n.now).Served != len(guids) {
-		t.Errorf("without a link: %v, and %d objects are served", status, server.node.Status(n.now).Served)
+		t.Errorf("without receipts: %v, and %d objects are served", status, server.node.Status(n.now).Served)
 	}
 }
