@@ -63,6 +63,7 @@ func (ds *deposits) arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	result := ds.put(e, d)
 	if result.Pointer != nil && result.Kind != pointers.Older {
 		ds.mover.placeRequested(e, path{result.Pointer, d.Salt, d.Roots}, a.Next, result.Kind != pointers.Same)
+		ds.outbox.expediteTombstone(result.Pointer)
 		if sv.ID == ds.self {
 			ds.armToken(e)
 		}

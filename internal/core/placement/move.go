@@ -304,8 +304,8 @@ func (mv *mover) placeRequested(e env.Env, on path, next idspace.ID, isNew bool)
 }
 
 // applyPlan makes the pointer's destinations on a path match the plan w. It adds the missing
-// destinations, queues new off-path copies (live ones with a delay), and schedules the removal of
-// copies that w does not list.
+// destinations, queues new off-path copies with a delay, and schedules the removal of copies that w
+// does not list.
 //
 // The caller must send the pointer to the next hop. next is the placement there, and fresh reports
 // whether it is new. next is zero if the path ends at this node or the next hop is the server.
@@ -314,8 +314,6 @@ func (mv *mover) applyPlan(e env.Env, on path, w plan) (next pointers.Placement,
 		switch l, isNew := mv.assign(on, to); {
 		case to.Copy == wire.Copy_COPY_PATH:
 			next, fresh = l, isNew
-		case isNew && on.p.State == pointers.Withdrawn: // A withdrawal waits for its copies.
-			mv.outbox.enqueue(l)
 		case isNew:
 			mv.outbox.enqueueLater(e, l)
 		}

@@ -78,6 +78,19 @@ func (ob *outbox) enqueueLater(e env.Env, l pointers.Placement) {
 	h.add(ob.ensurePending(l), b.Copy != wire.Copy_COPY_PATH)
 }
 
+// expediteTombstone ends the delay of the queued copies of p if it is a tombstone, because its
+// withdrawal waits for them.
+func (ob *outbox) expediteTombstone(p *pointers.Pointer) {
+	if p.State != pointers.Withdrawn {
+		return
+	}
+	for l := range p.Placements() {
+		if x := ob.pendingAt(l); x != nil && x.queued {
+			ob.enqueue(l)
+		}
+	}
+}
+
 // add appends x to the send queue unless it is already queued.
 func (h *holder) add(x *pendingSend, neverSent bool) {
 	if !x.queued {
