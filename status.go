@@ -114,6 +114,9 @@ type Store struct {
 	// Memory is the estimated resident memory of the pointers, and MemoryLimit is Limits.Memory.
 	Memory      int `json:"memory"`
 	MemoryLimit int `json:"memory_limit"`
+	// WithdrawnMemory is the part of Memory that records withdrawals, including this node's own. It
+	// does not count against MemoryLimit.
+	WithdrawnMemory int `json:"withdrawn_memory"`
 	// Used is the largest fraction that the pointers use of any limit on their total.
 	Used float64 `json:"used"`
 	// RefusedFor breaks Refused down by limit. The keys are the values of LimitRefusal.Limit.
@@ -129,7 +132,7 @@ type Values struct {
 func storeOf(s pointers.Stats) Store {
 	to := Store{
 		Servers: s.Servers, Bytes: s.Bytes, Refused: s.Refused, Evicted: s.Evicted, Expired: s.Expired,
-		Memory: s.Memory, Used: s.Used, RefusedFor: map[string]uint64{},
+		Memory: s.Memory + s.WithdrawnMemory, WithdrawnMemory: s.WithdrawnMemory, Used: s.Used, RefusedFor: map[string]uint64{},
 	}
 	for limit, times := range s.RefusedByLimit {
 		if times > 0 {

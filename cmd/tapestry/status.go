@@ -178,7 +178,10 @@ func admittedText(until time.Time) string {
 func pointersText(n tapestry.Status) string {
 	text := fmt.Sprintf("%d for others, %s", n.Pointers, termui.Size(int64(n.Store.Bytes)))
 	if s := n.Store; s.MemoryLimit > 0 {
-		text = fmt.Sprintf("%d, using %s of %s", n.Pointers, termui.Size(int64(s.Memory)), termui.Size(int64(s.MemoryLimit)))
+		text = fmt.Sprintf("%d, using %s of %s", n.Pointers, termui.Size(int64(s.Memory-s.WithdrawnMemory)), termui.Size(int64(s.MemoryLimit)))
+	}
+	if size := n.Store.WithdrawnMemory; size > 0 {
+		text += fmt.Sprintf(", and %s for withdrawals", termui.Size(int64(size)))
 	}
 	if n.Store.Refused+n.Store.Evicted > 0 {
 		text += fmt.Sprintf("; %d refused and %d evicted at a limit", n.Store.Refused, n.Store.Evicted)

@@ -61,7 +61,8 @@ func (s *Store) checkPointers() error {
 			return fmt.Errorf("pointers: server %s has %d pointers and %d tombstones, but its counters say %d and %d", sv.ID.Short(), n, tombstones[sv], sv.held, sv.tombstones)
 		}
 	}
-	if counted.bytes != s.bytes || counted.others != s.others || counted.tombstones != s.tombstones || !maps.Equal(counted.peers, s.peers) {
+	if counted.bytes != s.bytes || counted.others != s.others || counted.tombstones != s.tombstones ||
+		counted.ownTombstones != s.ownTombstones || !maps.Equal(counted.peers, s.peers) {
 		return fmt.Errorf("pointers: recount is %+v, but the tally is %+v", counted, s.tally)
 	}
 	if !s.others.within(s.limits.total()) {

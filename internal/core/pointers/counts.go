@@ -34,10 +34,11 @@ func (l load) withinShare(free load) bool {
 // tally accounts for the capacity that a store uses. To modify a pointer or a server, subtract it
 // from the tally first and add it back afterwards.
 type tally struct {
-	self       idspace.ID
-	bytes      int  // all pointers, and the node records of other servers
-	others     load // other servers' pointers, excluding tombstones
-	tombstones load // other servers' tombstones
+	self          idspace.ID
+	bytes         int  // all pointers, and the node records of other servers
+	others        load // other servers' pointers, excluding tombstones
+	tombstones    load // other servers' tombstones
+	ownTombstones load
 	// peers is the part of the field others that each neighbor has sent. A pointer with several
 	// senders is charged in full to each.
 	peers map[idspace.ID]load
@@ -49,6 +50,8 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 	used = record.plus(placeLoad, p.numIncoming())
 	t.bytes += times * used.bytes
 	switch {
+	case p.Server.ID == t.self && p.State == Withdrawn:
+		t.ownTombstones = t.ownTombstones.plus(used, times)
 	case p.Server.ID == t.self:
 	case p.State == Withdrawn:
 		t.tombstones = t.tombstones.plus(used, times)

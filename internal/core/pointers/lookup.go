@@ -125,6 +125,8 @@ type Stats struct {
 	Bytes    int // size of all pointer records and of other servers' node records
 	// Memory is the estimated resident memory of other servers' pointers, without tombstones.
 	Memory int
+	// WithdrawnMemory is that of all tombstones and removals, including this node's own.
+	WithdrawnMemory int
 	// Used is the largest fraction of a limit on the total that these pointers use, without the
 	// inactive runs that would be evicted for others.
 	Used float64
@@ -145,7 +147,7 @@ func (s *Store) Stats() Stats {
 	}
 	fraction := func(used, limit int) float64 { return float64(used) / float64(limit) }
 	return Stats{
-		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, Counts: s.counts,
+		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, WithdrawnMemory: s.withdrawnMemory(), Counts: s.counts,
 		Used: max(fraction(needed.memory, s.limits.Memory), fraction(needed.pointers, s.limits.PerNode), fraction(needed.bytes, s.limits.Bytes)),
 	}
 }

@@ -16,6 +16,7 @@ const (
 
 	sliceObjectSize     = idspace.Size + 3 // an object of a Slice, with its share of the trie
 	sliceObjectOverhead = 10               // its index entry
+	removedSize         = 8                // a removed object in an Offer
 )
 
 // resident converts heap to resident memory, assuming GOGC=50 like the daemon.
@@ -66,4 +67,18 @@ func loadOfSlices(all []Slice) (sum load) {
 		sum = sum.plus(sliceLoad(s.List.NumObjects(), s.List.Len()*sliceObjectSize), 1)
 	}
 	return sum
+}
+
+// withdrawnMemory returns what all tombstones, and the removals from all runs, cost.
+func (s *Store) withdrawnMemory() int {
+	removed := 0
+	for _, r := range s.runs.all {
+		for _, src := range r.Sources {
+			removed += len(src.Removed)
+			if src.Branch.Copy.OnPath() { // The forwarded offers have copies.
+				removed += 2 * len(src.Removed)
+			}
+		}
+	}
+	return s.tombstones.memory + s.ownTombstones.memory + resident(removed*removedSize)
 }

@@ -231,7 +231,7 @@ func (s *Store) sourceMemory(u SourceUpdate) int {
 	if u.Server.ID == s.self {
 		return 0
 	}
-	size := sourceOverhead + u.Signed.Size() + len(u.Keys) + len(u.Ready) + 8*len(u.Removed)
+	size := sourceOverhead + u.Signed.Size() + len(u.Keys) + len(u.Ready) + removedSize*len(u.Removed)
 	if u.Server.chargedToOffers {
 		size += serverOverhead + u.Server.Record.Size()
 	}
