@@ -19,6 +19,7 @@ import (
 	"syscall"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
@@ -56,6 +57,13 @@ func runCluster(ctx context.Context, cfg config, scenario func(*cluster, context
 	}
 	log.Printf("%d daemons of %s in %s", cfg.members, cfg.binary, dir)
 	c := &cluster{config: cfg, dir: dir, lookups: new(tally)}
+	if cfg.private {
+		path := filepath.Join(dir, "secret")
+		if err := os.WriteFile(path, []byte(tapestry.NewSecret()), 0o600); err != nil {
+			return report{}, err
+		}
+		c.flags = []string{"--secret-file", path}
+	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	go c.lookUpContinuously(ctx)
@@ -145,14 +153,14 @@ func (c *cluster) guid(index int) string {
 	return hex.EncodeToString(sum[:guidSize])
 }
 
-// writeList writes the GUIDs of the unpublished objects below end to a file.
-func (c *cluster) writeList(end int) error {
+// writeList writes the GUIDs of the objects from first up to end to a file.
+func (c *cluster) writeList(first, end int) error {
 	f, err := os.Create(filepath.Join(c.dir, "list"))
 	if err != nil {
 		return err
 	}
 	w := bufio.NewWriter(f)
-	for i := int(c.published.Load()); i < end; i++ {
+	for i := first; i < end; i++ {
 		fmt.Fprintln(w, c.guid(i))
 	}
 	return errors.Join(w.Flush(), f.Close())
@@ -163,14 +171,22 @@ func (c *cluster) publishUpTo(ctx context.Context, end int) error {
 	if int64(end) == c.published.Load() {
 		return nil
 	}
-	if err := c.writeList(end); err != nil {
+	if err := c.runOnList(ctx, "publish", int(c.published.Load()), end); err != nil {
+		return err
+	}
+	c.published.Store(int64(end))
+	return nil
+}
+
+// runOnList has the server publish or unpublish the objects from first up to end.
+func (c *cluster) runOnList(ctx context.Context, command string, first, end int) error {
+	if err := c.writeList(first, end); err != nil {
 		return err
 	}
 	d := c.daemons[server]
-	cmd := exec.CommandContext(ctx, d.cmd.Path, "publish", "--state", d.dir, "--app", app, "--from", filepath.Join(c.dir, "list"))
+	cmd := exec.CommandContext(ctx, d.cmd.Path, command, "--state", d.dir, "--app", app, "--from", filepath.Join(c.dir, "list"))
 	if output, err := cmd.CombinedOutput(); err != nil {
-		return fmt.Errorf("tapestry publish: %w: %s", err, output[max(0, len(output)-2000):])
+		return fmt.Errorf("tapestry %s: %w: %s", command, err, output[max(0, len(output)-2000):])
 	}
-	c.published.Store(int64(end))
 	return nil
 }

@@ -44,7 +44,7 @@ func (t *tally) p99() time.Duration {
 }
 
 // lookUp looks up a random published object at a daemon. The answer counts if that daemon and the
-// server were up throughout.
+// server were up throughout, and the object is still published.
 func (c *cluster) lookUp(ctx context.Context, at *daemon, t *tally) {
 	c.mu.Lock()
 	origin := c.daemons[server]
@@ -53,10 +53,11 @@ func (c *cluster) lookUp(ctx context.Context, at *daemon, t *tally) {
 		return
 	}
 	restoring := c.restoring.Load()
-	guid := c.guid(rand.N(int(c.published.Load())))
+	index := rand.N(c.published.Load())
+	guid := c.guid(int(index))
 	began := time.Now()
 	code, body, err := at.call(ctx, "locate", fmt.Sprintf(`{"guid":%q,"app":%q}`, guid, app))
-	if !at.up.Load() || !origin.up.Load() {
+	if !at.up.Load() || !origin.up.Load() || index >= c.published.Load() {
 		return
 	}
 	result := unknown

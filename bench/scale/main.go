@@ -9,10 +9,11 @@
 //
 // One daemon, the server, publishes the objects; the others are holders. Then these phases run:
 //
-//	join    another daemon joins, and stays
-//	holder  the holder with the most objects is killed and restarted
-//	kill    the server is killed and restarted
-//	term    the server is stopped with SIGTERM and restarted
+//	join      another daemon joins, and stays
+//	holder    the holder with the most objects is killed and restarted
+//	kill      the server is killed and restarted
+//	term      the server is stopped with SIGTERM and restarted
+//	withdraw  the server withdraws all objects but the first 1000; only if -phases names it
 //
 // A phase ends when the overlay has settled: traffic and CPU time are near their idle rates, no
 // store grows, and the server has nothing left to restore. The daemons take turns to look up
@@ -22,9 +23,11 @@
 // With -upgrade, daemons of the baseline hold the objects, and are replaced one by one.
 //
 // The command fails if the binary under test reports a published object absent, misses one after a
-// phase, or does not settle; or if, during the publish, a lookup fails, lookups are slow, or a
-// daemon is declared dead. SIGTERM withdraws a server's objects, so absent answers between its next
-// start and the end of its restore are counted separately, and are not a failure.
+// phase, finds a withdrawn one, or does not settle; or if, during the publish, a lookup fails,
+// lookups are slow, or a daemon is declared dead.
+//
+// SIGTERM withdraws a server's objects, so absent answers between its next start and the end of its
+// restore are counted separately, and are not a failure.
 //
 // Bytes include IP headers, and are counted in a new network namespace, which requires unshare and
 // ip. Memory is the growth of anonymous resident memory since before the publish.
@@ -56,7 +59,7 @@ type config struct {
 	rate, sample            int
 	idle, quiet, pause      time.Duration
 	limit, timeout, slowP99 time.Duration
-	keep                    bool
+	keep, private           bool
 }
 
 func parseFlags() config {
@@ -78,6 +81,7 @@ func parseFlags() config {
 	flag.DurationVar(&c.timeout, "timeout", 30*time.Minute, "time limit for the whole run")
 	flag.DurationVar(&c.slowP99, "p99", 100*time.Millisecond, "bound on the p99 of lookups during the publish")
 	flag.BoolVar(&c.keep, "keep", false, "keep the logs and state directories")
+	flag.BoolVar(&c.private, "private", false, "give the daemons a shared secret, so that they trust each other")
 	flag.Parse()
 	if *baselineNames == "same" {
 		baselineNames = names
@@ -92,7 +96,7 @@ func parseFlags() config {
 func (c config) validate() error {
 	for _, name := range slices.Concat(c.phases, c.baselinePhases) {
 		if phases[name] == nil {
-			return fmt.Errorf("unknown phase %q: want join, holder, kill or term", name)
+			return fmt.Errorf("unknown phase %q: want join, holder, kill, term or withdraw", name)
 		}
 	}
 	switch {

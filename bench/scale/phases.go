@@ -16,10 +16,11 @@ const firstObjects = 1000
 const fullCopyMembers = 5
 
 var phases = map[string]func(*cluster, context.Context) error{
-	"join":   (*cluster).join,
-	"holder": (*cluster).restartHolder,
-	"kill":   func(c *cluster, ctx context.Context) error { return c.restartServer(ctx, syscall.SIGKILL) },
-	"term":   func(c *cluster, ctx context.Context) error { return c.restartServer(ctx, syscall.SIGTERM) },
+	"join":     (*cluster).join,
+	"withdraw": (*cluster).withdraw,
+	"holder":   (*cluster).restartHolder,
+	"kill":     func(c *cluster, ctx context.Context) error { return c.restartServer(ctx, syscall.SIGKILL) },
+	"term":     func(c *cluster, ctx context.Context) error { return c.restartServer(ctx, syscall.SIGTERM) },
 }
 
 func (c *cluster) benchmark(ctx context.Context) error {
@@ -74,11 +75,7 @@ func (c *cluster) publish(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	u := end.minus(began)
-	c.add("settled after, s", u.seconds)
-	c.add("CPU, s", u.cpu)
-	c.add("CPU per object, µs", 1e6*u.cpu/float64(c.objects))
-	c.add("bytes per object", u.bytes/float64(c.objects))
+	c.addCost(end.minus(began), c.objects)
 
 	var grown []float64
 	for i, d := range c.daemons {
@@ -88,6 +85,13 @@ func (c *cluster) publish(ctx context.Context) error {
 	c.add("memory of all holders, MiB", sum(grown[server+1:]))
 	c.add("memory of the largest holder, MiB", slices.Max(grown[server+1:]))
 	return c.addStores(ctx)
+}
+
+func (c *cluster) addCost(u usage, objects int) {
+	c.add("settled after, s", u.seconds)
+	c.add("CPU, s", u.cpu)
+	c.add("CPU per object, µs", 1e6*u.cpu/float64(objects))
+	c.add("bytes per object", u.bytes/float64(objects))
 }
 
 // addStores reports what the holders store, by their own accounting.

@@ -26,7 +26,7 @@ func (c *cluster) rollingUpgrade(ctx context.Context) error {
 		return err
 	}
 	budget := size * 100 / c.percent
-	c.flags = []string{fmt.Sprintf("--max-pointer-memory=%.0f", budget)}
+	c.flags = append(c.flags, fmt.Sprintf("--max-pointer-memory=%.0f", budget))
 	c.begin("before")
 	c.add("budget, MiB", budget/(1<<20))
 	if err := c.startOverlay(ctx, c.baseline); err != nil {
