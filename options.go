@@ -125,8 +125,8 @@ func WithNetwork(name string) Option {
 // If all neighbors are also within 10 ms, a lookup queries one root first and the others only if
 // necessary, which saves CPU time. Use [All] or [Fresh] to have all roots queried.
 //
-// If all nodes have this option, withdrawing objects of large batches normally leaves no tombstones,
-// which otherwise keep members from replaying them.
+// If all nodes have this option, withdrawing objects of large batches normally leaves no
+// tombstones, which otherwise keep members from replaying them.
 func WithTrustedMembers() Option {
 	return func(s *settings) error {
 		s.trusting = true

@@ -61,7 +61,7 @@ func (p *Publisher) auditImplausibleRoots(e env.Env, pub *publication) {
 		}
 	}
 	if len(salts) > 0 {
-		p.scheduleAudit(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, auditDelay/2+p.random(e, auditDelay))
+		p.scheduleAudit(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, auditDelay/2+randomDuration(e, auditDelay))
 	}
 }
 
@@ -149,7 +149,7 @@ func (p *Publisher) OnSurveyed(e env.Env, m *env.Surveyed) {
 	case missing && len(m.Salts) < p.cfg.Roots: // a pointer was missing, so audit the other keys too
 		p.scheduleAudit(e, scheduledAudit{key: key}, recheckDelay)
 	case missing || unanswered || pub != nil:
-		p.scheduleAudit(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+p.random(e, auditRetryDelay))<<m.Before)
+		p.scheduleAudit(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+randomDuration(e, auditRetryDelay))<<m.Before)
 	}
 }
 

@@ -57,7 +57,7 @@ func (p *Publisher) estimateRetryAfter(e env.Env, limit wire.Limit) time.Duratio
 		return 0
 	}
 	wait := max(at.Sub(e.Now()), time.Second)
-	return wait + p.random(e, wait/2)
+	return wait + randomDuration(e, wait/2)
 }
 
 // heldWithdrawal is a withdrawal request that this root has not acknowledged yet. The root waits

@@ -117,10 +117,10 @@ func (p *Publisher) refuseOverLimit(e env.Env, call env.Call) {
 // firstPeriod returns the delay before an object is first republished. It is shorter than later
 // periods and widely randomized, to spread out objects that were published together.
 func (p *Publisher) firstPeriod(e env.Env) time.Duration {
-	return p.cfg.Period/2 + p.random(e, p.cfg.Period/2)
+	return p.cfg.Period/2 + randomDuration(e, p.cfg.Period/2)
 }
 
-// random returns a uniformly random duration in [0, d].
-func (p *Publisher) random(e env.Env, d time.Duration) time.Duration {
+// randomDuration returns a uniformly random duration in [0, d].
+func randomDuration(e env.Env, d time.Duration) time.Duration {
 	return time.Duration(e.Rand().Int64N(int64(d) + 1))
 }

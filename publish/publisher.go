@@ -130,7 +130,7 @@ func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
 		}
 	}
 	for _, b := range batches {
-		p.schedule(e, b, p.random(e, p.cfg.GiveUp))
+		p.schedule(e, b, randomDuration(e, p.cfg.GiveUp))
 	}
 }
 

@@ -42,7 +42,9 @@ const (
 func (p *Publisher) withdraw(e env.Env, w withdrawal) {
 	needsTombstone := func(guid idspace.ID) bool { return !p.Served.Removable(w.key(guid)) }
 	if p.Router.Active() && !slices.ContainsFunc(w.objects, needsTombstone) {
-		p.beginRemoval(e, w)
+		r := beginRemoval(p.Served, w, e.Now())
+		p.removals = append(p.removals, r)
+		p.arm(e, timerRunCalls, r.fallBackAt)
 		return
 	}
 	pub := &publication{app: w.app, objects: w.objects, withdrawn: true}
@@ -64,19 +66,18 @@ func (p *Publisher) sendTombstones(e env.Env, pub *publication, w withdrawal) {
 	}
 }
 
-func (p *Publisher) beginRemoval(e env.Env, w withdrawal) {
+func beginRemoval(served *pointers.Served, w withdrawal, now mono.Time) *removal {
 	timeout := removalTimeout + time.Duration(len(w.objects))*removalTimeoutPerObject
-	r := &removal{withdrawal: w, fallBackAt: e.Now().Add(min(timeout, w.deadline.Sub(e.Now())/2))}
+	r := &removal{withdrawal: w, fallBackAt: now.Add(min(timeout, w.deadline.Sub(now)/2))}
 	for _, guid := range w.objects {
-		m := p.Served.SegmentsOf(w.key(guid))[0]
+		m := served.SegmentsOf(w.key(guid))[0]
 		if !slices.Contains(r.segments, m.Segment) {
 			r.segments = append(r.segments, m.Segment)
-			p.Served.Pin(m.Segment)
+			served.Pin(m.Segment)
 		}
-		p.Served.RemoveFromSegment(m.Segment, m.Index)
+		served.RemoveFromSegment(m.Segment, m.Index)
 	}
-	p.removals = append(p.removals, r)
-	p.arm(e, timerRunCalls, r.fallBackAt)
+	return r
 }
 
 // evaluateRemovals ends the removals that are confirmed, or that need tombstones after all.
@@ -84,10 +85,10 @@ func (p *Publisher) evaluateRemovals(e env.Env) {
 	all := p.removals
 	p.removals = nil
 	for _, r := range all {
-		p.unpinConfirmed(r)
+		r.unpinConfirmed(p.Served)
 		switch {
 		case len(r.segments) == 0:
-			_, superseded := p.splitServed(r.withdrawal)
+			_, superseded := r.split(p.Served)
 			r.complete(e, superseded)
 		case r.fallBackAt <= e.Now() || p.leaving != nil || slices.ContainsFunc(r.segments, pointers.NeedsTombstones):
 			p.fallBack(e, r)
@@ -98,20 +99,20 @@ func (p *Publisher) evaluateRemovals(e env.Env) {
 	}
 }
 
-func (p *Publisher) unpinConfirmed(r *removal) {
+func (r *removal) unpinConfirmed(served *pointers.Served) {
 	r.segments = slices.DeleteFunc(r.segments, func(seg *pointers.Segment) bool {
 		confirmed := !pointers.NeedsTombstones(seg) && settled(seg) && !slices.ContainsFunc(seg.State.Run.Progress, inProgress)
 		if confirmed {
-			p.Served.Unpin(seg)
+			served.Unpin(seg)
 		}
 		return confirmed
 	})
 }
 
-// splitServed separates the objects of w that a later call has published again.
-func (p *Publisher) splitServed(w withdrawal) (withdrawn, superseded []idspace.ID) {
+// split separates the objects of w that a later call has published again.
+func (w withdrawal) split(served *pointers.Served) (withdrawn, superseded []idspace.ID) {
 	for _, guid := range w.objects {
-		if p.Served.Has(w.key(guid)) {
+		if served.Has(w.key(guid)) {
 			superseded = append(superseded, guid)
 		} else {
 			withdrawn = append(withdrawn, guid)
@@ -135,7 +136,7 @@ func (p *Publisher) fallBack(e env.Env, r *removal) {
 	for _, seg := range r.segments {
 		p.Served.Unpin(seg)
 	}
-	withdrawn, superseded := p.splitServed(r.withdrawal)
+	withdrawn, superseded := r.split(p.Served)
 	if len(withdrawn) == 0 {
 		r.complete(e, superseded)
 		return

@@ -63,7 +63,7 @@ func (p *Publisher) onRepublish(e env.Env) {
 // nextPeriod returns the delay until the next republishing: 0.9 to 1.1 times Config.Period. By
 // default a record is valid for two periods.
 func (p *Publisher) nextPeriod(e env.Env) time.Duration {
-	return p.cfg.Period*9/10 + p.random(e, p.cfg.Period/5)
+	return p.cfg.Period*9/10 + randomDuration(e, p.cfg.Period/5)
 }
 
 // maxRenewals is the number of batches that are renewed together, so that their records share

@@ -256,7 +256,7 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		key := pointers.Key{GUID: seg.GUID(i), App: seg.App}
 		for _, earlier := range p.Served.SegmentsOf(key) {
 			p.outrank(e, earlier.Segment)
-			p.expectStrays(e, earlier.Segment)
+			p.Served.ExpectStrays(earlier.Segment, e.Now())
 		}
 		switch o := p.Served.Find(key); {
 		case o == nil || !o.Signed():
@@ -272,17 +272,9 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		places := p.Served.Len()
 		p.Runs.Forget(e, p.Served.MarkSegmentPlaced(seg))
 		if p.Served.Len() < places {
-			p.expectStrays(e, seg)
+			p.Served.ExpectStrays(seg, e.Now())
 		}
 		p.sampleRunLater(e, seg)
-	}
-}
-
-// expectStrays records that objects of seg have left another place, whose holders do not confirm that.
-func (p *Publisher) expectStrays(e env.Env, seg *pointers.Segment) {
-	if r := seg.State.Run; r != nil {
-		r.ExpectStrays(e.Now())
-		p.Store.Wake(r)
 	}
 }
 

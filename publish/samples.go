@@ -59,7 +59,7 @@ func (p *Publisher) addSampling(e env.Env, s *sampling) {
 	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(o *sampling) bool { return o.batch == s.batch && o.run == s.run }) {
 		return
 	}
-	s.due = e.Now().Add(auditDelay/2 + p.random(e, auditDelay))
+	s.due = e.Now().Add(auditDelay/2 + randomDuration(e, auditDelay))
 	p.samplings = append(p.samplings, s)
 	p.armSampling(e, 0)
 }

@@ -21,7 +21,7 @@ type waiter struct {
 func (p *Publisher) newWaiter(e env.Env, call env.Call, deadline mono.Time) *waiter {
 	w := &waiter{call: call, deadline: p.deadline(e, deadline)}
 	p.waiters[call] = w
-	p.setTimer(e, w)
+	w.setTimer(e)
 	return w
 }
 
@@ -36,7 +36,7 @@ func (w *waiter) timer() env.TimerKey {
 	return env.TimerKey{Machine: env.Publish, What: timerDeadline, N: uint64(w.call)}
 }
 
-func (p *Publisher) setTimer(e env.Env, w *waiter) {
+func (w *waiter) setTimer(e env.Env) {
 	e.SetTimer(w.timer(), max(w.deadline.Sub(e.Now()), 0))
 }
 
@@ -61,7 +61,7 @@ func (p *Publisher) shortenDeadlines(e env.Env, pub *publication) {
 	for _, w := range pub.waiters {
 		if soon := e.Now().Add(2 * p.cfg.Retry); soon < w.deadline {
 			w.deadline = soon
-			p.setTimer(e, w)
+			w.setTimer(e)
 		}
 	}
 }

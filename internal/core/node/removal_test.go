@@ -125,8 +125,8 @@ func TestRemovalFallbackSparesRepublishedObjects(t *testing.T) {
 	}
 }
 
-// Whatever has happened before a withdrawal, either it leaves tombstones, or no node has its objects
-// when it ends. That includes the nodes that are cut off.
+// Whatever has happened before a withdrawal, either it leaves tombstones, or no node has its
+// objects when it ends. That includes the nodes that are cut off.
 func TestRemovalMissesNoCopy(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 4, 60)), func(t *testing.T, seed uint64) {

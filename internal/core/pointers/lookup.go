@@ -147,7 +147,8 @@ func (s *Store) Stats() Stats {
 	}
 	fraction := func(used, limit int) float64 { return float64(used) / float64(limit) }
 	return Stats{
-		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, WithdrawnMemory: s.withdrawnMemory(), Counts: s.counts,
-		Used: max(fraction(needed.memory, s.limits.Memory), fraction(needed.pointers, s.limits.PerNode), fraction(needed.bytes, s.limits.Bytes)),
+		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, Counts: s.counts,
+		WithdrawnMemory: s.tombstones.memory + s.ownTombstones.memory + s.runs.removalMemory(),
+		Used:            max(fraction(needed.memory, s.limits.Memory), fraction(needed.pointers, s.limits.PerNode), fraction(needed.bytes, s.limits.Bytes)),
 	}
 }

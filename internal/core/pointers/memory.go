@@ -69,10 +69,10 @@ func loadOfSlices(all []Slice) (sum load) {
 	return sum
 }
 
-// withdrawnMemory returns what all tombstones, and the removals from all runs, cost.
-func (s *Store) withdrawnMemory() int {
+// removalMemory returns what the removals from all runs cost.
+func (t *runTable) removalMemory() int {
 	removed := 0
-	for _, r := range s.runs.all {
+	for _, r := range t.all {
 		for _, src := range r.Sources {
 			removed += len(src.Removed)
 			if src.Branch.Copy.OnPath() { // The forwarded offers have copies.
@@ -80,5 +80,5 @@ func (s *Store) withdrawnMemory() int {
 			}
 		}
 	}
-	return s.tombstones.memory + s.ownTombstones.memory + resident(removed*removedSize)
+	return resident(removed * removedSize)
 }

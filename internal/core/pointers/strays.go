@@ -22,5 +22,14 @@ func (r *Run) ExpectStrays(now mono.Time) {
 	r.straysUntil = max(r.straysUntil, r.Server.strayExpiry(now))
 }
 
+// ExpectStrays records that objects of seg have left another place, whose holders do not confirm
+// that.
+func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
+	if r := seg.State.Run; r != nil {
+		r.ExpectStrays(now)
+		s.store.Wake(r)
+	}
+}
+
 // StraysUntil returns when the last stray copy of an object of r expires.
 func (r *Run) StraysUntil() mono.Time { return max(r.straysUntil, r.Server.straysUntil) }
