@@ -28,6 +28,7 @@ const roots = envtest.Roots
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
 //	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
+//	      [confirmed=INDEX]
 //	                              reply to the last request for KEY, or to request n
 //	lost KEY why=not-joined       the request could not be sent
 //	verdict NODE dead|rtt=20ms    deliver a probe result
@@ -265,6 +266,9 @@ func (s *harness) reply(d *datadriven.TestData) {
 	for _, name := range names {
 		s.Env.ID(name) // register the name for the output
 		body.Nearest = append(body.Nearest, envtest.Node(name, 1))
+	}
+	if index := envtest.Arg(d, "confirmed", ""); index != "" {
+		body.Confirmed = []*wire.ConfirmedReplica{{Index: uint32(s.Int(index))}}
 	}
 	body.Unsure = d.HasArg("unsure")
 	if server, since, ok := strings.Cut(envtest.Arg(d, "silent", ""), "~"); ok {

@@ -11,7 +11,8 @@
 // the requester waits briefly for more replies and then probes the best few servers (measure.go).
 // If all members are trusted and near, a lookup queries one root first (hedge.go). A lookup for
 // all servers pages through the lists of the roots (pages.go). A server in the requester's own site
-// is reported without waiting for other sites (site.go).
+// is reported without waiting for other sites (site.go). Replies omit the records that the
+// requester has already (known.go).
 //
 // Begin with decide.go: it has what a lookup has learned, and when it answers found, absent or
 // unknown. The other files collect that evidence and carry out the decisions.

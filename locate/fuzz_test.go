@@ -30,8 +30,12 @@ func FuzzLocate(f *testing.F) {
 		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Here: true, Nearest: 1 << 31}), uint64(0),
 		wire.Pack(&wire.LocateReply{Unsure: true, Nearest: []*wire.SignedRecord{envtest.Node("s1", 1), envtest.Node("s1", 1), envtest.Node("me", 1)}}),
 	)
+	f.Add(
+		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Known: make([]byte, 16)}), uint64(2),
+		wire.Pack(&wire.LocateReply{Confirmed: []*wire.ConfirmedReplica{{Index: 1, RttUs: 1 << 63, LeftS: 1 << 31}, {Doubted: true}}}),
+	)
 	f.Fuzz(func(t *testing.T, request []byte, spent uint64, reply []byte) {
-		s := newHarness(t)
+		s := newHolder(t, holdings(int(spent%4))...)
 		s.reset(len(reply)%2 == 0)
 		s.directory.members = []idspace.ID{s.Env.Self, s.Env.ID("a"), s.Env.ID("b")}
 		s.l.OnLocate(s.Env, &env.LocateRequest{Call: 1, GUID: guid, App: "app"})

@@ -82,6 +82,7 @@ var _ routing.Upcall = (*Locator)(nil)
 type query struct {
 	lookup *lookup
 	salt   int
+	known  knownReplicas
 	near   bool // sent to a nearby neighbor, whose empty reply does not count toward "absent"
 	site   bool // that neighbor is the site node
 }

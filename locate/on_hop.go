@@ -34,7 +34,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		if m.Nearest > 0 {
 			live = l.withTombstones(e, key, live)
 		}
-		reply := newReply(live, m, e.Now())
+		reply := newReply(live, env.Call(r.Call), m, e.Now())
 		l.addNearest(r, m, reply, unsure)
 		l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 		return routing.Consumed
@@ -80,7 +80,7 @@ func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live
 	case m.Fresh:
 		listed = l.withTombstones(e, key, live)
 	}
-	reply := newReply(listed, m, e.Now())
+	reply := newReply(listed, env.Call(r.Call), m, e.Now())
 	if m.All && isRoot {
 		reply.Root, reply.Overflow = true, l.Store.Overflowed(key, e.Now())
 	}
@@ -156,9 +156,14 @@ func (l *Locator) withTombstones(e env.Env, key pointers.Key, live []offer) []of
 // newReply builds a lookup reply from the pointers in live. If the requester is about to send a
 // message (m.Cached), the reply also includes each server's relays: close neighbors of the server
 // that can relay messages to it.
-func newReply(live []offer, m *wire.Locate, now mono.Time) *wire.LocateReply {
+func newReply(live []offer, call env.Call, m *wire.Locate, now mono.Time) *wire.LocateReply {
 	reply := new(wire.LocateReply)
+	known := wire.Prints(m.Known)
 	for i := range live {
+		if c := live[i].confirmation(call, known, now); c != nil {
+			reply.Confirmed = append(reply.Confirmed, c)
+			continue
+		}
 		f := live[i].toWire(now)
 		if m.Cached {
 			f.Doors = live[i].Server.Relays

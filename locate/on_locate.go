@@ -107,12 +107,16 @@ func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 		at.calls = at.calls[1:]
 	}
 	at.calls = append(at.calls, call)
-	l.queries[call] = query{lookup: a, salt: salt}
+	q := query{lookup: a, salt: salt}
 	l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
 	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Paged}
 	if at.list.state == listRequested {
 		m.After = at.list.after[:]
+	} else { // Confirmations would lose the order of a page.
+		q.known = a.known()
+		m.Known = q.known.pack(call)
 	}
+	l.queries[call] = q
 	l.Router.Route(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
 }
 
@@ -154,8 +158,9 @@ func (l *Locator) queryNear(e env.Env, a *lookup) {
 func (l *Locator) queryNearNode(e env.Env, a *lookup, near idspace.ID) {
 	call := env.Call(e.Rand().Uint64())
 	a.near = append(a.near, call)
-	l.queries[call] = query{lookup: a, near: true, site: near == a.site.node}
-	m := &wire.Locate{Salt: nearSalt, Here: true}
+	known := a.known()
+	l.queries[call] = query{lookup: a, known: known, near: true, site: near == a.site.node}
+	m := &wire.Locate{Salt: nearSalt, Here: true, Known: known.pack(call)}
 	l.Router.RouteVia(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, nearSalt), m), near)
 }
 

@@ -18,7 +18,7 @@ import (
 // (which counts toward declaring the object absent), or a refusal.
 func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	if q, ok := l.iterativeQueries[env.Call(r.Call)]; ok {
-		if m, ok := unpackReply(e, r); ok {
+		if m, ok := unpackReply(e, r, nil); ok {
 			q.onReply(e, r, m)
 		}
 		return
@@ -30,7 +30,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
 		l.onUnsure(e, q, via(r) == nil)
 	}
-	m, ok := unpackReply(e, r)
+	m, ok := unpackReply(e, r, q.known)
 	if !ok {
 		l.stopHedging(e, q.lookup)
 		return // a refusal does not prove absence; the root is queried again on timeout
@@ -87,12 +87,16 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	l.evaluate(e, a)
 }
 
-// unpackReply decodes the body of reply r. ok is false if r is a refusal or is malformed.
-func unpackReply(e env.Env, r *wire.Routed) (m *wire.LocateReply, ok bool) {
+// unpackReply decodes the body of r, the reply to a query that listed known. ok is false if r is a
+// refusal or is malformed.
+func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.LocateReply, ok bool) {
 	if r.Refusal != wire.Refusal_REFUSAL_NONE {
 		return nil, false
 	}
 	m, err := wire.Unpack(r.Body, new(wire.LocateReply))
+	if err == nil {
+		err = known.restore(m)
+	}
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "locate: bad reply"})
 		return nil, false

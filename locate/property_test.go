@@ -124,6 +124,9 @@ func replyAtRandom(t *rapid.T, s *harness, server *rapid.Generator[string]) {
 	for _, name := range rapid.SliceOfN(member, 0, wire.MaxNearest).Draw(t, "nearest") {
 		body.Nearest = append(body.Nearest, envtest.Node(name, 1))
 	}
+	if rapid.IntRange(0, 3).Draw(t, "confirms") == 3 {
+		body.Confirmed = []*wire.ConfirmedReplica{{Index: rapid.Uint32Max(2).Draw(t, "index")}}
+	}
 	body.Unsure = rapid.Bool().Draw(t, "unsure")
 	m.Body = wire.Pack(body)
 	s.router.Reply(s.Env, n, m, idspace.ID{1})

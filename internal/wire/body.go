@@ -75,10 +75,19 @@ func (m *Locate) check() error {
 	}
 	return errors.Join(
 		checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("zone", len(m.Zone), MaxZone), checkCoord(m.Coord),
+		checkPacked("known replicas", m.Known, fingerprintSize, MaxFound),
 	)
 }
 
 func (m *LocateReply) check() error {
+	if n := len(m.Replicas) + len(m.Confirmed); n > MaxFound {
+		return fmt.Errorf("%d replicas and confirmations, at most %d allowed", n, MaxFound)
+	}
+	for _, c := range m.Confirmed {
+		if c.GetIndex() >= MaxFound {
+			return fmt.Errorf("confirmation of replica %d, want less than %d", c.GetIndex(), MaxFound)
+		}
+	}
 	for _, r := range m.Replicas {
 		if err := errors.Join(checkRecord(r.GetPointer()), checkRecord(r.GetServer()), checkCoord(r.GetCoord()), checkRelays(r.GetDoors()), checkProof(r.GetProof(), r.GetUnder())); err != nil {
 			return err

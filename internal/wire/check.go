@@ -75,7 +75,7 @@ func checkCounts(packed []byte, into proto.Message) error {
 	case *JoinReply:
 		return errors.Join(checkCount("records", packed, 1, MaxRecords), checkCount("table rows", packed, 2, MaxHops))
 	case *LocateReply:
-		return checkCount("replicas", packed, 1, MaxFound)
+		return errors.Join(checkCount("replicas", packed, 1, MaxFound), checkCount("confirmations", packed, 8, MaxFound))
 	case *Routed:
 		return checkCount("notes", packed, 12, MaxNotes)
 	case *Deposit:

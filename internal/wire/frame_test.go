@@ -282,6 +282,7 @@ func TestDecodeAllocationIsBounded(t *testing.T) {
 		"merged record":    {empties(4), decode(wire.KindHello)},
 		"unknown fields":   {empties(99), decode(wire.KindAck)},
 		"join reply":       {empties(1), func(b []byte) { _, _ = wire.Unpack(b, new(wire.JoinReply)) }},
+		"confirmations":    {empties(8), func(b []byte) { _, _ = wire.Unpack(b, new(wire.LocateReply)) }},
 		"locate reply":     {empties(1), func(b []byte) { _, _ = wire.Unpack(b, new(wire.LocateReply)) }},
 		"lists":            {empties(2), func(b []byte) { _, _ = wire.Unpack(b, new(wire.BatchPart)) }},
 		"node's addresses": {empties(3), func(b []byte) { _, _ = (&wire.SignedRecord{PayloadType: []byte(wire.NodeKind), Payload: b}).Node() }},

@@ -459,7 +459,7 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 			Salt: rapid.Uint32().Draw(t, "salt"), Limit: rapid.Uint32().Draw(t, "limit"),
 			Here: rapid.Bool().Draw(t, "here"), Coord: anyCoords(t, 1), Zone: text(wire.MaxZone).Draw(t, "zone"),
 			Local: rapid.Bool().Draw(t, "local"), Fresh: rapid.Bool().Draw(t, "fresh"),
-			Cached: rapid.Bool().Draw(t, "cached"),
+			Cached: rapid.Bool().Draw(t, "cached"), Known: packed(8, wire.MaxFound).Draw(t, "known"),
 		}
 	}),
 	"LocateReply": rapid.Custom(func(t *rapid.T) wire.Body {
@@ -475,6 +475,12 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 				LeftS: rapid.Uint32().Draw(t, "left"),
 			}
 		}), 0, 3).Draw(t, "replicas")
+		m.Confirmed = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.ConfirmedReplica {
+			return &wire.ConfirmedReplica{
+				Index: rapid.Uint32Max(wire.MaxFound-1).Draw(t, "index"), RttUs: rapid.Uint64().Draw(t, "rtt"),
+				Doubted: rapid.Bool().Draw(t, "doubted"), LeftS: rapid.Uint32().Draw(t, "left"),
+			}
+		}), 0, wire.MaxFound-len(m.Replicas)).Draw(t, "confirmed")
 		return m
 	}),
 	"ValueRequest": rapid.Custom(func(t *rapid.T) wire.Body {

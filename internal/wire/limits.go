@@ -28,7 +28,7 @@ const (
 	MaxRoots    = 16         // salts of an object
 	MaxGuests   = 16         // delegated providers (guests) in one response
 	MaxRouters  = 4          // routers of a client
-	MaxFound    = 16         // replicas in one lookup response
+	MaxFound    = 16         // replicas in one lookup query or response
 	MaxNearest  = 8          // nodes closest to the key in one lookup response
 
 	MaxBranches = 2048  // pointer-set summaries (Branch) or their names in one message

@@ -5039,7 +5039,9 @@ type Locate struct {
 	// The requester wants every server, so a root should set root and overflow in its reply.
 	All bool `protobuf:"varint,12,opt,name=all,proto3" json:"all,omitempty"`
 	// With fresh: a node ID. The root lists the servers with higher IDs, in ascending order.
-	After         []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
+	After []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
+	// The packed fingerprints of the replicas whose records the requester has.
+	Known         []byte `protobuf:"bytes,14,opt,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5165,6 +5167,13 @@ func (x *Locate) GetAfter() []byte {
 	return nil
 }
 
+func (x *Locate) GetKnown() []byte {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
 type LocateReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Replicas []*FoundReplica        `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
@@ -5179,7 +5188,9 @@ type LocateReply struct {
 	// If the request has all: the sender is the root.
 	Root bool `protobuf:"varint,6,opt,name=root,proto3" json:"root,omitempty"`
 	// With root: the sender may have dropped servers, because of its limit per object.
-	Overflow      bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
+	Overflow bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
+	// Further replicas, which the request lists as known.
+	Confirmed     []*ConfirmedReplica `protobuf:"bytes,8,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5263,6 +5274,84 @@ func (x *LocateReply) GetOverflow() bool {
 	return false
 }
 
+func (x *LocateReply) GetConfirmed() []*ConfirmedReplica {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
+// ConfirmedReplica stands for a FoundReplica whose records the requester has.
+type ConfirmedReplica struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The position of its fingerprint in Locate.known, from 0.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// As in FoundReplica.
+	RttUs         uint64 `protobuf:"varint,2,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
+	Doubted       bool   `protobuf:"varint,3,opt,name=doubted,proto3" json:"doubted,omitempty"`
+	LeftS         uint32 `protobuf:"varint,4,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmedReplica) Reset() {
+	*x = ConfirmedReplica{}
+	mi := &file_wire_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmedReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmedReplica) ProtoMessage() {}
+
+func (x *ConfirmedReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmedReplica.ProtoReflect.Descriptor instead.
+func (*ConfirmedReplica) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ConfirmedReplica) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ConfirmedReplica) GetRttUs() uint64 {
+	if x != nil {
+		return x.RttUs
+	}
+	return 0
+}
+
+func (x *ConfirmedReplica) GetDoubted() bool {
+	if x != nil {
+		return x.Doubted
+	}
+	return false
+}
+
+func (x *ConfirmedReplica) GetLeftS() uint32 {
+	if x != nil {
+		return x.LeftS
+	}
+	return 0
+}
+
 type FoundReplica struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Pointer *SignedRecord          `protobuf:"bytes,1,opt,name=pointer,proto3" json:"pointer,omitempty"`
@@ -5286,7 +5375,7 @@ type FoundReplica struct {
 
 func (x *FoundReplica) Reset() {
 	*x = FoundReplica{}
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5298,7 +5387,7 @@ func (x *FoundReplica) String() string {
 func (*FoundReplica) ProtoMessage() {}
 
 func (x *FoundReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5311,7 +5400,7 @@ func (x *FoundReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundReplica.ProtoReflect.Descriptor instead.
 func (*FoundReplica) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FoundReplica) GetPointer() *SignedRecord {
@@ -5408,7 +5497,7 @@ type AppMessage struct {
 
 func (x *AppMessage) Reset() {
 	*x = AppMessage{}
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5420,7 +5509,7 @@ func (x *AppMessage) String() string {
 func (*AppMessage) ProtoMessage() {}
 
 func (x *AppMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5433,7 +5522,7 @@ func (x *AppMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppMessage.ProtoReflect.Descriptor instead.
 func (*AppMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AppMessage) GetApp() string {
@@ -5530,7 +5619,7 @@ type AppReply struct {
 
 func (x *AppReply) Reset() {
 	*x = AppReply{}
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5542,7 +5631,7 @@ func (x *AppReply) String() string {
 func (*AppReply) ProtoMessage() {}
 
 func (x *AppReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5555,7 +5644,7 @@ func (x *AppReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppReply.ProtoReflect.Descriptor instead.
 func (*AppReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AppReply) GetPayload() []byte {
@@ -5587,7 +5676,7 @@ type StreamHello struct {
 
 func (x *StreamHello) Reset() {
 	*x = StreamHello{}
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5599,7 +5688,7 @@ func (x *StreamHello) String() string {
 func (*StreamHello) ProtoMessage() {}
 
 func (x *StreamHello) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5612,7 +5701,7 @@ func (x *StreamHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamHello.ProtoReflect.Descriptor instead.
 func (*StreamHello) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StreamHello) GetApp() string {
@@ -5668,7 +5757,7 @@ type ValueRequest struct {
 
 func (x *ValueRequest) Reset() {
 	*x = ValueRequest{}
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5680,7 +5769,7 @@ func (x *ValueRequest) String() string {
 func (*ValueRequest) ProtoMessage() {}
 
 func (x *ValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5693,7 +5782,7 @@ func (x *ValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRequest.ProtoReflect.Descriptor instead.
 func (*ValueRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ValueRequest) GetKey() []byte {
@@ -5771,7 +5860,7 @@ type ValuePage struct {
 
 func (x *ValuePage) Reset() {
 	*x = ValuePage{}
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5783,7 +5872,7 @@ func (x *ValuePage) String() string {
 func (*ValuePage) ProtoMessage() {}
 
 func (x *ValuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5796,7 +5885,7 @@ func (x *ValuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValuePage.ProtoReflect.Descriptor instead.
 func (*ValuePage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ValuePage) GetDigest() uint64 {
@@ -5836,7 +5925,7 @@ type ValueReply struct {
 
 func (x *ValueReply) Reset() {
 	*x = ValueReply{}
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5848,7 +5937,7 @@ func (x *ValueReply) String() string {
 func (*ValueReply) ProtoMessage() {}
 
 func (x *ValueReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5861,7 +5950,7 @@ func (x *ValueReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueReply.ProtoReflect.Descriptor instead.
 func (*ValueReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ValueReply) GetValue() []byte {
@@ -5918,7 +6007,7 @@ type MergedValue struct {
 
 func (x *MergedValue) Reset() {
 	*x = MergedValue{}
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5930,7 +6019,7 @@ func (x *MergedValue) String() string {
 func (*MergedValue) ProtoMessage() {}
 
 func (x *MergedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5943,7 +6032,7 @@ func (x *MergedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedValue.ProtoReflect.Descriptor instead.
 func (*MergedValue) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MergedValue) GetApp() string {
@@ -5978,7 +6067,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5990,7 +6079,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6003,7 +6092,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Clock) GetWriter() uint64 {
@@ -6035,7 +6124,7 @@ type GatherRequest struct {
 
 func (x *GatherRequest) Reset() {
 	*x = GatherRequest{}
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6047,7 +6136,7 @@ func (x *GatherRequest) String() string {
 func (*GatherRequest) ProtoMessage() {}
 
 func (x *GatherRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6060,7 +6149,7 @@ func (x *GatherRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
 func (*GatherRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GatherRequest) GetPrefix() []byte {
@@ -6112,7 +6201,7 @@ type GatherReply struct {
 
 func (x *GatherReply) Reset() {
 	*x = GatherReply{}
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6124,7 +6213,7 @@ func (x *GatherReply) String() string {
 func (*GatherReply) ProtoMessage() {}
 
 func (x *GatherReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6137,7 +6226,7 @@ func (x *GatherReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherReply.ProtoReflect.Descriptor instead.
 func (*GatherReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GatherReply) GetAnswer() []byte {
@@ -6193,7 +6282,7 @@ type ServersRequest struct {
 
 func (x *ServersRequest) Reset() {
 	*x = ServersRequest{}
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6205,7 +6294,7 @@ func (x *ServersRequest) String() string {
 func (*ServersRequest) ProtoMessage() {}
 
 func (x *ServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6218,7 +6307,7 @@ func (x *ServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersRequest.ProtoReflect.Descriptor instead.
 func (*ServersRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ServersRequest) GetGuid() []byte {
@@ -6247,7 +6336,7 @@ type ServersReply struct {
 
 func (x *ServersReply) Reset() {
 	*x = ServersReply{}
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6259,7 +6348,7 @@ func (x *ServersReply) String() string {
 func (*ServersReply) ProtoMessage() {}
 
 func (x *ServersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6272,7 +6361,7 @@ func (x *ServersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersReply.ProtoReflect.Descriptor instead.
 func (*ServersReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServersReply) GetMembers() []byte {
@@ -6322,7 +6411,7 @@ type ServersMessage struct {
 
 func (x *ServersMessage) Reset() {
 	*x = ServersMessage{}
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6334,7 +6423,7 @@ func (x *ServersMessage) String() string {
 func (*ServersMessage) ProtoMessage() {}
 
 func (x *ServersMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6347,7 +6436,7 @@ func (x *ServersMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersMessage.ProtoReflect.Descriptor instead.
 func (*ServersMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ServersMessage) GetId() uint64 {
@@ -6413,7 +6502,7 @@ type ServersAnswer struct {
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6425,7 +6514,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6438,7 +6527,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -6488,7 +6577,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6500,7 +6589,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6513,7 +6602,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -6544,7 +6633,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6556,7 +6645,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6569,7 +6658,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -6619,7 +6708,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6631,7 +6720,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6644,7 +6733,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -6682,7 +6771,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6694,7 +6783,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6707,7 +6796,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -6748,7 +6837,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6760,7 +6849,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6773,7 +6862,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -6804,7 +6893,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6816,7 +6905,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6829,7 +6918,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -6864,7 +6953,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6876,7 +6965,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6889,7 +6978,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -6929,7 +7018,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6941,7 +7030,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6954,7 +7043,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7029,7 +7118,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7041,7 +7130,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7054,7 +7143,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7106,7 +7195,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7118,7 +7207,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7131,7 +7220,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -7540,7 +7629,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\x9c\x02\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xb2\x02\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -7555,7 +7644,8 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\fR\x05coord\x12\x18\n" +
 	"\anearest\x18\v \x01(\rR\anearest\x12\x10\n" +
 	"\x03all\x18\f \x01(\bR\x03all\x12\x14\n" +
-	"\x05after\x18\r \x01(\fR\x05after\"\xfe\x01\n" +
+	"\x05after\x18\r \x01(\fR\x05after\x12\x14\n" +
+	"\x05known\x18\x0e \x01(\fR\x05known\"\xc0\x02\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
@@ -7563,7 +7653,13 @@ const file_wire_proto_rawDesc = "" +
 	"\anearest\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\anearest\x12\x16\n" +
 	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x12\n" +
 	"\x04root\x18\x06 \x01(\bR\x04root\x12\x1a\n" +
-	"\boverflow\x18\a \x01(\bR\boverflow\"\xa0\x02\n" +
+	"\boverflow\x18\a \x01(\bR\boverflow\x12@\n" +
+	"\tconfirmed\x18\b \x03(\v2\".tapestry.wire.v1.ConfirmedReplicaR\tconfirmed\"p\n" +
+	"\x10ConfirmedReplica\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
+	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
+	"\adoubted\x18\x03 \x01(\bR\adoubted\x12\x15\n" +
+	"\x06left_s\x18\x04 \x01(\rR\x05leftS\"\xa0\x02\n" +
 	"\fFoundReplica\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x126\n" +
 	"\x06server\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x15\n" +
@@ -7787,94 +7883,95 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_wire_proto_goTypes = []any{
-	(Use)(0),                // 0: tapestry.wire.v1.Use
-	(Finding)(0),            // 1: tapestry.wire.v1.Finding
-	(Copy)(0),               // 2: tapestry.wire.v1.Copy
-	(BodyKind)(0),           // 3: tapestry.wire.v1.BodyKind
-	(Refusal)(0),            // 4: tapestry.wire.v1.Refusal
-	(Limit)(0),              // 5: tapestry.wire.v1.Limit
-	(Rule)(0),               // 6: tapestry.wire.v1.Rule
-	(*Frame)(nil),           // 7: tapestry.wire.v1.Frame
-	(*SignedRecord)(nil),    // 8: tapestry.wire.v1.SignedRecord
-	(*NodeRecord)(nil),      // 9: tapestry.wire.v1.NodeRecord
-	(*AdmissionRecord)(nil), // 10: tapestry.wire.v1.AdmissionRecord
-	(*BatchRecord)(nil),     // 11: tapestry.wire.v1.BatchRecord
-	(*BatchPart)(nil),       // 12: tapestry.wire.v1.BatchPart
-	(*MessageRecord)(nil),   // 13: tapestry.wire.v1.MessageRecord
-	(*Hello)(nil),           // 14: tapestry.wire.v1.Hello
-	(*Beacon)(nil),          // 15: tapestry.wire.v1.Beacon
-	(*BeaconAck)(nil),       // 16: tapestry.wire.v1.BeaconAck
-	(*Unlink)(nil),          // 17: tapestry.wire.v1.Unlink
-	(*Leave)(nil),           // 18: tapestry.wire.v1.Leave
-	(*LeafSet)(nil),         // 19: tapestry.wire.v1.LeafSet
-	(*Row)(nil),             // 20: tapestry.wire.v1.Row
-	(*RecordRequest)(nil),   // 21: tapestry.wire.v1.RecordRequest
-	(*Records)(nil),         // 22: tapestry.wire.v1.Records
-	(*Multicast)(nil),       // 23: tapestry.wire.v1.Multicast
-	(*Insertion)(nil),       // 24: tapestry.wire.v1.Insertion
-	(*Announcement)(nil),    // 25: tapestry.wire.v1.Announcement
-	(*MulticastAck)(nil),    // 26: tapestry.wire.v1.MulticastAck
-	(*Source)(nil),          // 27: tapestry.wire.v1.Source
-	(*Unanswered)(nil),      // 28: tapestry.wire.v1.Unanswered
-	(*Inserted)(nil),        // 29: tapestry.wire.v1.Inserted
-	(*Strangers)(nil),       // 30: tapestry.wire.v1.Strangers
-	(*Witness)(nil),         // 31: tapestry.wire.v1.Witness
-	(*WitnessReply)(nil),    // 32: tapestry.wire.v1.WitnessReply
-	(*IndirectProbe)(nil),   // 33: tapestry.wire.v1.IndirectProbe
-	(*IndirectAck)(nil),     // 34: tapestry.wire.v1.IndirectAck
-	(*Refresh)(nil),         // 35: tapestry.wire.v1.Refresh
-	(*RefreshReply)(nil),    // 36: tapestry.wire.v1.RefreshReply
-	(*Listing)(nil),         // 37: tapestry.wire.v1.Listing
-	(*Wanted)(nil),          // 38: tapestry.wire.v1.Wanted
-	(*Pulse)(nil),           // 39: tapestry.wire.v1.Pulse
-	(*Deposit)(nil),         // 40: tapestry.wire.v1.Deposit
-	(*Placed)(nil),          // 41: tapestry.wire.v1.Placed
-	(*Offer)(nil),           // 42: tapestry.wire.v1.Offer
-	(*OfferedRange)(nil),    // 43: tapestry.wire.v1.OfferedRange
-	(*Receipt)(nil),         // 44: tapestry.wire.v1.Receipt
-	(*RangeState)(nil),      // 45: tapestry.wire.v1.RangeState
-	(*Pull)(nil),            // 46: tapestry.wire.v1.Pull
-	(*Slice)(nil),           // 47: tapestry.wire.v1.Slice
-	(*Laid)(nil),            // 48: tapestry.wire.v1.Laid
-	(*Routed)(nil),          // 49: tapestry.wire.v1.Routed
-	(*Ack)(nil),             // 50: tapestry.wire.v1.Ack
-	(*HopNote)(nil),         // 51: tapestry.wire.v1.HopNote
-	(*Join)(nil),            // 52: tapestry.wire.v1.Join
-	(*JoinReply)(nil),       // 53: tapestry.wire.v1.JoinReply
-	(*Loan)(nil),            // 54: tapestry.wire.v1.Loan
-	(*SelfProbe)(nil),       // 55: tapestry.wire.v1.SelfProbe
-	(*SelfProbeReply)(nil),  // 56: tapestry.wire.v1.SelfProbeReply
-	(*Publish)(nil),         // 57: tapestry.wire.v1.Publish
-	(*PublishReply)(nil),    // 58: tapestry.wire.v1.PublishReply
-	(*Locate)(nil),          // 59: tapestry.wire.v1.Locate
-	(*LocateReply)(nil),     // 60: tapestry.wire.v1.LocateReply
-	(*FoundReplica)(nil),    // 61: tapestry.wire.v1.FoundReplica
-	(*AppMessage)(nil),      // 62: tapestry.wire.v1.AppMessage
-	(*AppReply)(nil),        // 63: tapestry.wire.v1.AppReply
-	(*StreamHello)(nil),     // 64: tapestry.wire.v1.StreamHello
-	(*ValueRequest)(nil),    // 65: tapestry.wire.v1.ValueRequest
-	(*ValuePage)(nil),       // 66: tapestry.wire.v1.ValuePage
-	(*ValueReply)(nil),      // 67: tapestry.wire.v1.ValueReply
-	(*MergedValue)(nil),     // 68: tapestry.wire.v1.MergedValue
-	(*Clock)(nil),           // 69: tapestry.wire.v1.Clock
-	(*GatherRequest)(nil),   // 70: tapestry.wire.v1.GatherRequest
-	(*GatherReply)(nil),     // 71: tapestry.wire.v1.GatherReply
-	(*ServersRequest)(nil),  // 72: tapestry.wire.v1.ServersRequest
-	(*ServersReply)(nil),    // 73: tapestry.wire.v1.ServersReply
-	(*ServersMessage)(nil),  // 74: tapestry.wire.v1.ServersMessage
-	(*ServersAnswer)(nil),   // 75: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),          // 76: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),   // 77: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),  // 78: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil), // 79: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),   // 80: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),      // 81: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),       // 82: tapestry.wire.v1.GuestWord
-	(*CatalogUpdate)(nil),   // 83: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),  // 84: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),    // 85: tapestry.wire.v1.CatalogReply
+	(Use)(0),                 // 0: tapestry.wire.v1.Use
+	(Finding)(0),             // 1: tapestry.wire.v1.Finding
+	(Copy)(0),                // 2: tapestry.wire.v1.Copy
+	(BodyKind)(0),            // 3: tapestry.wire.v1.BodyKind
+	(Refusal)(0),             // 4: tapestry.wire.v1.Refusal
+	(Limit)(0),               // 5: tapestry.wire.v1.Limit
+	(Rule)(0),                // 6: tapestry.wire.v1.Rule
+	(*Frame)(nil),            // 7: tapestry.wire.v1.Frame
+	(*SignedRecord)(nil),     // 8: tapestry.wire.v1.SignedRecord
+	(*NodeRecord)(nil),       // 9: tapestry.wire.v1.NodeRecord
+	(*AdmissionRecord)(nil),  // 10: tapestry.wire.v1.AdmissionRecord
+	(*BatchRecord)(nil),      // 11: tapestry.wire.v1.BatchRecord
+	(*BatchPart)(nil),        // 12: tapestry.wire.v1.BatchPart
+	(*MessageRecord)(nil),    // 13: tapestry.wire.v1.MessageRecord
+	(*Hello)(nil),            // 14: tapestry.wire.v1.Hello
+	(*Beacon)(nil),           // 15: tapestry.wire.v1.Beacon
+	(*BeaconAck)(nil),        // 16: tapestry.wire.v1.BeaconAck
+	(*Unlink)(nil),           // 17: tapestry.wire.v1.Unlink
+	(*Leave)(nil),            // 18: tapestry.wire.v1.Leave
+	(*LeafSet)(nil),          // 19: tapestry.wire.v1.LeafSet
+	(*Row)(nil),              // 20: tapestry.wire.v1.Row
+	(*RecordRequest)(nil),    // 21: tapestry.wire.v1.RecordRequest
+	(*Records)(nil),          // 22: tapestry.wire.v1.Records
+	(*Multicast)(nil),        // 23: tapestry.wire.v1.Multicast
+	(*Insertion)(nil),        // 24: tapestry.wire.v1.Insertion
+	(*Announcement)(nil),     // 25: tapestry.wire.v1.Announcement
+	(*MulticastAck)(nil),     // 26: tapestry.wire.v1.MulticastAck
+	(*Source)(nil),           // 27: tapestry.wire.v1.Source
+	(*Unanswered)(nil),       // 28: tapestry.wire.v1.Unanswered
+	(*Inserted)(nil),         // 29: tapestry.wire.v1.Inserted
+	(*Strangers)(nil),        // 30: tapestry.wire.v1.Strangers
+	(*Witness)(nil),          // 31: tapestry.wire.v1.Witness
+	(*WitnessReply)(nil),     // 32: tapestry.wire.v1.WitnessReply
+	(*IndirectProbe)(nil),    // 33: tapestry.wire.v1.IndirectProbe
+	(*IndirectAck)(nil),      // 34: tapestry.wire.v1.IndirectAck
+	(*Refresh)(nil),          // 35: tapestry.wire.v1.Refresh
+	(*RefreshReply)(nil),     // 36: tapestry.wire.v1.RefreshReply
+	(*Listing)(nil),          // 37: tapestry.wire.v1.Listing
+	(*Wanted)(nil),           // 38: tapestry.wire.v1.Wanted
+	(*Pulse)(nil),            // 39: tapestry.wire.v1.Pulse
+	(*Deposit)(nil),          // 40: tapestry.wire.v1.Deposit
+	(*Placed)(nil),           // 41: tapestry.wire.v1.Placed
+	(*Offer)(nil),            // 42: tapestry.wire.v1.Offer
+	(*OfferedRange)(nil),     // 43: tapestry.wire.v1.OfferedRange
+	(*Receipt)(nil),          // 44: tapestry.wire.v1.Receipt
+	(*RangeState)(nil),       // 45: tapestry.wire.v1.RangeState
+	(*Pull)(nil),             // 46: tapestry.wire.v1.Pull
+	(*Slice)(nil),            // 47: tapestry.wire.v1.Slice
+	(*Laid)(nil),             // 48: tapestry.wire.v1.Laid
+	(*Routed)(nil),           // 49: tapestry.wire.v1.Routed
+	(*Ack)(nil),              // 50: tapestry.wire.v1.Ack
+	(*HopNote)(nil),          // 51: tapestry.wire.v1.HopNote
+	(*Join)(nil),             // 52: tapestry.wire.v1.Join
+	(*JoinReply)(nil),        // 53: tapestry.wire.v1.JoinReply
+	(*Loan)(nil),             // 54: tapestry.wire.v1.Loan
+	(*SelfProbe)(nil),        // 55: tapestry.wire.v1.SelfProbe
+	(*SelfProbeReply)(nil),   // 56: tapestry.wire.v1.SelfProbeReply
+	(*Publish)(nil),          // 57: tapestry.wire.v1.Publish
+	(*PublishReply)(nil),     // 58: tapestry.wire.v1.PublishReply
+	(*Locate)(nil),           // 59: tapestry.wire.v1.Locate
+	(*LocateReply)(nil),      // 60: tapestry.wire.v1.LocateReply
+	(*ConfirmedReplica)(nil), // 61: tapestry.wire.v1.ConfirmedReplica
+	(*FoundReplica)(nil),     // 62: tapestry.wire.v1.FoundReplica
+	(*AppMessage)(nil),       // 63: tapestry.wire.v1.AppMessage
+	(*AppReply)(nil),         // 64: tapestry.wire.v1.AppReply
+	(*StreamHello)(nil),      // 65: tapestry.wire.v1.StreamHello
+	(*ValueRequest)(nil),     // 66: tapestry.wire.v1.ValueRequest
+	(*ValuePage)(nil),        // 67: tapestry.wire.v1.ValuePage
+	(*ValueReply)(nil),       // 68: tapestry.wire.v1.ValueReply
+	(*MergedValue)(nil),      // 69: tapestry.wire.v1.MergedValue
+	(*Clock)(nil),            // 70: tapestry.wire.v1.Clock
+	(*GatherRequest)(nil),    // 71: tapestry.wire.v1.GatherRequest
+	(*GatherReply)(nil),      // 72: tapestry.wire.v1.GatherReply
+	(*ServersRequest)(nil),   // 73: tapestry.wire.v1.ServersRequest
+	(*ServersReply)(nil),     // 74: tapestry.wire.v1.ServersReply
+	(*ServersMessage)(nil),   // 75: tapestry.wire.v1.ServersMessage
+	(*ServersAnswer)(nil),    // 76: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),           // 77: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),    // 78: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),   // 79: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil),  // 80: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),    // 81: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),       // 82: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),        // 83: tapestry.wire.v1.GuestWord
+	(*CatalogUpdate)(nil),    // 84: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 85: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 86: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -7952,32 +8049,33 @@ var file_wire_proto_depIdxs = []int32{
 	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
 	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
 	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	61, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	62, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
 	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 77: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 78: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 79: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 80: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	66, // 81: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	66, // 82: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	69, // 83: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28, // 84: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	76, // 85: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	76, // 86: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	77, // 87: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	76, // 88: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	77, // 89: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	76, // 90: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	78, // 91: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	82, // 92: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,  // 93: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	84, // 94: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,  // 95: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	96, // [96:96] is the sub-list for method output_type
-	96, // [96:96] is the sub-list for method input_type
-	96, // [96:96] is the sub-list for extension type_name
-	96, // [96:96] is the sub-list for extension extendee
-	0,  // [0:96] is the sub-list for field type_name
+	61, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
+	8,  // 78: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 79: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 80: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 81: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	67, // 82: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	67, // 83: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	70, // 84: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28, // 85: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	77, // 86: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	77, // 87: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	78, // 88: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	77, // 89: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	78, // 90: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	77, // 91: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	79, // 92: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	83, // 93: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	8,  // 94: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	85, // 95: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,  // 96: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	97, // [97:97] is the sub-list for method output_type
+	97, // [97:97] is the sub-list for method input_type
+	97, // [97:97] is the sub-list for extension type_name
+	97, // [97:97] is the sub-list for extension extendee
+	0,  // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -8021,7 +8119,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

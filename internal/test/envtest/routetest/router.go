@@ -272,6 +272,9 @@ func (r *Router) describeBody(m *wire.Routed) string {
 		if b.Cached {
 			s += " message"
 		}
+		if len(b.Known) > 0 {
+			s += fmt.Sprintf(" known=%d", len(wire.Prints(b.Known)))
+		}
 		if b.Nearest > 0 {
 			s += fmt.Sprintf(" nearest=%d", b.Nearest)
 		}
@@ -329,6 +332,9 @@ func (r *Router) describeReply(m *wire.Routed) string {
 			if n := len(wire.ServerRefs(f.Doors)); n > 0 {
 				fmt.Fprintf(&s, " doors=%d", n)
 			}
+		}
+		for _, c := range b.Confirmed {
+			fmt.Fprintf(&s, " known[%d]~%dus", c.Index, c.RttUs)
 		}
 		for i, near := range b.Nearest {
 			s.WriteString([]string{" nearest=", ","}[min(i, 1)] + string(near.PublicKey))
