@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest/routetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 const roots = envtest.Roots
@@ -75,8 +76,9 @@ type siteRouter struct {
 	s *harness
 }
 
-func (r siteRouter) SiteNode(idspace.ID) idspace.ID { return r.s.siteNode }
-func (r siteRouter) LocalRTT() time.Duration        { return 3 * time.Millisecond }
+func (r siteRouter) SiteNode(idspace.ID) idspace.ID    { return r.s.siteNode }
+func (r siteRouter) Next(key idspace.ID) surrogate.Hop { return r.Course(key) }
+func (r siteRouter) LocalRTT() time.Duration           { return 3 * time.Millisecond }
 
 func (r siteRouter) InSite(id idspace.ID) bool {
 	rtt, ok := r.s.links.RTT(id)

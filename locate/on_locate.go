@@ -149,7 +149,7 @@ func (l *Locator) queryNear(e env.Env, a *lookup) {
 		if a.phase == finished {
 			return // the lookup finished synchronously
 		}
-		if near != a.site.node {
+		if near != a.site.node && !l.isRedundant(a, near, key) {
 			l.queryNearNode(e, a, near)
 		}
 	}

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // All servers of a site store their pointers to an object at one node of that site, the site node.
@@ -21,6 +22,7 @@ type siteRouter interface {
 	SiteNode(key idspace.ID) idspace.ID
 	InSite(id idspace.ID) bool
 	LocalRTT() time.Duration
+	Next(key idspace.ID) surrogate.Hop
 }
 
 var _ siteRouter = (*routing.Router)(nil)
@@ -49,6 +51,15 @@ func (l *Locator) siteOf(a *lookup) siteState {
 		return siteState{router: router}
 	}
 	return siteState{router: router, node: node, awaited: true}
+}
+
+// isRedundant reports whether a query to the near node of key would repeat the one toward the root,
+// because that node is its first hop. With distant or suspected neighbors the repetition is useful:
+// a near node replies even while it may not reply as root.
+func (l *Locator) isRedundant(a *lookup, near, key idspace.ID) bool {
+	router, ok := l.Router.(siteRouter)
+	inOneSite := ok && l.Vicinity != nil && l.Vicinity.AllWithin(links.SiteRTT)
+	return inOneSite && a.roots[nearSalt].tries == 0 && router.Next(key).To == near
 }
 
 // querySite queries the site node, if the lookup awaits one.
