@@ -5047,7 +5047,9 @@ type Locate struct {
 	// The requester wants every server, so a root should set root and overflow in its reply.
 	All bool `protobuf:"varint,12,opt,name=all,proto3" json:"all,omitempty"`
 	// With fresh: a node ID. The root lists the servers with higher IDs, in ascending order.
-	After         []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
+	After []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
+	// The packed fingerprints of the replicas whose records the requester has.
+	Known         []byte `protobuf:"bytes,14,opt,name=known,proto3" json:"known,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5173,6 +5175,13 @@ func (x *Locate) GetAfter() []byte {
 	return nil
 }
 
+func (x *Locate) GetKnown() []byte {
+	if x != nil {
+		return x.Known
+	}
+	return nil
+}
+
 type LocateReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Replicas []*FoundReplica        `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
@@ -5187,7 +5196,9 @@ type LocateReply struct {
 	// If the request has all: the sender is the root.
 	Root bool `protobuf:"varint,6,opt,name=root,proto3" json:"root,omitempty"`
 	// With root: the sender may have dropped servers, because of its limit per object.
-	Overflow      bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
+	Overflow bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
+	// Further replicas, which the request lists as known.
+	Confirmed     []*ConfirmedReplica `protobuf:"bytes,8,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5271,6 +5282,84 @@ func (x *LocateReply) GetOverflow() bool {
 	return false
 }
 
+func (x *LocateReply) GetConfirmed() []*ConfirmedReplica {
+	if x != nil {
+		return x.Confirmed
+	}
+	return nil
+}
+
+// ConfirmedReplica stands for a FoundReplica whose records the requester has.
+type ConfirmedReplica struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The position of its fingerprint in Locate.known, from 0.
+	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
+	// As in FoundReplica.
+	RttUs         uint64 `protobuf:"varint,2,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
+	Doubted       bool   `protobuf:"varint,3,opt,name=doubted,proto3" json:"doubted,omitempty"`
+	LeftS         uint32 `protobuf:"varint,4,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ConfirmedReplica) Reset() {
+	*x = ConfirmedReplica{}
+	mi := &file_wire_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ConfirmedReplica) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ConfirmedReplica) ProtoMessage() {}
+
+func (x *ConfirmedReplica) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ConfirmedReplica.ProtoReflect.Descriptor instead.
+func (*ConfirmedReplica) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *ConfirmedReplica) GetIndex() uint32 {
+	if x != nil {
+		return x.Index
+	}
+	return 0
+}
+
+func (x *ConfirmedReplica) GetRttUs() uint64 {
+	if x != nil {
+		return x.RttUs
+	}
+	return 0
+}
+
+func (x *ConfirmedReplica) GetDoubted() bool {
+	if x != nil {
+		return x.Doubted
+	}
+	return false
+}
+
+func (x *ConfirmedReplica) GetLeftS() uint32 {
+	if x != nil {
+		return x.LeftS
+	}
+	return 0
+}
+
 type FoundReplica struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
 	Pointer *SignedRecord          `protobuf:"bytes,1,opt,name=pointer,proto3" json:"pointer,omitempty"`
@@ -5294,7 +5383,7 @@ type FoundReplica struct {
 
 func (x *FoundReplica) Reset() {
 	*x = FoundReplica{}
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5306,7 +5395,7 @@ func (x *FoundReplica) String() string {
 func (*FoundReplica) ProtoMessage() {}
 
 func (x *FoundReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5319,7 +5408,7 @@ func (x *FoundReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundReplica.ProtoReflect.Descriptor instead.
 func (*FoundReplica) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *FoundReplica) GetPointer() *SignedRecord {
@@ -5416,7 +5505,7 @@ type AppMessage struct {
 
 func (x *AppMessage) Reset() {
 	*x = AppMessage{}
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5428,7 +5517,7 @@ func (x *AppMessage) String() string {
 func (*AppMessage) ProtoMessage() {}
 
 func (x *AppMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5441,7 +5530,7 @@ func (x *AppMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppMessage.ProtoReflect.Descriptor instead.
 func (*AppMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *AppMessage) GetApp() string {
@@ -5538,7 +5627,7 @@ type AppReply struct {
 
 func (x *AppReply) Reset() {
 	*x = AppReply{}
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5550,7 +5639,7 @@ func (x *AppReply) String() string {
 func (*AppReply) ProtoMessage() {}
 
 func (x *AppReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5563,7 +5652,7 @@ func (x *AppReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppReply.ProtoReflect.Descriptor instead.
 func (*AppReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AppReply) GetPayload() []byte {
@@ -5595,7 +5684,7 @@ type StreamHello struct {
 
 func (x *StreamHello) Reset() {
 	*x = StreamHello{}
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5607,7 +5696,7 @@ func (x *StreamHello) String() string {
 func (*StreamHello) ProtoMessage() {}
 
 func (x *StreamHello) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5620,7 +5709,7 @@ func (x *StreamHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamHello.ProtoReflect.Descriptor instead.
 func (*StreamHello) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *StreamHello) GetApp() string {
@@ -5676,7 +5765,7 @@ type ValueRequest struct {
 
 func (x *ValueRequest) Reset() {
 	*x = ValueRequest{}
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5688,7 +5777,7 @@ func (x *ValueRequest) String() string {
 func (*ValueRequest) ProtoMessage() {}
 
 func (x *ValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5701,7 +5790,7 @@ func (x *ValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRequest.ProtoReflect.Descriptor instead.
 func (*ValueRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *ValueRequest) GetKey() []byte {
@@ -5779,7 +5868,7 @@ type ValuePage struct {
 
 func (x *ValuePage) Reset() {
 	*x = ValuePage{}
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5791,7 +5880,7 @@ func (x *ValuePage) String() string {
 func (*ValuePage) ProtoMessage() {}
 
 func (x *ValuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5804,7 +5893,7 @@ func (x *ValuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValuePage.ProtoReflect.Descriptor instead.
 func (*ValuePage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ValuePage) GetDigest() uint64 {
@@ -5844,7 +5933,7 @@ type ValueReply struct {
 
 func (x *ValueReply) Reset() {
 	*x = ValueReply{}
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5856,7 +5945,7 @@ func (x *ValueReply) String() string {
 func (*ValueReply) ProtoMessage() {}
 
 func (x *ValueReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5869,7 +5958,7 @@ func (x *ValueReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueReply.ProtoReflect.Descriptor instead.
 func (*ValueReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ValueReply) GetValue() []byte {
@@ -5926,7 +6015,7 @@ type MergedValue struct {
 
 func (x *MergedValue) Reset() {
 	*x = MergedValue{}
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5938,7 +6027,7 @@ func (x *MergedValue) String() string {
 func (*MergedValue) ProtoMessage() {}
 
 func (x *MergedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5951,7 +6040,7 @@ func (x *MergedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedValue.ProtoReflect.Descriptor instead.
 func (*MergedValue) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *MergedValue) GetApp() string {
@@ -5986,7 +6075,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5998,7 +6087,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6011,7 +6100,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *Clock) GetWriter() uint64 {
@@ -6043,7 +6132,7 @@ type GatherRequest struct {
 
 func (x *GatherRequest) Reset() {
 	*x = GatherRequest{}
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6055,7 +6144,7 @@ func (x *GatherRequest) String() string {
 func (*GatherRequest) ProtoMessage() {}
 
 func (x *GatherRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6068,7 +6157,7 @@ func (x *GatherRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
 func (*GatherRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *GatherRequest) GetPrefix() []byte {
@@ -6120,7 +6209,7 @@ type GatherReply struct {
 
 func (x *GatherReply) Reset() {
 	*x = GatherReply{}
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6132,7 +6221,7 @@ func (x *GatherReply) String() string {
 func (*GatherReply) ProtoMessage() {}
 
 func (x *GatherReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6145,7 +6234,7 @@ func (x *GatherReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherReply.ProtoReflect.Descriptor instead.
 func (*GatherReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GatherReply) GetAnswer() []byte {
@@ -6201,7 +6290,7 @@ type ServersRequest struct {
 
 func (x *ServersRequest) Reset() {
 	*x = ServersRequest{}
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6213,7 +6302,7 @@ func (x *ServersRequest) String() string {
 func (*ServersRequest) ProtoMessage() {}
 
 func (x *ServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6226,7 +6315,7 @@ func (x *ServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersRequest.ProtoReflect.Descriptor instead.
 func (*ServersRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *ServersRequest) GetGuid() []byte {
@@ -6255,7 +6344,7 @@ type ServersReply struct {
 
 func (x *ServersReply) Reset() {
 	*x = ServersReply{}
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6267,7 +6356,7 @@ func (x *ServersReply) String() string {
 func (*ServersReply) ProtoMessage() {}
 
 func (x *ServersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6280,7 +6369,7 @@ func (x *ServersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersReply.ProtoReflect.Descriptor instead.
 func (*ServersReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServersReply) GetMembers() []byte {
@@ -6330,7 +6419,7 @@ type ServersMessage struct {
 
 func (x *ServersMessage) Reset() {
 	*x = ServersMessage{}
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6342,7 +6431,7 @@ func (x *ServersMessage) String() string {
 func (*ServersMessage) ProtoMessage() {}
 
 func (x *ServersMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6355,7 +6444,7 @@ func (x *ServersMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersMessage.ProtoReflect.Descriptor instead.
 func (*ServersMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ServersMessage) GetId() uint64 {
@@ -6421,7 +6510,7 @@ type ServersAnswer struct {
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6433,7 +6522,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6446,7 +6535,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -6496,7 +6585,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6508,7 +6597,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6521,7 +6610,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -6552,7 +6641,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6564,7 +6653,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6577,7 +6666,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -6627,7 +6716,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6639,7 +6728,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6652,7 +6741,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -6690,7 +6779,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6702,7 +6791,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6715,7 +6804,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -6756,7 +6845,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6768,7 +6857,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6781,7 +6870,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -6812,7 +6901,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6824,7 +6913,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6837,7 +6926,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -6872,7 +6961,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6884,7 +6973,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6897,7 +6986,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -6937,7 +7026,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6949,7 +7038,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6962,7 +7051,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7037,7 +7126,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7049,7 +7138,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7062,7 +7151,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7114,7 +7203,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7126,7 +7215,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7139,7 +7228,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -7550,7 +7639,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\x9c\x02\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xb2\x02\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -7565,7 +7654,8 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\fR\x05coord\x12\x18\n" +
 	"\anearest\x18\v \x01(\rR\anearest\x12\x10\n" +
 	"\x03all\x18\f \x01(\bR\x03all\x12\x14\n" +
-	"\x05after\x18\r \x01(\fR\x05after\"\xfe\x01\n" +
+	"\x05after\x18\r \x01(\fR\x05after\x12\x14\n" +
+	"\x05known\x18\x0e \x01(\fR\x05known\"\xc0\x02\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
@@ -7573,7 +7663,13 @@ const file_wire_proto_rawDesc = "" +
 	"\anearest\x18\x04 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\anearest\x12\x16\n" +
 	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x12\n" +
 	"\x04root\x18\x06 \x01(\bR\x04root\x12\x1a\n" +
-	"\boverflow\x18\a \x01(\bR\boverflow\"\xa0\x02\n" +
+	"\boverflow\x18\a \x01(\bR\boverflow\x12@\n" +
+	"\tconfirmed\x18\b \x03(\v2\".tapestry.wire.v1.ConfirmedReplicaR\tconfirmed\"p\n" +
+	"\x10ConfirmedReplica\x12\x14\n" +
+	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
+	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
+	"\adoubted\x18\x03 \x01(\bR\adoubted\x12\x15\n" +
+	"\x06left_s\x18\x04 \x01(\rR\x05leftS\"\xa0\x02\n" +
 	"\fFoundReplica\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x126\n" +
 	"\x06server\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x15\n" +
@@ -7797,94 +7893,95 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 79)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
 var file_wire_proto_goTypes = []any{
-	(Use)(0),                // 0: tapestry.wire.v1.Use
-	(Finding)(0),            // 1: tapestry.wire.v1.Finding
-	(Copy)(0),               // 2: tapestry.wire.v1.Copy
-	(BodyKind)(0),           // 3: tapestry.wire.v1.BodyKind
-	(Refusal)(0),            // 4: tapestry.wire.v1.Refusal
-	(Limit)(0),              // 5: tapestry.wire.v1.Limit
-	(Rule)(0),               // 6: tapestry.wire.v1.Rule
-	(*Frame)(nil),           // 7: tapestry.wire.v1.Frame
-	(*SignedRecord)(nil),    // 8: tapestry.wire.v1.SignedRecord
-	(*NodeRecord)(nil),      // 9: tapestry.wire.v1.NodeRecord
-	(*AdmissionRecord)(nil), // 10: tapestry.wire.v1.AdmissionRecord
-	(*BatchRecord)(nil),     // 11: tapestry.wire.v1.BatchRecord
-	(*BatchPart)(nil),       // 12: tapestry.wire.v1.BatchPart
-	(*MessageRecord)(nil),   // 13: tapestry.wire.v1.MessageRecord
-	(*Hello)(nil),           // 14: tapestry.wire.v1.Hello
-	(*Beacon)(nil),          // 15: tapestry.wire.v1.Beacon
-	(*BeaconAck)(nil),       // 16: tapestry.wire.v1.BeaconAck
-	(*Unlink)(nil),          // 17: tapestry.wire.v1.Unlink
-	(*Leave)(nil),           // 18: tapestry.wire.v1.Leave
-	(*LeafSet)(nil),         // 19: tapestry.wire.v1.LeafSet
-	(*Row)(nil),             // 20: tapestry.wire.v1.Row
-	(*RecordRequest)(nil),   // 21: tapestry.wire.v1.RecordRequest
-	(*Records)(nil),         // 22: tapestry.wire.v1.Records
-	(*Multicast)(nil),       // 23: tapestry.wire.v1.Multicast
-	(*Insertion)(nil),       // 24: tapestry.wire.v1.Insertion
-	(*Announcement)(nil),    // 25: tapestry.wire.v1.Announcement
-	(*MulticastAck)(nil),    // 26: tapestry.wire.v1.MulticastAck
-	(*Source)(nil),          // 27: tapestry.wire.v1.Source
-	(*Unanswered)(nil),      // 28: tapestry.wire.v1.Unanswered
-	(*Inserted)(nil),        // 29: tapestry.wire.v1.Inserted
-	(*Strangers)(nil),       // 30: tapestry.wire.v1.Strangers
-	(*Witness)(nil),         // 31: tapestry.wire.v1.Witness
-	(*WitnessReply)(nil),    // 32: tapestry.wire.v1.WitnessReply
-	(*IndirectProbe)(nil),   // 33: tapestry.wire.v1.IndirectProbe
-	(*IndirectAck)(nil),     // 34: tapestry.wire.v1.IndirectAck
-	(*Refresh)(nil),         // 35: tapestry.wire.v1.Refresh
-	(*RefreshReply)(nil),    // 36: tapestry.wire.v1.RefreshReply
-	(*Listing)(nil),         // 37: tapestry.wire.v1.Listing
-	(*Wanted)(nil),          // 38: tapestry.wire.v1.Wanted
-	(*Pulse)(nil),           // 39: tapestry.wire.v1.Pulse
-	(*Deposit)(nil),         // 40: tapestry.wire.v1.Deposit
-	(*Placed)(nil),          // 41: tapestry.wire.v1.Placed
-	(*Offer)(nil),           // 42: tapestry.wire.v1.Offer
-	(*OfferedRange)(nil),    // 43: tapestry.wire.v1.OfferedRange
-	(*Receipt)(nil),         // 44: tapestry.wire.v1.Receipt
-	(*RangeState)(nil),      // 45: tapestry.wire.v1.RangeState
-	(*Pull)(nil),            // 46: tapestry.wire.v1.Pull
-	(*Slice)(nil),           // 47: tapestry.wire.v1.Slice
-	(*Laid)(nil),            // 48: tapestry.wire.v1.Laid
-	(*Routed)(nil),          // 49: tapestry.wire.v1.Routed
-	(*Ack)(nil),             // 50: tapestry.wire.v1.Ack
-	(*HopNote)(nil),         // 51: tapestry.wire.v1.HopNote
-	(*Join)(nil),            // 52: tapestry.wire.v1.Join
-	(*JoinReply)(nil),       // 53: tapestry.wire.v1.JoinReply
-	(*Loan)(nil),            // 54: tapestry.wire.v1.Loan
-	(*SelfProbe)(nil),       // 55: tapestry.wire.v1.SelfProbe
-	(*SelfProbeReply)(nil),  // 56: tapestry.wire.v1.SelfProbeReply
-	(*Publish)(nil),         // 57: tapestry.wire.v1.Publish
-	(*PublishReply)(nil),    // 58: tapestry.wire.v1.PublishReply
-	(*Locate)(nil),          // 59: tapestry.wire.v1.Locate
-	(*LocateReply)(nil),     // 60: tapestry.wire.v1.LocateReply
-	(*FoundReplica)(nil),    // 61: tapestry.wire.v1.FoundReplica
-	(*AppMessage)(nil),      // 62: tapestry.wire.v1.AppMessage
-	(*AppReply)(nil),        // 63: tapestry.wire.v1.AppReply
-	(*StreamHello)(nil),     // 64: tapestry.wire.v1.StreamHello
-	(*ValueRequest)(nil),    // 65: tapestry.wire.v1.ValueRequest
-	(*ValuePage)(nil),       // 66: tapestry.wire.v1.ValuePage
-	(*ValueReply)(nil),      // 67: tapestry.wire.v1.ValueReply
-	(*MergedValue)(nil),     // 68: tapestry.wire.v1.MergedValue
-	(*Clock)(nil),           // 69: tapestry.wire.v1.Clock
-	(*GatherRequest)(nil),   // 70: tapestry.wire.v1.GatherRequest
-	(*GatherReply)(nil),     // 71: tapestry.wire.v1.GatherReply
-	(*ServersRequest)(nil),  // 72: tapestry.wire.v1.ServersRequest
-	(*ServersReply)(nil),    // 73: tapestry.wire.v1.ServersReply
-	(*ServersMessage)(nil),  // 74: tapestry.wire.v1.ServersMessage
-	(*ServersAnswer)(nil),   // 75: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),          // 76: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),   // 77: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),  // 78: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil), // 79: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),   // 80: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),      // 81: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),       // 82: tapestry.wire.v1.GuestWord
-	(*CatalogUpdate)(nil),   // 83: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),  // 84: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),    // 85: tapestry.wire.v1.CatalogReply
+	(Use)(0),                 // 0: tapestry.wire.v1.Use
+	(Finding)(0),             // 1: tapestry.wire.v1.Finding
+	(Copy)(0),                // 2: tapestry.wire.v1.Copy
+	(BodyKind)(0),            // 3: tapestry.wire.v1.BodyKind
+	(Refusal)(0),             // 4: tapestry.wire.v1.Refusal
+	(Limit)(0),               // 5: tapestry.wire.v1.Limit
+	(Rule)(0),                // 6: tapestry.wire.v1.Rule
+	(*Frame)(nil),            // 7: tapestry.wire.v1.Frame
+	(*SignedRecord)(nil),     // 8: tapestry.wire.v1.SignedRecord
+	(*NodeRecord)(nil),       // 9: tapestry.wire.v1.NodeRecord
+	(*AdmissionRecord)(nil),  // 10: tapestry.wire.v1.AdmissionRecord
+	(*BatchRecord)(nil),      // 11: tapestry.wire.v1.BatchRecord
+	(*BatchPart)(nil),        // 12: tapestry.wire.v1.BatchPart
+	(*MessageRecord)(nil),    // 13: tapestry.wire.v1.MessageRecord
+	(*Hello)(nil),            // 14: tapestry.wire.v1.Hello
+	(*Beacon)(nil),           // 15: tapestry.wire.v1.Beacon
+	(*BeaconAck)(nil),        // 16: tapestry.wire.v1.BeaconAck
+	(*Unlink)(nil),           // 17: tapestry.wire.v1.Unlink
+	(*Leave)(nil),            // 18: tapestry.wire.v1.Leave
+	(*LeafSet)(nil),          // 19: tapestry.wire.v1.LeafSet
+	(*Row)(nil),              // 20: tapestry.wire.v1.Row
+	(*RecordRequest)(nil),    // 21: tapestry.wire.v1.RecordRequest
+	(*Records)(nil),          // 22: tapestry.wire.v1.Records
+	(*Multicast)(nil),        // 23: tapestry.wire.v1.Multicast
+	(*Insertion)(nil),        // 24: tapestry.wire.v1.Insertion
+	(*Announcement)(nil),     // 25: tapestry.wire.v1.Announcement
+	(*MulticastAck)(nil),     // 26: tapestry.wire.v1.MulticastAck
+	(*Source)(nil),           // 27: tapestry.wire.v1.Source
+	(*Unanswered)(nil),       // 28: tapestry.wire.v1.Unanswered
+	(*Inserted)(nil),         // 29: tapestry.wire.v1.Inserted
+	(*Strangers)(nil),        // 30: tapestry.wire.v1.Strangers
+	(*Witness)(nil),          // 31: tapestry.wire.v1.Witness
+	(*WitnessReply)(nil),     // 32: tapestry.wire.v1.WitnessReply
+	(*IndirectProbe)(nil),    // 33: tapestry.wire.v1.IndirectProbe
+	(*IndirectAck)(nil),      // 34: tapestry.wire.v1.IndirectAck
+	(*Refresh)(nil),          // 35: tapestry.wire.v1.Refresh
+	(*RefreshReply)(nil),     // 36: tapestry.wire.v1.RefreshReply
+	(*Listing)(nil),          // 37: tapestry.wire.v1.Listing
+	(*Wanted)(nil),           // 38: tapestry.wire.v1.Wanted
+	(*Pulse)(nil),            // 39: tapestry.wire.v1.Pulse
+	(*Deposit)(nil),          // 40: tapestry.wire.v1.Deposit
+	(*Placed)(nil),           // 41: tapestry.wire.v1.Placed
+	(*Offer)(nil),            // 42: tapestry.wire.v1.Offer
+	(*OfferedRange)(nil),     // 43: tapestry.wire.v1.OfferedRange
+	(*Receipt)(nil),          // 44: tapestry.wire.v1.Receipt
+	(*RangeState)(nil),       // 45: tapestry.wire.v1.RangeState
+	(*Pull)(nil),             // 46: tapestry.wire.v1.Pull
+	(*Slice)(nil),            // 47: tapestry.wire.v1.Slice
+	(*Laid)(nil),             // 48: tapestry.wire.v1.Laid
+	(*Routed)(nil),           // 49: tapestry.wire.v1.Routed
+	(*Ack)(nil),              // 50: tapestry.wire.v1.Ack
+	(*HopNote)(nil),          // 51: tapestry.wire.v1.HopNote
+	(*Join)(nil),             // 52: tapestry.wire.v1.Join
+	(*JoinReply)(nil),        // 53: tapestry.wire.v1.JoinReply
+	(*Loan)(nil),             // 54: tapestry.wire.v1.Loan
+	(*SelfProbe)(nil),        // 55: tapestry.wire.v1.SelfProbe
+	(*SelfProbeReply)(nil),   // 56: tapestry.wire.v1.SelfProbeReply
+	(*Publish)(nil),          // 57: tapestry.wire.v1.Publish
+	(*PublishReply)(nil),     // 58: tapestry.wire.v1.PublishReply
+	(*Locate)(nil),           // 59: tapestry.wire.v1.Locate
+	(*LocateReply)(nil),      // 60: tapestry.wire.v1.LocateReply
+	(*ConfirmedReplica)(nil), // 61: tapestry.wire.v1.ConfirmedReplica
+	(*FoundReplica)(nil),     // 62: tapestry.wire.v1.FoundReplica
+	(*AppMessage)(nil),       // 63: tapestry.wire.v1.AppMessage
+	(*AppReply)(nil),         // 64: tapestry.wire.v1.AppReply
+	(*StreamHello)(nil),      // 65: tapestry.wire.v1.StreamHello
+	(*ValueRequest)(nil),     // 66: tapestry.wire.v1.ValueRequest
+	(*ValuePage)(nil),        // 67: tapestry.wire.v1.ValuePage
+	(*ValueReply)(nil),       // 68: tapestry.wire.v1.ValueReply
+	(*MergedValue)(nil),      // 69: tapestry.wire.v1.MergedValue
+	(*Clock)(nil),            // 70: tapestry.wire.v1.Clock
+	(*GatherRequest)(nil),    // 71: tapestry.wire.v1.GatherRequest
+	(*GatherReply)(nil),      // 72: tapestry.wire.v1.GatherReply
+	(*ServersRequest)(nil),   // 73: tapestry.wire.v1.ServersRequest
+	(*ServersReply)(nil),     // 74: tapestry.wire.v1.ServersReply
+	(*ServersMessage)(nil),   // 75: tapestry.wire.v1.ServersMessage
+	(*ServersAnswer)(nil),    // 76: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),           // 77: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),    // 78: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),   // 79: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil),  // 80: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),    // 81: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),       // 82: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),        // 83: tapestry.wire.v1.GuestWord
+	(*CatalogUpdate)(nil),    // 84: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 85: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 86: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -7962,32 +8059,33 @@ var file_wire_proto_depIdxs = []int32{
 	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
 	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
 	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	61, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	62, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
 	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 77: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 78: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 79: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 80: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	66, // 81: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	66, // 82: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	69, // 83: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28, // 84: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	76, // 85: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	76, // 86: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	77, // 87: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	76, // 88: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	77, // 89: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	76, // 90: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	78, // 91: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	82, // 92: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,  // 93: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	84, // 94: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,  // 95: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	96, // [96:96] is the sub-list for method output_type
-	96, // [96:96] is the sub-list for method input_type
-	96, // [96:96] is the sub-list for extension type_name
-	96, // [96:96] is the sub-list for extension extendee
-	0,  // [0:96] is the sub-list for field type_name
+	61, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
+	8,  // 78: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 79: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 80: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 81: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	67, // 82: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	67, // 83: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	70, // 84: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28, // 85: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	77, // 86: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	77, // 87: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	78, // 88: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	77, // 89: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	78, // 90: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	77, // 91: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	79, // 92: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	83, // 93: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	8,  // 94: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	85, // 95: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,  // 96: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	97, // [97:97] is the sub-list for method output_type
+	97, // [97:97] is the sub-list for method input_type
+	97, // [97:97] is the sub-list for extension type_name
+	97, // [97:97] is the sub-list for extension extendee
+	0,  // [0:97] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -8031,7 +8129,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   79,
+			NumMessages:   80,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
