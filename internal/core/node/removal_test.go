@@ -81,6 +81,7 @@ func TestRemovalKeepsTombstonesWhileNeeded(t *testing.T) {
 		"open server":    {func(n *net, s *host, _ []idspace.ID) { distrust(n); s.reboot(s.node.Runs()) }, true},
 		"open holder":    {func(n *net, _ *host, _ []idspace.ID) { distrust(n); n.overlay(1) }, true},
 		"older holder":   {func(n *net, _ *host, _ []idspace.ID) { n.features = 0; n.overlay(1) }, true},
+		"moved keys":     {func(n *net, _ *host, _ []idspace.ID) { n.overlay(3) }, false},
 		"holder crash":   {func(n *net, _ *host, _ []idspace.ID) { n.hosts[1].crash() }, false},
 		"holder restart": {func(n *net, _ *host, _ []idspace.ID) { n.hosts[1].reboot(nil) }, false},
 		"server restart": {func(_ *net, s *host, _ []idspace.ID) { s.reboot(s.node.Runs()) }, false},

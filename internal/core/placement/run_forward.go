@@ -142,7 +142,7 @@ func (rn *runs) forward(e env.Env, st *runState, salt int) {
 		}
 		rn.delayRepair(e, st, o, planned)
 		o.update(e.Now(), s.keys, planned, s.moving)
-		rn.offers.noteShrink(e, o)
+		o.noteShrink(e)
 		rn.offers.revise(st, o)
 		return o.Keys == keyrange.None
 	})

@@ -34,9 +34,10 @@ func (of *offers) noteLostHolder(e env.Env, o *offer) {
 	o.generation = generation
 }
 
-// noteShrink checks whether o is about to lose keys whose holders may not learn of that.
-func (of *offers) noteShrink(e env.Env, o *offer) {
-	if !o.current.Covers(o.Keys) && (o.progress.NeedsTombstones || !of.holders.responds(o.to.Peer)) {
+// noteShrink checks whether o is about to lose keys. No receipt confirms that their holders have
+// dropped them.
+func (o *offer) noteShrink(e env.Env) {
+	if !o.current.Covers(o.Keys) {
 		o.run.ExpectStrays(e.Now())
 	}
 }
