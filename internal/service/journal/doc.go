@@ -13,6 +13,8 @@
 //	objects/GUID/APP   one record, with APP in base32. The value is a state byte and the CRC-32C
 //	                   of the key (from /objects on) and that byte. The state is 'p' for
 //	                   published, or 'w' for a withdrawal that the roots have not acknowledged.
+//	removals/ID        a batch that is being withdrawn: the length of its application, the
+//	                   application, the GUIDs, and a CRC-32C
 //	lists/ID           the objects of a segment (batch.CompactList.AppendWhole) and a CRC-32C
 //	segments/ID        the length of its application, the application, the bitmap of its removed
 //	                   objects, and a CRC-32C

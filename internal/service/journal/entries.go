@@ -159,12 +159,6 @@ func (e *Entries) MarkWithdrawn(ctx context.Context) error {
 	return e.changeAndConfirm(ctx, Withdrawn, func(was State) bool { return was == Published })
 }
 
-// MarkUnacknowledged records as Withdrawn the objects that have no record.
-func (e *Entries) MarkUnacknowledged(ctx context.Context) error {
-	_, err := e.change(ctx, Withdrawn, func(was State) bool { return was == None })
-	return err
-}
-
 // Remove deletes the records.
 func (e *Entries) Remove(ctx context.Context) error {
 	return e.changeAndConfirm(ctx, None, func(was State) bool { return was != None })

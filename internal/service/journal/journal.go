@@ -79,6 +79,9 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 			j.shrinkTally(ctx)
 		}
 	}
+	if err == nil {
+		err = j.recoverRemovals(ctx, all)
+	}
 	if err == nil && j.format == segmentsFormat {
 		j.deleteOrphans(ctx, lists)
 		j.deleteOrphans(ctx, rootHashes)

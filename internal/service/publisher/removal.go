@@ -32,23 +32,21 @@ func (p *Publisher) applyWithdrawal(ctx context.Context, c change, keys []pointe
 	return failed
 }
 
-// removal returns the withdrawal c for objects that need no tombstones. The journal only takes them
-// out of their segments, which a restarted node offers with their removals. An object gets a record
-// of its own only if its holders may have missed the withdrawal.
+// removal returns the withdrawal c for one batch of objects that need no tombstones. An object gets
+// a record of its own only if its holders may have missed the withdrawal.
 func (p *Publisher) removal(c change) change {
-	if c.record == nil {
+	if p.journal == nil || c.record == nil {
 		return c
 	}
+	removal := p.journal.NewRemoval()
 	c.record = func(ctx context.Context, entries *journal.Entries, _ *catalog.List) error {
-		return entries.Remove(ctx)
+		return removal.Begin(ctx, entries)
 	}
 	c.finish = func(ctx context.Context, keys []pointers.Key, failed failures) {
 		if !p.mayBePartitioned() {
 			keys = slices.Collect(maps.Keys(failed))
 		}
-		entries := p.journal.Lock(keys...)
-		defer entries.Unlock()
-		if err := entries.MarkUnacknowledged(ctx); err != nil {
+		if err := removal.End(ctx, keys); err != nil {
 			logger.Warnw("cannot journal unacknowledged withdrawals", "objects", len(keys), "error", err)
 		}
 	}

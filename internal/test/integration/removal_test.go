@@ -2,10 +2,14 @@ package integration_test
 
 import (
 	"context"
+	"errors"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/ipfs/go-datastore/failstore"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -62,24 +66,35 @@ func TestRemovalReachesWatchWithinSecond(t *testing.T) {
 // No offer of the restarted server mentions the run, because it is empty.
 func TestRemovalThatFailsIsCompletedAfterRestart(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		o, nodes := smallOverlay(t, 4, tapestry.WithTrustedMembers())
-		server := o.Add("far")
-		gs := nodetest.GUIDs(1000)
-		publishInGroups(t, server, gs, len(gs))
-		time.Sleep(5 * time.Second)
-		o.Partition(server)
-		ctx, cancel := context.WithTimeout(t.Context(), time.Second)
-		defer cancel()
-		if _, err := server.UnpublishObjects(ctx, app, slices.Values(gs)); err == nil {
-			t.Fatal("the withdrawal succeeds without a network")
-		}
-		o.Kill(server)
-		o.Heal()
-		o.Restart(server)
-		time.Sleep(5 * time.Second)
-		checkServers(t, nodes, gs)
-	})
+	for _, duringCall := range []bool{false, true} { // whether the disk stops before the call ends
+		synctest.Test(t, func(t *testing.T) {
+			o, nodes := smallOverlay(t, 4, tapestry.WithTrustedMembers())
+			var crashed atomic.Bool
+			disk := failstore.NewFailstore(nodetest.NewDisk(), func(string) error {
+				if crashed.Load() {
+					return errors.New("crashed")
+				}
+				return nil
+			})
+			server := o.Add("far", tapestry.WithDatastore(disk))
+			gs := nodetest.GUIDs(1000)
+			publishInGroups(t, server, gs, len(gs))
+			time.Sleep(5 * time.Second)
+			o.Partition(server)
+			time.AfterFunc(200*time.Millisecond, func() { crashed.Store(duringCall) })
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			if _, err := server.UnpublishObjects(ctx, app, slices.Values(gs)); err == nil {
+				t.Fatal("the withdrawal succeeds without a network")
+			}
+			o.Kill(server)
+			o.Heal()
+			crashed.Store(false)
+			o.Restart(server)
+			time.Sleep(5 * time.Second)
+			checkServers(t, nodes, gs)
+		})
+	}
 }
 
 func TestRemovalIsAsFastAsWithdrawingPointer(t *testing.T) {
