@@ -252,15 +252,19 @@ func nameByte(c byte) bool {
 // but a node stores pointers to at most ServersPerGUID of them and evicts the rest. Status.Store
 // counts refusals and evictions. The pointers from one neighbor may not take more space than
 // remains free, so a single neighbor can reach at most half of Pointers or PointerBytes.
+//
+// About 1000 pointers to services and clients, in at most 5 MiB, do not count against these limits,
+// so a service can still be published when content has filled the members.
 type Limits struct {
 	// Memory is the resident memory, in bytes, that the pointers for others may take. It is
 	// compared with an estimate that assumes GOGC=50. A server or neighbor is refused once it has
-	// eight times what remains free. If Memory is set, the next three fields default to no limit.
+	// eight times what remains free. The default is 1 GiB, or more if Pointers or PointerBytes allow
+	// pointers that could take more. Nothing is allocated in advance.
 	Memory int
 
-	Pointers        int // pointers stored for others; default 500 000
-	PointerBytes    int // bytes of signed pointer and server records; default 256 MiB
-	PointersPerNode int // pointers to one server; default 100 000
+	Pointers        int // pointers stored for others; no limit by default
+	PointerBytes    int // bytes of signed pointer and server records; no limit by default
+	PointersPerNode int // pointers to one server; no limit by default
 	ServersPerGUID  int // pointers per object and application, keeping the nearest; default 128
 	Published       int // objects that this node publishes; default 1 000 000
 }

@@ -180,7 +180,7 @@ func (n *Node) Status() Status {
 	progress, runs := n.services.Publisher.Status()
 	s.Resume = resumeOf(progress)
 	s.Draining = n.overlay.Draining()
-	s.Store.MemoryLimit = n.settings.limits.Memory
+	s.Store.MemoryLimit = n.settings.limits.WithDefaults().Memory
 	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
 	s.Mode = ModeServer.String()
 	if n.overlay.P2P.IsClient() {

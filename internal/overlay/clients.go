@@ -18,7 +18,7 @@ import (
 
 // PeerApp is the reserved application under which a peer that is in no routing table is published
 // by its ID. Package peers handles its messages.
-const PeerApp = "/tapestry/peer"
+const PeerApp = pointers.PeerApp
 
 // clientsApp is the reserved application of the objects that list clients by their first digit,
 // and by their IP network.

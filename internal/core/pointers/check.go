@@ -5,7 +5,6 @@ import (
 	"fmt"
 	"maps"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -36,7 +35,7 @@ func (s *Store) Check() error {
 
 // checkPointers verifies every pointer, and compares the store's counters with a recount.
 func (s *Store) checkPointers() error {
-	counted := tally{self: s.self, peers: make(map[idspace.ID]load)}
+	counted := newTally(s.self)
 	for _, sv := range s.servers { // unordered: addition is commutative
 		counted.server(sv, 1)
 	}
@@ -64,7 +63,10 @@ func (s *Store) checkPointers() error {
 	if counted.bytes != s.bytes || counted.others != s.others || counted.tombstones != s.tombstones || !maps.Equal(counted.peers, s.peers) {
 		return fmt.Errorf("pointers: recount is %+v, but the tally is %+v", counted, s.tally)
 	}
-	if !s.others.within(s.limits.total()) {
+	if counted.reserve.used != s.reserve.used || !maps.Equal(counted.reserve.peers, s.reserve.peers) {
+		return fmt.Errorf("pointers: recount of the reserve is %+v, but its tally is %+v", counted.reserve, s.reserve)
+	}
+	if !s.limited().within(s.limits.total()) {
 		return fmt.Errorf("pointers: load of other servers %+v exceeds the limits %+v", s.others, s.limits)
 	}
 	return nil

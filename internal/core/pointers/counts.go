@@ -40,7 +40,12 @@ type tally struct {
 	tombstones load // other servers' tombstones
 	// peers is the part of the field others that each neighbor has sent. A pointer with several
 	// senders is charged in full to each.
-	peers map[idspace.ID]load
+	peers   peerLoads
+	reserve reserve // the part of the field others that belongs to services
+}
+
+func newTally(self idspace.ID) tally {
+	return tally{self: self, peers: peerLoads{}, reserve: reserve{peers: peerLoads{}}}
 }
 
 // pointer adds p to the tally if times is 1, and subtracts it if times is -1.
@@ -54,6 +59,9 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 		t.tombstones = t.tombstones.plus(used, times)
 	default:
 		t.others = t.others.plus(used, times)
+		if usesReserve(p.slice.app) {
+			t.reserve.add(used, times, p.senders()...)
+		}
 		for l := range p.incoming() {
 			by := placeLoad
 			if p.firstIncomingFrom(l.branch.Peer) == l {
@@ -81,17 +89,25 @@ func (t *tally) server(sv *Server, times int) {
 	size := sv.load()
 	t.bytes += times * size.bytes
 	t.others = t.others.plus(size, times)
+	if sv.reservedBy != nil {
+		t.reserve.add(size, times, *sv.reservedBy)
+	}
 	for _, peer := range sv.senders() {
 		t.charge(peer, size, times)
 	}
 }
 
 // charge adds times*by to the load attributed to peer.
-func (t *tally) charge(peer idspace.ID, by load, times int) {
-	if sum := t.peers[peer].plus(by, times); sum != (load{}) {
-		t.peers[peer] = sum
+func (t *tally) charge(peer idspace.ID, by load, times int) { t.peers.add(peer, by, times) }
+
+// peerLoads maps neighbors to their loads. It has no zero entries.
+type peerLoads map[idspace.ID]load
+
+func (l peerLoads) add(peer idspace.ID, by load, times int) {
+	if sum := l[peer].plus(by, times); sum != (load{}) {
+		l[peer] = sum
 	} else {
-		delete(t.peers, peer)
+		delete(l, peer)
 	}
 }
 

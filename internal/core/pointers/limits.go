@@ -10,8 +10,8 @@ import (
 )
 
 // Limits bounds the state that other nodes can make this node keep. This node's own objects count
-// only against Served. Tombstones are counted separately (see tombstones.go). A zero field selects
-// the default.
+// only against Served. Tombstones are counted separately (see tombstones.go), and services have a
+// reserve (reserve.go). A zero field selects the default.
 //
 // There are also implicit limits that depend on the free capacity. The pointers from one neighbor
 // may not exceed it in number or bytes, so one neighbor alone can fill half of the store, and two a
@@ -19,10 +19,10 @@ import (
 // the free memory. Either way, a node that has used little always finds space. These limits apply
 // only to new pointers, not to the renewal of stored ones.
 type Limits struct {
-	Memory    int // estimated resident memory, in bytes; if set, it replaces the next three defaults
-	PerServer int // pointers per server; default 100,000
-	PerNode   int // pointers in total; default 500,000
-	Bytes     int // total size of pointer and node records; default 256 MiB
+	Memory    int // estimated resident memory, in bytes; see defaultMemory
+	PerServer int // pointers per server; default unlimited
+	PerNode   int // pointers in total; default unlimited
+	Bytes     int // total size of pointer and node records; default unlimited
 	PerObject int // pointers per object and application; default 128
 	Served    int // objects that this node publishes; default 1,000,000
 }
@@ -47,18 +47,25 @@ func (l Limits) WithDefaults() Limits {
 }
 
 func (l *Limits) settings() []setting.Setting {
-	perServer, perNode, bytes := 100_000, 500_000, 256<<20
-	if l.Memory != 0 && l.Memory != Unlimited {
-		perServer, perNode, bytes = Unlimited, Unlimited, Unlimited
-	}
 	return []setting.Setting{
-		setting.Of("Memory", &l.Memory, Unlimited),
-		setting.Of("PerServer", &l.PerServer, perServer),
+		setting.Of("Memory", &l.Memory, l.defaultMemory()),
+		setting.Of("PerServer", &l.PerServer, Unlimited),
 		setting.Of("PerObject", &l.PerObject, 128),
-		setting.Of("PerNode", &l.PerNode, perNode),
-		setting.Of("Bytes", &l.Bytes, bytes),
+		setting.Of("PerNode", &l.PerNode, Unlimited),
+		setting.Of("Bytes", &l.Bytes, Unlimited),
 		setting.Of("Served", &l.Served, 1_000_000),
 	}
+}
+
+// defaultMemory returns 1 GiB, or more if PerNode or Bytes allow pointers that could take more. The
+// budget covers the defaults of releases up to 0.4.0, 500,000 pointers with 256 MiB of records, even
+// if each pointer is signed individually.
+func (l Limits) defaultMemory() int {
+	const minPointers, memoryPerPointer = 1 << 19, 1 << 10
+	const minBytes, memoryPerByte = 256 << 20, 2
+	forPointers := memoryPerPointer * min(max(l.PerNode, minPointers), Unlimited/memoryPerPointer)
+	forBytes := memoryPerByte * min(max(l.Bytes, minBytes), Unlimited/memoryPerByte)
+	return min(forPointers+forBytes, Unlimited)
 }
 
 // placesPerPointer limits how many times a pointer may be stored here on average, counting each
@@ -72,7 +79,10 @@ func (l Limits) total() load {
 }
 
 // free returns the capacity that remains for other servers' pointers.
-func (s *Store) free() load { return s.limits.total().plus(s.others, -1) }
+func (s *Store) free() load { return s.limits.total().plus(s.limited(), -1) }
+
+// limited returns the load that counts against the limits.
+func (s *Store) limited() load { return s.others.plus(s.reserve.covered(), -1) }
 
 // FullFor reports whether the limits would refuse any new pointer from peer.
 func (s *Store) FullFor(peer idspace.ID) bool {
@@ -87,7 +97,7 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn {
 		return nil, 0, true
 	}
-	if d.Server.used().pointers >= s.limits.PerServer {
+	if d.Server.used().pointers >= s.limits.PerServer && !s.fitsReserve(d) {
 		return nil, wire.Limit_LIMIT_SERVER, false
 	}
 	list := slices.DeleteFunc(s.pointersOf(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
@@ -116,6 +126,9 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 // hasCapacity reports whether the store has space for the new pointer d. freed is the capacity that
 // a planned eviction will release. If ok is false, limit is the reason.
 func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
+	if s.fitsReserve(d) {
+		return 0, true
+	}
 	needed, left := d.load(), s.free().plus(freed, 1)
 	withRecord := needed.plus(d.Server.load(), 1)
 	if s.servers[prefix(d.Server.ID)] != d.Server {
@@ -163,7 +176,9 @@ func (s *Store) admitsExisting(p *Pointer, d Deposit) (limit wire.Limit, ok bool
 		return wire.Limit_LIMIT_PEER, false
 	case d.Record.Withdrawn:
 		return wire.Limit_LIMIT_NODE, s.tally.tombstones.places < places
-	case s.others.places >= places:
+	case s.fitsReserve(d):
+		return 0, true
+	case s.free().places <= 0:
 		return wire.Limit_LIMIT_NODE, false
 	case !placeLoad.within(s.free()):
 		return wire.Limit_LIMIT_BYTES, false
@@ -183,7 +198,7 @@ func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
 	case !p.lacksProof(d):
 		return true
 	}
-	return d.Server.ID == s.self || d.Record.Withdrawn ||
+	return d.Server.ID == s.self || d.Record.Withdrawn || s.reserve.hasSpace(d, more.plus(placeLoad, 1)) ||
 		more.bytes <= s.free().bytes && more.memory+placeLoad.memory <= s.free().memory
 }
 
@@ -194,10 +209,13 @@ func (s *Store) admitsRenewal(p *Pointer, d Deposit) (evict *Pointer, limit wire
 	if d.Server.ID == s.self || d.Record.Withdrawn || p.State != Withdrawn {
 		return nil, 0, true
 	}
-	if s.others.places+p.numIncoming() >= s.limits.total().places {
+	needed := d.load().plus(placeLoad, p.numIncoming())
+	switch {
+	case s.reserve.admits(d, needed):
+		return s.admits(d)
+	case p.numIncoming() >= s.free().places:
 		return nil, wire.Limit_LIMIT_NODE, false
-	}
-	if d.load().plus(placeLoad, p.numIncoming()).memory > s.free().memory {
+	case needed.memory > s.free().memory:
 		return nil, wire.Limit_LIMIT_BYTES, false
 	}
 	return s.admits(d)

@@ -2,6 +2,7 @@ package pointers_test
 
 import (
 	"fmt"
+	"math"
 	"testing"
 	"time"
 
@@ -315,5 +316,51 @@ func TestTombstoneLimitKeepsLastOne(t *testing.T) {
 	mustPut(t, s, other, 0, pointers.Renewed)
 	if s.Find(large.key(), named("s1")) == nil {
 		t.Error("the last tombstone was deleted")
+	}
+}
+
+func TestDefaultMemoryCoversCounts(t *testing.T) {
+	s := pointers.New(named("me"), pointers.Limits{})
+	mustPut(t, s, longLived("x", "s1"), 1, pointers.Stored)
+	before := s.Stats()
+	mustPut(t, s, longLived("y", "s1"), 1, pointers.Stored)
+	overhead := float64(s.Stats().Memory-before.Memory) - 1.5*float64(s.Stats().Bytes-before.Bytes)
+	for _, l := range []pointers.Limits{{}, {PerNode: 1}, {PerNode: 600_000}, {PerNode: 1 << 25}, {Bytes: 1 << 30}, {PerNode: math.MaxInt, Bytes: math.MaxInt}} {
+		needed := overhead*float64(max(l.PerNode, 500_000)) + 1.5*float64(max(l.Bytes, 256<<20))
+		if got := l.WithDefaults(); float64(got.Memory) < min(needed, pointers.Unlimited) || got.PerServer != pointers.Unlimited || got != got.WithDefaults() {
+			t.Errorf("%+v becomes %+v, but needs %.0f bytes", l, got, needed)
+		}
+	}
+}
+
+// A full store admits services, from each neighbor up to half of the remaining reserve.
+func TestReserveForServices(t *testing.T) {
+	for _, limits := range []pointers.Limits{{Memory: 1}, {Bytes: 1}, {PerNode: 1}} {
+		s := pointers.New(named("me"), limits)
+		longLived("content", "s1").apply(t, s, 1)
+		service := func(from string, i int) put {
+			d := longLived(fmt.Sprint(from, i), fmt.Sprint("server", i%100))
+			d.app, d.from = pointers.ServiceApp, from
+			return d
+		}
+		for n, from := range []string{"first", "second"} {
+			share := 512 >> n
+			for i := range share {
+				mustPut(t, s, service(from, i), 1, pointers.Stored)
+			}
+			mustPut(t, s, service(from, share), 1, pointers.Full)
+		}
+		d := service("third", 0)
+		mustPut(t, s, d, 1, pointers.Stored)
+		for _, d.withdrawn = range []bool{false, true, false} {
+			d.sequence++
+			mustPut(t, s, d, 1, pointers.Renewed)
+			mustCheck(t, s)
+		}
+		d = service("first", 0) // A neighbor that has used its share can still renew.
+		d.sequence++
+		mustPut(t, s, d, 1, pointers.Renewed)
+		mustPut(t, s, longLived("more content", "s1"), 1, pointers.Full)
+		mustCheck(t, s)
 	}
 }

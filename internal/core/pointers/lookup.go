@@ -139,7 +139,7 @@ func (s *Store) Stats() Stats {
 			servers++
 		}
 	}
-	needed := s.others
+	needed := s.limited()
 	for at := s.runs.idle.Front(); at != nil; at = at.Next() {
 		needed = needed.plus(at.Value.(*Run).used, -1)
 	}

@@ -18,10 +18,10 @@ type Destination struct {
 //
 // The result has one element per index. An element is nil if the caller must use Put for that
 // object instead: the pointer is already stored, the store is close to a limit, or the batch is a
-// withdrawal.
+// withdrawal or may use the reserve.
 func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mono.Time) []*Pointer {
 	stored := make([]*Pointer, len(indexes))
-	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || !s.hasCapacityFor(d, len(indexes)) {
+	if d.Slice.name == (wire.Sum{}) || d.LifeLeft <= 0 || d.Deadline <= now || usesReserve(d.Record.App) || !s.hasCapacityFor(d, len(indexes)) {
 		return stored
 	}
 	var to *group

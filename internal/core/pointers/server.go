@@ -34,6 +34,7 @@ type Server struct {
 	moreEntries     []sliceEntry     // pool for all but the first entry of each pointer
 	freeEntry       int32            // head of the pool's free list, encoded like sliceEntry.next
 	branches        []*Branch
+	reservedBy      *idspace.ID          // the neighbor whose share of the reserve pays for this Server, or nil
 	chargedToOffers bool                 // the store was full, so the budget for offers pays for this Server
 	headers         map[wire.Sum]*Header // renewable headers, by batch name
 }

@@ -45,7 +45,7 @@ type Counts struct {
 // New returns an empty store for the node self.
 func New(self idspace.ID, limits Limits) *Store {
 	return &Store{
-		tally:   tally{self: self, peers: make(map[idspace.ID]load)},
+		tally:   newTally(self),
 		limits:  limits.WithDefaults(),
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
@@ -199,7 +199,7 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return s.full(limit)
 	}
 	s.evict(evict)
-	s.addServer(d.Server)
+	s.addServerOf(d)
 	p, from := new(Pointer), s.source(d)
 	s.setRecord(p, d, now, shared{Latency: max(d.Latency, 0), places: []place{from}})
 	s.objects.insert(s.objects.hash(p.Key()), p)

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"golang.org/x/sync/singleflight"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -22,7 +23,7 @@ import (
 )
 
 // App is the reserved application under which services are published.
-const App = "/tapestry/service"
+const App = pointers.ServiceApp
 
 // withdrawTimeout bounds the withdrawal of a service.
 const withdrawTimeout = 5 * time.Second
