@@ -2,7 +2,6 @@ package tapestry
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -16,7 +15,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multihash"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -33,6 +32,10 @@ const ProvidersApp AppID = publisher.ProvidersApp
 //	discovery := drouting.NewRoutingDiscovery(node.Routing())
 //
 // Content is keyed by its multihash, so CIDs that differ only in version or codec are equivalent.
+//
+// Lookups and PutValue wait within their contexts while the node is busy, and are repeated up to
+// twice after an indeterminate result. If the context has no deadline, each attempt gets
+// [DefaultTimeout]. Calls that still fail are logged, and counted in Status.RoutingFailures.
 //
 // A Routing is safe for concurrent use. All Routings of a node share the background queue of
 // [Routing.StartProviding] and related methods. The caller remains responsible for closing the
@@ -113,7 +116,8 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			sent++
 			return sent != count
 		}
-		for replica, err := range r.locateProviders(ctx, GUIDFromMultihash(c.Hash())) {
+		providers := r.node.LocateObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp, All())
+		for replica, err := range overlay.RetrySeq(ctx, r.node.overlay.Retrier, providers) {
 			if err != nil {
 				break // The interface cannot report errors; the caller sees the closed channel.
 			}
@@ -133,20 +137,13 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 	return found
 }
 
-// locateProviders is like LocateObject, but waits while this node's link is congested.
-func (r *Routing) locateProviders(ctx context.Context, g GUID) iter.Seq2[Replica, error] {
-	return func(yield func(Replica, error) bool) {
-		backoff := job.Backoff{Min: 100 * time.Millisecond, Max: time.Second}
-		for busy := true; busy; {
-			busy = false
-			for replica, err := range r.node.LocateObject(ctx, g, ProvidersApp, All()) {
-				busy = errors.Is(err, ErrBusy) && job.Sleep(ctx, job.Jitter(backoff.Next()))
-				if !busy && !yield(replica, err) {
-					return
-				}
-			}
-		}
-	}
+// retry runs call as described at [Routing].
+func retry[T any](ctx context.Context, r *Routing, call func() (T, error)) (result T, err error) {
+	err = r.node.overlay.Retrier.Do(ctx, func() error {
+		result, err = call()
+		return publicError(err)
+	})
+	return result, err
 }
 
 // remember adds a peer's addresses to the peerstore, so that callers can dial it by ID as they can
@@ -242,11 +239,11 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 // peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
 // routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
-	info, err := r.node.services.Peers.Find(ctx, p)
+	info, err := retry(ctx, r, func() (peer.AddrInfo, error) { return r.node.services.Peers.Find(ctx, p) })
 	if err == nil {
 		r.remember(info)
 	}
-	return info, publicError(err)
+	return info, err
 }
 
 // ClosestPeers returns the distinct roots of the content c with their signed addresses, in salt
@@ -256,7 +253,7 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	if !c.Defined() {
 		return nil, routingError("closest peers", errUndefined)
 	}
-	return publicResult(r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash())))
+	return retry(ctx, r, func() ([]peer.AddrInfo, error) { return r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash())) })
 }
 
 // WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo

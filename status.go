@@ -89,6 +89,9 @@ type Status struct {
 	// Slowed counts messages whose reading or signature verification was delayed because their sender
 	// exceeded a rate limit.
 	Slowed uint64 `json:"slowed"`
+	// RoutingFailures counts the lookups and puts of [Routing], also over HTTP, that had no definite
+	// result despite retries. Their callers may have taken that for an absence.
+	RoutingFailures uint64 `json:"routing_failures"`
 
 	// DialsFor breaks Dials down by the type of message that caused the dial. Ordinary publishes and
 	// lookups cause no dials, except to measure the servers found.
@@ -179,6 +182,7 @@ func (n *Node) Status() Status {
 	s := statusOf(w)
 	progress, runs := n.services.Publisher.Status()
 	s.Resume = resumeOf(progress)
+	s.RoutingFailures = n.overlay.Retrier.Failures()
 	s.Draining = n.overlay.Draining()
 	s.Store.MemoryLimit = n.settings.limits.WithDefaults().Memory
 	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()

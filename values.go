@@ -3,6 +3,7 @@ package tapestry
 import (
 	"context"
 	"errors"
+	"iter"
 
 	"github.com/ipfs/boxo/ipns"
 	record "github.com/libp2p/go-libp2p-record"
@@ -44,7 +45,7 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // Of two values that the validator ranks equally, the later put wins. Roots of release 0.3.0 and
 // earlier keep the first; if too many do, the error is [ErrUnknown].
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	return publicError(r.node.services.Values.Put(ctx, key, value, opts...))
+	return r.node.overlay.Retrier.Do(ctx, func() error { return publicError(r.node.services.Values.Put(ctx, key, value, opts...)) })
 }
 
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
@@ -52,11 +53,27 @@ func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts .
 // [ErrUnknown] if too few roots reply or the roots may not have received the value yet.
 // With routing.Offline, only this node's store is consulted.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
-	err = r.node.services.Values.Search(ctx, "get value", key, opts, func(value []byte) bool {
+	for value, err := range r.search(ctx, "get value", key, opts) {
+		if err != nil {
+			return best, err
+		}
 		best = value
-		return true
+	}
+	return best, nil
+}
+
+// search iterates over successively better values of key.
+func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Option) iter.Seq2[[]byte, error] {
+	return overlay.RetrySeq(ctx, r.node.overlay.Retrier, func(yield func([]byte, error) bool) {
+		more := true
+		err := r.node.services.Values.Search(ctx, op, key, opts, func(value []byte) bool {
+			more = yield(value, nil)
+			return more
+		})
+		if err != nil && more {
+			yield(nil, publicError(err))
+		}
 	})
-	return best, publicError(err)
 }
 
 // SearchValue is like [Routing.GetValue], but streams the values as they arrive, each better than
@@ -69,17 +86,18 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 	found := make(chan []byte)
 	go func() {
 		defer close(found)
-		// The interface cannot report errors; the caller sees the closed channel.
-		_ = r.node.services.Values.Search(ctx, "search value", key, opts, func(value []byte) bool {
+		for value, err := range r.search(ctx, "search value", key, opts) {
+			if err != nil {
+				return // The interface cannot report errors; the caller sees the closed channel.
+			}
 			select {
 			case found <- value:
-				return true
 			case <-ctx.Done():
-				return false
+				return
 			case <-r.node.overlay.Jobs.Done():
-				return false
+				return
 			}
-		})
+		}
 	}()
 	return found, nil
 }

@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // peerTTL is how long clients may cache a peer's addresses. It is fixed because peer records,
@@ -28,6 +29,15 @@ type router struct {
 }
 
 var _ server.DelegatedRouter = (*router)(nil)
+
+// newRouter returns a router whose provider lookups wait and retry like the calls of
+// tapestry.Routing, because boxo's client reports a failed lookup as one without providers.
+func newRouter(n *tapestry.Node) *router {
+	locate := func(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error] {
+		return overlay.RetrySeq(ctx, overlay.Of(n).Retrier, n.LocateObject(ctx, g, app, opts...))
+	}
+	return &router{locate, n.Routing()}
+}
 
 // FindProviders streams the servers of c as the lookup finds them.
 func (r *router) FindProviders(ctx context.Context, c cid.Cid, _ int) (results.ResultIter[types.Record], error) {

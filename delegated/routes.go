@@ -19,7 +19,7 @@ const (
 // routingV1 returns the handler for Delegated Routing V1. It wraps boxo's server, and corrects that
 // server's deviations from the specification.
 func routingV1(n *tapestry.Node, metered meter) http.Handler {
-	boxo := server.Handler(&router{n.LocateObject, n.Routing()},
+	boxo := server.Handler(newRouter(n),
 		server.WithRecordsLimit(MaxRecords), server.WithStreamingRecordsLimit(MaxStreamed),
 		server.WithRoutingTimeout(routingTimeout), server.WithPrometheusRegistry(prometheus.NewRegistry()))
 	boxo = withURLLimits(boxo)

@@ -57,6 +57,8 @@ type Node struct {
 	Jobs  *job.Group  // background work, which stops when the node has left or closes
 	Calls job.Tracker // the application's running calls, which a leaving node lets finish
 
+	Retrier *Retrier // for the calls of Routing, and of the HTTP service that exposes it
+
 	store         *boundedStore
 	chooser       *chooser
 	streams       streamQueues
@@ -76,6 +78,7 @@ func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
 // New returns a Node that does not run yet, so that the services can first load their state.
 func New(cfg Config) *Node {
 	n := &Node{Config: cfg, lifecycle: newLifecycle(), Self: IDOf(cfg.Host.ID()), Jobs: job.NewGroup(), servers: newServerCache()}
+	n.Retrier = newRetrier(n.Jobs.Context())
 	n.store = newBoundedStore(cfg.Store)
 	if cfg.Store != nil {
 		n.Store = n.store

@@ -1,0 +1,168 @@
+package overlay
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"errors"
+	"iter"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/ipfs/go-log/v2"
+	"golang.org/x/time/rate"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+)
+
+var retryLogger = log.Logger("tapestry/rt")
+
+const (
+	// maxRetrying is the number of calls that retry concurrently. Their queries fit in the router's
+	// queue. Further calls wait for their turn, and cost nothing meanwhile.
+	maxRetrying = 128
+	// maxRetries is how often one call is repeated after indeterminate results.
+	maxRetries = 2
+	// retryBudget is by how many such retries all calls together may outnumber the definite results.
+	// It keeps an outage from multiplying the load.
+	retryBudget = 1024
+	// failureLogInterval is the minimum time between two warnings about failed calls.
+	failureLogInterval = time.Minute
+)
+
+// A Retrier repeats idempotent calls for callers that would mistake a failure for an absence, as the
+// users of libp2p's routing interfaces do. It is safe for concurrent use.
+type Retrier struct {
+	stopped  context.Context
+	turns    chan struct{} // one element per call that is retrying
+	spent    chan struct{} // one element per retry that counts against retryBudget
+	failures atomic.Uint64
+	warning  rate.Sometimes
+}
+
+func newRetrier(stopped context.Context) *Retrier {
+	return &Retrier{
+		stopped: stopped, turns: make(chan struct{}, maxRetrying), spent: make(chan struct{}, retryBudget),
+		warning: rate.Sometimes{Interval: failureLogInterval},
+	}
+}
+
+// Failures returns the number of calls that have ended without a definite result, other than those
+// that their callers have canceled.
+func (r *Retrier) Failures() uint64 { return r.failures.Load() }
+
+// Do runs call, and repeats it: while the node is busy until ctx is done, and after an indeterminate
+// result up to maxRetries times.
+func (r *Retrier) Do(ctx context.Context, call func() error) error {
+	return r.run(ctx, func(func()) error { return call() })
+}
+
+// RetrySeq is like Retrier.Do for a call that streams its results. It restarts results only if they
+// begin with an error.
+func RetrySeq[T any](ctx context.Context, r *Retrier, results iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		err := r.run(ctx, func(endTurn func()) error {
+			begun := false
+			for result, err := range results {
+				if err != nil && !begun {
+					return err
+				}
+				begun = true
+				endTurn() // A slow consumer must not delay other calls.
+				if !yield(result, err) {
+					break
+				}
+			}
+			return nil
+		})
+		if err != nil {
+			var none T
+			yield(none, err)
+		}
+	}
+}
+
+// An attemptFunc makes one attempt. It may call endTurn once it is certain to succeed.
+type attemptFunc func(endTurn func()) error
+
+func (r *Retrier) run(ctx context.Context, attempt attemptFunc) error {
+	err := attempt(func() {})
+	retries := 0
+	if r.grantRetry(ctx, err, &retries) {
+		err = r.repeat(ctx, attempt, err, retries)
+	}
+	switch {
+	case errors.Is(ctx.Err(), context.Canceled) && err != nil:
+		return err
+	case errors.Is(err, ErrBusy) || errors.Is(err, ErrNotJoined) || isIndeterminate(err):
+		total := r.failures.Add(1)
+		r.warning.Do(func() { retryLogger.Warnw("a routing call has failed", "error", err, "failures", total) })
+	default:
+		r.refund()
+	}
+	return err
+}
+
+// repeat waits for a turn, and repeats a call that has failed with err.
+func (r *Retrier) repeat(ctx context.Context, attempt attemptFunc, err error, retries int) error {
+	waiting, cancel := job.WithCancelOf(ctx, r.stopped)
+	defer cancel()
+	backoff := job.Backoff{Min: 100 * time.Millisecond, Max: time.Second}
+	due := time.Now().Add(job.Jitter(backoff.Next()))
+	select {
+	case r.turns <- struct{}{}:
+	case <-waiting.Done():
+		return interrupted(ctx, err)
+	}
+	endTurn := sync.OnceFunc(func() { <-r.turns })
+	defer endTurn()
+	for job.Sleep(waiting, time.Until(due)) {
+		err = attempt(endTurn)
+		if !r.grantRetry(ctx, err, &retries) {
+			return err
+		}
+		due = time.Now().Add(job.Jitter(backoff.Next()))
+	}
+	return interrupted(ctx, err)
+}
+
+// interrupted adds to err why a call has stopped waiting for its next attempt.
+func interrupted(ctx context.Context, err error) error {
+	return fmt.Errorf("%w; %w", err, cmp.Or(ctx.Err(), ErrClosed))
+}
+
+// grantRetry reports whether a call that has ended with err may be repeated. If the result was
+// indeterminate, it charges the retry to the budget and to the call's own count.
+func (r *Retrier) grantRetry(ctx context.Context, err error, retries *int) bool {
+	deadline, bounded := ctx.Deadline()
+	switch {
+	case err == nil || ctx.Err() != nil || IsPermanent(err):
+		return false
+	case bounded && time.Until(deadline) <= maxDeadlineMargin: // The attempt has used up the time.
+		return false
+	case errors.Is(err, ErrBusy):
+		return true
+	case !isIndeterminate(err) || *retries == maxRetries:
+		return false
+	}
+	select {
+	case r.spent <- struct{}{}:
+		*retries++
+		return true
+	default:
+		return false
+	}
+}
+
+func (r *Retrier) refund() {
+	select {
+	case <-r.spent:
+	default:
+	}
+}
+
+func isIndeterminate(err error) bool {
+	return errors.Is(err, ErrUnknown) || errors.Is(err, ErrMaybeDelivered) || errors.Is(err, ErrNoRoute) ||
+		errors.Is(err, context.DeadlineExceeded)
+}
