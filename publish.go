@@ -10,7 +10,8 @@ import (
 
 // PublishObject announces that this node serves the object g of app. It returns once enough roots
 // have acknowledged; see [WithRoots]. The object stays published until [Node.UnpublishObject],
-// [Node.Leave] or [Node.Close]. Publishing an object again refreshes it.
+// [Node.Leave] or [Node.Close]. The node renews it by itself, so publishing it again sends nothing
+// while it is placed.
 //
 // With [WithDatastore], the object is persisted first, and is republished after every restart until
 // UnpublishObject is called.

@@ -72,6 +72,12 @@ func (n *Node) Publishes(key pointers.Key) bool { return n.served.Has(key) }
 // enough of its roots have acknowledged the pointer since this node started.
 func (n *Node) IsPlaced(key pointers.Key) bool { return n.served.IsPlaced(key) }
 
+// HasPlacedPointer is like IsPlaced, but ignores runs.
+func (n *Node) HasPlacedPointer(key pointers.Key) bool {
+	o := n.served.Find(key)
+	return o != nil && o.Placed
+}
+
 // InRun reports whether the object identified by key is in a run that has been placed since this
 // node started.
 func (n *Node) InRun(key pointers.Key) bool {

@@ -50,7 +50,7 @@ func (p *Publisher) UnpublishObjects(ctx context.Context, app string, gs iter.Se
 
 // Publish journals and publishes an object of one of the node's services.
 func (p *Publisher) Publish(ctx context.Context, key pointers.Key) error {
-	return p.applyOne(ctx, p.publication(), key)
+	return p.applyOne(ctx, p.refresh(), key)
 }
 
 // Unpublish undoes Publish.

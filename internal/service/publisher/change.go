@@ -28,6 +28,7 @@ type change struct {
 	op       string // names the operation in errors
 	withdraw bool
 	existing bool // publish only objects that are still served
+	lazy bool // do not refresh the pointers of objects that are placed
 	direct   bool // an application's call, which overrides the orders in the queue
 
 	// choose returns those of the locked objects that need the change.
@@ -65,7 +66,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
 		}
 	}
-	if !c.withdraw && !c.direct && len(keys) > 1 {
+	if !c.withdraw && !c.direct && p.restored > 0 {
 		p.awaitRestore(ctx, keys)
 	}
 	switch {
@@ -100,7 +101,7 @@ const restorePollInterval = 100 * time.Millisecond
 func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
 	ctx, cancel := p.node.WithTimeFraction(ctx, 0.5)
 	defer cancel()
-	for {
+	for p.node.AdmitJoined(ctx) == nil {
 		restoring := false
 		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
 		if !restoring || !job.Sleep(ctx, restorePollInterval) {
@@ -110,8 +111,8 @@ func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
 }
 
 func (p *Publisher) applyVolatile(ctx context.Context, c change, keys []pointers.Key) failures {
-	if !c.withdraw && !c.existing {
-		_, keys = p.splitInRun(keys)
+	if !c.withdraw && !c.existing && ctx.Err() == nil {
+		_, keys = p.splitPlaced(c, keys)
 	}
 	if len(keys) == 0 {
 		return nil

@@ -27,27 +27,33 @@ const (
 	undoTimeout = time.Second
 )
 
-// publication journals objects and publishes them. It rolls back the new records of those that
-// fail.
-func (p *Publisher) publication() change {
-	return change{
-		op: "publish",
-		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
-			placed, rest := p.splitInRun(entries.Keys())
-			if len(placed) == 0 {
-				return rest, nil
-			}
-			unrecorded, err := entries.Only(placed).NotPublished(ctx)
-			return append(rest, unrecorded...), err
-		},
-		record: func(ctx context.Context, entries *journal.Entries, run *catalog.List) error {
-			if run != nil {
-				return entries.MarkPublishedAs(ctx, *run)
-			}
-			return entries.MarkPublished(ctx)
-		},
-		finish: p.finishPublication,
+// publication journals objects and publishes those that are not placed yet. It rolls back the new
+// records of those that fail.
+func (p *Publisher) publication() change { return p.journaled(change{op: "publish", lazy: true}) }
+
+// refresh is like publication, but also sends placed pointers again.
+func (p *Publisher) refresh() change { return p.journaled(change{op: "publish"}) }
+
+// journaled adds the journal's part to a change that publishes.
+func (p *Publisher) journaled(c change) change {
+	c.choose = func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+		placed, rest := p.splitPlaced(c, entries.Keys())
+		if len(placed) == 0 {
+			return rest, nil
+		}
+		unrecorded, err := entries.Only(placed).NotPublished(ctx)
+		return append(rest, unrecorded...), err
 	}
+	c.record = recordPublished
+	c.finish = p.finishPublication
+	return c
+}
+
+func recordPublished(ctx context.Context, entries *journal.Entries, run *catalog.List) error {
+	if run != nil {
+		return entries.MarkPublishedAs(ctx, *run)
+	}
+	return entries.MarkPublished(ctx)
 }
 
 func (p *Publisher) finishPublication(ctx context.Context, keys []pointers.Key, failed failures) {

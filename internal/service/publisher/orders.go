@@ -32,7 +32,7 @@ func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, d
 	case Publish:
 		p.provide(ctx, p.publishOp(p.publication()), p.skipPermanent(ctx, keys, done), done)
 	case PublishAgain:
-		p.provide(ctx, p.publishOp(p.publication()), keys, done)
+		p.provide(ctx, p.publishOp(p.refresh()), keys, done)
 	case PublishOnce:
 		p.provideOnce(ctx, p.skipPermanent(ctx, keys, done), done)
 	case replayWithdrawal:

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 var logger = log.Logger("tapestry/pub")
@@ -131,14 +132,15 @@ func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointer
 	return p.split(keys, (*node.Node).Publishes)
 }
 
-// splitInRun partitions the keys of a batch by whether they are in a placed run, and so need no
-// publishing. A single object is always published, which refreshes it.
-func (p *Publisher) splitInRun(keys []pointers.Key) (placed, rest []pointers.Key) {
-	if len(keys) == 1 {
-		return nil, keys
-	}
+// splitPlaced partitions keys by whether they are placed, and so need no publishing. An object in a
+// run stays there. Placed pointers are published again if c is not lazy, or if they can join a run.
+func (p *Publisher) splitPlaced(c change, keys []pointers.Key) (placed, rest []pointers.Key) {
 	rest, placed = p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InRun(key) })
-	return placed, rest
+	if !c.lazy || len(rest) >= foreach.MinRun {
+		return placed, rest
+	}
+	more, rest := p.split(rest, (*node.Node).HasPlacedPointer)
+	return append(placed, more...), rest
 }
 
 // unplaced returns the keys that too few roots have acknowledged since the node started.
