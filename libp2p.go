@@ -47,9 +47,31 @@ var _ routing.Routing = (*Routing)(nil)
 // Routing returns the node's implementation of libp2p's routing interfaces.
 func (n *Node) Routing() *Routing { return &Routing{n} }
 
+// WithProvideTTL makes the announcements of [Routing.Provide] and [Routing.ProvideMany] expire after
+// ttl unless they are repeated, as those of kad-dht do after 48 hours. Use it with code that never
+// calls [Routing.Withdraw], such as boxo's provider system and libp2p's discovery. ttl is at least a
+// second, or 0 for the default, which is that nothing expires.
+//
+// The node withdraws expired content within about a minute. With a datastore, deadlines survive
+// restarts, and time passes while the node is stopped. Starting without the option discards them.
+//
+// Objects of [Node.PublishObject], [Node.PublishObjects] and [Routing.StartProviding] never expire,
+// even if Provide announces them too. Whatever was persisted without the option gets a deadline only
+// when Provide or ProvideMany announces it.
+func WithProvideTTL(ttl time.Duration) Option {
+	return func(s *settings) error {
+		if ttl != 0 && ttl < time.Second {
+			return fmt.Errorf("WithProvideTTL(%v): want at least a second, or 0 for no expiry", ttl)
+		}
+		s.provideTTL = ttl
+		return nil
+	}
+}
+
 // Provide announces that this host has the content c. The announcement lasts until
-// [Routing.Withdraw], and survives restarts if the node has a datastore. If announce is false,
-// Provide does nothing, because the node keeps no local-only provider records.
+// [Routing.Withdraw] or until it expires (see [WithProvideTTL]), and survives restarts if the node
+// has a datastore. Repeating it sends nothing. If announce is false, Provide does nothing, because
+// the node keeps no local-only provider records.
 func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !c.Defined() {
 		return routingError("provide", errUndefined)
@@ -57,7 +79,7 @@ func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !announce {
 		return nil
 	}
-	return r.node.PublishObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp)
+	return publicError(r.node.services.Publisher.Provide(ctx, GUIDFromMultihash(c.Hash())))
 }
 
 var errUndefined = fmt.Errorf("%w: an undefined CID", ErrOption)
@@ -75,14 +97,14 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 	if slices.ContainsFunc(keys, func(k multihash.Multihash) bool { return len(k) == 0 }) {
 		return routingError("provide", errNoKey)
 	}
-	_, err := r.node.PublishObjects(ctx, ProvidersApp, func(yield func(GUID) bool) {
+	_, err := r.node.services.Publisher.ProvideMany(ctx, func(yield func(GUID) bool) {
 		for _, k := range keys {
 			if !yield(GUIDFromMultihash(k)) {
 				return
 			}
 		}
-	})
-	return err
+	}, publisher.Observer{})
+	return publicError(err)
 }
 
 // FindProvidersAsync sends the providers of c on the returned channel as they are found. It closes
@@ -172,7 +194,7 @@ func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
 
-// StartProviding queues keys to be provided as by [Routing.Provide], and returns immediately. The
+// StartProviding queues keys to be provided until they are withdrawn, and returns immediately. The
 // queue is processed once the node is a member. Keys that are already provided are skipped, unless
 // force is set.
 //
@@ -192,7 +214,7 @@ func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 }
 
 // ProvideOnce is like [Routing.StartProviding], but provides the keys only for [OnceLife] or until
-// the node stops, and does not persist them. A key that is already provided permanently stays so.
+// the node stops, and does not persist them. A key that is already provided for longer stays so.
 func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
 	return r.order(publisher.PublishOnce, keys)
 }

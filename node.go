@@ -69,7 +69,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Spans: s.spans,
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
-		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate},
+		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
 		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator,
 	})
 	if err != nil {

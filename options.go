@@ -45,6 +45,7 @@ type settings struct {
 	acks          int
 	signed        bool
 	separate      bool
+	provideTTL    time.Duration
 	noJoinWait    bool
 	fanout        fanout.Config
 	tracer        *Tracer

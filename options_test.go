@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 	"testing/synctest"
+	"time"
 
 	"github.com/libp2p/go-libp2p"
 
@@ -24,6 +25,8 @@ func TestOptionErrorsIdentifyTheOption(t *testing.T) {
 		"WithRoots(0, 0)":        tapestry.WithRoots(0, 0),
 		"WithRoots(17, 3)":       tapestry.WithRoots(17, 3),
 		"WithRoots(4, 5)":        tapestry.WithRoots(4, 5),
+		"WithProvideTTL(999ms)":  tapestry.WithProvideTTL(999 * time.Millisecond),
+		"WithProvideTTL(-1s)":    tapestry.WithProvideTTL(-time.Second),
 		"ServersPerGUID is -1":   tapestry.WithLimits(tapestry.Limits{ServersPerGUID: -1}),
 		"want 1 to 4 acknowledg": tapestry.WithRoots(4, 0),
 	} {

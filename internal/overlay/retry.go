@@ -3,8 +3,8 @@ package overlay
 import (
 	"cmp"
 	"context"
-	"fmt"
 	"errors"
+	"fmt"
 	"iter"
 	"sync"
 	"sync/atomic"

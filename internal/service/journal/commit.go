@@ -69,7 +69,7 @@ func (j *Journal) commit(ctx context.Context, changes []change) error {
 		j.tally = before
 		return notAttempted{err}
 	}
-	if err := j.apply(ctx, changes); err != nil {
+	if err := apply(ctx, j.store, changes); err != nil {
 		return err
 	}
 	for _, o := range changes {
@@ -93,10 +93,10 @@ func (j *Journal) put(ctx context.Context, at datastore.Key, value []byte) error
 	return errors.Join(j.store.Put(ctx, at, value), j.store.Sync(ctx, at))
 }
 
-func (j *Journal) apply(ctx context.Context, changes []change) error {
-	b, err := j.store.Batch(ctx)
+func apply(ctx context.Context, store datastore.Batching, changes []change) error {
+	b, err := store.Batch(ctx)
 	if errors.Is(err, datastore.ErrBatchUnsupported) {
-		b, err = datastore.NewBasicBatch(j.store), nil
+		b, err = datastore.NewBasicBatch(store), nil
 	}
 	if err != nil {
 		return err
@@ -114,5 +114,5 @@ func (j *Journal) apply(ctx context.Context, changes []change) error {
 	if err := b.Commit(ctx); err != nil {
 		return err
 	}
-	return j.store.Sync(ctx, datastore.NewKey("/"))
+	return store.Sync(ctx, datastore.NewKey("/"))
 }

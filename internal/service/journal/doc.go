@@ -17,9 +17,12 @@
 //	segments/ID        the length of its application, the application, the bitmap of its removed
 //	                   objects, and a CRC-32C
 //	roots/ID           a cache of its root hashes, one per salt, and a CRC-32C
+//	deadlines/N        page N of the log of deadlines: GUIDs, each followed by its deadline in four
+//	                   bytes, and a CRC-32C
 //	tally              the count and checksum of the records and segments, and the keys being
 //	                   written
 //
 // Invariants: an object whose publish was acknowledged stays recorded until its withdrawal is
-// requested. A withdrawal is recorded before it is sent.
+// requested, or its deadline passes. A deadline is recorded before its object.
+// A withdrawal is recorded before it is sent.
 package journal

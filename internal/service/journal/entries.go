@@ -164,11 +164,13 @@ func (e *Entries) Remove(ctx context.Context) error {
 	return e.changeAndConfirm(ctx, None, func(was State) bool { return was != None })
 }
 
-// changeAndConfirm is like change, but also clears the unconfirmed marks on success.
+// changeAndConfirm is like change, but also clears the unconfirmed marks and the deadlines on
+// success.
 func (e *Entries) changeAndConfirm(ctx context.Context, to State, applies func(was State) bool) error {
 	_, err := e.change(ctx, to, applies)
 	if err == nil {
 		e.journal.Confirm(e.keys...)
+		e.forgetDeadlines()
 	}
 	return err
 }

@@ -33,6 +33,8 @@ type Journal struct {
 	store  datastore.Batching // namespaced by prefix
 	prefix datastore.Key
 
+	deadlines *deadlineLog
+
 	mu       sync.Mutex
 	locked   map[idspace.ID]bool // objects held by an Entries, in any application
 	unlocked *sync.Cond          // broadcast by Unlock
@@ -60,6 +62,7 @@ func Open(ctx context.Context, store datastore.Batching, network string, self id
 		locked: map[idspace.ID]bool{}, index: newIndex(), unconfirmed: map[pointers.Key]bool{},
 		dirty: map[*segment]bool{}, tally: tally{uncertain: map[datastore.Key]bool{}},
 	}
+	j.deadlines = newDeadlineLog(j.store)
 	j.unlocked = sync.NewCond(&j.mu)
 	if err := j.checkVersion(ctx); err != nil {
 		return nil, nil, err

@@ -589,7 +589,7 @@ func BenchmarkOpen100000(b *testing.B) {
 	for i := range 100_000 {
 		ops = append(ops, change{keyOf(key(i)), None, Published, encode(keyOf(key(i)), Published)})
 	}
-	if err := open(b, s).apply(context.Background(), ops); err != nil {
+	if err := apply(context.Background(), open(b, s).store, ops); err != nil {
 		b.Fatal(err)
 	}
 	for b.Loop() {

@@ -21,13 +21,28 @@ import (
 
 // PublishObject publishes an object for an application. Under load, calls share a batch.
 func (p *Publisher) PublishObject(ctx context.Context, key pointers.Key) error {
+	return p.publishOrShare(ctx, p.publication(), shared, key)
+}
+
+// Provide is like PublishObject under ProvidersApp, but the object expires after Config.ProvideTTL.
+func (p *Publisher) Provide(ctx context.Context, g idspace.ID) error {
+	return p.publishOrShare(ctx, p.announcement(), sharedProvide, pointers.Key{GUID: g, App: ProvidersApp})
+}
+
+// ProvideMany is Provide for many objects.
+func (p *Publisher) ProvideMany(ctx context.Context, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
+	return p.runTraced(ctx, "publish", ProvidersApp, gs, o, p.publishOp(direct(p.announcement())))
+}
+
+// publishOrShare applies c to key or, under load, has the equivalent order executed for a batch.
+func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key pointers.Key) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	alone := func() error { return p.applyOne(ctx, direct(p.publication()), key) }
+	alone := func() error { return p.applyOne(ctx, direct(c), key) }
 	if p.cfg.Separate {
 		return alone()
 	}
-	return p.Queue.share(ctx, key, alone, func() func(error) {
+	return p.Queue.share(ctx, o, key, alone, func() func(error) {
 		span := p.node.StartSpan(ctx, "publish", key.GUID)
 		return func(err error) { span.End(nil, err) }
 	})

@@ -23,12 +23,13 @@ import (
 )
 
 // A change describes one way to publish or withdraw objects. Its functions are the journal's part
-// in it. They may be nil, and are ignored without a datastore.
+// in it. They may be nil, and are ignored without a journal.
 type change struct {
 	op       string // names the operation in errors
 	withdraw bool
 	existing bool // publish only objects that are still served
-	lazy bool // do not refresh the pointers of objects that are placed
+	lazy     bool // do not refresh the pointers of objects that are placed
+	expiring bool // publish for Config.ProvideTTL, if that is set
 	direct   bool // an application's call, which overrides the orders in the queue
 
 	// choose returns those of the locked objects that need the change.

@@ -7,6 +7,7 @@
 //	orders.go    what each order of the queue does; replay.go tracks those from the journal
 //	change.go    the one path to the core: select, journal, submit, wait, clean up
 //	journal.go   the journal's part in each kind of change
+//	expiry.go    the deadlines of announcements, and their withdrawal
 //
 // Subpackage foreach applies an operation to many objects, with batching, pacing and retries.
 //

@@ -37,6 +37,9 @@ func (p *Publisher) refresh() change { return p.journaled(change{op: "publish"})
 // journaled adds the journal's part to a change that publishes.
 func (p *Publisher) journaled(c change) change {
 	c.choose = func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
+		if err := p.recordLifetime(ctx, c, entries); err != nil {
+			return nil, err
+		}
 		placed, rest := p.splitPlaced(c, entries.Keys())
 		if len(placed) == 0 {
 			return rest, nil

@@ -11,11 +11,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // ProvidersApp is the application of the Providing lane's objects: the content of libp2p's routing.
-const ProvidersApp = "providers"
+const ProvidersApp = journal.ExpiringApp
 
 const (
 	// mergeInterval is how often small and sparse batches are merged.
@@ -30,11 +31,14 @@ func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, d
 	case Withdraw:
 		p.provide(ctx, p.operation(p.withdrawal()), keys, done)
 	case Publish:
-		p.provide(ctx, p.publishOp(p.publication()), p.skipPermanent(ctx, keys, done), done)
+		if p.cfg.ProvideTTL == 0 { // Otherwise served objects may have deadlines.
+			keys = p.skipPermanent(ctx, keys, done)
+		}
+		p.provide(ctx, p.publishOp(p.publication()), keys, done)
 	case PublishAgain:
 		p.provide(ctx, p.publishOp(p.refresh()), keys, done)
 	case PublishOnce:
-		p.provideOnce(ctx, p.skipPermanent(ctx, keys, done), done)
+		p.provideOnce(ctx, keys, done)
 	case replayWithdrawal:
 		p.replay.run(ctx, p.operation(p.replayedWithdrawal()), keys, done)
 	case replayPublish:
@@ -43,6 +47,10 @@ func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, d
 		done(keys[0], p.announce(ctx))
 	case merge:
 		p.merge(ctx)
+	case sweep:
+		p.sweep(ctx)
+	case sharedProvide:
+		_, _ = p.ProvideMany(ctx, slices.Values(GUIDs(keys)), observe(ProvidersApp, done))
 	case shared:
 		_, _ = p.PublishObjects(ctx, keys[0].App, slices.Values(GUIDs(keys)), observe(keys[0].App, done))
 	}
@@ -60,6 +68,11 @@ func (p *Publisher) provide(ctx context.Context, op foreach.Operation, keys []po
 }
 
 func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) {
+	if err := p.postponeExpiry(ctx, keys); err != nil {
+		logger.Warnw("cannot provide some keys, will retry", "network", p.node.Network, "keys", len(keys), "error", err)
+		return
+	}
+	keys = p.skipPermanent(ctx, keys, done)
 	p.Queue.expireLater(keys)
 	if p.cfg.Guests {
 		if err := p.AwaitWithdrawals(ctx, keys); err != nil {
@@ -69,8 +82,8 @@ func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done f
 	p.provide(ctx, p.VolatilePublishOp("provide"), keys, done)
 }
 
-// skipPermanent reports the objects that the node provides permanently as done, and returns the
-// others.
+// skipPermanent reports the objects that the node provides permanently, or until a journaled
+// deadline, as done. It returns the others.
 func (p *Publisher) skipPermanent(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) []pointers.Key {
 	served, rest := p.SplitServed(keys)
 	for _, key := range served {

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
@@ -28,6 +29,8 @@ type Config struct {
 	InternalApps []string // the applications under which the node publishes for its own purposes
 	Separate     bool     // do not batch concurrent calls of PublishObject
 	Guests       bool     // the node also publishes for guests
+
+	ProvideTTL time.Duration // lifetime of the objects of Provide and ProvideMany; 0 for no limit
 }
 
 // A Publisher publishes and withdraws objects. It is safe for concurrent use.
@@ -36,9 +39,10 @@ type Publisher struct {
 
 	cfg         Config
 	node        *overlay.Node
-	journal     *journal.Journal // nil without a datastore
+	journal     *journal.Journal // nil without a datastore and a ProvideTTL
 	journaling  job.Detacher     // runs everything that locks records of the journal
 	replay      *replay
+	inUse       func(idspace.ID) bool        // see KeepWhile
 	announced   atomic.Bool                  // the node has published its own ID
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
@@ -52,15 +56,9 @@ type Publisher struct {
 // which the core must start. It does not call n.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs []catalog.Contents, err error) {
 	p = &Publisher{cfg: cfg, node: n, opened: time.Now()}
-	records := new(journal.Records)
-	if n.Store != nil {
-		p.journal, records, err = journal.Open(ctx, n.Store, n.Network, n.Self)
-		if err == nil {
-			err = p.journal.LoadRoots(ctx, records, n.Roots)
-		}
-		if err != nil {
-			return nil, nil, overlay.DatastoreError(err)
-		}
+	records, err := p.openJournal(ctx)
+	if err != nil {
+		return nil, nil, overlay.DatastoreError(err)
 	}
 	for _, c := range records.Segments {
 		p.restored += c.Len()
@@ -68,10 +66,38 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 	p.overLimit = records.Len()+p.restored > cfg.MaxServed
 	p.Queue = newQueue(p.execute)
 	p.Queue.Add(merge, "", idspace.ID{})
+	p.inUse = p.Queue.HasOnce
+	if cfg.ProvideTTL > 0 {
+		p.Queue.Add(sweep, "", idspace.ID{})
+	}
 	p.replay = newReplay(p.Queue, records, func(err error) {
 		logger.Warnw("cannot republish journaled objects, will retry", "network", n.Network, "error", err)
 	})
 	return p, records.Segments, nil
+}
+
+// openJournal opens the journal, if the Publisher needs one, and returns its records.
+func (p *Publisher) openJournal(ctx context.Context) (records *journal.Records, err error) {
+	store := p.node.Store
+	switch {
+	case store == nil && p.cfg.ProvideTTL == 0:
+		return new(journal.Records), nil
+	case store == nil: // Expiry needs the journal's locks and deadlines, but not its persistence.
+		store = datastore.NewNullDatastore()
+	}
+	p.journal, records, err = journal.Open(ctx, store, p.node.Network, p.node.Self)
+	if err != nil {
+		return nil, err
+	}
+	if p.cfg.ProvideTTL == 0 {
+		err = p.journal.DiscardDeadlines(ctx)
+	} else {
+		err = p.journal.LoadDeadlines(ctx, records, time.Now())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return records, p.journal.LoadRoots(ctx, records, p.node.Roots)
 }
 
 // Start starts the queue.

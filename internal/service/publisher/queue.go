@@ -29,7 +29,9 @@ const (
 	replayPublish    // publish, if the journal still says so
 	announce         // publish the node's ID while it is a client; its only key is the zero key
 	merge            // merge fragments into runs; its only key is the zero key
+	sweep            // keep withdrawing expired objects; its only key is the zero key
 	shared           // publish for the callers that wait in Queue.share
+	sharedProvide    // like shared, for the callers of Provide
 	numOrders
 )
 
@@ -43,6 +45,7 @@ const (
 	Replaying
 	Announcing
 	Merging
+	Expiring
 	numLanes
 )
 
@@ -51,6 +54,7 @@ var laneOrders = [numLanes][]Order{
 	Replaying:  {replayWithdrawal, replayPublish},
 	Announcing: {announce},
 	Merging:    {merge},
+	Expiring:   {sweep},
 }
 
 const (
@@ -75,9 +79,9 @@ type Queue struct {
 	// In each lane, an object has at most one order that is due or delayed, and one that is running.
 	// Only PublishOnce can wait behind Withdraw.
 	due, delayed, running [numOrders]keySet
-	expires               map[idspace.ID]time.Time // the objects that PublishOnce has published
-	singles               atomic.Int32             // calls that are publishing individually
-	calls                 map[string][]sharedCall  // calls that wait for a batch, by application
+	expires               map[idspace.ID]time.Time  // the objects that PublishOnce has published
+	singles               atomic.Int32              // calls that are publishing individually
+	calls                 map[callKind][]sharedCall // calls that wait for a batch
 	sharing               []*sharedBatch
 	suspended             map[pointers.Key]*suspension
 }
@@ -93,7 +97,7 @@ type lane struct {
 }
 
 func newQueue(execute executor) *Queue {
-	q := &Queue{execute: execute, batches: job.NewGroup(), expires: map[idspace.ID]time.Time{}, calls: map[string][]sharedCall{}}
+	q := &Queue{execute: execute, batches: job.NewGroup(), expires: map[idspace.ID]time.Time{}, calls: map[callKind][]sharedCall{}}
 	q.suspended = map[pointers.Key]*suspension{}
 	for i, orders := range laneOrders {
 		q.lanes[i] = lane{orders: orders, group: job.NewGroup(), wake: job.NewSignal(), backoff: foreach.NewBackoff()}
@@ -125,7 +129,7 @@ func (q *Queue) StopLanes(lanes ...Lane) {
 // Stop stops all lanes, and the batching of calls.
 func (q *Queue) Stop() {
 	q.batches.Stop()
-	q.StopLanes(Providing, Replaying, Announcing, Merging)
+	q.StopLanes(Providing, Replaying, Announcing, Merging, Expiring)
 }
 
 // Add queues o for objects of app, and replaces their pending orders. It does not block. It returns
@@ -263,6 +267,19 @@ func (q *Queue) resume(own map[pointers.Key]*suspension, failed failures) {
 			q.lanes[Providing].wake.Notify()
 		}
 	}
+}
+
+// overriddenWithdrawals returns those of a direct call's keys whose queued withdrawals only that call
+// is overriding.
+func (q *Queue) overriddenWithdrawals(keys []pointers.Key) (overridden []pointers.Key) {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	for _, key := range keys {
+		if s := q.suspended[key]; s != nil && s.at.IsZero() && s.calls == 1 {
+			overridden = append(overridden, key)
+		}
+	}
+	return overridden
 }
 
 // unfinished iterates over the objects that have the order o. The queue is locked meanwhile.

@@ -28,10 +28,16 @@ type sharedCall struct {
 	result chan error // closed without a value if the caller must publish individually
 }
 
+// A callKind identifies the calls that may share a batch.
+type callKind struct {
+	order Order // shared or sharedProvide
+	app   string
+}
+
 // share publishes an object by calling alone or, under load, in a batch with those of other calls.
 // startSpan traces the wait for the batch. ctx must have a deadline.
-func (q *Queue) share(ctx context.Context, key pointers.Key, alone func() error, startSpan func() (end func(error))) error {
-	if result := q.joinBatch(ctx, key); result != nil {
+func (q *Queue) share(ctx context.Context, o Order, key pointers.Key, alone func() error, startSpan func() (end func(error))) error {
+	if result := q.joinBatch(ctx, o, key); result != nil {
 		end := startSpan()
 		var err error
 		final := true
@@ -52,28 +58,29 @@ func (q *Queue) share(ctx context.Context, key pointers.Key, alone func() error,
 
 // joinBatch adds a call to the next batch. If the load is low or the queue has stopped, it counts
 // the call as an individual one and returns nil.
-func (q *Queue) joinBatch(ctx context.Context, key pointers.Key) <-chan error {
+func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan error {
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	kind := callKind{o, key.App}
 	batched := q.singles.Load() >= maxSingles
-	if batched && q.calls[key.App] == nil {
-		batched = q.batches.Go(func() { q.publishShared(q.batches.Context(), key.App) })
+	if batched && q.calls[kind] == nil {
+		batched = q.batches.Go(func() { q.publishShared(q.batches.Context(), kind) })
 	}
 	if !batched {
 		q.singles.Add(1)
 		return nil
 	}
 	c := sharedCall{ctx, key, make(chan error, 1)}
-	q.calls[key.App] = append(q.calls[key.App], c)
+	q.calls[kind] = append(q.calls[kind], c)
 	return c.result
 }
 
-// publishShared collects the calls for app, and publishes their objects if they fill a batch.
-func (q *Queue) publishShared(ctx context.Context, app string) {
+// publishShared collects the calls of a kind, and publishes their objects if they fill a batch.
+func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 	job.Sleep(ctx, batchDelay)
 	q.mu.Lock()
-	calls := q.calls[app]
-	delete(q.calls, app)
+	calls := q.calls[kind]
+	delete(q.calls, kind)
 	waiting := make(map[pointers.Key][]chan error)
 	var timeout time.Duration
 	for _, c := range calls {
@@ -89,7 +96,7 @@ func (q *Queue) publishShared(ctx context.Context, app string) {
 	if len(waiting) >= foreach.MinBatch {
 		within, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
-		q.execute(within, shared, slices.Collect(maps.Keys(waiting)), func(key pointers.Key, err error) {
+		q.execute(within, kind.order, slices.Collect(maps.Keys(waiting)), func(key pointers.Key, err error) {
 			if err != nil && ctx.Err() != nil {
 				return // After Stop, an individual publish yields the more precise error.
 			}

@@ -53,7 +53,7 @@ func (p *callers) publish(ctx context.Context, number int) {
 		defer cancel()
 		key := pointers.Key{GUID: idspace.Hash(fmt.Append(nil, number)), App: "files"}
 		alone := false
-		err := p.share(ctx, key, func() error {
+		err := p.share(ctx, shared, key, func() error {
 			alone = true
 			p.alone.Add(1)
 			time.Sleep(time.Second) // bubble: the test's virtual time
@@ -147,7 +147,7 @@ func TestWithdrawalWaitsForAbandonedBatch(t *testing.T) {
 		began, key := time.Now(), pointers.Key{App: "files"}
 		impatient, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
-		gaveUp := p.share(impatient, key, nil, func() func(error) { return func(error) {} })
+		gaveUp := p.share(impatient, shared, key, nil, func() func(error) { return func(error) {} })
 		if err := p.awaitShared(t.Context(), []pointers.Key{key}); gaveUp == nil || err != nil || time.Since(began) < time.Second {
 			t.Errorf("%v, and then %v after %v", gaveUp, err, time.Since(began))
 		}

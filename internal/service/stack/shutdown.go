@@ -112,7 +112,7 @@ func (s *Stack) stopPublishing() {
 	s.node.BeginDrain()
 	s.Endpoint.Drain()
 	s.node.P2P.MessageStreams.Drain()
-	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging)
+	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging, publisher.Expiring)
 	s.Guests.Stop()
 }
 
