@@ -10,6 +10,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-cid"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
@@ -24,10 +26,14 @@ const (
 	modelStaleTime  = 10 * time.Minute // an ordinary lookup may list a withdrawn object this long
 	modelMergeTime  = 11 * time.Minute // covers two merges of small batches
 	modelExpiryTime = 65 * time.Minute // exceeds the lifetime of records and tombstones
+
+	modelProvideTTL = 8 * time.Minute
+	modelSweepTime  = 70 * time.Second // a server may keep an object this long after its deadline
+	modelApp        = tapestry.ProvidersApp
 )
 
-// TestModel applies random publishes, withdrawals, restarts and joins to an overlay, and compares
-// Published and lookups with a model after each of them.
+// TestModel applies random publishes, expiring announcements, withdrawals, bursts, restarts and joins
+// to an overlay, and compares Published and lookups with a model after each of them.
 //
 // A failure prints the operations and a command that repeats them. The seed does not determine
 // goroutine scheduling, so a race may need -count.
@@ -45,7 +51,8 @@ type model struct {
 	seed    uint64
 	rand    *rand.Rand
 	overlay *tapestrytest.Overlay
-	guids   []tapestry.GUID
+	blocks  []cid.Cid
+	guids   []tapestry.GUID // of the blocks
 	members []*modelMember
 	sets    []modelSet // of all calls so far
 	began   time.Time
@@ -55,10 +62,20 @@ type model struct {
 
 type modelMember struct {
 	*tapestry.Node
-	name   string
-	state  modelState
-	serves [modelObjects]bool
+	name               string
+	state              modelState
+	stopped, restarted time.Time // most recently
+	serves             [modelObjects]modelLifetime
 }
+
+// A modelLifetime says until when an object is served. The zero value stands for one that is not.
+type modelLifetime struct {
+	permanent        bool
+	earliest, latest time.Time // bounds of the expiry
+}
+
+func (l modelLifetime) certainAt(t time.Time) bool  { return l.permanent || t.Before(l.earliest) }
+func (l modelLifetime) possibleAt(t time.Time) bool { return l.permanent || t.Before(l.latest) }
 
 type modelState int
 
@@ -74,7 +91,7 @@ type modelSet struct{ first, count int }
 
 func newModel(t *testing.T, seed uint64) *model {
 	m := &model{t: t, seed: seed, rand: rand.New(rand.NewPCG(seed, 0)), began: time.Now()}
-	var opts []tapestry.Option
+	opts := []tapestry.Option{tapestry.WithProvideTTL(modelProvideTTL)}
 	if seed%2 == 0 {
 		opts = append(opts, tapestry.WithSecret(tapestry.NewSecret()))
 	}
@@ -82,12 +99,12 @@ func newModel(t *testing.T, seed uint64) *model {
 	t.Cleanup(m.overlay.Close)
 	m.overlay.SetRTT("east", "west", oneOf[time.Duration](m, 2, 20, 80)*time.Millisecond)
 	digit := byte(m.rand.IntN(16))
-	for i := range modelObjects {
-		g := tapestry.GUIDFromBytes(fmt.Append(nil, seed, i))
-		if i >= modelSameDigit {
-			g[0] = digit<<4 | g[0]&0xf
+	for i := 0; len(m.blocks) < modelObjects; i++ {
+		c := blockOf(fmt.Sprint(seed, i))
+		if g := guidOfBlock(c); len(m.blocks) < modelSameDigit || g[0]>>4 == digit {
+			m.blocks = append(m.blocks, c)
+			m.guids = append(m.guids, g)
 		}
-		m.guids = append(m.guids, g)
 	}
 	return m
 }
@@ -109,12 +126,14 @@ func (m *model) run() {
 	m.publish(m.members[0], modelSet{oneOf(m, 0, 1000, modelSameDigit), 1500})
 	m.grow(oneOf(m, 4, 5, 7))
 	m.steps(20)
+	m.reprovide()
 	m.wait(modelMergeTime)
 	m.steps(10)
 	m.wait(modelExpiryTime)
 	m.steps(5)
 	m.grow(oneOf(m, 17, 18, 20))
 	m.steps(10)
+	m.lookupBurst()
 	m.wait(modelMergeTime)
 	if m.seed%3 == 0 { // The larger overlay is expensive, so only some seeds go on.
 		m.steps(20)
@@ -166,6 +185,7 @@ func (m *model) restart(member *modelMember) {
 		m.logf("%s crashes", member.name)
 	}
 	m.overlay.Kill(member.Node)
+	member.stopped = time.Now()
 	m.changed = time.Now()
 	outage := oneOf(m, 0, 0, 0, 3*time.Second, 45*time.Second, modelRepairTime)
 	if outage > 0 {
@@ -173,6 +193,7 @@ func (m *model) restart(member *modelMember) {
 		m.wait(outage)
 	}
 	member.Node = m.overlay.Restart(member.Node)
+	member.restarted = time.Now()
 	m.changed = time.Now()
 	m.logf("%s has restarted", member.name)
 	if member.state == modelCrashed && outage == 0 {
@@ -201,12 +222,12 @@ func runningMembers(members []*modelMember) []*modelMember {
 	})
 }
 
-// call has a server publish or withdraw a set. The first server makes most calls, so that its sets
-// often overlap.
+// call has a server publish, provide or withdraw a set. The first server makes most calls, so that its
+// sets often overlap.
 func (m *model) call() {
 	servers := runningMembers(m.members[:modelServers])
 	server := oneOf(m, servers[0], oneOf(m, servers...))
-	oneOf(m, m.publish, m.withdraw)(server, m.randomSet())
+	oneOf(m, m.publish, m.provide, m.withdraw)(server, m.randomSet())
 }
 
 // randomSet returns an earlier set, one that overlaps it, or any other. The sizes straddle those
@@ -234,25 +255,67 @@ func (m *model) publish(server *modelMember, s modelSet) {
 	m.logf("%s publishes %+v", server.name, s)
 	ctx := within(m.t, modelRepairTime)
 	if s.count == 1 && m.rand.IntN(2) == 0 {
-		check(m.t, server.PublishObject(ctx, m.guids[s.first], app))
-	} else if r, err := server.PublishObjects(ctx, app, slices.Values(m.guids[s.first:][:s.count])); err != nil || r.Placed != s.count {
+		check(m.t, server.PublishObject(ctx, m.guids[s.first], modelApp))
+	} else if r, err := server.PublishObjects(ctx, modelApp, slices.Values(m.guids[s.first:][:s.count])); err != nil || r.Placed != s.count {
 		m.t.Fatalf("placed %d of %d objects: %v", r.Placed, s.count, err)
 	}
 	for i := range s.count {
-		server.serves[s.first+i] = true
+		server.serves[s.first+i].permanent = true
 	}
 	m.sets = append(m.sets, s)
 	m.called = time.Now()
 	m.compare()
 }
 
+// provide announces a set in one call, or in a burst of concurrent calls.
+func (m *model) provide(server *modelMember, s modelSet) {
+	m.logf("%s provides %+v", server.name, s)
+	ctx, began, blocks := within(m.t, modelRepairTime), time.Now(), m.blocks[s.first:][:s.count]
+	if m.rand.IntN(2) == 0 {
+		check(m.t, server.Routing().ProvideMany(ctx, hashesOf(blocks)))
+	} else {
+		burst(m.t, blocks, func(c cid.Cid) error { return server.Routing().Provide(ctx, c, true) })
+	}
+	for i := range s.count {
+		l := &server.serves[s.first+i]
+		l.earliest = began.Add(modelProvideTTL)
+		l.latest = time.Now().Add(modelProvideTTL + modelSweepTime)
+	}
+	m.sets = append(m.sets, s)
+	m.called = time.Now()
+	m.compare()
+}
+
+// reprovide announces a set, and half of it again around its deadline.
+func (m *model) reprovide() {
+	server, s := oneOf(m, m.members[:modelServers]...), modelSet{m.rand.IntN(modelSameDigit), oneOf(m, 2, 64, 1500)}
+	m.provide(server, s)
+	m.wait(modelProvideTTL + oneOf(m, -3*time.Minute, -time.Second, 30*time.Second))
+	m.provide(server, modelSet{s.first, s.count / 2})
+	m.restart(server)
+}
+
+// lookupBurst has a member look up more blocks at once than its router can queue.
+func (m *model) lookupBurst() {
+	m.wait(modelRepairTime)
+	at, s := oneOf(m, m.members[1:]...), modelSet{m.rand.IntN(modelSameDigit), 500}
+	m.provide(m.members[0], s)
+	m.logf("%s looks up %+v", at.name, s)
+	burst(m.t, m.blocks[s.first:][:s.count], func(c cid.Cid) error {
+		if !hasProvider(m.t, at.Node, c) {
+			return fmt.Errorf("%v has no provider", c)
+		}
+		return nil
+	})
+}
+
 func (m *model) withdraw(server *modelMember, s modelSet) {
 	m.logf("%s withdraws %+v", server.name, s)
 	ctx := within(m.t, modelRepairTime)
 	if s.count == 1 && m.rand.IntN(2) == 0 {
-		check(m.t, server.UnpublishObject(ctx, m.guids[s.first], app))
+		check(m.t, server.UnpublishObject(ctx, m.guids[s.first], modelApp))
 	} else {
-		_, err := server.UnpublishObjects(ctx, app, slices.Values(m.guids[s.first:][:s.count]))
+		_, err := server.UnpublishObjects(ctx, modelApp, slices.Values(m.guids[s.first:][:s.count]))
 		check(m.t, err)
 	}
 	clear(server.serves[s.first:][:s.count])
@@ -286,14 +349,14 @@ func (m *model) compare() {
 func (m *model) comparePublished(member *modelMember) {
 	listed := map[tapestry.GUID]bool{}
 	for g, a := range member.Published() {
-		if a != app || listed[g] {
+		if a != modelApp || listed[g] {
 			m.t.Fatalf("Published of %s yields %v of %q, a duplicate or of another application", member.name, g, a)
 		}
 		listed[g] = true
 	}
 	for i, g := range m.guids {
-		if listed[g] != member.serves[i] {
-			m.t.Fatalf("Published of %s yields object %d: %t, want %t", member.name, i, listed[g], member.serves[i])
+		if l := member.serves[i]; listed[g] != l.certainAt(time.Now()) && listed[g] != l.possibleAt(time.Now()) {
+			m.t.Fatalf("Published of %s yields object %d: %t, want %+v", member.name, i, listed[g], l)
 		}
 		delete(listed, g)
 	}
@@ -302,13 +365,17 @@ func (m *model) comparePublished(member *modelMember) {
 	}
 }
 
-// serversOf returns the members that a complete lookup must list, and those that it may list.
-func (m *model) serversOf(object int) (must, may []string) {
+// serversOf returns the members that a complete lookup must list, and those that it may list if
+// its information dates from since.
+func (m *model) serversOf(object int, since time.Time) (must, may []string) {
 	for _, member := range m.members {
-		if member.serves[object] && member.state != modelLeft {
+		l := member.serves[object]
+		// A server that is down at the deadline sends no withdrawal, so its pointers have to expire.
+		lingers := l.possibleAt(member.stopped) && (member.state == modelCrashed || l.earliest.Before(member.restarted) && since.Sub(member.restarted) < modelRepairTime)
+		if (l.possibleAt(since) || lingers) && member.state != modelLeft {
 			may = append(may, member.name)
 		}
-		if member.serves[object] && member.state == modelRunning {
+		if l.certainAt(time.Now()) && member.state == modelRunning {
 			must = append(must, member.name)
 		}
 	}
@@ -318,12 +385,16 @@ func (m *model) serversOf(object int) (must, may []string) {
 // compareLookup checks an ordinary lookup and a fresh one. Only the fresh one promises to omit
 // withdrawn objects at once. When the overlay has had time for repairs, it must also be complete.
 func (m *model) compareLookup(at *modelMember, object int) {
-	must, may := m.serversOf(object)
 	purged := time.Since(m.called) > modelStaleTime
 	repaired := time.Since(m.changed) >= modelRepairTime
 	for _, opts := range [][]tapestry.LocateOption{nil, {tapestry.Fresh(), tapestry.All()}} {
 		fresh := opts != nil
+		since := time.Now()
+		if !fresh {
+			since = since.Add(-modelStaleTime)
+		}
 		got, err := m.locate(at, object, opts)
+		must, may := m.serversOf(object, since)
 		absent := errors.Is(err, tapestry.ErrNotFound)
 		var problem string
 		switch {
@@ -347,7 +418,7 @@ func (m *model) compareLookup(at *modelMember, object int) {
 
 // locate returns the names of the servers that a lookup yields.
 func (m *model) locate(at *modelMember, object int, opts []tapestry.LocateOption) (names []string, err error) {
-	for replica, err := range at.LocateObject(m.t.Context(), m.guids[object], app, opts...) {
+	for replica, err := range at.LocateObject(m.t.Context(), m.guids[object], modelApp, opts...) {
 		if err != nil {
 			return names, err
 		}
