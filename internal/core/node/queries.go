@@ -78,6 +78,9 @@ func (n *Node) HasPlacedPointer(key pointers.Key) bool {
 	return o != nil && o.Placed
 }
 
+// Removable reports whether withdrawing key is expected to need no tombstone.
+func (n *Node) Removable(key pointers.Key) bool { return n.served.Removable(key) }
+
 // InRun reports whether the object identified by key is in a run that has been placed since this
 // node started.
 func (n *Node) InRun(key pointers.Key) bool {
