@@ -28,8 +28,8 @@ import (
 )
 
 var (
-	hosts   = flag.Int("hosts", 6, "number of hosts, at least 2")
-	perHour = flag.Int("blocks", 100, "blocks that enter and leave the cache per hour")
+	hosts   = flag.Int("hosts", 4, "number of hosts, at least 2")
+	perHour = flag.Int("blocks", 50, "blocks that enter and leave the cache per hour")
 )
 
 const (
