@@ -47,17 +47,17 @@ var _ routing.Routing = (*Routing)(nil)
 // Routing returns the node's implementation of libp2p's routing interfaces.
 func (n *Node) Routing() *Routing { return &Routing{n} }
 
-// WithProvideTTL makes the announcements of [Routing.Provide] and [Routing.ProvideMany] expire after
-// ttl unless they are repeated, as those of kad-dht do after 48 hours. Use it with code that never
-// calls [Routing.Withdraw], such as boxo's provider system and libp2p's discovery. ttl is at least a
-// second, or 0 for the default, which is that nothing expires.
+// WithProvideTTL makes the announcements of [Routing.Provide] and [Routing.ProvideMany] expire
+// after ttl unless they are repeated, as those of kad-dht do after 48 hours. Use it with code that
+// never calls [Routing.Withdraw], such as boxo's provider system and libp2p's discovery. ttl is at
+// least a second, or 0 for the default, which is that nothing expires.
 //
 // The node withdraws expired content within about a minute. With a datastore, deadlines survive
 // restarts, and time passes while the node is stopped. Starting without the option discards them.
 //
 // Objects of [Node.PublishObject], [Node.PublishObjects] and [Routing.StartProviding] never expire,
-// even if Provide announces them too. Whatever was persisted without the option gets a deadline only
-// when Provide or ProvideMany announces it.
+// even if Provide announces them too. Whatever was persisted without the option gets a deadline
+// only when Provide or ProvideMany announces it.
 func WithProvideTTL(ttl time.Duration) Option {
 	return func(s *settings) error {
 		if ttl != 0 && ttl < time.Second {

@@ -27,8 +27,8 @@ func check(t *testing.T, err error) {
 	}
 }
 
-// A cache holds the latest blocks of a sequence. Like Kubo, it leaves announcements to boxo's provider
-// system, and tells the router nothing when it collects a block.
+// A cache holds the latest blocks of a sequence. Like Kubo, it leaves announcements to boxo's
+// provider system, and tells the router nothing when it collects a block.
 type cache struct {
 	blocks     blockstore.Blockstore
 	provider   provider.System

@@ -36,8 +36,8 @@ const (
 	provideTTL = 48 * time.Hour // as in kad-dht
 	// goneDays is the age at which a block is no longer listed: a day in the cache, and provideTTL.
 	goneDays = 3
-	// maxGrowth bounds the ratio of the last two days' usage to that of the two before. Without expiry,
-	// the number of objects would grow by 1.44.
+	// maxGrowth bounds the ratio of the last two days' usage to that of the two before. Without
+	// expiry, the number of objects would grow by 1.44.
 	maxGrowth = 1.15
 )
 
@@ -65,8 +65,8 @@ func startKad(t *testing.T, m member, seeds []peer.AddrInfo) routing.Routing {
 	return d
 }
 
-// TestWeek runs a cache of constant size whose content turns over daily. Every cached block is found,
-// collected ones disappear, and tapestry's heap, datastores and traffic level off.
+// TestWeek runs a cache of constant size whose content turns over daily. Every cached block is
+// found, collected ones disappear, and tapestry's heap, datastores and traffic level off.
 func TestWeek(t *testing.T) {
 	t.Run("tapestry", func(t *testing.T) {
 		synctest.Test(t, func(t *testing.T) {
@@ -116,8 +116,8 @@ func newWorld(t *testing.T, start startFunc) *world {
 	return w
 }
 
-// runWeek returns the daily usage of all hosts in MB, by resource. Sizes are means of hourly samples,
-// and traffic excludes that of the checks.
+// runWeek returns the daily usage of all hosts in MB, by resource. Sizes are means of hourly
+// samples, and traffic excludes that of the checks.
 func (w *world) runWeek() map[string][7]float64 {
 	var heap, stored, traffic [7]float64
 	for day := range 7 {
@@ -167,8 +167,8 @@ func (w *world) listed(day int) int {
 	return int(found.Load())
 }
 
-// checkFetches fetches a block of each hour. Bitswap runs only meanwhile, because its ten timer events
-// per second would dominate the test's CPU time.
+// checkFetches fetches a block of each hour. Bitswap runs only meanwhile, because its ten timer
+// events per second would dominate the test's CPU time.
 func (w *world) checkFetches() {
 	defer newBitswap(w.t, w.members[0], w.cache.blocks).Close()
 	exchange := newBitswap(w.t, w.reader(), blockstore.NewBlockstore(newDatastore()))

@@ -31,8 +31,8 @@ const (
 	failureLogInterval = time.Minute
 )
 
-// A Retrier repeats idempotent calls for callers that would mistake a failure for an absence, as the
-// users of libp2p's routing interfaces do. It is safe for concurrent use.
+// A Retrier repeats idempotent calls for callers that would mistake a failure for an absence, as
+// the users of libp2p's routing interfaces do. It is safe for concurrent use.
 type Retrier struct {
 	stopped  context.Context
 	turns    chan struct{} // one element per call that is retrying
@@ -52,8 +52,8 @@ func newRetrier(stopped context.Context) *Retrier {
 // that their callers have canceled.
 func (r *Retrier) Failures() uint64 { return r.failures.Load() }
 
-// Do runs call, and repeats it: while the node is busy until ctx is done, and after an indeterminate
-// result up to maxRetries times.
+// Do runs call, and repeats it: while the node is busy until ctx is done, and after an
+// indeterminate result up to maxRetries times.
 func (r *Retrier) Do(ctx context.Context, call func() error) error {
 	return r.run(ctx, func(func()) error { return call() })
 }

@@ -58,8 +58,8 @@ func (l *Limits) settings() []setting.Setting {
 }
 
 // defaultMemory returns 1 GiB, or more if PerNode or Bytes allow pointers that could take more. The
-// budget covers the defaults of releases up to 0.4.0, 500,000 pointers with 256 MiB of records, even
-// if each pointer is signed individually.
+// budget covers the defaults of releases up to 0.4.0, 500,000 pointers with 256 MiB of records,
+// even if each pointer is signed individually.
 func (l Limits) defaultMemory() int {
 	const minPointers, memoryPerPointer = 1 << 19, 1 << 10
 	const minBytes, memoryPerByte = 256 << 20, 2

@@ -2,9 +2,9 @@ package pointers
 
 import "github.com/tapestry-dolr/tapestry/internal/idspace"
 
-// A service needs only a pointer or two, but cannot be dialed without them. These pointers therefore
-// have a small capacity in addition to Limits, which content cannot use up. Beyond that, they compete
-// with all others.
+// A service needs only a pointer or two, but cannot be dialed without them. These pointers
+// therefore have a small capacity in addition to Limits, which content cannot use up. Beyond that,
+// they compete with all others.
 
 // The applications that may use the reserve.
 const (

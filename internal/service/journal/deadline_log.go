@@ -96,8 +96,8 @@ func (l *deadlineLog) get(guid idspace.ID) deadline {
 	return l.current[guid]
 }
 
-// forget deletes the deadline of an object that is no longer published. That needs no write, because
-// load skips such objects, and a later publish appends a new entry first.
+// forget deletes the deadline of an object that is no longer published. That needs no write,
+// because load skips such objects, and a later publish appends a new entry first.
 func (l *deadlineLog) forget(guid idspace.ID) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -116,8 +116,8 @@ func (l *deadlineLog) due(now time.Time) (guids []idspace.ID) {
 	return guids
 }
 
-// update persists new deadlines. If that fails, the old ones remain. Concurrent calls, which must be
-// for different objects, share a write.
+// update persists new deadlines. If that fails, the old ones remain. Concurrent calls, which must
+// be for different objects, share a write.
 func (l *deadlineLog) update(ctx context.Context, changes map[idspace.ID]deadline) error {
 	if l.failing.Load() { // Do not accumulate dirty objects while the disk is full.
 		if err := l.flush(ctx); err != nil {
@@ -165,8 +165,8 @@ func (l *deadlineLog) flush(ctx context.Context) error {
 	return err
 }
 
-// append writes the current deadlines of guids. The number of a page that fails is used again, so the
-// next page replaces whatever has reached the disk.
+// append writes the current deadlines of guids. The number of a page that fails is used again, so
+// the next page replaces whatever has reached the disk.
 func (l *deadlineLog) append(ctx context.Context, guids []idspace.ID) error {
 	for some := range slices.Chunk(guids, maxPageEntries) {
 		var entries []byte

@@ -73,11 +73,12 @@ func (j *Journal) deadlinesError(action string, err error) error {
 	return fmt.Errorf("%s the deadlines in %s: %w", action, j.prefix, err)
 }
 
-// Expired returns the objects of ExpiringApp whose deadlines have passed. They may include some whose
-// publish has failed.
+// Expired returns the objects of ExpiringApp whose deadlines have passed. They may include some
+// whose publish has failed.
 func (j *Journal) Expired(now time.Time) []idspace.ID { return j.deadlines.due(now) }
 
-// The following methods require objects of ExpiringApp. Pin or SetDeadline must precede each publish.
+// The following methods require objects of ExpiringApp. Pin or SetDeadline must precede each
+// publish.
 
 // Expired returns the keys whose deadlines have passed.
 func (e *Entries) Expired(now time.Time) []pointers.Key {

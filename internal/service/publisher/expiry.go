@@ -83,8 +83,9 @@ func (p *Publisher) sweepOnce(ctx context.Context) (err error) {
 	return errors.Join(err, p.withJournal(ctx, p.journal.CompactDeadlines))
 }
 
-// expiry withdraws the objects that have not been announced again meanwhile. It deletes their records
-// right away: no caller relies on the withdrawal, and after a crash the pointers expire by themselves.
+// expiry withdraws the objects that have not been announced again meanwhile. It deletes their
+// records right away: no caller relies on the withdrawal, and after a crash the pointers expire by
+// themselves.
 func (p *Publisher) expiry() change {
 	return change{
 		op: "expire", withdraw: true,

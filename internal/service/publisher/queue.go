@@ -269,8 +269,8 @@ func (q *Queue) resume(own map[pointers.Key]*suspension, failed failures) {
 	}
 }
 
-// overriddenWithdrawals returns those of a direct call's keys whose queued withdrawals only that call
-// is overriding.
+// overriddenWithdrawals returns those of a direct call's keys whose queued withdrawals only that
+// call is overriding.
 func (q *Queue) overriddenWithdrawals(keys []pointers.Key) (overridden []pointers.Key) {
 	q.mu.Lock()
 	defer q.mu.Unlock()

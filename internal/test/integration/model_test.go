@@ -32,8 +32,8 @@ const (
 	modelApp        = tapestry.ProvidersApp
 )
 
-// TestModel applies random publishes, expiring announcements, withdrawals, bursts, restarts and joins
-// to an overlay, and compares Published and lookups with a model after each of them.
+// TestModel applies random publishes, expiring announcements, withdrawals, bursts, restarts and
+// joins to an overlay, and compares Published and lookups with a model after each of them.
 //
 // A failure prints the operations and a command that repeats them. The seed does not determine
 // goroutine scheduling, so a race may need -count.
@@ -222,8 +222,8 @@ func runningMembers(members []*modelMember) []*modelMember {
 	})
 }
 
-// call has a server publish, provide or withdraw a set. The first server makes most calls, so that its
-// sets often overlap.
+// call has a server publish, provide or withdraw a set. The first server makes most calls, so that
+// its sets often overlap.
 func (m *model) call() {
 	servers := runningMembers(m.members[:modelServers])
 	server := oneOf(m, servers[0], oneOf(m, servers...))

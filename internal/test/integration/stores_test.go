@@ -203,7 +203,8 @@ func TestFullMembersAcceptServices(t *testing.T) {
 }
 
 // Each file in testdata/journals holds a journal that the code of a release has written. Under
-// ProvidersApp, the blocks 0 to 1099 were published together, then block 1100, and block 0 was withdrawn.
+// ProvidersApp, the blocks 0 to 1099 were published together, then block 1100, and block 0 was
+// withdrawn.
 func TestJournalsOfReleasesOpenWhole(t *testing.T) {
 	t.Parallel()
 	for _, release := range []string{"0.1.0", "0.2.0", "0.3.0", "0.4.0"} {
