@@ -162,3 +162,31 @@ func TestRunsArriveOverSlowLink(t *testing.T) {
 		}
 	}
 }
+
+func TestMergeTimesOutOnlyWithoutProgress(t *testing.T) {
+	t.Parallel()
+	n := newRunNet(t, 1, 2, pointers.Limits{})
+	server, guids := n.hosts[0], n.objects(10_000, -1)
+	n.rate = 5000
+	server.publishRun(guids[:5000])
+	server.publishRun(guids[5000:])
+	n.run(time.Minute)
+	merge := func(guids []idspace.ID) env.Status {
+		return server.do(15*time.Minute, func(c env.Call) env.Local {
+			return &env.PublishRunRequest{Call: c, List: n.list("test", guids, 4), Existing: true, Deadline: server.deadline(time.Hour)}
+		}).Status
+	}
+	n.sent[wire.KindSlice] = 0
+	status := merge(guids)
+	n.run(5 * time.Minute)
+	// The holder may pull some ranges before further offers make the whole run worthwhile.
+	if sent, once := n.sent[wire.KindSlice], len(guids)*idspace.Size; status != env.OK || sent >= 2*once {
+		t.Errorf("on a slow link: %v, with %d bytes for a run of %d", status, sent, once)
+	}
+	n.rate = 0
+	n.overlay(3)
+	n.drops = wire.KindReceipt
+	if status := merge(guids[:100]); status != env.TimedOut || server.node.Status(n.now).Served != len(guids) {
+		t.Errorf("without receipts: %v, and %d objects are served", status, server.node.Status(n.now).Served)
+	}
+}

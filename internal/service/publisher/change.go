@@ -68,7 +68,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
 		}
 	}
-	if !c.withdraw && !c.direct && p.restored > 0 {
+	if !c.withdraw && !c.direct && !c.existing && p.restored > 0 {
 		p.awaitRestore(ctx, keys)
 	}
 	switch {
