@@ -49,6 +49,9 @@ func newTally(self idspace.ID) tally {
 	return tally{self: self, peers: peerLoads{}, reserve: reserve{peers: peerLoads{}}}
 }
 
+// limited returns the load that counts against the limits.
+func (t *tally) limited() load { return t.others.plus(t.reserve.covered(), -1) }
+
 // pointer adds p to the tally if times is 1, and subtracts it if times is -1.
 func (t *tally) pointer(p *Pointer, times int) (used load) {
 	record := p.recordLoad()

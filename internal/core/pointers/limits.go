@@ -81,9 +81,6 @@ func (l Limits) total() load {
 // free returns the capacity that remains for other servers' pointers.
 func (s *Store) free() load { return s.limits.total().plus(s.limited(), -1) }
 
-// limited returns the load that counts against the limits.
-func (s *Store) limited() load { return s.others.plus(s.reserve.covered(), -1) }
-
 // FullFor reports whether the limits would refuse any new pointer from peer.
 func (s *Store) FullFor(peer idspace.ID) bool {
 	one := pointerLoad.plus(placeLoad, 1).plus(load{bytes: 1}, 1)
@@ -97,7 +94,7 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn {
 		return nil, 0, true
 	}
-	if d.Server.used().pointers >= s.limits.PerServer && !s.fitsReserve(d) {
+	if d.Server.used().pointers >= s.limits.PerServer && !s.reserve.fits(d) {
 		return nil, wire.Limit_LIMIT_SERVER, false
 	}
 	list := slices.DeleteFunc(s.pointersOf(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
@@ -126,7 +123,7 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 // hasCapacity reports whether the store has space for the new pointer d. freed is the capacity that
 // a planned eviction will release. If ok is false, limit is the reason.
 func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
-	if s.fitsReserve(d) {
+	if s.reserve.fits(d) {
 		return 0, true
 	}
 	needed, left := d.load(), s.free().plus(freed, 1)
@@ -176,7 +173,7 @@ func (s *Store) admitsExisting(p *Pointer, d Deposit) (limit wire.Limit, ok bool
 		return wire.Limit_LIMIT_PEER, false
 	case d.Record.Withdrawn:
 		return wire.Limit_LIMIT_NODE, s.tally.tombstones.places < places
-	case s.fitsReserve(d):
+	case s.reserve.fits(d):
 		return 0, true
 	case s.free().places <= 0:
 		return wire.Limit_LIMIT_NODE, false

@@ -49,15 +49,7 @@ func (r *reserve) admits(d Deposit, needed load) bool {
 	return r.hasSpace(d, needed.plus(r.peers[d.From], 1))
 }
 
-// fitsReserve reports whether the reserve has space for d, even if its server is new.
-func (s *Store) fitsReserve(d Deposit) bool {
-	return usesReserve(d.Record.App) && s.reserve.admits(d, d.load().plus(d.Server.load(), 1))
-}
-
-// addServerOf is like addServer, but charges a new server to the reserve if d fits there.
-func (s *Store) addServerOf(d Deposit) {
-	if s.fitsReserve(d) && s.servers[prefix(d.Server.ID)] == nil {
-		d.Server.reservedBy = new(d.From)
-	}
-	s.addServer(d.Server)
+// fits reports whether the reserve admits d, even if its server is new.
+func (r *reserve) fits(d Deposit) bool {
+	return usesReserve(d.Record.App) && r.admits(d, d.load().plus(d.Server.load(), 1))
 }

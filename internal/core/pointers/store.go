@@ -199,7 +199,10 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return s.full(limit)
 	}
 	s.evict(evict)
-	s.addServerOf(d)
+	if s.reserve.fits(d) && s.servers[prefix(d.Server.ID)] == nil {
+		d.Server.reservedBy = new(d.From)
+	}
+	s.addServer(d.Server)
 	p, from := new(Pointer), s.source(d)
 	s.setRecord(p, d, now, shared{Latency: max(d.Latency, 0), places: []place{from}})
 	s.objects.insert(s.objects.hash(p.Key()), p)
