@@ -2,7 +2,6 @@ package tapestry
 
 import (
 	"context"
-	"errors"
 	"fmt"
 	"iter"
 	"slices"
@@ -16,7 +15,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multihash"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -34,6 +33,10 @@ const ProvidersApp AppID = publisher.ProvidersApp
 //
 // Content is keyed by its multihash, so CIDs that differ only in version or codec are equivalent.
 //
+// Lookups and PutValue wait within their contexts while the node is busy, and are repeated up to
+// twice after an indeterminate result. If the context has no deadline, each attempt gets
+// [DefaultTimeout]. Calls that still fail are logged, and counted in Status.RoutingFailures.
+//
 // A Routing is safe for concurrent use. All Routings of a node share the background queue of
 // [Routing.StartProviding] and related methods. The caller remains responsible for closing the
 // node.
@@ -44,9 +47,31 @@ var _ routing.Routing = (*Routing)(nil)
 // Routing returns the node's implementation of libp2p's routing interfaces.
 func (n *Node) Routing() *Routing { return &Routing{n} }
 
+// WithProvideTTL makes the announcements of [Routing.Provide] and [Routing.ProvideMany] expire
+// after ttl unless they are repeated, as those of kad-dht do after 48 hours. Use it with code that
+// never calls [Routing.Withdraw], such as boxo's provider system and libp2p's discovery. ttl is at
+// least a second, or 0 for the default, which is that nothing expires.
+//
+// The node withdraws expired content within about a minute. With a datastore, deadlines survive
+// restarts, and time passes while the node is stopped. Starting without the option discards them.
+//
+// Objects of [Node.PublishObject], [Node.PublishObjects] and [Routing.StartProviding] never expire,
+// even if Provide announces them too. Whatever was persisted without the option gets a deadline
+// only when Provide or ProvideMany announces it.
+func WithProvideTTL(ttl time.Duration) Option {
+	return func(s *settings) error {
+		if ttl != 0 && ttl < time.Second {
+			return fmt.Errorf("WithProvideTTL(%v): want at least a second, or 0 for no expiry", ttl)
+		}
+		s.provideTTL = ttl
+		return nil
+	}
+}
+
 // Provide announces that this host has the content c. The announcement lasts until
-// [Routing.Withdraw], and survives restarts if the node has a datastore. If announce is false,
-// Provide does nothing, because the node keeps no local-only provider records.
+// [Routing.Withdraw] or until it expires (see [WithProvideTTL]), and survives restarts if the node
+// has a datastore. Repeating it sends nothing. If announce is false, Provide does nothing, because
+// the node keeps no local-only provider records.
 func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !c.Defined() {
 		return routingError("provide", errUndefined)
@@ -54,7 +79,7 @@ func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !announce {
 		return nil
 	}
-	return r.node.PublishObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp)
+	return publicError(r.node.services.Publisher.Provide(ctx, GUIDFromMultihash(c.Hash())))
 }
 
 var errUndefined = fmt.Errorf("%w: an undefined CID", ErrOption)
@@ -72,14 +97,14 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 	if slices.ContainsFunc(keys, func(k multihash.Multihash) bool { return len(k) == 0 }) {
 		return routingError("provide", errNoKey)
 	}
-	_, err := r.node.PublishObjects(ctx, ProvidersApp, func(yield func(GUID) bool) {
+	_, err := r.node.services.Publisher.ProvideMany(ctx, func(yield func(GUID) bool) {
 		for _, k := range keys {
 			if !yield(GUIDFromMultihash(k)) {
 				return
 			}
 		}
-	})
-	return err
+	}, publisher.Observer{})
+	return publicError(err)
 }
 
 // FindProvidersAsync sends the providers of c on the returned channel as they are found. It closes
@@ -113,7 +138,8 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			sent++
 			return sent != count
 		}
-		for replica, err := range r.locateProviders(ctx, GUIDFromMultihash(c.Hash())) {
+		providers := r.node.LocateObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp, All())
+		for replica, err := range overlay.RetrySeq(ctx, r.node.overlay.Retrier, providers) {
 			if err != nil {
 				break // The interface cannot report errors; the caller sees the closed channel.
 			}
@@ -133,20 +159,13 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 	return found
 }
 
-// locateProviders is like LocateObject, but waits while this node's link is congested.
-func (r *Routing) locateProviders(ctx context.Context, g GUID) iter.Seq2[Replica, error] {
-	return func(yield func(Replica, error) bool) {
-		backoff := job.Backoff{Min: 100 * time.Millisecond, Max: time.Second}
-		for busy := true; busy; {
-			busy = false
-			for replica, err := range r.node.LocateObject(ctx, g, ProvidersApp, All()) {
-				busy = errors.Is(err, ErrBusy) && job.Sleep(ctx, job.Jitter(backoff.Next()))
-				if !busy && !yield(replica, err) {
-					return
-				}
-			}
-		}
-	}
+// retry runs call as described at [Routing].
+func retry[T any](ctx context.Context, r *Routing, call func() (T, error)) (result T, err error) {
+	err = r.node.overlay.Retrier.Do(ctx, func() error {
+		result, err = call()
+		return publicError(err)
+	})
+	return result, err
 }
 
 // remember adds a peer's addresses to the peerstore, so that callers can dial it by ID as they can
@@ -175,7 +194,7 @@ func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
 // routingError wraps an error of a Routing method that concerns no particular ID.
 func routingError(op string, err error) error { return &OpError{Op: op, Err: err} }
 
-// StartProviding queues keys to be provided as by [Routing.Provide], and returns immediately. The
+// StartProviding queues keys to be provided until they are withdrawn, and returns immediately. The
 // queue is processed once the node is a member. Keys that are already provided are skipped, unless
 // force is set.
 //
@@ -195,7 +214,7 @@ func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 }
 
 // ProvideOnce is like [Routing.StartProviding], but provides the keys only for [OnceLife] or until
-// the node stops, and does not persist them. A key that is already provided permanently stays so.
+// the node stops, and does not persist them. A key that is already provided for longer stays so.
 func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
 	return r.order(publisher.PublishOnce, keys)
 }
@@ -242,11 +261,11 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 // peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
 // routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
-	info, err := r.node.services.Peers.Find(ctx, p)
+	info, err := retry(ctx, r, func() (peer.AddrInfo, error) { return r.node.services.Peers.Find(ctx, p) })
 	if err == nil {
 		r.remember(info)
 	}
-	return info, publicError(err)
+	return info, err
 }
 
 // ClosestPeers returns the distinct roots of the content c with their signed addresses, in salt
@@ -256,7 +275,7 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	if !c.Defined() {
 		return nil, routingError("closest peers", errUndefined)
 	}
-	return publicResult(r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash())))
+	return retry(ctx, r, func() ([]peer.AddrInfo, error) { return r.node.services.Peers.Roots(ctx, GUIDFromMultihash(c.Hash())) })
 }
 
 // WithGuests lets the node publish content on behalf of guests: delegated providers, such as Kubo

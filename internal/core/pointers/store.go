@@ -45,7 +45,7 @@ type Counts struct {
 // New returns an empty store for the node self.
 func New(self idspace.ID, limits Limits) *Store {
 	return &Store{
-		tally:   tally{self: self, peers: make(map[idspace.ID]load)},
+		tally:   newTally(self),
 		limits:  limits.WithDefaults(),
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
@@ -199,6 +199,9 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return s.full(limit)
 	}
 	s.evict(evict)
+	if s.reserve.fits(d) && s.servers[prefix(d.Server.ID)] == nil {
+		d.Server.reservedBy = new(d.From)
+	}
 	s.addServer(d.Server)
 	p, from := new(Pointer), s.source(d)
 	s.setRecord(p, d, now, shared{Latency: max(d.Latency, 0), places: []place{from}})

@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
@@ -17,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 var logger = log.Logger("tapestry/pub")
@@ -27,6 +29,8 @@ type Config struct {
 	InternalApps []string // the applications under which the node publishes for its own purposes
 	Separate     bool     // do not batch concurrent calls of PublishObject
 	Guests       bool     // the node also publishes for guests
+
+	ProvideTTL time.Duration // lifetime of the objects of Provide and ProvideMany; 0 for no limit
 }
 
 // A Publisher publishes and withdraws objects. It is safe for concurrent use.
@@ -35,9 +39,10 @@ type Publisher struct {
 
 	cfg         Config
 	node        *overlay.Node
-	journal     *journal.Journal // nil without a datastore
+	journal     *journal.Journal // nil without a datastore and a ProvideTTL
 	journaling  job.Detacher     // runs everything that locks records of the journal
 	replay      *replay
+	inUse       func(idspace.ID) bool        // see KeepWhile
 	announced   atomic.Bool                  // the node has published its own ID
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
@@ -51,15 +56,9 @@ type Publisher struct {
 // which the core must start. It does not call n.
 func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs []catalog.Contents, err error) {
 	p = &Publisher{cfg: cfg, node: n, opened: time.Now()}
-	records := new(journal.Records)
-	if n.Store != nil {
-		p.journal, records, err = journal.Open(ctx, n.Store, n.Network, n.Self)
-		if err == nil {
-			err = p.journal.LoadRoots(ctx, records, n.Roots)
-		}
-		if err != nil {
-			return nil, nil, overlay.DatastoreError(err)
-		}
+	records, err := p.openJournal(ctx)
+	if err != nil {
+		return nil, nil, overlay.DatastoreError(err)
 	}
 	for _, c := range records.Segments {
 		p.restored += c.Len()
@@ -67,10 +66,38 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 	p.overLimit = records.Len()+p.restored > cfg.MaxServed
 	p.Queue = newQueue(p.execute)
 	p.Queue.Add(merge, "", idspace.ID{})
+	p.inUse = p.Queue.HasOnce
+	if cfg.ProvideTTL > 0 {
+		p.Queue.Add(sweep, "", idspace.ID{})
+	}
 	p.replay = newReplay(p.Queue, records, func(err error) {
 		logger.Warnw("cannot republish journaled objects, will retry", "network", n.Network, "error", err)
 	})
 	return p, records.Segments, nil
+}
+
+// openJournal opens the journal, if the Publisher needs one, and returns its records.
+func (p *Publisher) openJournal(ctx context.Context) (records *journal.Records, err error) {
+	store := p.node.Store
+	switch {
+	case store == nil && p.cfg.ProvideTTL == 0:
+		return new(journal.Records), nil
+	case store == nil: // Expiry needs the journal's locks and deadlines, but not its persistence.
+		store = datastore.NewNullDatastore()
+	}
+	p.journal, records, err = journal.Open(ctx, store, p.node.Network, p.node.Self)
+	if err != nil {
+		return nil, err
+	}
+	if p.cfg.ProvideTTL == 0 {
+		err = p.journal.DiscardDeadlines(ctx)
+	} else {
+		err = p.journal.LoadDeadlines(ctx, records, time.Now())
+	}
+	if err != nil {
+		return nil, err
+	}
+	return records, p.journal.LoadRoots(ctx, records, p.node.Roots)
 }
 
 // Start starts the queue.
@@ -131,14 +158,15 @@ func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointer
 	return p.split(keys, (*node.Node).Publishes)
 }
 
-// splitInRun partitions the keys of a batch by whether they are in a placed run, and so need no
-// publishing. A single object is always published, which refreshes it.
-func (p *Publisher) splitInRun(keys []pointers.Key) (placed, rest []pointers.Key) {
-	if len(keys) == 1 {
-		return nil, keys
-	}
+// splitPlaced partitions keys by whether they are placed, and so need no publishing. An object in a
+// run stays there. Placed pointers are published again if c is not lazy, or if they can join a run.
+func (p *Publisher) splitPlaced(c change, keys []pointers.Key) (placed, rest []pointers.Key) {
 	rest, placed = p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InRun(key) })
-	return placed, rest
+	if !c.lazy || len(rest) >= foreach.MinRun {
+		return placed, rest
+	}
+	more, rest := p.split(rest, (*node.Node).HasPlacedPointer)
+	return append(placed, more...), rest
 }
 
 // unplaced returns the keys that too few roots have acknowledged since the node started.

@@ -35,7 +35,7 @@ func (p *Publisher) applyWithdrawal(ctx context.Context, c change, keys []pointe
 // removal returns the withdrawal c for one batch of objects that need no tombstones. An object gets
 // a record of its own only if its holders may have missed the withdrawal.
 func (p *Publisher) removal(c change) change {
-	if p.journal == nil || c.record == nil {
+	if p.journal == nil || c.record == nil || c.finish == nil { // c keeps no records of withdrawals.
 		return c
 	}
 	removal := p.journal.NewRemoval()
