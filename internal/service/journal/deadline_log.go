@@ -26,6 +26,8 @@ const (
 	deadlineSize = idspace.Size + 4
 	// maxPageEntries is the number of entries in a full page.
 	maxPageEntries = 10_000
+	// maxDeletions is the number of pages that are deleted in one batch.
+	maxDeletions = 1000
 	// pageOverhead is the approximate size of a page's key and checksum, in bytes.
 	pageOverhead = 128
 	// minCompaction is the number of bytes by which the log may always exceed its contents.
@@ -43,9 +45,11 @@ type deadlineLog struct {
 	current map[idspace.ID]deadline // no zero values
 	dirty   map[idspace.ID]bool     // objects whose latest entries may differ from current
 
-	writes      job.Mutex // held during writes; guards the fields below
-	first, next uint64    // the range of page numbers that may exist
-	size        int       // of these pages, in bytes
+	writes   job.Mutex // held during writes; guards the fields below
+	next     uint64    // the number of the next page
+	pages    []uint64  // the numbers of the pages in use, ascending
+	size     int       // of these pages, in bytes
+	obsolete []uint64  // the numbers of the pages that await deletion, ascending
 }
 
 func newDeadlineLog(store datastore.Batching) *deadlineLog {
@@ -73,9 +77,7 @@ func (l *deadlineLog) load(ctx context.Context, wanted func(idspace.ID) bool) er
 				l.set(guid, deadline(binary.BigEndian.Uint32(entry[idspace.Size:])))
 			}
 		}
-		if l.size == 0 {
-			l.first = number
-		}
+		l.pages = append(l.pages, number)
 		l.next = number + 1
 		l.size += pageOverhead + len(entries)
 	}
@@ -177,6 +179,7 @@ func (l *deadlineLog) append(ctx context.Context, guids []idspace.ID) error {
 		if err := errors.Join(l.store.Put(ctx, at, seal(at, entries)), l.store.Sync(ctx, at)); err != nil {
 			return err
 		}
+		l.pages = append(l.pages, l.next)
 		l.next++
 		l.size += pageOverhead + len(entries)
 	}
@@ -184,10 +187,13 @@ func (l *deadlineLog) append(ctx context.Context, guids []idspace.ID) error {
 }
 
 // compact replaces the log by its contents once it is twice as large. It appends before it deletes,
-// so a crash at any point changes no deadline.
+// so a crash at any point changes no deadline. Failures leave at most one additional copy.
 func (l *deadlineLog) compact(ctx context.Context) error {
 	l.writes.Lock()
 	defer l.writes.Unlock()
+	if err := l.deleteObsolete(ctx); err != nil {
+		return err
+	}
 	l.mu.Lock()
 	if l.size <= 2*deadlineSize*len(l.current)+minCompaction {
 		l.mu.Unlock()
@@ -196,19 +202,30 @@ func (l *deadlineLog) compact(ctx context.Context) error {
 	l.current = maps.Collect(maps.All(l.current)) // A map never shrinks.
 	guids := slices.Collect(maps.Keys(l.current))
 	l.mu.Unlock()
-	end, obsolete := l.next, l.size
-	if err := l.append(ctx, guids); err != nil {
-		return err
+	oldPages, oldSize := l.pages, l.size
+	l.pages, l.size = nil, 0
+	err := l.append(ctx, guids)
+	if err == nil {
+		l.obsolete = oldPages
+	} else {
+		l.obsolete = l.pages
+		l.pages, l.size = oldPages, oldSize
 	}
-	var deletions []change
-	for number := l.first; number < end; number++ {
-		deletions = append(deletions, change{key: pageKey(number)})
+	return errors.Join(err, l.deleteObsolete(ctx))
+}
+
+func (l *deadlineLog) deleteObsolete(ctx context.Context) error {
+	for numbers := range slices.Chunk(l.obsolete, maxDeletions) {
+		var deletions []change
+		for _, number := range numbers {
+			deletions = append(deletions, change{key: pageKey(number)})
+		}
+		if err := apply(ctx, l.store, deletions); err != nil {
+			return err
+		}
+		l.obsolete = l.obsolete[len(numbers):]
 	}
-	if err := apply(ctx, l.store, deletions); err != nil {
-		return err
-	}
-	l.first = end
-	l.size -= obsolete
+	l.obsolete = nil
 	return nil
 }
 

@@ -140,6 +140,36 @@ func TestDeadlineLogIsCompacted(t *testing.T) {
 	}
 }
 
+// The log has six pages, and a copy takes two.
+func TestFailingCompactionDoesNotGrowLog(t *testing.T) {
+	for failing, want := range map[string]int{"put": 6, "batch-commit": 8} {
+		disk, faulty := memory(), false
+		pages := func() int { return len(keysBelow(t, disk, deadlinePages)) }
+		j, _ := openAt(t, failstore.NewFailstore(disk, func(op string) error {
+			if faulty && op == failing && pages() > 6 {
+				return errors.New("disk failure")
+			}
+			return nil
+		}), epoch)
+		e := j.Lock(expiringKeys(0, maxPageEntries+1)...)
+		for i := range time.Duration(3) {
+			if err := e.SetDeadline(t.Context(), epoch.Add(i*time.Hour)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		faulty = true
+		for range 3 {
+			if err := j.CompactDeadlines(t.Context()); err == nil || pages() != want {
+				t.Errorf("%s fails: %d pages, want %d: %v", failing, pages(), want, err)
+			}
+		}
+		faulty = false
+		if err := j.CompactDeadlines(t.Context()); err != nil || pages() != 2 {
+			t.Errorf("%s works again: %d pages, want 2: %v", failing, pages(), err)
+		}
+	}
+}
+
 func TestDamagedDeadlinesCanBeDiscarded(t *testing.T) {
 	store, ctx := memory(), t.Context()
 	j, _ := openAt(t, store, epoch)
