@@ -22,7 +22,7 @@ const PeerApp = pointers.PeerApp
 
 // clientsApp is the reserved application of the objects that list clients by their first digit,
 // and by their IP network.
-const clientsApp = "/tapestry/clients"
+const clientsApp = pointers.ClientsApp
 
 // PresenceKeys returns the objects that a client publishes about itself: its ID, and the first
 // digit of its ID (docs/protocol/membership.md §5.13). Clients are in no routing table, so

@@ -364,3 +364,13 @@ func TestReserveForServices(t *testing.T) {
 		mustCheck(t, s)
 	}
 }
+
+func TestReserveForClients(t *testing.T) {
+	s := pointers.New(named("me"), pointers.Limits{Memory: 1})
+	d := longLived("x", "client")
+	mustPut(t, s, d, 1, pointers.Full)
+	for _, d.app = range []string{pointers.PeerApp, pointers.ClientsApp} {
+		mustPut(t, s, d, 1, pointers.Stored)
+	}
+	mustCheck(t, s)
+}

@@ -10,9 +10,10 @@ import "github.com/tapestry-dolr/tapestry/internal/idspace"
 const (
 	ServiceApp = "/tapestry/service" // names of services
 	PeerApp    = "/tapestry/peer"    // IDs of clients, which are not routable
+	ClientsApp = "/tapestry/clients" // lists of clients, through which multicasts reach them
 )
 
-func usesReserve(app string) bool { return app == ServiceApp || app == PeerApp }
+func usesReserve(app string) bool { return app == ServiceApp || app == PeerApp || app == ClientsApp }
 
 const reservedPointers = 1024
 
