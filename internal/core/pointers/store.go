@@ -15,19 +15,20 @@ type Store struct {
 	Space idspace.Space // of the keys; idspace.Hex unless it is set before the first use
 
 	tally
-	limits        Limits
-	objects       table
-	servers       map[wire.ServerRef]*Server
-	slices        []*BatchSlice     // slices with stored pointers; unordered, indexed by BatchSlice.inStore
-	expiries      schedule[*Header] // headers, by record expiry
-	deadlines     schedule[*Branch] // incoming branches, by deadline
-	oldTombstones []queuedTombstone // other servers' tombstones, oldest first; entries may be stale
-	emptied       []*Branch         // see Emptied
-	counts        Counts
-	changes       uint64 // see Changes
-	lastServers   lastServers
-	lastTerm      lastTerm
-	overflows     overflows
+	limits         Limits
+	tombstoneLimit load
+	objects        table
+	servers        map[wire.ServerRef]*Server
+	slices         []*BatchSlice     // slices with stored pointers; unordered, indexed by BatchSlice.inStore
+	expiries       schedule[*Header] // headers, by record expiry
+	deadlines      schedule[*Branch] // incoming branches, by deadline
+	oldTombstones  []queuedTombstone // other servers' tombstones, oldest first; entries may be stale
+	emptied        []*Branch         // see Emptied
+	counts         Counts
+	changes        uint64 // see Changes
+	lastServers    lastServers
+	lastTerm       lastTerm
+	overflows      overflows
 
 	runs    runTable
 	own     catalog.Set[SegmentState] // this node's runs; maintained by Served
@@ -49,6 +50,8 @@ func New(self idspace.ID, limits Limits) *Store {
 		limits:  limits.WithDefaults(),
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
+
+		tombstoneLimit: limits.forTombstones(),
 
 		Space: idspace.Hex,
 		runs: runTable{

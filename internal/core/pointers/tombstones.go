@@ -10,7 +10,19 @@ import (
 // withdrawn its full quota can publish as much again. The withdrawal of a stored pointer is never
 // refused: the tombstone replaces the pointer. A tombstone for an unknown pointer only guards
 // against delayed copies, so it is stored only if there is space. When the tombstones exceed
-// Limits.PerNode, half of Limits.Bytes or a quarter of Limits.Memory, the oldest are deleted.
+// their limit, the oldest are deleted.
+
+// forTombstones returns the maximum load of other servers' tombstones. l must be as configured,
+// without defaults. The larger share of the default memory covers the 500,000 tombstones that
+// releases up to 0.4.0 keep, so that none ends earlier than there.
+func (l Limits) forTombstones() load {
+	quarters := 1
+	if l.Memory == 0 {
+		quarters = 3
+	}
+	l = l.WithDefaults()
+	return load{l.PerNode, l.Bytes / 2, Unlimited, l.Memory / 4 * quarters}
+}
 
 // queuedTombstone is an entry of Store.oldTombstones: a pointer and the sequence of the record that
 // withdrew it.
@@ -37,7 +49,7 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 		}
 	}
 	limit, fits := s.hasCapacity(d, load{})
-	fits = (fits || limit == wire.Limit_LIMIT_SERVER) && s.tombstones.memory < s.limits.Memory/4
+	fits = (fits || limit == wire.Limit_LIMIT_SERVER) && s.tombstones.memory < s.tombstoneLimit.memory
 	return fits && ofObject < s.limits.PerObject && d.Server.tombstones < s.limits.PerServer && s.tombstones.pointers < s.limits.PerNode
 }
 
@@ -45,7 +57,7 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 // the limit, so that it runs rarely: every round of deletions makes neighbors resynchronize with
 // this node.
 func (s *Store) limitTombstones() {
-	if limit := (load{s.limits.PerNode, s.limits.Bytes / 2, Unlimited, s.limits.Memory / 4}); !s.tombstones.within(limit) {
+	if limit := s.tombstoneLimit; !s.tombstones.within(limit) {
 		limit = limit.plus(load{(limit.pointers + 7) / 8, limit.bytes / 8, 0, limit.memory / 8}, -1)
 		for s.tombstones.pointers > 1 && !s.tombstones.within(limit) {
 			if oldest := s.oldTombstones[0]; oldest.isCurrent() {
