@@ -35,7 +35,8 @@ const ProvidersApp AppID = publisher.ProvidersApp
 //
 // Lookups and PutValue wait within their contexts while the node is busy, and are repeated up to
 // twice after an indeterminate result. If the context has no deadline, each attempt gets
-// [DefaultTimeout]. Calls that still fail are logged, and counted in Status.RoutingFailures.
+// [DefaultTimeout], and so do all retries at a busy peer. Calls that still fail are logged, and
+// counted in Status.RoutingFailures.
 //
 // A Routing is safe for concurrent use. All Routings of a node share the background queue of
 // [Routing.StartProviding] and related methods. The caller remains responsible for closing the
@@ -97,13 +98,11 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 	if slices.ContainsFunc(keys, func(k multihash.Multihash) bool { return len(k) == 0 }) {
 		return routingError("provide", errNoKey)
 	}
-	_, err := r.node.services.Publisher.ProvideMany(ctx, func(yield func(GUID) bool) {
-		for _, k := range keys {
-			if !yield(GUIDFromMultihash(k)) {
-				return
-			}
-		}
-	}, publisher.Observer{})
+	guids := make([]GUID, len(keys))
+	for i, k := range keys {
+		guids[i] = GUIDFromMultihash(k)
+	}
+	_, err := r.node.services.Publisher.ProvideMany(ctx, guids, publisher.Observer{})
 	return publicError(err)
 }
 

@@ -30,8 +30,9 @@ func (p *Publisher) Provide(ctx context.Context, g idspace.ID) error {
 }
 
 // ProvideMany is Provide for many objects.
-func (p *Publisher) ProvideMany(ctx context.Context, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
-	return p.runTraced(ctx, "publish", ProvidersApp, gs, o, p.publishOp(direct(p.announcement())))
+func (p *Publisher) ProvideMany(ctx context.Context, gs []idspace.ID, o Observer) (Report, error) {
+	p.renew(ctx, gs)
+	return p.runTraced(ctx, "publish", ProvidersApp, slices.Values(gs), o, p.publishOp(direct(p.announcement())))
 }
 
 // publishOrShare applies c to key or, under load, has the equivalent order executed for a batch.

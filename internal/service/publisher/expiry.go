@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
 // With Config.ProvideTTL, every publish under ProvidersApp journals either a deadline or that the
@@ -41,15 +42,31 @@ func (p *Publisher) recordLifetime(ctx context.Context, c change, entries *journ
 	return entries.SetDeadline(ctx, at)
 }
 
-// postponeExpiry keeps the objects that have a deadline for at least OnceTTL.
-func (p *Publisher) postponeExpiry(ctx context.Context, keys []pointers.Key) error {
+// renew extends the existing deadlines of objects ahead of a pass that announces them. A limit or a
+// timeout may abort the pass before it reaches them.
+func (p *Publisher) renew(ctx context.Context, gs []idspace.ID) {
+	for some := range slices.Chunk(gs, foreach.BatchSize) {
+		if p.cfg.ProvideTTL == 0 || ctx.Err() != nil || p.node.IsClosed() || p.node.Draining() {
+			return
+		}
+		within, cancel := context.WithTimeout(ctx, foreach.TimeFor(len(some)))
+		err := p.postponeExpiry(within, Keys(ProvidersApp, some), p.cfg.ProvideTTL)
+		cancel()
+		if err != nil {
+			return // The pass writes the deadlines too, and reports its errors.
+		}
+	}
+}
+
+// postponeExpiry keeps the objects that have a deadline for at least ttl.
+func (p *Publisher) postponeExpiry(ctx context.Context, keys []pointers.Key, ttl time.Duration) error {
 	if p.cfg.ProvideTTL == 0 {
 		return nil
 	}
 	return p.withJournal(ctx, func(ctx context.Context) error {
 		entries := p.journal.Lock(keys...)
 		defer entries.Unlock()
-		return entries.Postpone(ctx, time.Now().Add(OnceTTL))
+		return entries.Postpone(ctx, time.Now().Add(ttl))
 	})
 }
 

@@ -53,7 +53,7 @@ func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, d
 	case sweep:
 		p.sweep(ctx)
 	case sharedProvide:
-		_, _ = p.ProvideMany(ctx, slices.Values(GUIDs(keys)), observe(ProvidersApp, done))
+		_, _ = p.ProvideMany(ctx, GUIDs(keys), observe(ProvidersApp, done))
 	case shared:
 		_, _ = p.PublishObjects(ctx, keys[0].App, slices.Values(GUIDs(keys)), observe(keys[0].App, done))
 	}
@@ -71,7 +71,7 @@ func (p *Publisher) provide(ctx context.Context, op foreach.Operation, keys []po
 }
 
 func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) {
-	if err := p.postponeExpiry(ctx, keys); err != nil {
+	if err := p.postponeExpiry(ctx, keys, OnceTTL); err != nil {
 		logger.Warnw("cannot provide some keys, will retry", "network", p.node.Network, "keys", len(keys), "error", err)
 		return
 	}

@@ -38,6 +38,21 @@ func TestRemovalFreesMemory(t *testing.T) {
 	})
 }
 
+func TestRemovalOfExpiredRun(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := smallOverlay(t, 4, tapestry.WithTrustedMembers(), tapestry.WithProvideTTL(time.Minute))
+		blocks := numberedBlocks(1000)
+		check(t, nodes[0].Routing().ProvideMany(t.Context(), hashesOf(blocks)))
+		time.Sleep(2 * time.Minute)
+		for _, n := range nodes {
+			if s := n.Status(); s.Published+s.Pointers+s.Store.WithdrawnMemory > 0 || hasProvider(t, n, blocks[0]) {
+				t.Errorf("%d objects, %d pointers and %+v remain", s.Published, s.Pointers, s.Store)
+			}
+		}
+	})
+}
+
 func TestRemovalReachesWatchWithinSecond(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {

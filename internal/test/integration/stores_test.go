@@ -153,6 +153,30 @@ func TestProvideAgainSendsNothing(t *testing.T) {
 	}
 }
 
+// Refused batches abort the call before it reaches the last key, which has the same first digit.
+func TestAbortedProvideManyRenewsDeadlines(t *testing.T) {
+	t.Parallel()
+	var keys []multihash.Multihash
+	for i := 0; len(keys) <= 50_000; i++ {
+		if key := blockOf(fmt.Sprint(i)).Hash(); tapestry.GUIDFromMultihash(key)[0]>>4 == 0 {
+			keys = append(keys, key)
+		}
+	}
+	synctest.Test(t, func(t *testing.T) {
+		_, nodes := smallOverlay(t, 1, tapestry.WithProvideTTL(time.Minute), tapestry.WithLimits(tapestry.Limits{Published: 1}))
+		r, last := nodes[0].Routing(), cid.NewCidV1(cid.Raw, keys[len(keys)-1])
+		check(t, r.Provide(t.Context(), last, true))
+		sleep(40 * time.Second)
+		if err := r.ProvideMany(t.Context(), keys); !errors.Is(err, tapestry.ErrLimit) {
+			t.Fatalf("got %v, want ErrLimit", err)
+		}
+		sleep(40 * time.Second)
+		if !hasProvider(t, nodes[0], last) {
+			t.Error("the block has expired, although it was announced again")
+		}
+	})
+}
+
 // The calls have no deadline, and exceed the router's queue.
 func TestRoutingBursts(t *testing.T) {
 	t.Parallel()
