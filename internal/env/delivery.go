@@ -106,6 +106,7 @@ type Outcome struct {
 	Unanswered []*wire.Unanswered // multicast query: some of the subtrees that did not respond
 
 	RetryAfter time.Duration // with status Busy or Limit: the delay before a retry, 0 if unknown
+	PeerBusy   bool          // with status Busy: another node has refused the message
 	Refused    []Refused     // with status Limit: the nodes known to have refused the pointer
 	Silent     Silent        // with Absent or Unknown: the object's last server, if unresponsive
 }

@@ -90,6 +90,26 @@ func (e *BusyError) Error() string {
 // Unwrap returns ErrBusy.
 func (e *BusyError) Unwrap() error { return ErrBusy }
 
+// errPeerBusy matches an ErrBusy that comes from another node, and so may last forever.
+var errPeerBusy = errors.New("a peer is busy")
+
+// A peerBusyError makes an error match errPeerBusy, without changing its text.
+type peerBusyError struct{ error }
+
+func (e peerBusyError) Is(target error) bool { return target == errPeerBusy }
+func (e peerBusyError) Unwrap() error        { return e.error }
+
+func busyError(o *env.Outcome) error {
+	var err error = &BusyError{o.RetryAfter}
+	if o.Error != "" {
+		err = fmt.Errorf("%w: %s", err, o.Error)
+	}
+	if o.PeerBusy {
+		return peerBusyError{err}
+	}
+	return err
+}
+
 // A SilentError reports that an object's last server became unresponsive without withdrawing the
 // object.
 type SilentError struct {
@@ -228,10 +248,7 @@ func OutcomeError(o *env.Outcome) error {
 		return nil
 	}
 	if o.Status == env.Busy && o.RetryAfter > 0 {
-		if o.Error != "" {
-			return fmt.Errorf("%w: %s", &BusyError{o.RetryAfter}, o.Error)
-		}
-		return &BusyError{o.RetryAfter}
+		return busyError(o)
 	}
 	if o.Status == env.Limit {
 		return limitError(o)

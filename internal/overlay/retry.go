@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"iter"
-	"sync"
 	"sync/atomic"
 	"time"
 
@@ -22,6 +21,8 @@ const (
 	// maxRetrying is the number of calls that retry concurrently. Their queries fit in the router's
 	// queue. Further calls wait for their turn, and cost nothing meanwhile.
 	maxRetrying = 128
+	// maxTurn is the time after which a slow attempt no longer counts against maxRetrying.
+	maxTurn = 2 * time.Second
 	// maxRetries is how often one call is repeated after indeterminate results.
 	maxRetries = 2
 	// retryBudget is by how many such retries all calls together may outnumber the definite results.
@@ -53,7 +54,8 @@ func newRetrier(stopped context.Context) *Retrier {
 func (r *Retrier) Failures() uint64 { return r.failures.Load() }
 
 // Do runs call, and repeats it: while the node is busy until ctx is done, and after an
-// indeterminate result up to maxRetries times.
+// indeterminate result up to maxRetries times. It waits for a busy peer until ctx's deadline or, if
+// there is none, for DefaultTimeout.
 func (r *Retrier) Do(ctx context.Context, call func() error) error {
 	return r.run(ctx, func(func()) error { return call() })
 }
@@ -104,27 +106,52 @@ func (r *Retrier) run(ctx context.Context, attempt attemptFunc) error {
 	return err
 }
 
-// repeat waits for a turn, and repeats a call that has failed with err.
+// repeat repeats a call that has failed with err. Each attempt takes a new turn, which includes the
+// pause after a failure, so that the rate of attempts does not grow with the number of calls.
 func (r *Retrier) repeat(ctx context.Context, attempt attemptFunc, err error, retries int) error {
 	waiting, cancel := job.WithCancelOf(ctx, r.stopped)
 	defer cancel()
+	_, bounded := ctx.Deadline()
+	var refusedFor time.Duration // by peers, without the waits for a turn
 	backoff := job.Backoff{Min: 100 * time.Millisecond, Max: time.Second}
-	due := time.Now().Add(job.Jitter(backoff.Next()))
-	select {
-	case r.turns <- struct{}{}:
-	case <-waiting.Done():
-		return interrupted(ctx, err)
-	}
-	endTurn := sync.OnceFunc(func() { <-r.turns })
-	defer endTurn()
-	for job.Sleep(waiting, time.Until(due)) {
+	job.Sleep(waiting, job.Jitter(backoff.Next()))
+	for bounded || refusedFor < DefaultTimeout {
+		endTurn, ok := r.awaitTurn(waiting)
+		if !ok {
+			return interrupted(ctx, err)
+		}
+		began := time.Now()
 		err = attempt(endTurn)
 		if !r.grantRetry(ctx, err, &retries) {
+			endTurn()
 			return err
 		}
-		due = time.Now().Add(job.Jitter(backoff.Next()))
+		job.Sleep(waiting, job.Jitter(backoff.Next()))
+		endTurn()
+		if errors.Is(err, errPeerBusy) {
+			refusedFor += time.Since(began)
+		}
 	}
-	return interrupted(ctx, err)
+	return err
+}
+
+// awaitTurn waits within ctx for a turn, which lasts until end is called, or for maxTurn.
+func (r *Retrier) awaitTurn(ctx context.Context) (end func(), ok bool) {
+	if ctx.Err() != nil {
+		return nil, false
+	}
+	select {
+	case r.turns <- struct{}{}:
+	case <-ctx.Done():
+		return nil, false
+	}
+	release := func() { <-r.turns }
+	timeout := time.AfterFunc(maxTurn, release)
+	return func() {
+		if timeout.Stop() {
+			release()
+		}
+	}, true
 }
 
 // interrupted adds to err why a call has stopped waiting for its next attempt.

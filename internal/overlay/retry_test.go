@@ -10,6 +10,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/test/logtest"
 )
 
@@ -111,4 +112,37 @@ func TestRetrySeqWithSlowConsumers(t *testing.T) {
 		}
 		calls.Wait()
 	})
+}
+
+func TestBusyPeerNeitherHangsNorBlocksRetries(t *testing.T) {
+	refusal := OutcomeError(&env.Outcome{Status: env.Busy, RetryAfter: time.Second, PeerBusy: true})
+	for _, latency := range []time.Duration{0, DefaultTimeout} {
+		synctest.Test(t, func(t *testing.T) {
+			r, began := newRetrier(t.Context()), time.Now()
+			var calls sync.WaitGroup
+			defer calls.Wait()
+			for range maxRetrying {
+				calls.Go(func() {
+					err := r.Do(t.Context(), func() error {
+						time.Sleep(latency)
+						return refusal
+					})
+					if took := time.Since(began) - latency; !errors.Is(err, ErrBusy) || took < DefaultTimeout || took > DefaultTimeout+maxTurn {
+						t.Errorf("%v after %v of retries", err, took)
+					}
+				})
+			}
+			time.Sleep(latency + time.Second)
+			ctx, cancel := context.WithTimeout(t.Context(), maxTurn)
+			defer cancel()
+			next := ErrBusy
+			err := r.Do(ctx, func() (err error) {
+				err, next = next, nil
+				return err
+			})
+			if err != nil {
+				t.Errorf("another call fails: %v", err)
+			}
+		})
+	}
 }

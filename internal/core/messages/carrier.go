@@ -95,6 +95,7 @@ type send struct {
 	located    mono.Time     // when the last lookup returned servers
 	fromCache  bool          // the current server came from the server cache
 	retryAfter time.Duration // retry delay suggested by the last busy node
+	peerBusy   bool          // another node has refused an attempt as busy
 
 	lane         *lane     // the lane of the current destination, if there is one
 	waiting      bool      // the send waits in lane

@@ -28,6 +28,7 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 		c.complete(e, s, r)
 		return
 	}
+	s.peerBusy = s.peerBusy || r.Refusal == wire.Refusal_REFUSAL_BUSY
 	if s.isCopy(call) {
 		c.copyFailed(e, s, r)
 		return
@@ -166,6 +167,7 @@ func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 		c.end(e, s, env.Busy) // the message was never sent
 		return
 	}
+	s.peerBusy = s.peerBusy || why == wire.Refusal_REFUSAL_BUSY // The first hop has rejected it.
 	if c.repeatAfterRefusal(e, s, why) {
 		return
 	}

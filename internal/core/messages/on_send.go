@@ -286,6 +286,7 @@ func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
 	case env.Busy:
+		o.PeerBusy = s.peerBusy
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))
 	case env.Absent, env.Unknown:
 		o.Silent = s.unresponsive

@@ -174,6 +174,9 @@ func (e *Env) describeOutcome(o *env.Outcome) string {
 	if o.RetryAfter > 0 {
 		fmt.Fprintf(&b, " again=%v", o.RetryAfter)
 	}
+	if o.PeerBusy {
+		b.WriteString(" by-peer")
+	}
 	for _, r := range o.Refused {
 		fmt.Fprintf(&b, " [%s: %v, again=%v]", e.Of(r.By), r.Limit, r.RetryAfter)
 	}
