@@ -55,7 +55,7 @@ func (r Removal) end(ctx context.Context, unacknowledged []pointers.Key) (withdr
 	return withdrawn, r.journal.store.Delete(ctx, r.at) // No sync: a second withdrawal is harmless.
 }
 
-// recoverRemovals ends the removals that a crash has interrupted, and adds their objects to records.
+// recoverRemovals ends the removals interrupted by a crash, and adds their objects to records.
 func (j *Journal) recoverRemovals(ctx context.Context, records *Records) error {
 	interrupted := make(map[Removal][]pointers.Key)
 	for entry, err := range datastore.QueryIter(ctx, j.store, query.Query{Prefix: removals}) {
