@@ -3,9 +3,12 @@ package stall
 import (
 	"net/netip"
 	"testing"
+	"time"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"golang.org/x/sys/unix"
 )
 
@@ -30,6 +33,28 @@ func TestSmallSegments(t *testing.T) {
 				}
 			}
 		}
+	}
+}
+
+func TestPlainDialsYieldToPunches(t *testing.T) {
+	for _, punched := range []bool{false, true} {
+		a, b := tcpHost(t), tcpHost(t)
+		transport, at := tcpOf(a.Network()), b.Addrs()[0]
+		if punched {
+			transport.punched.Add(string(at.Bytes()), time.Now())
+			if _, err := transport.Dial(t.Context(), at, b.ID()); err != swarm.ErrDialBackoff {
+				t.Fatalf("a dial right after a punch returns %v, want a backoff", err)
+			}
+			transport.punched.Add(string(at.Bytes()), time.Now().Add(-peerstore.TempAddrTTL))
+		}
+		c, err := transport.Dial(t.Context(), at, b.ID())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if c.LocalMultiaddr().Equal(a.Addrs()[0]) == punched {
+			t.Errorf("punched: %v: dialed from %v, listening at %v", punched, c.LocalMultiaddr(), a.Addrs()[0])
+		}
+		c.Close()
 	}
 }
 
