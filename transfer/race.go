@@ -2,6 +2,7 @@ package transfer
 
 import (
 	"cmp"
+	"errors"
 	"slices"
 	"time"
 
@@ -185,9 +186,12 @@ func (r *run) judge() {
 			r.leaveCrowd()
 		}
 		best.role = primary
+		// Equal servers that send in bursts win in turn. If each displaced the other, with its partial
+		// chunk, the download would never advance.
+		displaces := rate(best) > r.race.before && !errors.Is(best.server.err, ErrSlow)
 		best.server.err = nil
 		for _, s := range r.withRole(primary) {
-			if s != best && rate(best) > r.race.before { // Otherwise they are needed too.
+			if s != best && displaces { // Otherwise they are needed too.
 				r.drop(s.server, ErrSlow)
 			}
 		}
