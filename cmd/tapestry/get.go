@@ -26,6 +26,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
 // getTimeout is how long get waits for data by default. A server that has restarted may have to
@@ -62,7 +63,11 @@ a failed entry does not stop the others. Without PATH, a pipe gets only the fold
 
 --update replaces and deletes the files of an earlier get, once all new content has arrived. If
 one was edited, nothing changes; --force overwrites it, or keeps it if the folder no longer has
-it.
+it. An update does not read files whose inode, size and times are unchanged; --checksum does.
+
+--update --delete makes any directory exactly equal to the folder. It overwrites your edits and
+deletes all extra files, including paths that were excluded at the source, so try --dry-run
+first. It spares state directories, and refuses a home or root directory.
 
 A download to PATH waits a minute for a server or the daemon to restart, and resumes when
 repeated. --timeout limits only the time without data.`,
@@ -75,6 +80,9 @@ repeated. --timeout limits only the time without data.`,
 	g.cmd.Flags().BoolVar(&g.options.Force, "force", false, "replace files that differ from the folder's")
 	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
 	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
+	g.cmd.Flags().BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
+	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
+	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "loosen modes that are stricter than the source's, within the umask")
 	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
 	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd
@@ -90,8 +98,10 @@ func (g *getCommand) run(name string) (err error) {
 	info, err := os.Stat(g.to)
 	inOrder := g.to == "" || err == nil && !info.Mode().IsRegular() && !info.IsDir()
 	switch {
+	case g.options.Delete && !g.options.Update:
+		return cmdline.Usage(errors.New("--delete requires --update"))
 	case g.folderOnly() && (inOrder || err == nil && !info.IsDir()):
-		return cmdline.Usage(errors.New("--update, --dry-run and --times require -o with a directory"))
+		return cmdline.Usage(errors.New("--update, --dry-run, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
 		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
 	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -115,16 +125,20 @@ func (g *getCommand) run(name string) (err error) {
 	if cfg.State != "" {
 		g.options.Records = filepath.Join(cfg.State, "copies")
 	}
+	g.options.IsStateDir = state.IsDir
+	g.options.Umask = folder.Umask()
 	g.getter = g.newGetter()
 	err = g.toDisk(ctx, info)
 	if errors.Is(err, download.ErrNotFolder) {
-		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run and --times", err))
+		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run, --perms and --times", err))
 	}
 	return err
 }
 
 // folderOnly reports whether a flag is set that has no meaning for a file.
-func (g *getCommand) folderOnly() bool { return g.options.Update || g.options.Times || g.dryRun }
+func (g *getCommand) folderOnly() bool {
+	return g.options.Update || g.options.Perms || g.options.Times || g.dryRun
+}
 
 // toStream writes the file to standard output, a pipe or a device.
 func (g *getCommand) toStream(ctx context.Context) error {

@@ -20,7 +20,8 @@ const maxPathsShown = 10
 
 // fetchHints completes a manifest with its modes and times.
 func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Version, error) {
-	m, err := folder.Decode(manifest)
+	v := folder.Version{Manifest: manifest}
+	m, err := v.Decode()
 	if err != nil {
 		return folder.Version{}, fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself to a pipe", err)
 	}
@@ -28,7 +29,9 @@ func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Ve
 	if err != nil && !errors.Is(err, control.ErrOldDaemon) {
 		return folder.Version{}, fmt.Errorf("cannot get the modes of the folder's files: %w", err)
 	}
-	return folder.Version{Manifest: manifest, Modes: hints.Modes, Times: hints.Times}, nil
+	v.Modes = hints.Modes
+	v.Times = hints.Times
+	return v, nil
 }
 
 func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control.Fetched) error {
@@ -67,6 +70,9 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 		if restored.Deleted > 0 {
 			row += fmt.Sprintf(", %s deleted", termui.Count(restored.Deleted, "old file"))
 		}
+		if restored.ModesChanged > 0 {
+			row += fmt.Sprintf(", %s changed", termui.Count(restored.ModesChanged, "mode"))
+		}
 		termui.Row(w, row)
 	})
 }
@@ -100,7 +106,11 @@ func (g *getCommand) preview(ctx context.Context, v folder.Version, got control.
 		Folder *folder.Preview `json:"folder"`
 	}{got, p}, func(w io.Writer) {
 		for _, c := range p.Changes {
-			fmt.Fprintf(w, "%-8s %q\n", c.Action, c.Path)
+			line := fmt.Sprintf("%-8s %q", c.Action, c.Path)
+			if c.NewMode != "" {
+				line += fmt.Sprintf(" (mode %s to %s)", c.OldMode, c.NewMode)
+			}
+			fmt.Fprintln(w, line)
 		}
 		termui.Row(w, fmt.Sprintf("%s, %s planned, at most %s to download", g.to, termui.Count(len(p.Changes), "change"), termui.Size(p.Missing)))
 	})
@@ -114,11 +124,14 @@ func (g *getCommand) explainConflict(err error) error {
 		return err
 	}
 	advice := "move it away"
-	if len(conflict.NonEmpty) == 0 && !g.options.Force {
+	if len(conflict.NonEmpty) == 0 && !g.options.Force && !g.options.Delete {
 		advice += ", or --force replaces it"
 	}
 	if !g.options.Update {
 		advice += "; --update replaces only what an earlier get has written"
+	}
+	if g.options.Update && !g.options.Delete && !conflict.Mixed {
+		advice += "; --delete discards all local edits and extra files"
 	}
 	if conflict.Mixed {
 		advice += "; this directory has received several folders, and only the latest is on record: " +
@@ -138,15 +151,11 @@ func (g *getCommand) printRemarks(r folder.Report) {
 	for _, warning := range r.Warnings {
 		fmt.Fprintf(g.Err, "Warning: %s.\n", termui.Escape(warning))
 	}
-	var leftovers []string
-	for _, p := range r.Leftovers[:min(len(r.Leftovers), maxPathsShown)] {
-		leftovers = append(leftovers, fmt.Sprintf("%q", p))
+	if len(r.Stricter) > 0 {
+		fmt.Fprintf(g.Err, "Stricter than at the source (--perms loosens them): %s.\n", listPaths(r.Stricter))
 	}
-	if more := len(r.Leftovers) - maxPathsShown; more > 0 {
-		leftovers = append(leftovers, fmt.Sprintf("and %d more; --json lists all", more))
-	}
-	if len(leftovers) > 0 {
-		fmt.Fprintf(g.Err, "Kept, but not part of the folder: %s.\n", strings.Join(leftovers, ", "))
+	if len(r.Leftovers) > 0 {
+		fmt.Fprintf(g.Err, "Kept, but not part of the folder: %s.\n", listPaths(r.Leftovers))
 	}
 	if r.Outdated {
 		fmt.Fprintln(g.Err, "Files of an earlier version remain; --update deletes them. If they belong to another folder, move them first.")
@@ -160,4 +169,16 @@ func (g *getCommand) printRemarks(r folder.Report) {
 	if more := len(r.Failed) - maxPathsShown; more > 0 {
 		fmt.Fprintf(g.Err, "Failed %d more; --json lists all.\n", more)
 	}
+}
+
+// listPaths quotes the first few paths.
+func listPaths(paths []string) string {
+	var list []string
+	for _, p := range paths[:min(len(paths), maxPathsShown)] {
+		list = append(list, fmt.Sprintf("%q", p))
+	}
+	if more := len(paths) - maxPathsShown; more > 0 {
+		list = append(list, fmt.Sprintf("and %d more; --json lists all", more))
+	}
+	return strings.Join(list, ", ")
 }

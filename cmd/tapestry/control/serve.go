@@ -20,7 +20,7 @@ const (
 	fetchedHeader = "Fetched"
 	maxRequest    = 1 << 20   // limit on a request body, in bytes
 	maxMany       = 16 << 20  // limit for requests that list up to 100 000 files or objects, in bytes
-	maxShare      = 128 << 20 // limit for a request with a folder's manifest and hints, in bytes
+	maxShare      = 768 << 20 // limit for a request with a folder's manifest and hints, in bytes
 )
 
 // Serve returns the control API as an HTTP handler.

@@ -86,6 +86,7 @@ func (f *File) receive(ctx context.Context, g *Getter, guid tapestry.GUID, to De
 	q := control.DownloadRequest{Items: []transfer.Item{{GUID: guid, Checkpoint: resume}}, MaxClaim: guard.MaxClaim()}
 	q.Share = g.sharing(to.Dir, [][][]byte{{[]byte(filepath.Base(f.part.Name())), []byte(to.Name)}})
 	g.useBasis(to.Dir, to.Basis)
+	defer g.useBasis("", nil) // It may hold a large manifest.
 	err = g.Daemon.Download(ctx, q, func(frame control.Frame) error {
 		switch {
 		case frame.Failed != nil:

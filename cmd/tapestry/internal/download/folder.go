@@ -6,8 +6,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"io"
 	"os"
+	"path"
 	"path/filepath"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -24,7 +24,9 @@ func (f *File) Manifest() ([]byte, error) {
 	if !BeginsManifest(start[:n]) {
 		return nil, nil
 	}
-	return io.ReadAll(io.NewSectionReader(f, 0, folder.MaxManifest+1)) // Decode rejects the extra byte.
+	manifest := make([]byte, min(f.Size, folder.MaxManifest+1)) // Decode rejects the extra byte.
+	_, err := f.ReadAt(manifest, 0)
+	return manifest, err
 }
 
 // BeginsManifest reports whether start is the beginning of a manifest of any version.
@@ -94,10 +96,7 @@ func (r *restorer) fetch(ctx context.Context, missing []folder.Entry) error {
 		r.total += e.Size
 	}
 	for len(missing) > 0 {
-		n := 0
-		for size := 0; n < min(len(missing), control.MaxDownloadItems) && size < maxRequestPaths; n++ {
-			size += len(missing[n].Path)
-		}
+		n := r.requestLength(missing)
 		switch err := r.request(ctx, missing[:n]); {
 		case errors.Is(err, errAbandoned):
 			missing = r.target.Missing()
@@ -108,6 +107,19 @@ func (r *restorer) fetch(ctx context.Context, missing []folder.Entry) error {
 		}
 	}
 	return nil
+}
+
+// requestLength returns how many of entries go into the next request. They share a staging
+// directory, so that their patches are kept on their own file system.
+func (r *restorer) requestLength(entries []folder.Entry) (n int) {
+	staging := path.Dir(r.target.TempName(entries[0]))
+	for size := 0; n < min(len(entries), control.MaxDownloadItems) && size < maxRequestPaths; n++ {
+		if path.Dir(r.target.TempName(entries[n])) != staging {
+			break
+		}
+		size += len(entries[n].Path)
+	}
+	return n
 }
 
 func (r *restorer) request(ctx context.Context, entries []folder.Entry) error {

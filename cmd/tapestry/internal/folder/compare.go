@@ -9,42 +9,17 @@ import (
 	"strings"
 )
 
-// A blob is the content of one or more missing files.
-type blob struct {
-	entries []*Entry
-	source  *occupant // a local file with this content, or nil
-	moved   bool      // source is to be deleted, so the blob is staged as a hard link to it
-	staged  bool      // it is complete in the staging directory
-	ended   bool      // it has been committed, or has failed
-
-	allocated int64 // the bytes that an earlier run has staged
-}
-
-// A plan is the difference between a directory and a manifest.
-type plan struct {
-	blobs     []*blob // in canonical order
-	bySum     map[[32]byte]*blob
-	others    []*Entry             // missing empty files, directories and links
-	replace   map[string]*occupant // what gives way to an entry
-	deletions []*occupant          // each directory after its content
-	chmods    []modeChange
-	debris    []string             // temporary files of a killed process
-	namesakes map[string]*occupant // the unlisted files of earlier versions, by their last element
-	older     []Entry              // the entries of earlier versions that must stay on record
-	found     []*Entry             // the entries that the user has put in place, or may have
-	conflicts ConflictError
-	occupied  bool // the directory holds a part of this version or of an earlier one
-	mixed     bool // it may also hold other downloaded folders
-	private   bool // not everybody may read some missing file
-}
-
-// A comparison makes the plan of a Target. It only reads.
+// A comparison makes the plan of a Target. It changes nothing but staging directories.
 type comparison struct {
 	*Target
 	history history
 	present []*Entry    // the files that are correct
 	spare   []*occupant // other files that belong to the folder or are in its way
 	foreign []*occupant // what belongs to no version
+	guard   *guard
+	exact   bool            // Options.Delete applies to the current directory
+	linked  map[inode]bool  // see isTwin
+	public  map[string]bool // caches isPublicDir
 }
 
 // children groups entries below the directory p, in canonical order, by their next element.
@@ -67,6 +42,27 @@ func children(p string, entries []*Entry) iter.Seq2[string, []*Entry] {
 	}
 }
 
+// visitDir calls compare for the existing directory p. Within a protected one, Options.Delete does
+// not apply. listed means that the manifest has a directory there too.
+func (c *comparison) visitDir(p string, listed bool, compare func() error) error {
+	var kind string
+	if c.exact {
+		kind = c.guard.protects(c.osPath(p))
+	}
+	if err := c.findVolume(p); err != nil && kind == "" {
+		return err
+	}
+	if c.exact && !listed && c.volumes.isMountPoint(p) {
+		kind = "a mount point"
+	}
+	if kind != "" {
+		c.warn("--delete spares %q, which is %s", p, kind)
+		c.exact = false
+		defer func() { c.exact = true }()
+	}
+	return compare()
+}
+
 // compareDir compares the existing directory p with the entries below it. private means that not
 // everybody may enter it.
 func (c *comparison) compareDir(p string, entries []*Entry, private bool) error {
@@ -74,26 +70,21 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 	if err != nil {
 		return err
 	}
-	unlisted := make(map[string]bool, len(names))
-	for _, name := range names {
-		unlisted[name] = true
-	}
-	for name := range children(p, entries) {
-		delete(unlisted, name)
-	}
+	unlisted := unlistedNames(names, children(p, entries))
 	similar := make(map[string]string)
-	for name := range unlisted {
+	for _, name := range unlisted {
 		similar[fold(name)] = name
 	}
+	aliases := make(map[string]bool)
 	for name, group := range children(p, entries) {
-		child := path.Join(p, name)
+		child := join(p, name)
 		if _, exists := slices.BinarySearch(names, name); !exists {
 			other, ok := similar[fold(name)]
-			if !ok || !c.isAlias(child, path.Join(p, other)) {
+			if !ok || !c.keepsSpelling(child, join(p, other)) {
 				c.missing(group, private)
 				continue
 			}
-			delete(unlisted, other)
+			aliases[other] = true
 		}
 		err := c.compareListed(child, group, private)
 		if err != nil {
@@ -103,8 +94,8 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 			return err
 		}
 	}
-	for _, name := range names {
-		if child := path.Join(p, name); unlisted[name] {
+	for _, name := range unlisted {
+		if child := join(p, name); !aliases[name] {
 			if err := c.skip(child, c.compareUnlisted(child)); err != nil {
 				return err
 			}
@@ -113,10 +104,23 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 	return c.canceled()
 }
 
-// isAlias reports whether the file system merely spells p as other. If an earlier version has that
-// spelling, an update deletes it and adds p.
-func (c *comparison) isAlias(p, other string) bool {
-	if former, wasDir := c.history.at(other); c.options.Update && (wasDir || len(former) > 0) {
+// unlistedNames returns the names that listed lacks. Both are sorted.
+func unlistedNames(names []string, listed iter.Seq2[string, []*Entry]) (unlisted []string) {
+	for name := range listed {
+		for ; len(names) > 0 && names[0] <= name; names = names[1:] {
+			if names[0] != name {
+				unlisted = append(unlisted, names[0])
+			}
+		}
+	}
+	return append(unlisted, names...)
+}
+
+// keepsSpelling reports whether the file system merely spells p as other, and that stays so. An
+// update that may delete other adds p instead.
+func (c *comparison) keepsSpelling(p, other string) bool {
+	if former, wasDir := c.history.at(other); c.exact || c.options.Update && (wasDir || len(former) > 0) {
+		c.respelled[p] = path.Base(other)
 		return false
 	}
 	_, err := c.examine(p)
@@ -140,16 +144,20 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 			c.found = append(c.found, entries[0])
 		}
 		c.planMode(o, &want)
-		return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess)
+		c.withhold(o)
+		return c.visitDir(p, true, func() error { return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess) })
 	case o.mode.IsDir():
 		c.missing(entries, private)
-		return c.clearDir(o)
+		return c.visitDir(p, false, func() error { return c.clearDir(o) })
 	}
 	former, _ := c.history.at(p)
-	if o.mayEqual(want) || slices.ContainsFunc(former, o.mayEqual) {
-		if err := c.read(o); err != nil && !(c.options.Force && errors.Is(err, fs.ErrPermission)) {
-			return err
-		}
+	if o.mayEqual(want) {
+		err = c.identify(o, &want)
+	} else if slices.ContainsFunc(former, o.mayEqual) {
+		err = c.read(o)
+	}
+	if err != nil && !(c.forces() && errors.Is(err, fs.ErrPermission)) {
+		return err
 	}
 	unedited := slices.ContainsFunc(former, o.equals)
 	if o.equals(want) && !unedited {
@@ -158,8 +166,8 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	switch {
 	case o.equals(want) && want.Kind == Link:
 		return nil
-	case o.equals(want) && o.linked && c.fixedMode(o, &want) != o.mode:
-		c.replace[p] = o // The mode is shared with the file's other names.
+	case o.equals(want) && o.linked && (c.fixedMode(o, &want) != o.mode || c.isTwin(o)):
+		c.replace[p] = o // It must not share its mode or later edits with its other names.
 	case o.equals(want):
 		c.planMode(o, &want)
 		c.present = append(c.present, entries[0])
@@ -175,6 +183,20 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	return nil
 }
 
+// isTwin reports whether an interrupted switch may have linked o to a file that was compared
+// before. A renamed file has both its names until the deletions.
+func (c *comparison) isTwin(o *occupant) bool {
+	if c.record == nil || !c.record.Switching || o.inode == (inode{}) {
+		return false
+	}
+	seen := c.linked[o.inode]
+	c.linked[o.inode] = true
+	return seen
+}
+
+// forces reports whether the user's files give way to entries.
+func (c *comparison) forces() bool { return c.options.Force || c.exact }
+
 // clearDir plans the removal of a directory that is in the place of a file or link.
 func (c *comparison) clearDir(o *occupant) error {
 	names, err := c.list(o.path)
@@ -182,12 +204,12 @@ func (c *comparison) clearDir(o *occupant) error {
 		return err
 	}
 	_, wasDir := c.history.at(o.path)
-	if wasDir && c.options.Update {
+	if wasDir && c.options.Update || c.exact {
 		if deleted, err := c.compareFormerDir(o); err != nil || deleted {
 			return err
 		}
 	}
-	if len(names) > 0 {
+	if len(names) > 0 || c.volumes.isMountPoint(o.path) {
 		c.conflicts.add(o.path, false)
 		c.conflicts.NonEmpty = append(c.conflicts.NonEmpty, o.path)
 		return nil
@@ -200,7 +222,7 @@ func (c *comparison) clearDir(o *occupant) error {
 }
 
 func (c *comparison) inTheWay(o *occupant, edited bool) {
-	if !c.options.Force {
+	if !c.forces() {
 		c.conflicts.add(o.path, edited)
 		return
 	}
@@ -217,34 +239,58 @@ func (c *comparison) compareUnlisted(p string) error {
 	if err != nil {
 		return err
 	}
+	isStaging := p == c.volumes.of(p).staging
 	switch former, wasDir := c.history.at(p); {
-	case p == staging && o.mode.IsDir():
-	case p == staging:
+	case isStaging && o.mode.IsDir():
+	case isStaging:
 		c.inTheWay(o, false)
-	case isSiblingName(path.Base(p)) && !o.mode.IsDir():
+	case o.mode.IsDir() && (wasDir || c.exact):
+		return c.visitDir(p, false, func() error { return c.compareUnlistedDir(o) })
+	case o.mode.IsDir():
+		c.keepForeign(o)
+	case isSiblingName(path.Base(p)) && (len(former) == 0 || c.read(o) != nil || !c.isRecorded(o)):
 		c.debris = append(c.debris, p)
-	case o.mode.IsDir() && wasDir:
-		_, err = c.compareFormerDir(o)
-	case !o.mode.IsDir() && len(former) > 0:
-		err = c.compareFormerFile(o, former)
+	case len(former) > 0 || c.exact:
+		return c.compareFormerFile(o, former)
 	default:
-		c.report.Leftovers = append(c.report.Leftovers, p)
-		c.foreign = append(c.foreign, o)
+		c.keepForeign(o)
 	}
+	return nil
+}
+
+func (c *comparison) keepForeign(o *occupant) {
+	c.report.Leftovers = append(c.report.Leftovers, o.path)
+	c.foreign = append(c.foreign, o)
+}
+
+// isRecorded reports whether o, which has been read, is from an earlier version.
+func (c *comparison) isRecorded(o *occupant) bool {
+	former, _ := c.history.at(o.path)
+	return slices.ContainsFunc(former, o.equals)
+}
+
+func (c *comparison) compareUnlistedDir(o *occupant) error {
+	if _, wasDir := c.history.at(o.path); !wasDir && !c.exact {
+		c.keepForeign(o)
+		return nil
+	}
+	_, err := c.compareFormerDir(o)
 	return err
 }
 
-// compareFormerDir plans to delete a directory of an earlier version, if nothing stays in it.
+// compareFormerDir plans to delete a directory that the manifest lacks, if nothing stays in it.
 func (c *comparison) compareFormerDir(o *occupant) (deleted bool, err error) {
 	c.occupied = true
-	c.older = append(c.older, Entry{Path: o.path, Kind: Dir})
+	if _, wasDir := c.history.at(o.path); wasDir {
+		c.older = append(c.older, Entry{Path: o.path, Kind: Dir})
+	}
 	staying := func() int { return len(c.report.Leftovers) + len(c.report.Failed) + len(c.conflicts.Paths) }
 	before := staying()
 	leftovers := c.report.Leftovers
 	if err := c.compareDir(o.path, nil, false); err != nil {
 		return false, err
 	}
-	if !c.options.Update {
+	if !c.options.Update || c.volumes.isMountPoint(o.path) {
 		c.report.Leftovers = append(leftovers, o.path)
 		return false, nil
 	}
@@ -256,11 +302,19 @@ func (c *comparison) compareFormerDir(o *occupant) (deleted bool, err error) {
 }
 
 // compareFormerFile plans to delete a file or link of an earlier version, if it is unchanged.
+// With Options.Delete, any file goes.
 func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 	c.occupied = true
 	c.older = append(c.older, former...)
 	c.spare = append(c.spare, o)
-	c.namesakes[path.Base(o.path)] = o
+	if len(former) > 0 || c.isPublic(o) { // A server learns which blocks a basis has.
+		c.bases.add(o)
+	}
+	if c.exact {
+		o.forced = true
+		c.deletions = append(c.deletions, o)
+		return nil
+	}
 	if !c.options.Update {
 		c.report.Leftovers = append(c.report.Leftovers, o.path)
 		c.report.Outdated = true
@@ -299,38 +353,4 @@ func (c *comparison) missing(entries []*Entry, private bool) {
 		b.entries = append(b.entries, e)
 		c.private = c.private || private || c.privateAtSource(e)
 	}
-}
-
-// changes lists the steps of the plan by path.
-func (p *plan) changes() []Change {
-	actions := make(map[string]Action)
-	for _, o := range p.deletions {
-		actions[o.path] = Delete
-	}
-	added := slices.Clone(p.others)
-	for _, b := range p.blobs {
-		added = append(added, b.entries...)
-	}
-	for _, e := range added {
-		if actions[e.Path] == Delete {
-			actions[e.Path] = Replace
-		} else {
-			actions[e.Path] = Add
-		}
-	}
-	for name := range p.replace {
-		actions[name] = Replace
-	}
-	for _, m := range p.chmods {
-		actions[path.Clean(m.path)] = Chmod
-	}
-	for _, name := range p.conflicts.Paths {
-		actions[name] = Conflict
-	}
-	changes := make([]Change, 0, len(actions))
-	for name, action := range actions {
-		changes = append(changes, Change{action, name})
-	}
-	slices.SortFunc(changes, func(a, b Change) int { return comparePaths(a.Path, b.Path) })
-	return changes
 }

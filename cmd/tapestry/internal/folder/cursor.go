@@ -11,9 +11,38 @@ import (
 // A cursor holds the directories along one path open, so that operations on neighboring files
 // resolve a single name. Unlike an [os.Root], it does not follow links that stay inside the root.
 type cursor struct {
-	root  *os.Root
-	names []string
-	dirs  []*os.Root // dirs[i] is the directory names[:i+1]
+	root   *os.Root
+	names  []string
+	dirs   []*os.Root // dirs[i] is the directory names[:i+1]
+	detour detour
+}
+
+// A detour puts a sibling in the place of a path. The zero value changes nothing.
+type detour struct{ from, to string }
+
+// apply returns where p is on the disk.
+func (d detour) apply(p string) string {
+	if p == d.from || below(p, d.from) {
+		return d.to + p[len(d.from):]
+	}
+	return p
+}
+
+// divert calls do with d in effect.
+func (c *cursor) divert(d detour, do func() error) error {
+	c.truncate(0)
+	c.detour = d
+	defer func() {
+		c.truncate(0)
+		c.detour = detour{}
+	}()
+	return do()
+}
+
+// name returns the name that p has in its parent on the disk.
+func (c *cursor) name(p string) string {
+	_, name := split(c.detour.apply(p))
+	return name
 }
 
 // A notDirError is the path of something that is in the place of a directory.
@@ -25,6 +54,14 @@ func (e notDirError) Error() string { return fmt.Sprintf("%q is not a directory"
 func split(p string) (dir, name string) {
 	i := strings.LastIndexByte(p, '/')
 	return p[:max(i, 0)], p[i+1:]
+}
+
+// join is the inverse of split.
+func join(dir, name string) string {
+	if dir == "" {
+		return name
+	}
+	return dir + "/" + name
 }
 
 // enter opens the directory p. The result is valid until the next call. If create is not nil, it
@@ -40,10 +77,10 @@ func (c *cursor) enter(p string, create func(parent *os.Root, p string) error) (
 		end += 1 + len(name)
 		if depth == len(c.names) || c.names[depth] != name {
 			c.truncate(depth)
-			child, err := openDir(dir, p[:end])
+			child, err := c.openDir(dir, p[:end])
 			if create != nil && (errors.Is(err, fs.ErrNotExist) || err == notDirError(p[:end])) {
 				if err = create(dir, p[:end]); err == nil {
-					child, err = openDir(dir, p[:end])
+					child, err = c.openDir(dir, p[:end])
 				}
 			}
 			if err != nil {
@@ -59,9 +96,9 @@ func (c *cursor) enter(p string, create func(parent *os.Root, p string) error) (
 
 // parent enters the parent of p, and also returns the last element of p.
 func (c *cursor) parent(p string, create func(parent *os.Root, p string) error) (*os.Root, string, error) {
-	parent, name := split(p)
+	parent, _ := split(p)
 	dir, err := c.enter(parent, create)
-	return dir, name, err
+	return dir, c.name(p), err
 }
 
 // truncate closes all but the first depth directories.
@@ -73,8 +110,8 @@ func (c *cursor) truncate(depth int) {
 }
 
 // openDir opens the last element of p in parent, unless that is a link.
-func openDir(parent *os.Root, p string) (*os.Root, error) {
-	_, name := split(p)
+func (c *cursor) openDir(parent *os.Root, p string) (*os.Root, error) {
+	name := c.name(p)
 	info, err := parent.Lstat(name)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,6 @@ import (
 	"iter"
 	"net/url"
 	"strconv"
-	"strings"
 )
 
 // Magic begins every manifest. The version follows it.
@@ -146,20 +145,23 @@ func parseEntry(line []byte) (e Entry, err error) {
 	if len(line) > 3*(MaxPath+MaxTarget)+100 {
 		return e, errors.New("too long")
 	}
-	fields := strings.SplitN(strings.TrimSuffix(string(line), "\n"), " ", 5)
-	switch tag := fields[0]; {
+	fields := make([][]byte, 0, 5)
+	for field := range bytes.SplitSeq(bytes.TrimSuffix(line, []byte("\n")), []byte(" ")) {
+		fields = append(fields, field)
+	}
+	switch tag := string(fields[0]); {
 	case (tag == "f" || tag == "x") && len(fields) == 4:
 		e.Kind, e.Executable = File, tag == "x"
-		if e.Size, err = strconv.ParseInt(fields[2], 10, 64); err != nil {
-			return e, fmt.Errorf("invalid size %.30q", fields[2])
+		if e.Size, err = strconv.ParseInt(string(fields[2]), 10, 64); err != nil {
+			return e, fmt.Errorf("invalid size %.30q", string(fields[2]))
 		}
-		sum, err := hex.AppendDecode(e.SHA256[:0], []byte(fields[3]))
+		sum, err := hex.AppendDecode(e.SHA256[:0], fields[3])
 		if err != nil || len(sum) != len(e.SHA256) {
 			return e, errors.New("invalid SHA-256")
 		}
 	case tag == "l" && len(fields) == 3:
 		e.Kind = Link
-		if e.Target, err = url.PathUnescape(fields[2]); err != nil {
+		if e.Target, err = url.PathUnescape(string(fields[2])); err != nil {
 			return e, errors.New("invalid escape in the link target")
 		}
 	case tag == "d" && len(fields) == 2:
@@ -167,8 +169,7 @@ func parseEntry(line []byte) (e Entry, err error) {
 	default:
 		return e, errors.New("malformed entry")
 	}
-	// The copy keeps the entry from retaining the whole line.
-	if e.Path, err = url.PathUnescape(strings.Clone(fields[1])); err != nil {
+	if e.Path, err = url.PathUnescape(string(fields[1])); err != nil {
 		return e, errors.New("invalid escape in the path")
 	}
 	return e, nil

@@ -23,6 +23,8 @@ const (
 	// sparseFlag marks a file of more than minSparse bytes that is mostly holes.
 	sparseFlag = 0o100
 	minSparse  = 1 << 20
+	// disputedFlag marks a path for which servers have sent different permissions.
+	disputedFlag = 0o200
 	// maxTimeSize is the largest size of one modification time before compression, in bytes.
 	maxTimeSize = binary.MaxVarintLen64 + binary.MaxVarintLen32
 	// maxSeconds bounds times to those that [os.Chtimes] can set, from 1678 to 2262.
@@ -51,6 +53,9 @@ func (h *Hints) Mask(p string) fs.FileMode { return fs.FileMode(h.mode(p)) & mas
 
 // Sparse reports whether p is a large file that takes less than half its size at its source.
 func (h *Hints) Sparse(p string) bool { return h.mode(p)&sparseFlag != 0 }
+
+// Disputed reports whether some server removes fewer permissions from p than [Hints.Mask].
+func (h *Hints) Disputed(p string) bool { return h.mode(p)&disputedFlag != 0 }
 
 func (h *Hints) mode(p string) byte {
 	i, ok := slices.BinarySearchFunc(h.Paths(), p, comparePaths)
@@ -89,27 +94,40 @@ func (m *Manifest) hintPaths() []string {
 	return paths
 }
 
+// A hint is the mode and the modification time of one path.
+type hint struct {
+	path    string
+	seconds int64
+	nanos   int32
+	mode    byte
+}
+
+func hintOf(p string, info fs.FileInfo) hint {
+	at := info.ModTime()
+	return hint{path: p, seconds: min(max(at.Unix(), -maxSeconds), maxSeconds), nanos: int32(at.Nanosecond()), mode: modeHint(info)}
+}
+
 // ReadHints returns the encoded hints of the tree in dir, which m lists in canonical order. An
 // entry that has vanished counts as private, and has the time of the one before it.
 func ReadHints(ctx context.Context, dir string, m *Manifest) (modes, times []byte, err error) {
-	var lastSeconds, lastNanos int64
+	var last hint
+	known := m.known
 	for _, p := range m.hintPaths() {
 		if err := ctx.Err(); err != nil {
 			return nil, nil, err
 		}
-		info, err := os.Stat(dir + filepath.FromSlash("/"+p))
-		if err != nil {
-			modes = append(modes, maskable)
-			times = append(times, 0, 0)
-			continue
+		h := last
+		if len(known) > 0 && known[0].path == p {
+			h, known = known[0], known[1:]
+		} else if info, err := os.Stat(dir + filepath.FromSlash("/"+p)); err == nil {
+			h = hintOf(p, info)
+		} else {
+			h.mode = maskable
 		}
-		modes = append(modes, modeHint(info))
-		seconds := min(max(info.ModTime().Unix(), -maxSeconds), maxSeconds)
-		nanos := int64(info.ModTime().Nanosecond())
-		times = binary.AppendVarint(times, seconds-lastSeconds)
-		times = binary.AppendVarint(times, nanos-lastNanos)
-		lastSeconds = seconds
-		lastNanos = nanos
+		modes = append(modes, h.mode)
+		times = binary.AppendVarint(times, h.seconds-last.seconds)
+		times = binary.AppendVarint(times, int64(h.nanos-last.nanos))
+		last = h
 	}
 	return deflateHints(modes), deflateHints(times), nil
 }
@@ -136,15 +154,18 @@ func CheckHints(count int, modes, times []byte) error {
 	return new(Hints).decode(count, modes, times)
 }
 
-// MergeModes returns the encoded modes a of count paths, less the permissions that b removes. If
-// either is empty or invalid, it returns a.
+// MergeModes returns the encoded modes a of count paths, less the permissions that b removes. It
+// marks the paths on which they differ. If either is empty or invalid, it returns a.
 func MergeModes(count int, a, b []byte) []byte {
 	var merged, other Hints
 	if len(a) == 0 || bytes.Equal(a, b) || merged.decode(count, a, nil) != nil || other.decode(count, b, nil) != nil {
 		return a
 	}
 	for i, mode := range other.modes {
-		merged.modes[i] |= mode & maskable
+		if (merged.modes[i]^mode)&maskable != 0 {
+			mode |= disputedFlag
+		}
+		merged.modes[i] |= mode &^ sparseFlag
 	}
 	return deflateHints(merged.modes)
 }

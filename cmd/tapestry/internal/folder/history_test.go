@@ -13,6 +13,7 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
+	"syscall"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -24,10 +25,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
+const umask = 0o022
+
 // TestRandomHistories downloads random versions of a tree over a copy that its user edits, with
 // crashes and faulty servers.
 func TestRandomHistories(t *testing.T) {
-	for _, seed := range sizetest.Search(t, 0, 12) {
+	defer syscall.Umask(syscall.Umask(umask))
+	for _, seed := range sizetest.Search(t, 0, 24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), src: t.TempDir(), dst: t.TempDir(), records: t.TempDir()}
@@ -44,6 +48,8 @@ func TestRandomHistories(t *testing.T) {
 				}
 				clear(w.mine)
 				w.get(attempt{Options: folder.Options{Update: true}, servers: []server{{}}})
+				w.edit(true)
+				w.get(attempt{Options: folder.Options{Update: true, Delete: true, Perms: true}, servers: []server{{}}})
 			})
 		})
 	}
@@ -66,6 +72,9 @@ type world struct {
 	published map[string]bool   // the content of all versions
 	mine      map[string]string // the user's files
 	myDirs    map[string]bool   // the user's directories
+	// discarding means that a run with Delete has begun, which only another one completes.
+	discarding  bool
+	interrupted bool // see switching
 }
 
 // An attempt is one run of get. Its steps count from 1.
@@ -73,6 +82,7 @@ type attempt struct {
 	folder.Options
 	servers         []server
 	crashAt, editAt int
+	disputed        bool // a further server has the version without permissions for group and others
 }
 
 // read returns a tree without its temporary files.
@@ -134,8 +144,12 @@ func (w *world) publish() {
 			os.Mkdir(p, 0o777)
 		case 4, 5:
 			os.Rename(p, filepath.Join(w.src, w.path(w.src)))
-		case 6:
-			os.Chmod(p, []fs.FileMode{0o700, 0o750, 0o755}[w.IntN(3)])
+		case 6, 9:
+			mode := []fs.FileMode{0o700, 0o750, 0o755, 0o777}[w.IntN(4)]
+			if info, err := os.Stat(p); err == nil && !info.IsDir() && w.IntN(2) == 0 {
+				mode &^= 0o111
+			}
+			os.Chmod(p, mode)
 		case 7, 8:
 			if data, err := os.ReadFile(p); err == nil {
 				os.WriteFile(p, slices.Insert(data, w.IntN(len(data)+1), 'x'), 0o666)
@@ -174,12 +188,38 @@ func (w *world) edit(stealthy bool) {
 		os.Remove(name)
 		delete(w.mine, p)
 		return
+	case err == nil && folder.HardLinked(info) && w.switching(): // The model has no file with two names.
+		folder.Must(w, os.Remove(name))
 	case err == nil && stealthy:
 		data += strings.Repeat(" ", max(int(info.Size())-len(data), 0))
 		defer os.Chtimes(name, time.Time{}, info.ModTime())
 	}
-	folder.Must(w, os.WriteFile(name, []byte(data), 0o666))
+	// A restore waits for the kernel's clock to tick, but not in a bubble.
+	for ticked := false; !ticked; {
+		folder.Must(w, os.WriteFile(name, []byte(data), 0o666))
+		now, err := os.Lstat(name)
+		folder.Must(w, err)
+		ticked = info == nil || folder.Changed(now) == 0 || folder.Changed(now) != folder.Changed(info)
+	}
 	w.mine[p] = data
+}
+
+// switching reports whether a switch has begun since the last complete update.
+func (w *world) switching() bool {
+	record, err := folder.ReadRecord(w.records, w.dst)
+	folder.Must(w, err)
+	return record.Switching || w.interrupted
+}
+
+// disputedVersion returns the version as merged with that of a server whose umask is 077.
+func (w *world) disputedVersion() folder.Version {
+	v := w.version
+	m, err := v.Decode()
+	folder.Must(w, err)
+	private, _, err := folder.ReadHints(w.Context(), filepath.Join(w.src, "absent"), m)
+	folder.Must(w, err)
+	v.Modes = folder.MergeModes(m.HintCount(), v.Modes, private)
+	return v
 }
 
 func (w *world) round() {
@@ -188,14 +228,18 @@ func (w *world) round() {
 	}
 	a := attempt{Options: folder.Options{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}}
 	a.Update = a.Update || w.looksUnrelated()
+	a.Delete = a.Update && w.IntN(4) == 0
+	a.Checksum = w.IntN(8) == 0
+	a.Perms = w.IntN(3) == 0
+	a.disputed = w.IntN(6) == 0
 	for range 1 + w.IntN(3) {
 		a.servers = append(a.servers, server{fault(w.IntN(int(faults))), w.IntN(1 << w.IntN(22))})
 	}
 	if w.IntN(2) == 0 {
-		a.crashAt = 1 + w.IntN(20)
+		a.crashAt = 1 + w.IntN(24)
 	}
 	if w.IntN(5) == 0 {
-		a.editAt = 1 + w.IntN(10)
+		a.editAt = 1 + w.IntN(16)
 	}
 	w.get(a)
 }
@@ -218,13 +262,18 @@ func (w *world) run(a attempt) (crashed bool, err error) {
 	client := &download.Reuser{Daemon: o, Exchanger: o}
 	g := download.Getter{Daemon: client, Delta: client, Progress: func(_, _ int64) { folder.Step() }}
 	a.Records = w.records
+	a.Umask = umask
+	v := w.version
+	if a.disputed {
+		v = w.disputedVersion()
+	}
 	steps := 0
 	crashed = folder.Crashes(func() bool {
 		if steps++; steps == a.editAt {
 			w.edit(false)
 		}
 		return steps == a.crashAt
-	}, func() { _, err = g.ToFolder(ctx, w.version, w.dst, a.Options) })
+	}, func() { _, err = g.ToFolder(ctx, v, w.dst, a.Options) })
 	return crashed, err
 }
 
@@ -236,15 +285,25 @@ func (w *world) get(a attempt) {
 	w.Logf("%+v: crashed %v, %v", a, crashed, err)
 	got, temporary := w.read(w.dst)
 	w.checkNothingLost(a, got)
+	undisturbed := !crashed && a.editAt == 0 && err == nil
+	w.interrupted = !(a.Update && undisturbed) && (w.switching() || a.Update && a.editAt > 0)
+	if a.Delete {
+		w.discarding = !undisturbed
+	}
+	if a.Delete && undisturbed {
+		clear(w.mine)
+		clear(w.myDirs)
+	}
 	conflict := errors.As(err, new(*folder.ConflictError))
 	hadVersion := slices.ContainsFunc(slices.Collect(maps.Values(before)), func(n node) bool { return n.data != "" && w.published[n.data] })
 	switch {
 	case crashed || a.editAt > 0:
-	case err == nil && temporary:
+	case err == nil && temporary && !w.interrupted && !w.discarding:
 		w.Fatal("temporary files remain")
 	case err == nil:
+		w.checkModes(a, before, got)
 		w.checkEqual(a, got)
-	case conflict && a.Update && !edited:
+	case conflict && (a.Delete || a.Update && !edited && !w.discarding):
 		w.Fatal("a conflict without a local edit")
 	case !conflict && slices.ContainsFunc(a.servers, func(s server) bool { return s.fault <= slow }):
 		w.Fatal("a failure despite an honest server")
@@ -258,7 +317,7 @@ func (w *world) checkNothingLost(a attempt, got map[string]node) {
 		if got[p].data == data {
 			continue
 		}
-		if _, listed := w.want[p]; !listed || !a.Force {
+		if _, listed := w.want[p]; !a.Delete && (!listed || !a.Force) {
 			w.Fatalf("the user's %q is lost", p)
 		}
 		delete(w.mine, p)
@@ -270,10 +329,34 @@ func (w *world) checkNothingLost(a attempt, got map[string]node) {
 	}
 }
 
+func (w *world) checkModes(a attempt, before, got map[string]node) {
+	for p, want := range w.want {
+		old, existed := before[p]
+		existed = existed && old.mode.Type() == want.mode.Type()
+		kept := existed && old.data == want.data
+		readers := got[p].mode & 0o044
+		switch {
+		case want.mode&fs.ModeSymlink != 0:
+		case a.disputed && !kept && readers != 0:
+			w.Fatalf("the new %q is %v, although a server has it private", p, got[p].mode)
+		case a.disputed && kept && want.mode&0o077 != 0:
+			if readers != old.mode&0o044 {
+				w.Fatalf("%q has changed from %v to %v, although the servers disagree", p, old.mode, got[p].mode)
+			}
+		case readers&^want.mode != 0, got[p].mode&umask != 0:
+			w.Fatalf("%q is %v, but its source %v", p, got[p].mode, want.mode)
+		case a.Perms && !a.disputed && readers != want.mode&0o044:
+			w.Fatalf("%q stays %v, but its source is %v", p, got[p].mode, want.mode)
+		case !a.Perms && existed && readers&^old.mode != 0:
+			w.Fatalf("%q was loosened from %v to %v", p, old.mode, got[p].mode)
+		}
+	}
+}
+
 func (w *world) checkEqual(a attempt, got map[string]node) {
 	for p, want := range w.want {
 		n, ok := got[p]
-		if !ok || n.data != want.data || (n.mode^want.mode)&^0o077 != 0 || n.mode&^want.mode&0o044 != 0 {
+		if !ok || n.data != want.data || (n.mode^want.mode)&^0o077 != 0 {
 			w.Fatalf("%q is %v %.30q, want %v %.30q", p, n.mode, n.data, want.mode, want.data)
 		}
 		source, err1 := os.Stat(filepath.Join(w.src, p))

@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"cmp"
 	"crypto/sha256"
+	"encoding/binary"
 	"errors"
 	"fmt"
 	"math"
@@ -13,8 +14,9 @@ import (
 
 // Limits of a manifest.
 const (
-	MaxManifest = 64 << 20  // bytes of the encoding
-	MaxEntries  = 1_000_000 // files, links and directories, including implied directories
+	MaxManifest = 512 << 20 // bytes of the encoding
+	MaxFiles    = 2_000_000 // files and links
+	MaxEntries  = 3_000_000 // files, links and directories, including implied directories
 	MaxDepth    = 128       // elements of a path
 	MaxPath     = 4095      // bytes of a path
 	MaxTarget   = 4095      // bytes of a link target
@@ -27,7 +29,7 @@ const staging = ".tapestry-partial"
 var emptySHA256 = sha256.Sum256(nil)
 
 // Kind is the type of an [Entry].
-type Kind int
+type Kind uint8
 
 // The kinds of entries.
 const (
@@ -41,9 +43,9 @@ const (
 type Entry struct {
 	Path       string // slash-separated, relative to the top of the tree
 	Kind       Kind
+	Executable bool     // of a File
 	Size       int64    // of a File
 	SHA256     [32]byte // of a File; may be left zero if Size is 0
-	Executable bool     // of a File
 	Target     string   // of a Link
 }
 
@@ -51,6 +53,8 @@ type Entry struct {
 // empty directories need an entry.
 type Manifest struct {
 	Entries []Entry
+
+	known []hint // of the files that a scan has found unchanged, in canonical order
 }
 
 // canonical validates m and returns its entries in canonical order, without implied directories.
@@ -83,17 +87,42 @@ func (m *Manifest) canonical() ([]*Entry, error) {
 	return kept, checkDigests(kept)
 }
 
-var errTooMany = fmt.Errorf("more than %d files, links and directories", MaxEntries)
+var (
+	errTooManyFiles = fmt.Errorf("more than %d files and links", MaxFiles)
+	errTooMany      = fmt.Errorf("more than %d files, links and directories", MaxEntries)
+)
+
+// A tally counts entries in canonical order.
+type tally struct {
+	files    int // and links
+	entries  int // including implied directories
+	previous string
+}
+
+// add counts e, and returns an error if that exceeds a limit.
+func (t *tally) add(e *Entry) error {
+	t.entries += 1 + strings.Count(e.Path[commonPrefix(t.previous, e.Path):], "/")
+	t.previous = e.Path
+	if e.Kind != Dir {
+		t.files++
+	}
+	switch {
+	case t.files > MaxFiles:
+		return errTooManyFiles
+	case t.entries > MaxEntries:
+		return errTooMany
+	}
+	return nil
+}
 
 // checkTotals checks the number and the total size of entries that are in canonical order.
 func checkTotals(entries []*Entry) error {
-	count, size, previous := 0, int64(0), ""
+	var count tally
+	var size int64
 	for _, e := range entries {
-		count += 1 + strings.Count(e.Path[commonPrefix(previous, e.Path):], "/")
-		if count > MaxEntries {
-			return errTooMany
+		if err := count.add(e); err != nil {
+			return err
 		}
-		previous = e.Path
 		if e.Kind == File {
 			if e.Size > math.MaxInt64-size {
 				return errors.New("the total size overflows 63 bits")
@@ -106,10 +135,24 @@ func checkTotals(entries []*Entry) error {
 
 // checkDigests checks that files with equal digests have equal sizes.
 func checkDigests(entries []*Entry) error {
-	files := slices.DeleteFunc(slices.Clone(entries), func(e *Entry) bool { return !e.hasData() })
-	slices.SortFunc(files, compareDigests)
+	type file struct {
+		prefix uint64 // of the digest; it spares the sort most cache misses
+		*Entry
+	}
+	files := make([]file, 0, len(entries))
+	for _, e := range entries {
+		if e.hasData() {
+			files = append(files, file{binary.BigEndian.Uint64(e.SHA256[:]), e})
+		}
+	}
+	slices.SortFunc(files, func(a, b file) int {
+		if a.prefix != b.prefix {
+			return cmp.Compare(a.prefix, b.prefix)
+		}
+		return bytes.Compare(a.SHA256[:], b.SHA256[:])
+	})
 	for i := 1; i < len(files); i++ {
-		if a, b := files[i-1], files[i]; a.SHA256 == b.SHA256 && a.Size != b.Size {
+		if a, b := files[i-1], files[i]; a.prefix == b.prefix && a.SHA256 == b.SHA256 && a.Size != b.Size {
 			return fmt.Errorf("%q and %q have the same SHA-256 but different sizes", a.Path, b.Path)
 		}
 	}
@@ -194,5 +237,3 @@ func comparePaths(a, b string) int {
 		return cmp.Compare(a[n], b[n])
 	}
 }
-
-func compareDigests(a, b *Entry) int { return bytes.Compare(a.SHA256[:], b.SHA256[:]) }

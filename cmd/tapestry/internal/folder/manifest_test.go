@@ -2,6 +2,7 @@ package folder
 
 import (
 	"crypto/sha256"
+	"errors"
 	"fmt"
 	"math"
 	"reflect"
@@ -79,9 +80,8 @@ func TestDecodeRejects(t *testing.T) {
 		{header + "d " + strings.Repeat("a/", MaxDepth) + "a\n", "elements"},
 		{header + "d " + strings.Repeat("a", MaxPath+1) + "\n", "longer"},
 		{header + "l a " + strings.Repeat("a", MaxTarget+1) + "\n", "longer"},
-		{header + strings.Repeat("d a\n", MaxEntries+1), "more than 1000000"},
-		{header + implied.String(), "more than 1000000"},
-		{header + strings.Repeat("a", MaxManifest), "larger"},
+		{header + strings.Repeat("d a\n", MaxEntries+1), "more than 3000000"},
+		{header + implied.String(), "more than 3000000"},
 	} {
 		if _, err := Decode([]byte(c[0])); err == nil || !strings.Contains(err.Error(), c[1]) {
 			t.Errorf("Decode(%.80q): %v; want %q", c[0], err, c[1])
@@ -96,5 +96,46 @@ func TestEncodeLimit(t *testing.T) {
 	}
 	if _, err := m.Encode(); err != errTooLarge {
 		t.Errorf("Encode: %v; want %v", err, errTooLarge)
+	}
+}
+
+func TestSizeLimit(t *testing.T) {
+	b := make([]byte, MaxManifest+1)
+	copy(b, header)
+	e := Entry{Path: "a", Kind: Dir}
+	for size, want := range map[int]error{MaxManifest: nil, MaxManifest + 1: errTooLarge} {
+		if _, err := cutHeader(b[:size]); err != want {
+			t.Errorf("decoding %d bytes: %v", size, err)
+		}
+		s := scan{Listing: Listing{Manifest: of()}, size: size - len("d a\n")}
+		if err := s.list(e); !errors.Is(err, want) {
+			t.Errorf("scanning %d bytes: %v", size, err)
+		}
+	}
+}
+
+func TestCountLimits(t *testing.T) {
+	for count, want := range map[tally]error{
+		{files: MaxFiles - 1}: nil, {files: MaxFiles}: errTooManyFiles,
+		{entries: MaxEntries - 2}: nil, {entries: MaxEntries - 1}: errTooMany,
+	} {
+		s := scan{Listing: Listing{Manifest: of()}, count: count}
+		if err := s.list(file("d/f", "")); !errors.Is(err, want) {
+			t.Errorf("after %+v: %v", count, err)
+		}
+	}
+}
+
+func TestReleasedLimits(t *testing.T) {
+	m := of()
+	for i := range releasedMaxEntries / 100 {
+		m.Entries = append(m.Entries, file(fmt.Sprintf("%05d%s", i, strings.Repeat("/a", 99)), ""))
+	}
+	if m.ExceedsReleasedLimits(releasedMaxManifest) || !m.ExceedsReleasedLimits(releasedMaxManifest+1) {
+		t.Error("the limit of the size is wrong")
+	}
+	m.Entries = append(m.Entries, file("z", ""))
+	if !m.ExceedsReleasedLimits(0) {
+		t.Error("the limit of the entries is wrong")
 	}
 }

@@ -15,10 +15,40 @@ const (
 	dirAccess  = 0o055
 )
 
-// A modeChange corrects the mode of a directory, or of a file that has the right content.
+// A modeChange gives an existing path another mode.
 type modeChange struct {
-	path string
-	mode fs.FileMode
+	path     string
+	from, to fs.FileMode
+}
+
+// mask returns the permissions that the new file or directory p must not have.
+func (t *Target) mask(p string) fs.FileMode {
+	mask := t.hints.Mask(p)
+	for p != "" {
+		p, _ = split(p)
+		mask |= t.withheld[p]
+	}
+	return mask
+}
+
+// granted returns the permissions of the group and of others that the umask and all servers allow
+// for e, which has the given mask.
+func (t *Target) granted(e *Entry, mask fs.FileMode) fs.FileMode {
+	if !hasExecutableBit || len(t.version.Modes) == 0 {
+		return 0
+	}
+	if e.Kind == File && !e.Executable {
+		mask |= 0o011
+	}
+	return maskable &^ mask &^ t.options.Umask
+}
+
+// access returns the permissions with which the group and others can read e.
+func (e *Entry) access() fs.FileMode {
+	if e.Kind == File {
+		return fileAccess
+	}
+	return dirAccess
 }
 
 // privateAtSource reports whether the hints of a file or of its parents restrict who may read it.
@@ -29,7 +59,7 @@ func (t *Target) privateAtSource(e *Entry) bool {
 			return true
 		}
 	}
-	return t.hints.Mask(e.Path)&fileAccess != 0
+	return t.mask(e.Path)&fileAccess != 0
 }
 
 func withExecutable(mode fs.FileMode, executable bool) fs.FileMode {
@@ -42,19 +72,32 @@ func withExecutable(mode fs.FileMode, executable bool) fs.FileMode {
 	return mode.Perm() &^ 0o111
 }
 
-// perm returns the permissions of the new file e. It inherits those of a file that it replaces, but
-// its owner can always read it.
-func (t *Target) perm(e *Entry) fs.FileMode {
-	perm := 0o666 &^ t.umask
-	if e.Executable {
-		perm = 0o777 &^ t.umask
-	}
+// predecessor returns the file whose permissions the new file e inherits, or nil.
+func (t *Target) predecessor(e *Entry) *occupant {
 	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() {
-		perm = o.mode.Perm() | 0o400
-	} else if b := t.bySum[e.SHA256]; b != nil && b.moved {
-		perm = b.source.mode.Perm()
+		return o
 	}
-	return withExecutable(perm, e.Executable) &^ t.hints.Mask(e.Path)
+	if b := t.bySum[e.SHA256]; b != nil && b.moved {
+		return b.source
+	}
+	return nil
+}
+
+// perm returns the permissions of the new file e. Its owner can always read it.
+func (t *Target) perm(e *Entry) fs.FileMode {
+	perm := 0o777 &^ t.volumes.of(e.Path).umask
+	mask := t.mask(e.Path)
+	o := t.predecessor(e)
+	if o != nil {
+		perm = o.mode.Perm() | 0o400
+	}
+	if o != nil && t.options.Perms {
+		perm |= t.granted(e, mask)
+	}
+	if o != nil && o.path == e.Path && o.equals(*e) && t.hints.Disputed(e.Path) {
+		mask = 0 // The file is unchanged, and is only separated from its other names.
+	}
+	return withExecutable(perm, e.Executable) &^ mask
 }
 
 // setPerm gives f the permissions of the new file e. Inherited permissions are meant for the group
@@ -64,14 +107,14 @@ func (t *Target) setPerm(f *os.File, e *Entry) error {
 	if o := t.replace[e.Path]; o != nil && o.mode.IsRegular() && !t.inheritOwner(f, e, o) {
 		perm = withoutGroup(perm)
 	}
-	return t.chmod(f, perm)
+	return t.volumes.of(e.Path).chmod(f, perm)
 }
 
 // inheritOwner gives f the user and the group of o, or warns. It reports whether f has the group.
 // Another user must not obtain a private file by putting something in its way.
 func (t *Target) inheritOwner(f *os.File, e *Entry, o *occupant) bool {
 	var user, group bool
-	if !o.forced || o.owner.isUser() || !t.privateAtSource(e) || t.modeless {
+	if !o.forced || o.owner.isUser() || !t.privateAtSource(e) || t.volumes.of(e.Path).modeless {
 		user, group = o.owner.passTo(f)
 	}
 	if !(user && group) && !t.ownerLost {
@@ -84,52 +127,8 @@ func (t *Target) inheritOwner(f *os.File, e *Entry, o *occupant) bool {
 // withoutGroup removes the permissions of the group that others lack.
 func withoutGroup(perm fs.FileMode) fs.FileMode { return perm & (0o707 | perm<<3) }
 
-// fixedMode returns the mode for o, which has the content of e. A hint applies only if o has more
-// readers than its source, so that a copy can be made writable for a group.
-func (t *Target) fixedMode(o *occupant, e *Entry) fs.FileMode {
-	if !hasExecutableBit {
-		return o.mode
-	}
-	mode := o.mode
-	access := fs.FileMode(dirAccess)
-	if e.Kind == File {
-		mode = withExecutable(mode, e.Executable)
-		access = fileAccess
-	}
-	if mask := t.hints.Mask(e.Path); mode != o.mode || mode&mask&access != 0 {
-		return mode &^ mask
-	}
-	return mode
-}
-
-func (c *comparison) planMode(o *occupant, e *Entry) {
-	if mode := c.fixedMode(o, e); mode != o.mode {
-		c.chmods = append(c.chmods, modeChange{o.path, mode})
-	}
-}
-
-// planTopMode restricts the target like its source, unless it has other uses.
-func (c *comparison) planTopMode() error {
-	info, err := c.root.Stat(".")
-	if err != nil {
-		return err
-	}
-	o := newOccupant("", info)
-	top := &Entry{Kind: Dir}
-	switch {
-	case c.fixedMode(o, top) == o.mode:
-	case len(c.foreign) == 0 && o.mode&fs.ModeSticky == 0 && o.owner.isUser():
-		c.planMode(o, top)
-		c.private = true
-	default:
-		c.warn("the folder is private at its source, but %s keeps its mode, because it has other content or users", c.root.Name())
-	}
-	return nil
-}
-
-// probeModes finds out the umask, and whether the file system has modes. The umask system call
-// cannot read the mask without changing it for all goroutines.
-func (t *Target) probeModes(dir *os.Root) error {
+// probeModes finds out whether v has modes, and its umask, which a default ACL overrides.
+func (t *Target) probeModes(v *volume, dir *os.Root) error {
 	const name = "umask"
 	f, err := createNew(dir, name, 0o777)
 	if err != nil {
@@ -141,21 +140,21 @@ func (t *Target) probeModes(dir *os.Root) error {
 	if err != nil {
 		return err
 	}
-	t.umask = 0o777 &^ info.Mode()
+	v.umask = 0o777 &^ info.Mode()
 	f.Chmod(0o600) // Some file systems refuse, and others ignore it.
 	if info, err = f.Stat(); err != nil {
 		return err
 	}
-	t.modeless = info.Mode().Perm() != 0o600
-	if t.modeless && t.private && info.Mode()&fileAccess != 0 {
-		t.warn("some files are private, but the file system of %s has no modes to protect them", t.root.Name())
+	v.modeless = info.Mode().Perm() != 0o600
+	if v.modeless && t.private && info.Mode()&fileAccess != 0 {
+		t.warn("some files are private, but the file system of %s has no modes to protect them", t.osPath(v.dir))
 	}
 	return nil
 }
 
 // chmod sets the mode of f, if the file system has modes.
-func (t *Target) chmod(f *os.File, mode fs.FileMode) error {
-	if t.modeless {
+func (v *volume) chmod(f *os.File, mode fs.FileMode) error {
+	if v.modeless {
 		return nil
 	}
 	if err := f.Chmod(mode); !errors.Is(err, errors.ErrUnsupported) {
@@ -164,13 +163,12 @@ func (t *Target) chmod(f *os.File, mode fs.FileMode) error {
 	return nil
 }
 
-// fixModes applies the planned modes. A directory that stays open would expose the files to come,
-// so that is a fatal error.
-func (t *Target) fixModes() error {
+// tightenModes removes permissions as planned. A directory that stays open would expose the files
+// to come, so that is a fatal error.
+func (t *Target) tightenModes() error {
 	for _, m := range t.chmods {
-		testHookStep()
-		err := t.fixMode(m)
-		if err != nil && m.mode.IsDir() {
+		err := t.changeMode(modeChange{m.path, m.from, m.from & m.to})
+		if err != nil && m.to.IsDir() {
 			return fmt.Errorf("cannot make %q private: %w", path.Clean(m.path), err)
 		}
 		if err := t.skip(m.path, err); err != nil {
@@ -180,17 +178,35 @@ func (t *Target) fixModes() error {
 	return nil
 }
 
-func (t *Target) fixMode(m modeChange) error {
+// loosenModes adds permissions as planned. It comes last, so as not to expose the old version.
+func (t *Target) loosenModes() error {
+	for _, m := range t.chmods {
+		if err := t.skip(m.path, t.changeMode(modeChange{m.path, m.from & m.to, m.to})); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (t *Target) changeMode(m modeChange) error {
+	if m.from == m.to {
+		return nil
+	}
+	testHookStep()
+	return t.restamp(m.path, func() error { return t.setMode(m.path, m.to) })
+}
+
+func (t *Target) setMode(p string, mode fs.FileMode) error {
 	open := t.open
-	if m.mode.IsDir() {
+	if mode.IsDir() {
 		open = t.openDir
 	}
-	f, err := open(m.path)
+	f, err := open(p)
 	if err != nil {
 		return err
 	}
 	defer f.Close()
-	return t.chmod(f, m.mode)
+	return t.volumes.of(p).chmod(f, mode)
 }
 
 // restoreTimes sets the modification times of all files and directories.
@@ -209,7 +225,8 @@ func (t *Target) restoreTimes() error {
 		if failed[p] || err != nil || o.modTime.Equal(want) || !o.mode.IsDir() && (o.linked || !o.mode.IsRegular()) {
 			continue
 		}
-		if err := t.skip(o.path, t.root.Chtimes(o.path, time.Time{}, want)); err != nil {
+		err = t.restamp(o.path, func() error { return t.root.Chtimes(o.path, time.Time{}, want) })
+		if err := t.skip(o.path, err); err != nil {
 			return err
 		}
 	}

@@ -6,7 +6,9 @@ import (
 	"io/fs"
 	"os"
 	"path"
+	"slices"
 	"strings"
+	"unicode/utf8"
 
 	"golang.org/x/text/cases"
 	"golang.org/x/text/unicode/norm"
@@ -19,25 +21,33 @@ var caseFolder = cases.Fold()
 
 // fold returns a key that is equal for names that a file system may treat as one.
 func fold(name string) string {
+	if !strings.ContainsFunc(name, func(r rune) bool { return r >= utf8.RuneSelf }) {
+		return strings.ToLower(name)
+	}
 	return caseFolder.String(norm.NFD.String(strings.ToUpper(name)))
 }
 
 // appendDistinct appends the entries below the directory p to kept. Of names that the file system
 // cannot distinguish, it keeps the first and rejects the others.
 func (t *Target) appendDistinct(kept []*Entry, p string, entries []*Entry) []*Entry {
-	similar := make(map[string][]string)
+	first := make(map[string]string)
+	similar := make(map[string][]string) // without the first
 	for name := range children(p, entries) {
 		key := fold(name)
-		similar[key] = append(similar[key], name)
+		if _, ok := first[key]; ok {
+			similar[key] = append(similar[key], name)
+		} else {
+			first[key] = name
+		}
 	}
 	clashes := make(map[string]error)
-	for _, names := range similar {
-		if len(names) > 1 && t.canceled() == nil {
-			t.probe(p, names, clashes)
+	for key, names := range similar {
+		if t.canceled() == nil {
+			t.probe(p, slices.Insert(names, 0, first[key]), clashes)
 		}
 	}
 	for name, group := range children(p, entries) {
-		switch child := path.Join(p, name); {
+		switch child := join(p, name); {
 		case clashes[name] != nil:
 			for _, e := range group {
 				t.reject(e.Path, clashes[name])

@@ -15,22 +15,23 @@ import (
 // An occupant is what a path of the target held when it was examined.
 type occupant struct {
 	path      string
-	mode      fs.FileMode
+	inode     inode
 	owner     owner
 	size      int64
 	allocated int64
 	modTime   time.Time
-	linked    bool     // it has other names
 	sum       [32]byte // of a file, if it has been read
 	target    string   // of a link
-	forced    bool     // it may be replaced even if it changes
-	gone      bool     // it has been deleted or replaced
+	mode      fs.FileMode
+	linked    bool // it has other names
+	forced    bool // it may be deleted or replaced even if it changes
+	gone      bool // it has been deleted or replaced
 }
 
 func newOccupant(p string, info fs.FileInfo) *occupant {
 	return &occupant{
 		path: p, mode: info.Mode(), size: info.Size(), allocated: space.Allocated(info),
-		modTime: info.ModTime(), linked: hardLinked(info), owner: ownerOf(info),
+		modTime: info.ModTime(), linked: hardLinked(info), owner: ownerOf(info), inode: inodeOf(info),
 	}
 }
 
@@ -49,18 +50,28 @@ func (o *occupant) unchanged(info fs.FileInfo) bool {
 	return info.Mode().Type() == o.mode.Type() && (info.IsDir() || info.Size() == o.size && info.ModTime().Equal(o.modTime))
 }
 
+// expendable reports whether o may still be deleted or replaced, now that info describes it.
+func (o *occupant) expendable(info fs.FileInfo) bool { return o.forced || o.unchanged(info) }
+
 // examine returns the occupant of p without reading it.
 func (t *Target) examine(p string) (*occupant, error) {
-	dir, name, err := t.cursor.parent(p, nil)
-	if err != nil {
-		return nil, err
-	}
-	info, err := dir.Lstat(name)
+	info, err := t.lstat(p)
 	if err != nil {
 		return nil, err
 	}
 	return newOccupant(p, info), nil
 }
+
+func (t *Target) lstat(p string) (fs.FileInfo, error) {
+	dir, name, err := t.cursor.parent(p, nil)
+	if err != nil {
+		return nil, err
+	}
+	return dir.Lstat(name)
+}
+
+// osPath returns the absolute path of p.
+func (t *Target) osPath(p string) string { return filepath.Join(t.resolved, filepath.FromSlash(p)) }
 
 // read fills in the digest of a file or the target of a link.
 func (t *Target) read(o *occupant) error {

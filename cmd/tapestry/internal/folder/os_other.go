@@ -23,6 +23,13 @@ func (owner) isUser() bool { return true }
 
 func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
+func (owner) home() string { return "" }
+
+func deviceOf(fs.FileInfo) uint64 { return 0 }
+
+// Umask returns the umask of the process, which this system lacks.
+func Umask() fs.FileMode { return 0 }
+
 func hardLinked(fs.FileInfo) bool { return false }
 
 // representable reports whether the system can store a valid path without reinterpreting it.

@@ -5,6 +5,8 @@ package folder
 import (
 	"io/fs"
 	"os"
+	"os/user"
+	"strconv"
 	"syscall"
 )
 
@@ -24,6 +26,15 @@ func ownerOf(info fs.FileInfo) owner {
 
 // isUser reports whether o is the user of this process.
 func (o owner) isUser() bool { return o.user == syscall.Geteuid() }
+
+// home returns the home directory of o, or "".
+func (o owner) home() string {
+	u, err := user.LookupId(strconv.Itoa(o.user))
+	if err != nil {
+		return ""
+	}
+	return u.HomeDir
+}
 
 // passTo tries to give f the user and the group of o, and reports which of them f has.
 func (o owner) passTo(f *os.File) (user, group bool) {
@@ -45,3 +56,12 @@ func hardLinked(info fs.FileInfo) bool {
 
 // representable reports whether the system can store a valid path without reinterpreting it.
 func representable(string) bool { return true }
+
+func deviceOf(info fs.FileInfo) uint64 { return uint64(info.Sys().(*syscall.Stat_t).Dev) }
+
+// Umask returns the umask of the process. No other goroutine may create files meanwhile.
+func Umask() fs.FileMode {
+	mask := syscall.Umask(0o077)
+	syscall.Umask(mask)
+	return fs.FileMode(mask)
+}

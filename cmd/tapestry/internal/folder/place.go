@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"iter"
 	"os"
 	"path/filepath"
 	"strings"
@@ -14,7 +15,9 @@ import (
 )
 
 // siblingName returns the name of e's temporary file in its own directory.
-func (e *Entry) siblingName() string { return staging + "-" + hex.EncodeToString(e.SHA256[:8]) }
+func (e *Entry) siblingName() string { return siblingName([8]byte(e.SHA256[:])) }
+
+func siblingName(id [8]byte) string { return staging + "-" + hex.EncodeToString(id[:]) }
 
 func isSiblingName(name string) bool {
 	suffix, ok := strings.CutPrefix(name, staging+"-")
@@ -63,8 +66,10 @@ func (t *Target) place(e *Entry, content io.Reader) error {
 	}
 	if err != nil {
 		dir.Remove(temp)
+		return err
 	}
-	return err
+	t.stampWritten(e)
+	return nil
 }
 
 // moveStaged gives the staged file of b.entries[i] its name.
@@ -81,11 +86,14 @@ func (t *Target) moveStaged(b *blob, i int) error {
 	if err != nil {
 		return err
 	}
-	err = t.takePlace(dir, e.Path, func() error { return t.root.Rename(b.stagedName(i), e.Path) })
+	err = t.takePlace(dir, e.Path, func() error { return t.root.Rename(t.stagedName(b, i), t.cursor.detour.apply(e.Path)) })
+	if err == nil && !b.moved { // Deleting the source will change the inode.
+		t.stampWritten(e)
+	}
 	if !errors.Is(err, syscall.EXDEV) {
 		return err
 	}
-	// There is a mount point on the path.
+	// The volume has no staging directory, or has inner boundaries, as with project quotas.
 	if f, err = t.openStaged(b, i); err != nil {
 		return err
 	}
@@ -93,7 +101,7 @@ func (t *Target) moveStaged(b *blob, i int) error {
 	if err := t.place(e, f); err != nil {
 		return err
 	}
-	return t.root.Remove(b.stagedName(i))
+	return t.root.Remove(t.stagedName(b, i))
 }
 
 // takePlace calls op, which may destroy what is at p, unless that has appeared or changed since
@@ -101,12 +109,12 @@ func (t *Target) moveStaged(b *blob, i int) error {
 func (t *Target) takePlace(dir *os.Root, p string, op func() error) error {
 	testHookStep()
 	o := t.replace[p]
-	_, name := split(p)
+	name := t.cursor.name(p)
 	switch info, err := dir.Lstat(name); {
 	case errors.Is(err, fs.ErrNotExist):
 	case err != nil:
 		return err
-	case o == nil || o.gone || !o.forced && !o.unchanged(info):
+	case o == nil || o.gone || !o.expendable(info):
 		return &ConflictError{Paths: []string{p}}
 	case info.IsDir():
 		if err := dir.Remove(name); err != nil { // It is not empty.
@@ -114,41 +122,39 @@ func (t *Target) takePlace(dir *os.Root, p string, op func() error) error {
 		}
 	}
 	err := op()
-	if err == nil && o != nil {
+	if err == nil && o != nil && p != t.cursor.detour.from {
 		o.gone = true
 	}
 	return err
 }
 
 func (t *Target) mkdir(parent *os.Root, p string) error {
-	_, name := split(p)
+	name := t.cursor.name(p)
 	return t.takePlace(parent, p, func() error {
 		if t.replace[p] != nil {
 			parent.Remove(name) // If this fails, so does Mkdir.
 		}
-		return parent.Mkdir(name, 0o777&^t.hints.Mask(p))
+		return parent.Mkdir(name, 0o777&^t.mask(p))
 	})
 }
 
-// createOthers creates the empty files and directories, and then the links.
-func (t *Target) createOthers() error {
-	for _, kind := range []Kind{Dir, File, Link} {
-		for _, e := range t.others {
-			if e.Kind != kind {
-				continue
-			}
-			if err := t.skip(e.Path, t.createOther(e)); err != nil {
-				return err
-			}
+// createAll carries out steps. Their files must be staged.
+func (t *Target) createAll(steps iter.Seq[step]) error {
+	for s := range steps {
+		if err := t.skip(s.Path, t.create(s)); err != nil {
+			return err
 		}
 	}
 	return nil
 }
 
-func (t *Target) createOther(e *Entry) error {
-	if e.Kind == Dir {
-		_, err := t.cursor.enter(e.Path, t.mkdir)
+func (t *Target) create(s step) error {
+	switch {
+	case s.blob != nil:
+		return t.moveStaged(s.blob, s.index)
+	case s.Kind == Dir:
+		_, err := t.cursor.enter(s.Path, t.mkdir)
 		return err
 	}
-	return t.place(e, strings.NewReader(""))
+	return t.place(s.Entry, strings.NewReader(""))
 }

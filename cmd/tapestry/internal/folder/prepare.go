@@ -8,8 +8,6 @@ import (
 	"os"
 	"slices"
 	"strings"
-
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/space"
 )
 
 // Options control a restore.
@@ -19,9 +17,21 @@ type Options struct {
 	// Update replaces and deletes the unchanged entries of earlier versions. The tree does not change
 	// until all new files are staged.
 	Update bool
+	// Delete makes an update replace and delete whatever differs from the version, whoever wrote it.
+	// It spares state directories, home directories, and mount points that the version lacks.
+	Delete bool
+	// IsStateDir, if not nil, reports whether a directory holds the state of a daemon.
+	IsStateDir func(dir string) bool
+	// Checksum makes an update read even the files that seem unchanged, as other restores do.
+	Checksum bool
+	// Perms gives existing entries the permissions that their hints and Umask allow.
+	Perms bool
+	// Umask is the result of [Umask].
+	Umask fs.FileMode
 	// Times restores modification times.
 	Times bool
-	// Records is the directory that holds the [Record] of each target.
+	// Records is the directory that holds the [Record] of each target. Its parent counts as a state
+	// directory.
 	Records string
 }
 
@@ -30,14 +40,14 @@ type Options struct {
 //
 // If other content is in the way, Prepare changes nothing and returns a [*ConflictError].
 func Prepare(ctx context.Context, dir string, v Version, options Options) (*Target, error) {
-	t, entries, err := newTarget(ctx, v, options)
+	t, err := newTarget(ctx, v, options)
 	if err != nil {
 		return nil, err
 	}
 	if err := t.attach(dir); err != nil {
 		return nil, err
 	}
-	if err := t.prepare(entries); err != nil {
+	if err := t.prepare(); err != nil {
 		t.Close()
 		return nil, err
 	}
@@ -54,22 +64,24 @@ type Preview struct {
 // DryRun is like [Prepare], but writes nothing, and dir need not exist. It returns a preview also
 // with a [*ConflictError].
 func DryRun(ctx context.Context, dir string, v Version, options Options) (*Preview, error) {
-	t, entries, err := newTarget(ctx, v, options)
+	t, err := newTarget(ctx, v, options)
 	if err != nil {
 		return nil, err
 	}
+	t.dryRun = true
 	switch err := t.attach(dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		(&comparison{Target: t}).missing(entries, false)
+		(&comparison{Target: t}).missing(t.entries, false)
 	case err != nil:
 		return nil, err
 	default:
 		defer t.root.Close()
 		defer t.cursor.truncate(0)
-		if err := t.compare(entries); err != nil {
+		if err := t.compare(); err != nil {
 			return nil, err
 		}
 	}
+	t.reportModes()
 	p := &Preview{Report: t.report, Changes: t.changes()}
 	for _, b := range t.blobs {
 		if b.source == nil && !b.staged {
@@ -79,39 +91,49 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 	return p, errors.Join(t.conflicts.orNil(), t.failure())
 }
 
-func newTarget(ctx context.Context, v Version, options Options) (*Target, []*Entry, error) {
-	m, err := Decode(v.Manifest)
+func newTarget(ctx context.Context, v Version, options Options) (*Target, error) {
+	m, err := v.Decode()
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	hints, err := DecodeHints(m, v.Modes, v.Times)
 	if err != nil {
-		return nil, nil, err
+		return nil, err
 	}
 	t := &Target{version: v, hints: hints, options: options, canceled: ctx.Err, buf: make([]byte, 256<<10)}
 	t.bySum = make(map[[32]byte]*blob)
 	t.replace = make(map[string]*occupant)
-	t.namesakes = make(map[string]*occupant)
+	t.respelled = make(map[string]string)
+	t.withheld = make(map[string]fs.FileMode)
+	t.volumes = volumes{newVolume("", mount{})}
 	if len(v.Modes) == 0 && hasExecutableBit {
 		t.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
 	}
-	entries := make([]*Entry, 0, len(m.Entries))
+	t.entries = make([]*Entry, 0, len(m.Entries))
 	for i, e := range m.Entries {
 		if e.Kind == File {
 			t.report.Files++
 			t.report.Size += e.Size
 		}
 		if representable(e.Path) {
-			entries = append(entries, &m.Entries[i])
+			t.entries = append(t.entries, &m.Entries[i])
 		} else {
 			t.reject(e.Path, errors.New("not a valid file name on this system"))
 		}
 	}
-	return t, entries, nil
+	return t, nil
 }
 
 // attach opens the directory and its record.
 func (t *Target) attach(dir string) (err error) {
+	if t.resolved, err = realPath(dir); err != nil {
+		return err
+	}
+	if t.options.Delete {
+		if err := newGuard(t.options).checkTarget(t.resolved); err != nil {
+			return err
+		}
+	}
 	if t.root, err = os.OpenRoot(dir); err != nil {
 		return err
 	}
@@ -119,20 +141,26 @@ func (t *Target) attach(dir string) (err error) {
 	t.record, err = ReadRecord(t.options.Records, dir)
 	if err = t.recordFailed(err); err != nil {
 		t.root.Close()
+		return err
 	}
-	return err
+	var trusted []byte
+	if t.record != nil && t.options.Update && !t.options.Checksum {
+		trusted = t.record.Stamps
+	}
+	t.stamps = decodeStamps(trusted)
+	return nil
 }
 
-// recordFailed handles an error of the record, if any. Only an update depends on the record.
+// recordFailed handles an error of the record, if any. Only an update without Delete needs it.
 func (t *Target) recordFailed(err error) error {
 	switch {
 	case err == nil:
 		return nil
-	case t.options.Update:
+	case t.options.Update && !t.options.Delete:
 		return fmt.Errorf("cannot keep the record of %s: %w", t.root.Name(), err)
 	}
 	t.record = nil
-	t.warn("cannot keep the record of %s, which an update needs: %v", t.root.Name(), err)
+	t.warn("cannot keep the record of %s, which an update without --delete needs: %v", t.root.Name(), err)
 	return nil
 }
 
@@ -141,31 +169,46 @@ func (t *Target) saveRecord(switching bool) error {
 		return nil
 	}
 	testHookStep()
+	t.record.Stamps = t.stamps.encode()
 	return t.recordFailed(t.record.save(t.version, &t.plan, switching))
 }
 
-func (t *Target) compare(entries []*Entry) error {
-	own, dropped := t.selectHistory(entries)
-	c := comparison{Target: t, history: own}
-	if err := c.compareDir("", entries, false); err != nil {
+func (t *Target) compare() error {
+	if err := t.findVolume(""); err != nil {
+		return err
+	}
+	info, err := t.root.Stat(".")
+	if err != nil {
+		return err
+	}
+	top := newOccupant("", info)
+	own, dropped := t.selectHistory(t.entries)
+	c := comparison{
+		Target: t, history: own, guard: newGuard(t.options), exact: t.options.Delete,
+		linked: make(map[inode]bool), public: map[string]bool{"": true},
+	}
+	c.withhold(top)
+	if err := c.compareDir("", t.entries, false); err != nil {
 		return err
 	}
 	t.mixed = len(c.foreign) > 0 && (dropped || t.record != nil && t.record.Mixed)
-	t.conflicts.Mixed = dropped && t.options.Update
-	if dropped && (c.occupied || t.mixed) {
+	t.conflicts.Mixed = dropped && t.options.Update && !c.exact
+	if dropped && !c.exact && (c.occupied || t.mixed) {
 		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())
 	}
 	if t.failed { // A part of the tree is unknown.
 		t.older = slices.Compact(c.history)
 	}
 	slices.SortStableFunc(t.report.Leftovers, func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") })
-	if t.options.Update && t.record.Manifest == nil && t.occupied && len(c.foreign) > 0 {
+	if t.options.Update && !c.exact && t.record.Manifest == nil && t.occupied && len(c.foreign) > 0 {
 		t.warn("no earlier version of %s is on record, so nothing is deleted", t.root.Name())
 	}
 	c.adopt()
 	t.deferred = t.options.Update && t.occupied
 	c.findSources()
-	return errors.Join(c.planTopMode(), t.canceled())
+	c.planTopMode(top)
+	c.planInheritedModes()
+	return t.canceled()
 }
 
 // adopt decides whether the correct files of a directory without a record count as a copy, which
@@ -176,10 +219,10 @@ func (c *comparison) adopt() {
 	if c.record == nil || len(c.found) == 0 || c.conflicts.orNil() != nil {
 		return
 	}
-	if c.record.Manifest != nil && !(c.options.Update && c.options.Force) {
+	if c.record.Manifest != nil && !(c.options.Update && c.forces()) {
 		return
 	}
-	if c.options.Force || !c.failed && len(c.blobs)+len(c.others)+len(c.foreign) == 0 {
+	if c.forces() || !c.failed && len(c.blobs)+len(c.others)+len(c.foreign) == 0 {
 		c.found = nil
 		return
 	}
@@ -187,26 +230,23 @@ func (c *comparison) adopt() {
 		c.root.Name(), len(c.found))
 }
 
-func (t *Target) prepare(entries []*Entry) error {
-	if err := t.unlinkStaging(); err != nil {
-		return err
-	}
-	if err := t.compare(t.appendDistinct(nil, "", entries)); err != nil {
+func (t *Target) prepare() error {
+	t.entries = t.appendDistinct(make([]*Entry, 0, len(t.entries)), "", t.entries)
+	if err := t.compare(); err != nil {
 		return err
 	}
 	if err := t.conflicts.orNil(); err != nil {
 		return err
 	}
-	// A complete tree may be read-only.
-	t.umask = 0o077
-	if err := t.prepareStaging(); err != nil && len(t.blobs) > 0 {
+	if err := t.prepareVolumes(); err != nil {
 		return err
 	}
+	t.reportModes()
 	for _, p := range t.debris {
 		t.root.Remove(p)
 	}
 	t.linkSources()
-	if err := space.Require(t.root.Name(), t.peakGrowth()); err != nil {
+	if err := t.requireSpace(); err != nil {
 		return err
 	}
 	if !t.deferred {
@@ -222,5 +262,5 @@ func (t *Target) begin() error {
 	if err := t.saveRecord(t.deferred); err != nil {
 		return err
 	}
-	return t.fixModes()
+	return t.tightenModes()
 }

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"bufio"
 	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
@@ -28,6 +29,16 @@ type Version struct {
 	Manifest []byte `json:"-"`
 	Modes    []byte `json:"modes,omitempty"`
 	Times    []byte `json:"times,omitempty"`
+
+	decoded *Manifest
+}
+
+// Decode is like [Decode], but keeps the result for later calls and for copies of v.
+func (v *Version) Decode() (m *Manifest, err error) {
+	if v.decoded == nil {
+		v.decoded, err = Decode(v.Manifest)
+	}
+	return v.decoded, err
 }
 
 // A Record lists what restores of the latest folder have put into a directory. It is saved before
@@ -53,6 +64,8 @@ type recordHeader struct {
 	OneFolder bool `json:"one_folder,omitempty"`
 	// Mixed means that the directory may also hold folders that are no longer on record.
 	Mixed bool `json:"mixed,omitempty"`
+	// Stamps is an encoded stampSet.
+	Stamps []byte `json:"stamps,omitempty"`
 }
 
 // ReadRecord returns the record of dir that the directory store holds, or an empty one.
@@ -105,12 +118,13 @@ func (r *Record) decode(text []byte) error {
 		return errors.New("truncated")
 	}
 	r.Manifest = body[:r.ManifestSize]
-	r.older = appendParsed(nil, body[r.ManifestSize:])
+	r.older = parseLines(body[r.ManifestSize:])
 	return nil
 }
 
-// appendParsed skips damaged lines. Their files then count as the user's, which is safe.
-func appendParsed(entries []Entry, lines []byte) []Entry {
+// parseLines skips damaged lines. Their files then count as the user's, which is safe.
+func parseLines(lines []byte) []Entry {
+	entries := make([]Entry, 0, bytes.Count(lines, []byte("\n")))
 	for line := range bytes.Lines(lines) {
 		if e, err := parseEntry(line); err == nil {
 			entries = append(entries, e)
@@ -130,7 +144,7 @@ func (r *Record) foundPaths() map[string]bool {
 // written returns the entries of the latest version that a restore has written.
 func (r *Record) written() history {
 	found := r.foundPaths()
-	entries := appendParsed(nil, bytes.TrimPrefix(r.Manifest, []byte(header)))
+	entries := parseLines(bytes.TrimPrefix(r.Manifest, []byte(header)))
 	return slices.DeleteFunc(entries, func(e Entry) bool { return found[e.Path] })
 }
 
@@ -153,20 +167,19 @@ func (r *Record) save(v Version, p *plan, switching bool) error {
 	for _, e := range p.found {
 		r.Found = append(r.Found, []byte(e.Path))
 	}
-	var lines []byte
-	for i := range r.older {
-		lines = appendEntry(lines, &r.older[i])
-	}
-	return atomicfile.Rewrite(r.path, func(f *os.File) error {
-		if err := json.NewEncoder(f).Encode(r.recordHeader); err != nil {
-			return err
-		}
-		if _, err := f.Write(v.Manifest); err != nil {
-			return err
-		}
-		_, err := f.Write(lines)
+	return atomicfile.Rewrite(r.path, r.encode)
+}
+
+func (r *Record) encode(f *os.File) error {
+	if err := json.NewEncoder(f).Encode(r.recordHeader); err != nil {
 		return err
-	})
+	}
+	w := bufio.NewWriter(f) // Flush returns the first error.
+	w.Write(r.Manifest)
+	for i := range r.older {
+		w.Write(appendEntry(w.AvailableBuffer(), &r.older[i]))
+	}
+	return w.Flush()
 }
 
 // pruneRecords deletes the old records of directories that no longer exist.

@@ -22,6 +22,9 @@ const (
 type Change struct {
 	Action Action `json:"action"`
 	Path   string `json:"path"`
+	// OldMode and NewMode are the permissions in octal, if they change.
+	OldMode string `json:"old_mode,omitempty"`
+	NewMode string `json:"new_mode,omitempty"`
 }
 
 // A Failure is a path that could not be restored.
@@ -35,7 +38,11 @@ type Failure struct {
 type Report struct {
 	Files   int   `json:"files"`             // all regular files
 	Size    int64 `json:"size"`              // of all files, in bytes
-	Deleted int   `json:"deleted,omitempty"` // files and links of earlier versions
+	Deleted int   `json:"deleted,omitempty"` // files and links
+	// ModesChanged counts the existing paths that get other permissions.
+	ModesChanged int `json:"modes_changed,omitempty"`
+	// Stricter lists the paths that have fewer readers than their source and the umask allow.
+	Stricter []string `json:"stricter,omitempty"`
 	// Leftovers are not part of the folder, and stay. A directory stands for all that it holds.
 	Leftovers []string  `json:"leftovers,omitempty"`
 	Failed    []Failure `json:"failed,omitempty"`

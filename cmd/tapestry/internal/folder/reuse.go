@@ -3,9 +3,6 @@ package folder
 import (
 	"crypto/sha256"
 	"io"
-	"os"
-	"path"
-	"slices"
 )
 
 // bytesPerLookup is roughly how much a fast network delivers while one path is examined.
@@ -13,11 +10,14 @@ const bytesPerLookup = 4096
 
 // findSources looks for the missing content in the directory.
 func (c *comparison) findSources() {
-	c.findStaged()
+	for _, v := range c.volumes {
+		c.findStaged(v)
+	}
+	sizes, _ := c.wantedSizes()
 	for _, o := range c.deletions {
-		if b := c.wanted(o.sum); b != nil {
-			b.source = o
-			b.moved = len(b.entries) == 1 && !o.linked
+		if b := c.offer(o, sizes); b != nil {
+			b.moved = len(b.entries) == 1 && !o.linked && (o.owner.isUser() || c.isRecorded(o))
+			o.forced = o.forced && !b.moved // An edit would now reach the new version.
 			c.private = c.private || o.mode&fileAccess != fileAccess
 		}
 	}
@@ -26,18 +26,24 @@ func (c *comparison) findSources() {
 			b.source, _ = c.examine(e.Path)
 		}
 	}
-	sizes := make(map[int64]int) // the number of blobs without a source
-	var budget int64
+	sizes, budget := c.wantedSizes()
+	for _, o := range c.spare {
+		c.offer(o, sizes)
+	}
+	c.searchForeign(sizes, budget)
+}
+
+// wantedSizes counts the blobs without a source by size. It also returns the number of paths that
+// can be examined in the time of their download.
+func (c *comparison) wantedSizes() (sizes map[int64]int, budget int64) {
+	sizes = make(map[int64]int)
 	for _, b := range c.blobs {
 		if e := b.entries[0]; c.wanted(e.SHA256) != nil {
 			sizes[e.Size]++
 			budget += 2 + e.Size/bytesPerLookup
 		}
 	}
-	for _, o := range c.spare {
-		c.offer(o, sizes)
-	}
-	c.searchForeign(sizes, budget)
+	return sizes, budget
 }
 
 // wanted returns the blob with the given digest, if it has no source yet.
@@ -48,29 +54,34 @@ func (c *comparison) wanted(sum [32]byte) *blob {
 	return nil
 }
 
-// offer makes o the source of a blob, if it has the content of one.
-func (c *comparison) offer(o *occupant, sizes map[int64]int) {
+// offer makes o the source of the blob with its content, if there is one, and returns that. A
+// manifest must not be able to copy a private file of the user by naming its digest.
+func (c *comparison) offer(o *occupant, sizes map[int64]int) *blob {
 	if !o.mode.IsRegular() || sizes[o.size] <= 0 || o.sum == [32]byte{} && c.read(o) != nil {
-		return
+		return nil
 	}
-	if b := c.wanted(o.sum); b != nil && c.mayCopy(o) {
-		b.source = o
-		sizes[o.size]--
+	b := c.wanted(o.sum)
+	if b == nil || !c.isRecorded(o) && !c.isPublic(o) {
+		return nil
 	}
+	b.source = o
+	sizes[o.size]--
+	return b
 }
 
-// mayCopy reports whether o, which has been read, is from an earlier version or is not private. A
-// manifest must not be able to copy a private file of the user by naming its digest.
-func (c *comparison) mayCopy(o *occupant) bool {
-	if former, _ := c.history.at(o.path); slices.ContainsFunc(former, o.equals) {
-		return true
+// isPublic reports whether everybody who may enter the target may read the file o.
+func (c *comparison) isPublic(o *occupant) bool {
+	dir, _ := split(o.path)
+	return o.mode&fileAccess == fileAccess && c.isPublicDir(dir)
+}
+
+func (c *comparison) isPublicDir(p string) bool {
+	if _, ok := c.public[p]; !ok {
+		parent, _ := split(p)
+		dir, err := c.examine(p)
+		c.public[p] = err == nil && dir.mode&dirAccess == dirAccess && c.isPublicDir(parent)
 	}
-	for p, _ := split(o.path); p != ""; p, _ = split(p) {
-		if dir, err := c.examine(p); err != nil || dir.mode&dirAccess != dirAccess {
-			return false
-		}
-	}
-	return o.mode&fileAccess == fileAccess
+	return c.public[p]
 }
 
 // searchForeign offers the files that are not on record, breadth first. The target may be a home
@@ -100,7 +111,7 @@ func (t *Target) linkSources() {
 	for _, b := range t.blobs {
 		if b.moved {
 			testHookStep()
-			b.moved = b.source.mayEqual(*b.entries[0]) && t.root.Link(b.source.path, b.stagedName(0)) == nil
+			b.moved = b.source.mayEqual(*b.entries[0]) && t.root.Link(b.source.path, t.stagedName(b, 0)) == nil
 			b.staged = b.moved
 		}
 	}
@@ -135,26 +146,8 @@ func (t *Target) copySource(b *blob) bool {
 	e := b.entries[0]
 	err = t.stage(b, 0, io.TeeReader(io.LimitReader(f, e.Size), h))
 	if err != nil || [32]byte(h.Sum(nil)) != e.SHA256 {
-		t.root.Remove(b.stagedName(0))
+		t.root.Remove(t.stagedName(b, 0))
 		return false
 	}
 	return true
-}
-
-// OpenBasis opens a file that is probably an older version of the missing file e: the one that it
-// replaces, or one with its name that has left the folder.
-func (t *Target) OpenBasis(e Entry) (*os.File, error) {
-	var candidates []*occupant
-	for _, e := range t.bySum[e.SHA256].entries {
-		candidates = append(candidates, t.replace[e.Path])
-	}
-	for _, o := range append(candidates, t.namesakes[path.Base(e.Path)]) {
-		if o == nil {
-			continue
-		}
-		if f, _, err := openRegular(t.root, o.path); err == nil {
-			return f, nil
-		}
-	}
-	return nil, os.ErrNotExist
 }

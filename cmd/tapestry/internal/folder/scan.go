@@ -21,12 +21,15 @@ type Scanner struct {
 	// SkipDir, if not nil, returns a reason to leave out a directory and its content, or "". The
 	// path has no symbolic links.
 	SkipDir func(osPath string) string
+	// Known, if not nil, returns the digest of the file at the path p of the manifest, if info shows
+	// that it need not be read.
+	Known func(p string, info fs.FileInfo) (sum [32]byte, ok bool)
 }
 
 // A Listing is the result of a scan.
 type Listing struct {
-	// The entries are in canonical order, without SHA256. A directory has one only if nothing in it
-	// is listed.
+	// The entries are in canonical order, and only known files have a SHA256. A directory has an
+	// entry only if nothing in it is listed.
 	*Manifest
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
 	Unreadable   []Skipped // including links that cannot be followed
@@ -47,7 +50,8 @@ func (l *Listing) AddUnreadable(p string, err error) {
 	l.Unreadable = append(l.Unreadable, Skipped{p, err.Error()})
 }
 
-// Scan lists dir, which may itself be a symbolic link. It reads no files.
+// Scan lists dir, which may itself be a symbolic link. It reads no files, and stops as soon as the
+// tree exceeds a limit.
 func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	patterns, err := parsePatterns(c.Exclude)
 	if err != nil {
@@ -64,7 +68,7 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	if err != nil {
 		return Listing{}, err
 	}
-	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns}
+	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, size: len(header)}
 	err = s.walk(ctx, position{osPath: top, base: top}, children)
 	return s.Listing, err
 }
@@ -99,7 +103,24 @@ type scan struct {
 	Listing
 	top      string
 	patterns []pattern
-	count    int // entries and implied directories
+	count    tally
+	size     int // of the encoding
+	line     []byte
+}
+
+// list adds an entry, unless the manifest has no room for it.
+func (s *scan) list(e Entry) error {
+	s.line = appendEntry(s.line[:0], &e)
+	s.size += len(s.line)
+	err := s.count.add(&e)
+	if s.size > MaxManifest {
+		err = errTooLarge
+	}
+	if err != nil {
+		return fmt.Errorf("%s is too large for one folder: %w; share its subdirectories separately, or exclude some", s.top, err)
+	}
+	s.Entries = append(s.Entries, e)
+	return nil
 }
 
 // A position is where a scan has found an entry.
@@ -117,7 +138,7 @@ func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) e
 			return err
 		}
 		at := dir
-		at.path = path.Join(dir.path, child.Name())
+		at.path = join(dir.path, child.Name())
 		at.osPath = filepath.Join(dir.osPath, child.Name())
 		if err := s.add(ctx, at, child); err != nil {
 			return err
@@ -134,10 +155,7 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 	if err := checkPath(at.path); err != nil {
 		return fmt.Errorf("%q: %w", at.path, err)
 	}
-	s.count++
 	switch {
-	case s.count > MaxEntries:
-		return errTooMany
 	case d.IsDir():
 		return s.addDir(ctx, at)
 	case !d.Type().IsRegular():
@@ -148,8 +166,15 @@ func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
 		s.AddUnreadable(at.path, err)
 		return nil
 	}
-	s.Entries = append(s.Entries, Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)})
-	return nil
+	e := Entry{Path: at.path, Kind: File, Size: info.Size(), Executable: executable(info)}
+	if s.Known == nil {
+		return s.list(e)
+	}
+	if sum, ok := s.Known(e.Path, info); ok {
+		e.SHA256 = sum
+		s.known = append(s.known, hintOf(e.Path, info))
+	}
+	return s.list(e)
 }
 
 func (s *scan) addDir(ctx context.Context, at position) error {
@@ -160,8 +185,8 @@ func (s *scan) addDir(ctx context.Context, at position) error {
 	}
 	before := len(s.Entries)
 	err = s.walk(ctx, at, children)
-	if len(s.Entries) == before {
-		s.Entries = append(s.Entries, Entry{Path: at.path, Kind: Dir})
+	if err == nil && len(s.Entries) == before {
+		return s.list(Entry{Path: at.path, Kind: Dir})
 	}
 	return err
 }

@@ -25,8 +25,7 @@ func (s *scan) addLink(ctx context.Context, at position) error {
 		}
 		s.OutsideLinks = append(s.OutsideLinks, at.path)
 	}
-	s.Entries = append(s.Entries, Entry{Path: at.path, Kind: Link, Target: filepath.ToSlash(target)})
-	return nil
+	return s.list(Entry{Path: at.path, Kind: Link, Target: filepath.ToSlash(target)})
 }
 
 // leaves reports whether a link would lead elsewhere in a copy of the tree at.base.
@@ -71,7 +70,6 @@ func (s *scan) follow(ctx context.Context, link position) error {
 		s.Skipped = append(s.Skipped, Skipped{link.path, reason})
 		return nil
 	}
-	s.count-- // The target takes the place of the link.
 	return s.add(ctx, position{path: link.path, osPath: target, base: target, via: via}, fs.FileInfoToDirEntry(info))
 }
 

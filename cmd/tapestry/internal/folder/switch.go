@@ -25,35 +25,22 @@ func (t *Target) switchVersion() error {
 	if t.failed {
 		return fmt.Errorf("nothing was updated, because %w", t.failure())
 	}
-	var staged []string
-	for _, b := range t.blobs {
-		for i := range b.entries {
-			staged = append(staged, b.stagedName(i))
-		}
-	}
-	if err := t.sync(staged); err != nil {
+	if err := t.syncStaged(); err != nil {
 		return err
 	}
 	if err := t.recheck(); err != nil {
 		return err
 	}
 	t.canceled = func() error { return nil } // It is better to finish than to leave a mixture.
+	s := t.newSchedule()
+	t.recordDetours(s.swaps)
 	if err := t.begin(); err != nil {
 		return err
 	}
-	for _, o := range t.deletions {
-		if err := t.skip(o.path, t.delete(o)); err != nil {
-			return err
-		}
-	}
-	for _, b := range t.blobs {
-		if err := t.end(*b.entries[0], t.moveStaged); err != nil {
-			return err
-		}
-	}
-	if err := t.createOthers(); err != nil {
+	if err := t.carryOut(s); err != nil {
 		return err
 	}
+	t.forgetDetours(s.swaps)
 	// The record must not forget an old file that a power failure can bring back.
 	parents := make(map[string]bool)
 	for _, o := range t.outgoing() {
@@ -63,18 +50,34 @@ func (t *Target) switchVersion() error {
 	return nil
 }
 
+// syncStaged flushes the files that this update has written.
+func (t *Target) syncStaged() error {
+	var staged []string
+	for s := range t.steps() {
+		if s.blob != nil && !s.blob.moved {
+			staged = append(staged, t.stagedName(s.blob, s.index))
+		}
+	}
+	return t.sync(staged)
+}
+
 // checkWritable fails the changes in read-only directories, at which the switch would stop halfway.
 func (t *Target) checkWritable() error {
 	results := make(map[string]error)
-	for _, c := range t.changes() {
-		if c.Action == Chmod {
-			continue
-		}
-		parent, _ := split(c.Path)
+	check := func(p string) error {
+		parent, _ := split(p)
 		if _, ok := results[parent]; !ok {
 			results[parent] = t.tryWrite(parent)
 		}
-		if err := t.skip(c.Path, results[parent]); err != nil {
+		return t.skip(p, results[parent])
+	}
+	for s := range t.steps() {
+		if err := check(s.Path); err != nil {
+			return err
+		}
+	}
+	for _, o := range t.deletions {
+		if err := check(o.path); err != nil {
 			return err
 		}
 	}
@@ -86,20 +89,13 @@ func (t *Target) tryWrite(p string) error {
 	dir, _ := t.cursor.enter(p, nil)
 	name := new(Entry).siblingName()
 	f, err := createNew(dir, name, 0o600)
-	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // The switch may make room.
+	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // Deletions need no room.
 		return nil
 	}
 	if err != nil {
 		return fmt.Errorf("cannot write to its directory: %w", cmp.Or(errors.Unwrap(err), err))
 	}
 	return errors.Join(f.Close(), dir.Remove(name))
-}
-
-// outgoing returns what the plan deletes or replaces, in canonical order.
-func (p *plan) outgoing() []*occupant {
-	all := slices.AppendSeq(slices.Clone(p.deletions), maps.Values(p.replace))
-	slices.SortFunc(all, func(a, b *occupant) int { return comparePaths(a.path, b.path) })
-	return all
 }
 
 // recheck returns a [*ConflictError] for what the user has written during the download. It reads
@@ -128,26 +124,33 @@ func (t *Target) recheck() error {
 // appeared returns the paths to be added that exist by now. It does not look up another spelling of
 // what is to be deleted, which a FUSE file system would remember beyond the deletion.
 func (t *Target) appeared() (paths []string) {
-	deleted := make(map[string]bool)
+	emptied := make(map[string]bool)
 	for _, o := range t.deletions {
-		deleted[fold(o.path)] = true
-	}
-	for _, c := range t.changes() {
-		p := fold(c.Path)
-		for p != "" && !deleted[p] {
-			p, _ = split(p)
+		if o.mode.IsDir() {
+			emptied[o.path] = true
 		}
-		if c.Action != Add || p != "" {
+	}
+	for s := range t.steps() {
+		if t.replace[s.Path] != nil || emptied[s.Path] || enclosing(t.respelled, s.Path) != "" {
 			continue
 		}
-		if _, err := t.examine(c.Path); err == nil {
-			paths = append(paths, c.Path)
+		if _, err := t.lstat(s.Path); err == nil {
+			paths = append(paths, s.Path)
 		}
 	}
 	return paths
 }
 
-// delete removes an entry of an earlier version, unless it has changed.
+func (t *Target) deleteAll(occupants []*occupant) error {
+	for _, o := range occupants {
+		if err := t.skip(o.path, t.delete(o)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// delete removes o, if it is still expendable.
 func (t *Target) delete(o *occupant) error {
 	testHookStep()
 	if o.mode.IsDir() {
@@ -158,7 +161,7 @@ func (t *Target) delete(o *occupant) error {
 	if err == nil {
 		info, err = dir.Lstat(name)
 	}
-	if err == nil && !o.unchanged(info) {
+	if err == nil && !o.expendable(info) {
 		return &ConflictError{Paths: []string{o.path}, Edited: []string{o.path}}
 	}
 	if err == nil {
@@ -166,11 +169,11 @@ func (t *Target) delete(o *occupant) error {
 	}
 	switch {
 	case errors.Is(err, fs.ErrExist): // The user has put something into the directory.
-		t.report.Leftovers = append(t.report.Leftovers, o.path)
+		t.report.Leftovers = append(t.report.Leftovers, t.cursor.detour.apply(o.path))
 		return nil
 	case err != nil && !errors.Is(err, fs.ErrNotExist):
 		return fmt.Errorf("cannot delete it: %w", err)
-	case !o.mode.IsDir():
+	case !o.mode.IsDir() && t.replace[o.path] == nil:
 		t.report.Deleted++
 	}
 	o.gone = true

@@ -2,6 +2,8 @@ package folder
 
 import (
 	"bytes"
+	"cmp"
+	"encoding/hex"
 	"errors"
 	"fmt"
 	"io"
@@ -23,16 +25,19 @@ var testHookStep = func() {}
 // Root, TempName and OpenBasis are safe for concurrent use. The other methods are not.
 type Target struct {
 	version  Version
+	entries  []*Entry // those that the system can represent, in canonical order
 	hints    *Hints
 	options  Options
+	dryRun   bool
 	canceled func() error // the Err method of Prepare's context
 
 	root     *os.Root
+	resolved string // the absolute path of root, without links
 	cursor   cursor
 	record   *Record // nil if none can be kept
 	buf      []byte
-	umask    fs.FileMode
-	modeless bool // the file system has no modes
+	stamps   stampSet
+	volumes  volumes
 
 	plan
 	report    Report
@@ -40,6 +45,14 @@ type Target struct {
 	failed    bool // an entry has failed that another run may restore
 	ownerLost bool // a replaced file could not keep its user or group
 	complete  bool // nothing that is staged is needed any longer
+}
+
+// entryAt returns the entry with the path p, or nil.
+func (t *Target) entryAt(p string) *Entry {
+	if i, ok := slices.BinarySearchFunc(t.entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) }); ok {
+		return t.entries[i]
+	}
+	return nil
 }
 
 // Missing returns the files that must still be fetched, in canonical order: one for each distinct
@@ -64,9 +77,11 @@ func (t *Target) Report() Report { return t.report }
 func (t *Target) Root() *os.Root { return t.root }
 
 // TempName returns the name, relative to [Target.Root], at which the caller writes e before it
-// calls [Target.Commit]. The name is in the staging directory and depends only on e.SHA256, so a
-// later run can resume.
-func (t *Target) TempName(e Entry) string { return tempName(e.SHA256) }
+// calls [Target.Commit]. The name is in the staging directory of e's file system, and otherwise
+// depends only on e.SHA256, so a later run can resume.
+func (t *Target) TempName(e Entry) string {
+	return join(t.volumes.of(e.Path).staging, hex.EncodeToString(e.SHA256[:]))
+}
 
 // Write stores data, which the caller has verified, for every missing path that has e's SHA256.
 func (t *Target) Write(e Entry, data []byte) error {
@@ -171,49 +186,51 @@ func (t *Target) Finish() error {
 			return err
 		}
 	}
-	finish := t.createOthers
+	finish := func() error { return t.createAll(t.otherSteps) }
 	if t.deferred {
 		finish = t.switchVersion
 	}
 	if err := finish(); err != nil {
 		return err
 	}
-	if err := t.forgetGone(); err != nil {
+	if err := t.loosenModes(); err != nil {
 		return err
 	}
 	testHookStep()
 	t.complete = !t.failed
-	if err := t.removeStaging(); err != nil {
-		return err
+	for _, v := range t.volumes {
+		if err := t.removeStaging(v); err != nil {
+			return err
+		}
 	}
 	if t.options.Times {
 		if err := t.restoreTimes(); err != nil {
 			return err
 		}
 	}
-	return t.failure()
+	t.forgetGone()
+	return cmp.Or(t.saveRecord(false), t.failure())
 }
 
 // forgetGone takes what has been deleted or replaced off the record. If it reappears, it is the
 // user's.
-func (t *Target) forgetGone() error {
+func (t *Target) forgetGone() {
 	deleted := make(map[string]bool)
 	for _, o := range t.deletions {
 		deleted[o.path] = o.gone
 	}
-	before := len(t.older)
 	t.older = slices.DeleteFunc(t.older, func(e Entry) bool {
 		o := t.replace[e.Path]
 		return deleted[e.Path] || o != nil && o.gone
 	})
-	if len(t.older) == before && !t.deferred {
-		return nil
-	}
-	return t.saveRecord(false)
 }
 
 // Close releases the directory. The staging directory stays for a later run, unless it is empty.
 func (t *Target) Close() error {
 	testHookStep()
-	return errors.Join(t.unlinkStaging(), t.removeStaging(), t.root.Close())
+	var err error
+	for _, v := range t.volumes {
+		err = errors.Join(err, t.unlinkStaging(v), t.removeStaging(v))
+	}
+	return errors.Join(err, t.root.Close())
 }

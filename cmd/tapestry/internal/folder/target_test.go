@@ -244,7 +244,7 @@ func TestChangesAfterPrepare(t *testing.T) {
 
 func TestResume(t *testing.T) {
 	a, b := file("a", "abc"), file("b", "b")
-	tempA, tempB := new(Target).TempName(a), new(Target).TempName(b)
+	tempA, tempB := fmt.Sprintf("%s/%x", staging, a.SHA256), fmt.Sprintf("%s/%x", staging, b.SHA256)
 	dst := build(t, tempA, "ab", tempB, "->../keep", a.siblingName(), "a", b.siblingName(), "->keep",
 		"keep", "k")
 	target, err := Prepare(t.Context(), dst, encode(t, of(a, b)), Options{})

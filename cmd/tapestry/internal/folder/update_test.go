@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -79,6 +80,30 @@ func wantHidden(t *testing.T, dir string) {
 }
 
 func TestCrashAtEveryStep(t *testing.T) {
+	synctest.Test(t, crashAtEveryStep)
+}
+
+func TestCrashAtEveryStepWithoutExchange(t *testing.T) {
+	defer func() { testHookExchange = exchangeNames }()
+	testHookExchange = func(*os.File, string, string) error { return errors.ErrUnsupported }
+	synctest.Test(t, crashAtEveryStep)
+}
+
+func TestChangeOfTypeKeepsLateFiles(t *testing.T) {
+	r := newReplica(t, build(t, "d/sub/f", "1"))
+	next := build(t, "d", "file")
+	target := r.prepare(next)
+	supply(t, next, target)
+	must(t, os.WriteFile(r.dir+"/d/sub/mine", nil, 0o666))
+	if err := target.Finish(); !errors.As(err, new(*ConflictError)) || !r.has("d/sub/f") {
+		t.Errorf("Finish = %v, and leaves\n%s", err, dump(t, r.dir))
+	}
+	must(t, errors.Join(target.Close(), os.Remove(r.dir+"/d/sub/mine")))
+	r.get(next)
+	wantTree(t, r.dir, dump(t, next))
+}
+
+func crashAtEveryStep(t *testing.T) {
 	old := build(t, "a", "1", "b", "22", "dir/f", "moved", "file", "x", "gone/empty", "/", "link", "->a")
 	next := build(t, "a", "22", "b", "1", "dir", "->file", "file/f", "moved", "link", "", "new", "new", "twin", "new")
 	for at, crashed := 0, true; crashed; at++ {
@@ -191,10 +216,10 @@ func TestPeakGrowth(t *testing.T) {
 		"renamed":       {[]*blob{{entries: []*Entry{c}, moved: true}}, true, 0},
 		"sparse source": {[]*blob{{entries: []*Entry{c}, source: &occupant{allocated: 7}}}, false, 7},
 	} {
-		target := Target{deferred: test.deferred}
+		target := Target{deferred: test.deferred, volumes: volumes{{}}}
 		target.blobs = test.blobs
 		target.replace = map[string]*occupant{"a": {allocated: 100}, "b": {allocated: 30}}
-		if got := target.peakGrowth(); got != test.want {
+		if got := target.peakGrowth(0); got != test.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, test.want)
 		}
 	}

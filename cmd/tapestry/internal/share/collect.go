@@ -3,6 +3,7 @@ package share
 import (
 	"context"
 	"fmt"
+	"io"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -124,6 +125,7 @@ type progressFS struct {
 	ctx    context.Context
 	report func(control.Progress) // nil if the client did not ask for progress
 	done   control.Progress
+	buf    [32 << 10]byte
 }
 
 func (s *Service) newProgressFS(ctx context.Context, disk fs.StatFS, paths []string) *progressFS {
@@ -168,9 +170,22 @@ func (r *progressFS) Open(name string) (fs.File, error) {
 	return progressFile{f, r}, nil
 }
 
+// advance reports that more bytes are done.
+func (r *progressFS) advance(bytes int64) {
+	r.done.Done += bytes
+	if r.report != nil {
+		r.report(r.done)
+	}
+}
+
 type progressFile struct {
 	fs.File
 	parent *progressFS
+}
+
+// WriteTo implements io.WriterTo, so that io.Copy does not allocate a buffer for each file.
+func (f progressFile) WriteTo(w io.Writer) (int64, error) {
+	return io.CopyBuffer(w, struct{ io.Reader }{f}, f.parent.buf[:])
 }
 
 // Read implements io.Reader.
@@ -179,9 +194,6 @@ func (f progressFile) Read(p []byte) (int, error) {
 		return 0, err
 	}
 	n, err := f.File.Read(p)
-	f.parent.done.Done += int64(n)
-	if f.parent.report != nil {
-		f.parent.report(f.parent.done)
-	}
+	f.parent.advance(int64(n))
 	return n, err
 }

@@ -25,7 +25,23 @@ type draft struct {
 	items    listing // the files that have been hashed
 	manifest []byte
 	unlisted bool // some entries could not even be listed
+
+	outdated   []sharedFile // the files of the index that were in the directory, but not unchanged
+	generation int          // of the index then
 }
+
+// keep adds the file at the path p of the manifest to d.items if it is unchanged, and returns its
+// digest.
+func (d *draft) keep(cache hashCache, p string, info fs.FileInfo) (sum [32]byte, ok bool) {
+	item, ok := cache.match(osFS{}, pathIn(d.record.Dir, p), info)
+	if !ok {
+		return sum, false
+	}
+	d.items = append(d.items, item)
+	return [32]byte(item.SHA256), true
+}
+
+func needsHash(e folder.Entry) bool { return e.Kind == folder.File && e.SHA256 == [32]byte{} }
 
 // listFolder returns a draft with the options and the entries that q asks for. former may be nil.
 func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former *sharedFolder) (*draft, error) {
@@ -42,26 +58,57 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 	if former != nil {
 		r.Withdrawn = slices.DeleteFunc(slices.Clone(former.Withdrawn), isAbsent)
 	}
-	d := &draft{record: r}
-	if q.Manifest != nil {
-		d.Manifest, err = folder.Decode(q.Manifest)
-		if err != nil {
-			return nil, err
-		}
-		return d, folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)
+	d := &draft{record: r, generation: s.watch.advance(0)}
+	indexed := s.indexedIn(r.Dir)
+	d.items = make(listing, 0, len(indexed))
+	cache := hashCache{indexed}
+	if earlier := s.shares.unpublished.Load(); earlier != nil {
+		cache.known = slices.Concat(indexed, *earlier)
+		cache.known.sort()
 	}
-	scanner := folder.Scanner{Exclude: r.Exclude, FollowLinks: r.FollowLinks, SkipDir: func(dir string) string {
+	if q.Manifest != nil {
+		err = s.listManifest(ctx, d, q, cache)
+	} else if err = s.scan(ctx, d, cache); err == nil && former != nil && !q.Force {
+		err = former.checkMounted(r, d.Manifest)
+	}
+	d.items.sort()
+	d.outdated = indexed.without(d.items).files()
+	return d, err
+}
+
+// scan gives d the entries of its directory.
+func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err error) {
+	scanner := folder.Scanner{Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks}
+	scanner.Known = func(p string, info fs.FileInfo) ([32]byte, bool) { return d.keep(cache, p, info) }
+	scanner.SkipDir = func(dir string) string {
 		if s.cfg.IsStateDir(dir) {
 			return "it is the state directory of a daemon"
 		}
 		return ""
-	}}
-	d.Listing, err = scanner.Scan(ctx, q.Dir)
-	if err == nil && former != nil && !q.Force {
-		err = former.checkMounted(r, d.Manifest)
 	}
+	d.Listing, err = scanner.Scan(ctx, d.record.Dir)
 	d.unlisted = len(d.Unreadable) > 0
-	return d, err
+	return err
+}
+
+// listManifest gives d the entries of q.Manifest. As after a scan, only the files in d.items have
+// digests.
+func (s *Service) listManifest(ctx context.Context, d *draft, q control.ShareRequest, cache hashCache) (err error) {
+	if d.Manifest, err = folder.Decode(q.Manifest); err != nil {
+		return err
+	}
+	allowed := map[string]bool{}
+	for i := range d.Entries {
+		e := &d.Entries[i]
+		e.SHA256 = [32]byte{}
+		if e.Kind != folder.File || len(cache.known) == 0 || ctx.Err() != nil {
+			continue
+		}
+		if info, err := s.statPublishable(pathIn(q.Dir, e.Path), allowed); err == nil && info.Size() == e.Size {
+			e.SHA256, _ = d.keep(cache, e.Path, info)
+		}
+	}
+	return folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)
 }
 
 // newRecord returns a record with the options of q, and those that its directory was shared with
@@ -89,33 +136,34 @@ func (s *Service) newRecord(q control.ShareRequest) (shareRecord, error) {
 	return r, nil
 }
 
-// hashFiles fills in the sizes and hashes of the files of d, and moves those that cannot be read to
+// hashFiles fills in the sizes and hashes that d lacks, and moves the files that cannot be read to
 // d.Unreadable.
 func (s *Service) hashFiles(ctx context.Context, disk fs.StatFS, d *draft) error {
-	known := s.indexedIn(d.record.Dir)
-	if earlier := s.shares.unpublished.Swap(nil); earlier != nil {
-		known = append(known, *earlier...)
-		known.sort()
-	}
+	s.shares.unpublished.Store(nil)
 	defer func() { d.items.sort() }()
 	files := s.newProgressFS(ctx, disk, nil)
 	for _, e := range d.Entries {
 		files.done.Total += e.Size
 	}
-	d.items = make(listing, 0, len(d.Entries))
+	var unchanged int64
+	for _, item := range d.items {
+		unchanged += item.Size
+	}
+	files.advance(unchanged)
+	d.items = slices.Grow(d.items, len(d.Entries)-len(d.items))
 	allowed := map[string]bool{}
 	kept := d.Entries[:0]
 	emptied := map[string]bool{".": true}
 	for _, e := range d.Entries {
-		if e.Kind != folder.File {
+		if !needsHash(e) {
 			kept = append(kept, e)
 			continue
 		}
 		var item content.Item
 		name := pathIn(d.record.Dir, e.Path)
-		err := s.publishableFile(name, allowed)
+		_, err := s.statPublishable(name, allowed)
 		if err == nil {
-			item, err = hashCache{known}.hash(files, name)
+			item, err = hashCache{}.hash(files, name)
 		}
 		if ctx.Err() != nil {
 			return fmt.Errorf("reading %s: %w", name, ctx.Err())
@@ -137,18 +185,19 @@ func (s *Service) hashFiles(ctx context.Context, disk fs.StatFS, d *draft) error
 	return nil
 }
 
-// publishableFile is like publishable, but checks each directory once and then adds it to allowed.
-func (s *Service) publishableFile(name string, allowed map[string]bool) error {
-	if info, err := os.Lstat(name); err != nil || !info.Mode().IsRegular() {
-		return s.publishable(name)
+// statPublishable is like os.Lstat followed by publishable, but checks each directory once and then
+// adds it to allowed.
+func (s *Service) statPublishable(name string, allowed map[string]bool) (fs.FileInfo, error) {
+	info, err := os.Lstat(name)
+	switch dir := filepath.Dir(name); {
+	case err != nil:
+	case !info.Mode().IsRegular():
+		err = s.publishable(name)
+	case !allowed[dir]:
+		err = s.publishable(dir)
+		allowed[dir] = err == nil
 	}
-	dir := filepath.Dir(name)
-	if allowed[dir] {
-		return nil
-	}
-	err := s.publishable(dir)
-	allowed[dir] = err == nil
-	return err
+	return info, err
 }
 
 // encode gives a draft whose files are hashed its manifest and its hints.
@@ -203,6 +252,7 @@ func (d *draft) reply() control.ShareReply {
 	a := control.ShareReply{
 		GUID: d.record.Current.GUID, Skipped: []control.Skipped{}, OutsideLinks: d.OutsideLinks,
 		Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks,
+		Oversize: d.ExceedsReleasedLimits(len(d.manifest)),
 	}
 	for _, e := range d.Skipped {
 		a.Skipped = append(a.Skipped, control.Skipped(e))

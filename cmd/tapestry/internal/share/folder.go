@@ -1,9 +1,11 @@
 package share
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
+	"iter"
 	"path/filepath"
 	"slices"
 	"time"
@@ -54,7 +56,7 @@ func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounce
 		s.shares.unpublished.Store(new(d.items))
 		return control.ShareReply{}, err
 	}
-	reply.Unannounced = len(d.items) > maxAnnounced
+	reply.Unannounced = reply.Files > maxAnnounced
 	reply.StillServed = s.stillServed(d)
 	return reply, nil
 }
@@ -87,21 +89,70 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 	}
 	s.shares.put(&sharedFolder{shareRecord: pending, manifest: former.manifest, files: former.files, lost: former.lost})
 
-	old := s.indexedIn(d.record.Dir).without(d.items)
-	defer s.reconcile(ctx, distinctGUIDs(old))
-	if err := s.addFiles(ctx, d.items, old, maxAnnounced); err != nil {
+	old := s.outdatedBy(d)
+	defer s.reconcileFiles(ctx, old)
+	replaced := s.itemsOf(old, func(f sharedFile) bool { return len(d.items.named(f.path)) > 0 })
+	if err := s.addFiles(ctx, d.items, replaced, maxAnnounced); err != nil {
 		return err
 	}
-	if !former.Pending { // Files that were published by themselves stay.
-		old = slices.DeleteFunc(old, func(i content.Item) bool { return s.shares.count(sharedFile{i.GUID, i.Name}) == 0 })
-	}
-	if err := s.withdrawFormer(ctx, s.unneeded(old, former)); err != nil {
-		return err
+	d.items = nil // The index has them now.
+	// Files that were published by themselves stay.
+	wasShared := func(f sharedFile) bool { return former.Pending || former.lists(f) }
+	for batch := range batchesByObject(old) {
+		if err := s.withdrawFormer(ctx, s.unneeded(s.itemsOf(batch, wasShared), former)); err != nil {
+			return err
+		}
 	}
 	if err := s.replaceManifest(ctx, d); err != nil {
 		return fmt.Errorf("%w; the files are already served: share the folder again, or unpublish it", err)
 	}
 	return s.store.writeShare(ctx, d.record)
+}
+
+// outdatedBy returns the files of the index that are in the directory of d, but not in d.
+func (s *Service) outdatedBy(d *draft) []sharedFile {
+	if s.watch.advance(0) != d.generation {
+		d.outdated = s.indexedIn(d.record.Dir).files()
+	}
+	return slices.DeleteFunc(d.outdated, d.items.has)
+}
+
+// itemsOf returns those of files that are in the index and satisfy keep.
+func (s *Service) itemsOf(files []sharedFile, keep func(sharedFile) bool) (items listing) {
+	for _, f := range files {
+		if item, ok := s.index.Lookup(f.guid, f.path); ok && keep(f) {
+			items = append(items, item)
+		}
+	}
+	return items
+}
+
+// reconcileFiles calls reconcile for the objects of files, which it reorders.
+func (s *Service) reconcileFiles(ctx context.Context, files []sharedFile) {
+	for batch := range batchesByObject(files) {
+		guids := make([]tapestry.GUID, len(batch))
+		for i, f := range batch {
+			guids[i] = f.guid
+		}
+		s.reconcile(ctx, slices.Compact(guids))
+	}
+}
+
+// batchesByObject sorts files by object, and yields about fileBatch at a time. It splits no object.
+func batchesByObject(files []sharedFile) iter.Seq[[]sharedFile] {
+	slices.SortFunc(files, func(a, b sharedFile) int { return bytes.Compare(a.guid[:], b.guid[:]) })
+	return func(yield func([]sharedFile) bool) {
+		for rest := files; len(rest) > 0; {
+			n := min(len(rest), fileBatch)
+			for n < len(rest) && rest[n].guid == rest[n-1].guid {
+				n++
+			}
+			if !yield(rest[:n]) {
+				return
+			}
+			rest = rest[n:]
+		}
+	}
 }
 
 // succeed keeps the hints of the former record that are still of use.
@@ -150,37 +201,40 @@ func (s *Service) addUnannounced(ctx context.Context, items []content.Item, know
 		return err
 	}
 	defer s.unlockFiles()
-	added := slices.DeleteFunc(distinctGUIDs(items), s.index.Has)
+	var changed []content.Item
+	for _, item := range items {
+		if !s.isRecorded(item) {
+			changed = append(changed, item)
+		}
+	}
+	if len(changed) == 0 {
+		return s.retire(ctx, known, items)
+	}
+	added := slices.DeleteFunc(distinctGUIDs(changed), s.index.Has)
 	if err := s.store.mark(ctx, added, unannounced); err != nil {
 		return err
 	}
-	if err := s.store.write(ctx, items); err != nil {
+	if err := s.store.write(ctx, changed); err != nil {
 		return err
 	}
 	s.watch.set(added, unannounced)
-	for _, item := range items {
+	for _, item := range changed {
 		s.index.Put(item)
 	}
 	s.watch.advance(1)
 	return s.retire(ctx, known, items)
 }
 
+// isRecorded reports whether the index, and therefore the store, has item as it is.
+func (s *Service) isRecorded(item content.Item) bool {
+	indexed, ok := s.index.Lookup(item.GUID, item.Name)
+	return ok && item.Inode() != content.Inode{} && indexed.Inode() == item.Inode() && indexed.Changed().Equal(item.Changed())
+}
+
 // unneeded returns those of items that no share lists, apart from those that are leaving.
 func (s *Service) unneeded(items []content.Item, leaving ...*sharedFolder) (objects []control.Object) {
-	references := make(map[sharedFile]int, len(items))
 	for _, item := range items {
-		f := sharedFile{item.GUID, item.Name}
-		references[f] = s.shares.count(f)
-	}
-	for _, sh := range leaving {
-		for _, f := range sh.files {
-			if references[f] > 0 {
-				references[f]--
-			}
-		}
-	}
-	for _, item := range items {
-		if references[sharedFile{item.GUID, item.Name}] == 0 {
+		if s.shares.count(sharedFile{item.GUID, item.Name}, leaving...) == 0 {
 			objects = append(objects, objectOf(item))
 		}
 	}

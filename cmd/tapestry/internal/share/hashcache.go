@@ -3,6 +3,7 @@ package share
 import (
 	"io/fs"
 	"slices"
+	"sort"
 	"strings"
 	"time"
 
@@ -17,12 +18,18 @@ func (l listing) sort() {
 }
 
 func (l listing) search(name string) int {
-	i, _ := slices.BinarySearchFunc(l, name, func(i content.Item, name string) int { return strings.Compare(i.Name, name) })
-	return i
+	return sort.Search(len(l), func(i int) bool { return l[i].Name >= name })
 }
 
 // named returns the versions that were published under a path.
-func (l listing) named(name string) listing { return l[l.search(name):l.search(name+"\x00")] }
+func (l listing) named(name string) listing {
+	rest := l[l.search(name):]
+	n := 0
+	for n < len(rest) && rest[n].Name == name {
+		n++
+	}
+	return rest[:n]
+}
 
 // withPrefix returns the files whose names begin with prefix.
 func (l listing) withPrefix(prefix string) listing {
@@ -33,14 +40,22 @@ func (l listing) withPrefix(prefix string) listing {
 	return rest
 }
 
-// without returns the files that others lacks, or has with other content.
-func (l listing) without(others listing) (rest listing) {
-	for _, item := range l {
-		if !slices.ContainsFunc(others.named(item.Name), func(o content.Item) bool { return o.GUID == item.GUID }) {
-			rest = append(rest, item)
-		}
+func (l listing) has(f sharedFile) bool {
+	return slices.ContainsFunc(l.named(f.path), func(i content.Item) bool { return i.GUID == f.guid })
+}
+
+// without returns the files that others lacks, or has with other content. It overwrites l.
+func (l listing) without(others listing) listing {
+	return slices.DeleteFunc(l, func(i content.Item) bool { return others.has(sharedFile{i.GUID, i.Name}) })
+}
+
+// files identifies the items of l, in much less memory.
+func (l listing) files() []sharedFile {
+	files := make([]sharedFile, len(l))
+	for i, item := range l {
+		files[i] = sharedFile{item.GUID, item.Name}
 	}
-	return rest
+	return files
 }
 
 // isSettled reports whether a write after now would change the modification time of a file.
@@ -61,12 +76,25 @@ type hashCache struct{ known listing }
 
 // lookup returns the indexed item for a file that is unchanged and readable.
 func (c hashCache) lookup(disk fs.StatFS, name string) (content.Item, bool) {
+	if len(c.known.named(name)) == 0 {
+		return content.Item{}, false
+	}
+	info, err := disk.Stat(name)
+	if err != nil {
+		return content.Item{}, false
+	}
+	return c.match(disk, name, info)
+}
+
+// match is like lookup for a file that info describes.
+func (c hashCache) match(disk fs.StatFS, name string, info fs.FileInfo) (content.Item, bool) {
 	for _, item := range c.known.named(name) {
 		inode := item.Inode()
 		if item.SHA256 == nil || inode == (content.Inode{}) {
 			continue
 		}
-		if info, err := disk.Stat(name); err == nil && info.ModTime().Equal(item.Changed()) && content.InodeOf(info) == inode && item.Check() == nil {
+		unchanged := content.InodeOf(info) == inode && info.Size() == item.Size && info.ModTime().Equal(item.Changed())
+		if unchanged && (info.Mode()&0o444 == 0o444 || item.Check() == nil) { // The daemon's user may have changed.
 			item = content.Restored(disk, item, info.ModTime()) // A later change must not affect its record.
 			item.SetInode(inode)
 			return item, true
@@ -78,10 +106,7 @@ func (c hashCache) lookup(disk fs.StatFS, name string) (content.Item, bool) {
 // hash returns the item for a file, which it reads from files unless it is unchanged.
 func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 	if item, ok := c.lookup(files.StatFS, name); ok {
-		files.done.Done += item.Size
-		if files.report != nil {
-			files.report(files.done)
-		}
+		files.advance(item.Size)
 		return item, nil
 	}
 	began := time.Now()

@@ -176,7 +176,8 @@ func TestStrictestModesWin(t *testing.T) {
 			}
 			began := time.Now()
 			got, err := fetchHints(t.Context(), control.HintsRequest{Paths: 1, Times: true}, new(transfer.History), servers, ask)
-			if err != nil || !reflect.DeepEqual(got.Modes, has[want].Modes) || time.Since(began) > hintWindow {
+			modes := folder.MergeModes(1, has[want].Modes, has["stale"].Modes) // Every private result is disputed.
+			if err != nil || !reflect.DeepEqual(got.Modes, modes) || time.Since(began) > hintWindow {
 				t.Errorf("%s: got %v, %v after %v; want the %s modes", kinds, got, err, time.Since(began), want)
 			}
 		})

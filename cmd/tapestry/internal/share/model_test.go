@@ -60,8 +60,8 @@ func TestShareHistories(t *testing.T) {
 			}
 			m.check()
 			records, err := m.s.store.read(t.Context())
-			if len(records)+len(m.s.Items())+len(m.s.shares.references) > 0 || err != nil {
-				t.Errorf("left behind: %v, %v, %v, %v", records, m.s.Items(), m.s.shares.references, err)
+			if len(records)+len(m.s.Items())+len(m.s.shares.byDir) > 0 || err != nil {
+				t.Errorf("left behind: %v, %v, %v, %v", records, m.s.Items(), m.s.shares.byDir, err)
 			}
 		})
 	}

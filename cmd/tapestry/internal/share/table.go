@@ -25,7 +25,7 @@ type sharedFile struct {
 type sharedFolder struct {
 	shareRecord
 	manifest string       // the path of the stored manifest
-	files    []sharedFile // those that it lists
+	files    []sharedFile // those that it lists, by path
 	lost     bool         // the stored manifest was missing or damaged at the start
 	cursor   atomic.Int64 // the index in files at which the next probe begins
 	unlisted atomic.Pointer[unlistedCount]
@@ -42,7 +42,15 @@ func (s *Service) newShare(r shareRecord, manifest []byte) *sharedFolder {
 		}
 		sh.files = append(sh.files, f)
 	}
+	slices.SortFunc(sh.files, compareFiles)
 	return sh
+}
+
+func compareFiles(a, b sharedFile) int { return strings.Compare(a.path, b.path) }
+
+func (sh *sharedFolder) lists(f sharedFile) bool {
+	i, ok := slices.BinarySearchFunc(sh.files, f, compareFiles)
+	return ok && sh.files[i] == f
 }
 
 // pathIn returns the path of an entry of the folder in dir.
@@ -66,8 +74,7 @@ func (s *Service) indexedAt(path string) listing {
 	return s.index.Select(func(name string) bool { return name == path })
 }
 
-// A shareTable holds the shares, and counts their references to files. It is safe for concurrent
-// use.
+// A shareTable holds the shares. It is safe for concurrent use.
 type shareTable struct {
 	// changing serializes the requests that change shares. It is taken before the files lock.
 	changing job.Mutex
@@ -78,11 +85,11 @@ type shareTable struct {
 
 	mu         sync.Mutex
 	byManifest map[string]*sharedFolder
-	references map[sharedFile]int
+	byDir      map[string]*sharedFolder
 }
 
 func newShareTable() *shareTable {
-	return &shareTable{changing: job.NewMutex(), byManifest: map[string]*sharedFolder{}, references: map[sharedFile]int{}}
+	return &shareTable{changing: job.NewMutex(), byManifest: map[string]*sharedFolder{}, byDir: map[string]*sharedFolder{}}
 }
 
 // at returns the share whose manifest is stored at path, or nil.
@@ -103,36 +110,28 @@ func (t *shareTable) all() []*sharedFolder {
 func (t *shareTable) put(sh *sharedFolder) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, f := range sh.files {
-		t.references[f]++
-	}
-	if former := t.byManifest[sh.manifest]; former != nil {
-		t.release(former)
-	}
+	t.byDir[sh.Dir] = sh
 	t.byManifest[sh.manifest] = sh
 }
 
 func (t *shareTable) remove(sh *sharedFolder) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	t.release(sh)
+	delete(t.byDir, sh.Dir)
 	delete(t.byManifest, sh.manifest)
 }
 
-func (t *shareTable) release(sh *sharedFolder) {
-	for _, f := range sh.files {
-		t.references[f]--
-		if t.references[f] == 0 {
-			delete(t.references, f)
-		}
-	}
-}
-
-// count returns the number of shares that list f.
-func (t *shareTable) count(f sharedFile) int {
+// count returns the number of shares that list f, apart from those in the directories of except.
+func (t *shareTable) count(f sharedFile, except ...*sharedFolder) (n int) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	return t.references[f]
+	for child, dir := f.path, filepath.Dir(f.path); dir != child; child, dir = dir, filepath.Dir(dir) {
+		sh := t.byDir[dir]
+		if sh != nil && sh.lists(f) && !slices.ContainsFunc(except, func(other *sharedFolder) bool { return other.Dir == dir }) {
+			n++
+		}
+	}
+	return n
 }
 
 // versionOf returns the version g of the share that has the best hints for it, if any has some.

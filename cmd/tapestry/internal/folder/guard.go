@@ -1,0 +1,90 @@
+package folder
+
+import (
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+)
+
+// A guard recognizes the directories that [Options.Delete] must not empty.
+type guard struct {
+	isStateDir func(dir string) bool
+	state      fs.FileInfo           // the parent of the records, which need not hold a key
+	homes      map[owner]fs.FileInfo // nil for an owner without one
+}
+
+func newGuard(options Options) *guard {
+	g := &guard{isStateDir: options.IsStateDir, homes: make(map[owner]fs.FileInfo)}
+	if options.Records != "" {
+		g.state, _ = os.Stat(filepath.Dir(options.Records))
+	}
+	return g
+}
+
+// protects returns what kind of protected directory dir is, or "".
+func (g *guard) protects(dir string) string {
+	switch info, err := os.Stat(dir); {
+	case err != nil: // Then it cannot be emptied either.
+	case os.SameFile(info, g.state), g.holdsKey(dir):
+		return "a state directory"
+	case os.SameFile(info, g.homeOf(ownerOf(info))):
+		return "a home directory"
+	case info.Name() == "lost+found" && !ownerOf(info).isUser():
+		return "a part of the file system"
+	}
+	return ""
+}
+
+func (g *guard) holdsKey(dir string) bool { return g.isStateDir != nil && g.isStateDir(dir) }
+
+func (g *guard) homeOf(o owner) fs.FileInfo {
+	if _, ok := g.homes[o]; !ok {
+		g.homes[o], _ = os.Stat(o.home())
+	}
+	return g.homes[o]
+}
+
+// checkTarget returns an error if dir, a result of realPath, is unlikely to hold only a copy.
+func (g *guard) checkTarget(dir string) error {
+	if kind := g.classifyTarget(dir); kind != "" {
+		return fmt.Errorf("--delete is refused, because %s is %s: give the copy a directory of its own", dir, kind)
+	}
+	return nil
+}
+
+func (g *guard) classifyTarget(dir string) string {
+	isTarget := func(other string) bool { return sameFile(dir, other) }
+	parents := lineage(dir)
+	if isTarget(parents[len(parents)-1]) {
+		return "the root directory"
+	}
+	home, err := os.UserHomeDir()
+	if err == nil {
+		home, err = realPath(home)
+	}
+	if err == nil && slices.ContainsFunc(lineage(home), isTarget) {
+		return "your home directory, or contains it"
+	}
+	if slices.ContainsFunc(parents[1:], g.holdsKey) {
+		return "in a state directory"
+	}
+	return g.protects(dir)
+}
+
+// lineage returns the absolute path dir and its ancestors, the root last.
+func lineage(dir string) []string {
+	all := []string{dir}
+	for dir != filepath.Dir(dir) {
+		dir = filepath.Dir(dir)
+		all = append(all, dir)
+	}
+	return all
+}
+
+func sameFile(a, b string) bool {
+	infoA, errA := os.Stat(a)
+	infoB, errB := os.Stat(b)
+	return errA == nil && errB == nil && os.SameFile(infoA, infoB)
+}

@@ -1,0 +1,82 @@
+//go:build unix
+
+package folder
+
+import (
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+	"testing"
+)
+
+func chmodAll(t *testing.T, dir string, modes map[string]fs.FileMode) {
+	for p, mode := range modes {
+		must(t, os.Chmod(filepath.Join(dir, p), mode))
+	}
+}
+
+func (r *replica) wantModes(modes map[string]fs.FileMode) {
+	r.Helper()
+	for p, want := range modes {
+		info, err := os.Stat(filepath.Join(r.dir, p))
+		must(r, err)
+		if got := info.Mode().Perm(); got != want {
+			r.Errorf("%s has mode %o, want %o", p, got, want)
+		}
+	}
+}
+
+func TestModesReturnWithPerms(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	private := map[string]fs.FileMode{".": 0o700, "d": 0o700, "d/kept": 0o600, "replaced": 0o700, "key": 0o600}
+	old := build(t, "d/kept", "1", "replaced", "#!secret", "key", "k", "deleted", "secret")
+	chmodAll(t, old, private)
+	next := build(t, "d/kept", "1", "replaced", "#!", "key", "k")
+	chmodAll(t, next, map[string]fs.FileMode{".": 0o755, "key": 0o600})
+	v := describe(t, next)
+
+	r := newReplica(t, old)
+	if got := r.report(next, v); got.ModesChanged != 0 || !slices.Equal(got.Stricter, []string{".", "d", "d/kept", "replaced"}) {
+		t.Errorf("without Perms: %+v", got)
+	}
+	r.Perms = true
+	r.report(next, Version{Manifest: v.Manifest}) // No server has agreed.
+	r.wantModes(private)
+
+	r = newReplica(t, old)
+	r.Perms = true
+	r.Umask = 0o027
+	if p, err := DryRun(t.Context(), r.dir, v, r.Options); err != nil || !slices.Contains(p.Changes, Change{Replace, "replaced", "700", "750"}) {
+		t.Errorf("DryRun = %+v, %v", p, err)
+	}
+	crashes(func() bool { wantHidden(t, r.dir); return false }, func() {
+		if got := r.report(next, v); got.ModesChanged != 4 || got.Stricter != nil {
+			t.Errorf("with Perms: %+v", got)
+		}
+	})
+	r.wantModes(map[string]fs.FileMode{".": 0o750, "d": 0o750, "d/kept": 0o640, "replaced": 0o750, "key": 0o600})
+}
+
+func TestModesInDispute(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	r := newReplica(t, build(t, "d/kept", "1", "replaced", "2"))
+	next := build(t, "d/kept", "1", "d/new", "secret", "replaced", "secrets")
+	v := describe(t, next)
+	strict := map[string]fs.FileMode{".": 0o750, "d": 0o700, "d/kept": 0o600, "replaced": 0o600}
+	chmodAll(t, next, strict)
+	v.Modes = MergeModes(5, v.Modes, describe(t, next).Modes)
+	for _, r.Perms = range []bool{false, true} {
+		crashes(func() bool { wantHidden(t, r.dir); return false }, func() {
+			if got := r.report(next, v); len(got.Warnings) != 1 || !strings.Contains(got.Warnings[0], "disagree") {
+				t.Errorf("%+v", got)
+			}
+		})
+		r.wantModes(map[string]fs.FileMode{".": 0o755, "d": 0o755, "d/kept": 0o644, "d/new": 0o600, "replaced": 0o600})
+	}
+	r.dir = t.TempDir()
+	r.report(next, v)
+	r.wantModes(strict)
+}

@@ -1,0 +1,15 @@
+//go:build !linux
+
+package folder
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+)
+
+func inodeOf(fs.FileInfo) inode { return inode{} }
+
+func mountID(*os.File) uint64 { return 0 }
+
+func exchangeNames(*os.File, string, string) error { return errors.ErrUnsupported }

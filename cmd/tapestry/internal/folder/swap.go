@@ -1,0 +1,159 @@
+package folder
+
+import (
+	"crypto/rand"
+	"errors"
+	"io/fs"
+	"path"
+	"slices"
+)
+
+// testHookExchange lets tests simulate a file system that cannot exchange names.
+var testHookExchange = exchangeNames
+
+// A swap is a replacement that involves a link or a directory, and so affects other paths.
+//
+// A rename cannot replace a directory with something else, or the reverse. The new entry is then
+// built under a temporary name, and exchanged with the old one.
+type swap struct {
+	old     *occupant
+	content []*occupant // of old, each directory after its own
+	kind    Kind        // of the new entry
+	steps   []step      // create that entry and its content
+	detour  detour      // to the temporary name; zero if a rename suffices
+}
+
+func newSwap(old *occupant, kind Kind) *swap {
+	w := &swap{old: old, kind: kind}
+	if old.mode.IsDir() || kind == Dir {
+		var unique [8]byte // An interrupted run may have left its own.
+		rand.Read(unique[:])
+		dir, _ := split(old.path)
+		w.detour = detour{from: old.path, to: join(dir, siblingName(unique))}
+	}
+	return w
+}
+
+func (w *swap) outgoing() []*occupant { return append(slices.Clip(w.content), w.old) }
+
+// findSwaps returns the swaps of the plan by path, without their content and steps.
+func (t *Target) findSwaps() map[string]*swap {
+	swaps := make(map[string]*swap)
+	for p, o := range t.replace {
+		switch e := t.entryAt(p); {
+		case o.gone: // It was in the way of a staging directory.
+		case e == nil:
+			swaps[p] = newSwap(o, Dir)
+		case e.Kind != File || !o.mode.IsRegular():
+			swaps[p] = newSwap(o, e.Kind)
+		}
+	}
+	for _, o := range t.deletions {
+		if e := t.entryAt(o.path); e != nil {
+			swaps[o.path] = newSwap(o, e.Kind)
+		}
+	}
+	return swaps
+}
+
+// recordDetours adds what may be under the temporary names to the older entries. After a crash, the
+// next update thus reuses and deletes it like any earlier version.
+func (t *Target) recordDetours(swaps []*swap) {
+	detours := make(map[string]detour)
+	var entries []Entry
+	for _, w := range swaps {
+		if w.detour == (detour{}) {
+			continue
+		}
+		detours[w.old.path] = w.detour
+		entries = append(entries, Entry{Path: w.old.path, Kind: Dir})
+		for _, s := range w.steps {
+			entries = append(entries, *s.Entry)
+		}
+	}
+	for _, some := range [][]Entry{t.older, entries} {
+		for _, e := range some {
+			if p := enclosing(detours, e.Path).apply(e.Path); p != e.Path {
+				e.Path = p
+				t.older = append(t.older, e)
+			}
+		}
+	}
+}
+
+// forgetDetours reverts recordDetours for the temporary names that are gone.
+func (t *Target) forgetDetours(swaps []*swap) {
+	gone := make(map[string]bool)
+	for _, w := range swaps {
+		gone[w.detour.to] = w.old.gone && !t.failed
+	}
+	t.older = slices.DeleteFunc(t.older, func(e Entry) bool { return enclosing(gone, e.Path) })
+}
+
+// swap carries out w. Like skip, it returns only errors that concern all entries.
+func (t *Target) swap(w *swap) error {
+	create := func() error { return t.createAll(slices.Values(w.steps)) }
+	remove := func() error { return t.deleteAll(w.outgoing()) }
+	if w.detour == (detour{}) {
+		return create()
+	}
+	if err := t.cursor.divert(w.detour, create); err != nil {
+		return err
+	}
+	if _, err := t.examine(w.detour.to); err != nil { // The failure has been reported.
+		return nil
+	}
+	testHookStep()
+	if err := t.checkOutgoing(w); err != nil {
+		return t.skip(w.old.path, err)
+	}
+	if t.exchange(w.detour) == nil {
+		return t.cursor.divert(w.detour, remove)
+	}
+	if err := remove(); err != nil {
+		return err
+	}
+	dir, name, err := t.cursor.parent(w.old.path, nil)
+	if err == nil {
+		err = t.takePlace(dir, w.old.path, func() error { return dir.Rename(path.Base(w.detour.to), name) })
+	}
+	return t.skip(w.old.path, err)
+}
+
+// checkOutgoing returns a [*ConflictError] if w would take away more than was planned.
+func (t *Target) checkOutgoing(w *swap) error {
+	planned := make(map[string]bool)
+	conflicts := new(ConflictError)
+	for _, o := range w.outgoing() {
+		planned[o.path] = true
+		var names []string
+		info, err := t.lstat(o.path)
+		if err == nil && info.IsDir() {
+			names, err = t.list(o.path)
+		}
+		switch {
+		case errors.Is(err, fs.ErrNotExist):
+		case err != nil:
+			return err
+		case !o.expendable(info):
+			conflicts.add(o.path, true)
+		}
+		for _, name := range names {
+			if p := join(o.path, name); !planned[p] {
+				conflicts.add(p, false)
+			}
+		}
+	}
+	return conflicts.orNil()
+}
+
+// exchange swaps the two ends of d atomically.
+func (t *Target) exchange(d detour) error {
+	parent, name := split(d.from)
+	dir, err := t.openDir(parent)
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return testHookExchange(dir, name, path.Base(d.to))
+}

@@ -1,0 +1,51 @@
+//go:build unix
+
+package folder
+
+import (
+	"os"
+	"testing"
+)
+
+// simulateMount makes the directory point of every target seem to be on device 0.
+func simulateMount(t *testing.T, point string) {
+	old := testHookMount
+	t.Cleanup(func() { testHookMount = old })
+	testHookMount = func(p string, _ mount) mount {
+		if p == point || below(p, point) {
+			return mount{device: 0}
+		}
+		return mount{device: 1}
+	}
+}
+
+func TestMountHasItsOwnStagingAndSpace(t *testing.T) {
+	simulateMount(t, "disk")
+	r := newReplica(t, build(t, "disk/old", "old"))
+	next := build(t, "a", "1", "disk/d/b", "333", "disk/twin", "1")
+	target := r.prepare(next)
+	if inner, top := target.peakGrowth(0), target.peakGrowth(1); inner != 4 || top != 1 {
+		t.Errorf("the disk needs %d bytes, and the top %d", inner, top)
+	}
+	supply(t, next, target)
+	if staged, err := target.list("disk/" + staging); len(staged) != 2 {
+		t.Errorf("the disk has staged %q, %v", staged, err)
+	}
+	must(t, target.Close())
+	if n := r.get(next); n != 0 {
+		t.Errorf("%d staged files were fetched again", n)
+	}
+	wantTree(t, r.dir, dump(t, next))
+}
+
+func TestDeleteSparesMountThatVersionLacks(t *testing.T) {
+	simulateMount(t, "disk")
+	r := newReplica(t, build(t, "disk/old", "old"))
+	must(t, os.WriteFile(r.dir+"/disk/mine", nil, 0o666))
+	r.Delete = true
+	r.get(build(t))
+	wantTree(t, r.dir, dump(t, build(t, "disk/mine", "")))
+	empty := build(t, "disk", "/")
+	r.get(empty)
+	wantTree(t, r.dir, dump(t, empty))
+}
