@@ -93,7 +93,7 @@ func (p *Plan) askSizes(ctx context.Context, files []*file) {
 			queries = append(queries, stateQuery(f.GUID, 0, func(size int64, _ transfer.State) { f.Size = size }))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, basisBytes(files))
+	p.ask(ctx, transfer.App, queries)
 }
 
 func (p *Plan) askStates(ctx context.Context, files []*file) {
@@ -106,20 +106,12 @@ func (p *Plan) askStates(ctx context.Context, files []*file) {
 			}))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, basisBytes(files))
-}
-
-func basisBytes(files []*file) (n int64) {
-	for _, f := range files {
-		n += f.basisSize
-	}
-	return n
+	p.ask(ctx, transfer.App, queries)
 }
 
 // findBlocks sets the sources of the chunks that are worth a patch. Each list belongs to one file.
 func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	var queries []query
-	var saving int64
 	sums := map[*chunk][]uint64{}
 	for _, chunks := range lists {
 		for _, c := range chunks {
@@ -129,10 +121,8 @@ func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 				}
 			}})
 		}
-		f := chunks[0].file
-		saving += min(f.Size, f.basisSize, int64(len(f.lacking()))*transfer.ChunkSize)
 	}
-	p.ask(ctx, App, queries, saving)
+	p.ask(ctx, App, queries)
 	for _, chunks := range lists {
 		p.searchBasis(ctx, chunks, sums)
 	}
@@ -167,7 +157,6 @@ func (p *Plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk
 // askBlocks turns the sources of chunks into patches.
 func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 	var queries []query
-	var saving int64
 	for _, f := range files {
 		room := maxAbsent * f.basisSize // A server could claim that one block recurs everywhere.
 		for _, c := range f.chunks {
@@ -179,11 +168,10 @@ func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 			default:
 				queries = append(queries, query{append(c.request(kindBlocks).encode(), wanted...), statusData, size, store})
 				room -= int64(size)
-				saving += int64(c.length)
 			}
 		}
 	}
-	p.ask(ctx, App, queries, saving)
+	p.ask(ctx, App, queries)
 	for _, f := range files {
 		for _, c := range f.chunks {
 			c.sources = nil
@@ -204,7 +192,7 @@ func (p *Plan) proveSize(ctx context.Context, f *file) {
 			c.patch = p.spool.add(c.encodePatch(data))
 			c.held = c.patch != nil
 		}
-	})}, f.basisSize)
+	})})
 	if !f.proven {
 		p.release(f.chunks...)
 	}
