@@ -40,7 +40,7 @@ type Chunk struct {
 // the object. Hashing the caller's bytes from Before gives After, which for the last chunk is the
 // object's SHA-256. Before need not be trustworthy.
 type LocalChunk struct {
-	Item   int   `json:"item"` // the index among the items; its Size must be set
+	Item   int   `json:"item"` // the index among the items; without its Size, the last chunk is downloaded
 	Offset int64 `json:"offset"`
 	Before State `json:"before"`
 	After  State `json:"after"`

@@ -83,7 +83,8 @@ func (c Config) newFile(wanted transfer.Item) *file {
 func (p *Plan) Close() { p.spool.close() }
 
 // Offer returns the next chunks of an item that the plan can produce, at most limit. Their field
-// Item is not set. If there are any, size is that of the item.
+// Item is not set. size is that of the item, or 0 if only a server vouches for it: with a false
+// one, the download would reject the honest servers.
 func (p *Plan) Offer(item, limit int) (local []transfer.LocalChunk, size int64) {
 	f := p.files[item]
 	for _, c := range slices.Backward(f.chunks) {
@@ -91,6 +92,9 @@ func (p *Plan) Offer(item, limit int) (local []transfer.LocalChunk, size int64) 
 		if c.offered {
 			local = append(local, transfer.LocalChunk{Offset: c.offset, Before: c.before, After: c.after})
 		}
+	}
+	if !f.proven {
+		return local, 0
 	}
 	return local, f.Size
 }

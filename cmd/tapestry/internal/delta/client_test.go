@@ -85,7 +85,8 @@ func TestLimitsOfReuse(t *testing.T) {
 			d := newDaemon(remote{})
 			d.add(c.basis, c.want)
 			d.get(t, t.TempDir())
-			if (d.downloaded == 0) != c.reused {
+			tail := max(len(c.want)-mib, 0) // It is too short for a patch.
+			if (d.downloaded == tail) != c.reused {
 				t.Errorf("downloaded %d bytes; want reuse: %v", d.downloaded, c.reused)
 			}
 		})

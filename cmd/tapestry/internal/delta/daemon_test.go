@@ -136,7 +136,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 	d.downloads++
 	local := map[transfer.LocalChunk]bool{}
 	for _, c := range q.Local {
-		local[c] = q.Items[c.Item].Size > 0
+		local[c] = q.Items[c.Item].Size > 0 || c.Offset+mib < d.objects[q.Items[c.Item].GUID].Size
 	}
 	for i, item := range q.Items {
 		o := d.objects[item.GUID]

@@ -70,7 +70,6 @@ func (p *Plan) prepareGroup(ctx context.Context, files []*file) {
 	p.askBlocks(ctx, files)
 	for _, f := range files {
 		p.check(ctx, slices.DeleteFunc(f.lacking(), func(c *chunk) bool { return c.patch == nil }))
-		p.proveSize(ctx, f)
 	}
 }
 
@@ -176,25 +175,6 @@ func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 		for _, c := range f.chunks {
 			c.sources = nil
 		}
-	}
-}
-
-// proveSize gets the last chunk if only a server vouches for the size. With a false size, the
-// download would reject the honest servers.
-func (p *Plan) proveSize(ctx context.Context, f *file) {
-	if f.proven || len(f.lacking()) == len(f.chunks) {
-		return
-	}
-	c := f.last()
-	p.ask(ctx, transfer.App, []query{chunkQuery(f.GUID, c.offset, c.length, func(data []byte) {
-		if c.verify(data) {
-			c.sources = slices.Repeat([]int64{absent}, c.request(kindBlocks).blocks())
-			c.patch = p.spool.add(c.encodePatch(data))
-			c.held = c.patch != nil
-		}
-	})})
-	if !f.proven {
-		p.release(f.chunks...)
 	}
 }
 

@@ -80,13 +80,6 @@ func stateQuery(g tapestry.GUID, offset int64, handle func(size int64, state tra
 	}}
 }
 
-// chunkQuery asks the application transfer for a whole chunk.
-func chunkQuery(g tapestry.GUID, offset int64, length int, handle func(data []byte)) query {
-	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset)), statusData, headerSize + length, func(b []byte) {
-		handle(b[headerSize:])
-	}}
-}
-
 // errMissing means that a server has declined one request.
 var errMissing = errors.New("the server does not have the data")
 

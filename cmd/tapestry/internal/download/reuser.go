@@ -81,7 +81,7 @@ func requestWithOffer(rest *remainder, plan *delta.Plan) (q control.DownloadRequ
 	q, indexes = rest.request()
 	for i, index := range indexes {
 		local, size := plan.Offer(index, maxLocal-len(q.Local))
-		if len(local) > 0 {
+		if size > 0 {
 			q.Items[i].Size, rest.whole.Items[index].Size = size, size
 		}
 		for _, c := range local {
