@@ -111,6 +111,7 @@ type report struct {
 	Peer    *peer.AddrInfo `json:"peer,omitempty"`
 	Place   *place         `json:"place,omitempty"`
 	Left    int64          `json:"left"`             // bytes; maxSize if unknown
+	Local   int64          `json:"local,omitempty"`  // the bytes of Left that need no download
 	Rate    float64        `json:"rate"`             // bytes per second
 	Failed  peer.ID        `json:"failed,omitempty"` // a predecessor that cannot be used
 	Verdict verdict        `json:"verdict,omitzero"`

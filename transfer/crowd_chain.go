@@ -26,6 +26,7 @@ type member struct {
 	place   place
 	plans   chan plan
 	left    int64
+	local   int64 // the part of left that takes no time
 	rate    float64
 	average float64 // of rate, since the member has settled
 	gone    bool    // its stream has ended; it stays while it has a follower, and until it expires
@@ -78,7 +79,7 @@ func (c *chain) join(r report, now time.Time) *member {
 		c.remove(c.members[i])
 	}
 	m := &member{peer: *r.Peer, place: *r.Place, plans: make(chan plan, 1)}
-	c.setLeft(m, r.Left)
+	c.setLeft(m, r)
 	c.insert(m, c.bestIndex(m))
 	c.arrange(now)
 	return m
@@ -114,7 +115,7 @@ func (c *chain) remove(m *member) {
 
 func (c *chain) leave(m *member, now time.Time) {
 	m.gone = true
-	if float64(min(m.left, c.size)) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
+	if float64(min(m.left, c.size)-m.local) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
 		c.remove(m)
 	}
 	c.arrange(now)
@@ -131,15 +132,16 @@ func (c *chain) ended() bool {
 	return !slices.ContainsFunc(c.members, func(m *member) bool { return !m.gone })
 }
 
-func (c *chain) setLeft(m *member, left int64) {
-	m.left = min(max(left, 0), maxSize)
+func (c *chain) setLeft(m *member, r report) {
+	m.left = min(max(r.Left, 0), maxSize)
+	m.local = min(max(r.Local, 0), m.left)
 	if m.left < maxSize {
 		c.size = max(c.size, m.left)
 	}
 }
 
 func (c *chain) report(m *member, r report, now time.Time) {
-	c.setLeft(m, r.Left)
+	c.setLeft(m, r)
 	m.rate = min(max(r.Rate, 0), maxSize)
 	weight := now.Sub(m.reported).Seconds() / min(max(now.Sub(m.settled), tick), averageTime).Seconds()
 	m.average += min(weight, 1) * (m.rate - m.average)

@@ -54,7 +54,7 @@ func (r *run) joinCrowd() {
 	})
 	self := host.InfoFromHost(r.Crowd.Host)
 	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
-	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left()}
+	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left(), Local: r.queue.localLeft()}
 
 	ctx, stop := context.WithCancel(r.ctx)
 	m := &membership{tracker: tracker, reports: make(chan report, 1), plans: make(chan plan, 1), stop: stop}
@@ -185,7 +185,7 @@ func (r *run) reportProgress() {
 		return
 	}
 	m.reported = time.Now()
-	next := report{Left: r.queue.left(), Rate: math.Round(r.overall.rate()), Verdict: m.verdict}
+	next := report{Left: r.queue.left(), Local: r.queue.localLeft(), Rate: math.Round(r.overall.rate()), Verdict: m.verdict}
 	if len(m.plan.Upstream) > 0 {
 		if s := r.member(m.plan.Upstream[0]); !s.usable() {
 			next.Failed = s.Peer.ID

@@ -313,3 +313,40 @@ func TestManySharingDownloadsQueue(t *testing.T) {
 		downloads.Wait()
 	})
 }
+
+// A member passes on the chunks that it has from an older version, once they are written.
+func TestCrowdPassesOnLocalChunks(t *testing.T) {
+	const chunks, local = 8, 7
+	files := [][]byte{random(1, chunks*chunk)}
+	states := slices.Concat([]transfer.State{{}}, objectOf(files[0]).States)
+	// The first member finishes after 0.5 s. If it then delays its follower for long, it loses a race.
+	for written, fromServer := range map[time.Duration]int64{0: chunks - local, 700 * time.Millisecond: chunks - local, time.Hour: chunks} {
+		synctest.Test(t, func(t *testing.T) {
+			hosts := []crowdHost{1: {up: 8 * linkRate}, 2: {delay: 50 * time.Millisecond}}
+			servers := startHosts(t, hosts, 1, storeOf(files...))
+			began := time.Now()
+			first := transfer.Download{
+				Node: &hosts[1], Crowd: hosts[1].crowd,
+				Servers: func(context.Context) []tapestry.Replica { return servers },
+				Write:   func(transfer.Chunk) error { return nil },
+				ReadBack: func(_ int, p []byte, offset int64) error {
+					clear(p)
+					if time.Since(began) >= written {
+						copy(p, files[0][offset:])
+					}
+					return nil
+				},
+			}
+			for i := range int64(local) {
+				first.Local = append(first.Local, transfer.LocalChunk{Offset: i * chunk, Before: states[i], After: states[i+1]})
+			}
+			var follower sync.WaitGroup
+			follower.Go(func() { hosts[2].download(t, transfer.Download{Crowd: hosts[2].crowd}, servers, files, itemsOf(files)) })
+			_, err := first.Run(t.Context(), itemsOf(files))
+			follower.Wait()
+			if sent := hosts[0].sent.Load() / chunk; err != nil || sent > fromServer || hosts[2].took > 7*time.Second {
+				t.Errorf("written after %v: the server sent %d chunks in %v, want %d: %v", written, sent, hosts[2].took, fromServer, err)
+			}
+		})
+	}
+}

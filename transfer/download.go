@@ -69,8 +69,8 @@ type Download struct {
 	// Crowd, if not nil, exchanges chunks with others that download the same items.
 	Crowd *Crowd
 	// ReadBack, if not nil, fills p with bytes that were passed to Write, for members of the crowd
-	// that are far behind. It is called concurrently, also after Run has returned. The bytes are
-	// verified.
+	// that are far behind or lack a local chunk. It is called concurrently, also after Run has
+	// returned. The bytes are verified.
 	ReadBack func(item int, p []byte, offset int64) error
 }
 
@@ -143,7 +143,9 @@ func (d *Download) newRun(ctx context.Context, items []Item) *run {
 	r := &run{Download: d, scheduler: newScheduler(ctx, newQueue(items)), found: make(chan []tapestry.Replica, 1)}
 	r.queue.local = make(map[position]LocalChunk, len(d.Local))
 	for _, l := range d.Local {
-		r.queue.local[position{l.Item, l.Offset}] = l
+		if 0 <= l.Item && l.Item < len(items) {
+			r.queue.local[position{l.Item, l.Offset}] = l
+		}
 	}
 	if d.Crowd != nil && r.queue.left() > maxUnpooled {
 		r.offer = d.Crowd.relay.add(items, d.ReadBack)

@@ -51,7 +51,7 @@ type asked struct {
 type queue struct {
 	items   []Item // their checkpoints advance as chunks are verified
 	missing []int
-	local   map[position]LocalChunk
+	local   map[position]LocalChunk // those that have yet to be verified
 
 	tasks  []*task // in the order of verification
 	retry  []*task // those that have neither a chunk nor a request
@@ -301,6 +301,14 @@ func (q *queue) left() (bytes int64) {
 	return bytes
 }
 
+// localLeft returns about how many of the remaining bytes are in local chunks.
+func (q *queue) localLeft() (bytes int64) {
+	for at := range q.local { // unordered: a sum
+		bytes += min(ChunkSize, cmp.Or(q.items[at.item].Size, maxSize)-at.offset)
+	}
+	return bytes
+}
+
 // pop verifies the first task's chunk, and removes the task if the chunk is right. c is nil if it
 // has not arrived.
 func (q *queue) pop() (index int, c *chunk, ok bool) {
@@ -308,6 +316,7 @@ func (q *queue) pop() (index int, c *chunk, ok bool) {
 		return 0, nil, false
 	}
 	t := q.tasks[0]
+	delete(q.local, position{t.item, t.chunk.Offset})
 	c, item := t.chunk, &q.items[t.item]
 	switch {
 	case q.states != nil:

@@ -2,16 +2,22 @@ package transfer
 
 import (
 	"bytes"
+	"context"
 	"maps"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // maxRelayed bounds the cost of the verified chunks that a relay keeps in memory.
 const maxRelayed = 32 << 20
+
+// writeTimeout is how long after a request a verified chunk may take to become readable.
+const writeTimeout = 2 * time.Second
 
 // A relay serves the items of downloads in progress. It passes bytes on as they arrive, so a chain
 // delays them by much less than a chunk per member.
@@ -29,6 +35,8 @@ type offer struct {
 	readBack func(item int, p []byte, offset int64) error // may be nil
 	changed  chan struct{}                                // closed at the next change; nil if none is awaited
 	used     time.Time
+
+	unreadable atomic.Bool // waiting for readBack has been in vain
 }
 
 type offeredItem struct {
@@ -216,7 +224,7 @@ func (o *offer) removeAfter(idle time.Duration) {
 
 // find returns the chunk that q asks for, if it is in memory. Otherwise it returns a channel to
 // wait on, or a function that reads the chunk back, or nothing.
-func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load func() *chunk) {
+func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load func(context.Context) *chunk) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	i := r.items[q.guid]
@@ -247,7 +255,24 @@ func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load fu
 		return nil, nil, nil
 	}
 	after := i.states[at.Offset+ChunkSize]
-	return nil, nil, func() *chunk { return i.load(at, after) }
+	return nil, nil, func(ctx context.Context) *chunk { return i.awaitLoad(ctx, at, after) }
+}
+
+// awaitLoad is like load, but gives the caller of the download time to write the chunk: a local one
+// is never in memory. An offer waits in vain only once.
+func (i *offeredItem) awaitLoad(ctx context.Context, at Checkpoint, after State) *chunk {
+	for began := time.Now(); ; {
+		if c := i.load(at, after); c != nil {
+			return c
+		}
+		waited := time.Since(began)
+		if waited >= writeTimeout {
+			i.offer.unreadable.Store(true)
+		}
+		if i.offer.unreadable.Load() || !job.Sleep(ctx, min(waited+time.Millisecond, tick)) {
+			return nil
+		}
+	}
 }
 
 // load reads a chunk back. It returns nil unless that leads to the given state or to the GUID.

@@ -22,7 +22,7 @@ func (c *session) sendRelayed(ctx context.Context, q request) (sent bool, err er
 			return false, nil
 		}
 		var stored *chunk
-		c.wait(func() { stored = load() })
+		c.wait(func() { stored = load(ctx) })
 		if stored == nil {
 			return false, nil
 		}

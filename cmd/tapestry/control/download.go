@@ -120,7 +120,9 @@ func download(api Downloader) http.HandlerFunc {
 			if f.Verified || len(f.Data) == 0 {
 				defer Touch(ctx)
 			}
-			if err := writeFrame(out, frameData, f); err != nil || len(f.Data) < frameBuffer {
+			// A crowd may be waiting for the client to write a local chunk.
+			awaited := q.Share != nil && f.Verified && len(f.Data) == 0
+			if err := writeFrame(out, frameData, f); err != nil || len(f.Data) < frameBuffer && !awaited {
 				return err
 			}
 			return errors.Join(out.Flush(), http.NewResponseController(w).Flush())
