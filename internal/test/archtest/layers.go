@@ -90,7 +90,7 @@ var layers = []Package{
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "cmd/tapestry/internal/space", Layer: 10, Only: []string{"internal/statfs"}},
 	{Path: "cmd/tapestry/internal/folder", Layer: 10, Only: []string{"cmd/tapestry/internal/space", "internal/atomicfile"}},
-	{Path: "cmd/tapestry/internal/delta", Layer: 10, Only: []string{".", "cmd/tapestry/internal/folder", "internal/job", "internal/shastate", "transfer"}},
+	{Path: "cmd/tapestry/internal/delta", Layer: 10, Only: []string{".", "cmd/tapestry/internal/folder", "internal/lru", "internal/shastate", "transfer"}},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
 	{Path: "deploy/release", Layer: 10, Only: []string{}},

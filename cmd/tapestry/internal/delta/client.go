@@ -29,6 +29,9 @@ type Config struct {
 	Basis func(g tapestry.GUID) (Basis, error)
 	// Dir is a directory for a temporary file.
 	Dir string
+	// Crowd means that the download is shared with others. A server then declines the patches that
+	// would cost it more than to send their chunks once.
+	Crowd bool
 }
 
 // A Plan knows which chunks of a download the client can produce, and produces them. It is not safe
@@ -59,7 +62,7 @@ func NewPlan(ctx context.Context, c Config, items []transfer.Item) *Plan {
 	if err != nil || len(servers) == 0 {
 		return nil
 	}
-	p := &Plan{sources: sources{c.Network, g, servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p := &Plan{sources: sources{c.Network, g, servers, c.Crowd}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
 	p.prepare(ctx, useful)
 	return p
 }

@@ -6,9 +6,12 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -128,6 +131,44 @@ func TestManyFilesTakeFewRoundTrips(t *testing.T) {
 			t.Errorf("%d streams, and %d downloads of %d bytes; want 2, and 2 of one file", d.streams.Load(), d.downloads, d.downloaded)
 		}
 	})
+}
+
+// The patch is a seventh of the file, so a server sends it to at most four members of a crowd.
+func TestCrowdGetsPatchesOnlyIfCheaper(t *testing.T) {
+	const size = 56 << 10
+	old := random(1, size)
+	want := splice(old, 0, size/7, string(random(2, size/7)))
+	for _, c := range []struct {
+		hosts   int
+		share   bool
+		apart   time.Duration
+		patched int
+	}{
+		{1, true, 0, 1}, {4, true, 0, 4}, {5, true, 0, 0}, {40, true, 0, 0}, {5, false, 0, 5},
+		{6, true, time.Second, 4}, {6, true, time.Minute, 6},
+	} {
+		bubble(t, fmt.Sprint(c), func(t *testing.T) {
+			source := remote{server: delta.NewServer(store{guidOf(want): objectOf(want)})}
+			var hosts []*fakeDaemon
+			var updates sync.WaitGroup
+			for i := range c.hosts {
+				d := newDaemon(source)
+				d.id = peer.ID(fmt.Sprint(i))
+				d.add(old, want)
+				if c.share {
+					d.request.Share = &control.Sharing{Paths: make([][][]byte, 1)}
+				}
+				hosts = append(hosts, d)
+				updates.Go(func() { d.get(t, t.TempDir()) })
+				time.Sleep(c.apart) // bubble: that of the subtest
+			}
+			updates.Wait()
+			patched := slices.DeleteFunc(hosts, func(d *fakeDaemon) bool { return d.downloaded > 0 })
+			if len(patched) != c.patched {
+				t.Errorf("%d hosts got a patch, want %d", len(patched), c.patched)
+			}
+		})
+	}
 }
 
 // A hungStore makes a transfer.Server send keepalives forever.

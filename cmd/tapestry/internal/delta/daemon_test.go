@@ -32,6 +32,7 @@ type store = delta.MapStore
 // A remote describes a server. The zero value is a fast and honest one.
 type remote struct {
 	store   transfer.Store // replaces the true objects
+	server  *delta.Server  // if not nil, it outlasts a stream
 	old     bool           // it lacks App
 	perByte time.Duration
 	corrupt int  // it changes the byte at this position of each stream
@@ -43,6 +44,7 @@ type remote struct {
 // A fakeDaemon connects a download.Reuser to real servers, and models the normal download.
 type fakeDaemon struct {
 	download.Daemon
+	id      peer.ID
 	remotes []remote
 	objects store
 	bases   map[tapestry.GUID][]byte
@@ -96,7 +98,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 		if q.App == transfer.App {
 			transfer.Server{Store: r.store}.ServeConn(ctx, far)
 		} else if !r.old {
-			delta.Serve(delta.NewServer(r.store), ctx, far)
+			cmp.Or(r.server, delta.NewServer(r.store)).Serve(ctx, far, q.GUID, d.id)
 		}
 	}()
 	return &link{ReadCloser: near, remote: r, ctx: ctx, total: &d.exchanged}, nil

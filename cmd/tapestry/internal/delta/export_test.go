@@ -8,6 +8,8 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -15,7 +17,11 @@ import (
 // The tests of whole downloads are external, because they import package download.
 const MinBlock, MaxGrowth, MaxAbsent, SampleSize, MaxQueries = minBlock, maxGrowth, maxAbsent, sampleSize, maxQueries
 
-var Bubble, Random, GUIDOf, ObjectOf, Serve = bubble, random, guidOf, objectOf, (*Server).serve
+var Bubble, Random, GUIDOf, ObjectOf = bubble, random, guidOf, objectOf
+
+func (s *Server) Serve(ctx context.Context, conn transfer.Conn, g tapestry.GUID, client peer.ID) {
+	s.serve(ctx, conn, member{g, client})
+}
 
 type MapStore = store
 

@@ -114,7 +114,8 @@ func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	sums := map[*chunk][]uint64{}
 	for _, chunks := range lists {
 		for _, c := range chunks {
-			queries = append(queries, query{c.request(kindSums).encode(), statusData, c.length / c.block * sumSize, func(b []byte) {
+			q := c.request(kindSums)
+			queries = append(queries, query{q.encode(), statusData, q.responseSize(nil), func(b []byte) {
 				for sum := range slices.Chunk(b, sumSize) {
 					sums[c] = append(sums[c], binary.BigEndian.Uint64(sum))
 				}

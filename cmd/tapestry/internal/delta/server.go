@@ -29,11 +29,12 @@ const (
 type Server struct {
 	store   transfer.Store
 	summing chan struct{} // a semaphore, because the network does not limit this work
+	crowds  *census
 }
 
 // NewServer returns a server that computes checksums on at most half of the processors.
 func NewServer(store transfer.Store) *Server {
-	return &Server{store, make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2))}
+	return &Server{store, make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), newCensus()}
 }
 
 // Deliver implements [tapestry.Handler]. The protocol has no messages.
@@ -42,16 +43,16 @@ func (*Server) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 }
 
 // Stream implements [tapestry.StreamHandler].
-func (s *Server) Stream(ctx context.Context, _ tapestry.GUID, stream network.Stream) {
+func (s *Server) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	if s.serve(ctx, stream) != io.EOF {
+	if s.serve(ctx, stream, member{g, stream.Conn().RemotePeer()}) != io.EOF {
 		stream.Reset()
 	}
 }
 
 // serve responds to requests in order. It returns io.EOF after the last one.
-func (s *Server) serve(ctx context.Context, conn transfer.Conn) error {
-	c := &session{Server: s, conn: conn, in: bufio.NewReader(conn), out: bufio.NewWriterSize(conn, bufferSize)}
+func (s *Server) serve(ctx context.Context, conn transfer.Conn, client member) error {
+	c := &session{Server: s, client: client, conn: conn, in: bufio.NewReader(conn), out: bufio.NewWriterSize(conn, bufferSize)}
 	defer c.closeObject()
 	for {
 		if err := c.respond(ctx); err != nil {
@@ -68,6 +69,9 @@ type session struct {
 	out     *bufio.Writer
 	flushed time.Time
 
+	client member
+	joined bool // the client has sent joinRequest
+
 	guid   tapestry.GUID
 	object transfer.Object // Data is nil if none is open
 	data   []byte          // the range of the current request
@@ -80,7 +84,10 @@ func (c *session) respond(ctx context.Context) error {
 	switch {
 	case err != nil:
 		return err
-	case !c.load(ctx, q):
+	case q == joinRequest:
+		c.joined = true
+		return c.send(statusMissing, []byte{0})
+	case c.crowdIsCheaper(q, wanted), !c.load(ctx, q):
 		return c.send(statusMissing, []byte{0})
 	case q.Kind == kindSums:
 		return c.send(statusData, c.sums(int(q.Block)))
@@ -92,6 +99,13 @@ func (c *session) respond(ctx context.Context) error {
 		}
 	}
 	return c.send(statusData, blocks)
+}
+
+// crowdIsCheaper reports whether the range of q, which a crowd downloads once, is smaller than the
+// responses to all its members. Each other member counts twice, because more are probably coming,
+// and what has been sent by then is wasted.
+func (c *session) crowdIsCheaper(q request, wanted bitmap) bool {
+	return c.joined && q.responseSize(wanted) > int(q.Length)/(2*c.crowds.count(c.client)-1)
 }
 
 func (c *session) readRequest() (q request, wanted bitmap, err error) {

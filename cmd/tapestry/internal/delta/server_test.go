@@ -4,9 +4,17 @@ import (
 	"fmt"
 	"io"
 	"math"
+	"math/rand/v2"
 	"net"
 	"slices"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 func TestChecksumOfSpecification(t *testing.T) {
@@ -43,7 +51,7 @@ func TestServerChecksRequests(t *testing.T) {
 		bubble(t, fmt.Sprint(i), func(t *testing.T) {
 			near, far := net.Pipe()
 			go func() {
-				server.serve(t.Context(), far)
+				server.serve(t.Context(), far, member{})
 				far.Close()
 			}()
 			near.Write(slices.Concat(c.encode(), c.bitmap))
@@ -52,4 +60,38 @@ func TestServerChecksRequests(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestCensusInRandomHistory(t *testing.T) {
+	for _, seed := range sizetest.Search(t, 0, 10) {
+		bubble(t, fmt.Sprint(seed), func(t *testing.T) {
+			r := rand.New(rand.NewPCG(seed, 0))
+			c, model := newCensus(), map[member]time.Time{}
+			for step := range 300 {
+				time.Sleep([]time.Duration{0, 0, 0, 1, memberTTL / 4, memberTTL - 1}[r.IntN(6)]) // bubble: that of the subtest
+				m := member{tapestry.GUID{byte(r.IntN(3))}, peer.ID(fmt.Sprint(r.IntN(5)))}
+				model[m] = time.Now()
+				want := map[tapestry.GUID]int{}
+				for other, seen := range model {
+					if time.Since(seen) < memberTTL {
+						want[other.crowd]++
+					}
+				}
+				if got := c.count(m); got != want[m.crowd] || len(c.sizes) != len(want) {
+					t.Fatalf("step %d: %d members, of %v; want %v", step, got, c.sizes, want)
+				}
+			}
+		})
+	}
+}
+
+func TestCensusIsBounded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		c := newCensus()
+		for i := 1; i <= maxMembers+1; i++ {
+			if got := c.count(member{peer: peer.ID(fmt.Sprint(i))}); got != min(i, maxMembers) {
+				t.Fatalf("%d members after %d have joined", got, i)
+			}
+		}
+	})
 }

@@ -31,6 +31,7 @@ type sources struct {
 	network Network
 	guid    tapestry.GUID
 	servers []peer.AddrInfo // in the order of preference
+	crowd   bool            // see Config
 }
 
 // ask passes the queries to one server after another, until all are answered or no server is left.
@@ -93,6 +94,10 @@ func (s *sources) exchange(t *turn, server peer.AddrInfo, app tapestry.AppID, qu
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	var requests []byte
+	joins := s.crowd && app == App
+	if joins {
+		requests = joinRequest.encode()
+	}
 	for _, q := range queries {
 		requests = append(requests, q.request...)
 	}
@@ -102,6 +107,11 @@ func (s *sources) exchange(t *turn, server peer.AddrInfo, app tapestry.AppID, qu
 	}
 	defer responses.Close()
 	in := bufio.NewReaderSize(turnReader{responses, t, app == transfer.App}, bufferSize)
+	if joins {
+		if err := readStatus(in, statusData); err != nil && err != errMissing {
+			return queries, err
+		}
+	}
 	var buf []byte
 	for i, q := range queries {
 		err := readStatus(in, q.status)

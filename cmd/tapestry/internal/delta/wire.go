@@ -44,6 +44,10 @@ type request struct {
 	Length, Block int32
 }
 
+// joinRequest tells a server that the client is in the crowd of the stream's GUID. It names no
+// object, so that every release responds with statusMissing.
+var joinRequest = request{Kind: kindSums, Length: 1, Block: minBlock}
+
 func (q request) valid() bool {
 	return q.Kind <= kindBlocks && q.Offset >= 0 && 0 < q.Length && q.Length <= transfer.ChunkSize &&
 		minBlock <= q.Block && q.Block <= transfer.ChunkSize
@@ -56,6 +60,19 @@ func (q request) encode() []byte {
 
 // blocks returns the number of blocks, including a short last one.
 func (q request) blocks() int { return int((q.Length + q.Block - 1) / q.Block) }
+
+// responseSize returns the number of bytes that follow statusData.
+func (q request) responseSize(wanted bitmap) (size int) {
+	if q.Kind == kindSums {
+		return int(q.Length/q.Block) * sumSize
+	}
+	for i := range q.blocks() {
+		if wanted.has(i) {
+			size += min(int(q.Block), int(q.Length)-i*int(q.Block))
+		}
+	}
+	return size
+}
 
 // A bitmap is a set of small integers.
 type bitmap []byte

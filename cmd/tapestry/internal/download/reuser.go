@@ -33,7 +33,7 @@ var errOutdated = errors.New("the list of local chunks is outdated")
 // Download implements control.Downloader. q.Local must be empty.
 func (r *Reuser) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
 	network := daemonNetwork{daemon: r.Exchanger, folder: !q.Folder.IsZero()}
-	plan := delta.NewPlan(ctx, delta.Config{Network: network, Folder: q.Folder, Basis: r.Basis, Dir: r.Dir}, q.Items)
+	plan := delta.NewPlan(ctx, delta.Config{Network: network, Folder: q.Folder, Basis: r.Basis, Dir: r.Dir, Crowd: q.Share != nil}, q.Items)
 	if plan == nil {
 		return r.Daemon.Download(ctx, q, emit)
 	}
