@@ -1,12 +1,15 @@
 package mirror_test
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
+	"net/http"
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -112,6 +115,80 @@ func writeBlob(t *testing.T, dir string, data []byte) {
 	}
 	if err := os.WriteFile(filepath.Join(dir, fmt.Sprintf("%x", sha256.Sum256(data))), data, 0o600); err != nil {
 		t.Fatal(err)
+	}
+}
+
+// chartFloor returns the default floor of the Helm chart.
+func chartFloor(t *testing.T) (floor mirror.Floor) {
+	values, err := os.ReadFile("../deploy/charts/mirror/values.yaml")
+	if err != nil {
+		t.Fatal(err)
+	}
+	_, value, _ := strings.Cut(string(values), "\nminFree: ")
+	if _, err := fmt.Sscanf(value, "%f%%", &floor.Percent); err != nil {
+		t.Fatal(err)
+	}
+	return floor
+}
+
+// The kubelet lets a disk fill to 85 %. The cache must last almost that long, and be gone by then.
+func TestOutageOnKubeletDisks(t *testing.T) {
+	const disk = 100_000_000_000
+	for _, c := range []struct {
+		used                int64 // percent
+		runtimeKeeps, works bool
+	}{{83, false, true}, {84, false, true}, {85, false, false}, {85, true, true}} {
+		synctest.Test(t, func(t *testing.T) {
+			origin, shared := newFakeRegistry(quirks{Tokens: true}), []string{t.TempDir(), t.TempDir()}
+			want := origin.push("team/app", layer(1, 2<<20))
+			all := cluster(t, 2, nil, func(i int, c *mirror.Config) { c.Transport, c.Private, c.Shared = origin, true, shared[i:i+1] })
+			mustPull(t, "before", containerdAlice, all[0], "team/app", "latest", want)
+			if c.runtimeKeeps {
+				for _, data := range append(want.blobs, want.manifest) {
+					writeBlob(t, shared[0], data)
+				}
+			}
+			for _, m := range all {
+				m.KeepFree(chartFloor(t).Of(disk), func() int64 { return disk / 100 * (100 - c.used) })
+			}
+			time.Sleep(time.Minute)
+			origin.set(func() { origin.outage = outages[0].respond })
+			if got, err := containerdAlice.pull(all[1], "team/app", "latest"); got.equal(want) != c.works {
+				t.Errorf("%+v: the pull returns %v", c, err)
+			}
+		})
+	}
+}
+
+// More layers than pass through memory at once, two clients for each, and resumed downloads.
+func TestOutageWithoutRoom(t *testing.T) {
+	const floor = 10 << 30
+	for _, free := range []int64{0, floor + 100_000} {
+		synctest.Test(t, func(t *testing.T) {
+			origin, large := newRegistry(), layer(99, 10<<20)
+			layers := origin.layers(14, 100_000)
+			origin.image("app", "large", large)
+			all := cluster(t, 2, origin, nil)
+			pullLayers(t, all[:1], append(layers, large))
+			all[1].KeepFree(floor, func() int64 { return free })
+			time.Sleep(time.Minute)
+			origin.outage(func() {
+				var pulls sync.WaitGroup
+				for _, data := range append(layers, layers...) {
+					pulls.Go(func() { checkBody(t, "layer", all[1].get(layerURL(data)), data) })
+				}
+				pulls.Wait()
+				for _, from := range []int{0, 1, 9 << 20, len(large) - 1} {
+					w := all[1].get(layerURL(large), "Range", fmt.Sprintf("bytes=%d-", from))
+					if w.Code != http.StatusPartialContent || !bytes.Equal(w.Body.Bytes(), large[from:]) {
+						t.Errorf("from %d: status %d and %d bytes", from, w.Code, w.Body.Len())
+					}
+				}
+				if w := all[1].get(layerURL(large), "Range", "bytes=5-9"); w.Code < http.StatusBadRequest {
+					t.Errorf("a range that cannot be verified has status %d", w.Code)
+				}
+			})
+		})
 	}
 }
 

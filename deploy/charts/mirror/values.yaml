@@ -17,9 +17,10 @@ ports:
 
 # The size of each node's cache: a number of bytes, or a quantity such as 50Gi.
 maxBytes: 21474836480
-# The space that the cache leaves free on its file system: a percentage, a quantity, or 0. Keep it above
-# the kubelet's thresholds for deleting images and evicting pods, by default 15 % free.
-minFree: 20%
+# The space that the cache leaves free on its file system: a percentage, a quantity, or 0. Keep it just
+# above the kubelet's thresholds for deleting images and evicting pods, by default 15 % free. Disks
+# normally fill up to these, so a higher value empties the cache.
+minFree: 16%
 cache:
   # Keep the cache when a pod is replaced. If false, it is an emptyDir.
   persistent: true

@@ -130,8 +130,11 @@ var emptyDigest = Digest(sha256.Sum256(nil))
 func (d *download) check(ctx context.Context, s *peerStream) error {
 	switch {
 	case s.size < 0 || (s.size == 0) != (d.digest == emptyDigest) || d.blob.checkSize(s.size) != nil,
-		!d.fits(s.size), s.size > maxBlob, !s.upgraded && s.length != 0:
+		s.size > maxBlob, !s.upgraded && s.length != 0:
 		return fmt.Errorf("implausible response for a blob of %d bytes", s.size)
+	case !d.fits(s.size):
+		d.lackedRoom.Store(true)
+		return fmt.Errorf("no room for a blob of %d bytes", s.size)
 	case !d.allowed(ctx, s):
 		return ErrNotAllowed
 	}

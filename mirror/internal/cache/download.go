@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -56,6 +57,8 @@ type download struct {
 	queued    bool          // this machine has joined the queue for the blob
 	headRace  headRace
 
+	lackedRoom atomic.Bool // for the copy of some peer
+
 	// Transfers from peers.
 	size      int64           // as the latest peer has reported it
 	senders   sync.Map        // set of the peer.IDs that have sent bytes in the current transfer
@@ -102,6 +105,9 @@ func (d *download) run(ctx context.Context) (err error) {
 	began := time.Now()
 	d.originOnly = d.originOnly || d.blob.isTiny() && d.waste.left() < maxWaste/2
 	err = d.receive(ctx)
+	if d.lackedRoom.Load() && (errors.Is(err, ErrNotFound) || errors.Is(err, ErrUnavailable)) {
+		err = blobs.ErrNoRoom // A transient download can use that peer.
+	}
 	if d.blob.isTiny() && !d.originOnly && d.hasOrigin() {
 		worth, _ := d.worth()
 		d.waste.spend(time.Since(began) - worth)

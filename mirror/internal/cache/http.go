@@ -44,6 +44,9 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 	if errors.Is(err, blobs.ErrNoRoom) && !noRoom && c.serveTransient(w, r, b) {
 		return nil
 	}
+	if errors.Is(err, blobs.ErrNoRoom) {
+		return c.serveWithoutRoom(w, r, b, err)
+	}
 	if uncacheable(err) && b.Origin != nil {
 		return c.ServeDirect(w, r, b)
 	}
@@ -76,26 +79,6 @@ func (c *Cache) Serve(w http.ResponseWriter, r *http.Request, b Blob) error {
 		c.verifier.noteTransfer(b.Digest)
 	}
 	return nil
-}
-
-// serveTransient serves all of a blob for which there is no room, from peers or the origin, while
-// passing it on to peers that want it at the same time. It reports whether it has responded.
-func (c *Cache) serveTransient(w http.ResponseWriter, r *http.Request, b Blob) bool {
-	if r.Method != http.MethodGet || r.Header.Get("Range") != "" || c.has(b.Digest) {
-		return false
-	}
-	body, err := c.start(r.Context(), b, true)
-	if err != nil {
-		return false
-	}
-	defer body.Close()
-	if size, err := body.Size(); err != nil || b.checkSize(size) != nil {
-		return false
-	}
-	to := &counted{ResponseWriter: w}
-	http.ServeContent(to, r, "", time.Time{}, body)
-	c.countServed(r, to.bytes)
-	return true
 }
 
 // bypassVerification serves a range from the origin if the local copy has no stored states, so that

@@ -5,7 +5,7 @@
 {{- /* Helm reads numbers as float64, which prints large ones with an exponent. */}}
 {{- $maxBytes := kindIs "string" $v.maxBytes | ternary $v.maxBytes (int64 $v.maxBytes) }}
 {{- /* helm upgrade --reuse-values omits values that an earlier version lacked. */}}
-{{- $minFree := dig "minFree" "20%" $v | toString }}
+{{- $minFree := dig "minFree" "16%" $v | toString }}
 {{- $content := "io.containerd.content.v1.content" }}
 {{- $metadata := "io.containerd.metadata.v1.bolt" }}
 {{- /* Empty variables are omitted. */}}

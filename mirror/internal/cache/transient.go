@@ -1,0 +1,74 @@
+package cache
+
+import (
+	"errors"
+	"io/fs"
+	"math"
+	"net/http"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// turnInterval is how often a waiting request tries to begin a transient download.
+const turnInterval = 100 * time.Millisecond
+
+// serveTransient serves all of a blob for which there is no room, from peers or the origin, while
+// passing it on to peers that want it at the same time. It reports whether it has responded.
+func (c *Cache) serveTransient(w http.ResponseWriter, r *http.Request, b Blob) bool {
+	if r.Method != http.MethodGet || r.Header.Get("Range") != "" || c.has(b.Digest) {
+		return false
+	}
+	body, err := c.start(r.Context(), b, true)
+	return err == nil && c.sendTransient(w, r, b, body)
+}
+
+// serveWithoutRoom serves a blob from its origin, after the cache has failed with err. In an outage
+// only peers can have the blob, so the request waits for a transient download of its own.
+func (c *Cache) serveWithoutRoom(w http.ResponseWriter, r *http.Request, b Blob, err error) error {
+	if b.Origin != nil {
+		err = c.ServeDirect(w, r, b)
+		if !errors.Is(err, ErrUnavailable) {
+			return err
+		}
+	}
+	if !readsToEnd(r) {
+		return err
+	}
+	for !c.store.Has(b.Digest) {
+		body, startErr := c.start(r.Context(), b, true)
+		if startErr == nil && c.sendTransient(w, r, b, body) {
+			return nil
+		}
+		busy := errors.Is(startErr, blobs.ErrNoRoom) || errors.Is(startErr, fs.ErrExist)
+		if !busy || !job.Sleep(r.Context(), turnInterval) {
+			return err
+		}
+	}
+	return c.Serve(w, r, b)
+}
+
+// readsToEnd reports whether r requests a whole blob or its rest. Only the last byte of a transient
+// download proves that the others are right.
+func readsToEnd(r *http.Request) bool {
+	want, ok := requestedRange(r, math.MaxInt64)
+	return r.Header.Get("Range") == "" || ok && want.to == math.MaxInt64
+}
+
+// sendTransient responds from a transient download, and closes body. It reports whether it has
+// responded.
+func (c *Cache) sendTransient(w http.ResponseWriter, r *http.Request, b Blob, body *blobs.Reader) bool {
+	defer body.Close()
+	size, err := body.Size()
+	if err != nil || b.checkSize(size) != nil {
+		return false
+	}
+	if want, ok := requestedRange(r, size); ok && ifRangeHolds(w, r) {
+		body.Follow(want.from)
+	}
+	to := &counted{ResponseWriter: w}
+	http.ServeContent(to, r, "", time.Time{}, body)
+	c.countServed(r, to.bytes)
+	return true
+}
