@@ -80,8 +80,8 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 }
 
 // hintServers yields the last known servers of a folder, which have usually just sent its manifest,
-// and then the others. Those that have sent wrong bytes come late. This node is last, because its
-// copy of the hints may be out of date.
+// and then the others. As in a download, those that have failed or lost a race come late. This node
+// is last, because its copy of the hints may be out of date.
 func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
 	return func(yield func(tapestry.Replica, error) bool) {
 		var last []tapestry.Replica
@@ -91,7 +91,7 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 				return true
 			}
 			seen[server.ID] = true
-			if s.downloads.history.Banned(string(server.Peer.ID)) {
+			if !s.downloads.history.Healthy(string(server.Peer.ID)) {
 				last = append(last, server)
 				return true
 			}

@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"iter"
@@ -41,25 +42,36 @@ type hintClient func(context.Context, control.HintsRequest, tapestry.Replica, *a
 func fetchHints(ctx context.Context, q control.HintsRequest, history *transfer.History, locate hintLocator, ask hintClient) (control.Hints, error) {
 	began := time.Now()
 	for pause := hintHedge; ; pause *= 2 {
-		r := hintRace{q: q, history: history, client: ask, answers: make(chan hintAnswer), answered: make(chan struct{})}
-		h, err := r.run(ctx, locate)
-		if r.isComplete(hintAnswer{h, err}) { // Otherwise all servers have been asked.
-			h.Modes = r.tighten(ctx, locate, h.Modes)
-		}
+		r := hintPoll{q: q, history: history, client: ask, answers: make(chan hintAnswer), answered: make(chan struct{})}
+		answers, err := r.run(ctx, locate)
 		if err == nil || errors.Is(err, tapestry.ErrNotFound) || time.Since(began) > hintStartTimeout || !job.Sleep(ctx, pause) {
-			return h, err
+			return mergeHints(q.Paths, answers), err
 		}
 	}
 }
 
-// A hintRace asks one server after another, without waiting for slow ones.
-type hintRace struct {
+// mergeHints returns the strictest modes of the answers, and the first times.
+func mergeHints(paths int, answers []control.Hints) (merged control.Hints) {
+	for _, a := range answers {
+		if merged.Modes == nil {
+			merged.Modes = a.Modes
+		} else {
+			merged.Modes = folder.MergeModes(paths, merged.Modes, a.Modes)
+		}
+		if merged.Times == nil {
+			merged.Times = a.Times
+		}
+	}
+	return merged
+}
+
+// A hintPoll asks one server after another, without waiting for slow ones.
+type hintPoll struct {
 	q        control.HintsRequest
 	history  *transfer.History
 	client   hintClient
 	answers  chan hintAnswer // closed after the last one
 	answered chan struct{}   // closed after the first valid answer
-	asked    sync.Map        // a set of peer IDs
 }
 
 type hintAnswer struct {
@@ -67,120 +79,92 @@ type hintAnswer struct {
 	err error
 }
 
-// run returns the first answer that is complete, or else the best one, with the strictest modes.
-func (r *hintRace) run(ctx context.Context, locate hintLocator) (best control.Hints, failure error) {
-	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	go r.askInTurn(ctx, locate(ctx, r.q.Folder))
+// run returns the valid answers up to the first complete one, and those of the witnesses.
+func (r *hintPoll) run(ctx context.Context, locate hintLocator) (valid []control.Hints, failure error) {
+	polling, endPoll := context.WithCancel(ctx)
+	defer endPoll()
+	searching, endSearch := context.WithCancel(polling)
+	defer endSearch()
+	go r.askInTurn(polling, searching, locate(polling, r.q.Folder))
 	failure = tapestry.ErrNotFound
 	for a := range r.answers {
-		switch {
-		case r.isComplete(a):
-			a.Modes = folder.MergeModes(r.q.Paths, a.Modes, best.Modes)
-			return a.Hints, nil
-		case a.err != nil && failure != nil:
+		if a.err != nil {
 			failure = a.err
-		case a.err != nil:
-		case failure != nil:
-			close(r.answered)
-			failure = nil
-			best = a.Hints
-		case best.Modes == nil:
-			best = a.Hints
-		default:
-			best.Modes = folder.MergeModes(r.q.Paths, best.Modes, a.Modes)
-		}
-	}
-	if ctx.Err() != nil {
-		return control.Hints{}, ctx.Err()
-	}
-	return best, failure
-}
-
-// tighten merges modes with those of a few more servers. A change of modes keeps the GUID, so the
-// server that has answered may not know of it.
-func (r *hintRace) tighten(ctx context.Context, locate hintLocator, modes []byte) []byte {
-	ctx, cancel := context.WithTimeout(ctx, hintWindow)
-	defer cancel()
-	q := r.q
-	q.Times = false
-	answers := make(chan hintAnswer, hintWitnesses)
-	pending := 0
-	for server, err := range locate(ctx, q.Folder) {
-		if _, asked := r.asked.Load(server.Peer.ID); asked || err != nil || r.history.Banned(string(server.Peer.ID)) {
 			continue
 		}
-		go func() {
-			h, err := r.client(ctx, q, server, new(atomic.Int64))
-			answers <- hintAnswer{h, err}
-		}()
-		pending++
-		if pending == hintWitnesses {
-			break
+		if valid == nil {
+			close(r.answered)
+		}
+		valid = append(valid, a.Hints)
+		if r.isComplete(a) && searching.Err() == nil {
+			endSearch()
+			time.AfterFunc(hintWindow, endPoll)
 		}
 	}
-	for range pending {
-		if a := <-answers; a.err == nil {
-			modes = folder.MergeModes(q.Paths, modes, a.Modes)
-		}
+	if ctx.Err() != nil || valid == nil {
+		return nil, cmp.Or(ctx.Err(), failure)
 	}
-	return modes
+	return valid, nil
 }
 
-func (r *hintRace) isComplete(a hintAnswer) bool {
+func (r *hintPoll) isComplete(a hintAnswer) bool {
 	return a.err == nil && a.Modes != nil && (a.Times != nil || !r.q.Times)
 }
 
-func (r *hintRace) send(ctx context.Context, a hintAnswer) {
-	select {
-	case r.answers <- a:
-	case <-ctx.Done():
-	}
-}
-
-// askInTurn asks the next server whenever an answer is incomplete, late or not expected.
-func (r *hintRace) askInTurn(ctx context.Context, servers iter.Seq2[tapestry.Replica, error]) {
+// askInTurn asks the next server whenever an answer is incomplete or late. Once the
+// search has ended, it asks the witnesses: a change of modes keeps the GUID, so the server that has
+// answered may not know of it.
+func (r *hintPoll) askInTurn(polling, searching context.Context, servers iter.Seq2[tapestry.Replica, error]) {
 	defer close(r.answers)
 	var asking sync.WaitGroup
 	defer asking.Wait()
 	next := job.NewSignal()
 	delay := hintHedge
+	witnesses := 0
 	for server, err := range servers {
-		if err != nil {
-			r.send(ctx, hintAnswer{err: err})
-			continue
-		}
-		r.asked.Store(server.Peer.ID, true)
-		seemsDead := !server.Measured && !r.history.Healthy(string(server.Peer.ID))
-		startTimeout := hintStartTimeout
-		if seemsDead {
-			startTimeout = hintHedge
-		}
-		var received atomic.Int64
-		asking.Go(func() {
-			a := r.ask(ctx, server, startTimeout+hintRoundTrips*server.RTT, &received)
-			r.send(ctx, a)
-			if !r.isComplete(a) {
-				next.Notify()
+		switch {
+		case err != nil:
+			r.answers <- hintAnswer{err: err}
+		case searching.Err() == nil:
+			var received atomic.Int64
+			asking.Go(func() {
+				a := r.ask(searching, server, &received)
+				r.answers <- a
+				if !r.isComplete(a) {
+					next.Notify()
+				}
+			})
+			select {
+			case <-next:
+			case <-searching.Done():
+			case <-time.After(delay):
+				if received.Load() > 0 {
+					delay = min(2*delay, hintSilence)
+				}
 			}
-		})
-		if seemsDead {
-			continue
-		}
-		select {
-		case <-next:
-		case <-time.After(delay):
-			if received.Load() > 0 {
-				delay = min(2*delay, hintSilence)
+		case !r.history.Banned(string(server.Peer.ID)):
+			asking.Go(func() { r.answers <- r.askWitness(polling, server) })
+			witnesses++
+			if witnesses == hintWitnesses {
+				return
 			}
-		case <-ctx.Done():
-			return
 		}
 	}
 }
 
+func (r *hintPoll) askWitness(ctx context.Context, server tapestry.Replica) hintAnswer {
+	q := r.q
+	q.Times = false
+	h, err := r.client(ctx, q, server, new(atomic.Int64))
+	return hintAnswer{h, err}
+}
+
 // ask asks one server. Its time is limited only once another has answered.
-func (r *hintRace) ask(ctx context.Context, server tapestry.Replica, startTimeout time.Duration, received *atomic.Int64) hintAnswer {
+func (r *hintPoll) ask(ctx context.Context, server tapestry.Replica, received *atomic.Int64) hintAnswer {
+	startTimeout := hintStartTimeout + hintRoundTrips*server.RTT
+	if !server.Measured && !r.history.Healthy(string(server.Peer.ID)) { // It is probably dead.
+		startTimeout = hintHedge
+	}
 	attempt, cancel := context.WithCancel(ctx)
 	defer cancel()
 	began := time.Now()
