@@ -8,6 +8,7 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 	"sync/atomic"
@@ -188,6 +189,23 @@ func TestOutageWithoutRoom(t *testing.T) {
 					t.Errorf("a range that cannot be verified has status %d", w.Code)
 				}
 			})
+		})
+	}
+}
+
+func TestLargeManifestInOutageWithoutRoom(t *testing.T) {
+	for _, size := range []int{64 << 10, 64<<10 + 1, 1 << 20} {
+		synctest.Test(t, func(t *testing.T) {
+			origin := newFakeRegistry(quirks{Tokens: true})
+			want := origin.push("team/app", layer(1, 100_000))
+			want.manifest = slices.Concat(want.manifest, bytes.Repeat([]byte(" "), size-len(want.manifest)))
+			origin.pushManifest("team/app", want.manifest)
+			all := cluster(t, 2, nil, func(_ int, c *mirror.Config) { c.Transport, c.Private = origin, true })
+			mustPull(t, "before", containerdAlice, all[0], "team/app", "latest", want)
+			all[1].KeepFree(10<<30, func() int64 { return 0 })
+			time.Sleep(time.Minute)
+			origin.set(func() { origin.outage = outages[0].respond })
+			mustPull(t, fmt.Sprint(size, " bytes"), containerdAlice, all[1], "team/app", "latest", want)
 		})
 	}
 }

@@ -29,8 +29,11 @@ func (c *Cache) Stat(_ context.Context, d Digest) (size int64, ok bool) {
 // ReadAll returns a verified blob of at most limit bytes, even if it cannot be cached.
 func (c *Cache) ReadAll(ctx context.Context, b Blob, limit int64) ([]byte, error) {
 	var body io.ReadCloser
-	file, size, err := c.openSized(ctx, b, true)
-	if body = file; uncacheable(err) && b.Origin != nil {
+	body, size, err := c.openSized(ctx, b, true)
+	switch {
+	case errors.Is(err, blobs.ErrNoRoom):
+		body, size, err = c.openWithoutRoom(ctx, b)
+	case uncacheable(err) && b.Origin != nil:
 		body, size, err = c.openOrigin(ctx, b, span{})
 	}
 	if err != nil {

@@ -1,7 +1,9 @@
 package cache
 
 import (
+	"context"
 	"errors"
+	"io"
 	"io/fs"
 	"math"
 	"net/http"
@@ -36,17 +38,49 @@ func (c *Cache) serveWithoutRoom(w http.ResponseWriter, r *http.Request, b Blob,
 	if !readsToEnd(r) {
 		return err
 	}
+	body, startErr := c.awaitTransient(r.Context(), b)
+	if errors.Is(startErr, fs.ErrExist) {
+		return c.Serve(w, r, b)
+	}
+	if startErr == nil && c.sendTransient(w, r, b, body) {
+		return nil
+	}
+	return err
+}
+
+// openWithoutRoom is like serveWithoutRoom, but returns the whole blob and its size.
+func (c *Cache) openWithoutRoom(ctx context.Context, b Blob) (io.ReadCloser, int64, error) {
+	direct, size, err := c.openOrigin(ctx, b, span{})
+	if b.Origin != nil && !errors.Is(err, ErrUnavailable) {
+		return direct, size, err
+	}
+	body, err := c.awaitTransient(ctx, b)
+	if errors.Is(err, fs.ErrExist) {
+		return c.openSized(ctx, b, true)
+	}
+	if err != nil {
+		return nil, 0, err
+	}
+	if size, err = body.Size(); err != nil {
+		body.Close()
+		return nil, 0, err
+	}
+	return body, size, nil
+}
+
+// awaitTransient starts a transient download as soon as that is possible. The error is fs.ErrExist
+// if the blob has been stored meanwhile.
+func (c *Cache) awaitTransient(ctx context.Context, b Blob) (*blobs.Reader, error) {
 	for !c.store.Has(b.Digest) {
-		body, startErr := c.start(r.Context(), b, true)
-		if startErr == nil && c.sendTransient(w, r, b, body) {
-			return nil
+		body, err := c.start(ctx, b, true)
+		if !errors.Is(err, blobs.ErrNoRoom) && !errors.Is(err, fs.ErrExist) {
+			return body, err
 		}
-		busy := errors.Is(startErr, blobs.ErrNoRoom) || errors.Is(startErr, fs.ErrExist)
-		if !busy || !job.Sleep(r.Context(), turnInterval) {
-			return err
+		if !job.Sleep(ctx, turnInterval) {
+			return nil, context.Cause(ctx)
 		}
 	}
-	return c.Serve(w, r, b)
+	return nil, fs.ErrExist
 }
 
 // readsToEnd reports whether r requests a whole blob or its rest. Only the last byte of a transient
