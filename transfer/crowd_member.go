@@ -36,6 +36,23 @@ type membership struct {
 	reported    time.Time
 }
 
+// CrowdOf returns the GUID that identifies the crowd of a download. It is zero if so little of the
+// items remains that the download joins no crowd.
+func CrowdOf(items []Item) tapestry.GUID {
+	if !worthCrowd(items) {
+		return tapestry.GUID{}
+	}
+	return largestItem(items).GUID
+}
+
+func worthCrowd(items []Item) bool { return bytesLeft(items) > maxUnpooled }
+
+func largestItem(items []Item) Item {
+	return slices.MaxFunc(items, func(a, b Item) int {
+		return cmp.Or(cmp.Compare(a.Size, b.Size), bytes.Compare(a.GUID[:], b.GUID[:]))
+	})
+}
+
 // joinCrowd registers with a server. Hosts in one site that need the same largest item choose the
 // same server, and so form one crowd.
 func (r *run) joinCrowd() {
@@ -49,9 +66,7 @@ func (r *run) joinCrowd() {
 			tracker = s
 		}
 	}
-	largest := slices.MaxFunc(r.queue.items, func(a, b Item) int {
-		return cmp.Or(cmp.Compare(a.Size, b.Size), bytes.Compare(a.GUID[:], b.GUID[:]))
-	})
+	largest := largestItem(r.queue.items)
 	self := host.InfoFromHost(r.Crowd.Host)
 	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
 	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left(), Local: r.queue.localLeft()}

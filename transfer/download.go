@@ -147,7 +147,7 @@ func (d *Download) newRun(ctx context.Context, items []Item) *run {
 			r.queue.local[position{l.Item, l.Offset}] = l
 		}
 	}
-	if d.Crowd != nil && r.queue.left() > maxUnpooled {
+	if d.Crowd != nil && worthCrowd(items) {
 		r.offer = d.Crowd.relay.add(items, d.ReadBack)
 	}
 	r.check = r.choose

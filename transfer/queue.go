@@ -290,12 +290,16 @@ func (q *queue) skip(item int) {
 func (q *queue) ready() bool { return len(q.tasks) > 0 && q.tasks[0].chunk != nil }
 
 // left returns the number of bytes that remain in backward order, or maxSize if that is unknown.
-func (q *queue) left() (bytes int64) {
+func (q *queue) left() int64 {
 	first := q.item
 	if len(q.tasks) > 0 {
 		first = q.tasks[0].item
 	}
-	for _, item := range q.items[first:] {
+	return bytesLeft(q.items[first:])
+}
+
+func bytesLeft(items []Item) (bytes int64) {
+	for _, item := range items {
 		bytes = min(bytes+cmp.Or(item.Offset, item.Size, maxSize), maxSize)
 	}
 	return bytes
