@@ -62,9 +62,21 @@ func NewPlan(ctx context.Context, c Config, items []transfer.Item) *Plan {
 	if err != nil || len(servers) == 0 {
 		return nil
 	}
-	p := &Plan{sources: sources{c.Network, g, servers, c.Crowd}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p := &Plan{sources: sources{network: c.Network, guid: g, servers: servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p.askSizes(ctx, useful)
+	if c.Crowd {
+		p.crowd = crowdOf(all)
+	}
 	p.prepare(ctx, useful)
 	return p
+}
+
+func crowdOf(files []*file) tapestry.GUID {
+	items := make([]transfer.Item, len(files))
+	for i, f := range files {
+		items[i] = f.Item
+	}
+	return transfer.CrowdOf(items)
 }
 
 func (c Config) newFile(wanted transfer.Item) *file {

@@ -135,7 +135,7 @@ func TestManyFilesTakeFewRoundTrips(t *testing.T) {
 
 // The patch is a seventh of the file, so a server sends it to at most four members of a crowd.
 func TestCrowdGetsPatchesOnlyIfCheaper(t *testing.T) {
-	const size = 56 << 10
+	const size = 112 << 10
 	old := random(1, size)
 	want := splice(old, 0, size/7, string(random(2, size/7)))
 	for _, c := range []struct {
@@ -171,6 +171,43 @@ func TestCrowdGetsPatchesOnlyIfCheaper(t *testing.T) {
 	}
 }
 
+func TestOnlyMembersOfOneCrowdAreDeclined(t *testing.T) {
+	const hosts, small = 5, 64 << 10
+	for _, c := range []struct {
+		name      string
+		size, own int // of the file that all hosts need, and of one that only each host needs
+		declined  bool
+	}{
+		{"too small for a crowd", small, 0, false},
+		{"just large enough", small + 1, 0, true},
+		{"same largest file", small, small - 1, true},
+		{"different largest files", small, small + 1, false},
+	} {
+		bubble(t, c.name, func(t *testing.T) {
+			old := random(1, c.size)
+			want := splice(old, 0, c.size/2, string(random(2, c.size/2)))
+			source := remote{server: delta.NewServer(store{guidOf(want): objectOf(want)})}
+			var updates sync.WaitGroup
+			for i := range uint64(hosts) {
+				d := newDaemon(source)
+				d.id = peer.ID(fmt.Sprint(i))
+				if c.own > 0 {
+					d.add(nil, random(3+i, c.own))
+				}
+				d.add(old, want)
+				d.request.Share = &control.Sharing{Paths: make([][][]byte, len(d.want))}
+				updates.Go(func() {
+					d.get(t, t.TempDir())
+					if declined := d.downloaded > c.own; declined != c.declined {
+						t.Errorf("host %d is declined: %v, want %v", i, declined, c.declined)
+					}
+				})
+			}
+			updates.Wait()
+		})
+	}
+}
+
 // A hungStore makes a transfer.Server send keepalives forever.
 type hungStore struct{}
 
@@ -183,6 +220,8 @@ func TestBadServers(t *testing.T) {
 	old := random(1, 2*mib+5000)
 	want := splice(old, mib+7, 0, "x")
 	const few, changed, all = 25_000, mib + 30_000, 2*mib + 30_000
+	slow := remote{perByte: 5 * time.Millisecond}
+	declining := remote{server: delta.NewServer(store{})}
 	trickle := remote{perByte: time.Second, appOnly: true}
 	for _, c := range []struct {
 		name    string
@@ -195,14 +234,22 @@ func TestBadServers(t *testing.T) {
 		{"dead and alone", []remote{{perByte: time.Hour}}, all, 10},
 		{"waiting", []remote{{store: hungStore{}}, {}}, few, 1},
 		{"trickling", []remote{{perByte: time.Second}, {}}, few, 1},
-		{"trickling after a failure", []remote{{cut: 1, once: true}, {perByte: time.Second}}, all, 10},
+		{"trickling after a failure", []remote{{cut: 1, once: true}, {perByte: time.Second}}, all, 2},
 		{"trickling deltas", []remote{trickle, {}}, few, 2},
-		{"trickling deltas and alone", []remote{trickle}, changed, 10},
+		{"trickling deltas and alone", []remote{trickle}, changed, 2},
 		{"slow link", []remote{{perByte: 5 * time.Millisecond}}, few, 60},
 		{"two slow links", []remote{{perByte: 5 * time.Millisecond}, {perByte: 5 * time.Millisecond}}, few, 60},
 		{"many slow links", slices.Repeat([]remote{{perByte: 5 * time.Millisecond}}, 16), few, 60},
 		{"many dead", append(slices.Repeat([]remote{{perByte: time.Hour}}, 5), remote{}), few, 5},
 		{"slow before fast", []remote{{perByte: 5 * time.Millisecond}, {}}, few, 2},
+		{"three slow before fast", []remote{slow, slow, slow, {}}, few, 4},
+		{"slow after declining", []remote{declining, slow}, changed, 1},
+		{"slow before declining", []remote{slow, declining}, changed, 2},
+		{"dead after declining", []remote{declining, {perByte: time.Hour}}, changed, 1},
+		{"slow after old", []remote{{old: true}, slow}, changed, 1},
+		{"slow after empty", []remote{{store: store{}}, slow}, few, 60},
+		{"slow after slow and old", []remote{{old: true, perByte: slow.perByte}, slow}, few, 60},
+		{"waiting after a failure", []remote{{cut: 1, once: true}, {store: hungStore{}}}, all, 1},
 		{"slow before dead", []remote{{perByte: 5 * time.Millisecond}, {perByte: time.Hour}}, few, 60},
 		{"just above a stall", []remote{{perByte: 9 * time.Millisecond}}, few, 110},
 		{"just below a stall", []remote{{perByte: 10 * time.Millisecond}}, changed, 11},

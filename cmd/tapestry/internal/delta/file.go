@@ -113,3 +113,5 @@ func (c *chunk) verify(data []byte) bool {
 	c.proven = true
 	return true
 }
+
+func (c *chunk) whole() prefix { return prefix{c.GUID, c.offset, c.length} }

@@ -25,7 +25,6 @@ const (
 // prepare plans the files in groups, which bounds the memory for checksums. A group takes a fixed
 // number of round trips.
 func (p *Plan) prepare(ctx context.Context, files []*file) {
-	p.askSizes(ctx, files)
 	var group []*file
 	var blocks int64
 	for _, f := range slices.Backward(files) { // See spool.
@@ -89,7 +88,7 @@ func (p *Plan) askSizes(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		if !f.proven {
-			queries = append(queries, stateQuery(f.GUID, 0, func(size int64, _ transfer.State) { f.Size = size }))
+			queries = append(queries, stateQuery(prefix{f.GUID, 0, 1}, func(size int64, _ transfer.State) { f.Size = size }))
 		}
 	}
 	p.ask(ctx, transfer.App, queries)
@@ -99,7 +98,7 @@ func (p *Plan) askStates(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		for i, c := range f.chunks[1:] {
-			queries = append(queries, stateQuery(f.GUID, c.offset, func(_ int64, state transfer.State) {
+			queries = append(queries, stateQuery(c.whole(), func(_ int64, state transfer.State) {
 				f.chunks[i].after = state
 				c.before = state
 			}))
@@ -115,7 +114,7 @@ func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	for _, chunks := range lists {
 		for _, c := range chunks {
 			q := c.request(kindSums)
-			queries = append(queries, query{q.encode(), statusData, q.responseSize(nil), func(b []byte) {
+			queries = append(queries, query{c.whole(), q.encode(), statusData, q.responseSize(nil), func(b []byte) {
 				for sum := range slices.Chunk(b, sumSize) {
 					sums[c] = append(sums[c], binary.BigEndian.Uint64(sum))
 				}
@@ -166,7 +165,7 @@ func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 			case size == 0:
 				store(nil)
 			default:
-				queries = append(queries, query{append(c.request(kindBlocks).encode(), wanted...), statusData, size, store})
+				queries = append(queries, query{c.whole(), append(c.request(kindBlocks).encode(), wanted...), statusData, size, store})
 				room -= int64(size)
 			}
 		}

@@ -2,6 +2,7 @@ package delta
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"io"
 	"slices"
@@ -24,6 +25,10 @@ const (
 	maxTurns = 3
 	// maxQueries is the number of queries in one exchange.
 	maxQueries = 1 << 14
+	// probeShare is the smallest ratio of the bytes of a download to those that measure its rate.
+	probeShare = 128
+	// leadSize is the number of bytes that must follow the first status within firstStep.
+	leadSize = 16
 )
 
 // sources sends queries to the servers of a file or folder.
@@ -31,22 +36,26 @@ type sources struct {
 	network Network
 	guid    tapestry.GUID
 	servers []peer.AddrInfo // in the order of preference
-	crowd   bool            // see Config
+	crowd   tapestry.GUID   // of the crowd that the download will join, or zero
 }
 
 // ask passes the queries to one server after another, until all are answered or no server is left.
-// Servers that are only late get another turn, with more time.
+// Servers that are only late get another turn, with more time, unless a download is faster.
 func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query) {
 	servers := slices.Clone(s.servers)
+	var dropped []peer.AddrInfo
 	next, turns, step := 0, 0, firstStep
 	for len(queries) > 0 && len(servers) > 0 && ctx.Err() == nil {
 		if next == len(servers) || turns == maxTurns {
-			next, turns = 0, 0
+			if s.downloadKeepsPace(ctx, dropped, queries, step) {
+				return
+			}
+			next, turns = next%len(servers), 0
 			step *= stepGrowth
 		}
 		server := servers[next]
 		t := beginTurn(ctx)
-		if len(servers) > 1 {
+		if len(s.servers) > 1 {
 			t.requirePace(responseBytes(queries)/turnSteps, step)
 		}
 		queries = s.askServer(t, server, app, queries)
@@ -54,6 +63,7 @@ func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query) 
 		case len(queries) == 0:
 			s.prefer(server)
 		case !late:
+			dropped = append(dropped, server)
 			servers = slices.Delete(servers, next, next+1)
 		case t.responded:
 			turns++
@@ -62,6 +72,25 @@ func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query) 
 			next++
 		}
 	}
+}
+
+// downloadKeepsPace reports whether one of the servers can send the whole chunks of the queries in
+// turnSteps steps. It measures that with the beginning of the largest chunk.
+func (s *sources) downloadKeepsPace(ctx context.Context, servers []peer.AddrInfo, queries []query, step time.Duration) bool {
+	var total int64
+	for _, q := range queries {
+		total += int64(q.saves.length)
+	}
+	probe := slices.MaxFunc(queries, func(a, b query) int { return cmp.Compare(a.saves.length, b.saves.length) }).saves
+	probe.length = int(min(int64(probe.length), total/probeShare+1))
+	steps := min(1, turnSteps*float64(probe.length)/float64(total))
+	return slices.ContainsFunc(servers, func(server peer.AddrInfo) bool {
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(steps*float64(step)))
+		defer cancel()
+		t := beginTurn(ctx)
+		defer t.end()
+		return len(s.askServer(t, server, transfer.App, []query{probeQuery(probe)})) == 0
+	})
 }
 
 // prefer makes server the first one to ask.
@@ -94,14 +123,16 @@ func (s *sources) exchange(t *turn, server peer.AddrInfo, app tapestry.AppID, qu
 	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
 	var requests []byte
-	joins := s.crowd && app == App
+	g := s.guid
+	joins := !s.crowd.IsZero() && app == App
 	if joins {
+		g = s.crowd
 		requests = joinRequest.encode()
 	}
 	for _, q := range queries {
 		requests = append(requests, q.request...)
 	}
-	responses, err := s.network.Exchange(ctx, server, s.guid, app, requests)
+	responses, err := s.network.Exchange(ctx, server, g, app, requests)
 	if err != nil {
 		return queries, err
 	}
@@ -115,6 +146,11 @@ func (s *sources) exchange(t *turn, server peer.AddrInfo, app tapestry.AppID, qu
 	var buf []byte
 	for i, q := range queries {
 		err := readStatus(in, q.status)
+		if err == nil && i == 0 { // These bytes travel with the status, unless the server trickles.
+			trickles := time.AfterFunc(firstStep, cancel)
+			_, err = in.Peek(min(q.length, leadSize))
+			trickles.Stop()
+		}
 		if err == nil {
 			buf = resize(buf, q.length)
 			_, err = io.ReadFull(in, buf)

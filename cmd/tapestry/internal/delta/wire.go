@@ -81,18 +81,32 @@ func newBitmap(bits int) bitmap { return make(bitmap, (bits+7)/8) }
 func (b bitmap) set(i int)      { b[i/8] |= 1 << (i % 8) }
 func (b bitmap) has(i int) bool { return b[i/8]&(1<<(i%8)) != 0 }
 
+// A prefix is the first bytes of a chunk, or all of them.
+type prefix struct {
+	guid   tapestry.GUID
+	offset int64
+	length int
+}
+
 // A query is a request of either application with its expected response. The client knows the
 // length of every response, so a server cannot make it read more.
 type query struct {
+	saves   prefix // what the response may spare the download
 	request []byte
 	status  byte
 	length  int
 	handle  func(response []byte) // must be quick, and must not retain response
 }
 
-// stateQuery asks the application transfer for the size of g and its state at offset.
-func stateQuery(g tapestry.GUID, offset int64, handle func(size int64, state transfer.State)) query {
-	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset+1)), statusState, headerSize + 1, func(b []byte) {
+// probeQuery asks the application transfer for a chunk, and reads only p. It must be the last query
+// of its stream.
+func probeQuery(p prefix) query {
+	return query{p, binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset)), statusData, headerSize + p.length, func([]byte) {}}
+}
+
+// stateQuery asks the application transfer for the size of an object and its state before p.
+func stateQuery(p prefix, handle func(size int64, state transfer.State)) query {
+	return query{p, binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset+1)), statusState, headerSize + 1, func(b []byte) {
 		handle(int64(binary.BigEndian.Uint64(b)), transfer.State(b[8:]))
 	}}
 }
