@@ -36,6 +36,23 @@ type membership struct {
 	reported    time.Time
 }
 
+// CrowdOf returns the GUID that identifies the crowd of a download. It is zero if so little of the
+// items remains that the download joins no crowd.
+func CrowdOf(items []Item) tapestry.GUID {
+	if !worthCrowd(items) {
+		return tapestry.GUID{}
+	}
+	return largestItem(items).GUID
+}
+
+func worthCrowd(items []Item) bool { return bytesLeft(items) > maxUnpooled }
+
+func largestItem(items []Item) Item {
+	return slices.MaxFunc(items, func(a, b Item) int {
+		return cmp.Or(cmp.Compare(a.Size, b.Size), bytes.Compare(a.GUID[:], b.GUID[:]))
+	})
+}
+
 // joinCrowd registers with a server. Hosts in one site that need the same largest item choose the
 // same server, and so form one crowd.
 func (r *run) joinCrowd() {
@@ -49,12 +66,10 @@ func (r *run) joinCrowd() {
 			tracker = s
 		}
 	}
-	largest := slices.MaxFunc(r.queue.items, func(a, b Item) int {
-		return cmp.Or(cmp.Compare(a.Size, b.Size), bytes.Compare(a.GUID[:], b.GUID[:]))
-	})
+	largest := largestItem(r.queue.items)
 	self := host.InfoFromHost(r.Crowd.Host)
 	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
-	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left()}
+	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left(), Local: r.queue.localLeft()}
 
 	ctx, stop := context.WithCancel(r.ctx)
 	m := &membership{tracker: tracker, reports: make(chan report, 1), plans: make(chan plan, 1), stop: stop}
@@ -185,7 +200,7 @@ func (r *run) reportProgress() {
 		return
 	}
 	m.reported = time.Now()
-	next := report{Left: r.queue.left(), Rate: math.Round(r.overall.rate()), Verdict: m.verdict}
+	next := report{Left: r.queue.left(), Local: r.queue.localLeft(), Rate: math.Round(r.overall.rate()), Verdict: m.verdict}
 	if len(m.plan.Upstream) > 0 {
 		if s := r.member(m.plan.Upstream[0]); !s.usable() {
 			next.Failed = s.Peer.ID

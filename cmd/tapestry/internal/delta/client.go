@@ -29,6 +29,9 @@ type Config struct {
 	Basis func(g tapestry.GUID) (Basis, error)
 	// Dir is a directory for a temporary file.
 	Dir string
+	// Crowd means that the download is shared with others. A server then declines the patches that
+	// would cost it more than to send their chunks once.
+	Crowd bool
 }
 
 // A Plan knows which chunks of a download the client can produce, and produces them. It is not safe
@@ -59,9 +62,21 @@ func NewPlan(ctx context.Context, c Config, items []transfer.Item) *Plan {
 	if err != nil || len(servers) == 0 {
 		return nil
 	}
-	p := &Plan{sources: sources{c.Network, g, servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p := &Plan{sources: sources{network: c.Network, guid: g, servers: servers}, files: all, open: c.Basis, spool: spool{dir: c.Dir}}
+	p.askSizes(ctx, useful)
+	if c.Crowd {
+		p.crowd = crowdOf(all)
+	}
 	p.prepare(ctx, useful)
 	return p
+}
+
+func crowdOf(files []*file) tapestry.GUID {
+	items := make([]transfer.Item, len(files))
+	for i, f := range files {
+		items[i] = f.Item
+	}
+	return transfer.CrowdOf(items)
 }
 
 func (c Config) newFile(wanted transfer.Item) *file {
@@ -83,7 +98,8 @@ func (c Config) newFile(wanted transfer.Item) *file {
 func (p *Plan) Close() { p.spool.close() }
 
 // Offer returns the next chunks of an item that the plan can produce, at most limit. Their field
-// Item is not set. If there are any, size is that of the item.
+// Item is not set. size is that of the item, or 0 if only a server vouches for it: with a false
+// one, the download would reject the honest servers.
 func (p *Plan) Offer(item, limit int) (local []transfer.LocalChunk, size int64) {
 	f := p.files[item]
 	for _, c := range slices.Backward(f.chunks) {
@@ -91,6 +107,9 @@ func (p *Plan) Offer(item, limit int) (local []transfer.LocalChunk, size int64) 
 		if c.offered {
 			local = append(local, transfer.LocalChunk{Offset: c.offset, Before: c.before, After: c.after})
 		}
+	}
+	if !f.proven {
+		return local, 0
 	}
 	return local, f.Size
 }
