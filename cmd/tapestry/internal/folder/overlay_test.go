@@ -129,6 +129,13 @@ type stream struct {
 
 func (s *stream) Reset() error { return s.Close() }
 
+func (s *stream) Conn() network.Conn { return clientConn{} }
+
+// A clientConn is the connection of the only client.
+type clientConn struct{ network.Conn }
+
+func (clientConn) RemotePeer() peer.ID { return "client" }
+
 func (s *stream) Write(p []byte) (int, error) {
 	job.Sleep(s.ctx, time.Millisecond)
 	if s.fault == healthy || len(p) <= s.after {
