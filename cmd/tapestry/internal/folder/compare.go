@@ -42,14 +42,15 @@ func children(p string, entries []*Entry) iter.Seq2[string, []*Entry] {
 	}
 }
 
-// visitDir calls compare for the existing directory p. Within a protected one, Options.Delete does
+// visitDir calls compare for the existing directory o. Within a protected one, Options.Delete does
 // not apply. listed means that the manifest has a directory there too.
-func (c *comparison) visitDir(p string, listed bool, compare func() error) error {
+func (c *comparison) visitDir(o *occupant, listed bool, compare func() error) error {
+	p := o.path
 	var kind string
 	if c.exact {
 		kind = c.guard.protects(c.osPath(p))
 	}
-	if err := c.findVolume(p); err != nil && kind == "" {
+	if err := c.findVolume(p, listed); err != nil && kind == "" {
 		return err
 	}
 	if c.exact && !listed && c.volumes.isMountPoint(p) {
@@ -60,6 +61,7 @@ func (c *comparison) visitDir(p string, listed bool, compare func() error) error
 		c.exact = false
 		defer func() { c.exact = true }()
 	}
+	c.noteReadOnly(o)
 	return compare()
 }
 
@@ -145,10 +147,10 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 		}
 		c.planMode(o, &want)
 		c.withhold(o)
-		return c.visitDir(p, true, func() error { return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess) })
+		return c.visitDir(o, true, func() error { return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess) })
 	case o.mode.IsDir():
 		c.missing(entries, private)
-		return c.visitDir(p, false, func() error { return c.clearDir(o) })
+		return c.visitDir(o, false, func() error { return c.clearDir(o) })
 	}
 	former, _ := c.history.at(p)
 	if o.mayEqual(want) {
@@ -245,7 +247,7 @@ func (c *comparison) compareUnlisted(p string) error {
 	case isStaging:
 		c.inTheWay(o, false)
 	case o.mode.IsDir() && (wasDir || c.exact):
-		return c.visitDir(p, false, func() error { return c.compareUnlistedDir(o) })
+		return c.visitDir(o, false, func() error { return c.compareUnlistedDir(o) })
 	case o.mode.IsDir():
 		c.keepForeign(o)
 	case isSiblingName(path.Base(p)) && (len(former) == 0 || c.read(o) != nil || !c.isRecorded(o)):

@@ -21,9 +21,18 @@ func (c *comparison) fixedMode(o *occupant, e *Entry) fs.FileMode {
 		mode &^= mask
 	}
 	if c.options.Perms {
-		mode |= c.granted(e, c.mask(e.Path))
+		mode |= c.grantable(e, ^mode)
 	}
 	return mode
+}
+
+// grantable returns those of the lacking permissions that [Options.Perms] gives to e.
+func (c *comparison) grantable(e *Entry, lacking fs.FileMode) fs.FileMode {
+	perm := lacking & c.granted(e, c.mask(e.Path))
+	if perm != 0 && e.Kind == Dir && c.guard.protects(c.osPath(e.Path)) != "" {
+		return 0
+	}
+	return perm
 }
 
 // planMode plans the mode of o, which has the content of e.
@@ -47,7 +56,7 @@ func (c *comparison) withhold(o *occupant) {
 }
 
 func (c *comparison) noteStricter(e *Entry, mode fs.FileMode) {
-	if lacking := e.access() &^ mode; lacking != 0 && lacking&c.granted(e, c.mask(e.Path)) != 0 {
+	if lacking := e.access() &^ mode; lacking != 0 && c.grantable(e, lacking) != 0 {
 		c.report.Stricter = append(c.report.Stricter, path.Clean(e.Path))
 	}
 }

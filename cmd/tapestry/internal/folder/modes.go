@@ -192,6 +192,9 @@ func (t *Target) changeMode(m modeChange) error {
 	if m.from == m.to {
 		return nil
 	}
+	if d := t.readOnly[m.path]; d != nil && d.writable {
+		m.to |= ownerWrite
+	}
 	testHookStep()
 	return t.restamp(m.path, func() error { return t.setMode(m.path, m.to) })
 }

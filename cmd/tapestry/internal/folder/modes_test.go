@@ -80,3 +80,24 @@ func TestModesInDispute(t *testing.T) {
 	r.report(next, v)
 	r.wantModes(strict)
 }
+
+func TestPermsSparesStateDirectories(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	src := build(t, "state", "/", "other", "/")
+	r := newReplica(t, src)
+	chmodAll(t, r.dir, map[string]fs.FileMode{"state": 0o700, "other": 0o700})
+	r.Perms = true
+	r.IsStateDir = isNamedState
+	if got := r.report(src, describe(t, src)); got.Stricter != nil {
+		t.Errorf("--perms is recommended for %q", got.Stricter)
+	}
+	r.wantModes(map[string]fs.FileMode{"state": 0o700, "other": 0o755})
+}
+
+func TestPermsWarnsOfSilentServers(t *testing.T) {
+	src := build(t)
+	r := &replica{t, t.TempDir(), Options{Perms: true, Unanswered: 1}}
+	if got := r.report(src, describe(t, src)).Warnings; !strings.Contains(strings.Join(got, ""), "did not answer") {
+		t.Errorf("the warnings are %q", got)
+	}
+}

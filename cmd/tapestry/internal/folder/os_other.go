@@ -7,12 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 const (
 	hasExecutableBit = false
 	nonblock         = 0
 	syncFlag         = os.O_RDWR
+	errLinkDenied    = syscall.Errno(1314) // ERROR_PRIVILEGE_NOT_HELD
 )
 
 type owner struct{}

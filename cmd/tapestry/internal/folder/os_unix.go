@@ -14,6 +14,7 @@ const (
 	hasExecutableBit = true
 	nonblock         = syscall.O_NONBLOCK
 	syncFlag         = syscall.O_RDONLY | nonblock
+	errLinkDenied    = syscall.EPERM
 )
 
 // An owner is the user and the group of a file.

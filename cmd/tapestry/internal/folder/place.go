@@ -49,6 +49,19 @@ func (t *Target) writeNew(dir *os.Root, name string, e *Entry, content io.Reader
 	return f.Close()
 }
 
+// testHookSymlink lets tests simulate a file system without links.
+var testHookSymlink = (*os.Root).Symlink
+
+var errNoLinks = errors.New("the file system cannot create it: symbolic links are not supported or not permitted")
+
+func symlink(dir *os.Root, target, name string) error {
+	err := testHookSymlink(dir, filepath.FromSlash(target), name)
+	if errors.Is(err, errors.ErrUnsupported) || errors.Is(err, errLinkDenied) {
+		return errNoLinks
+	}
+	return err
+}
+
 // place creates a file or link beside e and renames it. Neither step resolves e's parents again.
 func (t *Target) place(e *Entry, content io.Reader) error {
 	dir, name, err := t.cursor.parent(e.Path, t.mkdir)
@@ -57,7 +70,7 @@ func (t *Target) place(e *Entry, content io.Reader) error {
 	}
 	temp := e.siblingName()
 	if e.Kind == Link {
-		err = dir.Symlink(filepath.FromSlash(e.Target), temp)
+		err = symlink(dir, e.Target, temp)
 	} else {
 		err = t.writeNew(dir, temp, e, content)
 	}

@@ -26,6 +26,8 @@ type Options struct {
 	Checksum bool
 	// Perms gives existing entries the permissions that their hints and Umask allow.
 	Perms bool
+	// Unanswered is the number of servers that were asked to confirm the hints for Perms, but did not.
+	Unanswered int
 	// Umask is the result of [Umask].
 	Umask fs.FileMode
 	// Times restores modification times.
@@ -105,9 +107,13 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	t.replace = make(map[string]*occupant)
 	t.respelled = make(map[string]string)
 	t.withheld = make(map[string]fs.FileMode)
+	t.readOnly = make(map[string]*readOnlyDir)
 	t.volumes = volumes{newVolume("", mount{})}
 	if len(v.Modes) == 0 && hasExecutableBit {
 		t.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
+	}
+	if options.Unanswered > 0 {
+		t.warn("%d of the servers asked for modes did not answer, so --perms follows the others, which may be out of date", options.Unanswered)
 	}
 	t.entries = make([]*Entry, 0, len(m.Entries))
 	for i, e := range m.Entries {
@@ -174,7 +180,7 @@ func (t *Target) saveRecord(switching bool) error {
 }
 
 func (t *Target) compare() error {
-	if err := t.findVolume(""); err != nil {
+	if err := t.findVolume("", true); err != nil {
 		return err
 	}
 	info, err := t.root.Stat(".")
@@ -188,6 +194,7 @@ func (t *Target) compare() error {
 		linked: make(map[inode]bool), public: map[string]bool{"": true},
 	}
 	c.withhold(top)
+	c.noteReadOnly(top)
 	if err := c.compareDir("", t.entries, false); err != nil {
 		return err
 	}
@@ -243,6 +250,8 @@ func (t *Target) prepare() error {
 	}
 	t.reportModes()
 	for _, p := range t.debris {
+		dir, _ := split(p)
+		t.makeWritable(dir)
 		t.root.Remove(p)
 	}
 	t.linkSources()

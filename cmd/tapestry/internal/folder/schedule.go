@@ -2,6 +2,8 @@ package folder
 
 import (
 	"cmp"
+	"errors"
+	"fmt"
 	"io/fs"
 	"maps"
 	"path"
@@ -17,6 +19,7 @@ const maxLinks = 40
 // resolves in both versions resolve throughout.
 type schedule struct {
 	aliases      []*occupant // deletions whose names the file system cannot tell from new ones
+	abandoned    []*occupant // deletions in the detours of earlier runs, which must not pile up
 	additions    []step
 	replacements []step // of a file by a file
 	swaps        []*swap
@@ -41,6 +44,8 @@ func (t *Target) newSchedule() *schedule {
 		switch w := enclosing(swaps, o.path); {
 		case enclosing(aliases, o.path):
 			s.aliases = append(s.aliases, o)
+		case w == nil && slices.ContainsFunc(strings.Split(o.path, "/"), isSiblingName):
+			s.abandoned = append(s.abandoned, o)
 		case w == nil:
 			s.deletions = append(s.deletions, o)
 		case w.old != o:
@@ -151,18 +156,33 @@ func traverse(p string, readLink func(string) string) (passed []string) {
 
 // carryOut changes the tree.
 func (t *Target) carryOut(s *schedule) error {
-	if err := t.deleteAll(s.aliases); err != nil {
+	if err := t.deleteAll(slices.Concat(s.aliases, s.abandoned)); err != nil {
 		return err
 	}
 	for _, steps := range [][]step{s.additions, s.replacements} {
-		if err := t.createAll(slices.Values(steps)); err != nil {
+		if err := t.require(func() error { return t.createAll(slices.Values(steps)) }); err != nil {
 			return err
 		}
 	}
 	for _, w := range s.swaps {
-		if err := t.swap(w); err != nil {
+		if err := t.require(func() error { return t.swap(w) }); err != nil {
 			return err
 		}
 	}
 	return t.deleteAll(s.deletions)
+}
+
+// require runs a part of the switch on which the rest depends, and returns an error if an entry
+// fails in it. Links do not count where there can be none, or no update would ever complete.
+func (t *Target) require(part func() error) error {
+	before := len(t.report.Failed)
+	if err := part(); err != nil {
+		return err
+	}
+	for _, f := range t.report.Failed[before:] {
+		if !errors.Is(f.err, errNoLinks) {
+			return fmt.Errorf("the update is incomplete: %w", t.failure())
+		}
+	}
+	return nil
 }

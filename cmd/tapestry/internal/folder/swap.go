@@ -90,17 +90,17 @@ func (t *Target) forgetDetours(swaps []*swap) {
 	t.older = slices.DeleteFunc(t.older, func(e Entry) bool { return enclosing(gone, e.Path) })
 }
 
-// swap carries out w. Like skip, it returns only errors that concern all entries.
+// swap carries out w. The old entry stays unless the new one is complete.
 func (t *Target) swap(w *swap) error {
 	create := func() error { return t.createAll(slices.Values(w.steps)) }
 	remove := func() error { return t.deleteAll(w.outgoing()) }
 	if w.detour == (detour{}) {
 		return create()
 	}
-	if err := t.cursor.divert(w.detour, create); err != nil {
+	if err := t.require(func() error { return t.cursor.divert(w.detour, create) }); err != nil {
 		return err
 	}
-	if _, err := t.examine(w.detour.to); err != nil { // The failure has been reported.
+	if _, err := t.examine(w.detour.to); err != nil { // It is a link, and its failure has been reported.
 		return nil
 	}
 	testHookStep()

@@ -86,7 +86,12 @@ func (t *Target) checkWritable() error {
 
 // tryWrite creates and removes a file in the directory p, or in its deepest existing ancestor.
 func (t *Target) tryWrite(p string) error {
-	dir, _ := t.cursor.enter(p, nil)
+	dir, err := t.cursor.enter(p, nil)
+	if err != nil {
+		parent, _ := split(p)
+		return t.tryWrite(parent)
+	}
+	t.makeWritable(p)
 	name := new(Entry).siblingName()
 	f, err := createNew(dir, name, 0o600)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // Deletions need no room.

@@ -38,6 +38,7 @@ type Target struct {
 	buf      []byte
 	stamps   stampSet
 	volumes  volumes
+	readOnly map[string]*readOnlyDir // by path
 
 	plan
 	report    Report
@@ -198,7 +199,7 @@ func (t *Target) Finish() error {
 	}
 	testHookStep()
 	t.complete = !t.failed
-	for _, v := range t.volumes {
+	for _, v := range t.volumes.own() {
 		if err := t.removeStaging(v); err != nil {
 			return err
 		}
@@ -229,8 +230,8 @@ func (t *Target) forgetGone() {
 func (t *Target) Close() error {
 	testHookStep()
 	var err error
-	for _, v := range t.volumes {
+	for _, v := range t.volumes.own() {
 		err = errors.Join(err, t.unlinkStaging(v), t.removeStaging(v))
 	}
-	return errors.Join(err, t.root.Close())
+	return errors.Join(err, t.restoreReadOnly(), t.root.Close())
 }

@@ -6,6 +6,8 @@ import (
 	"path/filepath"
 	"testing"
 	"time"
+
+	"golang.org/x/sys/unix"
 )
 
 // canExchange reports whether the file system of the tests changes types atomically.
@@ -110,6 +112,20 @@ func TestStampsNeedSettledInodes(t *testing.T) {
 		i, edge := inode{1, changed}, time.Unix(0, changed).Add(tick)
 		if i.settled(edge) || !i.settled(edge.Add(1)) {
 			t.Errorf("%v does not settle after %v", i, tick)
+		}
+	}
+}
+
+func TestMountIDWithoutStatx(t *testing.T) {
+	defer func() { testHookStatx = unix.Statx }()
+	dir, err := os.Open(t.TempDir())
+	must(t, err)
+	defer dir.Close()
+	want := mountID(dir)
+	for _, result := range []error{nil, unix.ENOSYS} {
+		testHookStatx = func(int, string, int, int, *unix.Statx_t) error { return result }
+		if got := mountID(dir); got != want {
+			t.Errorf("if statx returns %v, the ID is %d, want %d", result, got, want)
 		}
 	}
 }

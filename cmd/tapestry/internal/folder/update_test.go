@@ -402,3 +402,53 @@ func TestPermissionErrorNamesLocalCopy(t *testing.T) {
 		t.Errorf("failure = %v", err)
 	}
 }
+
+func failLinks(t *testing.T, to string, err error) {
+	t.Cleanup(func() { testHookSymlink = (*os.Root).Symlink })
+	testHookSymlink = func(dir *os.Root, target, name string) error {
+		if target == to {
+			return err
+		}
+		return dir.Symlink(target, name)
+	}
+}
+
+func (r *replica) wantFailure(src string, want error) {
+	r.Helper()
+	target := r.prepare(src)
+	defer target.Close()
+	supply(r.T, src, target)
+	if err := target.Finish(); !errors.Is(err, want) {
+		r.Errorf("Finish = %v, want %v", err, want)
+	}
+}
+
+func TestSwitchStopsAtFailure(t *testing.T) {
+	for name, next := range map[string]string{
+		"an addition": build(t, "current", "->v2", "v2/f", "new", "v2/x", "->bad"),
+		"a detour":    build(t, "current/f", "new", "current/x", "->bad"),
+		"a link":      build(t, "current", "->bad", "bad/f", "new"),
+	} {
+		r := newReplica(t, build(t, "current", "->v1", "v1/f", "old"))
+		failLinks(t, "bad", syscall.EIO)
+		for range 3 {
+			r.wantFailure(next, syscall.EIO)
+		}
+		data, _ := os.ReadFile(r.dir + "/current/f")
+		if tree := dump(t, r.dir); string(data) != "old" || strings.Count(tree, `"new"`) != 1 {
+			t.Errorf("%s leaves\n%s", name, tree)
+		}
+		failLinks(t, "", nil)
+		if n := r.get(next); n != 0 {
+			t.Errorf("%s: %d files were fetched again", name, n)
+		}
+		wantTree(t, r.dir, dump(t, next))
+	}
+}
+
+func TestSwitchCompletesWithoutLinks(t *testing.T) {
+	r := newReplica(t, build(t, "d", "1", "old", "2"))
+	failLinks(t, "f", errLinkDenied)
+	r.wantFailure(build(t, "d/f", "3", "d/link", "->f", "link", "->f"), errNoLinks)
+	wantTree(t, r.dir, dump(t, build(t, "d/f", "3")))
+}

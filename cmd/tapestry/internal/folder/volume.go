@@ -21,6 +21,7 @@ type volume struct {
 	staging  string // where its files are staged
 	umask    fs.FileMode
 	modeless bool // it has no modes
+	foreign  bool // the version lacks it, so its staging directory may be that of another download
 }
 
 func newVolume(dir string, m mount) *volume {
@@ -40,6 +41,11 @@ func (all volumes) of(p string) *volume {
 	return all[0]
 }
 
+// own returns the volumes that are not foreign.
+func (all volumes) own() volumes {
+	return slices.DeleteFunc(slices.Clone(all), func(v *volume) bool { return v.foreign })
+}
+
 func (all volumes) isMountPoint(p string) bool { return all.of(p).dir == p }
 
 func (t *Target) mountOf(p string) (mount, error) {
@@ -56,8 +62,9 @@ func (t *Target) mountOf(p string) (mount, error) {
 }
 
 // findVolume adds the volume that begins at the directory p, if any. That must precede the
-// comparison of p, in which the staged links of an earlier run would count as the user's.
-func (t *Target) findVolume(p string) error {
+// comparison of p, in which the staged links of an earlier run would count as the user's. listed
+// means that the manifest has a directory at p.
+func (t *Target) findVolume(p string, listed bool) error {
 	switch m, err := t.mountOf(p); {
 	case err != nil:
 		return err
@@ -68,10 +75,12 @@ func (t *Target) findVolume(p string) error {
 	default:
 		t.volumes = append(t.volumes, newVolume(p, m))
 	}
-	if t.dryRun {
+	v := t.volumes.of(p)
+	v.foreign = !listed
+	if t.dryRun || v.foreign {
 		return nil
 	}
-	return t.unlinkStaging(t.volumes.of(p))
+	return t.unlinkStaging(v)
 }
 
 // prepareVolumes creates the staging directories. A volume without missing files may be read-only.
@@ -83,12 +92,13 @@ func (t *Target) prepareVolumes() error {
 		}
 	}
 	top := t.volumes[0]
-	for _, v := range slices.Backward(t.volumes) {
+	for _, v := range slices.Backward(t.volumes.own()) {
+		v.umask = t.options.Umask // in case it cannot be probed
+		t.makeWritable(v.dir)
 		switch err := t.prepareStaging(v); {
 		case err == nil, !needed[v]:
 		case v != top && errors.Is(err, fs.ErrPermission): // Its subdirectories may be writable.
 			v.staging = top.staging
-			v.umask = t.options.Umask
 			needed[top] = true
 		default:
 			return err

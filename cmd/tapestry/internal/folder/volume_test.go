@@ -3,7 +3,9 @@
 package folder
 
 import (
+	"io/fs"
 	"os"
+	"syscall"
 	"testing"
 )
 
@@ -48,4 +50,23 @@ func TestDeleteSparesMountThatVersionLacks(t *testing.T) {
 	empty := build(t, "disk", "/")
 	r.get(empty)
 	wantTree(t, r.dir, dump(t, empty))
+}
+
+func TestSparedMountKeepsItsStaging(t *testing.T) {
+	simulateMount(t, "disk")
+	r := &replica{t, build(t, "disk/"+staging+"/file", "1", "disk/"+staging+"/dir", "/"), Options{Update: true, Delete: true}}
+	before := dump(t, r.dir+"/disk")
+	r.get(build(t, "a", "2"))
+	wantTree(t, r.dir+"/disk", before)
+}
+
+func TestEmptyFileBelowReadOnlyMountPoint(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	simulateMount(t, "disk")
+	r := newReplica(t, build(t, "disk/d", "/"))
+	r.Umask = 0o022
+	must(t, os.Chmod(r.dir+"/disk", 0o555))
+	defer os.Chmod(r.dir+"/disk", 0o755)
+	r.get(build(t, "disk/d/empty", ""))
+	r.wantModes(map[string]fs.FileMode{"disk/d/empty": 0o644})
 }
