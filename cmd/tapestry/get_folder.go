@@ -25,10 +25,11 @@ func (g *getCommand) fetchHints(ctx context.Context, manifest []byte) (folder.Ve
 	if err != nil {
 		return folder.Version{}, fmt.Errorf("cannot restore the folder: %w; without -o, get prints the object itself to a pipe", err)
 	}
-	hints, err := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: m.HintCount(), Times: g.options.Times || g.share})
-	if err != nil && !errors.Is(err, control.ErrOldDaemon) {
+	hints, err := g.daemon.Hints(ctx, control.HintsRequest{Folder: g.guid, Paths: m.HintCount(), Times: g.options.Times || g.share, Perms: g.options.Perms})
+	if err != nil && (g.options.Perms || !errors.Is(err, control.ErrOldDaemon)) {
 		return folder.Version{}, fmt.Errorf("cannot get the modes of the folder's files: %w", err)
 	}
+	g.options.Unanswered = hints.Unanswered
 	v.Modes = hints.Modes
 	v.Times = hints.Times
 	return v, nil

@@ -17,6 +17,8 @@ type HintsRequest struct {
 	Folder tapestry.GUID `json:"folder"`
 	Paths  int           `json:"paths"`           // its files and directories, including the top
 	Times  bool          `json:"times,omitempty"` // also get the modification times
+	// Perms waits for slow servers too, because the modes will open existing files.
+	Perms bool `json:"perms,omitempty"`
 }
 
 // Hints are the unverified modes and modification times of a folder, encoded as in
@@ -24,6 +26,8 @@ type HintsRequest struct {
 type Hints struct {
 	Modes []byte `json:"modes,omitempty"`
 	Times []byte `json:"times,omitempty"`
+	// Unanswered counts the servers that were asked in vain. It is set only in reply to Perms.
+	Unanswered int `json:"unanswered,omitempty"`
 }
 
 // Hints implements Hinter. The client's timeout applies only to a daemon that does not respond,
@@ -33,5 +37,6 @@ func (c *Client) Hints(ctx context.Context, q HintsRequest) (Hints, error) {
 	defer stop()
 	patient := *c
 	patient.timeout = 0
-	return call[Hints](ctx, &patient, "hints", q)
+	h, err := call[Hints](ctx, &patient, "hints", q)
+	return h, explainUnknownOption(err)
 }

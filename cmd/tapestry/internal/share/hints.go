@@ -80,8 +80,8 @@ func (s *Service) Hints(ctx context.Context, q control.HintsRequest) (control.Hi
 }
 
 // hintServers yields the last known servers of a folder, which have usually just sent its manifest,
-// and then the others. As in a download, those that have failed or lost a race come late. This node
-// is last, because its copy of the hints may be out of date.
+// and then the others. As in a download, those that have failed or lost a race come late in each
+// group. This node is last, because its copy of the hints may be out of date.
 func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
 	return func(yield func(tapestry.Replica, error) bool) {
 		var last []tapestry.Replica
@@ -103,6 +103,15 @@ func (s *Service) hintServers(ctx context.Context, g tapestry.GUID) iter.Seq2[ta
 				return
 			}
 		}
+		var banned []tapestry.Replica
+		for _, server := range last { // The lookup may outlast the time for witnesses.
+			if s.downloads.history.Banned(string(server.Peer.ID)) {
+				banned = append(banned, server)
+			} else if !yield(server, nil) {
+				return
+			}
+		}
+		last = banned
 		for server, err := range s.node.LocateObject(ctx, g, content.App, tapestry.All()) {
 			if !offer(server, err) {
 				return

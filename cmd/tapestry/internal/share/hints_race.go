@@ -29,6 +29,8 @@ const (
 	// After a complete answer, hintWitnesses further servers have hintWindow to send their modes.
 	hintWitnesses = 4
 	hintWindow    = 300 * time.Millisecond
+	// hintPermsWindow replaces hintWindow on request, and also applies to the servers asked earlier.
+	hintPermsWindow = 2 * hintStartTimeout
 )
 
 // A hintLocator lists the servers of a folder.
@@ -45,7 +47,11 @@ func fetchHints(ctx context.Context, q control.HintsRequest, history *transfer.H
 		r := hintPoll{q: q, history: history, client: ask, answers: make(chan hintAnswer), answered: make(chan struct{})}
 		answers, err := r.run(ctx, locate)
 		if err == nil || errors.Is(err, tapestry.ErrNotFound) || time.Since(began) > hintStartTimeout || !job.Sleep(ctx, pause) {
-			return mergeHints(q.Paths, answers), err
+			merged := mergeHints(q.Paths, answers)
+			if q.Perms {
+				merged.Unanswered = r.asked - len(answers)
+			}
+			return merged, err
 		}
 	}
 }
@@ -72,6 +78,7 @@ type hintPoll struct {
 	client   hintClient
 	answers  chan hintAnswer // closed after the last one
 	answered chan struct{}   // closed after the first valid answer
+	asked    int             // servers; valid once answers is closed
 }
 
 type hintAnswer struct {
@@ -86,6 +93,10 @@ func (r *hintPoll) run(ctx context.Context, locate hintLocator) (valid []control
 	searching, endSearch := context.WithCancel(polling)
 	defer endSearch()
 	go r.askInTurn(polling, searching, locate(polling, r.q.Folder))
+	window := hintWindow
+	if r.q.Perms {
+		window = hintPermsWindow
+	}
 	failure = tapestry.ErrNotFound
 	for a := range r.answers {
 		if a.err != nil {
@@ -98,7 +109,7 @@ func (r *hintPoll) run(ctx context.Context, locate hintLocator) (valid []control
 		valid = append(valid, a.Hints)
 		if r.isComplete(a) && searching.Err() == nil {
 			endSearch()
-			time.AfterFunc(hintWindow, endPoll)
+			time.AfterFunc(window, endPoll)
 		}
 	}
 	if ctx.Err() != nil || valid == nil {
@@ -121,14 +132,19 @@ func (r *hintPoll) askInTurn(polling, searching context.Context, servers iter.Se
 	next := job.NewSignal()
 	delay := hintHedge
 	witnesses := 0
+	waiting := searching
+	if r.q.Perms {
+		waiting = polling
+	}
 	for server, err := range servers {
 		switch {
 		case err != nil:
 			r.answers <- hintAnswer{err: err}
 		case searching.Err() == nil:
+			r.asked++
 			var received atomic.Int64
 			asking.Go(func() {
-				a := r.ask(searching, server, &received)
+				a := r.ask(waiting, server, &received)
 				r.answers <- a
 				if !r.isComplete(a) {
 					next.Notify()
@@ -144,6 +160,7 @@ func (r *hintPoll) askInTurn(polling, searching context.Context, servers iter.Se
 			}
 		case !r.history.Banned(string(server.Peer.ID)):
 			asking.Go(func() { r.answers <- r.askWitness(polling, server) })
+			r.asked++
 			witnesses++
 			if witnesses == hintWitnesses {
 				return

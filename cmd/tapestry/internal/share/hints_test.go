@@ -183,3 +183,48 @@ func TestStrictestModesWin(t *testing.T) {
 		})
 	}
 }
+
+func TestPermsWaitsForSlowServers(t *testing.T) {
+	ask := func(ctx context.Context, _ control.HintsRequest, r tapestry.Replica, _ *atomic.Int64) (control.Hints, error) {
+		job.Sleep(ctx, r.RTT)
+		return control.Hints{Modes: []byte("modes")}, ctx.Err()
+	}
+	for delays, unanswered := range map[[2]time.Duration]int{
+		{time.Second, 0}: 0, {time.Hour, 0}: 1, {0, hintPermsWindow - 1}: 0, {0, hintPermsWindow + 1}: 1,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			servers := func(context.Context, tapestry.GUID) iter.Seq2[tapestry.Replica, error] {
+				return func(yield func(tapestry.Replica, error) bool) {
+					if yield(tapestry.Replica{RTT: delays[0]}, nil) {
+						yield(tapestry.Replica{RTT: delays[1]}, nil)
+					}
+				}
+			}
+			got, err := fetchHints(t.Context(), control.HintsRequest{Paths: 1, Perms: true}, new(transfer.History), servers, ask)
+			if err != nil || got.Unanswered != unanswered {
+				t.Errorf("%v: %d unanswered, %v; want %d", delays, got.Unanswered, err, unanswered)
+			}
+		})
+	}
+}
+
+func TestKnownHintServersPrecedeLookup(t *testing.T) {
+	s := newFileFixture(t).s
+	var known []tapestry.Replica
+	for _, name := range []string{"banned", "failed", "healthy"} {
+		known = append(known, tapestry.Replica{ID: tapestry.ID(guidOf(name)), Peer: peer.AddrInfo{ID: peer.ID(name)}})
+	}
+	s.downloads.remember(guidOf("folder"), known)
+	s.downloads.history.Ban("banned")
+	s.downloads.history.Failed("failed")
+	var order []string
+	for server, err := range s.hintServers(t.Context(), guidOf("folder")) {
+		if err != nil {
+			server.Peer.ID = "lookup"
+		}
+		order = append(order, string(server.Peer.ID))
+	}
+	if got := strings.Join(order, " "); got != "healthy failed lookup banned" {
+		t.Errorf("the order is %s", got)
+	}
+}
