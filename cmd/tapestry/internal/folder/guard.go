@@ -8,7 +8,7 @@ import (
 	"slices"
 )
 
-// A guard recognizes the directories that [Options.Delete] must not empty, nor [Options.Perms] open.
+// A guard recognizes the directories that [Options.Delete] and [Options.Perms] spare.
 type guard struct {
 	isStateDir func(dir string) bool
 	state      fs.FileInfo           // the parent of the records, which need not hold a key
