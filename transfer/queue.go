@@ -51,7 +51,7 @@ type asked struct {
 type queue struct {
 	items   []Item // their checkpoints advance as chunks are verified
 	missing []int
-	local   map[position]LocalChunk
+	local   map[position]LocalChunk // those that have yet to be verified
 
 	tasks  []*task // in the order of verification
 	retry  []*task // those that have neither a chunk nor a request
@@ -290,13 +290,25 @@ func (q *queue) skip(item int) {
 func (q *queue) ready() bool { return len(q.tasks) > 0 && q.tasks[0].chunk != nil }
 
 // left returns the number of bytes that remain in backward order, or maxSize if that is unknown.
-func (q *queue) left() (bytes int64) {
+func (q *queue) left() int64 {
 	first := q.item
 	if len(q.tasks) > 0 {
 		first = q.tasks[0].item
 	}
-	for _, item := range q.items[first:] {
+	return bytesLeft(q.items[first:])
+}
+
+func bytesLeft(items []Item) (bytes int64) {
+	for _, item := range items {
 		bytes = min(bytes+cmp.Or(item.Offset, item.Size, maxSize), maxSize)
+	}
+	return bytes
+}
+
+// localLeft returns about how many of the remaining bytes are in local chunks.
+func (q *queue) localLeft() (bytes int64) {
+	for at := range q.local { // unordered: a sum
+		bytes += min(ChunkSize, cmp.Or(q.items[at.item].Size, maxSize)-at.offset)
 	}
 	return bytes
 }
@@ -308,6 +320,7 @@ func (q *queue) pop() (index int, c *chunk, ok bool) {
 		return 0, nil, false
 	}
 	t := q.tasks[0]
+	delete(q.local, position{t.item, t.chunk.Offset})
 	c, item := t.chunk, &q.items[t.item]
 	switch {
 	case q.states != nil:

@@ -6,9 +6,12 @@ import (
 	"math/rand/v2"
 	"path/filepath"
 	"slices"
+	"sync"
 	"testing"
 	"testing/synctest"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -85,7 +88,8 @@ func TestLimitsOfReuse(t *testing.T) {
 			d := newDaemon(remote{})
 			d.add(c.basis, c.want)
 			d.get(t, t.TempDir())
-			if (d.downloaded == 0) != c.reused {
+			tail := max(len(c.want)-mib, 0) // It is too short for a patch.
+			if (d.downloaded == tail) != c.reused {
 				t.Errorf("downloaded %d bytes; want reuse: %v", d.downloaded, c.reused)
 			}
 		})
@@ -129,6 +133,81 @@ func TestManyFilesTakeFewRoundTrips(t *testing.T) {
 	})
 }
 
+// The patch is a seventh of the file, so a server sends it to at most four members of a crowd.
+func TestCrowdGetsPatchesOnlyIfCheaper(t *testing.T) {
+	const size = 112 << 10
+	old := random(1, size)
+	want := splice(old, 0, size/7, string(random(2, size/7)))
+	for _, c := range []struct {
+		hosts   int
+		share   bool
+		apart   time.Duration
+		patched int
+	}{
+		{1, true, 0, 1}, {4, true, 0, 4}, {5, true, 0, 0}, {40, true, 0, 0}, {5, false, 0, 5},
+		{6, true, time.Second, 4}, {6, true, time.Minute, 6},
+	} {
+		bubble(t, fmt.Sprint(c), func(t *testing.T) {
+			source := remote{server: delta.NewServer(store{guidOf(want): objectOf(want)})}
+			var hosts []*fakeDaemon
+			var updates sync.WaitGroup
+			for i := range c.hosts {
+				d := newDaemon(source)
+				d.id = peer.ID(fmt.Sprint(i))
+				d.add(old, want)
+				if c.share {
+					d.request.Share = &control.Sharing{Paths: make([][][]byte, 1)}
+				}
+				hosts = append(hosts, d)
+				updates.Go(func() { d.get(t, t.TempDir()) })
+				time.Sleep(c.apart) // bubble: that of the subtest
+			}
+			updates.Wait()
+			patched := slices.DeleteFunc(hosts, func(d *fakeDaemon) bool { return d.downloaded > 0 })
+			if len(patched) != c.patched {
+				t.Errorf("%d hosts got a patch, want %d", len(patched), c.patched)
+			}
+		})
+	}
+}
+
+func TestOnlyMembersOfOneCrowdAreDeclined(t *testing.T) {
+	const hosts, small = 5, 64 << 10
+	for _, c := range []struct {
+		name      string
+		size, own int // of the file that all hosts need, and of one that only each host needs
+		declined  bool
+	}{
+		{"too small for a crowd", small, 0, false},
+		{"just large enough", small + 1, 0, true},
+		{"same largest file", small, small - 1, true},
+		{"different largest files", small, small + 1, false},
+	} {
+		bubble(t, c.name, func(t *testing.T) {
+			old := random(1, c.size)
+			want := splice(old, 0, c.size/2, string(random(2, c.size/2)))
+			source := remote{server: delta.NewServer(store{guidOf(want): objectOf(want)})}
+			var updates sync.WaitGroup
+			for i := range uint64(hosts) {
+				d := newDaemon(source)
+				d.id = peer.ID(fmt.Sprint(i))
+				if c.own > 0 {
+					d.add(nil, random(3+i, c.own))
+				}
+				d.add(old, want)
+				d.request.Share = &control.Sharing{Paths: make([][][]byte, len(d.want))}
+				updates.Go(func() {
+					d.get(t, t.TempDir())
+					if declined := d.downloaded > c.own; declined != c.declined {
+						t.Errorf("host %d is declined: %v, want %v", i, declined, c.declined)
+					}
+				})
+			}
+			updates.Wait()
+		})
+	}
+}
+
 // A hungStore makes a transfer.Server send keepalives forever.
 type hungStore struct{}
 
@@ -141,6 +220,8 @@ func TestBadServers(t *testing.T) {
 	old := random(1, 2*mib+5000)
 	want := splice(old, mib+7, 0, "x")
 	const few, changed, all = 25_000, mib + 30_000, 2*mib + 30_000
+	slow := remote{perByte: 5 * time.Millisecond}
+	declining := remote{server: delta.NewServer(store{})}
 	trickle := remote{perByte: time.Second, appOnly: true}
 	for _, c := range []struct {
 		name    string
@@ -158,6 +239,20 @@ func TestBadServers(t *testing.T) {
 		{"trickling deltas and alone", []remote{trickle}, changed, 2},
 		{"slow link", []remote{{perByte: 5 * time.Millisecond}}, few, 60},
 		{"two slow links", []remote{{perByte: 5 * time.Millisecond}, {perByte: 5 * time.Millisecond}}, few, 60},
+		{"many slow links", slices.Repeat([]remote{{perByte: 5 * time.Millisecond}}, 16), few, 60},
+		{"many dead", append(slices.Repeat([]remote{{perByte: time.Hour}}, 5), remote{}), few, 5},
+		{"slow before fast", []remote{{perByte: 5 * time.Millisecond}, {}}, few, 2},
+		{"three slow before fast", []remote{slow, slow, slow, {}}, few, 4},
+		{"slow after declining", []remote{declining, slow}, changed, 1},
+		{"slow before declining", []remote{slow, declining}, changed, 2},
+		{"dead after declining", []remote{declining, {perByte: time.Hour}}, changed, 1},
+		{"slow after old", []remote{{old: true}, slow}, changed, 1},
+		{"slow after empty", []remote{{store: store{}}, slow}, few, 60},
+		{"slow after slow and old", []remote{{old: true, perByte: slow.perByte}, slow}, few, 60},
+		{"waiting after a failure", []remote{{cut: 1, once: true}, {store: hungStore{}}}, all, 1},
+		{"slow before dead", []remote{{perByte: 5 * time.Millisecond}, {perByte: time.Hour}}, few, 60},
+		{"just above a stall", []remote{{perByte: 9 * time.Millisecond}}, few, 110},
+		{"just below a stall", []remote{{perByte: 10 * time.Millisecond}}, changed, 11},
 		{"old, empty and dying", []remote{{old: true}, {store: store{}}, {cut: 100}, {}}, few, 0},
 		{"other content", []remote{{store: store{guidOf(want): objectOf(old)}}, {}}, all, 0},
 		{"huge size", []remote{{corrupt: 2}}, all, 0},

@@ -2,32 +2,33 @@ package delta
 
 import (
 	"bufio"
+	"cmp"
 	"context"
 	"io"
 	"slices"
-	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
-	// stallTimeout is how long a server may be silent.
-	stallTimeout = 10 * time.Second
-	// compareDelay is how long a server may take before it is compared with the alternatives.
-	compareDelay = time.Second
-	// advantage is how many times faster another server must be to take over the same queries.
-	advantage = 4
+	// A server keeps its turn while it sends 1/turnSteps of the responses in each step. A step
+	// lasts firstStep in the first round, and grows by stepGrowth with each further one.
+	turnSteps  = 16
+	firstStep  = time.Second
+	stepGrowth = 4
+	// maxTurns is the number of responding servers after which a round ends. If all of them are
+	// late, the client's own link is probably the limit.
+	maxTurns = 3
 	// maxQueries is the number of queries in one exchange.
 	maxQueries = 1 << 14
-	// minProbe is the size of the first probe of a server's rate, in bytes.
-	minProbe = 1 << 10
-	// probeShare is the ratio of the bytes at stake to those of a round of probes.
-	probeShare = 64
+	// probeShare is the smallest ratio of the bytes of a download to those that measure its rate.
+	probeShare = 128
+	// leadSize is the number of bytes that must follow the first status within firstStep.
+	leadSize = 16
 )
 
 // sources sends queries to the servers of a file or folder.
@@ -35,41 +36,67 @@ type sources struct {
 	network Network
 	guid    tapestry.GUID
 	servers []peer.AddrInfo // in the order of preference
+	crowd   tapestry.GUID   // of the crowd that the download will join, or zero
 }
 
 // ask passes the queries to one server after another, until all are answered or no server is left.
-// saving is the number of bytes of a normal download that the queries can replace.
-func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query, saving int64) {
-	order := slices.Clone(s.servers)
-	for i, server := range order {
-		if len(queries) == 0 || ctx.Err() != nil {
-			return
-		}
-		attempt, cancel := context.WithCancel(ctx)
-		var watchers sync.WaitGroup
-		for j, rival := range order {
-			// The alternative is a download from the rival, or to pass queries of transfer on to
-			// it.
-			cost := saving
-			switch {
-			case app == transfer.App && j == i:
-				continue
-			case app == transfer.App && j > i:
-				cost = advantage * responseBytes(queries)
+// Servers that are only late get another turn, with more time, unless a download is faster.
+func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query) {
+	servers := slices.Clone(s.servers)
+	var dropped []peer.AddrInfo
+	next, turns, step := 0, 0, firstStep
+	for len(queries) > 0 && len(servers) > 0 && ctx.Err() == nil {
+		if next == len(servers) || turns == maxTurns {
+			if s.downloadKeepsPace(ctx, dropped, queries, step) {
+				return
 			}
-			watchers.Go(func() {
-				if s.outruns(attempt, rival, cost, cost/probeShare/int64(len(order))) {
-					cancel()
-				}
-			})
+			next, turns = next%len(servers), 0
+			step *= stepGrowth
 		}
-		queries = s.askServer(attempt, server, app, queries)
-		cancel()
-		watchers.Wait()
-		if len(queries) > 0 {
-			s.servers = append(s.servers[1:], server)
+		server := servers[next]
+		t := beginTurn(ctx)
+		if len(s.servers) > 1 {
+			t.requirePace(responseBytes(queries)/turnSteps, step)
+		}
+		queries = s.askServer(t, server, app, queries)
+		switch late := t.end(); {
+		case len(queries) == 0:
+			s.prefer(server)
+		case !late:
+			dropped = append(dropped, server)
+			servers = slices.Delete(servers, next, next+1)
+		case t.responded:
+			turns++
+			next++
+		default:
+			next++
 		}
 	}
+}
+
+// downloadKeepsPace reports whether one of the servers can send the whole chunks of the queries in
+// turnSteps steps. It measures that with the beginning of the largest chunk.
+func (s *sources) downloadKeepsPace(ctx context.Context, servers []peer.AddrInfo, queries []query, step time.Duration) bool {
+	var total int64
+	for _, q := range queries {
+		total += int64(q.saves.length)
+	}
+	probe := slices.MaxFunc(queries, func(a, b query) int { return cmp.Compare(a.saves.length, b.saves.length) }).saves
+	probe.length = int(min(int64(probe.length), total/probeShare+1))
+	steps := min(1, turnSteps*float64(probe.length)/float64(total))
+	return slices.ContainsFunc(servers, func(server peer.AddrInfo) bool {
+		ctx, cancel := context.WithTimeout(ctx, time.Duration(steps*float64(step)))
+		defer cancel()
+		t := beginTurn(ctx)
+		defer t.end()
+		return len(s.askServer(t, server, transfer.App, []query{probeQuery(probe)})) == 0
+	})
+}
+
+// prefer makes server the first one to ask.
+func (s *sources) prefer(server peer.AddrInfo) {
+	others := slices.DeleteFunc(s.servers, func(p peer.AddrInfo) bool { return p.ID == server.ID })
+	s.servers = slices.Insert(others, 0, server)
 }
 
 func responseBytes(queries []query) (n int64) {
@@ -79,33 +106,12 @@ func responseBytes(queries []query) (n int64) {
 	return n
 }
 
-// outruns returns true once rival could have sent cost bytes since the call, and false if ctx is
-// done first or rival fails. It measures the rate with probes that grow with the wait, until they
-// have maxProbe bytes or fill the link.
-func (s *sources) outruns(ctx context.Context, rival peer.AddrInfo, cost, maxProbe int64) bool {
-	began := time.Now()
-	probe := stateQuery(s.guid, 0, func(int64, transfer.State) {})
-	maxProbe = min(maxProbe, int64(maxQueries*probe.length))
-	for wait, size := compareDelay, minProbe; job.Sleep(ctx, wait-time.Since(began)); wait, size = 2*wait, 4*size {
-		sent := time.Now()
-		if len(s.askServer(ctx, rival, transfer.App, slices.Repeat([]query{probe}, size/probe.length))) > 0 {
-			return false
-		}
-		took := time.Since(sent)
-		needed := time.Duration(min(float64(took)*max(float64(cost)/float64(size), advantage), 1<<62))
-		if needed < 2*wait || took > compareDelay/2 || int64(4*size) > maxProbe {
-			return job.Sleep(ctx, needed-time.Since(began))
-		}
-	}
-	return false
-}
-
 // askServer returns the queries that the server has not answered.
-func (s *sources) askServer(ctx context.Context, server peer.AddrInfo, app tapestry.AppID, queries []query) (left []query) {
+func (s *sources) askServer(t *turn, server peer.AddrInfo, app tapestry.AppID, queries []query) (left []query) {
 	var err error
 	for batch := range slices.Chunk(queries, maxQueries) {
 		if err == nil {
-			batch, err = s.exchange(ctx, server, app, batch)
+			batch, err = s.exchange(t, server, app, batch)
 		}
 		left = append(left, batch...)
 	}
@@ -113,24 +119,38 @@ func (s *sources) askServer(ctx context.Context, server peer.AddrInfo, app tapes
 }
 
 // exchange is like askServer, but uses one stream.
-func (s *sources) exchange(ctx context.Context, server peer.AddrInfo, app tapestry.AppID, queries []query) (left []query, err error) {
-	ctx, cancel := context.WithCancel(ctx)
+func (s *sources) exchange(t *turn, server peer.AddrInfo, app tapestry.AppID, queries []query) (left []query, err error) {
+	ctx, cancel := context.WithCancel(t.ctx)
 	defer cancel()
-	stall := time.AfterFunc(stallTimeout, cancel)
-	defer stall.Stop()
 	var requests []byte
+	g := s.guid
+	joins := !s.crowd.IsZero() && app == App
+	if joins {
+		g = s.crowd
+		requests = joinRequest.encode()
+	}
 	for _, q := range queries {
 		requests = append(requests, q.request...)
 	}
-	responses, err := s.network.Exchange(ctx, server, s.guid, app, requests)
+	responses, err := s.network.Exchange(ctx, server, g, app, requests)
 	if err != nil {
 		return queries, err
 	}
 	defer responses.Close()
-	in := bufio.NewReaderSize(stallReader{responses, stall}, bufferSize)
+	in := bufio.NewReaderSize(turnReader{responses, t, app == transfer.App}, bufferSize)
+	if joins {
+		if err := readStatus(in, statusData); err != nil && err != errMissing {
+			return queries, err
+		}
+	}
 	var buf []byte
 	for i, q := range queries {
 		err := readStatus(in, q.status)
+		if err == nil && i == 0 { // These bytes travel with the status, unless the server trickles.
+			trickles := time.AfterFunc(firstStep, cancel)
+			_, err = in.Peek(min(q.length, leadSize))
+			trickles.Stop()
+		}
 		if err == nil {
 			buf = resize(buf, q.length)
 			_, err = io.ReadFull(in, buf)
@@ -145,16 +165,4 @@ func (s *sources) exchange(ctx context.Context, server peer.AddrInfo, app tapest
 		}
 	}
 	return left, nil
-}
-
-// A stallReader runs a timer during each read.
-type stallReader struct {
-	from  io.Reader
-	timer *time.Timer
-}
-
-func (r stallReader) Read(p []byte) (int, error) {
-	r.timer.Reset(stallTimeout)
-	defer r.timer.Stop()
-	return r.from.Read(p)
 }
