@@ -89,6 +89,9 @@ type Status struct {
 	// Slowed counts messages whose reading or signature verification was delayed because their sender
 	// exceeded a rate limit.
 	Slowed uint64 `json:"slowed"`
+	// RoutingFailures counts the lookups and puts of [Routing], also over HTTP, that had no definite
+	// result despite retries. Their callers may have taken that for an absence.
+	RoutingFailures uint64 `json:"routing_failures"`
 
 	// DialsFor breaks Dials down by the type of message that caused the dial. Ordinary publishes and
 	// lookups cause no dials, except to measure the servers found.
@@ -114,6 +117,9 @@ type Store struct {
 	// Memory is the estimated resident memory of the pointers, and MemoryLimit is Limits.Memory.
 	Memory      int `json:"memory"`
 	MemoryLimit int `json:"memory_limit"`
+	// WithdrawnMemory is the part of Memory that records withdrawals, including this node's own. It
+	// does not count against MemoryLimit.
+	WithdrawnMemory int `json:"withdrawn_memory"`
 	// Used is the largest fraction that the pointers use of any limit on their total.
 	Used float64 `json:"used"`
 	// RefusedFor breaks Refused down by limit. The keys are the values of LimitRefusal.Limit.
@@ -129,7 +135,7 @@ type Values struct {
 func storeOf(s pointers.Stats) Store {
 	to := Store{
 		Servers: s.Servers, Bytes: s.Bytes, Refused: s.Refused, Evicted: s.Evicted, Expired: s.Expired,
-		Memory: s.Memory, Used: s.Used, RefusedFor: map[string]uint64{},
+		Memory: s.Memory + s.WithdrawnMemory, WithdrawnMemory: s.WithdrawnMemory, Used: s.Used, RefusedFor: map[string]uint64{},
 	}
 	for limit, times := range s.RefusedByLimit {
 		if times > 0 {
@@ -179,8 +185,9 @@ func (n *Node) Status() Status {
 	s := statusOf(w)
 	progress, runs := n.services.Publisher.Status()
 	s.Resume = resumeOf(progress)
+	s.RoutingFailures = n.overlay.Retrier.Failures()
 	s.Draining = n.overlay.Draining()
-	s.Store.MemoryLimit = n.settings.limits.Memory
+	s.Store.MemoryLimit = n.settings.limits.WithDefaults().Memory
 	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
 	s.Mode = ModeServer.String()
 	if n.overlay.P2P.IsClient() {

@@ -79,8 +79,9 @@ var table = []metric{
 	gauge("pointers", "Pointers stored for other nodes.", func(s *tapestry.Status) float64 { return float64(s.Pointers) }),
 	gauge("pointer_servers", "Servers whose pointers are stored here.", func(s *tapestry.Status) float64 { return float64(s.Store.Servers) }),
 	gauge("pointer_bytes", "Size of the signed records of the stored pointers and their servers.", func(s *tapestry.Status) float64 { return float64(s.Store.Bytes) }),
-	gauge("pointer_memory_bytes", "Estimated resident memory of the pointers stored for other nodes.", func(s *tapestry.Status) float64 { return float64(s.Store.Memory) }),
+	gauge("pointer_memory_bytes", "Estimated resident memory of the pointers stored for other nodes.", func(s *tapestry.Status) float64 { return float64(s.Store.Memory - s.Store.WithdrawnMemory) }),
 	gauge("pointer_memory_limit_bytes", "Limit on that memory, or 0 if there is none.", func(s *tapestry.Status) float64 { return float64(s.Store.MemoryLimit) }),
+	gauge("withdrawn_memory_bytes", "Estimated resident memory that records withdrawals.", func(s *tapestry.Status) float64 { return float64(s.Store.WithdrawnMemory) }),
 	gauge("pointer_store_used_ratio", "Largest fraction that those pointers use of any limit on their total.", func(s *tapestry.Status) float64 { return s.Store.Used }),
 	labeled("pointers_refused_total", "Pointers refused for lack of capacity, by the limit that was reached.", "limit", func(s *tapestry.Status) map[string]uint64 { return s.Store.RefusedFor }),
 	counter("pointers_evicted_total", "Pointers replaced by the pointer of a nearer server.", func(s *tapestry.Status) uint64 { return s.Store.Evicted }),
@@ -112,6 +113,7 @@ var table = []metric{
 	labeled("dropped_messages_total", "Messages dropped, by reason.", "reason", func(s *tapestry.Status) map[string]uint64 { return s.Dropped }),
 	labeled("faults_total", "Violations of the protocol by other nodes, by kind.", "fault", func(s *tapestry.Status) map[string]uint64 { return s.Faults }),
 	labeled("host_limits_hit_total", "How often a limit of the libp2p host was reached, by limit.", "limit", func(s *tapestry.Status) map[string]uint64 { return s.Limits }),
+	counter("routing_failures_total", "Calls of the libp2p and HTTP routing interfaces that had no definite result despite retries.", func(s *tapestry.Status) uint64 { return s.RoutingFailures }),
 	counter("slowed_messages_total", "Messages delayed because one node had sent too many messages or signatures.", func(s *tapestry.Status) uint64 { return s.Slowed }),
 }
 

@@ -29,6 +29,29 @@ type runCall struct {
 	omitted  catalog.Bitmap // the objects of the list that the call does not publish
 	deadline mono.Time
 	merge    bool // the objects are served already
+
+	unplaced int       // the lowest number of unplaced objects so far
+	placedAt mono.Time // when that last fell
+}
+
+// mergeIdleTimeout is how long a merge may make no progress. A slow link further down a path shows
+// progress only once per slice.
+const mergeIdleTimeout = 10 * time.Minute
+
+// observe records the current number of unplaced objects.
+func (c *runCall) observe(now mono.Time, unplaced int) {
+	if unplaced < c.unplaced {
+		c.unplaced, c.placedAt = unplaced, now
+	}
+}
+
+// expiry returns when c times out, unless it makes further progress.
+func (c *runCall) expiry() mono.Time {
+	r := c.seg.State.Run
+	if !c.merge || r == nil {
+		return c.deadline
+	}
+	return min(c.deadline, max(c.placedAt, r.SuppliedAt).Add(mergeIdleTimeout))
 }
 
 // OnPublishRun starts serving the objects of a run and publishes them. The outcome lists the
@@ -50,9 +73,12 @@ func (p *Publisher) OnPublishRun(e env.Env, m *env.PublishRunRequest) {
 		p.refuseOverLimit(e, m.Call)
 		return
 	}
-	call := &runCall{m.Call, seg, c.Removed, p.deadline(e, m.Deadline), m.Existing}
+	call := &runCall{
+		call: m.Call, seg: seg, omitted: c.Removed, deadline: p.deadline(e, m.Deadline), merge: m.Existing,
+		unplaced: seg.Len(), placedAt: e.Now(),
+	}
 	p.runCalls = append(p.runCalls, call)
-	p.arm(e, timerRunCalls, call.deadline)
+	p.arm(e, timerRunCalls, call.expiry())
 }
 
 // onlyServed returns c without the objects that are no longer served.
@@ -141,7 +167,7 @@ func (p *Publisher) outrank(e env.Env, seg *pointers.Segment) {
 // OnRunProgress is called from within package placement, so it defers the calls to a timer.
 func (p *Publisher) OnRunProgress(e env.Env, seg *pointers.Segment) {
 	seg.State.Restoring = seg.State.Restoring && p.Store.Unplaced(seg, p.cfg.Acks) > 0
-	if p.isAwaited(seg) || len(p.runWaits) > 0 {
+	if p.isAwaited(seg) || len(p.runWaits)+len(p.removals) > 0 {
 		p.arm(e, timerRunCalls, e.Now())
 	}
 }
@@ -150,21 +176,24 @@ func (p *Publisher) isAwaited(seg *pointers.Segment) bool {
 	return slices.ContainsFunc(p.runCalls, func(c *runCall) bool { return c.seg == seg })
 }
 
+func inProgress(at pointers.Progress) bool { return at.Missing != at.Refused }
+
 // onRunCalls ends the calls and the waits that are decided or have timed out.
 func (p *Publisher) onRunCalls(e env.Env) {
-	inProgress := func(at pointers.Progress) bool { return at.Missing != at.Refused }
 	for _, c := range slices.Clone(p.runCalls) {
+		c.observe(e.Now(), p.Store.Unplaced(c.seg, p.cfg.Acks))
 		switch r := c.seg.State.Run; {
-		case c.seg.State.Dropped || p.Store.Unplaced(c.seg, p.cfg.Acks) == 0:
+		case c.seg.State.Dropped || c.unplaced == 0:
 			e.Deliver(p.endRunCall(e, c, env.OK))
 		case r != nil && !slices.ContainsFunc(r.Progress, inProgress):
 			e.Deliver(p.endRunCall(e, c, env.Limit))
-		case c.deadline <= e.Now():
+		case c.expiry() <= e.Now():
 			e.Deliver(p.endRunCall(e, c, env.TimedOut))
 		default:
-			p.arm(e, timerRunCalls, c.deadline)
+			p.arm(e, timerRunCalls, c.expiry())
 		}
 	}
+	p.evaluateRemovals(e)
 	p.endRunWaits(e)
 }
 
@@ -227,6 +256,7 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		key := pointers.Key{GUID: seg.GUID(i), App: seg.App}
 		for _, earlier := range p.Served.SegmentsOf(key) {
 			p.outrank(e, earlier.Segment)
+			p.Served.ExpectStrays(earlier.Segment, e.Now())
 		}
 		switch o := p.Served.Find(key); {
 		case o == nil || !o.Signed():
@@ -239,7 +269,11 @@ func (p *Publisher) settleRun(e env.Env, seg *pointers.Segment, failed []int) {
 		}
 	}
 	if !seg.State.Dropped {
+		places := p.Served.Len()
 		p.Runs.Forget(e, p.Served.MarkSegmentPlaced(seg))
+		if p.Served.Len() < places {
+			p.Served.ExpectStrays(seg, e.Now())
+		}
 		p.sampleRunLater(e, seg)
 	}
 }

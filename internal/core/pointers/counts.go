@@ -34,14 +34,23 @@ func (l load) withinShare(free load) bool {
 // tally accounts for the capacity that a store uses. To modify a pointer or a server, subtract it
 // from the tally first and add it back afterwards.
 type tally struct {
-	self       idspace.ID
-	bytes      int  // all pointers, and the node records of other servers
-	others     load // other servers' pointers, excluding tombstones
-	tombstones load // other servers' tombstones
+	self          idspace.ID
+	bytes         int  // all pointers, and the node records of other servers
+	others        load // other servers' pointers, excluding tombstones
+	tombstones    load // other servers' tombstones
+	ownTombstones load
 	// peers is the part of the field others that each neighbor has sent. A pointer with several
 	// senders is charged in full to each.
-	peers map[idspace.ID]load
+	peers   peerLoads
+	reserve reserve // the part of the field others that belongs to services
 }
+
+func newTally(self idspace.ID) tally {
+	return tally{self: self, peers: peerLoads{}, reserve: reserve{peers: peerLoads{}}}
+}
+
+// limited returns the load that counts against the limits.
+func (t *tally) limited() load { return t.others.plus(t.reserve.covered(), -1) }
 
 // pointer adds p to the tally if times is 1, and subtracts it if times is -1.
 func (t *tally) pointer(p *Pointer, times int) (used load) {
@@ -49,11 +58,16 @@ func (t *tally) pointer(p *Pointer, times int) (used load) {
 	used = record.plus(placeLoad, p.numIncoming())
 	t.bytes += times * used.bytes
 	switch {
+	case p.Server.ID == t.self && p.State == Withdrawn:
+		t.ownTombstones = t.ownTombstones.plus(used, times)
 	case p.Server.ID == t.self:
 	case p.State == Withdrawn:
 		t.tombstones = t.tombstones.plus(used, times)
 	default:
 		t.others = t.others.plus(used, times)
+		if usesReserve(p.slice.app) {
+			t.reserve.add(used, times, p.senders()...)
+		}
 		for l := range p.incoming() {
 			by := placeLoad
 			if p.firstIncomingFrom(l.branch.Peer) == l {
@@ -81,17 +95,25 @@ func (t *tally) server(sv *Server, times int) {
 	size := sv.load()
 	t.bytes += times * size.bytes
 	t.others = t.others.plus(size, times)
+	if sv.reservedBy != nil {
+		t.reserve.add(size, times, *sv.reservedBy)
+	}
 	for _, peer := range sv.senders() {
 		t.charge(peer, size, times)
 	}
 }
 
 // charge adds times*by to the load attributed to peer.
-func (t *tally) charge(peer idspace.ID, by load, times int) {
-	if sum := t.peers[peer].plus(by, times); sum != (load{}) {
-		t.peers[peer] = sum
+func (t *tally) charge(peer idspace.ID, by load, times int) { t.peers.add(peer, by, times) }
+
+// peerLoads maps neighbors to their loads. It has no zero entries.
+type peerLoads map[idspace.ID]load
+
+func (l peerLoads) add(peer idspace.ID, by load, times int) {
+	if sum := l[peer].plus(by, times); sum != (load{}) {
+		l[peer] = sum
 	} else {
-		delete(t.peers, peer)
+		delete(l, peer)
 	}
 }
 

@@ -28,8 +28,9 @@ type Run struct {
 	Own     *Segment // set if this node is the server
 
 	// Stale is set by each change. Package placement clears it, and maintains Progress.
-	Stale    bool
-	Progress []Progress // by salt
+	Stale      bool
+	Progress   []Progress // by salt
+	SuppliedAt mono.Time  // when this node last sent a neighbor some of its objects
 
 	slices     []heldSlice
 	used       load
@@ -37,6 +38,8 @@ type Run struct {
 	live       int        // estimated number of objects that lookups can find
 	withdrawal *Header    // the newest header that withdraws the run, or nil
 	idle       *list.Element
+
+	straysUntil mono.Time // see ExpectStrays
 
 	// If the last source ended because the server was unresponsive: since when it has been, and
 	// when the source's header expires.
@@ -49,6 +52,8 @@ type Progress struct {
 	Refused  keyrange.Range // those of them for which a node lacks capacity
 	Settling bool           // a withdrawal has not reached all holders
 	Refusal  Refusal        // the largest one, which need not be a root's; zero if there is none
+
+	NeedsTombstones bool // a removal may miss copies of its objects, or be undone by a replay
 }
 
 // A Refusal describes a node that lacks capacity.

@@ -22,6 +22,7 @@ type Server struct {
 	CrowdedUntil     mono.Time  // until when its runs get space only where this node is the root
 
 	node            *wire.NodeRecord // decoded Record
+	straysUntil     mono.Time        // see ExpectStrays
 	hiddenSince     mono.Time        // when it was found dead; zero if it has been seen alive since
 	reportedDeadAt  mono.Time        // when a neighbor reported it dead; zero if seen alive since
 	deathReports    []deathReport    // one per reporting neighbor, at most maxDeathReports
@@ -34,6 +35,7 @@ type Server struct {
 	moreEntries     []sliceEntry     // pool for all but the first entry of each pointer
 	freeEntry       int32            // head of the pool's free list, encoded like sliceEntry.next
 	branches        []*Branch
+	reservedBy      *idspace.ID          // the neighbor whose share of the reserve pays for this Server, or nil
 	chargedToOffers bool                 // the store was full, so the budget for offers pays for this Server
 	headers         map[wire.Sum]*Header // renewable headers, by batch name
 }

@@ -15,19 +15,20 @@ type Store struct {
 	Space idspace.Space // of the keys; idspace.Hex unless it is set before the first use
 
 	tally
-	limits        Limits
-	objects       table
-	servers       map[wire.ServerRef]*Server
-	slices        []*BatchSlice     // slices with stored pointers; unordered, indexed by BatchSlice.inStore
-	expiries      schedule[*Header] // headers, by record expiry
-	deadlines     schedule[*Branch] // incoming branches, by deadline
-	oldTombstones []queuedTombstone // other servers' tombstones, oldest first; entries may be stale
-	emptied       []*Branch         // see Emptied
-	counts        Counts
-	changes       uint64 // see Changes
-	lastServers   lastServers
-	lastTerm      lastTerm
-	overflows     overflows
+	limits         Limits
+	tombstoneLimit load
+	objects        table
+	servers        map[wire.ServerRef]*Server
+	slices         []*BatchSlice     // slices with stored pointers; unordered, indexed by BatchSlice.inStore
+	expiries       schedule[*Header] // headers, by record expiry
+	deadlines      schedule[*Branch] // incoming branches, by deadline
+	oldTombstones  []queuedTombstone // other servers' tombstones, oldest first; entries may be stale
+	emptied        []*Branch         // see Emptied
+	counts         Counts
+	changes        uint64 // see Changes
+	lastServers    lastServers
+	lastTerm       lastTerm
+	overflows      overflows
 
 	runs    runTable
 	own     catalog.Set[SegmentState] // this node's runs; maintained by Served
@@ -45,10 +46,12 @@ type Counts struct {
 // New returns an empty store for the node self.
 func New(self idspace.ID, limits Limits) *Store {
 	return &Store{
-		tally:   tally{self: self, peers: make(map[idspace.ID]load)},
+		tally:   newTally(self),
 		limits:  limits.WithDefaults(),
 		objects: newTable(),
 		servers: make(map[wire.ServerRef]*Server),
+
+		tombstoneLimit: limits.forTombstones(),
 
 		Space: idspace.Hex,
 		runs: runTable{
@@ -199,6 +202,9 @@ func (s *Store) putNew(d Deposit, now mono.Time) Result {
 		return s.full(limit)
 	}
 	s.evict(evict)
+	if s.reserve.fits(d) && s.servers[prefix(d.Server.ID)] == nil {
+		d.Server.reservedBy = new(d.From)
+	}
 	s.addServer(d.Server)
 	p, from := new(Pointer), s.source(d)
 	s.setRecord(p, d, now, shared{Latency: max(d.Latency, 0), places: []place{from}})

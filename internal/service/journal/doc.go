@@ -13,13 +13,18 @@
 //	objects/GUID/APP   one record, with APP in base32. The value is a state byte and the CRC-32C
 //	                   of the key (from /objects on) and that byte. The state is 'p' for
 //	                   published, or 'w' for a withdrawal that the roots have not acknowledged.
+//	removals/ID        a batch that is being withdrawn: the length of its application, the
+//	                   application, the GUIDs, and a CRC-32C
 //	lists/ID           the objects of a segment (batch.CompactList.AppendWhole) and a CRC-32C
 //	segments/ID        the length of its application, the application, the bitmap of its removed
 //	                   objects, and a CRC-32C
 //	roots/ID           a cache of its root hashes, one per salt, and a CRC-32C
+//	deadlines/N        page N of the log of deadlines: GUIDs, each followed by its deadline in four
+//	                   bytes, and a CRC-32C
 //	tally              the count and checksum of the records and segments, and the keys being
 //	                   written
 //
 // Invariants: an object whose publish was acknowledged stays recorded until its withdrawal is
-// requested. A withdrawal is recorded before it is sent.
+// requested, or its deadline passes. A deadline is recorded before its object.
+// A withdrawal is recorded before it is sent.
 package journal

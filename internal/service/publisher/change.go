@@ -23,12 +23,15 @@ import (
 )
 
 // A change describes one way to publish or withdraw objects. Its functions are the journal's part
-// in it. They may be nil, and are ignored without a datastore.
+// in it. They may be nil, and are ignored without a journal.
 type change struct {
 	op       string // names the operation in errors
 	withdraw bool
 	existing bool // publish only objects that are still served
+	lazy     bool // do not refresh the pointers of objects that are placed
+	expiring bool // publish for Config.ProvideTTL, if that is set
 	direct   bool // an application's call, which overrides the orders in the queue
+	split    bool // see applyWithdrawal
 
 	// choose returns those of the locked objects that need the change.
 	choose func(context.Context, *journal.Entries) ([]pointers.Key, error)
@@ -65,7 +68,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
 		}
 	}
-	if !c.withdraw && !c.direct && len(keys) > 1 {
+	if !c.withdraw && !c.direct && !c.existing && p.restored > 0 {
 		p.awaitRestore(ctx, keys)
 	}
 	switch {
@@ -73,6 +76,8 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 		return c.fail(keys, overlay.ErrClosed)
 	case c.direct:
 		return p.applyDirect(ctx, c, keys)
+	case c.withdraw && !c.split && len(keys) > 1:
+		return p.applyWithdrawal(ctx, c, keys)
 	case p.journal == nil || c.choose == nil && c.record == nil:
 		return p.applyVolatile(ctx, c, keys)
 	}
@@ -100,7 +105,7 @@ const restorePollInterval = 100 * time.Millisecond
 func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
 	ctx, cancel := p.node.WithTimeFraction(ctx, 0.5)
 	defer cancel()
-	for {
+	for p.node.AdmitJoined(ctx) == nil {
 		restoring := false
 		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
 		if !restoring || !job.Sleep(ctx, restorePollInterval) {
@@ -110,8 +115,8 @@ func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
 }
 
 func (p *Publisher) applyVolatile(ctx context.Context, c change, keys []pointers.Key) failures {
-	if !c.withdraw && !c.existing {
-		_, keys = p.splitInRun(keys)
+	if !c.withdraw && !c.existing && ctx.Err() == nil {
+		_, keys = p.splitPlaced(c, keys)
 	}
 	if len(keys) == 0 {
 		return nil

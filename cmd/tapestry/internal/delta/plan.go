@@ -25,7 +25,6 @@ const (
 // prepare plans the files in groups, which bounds the memory for checksums. A group takes a fixed
 // number of round trips.
 func (p *Plan) prepare(ctx context.Context, files []*file) {
-	p.askSizes(ctx, files)
 	var group []*file
 	var blocks int64
 	for _, f := range slices.Backward(files) { // See spool.
@@ -70,7 +69,6 @@ func (p *Plan) prepareGroup(ctx context.Context, files []*file) {
 	p.askBlocks(ctx, files)
 	for _, f := range files {
 		p.check(ctx, slices.DeleteFunc(f.lacking(), func(c *chunk) bool { return c.patch == nil }))
-		p.proveSize(ctx, f)
 	}
 }
 
@@ -90,49 +88,40 @@ func (p *Plan) askSizes(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		if !f.proven {
-			queries = append(queries, stateQuery(f.GUID, 0, func(size int64, _ transfer.State) { f.Size = size }))
+			queries = append(queries, stateQuery(prefix{f.GUID, 0, 1}, func(size int64, _ transfer.State) { f.Size = size }))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, basisBytes(files))
+	p.ask(ctx, transfer.App, queries)
 }
 
 func (p *Plan) askStates(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
 		for i, c := range f.chunks[1:] {
-			queries = append(queries, stateQuery(f.GUID, c.offset, func(_ int64, state transfer.State) {
+			queries = append(queries, stateQuery(c.whole(), func(_ int64, state transfer.State) {
 				f.chunks[i].after = state
 				c.before = state
 			}))
 		}
 	}
-	p.ask(ctx, transfer.App, queries, basisBytes(files))
-}
-
-func basisBytes(files []*file) (n int64) {
-	for _, f := range files {
-		n += f.basisSize
-	}
-	return n
+	p.ask(ctx, transfer.App, queries)
 }
 
 // findBlocks sets the sources of the chunks that are worth a patch. Each list belongs to one file.
 func (p *Plan) findBlocks(ctx context.Context, lists [][]*chunk) {
 	var queries []query
-	var saving int64
 	sums := map[*chunk][]uint64{}
 	for _, chunks := range lists {
 		for _, c := range chunks {
-			queries = append(queries, query{c.request(kindSums).encode(), statusData, c.length / c.block * sumSize, func(b []byte) {
+			q := c.request(kindSums)
+			queries = append(queries, query{c.whole(), q.encode(), statusData, q.responseSize(nil), func(b []byte) {
 				for sum := range slices.Chunk(b, sumSize) {
 					sums[c] = append(sums[c], binary.BigEndian.Uint64(sum))
 				}
 			}})
 		}
-		f := chunks[0].file
-		saving += min(f.Size, f.basisSize, int64(len(f.lacking()))*transfer.ChunkSize)
 	}
-	p.ask(ctx, App, queries, saving)
+	p.ask(ctx, App, queries)
 	for _, chunks := range lists {
 		p.searchBasis(ctx, chunks, sums)
 	}
@@ -167,7 +156,6 @@ func (p *Plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk
 // askBlocks turns the sources of chunks into patches.
 func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 	var queries []query
-	var saving int64
 	for _, f := range files {
 		room := maxAbsent * f.basisSize // A server could claim that one block recurs everywhere.
 		for _, c := range f.chunks {
@@ -177,36 +165,16 @@ func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 			case size == 0:
 				store(nil)
 			default:
-				queries = append(queries, query{append(c.request(kindBlocks).encode(), wanted...), statusData, size, store})
+				queries = append(queries, query{c.whole(), append(c.request(kindBlocks).encode(), wanted...), statusData, size, store})
 				room -= int64(size)
-				saving += int64(c.length)
 			}
 		}
 	}
-	p.ask(ctx, App, queries, saving)
+	p.ask(ctx, App, queries)
 	for _, f := range files {
 		for _, c := range f.chunks {
 			c.sources = nil
 		}
-	}
-}
-
-// proveSize gets the last chunk if only a server vouches for the size. With a false size, the
-// download would reject the honest servers.
-func (p *Plan) proveSize(ctx context.Context, f *file) {
-	if f.proven || len(f.lacking()) == len(f.chunks) {
-		return
-	}
-	c := f.last()
-	p.ask(ctx, transfer.App, []query{chunkQuery(f.GUID, c.offset, c.length, func(data []byte) {
-		if c.verify(data) {
-			c.sources = slices.Repeat([]int64{absent}, c.request(kindBlocks).blocks())
-			c.patch = p.spool.add(c.encodePatch(data))
-			c.held = c.patch != nil
-		}
-	})}, f.basisSize)
-	if !f.proven {
-		p.release(f.chunks...)
 	}
 }
 

@@ -44,6 +44,10 @@ type request struct {
 	Length, Block int32
 }
 
+// joinRequest tells a server that the client is in the crowd of the stream's GUID. It names no
+// object, so that every release responds with statusMissing.
+var joinRequest = request{Kind: kindSums, Length: 1, Block: minBlock}
+
 func (q request) valid() bool {
 	return q.Kind <= kindBlocks && q.Offset >= 0 && 0 < q.Length && q.Length <= transfer.ChunkSize &&
 		minBlock <= q.Block && q.Block <= transfer.ChunkSize
@@ -57,6 +61,19 @@ func (q request) encode() []byte {
 // blocks returns the number of blocks, including a short last one.
 func (q request) blocks() int { return int((q.Length + q.Block - 1) / q.Block) }
 
+// responseSize returns the number of bytes that follow statusData.
+func (q request) responseSize(wanted bitmap) (size int) {
+	if q.Kind == kindSums {
+		return int(q.Length/q.Block) * sumSize
+	}
+	for i := range q.blocks() {
+		if wanted.has(i) {
+			size += min(int(q.Block), int(q.Length)-i*int(q.Block))
+		}
+	}
+	return size
+}
+
 // A bitmap is a set of small integers.
 type bitmap []byte
 
@@ -64,26 +81,33 @@ func newBitmap(bits int) bitmap { return make(bitmap, (bits+7)/8) }
 func (b bitmap) set(i int)      { b[i/8] |= 1 << (i % 8) }
 func (b bitmap) has(i int) bool { return b[i/8]&(1<<(i%8)) != 0 }
 
+// A prefix is the first bytes of a chunk, or all of them.
+type prefix struct {
+	guid   tapestry.GUID
+	offset int64
+	length int
+}
+
 // A query is a request of either application with its expected response. The client knows the
 // length of every response, so a server cannot make it read more.
 type query struct {
+	saves   prefix // what the response may spare the download
 	request []byte
 	status  byte
 	length  int
 	handle  func(response []byte) // must be quick, and must not retain response
 }
 
-// stateQuery asks the application transfer for the size of g and its state at offset.
-func stateQuery(g tapestry.GUID, offset int64, handle func(size int64, state transfer.State)) query {
-	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset+1)), statusState, headerSize + 1, func(b []byte) {
-		handle(int64(binary.BigEndian.Uint64(b)), transfer.State(b[8:]))
-	}}
+// probeQuery asks the application transfer for a chunk, and reads only p. It must be the last query
+// of its stream.
+func probeQuery(p prefix) query {
+	return query{p, binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset)), statusData, headerSize + p.length, func([]byte) {}}
 }
 
-// chunkQuery asks the application transfer for a whole chunk.
-func chunkQuery(g tapestry.GUID, offset int64, length int, handle func(data []byte)) query {
-	return query{binary.BigEndian.AppendUint64(g[:], uint64(offset)), statusData, headerSize + length, func(b []byte) {
-		handle(b[headerSize:])
+// stateQuery asks the application transfer for the size of an object and its state before p.
+func stateQuery(p prefix, handle func(size int64, state transfer.State)) query {
+	return query{p, binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset+1)), statusState, headerSize + 1, func(b []byte) {
+		handle(int64(binary.BigEndian.Uint64(b)), transfer.State(b[8:]))
 	}}
 }
 

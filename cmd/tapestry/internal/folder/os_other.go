@@ -7,12 +7,14 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"syscall"
 )
 
 const (
 	hasExecutableBit = false
 	nonblock         = 0
 	syncFlag         = os.O_RDWR
+	errLinkDenied    = syscall.Errno(1314) // ERROR_PRIVILEGE_NOT_HELD
 )
 
 type owner struct{}
@@ -22,6 +24,13 @@ func ownerOf(fs.FileInfo) owner { return owner{} }
 func (owner) isUser() bool { return true }
 
 func (owner) passTo(*os.File) (user, group bool) { return true, true }
+
+func (owner) home() string { return "" }
+
+func deviceOf(fs.FileInfo) uint64 { return 0 }
+
+// Umask returns the umask of the process, which this system lacks.
+func Umask() fs.FileMode { return 0 }
 
 func hardLinked(fs.FileInfo) bool { return false }
 

@@ -12,6 +12,7 @@ import (
 	"strings"
 	"syscall"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
@@ -79,6 +80,30 @@ func wantHidden(t *testing.T, dir string) {
 }
 
 func TestCrashAtEveryStep(t *testing.T) {
+	synctest.Test(t, crashAtEveryStep)
+}
+
+func TestCrashAtEveryStepWithoutExchange(t *testing.T) {
+	defer func() { testHookExchange = exchangeNames }()
+	testHookExchange = func(*os.File, string, string) error { return errors.ErrUnsupported }
+	synctest.Test(t, crashAtEveryStep)
+}
+
+func TestChangeOfTypeKeepsLateFiles(t *testing.T) {
+	r := newReplica(t, build(t, "d/sub/f", "1"))
+	next := build(t, "d", "file")
+	target := r.prepare(next)
+	supply(t, next, target)
+	must(t, os.WriteFile(r.dir+"/d/sub/mine", nil, 0o666))
+	if err := target.Finish(); !errors.As(err, new(*ConflictError)) || !r.has("d/sub/f") {
+		t.Errorf("Finish = %v, and leaves\n%s", err, dump(t, r.dir))
+	}
+	must(t, errors.Join(target.Close(), os.Remove(r.dir+"/d/sub/mine")))
+	r.get(next)
+	wantTree(t, r.dir, dump(t, next))
+}
+
+func crashAtEveryStep(t *testing.T) {
 	old := build(t, "a", "1", "b", "22", "dir/f", "moved", "file", "x", "gone/empty", "/", "link", "->a")
 	next := build(t, "a", "22", "b", "1", "dir", "->file", "file/f", "moved", "link", "", "new", "new", "twin", "new")
 	for at, crashed := 0, true; crashed; at++ {
@@ -191,10 +216,10 @@ func TestPeakGrowth(t *testing.T) {
 		"renamed":       {[]*blob{{entries: []*Entry{c}, moved: true}}, true, 0},
 		"sparse source": {[]*blob{{entries: []*Entry{c}, source: &occupant{allocated: 7}}}, false, 7},
 	} {
-		target := Target{deferred: test.deferred}
+		target := Target{deferred: test.deferred, volumes: volumes{{}}}
 		target.blobs = test.blobs
 		target.replace = map[string]*occupant{"a": {allocated: 100}, "b": {allocated: 30}}
-		if got := target.peakGrowth(); got != test.want {
+		if got := target.peakGrowth(0); got != test.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, test.want)
 		}
 	}
@@ -376,4 +401,54 @@ func TestPermissionErrorNamesLocalCopy(t *testing.T) {
 	if err := target.failure(); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "local copy") {
 		t.Errorf("failure = %v", err)
 	}
+}
+
+func failLinks(t *testing.T, to string, err error) {
+	t.Cleanup(func() { testHookSymlink = (*os.Root).Symlink })
+	testHookSymlink = func(dir *os.Root, target, name string) error {
+		if target == to {
+			return err
+		}
+		return dir.Symlink(target, name)
+	}
+}
+
+func (r *replica) wantFailure(src string, want error) {
+	r.Helper()
+	target := r.prepare(src)
+	defer target.Close()
+	supply(r.T, src, target)
+	if err := target.Finish(); !errors.Is(err, want) {
+		r.Errorf("Finish = %v, want %v", err, want)
+	}
+}
+
+func TestSwitchStopsAtFailure(t *testing.T) {
+	for name, next := range map[string]string{
+		"an addition": build(t, "current", "->v2", "v2/f", "new", "v2/x", "->bad"),
+		"a detour":    build(t, "current/f", "new", "current/x", "->bad"),
+		"a link":      build(t, "current", "->bad", "bad/f", "new"),
+	} {
+		r := newReplica(t, build(t, "current", "->v1", "v1/f", "old"))
+		failLinks(t, "bad", syscall.EIO)
+		for range 3 {
+			r.wantFailure(next, syscall.EIO)
+		}
+		data, _ := os.ReadFile(r.dir + "/current/f")
+		if tree := dump(t, r.dir); string(data) != "old" || strings.Count(tree, `"new"`) != 1 {
+			t.Errorf("%s leaves\n%s", name, tree)
+		}
+		failLinks(t, "", nil)
+		if n := r.get(next); n != 0 {
+			t.Errorf("%s: %d files were fetched again", name, n)
+		}
+		wantTree(t, r.dir, dump(t, next))
+	}
+}
+
+func TestSwitchCompletesWithoutLinks(t *testing.T) {
+	r := newReplica(t, build(t, "d", "1", "old", "2"))
+	failLinks(t, "f", errLinkDenied)
+	r.wantFailure(build(t, "d/f", "3", "d/link", "->f", "link", "->f"), errNoLinks)
+	wantTree(t, r.dir, dump(t, build(t, "d/f", "3")))
 }
