@@ -53,6 +53,7 @@ var layers = []Package{
 	{Path: "leafset", Layer: 2},
 	{Path: "internal/core/pointers", Layer: 2},
 	{Path: "internal/core/dial", Layer: 2},
+	{Path: "internal/core/roster", Layer: 2},
 	{Path: "internal/core/links", Layer: 2},
 	{Path: "surrogate", Layer: 3},
 	{Path: "routing", Layer: 4},
@@ -75,6 +76,7 @@ var layers = []Package{
 	{Path: "internal/httpbody", Layer: 7, Only: []string{"internal/httpbody"}},
 	{Path: "internal/socket", Layer: 7, Only: []string{"internal/socket"}},
 	{Path: "internal/host", Layer: 7},
+	{Path: "internal/host/rostersync", Layer: 7},
 	{Path: "internal/overlay", Layer: 7},
 	{Path: "internal/service", Layer: 7},
 	{Path: "internal/state", Layer: 7},
@@ -106,6 +108,7 @@ var layers = []Package{
 //   - The host verifies admission certificates.
 //   - The services call the overlay, which calls the host. All may use job and frame.
 //   - The state directory holds the settings of the host and the data of the services.
+//   - The host enforces the roster, a service adds to it, and the state directory stores it.
 //   - The mirror moves its blobs with transfer.
 //   - The command uses the folder logic, which does not know the control protocol.
 var beside = map[[2]string]bool{
@@ -133,6 +136,14 @@ var beside = map[[2]string]bool{
 	{"internal/state", "internal/overlay"}:           true,
 	{"internal/state", "internal/service"}:           true,
 	{"mirror", "transfer"}:                           true,
+
+	{"internal/host", "internal/host/rostersync"}:    true,
+	{"internal/service", "internal/host/rostersync"}: true,
+	{"internal/state", "internal/host/rostersync"}:   true,
+	{"internal/host/rostersync", "internal/frame"}:   true,
+	{"internal/host/rostersync", "internal/health"}:  true,
+	{"internal/host/rostersync", "internal/host"}:    true,
+	{"internal/host/rostersync", "internal/job"}:     true,
 
 	{"cmd/tapestry", "cmd/tapestry/internal/delta"}:                 true,
 	{"cmd/tapestry", "cmd/tapestry/internal/folder"}:                true,

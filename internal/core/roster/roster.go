@@ -1,0 +1,169 @@
+// Package roster decides which hosts a private overlay admits (docs/protocol/roster.md). A [Roster]
+// is a set of statements that only grows, and a [Signer] decides which ones to add. The caller
+// signs, verifies, stores and transfers them.
+//
+// Invariants: who is admitted depends neither on the order in which statements arrive, nor on a
+// clock. No statement readmits a removed host, or unlocks an overlay.
+package roster
+
+import (
+	"cmp"
+	"encoding/binary"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// A Roster is an immutable set of statements. The zero value is empty, and admits every host.
+type Roster struct {
+	entries     []entry // sorted by compareEntries
+	summary     Summary
+	byHost      map[idspace.ID][]*Signed // the kinds Kept, Joined and Removed
+	hosts       []idspace.ID             // the keys of byHost
+	invitations []Statement
+	canceled    map[idspace.ID]bool
+	signers     []idspace.ID
+	lockedBy    idspace.ID
+}
+
+type entry struct {
+	*Signed
+	hash idspace.ID
+}
+
+func entryOf(s Signed) entry { return entry{&s, idspace.Hash(s.Encode())} }
+
+func (e entry) bucket() int { return int(e.hash[0]) % len(Summary{}) }
+
+func (e entry) digest() uint64 { return binary.BigEndian.Uint64(e.hash[1:]) }
+
+func compareEntries(a, b entry) int {
+	return cmp.Or(cmp.Compare(a.At, b.At), idspace.Compare(a.hash, b.hash))
+}
+
+// With returns the union of r and more. That is r itself if no statement is new.
+func (r *Roster) With(more []Signed) *Roster {
+	var all []entry
+	for _, s := range more {
+		if !r.Has(s.Statement) {
+			all = append(all, entryOf(s))
+		}
+	}
+	if len(all) == 0 {
+		return r
+	}
+	all = slices.Concat(r.entries, all)
+	slices.SortFunc(all, compareEntries)
+	next := &Roster{
+		entries: slices.CompactFunc(all, func(a, b entry) bool { return a.hash == b.hash }),
+		byHost:  map[idspace.ID][]*Signed{}, canceled: map[idspace.ID]bool{},
+	}
+	for _, e := range next.entries {
+		next.index(e)
+	}
+	return next
+}
+
+func (r *Roster) index(e entry) {
+	r.summary[e.bucket()] ^= e.digest()
+	switch e.Kind {
+	case Locked:
+		r.lockedBy = e.Signer
+	case Signs:
+		r.signers = append(r.signers, e.Host)
+	case Invited:
+		r.invitations = append(r.invitations, e.Statement)
+	case Canceled:
+		r.canceled[e.Invitation] = true
+	case Kept, Joined, Removed:
+		if r.byHost[e.Host] == nil {
+			r.hosts = append(r.hosts, e.Host)
+		}
+		r.byHost[e.Host] = append(r.byHost[e.Host], e.Signed)
+	}
+}
+
+// Has reports whether s is in the roster.
+func (r *Roster) Has(s Statement) bool {
+	_, found := slices.BinarySearchFunc(r.entries, entryOf(Signed{Statement: s}), compareEntries)
+	return found
+}
+
+// Len returns the number of statements.
+func (r *Roster) Len() int { return len(r.entries) }
+
+// All returns the statements, the oldest first.
+func (r *Roster) All() (all []Signed) {
+	for _, e := range r.entries {
+		all = append(all, *e.Signed)
+	}
+	return all
+}
+
+// IsLocked reports whether only listed hosts are admitted.
+func (r *Roster) IsLocked() bool { return !r.lockedBy.IsZero() }
+
+// LockedBy returns the ID of the key that has signed the lock, or zero.
+func (r *Roster) LockedBy() idspace.ID { return r.lockedBy }
+
+// SignerHosts returns the hosts that have, or have had, the signer's key.
+func (r *Roster) SignerHosts() []idspace.ID { return slices.Clone(r.signers) }
+
+// Admits reports whether a host with valid credentials belongs to the overlay.
+func (r *Roster) Admits(host idspace.ID) bool {
+	return !r.IsRemoved(host) && (!r.IsLocked() || slices.ContainsFunc(r.byHost[host], r.lists))
+}
+
+// Lists reports whether the overlay is locked, and admits a host.
+func (r *Roster) Lists(host idspace.ID) bool { return r.IsLocked() && r.Admits(host) }
+
+func (r *Roster) lists(s *Signed) bool {
+	return s.Kind == Kept || s.Kind == Joined && !r.canceled[s.Invitation]
+}
+
+// IsRemoved reports whether a host has been removed.
+func (r *Roster) IsRemoved(host idspace.ID) bool {
+	return slices.ContainsFunc(r.byHost[host], func(s *Signed) bool { return s.Kind == Removed })
+}
+
+// About returns the admissions and removals of a host, the oldest first.
+func (r *Roster) About(host idspace.ID) (all []Signed) {
+	for _, s := range r.byHost[host] {
+		all = append(all, *s)
+	}
+	return all
+}
+
+// Hosts returns every host that has ever been listed or removed.
+func (r *Roster) Hosts() []idspace.ID { return slices.Clone(r.hosts) }
+
+// A Summary has the digest of each bucket of statements.
+type Summary [64]uint64
+
+// Summary returns what a peer needs to find the statements that r lacks.
+func (r *Roster) Summary() Summary { return r.summary }
+
+// Offer returns the statements that the host self sends to a peer with the given summary. A peer
+// that is not admitted learns only of itself and of self, which suffices for two members that have
+// missed each other's admissions.
+func (r *Roster) Offer(self, peer idspace.ID, theirs Summary) (all []Signed) {
+	if !r.Admits(peer) {
+		return append(r.About(self), r.About(peer)...)
+	}
+	for _, e := range r.entries {
+		if r.summary[e.bucket()] != theirs[e.bucket()] {
+			all = append(all, *e.Signed)
+		}
+	}
+	return all
+}
+
+// Restrictions returns a digest of the statements that take access away.
+func (r *Roster) Restrictions() (digest uint64) {
+	for _, e := range r.entries {
+		if e.Kind == Locked || e.Kind == Canceled || e.Kind == Removed {
+			digest ^= e.digest()
+		}
+	}
+	return digest
+}

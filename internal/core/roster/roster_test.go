@@ -1,0 +1,73 @@
+package roster
+
+import (
+	"bytes"
+	"errors"
+	"strings"
+	"testing"
+)
+
+// invited returns a locked roster with invitation 1, which is valid from 1000 to 2000.
+func invited() (*Signer, *Roster) {
+	s := NewSigner(idOf(0))
+	return s, with(new(Roster), append(s.Lock(nil, 0), s.Invite(idOf(1), 0, 1000, 2000)...)...)
+}
+
+func TestInvitationValidity(t *testing.T) {
+	s, r := invited()
+	for now, want := range map[int64]error{999 - maxClockStep: ErrFuture, 1000 - maxClockStep: nil, 1999: nil, 2000: ErrExpired} {
+		if _, err := s.Admit(r, requestOf(1, 1), now); err != want {
+			t.Errorf("at %d: %v, want %v", now, err, want)
+		}
+	}
+}
+
+func TestCancellationVoidsAdmissionsOfRestoredSigner(t *testing.T) {
+	s, backup := invited()
+	early, _ := s.Admit(backup, requestOf(1, 1), 1500)
+	r := with(backup, early...)
+	r = with(r, s.Cancel(r, idOf(1))...)
+	late, err := NewSigner(idOf(0)).Admit(backup, requestOf(2, 1), 1000)
+	if r = with(r, late...); err != nil || !r.Admits(idOf(1)) || r.Admits(idOf(2)) {
+		t.Errorf("error %v; the early host is admitted: %v; the late one: %v", err, r.Admits(idOf(1)), r.Admits(idOf(2)))
+	}
+}
+
+func TestRemoveRefusesHostsWithTheKey(t *testing.T) {
+	_, r := invited()
+	for host, want := range []error{ErrSigner, ErrSigner, nil} {
+		if _, err := NewSigner(idOf(1)).Remove(r, []Host{{ID: idOf(host)}}, 0); !errors.Is(err, want) {
+			t.Errorf("host %d: %v, want %v", host, err, want)
+		}
+	}
+}
+
+func TestFullRosterStillRemoves(t *testing.T) {
+	s, r := invited()
+	var keep []Host
+	for i := range maxHosts - 1 {
+		keep = append(keep, Host{ID: idOf(i)})
+	}
+	r = with(r, s.Lock(keep, 0)...)
+	for i, want := range []error{nil, ErrFull} {
+		statements, err := s.Admit(r, requestOf(maxHosts+i, 1), 1000)
+		if err != want {
+			t.Fatalf("with %d hosts: %v, want %v", len(r.Hosts()), err, want)
+		}
+		r = with(r, statements...)
+	}
+	if statements, err := s.Remove(r, keep[1:2], 0); err != nil || with(r, statements...).Admits(keep[1].ID) {
+		t.Errorf("the removal has failed: %v", err)
+	}
+}
+
+func FuzzDecode(f *testing.F) {
+	for _, size := range []int{0, 1, MaxName, MaxName + 1} {
+		f.Add(Statement{Kind: Joined, Host: idOf(1), At: 7, Network: "default", Name: strings.Repeat("x", size)}.Encode())
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		if s, err := Decode(b); err == nil && (len(s.Name) > MaxName || !bytes.Equal(s.Encode(), b)) {
+			t.Errorf("%x decodes to %+v", b, s)
+		}
+	})
+}

@@ -1,0 +1,127 @@
+package roster
+
+import (
+	"errors"
+	"fmt"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+const (
+	// maxHosts bounds what a leaked invitation can add to the roster. Removals have no limit.
+	maxHosts = 1 << 16
+	// maxClockStep is how far the clock may be behind the time of an invitation, in seconds.
+	maxClockStep = 300
+)
+
+// ErrSigner means that a removal would be useless, because the host could admit itself again.
+var ErrSigner = errors.New("it has the signer's key, and cannot be removed")
+
+// A Signer decides what one run of a host with the signer's key signs. The caller must add the
+// result of each call to the roster, all at once, before the next call. Times are in Unix seconds.
+type Signer struct {
+	self idspace.ID
+	// issued has the invitations of this run. An earlier run may have counted uses that a restored
+	// roster lacks.
+	issued map[idspace.ID]bool
+}
+
+// NewSigner returns the Signer for a new run of the host self.
+func NewSigner(self idspace.ID) *Signer { return &Signer{self, map[idspace.ID]bool{}} }
+
+// A Host is an identity that the operator has confirmed.
+type Host struct {
+	ID    idspace.ID
+	Name  string
+	Since int64
+}
+
+// Announce makes this host known as one that answers requests.
+func (s *Signer) Announce() Statement { return Statement{Kind: Signs, Host: s.self} }
+
+// Lock restricts the overlay to the given hosts and this one.
+func (s *Signer) Lock(keep []Host, now int64) []Statement {
+	all := []Statement{{Kind: Locked}, s.Announce()}
+	if !slices.ContainsFunc(keep, func(h Host) bool { return h.ID == s.self }) {
+		all = append(all, Statement{Kind: Kept, Host: s.self, At: now})
+	}
+	for _, h := range keep {
+		all = append(all, Statement{Kind: Kept, Host: h.ID, Name: h.Name, At: h.Since})
+	}
+	return all
+}
+
+// Invite issues an invitation.
+func (s *Signer) Invite(id idspace.ID, uses uint32, now, until int64) []Statement {
+	s.issued[id] = true
+	return []Statement{{Kind: Invited, Host: s.self, Invitation: id, Uses: uses, At: now, Until: until}}
+}
+
+// Check returns a Refusal unless this signer accepts an invitation now.
+func (s *Signer) Check(v Invitation, now int64) error {
+	switch err := v.Check(); {
+	case err != nil:
+		return err
+	case now >= v.Until:
+		return ErrExpired
+	case now < v.At-maxClockStep:
+		return ErrFuture
+	case v.Uses > 0 && !s.issued[v.Invitation]:
+		return ErrRestarted
+	}
+	return nil
+}
+
+// Admit answers a Request. One from a listed host needs no statement, so it can be repeated.
+func (s *Signer) Admit(r *Roster, request Signed, now int64) ([]Statement, error) {
+	v, known := r.Invitation(request.Signer)
+	switch {
+	case r.IsRemoved(request.Host):
+		return nil, ErrRemoved
+	case r.Lists(request.Host):
+		return nil, nil
+	case !known:
+		return nil, ErrUnknown
+	case len(r.hosts) >= maxHosts:
+		return nil, ErrFull
+	}
+	if err := s.Check(v, now); err != nil {
+		return nil, err
+	}
+	return []Statement{{Kind: Joined, Host: request.Host, Name: request.Name, Invitation: v.Invitation, At: now}}, nil
+}
+
+// Cancel ends an invitation, and keeps the hosts that it has admitted so far. Any other admission
+// by it is void, even if a restored signer grants it.
+func (s *Signer) Cancel(r *Roster, id idspace.ID) []Statement {
+	all := []Statement{{Kind: Canceled, Invitation: id}}
+	for _, e := range r.entries {
+		if e.Kind == Joined && e.Invitation == id && r.lists(e.Signed) {
+			kept := e.Statement
+			kept.Kind = Kept
+			all = append(all, kept)
+		}
+	}
+	return all
+}
+
+// Remove removes hosts, and cancels the invitations that they have used.
+func (s *Signer) Remove(r *Roster, hosts []Host, now int64) (all []Statement, _ error) {
+	canceled := map[idspace.ID]bool{}
+	for _, h := range hosts {
+		if h.ID == s.self || slices.Contains(r.signers, h.ID) {
+			return nil, fmt.Errorf("host %v: %w", h.ID, ErrSigner)
+		}
+		if !r.IsRemoved(h.ID) {
+			all = append(all, Statement{Kind: Removed, Host: h.ID, Name: h.Name, At: now})
+		}
+		for _, admission := range r.byHost[h.ID] {
+			if admission.Kind == Joined && !canceled[admission.Invitation] {
+				canceled[admission.Invitation] = true
+				all = append(all, s.Cancel(r, admission.Invitation)...)
+			}
+		}
+	}
+	return all, nil
+}
