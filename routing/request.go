@@ -51,6 +51,10 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 	if busy {
 		return
 	}
+	if m.Reply && m.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Barred.HasAny(m.Trail) {
+		drop(e, "reply from a node that is not admitted", from)
+		return
+	}
 	if m.Reply {
 		r.onReply(e, m, from, "")
 		return
@@ -123,6 +127,10 @@ func (r *Router) decide(e env.Env, v inbound) {
 	u := r.upcall(v.msg.BodyKind)
 	if u == nil {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_HANDLER)
+		return
+	}
+	if barred := r.links.Barred; barred.HasAny(v.msg.Path) || v.msg.Exact && barred.HasAny(v.msg.Key) {
+		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_ROUTE)
 		return
 	}
 	if r.shouldHold(v) {

@@ -13,6 +13,8 @@ import (
 
 // Table holds the links of one node.
 type Table struct {
+	Barred idspace.Filter // the nodes that are not admitted
+
 	cfg           Config
 	all           []*Link              // sorted by ID
 	byID          idspace.Index[*Link] // index of the links in all

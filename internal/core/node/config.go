@@ -54,6 +54,9 @@ type Config struct {
 	// Forward is called for each application message routed through this node, and returns false to
 	// stop the message. If Forward is nil, all messages are forwarded.
 	Forward func(*env.Upcall) bool
+	// Barred has the nodes that the overlay does not admit, but that an uninformed neighbor may still
+	// forward for. Their requests are refused, and lookups omit them.
+	Barred idspace.Filter
 	// Group returns a label for a node's IP network, or "" if the network is unknown. The routing
 	// tables limit the number of entries with the same label. If Group is nil, there is no such limit.
 	Group func(idspace.ID, *wire.SignedRecord) string

@@ -86,6 +86,8 @@ func New(cfg Config) (*Node, error) {
 		served: pointers.NewServed(cfg.Pointers),
 	}
 	n.store.Space = cfg.Space
+	n.store.Barred = cfg.Barred
+	n.links.Barred = cfg.Barred
 	n.served.WithRuns(n.store).LoadSegments(cfg.Segments)
 	if err := n.build(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)
