@@ -96,6 +96,11 @@ func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, se
 	}
 	sent := false
 	out, err := n.Complete(op, req.Key, func() (*env.Outcome, error) {
+		if req.Object { // The server may have been removed while this node was off.
+			if err := n.P2P.AwaitCaughtUp(ctx); err != nil {
+				return nil, err
+			}
+		}
 		if !server.Server.IsZero() && n.State() < StateLeft {
 			out, err := n.P2P.MessageStreams.Send(ctx, server, req)
 			if out != nil || err != nil {

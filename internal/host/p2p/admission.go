@@ -38,15 +38,16 @@ type seedReporter interface {
 func newAdmissionControl(cfg *Config, gate records.Gate, book *records.Book, jobs *job.Group) *admissionControl {
 	a := &admissionControl{Gate: gate, network: cfg.Network, book: book, jobs: jobs, logRefused: rate.Sometimes{First: 10, Interval: time.Minute}}
 	a.allow.set(cfg.Allow)
+	a.allow.roster = cfg.Roster
 	return a
 }
 
 // isPrivate reports whether the node admits only some peers.
 func (a *admissionControl) isPrivate() bool { return a.allow.isSet() || a.Closed() }
 
-// checkAdmitted returns an error if SetAllow has excluded p, or c does not admit it.
+// checkAdmitted returns an error if the roster or SetAllow has excluded p, or c does not admit it.
 func (a *admissionControl) checkAdmitted(c records.Credentials, p peer.ID) error {
-	if a.allow.expels.Load() && !a.allow.allows(p) {
+	if a.allow.bars(p) || a.allow.expels.Load() && !a.allow.allows(p) {
 		return errNotAllowed
 	}
 	return a.Check(c, p)
@@ -111,7 +112,7 @@ func (n *Node) presentCredentials() {
 // recheckCredentials disconnects the peers that were admitted at their hello, but no longer are.
 // It also resets the direct streams of such peers, which need not be neighbors.
 func (l *loop) recheckCredentials() {
-	if !l.gate.isPrivate() {
+	if !l.gate.isPrivate() && l.cfg.Roster == nil {
 		return
 	}
 	l.gate.recheckStreams()

@@ -6,10 +6,14 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 )
 
-// allowFilter holds Config.Allow or its latest replacement.
+// allowFilter combines the roster with Config.Allow or its latest replacement.
 type allowFilter struct {
+	roster  *rostersync.Keeper
 	allowed atomic.Pointer[func(peer.ID) bool]
 	expels  atomic.Bool // it is a replacement; Config.Allow leaves existing links open
 }
@@ -23,7 +27,16 @@ func (f *allowFilter) replace(allowed func(peer.ID) bool) {
 
 func (f *allowFilter) isSet() bool { return *f.allowed.Load() != nil }
 
-func (f *allowFilter) allows(p peer.ID) bool {
+func (f *allowFilter) allows(p peer.ID) bool { return f.userAllows(p) && !f.bars(p) }
+
+func (f *allowFilter) bars(p peer.ID) bool { return f.roster != nil && f.roster.Bars(records.IDOf(p)) }
+
+// allowsDial also allows a peer that is merely unlisted, because it may have a newer roster.
+func (f *allowFilter) allowsDial(p peer.ID) bool {
+	return f.userAllows(p) && !f.roster.IsRemoved(records.IDOf(p))
+}
+
+func (f *allowFilter) userAllows(p peer.ID) bool {
 	allowed := *f.allowed.Load()
 	return allowed == nil || allowed(p)
 }

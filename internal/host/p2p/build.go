@@ -33,6 +33,9 @@ func New(h host.Host, cfg Config) (*Node, error) {
 		c := n.cfg.Node
 		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
 		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.Signed(), n.lease, n.Apps.forward, n.conns.group
+		if cfg.Roster != nil {
+			c.Barred = cfg.Roster.Bars
+		}
 		c.Messages.Stops = n.Apps.hasForward
 		if c.Messages.Inbound == 0 {
 			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
@@ -70,6 +73,7 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
+	n.startRoster()
 	n.traversal.Start()
 	n.StreamServer.serveDialBacks()
 	n.jobs.Go(n.loop.run)
@@ -127,6 +131,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers),
 	}
 	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
+	n.Apps.roster = cfg.Roster
 	n.Surroundings = &Surroundings{store: n.saved, book: b}
 	n.SavedNeighbors = &SavedNeighbors{store: n.saved, saveOwnAddrs: n.saveOwnAddrs, changed: job.NewSignal()}
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
@@ -147,7 +152,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
-		linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
+		mayDial: n.gate.allow.allowsDial, linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
 	}
 	if err := n.restore(own); err != nil {
 		return nil, err

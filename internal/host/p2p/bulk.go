@@ -27,6 +27,9 @@ func (d *StreamDialer) openBulkStream(ctx context.Context, server peer.AddrInfo,
 		return nil
 	}
 	defer d.jobs.Leave()
+	if d.cfg.Roster.Check(ctx, records.IDOf(server.ID)) != nil {
+		return nil
+	}
 	s, err := d.bulk.Open(ctx, d.withKnownAddrs(server))
 	if err != nil {
 		logger.Debugw("using the host's connection for a stream", "peer", server.ID, "error", err)

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -44,6 +45,9 @@ type Config struct {
 	Admission *records.Admission
 	// Secret restricts the node to peers that share a secret with it. If nil, none is required.
 	Secret *records.SecretConfig
+	// Roster further restricts the node to the hosts that the overlay's signer admits. New starts it.
+	// It is nil in an open overlay.
+	Roster *rostersync.Keeper
 	// BulkConns makes OpenStreamTo prefer a TCP connection of its own; see package bulk.
 	BulkConns bool
 	// RoutedOnly disables message streams, whose messages cause no events.

@@ -34,6 +34,7 @@ type connector struct {
 	counts       *counts
 	linkProtocol protocol.ID
 	dials        *dialQueue
+	mayDial      func(peer.ID) bool
 }
 
 // connect dials the peer of k if k has a turn and there is no connection. It reports whether it
@@ -108,7 +109,7 @@ func (c *Config) checkPeer(p peer.ID) error {
 
 // dialPeer opens a direct connection to a node, unless there is one.
 func (cn *connector) dialPeer(ctx context.Context, p peer.ID, priority env.Priority) error {
-	if cn.isConnected(p) && cn.cfg.allows(p) {
+	if cn.isConnected(p) && cn.mayDial(p) {
 		return nil
 	}
 	id := records.IDOf(p)
@@ -118,7 +119,7 @@ func (cn *connector) dialPeer(ctx context.Context, p peer.ID, priority env.Prior
 // dialDirect is dialPeer for a caller whose turn it is. The only addresses that it adds to the
 // peerstore come from the node's own signed record or from the user.
 func (cn *connector) dialDirect(ctx context.Context, id idspace.ID, p peer.ID) (network.Conn, error) {
-	if !cn.cfg.allows(p) {
+	if !cn.mayDial(p) {
 		return nil, fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
 	}
 	cn.host.Peerstore().AddAddrs(p, slices.DeleteFunc(cn.book.Addrs(id), addrs.IsRelayed), peerstore.AddressTTL)
@@ -152,10 +153,18 @@ func (cn *connector) clearHostBackoff(p peer.ID) {
 
 // openStream opens a stream to a connected peer, preferring the connection on which the peer sends.
 // It never dials, and uses a relayed connection only if ctx allows that.
-func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
+func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.ID) (*outStream, error) {
+	if err := cn.cfg.Roster.EnsureListed(ctx, records.IDOf(p)); err != nil {
+		return nil, err
+	}
 	if !cn.cfg.allows(p) {
 		return nil, errNotAllowed
 	}
+	return cn.newStream(ctx, p, proto)
+}
+
+// newStream is openStream for any peer.
+func (cn *connector) newStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
 	var raw network.Stream
 	if c := cn.senders.conn(p, cn.book.Generation(records.IDOf(p))); c != nil {
 		raw, err = c.NewStream(ctx)

@@ -14,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -58,6 +59,7 @@ type Apps struct {
 	clock  clock
 	post   func(env.Local) // passes a reply to the state machine
 	counts *counts
+	roster *rostersync.Keeper
 
 	mu       sync.RWMutex
 	handlers map[string]Handler
@@ -262,6 +264,9 @@ func (a *Apps) contextUntil(deadline mono.Time) (context.Context, context.Cancel
 }
 
 func (a *Apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
+	if err := a.roster.Check(ctx, m.From); err != nil {
+		return nil, fmt.Errorf("sender: %w", err)
+	}
 	if panics(m.App, "handler panicked", func() { reply, err = h.Deliver(ctx, m) }) {
 		a.counts.faults.add(faultPanic)
 		return nil, errors.New("handler panicked")

@@ -11,6 +11,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
@@ -31,6 +32,10 @@ const (
 // Join joins the overlay of the given seeds, of Config.Seeds or of the saved neighbors, or creates
 // a new overlay. See bootstrap.Bootstrapper.Join for the rules.
 func (n *Node) Join(ctx context.Context, given []peer.AddrInfo) (*env.Outcome, error) {
+	if n.cfg.Roster.IsRemoved(n.self) {
+		return nil, fmt.Errorf("%w: %w", bootstrap.ErrNotAdmitted, roster.ErrRemoved)
+	}
+	n.cfg.Roster.CatchUp()
 	endJoin := n.nat.BeginJoin()
 	defer endJoin()
 	ctx, cancel := n.cfg.withTimeout(ctx)

@@ -49,6 +49,7 @@ func (n *Node) accept(s network.Stream) {
 }
 
 func (n *Node) read(s network.Stream) {
+	n.cfg.Roster.AwaitListed(records.IDOf(s.Conn().RemotePeer()))
 	if r := n.newReader(s); r != nil {
 		r.end(r.run())
 	}

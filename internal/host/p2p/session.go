@@ -49,6 +49,9 @@ func (d *StreamDialer) OpenDedicatedSession(ctx context.Context, server peer.Add
 	if !d.cfg.BulkConns || d.gate.allow.isSet() {
 		return nil, bulk.ErrUnavailable
 	}
+	if err := d.cfg.Roster.Check(ctx, records.IDOf(server.ID)); err != nil {
+		return nil, err
+	}
 	s, err := d.bulk.OpenDedicated(ctx, d.withKnownAddrs(server), dedicatedProtocol(d.cfg.Network))
 	if err != nil {
 		return nil, err

@@ -106,6 +106,9 @@ func (n *Node) Status() Status {
 	}
 	s.Private, s.Reachability, s.Relays, s.Paths = n.gate.isPrivate(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
 	s.Conditions = slices.Concat(n.warnings.current(), n.bootstrap.SeedProblems(), n.rival.conditions(), n.stalls.Conditions())
+	if n.cfg.Roster != nil {
+		s.Conditions = append(s.Conditions, n.cfg.Roster.Conditions()...)
+	}
 	s.LaysOut, s.LaysBytes = n.PointerTraffic()
 	s.Calls = n.calls.len()
 	n.loop.inspect(func(l *loop) {

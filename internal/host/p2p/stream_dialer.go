@@ -87,6 +87,9 @@ func (d *StreamDialer) openBodyStream(ctx context.Context, proto protocol.ID, ap
 	ctx, cancel := d.cfg.withTimeout(ctx)
 	defer cancel()
 	defer context.AfterFunc(d.jobs.Context(), cancel)()
+	if err := d.cfg.Roster.AwaitCaughtUp(ctx); err != nil {
+		return nil, err
+	}
 	p, err := find(ctx)
 	if err != nil {
 		return nil, err

@@ -81,6 +81,10 @@ func (srv *StreamServer) acceptBody(s network.Stream) {
 }
 
 func (srv *StreamServer) serveBody(s network.Stream) error {
+	if err := srv.cfg.Roster.AwaitCaughtUp(srv.jobs.Context()); err != nil {
+		return nil // The node is closing.
+	}
+	srv.cfg.Roster.AwaitListed(records.IDOf(s.Conn().RemotePeer()))
 	if err := srv.cfg.checkPeer(s.Conn().RemotePeer()); err != nil {
 		return err
 	}

@@ -121,7 +121,7 @@ func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 		l.SavedNeighbors.changed.Notify()
 		l.bootstrap.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
-		failed := ev.State != env.NeighborLeft && !l.HasClosed(ev.Peer)
+		failed := ev.State != env.NeighborLeft && !l.HasClosed(ev.Peer) && !l.cfg.Roster.IsRemoved(ev.Peer)
 		if p, ok := l.peer(ev.Peer); ok && failed {
 			l.stalls.Suspect(p)
 		}

@@ -117,6 +117,7 @@ func (w *writer) open() error {
 	if err != nil {
 		return err
 	}
+	w.cfg.Roster.Sync(w.link.id)
 	peerHas := w.senders.takeOurStamp(w.link.peer, w.book.Generation(w.link.id))
 	if w.hello, err = wire.AppendFrame(nil, w.selfRecord.Hello(version, w.link.knownRecord, peerHas)); err != nil {
 		w.stream.Reset()

@@ -1,0 +1,219 @@
+package p2p
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
+)
+
+const (
+	// expelDelay is how long the connections of a barred peer stay open, so that it learns the reason.
+	expelDelay = time.Second
+	// maxRosterStreams is the number of exchanges that one peer may have open.
+	maxRosterStreams = 8
+)
+
+func rosterProtocol(network string) protocol.ID {
+	return protocol.ID("/tapestry/" + network + "/roster/1.0.0")
+}
+
+// rosterTransport adapts a Node to rostersync.Transport, and enforces changes of the roster.
+type rosterTransport struct {
+	*Node
+	serving streamCounts
+	// partners has the peers of past exchanges. Unlike the book, it keeps those that are barred.
+	partners lru.Cache[peer.ID, struct{}]
+}
+
+func (n *Node) startRoster() {
+	if n.cfg.Roster == nil {
+		return
+	}
+	t := &rosterTransport{Node: n, partners: newLRU[peer.ID, struct{}](n.cfg.Book)}
+	n.cfg.Roster.Start(t, n.jobs, n.SavedNeighbors.ofLastRun)
+	n.cfg.Roster.OnRestriction(t.expel)
+	n.jobs.Go(func() {
+		<-n.jobs.Done()
+		n.host.RemoveStreamHandler(rosterProtocol(n.cfg.Network))
+	})
+}
+
+// AwaitCaughtUp waits until a restarted node has asked its neighbors for removals.
+func (n *Node) AwaitCaughtUp(ctx context.Context) error { return n.cfg.Roster.AwaitCaughtUp(ctx) }
+
+// expel ends the links and streams of the barred peers, and then their connections, which also
+// carry relayed connections and this node's downloads.
+func (t *rosterTransport) expel() {
+	barred := slices.DeleteFunc(t.host.Network().Peers(), func(p peer.ID) bool {
+		return !t.cfg.Roster.Bars(records.IDOf(p)) || !t.isNode(p) && !t.hasOutboundStream(p)
+	})
+	t.loop.inspect((*loop).recheckCredentials)
+	t.StreamDialer.bulk.Retain(t.gate.allow.allows)
+	t.jobs.Go(func() {
+		job.Sleep(t.jobs.Context(), expelDelay)
+		for _, p := range barred {
+			if t.cfg.Roster.Bars(records.IDOf(p)) {
+				_ = t.host.Network().ClosePeer(p) // The connection may be closed already.
+			}
+		}
+	})
+}
+
+// isNode tells the overlay's nodes from the peers of the host's other protocols, and from the
+// temporary identities of bulk connections.
+func (t *rosterTransport) isNode(p peer.ID) bool {
+	return t.partners.Contains(p) || t.book.Contains(records.IDOf(p))
+}
+
+func (t *rosterTransport) hasOutboundStream(p peer.ID) bool {
+	return slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+		return slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool {
+			return s.Stat().Direction == network.DirOutbound && strings.HasPrefix(string(s.Protocol()), "/tapestry/"+t.cfg.Network+"/")
+		})
+	})
+}
+
+func (t *rosterTransport) Connected() (ids []idspace.ID) {
+	for _, p := range t.host.Network().Peers() {
+		if t.isNode(p) {
+			ids = append(ids, records.IDOf(p))
+		}
+	}
+	return ids
+}
+
+func (t *rosterTransport) Contacts() []idspace.ID { return t.bootstrap.Contacts() }
+
+// peerOf returns the peer ID of a node that is in the book or connected.
+func (t *rosterTransport) peerOf(id idspace.ID) (peer.ID, error) {
+	if p, ok := t.book.Peer(id); ok {
+		return p, nil
+	}
+	for _, p := range t.host.Network().Peers() {
+		if records.IDOf(p) == id {
+			return p, nil
+		}
+	}
+	return "", ErrNoAddress
+}
+
+func (t *rosterTransport) Dial(ctx context.Context, id idspace.ID) error {
+	p, err := t.peerOf(id)
+	if err != nil {
+		return err
+	}
+	return t.conns.dialPeer(ctx, p, env.Awaited)
+}
+
+func (t *rosterTransport) Refused(id idspace.ID, why error) {
+	if p, err := t.peerOf(id); err == nil {
+		t.bootstrap.NoCommonSecret(p, why.Error())
+	}
+	t.warnings.add(health.Condition{
+		Kind: "not_admitted", Severity: health.Error, Text: "another node has refused this one: " + why.Error(),
+		Fix: "tapestry invite     # at the signer; run what it prints on this host",
+	})
+}
+
+func (t *rosterTransport) Open(ctx context.Context, id idspace.ID) (io.ReadWriter, error) {
+	p, err := t.peerOf(id)
+	if err != nil {
+		return nil, err
+	}
+	if !t.gate.allow.userAllows(p) {
+		return nil, fmt.Errorf("%w: %w", rostersync.ErrCredentials, errNotAllowed)
+	}
+	opening, cancel := context.WithTimeout(network.WithAllowLimitedConn(ctx, "roster"), openTimeout)
+	defer cancel()
+	raw, err := t.conns.newStream(opening, p, rosterProtocol(t.cfg.Network))
+	if err != nil {
+		return nil, err
+	}
+	context.AfterFunc(ctx, func() { raw.Reset() })
+	s := idleLimited{raw}
+	err = t.writeHello(s, p)
+	if err == nil {
+		err = t.checkHello(s, p)
+	}
+	switch {
+	case isProtocolRefused(err):
+		return nil, rostersync.ErrUnsupported
+	case EndsSession(err), errors.As(err, new(*fault)):
+		return nil, fmt.Errorf("%w: %w", rostersync.ErrCredentials, err)
+	}
+	return s, err
+}
+
+func (t *rosterTransport) Listen() { t.host.SetStreamHandler(rosterProtocol(t.cfg.Network), t.serve) }
+
+func (t *rosterTransport) serve(raw network.Stream) {
+	defer raw.Reset()
+	if !t.jobs.Enter() {
+		return
+	}
+	defer t.jobs.Leave()
+	defer context.AfterFunc(t.jobs.Context(), func() { raw.Reset() })()
+	s, p := idleLimited{raw}, raw.Conn().RemotePeer()
+	defer t.serving.add(p, -1)
+	if t.serving.add(p, 1) > maxRosterStreams || limits.Reserve(raw) != nil {
+		return
+	}
+	raw.SetReadDeadline(time.Now().Add(helloTimeout))
+	err := t.checkHello(raw, p)
+	if f, ok := errors.AsType[*fault](err); ok {
+		raw.ResetWithError(f.code)
+	}
+	if err == nil && t.writeHello(s, p) == nil && t.cfg.Roster.Serve(t.jobs.Context(), s, records.IDOf(p)) == nil {
+		_, _ = s.Read(make([]byte, 1)) // The peer resets the stream when it has read everything.
+	}
+}
+
+func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {
+	return writeBodyHello(s, t.Credentials.bodyHello(records.IDOf(to), "", idspace.ID{}))
+}
+
+// checkHello reads a hello, and applies all rules of admission other than the roster.
+func (t *rosterTransport) checkHello(s io.Reader, from peer.ID) error {
+	if !t.gate.allow.userAllows(from) {
+		return admissionFault(errNotAllowed)
+	}
+	hello, err := readBodyHello(s)
+	if err != nil {
+		return err
+	}
+	if err := t.gate.Check(records.Credentials{Certificate: hello.Admission, Proofs: hello.Proofs}, from); err != nil {
+		return admissionFault(err)
+	}
+	t.partners.Add(from, struct{}{})
+	return nil
+}
+
+// idleLimited bounds each read and write instead of the exchange, whose size depends on the roster.
+type idleLimited struct{ stream network.Stream }
+
+func (s idleLimited) Read(b []byte) (int, error) {
+	s.stream.SetDeadline(time.Now().Add(helloTimeout))
+	return s.stream.Read(b)
+}
+
+func (s idleLimited) Write(b []byte) (int, error) {
+	s.stream.SetDeadline(time.Now().Add(helloTimeout))
+	return s.stream.Write(b)
+}

@@ -1,0 +1,117 @@
+package rostersync
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// spreadTimeout is how long the stream of an unlisted peer waits for that peer's admission to
+// arrive.
+const spreadTimeout = 2 * time.Second
+
+var errBarred = errors.New("it is not on this overlay's roster")
+
+// Bars reports whether the node must not communicate with a peer. A node that is not admitted
+// itself, or has yet to redeem its invitation, bars all others. Bars does not block.
+func (k *Keeper) Bars(peer idspace.ID) bool {
+	if k == nil || peer == k.cfg.Self {
+		return false
+	}
+	r := k.Roster()
+	return !r.Admits(peer) || !r.Admits(k.cfg.Self) || k.mustRedeem(r)
+}
+
+func (k *Keeper) mustRedeem(r *roster.Roster) bool {
+	return k.cfg.Invitation != "" && !r.Lists(k.cfg.Self)
+}
+
+// IsRemoved reports whether a host has been removed. It does not block.
+func (k *Keeper) IsRemoved(host idspace.ID) bool { return k != nil && k.Roster().IsRemoved(host) }
+
+// AwaitListed precedes the check of an inbound stream, which may have overtaken its peer's
+// admission.
+func (k *Keeper) AwaitListed(peer idspace.ID) {
+	if !k.Bars(peer) {
+		return
+	}
+	timeout := time.After(spreadTimeout)
+	for v := k.current.Load(); k.Bars(peer) && !v.IsRemoved(peer); v = k.current.Load() {
+		select {
+		case <-v.replaced:
+		case <-timeout:
+			return
+		case <-k.jobs.Done():
+			return
+		}
+	}
+}
+
+// EnsureListed precedes an outbound stream. If the peer is barred, it asks the peer for the missing
+// admission of either node. That is also how a node redeems its invitation.
+func (k *Keeper) EnsureListed(ctx context.Context, peer idspace.ID) error {
+	if !k.Bars(peer) || k.IsRemoved(peer) {
+		return nil
+	}
+	err := k.exchange(ctx, peer)
+	if !k.Bars(peer) {
+		return nil
+	}
+	if ctx.Err() != nil { // A large roster may need more time than the caller has.
+		k.Sync(peer)
+	}
+	return cmp.Or(err, errBarred)
+}
+
+// Sync reconciles the roster with a connected peer, in the background.
+func (k *Keeper) Sync(peer idspace.ID) {
+	if !k.active() {
+		return
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	_, running := k.syncing[peer]
+	k.syncing[peer] = true
+	if !running {
+		k.jobs.Go(func() { k.syncLoop(peer) })
+	}
+}
+
+// CatchUp starts to ask the neighbors what has happened while the node was off, unless it already
+// has.
+func (k *Keeper) CatchUp() {
+	if k != nil && !k.catchUp.isOver() {
+		k.catchUp.begun.Do(k.askContacts)
+	}
+}
+
+// AwaitCaughtUp calls CatchUp, and waits until the node may serve and call its peers.
+func (k *Keeper) AwaitCaughtUp(ctx context.Context) error {
+	if k == nil || k.catchUp.isOver() {
+		return nil
+	}
+	k.CatchUp()
+	select {
+	case <-k.catchUp.over.Done():
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	case <-k.jobs.Done():
+		return context.Canceled
+	}
+}
+
+// Check is AwaitCaughtUp, followed by an error if the peer is barred.
+func (k *Keeper) Check(ctx context.Context, peer idspace.ID) error {
+	if k == nil || peer == k.cfg.Self {
+		return nil
+	}
+	if err := k.AwaitCaughtUp(ctx); err != nil || !k.Bars(peer) {
+		return err
+	}
+	return errBarred
+}
