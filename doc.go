@@ -8,7 +8,8 @@
 // Most programs need ten names:
 //
 //   - [Open] starts a node from a [Config], and [Node.Close] stops it.
-//   - [Node.Invite] returns the token with which other nodes join.
+//   - [Node.Invite] returns the token with which other nodes join. After [Node.LockOverlay], tokens
+//     from [Node.NewInvitation] expire, and [Node.Remove] removes a host.
 //   - [GUIDFromBytes] names an object, [Node.PublishObject] announces a copy, and
 //     [Node.LocateObject] finds the nearest ones.
 //   - [Node.RouteToObject] sends a message to the nearest copy. [Node.Handle] registers the

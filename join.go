@@ -298,30 +298,44 @@ func (n *Node) setSecrets(secrets []string) error {
 
 // Invite returns a token with which others join this node's private overlay, through [Config] or
 // "tapestry daemon --join". The token contains the overlay's secret, so treat it like a password.
-// It can be used any number of times, until the secret is replaced.
+// It can be used any number of times, until the secret is replaced or the overlay is locked. After
+// [Node.LockOverlay], Invite is [Node.NewInvitation] with its defaults.
 //
 // addresses are the seeds to name, in the forms of [ParseSeeds]. The default is [Node.JoinAddrs].
 // Pass them if the host does not know the address at which others reach it.
 func (n *Node) Invite(addresses ...string) (string, error) {
+	if n.services.Access.IsLocked() {
+		text, _, err := n.NewInvitation(context.Background(), InvitationConfig{Addresses: addresses})
+		return text, err
+	}
+	t, err := n.newToken(addresses)
+	if err != nil {
+		return "", err
+	}
+	return t.Encode(), nil
+}
+
+// newToken returns a token without an invitation.
+func (n *Node) newToken(addresses []string) (t token.Token, _ error) {
 	if n.State() >= StateLeft {
-		return "", &OpError{Op: "invite", Err: n.overlay.StopError()}
+		return t, &OpError{Op: "invite", Err: n.overlay.StopError()}
 	}
 	n.mu.Lock()
 	secrets := n.secrets
 	n.mu.Unlock()
 	if secrets == nil {
-		return "", &OpError{Op: "invite", Err: fmt.Errorf("%w: the overlay has no secret: use Config.Create or WithSecret", ErrOption)}
+		return t, &OpError{Op: "invite", Err: fmt.Errorf("%w: the overlay has no secret: use Config.Create or WithSecret", ErrOption)}
 	}
 	if _, err := ParseSeeds(addresses...); err != nil {
-		return "", &OpError{Op: "invite", Err: err}
+		return t, &OpError{Op: "invite", Err: err}
 	}
 	if len(addresses) == 0 {
 		addresses = n.JoinAddrs()
 	}
 	if len(addresses) == 0 {
-		return "", &OpError{Op: "invite", Err: fmt.Errorf("%w: this node knows no address that others could dial: pass one", ErrNoSeeds)}
+		return t, &OpError{Op: "invite", Err: fmt.Errorf("%w: this node knows no address that others could dial: pass one", ErrNoSeeds)}
 	}
-	return token.Token{Network: n.settings.network, Secrets: secrets, Seeds: addresses}.Encode(), nil
+	return token.Token{Network: n.settings.network, Secrets: secrets, Seeds: addresses, Signer: n.services.Access.Signer()}, nil
 }
 
 // JoinAddrs returns up to five seeds for [ParseSeeds] through which other hosts can probably join,

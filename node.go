@@ -70,7 +70,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate},
-		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator,
+		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(),
 	})
 	if err != nil {
 		return nil, err
@@ -81,7 +81,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	}
 	err = o.Start(p2p.Config{
 		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Resume: s.resume,
-		Allow: s.allow, Admission: s.admission, Secret: s.secret,
+		Allow: s.allow, Admission: s.admission, Secret: s.secret, Roster: services.Access.Keeper,
 		NAT: s.natConfig(), BulkConns: s.bulkConns,
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Observe: services.Observe, MayPublish: services.Publisher.MayPublish,

@@ -20,11 +20,13 @@ type Config struct {
 	// it is empty, the state is kept in memory, and the node has a new identity at each start.
 	Dir string
 
-	// Token is an invitation from [Node.Invite] or "tapestry invite". With Dir, only the first start
-	// needs one. A token for another overlay than the private one in Dir is an [ErrOption].
+	// Token is an invitation from [Node.Invite], [Node.NewInvitation] or "tapestry invite". With Dir,
+	// only the first start needs one. Without Dir, each start is one use of the invitation.
+	// A token for another overlay than the private one in Dir is an [ErrOption].
 	Token string
 
-	// Create starts a new private overlay, unless Token is set or Dir already belongs to one.
+	// Create starts a new private overlay, unless Token is set or Dir already belongs to one. The
+	// node becomes its signer, which can remove hosts; see [Node.LockOverlay].
 	Create bool
 
 	// Listen holds the addresses to listen on, in the forms of [ListenOn]. The default is ":0". Port 0
@@ -41,7 +43,7 @@ var ErrLocked = state.ErrLocked
 // the error is [ErrNoSeeds]. [WithSetup] registers handlers before the node joins.
 //
 // Open retries until ctx is done, or for [DefaultTimeout] if ctx has no deadline; ctx bounds only
-// the call itself. It fails with [ErrNotAdmitted] if the overlay rejects the secret. A restarted
+// the call itself. It fails with [ErrNotAdmitted] if the overlay rejects the token. A restarted
 // node without WithSeeds that reaches no peer continues alone after about five seconds, and merges
 // with the others when they return.
 //
@@ -117,6 +119,7 @@ func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error)
 
 // useState completes the settings with the overlay and the datastore of p.
 func (s *settings) useState(p *state.Program, h host.Host) error {
+	s.access = p.Overlay.Access()
 	s.resume = p.Member && len(s.seeds) == 0
 	if s.store == nil {
 		s.store = p.Store

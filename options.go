@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -58,6 +59,7 @@ type settings struct {
 	allow         func(peer.ID) bool
 	admission     *records.Admission    // nil if certificates are not used
 	secret        *records.SecretConfig // nil without a secret
+	access        access.Config         // from the state directory
 	relay         *nat.RelayLimits      // nil selects the defaults
 	noPortMapping bool
 	bulkConns     bool

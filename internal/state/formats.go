@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
@@ -23,16 +24,20 @@ var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the publishe
 
 // formatsOf returns the formats for a state directory whose current stamp is written. A directory
 // that has ever had a secret has format 2 of the key. Older releases then refuse it, instead of
-// ignoring the secret and serving everybody.
+// ignoring the secret and serving everybody. For the same reason, a roster makes it format 3.
 func formatsOf(dir string, written []byte) formats.Parts {
-	_, noSecret := os.Stat(filepath.Join(dir, secretFile))
-	_, noOverlay := os.Stat(filepath.Join(dir, OverlayFile))
-	if noSecret != nil && noOverlay != nil && !bytes.Contains(written, []byte(`"the secret"`)) {
-		return stateFormats
+	exists := func(name string) bool {
+		_, err := os.Stat(filepath.Join(dir, name))
+		return err == nil
 	}
-	private := maps.Clone(stateFormats)
-	private["the key"], private["the secret"] = 2, 1
-	return private
+	parts := maps.Clone(stateFormats)
+	if exists(secretFile) || exists(OverlayFile) || bytes.Contains(written, []byte(`"the secret"`)) {
+		parts["the key"], parts["the secret"] = 2, 1
+	}
+	if exists(rosterFile) || bytes.Contains(written, []byte(`"the roster"`)) {
+		parts["the key"], parts["the roster"] = 3, 1
+	}
+	return parts
 }
 
 // checkFormats rejects a state directory written in a newer format. It returns the new contents of
@@ -52,9 +57,14 @@ func checkFormats(dir string) ([]byte, error) {
 	return next, nil
 }
 
+// stamping keeps a concurrent Stamp from overwriting that of a new roster.
+var stamping sync.Mutex
+
 // Stamp checks the directory's formats and updates formatsFile. It must run before anything
 // else in the directory is modified.
 func Stamp(dir string) error {
+	stamping.Lock()
+	defer stamping.Unlock()
 	next, err := checkFormats(dir)
 	if next == nil {
 		return err

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -41,6 +42,8 @@ type OverlayInfo struct {
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
 	External bool `json:"external,omitempty"`
+	// Signer is the ID of the key that signs the roster, if the node knows one.
+	Signer idspace.ID `json:"signer,omitzero"`
 }
 
 // An Overlay is a node's membership of an overlay with a shared secret.
@@ -56,14 +59,16 @@ type Overlay struct {
 	SecretDamaged bool
 
 	dir        string
-	infoDamage error // why OverlayFile cannot be parsed
-	infoLost   bool  // ReadOverlay found OverlayFile damaged, or only a secret
+	signerKey  *signerKey
+	invitation string // from the token of this start
+	infoDamage error  // why OverlayFile cannot be parsed
+	infoLost   bool   // ReadOverlay found OverlayFile damaged, or only a secret
 }
 
 // ReadOverlay returns the overlay that is saved in dir, without its secrets. The caller must call
 // Inspect, and check Damage unless it has the secrets from another source.
 func ReadOverlay(dir string) (o Overlay, err error) {
-	o = Overlay{dir: dir, Path: filepath.Join(dir, secretFile)}
+	o = Overlay{dir: dir, signerKey: &signerKey{dir: dir}, Path: filepath.Join(dir, secretFile)}
 	o.HasInfo, err = readJSON(filepath.Join(dir, OverlayFile), &o.OverlayInfo)
 	_, statErr := os.Stat(o.Path)
 	o.HasSecret = !errors.Is(statErr, fs.ErrNotExist) && !o.External
@@ -83,8 +88,12 @@ func (o *Overlay) LoadSecrets() (err error) {
 
 // UseToken replaces the overlay, in memory only, with that of an unconfirmed token.
 func (o *Overlay) UseToken(t token.Token) error {
-	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true}
 	o.Secrets = t.Secrets
+	if saved, _ := ReadSecrets(o.Path); !o.sharesSecret(saved) { // It may be another overlay.
+		o.Signer = idspace.ID{}
+	}
+	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true, Signer: o.Signer}
+	o.UseSigner(t)
 	return records.CheckSecrets(t.Secrets)
 }
 
@@ -160,8 +169,11 @@ func (o *Overlay) Save() (backup string, err error) {
 	return backup, o.SaveInfo()
 }
 
-// SaveInfo writes the OverlayInfo alone.
+// SaveInfo writes the OverlayInfo, and the signer's key if that is new.
 func (o *Overlay) SaveInfo() error {
+	if err := o.signerKey.save(); err != nil {
+		return err
+	}
 	path := filepath.Join(o.dir, OverlayFile)
 	if o.infoDamage != nil {
 		if err := keepDamaged(path); err != nil {

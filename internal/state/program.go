@@ -75,6 +75,7 @@ func OpenProgram(r Request) (*Program, error) {
 
 func (p *Program) load(r Request) (err error) {
 	if p.dir == "" {
+		p.Overlay.signerKey = new(signerKey)
 		p.Store = dssync.MutexWrap(datastore.NewMapDatastore())
 		p.Key, _, err = crypto.GenerateEd25519Key(rand.Reader)
 		return err
@@ -157,7 +158,7 @@ func (p *Program) selectOverlay(r Request) error {
 		return fmt.Errorf("%w: Config.Create creates a new secret, which the seeds would not have: "+
 			"join their overlay with Config.Token or WithSecret", overlay.ErrOption)
 	case r.Create:
-		o.Secrets = []string{rand.Text()}
+		o.Create()
 	}
 	if former := p.info.OpenNetwork; former != "" && !p.Member && (r.Network == former || r.Network == r.DefaultNetwork) {
 		p.Member = true
@@ -175,7 +176,7 @@ func (o *Overlay) sharesSecret(secrets []string) bool {
 	return slices.ContainsFunc(secrets, func(s string) bool { return slices.Contains(o.Secrets, s) })
 }
 
-// useToken selects the overlay of a token. A member takes only the token's seeds.
+// useToken selects the overlay of a token. A member keeps its own secrets.
 func (p *Program) useToken(text string) error {
 	o := &p.Overlay
 	p.Member = p.Member && o.Secrets != nil
@@ -185,8 +186,10 @@ func (p *Program) useToken(text string) error {
 	case !p.Member:
 		err = o.UseToken(t)
 	case t.Fingerprint() == o.Token:
+		o.UseSigner(t)
 	case cmp.Or(o.Network, t.Network) == t.Network && o.sharesSecret(t.Secrets):
-		o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint()}
+		o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Signer: o.Signer}
+		o.UseSigner(t)
 	default:
 		err = fmt.Errorf("it is for another overlay than state directory %s, or the secret has changed: omit the token, "+
 			"use another directory, or delete %s to move this node and its data to the token's overlay", p.dir, o.Path)
@@ -256,6 +259,7 @@ func (p *Program) SaveSecrets(secrets []string) error {
 	if err := o.SaveInfo(); err != nil {
 		return err
 	}
+	p.Overlay.InUse = o.InUse
 	return writeFile(o.Path, secretText(secrets))
 }
 

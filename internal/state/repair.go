@@ -62,7 +62,7 @@ func restrictModes(dir string) {
 	if runtime.GOOS == "windows" {
 		return // Modes do not describe access there.
 	}
-	for _, name := range []string{keyFile, secretFile, secretFile + ".old", secretFile + ".damaged"} {
+	for _, name := range []string{keyFile, signerFile, secretFile, secretFile + ".old", secretFile + ".damaged"} {
 		path := filepath.Join(dir, name)
 		info, err := os.Lstat(path)
 		if err != nil || !info.Mode().IsRegular() || info.Mode()&0o006 == 0 {

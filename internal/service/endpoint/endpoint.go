@@ -125,6 +125,24 @@ func (e *Endpoint) AwaitSessions(ctx context.Context) (remaining int) {
 	return remaining
 }
 
+var errBarred = errors.New("the peer is no longer admitted to the overlay")
+
+// AbortSessions ends the sessions with the given nodes, even those that are waiting to be resumed.
+func (e *Endpoint) AbortSessions(with idspace.Filter) {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	for client, in := range e.inbound {
+		if with.Has(overlay.IDOf(client)) {
+			in.Abort(errBarred)
+		}
+	}
+	for _, out := range e.outbound {
+		if with.Has(overlay.IDOf(out.peer)) {
+			out.session.Abort(errBarred)
+		}
+	}
+}
+
 // endTimeout bounds the wait in Stop.
 const endTimeout = 100 * time.Millisecond
 

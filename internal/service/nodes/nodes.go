@@ -109,6 +109,13 @@ func (s *Service) SetAttribute(name, value string) error {
 	return nil
 }
 
+// Attribute returns the value of one of this node's attributes, or "".
+func (s *Service) Attribute(name string) string {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.values[name]
+}
+
 // List returns the nodes under a prefix, sorted by ID, and the subtrees that did not respond.
 func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, maxAge time.Duration) ([]Info, []*wire.Unanswered, error) {
 	var query []byte

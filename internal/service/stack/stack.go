@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
@@ -46,6 +47,7 @@ type Config struct {
 	Publisher publisher.Config // Open sets InternalApps and Guests
 	Fanout    fanout.Config    // Open sets all but the limits
 	Guests    guests.Config
+	Access    access.Config // its Store defaults to the datastore
 	Validator record.NamespacedValidator
 }
 
@@ -53,6 +55,7 @@ type Config struct {
 type Stack struct {
 	node *overlay.Node
 
+	Access    *access.Service
 	Catalogs  *catalogs.Service
 	Endpoint  *endpoint.Endpoint
 	Fanout    *fanout.Service
@@ -72,7 +75,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	ctx = job.Deferrable(ctx) // Opening writes only stamps, and deletes what is obsolete.
 	if n.Store != nil {
 		// Reject a datastore from a newer release before reading anything else from it.
-		if err := formats.Check(ctx, n.Store, datastore.NewKey(n.StoreKey("formats")), storeFormats); err != nil {
+		if err := checkFormats(ctx, n); err != nil {
 			return nil, nil, overlay.DatastoreError(err)
 		}
 		// The previous run may have ended between a write and its sync.
@@ -106,16 +109,26 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	s.Peers = peers.New(n, s.Guests)
 	s.Watches = watch.New(n, s.Guests)
 	s.Endpoint = endpoint.New(n, s.Publisher, s.Peers)
-	return s, segments, nil
+	if cfg.Access.Store == nil && n.Store != nil {
+		cfg.Access.Store = storedRoster{n}
+	}
+	s.Access, err = access.Open(ctx, n, s.Nodes, cfg.Access)
+	return s, segments, err
 }
 
 // Start starts the services, after the node has started.
 func (s *Stack) Start() {
 	for _, service := range []interface{ Start() }{
 		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout, s.Catalogs,
-		s.Publisher, s.Values, s.Registers, s.Guests,
+		s.Publisher, s.Values, s.Registers, s.Guests, s.Access,
 	} {
 		service.Start()
+	}
+	if k := s.Access.Keeper; k != nil {
+		k.OnRestriction(func() {
+			s.Endpoint.AbortSessions(k.Bars)
+			s.Watches.Refresh()
+		})
 	}
 }
 

@@ -97,6 +97,15 @@ func (s *Service) AnyPointerChanged() {
 	}
 }
 
+// Refresh makes all watches of this node repeat their lookups. It does not block.
+func (s *Service) Refresh() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, w := range s.watches {
+		w.changed.Notify()
+	}
+}
+
 // NeighborChanged reports that a neighbor has joined, gone or restarted. It does not block.
 func (s *Service) NeighborChanged(neighbor idspace.ID) {
 	s.mu.Lock()

@@ -12,6 +12,8 @@ import (
 	"strings"
 
 	"google.golang.org/protobuf/encoding/protowire"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // prefix starts every token. The digit is the version of the format.
@@ -24,6 +26,8 @@ const (
 	networkField protowire.Number = iota + 1
 	secretField
 	seedField
+	signerField
+	invitationField
 )
 
 var encoding = base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
@@ -33,6 +37,9 @@ type Token struct {
 	Network string
 	Secrets []string
 	Seeds   []string // in the forms of tapestry.ParseSeeds
+
+	Signer     idspace.ID // of the key that signs the roster; zero if there is none
+	Invitation string     // the code that admits a host to a locked overlay, if any
 }
 
 // Encode returns the token as a word of lower-case letters and digits.
@@ -46,6 +53,12 @@ func (t Token) Encode() string {
 	add(networkField, t.Network)
 	add(secretField, t.Secrets...)
 	add(seedField, t.Seeds...)
+	if !t.Signer.IsZero() {
+		add(signerField, string(t.Signer[:]))
+	}
+	if t.Invitation != "" {
+		add(invitationField, t.Invitation)
+	}
 	return prefix + encoding.EncodeToString(append(b, checksum(b)...))
 }
 
@@ -54,9 +67,10 @@ func checksum(b []byte) []byte {
 	return sum[:checksumSize]
 }
 
-// Fingerprint identifies the token without revealing it.
+// Fingerprint identifies the token without revealing it. It covers only the fields that all
+// releases know, so that a used token is still recognized after an upgrade or a downgrade.
 func (t Token) Fingerprint() string {
-	sum := sha256.Sum256([]byte(t.Encode()))
+	sum := sha256.Sum256([]byte(Token{Network: t.Network, Secrets: t.Secrets, Seeds: t.Seeds}.Encode()))
 	return hex.EncodeToString(sum[:8])
 }
 
@@ -106,6 +120,12 @@ func decode(text string) (t Token, ok bool) {
 			t.Secrets = append(t.Secrets, value)
 		case seedField:
 			t.Seeds = append(t.Seeds, value)
+		case signerField:
+			if t.Signer, err = idspace.FromBytes([]byte(value)); err != nil {
+				return t, false
+			}
+		case invitationField:
+			t.Invitation = value
 		}
 	}
 	return t, t.Network != "" && len(t.Secrets) > 0 && !slices.Contains(t.Secrets, "")

@@ -8,7 +8,16 @@ import (
 	"testing"
 )
 
-var example = Token{"default", []string{"ABCDEFGHIJKLMNOPQRSTUVWXYZ"}, []string{"192.0.2.7:4160", "[2001:db8::7]:4160"}}
+var example = Token{Network: "default", Secrets: []string{"ABCDEFGHIJKLMNOPQRSTUVWXYZ"}, Seeds: []string{"192.0.2.7:4160", "[2001:db8::7]:4160"}}
+
+func TestInvitationKeepsTheFingerprint(t *testing.T) {
+	invited := example
+	invited.Signer[0] = 1
+	invited.Invitation = "code"
+	if got, err := Parse(invited.Encode()); err != nil || !reflect.DeepEqual(got, invited) || got.Fingerprint() != example.Fingerprint() {
+		t.Errorf("%v, %v", got, err)
+	}
+}
 
 func TestParseAcceptsPastedForms(t *testing.T) {
 	word := example.Encode()

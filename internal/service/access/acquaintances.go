@@ -1,0 +1,128 @@
+package access
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	logging "github.com/ipfs/go-log/v2"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
+
+var logger = logging.Logger("tapestry/net")
+
+const (
+	// maxAcquaintances is the number of neighbors that a node remembers. They fit in one reply.
+	maxAcquaintances = 200
+	// saveInterval is the minimum time between two writes of the acquaintances.
+	saveInterval = time.Second
+)
+
+// An acquaintance is a current or former neighbor. Before the lock, the acquaintances of the
+// running nodes are the only record of the hosts that are off.
+type acquaintance struct {
+	ID       idspace.ID `json:"id"`
+	Name     []byte     `json:"name,omitempty"` // not a string, whose escapes could take six times the size
+	Since    int64      `json:"since"`          // in Unix seconds
+	Enforces bool       `json:"enforces,omitempty"`
+}
+
+// acquaintances persists the most recent neighbors. It is safe for concurrent use.
+type acquaintances struct {
+	store   datastore.Datastore // may be nil
+	key     datastore.Key
+	changed job.Signal
+	trusted func() []idspace.ID
+
+	mu   sync.Mutex
+	list []acquaintance // the most recent last
+}
+
+// savedAcquaintances is the stored form. The list is valid only with the same trusted keys, so that
+// the lock of a new overlay does not keep the hosts of the former one.
+type savedAcquaintances struct {
+	Trusted []idspace.ID   `json:"trusted"`
+	List    []acquaintance `json:"list"`
+}
+
+func loadAcquaintances(ctx context.Context, n *overlay.Node, trusted func() []idspace.ID) *acquaintances {
+	a := &acquaintances{store: n.Store, key: datastore.NewKey(n.StoreKey("acquaintances")), changed: job.NewSignal(), trusted: trusted}
+	if a.store == nil {
+		return a
+	}
+	var saved savedAcquaintances
+	b, err := a.store.Get(ctx, a.key)
+	if err == nil {
+		err = json.Unmarshal(b, &saved)
+	}
+	if slices.Equal(saved.Trusted, trusted()) {
+		a.list = saved.List
+	}
+	if err != nil && !errors.Is(err, datastore.ErrNotFound) {
+		logger.Warnw("cannot load the names of former neighbors", "error", err)
+	}
+	return a
+}
+
+func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	entry := acquaintance{ID: id, Since: time.Now().Unix()}
+	i := slices.IndexFunc(a.list, func(e acquaintance) bool { return e.ID == id })
+	changed := i < 0
+	if !changed {
+		entry = a.list[i]
+		a.list = slices.Delete(a.list, i, i+1)
+	}
+	// A node that is starting or stopping may lack its name or the protocol, so neither is forgotten.
+	if in != nil && (!entry.Enforces || in.Name != "" && in.Name != string(entry.Name)) {
+		entry.Name = []byte(in.Name)
+		entry.Enforces = true
+		changed = true
+	}
+	a.list = append(a.list[max(0, len(a.list)+1-maxAcquaintances):], entry)
+	if changed {
+		a.changed.Notify()
+	}
+}
+
+func (a *acquaintances) all() []acquaintance {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return slices.Clone(a.list)
+}
+
+// keepSaved writes the list after each change, until ctx is done.
+func (a *acquaintances) keepSaved(ctx context.Context) {
+	for a.store != nil && ctx.Err() == nil {
+		select {
+		case <-a.changed:
+			a.save(ctx)
+			job.Sleep(ctx, saveInterval)
+		case <-ctx.Done():
+		}
+	}
+	if a.store != nil && len(a.changed) > 0 {
+		a.save(ctx)
+	}
+}
+
+func (a *acquaintances) save(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveInterval)
+	defer cancel()
+	b, err := json.Marshal(savedAcquaintances{a.trusted(), a.all()})
+	if err == nil {
+		err = a.store.Put(ctx, a.key, b)
+	}
+	if err != nil { // Other nodes remember these hosts too.
+		logger.Debugw("saving the names of neighbors", "error", err)
+	}
+}

@@ -1,0 +1,121 @@
+// Package access implements the operator's side of the roster (docs/protocol/roster.md): it lists
+// an overlay's hosts, signs locks, invitations and removals, and takes the requests of new hosts to
+// the signer.
+package access
+
+import (
+	"context"
+	"sync"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
+)
+
+// The reserved applications for the requests of new hosts, a node's report, and routed statements.
+const (
+	redeemApp = "/tapestry/roster/redeem"
+	reportApp = "/tapestry/roster/report"
+	noticeApp = "/tapestry/roster/notice"
+)
+
+// Config configures a Service.
+type Config struct {
+	HasSecret  bool
+	Stateless  bool // the node may have a new identity at its next start
+	Signer     idspace.ID
+	Operators  []idspace.ID
+	Invitation string
+	Store      rostersync.Store // nil keeps the roster in memory
+	// Key returns the signer's key, or fs.ErrNotExist. It is called for each use, and may be nil.
+	Key func() (crypto.PrivKey, error)
+}
+
+// The root package sets these, for the daemon.
+var (
+	// Option returns the tapestry.Option that sets a node's Config.
+	Option func(Config) any
+	// Of returns the Service of a *tapestry.Node.
+	Of func(public any) *Service
+)
+
+// A Service is one node's part in admissions and removals. It is safe for concurrent use.
+type Service struct {
+	// Keeper is nil if the overlay has neither a secret, nor operators, nor a roster.
+	Keeper *rostersync.Keeper
+
+	cfg   Config
+	node  *overlay.Node
+	nodes *nodes.Service
+	met   *acquaintances
+
+	signing job.Mutex // guards signer, and makes a decision and its statements atomic
+	signer  *roster.Signer
+	started chan struct{}
+
+	mu sync.Mutex // guards cfg.Signer
+}
+
+// Open loads the node's roster, before the node starts.
+func Open(ctx context.Context, n *overlay.Node, list *nodes.Service, cfg Config) (*Service, error) {
+	s := &Service{cfg: cfg, node: n, nodes: list, signing: job.NewMutex(), signer: roster.NewSigner(n.Self), started: make(chan struct{})}
+	k, err := rostersync.Open(rostersync.Config{
+		Self: n.Self, Network: n.Network, Signer: cfg.Signer, Operators: cfg.Operators, Invitation: cfg.Invitation, Store: cfg.Store, Service: s,
+	})
+	if err != nil {
+		return nil, err
+	}
+	if cfg.HasSecret || len(k.Trusted()) > 0 {
+		s.Keeper = k
+		s.met = loadAcquaintances(ctx, n, k.Trusted)
+	}
+	return s, nil
+}
+
+// Start registers the handlers. A host to which the signer's key has been restored announces
+// itself.
+func (s *Service) Start() {
+	if s.Keeper == nil {
+		return
+	}
+	s.node.Handle(redeemApp, overlay.Handler{Deliver: s.handleRedeem})
+	s.node.Handle(reportApp, overlay.Handler{Deliver: s.handleReport})
+	s.node.Handle(noticeApp, overlay.Handler{Deliver: s.handleNotice})
+	s.node.Spawn(s.met.keepSaved)
+	s.node.Spawn(func(ctx context.Context) {
+		if s.node.WaitReady(ctx) == nil {
+			_ = s.sign(ctx, nil, func(*roster.Roster) ([]roster.Statement, error) { return nil, nil }) // Most hosts have no key.
+		}
+	})
+	close(s.started)
+}
+
+// IsLocked reports whether a new host needs an invitation.
+func (s *Service) IsLocked() bool { return s.Keeper != nil && s.Keeper.Roster().IsLocked() }
+
+// Signer returns the ID of the signer's key for a token, or zero.
+func (s *Service) Signer() idspace.ID {
+	if s.IsLocked() {
+		return s.Keeper.Roster().LockedBy()
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.cfg.Signer
+}
+
+// Introduction implements rostersync.Service.
+func (s *Service) Introduction() rostersync.Introduction {
+	return rostersync.Introduction{Name: s.nodes.Attribute(nameAttribute), Stateless: s.cfg.Stateless}
+}
+
+// Met implements rostersync.Service.
+func (s *Service) Met(id idspace.ID, in *rostersync.Introduction) {
+	if !s.IsLocked() && (in == nil || !in.Stateless) {
+		s.met.add(id, in)
+	}
+}

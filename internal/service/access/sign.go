@@ -1,0 +1,205 @@
+package access
+
+import (
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"math"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
+
+// Errors of the operations that sign.
+var (
+	ErrNotSigner = errors.New("this host is not the overlay's signer")
+	ErrUnlocked  = errors.New("the overlay is not locked, so its secret still admits any host")
+
+	errOpen = errors.New("this overlay has neither a secret nor certificates, so it keeps no roster")
+)
+
+// BecomeSigner makes this node the signer of an unlocked overlay. persist returns the ID of a key
+// that Config.Key returns from now on.
+func (s *Service) BecomeSigner(persist func() (idspace.ID, error)) error {
+	s.signing.Lock()
+	defer s.signing.Unlock()
+	switch {
+	case !s.cfg.HasSecret || len(s.cfg.Operators) > 0:
+		return errors.New("only an overlay with a secret and without operators can have a signer")
+	case s.IsLocked():
+		return errors.New("the overlay is locked, so its signer cannot change: restore signer.key from a backup instead")
+	}
+	id, err := persist()
+	if err != nil {
+		return err
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.cfg.Signer = id
+	s.Keeper.Trust(id)
+	return nil
+}
+
+// CheckKey returns the reason why this node cannot sign with key, or with its own if that is nil.
+func (s *Service) CheckKey(key crypto.PrivKey) error {
+	_, err := s.selectKey(key)
+	return err
+}
+
+func (s *Service) selectKey(key crypto.PrivKey) (_ crypto.PrivKey, err error) {
+	if s.Keeper == nil {
+		return nil, errOpen
+	}
+	given := key != nil
+	if !given && s.cfg.Key != nil {
+		key, err = s.cfg.Key()
+	}
+	switch {
+	case err != nil && !errors.Is(err, fs.ErrNotExist):
+		return nil, err
+	case key != nil && slices.Contains(s.Keeper.Trusted(), rostersync.KeyID(key)):
+		return key, nil
+	case given:
+		return nil, errors.New("the key belongs neither to this overlay's signer nor to one of its operators")
+	}
+	return nil, fmt.Errorf("%w: %s", ErrNotSigner, s.whereToSign())
+}
+
+func (s *Service) whereToSign() string {
+	r := s.Keeper.Roster()
+	switch {
+	case r.IsLocked():
+		var hosts []string
+		for _, id := range r.SignerHosts() {
+			hosts = append(hosts, strings.TrimSpace(memberOf(r, id).Name+" ("+id.Short()+")"))
+		}
+		return "use " + strings.Join(hosts, " or ") + ", or restore signer.key into this host's state directory"
+	case len(s.cfg.Operators) > 0:
+		return "the overlay has certificates, so use tapestry admit, and tapestry remove --key"
+	case s.Signer().IsZero():
+		return "it knows of none; tapestry invite --new-signer makes it the signer"
+	}
+	return "use the host that has created the overlay"
+}
+
+// sign adds the statements that decide returns for the current roster. A nil key selects the node's
+// own.
+func (s *Service) sign(ctx context.Context, given crypto.PrivKey, decide func(*roster.Roster) ([]roster.Statement, error)) error {
+	key, err := s.selectKey(given)
+	if err != nil {
+		return err
+	}
+	if !s.node.Jobs.Enter() { // Another node may have the state directory by now.
+		return s.node.StopError()
+	}
+	defer s.node.Jobs.Leave()
+	if err := s.Keeper.AwaitCaughtUp(ctx); err != nil {
+		return err
+	}
+	s.signing.Lock()
+	defer s.signing.Unlock()
+	r := s.Keeper.Roster()
+	statements, err := decide(r)
+	if err != nil {
+		return err
+	}
+	if given == nil && r.IsLocked() {
+		statements = append(statements, s.signer.Announce())
+	}
+	signed := make([]roster.Signed, len(statements))
+	for i, statement := range statements {
+		if signed[i], err = rostersync.Sign(statement, s.node.Network, key); err != nil {
+			return err
+		}
+	}
+	return s.Keeper.Add(rostersync.Envelopes(signed))
+}
+
+func hostsOf(members []Member) (all []roster.Host) {
+	for _, m := range members {
+		if m.Joined.IsZero() {
+			m.Joined = time.Now()
+		}
+		all = append(all, roster.Host{ID: m.ID, Name: m.Name, Since: m.Joined.Unix()})
+	}
+	return all
+}
+
+// Lock restricts the overlay to this host and those in keep.
+func (s *Service) Lock(ctx context.Context, keep []Member) error {
+	return s.sign(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
+		switch {
+		case r.IsLocked():
+			return nil, errors.New("the overlay is already locked")
+		case !s.node.Joined():
+			return nil, overlay.ErrNotJoined
+		}
+		return s.signer.Lock(hostsOf(keep), time.Now().Unix()), nil
+	})
+}
+
+// Invite issues an invitation, and returns it with the code for its token.
+func (s *Service) Invite(ctx context.Context, validity time.Duration, uses int) (_ Invitation, code string, _ error) {
+	if validity < time.Second || uses < 0 || uses > math.MaxInt32 {
+		return Invitation{}, "", fmt.Errorf("%w: an invitation for %v and %d uses: want at least 1s, and 0 to %d uses", overlay.ErrOption, validity, uses, math.MaxInt32)
+	}
+	code = rand.Text()
+	id := rostersync.KeyID(rostersync.InvitationKey(code))
+	err := s.sign(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
+		if !r.IsLocked() {
+			return nil, ErrUnlocked
+		}
+		now := time.Now()
+		return s.signer.Invite(id, uint32(uses), now.Unix(), now.Add(validity).Unix()), nil
+	})
+	if err != nil {
+		return Invitation{}, "", err
+	}
+	v, _ := s.Keeper.Roster().Invitation(id)
+	return invitationOf(v), code, nil
+}
+
+// Cancel cancels the invitation with the given ID, or all if that is empty.
+func (s *Service) Cancel(ctx context.Context, id string) error {
+	return s.sign(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
+		if !r.IsLocked() {
+			return nil, ErrUnlocked
+		}
+		for _, v := range r.Invitations() {
+			if id == "" && !v.Canceled || id == v.Invitation.Short() {
+				all = append(all, s.signer.Cancel(r, v.Invitation)...)
+			}
+		}
+		if id != "" && len(all) == 0 {
+			return nil, fmt.Errorf("%w: no invitation has that ID: see tapestry nodes --all", overlay.ErrOption)
+		}
+		return all, nil
+	})
+}
+
+// Remove removes hosts, and returns the roster after the running ones have had time to confirm. A
+// nil key selects the node's own.
+func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member) (Roster, error) {
+	err := s.sign(ctx, key, func(r *roster.Roster) ([]roster.Statement, error) {
+		if !s.restricts(r) {
+			return nil, ErrUnlocked
+		}
+		return s.signer.Remove(r, hostsOf(hosts), time.Now().Unix())
+	})
+	if err != nil {
+		return Roster{}, err
+	}
+	return s.awaitConfirmations(ctx), nil
+}
+
+// restricts reports whether a new identity needs more than the secret.
+func (s *Service) restricts(r *roster.Roster) bool { return r.IsLocked() || len(s.cfg.Operators) > 0 }

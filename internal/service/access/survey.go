@@ -1,0 +1,188 @@
+package access
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"golang.org/x/sync/errgroup"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
+
+const (
+	// nameAttribute is the attribute that holds a host's name.
+	nameAttribute = "host"
+	// maxQueries is the number of nodes that are asked for their reports concurrently.
+	maxQueries = 64
+)
+
+// A report is what a running node says about itself. It informs the operator, and admits nobody.
+type report struct {
+	rostersync.Introduction
+	Trusted       []idspace.ID   `json:"trusted"`
+	Restrictions  uint64         `json:"restrictions"` // of the saved roster
+	Acquaintances []acquaintance `json:"acquaintances,omitempty"`
+}
+
+func (s *Service) report() *report {
+	r := &report{Introduction: s.Introduction(), Trusted: s.Keeper.Trusted(), Restrictions: s.Keeper.Saved().Restrictions()}
+	if !s.IsLocked() {
+		r.Acquaintances = s.met.all()
+	}
+	return r
+}
+
+func (s *Service) handleReport(context.Context, overlay.Inbound) ([]byte, error) {
+	return json.Marshal(s.report())
+}
+
+// decodeReport returns nil for an invalid report.
+func decodeReport(b []byte) *report {
+	r := new(report)
+	invalid := func(a acquaintance) bool { return !roster.ValidName(string(a.Name)) || a.Since < 0 || a.Since > 1<<36 }
+	if json.Unmarshal(b, r) != nil || len(r.Acquaintances) > maxAcquaintances || slices.ContainsFunc(r.Acquaintances, invalid) {
+		return nil
+	}
+	return r
+}
+
+// A runningNode is a node that has responded to the query for all nodes.
+type runningNode struct {
+	id     idspace.ID
+	name   string
+	report *report // nil if there was no valid reply; empty if the node keeps no roster
+}
+
+// queryNodes returns the running nodes, this one first. It never fails, so that no peer can block
+// its own removal.
+func (s *Service) queryNodes(ctx context.Context) (all []*runningNode, complete bool) {
+	listing, cancel := s.node.WithTimeFraction(ctx, 0.4)
+	defer cancel()
+	list, missing, err := s.nodes.List(listing, overlay.Prefix{}, false, 0)
+	asking, cancel := s.node.WithTimeFraction(ctx, 0.7)
+	defer cancel()
+	all = []*runningNode{{s.node.Self, s.Introduction().Name, s.report()}}
+	var queries errgroup.Group
+	queries.SetLimit(maxQueries)
+	for _, info := range list {
+		if info.ID == s.node.Self {
+			continue
+		}
+		n := &runningNode{id: info.ID}
+		if name := info.Attributes[nameAttribute]; roster.ValidName(name) {
+			n.name = name
+		}
+		all = append(all, n)
+		queries.Go(func() error {
+			n.report = s.queryReport(asking, n.id)
+			return nil
+		})
+	}
+	_ = queries.Wait() // always nil
+	return all, err == nil && len(missing) == 0
+}
+
+func (s *Service) queryReport(ctx context.Context, id idspace.ID) *report {
+	d, err := s.node.SendTo(ctx, id, reportApp, nil)
+	if errors.Is(err, overlay.ErrNoHandler) {
+		return new(report)
+	}
+	return decodeReport(d.Reply)
+}
+
+// Survey combines the statements with the reports of all running nodes.
+func (s *Service) Survey(ctx context.Context) (Roster, error) {
+	if s.Keeper == nil {
+		return Roster{}, errOpen
+	}
+	if s.node.State() >= overlay.StateLeft {
+		return Roster{}, s.node.StopError()
+	}
+	if err := s.Keeper.AwaitCaughtUp(ctx); err != nil {
+		return Roster{}, err
+	}
+	return s.survey(ctx), nil
+}
+
+func (s *Service) survey(ctx context.Context) Roster {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	running, complete := s.queryNodes(ctx)
+	r := s.Keeper.Roster()
+	c := newCensus(r, s.Keeper.Trusted())
+	for _, n := range running {
+		c.addRunning(n)
+	}
+	for _, n := range running {
+		if n.report != nil && !r.IsLocked() {
+			c.addAcquaintances(n.report.Acquaintances)
+		}
+	}
+	if s.CheckKey(nil) == nil {
+		c.member(s.node.Self).Signer = true
+	}
+	return Roster{Locked: s.restricts(r), Members: c.sorted(), Invitations: s.validInvitations(r), Incomplete: !complete}
+}
+
+// A census merges what is known of each host. The first source that has a name decides it.
+type census struct {
+	roster       *roster.Roster
+	restrictions uint64
+	trusted      []idspace.ID
+	members      map[idspace.ID]*Member
+}
+
+func newCensus(r *roster.Roster, trusted []idspace.ID) *census {
+	c := &census{r, r.Restrictions(), trusted, map[idspace.ID]*Member{}}
+	for _, id := range r.Hosts() {
+		c.members[id] = memberOf(r, id)
+	}
+	return c
+}
+
+func (c *census) member(id idspace.ID) *Member {
+	if c.members[id] == nil {
+		c.members[id] = memberOf(c.roster, id)
+	}
+	return c.members[id]
+}
+
+func (c *census) addRunning(n *runningNode) {
+	m := c.member(n.id)
+	m.Running = true
+	m.Name = cmp.Or(m.Name, n.name)
+	if n.report != nil {
+		m.Stateless = n.report.Stateless
+		m.Outdated = !slices.ContainsFunc(n.report.Trusted, func(key idspace.ID) bool { return slices.Contains(c.trusted, key) })
+		m.Confirmed = !m.Outdated && n.report.Restrictions == c.restrictions
+	}
+}
+
+func (c *census) addAcquaintances(all []acquaintance) {
+	for _, a := range all {
+		isNew := c.members[a.ID] == nil
+		m := c.member(a.ID)
+		m.Name = cmp.Or(m.Name, string(a.Name))
+		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || since.Before(m.Joined) {
+			m.Joined = since
+		}
+		if !m.Running {
+			m.Outdated = (isNew || m.Outdated) && !a.Enforces
+		}
+	}
+}
+
+func (c *census) sorted() (all []Member) {
+	for _, m := range c.members {
+		all = append(all, *m)
+	}
+	slices.SortFunc(all, func(a, b Member) int { return cmp.Or(cmp.Compare(a.Name, b.Name), idspace.Compare(a.ID, b.ID)) })
+	return all
+}

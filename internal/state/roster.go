@@ -1,0 +1,137 @@
+package state
+
+import (
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"sync/atomic"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+const (
+	rosterFile = "roster.json" // exists from the first statement on
+	signerFile = "signer.key"  // exists only on the signer
+)
+
+// rosterStore implements rostersync.Store for a state directory.
+type rosterStore struct{ dir string }
+
+func (s rosterStore) String() string { return filepath.Join(s.dir, rosterFile) }
+
+func (s rosterStore) Load() ([]byte, error) { return os.ReadFile(s.String()) }
+
+func (s rosterStore) Save(b []byte) error {
+	if err := writeFile(s.String(), b); err != nil {
+		return err
+	}
+	return Stamp(s.dir)
+}
+
+// A signerKey is the key of an overlay's signer. It is read at each use, so that restoring it needs
+// no restart.
+type signerKey struct {
+	dir     string // empty for a node in memory
+	unsaved atomic.Pointer[crypto.PrivKey]
+}
+
+func (k *signerKey) path() string { return filepath.Join(k.dir, signerFile) }
+
+func (k *signerKey) read() (crypto.PrivKey, error) {
+	if key := k.unsaved.Load(); key != nil {
+		return *key, nil
+	}
+	if k.dir == "" {
+		return nil, fs.ErrNotExist
+	}
+	b, err := os.ReadFile(k.path())
+	if err != nil {
+		return nil, err
+	}
+	key, err := crypto.UnmarshalPrivateKey(b)
+	if err != nil || !isKeyPair(key) {
+		return nil, fmt.Errorf("%s is damaged: restore it from a backup", k.path())
+	}
+	return key, nil
+}
+
+func (k *signerKey) generate() crypto.PrivKey {
+	key, _, _ := crypto.GenerateEd25519Key(rand.Reader) // Fails only if the reader does.
+	k.unsaved.Store(&key)
+	return key
+}
+
+// save writes a generated key, and keeps the one of a former overlay beside it.
+func (k *signerKey) save() error {
+	key := k.unsaved.Load()
+	if key == nil || k.dir == "" {
+		return nil
+	}
+	b, err := crypto.MarshalPrivateKey(*key)
+	if err != nil {
+		return err
+	}
+	if err := os.Rename(k.path(), k.path()+".old"); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	if err := writeFile(k.path(), b); err != nil {
+		return err
+	}
+	k.unsaved.Store(nil)
+	return nil
+}
+
+// Create gives a new overlay a secret, and makes this node its signer, in memory only.
+func (o *Overlay) Create() {
+	o.Secrets = []string{rand.Text()}
+	o.Signer = rostersync.KeyID(o.signerKey.generate())
+}
+
+// BecomeSigner persists this node as the signer, with a new key unless it has one.
+func (o *Overlay) BecomeSigner() (idspace.ID, error) {
+	key, err := o.signerKey.read()
+	if errors.Is(err, fs.ErrNotExist) {
+		key = o.signerKey.generate()
+	} else if err != nil {
+		return idspace.ID{}, err
+	}
+	o.Signer = rostersync.KeyID(key)
+	if o.dir == "" {
+		return o.Signer, nil
+	}
+	return o.Signer, o.SaveInfo()
+}
+
+// UseSigner takes the signer and the invitation from a token of the current overlay, and reports
+// whether the OverlayInfo has changed. No such token unsets the signer or deposes this node,
+// because it may be an old one in a unit file.
+func (o *Overlay) UseSigner(t token.Token) (changed bool) {
+	o.invitation = t.Invitation
+	key, err := o.signerKey.read()
+	signs := err == nil && rostersync.KeyID(key) == o.Signer
+	if t.Signer.IsZero() || t.Signer == o.Signer || signs && t.Invitation == "" {
+		return false
+	}
+	o.Signer = t.Signer
+	return true
+}
+
+// Access returns the node's configuration for admissions and removals.
+func (o *Overlay) Access() access.Config {
+	cfg := access.Config{
+		Signer: o.Signer, Invitation: o.invitation, Key: o.signerKey.read,
+		Stateless: o.dir == "" || os.Getenv("KUBERNETES_SERVICE_HOST") != "",
+	}
+	if o.dir != "" {
+		cfg.Store = rosterStore{o.dir}
+	}
+	return cfg
+}

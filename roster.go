@@ -1,0 +1,130 @@
+package tapestry
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
+)
+
+func init() {
+	access.Of = func(public any) *access.Service { return public.(*Node).services.Access }
+	access.Option = func(cfg access.Config) any {
+		return Option(func(s *settings) error {
+			s.access = cfg
+			return nil
+		})
+	}
+}
+
+// accessConfig completes the configuration from the state directory with the options.
+func (s *settings) accessConfig() access.Config {
+	cfg := s.access
+	cfg.HasSecret = s.secret != nil
+	if s.admission != nil {
+		for _, operator := range s.admission.Rules.Operators {
+			cfg.Operators = append(cfg.Operators, NodeIDFromPeer(operator))
+		}
+	}
+	return cfg
+}
+
+// A Roster lists the Members and the valid Invitations of a private overlay. Locked reports whether
+// a new host needs more than the secret, and Incomplete that part of the overlay did not respond.
+type Roster = access.Roster
+
+// A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,
+// the attribute "host", is not. Admitted and Running give its state, and Confirmed means that it
+// has saved all removals. An Outdated member enforces none, and a Stateless one may need an
+// invitation at each start.
+type Member = access.Member
+
+// An Invitation admits new hosts to a locked overlay until it Expires, is canceled by its ID, or
+// has been Used as often as its Uses allow.
+type Invitation = access.Invitation
+
+// Errors of the methods that admit and remove hosts.
+var (
+	// ErrNotSigner means that another node must make the call: the one that has created the overlay.
+	ErrNotSigner = access.ErrNotSigner
+	// ErrUnlocked means that [Node.LockOverlay] must be called first.
+	ErrUnlocked = access.ErrUnlocked
+)
+
+// Roster lists the hosts of a private overlay, including those that are off or removed. It queries
+// all running nodes.
+func (n *Node) Roster(ctx context.Context) (Roster, error) {
+	r, err := n.services.Access.Survey(ctx)
+	return r, rosterError("roster", err)
+}
+
+// LockOverlay permanently restricts the overlay to this node and the given members, which come from
+// [Node.Roster]. Other hosts are disconnected, and need a token from [Node.NewInvitation]: the
+// secret and all earlier tokens no longer admit them.
+func (n *Node) LockOverlay(ctx context.Context, keep ...Member) error {
+	return rosterError("lock overlay", n.services.Access.Lock(ctx, keep))
+}
+
+// InvitationConfig configures [Node.NewInvitation].
+type InvitationConfig struct {
+	// For is how long the invitation is valid. The default is a day.
+	For time.Duration
+	// Uses is the number of hosts that it admits, by default any. An invitation with such a limit also
+	// ends when this node stops, so that no backup can revive it.
+	Uses int
+	// Addresses are the seeds to name, as in [Node.Invite].
+	Addresses []string
+}
+
+// NewInvitation returns a token that admits hosts to a locked overlay while the signer runs.
+func (n *Node) NewInvitation(ctx context.Context, cfg InvitationConfig) (token string, _ Invitation, _ error) {
+	t, err := n.newToken(cfg.Addresses)
+	if err != nil {
+		return "", Invitation{}, err
+	}
+	v, code, err := n.services.Access.Invite(ctx, cmp.Or(cfg.For, 24*time.Hour), cfg.Uses)
+	if err != nil {
+		return "", Invitation{}, rosterError("invite", err)
+	}
+	t.Invitation = code
+	return t.Encode(), v, nil
+}
+
+// CancelInvitation cancels the invitation with the given ID, or all if id is empty. The hosts that
+// have already joined stay.
+func (n *Node) CancelInvitation(ctx context.Context, id string) error {
+	return rosterError("cancel invitation", n.services.Access.Cancel(ctx, id))
+}
+
+// Remove permanently removes hosts from a locked overlay, and cancels the invitations that they
+// have used. Only their IDs need to be set. It waits about five seconds at most for the running
+// members, and its result shows which have confirmed. The others learn of it from their neighbors.
+func (n *Node) Remove(ctx context.Context, hosts ...Member) (Roster, error) {
+	r, err := n.services.Access.Remove(ctx, nil, hosts)
+	return r, rosterError("remove", err)
+}
+
+// BecomeSigner makes a node from [Open] the signer of an unlocked overlay that has none, such as
+// one created with [WithSecret] or by release 0.4.0. Every other host must then start once with a
+// token from this node.
+func (n *Node) BecomeSigner() error {
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	const op = "become signer"
+	switch {
+	case n.overlay.IsClosed():
+		return rosterError(op, ErrClosed)
+	case n.owned == nil:
+		return rosterError(op, fmt.Errorf("%w: only a node from Open can keep the signer's key", ErrOption))
+	}
+	return rosterError(op, n.services.Access.BecomeSigner(n.owned.Overlay.BecomeSigner))
+}
+
+func rosterError(op string, err error) error {
+	if err == nil {
+		return nil
+	}
+	return &OpError{Op: op, Err: publicError(err)}
+}
