@@ -90,7 +90,7 @@ mirror install and mirror uninstall do not need a running daemon.`,
 	flags.String("state", "", "state directory (default: tapestry in $XDG_DATA_HOME or ~/.local/share)")
 	flags.String("socket", "", "control socket (default: control.sock in the state directory, otherwise the system service's socket)")
 	root.AddCommand(
-		c.daemon(), c.invite(), c.join(), c.publish(), c.share(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
+		c.daemon(), c.invite(), c.join(), c.remove(), c.publish(), c.share(), c.unpublish(), c.locate(), c.get(), c.route(), c.multicast(), c.nodes(), c.ask(), c.explain(), c.objects(),
 		c.expose(), c.connect(), c.services(), c.ping(),
 		c.drain(), c.config(), c.reload(), c.status(), c.doctor(), c.peers(), c.id(), c.admit(), c.mirror(), c.version(), c.demo(),
 	)

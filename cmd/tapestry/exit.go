@@ -81,7 +81,7 @@ func (c *cli) hint(err error) string {
 	case cmdline.IsUsage(err):
 		return "see " + c.commandPath + " --help"
 	case errors.Is(err, tapestry.ErrNotAdmitted):
-		return "run tapestry invite at a member of the overlay, and use the command that it prints"
+		return "run tapestry invite at a member of the overlay, and use the command that it prints; in a locked overlay, only the signer can invite"
 	case errors.As(err, &join) && errors.Is(err, context.DeadlineExceeded):
 		return "check that the seeds are running and reachable, or increase --join-timeout"
 	case errors.Is(err, daemon.ErrLocked):

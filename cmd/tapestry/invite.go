@@ -1,53 +1,150 @@
 package main
 
 import (
+	"cmp"
 	"fmt"
+	"io"
+	"math"
 	"strings"
+	"time"
 
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
+// inviteOptions holds the flags of the invite command.
+type inviteOptions struct {
+	control.InviteRequest
+	consent
+	cancel bool
+}
+
 func (c *cli) invite() *cobra.Command {
-	var q control.InviteRequest
+	var q inviteOptions
 	cmd := &cobra.Command{
 		Use:        "invite",
 		SuggestFor: []string{"token"},
 		Short:      "Print the command with which another host joins",
-		Long: `Print a command with which other hosts join this private overlay. Any member can invite. The
-token contains the overlay's name, its secret and some members' addresses. Treat it like a
-password: it is valid until the secret is rotated.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+		Long: `Print a command with which other hosts join this private overlay. Treat its token like a password.
+
+At first, any member can invite, and tokens do not expire. The first use of --for, --uses, --cancel
+or tapestry remove locks the overlay: it lists the hosts that stay, asks, and makes all earlier
+tokens invalid. From then on only the signer can invite, which is the host that has created the
+overlay. It must run while a new host joins.`,
+		Example: `  # Admit up to three hosts within an hour
+  tapestry invite --for 1h --uses 3
+
+  # Cancel one invitation, by its ID or its token
+  tapestry invite --cancel 5e1f09c2
+
+  # Cancel all invitations
+  tapestry invite --cancel`,
+		Args: q.check,
+		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
 			if err != nil {
 				return err
 			}
-			a, err := client.Invite(cmd.Context(), q)
-			if err == nil && a.Isolated {
-				fmt.Fprintln(c.Err, "Warning: this daemon has lost its overlay, so the token may be out of date. See tapestry status.")
+			if q.cancel {
+				return c.cancelInvitation(cmd, client, args, q.consent)
 			}
-			switch {
-			case control.CodeOf(err) == control.NoDaemon:
-				return err
-			case err != nil:
-				return explainOldDaemon(err)
-			case c.JSON:
-				return termui.WriteJSON(c.Out, a)
-			case !a.Public && len(q.Addresses) == 0:
-				fmt.Fprintf(c.Err, "The token works for hosts that can reach %s. For others, add --address with a member's public address.\n",
-					strings.Join(a.Addresses, " or "))
+			if q.For != 0 || q.Uses != 0 {
+				if err := c.ensureLocked(cmd, client, q.consent); err != nil {
+					return err
+				}
 			}
-			_, err = fmt.Fprintln(c.Out, "tapestry daemon --join", a.Token)
-			return err
+			return c.printInvitation(cmd, client, q.InviteRequest)
 		},
 	}
-	cmd.Flags().StringArrayVar(&q.Addresses, "address", nil,
+	flags := cmd.Flags()
+	flags.StringArrayVar(&q.Addresses, "address", nil,
 		"HOST or HOST:PORT at which the new host reaches a member; repeatable (default: the best addresses of this daemon and its neighbors)")
+	flags.DurationVar(&q.For, "for", 0, "how long the invitation is valid (default: 24h in a locked overlay)")
+	flags.IntVar(&q.Uses, "uses", 0, "number of hosts that may join; such an invitation also ends when this daemon stops (default: any)")
+	flags.BoolVar(&q.cancel, "cancel", false, "cancel the invitation whose ID or token follows, or all; hosts that have joined stay")
+	flags.BoolVar(&q.NewSigner, "new-signer", false, "make this host the signer of an overlay that has none; start each other host once with the token")
+	q.consent.flag(cmd)
+	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "for")
+	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "uses")
 	return cmd
+}
+
+// check rejects invalid arguments before the overlay is locked.
+func (q *inviteOptions) check(cmd *cobra.Command, args []string) error {
+	switch {
+	case cmd.Flags().Changed("for") && q.For < time.Second:
+		return fmt.Errorf("--for %v: want at least a second, such as 1h", q.For)
+	case cmd.Flags().Changed("uses") && (q.Uses < 1 || q.Uses > math.MaxInt32):
+		return fmt.Errorf("--uses %d: want 1 to %d, or omit the flag for any number", q.Uses, math.MaxInt32)
+	case q.cancel:
+		return cobra.MaximumNArgs(1)(cmd, args)
+	}
+	if _, err := tapestry.ParseSeeds(q.Addresses...); err != nil {
+		return err
+	}
+	return cobra.NoArgs(cmd, args)
+}
+
+func (c *cli) printInvitation(cmd *cobra.Command, client *control.Client, q control.InviteRequest) error {
+	a, err := client.Invite(cmd.Context(), q)
+	if err == nil && a.Isolated {
+		fmt.Fprintln(c.Err, "Warning: this daemon has lost its overlay, so the token may be out of date. See tapestry status.")
+	}
+	switch {
+	case control.CodeOf(err) == control.NoDaemon:
+		return err
+	case err != nil:
+		return explainOldDaemon(err)
+	case c.JSON:
+		return termui.WriteJSON(c.Out, a)
+	case !a.Public && len(q.Addresses) == 0:
+		fmt.Fprintf(c.Err, "The token works for hosts that can reach %s. For others, add --address with a member's public address.\n",
+			strings.Join(a.Addresses, " or "))
+	}
+	switch v := a.Invitation; {
+	case q.NewSigner:
+		fmt.Fprintln(c.Err, "This host is now the signer. Back up signer.key in its state directory, and start each other host once with:")
+	case v.Uses > 0:
+		fmt.Fprintf(c.Err, "Invitation %s admits %s until %s, or until this daemon stops.\n", v.ID, termui.Count(v.Uses, "host"), dateText(v.Expires))
+	case v.ID != "":
+		fmt.Fprintf(c.Err, "Invitation %s is valid until %s.\n", v.ID, dateText(v.Expires))
+	}
+	_, err = fmt.Fprintln(c.Out, "tapestry daemon --join", a.Token)
+	return err
+}
+
+// cancelInvitation cancels the invitation in args, or all. Only the lock ends a token that has
+// none.
+func (c *cli) cancelInvitation(cmd *cobra.Command, client *control.Client, args []string, ask consent) error {
+	q := control.CancelRequest{ID: strings.ToLower(strings.Join(args, ""))}
+	t, err := token.Parse(q.ID)
+	plainToken := err == nil && t.Invitation == ""
+	if err == nil {
+		q.ID = ""
+	}
+	if t.Invitation != "" {
+		q.ID = rostersync.KeyID(rostersync.InvitationKey(t.Invitation)).Short()
+	}
+	if q.ID == "" {
+		if err := c.ensureLocked(cmd, client, ask); err != nil {
+			return err
+		}
+	}
+	what := "all tokens from before the lock"
+	if !plainToken {
+		what = cmp.Or(q.ID, "all invitations")
+		if _, err := client.Cancel(cmd.Context(), q); err != nil {
+			return err
+		}
+	}
+	return c.Print(map[string]string{"canceled": what}, func(w io.Writer) {
+		fmt.Fprintf(w, "Canceled %s. Hosts that have already joined stay: see tapestry nodes --all.\n", what)
+	})
 }
 
 func (c *cli) join() *cobra.Command {

@@ -21,20 +21,30 @@ import (
 
 func (c *cli) nodes() *cobra.Command {
 	var q nodesOptions
+	var all bool
 	cmd := &cobra.Command{
 		Use:   "nodes",
 		Short: "List all nodes of the overlay and their attributes",
 		Long: `List all nodes with their address, host name, version, zone, mode and --attribute values. Exits
 with 4 if some did not respond. Warns if this node is cut off from the overlay, or if the list lacks
-one of its neighbors.`,
+one of its neighbors.
+
+With --all, list the hosts of a private overlay instead, including those that are off or removed,
+with when and by which invitation they joined, and the invitations that are still valid.`,
 		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
+			if all {
+				return c.listRoster(cmd)
+			}
 			return q.run(cmd, c, func(nodes []tapestry.NodeInfo) error {
 				return c.Print(namedNodes(nodes), func(w io.Writer) { nodesTable(w, nodes) })
 			})
 		},
 	}
 	q.flags(cmd)
+	cmd.Flags().BoolVar(&all, "all", false, "also list hosts that are off or removed, and the valid invitations")
+	cmd.MarkFlagsMutuallyExclusive("all", "prefix")
+	cmd.MarkFlagsMutuallyExclusive("all", "watch")
 	return cmd
 }
 

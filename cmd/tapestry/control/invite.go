@@ -1,6 +1,11 @@
 package control
 
-import "context"
+import (
+	"context"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+)
 
 // An Inviter is an API that also issues tokens for its private overlay.
 type Inviter interface {
@@ -10,6 +15,11 @@ type Inviter interface {
 // InviteRequest asks for a token with which another daemon can join.
 type InviteRequest struct {
 	Addresses []string `json:"addresses,omitempty"` // the seeds to name; by default the daemon chooses
+	// For and Uses are those of tapestry.InvitationConfig. They require a locked overlay.
+	For  time.Duration `json:"for,omitempty"`
+	Uses int           `json:"uses,omitempty"`
+	// NewSigner first makes the daemon the overlay's signer.
+	NewSigner bool `json:"new_signer,omitempty"`
 }
 
 // InviteReply holds a token. It contains the overlay's secret.
@@ -19,6 +29,8 @@ type InviteReply struct {
 	Public    bool     `json:"public"`    // one of them is a name or a public address
 	// Isolated means that the daemon has lost its overlay, perhaps because its secret is out of date.
 	Isolated bool `json:"isolated,omitempty"`
+	// Invitation is zero unless the overlay is locked.
+	Invitation tapestry.Invitation `json:"invitation,omitzero"`
 }
 
 // Invite asks for a token.

@@ -198,6 +198,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		tapestry.WithNetwork(d.cfg.Network), // The datastore may have overridden the setting.
 		tapestry.WithoutJoinWait(),          // Clients get an answer while the daemon retries, and pulls go to the origin.
 		tapestry.WithDatastore(d.store),
+		d.rosterOption(),
 	}
 	if d.cfg.AllowFile != "" {
 		options = append(options, tapestry.WithAllow(d.lists.Load().filter()))

@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 )
 
 const (
@@ -59,7 +60,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 	failed := &failedHosts{turn: make(chan struct{}, 1), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
-	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) }
+	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) || access.Of(d.node).Keeper.Bars(id) }
 	d.health.Register("neighbors", failed.conditions)
 	go func() {
 		for e := range events.Out() {

@@ -10,12 +10,13 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 )
 
 var _ control.Inviter = (*api)(nil)
 
 // Invite implements control.Inviter.
-func (a *api) Invite(_ context.Context, q control.InviteRequest) (control.InviteReply, error) {
+func (a *api) Invite(ctx context.Context, q control.InviteRequest) (control.InviteReply, error) {
 	d := a.d
 	if d.secretCount.Load() == 0 {
 		return control.InviteReply{}, errors.New("this overlay has no secret, so there is no token: " +
@@ -31,10 +32,19 @@ func (a *api) Invite(_ context.Context, q control.InviteRequest) (control.Invite
 	if len(seeds) == 0 {
 		return control.InviteReply{}, errors.New("this daemon knows no address that others could dial: invite at another member, or pass --address")
 	}
-	invitation, err := d.node.Invite(seeds...)
-	return control.InviteReply{
-		Token: invitation, Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic), Isolated: d.node.Status().Isolated,
-	}, err
+	if q.NewSigner {
+		if err := d.becomeSigner(); err != nil {
+			return control.InviteReply{}, err
+		}
+	}
+	reply := control.InviteReply{Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic), Isolated: d.node.Status().Isolated}
+	var err error
+	if q.For != 0 || q.Uses != 0 || access.Of(d.node).IsLocked() {
+		reply.Token, reply.Invitation, err = d.node.NewInvitation(ctx, tapestry.InvitationConfig{For: q.For, Uses: q.Uses, Addresses: seeds})
+	} else {
+		reply.Token, err = d.node.Invite(seeds...)
+	}
+	return reply, err
 }
 
 func isPublic(seed string) bool {

@@ -47,7 +47,7 @@ func (p *plan) selectOverlay() (err error) {
 	case o.Damage() != nil:
 		err = o.Damage()
 	case hasSecret:
-		err = o.LoadSecrets()
+		err = p.useSaved(t)
 	case known:
 		err = fmt.Errorf("state directory %s belongs to a private overlay, but has no secret: pass --secret-file or --join, "+
 			"or delete %s there to reset it", p.cfg.State, state.OverlayFile)
@@ -58,6 +58,15 @@ func (p *plan) selectOverlay() (err error) {
 		p.cfg.Network, err = o.NetworkFor(p.cfg.Network, tapestry.DefaultNetwork)
 	}
 	return err
+}
+
+// useSaved selects the saved overlay. t is nil, or differs from the last token at most in its
+// signer and its invitation.
+func (p *plan) useSaved(t *token.Token) error {
+	if t != nil && p.private.UseSigner(*t) {
+		p.save = (*Daemon).saveOverlayInfo
+	}
+	return p.private.LoadSecrets()
 }
 
 // useToken adopts a new token. A secret that has worked before is kept on disk until the token has
@@ -97,7 +106,8 @@ func (p *plan) createSecret() error {
 		return fmt.Errorf("%w: private: creates a new secret, which the seeds would not have: "+
 			"join their overlay with --join or --secret-file", tapestry.ErrOption)
 	}
-	p.private.OverlayInfo, p.private.Secrets = state.OverlayInfo{Network: p.cfg.Network}, []string{tapestry.NewSecret()}
+	p.private.OverlayInfo = state.OverlayInfo{Network: p.cfg.Network}
+	p.private.Create()
 	p.save = (*Daemon).savePrivateOverlay
 	return nil
 }
@@ -134,6 +144,10 @@ func (d *Daemon) saveRotation() error {
 	if !changed {
 		return nil
 	}
+	return d.saveOverlayInfo()
+}
+
+func (d *Daemon) saveOverlayInfo() error {
 	return d.writeOrRetry(state.OverlayFile, func() error {
 		d.reloadMu.Lock()
 		defer d.reloadMu.Unlock()

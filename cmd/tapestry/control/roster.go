@@ -1,0 +1,67 @@
+package control
+
+import (
+	"context"
+	"net/http"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+// RosterAPI has the operations that list and remove the hosts of a private overlay.
+type RosterAPI interface {
+	Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, error)
+	LockOverlay(ctx context.Context, q LockRequest) (struct{}, error)
+	Cancel(ctx context.Context, q CancelRequest) (struct{}, error)
+	Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error)
+}
+
+var _ RosterAPI = (*Client)(nil)
+
+// RosterRequest asks for the overlay's hosts and invitations.
+type RosterRequest struct {
+	ToSign bool   `json:"to_sign,omitempty"` // fail unless the daemon can sign
+	Key    []byte `json:"key,omitempty"`     // as in RemoveRequest
+}
+
+// LockRequest restricts the overlay to the hosts that the operator has confirmed.
+type LockRequest struct {
+	Keep []tapestry.Member `json:"keep"`
+}
+
+// CancelRequest cancels an invitation.
+type CancelRequest struct {
+	ID string `json:"id,omitempty"` // empty for all
+}
+
+// RemoveRequest removes hosts.
+type RemoveRequest struct {
+	Hosts []tapestry.Member `json:"hosts"`
+	Key   []byte            `json:"key,omitempty"` // a private key to use instead of the daemon's; not stored
+}
+
+func serveRoster(mux *http.ServeMux, api RosterAPI) {
+	mux.Handle("POST /v1/roster", verb(maxRequest, api.Roster))
+	mux.Handle("POST /v1/lock", verb(maxMany, api.LockOverlay))
+	mux.Handle("POST /v1/cancel", verb(maxRequest, api.Cancel))
+	mux.Handle("POST /v1/remove", verb(maxMany, api.Remove))
+}
+
+// Roster implements RosterAPI.
+func (c *Client) Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, error) {
+	return call[tapestry.Roster](ctx, c, "roster", q)
+}
+
+// LockOverlay implements RosterAPI.
+func (c *Client) LockOverlay(ctx context.Context, q LockRequest) (struct{}, error) {
+	return call[struct{}](ctx, c, "lock", q)
+}
+
+// Cancel implements RosterAPI.
+func (c *Client) Cancel(ctx context.Context, q CancelRequest) (struct{}, error) {
+	return call[struct{}](ctx, c, "cancel", q)
+}
+
+// Remove implements RosterAPI.
+func (c *Client) Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error) {
+	return call[tapestry.Roster](ctx, c, "remove", q)
+}

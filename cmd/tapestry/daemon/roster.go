@@ -1,0 +1,76 @@
+package daemon
+
+import (
+	"context"
+	"fmt"
+
+	"github.com/libp2p/go-libp2p/core/crypto"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
+)
+
+var _ control.RosterAPI = (*api)(nil)
+
+func (d *Daemon) rosterOption() tapestry.Option {
+	return access.Option(d.private.Access()).(tapestry.Option)
+}
+
+func (d *Daemon) becomeSigner() error {
+	d.reloadMu.Lock()
+	defer d.reloadMu.Unlock()
+	if d.private.Unconfirmed {
+		return tapestry.ErrNotJoined
+	}
+	return access.Of(d.node).BecomeSigner(d.private.BecomeSigner)
+}
+
+// Roster implements control.RosterAPI.
+func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Roster, error) {
+	key, err := optionalKey(q.Key)
+	if err == nil && q.ToSign {
+		err = access.Of(a.d.node).CheckKey(key)
+	}
+	if err != nil {
+		return tapestry.Roster{}, err
+	}
+	r, err := a.d.node.Roster(ctx)
+	for i, m := range r.Members {
+		if name := a.d.hosts.Cached(m.ID); m.Name == "" && roster.ValidName(name) {
+			r.Members[i].Name = name
+		}
+	}
+	return r, err
+}
+
+// LockOverlay implements control.RosterAPI.
+func (a *api) LockOverlay(ctx context.Context, q control.LockRequest) (struct{}, error) {
+	return struct{}{}, a.d.node.LockOverlay(ctx, q.Keep...)
+}
+
+// Cancel implements control.RosterAPI.
+func (a *api) Cancel(ctx context.Context, q control.CancelRequest) (struct{}, error) {
+	return struct{}{}, a.d.node.CancelInvitation(ctx, q.ID)
+}
+
+// Remove implements control.RosterAPI.
+func (a *api) Remove(ctx context.Context, q control.RemoveRequest) (tapestry.Roster, error) {
+	key, err := optionalKey(q.Key)
+	if err != nil {
+		return tapestry.Roster{}, err
+	}
+	return access.Of(a.d.node).Remove(ctx, key, q.Hosts)
+}
+
+func optionalKey(b []byte) (crypto.PrivKey, error) {
+	if b == nil {
+		return nil, nil
+	}
+	key, err := crypto.UnmarshalPrivateKey(b)
+	if err != nil {
+		return nil, fmt.Errorf("%w: key: %w", tapestry.ErrOption, err)
+	}
+	return key, nil
+}

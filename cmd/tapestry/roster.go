@@ -1,0 +1,108 @@
+package main
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+)
+
+const incompleteRoster = "part of the overlay did not respond, so running hosts may be missing, or listed as off"
+
+// listRoster implements nodes --all.
+func (c *cli) listRoster(cmd *cobra.Command) error {
+	client, err := c.client(cmd, tapestry.DefaultTimeout)
+	if err != nil {
+		return err
+	}
+	r, err := client.Roster(cmd.Context(), control.RosterRequest{})
+	if err != nil {
+		return err
+	}
+	if r.Incomplete {
+		fmt.Fprintln(c.Err, "warning:", incompleteRoster)
+	}
+	return c.Print(r, func(w io.Writer) {
+		membersTable(w, r.Members)
+		if len(r.Invitations) > 0 {
+			fmt.Fprintln(w)
+			invitationsTable(w, r.Invitations)
+		}
+	})
+}
+
+func membersTable(w io.Writer, members []tapestry.Member) {
+	termui.Row(w, "NODE", "HOST", "JOINED", "INVITATION", "STATE")
+	for _, m := range members {
+		termui.Row(w, m.ID, cmp.Or(hosts.Clean(m.Name), "-"), dateText(m.Joined), cmp.Or(m.Invitation, "-"), memberState(m))
+	}
+}
+
+func invitationsTable(w io.Writer, invitations []tapestry.Invitation) {
+	termui.Row(w, "INVITATION", "EXPIRES", "USED")
+	for _, v := range invitations {
+		used := strconv.Itoa(v.Used)
+		if v.Uses > 0 {
+			used += " of " + strconv.Itoa(v.Uses)
+		}
+		termui.Row(w, v.ID, dateText(v.Expires), used)
+	}
+}
+
+func memberState(m tapestry.Member) string {
+	words := []string{"off"}
+	switch {
+	case !m.Removed.IsZero():
+		return "removed " + dateText(m.Removed)
+	case !m.Admitted:
+		return "shut out"
+	case m.Running:
+		words[0] = "running"
+	}
+	if m.Signer {
+		words = append(words, "signer")
+	}
+	if m.Stateless {
+		words = append(words, "stateless")
+	}
+	if m.Outdated {
+		words = append(words, "enforces no removals")
+	} else if m.Running && !m.Confirmed {
+		words = append(words, "unconfirmed")
+	}
+	return strings.Join(words, ", ")
+}
+
+func dateText(t time.Time) string {
+	if t.IsZero() {
+		return "-"
+	}
+	return t.UTC().Format("2006-01-02T15:04Z")
+}
+
+// printMembers prints a table under a heading, unless it is empty.
+func printMembers(w io.Writer, heading string, members []tapestry.Member) {
+	if len(members) == 0 {
+		return
+	}
+	fmt.Fprintln(w, heading)
+	table := tabwriter.NewWriter(w, 0, 0, 2, ' ', 0)
+	membersTable(table, members)
+	table.Flush()
+	fmt.Fprintln(w)
+}
+
+func membersWhere(members []tapestry.Member, match func(tapestry.Member) bool) []tapestry.Member {
+	return slices.DeleteFunc(slices.Clone(members), func(m tapestry.Member) bool { return !match(m) })
+}
