@@ -47,7 +47,7 @@ to another Secret, the first new pod must not wait for seeds that it can never j
 */}}
 {{- define "mirror.peerSelector" -}}
 app: {{ quote .Release.Name }}
-tapestry/overlay: {{ include "mirror.secretName" . | sha256sum | trunc 16 | quote }}
+tapestry/overlay: {{ .Values.joinSecret | default (include "mirror.secretName" .) | sha256sum | trunc 16 | quote }}
 {{- end }}
 
 {{/* The name of the cache's subdirectory. Namespaces have no dots, so it is unique. */}}

@@ -10,8 +10,9 @@
 {{- $metadata := "io.containerd.metadata.v1.bolt" }}
 {{- /* Empty variables are omitted. */}}
 {{- $env := dict
-  "TAPESTRY_NETWORK" .Release.Name
-  "TAPESTRY_SECRET_FILE" "/etc/tapestry/overlay/secret"
+  "TAPESTRY_NETWORK" (and (not $v.joinSecret) .Release.Name)
+  "TAPESTRY_SECRET_FILE" (and (not $v.joinSecret) "/etc/tapestry/overlay/secret")
+  "TAPESTRY_JOIN_FILE" (and $v.joinSecret "/etc/tapestry/overlay/token")
   "TAPESTRY_SEED" (printf "%s.%s.svc:%d" .Release.Name .Release.Namespace (int $v.ports.peer))
   "TAPESTRY_LISTEN" (printf ":%d" (int $v.ports.peer))
   "TAPESTRY_HEALTH" (printf ":%d" (int $v.ports.health))
@@ -164,8 +165,13 @@ spec:
           {{- end }}
         - name: overlay
           secret:
+            {{- if $v.joinSecret }}
+            secretName: {{ quote $v.joinSecret }}
+            items: [{key: token, path: token}]
+            {{- else }}
             secretName: {{ include "mirror.secretName" . | quote }}
             items: [{key: secret, path: secret}]
+            {{- end }}
         - name: content
           hostPath: {path: {{ printf "%s/%s" $v.containerd.root $content | clean | quote }}, type: Directory}
         {{- if $v.offline }}
