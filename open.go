@@ -65,6 +65,9 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if err := cmp.Or(err, ctx.Err()); err != nil {
 		return nil, err
 	}
+	if s.hasToken {
+		return nil, fmt.Errorf("%w: WithToken is for New: set Config.Token", ErrOption)
+	}
 	closeOnFailure := func(c io.Closer) {
 		if err != nil {
 			err = errors.Join(err, c.Close())

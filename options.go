@@ -59,8 +59,9 @@ type settings struct {
 	allow         func(peer.ID) bool
 	admission     *records.Admission    // nil if certificates are not used
 	secret        *records.SecretConfig // nil without a secret
-	access        access.Config         // from the state directory
-	relay         *nat.RelayLimits      // nil selects the defaults
+	access        access.Config         // from the state directory or WithToken
+	hasToken      bool
+	relay         *nat.RelayLimits // nil selects the defaults
 	noPortMapping bool
 	bulkConns     bool
 	trusting      bool

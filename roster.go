@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
 func init() {
@@ -22,13 +23,36 @@ func init() {
 // accessConfig completes the configuration from the state directory with the options.
 func (s *settings) accessConfig() access.Config {
 	cfg := s.access
-	cfg.HasSecret = s.secret != nil
+	if s.secret != nil {
+		cfg.Secrets = s.secret.Secrets
+	}
 	if s.admission != nil {
 		for _, operator := range s.admission.Rules.Operators {
 			cfg.Operators = append(cfg.Operators, NodeIDFromPeer(operator))
 		}
 	}
 	return cfg
+}
+
+// WithToken gives a node from [New] what [Config].Token gives one from [Open]: the overlay's name,
+// secret, seeds and signer, and the invitation. Use it in place of [WithSecret], at every start, so
+// that the node enforces removals and can join a locked overlay.
+func WithToken(text string) Option {
+	return func(s *settings) error {
+		t, err := token.Parse(text)
+		if err != nil {
+			return fmt.Errorf("WithToken: %w", err)
+		}
+		seeds, err := ParseSeeds(t.Seeds...)
+		if err != nil {
+			return fmt.Errorf("WithToken: %w", err)
+		}
+		s.hasToken = true
+		s.access.Signer = t.Signer
+		s.access.Invitation = t.Invitation
+		s.seeds = append(s.seeds, seeds)
+		return cmp.Or(WithNetwork(t.Network)(s), secretOption("WithToken", t.Secrets, false)(s))
+	}
 }
 
 // A Roster lists the Members and the valid Invitations of a private overlay. Locked reports whether
@@ -38,7 +62,7 @@ type Roster = access.Roster
 // A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,
 // the attribute "host", is not. Admitted and Running give its state, and Confirmed means that it
 // has saved all removals. An Outdated member enforces none, and a Stateless one may need an
-// invitation at each start.
+// invitation at each start. Hearsay means that only other hosts vouch for its past.
 type Member = access.Member
 
 // An Invitation admits new hosts to a locked overlay until it Expires, is canceled by its ID, or
@@ -54,9 +78,10 @@ var (
 )
 
 // Roster lists the hosts of a private overlay, including those that are off or removed. It queries
-// all running nodes.
-func (n *Node) Roster(ctx context.Context) (Roster, error) {
-	r, err := n.services.Access.Survey(ctx)
+// all running nodes. Before the lock, they can invent hosts that are off, so pass those that you
+// are about to remove as distrusted.
+func (n *Node) Roster(ctx context.Context, distrusted ...ID) (Roster, error) {
+	r, err := n.services.Access.Survey(ctx, distrusted...)
 	return r, rosterError("roster", err)
 }
 
@@ -101,6 +126,7 @@ func (n *Node) CancelInvitation(ctx context.Context, id string) error {
 // Remove permanently removes hosts from a locked overlay, and cancels the invitations that they
 // have used. Only their IDs need to be set. It waits about five seconds at most for the running
 // members, and its result shows which have confirmed. The others learn of it from their neighbors.
+// The result also lists the invitations that remain valid: cancel any that a removed host may have.
 func (n *Node) Remove(ctx context.Context, hosts ...Member) (Roster, error) {
 	r, err := n.services.Access.Remove(ctx, nil, hosts)
 	return r, rosterError("remove", err)

@@ -2,9 +2,11 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"math"
+	"slices"
 	"strings"
 	"time"
 
@@ -81,6 +83,8 @@ func (q *inviteOptions) check(cmd *cobra.Command, args []string) error {
 		return fmt.Errorf("--for %v: want at least a second, such as 1h", q.For)
 	case cmd.Flags().Changed("uses") && (q.Uses < 1 || q.Uses > math.MaxInt32):
 		return fmt.Errorf("--uses %d: want 1 to %d, or omit the flag for any number", q.Uses, math.MaxInt32)
+	case q.cancel && slices.Contains(args, ""):
+		return errors.New("--cancel: the argument is empty: name an invitation, or omit it to cancel all")
 	case q.cancel:
 		return cobra.MaximumNArgs(1)(cmd, args)
 	}
@@ -143,7 +147,7 @@ func (c *cli) cancelInvitation(cmd *cobra.Command, client *control.Client, args 
 		}
 	}
 	return c.Print(map[string]string{"canceled": what}, func(w io.Writer) {
-		fmt.Fprintf(w, "Canceled %s. Hosts that have already joined stay: see tapestry nodes --all.\n", what)
+		fmt.Fprintf(w, "Canceled %s. The hosts that tapestry nodes --all lists here stay.\n", what)
 	})
 }
 

@@ -60,8 +60,8 @@ func (c *cli) ensureLocked(cmd *cobra.Command, client *control.Client, ask conse
 const outdatedWarning = "Warning: these hosts keep serving removed hosts, until you upgrade them and start them once with a token from the signer:"
 
 // planLock shows the effects of a lock, and returns the request that has exactly those.
-func (c *cli) planLock(r tapestry.Roster, removed []tapestry.Member) control.LockRequest {
-	others := membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted && !slices.Contains(removed, m) })
+func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID) control.LockRequest {
+	others := membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted && !slices.Contains(removed, m.ID) })
 	unidentified := func(m tapestry.Member) bool { return !m.Running && m.Outdated }
 	keep := slices.DeleteFunc(slices.Clone(others), unidentified)
 	fmt.Fprint(c.Err, "This locks the overlay permanently: the secret and all earlier tokens will admit no new host.\n"+

@@ -29,7 +29,7 @@ func (c *cli) remove() *cobra.Command {
 		Long: `Remove hosts permanently, and cancel the invitations that they have used. HOST is a host name, a
 node ID or a peer ID; see tapestry nodes --all. Names are not authenticated, so the command shows
 each identity and asks. It then lists the hosts that have not confirmed yet, which learn of the
-removal from their neighbors. Repeat the command to check again.
+removal from their neighbors. To check again, run tapestry nodes --all.
 
 Run it on the signer, which is the host that has created the overlay. The first removal locks the
 overlay; see tapestry invite.`,
@@ -89,7 +89,9 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	}
 	var lock control.LockRequest
 	if !r.Locked {
-		lock = c.planLock(r, q.Hosts)
+		if lock, err = c.planLockWithout(cmd, client, r, idsOf(q.Hosts)); err != nil {
+			return q, err
+		}
 	}
 	printMembers(c.Err, "These hosts have used the same invitation, which will be canceled. They stay, unless you remove them too:", fellowUsers(r, q.Hosts))
 	printMembers(c.Err, "To be removed:", q.Hosts)
@@ -98,6 +100,19 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	}
 	_, err = client.LockOverlay(cmd.Context(), lock)
 	return q, err
+}
+
+// planLockWithout is like planLock, but first drops what the removed hosts have contributed to r.
+func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tapestry.Roster, removed []tapestry.ID) (control.LockRequest, error) {
+	trusted, err := client.Roster(cmd.Context(), control.RosterRequest{Distrusted: removed})
+	if err != nil {
+		return control.LockRequest{}, err
+	}
+	lock := c.planLock(trusted, removed)
+	shown := append(idsOf(trusted.Members), removed...)
+	printMembers(c.Err, "These hosts will be shut out, because no remaining host knows them. To keep one, start it first:",
+		membersWhere(r.Members, func(m tapestry.Member) bool { return !slices.Contains(shown, m.ID) }))
+	return lock, nil
 }
 
 // fellowUsers returns the other members that have used an invitation of the removed ones. Whoever

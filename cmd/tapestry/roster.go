@@ -73,6 +73,9 @@ func memberState(m tapestry.Member) string {
 	if m.Signer {
 		words = append(words, "signer")
 	}
+	if m.Hearsay {
+		words = append(words, "reported by others")
+	}
 	if m.Stateless {
 		words = append(words, "stateless")
 	}
@@ -105,4 +108,11 @@ func printMembers(w io.Writer, heading string, members []tapestry.Member) {
 
 func membersWhere(members []tapestry.Member, match func(tapestry.Member) bool) []tapestry.Member {
 	return slices.DeleteFunc(slices.Clone(members), func(m tapestry.Member) bool { return !match(m) })
+}
+
+func idsOf(members []tapestry.Member) (all []tapestry.ID) {
+	for _, m := range members {
+		all = append(all, m.ID)
+	}
+	return all
 }

@@ -8,6 +8,7 @@ import (
 	"maps"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
@@ -25,10 +26,10 @@ var stateFormats = formats.Parts{"the key": 1, "the datastore": 1, "the publishe
 // formatsOf returns the formats for a state directory whose current stamp is written. A directory
 // that has ever had a secret has format 2 of the key. Older releases then refuse it, instead of
 // ignoring the secret and serving everybody. For the same reason, a roster makes it format 3.
-func formatsOf(dir string, written []byte) formats.Parts {
+func formatsOf(dir string, written []byte, planned ...string) formats.Parts {
 	exists := func(name string) bool {
 		_, err := os.Stat(filepath.Join(dir, name))
-		return err == nil
+		return err == nil || slices.Contains(planned, name)
 	}
 	parts := maps.Clone(stateFormats)
 	if exists(secretFile) || exists(OverlayFile) || bytes.Contains(written, []byte(`"the secret"`)) {
@@ -42,7 +43,7 @@ func formatsOf(dir string, written []byte) formats.Parts {
 
 // checkFormats rejects a state directory written in a newer format. It returns the new contents of
 // formatsFile, or nil if the file is up to date.
-func checkFormats(dir string) ([]byte, error) {
+func checkFormats(dir string, planned ...string) ([]byte, error) {
 	written, err := os.ReadFile(filepath.Join(dir, formatsFile))
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return nil, fmt.Errorf("state directory: %w", withAdvice(dir, err))
@@ -50,7 +51,7 @@ func checkFormats(dir string) ([]byte, error) {
 	if isBlank(written) { // The datastore has stamps of its own.
 		written = nil
 	}
-	next, err := formats.Update(written, formatsOf(dir, written), formats.Program())
+	next, err := formats.Update(written, formatsOf(dir, written, planned...), formats.Program())
 	if err != nil {
 		return nil, fmt.Errorf("state directory %s (%s): %w", dir, formatsFile, err)
 	}
@@ -62,10 +63,13 @@ var stamping sync.Mutex
 
 // Stamp checks the directory's formats and updates formatsFile. It must run before anything
 // else in the directory is modified.
-func Stamp(dir string) error {
+func Stamp(dir string) error { return stamp(dir) }
+
+// stamp is like Stamp, but treats the planned files as if they existed.
+func stamp(dir string, planned ...string) error {
 	stamping.Lock()
 	defer stamping.Unlock()
-	next, err := checkFormats(dir)
+	next, err := checkFormats(dir, planned...)
 	if next == nil {
 		return err
 	}

@@ -44,6 +44,10 @@ type OverlayInfo struct {
 	External bool `json:"external,omitempty"`
 	// Signer is the ID of the key that signs the roster, if the node knows one.
 	Signer idspace.ID `json:"signer,omitzero"`
+	// FormerSigners have been replaced, so their old tokens must not bring them back.
+	FormerSigners []idspace.ID `json:"former_signers,omitempty"`
+	// Invitation is the code in the token. It is saved only while the token is Unconfirmed.
+	Invitation string `json:"invitation,omitempty"`
 }
 
 // An Overlay is a node's membership of an overlay with a shared secret.
@@ -60,9 +64,8 @@ type Overlay struct {
 
 	dir        string
 	signerKey  *signerKey
-	invitation string // from the token of this start
-	infoDamage error  // why OverlayFile cannot be parsed
-	infoLost   bool   // ReadOverlay found OverlayFile damaged, or only a secret
+	infoDamage error // why OverlayFile cannot be parsed
+	infoLost   bool  // ReadOverlay found OverlayFile damaged, or only a secret
 }
 
 // ReadOverlay returns the overlay that is saved in dir, without its secrets. The caller must call
@@ -89,12 +92,18 @@ func (o *Overlay) LoadSecrets() (err error) {
 // UseToken replaces the overlay, in memory only, with that of an unconfirmed token.
 func (o *Overlay) UseToken(t token.Token) error {
 	o.Secrets = t.Secrets
-	if saved, _ := ReadSecrets(o.Path); !o.sharesSecret(saved) { // It may be another overlay.
-		o.Signer = idspace.ID{}
+	if saved, _ := ReadSecrets(o.Path); !o.sharesSecret(saved) && !o.hasUsed(&t) { // It may be another overlay.
+		o.OverlayInfo = OverlayInfo{}
 	}
-	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true, Signer: o.Signer}
-	o.UseSigner(t)
+	o.useInfo(t)
+	o.Unconfirmed = true
 	return records.CheckSecrets(t.Secrets)
+}
+
+// useInfo replaces the OverlayInfo with that of a token, except for what it knows of signers.
+func (o *Overlay) useInfo(t token.Token) {
+	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Signer: o.Signer, FormerSigners: o.FormerSigners}
+	o.UseSigner(t)
 }
 
 // NoteSecrets updates InUse, and reports whether that has changed and must be saved.
@@ -180,7 +189,11 @@ func (o *Overlay) SaveInfo() error {
 			return err
 		}
 	}
-	if err := writeJSON(path, o.OverlayInfo); err != nil {
+	info := o.OverlayInfo
+	if !info.Unconfirmed {
+		info.Invitation = ""
+	}
+	if err := writeJSON(path, info); err != nil {
 		return err
 	}
 	if o.infoDamage != nil {

@@ -188,8 +188,7 @@ func (p *Program) useToken(text string) error {
 	case t.Fingerprint() == o.Token:
 		o.UseSigner(t)
 	case cmp.Or(o.Network, t.Network) == t.Network && o.sharesSecret(t.Secrets):
-		o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Signer: o.Signer}
-		o.UseSigner(t)
+		o.useInfo(t)
 	default:
 		err = fmt.Errorf("it is for another overlay than state directory %s, or the secret has changed: omit the token, "+
 			"use another directory, or delete %s to move this node and its data to the token's overlay", p.dir, o.Path)

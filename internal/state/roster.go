@@ -7,6 +7,7 @@ import (
 	"io/fs"
 	"os"
 	"path/filepath"
+	"slices"
 	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -30,10 +31,10 @@ func (s rosterStore) String() string { return filepath.Join(s.dir, rosterFile) }
 func (s rosterStore) Load() ([]byte, error) { return os.ReadFile(s.String()) }
 
 func (s rosterStore) Save(b []byte) error {
-	if err := writeFile(s.String(), b); err != nil {
+	if err := stamp(s.dir, rosterFile); err != nil {
 		return err
 	}
-	return Stamp(s.dir)
+	return writeFile(s.String(), b)
 }
 
 // A signerKey is the key of an overlay's signer. It is read at each use, so that restoring it needs
@@ -103,7 +104,7 @@ func (o *Overlay) BecomeSigner() (idspace.ID, error) {
 	} else if err != nil {
 		return idspace.ID{}, err
 	}
-	o.Signer = rostersync.KeyID(key)
+	o.setSigner(rostersync.KeyID(key))
 	if o.dir == "" {
 		return o.Signer, nil
 	}
@@ -111,23 +112,49 @@ func (o *Overlay) BecomeSigner() (idspace.ID, error) {
 }
 
 // UseSigner takes the signer and the invitation from a token of the current overlay, and reports
-// whether the OverlayInfo has changed. No such token unsets the signer or deposes this node,
-// because it may be an old one in a unit file.
+// whether the OverlayInfo must be saved.
 func (o *Overlay) UseSigner(t token.Token) (changed bool) {
-	o.invitation = t.Invitation
-	key, err := o.signerKey.read()
-	signs := err == nil && rostersync.KeyID(key) == o.Signer
-	if t.Signer.IsZero() || t.Signer == o.Signer || signs && t.Invitation == "" {
+	if !t.Signer.IsZero() && t.Signer != o.Signer {
+		if o.keepsSigner(t) {
+			logger.Warnw("ignoring the token's signer, which has been replaced", "signer", t.Signer)
+			return false
+		}
+		o.setSigner(t.Signer)
+		changed = true
+	}
+	if t.Invitation != "" && t.Invitation != o.Invitation {
+		o.Invitation = t.Invitation
+		changed = changed || o.Unconfirmed
+	}
+	return changed
+}
+
+// keepsSigner reports whether a token with another signer is out of date, like one that was left in
+// a unit file.
+func (o *Overlay) keepsSigner(t token.Token) bool {
+	switch {
+	case o.Signer.IsZero():
+		return false
+	case rostersync.IsLockedBy(rosterStore{o.dir}, o.Signer):
+		return true
+	case t.Invitation != "": // Its signer has locked the overlay, and so is the final one.
 		return false
 	}
-	o.Signer = t.Signer
-	return true
+	key, err := o.signerKey.read()
+	return err == nil && rostersync.KeyID(key) == o.Signer || slices.Contains(o.FormerSigners, t.Signer)
+}
+
+func (o *Overlay) setSigner(id idspace.ID) {
+	if !o.Signer.IsZero() && o.Signer != id {
+		o.FormerSigners = append(o.FormerSigners, o.Signer)
+	}
+	o.Signer = id
 }
 
 // Access returns the node's configuration for admissions and removals.
 func (o *Overlay) Access() access.Config {
 	cfg := access.Config{
-		Signer: o.Signer, Invitation: o.invitation, Key: o.signerKey.read,
+		Signer: o.Signer, Invitation: o.Invitation, Key: o.signerKey.read, InMemory: o.dir == "",
 		Stateless: o.dir == "" || os.Getenv("KUBERNETES_SERVICE_HOST") != "",
 	}
 	if o.dir != "" {

@@ -21,6 +21,8 @@ var _ RosterAPI = (*Client)(nil)
 type RosterRequest struct {
 	ToSign bool   `json:"to_sign,omitempty"` // fail unless the daemon can sign
 	Key    []byte `json:"key,omitempty"`     // as in RemoveRequest
+	// Distrusted are the hosts whose reports of other hosts are ignored.
+	Distrusted []tapestry.ID `json:"distrusted,omitempty"`
 }
 
 // LockRequest restricts the overlay to the hosts that the operator has confirmed.

@@ -36,7 +36,7 @@ func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Ros
 	if err != nil {
 		return tapestry.Roster{}, err
 	}
-	r, err := a.d.node.Roster(ctx)
+	r, err := a.d.node.Roster(ctx, q.Distrusted...)
 	for i, m := range r.Members {
 		if name := a.d.hosts.Cached(m.ID); m.Name == "" && roster.ValidName(name) {
 			r.Members[i].Name = name

@@ -117,6 +117,9 @@ func (h *history) join(at *testHost, host, id int) {
 	if want := m.admits(host) || valid && !m.removed(host); want != (err == nil) {
 		h.Fatalf("host %d with invitation %+v at %d: error %v, want admitted = %v", host, v, now, err, want)
 	}
+	if valid && m.admits(host) && !m[fact{"joined", host, id}] {
+		m[fact{"holds", host, id}] = true
+	}
 	if err == nil && !m.admits(host) {
 		v.used++
 		m[fact{"joined", host, id}] = true
@@ -132,7 +135,7 @@ func (h *history) remove(at *testHost, host int) {
 	at.roster = with(at.roster, statements...)
 	at.model[fact{"removed", host, none}] = true
 	for id := range h.invitations {
-		if at.model[fact{"joined", host, id}] {
+		if at.model[fact{"joined", host, id}] || at.model[fact{"holds", host, id}] {
 			at.model.cancel(id)
 		}
 	}
@@ -195,6 +198,9 @@ func (h *history) step() {
 }
 
 func (h *history) check(at int) {
+	if !h.hosts[at].roster.IsComplete() {
+		h.Fatalf("at %d, the roster of host %d is incomplete", h.now, at)
+	}
 	for i := range numHosts + 1 {
 		if got := h.hosts[at].roster.Admits(idOf(i)); got != h.hosts[at].model.admits(i) {
 			h.Fatalf("at %d, host %d admits host %d: %v; it has heard %v", h.now, at, i, got, h.hosts[at].model)

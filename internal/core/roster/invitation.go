@@ -57,6 +57,11 @@ func (r *Roster) Invitation(id idspace.ID) (_ Invitation, ok bool) {
 	return Invitation{}, false
 }
 
+// HasToken reports whether a host is known to have the token of an invitation.
+func (r *Roster) HasToken(host, invitation idspace.ID) bool {
+	return slices.ContainsFunc(r.byHost[host], func(s *Signed) bool { return s.Invitation == invitation })
+}
+
 // Check returns the refusal that any node can give, because it needs no clock.
 func (v Invitation) Check() error {
 	switch {

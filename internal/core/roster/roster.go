@@ -18,7 +18,7 @@ import (
 type Roster struct {
 	entries     []entry // sorted by compareEntries
 	summary     Summary
-	byHost      map[idspace.ID][]*Signed // the kinds Kept, Joined and Removed
+	byHost      map[idspace.ID][]*Signed // the kinds Kept, Joined, Holds and Removed
 	hosts       []idspace.ID             // the keys of byHost
 	invitations []Statement
 	canceled    map[idspace.ID]bool
@@ -75,7 +75,7 @@ func (r *Roster) index(e entry) {
 		r.invitations = append(r.invitations, e.Statement)
 	case Canceled:
 		r.canceled[e.Invitation] = true
-	case Kept, Joined, Removed:
+	case Kept, Joined, Holds, Removed:
 		if r.byHost[e.Host] == nil {
 			r.hosts = append(r.hosts, e.Host)
 		}
@@ -98,6 +98,19 @@ func (r *Roster) All() (all []Signed) {
 		all = append(all, *e.Signed)
 	}
 	return all
+}
+
+// IsComplete reports whether each lock and cancellation comes with the hosts that it keeps.
+func (r *Roster) IsComplete() bool {
+	kept := map[idspace.ID]uint32{} // by invitation; zero for the lock
+	for _, e := range r.entries {
+		if e.Kind == Kept {
+			kept[e.Invitation]++
+		}
+	}
+	return !slices.ContainsFunc(r.entries, func(e entry) bool {
+		return (e.Kind == Locked || e.Kind == Canceled) && kept[e.Invitation] < e.Uses
+	})
 }
 
 // IsLocked reports whether only listed hosts are admitted.
@@ -126,7 +139,7 @@ func (r *Roster) IsRemoved(host idspace.ID) bool {
 	return slices.ContainsFunc(r.byHost[host], func(s *Signed) bool { return s.Kind == Removed })
 }
 
-// About returns the admissions and removals of a host, the oldest first.
+// About returns the admissions, tokens and removals of a host, the oldest first.
 func (r *Roster) About(host idspace.ID) (all []Signed) {
 	for _, s := range r.byHost[host] {
 		all = append(all, *s)

@@ -3,6 +3,7 @@ package roster
 import (
 	"bytes"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
 )
@@ -30,6 +31,35 @@ func TestCancellationVoidsAdmissionsOfRestoredSigner(t *testing.T) {
 	late, err := NewSigner(idOf(0)).Admit(backup, requestOf(2, 1), 1000)
 	if r = with(r, late...); err != nil || !r.Admits(idOf(1)) || r.Admits(idOf(2)) {
 		t.Errorf("error %v; the early host is admitted: %v; the late one: %v", err, r.Admits(idOf(1)), r.Admits(idOf(2)))
+	}
+}
+
+func TestRestrictionsNeedTheirKeptHosts(t *testing.T) {
+	s, r := invited()
+	joined, _ := s.Admit(r, requestOf(1, 1), 1500)
+	r = with(r, joined...)
+	cancel := s.Cancel(r, idOf(1))
+	for name, c := range map[string]struct {
+		before *Roster
+		batch  []Statement
+	}{
+		"lock":         {new(Roster), s.Lock([]Host{{ID: idOf(1)}, {ID: idOf(1)}}, 0)},
+		"cancel":       {r, cancel},
+		"cancel again": {r, s.Cancel(with(r, cancel...), idOf(1))},
+	} {
+		if !with(c.before, c.batch...).IsComplete() || with(c.before, c.batch[1:]...).IsComplete() {
+			t.Errorf("%s: only the whole batch should be complete", name)
+		}
+	}
+}
+
+func TestHostThatARestoredSignerShutsOutCanReturn(t *testing.T) {
+	s, backup := invited()
+	forgotten, _ := s.Admit(backup, requestOf(1, 1), 1500)
+	r := with(backup, slices.Concat(forgotten, s.Cancel(backup, idOf(1)), s.Invite(idOf(2), 0, 1000, 2000))...)
+	again, err := s.Admit(r, requestOf(1, 2), 1600)
+	if r.Admits(idOf(1)) || !slices.Contains(r.Hosts(), idOf(1)) || !with(r, again...).Admits(idOf(1)) {
+		t.Errorf("the host should be shown as shut out, until it uses a new invitation: %v", err)
 	}
 }
 

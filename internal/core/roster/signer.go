@@ -42,14 +42,27 @@ func (s *Signer) Announce() Statement { return Statement{Kind: Signs, Host: s.se
 
 // Lock restricts the overlay to the given hosts and this one.
 func (s *Signer) Lock(keep []Host, now int64) []Statement {
-	all := []Statement{{Kind: Locked}, s.Announce()}
+	var all []Statement
 	if !slices.ContainsFunc(keep, func(h Host) bool { return h.ID == s.self }) {
 		all = append(all, Statement{Kind: Kept, Host: s.self, At: now})
 	}
 	for _, h := range keep {
 		all = append(all, Statement{Kind: Kept, Host: h.ID, Name: h.Name, At: h.Since})
 	}
-	return all
+	return append(withKept(Statement{Kind: Locked}, all), s.Announce())
+}
+
+// withKept returns the distinct statements in kept, and a restriction that has their number.
+func withKept(restriction Statement, kept []Statement) (all []Statement) {
+	seen := map[Statement]bool{}
+	for _, s := range kept {
+		if !seen[s] {
+			seen[s] = true
+			all = append(all, s)
+		}
+	}
+	restriction.Uses = uint32(len(all))
+	return append(all, restriction)
 }
 
 // Invite issues an invitation.
@@ -73,14 +86,17 @@ func (s *Signer) Check(v Invitation, now int64) error {
 	return nil
 }
 
-// Admit answers a Request. One from a listed host needs no statement, so it can be repeated.
+// Admit answers a Request. One from a listed host counts no use, so it can be repeated.
 func (s *Signer) Admit(r *Roster, request Signed, now int64) ([]Statement, error) {
 	v, known := r.Invitation(request.Signer)
 	switch {
 	case r.IsRemoved(request.Host):
 		return nil, ErrRemoved
 	case r.Lists(request.Host):
-		return nil, nil
+		if !known || s.Check(v, now) != nil || r.HasToken(request.Host, v.Invitation) {
+			return nil, nil
+		}
+		return []Statement{{Kind: Holds, Host: request.Host, Invitation: v.Invitation, At: now}}, nil
 	case !known:
 		return nil, ErrUnknown
 	case len(r.hosts) >= maxHosts:
@@ -95,18 +111,18 @@ func (s *Signer) Admit(r *Roster, request Signed, now int64) ([]Statement, error
 // Cancel ends an invitation, and keeps the hosts that it has admitted so far. Any other admission
 // by it is void, even if a restored signer grants it.
 func (s *Signer) Cancel(r *Roster, id idspace.ID) []Statement {
-	all := []Statement{{Kind: Canceled, Invitation: id}}
+	var all []Statement
 	for _, e := range r.entries {
-		if e.Kind == Joined && e.Invitation == id && r.lists(e.Signed) {
+		if e.Invitation == id && r.lists(e.Signed) {
 			kept := e.Statement
 			kept.Kind = Kept
 			all = append(all, kept)
 		}
 	}
-	return all
+	return withKept(Statement{Kind: Canceled, Invitation: id}, all)
 }
 
-// Remove removes hosts, and cancels the invitations that they have used.
+// Remove removes hosts, and cancels the invitations whose tokens they have.
 func (s *Signer) Remove(r *Roster, hosts []Host, now int64) (all []Statement, _ error) {
 	canceled := map[idspace.ID]bool{}
 	for _, h := range hosts {
@@ -117,7 +133,7 @@ func (s *Signer) Remove(r *Roster, hosts []Host, now int64) (all []Statement, _ 
 			all = append(all, Statement{Kind: Removed, Host: h.ID, Name: h.Name, At: now})
 		}
 		for _, admission := range r.byHost[h.ID] {
-			if admission.Kind == Joined && !canceled[admission.Invitation] {
+			if (admission.Kind == Joined || admission.Kind == Holds) && !canceled[admission.Invitation] {
 				canceled[admission.Invitation] = true
 				all = append(all, s.Cancel(r, admission.Invitation)...)
 			}

@@ -22,6 +22,7 @@ const (
 	Canceled                 // Invitation is canceled
 	Removed                  // Host is never admitted again
 	Request                  // Host asks to join; signed by the invitation's key, and in no roster
+	Holds                    // Host has the token of Invitation, but was listed without it
 )
 
 // MaxName is the maximum size of a host name, in bytes.
@@ -33,7 +34,7 @@ type Statement struct {
 	Host       idspace.ID
 	Invitation idspace.ID // the ID of the invitation's key
 	At, Until  int64      // in Unix seconds, by the signer's clock
-	Uses       uint32     // 0 for any number
+	Uses       uint32     // 0 for any number; for Locked and Canceled, the number of their Kept statements
 	Network    string
 	Name       string // of Host; not authenticated
 }

@@ -7,6 +7,7 @@ import (
 	"io"
 	"slices"
 	"strings"
+	"sync/atomic"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -28,6 +29,10 @@ const (
 	expelDelay = time.Second
 	// maxRosterStreams is the number of exchanges that one peer may have open.
 	maxRosterStreams = 8
+	// maxStrangerStreams is the number that all peers together may have open without being admitted,
+	// each for strangerTimeout. A removed host has any number of such identities.
+	maxStrangerStreams = 64
+	strangerTimeout    = 30 * time.Second
 )
 
 func rosterProtocol(network string) protocol.ID {
@@ -37,7 +42,8 @@ func rosterProtocol(network string) protocol.ID {
 // rosterTransport adapts a Node to rostersync.Transport, and enforces changes of the roster.
 type rosterTransport struct {
 	*Node
-	serving streamCounts
+	serving   streamCounts
+	strangers atomic.Int32 // the open streams of peers that were not admitted
 	// partners has the peers of past exchanges. Unlike the book, it keeps those that are barred.
 	partners lru.Cache[peer.ID, struct{}]
 }
@@ -171,6 +177,18 @@ func (t *rosterTransport) serve(raw network.Stream) {
 	defer t.jobs.Leave()
 	defer context.AfterFunc(t.jobs.Context(), func() { raw.Reset() })()
 	s, p := idleLimited{raw}, raw.Conn().RemotePeer()
+	if !t.admits(p) {
+		defer t.strangers.Add(-1)
+		if t.strangers.Add(1) > maxStrangerStreams {
+			return
+		}
+	}
+	deadline := time.AfterFunc(strangerTimeout, func() {
+		if !t.admits(p) {
+			raw.Reset()
+		}
+	})
+	defer deadline.Stop()
 	defer t.serving.add(p, -1)
 	if t.serving.add(p, 1) > maxRosterStreams || limits.Reserve(raw) != nil {
 		return
@@ -183,6 +201,10 @@ func (t *rosterTransport) serve(raw network.Stream) {
 	if err == nil && t.writeHello(s, p) == nil && t.cfg.Roster.Serve(t.jobs.Context(), s, records.IDOf(p)) == nil {
 		_, _ = s.Read(make([]byte, 1)) // The peer resets the stream when it has read everything.
 	}
+}
+
+func (t *rosterTransport) admits(p peer.ID) bool {
+	return t.cfg.Roster.Roster().Admits(records.IDOf(p))
 }
 
 func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {

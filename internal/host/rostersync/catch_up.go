@@ -22,55 +22,70 @@ const (
 	maxAsked = 8
 )
 
+// An outcome is the result of asking a peer for its roster. Higher values tell more.
+type outcome int
+
+const (
+	pending outcome = iota
+	unreachable
+	uninformed // it has answered, but keeps no roster or is catching up itself
+	informed
+)
+
+func outcomeOf(g greeting) outcome {
+	if g.CatchingUp {
+		return uninformed
+	}
+	return informed
+}
+
 // A catchUp decides when a restarted node has heard enough of its neighbors.
 type catchUp struct {
+	saved  *roster.Roster // of the previous run
 	former []idspace.ID
 	begun  sync.Once
 	over   context.Context
 	end    context.CancelFunc
 
-	mu      sync.Mutex
-	answers map[idspace.ID]greeting
+	mu       sync.Mutex
+	outcomes map[idspace.ID]outcome
 }
 
-func newCatchUp(former []idspace.ID) *catchUp {
-	c := &catchUp{former: former, answers: map[idspace.ID]greeting{}}
+func newCatchUp(saved *roster.Roster, former []idspace.ID) *catchUp {
+	c := &catchUp{saved: saved, former: former, outcomes: map[idspace.ID]outcome{}}
 	c.over, c.end = context.WithCancel(context.Background())
 	return c
 }
 
 func (c *catchUp) isOver() bool { return c.over.Err() != nil }
 
-// answered records that r includes the statements of a peer. Unknown peers do not count, because a
-// removed host can create any number of them.
-func (c *catchUp) answered(r *roster.Roster, peer idspace.ID, g greeting) {
-	if c.isOver() || !r.Lists(peer) && !slices.Contains(c.former, peer) {
+// record notes the outcome for a peer, whose statements r includes. Only the peers that the
+// previous run knew count, because a removed host can have any number of other identities.
+func (c *catchUp) record(r *roster.Roster, peer idspace.ID, o outcome) {
+	if c.isOver() || !c.saved.Lists(peer) && !slices.Contains(c.former, peer) {
 		return
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
-	c.answers[peer] = g
+	c.outcomes[peer] = max(c.outcomes[peer], o)
 	if c.suffices(r) {
 		c.end()
 	}
 }
 
 func (c *catchUp) suffices(r *roster.Roster) bool {
-	admitted, caughtUp := 0, 0
-	for peer, g := range c.answers {
-		if !r.Admits(peer) {
+	answered, caughtUp := 0, 0
+	for peer, o := range c.outcomes {
+		if o == unreachable || !r.Admits(peer) {
 			continue
 		}
-		admitted++
-		if !g.CatchingUp {
+		answered++
+		if o == informed {
 			caughtUp++
 		}
 	}
-	awaited := func(peer idspace.ID) bool {
-		_, answered := c.answers[peer]
-		return !answered && r.Admits(peer)
-	}
-	return caughtUp >= enoughAnswers || admitted > 1 && !slices.ContainsFunc(c.former, awaited)
+	awaited := func(peer idspace.ID) bool { return c.outcomes[peer] == pending && r.Admits(peer) }
+	return caughtUp >= enoughAnswers || answered > 1 && !slices.ContainsFunc(c.former, awaited)
 }
 
 // askContacts starts the timeout, and asks nodes that the join might not reach if it goes through a
@@ -78,7 +93,7 @@ func (c *catchUp) suffices(r *roster.Roster) bool {
 func (k *Keeper) askContacts() {
 	ctx, c := k.jobs.Context(), k.catchUp
 	k.jobs.Go(func() {
-		if !job.Sleep(ctx, askDelay) || c.isOver() {
+		if !job.Sleep(ctx, askDelay) {
 			return
 		}
 		contacts := slices.Concat(k.transport.Contacts(), c.former[:min(len(c.former), maxAsked)])
@@ -87,6 +102,8 @@ func (k *Keeper) askContacts() {
 			k.jobs.Go(func() {
 				if k.transport.Dial(ctx, peer) == nil {
 					k.Sync(peer)
+				} else if ctx.Err() == nil {
+					c.record(k.Roster(), peer, unreachable)
 				}
 			})
 		}

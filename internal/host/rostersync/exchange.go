@@ -61,18 +61,27 @@ func (k *Keeper) exchange(ctx context.Context, peer idspace.ID) error {
 	if err == nil {
 		err = k.initiate(newConn(s), peer)
 	}
-	if errors.Is(err, ErrUnsupported) {
+	switch {
+	case errors.Is(err, ErrUnsupported):
 		k.cfg.Service.Met(peer, nil)
-	} else if isRefusal(err) && k.Roster().Admits(peer) {
+		k.catchUp.record(k.Roster(), peer, uninformed)
+	case errors.Is(err, ErrCredentials):
+		k.catchUp.record(k.Roster(), peer, unreachable)
+	case isRefusal(err) && k.Roster().Admits(peer):
 		k.transport.Refused(peer, err)
 	}
 	return err
 }
 
+// Request returns this node's request for the invitation in its token.
+func (k *Keeper) Request(name string) (roster.Signed, error) {
+	return Sign(roster.Statement{Kind: roster.Request, Host: k.cfg.Self, Name: name}, k.cfg.Network, InvitationKey(k.cfg.Invitation))
+}
+
 func (k *Keeper) initiate(c conn, peer idspace.ID) error {
 	own := k.greeting()
 	if k.mustRedeem(k.Roster()) {
-		request, err := Sign(roster.Statement{Kind: roster.Request, Host: k.cfg.Self, Name: own.Name}, k.cfg.Network, InvitationKey(k.cfg.Invitation))
+		request, err := k.Request(own.Name)
 		if err != nil {
 			return err
 		}
@@ -92,7 +101,7 @@ func (k *Keeper) initiate(c conn, peer idspace.ID) error {
 		return err
 	}
 	if verdict.Error == "" { // Otherwise the peer has withheld its roster.
-		k.catchUp.answered(k.Roster(), peer, theirs)
+		k.catchUp.record(k.Roster(), peer, outcomeOf(theirs))
 	}
 	return verdict.Err()
 }
@@ -123,7 +132,9 @@ func (k *Keeper) receive(c conn, peer idspace.ID, theirs greeting) error {
 	if err := c.readStatements(b.add); err != nil {
 		return err
 	}
-	k.commit(b)
+	if err := k.commit(b); err != nil {
+		return err
+	}
 	k.cfg.Service.Met(peer, &theirs.Introduction)
 	return nil
 }

@@ -69,7 +69,11 @@ func (k *Keeper) EnsureListed(ctx context.Context, peer idspace.ID) error {
 
 // Sync reconciles the roster with a connected peer, in the background.
 func (k *Keeper) Sync(peer idspace.ID) {
+	if k == nil {
+		return
+	}
 	if !k.active() {
+		k.cfg.Service.Met(peer, nil) // A later lock must be able to name it.
 		return
 	}
 	k.mu.Lock()

@@ -7,6 +7,7 @@ package rostersync
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"io"
 	"slices"
@@ -91,6 +92,10 @@ func Open(cfg Config) (*Keeper, error) {
 	if r.IsLocked() && !cfg.Signer.IsZero() && r.LockedBy() != cfg.Signer {
 		return nil, fmt.Errorf("%v belongs to an overlay with another signer: omit the token, or delete it to move this host to the new overlay", cfg.Store)
 	}
+	byOperator := func(s roster.Signed) bool { return s.Signer != cfg.Signer }
+	if !r.IsLocked() && len(cfg.Operators) == 0 && slices.ContainsFunc(r.All(), byOperator) {
+		return nil, fmt.Errorf("%v has removed hosts, which could return under new keys: restore --operator or WithAdmission, or delete it to admit them", cfg.Store)
+	}
 	k := &Keeper{cfg: cfg, saver: newSaver(cfg.Store, r), syncing: map[idspace.ID]bool{}}
 	k.loaded = &version{r, make(chan struct{})}
 	k.current.Store(k.loaded)
@@ -98,17 +103,12 @@ func Open(cfg Config) (*Keeper, error) {
 	return k, nil
 }
 
-// trustedKeys returns the keys whose new statements count. The saved roster stands in for a lost
-// setting, but does not bring back a key that has been replaced.
+// trustedKeys returns the keys whose new statements count. The saved lock stands in for a lost
+// setting.
 func trustedKeys(cfg Config, r *roster.Roster) []idspace.ID {
 	keys := append(slices.Clone(cfg.Operators), r.LockedBy())
 	if len(cfg.Operators) == 0 {
 		keys = append(keys, cfg.Signer)
-	}
-	if len(cfg.Operators) == 0 && cfg.Signer.IsZero() {
-		for _, s := range r.All() {
-			keys = append(keys, s.Signer)
-		}
 	}
 	slices.SortFunc(keys, idspace.Compare)
 	return slices.DeleteFunc(slices.Compact(keys), idspace.ID.IsZero)
@@ -118,7 +118,7 @@ func trustedKeys(cfg Config, r *roster.Roster) []idspace.ID {
 func (k *Keeper) Start(t Transport, jobs *job.Group, former []idspace.ID) {
 	k.transport = t
 	k.jobs = jobs
-	k.catchUp = newCatchUp(former)
+	k.catchUp = newCatchUp(k.loaded.Roster, former)
 	if !k.active() || len(former) == 0 && k.Roster().Len() == 0 {
 		k.catchUp.end()
 	}
@@ -181,29 +181,43 @@ func (k *Keeper) Add(envelopes [][]byte) error {
 			return err
 		}
 	}
-	k.commit(b)
+	return k.commit(b)
+}
+
+// commit adds a batch to the roster. It takes effect even if it cannot be saved.
+func (k *Keeper) commit(b *batch) error {
+	if len(b.fresh) == 0 {
+		return nil
+	}
+	if err := k.extend(b.statements()); err != nil {
+		return err
+	}
+	_ = k.Save() // saveWithRetries and Conditions handle a failure.
 	return nil
 }
 
-// commit adds a batch to the roster. It takes effect even if it cannot be saved. A roster that
-// restricts nothing is not kept, so that a refused host stores nothing.
-func (k *Keeper) commit(b *batch) {
-	if len(b.fresh) == 0 {
-		return
-	}
+// extend does not keep a roster that restricts nothing, so that a refused host stores nothing.
+func (k *Keeper) extend(statements []roster.Signed) error {
 	k.mu.Lock()
+	defer k.mu.Unlock()
 	before := k.current.Load()
-	if next := before.With(b.statements()); next != before.Roster && next.Restrictions() != 0 {
+	next := before.With(statements)
+	if !next.IsComplete() {
+		return errors.New("a lock or a cancellation lacks hosts that it keeps")
+	}
+	if next != before.Roster && next.Restrictions() != 0 {
 		k.current.Store(&version{next, make(chan struct{})})
 		close(before.replaced)
 	}
-	k.mu.Unlock()
-	_ = k.saver.save(k.Roster()) // saveWithRetries and Conditions handle a failure.
+	return nil
 }
+
+// Save writes the current roster, unless it has been saved.
+func (k *Keeper) Save() error { return k.saver.save(k.Roster()) }
 
 func (k *Keeper) saveWithRetries() {
 	backoff := job.Backoff{Min: time.Second, Max: 30 * time.Second}
-	for k.saver.save(k.Roster()) != nil && job.Sleep(k.jobs.Context(), backoff.Next()) {
+	for k.Save() != nil && job.Sleep(k.jobs.Context(), backoff.Next()) {
 	}
 }
 

@@ -57,7 +57,7 @@ func lockedKeeper(t testing.TB, store Store) *Keeper {
 	if err != nil {
 		t.Fatal(err)
 	}
-	k.catchUp = newCatchUp(nil)
+	k.catchUp = newCatchUp(k.Roster(), nil)
 	var all [][]byte
 	for host, kind := range map[idspace.ID]roster.Kind{{}: roster.Locked, self: roster.Kept, member: roster.Kept, laptop: roster.Removed} {
 		all = append(all, signed(t, "signer", "n", kind, host).Envelope)
@@ -164,28 +164,68 @@ func TestSavedRoster(t *testing.T) {
 func TestCatchUp(t *testing.T) {
 	r := new(roster.Roster).With([]roster.Signed{{Statement: roster.Statement{Kind: roster.Removed, Host: idspace.ID{'x'}}}})
 	for _, c := range []struct {
-		former, caughtUp, catchingUp string // a letter for each host
-		over                         bool
+		former, caughtUp, catchingUp, off string // a letter for each host
+		over                              bool
 	}{
-		{"a", "a", "", false},
-		{"ab", "aaa", "", false},
-		{"ab", "apqr", "", false},
-		{"ax", "ax", "", false},
-		{"abx", "", "ab", true},
-		{"abc", "ab", "", false},
-		{"abcd", "a", "bc", false},
-		{"abcd", "abc", "", true},
+		{"a", "a", "", "", false},
+		{"ab", "aaa", "", "", false},
+		{"ab", "apqr", "", "", false},
+		{"ax", "ax", "", "", false},
+		{"abx", "", "ab", "", true},
+		{"abc", "ab", "", "", false},
+		{"abcd", "a", "bc", "", false},
+		{"abcd", "abc", "", "", true},
+		{"ab", "", "", "ab", false},
+		{"ab", "a", "", "b", false},
+		{"abc", "a", "b", "c", true},
+		{"abcd", "ab", "", "c", false},
 	} {
 		var former []idspace.ID
 		for _, host := range []byte(c.former) {
 			former = append(former, idspace.ID{host})
 		}
-		wait := newCatchUp(former)
+		wait := newCatchUp(r, former)
 		for i, host := range []byte(c.caughtUp + c.catchingUp) {
-			wait.answered(r, idspace.ID{host}, greeting{CatchingUp: i >= len(c.caughtUp)})
+			wait.record(r, idspace.ID{host}, outcomeOf(greeting{CatchingUp: i >= len(c.caughtUp)}))
+		}
+		for _, host := range []byte(c.off) {
+			wait.record(r, idspace.ID{host}, unreachable)
 		}
 		if wait.isOver() != c.over {
 			t.Errorf("%+v: over = %v", c, wait.isOver())
+		}
+	}
+}
+
+func TestCatchUpIgnoresHostsListedMeanwhile(t *testing.T) {
+	r := lockedKeeper(t, nil).Roster()
+	wait := newCatchUp(r, []idspace.ID{member})
+	for i := range byte(enoughAnswers) {
+		r = r.With([]roster.Signed{signed(t, "signer", "n", roster.Joined, idspace.ID{9, i})})
+		wait.record(r, idspace.ID{9, i}, informed)
+	}
+	if wait.isOver() {
+		t.Error("new identities have ended the wait")
+	}
+}
+
+func TestIncompleteBatchAddsNothing(t *testing.T) {
+	k := lockedKeeper(t, nil)
+	s, err := Sign(roster.Statement{Kind: roster.Canceled, Invitation: idspace.ID{9}, Uses: 1}, "n", InvitationKey("signer"))
+	if err != nil || k.Add([][]byte{s.Envelope}) == nil || k.Roster().Has(s.Statement) {
+		t.Errorf("a cancellation was accepted without its host: %v", err)
+	}
+}
+
+func TestRemovalByAnOperatorNeedsTheSetting(t *testing.T) {
+	store, removal := new(fakeStore), signed(t, "operator", "n", roster.Removed, laptop)
+	k, err := Open(Config{Network: "n", Store: store, Operators: []idspace.ID{removal.Signer}})
+	if err != nil || k.Add([][]byte{removal.Envelope}) != nil {
+		t.Fatal("the removal has failed:", err)
+	}
+	for i, cfg := range []Config{{Store: store}, {Store: store, Signer: stranger}, k.cfg, {Store: store, Signer: removal.Signer}} {
+		if _, err := Open(cfg); (err != nil) != (i < 2) {
+			t.Errorf("configuration %d: %v", i, err)
 		}
 	}
 }

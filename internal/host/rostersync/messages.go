@@ -21,6 +21,8 @@ const (
 type Introduction struct {
 	Name      string `json:"name,omitempty"`
 	Stateless bool   `json:"stateless,omitempty"` // it may have a new identity at its next start
+	InMemory  bool   `json:"in_memory,omitempty"` // it certainly will
+	Signs     []byte `json:"signs,omitempty"`     // the envelope of its Signs statement, if it has the signer's key
 }
 
 // A greeting is the first message in each direction.

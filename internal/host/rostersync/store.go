@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -18,6 +19,12 @@ type Store interface {
 	Load() ([]byte, error)
 	// Save replaces the roster atomically, and makes older releases refuse the node's state.
 	Save([]byte) error
+}
+
+// IsLockedBy reports whether a store has a readable roster that the given key has locked.
+func IsLockedBy(store Store, signer idspace.ID) bool {
+	r, err := load(store)
+	return err == nil && r.LockedBy() == signer
 }
 
 func load(store Store) (*roster.Roster, error) {

@@ -33,6 +33,7 @@ type acquaintance struct {
 	Name     []byte     `json:"name,omitempty"` // not a string, whose escapes could take six times the size
 	Since    int64      `json:"since"`          // in Unix seconds
 	Enforces bool       `json:"enforces,omitempty"`
+	Signs    []byte     `json:"signs,omitempty"` // see proveKey
 }
 
 // acquaintances persists the most recent neighbors. It is safe for concurrent use.
@@ -41,35 +42,49 @@ type acquaintances struct {
 	key     datastore.Key
 	changed job.Signal
 	trusted func() []idspace.ID
+	secrets []idspace.ID // digests
 
 	mu   sync.Mutex
 	list []acquaintance // the most recent last
 }
 
-// savedAcquaintances is the stored form. The list is valid only with the same trusted keys, so that
-// the lock of a new overlay does not keep the hosts of the former one.
+// savedAcquaintances is the stored form. The list is valid only with the same trusted keys or a
+// common secret, so that the lock of a new overlay does not keep the hosts of the former one.
 type savedAcquaintances struct {
 	Trusted []idspace.ID   `json:"trusted"`
+	Secrets []idspace.ID   `json:"secrets"`
 	List    []acquaintance `json:"list"`
 }
 
-func loadAcquaintances(ctx context.Context, n *overlay.Node, trusted func() []idspace.ID) *acquaintances {
+func loadAcquaintances(ctx context.Context, n *overlay.Node, trusted func() []idspace.ID, secrets []string) *acquaintances {
 	a := &acquaintances{store: n.Store, key: datastore.NewKey(n.StoreKey("acquaintances")), changed: job.NewSignal(), trusted: trusted}
 	if a.store == nil {
 		return a
+	}
+	for _, secret := range secrets {
+		a.secrets = append(a.secrets, idspace.Hash([]byte("tapestry acquaintances\n"+secret)))
 	}
 	var saved savedAcquaintances
 	b, err := a.store.Get(ctx, a.key)
 	if err == nil {
 		err = json.Unmarshal(b, &saved)
 	}
-	if slices.Equal(saved.Trusted, trusted()) {
-		a.list = saved.List
-	}
+	a.restore(saved)
 	if err != nil && !errors.Is(err, datastore.ErrNotFound) {
 		logger.Warnw("cannot load the names of former neighbors", "error", err)
 	}
 	return a
+}
+
+func (a *acquaintances) restore(saved savedAcquaintances) {
+	switch {
+	case len(saved.Trusted) > 0 && slices.Equal(saved.Trusted, a.trusted()):
+		a.list = saved.List
+	case slices.ContainsFunc(saved.Secrets, func(digest idspace.ID) bool { return slices.Contains(a.secrets, digest) }):
+		for _, e := range saved.List { // They may not know the new signer.
+			a.list = append(a.list, acquaintance{ID: e.ID, Name: e.Name, Since: e.Since})
+		}
+	}
 }
 
 func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
@@ -86,6 +101,10 @@ func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
 	if in != nil && (!entry.Enforces || in.Name != "" && in.Name != string(entry.Name)) {
 		entry.Name = []byte(in.Name)
 		entry.Enforces = true
+		changed = true
+	}
+	if in != nil && in.Signs != nil && !slices.Equal(in.Signs, entry.Signs) {
+		entry.Signs = in.Signs
 		changed = true
 	}
 	a.list = append(a.list[max(0, len(a.list)+1-maxAcquaintances):], entry)
@@ -118,7 +137,7 @@ func (a *acquaintances) keepSaved(ctx context.Context) {
 func (a *acquaintances) save(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), saveInterval)
 	defer cancel()
-	b, err := json.Marshal(savedAcquaintances{a.trusted(), a.all()})
+	b, err := json.Marshal(savedAcquaintances{a.trusted(), a.secrets, a.all()})
 	if err == nil {
 		err = a.store.Put(ctx, a.key, b)
 	}

@@ -11,11 +11,18 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // redeemTimeout bounds the wait for the signer, so that the new host learns why it has to retry.
 const redeemTimeout = 4 * time.Second
+
+// doubtfulPerSecond is the rate at which a node passes on requests whose invitations seem unknown
+// or expired. Only the signer can refuse those, and a removed host can make any number of them.
+const doubtfulPerSecond = 4
+
+var errBusy = errors.New("it has too many requests with unknown or expired invitations")
 
 // A grant is the signer's reply to a request.
 type grant struct {
@@ -40,6 +47,9 @@ func (s *Service) Redeem(ctx context.Context, request roster.Signed) error {
 	if err := v.Check(); err != nil {
 		return err
 	}
+	if time.Now().Unix() >= v.Until && !s.doubtful.Allow() {
+		return errBusy
+	}
 	signers := r.SignerHosts()
 	if v.Uses > 0 {
 		signers = []idspace.ID{v.Host}
@@ -59,6 +69,26 @@ func (s *Service) Redeem(ctx context.Context, request roster.Signed) error {
 		}
 	}
 	return failure
+}
+
+// declareToken tells the signer of an invitation that this host has, but did not need. The host's
+// removal then cancels it.
+func (s *Service) declareToken(ctx context.Context) {
+	if s.cfg.Invitation == "" {
+		return
+	}
+	request, err := s.Keeper.Request("")
+	if err != nil {
+		logger.Errorw("cannot tell the signer of this host's token", "error", err)
+		return
+	}
+	backoff := job.Backoff{Min: time.Second, Max: time.Minute}
+	for !s.Keeper.Roster().HasToken(s.node.Self, request.Signer) {
+		err := s.Redeem(ctx, request)
+		if err == nil || errors.As(err, new(roster.Refusal)) || !job.Sleep(ctx, backoff.Next()) {
+			return
+		}
+	}
 }
 
 func (s *Service) redeemAt(ctx context.Context, signer idspace.ID, request roster.Signed) error {

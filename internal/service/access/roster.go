@@ -38,6 +38,8 @@ type Member struct {
 	// Stateless means that it is a pod or has no state directory, so a restart may change its
 	// identity.
 	Stateless bool `json:"stateless,omitempty"`
+	// Hearsay means that Joined comes from other hosts, as does the whole entry if the host is off.
+	Hearsay bool `json:"hearsay,omitempty"`
 }
 
 // An Invitation admits new hosts to a locked overlay.
@@ -59,10 +61,10 @@ func memberOf(r *roster.Roster, id idspace.ID) *Member {
 		m.Name = cmp.Or(m.Name, s.Name)
 		if s.Kind == roster.Removed {
 			m.Removed = time.Unix(s.At, 0).UTC()
-		} else {
+		} else if s.Kind != roster.Holds {
 			m.Joined = time.Unix(s.At, 0).UTC()
 		}
-		if s.Kind == roster.Joined {
+		if s.Kind == roster.Joined || s.Kind == roster.Holds && m.Invitation == "" {
 			m.Invitation = s.Invitation.Short()
 		}
 	}

@@ -8,6 +8,7 @@ import (
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
@@ -26,8 +27,9 @@ const (
 
 // Config configures a Service.
 type Config struct {
-	HasSecret  bool
+	Secrets    []string
 	Stateless  bool // the node may have a new identity at its next start
+	InMemory   bool // it certainly will
 	Signer     idspace.ID
 	Operators  []idspace.ID
 	Invitation string
@@ -54,6 +56,8 @@ type Service struct {
 	nodes *nodes.Service
 	met   *acquaintances
 
+	doubtful *rate.Limiter // for requests that the signer will probably refuse
+
 	signing job.Mutex // guards signer, and makes a decision and its statements atomic
 	signer  *roster.Signer
 	started chan struct{}
@@ -64,21 +68,22 @@ type Service struct {
 // Open loads the node's roster, before the node starts.
 func Open(ctx context.Context, n *overlay.Node, list *nodes.Service, cfg Config) (*Service, error) {
 	s := &Service{cfg: cfg, node: n, nodes: list, signing: job.NewMutex(), signer: roster.NewSigner(n.Self), started: make(chan struct{})}
+	s.doubtful = rate.NewLimiter(doubtfulPerSecond, doubtfulPerSecond)
 	k, err := rostersync.Open(rostersync.Config{
 		Self: n.Self, Network: n.Network, Signer: cfg.Signer, Operators: cfg.Operators, Invitation: cfg.Invitation, Store: cfg.Store, Service: s,
 	})
 	if err != nil {
 		return nil, err
 	}
-	if cfg.HasSecret || len(k.Trusted()) > 0 {
+	if len(cfg.Secrets) > 0 || len(k.Trusted()) > 0 {
 		s.Keeper = k
-		s.met = loadAcquaintances(ctx, n, k.Trusted)
+		s.met = loadAcquaintances(ctx, n, k.Trusted, cfg.Secrets)
 	}
 	return s, nil
 }
 
-// Start registers the handlers. A host to which the signer's key has been restored announces
-// itself.
+// Start registers the handlers. Once the node has joined, it tells the overlay of its key and
+// token.
 func (s *Service) Start() {
 	if s.Keeper == nil {
 		return
@@ -89,7 +94,9 @@ func (s *Service) Start() {
 	s.node.Spawn(s.met.keepSaved)
 	s.node.Spawn(func(ctx context.Context) {
 		if s.node.WaitReady(ctx) == nil {
-			_ = s.sign(ctx, nil, func(*roster.Roster) ([]roster.Statement, error) { return nil, nil }) // Most hosts have no key.
+			s.announce()
+			s.Keeper.OnRestriction(s.announce)
+			s.declareToken(ctx)
 		}
 	})
 	close(s.started)
@@ -110,12 +117,16 @@ func (s *Service) Signer() idspace.ID {
 
 // Introduction implements rostersync.Service.
 func (s *Service) Introduction() rostersync.Introduction {
-	return rostersync.Introduction{Name: s.nodes.Attribute(nameAttribute), Stateless: s.cfg.Stateless}
+	return rostersync.Introduction{Name: s.nodes.Attribute(nameAttribute), Stateless: s.cfg.Stateless, InMemory: s.cfg.InMemory, Signs: s.proveKey()}
 }
 
 // Met implements rostersync.Service.
 func (s *Service) Met(id idspace.ID, in *rostersync.Introduction) {
-	if !s.IsLocked() && (in == nil || !in.Stateless) {
-		s.met.add(id, in)
+	if s.IsLocked() || in != nil && in.InMemory {
+		return
 	}
+	if in != nil && !provesKey(in.Signs, id, s.Keeper.Trusted()) {
+		in = &rostersync.Introduction{Name: in.Name}
+	}
+	s.met.add(id, in)
 }

@@ -33,7 +33,7 @@ func (s *Service) BecomeSigner(persist func() (idspace.ID, error)) error {
 	s.signing.Lock()
 	defer s.signing.Unlock()
 	switch {
-	case !s.cfg.HasSecret || len(s.cfg.Operators) > 0:
+	case len(s.cfg.Secrets) == 0 || len(s.cfg.Operators) > 0:
 		return errors.New("only an overlay with a secret and without operators can have a signer")
 	case s.IsLocked():
 		return errors.New("the overlay is locked, so its signer cannot change: restore signer.key from a backup instead")
@@ -124,6 +124,21 @@ func (s *Service) sign(ctx context.Context, given crypto.PrivKey, decide func(*r
 	return s.Keeper.Add(rostersync.Envelopes(signed))
 }
 
+// restrict is like sign, for statements that take access away. It also fails if they are not saved.
+func (s *Service) restrict(ctx context.Context, given crypto.PrivKey, decide func(*roster.Roster) ([]roster.Statement, error)) error {
+	if !s.node.Jobs.Enter() {
+		return s.node.StopError()
+	}
+	defer s.node.Jobs.Leave()
+	if err := s.sign(ctx, given, decide); err != nil {
+		return err
+	}
+	if err := s.Keeper.Save(); err != nil {
+		return fmt.Errorf("the change is in effect, but a restart may undo it: make the disk writable, and try again: %w", err)
+	}
+	return nil
+}
+
 func hostsOf(members []Member) (all []roster.Host) {
 	for _, m := range members {
 		if m.Joined.IsZero() {
@@ -136,14 +151,14 @@ func hostsOf(members []Member) (all []roster.Host) {
 
 // Lock restricts the overlay to this host and those in keep.
 func (s *Service) Lock(ctx context.Context, keep []Member) error {
-	return s.sign(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
+	return s.restrict(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
 		switch {
 		case r.IsLocked():
 			return nil, errors.New("the overlay is already locked")
 		case !s.node.Joined():
 			return nil, overlay.ErrNotJoined
 		}
-		return s.signer.Lock(hostsOf(keep), time.Now().Unix()), nil
+		return append(s.signer.Lock(hostsOf(keep), time.Now().Unix()), s.keyHolders(keep)...), nil
 	})
 }
 
@@ -170,7 +185,7 @@ func (s *Service) Invite(ctx context.Context, validity time.Duration, uses int) 
 
 // Cancel cancels the invitation with the given ID, or all if that is empty.
 func (s *Service) Cancel(ctx context.Context, id string) error {
-	return s.sign(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
+	return s.restrict(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
 		if !r.IsLocked() {
 			return nil, ErrUnlocked
 		}
@@ -189,9 +204,12 @@ func (s *Service) Cancel(ctx context.Context, id string) error {
 // Remove removes hosts, and returns the roster after the running ones have had time to confirm. A
 // nil key selects the node's own.
 func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member) (Roster, error) {
-	err := s.sign(ctx, key, func(r *roster.Roster) ([]roster.Statement, error) {
+	err := s.restrict(ctx, key, func(r *roster.Roster) ([]roster.Statement, error) {
 		if !s.restricts(r) {
 			return nil, ErrUnlocked
+		}
+		if i := slices.IndexFunc(hosts, func(m Member) bool { return m.Signer }); i >= 0 {
+			return nil, fmt.Errorf("host %v: %w", hosts[i].ID, roster.ErrSigner)
 		}
 		return s.signer.Remove(r, hostsOf(hosts), time.Now().Unix())
 	})

@@ -97,8 +97,9 @@ func (s *Service) queryReport(ctx context.Context, id idspace.ID) *report {
 	return decodeReport(d.Reply)
 }
 
-// Survey combines the statements with the reports of all running nodes.
-func (s *Service) Survey(ctx context.Context) (Roster, error) {
+// Survey combines the statements with the reports of all running nodes. It ignores what the
+// distrusted ones say about other hosts.
+func (s *Service) Survey(ctx context.Context, distrusted ...idspace.ID) (Roster, error) {
 	if s.Keeper == nil {
 		return Roster{}, errOpen
 	}
@@ -108,10 +109,10 @@ func (s *Service) Survey(ctx context.Context) (Roster, error) {
 	if err := s.Keeper.AwaitCaughtUp(ctx); err != nil {
 		return Roster{}, err
 	}
-	return s.survey(ctx), nil
+	return s.survey(ctx, distrusted...), nil
 }
 
-func (s *Service) survey(ctx context.Context) Roster {
+func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	running, complete := s.queryNodes(ctx)
@@ -121,13 +122,11 @@ func (s *Service) survey(ctx context.Context) Roster {
 		c.addRunning(n)
 	}
 	for _, n := range running {
-		if n.report != nil && !r.IsLocked() {
-			c.addAcquaintances(n.report.Acquaintances)
+		if n.report != nil && !r.IsLocked() && !slices.Contains(distrusted, n.id) {
+			c.addAcquaintances(n.report.Acquaintances, n.id == s.node.Self)
 		}
 	}
-	if s.CheckKey(nil) == nil {
-		c.member(s.node.Self).Signer = true
-	}
+	c.member(s.node.Self).Hearsay = false
 	return Roster{Locked: s.restricts(r), Members: c.sorted(), Invitations: s.validInvitations(r), Incomplete: !complete}
 }
 
@@ -159,19 +158,23 @@ func (c *census) addRunning(n *runningNode) {
 	m.Running = true
 	m.Name = cmp.Or(m.Name, n.name)
 	if n.report != nil {
+		m.Signer = m.Signer || provesKey(n.report.Signs, n.id, c.trusted)
 		m.Stateless = n.report.Stateless
 		m.Outdated = !slices.ContainsFunc(n.report.Trusted, func(key idspace.ID) bool { return slices.Contains(c.trusted, key) })
 		m.Confirmed = !m.Outdated && n.report.Restrictions == c.restrictions
 	}
 }
 
-func (c *census) addAcquaintances(all []acquaintance) {
+// addAcquaintances must get this node's own acquaintances first.
+func (c *census) addAcquaintances(all []acquaintance, own bool) {
 	for _, a := range all {
 		isNew := c.members[a.ID] == nil
 		m := c.member(a.ID)
 		m.Name = cmp.Or(m.Name, string(a.Name))
-		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || since.Before(m.Joined) {
+		m.Signer = m.Signer || provesKey(a.Signs, a.ID, c.trusted)
+		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || m.Hearsay && since.Before(m.Joined) {
 			m.Joined = since
+			m.Hearsay = !own
 		}
 		if !m.Running {
 			m.Outdated = (isNew || m.Outdated) && !a.Enforces

@@ -42,6 +42,30 @@ func TestNoticeKeepsTheLatestRemoval(t *testing.T) {
 	}
 }
 
+func TestReportsNeitherBackdateNorClaimTheKey(t *testing.T) {
+	known, other, key := idspace.ID{1}, idspace.ID{2}, rostersync.InvitationKey("signer")
+	proof, err := rostersync.Sign(roster.NewSigner(known).Announce(), "n", key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := newCensus(new(roster.Roster), []idspace.ID{proof.Signer})
+	c.addAcquaintances([]acquaintance{{ID: known, Since: 9}}, true)
+	c.addAcquaintances([]acquaintance{{ID: known, Since: 1, Signs: proof.Envelope}, {ID: other, Since: 1, Signs: proof.Envelope}}, false)
+	if a, b := c.member(known), c.member(other); a.Joined.Unix() != 9 || a.Hearsay || !a.Signer || !b.Hearsay || b.Signer {
+		t.Errorf("%+v", c.sorted())
+	}
+}
+
+func TestAcquaintancesStayInTheirOverlay(t *testing.T) {
+	for secret, want := range []int{1, 0} {
+		a := &acquaintances{secrets: []idspace.ID{{byte(secret)}}, trusted: func() []idspace.ID { return []idspace.ID{{7}} }}
+		a.restore(savedAcquaintances{Secrets: []idspace.ID{{}}, List: []acquaintance{{Enforces: true}}})
+		if len(a.list) != want || want > 0 && a.list[0].Enforces {
+			t.Errorf("secret %d: %+v", secret, a.list)
+		}
+	}
+}
+
 // FuzzReport checks that no report renames a running host, or makes the list unusable.
 func FuzzReport(f *testing.F) {
 	for _, since := range []int64{0, 1e9, 1e18} {
@@ -52,7 +76,7 @@ func FuzzReport(f *testing.F) {
 		c, r := newCensus(new(roster.Roster), nil), decodeReport(b)
 		c.addRunning(&runningNode{idspace.ID{1}, "server", r})
 		if r != nil {
-			c.addAcquaintances(r.Acquaintances)
+			c.addAcquaintances(r.Acquaintances, false)
 		}
 		if _, err := json.Marshal(c.sorted()); err != nil || c.member(idspace.ID{1}).Name != "server" {
 			t.Errorf("%v: %v", c.sorted(), err)

@@ -2,6 +2,7 @@ package integration_test
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +19,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -268,6 +271,182 @@ func TestInvitationsAfterTheSignerIsLost(t *testing.T) {
 		o.start(spare)
 		check(t, o.join(spare, public))
 		check(t, o.join(pod, public))
+	})
+}
+
+// trickle serves an endless object.
+type trickle struct{ zeros }
+
+func (trickle) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
+	defer s.Reset()
+	for job.Sleep(ctx, 100*time.Millisecond) {
+		if _, err := s.Write([]byte{0}); err != nil {
+			return
+		}
+	}
+}
+
+func TestRemovalCutsDownloadsInProgress(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		server, laptop := o.add(asMember, signer), o.add(asOutdated, signer)
+		download := func(by, from *signedHost) <-chan error {
+			from.Handle("zeros", trickle{})
+			check(t, from.PublishObject(t.Context(), from.ID(), "zeros"))
+			ended := make(chan error, 1)
+			go func() {
+				_, err := fetchZeros(t.Context(), by.Node, from.ID())
+				ended <- err
+			}()
+			return ended
+		}
+		by, from, other := download(laptop, server), download(server, laptop), download(signer, server)
+		o.lock(signer)
+		if len(by)+len(from) > 0 {
+			t.Fatal("a download has ended before the removal")
+		}
+		deadline := time.After(5 * time.Second)
+		o.remove(signer, laptop)
+		<-deadline
+		if len(by) == 0 || len(from) == 0 || len(other) > 0 || <-by == nil || <-from == nil {
+			t.Error("the downloads by and from the laptop should fail, and no other")
+		}
+	})
+}
+
+func TestRemovalCancelsATokenThatWasNotNeeded(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		pod := o.add(asMember, signer)
+		o.lock(signer)
+		pod.stop()
+		pod.cfg = o.invite(signer, 0)
+		o.start(pod)
+		check(t, o.join(pod, signer))
+		sleep(5 * time.Second)
+		o.remove(signer, pod)
+		if err := o.join(o.create(pod.cfg), signer); !errors.Is(err, tapestry.ErrNotAdmitted) {
+			t.Errorf("join with the pod's token: %v", err)
+		}
+	})
+}
+
+func TestRemovalRefusesHostsThatHadTheKeyBeforeTheLock(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		founder := o.add(asSigner)
+		signer, standby := o.add(asSigner, founder), o.add(asSigner, founder)
+		sleep(time.Second)
+		founder.stop()
+		check(t, signer.LockOverlay(t.Context(), tapestry.Member{ID: standby.ID()}))
+		for _, h := range []*signedHost{founder, standby} {
+			if _, err := signer.Remove(t.Context(), tapestry.Member{ID: h.ID()}); !errors.Is(err, roster.ErrSigner) {
+				t.Errorf("host %d: %v", h.key, err)
+			}
+		}
+	})
+}
+
+func TestRosterBeforeTheLock(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asOutdated)
+		off := o.add(asOutdated, signer)
+		sleep(2 * time.Second)
+		off.stop()
+		signer.stop()
+		laptop := o.add(asMember)
+		signer.cfg = asSigner
+		o.start(signer)
+		check(t, o.join(signer, laptop))
+		pod := o.add(access.Config{Signer: asSigner.Signer, Stateless: true}, signer)
+		sleep(5 * time.Second)
+		pod.stop()
+		invented := tapestry.ID{1}
+		access.Of(laptop.Node).Met(invented, new(rostersync.Introduction))
+		for _, distrusted := range [][]tapestry.ID{nil, {laptop.ID()}} {
+			r, err := signer.Roster(t.Context(), distrusted...)
+			check(t, err)
+			for id, want := range map[tapestry.ID]bool{off.ID(): true, pod.ID(): true, invented: distrusted == nil} {
+				if slices.ContainsFunc(r.Members, func(m tapestry.Member) bool { return m.ID == id }) != want {
+					t.Errorf("distrusting %v: want %v listed = %v in %+v", distrusted, id, want, r.Members)
+				}
+			}
+		}
+	})
+}
+
+func TestRosterReportsUnsavedRestrictions(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		signer.disk.Full.Store(true)
+		lockErr := signer.LockOverlay(t.Context())
+		_, removeErr := signer.Remove(t.Context(), tapestry.Member{ID: tapestry.ID{1}})
+		for i, err := range []error{lockErr, removeErr, signer.CancelInvitation(t.Context(), "")} {
+			if !errors.Is(err, nodetest.ErrDiskFull) {
+				t.Errorf("call %d: %v", i, err)
+			}
+		}
+		signer.disk.Full.Store(false)
+		check(t, signer.CancelInvitation(t.Context(), ""))
+	})
+}
+
+func TestRosterWaitEndsWithOutdatedNeighbors(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		h := o.add(asMember)
+		a, b := o.add(asOutdated, h), o.add(asOutdated, h)
+		sleep(time.Minute)
+		h.stop()
+		o.start(h)
+		ctx := within(t, time.Second)
+		check(t, o.join(h, a, b))
+		check(t, access.Of(h.Node).Keeper.AwaitCaughtUp(ctx))
+		check(t, ctx.Err())
+	})
+}
+
+func TestRosterLimitsStrangers(t *testing.T) {
+	const maxStreams, maxRequests = 64, 4
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		o.lock(signer)
+		for i := range maxRequests + 1 {
+			if err := access.Of(signer.Node).Redeem(t.Context(), roster.Signed{}); errors.Is(err, roster.ErrUnknown) != (i < maxRequests) {
+				t.Errorf("request %d: %v", i, err)
+			}
+		}
+		ended := make(chan error, maxStreams+1)
+		for range (maxStreams + 1) / 5 {
+			stranger := o.net.Host()
+			check(t, stranger.Connect(t.Context(), nodetest.Seeds(signer.Host())[0]))
+			for range 5 {
+				s, err := stranger.NewStream(t.Context(), signer.Host().ID(), "/tapestry/"+tapestry.DefaultNetwork+"/roster/1.0.0")
+				check(t, err)
+				go func() {
+					_, err := s.Read(make([]byte, 1))
+					ended <- err
+				}()
+			}
+		}
+		sleep(time.Second)
+		if len(ended) != 1 {
+			t.Errorf("%d of %d streams were refused, want 1", len(ended), maxStreams+1)
+		}
+	})
+}
+
+func TestInvitationForANodeFromNew(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		o.lock(signer)
+		text, err := signer.Invite(fmt.Sprint(signer.Host().Addrs()[0], "/p2p/", signer.Host().ID()))
+		check(t, err)
+		n := nodetest.New(t, o.net.Host(), tapestry.WithToken(text))
+		check(t, n.Join(t.Context()))
+		_, openErr := tapestry.Open(t.Context(), tapestry.Config{}, tapestry.WithToken(text))
+		_, cutErr := tapestry.New(o.net.Host(), tapestry.WithToken(text[:20]))
+		if !access.Of(n).IsLocked() || !errors.Is(openErr, tapestry.ErrOption) || !errors.Is(cutErr, tapestry.ErrOption) {
+			t.Errorf("locked: %v; with Open: %v; with a truncated token: %v", access.Of(n).IsLocked(), openErr, cutErr)
+		}
 	})
 }
 
