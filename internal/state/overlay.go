@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -41,6 +42,12 @@ type OverlayInfo struct {
 	// External means that the secret last came from --secret-file. The one in the state directory, if
 	// any, may have been retired since.
 	External bool `json:"external,omitempty"`
+	// Signer is the ID of the key that signs the roster, if the node knows one.
+	Signer idspace.ID `json:"signer,omitzero"`
+	// FormerSigners have been replaced, so their old tokens must not bring them back.
+	FormerSigners []idspace.ID `json:"former_signers,omitempty"`
+	// Invitation is the code in the token. It is saved only while the token is Unconfirmed.
+	Invitation string `json:"invitation,omitempty"`
 }
 
 // An Overlay is a node's membership of an overlay with a shared secret.
@@ -56,6 +63,7 @@ type Overlay struct {
 	SecretDamaged bool
 
 	dir        string
+	signerKey  *signerKey
 	infoDamage error // why OverlayFile cannot be parsed
 	infoLost   bool  // ReadOverlay found OverlayFile damaged, or only a secret
 }
@@ -63,7 +71,7 @@ type Overlay struct {
 // ReadOverlay returns the overlay that is saved in dir, without its secrets. The caller must call
 // Inspect, and check Damage unless it has the secrets from another source.
 func ReadOverlay(dir string) (o Overlay, err error) {
-	o = Overlay{dir: dir, Path: filepath.Join(dir, secretFile)}
+	o = Overlay{dir: dir, signerKey: &signerKey{dir: dir}, Path: filepath.Join(dir, secretFile)}
 	o.HasInfo, err = readJSON(filepath.Join(dir, OverlayFile), &o.OverlayInfo)
 	_, statErr := os.Stat(o.Path)
 	o.HasSecret = !errors.Is(statErr, fs.ErrNotExist) && !o.External
@@ -83,9 +91,19 @@ func (o *Overlay) LoadSecrets() (err error) {
 
 // UseToken replaces the overlay, in memory only, with that of an unconfirmed token.
 func (o *Overlay) UseToken(t token.Token) error {
-	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Unconfirmed: true}
 	o.Secrets = t.Secrets
+	if saved, _ := ReadSecrets(o.Path); !o.sharesSecret(saved) && !o.hasUsed(&t) { // It may be another overlay.
+		o.OverlayInfo = OverlayInfo{}
+	}
+	o.useInfo(t)
+	o.Unconfirmed = true
 	return records.CheckSecrets(t.Secrets)
+}
+
+// useInfo replaces the OverlayInfo with that of a token, except for what it knows of signers.
+func (o *Overlay) useInfo(t token.Token) {
+	o.OverlayInfo = OverlayInfo{Network: t.Network, Seeds: t.Seeds, Token: t.Fingerprint(), Signer: o.Signer, FormerSigners: o.FormerSigners}
+	o.UseSigner(t)
 }
 
 // NoteSecrets updates InUse, and reports whether that has changed and must be saved.
@@ -160,15 +178,22 @@ func (o *Overlay) Save() (backup string, err error) {
 	return backup, o.SaveInfo()
 }
 
-// SaveInfo writes the OverlayInfo alone.
+// SaveInfo writes the OverlayInfo, and the signer's key if that is new.
 func (o *Overlay) SaveInfo() error {
+	if err := o.signerKey.save(); err != nil {
+		return err
+	}
 	path := filepath.Join(o.dir, OverlayFile)
 	if o.infoDamage != nil {
 		if err := keepDamaged(path); err != nil {
 			return err
 		}
 	}
-	if err := writeJSON(path, o.OverlayInfo); err != nil {
+	info := o.OverlayInfo
+	if !info.Unconfirmed {
+		info.Invitation = ""
+	}
+	if err := writeJSON(path, info); err != nil {
 		return err
 	}
 	if o.infoDamage != nil {

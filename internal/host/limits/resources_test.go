@@ -97,7 +97,7 @@ func TestResourceManagerFitsMaxLinks(t *testing.T) {
 }
 
 func TestDialsFitBesideConnections(t *testing.T) {
-	rm, err := ResourceManager(1)
+	rm, err := ResourceManager(160)
 	if err != nil {
 		t.Fatal(err)
 	}

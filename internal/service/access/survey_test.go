@@ -1,0 +1,85 @@
+package access
+
+import (
+	"encoding/json"
+	"fmt"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+func TestLargestReportFitsInAReply(t *testing.T) {
+	a := &acquaintances{changed: job.NewSignal()}
+	in := rostersync.Introduction{Name: strings.Repeat("<", roster.MaxName)}
+	for i := range maxAcquaintances + 1 {
+		a.add(idspace.ID{byte(i)}, &in)
+	}
+	b, _ := json.Marshal(report{Introduction: in, Acquaintances: a.all()})
+	if r := decodeReport(b); len(b) > wire.MaxPayload || r == nil || r.Acquaintances[0].ID != (idspace.ID{1}) {
+		t.Errorf("a report of %d bytes decodes to %v", len(b), r)
+	}
+}
+
+func TestNoticeKeepsTheLatestRemoval(t *testing.T) {
+	for _, count := range []int{1, 200, 300, 2000} {
+		all := []roster.Signed{{Statement: roster.Statement{Kind: roster.Locked}, Envelope: []byte("lock")}}
+		for i := range count {
+			all = append(all, roster.Signed{Statement: roster.Statement{Kind: roster.Removed, At: int64(i + 1)}, Envelope: fmt.Appendf(nil, "%200d", i)})
+		}
+		var got [][]byte
+		b := encodeNotice(new(roster.Roster).With(all))
+		if json.Unmarshal(b, &got) != nil || len(b) > wire.MaxPayload || string(got[len(got)-1]) != string(all[count].Envelope) {
+			t.Fatalf("%d removals: a notice of %d bytes with %d statements", count, len(b), len(got))
+		}
+		if hasLock := string(got[0]) == "lock"; hasLock != (len(got) == len(all)) {
+			t.Errorf("%d removals: the lock must come with the whole roster", count)
+		}
+	}
+}
+
+func TestReportsNeitherBackdateNorClaimTheKey(t *testing.T) {
+	known, other, key := idspace.ID{1}, idspace.ID{2}, rostersync.InvitationKey("signer")
+	proof, err := rostersync.Sign(roster.NewSigner(known).Announce(), "n", key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	c := newCensus(new(roster.Roster), []idspace.ID{proof.Signer})
+	c.addAcquaintances([]acquaintance{{ID: known, Since: 9}}, true)
+	c.addAcquaintances([]acquaintance{{ID: known, Since: 1, Signs: proof.Envelope}, {ID: other, Since: 1, Signs: proof.Envelope}}, false)
+	if a, b := c.member(known), c.member(other); a.Joined.Unix() != 9 || a.Hearsay || !a.Signer || !b.Hearsay || b.Signer {
+		t.Errorf("%+v", c.sorted())
+	}
+}
+
+func TestAcquaintancesStayInTheirOverlay(t *testing.T) {
+	for secret, want := range []int{1, 0} {
+		a := &acquaintances{secrets: []idspace.ID{{byte(secret)}}, trusted: func() []idspace.ID { return []idspace.ID{{7}} }}
+		a.restore(savedAcquaintances{Secrets: []idspace.ID{{}}, List: []acquaintance{{Enforces: true}}})
+		if len(a.list) != want || want > 0 && a.list[0].Enforces {
+			t.Errorf("secret %d: %+v", secret, a.list)
+		}
+	}
+}
+
+// FuzzReport checks that no report renames a running host, or makes the list unusable.
+func FuzzReport(f *testing.F) {
+	for _, since := range []int64{0, 1e9, 1e18} {
+		b, _ := json.Marshal(report{Acquaintances: []acquaintance{{ID: idspace.ID{1}, Name: []byte("other"), Since: since}}})
+		f.Add(b)
+	}
+	f.Fuzz(func(t *testing.T, b []byte) {
+		c, r := newCensus(new(roster.Roster), nil), decodeReport(b)
+		c.addRunning(&runningNode{idspace.ID{1}, "server", r})
+		if r != nil {
+			c.addAcquaintances(r.Acquaintances, false)
+		}
+		if _, err := json.Marshal(c.sorted()); err != nil || c.member(idspace.ID{1}).Name != "server" {
+			t.Errorf("%v: %v", c.sorted(), err)
+		}
+	})
+}
