@@ -96,6 +96,9 @@ func (r *Retrier) run(ctx context.Context, attempt attemptFunc) error {
 	}
 	switch {
 	case errors.Is(ctx.Err(), context.Canceled) && err != nil:
+		if errors.Is(err, ErrBusy) && !errors.Is(err, context.Canceled) { // canceled during an attempt
+			return interrupted(ctx, err)
+		}
 		return err
 	case errors.Is(err, ErrBusy) || errors.Is(err, ErrNotJoined) || isIndeterminate(err):
 		total := r.failures.Add(1)
