@@ -129,6 +129,9 @@ func memberLabel(m tapestry.Member) string { return hosts.Label(m.ID, hosts.Clea
 func printRemoval(w io.Writer, r tapestry.Roster, removed []tapestry.Member) {
 	for _, m := range removed {
 		fmt.Fprintf(w, "Removed %s.\n", memberLabel(m))
+		if m.Invitation != "" {
+			fmt.Fprintf(w, "Canceled its invitation, %s.\n", m.Invitation)
+		}
 	}
 	admitted := membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted })
 	pending := membersWhere(admitted, func(m tapestry.Member) bool { return !m.Confirmed })

@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
@@ -131,6 +132,9 @@ func (t *rosterTransport) Dial(ctx context.Context, id idspace.ID) error {
 func (t *rosterTransport) Refused(id idspace.ID, why error) {
 	if p, err := t.peerOf(id); err == nil {
 		t.bootstrap.NoCommonSecret(p, why.Error())
+	}
+	if errors.Is(why, roster.ErrRemoved) { // It has its own condition, and an invitation would not help.
+		return
 	}
 	t.warnings.add(health.Condition{
 		Kind: "not_admitted", Severity: health.Error, Text: "another node has refused this one: " + why.Error(),

@@ -68,6 +68,9 @@ func (s *Service) Redeem(ctx context.Context, request roster.Signed) error {
 			failure = err
 		}
 	}
+	if v.Uses > 0 && !errors.As(failure, new(roster.Refusal)) {
+		return fmt.Errorf("%w; if the host that issued this invitation has stopped, ask for a new one", failure)
+	}
 	return failure
 }
 

@@ -5,6 +5,7 @@ package access
 
 import (
 	"context"
+	"errors"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -87,6 +88,9 @@ func Open(ctx context.Context, n *overlay.Node, list *nodes.Service, cfg Config)
 func (s *Service) Start() {
 	if s.Keeper == nil {
 		return
+	}
+	if err := s.CheckKey(nil); errors.Is(err, errWrongKey) || err != nil && !errors.Is(err, ErrNotSigner) {
+		logger.Warnw("cannot use signer.key", "error", err)
 	}
 	s.node.Handle(redeemApp, overlay.Handler{Deliver: s.handleRedeem})
 	s.node.Handle(reportApp, overlay.Handler{Deliver: s.handleReport})

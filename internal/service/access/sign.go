@@ -24,7 +24,8 @@ var (
 	ErrNotSigner = errors.New("this host is not the overlay's signer")
 	ErrUnlocked  = errors.New("the overlay is not locked, so its secret still admits any host")
 
-	errOpen = errors.New("this overlay has neither a secret nor certificates, so it keeps no roster")
+	errWrongKey = errors.New("its signer.key is another key")
+	errOpen     = errors.New("this overlay has neither a secret nor certificates, so it keeps no roster")
 )
 
 // BecomeSigner makes this node the signer of an unlocked overlay. persist returns the ID of a key
@@ -70,6 +71,8 @@ func (s *Service) selectKey(key crypto.PrivKey) (_ crypto.PrivKey, err error) {
 		return key, nil
 	case given:
 		return nil, errors.New("the key belongs neither to this overlay's signer nor to one of its operators")
+	case key != nil:
+		return nil, fmt.Errorf("%w: %w; %s", ErrNotSigner, errWrongKey, s.whereToSign())
 	}
 	return nil, fmt.Errorf("%w: %s", ErrNotSigner, s.whereToSign())
 }
