@@ -82,7 +82,7 @@ repeated. --timeout limits only the time without data.`,
 	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
 	g.cmd.Flags().BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
 	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
-	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "loosen modes that are stricter than the source's, within the umask")
+	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
 	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
 	g.cmd.Flags().BoolVar(&g.options.Times, "times", false, "restore the modification times of a folder's files")
 	return g.cmd

@@ -6,8 +6,8 @@ import (
 	"slices"
 )
 
-// fixedMode returns the mode for o, which has the content of e. A hint applies only if o has more
-// readers than its source, so that a copy can be made writable for a group.
+// fixedMode returns the mode for o, which has the content of e. Without [Options.Perms], a hint
+// applies only if o has more readers than its source, so that a copy can be made writable for a group.
 func (c *comparison) fixedMode(o *occupant, e *Entry) fs.FileMode {
 	if !hasExecutableBit {
 		return o.mode
@@ -17,11 +17,14 @@ func (c *comparison) fixedMode(o *occupant, e *Entry) fs.FileMode {
 		mode = withExecutable(mode, e.Executable)
 	}
 	mask := c.hints.Mask(e.Path)
-	if (mode != o.mode || mode&mask&e.access() != 0) && !(c.occupied && c.hints.Disputed(e.Path)) {
+	if (c.options.Perms || mode != o.mode || mode&mask&e.access() != 0) && !(c.occupied && c.hints.Disputed(e.Path)) {
 		mode &^= mask
 	}
 	if c.options.Perms {
 		mode |= c.grantable(e, ^mode)
+		if e.Kind == File { // The special bits of a directory grant no privileges.
+			mode &^= fs.ModeSetuid | fs.ModeSetgid
+		}
 	}
 	return mode
 }
@@ -67,13 +70,13 @@ func (c *comparison) planTopMode(o *occupant) {
 	switch mode := c.fixedMode(o, top); {
 	case len(c.foreign) == 0 && o.mode&fs.ModeSticky == 0 && o.owner.isUser():
 		c.planMode(o, top)
-		if o.mode&^mode != 0 {
+		if o.mode&^mode&dirAccess != 0 {
 			c.private = true
 			delete(c.withheld, "")
 		}
-	case o.mode&^mode != 0:
+	case o.mode&^mode&dirAccess != 0:
 		c.warn("the folder is private at its source, but %s keeps its mode, because it has other content or users", c.root.Name())
-	case mode != o.mode:
+	case mode&^o.mode != 0:
 		c.warn("%s is stricter than its source, but keeps its mode, because it has other content or users; chmod changes it", c.root.Name())
 	case c.options.Update:
 		c.noteStricter(top, mode)

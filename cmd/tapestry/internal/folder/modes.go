@@ -235,3 +235,15 @@ func (t *Target) restoreTimes() error {
 	}
 	return nil
 }
+
+// octal formats the permissions in mode, and the setuid and setgid bits of a file.
+func octal(mode fs.FileMode) string {
+	bits := mode.Perm()
+	if mode.IsRegular() && mode&fs.ModeSetuid != 0 {
+		bits |= 0o4000
+	}
+	if mode.IsRegular() && mode&fs.ModeSetgid != 0 {
+		bits |= 0o2000
+	}
+	return fmt.Sprintf("%03o", bits)
+}

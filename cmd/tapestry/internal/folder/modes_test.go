@@ -60,6 +60,20 @@ func TestModesReturnWithPerms(t *testing.T) {
 	r.wantModes(map[string]fs.FileMode{".": 0o750, "d": 0o750, "d/kept": 0o640, "replaced": 0o750, "key": 0o600})
 }
 
+func TestPermsRemovesExtraPermissions(t *testing.T) {
+	defer syscall.Umask(syscall.Umask(0o022))
+	src := build(t, "f", "1", "d", "/", "run", "#!")
+	r := newReplica(t, src)
+	chmodAll(t, r.dir, map[string]fs.FileMode{"f": 0o666, "d": 0o777, "run": 0o755 | fs.ModeSetuid})
+	for i, want := range []int{0, 3, 0} {
+		r.Perms = i > 0
+		if got := r.report(src, describe(t, src)); got.ModesChanged != want {
+			t.Errorf("update %d: %+v, want %d modes changed", i, got, want)
+		}
+	}
+	r.wantModes(map[string]fs.FileMode{"f": 0o644, "d": 0o755, "run": 0o755})
+}
+
 func TestModesInDispute(t *testing.T) {
 	defer syscall.Umask(syscall.Umask(0o022))
 	r := newReplica(t, build(t, "d/kept", "1", "replaced", "2"))

@@ -1,7 +1,6 @@
 package folder
 
 import (
-	"fmt"
 	"io/fs"
 	"iter"
 	"maps"
@@ -114,8 +113,8 @@ func (p *plan) changes() []Change {
 	for name, action := range actions {
 		c := Change{Action: action, Path: name}
 		if m, ok := modes[name]; ok {
-			c.OldMode = fmt.Sprintf("%03o", m.from.Perm())
-			c.NewMode = fmt.Sprintf("%03o", m.to.Perm())
+			c.OldMode = octal(m.from)
+			c.NewMode = octal(m.to)
 		}
 		changes = append(changes, c)
 	}

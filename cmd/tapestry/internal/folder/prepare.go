@@ -24,7 +24,8 @@ type Options struct {
 	IsStateDir func(dir string) bool
 	// Checksum makes an update read even the files that seem unchanged, as other restores do.
 	Checksum bool
-	// Perms gives existing entries the permissions that their hints and Umask allow.
+	// Perms gives existing entries the permissions that their hints and Umask allow. It removes
+	// those that the hints forbid, and the setuid and setgid bits of files.
 	Perms bool
 	// Unanswered is the number of servers that were asked to confirm the hints for Perms, but did not.
 	Unanswered int
