@@ -58,7 +58,8 @@ func (n *Node) Routing() *Routing { return &Routing{n} }
 //
 // Objects of [Node.PublishObject], [Node.PublishObjects] and [Routing.StartProviding] never expire,
 // even if Provide announces them too. Whatever was persisted without the option gets a deadline
-// only when Provide or ProvideMany announces it.
+// only when Provide or ProvideMany announces it. The option does not affect [Routing.ProvideOnce],
+// which provides keys for [OnceLife].
 func WithProvideTTL(ttl time.Duration) Option {
 	return func(s *settings) error {
 		if ttl != 0 && ttl < time.Second {
@@ -198,7 +199,8 @@ func routingError(op string, err error) error { return &OpError{Op: op, Err: err
 // force is set.
 //
 // Failures are retried with a backoff from one second to one minute. A later call for a key
-// replaces any pending call for that key.
+// replaces any pending call for that key. Keys that are still queued when the node stops are not
+// persisted; [Routing.ProvideMany] returns only after its keys are.
 func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error {
 	if force {
 		return r.order(publisher.PublishAgain, keys)
@@ -208,6 +210,9 @@ func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error 
 
 // StopProviding queues keys to be withdrawn, and returns immediately. Lookups stop returning this
 // host as soon as the withdrawal completes, without waiting for a record to expire.
+//
+// With a datastore, [Node.Shutdown] and [Node.Close] persist the withdrawals that are still queued,
+// or return an error. A crash loses them.
 func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 	return r.order(publisher.Withdraw, keys)
 }

@@ -12,6 +12,8 @@ import (
 	"time"
 
 	"github.com/ipfs/go-cid"
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
@@ -399,6 +401,36 @@ func TestProvideOnceKeepsPendingPermanentKey(t *testing.T) {
 			t.Errorf("%d keys found, %d journaled", n, recorded)
 		}
 	})
+}
+
+func TestStopProvidingSurvivesRestart(t *testing.T) {
+	t.Parallel()
+	for name, stop := range map[string]func(*tapestry.Node) error{
+		"Close":    (*tapestry.Node).Close,
+		"Shutdown": func(n *tapestry.Node) error { return n.Shutdown(context.Background()) },
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			h, all := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), keys(t, 0, 50)
+			store := tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore()))
+			n := nodetest.Start(t, h, store)
+			if err := n.Routing().StartProviding(false, all...); err != nil {
+				t.Fatal(err)
+			}
+			time.Sleep(provideDelay)
+			if err := errors.Join(n.Routing().StopProviding(all[:20]...), stop(n)); err != nil {
+				t.Fatal(err)
+			}
+			n = nodetest.New(t, h, store) // It does not join, so its queue never runs.
+			if err := errors.Join(n.Routing().StopProviding(all[20:45]...), stop(n)); err != nil {
+				t.Fatal(err)
+			}
+			n = nodetest.Start(t, h, store)
+			time.Sleep(provideDelay)
+			if got := countProvided(t, n, all); got != 5 {
+				t.Errorf("%d keys are provided after %s, want 5", got, name)
+			}
+		})
+	}
 }
 
 // Keys stay queued until the node has joined, and Clear empties the queue.

@@ -127,6 +127,22 @@ func (p *Publisher) withdrawal() change {
 	}
 }
 
+// saveWithdrawals journals the withdrawals in the stopped queue, for the next start to complete.
+func (p *Publisher) saveWithdrawals(ctx context.Context) error {
+	if p.node.Store == nil {
+		return nil
+	}
+	for keys := range slices.Chunk(slices.Collect(p.Queue.unfinished(Withdraw)), foreach.BatchSize) {
+		entries := p.journal.Lock(keys...)
+		err := entries.MarkWithdrawn(ctx)
+		entries.Unlock()
+		if err != nil {
+			return overlay.DatastoreError(fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
+		}
+	}
+	return nil
+}
+
 func (p *Publisher) mayBePartitioned() (partitioned bool) {
 	p.node.P2P.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
 	return partitioned || p.node.P2P.CutOff()

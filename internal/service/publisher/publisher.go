@@ -46,6 +46,8 @@ type Publisher struct {
 	announced   atomic.Bool                  // the node has published its own ID
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
+	saveOnce    sync.Once
+	saveErr     error // see Close
 
 	opened    time.Time
 	restored  int  // objects in the journal's runs when it was opened
@@ -103,10 +105,18 @@ func (p *Publisher) openJournal(ctx context.Context) (records *journal.Records, 
 // Start starts the queue.
 func (p *Publisher) Start() { p.Queue.start(p.node.Ready()) }
 
-// Stop stops the queue, and waits for the changes whose callers have left.
+// Stop stops the queue, waits for the changes whose callers have left, and journals the
+// withdrawals that are still queued.
 func (p *Publisher) Stop() {
 	p.Queue.Stop()
 	_ = p.journaling.Wait(context.Background()) // overlay.Node.StopWaitingForStore bounds the wait.
+	p.saveOnce.Do(func() { p.saveErr = p.saveWithdrawals(context.Background()) })
+}
+
+// Close is like Stop, but returns an error if queued withdrawals could not be journaled.
+func (p *Publisher) Close() error {
+	p.Stop()
+	return p.saveErr
 }
 
 // Status returns the progress of the journal replay, and the placement of the runs.

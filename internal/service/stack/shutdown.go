@@ -159,7 +159,7 @@ func (s *Stack) Close() error {
 	_ = s.Registers.Resign(ctx) // A lease that is not released expires.
 	s.node.SetClosed()
 	s.stop()
-	err := s.node.P2P.Close()
+	err := errors.Join(s.Publisher.Close(), s.node.P2P.Close())
 	s.node.AwaitJoins()
 	released := s.node.ReleaseStore()
 	if !released {
