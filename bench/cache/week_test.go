@@ -144,9 +144,7 @@ func (w *world) checkLookups(day int) {
 	if found := w.listed(day); found != w.cache.size {
 		w.t.Errorf("%d of %d cached blocks are found", found, w.cache.size)
 	}
-	if day < goneDays {
-		return
-	}
+	// At first these blocks have never existed. Looking them up gives all days the same load.
 	if found := w.listed(day - goneDays); found > 0 {
 		w.t.Errorf("%d collected blocks are still listed", found)
 	}
