@@ -7,7 +7,7 @@ import (
 )
 
 // fixedMode returns the mode for o, which has the content of e. Without [Options.Perms], a hint
-// applies only if o has more readers than its source, so that a copy can be made writable for a group.
+// applies only if o has more readers than its source, so that a copy can be group-writable.
 func (c *comparison) fixedMode(o *occupant, e *Entry) fs.FileMode {
 	if !hasExecutableBit {
 		return o.mode
