@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/keyrange"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -101,13 +102,16 @@ func (p *Publisher) evaluateRemovals(e env.Env) {
 
 func (r *removal) unpinConfirmed(served *pointers.Served) {
 	r.segments = slices.DeleteFunc(r.segments, func(seg *pointers.Segment) bool {
-		confirmed := !pointers.NeedsTombstones(seg) && settled(seg) && !slices.ContainsFunc(seg.State.Run.Progress, inProgress)
+		confirmed := !pointers.NeedsTombstones(seg) && settled(seg) && !slices.ContainsFunc(seg.State.Run.Progress, isMoving)
 		if confirmed {
 			served.Unpin(seg)
 		}
 		return confirmed
 	})
 }
+
+// isMoving reports whether keys have yet to reach their new holders, or to leave their old ones.
+func isMoving(at pointers.Progress) bool { return inProgress(at) || at.Vacating != keyrange.None }
 
 // split separates the objects of w that a later call has published again.
 func (w withdrawal) split(served *pointers.Served) (withdrawn, superseded []idspace.ID) {

@@ -45,7 +45,7 @@ func (m *Offer) check() error {
 
 func (m *Receipt) check() error {
 	for _, s := range m.States {
-		if err := errors.Join(checkRange(s.GetMissing()), checkRange(s.GetRefused()), checkIDs("full node", s.GetFull(), 1)); err != nil {
+		if err := errors.Join(checkRange(s.GetMissing()), checkRange(s.GetRefused()), checkRange(s.GetVacating()), checkIDs("full node", s.GetFull(), 1)); err != nil {
 			return err
 		}
 	}

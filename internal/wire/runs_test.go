@@ -42,7 +42,7 @@ func anyReceipt(t *rapid.T) wire.Message {
 		m.States = append(m.States, &wire.RangeState{
 			Id: rapid.Uint64().Draw(t, "id"), Version: rapid.Uint32().Draw(t, "version"),
 			Resend: rapid.Bool().Draw(t, "resend"), Settling: rapid.Bool().Draw(t, "settling"), Removable: rapid.Bool().Draw(t, "removable"),
-			Missing: anyKeys.Draw(t, "missing"), Refused: anyKeys.Draw(t, "refused"),
+			Missing: anyKeys.Draw(t, "missing"), Refused: anyKeys.Draw(t, "refused"), Vacating: anyKeys.Draw(t, "vacating"),
 			Full: packed(idspace.Size, 1).Draw(t, "full"), Lacking: rapid.Uint32().Draw(t, "lacking"),
 			Limit: enum[wire.Limit](wire.Limit_name).Draw(t, "limit"),
 		})
@@ -92,6 +92,7 @@ func TestLimitsOfRunMessages(t *testing.T) {
 		"too many pulls":    &wire.Receipt{Pulls: many(wire.MaxOffered+1, new(wire.Pull))},
 		"cut missing keys":  &wire.Receipt{States: []*wire.RangeState{{Missing: cut}}},
 		"cut refused keys":  &wire.Receipt{States: []*wire.RangeState{{Refused: cut}}},
+		"cut vacating keys": &wire.Receipt{States: []*wire.RangeState{{Vacating: cut}}},
 		"cut node":          &wire.Receipt{States: []*wire.RangeState{{Full: cut}}},
 		"cut pulled keys":   &wire.Receipt{Pulls: []*wire.Pull{{Keys: cut}}},
 		"empty slice":       &wire.Slice{Size: 20},

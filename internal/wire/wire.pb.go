@@ -3902,6 +3902,7 @@ type RangeState struct {
 	Limit         Limit                  `protobuf:"varint,8,opt,name=limit,proto3,enum=tapestry.wire.v1.Limit" json:"limit,omitempty"` // the limit that it has reached
 	Lacking       uint32                 `protobuf:"varint,9,opt,name=lacking,proto3" json:"lacking,omitempty"`                         // the number of objects that it lacks
 	Removable     bool                   `protobuf:"varint,10,opt,name=removable,proto3" json:"removable,omitempty"`                    // a removal reaches all copies from here on, and needs no tombstone
+	Vacating      []byte                 `protobuf:"bytes,11,opt,name=vacating,proto3" json:"vacating,omitempty"`                       // the keys that have left offers from here on, and may still be held
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4004,6 +4005,13 @@ func (x *RangeState) GetRemovable() bool {
 		return x.Removable
 	}
 	return false
+}
+
+func (x *RangeState) GetVacating() []byte {
+	if x != nil {
+		return x.Vacating
+	}
+	return nil
 }
 
 // Pull requests the objects of an offered range.
@@ -7544,7 +7552,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05ready\x18\r \x01(\fR\x05ready\"m\n" +
 	"\aReceipt\x124\n" +
 	"\x06states\x18\x01 \x03(\v2\x1c.tapestry.wire.v1.RangeStateR\x06states\x12,\n" +
-	"\x05pulls\x18\x02 \x03(\v2\x16.tapestry.wire.v1.PullR\x05pulls\"\x99\x02\n" +
+	"\x05pulls\x18\x02 \x03(\v2\x16.tapestry.wire.v1.PullR\x05pulls\"\xb5\x02\n" +
 	"\n" +
 	"RangeState\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x18\n" +
@@ -7557,7 +7565,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x05limit\x18\b \x01(\x0e2\x17.tapestry.wire.v1.LimitR\x05limit\x12\x18\n" +
 	"\alacking\x18\t \x01(\rR\alacking\x12\x1c\n" +
 	"\tremovable\x18\n" +
-	" \x01(\bR\tremovable\"@\n" +
+	" \x01(\bR\tremovable\x12\x1a\n" +
+	"\bvacating\x18\v \x01(\fR\bvacating\"@\n" +
 	"\x04Pull\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04keys\x18\x02 \x01(\fR\x04keys\x12\x14\n" +

@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 func (h *host) withdrawal(c env.Call, guids []idspace.ID) env.Local {
@@ -71,6 +72,17 @@ func TestRemovalLeavesNothingBehind(t *testing.T) {
 	}
 }
 
+// moveKeysWithout adds hosts, and loses one kind of frames while the former holders are released.
+func (n *net) moveKeysWithout(kind wire.Kind) {
+	for range 3 {
+		n.join(n.add())
+	}
+	n.run(8 * time.Second)
+	n.drops = kind
+	n.run(20 * time.Second)
+	n.drops = 0
+}
+
 func TestRemovalKeepsTombstonesWhileNeeded(t *testing.T) {
 	t.Parallel()
 	distrust := func(n *net) { n.config = func(*node.Config) {} }
@@ -81,7 +93,8 @@ func TestRemovalKeepsTombstonesWhileNeeded(t *testing.T) {
 		"open server":    {func(n *net, s *host, _ []idspace.ID) { distrust(n); s.reboot(s.node.Runs()) }, true},
 		"open holder":    {func(n *net, _ *host, _ []idspace.ID) { distrust(n); n.overlay(1) }, true},
 		"older holder":   {func(n *net, _ *host, _ []idspace.ID) { n.features = 0; n.overlay(1) }, true},
-		"moved keys":     {func(n *net, _ *host, _ []idspace.ID) { n.overlay(3) }, false},
+		"lost ends":      {func(n *net, _ *host, _ []idspace.ID) { n.moveKeysWithout(wire.KindOffer) }, false},
+		"lost receipts":  {func(n *net, _ *host, _ []idspace.ID) { n.moveKeysWithout(wire.KindReceipt) }, false},
 		"holder crash":   {func(n *net, _ *host, _ []idspace.ID) { n.hosts[1].crash() }, false},
 		"holder restart": {func(n *net, _ *host, _ []idspace.ID) { n.hosts[1].reboot(nil) }, false},
 		"server restart": {func(_ *net, s *host, _ []idspace.ID) { s.reboot(s.node.Runs()) }, false},
@@ -100,6 +113,21 @@ func TestRemovalKeepsTombstonesWhileNeeded(t *testing.T) {
 				t.Errorf("tombstones after six minutes: %v", got)
 			}
 			n.wantGone(guids[:100])
+		})
+	}
+}
+
+func TestRemovalAfterKeysHaveMoved(t *testing.T) {
+	t.Parallel()
+	for _, size := range []int{2, 6, 20} {
+		t.Run(fmt.Sprint(size), func(t *testing.T) {
+			n, server, guids := newRemovalNet(t, 1, size)
+			n.overlay(3)
+			n.run(30 * time.Second)
+			if server.withdraw(guids[:200]) {
+				t.Error("tombstones, although all former holders are reachable")
+			}
+			n.wantGone(guids[:200])
 		})
 	}
 }
@@ -133,7 +161,7 @@ func TestRemovalMissesNoCopy(t *testing.T) {
 	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 4, 60)), func(t *testing.T, seed uint64) {
 		n, server, guids := newRemovalNet(t, seed, 5+int(seed*7%20))
 		for some := range slices.Chunk(guids, 40) {
-			other, step := n.hosts[1+n.rng.IntN(len(n.hosts)-1)], n.rng.IntN(5)
+			other, step := n.hosts[1+n.rng.IntN(len(n.hosts)-1)], n.rng.IntN(6)
 			switch step {
 			case 0:
 				n.join(n.add())
@@ -143,6 +171,8 @@ func TestRemovalMissesNoCopy(t *testing.T) {
 				server.reboot(server.node.Runs())
 			case 3:
 				other.away = true
+			case 4:
+				n.moveKeysWithout(wire.KindOffer)
 			}
 			pause := []time.Duration{0, 2, 12, 50, 150, 300}[n.rng.IntN(6)] * time.Second
 			n.run(pause)

@@ -165,7 +165,7 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 	pl.offers = &offers{
 		store: deps.Store, links: deps.Links, peers: deps.Peers,
 		leases: pl.leases, holders: pl.holders, states: pl.states,
-		byID: make(map[uint64]*offer), relayed: make(map[*saltState]pointers.Slice),
+		byID: make(map[uint64]*offer), ended: make(map[uint64]*offer), relayed: make(map[*saltState]pointers.Slice),
 	}
 	pl.pulls = &pulls{
 		space: cfg.Space, store: deps.Store, links: deps.Links,

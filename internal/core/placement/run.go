@@ -73,6 +73,7 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 		}
 		st.delayEnds(e) // for its deadline
 	}
+	rn.offers.expireVacating(e, st)
 	for salt := range st.salts {
 		for _, o := range st.salts[salt].offers {
 			rn.offers.supply(st, o)
@@ -83,7 +84,7 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 		st.Progress[salt], st.salts[salt].moving = p, p.Missing.Minus(p.Refused)
 	}
 	rn.report(e, st)
-	if len(st.Sources) == 0 && st.NumHeld() == 0 {
+	if len(st.Sources) == 0 && st.NumHeld() == 0 && !st.awaitsEnds() {
 		rn.states.delete(st)
 		return
 	}

@@ -21,7 +21,8 @@ type input struct {
 	density  float64 // objects per fraction of all keys
 	latency  time.Duration
 	relayed  bool // this node is full, and pulls objects only to pass them on
-	disputed bool // one path source still includes objects that another may have removed
+	outdated bool // a path source has an older sequence
+	disputed bool // one path source still includes objects that another has removed
 }
 
 // maxInputRange bounds the size of an input's range. A path needs a tenth of that, but the union of
@@ -40,7 +41,7 @@ func (rn *runs) inputOf(st *runState, salt int) (in input) {
 		}
 	}
 	outdated := func(src *inbound) bool { return src.Header != in.header }
-	in.disputed = slices.ContainsFunc(sources, outdated)
+	in.outdated = slices.ContainsFunc(sources, outdated)
 	sources = slices.DeleteFunc(sources, outdated)
 	slices.SortStableFunc(sources, func(a, b *inbound) int { return cmp.Compare(len(a.Keys), len(b.Keys)) })
 	for _, src := range sources {
@@ -63,7 +64,7 @@ func (rn *runs) uniteRemovals(st *runState, in *input, sources []*inbound) {
 	in.removed = in.removed.Filter(func(head uint64) bool {
 		return !slices.ContainsFunc(sources, func(src *inbound) bool { return src.Includes(head) })
 	})
-	in.disputed = in.disputed || len(in.removed) < claimed
+	in.disputed = len(in.removed) < claimed
 	if len(in.removed) <= int(st.Record.Count) {
 		return
 	}
@@ -142,7 +143,7 @@ func (rn *runs) forward(e env.Env, st *runState, salt int) {
 		}
 		rn.delayRepair(e, st, o, planned)
 		o.update(e.Now(), s.keys, planned, s.moving)
-		o.noteShrink(e)
+		rn.vacate(e, o)
 		rn.offers.revise(st, o)
 		return o.Keys == keyrange.None
 	})
@@ -223,7 +224,8 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	s := &st.salts[salt]
 	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
 	withdrawn := s.header != nil && s.header.Withdraws()
-	p.NeedsTombstones = withdrawn || s.disputed || s.expansion != nil || rn.needsTombstones(e, st)
+	p.NeedsTombstones = rn.disputeLasts(e, st, s) || withdrawn || s.outdated || s.expansion != nil || rn.needsTombstones(e, st)
+	p.Settling = s.disputed && !p.NeedsTombstones
 	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {
 		p.Missing = p.Missing.Union(s.root)
 		st.wakeBy(e.Now().Add(confirmTimeout))
@@ -243,6 +245,9 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 		}
 		addProgress(&p, downstream, counted)
 	}
+	for _, o := range s.ended {
+		p.Vacating = p.Vacating.Union(o.progress.Vacating)
+	}
 	if x := s.expansion; x != nil {
 		addProgress(&p, x.progress, x.pathKeys())
 	}
@@ -256,6 +261,7 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.Range) {
 	p.Missing = p.Missing.Union(more.Missing.Intersect(counted))
 	p.Refused = p.Refused.Union(more.Refused.Intersect(counted))
+	p.Vacating = p.Vacating.Union(more.Vacating)
 	p.Settling = p.Settling || more.Settling
 	p.NeedsTombstones = p.NeedsTombstones || more.NeedsTombstones
 	if more.Refusal.Objects > p.Refusal.Objects {

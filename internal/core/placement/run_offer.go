@@ -28,6 +28,7 @@ type offers struct {
 	states  *runStates
 
 	byID        map[uint64]*offer
+	ended       map[uint64]*offer             // by ID; see awaitEnd
 	sending     []*holder                     // those with offers or slices to send, in the order of their turns
 	lastMinTurn mono.Time                     // see capacity
 	relayed     map[*saltState]pointers.Slice // see relay
@@ -44,6 +45,7 @@ type offer struct {
 	latency   time.Duration
 	heldAt    mono.Time
 	holdUntil mono.Time // the offer is pending until then; see repairDelay
+	vacateBy  mono.Time // see vacateTimeout
 
 	generation uint64 // of the neighbor
 
@@ -111,7 +113,7 @@ func (of *offers) revise(st *runState, o *offer) {
 	p := &o.progress
 	p.Missing, p.Refused = p.Missing.Intersect(o.Keys).Union(o.Keys.Minus(was.Keys)), p.Refused.Intersect(o.Keys)
 	if o.header == nil || o.header.Sequence != s.header.Sequence {
-		*p = pointers.Progress{Missing: o.Keys, NeedsTombstones: p.NeedsTombstones}
+		*p = pointers.Progress{Missing: o.Keys, Vacating: p.Vacating, NeedsTombstones: p.NeedsTombstones}
 	}
 	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
 	o.header, o.signed = s.header, s.header.Signed
@@ -123,6 +125,7 @@ func (of *offers) revise(st *runState, o *offer) {
 // end tells the neighbor, once, that an offer has ended. A digest detects a loss.
 func (of *offers) end(o *offer) {
 	delete(of.byID, o.ID)
+	of.awaitEnd(o)
 	o.cancelTransfer()
 	o.Removed = nil
 	o.Version++
@@ -186,7 +189,7 @@ func (of *offers) poll(e env.Env, st *runState, o *offer) {
 		return
 	}
 	wait := of.links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
-	if o.answered && !o.progress.Settling && o.progress.Missing == o.progress.Refused {
+	if o.answered && !o.progress.Settling && o.progress.Vacating == keyrange.None && o.progress.Missing == o.progress.Refused {
 		wait = refusedPollInterval
 	}
 	if !st.due(e, o.sentAt.Add(wait)) {
@@ -205,15 +208,19 @@ func (of *offers) poll(e env.Env, st *runState, o *offer) {
 // onReceipt records the reports and pulls in m, and wakes their runs.
 func (of *offers) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 	for _, s := range m.States {
-		o := of.byID[s.Id]
+		o := cmp.Or(of.byID[s.Id], of.ended[s.Id])
 		switch {
 		case o == nil || o.to.Peer != from || o.Version != s.Version:
+		case o.Keys == keyrange.None:
+			o.progress.Vacating = o.stillVacating(e, s)
+			of.states.wake(o.run)
 		case s.Resend && !o.allRemoved:
 			o.allRemoved = true
 			o.includeRecord()
 			of.enqueue(o)
 		case !s.Resend:
 			p := unpackProgress(s, o.Offer)
+			p.Vacating = o.stillVacating(e, s)
 			if p != o.progress {
 				o.polls, o.sentAt = 0, e.Now()
 			}

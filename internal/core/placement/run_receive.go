@@ -20,6 +20,7 @@ type inbound struct {
 	owed       bool // the sender awaits a receipt
 	reported   pointers.Progress
 	reportedAt mono.Time
+	vacating   keyrange.Range // the keys that it has lost, and that nodes behind this one may hold
 
 	pull      *pull     // or nil
 	waiting   bool      // for space in the supplier's window
@@ -101,7 +102,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	case same && o.Version < old.Version:
 		return
 	case same && o.Keys == keyrange.None:
-		rn.store.DropSource(src, e.Now())
+		rn.onEnd(e, src, o)
 		return
 	case o.Keys == keyrange.None || d.LifeLeft <= 0 || d.Deadline <= e.Now():
 		return
@@ -129,6 +130,9 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	}
 	in := rn.states.ensure(src.Run).inboundOf(src)
 	in.owed = true
+	if rn.trusting && d.Copy.OnPath() {
+		in.vacating = in.vacating.Union(old.Keys.Minus(o.Keys)).Widen(wire.MaxRange)
+	}
 	if !same || o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys) {
 		in.endPull()
 	}
@@ -184,12 +188,15 @@ func (rn *runs) report(e env.Env, st *runState) {
 		rn.publisher.OnRunProgress(e, st.Own)
 		return
 	}
+	rn.confirmEnds(e, st)
 	for _, in := range st.inbound {
 		p := rn.localProgress(in)
 		p.NeedsTombstones = rn.needsTombstones(e, st)
 		if s := &st.salts[in.Salt]; in.Branch.Copy.OnPath() {
 			p = pointers.Progress{Missing: in.Keys.Minus(s.keys)}
 			addProgress(&p, st.Progress[in.Salt], in.Keys)
+			in.vacating = in.vacating.Intersect(p.Vacating)
+			p.Vacating = p.Vacating.Intersect(in.Keys).Union(in.vacating)
 		}
 		if in.Version == 0 || !in.owed && p == in.reported { // A catalog has no version, and no receipts.
 			continue
@@ -206,6 +213,7 @@ func packProgress(o pointers.Offer, p pointers.Progress) *wire.RangeState {
 	s := &wire.RangeState{
 		Id: o.ID, Version: o.Version, Settling: p.Settling, Removable: !p.NeedsTombstones,
 		Missing: []byte(p.Missing.Widen(wire.MaxRange)), Refused: []byte(p.Refused.Widen(wire.MaxRange)),
+		Vacating: []byte(p.Vacating.Widen(wire.MaxRange)),
 	}
 	if r := p.Refusal; r.Objects > 0 {
 		s.Full, s.Limit, s.Lacking = r.By[:], r.Limit, uint32(r.Objects)

@@ -29,6 +29,7 @@ type runStates struct {
 type runState struct {
 	*pointers.Run
 	inbound    []*inbound // one per source
+	ended      []endedSource
 	salts      []saltState
 	createdAt  mono.Time      // of the first call of reconcile
 	wakeAt     mono.Time      // collects the next deadline during reconcile
@@ -41,12 +42,14 @@ type runState struct {
 // saltState is the state of a run under one salt.
 type saltState struct {
 	input
-	needed    keyrange.Range // the keys of all sources
-	root      keyrange.Range // the keys of input of which this node is the root
-	stuck     keyrange.Range // the keys of input that cannot be forwarded yet
-	moving    keyrange.Range // the keys of input that are on their way to their roots
-	offers    []*offer
-	expansion *expansion // or nil
+	needed     keyrange.Range // the keys of all sources
+	root       keyrange.Range // the keys of input of which this node is the root
+	stuck      keyrange.Range // the keys of input that cannot be forwarded yet
+	moving     keyrange.Range // the keys of input that are on their way to their roots
+	offers     []*offer
+	ended      []*offer   // see awaitEnd
+	disputeEnd mono.Time  // see disputeLasts
+	expansion  *expansion // or nil
 }
 
 // due reports whether a deadline has passed. If not, it has the run woken then.

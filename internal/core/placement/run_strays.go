@@ -1,7 +1,9 @@
 package placement
 
 import (
+	"cmp"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -21,6 +23,9 @@ func (rn *runs) noteStrays(e env.Env, st *runState) {
 		for _, o := range s.offers {
 			rn.offers.noteLostHolder(e, o)
 		}
+		for _, o := range s.ended {
+			rn.offers.noteLostHolder(e, o)
+		}
 	}
 }
 
@@ -34,17 +39,23 @@ func (of *offers) noteLostHolder(e env.Env, o *offer) {
 	o.generation = generation
 }
 
-// noteShrink checks whether o is about to lose keys. No receipt confirms that their holders have
-// dropped them.
-func (o *offer) noteShrink(e env.Env) {
-	if !o.current.Covers(o.Keys) {
-		o.run.ExpectStrays(e.Now())
-	}
-}
-
 // needsTombstones reports whether this node itself has a reason not to rely on removals from a run.
 // Unless it trusts all members, one of them may replay the run.
 func (rn *runs) needsTombstones(e env.Env, st *runState) bool {
 	disowned := func(src *pointers.Source) bool { return src.EndAt != 0 }
 	return !rn.trusting || slices.ContainsFunc(st.Sources, disowned) || !st.due(e, st.StraysUntil())
+}
+
+// disputeTimeout is how long a removal may have arrived from only some of the sources. While a range
+// moves, it takes two paths.
+const disputeTimeout = 500 * time.Millisecond
+
+// disputeLasts reports whether the sources of a salt have disagreed on a removal for too long.
+func (rn *runs) disputeLasts(e env.Env, st *runState, s *saltState) bool {
+	if !s.disputed || !rn.trusting {
+		s.disputeEnd = 0
+		return s.disputed
+	}
+	s.disputeEnd = cmp.Or(s.disputeEnd, e.Now().Add(rn.offers.links.Stretched(disputeTimeout)))
+	return st.due(e, s.disputeEnd)
 }

@@ -50,6 +50,7 @@ type Run struct {
 type Progress struct {
 	Missing  keyrange.Range // the keys that their roots are not known to hold
 	Refused  keyrange.Range // those of them for which a node lacks capacity
+	Vacating keyrange.Range // the keys that have left offers, and that their holders may still have
 	Settling bool           // a withdrawal has not reached all holders
 	Refusal  Refusal        // the largest one, which need not be a root's; zero if there is none
 
