@@ -115,8 +115,8 @@ func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tape
 	return lock, nil
 }
 
-// fellowUsers returns the other members that have used an invitation of the removed ones. Whoever
-// has a removed host may have created them.
+// fellowUsers returns the other members that have used an invitation of the removed ones. Anyone
+// with a removed host may have created them.
 func fellowUsers(r tapestry.Roster, removed []tapestry.Member) []tapestry.Member {
 	return membersWhere(r.Members, func(m tapestry.Member) bool {
 		return m.Admitted && m.Invitation != "" && !slices.Contains(removed, m) &&
