@@ -210,6 +210,14 @@ func (b *directory) clearGone(id idspace.ID, now mono.Time) {
 	}
 }
 
+// clearUnlinked ends the backoff after an Unlink from node id, unless it has also refused a link.
+// It may only have abandoned a join.
+func (b *directory) clearUnlinked(id idspace.ID) {
+	if p := b.find(id); p != nil && !p.gone && p.refusals == 0 {
+		p.ignoredUntil = 0
+	}
+}
+
 // clearAllGone undoes markGone for every node. It is called after a partition, because the nodes
 // that were found dead may only have been unreachable.
 func (b *directory) clearAllGone(now mono.Time) {

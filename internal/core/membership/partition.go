@@ -109,6 +109,7 @@ func (p *partitionHealer) onReachable(e env.Env, r *env.Reachable) {
 	case surrogate.Active:
 		p.candidate, p.call = r.Peer, 0
 		p.known.clearGone(r.Peer, e.Now())
+		p.known.clearUnlinked(r.Peer)
 		p.candidates.consider(e, r.Peer)
 		if !p.candidates.isProbing(r.Peer) {
 			p.candidates.probe(e, r.Peer, wire.Use_USE_NONE)
