@@ -132,6 +132,23 @@ func TestRemovalAfterKeysHaveMoved(t *testing.T) {
 	}
 }
 
+func TestDelayedOfferDoesNotReviveCopies(t *testing.T) {
+	t.Parallel()
+	n, server, guids := newRemovalNet(t, 1, 6)
+	for range 3 {
+		n.join(n.add())
+	}
+	n.run(5 * time.Second)
+	n.replay = 12 * time.Second // until after the former holders have been released
+	server.withdraw(guids[:200])
+	n.replay = 0
+	n.run(14 * time.Second)
+	if server.withdraw(guids[200:399]) {
+		t.Fatal("tombstones hide the result")
+	}
+	n.wantGone(guids[200:399])
+}
+
 func TestRemovalFallbackSparesRepublishedObjects(t *testing.T) {
 	t.Parallel()
 	for _, canceled := range []bool{false, true} {

@@ -246,7 +246,7 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 		addProgress(&p, downstream, counted)
 	}
 	for _, o := range s.ended {
-		p.Vacating = p.Vacating.Union(o.progress.Vacating)
+		addProgress(&p, pointers.Progress{Vacating: o.progress.Vacating}, keyrange.None)
 	}
 	if x := s.expansion; x != nil {
 		addProgress(&p, x.progress, x.pathKeys())
@@ -261,7 +261,7 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 func addProgress(p *pointers.Progress, more pointers.Progress, counted keyrange.Range) {
 	p.Missing = p.Missing.Union(more.Missing.Intersect(counted))
 	p.Refused = p.Refused.Union(more.Refused.Intersect(counted))
-	p.Vacating = p.Vacating.Union(more.Vacating)
+	p.Vacating = p.Vacating.Union(more.Vacating).Widen(wire.MaxRange)
 	p.Settling = p.Settling || more.Settling
 	p.NeedsTombstones = p.NeedsTombstones || more.NeedsTombstones
 	if more.Refusal.Objects > p.Refusal.Objects {

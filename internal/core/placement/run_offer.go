@@ -211,6 +211,7 @@ func (of *offers) onReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 		o := cmp.Or(of.byID[s.Id], of.ended[s.Id])
 		switch {
 		case o == nil || o.to.Peer != from || o.Version != s.Version:
+		case o.Keys == keyrange.None && s.Resend: // The end was ignored, and times out.
 		case o.Keys == keyrange.None:
 			o.progress.Vacating = o.stillVacating(e, s)
 			of.states.wake(o.run)

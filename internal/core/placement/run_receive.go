@@ -93,13 +93,14 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Ready: keyrange.Range(r.Ready), Whole: r.Whole,
 	}
 	var old pointers.Offer
-	src := rn.store.FindRun(d.Server, d.Record).Source(d.From, d.Copy, o.Salt)
+	run := rn.store.FindRun(d.Server, d.Record)
+	src := run.Source(d.From, d.Copy, o.Salt)
 	if src != nil {
 		old = src.Offer
 	}
 	same := src != nil && old.ID == o.ID
 	switch {
-	case same && o.Version < old.Version:
+	case same && o.Version < old.Version, rn.states.hasEnded(run, d.From, o.ID):
 		return
 	case same && o.Keys == keyrange.None:
 		rn.onEnd(e, src, o)

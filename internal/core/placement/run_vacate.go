@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/keyrange"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -22,13 +23,20 @@ const vacateTimeout = 10 * time.Second
 func (rn *runs) vacate(e env.Env, o *offer) {
 	switch {
 	case o.current.Covers(o.Keys) || o.branch == nil: // An offer without a branch was never sent.
-	case !rn.trusting || o.progress.NeedsTombstones:
+	case o.run.endedByServer():
+		if o.progress.Settling || o.progress.NeedsTombstones {
+			o.run.ExpectStrays(e.Now())
+		}
+	case !rn.trusting || o.to.Copy.OnPath() && o.progress.NeedsTombstones:
 		o.run.ExpectStrays(e.Now())
 	default:
 		o.progress.Vacating = o.progress.Vacating.Union(o.Keys.Minus(o.current))
 		o.vacateBy = e.Now().Add(vacateTimeout)
 	}
 }
+
+// endedByServer reports whether this is an own run from which no further removal will follow.
+func (st *runState) endedByServer() bool { return st.Own != nil && len(st.Sources) == 0 }
 
 // isVacating reports whether o awaits a confirmation for keys that it has lost.
 func (o *offer) isVacating() bool { return !o.Keys.Covers(o.progress.Vacating) }
@@ -41,6 +49,9 @@ func (o *offer) abandonVacating(e env.Env) {
 
 // stillVacating returns the keys of o that are vacating, given its current state.
 func (o *offer) stillVacating(e env.Env, s *wire.RangeState) keyrange.Range {
+	if !o.to.Copy.OnPath() {
+		return keyrange.None // The receiver forwards nothing.
+	}
 	if !s.Removable && o.isVacating() {
 		o.abandonVacating(e)
 	}
@@ -57,9 +68,8 @@ func (of *offers) awaitEnd(o *offer) {
 
 // expireVacating ends the waits of a run that are confirmed or have timed out.
 func (of *offers) expireVacating(e env.Env, st *runState) {
-	needless := st.Own != nil && len(st.Sources) == 0 // No removal will follow.
 	waits := func(o *offer) bool {
-		if o.isVacating() && (needless || st.due(e, o.vacateBy)) {
+		if o.isVacating() && (st.endedByServer() || st.due(e, o.vacateBy)) {
 			o.abandonVacating(e)
 		}
 		return o.isVacating()
@@ -84,17 +94,21 @@ func (st *runState) awaitsEnds() bool {
 	return slices.ContainsFunc(st.salts, func(s saltState) bool { return len(s.ended) > 0 })
 }
 
-// An endedSource is a source whose sender awaits the confirmation of its end.
+// An endedSource is a source that its sender has ended. It is kept for trimDelay, so that a delayed
+// offer does not revive it.
 type endedSource struct {
-	offer    pointers.Offer // the version that has ended it
-	sender   idspace.ID
-	vacating keyrange.Range // the keys that nodes behind this one may hold because of it
+	offer     pointers.Offer // the version that has ended it
+	sender    idspace.ID
+	vacating  keyrange.Range // the keys that nodes behind this one may hold because of it
+	confirmed bool
+	expires   mono.Time
 }
 
 // onEnd drops a source that its sender has ended with o.
 func (rn *runs) onEnd(e env.Env, src *pointers.Source, o pointers.Offer) {
 	if rn.trusting {
-		st, end := rn.states.ensure(src.Run), endedSource{offer: o, sender: src.Branch.Peer}
+		st := rn.states.ensure(src.Run)
+		end := endedSource{offer: o, sender: src.Branch.Peer, expires: e.Now().Add(trimDelay)}
 		if src.Branch.Copy.OnPath() {
 			end.vacating = src.Keys.Union(st.inboundOf(src).vacating)
 		}
@@ -103,13 +117,26 @@ func (rn *runs) onEnd(e env.Env, src *pointers.Source, o pointers.Offer) {
 	rn.store.DropSource(src, e.Now())
 }
 
-// confirmEnds answers the ends of the sources whose keys are no longer vacating.
+// hasEnded reports whether a sender has recently ended its offer of r, which may be nil.
+func (rs *runStates) hasEnded(r *pointers.Run, sender idspace.ID, id uint64) bool {
+	st := rs.byRun[r]
+	return st != nil && slices.ContainsFunc(st.ended, func(end endedSource) bool { return end.sender == sender && end.offer.ID == id })
+}
+
+// confirmEnds answers the ends of sources once the nodes behind this one have applied them.
 func (rn *runs) confirmEnds(e env.Env, st *runState) {
-	st.ended = slices.DeleteFunc(st.ended, func(end endedSource) bool {
-		if end.vacating.Intersect(st.Progress[end.offer.Salt].Vacating) != keyrange.None {
-			return false
+	st.ended = slices.DeleteFunc(st.ended, func(end endedSource) bool { return st.due(e, end.expires) })
+	for i := range st.ended {
+		end := &st.ended[i]
+		var behind pointers.Progress
+		if end.vacating != keyrange.None {
+			behind = st.Progress[end.offer.Salt]
 		}
-		rn.receipts.addState(end.sender, packProgress(end.offer, pointers.Progress{NeedsTombstones: rn.needsTombstones(e, st)}))
-		return true
-	})
+		applying := behind.Settling || end.vacating.Intersect(behind.Vacating) != keyrange.None
+		if end.confirmed || applying && !behind.NeedsTombstones {
+			continue
+		}
+		end.confirmed = true
+		rn.receipts.addState(end.sender, packProgress(end.offer, pointers.Progress{NeedsTombstones: behind.NeedsTombstones}))
+	}
 }

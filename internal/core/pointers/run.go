@@ -288,6 +288,8 @@ func (s *Store) DeleteRun(r *Run) {
 	r.Server.runs--
 	if r.Own != nil {
 		r.Own.State.Run = nil // It may have expired while this node was suspended.
+		// Its objects may return in another run.
+		r.Server.straysUntil = r.StraysUntil()
 	}
 	s.deleteServerIfUnused(r.Server)
 }
