@@ -1,70 +1,65 @@
-// Command nearest-replica runs an HTTP service with a replica in each of three zones, on a
-// simulated network. A client in each zone calls the service by name, before and after one of the
-// replicas shuts down.
+// Command nearest-replica is a weather service whose clients reach the nearest live replica. The
+// replicas call PublishObject, and the clients call RouteToObject; see weather.go.
+//
+// Without arguments, it simulates five sites in one process. With "serve NAME" or "ask CITY", it
+// runs one replica or one client on the real network.
 package main
 
 import (
 	"context"
+	"flag"
 	"fmt"
 	"io"
 	"log"
-	"net/http"
 	"os"
+	"os/signal"
+	"syscall"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/service"
-	"github.com/tapestry-dolr/tapestry/tapestrytest"
+	"github.com/tapestry-dolr/tapestry"
 )
 
-var zones = []string{"europe", "america", "asia"}
+const usage = `Usage:
+  nearest-replica                      simulate replicas and a client in one process
+  nearest-replica [flags] serve NAME   run a replica; the first one prints a token
+  nearest-replica [flags] ask CITY     ask the nearest replica once a second
+
+All programs but the first replica need that token in TAPESTRY_JOIN.
+
+Flags:
+`
 
 func main() {
-	if err := run(context.Background(), os.Stdout); err != nil {
+	log.SetFlags(0)
+	dir := flag.String("state", "", "`directory` that keeps the node's identity and overlay across restarts")
+	listen := flag.String("listen", ":0", "`address` to listen on, for UDP and TCP")
+	flag.Usage = func() {
+		fmt.Fprint(os.Stderr, usage)
+		flag.PrintDefaults()
+	}
+	flag.Parse()
+	cfg := tapestry.Config{Dir: *dir, Listen: []string{*listen}, Token: os.Getenv("TAPESTRY_JOIN")}
+
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	context.AfterFunc(ctx, stop) // A second signal exits immediately.
+
+	var err error
+	switch {
+	case len(os.Args) == 1:
+		err = simulate(ctx, os.Stdout)
+	case flag.NArg() == 2 && flag.Arg(0) == "serve":
+		err = runReplica(ctx, cfg, flag.Arg(1), os.Stdout)
+	case flag.NArg() == 2 && flag.Arg(0) == "ask":
+		err = runClient(ctx, cfg, flag.Arg(1), os.Stdout)
+	default:
+		flag.Usage()
+		os.Exit(2)
+	}
+	if err != nil {
 		log.Fatal(err)
 	}
 }
 
-func run(ctx context.Context, out io.Writer) error {
-	// A real program gets its node from tapestry.Open; see docs/start.md.
-	overlay := tapestrytest.NewOverlay()
-	defer overlay.Close()
-	overlay.SetRTT("europe", "america", 80*time.Millisecond)
-	overlay.SetRTT("america", "asia", 140*time.Millisecond)
-	overlay.SetRTT("europe", "asia", 220*time.Millisecond)
-
-	replicas, clients := map[string]*service.Listener{}, map[string]*http.Client{}
-	for _, zone := range zones {
-		l, err := service.Listen(ctx, overlay.Add(zone), "weather")
-		if err != nil {
-			return err
-		}
-		go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { fmt.Fprint(w, "sunny in ", zone) }))
-		replicas[zone] = l
-		clients[zone] = &http.Client{Transport: service.NewDialer(overlay.Add(zone)).Transport()}
-	}
-	if err := callFromEachZone(clients, out); err != nil {
-		return err
-	}
-	fmt.Fprintln(out, "the replica in europe shuts down")
-	if err := replicas["europe"].Shutdown(ctx); err != nil {
-		return err
-	}
-	return callFromEachZone(clients, out)
-}
-
-func callFromEachZone(clients map[string]*http.Client, out io.Writer) error {
-	for _, zone := range zones {
-		began := time.Now()
-		resp, err := clients[zone].Get("http://weather/today")
-		if err != nil {
-			return err
-		}
-		body, err := io.ReadAll(resp.Body)
-		resp.Body.Close()
-		if err != nil {
-			return err
-		}
-		fmt.Fprintf(out, "client in %s: %s (%v)\n", zone, body, time.Since(began).Round(time.Millisecond))
-	}
-	return nil
+func printTimed(out io.Writer, took time.Duration, text string) {
+	fmt.Fprintf(out, "%6d ms  %s\n", took.Milliseconds(), text)
 }

@@ -1,0 +1,76 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
+)
+
+const clientSite = "paris"
+
+var replicaSites = []string{"sydney", "tokyo", "frankfurt", "virginia"}
+
+// rttMillis holds the round-trip times between the sites.
+var rttMillis = map[string]map[string]int{
+	"paris":     {"frankfurt": 10, "virginia": 80, "tokyo": 220, "sydney": 280},
+	"frankfurt": {"virginia": 90, "tokyo": 230, "sydney": 290},
+	"virginia":  {"tokyo": 150, "sydney": 200},
+	"tokyo":     {"sydney": 110},
+}
+
+// simulate runs the replicas and a client on an in-memory network, and crashes the nearest replica.
+func simulate(ctx context.Context, out io.Writer) error {
+	overlay := tapestrytest.NewOverlay()
+	defer overlay.Close()
+	for from, row := range rttMillis {
+		for to, millis := range row {
+			overlay.SetRTT(from, to, time.Duration(millis)*time.Millisecond)
+		}
+	}
+
+	fmt.Fprintf(out, "Starting replicas in %s.\n", strings.Join(replicaSites, ", "))
+	replicas := map[string]*tapestry.Node{}
+	for _, site := range replicaSites {
+		replicas[site] = overlay.Add(site)
+		if err := serve(ctx, replicas[site], site); err != nil {
+			return err
+		}
+	}
+
+	fmt.Fprintf(out, "\nA client in %s, which has no replica, asks three times.\n", clientSite)
+	client := overlay.Add(clientSite)
+	if err := compare(ctx, client, replicas, out); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(out, "\nThe replica in frankfurt crashes. The next call has to detect that.")
+	overlay.Kill(replicas["frankfurt"])
+	delete(replicas, "frankfurt")
+	return compare(ctx, client, replicas, out)
+}
+
+// compare prints the times of three calls beside that of a call to a random replica.
+func compare(ctx context.Context, client *tapestry.Node, replicas map[string]*tapestry.Node, out io.Writer) error {
+	for range 3 {
+		forecast, took, err := ask(ctx, client, "Lisbon")
+		if err != nil {
+			return err
+		}
+		printTimed(out, took, forecast)
+	}
+	var total time.Duration
+	for _, replica := range replicas {
+		delivery, err := client.RouteToNode(ctx, replica.ID(), app, []byte("Lisbon"), tapestry.Exactly)
+		if err != nil {
+			return err
+		}
+		total += delivery.RTT
+	}
+	printTimed(out, total/time.Duration(len(replicas)), "is what a random live replica takes on average")
+	return nil
+}
