@@ -348,14 +348,17 @@ func (m Mode) String() string {
 	return fmt.Sprintf("Mode(%d)", m)
 }
 
-// ParseMode parses "auto", "server" or "client".
+// ParseMode parses "auto", "server" or "client". It accepts "member" for "server".
 func ParseMode(text string) (Mode, error) {
+	if text == "member" {
+		return ModeServer, nil
+	}
 	for m, name := range modes {
 		if text == name {
 			return Mode(m), nil
 		}
 	}
-	return 0, fmt.Errorf("%w: mode %q: want auto, server or client", ErrOption, text)
+	return 0, fmt.Errorf("%w: mode %q: want auto, member (or server) or client", ErrOption, text)
 }
 
 // WithMode sets the node's [Mode]. The default is [ModeAuto].

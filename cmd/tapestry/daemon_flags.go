@@ -33,7 +33,7 @@ func overlayFlags(flags *pflag.FlagSet) {
 func networkFlags(flags *pflag.FlagSet) {
 	flags.StringArray("listen", nil, ":PORT, IP:PORT or multiaddr to listen on; repeatable (default: port 4160 on all interfaces, QUIC and TCP; TCP only with --swarm-key-file)")
 	flags.StringArray("announce", nil, "address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)")
-	flags.String("mode", "", "server (routes for other nodes), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
+	flags.String("mode", "", "member (routes for other nodes; also called server), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
 	flags.Bool("port-mapping", true, "if public members cannot dial this node, ask the local router to forward its ports (UPnP, NAT-PMP)")
 	flags.Int("relay-max-bytes", 0, "maximum size of one connection relayed to a node behind a NAT, such as 1GiB; 0 means unlimited (default: 128MiB, or unlimited in a private overlay)")
 	flags.Duration("relay-max-time", 0, "maximum duration of one relayed connection; 0 means unlimited (default: 30m, or unlimited in a private overlay)")
@@ -57,7 +57,7 @@ func serviceFlags(flags *pflag.FlagSet) {
 }
 
 func mirrorFlags(flags *pflag.FlagSet) {
-	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin")
+	flags.String("mirror", "", "port on loopback, or host:port, at which to serve container images and models to local clients, from the cache, nearby nodes or the origin")
 	flags.Int("mirror-max-bytes", 0, "maximum size of the mirror's cache (default: 20GiB)")
 	flags.String("mirror-min-free", "", "disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)")
 	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
@@ -71,7 +71,7 @@ func mirrorFlags(flags *pflag.FlagSet) {
 }
 
 func httpFlags(flags *pflag.FlagSet) {
-	flags.String("http", "", "host:port for the HTTP API: Delegated Routing V1 and objects")
+	flags.String("http", "", "port on loopback, or host:port, for the HTTP API: Delegated Routing V1 and objects")
 	flags.String("http-token-file", "", "file with the bearer token that HTTP clients need to publish (default: publishing over HTTP is disabled)")
 	flags.Int("http-guests", 0, "maximum objects published for delegated providers such as Kubo, which sign their requests but are not nodes (default: 0)")
 	flags.Float64("http-rate", 0, "maximum requests per second per HTTP client; 0 means unlimited (default: 100)")
@@ -95,8 +95,8 @@ func limitFlags(flags *pflag.FlagSet) {
 }
 
 func processFlags(flags *pflag.FlagSet) {
-	flags.String("health", "", "host:port for /livez, /readyz and /metrics")
-	flags.String("admin", "", "loopback host:port for metrics, health checks and profiles")
+	flags.String("health", "", "port on loopback, or host:port, for /livez, /readyz and /metrics")
+	flags.String("admin", "", "port or host:port on loopback for metrics, health checks and profiles")
 	flags.Duration("leave-delay", 0, "time to keep serving HTTP after SIGTERM while /readyz returns 503 (default: 5s; 0 if --http is unset or on loopback)")
 	flags.Duration("leave-timeout", 0, "timeout for leaving the overlay gracefully (default: 10s)")
 	flags.String("log-level", "", "debug, info, warn or error (default: info)")

@@ -3,7 +3,8 @@
 //
 // Each setting has three spellings: max_links in the file, --max-links as a flag and
 // TAPESTRY_MAX_LINKS in the environment. In the environment, lists are comma-separated and an empty
-// variable counts as unset. An unknown key is an error that names its source.
+// variable counts as unset. An unknown key is an error that names its source, except for a variable
+// that resembles no setting.
 package config
 
 import (
@@ -40,6 +41,8 @@ type Config struct {
 	// EmptyRestrictions names the settings that would restrict access, but that a source sets to an
 	// empty value, such as "TAPESTRY_ALLOW_FILE".
 	EmptyRestrictions []string `koanf:"-"`
+	// UnknownVariables names the ignored TAPESTRY_* variables, which resemble no setting.
+	UnknownVariables []string `koanf:"-"`
 	// Listen lists the multiaddrs to listen on; Load expands the forms :PORT and IP:PORT. With
 	// SwarmKeyFile they must all be TCP.
 	Listen []string `koanf:"listen"`
@@ -76,7 +79,7 @@ type Config struct {
 	// SwarmKeyFile is the path of a pre-shared key. If set, only nodes with the same key can connect
 	// to the daemon.
 	SwarmKeyFile string `koanf:"swarm_key_file"`
-	// Mode is auto, server or client.
+	// Mode is auto, server or client. Load converts member to server.
 	Mode string `koanf:"mode"`
 	// RelayMaxBytes and RelayMaxTime limit each connection that the daemon relays to a client. 0 means
 	// unlimited, and a negative value selects the default.

@@ -237,7 +237,7 @@ func TestDefaultsCoverEverySetting(t *testing.T) {
 	v := reflect.ValueOf(c)
 	mayBeEmpty := []string{
 		"Mirror", "MirrorOrigin", "MirrorShare", "Operator", "CertificateFile", "RevokedFile", "IPFS", "IPFSAuthFile", "Socket", "JoinTimeout", "Health", "Seed", "SeedFile", "Zone", "HTTP", "HTTPTokenFile", "HTTPGuests", "Admin", "AllowFile", "SwarmKeyFile", "FormerNetwork",
-		"EmptyRestrictions", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
+		"EmptyRestrictions", "UnknownVariables", "Private", "Join", "JoinFile", "SecretFile", "SecretOptional", "MaxUploadRate", "MaxDownloadRate",
 		"MaxPointerMemory", "MaxPointers", "MaxServerPointers", "MaxPointerBytes", "MaxPublished",
 		"MirrorOutageTrust", "MirrorOffline", "MirrorCredentials", "MirrorRegistries", "Proxy",
 	}
@@ -285,5 +285,28 @@ func TestQuotedOptions(t *testing.T) {
 				t.Errorf("%s: %+v, %v; want the zone %q", entry, specs, err, zone)
 			}
 		}
+	}
+}
+
+func TestBarePortIsLoopback(t *testing.T) {
+	for text, want := range map[string]string{
+		"0": "127.0.0.1:0", "1": "127.0.0.1:1", "65535": "127.0.0.1:65535", "localhost:80": "localhost:80", "65536": "", "-1": "",
+	} {
+		for _, key := range []string{"mirror", "http", "admin", "health"} {
+			c, err := config.Load(sources(t, key+": "+text))
+			if want == "" {
+				if err == nil || !strings.HasPrefix(err.Error(), key) {
+					t.Errorf("%s: %s: error %v", key, text, err)
+				}
+			} else if got := c.Mirror + c.HTTP + c.Admin + c.Health; err != nil || got != want {
+				t.Errorf("%s: %s: got %q, %v", key, text, got, err)
+			}
+		}
+	}
+}
+
+func TestModeMemberIsServer(t *testing.T) {
+	if c, err := config.Load(sources(t, "mode: member")); err != nil || c.Mode != "server" {
+		t.Errorf("mode %q, %v", c.Mode, err)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/knadh/koanf/providers/confmap"
 	"github.com/knadh/koanf/v2"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
@@ -48,12 +49,17 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		return Config{}, err
 	}
 	var inFile fileSettings
+	var unknown []string
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
 			inFile, err = fromFile(file, named)
 			return inFile.values, "config file " + file, err
 		},
-		src.fromEnvironment,
+		func() (set map[string]any, where string, err error) {
+			set = src.fromEnvironment()
+			unknown, err = dropUnknown(set)
+			return set, "environment " + Prefix + "*", err
+		},
 		src.fromFlags,
 	} {
 		set, where, err := layer()
@@ -73,7 +79,7 @@ func (src Sources) load(file string, named bool) (Config, error) {
 			inFile.formerNetwork = ""
 		}
 	}
-	c := Config{File: file, mappings: inFile.mappings}
+	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings}
 	if err := k.Unmarshal("", &c); err != nil {
 		return Config{}, err
 	}
@@ -85,13 +91,26 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		return c, err
 	}
 	c.EmptyRestrictions = slices.Concat(inFile.empty, src.emptyVariables(), src.emptyFlags())
-	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
-		c.Zone = ""
-	}
+	c.normalize()
 	if inFile.formerNetwork != c.Network {
 		c.FormerNetwork = inFile.formerNetwork
 	}
 	return c, c.validate()
+}
+
+// normalize gives the values that have several spellings their canonical one.
+func (c *Config) normalize() {
+	if strings.Trim(c.Zone, "/") == "" { // a template such as "$REGION/$RACK" whose parts are all empty
+		c.Zone = ""
+	}
+	if mode, err := tapestry.ParseMode(c.Mode); err == nil {
+		c.Mode = mode.String()
+	}
+	for _, address := range []*string{&c.Mirror, &c.HTTP, &c.Admin, &c.Health} {
+		if port, err := strconv.ParseUint(*address, 10, 16); err == nil {
+			*address = fmt.Sprintf("127.0.0.1:%d", port)
+		}
+	}
 }
 
 // typed converts a source's settings from strings or string lists to their field types.
@@ -208,7 +227,7 @@ func (src Sources) file(state string) (path string, named bool) {
 
 // variable returns the value of the environment variable for a setting.
 func (src Sources) variable(key string) string {
-	return input.Unquote(lookup(src.Environ, Prefix+strings.ToUpper(key)))
+	return input.Unquote(lookup(src.Environ, variableName(key)))
 }
 
 // fileSettings is the content of the config file.
@@ -284,7 +303,7 @@ func (src Sources) emptyFlags() (empty []string) {
 // emptyVariables names the environment variables of restrictions that are set, but empty.
 func (src Sources) emptyVariables() (empty []string) {
 	for _, key := range restrictions {
-		name := Prefix + strings.ToUpper(key)
+		name := variableName(key)
 		isSet := slices.ContainsFunc(src.Environ, func(e string) bool { return strings.HasPrefix(e, name+"=") })
 		if isSet && isBlank(lookup(src.Environ, name)) {
 			empty = append(empty, name)
@@ -295,8 +314,8 @@ func (src Sources) emptyVariables() (empty []string) {
 
 // fromEnvironment reads the TAPESTRY_* variables. It strips quotes from the values, because
 // Docker's --env-file passes them on literally.
-func (src Sources) fromEnvironment() (set map[string]any, where string, err error) {
-	set = map[string]any{}
+func (src Sources) fromEnvironment() map[string]any {
+	set := map[string]any{}
 	for _, e := range src.Environ {
 		name, value, _ := strings.Cut(e, "=")
 		key, ok := strings.CutPrefix(name, Prefix)
@@ -305,7 +324,7 @@ func (src Sources) fromEnvironment() (set map[string]any, where string, err erro
 			set[key] = value
 		}
 	}
-	return set, "environment " + Prefix + "*", nil
+	return set
 }
 
 // serviceLinks matches the variables that Kubernetes injects into all containers of a namespace

@@ -25,7 +25,7 @@ func Salvage(src Sources) (Config, error) {
 		if isPathKey(key) {
 			value = besideFile(path, value)
 		}
-		environ = append(environ, Prefix+strings.ToUpper(key)+"="+cmp.Or(src.variable(key), value))
+		environ = append(environ, variableName(key)+"="+cmp.Or(src.variable(key), value))
 	}
 	src.Environ = environ
 	return src.load("", false)

@@ -22,7 +22,7 @@ func SalvageAccess(src Sources, partial Config) Config {
 		return src.path(cmp.Or(src.variable(key), besideFile(file, findValue(text, key))))
 	}
 	inFile := fileSettings{values: map[string]any{}, mappings: serviceMappings{}}
-	variables, _, _ := src.fromEnvironment()
+	variables := src.fromEnvironment()
 	list := func(key string) []string {
 		if e, found := findEntry(text, key); found {
 			_ = inFile.add(file, e)

@@ -161,6 +161,10 @@ func (p *plan) warnings() (all []health.Condition) {
 	if hasComment(p.cfg.Zone) {
 		warn("comment_in_value", "zone", fmt.Sprintf("a comment is part of the zone: %q", p.cfg.Zone), move+", and restart")
 	}
+	if names := p.cfg.UnknownVariables; len(names) > 0 {
+		warn("unknown_variable", "", "unknown environment variables are ignored: "+strings.Join(names, ", "),
+			"if they are meant as settings, find their names in tapestry daemon --help, and restart")
+	}
 	for _, name := range []string{"config.yml", "config.yaml.txt"} {
 		path := filepath.Join(p.cfg.State, name)
 		if _, err := os.Stat(path); err == nil && !sameFile(path, p.cfg.File) {
