@@ -16,7 +16,7 @@ import (
 )
 
 const (
-	// failedHostTTL is how long a failed host is reported, unless it returns.
+	// failedHostTTL is how long a failed host is reported, unless it returns or is reinstalled.
 	failedHostTTL = 24 * time.Hour
 	// maxFailedHosts bounds the list. The oldest failure makes way for a new one.
 	maxFailedHosts = 256
@@ -31,10 +31,11 @@ var failedHostProbes = job.Backoff{Min: 5 * time.Second, Max: 5 * time.Minute}
 
 // failedHosts lists the neighbors that have stopped responding without leaving.
 type failedHosts struct {
-	name     func(tapestry.ID) string
-	responds func(context.Context, tapestry.ID) bool
-	excluded func(tapestry.ID) bool // the operator has shut it out, which is no failure
-	turn     chan struct{}          // has a capacity of one, and is full during a probe and its pause
+	name        func(tapestry.ID) string
+	responds    func(context.Context, tapestry.ID) bool
+	excluded    func(tapestry.ID) bool // the operator has shut it out, which is no failure
+	reinstalled func(id tapestry.ID, failed time.Time) bool
+	turn        chan struct{} // has a capacity of one, and is full during a probe and its pause
 
 	mu  sync.Mutex
 	all []*failedHost // oldest first
@@ -61,6 +62,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
 	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) || access.Of(d.node).Keeper.Bars(id) }
+	failed.reinstalled = d.hosts.Reinstalled
 	d.health.Register("neighbors", failed.conditions)
 	go func() {
 		for e := range events.Out() {
@@ -121,7 +123,7 @@ func (f *failedHosts) add(ctx context.Context, id tapestry.ID, confirmed bool) {
 
 func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 	defer f.removeFunc(func(other *failedHost) bool { return other == h })
-	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && !f.excluded(h.id); attempt++ {
+	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && f.expected(h); attempt++ {
 		select {
 		case f.turn <- struct{}{}:
 		case <-ctx.Done():
@@ -137,6 +139,11 @@ func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 		h.confirmed.Store(true)
 		time.AfterFunc(failedProbePause, func() { <-f.turn })
 	}
+}
+
+// expected reports whether the node of h is still supposed to return.
+func (f *failedHosts) expected(h *failedHost) bool {
+	return !f.excluded(h.id) && !f.reinstalled(h.id, h.Since)
 }
 
 func (f *failedHosts) remove(id tapestry.ID) {
@@ -156,7 +163,7 @@ func (f *failedHosts) conditions() (all []health.Condition) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
 	for _, h := range f.all {
-		if h.confirmed.Load() && !f.excluded(h.id) {
+		if h.confirmed.Load() && f.expected(h) {
 			all = append(all, h.Condition)
 		}
 	}

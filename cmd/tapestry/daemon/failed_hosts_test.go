@@ -23,6 +23,8 @@ func TestFailedHosts(t *testing.T) {
 		}}
 		revoked := tapestry.ID{2: 1}
 		f.excluded = accessLists{revoked: revocations{{node: revoked}: true}}.excludes
+		reinstalled := tapestry.ID{2: 2}
+		f.reinstalled = func(id tapestry.ID, _ time.Time) bool { return id == reinstalled }
 		expect := func(after time.Duration, want ...tapestry.ID) {
 			t.Helper()
 			time.Sleep(after)
@@ -42,6 +44,7 @@ func TestFailedHosts(t *testing.T) {
 		f.add(t.Context(), cutOff, false)
 		f.add(t.Context(), cutOffAndDead, false)
 		f.add(t.Context(), revoked, true)
+		f.add(t.Context(), reinstalled, true)
 		expect(0, dead)
 		expect(failedHostProbes.Min+failedProbePause, dead, cutOffAndDead)
 

@@ -48,8 +48,9 @@ type Directory struct {
 	jobs    *job.Group
 	queries *semaphore.Weighted
 
-	mu      sync.Mutex
-	entries lru.Cache[tapestry.ID, *entry]
+	mu        sync.Mutex
+	entries   lru.Cache[tapestry.ID, *entry]
+	endpoints lru.Cache[endpoint, *entry] // the node that has last responded at each; two per node
 }
 
 // An entry is guarded by Directory.mu.
@@ -59,12 +60,16 @@ type entry struct {
 	failures  int
 	// awaited is done when the query in flight is no longer worth waiting for. It is nil without one.
 	awaited <-chan struct{}
+
+	displaced    bool      // since the last response, a new node has appeared with the same name and address
+	namesakeSeen time.Time // when a new node last appeared with the same name and port
 }
 
 // New returns an empty Directory. The caller must close it.
 func New(o Overlay) *Directory {
-	entries, _ := lru.New[tapestry.ID, *entry](maxEntries) // The size is valid.
-	return &Directory{overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries), entries: entries}
+	entries, _ := lru.New[tapestry.ID, *entry](maxEntries) // The sizes are valid.
+	endpoints, _ := lru.New[endpoint, *entry](2 * maxEntries)
+	return &Directory{overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries), entries: entries, endpoints: endpoints}
 }
 
 // Close cancels the queries and waits for them.
@@ -128,8 +133,8 @@ func (d *Directory) refresh(id tapestry.ID, e *entry) {
 	awaited, finish := context.WithTimeout(d.jobs.Context(), wait)
 	e.awaited = awaited.Done()
 	d.jobs.Go(func() {
-		name, err := d.query(id)
-		delay := d.record(e, name, err)
+		info, err := d.query(id)
+		delay := d.record(e, info, err)
 		finish()
 		if delay == 0 {
 			return
@@ -142,12 +147,12 @@ func (d *Directory) refresh(id tapestry.ID, e *entry) {
 }
 
 // record stores the result of a query. It returns the delay before a retry, or 0 for none.
-func (d *Directory) record(e *entry, name string, err error) time.Duration {
+func (d *Directory) record(e *entry, info tapestry.NodeInfo, err error) time.Duration {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	e.awaited = nil
 	if err == nil {
-		e.name, e.confirmed = name, time.Now()
+		d.confirm(e, info)
 		return 0
 	}
 	e.failures++
@@ -157,26 +162,25 @@ func (d *Directory) record(e *entry, name string, err error) time.Duration {
 	return retryInterval << (e.failures - 1)
 }
 
-func (d *Directory) query(id tapestry.ID) (string, error) {
+func (d *Directory) query(id tapestry.ID) (info tapestry.NodeInfo, _ error) {
 	ctx, cancel := context.WithTimeout(d.jobs.Context(), tapestry.DefaultTimeout)
 	defer cancel()
 	if err := d.queries.Acquire(ctx, 1); err != nil {
-		return "", err
+		return info, err
 	}
 	defer d.queries.Release(1)
 	if err := d.overlay.WaitReady(ctx); err != nil {
-		return "", err
+		return info, err
 	}
 	reply, err := d.overlay.RouteToNode(ctx, id, nodes.App, nil, tapestry.Exactly)
 	if errors.Is(err, tapestry.ErrNoHandler) { // The first release has no attributes.
-		return "", nil
+		return info, nil
 	}
 	if err != nil {
-		return "", err
+		return info, err
 	}
-	var info tapestry.NodeInfo
 	err = json.Unmarshal(reply.Reply, &info)
-	return NameOf(info), err
+	return info, err
 }
 
 // Learn caches the names in a list of nodes. It evicts no others, which may be in use.
@@ -185,9 +189,11 @@ func (d *Directory) Learn(list []tapestry.NodeInfo) {
 	defer d.mu.Unlock()
 	for _, n := range list {
 		if e, ok := d.entries.Peek(n.ID); ok {
-			e.name, e.confirmed = NameOf(n), time.Now()
+			d.confirm(e, n)
 		} else if d.entries.Len() < maxEntries {
-			d.entries.Add(n.ID, &entry{name: NameOf(n), confirmed: time.Now()})
+			e = new(entry)
+			d.entries.Add(n.ID, e)
+			d.confirm(e, n)
 		}
 	}
 }
