@@ -45,7 +45,8 @@ published before the restart.
 
 SIGTERM and SIGINT start a graceful shutdown: the daemon notifies its neighbors and hands over
 the pointers that it stores. A second signal exits immediately. SIGHUP reloads the
-configuration.
+configuration, so the daemon keeps running when its terminal closes. To stop it then, run
+"kill PID" with the process ID that "tapestry status" shows.
 
 Flags override environment variables, which override the YAML config file. For example,
 --max-links, TAPESTRY_MAX_LINKS and max_links are the same setting.`,
@@ -112,6 +113,9 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
 	}
 	d, err := interruptible(ctx, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
+	if errors.Is(err, daemon.ErrLocked) {
+		return lockedError{err, lockHolder(ctx, cfg)}
+	}
 	if err != nil {
 		return err
 	}

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/internal/service/formats"
@@ -72,6 +71,7 @@ func (c *cli) hint(err error) string {
 	var join joinError
 	var inaccessible inaccessibleError
 	var partial partialError
+	var locked lockedError
 	switch {
 	case errors.As(err, &partial):
 		return "the result omits those nodes; try again, and update nodes that run the first release"
@@ -84,8 +84,8 @@ func (c *cli) hint(err error) string {
 		return "run tapestry invite at a member of the overlay, and use the command that it prints; in a locked overlay, only the signer can invite"
 	case errors.As(err, &join) && errors.Is(err, context.DeadlineExceeded):
 		return "check that the seeds are running and reachable, or increase --join-timeout"
-	case errors.Is(err, daemon.ErrLocked):
-		return "stop the other daemon, or use a different --state directory"
+	case errors.As(err, &locked):
+		return locked.hint()
 	case errors.Is(err, formats.ErrNewer), errors.Is(err, journal.ErrNewer):
 		return "run the newer tapestry, or use a different --state directory"
 	case errors.Is(err, context.Canceled):

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"strings"
 	"time"
 
 	"github.com/spf13/cobra"
@@ -107,13 +108,20 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	}
 	termui.Row(w, "network", n.Network)
 	termui.Row(w, "state", state)
-	conditionRows(w, doctor.Conditions(a))
+	exclusion, others := doctor.FoldExclusion(doctor.Conditions(a))
+	if exclusion != nil {
+		exclusionRows(w, *exclusion)
+	}
+	conditionRows(w, others)
 	for _, e := range a.Logged {
 		termui.Row(w, "logged", e)
 	}
 	termui.Row(w, "access", a.Access.Summary)
 	if !n.AdmittedUntil.IsZero() {
 		termui.Row(w, "admitted", admittedText(n.AdmittedUntil))
+	}
+	if a.Process.Visible() {
+		termui.Row(w, "process", a.Process.PID)
 	}
 	termui.Row(w, "uptime", time.Duration(a.UptimeS*float64(time.Second)).Round(time.Second))
 	termui.Row(w, "links", fmt.Sprintf("%d of %d (most %d)", n.Links, n.MaxLinks, n.MostLinks))
@@ -148,6 +156,13 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	}
 	termui.Row(w, "version", a.Version)
 	termui.Row(w, "address", termui.Lines(a.Addrs))
+}
+
+func exclusionRows(w io.Writer, e doctor.Exclusion) {
+	conditionRows(w, []tapestry.Condition{e.Cause})
+	if len(e.Consequences) > 0 {
+		termui.Row(w, "", "as a result: "+strings.Join(e.Consequences, "; ")+" (details: tapestry doctor)")
+	}
 }
 
 // conditionRows prints each condition, and one fix for consecutive conditions that share it.

@@ -245,6 +245,8 @@ type StatusReply struct {
 	Mirror  *MirrorStatus   `json:"mirror,omitempty"` // nil if the mirror is disabled
 	Access  Access          `json:"access"`
 	Host    string          `json:"host,omitempty"`
+	// Process is zero for daemons up to 0.4.0.
+	Process ProcessID `json:"process,omitzero"`
 	// Conditions lists the current problems of all parts, the most severe first. It is nil for
 	// daemons up to 0.3.0.
 	Conditions []tapestry.Condition `json:"conditions"`

@@ -252,5 +252,6 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	reply.Objects = a.Objects(q.Files)
 	reply.WithdrawnFolders = a.WithdrawnFolders()
 	reply.Host = a.d.hostName()
+	reply.Process = control.CurrentProcess()
 	return reply, nil
 }

@@ -1,0 +1,52 @@
+package main
+
+import (
+	"context"
+	"fmt"
+	"runtime"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/daemon"
+)
+
+// A lockedError is a daemon.ErrLocked, with the process that holds the lock if that is known.
+type lockedError struct {
+	error
+	holder control.ProcessID
+}
+
+func (e lockedError) Unwrap() error { return e.error }
+
+func (e lockedError) hint() string {
+	const alternative = ", or use a different --state directory"
+	if !e.holder.Visible() {
+		return "stop the other daemon" + alternative
+	}
+	stop := "kill"
+	if runtime.GOOS == "windows" {
+		stop = "taskkill /F /PID"
+	}
+	return fmt.Sprintf(`the other daemon is process %d: stop it with "%s %[1]d"`, e.holder.PID, stop) + alternative
+}
+
+// lockHolder queries the daemon that runs in cfg.State for its process. Unlike a PID file, the
+// response cannot be stale.
+func lockHolder(ctx context.Context, cfg config.Config) (unknown control.ProcessID) {
+	key, err := daemon.ReadKey(cfg.State)
+	if err != nil {
+		return unknown
+	}
+	owner, err := peer.IDFromPrivateKey(key)
+	if err != nil {
+		return unknown
+	}
+	status, err := control.NewClient(runningSocket(cfg), tapestry.DefaultTimeout).Status(ctx, control.StatusRequest{})
+	if err != nil || status.Node.ID != tapestry.NodeIDFromPeer(owner) { // The socket may be another daemon's.
+		return unknown
+	}
+	return status.Process
+}
