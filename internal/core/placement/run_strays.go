@@ -46,8 +46,8 @@ func (rn *runs) needsTombstones(e env.Env, st *runState) bool {
 	return !rn.trusting || slices.ContainsFunc(st.Sources, disowned) || !st.due(e, st.StraysUntil())
 }
 
-// disputeTimeout is how long a removal may have arrived from only some of the sources. While a range
-// moves, it takes two paths.
+// disputeTimeout is how long a removal may have arrived from only some of the sources. While a
+// range moves, it takes two paths.
 const disputeTimeout = 500 * time.Millisecond
 
 // disputeLasts reports whether the sources of a salt have disagreed on a removal for too long.
