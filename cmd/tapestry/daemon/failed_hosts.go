@@ -34,7 +34,7 @@ type failedHosts struct {
 	name        func(tapestry.ID) string
 	responds    func(context.Context, tapestry.ID) bool
 	excluded    func(tapestry.ID) bool // the operator has shut it out, which is no failure
-	reinstalled func(id tapestry.ID, failed time.Time) bool
+	reinstalled func(tapestry.ID) bool
 	turn        chan struct{} // has a capacity of one, and is full during a probe and its pause
 
 	mu  sync.Mutex
@@ -143,7 +143,7 @@ func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 
 // expected reports whether the node of h is still supposed to return.
 func (f *failedHosts) expected(h *failedHost) bool {
-	return !f.excluded(h.id) && !f.reinstalled(h.id, h.Since)
+	return !f.excluded(h.id) && !f.reinstalled(h.id)
 }
 
 func (f *failedHosts) remove(id tapestry.ID) {

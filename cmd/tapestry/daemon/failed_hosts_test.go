@@ -24,7 +24,7 @@ func TestFailedHosts(t *testing.T) {
 		revoked := tapestry.ID{2: 1}
 		f.excluded = accessLists{revoked: revocations{{node: revoked}: true}}.excludes
 		reinstalled := tapestry.ID{2: 2}
-		f.reinstalled = func(id tapestry.ID, _ time.Time) bool { return id == reinstalled }
+		f.reinstalled = func(id tapestry.ID) bool { return id == reinstalled }
 		expect := func(after time.Duration, want ...tapestry.ID) {
 			t.Helper()
 			time.Sleep(after)

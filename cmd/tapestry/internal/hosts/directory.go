@@ -50,7 +50,7 @@ type Directory struct {
 
 	mu        sync.Mutex
 	entries   lru.Cache[tapestry.ID, *entry]
-	endpoints lru.Cache[endpoint, *entry] // the node that has last responded at each; two per node
+	endpoints lru.Cache[endpoint, *entry] // the node that has last responded at each
 }
 
 // An entry is guarded by Directory.mu.
@@ -61,14 +61,13 @@ type entry struct {
 	// awaited is done when the query in flight is no longer worth waiting for. It is nil without one.
 	awaited <-chan struct{}
 
-	displaced    bool      // since the last response, a new node has appeared with the same name and address
-	namesakeSeen time.Time // when a new node last appeared with the same name and port
+	displaced bool // since the last response, a new node has appeared with the same name and address
 }
 
 // New returns an empty Directory. The caller must close it.
 func New(o Overlay) *Directory {
 	entries, _ := lru.New[tapestry.ID, *entry](maxEntries) // The sizes are valid.
-	endpoints, _ := lru.New[endpoint, *entry](2 * maxEntries)
+	endpoints, _ := lru.New[endpoint, *entry](maxEntries)
 	return &Directory{overlay: o, jobs: job.NewGroup(), queries: semaphore.NewWeighted(maxQueries), entries: entries, endpoints: endpoints}
 }
 

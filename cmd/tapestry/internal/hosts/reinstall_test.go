@@ -20,10 +20,9 @@ func TestReinstalledFollowsRandomHistories(t *testing.T) {
 			pick := func(from ...string) string { return from[r.IntN(len(from))] }
 			var nodes []endpoint
 			for range 16 {
-				nodes = append(nodes, endpoint{pick("", "db", "web"), pick("192.0.2.1", "2001:db8::1"), pick("4160", "4161")})
+				nodes = append(nodes, endpoint{pick("", "db", "web"), net.JoinHostPort(pick("192.0.2.1", "2001:db8::1"), pick("4160", "4161"))})
 			}
 			var responses []int // indexes of nodes, one per second
-			began := time.Now()
 			// nextIsNew reports whether the next matching response after a step is a node's first.
 			nextIsNew := func(step int, matches func(int) bool) bool {
 				i := slices.IndexFunc(responses[step+1:], matches)
@@ -33,7 +32,7 @@ func TestReinstalledFollowsRandomHistories(t *testing.T) {
 			for step := range 40 {
 				n := r.IntN(len(nodes))
 				response := info(tapestry.ID{byte(n)}, nodes[n].name)
-				response.Address = net.JoinHostPort(nodes[n].ip, nodes[n].port)
+				response.Address = nodes[n].address
 				d.Learn([]tapestry.NodeInfo{response})
 				responses = append(responses, n)
 				last[n] = step
@@ -41,12 +40,8 @@ func TestReinstalledFollowsRandomHistories(t *testing.T) {
 				for n, seen := range last {
 					id, at := tapestry.ID{byte(n)}, nodes[n]
 					sameAddress := at.name != "" && nextIsNew(seen, func(m int) bool { return nodes[m] == at })
-					samePort := at.name != "" && nextIsNew(seen, func(m int) bool { return nodes[m].name == at.name && nodes[m].port == at.port })
-					if got := d.Reinstalled(id, time.Now()); got != sameAddress {
-						t.Fatalf("seed %d, step %d: node %d, if it fails now: %v", seed, step, n, got)
-					}
-					if got := d.Reinstalled(id, began.Add(time.Duration(seen)*time.Second)); got != (sameAddress || samePort) {
-						t.Fatalf("seed %d, step %d: node %d, if it failed at its last response: %v", seed, step, n, got)
+					if got := d.Reinstalled(id); got != sameAddress {
+						t.Fatalf("seed %d, step %d: node %d: %v", seed, step, n, got)
 					}
 				}
 			}
