@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/pullers"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
 
 // defaultRegistries are the registries that Podman is configured for unless --registry is given.
@@ -61,6 +62,7 @@ func runtimeCommand(verb string, o *pullers.Options, run func(context.Context, p
 		Use:  verb + " containerd|podman|docker|k3s|rke2",
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
+			o.Mirror = addrs.LoopbackIfPort(o.Mirror)
 			p, err := pullers.Find(args[0])
 			if err != nil {
 				return cmdline.Usage(err)

@@ -9,8 +9,9 @@ import (
 	"testing"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"golang.org/x/text/encoding/unicode"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 )
 
 // sources returns config sources whose config file contains file.
@@ -290,7 +291,7 @@ func TestQuotedOptions(t *testing.T) {
 
 func TestBarePortIsLoopback(t *testing.T) {
 	for text, want := range map[string]string{
-		"0": "127.0.0.1:0", "1": "127.0.0.1:1", "65535": "127.0.0.1:65535", "localhost:80": "localhost:80", "65536": "", "-1": "",
+		"0": "", "1": "127.0.0.1:1", "65535": "127.0.0.1:65535", "localhost:80": "localhost:80", "65536": "", "-1": "",
 	} {
 		for _, key := range []string{"mirror", "http", "admin", "health"} {
 			c, err := config.Load(sources(t, key+": "+text))

@@ -18,6 +18,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
@@ -107,9 +108,7 @@ func (c *Config) normalize() {
 		c.Mode = mode.String()
 	}
 	for _, address := range []*string{&c.Mirror, &c.HTTP, &c.Admin, &c.Health} {
-		if port, err := strconv.ParseUint(*address, 10, 16); err == nil {
-			*address = fmt.Sprintf("127.0.0.1:%d", port)
-		}
+		*address = addrs.LoopbackIfPort(*address)
 	}
 }
 
