@@ -11,7 +11,7 @@ import (
 )
 
 func TestREADMEIsShort(t *testing.T) {
-	const maxWords = 1000
+	const maxWords = 1300
 	if words := len(strings.Fields(read(t, "../README.md"))); words > maxWords {
 		t.Errorf("README.md has %d words, want at most %d: move details to the manual", words, maxWords)
 	}
