@@ -17,8 +17,8 @@ type Options struct {
 	// Update replaces and deletes the unchanged entries of earlier versions. The tree does not change
 	// until all new files are staged.
 	Update bool
-	// Delete makes an update replace and delete whatever differs from the version, whoever wrote it.
-	// It spares state directories, home directories, and mount points that the version lacks.
+	// Delete makes an update replace and delete all entries that differ from the version, including
+	// the user's. It spares state directories, home directories, and mount points that the version lacks.
 	Delete bool
 	// IsStateDir, if not nil, reports whether a directory holds the state of a daemon.
 	IsStateDir func(dir string) bool
