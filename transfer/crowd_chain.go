@@ -80,9 +80,39 @@ func (c *chain) join(r report, now time.Time) *member {
 	}
 	m := &member{peer: *r.Peer, place: *r.Place, plans: make(chan plan, 1)}
 	c.setLeft(m, r)
-	c.insert(m, c.bestIndex(m))
+	c.insert(m, c.advance(m, c.bestIndex(m)))
 	c.arrange(now)
 	return m
+}
+
+// advance lowers the index i of a new member past those in its site that lack its local chunks. A
+// server may have sent these as patches, and would otherwise send them again. They must outweigh
+// what the member needs to catch up, and the chunk that its follower has begun.
+func (c *chain) advance(m *member, i int) int {
+	rate := c.bestRate()
+	for ; i > 0; i-- {
+		other := c.members[i-1]
+		saved := m.local - other.local - c.gap(m, other)
+		awaited, _ := c.predecessorOf(other, []*member{m}, rate)
+		if saved < ChunkSize || awaited == nil || other.place.distance(m.place) > policy.NearSlack {
+			break
+		}
+	}
+	return i
+}
+
+// gap returns the bytes that m needs to catch up with other.
+func (c *chain) gap(m, other *member) int64 {
+	return max(min(m.left, c.size)-min(other.left, c.size), 0)
+}
+
+// bestRate returns the bytes per second at which a member can probably catch up.
+func (c *chain) bestRate() float64 {
+	best := float64(ChunkSize) / maxCatchUp.Seconds()
+	for _, m := range c.members {
+		best = max(best, m.rate)
+	}
+	return best
 }
 
 // bestIndex returns the last index at which inserting m adds about the least distance.
@@ -185,9 +215,8 @@ func (c *chain) moveBack(m *member, rate float64, steep bool) bool {
 
 // arrange assigns the predecessors, and sends the plans that have changed.
 func (c *chain) arrange(now time.Time) {
-	best := float64(ChunkSize) / maxCatchUp.Seconds()
+	best := c.bestRate()
 	for _, m := range c.members {
-		best = max(best, m.rate)
 		m.followers = 0
 	}
 	followed := map[*member]bool{}
@@ -226,7 +255,7 @@ func (c *chain) predecessorOf(m *member, ahead []*member, rate float64) (*member
 		if p == m.predecessor || p.gone {
 			return p, 0
 		}
-		gap := max(min(p.left, c.size)-left, 0)
+		gap := c.gap(p, m)
 		seconds := float64(gap) / rate
 		if seconds <= maxCatchUp.Seconds() && (gap <= left || m.moved > 0) {
 			return p, time.Duration(seconds * float64(time.Second))

@@ -49,6 +49,28 @@ func TestTrackerLimits(t *testing.T) {
 	})
 }
 
+func TestMemberWithLocalChunksLeads(t *testing.T) {
+	const left = 100 * ChunkSize
+	for _, c := range []struct {
+		local, behind int64
+		zone          string
+		leads         bool
+	}{
+		{0, 0, "a", false}, {ChunkSize - 1, 0, "a", false}, {ChunkSize, 0, "a", true},
+		{ChunkSize, 1, "a", false}, {ChunkSize + 1, 1, "a", true},
+		{left, ChunkSize - 1, "a", true}, {left, ChunkSize + 1, "a", false}, // The first would not wait.
+		{left, 0, "b", false},
+	} {
+		in := func(zone string) *place { return &place{zone, map[uint32]time.Duration{0: 0}} }
+		crowd := chain{origin: *in("a")}
+		first := crowd.join(report{Peer: &peer.AddrInfo{ID: "1"}, Place: in("a"), Left: left}, time.Time{})
+		second := crowd.join(report{Peer: &peer.AddrInfo{ID: "2"}, Place: in(c.zone), Left: left + c.behind, Local: c.local}, time.Time{})
+		if leads, follows := first.predecessor == second, second.predecessor == first; leads != c.leads || follows == c.leads {
+			t.Errorf("%+v: the second member leads: %v, follows: %v", c, leads, follows)
+		}
+	}
+}
+
 func TestWindowFollowsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueue([]Item{{Checkpoint: Checkpoint{Size: 1 << 30}}})

@@ -1,0 +1,152 @@
+package share
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
+	"github.com/libp2p/go-libp2p/core/network"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/delta"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/download"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/transfer"
+)
+
+// A meteredServer counts the bytes that a server sends.
+type meteredServer struct {
+	fileServer
+	sent *atomic.Int64
+}
+
+func (s meteredServer) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
+	s.fileServer.Stream(ctx, g, meteredStream{stream, s.sent})
+}
+
+type meteredStream struct {
+	network.Stream
+	sent *atomic.Int64
+}
+
+func (s meteredStream) Write(p []byte) (int, error) {
+	n, err := s.Stream.Write(p)
+	s.sent.Add(int64(n))
+	return n, err
+}
+
+// startSite starts services whose uplinks send two chunks a second.
+func startSite(t *testing.T, hosts int) (services []*Service) {
+	latency := func(int, int) time.Duration { return time.Millisecond }
+	for _, node := range nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1, Latency: latency}).Hosts(hosts)) {
+		s, err := Open(t.Context(), Config{
+			Node: node, Host: node.Host(), Datastore: dssync.MutexWrap(datastore.NewMapDatastore()), StateDir: t.TempDir(),
+			Limits: transfer.NewLimits(2*transfer.ChunkSize, 0), Log: slog.New(slog.DiscardHandler), IsStateDir: func(string) bool { return false },
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		services = append(services, s)
+	}
+	job.Sleep(t.Context(), 5*time.Second) // The nodes measure their neighbors.
+	return services
+}
+
+// getAndShare does what get --share does with a file.
+func getAndShare(t *testing.T, s *Service, g tapestry.GUID, basis []byte) error {
+	reuser := &download.Reuser{Daemon: s, Exchanger: s}
+	getter := download.Getter{Daemon: reuser, Delta: reuser, Share: true, Progress: func(int64, int64) {}}
+	to := download.Destination{Dir: t.TempDir(), Name: "file"}
+	to.Basis = func(tapestry.GUID) (delta.Basis, error) { return delta.BytesBasis(basis), nil }
+	f, err := getter.ToDir(t.Context(), g, to)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	path := filepath.Join(to.Dir, to.Name)
+	return errors.Join(f.Place(path), publishAs(t.Context(), s, path, g))
+}
+
+func publishAs(ctx context.Context, s *Service, path string, g tapestry.GUID) error {
+	_, err := s.Publish(ctx, control.PublishRequest{Paths: []string{path}})
+	if err == nil && !s.index.Has(g) {
+		return errors.New("the file has the wrong content")
+	}
+	return err
+}
+
+// crowdCost returns how many copies of data a source sends to three hosts that have basis. One of
+// them starts earlier, by lead.
+func crowdCost(t *testing.T, data, basis []byte, lead time.Duration) float64 {
+	var sent atomic.Int64
+	synctest.Test(t, func(t *testing.T) {
+		services := startSite(t, 4)
+		source := services[0]
+		store := watchedStore{source}
+		for app, server := range map[tapestry.AppID]fileServer{transfer.App: transfer.Server{Store: store}, delta.App: delta.NewServer(store)} {
+			source.node.Handle(app, meteredServer{limitedServer{server, source.cfg.Limits}, &sent})
+		}
+		g := tapestry.GUIDFromBytes(data)
+		path := filepath.Join(t.TempDir(), "file")
+		if err := errors.Join(os.WriteFile(path, data, 0o600), publishAs(t.Context(), source, path, g)); err != nil {
+			t.Fatal(err)
+		}
+		var downloads sync.WaitGroup
+		for i, s := range services[1:] {
+			downloads.Go(func() {
+				if err := getAndShare(t, s, g, basis); err != nil {
+					t.Error(err)
+				}
+			})
+			if i == 0 {
+				job.Sleep(t.Context(), lead)
+			}
+		}
+		downloads.Wait()
+	})
+	return float64(sent.Load()) / float64(len(data))
+}
+
+// Half of each chunk has changed. The first host gets patches until the others arrive.
+func TestCrowdUpdateCostBesideDownload(t *testing.T) {
+	const page = 16 << 10
+	data := make([]byte, 8*transfer.ChunkSize)
+	rand.NewChaCha8([32]byte{}).Read(data)
+	old := slices.Clone(data)
+	for pages := range slices.Chunk(old, 2*page) {
+		clear(pages[:page])
+	}
+	// With hardly any patches, both are the same download. They then differ by the checksums, and by
+	// whether the chain has time for one more race, which takes about half a chunk.
+	const race = 1.0 / 16
+	cases := []struct {
+		lead   time.Duration
+		excess float64 // in copies
+	}{
+		{time.Second, 0}, {0, race}, {100 * time.Millisecond, race}, {400 * time.Millisecond, 0},
+		{1600 * time.Millisecond, 0}, {1900 * time.Millisecond, 0}, {2500 * time.Millisecond, 0}, {6 * time.Second, 0},
+	}
+	for _, c := range cases[:sizetest.Of(1, 2, len(cases))] {
+		fresh := crowdCost(t, data, nil, c.lead)
+		update := crowdCost(t, data, old, c.lead)
+		t.Logf("lead of %v: %.3f copies for a download, %.3f for an update", c.lead, fresh, update)
+		if update > fresh+c.excess {
+			t.Errorf("lead of %v: want at most %.3f for the update", c.lead, fresh+c.excess)
+		}
+	}
+}
