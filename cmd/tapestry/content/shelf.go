@@ -5,6 +5,7 @@ import (
 	"errors"
 	"io"
 	"io/fs"
+	"iter"
 	"maps"
 	"slices"
 	"strings"
@@ -351,24 +352,33 @@ func (s *Shelf) GUIDs() []tapestry.GUID {
 	return slices.AppendSeq(make([]tapestry.GUID, 0, len(s.files)), maps.Keys(s.files))
 }
 
-// Select lists the files whose names match, by name.
-func (s *Shelf) Select(match func(name string) bool) []Item {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	matches := func(yield func(Item) bool) {
+// matching yields the files whose names match, in no particular order.
+func (s *Shelf) matching(match func(name string) bool) iter.Seq[Item] {
+	return func(yield func(Item) bool) {
+		s.mu.RLock()
+		defer s.mu.RUnlock()
 		for _, items := range s.files {
-			for _, item := range items {
-				if match(item.Name) && !yield(item) {
+			for i := range items {
+				if match(items[i].Name) && !yield(items[i]) {
 					return
 				}
 			}
 		}
 	}
-	count := 0
-	for range matches { // Growing a large slice would take several times its memory.
-		count++
+}
+
+// Count returns the number of files whose names match.
+func (s *Shelf) Count(match func(name string) bool) (n int) {
+	for range s.matching(match) {
+		n++
 	}
-	all := slices.AppendSeq(slices.Grow([]Item(nil), count), matches)
+	return n
+}
+
+// Select lists the files whose names match, by name.
+func (s *Shelf) Select(match func(name string) bool) []Item {
+	all := slices.Grow([]Item(nil), s.Count(match)) // Growing a large slice would take several times its memory.
+	all = slices.AppendSeq(all, s.matching(match))
 	slices.SortFunc(all, func(a, b Item) int { return strings.Compare(a.Name, b.Name) })
 	return all
 }

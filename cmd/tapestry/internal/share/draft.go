@@ -67,7 +67,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 		cache.known.sort()
 	}
 	if q.Manifest != nil {
-		err = s.listManifest(ctx, d, q, cache)
+		err = d.listManifest(q, cache)
 	} else if err = s.scan(ctx, d, cache); err == nil && former != nil && !q.Force {
 		err = former.checkMounted(r, d.Manifest)
 	}
@@ -92,20 +92,17 @@ func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err erro
 }
 
 // listManifest gives d the entries of q.Manifest. As after a scan, only the files in d.items have
-// digests.
-func (s *Service) listManifest(ctx context.Context, d *draft, q control.ShareRequest, cache hashCache) (err error) {
+// digests. It does not examine those again: the client has just compared them with the manifest,
+// and a file is checked whenever it is served.
+func (d *draft) listManifest(q control.ShareRequest, cache hashCache) (err error) {
 	if d.Manifest, err = folder.Decode(q.Manifest); err != nil {
 		return err
 	}
-	allowed := map[string]bool{}
-	for i := range d.Entries {
-		e := &d.Entries[i]
-		e.SHA256 = [32]byte{}
-		if e.Kind != folder.File || len(cache.known) == 0 || ctx.Err() != nil {
-			continue
-		}
-		if info, err := s.statPublishable(pathIn(q.Dir, e.Path), allowed); err == nil && info.Size() == e.Size {
-			e.SHA256, _ = d.keep(cache, e.Path, info)
+	for i, e := range d.Entries {
+		if item, ok := cache.recall(pathIn(q.Dir, e.Path), e); ok {
+			d.items = append(d.items, item)
+		} else {
+			d.Entries[i].SHA256 = [32]byte{}
 		}
 	}
 	return folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)

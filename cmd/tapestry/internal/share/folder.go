@@ -95,6 +95,7 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 	if err := s.addFiles(ctx, d.items, replaced, maxAnnounced); err != nil {
 		return err
 	}
+	next := &sharedFolder{shareRecord: d.record, manifest: path, files: d.items.files()}
 	d.items = nil // The index has them now.
 	// Files that were published by themselves stay.
 	wasShared := func(f sharedFile) bool { return former.Pending || former.lists(f) }
@@ -103,7 +104,7 @@ func (s *Service) replaceShare(ctx context.Context, former *sharedFolder, d *dra
 			return err
 		}
 	}
-	if err := s.replaceManifest(ctx, d); err != nil {
+	if err := s.replaceManifest(ctx, next, d.manifest); err != nil {
 		return fmt.Errorf("%w; the files are already served: share the folder again, or unpublish it", err)
 	}
 	return s.store.writeShare(ctx, d.record)
@@ -256,13 +257,12 @@ func (s *Service) withdrawFormer(ctx context.Context, files []control.Object) er
 	return nil
 }
 
-// replaceManifest stores and publishes the manifest of d, and withdraws the former one.
-func (s *Service) replaceManifest(ctx context.Context, d *draft) error {
-	next := s.newShare(d.record, d.manifest)
-	if err := s.reserveManifest(ctx, next, len(d.manifest)); err != nil {
+// replaceManifest stores and publishes the manifest of next, and withdraws the former one.
+func (s *Service) replaceManifest(ctx context.Context, next *sharedFolder, manifest []byte) error {
+	if err := s.reserveManifest(ctx, next, len(manifest)); err != nil {
 		return err
 	}
-	if err := s.store.writeManifest(next.Dir, d.manifest); err != nil {
+	if err := s.store.writeManifest(next.Dir, manifest); err != nil {
 		return err
 	}
 	s.shares.put(next)

@@ -4,6 +4,7 @@ import (
 	"os"
 	"path/filepath"
 	"testing"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -80,5 +81,37 @@ func TestFailedShareIsReported(t *testing.T) {
 		if got := f.s.Conditions(); len(got) > 0 {
 			t.Errorf("%s: %+v remains", remedy, got)
 		}
+	}
+}
+
+// A copy's unchanged files are not examined when it is shared again, but they are when served.
+func TestCopyServesOnlyItsManifest(t *testing.T) {
+	source, f := newFileFixture(t), newFileFixture(t)
+	shareCopy := func(b string) error {
+		source.write("a", "a", longAgo)
+		source.write("b", b, time.Now())
+		_, err := source.s.Share(t.Context(), control.ShareRequest{Dir: source.dir})
+		f.must(err)
+		manifest, err := os.ReadFile(source.s.store.manifestPath(source.dir))
+		f.must(err)
+		_, err = f.s.Share(t.Context(), control.ShareRequest{Dir: f.dir, Manifest: manifest})
+		return err
+	}
+	f.write("a", "a", longAgo)
+	f.write("b", "old", longAgo)
+	f.must(shareCopy("old"))
+	if shareCopy("new") == nil {
+		t.Error("an outdated copy is shared")
+	}
+	f.write("a", "a", time.Now()) // as after a repair
+	f.write("b", "new", longAgo)
+	f.must(shareCopy("new"))
+	f.restart()
+	f.s.sweep(t.Context())
+	f.wantServed(true, "a", "new")
+	f.wantServed(false, "old")
+	f.write("a", "x", longAgo.Add(time.Hour))
+	if _, err := f.s.index.Open(t.Context(), guidOf("a")); err == nil {
+		t.Error("an edited file is served")
 	}
 }

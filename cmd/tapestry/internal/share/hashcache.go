@@ -1,6 +1,7 @@
 package share
 
 import (
+	"bytes"
 	"io/fs"
 	"slices"
 	"sort"
@@ -8,6 +9,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
 // A listing is a snapshot of the file index, sorted by name.
@@ -22,13 +24,15 @@ func (l listing) search(name string) int {
 }
 
 // named returns the versions that were published under a path.
-func (l listing) named(name string) listing {
-	rest := l[l.search(name):]
+func (l listing) named(name string) listing { return l[l.search(name):].leading(name) }
+
+// leading returns the items at the start of l that have the given name.
+func (l listing) leading(name string) listing {
 	n := 0
-	for n < len(rest) && rest[n].Name == name {
+	for n < len(l) && l[n].Name == name {
 		n++
 	}
-	return rest[:n]
+	return l[:n]
 }
 
 // withPrefix returns the files whose names begin with prefix.
@@ -46,7 +50,16 @@ func (l listing) has(f sharedFile) bool {
 
 // without returns the files that others lacks, or has with other content. It overwrites l.
 func (l listing) without(others listing) listing {
-	return slices.DeleteFunc(l, func(i content.Item) bool { return others.has(sharedFile{i.GUID, i.Name}) })
+	rest := l[:0]
+	for _, item := range l {
+		for len(others) > 0 && others[0].Name < item.Name {
+			others = others[1:]
+		}
+		if !others.leading(item.Name).has(sharedFile{item.GUID, item.Name}) {
+			rest = append(rest, item)
+		}
+	}
+	return rest
 }
 
 // files identifies the items of l, in much less memory.
@@ -95,12 +108,30 @@ func (c hashCache) match(disk fs.StatFS, name string, info fs.FileInfo) (content
 		}
 		unchanged := content.InodeOf(info) == inode && info.Size() == item.Size && info.ModTime().Equal(item.Changed())
 		if unchanged && (info.Mode()&0o444 == 0o444 || item.Check() == nil) { // The daemon's user may have changed.
-			item = content.Restored(disk, item, info.ModTime()) // A later change must not affect its record.
-			item.SetInode(inode)
-			return item, true
+			return snapshot(disk, item, info.ModTime(), inode), true
 		}
 	}
 	return content.Item{}, false
+}
+
+// recall returns the indexed item for a file that had the content of e, and has not been found
+// modified since. It does not access the disk.
+func (c hashCache) recall(name string, e folder.Entry) (content.Item, bool) {
+	for _, item := range c.known.named(name) {
+		modified := item.Changed() // If this is a new time, the inode is zero by now.
+		inode := item.Inode()
+		if inode != (content.Inode{}) && item.Size == e.Size && bytes.Equal(item.SHA256, e.SHA256[:]) {
+			return snapshot(osFS{}, item, modified, inode), true
+		}
+	}
+	return content.Item{}, false
+}
+
+// snapshot returns a copy of item, so that a later change of its file does not affect its record.
+func snapshot(disk fs.StatFS, item content.Item, modified time.Time, inode content.Inode) content.Item {
+	item = content.Restored(disk, item, modified)
+	item.SetInode(inode)
+	return item
 }
 
 // hash returns the item for a file, which it reads from files unless it is unchanged.

@@ -65,8 +65,27 @@ func isWithin(path, dir string) bool {
 // indexedIn returns the files of the index that are in dir. It omits the stored manifests, since
 // the state directory may be there too.
 func (s *Service) indexedIn(dir string) listing {
-	manifests := filepath.Dir(s.store.manifestPath(dir))
-	return s.index.Select(func(name string) bool { return isWithin(name, dir) && !isWithin(name, manifests) })
+	manifest := s.store.manifestPath(dir)
+	manifests := filepath.Dir(manifest)
+	inDir := func(name string) bool { return isWithin(name, dir) && !isWithin(name, manifests) }
+	// Usually these are just the files of the directory's share, which are sorted already.
+	if sh := s.shares.at(manifest); sh != nil && s.index.Count(inDir) == len(sh.files) {
+		if items, ok := s.lookupAll(sh.files); ok {
+			return items
+		}
+	}
+	return s.index.Select(inDir)
+}
+
+// lookupAll returns the items of files, if the index has them all.
+func (s *Service) lookupAll(files []sharedFile) (items listing, ok bool) {
+	items = make(listing, len(files))
+	for i, f := range files {
+		if items[i], ok = s.index.Lookup(f.guid, f.path); !ok {
+			return nil, false
+		}
+	}
+	return items, true
 }
 
 // indexedAt returns the versions of a file that are in the index.
