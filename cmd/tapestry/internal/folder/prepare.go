@@ -18,7 +18,8 @@ type Options struct {
 	// until all new files are staged.
 	Update bool
 	// Delete makes an update replace and delete all entries that differ from the version, including
-	// the user's. It spares state directories, home directories, and mount points that the version lacks.
+	// the user's. It spares state directories, home directories, and mount points that the version
+	// lacks.
 	Delete bool
 	// IsStateDir, if not nil, reports whether a directory holds the state of a daemon.
 	IsStateDir func(dir string) bool

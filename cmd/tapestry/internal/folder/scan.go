@@ -8,6 +8,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 )
 
@@ -24,6 +25,8 @@ type Scanner struct {
 	// Known, if not nil, returns the digest of the file at the path p of the manifest, if info shows
 	// that it need not be read.
 	Known func(p string, info fs.FileInfo) (sum [32]byte, ok bool)
+	// Expected is about how many files are known. It saves growing the listing.
+	Expected int
 }
 
 // A Listing is the result of a scan.
@@ -69,6 +72,8 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 		return Listing{}, err
 	}
 	s := scan{Scanner: c, Listing: Listing{Manifest: new(Manifest)}, top: top, patterns: patterns, size: len(header)}
+	s.Entries = slices.Grow(s.Entries, c.Expected)
+	s.known = slices.Grow(s.known, c.Expected)
 	err = s.walk(ctx, position{osPath: top, base: top}, children)
 	return s.Listing, err
 }
@@ -131,6 +136,13 @@ type position struct {
 	via    []string // the links that were followed
 }
 
+// PathIn returns the path of an entry of the folder in dir. Both must be clean, which makes it much
+// faster than [filepath.Join].
+func PathIn(dir, entry string) string {
+	const separator = string(filepath.Separator)
+	return strings.TrimSuffix(dir, separator) + separator + filepath.FromSlash(entry)
+}
+
 // walk lists the children of a directory.
 func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) error {
 	for _, child := range children {
@@ -139,7 +151,7 @@ func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) e
 		}
 		at := dir
 		at.path = join(dir.path, child.Name())
-		at.osPath = filepath.Join(dir.osPath, child.Name())
+		at.osPath = PathIn(dir.osPath, child.Name())
 		if err := s.add(ctx, at, child); err != nil {
 			return err
 		}

@@ -33,7 +33,7 @@ type draft struct {
 // keep adds the file at the path p of the manifest to d.items if it is unchanged, and returns its
 // digest.
 func (d *draft) keep(cache hashCache, p string, info fs.FileInfo) (sum [32]byte, ok bool) {
-	item, ok := cache.match(osFS{}, pathIn(d.record.Dir, p), info)
+	item, ok := cache.match(osFS{}, folder.PathIn(d.record.Dir, p), info)
 	if !ok {
 		return sum, false
 	}
@@ -78,7 +78,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 
 // scan gives d the entries of its directory.
 func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err error) {
-	scanner := folder.Scanner{Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks}
+	scanner := folder.Scanner{Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks, Expected: len(cache.known)}
 	scanner.Known = func(p string, info fs.FileInfo) ([32]byte, bool) { return d.keep(cache, p, info) }
 	scanner.SkipDir = func(dir string) string {
 		if s.cfg.IsStateDir(dir) {
@@ -99,7 +99,7 @@ func (d *draft) listManifest(q control.ShareRequest, cache hashCache) (err error
 		return err
 	}
 	for i, e := range d.Entries {
-		if item, ok := cache.recall(pathIn(q.Dir, e.Path), e); ok {
+		if item, ok := cache.recall(folder.PathIn(q.Dir, e.Path), e); ok {
 			d.items = append(d.items, item)
 		} else {
 			d.Entries[i].SHA256 = [32]byte{}
@@ -157,7 +157,7 @@ func (s *Service) hashFiles(ctx context.Context, disk fs.StatFS, d *draft) error
 			continue
 		}
 		var item content.Item
-		name := pathIn(d.record.Dir, e.Path)
+		name := folder.PathIn(d.record.Dir, e.Path)
 		_, err := s.statPublishable(name, allowed)
 		if err == nil {
 			item, err = hashCache{}.hash(files, name)

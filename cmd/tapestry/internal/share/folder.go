@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
 )
 
 const (
@@ -313,7 +314,7 @@ func (s *Service) stillServed(d *draft) (paths []string) {
 		}
 		known := s.indexedIn(sh.Dir)
 		for _, e := range d.Skipped {
-			name := pathIn(sh.Dir, e.Path)
+			name := folder.PathIn(sh.Dir, e.Path)
 			if len(known.named(name))+len(known.withPrefix(name+string(filepath.Separator))) > 0 {
 				paths = append(paths, name)
 			}

@@ -47,7 +47,7 @@ func TestShareHistories(t *testing.T) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			m := shareModel{newFileFixture(t), rand.New(rand.NewPCG(seed, 0)), map[string]modelFile{}, map[string]modelShare{}}
 			for _, dir := range modelDirs {
-				m.must(os.Mkdir(pathIn(m.dir, dir), 0o700))
+				m.must(os.Mkdir(filepath.Join(m.dir, dir), 0o700))
 			}
 			for step := range 150 {
 				m.step(step)
@@ -80,7 +80,7 @@ func (m *shareModel) step(step int) {
 	case n < 20:
 		m.Log("remove", name)
 		delete(m.disk, name)
-		m.must(os.RemoveAll(pathIn(m.dir, name)))
+		m.must(os.RemoveAll(filepath.Join(m.dir, name)))
 	case n < 33:
 		m.share(dir)
 	case n < 38:
@@ -95,7 +95,7 @@ func (m *shareModel) step(step int) {
 }
 
 func (m *shareModel) share(dir string) {
-	q := control.ShareRequest{Dir: pathIn(m.dir, dir), Force: true, Reset: m.random.IntN(5) == 0}
+	q := control.ShareRequest{Dir: filepath.Join(m.dir, dir), Force: true, Reset: m.random.IntN(5) == 0}
 	if m.random.IntN(4) == 0 {
 		q.Exclude = []string{m.pick(modelNames)}
 	}
@@ -120,7 +120,7 @@ func (m *shareModel) share(dir string) {
 // unpublish withdraws a share by its path, or all equal ones by their GUID.
 func (m *shareModel) unpublish(dir string) {
 	g := m.shares[dir].guid
-	q := control.UnpublishRequest{Files: []control.Object{{GUID: g, Path: m.s.store.manifestPath(pathIn(m.dir, dir))}}}
+	q := control.UnpublishRequest{Files: []control.Object{{GUID: g, Path: m.s.store.manifestPath(filepath.Join(m.dir, dir))}}}
 	delete(m.shares, dir)
 	if m.random.IntN(2) == 0 {
 		q = control.UnpublishRequest{GUIDs: []tapestry.GUID{g}}
@@ -146,7 +146,7 @@ func (m *shareModel) check() {
 		allowed[sh.guid] = true
 		for name, file := range sh.files {
 			g := guidOf(file.data)
-			references[sharedFile{g, pathIn(m.dir, name)}]++
+			references[sharedFile{g, filepath.Join(m.dir, name)}]++
 			allowed[g] = allowed[g] || m.disk[name].data == file.data
 			if m.disk[name] != file {
 				continue

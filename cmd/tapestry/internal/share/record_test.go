@@ -23,7 +23,7 @@ import (
 // fill writes files whose contents are their names.
 func (f *fileFixture) fill(names ...string) {
 	for _, name := range names {
-		f.must(os.MkdirAll(filepath.Dir(pathIn(f.dir, name)), 0o700))
+		f.must(os.MkdirAll(filepath.Dir(filepath.Join(f.dir, name)), 0o700))
 		f.write(name, name, longAgo)
 	}
 }
@@ -147,7 +147,7 @@ func TestFolderIsWithdrawnOnlyWhileGone(t *testing.T) {
 	f.write("empty", "", longAgo)
 	manifest := f.shareAll(0)
 	lose := func(name string) {
-		f.must(os.Remove(pathIn(f.dir, name)))
+		f.must(os.Remove(filepath.Join(f.dir, name)))
 		f.s.reconcile(t.Context(), []tapestry.GUID{guidOf(name)})
 		f.s.probeShares(t.Context())
 	}
@@ -171,7 +171,7 @@ func TestDamageThatKeepsSizeAndTime(t *testing.T) {
 		f.shareAll(limit)
 		replace := func(name, data string) {
 			f.write("next", data, longAgo)
-			f.must(os.Rename(pathIn(f.dir, "next"), pathIn(f.dir, name)))
+			f.must(os.Rename(filepath.Join(f.dir, "next"), filepath.Join(f.dir, name)))
 		}
 		wantRefused := func(name string) {
 			if _, err := f.s.index.OpenObject(t.Context(), guidOf(name)); err == nil {
@@ -186,7 +186,7 @@ func TestDamageThatKeepsSizeAndTime(t *testing.T) {
 
 		// A bad sector does not change the inode either, so only a report reveals it.
 		replace("b", "x")
-		item, _ := f.s.index.Lookup(guidOf("b"), pathIn(f.dir, "b"))
+		item, _ := f.s.index.Lookup(guidOf("b"), filepath.Join(f.dir, "b"))
 		item.SetInode(content.Inode{})
 		f.must(errors.Join(f.s.store.write(t.Context(), listing{item}), verify(t.Context(), item)))
 		f.s.recheck(guidOf("b"))
@@ -206,7 +206,7 @@ func TestUnmountedDiskIsRecognized(t *testing.T) {
 	const table = "r / ext4\nd /mnt ext4\nd /mnt/d/my\\040disk vfat\nd /mnt/d/moved xfs\nd /mnt/d/excluded xfs\nd /mnt/dd xfs\n"
 	sh := &sharedFolder{
 		shareRecord: shareRecord{Dir: f.dir, Resolved: "/mnt/d", Mounts: parseMounts(table, "/mnt/d")},
-		files:       []sharedFile{{path: pathIn(f.dir, "moved/a")}, {path: pathIn(f.dir, "my disk/b")}},
+		files:       []sharedFile{{path: filepath.Join(f.dir, "moved/a")}, {path: filepath.Join(f.dir, "my disk/b")}},
 	}
 	for point, refused := range map[string]bool{"/mnt": true, "/mnt/d/my disk": true, "/mnt/d/moved": false, "/mnt/d/excluded": false, "/mnt/dd": false} {
 		next := sh.shareRecord
@@ -276,7 +276,7 @@ func TestEmptiedDirectoryIsNoMountPoint(t *testing.T) {
 	for age, refused := range map[time.Duration]bool{-time.Hour: false, time.Hour: true} {
 		sh := &sharedFolder{
 			shareRecord: shareRecord{Dir: dir, Shared: time.Now().Add(age)},
-			files:       []sharedFile{{path: pathIn(dir, "sub/a")}},
+			files:       []sharedFile{{path: filepath.Join(dir, "sub/a")}},
 		}
 		if err := sh.checkMounted(sh.shareRecord, new(folder.Manifest)); err != nil != refused {
 			t.Errorf("last changed %v before it was shared: %v", age, err)

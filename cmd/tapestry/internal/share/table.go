@@ -36,7 +36,7 @@ func (s *Service) newShare(r shareRecord, manifest []byte) *sharedFolder {
 	sh := &sharedFolder{shareRecord: r, manifest: s.store.manifestPath(r.Dir)}
 	sh.files = make([]sharedFile, 0, bytes.Count(manifest, []byte("\n")))
 	for e := range folder.Files(manifest) {
-		f := sharedFile{tapestry.GUID(e.SHA256[:]), pathIn(r.Dir, e.Path)}
+		f := sharedFile{tapestry.GUID(e.SHA256[:]), folder.PathIn(r.Dir, e.Path)}
 		if item, ok := s.index.Lookup(f.guid, f.path); ok {
 			f.path = item.Name // one copy of the string
 		}
@@ -52,9 +52,6 @@ func (sh *sharedFolder) lists(f sharedFile) bool {
 	i, ok := slices.BinarySearchFunc(sh.files, f, compareFiles)
 	return ok && sh.files[i] == f
 }
-
-// pathIn returns the path of an entry of the folder in dir.
-func pathIn(dir, entry string) string { return filepath.Join(dir, filepath.FromSlash(entry)) }
 
 // isWithin reports whether path is dir or is below it. Both must be clean.
 func isWithin(path, dir string) bool {
