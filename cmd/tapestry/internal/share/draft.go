@@ -33,7 +33,7 @@ type draft struct {
 // keep adds the file at the path p of the manifest to d.items if it is unchanged, and returns its
 // digest.
 func (d *draft) keep(cache hashCache, p string, info fs.FileInfo) (sum [32]byte, ok bool) {
-	item, ok := cache.match(osFS{}, pathIn(d.record.Dir, p), info)
+	item, ok := cache.match(osFS{}, folder.PathIn(d.record.Dir, p), info)
 	if !ok {
 		return sum, false
 	}
@@ -67,7 +67,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 		cache.known.sort()
 	}
 	if q.Manifest != nil {
-		err = s.listManifest(ctx, d, q, cache)
+		err = d.listManifest(q, cache)
 	} else if err = s.scan(ctx, d, cache); err == nil && former != nil && !q.Force {
 		err = former.checkMounted(r, d.Manifest)
 	}
@@ -78,7 +78,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 
 // scan gives d the entries of its directory.
 func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err error) {
-	scanner := folder.Scanner{Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks}
+	scanner := folder.Scanner{Exclude: d.record.Exclude, FollowLinks: d.record.FollowLinks, Expected: len(cache.known)}
 	scanner.Known = func(p string, info fs.FileInfo) ([32]byte, bool) { return d.keep(cache, p, info) }
 	scanner.SkipDir = func(dir string) string {
 		if s.cfg.IsStateDir(dir) {
@@ -92,20 +92,17 @@ func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err erro
 }
 
 // listManifest gives d the entries of q.Manifest. As after a scan, only the files in d.items have
-// digests.
-func (s *Service) listManifest(ctx context.Context, d *draft, q control.ShareRequest, cache hashCache) (err error) {
+// digests. It does not examine those again: the client has just compared them with the manifest,
+// and a file is checked whenever it is served.
+func (d *draft) listManifest(q control.ShareRequest, cache hashCache) (err error) {
 	if d.Manifest, err = folder.Decode(q.Manifest); err != nil {
 		return err
 	}
-	allowed := map[string]bool{}
-	for i := range d.Entries {
-		e := &d.Entries[i]
-		e.SHA256 = [32]byte{}
-		if e.Kind != folder.File || len(cache.known) == 0 || ctx.Err() != nil {
-			continue
-		}
-		if info, err := s.statPublishable(pathIn(q.Dir, e.Path), allowed); err == nil && info.Size() == e.Size {
-			e.SHA256, _ = d.keep(cache, e.Path, info)
+	for i, e := range d.Entries {
+		if item, ok := cache.recall(folder.PathIn(q.Dir, e.Path), e); ok {
+			d.items = append(d.items, item)
+		} else {
+			d.Entries[i].SHA256 = [32]byte{}
 		}
 	}
 	return folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)
@@ -160,7 +157,7 @@ func (s *Service) hashFiles(ctx context.Context, disk fs.StatFS, d *draft) error
 			continue
 		}
 		var item content.Item
-		name := pathIn(d.record.Dir, e.Path)
+		name := folder.PathIn(d.record.Dir, e.Path)
 		_, err := s.statPublishable(name, allowed)
 		if err == nil {
 			item, err = hashCache{}.hash(files, name)

@@ -36,7 +36,7 @@ func (s *Service) newShare(r shareRecord, manifest []byte) *sharedFolder {
 	sh := &sharedFolder{shareRecord: r, manifest: s.store.manifestPath(r.Dir)}
 	sh.files = make([]sharedFile, 0, bytes.Count(manifest, []byte("\n")))
 	for e := range folder.Files(manifest) {
-		f := sharedFile{tapestry.GUID(e.SHA256[:]), pathIn(r.Dir, e.Path)}
+		f := sharedFile{tapestry.GUID(e.SHA256[:]), folder.PathIn(r.Dir, e.Path)}
 		if item, ok := s.index.Lookup(f.guid, f.path); ok {
 			f.path = item.Name // one copy of the string
 		}
@@ -53,9 +53,6 @@ func (sh *sharedFolder) lists(f sharedFile) bool {
 	return ok && sh.files[i] == f
 }
 
-// pathIn returns the path of an entry of the folder in dir.
-func pathIn(dir, entry string) string { return filepath.Join(dir, filepath.FromSlash(entry)) }
-
 // isWithin reports whether path is dir or is below it. Both must be clean.
 func isWithin(path, dir string) bool {
 	rest, ok := strings.CutPrefix(path, strings.TrimSuffix(dir, string(filepath.Separator)))
@@ -65,8 +62,27 @@ func isWithin(path, dir string) bool {
 // indexedIn returns the files of the index that are in dir. It omits the stored manifests, since
 // the state directory may be there too.
 func (s *Service) indexedIn(dir string) listing {
-	manifests := filepath.Dir(s.store.manifestPath(dir))
-	return s.index.Select(func(name string) bool { return isWithin(name, dir) && !isWithin(name, manifests) })
+	manifest := s.store.manifestPath(dir)
+	manifests := filepath.Dir(manifest)
+	inDir := func(name string) bool { return isWithin(name, dir) && !isWithin(name, manifests) }
+	// Usually these are just the files of the directory's share, which are sorted already.
+	if sh := s.shares.at(manifest); sh != nil && s.index.Count(inDir) == len(sh.files) {
+		if items, ok := s.lookupAll(sh.files); ok {
+			return items
+		}
+	}
+	return s.index.Select(inDir)
+}
+
+// lookupAll returns the items of files, if the index has them all.
+func (s *Service) lookupAll(files []sharedFile) (items listing, ok bool) {
+	items = make(listing, len(files))
+	for i, f := range files {
+		if items[i], ok = s.index.Lookup(f.guid, f.path); !ok {
+			return nil, false
+		}
+	}
+	return items, true
 }
 
 // indexedAt returns the versions of a file that are in the index.
