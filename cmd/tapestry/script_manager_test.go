@@ -2,6 +2,8 @@ package main
 
 import (
 	"net"
+	"os"
+	"path/filepath"
 	"time"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -11,7 +13,10 @@ type managerKey struct{}
 
 // startManager opens the notification socket that systemd would listen on.
 func startManager(ts *testscript.TestScript, _ bool, _ []string) {
-	path := ts.MkAbs("notify.sock")
+	dir, err := os.MkdirTemp("/tmp", "") // The script's directory may be too long for a socket.
+	ts.Check(err)
+	ts.Defer(func() { os.RemoveAll(dir) })
+	path := filepath.Join(dir, "notify.sock")
 	c, err := net.ListenUnixgram("unixgram", &net.UnixAddr{Name: path, Net: "unixgram"})
 	ts.Check(err)
 	ts.Defer(func() { c.Close() })

@@ -1,13 +1,11 @@
 package main
 
 import (
-	"errors"
-	"io/fs"
-	"net"
+	"context"
 	"path/filepath"
-	"syscall"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 )
 
 // serviceState is the state directory of the systemd service that the OS packages install.
@@ -30,9 +28,9 @@ func selectSocket(cfg config.Config, defaultState, service string) string {
 // noDaemonAt reports whether the socket is missing, or stale because its daemon was killed. It
 // returns false if the user has no permission to find out.
 func noDaemonAt(socket string) bool {
-	c, err := net.Dial("unix", socket)
+	c, err := unixsocket.Dial(context.Background(), socket)
 	if err == nil {
 		c.Close()
 	}
-	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, syscall.ECONNREFUSED)
+	return unixsocket.NoListener(err)
 }

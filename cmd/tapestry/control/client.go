@@ -13,6 +13,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 )
 
 // grace is how long the client waits beyond a request's timeout, so that the daemon can report the
@@ -32,7 +33,7 @@ var _ API = (*Client)(nil)
 // 0, only the request's context does.
 func NewClient(path string, timeout time.Duration) *Client {
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
-		return new(net.Dialer).DialContext(ctx, "unix", path)
+		return unixsocket.Dial(ctx, path)
 	}
 	return &Client{socket: path, timeout: timeout, http: http.Client{Transport: &http.Transport{DialContext: dial}}}
 }

@@ -5,7 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"net"
 	"net/http"
 	"net/http/httptest"
 	"path/filepath"
@@ -15,6 +14,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 )
 
 // fake is a control.API that records the last request. It fails with fail, or blocks if hang is
@@ -93,7 +93,7 @@ func (f *fake) Fetch(ctx context.Context, g tapestry.GUID) (io.ReadCloser, contr
 func serve(t *testing.T, api control.API, timeout time.Duration) *control.Client {
 	t.Helper()
 	path := filepath.Join(t.TempDir(), "s")
-	listener, err := net.Listen("unix", path)
+	listener, err := unixsocket.Listen(path)
 	if err != nil {
 		t.Fatal(err)
 	}

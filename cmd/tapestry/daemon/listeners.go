@@ -12,11 +12,11 @@ import (
 	"runtime"
 	"slices"
 	"strings"
-	"syscall"
 
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 )
@@ -173,8 +173,8 @@ func (p *plan) portWarnings(current []health.Condition) (all []health.Condition)
 
 func (p *plan) checkSocket() error {
 	path := p.cfg.ControlSocket()
-	if len(path) >= len(syscall.RawSockaddrUnix{}.Path) {
-		return fmt.Errorf("control socket: %s: a path of %d bytes is too long for a socket: choose a shorter one with --socket", path, len(path))
+	if err := unixsocket.CheckLength(path); err != nil {
+		return fmt.Errorf("control socket: %w: choose a shorter one with --socket", err)
 	}
 	if sameFile(path, p.running.socket) {
 		return nil

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"context"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -8,18 +9,15 @@ import (
 	"net/http"
 	"os"
 	"path/filepath"
-	"syscall"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 )
 
 // spareInodeFile is an empty file in the state directory of a stopped daemon. It reserves an inode
 // for the control socket, through which the next run reports a disk that has none left.
 const spareInodeFile = "control.spare"
-
-// wsaConnRefused is what Windows returns in place of syscall.ECONNREFUSED.
-const wsaConnRefused = syscall.Errno(10061)
 
 // openSocket serves the control API on the control socket.
 func (d *Daemon) openSocket() error {
@@ -73,7 +71,7 @@ func listenAt(path string, locked bool) (net.Listener, error) {
 	if err != nil {
 		return nil, err
 	}
-	listener, err := net.Listen("unix", path)
+	listener, err := unixsocket.Listen(path)
 	if err != nil {
 		return nil, err
 	}
@@ -97,11 +95,11 @@ func isStaleSocket(path string, locked bool) (bool, error) {
 	case info.Mode().Type() != fs.ModeSocket:
 		return false, fmt.Errorf("%s exists and is not a socket: move it away, or choose another path with --socket", path)
 	}
-	c, err := net.Dial("unix", path)
+	c, err := unixsocket.Dial(context.Background(), path)
 	switch {
 	case err == nil:
 		return false, errors.Join(fmt.Errorf("%s is in use by a running daemon: stop it, or choose another path with --socket", path), c.Close())
-	case locked, errors.Is(err, syscall.ECONNREFUSED), errors.Is(err, wsaConnRefused):
+	case locked, unixsocket.NoListener(err):
 		return true, nil
 	}
 	return false, err

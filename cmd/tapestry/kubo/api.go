@@ -23,6 +23,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"github.com/multiformats/go-multibase"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/unixsocket"
 )
 
 // API is a client of Kubo's RPC API. It uses the commands id, key/sign, pin/ls and refs/local.
@@ -84,7 +85,7 @@ func unixTransport(path string) http.RoundTripper {
 	return &http.Transport{
 		DisableKeepAlives: true,
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-			return new(net.Dialer).DialContext(ctx, "unix", path)
+			return unixsocket.Dial(ctx, path)
 		},
 	}
 }
