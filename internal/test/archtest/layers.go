@@ -91,7 +91,8 @@ var layers = []Package{
 	{Path: "service", Layer: 9, Only: []string{".", "service", "internal/job", "internal/replicas", "internal/service"}},
 	{Path: "cmd/tapestry", Layer: 10},
 	{Path: "cmd/tapestry/internal/space", Layer: 10, Only: []string{"internal/statfs"}},
-	{Path: "cmd/tapestry/internal/folder", Layer: 10, Only: []string{"cmd/tapestry/internal/space", "internal/atomicfile"}},
+	{Path: "cmd/tapestry/internal/filestat", Layer: 10, Only: []string{}},
+	{Path: "cmd/tapestry/internal/folder", Layer: 10, Only: []string{"cmd/tapestry/internal/filestat", "cmd/tapestry/internal/space", "internal/atomicfile"}},
 	{Path: "cmd/tapestry/internal/delta", Layer: 10, Only: []string{".", "cmd/tapestry/internal/folder", "internal/lru", "internal/shastate", "transfer"}},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
 	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
@@ -150,6 +151,9 @@ var beside = map[[2]string]bool{
 	{"cmd/tapestry", "cmd/tapestry/internal/space"}:                 true,
 	{"cmd/tapestry/internal/delta", "cmd/tapestry/internal/folder"}: true,
 	{"cmd/tapestry/internal/folder", "cmd/tapestry/internal/space"}: true,
+
+	{"cmd/tapestry", "cmd/tapestry/internal/filestat"}:                 true,
+	{"cmd/tapestry/internal/folder", "cmd/tapestry/internal/filestat"}: true,
 }
 
 // PackageOf returns the entry with the longest path that matches a directory. A directory whose

@@ -2,21 +2,14 @@ package folder
 
 import (
 	"fmt"
-	"io/fs"
 	"os"
 	"strings"
-	"syscall"
 
 	"golang.org/x/sys/unix"
 )
 
 // testHookStatx lets tests simulate an older kernel.
 var testHookStatx = unix.Statx
-
-func inodeOf(info fs.FileInfo) inode {
-	st := info.Sys().(*syscall.Stat_t)
-	return inode{number: st.Ino, changed: st.Ctim.Nano()}
-}
 
 // mountID tells apart the mounts of one device.
 func mountID(dir *os.File) uint64 {

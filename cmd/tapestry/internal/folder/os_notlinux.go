@@ -4,11 +4,8 @@ package folder
 
 import (
 	"errors"
-	"io/fs"
 	"os"
 )
-
-func inodeOf(fs.FileInfo) inode { return inode{} }
 
 func mountID(*os.File) uint64 { return 0 }
 

@@ -3,7 +3,10 @@ package folder
 import (
 	"crypto/sha256"
 	"encoding/binary"
+	"io/fs"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/filestat"
 )
 
 // Two writes can leave a file with the same times if they are less than a tick apart. The kernel's
@@ -17,6 +20,14 @@ const (
 type inode struct {
 	number  uint64
 	changed int64 // ctime, in Unix nanoseconds
+}
+
+func inodeOf(info fs.FileInfo) inode {
+	if !filestat.Exact { // Times alone would let the stamp of one file confirm another.
+		return inode{}
+	}
+	v := filestat.VersionOf(info)
+	return inode{number: v.Number, changed: v.Changed}
 }
 
 func (i inode) tick() time.Duration {
