@@ -58,6 +58,7 @@ func TestInterruptedFile(t *testing.T) {
 	data := make([]byte, 4*transfer.ChunkSize+1)
 	rand.NewChaCha8([32]byte{}).Read(data)
 	g := tapestry.GUIDFromBytes(data)
+	var unlock func() // of another download
 	for name, c := range map[string]struct {
 		between func(t *testing.T, part string) error
 		old     bool
@@ -73,14 +74,14 @@ func TestInterruptedFile(t *testing.T) {
 			}
 			return err
 		}},
-		"in use": {chunks: 5, left: 2, between: func(t *testing.T, part string) error {
-			unlock, _ := lock(part, 0o666)
-			t.Cleanup(unlock)
+		"in use": {chunks: 5, left: 2, between: func(_ *testing.T, part string) error {
+			unlock, _ = lock(part, 0o666)
 			return nil
 		}},
 		"planted link": {chunks: 5, left: 3, between: func(_ *testing.T, part string) error {
 			return errors.Join(os.Rename(part, part+"x"), os.Symlink(part+"x", part))
 		}},
+		"hard link":  {chunks: 5, left: 3, between: func(_ *testing.T, part string) error { return os.Link(part, part+"x") }},
 		"old daemon": {old: true, left: 1, between: func(*testing.T, string) error { return nil }},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -97,6 +98,10 @@ func TestInterruptedFile(t *testing.T) {
 			if err == nil {
 				err = f.Place(path)
 				f.Close()
+			}
+			if unlock != nil {
+				unlock()
+				unlock = nil
 			}
 			got, _ := os.ReadFile(path)
 			left, _ := os.ReadDir(dir)

@@ -15,14 +15,8 @@ func lock(name string, perm os.FileMode) (unlock func(), ok bool) {
 	if err != nil {
 		return nil, false
 	}
-	if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil {
-		opened, err1 := f.Stat()
-		named, err2 := os.Lstat(name) // The former holder may have renamed it.
-		if err1 == nil && err2 == nil && os.SameFile(opened, named) && opened.Mode().IsRegular() {
-			if s := opened.Sys().(*syscall.Stat_t); int(s.Uid) == os.Geteuid() && s.Nlink == 1 {
-				return func() { f.Close() }, true
-			}
-		}
+	if syscall.Flock(int(f.Fd()), syscall.LOCK_EX|syscall.LOCK_NB) == nil && isOwnFile(f) {
+		return func() { f.Close() }, true
 	}
 	f.Close()
 	return nil, false
