@@ -5,7 +5,6 @@ import (
 	"os"
 	"slices"
 	"sync"
-	"syscall"
 	"time"
 )
 
@@ -92,10 +91,7 @@ func (c *cluster) crash(node int, lasts time.Duration) error {
 func (c *cluster) pause(node int, lasts time.Duration) error {
 	c.markAbsent(node)
 	defer c.markPresent(node)
-	p := c.process(node).cmd.Process
-	err := p.Signal(syscall.SIGSTOP)
-	time.Sleep(lasts)
-	return errors.Join(err, p.Signal(syscall.SIGCONT))
+	return suspend(c.process(node).cmd.Process, lasts)
 }
 
 func (c *cluster) partition(nodes []int, lasts time.Duration) error {
