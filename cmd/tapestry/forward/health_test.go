@@ -9,10 +9,11 @@ import (
 	"net/http/httptest"
 	"os"
 	"path/filepath"
-	"runtime"
 	"strings"
 	"sync/atomic"
 	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
 
 func TestHealthyServerIsLeftAlone(t *testing.T) {
@@ -45,7 +46,7 @@ func TestStoppedServerIsWithdrawn(t *testing.T) {
 	h.configure("expose svc=" + l.Addr().String())
 	h.await("is published")
 	l.Close()
-	if runtime.GOOS != "linux" { // There is no socket table, so it takes a caller.
+	if !forward.HasSocketTable() { // Then it takes a caller.
 		h.dial("svc")
 	}
 	h.await("is not published")

@@ -6,8 +6,10 @@ import (
 	"fmt"
 	"os"
 	"path/filepath"
+	"runtime"
 	"strings"
 	"testing"
+	"unicode/utf8"
 
 	"github.com/ipfs/go-datastore"
 
@@ -56,6 +58,9 @@ func TestFileStoreRoundTrip(t *testing.T) {
 // A non-UTF-8 name is restored both from current records and from old ones that lack the raw bytes.
 func TestFileStoreKeepsNonUTF8Names(t *testing.T) {
 	for name, lose := range map[string]bool{"caf\xe9": false, "caf\xe8": true, "caf\uFFFD": false} {
+		if !utf8.ValidString(name) && (runtime.GOOS == "darwin" || runtime.GOOS == "windows") { // They cannot store it.
+			continue
+		}
 		store, a := datastore.NewMapDatastore(), hashed(t, name)
 		f := newStore(store, "main", "")
 		err := f.write(t.Context(), []content.Item{a})
