@@ -157,7 +157,7 @@ func sendPartialHeader(c net.Conn) error {
 
 // sendHuge sends a body of 1 TiB. The server must reject it after reading a small part.
 func sendHuge(c net.Conn) error {
-	const size = 1 << 40
+	const size int64 = 1 << 40
 	_, err := fmt.Fprintf(c, "POST /tapestry/v1/objects HTTP/1.1\r\nHost: x\r\nAuthorization: Bearer secret\r\nContent-Length: %d\r\n\r\n{\"app\":\"", size)
 	if err != nil {
 		return err

@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"math"
 	"net/netip"
 	"path"
 	"slices"
@@ -104,7 +105,7 @@ type leasedJob struct {
 // servePreheats registers the handler of preheat messages.
 func (m *Mirror) servePreheats() {
 	perInterval := func(n int64) *rate.Limiter {
-		return rate.NewLimiter(rate.Limit(float64(n)/openPreheatInterval.Seconds()), int(n))
+		return rate.NewLimiter(rate.Limit(float64(n)/openPreheatInterval.Seconds()), int(min(n, math.MaxInt)))
 	}
 	s := &preheatServer{
 		m: m, jobs: map[string]leasedJob{},

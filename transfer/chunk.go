@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 	"hash"
 	"io"
+	"math"
 	"sync"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -43,8 +44,9 @@ func (c Checkpoint) Verify(r io.ReaderAt, g tapestry.GUID) bool {
 	return err == nil && tapestry.GUID(h.Sum(nil)) == g
 }
 
-// maxSize is the largest size of an object, in bytes. SHA-256 counts bits in 64 bits.
-const maxSize = 1 << 60
+// maxSize is the largest size of an object, in bytes. SHA-256 counts bits in 64 bits, and an int
+// counts chunks.
+const maxSize = min(1<<60, math.MaxInt*ChunkSize)
 
 // lastOffset returns where the last chunk of an object begins.
 func lastOffset(size int64) int64 { return max(size-1, 0) / ChunkSize * ChunkSize }

@@ -35,7 +35,7 @@ func networkFlags(flags *pflag.FlagSet) {
 	flags.StringArray("announce", nil, "address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)")
 	flags.String("mode", "", "server (routes for other nodes), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
 	flags.Bool("port-mapping", true, "if public members cannot dial this node, ask the local router to forward its ports (UPnP, NAT-PMP)")
-	flags.Int("relay-max-bytes", 0, "maximum size of one connection relayed to a node behind a NAT, such as 1GiB; 0 means unlimited (default: 128MiB, or unlimited in a private overlay)")
+	flags.Int64("relay-max-bytes", 0, "maximum size of one connection relayed to a node behind a NAT, such as 1GiB; 0 means unlimited (default: 128MiB, or unlimited in a private overlay)")
 	flags.Duration("relay-max-time", 0, "maximum duration of one relayed connection; 0 means unlimited (default: 30m, or unlimited in a private overlay)")
 }
 
@@ -58,7 +58,7 @@ func serviceFlags(flags *pflag.FlagSet) {
 
 func mirrorFlags(flags *pflag.FlagSet) {
 	flags.String("mirror", "", "host:port at which to serve container images and models to local clients, from the cache, nearby nodes or the origin")
-	flags.Int("mirror-max-bytes", 0, "maximum size of the mirror's cache (default: 20GiB)")
+	flags.Int64("mirror-max-bytes", 0, "maximum size of the mirror's cache (default: 20GiB)")
 	flags.String("mirror-min-free", "", "disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)")
 	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
 	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable")

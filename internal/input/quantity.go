@@ -30,6 +30,15 @@ func Integer(text string) (string, error) {
 	return sign + digits, nil
 }
 
+// Signed converts a result of Integer or Size, which must fit a signed integer of the given bits.
+func Signed(digits string, bits int) (int64, error) {
+	n, err := strconv.ParseInt(digits, 10, bits)
+	if err != nil {
+		return 0, fmt.Errorf("%s is out of range: the limit on this system is %d", digits, n)
+	}
+	return n, nil
+}
+
 // Float parses a finite decimal floating-point number.
 func Float(text string) (float64, error) {
 	text = strings.TrimSpace(text)

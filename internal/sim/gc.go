@@ -11,5 +11,5 @@ const (
 // frees little, so collections should be rare if memory allows. With very many nodes, however, the
 // heap cannot be allowed to double.
 func (c Config) GCPercent() int {
-	return min(max(100*garbageBudget/(max(c.Nodes, 1)*nodeHeap), 20), 200)
+	return min(max(100*garbageBudget/nodeHeap/max(c.Nodes, 1), 20), 200)
 }

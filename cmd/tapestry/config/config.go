@@ -80,7 +80,7 @@ type Config struct {
 	Mode string `koanf:"mode"`
 	// RelayMaxBytes and RelayMaxTime limit each connection that the daemon relays to a client. 0 means
 	// unlimited, and a negative value selects the default.
-	RelayMaxBytes int           `koanf:"relay_max_bytes"`
+	RelayMaxBytes byteCount     `koanf:"relay_max_bytes"`
 	RelayMaxTime  time.Duration `koanf:"relay_max_time"`
 	// MaxUploadRate and MaxDownloadRate limit file transfers, in bytes per second. 0 means unlimited.
 	MaxUploadRate   int `koanf:"max_upload_rate"`
@@ -124,7 +124,7 @@ type Config struct {
 	// mirror is disabled.
 	Mirror string `koanf:"mirror"`
 	// MirrorMaxBytes limits the size of the mirror's cache, in bytes.
-	MirrorMaxBytes int `koanf:"mirror_max_bytes"`
+	MirrorMaxBytes byteCount `koanf:"mirror_max_bytes"`
 	// MirrorMinFree is the space that the mirror leaves free on its disk. See MirrorFloor.
 	MirrorMinFree string `koanf:"mirror_min_free"`
 	// MirrorOrigin lists the registries and hubs that the mirror may contact. If empty, all are
@@ -225,7 +225,7 @@ func defaults(dataHome string) map[string]any {
 		"ipfs_publish":            kubo.Strategies[0],
 		"ipfs_auth_file":          "",
 		"mirror":                  "",
-		"mirror_max_bytes":        mirror.DefaultMaxBytes,
+		"mirror_max_bytes":        byteCount(mirror.DefaultMaxBytes),
 		"mirror_min_free":         "auto",
 		"mirror_origin":           []string{},
 		"mirror_share":            []string{},

@@ -9,7 +9,6 @@ import (
 	"reflect"
 	"regexp"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
@@ -146,7 +145,7 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	switch {
 	case t == reflect.TypeFor[time.Duration]():
 		return input.Duration(text)
-	case t.Kind() == reflect.Int:
+	case t.Kind() == reflect.Int, t.Kind() == reflect.Int64:
 		parse := input.Integer
 		if strings.HasSuffix(key, "_bytes") || key == "max_pointer_memory" || key == "max_upload_rate" || key == "max_download_rate" {
 			parse = input.Size
@@ -155,7 +154,7 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 		if err != nil {
 			return nil, err
 		}
-		return strconv.Atoi(digits)
+		return input.Signed(digits, t.Bits())
 	case t.Kind() == reflect.Float64:
 		return input.Float(text)
 	case t.Kind() == reflect.Bool:

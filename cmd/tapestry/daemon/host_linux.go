@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"errors"
+	"math"
 	"net"
 	"os"
 	"syscall"
@@ -42,7 +43,7 @@ func openFiles() (open, maxOpen int) {
 	if err := syscall.Getrlimit(syscall.RLIMIT_NOFILE, &limit); err != nil {
 		return 0, 0
 	}
-	maxOpen = int(min(limit.Cur, 1<<31))
+	maxOpen = int(min(limit.Cur, math.MaxInt32))
 	files, err := os.ReadDir("/proc/self/fd")
 	if errors.Is(err, syscall.EMFILE) {
 		return maxOpen, maxOpen

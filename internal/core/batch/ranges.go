@@ -144,7 +144,7 @@ func (r *CompactList) GUIDs() []byte {
 // OpenGUIDs builds the whole list of one of the header's salts from the concatenated objects of the
 // batch, in any order, and verifies it. The caller must have verified the header's signature.
 func OpenGUIDs(space idspace.Space, header *wire.BatchRecord, salt int, guids []byte) (*CompactList, error) {
-	if header.Count < 2 || len(guids) != int(header.Count)*idspace.Size {
+	if header.Count < 2 || int64(len(guids)) != int64(header.Count)*idspace.Size {
 		return nil, fmt.Errorf("%d bytes for %d objects", len(guids), header.Count)
 	}
 	r, err := buildWhole(salted(space, header.Salts()), salt, guids, true)

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -56,7 +57,7 @@ func (s *routerSet) accepts(rtt time.Duration) bool {
 
 // farthest returns the router with the highest RTT.
 func (s *routerSet) farthest() neighbormap.Neighbor {
-	return slices.MaxFunc(s.tables.Map.All(), func(a, b neighbormap.Neighbor) int { return int(a.RTT - b.RTT) })
+	return slices.MaxFunc(s.tables.Map.All(), func(a, b neighbormap.Neighbor) int { return cmp.Compare(a.RTT, b.RTT) })
 }
 
 // advertise asks the host to list the routers ids in this client's record, so that other

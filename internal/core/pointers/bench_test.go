@@ -146,7 +146,7 @@ func BenchmarkHeap(b *testing.B) {
 			for b.Loop() {
 				runtime.GC()
 				before := heap()
-				s := pointers.New(named("me"), pointers.Limits{PerServer: 2 * all, PerNode: 2 * all, Bytes: 1 << 40})
+				s := pointers.New(named("me"), pointers.Limits{PerServer: 2 * all, PerNode: 2 * all, Bytes: pointers.Unlimited})
 				for n := range all / size {
 					putBatch(b, s, n, size)
 				}
@@ -195,7 +195,7 @@ const many, sampleSize = 10_000, 200
 func benchMany(b *testing.B, batches int) {
 	runtime.GC()
 	before := heap()
-	s := pointers.New(named("me"), pointers.Limits{PerServer: 1 << 30, PerNode: 1 << 30, Bytes: 1 << 40})
+	s := pointers.New(named("me"), pointers.Limits{PerServer: 1 << 30, PerNode: 1 << 30, Bytes: pointers.Unlimited})
 	var puts, finds []time.Duration
 	for n := range batches {
 		for some := range slices.Chunk(batchDeposits(b, s, n, many), sampleSize) {

@@ -3,6 +3,7 @@ package limits
 import (
 	"errors"
 	"fmt"
+	"math"
 	"testing"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -49,7 +50,7 @@ func TestName(t *testing.T) {
 		"peer: outbound stream":                     stream(),
 		"connections per IP address":                perIP(),
 		"service:tapestry per peer: inbound stream": service.SetService(serviceName),
-		"stream: memory":                            service.ReserveMemory(1<<40, 255),
+		"stream: memory":                            service.ReserveMemory(math.MaxInt32, 255),
 		"":                                          errors.New("another error"),
 	} {
 		if got := Name(err); got != want {

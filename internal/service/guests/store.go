@@ -6,6 +6,7 @@ import (
 	"encoding/base32"
 	"errors"
 	"maps"
+	"math"
 	"slices"
 	"sync"
 	"time"
@@ -193,7 +194,8 @@ func (s *Store) newObjects(r *Record) (n int) {
 // doubled for a pure renewal, because the superseded records are deleted afterwards. OpenStore does
 // not apply this limit to persisted records.
 func (s *Store) fitsBytes(r *Record) bool {
-	budget, has := max(s.maxObjects*bytesPerObject, quotaDivisor*MaxRecordSize), 0
+	objects := min(s.maxObjects, math.MaxInt/2/bytesPerObject)
+	budget, has := max(objects*bytesPerObject, quotaDivisor*MaxRecordSize), 0
 	if s.newObjects(r) == 0 {
 		budget *= 2
 	}

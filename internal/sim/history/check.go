@@ -1,6 +1,7 @@
 package history
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strings"
@@ -50,7 +51,7 @@ func (o *object) states() []state {
 
 // before returns how many events were before the given time.
 func (o *object) before(at Stamp) int {
-	n, _ := slices.BinarySearchFunc(o.events, at, func(ev event, at Stamp) int { return int(ev.at - at) })
+	n, _ := slices.BinarySearchFunc(o.events, at, func(ev event, at Stamp) int { return cmp.Compare(ev.at, at) })
 	return n
 }
 

@@ -46,6 +46,9 @@ func LenientFlags(flags *pflag.FlagSet) {
 			if strings.HasSuffix(f.Name, "-bytes") || strings.HasSuffix(f.Name, "-memory") || strings.HasSuffix(f.Name, "load-rate") {
 				normalize = input.Size
 			}
+			if f.Value.Type() == "int" {
+				normalize = withinInt(normalize)
+			}
 			f.Value = lenientValue{f.Value, normalize}
 		case "float64":
 			f.Value = lenientValue{f.Value, fraction}
@@ -58,6 +61,17 @@ func LenientFlags(flags *pflag.FlagSet) {
 			f.Value = lenientValue{f.Value, boolean}
 		}
 	})
+}
+
+// withinInt makes normalize reject what an int cannot hold. On 32 bits, pflag would truncate it.
+func withinInt(normalize func(string) (string, error)) func(string) (string, error) {
+	return func(text string) (string, error) {
+		digits, err := normalize(text)
+		if err == nil {
+			_, err = input.Signed(digits, strconv.IntSize)
+		}
+		return digits, err
+	}
 }
 
 func fraction(text string) (string, error) {
