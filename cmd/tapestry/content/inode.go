@@ -6,6 +6,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/filestat"
 )
 
-// InodeOf returns the inode of a file, or zero if it is unknown. On Windows, the creation and
-// modification times stand in for it.
+// InodeOf returns the inode of a file, or zero if it is unknown. On Windows, the file index and
+// the modification time stand in for it.
 func InodeOf(info fs.FileInfo) Inode { return Inode(filestat.VersionOf(info)) }

@@ -7,7 +7,7 @@ import (
 	"syscall"
 )
 
-// Exact is whether the system reports inode numbers and change times.
+// Exact is whether the system reports change times.
 const Exact = true
 
 // VersionOf returns the version of the file that info describes.
@@ -16,5 +16,5 @@ func VersionOf(info fs.FileInfo) Version {
 	if !ok {
 		return Version{}
 	}
-	return Version{Number: s.Ino, Changed: changeTime(s)}
+	return Version{Number: fileNumber(info), Changed: changeTime(s)}
 }

@@ -23,7 +23,7 @@ type inode struct {
 }
 
 func inodeOf(info fs.FileInfo) inode {
-	if !filestat.Exact { // Times alone would let the stamp of one file confirm another.
+	if !filestat.Exact { // An update must notice even the edits that restore the modification time.
 		return inode{}
 	}
 	v := filestat.VersionOf(info)
