@@ -3,7 +3,11 @@
 package download
 
 import (
+	"crypto/sha256"
+	"errors"
+	"fmt"
 	"os"
+	"path/filepath"
 
 	"github.com/gofrs/flock"
 )
@@ -11,26 +15,58 @@ import (
 // lock creates the file name if necessary, and locks it until unlock is called. It fails if another
 // process holds the lock, or if the name is not a regular file of this user alone.
 //
-// Windows cannot rename an open file, so the lock is on a second file. Nor can it delete one, so
-// unlock never takes that file from the next holder.
+// Windows cannot rename an open file, so the lock is on a second file.
 func lock(name string, perm os.FileMode) (unlock func(), ok bool) {
-	l := flock.New(name + ".lock")
-	if !claim(l.Path(), 0o600) {
+	unlock, err := holdLockFile(name + ".lock")
+	if err != nil {
 		return nil, false
 	}
-	unlock = func() {
-		l.Close()
-		os.Remove(l.Path())
-	}
-	locked, err := l.TryLock()
-	if err == nil && !locked {
-		return nil, false
-	}
-	if err != nil || !claim(name, perm) {
+	if !claim(name, perm) {
 		unlock()
 		return nil, false
 	}
 	return unlock, true
+}
+
+// lockDir locks dir until unlock is called. It returns false if another process of this user holds
+// the lock. The lock file is outside dir, where it would count as content. If that file cannot be
+// created, lockDir does nothing.
+func lockDir(dir string) (unlock func(), ok bool) {
+	dir, err := filepath.Abs(dir)
+	if err == nil {
+		dir, err = filepath.EvalSymlinks(dir)
+	}
+	if err == nil {
+		name := fmt.Sprintf("tapestry-%x.lock", sha256.Sum256([]byte(dir)))
+		unlock, err = holdLockFile(filepath.Join(os.TempDir(), name))
+	}
+	if err != nil {
+		return func() {}, !errors.Is(err, errLocked)
+	}
+	return unlock, true
+}
+
+var errLocked = errors.New("another process holds the lock")
+
+// holdLockFile creates and locks the file name, which unlock deletes. Windows cannot delete an open
+// file, so that never takes it from the next holder.
+func holdLockFile(name string) (unlock func(), err error) {
+	if !claim(name, 0o600) {
+		return nil, os.ErrPermission
+	}
+	l := flock.New(name)
+	unlock = func() {
+		l.Close()
+		os.Remove(name)
+	}
+	switch locked, err := l.TryLock(); {
+	case err != nil:
+		unlock()
+		return nil, err
+	case !locked:
+		return nil, errLocked
+	}
+	return unlock, nil
 }
 
 // claim creates the file name, or else reports whether it is a regular file of this user alone.
@@ -45,6 +81,3 @@ func claim(name string, perm os.FileMode) bool {
 	defer f.Close()
 	return isOwnFile(f)
 }
-
-// lockDir does nothing. A file that another process has open cannot be renamed.
-func lockDir(string) (unlock func(), ok bool) { return func() {}, true }
