@@ -40,3 +40,33 @@ jobs:
           key: ci-${{ hashFiles('**/go.sum', '**/package.json') }}-${{ github.sha }}
           restore-keys: ci-${{ hashFiles('**/go.sum', '**/package.json') }}-
       - run: .ci/run
+
+  macos:
+    runs-on: macos-latest
+    timeout-minutes: 60
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: go build -o "$RUNNER_TEMP/tapestry" ./cmd/tapestry
+      - run: .ci/smoke "$RUNNER_TEMP/tapestry"
+      - run: go test ./...
+
+  windows:
+    runs-on: windows-latest
+    timeout-minutes: 60
+    defaults:
+      run:
+        shell: bash
+    env:
+      MSYS2_ARG_CONV_EXCL: /ip4 # Git's shell would take multiaddrs for paths
+    steps:
+      - uses: actions/checkout@v5
+      - uses: actions/setup-go@v6
+        with:
+          go-version: "1.26"
+      - run: go build -o tapestry.exe ./cmd/tapestry
+      - run: .ci/smoke ./tapestry.exe
+      # Most other tests of the command need the signals, permissions or shell of Unix.
+      - run: go test -short ./internal/core/... ./internal/wire ./transfer ./cmd/tapestry/internal/{download,filestat,unixsocket}
