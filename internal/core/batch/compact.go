@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"encoding/binary"
 	"math"
+	"math/bits"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -161,7 +162,7 @@ func (r *CompactList) Bytes() int {
 
 // Sizes in bytes, for estimating memory use. listSize excludes the contents of the list's slices.
 const (
-	listSize        = 72
+	listSize        = 8*bits.UintSize/8 + 8 // eight words, and the small fields
 	subtreeRootSize = 12 + idspace.Size
 )
 
