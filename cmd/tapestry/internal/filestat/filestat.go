@@ -1,4 +1,4 @@
-// Package filestat identifies the versions of a file without reading it, as well as the system allows.
+// Package filestat identifies the versions of a file without reading it.
 package filestat
 
 // A Version tells apart the files that a path has held, and their changes. It is zero if unknown.

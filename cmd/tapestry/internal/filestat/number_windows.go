@@ -6,7 +6,7 @@ import (
 	"reflect"
 )
 
-// fileNumber returns the file index, or 0. Package os loads it for SameFile, but does not export it.
+// fileNumber returns the file index, or 0. Package os loads it for SameFile, but hides it.
 // The creation time is no substitute: a file inherits it from the one that it replaces.
 func fileNumber(info fs.FileInfo) uint64 {
 	if !os.SameFile(info, info) {
