@@ -11,7 +11,7 @@ import (
 var refusalKinds = []string{"removed", "certificate_expired", "secret_refused", "certificate_refused", "not_admitted"}
 
 // outsideKinds show that a node is outside its overlay. Without one of them, a refusal may come
-// from a single misconfigured peer, and explains nothing else.
+// from a single misconfigured peer, and explains only why a seed refuses.
 var outsideKinds = []string{"removed", "certificate_expired", "certificate_refused", "join_failed", "isolated", "alone"}
 
 // consequences summarizes the conditions that follow from a refusal.
@@ -37,7 +37,7 @@ type Exclusion struct {
 func FoldExclusion(all []tapestry.Condition) (_ *Exclusion, rest []tapestry.Condition) {
 	cause, refused := firstOf(all, refusalKinds)
 	_, outside := firstOf(all, outsideKinds)
-	if !refused || !outside {
+	if !refused {
 		return nil, all
 	}
 	e := &Exclusion{Cause: cause}
@@ -46,7 +46,7 @@ func FoldExclusion(all []tapestry.Condition) (_ *Exclusion, rest []tapestry.Cond
 		folded = slices.Clone(refusalKinds)
 	}
 	for _, c := range consequences {
-		if _, found := firstOf(all, c.kinds); found {
+		if _, found := firstOf(all, c.kinds); found && (outside || slices.Contains(c.kinds, "seed_refused")) {
 			e.Consequences = append(e.Consequences, c.summary)
 			folded = append(folded, c.kinds...)
 		}

@@ -17,7 +17,8 @@ func TestFoldExclusion(t *testing.T) {
 		"disk_full isolated removed host_failed host_failed no_replicas": "removed+3 disk_full",
 		"not_admitted isolated removed":                                  "removed+1",
 		"secret_refused isolated certificate_expired":                    "certificate_expired+1 secret_refused",
-		"secret_refused host_failed no_replicas":                         "secret_refused host_failed no_replicas",
+		"secret_refused host_failed no_replicas":                         "secret_refused+0 host_failed no_replicas",
+		"no_replicas seed_refused secret_refused":                        "secret_refused+1 no_replicas",
 		"isolated host_failed":                                           "isolated host_failed",
 	} {
 		var all []tapestry.Condition
