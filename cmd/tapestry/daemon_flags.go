@@ -31,7 +31,7 @@ func overlayFlags(flags *pflag.FlagSet) {
 }
 
 func networkFlags(flags *pflag.FlagSet) {
-	flags.StringArray("listen", nil, ":PORT, IP:PORT or multiaddr to listen on; repeatable (default: port 4160 on all interfaces, QUIC and TCP; TCP only with --swarm-key-file)")
+	flags.StringArray("listen", nil, "PORT or :PORT (all interfaces), IP:PORT or multiaddr to listen on; repeatable (default: port 4160 on all interfaces, QUIC and TCP; TCP only with --swarm-key-file)")
 	flags.StringArray("announce", nil, "address to advertise to other nodes, as HOST:PORT or a multiaddr, for example behind port forwarding; repeatable (default: the host's addresses)")
 	flags.String("mode", "", "member (routes for other nodes; also called server), client (for unreachable or short-lived daemons) or auto (client while unreachable) (default: auto)")
 	flags.Bool("port-mapping", true, "if public members cannot dial this node, ask the local router to forward its ports (UPnP, NAT-PMP)")

@@ -129,7 +129,7 @@ func (g *getCommand) explainConflict(err error) error {
 		advice += ", or --force replaces it"
 	}
 	if !g.options.Update {
-		advice += "; --update replaces only what an earlier get has written"
+		advice += "; for a new version of an earlier download, use --update"
 	}
 	if g.options.Update && !g.options.Delete && !conflict.Mixed {
 		advice += "; --delete discards all local edits and extra files"

@@ -50,7 +50,7 @@ func hostPrefix(host string) (string, error) {
 	case err == nil:
 		return "/ip6/" + ip.String(), nil
 	case host != "" && strings.Trim(host, "0123456789.") == "":
-		return "", fmt.Errorf("%q is neither an IP address nor a host name; write a port alone as :PORT", host)
+		return "", fmt.Errorf("%q is neither an IP address nor a host name: want HOST or HOST:PORT", host)
 	case len(host) > 253 || !hostName.MatchString(host):
 		return "", errors.New("want HOST, HOST:PORT or [IPv6]:PORT")
 	}
