@@ -18,6 +18,8 @@ const (
 	// maxMoves is how often a member may be moved back, or have another one moved back. It is also
 	// the number of moves in a chain before any member has shown that it can be faster.
 	maxMoves = 3
+	// maxAdvances is the number of peers that may advance in a chain, each once.
+	maxAdvances = maxReporters
 )
 
 // A member is a downloader, as its tracker sees it.
@@ -56,6 +58,9 @@ type chain struct {
 	members []*member
 	size    int64 // the most bytes that a member has had left
 
+	advanced []peer.ID // the peers that have advanced, even if they have left
+	misled   bool      // one of them has failed its follower, so no more advance
+
 	racer      *member // nil if no race is running
 	usual      float64 // the best rate of the followers ahead of the racer
 	drop       float64 // dropAt the racer, within its site
@@ -88,7 +93,12 @@ func (c *chain) join(r report, now time.Time) *member {
 // advance lowers the index i of a new member past those in its site that lack its local chunks. A
 // server may have sent these as patches, and would otherwise send them again. They must outweigh
 // what the member needs to catch up, and the chunk that its follower has begun.
+// Advances are limited, because the tracker cannot verify local chunks.
 func (c *chain) advance(m *member, i int) int {
+	if c.misled || len(c.advanced) == maxAdvances || slices.Contains(c.advanced, m.peer.ID) {
+		return i
+	}
+	from := i
 	rate := c.bestRate()
 	for ; i > 0; i-- {
 		other := c.members[i-1]
@@ -97,6 +107,9 @@ func (c *chain) advance(m *member, i int) int {
 		if saved < ChunkSize || awaited == nil || other.place.distance(m.place) > policy.NearSlack {
 			break
 		}
+	}
+	if i < from {
+		c.advanced = append(c.advanced, m.peer.ID)
 	}
 	return i
 }
@@ -192,6 +205,7 @@ func (c *chain) report(m *member, r report, now time.Time) {
 // it is there or the drop is steep, of the chain.
 func (c *chain) moveBack(m *member, rate float64, steep bool) bool {
 	slow := m.predecessor
+	c.misled = c.misled || slices.Contains(c.advanced, slow.peer.ID)
 	if slow.gone {
 		c.remove(slow)
 		return true

@@ -92,6 +92,9 @@ func (t *tracker) join(g tapestry.GUID, from peer.ID, r report, here func() plac
 	if t.chains[g] == nil {
 		t.chains[g] = &chain{origin: here()}
 	}
+	if full {
+		r.Local = 0 // A member that will not report must not advance.
+	}
 	m := t.chains[g].join(r, time.Now())
 	switch {
 	case m == nil:

@@ -71,6 +71,55 @@ func TestMemberWithLocalChunksLeads(t *testing.T) {
 	}
 }
 
+// firstReport describes a peer that has two chunks left.
+func firstReport(name int, local int64) report {
+	site := &place{"a", map[uint32]time.Duration{0: 0}}
+	return report{Peer: &peer.AddrInfo{ID: peer.ID(fmt.Sprint(name))}, Place: site, Left: 2 * ChunkSize, Local: local}
+}
+
+func TestAdvancesAreLimited(t *testing.T) {
+	var crowd chain
+	var now time.Time
+	first := crowd.join(firstReport(-1, 0), now)
+	for i := range maxAdvances + 1 {
+		for attempt := range 2 {
+			m := crowd.join(firstReport(i, ChunkSize), now)
+			if leads := first.predecessor == m; leads != (attempt == 0 && i < maxAdvances) {
+				t.Fatalf("peer %d, attempt %d: leads = %v", i, attempt, leads)
+			}
+			crowd.remove(m)
+		}
+	}
+}
+
+func TestFailedLeaderEndsAdvances(t *testing.T) {
+	for _, leaves := range []bool{false, true} {
+		var crowd chain
+		var now time.Time
+		first := crowd.join(firstReport(0, 0), now)
+		liar := crowd.join(firstReport(1, ChunkSize), now)
+		if leaves {
+			crowd.leave(liar, now)
+		}
+		crowd.report(first, report{Left: first.left, Failed: liar.peer.ID}, now)
+		if next := crowd.join(firstReport(2, 2*ChunkSize), now); next.predecessor != first {
+			t.Errorf("leaves = %v: another peer has advanced", leaves)
+		}
+	}
+}
+
+func TestOnlyReportersAdvance(t *testing.T) {
+	for others, want := range map[int]bool{maxReporters - 2: true, maxReporters - 1: false} {
+		tr := tracker{reporters: make([]peer.ID, others)}
+		here := func() place { return place{} }
+		first, _ := tr.join(tapestry.GUID{}, "0", firstReport(0, 0), here)
+		tr.join(tapestry.GUID{}, "1", firstReport(1, ChunkSize), here)
+		if leads := first.predecessor != nil; leads != want {
+			t.Errorf("%d other reporters: leads = %v", others, leads)
+		}
+	}
+}
+
 func TestWindowFollowsDelay(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		q := newQueue([]Item{{Checkpoint: Checkpoint{Size: 1 << 30}}})
