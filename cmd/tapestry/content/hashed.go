@@ -29,7 +29,8 @@ type Inode struct {
 	Changed int64  `json:"changed"` // ctime, in Unix nanoseconds
 }
 
-// Inode returns what SetInode has recorded, or zero if the file has been found modified since.
+// Inode returns what SetInode has recorded, or zero if the file has been found with another
+// content, modification time or inode since.
 func (i Item) Inode() Inode {
 	i.hashed.mu.Lock()
 	defer i.hashed.mu.Unlock()
@@ -68,7 +69,7 @@ func (h *hashed) set(at time.Time, right bool) { h.record(at, Inode{}, right) }
 func (h *hashed) record(at time.Time, seen Inode, right bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !right || !at.Equal(h.at) {
+	if !right || !at.Equal(h.at) || seen != (Inode{}) && seen != h.inode {
 		h.inode = Inode{}
 	}
 	h.at = at

@@ -143,6 +143,12 @@ func PathIn(dir, entry string) string {
 	return strings.TrimSuffix(dir, separator) + separator + filepath.FromSlash(entry)
 }
 
+// IsOwn reports whether this process runs as root or as the owner of dir.
+func IsOwn(dir string) bool {
+	info, err := os.Stat(dir)
+	return err == nil && (os.Geteuid() == 0 || ownerOf(info).isUser())
+}
+
 // walk lists the children of a directory.
 func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) error {
 	for _, child := range children {

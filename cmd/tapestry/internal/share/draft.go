@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // A draft is the next version of a share. Making one reads the disk, but changes nothing.
@@ -67,7 +68,7 @@ func (s *Service) listFolder(ctx context.Context, q control.ShareRequest, former
 		cache.known.sort()
 	}
 	if q.Manifest != nil {
-		err = d.listManifest(q, cache)
+		err = s.listManifest(ctx, d, q, cache, folder.IsOwn(q.Dir))
 	} else if err = s.scan(ctx, d, cache); err == nil && former != nil && !q.Force {
 		err = former.checkMounted(r, d.Manifest)
 	}
@@ -92,17 +93,26 @@ func (s *Service) scan(ctx context.Context, d *draft, cache hashCache) (err erro
 }
 
 // listManifest gives d the entries of q.Manifest. As after a scan, only the files in d.items have
-// digests. It does not examine those again: the client has just compared them with the manifest,
-// and a file is checked whenever it is served.
-func (d *draft) listManifest(q control.ShareRequest, cache hashCache) (err error) {
+// digests. If the directory is the daemon's own, it does not examine small files again: the client
+// has just compared them with the manifest, and a file is checked whenever it is served. With an
+// outdated inode, that check would take long for a large file.
+func (s *Service) listManifest(ctx context.Context, d *draft, q control.ShareRequest, cache hashCache, own bool) (err error) {
 	if d.Manifest, err = folder.Decode(q.Manifest); err != nil {
 		return err
 	}
+	allowed := map[string]bool{}
 	for i, e := range d.Entries {
-		if item, ok := cache.recall(folder.PathIn(q.Dir, e.Path), e); ok {
+		d.Entries[i].SHA256 = [32]byte{}
+		name := folder.PathIn(q.Dir, e.Path)
+		switch item, ok := cache.recall(name, e); {
+		case !ok || ctx.Err() != nil:
+		case own && e.Size <= transfer.ChunkSize:
 			d.items = append(d.items, item)
-		} else {
-			d.Entries[i].SHA256 = [32]byte{}
+			d.Entries[i].SHA256 = e.SHA256
+		default:
+			if info, err := s.statPublishable(name, allowed); err == nil && info.Size() == e.Size {
+				d.Entries[i].SHA256, _ = d.keep(cache, e.Path, info)
+			}
 		}
 	}
 	return folder.CheckHints(d.HintCount(), q.Hints.Modes, q.Hints.Times)

@@ -141,14 +141,17 @@ func (c hashCache) hash(files *progressFS, name string) (content.Item, error) {
 		return item, nil
 	}
 	began := time.Now()
-	before, statErr := files.StatFS.Stat(name)
+	var inode content.Inode
+	if before, err := files.StatFS.Stat(name); err == nil {
+		inode = content.InodeOf(before) // On Windows, this looks up the path, so it cannot wait.
+	}
 	item, err := content.Hash(files, name)
 	if err != nil {
 		return item, err
 	}
 	item = content.Restored(files.StatFS, item, item.Changed())
-	if statErr == nil && isSettled(item.Changed(), began) {
-		item.SetInode(content.InodeOf(before))
+	if isSettled(item.Changed(), began) {
+		item.SetInode(inode)
 	}
 	return item, nil
 }
