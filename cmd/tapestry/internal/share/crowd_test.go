@@ -138,8 +138,10 @@ func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 		lead   time.Duration
 		excess float64 // in copies
 	}{
-		{time.Second, 0}, {0, race}, {100 * time.Millisecond, race}, {400 * time.Millisecond, 0},
-		{1600 * time.Millisecond, 0}, {1900 * time.Millisecond, 0}, {2500 * time.Millisecond, 0}, {6 * time.Second, 0},
+		// These save two chunks or more. The long run adds cases that a single race can decide.
+		{time.Second, 0}, {1900 * time.Millisecond, 0},
+		{0, race}, {100 * time.Millisecond, race}, {400 * time.Millisecond, 0},
+		{1600 * time.Millisecond, 0}, {2500 * time.Millisecond, 0}, {6 * time.Second, 0},
 	}
 	for _, c := range cases[:sizetest.Of(1, 2, len(cases))] {
 		fresh := crowdCost(t, data, nil, c.lead)
