@@ -74,7 +74,6 @@ func TestCopyOfAnotherUserIsExamined(t *testing.T) {
 
 // A lazyFS looks up inodes by path when they are used, as on Windows.
 type lazyFS struct {
-	osFS
 	opened func()
 }
 
