@@ -132,6 +132,21 @@ func TestRemovalAfterKeysHaveMoved(t *testing.T) {
 	}
 }
 
+// An overlay that triples replaces many neighbors, which are still alive. With seed 6, two holders
+// offer each other keys during the removal.
+func TestRemovalAfterNeighborsAreReplaced(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 6, sizetest.Of(1, 1, 20)), func(t *testing.T, seed uint64) {
+		n, server, guids := newRemovalNet(t, seed, 16)
+		n.overlay(32)
+		n.run(30 * time.Second)
+		if server.withdraw(guids[:200]) {
+			t.Error("tombstones, although all former holders are reachable")
+		}
+		n.wantGone(guids[:200])
+	})
+}
+
 func TestDelayedOfferDoesNotReviveCopies(t *testing.T) {
 	t.Parallel()
 	n, server, guids := newRemovalNet(t, 1, 6)

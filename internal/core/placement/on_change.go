@@ -18,6 +18,7 @@ import (
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
 		pl.servers.markDead(e, dead)
+		pl.offers.noteDeath(e, dead)
 		pl.mover.invalidatePlans() // A near node need not be in the tables.
 	}
 	for _, added := range m.Added {

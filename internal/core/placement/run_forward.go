@@ -219,13 +219,17 @@ func (rn *runs) routesOf(e env.Env, st *runState, salt int) (result rangePlan) {
 // may be empty, and offering it would involve every node of a large overlay in every run.
 const surelyOccupied = 8
 
-// progress returns how far the input of a salt has been placed.
+// progress returns how far the input of a salt has been placed. It also sets the salt's settling.
 func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	s := &st.salts[salt]
 	p := pointers.Progress{Missing: s.stuck.Union(s.root.Minus(st.Held(salt)))}
 	withdrawn := s.header != nil && s.header.Withdraws()
 	p.NeedsTombstones = rn.disputeLasts(e, st, s) || withdrawn || s.outdated || s.expansion != nil || rn.needsTombstones(e, st)
 	p.Settling = s.disputed && !p.NeedsTombstones
+	s.settling = keyrange.None
+	if p.Settling || s.expansion != nil && s.expansion.progress.Settling {
+		s.settling = keyrange.All
+	}
 	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {
 		p.Missing = p.Missing.Union(s.root)
 		st.wakeBy(e.Now().Add(confirmTimeout))
@@ -242,6 +246,9 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 		}
 		if p.NeedsTombstones && !rn.responds(o.to.Peer) { // Tombstones need not reach every holder.
 			downstream.Settling = false
+		}
+		if downstream.Settling {
+			s.settling = s.settling.Union(o.Keys)
 		}
 		addProgress(&p, downstream, counted)
 	}

@@ -196,6 +196,8 @@ func (rn *runs) report(e env.Env, st *runState) {
 		if s := &st.salts[in.Salt]; in.Branch.Copy.OnPath() {
 			p = pointers.Progress{Missing: in.Keys.Minus(s.keys)}
 			addProgress(&p, st.Progress[in.Salt], in.Keys)
+			// Two nodes may offer each other different keys, and must not wait for each other.
+			p.Settling = s.settling.Intersect(in.Keys) != keyrange.None
 			in.vacating = in.vacating.Intersect(p.Vacating)
 			p.Vacating = p.Vacating.Intersect(in.Keys).Union(in.vacating)
 		}

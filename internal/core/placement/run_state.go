@@ -46,6 +46,7 @@ type saltState struct {
 	root       keyrange.Range // the keys of input of which this node is the root
 	stuck      keyrange.Range // the keys of input that cannot be forwarded yet
 	moving     keyrange.Range // the keys of input that are on their way to their roots
+	settling   keyrange.Range // the keys among which a removal is not confirmed yet
 	offers     []*offer
 	ended      []*offer   // see awaitEnd
 	disputeEnd mono.Time  // see disputeLasts

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
 // A removal travels in offers, so it misses a stray copy: one that no current offer leads to. Only
@@ -21,22 +22,30 @@ func (rn *runs) noteStrays(e env.Env, st *runState) {
 			st.ExpectStrays(e.Now())
 		}
 		for _, o := range s.offers {
-			rn.offers.noteLostHolder(e, o)
+			rn.offers.noteRestart(e, o)
 		}
 		for _, o := range s.ended {
-			rn.offers.noteLostHolder(e, o)
+			rn.offers.noteRestart(e, o)
 		}
 	}
 }
 
-// noteLostHolder checks whether the receiver of o is gone or has restarted. It may only be cut off,
-// and the nodes behind it keep what it has offered.
-func (of *offers) noteLostHolder(e env.Env, o *offer) {
-	generation := of.peers.Known(o.to.Peer).Generation
-	if generation != o.generation || !of.holders.isNeighbor(o.to.Peer) {
+// noteRestart checks whether the receiver of o has restarted. The nodes behind it keep what it has
+// offered.
+func (of *offers) noteRestart(e env.Env, o *offer) {
+	if generation := of.peers.Known(o.to.Peer).Generation; generation != o.generation {
+		o.generation = generation
 		o.run.Server.ExpectStrays(e.Now())
 	}
-	o.generation = generation
+}
+
+// noteDeath spares removals the wait for a holder that has died or left. It may only be cut off.
+// In contrast, a holder that is merely replaced in the tables confirms the ends of its offers.
+func (of *offers) noteDeath(e env.Env, peer idspace.ID) {
+	for _, o := range of.offersTo(peer) {
+		o.run.Server.ExpectStrays(e.Now())
+		of.states.wake(o.run)
+	}
 }
 
 // needsTombstones reports whether this node itself has a reason not to rely on removals from a run.

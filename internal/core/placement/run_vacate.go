@@ -31,7 +31,7 @@ func (rn *runs) vacate(e env.Env, o *offer) {
 		o.run.ExpectStrays(e.Now())
 	default:
 		o.progress.Vacating = o.progress.Vacating.Union(o.Keys.Minus(o.current))
-		o.vacateBy = e.Now().Add(vacateTimeout)
+		o.vacateBy = e.Now().Add(rn.offers.links.Stretched(vacateTimeout))
 	}
 }
 
@@ -70,6 +70,7 @@ func (of *offers) awaitEnd(o *offer) {
 func (of *offers) expireVacating(e env.Env, st *runState) {
 	waits := func(o *offer) bool {
 		if o.isVacating() && (st.endedByServer() || st.due(e, o.vacateBy)) {
+			st.Server.ExpectStrays(e.Now()) // The objects may return in another run.
 			o.abandonVacating(e)
 		}
 		return o.isVacating()
