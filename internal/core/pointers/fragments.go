@@ -16,6 +16,8 @@ import (
 // MergePolicy says which objects Served.Fragments selects.
 type MergePolicy struct {
 	Min, Max int // size of a batch that is worth building, and of the largest one
+	// MinOfApp lists the applications for which a smaller batch is worth building.
+	MinOfApp map[string]int
 }
 
 // A fragment is a batch or a segment that could be merged with others.
@@ -30,7 +32,7 @@ type fragment struct {
 func (s *Served) Fragments(p MergePolicy) (keys []Key) {
 	classes := s.fragmentsByClass(p)
 	for _, class := range slices.SortedFunc(maps.Keys(classes), mergeClass.compare) {
-		for _, f := range selectFragments(classes[class], p) {
+		for _, f := range selectFragments(classes[class], cmp.Or(p.MinOfApp[class.app], p.Min), p.Max) {
 			for guid := range f.objects {
 				keys = append(keys, Key{guid, class.app})
 			}
@@ -86,7 +88,7 @@ func (s *Served) fragmentsByClass(p MergePolicy) map[mergeClass][]fragment {
 
 // selectFragments fills a batch with the fragments that are due, and then with the smallest. A
 // fragment that is not due must at least double in size, which bounds how often an object moves.
-func selectFragments(all []fragment, p MergePolicy) (selected []fragment) {
+func selectFragments(all []fragment, minSize, maxSize int) (selected []fragment) {
 	rank := func(f fragment) int {
 		if f.due {
 			return 0
@@ -96,14 +98,14 @@ func selectFragments(all []fragment, p MergePolicy) (selected []fragment) {
 	slices.SortStableFunc(all, func(a, b fragment) int { return cmp.Compare(rank(a), rank(b)) })
 	total := 0
 	for _, f := range all {
-		if total+f.size <= p.Max {
+		if total+f.size <= maxSize {
 			selected, total = append(selected, f), total+f.size
 		}
 	}
 	for n := len(selected) - 1; n >= 0 && 2*rank(selected[n]) > total; n-- {
 		selected, total = selected[:n], total-selected[n].size
 	}
-	if len(selected) == 0 || total < p.Min && !selected[0].due {
+	if len(selected) == 0 || total < minSize && !selected[0].due {
 		return nil
 	}
 	return selected

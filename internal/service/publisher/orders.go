@@ -21,6 +21,10 @@ const ProvidersApp = journal.ExpiringApp
 const (
 	// mergeInterval is how often small and sparse batches are merged.
 	mergeInterval = 5 * time.Minute
+	// minProvidedBatch is the number of provided objects that are merged without waiting for enough to
+	// fill a run. A single object is routed and audited at each renewal, but a batch only sends its
+	// header, and is sampled.
+	minProvidedBatch = 32
 	// mergePause is the pause between two merges, which leaves the node time for other work.
 	mergePause = 500 * time.Millisecond
 	// mergeTimeoutPerObject is a last resort, which no usable link comes close to. The core ends the
@@ -147,7 +151,7 @@ func (p *Publisher) Announced() (count int) {
 // merge. It does not change which objects are served or journaled.
 func (p *Publisher) merge(ctx context.Context) {
 	defer p.Queue.Add(merge, "", idspace.ID{})
-	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize}
+	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize, MinOfApp: map[string]int{ProvidersApp: minProvidedBatch}}
 	for delay := mergeInterval; job.Sleep(ctx, delay); delay = mergePause {
 		var keys []pointers.Key
 		p.node.P2P.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })

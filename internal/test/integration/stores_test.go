@@ -153,6 +153,41 @@ func TestProvideAgainSendsNothing(t *testing.T) {
 	}
 }
 
+func TestBlocksProvidedOneByOneAreRenewedTogether(t *testing.T) {
+	t.Parallel()
+	renewalBytes := func(count int) (sent uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			_, nodes := smallOverlay(t, 3, tapestry.WithProvideTTL(time.Hour))
+			blocks := numberedBlocks(count)
+			wantProviders := func(want int) {
+				for _, c := range blocks {
+					found := 0
+					for range nodes[2].Routing().FindProvidersAsync(t.Context(), c, 0) {
+						found++
+					}
+					if found != want {
+						t.Fatalf("one of %d blocks has %d providers, want %d", count, found, want)
+					}
+				}
+			}
+			for _, c := range blocks {
+				check(t, nodes[0].Routing().Provide(t.Context(), c, true))
+			}
+			sleep(10 * time.Minute)
+			before := nodes[0].Status().LaysBytes
+			sleep(45 * time.Minute)
+			sent = nodes[0].Status().LaysBytes - before
+			wantProviders(1)
+			sleep(10 * time.Minute)
+			wantProviders(0)
+		})
+		return sent
+	}
+	if single, merged := renewalBytes(31), renewalBytes(32); merged > single/10 {
+		t.Errorf("renewing 32 blocks takes %d bytes, and 31 take %d", merged, single)
+	}
+}
+
 // Refused batches abort the call before it reaches the last key, which has the same first digit.
 func TestAbortedProvideManyRenewsDeadlines(t *testing.T) {
 	t.Parallel()
