@@ -151,18 +151,27 @@ func (p *Publisher) Announced() (count int) {
 // merge. It does not change which objects are served or journaled.
 func (p *Publisher) merge(ctx context.Context) {
 	defer p.Queue.Add(merge, "", idspace.ID{})
-	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize, MinOfApp: map[string]int{ProvidersApp: minProvidedBatch}}
+	policy := pointers.MergePolicy{Min: foreach.MinRun, Max: foreach.BatchSize}
 	for delay := mergeInterval; job.Sleep(ctx, delay); delay = mergePause {
-		var keys []pointers.Key
-		p.node.P2P.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
+		keys := p.fragments(policy)
+		last := len(keys) == 0
+		if last { // A steady stream would always fill a small batch, so there is only one per interval.
+			policy.MinOfApp = map[string]int{ProvidersApp: minProvidedBatch}
+			keys = p.fragments(policy)
+		}
 		if len(keys) == 0 {
 			return
 		}
 		merging, cancel := context.WithTimeout(ctx, mergeInterval+time.Duration(len(keys))*mergeTimeoutPerObject)
 		failed := p.apply(merging, change{op: "publish", existing: true, record: recordRegrouped}, keys)
 		cancel()
-		if len(failed) > 0 {
+		if last || len(failed) > 0 {
 			return
 		}
 	}
+}
+
+func (p *Publisher) fragments(policy pointers.MergePolicy) (keys []pointers.Key) {
+	p.node.P2P.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
+	return keys
 }
