@@ -169,6 +169,7 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	case *env.Down:
 		n.membership.OnDown(e, l)
 		n.locate.OnDown(e, l)
+		n.placement.OnDown(e, l)
 	case *env.Changed:
 		n.holeCheck.OnChanged(e, l)
 		n.router.OnChanged(e, l)

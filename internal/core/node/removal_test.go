@@ -164,6 +164,36 @@ func TestDelayedOfferDoesNotReviveCopies(t *testing.T) {
 	n.wantGone(guids[200:399])
 }
 
+func TestRemovalDoesNotWaitForLostHolder(t *testing.T) {
+	t.Parallel()
+	for _, why := range []env.DownReason{env.Dead, env.Left, env.CutOff} {
+		n, server, guids := newRemovalNet(t, 1, 3)
+		n.hosts[1].away = true
+		server.local(&env.Down{Peer: n.hosts[1].id, Why: why})
+		server.local(server.withdrawal(1, guids))
+		n.run(100 * time.Millisecond)
+		if !server.hasTombstone(guids[0]) {
+			t.Errorf("%v: no tombstones yet", why.State())
+		}
+	}
+}
+
+// A holder that has missed the first withdrawal has no part in the second.
+func TestTombstoneOutlastsLaterRun(t *testing.T) {
+	t.Parallel()
+	n, server, guids := newRemovalNet(t, 1, 6)
+	n.hosts[1].crash()
+	server.withdraw(guids[:200])
+	n.run(10 * time.Minute)
+	holders := slices.DeleteFunc(slices.Clone(n.hosts), func(h *host) bool { return h.down || !h.hasTombstone(guids[0]) })
+	server.publishRun(guids[:200])
+	n.run(time.Minute)
+	server.withdraw(guids[:200])
+	if len(holders) < 2 || slices.ContainsFunc(holders, func(h *host) bool { return !h.hasTombstone(guids[0]) }) {
+		t.Errorf("not all of %d nodes keep the tombstone", len(holders))
+	}
+}
+
 func TestRemovalFallbackSparesRepublishedObjects(t *testing.T) {
 	t.Parallel()
 	for _, canceled := range []bool{false, true} {

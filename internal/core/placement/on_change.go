@@ -18,7 +18,6 @@ import (
 func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	for _, dead := range m.Dead {
 		pl.servers.markDead(e, dead)
-		pl.offers.noteDeath(e, dead)
 		pl.mover.invalidatePlans() // A near node need not be in the tables.
 	}
 	for _, added := range m.Added {
@@ -32,6 +31,15 @@ func (pl *Placer) OnChanged(e env.Env, m *env.Changed) {
 	pl.handOvers.abandon(e, m.Removed)
 	pl.mover.sweepIfChanged(e)
 	pl.flush(e)
+}
+
+// OnDown spares removals the wait for a holder that can no longer be reached. One that is merely
+// unlinked, or replaced in the tables, still confirms the ends of its offers.
+func (pl *Placer) OnDown(e env.Env, d *env.Down) {
+	if d.Why != env.Unlinked && pl.store.NumRuns() > 0 {
+		pl.runs.noteLostHolder(e, d.Peer)
+		pl.flush(e)
+	}
 }
 
 // OnActivated is called when this node becomes a member of the overlay. It starts a sweep that

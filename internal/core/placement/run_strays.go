@@ -39,12 +39,17 @@ func (of *offers) noteRestart(e env.Env, o *offer) {
 	}
 }
 
-// noteDeath spares removals the wait for a holder that has died or left. It may only be cut off.
-// In contrast, a holder that is merely replaced in the tables confirms the ends of its offers.
-func (of *offers) noteDeath(e env.Env, peer idspace.ID) {
-	for _, o := range of.offersTo(peer) {
-		o.run.Server.ExpectStrays(e.Now())
-		of.states.wake(o.run)
+// noteLostHolder records that peer, and the nodes behind it, may keep what it has been offered.
+func (rn *runs) noteLostHolder(e env.Env, peer idspace.ID) {
+	toPeer := func(o *offer) bool { return o.to.Peer == peer }
+	held := func(s saltState) bool {
+		return slices.ContainsFunc(s.offers, toPeer) || slices.ContainsFunc(s.ended, toPeer)
+	}
+	for _, r := range rn.store.Runs() {
+		if st := rn.states.byRun[r]; st != nil && slices.ContainsFunc(st.salts, held) {
+			r.Server.ExpectStrays(e.Now())
+			rn.store.Wake(r)
+		}
 	}
 }
 
