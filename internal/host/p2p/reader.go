@@ -48,8 +48,8 @@ func (n *Node) accept(s network.Stream) {
 	}
 }
 
+// read stays on the stack of an idle reader, so any other work belongs in the functions it calls.
 func (n *Node) read(s network.Stream) {
-	n.cfg.Roster.AwaitListed(records.IDOf(s.Conn().RemotePeer()))
 	if r := n.newReader(s); r != nil {
 		r.end(r.run())
 	}
@@ -57,6 +57,7 @@ func (n *Node) read(s network.Stream) {
 
 // newReader returns a reader for s. If the peer may not send, it resets s and returns nil.
 func (n *Node) newReader(s network.Stream) *reader {
+	n.cfg.Roster.AwaitListed(records.IDOf(s.Conn().RemotePeer()))
 	src, err := n.senders.admit(s)
 	if err != nil {
 		n.faults.rejectStream(s, err)
