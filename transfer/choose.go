@@ -104,7 +104,7 @@ func (r *run) addServers(found []tapestry.Replica) {
 }
 
 func (r *run) newServer(replica tapestry.Replica) *server {
-	s := &server{Replica: replica, offer: r.offer}
+	s := &server{Replica: replica, offer: r.offer, prefiller: r.prefiller}
 	s.received = func(bytes int) {
 		r.overall.add(bytes)
 		if r.Received != nil {

@@ -33,6 +33,9 @@ func (c Checkpoint) Valid() bool {
 	return c.Size >= 0 && c.Size <= maxSize && c.Offset%ChunkSize == 0 && (c.Offset == 0 || 0 < c.Offset && c.Offset < c.Size)
 }
 
+// chunkLength returns the size of the chunk that begins at Offset.
+func (c Checkpoint) chunkLength() int64 { return min(ChunkSize, c.Size-c.Offset) }
+
 // Verify reports whether r has the bytes of the object g that c claims. Use it before resuming, in
 // case they were lost in a crash.
 func (c Checkpoint) Verify(r io.ReaderAt, g tapestry.GUID) bool {

@@ -106,14 +106,16 @@ func (p place) distance(q place) time.Duration {
 	return d
 }
 
-// A report is a line of JSON from a member to its tracker. Only the first has Peer and Place.
+// A report is a line of JSON from a member to its tracker. Only the first has Peer, Place and
+// Patches.
 type report struct {
 	Peer    *peer.AddrInfo `json:"peer,omitempty"`
 	Place   *place         `json:"place,omitempty"`
-	Left    int64          `json:"left"`             // bytes; maxSize if unknown
-	Local   int64          `json:"local,omitempty"`  // the bytes of Left that need no download
-	Rate    float64        `json:"rate"`             // bytes per second
-	Failed  peer.ID        `json:"failed,omitempty"` // a predecessor that cannot be used
+	Patches bool           `json:"patches,omitempty"` // it needs only parts of some chunks from servers
+	Left    int64          `json:"left"`              // bytes; maxSize if unknown
+	Local   int64          `json:"local,omitempty"`   // the bytes of Left that need no download
+	Rate    float64        `json:"rate"`              // bytes per second
+	Failed  peer.ID        `json:"failed,omitempty"`  // a predecessor that cannot be used
 	Verdict verdict        `json:"verdict,omitzero"`
 }
 

@@ -29,6 +29,7 @@ type member struct {
 	plans   chan plan
 	left    int64
 	local   int64 // the part of left that takes no time
+	patches bool  // it needs only parts of some chunks from servers
 	rate    float64
 	average float64 // of rate, since the member has settled
 	gone    bool    // its stream has ended; it stays while it has a follower, and until it expires
@@ -83,7 +84,7 @@ func (c *chain) join(r report, now time.Time) *member {
 	if i >= 0 {
 		c.remove(c.members[i])
 	}
-	m := &member{peer: *r.Peer, place: *r.Place, plans: make(chan plan, 1)}
+	m := &member{peer: *r.Peer, place: *r.Place, patches: r.Patches, plans: make(chan plan, 1)}
 	c.setLeft(m, r)
 	c.insert(m, c.advance(m, c.bestIndex(m)))
 	c.arrange(now)
@@ -158,10 +159,18 @@ func (c *chain) remove(m *member) {
 
 func (c *chain) leave(m *member, now time.Time) {
 	m.gone = true
-	if float64(min(m.left, c.size)-m.local) > 2*ChunkSize+2*sampleTime.Seconds()*m.rate { // It cannot have finished.
+	if !c.mayHaveFinished(m) {
 		c.remove(m)
 	}
 	c.arrange(now)
+}
+
+// mayHaveFinished reports whether m can have completed its download since its last report.
+func (c *chain) mayHaveFinished(m *member) bool {
+	if m.patches && m.predecessor == nil { // Its rate counts only the patches.
+		return true
+	}
+	return float64(min(m.left, c.size)-m.local) <= 2*ChunkSize+2*sampleTime.Seconds()*m.rate
 }
 
 // detach keeps a member that will not report, so that the next one can follow it.

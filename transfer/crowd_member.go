@@ -69,7 +69,7 @@ func (r *run) joinCrowd() {
 	largest := largestItem(r.queue.items)
 	self := host.InfoFromHost(r.Crowd.Host)
 	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
-	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left(), Local: r.queue.localLeft()}
+	first := report{Peer: self, Place: new(r.Crowd.place()), Left: r.queue.left(), Local: r.queue.localLeft(), Patches: r.Prefill != nil}
 
 	ctx, stop := context.WithCancel(r.ctx)
 	m := &membership{tracker: tracker, reports: make(chan report, 1), plans: make(chan plan, 1), stop: stop}
@@ -144,6 +144,7 @@ func (r *run) member(p peer.AddrInfo) *server {
 	s := r.newServer(tapestry.Replica{ID: tapestry.NodeIDFromPeer(p.ID), Peer: p, RTT: p2p.MinRTT(r.Crowd.Host.Peerstore(), p.ID)})
 	s.member = true
 	s.dropped = nil
+	s.prefiller = nil
 	if !r.History.Healthy(s.name()) {
 		s.err = ErrSlow
 	}

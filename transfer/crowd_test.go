@@ -37,6 +37,8 @@ type crowdHost struct {
 	delay    time.Duration // before its download
 	quits    time.Duration // if not 0, when it cancels its download
 	lies     bool
+	changed  int  // if not 0, it has all but that many bytes of each page
+	mistaken bool // some of the bytes that it has are wrong
 
 	node     *tapestry.Node
 	crowd    *transfer.Crowd
@@ -119,6 +121,15 @@ func (h *crowdHost) download(t *testing.T, d transfer.Download, servers []tapest
 	d.Node = h
 	d.Servers = func(context.Context) []tapestry.Replica { return servers }
 	d.ReadBack = func(item int, p []byte, offset int64) error { copy(p, files[item][offset:]); return nil }
+	if h.changed > 0 {
+		d.Prefill = func(item int, p []byte, offset int64) []transfer.Range {
+			ranges := prefillPages(p, chunkAt(files[item], offset), h.changed)
+			if h.mistaken && len(ranges) > 0 {
+				p[ranges[0].Start]++
+			}
+			return ranges
+		}
+	}
 	d.Write = func(c transfer.Chunk) error {
 		if !bytes.HasPrefix(files[c.Item][c.Offset:], c.Data) {
 			t.Errorf("item %d is wrong at %d", c.Item, c.Offset)
@@ -155,6 +166,25 @@ func runCrowd(t *testing.T, hosts []crowdHost, files ...[]byte) {
 	downloads.Wait()
 }
 
+// checkCrowd checks the time of the healthy hosts and the bytes from the server, relative to one
+// download of the given size.
+func checkCrowd(t *testing.T, hosts []crowdHost, size, maxTime, maxCopies float64) {
+	var longest float64
+	imported := map[int]float64{}
+	for i := range hosts {
+		h := &hosts[i]
+		imported[h.site] += float64(h.imported.Load()) / size
+		if h.down == 0 {
+			longest = max(longest, h.took.Seconds()/(size/linkRate))
+		}
+	}
+	copies := float64(hosts[0].sent.Load()) / size
+	t.Logf("time %.2f, copies %.2f, imported %.2v", longest, copies, imported)
+	if longest > maxTime || copies > maxCopies || slices.Max(slices.Collect(maps.Values(imported))) > 1.5 {
+		t.Errorf("want at most %v, %v and 1.5", maxTime, maxCopies)
+	}
+}
+
 func TestCrowd(t *testing.T) {
 	const size, slow = 24 * chunk, linkRate / 10
 	data := random(1, size)
@@ -180,20 +210,7 @@ func TestCrowd(t *testing.T) {
 		t.Run(c.name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				runCrowd(t, c.hosts, data)
-				var longest float64
-				imported := map[int]float64{}
-				for i := range c.hosts {
-					h := &c.hosts[i]
-					imported[h.site] += float64(h.imported.Load()) / size
-					if h.down == 0 {
-						longest = max(longest, h.took.Seconds()/(size/linkRate))
-					}
-				}
-				copies := float64(c.hosts[0].sent.Load()) / size
-				t.Logf("time %.2f, copies %.2f, imported %.2v", longest, copies, imported)
-				if longest > c.time || copies > c.copies || slices.Max(slices.Collect(maps.Values(imported))) > 1.5 {
-					t.Errorf("want at most %v, %v and 1.5", c.time, c.copies)
-				}
+				checkCrowd(t, c.hosts, size, c.time, c.copies)
 			})
 		})
 	}
@@ -228,6 +245,10 @@ func TestRandomCrowds(t *testing.T) {
 						continue
 					}
 					faults++
+				}
+				for i := range hosts {
+					hosts[i].changed = rnd.IntN(2) * rnd.IntN(page)
+					hosts[i].mistaken = hosts[i].lies
 				}
 				runCrowd(t, hosts, files...)
 				direct := time.Duration(len(slices.Concat(files...))*(len(hosts)-1)) * time.Second / linkRate

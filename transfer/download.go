@@ -64,6 +64,11 @@ type Download struct {
 	History *History
 	// Local lists chunks that are not downloaded if they prove to be right.
 	Local []LocalChunk
+	// Prefill, if not nil, copies the parts of a chunk that the caller has to their places in p, and
+	// returns them in ascending order. Servers then send only the rest. offset is -1 for the last
+	// chunk of an item without a Size. It is called concurrently. The bytes are verified, but a Crowd
+	// passes them on before that.
+	Prefill func(item int, p []byte, offset int64) []Range
 	// Resumed makes Run wait for unreachable servers even before a chunk has arrived.
 	Resumed bool
 	// Crowd, if not nil, exchanges chunks with others that download the same items.
@@ -135,8 +140,9 @@ type run struct {
 	pacer   racePacer
 	race    *race // nil if none is running
 
-	offer *offer      // nil unless the download serves a crowd
-	crowd *membership // nil unless it has a tracker
+	prefiller *prefiller  // nil without Prefill
+	offer     *offer      // nil unless the download serves a crowd
+	crowd     *membership // nil unless it has a tracker
 }
 
 func (d *Download) newRun(ctx context.Context, items []Item) *run {
@@ -149,6 +155,9 @@ func (d *Download) newRun(ctx context.Context, items []Item) *run {
 	}
 	if d.Crowd != nil && worthCrowd(items) {
 		r.offer = d.Crowd.relay.add(items, d.ReadBack)
+	}
+	if d.Prefill != nil {
+		r.prefiller = &prefiller{fill: d.Prefill}
 	}
 	r.check = r.choose
 	r.write = func(item int, c *chunk) error {

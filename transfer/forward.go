@@ -148,7 +148,9 @@ func (r *forwardRun) chunks() int { return int(lastOffset(r.Size)/ChunkSize) + 1
 
 func (r *forwardRun) chunkSize(i int) int64 { return min(ChunkSize, r.Size-int64(i)*ChunkSize) }
 
-func (r *forwardRun) request(i int) request { return request{r.guid(), int64(i) * ChunkSize, r.Size} }
+func (r *forwardRun) request(i int) request {
+	return request{guid: r.guid(), offset: int64(i) * ChunkSize, size: r.Size}
+}
 
 // fetchSmall downloads an object of one chunk.
 func (r *forwardRun) fetchSmall(l *link) error {

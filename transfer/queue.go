@@ -22,7 +22,7 @@ const (
 	maxRequests = maxWindow/minCost + 1
 )
 
-// A task is a chunk that is needed. Sources read only request.
+// A task is a chunk that is needed. Sources read only request and item.
 type task struct {
 	request request
 	item    int
@@ -149,7 +149,7 @@ func (t *task) ask(s *source) {
 // push adds the next task.
 func (q *queue) push() *task {
 	item := q.items[q.item]
-	t := &task{request: request{item.GUID, lastChunk, item.Size}, item: q.item, cost: ChunkSize}
+	t := &task{request: request{guid: item.GUID, offset: lastChunk, size: item.Size}, item: q.item, cost: ChunkSize}
 	if q.states == nil {
 		q.stepBackward(t, item)
 	} else {

@@ -98,7 +98,7 @@ func (i *offeredItem) begin(at Checkpoint) *relayedChunk {
 	if i.chunks == nil {
 		i.chunks = map[int64]*relayedChunk{}
 	}
-	c := &relayedChunk{Checkpoint: at, item: i, data: make([]byte, 0, min(ChunkSize, at.Size-at.Offset))}
+	c := &relayedChunk{Checkpoint: at, item: i, data: make([]byte, 0, at.chunkLength())}
 	i.chunks[at.Offset] = c
 	return c
 }
@@ -277,7 +277,7 @@ func (i *offeredItem) awaitLoad(ctx context.Context, at Checkpoint, after State)
 
 // load reads a chunk back. It returns nil unless that leads to the given state or to the GUID.
 func (i *offeredItem) load(at Checkpoint, after State) *chunk {
-	c := &chunk{Checkpoint: at, data: getBuffer(min(ChunkSize, at.Size-at.Offset))}
+	c := &chunk{Checkpoint: at, data: getBuffer(at.chunkLength())}
 	if i.offer.readBack(i.index, c.data, at.Offset) == nil {
 		c.hash()
 		if c.after == after || c.isLast() && tapestry.GUID(c.after[:]) == i.GUID {

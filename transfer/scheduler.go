@@ -136,6 +136,10 @@ func (r *scheduler) commit() error {
 		case !ok && c.from == nil:
 			r.queue.discardFirst()
 			continue
+		case !ok && c.patched:
+			c.from.prefiller.failed.Store(true)
+			r.queue.discardFirst()
+			continue
 		case !ok:
 			r.blame(c.from, item)
 			continue

@@ -126,7 +126,8 @@ type session struct {
 	out *bufio.Writer
 
 	guid   tapestry.GUID
-	object Object // Data is nil if none is open
+	object Object    // Data is nil if none is open
+	omit   omissions // for the next request
 }
 
 // keepAlive keeps the client from timing out while the server waits for the store. It returns when
@@ -142,6 +143,13 @@ func (c *session) keepAlive(ctx context.Context) {
 }
 
 func (c *session) respond(ctx context.Context, q request) error {
+	if r, ok := decodeOmission(q.offset); ok {
+		if !c.omit.add(r) {
+			return errBadOmission
+		}
+		return writeMissing(c.out, "")
+	}
+	q.omit, c.omit = c.omit, nil
 	if q.offset == damageReport {
 		if store, ok := c.store.(CheckedStore); ok {
 			store.CheckObject(q.guid)
@@ -156,6 +164,11 @@ func (c *session) respond(ctx context.Context, q request) error {
 			return c.refuse(fs.ErrNotExist)
 		}
 	}
+	return c.sendStored(ctx, q)
+}
+
+// sendStored responds with a chunk or a state from the store.
+func (c *session) sendStored(ctx context.Context, q request) error {
 	forState := q.isForState()
 	if forState {
 		q.offset--
@@ -172,7 +185,7 @@ func (c *session) respond(ctx context.Context, q request) error {
 		writeHeader(c.out, statusState, at)
 		return c.out.WriteByte(complete)
 	}
-	data := getBuffer(min(ChunkSize, at.Size-at.Offset))
+	data := getBuffer(at.chunkLength())
 	defer putBuffer(data)
 	if c.object.Arriving != nil {
 		return c.sendArriving(ctx, at, data)
@@ -181,9 +194,7 @@ func (c *session) respond(ctx context.Context, q request) error {
 	if c.wait(func() { n, err = c.object.Data.ReadAt(data, at.Offset) }); n < len(data) {
 		return c.refuse(err)
 	}
-	writeHeader(c.out, statusChunk, at)
-	_, err = c.out.Write(data)
-	return err
+	return writeChunk(c.out, at, data, q.omit)
 }
 
 func (c *session) refuse(err error) error {

@@ -22,10 +22,11 @@ const stallTimeout = 10 * time.Second
 type server struct {
 	tapestry.Replica
 	replicas.State
-	received func(bytes int) // may be nil
-	dropped  func(error)     // may be nil
-	offer    *offer          // gets the bytes as they arrive; may be nil
-	member   bool            // it is another downloader, not a server of the whole object
+	received  func(bytes int) // may be nil
+	dropped   func(error)     // may be nil
+	offer     *offer          // gets the bytes as they arrive; may be nil
+	prefiller *prefiller      // may be nil
+	member    bool            // it is another downloader, not a server of the whole object
 
 	source   *source // nil if it is not in use
 	meter    meter
@@ -78,6 +79,7 @@ type chunk struct {
 	Checkpoint
 	data     []byte
 	from     *server // nil if the caller has the data
+	patched  bool    // some of the data is from Download.Prefill
 	received time.Time
 	after    State // the state after the chunk, or the SHA-256 after the last one
 }
@@ -123,17 +125,18 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 		<-ctx.Done()
 		stream.Close()
 	})
-	sent := make(chan *task, cap(s.requests))
+	sent := make(chan pending, cap(s.requests))
 	helpers.Go(func() { s.send(ctx, stream, sent) })
 	in := bufio.NewReaderSize(&gapReader{conn: stream}, bufferSize)
 	for {
-		var t *task
+		var p pending
 		select {
-		case t = <-sent:
+		case p = <-sent:
 		case <-ctx.Done():
 			return
 		}
-		c, err := receiveWith(in, t.request, func(c *chunk, from, to int) { s.server.arrived(t, c, from, to) })
+		t := p.task
+		c, err := receiveWith(in, p.request, p.buf, func(c *chunk, from, to int) { s.server.arrived(t, c, from, to) })
 		switch {
 		case errors.As(err, new(missingError)):
 			report(event{task: t, err: err})
@@ -154,13 +157,14 @@ func (s *source) run(ctx context.Context, dial func(context.Context) (Conn, erro
 }
 
 // send writes the requests. It ignores errors, because the reader gets them too.
-func (s *source) send(ctx context.Context, stream Conn, sent chan<- *task) {
+func (s *source) send(ctx context.Context, stream Conn, sent chan<- pending) {
 	stream.SetWriteDeadline(time.Time{})
 	for out := bufio.NewWriter(stream); ; {
 		select {
 		case t := <-s.requests:
-			sent <- t
-			if t.request.writeTo(out) == nil && len(s.requests) == 0 {
+			p := s.server.prefiller.prepare(t)
+			sent <- p
+			if p.request.writeTo(out) == nil && len(s.requests) == 0 {
 				out.Flush()
 			}
 		case <-ctx.Done():
@@ -182,28 +186,34 @@ func (s *server) arrived(t *task, c *chunk, from, to int) {
 
 // receive reads a chunk. received may be nil.
 func receive(in *bufio.Reader, q request, received func(int)) (*chunk, error) {
-	return receiveWith(in, q, func(_ *chunk, from, to int) {
+	return receiveWith(in, q, nil, func(_ *chunk, from, to int) {
 		if received != nil {
 			received(to - from)
 		}
 	})
 }
 
-// receiveWith reads a chunk, and calls arrived for each range of its data.
-func receiveWith(in *bufio.Reader, q request, arrived func(c *chunk, from, to int)) (*chunk, error) {
+// receiveWith reads a chunk, and calls arrived for each range that it receives. buf has the bytes
+// that q omits, or is nil.
+func receiveWith(in *bufio.Reader, q request, buf []byte, arrived func(c *chunk, from, to int)) (*chunk, error) {
 	b, err := readBody(in, q)
 	if err != nil {
 		return nil, err
 	}
-	c := &chunk{Checkpoint: b.Checkpoint, data: getBuffer(b.left)}
-	for have := 0; have < len(c.data); {
-		n, err := b.Read(c.data[have:])
-		if n > 0 {
-			arrived(c, have, have+n)
-		}
-		have += n
-		if err != nil && have < len(c.data) {
-			return nil, err
+	if buf == nil {
+		buf = getBuffer(b.chunkLength())
+	}
+	c := &chunk{Checkpoint: b.Checkpoint, data: buf[:b.chunkLength()], patched: b.omitted != nil}
+	for r := range b.omitted.rest(len(c.data)) {
+		for have := r.Start; have < r.End; {
+			n, err := b.Read(c.data[have:r.End])
+			if n > 0 {
+				arrived(c, have, have+n)
+			}
+			have += n
+			if err != nil && have < r.End {
+				return nil, err
+			}
 		}
 	}
 	c.received = time.Now()

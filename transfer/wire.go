@@ -16,6 +16,7 @@ type request struct {
 	guid   tapestry.GUID
 	offset int64 // a multiple of ChunkSize, one more than that for only the state, or lastChunk
 	size   int64 // of the object, if the client knows it; not sent
+	omit   omissions
 }
 
 // lastChunk is the offset in a request for the last chunk of an object of unknown size.
@@ -35,6 +36,9 @@ func (q request) isForState() bool { return q.offset > 0 && q.offset%ChunkSize =
 const requestSize = len(tapestry.GUID{}) + 8
 
 func (q request) writeTo(w *bufio.Writer) error {
+	for _, r := range q.omit {
+		request{guid: q.guid, offset: r.encode()}.writeTo(w) // The next write repeats an error.
+	}
 	_, err := w.Write(binary.BigEndian.AppendUint64(append(w.AvailableBuffer(), q.guid[:]...), uint64(q.offset)))
 	return err
 }
@@ -53,6 +57,7 @@ const (
 	statusState    = 3 // the object's size, a state, and a byte that is 1 if the object is complete follow
 	statusArriving = 4 // like statusChunk, but the chunk follows in pieces, each with a status
 	statusPiece    = 5 // a length of 4 bytes and that many bytes of a chunk follow
+	statusPatch    = 6 // like statusChunk, but without the omissions
 )
 
 // writeHeader ignores errors, because the next write or flush repeats them.
@@ -140,13 +145,17 @@ func readState(r *bufio.Reader, size int64) (state State, complete bool, err err
 // A body reads the data of a chunk.
 type body struct {
 	Checkpoint
-	in    *bufio.Reader
-	left  int64 // unread bytes of the chunk
-	piece int64 // those of them that precede the next status
+	in      *bufio.Reader
+	left    int64     // unread bytes of the chunk
+	piece   int64     // those of them that precede the next status
+	omitted omissions // not part of left
 }
 
 // readBody reads the response to a request for a chunk, up to its data.
 func readBody(r *bufio.Reader, q request) (*body, error) {
+	if err := q.omit.skipResponses(r); err != nil {
+		return nil, err
+	}
 	status, c, err := readHeader(r)
 	if err != nil {
 		return nil, err
@@ -154,12 +163,21 @@ func readBody(r *bufio.Reader, q request) (*body, error) {
 	if c.Offset = q.offset; q.offset == lastChunk {
 		c.Offset = lastOffset(c.Size)
 	}
-	if status != statusChunk && status != statusArriving || !c.Valid() || q.size != 0 && c.Size != q.size {
+	if !c.Valid() || q.size != 0 && c.Size != q.size {
 		return nil, ErrCorrupt
 	}
-	b := &body{Checkpoint: c, in: r, left: min(ChunkSize, c.Size-c.Offset)}
-	if status == statusChunk {
+	b := &body{Checkpoint: c, in: r, left: c.chunkLength()}
+	switch {
+	case status == statusChunk:
 		b.piece = b.left
+	case status == statusPatch && q.omit.fit(int(b.left)):
+		b.omitted = q.omit
+		for _, r := range q.omit {
+			b.left -= int64(r.End - r.Start)
+		}
+		b.piece = b.left
+	case status != statusArriving:
+		return nil, ErrCorrupt
 	}
 	return b, nil
 }

@@ -36,7 +36,7 @@ func FuzzResponse(f *testing.F) {
 	}
 	const size = ChunkSize + 4
 	piece := encode(func(w *bufio.Writer) { writePiece(w, []byte("ab")) })
-	for status := range byte(statusPiece) {
+	for status := range byte(statusPatch + 1) {
 		f.Add(slices.Concat(header(status, Checkpoint{Size: size}), piece, []byte{statusWait}, piece))
 	}
 	f.Fuzz(func(t *testing.T, input []byte) {
@@ -58,6 +58,41 @@ func FuzzResponse(f *testing.F) {
 		whole := int64(len(data)) == b.Size-b.Offset
 		if whole != (err == nil) || response[0] == statusChunk && !bytes.HasPrefix(rest, data) {
 			t.Errorf("read %d bytes of %+v: %v", len(data), b.Checkpoint, err)
+		}
+	})
+}
+
+// A patch completes the bytes that its request omits. So does the whole chunk from an older server.
+func FuzzPatch(f *testing.F) {
+	f.Add([]byte("0123456789"), []byte{0, 2, 2, 3, 9, 10}, false)
+	f.Add([]byte("0123456789"), []byte{4, 11}, false)
+	f.Add([]byte("0123456789"), []byte{1, 2, 5, 7}, true)
+	f.Fuzz(func(t *testing.T, data, bounds []byte, old bool) {
+		data = data[:min(len(data), ChunkSize)]
+		var q request
+		buf := make([]byte, len(data))
+		for ; len(bounds) >= 2; bounds = bounds[2:] {
+			r := Range{int(bounds[0]), int(bounds[1])}
+			if again, ok := decodeOmission(r.encode()); !ok || again != r {
+				t.Fatalf("%v is decoded as %v", r, again)
+			}
+			if q.omit.add(r) && r.End <= len(data) {
+				copy(buf[r.Start:], data[r.Start:r.End])
+			}
+		}
+		response := encode(func(w *bufio.Writer) {
+			omit, reason := q.omit, ""
+			if old {
+				omit, reason = nil, "no such chunk"
+			}
+			for range q.omit {
+				writeMissing(w, reason)
+			}
+			writeChunk(w, Checkpoint{Size: int64(len(data))}, data, omit)
+		})
+		c, err := receiveWith(reader(response), q, buf, func(*chunk, int, int) {})
+		if err != nil || !bytes.Equal(c.data, data) {
+			t.Errorf("received %+v: %v", c, err)
 		}
 	})
 }
