@@ -34,8 +34,18 @@ type DownloadRequest struct {
 	// Local lists chunks that the client has. If one proves to be right, its frame is verified and
 	// has no data. The daemon may send any of them nevertheless.
 	Local []transfer.LocalChunk `json:"local,omitempty"`
+	// Partial lists chunks of which a local file has parts. Servers need not send those.
+	Partial []PartialChunk `json:"partial,omitempty"`
 	// Share, if not nil, lets the daemon serve the items to other downloaders while they arrive.
 	Share *Sharing `json:"share,omitempty"`
+}
+
+// A PartialChunk tells the daemon where it can read parts of a chunk. The daemon verifies them.
+type PartialChunk struct {
+	Item   int    `json:"item"`
+	Offset int64  `json:"offset"` // -1 for the last chunk of an item without a size
+	Basis  []byte `json:"basis"`  // the absolute path of the file
+	Layout []byte `json:"layout"` // where it has which blocks; the format is internal to the command
 }
 
 // Sharing tells the daemon where the client stores the items of a download. The daemon verifies

@@ -16,6 +16,7 @@ type Basis struct {
 	io.ReaderAt
 	io.Closer
 	Size int64
+	path string // empty unless it is a file
 }
 
 // FileBasis turns the results of opening a file into a Basis. The file must be a regular one.
@@ -30,13 +31,13 @@ func FileBasis(f *os.File, err error) (Basis, error) {
 	if err != nil {
 		return Basis{}, errors.Join(err, f.Close())
 	}
-	return Basis{f, f, info.Size()}, nil
+	return Basis{f, f, info.Size(), f.Name()}, nil
 }
 
 // BytesBasis returns b as a Basis.
 func BytesBasis(b []byte) Basis {
 	r := bytes.NewReader(b)
-	return Basis{r, io.NopCloser(r), r.Size()}
+	return Basis{r, io.NopCloser(r), r.Size(), ""}
 }
 
 // isManifest reports whether b looks like the manifest of a folder.

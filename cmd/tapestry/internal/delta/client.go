@@ -30,7 +30,7 @@ type Config struct {
 	// Dir is a directory for a temporary file.
 	Dir string
 	// Crowd means that the download is shared with others. A server then declines the patches that
-	// would cost it more than to send their chunks once.
+	// would cost it more than to send their chunks once, and these become partial chunks.
 	Crowd bool
 }
 
@@ -90,6 +90,7 @@ func (c Config) newFile(wanted transfer.Item) *file {
 	}
 	defer basis.Close()
 	f.basisSize = basis.Size
+	f.basisPath = basis.path
 	f.manifest = !f.proven && basis.isManifest()
 	return f
 }
@@ -131,6 +132,9 @@ func (p *Plan) Produce(item int, offset int64) (data []byte, reused int, ok bool
 // Done drops a chunk that the download has verified. It reports whether the plan had that chunk
 // beyond the limit of its offer, so that a new offer is due.
 func (p *Plan) Done(item int, offset int64) (beyondOffer bool) {
+	if c := p.chunkAt(item, offset); c != nil {
+		c.partial = nil
+	}
 	c := p.held(item, offset)
 	if c == nil {
 		return false
@@ -141,8 +145,16 @@ func (p *Plan) Done(item int, offset int64) (beyondOffer bool) {
 
 // held returns the chunk at offset if the plan can produce it, and nil otherwise.
 func (p *Plan) held(item int, offset int64) *chunk {
+	if c := p.chunkAt(item, offset); c != nil && c.held {
+		return c
+	}
+	return nil
+}
+
+// chunkAt returns the chunk at offset, or nil if the plan does not cover it.
+func (p *Plan) chunkAt(item int, offset int64) *chunk {
 	chunks, i := p.files[item].chunks, offset/transfer.ChunkSize
-	if i >= int64(len(chunks)) || !chunks[i].held {
+	if i >= int64(len(chunks)) {
 		return nil
 	}
 	return chunks[i]

@@ -13,6 +13,7 @@ type file struct {
 	transfer.Item
 	proven    bool // Size is more than a server's claim
 	basisSize int64
+	basisPath string   // empty unless the basis is a file
 	manifest  bool     // the basis is one, so the edits are probably many and small
 	block     int      // the size of its blocks
 	chunks    []*chunk // those before the checkpoint
@@ -29,6 +30,9 @@ type chunk struct {
 	offered bool    // the latest offer lists it
 	sources []int64 // while it is being patched: the offset of each block in the basis
 	patch   *record // the sources and the absent blocks; nil if the chunk is unchanged
+
+	foundSum uint64 // the checksum of the blocks that the basis has
+	partial  Layout // nil unless its patch is left to the download
 }
 
 // divide creates the chunks.

@@ -146,6 +146,9 @@ func (p *Plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk
 		c.sources = slices.Repeat([]int64{absent}, c.request(kindBlocks).blocks())
 		for i, sum := range sums[c] {
 			c.sources[i] = s.offsets[sum]
+			if c.sources[i] != absent {
+				c.foundSum = addSum(c.foundSum, sum)
+			}
 		}
 		if _, size := c.absentBlocks(); size > maxAbsent*(c.length-size) {
 			c.sources = nil
@@ -153,7 +156,7 @@ func (p *Plan) searchBasis(ctx context.Context, chunks []*chunk, sums map[*chunk
 	}
 }
 
-// askBlocks turns the sources of chunks into patches.
+// askBlocks turns the sources of chunks into patches, or else into layouts.
 func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 	var queries []query
 	for _, f := range files {
@@ -173,6 +176,9 @@ func (p *Plan) askBlocks(ctx context.Context, files []*file) {
 	p.ask(ctx, App, queries)
 	for _, f := range files {
 		for _, c := range f.chunks {
+			if c.sources != nil && c.patch == nil && f.basisPath != "" {
+				c.partial = c.layout()
+			}
 			c.sources = nil
 		}
 	}

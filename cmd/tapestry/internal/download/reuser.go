@@ -30,7 +30,7 @@ func (r *Reuser) Reused() int64 { return r.reused }
 // errOutdated ends a request to the daemon whose list of local chunks must be replaced.
 var errOutdated = errors.New("the list of local chunks is outdated")
 
-// Download implements control.Downloader. q.Local must be empty.
+// Download implements control.Downloader. q.Local and q.Partial must be empty.
 func (r *Reuser) Download(ctx context.Context, q control.DownloadRequest, emit func(control.Frame) error) error {
 	network := daemonNetwork{daemon: r.Exchanger, folder: !q.Folder.IsZero()}
 	plan := delta.NewPlan(ctx, delta.Config{Network: network, Folder: q.Folder, Basis: r.Basis, Dir: r.Dir, Crowd: q.Share != nil}, q.Items)
@@ -76,7 +76,7 @@ func (r *Reuser) complete(plan *delta.Plan, rest *remainder, f control.Frame, em
 // further one makes a new request.
 const maxLocal = control.MaxDownloadItems
 
-// requestWithOffer is like rest.request, but adds the next local chunks.
+// requestWithOffer is like rest.request, but adds the next local and partial chunks.
 func requestWithOffer(rest *remainder, plan *delta.Plan) (q control.DownloadRequest, indexes []int) {
 	q, indexes = rest.request()
 	for i, index := range indexes {
@@ -89,7 +89,30 @@ func requestWithOffer(rest *remainder, plan *delta.Plan) (q control.DownloadRequ
 			q.Local = append(q.Local, c)
 		}
 	}
+	q.Partial = partialChunks(plan, indexes)
 	return q, indexes
+}
+
+// A request has at most maxPartial partial chunks, whose paths and layouts have at most
+// maxPartialBytes, so that the daemon accepts its size. Further chunks are downloaded whole.
+const (
+	maxPartial      = control.MaxDownloadItems
+	maxPartialBytes = 4 << 20
+)
+
+// partialChunks returns the next partial chunks of the items with the given indexes.
+func partialChunks(plan *delta.Plan, indexes []int) (chunks []control.PartialChunk) {
+	size := 0
+	for i, index := range indexes {
+		for _, c := range plan.Partials(index) {
+			size += len(c.Basis) + len(c.Layout)
+			if size > maxPartialBytes || len(chunks) == maxPartial {
+				return chunks
+			}
+			chunks = append(chunks, control.PartialChunk{Item: i, Offset: c.Offset, Basis: []byte(c.Basis), Layout: c.Layout})
+		}
+	}
+	return chunks
 }
 
 // daemonNetwork is a delta.Network that reaches servers through the daemon.

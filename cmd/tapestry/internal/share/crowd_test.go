@@ -68,11 +68,11 @@ func startSite(t *testing.T, hosts int) (services []*Service) {
 }
 
 // getAndShare does what get --share does with a file.
-func getAndShare(t *testing.T, s *Service, g tapestry.GUID, basis []byte) error {
+func getAndShare(t *testing.T, s *Service, g tapestry.GUID, basis string) error {
 	reuser := &download.Reuser{Daemon: s, Exchanger: s}
 	getter := download.Getter{Daemon: reuser, Delta: reuser, Share: true, Progress: func(int64, int64) {}}
 	to := download.Destination{Dir: t.TempDir(), Name: "file"}
-	to.Basis = func(tapestry.GUID) (delta.Basis, error) { return delta.BytesBasis(basis), nil }
+	to.Basis = func(tapestry.GUID) (delta.Basis, error) { return delta.FileBasis(os.Open(basis)) }
 	f, err := getter.ToDir(t.Context(), g, to)
 	if err != nil {
 		return err
@@ -90,9 +90,9 @@ func publishAs(ctx context.Context, s *Service, path string, g tapestry.GUID) er
 	return err
 }
 
-// crowdCost returns how many copies of data a source sends to three hosts that have basis. One of
-// them starts earlier, by lead.
-func crowdCost(t *testing.T, data, basis []byte, lead time.Duration) float64 {
+// crowdCost returns how many copies of data a source sends to three hosts that have the file
+// basis, and how long they take. One of them starts earlier, by lead.
+func crowdCost(t *testing.T, data []byte, basis string, lead time.Duration) (copies float64, took time.Duration) {
 	var sent atomic.Int64
 	synctest.Test(t, func(t *testing.T) {
 		services := startSite(t, 4)
@@ -106,6 +106,7 @@ func crowdCost(t *testing.T, data, basis []byte, lead time.Duration) float64 {
 		if err := errors.Join(os.WriteFile(path, data, 0o600), publishAs(t.Context(), source, path, g)); err != nil {
 			t.Fatal(err)
 		}
+		began := time.Now()
 		var downloads sync.WaitGroup
 		for i, s := range services[1:] {
 			downloads.Go(func() {
@@ -118,11 +119,12 @@ func crowdCost(t *testing.T, data, basis []byte, lead time.Duration) float64 {
 			}
 		}
 		downloads.Wait()
+		took = time.Since(began)
 	})
-	return float64(sent.Load()) / float64(len(data))
+	return float64(sent.Load()) / float64(len(data)), took
 }
 
-// Half of each chunk has changed. The first host gets patches until the others arrive.
+// Half of each chunk has changed.
 func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 	const page = 16 << 10
 	data := make([]byte, 8*transfer.ChunkSize)
@@ -131,24 +133,21 @@ func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 	for pages := range slices.Chunk(old, 2*page) {
 		clear(pages[:page])
 	}
-	// With hardly any patches, both are the same download. They then differ by the checksums, and by
-	// whether the chain has time for one more race, which takes about half a chunk.
-	const race = 1.0 / 16
-	cases := []struct {
-		lead   time.Duration
-		excess float64 // in copies
-	}{
-		// These save two chunks or more. The long run adds cases that a single race can decide.
-		{time.Second, 0}, {1900 * time.Millisecond, 0},
-		{0, race}, {100 * time.Millisecond, race}, {400 * time.Millisecond, 0},
-		{1600 * time.Millisecond, 0}, {2500 * time.Millisecond, 0}, {6 * time.Second, 0},
+	basis := filepath.Join(t.TempDir(), "old")
+	if err := os.WriteFile(basis, old, 0o600); err != nil {
+		t.Fatal(err)
 	}
-	for _, c := range cases[:sizetest.Of(1, 2, len(cases))] {
-		fresh := crowdCost(t, data, nil, c.lead)
-		update := crowdCost(t, data, old, c.lead)
-		t.Logf("lead of %v: %.3f copies for a download, %.3f for an update", c.lead, fresh, update)
-		if update > fresh+c.excess {
-			t.Errorf("lead of %v: want at most %.3f for the update", c.lead, fresh+c.excess)
+	const ms = time.Millisecond
+	leads := []time.Duration{0, 1000 * ms, 100 * ms, 400 * ms, 1600 * ms, 1900 * ms, 2500 * ms, 6000 * ms}
+	for _, lead := range leads[:sizetest.Of(1, 2, len(leads))] {
+		fresh, freshTime := crowdCost(t, data, "", lead)
+		update, updateTime := crowdCost(t, data, basis, lead)
+		t.Logf("lead of %v: %.3f copies in %v for a download, %.3f in %v for an update", lead, fresh, freshTime, update, updateTime)
+		if update > fresh {
+			t.Errorf("lead of %v: the update costs more", lead)
+		}
+		if updateTime > freshTime*5/4 {
+			t.Errorf("lead of %v: the update takes much longer", lead)
 		}
 	}
 }

@@ -60,6 +60,9 @@ func (s *Service) configure(d *transfer.Download, q control.DownloadRequest, ind
 			d.Local = append(d.Local, chunk)
 		}
 	}
+	if partial := partialChunksOf(q, indexes); len(partial) > 0 {
+		d.Prefill = partial.prefill
+	}
 	if q.Share == nil {
 		return
 	}
@@ -74,12 +77,17 @@ func (s *Service) configure(d *transfer.Download, q control.DownloadRequest, ind
 	}
 }
 
-// readRegular fills p from a regular file. Opening a pipe would block.
-func readRegular(path string, p []byte, offset int64) error {
+// openRegular opens a regular file. Opening a pipe would block.
+func openRegular(path string) (*os.File, error) {
 	if info, err := os.Lstat(path); err != nil || !info.Mode().IsRegular() {
-		return fs.ErrNotExist
+		return nil, fs.ErrNotExist
 	}
-	f, err := os.Open(path)
+	return os.Open(path)
+}
+
+// readRegular fills p from a regular file.
+func readRegular(path string, p []byte, offset int64) error {
+	f, err := openRegular(path)
 	if err != nil {
 		return err
 	}
