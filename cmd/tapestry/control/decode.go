@@ -15,6 +15,10 @@ import (
 // maxShortValues allows a list of 100 000 files, however short their paths are.
 const maxShortValues = 100_000
 
+// maxDownloadValues allows a DownloadRequest whose lists are all full. Each hash state in it is a
+// list of 32 short numbers.
+const maxDownloadValues = 128 * MaxDownloadItems
+
 // A contextFunc derives the context of an operation from its request.
 type contextFunc func(*http.Request) (context.Context, context.CancelFunc, error)
 
@@ -43,6 +47,10 @@ func operation[Q any](limit int, contextOf contextFunc, serve func(context.Conte
 // option of a newer command is not ignored.
 func decodeRequest[Q any](w http.ResponseWriter, r *http.Request, limit int, q *Q) error {
 	limits := input.JSONLimits{Bytes: limit, Token: limit, Width: limit, Values: maxShortValues}
+	if _, ok := any(q).(*DownloadRequest); ok {
+		limits.Width = MaxDownloadItems
+		limits.Values = maxDownloadValues
+	}
 	body := limits.Reader(http.MaxBytesReader(w, r.Body, int64(limit)))
 	strict := true
 	switch any(q).(type) {

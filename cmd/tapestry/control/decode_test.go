@@ -1,13 +1,17 @@
 package control
 
 import (
+	"bytes"
+	"encoding/json"
 	"fmt"
 	"net/http"
 	"net/http/httptest"
+	"slices"
 	"strings"
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 func decodeAs[Q any](body string) error {
@@ -22,7 +26,8 @@ func TestDecodeRequestLimits(t *testing.T) {
 	}{
 		{decodeAs[PublishRequest](`{"paths":["/a"` + strings.Repeat(`,"/a"`, 99_999) + `]}`), "<nil>"},
 		{decodeAs[DownloadRequest](`{"newer":1}`), "<nil>"},
-		{decodeAs[DownloadRequest](`{"local":[{}` + strings.Repeat(`,{}`, 1e6) + `]}`), "empty values"},
+		{decodeAs[DownloadRequest](`{"local":[{}` + strings.Repeat(`,{}`, MaxDownloadItems) + `]}`), "too many elements"},
+		{decodeAs[PublishRequest](`{"paths":[""` + strings.Repeat(`,""`, 1e6) + `]}`), "empty values"},
 		{decodeAs[forward.ConnectSpec](`{"` + id + `":1}`), "unknown field"},
 		{decodeAs[forward.ConnectSpec](`{"peers":["` + id + `"],"peers":[]}`), "too long"},
 		{decodeAs[ExchangeRequest](`{"server":{"ID":"` + id + `"}}`), "too long"},
@@ -33,5 +38,21 @@ func TestDecodeRequestLimits(t *testing.T) {
 		if got := fmt.Sprint(c.err); !strings.Contains(got, c.want) || len(got) > 600 {
 			t.Errorf("request %d: %.700s, want %s", i, got, c.want)
 		}
+	}
+}
+
+func TestDecodeLargestDownloadRequest(t *testing.T) {
+	state := transfer.State(bytes.Repeat([]byte{1}, len(transfer.State{})))
+	text, err := json.Marshal(DownloadRequest{
+		Items:   slices.Repeat([]transfer.Item{{Checkpoint: transfer.Checkpoint{Size: 1, Offset: 1, State: state}}}, MaxDownloadItems),
+		Local:   make([]transfer.LocalChunk, MaxDownloadItems),
+		Partial: make([]PartialChunk, MaxDownloadItems),
+		Share:   &Sharing{Paths: slices.Repeat([][][]byte{{{'a'}, {'b'}}}, MaxDownloadItems)},
+	})
+	if err == nil {
+		err = decodeAs[DownloadRequest](string(text))
+	}
+	if err != nil {
+		t.Error(err)
 	}
 }

@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 
@@ -57,7 +56,8 @@ type Sharing struct {
 	Paths [][][]byte `json:"paths"`
 }
 
-// MaxDownloadItems is the largest number of items in a DownloadRequest.
+// MaxDownloadItems is the largest number of items in a DownloadRequest, and of its local and
+// partial chunks.
 const MaxDownloadItems = 20_000
 
 // A Frame is a part of the response to a DownloadRequest. Data belongs at Offset of the item's
@@ -121,9 +121,6 @@ func writeFrame(w io.Writer, kind byte, f Frame) (err error) {
 // download returns the handler for Downloader.Download.
 func download(api Downloader) http.HandlerFunc {
 	return operation(2*maxMany, idleContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q DownloadRequest) error {
-		if len(q.Items) > MaxDownloadItems {
-			return malformed(fmt.Errorf("%d items, want up to %d", len(q.Items), MaxDownloadItems))
-		}
 		out := bufio.NewWriterSize(w, frameBuffer)
 		defer out.Flush() // A write error means that the client has disconnected.
 		err := api.Download(ctx, q, func(f Frame) error {
