@@ -16,8 +16,8 @@ type Partial struct {
 	Layout Layout
 }
 
-// A Layout says where a basis has blocks of a chunk. It is a list of varints: the size of a block, a
-// checksum of the blocks that the basis has, and the offset of each block in the basis, or absent.
+// A Layout says where a basis has blocks of a chunk. It is a list of varints: the size of a block,
+// a checksum of the blocks that the basis has, and the offset of each block in the basis, or absent.
 type Layout []byte
 
 // layout encodes c.sources.

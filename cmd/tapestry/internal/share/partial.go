@@ -16,7 +16,7 @@ type chunkPosition struct {
 // partialChunks are the chunks of a download of which local files have parts.
 type partialChunks map[chunkPosition]control.PartialChunk
 
-// partialChunksOf returns the partial chunks of the items of q with the given indexes, which ascend.
+// partialChunksOf returns the partial chunks of the items of q with the given ascending indexes.
 func partialChunksOf(q control.DownloadRequest, indexes []int) partialChunks {
 	chunks := partialChunks{}
 	for _, c := range q.Partial {
