@@ -29,6 +29,9 @@ type Pace struct {
 	Stalled bool     // no chunk has been completed for several seconds
 }
 
+// Trails reports whether a peer with the given bytes per second is faster by more than noise.
+func (p Pace) Trails(rate float64) bool { return peerPrice.beats(rate, p.Rate) }
+
 // A Referee lets [Forward] downloads share the cost and the results of their races. The zero value
 // is ready to use.
 type Referee struct {
@@ -297,15 +300,19 @@ func (m *monitor) raceAll(pace Pace) bool {
 	defer m.Referee.endRace(name)
 	for _, rival := range rivals {
 		if m.race(rival, flows) {
-			if rival.Won != nil {
-				rival.Won()
-			}
+			rival.win()
 			return true
 		}
 	}
 	m.races.lost(time.Now(), pace.Rate)
 	m.Referee.setFair(flows * max(pace.Rate, m.gauge.read(0).rate))
 	return false
+}
+
+func (r Rival) win() {
+	if r.Won != nil {
+		r.Won()
+	}
 }
 
 func (r Rival) price() price {

@@ -3,21 +3,22 @@ package cache
 import (
 	"context"
 	"errors"
+	"io"
 	"net/http"
+	"slices"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 // A download skips peers that have failed recently, and lookups that cost more than the blob. That
 // assumes a working origin, so it reconsiders while the origin hangs or crawls.
 
-// An origin crawls if it sends less than a chunk in crawlTime. A peer gets as long for its sample.
-const crawlTime = requestTimeout
-
-var errOriginSlow = errors.New("the origin is slower than a peer")
+var (
+	errOriginSlow = errors.New("the origin is slower than a peer")
+	errNoSample   = errors.New("the peer lacks the whole blob, or too little of it remains")
+)
 
 // raceOrigin is like fromOrigin. If a peer is faster, it sets d.winner and returns errOriginSlow.
 func (d *download) raceOrigin(ctx context.Context) error {
@@ -28,8 +29,7 @@ func (d *download) raceOrigin(ctx context.Context) error {
 	defer cancel(nil)
 	if !d.distrust {
 		watcher.Go(func() {
-			if p, ok := d.awaitFasterPeer(ctx); ok {
-				d.winner = p
+			if d.crawl.Await(ctx, d.intake.bytes.Load, d.rivalsOfOrigin) {
 				cancel(errOriginSlow)
 			}
 		})
@@ -41,49 +41,41 @@ func (d *download) raceOrigin(ctx context.Context) error {
 	return err
 }
 
-// awaitFasterPeer waits until the origin crawls and a peer with the whole blob is faster.
-func (d *download) awaitFasterPeer(ctx context.Context) (_ peer.AddrInfo, ok bool) {
-	for {
-		before := d.intake.bytes.Load()
-		if !job.Sleep(ctx, crawlTime) {
-			return peer.AddrInfo{}, false
-		}
-		received := d.intake.bytes.Load() - before
-		if received >= blobs.PartSize {
+// rivalsOfOrigin returns the peers that may replace the origin.
+func (d *download) rivalsOfOrigin(ctx context.Context) (rivals []transfer.Rival) {
+	for _, p := range d.locate(ctx, d.digest) {
+		if d.sources.Banned(string(p.ID)) || slices.Contains(d.unfit, p.ID) {
 			continue
 		}
-		for _, p := range d.locate(ctx, d.digest) {
-			if d.beatsOrigin(ctx, p, received) {
-				return p, true
+		rival := d.peerRival(p, false)
+		open := rival.Open
+		rival.Open = func(ctx context.Context, offset, length int64) (io.ReadCloser, error) {
+			if err := d.checkRival(ctx, p, length); err != nil {
+				return nil, err
 			}
+			return open(ctx, offset, length)
 		}
+		rivals = append(rivals, rival)
 	}
+	return rivals
 }
 
-// beatsOrigin reports whether p has the whole blob, and is leadFactor times as fast as an origin
-// that sends the given bytes per crawlTime. It samples p again only if the origin has slowed down.
-func (d *download) beatsOrigin(ctx context.Context, p peer.AddrInfo, bytes int64) bool {
-	if earlier, ok := d.sampledAt[p.ID]; ok && leadFactor*bytes >= earlier || d.sources.Banned(string(p.ID)) {
-		return false
-	}
+// checkRival returns an error unless p has the whole blob, may be used, and is worth a sample of
+// the given length.
+func (d *download) checkRival(ctx context.Context, p peer.AddrInfo, length int64) error {
 	dialing, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s, err := d.dial(dialing, p, d.digest, singlePath, span{}, http.Header{"Upgrade": {upgradeProtocol}})
 	if err != nil {
-		return false
+		return err
 	}
 	s.close()
-	length := max(leadFactor*bytes, 1)
 	if !s.whole || length > s.size-d.file.Have() {
-		return false
+		return errNoSample
 	}
-	if d.sampledAt == nil {
-		d.sampledAt = map[peer.ID]int64{}
+	err = d.check(ctx, s)
+	if err != nil && ctx.Err() == nil {
+		d.unfit = append(d.unfit, p.ID)
 	}
-	d.sampledAt[p.ID] = bytes
-	if d.check(ctx, s) != nil || d.readPeer(ctx, p, d.digest, make([]byte, length), 0) != nil {
-		return false
-	}
-	d.counter(p.ID).Add(float64(length))
-	return true
+	return err
 }

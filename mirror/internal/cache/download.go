@@ -66,9 +66,10 @@ type download struct {
 	witnesses []peer.AddrInfo // of transfers that were given up as slow; they check later ones
 
 	// Races against the current source.
-	winner    peer.AddrInfo     // of the latest race, until it is asked
-	surveys   int               // number of peers that have been considered as rivals
-	sampledAt map[peer.ID]int64 // the origin's bytes per crawlTime when a peer was last compared
+	winner  peer.AddrInfo       // of the latest race, until it is asked
+	surveys int                 // number of peers that have been considered as rivals
+	crawl   transfer.CrawlWatch // of the origin
+	unfit   []peer.ID           // the rivals of a crawling origin that have failed check
 }
 
 // fetch downloads a blob into file, and ends that download. It continues if the client hangs up,

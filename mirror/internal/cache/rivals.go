@@ -19,10 +19,9 @@ import (
 const (
 	// progressKind is the kind of the record that holds a progress.
 	progressKind = "progress"
-	// A peer pulls away if it is leadFactor times as fast, and ahead by 1/leadShare of the blob. A
+	// A peer pulls away if it is much faster, and ahead by 1/leadShare of the blob. A
 	// brief stall thus does not split a chain.
-	leadFactor = 2
-	leadShare  = 32
+	leadShare = 32
 )
 
 // A progress describes a machine's copy of a blob, as JSON.
@@ -110,7 +109,7 @@ func (d *download) lookAhead(ctx context.Context, first *peerStream, pace transf
 		return nil, silent
 	}
 	// A peer that has just changed its source, or gets whole chunks, is faster than it seems.
-	if !d.pullsAway(at, pace) && (at.Age < minPeerTimeout || at.Rate > leadFactor*pace.Rate && at.Idle < minPeerTimeout) {
+	if !d.pullsAway(at, pace) && (at.Age < minPeerTimeout || pace.Trails(at.Rate) && at.Idle < minPeerTimeout) {
 		return nil, false
 	}
 	if at.Source != nil {
@@ -120,7 +119,7 @@ func (d *download) lookAhead(ctx context.Context, first *peerStream, pace transf
 }
 
 func (d *download) pullsAway(at progress, pace transfer.Pace) bool {
-	return at.Whole || at.Rate > leadFactor*pace.Rate && at.Have-d.file.Have() > d.size/leadShare
+	return at.Whole || pace.Trails(at.Rate) && at.Have-d.file.Have() > d.size/leadShare
 }
 
 func (d *download) originRival() transfer.Rival {

@@ -25,8 +25,6 @@ const (
 	maxTurns = 3
 	// maxQueries is the number of queries in one exchange.
 	maxQueries = 1 << 14
-	// probeShare is the smallest ratio of the bytes of a download to those that measure its rate.
-	probeShare = 128
 	// leadSize is the number of bytes that must follow the first status within firstStep.
 	leadSize = 16
 )
@@ -75,22 +73,38 @@ func (s *sources) ask(ctx context.Context, app tapestry.AppID, queries []query) 
 }
 
 // downloadKeepsPace reports whether one of the servers can send the whole chunks of the queries in
-// turnSteps steps. It measures that with the beginning of the largest chunk.
+// turnSteps steps. The largest chunk is the sample.
 func (s *sources) downloadKeepsPace(ctx context.Context, servers []peer.AddrInfo, queries []query, step time.Duration) bool {
 	var total int64
 	for _, q := range queries {
 		total += int64(q.saves.length)
 	}
-	probe := slices.MaxFunc(queries, func(a, b query) int { return cmp.Compare(a.saves.length, b.saves.length) }).saves
-	probe.length = int(min(int64(probe.length), total/probeShare+1))
-	steps := min(1, turnSteps*float64(probe.length)/float64(total))
+	largest := slices.MaxFunc(queries, func(a, b query) int { return cmp.Compare(a.saves.length, b.saves.length) }).saves
 	return slices.ContainsFunc(servers, func(server peer.AddrInfo) bool {
-		ctx, cancel := context.WithTimeout(ctx, time.Duration(steps*float64(step)))
-		defer cancel()
-		t := beginTurn(ctx)
-		defer t.end()
-		return len(s.askServer(t, server, transfer.App, []query{probeQuery(probe)})) == 0
+		open := func(ctx context.Context, _, _ int64) (io.ReadCloser, error) { return s.openChunk(ctx, server, largest) }
+		return transfer.Rival{Open: open}.CanSend(ctx, total, int64(largest.length), turnSteps*step)
 	})
+}
+
+// openChunk returns the bytes of the chunk that begins with p.
+func (s *sources) openChunk(ctx context.Context, server peer.AddrInfo, p prefix) (io.ReadCloser, error) {
+	response, err := s.network.Exchange(ctx, server, s.guid, transfer.App, chunkRequest(p))
+	if err != nil {
+		return nil, err
+	}
+	in := bufio.NewReader(response)
+	err = readStatus(in, statusData)
+	if err == nil {
+		_, err = in.Discard(headerSize)
+	}
+	if err != nil {
+		response.Close()
+		return nil, err
+	}
+	return struct {
+		io.Reader
+		io.Closer
+	}{in, response}, nil
 }
 
 // prefer makes server the first one to ask.

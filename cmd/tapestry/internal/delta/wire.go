@@ -98,11 +98,8 @@ type query struct {
 	handle  func(response []byte) // must be quick, and must not retain response
 }
 
-// probeQuery asks the application transfer for a chunk, and reads only p. It must be the last query
-// of its stream.
-func probeQuery(p prefix) query {
-	return query{p, binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset)), statusData, headerSize + p.length, func([]byte) {}}
-}
+// chunkRequest asks the application transfer for the chunk that begins with p.
+func chunkRequest(p prefix) []byte { return binary.BigEndian.AppendUint64(p.guid[:], uint64(p.offset)) }
 
 // stateQuery asks the application transfer for the size of an object and its state before p.
 func stateQuery(p prefix, handle func(size int64, state transfer.State)) query {
