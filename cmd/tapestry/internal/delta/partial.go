@@ -17,7 +17,7 @@ type Partial struct {
 }
 
 // A Layout says where a basis has blocks of a chunk. It is a list of varints: the size of a block,
-// a checksum of the blocks that the basis has, and the offset of each block in the basis, or absent.
+// a checksum of the blocks that the basis has, and the offset of each block there, or absent.
 type Layout []byte
 
 // layout encodes c.sources.
