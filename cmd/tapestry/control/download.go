@@ -7,7 +7,6 @@ import (
 	"encoding/binary"
 	"encoding/json"
 	"errors"
-	"fmt"
 	"io"
 	"net/http"
 
@@ -34,8 +33,18 @@ type DownloadRequest struct {
 	// Local lists chunks that the client has. If one proves to be right, its frame is verified and
 	// has no data. The daemon may send any of them nevertheless.
 	Local []transfer.LocalChunk `json:"local,omitempty"`
+	// Partial lists chunks of which a local file has parts. Servers need not send those.
+	Partial []PartialChunk `json:"partial,omitempty"`
 	// Share, if not nil, lets the daemon serve the items to other downloaders while they arrive.
 	Share *Sharing `json:"share,omitempty"`
+}
+
+// A PartialChunk tells the daemon where it can read parts of a chunk. The daemon verifies them.
+type PartialChunk struct {
+	Item   int    `json:"item"`
+	Offset int64  `json:"offset"` // -1 for the last chunk of an item without a size
+	Basis  []byte `json:"basis"`  // the absolute path of the file
+	Layout []byte `json:"layout"` // where it has which blocks; the format is internal to the command
 }
 
 // Sharing tells the daemon where the client stores the items of a download. The daemon verifies
@@ -47,7 +56,8 @@ type Sharing struct {
 	Paths [][][]byte `json:"paths"`
 }
 
-// MaxDownloadItems is the largest number of items in a DownloadRequest.
+// MaxDownloadItems is the largest number of items in a DownloadRequest, and of its local and
+// partial chunks.
 const MaxDownloadItems = 20_000
 
 // A Frame is a part of the response to a DownloadRequest. Data belongs at Offset of the item's
@@ -111,9 +121,6 @@ func writeFrame(w io.Writer, kind byte, f Frame) (err error) {
 // download returns the handler for Downloader.Download.
 func download(api Downloader) http.HandlerFunc {
 	return operation(2*maxMany, idleContext, func(ctx context.Context, w http.ResponseWriter, _ *http.Request, q DownloadRequest) error {
-		if len(q.Items) > MaxDownloadItems {
-			return malformed(fmt.Errorf("%d items, want up to %d", len(q.Items), MaxDownloadItems))
-		}
 		out := bufio.NewWriterSize(w, frameBuffer)
 		defer out.Flush() // A write error means that the client has disconnected.
 		err := api.Download(ctx, q, func(f Frame) error {
