@@ -12,6 +12,8 @@ import (
 const (
 	// A source crawls if it sends less than a chunk in crawlTime. A rival gets as long for its sample.
 	crawlTime = 3 * time.Second
+	// maxSampleBackoff bounds the pause after a sample has failed.
+	maxSampleBackoff = 30 * time.Second
 	// A probe takes at most 1/probeShare of the bytes that it predicts, and 1/probeTimeShare of the
 	// time.
 	probeShare     = 128
@@ -22,6 +24,13 @@ const (
 // use. It is not safe for concurrent use.
 type CrawlWatch struct {
 	sampledAt map[string]int64 // the source's bytes per crawlTime when a rival was last sampled
+	failed    map[string]sampleBackoff
+}
+
+// A sampleBackoff delays the next sample of a rival that has failed.
+type sampleBackoff struct {
+	pause time.Duration
+	until time.Time
 }
 
 // Await waits until the source crawls and one of the rivals is much faster, and calls that one's
@@ -43,18 +52,24 @@ func (w *CrawlWatch) Await(ctx context.Context, received func() int64, rivals fu
 }
 
 // race reports whether a rival beats a source that sends the given bytes per crawlTime. It samples
-// the rival again only if the source has slowed down.
+// the rival again only if the source has slowed down, or if the sample has failed.
 func (w *CrawlWatch) race(ctx context.Context, rival Rival, bytes int64) bool {
 	if earlier, ok := w.sampledAt[rival.Name]; ok && !peerPrice.beats(float64(earlier), float64(bytes)) {
 		return false
 	}
-	length := max(int64(rival.price())*bytes, 1)
-	_, rate, err := rival.sample(ctx, 0, length, crawlTime)
-	if err != nil {
+	if time.Now().Before(w.failed[rival.Name].until) {
 		return false
 	}
 	if w.sampledAt == nil {
 		w.sampledAt = map[string]int64{}
+		w.failed = map[string]sampleBackoff{}
+	}
+	length := max(int64(rival.price())*bytes, 1)
+	_, rate, err := rival.sample(ctx, 0, length, crawlTime)
+	if err != nil {
+		pause := min(max(2*w.failed[rival.Name].pause, crawlTime), maxSampleBackoff)
+		w.failed[rival.Name] = sampleBackoff{pause, time.Now().Add(pause)}
+		return false
 	}
 	w.sampledAt[rival.Name] = bytes
 	return rate*crawlTime.Seconds() >= float64(length)

@@ -3,6 +3,7 @@ package transfer
 import (
 	"context"
 	"io"
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -71,6 +72,24 @@ func TestRivalCanSend(t *testing.T) {
 			if took := time.Since(began); got != want || took > limit/probeTimeShare {
 				t.Errorf("%d bytes: %v after %v, want %v", total, got, took, want)
 			}
+		}
+	})
+}
+
+func TestCrawlWatchRetriesFailedRivalWithBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var at []time.Duration
+		began := time.Now()
+		rival := Rival{Open: func(ctx context.Context, _, _ int64) (io.ReadCloser, error) {
+			at = append(at, time.Since(began)/time.Second)
+			if len(at) < 7 {
+				return nil, io.ErrUnexpectedEOF
+			}
+			return io.NopCloser(steadyReader{ctx, 1}), nil
+		}}
+		new(CrawlWatch).Await(t.Context(), func() int64 { return 0 }, func(context.Context) []Rival { return []Rival{rival} })
+		if want := []time.Duration{3, 6, 12, 24, 48, 78, 108}; !slices.Equal(at, want) {
+			t.Errorf("samples after %d s, want %d", at, want)
 		}
 	})
 }

@@ -5,10 +5,10 @@ import (
 	"errors"
 	"io"
 	"net/http"
-	"slices"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
@@ -44,7 +44,7 @@ func (d *download) raceOrigin(ctx context.Context) error {
 // rivalsOfOrigin returns the peers that may replace the origin.
 func (d *download) rivalsOfOrigin(ctx context.Context) (rivals []transfer.Rival) {
 	for _, p := range d.locate(ctx, d.digest) {
-		if d.sources.Banned(string(p.ID)) || slices.Contains(d.unfit, p.ID) {
+		if d.sources.Banned(string(p.ID)) {
 			continue
 		}
 		rival := d.peerRival(p, false)
@@ -73,9 +73,5 @@ func (d *download) checkRival(ctx context.Context, p peer.AddrInfo, length int64
 	if !s.whole || length > s.size-d.file.Have() {
 		return errNoSample
 	}
-	err = d.check(ctx, s)
-	if err != nil && ctx.Err() == nil {
-		d.unfit = append(d.unfit, p.ID)
-	}
-	return err
+	return d.check(ctx, s)
 }

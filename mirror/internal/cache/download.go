@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -69,7 +70,6 @@ type download struct {
 	winner  peer.AddrInfo       // of the latest race, until it is asked
 	surveys int                 // number of peers that have been considered as rivals
 	crawl   transfer.CrawlWatch // of the origin
-	unfit   []peer.ID           // the rivals of a crawling origin that have failed check
 }
 
 // fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
