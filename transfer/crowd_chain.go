@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -28,8 +29,9 @@ type member struct {
 	place   place
 	plans   chan plan
 	left    int64
-	local   int64 // the part of left that takes no time
-	patches bool  // it needs only parts of some chunks from servers
+	local   int64   // the part of left that takes no time
+	patches bool    // it needs only parts of some chunks from servers
+	peak    float64 // the highest rate at which left has fallen
 	rate    float64
 	average float64 // of rate, since the member has settled
 	gone    bool    // its stream has ended; it stays while it has a follower, and until it expires
@@ -167,10 +169,11 @@ func (c *chain) leave(m *member, now time.Time) {
 
 // mayHaveFinished reports whether m can have completed its download since its last report.
 func (c *chain) mayHaveFinished(m *member) bool {
+	rate := m.rate
 	if m.patches && m.predecessor == nil { // Its rate counts only the patches.
-		return true
+		rate = cmp.Or(m.peak, math.Inf(1))
 	}
-	return float64(min(m.left, c.size)-m.local) <= 2*ChunkSize+2*sampleTime.Seconds()*m.rate
+	return float64(min(m.left, c.size)-m.local) <= 2*ChunkSize+2*sampleTime.Seconds()*rate
 }
 
 // detach keeps a member that will not report, so that the next one can follow it.
@@ -193,7 +196,11 @@ func (c *chain) setLeft(m *member, r report) {
 }
 
 func (c *chain) report(m *member, r report, now time.Time) {
+	before := m.left
 	c.setLeft(m, r)
+	if before < maxSize && !m.reported.IsZero() {
+		m.peak = max(m.peak, float64(before-m.left)/max(now.Sub(m.reported), tick).Seconds())
+	}
 	m.rate = min(max(r.Rate, 0), maxSize)
 	weight := now.Sub(m.reported).Seconds() / min(max(now.Sub(m.settled), tick), averageTime).Seconds()
 	m.average += min(weight, 1) * (m.rate - m.average)

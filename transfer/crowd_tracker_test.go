@@ -155,3 +155,24 @@ func TestOnlySilenceTimesOut(t *testing.T) {
 		}
 	})
 }
+
+func TestPatchingLeaderStaysOnlyIfItMayHaveFinished(t *testing.T) {
+	const size = 100 * ChunkSize
+	for done, stays := range map[int64]bool{0: true, ChunkSize: false, size * 3 / 4: true} {
+		var crowd chain
+		now := time.Unix(0, 0)
+		join := func(name int) *member {
+			r := firstReport(name, 0)
+			r.Left, r.Patches = size, true
+			return crowd.join(r, now)
+		}
+		leader, follower := join(0), join(1)
+		crowd.report(leader, report{Left: size}, now)
+		now = now.Add(time.Second)
+		crowd.report(leader, report{Left: size - done, Rate: 1000}, now)
+		crowd.leave(leader, now)
+		if got := follower.predecessor == leader; got != stays {
+			t.Errorf("after %d bytes: stays = %v", done, got)
+		}
+	}
+}

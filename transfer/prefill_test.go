@@ -1,10 +1,12 @@
 package transfer_test
 
 import (
+	"slices"
 	"testing"
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -104,4 +106,32 @@ func TestCrowdWithPatches(t *testing.T) {
 			})
 		})
 	}
+}
+
+func TestWrongPatchesAreRetriedTogether(t *testing.T) {
+	var files [][]byte
+	var items []transfer.Item
+	for i := range 100 {
+		data := random(1, 1000+i)
+		files = append(files, data)
+		items = append(items, transfer.Item{GUID: tapestry.GUIDFromBytes(data), Checkpoint: transfer.Checkpoint{Size: int64(len(data))}})
+	}
+	synctest.Test(t, func(t *testing.T) {
+		r := newRig(t, storeOf(files...))
+		download := func() time.Duration {
+			began := time.Now()
+			if _, err := r.Run(t.Context(), slices.Clone(items)); err != nil {
+				t.Fatal(err)
+			}
+			return time.Since(began)
+		}
+		whole := download()
+		r.Prefill = func(_ int, p []byte, _ int64) []transfer.Range {
+			clear(p)
+			return []transfer.Range{{Start: 0, End: 100}}
+		}
+		if took := download(); took > 2*whole {
+			t.Errorf("took %v, and %v without patches", took, whole)
+		}
+	})
 }

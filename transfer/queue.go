@@ -260,6 +260,18 @@ func (q *queue) discardFirst() {
 	q.retryIfOrphaned(q.tasks[0])
 }
 
+// discardPatches requeues the tasks whose chunks came as patches. After a wrong one, finding the
+// others one by one would take a round trip each.
+func (q *queue) discardPatches(tasks ...*task) {
+	for _, t := range tasks {
+		if t.chunk != nil && t.chunk.patched && !t.removed {
+			putBuffer(t.chunk.data)
+			t.chunk = nil
+			q.retryIfOrphaned(t)
+		}
+	}
+}
+
 // unavailable returns the tasks that all sources lack.
 func (q *queue) unavailable(sources []*source) (tasks []*task) {
 	for _, t := range q.retry {

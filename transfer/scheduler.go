@@ -115,6 +115,9 @@ func (r *scheduler) handle(e event) {
 		s.server.failing = time.Time{}
 		e.chunk.from = s.server
 		r.queue.received(s, e.task, e.chunk)
+		if e.chunk.patched && s.server.prefiller.failed.Load() {
+			r.queue.discardPatches(e.task)
+		}
 	case e.task != nil && errors.As(e.err, new(missingError)) && (len(r.queue.items) > 1 || s.server.member):
 		r.queue.notAt(s, e.task)
 		r.wake.Notify()
@@ -138,7 +141,7 @@ func (r *scheduler) commit() error {
 			continue
 		case !ok && c.patched:
 			c.from.prefiller.failed.Store(true)
-			r.queue.discardFirst()
+			r.queue.discardPatches(r.queue.tasks...)
 			continue
 		case !ok:
 			r.blame(c.from, item)

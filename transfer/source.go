@@ -164,7 +164,8 @@ func (s *source) send(ctx context.Context, stream Conn, sent chan<- pending) {
 		case t := <-s.requests:
 			p := s.server.prefiller.prepare(t)
 			sent <- p
-			if p.request.writeTo(out) == nil && len(s.requests) == 0 {
+			// The reader's timeout runs already, and must not include reading the next chunk's basis.
+			if p.request.writeTo(out) == nil && (len(s.requests) == 0 || s.server.prefiller != nil) {
 				out.Flush()
 			}
 		case <-ctx.Done():
