@@ -105,6 +105,7 @@ type keyLookup struct {
 type contact struct {
 	id         idspace.ID
 	responded  bool
+	timedOut   bool         // no timer is left, even if the node has since responded for another key
 	unsure     bool         // the node may have missed a pointer
 	listsNodes bool         // the response lists nodes; false for nodes that run the first release
 	referrals  []idspace.ID // the nodes listed in the response, closest first
@@ -190,7 +191,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool
 			if c.match {
 				matches++
 			}
-		case it.unresponsive[id]:
+		case it.unresponsive[id] || c != nil && c.timedOut:
 			timedOut++
 			continue
 		case c == nil && k.queries < maxQueries:
@@ -291,6 +292,7 @@ func (q iterativeQuery) onReply(e env.Env, r *wire.Routed, m *wire.LocateReply) 
 func (q iterativeQuery) onTimeout(e env.Env) {
 	it := q.lookup
 	it.unresponsive[q.to] = true
+	q.key.contacts[q.to].timedOut = true
 	it.l.Directory.PutBack(q.to)
 	it.onProgress(e)
 }
