@@ -128,6 +128,9 @@ func (g *getCommand) explainConflict(err error) error {
 	if len(conflict.NonEmpty) == 0 && !g.options.Force && !g.options.Delete {
 		advice += ", or --force replaces it"
 	}
+	if g.options.Delete {
+		advice += ", or run the command again if it has changed during the update"
+	}
 	if !g.options.Update {
 		advice += "; for a new version of an earlier download, use --update"
 	}
