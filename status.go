@@ -55,7 +55,7 @@ type Status struct {
 	LeafSet   []ID       `json:"leaf_set"`   // the closest nodes on the ID ring
 	Place     Place      `json:"place"`      // network coordinate, derived from measured round-trip times
 	Neighbors []Neighbor `json:"neighbors"`
-	Pointers  int        `json:"pointers"`  // pointers stored for others
+	Pointers  int        `json:"pointers"`  // pointers stored for others, including tombstones
 	Store     Store      `json:"store"`     // statistics of the pointer store
 	Published int        `json:"published"` // objects that this node serves
 	// Unplaced describes the published objects that too few of their roots store.
