@@ -196,7 +196,7 @@ func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 		}
 		to.Basis = func(tapestry.GUID) (delta.Basis, error) { return delta.BytesBasis(record.Manifest), nil }
 	}
-	if g.dryRun {
+	if g.dryRun || (g.options.Update && intoDir && !folder.IsWritable(g.to)) { // Only the manifest goes there.
 		scratch, err := os.MkdirTemp("", "tapestry-get-")
 		if err != nil {
 			return err

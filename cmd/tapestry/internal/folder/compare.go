@@ -65,6 +65,12 @@ func (c *comparison) visitDir(o *occupant, listed bool, compare func() error) er
 	return compare()
 }
 
+func (c *comparison) noteReadOnly(dir *occupant) {
+	if c.options.Update {
+		c.readOnly.note(dir)
+	}
+}
+
 // compareDir compares the existing directory p with the entries below it. private means that not
 // everybody may enter it.
 func (c *comparison) compareDir(p string, entries []*Entry, private bool) error {
@@ -83,7 +89,7 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 		if _, exists := slices.BinarySearch(names, name); !exists {
 			other, ok := similar[fold(name)]
 			if !ok || !c.keepsSpelling(child, join(p, other)) {
-				c.missing(group, private)
+				c.missing(child, group, private)
 				continue
 			}
 			aliases[other] = true
@@ -149,7 +155,7 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 		c.withhold(o)
 		return c.visitDir(o, true, func() error { return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess) })
 	case o.mode.IsDir():
-		c.missing(entries, private)
+		c.missing(p, entries, private)
 		return c.visitDir(o, false, func() error { return c.clearDir(o) })
 	}
 	former, _ := c.history.at(p)
@@ -181,7 +187,7 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	}
 	c.older = append(c.older, former...)
 	c.spare = append(c.spare, o)
-	c.missing(entries, private || o.mode&fileAccess != fileAccess)
+	c.missing(p, entries, private || o.mode&fileAccess != fileAccess)
 	return nil
 }
 
@@ -339,9 +345,11 @@ func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 	return nil
 }
 
-// missing plans to create entries. private means that local modes restrict who may read them.
-func (c *comparison) missing(entries []*Entry, private bool) {
+// missing plans to create p, with the entries at or below it. private means that local modes
+// restrict who may read them.
+func (c *comparison) missing(p string, entries []*Entry, private bool) {
 	for _, e := range entries {
+		c.readOnly.inherit(p, e)
 		if !e.hasData() {
 			c.others = append(c.others, e)
 			continue

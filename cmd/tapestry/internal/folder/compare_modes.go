@@ -21,7 +21,7 @@ func (c *comparison) fixedMode(o *occupant, e *Entry) fs.FileMode {
 		mode &^= mask
 	}
 	if c.options.Perms {
-		mode |= c.grantable(e, ^mode)
+		mode |= c.grantable(e, ^mode) &^ c.readOnlyMask(e, mode)
 		if e.Kind == File { // The special bits of a directory grant no privileges.
 			mode &^= fs.ModeSetuid | fs.ModeSetgid
 		}

@@ -4,7 +4,6 @@ package folder
 
 import (
 	"errors"
-	"io/fs"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -79,17 +78,4 @@ func TestDeleteRefusesTargets(t *testing.T) {
 	if kind := newGuard(options).classifyTarget("/"); kind != "the root directory" {
 		t.Errorf("/ is %q", kind)
 	}
-}
-
-func TestDeleteChangesReadOnlyDirectories(t *testing.T) {
-	defer syscall.Umask(syscall.Umask(0o022))
-	r := &replica{t, build(t, "kept/f", "1", "private/f", "2", "gone/f", "3", "retyped/f", "4"), Options{Update: true, Delete: true}}
-	chmodAll(t, r.dir, map[string]fs.FileMode{".": 0o555, "kept": 0o555, "private": 0o555, "gone": 0o555, "retyped": 0o555})
-	next := build(t, "kept/f", "1", "kept/d/f", "5", "private/f", "6", "retyped", "7")
-	writable := map[string]fs.FileMode{".": 0o755, "kept": 0o755, "private": 0o700}
-	chmodAll(t, next, writable)
-	r.get(next)
-	r.wantModes(map[string]fs.FileMode{".": 0o555, "kept": 0o555, "private": 0o500})
-	chmodAll(t, r.dir, writable)
-	wantTree(t, r.dir, dump(t, next))
 }

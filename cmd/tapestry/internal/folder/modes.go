@@ -43,6 +43,15 @@ func (t *Target) granted(e *Entry, mask fs.FileMode) fs.FileMode {
 	return maskable &^ mask &^ t.options.Umask
 }
 
+// readOnlyMask returns the permissions that e, which has the given mode, must not gain because it
+// is read-only.
+func (t *Target) readOnlyMask(e *Entry, mode fs.FileMode) fs.FileMode {
+	if mode&ownerWrite == 0 || (e.Kind == Dir && t.readOnly.byPath[e.Path] != 0) {
+		return anyWrite
+	}
+	return 0
+}
+
 // access returns the permissions with which the group and others can read e.
 func (e *Entry) access() fs.FileMode {
 	if e.Kind == File {
@@ -91,8 +100,11 @@ func (t *Target) perm(e *Entry) fs.FileMode {
 	if o != nil {
 		perm = o.mode.Perm() | 0o400
 	}
+	if (o == nil || o.path != e.Path) && t.readOnly.holds(e.Path) {
+		perm &^= anyWrite
+	}
 	if o != nil && t.options.Perms {
-		perm |= t.granted(e, mask)
+		perm |= t.granted(e, mask) &^ t.readOnlyMask(e, perm)
 	}
 	if o != nil && o.path == e.Path && o.equals(*e) && t.hints.Disputed(e.Path) {
 		mask = 0 // The file is unchanged, and is only separated from its other names.
@@ -192,7 +204,7 @@ func (t *Target) changeMode(m modeChange) error {
 	if m.from == m.to {
 		return nil
 	}
-	if d := t.readOnly[m.path]; d != nil && d.writable {
+	if m.to.IsDir() && t.readOnly.byPath[m.path] == unlocked {
 		m.to |= ownerWrite
 	}
 	testHookStep()

@@ -27,6 +27,8 @@ func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
 func (owner) home() string { return "" }
 
+func checkWriteAccess(string) error { return nil }
+
 func deviceOf(fs.FileInfo) uint64 { return 0 }
 
 // Umask returns the umask of the process, which this system lacks.

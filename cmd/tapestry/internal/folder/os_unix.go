@@ -8,6 +8,8 @@ import (
 	"os/user"
 	"strconv"
 	"syscall"
+
+	"golang.org/x/sys/unix"
 )
 
 const (
@@ -35,6 +37,11 @@ func (o owner) home() string {
 		return ""
 	}
 	return u.HomeDir
+}
+
+// checkWriteAccess returns an error if this process may not write to dir.
+func checkWriteAccess(dir string) error {
+	return unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK, unix.AT_EACCESS)
 }
 
 // passTo tries to give f the user and the group of o, and reports which of them f has.

@@ -147,7 +147,11 @@ func (t *Target) mkdir(parent *os.Root, p string) error {
 		if t.replace[p] != nil {
 			parent.Remove(name) // If this fails, so does Mkdir.
 		}
-		return parent.Mkdir(name, 0o777&^t.mask(p))
+		mask := t.mask(p)
+		if t.readOnly.byPath[p] == unlocked {
+			mask |= anyWrite &^ ownerWrite
+		}
+		return parent.Mkdir(name, 0o777&^mask)
 	})
 }
 

@@ -15,7 +15,7 @@ type Options struct {
 	// Force replaces what is in the way of an entry, except for non-empty directories.
 	Force bool
 	// Update replaces and deletes the unchanged entries of earlier versions. The tree does not change
-	// until all new files are staged.
+	// until all new files are staged. A read-only tree is changed too, and stays read-only.
 	Update bool
 	// Delete makes an update replace and delete all entries that differ from the version, including
 	// the user's. It spares state directories, home directories, and mount points that the version
@@ -75,13 +75,16 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 	t.dryRun = true
 	switch err := t.attach(dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		(&comparison{Target: t}).missing(t.entries, false)
+		(&comparison{Target: t}).missing("", t.entries, false)
 	case err != nil:
 		return nil, err
 	default:
 		defer t.root.Close()
 		defer t.cursor.truncate(0)
 		if err := t.compare(); err != nil {
+			return nil, err
+		}
+		if err := t.checkWritable(t.mayWrite); err != nil {
 			return nil, err
 		}
 	}
@@ -109,7 +112,7 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	t.replace = make(map[string]*occupant)
 	t.respelled = make(map[string]string)
 	t.withheld = make(map[string]fs.FileMode)
-	t.readOnly = make(map[string]*readOnlyDir)
+	t.readOnly.byPath = make(map[string]readOnlyState)
 	t.volumes = volumes{newVolume("", mount{})}
 	if len(v.Modes) == 0 && hasExecutableBit {
 		t.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
@@ -151,6 +154,7 @@ func (t *Target) attach(dir string) (err error) {
 		t.root.Close()
 		return err
 	}
+	t.readOnly.load(t.record)
 	var trusted []byte
 	if t.record != nil && t.options.Update && !t.options.Checksum {
 		trusted = t.record.Stamps
@@ -247,13 +251,16 @@ func (t *Target) prepare() error {
 	if err := t.conflicts.orNil(); err != nil {
 		return err
 	}
+	if err := t.recordFailed(t.readOnly.save()); err != nil {
+		return err
+	}
 	if err := t.prepareVolumes(); err != nil {
 		return err
 	}
 	t.reportModes()
 	for _, p := range t.debris {
 		dir, _ := split(p)
-		t.makeWritable(dir)
+		t.unlock(dir)
 		t.root.Remove(p)
 	}
 	t.linkSources()

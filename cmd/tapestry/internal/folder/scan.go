@@ -149,6 +149,12 @@ func IsOwn(dir string) bool {
 	return err == nil && (os.Geteuid() == 0 || ownerOf(info).isUser())
 }
 
+// IsWritable reports whether this process may write to dir, or dir does not exist.
+func IsWritable(dir string) bool {
+	err := checkWriteAccess(dir)
+	return err == nil || errors.Is(err, fs.ErrNotExist)
+}
+
 // walk lists the children of a directory.
 func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) error {
 	for _, child := range children {

@@ -19,7 +19,7 @@ const syncers = 32
 // switchVersion replaces the old version with the staged one. It needs no journal: the record lists
 // both versions meanwhile, so the next run plans the remaining steps like any other update.
 func (t *Target) switchVersion() error {
-	if err := t.checkWritable(); err != nil {
+	if err := t.checkWritable(t.tryWrite); err != nil {
 		return err
 	}
 	if t.failed {
@@ -61,13 +61,14 @@ func (t *Target) syncStaged() error {
 	return t.sync(staged)
 }
 
-// checkWritable fails the changes in read-only directories, at which the switch would stop halfway.
-func (t *Target) checkWritable() error {
+// checkWritable fails the changes in the directories that try rejects, at which the switch would
+// stop halfway.
+func (t *Target) checkWritable(try func(dir string) error) error {
 	results := make(map[string]error)
 	check := func(p string) error {
 		parent, _ := split(p)
 		if _, ok := results[parent]; !ok {
-			results[parent] = t.tryWrite(parent)
+			results[parent] = try(parent)
 		}
 		return t.skip(p, results[parent])
 	}
@@ -91,7 +92,7 @@ func (t *Target) tryWrite(p string) error {
 		parent, _ := split(p)
 		return t.tryWrite(parent)
 	}
-	t.makeWritable(p)
+	t.unlock(p)
 	name := new(Entry).siblingName()
 	f, err := createNew(dir, name, 0o600)
 	if errors.Is(err, syscall.ENOSPC) || errors.Is(err, syscall.EDQUOT) { // Deletions need no room.
@@ -101,6 +102,19 @@ func (t *Target) tryWrite(p string) error {
 		return fmt.Errorf("cannot write to its directory: %w", cmp.Or(errors.Unwrap(err), err))
 	}
 	return errors.Join(f.Close(), dir.Remove(name))
+}
+
+// mayWrite predicts the result of tryWrite without changing anything.
+func (t *Target) mayWrite(p string) error {
+	if _, err := t.cursor.enter(p, nil); err != nil {
+		parent, _ := split(p)
+		return t.mayWrite(parent)
+	}
+	err := checkWriteAccess(t.osPath(p))
+	if err == nil || (errors.Is(err, fs.ErrPermission) && t.readOnly.byPath[p] == locked) {
+		return nil
+	}
+	return fmt.Errorf("cannot write to its directory: %w", err)
 }
 
 // recheck returns a [*ConflictError] for what the user has written during the download. It reads

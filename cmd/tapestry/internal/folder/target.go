@@ -38,7 +38,7 @@ type Target struct {
 	buf      []byte
 	stamps   stampSet
 	volumes  volumes
-	readOnly map[string]*readOnlyDir // by path
+	readOnly readOnlyDirs
 
 	plan
 	report    Report
@@ -226,12 +226,13 @@ func (t *Target) forgetGone() {
 	})
 }
 
-// Close releases the directory. The staging directory stays for a later run, unless it is empty.
+// Close releases the directory, and makes read-only what an update has unlocked. The staging
+// directory stays for a later run, unless it is empty.
 func (t *Target) Close() error {
 	testHookStep()
 	var err error
 	for _, v := range t.volumes.own() {
 		err = errors.Join(err, t.unlinkStaging(v), t.removeStaging(v))
 	}
-	return errors.Join(err, t.restoreReadOnly(), t.root.Close())
+	return errors.Join(err, t.lockAll(), t.root.Close())
 }

@@ -355,13 +355,11 @@ func TestInheritedPermissions(t *testing.T) {
 	}
 }
 
-func TestReadOnlyDirectoryKeepsOldVersion(t *testing.T) {
+func TestUnwritableDirectoryKeepsOldVersion(t *testing.T) {
 	next := build(t, "a", "new", "d/f", "old", "d/sub/f", "new")
 	r := newReplica(t, build(t, "a", "old", "d/f", "old"))
 	d := filepath.Join(r.dir, "d")
-	must(t, os.MkdirAll(filepath.Join(d, new(Entry).siblingName(), "x"), 0o777)) // This stops root too.
-	must(t, os.Chmod(d, 0o555))
-	defer os.Chmod(d, 0o755)
+	must(t, os.MkdirAll(filepath.Join(d, new(Entry).siblingName(), "x"), 0o777)) // This fails the probe, even for root.
 	target := r.prepare(next)
 	defer target.Close()
 	supply(t, next, target)

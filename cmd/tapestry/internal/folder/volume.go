@@ -94,7 +94,7 @@ func (t *Target) prepareVolumes() error {
 	top := t.volumes[0]
 	for _, v := range slices.Backward(t.volumes.own()) {
 		v.umask = t.options.Umask // in case it cannot be probed
-		t.makeWritable(v.dir)
+		t.unlock(v.dir)
 		switch err := t.prepareStaging(v); {
 		case err == nil, !needed[v]:
 		case v != top && errors.Is(err, fs.ErrPermission): // Its subdirectories may be writable.
