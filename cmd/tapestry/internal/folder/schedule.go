@@ -18,8 +18,9 @@ const maxLinks = 40
 // A schedule is a plan in the order of the switch, which is that of the fields. It lets a path that
 // resolves in both versions resolve throughout.
 type schedule struct {
-	aliases      []*occupant // deletions whose names the file system cannot tell from new ones
-	abandoned    []*occupant // deletions in the detours of earlier runs, which must not pile up
+	aliases      []*occupant       // deletions whose names the file system cannot tell from new ones
+	spellings    map[string]string // the new paths of those names
+	abandoned    []*occupant       // deletions in the detours of earlier runs, which must not pile up
 	additions    []step
 	replacements []step // of a file by a file
 	swaps        []*swap
@@ -39,10 +40,10 @@ func (t *Target) newSchedule() *schedule {
 			s.additions = append(s.additions, st)
 		}
 	}
-	aliases := t.findAliases()
+	s.spellings = t.findAliases()
 	for _, o := range t.deletions {
 		switch w := enclosing(swaps, o.path); {
-		case enclosing(aliases, o.path):
+		case enclosing(s.spellings, o.path) != "":
 			s.aliases = append(s.aliases, o)
 		case w == nil && slices.ContainsFunc(strings.Split(o.path, "/"), isSiblingName):
 			s.abandoned = append(s.abandoned, o)
@@ -64,18 +65,6 @@ func enclosing[V any](byPath map[string]V, p string) (none V) {
 		}
 	}
 	return none
-}
-
-// findAliases returns the former spellings that are in the way of the new ones.
-func (t *Target) findAliases() map[string]bool {
-	aliases := make(map[string]bool)
-	for p, former := range t.respelled {
-		dir, name := split(p)
-		clashes := make(map[string]error)
-		t.probe(dir, []string{former, name}, clashes)
-		aliases[join(dir, former)] = len(clashes) > 0
-	}
-	return aliases
 }
 
 // orderSwaps puts a link after the swaps that its new target depends on, and before those that its
@@ -158,6 +147,12 @@ func traverse(p string, readLink func(string) string) (passed []string) {
 func (t *Target) carryOut(s *schedule) error {
 	if err := t.deleteAll(slices.Concat(s.aliases, s.abandoned)); err != nil {
 		return err
+	}
+	for _, former := range slices.Sorted(maps.Keys(s.spellings)) {
+		p := s.spellings[former]
+		if err := t.skip(p, t.clearAlias(former, p)); err != nil {
+			return err
+		}
 	}
 	for _, steps := range [][]step{s.additions, s.replacements} {
 		if err := t.require(func() error { return t.createAll(slices.Values(steps)) }); err != nil {

@@ -66,7 +66,7 @@ func (t *Target) syncStaged() error {
 func (t *Target) checkWritable(try func(dir string) error) error {
 	results := make(map[string]error)
 	check := func(p string) error {
-		parent, _ := split(p)
+		parent, _ := split(t.respelledTop(p)) // See awaitAbsence.
 		if _, ok := results[parent]; !ok {
 			results[parent] = try(parent)
 		}
