@@ -39,6 +39,7 @@ type getCommand struct {
 	cmd           *cobra.Command
 	to            string
 	share, dryRun bool
+	exclude       []string
 	options       folder.Options
 
 	guid   tapestry.GUID
@@ -66,13 +67,17 @@ one was edited, nothing changes; --force overwrites it, or keeps it if the folde
 it. An update does not read files whose inode, size and times are unchanged; --checksum does.
 
 --update --delete makes any directory exactly equal to the folder. It overwrites your edits and
-deletes all extra files, including paths that were excluded at the source, so try --dry-run
-first. It spares state directories, and refuses a home or root directory.
+deletes all extra files, so try --dry-run first. It spares state directories and the homes of
+login accounts, and exits with 1 if the result is not exact.
+
+Paths that match --exclude are neither written nor deleted. With --update or --force, the same
+holds for what this daemon has left out when it shared the directory.
 
 A download to PATH waits a minute for a server or the daemon to restart, and resumes when
 repeated. --timeout limits only the time without data.`,
 		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg
-  tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update`,
+  tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update
+  tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update --delete --exclude /uploads`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
 	}
@@ -81,6 +86,7 @@ repeated. --timeout limits only the time without data.`,
 	g.cmd.Flags().BoolVar(&g.share, "share", false, "also serve what was downloaded")
 	g.cmd.Flags().BoolVar(&g.options.Update, "update", false, "make an earlier copy equal to this version")
 	g.cmd.Flags().BoolVar(&g.options.Delete, "delete", false, "with --update, also discard local edits and extra files")
+	g.cmd.Flags().StringArrayVar(&g.exclude, "exclude", nil, "neither write nor delete names that match this pattern, or paths if it has a slash; repeatable")
 	g.cmd.Flags().BoolVar(&g.options.Checksum, "checksum", false, "with --update, also read the files that seem unchanged")
 	g.cmd.Flags().BoolVar(&g.options.Perms, "perms", false, "give existing entries the source's permissions for group and others, adding only what the umask allows")
 	g.cmd.Flags().BoolVar(&g.dryRun, "dry-run", false, "only list what would change")
@@ -95,13 +101,16 @@ func (g *getCommand) run(name string) (err error) {
 	if g.guid, err = content.ParseGUID(name); err != nil {
 		return cmdline.Usage(err)
 	}
+	if err := g.options.Exclude.Add(g.exclude); err != nil {
+		return cmdline.Usage(err)
+	}
 	info, err := os.Stat(g.to)
 	inOrder := g.to == "" || err == nil && !info.Mode().IsRegular() && !info.IsDir()
 	switch {
 	case g.options.Delete && !g.options.Update:
 		return cmdline.Usage(errors.New("--delete requires --update"))
 	case g.folderOnly() && (inOrder || err == nil && !info.IsDir()):
-		return cmdline.Usage(errors.New("--update, --dry-run, --perms and --times require -o with a directory"))
+		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
 		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
 	case !inOrder && err != nil && !errors.Is(err, fs.ErrNotExist):
@@ -130,14 +139,14 @@ func (g *getCommand) run(name string) (err error) {
 	g.getter = g.newGetter()
 	err = g.toDisk(ctx, info)
 	if errors.Is(err, download.ErrNotFolder) {
-		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run, --perms and --times", err))
+		return cmdline.Usage(fmt.Errorf("%w: omit --update, --dry-run, --exclude, --perms and --times", err))
 	}
 	return err
 }
 
 // folderOnly reports whether a flag is set that has no meaning for a file.
 func (g *getCommand) folderOnly() bool {
-	return g.options.Update || g.options.Perms || g.options.Times || g.dryRun
+	return g.options.Update || g.options.Perms || g.options.Times || g.dryRun || len(g.exclude) > 0
 }
 
 // toStream writes the file to standard output, a pipe or a device.

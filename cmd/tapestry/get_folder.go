@@ -5,8 +5,6 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"os"
-	"slices"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -39,11 +37,23 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 	if g.JSON {
 		got = g.withHost(got)
 	}
+	shares, err := g.protectShares(ctx)
+	if err == nil && g.share {
+		err = g.checkShareable(&v)
+	}
+	if err != nil {
+		return err
+	}
 	if g.dryRun {
 		return g.preview(ctx, v, got)
 	}
-	breaksShare := !g.share && (g.options.Update || g.options.Force) && g.sharesOtherVersion(ctx)
+	breaksShare := !g.share && g.servesOtherVersion(shares)
 	restored, err := g.getter.ToFolder(ctx, v, g.to, g.options)
+	var inexact error
+	if errors.As(err, new(*folder.InexactError)) { // All entries are in place.
+		inexact = g.explain(err)
+		err = nil
+	}
 	if err == nil && breaksShare {
 		restored.Warnings = append(restored.Warnings,
 			g.to+" is still shared as another version, which may now be incomplete; repeat the command with --share, or unpublish the directory")
@@ -58,7 +68,7 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 		if g.JSON && len(restored.Failed) > 0 {
 			termui.WriteJSON(g.Out, result)
 		}
-		return g.explainConflict(err)
+		return g.explain(err)
 	}
 	if g.share {
 		q := control.ShareRequest{Dir: g.to, Manifest: v.Manifest, Hints: control.Hints{Modes: v.Modes, Times: v.Times}}
@@ -66,32 +76,18 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 			return fmt.Errorf("%s is complete, but not shared: %w", g.to, err)
 		}
 	}
-	return g.Print(result, func(w io.Writer) {
-		row := fmt.Sprintf("%s, %s, %s, %s downloaded", g.to, termui.Count(restored.Files, "file"), termui.Size(restored.Size), termui.Size(restored.Downloaded))
-		if restored.Deleted > 0 {
-			row += fmt.Sprintf(", %s deleted", termui.Count(restored.Deleted, "old file"))
-		}
-		if restored.ModesChanged > 0 {
-			row += fmt.Sprintf(", %s changed", termui.Count(restored.ModesChanged, "mode"))
-		}
-		termui.Row(w, row)
-	})
+	return errors.Join(g.Print(result, func(w io.Writer) { g.printRestored(w, restored) }), inexact)
 }
 
-// sharesOtherVersion reports whether the daemon is known to serve another folder from the target.
-func (g *getCommand) sharesOtherVersion(ctx context.Context) bool {
-	target, err := os.Stat(g.to)
-	if err != nil {
-		return false
+func (g *getCommand) printRestored(w io.Writer, restored download.Restored) {
+	row := fmt.Sprintf("%s, %s, %s, %s downloaded", g.to, termui.Count(restored.Files, "file"), termui.Size(restored.Size), termui.Size(restored.Downloaded))
+	if restored.Deleted > 0 {
+		row += fmt.Sprintf(", %s deleted", termui.Count(restored.Deleted, "old file"))
 	}
-	status, err := g.daemon.Status(ctx, control.StatusRequest{})
-	return err == nil && slices.ContainsFunc(status.Objects, func(o control.Object) bool {
-		if o.Folder == "" || o.GUID == g.guid {
-			return false
-		}
-		shared, err := os.Stat(o.Folder)
-		return err == nil && os.SameFile(shared, target)
-	})
+	if restored.ModesChanged > 0 {
+		row += fmt.Sprintf(", %s changed", termui.Count(restored.ModesChanged, "mode"))
+	}
+	termui.Row(w, row)
 }
 
 // preview prints the plan. It fails if the plan cannot be carried out.
@@ -115,15 +111,21 @@ func (g *getCommand) preview(ctx context.Context, v folder.Version, got control.
 		}
 		termui.Row(w, fmt.Sprintf("%s, %s planned, at most %s to download", g.to, termui.Count(len(p.Changes), "change"), termui.Size(p.Missing)))
 	})
-	return errors.Join(err, g.explainConflict(planErr))
+	return errors.Join(err, g.explain(planErr))
 }
 
-// explainConflict adds the ways out to an error that is a conflict.
-func (g *getCommand) explainConflict(err error) error {
-	conflict, ok := errors.AsType[*folder.ConflictError](err)
-	if !ok {
-		return err
+// explain adds the ways out to a conflict, or to an inexact result.
+func (g *getCommand) explain(err error) error {
+	if conflict, ok := errors.AsType[*folder.ConflictError](err); ok {
+		return fmt.Errorf("%w; %s", err, g.conflictAdvice(conflict))
 	}
+	if errors.As(err, new(*folder.InexactError)) {
+		return fmt.Errorf("%w; remove such paths yourself, or keep them with --exclude /PATH", err)
+	}
+	return err
+}
+
+func (g *getCommand) conflictAdvice(conflict *folder.ConflictError) string {
 	advice := "move it away"
 	if len(conflict.NonEmpty) == 0 && !g.options.Force && !g.options.Delete {
 		advice += ", or --force replaces it"
@@ -144,7 +146,7 @@ func (g *getCommand) explainConflict(err error) error {
 	if len(conflict.Paths) > maxPathsShown && !g.dryRun {
 		advice += "; --dry-run lists all conflicts"
 	}
-	return fmt.Errorf("%w; %s", err, advice)
+	return advice
 }
 
 // printRemarks prints how the directory differs from the folder.
@@ -160,6 +162,13 @@ func (g *getCommand) printRemarks(r folder.Report) {
 	}
 	if len(r.Leftovers) > 0 {
 		fmt.Fprintf(g.Err, "Kept, but not part of the folder: %s.\n", listPaths(r.Leftovers))
+	}
+	if len(r.Excluded) > 0 {
+		by := ""
+		if len(g.exclude) == 0 {
+			by = " from a folder that this daemon shares"
+		}
+		fmt.Fprintf(g.Err, "Excluded%s, so neither written nor deleted: %s.\n", by, listPaths(r.Excluded))
 	}
 	if r.Outdated {
 		fmt.Fprintln(g.Err, "Files of an earlier version remain; --update deletes them. If they belong to another folder, move them first.")

@@ -55,6 +55,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(Sharer); ok {
 		mux.Handle("POST /v1/share", verb(maxShare, api.Share))
 	}
+	if api, ok := api.(ShareLister); ok {
+		mux.Handle("POST /v1/shares", verb(maxRequest, api.Shares))
+	}
 	if api, ok := api.(Hinter); ok {
 		mux.Handle("POST /v1/hints", verb(maxRequest, api.Hints))
 	}

@@ -71,3 +71,31 @@ func ManifestName(dir string) string {
 func (c *Client) Share(ctx context.Context, q ShareRequest) (ShareReply, error) {
 	return call[ShareReply](ctx, c, "share", q)
 }
+
+// A ShareLister is an API that can list its shared folders.
+type ShareLister interface {
+	Shares(ctx context.Context, q SharesRequest) (SharesReply, error)
+}
+
+// SharesRequest asks for all shared folders.
+type SharesRequest struct{}
+
+// SharesReply lists the shared folders, including those that cannot be served at the moment.
+type SharesReply struct {
+	Shares []SharedDir `json:"shares"`
+}
+
+// SharedDir describes a shared directory, and what the folder leaves out of it.
+type SharedDir struct {
+	Dir      string        `json:"dir"`
+	Resolved string        `json:"resolved,omitempty"` // Dir without symbolic links, when it was shared
+	GUID     tapestry.GUID `json:"guid,omitzero"`
+	Exclude  []string      `json:"exclude,omitempty"`
+	// Omitted lists the other paths that were left out, such as unreadable ones and special files.
+	Omitted [][]byte `json:"omitted,omitempty"`
+}
+
+// Shares implements ShareLister.
+func (c *Client) Shares(ctx context.Context, q SharesRequest) (SharesReply, error) {
+	return call[SharesReply](ctx, c, "shares", q)
+}

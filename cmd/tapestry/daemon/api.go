@@ -23,6 +23,7 @@ type api struct {
 var _ interface {
 	control.API
 	control.Sharer
+	control.ShareLister
 	control.Downloader
 } = (*api)(nil)
 

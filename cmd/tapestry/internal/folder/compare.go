@@ -78,6 +78,7 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 	if err != nil {
 		return err
 	}
+	names = c.keepExcluded(p, names)
 	unlisted := unlistedNames(names, children(p, entries))
 	similar := make(map[string]string)
 	for _, name := range unlisted {
@@ -292,7 +293,9 @@ func (c *comparison) compareFormerDir(o *occupant) (deleted bool, err error) {
 	if _, wasDir := c.history.at(o.path); wasDir {
 		c.older = append(c.older, Entry{Path: o.path, Kind: Dir})
 	}
-	staying := func() int { return len(c.report.Leftovers) + len(c.report.Failed) + len(c.conflicts.Paths) }
+	staying := func() int {
+		return len(c.report.Leftovers) + len(c.report.Excluded) + len(c.report.Failed) + len(c.conflicts.Paths)
+	}
 	before := staying()
 	leftovers := c.report.Leftovers
 	if err := c.compareDir(o.path, nil, false); err != nil {

@@ -4,6 +4,7 @@ package folder
 
 import (
 	"errors"
+	"os"
 	"path/filepath"
 	"slices"
 	"syscall"
@@ -42,6 +43,79 @@ func TestDeleteNeedsNoRecord(t *testing.T) {
 	wantTree(t, outside, before)
 }
 
+// finish restores src, and returns the result of Finish.
+func (r *replica) finish(src string) error {
+	r.Helper()
+	target := r.prepare(src)
+	defer target.Close()
+	supply(r.T, src, target)
+	return target.Finish()
+}
+
+func wantInexact(t *testing.T, err error) {
+	t.Helper()
+	if !errors.As(err, new(*InexactError)) {
+		t.Errorf("got %v, want an inexact copy", err)
+	}
+}
+
+func TestDeleteIsInexactOnlyIfAHomeKeepsSomething(t *testing.T) {
+	r := &replica{t, build(t, "me/f", "1", "me/extra", "2", "extra", "3"), Options{Update: true, Delete: true}}
+	defer func() { testHookHome = owner.protectedHome }()
+	testHookHome = func(owner) string { return r.dir + "/me" }
+	src := build(t, "me/f", "1")
+	_, err := DryRun(t.Context(), r.dir, describe(t, src), r.Options)
+	wantInexact(t, err)
+	wantInexact(t, r.finish(src))
+	if !r.has("me/extra") || r.has("extra") {
+		t.Errorf("the update leaves\n%s", dump(t, r.dir))
+	}
+	r.exclude("/me/extra")
+	r.get(src)
+}
+
+func TestDeleteVerifiesItsResult(t *testing.T) {
+	for _, edited := range []string{"", "kept", "added", "d/added"} {
+		r := newReplica(t, build(t, "kept", "1", "d/changed", "22"))
+		r.Delete = true
+		next := build(t, "kept", "1", "d/changed", "33")
+		target := r.prepare(next)
+		if edited != "" {
+			must(t, os.WriteFile(filepath.Join(r.dir, edited), []byte("mine"), 0o666))
+		}
+		supply(t, next, target)
+		must(t, target.Finish())
+		if err := target.Verify(t.Context()); (err != nil) != (edited != "") {
+			t.Errorf("after an edit of %q: %v", edited, err)
+		}
+		must(t, target.Close())
+	}
+}
+
+func TestLoginAccounts(t *testing.T) {
+	withKeys := build(t, ".ssh", "/")
+	for a, want := range map[account]bool{
+		{0, "/root", "/usr/sbin/nologin"}:       true,
+		{1000, "/data/ann", "/bin/bash"}:        true,
+		{1000, "/data/ldap", ""}:                true,
+		{1001, "/home/sftp/", "/bin/false"}:     true,
+		{999, withKeys, "/bin/sh"}:              true,
+		{999, "/opt/app", "/bin/sh"}:            false,
+		{33, withKeys, "/usr/sbin/nologin"}:     false,
+		{1001, "/opt/app", "/usr/sbin/nologin"}: false,
+	} {
+		if got := a.isLogin(1000); got != want {
+			t.Errorf("%v is a login account: %v", a, got)
+		}
+	}
+	if got := shellOf("# x\nroot:x:0:33::/root:/bin/sh\nwww:x:33:33::/var/www:/bin/false\r\n", "33"); got != "/bin/false" {
+		t.Errorf("the shell is %q", got)
+	}
+	if got := firstLoginUID("#UID_MIN 1\nSYS_UID_MIN 100\nUID_MIN\t\t 500\n"); got != 500 {
+		t.Errorf("UID_MIN is %d", got)
+	}
+}
+
 func isNamedState(dir string) bool { return filepath.Base(dir) == "state" }
 
 func TestDeleteSparesStateDirectories(t *testing.T) {
@@ -56,7 +130,7 @@ func TestDeleteSparesStateDirectories(t *testing.T) {
 		r := &replica{t, dir, Options{Update: true, Delete: true, IsStateDir: isNamedState, Records: dir + "/client/copies"}}
 		src := build(t, c.version...)
 		if !c.conflict {
-			r.get(src)
+			wantInexact(t, r.finish(src))
 		} else if _, err := Prepare(t.Context(), dir, describe(t, src), r.Options); !errors.As(err, new(*ConflictError)) {
 			t.Errorf("%q: %v, want a conflict", c.version, err)
 		}

@@ -6,10 +6,12 @@ import "io/fs"
 
 // For the tests in package folder_test, which can import package download.
 var (
-	Describe   = describe
-	Must       = must
-	Crashes    = crashes
-	HardLinked = hardLinked
+	Describe    = describe
+	Must        = must
+	Crashes     = crashes
+	DropRoot    = dropRoot
+	SetWritable = setWritable
+	HardLinked  = hardLinked
 )
 
 // Step is a further point at which a test can crash.

@@ -8,11 +8,14 @@ import (
 	"slices"
 )
 
+// testHookHome lets tests simulate accounts.
+var testHookHome = owner.protectedHome
+
 // A guard recognizes the directories that [Options.Delete] and [Options.Perms] spare.
 type guard struct {
 	isStateDir func(dir string) bool
 	state      fs.FileInfo           // the parent of the records, which need not hold a key
-	homes      map[owner]fs.FileInfo // nil for an owner without one
+	homes      map[owner]fs.FileInfo // nil for an owner without a protected one
 }
 
 func newGuard(options Options) *guard {
@@ -41,7 +44,7 @@ func (g *guard) holdsKey(dir string) bool { return g.isStateDir != nil && g.isSt
 
 func (g *guard) homeOf(o owner) fs.FileInfo {
 	if _, ok := g.homes[o]; !ok {
-		g.homes[o], _ = os.Stat(o.home())
+		g.homes[o], _ = os.Stat(testHookHome(o))
 	}
 	return g.homes[o]
 }

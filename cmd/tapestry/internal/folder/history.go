@@ -49,12 +49,24 @@ func (h history) resembles(entries []*Entry) bool {
 	return 2*recurring > files
 }
 
-// selectHistory returns the history of the version with the given entries. dropped reports that the
-// record has more, which may belong to another folder.
-func (t *Target) selectHistory(entries []*Entry) (h history, dropped bool) {
+// without splits off the entries that x excludes.
+func (h history) without(x Exclusions) (rest, excluded history) {
+	rest = slices.DeleteFunc(h, func(e Entry) bool {
+		if x.top(e.Path) == "" {
+			return false
+		}
+		excluded = append(excluded, e)
+		return true
+	})
+	return rest, excluded
+}
+
+// selectHistory returns the history of the version with the given entries, and apart from it that
+// of the excluded paths. dropped reports that the record has more, which may belong to another folder.
+func (t *Target) selectHistory(entries []*Entry) (h, excluded history, dropped bool) {
 	r := t.record
 	if r == nil || r.Manifest == nil {
-		return nil, false
+		return nil, nil, false
 	}
 	same := bytes.Equal(r.Manifest, t.version.Manifest)
 	resumes := same && r.Switching && t.options.Update
@@ -68,12 +80,13 @@ func (t *Target) selectHistory(entries []*Entry) (h history, dropped bool) {
 		}
 	}
 	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+	h, excluded = h.without(t.options.Exclude)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := t.options.Update && !r.Mixed && !dropped
 	if same || unambiguous || h.resembles(entries) || t.options.Update && t.overlapsOnly(h, entries) {
-		return h, dropped
+		return h, excluded, dropped
 	}
-	return nil, true
+	return nil, nil, true
 }
 
 // overlapsOnly reports whether entries have the path of a non-empty file of h, and none that exists

@@ -28,8 +28,9 @@ import (
 const umask = 0o022
 
 // TestRandomHistories downloads random versions of a tree over a copy that its user edits, with
-// crashes and faulty servers.
+// exclusions, crashes and faulty servers. At times, the user makes the copy read-only.
 func TestRandomHistories(t *testing.T) {
+	folder.DropRoot(t)
 	defer syscall.Umask(syscall.Umask(umask))
 	for _, seed := range sizetest.Search(t, 0, 24) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -38,10 +39,12 @@ func TestRandomHistories(t *testing.T) {
 				w.mine = make(map[string]string)
 				w.myDirs = make(map[string]bool)
 				w.published = make(map[string]bool)
+				defer folder.SetWritable(t, w.dst, true)
 				for range 10 {
 					w.publish()
 					w.round()
 				}
+				w.finishReadOnly()
 				// The user gives way.
 				for p := range w.mine {
 					folder.Must(t, os.Remove(filepath.Join(w.dst, p)))
@@ -75,6 +78,7 @@ type world struct {
 	// discarding means that a run with Delete has begun, which only another one completes.
 	discarding  bool
 	interrupted bool // see switching
+	readOnly    bool // the user has run chmod -R a-w, and edits nothing
 }
 
 // An attempt is one run of get. Its steps count from 1.
@@ -82,18 +86,19 @@ type attempt struct {
 	folder.Options
 	servers         []server
 	crashAt, editAt int
+	exclude         []string
 	disputed        bool // a further server has the version without permissions for group and others
 }
 
-// read returns a tree without its temporary files.
-func (w *world) read(dir string) (tree map[string]node, temporary bool) {
+// read returns a tree, and apart from it the directories that hold temporary files.
+func (w *world) read(dir string) (tree map[string]node, temporary []string) {
 	tree = make(map[string]node)
 	folder.Must(w, filepath.Walk(dir, func(p string, info fs.FileInfo, err error) error {
 		if err != nil || p == dir {
 			return err
 		}
-		if strings.Contains(p, ".tapestry-") {
-			temporary = true
+		if parent, _, ok := strings.Cut(p[len(dir)+1:], ".tapestry-"); ok {
+			temporary = append(temporary, parent)
 			return nil
 		}
 		data, _ := os.Readlink(p)
@@ -223,11 +228,21 @@ func (w *world) disputedVersion() folder.Version {
 }
 
 func (w *world) round() {
-	if w.IntN(4) == 0 {
+	if w.IntN(3) == 0 {
+		w.finishReadOnly()
+	}
+	if !w.readOnly && w.IntN(3) == 0 {
 		w.edit(true)
 	}
+	if w.IntN(6) == 0 {
+		folder.SetWritable(w.T, w.dst, false)
+		w.readOnly = true
+	}
 	a := attempt{Options: folder.Options{Update: w.IntN(4) > 0, Force: w.IntN(3) == 0, Times: w.IntN(2) == 0}}
-	a.Update = a.Update || w.looksUnrelated()
+	for w.IntN(4) == 0 {
+		a.exclude = append(a.exclude, patterns[w.IntN(len(patterns))].text)
+	}
+	a.Update = a.Update || w.readOnly || w.looksUnrelated(a)
 	a.Delete = a.Update && w.IntN(4) == 0
 	a.Checksum = w.IntN(8) == 0
 	a.Perms = w.IntN(3) == 0
@@ -238,16 +253,28 @@ func (w *world) round() {
 	if w.IntN(2) == 0 {
 		a.crashAt = 1 + w.IntN(24)
 	}
-	if w.IntN(5) == 0 {
+	if !w.readOnly && w.IntN(5) == 0 {
 		a.editAt = 1 + w.IntN(16)
 	}
 	w.get(a)
 }
 
+// finishReadOnly makes a read-only copy writable again, after a run that locks what a crash has
+// left unlocked.
+func (w *world) finishReadOnly() {
+	if w.readOnly {
+		w.get(attempt{Options: folder.Options{Update: true}, servers: []server{{}}})
+		folder.SetWritable(w.T, w.dst, true)
+		w.readOnly = false
+	}
+}
+
 // looksUnrelated reports whether a plain get would take the version for another folder. This model
 // has one folder; TestRandomFoldersInOneDirectory has several.
-func (w *world) looksUnrelated() bool {
-	preview, _ := folder.DryRun(w.Context(), w.dst, w.version, folder.Options{Records: w.records})
+func (w *world) looksUnrelated(a attempt) bool {
+	options := folder.Options{Records: w.records}
+	folder.Must(w, options.Exclude.Add(a.exclude))
+	preview, _ := folder.DryRun(w.Context(), w.dst, w.version, options)
 	return slices.ContainsFunc(preview.Warnings, func(s string) bool { return strings.Contains(s, "another folder") })
 }
 
@@ -261,6 +288,7 @@ func (w *world) run(a attempt) (crashed bool, err error) {
 	}
 	client := &download.Reuser{Daemon: o, Exchanger: o}
 	g := download.Getter{Daemon: client, Delta: client, Progress: func(_, _ int64) { folder.Step() }}
+	folder.Must(w, a.Exclude.Add(a.exclude))
 	a.Records = w.records
 	a.Umask = umask
 	v := w.version
@@ -284,25 +312,31 @@ func (w *world) get(a attempt) {
 	crashed, err := w.run(a)
 	w.Logf("%+v: crashed %v, %v", a, crashed, err)
 	got, temporary := w.read(w.dst)
+	temporary = slices.DeleteFunc(temporary, a.excludes)
 	w.checkNothingLost(a, got)
+	if w.readOnly {
+		w.checkReadOnly(crashed, before, got)
+	}
+	w.checkExcluded(a, before, got)
 	undisturbed := !crashed && a.editAt == 0 && err == nil
 	w.interrupted = !(a.Update && undisturbed) && (w.switching() || a.Update && a.editAt > 0)
 	if a.Delete {
 		w.discarding = !undisturbed
 	}
 	if a.Delete && undisturbed {
-		clear(w.mine)
-		clear(w.myDirs)
+		maps.DeleteFunc(w.mine, func(p, _ string) bool { return !a.excludes(p) })
+		maps.DeleteFunc(w.myDirs, func(p string, _ bool) bool { return !got[p].mode.IsDir() })
 	}
 	conflict := errors.As(err, new(*folder.ConflictError))
 	hadVersion := slices.ContainsFunc(slices.Collect(maps.Values(before)), func(n node) bool { return n.data != "" && w.published[n.data] })
 	switch {
 	case crashed || a.editAt > 0:
-	case err == nil && temporary && !w.interrupted && !w.discarding:
+	case err == nil && len(temporary) > 0 && !w.interrupted && !w.discarding:
 		w.Fatal("temporary files remain")
 	case err == nil:
 		w.checkModes(a, before, got)
 		w.checkEqual(a, got)
+	case conflict && w.excludedInTheWay(a, before):
 	case conflict && (a.Delete || a.Update && !edited && !w.discarding):
 		w.Fatal("a conflict without a local edit")
 	case !conflict && slices.ContainsFunc(a.servers, func(s server) bool { return s.fault <= slow }):
@@ -317,7 +351,7 @@ func (w *world) checkNothingLost(a attempt, got map[string]node) {
 		if got[p].data == data {
 			continue
 		}
-		if _, listed := w.want[p]; !a.Delete && (!listed || !a.Force) {
+		if _, listed := w.want[p]; a.excludes(p) || (!a.Delete && (!listed || !a.Force)) {
 			w.Fatalf("the user's %q is lost", p)
 		}
 		delete(w.mine, p)
@@ -336,7 +370,7 @@ func (w *world) checkModes(a attempt, before, got map[string]node) {
 		kept := existed && old.data == want.data
 		readers := got[p].mode & 0o044
 		switch {
-		case want.mode&fs.ModeSymlink != 0:
+		case want.mode&fs.ModeSymlink != 0 || a.excludes(p):
 		case a.disputed && !kept && readers != 0:
 			w.Fatalf("the new %q is %v, although a server has it private", p, got[p].mode)
 		case a.disputed && kept && want.mode&0o077 != 0:
@@ -354,7 +388,20 @@ func (w *world) checkModes(a attempt, before, got map[string]node) {
 }
 
 func (w *world) checkEqual(a attempt, got map[string]node) {
+	kept := slices.AppendSeq(slices.Collect(maps.Keys(w.mine)), maps.Keys(w.myDirs))
+	for p := range got {
+		if a.excludes(p) {
+			delete(got, p)
+			kept = append(kept, p)
+		}
+	}
 	for p, want := range w.want {
+		if a.excludes(p) {
+			continue
+		}
+		if w.readOnly {
+			want = want.locked()
+		}
 		n, ok := got[p]
 		if !ok || n.data != want.data || (n.mode^want.mode)&^0o077 != 0 {
 			w.Fatalf("%q is %v %.30q, want %v %.30q", p, n.mode, n.data, want.mode, want.data)
@@ -366,7 +413,7 @@ func (w *world) checkEqual(a attempt, got map[string]node) {
 		}
 		delete(got, p)
 	}
-	for _, p := range slices.AppendSeq(slices.Collect(maps.Keys(w.mine)), maps.Keys(w.myDirs)) {
+	for _, p := range kept {
 		for ; p != "."; p = filepath.Dir(p) {
 			if got[p].mode.IsDir() || w.mine[p] != "" {
 				delete(got, p)

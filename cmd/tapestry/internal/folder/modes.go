@@ -236,6 +236,9 @@ func (t *Target) restoreTimes() error {
 			t.warn("no server provides modification times; the source must share the folder with a newer release")
 			return nil
 		}
+		if t.options.Exclude.top(p) != "" {
+			continue
+		}
 		o, err := t.examine(path.Clean(p))
 		if failed[p] || err != nil || o.modTime.Equal(want) || !o.mode.IsDir() && (o.linked || !o.mode.IsRegular()) {
 			continue

@@ -25,9 +25,11 @@ func (owner) isUser() bool { return true }
 
 func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
-func (owner) home() string { return "" }
+func (owner) protectedHome() string { return "" }
 
 func checkWriteAccess(string) error { return nil }
+
+func renameDir(parent *os.Root, from, to string) error { return parent.Rename(from, to) }
 
 func deviceOf(fs.FileInfo) uint64 { return 0 }
 

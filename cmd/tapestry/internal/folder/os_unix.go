@@ -5,8 +5,6 @@ package folder
 import (
 	"io/fs"
 	"os"
-	"os/user"
-	"strconv"
 	"syscall"
 
 	"golang.org/x/sys/unix"
@@ -30,18 +28,20 @@ func ownerOf(info fs.FileInfo) owner {
 // isUser reports whether o is the user of this process.
 func (o owner) isUser() bool { return o.user == syscall.Geteuid() }
 
-// home returns the home directory of o, or "".
-func (o owner) home() string {
-	u, err := user.LookupId(strconv.Itoa(o.user))
-	if err != nil {
-		return ""
-	}
-	return u.HomeDir
-}
-
 // checkWriteAccess returns an error if this process may not write to dir.
 func checkWriteAccess(dir string) error {
 	return unix.Faccessat(unix.AT_FDCWD, dir, unix.W_OK, unix.AT_EACCESS)
+}
+
+// renameDir renames a directory within parent. [os.Root.Rename] would refuse another spelling on
+// FUSE, where that has an inode number of its own.
+func renameDir(parent *os.Root, from, to string) error {
+	dir, err := parent.Open(".")
+	if err != nil {
+		return err
+	}
+	defer dir.Close()
+	return unix.Renameat(int(dir.Fd()), from, int(dir.Fd()), to)
 }
 
 // passTo tries to give f the user and the group of o, and reports which of them f has.

@@ -1,6 +1,7 @@
 package folder
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -18,9 +19,11 @@ type Options struct {
 	// until all new files are staged. A read-only tree is changed too, and stays read-only.
 	Update bool
 	// Delete makes an update replace and delete all entries that differ from the version, including
-	// the user's. It spares state directories, home directories, and mount points that the version
-	// lacks.
+	// the user's. It spares state directories, the homes of login accounts, and mount points that the
+	// version lacks, and then ends with an [*InexactError].
 	Delete bool
+	// Exclude has the paths that are neither written nor deleted.
+	Exclude Exclusions
 	// IsStateDir, if not nil, reports whether a directory holds the state of a daemon.
 	IsStateDir func(dir string) bool
 	// Checksum makes an update read even the files that seem unchanged, as other restores do.
@@ -75,7 +78,9 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 	t.dryRun = true
 	switch err := t.attach(dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		(&comparison{Target: t}).missing("", t.entries, false)
+		c := comparison{Target: t}
+		c.missing("", t.entries, false)
+		c.recordExcluded(nil)
 	case err != nil:
 		return nil, err
 	default:
@@ -95,7 +100,7 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 			p.Missing += b.entries[0].Size
 		}
 	}
-	return p, errors.Join(t.conflicts.orNil(), t.failure())
+	return p, errors.Join(t.conflicts.orNil(), cmp.Or(t.failure(), t.inexact()))
 }
 
 func newTarget(ctx context.Context, v Version, options Options) (*Target, error) {
@@ -120,19 +125,27 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	if options.Unanswered > 0 {
 		t.warn("%d of the servers asked for modes did not answer, so --perms follows the others, which may be out of date", options.Unanswered)
 	}
-	t.entries = make([]*Entry, 0, len(m.Entries))
-	for i, e := range m.Entries {
+	t.selectEntries(m)
+	return t, nil
+}
+
+func (t *Target) selectEntries(m *Manifest) {
+	all := make([]*Entry, len(m.Entries))
+	for i := range m.Entries {
+		all[i] = &m.Entries[i]
+	}
+	t.selection = t.options.Exclude.filter(all)
+	t.entries = slices.DeleteFunc(t.entries, func(e *Entry) bool {
 		if e.Kind == File {
 			t.report.Files++
 			t.report.Size += e.Size
 		}
 		if representable(e.Path) {
-			t.entries = append(t.entries, &m.Entries[i])
-		} else {
-			t.reject(e.Path, errors.New("not a valid file name on this system"))
+			return false
 		}
-	}
-	return t, nil
+		t.reject(e.Path, errors.New("not a valid file name on this system"))
+		return true
+	})
 }
 
 // attach opens the directory and its record.
@@ -194,7 +207,7 @@ func (t *Target) compare() error {
 		return err
 	}
 	top := newOccupant("", info)
-	own, dropped := t.selectHistory(t.entries)
+	own, excluded, dropped := t.selectHistory(t.entries)
 	c := comparison{
 		Target: t, history: own, guard: newGuard(t.options), exact: t.options.Delete,
 		linked: make(map[inode]bool), public: map[string]bool{"": true},
@@ -217,6 +230,7 @@ func (t *Target) compare() error {
 		t.warn("no earlier version of %s is on record, so nothing is deleted", t.root.Name())
 	}
 	c.adopt()
+	c.recordExcluded(excluded)
 	t.deferred = t.options.Update && t.occupied
 	c.findSources()
 	c.planTopMode(top)
@@ -235,7 +249,7 @@ func (c *comparison) adopt() {
 	if c.record.Manifest != nil && !(c.options.Update && c.forces()) {
 		return
 	}
-	if c.forces() || !c.failed && len(c.blobs)+len(c.others)+len(c.foreign) == 0 {
+	if c.forces() || (!c.failed && len(c.blobs)+len(c.others)+len(c.foreign)+len(c.report.Excluded) == 0) {
 		c.found = nil
 		return
 	}

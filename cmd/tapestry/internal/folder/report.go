@@ -44,9 +44,11 @@ type Report struct {
 	// Stricter lists the paths that have fewer readers than their source and the umask allow.
 	Stricter []string `json:"stricter,omitempty"`
 	// Leftovers are not part of the folder, and stay. A directory stands for all that it holds.
-	Leftovers []string  `json:"leftovers,omitempty"`
-	Failed    []Failure `json:"failed,omitempty"`
-	Warnings  []string  `json:"warnings,omitempty"`
+	Leftovers []string `json:"leftovers,omitempty"`
+	// Excluded lists the paths of the target or the folder that were neither written nor deleted.
+	Excluded []string  `json:"excluded,omitempty"`
+	Failed   []Failure `json:"failed,omitempty"`
+	Warnings []string  `json:"warnings,omitempty"`
 	// Outdated means that an earlier version has left something that an update would delete.
 	Outdated bool `json:"outdated,omitempty"`
 }

@@ -3,6 +3,7 @@ package folder
 import (
 	"errors"
 	"fmt"
+	"path"
 	"slices"
 	"time"
 )
@@ -98,11 +99,15 @@ func (t *Target) respell(former, p string) error {
 // renameInPlace changes the spelling of a name. Some drivers report success without doing so.
 func (t *Target) renameInPlace(former, p string) error {
 	testHookStep()
-	if err := t.root.Rename(former, p); err != nil {
+	parent, name := split(p)
+	dir, err := t.cursor.enter(parent, nil)
+	if err != nil {
+		return err
+	}
+	if err := renameDir(dir, path.Base(former), name); err != nil {
 		return fmt.Errorf("cannot rename %q: %w", former, err)
 	}
-	dir, name := split(p)
-	names, err := t.list(dir)
+	names, err := t.list(parent)
 	if err == nil && !slices.Contains(names, name) {
 		t.reject(p, errKeepsSpelling)
 	}

@@ -37,6 +37,17 @@ type Listing struct {
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
 	Unreadable   []Skipped // including links that cannot be followed
 	OutsideLinks []string  // the listed links that leave the tree
+
+	unlistable []string // those of Skipped that are neither excluded nor temporary
+}
+
+// Omitted returns the paths that the listing lacks although no pattern excludes them.
+func (l *Listing) Omitted() []string {
+	paths := slices.Clone(l.unlistable)
+	for _, e := range l.Unreadable {
+		paths = append(paths, e.Path)
+	}
+	return paths
 }
 
 // Skipped is an entry that a [Listing] leaves out.
@@ -78,36 +89,12 @@ func (c Scanner) Scan(ctx context.Context, dir string) (Listing, error) {
 	return s.Listing, err
 }
 
-type pattern struct {
-	text, glob string
-	anchored   bool
-}
-
-func parsePatterns(exclude []string) (patterns []pattern, err error) {
-	for _, text := range exclude {
-		glob := strings.TrimRight(filepath.ToSlash(text), "/")
-		if name, ok := strings.CutPrefix(glob, "**/"); ok && !strings.Contains(name, "/") {
-			glob = name
-		}
-		if strings.Contains(glob, "**") {
-			return nil, fmt.Errorf("exclude %q: ** is supported only as in **/NAME", text)
-		}
-		anchored := strings.Contains(glob, "/")
-		glob = strings.TrimPrefix(strings.TrimPrefix(glob, "./"), "/")
-		if _, err := path.Match(glob, ""); err != nil || glob == "" {
-			return nil, fmt.Errorf("exclude %q: %w", text, path.ErrBadPattern)
-		}
-		patterns = append(patterns, pattern{text, glob, anchored})
-	}
-	return patterns, nil
-}
-
 // A scan is one run of a Scanner.
 type scan struct {
 	Scanner
 	Listing
 	top      string
-	patterns []pattern
+	patterns patterns
 	count    tally
 	size     int // of the encoding
 	line     []byte
@@ -172,8 +159,12 @@ func (s *scan) walk(ctx context.Context, dir position, children []fs.DirEntry) e
 }
 
 func (s *scan) add(ctx context.Context, at position, d fs.DirEntry) error {
-	if reason := s.skip(at, d); reason != "" {
+	if reason := s.excluded(at.path); reason != "" {
 		s.Skipped = append(s.Skipped, Skipped{at.path, reason})
+		return nil
+	}
+	if reason := s.unlistableType(at, d); reason != "" {
+		s.omit(at.path, reason)
 		return nil
 	}
 	if err := checkPath(at.path); err != nil {
@@ -221,23 +212,20 @@ func (s *scan) excluded(p string) string {
 	if reserved(name) {
 		return "an unfinished download"
 	}
-	for _, x := range s.patterns {
-		subject := name
-		if x.anchored {
-			subject = p
-		}
-		if ok, _ := path.Match(x.glob, subject); ok {
-			return "excluded by " + x.text
-		}
+	if text := s.patterns.match(p); text != "" {
+		return "excluded by " + text
 	}
 	return ""
 }
 
-// skip returns the reason to leave out an entry, or "".
-func (s *scan) skip(at position, d fs.DirEntry) string {
-	if reason := s.excluded(at.path); reason != "" {
-		return reason
-	}
+// omit leaves out an entry that no pattern excludes.
+func (s *scan) omit(p, reason string) {
+	s.Skipped = append(s.Skipped, Skipped{p, reason})
+	s.unlistable = append(s.unlistable, p)
+}
+
+// unlistableType returns the reason why a manifest cannot have an entry, or "".
+func (s *scan) unlistableType(at position, d fs.DirEntry) string {
 	switch t := d.Type(); {
 	case t.IsDir() && s.SkipDir != nil:
 		return s.SkipDir(at.osPath)

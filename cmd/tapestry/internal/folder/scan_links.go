@@ -67,7 +67,7 @@ func (s *scan) follow(ctx context.Context, link position) error {
 		return nil
 	}
 	if reason := s.forbidden(target); reason != "" {
-		s.Skipped = append(s.Skipped, Skipped{link.path, reason})
+		s.omit(link.path, reason)
 		return nil
 	}
 	return s.add(ctx, position{path: link.path, osPath: target, base: target, via: via}, fs.FileInfoToDirEntry(info))

@@ -61,6 +61,9 @@ func (t *Target) filterStaging(v *volume, keep func(*occupant) bool) error {
 
 // unlinkStaging removes whatever would redirect writes to the staging directory.
 func (t *Target) unlinkStaging(v *volume) error {
+	if info, err := t.lstat(v.staging); err == nil && info.IsDir() && info.Mode()&ownerWrite == 0 {
+		t.setMode(v.staging, info.Mode()|ownerWrite) // A chmod -R has reached it. If this fails, so do the writes.
+	}
 	return t.filterStaging(v, func(o *occupant) bool { return o.mode.IsRegular() && !o.linked })
 }
 

@@ -24,12 +24,12 @@ var testHookStep = func() {}
 //
 // Root, TempName and OpenBasis are safe for concurrent use. The other methods are not.
 type Target struct {
-	version  Version
-	entries  []*Entry // those that the system can represent, in canonical order
-	hints    *Hints
-	options  Options
-	dryRun   bool
-	canceled func() error // the Err method of Prepare's context
+	version   Version
+	selection // of the entries that the system can represent
+	hints     *Hints
+	options   Options
+	dryRun    bool
+	canceled  func() error // the Err method of Prepare's context
 
 	root     *os.Root
 	resolved string // the absolute path of root, without links
@@ -180,7 +180,7 @@ func (t *Target) failure() error {
 }
 
 // Finish completes the restore, and returns an error if any entry has failed. An update leaves the
-// tree as it is unless all files have arrived.
+// tree as it is unless all files have arrived. After an [*InexactError], all entries are in place.
 func (t *Target) Finish() error {
 	for _, e := range t.Missing() {
 		if err := t.Fail(e, errors.New("it has not arrived")); err != nil {
@@ -210,7 +210,7 @@ func (t *Target) Finish() error {
 		}
 	}
 	t.forgetGone()
-	return cmp.Or(t.saveRecord(false), t.failure())
+	return cmp.Or(t.saveRecord(false), t.failure(), t.inexact())
 }
 
 // forgetGone takes what has been deleted or replaced off the record. If it reappears, it is the
@@ -221,6 +221,9 @@ func (t *Target) forgetGone() {
 		deleted[o.path] = o.gone
 	}
 	t.older = slices.DeleteFunc(t.older, func(e Entry) bool {
+		if now := t.entryAt(e.Path); e.Kind == Dir && now != nil && now.Kind == Dir { // See recordExcluded.
+			return false
+		}
 		o := t.replace[e.Path]
 		return deleted[e.Path] || o != nil && o.gone
 	})

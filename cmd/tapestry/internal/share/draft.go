@@ -131,6 +131,9 @@ func (s *Service) newRecord(q control.ShareRequest) (shareRecord, error) {
 			continue
 		}
 		r.Exclude = append(r.Exclude, sh.Exclude...)
+		if q.Manifest != nil && r.Omitted == nil { // No scan follows.
+			r.Omitted = sh.Omitted
+		}
 		if sh.Dir == r.Dir && q.Manifest == nil { // A download may have brought links to anywhere.
 			r.FollowLinks = sh.FollowLinks
 		}
@@ -222,6 +225,9 @@ func (d *draft) encode(ctx context.Context, q control.ShareRequest) (err error) 
 	}
 	v := version{GUID: tapestry.GUIDFromBytes(d.manifest), Hints: q.Hints, Origin: originCopy}
 	if q.Manifest == nil {
+		for _, p := range d.Omitted() {
+			d.record.Omitted = append(d.record.Omitted, []byte(p))
+		}
 		v.Origin = originScan
 		v.Hints.Modes, v.Hints.Times, err = folder.ReadHints(ctx, q.Dir, d.Manifest)
 	} else if !slices.Equal(d.manifest, q.Manifest) {

@@ -37,6 +37,16 @@ func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.Sh
 	}
 }
 
+// Shares implements control.ShareLister.
+func (s *Service) Shares(context.Context, control.SharesRequest) (control.SharesReply, error) {
+	reply := control.SharesReply{Shares: []control.SharedDir{}}
+	for _, sh := range s.shares.all() {
+		reply.Shares = append(reply.Shares,
+			control.SharedDir{Dir: sh.Dir, Resolved: sh.Resolved, GUID: sh.Current.GUID, Exclude: sh.Exclude, Omitted: sh.Omitted})
+	}
+	return reply, nil
+}
+
 func (s *Service) share(ctx context.Context, q control.ShareRequest, maxAnnounced int) (control.ShareReply, error) {
 	q.Dir = filepath.Clean(q.Dir)
 	former := s.shares.at(s.store.manifestPath(q.Dir))

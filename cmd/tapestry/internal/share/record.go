@@ -31,6 +31,9 @@ type shareRecord struct {
 
 	Exclude     []string `json:"exclude,omitempty"`
 	FollowLinks bool     `json:"follow_links,omitempty"`
+	// Omitted lists the paths that the last scan has left out although Exclude does not match them.
+	// Like the excluded ones, they may have no copy elsewhere.
+	Omitted [][]byte `json:"omitted,omitempty"`
 
 	// Withdrawn lists overlapping folders that are no longer shared. Withdrawing one of them again
 	// must not take files from this one.

@@ -1,0 +1,67 @@
+package main
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"os"
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/folder"
+)
+
+// protectShares excludes from the download what the daemon's shared folders leave out of the
+// target, because no other host has a copy of that. It returns all shared folders, or none if the
+// download destroys nothing.
+func (g *getCommand) protectShares(ctx context.Context) ([]control.SharedDir, error) {
+	if !g.options.Update && !g.options.Force {
+		return nil, nil
+	}
+	reply, err := g.daemon.Shares(ctx, control.SharesRequest{})
+	if errors.Is(err, control.ErrOldDaemon) {
+		return g.sharesOfOldDaemon(ctx)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, s := range reply.Shares {
+		var omitted []string
+		for _, p := range s.Omitted {
+			omitted = append(omitted, string(p))
+		}
+		for _, dir := range slices.Compact([]string{s.Dir, cmp.Or(s.Resolved, s.Dir)}) { // A link may have changed since.
+			if err := g.options.Exclude.AddShared(g.to, dir, s.Exclude, omitted); err != nil {
+				return nil, fmt.Errorf("the options of the shared folder %s: %w", s.Dir, err)
+			}
+		}
+	}
+	return reply.Shares, nil
+}
+
+// checkShareable returns an error if the exclusions leave a copy of v without a file to serve.
+func (g *getCommand) checkShareable(v *folder.Version) error {
+	m, err := v.Decode()
+	if err != nil {
+		return err
+	}
+	if p := g.options.Exclude.FirstFile(m); p != "" {
+		return cmdline.Usage(fmt.Errorf("--share needs all files of the folder, but %q is excluded, by --exclude or by a share of this directory: "+
+			"omit --share or the pattern; tapestry share --reset discards saved patterns", p))
+	}
+	return nil
+}
+
+// servesOtherVersion reports whether one of shares is another folder in the target.
+func (g *getCommand) servesOtherVersion(shares []control.SharedDir) bool {
+	target, err := os.Stat(g.to)
+	return err == nil && slices.ContainsFunc(shares, func(s control.SharedDir) bool {
+		if s.GUID.IsZero() || s.GUID == g.guid {
+			return false
+		}
+		shared, err := os.Stat(s.Dir)
+		return err == nil && os.SameFile(shared, target)
+	})
+}
