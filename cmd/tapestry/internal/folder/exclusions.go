@@ -9,8 +9,8 @@ import (
 	"unicode"
 )
 
-// Exclusions are the paths of a target that a restore neither writes nor deletes. A directory stands
-// for all that it holds. The zero value excludes nothing.
+// Exclusions are the paths of a target that a restore neither writes nor deletes. A directory
+// stands for all that it holds. The zero value excludes nothing.
 type Exclusions struct {
 	exact  []exclusion
 	folded []exclusion // the same, for a file system that ignores case

@@ -62,7 +62,8 @@ func (h history) without(x Exclusions) (rest, excluded history) {
 }
 
 // selectHistory returns the history of the version with the given entries, and apart from it that
-// of the excluded paths. dropped reports that the record has more, which may belong to another folder.
+// of the excluded paths. dropped reports that the record has more, which may belong to another
+// folder.
 func (t *Target) selectHistory(entries []*Entry) (h, excluded history, dropped bool) {
 	r := t.record
 	if r == nil || r.Manifest == nil {

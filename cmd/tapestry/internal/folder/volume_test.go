@@ -45,7 +45,7 @@ func TestDeleteSparesMountThatVersionLacks(t *testing.T) {
 	r := newReplica(t, build(t, "disk/old", "old"))
 	must(t, os.WriteFile(r.dir+"/disk/mine", nil, 0o666))
 	r.Delete = true
-	r.get(build(t))
+	wantInexact(t, r.finish(build(t)))
 	wantTree(t, r.dir, dump(t, build(t, "disk/mine", "")))
 	empty := build(t, "disk", "/")
 	r.get(empty)
@@ -56,7 +56,7 @@ func TestSparedMountKeepsItsStaging(t *testing.T) {
 	simulateMount(t, "disk")
 	r := &replica{t, build(t, "disk/"+staging+"/file", "1", "disk/"+staging+"/dir", "/"), Options{Update: true, Delete: true}}
 	before := dump(t, r.dir+"/disk")
-	r.get(build(t, "a", "2"))
+	wantInexact(t, r.finish(build(t, "a", "2")))
 	wantTree(t, r.dir+"/disk", before)
 }
 
