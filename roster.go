@@ -56,7 +56,8 @@ func WithToken(text string) Option {
 }
 
 // A Roster lists the Members and the valid Invitations of a private overlay. Locked reports whether
-// a new host needs more than the secret, and Incomplete that part of the overlay did not respond.
+// a new host needs more than the secret, Incomplete that part of the overlay did not respond, and
+// Isolated that this node cannot see the overlay at all. FormerNames has those of renamed members.
 type Roster = access.Roster
 
 // A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,
@@ -75,6 +76,8 @@ var (
 	ErrNotSigner = access.ErrNotSigner
 	// ErrUnlocked means that [Node.LockOverlay] must be called first.
 	ErrUnlocked = access.ErrUnlocked
+	// ErrIsolated means that [Node.LockOverlay] cannot see the overlay. See [Node.ForceLockOverlay].
+	ErrIsolated = access.ErrIsolated
 )
 
 // Roster lists the hosts of a private overlay, including those that are off or removed. It queries
@@ -88,8 +91,17 @@ func (n *Node) Roster(ctx context.Context, distrusted ...ID) (Roster, error) {
 // LockOverlay permanently restricts the overlay to this node and the given members, which come from
 // [Node.Roster]. Other hosts are disconnected, and need a token from [Node.NewInvitation]: the
 // secret and all earlier tokens no longer admit them.
+//
+// It fails with [ErrIsolated] if this node reaches none of those members, or is cut off, because it
+// then knows nothing of the hosts that have joined meanwhile.
 func (n *Node) LockOverlay(ctx context.Context, keep ...Member) error {
 	return rosterError("lock overlay", n.services.Access.Lock(ctx, keep))
+}
+
+// ForceLockOverlay is like [Node.LockOverlay], but also works on an isolated node. Use it if you
+// know that the other hosts are off.
+func (n *Node) ForceLockOverlay(ctx context.Context, keep ...Member) error {
+	return rosterError("lock overlay", n.services.Access.ForceLock(ctx, keep))
 }
 
 // InvitationConfig configures [Node.NewInvitation].

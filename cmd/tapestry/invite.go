@@ -37,7 +37,10 @@ func (c *cli) invite() *cobra.Command {
 At first, any member can invite, and tokens do not expire. The first use of --for, --uses, --cancel
 or tapestry remove locks the overlay: it lists the hosts that stay, asks, and makes all earlier
 tokens invalid. From then on only the signer can invite, which is the host that has created the
-overlay. It must run while a new host joins.`,
+overlay. It must run while a new host joins.
+
+A signer that has no contact with the overlay refuses to lock it, because that would shut out the
+hosts that have joined meanwhile. --force overrides this.`,
 		Example: `  # Admit up to three hosts within an hour
   tapestry invite --for 1h --uses 3
 

@@ -12,13 +12,15 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
-// consent holds the flag --yes.
-type consent struct{ yes bool }
+// consent holds the flags --yes and --force.
+type consent struct{ yes, force bool }
 
 func (a *consent) flag(cmd *cobra.Command) {
 	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask for confirmation")
+	cmd.Flags().BoolVar(&a.force, "force", false, "lock the overlay even if this daemon has no contact with it")
 }
 
 // confirm returns an error unless the user agrees.
@@ -49,7 +51,10 @@ func (c *cli) ensureLocked(cmd *cobra.Command, client *control.Client, ask conse
 	if err != nil || r.Locked {
 		return err
 	}
-	lock := c.planLock(r, nil)
+	lock, err := c.planLock(r, nil, ask)
+	if err != nil {
+		return err
+	}
 	if err := ask.confirm(cmd, "Lock the overlay?"); err != nil {
 		return err
 	}
@@ -60,7 +65,11 @@ func (c *cli) ensureLocked(cmd *cobra.Command, client *control.Client, ask conse
 const outdatedWarning = "Warning: these hosts keep serving removed hosts, until you upgrade them and start them once with a token from the signer:"
 
 // planLock shows the effects of a lock, and returns the request that has exactly those.
-func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID) control.LockRequest {
+func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID, ask consent) (control.LockRequest, error) {
+	if r.Isolated && !ask.force {
+		return control.LockRequest{}, fmt.Errorf("nothing was changed: %w; connect it, or start another host, and try again; "+
+			"if you are sure that all other hosts are off, add --force", tapestry.ErrIsolated)
+	}
 	others := membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted && !slices.Contains(removed, m.ID) })
 	unidentified := func(m tapestry.Member) bool { return !m.Running && m.Outdated }
 	keep := slices.DeleteFunc(slices.Clone(others), unidentified)
@@ -72,8 +81,22 @@ func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID) control.LockReq
 	printMembers(c.Err, outdatedWarning, membersWhere(keep, func(m tapestry.Member) bool { return m.Outdated }))
 	printMembers(c.Err, "Warning: these pods and programs may restart with a new identity. Give them a token from tapestry invite --for 8760h:",
 		membersWhere(keep, func(m tapestry.Member) bool { return m.Stateless }))
-	if r.Incomplete {
-		fmt.Fprintf(c.Err, "Warning: %s.\n", incompleteRoster)
+	if warning := blindSpot(r); warning != "" {
+		fmt.Fprintf(c.Err, "Warning: %s.\n", warning)
 	}
-	return control.LockRequest{Keep: keep}
+	return control.LockRequest{Keep: keep, Force: ask.force}, nil
+}
+
+// blindSpot returns the reason why r may lack running hosts, or "".
+func blindSpot(r tapestry.Roster) string {
+	off := len(membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted && !m.Running }))
+	switch {
+	case r.Incomplete:
+		return incompleteRoster
+	case r.Isolated:
+		return isolatedRoster
+	case off > 0:
+		return fmt.Sprintf("this daemon cannot reach %s; if hosts have joined out of its sight, they will be shut out", termui.Count(off, "host"))
+	}
+	return ""
 }

@@ -27,12 +27,13 @@ func (c *cli) remove() *cobra.Command {
 		SuggestFor: []string{"revoke", "kick"},
 		Short:      "Remove a host from a private overlay",
 		Long: `Remove hosts permanently, and cancel the invitations that they have used. HOST is a host name, a
-node ID or a peer ID; see tapestry nodes --all. Names are not authenticated, so the command shows
-each identity and asks. It then lists the hosts that have not confirmed yet, which learn of the
-removal from their neighbors. To check again, run tapestry nodes --all.
+node ID or a peer ID; see tapestry nodes --all. A name that another host has had is ambiguous.
+Names are not authenticated, so the command shows each identity and asks. It then lists the hosts
+that have not confirmed yet, which learn of the removal from their neighbors. To check again, run
+tapestry nodes --all.
 
 Run it on the signer, which is the host that has created the overlay. The first removal locks the
-overlay; see tapestry invite.`,
+overlay, which requires contact with another host that stays; see tapestry invite.`,
 		Args: cobra.MinimumNArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := c.client(cmd, tapestry.DefaultTimeout)
@@ -76,7 +77,7 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 		return q, err
 	}
 	for _, name := range names {
-		m, err := hosts.SelectMember(r.Members, name)
+		m, err := hosts.SelectMember(r, name)
 		if err != nil {
 			return q, err
 		}
@@ -89,7 +90,7 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	}
 	var lock control.LockRequest
 	if !r.Locked {
-		if lock, err = c.planLockWithout(cmd, client, r, idsOf(q.Hosts)); err != nil {
+		if lock, err = c.planLockWithout(cmd, client, r, idsOf(q.Hosts), o.consent); err != nil {
 			return q, err
 		}
 	}
@@ -103,12 +104,15 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 }
 
 // planLockWithout is like planLock, but first drops what the removed hosts have contributed to r.
-func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tapestry.Roster, removed []tapestry.ID) (control.LockRequest, error) {
+func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tapestry.Roster, removed []tapestry.ID, ask consent) (control.LockRequest, error) {
 	trusted, err := client.Roster(cmd.Context(), control.RosterRequest{Distrusted: removed})
 	if err != nil {
 		return control.LockRequest{}, err
 	}
-	lock := c.planLock(trusted, removed)
+	lock, err := c.planLock(trusted, removed, ask)
+	if err != nil {
+		return lock, err
+	}
 	shown := append(idsOf(trusted.Members), removed...)
 	printMembers(c.Err, "These hosts will be shut out, because no remaining host knows them. To keep one, start it first:",
 		membersWhere(r.Members, func(m tapestry.Member) bool { return !slices.Contains(shown, m.ID) }))

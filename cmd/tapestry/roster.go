@@ -18,7 +18,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
-const incompleteRoster = "part of the overlay did not respond, so running hosts may be missing, or listed as off"
+const (
+	incompleteRoster = "part of the overlay did not respond, so running hosts may be missing, or listed as off"
+	isolatedRoster   = "this daemon has no contact with the rest of the overlay, so running hosts may be missing, or listed as off"
+)
 
 // listRoster implements nodes --all.
 func (c *cli) listRoster(cmd *cobra.Command) error {
@@ -32,6 +35,8 @@ func (c *cli) listRoster(cmd *cobra.Command) error {
 	}
 	if r.Incomplete {
 		fmt.Fprintln(c.Err, "warning:", incompleteRoster)
+	} else if r.Isolated {
+		fmt.Fprintln(c.Err, "warning:", isolatedRoster)
 	}
 	return c.Print(r, func(w io.Writer) {
 		membersTable(w, r.Members)

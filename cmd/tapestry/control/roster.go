@@ -27,7 +27,8 @@ type RosterRequest struct {
 
 // LockRequest restricts the overlay to the hosts that the operator has confirmed.
 type LockRequest struct {
-	Keep []tapestry.Member `json:"keep"`
+	Keep  []tapestry.Member `json:"keep"`
+	Force bool              `json:"force,omitempty"` // lock even if the daemon cannot see the overlay
 }
 
 // CancelRequest cancels an invitation.

@@ -47,6 +47,9 @@ func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Ros
 
 // LockOverlay implements control.RosterAPI.
 func (a *api) LockOverlay(ctx context.Context, q control.LockRequest) (struct{}, error) {
+	if q.Force {
+		return struct{}{}, a.d.node.ForceLockOverlay(ctx, q.Keep...)
+	}
 	return struct{}{}, a.d.node.LockOverlay(ctx, q.Keep...)
 }
 

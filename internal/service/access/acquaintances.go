@@ -22,18 +22,38 @@ var logger = logging.Logger("tapestry/net")
 const (
 	// maxAcquaintances is the number of neighbors that a node remembers. They fit in one reply.
 	maxAcquaintances = 200
+	// maxFormerNames is the number of earlier names that a node remembers of each.
+	maxFormerNames = 8
 	// saveInterval is the minimum time between two writes of the acquaintances.
 	saveInterval = time.Second
 )
 
 // An acquaintance is a current or former neighbor. Before the lock, the acquaintances of the
-// running nodes are the only record of the hosts that are off.
+// running nodes are the only record of the hosts that are off. After it, they record new names.
 type acquaintance struct {
 	ID       idspace.ID `json:"id"`
 	Name     []byte     `json:"name,omitempty"` // not a string, whose escapes could take six times the size
 	Since    int64      `json:"since"`          // in Unix seconds
 	Enforces bool       `json:"enforces,omitempty"`
-	Signs    []byte     `json:"signs,omitempty"` // see proveKey
+	Signs    []byte     `json:"signs,omitempty"`  // see proveKey
+	Named    int64      `json:"named,omitempty"`  // when it was last seen with Name, in Unix seconds
+	Former   []string   `json:"former,omitempty"` // its earlier names, the latest last; not reported to others
+}
+
+// setName records the name that the host has now, and reports whether that is new.
+func (e *acquaintance) setName(name string) bool {
+	if name == "" {
+		return false
+	}
+	e.Named = time.Now().Unix()
+	old := string(e.Name)
+	if name == old {
+		return false
+	}
+	former := slices.DeleteFunc(append(slices.Clone(e.Former), old), func(s string) bool { return s == name || s == "" })
+	e.Former = former[max(0, len(former)-maxFormerNames):]
+	e.Name = []byte(name)
+	return true
 }
 
 // acquaintances persists the most recent neighbors. It is safe for concurrent use.
@@ -44,8 +64,9 @@ type acquaintances struct {
 	trusted func() []idspace.ID
 	secrets []idspace.ID // digests
 
-	mu   sync.Mutex
-	list []acquaintance // the most recent last
+	mu     sync.Mutex
+	list   []acquaintance // the most recent last
+	metAny bool           // in this run
 }
 
 // savedAcquaintances is the stored form. The list is valid only with the same trusted keys or a
@@ -82,7 +103,7 @@ func (a *acquaintances) restore(saved savedAcquaintances) {
 		a.list = saved.List
 	case slices.ContainsFunc(saved.Secrets, func(digest idspace.ID) bool { return slices.Contains(a.secrets, digest) }):
 		for _, e := range saved.List { // They may not know the new signer.
-			a.list = append(a.list, acquaintance{ID: e.ID, Name: e.Name, Since: e.Since})
+			a.list = append(a.list, acquaintance{ID: e.ID, Name: e.Name, Since: e.Since, Named: e.Named, Former: e.Former})
 		}
 	}
 }
@@ -90,6 +111,7 @@ func (a *acquaintances) restore(saved savedAcquaintances) {
 func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
+	a.metAny = true
 	entry := acquaintance{ID: id, Since: time.Now().Unix()}
 	i := slices.IndexFunc(a.list, func(e acquaintance) bool { return e.ID == id })
 	changed := i < 0
@@ -98,10 +120,10 @@ func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
 		a.list = slices.Delete(a.list, i, i+1)
 	}
 	// A node that is starting or stopping may lack its name or the protocol, so neither is forgotten.
-	if in != nil && (!entry.Enforces || in.Name != "" && in.Name != string(entry.Name)) {
-		entry.Name = []byte(in.Name)
+	if in != nil {
+		renamed := entry.setName(in.Name)
+		changed = changed || renamed || !entry.Enforces
 		entry.Enforces = true
-		changed = true
 	}
 	if in != nil && in.Signs != nil && !slices.Equal(in.Signs, entry.Signs) {
 		entry.Signs = in.Signs
@@ -111,6 +133,24 @@ func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
 	if changed {
 		a.changed.Notify()
 	}
+}
+
+// rename records the current name of a host, and reports whether the host is an acquaintance.
+func (a *acquaintances) rename(id idspace.ID, name string) bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	i := slices.IndexFunc(a.list, func(e acquaintance) bool { return e.ID == id })
+	if i >= 0 && a.list[i].setName(name) {
+		a.changed.Notify()
+	}
+	return i >= 0
+}
+
+// outOfTouch reports whether this node has had neighbors, but none since it has started.
+func (a *acquaintances) outOfTouch() bool {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return len(a.list) > 0 && !a.metAny
 }
 
 func (a *acquaintances) all() []acquaintance {

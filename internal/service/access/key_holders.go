@@ -37,7 +37,8 @@ func provesKey(proof []byte, host idspace.ID, trusted []idspace.ID) bool {
 func (s *Service) keyHolders(members []Member) (all []roster.Statement) {
 	c := newCensus(s.Keeper.Roster(), s.Keeper.Trusted())
 	c.addAcquaintances(s.met.all(), true)
-	for _, m := range slices.Concat(members, c.sorted()) {
+	known, _ := c.sorted()
+	for _, m := range slices.Concat(members, known) {
 		if m.Signer {
 			all = append(all, roster.Statement{Kind: roster.Signs, Host: m.ID})
 		}

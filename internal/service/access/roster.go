@@ -18,12 +18,17 @@ type Roster struct {
 	// Incomplete means that part of the overlay did not respond, so running hosts may be missing or
 	// off.
 	Incomplete bool `json:"incomplete,omitempty"`
+	// Isolated means that this node cannot see the overlay, so it knows nothing of the hosts that have
+	// joined meanwhile.
+	Isolated bool `json:"isolated,omitempty"`
+	// FormerNames has the other names by which members are known to have gone.
+	FormerNames map[idspace.ID][]string `json:"former_names,omitempty"`
 }
 
 // A Member is a current or former host of a private overlay.
 type Member struct {
 	ID         idspace.ID `json:"id"`
-	Name       string     `json:"host,omitempty"`       // its attribute "host", which is not authenticated
+	Name       string     `json:"host,omitempty"`       // its latest known attribute "host", which is not authenticated
 	Joined     time.Time  `json:"joined,omitzero"`      // when it was admitted or first seen
 	Invitation string     `json:"invitation,omitempty"` // the ID of the one that it has used
 	Removed    time.Time  `json:"removed,omitzero"`

@@ -126,7 +126,11 @@ func (s *Service) Introduction() rostersync.Introduction {
 
 // Met implements rostersync.Service.
 func (s *Service) Met(id idspace.ID, in *rostersync.Introduction) {
-	if s.IsLocked() || in != nil && in.InMemory {
+	switch {
+	case in != nil && s.IsLocked():
+		s.noteName(id, in.Name)
+		return
+	case s.IsLocked(), in != nil && in.InMemory:
 		return
 	}
 	if in != nil && !provesKey(in.Signs, id, s.Keeper.Trusted()) {

@@ -152,8 +152,18 @@ func hostsOf(members []Member) (all []roster.Host) {
 	return all
 }
 
-// Lock restricts the overlay to this host and those in keep.
+// Lock is like ForceLock, but fails with ErrIsolated if this node cannot see the overlay.
 func (s *Service) Lock(ctx context.Context, keep []Member) error {
+	if s.CheckKey(nil) == nil && !s.IsLocked() && s.node.Joined() { // Otherwise ForceLock has a better error.
+		if err := s.checkContact(ctx, keep); err != nil {
+			return err
+		}
+	}
+	return s.ForceLock(ctx, keep)
+}
+
+// ForceLock restricts the overlay to this host and those in keep.
+func (s *Service) ForceLock(ctx context.Context, keep []Member) error {
 	return s.restrict(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
 		switch {
 		case r.IsLocked():

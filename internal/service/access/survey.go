@@ -33,9 +33,7 @@ type report struct {
 
 func (s *Service) report() *report {
 	r := &report{Introduction: s.Introduction(), Trusted: s.Keeper.Trusted(), Restrictions: s.Keeper.Saved().Restrictions()}
-	if !s.IsLocked() {
-		r.Acquaintances = s.met.all()
-	}
+	r.Acquaintances = reportable(s.met.all(), s.Keeper.Roster())
 	return r
 }
 
@@ -46,7 +44,9 @@ func (s *Service) handleReport(context.Context, overlay.Inbound) ([]byte, error)
 // decodeReport returns nil for an invalid report.
 func decodeReport(b []byte) *report {
 	r := new(report)
-	invalid := func(a acquaintance) bool { return !roster.ValidName(string(a.Name)) || a.Since < 0 || a.Since > 1<<36 }
+	invalid := func(a acquaintance) bool {
+		return !roster.ValidName(string(a.Name)) || min(a.Since, a.Named) < 0 || max(a.Since, a.Named) > 1<<36 || a.Former != nil
+	}
 	if json.Unmarshal(b, r) != nil || len(r.Acquaintances) > maxAcquaintances || slices.ContainsFunc(r.Acquaintances, invalid) {
 		return nil
 	}
@@ -120,30 +120,53 @@ func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	c := newCensus(r, s.Keeper.Trusted())
 	for _, n := range running {
 		c.addRunning(n)
+		if n.id != s.node.Self {
+			s.noteName(n.id, n.name)
+		}
 	}
-	for _, n := range running {
-		if n.report != nil && !r.IsLocked() && !slices.Contains(distrusted, n.id) {
-			c.addAcquaintances(n.report.Acquaintances, n.id == s.node.Self)
+	c.addAcquaintances(s.met.all(), true)
+	for _, n := range running[1:] {
+		if n.report != nil && !slices.Contains(distrusted, n.id) {
+			c.addAcquaintances(n.report.Acquaintances, false)
 		}
 	}
 	c.member(s.node.Self).Hearsay = false
-	return Roster{Locked: s.restricts(r), Members: c.sorted(), Invitations: s.validInvitations(r), Incomplete: !complete}
+	result := Roster{Locked: s.restricts(r), Invitations: s.validInvitations(r), Incomplete: !complete}
+	result.Members, result.FormerNames = c.sorted()
+	result.Isolated = s.isolated(slices.DeleteFunc(slices.Clone(result.Members), func(m Member) bool {
+		return !m.Admitted || slices.Contains(distrusted, m.ID)
+	}))
+	return result
 }
 
-// A census merges what is known of each host. The first source that has a name decides it.
+// A census merges what is known of each host.
 type census struct {
 	roster       *roster.Roster
 	restrictions uint64
 	trusted      []idspace.ID
 	members      map[idspace.ID]*Member
+	names        map[idspace.ID]nameHistory
 }
 
 func newCensus(r *roster.Roster, trusted []idspace.ID) *census {
-	c := &census{r, r.Restrictions(), trusted, map[idspace.ID]*Member{}}
+	c := &census{r, r.Restrictions(), trusted, map[idspace.ID]*Member{}, map[idspace.ID]nameHistory{}}
 	for _, id := range r.Hosts() {
 		c.members[id] = memberOf(r, id)
+		for _, s := range r.About(id) {
+			if s.Kind == roster.Removed { // It has the name that the operator has confirmed.
+				c.addName(id, s.Name, seenLast)
+			} else {
+				c.addName(id, s.Name, seenFirst)
+			}
+		}
 	}
 	return c
+}
+
+func (c *census) addName(id idspace.ID, name string, at int64) {
+	if name != "" {
+		c.names[id] = append(c.names[id], sighting{name, at})
+	}
 }
 
 func (c *census) member(id idspace.ID) *Member {
@@ -156,7 +179,7 @@ func (c *census) member(id idspace.ID) *Member {
 func (c *census) addRunning(n *runningNode) {
 	m := c.member(n.id)
 	m.Running = true
-	m.Name = cmp.Or(m.Name, n.name)
+	c.addName(n.id, n.name, seenLast)
 	if n.report != nil {
 		m.Signer = m.Signer || provesKey(n.report.Signs, n.id, c.trusted)
 		m.Stateless = n.report.Stateless
@@ -165,12 +188,19 @@ func (c *census) addRunning(n *runningNode) {
 	}
 }
 
-// addAcquaintances must get this node's own acquaintances first.
+// addAcquaintances must get this node's own acquaintances first. After the lock, they add only
+// names.
 func (c *census) addAcquaintances(all []acquaintance, own bool) {
 	for _, a := range all {
+		c.addName(a.ID, string(a.Name), a.Named)
+		for _, name := range a.Former {
+			c.addName(a.ID, name, seenFirst)
+		}
+		if c.roster.IsLocked() {
+			continue
+		}
 		isNew := c.members[a.ID] == nil
 		m := c.member(a.ID)
-		m.Name = cmp.Or(m.Name, string(a.Name))
 		m.Signer = m.Signer || provesKey(a.Signs, a.ID, c.trusted)
 		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || m.Hearsay && since.Before(m.Joined) {
 			m.Joined = since
@@ -182,10 +212,17 @@ func (c *census) addAcquaintances(all []acquaintance, own bool) {
 	}
 }
 
-func (c *census) sorted() (all []Member) {
+// sorted returns the members, and the former names of those that have any.
+func (c *census) sorted() (all []Member, formerNames map[idspace.ID][]string) {
+	formerNames = make(map[idspace.ID][]string)
 	for _, m := range c.members {
+		var former []string
+		m.Name, former = c.names[m.ID].split()
+		if len(former) > 0 {
+			formerNames[m.ID] = former
+		}
 		all = append(all, *m)
 	}
 	slices.SortFunc(all, func(a, b Member) int { return cmp.Or(cmp.Compare(a.Name, b.Name), idspace.Compare(a.ID, b.ID)) })
-	return all
+	return all, formerNames
 }

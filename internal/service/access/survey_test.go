@@ -3,6 +3,7 @@ package access
 import (
 	"encoding/json"
 	"fmt"
+	"slices"
 	"strings"
 	"testing"
 
@@ -17,9 +18,10 @@ func TestLargestReportFitsInAReply(t *testing.T) {
 	a := &acquaintances{changed: job.NewSignal()}
 	in := rostersync.Introduction{Name: strings.Repeat("<", roster.MaxName)}
 	for i := range maxAcquaintances + 1 {
+		a.add(idspace.ID{byte(i)}, &rostersync.Introduction{Name: strings.Repeat(">", roster.MaxName)})
 		a.add(idspace.ID{byte(i)}, &in)
 	}
-	b, _ := json.Marshal(report{Introduction: in, Acquaintances: a.all()})
+	b, _ := json.Marshal(report{Introduction: in, Acquaintances: reportable(a.all(), new(roster.Roster))})
 	if r := decodeReport(b); len(b) > wire.MaxPayload || r == nil || r.Acquaintances[0].ID != (idspace.ID{1}) {
 		t.Errorf("a report of %d bytes decodes to %v", len(b), r)
 	}
@@ -52,7 +54,22 @@ func TestReportsNeitherBackdateNorClaimTheKey(t *testing.T) {
 	c.addAcquaintances([]acquaintance{{ID: known, Since: 9}}, true)
 	c.addAcquaintances([]acquaintance{{ID: known, Since: 1, Signs: proof.Envelope}, {ID: other, Since: 1, Signs: proof.Envelope}}, false)
 	if a, b := c.member(known), c.member(other); a.Joined.Unix() != 9 || a.Hearsay || !a.Signer || !b.Hearsay || b.Signer {
-		t.Errorf("%+v", c.sorted())
+		t.Errorf("%+v, %+v", a, b)
+	}
+}
+
+func TestAcquaintanceKeepsTheLatestNames(t *testing.T) {
+	for _, renames := range []int{0, 1, maxFormerNames, maxFormerNames + 1} {
+		var a acquaintance
+		var names []string
+		for i := range renames + 1 {
+			names = append(names, fmt.Sprint(i))
+			a.setName(names[i])
+			a.setName("")
+		}
+		if want := names[max(0, renames-maxFormerNames):renames]; string(a.Name) != names[renames] || !slices.Equal(a.Former, want) {
+			t.Errorf("after %q: %q, formerly %q", names, a.Name, a.Former)
+		}
 	}
 }
 
@@ -78,8 +95,9 @@ func FuzzReport(f *testing.F) {
 		if r != nil {
 			c.addAcquaintances(r.Acquaintances, false)
 		}
-		if _, err := json.Marshal(c.sorted()); err != nil || c.member(idspace.ID{1}).Name != "server" {
-			t.Errorf("%v: %v", c.sorted(), err)
+		members, _ := c.sorted()
+		if _, err := json.Marshal(members); err != nil || c.member(idspace.ID{1}).Name != "server" {
+			t.Errorf("%v: %v", members, err)
 		}
 	})
 }

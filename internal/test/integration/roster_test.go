@@ -203,7 +203,7 @@ func TestRemovalPrecedesServiceAfterRestart(t *testing.T) {
 		sleep(5 * time.Second)
 		server.stop()
 		o.net.Partition(laptop.index)
-		o.lock(signer)
+		check(t, signer.ForceLockOverlay(t.Context(), tapestry.Member{ID: server.ID()}, tapestry.Member{ID: laptop.ID()}))
 		o.remove(signer, laptop)
 		laptop.SetAllow(func(p peer.ID) bool { return p != signer.Host().ID() })
 		o.net.HealPartitions()

@@ -9,35 +9,47 @@ import (
 )
 
 // SelectMember is like Select, for the hosts of a roster. A complete identity need not be listed. A
-// removed host matches only if no other does, so a name can be reused.
-func SelectMember(members []tapestry.Member, text string) (tapestry.Member, error) {
+// removed host matches only if no other does, so a name can be reused. A former name never selects
+// its host, but makes the name of another ambiguous.
+func SelectMember(r tapestry.Roster, text string) (tapestry.Member, error) {
 	id, complete := ParseIdentity(text)
 	if !complete {
 		var err error
-		if id, err = selectByName(members, text); err != nil {
+		if id, err = selectByName(r, text); err != nil {
 			return tapestry.Member{}, err
 		}
 	}
-	if i := slices.IndexFunc(members, func(m tapestry.Member) bool { return m.ID == id }); i >= 0 {
-		return members[i], nil
+	if i := slices.IndexFunc(r.Members, func(m tapestry.Member) bool { return m.ID == id }); i >= 0 {
+		return r.Members[i], nil
 	}
 	return tapestry.Member{ID: id, Admitted: true}, nil
 }
 
-func selectByName(members []tapestry.Member, text string) (tapestry.ID, error) {
-	var current, removed []tapestry.NodeInfo
-	for _, m := range members {
+func selectByName(r tapestry.Roster, text string) (tapestry.ID, error) {
+	var current, removed, renamed []tapestry.NodeInfo
+	for _, m := range r.Members {
 		n := tapestry.NodeInfo{ID: m.ID, Attributes: map[string]string{attribute: m.Name}}
-		if m.Removed.IsZero() {
-			current = append(current, n)
-		} else {
+		if !m.Removed.IsZero() {
 			removed = append(removed, n)
+			continue
+		}
+		current = append(current, n)
+		isText := func(name string) bool { return matchesName(Clean(name), text) }
+		if !isText(m.Name) && slices.ContainsFunc(r.FormerNames[m.ID], isText) {
+			renamed = append(renamed, n)
 		}
 	}
-	for _, nodes := range [][]tapestry.NodeInfo{current, removed} {
-		if len(matching(nodes, text)) > 0 {
-			return Select(tapestry.NodeList{Nodes: nodes}, text)
-		}
+	switch found := matching(current, text); {
+	case len(found) > 0 && len(renamed) > 0 && !matchesID(found[0], text):
+		return tapestry.ID{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf(
+			"%q is ambiguous, because another host had that name before; use one of these node IDs:%s", text, candidates(append(found, renamed...)))}
+	case len(found) > 0:
+		return Select(tapestry.NodeList{Nodes: found}, text)
+	case len(matching(removed, text)) > 0:
+		return Select(tapestry.NodeList{Nodes: removed}, text)
+	case len(renamed) > 0:
+		return tapestry.ID{}, &control.Error{Code: control.NotFound, Message: fmt.Sprintf(
+			"no host has the name %q any longer; if you mean one that had it, use its node ID:%s", text, candidates(renamed))}
 	}
 	return tapestry.ID{}, &control.Error{Code: control.NotFound, Message: fmt.Sprintf("no host has the name or ID %q; see tapestry nodes --all", text)}
 }

@@ -61,9 +61,9 @@ var mention = regexp.MustCompile(`\b([0-9a-f]{8}|[0-9a-f]{40}|(12D3KooW|Qm)\w{44
 // MentionsNode reports whether Annotate might change text.
 func MentionsNode(text string) bool { return mention.MatchString(text) }
 
-// isLabeled reports whether text already has the name of n beside its ID.
+// isLabeled reports whether text already has a name beside the ID of n.
 func isLabeled(text string, n tapestry.NodeInfo) bool {
-	return strings.Contains(text, Label(n.ID, NameOf(n))) || strings.Contains(text, NameOf(n)+" ("+n.ID.Short())
+	return strings.Contains(text, n.ID.String()+" (") || strings.Contains(text, NameOf(n)+" ("+n.ID.Short())
 }
 
 // Annotate appends the cached names of the nodes whose IDs occur in a message. It does no I/O.

@@ -82,12 +82,11 @@ func candidates(nodes []tapestry.NodeInfo) string {
 
 // matching prefers IDs to names, because a node can give itself another's ID as its name.
 func matching(nodes []tapestry.NodeInfo, text string) []tapestry.NodeInfo {
-	name := Clean(input.Clean(text))
 	var byID, byName []tapestry.NodeInfo
 	for _, n := range nodes {
 		if matchesID(n, text) {
 			byID = append(byID, n)
-		} else if name != "" && strings.EqualFold(NameOf(n), name) {
+		} else if matchesName(NameOf(n), text) {
 			byName = append(byName, n)
 		}
 	}
@@ -95,6 +94,10 @@ func matching(nodes []tapestry.NodeInfo, text string) []tapestry.NodeInfo {
 		return byID
 	}
 	return byName
+}
+
+func matchesName(name, text string) bool {
+	return name != "" && strings.EqualFold(name, Clean(input.Clean(text)))
 }
 
 func matchesID(n tapestry.NodeInfo, text string) bool {
