@@ -1,6 +1,7 @@
 package docs
 
 import (
+	"fmt"
 	"io/fs"
 	"os"
 	"path/filepath"
@@ -14,6 +15,20 @@ func TestREADMEIsShort(t *testing.T) {
 	const maxWords = 1300
 	if words := len(strings.Fields(read(t, "../README.md"))); words > maxWords {
 		t.Errorf("README.md has %d words, want at most %d: move details to the manual", words, maxWords)
+	}
+}
+
+// The demo publishes Files.
+func TestREADMEHasTheDemosNumberOfFiles(t *testing.T) {
+	count := 0
+	err := fs.WalkDir(Files, ".", func(_ string, d fs.DirEntry, err error) error {
+		if err == nil && !d.IsDir() {
+			count++
+		}
+		return err
+	})
+	if want := fmt.Sprintf(" %d of %[1]d files", count); err != nil || !strings.Contains(read(t, "../README.md"), want) {
+		t.Errorf("README.md lacks %q (%v): update the output of the demo", want, err)
 	}
 }
 
