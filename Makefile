@@ -12,8 +12,8 @@ compare:
 	@$(MAKE) --no-print-directory compare-churn
 # The part of compare with churn and slow links.
 compare-churn:
-	@cd bench && for seed in $(or $(SEED),1); do for flags in '' '-hosts 64 -churn.session 10m -churn.warmup 4m -churn.for 4m30s' \
-		'-churn.kbit 256' '-churn.kbit 256 -churn.queue 1s' '-churn.kbit 256 -churn.session 0 -churn.warmup 1m -churn.for 1m'; do \
+	@cd bench && for seed in $(or $(SEED),1); do for flags in '' '-hosts 64 -churn.session 10m -churn.warmup 4m -churn.for 4m30s -kad.upkeep 0' \
+		'-churn.kbit 256' '-churn.kbit 256 -churn.queue 1s' '-churn.kbit 256 -churn.session 0 -churn.warmup 1m -churn.for 1m -kad.upkeep 0'; do \
 		go test -run '^TestChurn$$/$(ONLY)' -count 1 -timeout 0 -args -hosts 32 -churn.for 8m30s -seed $$seed $$flags || exit; \
 	done; done
 gen: ; go generate ./...

@@ -1,6 +1,7 @@
 package bench
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"flag"
@@ -9,11 +10,13 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p"
+	"github.com/ipfs/go-cid"
 	dht "github.com/libp2p/go-libp2p-kad-dht"
+	"github.com/libp2p/go-libp2p-kad-dht/amino"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/churntest"
 )
@@ -26,23 +29,39 @@ var (
 	churnQueue   = flag.Duration("churn.queue", 100*time.Millisecond, "how long a packet may wait for a link")
 	churnStagger = flag.Duration("churn.stagger", 2*time.Second, "interval between the starts of the first hosts")
 	churnRecover = flag.Duration("churn.recover", 0, "if set, measure another minute this long after the churn has ended")
+
+	kadUpkeep = flag.Duration("kad.upkeep", time.Minute,
+		"interval at which kad-dht refreshes its table and repeats its announcements in TestChurn; 0 keeps its defaults, which suit sessions of hours")
 )
 
-// kadSystem has joined when it has its first peer.
+const kadDefaultRefresh = 10 * time.Minute
+
+// kadSystem has joined when it has its first peer. Its hosts have the same options as tapestry's,
+// because with libp2p's defaults, the dials to crashed hosts make a host block all its UDP dials.
 var kadSystem = churntest.System{
-	Options: func() []libp2p.Option { return nil },
+	Options: churntest.Tapestry.Options,
 	Start: func(t *testing.T, h host.Host, seeds []peer.AddrInfo) churntest.Router {
-		d, err := dht.New(h, dht.Mode(dht.ModeServer), dht.ProtocolPrefix("/bench"), dht.EnableOptimisticProvide(), dht.BootstrapPeers(seeds...))
-		if err != nil {
-			t.Fatal(err)
-		}
-		return churntest.Router{ContentRouting: d, Close: d.Close, Join: func(ctx context.Context) error {
+		d := newKad(t, h, seeds, dht.RoutingTableRefreshPeriod(cmp.Or(*kadUpkeep, kadDefaultRefresh)))
+		return churntest.Router{ContentRouting: reprovider{d}, Close: d.Close, Join: func(ctx context.Context) error {
 			for len(seeds) > 0 && d.RoutingTable().Size() == 0 && ctx.Err() == nil {
 				time.Sleep(50 * time.Millisecond) // bubble: TestChurn
 			}
 			return errors.Join(d.Bootstrap(ctx), ctx.Err())
 		}}
 	},
+}
+
+// A reprovider repeats each announcement until its DHT is closed. kad-dht leaves that to the
+// program, and a record is lost once the hosts that store it have crashed.
+type reprovider struct{ *dht.IpfsDHT }
+
+func (r reprovider) Provide(ctx context.Context, c cid.Cid, announce bool) error {
+	go func() {
+		for job.Sleep(r.Context(), job.Jitter(cmp.Or(*kadUpkeep, amino.DefaultReprovideInterval))) {
+			_ = r.IpfsDHT.Provide(r.Context(), c, announce) // The calls show any failure.
+		}
+	}()
+	return r.IpfsDHT.Provide(ctx, c, announce)
 }
 
 // TestChurn prints a table of both systems under churn. It fails if no call was made.

@@ -28,6 +28,8 @@ const (
 	rowOne        = "`FindProvidersAsync`, count 1: provider named"
 	rowOneEcho    = "find one, connect, echo"
 	rowAllEcho    = "find all, connect, first echo wins"
+	rowOneCost    = "providers contacted and dials for find one, connect, echo"
+	rowAllCost    = "the same for find all"
 	rowStream     = "`OpenStream`, echo"
 	rowMessage    = "`RouteToObject`"
 	rowAgain      = "`RouteToObject`, the second message to the same object"
@@ -52,7 +54,8 @@ const (
 var rows = []string{
 	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowFrames, rowFramesFind,
 	rowIdle, rowServing, rowMemory, rowMemBusy, rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
-	rowSiteFind, rowSiteEcho, rowSiteLeft, rowSiteLocate, rowSiteMessage, rowUplink, rowUplinkFast,
+	rowOneCost, rowAllCost,
+	rowSiteFind, rowSiteLocal, rowSiteEcho, rowSiteEchoCost, rowSiteRace, rowSiteRaceCost, rowSiteLocate, rowSiteMessage, rowUplink, rowUplinkFast,
 }
 
 // TestCompare prints a table that compares both systems; -run can select a system or a topology. It
@@ -104,8 +107,8 @@ func (w *world) measure() {
 	w.measureMemory(rowMemory)
 	w.measureQueries(all, rowAll, costRows{}, firstProvider(0))
 	w.measureQueries(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind}, firstProvider(1))
-	w.measureQueries(all, rowOneEcho, costRows{}, firstEcho(1))
-	w.measureQueries(all, rowAllEcho, costRows{}, firstEcho(0))
+	w.countContacts(rowOneCost, w.numQueries(), func() { w.measureQueries(all, rowOneEcho, costRows{}, firstEcho(1)) })
+	w.countContacts(rowAllCost, w.numQueries(), func() { w.measureQueries(all, rowAllEcho, costRows{}, firstEcho(0)) })
 	if w.nodes != nil {
 		w.measureQueries(all, rowStream, costRows{}, viaStream)
 		w.measureQueries(all, rowMessage, costRows{frames: rowFrames, cpu: rowCPU}, viaMessage())
@@ -132,11 +135,13 @@ func (w *world) provide(all []object) {
 	time.Sleep(5 * time.Second) // bubble: the caller's; lets background work finish
 }
 
-// measureQueries runs five queries per host with the given strategy. It records their latency,
+func (w *world) numQueries() int { return 5 * len(w.hosts) }
+
+// measureQueries runs numQueries queries with the given strategy. It records their latency,
 // relative to the RTT to the nearest server, in row, and their cost in costs.
 func (w *world) measureQueries(all []object, row string, costs costRows, by strategy) {
 	rng := rand.New(rand.NewPCG(w.seed, uint64(5+slices.Index(rows, row))))
-	queries := make([]query, 5*len(w.hosts))
+	queries := make([]query, w.numQueries())
 	for i := range queries {
 		queries[i] = w.randomQuery(rng, all)
 	}

@@ -71,6 +71,7 @@ require (
 	github.com/libp2p/go-libp2p-asn-util v0.4.1 // indirect
 	github.com/libp2p/go-libp2p-kbucket v0.9.0 // indirect
 	github.com/libp2p/go-libp2p-record v0.3.1 // indirect
+	github.com/libp2p/go-libp2p-xor v0.1.0 // indirect
 	github.com/libp2p/go-msgio v0.3.0 // indirect
 	github.com/libp2p/go-netroute v0.4.0 // indirect
 	github.com/libp2p/go-reuseport v0.4.0 // indirect
@@ -151,3 +152,6 @@ replace github.com/tapestry-dolr/tapestry => ../
 
 // Not every module proxy serves v0.9.0, which kad-dht requires.
 replace github.com/libp2p/go-libp2p-kbucket => github.com/libp2p/go-libp2p-kbucket v0.8.0
+
+// Through go-libp2p-xor, this version would add a thousand unused modules to the graph.
+exclude github.com/libp2p/go-libp2p-kbucket v0.3.1

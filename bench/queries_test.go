@@ -118,6 +118,7 @@ func firstEcho(count int) strategy {
 // echoFrom connects to a peer and exchanges an echo. If it opened the connection, it closes the
 // connection again once unused, so that later queries do not benefit from it.
 func (w *world) echoFrom(ctx context.Context, h host.Host, p peer.AddrInfo) error {
+	w.echoes.Add(1)
 	if h.Network().Connectedness(p.ID) != network.Connected {
 		if err := h.Connect(ctx, p); err != nil {
 			return err

@@ -186,6 +186,7 @@ func (m *raftMember) first() bool { return m.to[1] == nil }
 func (m *raftMember) run() {
 	tick := time.NewTicker(100 * time.Millisecond)
 	defer tick.Stop()
+	leading := false
 	for {
 		select {
 		case <-m.b.Context().Done():
@@ -198,16 +199,16 @@ func (m *raftMember) run() {
 			if !ok {
 				return
 			}
-			m.save(ready)
 			if s := ready.SoftState; s != nil && s.Lead == 1 && m.first() {
+				leading = true
 				close(m.leads)
 			}
-			for _, message := range ready.Messages {
-				if w := m.to[message.GetTo()]; w != nil {
-					packed, _ := proto.Marshal(message)
-					w.Write(append(binary.AppendUvarint(nil, uint64(len(packed))), packed...))
-					w.Flush()
-				}
+			if leading { // As in etcd, the leader writes to its disk while the followers write to theirs.
+				m.send(ready.Messages)
+				m.save(ready)
+			} else {
+				m.save(ready)
+				m.send(ready.Messages)
 			}
 			for _, e := range ready.CommittedEntries {
 				if e.GetType() == raftpb.EntryConfChange {
@@ -221,6 +222,16 @@ func (m *raftMember) run() {
 				}
 			}
 			m.Advance()
+		}
+	}
+}
+
+func (m *raftMember) send(messages []*raftpb.Message) {
+	for _, message := range messages {
+		if w := m.to[message.GetTo()]; w != nil {
+			packed, _ := proto.Marshal(message)
+			w.Write(append(binary.AppendUvarint(nil, uint64(len(packed))), packed...))
+			w.Flush()
 		}
 	}
 }

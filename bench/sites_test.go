@@ -13,13 +13,16 @@ import (
 
 // Row labels for the topology of data centers.
 const (
-	rowSiteFind    = "data centers, a copy in the caller's: find one"
-	rowSiteEcho    = "the same, connect, echo"
-	rowSiteLeft    = "first provider is in another data center, %"
-	rowSiteLocate  = "`LocateObject`, first server"
-	rowSiteMessage = "`RouteToObject`, first message"
-	rowUplink      = "replies in the 30 s after the uplink fails, find all and connect, %"
-	rowUplinkFast  = "the same within 100 ms, %"
+	rowSiteFind     = "data centers, a copy in the caller's: find one"
+	rowSiteLocal    = "that provider is in the caller's data center, %"
+	rowSiteEcho     = "data centers: find one, connect, echo"
+	rowSiteEchoCost = "data centers: providers contacted and dials for one such call"
+	rowSiteRace     = "data centers: find all, connect, first echo wins"
+	rowSiteRaceCost = "data centers: providers contacted and dials for one such race"
+	rowSiteLocate   = "`LocateObject`, first server"
+	rowSiteMessage  = "`RouteToObject`, first message"
+	rowUplink       = "replies in the 30 s after the uplink fails, find all and connect, %"
+	rowUplinkFast   = "the same within 100 ms, %"
 )
 
 const (
@@ -59,7 +62,7 @@ func (w *world) measureSites() {
 	for site := range w.numSites() {
 		queries = append(queries, w.localQueries(rng, all, site)...)
 	}
-	var left atomic.Int64
+	var local atomic.Int64
 	w.timeQueries(queries, rowSiteFind, func(ctx context.Context, w *world, q query) (time.Duration, error) {
 		began := time.Now()
 		p, found := <-w.routers[q.from].FindProvidersAsync(ctx, q.cid, 1)
@@ -67,14 +70,15 @@ func (w *world) measureSites() {
 			return 0, tapestry.ErrNotFound
 		}
 		for _, s := range q.servers {
-			if w.hosts[s].ID() == p.ID && w.rtt(q.from, s) > localRTT {
-				left.Add(1)
+			if w.hosts[s].ID() == p.ID && w.rtt(q.from, s) == localRTT {
+				local.Add(1)
 			}
 		}
 		return time.Since(began), nil
 	})
-	w.cells[rowSiteLeft] = percent(left.Load(), len(queries))
-	w.timeQueries(queries, rowSiteEcho, firstEcho(1))
+	w.cells[rowSiteLocal] = percent(local.Load(), len(queries))
+	w.countContacts(rowSiteEchoCost, len(queries), func() { w.timeQueries(queries, rowSiteEcho, firstEcho(1)) })
+	w.countContacts(rowSiteRaceCost, len(queries), func() { w.timeQueries(queries, rowSiteRace, firstEcho(0)) })
 	if w.nodes != nil {
 		w.timeQueries(queries, rowSiteLocate, firstServer)
 		w.timeQueries(queries, rowSiteMessage, viaMessage())

@@ -3,8 +3,14 @@ package bench
 import (
 	"fmt"
 	"runtime"
+	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/libp2p/go-libp2p/core/control"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 )
 
 // usage is the cumulative resource usage of all hosts.
@@ -79,4 +85,32 @@ func memory() float64 {
 	var m runtime.MemStats
 	runtime.ReadMemStats(&m)
 	return float64(m.HeapAlloc+m.StackInuse) / (1 << 20)
+}
+
+// A dialCounter is a connection gater that allows everything, and counts the dials to peers that
+// are not connected.
+type dialCounter struct{ atomic.Int64 }
+
+func (c *dialCounter) InterceptPeerDial(peer.ID) bool {
+	c.Add(1)
+	return true
+}
+
+func (*dialCounter) InterceptAddrDial(peer.ID, multiaddr.Multiaddr) bool { return true }
+
+func (*dialCounter) InterceptAccept(network.ConnMultiaddrs) bool { return true }
+
+func (*dialCounter) InterceptSecured(network.Direction, peer.ID, network.ConnMultiaddrs) bool {
+	return true
+}
+
+func (*dialCounter) InterceptUpgraded(network.Conn) (bool, control.DisconnectReason) { return true, 0 }
+
+// countContacts records the mean number of providers that the calls of measure try to reach, and
+// of dials by all hosts meanwhile.
+func (w *world) countContacts(row string, calls int, measure func()) {
+	echoes, dials := w.echoes.Load(), w.dials.Load()
+	measure()
+	each := func(n int64) float64 { return float64(n) / float64(calls) }
+	w.cells[row] = fmt.Sprintf("%.1f, %.2f", each(w.echoes.Load()-echoes), each(w.dials.Load()-dials))
 }

@@ -27,6 +27,9 @@ type world struct {
 	dead   []atomic.Bool
 	cells  map[string]string // this system's results, by row label
 
+	dials  dialCounter
+	echoes atomic.Int64 // the providers that callers have tried to reach
+
 	routers []routing.Routing
 	nodes   []*tapestry.Node // nil unless the system is tapestry
 	closers []func() error   // stop the system on each host

@@ -49,7 +49,8 @@ func startProcess(logFile, name string, args ...string) int {
 	return c.Process.Pid
 }
 
-// startEtcd starts three members without TLS, and makes linearizable reads at one of them.
+// startEtcd starts three members without TLS, and reads at one of them. A serializable read may be
+// stale, as a lookup may.
 func startEtcd(ctx context.Context) []benchmark {
 	dir := tempDir()
 	var clientURLs, peerURLs, cluster []string
@@ -80,13 +81,19 @@ func startEtcd(ctx context.Context) []benchmark {
 			return err
 		})
 	}
-	return []benchmark{{name: "etcd/Get", pids: pids, op: func(i int) error {
-		r, err := c.Get(ctx, strconv.Itoa(i%objects))
-		if err == nil && r.Count != 1 {
-			err = errors.New("key not found")
+	get := func(opts ...etcd.OpOption) operation {
+		return func(i int) error {
+			r, err := c.Get(ctx, strconv.Itoa(i%objects), opts...)
+			if err == nil && r.Count != 1 {
+				err = errors.New("key not found")
+			}
+			return err
 		}
-		return err
-	}}}
+	}
+	return []benchmark{
+		{name: "etcd/Get/serializable", pids: pids, op: get(etcd.WithSerializable())},
+		{name: "etcd/Get/linearizable", pids: pids, op: get()},
+	}
 }
 
 var daemonAddr = regexp.MustCompile(`/ip4/127\S+/p2p/\w+`)

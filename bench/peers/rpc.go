@@ -37,7 +37,8 @@ func selfSigned() *tls.Config {
 }
 
 // startNATS starts a cluster of three servers with TLS on all connections. The requester connects
-// to the first server, and a queue group of three responders to the other two.
+// to the first server. The queue group "local" has a responder at each server, so NATS prefers the
+// one beside the requester. The group "remote" has three at the other two servers.
 func startNATS(ctx context.Context) []benchmark {
 	conf := selfSigned()
 	var cluster []*natsd.Server
@@ -59,20 +60,27 @@ func startNATS(ctx context.Context) []benchmark {
 	connect := func(server int) *nats.Conn {
 		return must(nats.Connect(cluster[server].ClientURL(), nats.Secure(conf.Clone()), nats.Timeout(20*time.Second)))
 	}
-	for _, server := range []int{1, 2, 2} {
-		c := connect(server)
-		must(c.QueueSubscribe("echo", "replicas", func(m *nats.Msg) { m.Respond(m.Data) }))
-		check(c.Flush())
+	for subject, servers := range map[string][]int{"local": {0, 1, 2}, "remote": {1, 2, 2}} {
+		for _, server := range servers {
+			c := connect(server)
+			must(c.QueueSubscribe(subject, "replicas", func(m *nats.Msg) { m.Respond(m.Data) }))
+			check(c.Flush())
+		}
 	}
 	requester := connect(0)
-	request := func(payload []byte) operation {
+	request := func(subject string, payload []byte) operation {
 		return func(int) error {
-			_, err := requester.Request("echo", payload, tapestry.DefaultTimeout)
+			_, err := requester.Request(subject, payload, tapestry.DefaultTimeout)
 			return err
 		}
 	}
-	retry(ctx, func() error { return request(small)(0) })
-	return []benchmark{{name: "nats/Request/100B", op: request(small)}, {name: "nats/Request/4KiB", op: request(large)}}
+	retry(ctx, func() error { return request("remote", small)(0) })
+	return []benchmark{
+		{name: "nats/Request/local/100B", op: request("local", small)},
+		{name: "nats/Request/local/4KiB", op: request("local", large)},
+		{name: "nats/Request/remote/100B", op: request("remote", small)},
+		{name: "nats/Request/remote/4KiB", op: request("remote", large)},
+	}
 }
 
 // startGRPC starts a gRPC server and a client, connected by TLS over TCP.
