@@ -56,7 +56,8 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 	}
 	if err == nil && breaksShare {
 		restored.Warnings = append(restored.Warnings,
-			g.to+" is still shared as another version, which may now be incomplete; repeat the command with --share, or unpublish the directory")
+			g.to+" is still shared as another version, which may now be incomplete; repeat the command with --share, "+
+				"or unpublish the directory, after which only --exclude protects what the share excludes")
 	}
 	g.bar.Clear()
 	result := struct {

@@ -28,17 +28,24 @@ func (g *getCommand) protectShares(ctx context.Context) ([]control.SharedDir, er
 		return nil, err
 	}
 	for _, s := range reply.Shares {
-		var omitted []string
-		for _, p := range s.Omitted {
-			omitted = append(omitted, string(p))
+		share := folder.Share{Exclude: s.Exclude, Omitted: asStrings(s.Omitted), Followed: asStrings(s.Followed)}
+		if s.GUID == g.guid { // The links stand for this version's content, so copies need not replace them.
+			share.Omitted = append(share.Omitted, share.Followed...)
 		}
-		for _, dir := range slices.Compact([]string{s.Dir, cmp.Or(s.Resolved, s.Dir)}) { // A link may have changed since.
-			if err := g.options.Exclude.AddShared(g.to, dir, s.Exclude, omitted); err != nil {
+		for _, share.Dir = range slices.Compact([]string{s.Dir, cmp.Or(s.Resolved, s.Dir)}) { // A link may have changed since.
+			if err := g.options.Exclude.AddShared(g.to, share); err != nil {
 				return nil, fmt.Errorf("the options of the shared folder %s: %w", s.Dir, err)
 			}
 		}
 	}
 	return reply.Shares, nil
+}
+
+func asStrings(paths [][]byte) (all []string) {
+	for _, p := range paths {
+		all = append(all, string(p))
+	}
+	return all
 }
 
 // checkShareable returns an error if the exclusions leave a copy of v without a file to serve.

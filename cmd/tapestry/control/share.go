@@ -93,6 +93,8 @@ type SharedDir struct {
 	Exclude  []string      `json:"exclude,omitempty"`
 	// Omitted lists the other paths that were left out, such as unreadable ones and special files.
 	Omitted [][]byte `json:"omitted,omitempty"`
+	// Followed lists the symbolic links that the folder has replaced with their targets.
+	Followed [][]byte `json:"followed,omitempty"`
 }
 
 // Shares implements ShareLister.

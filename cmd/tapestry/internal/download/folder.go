@@ -69,7 +69,10 @@ func (g *Getter) ToFolder(ctx context.Context, v folder.Version, dir string, opt
 	if err == nil && options.Delete {
 		err = t.Verify(ctx)
 	}
-	if err != nil && !errors.As(err, new(*folder.ConflictError)) && !errors.As(err, new(*folder.InexactError)) {
+	switch {
+	case errors.Is(err, context.Canceled):
+		err = fmt.Errorf("%w; run the command again to resume", err)
+	case err != nil && !errors.As(err, new(*folder.ConflictError)) && !errors.As(err, new(*folder.InexactError)):
 		err = fmt.Errorf("%w; once that is fixed, run the command again to resume", err)
 	}
 	return Restored{t.Report(), max(r.received-(g.reused()-reused), 0)}, err

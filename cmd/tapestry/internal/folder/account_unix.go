@@ -26,39 +26,64 @@ func (o owner) protectedHome() string {
 	if err != nil {
 		return ""
 	}
-	passwd, _ := os.ReadFile("/etc/passwd")
-	defs, _ := os.ReadFile("/etc/login.defs")
-	a := account{uid: o.user, home: u.HomeDir, shell: shellOf(string(passwd), uid)}
+	a := account{uid: o.user, home: u.HomeDir}
+	local, first := localAccounts()
+	if i := slices.IndexFunc(local, func(a account) bool { return a.uid == o.user }); i >= 0 {
+		a.shell = local[i].shell
+	}
 	isCaller := o.isUser() || uid == os.Getenv("SUDO_UID")
-	if isCaller || a.isLogin(firstLoginUID(string(defs))) {
+	if isCaller || a.isLogin(first) {
 		return a.home
 	}
 	return ""
 }
 
+// localHomes returns the homes of the login accounts in /etc/passwd. Their users need not own them,
+// as with the ChrootDirectory of sshd.
+func localHomes() (homes []string) {
+	local, first := localAccounts()
+	for _, a := range local {
+		if a.isLogin(first) {
+			homes = append(homes, a.home)
+		}
+	}
+	return homes
+}
+
+// localAccounts returns the accounts in /etc/passwd, and the first user ID of a login account.
+func localAccounts() (all []account, first int) {
+	passwd, _ := os.ReadFile("/etc/passwd")
+	defs, _ := os.ReadFile("/etc/login.defs")
+	return parseAccounts(string(passwd)), firstLoginUID(string(defs))
+}
+
 // isLogin reports whether a is root or a person. The home of any other account holds a service.
 func (a account) isLogin(firstLoginUID int) bool {
+	hasShell := !slices.Contains([]string{"nologin", "false"}, filepath.Base(a.shell))
+	hasLoginUID := a.uid >= firstLoginUID || a.uid < 0 // An int may have 32 bits.
 	switch {
 	case a.uid == 0 || slices.Contains([]string{"/home", "/Users"}, filepath.Dir(filepath.Clean(a.home))):
 		return true
-	case slices.Contains([]string{"nologin", "false"}, filepath.Base(a.shell)):
-		return false
-	case a.uid >= firstLoginUID || a.uid < 0: // An int may have 32 bits.
-		return true
+	case hasShell == hasLoginUID:
+		return hasShell
 	}
-	// useradd --system assigns a shell too, so that alone proves nothing.
+	// useradd --system assigns a shell too, and people who only use SFTP have none.
 	_, err := os.Lstat(filepath.Join(a.home, ".ssh"))
 	return err == nil
 }
 
-// shellOf returns the shell of a user in the text of /etc/passwd, or "".
-func shellOf(passwd, uid string) string {
+// parseAccounts returns the accounts in the text of /etc/passwd.
+func parseAccounts(passwd string) (all []account) {
 	for line := range strings.Lines(passwd) {
-		if fields := strings.Split(strings.TrimSpace(line), ":"); len(fields) == 7 && fields[2] == uid {
-			return fields[6]
+		fields := strings.Split(strings.TrimSpace(line), ":")
+		if len(fields) != 7 {
+			continue
+		}
+		if uid, err := strconv.ParseUint(fields[2], 10, 32); err == nil {
+			all = append(all, account{uid: int(uid), home: fields[5], shell: fields[6]})
 		}
 	}
-	return ""
+	return all
 }
 
 // firstLoginUID returns UID_MIN from the text of /etc/login.defs, or the system's default.

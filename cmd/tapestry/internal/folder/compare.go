@@ -20,6 +20,9 @@ type comparison struct {
 	exact   bool            // Options.Delete applies to the current directory
 	linked  map[inode]bool  // see isTwin
 	public  map[string]bool // caches isPublicDir
+	deleted map[string]bool // indexes the first of the deletions; see stays
+
+	keepsExcluded bool // an excluded path exists
 }
 
 // children groups entries below the directory p, in canonical order, by their next element.
@@ -80,10 +83,7 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 	}
 	names = c.keepExcluded(p, names)
 	unlisted := unlistedNames(names, children(p, entries))
-	similar := make(map[string]string)
-	for _, name := range unlisted {
-		similar[fold(name)] = name
-	}
+	similar := byFold(unlisted)
 	aliases := make(map[string]bool)
 	for name, group := range children(p, entries) {
 		child := join(p, name)
@@ -109,6 +109,9 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 				return err
 			}
 		}
+	}
+	if err := c.compareRespelled(p, entries); err != nil {
+		return err
 	}
 	return c.canceled()
 }

@@ -68,7 +68,7 @@ func (c *comparison) noteStricter(e *Entry, mode fs.FileMode) {
 func (c *comparison) planTopMode(o *occupant) {
 	top := &Entry{Kind: Dir}
 	switch mode := c.fixedMode(o, top); {
-	case len(c.foreign) == 0 && o.mode&fs.ModeSticky == 0 && o.owner.isUser():
+	case len(c.foreign) == 0 && !c.keepsExcluded && o.mode&fs.ModeSticky == 0 && o.owner.isUser():
 		c.planMode(o, top)
 		if o.mode&^mode&dirAccess != 0 {
 			c.private = true

@@ -74,6 +74,14 @@ func TestDeleteIsInexactOnlyIfAHomeKeepsSomething(t *testing.T) {
 	r.get(src)
 }
 
+func TestDeleteSparesHomeThatItsUserDoesNotOwn(t *testing.T) {
+	r := &replica{t, build(t, "jail/ann/f", "1", "other/ann/f", "2"), Options{Update: true, Delete: true}}
+	defer func() { testHookLocalHomes = localHomes }()
+	testHookLocalHomes = func() []string { return []string{r.dir + "/jail/ann/"} }
+	wantInexact(t, r.finish(build(t)))
+	wantTree(t, r.dir, dump(t, build(t, "jail/ann/f", "1")))
+}
+
 func TestDeleteVerifiesItsResult(t *testing.T) {
 	for _, edited := range []string{"", "kept", "added", "d/added"} {
 		r := newReplica(t, build(t, "kept", "1", "d/changed", "22"))
@@ -99,6 +107,7 @@ func TestLoginAccounts(t *testing.T) {
 		{1000, "/data/ann", "/bin/bash"}:        true,
 		{1000, "/data/ldap", ""}:                true,
 		{1001, "/home/sftp/", "/bin/false"}:     true,
+		{1001, withKeys, "/bin/false"}:          true,
 		{999, withKeys, "/bin/sh"}:              true,
 		{999, "/opt/app", "/bin/sh"}:            false,
 		{33, withKeys, "/usr/sbin/nologin"}:     false,
@@ -108,8 +117,9 @@ func TestLoginAccounts(t *testing.T) {
 			t.Errorf("%v is a login account: %v", a, got)
 		}
 	}
-	if got := shellOf("# x\nroot:x:0:33::/root:/bin/sh\nwww:x:33:33::/var/www:/bin/false\r\n", "33"); got != "/bin/false" {
-		t.Errorf("the shell is %q", got)
+	got := parseAccounts("# x\n+::::::\nroot:x:0:33::/root:/bin/sh\nwww:x:33:33::/var/www:/bin/false\r\n")
+	if want := []account{{0, "/root", "/bin/sh"}, {33, "/var/www", "/bin/false"}}; !slices.Equal(got, want) {
+		t.Errorf("the accounts are %v", got)
 	}
 	if got := firstLoginUID("#UID_MIN 1\nSYS_UID_MIN 100\nUID_MIN\t\t 500\n"); got != 500 {
 		t.Errorf("UID_MIN is %d", got)

@@ -3,10 +3,11 @@ package folder
 import (
 	"errors"
 	"io/fs"
+	"os"
+	"path"
 	"path/filepath"
 	"slices"
 	"strings"
-	"unicode"
 )
 
 // Exclusions are the paths of a target that a restore neither writes nor deletes. A directory
@@ -17,6 +18,7 @@ type Exclusions struct {
 }
 
 // An exclusion is what one directory leaves out. That is the target, unless inner or outer is set.
+// Behind a link that the directory follows, both may be.
 type exclusion struct {
 	patterns patterns
 	paths    map[string]bool
@@ -33,27 +35,51 @@ func (x *Exclusions) Add(exclude []string) error {
 	return err
 }
 
-// AddShared excludes from target what the shared directory dir leaves out: the matches of exclude,
-// and the omitted paths. It does nothing unless the two [Overlap], or if dir leaves out the target.
-func (x *Exclusions) AddShared(target, dir string, exclude, omitted []string) error {
-	inner, outer, ok := relate(target, dir)
-	if !ok || len(exclude)+len(omitted) == 0 {
-		return nil
-	}
-	patterns, err := parsePatterns(exclude)
-	if err != nil {
+// A Share describes what a shared directory leaves out.
+type Share struct {
+	Dir      string
+	Exclude  []string // as in [Scanner]
+	Omitted  []string // see [Listing.Omitted]; only those that still exist count
+	Followed []string // as in [Listing]
+}
+
+// AddShared excludes from target what s leaves out, also behind the links that s follows. It does
+// nothing unless they [Overlap], or if s leaves out the target.
+func (x *Exclusions) AddShared(target string, s Share) error {
+	patterns, err := parsePatterns(s.Exclude)
+	if err != nil || len(s.Exclude)+len(s.Omitted) == 0 {
 		return err
 	}
-	e := exclusion{patterns: patterns, paths: make(map[string]bool)}
-	for _, p := range omitted {
-		e.paths[p] = true
-	}
-	if topMatch(outer, e.matches) == "" {
-		e.inner = inner
-		e.outer = outer
-		x.add(e)
+	omitted := existing(s.Dir, s.Omitted)
+	for _, top := range append([]string{""}, s.Followed...) {
+		dir := PathIn(s.Dir, top)
+		if info, err := os.Stat(dir); err == nil && !info.IsDir() {
+			continue
+		}
+		inner, outer, ok := relate(target, dir)
+		if !ok {
+			continue
+		}
+		e := exclusion{patterns: patterns, paths: omitted}
+		outer = path.Join(top, outer)
+		if topMatch(outer, e.matches) == "" {
+			e.inner = inner
+			e.outer = outer
+			x.add(e)
+		}
 	}
 	return nil
+}
+
+// existing returns those of the paths in dir that may exist.
+func existing(dir string, paths []string) map[string]bool {
+	set := make(map[string]bool)
+	for _, p := range paths {
+		if _, err := os.Lstat(PathIn(dir, p)); !errors.Is(err, fs.ErrNotExist) {
+			set[p] = true
+		}
+	}
+	return set
 }
 
 func (x *Exclusions) add(e exclusion) {
@@ -95,18 +121,13 @@ func topMatch(p string, matches func(string) bool) (top string) {
 	return top
 }
 
-// top returns the excluded path at or above p, or "".
-func (x Exclusions) top(p string) string {
-	if len(x.exact) == 0 {
-		return ""
-	}
-	return topMatch(p, func(p string) bool { return anyMatches(x.exact, p) })
-}
+// matches reports whether x names the path p itself.
+func (x Exclusions) matches(p string) bool { return anyMatches(x.exact, p) }
 
 // FirstFile returns the path of the first file of m that x excludes, or "".
 func (x Exclusions) FirstFile(m *Manifest) string {
 	for _, e := range m.Entries {
-		if e.Kind == File && x.top(e.Path) != "" {
+		if e.Kind == File && topMatch(e.Path, x.matches) != "" {
 			return e.Path
 		}
 	}
@@ -146,101 +167,4 @@ func pathWithin(dir, name string) (p string, ok bool) {
 		}
 	}
 	return "", false
-}
-
-// A selection is a version without its excluded entries.
-type selection struct {
-	entries  []*Entry // in canonical order
-	excluded []*Entry
-	emptied  []*Entry // those of entries that stand for a directory whose content is all excluded
-}
-
-// filter applies x to entries, which are in canonical order.
-func (x Exclusions) filter(entries []*Entry) (s selection) {
-	if len(x.exact) == 0 {
-		return selection{entries: entries}
-	}
-	s.add(x, "", entries)
-	return s
-}
-
-// add filters the entries below the directory p.
-func (s *selection) add(x Exclusions, p string, entries []*Entry) {
-	before := len(s.entries)
-	for name, group := range children(p, entries) {
-		switch child := join(p, name); {
-		case anyMatches(x.exact, child):
-			s.excluded = append(s.excluded, group...)
-		case group[0].Path == child:
-			s.entries = append(s.entries, group[0])
-		default:
-			s.add(x, child, group)
-		}
-	}
-	if p != "" && len(s.entries) == before {
-		dir := &Entry{Path: p, Kind: Dir}
-		s.entries = append(s.entries, dir)
-		s.emptied = append(s.emptied, dir)
-	}
-}
-
-// keepExcluded reports and removes the excluded ones of names, the sorted content of dir.
-func (c *comparison) keepExcluded(dir string, names []string) []string {
-	x := c.options.Exclude
-	if len(x.exact) == 0 {
-		return names
-	}
-	return slices.DeleteFunc(names, func(name string) bool {
-		p := join(dir, name)
-		excluded := anyMatches(x.exact, p) || (anyMatches(x.folded, fold(p)) && c.ignoresCase(p))
-		if !excluded || reserved(name) {
-			return false
-		}
-		c.report.Excluded = append(c.report.Excluded, p)
-		return true
-	})
-}
-
-// ignoresCase reports whether the existing path p can also be reached by another spelling.
-func (c *comparison) ignoresCase(p string) bool {
-	dir, name := split(p)
-	other := strings.Map(invertCase, name)
-	if other == name {
-		return dir != "" && c.ignoresCase(dir)
-	}
-	if _, err := c.lstat(join(dir, other)); err != nil {
-		return false
-	}
-	names, err := c.list(dir)
-	return err != nil || !slices.Contains(names, other)
-}
-
-func invertCase(r rune) rune {
-	if unicode.IsUpper(r) {
-		return unicode.ToLower(r)
-	}
-	return unicode.ToUpper(r)
-}
-
-// recordExcluded leaves the record of the excluded paths as it is. past is the part of the history
-// that they have.
-func (c *comparison) recordExcluded(past history) {
-	c.older = append(c.older, past...)
-	found := make(map[*Entry]bool)
-	if len(c.emptied) > 0 {
-		for _, e := range c.found {
-			found[e] = true
-		}
-	}
-	for _, e := range c.emptied {
-		if !found[e] {
-			c.older = append(c.older, *e)
-		}
-	}
-	c.found = append(c.found, c.excluded...)
-	for _, e := range c.excluded {
-		c.report.Excluded = append(c.report.Excluded, c.options.Exclude.top(e.Path))
-	}
-	slices.SortFunc(c.report.Excluded, comparePaths)
-	c.report.Excluded = slices.Compact(c.report.Excluded)
 }

@@ -4,6 +4,7 @@ package folder
 
 import (
 	"errors"
+	"io/fs"
 	"os"
 	"slices"
 	"testing"
@@ -51,21 +52,26 @@ func TestExcludedPathsKeepTheirRecord(t *testing.T) {
 }
 
 func TestExclusionsOfSharedDirectory(t *testing.T) {
-	top := build(t, "srv/site/sub/f", "1", "srv/site/cache/f", "1", "srv/site2", "/", "current", "->srv/site")
-	paths := []string{".env", "sub/.env", "sub/key", "key", "socket", "site/.env", "site/sub/key", "site/socket", "site2/.env", "site"}
+	top := build(t, "srv/site/sub/f", "1", "srv/site/cache/f", "1", "srv/site/socket", "", "srv/site2", "/", "current", "->srv/site",
+		"srv/site/sub/lib", "->../../../ext/lib", "ext/lib", "/")
+	paths := []string{".env", "sub/.env", "sub/key", "key", "socket", "site/.env", "site/sub/key", "site/socket", "site2/.env", "site", "lib/.env", "gone"}
 	for target, want := range map[string][]string{
-		"srv/site":         {".env", "sub/.env", "sub/key", "socket", "site/.env", "site2/.env"},
-		"current/":         {".env", "sub/.env", "sub/key", "socket", "site/.env", "site2/.env"},
+		"srv/site":         {".env", "sub/.env", "sub/key", "socket", "site/.env", "site2/.env", "lib/.env"},
+		"current/":         {".env", "sub/.env", "sub/key", "socket", "site/.env", "site2/.env", "lib/.env"},
 		"srv":              {"site/.env", "site/sub/key", "site/socket"},
-		"current/sub":      {".env", "sub/.env", "key", "site/.env", "site2/.env"},
-		"current/new/copy": {".env", "sub/.env", "site/.env", "site2/.env"},
+		"current/sub":      {".env", "sub/.env", "key", "site/.env", "site2/.env", "lib/.env"},
+		"current/new/copy": {".env", "sub/.env", "site/.env", "site2/.env", "lib/.env"},
 		"srv/site/cache":   nil,
 		"srv/site2":        nil,
+		"current/sub/lib":  {".env", "sub/.env", "site/.env", "site2/.env", "lib/.env"},
+		"ext":              {"lib/.env"},
 	} {
 		for _, shared := range []string{"srv/site", "current"} {
 			var x Exclusions
-			must(t, x.AddShared(top+"/"+target, top+"/"+shared, []string{".env", "sub/key", "cache"}, []string{"socket"}))
-			if got := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return x.top(p) == "" }); !slices.Equal(got, want) {
+			must(t, x.AddShared(top+"/"+target, Share{
+				Dir: top + "/" + shared, Exclude: []string{".env", "sub/key", "cache"}, Omitted: []string{"socket", "gone"}, Followed: []string{"sub/lib"},
+			}))
+			if got := slices.DeleteFunc(slices.Clone(paths), func(p string) bool { return topMatch(p, x.matches) == "" }); !slices.Equal(got, want) {
 				t.Errorf("%s is shared, and %s keeps %q; want %q", shared, target, got, want)
 			}
 		}
@@ -81,4 +87,16 @@ func TestExclusionsRespectCase(t *testing.T) {
 	}
 	r.get(build(t))
 	wantTree(t, r.dir, want)
+}
+
+func TestExcludedContentKeepsTheModeOfTheTarget(t *testing.T) {
+	for _, c := range []struct{ source, target fs.FileMode }{{0o755, 0o700}, {0o700, 0o755}} {
+		src := build(t, "a", "1")
+		r := &replica{t, build(t, ".env", "secret"), Options{Update: true, Delete: true, Perms: true, Umask: 0o022}}
+		r.exclude(".env")
+		must(t, os.Chmod(src, c.source))
+		must(t, os.Chmod(r.dir, c.target))
+		r.get(src)
+		r.wantModes(map[string]fs.FileMode{".": c.target})
+	}
 }

@@ -8,14 +8,18 @@ import (
 	"slices"
 )
 
-// testHookHome lets tests simulate accounts.
-var testHookHome = owner.protectedHome
+// These hooks let tests simulate accounts.
+var (
+	testHookHome       = owner.protectedHome
+	testHookLocalHomes = localHomes
+)
 
 // A guard recognizes the directories that [Options.Delete] and [Options.Perms] spare.
 type guard struct {
 	isStateDir func(dir string) bool
 	state      fs.FileInfo           // the parent of the records, which need not hold a key
 	homes      map[owner]fs.FileInfo // nil for an owner without a protected one
+	localHomes map[string][]string   // by their last element, so that few need a stat; nil until used
 }
 
 func newGuard(options Options) *guard {
@@ -32,7 +36,7 @@ func (g *guard) protects(dir string) string {
 	case err != nil: // Then it cannot be emptied either.
 	case os.SameFile(info, g.state), g.holdsKey(dir):
 		return "a state directory"
-	case os.SameFile(info, g.homeOf(ownerOf(info))):
+	case os.SameFile(info, g.homeOf(ownerOf(info))), g.isLocalHome(dir):
 		return "a home directory"
 	case info.Name() == "lost+found" && !ownerOf(info).isUser():
 		return "a part of the file system"
@@ -47,6 +51,17 @@ func (g *guard) homeOf(o owner) fs.FileInfo {
 		g.homes[o], _ = os.Stat(testHookHome(o))
 	}
 	return g.homes[o]
+}
+
+func (g *guard) isLocalHome(dir string) bool {
+	if g.localHomes == nil {
+		g.localHomes = make(map[string][]string)
+		for _, home := range testHookLocalHomes() {
+			name := filepath.Base(home)
+			g.localHomes[name] = append(g.localHomes[name], home)
+		}
+	}
+	return slices.ContainsFunc(g.localHomes[filepath.Base(dir)], func(home string) bool { return sameFile(home, dir) })
 }
 
 // checkTarget returns an error if dir, a result of realPath, is unlikely to hold only a copy.

@@ -49,10 +49,10 @@ func (h history) resembles(entries []*Entry) bool {
 	return 2*recurring > files
 }
 
-// without splits off the entries that x excludes.
-func (h history) without(x Exclusions) (rest, excluded history) {
+// without splits off the entries at or below the excluded paths.
+func (h history) without(excludes func(string) bool) (rest, excluded history) {
 	rest = slices.DeleteFunc(h, func(e Entry) bool {
-		if x.top(e.Path) == "" {
+		if topMatch(e.Path, excludes) == "" {
 			return false
 		}
 		excluded = append(excluded, e)
@@ -81,7 +81,7 @@ func (t *Target) selectHistory(entries []*Entry) (h, excluded history, dropped b
 		}
 	}
 	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
-	h, excluded = h.without(t.options.Exclude)
+	h, excluded = h.without(t.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := t.options.Update && !r.Mixed && !dropped
 	if same || unambiguous || h.resembles(entries) || t.options.Update && t.overlapsOnly(h, entries) {

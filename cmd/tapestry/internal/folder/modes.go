@@ -236,7 +236,7 @@ func (t *Target) restoreTimes() error {
 			t.warn("no server provides modification times; the source must share the folder with a newer release")
 			return nil
 		}
-		if t.options.Exclude.top(p) != "" {
+		if topMatch(p, t.excludes) != "" {
 			continue
 		}
 		o, err := t.examine(path.Clean(p))

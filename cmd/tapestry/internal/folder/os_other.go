@@ -27,6 +27,8 @@ func (owner) passTo(*os.File) (user, group bool) { return true, true }
 
 func (owner) protectedHome() string { return "" }
 
+func localHomes() []string { return nil }
+
 func checkWriteAccess(string) error { return nil }
 
 func renameDir(parent *os.Root, from, to string) error { return parent.Rename(from, to) }

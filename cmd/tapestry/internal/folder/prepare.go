@@ -78,6 +78,7 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 	t.dryRun = true
 	switch err := t.attach(dir); {
 	case errors.Is(err, fs.ErrNotExist):
+		t.selectEntries()
 		c := comparison{Target: t}
 		c.missing("", t.entries, false)
 		c.recordExcluded(nil)
@@ -125,16 +126,16 @@ func newTarget(ctx context.Context, v Version, options Options) (*Target, error)
 	if options.Unanswered > 0 {
 		t.warn("%d of the servers asked for modes did not answer, so --perms follows the others, which may be out of date", options.Unanswered)
 	}
-	t.selectEntries(m)
+	t.entries = make([]*Entry, len(m.Entries))
+	for i := range m.Entries {
+		t.entries[i] = &m.Entries[i]
+	}
 	return t, nil
 }
 
-func (t *Target) selectEntries(m *Manifest) {
-	all := make([]*Entry, len(m.Entries))
-	for i := range m.Entries {
-		all[i] = &m.Entries[i]
-	}
-	t.selection = t.options.Exclude.filter(all)
+// selectEntries drops the entries that are excluded, or that this system cannot name.
+func (t *Target) selectEntries() {
+	t.selection = t.filter(t.entries)
 	t.entries = slices.DeleteFunc(t.entries, func(e *Entry) bool {
 		if e.Kind == File {
 			t.report.Files++
@@ -148,7 +149,7 @@ func (t *Target) selectEntries(m *Manifest) {
 	})
 }
 
-// attach opens the directory and its record.
+// attach opens the directory and its record, and selects the entries for it.
 func (t *Target) attach(dir string) (err error) {
 	if t.resolved, err = realPath(dir); err != nil {
 		return err
@@ -173,6 +174,7 @@ func (t *Target) attach(dir string) (err error) {
 		trusted = t.record.Stamps
 	}
 	t.stamps = decodeStamps(trusted)
+	t.selectEntries()
 	return nil
 }
 
@@ -210,7 +212,7 @@ func (t *Target) compare() error {
 	own, excluded, dropped := t.selectHistory(t.entries)
 	c := comparison{
 		Target: t, history: own, guard: newGuard(t.options), exact: t.options.Delete,
-		linked: make(map[inode]bool), public: map[string]bool{"": true},
+		linked: make(map[inode]bool), public: map[string]bool{"": true}, deleted: make(map[string]bool),
 	}
 	c.withhold(top)
 	c.noteReadOnly(top)

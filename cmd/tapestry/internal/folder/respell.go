@@ -17,6 +17,67 @@ const (
 
 var errKeepsSpelling = errors.New("it has another spelling, which the file system cannot change in one step while it holds your files: rename it yourself")
 
+// compareRespelled finds what stays under a former spelling in the directory p, and would be in the
+// way of the entries under the new one.
+func (c *comparison) compareRespelled(p string, entries []*Entry) error {
+	if len(c.respelled) == 0 {
+		return nil
+	}
+	for name, group := range children(p, entries) {
+		child := join(p, name)
+		former := join(p, c.respelled[child])
+		if c.respelled[child] == "" || !c.stays(former) || !c.ignoresCase(former) {
+			continue
+		}
+		if err := c.skip(former, c.compareAlias(former, child, group)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// stays reports whether the existing path p is neither to be deleted nor a conflict.
+func (c *comparison) stays(p string) bool {
+	for _, o := range c.deletions[len(c.deleted):] {
+		c.deleted[o.path] = true
+	}
+	return !c.deleted[p] && !slices.Contains(c.conflicts.Paths, p)
+}
+
+// compareAlias compares former, which stays, with the entries at or below its new spelling p.
+func (c *comparison) compareAlias(former, p string, entries []*Entry) error {
+	o, err := c.examine(former)
+	switch {
+	case err != nil:
+		return err
+	case !o.mode.IsDir() && c.forces():
+		o.forced = true
+		c.deletions = append(c.deletions, o)
+		c.report.Leftovers = slices.DeleteFunc(c.report.Leftovers, func(kept string) bool { return kept == former })
+		return nil
+	case !o.mode.IsDir():
+		c.conflicts.add(former, false)
+		return nil
+	case !c.listsDir(p):
+		c.conflicts.add(former, false)
+		c.conflicts.NonEmpty = append(c.conflicts.NonEmpty, former)
+		return nil
+	}
+	names, err := c.list(former)
+	if err != nil {
+		return err
+	}
+	spellings := byFold(names)
+	for name, group := range children(p, entries) {
+		if other, ok := spellings[fold(name)]; ok && c.stays(join(former, other)) {
+			if err := c.compareAlias(join(former, other), join(p, name), group); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
 // findAliases returns the former spellings that are in the way of the new ones, with the new paths.
 func (t *Target) findAliases() map[string]string {
 	aliases := make(map[string]string)
@@ -82,18 +143,27 @@ func (t *Target) respell(former, p string) error {
 	if err != nil {
 		return err
 	}
-	spellings := make(map[string]string)
+	spellings := byFold(names)
 	for name := range children(p, t.entriesBelow(p)) {
-		spellings[fold(name)] = name
-	}
-	for _, name := range names {
-		if spelling, ok := spellings[fold(name)]; ok {
-			if err := t.respell(join(p, name), join(p, spelling)); err != nil {
-				return err
-			}
+		other, ok := spellings[fold(name)]
+		if !ok {
+			t.awaitAbsence(join(p, name))
+			continue
+		}
+		if err := t.respell(join(p, other), join(p, name)); err != nil {
+			return err
 		}
 	}
 	return nil
+}
+
+// byFold indexes names by their folded spelling.
+func byFold(names []string) map[string]string {
+	index := make(map[string]string)
+	for _, name := range names {
+		index[fold(name)] = name
+	}
+	return index
 }
 
 // renameInPlace changes the spelling of a name. Some drivers report success without doing so.

@@ -37,6 +37,7 @@ type Listing struct {
 	Skipped      []Skipped // excluded entries, special files and the temporary files of a [Target]
 	Unreadable   []Skipped // including links that cannot be followed
 	OutsideLinks []string  // the listed links that leave the tree
+	Followed     []string  // the links that are listed as their targets
 
 	unlistable []string // those of Skipped that are neither excluded nor temporary
 }

@@ -70,6 +70,7 @@ func (s *scan) follow(ctx context.Context, link position) error {
 		s.omit(link.path, reason)
 		return nil
 	}
+	s.Followed = append(s.Followed, link.path)
 	return s.add(ctx, position{path: link.path, osPath: target, base: target, via: via}, fs.FileInfoToDirEntry(info))
 }
 

@@ -228,6 +228,9 @@ func (d *draft) encode(ctx context.Context, q control.ShareRequest) (err error) 
 		for _, p := range d.Omitted() {
 			d.record.Omitted = append(d.record.Omitted, []byte(p))
 		}
+		for _, p := range d.Followed {
+			d.record.Followed = append(d.record.Followed, []byte(p))
+		}
 		v.Origin = originScan
 		v.Hints.Modes, v.Hints.Times, err = folder.ReadHints(ctx, q.Dir, d.Manifest)
 	} else if !slices.Equal(d.manifest, q.Manifest) {

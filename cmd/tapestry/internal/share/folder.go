@@ -41,8 +41,9 @@ func (s *Service) Share(ctx context.Context, q control.ShareRequest) (control.Sh
 func (s *Service) Shares(context.Context, control.SharesRequest) (control.SharesReply, error) {
 	reply := control.SharesReply{Shares: []control.SharedDir{}}
 	for _, sh := range s.shares.all() {
-		reply.Shares = append(reply.Shares,
-			control.SharedDir{Dir: sh.Dir, Resolved: sh.Resolved, GUID: sh.Current.GUID, Exclude: sh.Exclude, Omitted: sh.Omitted})
+		reply.Shares = append(reply.Shares, control.SharedDir{
+			Dir: sh.Dir, Resolved: sh.Resolved, GUID: sh.Current.GUID, Exclude: sh.Exclude, Omitted: sh.Omitted, Followed: sh.Followed,
+		})
 	}
 	return reply, nil
 }

@@ -34,6 +34,8 @@ type shareRecord struct {
 	// Omitted lists the paths that the last scan has left out although Exclude does not match them.
 	// Like the excluded ones, they may have no copy elsewhere.
 	Omitted [][]byte `json:"omitted,omitempty"`
+	// Followed lists the symbolic links that the last scan has replaced with their targets.
+	Followed [][]byte `json:"followed,omitempty"`
 
 	// Withdrawn lists overlapping folders that are no longer shared. Withdrawing one of them again
 	// must not take files from this one.
