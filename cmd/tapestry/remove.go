@@ -72,7 +72,7 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	if q.Key, err = o.key(); err != nil {
 		return q, err
 	}
-	r, err := client.Roster(cmd.Context(), control.RosterRequest{ToSign: true, Key: q.Key})
+	r, err := fetchRoster(cmd.Context(), client, control.RosterRequest{ToSign: true, Key: q.Key})
 	if err != nil {
 		return q, err
 	}
@@ -96,6 +96,9 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	}
 	printMembers(c.Err, "These hosts have used the same invitation, which will be canceled. They stay, unless you remove them too:", fellowUsers(r, q.Hosts))
 	printMembers(c.Err, "To be removed:", q.Hosts)
+	if r.Isolated {
+		fmt.Fprintln(c.Err, "Warning: this daemon has no contact with the rest of the overlay, so names may be out of date. Check the node IDs.")
+	}
 	if err := o.confirm(cmd, "Remove "+termui.Count(len(q.Hosts), "host")+" permanently?"); err != nil || r.Locked {
 		return q, err
 	}
@@ -105,7 +108,7 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 
 // planLockWithout is like planLock, but first drops what the removed hosts have contributed to r.
 func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tapestry.Roster, removed []tapestry.ID, ask consent) (control.LockRequest, error) {
-	trusted, err := client.Roster(cmd.Context(), control.RosterRequest{Distrusted: removed})
+	trusted, err := fetchRoster(cmd.Context(), client, control.RosterRequest{Distrusted: removed})
 	if err != nil {
 		return control.LockRequest{}, err
 	}

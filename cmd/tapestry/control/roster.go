@@ -2,6 +2,7 @@ package control
 
 import (
 	"context"
+	"errors"
 	"net/http"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -56,7 +57,11 @@ func (c *Client) Roster(ctx context.Context, q RosterRequest) (tapestry.Roster, 
 
 // LockOverlay implements RosterAPI.
 func (c *Client) LockOverlay(ctx context.Context, q LockRequest) (struct{}, error) {
-	return call[struct{}](ctx, c, "lock", q)
+	reply, err := call[struct{}](ctx, c, "lock", q)
+	if q.Force && errors.Is(explainUnknownOption(err), ErrOldDaemon) { // Release 0.5.0 needs no force.
+		return c.LockOverlay(ctx, LockRequest{Keep: q.Keep})
+	}
+	return reply, err
 }
 
 // Cancel implements RosterAPI.

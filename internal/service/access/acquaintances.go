@@ -36,21 +36,15 @@ type acquaintance struct {
 	Since    int64      `json:"since"`          // in Unix seconds
 	Enforces bool       `json:"enforces,omitempty"`
 	Signs    []byte     `json:"signs,omitempty"`  // see proveKey
-	Named    int64      `json:"named,omitempty"`  // when it was last seen with Name, in Unix seconds
-	Former   []string   `json:"former,omitempty"` // its earlier names, the latest last; not reported to others
+	Former   [][]byte   `json:"former,omitempty"` // its earlier names, the latest last
 }
 
 // setName records the name that the host has now, and reports whether that is new.
 func (e *acquaintance) setName(name string) bool {
-	if name == "" {
+	if name == "" || name == string(e.Name) {
 		return false
 	}
-	e.Named = time.Now().Unix()
-	old := string(e.Name)
-	if name == old {
-		return false
-	}
-	former := slices.DeleteFunc(append(slices.Clone(e.Former), old), func(s string) bool { return s == name || s == "" })
+	former := slices.DeleteFunc(append(slices.Clone(e.Former), e.Name), func(b []byte) bool { return len(b) == 0 || string(b) == name })
 	e.Former = former[max(0, len(former)-maxFormerNames):]
 	e.Name = []byte(name)
 	return true
@@ -64,9 +58,8 @@ type acquaintances struct {
 	trusted func() []idspace.ID
 	secrets []idspace.ID // digests
 
-	mu     sync.Mutex
-	list   []acquaintance // the most recent last
-	metAny bool           // in this run
+	mu   sync.Mutex
+	list []acquaintance // the most recent last
 }
 
 // savedAcquaintances is the stored form. The list is valid only with the same trusted keys or a
@@ -103,7 +96,7 @@ func (a *acquaintances) restore(saved savedAcquaintances) {
 		a.list = saved.List
 	case slices.ContainsFunc(saved.Secrets, func(digest idspace.ID) bool { return slices.Contains(a.secrets, digest) }):
 		for _, e := range saved.List { // They may not know the new signer.
-			a.list = append(a.list, acquaintance{ID: e.ID, Name: e.Name, Since: e.Since, Named: e.Named, Former: e.Former})
+			a.list = append(a.list, acquaintance{ID: e.ID, Name: e.Name, Since: e.Since, Former: e.Former})
 		}
 	}
 }
@@ -111,7 +104,6 @@ func (a *acquaintances) restore(saved savedAcquaintances) {
 func (a *acquaintances) add(id idspace.ID, in *rostersync.Introduction) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
-	a.metAny = true
 	entry := acquaintance{ID: id, Since: time.Now().Unix()}
 	i := slices.IndexFunc(a.list, func(e acquaintance) bool { return e.ID == id })
 	changed := i < 0
@@ -144,13 +136,6 @@ func (a *acquaintances) rename(id idspace.ID, name string) bool {
 		a.changed.Notify()
 	}
 	return i >= 0
-}
-
-// outOfTouch reports whether this node has had neighbors, but none since it has started.
-func (a *acquaintances) outOfTouch() bool {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return len(a.list) > 0 && !a.metAny
 }
 
 func (a *acquaintances) all() []acquaintance {

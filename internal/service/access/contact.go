@@ -11,34 +11,32 @@ import (
 // ErrIsolated means that a lock could shut out running hosts that this node has not heard of.
 var ErrIsolated = errors.New("this host has no contact with the rest of the overlay, so a lock would shut out all hosts that have joined meanwhile")
 
-// isolated reports whether this node cannot see the overlay. members are the hosts that matter. An
-// overlay that has never had another host is not isolated.
-func (s *Service) isolated(members []Member) bool {
-	others := slices.DeleteFunc(slices.Clone(members), func(m Member) bool { return m.ID == s.node.Self })
-	switch {
-	case s.node.P2P.CutOff():
-		return true
-	case slices.ContainsFunc(others, func(m Member) bool { return m.Running }):
-		return false
+// isolated reports whether this node cannot see the overlay. The lock relies on the reports of the
+// members that stay, so the other members count only if no host stays but this one.
+func (s *Service) isolated(members []Member, stays func(Member) bool) bool {
+	var others, staying []Member
+	for _, m := range members {
+		if m.ID == s.node.Self {
+			continue
+		}
+		others = append(others, m)
+		if stays(m) {
+			staying = append(staying, m)
+		}
 	}
-	return len(others) > 0 || s.met.outOfTouch()
+	if len(staying) > 0 {
+		others = staying
+	}
+	return s.node.P2P.CutOff() || (len(others) > 0 && !slices.ContainsFunc(others, func(m Member) bool { return m.Running }))
 }
 
 // checkContact returns ErrIsolated unless this node can see the overlay through the hosts in keep.
 func (s *Service) checkContact(ctx context.Context, keep []Member) error {
-	if !s.isolated(keep) {
-		return nil
+	kept := make(map[idspace.ID]bool)
+	for _, m := range keep {
+		kept[m.ID] = true
 	}
-	// The caller may have set only the IDs.
-	running := make(map[idspace.ID]bool)
-	for _, m := range s.survey(ctx).Members {
-		running[m.ID] = m.Running
-	}
-	keep = slices.Clone(keep)
-	for i, m := range keep {
-		keep[i].Running = running[m.ID]
-	}
-	if s.isolated(keep) {
+	if s.isolated(s.survey(ctx).Members, func(m Member) bool { return kept[m.ID] }) {
 		return ErrIsolated
 	}
 	return nil

@@ -28,7 +28,7 @@ type Roster struct {
 // A Member is a current or former host of a private overlay.
 type Member struct {
 	ID         idspace.ID `json:"id"`
-	Name       string     `json:"host,omitempty"`       // its latest known attribute "host", which is not authenticated
+	Name       string     `json:"host,omitempty"`       // its attribute "host" as last seen, which is not authenticated
 	Joined     time.Time  `json:"joined,omitzero"`      // when it was admitted or first seen
 	Invitation string     `json:"invitation,omitempty"` // the ID of the one that it has used
 	Removed    time.Time  `json:"removed,omitzero"`

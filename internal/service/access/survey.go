@@ -44,8 +44,9 @@ func (s *Service) handleReport(context.Context, overlay.Inbound) ([]byte, error)
 // decodeReport returns nil for an invalid report.
 func decodeReport(b []byte) *report {
 	r := new(report)
+	invalidName := func(name []byte) bool { return !roster.ValidName(string(name)) }
 	invalid := func(a acquaintance) bool {
-		return !roster.ValidName(string(a.Name)) || min(a.Since, a.Named) < 0 || max(a.Since, a.Named) > 1<<36 || a.Former != nil
+		return invalidName(a.Name) || len(a.Former) > maxFormerNames || slices.ContainsFunc(a.Former, invalidName) || a.Since < 0 || a.Since > 1<<36
 	}
 	if json.Unmarshal(b, r) != nil || len(r.Acquaintances) > maxAcquaintances || slices.ContainsFunc(r.Acquaintances, invalid) {
 		return nil
@@ -133,9 +134,8 @@ func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	c.member(s.node.Self).Hearsay = false
 	result := Roster{Locked: s.restricts(r), Invitations: s.validInvitations(r), Incomplete: !complete}
 	result.Members, result.FormerNames = c.sorted()
-	result.Isolated = s.isolated(slices.DeleteFunc(slices.Clone(result.Members), func(m Member) bool {
-		return !m.Admitted || slices.Contains(distrusted, m.ID)
-	}))
+	present := slices.DeleteFunc(slices.Clone(result.Members), func(m Member) bool { return !m.Admitted })
+	result.Isolated = s.isolated(present, func(m Member) bool { return !slices.Contains(distrusted, m.ID) })
 	return result
 }
 
@@ -154,18 +154,18 @@ func newCensus(r *roster.Roster, trusted []idspace.ID) *census {
 		c.members[id] = memberOf(r, id)
 		for _, s := range r.About(id) {
 			if s.Kind == roster.Removed { // It has the name that the operator has confirmed.
-				c.addName(id, s.Name, seenLast)
+				c.addName(id, s.Name, confirmed)
 			} else {
-				c.addName(id, s.Name, seenFirst)
+				c.addName(id, s.Name, admitted)
 			}
 		}
 	}
 	return c
 }
 
-func (c *census) addName(id idspace.ID, name string, at int64) {
+func (c *census) addName(id idspace.ID, name string, from source) {
 	if name != "" {
-		c.names[id] = append(c.names[id], sighting{name, at})
+		c.names[id] = append(c.names[id], sighting{name, from})
 	}
 }
 
@@ -179,7 +179,7 @@ func (c *census) member(id idspace.ID) *Member {
 func (c *census) addRunning(n *runningNode) {
 	m := c.member(n.id)
 	m.Running = true
-	c.addName(n.id, n.name, seenLast)
+	c.addName(n.id, n.name, confirmed)
 	if n.report != nil {
 		m.Signer = m.Signer || provesKey(n.report.Signs, n.id, c.trusted)
 		m.Stateless = n.report.Stateless
@@ -191,10 +191,14 @@ func (c *census) addRunning(n *runningNode) {
 // addAcquaintances must get this node's own acquaintances first. After the lock, they add only
 // names.
 func (c *census) addAcquaintances(all []acquaintance, own bool) {
+	from := reported
+	if own {
+		from = seen
+	}
 	for _, a := range all {
-		c.addName(a.ID, string(a.Name), a.Named)
+		c.addName(a.ID, string(a.Name), from)
 		for _, name := range a.Former {
-			c.addName(a.ID, name, seenFirst)
+			c.addName(a.ID, string(name), replaced)
 		}
 		if c.roster.IsLocked() {
 			continue

@@ -18,12 +18,14 @@ func TestLargestReportFitsInAReply(t *testing.T) {
 	a := &acquaintances{changed: job.NewSignal()}
 	in := rostersync.Introduction{Name: strings.Repeat("<", roster.MaxName)}
 	for i := range maxAcquaintances + 1 {
-		a.add(idspace.ID{byte(i)}, &rostersync.Introduction{Name: strings.Repeat(">", roster.MaxName)})
+		for _, former := range "abc" {
+			a.add(idspace.ID{byte(i)}, &rostersync.Introduction{Name: strings.Repeat(string(former), roster.MaxName)})
+		}
 		a.add(idspace.ID{byte(i)}, &in)
 	}
 	b, _ := json.Marshal(report{Introduction: in, Acquaintances: reportable(a.all(), new(roster.Roster))})
 	if r := decodeReport(b); len(b) > wire.MaxPayload || r == nil || r.Acquaintances[0].ID != (idspace.ID{1}) {
-		t.Errorf("a report of %d bytes decodes to %v", len(b), r)
+		t.Errorf("a report of %d bytes is too large, invalid or out of date", len(b))
 	}
 }
 
@@ -67,8 +69,48 @@ func TestAcquaintanceKeepsTheLatestNames(t *testing.T) {
 			a.setName(names[i])
 			a.setName("")
 		}
-		if want := names[max(0, renames-maxFormerNames):renames]; string(a.Name) != names[renames] || !slices.Equal(a.Former, want) {
+		if want := names[max(0, renames-maxFormerNames):renames]; string(a.Name) != names[renames] || fmt.Sprintf("%s", a.Former) != fmt.Sprint(want) {
 			t.Errorf("after %q: %q, formerly %q", names, a.Name, a.Former)
+		}
+	}
+}
+
+func TestReportsCannotRenameAHost(t *testing.T) {
+	known, agreed, disputed := idspace.ID{1}, idspace.ID{2}, idspace.ID{3}
+	c := newCensus(new(roster.Roster), nil)
+	c.addAcquaintances([]acquaintance{{ID: known, Name: []byte("db")}}, true)
+	for _, name := range []string{"laptop", "web"} {
+		c.addAcquaintances([]acquaintance{
+			{ID: known, Name: []byte("laptop"), Former: [][]byte{[]byte("db")}},
+			{ID: agreed, Name: []byte("ci"), Former: [][]byte{[]byte(name)}},
+			{ID: disputed, Name: []byte(name)},
+		}, false)
+	}
+	_, former := c.sorted()
+	for id, want := range map[idspace.ID]string{known: "db [laptop]", agreed: "ci [laptop web]", disputed: " [laptop web]"} {
+		if got := fmt.Sprint(c.member(id).Name, " ", former[id]); got != want {
+			t.Errorf("%v has the names %q, want %q", id, got, want)
+		}
+	}
+}
+
+func TestReportSharesItsRoomForFormerNames(t *testing.T) {
+	for _, hosts := range []int{1, maxReportedNames / maxFormerNames, maxReportedNames - 1, maxReportedNames, maxReportedNames + 1} {
+		all := make([]acquaintance, hosts)
+		for i := range all {
+			for name := range maxFormerNames + 1 {
+				all[i].setName(fmt.Sprint(name))
+			}
+		}
+		names, withLatest := 0, 0
+		for _, a := range reportable(all, new(roster.Roster)) {
+			names += len(a.Former)
+			if slices.ContainsFunc(a.Former, func(name []byte) bool { return string(name) == fmt.Sprint(maxFormerNames-1) }) {
+				withLatest++
+			}
+		}
+		if names != min(hosts*maxFormerNames, maxReportedNames) || withLatest != min(hosts, maxReportedNames) {
+			t.Errorf("%d hosts: %d names, and %d hosts have their latest", hosts, names, withLatest)
 		}
 	}
 }

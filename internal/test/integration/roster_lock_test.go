@@ -39,7 +39,24 @@ func TestLockRequiresContact(t *testing.T) {
 	})
 }
 
-func TestRosterHasLatestNamesOfHostsThatAreOff(t *testing.T) {
+// Hosts may have joined through the only neighbor, even if that one is to be removed.
+func TestLockRequiresContactWithTheOnlyNeighbor(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		o.add(asMember, signer)
+		sleep(2 * time.Second)
+		o.net.Partition(signer.index)
+		sleep(time.Minute)
+		if err := signer.LockOverlay(t.Context()); !errors.Is(err, tapestry.ErrIsolated) {
+			t.Fatalf("LockOverlay = %v", err)
+		}
+		o.net.HealPartitions()
+		sleep(2 * time.Minute)
+		check(t, signer.LockOverlay(t.Context()))
+	})
+}
+
+func TestRosterHasAllNamesOfHostsThatAreOff(t *testing.T) {
 	for _, locked := range []bool{false, true} {
 		for _, signerSeesIt := range []bool{false, true} {
 			withSignedOverlay(t, p2ptest.Config{}, func(t *testing.T, o *signedOverlay) {
@@ -80,8 +97,12 @@ func TestRosterHasLatestNamesOfHostsThatAreOff(t *testing.T) {
 				sleep(5 * time.Second)
 				r, err := signer.Roster(t.Context())
 				check(t, err)
-				isRenamed := func(m tapestry.Member) bool { return m.ID == db.ID() && m.Name == "db-old" }
-				if !slices.ContainsFunc(r.Members, isRenamed) || !slices.Equal(r.FormerNames[db.ID()], []string{"db"}) {
+				name, otherName := "db", "db-old" // Another node's report cannot rename a host.
+				if signerSeesIt {
+					name, otherName = otherName, name
+				}
+				hasName := func(m tapestry.Member) bool { return m.ID == db.ID() && m.Name == name }
+				if !slices.ContainsFunc(r.Members, hasName) || !slices.Equal(r.FormerNames[db.ID()], []string{otherName}) {
 					t.Errorf("locked: %v, seen by the signer: %v: %+v", locked, signerSeesIt, r)
 				}
 			})
