@@ -77,7 +77,7 @@ A download to PATH waits a minute for a server or the daemon to restart, and res
 repeated. --timeout limits only the time without data.`,
 		Example: `  tapestry get 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c -o photo.jpg
   tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update
-  tapestry get 486ea46224d1bb4fb680f34f7c9ad96a8f24ec88 -o site --update --delete --exclude /logs`,
+  tapestry get "$guid" -o site --update --delete --exclude /uploads`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(_ *cobra.Command, args []string) error { return g.run(args[0]) },
 	}
