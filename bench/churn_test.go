@@ -42,7 +42,12 @@ var kadSystem = churntest.System{
 	Options: churntest.Tapestry.Options,
 	Start: func(t *testing.T, h host.Host, seeds []peer.AddrInfo) churntest.Router {
 		d := newKad(t, h, seeds, dht.RoutingTableRefreshPeriod(cmp.Or(*kadUpkeep, kadDefaultRefresh)))
-		return churntest.Router{ContentRouting: reprovider{d}, Close: d.Close, Join: func(ctx context.Context) error {
+		running, stop := context.WithCancel(context.Background())
+		closeAll := func() error {
+			stop()
+			return d.Close()
+		}
+		return churntest.Router{ContentRouting: reprovider{d, running}, Close: closeAll, Join: func(ctx context.Context) error {
 			for len(seeds) > 0 && d.RoutingTable().Size() == 0 && ctx.Err() == nil {
 				time.Sleep(50 * time.Millisecond) // bubble: TestChurn
 			}
@@ -51,14 +56,17 @@ var kadSystem = churntest.System{
 	},
 }
 
-// A reprovider repeats each announcement until its DHT is closed. kad-dht leaves that to the
+// A reprovider repeats each announcement while its host runs. kad-dht leaves that to the
 // program, and a record is lost once the hosts that store it have crashed.
-type reprovider struct{ *dht.IpfsDHT }
+type reprovider struct {
+	*dht.IpfsDHT
+	running context.Context
+}
 
 func (r reprovider) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	go func() {
-		for job.Sleep(r.Context(), job.Jitter(cmp.Or(*kadUpkeep, amino.DefaultReprovideInterval))) {
-			_ = r.IpfsDHT.Provide(r.Context(), c, announce) // The calls show any failure.
+		for job.Sleep(r.running, job.Jitter(cmp.Or(*kadUpkeep, amino.DefaultReprovideInterval))) {
+			_ = r.IpfsDHT.Provide(r.running, c, announce) // The calls show any failure.
 		}
 	}()
 	return r.IpfsDHT.Provide(ctx, c, announce)
