@@ -50,7 +50,10 @@ func (c *comparison) compareAlias(former, p string, entries []*Entry) error {
 	switch {
 	case err != nil:
 		return err
-	case !o.mode.IsDir() && c.forces():
+	case c.excludes(former):
+		c.conflicts.add(former, false)
+		return nil
+	case !o.mode.IsDir() && c.options.Force: // With Delete alone, it stays because it is protected.
 		o.forced = true
 		c.deletions = append(c.deletions, o)
 		c.report.Leftovers = slices.DeleteFunc(c.report.Leftovers, func(kept string) bool { return kept == former })
