@@ -9,8 +9,8 @@ import (
 )
 
 const (
-	// staleLookupTimeout bounds the wait for the kernel to forget a deleted name. FUSE file systems
-	// let it cache a lookup for a second by default.
+	// staleLookupTimeout bounds the total wait of an update for the kernel's cached lookups of deleted
+	// names to expire. On FUSE file systems, they last a second by default.
 	staleLookupTimeout = 5 * time.Second
 	staleLookupDelay   = 20 * time.Millisecond
 )
@@ -119,10 +119,11 @@ func (t *Target) clearAlias(former, p string) error {
 	return nil
 }
 
-// awaitAbsence waits until the kernel has forgotten p. It treats two spellings as two files, so a
-// lookup of one outlasts the deletion of the other.
+// awaitAbsence waits until the cached lookup of p has expired. The kernel treats two spellings as
+// two files, so a lookup of one outlasts the deletion of the other. The deletions precede all
+// calls, so these share one timeout.
 func (t *Target) awaitAbsence(p string) {
-	for range staleLookupTimeout / staleLookupDelay {
+	for ; t.lookupWait < staleLookupTimeout; t.lookupWait += staleLookupDelay {
 		if _, err := t.lstat(p); err != nil {
 			return
 		}

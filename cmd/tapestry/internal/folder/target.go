@@ -11,6 +11,7 @@ import (
 	"os"
 	"slices"
 	"syscall"
+	"time"
 )
 
 // testHookStep is called before each change to the disk, so that tests can simulate a crash.
@@ -46,6 +47,8 @@ type Target struct {
 	failed    bool // an entry has failed that another run may restore
 	ownerLost bool // a replaced file could not keep its user or group
 	complete  bool // nothing that is staged is needed any longer
+
+	lookupWait time.Duration // spent in awaitAbsence
 }
 
 // entryAt returns the entry with the path p, or nil.
