@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"slices"
 	"strings"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
@@ -38,7 +39,9 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 		got = g.withHost(got)
 	}
 	shares, err := g.protectShares(ctx)
-	if err == nil && g.share {
+	shares = g.sharesOfTarget(shares)
+	share := g.share && !slices.ContainsFunc(shares, g.servesThroughLinks)
+	if err == nil && share {
 		err = g.checkShareable(&v)
 	}
 	if err != nil {
@@ -47,7 +50,7 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 	if g.dryRun {
 		return g.preview(ctx, v, got)
 	}
-	breaksShare := !g.share && g.servesOtherVersion(shares)
+	breaksShare := !g.share && slices.ContainsFunc(shares, g.isOtherVersion)
 	restored, err := g.getter.ToFolder(ctx, v, g.to, g.options)
 	var inexact error
 	if errors.As(err, new(*folder.InexactError)) { // All entries are in place.
@@ -71,7 +74,7 @@ func (g *getCommand) toFolder(ctx context.Context, v folder.Version, got control
 		}
 		return g.explain(err)
 	}
-	if g.share {
+	if share {
 		q := control.ShareRequest{Dir: g.to, Manifest: v.Manifest, Hints: control.Hints{Modes: v.Modes, Times: v.Times}}
 		if _, err := g.shareDir(ctx, g.cmd, g.bar, q); err != nil {
 			return fmt.Errorf("%s is complete, but not shared: %w", g.to, err)

@@ -61,14 +61,24 @@ func (g *getCommand) checkShareable(v *folder.Version) error {
 	return nil
 }
 
-// servesOtherVersion reports whether one of shares is another folder in the target.
-func (g *getCommand) servesOtherVersion(shares []control.SharedDir) bool {
+// sharesOfTarget returns those of shares whose directory is the target.
+func (g *getCommand) sharesOfTarget(shares []control.SharedDir) []control.SharedDir {
 	target, err := os.Stat(g.to)
-	return err == nil && slices.ContainsFunc(shares, func(s control.SharedDir) bool {
-		if s.GUID.IsZero() || s.GUID == g.guid {
-			return false
-		}
+	if err != nil {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(shares), func(s control.SharedDir) bool {
 		shared, err := os.Stat(s.Dir)
-		return err == nil && os.SameFile(shared, target)
+		return err != nil || !os.SameFile(shared, target)
 	})
+}
+
+func (g *getCommand) isOtherVersion(s control.SharedDir) bool {
+	return !s.GUID.IsZero() && s.GUID != g.guid
+}
+
+// servesThroughLinks reports whether s has this version, and follows links for it. Sharing the
+// target as a copy would end that.
+func (g *getCommand) servesThroughLinks(s control.SharedDir) bool {
+	return s.GUID == g.guid && len(s.Followed) > 0
 }
