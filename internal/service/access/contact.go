@@ -36,7 +36,11 @@ func (s *Service) checkContact(ctx context.Context, keep []Member) error {
 	for _, m := range keep {
 		kept[m.ID] = true
 	}
-	if s.isolated(s.survey(ctx).Members, func(m Member) bool { return kept[m.ID] }) {
+	members := s.survey(ctx).Members
+	if err := ctx.Err(); err != nil { // Then all hosts seem to be off.
+		return err
+	}
+	if s.isolated(members, func(m Member) bool { return kept[m.ID] }) {
 		return ErrIsolated
 	}
 	return nil

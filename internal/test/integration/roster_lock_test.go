@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"context"
 	"errors"
 	"slices"
 	"testing"
@@ -45,6 +46,11 @@ func TestLockRequiresContactWithTheOnlyNeighbor(t *testing.T) {
 		signer := o.add(asSigner)
 		o.add(asMember, signer)
 		sleep(2 * time.Second)
+		canceled, cancel := context.WithCancel(t.Context())
+		cancel()
+		if err := signer.LockOverlay(canceled); !errors.Is(err, context.Canceled) {
+			t.Fatalf("LockOverlay with a canceled context = %v", err)
+		}
 		o.net.Partition(signer.index)
 		sleep(time.Minute)
 		if err := signer.LockOverlay(t.Context()); !errors.Is(err, tapestry.ErrIsolated) {
