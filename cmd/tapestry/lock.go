@@ -81,14 +81,14 @@ func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID, ask consent) (c
 	printMembers(c.Err, outdatedWarning, membersWhere(keep, func(m tapestry.Member) bool { return m.Outdated }))
 	printMembers(c.Err, "Warning: these pods and programs may restart with a new identity. Give them a token from tapestry invite --for 8760h:",
 		membersWhere(keep, func(m tapestry.Member) bool { return m.Stateless }))
-	if warning := blindSpot(r); warning != "" {
+	if warning := incompleteViewWarning(r); warning != "" {
 		fmt.Fprintf(c.Err, "Warning: %s.\n", warning)
 	}
 	return control.LockRequest{Keep: keep, Force: ask.force}, nil
 }
 
-// blindSpot returns the reason why r may lack running hosts, or "".
-func blindSpot(r tapestry.Roster) string {
+// incompleteViewWarning returns the reason why r may lack running hosts, or "".
+func incompleteViewWarning(r tapestry.Roster) string {
 	off := len(membersWhere(r.Members, func(m tapestry.Member) bool { return m.Admitted && !m.Running }))
 	switch {
 	case r.Incomplete:
@@ -96,7 +96,7 @@ func blindSpot(r tapestry.Roster) string {
 	case r.Isolated:
 		return isolatedRoster
 	case off > 0:
-		return fmt.Sprintf("this daemon cannot reach %s; if hosts have joined out of its sight, they will be shut out", termui.Count(off, "host"))
+		return fmt.Sprintf("this daemon cannot reach %s; any host that only those know will be shut out", termui.Count(off, "host"))
 	}
 	return ""
 }

@@ -94,7 +94,7 @@ func TestReportsCannotRenameAHost(t *testing.T) {
 	}
 }
 
-func TestReportSharesItsRoomForFormerNames(t *testing.T) {
+func TestReportLimitsFormerNamesFairly(t *testing.T) {
 	for _, hosts := range []int{1, maxReportedNames / maxFormerNames, maxReportedNames - 1, maxReportedNames, maxReportedNames + 1} {
 		all := make([]acquaintance, hosts)
 		for i := range all {
