@@ -49,6 +49,23 @@ func Local() Interfaces {
 	return all
 }
 
+// Subnets returns the networks to which this computer is attached, except those of its containers.
+func Subnets() (all []netip.Prefix) {
+	interfaces, _ := net.Interfaces()
+	for _, i := range interfaces {
+		if bridgeName.MatchString(i.Name) {
+			continue
+		}
+		assigned, _ := i.Addrs()
+		for _, a := range assigned {
+			if prefix, err := netip.ParsePrefix(a.String()); err == nil {
+				all = append(all, prefix.Masked())
+			}
+		}
+	}
+	return all
+}
+
 // AddsTo reports whether all has an address that former lacks, and that other computers may reach.
 func (all Interfaces) AddsTo(former Interfaces) bool {
 	for ip, kind := range all {

@@ -6,11 +6,8 @@ import (
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
-	"github.com/multiformats/go-multiaddr"
-	manet "github.com/multiformats/go-multiaddr/net"
 )
 
 var logger = logging.Logger("tapestry/net")
@@ -41,11 +38,10 @@ func FromHostOptions(h host.Host) bool {
 	return ok
 }
 
-// staggerDials increases the delay between dials to the local addresses of a peer. libp2p's default
-// is 30 ms, but a handshake takes longer on a busy computer, and a second handshake slows down
-// both. The option is prepended, so that the user's own dial options take precedence.
+// staggerDials sets the order of the dials to a peer's addresses. The option is prepended, so that
+// the user's own dial options take precedence.
 func staggerDials(cfg *libp2p.Config) error {
-	cfg.SwarmOpts = append([]swarm.Option{swarm.WithDialRanker(staggeredDialRanker)}, cfg.SwarmOpts...)
+	cfg.SwarmOpts = append([]swarm.Option{swarm.WithDialRanker(rankDials)}, cfg.SwarmOpts...)
 	return nil
 }
 
@@ -60,17 +56,4 @@ func disableBlackHoleDetection(cfg *libp2p.Config) error {
 		cfg.IPv6BlackHoleSuccessCounter, cfg.CustomIPv6BlackHoleSuccessCounter = nil, true
 	}
 	return nil
-}
-
-// localDialDelay is the delay between dials to a peer's addresses on a private network.
-const localDialDelay = 600 * time.Millisecond
-
-func staggeredDialRanker(addrs []multiaddr.Multiaddr) []network.AddrDelay {
-	ranked := swarm.DefaultDialRanker(addrs)
-	for i, a := range ranked {
-		if manet.IsPrivateAddr(a.Addr) {
-			ranked[i].Delay = a.Delay * (localDialDelay / swarm.PrivateTCPDelay)
-		}
-	}
-	return ranked
 }

@@ -16,7 +16,7 @@ func TestDialRankerDelays(t *testing.T) {
 		addrs = append(addrs, multiaddr.StringCast(a))
 	}
 	at := map[string]time.Duration{}
-	for _, a := range staggeredDialRanker(addrs) {
+	for _, a := range rankDials(addrs) {
 		at[a.Addr.String()] = a.Delay
 	}
 	if first, second := at["/ip4/127.0.0.1/udp/1/quic-v1"], at["/ip4/127.0.0.1/tcp/1"]; first != 0 || second != localDialDelay {
