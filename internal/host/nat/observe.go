@@ -8,10 +8,8 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/libp2p/go-libp2p/p2p/transport/quicreuse"
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
-	"github.com/quic-go/quic-go"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
@@ -35,18 +33,8 @@ func serveObservation(s network.Stream) {
 		s.Reset()
 		return
 	}
-	s.Write(currentRemoteAddr(s.Conn()).Bytes())
+	s.Write(addrs.Remote(s.Conn()).Bytes())
 	s.Close()
-}
-
-func currentRemoteAddr(c network.Conn) multiaddr.Multiaddr {
-	var q *quic.Conn
-	if c.As(&q) {
-		if a, err := quicreuse.ToQuicMultiaddr(q.RemoteAddr(), quic.Version1); err == nil {
-			return a
-		}
-	}
-	return c.RemoteMultiaddr()
 }
 
 // requestObservation returns the address at which the peer of c sees this host.

@@ -32,6 +32,9 @@ const (
 	maxHelpers = 3
 	// recheckInterval is the mean time between two probes while the host is unreachable.
 	recheckInterval = 15 * time.Minute
+	// settleDelay is when a host that is unreachable just after a move tries again. Its new routes may
+	// not have worked yet.
+	settleDelay = 20 * time.Second
 	// mappingTimeout is how long a router has to map the ports.
 	mappingTimeout = 15 * time.Second
 )
@@ -42,6 +45,7 @@ type detector struct {
 	wake   job.Signal
 	mapper basichost.NATManager // nil until a probe has failed; used only by run
 
+	hasMoved atomic.Bool   // no probe has had a result since a move
 	rechecks atomic.Uint32 // number of calls of recheck
 
 	identified broadcast // a peer has reported the address at which it sees this host
@@ -135,6 +139,7 @@ func (d *detector) moved() {
 	d.mu.Lock()
 	d.scope = noScope
 	d.mu.Unlock()
+	d.hasMoved.Store(true)
 	d.recheck()
 }
 
@@ -229,6 +234,9 @@ func (d *detector) run() {
 		}
 		if d.check(ctx) {
 			backoff.Reset()
+			if d.hasMoved.Swap(false) {
+				timer.Reset(settleDelay)
+			}
 		}
 		d.pause(ctx, job.Jitter(backoff.Next()))
 		d.helperAppeared()

@@ -84,6 +84,7 @@ type conn struct {
 	suspicion
 	streams  int // data streams at the last sample
 	checking bool
+	gone     bool // it has closed
 }
 
 // node returns the peer ID of the node at the other end.
@@ -110,7 +111,7 @@ func (m *Monitor) Start() {
 
 // Watch adds the connections of another host of the node. They are closed, but not redialed.
 func (m *Monitor) Watch(n network.Network) {
-	notifiee := &network.NotifyBundle{ConnectedF: m.add}
+	notifiee := &network.NotifyBundle{ConnectedF: m.add, DisconnectedF: m.remove}
 	n.Notify(notifiee)
 	m.jobs.Go(func() {
 		<-m.jobs.Done()
@@ -132,8 +133,18 @@ func (m *Monitor) add(n network.Network, c network.Conn) {
 	}
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.conns[c] = &conn{Conn: c, owner: n, quic: isQUIC(c), read: read, suspicion: suspicion{last: read()}}
+	m.conns[c] = &conn{Conn: c, owner: n, quic: isQUIC(c), read: read, suspicion: suspicion{last: read()}, gone: c.IsClosed()}
 	m.added.Notify()
+}
+
+// remove has the next sample drop c. Asking each connection whether it has closed would take half
+// of the monitor's time.
+func (m *Monitor) remove(_ network.Network, c network.Conn) {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	if watched := m.conns[c]; watched != nil {
+		watched.gone = true
+	}
 }
 
 // Delegated records that c comes from a second host of the node p.
@@ -175,7 +186,7 @@ func (m *Monitor) sample() bool {
 	defer m.mu.Unlock()
 	var count census
 	for _, c := range m.conns {
-		if c.IsClosed() {
+		if c.gone {
 			delete(m.conns, c.Conn)
 			m.closed(c)
 			continue

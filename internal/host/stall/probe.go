@@ -210,15 +210,15 @@ func (m *Monitor) reach(c *conn, stalledSince time.Time) (ok bool, took time.Dur
 
 // addrsBeside returns the TCP or UDP addresses of p that may take the same path as c.
 func (m *Monitor) addrsBeside(p peer.ID, c network.Conn, transport int) []multiaddr.Multiaddr {
-	all := m.overlay.AddrsOf(p)
+	all, remote := m.overlay.AddrsOf(p), addrs.Remote(c)
 	if c.Stat().Direction == network.DirOutbound {
-		all = append(all, c.RemoteMultiaddr())
+		all = append(all, remote)
 	}
 	all = slices.DeleteFunc(multiaddr.Unique(all), func(a multiaddr.Multiaddr) bool {
 		return len(a) < 2 || a[1].Code() != transport || addrs.IsRelayed(a)
 	})
 	return slices.DeleteFunc(all, func(a multiaddr.Multiaddr) bool {
-		return !addrs.IsName(a) && addrs.IP(a) != addrs.IP(c.RemoteMultiaddr())
+		return !addrs.IsName(a) && addrs.IP(a) != addrs.IP(remote)
 	})
 }
 

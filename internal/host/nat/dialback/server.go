@@ -16,6 +16,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 	"golang.org/x/time/rate"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
 
 const (
@@ -68,11 +70,11 @@ func (srv *Server) Serve(ctx context.Context, s network.Stream) { srv.serve(ctx,
 func (srv *Server) serve(ctx context.Context, s network.Stream, legacy bool) {
 	defer s.Close()
 	_ = s.SetDeadline(time.Now().Add(Timeout)) // Without deadlines, the stream ends with the node.
-	var addrs []string
-	if err := json.NewDecoder(io.LimitReader(s, maxMessageSize)).Decode(&addrs); err != nil {
+	var listed []string
+	if err := json.NewDecoder(io.LimitReader(s, maxMessageSize)).Decode(&listed); err != nil {
 		return
 	}
-	p, remote := s.Conn().RemotePeer(), s.Conn().RemoteMultiaddr()
+	p, remote := s.Conn().RemotePeer(), addrs.Remote(s.Conn())
 	ip := ipOf(remote)
 	enc := json.NewEncoder(s)
 	hello := greeting{Time: time.Now()}
@@ -87,7 +89,7 @@ func (srv *Server) serve(ctx context.Context, s network.Stream, legacy bool) {
 		return
 	}
 	defer srv.release(p)
-	targets := targetsOf(addrs, ip, !legacy && !manet.IsPublicAddr(remote))
+	targets := targetsOf(listed, ip, !legacy && !manet.IsPublicAddr(remote))
 	results := make(chan Tried)
 	for _, a := range targets {
 		go func() { results <- srv.try(ctx, h, p, a, ip) }()
@@ -153,8 +155,8 @@ func ipOf(a multiaddr.Multiaddr) net.IP {
 // targetsOf returns up to maxDials of the addresses that have the requester's IP, so that it cannot
 // direct dials at third parties. Within a private network, other private addresses count too: a pod
 // is observed at the address of its machine, and dialed at its own.
-func targetsOf(addrs []string, requester net.IP, privateNetwork bool) (all []multiaddr.Multiaddr) {
-	for _, text := range addrs {
+func targetsOf(listed []string, requester net.IP, privateNetwork bool) (all []multiaddr.Multiaddr) {
+	for _, text := range listed {
 		a, err := multiaddr.NewMultiaddr(text)
 		if err != nil || requester == nil || len(all) == maxDials {
 			continue
