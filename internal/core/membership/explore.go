@@ -45,10 +45,20 @@ func (x *explorer) exploreKnown(e env.Env) {
 // explorationDue reports whether it is time to measure another random non-neighbor (see explore).
 // Such a probe costs a handshake and rarely improves a good neighbor map. While the map is
 // unchanged, the interval therefore grows sixfold after each probe, up to MeasurementTTL. A change
-// to the map resets the interval.
+// to the map resets the interval. Under churn the map always changes, and what a probe finds does
+// not last, so the interval is at least six times the minimum.
 func (x *explorer) explorationDue(e env.Env) bool {
-	settled := x.lastExploration.Sub(x.neighbors.changed[rowList])
-	return x.lastExploration == 0 || e.Now().Sub(x.lastExploration) >= max(x.minInterval, min(5*settled, MeasurementTTL))
+	interval := min(5*x.lastExploration.Sub(x.neighbors.changed[rowList]), MeasurementTTL)
+	if x.underChurn() {
+		interval = max(interval, 6*x.minInterval)
+	}
+	return x.lastExploration == 0 || e.Now().Sub(x.lastExploration) >= max(x.minInterval, interval)
+}
+
+// underChurn reports whether the neighbors are known to live for less than longLifetime.
+func (x *explorer) underChurn() bool {
+	lifetime := x.links.Lifetime()
+	return lifetime > 0 && lifetime < longLifetime
 }
 
 // explore measures the RTT to a random node of among, if such a probe is due. The node replaces a
@@ -121,6 +131,7 @@ func (x *explorer) bestGains(e env.Env, limit int) (best []idspace.ID) {
 // gainOf estimates how much RTT this node would save by adding p to its full slot. The gain is the
 // sum of two savings: over the slot's farthest entry, and over the slot's primary, which carries
 // most traffic. The gain is 0 if p is already a neighbor or is not clearly closer than an entry.
+// Under churn, only a better primary is worth a handshake.
 func (x *explorer) gainOf(e env.Env, p *knownNode) time.Duration {
 	slot := x.tables.Map.Contest(p.id)
 	if len(slot) == 0 || x.candidates.notWorthProbing(e, p, wire.Use_USE_SPARE) {
@@ -130,7 +141,7 @@ func (x *explorer) gainOf(e env.Env, p *knownNode) time.Duration {
 	if far == unknownRTT || !x.neighbors.wantsSlot(p.id, far) || x.tables.Leaves.Has(p.id) {
 		return 0
 	}
-	if x.candidates.isProbing(p.id) {
+	if x.candidates.isProbing(p.id) || (x.underChurn() && far > slot[0].RTT*85/100) {
 		return 0
 	}
 	return slot[len(slot)-1].RTT - far + max(0, slot[0].RTT-far)
