@@ -159,15 +159,10 @@ func WithSeeds(sources ...SeedSource) Option {
 	}
 }
 
-// SetSeeds replaces the sources given to [WithSeeds], for later calls of [Node.Join] and for
-// rejoining. A member contacts the new seeds in the background, and merges their overlay with its
-// own.
+// SetSeeds replaces the sources given to [WithSeeds], also for a join in progress. A member
+// contacts the new seeds in the background, and merges their overlay with its own.
 func (n *Node) SetSeeds(sources ...SeedSource) {
-	b := n.overlay.P2P.Bootstrapper()
-	b.SetSource(combineSources(slices.Clone(sources)))
-	if n.State() == StateActive {
-		b.Refresh()
-	}
+	n.overlay.P2P.Recovery.SetSource(combineSources(slices.Clone(sources)))
 }
 
 // A streamingSource reports seeds as it finds them, before its lookup has finished.
@@ -195,7 +190,7 @@ type unanswered struct{ error }
 // Unwrap returns the cause.
 func (u unanswered) Unwrap() error { return u.error }
 
-// Is marks the error for package bootstrap, which then does not start a new overlay.
+// Is marks the error for package rejoin. The node then does not start a new overlay.
 func (unanswered) Is(target error) bool { return target == bootstrap.ErrNoResponse }
 
 // markUnanswered wraps err as unanswered if a DNS query got no response.

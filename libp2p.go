@@ -176,16 +176,17 @@ func (r *Routing) remember(info peer.AddrInfo) {
 	}
 }
 
-// Bootstrap starts joining the overlay in the background through the sources given to [WithSeeds],
-// and retries until it succeeds or the node closes. It does nothing if the node is already a
-// member, which needs no periodic bootstrapping. Until the join has succeeded, other calls wait for
-// it within their contexts.
+// Bootstrap starts joining the overlay in the background, and retries until it succeeds or the node
+// closes. It uses the sources given to [WithSeeds] or [Node.SetSeeds], the saved neighbors, and the
+// peers of this overlay to which the host is or becomes connected. It does nothing if the node is
+// already a member, which needs no periodic bootstrapping. Until the join has succeeded, other
+// calls wait for it within their contexts.
 //
-// If there are no sources, or they list no node, the node founds an overlay when a second node
-// joins through it. Without sources, calls fail with [ErrNotJoined] until then. [Node.Join] with
-// seeds can still follow; if the node has founded an overlay by then, the two overlays merge.
+// If the node knows of no other, it founds an overlay when a second node joins through it. Without
+// sources, calls fail with [ErrNotJoined] until then. [Node.Join] with seeds can still follow; if
+// the node has founded an overlay by then, the two overlays merge.
 func (r *Routing) Bootstrap(context.Context) error {
-	return publicError(r.node.overlay.Bootstrap(len(r.node.settings.seeds) > 0))
+	return publicError(r.node.overlay.Bootstrap())
 }
 
 // Ready reports whether the node is an active member of an overlay.

@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
@@ -98,7 +99,9 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 		return nil, err
 	}
 	defer closeOnFailure(n)
-	if err := n.overlay.JoinWithRetries(ctx); err != nil {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	if err := n.overlay.KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) }); err != nil {
 		return nil, publicError(err)
 	}
 	return n, n.adopt(p)

@@ -12,6 +12,7 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
@@ -52,7 +53,7 @@ type settings struct {
 	tracer        *Tracer
 	spans         trace.TracerProvider // nil selects the global provider
 	seeds         []SeedSource
-	resume        bool // see bootstrap.Config.Resume
+	resume        bool // see recovery.Config.Resume
 	setups        []func(*Node) error
 	store         datastore.Batching
 	limits        pointers.Limits
@@ -377,8 +378,8 @@ func WithMode(m Mode) Option {
 }
 
 // hostMode converts m to the Mode of package nat.
-func (m Mode) hostMode() nat.Mode {
-	return [...]nat.Mode{ModeAuto: nat.Auto, ModeServer: nat.Server, ModeClient: nat.Client}[m]
+func (m Mode) hostMode() recovery.Mode {
+	return [...]recovery.Mode{ModeAuto: recovery.Auto, ModeServer: recovery.AlwaysMember, ModeClient: recovery.AlwaysClient}[m]
 }
 
 // ListenOn returns the libp2p option to listen on the given addresses. Each is a multiaddr, or

@@ -42,6 +42,7 @@ func measureWire(t *testing.T, w *world) float64 {
 	o.Churn(*churnSession, *churnWarmUp)
 	r := o.Measure(func() { o.Churn(*churnSession, *churnFor) })
 	fmt.Printf("\nreal hosts: %d joins in %s s (p50 / p90 / maximum)\n", len(r.Joins), timeQuantiles(r.Joins))
+	fmt.Printf("%d of %d calls have succeeded, in %s s\n", len(r.Echoes), r.Calls, timeQuantiles(r.Echoes))
 	return r.Bytes
 }
 

@@ -70,6 +70,10 @@ type Seeds struct {
 // to another part of a partitioned overlay.
 type Reachable struct{ Peer idspace.ID }
 
+// SuspendAbsence is sent by the host while pointers may be at nodes that this one cannot reach. The
+// node must not report any object or node as absent before the time Until.
+type SuspendAbsence struct{ Until mono.Time }
+
 // LeaveRequest asks this node to hand over the pointers that it stores and leave the overlay.
 type LeaveRequest struct {
 	Call Call
@@ -482,6 +486,7 @@ func (*Up) local()                    {}
 func (*Suspect) local()               {}
 func (*Down) local()                  {}
 func (*Changed) local()               {}
+func (*SuspendAbsence) local()        {}
 func (*Strangers) local()             {}
 func (*OutOfReach) local()            {}
 func (*Stalled) local()               {}

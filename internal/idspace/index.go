@@ -1,6 +1,9 @@
 package idspace
 
-import "encoding/binary"
+import (
+	"encoding/binary"
+	"iter"
+)
 
 // Keyed is the constraint for the entries of an Index: a pointer to a value whose ID never changes.
 // The zero value (nil) marks a free slot.
@@ -100,4 +103,16 @@ func (x *Index[E]) Delete(id ID) {
 		}
 	}
 	x.slots[i] = free
+}
+
+// All returns the entries, in an order that depends only on the changes so far.
+func (x *Index[E]) All() iter.Seq[E] {
+	return func(yield func(E) bool) {
+		var none E
+		for _, e := range x.slots {
+			if e != none && !yield(e) {
+				return
+			}
+		}
+	}
 }

@@ -11,7 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -47,12 +47,12 @@ func (n *Node) NetworkKey() (key pointers.Key, known bool) {
 
 // FindLocalPeers looks up the clients that publish a NetworkKey, and passes them to the host.
 func (n *Node) FindLocalPeers(ctx context.Context, key pointers.Key) {
-	found, _ := n.Locate(ctx, key, Lookup{All: true, Limit: p2p.MaxLocalPeers / 2}) // The caller repeats it.
+	found, _ := n.Locate(ctx, key, Lookup{All: true, Limit: rejoin.MaxLocalPeers / 2}) // The caller repeats it.
 	var ids []idspace.ID
 	for _, r := range found {
 		ids = append(ids, r.Server)
 	}
-	n.P2P.Surroundings.AddLocalPeers(ids)
+	n.P2P.Recovery.AddLocalPeers(ids)
 }
 
 // clientsOf returns the clients that serve an object, according to a quorum of its roots. more

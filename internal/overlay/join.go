@@ -3,7 +3,6 @@ package overlay
 import (
 	"context"
 	"errors"
-	"fmt"
 	"slices"
 	"time"
 
@@ -13,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -23,19 +23,20 @@ import (
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
-	bootstrapping := n.bootstrapping.Load()
-	err := n.join(ctx, seeds)
-	b := n.P2P.Bootstrapper()
-	if !errors.Is(err, ErrBusy) || !(bootstrapping || n.bootstrapping.Load() || b.Contacted()) {
+	wasReady := n.State() >= StateActive
+	err := n.join(ctx, rejoin.Request{Seeds: seeds})
+	driver := n.P2P.Recovery
+	if !errors.Is(err, ErrBusy) || !n.bootstrapped.Load() || (wasReady && !driver.JoinedWithoutSeeds()) {
 		return err
 	}
-	if err := n.WaitReady(ctx); err != nil || !(b.Contacted() || b.Founded()) {
+	driver.SetSeeds(seeds)
+	if err := n.WaitReady(ctx); err != nil || !driver.JoinedWithoutSeeds() {
 		return err
 	}
 	leaving := n.joins.Context()
 	ctx, cancel = job.WithCancelOf(ctx, leaving)
 	defer cancel()
-	if err := b.Merge(ctx, seeds, n.mergedWith); err != nil {
+	if err := driver.AwaitMerge(ctx, n.mergedWith); err != nil {
 		if leaving.Err() != nil {
 			err = n.StopError()
 		}
@@ -66,38 +67,37 @@ func (n *Node) mergedWith(ctx context.Context, seed idspace.ID) bool {
 	return false
 }
 
-// JoinWithRetries calls Join until it succeeds, all seeds reject the node, or ctx is done.
-func (n *Node) JoinWithRetries(ctx context.Context) error {
-	ctx, cancel := WithDefaultTimeout(ctx)
-	defer cancel()
-	retrying, giveUp := job.WithCancelOf(ctx, n.joins.Context())
-	defer giveUp()
-	err := bootstrap.Retry(retrying, DefaultTimeout, func(ctx context.Context) error {
-		err := n.Join(ctx)
-		if errors.Is(err, bootstrap.ErrNotAdmitted) && !errors.Is(err, context.DeadlineExceeded) {
-			giveUp()
-		}
-		return err
-	})
-	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
-		return fmt.Errorf("%w: %w", ctx.Err(), err)
-	}
-	return err
+// KeepJoining tries to join until it succeeds or ctx is done. It calls retry with each failure, and
+// gives up if that returns false.
+func (n *Node) KeepJoining(ctx context.Context, retry func(error) bool) error {
+	return n.join(ctx, rejoin.Request{Retry: n.reporter(retry)})
 }
 
-// join implements Join. It fails with ErrBusy if another join is in progress.
-func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
+// reporter returns a rejoin.Request.Retry that records each failure, and then calls retry.
+func (n *Node) reporter(retry func(error) bool) func(*env.Outcome, error) bool {
+	return func(out *env.Outcome, err error) bool {
+		_, err = n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return out, err })
+		n.joinErr.Store(&err)
+		return retry(err)
+	}
+}
+
+// IsRejection reports whether err means that all seeds have refused this node.
+func IsRejection(err error) bool {
+	return errors.Is(err, bootstrap.ErrNotAdmitted) && !errors.Is(err, context.DeadlineExceeded)
+}
+
+// join makes a request. It fails with ErrBusy if another one is in progress.
+func (n *Node) join(ctx context.Context, r rejoin.Request) error {
 	if !n.beginJoin() {
 		return &OpError{Op: "join", Err: n.StopError()}
 	}
 	defer n.endJoin()
 	leaving := n.joins.Context()
-	ctx, cancel := WithDefaultTimeout(ctx)
-	defer cancel()
-	ctx, cancel = job.WithCancelOf(ctx, leaving)
+	ctx, cancel := job.WithCancelOf(ctx, leaving)
 	defer cancel()
 	s := n.StartSpan(ctx, "join", idspace.ID{})
-	_, err := n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return n.P2P.Join(ctx, seeds) })
+	_, err := n.Complete("join", idspace.ID{}, func() (*env.Outcome, error) { return n.P2P.JoinWith(ctx, r) })
 	if err == nil {
 		n.Await(leaving, func(s State) bool { return s != StateJoining }) // See becomeReady.
 	}
@@ -112,34 +112,38 @@ func (n *Node) join(ctx context.Context, seeds []peer.AddrInfo) error {
 }
 
 // Bootstrap tries to join in the background, until it succeeds or the node stops. A node without
-// seeds waits until another node asks to join.
-func (n *Node) Bootstrap(hasSources bool) error {
-	if n.joins.Context().Err() != nil {
+// contacts stays in StateNew until it has one.
+func (n *Node) Bootstrap() error {
+	ctx, driver := n.joins.Context(), n.P2P.Recovery
+	if ctx.Err() != nil {
 		return &OpError{Op: "bootstrap", Err: n.StopError()}
 	}
-	if n.State() == StateNew && !n.P2P.IsClient() {
-		n.P2P.Bootstrapper().FoundOnContact(n.joinInBackground)
-	}
-	if hasSources {
+	driver.WatchPeers()
+	if driver.HasContacts() {
 		n.joinInBackground()
+	} else if n.awaitsContacts.CompareAndSwap(false, true) {
+		n.Spawn(func(context.Context) {
+			if driver.AwaitContacts(ctx) == nil {
+				n.joinInBackground()
+			}
+		})
 	}
 	return nil
 }
 
-// joinInBackground starts the attempts of Bootstrap, unless they are running or no longer needed.
+// joinInBackground makes the request of Bootstrap, unless it has been made or is no longer needed.
 func (n *Node) joinInBackground() {
 	if n.State() >= StateActive || !n.beginJoin() {
 		return
 	}
-	if !n.bootstrapping.CompareAndSwap(false, true) {
+	if !n.bootstrapped.CompareAndSwap(false, true) {
 		n.endJoin()
 		return
 	}
 	go func() {
 		defer n.endJoin()
-		defer n.bootstrapping.Store(false)
-		for ctx := n.joins.Context(); !n.Joined() && n.join(ctx, nil) != nil && job.Sleep(ctx, time.Second); {
-		}
+		always := n.reporter(func(error) bool { return true })
+		_ = n.join(n.joins.Context(), rejoin.Request{Retry: always, Bootstrap: true}) // Status has the error.
 	}()
 }
 
@@ -151,8 +155,8 @@ func (n *Node) becomeReady() {
 		activate()
 		return
 	}
-	n.Spawn(func(context.Context) {
-		n.P2P.AwaitSavedNeighbors()
+	n.Spawn(func(ctx context.Context) {
+		_ = n.P2P.Recovery.Sync(ctx) // A restarted node must not report an absence too early.
 		n.P2P.SavedNeighbors.Save()
 		activate()
 	})
@@ -197,6 +201,7 @@ func (n *Node) JoinError() error {
 // state when it began to leave.
 func (n *Node) Leave(ctx context.Context, was State) error {
 	n.P2P.SavedNeighbors.Save()
+	n.P2P.Recovery.Stop()
 	s := n.StartSpan(ctx, "leave", idspace.ID{})
 	var out *env.Outcome
 	pending, err := n.P2P.Submit(context.WithoutCancel(ctx), func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} })

@@ -59,13 +59,14 @@ type Node struct {
 
 	Retrier *Retrier // for the calls of Routing, and of the HTTP service that exposes it
 
-	store         *boundedStore
-	chooser       *chooser
-	streams       streamQueues
-	servers       serverCache
-	multicasts    sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
-	bootstrapping atomic.Bool           // Bootstrap is trying to join
-	joinErr       atomic.Pointer[error] // error of the last Join, or nil
+	store          *boundedStore
+	chooser        *chooser
+	streams        streamQueues
+	servers        serverCache
+	multicasts     sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
+	awaitsContacts atomic.Bool           // Bootstrap has been called on a node without contacts
+	bootstrapped   atomic.Bool           // Bootstrap has made its request
+	joinErr        atomic.Pointer[error] // error of the last Join, or nil
 }
 
 // Of returns the Node behind a *tapestry.Node, for diagnostics that the public API does not have.

@@ -29,7 +29,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/health"
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -79,7 +78,6 @@ type Daemon struct {
 	rereadMu   sync.Mutex               // serializes Start and reloads; unlike reloadMu, it is held while files are read
 	level      *slog.LevelVar
 	tokenSeeds []tapestry.SeedSource
-	newSeeds   job.Signal // a reload has changed the seeds
 
 	restrictions  atomic.Pointer[restrictionRecord]
 	onJoinFailure func(why error)
@@ -114,7 +112,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	d := &Daemon{
 		cfg: cfg, version: opts.Version, log: opts.Log, loadConfig: opts.Settings, started: time.Now(), onJoinFailure: opts.Trying,
 		health: health.New(opts.Log), recentLog: opts.RecentLog, limits: transfer.NewLimits(int64(cfg.MaxUploadRate), int64(cfg.MaxDownloadRate)),
-		level: opts.Level, newSeeds: job.NewSignal(),
+		level: opts.Level,
 	}
 	if d.loadConfig == nil {
 		d.loadConfig = func() (config.Config, error) { return cfg, nil }
@@ -261,34 +259,29 @@ func (d *Daemon) setAttributes() error {
 
 // Join joins the overlay. It retries until ctx is done or JoinTimeout, if set, has passed. It fails
 // if the overlay rejects a new token: at once if all of the token's addresses have responded, and
-// otherwise after maxRefusals attempts.
+// otherwise after maxRefusals reports.
 func (d *Daemon) Join(ctx context.Context) error {
 	if d.cfg.JoinTimeout > 0 {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, d.cfg.JoinTimeout)
 		defer cancel()
 	}
-	ctx, giveUp := context.WithCancel(ctx)
-	defer giveUp()
 	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
-	const maxRefusals = 2
-	refusals := 0
-	err := d.retryJoin(ctx, func(ctx context.Context) error {
-		if d.node.State() == tapestry.StateActive { // A canceled attempt has succeeded.
-			return nil
-		}
-		err := d.node.Join(ctx)
+	const maxRefusals = 3
+	refusals, rejected := 0, false
+	err := overlay.Of(d.node).KeepJoining(ctx, func(err error) bool {
 		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
-			if refusals++; refusals == maxRefusals || !errors.Is(err, context.DeadlineExceeded) {
-				giveUp()
-				return errors.Join(err, d.discardToken())
-			}
+			refusals++
+			rejected = refusals == maxRefusals || overlay.IsRejection(err)
 		}
-		if err != nil && context.Cause(ctx) != errNewSeeds {
+		if !rejected {
 			d.joinFailed(err)
 		}
-		return err
+		return !rejected
 	})
+	if rejected {
+		return errors.Join(err, d.discardToken())
+	}
 	if err == nil {
 		err = d.confirmToken()
 	}
@@ -296,27 +289,6 @@ func (d *Daemon) Join(ctx context.Context) error {
 		return err
 	}
 	return d.node.WaitReady(ctx)
-}
-
-var errNewSeeds = errors.New("the seeds have changed")
-
-// retryJoin is like bootstrap.Retry, but starts over when a reload changes the seeds.
-func (d *Daemon) retryJoin(ctx context.Context, try func(context.Context) error) error {
-	for {
-		round, cancel := context.WithCancelCause(ctx)
-		go func() {
-			select {
-			case <-d.newSeeds:
-				cancel(errNewSeeds)
-			case <-round.Done():
-			}
-		}()
-		err := bootstrap.Retry(round, tapestry.DefaultTimeout, try)
-		cancel(nil)
-		if err == nil || context.Cause(round) != errNewSeeds {
-			return err
-		}
-	}
 }
 
 func (d *Daemon) joinFailed(err error) {

@@ -134,7 +134,6 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	applied = slices.Concat(applied, rotated, changed, d.lists.Load().changedSince(lists), d.applySecrets(next))
 	if slices.Contains(changed, "seed") || slices.Contains(changed, "seed_file") {
 		d.node.SetSeeds(slices.Concat(d.tokenSeeds, next.seeds)...)
-		d.newSeeds.Notify()
 	}
 	if d.level != nil {
 		d.level.Set(next.cfg.Level())

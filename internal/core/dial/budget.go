@@ -3,18 +3,45 @@ package dial
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
 const (
-	// maxTokens is the number of failures that a full budget covers.
+	// maxTokens is the number of failed handshakes that a full budget covers.
 	maxTokens = 5
 	// maxRefillInterval lets a node with many neighbors probe four lost seeds at their interval.
-	maxRefillInterval = seedInterval / 4
+	maxRefillInterval = 7500 * time.Millisecond
+	// MinSearchGap and maxSearchGap bound SearchGap.
+	MinSearchGap = 2 * time.Second
+	maxSearchGap = 2 * time.Minute
 )
 
-// A budget is a token bucket in which a failed dial costs one token, and a successful one nothing.
-// A dial of priority env.Background pays in advance. One of env.Optional pays when it fails, so
+// SearchGap returns the time between two searches of a node with the given number of neighbors. All
+// nodes on one side of a partition search, and one success is enough, so the more remain, the less
+// each has to do.
+func SearchGap(neighbors int) time.Duration {
+	return min(MinSearchGap+time.Duration(neighbors*neighbors)*time.Second/4, maxSearchGap)
+}
+
+// prepaid returns the tokens that d takes when it starts.
+func (d *Dial) prepaid() float64 {
+	if d.priority == env.Background {
+		return 1
+	}
+	return 0
+}
+
+// cost returns the tokens that d has cost in all.
+func (d *Dial) cost(r Result) float64 {
+	if d.priority > env.Optional || !r.failed() {
+		return 0
+	}
+	return float64(max(d.Handshakes, 1))
+}
+
+// A budget is a token bucket in which each handshake of a failed dial costs one token. A dial of
+// priority env.Background pays for one in advance. One of env.Optional pays when it fails, so
 // those in flight can overdraw the budget by up to maxTokens. It then takes longer to refill.
 type budget struct {
 	spent float64 // so that the zero value is full

@@ -6,10 +6,10 @@
 //
 //   - window.go: handshakes in flight are limited and paced, and the most urgent one goes first.
 //   - budget.go: dials that nothing depends on share one budget, which failures use up.
-//   - contacts.go: each contact has one backoff, and lost contacts are searched for.
+//   - backoff.go: a node whose dial has failed is not dialed again at once.
 //
 // The owner reports events, calls Poll after each and at the time that Poll returns, and performs
-// the dials that Poll starts.
+// the dials that Poll starts. Package recovery decides which lost nodes to search for.
 package dial
 
 import (
@@ -25,9 +25,10 @@ import (
 const (
 	// Timeout is how long a dial may take by default.
 	Timeout = 5 * time.Second
-	// These end before QUIC sends its first packets for the fifth and the fourth time.
-	minFirstTimeout  = 2900 * time.Millisecond
-	minSearchTimeout = 1300 * time.Millisecond
+	// minFirstTimeout ends before QUIC sends its first packets for the fifth time.
+	minFirstTimeout = 2900 * time.Millisecond
+	// MinSearchTimeout ends before it does so for the fourth time.
+	MinSearchTimeout = 1300 * time.Millisecond
 	// MaxInFlight is the default limit on concurrent dials.
 	MaxInFlight = 64
 )
@@ -35,9 +36,12 @@ const (
 // A Dial is one attempt to reach a contact.
 type Dial struct {
 	To      idspace.ID    // a node, or the hash of an address
-	Search  bool          // it was not requested, but is part of the search for a lost contact
+	Search  bool          // it comes from Scheduler.Search
 	Timeout time.Duration // set when it starts
+	// Handshakes is the number of addresses that the owner has tried. Zero counts as one.
+	Handshakes int
 
+	thorough bool // see Scheduler.Search
 	priority env.Priority
 	due      mono.Time // the earliest start
 	started  bool
@@ -48,6 +52,9 @@ type Dial struct {
 // Started reports whether Poll has returned d.
 func (d *Dial) Started() bool { return d.started }
 
+// Priority returns the priority of d.
+func (d *Dial) Priority() env.Priority { return d.priority }
+
 // Raise raises the priority of a waiting dial to at least p.
 func (d *Dial) Raise(p env.Priority) {
 	if !d.started {
@@ -56,6 +63,20 @@ func (d *Dial) Raise(p env.Priority) {
 	if p > env.Announced {
 		d.due = 0
 	}
+}
+
+// A Search is the request for a dial that looks for a contact.
+type Search struct {
+	To       idspace.ID
+	Priority env.Priority
+	Thorough bool
+}
+
+// Losses describes what a node has, and what it is searching for.
+type Losses struct {
+	Neighbors int          // the number of members to which it has links
+	Lost      []idspace.ID // the contacts that it searches for
+	Outage    bool         // it has lost so many that the fault is probably in its own network
 }
 
 // Result is how a Dial has ended.
@@ -78,7 +99,9 @@ type Scheduler struct {
 	waiting  []*Dial // in order of arrival
 	window   handshakeWindow
 	budget   budget
-	contacts contacts
+	backoffs backoffs
+	losses   Losses
+	random   *rand.Rand
 
 	searchTurn bool // the last background dial was no search
 }
@@ -86,19 +109,27 @@ type Scheduler struct {
 // New returns a Scheduler that keeps at most maxInFlight dials in flight, each for at most
 // timeout.
 func New(maxInFlight int, timeout time.Duration, random *rand.Rand) *Scheduler {
-	return &Scheduler{timeout: timeout, window: newHandshakeWindow(maxInFlight), contacts: contacts{random: random}}
+	return &Scheduler{timeout: timeout, window: newHandshakeWindow(maxInFlight), random: random, losses: Losses{Outage: true}}
 }
 
 // Request queues a dial, which must be ended with Done. It returns nil if the contact is in
 // backoff.
 func (s *Scheduler) Request(now mono.Time, to idspace.ID, p env.Priority) *Dial {
-	if s.contacts.find(to).backsOff(now, p) {
+	if s.backoffs.find(to).holds(now, p) {
 		return nil
 	}
 	d := &Dial{To: to, priority: p}
 	if p == env.Announced { // The dials on which a join depends get a head start.
-		d.due = now.Add(time.Duration((0.25 + s.contacts.random.Float64()) * float64(s.window.stagger())))
+		d.due = now.Add(time.Duration((0.25 + s.random.Float64()) * float64(s.window.stagger())))
 	}
+	s.waiting = append(s.waiting, d)
+	return d
+}
+
+// Search queues a dial that looks for a contact, and must be ended with Done. The caller paces
+// searches, so they have no backoff. Unless it is thorough, a search may get a short timeout.
+func (s *Scheduler) Search(r Search) *Dial {
+	d := &Dial{To: r.To, Search: true, priority: r.Priority, thorough: r.Thorough}
 	s.waiting = append(s.waiting, d)
 	return d
 }
@@ -106,8 +137,10 @@ func (s *Scheduler) Request(now mono.Time, to idspace.ID, p env.Priority) *Dial 
 // Affords reports whether a dial of priority env.Optional should be requested now. A lost contact
 // is left to the search.
 func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
-	c := s.contacts.find(to)
-	return !c.isLost() && !c.backsOff(now, env.Optional) && s.budget.availableAt(1, s.refillInterval()) <= now
+	if slices.Contains(s.losses.Lost, to) || s.backoffs.find(to).holds(now, env.Optional) {
+		return false
+	}
+	return s.budget.availableAt(1, s.refillInterval()) <= now
 }
 
 // Congested reports whether the window has just shrunk to one, pauses for an overload, or is below
@@ -130,20 +163,21 @@ func (s *Scheduler) Done(now mono.Time, d *Dial, r Result) {
 		return
 	}
 	s.window.end(now, d, r)
+	s.budget.add(now, d.prepaid()-d.cost(r), s.refillInterval())
 	switch {
-	case d.priority == env.Background && !r.failed():
-		s.budget.add(now, 1, s.refillInterval())
-	case d.priority == env.Optional && r.failed():
-		s.budget.add(now, -1, s.refillInterval())
+	case d.Search || r == Canceled:
+	case r.failed():
+		s.backoffs.fail(now, d.To, r)
+	default:
+		s.backoffs.clear(d.To)
 	}
-	s.contacts.record(now, d, r)
 }
 
 // Poll returns the dials that start now, and the time of the next call, or 0 if only an event can
 // start another.
 func (s *Scheduler) Poll(now mono.Time) (start []*Dial, next mono.Time) {
-	s.contacts.expire(now)
-	if s.contacts.inOutage() { // That explains the timeouts.
+	s.backoffs.expire(now)
+	if s.losses.Outage { // That explains the timeouts.
 		s.window.timeouts = timeoutShare{}
 	}
 	start = s.share(nil)
@@ -168,7 +202,7 @@ func (s *Scheduler) Poll(now mono.Time) (start []*Dial, next mono.Time) {
 // start. libp2p merges concurrent dials to one peer, so they need no place in the window.
 func (s *Scheduler) share(start []*Dial) []*Dial {
 	s.waiting = slices.DeleteFunc(s.waiting, func(d *Dial) bool {
-		if d.priority != env.Awaited || !s.window.isDialing(d.To) {
+		if d.priority != env.Awaited || d.Search || !s.window.isDialing(d.To) {
 			return false
 		}
 		d.started, d.shared, d.Timeout = true, true, s.timeout
@@ -182,20 +216,14 @@ func (s *Scheduler) share(start []*Dial) []*Dial {
 // it returns the most urgent.
 func (s *Scheduler) nextDial(now mono.Time) (next *Dial, at mono.Time) {
 	affordableAt := s.budget.availableAt(2, s.refillInterval()) // The last token is for env.Optional.
-	consider := func(d *Dial) {
+	for _, d := range s.waiting {
 		due := max(d.due, now)
 		if d.priority == env.Background {
 			due = max(due, affordableAt)
 		}
-		if next == nil || due < at || due == at && s.precedes(d, next) {
+		if next == nil || due < at || (due == at && s.precedes(d, next)) {
 			next, at = d, due
 		}
-	}
-	for _, d := range s.waiting {
-		consider(d)
-	}
-	if due := s.contacts.nextSearch(now); due.contact != nil {
-		consider(&Dial{To: due.contact.id, Search: true, priority: env.Background, due: due.at})
 	}
 	return next, at
 }
@@ -203,18 +231,22 @@ func (s *Scheduler) nextDial(now mono.Time) (next *Dial, at mono.Time) {
 // precedes reports whether d starts before a dial that has been waiting. Searches take turns with
 // the other background dials.
 func (s *Scheduler) precedes(d, waiting *Dial) bool {
-	return d.priority > waiting.priority || d.priority == waiting.priority && d.Search && s.searchTurn
+	if d.priority != env.Background || waiting.priority != env.Background {
+		return d.priority > waiting.priority
+	}
+	return d.Search == s.searchTurn && waiting.Search != s.searchTurn
 }
 
 // timeoutOf saves a node with many neighbors the last retransmissions to dead hosts. Some attempts
 // get the full time, for hosts that are much slower than the others.
 func (s *Scheduler) timeoutOf(d *Dial) time.Duration {
-	switch c := s.contacts.find(d.To); {
-	case d.priority == env.Awaited || s.contacts.inOutage():
+	isFirst := s.backoffs.find(d.To) == nil && s.window.mean > 0
+	switch {
+	case d.priority == env.Awaited || s.losses.Outage || d.thorough:
 		return s.timeout
-	case d.Search && c.failures%4 != 3:
-		return min(max(4*s.window.mean, minSearchTimeout), s.timeout)
-	case c == nil && s.window.mean > 0:
+	case d.Search || (isFirst && d.priority == env.Optional):
+		return min(max(4*s.window.mean, MinSearchTimeout), s.timeout)
+	case isFirst:
 		return min(max(8*s.window.mean, minFirstTimeout), s.timeout)
 	}
 	return s.timeout
@@ -225,42 +257,21 @@ func (s *Scheduler) begin(now mono.Time, d *Dial) {
 	s.waiting = slices.DeleteFunc(s.waiting, func(o *Dial) bool { return o == d })
 	s.window.begin(d)
 	if d.priority == env.Background {
-		s.budget.add(now, -1, s.refillInterval())
+		s.budget.add(now, -d.prepaid(), s.refillInterval())
 		s.searchTurn = !d.Search
-	}
-	if d.Search {
-		s.contacts.beginSearch(now, d.To)
 	}
 }
 
 // refillInterval returns the time in which the budget earns one failure.
 func (s *Scheduler) refillInterval() time.Duration {
-	return min(s.contacts.searchGap(), maxRefillInterval)
+	return min(SearchGap(s.losses.Neighbors), maxRefillInterval)
 }
 
-// SetNeighbors reports the number of members to which the node has links.
-func (s *Scheduler) SetNeighbors(now mono.Time, count int) {
+// SetLosses reports a change of the node's neighbors or of its lost contacts.
+func (s *Scheduler) SetLosses(now mono.Time, l Losses) {
 	s.budget.add(now, 0, s.refillInterval())
-	s.contacts.neighbors = count
-}
-
-// Search starts the search for a lost contact. If that is in progress, it only raises the role.
-func (s *Scheduler) Search(now mono.Time, id idspace.ID, r Role) { s.contacts.search(now, id, r) }
-
-// Reached returns the number of consecutive searches that have reached a contact.
-func (s *Scheduler) Reached(id idspace.ID) int {
-	if c := s.contacts.find(id); c != nil {
-		return c.reached
-	}
-	return 0
+	s.losses = l
 }
 
 // ClearBackoff reports that a contact has been heard from, or has new addresses.
-func (s *Scheduler) ClearBackoff(id idspace.ID) {
-	if c := s.contacts.find(id); c != nil {
-		c.failures = 0
-	}
-}
-
-// Forget ends the search for a contact, and its backoff.
-func (s *Scheduler) Forget(id idspace.ID) { s.contacts.remove(id) }
+func (s *Scheduler) ClearBackoff(id idspace.ID) { s.backoffs.clear(id) }

@@ -66,18 +66,26 @@ func TestAwaitedDialGoesFirst(t *testing.T) {
 	}
 }
 
-func TestBudgetIsIndependentOfFailures(t *testing.T) {
-	for _, lost := range []int{0, 1, maxLost - 1, maxLost, maxLost + 1, maxContacts + 1} {
+func TestBudgetCountsHandshakes(t *testing.T) {
+	for handshakes, want := range map[int]int{0: 304, 1: 304, 2: 152, 3: 102} {
 		s := newScheduler(1)
-		s.SetNeighbors(start, 30)
-		for i := range lost {
-			s.Search(start, idOf(2*i), Neighbor)
-			s.Search(start, idOf(2*i+1), Seed)
+		for i := range 1000 {
+			s.Search(Search{To: idOf(i)}).Handshakes = handshakes
 		}
-		all, _ := run(s, start, start.Add(24*time.Hour), time.Second, TimedOut)
-		limit := maxTokens + int(SeedTTL/maxRefillInterval+(neighborTTL-SeedTTL)/maxSearchGap) + 1
-		if len(all) > limit || len(all) < min(lost, 1)*110 || len(s.contacts.all) > 0 {
-			t.Errorf("%d lost: %d dials, want at most %d; %d contacts remain", lost, len(all), limit, len(s.contacts.all))
+		if all, _ := run(s, start, start.Add(10*time.Minute+time.Second), 0, TimedOut); len(all) != want {
+			t.Errorf("%d handshakes each: %d searches, want %d", handshakes, len(all), want)
+		}
+	}
+}
+
+func TestBackoffsAreBounded(t *testing.T) {
+	for _, failed := range []int{1, MaxBackoffs, MaxBackoffs + 1} {
+		var all backoffs
+		for i := range failed {
+			all.fail(start, idOf(i), Refused)
+		}
+		if got, want := all.find(idOf(0)) != nil, failed <= MaxBackoffs; got != want {
+			t.Errorf("%d failures: the first is remembered: %v", failed, got)
 		}
 	}
 }
@@ -85,7 +93,7 @@ func TestBudgetIsIndependentOfFailures(t *testing.T) {
 func TestTimeoutsUseUpTheBudget(t *testing.T) {
 	for _, r := range []Result{Connected, TimedOut} {
 		s := newScheduler(1)
-		s.SetNeighbors(start, 30)
+		s.SetLosses(start, Losses{Neighbors: 30})
 		for i := range maxTokens {
 			s.Request(start, idOf(i), env.Optional)
 		}
@@ -129,62 +137,19 @@ func TestOverdraftIsBounded(t *testing.T) {
 	}
 }
 
-// longestPause returns the longest time between from and end without the start of a dial to id.
-func longestPause(all []*Dial, id idspace.ID, from, end mono.Time) (pause time.Duration) {
-	for _, d := range all {
-		if d.To == id {
-			pause, from = max(pause, d.since.Sub(from)), d.since
-		}
-	}
-	return max(pause, end.Sub(from))
-}
-
-func TestEarlierLossesDoNotDelayRejoin(t *testing.T) {
-	// The documented time, and that for which a handshake is retransmitted.
-	const limit = 10*time.Second + 3*time.Second
-	for _, dead := range []int{0, 1, maxLost - 1, maxLost, maxLost + 1} {
-		s := newScheduler(1)
-		for i := range dead {
-			s.Search(start, idOf(1+i), Neighbor)
-		}
-		now := start.Add(2 * lossSpread)
-		s.Search(now, idOf(0), Neighbor)
-		s.Search(now, idOf(99), Seed)
-		all, _ := run(s, now, now.Add(longOutage), Timeout, TimedOut)
-		if pause := longestPause(all, idOf(0), now, now.Add(longOutage)); pause > limit {
-			t.Errorf("%d dead: the last neighbor is not dialed for %v", dead, pause)
-		}
-	}
-}
-
-func TestBackgroundDialsDoNotStarveTheSearch(t *testing.T) {
+func TestSearchesTakeTurnsWithOtherBackgroundDials(t *testing.T) {
 	s := newScheduler(1)
-	s.SetNeighbors(start, 30)
-	s.Search(start, idOf(0), Seed)
-	for i := range 100 {
-		s.Request(start, idOf(1+i), env.Background)
+	for i := range 10 {
+		s.Request(start, idOf(i), env.Background)
 	}
-	end := start.Add(10 * time.Minute)
-	all, _ := run(s, start, end, time.Second, TimedOut)
-	if pause := longestPause(all, idOf(0), start, end); pause > seedInterval+2*maxRefillInterval {
-		t.Errorf("the seed is not dialed for %v", pause)
+	for i := range 10 {
+		s.Search(Search{To: idOf(10 + i)})
 	}
-}
-
-func TestAllOfTooManySeedsGetATurn(t *testing.T) {
-	s := newScheduler(1)
-	dialed := map[idspace.ID]bool{}
-	for now := start; now < start.Add(5*time.Minute); now = now.Add(time.Second) {
-		for i := range maxLost + 1 {
-			s.Search(now, idOf(i), Seed)
+	all, _ := run(s, start, start.Add(time.Minute), 0, TimedOut)
+	for i := range 20 {
+		if all[i].Search != (i%2 == 1) {
+			t.Fatalf("dial %d is a search: %v", i, all[i].Search)
 		}
-		all, _ := run(s, now, now.Add(time.Second), 0, Refused)
-		for _, d := range all {
-			dialed[d.To] = true
-		}
-	}
-	if len(dialed) != maxLost+1 {
-		t.Errorf("%d of %d seeds were dialed", len(dialed), maxLost+1)
 	}
 }
 
@@ -218,7 +183,7 @@ func TestTimeoutsPauseDialsOnlyUnderOverload(t *testing.T) {
 		"one dead host": {Congested, 30, 1, false},
 	} {
 		s, now := newScheduler(1), start.Add(2*time.Second)
-		s.SetNeighbors(start, c.neighbors)
+		s.SetLosses(start, Losses{Neighbors: c.neighbors, Outage: c.neighbors == 0})
 		s.Request(start, idOf(99), env.Required)
 		run(s, start, now, time.Second, c.first)
 		for i := range 40 {

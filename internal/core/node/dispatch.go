@@ -100,6 +100,9 @@ func (n *Node) fromHost(e env.Env, l env.Local) bool {
 		n.membership.OnSeeds(e, l)
 	case *env.Reachable:
 		n.membership.OnReachable(e, l)
+	case *env.SuspendAbsence:
+		n.locate.OnStrangers((*env.Strangers)(l))
+		n.holeCheck.OnStrangers()
 	case *env.HandlerReply:
 		n.handlerReply(e, l)
 	default:

@@ -17,6 +17,7 @@ import (
 
 const (
 	httpTimeout     = 3 * time.Second // timeout for the DNS lookup and all requests together
+	maxQueried      = 16              // number of addresses of one name that are queried
 	maxNodeResponse = 64 << 10        // maximum size of a response, in bytes
 )
 
@@ -60,7 +61,7 @@ func (s HTTPSeeds) Seeds(ctx context.Context) (found []peer.AddrInfo, err error)
 	if err != nil {
 		return nil, err
 	}
-	addrs = addrs[:min(len(addrs), maxIdentified)]
+	addrs = addrs[:min(len(addrs), maxQueried)]
 	type result struct {
 		info peer.AddrInfo
 		err  error

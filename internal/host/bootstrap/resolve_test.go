@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"bytes"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 	"sync"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
@@ -181,4 +183,17 @@ type failingResolver struct {
 
 func (f failingResolver) Resolve(context.Context, multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error) {
 	return nil, f.err
+}
+
+// testPeer returns a fixed peer for each i.
+func testPeer(i int) peer.AddrInfo {
+	key, _, err := crypto.GenerateEd25519Key(bytes.NewReader(bytes.Repeat([]byte{byte(i)}, 32)))
+	if err != nil {
+		panic(err)
+	}
+	p, err := peer.IDFromPrivateKey(key)
+	if err != nil {
+		panic(err)
+	}
+	return peer.AddrInfo{ID: p}
 }

@@ -16,18 +16,10 @@
 //   - paths.go: tracking relayed and punched connections.
 //   - punch.go: repeating hole punching while a connection is relayed.
 //   - roaming.go, observe.go: noticing that a client has a new address.
-//   - switch.go: changing between member and client mode.
-//   - interim.go: acting as a member while no router is reachable.
+//   - sites.go: which hosts share this one's network.
 //
-// In Auto mode, the Switch has the node leave the overlay, start a new generation in the other mode
-// and rejoin whenever the reachability changes:
+// Package recovery changes the node's role when its reachability changes.
 //
-//	            unreachable, and at least one neighbor
-//	member ───────────────────────────────────────────────► client
-//	       ◄───────────────────────────────────────────────
-//	                          reachable
-//
-// Invariants: a mode change never overlaps with a join or with another mode change. A failed change
-// is retried with exponential backoff. A relay serves only members. Ports are mapped only after a
-// member with a public address has failed to reach this host.
+// Invariants: a relay serves only members. Ports are mapped only after a member with a public
+// address has failed to reach this host.
 package nat

@@ -49,8 +49,9 @@ func (t *Traversal) startRelay() (stop func()) {
 		Data: cmp.Or(t.cfg.Relay.Bytes, unlimitedBytes), Duration: min(cmp.Or(t.cfg.Relay.Time, unlimitedTime), unlimitedTime),
 	}
 	resources.MaxCircuits, resources.BufferSize = maxCircuits, relayBuffer
-	// A client keeps its reservation at a former router until the connection closes.
-	resources.MaxReservations = max(resources.MaxReservations, 4*t.cfg.MaxClients)
+	// A client keeps its reservation at a former router until the connection closes. Each
+	// neighbor may have one too, and there are four times as many links as clients.
+	resources.MaxReservations = max(resources.MaxReservations, 8*t.cfg.MaxClients)
 	resources.MaxReservationsPerIP, resources.MaxReservationsPerASN = resources.MaxReservations, resources.MaxReservations
 	r, err := relay.New(t.host, relay.WithResources(resources), relay.WithACL(t.members))
 	if err != nil {

@@ -2,6 +2,7 @@ package nat
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"slices"
 	"sync"
@@ -12,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
+	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
 
@@ -143,6 +145,21 @@ func (r *reservations) reserve(p peer.ID, res *reservation) {
 	if !res.due.IsZero() { // Otherwise refresh was called meanwhile.
 		res.due = time.Now().Add(again)
 	}
+}
+
+// IsRelay reports whether a connected peer serves as a relay.
+func (t *Traversal) IsRelay(p peer.ID) bool { return t.serves(p, proto.ProtoIDv2Hop) }
+
+// Reserve makes this host reachable through a connected relay, which is none of its routers. The
+// reservation is not renewed, and does not enter the node's record.
+func (t *Traversal) Reserve(ctx context.Context, relay peer.ID) error {
+	if !canUseRelays(t.host) {
+		return errors.New("the host has no relay transport")
+	}
+	ctx, cancel := context.WithTimeout(ctx, reserveTimeout)
+	defer cancel()
+	_, err := client.Reserve(ctx, &cancelingHost{Host: t.host}, peer.AddrInfo{ID: relay})
+	return err
 }
 
 // addrsThrough returns this host's addresses through a relay: one for each transport and IP

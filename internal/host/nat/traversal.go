@@ -5,6 +5,7 @@ import (
 	"sync"
 	"time"
 
+	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
@@ -16,6 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
+
+var logger = logging.Logger("tapestry/net")
 
 // HostOptions enables the parts of NAT traversal that only a host's constructor can: dial-backs,
 // the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.

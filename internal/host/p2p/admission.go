@@ -100,7 +100,7 @@ func (a *admissionControl) isMember(p peer.ID) bool {
 // presentCredentials sends all neighbors a hello with this node's new credentials at once. A
 // neighbor that still has the former ones would disconnect this node as soon as they are invalid.
 func (n *Node) presentCredentials() {
-	n.announce(nil)
+	n.record.announce(nil)
 	n.StreamDialer.renewStreams()
 	n.loop.inspect(func(l *loop) {
 		l.recheckCredentials()

@@ -11,15 +11,17 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -44,9 +46,6 @@ func New(h host.Host, cfg Config) (*Node, error) {
 		// The core has taken over the objects of the previous run. There may be millions, so release this
 		// copy of the list.
 		n.core, n.cfg.Node.Publish.FromLastRun = core, nil
-		if cfg.Store != nil {
-			n.SavedNeighbors.current = n.neighborhood
-		}
 		if cfg.Tamper != nil && err == nil {
 			return &tamperedMachine{core, cfg.Tamper, n.self}, nil
 		}
@@ -79,13 +78,10 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.jobs.Go(n.loop.run)
 	n.jobs.Go(n.watchHost)
 	n.jobs.Go(n.conns.dials.run)
-	n.jobs.Go(n.bootstrap.Run)
-	n.jobs.Go(n.nat.Run)
-	n.jobs.Go(func() { n.rival.run(n.jobs.Context(), func() { n.nat.Exclusive(n.raiseGeneration) }) })
+	n.jobs.Go(n.Recovery.Run)
+	n.jobs.Go(func() { n.rival.run(n.jobs.Context(), n.raiseGeneration) })
 	n.stalls.Start()
-	n.jobs.Go(n.watchRouters)
-	n.jobs.Go(func() { n.SavedNeighbors.run(n.jobs.Context()) })
-	h.SetStreamHandler(n.linkProtocol, n.accept)
+	h.SetStreamHandler(n.linkProtocol, n.streams.accept)
 	n.StreamServer.start()
 	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
 	return n, nil
@@ -132,17 +128,14 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	}
 	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
 	n.Apps.roster = cfg.Roster
-	n.Surroundings = &Surroundings{store: n.saved, book: b}
-	n.SavedNeighbors = &SavedNeighbors{store: n.saved, saveOwnAddrs: n.saveOwnAddrs, changed: job.NewSignal()}
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	n.outages.wake = job.NewSignal()
-	n.nat = nat.NewSwitch(n.jobs.Context(), natNode{n}, cfg.Network, cfg.Mode)
 	cfg.NAT.Enabled = limits.FromHostOptions(h)
-	n.traversal = nat.NewTraversal(h, natOverlay{n}, n.jobs, cfg.NAT)
+	overlay := new(natOverlay) // The parts do not call it before they start.
+	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
-	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{natOverlay{n}}, n.jobs)
+	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{overlay}, n.jobs)
 	n.rival = rival{network: cfg.Network, self: n.self, wake: job.NewSignal()}
 	v.OnOwn = func(r *wire.NodeRecord) {
 		if n.selfRecord.HiddenBy(r) {
@@ -152,54 +145,77 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.senders = newSenders(&n.cfg, n.mailbox.Frames)
 	n.conns = &connector{
 		cfg: &n.cfg, host: h, jobs: n.jobs, book: b, senders: n.senders, counts: n.counts,
-		mayDial: n.gate.allow.allowsDial, linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, h.Peerstore(), n.clock, n.jobs),
+		mayDial: n.gate.allow.allowsDial, linkProtocol: n.linkProtocol, dials: newDialQueue(&cfg, rankedAddrs(h, b), n.clock, n.jobs),
 	}
 	if err := n.restore(own); err != nil {
 		return nil, err
 	}
 	n.assemble()
+	*overlay = natOverlay{
+		cfg: &n.cfg, host: h, book: b, gate: n.gate, conns: n.conns, credentials: n.Credentials,
+		record: n.record, recovery: n.Recovery, mailbox: n.mailbox,
+	}
 	return n, nil
 }
 
-// restore loads the state saved by the previous run, creates the bootstrapper, and signs the first
-// record of this run.
+// restore loads the state saved by the previous run, signs the first record of this run, and
+// sets up recovery.
 func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	if n.cfg.Generation == 0 {
 		if n.cfg.Generation, err = n.saved.NextGeneration(n.jobs.Context(), time.Now(), 0); err != nil {
 			return err
 		}
 	}
-	neighbors, err := n.saved.LoadNeighbors(n.jobs.Context(), n.verifier)
-	if err != nil {
-		logger.Warnw("cannot load the saved neighbors", "error", err)
+	surroundings := rejoin.LoadSurroundings(n.jobs.Context(), n.saved, n.book)
+	var current func() []*wire.SignedRecord
+	if n.cfg.Store != nil {
+		current = n.neighborhood
 	}
-	n.SavedNeighbors.ofLastRun = neighbors
-	former := n.Surroundings.load(n.jobs.Context())
-	n.bootstrap = bootstrap.New(bootstrapNode{n}, n.jobs, bootstrap.Config{
-		Self: n.host.ID(), Source: n.cfg.Seeds, Saved: neighbors, HasSecret: n.gate.Secrets.Required(),
-		Resume:      n.cfg.Resume,
-		FormerAddrs: former.Addrs, Private: n.gate.isPrivate(),
+	n.SavedNeighbors = rejoin.LoadNeighbors(n.jobs.Context(), n.saved, n.verifier, current, func() {
+		surroundings.SaveOwn(n.traversal.DirectAddrs(), n.IsClient())
 	})
-	n.conns.dials.search, n.gate.seeds = n.bootstrap.Find, n.bootstrap
+	machine := recovery.Config{
+		Self: n.self, Mode: n.cfg.Mode, Saved: n.SavedNeighbors.OfLastRun(),
+		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Resume: n.cfg.Resume,
+	}
+	surroundings.Restore(&machine)
 	var anchor []byte
 	n.lease, anchor = records.NewLease()
 	n.selfRecord = records.NewSelf(n.key, &wire.NodeRecord{
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
-		Client: n.cfg.Mode == nat.Client, Guests: n.cfg.Guests, Admission: certificate,
-		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: n.cfg.Mode == nat.Auto && former.Client && len(former.Peers) > 0,
+		Client: machine.Role == recovery.Client, Guests: n.cfg.Guests, Admission: certificate,
+		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: machine.Role == recovery.Interim,
 	})
+	n.record = &ownRecord{self: n.selfRecord, saved: n.saved, traversal: n.traversal, mailbox: n.mailbox, jobs: n.jobs}
+	n.Recovery = rejoin.New(rejoin.Config{
+		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol,
+		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
+		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox}, Traversal: n.traversal,
+		Book: n.book, IsMember: n.gate.isMember, Saved: n.SavedNeighbors, Surroundings: surroundings,
+		Jobs: n.jobs, Now: n.clock.now, Random: rand.New(randomSource(n.cfg.Seed)),
+	})
+	n.record.recovery, n.gate.seeds = n.Recovery, n.Recovery
 	_, err = n.selfRecord.SetAddrs(n.traversal.Addrs())
 	return err
 }
 
-// assemble creates the parts that depend on this node's record or on the bootstrapper.
+// assemble creates the parts that depend on this node's record or on recovery.
 func (n *Node) assemble() {
-	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.bootstrap)
+	n.conflicts = newConflicts(n.cfg.Network, n.counts, n.Recovery)
 	n.faults = &faultReporter{bans: n.senders.bans, banTime: n.cfg.Backoff, counts: n.counts, conflicts: n.conflicts, mailbox: n.mailbox}
-	n.cutOff = &cutOffDetector{book: n.book, isInterim: n.selfRecord.IsInterim, isRemote: n.traversal.IsRemote}
+	n.streams = &linkStreams{
+		cfg: &n.cfg, jobs: n.jobs, mailbox: n.mailbox, counts: n.counts, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord,
+		gate: n.gate, conns: n.conns, senders: n.senders, traversal: n.traversal, recovery: n.Recovery,
+		faults: n.faults, conflicts: n.conflicts, warnings: &n.warnings, closedPeers: n.closedPeers,
+	}
+	n.relays = &relayFinder{
+		conns: n.conns, traversal: n.traversal, isMember: n.gate.isMember, do: n.Do,
+		serving: make(chan struct{}, maxReverseDials), causes: newLRU[peer.ID, unreachable](maxUnreachable),
+	}
 	reversal := &reverser{
 		jobs: n.jobs, book: n.book, verifier: n.verifier, selfRecord: n.selfRecord, timeout: n.cfg.DialTimeout,
 		isMember: n.gate.isMember, dial: n.conns.dialAnyPath, awaitConn: n.traversal.AwaitConn, do: n.Do,
+		relay: n.relays.connect, congested: n.conns.dials.congested,
 		serving: make(chan struct{}, maxReverseDials),
 	}
 	n.Credentials = &Credentials{
@@ -220,6 +236,7 @@ func (n *Node) assemble() {
 		cfg: &n.cfg, self: n.self, clock: n.clock, jobs: n.jobs, counts: n.counts, apps: n.Apps,
 		open: n.StreamDialer.openMessageStream, accept: n.acceptPublished,
 	})
+	n.Apps.Handle(relayApp, Handler{Deliver: n.relays.serve})
 	n.Apps.Handle(reverseApp, Handler{Deliver: reversal.serve})
 	n.Apps.Handle(messageStreamApp, Handler{Session: n.MessageStreams.serve})
 }

@@ -12,6 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
@@ -57,8 +58,8 @@ type Config struct {
 	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to
 	// simulate malicious nodes.
 	Tamper Tamper
-	// Mode selects whether the node is a member or a client. The default is nat.Auto.
-	Mode nat.Mode
+	// Mode selects whether the node is a member or a client. The default is recovery.Auto.
+	Mode recovery.Mode
 	// Guests advertises in the node's record that the node also publishes for guests: delegated
 	// providers that are not overlay nodes themselves.
 	Guests bool
@@ -71,7 +72,7 @@ type Config struct {
 	// Seeds looks up bootstrap peers. It is called at every Join, about every ten minutes, and when
 	// the node has lost all its neighbors. If nil, only the seeds passed to Join are used.
 	Seeds bootstrap.Source
-	// Resume is bootstrap.Config.Resume.
+	// Resume is recovery.Config.Resume.
 	Resume bool
 	// Store persists the node's generation and some of its neighbors across restarts. The caller must
 	// close it after closing the node. If nil, nothing is persisted.
@@ -150,7 +151,7 @@ func (c Config) Validate() error {
 	if len(c.Zone) > wire.MaxZone || !utf8.ValidString(c.Zone) {
 		return fmt.Errorf("p2p: Zone is %q, want UTF-8 of at most %d bytes", c.Zone, wire.MaxZone)
 	}
-	if c.Mode > nat.Client {
+	if c.Mode > recovery.AlwaysClient {
 		return fmt.Errorf("p2p: Mode is %d, want Auto, Server or Client", c.Mode)
 	}
 	c = c.withDefaults()

@@ -62,13 +62,13 @@ func (n *Node) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dia
 }
 
 // ServesDialBack implements nat.Overlay.
-func (n natOverlay) ServesDialBack(p peer.ID) bool {
+func (n *natOverlay) ServesDialBack(p peer.ID) bool {
 	served, _ := n.host.Peerstore().SupportsProtocols(p, dialBackProtocol(n.cfg.Network))
 	return len(served) > 0
 }
 
 // OpenDialBack implements nat.Overlay.
-func (n natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error) {
+func (n *natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream, error) {
 	proto, app := dialBackProtocol(n.cfg.Network), ""
 	if !n.ServesDialBack(p) {
 		proto, app = BodyProtocol(n.cfg.Network), dialback.LegacyApp
@@ -77,7 +77,7 @@ func (n natOverlay) OpenDialBack(ctx context.Context, p peer.ID) (network.Stream
 	if err != nil {
 		return nil, err
 	}
-	if err := writeBodyHello(s, n.Credentials.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
+	if err := writeBodyHello(s, n.credentials.bodyHello(records.IDOf(p), app, idspace.ID{})); err != nil {
 		s.Reset()
 		return nil, err
 	}

@@ -4,27 +4,34 @@ import (
 	"context"
 	"errors"
 	"math/rand/v2"
+	"net/netip"
+	"slices"
 	"sync"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/quic-go/quic-go"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
 // A dialQueue runs a dial.Scheduler in real time. It is safe for concurrent use.
 type dialQueue struct {
-	clock  clock
-	addrs  peerstore.AddrBook
+	clock clock
+	// ranked returns the addresses at which the host dials a node, with their delays.
+	ranked func(idspace.ID) []network.AddrDelay
+	causes lru.Cache[idspace.ID, error] // of the last failed dials
 	jobs   *job.Group
-	search func(*dial.Dial) dial.Result // looks for a lost contact; set before the first use
 	timer  *time.Timer
 
 	mu        sync.Mutex
@@ -34,16 +41,26 @@ type dialQueue struct {
 
 // A turn is the place of one dial in a dialQueue.
 type turn struct {
+	to    idspace.ID
 	dial  *dial.Dial    // nil if the contact is in backoff
 	ready chan struct{} // closed when it may start, or the peer has connected by itself
 	// abandon ends a handshake in flight. It is guarded by dialQueue.mu, and may be nil.
 	abandon context.CancelFunc
 }
 
-func newDialQueue(cfg *Config, addrs peerstore.AddrBook, c clock, jobs *job.Group) *dialQueue {
+func newDialQueue(cfg *Config, ranked func(idspace.ID) []network.AddrDelay, c clock, jobs *job.Group) *dialQueue {
 	return &dialQueue{
-		clock: c, addrs: addrs, jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
+		clock: c, ranked: ranked, causes: newLRU[idspace.ID, error](dial.MaxBackoffs), jobs: jobs, timer: time.NewTimer(0), turns: map[*dial.Dial]*turn{},
 		scheduler: dial.New(cfg.Dials, cfg.DialTimeout, rand.New(randomSource(cfg.Seed))),
+	}
+}
+
+// rankedAddrs returns dialQueue.ranked for a host.
+func rankedAddrs(h host.Host, book *records.Book) func(idspace.ID) []network.AddrDelay {
+	rank := limits.RankerOf(h)
+	return func(id idspace.ID) []network.AddrDelay {
+		p, _ := book.Peer(id)
+		return rank(h.Peerstore().Addrs(p))
 	}
 }
 
@@ -68,11 +85,7 @@ func (q *dialQueue) update(event func(*dial.Scheduler, mono.Time)) {
 	event(q.scheduler, now)
 	start, next := q.scheduler.Poll(now)
 	for _, d := range start {
-		if d.Search {
-			q.jobs.Go(func() { q.done(d, q.search(d)) })
-		} else {
-			close(q.turns[d].ready)
-		}
+		close(q.turns[d].ready)
 	}
 	if next != 0 {
 		q.timer.Reset(next.Sub(now))
@@ -81,7 +94,7 @@ func (q *dialQueue) update(event func(*dial.Scheduler, mono.Time)) {
 
 // request queues a dial. The turn must be used by perform, or else skipped.
 func (q *dialQueue) request(to idspace.ID, p env.Priority) *turn {
-	t := &turn{ready: make(chan struct{})}
+	t := &turn{to: to, ready: make(chan struct{})}
 	q.update(func(s *dial.Scheduler, now mono.Time) {
 		t.dial = s.Request(now, to, p)
 		if t.dial == nil {
@@ -91,6 +104,29 @@ func (q *dialQueue) request(to idspace.ID, p env.Priority) *turn {
 		}
 	})
 	return t
+}
+
+// search implements rejoin.Dialer.Search. It returns without a call of run if the node closes.
+func (q *dialQueue) search(r dial.Search, run func(context.Context) (handshakes int, reached bool)) {
+	t := &turn{ready: make(chan struct{})}
+	q.update(func(s *dial.Scheduler, _ mono.Time) {
+		t.dial = s.Search(r)
+		q.turns[t.dial] = t
+	})
+	select {
+	case <-t.ready:
+	case <-q.jobs.Done():
+		return
+	}
+	ctx, cancel := context.WithTimeout(q.jobs.Context(), t.dial.Timeout)
+	defer cancel()
+	handshakes, reached := run(ctx)
+	t.dial.Handshakes = handshakes
+	if reached || handshakes == 0 {
+		q.done(t.dial, dial.Connected)
+	} else {
+		q.done(t.dial, dial.TimedOut)
+	}
 }
 
 func (q *dialQueue) skip(t *turn) {
@@ -122,8 +158,12 @@ func (q *dialQueue) do(ctx context.Context, to idspace.ID, p env.Priority, h han
 }
 
 // perform uses a turn that is ready. It also succeeds if the peer connects by itself meanwhile.
+// During a backoff it returns the error that has caused it.
 func (q *dialQueue) perform(ctx context.Context, t *turn, h handshake) error {
 	if t.dial == nil {
+		if cause, ok := q.causes.Get(t.to); ok {
+			return cause
+		}
 		return swarm.ErrDialBackoff
 	}
 	if !t.dial.Started() {
@@ -137,7 +177,13 @@ func (q *dialQueue) perform(ctx context.Context, t *turn, h handshake) error {
 	q.mu.Unlock()
 	began := time.Now()
 	c, err := h(dialing)
-	q.done(t.dial, resultOf(c, err, time.Since(began)-q.rankingDelay(c)))
+	took, ranked := time.Since(began), q.ranked(t.to)
+	result := resultOf(c, err, took-rankingDelay(c, ranked))
+	if err != nil && result != dial.Canceled {
+		t.dial.Handshakes = countHandshakes(ranked, took)
+		q.causes.Add(t.to, err)
+	}
+	q.done(t.dial, result)
 	if dialing.Err() == context.Canceled && ctx.Err() == nil {
 		return nil
 	}
@@ -146,16 +192,25 @@ func (q *dialQueue) perform(ctx context.Context, t *turn, h handshake) error {
 
 // rankingDelay returns how long libp2p may have waited for other addresses before it dialed that of
 // c, which may be nil. It is no sign of congestion.
-func (q *dialQueue) rankingDelay(c network.Conn) time.Duration {
-	if c == nil {
-		return 0
-	}
-	for _, ranked := range swarm.DefaultDialRanker(q.addrs.Addrs(c.RemotePeer())) {
-		if ranked.Addr.Equal(c.RemoteMultiaddr()) {
-			return ranked.Delay
+func rankingDelay(c network.Conn, ranked []network.AddrDelay) time.Duration {
+	for _, a := range ranked {
+		if c != nil && a.Addr.Equal(c.RemoteMultiaddr()) {
+			return a.Delay
 		}
 	}
 	return 0
+}
+
+// countHandshakes returns the number of IP addresses of other computers that a dial has tried in
+// the time that it took.
+func countHandshakes(ranked []network.AddrDelay, took time.Duration) int {
+	var ips []netip.Addr
+	for _, a := range ranked {
+		if ip := addrs.IP(a.Addr); a.Delay <= took && !ip.IsLoopback() && !addrs.IsRelayed(a.Addr) && !slices.Contains(ips, ip) {
+			ips = append(ips, ip)
+		}
+	}
+	return len(ips)
 }
 
 // abandonDelay is how long a dial continues after its peer has connected. The peer may be using the
@@ -172,7 +227,7 @@ func (q *dialQueue) connected(id idspace.ID, inbound bool) {
 		}
 		for d, t := range q.turns {
 			switch {
-			case d.To != id:
+			case d.To != id || d.Search:
 			case t.isWaiting():
 				s.Done(now, d, dial.Canceled)
 				close(t.ready)

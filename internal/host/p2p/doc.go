@@ -6,8 +6,8 @@
 //	mailbox     the loop's input queues and timers
 //	limits      resource manager, connection manager, rate limits and bans
 //	records     signing, verifying and storing node records; admission certificates
-//	bootstrap   finding seeds, joining and rejoining (adapter: join.go)
-//	nat         switching between member and client mode (adapter: mode.go)
+//	rejoin      joining, rejoining and changing the role (adapter: recovery.go)
+//	nat         reachability, relays and hole punching (adapter: traversal.go)
 //	stall       replacing connections that pass no data (adapter: stalls.go)
 //
 // One goroutine, the event loop, owns the state machine, its timers and the table of links. Other
@@ -30,7 +30,7 @@
 //	        │
 //	        ├── API calls                                                      calls.go
 //	        ├── host events and lease renewal                                  node.go
-//	        └── packages bootstrap and nat                                     join.go  mode.go
+//	        └── package rejoin                                                 recovery.go
 //
 // Receiving: a reader validates the stream's hello and then each frame. It blocks while the peer
 // has too many frames in the mailbox. The loop takes the next message from the peer that has
@@ -63,9 +63,9 @@
 //	faultReporter      resets, counts and bans                    fault.go
 //	conflicts          peers of incompatible versions             versions.go
 //	rival              another run with this node's key           duplicate_key.go
-//	SavedNeighbors     the way back after a restart               neighbors.go
-//	Surroundings       former addresses and local peers           surroundings.go
-//	cutOffDetector     whether the overlay is an interim one      cut_off.go
+//	ownRecord          changes this node's record                 own_record.go
+//	linkStreams        starts readers and writers                 link_streams.go
+//	relayFinder        meets a member at a common neighbor        relayed.go
 //
 // Invariants:
 //   - The state machine receives only messages that are decoded, validated and verified.

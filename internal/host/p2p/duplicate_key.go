@@ -219,13 +219,11 @@ func (r *rival) beginRaise() uint64 {
 // raiseGeneration starts a generation above the rival's. The state machine then republishes all
 // objects, and the peers treat this node as restarted.
 func (n *Node) raiseGeneration() {
-	above := n.rival.beginRaise()
-	generation := n.nextGeneration(max(above, n.selfRecord.Stamp().Generation))
-	if !signed(n.selfRecord.SetGeneration(generation)) {
+	if !n.record.raiseGeneration(n.rival.beginRaise()) {
 		return
 	}
 	logger.Infow("peers had a record from another run with this node's key: continuing with a higher generation", "network", n.cfg.Network)
-	n.reopenLinks()
+	n.mailbox.Put(reopenTask{})
 	members := slices.DeleteFunc(n.host.Network().Peers(), func(p peer.ID) bool { return !n.gate.isMember(p) })
 	n.loop.inspect(func(l *loop) {
 		clear(l.failures) // The rival has broken these links.
@@ -233,12 +231,12 @@ func (n *Node) raiseGeneration() {
 			l.greet(p)
 		}
 	})
-	n.announce(nil)
+	n.record.announce(nil)
 	// A peer that uses the rival's connection closes this node's as an unused duplicate. It has only
 	// the rival's addresses, so this node has to dial.
 	for _, p := range n.rival.displacedAt() {
 		if id := records.IDOf(p); !slices.Contains(members, p) && !n.book.Record(id).NeedsRouters() {
-			bootstrapNode{n}.Probe(id)
+			n.mailbox.Put(probeTask{id})
 		}
 	}
 }

@@ -3,7 +3,7 @@ package p2p_test
 import (
 	"context"
 	"errors"
-	"slices"
+	"sync/atomic"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -16,7 +16,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -97,16 +96,25 @@ func TestJoinCreatesOverlayIfSavedNeighborsAreGone(t *testing.T) {
 func TestLosingLastNeighborTriggersRejoin(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, peers := startNodes(t, 2, p2p.Config{})
+		var lookups atomic.Int32
 		n := start(t, net.Host(), p2p.Config{Seeds: func(_ context.Context, found func([]peer.AddrInfo)) error {
+			lookups.Add(1)
 			found([]peer.AddrInfo{*host.InfoFromHost(peers[0].host)})
 			return nil
 		}})
 		introduce(append(peers, n)...)
-		updates := func() int {
-			return count(n.fakeMachine, func(s *env.Seeds) bool { return slices.Equal(s.IDs, []idspace.ID{peers[0].ID()}) })
-		}
+		updates := func() int { return int(lookups.Load()) }
 		useLink(n, peers[0], wire.Use_USE_LEAF)
 		useLink(n, peers[1], wire.Use_USE_LEAF)
+		n.onLocal.set(func(w env.World, l env.Local) {
+			if j, ok := l.(*env.JoinRequest); ok {
+				w.Deliver(&env.Outcome{Call: j.Call})
+			}
+		})
+		if _, err := n.Join(t.Context(), nil); err != nil {
+			t.Fatal(err)
+		}
+		lookups.Store(0)
 		useLink(n, peers[1], wire.Use_USE_NONE)
 		time.Sleep(5 * time.Second)
 		if updates() != 0 {

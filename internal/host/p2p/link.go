@@ -126,7 +126,7 @@ func (l *loop) newLink(template link) (k *link, reason string) {
 	k.removed = make(chan struct{})
 	k.knownRecord = l.machine.Known(k.id)
 	k.generation = l.generationFor(k)
-	w := &writer{Node: l.Node, link: k}
+	w := &writer{linkStreams: l.streams, link: k}
 	if !l.jobs.Go(w.run) {
 		return nil, closing
 	}
@@ -386,7 +386,6 @@ func (l *loop) sweep() {
 			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
 		}
 	}
-	l.countMembers() // A neighbor may have changed its role.
 	l.senders.sweep()
 	l.jobs.Go(l.traversal.Sweep)
 }

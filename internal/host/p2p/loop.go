@@ -173,7 +173,7 @@ func (l *loop) receiveNext() bool {
 
 // dispatch starts or continues the processing of a message, and reports whether work remains.
 func (l *loop) dispatch(a mailbox.Frame) (more bool) {
-	l.bootstrap.Received(a.Message)
+	l.Recovery.Received(a.From, a.Message)
 	switch m, ok := l.machine.(chunkedMachine); {
 	case !ok:
 		l.machine.Step(l, a.From, a.Message)

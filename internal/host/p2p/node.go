@@ -2,9 +2,9 @@ package p2p
 
 import (
 	"context"
-	"errors"
+	"net/netip"
+	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -20,11 +20,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/msgstream"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -35,7 +35,7 @@ import (
 var logger = logging.Logger("tapestry/net")
 
 // ErrClosed is returned by calls on a closed node, and by calls that were pending when it closed.
-var ErrClosed = errors.New("node is closed")
+var ErrClosed = rejoin.ErrClosed
 
 // Node runs one overlay node on a libp2p host. Its exported methods, and those of its parts, are
 // safe for concurrent use, but must not be called from the event loop.
@@ -43,11 +43,11 @@ type Node struct {
 	Apps           *Apps
 	Credentials    *Credentials
 	MessageStreams *MessageStreams
-	SavedNeighbors *SavedNeighbors
+	Recovery       *rejoin.Driver
+	SavedNeighbors *rejoin.SavedNeighbors
 	StreamDialer   *StreamDialer
 	StreamServer   *StreamServer
 	Subscribers    *Subscribers
-	Surroundings   *Surroundings
 
 	cfg          Config
 	host         host.Host
@@ -66,24 +66,18 @@ type Node struct {
 	saved      *records.Store
 	selfRecord *records.Self
 	lease      *lease.Chain // the lease of the node's initial record
-	addrsMu    sync.Mutex   // serializes updateAddrs
+	record     *ownRecord
 	gate       *admissionControl
 	rival      rival
 
 	// Connections.
 	conns       *connector
 	senders     *senders
+	streams     *linkStreams
 	traversal   *nat.Traversal
+	relays      *relayFinder
 	stalls      *stall.Monitor
 	closedPeers lru.Cache[idspace.ID, struct{}] // see HasClosed
-
-	// Joining and recovery.
-	bootstrap *bootstrap.Bootstrapper
-	nat       *nat.Switch
-	joinMu    sync.Mutex                // makes choosing the mode and starting a join atomic
-	joinSeeds atomic.Pointer[env.Seeds] // the latest seeds of the join in progress
-	outages   outages
-	cutOff    *cutOffDetector
 
 	// Diagnostics.
 	counts    *counts
@@ -107,20 +101,23 @@ func (n *Node) watchHost() {
 		select {
 		case <-renew.C:
 			if chain, err := n.selfRecord.RenewLease(); signed(err) {
-				n.announce(chain)
+				n.record.announce(chain)
 			}
 			n.gate.Certificates.WarnIfExpiring()
 		case ev := <-n.events.Out():
 			switch ev := ev.(type) {
 			case event.EvtLocalAddressesUpdated:
 				n.traversal.HostAddrsChanged()
-				n.updateAddrs()
+				n.record.updateAddrs()
 			case event.EvtLocalReachabilityChanged:
 				n.traversal.HostReachabilityChanged(ev.Reachability)
 			case event.EvtPeerIdentificationCompleted:
 				n.conflicts.identified(ev.Peer, ev.Protocols)
 				n.traversal.Identified(ev)
 				n.greetRelay(ev.Peer)
+				if ev.Conn != nil {
+					n.Recovery.Identified(ev.Conn)
+				}
 			case event.EvtPeerConnectednessChanged:
 				if ev.Connectedness == network.Connected {
 					n.conns.dials.connected(records.IDOf(ev.Peer), n.conns.hasInboundConn(ev.Peer))
@@ -146,6 +143,21 @@ func (n *Node) Peer() peer.ID { return n.host.ID() }
 
 // Addrs returns the addresses in this node's record, the most useful first.
 func (n *Node) Addrs() []multiaddr.Multiaddr { return n.traversal.Addrs() }
+
+// ObservedNetwork returns the IP network in which this client's routers see it, or the zero Prefix.
+func (n *Node) ObservedNetwork() netip.Prefix { return n.traversal.ObservedNetwork() }
+
+// neighborhood returns the neighbors to save. Those of an outage would displace the routers.
+func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
+	if n.core == nil || n.CutOff() {
+		return nil
+	}
+	n.Inspect(func(core *node.Node) { neighbors = core.Neighborhood(records.MaxSavedNeighbors) })
+	return slices.DeleteFunc(neighbors, func(signed *wire.SignedRecord) bool {
+		r, _ := signed.Node()
+		return r.GetInterim()
+	})
+}
 
 // Record returns this node's current signed record.
 func (n *Node) Record() *wire.SignedRecord { return n.selfRecord.Signed() }

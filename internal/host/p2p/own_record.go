@@ -1,13 +1,20 @@
 package p2p
 
 import (
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // signed reports whether an update of this node's record succeeded, and logs err if it did not.
@@ -18,30 +25,91 @@ func signed(err error) bool {
 	return err == nil
 }
 
-// announce passes this node's updated record to the state machine. chain is the new lease, or nil
-// if the lease is unchanged.
-func (n *Node) announce(chain *lease.Chain) {
-	n.post(&env.SelfChanged{Record: n.selfRecord.Signed(), Lease: chain})
+// ownRecord changes this node's record, and tells the core and the peers. It is safe for concurrent
+// use, but not from the event loop.
+type ownRecord struct {
+	self      *records.Self
+	saved     *records.Store
+	traversal *nat.Traversal
+	recovery  *rejoin.Driver
+	mailbox   *mailbox.Mailbox[task]
+	jobs      *job.Group
+
+	addrsMu      sync.Mutex // serializes updateAddrs
+	generationMu sync.Mutex // serializes restartAs and raiseGeneration
 }
 
-// nextGeneration returns a generation higher than above. A failure to persist it is only logged.
-func (n *Node) nextGeneration(above uint64) uint64 {
-	generation, err := n.saved.NextGeneration(n.jobs.Context(), time.Now(), above)
+// announce passes the updated record to the state machine. chain is the new lease, or nil if the
+// lease is unchanged.
+func (o *ownRecord) announce(chain *lease.Chain) {
+	o.mailbox.Put(localTask{&env.SelfChanged{Record: o.self.Signed(), Lease: chain}})
+}
+
+// nextGeneration returns a generation higher than above and than the current one. A failure to
+// persist it is only logged.
+func (o *ownRecord) nextGeneration(above uint64) uint64 {
+	above = max(above, o.self.Stamp().Generation)
+	generation, err := o.saved.NextGeneration(o.jobs.Context(), time.Now(), above)
 	if err != nil {
-		logger.Warnw("cannot save the generation", "network", n.cfg.Network, "error", err)
+		logger.Warnw("cannot save the generation", "error", err)
 	}
 	return max(generation, above+1)
 }
 
-// reopenLinks closes all links. The next message to each peer opens a new stream, which starts with
-// this node's current record.
-func (n *Node) reopenLinks() {
-	n.loop.inspect(func(l *loop) {
-		for _, k := range l.links {
-			l.remove(k)
-		}
-	})
+// restartAs starts a new generation, so that peers discard their state about this node. It reopens
+// all links, so that each peer receives the new record before any other message.
+func (o *ownRecord) restartAs(role recovery.Role) {
+	o.generationMu.Lock()
+	defer o.generationMu.Unlock()
+	o.traversal.SetRouters(nil)
+	chain, err := o.self.Restart(o.nextGeneration(0), role == recovery.Client, role == recovery.Interim)
+	if signed(err) {
+		o.announce(chain)
+		o.mailbox.Put(reopenTask{})
+	}
 }
+
+// raiseGeneration starts a generation higher than above, and reports whether it could. The caller
+// must announce it.
+func (o *ownRecord) raiseGeneration(above uint64) bool {
+	o.generationMu.Lock()
+	defer o.generationMu.Unlock()
+	return signed(o.self.SetGeneration(o.nextGeneration(above)))
+}
+
+func (o *ownRecord) endInterim() {
+	if signed(o.self.EndInterim()) {
+		o.announce(nil)
+		o.mailbox.Put(renewTask{})
+	}
+}
+
+// updateAddrs puts the current addresses into the record.
+func (o *ownRecord) updateAddrs() {
+	o.addrsMu.Lock()
+	defer o.addrsMu.Unlock()
+	former, _ := o.self.Signed().Node() // This node has encoded it.
+	current := o.traversal.Addrs()
+	if changed, err := o.self.SetAddrs(current); signed(err) && changed {
+		o.announce(nil)
+		o.recovery.AddrsChanged(records.AddrsOf(former), current)
+	}
+}
+
+// reopenTask closes all links. The next message to each peer opens a new stream, which starts with
+// this node's current record.
+type reopenTask struct{}
+
+func (reopenTask) run(l *loop) {
+	for _, k := range l.links {
+		l.remove(k)
+	}
+}
+
+// renewTask sends the record to all peers at once, because only a hello carries it.
+type renewTask struct{}
+
+func (renewTask) run(l *loop) { l.renewLinks() }
 
 // setRouters stores the routers of this client in its record, and makes them its relays.
 func (l *loop) setRouters(ids []idspace.ID) {

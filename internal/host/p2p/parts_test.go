@@ -2,7 +2,6 @@ package p2p
 
 import (
 	"context"
-	"errors"
 	"slices"
 	"strings"
 	"sync/atomic"
@@ -10,8 +9,6 @@ import (
 	"testing/synctest"
 	"time"
 
-	"github.com/ipfs/go-datastore"
-	"github.com/ipfs/go-datastore/failstore"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
@@ -29,7 +26,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/test/logtest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -158,19 +154,6 @@ func TestRivalRaisesOnlyAfterProof(t *testing.T) {
 			t.Errorf("%d raises at first and %d in all, want 1 and 2 above generation 7", early, total)
 		}
 	})
-}
-
-func TestCutOffEndsOnlyWithEvidence(t *testing.T) {
-	d := &cutOffDetector{book: newBook(), isInterim: func() bool { return false }, isRemote: func(peer.ID) bool { return false }}
-	interim, newcomer, router := addNode(d.book, &wire.NodeRecord{Interim: true}), addNode(d.book, &wire.NodeRecord{}), addNode(d.book, &wire.NodeRecord{})
-	var got []bool
-	for _, neighbors := range [][]idspace.ID{{}, {interim}, {}, {newcomer}, {interim, router}} {
-		d.review(neighbors, []idspace.ID{router})
-		got = append(got, d.active())
-	}
-	if want := []bool{false, true, true, true, false}; !slices.Equal(got, want) {
-		t.Errorf("cut off: %v, want %v", got, want)
-	}
 }
 
 func TestCallsCancelAbandonedRequest(t *testing.T) {
@@ -309,46 +292,4 @@ func TestMessageStreamsReopenAfterDelay(t *testing.T) {
 			}
 		}
 	})
-}
-
-func newStore() *records.Store {
-	return records.NewStore(datastore.NewMapDatastore(), "test", idspace.ID{})
-}
-
-func TestSavedNeighborsKeepFormerOnes(t *testing.T) {
-	_, amy := newSelf()
-	_, bob := newSelf()
-	s := &SavedNeighbors{store: newStore(), saveOwnAddrs: func() {}}
-	for _, current := range [][]*wire.SignedRecord{{amy.Signed()}, {bob.Signed()}, {bob.Signed()}, {}} {
-		s.current = func() []*wire.SignedRecord { return current }
-		s.Save()
-	}
-	v := must(records.NewVerifier("test", 8, newBook(), records.Gate{}))
-	if ids := must(s.store.LoadNeighbors(t.Context(), v)); len(ids) != 2 {
-		t.Errorf("saved %v, want both neighbors", ids)
-	}
-}
-
-func TestSurroundingsPersistLatestClients(t *testing.T) {
-	s := &Surroundings{store: newStore(), book: newBook()}
-	ids := make([]idspace.ID, MaxLocalPeers+1)
-	for i := range ids {
-		ids[i] = addNode(s.book, &wire.NodeRecord{Client: true})
-	}
-	s.AddLocalPeers(append(ids, addNode(s.book, &wire.NodeRecord{})))
-	got := (&Surroundings{store: s.store}).load(t.Context()).Peers
-	if !slices.EqualFunc(got, ids[1:], func(p peer.AddrInfo, id idspace.ID) bool { return records.IDOf(p.ID) == id }) {
-		t.Errorf("loaded %v, want the last %d clients", got, MaxLocalPeers)
-	}
-}
-
-func TestSurroundingsWarnIfUnreadable(t *testing.T) {
-	for _, err := range []error{nil, errors.New("disk failure")} {
-		disk := failstore.NewFailstore(datastore.NewMapDatastore(), func(string) error { return err })
-		s := &Surroundings{store: records.NewStore(disk, "test", idspace.ID{})}
-		logged := logtest.Warnings(t, "tapestry/net", func() { s.load(t.Context()) })
-		if strings.Contains(logged, "cannot load") != (err != nil) {
-			t.Errorf("datastore error %v: logged %q", err, logged)
-		}
-	}
 }

@@ -28,7 +28,7 @@ const (
 // reader reads one inbound stream. It decodes and verifies the frames, and queues them for the
 // loop.
 type reader struct {
-	*Node
+	*linkStreams
 	sender    *sender
 	stream    network.Stream
 	buffered  *bufio.Reader
@@ -42,21 +42,21 @@ type reader struct {
 // accept is the libp2p handler for link streams. It starts a new goroutine, because the handler's
 // goroutine has already used a kilobyte of stack. Hundreds of readers are idle at any time, and
 // with a shallow stack each needs 4 KiB instead of 8.
-func (n *Node) accept(s network.Stream) {
+func (n *linkStreams) accept(s network.Stream) {
 	if !n.jobs.Go(func() { n.read(s) }) {
 		s.ResetWithError(network.StreamShutdown)
 	}
 }
 
 // read stays on the stack of an idle reader, so any other work belongs in the functions it calls.
-func (n *Node) read(s network.Stream) {
+func (n *linkStreams) read(s network.Stream) {
 	if r := n.newReader(s); r != nil {
 		r.end(r.run())
 	}
 }
 
 // newReader returns a reader for s. If the peer may not send, it resets s and returns nil.
-func (n *Node) newReader(s network.Stream) *reader {
+func (n *linkStreams) newReader(s network.Stream) *reader {
 	n.cfg.Roster.AwaitListed(records.IDOf(s.Conn().RemotePeer()))
 	src, err := n.senders.admit(s)
 	if err != nil {
@@ -66,7 +66,7 @@ func (n *Node) newReader(s network.Stream) *reader {
 	ctx, cancel := context.WithCancel(n.jobs.Context())
 	// Reset the stream when the node closes, to interrupt a blocked read.
 	stop := context.AfterFunc(ctx, func() { s.ResetWithError(network.StreamShutdown) })
-	r := &reader{Node: n, sender: src, stream: s, ctx: ctx, cancel: func() { stop(); cancel() }}
+	r := &reader{linkStreams: n, sender: src, stream: s, ctx: ctx, cancel: func() { stop(); cancel() }}
 	r.buffered = bufio.NewReaderSize(r, readBuffer)
 	return r
 }
@@ -181,7 +181,7 @@ func (r *reader) admit(record *wire.NodeRecord) error {
 	}
 	r.senders.setCredentials(r.sender, c)
 	r.closedPeers.Remove(r.sender.id)
-	r.bootstrap.Admitted(r.sender.peer)
+	r.recovery.Admitted(r.stream.Conn())
 	r.traversal.Admitted(r.sender.peer)
 	return nil
 }

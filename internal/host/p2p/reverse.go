@@ -39,18 +39,24 @@ type reverser struct {
 	timeout    time.Duration // of a request
 	isMember   func(peer.ID) bool
 	dial       func(context.Context, peer.ID) error
+	relay      func(context.Context, peer.ID) bool // see relayFinder.connect
+	congested  func() bool
 	awaitConn  func(context.Context, peer.ID) bool
 	do         func(context.Context, func(env.Call, mono.Time) env.Local) (*env.Outcome, error)
 
 	serving chan struct{} // semaphore that bounds serve
 }
 
-// dialOrReverse dials p. If either node is a client, it soon also asks p through the overlay to
-// dial this node. That works if p has no relay, or has no IP version in common with this host.
+// dialOrReverse dials p, and soon also asks it for help through the overlay. If either node is a
+// client, it asks p to dial this node. That works if p has no relay, or has no IP version in common
+// with this host. Two members meet at a common neighbor instead.
 func (r *reverser) dialOrReverse(ctx context.Context, p peer.ID) error {
-	id := records.IDOf(p)
+	id, ask, delay := records.IDOf(p), r.requestDial, reverseDelay
 	if !r.selfRecord.IsClient() && !r.book.Record(id).GetClient() {
-		return r.dial(ctx, p)
+		ask = r.requestRelay
+		if r.congested() { // The dial is probably just slow.
+			delay = r.timeout
+		}
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -58,10 +64,10 @@ func (r *reverser) dialOrReverse(ctx context.Context, p peer.ID) error {
 	if !r.jobs.Go(func() {
 		select {
 		case <-dialFailed:
-		case <-time.After(reverseDelay):
+		case <-time.After(delay):
 		case <-ctx.Done():
 		}
-		ok := r.requestDial(ctx, p)
+		ok := ask(ctx, p)
 		if reversed <- ok; ok {
 			cancel()
 		}
@@ -77,6 +83,14 @@ func (r *reverser) dialOrReverse(ctx context.Context, p peer.ID) error {
 		return fmt.Errorf("it is behind a NAT and has no relay; it or its routers may run an older version: %w", err)
 	}
 	return err
+}
+
+// requestRelay reports whether it has connected to p through a relay. Most members that cannot be
+// dialed are dead, so it gives up no later than a dial to such a member.
+func (r *reverser) requestRelay(ctx context.Context, p peer.ID) bool {
+	ctx, cancel := context.WithTimeout(ctx, max(r.timeout-reverseDelay, reverseDelay))
+	defer cancel()
+	return ctx.Err() == nil && r.relay(ctx, p)
 }
 
 // requestDial asks p to dial this node, and reports whether a connection has resulted.

@@ -10,6 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -19,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -40,9 +42,19 @@ func rosterProtocol(network string) protocol.ID {
 	return protocol.ID("/tapestry/" + network + "/roster/1.0.0")
 }
 
-// rosterTransport adapts a Node to rostersync.Transport, and enforces changes of the roster.
+// rosterTransport implements rostersync.Transport, and enforces changes of the roster.
 type rosterTransport struct {
-	*Node
+	cfg         *Config
+	host        host.Host
+	jobs        *job.Group
+	book        *records.Book
+	gate        *admissionControl
+	conns       *connector
+	credentials *Credentials
+	recovery    *rejoin.Driver
+	warnings    *warnings
+	recheck     func() // ends the links and streams of the peers that are no longer admitted
+
 	serving   streamCounts
 	strangers atomic.Int32 // the open streams of peers that were not admitted
 	// partners has the peers of past exchanges. Unlike the book, it keeps those that are barred.
@@ -53,8 +65,15 @@ func (n *Node) startRoster() {
 	if n.cfg.Roster == nil {
 		return
 	}
-	t := &rosterTransport{Node: n, partners: newLRU[peer.ID, struct{}](n.cfg.Book)}
-	n.cfg.Roster.Start(t, n.jobs, n.SavedNeighbors.ofLastRun)
+	t := &rosterTransport{
+		cfg: &n.cfg, host: n.host, jobs: n.jobs, book: n.book, gate: n.gate, conns: n.conns, credentials: n.Credentials,
+		recovery: n.Recovery, warnings: &n.warnings, partners: newLRU[peer.ID, struct{}](n.cfg.Book),
+		recheck: func() {
+			n.loop.inspect((*loop).recheckCredentials)
+			n.StreamDialer.bulk.Retain(n.gate.allow.allows)
+		},
+	}
+	n.cfg.Roster.Start(t, n.jobs, n.SavedNeighbors.OfLastRun())
 	n.cfg.Roster.OnRestriction(t.expel)
 	n.jobs.Go(func() {
 		<-n.jobs.Done()
@@ -71,8 +90,7 @@ func (t *rosterTransport) expel() {
 	barred := slices.DeleteFunc(t.host.Network().Peers(), func(p peer.ID) bool {
 		return !t.cfg.Roster.Bars(records.IDOf(p)) || !t.isNode(p) && !t.hasOutboundStream(p)
 	})
-	t.loop.inspect((*loop).recheckCredentials)
-	t.StreamDialer.bulk.Retain(t.gate.allow.allows)
+	t.recheck()
 	t.jobs.Go(func() {
 		job.Sleep(t.jobs.Context(), expelDelay)
 		for _, p := range barred {
@@ -106,7 +124,7 @@ func (t *rosterTransport) Connected() (ids []idspace.ID) {
 	return ids
 }
 
-func (t *rosterTransport) Contacts() []idspace.ID { return t.bootstrap.Contacts() }
+func (t *rosterTransport) Contacts() []idspace.ID { return t.recovery.Contacts() }
 
 // peerOf returns the peer ID of a node that is in the book or connected.
 func (t *rosterTransport) peerOf(id idspace.ID) (peer.ID, error) {
@@ -131,7 +149,7 @@ func (t *rosterTransport) Dial(ctx context.Context, id idspace.ID) error {
 
 func (t *rosterTransport) Refused(id idspace.ID, why error) {
 	if p, err := t.peerOf(id); err == nil {
-		t.bootstrap.NoCommonSecret(p, why.Error())
+		t.recovery.NoCommonSecret(p, why.Error())
 	}
 	if errors.Is(why, roster.ErrRemoved) { // It has its own condition, and an invitation would not help.
 		return
@@ -212,7 +230,7 @@ func (t *rosterTransport) admits(p peer.ID) bool {
 }
 
 func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {
-	return writeBodyHello(s, t.Credentials.bodyHello(records.IDOf(to), "", idspace.ID{}))
+	return writeBodyHello(s, t.credentials.bodyHello(records.IDOf(to), "", idspace.ID{}))
 }
 
 // checkHello reads a hello, and applies all rules of admission other than the roster.

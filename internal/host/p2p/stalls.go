@@ -14,10 +14,10 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// stallOverlay adapts a Node to stall.Overlay.
-type stallOverlay struct{ natOverlay }
+// stallOverlay implements stall.Overlay.
+type stallOverlay struct{ *natOverlay }
 
-func (n stallOverlay) LinkProtocol() protocol.ID { return n.linkProtocol }
+func (n stallOverlay) LinkProtocol() protocol.ID { return n.conns.linkProtocol }
 
 func (n stallOverlay) Knows(p peer.ID) bool {
 	_, known := n.book.Peer(records.IDOf(p))
@@ -39,6 +39,6 @@ func (n stallOverlay) Redial(ctx context.Context, p peer.ID) {
 	id := records.IDOf(p)
 	n.conns.clearDialBackoff(p)
 	if n.conns.dialPeer(ctx, p, env.Required) == nil && !n.IsClient(p) {
-		bootstrapNode{n.Node}.Probe(id)
+		n.mailbox.Put(probeTask{id})
 	}
 }

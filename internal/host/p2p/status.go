@@ -105,7 +105,7 @@ func (n *Node) Status() Status {
 		s.Addrs = append(s.Addrs, a.String())
 	}
 	s.Private, s.Reachability, s.Relays, s.Paths = n.gate.isPrivate(), n.traversal.Reachability(), n.traversal.Relays(), n.paths()
-	s.Conditions = slices.Concat(n.warnings.current(), n.bootstrap.SeedProblems(), n.rival.conditions(), n.stalls.Conditions())
+	s.Conditions = slices.Concat(n.warnings.current(), n.Recovery.SeedConditions(), n.rival.conditions(), n.stalls.Conditions(), n.relays.conditions())
 	if n.cfg.Roster != nil {
 		s.Conditions = append(s.Conditions, n.cfg.Roster.Conditions()...)
 	}
@@ -117,8 +117,10 @@ func (n *Node) Status() Status {
 		}
 		s.Timers = l.timers.Len()
 		s.Links = l.status()
-		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.bootstrap.LostLastNeighbor())
-		s.Conditions = append(s.Conditions, l.overlayConditions()...)
+		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.Recovery.LostLastNeighbor())
+		if n.core != nil && n.core.Active() {
+			s.Conditions = append(s.Conditions, n.Recovery.OverlayConditions()...)
+		}
 	})
 	return s
 }

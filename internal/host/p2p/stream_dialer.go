@@ -112,7 +112,7 @@ func (d *StreamDialer) openBodyStream(ctx context.Context, proto protocol.ID, ap
 }
 
 // connect opens a connection on which a direct stream can run. It may be relayed, but only
-// if hole punching has had its time.
+// if hole punching has had its time. Between two members, that rarely helps.
 func (d *StreamDialer) connect(ctx context.Context, p peer.ID) error {
 	if d.host.Network().Connectedness(p) == network.Limited {
 		d.traversal.CloseWornConns(p)
@@ -123,11 +123,16 @@ func (d *StreamDialer) connect(ctx context.Context, p peer.ID) error {
 			return err
 		}
 	}
-	if d.host.Network().Connectedness(p) == network.Limited {
+	if d.host.Network().Connectedness(p) == network.Limited && d.involvesClient(p) {
 		if d.conns.dials.affords(records.IDOf(p)) { // It may be dialable too.
 			d.jobs.Go(func() { _ = d.conns.dialPeer(d.jobs.Context(), p, env.Optional) })
 		}
 		d.traversal.AwaitPunch(ctx, p)
 	}
 	return nil
+}
+
+func (d *StreamDialer) involvesClient(p peer.ID) bool {
+	r := d.book.Record(records.IDOf(p))
+	return r == nil || r.NeedsRouters() || d.credentials.selfRecord.IsClient()
 }

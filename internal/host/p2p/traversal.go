@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -13,50 +14,51 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// natOverlay adapts a Node to nat.Overlay.
-type natOverlay struct{ *Node }
+// natOverlay implements nat.Overlay.
+type natOverlay struct {
+	cfg         *Config
+	host        host.Host
+	book        *records.Book
+	gate        *admissionControl
+	conns       *connector
+	credentials *Credentials
+	record      *ownRecord
+	recovery    *rejoin.Driver
+	mailbox     *mailbox.Mailbox[task]
+}
 
-func (n natOverlay) IsMember(p peer.ID) bool { return n.gate.isMember(p) }
+func (n *natOverlay) IsMember(p peer.ID) bool { return n.gate.isMember(p) }
 
-func (n natOverlay) IsClient(p peer.ID) bool {
+func (n *natOverlay) IsClient(p peer.ID) bool {
 	if p == n.host.ID() {
-		return n.Node.IsClient() || n.selfRecord.IsInterim()
+		return n.record.self.IsClient() || n.record.self.IsInterim()
 	}
 	return n.book.Record(records.IDOf(p)).NeedsRouters()
 }
 
-func (n natOverlay) AddrsOf(p peer.ID) []multiaddr.Multiaddr { return n.book.Addrs(records.IDOf(p)) }
+func (n *natOverlay) AddrsOf(p peer.ID) []multiaddr.Multiaddr { return n.book.Addrs(records.IDOf(p)) }
 
-func (n natOverlay) Responds(c network.Conn, within time.Duration) bool {
+func (n *natOverlay) Responds(c network.Conn, within time.Duration) bool {
 	return n.conns.responds(c, within)
 }
 
-func (n natOverlay) CloseIfDead(c network.Conn, within time.Duration) { n.conns.closeIfDead(c, within) }
+func (n *natOverlay) CloseIfDead(c network.Conn, within time.Duration) {
+	n.conns.closeIfDead(c, within)
+}
 
-func (n natOverlay) AddrsChanged() { n.updateAddrs() }
+func (n *natOverlay) AddrsChanged() { n.record.updateAddrs() }
 
 // SendRecord renews the links, because only a hello carries the record. QUIC keeps a link open when
 // this host moves, so the peer would not learn where to dial it.
-func (n natOverlay) SendRecord() { n.loop.inspect((*loop).renewLinks) }
+func (n *natOverlay) SendRecord() { n.mailbox.Put(renewTask{}) }
 
-func (n natOverlay) ReachabilityChanged(r network.Reachability) { n.nat.ReachabilityChanged(r) }
-
-// updateAddrs puts the current addresses into this node's record.
-func (n *Node) updateAddrs() {
-	n.addrsMu.Lock()
-	defer n.addrsMu.Unlock()
-	former, _ := n.Record().Node() // This node has encoded it.
-	current := n.traversal.Addrs()
-	if changed, err := n.selfRecord.SetAddrs(current); signed(err) && changed {
-		n.announce(nil)
-		n.watchFormerAddrs(records.AddrsOf(former), current)
-		n.SavedNeighbors.changed.Notify()
-	}
-}
+func (n *natOverlay) ReachabilityChanged(r network.Reachability) { n.recovery.ReachabilityChanged(r) }
 
 // RoutersOf returns the packed IDs of the routers of a client, if its record is known.
 func (n *Node) RoutersOf(id idspace.ID) []byte { return n.book.Record(id).GetRouters() }

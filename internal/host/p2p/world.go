@@ -6,7 +6,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -105,6 +104,8 @@ func (l *loop) Emit(ev env.Event) {
 		if ev.State == env.NeighborDead {
 			l.MessageStreams.abort(ev.Peer)
 		}
+	case *env.Ready:
+		l.Recovery.Ready()
 	case *env.Routers:
 		l.setRouters(ev.IDs)
 	case *env.Dropped:
@@ -113,21 +114,17 @@ func (l *loop) Emit(ev env.Event) {
 	l.observe(ev)
 }
 
-// neighborChanged keeps the saved neighbors, the bootstrapper and the stall monitor up to date.
+// neighborChanged keeps recovery and the stall monitor up to date.
 func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 	switch ev.State {
 	case env.NeighborJoined, env.NeighborRenewed:
-		l.SavedNeighbors.met.Store(true)
-		l.SavedNeighbors.changed.Notify()
-		l.bootstrap.NeighborJoined(ev.Peer)
+		l.Recovery.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
 		failed := ev.State != env.NeighborLeft && !l.HasClosed(ev.Peer) && !l.cfg.Roster.IsRemoved(ev.Peer)
 		if p, ok := l.peer(ev.Peer); ok && failed {
 			l.stalls.Suspect(p)
 		}
-		if !l.book.Record(ev.Peer).NeedsRouters() { // A client cannot be dialed, and comes back by itself.
-			l.bootstrap.NeighborGone(ev.Peer, failed)
-		}
+		l.Recovery.NeighborGone(ev.Peer, failed)
 	}
 }
 
@@ -156,27 +153,13 @@ func (l *loop) setUse(ev *env.LinkUsed) {
 	limits.SetPriority(l.host.ConnManager(), next.peer, old.Priority, next.Priority)
 	used := next.Priority != (limits.Priority{})
 	if used != known {
-		defer l.countMembers()
+		l.Recovery.LinkUsed(ev.Peer, used)
 	}
 	if used {
 		l.uses[ev.Peer] = next
 		return
 	}
 	delete(l.uses, ev.Peer)
-	if len(l.uses) == 0 {
-		l.bootstrap.CheckIsolation()
-	}
-}
-
-// countMembers tells the dial scheduler how many neighbors are regular members.
-func (l *loop) countMembers() {
-	count := 0
-	for id := range l.uses {
-		if !l.book.Record(id).NeedsRouters() {
-			count++
-		}
-	}
-	l.conns.dials.update(func(s *dial.Scheduler, now mono.Time) { s.SetNeighbors(now, count) })
 }
 
 // peer returns the peer ID of a node that has a link or is in the address book.

@@ -32,7 +32,7 @@ var writeBuffers = sync.Pool{New: func() any { return bufio.NewWriterSize(nil, w
 // writer owns the outbound stream of a link. Its goroutine opens the stream and writes the queued
 // frames.
 type writer struct {
-	*Node
+	*linkStreams
 	link     *link
 	stream   *outStream
 	hello    []byte        // the encoded hello; nil once written
@@ -71,19 +71,19 @@ func (w *writer) run() {
 	w.close()
 }
 
-// linkFailed reports a link error to the components that explain such errors to the user: the
-// bootstrapper, in case the peer is a seed, and the certificate status.
+// linkFailed reports a link error to the components that explain such errors to the user:
+// recovery, in case the peer is a seed, and the certificate status.
 func (w *writer) linkFailed(err error) {
-	w.bootstrap.LinkFailed(w.link.peer, err)
+	w.recovery.LinkFailed(w.link.peer, err)
 	w.gate.Certificates.NoteRefusal(err)
-	if why := records.SecretRefusal(err); why != "" && !w.bootstrap.IsGuess(w.link.peer) {
+	if why := records.SecretRefusal(err); why != "" && !w.recovery.IsGuess(w.link.peer) {
 		w.warnings.add(health.Condition{
 			Kind: "secret_refused", Severity: health.Error, Text: "another node has refused this one, because " + why,
 			Fix: "tapestry invite     # at a member; run what it prints on the node that lacks the secret",
 		})
 	}
 	if advice := w.conflicts.of(w.link.peer); advice != "" {
-		w.bootstrap.Incompatible(w.link.peer, advice)
+		w.recovery.Incompatible(w.link.peer, advice)
 	}
 }
 
@@ -113,7 +113,7 @@ func (w *writer) open() error {
 	}
 	ctx, cancel := context.WithTimeout(w.jobs.Context(), openTimeout)
 	defer cancel()
-	w.stream, err = w.conns.openStream(ctx, w.link.peer, w.linkProtocol)
+	w.stream, err = w.conns.openStream(ctx, w.link.peer, w.conns.linkProtocol)
 	if err != nil {
 		return err
 	}

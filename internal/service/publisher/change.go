@@ -64,7 +64,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 	ctx, cancel := overlay.WithFallbackTimeout(ctx, foreach.TimeFor(len(keys)))
 	defer cancel()
 	if !c.withdraw { // The core accepts a withdrawal at any time.
-		if err := p.node.P2P.AwaitMode(ctx); err != nil {
+		if err := p.node.P2P.Recovery.AwaitRole(ctx); err != nil {
 			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
 		}
 	}

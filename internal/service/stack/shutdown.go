@@ -82,7 +82,7 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 	defer s.node.SetLeft()
 	s.stopPublishing()
 	s.node.AwaitJoins()
-	s.node.P2P.FreezeMode()
+	s.node.P2P.Recovery.Freeze()
 	waitCtx := ctx
 	if finish {
 		half, cancel := s.node.WithTimeFraction(ctx, 0.5)

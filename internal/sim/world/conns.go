@@ -13,14 +13,22 @@ import (
 
 // conn is one end of a connection.
 type conn struct {
-	peer         *Host           // the remote host, or a placeholder marked down if its ID is unknown
-	last         mono.Time       // arrival time of the last message sent; keeps a stream in order
-	queued       *[]wire.Message // messages that wait until the connection is open
-	dial         *dial.Dial      // the dial that is to open it, or nil
-	since        mono.Time       // when it was created
+	peer         *Host             // the remote host, or a placeholder marked down if its ID is unknown
+	last         mono.Time         // arrival time of the last message sent; keeps a stream in order
+	queued       *[]wire.Message   // messages that wait until the connection is open
+	dial         *dial.Dial        // the dial that is to open it, or nil
+	awaited      func(opened bool) // called when that dial ends; may be nil
+	since        mono.Time         // when it was created
 	open         bool
 	hasOurRecord bool // the peer's hello reported that it has this host's record
 	helloPending bool // the peer dialed, and this host has not sent its hello yet
+}
+
+func (c *conn) endWait(opened bool) {
+	if done := c.awaited; done != nil {
+		c.awaited = nil
+		done(opened)
+	}
 }
 
 // Key returns the identifier of the peer.
@@ -69,6 +77,7 @@ func (h *Host) opened(c *conn, by dialer) {
 		h.dials.Done(h.world.now, c.dial, dial.Canceled)
 	}
 	c.dial = nil
+	c.endWait(true)
 	c.helloPending = c.queued == nil
 	if !c.helloPending {
 		h.greet(c)
@@ -84,7 +93,7 @@ func (h *Host) opened(c *conn, by dialer) {
 
 // greet sends a hello to a peer. It contains this host's record unless the peer has it already.
 func (h *Host) greet(c *conn) {
-	c.helloPending = false
+	c.helloPending = !h.world.passes(h, c.peer) // Nothing would overtake it on a real stream.
 	known := h.node.Known(c.peer.id)
 	hello := &wire.Hello{
 		Version: 1, Network: h.world.cfg.Network,
@@ -119,6 +128,7 @@ func (h *Host) used(u *env.LinkUsed) {
 	if c := h.conns.Find(u.Peer); c != nil && u.Mine == wire.Use_USE_NONE && u.Theirs == wire.Use_USE_NONE {
 		h.idle(c)
 	}
+	h.pollRecoveryAt(h.world.now) // The number of neighbors may have changed.
 }
 
 // idle closes c after idleTimeout, unless either side is using the link at that time.
@@ -196,7 +206,7 @@ func (w *World) Crash(h *Host) {
 			w.timers[i].host = gone
 		}
 	}
-	h.dials = nil
+	h.dials, h.recoverer = nil, recoverer{}
 	h.node, h.conns, h.timers, h.out = nil, idspace.Index[*conn]{}, timerTable{}, nil
 }
 

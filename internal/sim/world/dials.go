@@ -4,8 +4,10 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -20,8 +22,8 @@ func (h *Host) SendDial(to idspace.ID, m wire.Message, p env.Priority) {
 		return
 	}
 	w := h.world
-	d := h.dials.Request(w.now, to, p)
-	if d == nil {
+	c := h.startDial(to, p)
+	if c == nil {
 		w.After(0, func() { h.local(&env.Unreachable{Peer: to}) })
 		return
 	}
@@ -29,8 +31,19 @@ func (h *Host) SendDial(to idspace.ID, m wire.Message, p env.Priority) {
 	if w.Hooks.Dialed != nil {
 		w.Hooks.Dialed(h, to, m)
 	}
-	h.conns.Set(&conn{peer: w.hostOf(to), queued: &[]wire.Message{m}, dial: d, since: w.now})
+	*c.queued = append(*c.queued, m)
 	h.pollDials()
+}
+
+// startDial queues a dial, and returns its connection, or nil if the node is in backoff.
+func (h *Host) startDial(to idspace.ID, p env.Priority) *conn {
+	d := h.dials.Request(h.world.now, to, p)
+	if d == nil {
+		return nil
+	}
+	c := &conn{peer: h.world.hostOf(to), queued: new([]wire.Message), dial: d, since: h.world.now}
+	h.conns.Set(c)
+	return c
 }
 
 // Conn returns the state of the connection to a node.
@@ -60,28 +73,16 @@ func (w *World) hostOf(id idspace.ID) *Host {
 	return &Host{id: id, down: true}
 }
 
-// neighborChanged starts and ends the search for a neighbor.
-func (h *Host) neighborChanged(ev *env.NeighborChanged) {
-	failed := ev.State == env.NeighborDead || ev.State == env.NeighborCutOff
-	h.dials.SetNeighbors(h.world.now, h.node.LinkCount())
-	switch {
-	case ev.State == env.NeighborJoined:
-		h.dials.Forget(ev.Peer)
-	case (failed || ev.State == env.NeighborLeft) && slices.Contains(h.seeds, ev.Peer):
-		h.dials.Search(h.world.now, ev.Peer, dial.Seed)
-		h.pollDials()
-	case failed:
-		h.dials.Search(h.world.now, ev.Peer, dial.Neighbor)
-		h.pollDials()
-	}
-}
-
 // pollDials starts the dials that are due, and schedules the next call.
 func (h *Host) pollDials() {
 	w := h.world
 	start, next := h.dials.Poll(w.now)
 	for _, d := range start {
-		h.handshake(d)
+		if d.Search {
+			h.search(d)
+		} else {
+			h.handshake(d)
+		}
 	}
 	if next == 0 || w.now < h.pollAt && h.pollAt <= next {
 		return
@@ -97,8 +98,16 @@ func (h *Host) pollDials() {
 // handshake performs a dial. It ends after one round trip, and the link opens after another.
 func (h *Host) handshake(d *dial.Dial) {
 	w, peer := h.world, h.world.hostOf(d.To)
-	if peer == h || peer.down || !w.Reachable(h, peer) {
-		w.meter.failDial(d.Timeout)
+	at := w.cfg.Addressing.Addresses(h, d.To)
+	if peer == h || !slices.ContainsFunc(at, func(a recovery.Address) bool {
+		found, _ := h.contact(a)
+		return found == peer
+	}) {
+		d.Handshakes = len(at)
+		h.reportOtherNodes(d.To, at)
+		for range at {
+			h.failHandshake(d)
+		}
 		w.After(d.Timeout, func() {
 			h.endDial(d, dial.TimedOut)
 			h.openLink(d, peer, false)
@@ -109,6 +118,22 @@ func (h *Host) handshake(d *dial.Dial) {
 	rtt := w.oneWay(h, peer) + w.oneWay(peer, h)
 	w.After(rtt, func() { h.endDial(d, dial.Connected) })
 	w.After(2*rtt, func() { h.openLink(d, peer, !peer.down && w.Reachable(h, peer)) })
+}
+
+// reportOtherNodes tells the recovery machine of the nodes that a failed dial has met.
+func (h *Host) reportOtherNodes(id idspace.ID, at []recovery.Address) {
+	for _, a := range at {
+		if other, _ := h.contact(a); other != nil && other.id != id {
+			h.Recover(func(m *recovery.Machine, now mono.Time) { m.OnOtherNode(now, id, a, recovery.Node{ID: other.id}) })
+		}
+	}
+}
+
+func (h *Host) failHandshake(d *dial.Dial) {
+	h.world.meter.failDial(d.Timeout)
+	if f := h.world.Hooks.DialFailed; f != nil {
+		f(h, d)
+	}
 }
 
 func (h *Host) endDial(d *dial.Dial, r dial.Result) {
@@ -127,11 +152,13 @@ func (h *Host) openLink(d *dial.Dial, peer *Host, reached bool) {
 		h.world.meter.open(h.world.now, h, peer)
 	}
 	switch c := h.conns.Find(d.To); {
-	case d.Search && reached:
-		h.local(&env.Reachable{Peer: d.To})
-	case c == nil || c.dial != d: // The peer has dialed meanwhile, or a search has failed.
+	case c == nil || c.dial != d: // The peer has dialed meanwhile.
 	case !reached:
 		h.conns.Delete(d.To)
+		h.Recover(func(m *recovery.Machine, now mono.Time) {
+			m.OnFault(now, d.To, recovery.Fault{Status: recovery.Silent})
+		})
+		c.endWait(false)
 		h.local(&env.Unreachable{Peer: d.To})
 	default:
 		c.peer = peer

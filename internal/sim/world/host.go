@@ -1,17 +1,13 @@
 package world
 
 import (
-	"bytes"
-	"crypto/sha256"
 	"fmt"
 	"math/rand/v2"
 	"time"
 
-	"google.golang.org/protobuf/proto"
-
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -39,13 +35,14 @@ type Host struct {
 	legacy  bool       // see Config.Legacy
 
 	dials  *dial.Scheduler
-	seeds  []idspace.ID
 	pollAt mono.Time // when pollDials runs next
 
+	recoverer
 	handshakes int
 
 	down       bool
 	generation uint64
+	version    uint64 // of its record
 	born, died mono.Time
 	// Mark is arbitrary per-host data for the scenario's use.
 	Mark any
@@ -59,6 +56,8 @@ type Birth struct {
 	// Again, if set, is a stopped host to restart at the same place, with the same identity and a
 	// higher generation. Place is then ignored.
 	Again *Host
+	// Recovery configures the recovery machine, except for its field Self.
+	Recovery recovery.Config
 }
 
 // Add starts a node. The node does not join an overlay until it is asked to.
@@ -75,24 +74,18 @@ func (w *World) Add(b Birth) (*Host, error) {
 	h.id = idspace.Hash(wire.PeerOf(key))
 	h.rng = rand.New(rand.NewPCG(w.cfg.Seed, uint64(h.number)+1))
 	h.dials = dial.New(dial.MaxInFlight, dial.Timeout, h.rng)
-	chain := lease.New([4]uint64{w.cfg.Seed, uint64(h.number), h.generation})
-	anchor := chain.Anchor()
+	b.Recovery.Self = h.id
+	h.machine = recovery.New(b.Recovery, knownPeers{h}, rand.New(rand.NewPCG(^w.cfg.Seed, uint64(h.number))))
+	h.searches = map[*dial.Dial]recovery.Search{}
 	h.legacy = w.cfg.Legacy != nil && w.cfg.Legacy(h.id)
-	payload, err := proto.Marshal(&wire.NodeRecord{
-		Network: w.cfg.Network, Generation: h.generation, Lease: anchor[:], Features: uint64(h.Features()),
-		Addrs: [][]byte{{4, 10, byte(h.place >> 16), byte(h.place >> 8), byte(h.place), 0x91, 2, 0x10, 0x40, 0xcc, 3}},
-	})
-	if err != nil {
-		return nil, fmt.Errorf("record of node %d: %w", h.number, err)
-	}
-	h.record = sealed(wire.NodeKind, payload, key)
-	w.records[string(key)] = h.record
+	chain := h.newRecord(key)
 	cfg := node.Config{
 		Self: h.id, Network: w.cfg.Network, Record: h.record, Generation: h.generation, Lease: chain, Same: w.same,
 	}
 	if w.cfg.Node != nil {
 		w.cfg.Node(&cfg)
 	}
+	var err error
 	if h.node, err = node.New(cfg); err != nil {
 		return nil, fmt.Errorf("node %d: %w", h.number, err)
 	}
@@ -101,23 +94,6 @@ func (w *World) Add(b Birth) (*Host, error) {
 	h.node.Start(h)
 	h.endStep()
 	return h, nil
-}
-
-// same interns a decoded node record: it returns the world's shared copy if that equals r. Without
-// interning, the hosts' copies of each other's records would take most of the memory. Similarly,
-// internal/host/p2p caches verified records and does not verify them again.
-func (w *World) same(r *wire.SignedRecord) *wire.SignedRecord {
-	if own := w.records[string(r.PublicKey)]; own != nil && bytes.Equal(own.Payload, r.Payload) {
-		return own
-	}
-	return r
-}
-
-// zeros is the placeholder signature of all simulated records.
-var zeros = make([]byte, 64)
-
-func sealed(kind wire.RecordKind, payload, signer []byte) *wire.SignedRecord {
-	return &wire.SignedRecord{PublicKey: signer, PayloadType: []byte(kind), Payload: payload, Signature: zeros}
 }
 
 // Record returns the record of a node that is up, or nil.
@@ -173,9 +149,11 @@ func (h *Host) String() string { return fmt.Sprintf("%d:%s", h.number, h.id.Shor
 func (h *Host) Request(l env.Local) {
 	switch l := l.(type) {
 	case *env.JoinRequest:
-		h.seeds = l.Seeds
+		h.setSeeds(l.Seeds)
 	case *env.Seeds:
-		h.seeds = l.IDs
+		h.setSeeds(l.IDs)
+	case *env.LeaveRequest:
+		h.Recover(func(m *recovery.Machine, _ mono.Time) { m.Stop() })
 	}
 	h.local(l)
 }
@@ -209,7 +187,9 @@ func (h *Host) Deliver(d env.Delivery) {
 			hooks.Found(h, d)
 		}
 	case *env.Outcome:
-		if hooks.Outcome != nil {
+		if h.running && d.Call == h.call {
+			h.endOperation(d)
+		} else if hooks.Outcome != nil {
 			hooks.Outcome(h, d)
 		}
 	case *env.Upcall:
@@ -230,22 +210,12 @@ func (h *Host) Emit(ev env.Event) {
 		h.used(ev)
 	case *env.NeighborChanged:
 		h.neighborChanged(ev)
+	case *env.Ready:
+		h.Recover((*recovery.Machine).OnReady)
 	}
 	if f := h.world.Hooks.Event; f != nil {
 		f(h, ev)
 	}
-}
-
-// publicKey derives a fake public key for a host. The key is as long as a libp2p Ed25519 key, so
-// that message sizes are realistic.
-func publicKey(seed uint64, number int32) []byte {
-	key := sha256.Sum256(fmt.Appendf(nil, "sim-%d-%d", seed, number))
-	return append([]byte{8, 1, 0x12, 0x20}, key[:]...)
-}
-
-// Sign returns a record with an all-zero signature.
-func (h *Host) Sign(kind wire.RecordKind, payload []byte) *wire.SignedRecord {
-	return sealed(kind, payload, h.record.PublicKey)
 }
 
 // endStep finishes a step of the node: it sends the step's messages, charges the processing time

@@ -5,7 +5,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -41,8 +43,10 @@ func TestMeterChargesFailedDialsByTimeout(t *testing.T) {
 func TestMeterChargesSearchesWithoutCountingDials(t *testing.T) {
 	w, a, b := silentPair(t)
 	w.Crash(b)
-	a.dials.Search(w.now, b.id, dial.Seed)
-	a.pollDials()
+	a.Recover(func(m *recovery.Machine, now mono.Time) {
+		m.OnReady(now)
+		m.OnNeighborLost(now, recovery.Loss{ID: b.id, Failed: true})
+	})
 	w.Run(dial.Timeout)
 	if got, want := w.WireTotals(), (WireTotals{FailedDials: 5 * initialBytes}); got != want || w.Totals().Dials != 0 {
 		t.Errorf("%+v and %d dials, want %+v and none", got, w.Totals().Dials, want)

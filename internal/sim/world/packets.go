@@ -262,6 +262,7 @@ func (w *World) deliver(from, to *Host, m wire.Message) {
 	if hello, ok := m.(*wire.Hello); ok {
 		to.greeted(from, hello)
 	}
+	to.received(from.id, m)
 	if w.Hooks.Hear != nil {
 		var answers []wire.Message
 		m, answers = w.Hooks.Hear(from, to, m)

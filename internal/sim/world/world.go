@@ -17,6 +17,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -68,6 +69,9 @@ type Config struct {
 	// wait. 0 makes processing instantaneous.
 	Busy time.Duration
 
+	// Addressing may be nil.
+	Addressing Addressing
+
 	// Node changes a node's configuration before the node is built. It may be nil.
 	Node func(*node.Config)
 	// Legacy selects the nodes that advertise no features. All others advertise wire.Features, as the
@@ -88,6 +92,10 @@ type Hooks struct {
 	Sent func(from, to *Host, m wire.Message, size, headers int)
 	// Dialed is called for every dial, with the message that caused the dial.
 	Dialed func(from *Host, to idspace.ID, m wire.Message)
+	// DialFailed is called for every handshake that times out.
+	DialFailed func(from *Host, d *dial.Dial)
+	// Recorded is called when a host has a new record.
+	Recorded func(*Host, wire.Stamp)
 	// Arrived is called with every message before the node gets it.
 	Arrived func(from, to *Host, m wire.Message)
 	// Stepped is called after every event of a node.
@@ -156,6 +164,9 @@ const Start = mono.Time(time.Hour)
 
 // New returns an empty network.
 func New(cfg Config) *World {
+	if cfg.Addressing == nil {
+		cfg.Addressing = flatAddressing{}
+	}
 	return &World{
 		cfg: cfg, now: Start, queue: calendar.New(), freeTimer: -1, meter: meter{conns: make(map[hostPair]*meteredConn)},
 		rng:  rand.New(rand.NewPCG(cfg.Seed, 0x6e6574)),

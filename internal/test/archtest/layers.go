@@ -56,6 +56,7 @@ var layers = []Package{
 	{Path: "internal/core/roster", Layer: 2},
 	{Path: "internal/core/links", Layer: 2},
 	{Path: "surrogate", Layer: 3},
+	{Path: "internal/core/recovery", Layer: 3},
 	{Path: "routing", Layer: 4},
 	{Path: "internal/core/placement", Layer: 4},
 	{Path: "publish", Layer: 5},

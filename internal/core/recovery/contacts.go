@@ -1,0 +1,298 @@
+package recovery
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+const (
+	// MaxFormerNeighbors is the number of former neighbors that a join uses at a time.
+	MaxFormerNeighbors = 8
+	// maxVisitors and maxGuesses bound the contacts that this node has not chosen.
+	maxVisitors = 8
+	maxGuesses  = 4
+	// visitorDelay is how long a node that has connected to this one may take to ask to join. After
+	// that, it may well be a member.
+	visitorDelay = time.Second
+	// strangerTTL is how long such a contact is kept after the last news of it.
+	strangerTTL = time.Minute
+	// askTTL is how long a request to join shows that its sender is no member.
+	askTTL = 15 * time.Second
+)
+
+// kinds is a set of reasons for which a node is a contact.
+type kinds uint8
+
+const (
+	seed          kinds = 1 << iota // the latest lookup lists it
+	savedNeighbor                   // a neighbor of the previous run
+	leftNeighbor                    // a neighbor before the change of role in progress
+	router                          // a member that this client has known outside an outage
+	local                           // a client that this client can probably dial
+	guess                           // it runs at an address where a member used to be
+	visitor                         // it has connected to this node before this one has joined
+
+	formerNeighbor = savedNeighbor | leftNeighbor
+)
+
+// Status is the latest news of a contact.
+type Status uint8
+
+// The statuses. The last three count as down.
+const (
+	Untested Status = iota
+	Up
+	Silent   // a node may run there
+	Closed   // its host has refused the connection
+	Unusable // its host has responded, but this node cannot communicate with it
+)
+
+// A contact is a node that may lead into the overlay.
+type contact struct {
+	id     idspace.ID // for an anonymous contact, the hash of its address
+	kinds  kinds
+	status Status
+
+	listing
+	addresses addresses // those that searches have tried
+	worked    string    // the Address.Name at which it has responded last
+	extraAt   mono.Time // see choose
+	loss
+	searching  bool // a Search is in progress
+	confirming bool // it has found the contact, and a Connect is in progress
+
+	reason  string // why its last link has failed
+	problem string // a lasting reason
+	rejects bool   // it has refused this node's secret since the last report
+
+	connecting bool
+	checkedAt  mono.Time // when the last Connect ended
+	greeted    bool      // it has sent a hello since that began
+	askedAt    mono.Time // when it last asked to join through this node
+
+	seenAt, usableAt mono.Time // of a visitor or a guess
+}
+
+func (c *contact) is(k kinds) bool { return c.kinds&k != 0 }
+
+func (c *contact) isDown() bool { return c.status >= Silent }
+
+func (c *contact) isAsking(now mono.Time) bool { return c.askedAt != 0 && now.Sub(c.askedAt) < askTTL }
+
+// contacts is the table of contacts, oldest first.
+type contacts []*contact
+
+func (t contacts) first(matches func(*contact) bool) *contact {
+	if i := slices.IndexFunc(t, matches); i >= 0 {
+		return t[i]
+	}
+	return nil
+}
+
+func (t contacts) find(id idspace.ID) *contact {
+	return t.first(func(c *contact) bool { return c.id == id })
+}
+
+func (t contacts) count(matches func(*contact) bool) (n int) {
+	for _, c := range t {
+		if matches(c) {
+			n++
+		}
+	}
+	return n
+}
+
+// of returns the contacts that are nodes of one of the given kinds.
+func (t contacts) of(k kinds) (some contacts) {
+	for _, c := range t {
+		if c.is(k) && !c.anonymous {
+			some = append(some, c)
+		}
+	}
+	return some
+}
+
+func (t contacts) upTo(n int) contacts { return t[:min(len(t), n)] }
+
+func (t contacts) ids() (ids []idspace.ID) {
+	for _, c := range t {
+		if !slices.Contains(ids, c.id) {
+			ids = append(ids, c.id)
+		}
+	}
+	return ids
+}
+
+// add gives a node the kinds k, and creates its contact if need be.
+func (t *contacts) add(id idspace.ID, k kinds) *contact {
+	c := t.find(id)
+	if c == nil {
+		c = &contact{id: id}
+		*t = append(*t, c)
+	}
+	c.kinds |= k
+	return c
+}
+
+// set makes exactly the given nodes contacts of kind k.
+func (t *contacts) set(k kinds, ids []idspace.ID) {
+	for _, c := range *t {
+		c.kinds &^= k
+	}
+	for _, id := range ids {
+		t.add(id, k)
+	}
+}
+
+func (t *contacts) addVisitor(now mono.Time, id idspace.ID) *contact {
+	c := t.add(id, 0)
+	if !c.is(visitor) {
+		if all := t.of(visitor); len(all) == maxVisitors {
+			slices.MinFunc(all, bySeenAt).kinds &^= visitor
+		}
+		c.kinds, c.usableAt = c.kinds|visitor, now.Add(visitorDelay)
+	}
+	c.seenAt = now
+	return c
+}
+
+func bySeenAt(a, b *contact) int { return int(min(max(a.seenAt-b.seenAt, -1), 1)) }
+
+// addGuess adds a node that a search has come across. It displaces one that is not admitted, if
+// there is any.
+func (s *state) addGuess(id idspace.ID) *contact {
+	c := s.contacts.add(id, 0)
+	if all := s.contacts.of(guess); !c.is(guess) && len(all) == maxGuesses {
+		victim := all.first(func(o *contact) bool { return !s.peers.Admitted(o.id) })
+		if victim == nil {
+			victim = all[0]
+		}
+		victim.kinds &^= guess
+	}
+	c.kinds, c.seenAt = c.kinds|guess, s.now
+	return c
+}
+
+// prune removes the contacts that are of no further use.
+func (t *contacts) prune(now mono.Time) {
+	*t = slices.DeleteFunc(*t, func(c *contact) bool {
+		if c.status != Up && now.Sub(c.seenAt) >= strangerTTL {
+			c.kinds &^= visitor | guess
+		}
+		return c.kinds == 0 && !c.isLost() && !c.connecting && !c.searching
+	})
+}
+
+// A census counts the contacts of a node that has not joined. It excludes the node itself.
+type census struct {
+	listsSelf bool // this node is among its seeds
+	seeds     int  // whose IDs are known
+	openSeeds int  // nodes and addresses whose hosts have not refused the connection
+
+	formerNeighbors int
+	provenBefore    bool // it has any, and they have proven a secret
+	localPeers      int
+
+	usable          int // see joiner.usable
+	untested        int // of those
+	responding      int // of those; the ones that ask to join do not count
+	respondingSeeds int
+	askers          int // the nodes that want to join through this one
+	askingMembers   int // of those, the ones that are no clients
+
+	rejecting, notRejecting int // the seeds and former neighbors, by whether they have other secrets
+}
+
+func (s *state) census(usable contacts) (n census) {
+	for _, c := range s.contacts {
+		switch {
+		case c.id == s.cfg.Self:
+			n.listsSelf = c.is(seed)
+		case c.is(seed | formerNeighbor):
+			n.countOwn(c)
+		}
+		n.localPeers += one(c.is(local))
+		if role, _ := s.peers.Role(c.id); c.isAsking(s.now) {
+			n.askers++
+			n.askingMembers += one(role != Client)
+		}
+	}
+	n.usable = len(usable)
+	n.untested = usable.count(func(c *contact) bool { return c.status == Untested })
+	n.responding = usable.count(func(c *contact) bool { return c.status == Up && !c.isAsking(s.now) })
+	n.provenBefore = n.formerNeighbors > 0 && s.cfg.HasSecret
+	return n
+}
+
+// countOwn counts a seed or a former neighbor.
+func (n *census) countOwn(c *contact) {
+	n.formerNeighbors += one(c.is(formerNeighbor))
+	n.rejecting += one(c.rejects)
+	n.notRejecting += one(!c.rejects && !(c.anonymous && c.status == Closed))
+	if c.is(seed) {
+		n.seeds += one(!c.anonymous)
+		n.openSeeds += one(c.status != Closed)
+		n.respondingSeeds += one(c.status == Up)
+	}
+}
+
+func one(counts bool) int {
+	if counts {
+		return 1
+	}
+	return 0
+}
+
+// A Report describes a seed or a former neighbor for the user.
+type Report struct {
+	ID        idspace.ID
+	IsSeed    bool
+	Anonymous bool      // it is an address at which no node has responded, and ID means nothing
+	Listed    []Address // a seed's addresses
+	Status    Status
+	Reason    string // why its last link has failed
+	Problem   string // a Fault.Reason that lasts
+	Successor string // the Node.Peer of another node that has taken over a seed's address
+	Rejects   bool   // see Fault.Rejects
+	Missing   bool   // a seed has been a neighbor, and has not responded for seedGrace
+}
+
+// Report describes a node, if it is a seed or a former neighbor.
+func (m *Machine) Report(now mono.Time, id idspace.ID) (Report, bool) {
+	c := m.contacts.find(id)
+	if c == nil || !c.is(seed|formerNeighbor) || id == m.cfg.Self {
+		return Report{}, false
+	}
+	return Report{
+		ID: id, IsSeed: c.is(seed), Anonymous: c.anonymous, Listed: slices.Clone(c.listed), Status: c.status,
+		Reason: c.reason, Problem: c.problem, Successor: c.successor, Rejects: c.rejects,
+		Missing: c.isMissing() && now.Sub(c.lostAt) > seedGrace,
+	}, true
+}
+
+// Reports describes all seeds and former neighbors.
+func (m *Machine) Reports(now mono.Time) (all []Report) {
+	for _, c := range m.contacts {
+		if r, ok := m.Report(now, c.id); ok {
+			all = append(all, r)
+		}
+	}
+	return all
+}
+
+// IsGuess reports whether a node is contacted only because this one has come across it. It
+// may belong to another overlay, so its refusal says nothing about this node.
+func (m *Machine) IsGuess(id idspace.ID) bool {
+	c := m.contacts.find(id)
+	return c != nil && c.is(guess|visitor) && !c.is(seed) && !m.peers.Admitted(id)
+}
+
+// Contacts returns a few seeds and former neighbors, and the admitted nodes that searches have come
+// across. The choice is not random.
+func (s *state) Contacts() []idspace.ID {
+	guesses := slices.DeleteFunc(s.contacts.of(guess), func(c *contact) bool { return !s.peers.Admitted(c.id) })
+	return slices.Concat(s.commonSeeds(), s.contacts.of(savedNeighbor).upTo(maxCommonSeeds), guesses).ids()
+}

@@ -1,0 +1,139 @@
+package p2p
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+// This file connects a node to package rejoin.
+
+const (
+	// minSeedIdle is how long the link to a seed must have been idle before it is released.
+	minSeedIdle = time.Second
+	// reservationTimeout is how long a client's Join waits for its first relay.
+	reservationTimeout = 2 * time.Second
+)
+
+// Join is JoinWith for the given seeds and a single attempt.
+func (n *Node) Join(ctx context.Context, seeds []peer.AddrInfo) (*env.Outcome, error) {
+	ctx, cancel := n.cfg.withTimeout(ctx)
+	defer cancel()
+	return n.JoinWith(ctx, rejoin.Request{Seeds: seeds})
+}
+
+// JoinWith gets the node into an overlay. See rejoin.Driver.Join.
+func (n *Node) JoinWith(ctx context.Context, r rejoin.Request) (*env.Outcome, error) {
+	if n.cfg.Roster.IsRemoved(n.self) {
+		err := fmt.Errorf("%w: %w", bootstrap.ErrNotAdmitted, roster.ErrRemoved)
+		if r.Retry != nil && r.Retry(nil, err) { // A removal is permanent.
+			<-ctx.Done()
+		}
+		return nil, err
+	}
+	n.cfg.Roster.CatchUp()
+	out, err := n.Recovery.Join(ctx, r)
+	if err == nil && out.Status == env.OK && n.IsClient() {
+		ctx, cancel := context.WithTimeout(ctx, reservationTimeout)
+		defer cancel()
+		n.traversal.AwaitReservation(ctx)
+	}
+	return out, err
+}
+
+// IsClient reports whether the node is a client, or will be one when it joins.
+func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
+
+// CutOff is rejoin.Driver.CutOff.
+func (n *Node) CutOff() bool { return n.Recovery.CutOff() }
+
+// recoveryCore implements rejoin.Core.
+type recoveryCore struct {
+	mailbox *mailbox.Mailbox[task]
+	calls   *calls
+	jobs    *job.Group
+	record  *ownRecord
+}
+
+func (c recoveryCore) Post(l env.Local)         { c.mailbox.Put(localTask{l}) }
+func (c recoveryCore) Greet(p peer.ID)          { c.mailbox.Put(greetTask{p}) }
+func (c recoveryCore) Probe(id idspace.ID)      { c.mailbox.Put(probeTask{id}) }
+func (c recoveryCore) Release(ids []idspace.ID) { c.mailbox.Put(releaseTask{ids}) }
+func (c recoveryCore) Restart(r recovery.Role)  { c.record.restartAs(r) }
+func (c recoveryCore) EndInterim()              { c.record.endInterim() }
+
+func (c recoveryCore) Submit(ctx context.Context, request func(env.Call) env.Local) func() (*env.Outcome, error) {
+	pending, err := c.calls.submit(ctx, func(call env.Call, _ mono.Time) env.Local { return request(call) })
+	return func() (*env.Outcome, error) {
+		if err != nil {
+			return nil, err
+		}
+		out, err := pending.Wait(ctx)
+		if done := make(chan struct{}); ctx.Err() != nil && c.mailbox.Put(cancelTask{pending.call, done}) {
+			select {
+			case <-done:
+			case <-c.jobs.Done():
+			}
+		}
+		return out, err
+	}
+}
+
+// cancelTask cancels a call, and then closes done.
+type cancelTask struct {
+	call env.Call
+	done chan struct{}
+}
+
+func (t cancelTask) run(l *loop) {
+	defer close(t.done)
+	l.local(&env.Cancel{Call: t.call})
+	l.runPending()
+}
+
+// probeTask has the core check whether a member is in the same overlay.
+type probeTask struct{ id idspace.ID }
+
+func (t probeTask) run(l *loop) {
+	if !l.book.Record(t.id).GetClient() {
+		delete(l.failures, t.id) // The outage may have caused a backoff.
+		l.local(&env.Reachable{Peer: t.id})
+	}
+}
+
+// dialedTask has the loop close a new connection once no link needs it.
+type dialedTask struct{ id idspace.ID }
+
+func (t dialedTask) run(l *loop) {
+	l.dialed[t.id] = true
+	delete(l.failures, t.id)
+}
+
+// releaseTask closes the idle connections that this node has dialed to its seeds.
+type releaseTask struct{ ids []idspace.ID }
+
+func (t releaseTask) run(l *loop) {
+	for _, id := range t.ids {
+		_, used := l.uses[id]
+		k := l.links[id]
+		if used || k == nil || !l.dialed[id] || l.clock.now().Sub(k.lastUsed) < minSeedIdle {
+			continue
+		}
+		l.remove(k)
+		if !l.host.ConnManager().IsProtected(k.peer, "") {
+			l.jobs.Go(func() { l.conns.closeLinkOnlyConns(k.peer) })
+		}
+	}
+}

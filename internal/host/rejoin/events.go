@@ -1,0 +1,144 @@
+package rejoin
+
+import (
+	"slices"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// Ready reports that the core has joined.
+func (d *Driver) Ready() { d.report((*recovery.Machine).OnReady) }
+
+// LinkUsed reports that the link to a node has come into use, or has gone out of use.
+func (d *Driver) LinkUsed(id idspace.ID, used bool) {
+	d.report(func(m *recovery.Machine, _ mono.Time) {
+		d.peers.neighbors = slices.DeleteFunc(d.peers.neighbors, func(o idspace.ID) bool { return o == id })
+		if used {
+			d.peers.neighbors = append(d.peers.neighbors, id)
+		}
+		m.OnNeighbors(d.peers.count())
+	})
+}
+
+// NeighborJoined reports a new neighbor, or a new record of one.
+func (d *Driver) NeighborJoined(id idspace.ID) {
+	d.cfg.Saved.changed.Notify()
+	d.report(func(m *recovery.Machine, _ mono.Time) {
+		d.peers.met, d.peers.lastLost = true, false
+		m.OnNeighbors(d.peers.count())
+		m.OnNeighborJoined(id, func() []recovery.Address { return addressesOf(d.cfg.Book.Addrs(id)) })
+	})
+}
+
+// NeighborGone reports that a neighbor has failed, or has stopped on purpose.
+func (d *Driver) NeighborGone(id idspace.ID, failed bool) {
+	if d.cfg.Book.Record(id).NeedsRouters() { // A client cannot be dialed, and comes back by itself.
+		return
+	}
+	d.cfg.Surroundings.stale.Notify()
+	loss := recovery.Loss{ID: id, Failed: failed, Address: d.lastAddress(id)}
+	d.report(func(m *recovery.Machine, now mono.Time) {
+		d.peers.lastLost = failed
+		m.OnNeighborLost(now, loss)
+	})
+}
+
+// lastAddress returns the address of a node's last connection. If the node has dialed from another
+// port, it returns the address at which the node listens there.
+func (d *Driver) lastAddress(id idspace.ID) string {
+	last, _ := d.lastAddrs.Get(id)
+	known := d.cfg.Book.Addrs(id)
+	i := slices.IndexFunc(known, func(a multiaddr.Multiaddr) bool { return addrs.IP(a) == addrs.IP(last) })
+	if last == nil || i < 0 || multiaddr.Contains(known, last) {
+		return nameOf(last)
+	}
+	return nameOf(known[i])
+}
+
+// Admitted reports that this node has accepted a hello on c.
+func (d *Driver) Admitted(c network.Conn) {
+	id := records.IDOf(c.RemotePeer())
+	d.lastAddrs.Add(id, addrs.Remote(c))
+	d.cfg.Surroundings.stale.Notify()
+	d.report(func(m *recovery.Machine, now mono.Time) {
+		m.OnNeighbors(d.peers.count())
+		m.OnHello(now, id)
+	})
+}
+
+// Received reports a message from an admitted node.
+func (d *Driver) Received(from idspace.ID, m wire.Message) {
+	if !d.joined.Load() && recovery.AsksToJoin(m) {
+		d.report(func(m *recovery.Machine, now mono.Time) { m.OnAsked(now, from) })
+	}
+}
+
+// WatchPeers makes the connected hosts that speak the overlay's protocol contacts, from now on.
+func (d *Driver) WatchPeers() {
+	d.mu.Lock()
+	d.watchPeers = true
+	d.mu.Unlock()
+	for _, c := range d.cfg.Host.Network().Conns() {
+		d.Identified(c)
+	}
+}
+
+// Identified reports that libp2p has learned the protocols of the host at the other end of c.
+func (d *Driver) Identified(c network.Conn) {
+	p := c.RemotePeer()
+	served, _ := d.cfg.Host.Peerstore().SupportsProtocols(p, d.cfg.Protocol)
+	if len(served) == 0 || c.Stat().Limited {
+		return
+	}
+	d.cfg.Surroundings.stale.Notify()
+	d.report(func(m *recovery.Machine, now mono.Time) {
+		if !d.watchPeers || !m.OnPeer(now, records.IDOf(p), c.Stat().Direction == network.DirOutbound) {
+			return
+		}
+		if _, known := d.cfg.Book.Peer(records.IDOf(p)); !known {
+			d.cfg.Book.AddSeed(peer.AddrInfo{ID: p})
+		}
+	})
+}
+
+// ReachabilityChanged reports whether other hosts can dial this one.
+func (d *Driver) ReachabilityChanged(r network.Reachability) {
+	reach := map[network.Reachability]recovery.Reach{
+		network.ReachabilityPublic: recovery.Reachable, network.ReachabilityPrivate: recovery.Unreachable,
+	}[r]
+	d.report(func(m *recovery.Machine, _ mono.Time) { m.OnReach(reach) })
+}
+
+// AddrsChanged reports new addresses in this node's record.
+func (d *Driver) AddrsChanged(former, current []multiaddr.Multiaddr) {
+	d.cfg.Saved.changed.Notify()
+	gone := slices.DeleteFunc(former, func(a multiaddr.Multiaddr) bool { return multiaddr.Contains(current, a) })
+	d.report(func(m *recovery.Machine, _ mono.Time) { m.OnOwnAddressesGone(addressesOf(gone)) })
+}
+
+// CutOff reports whether this node is part of an overlay of interim members. The absence of a
+// pointer, a value or a vote then proves nothing.
+func (d *Driver) CutOff() bool { return d.cutOff.Load() }
+
+// Contacts returns a few seeds and saved neighbors. The choice is not random.
+func (d *Driver) Contacts() []idspace.ID {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.machine.Contacts()
+}
+
+// IsGuess is recovery.Machine.IsGuess.
+func (d *Driver) IsGuess(p peer.ID) bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.machine.IsGuess(records.IDOf(p))
+}
