@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -83,7 +84,7 @@ func TestMembersMeetAtCommonNeighbor(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true})
-		hosts := net.Hosts(3, fleetHost)
+		hosts := net.Hosts(3, libp2p.EnableRelay(), fleetHost)
 		net.Cut(1, 2)
 		net.Cut(2, 1)
 		var nodes []*tapestry.Node
