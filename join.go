@@ -20,7 +20,9 @@ import (
 // Join makes the node a member of an overlay. It needs one reachable seed (bootstrap peer), either
 // from seeds or from the sources given to [WithSeeds]. A seed's ID may be empty; the node then
 // learns it from the handshake. Without any seeds, the node rejoins through
-// the neighbors saved in its datastore or, if it has none, starts a new overlay.
+// the neighbors saved in its datastore or, if it has none, starts a new overlay. If all seeds are
+// down, and other nodes ask to join through this one, they start an overlay together, and merge it
+// when a seed responds.
 //
 // When Join returns nil, the node is active and has saved its neighbors. If [Routing.Bootstrap] is
 // already joining, Join waits for that to succeed. A node that has left cannot join again: the

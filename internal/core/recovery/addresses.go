@@ -27,6 +27,7 @@ type Address struct {
 type address struct {
 	Address
 	triedAt mono.Time
+	closed  bool // its host has refused the last handshake
 	own     bool // it has led to this host
 }
 

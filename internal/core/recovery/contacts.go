@@ -117,11 +117,20 @@ func (t contacts) of(k kinds) (some contacts) {
 
 func (t contacts) upTo(n int) contacts { return t[:min(len(t), n)] }
 
-func (t contacts) ids() (ids []idspace.ID) {
+// distinct returns t without repetitions.
+func (t contacts) distinct() (some contacts) {
+	seen := make(map[*contact]bool, len(t))
 	for _, c := range t {
-		if !slices.Contains(ids, c.id) {
-			ids = append(ids, c.id)
+		if !seen[c] {
+			seen[c], some = true, append(some, c)
 		}
+	}
+	return some
+}
+
+func (t contacts) ids() (ids []idspace.ID) {
+	for _, c := range t.distinct() {
+		ids = append(ids, c.id)
 	}
 	return ids
 }
@@ -186,26 +195,6 @@ func (t *contacts) prune(now mono.Time) {
 	})
 }
 
-// A census counts the contacts of a node that has not joined. It excludes the node itself.
-type census struct {
-	listsSelf bool // this node is among its seeds
-	seeds     int  // whose IDs are known
-	openSeeds int  // nodes and addresses whose hosts have not refused the connection
-
-	formerNeighbors int
-	provenBefore    bool // it has any, and they have proven a secret
-	localPeers      int
-
-	usable          int // see joiner.usable
-	untested        int // of those
-	responding      int // of those; the ones that ask to join do not count
-	respondingSeeds int
-	askers          int // the nodes that want to join through this one
-	askingMembers   int // of those, the ones that are no clients
-
-	rejecting, notRejecting int // the seeds and former neighbors, by whether they have other secrets
-}
-
 func (s *state) census(usable contacts) (n census) {
 	for _, c := range s.contacts {
 		switch {
@@ -215,7 +204,8 @@ func (s *state) census(usable contacts) (n census) {
 			n.countOwn(c)
 		}
 		n.localPeers += one(c.is(local))
-		if role, _ := s.peers.Role(c.id); c.isAsking(s.now) {
+		if c.isAsking(s.now) {
+			role, _ := s.peers.Role(c.id)
 			n.askers++
 			n.askingMembers += one(role != Client)
 		}
@@ -257,6 +247,7 @@ type Report struct {
 	Problem   string // a Fault.Reason that lasts
 	Successor string // the Node.Peer of another node that has taken over a seed's address
 	Rejects   bool   // see Fault.Rejects
+	Unreached bool   // the node has joined for seedGrace, but neither this seed nor any other has responded
 	Missing   bool   // a seed has been a neighbor, and has not responded for seedGrace
 }
 
@@ -269,7 +260,8 @@ func (m *Machine) Report(now mono.Time, id idspace.ID) (Report, bool) {
 	return Report{
 		ID: id, IsSeed: c.is(seed), Anonymous: c.anonymous, Listed: slices.Clone(c.listed), Status: c.status,
 		Reason: c.reason, Problem: c.problem, Successor: c.successor, Rejects: c.rejects,
-		Missing: c.isMissing() && now.Sub(c.lostAt) > seedGrace,
+		Missing:   c.isMissing() && now.Sub(c.lostAt) > seedGrace,
+		Unreached: c.is(seed) && m.seeds.unreachedSince != 0 && now.Sub(m.seeds.unreachedSince) > seedGrace,
 	}, true
 }
 
@@ -295,4 +287,13 @@ func (m *Machine) IsGuess(id idspace.ID) bool {
 func (s *state) Contacts() []idspace.ID {
 	guesses := slices.DeleteFunc(s.contacts.of(guess), func(c *contact) bool { return !s.peers.Admitted(c.id) })
 	return slices.Concat(s.commonSeeds(), s.contacts.of(savedNeighbor).upTo(maxCommonSeeds), guesses).ids()
+}
+
+// without returns those of ids that are not among others.
+func without(ids, others []idspace.ID) []idspace.ID {
+	skip := make(map[idspace.ID]bool, len(others))
+	for _, id := range others {
+		skip[id] = true
+	}
+	return slices.DeleteFunc(slices.Clone(ids), func(id idspace.ID) bool { return skip[id] })
 }

@@ -10,10 +10,14 @@ import "time"
 //	  ▲                   │   ▲                                                       │
 //	  └──── it fails ─────┘   └──────────────── leaving ◄──────── nextRole ───────────┘
 //
-// A node founds an overlay in two ways. It does so alone if founds says so. Nodes that ask each
-// other to join, while none is a member, elect the one with the smallest ID after three seconds, if
-// holdsElection allows it; the core counts those votes. A founder keeps looking for its seeds, and
-// merges with their overlay when one responds.
+// A node joins through its seeds and its former neighbors. If those are all down, or ask to join
+// through it, it turns to the nodes that have come to it.
+//
+// It founds an overlay in two ways. It does so alone if founds says so, or if it is a client that
+// next finds stranded. And nodes that ask each other to join, while none is a member, elect the one
+// with the smallest ID after three seconds, if holdsElection allows it; the core counts those
+// votes. So two hosts that meet found an overlay although a seed is silent, but one alone does not.
+// A founder keeps looking for its seeds, and merges with their overlay when one responds.
 
 const (
 	// silentWait is how long a request that retries waits for its contacts before the node may found
@@ -46,11 +50,32 @@ const (
 	failRefused
 )
 
+// A census counts the contacts of a node that has not joined. It excludes the node itself.
+type census struct {
+	listsSelf bool // this node is among its seeds
+	seeds     int  // those whose IDs are known
+	openSeeds int  // those that may run, because their hosts have not refused the connection
+
+	formerNeighbors int  // from the last run, or from before a change of role
+	provenBefore    bool // it has any, and they have proven a secret
+	localPeers      int  // the other clients that a client can probably dial
+
+	usable          int // the contacts through which it can join now; none of them is down
+	untested        int // of those
+	responding      int // of those; the ones that ask to join do not count
+	respondingSeeds int
+	askers          int // the nodes that want to join through this one
+	askingMembers   int // of those, the ones that are no clients
+
+	rejecting, notRejecting int // the seeds and former neighbors, by whether they have other secrets
+}
+
 // A situation is everything that the decisions of a node that has not joined depend on.
 type situation struct {
 	census
-	mode   Mode
-	resume bool // see Config.Resume
+	mode      Mode
+	resume    bool // it has been a member, and continues alone if it reaches no seed
+	wasClient bool // it was a client when its last run had neighbors
 
 	// The seeds.
 	unconfigured bool // the node has neither a source nor a list of seeds
@@ -58,17 +83,20 @@ type situation struct {
 	unanswered   bool // a source has failed, and may know seeds that no other one lists
 
 	// The request.
-	bootstrap bool // see Request.Bootstrap
-	retry     bool // see Request.Retry
-	waited    bool // the contacts have had their time; see silentWait
-	exhausted bool // the core has given up on all the usable contacts
+	bootstrap bool // without seeds, it waits for another node
+	retry     bool // a failure does not end it
+	waited    bool // the contacts have had their time (see silentWait), or are exhausted
+	exhausted bool // the core has given up on all the usable contacts, or there have long been none
 	stale     bool // the core is still trying contacts that are no longer usable
-	trialOver bool // the node may change its role, and has tried this one for long enough
+	// trialOver is set if contacts respond, but have not taken the node in its role: for clientTrial
+	// as a client, or until they are exhausted. It applies during a change of role, and after one test
+	// has suggested a NAT.
+	trialOver bool
 
 	// A change of role.
 	changing  bool // the node has left its overlay for one
 	returning bool // it has been an interim member, and wants to be a client again
-	stranded  bool // it is a client; see outage.isStranded
+	stranded  bool // it is a client, has reached no member for minOutage, but reaches a local peer
 }
 
 // next returns what a node that has not joined does now.
@@ -78,26 +106,27 @@ func (s *situation) next() step {
 		return foundInterim
 	case s.returning && (s.trialOver || s.usable == 0):
 		return foundInterim
+	case s.founds() && s.wasClient && s.mode == Auto: // Its overlay probably continues elsewhere.
+		return foundInterim
 	case s.founds():
 		return found
 	case s.rejected():
 		return failNotAdmitted
-	case s.trialOver:
+	case s.trialOver && s.usable > 0:
 		return tryOtherRole
 	case s.usable == 0 && s.hopeless():
 		return failNoSeeds
+	case s.exhausted && !s.retry && !s.listing:
+		return failRefused
 	case s.usable == 0 || (s.exhausted && s.listing):
 		return wait // for the lookup, the search, or a node that asks to join
-	case s.exhausted && !s.retry:
-		return failRefused
 	case s.stale && s.askers > 0 && s.responding == 0:
 		return restartJoin
 	}
 	return join
 }
 
-// founds reports whether the node founds an overlay on its own. A former client founds an interim
-// one, because its regular overlay probably continues elsewhere.
+// founds reports whether the node founds an overlay on its own.
 func (s *situation) founds() bool {
 	switch {
 	case s.mode == AlwaysClient || s.changing || s.listing:
@@ -106,10 +135,10 @@ func (s *situation) founds() bool {
 		return s.formerNeighbors == 0 || s.waited
 	case s.resume:
 		return s.waited && s.respondingSeeds == 0
-	case s.unanswered && !s.provenBefore:
+	case s.unanswered && !s.provenBefore: // Only a former member can do without its seeds.
 		return false
 	}
-	// Clients take no part in an election, and have nowhere else to go.
+	// Only clients ask to join. They take no part in an election, so none would ever be held.
 	return s.waited && s.askers > 0 && s.askingMembers == 0 && s.responding == 0
 }
 
@@ -150,7 +179,7 @@ type standing struct {
 	role         Role
 	reach        Reach
 	hasNeighbors bool
-	stranded     bool // see outage.isStranded
+	stranded     bool // see situation
 	merged       bool // it has been in the regular overlay for mergeTime, and a member has responded
 	backingOff   bool // its last change of role has failed recently
 }
@@ -190,4 +219,15 @@ func firstRole(mode Mode, role Role, reach Reach) Role {
 		return Member
 	}
 	return role
+}
+
+// otherRole returns the role that a node tries after tryOtherRole.
+func (s *situation) otherRole(role Role) Role {
+	switch {
+	case role != Client:
+		return Client
+	case s.wasClient && !s.changing: // Its contacts may be interim members.
+		return Interim
+	}
+	return Member
 }

@@ -37,6 +37,9 @@ func TestNext(t *testing.T) {
 		"changing its role":             {situation{unconfigured: true, changing: true, waited: true}, wait},
 		"no capacity for a client":      {situation{census: saved, changing: true, trialOver: true}, tryOtherRole},
 		"no router takes it back":       {situation{census: saved, changing: true, returning: true, trialOver: true}, foundInterim},
+		"a trial without a contact":     {situation{census: census{askers: 1, askingMembers: 1}, changing: true, trialOver: true}, wait},
+		"a former client":               {situation{unconfigured: true, wasClient: true}, foundInterim},
+		"dead seeds, for long":          {situation{census: deadSeed, exhausted: true, waited: true}, failRefused},
 		"stranded":                      {situation{census: deadSeed, stranded: true}, foundInterim},
 		"stranded, as a fixed client":   {situation{census: deadSeed, stranded: true, mode: AlwaysClient}, wait},
 	} {

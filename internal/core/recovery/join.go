@@ -53,6 +53,7 @@ type joiner struct {
 	attempt   attempt
 	failedAt  mono.Time    // when the core last gave up, or 0
 	failedVia []idspace.ID // the contacts that it had then
+	usableAt  mono.Time    // when the node last had a usable contact
 
 	searchedSaved bool
 	withoutSeeds  bool      // see JoinedWithoutSeeds
@@ -86,7 +87,7 @@ func (m *Machine) Join(now mono.Time, r Request) {
 }
 
 func (j *joiner) begin(r Request) {
-	j.joining, j.request, j.began = true, r, j.now
+	j.joining, j.request, j.began, j.usableAt = true, r, j.now, j.now
 	j.reported, j.reportAt = TimedOut, j.now.Add(reportInterval)
 	j.attempt, j.failedAt, j.failedVia, j.trial = attempt{}, 0, nil, trial{}
 }
@@ -182,7 +183,7 @@ func (j *joiner) pollJoin() {
 	case join, restartJoin:
 		j.prepareAndJoin(&s, usable)
 	case tryOtherRole:
-		j.tryOtherRole()
+		j.tryOtherRole(&s)
 		j.prepareAndJoin(&s, usable)
 	case found, foundInterim:
 		j.found(next)
@@ -212,7 +213,7 @@ func (j *joiner) steer(next step, s *situation, usable contacts) {
 // give passes the contacts that are new to the core, and lets it hold an election once it may.
 func (j *joiner) give(ids []idspace.ID, s *situation) {
 	given := &j.attempt.given
-	added := slices.DeleteFunc(ids, func(id idspace.ID) bool { return slices.Contains(given.IDs, id) })
+	added := without(ids, given.IDs)
 	if more := given.More && !s.holdsElection(); len(added) > 0 || more != given.More {
 		*given = env.Seeds{IDs: slices.Concat(given.IDs, added), More: more}
 		j.do(Tell{&env.Seeds{IDs: slices.Clone(given.IDs), More: more}})
@@ -239,41 +240,48 @@ func (j *joiner) usable() contacts {
 			if j.cfg.Mode == AlwaysClient && known && c.status == Up {
 				all = append(all, c)
 			}
-		case j.passed(c.usableAt) && !ownHelp:
+		case j.passed(c.usableAt) && !ownHelp && (c.isAsking(j.now) || j.expectsVisitors()):
 			all = append(all, c)
 		}
 	}
 	return j.withoutClients(all)
 }
 
+// expectsVisitors reports whether the node may join through a member that it has not chosen. In an
+// open overlay, that could be one of an unrelated overlay.
+func (j *joiner) expectsVisitors() bool {
+	self := j.contacts.find(j.cfg.Self)
+	return j.cfg.Private || j.request.Bootstrap || (self != nil && self.is(seed))
+}
+
 // withoutClients removes duplicates, and the clients unless nothing else is up. A client forwards a
 // request to its routers, which would only confuse an election among them.
-func (j *joiner) withoutClients(all contacts) (rest contacts) {
+func (j *joiner) withoutClients(all contacts) contacts {
 	isClient := func(c *contact) bool {
 		role, _ := j.peers.Role(c.id)
 		return role == Client
 	}
 	otherIsUp := all.count(func(c *contact) bool { return c.status == Up && !isClient(c) }) > 0
-	for _, c := range all {
-		if !slices.Contains(rest, c) && !(otherIsUp && isClient(c)) {
-			rest = append(rest, c)
-		}
-	}
-	return rest
+	return slices.DeleteFunc(all.distinct(), func(c *contact) bool { return otherIsUp && isClient(c) })
 }
 
 func (j *joiner) situation(usable contacts) situation {
 	s := situation{
-		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume,
+		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume, wasClient: j.cfg.WasClient,
 		unconfigured: j.seeds.unconfigured, listing: j.seeds.isListing(), unanswered: j.seeds.unanswered,
 		bootstrap: j.request.Bootstrap, retry: j.request.Retry,
 		changing: j.change.active, returning: j.change.active && j.change.from == Interim,
 		stranded: j.outage.isStranded() || (j.change.active && j.change.to == Interim),
 	}
-	s.exhausted = j.failedAt != 0 && usable.count(func(c *contact) bool { return !slices.Contains(j.failedVia, c.id) }) == 0
+	s.exhausted = j.failedAt != 0 && len(without(usable.ids(), j.failedVia)) == 0
+	if len(usable) > 0 {
+		j.usableAt = j.now
+	} else if !j.request.Retry && j.passed(j.usableAt.Add(respondingWait)) {
+		s.exhausted = true
+	}
 	s.waited = s.exhausted || j.passed(j.waitEnd(s.responding+s.askingMembers > 0))
 	s.trialOver = j.isTrialOver(&s)
-	s.stale = slices.ContainsFunc(j.attempt.given.IDs, func(id idspace.ID) bool { return usable.find(id) == nil })
+	s.stale = len(without(j.attempt.given.IDs, usable.ids())) > 0
 	return s
 }
 
@@ -353,8 +361,11 @@ func (j *joiner) prepareAndJoin(s *situation, usable contacts) {
 }
 
 func (j *joiner) found(how step) {
+	if hasFailed := j.failedAt != 0 && len(j.failedVia) == 0; hasFailed && !j.passed(j.failedAt.Add(retryDelay)) {
+		return
+	}
 	switch {
-	case how == foundInterim || (j.cfg.Mode == Auto && j.cfg.WasClient):
+	case how == foundInterim:
 		j.restartAs(Interim)
 	case j.role == Client:
 		j.restartAs(Member)

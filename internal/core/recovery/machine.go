@@ -87,6 +87,7 @@ type Machine struct {
 	outage  outage
 	restart restartWait
 	joiner  joiner
+	stopped bool
 }
 
 // state is what the parts of a Machine share.
@@ -150,13 +151,13 @@ func (m *Machine) IsCutOff() bool { return m.outage.isCutOff() }
 // Stop makes the Machine idle for good, because the node has left.
 func (m *Machine) Stop() {
 	m.Freeze()
-	m.joining, m.joined = false, false
+	m.joining, m.joined, m.stopped = false, false, true
 }
 
 // OnReady reports that the core has joined.
 func (m *Machine) OnReady(now mono.Time) {
 	m.now = now
-	if m.joined {
+	if m.joined || m.stopped {
 		return
 	}
 	m.joining, m.joined = false, true

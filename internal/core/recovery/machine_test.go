@@ -319,3 +319,23 @@ func TestCutOffEndsOnlyWithEvidence(t *testing.T) {
 		t.Errorf("cut off: %v, want %v", got, want)
 	}
 }
+
+// A virtual address that has led to this node may later lead to another.
+func TestOwnAddressIsIdentifiedAgain(t *testing.T) {
+	r := joinedRig(2)
+	r.cfg.Self = idOf(0)
+	at := Address{Name: "virtual"}
+	r.SetSeeds(true)
+	for lookup := 1; lookup <= 2; lookup++ {
+		r.Poll(r.clock)
+		r.OnSeeds(r.clock, lookup, []Seed{{Addresses: []Address{at}}})
+		r.OnLookupEnded(r.clock, lookup, Complete)
+		r.actions, _ = r.Poll(r.clock)
+		searches := all[Search](r)
+		if len(searches) != 1 {
+			t.Fatalf("lookup %d: %v", lookup, r.actions)
+		}
+		r.OnSearched(r.clock, searches[0].To, []Handshake{{Address: at, Node: Node{ID: idOf(0)}}})
+		r.clock = r.clock.Add(2 * refreshInterval)
+	}
+}

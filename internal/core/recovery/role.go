@@ -138,17 +138,10 @@ func (j *joiner) isTrialOver(s *situation) bool {
 	return j.role == Client && (anyUp || s.returning) && j.passed(j.halfway(j.trial.since, clientTrial))
 }
 
-func (j *joiner) tryOtherRole() {
+func (j *joiner) tryOtherRole(s *situation) {
 	j.trial = trial{open: j.request.Retry}
 	j.attempt.tested, j.failedAt = true, 0
-	switch {
-	case j.role != Client:
-		j.restartAs(Client)
-	case j.cfg.WasClient && !j.change.active: // The contacts may be interim members.
-		j.restartAs(Interim)
-	default:
-		j.restartAs(Member)
-	}
+	j.restartAs(s.otherRole(j.role))
 }
 
 // endChange ends the change of role in progress, if there is one.

@@ -303,13 +303,19 @@ func (m *Machine) OnSearched(now mono.Time, id idspace.ID, results []Handshake) 
 	}
 }
 
-// onNoNode records a failed handshake at one of c's own addresses. A seed counts as closed only at
-// an address that the user has listed.
+// onNoNode records a failed handshake at one of c's own addresses. A seed counts as closed only if
+// all the addresses that the user has listed are.
 func (c *contact) onNoNode(h Handshake) {
 	if h.Status == Closed && len(c.listed) > 0 && !containsAddress(c.listed, h.Address) {
 		return
 	}
+	if a := c.addresses.find(h.Address.Name); a != nil {
+		a.closed = h.Status == Closed
+	}
 	c.status = h.Status
+	if slices.ContainsFunc(c.addresses, func(a *address) bool { return !a.closed && !a.own && containsAddress(c.listed, a.Address) }) {
+		c.status = Silent
+	}
 	if c.anonymous || c.reason == "" {
 		c.reason = h.Reason
 	}
@@ -332,7 +338,7 @@ func (m *Machine) onOtherNode(c *contact, at Address, other Node) {
 	if a := c.addresses.find(at.Name); a != nil {
 		a.own = other.ID == m.cfg.Self
 	}
-	pinned := c.pinned && c.is(seed)
+	pinned := c.pinned && c.is(seed) && !m.cfg.HasSecret
 	if containsAddress(c.listed, at) && m.seeds.onOtherNode(c, at, other) {
 		return
 	}

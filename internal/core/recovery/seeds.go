@@ -108,7 +108,10 @@ type seedList struct {
 
 	troubleSince mono.Time // since when the node needs a seed, or 0
 	watchUntil   mono.Time
-	told         []idspace.ID // the seeds that the core has
+	// unreachedSince is when the node joined, if it has seeds that may run, and none has responded.
+	unreachedSince mono.Time
+	suspendAt      mono.Time    // see checkUnreached
+	told           []idspace.ID // the seeds that the core has
 }
 
 // SetSeeds reports that the sources of seeds have changed, and whether there are any. A node that
@@ -152,6 +155,26 @@ func (l *seedList) poll(isolated bool) {
 	l.identify()
 	if l.joined {
 		l.tell()
+		l.checkUnreached()
+	}
+}
+
+// checkUnreached notices when the first seed responds. Until then, a newcomer that is no seed
+// itself reports no object as absent, for up to watchTime: it may be behind a partition.
+func (l *seedList) checkUnreached() {
+	if l.unreachedSince == 0 {
+		return
+	}
+	n := l.census(nil)
+	if n.respondingSeeds > 0 || n.openSeeds == 0 {
+		l.unreachedSince = 0
+		return
+	}
+	isNewcomer := !n.listsSelf && n.formerNeighbors == 0
+	if isNewcomer && l.now.Sub(l.unreachedSince) < watchTime && l.passed(l.suspendAt) {
+		l.suspendAt = l.now.Add(mergeTime / 2)
+		l.passed(l.suspendAt)
+		l.do(Tell{&env.SuspendAbsence{Until: l.now.Add(mergeTime)}})
 	}
 }
 
@@ -208,7 +231,7 @@ func (m *Machine) OnSeeds(now mono.Time, lookup int, seeds []Seed) {
 }
 
 func (l *seedList) addPinned(s Seed) {
-	c := l.contacts.first(func(c *contact) bool { return c.alias == s.Node.ID })
+	c := l.contacts.first(func(c *contact) bool { return c.alias == s.Node.ID && c.id != l.cfg.Self })
 	if c == nil {
 		c = l.contacts.add(s.Node.ID, 0)
 		c.peer = s.Node.Peer
@@ -218,9 +241,11 @@ func (l *seedList) addPinned(s Seed) {
 }
 
 // addAddress adds a seed without an ID. If a node has responded there before, no handshake is
-// needed: a dial for that node would reveal a successor.
+// needed: a dial for that node would reveal a successor. But this node never dials itself.
 func (l *seedList) addAddress(a Address) {
-	c := l.contacts.first(func(c *contact) bool { return c.successor == "" && containsAddress(c.listed, a) })
+	c := l.contacts.first(func(c *contact) bool {
+		return c.id != l.cfg.Self && c.successor == "" && containsAddress(c.listed, a)
+	})
 	if c == nil {
 		c = l.contacts.add(idspace.Hash([]byte(a.Name)), 0)
 		c.anonymous = true
@@ -244,8 +269,14 @@ func (l *seedList) addSeed(c *contact, at []Address) {
 	if isNew && c.isDown() {
 		c.status = Untested
 	}
-	wanted := l.awaited || (isNew && l.troubleSince != 0)
-	if !l.joined || !wanted || slices.Contains(l.peers.Neighbors(), c.id) {
+	if !l.joined {
+		return
+	}
+	if slices.Contains(l.peers.Neighbors(), c.id) {
+		c.status = Up
+		return
+	}
+	if wanted := l.awaited || (isNew && l.troubleSince != 0); !wanted {
 		return
 	}
 	c.missed = c.missed || (isNew && l.now < l.watchUntil)
@@ -352,12 +383,16 @@ func (l *seedList) priorityOf(c *contact) env.Priority {
 // has become a seed. If the user has named c's ID and no secret authenticates the members, that ID
 // is all that identifies the overlay, so the user has to decide.
 func (l *seedList) onOtherNode(c *contact, at Address, other Node) bool {
+	// One of several addresses, such as a container bridge's, may lead elsewhere on every host.
+	if c.pinned && len(c.listed) > 1 && (l.cfg.HasSecret || other.ID == l.cfg.Self) {
+		return false
+	}
 	if c.pinned && !l.cfg.HasSecret {
 		c.status, c.successor = Unusable, other.Peer
 		l.search.begin(c, expected)
 		return false
 	}
-	moved := c.unlist(func(a Address, _ int) bool { return c.pinned || a.Name == at.Name || a.Name == at.Of })
+	moved := c.unlist(func(a Address, _ int) bool { return a.Name == at.Name || a.Name == at.Of })
 	o := l.contacts.add(other.ID, 0)
 	o.peer, o.worked, o.missed = other.Peer, at.Name, o.missed || c.missed
 	if c.pinned {
@@ -393,6 +428,9 @@ func (l *seedList) onReady() {
 	}) > 0
 	if !viaSeed {
 		l.watchUntil = l.now.Add(watchTime)
+	}
+	if isOwnJoin := l.number > 0 && l.unreachedSince == 0; isOwnJoin && !viaSeed && !l.cfg.Resume && l.role == Member {
+		l.unreachedSince = l.now
 	}
 	for _, c := range l.contacts.of(seed) {
 		if viaSeed && !c.missed && !c.is(savedNeighbor|router) {

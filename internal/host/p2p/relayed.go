@@ -117,7 +117,7 @@ func (f *relayFinder) diagnose(p, relay peer.ID) {
 // causeOf returns why a dial has failed, in one line.
 func causeOf(err error) string {
 	switch text := err.Error(); {
-	case isTimeout(err):
+	case isTimeout(err), strings.Contains(text, "timeout"): // A DialError hides that of QUIC.
 		return "its addresses do not respond, so a firewall or a missing route drops the packets"
 	case strings.Contains(text, "network is unreachable"), strings.Contains(text, "no good addresses"):
 		return "this host has no route to its addresses; they may have no IP version in common"

@@ -12,6 +12,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 )
@@ -46,10 +47,11 @@ func (d *Driver) explain(cause recovery.Cause) result {
 	contacts := d.machine.Reports(d.cfg.Now())
 	seeds := slices.DeleteFunc(slices.Clone(contacts), func(r recovery.Report) bool { return !r.IsSeed || r.Anonymous })
 	lacksSeeds := len(seeds) == 0 && d.hasSeeds() && !d.machine.IsListing()
+	causes := d.causes(contacts, seeds)
 	var err error
 	switch {
-	case cause == recovery.Refused && !lacksSeeds && d.refusal != nil:
-		return result{out: d.refusal}
+	case cause == recovery.Refused && !lacksSeeds:
+		return result{out: cmp.Or(d.refusal, &env.Outcome{Status: env.NoRoute, Error: oneLine(causes)})}
 	case cause == recovery.NotAdmitted:
 		err = bootstrap.ErrNotAdmitted
 	case cause != recovery.TimedOut:
@@ -61,7 +63,6 @@ func (d *Driver) explain(cause recovery.Cause) result {
 	default:
 		err = context.DeadlineExceeded
 	}
-	causes := d.causes(contacts, seeds)
 	if len(causes) == 0 && cause == recovery.NoSeeds {
 		causes = []error{d.whyNoSeeds()}
 	}
@@ -73,6 +74,10 @@ func (d *Driver) explain(cause recovery.Cause) result {
 		}
 	}
 	return result{err: err}
+}
+
+func oneLine(causes []error) string {
+	return strings.ReplaceAll(errors.Join(errors.New("no contact responds"), errors.Join(causes...)).Error(), "\n", "; ")
 }
 
 func (d *Driver) whyNoSeeds() error {
@@ -175,6 +180,7 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var missing []string
+	summary := "no seed has responded since this node started, so it may be in a separate overlay: "
 	for _, r := range d.machine.Reports(d.cfg.Now()) {
 		problem := r.Problem
 		if p, _ := d.cfg.Book.Peer(r.ID); r.Successor != "" {
@@ -187,6 +193,9 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 				Text: fmt.Sprintf("this node cannot join the seed at %s, which may run a separate overlay: %s", nameOfSeed(r), problem),
 			})
 		case r.Missing:
+			summary = "a seed has disappeared; if it has moved, update the seeds, or it may run a separate overlay: "
+			fallthrough
+		case r.Unreached:
 			missing = append(missing, fmt.Sprintf("seed %s: no answer", nameOfSeed(r)))
 		}
 	}
@@ -199,7 +208,6 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 	}
 	return []health.Condition{{
 		Kind: "seed_missing", Severity: health.Warning, Fix: "start that host, or give this node another seed",
-		Text: "a seed has disappeared; if it has moved, update the seeds, or it may run a separate overlay: " +
-			strings.Join(missing[:min(len(missing), maxReasons)], "; "),
+		Text: summary + strings.Join(missing[:min(len(missing), maxReasons)], "; "),
 	}}
 }

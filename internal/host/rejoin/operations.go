@@ -54,9 +54,10 @@ func (d *Driver) join(ctx context.Context, j recovery.Join) (wait func() bool) {
 			return false
 		}
 		d.report(func(m *recovery.Machine, now mono.Time) {
-			d.refusal = out
 			if out.Status == env.OK {
 				m.OnReady(now)
+			} else {
+				d.refusal = out
 			}
 		})
 		return out.Status == env.OK

@@ -118,7 +118,7 @@ func (d *Driver) admit(ctx context.Context, r Request) (results mailbox, out *en
 			d.given = slices.Clone(r.Seeds)
 		}
 		results = make(mailbox, 1)
-		d.request, d.lookupErr = results, nil
+		d.request, d.lookupErr, d.refusal = results, nil, nil
 		request := recovery.Request{Retry: r.Retry != nil, Bootstrap: r.Bootstrap}
 		if deadline, ok := ctx.Deadline(); ok {
 			request.Deadline = now.Add(time.Until(deadline))

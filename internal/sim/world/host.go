@@ -153,7 +153,9 @@ func (h *Host) Request(l env.Local) {
 	case *env.Seeds:
 		h.setSeeds(l.IDs)
 	case *env.LeaveRequest:
-		h.Recover(func(m *recovery.Machine, _ mono.Time) { m.Stop() })
+		if !l.Return {
+			h.Recover(func(m *recovery.Machine, _ mono.Time) { m.Stop() })
+		}
 	}
 	h.local(l)
 }

@@ -1,6 +1,7 @@
 package integration_test
 
 import (
+	"errors"
 	"fmt"
 	"slices"
 	"strings"
@@ -122,6 +123,75 @@ func TestBackoffReportsTheLastCause(t *testing.T) {
 			if err == nil || !strings.Contains(err.Error(), "no addresses") {
 				t.Errorf("attempt %d: %v", attempt, err)
 			}
+		}
+	})
+}
+
+// A seed is listed with its ID and two addresses, of which one leads to the joiner itself.
+func TestOwnAddressDoesNotReplaceSeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, secret := newFleet(t, 1, 2), tapestry.WithSecret(oldSecret)
+		f.start(0, secret)
+		seed := nodetest.Seeds(f.hosts[0])
+		seed[0].Addrs = append(seed[0].Addrs, f.hosts[1].Addrs()...)
+		f.Partition(1)
+		f.bootstrap(1, secret, tapestry.WithSeeds(seed))
+		time.Sleep(30 * time.Second)
+		if f.nodes[1].Routing().Ready() {
+			t.Error("the node has founded an overlay")
+		}
+		f.HealPartitions()
+		time.Sleep(15 * time.Second)
+		f.checkOneOverlay()
+	})
+}
+
+func TestJoinThroughPeerThatBootstrapHasUsed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1, 2)
+		f.start(0)
+		check(t, f.hosts[1].Connect(t.Context(), *host.InfoFromHost(f.hosts[0])))
+		f.bootstrap(1)
+		time.Sleep(time.Second)
+		check(t, f.nodes[1].Join(t.Context(), nodetest.Seeds(f.hosts[0])...))
+	})
+}
+
+func TestJoinGivesUpOnDeadSeed(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f, began := newFleet(t, 1, 2), time.Now()
+		f.Crash(0)
+		err := nodetest.New(t, f.hosts[1]).Join(within(t, time.Hour), nodetest.Seeds(f.hosts[0])...)
+		if took := time.Since(began); !errors.Is(err, tapestry.ErrNoRoute) || took > time.Minute {
+			t.Errorf("after %v: %v", took, err)
+		}
+	})
+}
+
+// The only seed is behind a partition, and a third host asks the second to join.
+func TestOverlayWithoutItsSeedIsWary(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t, 1, 3)
+		f.start(0)
+		check(t, f.nodes[0].PublishObject(t.Context(), guid(0), app))
+		f.Partition(0)
+		for i := 1; i < 3; i++ {
+			f.bootstrap(i, tapestry.WithSeeds(nodetest.Seeds(f.hosts[i-1])))
+		}
+		time.Sleep(5 * time.Minute)
+		_, err := nodetest.Replicas(t, f.nodes[1], guid(0))
+		if !errors.Is(err, tapestry.ErrUnknown) || !hasCondition(f.nodes[1], "seed_missing") {
+			t.Errorf("lookup: %v; conditions: %v", err, f.nodes[1].Status().Conditions)
+		}
+		f.HealPartitions()
+		time.Sleep(time.Minute)
+		f.checkOneOverlay()
+		if _, err := nodetest.Replicas(t, f.nodes[1], guid(1)); !errors.Is(err, tapestry.ErrNotFound) || hasCondition(f.nodes[1], "seed_missing") {
+			t.Errorf("afterwards: lookup: %v; conditions: %v", err, f.nodes[1].Status().Conditions)
 		}
 	})
 }
