@@ -101,7 +101,11 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	defer closeOnFailure(n)
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	if err := n.overlay.KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) }); err != nil {
+	err = n.overlay.KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) })
+	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
+		err = fmt.Errorf("%w: %w", ctx.Err(), err)
+	}
+	if err != nil {
 		return nil, publicError(err)
 	}
 	return n, n.adopt(p)

@@ -64,9 +64,10 @@ type contact struct {
 	searching  bool // a Search is in progress
 	confirming bool // it has found the contact, and a Connect is in progress
 
-	reason  string // why its last link has failed
-	problem string // a lasting reason
-	rejects bool   // it has refused this node's secret since the last report
+	reason   string // why its last link has failed
+	problem  string // a lasting reason
+	rejects  bool   // it has refused this node's secret, and has sent no hello since
+	forgiven bool   // that has been reported, so the next attempt may try it again
 
 	connecting bool
 	checkedAt  mono.Time // when the last Connect ended
@@ -220,8 +221,9 @@ func (s *state) census(usable contacts) (n census) {
 // countOwn counts a seed or a former neighbor.
 func (n *census) countOwn(c *contact) {
 	n.formerNeighbors += one(c.is(formerNeighbor))
-	n.rejecting += one(c.rejects)
-	n.notRejecting += one(!c.rejects && !(c.anonymous && c.status == Closed))
+	rejects := c.rejects && !c.forgiven
+	n.rejecting += one(rejects)
+	n.notRejecting += one(!rejects && !(c.anonymous && c.status == Closed))
 	if c.is(seed) {
 		n.seeds += one(!c.anonymous)
 		n.openSeeds += one(c.status != Closed)

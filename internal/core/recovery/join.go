@@ -173,7 +173,7 @@ func (j *joiner) pollJoin() {
 	next := s.next()
 	j.testRivals(&s, usable)
 	if j.requested && j.request.Retry && j.passed(j.reportAt) && next < failNoSeeds {
-		j.fail(TimedOut)
+		j.fail(j.standingCause())
 	}
 	if j.operation != nil {
 		j.steer(next, &s, usable)
@@ -374,6 +374,14 @@ func (j *joiner) found(how step) {
 	j.start(Join{})
 }
 
+// standingCause returns the cause for a periodic report. A rejection stands until a seed relents.
+func (j *joiner) standingCause() Cause {
+	if j.reported == NotAdmitted && j.otherSeeds().count(func(c *contact) bool { return !c.rejects }) == 0 {
+		return NotAdmitted
+	}
+	return TimedOut
+}
+
 // fail ends the request, or reports its trouble unless that has just been done.
 func (j *joiner) fail(cause Cause) {
 	if !j.request.Retry {
@@ -388,7 +396,7 @@ func (j *joiner) fail(cause Cause) {
 	}
 	if cause == NotAdmitted { // The search finds them again, and they may have changed their minds.
 		for _, c := range j.contacts {
-			c.rejects = false
+			c.forgiven = true
 		}
 	}
 }

@@ -286,7 +286,9 @@ func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 	if !c.rejects || f.Rejects {
 		c.reason = f.Reason
 	}
-	c.rejects = c.rejects || f.Rejects
+	if f.Rejects {
+		c.rejects, c.forgiven = true, false
+	}
 	if f.Lasting && c.is(seed) {
 		c.problem = f.Reason
 	}

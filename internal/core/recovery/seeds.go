@@ -159,18 +159,19 @@ func (l *seedList) poll(isolated bool) {
 	}
 }
 
-// checkUnreached notices when the first seed responds. Until then, a newcomer that is no seed
-// itself reports no object as absent, for up to watchTime: it may be behind a partition.
+// checkUnreached notices when the node has found a seed in an overlay. While none responds, a
+// newcomer that is no seed itself reports no object as absent, for up to watchTime: it may be
+// behind a partition.
 func (l *seedList) checkUnreached() {
 	if l.unreachedSince == 0 {
 		return
 	}
 	n := l.census(nil)
-	if n.respondingSeeds > 0 || n.openSeeds == 0 {
+	if (n.respondingSeeds > 0 && l.links > 0) || n.openSeeds == 0 {
 		l.unreachedSince = 0
 		return
 	}
-	isNewcomer := !n.listsSelf && n.formerNeighbors == 0
+	isNewcomer := !n.listsSelf && n.formerNeighbors == 0 && n.respondingSeeds == 0
 	if isNewcomer && l.now.Sub(l.unreachedSince) < watchTime && l.passed(l.suspendAt) {
 		l.suspendAt = l.now.Add(mergeTime / 2)
 		l.passed(l.suspendAt)
@@ -423,7 +424,7 @@ func (l *seedList) onLost(c *contact) {
 func (l *seedList) onReady() {
 	l.deadline, l.told = 0, nil
 	neighbors := l.peers.Neighbors()
-	viaSeed := l.contacts.of(seed).count(func(c *contact) bool {
+	viaSeed := len(neighbors) > 0 && l.contacts.of(seed).count(func(c *contact) bool {
 		return slices.Contains(neighbors, c.id) || (c.status == Up && !c.isAsking(l.now))
 	}) > 0
 	if !viaSeed {

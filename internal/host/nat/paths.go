@@ -96,7 +96,7 @@ func (ps *paths) followsRelay(c network.Conn) bool {
 // if there is no connection.
 func (t *Traversal) PathTo(p peer.ID) (path Path, addr multiaddr.Multiaddr) {
 	for _, c := range t.host.Network().ConnsToPeer(p) {
-		switch remote := c.RemoteMultiaddr(); {
+		switch remote := addrs.Remote(c); {
 		case isRelayed(c) && path == "":
 			path, addr = Relayed, remote
 		case isRelayed(c):

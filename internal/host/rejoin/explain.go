@@ -96,7 +96,11 @@ func (d *Driver) causes(contacts, seeds []recovery.Report) (all []error) {
 		if p, known := d.cfg.Book.Peer(r.ID); known {
 			who = p.String()
 		}
-		all = append(all, fmt.Errorf("seed %s: %s", who, r.Reason))
+		kind := "seed"
+		if !r.IsSeed {
+			kind = "former neighbor"
+		}
+		all = append(all, fmt.Errorf("%s %s: %s", kind, who, r.Reason))
 	}
 	for _, r := range contacts {
 		if r.IsSeed && len(failed) == 0 && len(all) < maxReasons {
@@ -180,7 +184,7 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	var missing []string
-	summary := "no seed has responded since this node started, so it may be in a separate overlay: "
+	summary := "this node has joined without any of its seeds, so it may be in a separate overlay: "
 	for _, r := range d.machine.Reports(d.cfg.Now()) {
 		problem := r.Problem
 		if p, _ := d.cfg.Book.Peer(r.ID); r.Successor != "" {
@@ -196,7 +200,11 @@ func (d *Driver) SeedConditions() (all []health.Condition) {
 			summary = "a seed has disappeared; if it has moved, update the seeds, or it may run a separate overlay: "
 			fallthrough
 		case r.Unreached:
-			missing = append(missing, fmt.Sprintf("seed %s: no answer", nameOfSeed(r)))
+			why := "no answer"
+			if r.Status == recovery.Up && !r.Missing {
+				why = "it responds, but has not joined; it may run release 0.5.0 or older"
+			}
+			missing = append(missing, fmt.Sprintf("seed %s: %s", nameOfSeed(r), why))
 		}
 	}
 	if len(all) > 0 || len(missing) == 0 {

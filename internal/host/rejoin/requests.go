@@ -73,7 +73,7 @@ func (d *Driver) resultsOf(actions []recovery.Action) (results []result) {
 }
 
 // Join gets the node into an overlay; see package recovery for how. Unless r.Retry is set, ctx must
-// have a deadline.
+// have a deadline. If it is set and ctx ends, the result is the last failure, if that has a cause.
 func (d *Driver) Join(ctx context.Context, r Request) (*env.Outcome, error) {
 	results, out := d.admit(ctx, r)
 	for r.Bootstrap && results == nil && out.Status == env.Busy {
@@ -85,17 +85,20 @@ func (d *Driver) Join(ctx context.Context, r Request) (*env.Outcome, error) {
 	if results == nil {
 		return out, d.Sync(ctx)
 	}
-	for {
+	for last := (result{err: context.DeadlineExceeded}); ; {
 		select {
 		case res := <-results:
+			last = res
 			if res.isSuccess() || r.Retry == nil || !r.Retry(res.out, res.err) {
 				d.end(res.isSuccess())
 				return res.out, res.err
 			}
 		case <-ctx.Done():
-			err := d.explainEnd(ctx.Err())
+			if errors.Is(last.err, context.DeadlineExceeded) {
+				last = result{err: d.explainEnd(ctx.Err())}
+			}
 			d.end(false)
-			return nil, err
+			return last.out, last.err
 		case <-d.cfg.Jobs.Done():
 			return nil, ErrClosed
 		}

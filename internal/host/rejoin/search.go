@@ -5,6 +5,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"os"
 	"slices"
 	"sync"
 	"time"
@@ -143,7 +144,7 @@ func handshakeOf(a recovery.Address, p peer.ID, err error) recovery.Handshake {
 		return recovery.Handshake{Address: a, Node: nodeOf(p)}
 	case bootstrap.IsDefinitive(err):
 		return recovery.Handshake{Address: a, Status: recovery.Closed, Reason: "connection refused: no node listens on that port"}
-	case errors.Is(err, context.DeadlineExceeded):
+	case os.IsTimeout(err):
 		err = errors.New("check the address, and that its firewall lets the port through")
 	}
 	return recovery.Handshake{Address: a, Status: recovery.Silent, Reason: fmt.Sprint("no answer: ", err)}

@@ -128,7 +128,7 @@ func echo(ctx context.Context, n *tapestry.Node, p peer.ID) (control.PingReply, 
 		return control.PingReply{}, err
 	}
 	rtt := time.Since(began)
-	id, remote := tapestry.NodeIDFromPeer(p), s.Conn().RemoteMultiaddr()
+	id, remote := tapestry.NodeIDFromPeer(p), addrs.Remote(s.Conn())
 	return control.PingReply{
 		ID: id, Peer: p.String(), Path: string(pathOf(n, id, remote)), Transport: transportOf(remote), Address: remote.String(),
 		RTTMs: apiconv.Millis(rtt),
