@@ -14,7 +14,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/libp2p/go-libp2p/core/test"
 	"github.com/multiformats/go-multiaddr"
 	"google.golang.org/protobuf/proto"
 
@@ -46,13 +45,6 @@ func newJobs(t *testing.T) *job.Group {
 }
 
 func newBook() *records.Book { return must(records.NewBook(idspace.ID{}, 64)) }
-
-// addNode adds r to a book under a new peer ID.
-func addNode(b *records.Book, r *wire.NodeRecord) idspace.ID {
-	r.Peer = []byte(must(test.RandPeerID()))
-	b.Add(r)
-	return r.ID()
-}
 
 // newSelf returns the signed record of a new node.
 func newSelf() (peer.ID, *records.Self) {
