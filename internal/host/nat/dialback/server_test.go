@@ -44,6 +44,7 @@ func (*fakeStream) Close() error                  { return nil }
 func (*fakeStream) SetDeadline(time.Time) error   { return nil }
 func (*fakeStream) Conn() network.Conn            { return fakeConn{} }
 
+func (fakeConn) As(any) bool                          { return false }
 func (fakeConn) RemotePeer() peer.ID                  { return "requester" }
 func (fakeConn) RemoteMultiaddr() multiaddr.Multiaddr { return multiaddr.StringCast(openAddr) }
 
