@@ -64,10 +64,10 @@ type contact struct {
 	searching  bool // a Search is in progress
 	confirming bool // it has found the contact, and a Connect is in progress
 
-	reason   string // why its last link has failed
-	problem  string // a lasting reason
-	rejects  bool   // it has refused this node's secret, and has sent no hello since
-	forgiven bool   // that has been reported, so the next attempt may try it again
+	reason    string // why its last link has failed
+	problem   string // a lasting reason
+	rejects   bool   // it has refused this node's secret, and has sent no hello since
+	retryable bool   // that has been reported, so the next attempt may try it again
 
 	connecting bool
 	checkedAt  mono.Time // when the last Connect ended
@@ -221,7 +221,7 @@ func (s *state) census(usable contacts) (n census) {
 // countOwn counts a seed or a former neighbor.
 func (n *census) countOwn(c *contact) {
 	n.formerNeighbors += one(c.is(formerNeighbor))
-	rejects := c.rejects && !c.forgiven
+	rejects := c.rejects && !c.retryable
 	n.rejecting += one(rejects)
 	n.notRejecting += one(!rejects && !(c.anonymous && c.status == Closed))
 	if c.is(seed) {

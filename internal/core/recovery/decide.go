@@ -114,7 +114,7 @@ func (s *situation) next() step {
 		return failNotAdmitted
 	case s.trialOver && s.usable > 0:
 		return tryOtherRole
-	case s.usable == 0 && s.hopeless():
+	case s.usable == 0 && s.lacksContacts():
 		return failNoSeeds
 	case s.exhausted && !s.retry && !s.listing:
 		return failRefused
@@ -168,8 +168,8 @@ func (s *situation) rejected() bool {
 	return !s.listing && !s.unanswered && s.seeds > 0 && s.rejecting > 0 && s.notRejecting == 0
 }
 
-// hopeless reports whether a node without a usable contact has nothing to wait for.
-func (s *situation) hopeless() bool {
+// lacksContacts reports whether no lookup or search can yield a usable contact.
+func (s *situation) lacksContacts() bool {
 	return !s.listing && !s.changing && !s.resume && s.seeds+s.formerNeighbors+s.localPeers == 0
 }
 

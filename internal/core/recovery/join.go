@@ -396,7 +396,7 @@ func (j *joiner) fail(cause Cause) {
 	}
 	if cause == NotAdmitted { // The search finds them again, and they may have changed their minds.
 		for _, c := range j.contacts {
-			c.forgiven = true
+			c.retryable = true
 		}
 	}
 }

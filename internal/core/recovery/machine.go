@@ -148,7 +148,7 @@ func (m *Machine) isIsolated() bool {
 // IsCutOff reports whether this node is part of an overlay of interim members.
 func (m *Machine) IsCutOff() bool { return m.outage.isCutOff() }
 
-// Stop makes the Machine idle for good, because the node has left.
+// Stop makes the Machine permanently idle, because the node has left.
 func (m *Machine) Stop() {
 	m.Freeze()
 	m.joining, m.joined, m.stopped = false, false, true
@@ -271,7 +271,7 @@ func (m *Machine) HasContacts() bool {
 type Fault struct {
 	Status  Status // Silent, Closed or Unusable
 	Reason  string // for the user
-	Lasting bool   // it stays until somebody changes a setting or a version
+	Lasting bool   // it persists until a setting or a version changes
 	Rejects bool   // the two nodes share no secret
 }
 
@@ -287,7 +287,7 @@ func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 		c.reason = f.Reason
 	}
 	if f.Rejects {
-		c.rejects, c.forgiven = true, false
+		c.rejects, c.retryable = true, false
 	}
 	if f.Lasting && c.is(seed) {
 		c.problem = f.Reason

@@ -172,7 +172,7 @@ func TestJoinGivesUpOnDeadSeed(t *testing.T) {
 }
 
 // The only seed is behind a partition, and a third host asks the second to join.
-func TestOverlayWithoutItsSeedIsWary(t *testing.T) {
+func TestOverlayWithoutItsSeedReportsNoAbsence(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t, 1, 3)
