@@ -412,8 +412,8 @@ func (l *seedList) onOtherNode(c *contact, at Address, other Node) bool {
 	return true
 }
 
-// onLost handles a seed that is no longer a neighbor. A reinstalled seed knows nobody, so only its
-// former neighbors can bring it back into the overlay.
+// onLost handles a seed that is no longer a neighbor. A reinstalled seed has no contacts, so only
+// its former neighbors can bring it back into the overlay.
 func (l *seedList) onLost(c *contact) {
 	c.missed, l.watchUntil = true, l.now.Add(watchTime)
 	l.search.begin(c, expected)
