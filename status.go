@@ -48,8 +48,8 @@ type Status struct {
 	// Troubles lists the node's current problems. Each entry has the form "problem: cause".
 	Troubles  []string   `json:"troubles"`
 	Draining  bool       `json:"draining"`   // Drain, Leave or Shutdown has been called
-	Links     int        `json:"links"`      // current links, inbound and outbound
-	MaxLinks  int        `json:"max_links"`  // limit on Links; see WithMaxLinks
+	Links     int        `json:"links"`      // current links, inbound and outbound, including Clients
+	MaxLinks  int        `json:"max_links"`  // limit on the Links to members; see WithMaxLinks
 	MostLinks int        `json:"most_links"` // peak value of Links
 	Levels    int        `json:"levels"`     // non-empty levels of the neighbor map
 	LeafSet   []ID       `json:"leaf_set"`   // the closest nodes on the ID ring
@@ -327,7 +327,7 @@ func (n *Node) setConditions(s *Status, w p2p.Status) {
 	for _, c := range troubles {
 		s.Troubles = append(s.Troubles, c.Text)
 	}
-	warnings := slices.Concat(w.Conditions, s.refusals())
+	warnings := slices.Concat(w.Conditions, s.refusals(), s.clientLimit(w.Node.MaxClients))
 	for _, c := range warnings {
 		s.Warnings = append(s.Warnings, c.Text+": "+c.Fix)
 	}
@@ -415,6 +415,17 @@ func (s *Status) refusals() (all []Condition) {
 		})
 	}
 	return all
+}
+
+func (s *Status) clientLimit(limit int) []Condition {
+	if s.Clients == 0 || s.Clients < limit {
+		return nil
+	}
+	return []Condition{{
+		Kind: "clients_full", Severity: health.Warning,
+		Text: fmt.Sprintf("this node serves its limit of %d clients, and refuses further ones", limit),
+		Fix:  "add members that clients can dial, or raise --max-links (WithMaxLinks)",
+	}}
 }
 
 // fullStore is the fraction of a limit on pointers from which the store counts as full. A large

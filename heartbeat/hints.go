@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -71,7 +72,7 @@ const sampleSize = 8
 
 // probeSample probes up to sampleSize random neighbors.
 func (m *Monitor) probeSample(e env.Env) {
-	all := m.links.All()
+	all := slices.DeleteFunc(slices.Clone(m.links.All()), func(l *links.Link) bool { return l.Client })
 	for range min(sampleSize, len(all)) {
 		m.probeNow(e, all[e.Rand().IntN(len(all))])
 	}

@@ -24,6 +24,7 @@ func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 	a := &wire.BeaconAck{
 		Seq: b.Seq, Refused: refused, Coord: m.links.Coord(), DeadRefs: m.links.Hints(from, e.Now()), AttributesEdition: m.attributes.edition,
 	}
+	a.Full = refused && b.Client && !m.links.TakesClient(from)
 	if b.AsksAttributes {
 		a.Attributes = m.attributes.pairs
 	}
@@ -36,7 +37,7 @@ func (m *Monitor) OnBeacon(e env.Env, from idspace.ID, b *wire.Beacon) {
 func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	use := b.Use
 	if b.Client {
-		use = min(use, wire.Use_USE_SPARE) // lowest priority, so that client links are evicted first
+		use = min(use, wire.Use_USE_SPARE) // a client cannot claim a higher priority
 	}
 	if use == wire.Use_USE_NONE {
 		if l := m.links.Link(from); l != nil && l.Theirs != wire.Use_USE_NONE {
@@ -44,16 +45,22 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 		}
 		return true
 	}
-	if !m.open || m.client || b.Client && !m.links.TakesClient(from) || !m.makeRoom(e, from, use, links.Theirs) {
+	switch {
+	case !m.open || m.client:
+		return false
+	case b.Client && !m.links.TakesClient(from):
+		return false
+	case !b.Client && !m.makeRoom(e, from, use, links.Theirs):
 		return false
 	}
 	l := m.links.Open(from)
 	before, pointed := l.Theirs, l.Theirs != wire.Use_USE_NONE && !l.Client
+	roleChanged := l.Client != b.Client
 	l.Theirs, l.Client = use, b.Client
 	l.Life = min(time.Duration(b.LifeS)*time.Second, maxBackpointerTTL)
 	l.Until = e.Now().Add(l.Life)
 	l.Heard = e.Now()
-	if before != use {
+	if before != use || roleChanged {
 		m.useChanged(e, from)
 	}
 	switch {

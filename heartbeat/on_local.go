@@ -99,7 +99,8 @@ func (m *Monitor) useChanged(e env.Env, id idspace.ID) {
 		m.forgetIdle(e, id)
 		return
 	}
-	e.Emit(&env.LinkUsed{Peer: id, Mine: l.Mine, Theirs: l.Theirs, Protect: l.Protect})
+	// A client whose connection is closed only dials again.
+	e.Emit(&env.LinkUsed{Peer: id, Mine: l.Mine, Theirs: l.Theirs, Protect: l.Protect || l.Client})
 }
 
 // closeLink removes a link from the table and notifies the host.

@@ -75,9 +75,10 @@ func TestDataDriven(t *testing.T) {
 }
 
 func newScript(t *testing.T, d *datadriven.TestData) *script {
-	limit := 160
+	limit, clients := 160, 0
+	d.MaybeScanArgs(t, "clients", &clients)
 	d.MaybeScanArgs(t, "cap", &limit)
-	table := links.New(links.Config{Cap: limit}.WithDefaults())
+	table := links.New(links.Config{Cap: limit, Clients: clients}.WithDefaults())
 	s := &script{
 		recordingEnv: &recordingEnv{Env: envtest.New("me"), beacons: make(map[idspace.ID]uint64), answers: make(map[idspace.ID]bool)},
 		links:        table, monitor: heartbeat.New(heartbeat.Config{}.WithDefaults(), table),

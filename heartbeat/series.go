@@ -146,7 +146,7 @@ const minRTTSamples = 8
 func (m *Monitor) dialTimeout() time.Duration {
 	known := make([]time.Duration, 0, m.links.Count())
 	for _, l := range m.links.All() {
-		if rtt, ok := l.RTT(); ok {
+		if rtt, ok := l.RTT(); ok && !l.Client {
 			known = append(known, rtt)
 		}
 	}
@@ -319,7 +319,7 @@ func stillSends(l *links.Link, w *watch) bool {
 // correlated failure in a stable overlay, it probes a sample of the other neighbors.
 func (m *Monitor) noteDeath(e env.Env, l *links.Link) {
 	m.links.AddDeath(l, e.Now())
-	sudden := m.failures.sudden(e.Now(), m.links.Lifetime(), m.links.Count())
+	sudden := m.failures.sudden(e.Now(), m.links.Lifetime(), m.links.Members())
 	m.failures.add(e.Now())
 	m.retune(e)
 	if sudden && m.period > m.cfg.Slowest*3/4 {

@@ -69,7 +69,7 @@ var table = []metric{
 	gauge("ready", "1 while the node is an active member and serves its part of the overlay.", func(s *tapestry.Status) float64 { return boolValue(s.Ready) }),
 	gauge("draining", "1 from the start of a drain until the node is restarted.", func(s *tapestry.Status) float64 { return boolValue(s.Draining) }),
 	gauge("links", "Links to other nodes, needed by either side.", func(s *tapestry.Status) float64 { return float64(s.Links) }),
-	gauge("links_limit", "Maximum number of links.", func(s *tapestry.Status) float64 { return float64(s.MaxLinks) }),
+	gauge("links_limit", "Maximum number of links to members.", func(s *tapestry.Status) float64 { return float64(s.MaxLinks) }),
 	gauge("links_suspect", "Links to nodes that are suspected to have failed.", suspects),
 	gauge("clients", "Client nodes that use this node as a router.", func(s *tapestry.Status) float64 { return float64(s.Clients) }),
 	gauge("leaf_set_nodes", "Nodes in the leaf set.", func(s *tapestry.Status) float64 { return float64(len(s.LeafSet)) }),

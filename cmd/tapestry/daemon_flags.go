@@ -86,7 +86,7 @@ func httpFlags(flags *pflag.FlagSet) {
 func limitFlags(flags *pflag.FlagSet) {
 	flags.Int("max-upload-rate", 0, "maximum bytes per second for sending files to other nodes, such as 10MB; shared by published files and the mirror (default: unlimited)")
 	flags.Int("max-download-rate", 0, "maximum bytes per second for receiving files from other nodes and origins; shared by get and the mirror (default: unlimited)")
-	flags.Int("max-links", 0, "maximum links to other nodes (default: 160)")
+	flags.Int("max-links", 0, "maximum links to other members (default: 160)")
 	flags.Int("max-pointer-memory", 0, "maximum memory for the pointers (object location records) stored for other nodes, such as 2GiB (default: a quarter of the machine's or container's memory)")
 	flags.Int("max-published", 0, "maximum objects that this node publishes (default: one per KiB of the machine's or container's memory, and at least 1000000)")
 	flags.Int("max-pointers", 0, "maximum pointers stored for other nodes (default: limited by memory)")

@@ -124,7 +124,7 @@ func statusTable(w io.Writer, a control.StatusReply) {
 		termui.Row(w, "process", a.Process.PID)
 	}
 	termui.Row(w, "uptime", time.Duration(a.UptimeS*float64(time.Second)).Round(time.Second))
-	termui.Row(w, "links", fmt.Sprintf("%d of %d (most %d)", n.Links, n.MaxLinks, n.MostLinks))
+	termui.Row(w, "links", linksText(n.Links, n.Clients, n.MaxLinks, n.MostLinks))
 	if n.State == tapestry.ModeClient.String() {
 		termui.Row(w, "routers", fmt.Sprintf("%s, %s", termui.Count(len(n.Routers), "node"), termui.Count(len(n.Relays), "relay")))
 	} else {
@@ -272,4 +272,12 @@ func publishedText(n tapestry.Status) string {
 		text += fmt.Sprintf(", published again %v too late", late.Round(time.Second))
 	}
 	return text
+}
+
+// linksText describes a node's links. The limit applies only to those that do not lead to clients.
+func linksText(all, clients, limit, most int) string {
+	if clients == 0 {
+		return fmt.Sprintf("%d of %d (most %d)", all, limit, most)
+	}
+	return fmt.Sprintf("%d of %d, and %d to clients (most %d)", all-clients, limit, clients, most)
 }

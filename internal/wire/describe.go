@@ -25,6 +25,9 @@ func Describe(m Message) string {
 			return "beacon-ack alarm"
 		}
 		if m.Refused {
+			if m.Full {
+				return "beacon-ack refused full" + describeDead(m)
+			}
 			return "beacon-ack refused" + describeDead(m)
 		}
 		return "beacon-ack" + describeDead(m)

@@ -1757,7 +1757,9 @@ type BeaconAck struct {
 	// Alternating names and values, if the beacon requested them or they have changed.
 	Attributes []string `protobuf:"bytes,5,rep,name=attributes,proto3" json:"attributes,omitempty"`
 	// With seq 0: several neighbors of the sender have just become unresponsive.
-	Alarm         bool   `protobuf:"varint,6,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	Alarm bool `protobuf:"varint,6,opt,name=alarm,proto3" json:"alarm,omitempty"`
+	// With refused: the beacon came from a client, and the sender has reached its limit on clients.
+	Full          bool   `protobuf:"varint,7,opt,name=full,proto3" json:"full,omitempty"`
 	Coord         []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -1831,6 +1833,13 @@ func (x *BeaconAck) GetAttributes() []string {
 func (x *BeaconAck) GetAlarm() bool {
 	if x != nil {
 		return x.Alarm
+	}
+	return false
+}
+
+func (x *BeaconAck) GetFull() bool {
+	if x != nil {
+		return x.Full
 	}
 	return false
 }
@@ -7373,7 +7382,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x06client\x18\x05 \x01(\bR\x06client\x12'\n" +
 	"\x0fasks_attributes\x18\x06 \x01(\bR\x0easksAttributes\x12\x14\n" +
 	"\x05coord\x18\n" +
-	" \x01(\fR\x05coord\"\xcf\x01\n" +
+	" \x01(\fR\x05coord\"\xe3\x01\n" +
 	"\tBeaconAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x18\n" +
 	"\arefused\x18\x02 \x01(\bR\arefused\x12\x1b\n" +
@@ -7382,7 +7391,8 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"attributes\x18\x05 \x03(\tR\n" +
 	"attributes\x12\x14\n" +
-	"\x05alarm\x18\x06 \x01(\bR\x05alarm\x12\x14\n" +
+	"\x05alarm\x18\x06 \x01(\bR\x05alarm\x12\x12\n" +
+	"\x04full\x18\a \x01(\bR\x04full\x12\x14\n" +
 	"\x05coord\x18\n" +
 	" \x01(\fR\x05coord\"\b\n" +
 	"\x06Unlink\"\x1b\n" +

@@ -94,7 +94,7 @@ type Config struct {
 	Zone string `koanf:"zone"`
 	// Attribute lists the attributes that the node advertises, each as NAME=VALUE.
 	Attribute []string `koanf:"attribute"`
-	// MaxLinks limits the number of links to other nodes.
+	// MaxLinks limits the number of links to other members.
 	MaxLinks int `koanf:"max_links"`
 	// MaxPointerMemory limits the memory of the pointers that the node stores for other nodes, in
 	// bytes. 0 selects a quarter of the machine's or container's memory.

@@ -23,11 +23,15 @@ const (
 	MaxTimeout = 5 * time.Second
 )
 
+// ClientsPerLink is the default ratio of the limit on clients to the limit on links to members.
+const ClientsPerLink = 8
+
 // Config holds the link limits and the timeout parameters.
 type Config struct {
-	// Cap is the maximum number of links, regardless of which side uses them. The default is 160.
+	// Cap is the maximum number of links to members, regardless of which side uses them. The default
+	// is 160.
 	Cap int
-	// Clients is the maximum number of links to clients. The default is a quarter of Cap.
+	// Clients is the maximum number of links to clients. The default is ClientsPerLink times Cap.
 	Clients int
 }
 
@@ -35,7 +39,7 @@ type Config struct {
 func (c Config) WithDefaults() Config {
 	setting.Fill(c.settings())
 	if c.Clients == 0 {
-		c.Clients = c.Cap / 4
+		c.Clients = ClientsPerLink * c.Cap
 	}
 	return c
 }
@@ -54,8 +58,8 @@ func (c Config) Validate() error {
 	switch {
 	case c.Cap < 8:
 		return fmt.Errorf("links: Cap is %d, want at least 8", c.Cap)
-	case c.Clients < 0 || c.Clients > c.Cap:
-		return fmt.Errorf("links: Clients is %d, want 0 to Cap, which is %d", c.Clients, c.Cap)
+	case c.Clients < 0:
+		return fmt.Errorf("links: Clients is %d, must not be negative", c.Clients)
 	}
 	return nil
 }

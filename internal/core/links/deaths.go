@@ -33,16 +33,18 @@ type death struct {
 	ref    wire.Ref
 	at     mono.Time
 	number uint64 // sequence number among all deaths that this node has detected
+	client bool   // clients come and go, so their deaths do not suggest a partition
 }
 
 // AddDeath records that this node's own probes found the neighbor of link l dead.
 func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.RemoveDeath(l.ID)
 	if len(t.recent) == maxDeaths {
-		t.recent = slices.Delete(t.recent, 0, 1)
+		oldest := max(slices.IndexFunc(t.recent, func(d death) bool { return d.client }), 0)
+		t.recent = slices.Delete(t.recent, oldest, oldest+1)
 	}
 	t.deaths++
-	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, t.deaths})
+	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, t.deaths, l.onlyClient()})
 }
 
 // cautionWindow is how long this node stays cautious after it suspected a neighbor or got a
@@ -78,16 +80,27 @@ func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	return l != nil && l.Heard.Before(t.alarm)
 }
 
-// MostlyLost reports whether this node has lost at least half of its neighbors within the last d:
-// it found at least as many dead as it still has links.
+// MostlyLost reports whether this node has lost at least half of the members among its neighbors
+// within the last d: it found at least as many dead as it still has links to.
 func (t *Table) MostlyLost(d time.Duration, now mono.Time) bool {
-	lost := 0
+	lost := t.lostMembers(d, now)
+	return lost > 0 && lost >= min(t.Members(), maxDeaths)
+}
+
+// Outnumbered reports whether the members that this node has lost within the last d are at least as
+// many as this node and the members that it still has links to.
+func (t *Table) Outnumbered(d time.Duration, now mono.Time) bool {
+	lost := t.lostMembers(d, now)
+	return lost > 0 && lost > t.Members()
+}
+
+func (t *Table) lostMembers(d time.Duration, now mono.Time) (lost int) {
 	for _, x := range t.recent {
-		if now.Sub(x.at) < d {
+		if !x.client && now.Sub(x.at) < d {
 			lost++
 		}
 	}
-	return lost > 0 && lost >= min(t.Count(), maxDeaths)
+	return lost
 }
 
 // RemoveDeath deletes the death record of a node that has turned out to be alive.

@@ -12,8 +12,10 @@
 // network coordinates (coordinate.go). deaths.go records recent neighbor failures, and uplink.go
 // estimates the queueing delay on this node's own uplink.
 //
-// Invariants: Count() <= Cap; every link is used by at least one side, or this node has requested a
-// use; links are iterated in ID order.
+// Clients have a limit of their own, so they neither evict members nor are evicted by them.
+//
+// Invariants: Members() <= Cap; every link is used by at least one side, or this node has requested
+// a use; links are iterated in ID order.
 //
 // Only package heartbeat writes the table; any state machine may read it.
 package links
@@ -51,6 +53,12 @@ const maxBackoff = 8
 
 // Key returns the neighbor's ID, for idspace.Index.
 func (l *Link) Key() *idspace.ID { return &l.ID }
+
+// onlyClient reports whether the link counts against the limit on clients alone. A peer can claim
+// to be a client on any link, so one that this node uses or has requested always counts against Cap.
+func (l *Link) onlyClient() bool {
+	return l.Client && l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE
+}
 
 // RTT returns the smoothed round-trip time, or false if it has not been measured.
 func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }

@@ -120,7 +120,7 @@ func TestExpiredBackpointersAreListed(t *testing.T) {
 }
 
 func TestConfigRejectsInvalidValues(t *testing.T) {
-	for _, c := range []links.Config{{Cap: 3}, {Cap: 9, Clients: -1}, {Cap: 9, Clients: 10}} {
+	for _, c := range []links.Config{{Cap: 3}, {Cap: 9, Clients: -1}} {
 		if c.WithDefaults().Validate() == nil {
 			t.Errorf("Validate accepted %+v", c)
 		}

@@ -38,14 +38,27 @@ func New(cfg Config) *Table {
 	return &Table{cfg: cfg}
 }
 
-// Count returns the current number of links, which is at most Cap.
+// Count returns the current number of links, including those to clients.
 func (t *Table) Count() int { return len(t.all) }
+
+// Members returns the number of links that count against Cap.
+func (t *Table) Members() (n int) {
+	for _, l := range t.all {
+		if !l.onlyClient() {
+			n++
+		}
+	}
+	return n
+}
 
 // Most returns the peak number of links so far.
 func (t *Table) Most() int { return t.peak }
 
-// Cap returns the maximum number of links.
+// Cap returns the maximum number of links to members.
 func (t *Table) Cap() int { return t.cfg.Cap }
+
+// MaxClients returns the maximum number of links to clients.
+func (t *Table) MaxClients() int { return t.cfg.Clients }
 
 // Link returns the link to id, or nil if there is none. Only package heartbeat may modify it.
 func (t *Table) Link(id idspace.ID) *Link { return t.byID.Find(id) }
@@ -209,23 +222,23 @@ func (t *Table) BackOff(id idspace.ID) {
 	}
 }
 
-// RoomFor reports whether the table can hold a link to id with the given use. by says whether this
-// node or the neighbor requests the link. If the table is full, victim is the link to evict first.
+// RoomFor reports whether the table can hold a link to the member id with the given use. by says
+// which side requests the link. If the table is full, victim is the link to evict first.
 //
 // Neighbors cannot crowd out this node's own links: once half of the table consists of links that
 // only the neighbor uses, a neighbor's request can evict only such links.
 func (t *Table) RoomFor(id idspace.ID, use wire.Use, by Side) (victim *Link, ok bool) {
-	if len(t.all) < t.cfg.Cap || t.Linked(id) {
+	if l := t.Link(id); (l != nil && !l.onlyClient()) || t.Members() < t.cfg.Cap {
 		return nil, true
 	}
 	onlyTheirs := 0
 	for _, l := range t.all {
-		if l.onlyTheirs() {
+		if l.onlyTheirs() && !l.onlyClient() {
 			onlyTheirs++
 		}
 	}
 	for _, l := range t.all {
-		if by == Theirs && 2*onlyTheirs >= t.cfg.Cap && !l.onlyTheirs() {
+		if l.onlyClient() || (by == Theirs && 2*onlyTheirs >= t.cfg.Cap && !l.onlyTheirs()) {
 			continue
 		}
 		if l.Worth() < use && (victim == nil || evictsBefore(l, victim)) {
@@ -306,7 +319,7 @@ func (t *Table) Expired(now mono.Time) (late []*Link) {
 
 // Check returns an error for the first violated invariant of the table.
 func (t *Table) Check() error {
-	if len(t.all) > t.cfg.Cap || len(t.all) != t.byID.Len() {
+	if t.Members() > t.cfg.Cap || len(t.all) != t.byID.Len() {
 		return fmt.Errorf("links: %d in the list, %d in the index, cap %d", len(t.all), t.byID.Len(), t.cfg.Cap)
 	}
 	for i, l := range t.all {

@@ -4,6 +4,7 @@ import (
 	"math"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -47,7 +48,7 @@ type directory struct {
 	order    []*knownNode
 	same     func(*wire.SignedRecord) *wire.SignedRecord // deduplicates records; see Deps.Same
 	group    func(idspace.ID, *wire.SignedRecord) string // see Deps.Group; may be nil
-	isClient func(idspace.ID) bool                       // reports this node's clients, which stay; may be nil
+	links    *links.Table                                // has this node's clients, whose records stay; may be nil
 	renewals int                                         // number of records replaced by a newer version
 }
 
@@ -83,17 +84,25 @@ func (b *directory) learn(record *wire.SignedRecord) (idspace.ID, error) {
 }
 
 func (b *directory) add(p *knownNode) {
-	if len(b.order) >= b.size {
+	if len(b.order) >= b.size && len(b.order) >= b.size+b.clients() {
 		b.evictOldest()
 	}
 	b.byID.Set(p)
 	b.order = append(b.order, p)
 }
 
+// clients returns the number of this node's clients, whose records do not count against the size.
+func (b *directory) clients() int {
+	if b.links == nil {
+		return 0
+	}
+	return b.links.Clients()
+}
+
 // evictOldest removes the oldest entry that is neither retained nor sampled.
 func (b *directory) evictOldest() {
 	for i, p := range b.order {
-		if p.retained || p.sampled || p.client && b.isClient != nil && b.isClient(p.id) {
+		if p.retained || p.sampled || (p.client && b.links != nil && b.links.IsClient(p.id)) {
 			continue
 		}
 		b.byID.Delete(p.id)

@@ -156,7 +156,7 @@ type Deps struct {
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
 		cfg: cfg, tables: d.Tables, links: d.Links,
-		known: &directory{size: cfg.Known, same: d.Same, group: d.Group, isClient: d.Links.IsClient},
+		known: &directory{size: cfg.Known, same: d.Same, group: d.Group, links: d.Links},
 	}
 	m.buildTables()
 	m.buildProtocols(d.Router)

@@ -144,25 +144,56 @@ func TestClientWithdraw(t *testing.T) {
 	}
 }
 
-// A router limits its number of clients, and drops clients in favor of neighbors.
+// Clients have a limit of their own. They take none of a member's links, also when it gets more
+// neighbors later.
 func TestClientsAreBounded(t *testing.T) {
 	t.Parallel()
 	n := newNet(t, 4)
-	n.config = func(c *node.Config) { c.Links.Cap = 16 }
-	n.overlay(12)
+	n.config = func(c *node.Config) { c.Links.Cap, c.Links.Clients = 16, 20 }
+	n.overlay(2)
 	var clients []*host
 	for range 20 {
 		clients = append(clients, n.client())
 	}
+	n.private = true
+	refused := n.add()
+	n.private = false
+	if o := refused.do(time.Minute, func(c env.Call) env.Local {
+		return &env.JoinRequest{Call: c, Seeds: []idspace.ID{n.hosts[0].id}, Client: true}
+	}); o.Status == env.OK {
+		t.Errorf("a client beyond the limit has the routers %v", refused.routers())
+	}
+	n.overlay(4)
 	n.run(2 * time.Minute)
-	for _, h := range n.hosts[:12] {
-		if got := h.clients(); got > 4 {
-			t.Errorf("%s has %d clients", h.id.Short(), got)
+	for _, h := range n.hosts[:2] {
+		if members := len(h.node.LinkedMembers()); h.clients() > 20 || h.clients() < 10 || members != 5 {
+			t.Errorf("%s has %d clients and %d members", h.id.Short(), h.clients(), members)
 		}
 	}
 	for i, c := range clients {
 		if o := c.publish(guid(i)); o.Status != env.OK {
 			t.Errorf("publish: %v by %d routers", o.Status, len(c.routers()))
+		}
+	}
+}
+
+// With the default limits, two members serve up to 1280 clients, and still admit a third.
+func TestManyClients(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, 1)
+	n.overlay(2)
+	n.hosts[1].publish(guid(0))
+	var clients []*host
+	for range sizetest.Of(600, 600, 1280) { // more than a member has records of other nodes
+		clients = append(clients, n.client())
+	}
+	n.overlay(1)
+	if got := n.hosts[0].node.LinkedMembers(); len(got) != 2 {
+		t.Errorf("the first member has the neighbors %v", got)
+	}
+	for i, c := range clients {
+		if o := c.locateFirst(guid(0)); o.Status != env.OK {
+			t.Fatalf("client %d: %v", i, o.Status)
 		}
 	}
 }

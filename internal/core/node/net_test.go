@@ -130,7 +130,7 @@ func sealed(kind wire.RecordKind, payload []byte, signer []byte) *wire.SignedRec
 }
 
 // chains holds the lease chain of each host, by host number. A chain is immutable and takes
-// thousands of hashes to build, so all tests share them.
+// thousands of hashes to build, so all tests share them, and so do the hosts of a larger network.
 var chains [128]*lease.Chain
 
 func TestMain(m *testing.M) {
@@ -144,7 +144,7 @@ func TestMain(m *testing.M) {
 func (n *net) add() *host {
 	n.t.Helper()
 	peer := fmt.Appendf(nil, "peer-%d-%d", n.rng.Uint32(), len(n.hosts))
-	chain := chains[len(n.hosts)]
+	chain := chains[len(n.hosts)%len(chains)]
 	anchor := chain.Anchor()
 	payload, err := proto.Marshal(&wire.NodeRecord{Network: "test", Peer: peer, Generation: 1, Lease: anchor[:], Client: n.private, Features: uint64(n.features)})
 	if err != nil {

@@ -25,6 +25,16 @@ func (n *Node) Linked(id idspace.ID) bool { return n.links.Linked(id) }
 // LinkCount returns the number of links.
 func (n *Node) LinkCount() int { return n.links.Count() }
 
+// LinkedMembers returns the members to which this node has a link that either side uses.
+func (n *Node) LinkedMembers() (ids []idspace.ID) {
+	for _, l := range n.links.All() {
+		if !l.Client && l.Mutual() != wire.Use_USE_NONE {
+			ids = append(ids, l.ID)
+		}
+	}
+	return ids
+}
+
 // Suspects reports whether node id has recently failed to respond.
 func (n *Node) Suspects(id idspace.ID) bool { return n.links.Suspect(id) }
 

@@ -12,22 +12,23 @@ import (
 
 // Status is a snapshot of a node's state. It shares no memory with the node.
 type Status struct {
-	ID        idspace.ID
-	Network   string
-	Phase     string // membership phase, such as idle, joining, active or leaving
-	Ready     bool   // the node is a member and answers as root
-	Links     int    // number of links, equal to len(Neighbors)
-	LinksCap  int
-	LinksMost int // peak number of links
-	LeafSet   []idspace.ID
-	Levels    int        // number of neighbor map levels in use
-	Place     wire.Point // this node's network coordinate
-	Neighbors []Neighbor
-	Pointers  int // number of pointers stored
-	Store     pointers.Stats
-	Served    int           // number of objects that this node publishes
-	Late      time.Duration // delay of the most overdue republish
-	Pending   int           // routed messages that wait for an ack, a probe or send capacity
+	ID         idspace.ID
+	Network    string
+	Phase      string // membership phase, such as idle, joining, active or leaving
+	Ready      bool   // the node is a member and answers as root
+	Links      int    // number of links, equal to len(Neighbors)
+	LinksCap   int
+	MaxClients int
+	LinksMost  int // peak number of links
+	LeafSet    []idspace.ID
+	Levels     int        // number of neighbor map levels in use
+	Place      wire.Point // this node's network coordinate
+	Neighbors  []Neighbor
+	Pointers   int // number of pointers stored
+	Store      pointers.Stats
+	Served     int           // number of objects that this node publishes
+	Late       time.Duration // delay of the most overdue republish
+	Pending    int           // routed messages that wait for an ack, a probe or send capacity
 }
 
 // Neighbor describes one link in a Status.
@@ -48,7 +49,7 @@ func (n *Node) Status(now mono.Time) Status {
 	s := Status{
 		ID: n.cfg.Self, Network: n.cfg.Network,
 		Phase: n.tables.Phase.String(), Ready: n.router.Sure(),
-		LinksCap: n.links.Cap(), LinksMost: n.links.Most(),
+		LinksCap: n.links.Cap(), MaxClients: n.links.MaxClients(), LinksMost: n.links.Most(),
 		LeafSet: n.tables.Leaves.All(), Levels: n.tables.Map.Levels(), Place: n.links.Place(),
 		Pointers: n.store.Len(), Store: n.store.Stats(), Served: n.served.Len(), Late: n.publish.Late(now), Pending: n.router.Pending(),
 	}

@@ -13,6 +13,8 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/libp2p/go-libp2p/x/rate"
 	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 )
 
 // The overlay's service names in the host's resource manager.
@@ -41,19 +43,22 @@ func ResourceManager(maxLinks int) (network.ResourceManager, error) {
 }
 
 // limitConfig returns libp2p's default limits, scaled to this computer and raised where they are
-// too low for maxLinks links.
+// too low for maxLinks links and their share of clients.
 func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
 	scaling := rcmgr.DefaultLimits
 	libp2p.SetDefaultServiceLimits(&scaling)
 	base := scaling.AutoScale()
 	// A link needs one connection and two streams, and each side's dial may leave an older connection
-	// behind. Double that for candidates and non-neighbors.
-	conns := max(512, 6*maxLinks)
+	// behind. Double that for candidates and non-neighbors. The clients that a full node refuses
+	// need a connection too.
+	conns := max(512, 6*maxLinks) + 2*links.ClientsPerLink*maxLinks
 	streams := 8 * conns
 	dials := rcmgr.LimitVal(swarm.DefaultPerPeerRateLimit)
 	lift := rcmgr.PartialLimitConfig{
 		System:    atLeast(base.ToPartialLimitConfig().System, conns, streams),
 		Transient: atLeast(base.ToPartialLimitConfig().Transient, conns/2, streams/4),
+		// Every link has an inbound and an outbound stream of the same protocol.
+		ProtocolDefault: withStreams(base.ToPartialLimitConfig().ProtocolDefault, 2*conns),
 		// Dials to a moved peer's former addresses must leave room for the one that works.
 		PeerDefault: rcmgr.ResourceLimits{Conns: 2 * dials, ConnsOutbound: 2 * dials, FD: 2 * dials},
 		Service: map[string]rcmgr.ResourceLimits{serviceName: {
@@ -72,6 +77,11 @@ func atLeast(l rcmgr.ResourceLimits, conns, streams int) rcmgr.ResourceLimits {
 	for _, v := range []*rcmgr.LimitVal{&l.Conns, &l.ConnsInbound, &l.ConnsOutbound, &l.FD} {
 		*v = higher(*v, conns)
 	}
+	return withStreams(l, streams)
+}
+
+// withStreams returns l with its stream limits raised to at least streams.
+func withStreams(l rcmgr.ResourceLimits, streams int) rcmgr.ResourceLimits {
 	for _, v := range []*rcmgr.LimitVal{&l.Streams, &l.StreamsInbound, &l.StreamsOutbound} {
 		*v = higher(*v, streams)
 	}
