@@ -189,6 +189,12 @@ func Hedged() LocateOption {
 // Fresh bypasses the pointers along the way and queries a quorum of the object's roots. The lookup
 // is slower, but never returns a server whose [Node.UnpublishObject] completed before it began. If
 // too few roots reply, it fails with [ErrUnknown].
+//
+// A partition is the exception, because each side then has roots of its own. A member that is left
+// with fewer neighbors than it has lost, and fewer than 16, omits the servers that it cannot reach,
+// or fails with ErrUnknown. Any other node cannot tell a partition from crashes, and may return a
+// server that has withdrawn on the other side, until its lease expires. So may any node in the
+// seconds after a partition begins or ends.
 func Fresh() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.Fresh = true

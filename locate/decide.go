@@ -27,6 +27,7 @@ type step uint8
 
 const (
 	wait            step = iota
+	waitBriefly          // for the roots that a quorum does not need; see lastRootsDeadline
 	askOtherRoots        // send the queries that hedging has deferred
 	askClosestNodes      // query the nodes around the keys directly, unless all members are trusted
 	measure              // probe the nearest servers, and then conclude
@@ -46,7 +47,17 @@ type evidence struct {
 	hedging       bool // at most one root has been queried; see hedge.go
 	likelyAbsent  bool // a credible root has no pointer, so the closest nodes are queried together
 	awaitsReports bool // the object is absent, and only expectsReports delays the result
+	lastRoots     patience
 }
+
+// patience is the state of the wait for the roots that have not replied when a quorum has no pointer.
+type patience uint8
+
+const (
+	notWaiting patience = iota
+	waitingForLast
+	waitedForLast
+)
 
 // rootState is what a lookup knows of the root of one salted key.
 type rootState struct {
@@ -95,12 +106,19 @@ type situation struct {
 
 // afterReply decides after a root has replied, refused or been given up on. It normally waits for
 // all roots. A fresh lookup proceeds as soon as enough of them have confirmed one server.
+//
+// Once a quorum has no pointer, a root that has refused is not asked again. A silent one gets only
+// as long as round trips suggest, unless members are untrusted: forged replies may be the quickest.
 func (s situation) afterReply() step {
 	hasServer := len(s.found) > 0
 	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
 	switch {
 	case !hasServer && (s.awaitsReports && !s.expectsReports() || s.retryIsUseless()):
 		return conclude
+	case s.isMiss() && (s.count((*rootState).isSilent) == 0 || s.lastRoots == waitedForLast):
+		return conclude
+	case s.isMiss() && s.awaitsRoot() && s.cfg.Trusting && s.lastRoots == notWaiting:
+		return waitBriefly
 	case s.awaitsRoot() && !confirmed:
 		return wait
 	case hasServer && !s.request.First && !s.request.All:
@@ -109,6 +127,12 @@ func (s situation) afterReply() step {
 		return conclude
 	}
 	return wait // The roots are retried until the deadline.
+}
+
+// isMiss reports whether a quorum of the roots has no pointer, and no reply suggests a server.
+func (s situation) isMiss() bool {
+	hints := len(s.found) + len(s.dead) + s.replies(somePointer) + s.lists(listPending) + s.lists(listRequested)
+	return hints == 0 && s.hasAbsentQuorum() && !s.merging && !s.request.Explain && !s.expectsReports()
 }
 
 // afterTimeout decides when the lookup has waited long enough for further replies. If there is no

@@ -105,12 +105,30 @@ func TestWaitingFollowsTheSpecification(t *testing.T) {
 			case hasServer && (settled || request.Fresh && overlaps(b.count("erip"))):
 				want = measure
 			case hasServer:
+			case isQuorum(b.count("er"), s.cfg) && b.count("isS") == 0:
+				want = conclude
 			case b.count("eri") == len(b), settled && isQuorum(b.count("er"), s.cfg), b.count("sS") == 0 && overlaps(b.count("r")):
 				want = conclude
 			}
 			if got := s.afterReply(); got != want {
 				t.Fatalf("%s, W=%d, %+v: step %d, want %d", b, s.cfg.Acks, request, got, want)
 			}
+		}
+	}
+}
+
+// Only trusted roots can outvote a silent one, and only after it has had its time.
+func TestQuorumOutwaitsSilentRoot(t *testing.T) {
+	for b, s := range allSituations() {
+		s.cfg.Trusting, s.overdue = true, true
+		miss := isQuorum(b.count("er"), s.cfg) && b.count("ip") == 0
+		first := s.afterReply()
+		if want := miss && b.count("su") > 0 && b.count("sS") > 0 && !s.retryIsUseless(); (first == waitBriefly) != want {
+			t.Fatalf("%s, W=%d: step %d", b, s.cfg.Acks, first)
+		}
+		s.lastRoots = waitedForLast
+		if got := s.afterReply(); (miss && got != conclude) || (!miss && got != first) {
+			t.Fatalf("%s, W=%d: step %d after the wait, and %d before", b, s.cfg.Acks, got, first)
 		}
 	}
 }

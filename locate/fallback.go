@@ -30,8 +30,9 @@ func (l *Locator) startOrContinueFallback(e env.Env, a *lookup) bool {
 // object's salted keys, in salt order.
 func (l *Locator) startFallback(e env.Env, a *lookup) {
 	a.fallback = l.newIterativeLookup(iterativeConfig{
-		request: &a.LocateRequest,
-		closest: defaultClosest,
+		request:     &a.LocateRequest,
+		closest:     defaultClosest,
+		skipsFailed: true,
 		onResponse: func(e env.Env, c *contact, r *wire.Routed, m *wire.LocateReply) []idspace.ID {
 			l.onFallbackResponse(e, a, c, r, m)
 			return l.memberIDs(m.Nearest)
@@ -84,7 +85,13 @@ func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.R
 // waits for the roots that have not replied.
 func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	a.fallback.advance(e)
-	if a.phase != racing || !l.fallbackDone(e, a) {
+	if a.phase != racing {
+		return
+	}
+	if !l.fallbackDone(e, a) {
+		if a.replies(noPointer) >= l.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
+			a.fallback.hurryLast(e)
+		}
 		return
 	}
 	switch s := l.situation(e, a); {

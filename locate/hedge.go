@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -61,8 +62,13 @@ func (l *Locator) hedgeDelay() time.Duration {
 }
 
 // sampleReplyTime records that a root has just replied to a.
-func (l *Locator) sampleReplyTime(e env.Env, a *lookup) {
-	l.replyTime += (min(e.Now().Sub(a.started), l.cfg.Retry/4) - l.replyTime) / 16
+func (l *Locator) sampleReplyTime(e env.Env, a *lookup, remote bool) {
+	took := min(e.Now().Sub(a.started), l.cfg.Retry/4)
+	l.replyTime += (took - l.replyTime) / 16
+	if remote {
+		usual := cmp.Or(l.remoteReplyTime, took)
+		l.remoteReplyTime = usual + (took-usual)/16
+	}
 }
 
 // listsAllFound reports whether m, the reply to the only query of a hedged lookup, has a live

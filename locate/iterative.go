@@ -4,9 +4,11 @@ import (
 	"math"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -72,6 +74,8 @@ type iterativeConfig struct {
 	// enoughMatches, if positive, ends the search for a key as soon as this many of the closest
 	// nodes are marked with contact.match.
 	enoughMatches int
+	// skipsFailed means that a neighbor that has stopped responding counts as timed out at once.
+	skipsFailed bool
 
 	// onResponse handles the response r, with decoded body m, from the node c. It may set c.match and
 	// c.unsure, and may close the lookup. It returns further nodes that the lookup may query.
@@ -117,6 +121,7 @@ type iterativeQuery struct {
 	lookup *iterativeLookup
 	key    *keyLookup
 	to     idspace.ID
+	sent   mono.Time
 }
 
 // mayIterate reports whether an optional iterative lookup may start now.
@@ -164,7 +169,7 @@ func (it *iterativeLookup) done() bool {
 func (it *iterativeLookup) advance(e env.Env) {
 	for _, k := range it.keys {
 		for it.running() && !k.done {
-			next, ok := it.nextCandidate(k)
+			next, ok := it.nextCandidate(k, e.Now())
 			if !ok {
 				break
 			}
@@ -177,7 +182,7 @@ func (it *iterativeLookup) advance(e env.Env) {
 // nextCandidate returns the next node to query for k: the closest one not queried yet. If ok is
 // false, no query should be sent now. Either k is waiting for responses, or it needs no more, in
 // which case nextCandidate calls finishKey.
-func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool) {
+func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idspace.ID, ok bool) {
 	parallelism := 1
 	if it.parallelism != nil {
 		parallelism = it.parallelism()
@@ -191,7 +196,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup) (next idspace.ID, ok bool
 			if c.match {
 				matches++
 			}
-		case it.unresponsive[id] || c != nil && c.timedOut:
+		case it.unresponsive[id] || (c != nil && c.timedOut) || (it.skipsFailed && it.l.hasFailed(id, now)):
 			timedOut++
 			continue
 		case c == nil && k.queries < maxQueries:
@@ -262,10 +267,30 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 	l, call := it.l, env.Call(e.Rand().Uint64())
 	k.contacts[to] = &contact{id: to}
 	it.calls = append(it.calls, call)
-	l.iterativeQueries[call] = iterativeQuery{lookup: it, key: k, to: to}
+	l.iterativeQueries[call] = iterativeQuery{lookup: it, key: k, to: to, sent: e.Now()}
 	l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
 	m := &wire.Locate{Salt: uint32(k.salt), Here: true, Nearest: uint32(it.closest)}
 	l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
+}
+
+// hurryLast shortens the timeout of the queries in flight to twice the round-trip time, if they are
+// all to one neighbor. As all other nodes have responded, congestion does not explain its delay.
+func (it *iterativeLookup) hurryLast(e env.Env) {
+	var last iterativeQuery
+	var lastCall env.Call
+	for _, call := range it.calls {
+		q, inFlight := it.l.iterativeQueries[call]
+		if !inFlight || it.unresponsive[q.to] || q.key.done {
+			continue
+		}
+		if lastCall != 0 && q.to != last.to {
+			return
+		}
+		last, lastCall = q, call
+	}
+	if rtt, linked := it.l.Links.RTT(last.to); lastCall != 0 && linked {
+		it.l.setTimer(e, timerStep, lastCall, last.sent.Add(min(max(2*rtt, links.Slack), it.l.cfg.Probe)))
+	}
 }
 
 // onReply handles the reply r to q, with decoded body m.

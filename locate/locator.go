@@ -71,9 +71,10 @@ type Locator struct {
 	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
-	dead         []death       // neighbors that died within GiveUp, oldest first; at most maxDead
-	replyTime    time.Duration // smoothed time until a root replies; see hedgeDelay
-	mergingUntil mono.Time     // no object is reported absent before this time; see OnStrangers
+	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
+	replyTime       time.Duration // smoothed time until a root replies; see hedgeDelay
+	remoteReplyTime time.Duration // like replyTime, without this node's own replies; 0 at first
+	mergingUntil    mono.Time     // no object is reported absent before this time; see OnStrangers
 }
 
 var _ routing.Upcall = (*Locator)(nil)
@@ -114,6 +115,7 @@ const (
 	timerHedge
 	timerPage
 	timerSite
+	timerLastRoots
 )
 
 // New returns a Locator; cfg must be valid.

@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 
@@ -8,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // lookup is a running search for an object's servers. This file carries out the steps that
@@ -67,6 +69,9 @@ func (l *Locator) situation(e env.Env, a *lookup) situation {
 func (l *Locator) take(e env.Env, a *lookup, next step) {
 	switch next {
 	case wait:
+	case waitBriefly:
+		a.lastRoots = waitingForLast
+		l.setTimer(e, timerLastRoots, a.Call, l.lastRootsDeadline(e, a))
 	case askOtherRoots:
 		l.stopHedging(e, a)
 	case askClosestNodes:
@@ -82,6 +87,13 @@ func (l *Locator) take(e env.Env, a *lookup, next step) {
 	case answerUnknown:
 		l.end(e, a, env.Unknown)
 	}
+}
+
+// lastRootsDeadline returns the time until which a lookup that has just reached a quorum waits for
+// the other roots: twice as long as the quorum has taken, or as other nodes usually take to reply.
+func (l *Locator) lastRootsDeadline(e env.Env, a *lookup) mono.Time {
+	usual := cmp.Or(l.remoteReplyTime, l.cfg.Retry/4)
+	return a.started.Add(2 * max(e.Now().Sub(a.started), usual))
 }
 
 // OnTimer handles the expiry of one of the Locator's timers.
@@ -110,6 +122,9 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.conclude(e, a)
 	case timerReplies:
 		l.take(e, a, l.situation(e, a).afterTimeout(e.Congested()))
+	case timerLastRoots:
+		a.lastRoots = waitedForLast
+		l.evaluate(e, a)
 	case timerHedge:
 		l.stopHedging(e, a)
 	case timerSite:
@@ -191,7 +206,7 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 		if r.dead {
 			a.dead = append(a.dead, r.Server)
 		}
-		return r.dead || !before.isConfirmed(r)
+		return r.dead || !before.isConfirmed(r) || (a.Fresh && l.isBeyondPartition(e, r))
 	})
 	if len(a.found) == 0 {
 		a.phase = racing
@@ -206,6 +221,26 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 		next = l.situation(e, a).withoutServer(hadPointer)
 	}
 	l.take(e, a, next)
+}
+
+// A partitionDetector is a Vicinity that can tell when this node has probably been cut off.
+type partitionDetector interface {
+	// InMinority reports whether every member that this node can reach is its neighbor, and it has
+	// lost at least as many so recently that pointers from before the loss may still be valid.
+	InMinority(now mono.Time) bool
+}
+
+// isBeyondPartition reports whether this node is on the small side of a partition, and the server r
+// is not known to be there too. No root on this side would have seen its withdrawal.
+func (l *Locator) isBeyondPartition(e env.Env, r *replica) bool {
+	d, ok := l.Vicinity.(partitionDetector)
+	if !ok || r.Server == l.cfg.Self || !d.InMinority(e.Now()) {
+		return false
+	}
+	return !slices.ContainsFunc(append(wire.IDs(r.Routers), r.Server), func(id idspace.ID) bool {
+		_, responds := l.Links.Heard(id)
+		return responds
+	})
 }
 
 // dropWithdrawn removes the replicas that their servers have withdrawn: those for which the lookup
@@ -227,7 +262,7 @@ func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
 func (l *Locator) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(l.lookups, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerHedge, timerPage, timerSite} {
+	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerHedge, timerPage, timerSite, timerLastRoots} {
 		l.stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {

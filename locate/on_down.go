@@ -1,6 +1,8 @@
 package locate
 
 import (
+	"slices"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -28,6 +30,15 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 		l.dead = l.dead[1:]
 	}
 	l.dead = append(l.dead, death{d.Peer, e.Now()})
+}
+
+// hasFailed reports whether id is a suspected neighbor, or one that has recently been found dead.
+func (l *Locator) hasFailed(id idspace.ID, now mono.Time) bool {
+	if _, responds := l.Links.Heard(id); responds {
+		return false
+	}
+	_, linked := l.Links.RTT(id)
+	return linked || slices.ContainsFunc(l.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < l.cfg.GiveUp })
 }
 
 // mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not

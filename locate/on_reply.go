@@ -47,7 +47,7 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 		if at.list.state == listRequested {
 			empty = empty && len(m.Replicas) < wire.MaxFound && (at.list.pages == 0 || len(a.found) == 0)
 		} else {
-			l.sampleReplyTime(e, a)
+			l.sampleReplyTime(e, a, via(r) != nil)
 		}
 		if askRoot {
 			at.rootOnly, at.tries = true, 0

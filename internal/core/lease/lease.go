@@ -30,6 +30,9 @@ const (
 	// SlowRatePeriods is the number of periods between two tokens at the slow rate. A server uses the
 	// slow rate if its neighbors rarely fail.
 	SlowRatePeriods = 6
+	// MaxPointerLife is how long a holder that gets no further token may store a pointer: the lifetime
+	// of the last token, and one period to notice its expiry.
+	MaxPointerLife = SlowRatePeriods*Life + Period
 	// Length is the number of tokens in a chain, which is enough for 34 hours.
 	Length = 4096
 	// Size is the size of a token in bytes.

@@ -5,11 +5,13 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
+	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -61,6 +63,11 @@ func (n *Node) build() (err error) {
 type vicinity struct{ *Node }
 
 func (n vicinity) AllWithin(rtt time.Duration) bool { return n.links.AllWithin(rtt) }
+
+func (n vicinity) InMinority(now mono.Time) bool {
+	knowsAll := n.tables.Leaves.Len() < 2*n.cfg.LeafSide
+	return !n.tables.Client && n.links.Outnumbered(lease.MaxPointerLife, now) && knowsAll
+}
 
 func (n vicinity) IsRoot(key idspace.ID) bool {
 	return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
