@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"maps"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -64,9 +65,11 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	if s.validator == nil {
 		s.validator = defaultValidator(h.Peerstore())
 	}
+	s.validator = maps.Clone(s.validator)
+	maps.Copy(s.validator, s.validators)
 	o := overlay.New(overlay.Config{
 		Host: h, Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
-		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Spans: s.spans,
+		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},

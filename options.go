@@ -1,6 +1,7 @@
 package tapestry
 
 import (
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"time"
@@ -9,8 +10,10 @@ import (
 	"github.com/libp2p/go-libp2p"
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"go.opentelemetry.io/otel/trace"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
@@ -27,7 +30,7 @@ import (
 // Default values of the options.
 const (
 	DefaultNetwork  = "default"
-	DefaultMaxLinks = 160 // links per node, inbound and outbound together
+	DefaultMaxLinks = 160 // links to members, inbound and outbound together
 	DefaultRoots    = 4   // roots per object
 	DefaultAcks     = 3   // roots that must acknowledge a publish
 )
@@ -49,6 +52,7 @@ type settings struct {
 	separate      bool
 	provideTTL    time.Duration
 	noJoinWait    bool
+	standalone    bool // see NewRouting
 	fanout        fanout.Config
 	tracer        *Tracer
 	spans         trace.TracerProvider // nil selects the global provider
@@ -58,6 +62,7 @@ type settings struct {
 	store         datastore.Batching
 	limits        pointers.Limits
 	validator     record.NamespacedValidator // nil selects defaultValidator
+	validators    record.NamespacedValidator // added to validator
 	allow         func(peer.ID) bool
 	admission     *records.Admission    // nil if certificates are not used
 	secret        *records.SecretConfig // nil without a secret
@@ -121,6 +126,41 @@ func WithNetwork(name string) Option {
 	}
 }
 
+// WithProtocolPrefix is like [WithNetwork] for the protocol prefix that a program has given to
+// kad-dht. The name of the overlay is the prefix without its first slash, and with a dot for each
+// other one: "/myapp/mainnet" becomes "myapp.mainnet". If the prefix has other characters than a
+// name may have, or dots, or is too long, the name ends with a hash of it, so that no two prefixes
+// share a name. Status.Network shows the name.
+func WithProtocolPrefix(prefix protocol.ID) Option {
+	return func(s *settings) error {
+		if len(prefix) < 2 || prefix[0] != '/' {
+			return fmt.Errorf("WithProtocolPrefix(%q): want a prefix such as /myapp", prefix)
+		}
+		s.network = networkOfPrefix(string(prefix))
+		return nil
+	}
+}
+
+func networkOfPrefix(prefix string) string {
+	name, exact := []byte(prefix[1:]), true
+	for i, c := range name {
+		switch {
+		case c == '/':
+			name[i] = '.'
+		case c == '.':
+			exact = false
+		case !nameByte(c):
+			name[i], exact = '_', false
+		}
+	}
+	if exact && len(name) <= wire.MaxNetwork {
+		return string(name)
+	}
+	sum := sha256.Sum256([]byte(prefix))
+	suffix := fmt.Sprintf("-%x", sum[:8])
+	return string(name[:min(len(name), wire.MaxNetwork-len(suffix))]) + suffix
+}
+
 // WithTrustedMembers makes the node trust the replies of all members. By default the node tolerates
 // up to a quarter of the members being malicious and colluding, so it verifies replies that could
 // do harm. For example, before it reports an object absent, it queries the responsible nodes
@@ -152,14 +192,16 @@ func WithZone(label string) Option {
 	}
 }
 
-// WithMaxLinks limits the number of links to other nodes, inbound and outbound together. The
+// WithMaxLinks limits the number of links to other members, inbound and outbound together. The
 // minimum is 16 and the default is [DefaultMaxLinks]. Pass the same number to [HostOptions].
-func WithMaxLinks(links int) Option {
+//
+// In addition, a member serves up to eight times as many clients (see [Mode]): 1280 by default.
+func WithMaxLinks(limit int) Option {
 	return func(s *settings) error {
-		if links < minLinks {
-			return fmt.Errorf("WithMaxLinks(%d): want at least %d", links, minLinks)
+		if limit < minLinks {
+			return fmt.Errorf("WithMaxLinks(%d): want at least %d", limit, minLinks)
 		}
-		s.maxLinks = links
+		s.maxLinks = limit
 		return nil
 	}
 }
@@ -299,28 +341,32 @@ func WithLimits(l Limits) Option {
 //
 //	host, err := libp2p.New(tapestry.HostOptions(tapestry.DefaultMaxLinks))
 //
-// It sets a resource manager with capacity for the links, and a connection manager that keeps them
-// open. libp2p's default of 8 connections per IPv4 address is too low for nodes that share a host
-// or a gateway. It also keeps libp2p from blocking dials after long runs of failures, so that the
-// node recovers quickly from an outage.
+// It consists of [NATOptions], a resource manager with capacity for the links and the clients, and
+// a connection manager that keeps the links open. libp2p's default of 8 connections per IPv4
+// address is too low for nodes that share a host or a gateway.
 //
-// It also turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed,
-// and if not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off.
-//
-// Hosts with other limits work too; Status.Limits counts how often those limits are hit.
+// The program's own managers stay if their options come before HostOptions. After it, libp2p fails
+// with an error about multiple managers; move HostOptions to the end, or use NATOptions instead.
+// Status.Limits counts how often the limits of any manager are hit.
 func HostOptions(maxLinks int) libp2p.Option {
-	// Create the managers inside the option, because hosts must not share them.
 	return func(cfg *libp2p.Config) error {
 		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {
 			return &OpError{Op: "host options", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 		}
-		o, err := limits.HostOptions(maxLinks)
-		if err != nil {
-			return err
-		}
-		return cfg.Apply(o, nat.HostOptions)
+		return cfg.Apply(limits.Managers(maxLinks), NATOptions())
 	}
 }
+
+// NATOptions is [HostOptions] without the managers, so it fits beside a program's own in any order.
+//
+// It turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed, and if
+// not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off. A member
+// relays only for the nodes of its overlay, unless the options given to libp2p.EnableRelayService
+// set another ACL or other limits.
+//
+// It also keeps libp2p from blocking dials after long runs of failures, so that the node recovers
+// quickly from an outage.
+func NATOptions() libp2p.Option { return libp2p.ChainOptions(limits.DialOptions, nat.HostOptions) }
 
 // A Mode is the way in which a node participates in the overlay. See [WithMode].
 //
@@ -448,7 +494,7 @@ func WithBulkConnections() Option {
 }
 
 func (s *settings) natConfig() nat.Config {
-	c := nat.Config{MaxClients: s.maxLinks / 4, NoPortMapping: s.noPortMapping}
+	c := nat.Config{MaxClients: s.maxLinks * links.ClientsPerLink, NoPortMapping: s.noPortMapping}
 	switch {
 	case s.relay != nil:
 		c.Relay = *s.relay

@@ -3,7 +3,9 @@ package tapestry
 import (
 	"context"
 	"errors"
+	"fmt"
 	"iter"
+	"strings"
 
 	"github.com/ipfs/boxo/ipns"
 	record "github.com/libp2p/go-libp2p-record"
@@ -11,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
 )
 
 // WithValidator sets the validators for [Routing.PutValue], which decide whether a value is valid
@@ -25,6 +28,21 @@ func WithValidator(v record.NamespacedValidator) Option {
 			return errors.New("WithValidator(nil): use an empty validator to accept no values")
 		}
 		s.validator = v
+		return nil
+	}
+}
+
+// WithNamespacedValidator adds the validator for the keys that begin with /name/ to the default
+// ones, or to those of [WithValidator]. It replaces any other for that name.
+func WithNamespacedValidator(name string, v record.Validator) Option {
+	return func(s *settings) error {
+		if v == nil || name == "" || name == values.MergeSpace || strings.Contains(name, "/") {
+			return fmt.Errorf("WithNamespacedValidator(%q): want a validator, and a name without a slash that is not %q", name, values.MergeSpace)
+		}
+		if s.validators == nil {
+			s.validators = record.NamespacedValidator{}
+		}
+		s.validators[name] = v
 		return nil
 	}
 }
@@ -45,15 +63,36 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // Of two values that the validator ranks equally, the later put wins. Roots of release 0.3.0 and
 // earlier keep the first; if too many do, the error is [ErrUnknown].
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	return r.node.overlay.Retrier.Do(ctx, func() error { return publicError(r.node.services.Values.Put(ctx, key, value, opts...)) })
+	_, err := retry(ctx, r, func() (struct{}, error) { return struct{}{}, r.node.services.Values.Put(ctx, key, value, opts...) })
+	return err
+}
+
+// Quorum makes [Routing.GetValue] and [Routing.SearchValue] wait for the replies of n roots, or of
+// all if there are fewer; see [WithRoots]. They always wait for a majority, and for at most three
+// seconds beyond it. The option of that name in kad-dht has the same effect.
+func Quorum(n int) routing.Option {
+	return func(o *routing.Options) error {
+		if o.Other == nil {
+			o.Other = map[any]any{}
+		}
+		o.Other[values.QuorumOptionKey{}] = n
+		return nil
+	}
 }
 
 // GetValue returns the best value of key among the replies of a majority of its roots; for IPNS
 // records, that is the newest. The error is routing.ErrNotFound if the roots have no value, and
 // [ErrUnknown] if too few roots reply or the roots may not have received the value yet.
 // With routing.Offline, only this node's store is consulted.
+//
+// Expired values are deleted. If a node from [NewRouting] finds no value with the option
+// routing.Expired, the error therefore also matches routing.ErrNotSupported.
 func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Option) (best []byte, err error) {
-	for value, err := range r.search(ctx, "get value", key, opts) {
+	for value, err := range retrySeq(ctx, r, false, r.search(ctx, "get value", key, opts)) {
+		var o routing.Options
+		if err == routing.ErrNotFound && r.node.settings.standalone && o.Apply(opts...) == nil && o.Expired {
+			err = fmt.Errorf("%w, and expired values are not kept: %w", err, routing.ErrNotSupported)
+		}
 		if err != nil {
 			return best, err
 		}
@@ -64,7 +103,7 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 
 // search iterates over successively better values of key.
 func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Option) iter.Seq2[[]byte, error] {
-	return overlay.RetrySeq(ctx, r.node.overlay.Retrier, func(yield func([]byte, error) bool) {
+	return func(yield func([]byte, error) bool) {
 		more := true
 		err := r.node.services.Values.Search(ctx, op, key, opts, func(value []byte) bool {
 			more = yield(value, nil)
@@ -73,7 +112,7 @@ func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Opt
 		if err != nil && more {
 			yield(nil, publicError(err))
 		}
-	})
+	}
 }
 
 // SearchValue is like [Routing.GetValue], but streams the values as they arrive, each better than
@@ -86,7 +125,7 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 	found := make(chan []byte)
 	go func() {
 		defer close(found)
-		for value, err := range r.search(ctx, "search value", key, opts) {
+		for value, err := range retrySeq(ctx, r, true, r.search(ctx, "search value", key, opts)) {
 			if err != nil {
 				return // The interface cannot report errors; the caller sees the closed channel.
 			}

@@ -306,3 +306,47 @@ func TestLaterPutWinsTie(t *testing.T) {
 		}
 	})
 }
+
+// anyValue accepts all values, and prefers the first.
+type anyValue struct{}
+
+func (anyValue) Validate(string, []byte) error        { return nil }
+func (anyValue) Select(string, [][]byte) (int, error) { return 0, nil }
+
+func TestValueOptionsOfKadDHT(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all := routingOverlay(t, net, 8, tapestry.WithNamespacedValidator("app", anyValue{}))
+		name, record := ipnsRecord(t, 1, 1)
+		if err := errors.Join(all[0].PutValue(t.Context(), "/app/key", []byte("value")), all[0].PutValue(t.Context(), name, record)); err != nil {
+			t.Fatal(err)
+		}
+		if got, err := all[1].GetValue(t.Context(), "/app/key", routing.Expired); string(got) != "value" {
+			t.Errorf("with Expired: %q, %v", got, err)
+		}
+		if _, err := all[1].GetValue(t.Context(), "/app/other", routing.Expired); !errors.Is(err, routing.ErrNotFound) || !errors.Is(err, routing.ErrNotSupported) {
+			t.Errorf("no value, with Expired: %v", err)
+		}
+		for _, name := range []string{"", "merge", "a/b"} {
+			if _, err := tapestry.NewRouting(net.Host(), tapestry.WithNamespacedValidator(name, anyValue{})); !errors.Is(err, tapestry.ErrOption) {
+				t.Errorf("validator for %q: %v", name, err)
+			}
+		}
+
+		// Only a read that wants all four roots waits for one that has crashed.
+		roots := tapestry.RootsOf(all[0].Node(), "/app/key")
+		isRoot := func(times int) func(*tapestry.Routing) bool {
+			return func(r *tapestry.Routing) bool {
+				return len(slices.DeleteFunc(slices.Clone(roots), func(id tapestry.ID) bool { return id != r.Node().ID() })) == times
+			}
+		}
+		reader := all[slices.IndexFunc(all, isRoot(0))]
+		net.Crash(slices.IndexFunc(all, isRoot(1)))
+		for _, quorum := range []int{0, 1, 3, 16} {
+			began := time.Now()
+			got, err := reader.GetValue(t.Context(), "/app/key", tapestry.Quorum(quorum))
+			if took := time.Since(began); string(got) != "value" || (took > 200*time.Millisecond) != (quorum > 3) {
+				t.Errorf("quorum %d: %q, %v after %v", quorum, got, err, took)
+			}
+		}
+	})
+}

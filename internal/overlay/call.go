@@ -5,6 +5,8 @@ import (
 	"errors"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/routing"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -34,6 +36,13 @@ func WithFallbackTimeout(ctx context.Context, d time.Duration) (context.Context,
 		return context.WithCancel(ctx)
 	}
 	return context.WithTimeout(ctx, d)
+}
+
+// TimedOut reports whether a call has failed with err because ctx's deadline has come. The core
+// gives up slightly earlier.
+func TimedOut(ctx context.Context, err error) bool {
+	deadline, bounded := ctx.Deadline()
+	return bounded && time.Until(deadline) <= maxDeadlineMargin && (isIndeterminate(err) || errors.Is(err, ErrBusy))
 }
 
 // WithTimeFraction returns a context that ends after a fraction of the time that ctx has left, or
@@ -69,12 +78,18 @@ func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Req
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	s := n.StartSpan(ctx, op, id)
+	if s.IsRecording() {
+		request = traced(request)
+	}
 	out, err := n.Complete(op, id, func() (*env.Outcome, error) {
-		pending, err := n.Submit(ctx, s.traced(request))
+		pending, err := n.Submit(ctx, request)
 		if err != nil {
 			return nil, err
 		}
-		return pending.Follow(ctx, found)
+		return pending.Follow(ctx, func(replicas []env.Replica) bool {
+			s.events.found(replicas)
+			return found(replicas)
+		})
 	})
 	s.End(out, err)
 	return out, err
@@ -85,6 +100,9 @@ func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Req
 func (n *Node) Submit(ctx context.Context, request Request) (*Pending, error) {
 	if err := n.Admit(ctx); err != nil {
 		return nil, err
+	}
+	if routing.SubscribesToQueryEvents(ctx) {
+		request = traced(request)
 	}
 	deadline, _ := ctx.Deadline()
 	margin := min(maxDeadlineMargin, time.Until(deadline)/10)

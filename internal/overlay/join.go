@@ -3,6 +3,7 @@ package overlay
 import (
 	"context"
 	"errors"
+	"fmt"
 	"slices"
 	"time"
 
@@ -112,14 +113,18 @@ func (n *Node) join(ctx context.Context, r rejoin.Request) error {
 }
 
 // Bootstrap tries to join in the background, until it succeeds or the node stops. A node without
-// contacts stays in StateNew until it has one.
+// contacts stays in StateNew until it has one, unless it can be an overlay of one.
 func (n *Node) Bootstrap() error {
 	ctx, driver := n.joins.Context(), n.P2P.Recovery
 	if ctx.Err() != nil {
 		return &OpError{Op: "bootstrap", Err: n.StopError()}
 	}
+	if n.Standalone && n.State() >= StateActive {
+		driver.LookUpSeeds()
+		return nil
+	}
 	driver.WatchPeers()
-	if driver.HasContacts() {
+	if driver.HasContacts() || (n.Standalone && !n.P2P.IsClient()) {
 		n.joinInBackground()
 	} else if n.awaitsContacts.CompareAndSwap(false, true) {
 		n.Spawn(func(context.Context) {
@@ -143,8 +148,31 @@ func (n *Node) joinInBackground() {
 	go func() {
 		defer n.endJoin()
 		always := n.reporter(func(error) bool { return true })
-		_ = n.join(n.joins.Context(), rejoin.Request{Retry: always, Bootstrap: true}) // Status has the error.
+		_ = n.join(n.joins.Context(), rejoin.Request{Retry: always, Bootstrap: true, Standalone: n.Standalone}) // Status has the error.
 	}()
+}
+
+// Refresh has the node join if it has not, and look for others if it is alone. It returns when the
+// node has a neighbor, or has run out of contacts.
+func (n *Node) Refresh(ctx context.Context) error {
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	ctx, cancel = job.WithCancelOf(ctx, n.joins.Context())
+	defer cancel()
+	if err := n.Bootstrap(); err != nil {
+		return err
+	}
+	n.P2P.Recovery.LookUpSeeds()
+	n.Await(ctx, func(s State) bool { return s != StateJoining })
+	_ = n.P2P.Settle(ctx) // AwaitNeighbor reports the same errors.
+	err := n.P2P.Recovery.AwaitNeighbor(ctx)
+	switch {
+	case n.joins.Context().Err() != nil:
+		return &OpError{Op: "refresh", Err: n.StopError()}
+	case err != nil:
+		return &OpError{Op: "refresh", Err: fmt.Errorf("found no other node: %w", err)}
+	}
+	return nil
 }
 
 // becomeReady makes the node active after the core has joined. The node saves its neighbors first:

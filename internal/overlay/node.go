@@ -12,7 +12,7 @@
 //	stream.go      direct streams, with failover; stream_queue.go waits for room
 //	spread.go      the choice of a server for a busy object
 //	store.go       bounds the waits for the datastore
-//	span.go        OpenTelemetry spans
+//	span.go        OpenTelemetry spans; query_events.go has libp2p's equivalent
 package overlay
 
 import (
@@ -44,6 +44,7 @@ type Config struct {
 	Store      datastore.Batching   // nil disables persistence
 	Signed     bool                 // sign all messages
 	NoJoinWait bool                 // fail calls during a join, instead of waiting for it
+	Standalone bool                 // Bootstrap waits for no other node; see recovery.Request.Standalone
 	Spans      trace.TracerProvider // nil selects the global provider
 }
 

@@ -25,6 +25,7 @@ type Span struct {
 	node   *Node
 	tracer trace.Tracer
 	start  time.Time
+	events *queryEvents
 }
 
 // StartSpan starts the span of an API call.
@@ -38,15 +39,11 @@ func (n *Node) StartSpan(ctx context.Context, op string, id idspace.ID) Span {
 	if s.IsRecording() && !id.IsZero() {
 		s.SetAttributes(attribute.Stringer("tapestry.id", id))
 	}
-	return Span{s, n, t, time.Now()}
+	return Span{s, n, t, time.Now(), n.newQueryEvents(ctx)}
 }
 
-// traced wraps request so that the nodes on its path report their hops, if the span is being
-// recorded.
-func (s Span) traced(request Request) Request {
-	if !s.IsRecording() {
-		return request
-	}
+// traced wraps request so that the nodes on its path report their hops.
+func traced(request Request) Request {
 	return func(c env.Call, until mono.Time) env.Local {
 		l := request(c, until)
 		switch l := l.(type) {
@@ -72,6 +69,7 @@ func (s Span) End(out *env.Outcome, err error) {
 		s.SetStatus(codes.Error, err.Error())
 	}
 	s.Span.End()
+	s.events.end(out, err)
 }
 
 // addHops creates nested spans for the hops of one path. Each span lasts from the request's arrival

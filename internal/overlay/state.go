@@ -158,6 +158,9 @@ func (l *lifecycle) StopError() error {
 // join in progress. In StateNew it returns nil, because the core applies the local part of some
 // requests, such as a withdrawal.
 func (n *Node) Admit(ctx context.Context) error {
+	if n.Standalone && n.State() == StateNew && n.awaitsContacts.Load() {
+		_ = n.Bootstrap() // The host may just have connected to a member. It fails only after a stop.
+	}
 	s := n.State()
 	if s == StateJoining && !n.NoJoinWait {
 		s = n.Await(ctx, func(s State) bool { return s != StateJoining })
@@ -168,7 +171,17 @@ func (n *Node) Admit(ctx context.Context) error {
 	if s >= StateLeft || s == StateNew && n.joins.Context().Err() != nil { // Leave has ended the join.
 		return n.StopError()
 	}
-	return nil
+	if s != StateActive || n.NoJoinWait {
+		return nil
+	}
+	switch err := n.P2P.Settle(ctx); {
+	case err != nil && ctx.Err() == nil:
+		return ErrClosed
+	case err != nil && n.P2P.Recovery.IsSettling():
+		return fmt.Errorf("%w: still joining: %w", ErrNotJoined, err)
+	default:
+		return err
+	}
 }
 
 // AdmitJoined is like Admit, but fails unless the node has joined.

@@ -33,7 +33,7 @@ const (
 	router                          // a member that this client has known outside an outage
 	local                           // a client that this client can probably dial
 	guess                           // it runs at an address where a member used to be
-	visitor                         // it has connected to this node before this one has joined
+	visitor                         // it has connected while this node was open to other overlays
 
 	formerNeighbor = savedNeighbor | leftNeighbor
 )

@@ -18,6 +18,8 @@ import "time"
 // with the smallest ID after three seconds, if holdsElection allows it; the core counts those
 // votes. So two hosts that meet found an overlay although a seed is silent, but one alone does not.
 // A founder keeps looking for its seeds, and merges with their overlay when one responds.
+//
+// A standalone node founds an overlay whenever no contact takes it; see standalone.go.
 
 const (
 	// silentWait is how long a request that retries waits for its contacts before the node may found
@@ -83,11 +85,12 @@ type situation struct {
 	unanswered   bool // a source has failed, and may know seeds that no other one lists
 
 	// The request.
-	bootstrap bool // without seeds, it waits for another node
-	retry     bool // a failure does not end it
-	waited    bool // the contacts have had their time (see silentWait), or are exhausted
-	exhausted bool // the core has given up on all the usable contacts, or there have long been none
-	stale     bool // the core is still trying contacts that are no longer usable
+	bootstrap  bool // without seeds, it waits for another node
+	standalone bool // it waits for no other node
+	retry      bool // a failure does not end it
+	waited     bool // the contacts have had their time (see silentWait), or are exhausted
+	exhausted  bool // the core has given up on all the usable contacts, or there have long been none
+	stale      bool // the core is still trying contacts that are no longer usable
 	// trialOver is set if contacts respond, but have not taken the node in its role: for clientTrial
 	// as a client, or until they are exhausted. It applies during a change of role, and after one test
 	// has suggested a NAT.
@@ -129,7 +132,13 @@ func (s *situation) next() step {
 // founds reports whether the node founds an overlay on its own.
 func (s *situation) founds() bool {
 	switch {
-	case s.mode == AlwaysClient || s.changing || s.listing:
+	case s.mode == AlwaysClient || s.changing:
+		return false
+	case s.standalone && s.exhausted:
+		return !s.trialOver
+	case s.standalone:
+		return (s.usable == 0 && !s.listing) || (s.waited && s.respondingSeeds == 0)
+	case s.listing:
 		return false
 	case s.isFirst():
 		return s.formerNeighbors == 0 || s.waited
@@ -160,7 +169,7 @@ func (s *situation) isFirst() bool {
 }
 
 // holdsElection reports whether the core may found an overlay by an election.
-func (s *situation) holdsElection() bool { return !s.listing && !s.unanswered }
+func (s *situation) holdsElection() bool { return !s.listing && (!s.unanswered || s.standalone) }
 
 // rejected reports whether all contacts have other secrets. A node that has only former neighbors
 // founds an overlay instead.

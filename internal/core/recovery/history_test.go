@@ -115,6 +115,9 @@ func (n *network) knows(c, o *computer) bool {
 			return true
 		}
 	}
+	if slices.Contains(c.met, o.host) {
+		return true
+	}
 	r, _ := n.lookUp(c.host, o.host.ID())
 	return slices.Contains(c.disk.saved, o.host.ID()) && slices.ContainsFunc(r.addrs, leadsThere)
 }
@@ -218,6 +221,9 @@ func TestRandomHistories(t *testing.T) {
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(30, 100, 2000)), func(t *testing.T, seed uint64) {
 		n := newNetwork(t, seed)
 		limit := n.populate()
+		for _, c := range n.computers {
+			c.standalone = seed%4 == 0 || (seed%4 == 1 && c.index%2 == 0)
+		}
 		pause := func() { n.run(time.Duration(n.random.IntN(1<<n.random.IntN(18))) * time.Millisecond) }
 		for _, i := range n.random.Perm(len(n.computers)) {
 			if n.random.IntN(6) > 0 {
@@ -233,6 +239,40 @@ func TestRandomHistories(t *testing.T) {
 			for range 1 + n.random.IntN(4) {
 				t.Log(n.Now(), n.fault())
 				pause()
+			}
+		}
+	})
+}
+
+// meetingTime is the documented time in which standalone nodes whose hosts have connected end in
+// one overlay.
+const meetingTime = 30 * time.Second
+
+// Standalone nodes have only dead seeds, if any. Their programs connect random pairs of hosts, at
+// any time after the start.
+func TestRandomMeetings(t *testing.T) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(30, 100, 2000)), func(t *testing.T, seed uint64) {
+		n := newNetwork(t, seed)
+		n.populate()
+		for _, c := range n.computers {
+			c.standalone, c.natted, c.seeds = true, false, nil
+			if n.random.IntN(3) == 0 {
+				c.seeds = []listedSeed{{address: n.newAddress()}}
+			}
+			n.start(c, false)
+		}
+		for range 1 + n.random.IntN(10) {
+			if from, to := n.pick(), n.pick(); from != to {
+				t.Log(n.Now(), from, "dials", to)
+				n.introduce(from, to)
+			}
+			n.run(time.Duration(n.random.IntN(1<<n.random.IntN(15))) * time.Millisecond)
+		}
+		n.settle(n.expect(), meetingTime)
+		n.checkBudget()
+		for _, c := range n.computers {
+			if !c.host.Node().Active() {
+				t.Error("no member:", c)
 			}
 		}
 	})

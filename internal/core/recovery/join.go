@@ -32,6 +32,9 @@ type Request struct {
 	Deadline  mono.Time // when the owner will cancel it, or 0; it must be set unless Retry is
 	Retry     bool      // a failure does not end it
 	Bootstrap bool      // without seeds, the node waits for another one; see situation.isFirst
+	// Standalone makes the node an overlay of one for as long as no contact takes it. Unlike the rest
+	// of the request, it lasts after the node has joined.
+	Standalone bool
 }
 
 // A joiner carries out a request or a change of role.
@@ -41,6 +44,7 @@ type joiner struct {
 	search *searcher
 	outage *outage
 	roles
+	meetings
 
 	request   Request
 	requested bool // the owner waits for Joined
@@ -71,6 +75,7 @@ type attempt struct {
 func (m *Machine) Join(now mono.Time, r Request) {
 	m.now = now
 	j := &m.joiner
+	m.standalone = m.standalone || r.Standalone
 	j.begin(r)
 	j.requested, m.seeds.requested, m.seeds.deadline, m.seeds.troubleSince = true, true, r.Deadline, 0
 	for _, c := range m.contacts {
@@ -142,6 +147,12 @@ func (j *joiner) onReady() {
 		j.releaseAt = j.now.Add(releaseDelay)
 		j.do(Joined{})
 	}
+	if j.standalone {
+		j.reviewVisitors()
+		j.endChange()
+		j.contacts.set(leftNeighbor, nil)
+		return
+	}
 	j.endChange()
 	for _, c := range j.contacts.of(visitor) {
 		if j.links == 0 && !c.isAsking(j.now) && !c.isDown() { // It may be in an overlay of its own.
@@ -158,6 +169,9 @@ func (j *joiner) poll() {
 	case j.operation != nil:
 	case j.joined:
 		j.pollRole()
+		if j.standalone && j.operation == nil {
+			j.pollVisitors()
+		}
 	case !j.frozen:
 		j.restartAs(firstRole(j.cfg.Mode, j.role, j.reach))
 	}
@@ -235,6 +249,10 @@ func (j *joiner) usable() contacts {
 	for _, c := range notDown(visitor | local) {
 		role, known := j.peers.Role(c.id)
 		switch {
+		case j.standalone && c.is(visitor) && !c.isAsking(j.now):
+			if j.passed(c.usableAt) {
+				all = append(all, c)
+			}
 		case role == Client:
 		case c.is(local):
 			if j.cfg.Mode == AlwaysClient && known && c.status == Up {
@@ -269,8 +287,8 @@ func (j *joiner) situation(usable contacts) situation {
 	s := situation{
 		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume, wasClient: j.cfg.WasClient,
 		unconfigured: j.seeds.unconfigured, listing: j.seeds.isListing(), unanswered: j.seeds.unanswered,
-		bootstrap: j.request.Bootstrap, retry: j.request.Retry,
-		changing: j.change.active, returning: j.change.active && j.change.from == Interim,
+		bootstrap: j.request.Bootstrap, standalone: j.standalone, retry: j.request.Retry,
+		changing: j.change.ofRole(), returning: j.change.active && j.change.from == Interim,
 		stranded: j.outage.isStranded() || (j.change.active && j.change.to == Interim),
 	}
 	s.exhausted = j.failedAt != 0 && len(without(usable.ids(), j.failedVia)) == 0
@@ -343,10 +361,10 @@ func (j *joiner) prepareAndJoin(s *situation, usable contacts) {
 		}
 	}
 	first := usable
-	if s.formerNeighbors > 0 && len(up) > 0 {
+	if (s.formerNeighbors > 0 || j.standalone) && len(up) > 0 {
 		first = up
 	}
-	if !j.change.active && !j.trial.open {
+	if !j.change.ofRole() && !j.trial.open {
 		j.restartAs(firstRole(j.cfg.Mode, j.role, j.reach))
 		if !a.tested && j.cfg.Mode == Auto && j.role != Client {
 			a.tested = true

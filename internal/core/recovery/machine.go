@@ -98,11 +98,12 @@ type state struct {
 	random   *rand.Rand
 	contacts contacts
 
-	role    Role
-	joining bool // a request or a change of role is in progress
-	joined  bool
-	links   int // the number of neighbors
-	members int // the number of those that are regular members
+	standalone bool // see Request.Standalone
+	role       Role
+	joining    bool // a request or a change of role is in progress
+	joined     bool
+	links      int // the number of neighbors
+	members    int // the number of those that are regular members
 }
 
 // New returns a Machine that is idle.
@@ -195,6 +196,7 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	m.now = now
 	c := m.contacts.add(l.ID, 0)
 	c.status = Untested
+	m.joiner.lostNeighbor = m.joiner.lostNeighbor || l.Failed
 	if l.Address != "" {
 		c.worked = l.Address
 	}
@@ -216,6 +218,8 @@ func (m *Machine) OnHello(now mono.Time, id idspace.ID) {
 	c := m.contacts.find(id)
 	if !m.joined {
 		c = m.contacts.addVisitor(now, id)
+	} else if c != nil && c.is(visitor) && c.usableAt > now && !c.greeted {
+		c.usableAt = max(c.usableAt, now.Add(helloDelay))
 	}
 	if c != nil {
 		c.status, c.rejects, c.greeted = Up, false, true
@@ -248,7 +252,7 @@ func (m *Machine) OnAsked(now mono.Time, id idspace.ID) {
 func (m *Machine) OnPeer(now mono.Time, id idspace.ID, dialed bool) bool {
 	m.now = now
 	switch {
-	case !m.joined:
+	case !m.joined || m.joiner.mayRejoin():
 		c := m.contacts.addVisitor(now, id)
 		c.status = Up
 		if dialed {
@@ -256,6 +260,9 @@ func (m *Machine) OnPeer(now mono.Time, id idspace.ID, dialed bool) bool {
 		}
 	case m.isIsolated():
 		m.connect(m.contacts.addVisitor(now, id))
+	case m.standalone && m.role == Member && !m.peers.Admitted(id):
+		c := m.contacts.addVisitor(now, id)
+		c.status, c.usableAt = Up, now.Add(probeDelay)
 	default:
 		return false
 	}
@@ -297,6 +304,13 @@ func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 	}
 }
 
+// OnRefused reports why a node that responds does not take this one.
+func (m *Machine) OnRefused(id idspace.ID, reason string) {
+	if c := m.contacts.find(id); c != nil {
+		c.reason = reason
+	}
+}
+
 // connect checks that a contact runs, unless that is in progress.
 func (s *state) connect(c *contact) {
 	if !c.connecting {
@@ -322,7 +336,11 @@ func (m *Machine) OnConnected(now mono.Time, id idspace.ID, responds bool) {
 	if c.is(local) {
 		m.do(Greet{id})
 	}
-	if role, known := m.peers.Role(id); m.joined && role != Client && (known || !c.is(local)) {
+	switch role, known := m.peers.Role(id); {
+	case !m.joined || role == Client || (!known && c.is(local)):
+	case m.joiner.mayRejoin():
+		m.contacts.addVisitor(now, id).usableAt = now
+	default:
 		m.do(Probe{id})
 	}
 }

@@ -32,16 +32,18 @@ type network struct {
 
 // A computer has a disk and addresses, which outlast a run of its node.
 type computer struct {
-	index    int
-	host     *world.Host // its latest run
-	addrs    []string    // those with the prefix deadFamily pass nothing
-	natted   bool
-	firewall bool // while no node runs, its addresses are silent, and do not refuse connections
-	seeds    []listedSeed
+	index      int
+	host       *world.Host // its latest run
+	addrs      []string    // those with the prefix deadFamily pass nothing
+	natted     bool
+	standalone bool
+	firewall   bool // while no node runs, its addresses are silent, and do not refuse connections
+	seeds      []listedSeed
 
 	book  map[idspace.ID]record             // what this run knows
 	given map[idspace.ID][]recovery.Address // see recovery.Learn
 	disk  disk
+	met   []*world.Host // the runs to which a program has connected this run
 }
 
 // A listedSeed is a name that resolves to the current addresses of a computer, or a fixed address.
@@ -210,6 +212,7 @@ func (n *network) boot(c *computer, fresh bool) {
 	for _, id := range c.disk.saved {
 		c.book[id] = c.disk.book[id]
 	}
+	c.met = nil
 	var err error
 	if c.host, err = n.Add(birth); err != nil {
 		n.t.Fatal(err)
@@ -221,8 +224,16 @@ func (n *network) start(c *computer, fresh bool) {
 	n.boot(c, fresh)
 	c.host.Recover(func(m *recovery.Machine, now mono.Time) {
 		m.SetSeeds(len(c.seeds) > 0)
-		m.Join(now, recovery.Request{Retry: true})
+		m.Join(now, recovery.Request{Retry: true, Bootstrap: c.standalone, Standalone: c.standalone})
 	})
+}
+
+// introduce connects the hosts of two standalone nodes, as their programs might.
+func (n *network) introduce(from, to *computer) {
+	from.given[to.host.ID()], to.given[from.host.ID()] = addressesOf(to.addrs...), addressesOf(from.addrs...)
+	from.met = append(from.met, to.host)
+	from.host.Recover(func(m *recovery.Machine, now mono.Time) { m.OnPeer(now, to.host.ID(), true) })
+	to.host.Recover(func(m *recovery.Machine, now mono.Time) { m.OnPeer(now, from.host.ID(), false) })
 }
 
 // run lets time pass. Meanwhile the nodes save their neighbors, and test their reachability.

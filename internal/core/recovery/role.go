@@ -14,6 +14,10 @@ const (
 	maxChangeBackoff = 10 * time.Minute
 )
 
+func changeBackoff(failures int) time.Duration {
+	return min(minChangeBackoff<<min(failures, 8), maxChangeBackoff)
+}
+
 // roles is the part of a joiner's state that concerns the node's role.
 type roles struct {
 	reach    Reach
@@ -24,12 +28,15 @@ type roles struct {
 	changeAt mono.Time // the end of the backoff
 }
 
-// A change is a change of role.
+// A change is a change of role, or of the overlay of a standalone node.
 type change struct {
 	active   bool
+	rejoin   bool // it is the latter
 	away     bool // see IsAway
 	from, to Role
 }
+
+func (c change) ofRole() bool { return c.active && !c.rejoin }
 
 // A trial is an attempt to join in a role that the node may give up for the other one. Members may
 // have no capacity for a client, and may be unable to dial a member.
@@ -121,7 +128,11 @@ func (j *joiner) onLeft(ok bool) {
 		return
 	}
 	j.joined = false
-	j.begin(Request{Retry: true})
+	j.begin(Request{Retry: true, Bootstrap: j.change.rejoin})
+	if j.change.rejoin {
+		j.do(Restart{j.role})
+		return
+	}
 	j.trial.open = true
 	j.restartAs(j.change.to)
 }
@@ -147,13 +158,13 @@ func (j *joiner) tryOtherRole(s *situation) {
 // endChange ends the change of role in progress, if there is one.
 func (j *joiner) endChange() {
 	switch {
-	case !j.change.active:
+	case !j.change.ofRole():
 	case j.role == j.change.to:
 		if j.role != Interim {
 			j.failures = 0
 		}
 	default:
-		j.changeAt = j.now.Add(min(minChangeBackoff<<min(j.failures, 8), maxChangeBackoff))
+		j.changeAt = j.now.Add(changeBackoff(j.failures))
 		j.failures++
 	}
 	j.change = change{}

@@ -29,6 +29,8 @@ const (
 	watchTime = 15 * time.Minute
 	// seedGrace is how long a seed may be missing before that is reported. It allows for a restart.
 	seedGrace = time.Minute
+	// suspendInterval is how often a node that is unsure renews the suspension of "absent".
+	suspendInterval = time.Second
 
 	// maxSeeds bounds the seeds of one lookup.
 	maxSeeds = 512
@@ -110,7 +112,9 @@ type seedList struct {
 	watchUntil   mono.Time
 	// unreachedSince is when the node joined, if it has seeds that may run, and none has responded.
 	unreachedSince mono.Time
-	suspendAt      mono.Time    // see checkUnreached
+	unsure         bool // see checkUnreached
+	hadNeighbor    bool
+	suspendAt      mono.Time
 	told           []idspace.ID // the seeds that the core has
 }
 
@@ -161,23 +165,41 @@ func (l *seedList) poll(isolated bool) {
 
 // checkUnreached notices when the node has found a seed in an overlay. While none responds, a
 // newcomer that is no seed itself reports no object as absent, for up to watchTime: it may be
-// behind a partition.
+// behind a partition. A standalone node does so until it has its first neighbor.
 func (l *seedList) checkUnreached() {
-	if l.unreachedSince == 0 {
-		return
+	l.hadNeighbor, l.unsure = l.hadNeighbor || l.links > 0, false
+	switch {
+	case l.standalone && !l.hadNeighbor && l.expectsOthers():
+		l.unreachedSince, l.unsure = cmp.Or(l.unreachedSince, l.now), true
+	case l.unreachedSince != 0:
+		n := l.census(nil)
+		if (n.respondingSeeds > 0 && l.links > 0) || n.openSeeds == 0 {
+			l.unreachedSince = 0
+			return
+		}
+		isNewcomer := !n.listsSelf && n.formerNeighbors == 0 && n.respondingSeeds == 0
+		l.unsure = isNewcomer && l.now.Sub(l.unreachedSince) < watchTime
 	}
-	n := l.census(nil)
-	if (n.respondingSeeds > 0 && l.links > 0) || n.openSeeds == 0 {
-		l.unreachedSince = 0
-		return
-	}
-	isNewcomer := !n.listsSelf && n.formerNeighbors == 0 && n.respondingSeeds == 0
-	if isNewcomer && l.now.Sub(l.unreachedSince) < watchTime && l.passed(l.suspendAt) {
-		l.suspendAt = l.now.Add(mergeTime / 2)
+	if l.unsure && l.passed(l.suspendAt) {
+		l.suspendAt = l.now.Add(suspendInterval)
 		l.passed(l.suspendAt)
-		l.do(Tell{&env.SuspendAbsence{Until: l.now.Add(mergeTime)}})
+		l.do(Tell{&env.SuspendAbsence{Until: l.suspendAt.Add(suspendInterval)}})
 	}
 }
+
+// expectsOthers reports whether the seeds suggest that an overlay exists, or may yet do so.
+func (l *seedList) expectsOthers() bool {
+	if l.unconfigured {
+		return false
+	}
+	n := l.census(nil)
+	listsAny := l.contacts.count(func(c *contact) bool { return c.is(seed) }) > 0
+	return l.isListing() || l.unanswered || n.openSeeds > 0 || (listsAny && !n.listsSelf)
+}
+
+// LacksSeeds reports whether a standalone node has yet to reach its seeds, so that it can tell
+// nothing about the absence of an object or a value.
+func (m *Machine) LacksSeeds() bool { return m.standalone && m.seeds.unsure }
 
 func (l *seedList) isWatching() bool {
 	return l.now < l.watchUntil || l.contacts.count((*contact).isMissing) > 0
@@ -432,6 +454,9 @@ func (l *seedList) onReady() {
 	}
 	if isOwnJoin := l.number > 0 && l.unreachedSince == 0; isOwnJoin && !viaSeed && !l.cfg.Resume && l.role == Member {
 		l.unreachedSince = l.now
+	}
+	if l.standalone && len(neighbors) > 0 { // Any member is as good as a seed.
+		l.unreachedSince = 0
 	}
 	for _, c := range l.contacts.of(seed) {
 		if viaSeed && !c.missed && !c.is(savedNeighbor|router) {

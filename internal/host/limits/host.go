@@ -5,38 +5,35 @@ import (
 
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 )
 
 var logger = logging.Logger("tapestry/net")
 
-// HostOptions returns libp2p options for a host whose node has at most maxLinks links: a resource
+// Managers returns the libp2p option for a host whose node has at most maxLinks links: a resource
 // manager with enough capacity, and a connection manager that does not trim the links. libp2p's
 // default of 8 connections per IPv4 address is too low for nodes that share a computer or a
-// gateway.
-func HostOptions(maxLinks int) (libp2p.Option, error) {
-	rm, err := ResourceManager(maxLinks)
-	if err != nil {
-		return nil, err
+// gateway. A manager that an earlier option has set stays.
+func Managers(maxLinks int) libp2p.Option {
+	return func(cfg *libp2p.Config) (err error) {
+		if cfg.ResourceManager == nil {
+			if cfg.ResourceManager, err = ResourceManager(maxLinks); err != nil {
+				return err
+			}
+		}
+		if cfg.ConnManager == nil {
+			low := max(minHighWater, 2*maxLinks)
+			// Every joining node leaves a connection at its seed. Shorten libp2p's grace period of one
+			// minute, so that a seed can shed these connections when a thousand nodes start together.
+			cfg.ConnManager, err = connmgr.NewConnManager(low, low+low/2, connmgr.WithGracePeriod(20*time.Second))
+		}
+		return err
 	}
-	low := max(minHighWater, 2*maxLinks)
-	// Every joining node leaves a connection at its seed. Shorten libp2p's grace period of one minute,
-	// so that a seed can shed these connections when a thousand nodes start together.
-	cm, err := connmgr.NewConnManager(low, low+low/2, connmgr.WithGracePeriod(20*time.Second))
-	if err != nil {
-		rm.Close()
-		return nil, err
-	}
-	return libp2p.ChainOptions(libp2p.ResourceManager(rm), libp2p.ConnectionManager(cm), staggerDials, disableBlackHoleDetection), nil
 }
 
-// FromHostOptions reports whether h was made with HostOptions.
-func FromHostOptions(h host.Host) bool {
-	_, ok := h.Network().ResourceManager().(*countingManager)
-	return ok
-}
+// DialOptions makes a host's dials suit a node.
+func DialOptions(cfg *libp2p.Config) error { return cfg.Apply(staggerDials, disableBlackHoleDetection) }
 
 // staggerDials sets the order of the dials to a peer's addresses. The option is prepended, so that
 // the user's own dial options take precedence.

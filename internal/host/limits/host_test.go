@@ -29,10 +29,7 @@ func TestDialRankerDelays(t *testing.T) {
 
 // HostOptions can be combined with the user's dial options and does not replace them.
 func TestHostOptionsKeepUserDialOptions(t *testing.T) {
-	ours, err := HostOptions(8)
-	if err != nil {
-		t.Fatal(err)
-	}
+	ours := libp2p.Option(DialOptions)
 	theirs := libp2p.SwarmOpts(swarm.WithDialTimeout(time.Second))
 	//lint:ignore SA1019 users may still set it so
 	ranker := libp2p.DialRanker(swarm.NoDelayDialRanker)

@@ -13,6 +13,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 )
 
 const (
@@ -31,7 +32,7 @@ const (
 // RankerOf returns the function with which h orders the addresses of a dial, unless the user has
 // chosen another.
 func RankerOf(h host.Host) network.DialRanker {
-	if FromHostOptions(h) {
+	if hostconfig.Of(h) != nil {
 		return rankDials
 	}
 	return swarm.DefaultDialRanker

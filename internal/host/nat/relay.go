@@ -11,6 +11,8 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
 	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 )
 
 // RelayLimits limit one relayed connection. Zero means no limit.
@@ -50,10 +52,14 @@ func (t *Traversal) startRelay() (stop func()) {
 	}
 	resources.MaxCircuits, resources.BufferSize = maxCircuits, relayBuffer
 	// A client keeps its reservation at a former router until the connection closes. Each
-	// neighbor may have one too, and there are four times as many links as clients.
-	resources.MaxReservations = max(resources.MaxReservations, 8*t.cfg.MaxClients)
+	// neighbor may have one too.
+	resources.MaxReservations = max(resources.MaxReservations, 2*t.cfg.MaxClients)
 	resources.MaxReservationsPerIP, resources.MaxReservationsPerASN = resources.MaxReservations, resources.MaxReservations
-	r, err := relay.New(t.host, relay.WithResources(resources), relay.WithACL(t.members))
+	options := []relay.Option{relay.WithResources(resources), relay.WithACL(t.members)}
+	if cfg := hostconfig.Of(t.host); cfg != nil && cfg.EnableRelayService {
+		options = append(options, cfg.RelayServiceOpts...) // The program's ACL and limits take precedence.
+	}
+	r, err := relay.New(t.host, options...)
 	if err != nil {
 		logger.Warnw("cannot serve as a relay", "error", err)
 		return func() {}

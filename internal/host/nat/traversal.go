@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/transport"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -24,7 +25,7 @@ var logger = logging.Logger("tapestry/net")
 // the AutoNAT service for older nodes, and hole punching. Settings that the user has made stay.
 func HostOptions(cfg *libp2p.Config) error {
 	serveAutoNAT(cfg)
-	return cfg.Apply(enableHolePunching, dialback.HostOption)
+	return cfg.Apply(hostconfig.Option, enableHolePunching, dialback.HostOption)
 }
 
 // responseTimeout is how long a live host may take to respond to a probe.

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
@@ -124,13 +125,13 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
 		saved:       records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
-		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers),
+		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers), flushEvents: make(chan chan struct{}),
 	}
 	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
 	n.Apps.roster = cfg.Roster
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	cfg.NAT.Enabled = limits.FromHostOptions(h)
+	cfg.NAT.Enabled = hostconfig.Of(h) != nil
 	overlay := new(natOverlay) // The parts do not call it before they start.
 	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())

@@ -86,9 +86,10 @@ type Node struct {
 	warnings  warnings
 
 	// The fields of loop belong to the loop's goroutine. Other goroutines must use loop.inspect.
-	loop      *loop
-	afterLoop sync.Mutex // guards loop after its goroutine has exited
-	events    event.Subscription
+	loop        *loop
+	afterLoop   sync.Mutex // guards loop after its goroutine has exited
+	events      event.Subscription
+	flushEvents chan chan struct{} // asks watchHost to handle the queued events; see Settle
 }
 
 // watchHost handles events of the libp2p host. Every 17 hours, when half of the lease's tokens are
@@ -105,28 +106,37 @@ func (n *Node) watchHost() {
 			}
 			n.gate.Certificates.WarnIfExpiring()
 		case ev := <-n.events.Out():
-			switch ev := ev.(type) {
-			case event.EvtLocalAddressesUpdated:
-				n.traversal.HostAddrsChanged()
-				n.record.updateAddrs()
-			case event.EvtLocalReachabilityChanged:
-				n.traversal.HostReachabilityChanged(ev.Reachability)
-			case event.EvtPeerIdentificationCompleted:
-				n.conflicts.identified(ev.Peer, ev.Protocols)
-				n.traversal.Identified(ev)
-				n.greetRelay(ev.Peer)
-				if ev.Conn != nil {
-					n.Recovery.Identified(ev.Conn)
-				}
-			case event.EvtPeerConnectednessChanged:
-				if ev.Connectedness == network.Connected {
-					n.conns.dials.connected(records.IDOf(ev.Peer), n.conns.hasInboundConn(ev.Peer))
-				} else {
-					n.mailbox.Put(disconnectedTask{ev.Peer})
-				}
+			n.onHostEvent(ev)
+		case handled := <-n.flushEvents:
+			for range len(n.events.Out()) {
+				n.onHostEvent(<-n.events.Out())
 			}
+			close(handled)
 		case <-n.jobs.Done():
 			return
+		}
+	}
+}
+
+func (n *Node) onHostEvent(ev any) {
+	switch ev := ev.(type) {
+	case event.EvtLocalAddressesUpdated:
+		n.traversal.HostAddrsChanged()
+		n.record.updateAddrs()
+	case event.EvtLocalReachabilityChanged:
+		n.traversal.HostReachabilityChanged(ev.Reachability)
+	case event.EvtPeerIdentificationCompleted:
+		n.conflicts.identified(ev.Peer, ev.Protocols)
+		n.traversal.Identified(ev)
+		n.greetRelay(ev.Peer)
+		if ev.Conn != nil {
+			n.Recovery.Identified(ev.Conn)
+		}
+	case event.EvtPeerConnectednessChanged:
+		if ev.Connectedness == network.Connected {
+			n.conns.dials.connected(records.IDOf(ev.Peer), n.conns.hasInboundConn(ev.Peer))
+		} else {
+			n.mailbox.Put(disconnectedTask{ev.Peer})
 		}
 	}
 }

@@ -18,6 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -30,10 +31,7 @@ import (
 // member starts a node with the real protocol core on a new simulated host.
 func member(t testing.TB, net *p2ptest.Net, cfg p2p.Config) *p2p.Node {
 	t.Helper()
-	opt, err := limits.HostOptions(160)
-	if err != nil {
-		t.Fatal(err)
-	}
+	opt := libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option)
 	cfg.Network = overlay
 	n, err := p2p.New(net.Host(opt), cfg)
 	if err != nil {

@@ -53,6 +53,26 @@ func (n *Node) JoinWith(ctx context.Context, r rejoin.Request) (*env.Outcome, er
 	return out, err
 }
 
+// Settle waits while a standalone node enters the overlay of a peer. That includes every peer for
+// which Host.Connect has returned.
+func (n *Node) Settle(ctx context.Context) error {
+	if !n.Recovery.Unsettled() {
+		return nil
+	}
+	handled := make(chan struct{})
+	for request := n.flushEvents; ; request = nil {
+		select {
+		case request <- handled:
+		case <-handled:
+			return n.Recovery.AwaitSettled(ctx)
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-n.jobs.Done():
+			return ErrClosed
+		}
+	}
+}
+
 // IsClient reports whether the node is a client, or will be one when it joins.
 func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
 

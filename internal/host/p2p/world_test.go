@@ -111,10 +111,7 @@ func TestSendDialReportsUnreachable(t *testing.T) {
 
 func TestConnManagerPriorities(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		opt, err := limits.HostOptions(160)
-		if err != nil {
-			t.Fatal(err)
-		}
+		opt := limits.Managers(160)
 		net := p2ptest.NewNet(t, p2ptest.Config{})
 		a, b := start(t, net.Host(opt), p2p.Config{}), start(t, net.Host(), p2p.Config{})
 		introduce(a, b)

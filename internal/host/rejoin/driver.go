@@ -4,6 +4,7 @@
 //
 //   - driver.go: passing events to the machine, and performing its actions.
 //   - requests.go: Join and the other calls that wait for the machine.
+//   - standalone.go: those of a node that never waits for an overlay.
 //   - events.go: what the node reports.
 //   - operations.go: joining, leaving and the test for a NAT.
 //   - lookup.go, search.go: finding seeds, and finding out which node runs at an address.
@@ -100,12 +101,14 @@ type Config struct {
 // A Driver is safe for concurrent use. The methods that report events never block, so the event
 // loop may call them.
 type Driver struct {
-	cfg       Config
-	wake      job.Signal
-	joined    atomic.Bool // see publish
-	cutOff    atomic.Bool
-	client    atomic.Bool
-	lastAddrs lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
+	cfg        Config
+	wake       job.Signal
+	joined     atomic.Bool // see publish
+	cutOff     atomic.Bool
+	client     atomic.Bool
+	unsettled  atomic.Bool
+	lacksSeeds atomic.Bool
+	lastAddrs  lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
 
 	// These belong to the goroutine of Run.
 	abort      context.CancelFunc // cancels the operation in flight
@@ -119,6 +122,7 @@ type Driver struct {
 	source    bootstrap.Source
 	given     []peer.AddrInfo // the seeds of the latest request
 	lookupErr error           // of the latest lookup
+	full      fullMember
 	requests
 }
 
@@ -149,6 +153,8 @@ func (d *Driver) publish() {
 	d.joined.Store(d.machine.IsActive())
 	d.cutOff.Store(d.machine.IsCutOff())
 	d.client.Store(d.machine.Role() == recovery.Client)
+	d.unsettled.Store(d.standalone && (len(d.peers.neighbors) == 0 || d.machine.IsSettling()))
+	d.lacksSeeds.Store(d.machine.LacksSeeds())
 }
 
 // Run performs the machine's actions until the node closes.

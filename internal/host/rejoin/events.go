@@ -80,6 +80,12 @@ func (d *Driver) Received(from idspace.ID, m wire.Message) {
 	if !d.joined.Load() && recovery.AsksToJoin(m) {
 		d.report(func(m *recovery.Machine, now mono.Time) { m.OnAsked(now, from) })
 	}
+	if ack, ok := m.(*wire.BeaconAck); ok && ack.Full && d.client.Load() {
+		d.report(func(m *recovery.Machine, now mono.Time) {
+			d.full = fullMember{from, now}
+			m.OnRefused(from, "it has reached its limit on clients")
+		})
+	}
 }
 
 // WatchPeers makes the connected hosts that speak the overlay's protocol contacts, from now on.

@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 	"strings"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
@@ -15,6 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
 // maxReasons is the number of seeds that an error or a condition lists.
@@ -45,7 +48,7 @@ func (d *Driver) explainEnd(err error) error {
 // explain returns a failure with its likely causes. The caller must hold d.mu.
 func (d *Driver) explain(cause recovery.Cause) result {
 	contacts := d.machine.Reports(d.cfg.Now())
-	seeds := slices.DeleteFunc(slices.Clone(contacts), func(r recovery.Report) bool { return !r.IsSeed || r.Anonymous })
+	seeds := identifiedSeeds(contacts)
 	lacksSeeds := len(seeds) == 0 && d.hasSeeds() && !d.machine.IsListing()
 	causes := d.causes(contacts, seeds)
 	var err error
@@ -74,6 +77,28 @@ func (d *Driver) explain(cause recovery.Cause) result {
 		}
 	}
 	return result{err: err}
+}
+
+func identifiedSeeds(contacts []recovery.Report) []recovery.Report {
+	return slices.DeleteFunc(slices.Clone(contacts), func(r recovery.Report) bool { return !r.IsSeed || r.Anonymous })
+}
+
+// explainSolitude returns why the node has no neighbor. ended is the error of the caller's context,
+// if that has ended. The caller must hold d.mu.
+func (d *Driver) explainSolitude(ended error) error {
+	contacts := d.machine.Reports(d.cfg.Now())
+	causes := d.causes(contacts, identifiedSeeds(contacts))
+	err := errors.New(oneLine(causes))
+	switch {
+	case slices.ContainsFunc(contacts, func(r recovery.Report) bool { return r.Rejects }):
+		err = wrap(bootstrap.ErrNotAdmitted, err)
+	case len(contacts) == 0 && ended == nil:
+		err = wrap(bootstrap.ErrNoSeeds, cmp.Or(d.lookupErr, errors.New("no connected peer runs this overlay")))
+	}
+	if ended != nil {
+		return wrap(ended, err)
+	}
+	return err
 }
 
 func oneLine(causes []error) string {
@@ -157,6 +182,23 @@ var (
 	}
 )
 
+// A fullMember is the member that has last refused this client for lack of capacity.
+type fullMember struct {
+	id idspace.ID
+	at mono.Time // 0 if none has
+}
+
+// fullTTL is how long such a refusal explains why a client has no router.
+const fullTTL = 5 * time.Minute
+
+func (f fullMember) condition() health.Condition {
+	return health.Condition{
+		Kind: "routers_full", Subject: f.id.String(), Severity: health.Error,
+		Text: fmt.Sprintf("this client has no router: member %s has reached its limit on clients", f.id.Short()),
+		Fix:  "add members that clients can dial, or raise --max-links (WithMaxLinks) on those that exist",
+	}
+}
+
 // LostLastNeighbor reports whether the neighbor that disappeared last has failed. A node without
 // neighbors is then isolated, and not just the last one to remain.
 func (d *Driver) LostLastNeighbor() bool {
@@ -172,6 +214,8 @@ func (d *Driver) OverlayConditions() []health.Condition {
 	switch alone := len(d.peers.neighbors) == 0; {
 	case d.machine.IsCutOff() && !alone:
 		return []health.Condition{cutOffCondition}
+	case alone && d.full.at != 0 && d.cfg.Now().Sub(d.full.at) < fullTTL:
+		return []health.Condition{d.full.condition()}
 	case d.cfg.Saved.Restored() && !d.peers.met && alone:
 		return []health.Condition{aloneCondition}
 	}

@@ -27,6 +27,8 @@ type Request struct {
 	Retry func(*env.Outcome, error) bool
 	// Bootstrap is recovery.Request.Bootstrap. Such a request waits for any other to end.
 	Bootstrap bool
+	// Standalone is recovery.Request.Standalone.
+	Standalone bool
 }
 
 // A result is the end of a request, or a failure after which it may go on.
@@ -43,6 +45,7 @@ type requests struct {
 	refusal    *env.Outcome // of the last join that the core has given up
 	delivered  bool         // a request has returned a success
 	watchPeers bool         // see WatchPeers
+	standalone bool         // a request has set Standalone
 }
 
 // A mailbox holds the latest result of a request.
@@ -122,7 +125,8 @@ func (d *Driver) admit(ctx context.Context, r Request) (results mailbox, out *en
 		}
 		results = make(mailbox, 1)
 		d.request, d.lookupErr, d.refusal = results, nil, nil
-		request := recovery.Request{Retry: r.Retry != nil, Bootstrap: r.Bootstrap}
+		request := recovery.Request{Retry: r.Retry != nil, Bootstrap: r.Bootstrap, Standalone: r.Standalone}
+		d.standalone = d.standalone || r.Standalone
 		if deadline, ok := ctx.Deadline(); ok {
 			request.Deadline = now.Add(time.Until(deadline))
 		}
@@ -206,6 +210,31 @@ func (d *Driver) AwaitMerge(ctx context.Context, merged func(context.Context, id
 		}
 	}
 	return d.explainEnd(ctx.Err())
+}
+
+// LookUpSeeds has a node without neighbors query its sources again, and contact the seeds.
+func (d *Driver) LookUpSeeds() {
+	d.report(func(m *recovery.Machine, _ mono.Time) {
+		if m.IsActive() && len(d.peers.neighbors) == 0 {
+			m.SetSeeds(d.hasSeeds())
+		}
+	})
+}
+
+// AwaitNeighbor waits until the node has joined and has a neighbor. It fails when there is no
+// contact left to try.
+func (d *Driver) AwaitNeighbor(ctx context.Context) error {
+	found := false
+	err := d.await(ctx, func() bool {
+		found = d.machine.IsActive() && !d.machine.IsSettling() && len(d.peers.neighbors) > 0
+		return found || (!d.machine.IsLooking() && (d.machine.IsActive() || !d.hasContacts()))
+	})
+	if found || errors.Is(err, ErrClosed) {
+		return err
+	}
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.explainSolitude(err)
 }
 
 // AwaitRole waits while the node is out of its overlay for a change of role.

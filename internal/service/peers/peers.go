@@ -2,21 +2,25 @@
 package peers
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"slices"
 	"sync"
 
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/record"
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // A Service makes and answers queries for addresses. It is safe for concurrent use.
@@ -42,29 +46,68 @@ func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 			return info, nil
 		}
 	}
-	d, err := s.node.Query(ctx, overlay.IDOf(p), overlay.PeerApp, []byte(p))
-	switch {
-	case errors.Is(err, overlay.ErrNoRoute), errors.Is(err, overlay.ErrNoHandler), err == nil && len(d.Reply) == 0:
-		return s.findClient(ctx, p)
-	case err != nil:
+	reply, err := s.ask(ctx, p)
+	if err != nil {
 		return peer.AddrInfo{}, err
 	}
-	return parsePeerReply(p, d.Reply)
+	return parsePeerReply(p, reply)
 }
 
-// findClient queries the nodes that have published p's ID as an object. It finds clients and
+// PublicKey returns the public key of the member or client p, or routing.ErrNotFound.
+func (s *Service) PublicKey(ctx context.Context, p peer.ID) (crypto.PubKey, error) {
+	defer s.node.Calls.End(s.node.Calls.Begin())
+	if err := p.Validate(); err != nil {
+		return nil, &overlay.OpError{Op: "get public key", Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+	}
+	reply, err := s.ask(ctx, p)
+	if err != nil {
+		return nil, err
+	}
+	envelope, err := record.UnmarshalEnvelope(reply)
+	if err != nil || !p.MatchesPublicKey(envelope.PublicKey) { // A guest's record has another form.
+		return nil, routing.ErrNotFound
+	}
+	return envelope.PublicKey, nil
+}
+
+// ask returns the unverified record of p, or routing.ErrNotFound.
+func (s *Service) ask(ctx context.Context, p peer.ID) ([]byte, error) {
+	d, err := s.node.Query(ctx, overlay.IDOf(p), overlay.PeerApp, []byte(p))
+	if errors.Is(err, overlay.ErrNoRoute) || errors.Is(err, overlay.ErrNoHandler) || (err == nil && len(d.Reply) == 0) {
+		return s.askClient(ctx, p)
+	}
+	return d.Reply, err
+}
+
+// askClient queries the nodes that have published p's ID as an object. It finds clients and
 // guests, whose IDs are not routable.
-func (s *Service) findClient(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
+func (s *Service) askClient(ctx context.Context, p peer.ID) ([]byte, error) {
 	for _, app := range []string{overlay.PeerApp, guests.DelegateApp} {
 		d, err := s.node.SendToObject(ctx, &env.SendRequest{Key: overlay.IDOf(p), App: app, Payload: []byte(p)})
 		if err == nil && len(d.Reply) > 0 {
-			return parsePeerReply(p, d.Reply)
+			return d.Reply, nil
 		}
 		if err != nil && !errors.Is(err, overlay.ErrNotFound) {
-			return peer.AddrInfo{}, err
+			return nil, err
 		}
 	}
-	return peer.AddrInfo{}, routing.ErrNotFound
+	return nil, routing.ErrNotFound
+}
+
+// Neighbors returns the members to which this node has links, with the addresses in their records.
+func (s *Service) Neighbors() (all []peer.AddrInfo) {
+	var ids []idspace.ID
+	s.node.P2P.Inspect(func(core *node.Node) { ids = core.LinkedMembers() })
+	if s.node.State() >= overlay.StateLeft {
+		return nil
+	}
+	for _, id := range ids {
+		if p, r := s.node.P2P.PeerInfo(id); p != "" {
+			addrs, _ := overlay.AddrsOf(cmp.Or(r, new(wire.NodeRecord))) // The valid ones are enough.
+			all = append(all, peer.AddrInfo{ID: p, Addrs: addrs})
+		}
+	}
+	return all
 }
 
 // parsePeerReply parses and verifies a reply with the addresses of p, which comes from p's own node
@@ -96,19 +139,19 @@ func ParseRecord(reply []byte) (peer.AddrInfo, error) {
 	return peer.AddrInfo{ID: about.PeerID, Addrs: about.Addrs}, nil
 }
 
-// Roots returns the distinct roots of g that respond, in salt order. It fails if none does.
-func (s *Service) Roots(ctx context.Context, g idspace.ID) ([]peer.AddrInfo, error) {
+// Roots returns the distinct roots of keys that respond, in that order. It fails if none does.
+func (s *Service) Roots(ctx context.Context, keys []idspace.ID) ([]peer.AddrInfo, error) {
 	defer s.node.Calls.End(s.node.Calls.Begin())
-	infos := make([]peer.AddrInfo, s.node.Roots)
-	errs := make([]error, s.node.Roots)
+	infos := make([]peer.AddrInfo, len(keys))
+	errs := make([]error, len(keys))
 	var queries sync.WaitGroup
-	for salt, key := range s.node.SaltedKeys(g) {
-		queries.Go(func() { infos[salt], errs[salt] = s.rootAddrs(ctx, key) })
+	for i, key := range keys {
+		queries.Go(func() { infos[i], errs[i] = s.rootAddrs(ctx, key) })
 	}
 	queries.Wait()
 	var roots []peer.AddrInfo
-	for salt, info := range infos {
-		if errs[salt] == nil && !slices.ContainsFunc(roots, func(o peer.AddrInfo) bool { return o.ID == info.ID }) {
+	for i, info := range infos {
+		if errs[i] == nil && !slices.ContainsFunc(roots, func(o peer.AddrInfo) bool { return o.ID == info.ID }) {
 			roots = append(roots, info)
 		}
 	}

@@ -186,6 +186,7 @@ func (p *Publisher) await(ctx context.Context, c change, s submission) failures 
 		}
 		return s.call.Wait(ctx)
 	})
+	p.node.PublishQueryEvents(ctx, out, err)
 	return c.unfinished(s.keys, out, err)
 }
 

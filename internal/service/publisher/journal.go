@@ -19,9 +19,8 @@ import (
 )
 
 const (
-	// stalePointerTTL is how long after a restart a holder may still store an earlier pointer: the
-	// lifetime of the last lease token plus one period for the holder to notice the expiry.
-	stalePointerTTL = lease.SlowRatePeriods*lease.Life + lease.Period
+	// stalePointerTTL is how long after a restart a holder may still store an earlier pointer.
+	stalePointerTTL = lease.MaxPointerLife
 	// undoTimeout bounds the wait for the roots when an abandoned batch is withdrawn. The core keeps
 	// sending the withdrawal after the timeout.
 	undoTimeout = time.Second
@@ -127,17 +126,39 @@ func (p *Publisher) withdrawal() change {
 	}
 }
 
-// saveWithdrawals journals the withdrawals in the stopped queue, for the next start to complete.
-func (p *Publisher) saveWithdrawals(ctx context.Context) error {
+// saveQueue journals the orders in the stopped queue, for the next start to complete.
+func (p *Publisher) saveQueue(ctx context.Context) error {
 	if p.node.Store == nil {
 		return nil
 	}
-	for keys := range slices.Chunk(slices.Collect(p.Queue.unfinished(Withdraw)), foreach.BatchSize) {
-		entries := p.journal.Lock(keys...)
-		err := entries.MarkWithdrawn(ctx)
+	withdrawals, publications := p.Queue.remaining()
+	var errs []error
+	if err := p.journalAll(ctx, withdrawals, (*journal.Entries).MarkWithdrawn); err != nil {
+		errs = append(errs, fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
+	}
+	err := p.journalAll(ctx, publications, func(entries *journal.Entries, ctx context.Context) error {
+		if err := p.recordLifetime(ctx, p.publication(), entries); err != nil {
+			return err
+		}
+		return entries.MarkPublished(ctx)
+	})
+	if err != nil {
+		errs = append(errs, fmt.Errorf("%w: keys of StartProviding may not be provided after a restart", err))
+	}
+	if len(errs) > 0 {
+		return overlay.DatastoreError(errors.Join(errs...))
+	}
+	return nil
+}
+
+// journalAll calls record for keys in batches, until it fails.
+func (p *Publisher) journalAll(ctx context.Context, keys []pointers.Key, record func(*journal.Entries, context.Context) error) error {
+	for some := range slices.Chunk(keys, foreach.BatchSize) {
+		entries := p.journal.Lock(some...)
+		err := record(entries, ctx)
 		entries.Unlock()
 		if err != nil {
-			return overlay.DatastoreError(fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
+			return err
 		}
 	}
 	return nil

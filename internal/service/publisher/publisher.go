@@ -106,14 +106,14 @@ func (p *Publisher) openJournal(ctx context.Context) (records *journal.Records, 
 func (p *Publisher) Start() { p.Queue.start(p.node.Ready()) }
 
 // Stop stops the queue, waits for the changes whose callers have left, and journals the
-// withdrawals that are still queued.
+// orders that are still queued.
 func (p *Publisher) Stop() {
 	p.Queue.Stop()
 	_ = p.journaling.Wait(context.Background()) // overlay.Node.StopWaitingForStore bounds the wait.
-	p.saveOnce.Do(func() { p.saveErr = p.saveWithdrawals(context.Background()) })
+	p.saveOnce.Do(func() { p.saveErr = p.saveQueue(context.Background()) })
 }
 
-// Close is like Stop, but returns an error if queued withdrawals could not be journaled.
+// Close is like Stop, but returns an error if queued orders could not be journaled.
 func (p *Publisher) Close() error {
 	p.Stop()
 	return p.saveErr

@@ -297,6 +297,14 @@ func (q *Queue) unfinished(o Order) iter.Seq[pointers.Key] {
 	}
 }
 
+// remaining returns the objects that a stopped queue has yet to withdraw, and to provide permanently.
+// No round is running then, so no object is among both.
+func (q *Queue) remaining() (withdrawals, publications []pointers.Key) {
+	withdrawals = slices.Collect(q.unfinished(Withdraw))
+	publications = slices.AppendSeq(slices.Collect(q.unfinished(Publish)), q.unfinished(PublishAgain))
+	return withdrawals, publications
+}
+
 func (q *Queue) run(ctx context.Context, l *lane) {
 	for ctx.Err() == nil {
 		select {
@@ -400,6 +408,15 @@ func (q *Queue) expireLater(keys []pointers.Key) {
 	for _, key := range keys {
 		q.expires[key.GUID] = at
 	}
+}
+
+// IsQueued reports whether an object is about to be provided.
+func (q *Queue) IsQueued(g idspace.ID) bool {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	key, orders := pointers.Key{GUID: g, App: ProvidersApp}, []Order{Publish, PublishAgain, PublishOnce}
+	running := slices.ContainsFunc(orders, func(o Order) bool { return q.running[o].has(key) })
+	return q.pending(key, orders...) || (running && !q.pending(key, Withdraw))
 }
 
 // HasOnce reports whether an object is currently published by PublishOnce.

@@ -13,25 +13,23 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// CheckKey validates the key and options of a value operation, and reports whether
-// routing.Offline is set.
-func (s *Service) CheckKey(op, key string, opts []routing.Option) (offline bool, err error) {
-	var o routing.Options
+// CheckKey validates a key and the options of a call, and returns the options.
+func (s *Service) CheckKey(op, key string, opts []routing.Option) (o routing.Options, _ error) {
 	if err := o.Apply(opts...); err != nil {
-		return false, &overlay.OpError{Op: op, Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
+		return o, &overlay.OpError{Op: op, Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
 	}
 	if name, _, err := record.SplitKey(key); err != nil || s.validator[name] == nil || name == MergeSpace {
-		return false, routing.ErrNotSupported
+		return o, routing.ErrNotSupported
 	}
 	if len(key) > wire.MaxValueKey {
-		return false, &overlay.OpError{Op: op, Err: fmt.Errorf("%w: a key of %d bytes, at most %d allowed", overlay.ErrOption, len(key), wire.MaxValueKey)}
+		return o, &overlay.OpError{Op: op, Err: fmt.Errorf("%w: a key of %d bytes, at most %d allowed", overlay.ErrOption, len(key), wire.MaxValueKey)}
 	}
-	return o.Offline, nil
+	return o, nil
 }
 
 // Put implements routing.ValueStore's PutValue.
 func (s *Service) Put(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	offline, err := s.CheckKey("put value", key, opts)
+	o, err := s.CheckKey("put value", key, opts)
 	if err != nil {
 		return err
 	}
@@ -41,7 +39,7 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, opts ...rou
 	if err := s.validator.Validate(key, value); err != nil {
 		return &overlay.OpError{Op: "put value", Err: fmt.Errorf("%w: %w", overlay.ErrInvalid, err)}
 	}
-	if !offline {
+	if !o.Offline {
 		value = bytes.Clone(value) // Slow roots are still sent the value after the call has returned.
 		return s.call(ctx, "put value", func(ctx context.Context) error { return s.put(ctx, key, value) })
 	}
@@ -55,7 +53,7 @@ func (s *Service) Put(ctx context.Context, key string, value []byte, opts ...rou
 
 // Search calls yield with successively better values of key, until yield returns false.
 func (s *Service) Search(ctx context.Context, op, key string, opts []routing.Option, yield func([]byte) bool) error {
-	offline, err := s.CheckKey(op, key, opts)
+	o, err := s.CheckKey(op, key, opts)
 	if err != nil {
 		return err
 	}
@@ -63,13 +61,13 @@ func (s *Service) Search(ctx context.Context, op, key string, opts []routing.Opt
 	if len(best.Bytes) > 0 && !yield(bytes.Clone(best.Bytes)) {
 		return nil
 	}
-	if offline {
+	if o.Offline {
 		if len(best.Bytes) == 0 {
 			return routing.ErrNotFound
 		}
 		return nil
 	}
-	err = s.call(ctx, op, func(ctx context.Context) error { return s.search(ctx, key, best, yield) })
+	err = s.call(ctx, op, func(ctx context.Context) error { return s.search(ctx, key, quorumOf(o), best, yield) })
 	if len(best.Bytes) > 0 && !errors.Is(err, overlay.ErrClosed) && !errors.Is(err, overlay.ErrLeft) {
 		return nil // This node's own copy is a result, even if no root can be asked.
 	}

@@ -65,7 +65,7 @@ func (m Merged) decode(v Value) (*wire.MergedValue, error) {
 // fetch returns known, which may be empty, merged with the values of the roots.
 func (m Merged) fetch(ctx context.Context, known Value) (Value, error) {
 	var overflow error
-	replies, err := m.read(ctx, m.key, m.quorum, func(v Value) (found bool, err error) {
+	replies, err := m.read(ctx, m.key, m.quorum, 0, func(v Value) (found bool, err error) {
 		both, err := m.merges.mergeValues(known, v)
 		if err == nil {
 			known = both

@@ -92,5 +92,5 @@ func (s *Service) neighborIDs() (ids []idspace.ID) {
 // lostNeighbors reports whether this node has lost most of its neighbors within the last d.
 func (s *Service) lostNeighbors(d time.Duration) (yes bool) {
 	s.node.P2P.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
-	return yes || s.node.P2P.CutOff()
+	return yes || s.node.P2P.CutOff() || s.node.P2P.Recovery.LacksSeeds()
 }

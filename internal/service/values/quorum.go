@@ -81,12 +81,13 @@ func (s *Service) putVersion(ctx context.Context, key string, v Value) (ahead ui
 //
 // search ends when it has a value and a quorum of the roots has replied, or when yield returns
 // false. It returns routing.ErrNotFound if a quorum is sure that there is no value. A quorum is a
-// majority that includes a root that has acknowledged any given put.
-func (s *Service) search(ctx context.Context, key string, best Value, yield func([]byte) bool) error {
+// majority that includes a root that has acknowledged any given put. If wanted is
+// larger, search waits a while for that many replies.
+func (s *Service) search(ctx context.Context, key string, wanted int, best Value, yield func([]byte) bool) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	quorum := max(s.node.Roots/2+1, s.node.ReadQuorum())
-	replies, err := s.read(ctx, key, quorum, func(v Value) (found bool, err error) {
+	replies, err := s.read(ctx, key, quorum, wanted, func(v Value) (found bool, err error) {
 		if ctx.Err() == nil && s.store.Better(key, v, best) {
 			changed := !bytes.Equal(v.Bytes, best.Bytes)
 			best = v
@@ -115,12 +116,12 @@ const lastRootsTimeout = 3 * time.Second
 // read queries the roots of key and passes each reply to add, which reports whether a value has
 // been found so far. read returns the replies that add has accepted. The error is nil if a quorum
 // has replied and either a value was found, or a quorum is sure that there is none.
-func (s *Service) read(ctx context.Context, key string, quorum int, add func(Value) (found bool, err error)) (replies []rootReply, _ error) {
+func (s *Service) read(ctx context.Context, key string, quorum, wanted int, add func(Value) (found bool, err error)) (replies []rootReply, _ error) {
 	pending := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key)})
 	errs, sure, found := []error{ErrFewRoots}, 0, false
 	var timeout <-chan time.Time
 collect:
-	for i := 0; i < cap(pending) && !(found && sure >= quorum); i++ {
+	for i := 0; i < cap(pending) && !(found && sure >= max(quorum, wanted)); i++ {
 		select {
 		case r := <-pending:
 			if r.err == nil {
@@ -175,7 +176,9 @@ func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-
 	deadline, _ := ctx.Deadline()
 	for _, salted := range keys {
 		s.group.Go(func() {
-			ctx, cancel := context.WithDeadline(s.group.Context(), deadline)
+			ctx, cancel := job.WithCancelOf(context.WithoutCancel(ctx), s.group.Context())
+			defer cancel()
+			ctx, cancel = context.WithDeadline(ctx, deadline)
 			defer cancel()
 			m, err := s.queryRoot(ctx, salted, request)
 			r := rootReply{salted: salted, err: err}

@@ -24,6 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/aggregate"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -213,9 +214,7 @@ func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config)
 // hostOptions returns the resource and connection managers that are recommended to users.
 func hostOptions(t testing.TB) libp2p.Option {
 	t.Helper()
-	o, err := limits.HostOptions(160)
-	check(t, err)
-	return o
+	return libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option)
 }
 
 // noSampling returns a configuration that disables random peer sampling, so that nodes rarely dial

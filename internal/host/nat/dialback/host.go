@@ -10,7 +10,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/p2p/host/peerstore/pstoremem"
-	"go.uber.org/fx"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 )
 
 // servers maps the network of each open host to its *Server. Only a host's constructor knows its
@@ -19,16 +20,16 @@ var servers sync.Map
 
 // HostOption gives a host a Server, unless its AutoNAT service is disabled.
 func HostOption(cfg *libp2p.Config) error {
-	return cfg.Apply(libp2p.WithFxOption(fx.Invoke(func(h host.Host, life fx.Lifecycle) {
-		if !cfg.EnableService {
-			return
+	return hostconfig.OnCreate(cfg, func(h host.Host) (undo func()) {
+		if cfg.EnableService {
+			srv := newServer(func() (host.Host, error) { return newDialer(cfg) })
+			if g := cfg.ConnectionGater; g != nil {
+				srv.allows = g.InterceptAddrDial
+			}
+			servers.Store(h.Network(), srv)
 		}
-		srv := newServer(func() (host.Host, error) { return newDialer(cfg) })
-		if g := cfg.ConnectionGater; g != nil {
-			srv.allows = g.InterceptAddrDial
-		}
-		life.Append(fx.StartStopHook(func() { servers.Store(h.Network(), srv) }, func() { servers.Delete(h.Network()) }))
-	})))
+		return func() { servers.Delete(h.Network()) }
+	})
 }
 
 // ServerOf returns the Server of h, or nil if it has none.

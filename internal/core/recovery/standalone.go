@@ -1,0 +1,95 @@
+package recovery
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+)
+
+// A standalone node never waits for an overlay: without a contact, it founds one of its own. Any
+// peer that its host connects to later may then lead to another overlay.
+//
+// A node that is still alone leaves its overlay and joins through that peer. A merge would keep the
+// whole other overlay from reporting objects as absent, each time that a program starts. A node
+// that has neighbors probes the peer instead, and the core merges the overlays if there are two.
+
+const (
+	// probeDelay is how long a node with neighbors waits before it probes a peer. In that time, a
+	// peer that is alone asks to join, and one that has dialed for the overlay sends its record.
+	probeDelay = 3 * time.Second
+	// probeGap is the time between two such probes. The core follows only the latest.
+	probeGap = time.Second
+	// helloDelay is how long a node that is alone waits for a request from a peer that has sent its
+	// record. That peer may first test its reachability.
+	helloDelay = 3 * time.Second
+)
+
+// meetings is the part of a joiner's state that concerns the peers of a standalone node.
+type meetings struct {
+	lostNeighbor bool      // one has failed since the node joined, so it may be in a partition
+	rejoinAt     mono.Time // the end of the backoff after a rejoin that has left the node alone
+	rejoins      int       // consecutive ones
+	probeAt      mono.Time
+}
+
+// mayRejoin reports whether the node would leave its overlay for that of a peer.
+func (j *joiner) mayRejoin() bool {
+	alone := j.joined && j.role == Member && j.links == 0 && !j.lostNeighbor
+	return j.standalone && alone && !j.frozen && j.now >= j.rejoinAt
+}
+
+// IsSettling reports whether a standalone node is about to enter another overlay, or to change its
+// role. A call should wait for that.
+func (m *Machine) IsSettling() bool {
+	j := &m.joiner
+	if !m.standalone {
+		return false
+	}
+	return j.change.away || j.change.rejoin || (j.mayRejoin() && len(m.contacts.of(visitor)) > 0)
+}
+
+// IsLooking reports whether a seed or a peer may be about to give the node its first neighbor.
+func (m *Machine) IsLooking() bool {
+	connecting := m.contacts.count(func(c *contact) bool { return c.connecting })
+	return m.joining || connecting > 0 || m.IsSettling() || m.seeds.isListing()
+}
+
+// pollVisitors handles the peers that have connected since a standalone node has joined.
+func (j *joiner) pollVisitors() {
+	for _, c := range j.contacts.of(visitor) {
+		switch {
+		case c.isDown() || (j.links > 0 && j.peers.Admitted(c.id)):
+			c.kinds &^= visitor
+		case !j.passed(c.usableAt):
+		case j.mayRejoin():
+			j.change = change{active: true, away: true, rejoin: true, from: Member, to: Member}
+			j.start(Leave{})
+			return
+		case j.passed(j.probeAt):
+			j.probeAt = j.now.Add(probeGap)
+			c.kinds &^= visitor
+			j.connect(j.addGuess(c.id))
+		}
+	}
+}
+
+// reviewVisitors decides which visitors a standalone node that has just joined has yet to meet.
+func (j *joiner) reviewVisitors() {
+	elected := j.links == 0 && len(j.attempt.given.IDs) > 0
+	switch j.lostNeighbor = false; {
+	case j.links > 0:
+		j.rejoins, j.rejoinAt = 0, 0
+	case elected || j.change.rejoin:
+		j.rejoinAt = j.now.Add(changeBackoff(j.rejoins))
+		j.rejoins++
+	}
+	for _, c := range j.contacts.of(visitor) {
+		switch {
+		case c.isAsking(j.now) || slices.Contains(j.peers.Neighbors(), c.id):
+			c.kinds &^= visitor
+		case !j.mayRejoin():
+			c.usableAt = j.now.Add(probeDelay)
+		}
+	}
+}

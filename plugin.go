@@ -1,0 +1,178 @@
+package tapestry
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"iter"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+)
+
+// defaultProvideTTL is how long kad-dht keeps a provider record.
+const defaultProvideTTL = 48 * time.Hour
+
+// NewRouting starts a node on h, and returns a Routing that owns it. It takes the place of
+// kad-dht's constructor, also inside libp2p.Routing:
+//
+//	router, err := tapestry.NewRouting(h, tapestry.WithProtocolPrefix("/myapp"))
+//	defer router.Close()
+//
+// The node needs no call of [Routing.Bootstrap]. It joins through its seeds (see [WithSeeds]), the
+// neighbors saved in its datastore, or any peer of the overlay to which h is or becomes connected.
+// Calls wait while it does so. If there is no such peer, or none responds within five seconds, the
+// node is an overlay of one until it meets another node; its content can then be found there. It
+// reports nothing as absent while it has seeds that it has not reached.
+//
+// With [ModeClient], the node cannot be an overlay of one. Its calls fail with [ErrNotJoined] until
+// it knows of a member, and then wait for it to join.
+//
+// Announcements expire after 48 hours, unless [WithProvideTTL] sets another time. The caller keeps
+// ownership of h, and must close the Routing first.
+func NewRouting(h host.Host, opts ...Option) (*Routing, error) {
+	standalone := func(s *settings) error {
+		s.standalone, s.provideTTL = true, defaultProvideTTL
+		return nil
+	}
+	n, err := New(h, append([]Option{standalone}, opts...)...)
+	if err != nil {
+		return nil, err
+	}
+	if err := n.overlay.Bootstrap(); err != nil {
+		return nil, errors.Join(publicError(err), n.Close())
+	}
+	return &Routing{node: n, ownsNode: true}, nil
+}
+
+// Node returns the node, for the rest of its API.
+func (r *Routing) Node() *Node { return r.node }
+
+// Host returns the node's libp2p host.
+func (r *Routing) Host() host.Host { return r.node.Host() }
+
+// Bootstrap starts joining the overlay in the background, and retries until it succeeds or the node
+// closes. It uses the sources given to [WithSeeds] or [Node.SetSeeds], the saved neighbors, and the
+// peers of this overlay to which the host is or becomes connected. It does nothing if the node is
+// already a member, which needs no periodic bootstrapping. Until the join has succeeded, other
+// calls wait for it within their contexts.
+//
+// If the node knows of no other, it founds an overlay when a second node joins through it. Without
+// sources, calls fail with [ErrNotJoined] until then. [Node.Join] with seeds can still follow; if
+// the node has founded an overlay by then, the two overlays merge.
+//
+// A node from [NewRouting] has started by itself. If it is alone, Bootstrap makes it query its
+// sources again.
+func (r *Routing) Bootstrap(context.Context) error {
+	return publicError(r.node.overlay.Bootstrap())
+}
+
+// RefreshRoutingTable is like [Routing.Bootstrap], and also has a node without neighbors try its
+// seeds again. The channel receives nil as soon as the node has a neighbor. It receives an error if
+// there is no contact left to try, or after [DefaultTimeout]. It is then closed, and may be ignored.
+//
+// The node keeps its tables up to date by itself.
+func (r *Routing) RefreshRoutingTable() <-chan error {
+	done := make(chan error, 1)
+	go func() {
+		defer close(done)
+		done <- publicError(r.node.overlay.Refresh(context.Background()))
+	}()
+	return done
+}
+
+// ForceRefresh is [Routing.RefreshRoutingTable].
+func (r *Routing) ForceRefresh() <-chan error { return r.RefreshRoutingTable() }
+
+// Ready reports whether the node is an active member of an overlay, which may be an overlay of one.
+func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
+
+// Close closes the node, as [Node.Close] does, if r is the result of [NewRouting].
+//
+// If r comes from [Node.Routing], Close only stops the background queue of StartProviding,
+// StopProviding and ProvideOnce. Provided keys stay provided until the node stops.
+func (r *Routing) Close() error {
+	if r.ownsNode {
+		return r.node.Close()
+	}
+	r.node.services.Publisher.Queue.StopLanes(publisher.Providing)
+	return nil
+}
+
+// call runs f, and once more if the node has just left an overlay of one to join another.
+func (r *Routing) call(ctx context.Context, f func() error) error {
+	err := f()
+	if r.wasInterrupted(ctx, err) {
+		err = f()
+	}
+	return withDeadline(ctx, publicError(err))
+}
+
+func (r *Routing) wasInterrupted(ctx context.Context, err error) bool {
+	return r.node.settings.standalone && errors.Is(err, ErrNotJoined) && r.node.State() == StateActive && ctx.Err() == nil
+}
+
+// retry is like call, and repeats f as described at [Routing].
+func retry[T any](ctx context.Context, r *Routing, f func() (T, error)) (result T, err error) {
+	err = r.call(ctx, func() error {
+		return r.node.overlay.Retrier.Do(ctx, func() error {
+			result, err = f()
+			return publicError(err)
+		})
+	})
+	return result, err
+}
+
+// retrySeq is like retry for a call that streams its results. An error ends them.
+//
+// patient is for a caller that cannot report an error, so that a failure would look like an
+// absence. It then waits for the seeds that the node has yet to reach.
+func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter.Seq2[T, error]) iter.Seq2[T, error] {
+	return func(yield func(T, error) bool) {
+		begun := false
+		attempt := func() error {
+			for result, err := range overlay.RetrySeq(ctx, r.node.overlay.Retrier, results) {
+				if err != nil {
+					return err
+				}
+				if begun = true; !yield(result, nil) {
+					break
+				}
+			}
+			return nil
+		}
+		err := attempt()
+		if !begun && (r.wasInterrupted(ctx, err) || (patient && r.awaitSeeds(ctx, err))) {
+			err = attempt()
+		}
+		if err != nil {
+			var none T
+			yield(none, withDeadline(ctx, err))
+		}
+	}
+}
+
+// awaitSeeds reports whether err is due to seeds that the node had not reached, and now has.
+func (r *Routing) awaitSeeds(ctx context.Context, err error) bool {
+	recovery := r.node.overlay.P2P.Recovery
+	if !errors.Is(err, ErrUnknown) || !recovery.LacksSeeds() {
+		return false
+	}
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	return recovery.AwaitSeeds(ctx) == nil
+}
+
+// withDeadline makes the error of a call that has run out of time match context.DeadlineExceeded.
+func withDeadline(ctx context.Context, err error) error {
+	if !overlay.TimedOut(ctx, err) || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	if op, ok := err.(*OpError); ok {
+		return &OpError{Op: op.Op, ID: op.ID, Err: fmt.Errorf("%w: %w", op.Err, context.DeadlineExceeded)}
+	}
+	return fmt.Errorf("%w: %w", err, context.DeadlineExceeded)
+}
