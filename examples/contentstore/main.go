@@ -29,7 +29,6 @@ import (
 	dsync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -87,12 +86,12 @@ func run(ctx context.Context, args []string, out io.Writer) error {
 		return err
 	}
 	defer h.Close()
-	node, err := join(ctx, h, cmd.seed)
+	router, err := join(h, cmd.seed)
 	if err != nil {
 		return err
 	}
-	defer leave(node)
-	s := open(ctx, h, node, dsync.MutexWrap(datastore.NewMapDatastore()), nil)
+	defer leave(router.Node())
+	s := open(ctx, router, dsync.MutexWrap(datastore.NewMapDatastore()), nil)
 	defer s.close()
 	if err := s.do(ctx, cmd, out); err != nil || !cmd.serve {
 		return err
@@ -119,27 +118,25 @@ func (s *store) do(ctx context.Context, cmd settings, out io.Writer) error {
 	return s.get(ctx, root, cmd.args[1])
 }
 
-// join attaches a node to h and makes it a member of the overlay.
-func join(ctx context.Context, h host.Host, seed string) (*tapestry.Node, error) {
-	node, err := tapestry.New(h, tapestry.WithNetwork(network))
+// join starts a node on h. With a seed, it waits until the node is in that seed's overlay.
+func join(h host.Host, seed string) (*tapestry.Routing, error) {
+	// The blocks stay announced for as long as the host runs.
+	opts := []tapestry.Option{tapestry.WithNetwork(network), tapestry.WithProvideTTL(0)}
+	if seed == "" {
+		return tapestry.NewRouting(h, opts...)
+	}
+	seeds, err := tapestry.ParseSeeds(seed)
 	if err != nil {
 		return nil, err
 	}
-	var seeds []peer.AddrInfo
-	if seed != "" {
-		info, err := peer.AddrInfoFromString(seed)
-		if err != nil {
-			return nil, errors.Join(fmt.Errorf("seed: %w", err), node.Close())
-		}
-		seeds = append(seeds, *info)
+	router, err := tapestry.NewRouting(h, append(opts, tapestry.WithSeeds(seeds))...)
+	if err != nil {
+		return nil, err
 	}
-	if err := node.Join(ctx, seeds...); err != nil {
-		return nil, errors.Join(err, node.Close())
+	if err := <-router.RefreshRoutingTable(); err != nil {
+		return nil, errors.Join(err, router.Close())
 	}
-	if err := node.WaitReady(ctx); err != nil {
-		return nil, errors.Join(err, node.Close())
-	}
-	return node, nil
+	return router, nil
 }
 
 // leave withdraws this host's blocks from the overlay.

@@ -15,7 +15,6 @@ import (
 	"github.com/ipfs/boxo/blockstore"
 	"github.com/ipfs/go-cid"
 	"github.com/ipfs/go-datastore"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/multiformats/go-multihash"
 	"github.com/tapestry-dolr/tapestry"
 )
@@ -33,9 +32,8 @@ type store struct {
 	blocks  blockservice.BlockService
 }
 
-// open returns a store for host h, whose node has joined an overlay. If watch is not nil, it traces
-// bitswap's messages.
-func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.Batching, watch tracer.Tracer) *store {
+// open returns a store for the router's host. If watch is not nil, it traces bitswap's messages.
+func open(ctx context.Context, router *tapestry.Routing, data datastore.Batching, watch tracer.Tracer) *store {
 	options := []bitswap.Option{
 		// By default, bitswap broadcasts each request to all connected hosts. That is unnecessary here,
 		// because the overlay locates the providers.
@@ -48,8 +46,8 @@ func open(ctx context.Context, h host.Host, node *tapestry.Node, data datastore.
 		options = append(options, bitswap.WithTracer(watch))
 	}
 	local := blockstore.NewBlockstore(data)
-	exchange := bitswap.New(ctx, bsnet.NewFromIpfsHost(h), nearest{node}, local, options...)
-	return &store{routing: node.Routing(), blocks: blockservice.New(local, exchange)}
+	exchange := bitswap.New(ctx, bsnet.NewFromIpfsHost(router.Host()), nearest{router.Node()}, local, options...)
+	return &store{routing: router, blocks: blockservice.New(local, exchange)}
 }
 
 func (s *store) close() error { return s.blocks.Close() }

@@ -145,13 +145,13 @@ func members(t *testing.T, count int, latency func(from, to int) time.Duration) 
 	var seed string
 	for range count {
 		h := network.Host(tapestry.HostOptions(tapestry.DefaultMaxLinks))
-		node, err := join(t.Context(), h, seed)
+		router, err := join(h, seed)
 		if err != nil {
 			t.Fatal(err)
 		}
-		t.Cleanup(func() { node.Close() })
-		m := &member{host: h, node: node, from: &blockCounter{by: map[peer.ID]int{}}}
-		m.store = open(ctx, h, node, dsync.MutexWrap(datastore.NewMapDatastore()), m.from)
+		t.Cleanup(func() { router.Close() })
+		m := &member{host: h, node: router.Node(), from: &blockCounter{by: map[peer.ID]int{}}}
+		m.store = open(ctx, router, dsync.MutexWrap(datastore.NewMapDatastore()), m.from)
 		t.Cleanup(func() { m.store.close() })
 		seed = fmt.Sprintf("%s/p2p/%s", h.Addrs()[0], h.ID())
 		all = append(all, m)
