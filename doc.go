@@ -43,8 +43,8 @@
 //     object. [Node.Gather] and [Node.Nodes] query all nodes and aggregate the replies.
 //   - Shared state: [Node.MergeValue] is eventually consistent (a CRDT); [Node.Register] is
 //     linearizable and supports leader election.
-//   - libp2p and IPFS: [NewRouting] replaces kad-dht, and [Node.Routing] has the same interfaces for
-//     any node. [Node.PublishFor] and [Node.Delegate] publish for providers that are not nodes.
+//   - libp2p and IPFS: [NewRouting] replaces kad-dht, and [Node.Routing] adapts any
+//     node. [Node.PublishFor] and [Node.Delegate] publish for providers that are not nodes.
 //   - Diagnostics: [Node.Status], [Node.Explain], [Node.Published], [WithTracerProvider], and
 //     events such as [EvtReady].
 //   - Shutdown: [Node.Shutdown], or its steps [Node.Drain], [Node.Leave] and [Node.Close].

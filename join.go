@@ -156,15 +156,24 @@ func (s SeedFile) parse() parsedSeeds {
 // is this node, the node starts a new overlay.
 func WithSeeds(sources ...SeedSource) Option {
 	return func(s *settings) error {
+		if slices.ContainsFunc(sources, isNilSource) {
+			return errors.New("WithSeeds(nil): want a source of seeds")
+		}
 		s.seeds = append(s.seeds, sources...)
 		return nil
 	}
 }
 
+func isNilSource(s SeedSource) bool {
+	f, isFunc := s.(SeedFunc)
+	return s == nil || (isFunc && f == nil)
+}
+
 // SetSeeds replaces the sources given to [WithSeeds], also for a join in progress. A member
-// contacts the new seeds in the background, and merges their overlay with its own.
+// contacts the new seeds in the background, and merges their overlay with its own. Nil sources
+// are ignored.
 func (n *Node) SetSeeds(sources ...SeedSource) {
-	n.overlay.P2P.Recovery.SetSource(combineSources(slices.Clone(sources)))
+	n.overlay.P2P.Recovery.SetSource(combineSources(slices.DeleteFunc(slices.Clone(sources), isNilSource)))
 }
 
 // A streamingSource reports seeds as it finds them, before its lookup has finished.

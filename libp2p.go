@@ -171,7 +171,7 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient, selfLast bo
 		}
 		g := GUIDFromMultihash(c.Hash())
 		var self peer.AddrInfo // set while it has yet to be yielded
-		if r.node.services.Publisher.Queue.IsQueued(g) && r.node.State() < StateDraining {
+		if r.node.settings.standalone && r.node.State() < StateDraining && r.node.services.Publisher.Queue.IsQueued(g) {
 			self = peer.AddrInfo{ID: r.Host().ID(), Addrs: r.node.overlay.P2P.Addrs()}
 		}
 		anyFound := self.ID != ""
@@ -210,8 +210,9 @@ func routingError(op string, err error) error { return &OpError{Op: op, Err: err
 // Failures are retried with a backoff from one second to one minute. A later call for a key
 // replaces any pending call for that key.
 //
-// With a datastore, [Node.Shutdown] and [Node.Close] persist the keys that are still queued, or
-// return an error. A crash loses them; [Routing.ProvideMany] returns only after its keys are safe.
+// With a datastore, [Node.Shutdown] and [Node.Close] persist the keys that are still queued and fit
+// into Limits.Published, or return an error. A crash loses them; [Routing.ProvideMany] returns only
+// after its keys are safe.
 func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error {
 	if force {
 		return r.order(publisher.PublishAgain, keys)

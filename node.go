@@ -51,6 +51,9 @@ type endpointSlot = endpoint.Slot
 // fails, it leaves nothing running.
 func New(h host.Host, opts ...Option) (*Node, error) {
 	s, err := collect(opts)
+	if err == nil && h == nil {
+		err = fmt.Errorf("%w: the host is nil", ErrOption)
+	}
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}

@@ -89,6 +89,9 @@ func collect(opts []Option) (settings, error) {
 func (s *settings) apply(opts []Option) error {
 	var errs []error
 	for _, o := range opts {
+		if o == nil {
+			return fmt.Errorf("%w: an option is nil", ErrOption)
+		}
 		errs = append(errs, o(s))
 	}
 	if err := errors.Join(errs...); err != nil {
@@ -347,7 +350,7 @@ func WithLimits(l Limits) Option {
 //
 // The program's own managers stay if their options come before HostOptions. After it, libp2p fails
 // with an error about multiple managers; move HostOptions to the end, or use NATOptions instead.
-// Status.Limits counts how often the limits of any manager are hit.
+// Status.Limits does not count how often the limits of such a resource manager are hit.
 func HostOptions(maxLinks int) libp2p.Option {
 	return func(cfg *libp2p.Config) error {
 		if err := WithMaxLinks(maxLinks)(new(settings)); err != nil {

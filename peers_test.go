@@ -63,7 +63,7 @@ func TestGetPublicKey(t *testing.T) {
 					return nil
 				}
 				newRouting(t, net.Host(withKey), seeds, tapestry.WithMode(tapestry.ModeClient))
-				time.Sleep(5 * time.Second)
+				pass(5 * time.Second)
 			case "value":
 				if err := all[1].PutValue(t.Context(), routing.KeyForPublicKey(id), must(crypto.MarshalPublicKey(public))); err != nil {
 					t.Fatal(err)

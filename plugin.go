@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
@@ -25,8 +26,8 @@ const defaultProvideTTL = 48 * time.Hour
 // The node needs no call of [Routing.Bootstrap]. It joins through its seeds (see [WithSeeds]), the
 // neighbors saved in its datastore, or any peer of the overlay to which h is or becomes connected.
 // Calls wait while it does so. If there is no such peer, or none responds within five seconds, the
-// node is an overlay of one until it meets another node; its content can then be found there. It
-// reports nothing as absent while it has seeds that it has not reached.
+// node is an overlay of one until it meets another node; its content can then be found there. Until
+// then, it reports nothing as absent if it has seeds, or for 15 minutes if it has saved neighbors.
 //
 // With [ModeClient], the node cannot be an overlay of one. Its calls fail with [ErrNotJoined] until
 // it knows of a member, and then wait for it to join.
@@ -72,7 +73,7 @@ func (r *Routing) Bootstrap(context.Context) error {
 
 // RefreshRoutingTable is like [Routing.Bootstrap], and also has a node without neighbors try its
 // seeds again. The channel receives nil as soon as the node has a neighbor. It receives an error if
-// there is no contact left to try, or after [DefaultTimeout]. It is then closed, and may be ignored.
+// no contact is left to try, or after [DefaultTimeout]. It is then closed, and may be ignored.
 //
 // The node keeps its tables up to date by itself.
 func (r *Routing) RefreshRoutingTable() <-chan error {
@@ -102,17 +103,27 @@ func (r *Routing) Close() error {
 	return nil
 }
 
-// call runs f, and once more if the node has just left an overlay of one to join another.
+// call runs f, and once more if its result is outdated.
 func (r *Routing) call(ctx context.Context, f func() error) error {
+	wasAlone := r.node.overlay.P2P.Recovery.Unsettled()
 	err := f()
-	if r.wasInterrupted(ctx, err) {
+	if r.isOutdated(ctx, err, wasAlone) {
 		err = f()
 	}
 	return withDeadline(ctx, publicError(err))
 }
 
-func (r *Routing) wasInterrupted(ctx context.Context, err error) bool {
-	return r.node.settings.standalone && errors.Is(err, ErrNotJoined) && r.node.State() == StateActive && ctx.Err() == nil
+// isOutdated reports whether a call has failed with err because the node was leaving its overlay of
+// one, or has found nothing there, and the node has entered another overlay since.
+func (r *Routing) isOutdated(ctx context.Context, err error, wasAlone bool) bool {
+	if !r.node.settings.standalone || r.node.State() != StateActive || ctx.Err() != nil {
+		return false
+	}
+	if isMiss := errors.Is(err, ErrNotFound) || errors.Is(err, routing.ErrNotFound); !isMiss || !wasAlone {
+		return errors.Is(err, ErrNotJoined)
+	}
+	p2p := r.node.overlay.P2P
+	return p2p.AwaitPeers(ctx) != nil || !p2p.Recovery.Unsettled()
 }
 
 // retry is like call, and repeats f as described at [Routing].
@@ -144,8 +155,9 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 			}
 			return nil
 		}
+		wasAlone := r.node.overlay.P2P.Recovery.Unsettled()
 		err := attempt()
-		if !begun && (r.wasInterrupted(ctx, err) || (patient && r.awaitSeeds(ctx, err))) {
+		if !begun && (r.isOutdated(ctx, err, wasAlone) || (patient && r.awaitSeeds(ctx, err))) {
 			err = attempt()
 		}
 		if err != nil {

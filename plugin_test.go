@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"io"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -12,13 +13,20 @@ import (
 	"time"
 
 	"github.com/ipfs/go-cid"
+	"github.com/ipfs/go-datastore"
 	"github.com/libp2p/go-libp2p"
+	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
+	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
+	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -32,6 +40,9 @@ func inPluginNet(t *testing.T, f func(t *testing.T, net *p2ptest.Net)) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) { f(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1})) })
 }
+
+// pass lets time pass.
+func pass(d time.Duration) { time.Sleep(d) } // bubble: that of inPluginNet
 
 func newRouting(t *testing.T, h host.Host, opts ...tapestry.Option) *tapestry.Routing {
 	t.Helper()
@@ -50,7 +61,7 @@ func routingOverlay(t *testing.T, net *p2ptest.Net, count int, opts ...tapestry.
 	for range count - 1 {
 		all = append(all, newRouting(t, net.Host(), append(opts, tapestry.WithSeeds(nodetest.Seeds(all[0].Host())))...))
 	}
-	time.Sleep(nodetest.SettleTime)
+	pass(nodetest.SettleTime)
 	return all
 }
 
@@ -159,11 +170,11 @@ func TestConnectedPeerIsAWayIn(t *testing.T) {
 				}
 				if how == "is dialed" {
 					connect(t, other, r)
-					time.Sleep(100 * time.Millisecond) // until r has identified its peer
+					pass(100 * time.Millisecond) // until r has identified its peer
 				}
 				connect(t, r, other)
 				checkFinds(t, []*tapestry.Routing{r}, all[0])
-				time.Sleep(2 * time.Second)
+				pass(2 * time.Second)
 				checkFinds(t, all, r)
 				checkQuickMiss(t, append(all, r)...)
 				if _, err := all[2].GetValue(t.Context(), name); err != nil {
@@ -179,7 +190,7 @@ func TestOverlaysMergeWhenAnyTwoHostsConnect(t *testing.T) {
 		a, b := routingOverlay(t, net, 3), routingOverlay(t, net, 4)
 		provideOwn(t, a[0], b[0])
 		connect(t, a[1], b[2])
-		time.Sleep(10 * time.Second)
+		pass(10 * time.Second)
 		checkFinds(t, slices.Concat(a, b), a[0], b[0])
 	})
 }
@@ -209,7 +220,7 @@ func TestRandomMeetingsLoseNoContent(t *testing.T) {
 					time.AfterFunc(pause(), func() { _ = pair[0].Connect(t.Context(), *host.InfoFromHost(pair[1])) })
 				}
 			}
-			time.Sleep(30 * time.Second)
+			pass(30 * time.Second)
 			checkFinds(t, all, all...)
 		})
 	})
@@ -226,7 +237,7 @@ func TestNothingIsAbsentBeforeTheSeedsAreReached(t *testing.T) {
 		checkFinds(t, []*tapestry.Routing{r}, r)
 		name, _ := ipnsRecord(t, 1, 1)
 		for _, wait := range []time.Duration{0, 20 * time.Minute} {
-			time.Sleep(wait)
+			pass(wait)
 			_, findErr := r.FindProviders(t.Context(), cidOf(t, "absent"))
 			_, valueErr := r.GetValue(t.Context(), name)
 			if !errors.Is(findErr, tapestry.ErrUnknown) || !errors.Is(valueErr, tapestry.ErrUnknown) {
@@ -242,7 +253,7 @@ func TestNothingIsAbsentBeforeTheSeedsAreReached(t *testing.T) {
 		if got := providers(ctx, r, cidOf(t, string(all[1].Host().ID())), 0); len(got) != 1 {
 			t.Errorf("a lookup that outlasts the partition finds %v", got)
 		}
-		time.Sleep(3 * time.Second)
+		pass(3 * time.Second)
 		checkFinds(t, all, r)
 		checkQuickMiss(t, append(all, r)...)
 	})
@@ -270,12 +281,128 @@ func TestPeerWithAnotherSecretIsNoWayIn(t *testing.T) {
 		for range 100 {
 			connect(t, r, other)
 			checkFinds(t, []*tapestry.Routing{r}, r)
-			time.Sleep(3 * time.Second)
+			pass(3 * time.Second)
 			r.Host().Network().ClosePeer(other.Host().ID())
 		}
 		checkQuickMiss(t, r, other)
 		if size := r.RoutingTable().Size(); size != 0 {
 			t.Errorf("%d peers", size)
+		}
+	})
+}
+
+// A stranger that only names the protocol keeps a lone node from its own content for a few seconds.
+func TestSilentPeerDelaysALoneNodeBriefly(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		r, stranger := newRouting(t, net.Host()), net.Host()
+		provideOwn(t, r)
+		stranger.SetStreamHandler(p2p.Protocol(tapestry.DefaultNetwork), func(s network.Stream) {
+			_, _ = io.Copy(io.Discard, s)
+			s.Reset()
+		})
+		if err := stranger.Connect(t.Context(), *host.InfoFromHost(r.Host())); err != nil {
+			t.Fatal(err)
+		}
+		for range 30 {
+			pass(time.Second)
+			began := time.Now()
+			checkFinds(t, []*tapestry.Routing{r}, r)
+			if took := time.Since(began); took > 7*time.Second {
+				t.Fatalf("a lookup took %v", took)
+			}
+		}
+	})
+}
+
+// The node has not identified its peer yet when the call begins.
+func TestLookupRightAfterBeingDialed(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all, r := routingOverlay(t, net, 3), newRouting(t, net.Host())
+		provideOwn(t, all[1])
+		pass(5 * time.Second)
+		go func() { _ = all[0].Host().Connect(t.Context(), *host.InfoFromHost(r.Host())) }()
+		for len(r.Host().Network().Conns()) == 0 {
+			pass(100 * time.Microsecond)
+		}
+		checkFinds(t, []*tapestry.Routing{r}, all[1])
+	})
+}
+
+func TestLoneNodesThatDialEachOtherMeetQuickly(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		a, b := newRouting(t, net.Host()), newRouting(t, net.Host())
+		provideOwn(t, a, b)
+		go func() { _ = a.Host().Connect(t.Context(), *host.InfoFromHost(b.Host())) }()
+		connect(t, b, a)
+		pass(2 * time.Second)
+		began := time.Now()
+		checkFinds(t, []*tapestry.Routing{a, b}, a, b)
+		if took := time.Since(began); took > quickly {
+			t.Errorf("the lookups took %v", took)
+		}
+	})
+}
+
+func TestClientJoinsALoneNodeThatDialsIt(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		client, member := newRouting(t, net.Host(), tapestry.WithMode(tapestry.ModeClient)), newRouting(t, net.Host())
+		provideOwn(t, member)
+		connect(t, member, client)
+		pass(5 * time.Second)
+		if !client.Ready() {
+			t.Fatal("the client has not joined")
+		}
+		checkFinds(t, []*tapestry.Routing{client, member}, member)
+	})
+}
+
+func TestNothingIsAbsentAfterARestartBehindAPartition(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all, h, disk := routingOverlay(t, net, 3), net.Host(), tapestry.WithDatastore(nodetest.NewDisk())
+		r := newRouting(t, h, disk)
+		connect(t, r, all[0])
+		pass(30 * time.Second)
+		r.Close()
+		if h.ConnManager().IsProtected(all[0].Host().ID(), "") {
+			t.Error("a closed node protects a connection")
+		}
+		h.Close()
+		h = net.Again(3)
+		net.Partition(3, 4)
+		r = newRouting(t, h, disk)
+		pass(time.Minute)
+		if _, err := r.FindProviders(t.Context(), cidOf(t, "absent")); !errors.Is(err, tapestry.ErrUnknown) {
+			t.Errorf("after a minute: %v", err)
+		}
+		pass(15 * time.Minute)
+		checkQuickMiss(t, r)
+	})
+}
+
+func TestShutdownWhileEnteringAnOverlay(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all, r := routingOverlay(t, net, 3), newRouting(t, net.Host())
+		provideOwn(t, r)
+		connect(t, r, all[0])
+		if err := r.Node().Shutdown(t.Context()); err != nil {
+			t.Error(err)
+		}
+	})
+}
+
+func TestNilArgumentsAreErrors(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		h := net.Host()
+		for i, opt := range []tapestry.Option{
+			nil, tapestry.WithSeeds(nil), tapestry.WithSeeds(tapestry.SeedFunc(nil)),
+			tapestry.WithValidator(record.NamespacedValidator{"a": nil}),
+		} {
+			if _, err := tapestry.NewRouting(h, opt); !errors.Is(err, tapestry.ErrOption) {
+				t.Errorf("option %d: %v", i, err)
+			}
+		}
+		if _, err := tapestry.NewRouting(nil); !errors.Is(err, tapestry.ErrOption) {
+			t.Errorf("no host: %v", err)
 		}
 	})
 }
@@ -312,7 +439,7 @@ func TestNewRoutingInsideHostConstructor(t *testing.T) {
 			t.Errorf("providers: %v, %v", found, err)
 		}
 		client := newRouting(t, net.Host(), tapestry.WithMode(tapestry.ModeClient), tapestry.WithSeeds(nodetest.Seeds(all[0].Host())))
-		time.Sleep(5 * time.Second)
+		pass(5 * time.Second)
 		if err := h.Connect(t.Context(), peer.AddrInfo{ID: client.Host().ID()}); err != nil {
 			t.Error(err)
 		}
@@ -354,7 +481,7 @@ func TestQueuedKeysSurviveAStop(t *testing.T) {
 				provideOwn(t, r)
 				disk.Full.Store(stop == "full disk")
 				err := r.StartProviding(false, queued[0])
-				time.Sleep(time.Millisecond) // The first key is in flight.
+				pass(time.Millisecond) // The first key is in flight.
 				err = errors.Join(err, r.StartProviding(false, queued[1:]...), r.StopProviding(queued[150:]...))
 				if stop == "Shutdown" {
 					err = errors.Join(err, r.Node().Shutdown(t.Context()))
@@ -366,11 +493,42 @@ func TestQueuedKeysSurviveAStop(t *testing.T) {
 					return
 				}
 				again := newRouting(t, h, opts...)
-				time.Sleep(time.Minute)
+				pass(time.Minute)
 				if found := countProvided(t, all[1].Node(), queued); err != nil || found != 150 {
 					t.Errorf("%d keys are provided after the restart, want 150; %v", found, err)
 				}
 				again.Close()
+			})
+		})
+	}
+}
+
+// A slowDisk takes longer for a Sync than a stopping node waits for other writes.
+type slowDisk struct{ datastore.Batching }
+
+func (slowDisk) Sync(context.Context, datastore.Key) error {
+	pass(300 * time.Millisecond)
+	return nil
+}
+
+func TestQueuedKeysDisplaceNoProvidedOnes(t *testing.T) {
+	for _, queued := range []int{4, 5, 6, 100} {
+		t.Run(fmt.Sprint(queued), func(t *testing.T) {
+			inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+				opts := []tapestry.Option{tapestry.WithDatastore(slowDisk{nodetest.NewDisk()}), tapestry.WithLimits(tapestry.Limits{Published: 20})}
+				h, provided := net.Host(), keys(t, 0, 15)
+				r := newRouting(t, h, opts...)
+				if err := errors.Join(r.ProvideMany(t.Context(), provided), r.StartProviding(false, keys(t, 100, 100+queued)...)); err != nil {
+					t.Fatal(err)
+				}
+				if err := r.Close(); errors.Is(err, tapestry.ErrLimit) != (queued > 5) || errors.Is(err, tapestry.ErrDatastore) {
+					t.Errorf("Close: %v", err)
+				}
+				r = newRouting(t, h, opts...)
+				pass(time.Minute)
+				if old, all := countProvided(t, r.Node(), provided), r.Node().Status().Published; old != 15 || all != min(15+queued, 20) {
+					t.Errorf("%d keys are provided, and %d of the 15 earlier ones", all, old)
+				}
 			})
 		})
 	}
@@ -388,10 +546,10 @@ func TestAnnouncementsOfNewRoutingExpire(t *testing.T) {
 		for i, want := range []int{4, 3} {
 			r.Close()
 			h.Close()
-			time.Sleep([]time.Duration{47 * time.Hour, time.Hour}[i])
+			pass([]time.Duration{47 * time.Hour, time.Hour}[i])
 			h = net.Again(0)
 			r = newRouting(t, h, tapestry.WithDatastore(disk))
-			time.Sleep(2 * time.Minute)
+			pass(2 * time.Minute)
 			if got := r.Node().Status().Published; got != want {
 				t.Errorf("start %d: %d objects, want %d", i+2, got, want)
 			}
@@ -477,7 +635,7 @@ func TestFullMemberSaysSo(t *testing.T) {
 			for range count {
 				clients = append(clients, newRouting(t, net.Host(), seeds, tapestry.WithMode(tapestry.ModeClient)))
 			}
-			time.Sleep(12 * time.Second)
+			pass(12 * time.Second)
 			return fmt.Sprint(member.Node().Status().Conditions)
 		}
 		if got := add(limit - 1); strings.Contains(got, "clients_full") {
@@ -491,8 +649,31 @@ func TestFullMemberSaysSo(t *testing.T) {
 			t.Errorf("the refused client reports %s", got)
 		}
 		clients[0].Close()
-		time.Sleep(30 * time.Second)
+		pass(30 * time.Second)
 		provideOwn(t, member)
 		checkFinds(t, clients[1:], member)
+	})
+}
+
+// openACL is the ACL of a program that relays for every peer.
+type openACL struct{}
+
+func (openACL) AllowReserve(peer.ID, multiaddr.Multiaddr) bool          { return true }
+func (openACL) AllowConnect(peer.ID, multiaddr.Multiaddr, peer.ID) bool { return true }
+
+// The overlay's relay has almost no limits, so a program's ACL must not open it to strangers.
+func TestProgramsRelayACLAdmitsNoStranger(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		h := net.Host(libp2p.EnableRelay(), libp2p.EnableRelayService(relay.WithACL(openACL{})), tapestry.NATOptions())
+		member, stranger := net.Host(libp2p.EnableRelay()), net.Host(libp2p.EnableRelay())
+		newRouting(t, h)
+		newRouting(t, member, tapestry.WithSeeds(nodetest.Seeds(h)))
+		pass(5 * time.Second)
+		if _, err := client.Reserve(t.Context(), member, *host.InfoFromHost(h)); err != nil {
+			t.Errorf("member: %v", err)
+		}
+		if _, err := client.Reserve(t.Context(), stranger, *host.InfoFromHost(h)); err == nil {
+			t.Error("a stranger has a reservation")
+		}
 	})
 }

@@ -27,6 +27,11 @@ func WithValidator(v record.NamespacedValidator) Option {
 		if v == nil {
 			return errors.New("WithValidator(nil): use an empty validator to accept no values")
 		}
+		for name, inner := range v {
+			if inner == nil {
+				return fmt.Errorf("WithValidator: the validator for %q is nil", name)
+			}
+		}
 		s.validator = v
 		return nil
 	}

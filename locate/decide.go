@@ -50,7 +50,7 @@ type evidence struct {
 	lastRoots     patience
 }
 
-// patience is the state of the wait for the roots that have not replied when a quorum has no pointer.
+// patience is the state of the wait for the remaining roots when a quorum has no pointer.
 type patience uint8
 
 const (

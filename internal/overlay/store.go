@@ -14,6 +14,15 @@ import (
 // working disk finish, so that only a stalled one leaves the result of a write open.
 const StoreGrace = 250 * time.Millisecond
 
+// finalGrace replaces StoreGrace for the calls of FinalWrites.
+const finalGrace = 2 * time.Second
+
+type finalKey struct{}
+
+// FinalWrites returns the context in which a node that stops saves what it would otherwise lose. A
+// slow disk gets more time for each such write.
+func FinalWrites() context.Context { return context.WithValue(context.Background(), finalKey{}, true) }
+
 // storeCloseTimeout is how long Close waits for the operations that callers have abandoned.
 const storeCloseTimeout = time.Second
 
@@ -53,8 +62,12 @@ func (n *Node) ReleaseStore() bool {
 func (s *boundedStore) do(ctx context.Context, op func(context.Context) error) error {
 	wait, cancel := job.WithCancelOf(ctx, s.waiting)
 	defer cancel()
+	grace := StoreGrace
+	if ctx.Value(finalKey{}) != nil {
+		grace = finalGrace
+	}
 	var opErr error
-	err := s.tasks.Do(wait, StoreGrace, func() {
+	err := s.tasks.Do(wait, grace, func() {
 		ctx, cancel := job.WithCancelOf(context.WithoutCancel(ctx), s.open)
 		defer cancel()
 		opErr = op(ctx)

@@ -55,7 +55,7 @@ const maxBackoff = 8
 func (l *Link) Key() *idspace.ID { return &l.ID }
 
 // onlyClient reports whether the link counts against the limit on clients alone. A peer can claim
-// to be a client on any link, so one that this node uses or has requested always counts against Cap.
+// to be a client on any link, so one that this node uses or has requested counts against Cap.
 func (l *Link) onlyClient() bool {
 	return l.Client && l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE
 }

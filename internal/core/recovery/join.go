@@ -308,6 +308,8 @@ func (j *joiner) waitEnd(anyResponds bool) mono.Time {
 	switch {
 	case !j.request.Retry:
 		return j.halfway(j.began, j.request.Deadline.Sub(j.began))
+	case anyResponds && j.change.rejoin:
+		return j.began.Add(j.rejoinWait())
 	case anyResponds:
 		return j.halfway(j.began, respondingWait)
 	}

@@ -110,6 +110,7 @@ type seedList struct {
 
 	troubleSince mono.Time // since when the node needs a seed, or 0
 	watchUntil   mono.Time
+	savedUntil   mono.Time // until when a standalone node expects its saved neighbors
 	// unreachedSince is when the node joined, if it has seeds that may run, and none has responded.
 	unreachedSince mono.Time
 	unsure         bool // see checkUnreached
@@ -165,9 +166,10 @@ func (l *seedList) poll(isolated bool) {
 
 // checkUnreached notices when the node has found a seed in an overlay. While none responds, a
 // newcomer that is no seed itself reports no object as absent, for up to watchTime: it may be
-// behind a partition. A standalone node does so until it has its first neighbor.
+// behind a partition. A standalone node does so until it meets a member, and for at least seedGrace
+// if that member has joined through it.
 func (l *seedList) checkUnreached() {
-	l.hadNeighbor, l.unsure = l.hadNeighbor || l.links > 0, false
+	l.hadNeighbor, l.unsure = l.hadNeighbor || l.members > 0, false
 	switch {
 	case l.standalone && !l.hadNeighbor && l.expectsOthers():
 		l.unreachedSince, l.unsure = cmp.Or(l.unreachedSince, l.now), true
@@ -178,7 +180,11 @@ func (l *seedList) checkUnreached() {
 			return
 		}
 		isNewcomer := !n.listsSelf && n.formerNeighbors == 0 && n.respondingSeeds == 0
-		l.unsure = isNewcomer && l.now.Sub(l.unreachedSince) < watchTime
+		limit := watchTime
+		if l.standalone {
+			limit = seedGrace
+		}
+		l.unsure = isNewcomer && l.now.Sub(l.unreachedSince) < limit
 	}
 	if l.unsure && l.passed(l.suspendAt) {
 		l.suspendAt = l.now.Add(suspendInterval)
@@ -187,8 +193,13 @@ func (l *seedList) checkUnreached() {
 	}
 }
 
-// expectsOthers reports whether the seeds suggest that an overlay exists, or may yet do so.
+// expectsOthers reports whether the seeds or the saved neighbors suggest that an overlay exists, or
+// may yet do so.
 func (l *seedList) expectsOthers() bool {
+	mayRun := func(c *contact) bool { return c.status != Closed && c.status != Unusable }
+	if l.now < l.savedUntil && l.contacts.of(savedNeighbor).count(mayRun) > 0 {
+		return true
+	}
 	if l.unconfigured {
 		return false
 	}
@@ -445,6 +456,7 @@ func (l *seedList) onLost(c *contact) {
 // node has entered.
 func (l *seedList) onReady() {
 	l.deadline, l.told = 0, nil
+	l.savedUntil = cmp.Or(l.savedUntil, l.now.Add(watchTime))
 	neighbors := l.peers.Neighbors()
 	viaSeed := len(neighbors) > 0 && l.contacts.of(seed).count(func(c *contact) bool {
 		return slices.Contains(neighbors, c.id) || (c.status == Up && !c.isAsking(l.now))

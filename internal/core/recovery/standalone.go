@@ -39,6 +39,15 @@ func (j *joiner) mayRejoin() bool {
 	return j.standalone && alone && !j.frozen && j.now >= j.rejoinAt
 }
 
+// rejoinWait returns how long the node stays out of its own overlay for peers that are connected.
+// Any stranger can be one, so it waits longer only for those that it has admitted.
+func (j *joiner) rejoinWait() time.Duration {
+	if j.contacts.of(visitor).count(func(c *contact) bool { return c.greeted }) == 0 {
+		return silentWait
+	}
+	return min(changeBackoff(j.rejoins), respondingWait)
+}
+
 // IsSettling reports whether a standalone node is about to enter another overlay, or to change its
 // role. A call should wait for that.
 func (m *Machine) IsSettling() bool {

@@ -3,28 +3,38 @@
 package hostconfig
 
 import (
+	"runtime"
 	"sync"
+	"weak"
 
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"go.uber.org/fx"
 )
 
-// configs maps the network of each open host to its *libp2p.Config.
+// configs maps a weak pointer to the network of each open host to its *libp2p.Config.
 var configs sync.Map
 
 // Option makes a host's configuration available to Of until the host closes.
 func Option(cfg *libp2p.Config) error {
 	return OnCreate(cfg, func(h host.Host) (undo func()) {
-		configs.Store(h.Network(), cfg)
-		return func() { configs.Delete(h.Network()) }
+		network, ok := h.Network().(*swarm.Swarm)
+		if !ok {
+			return func() {}
+		}
+		key := weak.Make(network)
+		configs.Store(key, cfg)
+		runtime.AddCleanup(network, configs.Delete, any(key)) // A host that cannot start never closes.
+		return func() { configs.Delete(key) }
 	})
 }
 
 // Of returns the configuration of h, or nil if h was created without Option. The caller must not
 // modify it.
 func Of(h host.Host) *libp2p.Config {
-	v, _ := configs.Load(h.Network())
+	network, _ := h.Network().(*swarm.Swarm)
+	v, _ := configs.Load(weak.Make(network))
 	cfg, _ := v.(*libp2p.Config)
 	return cfg
 }

@@ -7,7 +7,10 @@ import (
 	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
 	"github.com/multiformats/go-multiaddr"
@@ -55,11 +58,12 @@ func (t *Traversal) startRelay() (stop func()) {
 	// neighbor may have one too.
 	resources.MaxReservations = max(resources.MaxReservations, 2*t.cfg.MaxClients)
 	resources.MaxReservationsPerIP, resources.MaxReservationsPerASN = resources.MaxReservations, resources.MaxReservations
-	options := []relay.Option{relay.WithResources(resources), relay.WithACL(t.members)}
-	if cfg := hostconfig.Of(t.host); cfg != nil && cfg.EnableRelayService {
-		options = append(options, cfg.RelayServiceOpts...) // The program's ACL and limits take precedence.
+	served, options := t.host, []relay.Option{relay.WithACL(t.members)}
+	if cfg := hostconfig.Of(t.host); cfg != nil && cfg.EnableRelayService && len(cfg.RelayServiceOpts) > 0 {
+		// A relay has only one ACL, and that of the program replaces the one above.
+		served, options = memberHost{t.host, t.members}, append(options, cfg.RelayServiceOpts...)
 	}
-	r, err := relay.New(t.host, options...)
+	r, err := relay.New(served, append(options, relay.WithResources(resources))...)
 	if err != nil {
 		logger.Warnw("cannot serve as a relay", "error", err)
 		return func() {}
@@ -69,6 +73,23 @@ func (t *Traversal) startRelay() (stop func()) {
 		t.host.RemoveStreamHandler(observeProtocol)
 		r.Close()
 	}
+}
+
+// A memberHost passes only the streams of the overlay's members to its handlers.
+type memberHost struct {
+	host.Host
+	members *memberACL
+}
+
+// SetStreamHandler implements host.Host.
+func (h memberHost) SetStreamHandler(id protocol.ID, handle network.StreamHandler) {
+	h.Host.SetStreamHandler(id, func(s network.Stream) {
+		if !h.members.awaitMember(s.Conn().RemotePeer()) {
+			_ = s.Reset()
+			return
+		}
+		handle(s)
+	})
 }
 
 // memberACL restricts a relay to the members of the overlay.

@@ -73,6 +73,7 @@ func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 // run runs the event loop until the node closes.
 func (l *loop) run() {
 	defer close(l.done)
+	defer l.releasePriorities()
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	sweep := time.NewTicker(l.cfg.IdleGrace / 3)

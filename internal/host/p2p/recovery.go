@@ -3,8 +3,10 @@ package p2p
 import (
 	"context"
 	"fmt"
+	"slices"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
@@ -25,6 +27,8 @@ const (
 	minSeedIdle = time.Second
 	// reservationTimeout is how long a client's Join waits for its first relay.
 	reservationTimeout = 2 * time.Second
+	// identifyWait is how long AwaitPeers waits for a new peer to name its protocols.
+	identifyWait = time.Second
 )
 
 // Join is JoinWith for the given seeds and a single attempt.
@@ -71,6 +75,20 @@ func (n *Node) Settle(ctx context.Context) error {
 			return ErrClosed
 		}
 	}
+}
+
+// AwaitPeers is like Settle, but also includes the peers that have just dialed this host.
+func (n *Node) AwaitPeers(ctx context.Context) error {
+	isNew := func(c network.Conn) bool {
+		protocols, _ := n.host.Peerstore().GetProtocols(c.RemotePeer())
+		return len(protocols) == 0 && time.Since(c.Stat().Opened) < identifyWait
+	}
+	for conns := n.host.Network().Conns(); slices.ContainsFunc(conns, isNew); {
+		if !job.Sleep(ctx, identifyWait/100) {
+			return ctx.Err()
+		}
+	}
+	return n.Settle(ctx)
 }
 
 // IsClient reports whether the node is a client, or will be one when it joins.

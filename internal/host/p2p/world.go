@@ -139,6 +139,14 @@ type linkUse struct {
 	limits.Priority
 }
 
+// releasePriorities lets the connection manager trim the node's connections, because the host may
+// outlive the node.
+func (l *loop) releasePriorities() {
+	for _, use := range l.uses {
+		limits.SetPriority(l.host.ConnManager(), use.peer, use.Priority, limits.Priority{})
+	}
+}
+
 // setUse records how a link is used and updates its priority in the connection manager.
 func (l *loop) setUse(ev *env.LinkUsed) {
 	old, known := l.uses[ev.Peer]

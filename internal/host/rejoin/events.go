@@ -77,7 +77,7 @@ func (d *Driver) Admitted(c network.Conn) {
 
 // Received reports a message from an admitted node.
 func (d *Driver) Received(from idspace.ID, m wire.Message) {
-	if !d.joined.Load() && recovery.AsksToJoin(m) {
+	if (!d.joined.Load() || d.unsettled.Load()) && recovery.AsksToJoin(m) {
 		d.report(func(m *recovery.Machine, now mono.Time) { m.OnAsked(now, from) })
 	}
 	if ack, ok := m.(*wire.BeaconAck); ok && ack.Full && d.client.Load() {
@@ -106,14 +106,25 @@ func (d *Driver) Identified(c network.Conn) {
 		return
 	}
 	d.cfg.Surroundings.stale.Notify()
+	dialed := d.hasDialed(p)
 	d.report(func(m *recovery.Machine, now mono.Time) {
-		if !d.watchPeers || !m.OnPeer(now, records.IDOf(p), c.Stat().Direction == network.DirOutbound) {
+		if !d.watchPeers || !m.OnPeer(now, records.IDOf(p), dialed) {
 			return
 		}
 		if _, known := d.cfg.Book.Peer(records.IDOf(p)); !known {
 			d.cfg.Book.AddSeed(peer.AddrInfo{ID: p})
 		}
 	})
+}
+
+// hasDialed reports whether this host has opened its connections to p. If both have dialed, only
+// one counts as the dialer, so that they do not both leave to join the other.
+func (d *Driver) hasDialed(p peer.ID) bool {
+	conns := d.cfg.Host.Network().ConnsToPeer(p)
+	has := func(dir network.Direction) bool {
+		return slices.ContainsFunc(conns, func(c network.Conn) bool { return c.Stat().Direction == dir })
+	}
+	return has(network.DirOutbound) && (!has(network.DirInbound) || d.cfg.Host.ID() > p)
 }
 
 // ReachabilityChanged reports whether other hosts can dial this one.

@@ -146,6 +146,7 @@ func (p *Publisher) costSince(before Cost) Cost {
 
 // Drain withdraws all objects of applications, and leaves the journal unchanged.
 func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastErr error) {
+	p.room() // The core is about to forget the objects that stay in the journal.
 	before := p.costSince(Cost{})
 	total, lastErr = p.drainRuns(ctx, o)
 	byApp := make(map[string][]idspace.ID)

@@ -132,6 +132,12 @@ func (p *Publisher) saveQueue(ctx context.Context) error {
 		return nil
 	}
 	withdrawals, publications := p.Queue.remaining()
+	var limitErr error
+	if len(publications) > 0 && len(publications) > p.room() { // They would displace provided objects.
+		limitErr = fmt.Errorf("%w: dropped %d keys of StartProviding, because the node publishes at most %d objects",
+			overlay.ErrLimit, len(publications)-p.room(), p.cfg.MaxServed)
+		publications = publications[:p.room()]
+	}
 	var errs []error
 	if err := p.journalAll(ctx, withdrawals, (*journal.Entries).MarkWithdrawn); err != nil {
 		errs = append(errs, fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
@@ -146,9 +152,9 @@ func (p *Publisher) saveQueue(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("%w: keys of StartProviding may not be provided after a restart", err))
 	}
 	if len(errs) > 0 {
-		return overlay.DatastoreError(errors.Join(errs...))
+		return errors.Join(overlay.DatastoreError(errors.Join(errs...)), limitErr)
 	}
-	return nil
+	return limitErr
 }
 
 // journalAll calls record for keys in batches, until it fails.

@@ -47,7 +47,8 @@ type Publisher struct {
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
 	saveOnce    sync.Once
-	saveErr     error // see Close
+	saveErr     error      // see Close
+	room        func() int // how many objects MaxServed allowed to be added when the node began to stop
 
 	opened    time.Time
 	restored  int  // objects in the journal's runs when it was opened
@@ -66,6 +67,10 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 		p.restored += c.Len()
 	}
 	p.overLimit = records.Len()+p.restored > cfg.MaxServed
+	p.room = sync.OnceValue(func() (room int) {
+		n.P2P.Inspect(func(core *node.Node) { room = cfg.MaxServed - core.ServedCount() })
+		return max(room-p.replay.snapshot().Left, 0)
+	})
 	p.Queue = newQueue(p.execute)
 	p.Queue.Add(merge, "", idspace.ID{})
 	p.inUse = p.Queue.HasOnce
@@ -110,7 +115,7 @@ func (p *Publisher) Start() { p.Queue.start(p.node.Ready()) }
 func (p *Publisher) Stop() {
 	p.Queue.Stop()
 	_ = p.journaling.Wait(context.Background()) // overlay.Node.StopWaitingForStore bounds the wait.
-	p.saveOnce.Do(func() { p.saveErr = p.saveQueue(context.Background()) })
+	p.saveOnce.Do(func() { p.saveErr = p.saveQueue(overlay.FinalWrites()) })
 }
 
 // Close is like Stop, but returns an error if queued orders could not be journaled.

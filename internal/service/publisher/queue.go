@@ -297,8 +297,8 @@ func (q *Queue) unfinished(o Order) iter.Seq[pointers.Key] {
 	}
 }
 
-// remaining returns the objects that a stopped queue has yet to withdraw, and to provide permanently.
-// No round is running then, so no object is among both.
+// remaining returns the objects that a stopped queue has yet to withdraw, and to provide
+// permanently. No round is running then, so no object is among both.
 func (q *Queue) remaining() (withdrawals, publications []pointers.Key) {
 	withdrawals = slices.Collect(q.unfinished(Withdraw))
 	publications = slices.AppendSeq(slices.Collect(q.unfinished(Publish)), q.unfinished(PublishAgain))

@@ -17,6 +17,7 @@ func (s *Stack) Drain(ctx context.Context, o publisher.Observer) (publisher.Repo
 	if s.node.State() >= overlay.StateLeft {
 		return publisher.Report{}, &overlay.OpError{Op: "drain", Err: s.node.StopError()}
 	}
+	_ = s.node.P2P.Settle(ctx) // The objects cannot be withdrawn between two overlays.
 	s.stopPublishing()
 	return s.Publisher.Drain(ctx, o)
 }

@@ -101,7 +101,7 @@ func TestHigherVersionOfSameBytesSpreads(t *testing.T) {
 		}
 		return wire.Pack(&wire.ValueReply{Value: []byte("a"), AgeS: 1, Version: 1}), nil
 	}})
-	if err := s.search(ctx, key, s.Local(key), func([]byte) bool { return true }); err != nil {
+	if err := s.search(ctx, key, 0, s.Local(key), func([]byte) bool { return true }); err != nil {
 		t.Fatal(err)
 	}
 	select {

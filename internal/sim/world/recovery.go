@@ -156,7 +156,7 @@ func (h *Host) neighborChanged(ev *env.NeighborChanged) {
 func (h *Host) received(from idspace.ID, message wire.Message) {
 	if message.Kind() == wire.KindHello {
 		h.Recover(func(m *recovery.Machine, now mono.Time) { m.OnHello(now, from) })
-	} else if !h.machine.IsActive() && recovery.AsksToJoin(message) {
+	} else if (!h.machine.IsActive() || h.machine.IsSettling()) && recovery.AsksToJoin(message) {
 		h.Recover(func(m *recovery.Machine, now mono.Time) { m.OnAsked(now, from) })
 	}
 }
