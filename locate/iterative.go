@@ -274,7 +274,7 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 }
 
 // hurryLast shortens the timeout of the queries in flight to twice the round-trip time, if they are
-// all to one neighbor. As all other nodes have responded, congestion does not explain its delay.
+// all to one neighbor. Other nodes must have responded, so that congestion does not explain that.
 func (it *iterativeLookup) hurryLast(e env.Env) {
 	var last iterativeQuery
 	var lastCall env.Call
@@ -283,7 +283,7 @@ func (it *iterativeLookup) hurryLast(e env.Env) {
 		if !inFlight || it.unresponsive[q.to] || q.key.done {
 			continue
 		}
-		if lastCall != 0 && q.to != last.to {
+		if (lastCall != 0 && q.to != last.to) || q.key.remoteResponses() == 0 {
 			return
 		}
 		last, lastCall = q, call
