@@ -35,6 +35,8 @@ func WithGuests(objects int) Option {
 type SignedProvider struct {
 	Payload   []byte
 	Signature []byte
+	// Protocol is the transfer protocol that the request names beside the payload. It may be empty.
+	Protocol string
 }
 
 // ErrWord means that a provider's record is malformed, is not signed by that provider, or has
@@ -51,7 +53,7 @@ func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Tim
 	if n.settings.guests.MaxObjects == 0 {
 		return until, &OpError{Op: "publish for", Err: routing.ErrNotSupported}
 	}
-	return publicResult(n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature}))
+	return publicResult(n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature, Protocol: p.Protocol}))
 }
 
 // WithDelegations enables [Node.Delegate], which publishes on behalf of a provider that is not a

@@ -30,10 +30,13 @@ type AppID string
 // ParseID parses the 40 hex digits of an ID.
 func ParseID(s string) (ID, error) { return idspace.Parse(s) }
 
-// ParseGUID parses an object identifier: a GUID of 40 hex digits, a CID, or a multihash in hex or
-// base58. It also accepts common pasted forms: surrounding quotes or spaces, a 0x prefix,
+// ParseGUID parses an object identifier: a GUID of 40 hex digits, a SHA-256, a CID, or a multihash
+// in hex or base58. It also accepts common pasted forms: surrounding quotes or spaces, a 0x prefix,
 // /ipfs/CID, ipfs://CID and gateway URLs. An identifier may have up to 350 characters in base58 or
 // base36, and 8192 in other bases.
+//
+// A SHA-256 is 64 hex digits, "sha256:HEX" or "sha256-BASE64". Its GUID is that of [GUIDFromBytes]
+// for the same content. A multihash or a CID with that digest has another; see [GUIDFromMultihash].
 func ParseGUID(s string) (GUID, error) {
 	g, err := parseGUID(s)
 	if err == nil {
@@ -48,6 +51,9 @@ func ParseGUID(s string) (GUID, error) {
 }
 
 func parseGUID(s string) (GUID, error) {
+	if sum, ok := input.SHA256(s); ok {
+		return GUID(sum[:idspace.Size]), nil
+	}
 	if err := input.CheckIdentifier(s); err != nil {
 		return GUID{}, err
 	}
@@ -58,7 +64,7 @@ func parseGUID(s string) (GUID, error) {
 		return GUIDFromMultihash(c.Hash()), nil
 	}
 	if isBareHash(s) {
-		return GUID{}, fmt.Errorf("%q is a hash that does not say of which kind it is: for a SHA-256 write 1220 before it", s)
+		return GUID{}, fmt.Errorf("%q is a hash that does not say of which kind it is: write a hash other than SHA-256 as a multihash", s)
 	}
 	if m, err := multihash.FromHexString(s); err == nil && !isEmpty(m) {
 		return GUIDFromMultihash(m), nil
@@ -69,7 +75,7 @@ func parseGUID(s string) (GUID, error) {
 	if m, err := multihash.FromB58String(s); err == nil && !isEmpty(m) {
 		return GUIDFromMultihash(m), nil
 	}
-	return GUID{}, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a CID nor a multihash", s)
+	return GUID{}, fmt.Errorf("%q is neither a GUID of 40 hex digits nor a SHA-256 nor a CID nor a multihash", s)
 }
 
 // isBareHash reports whether s looks like a hex MD5 or SHA-2 digest. The multihashes of these have
@@ -77,7 +83,7 @@ func parseGUID(s string) (GUID, error) {
 // would parse as multihashes by chance.
 func isBareHash(s string) bool {
 	switch len(s) {
-	case 32, 56, 64, 96, 128:
+	case 32, 56, 96, 128:
 		_, err := hex.DecodeString(s)
 		return err == nil
 	}

@@ -35,7 +35,8 @@ import (
 // If the lookup fails or finds nothing, the iterator yields a single error:
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
 //     [*SilentError] if the last server became unresponsive.
-//   - [ErrUnknown] if the roots, or a server that publishes for guests, could not be reached.
+//   - [ErrUnknown] if the roots, or a server that publishes for guests or stores, could not be
+//     reached.
 //
 // With [All], the servers may be followed by [ErrIncomplete].
 func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
@@ -121,6 +122,11 @@ type Replica struct {
 	// Expires is when lookups stop returning the server, unless it renews its lease first. It is zero
 	// if unknown.
 	Expires time.Time
+	// URL is set if the server is a content store beside that node (docs/stores.md). It is an http or
+	// https URL that the node has signed, in which "{hash}" stands for the object's hash.
+	URL string
+	// Protocol is the transfer protocol that a guest has named, such as "transport-bitswap".
+	Protocol string
 }
 
 // A LocateOption configures [Node.LocateObject] or [Node.OpenStream].

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/publish"
 )
@@ -29,6 +30,7 @@ type Node struct {
 	overlay  *overlay.Node
 	services *stack.Stack
 	endpointSlot
+	storesSlot
 
 	emitters    *eventEmitters
 	tracing     sync.WaitGroup
@@ -43,6 +45,9 @@ type Node struct {
 
 // endpointSlot is embedded in Node for package service.
 type endpointSlot = endpoint.Slot
+
+// storesSlot is embedded in Node for package delegated and the daemon.
+type storesSlot = stores.Slot
 
 // New creates a node on the host h. The node belongs to no overlay until [Node.Join] is called, so
 // handlers can be registered first. A program without a host of its own uses [Open].
@@ -100,6 +105,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		return nil, errors.Join(err, emitters.close())
 	}
 	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
+	n.storesSlot = stores.NewSlot(services.Stores)
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()

@@ -331,7 +331,8 @@ func (n *Node) setConditions(s *Status, w p2p.Status) {
 	for _, c := range warnings {
 		s.Warnings = append(s.Warnings, c.Text+": "+c.Fix)
 	}
-	s.Conditions = slices.Concat(s.membershipConditions(), troubles, warnings, s.capacityConditions())
+	s.Conditions = slices.Concat(s.membershipConditions(), troubles, warnings, s.capacityConditions(),
+		n.services.Stores.Conditions(), n.services.Guests.Conditions())
 }
 
 func (n *Node) troubles() (all []Condition) {

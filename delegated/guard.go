@@ -1,6 +1,7 @@
 package delegated
 
 import (
+	"context"
 	"fmt"
 	"net/http"
 	"net/netip"
@@ -19,23 +20,23 @@ const (
 )
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
-// on the size and read time of request bodies. Requests with a valid token have slots of their own,
-// which anonymous clients cannot occupy.
-func guard(h http.Handler, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
-	clients, err := lru.New[netip.Prefix, *rate.Limiter](maxClients)
+// on the size and read time of request bodies. Requests with a valid token have no limit on their
+// rate, and slots of their own, which anonymous clients cannot occupy.
+func guard(h *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
+	clients, err := lru.New[netip.Prefix, *clientRates](maxClients)
 	if err != nil {
 		return nil, err
 	}
 	anonymous, authenticated := newSlots(cfg.Requests, routingTimeout), newSlots(cfg.Requests, publishTimeout)
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		// The rate limit comes first, because it also limits guessing the token.
-		if cfg.Rate > 0 && !limiterOf(clients, clientOf(r), cfg.Rate).Allow() {
+		client := ratesOf(clients, clientOf(r), cfg.Rate)
+		pool, ctx := authenticated, r.Context()
+		switch valid, allowed := client.admit(r, hasToken); {
+		case !allowed:
 			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cfg.Rate))
 			return
-		}
-		pool := anonymous
-		if hasToken(r) {
-			pool = authenticated
+		case !valid:
+			pool, ctx = anonymous, context.WithValue(ctx, limiterKey{}, client.requests)
 		}
 		for _, slots := range pool.neededBy(r) {
 			select {
@@ -46,11 +47,13 @@ func guard(h http.Handler, cfg Config, hasToken func(*http.Request) bool) (http.
 				return
 			}
 		}
-		body, release := pool.bytes.Open(w, r)
-		defer release()
 		// net/http needs the original body in r to reject a request without waiting for the rest.
-		limited := r.WithContext(r.Context())
-		limited.Body = body
+		limited := r.WithContext(ctx)
+		if pool != authenticated || !isReplacement(h, r) {
+			body, release := pool.bytes.Open(w, r)
+			defer release()
+			limited.Body = body
+		}
 		h.ServeHTTP(w, limited)
 		r.Pattern = limited.Pattern // tracing middleware names spans after the pattern
 	}), nil
@@ -73,15 +76,58 @@ func (s slots) neededBy(r *http.Request) []chan struct{} {
 	return []chan struct{}{s.requests}
 }
 
-// limiterOf returns a client's rate limiter, creating it if necessary. A new client's concurrent
-// first requests may each create one; this race is harmless.
-func limiterOf(clients lru.Cache[netip.Prefix, *rate.Limiter], client netip.Prefix, perSecond float64) *rate.Limiter {
-	l, ok := clients.Get(client)
-	if !ok {
-		l = rate.NewLimiter(rate.Limit(perSecond), max(1, int(burstSeconds*perSecond)))
-		clients.Add(client, l)
+func isReplacement(mux *http.ServeMux, r *http.Request) bool {
+	if r.Method != http.MethodPut {
+		return false
 	}
-	return l
+	_, pattern := mux.Handler(r)
+	return pattern == replacePattern
+}
+
+// clientRates holds the rate limiters of one client.
+type clientRates struct {
+	requests *rate.Limiter // without the token
+	guesses  *rate.Limiter // with a wrong one
+}
+
+// ratesOf returns a client's rate limiters, creating them if necessary. A new client's concurrent
+// first requests may each create some; this race is harmless.
+func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix, perSecond float64) *clientRates {
+	c, ok := clients.Get(client)
+	if !ok {
+		limit, burst := rate.Limit(perSecond), max(1, int(burstSeconds*perSecond))
+		if perSecond < 0 {
+			limit = rate.Inf
+		}
+		c = &clientRates{rate.NewLimiter(limit, burst), rate.NewLimiter(limit, burst)}
+		clients.Add(client, c)
+	}
+	return c
+}
+
+// admit reports whether r has the token, and whether it is within the client's rate. A client that
+// has guessed too often is refused without a look at its token.
+func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool) (valid, allowed bool) {
+	switch {
+	case r.Header.Get("Authorization") == "":
+	case c.guesses.Limit() != rate.Inf && c.guesses.Tokens() < 1:
+		return false, false
+	case hasToken(r):
+		return true, true
+	default:
+		c.guesses.Allow()
+	}
+	return false, c.requests.Allow()
+}
+
+type limiterKey struct{}
+
+// awaitRate waits until the client of a request may make another one.
+func awaitRate(ctx context.Context) error {
+	if limiter, limited := ctx.Value(limiterKey{}).(*rate.Limiter); limited {
+		return limiter.Wait(ctx)
+	}
+	return ctx.Err()
 }
 
 // rejectTemporarily rejects a request and tells the client to retry after a second.

@@ -66,7 +66,7 @@ func provide(n *tapestry.Node) http.HandlerFunc {
 				writeError(w, fmt.Errorf("%w: provider %d has the schema %q, want bitswap", errRequest, i, p.Schema))
 				return
 			}
-			until, err := n.PublishFor(r.Context(), tapestry.SignedProvider{Payload: p.Payload, Signature: p.Signature})
+			until, err := n.PublishFor(r.Context(), tapestry.SignedProvider{Payload: p.Payload, Signature: p.Signature, Protocol: p.Protocol})
 			if errors.Is(err, tapestry.ErrWord) {
 				writeText(w, err.Error(), http.StatusForbidden)
 				return

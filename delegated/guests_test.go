@@ -375,3 +375,36 @@ func TestGuestObjectsWithdrawnWhileUnreachable(t *testing.T) {
 		expect(40*time.Second, 0, guests...)
 	})
 }
+
+func TestFiltersSeeAGuestsProtocol(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		nodes := newOverlay(t, 2, tapestry.WithDatastore(dssync.MutexWrap(datastore.NewMapDatastore())), tapestry.WithGuests(40))
+		g, _ := newGuest(t, serve(t, nodes[1], delegated.Config{}), 1, "/ip4/0.0.0.0/tcp/4001")
+		content := cidOf(t, "content")
+		if _, err := g.provide([]cid.Cid{content}, time.Hour); err != nil {
+			t.Fatal(err)
+		}
+		if got := fmt.Sprint(nodes[1].Status().Conditions); !strings.Contains(got, "0.0.0.0") {
+			t.Errorf("conditions of a guest without a real address: %s", got)
+		}
+		s, path := serve(t, nodes[0], delegated.Config{}), providePath+content.String()+"?filter-protocols="
+		found, filtered, absent := s.get(path+"transport-bitswap"), s.get(path+"other"), s.get(providePath+cidOf(t, "absent").String())
+		if !strings.Contains(found.body, `"Protocols":["transport-bitswap"]`) {
+			t.Errorf("with its protocol: %s", found.body)
+		}
+		if got, want := filtered.header.Get("Cache-Control"), absent.header.Get("Cache-Control"); got != want || strings.Contains(filtered.body, `"ID"`) {
+			t.Errorf("with another protocol: %s, cached as %q, want %q", filtered.body, got, want)
+		}
+		for accept, want := range map[string]string{
+			"application/x-ndjson":                         "application/x-ndjson",
+			"application/x-ndjson;q=0":                     "application/json",
+			"application/x-ndjson;q=0.5, application/json": "application/json",
+			"application/json;q=0.5, application/x-ndjson": "application/x-ndjson",
+		} {
+			if got := s.get(path, "Accept: "+accept).header.Get("Content-Type"); got != want {
+				t.Errorf("Accept: %s gets %s", accept, got)
+			}
+		}
+	})
+}

@@ -8,15 +8,14 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
-	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/input"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // objects serves /tapestry/v1/objects, which locates, publishes and withdraws objects of any
@@ -29,7 +28,7 @@ type objects struct {
 // ObjectsRequest is the body of a request to publish or withdraw objects.
 type ObjectsRequest struct {
 	App     tapestry.AppID `json:"app"`     // default: tapestry.ProvidersApp
-	Objects []string       `json:"objects"` // GUIDs, CIDs or multihashes, at most MaxObjects
+	Objects []string       `json:"objects"` // as for tapestry.ParseGUID, at most MaxObjects
 }
 
 // ObjectsReply is the result of an ObjectsRequest.
@@ -37,6 +36,8 @@ type ObjectsReply struct {
 	Done   int       `json:"done"` // number of objects published or withdrawn
 	Failed []Failure `json:"failed"`
 	More   int       `json:"more"` // number of failures omitted from Failed
+	// Missing is the number of objects in Done that were to be withdrawn, but were not published.
+	Missing int `json:"missing,omitempty"`
 	tapestry.Cost
 }
 
@@ -57,6 +58,7 @@ type Replica struct {
 	ID    tapestry.ID `json:"id"`
 	Peer  string      `json:"peer"`
 	Addrs []string    `json:"addrs"`
+	URL   string      `json:"url,omitempty"` // set if the server is a content store
 	proximity
 }
 
@@ -64,11 +66,7 @@ type Replica struct {
 // requested objects.
 func (o *objects) write(do func(context.Context, tapestry.AppID, []tapestry.GUID, tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
-		if status, why := o.authorize(r); status != 0 {
-			if status == http.StatusUnauthorized {
-				w.Header().Set("WWW-Authenticate", "Bearer")
-			}
-			http.Error(w, why, status)
+		if !o.admit(w, r) {
 			return
 		}
 		deadline := time.Now().Add(publishTimeout)
@@ -121,6 +119,18 @@ func (r ObjectsReply) withFailures(failed []tapestry.Failure, names map[tapestry
 	return r
 }
 
+// admit reports whether a request has the token. If not, it writes the response.
+func (o *objects) admit(w http.ResponseWriter, r *http.Request) bool {
+	status, why := o.authorize(r)
+	if status == http.StatusUnauthorized {
+		w.Header().Set("WWW-Authenticate", "Bearer")
+	}
+	if status != 0 {
+		http.Error(w, why, status)
+	}
+	return status == 0
+}
+
 // authorize checks the request's bearer token. It returns status 0 if the request is authorized,
 // and otherwise an HTTP status and a message.
 func (o *objects) authorize(r *http.Request) (status int, why string) {
@@ -166,18 +176,27 @@ func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, name
 	case q.App == "":
 		q.App = tapestry.ProvidersApp
 	}
-	names = make(map[tapestry.GUID]string, len(q.Objects))
-	for i, name := range q.Objects {
-		g, err := tapestry.ParseGUID(name)
-		if err != nil {
-			return q, nil, nil, fmt.Errorf("%w: objects[%d]: %w", errRequest, i, err)
-		}
+	all, err := parseObjects(q.Objects, tapestry.ParseGUID)
+	names = make(map[tapestry.GUID]string, len(all))
+	for i, g := range all {
 		if _, duplicate := names[g]; !duplicate {
 			guids = append(guids, g)
-			names[g] = name
+			names[g] = q.Objects[i]
 		}
 	}
-	return q, guids, names, nil
+	return q, guids, names, err
+}
+
+// parseObjects returns the GUID of each name in a request.
+func parseObjects(names []string, parse func(string) (tapestry.GUID, error)) ([]tapestry.GUID, error) {
+	guids := make([]tapestry.GUID, len(names))
+	for i, name := range names {
+		var err error
+		if guids[i], err = parse(name); err != nil {
+			return nil, fmt.Errorf("%w: objects[%d]: %w", errRequest, i, err)
+		}
+	}
+	return guids, nil
 }
 
 func (o *objects) publish(ctx context.Context, app tapestry.AppID, gs []tapestry.GUID, each tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error) {
@@ -186,85 +205,9 @@ func (o *objects) publish(ctx context.Context, app tapestry.AppID, gs []tapestry
 }
 
 func (o *objects) withdraw(ctx context.Context, app tapestry.AppID, gs []tapestry.GUID, each tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error) {
+	missing := stores.Of(o.node).CountUnpublished(ctx, string(app), gs)
 	r, err := o.node.UnpublishObjects(ctx, app, slices.Values(gs), each)
-	return ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err
-}
-
-// A lookup holds the arguments of a request for the servers of an object.
-type lookup struct {
-	guid tapestry.GUID
-	app  tapestry.AppID
-	opts []tapestry.LocateOption
-}
-
-// parseLookup parses the object in the path, and the query parameters app=NAME, limit=N, zone=LABEL
-// and local=true.
-func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
-	query := r.URL.Query()
-	q.app = tapestry.ProvidersApp
-	if query.Has("app") {
-		q.app = tapestry.AppID(query.Get("app"))
-	}
-	if q.guid, err = o.cfg.Names(q.app, r.PathValue("object")); err == nil {
-		q.opts, err = locateOptions(query)
-	}
-	if err != nil {
-		return q, fmt.Errorf("%w: %w", errRequest, err)
-	}
-	return q, nil
-}
-
-// locate responds with the servers of an object.
-func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
-	q, err := o.parseLookup(r)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
-	defer cancel()
-	reply, v := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}, new(resultInfo)
-	for replica, err := range o.node.LocateObject(ctx, q.guid, q.app, q.opts...) {
-		if err != nil {
-			writeError(w, err)
-			return
-		}
-		v.add(replica.Expires)
-		reply.Replicas = append(reply.Replicas, replicaOf(replica))
-	}
-	w.Header().Set("Cache-Control", cacheControl(time.Until(v.expires)))
-	writeJSON(w, reply)
-}
-
-func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {
-	if text := query.Get("limit"); text != "" {
-		limit, err := strconv.Atoi(text)
-		if err != nil {
-			return nil, fmt.Errorf("limit: %q is not a number", text)
-		}
-		opts = append(opts, tapestry.Limit(limit))
-	}
-	zone, local := query.Get("zone"), false
-	if text := query.Get("local"); text != "" {
-		if local, err = strconv.ParseBool(text); err != nil {
-			return nil, fmt.Errorf("local: %q: want true or false", text)
-		}
-	}
-	switch {
-	case local:
-		opts = append(opts, tapestry.LocalOnly(zone))
-	case zone != "":
-		opts = append(opts, tapestry.Prefer(zone))
-	}
-	return opts, nil
-}
-
-func replicaOf(r tapestry.Replica) Replica {
-	to := Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, proximity: proximityOf(r)}
-	for _, a := range r.Peer.Addrs {
-		to.Addrs = append(to.Addrs, a.String())
-	}
-	return to
+	return ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), More: r.More, Cost: r.Cost}, r.Failed, err
 }
 
 // writeError writes the error response for err.

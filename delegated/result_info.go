@@ -9,6 +9,10 @@ import (
 	"os"
 	"strconv"
 	"time"
+
+	"github.com/ipfs/boxo/routing/http/filters"
+	"github.com/ipfs/boxo/routing/http/types"
+	results "github.com/ipfs/boxo/routing/http/types/iter"
 )
 
 // resultInfo carries the outcome of a lookup from the router to the HTTP response, because the
@@ -19,6 +23,8 @@ type resultInfo struct {
 	expires time.Time // earliest expiry of any result; zero if some result has none
 	// incomplete is set if the results so far are not known to be all.
 	incomplete bool
+	// The request's filters, which boxo's server applies to the results.
+	addrs, protocols []string
 }
 
 // headerIncomplete marks a list of providers that may lack some. It is a trailer if the list is
@@ -30,6 +36,15 @@ func (info *resultInfo) add(expires time.Time) {
 	info.results++
 	if info.results == 1 || expires.Before(info.expires) {
 		info.expires = expires
+	}
+}
+
+// addRecord is like add, but ignores a record that the filters will remove.
+func (info *resultInfo) addRecord(rec *types.PeerRecord, expires time.Time) {
+	copied := *rec // The filters modify it.
+	one := results.FromSlice([]results.Result[types.Record]{{Val: &copied}})
+	if filters.ApplyFiltersToIter(one, info.addrs, info.protocols).Next() {
+		info.add(expires)
 	}
 }
 
@@ -53,7 +68,8 @@ func resultInfoFrom(ctx context.Context) *resultInfo {
 // that the router fills in. malformed is the status for malformed requests.
 func withResultInfo(h http.Handler, malformed int) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		info := new(resultInfo)
+		query := r.URL.Query()
+		info := &resultInfo{addrs: filters.ParseFilter(query.Get("filter-addrs")), protocols: filters.ParseFilter(query.Get("filter-protocols"))}
 		h.ServeHTTP(&resultWriter{ResponseWriter: w, info: info, malformed: malformed}, r.WithContext(context.WithValue(r.Context(), resultInfoKey{}, info)))
 		if info.incomplete && isStreamed(w.Header()) {
 			w.Header().Set(http.TrailerPrefix+headerIncomplete, "true")

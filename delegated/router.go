@@ -79,8 +79,9 @@ func (p *providerIter) Next() bool {
 	case err != nil:
 		p.current = results.Result[types.Record]{Err: p.info.fail(err)}
 	default:
-		p.info.add(replica.Expires)
-		p.current = results.Result[types.Record]{Val: recordOf(replica)}
+		rec := recordOf(replica)
+		p.info.addRecord(rec, validUntil(replica))
+		p.current = results.Result[types.Record]{Val: rec}
 	}
 	return true
 }
@@ -111,14 +112,17 @@ func proximityOf(r tapestry.Replica) proximity {
 
 func recordOf(r tapestry.Replica) *types.PeerRecord {
 	rec := peerRecord(r.Peer)
+	if r.Protocol != "" {
+		rec.Protocols = []string{r.Protocol}
+	}
 	if text, err := json.Marshal(proximityOf(r)); err == nil { // cannot fail
 		rec.Extra = map[string]json.RawMessage{"tapestry": text}
 	}
 	return rec
 }
 
-// peerRecord converts p to a peer record. Protocols is left empty, because the overlay does not
-// know which transfer protocols a peer supports.
+// peerRecord converts p to a peer record. Protocols is left empty, because only a guest says
+// which transfer protocol it supports.
 func peerRecord(p peer.AddrInfo) *types.PeerRecord {
 	rec := &types.PeerRecord{Schema: types.SchemaPeer, ID: &p.ID, Addrs: []types.Multiaddr{}}
 	for _, a := range p.Addrs {
@@ -148,8 +152,9 @@ func (r *router) GetClosestPeers(ctx context.Context, key cid.Cid) (results.Resu
 func peersFound(ctx context.Context, infos ...peer.AddrInfo) results.ResultIter[*types.PeerRecord] {
 	var found []results.Result[*types.PeerRecord]
 	for _, info := range infos {
-		resultInfoFrom(ctx).add(time.Now().Add(peerTTL))
-		found = append(found, results.Result[*types.PeerRecord]{Val: peerRecord(info)})
+		rec := peerRecord(info)
+		resultInfoFrom(ctx).addRecord(rec, time.Now().Add(peerTTL))
+		found = append(found, results.Result[*types.PeerRecord]{Val: rec})
 	}
 	return results.FromSlice(found)
 }

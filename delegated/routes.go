@@ -2,7 +2,9 @@ package delegated
 
 import (
 	"fmt"
+	"mime"
 	"net/http"
+	"strconv"
 	"strings"
 
 	"github.com/ipfs/boxo/routing/http/server"
@@ -72,13 +74,28 @@ func byMethod(methods map[string]http.Handler) http.Handler {
 func asJSON(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		accept := typeJSON
-		if strings.Contains(strings.ToLower(strings.Join(r.Header.Values("Accept"), ",")), typeNDJSON) {
+		if prefersStream(r.Header) {
 			accept = typeNDJSON
 		}
 		r = r.Clone(r.Context())
 		r.Header.Set("Accept", accept)
 		h.ServeHTTP(w, r)
 	})
+}
+
+// prefersStream reports whether the client lists NDJSON, with a quality above 0 and no lower than
+// that of JSON.
+func prefersStream(header http.Header) bool {
+	quality := map[string]float64{}
+	for entry := range strings.SplitSeq(strings.Join(header.Values("Accept"), ","), ",") {
+		mediaType, params, _ := mime.ParseMediaType(entry) // It returns the type despite invalid parameters.
+		q, err := strconv.ParseFloat(params["q"], 64)
+		if err != nil {
+			q = 1
+		}
+		quality[mediaType] = q
+	}
+	return quality[typeNDJSON] > 0 && quality[typeNDJSON] >= quality[typeJSON]
 }
 
 // anyOrigin adds the CORS headers of the specification, which allow any origin. They are set on

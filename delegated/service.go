@@ -11,6 +11,7 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // Config defaults and fixed limits.
@@ -39,13 +40,14 @@ type Config struct {
 	// withdraw objects. If it is empty, all such requests are rejected.
 	Token string
 	// CurrentToken returns the bearer token, and allows it to be rotated at run time. It is called for
-	// each publish or withdraw request. If nil, Token is used.
+	// each request that may need it. If nil, Token is used.
 	CurrentToken func() string
 	// Except lists applications whose objects cannot be published or withdrawn over HTTP.
 	Except []tapestry.AppID
 	// Rate is the maximum number of requests per second per client (an IPv4 address or an IPv6 /64).
 	// Bursts of four times that number are allowed. Zero means DefaultRate. A negative value disables
-	// the limit; use that behind a proxy that does its own rate limiting.
+	// the limit; use that behind a proxy that does its own rate limiting. Requests with the token are
+	// not limited.
 	Rate float64
 	// Requests is the maximum number of concurrent requests from all anonymous clients. Clients with
 	// the token may make as many again. Zero means DefaultRequests.
@@ -91,6 +93,9 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	o := &objects{n, cfg}
 	mux.HandleFunc("GET /tapestry/v1/objects/{object}", o.locate)
 	mux.Handle("GET /tapestry/v1/objects/{object}/watch", newWatches(o))
+	mux.Handle("POST /tapestry/v1/objects/locate", newBatches(o))
+	mux.HandleFunc("GET /tapestry/v1/nearest/{object}", o.redirect)
+	o.handleStores(mux)
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))
@@ -142,8 +147,12 @@ func statusOf(err error) (status int, retry time.Duration) {
 		return http.StatusGatewayTimeout, 0
 	case errors.Is(err, routing.ErrNotSupported):
 		return http.StatusNotImplemented, 0
-	case errors.Is(err, tapestry.ErrNotFound):
+	case errors.Is(err, tapestry.ErrNotFound), errors.Is(err, stores.ErrNoStore):
 		return http.StatusNotFound, 0
+	case errors.Is(err, stores.ErrConflict):
+		return http.StatusConflict, 0
+	case errors.Is(err, stores.ErrFull):
+		return http.StatusInsufficientStorage, 0
 	case errors.Is(err, tapestry.ErrOption), errors.Is(err, tapestry.ErrInvalid):
 		return http.StatusBadRequest, 0
 	}

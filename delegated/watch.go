@@ -67,7 +67,7 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		w.Header().Set("Cache-Control", "no-store")
 		reply := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}
 		for _, replica := range replicas {
-			reply.Replicas = append(reply.Replicas, replicaOf(replica))
+			reply.Replicas = append(reply.Replicas, q.replicaOf(replica))
 		}
 		extend()
 		if json.NewEncoder(w).Encode(reply) != nil || out.Flush() != nil || r.Method == http.MethodHead {

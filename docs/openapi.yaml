@@ -199,14 +199,15 @@ paths:
       tags: [http]
       summary: Find the servers of any object.
       parameters: &lookup
-        - {name: object, in: path, required: true, description: "A GUID, CID or multihash.", schema: {$ref: "#/components/schemas/Identifier"}}
-        - {name: app, in: query, schema: {$ref: "#/components/schemas/App"}}
-        - {name: zone, in: query, description: Prefer servers in this zone., schema: {type: string}}
-        - name: local
+        - &object {name: object, in: path, required: true, description: "A SHA-256, GUID, CID or multihash.", schema: {$ref: "#/components/schemas/Identifier"}}
+        - &app {name: app, in: query, schema: {$ref: "#/components/schemas/App"}}
+        - &zone {name: zone, in: query, description: Prefer servers in this zone., schema: {type: string}}
+        - &local
+          name: local
           in: query
           description: Return only servers in `zone`, or without it, in the daemon's zone.
           schema: {type: boolean, default: false}
-        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
+        - &limit {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
       responses:
         "200":
           description: The servers, nearest to the daemon first.
@@ -230,8 +231,8 @@ paths:
       responses:
         "200":
           description: >-
-            The current servers, and another line within a second of each change. The stream ends
-            after ten minutes, or when the daemon stops; then request it again.
+            The current servers, and another line within a second of each change, or within ten of
+            a change in the health of a store. The stream ends after ten minutes, or when the daemon stops; then request it again.
           content:
             application/x-ndjson:
               schema: {$ref: "#/components/schemas/Replicas"}
@@ -240,6 +241,214 @@ paths:
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Timeout"}
+
+  /tapestry/v1/objects/locate:
+    post:
+      operationId: locateObjects
+      tags: [http]
+      summary: Find the servers of many objects.
+      description: Without the token, each object counts as a request, and the stream is paced to --http-rate.
+      security: [{}, {token: []}]
+      parameters: [*app, *zone, *local, *limit]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [objects]
+              additionalProperties: false
+              properties:
+                app: {$ref: "#/components/schemas/App"}
+                objects: {type: array, maxItems: 10000, items: {$ref: "#/components/schemas/Identifier"}}
+      responses:
+        "200":
+          description: One line for each object, in the order in which the lookups end.
+          content:
+            application/x-ndjson:
+              schema: {$ref: "#/components/schemas/Result"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "408": {$ref: "#/components/responses/SlowBody"}
+        "413": {$ref: "#/components/responses/LargeBody"}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
+  /tapestry/v1/nearest/{object}:
+    get:
+      operationId: redirectToObject
+      tags: [http]
+      summary: Redirect to an object at its nearest healthy store.
+      parameters: [*object, *app, *zone, *local]
+      responses:
+        "302":
+          description: If the store's URL has no placeholder, the object is appended to its path.
+          headers:
+            Location: {required: true, schema: {type: string}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404": {description: None of the object's 16 nearest servers is a healthy store., content: *text}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "504": {$ref: "#/components/responses/Timeout"}
+
+  /tapestry/v1/stores:
+    get:
+      operationId: listStores
+      tags: [http]
+      summary: Describe the daemon's content stores. See stores.md.
+      security: [{token: []}]
+      responses:
+        "200":
+          description: The stores, by name.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [stores]
+                properties:
+                  stores: {type: array, items: {$ref: "#/components/schemas/Store"}}
+        "401": &unauthorized {description: The token is missing or invalid., content: *text}
+        "403": &forbidden {description: The daemon has no token., content: *text}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+
+  /tapestry/v1/stores/{name}:
+    parameters: &name
+      - {name: name, in: path, required: true, schema: {type: string, pattern: "^[A-Za-z0-9][A-Za-z0-9._-]{0,63}$"}}
+    get:
+      operationId: describeStore
+      tags: [http]
+      summary: Describe a store.
+      security: [{token: []}]
+      responses:
+        "200": &store
+          description: The store. After a PUT, with the result of its first check.
+          content:
+            application/json:
+              schema: {$ref: "#/components/schemas/Store"}
+        "401": *unauthorized
+        "403": *forbidden
+        "404": &noStore {description: The store is not registered., content: *text}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    put:
+      operationId: registerStore
+      tags: [http]
+      summary: Register a store, or change its URL and its check. Its objects stay.
+      security: [{token: []}]
+      requestBody:
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [url]
+              additionalProperties: false
+              properties:
+                url: &url {type: string, maxLength: 1024, description: "An http or https URL without credentials. `{hash}` stands for the object."}
+                check: &check {type: string, maxLength: 1024, description: "The URL of the health check, or `none`. By default, the check uses `url`."}
+                app: {$ref: "#/components/schemas/App"}
+      responses:
+        "200": *store
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": *unauthorized
+        "403": *forbidden
+        "408": {$ref: "#/components/responses/SlowBody"}
+        "409": {description: "The store has another application, or other settings in the config file.", content: *text}
+        "413": {$ref: "#/components/responses/LargeBody"}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {description: The daemon has 32 stores., content: *text}
+    delete:
+      operationId: deleteStore
+      tags: [http]
+      summary: Remove a store, and withdraw its objects.
+      security: [{token: []}]
+      responses: &change
+        "200":
+          description: The change is on disk, and lookups show it.
+          content: &changed
+            application/json:
+              schema: {$ref: "#/components/schemas/Change"}
+        "202": {description: The change is on disk. The daemon keeps trying to publish it., content: *changed}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": *unauthorized
+        "403": *forbidden
+        "404": *noStore
+        "408": {$ref: "#/components/responses/SlowBody"}
+        "409": {description: "The store to delete is in the config file, or a later replacement has begun.", content: *text}
+        "413": {$ref: "#/components/responses/LargeBody"}
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "500": {$ref: "#/components/responses/Internal"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+        "507": {description: The stores would have more objects than --max-published. Nothing has changed., content: *text}
+
+  /tapestry/v1/stores/{name}/objects:
+    parameters: *name
+    get:
+      operationId: listStoreObjects
+      tags: [http]
+      summary: List a page of a store's objects.
+      security: [{token: []}]
+      parameters:
+        - {name: from, in: query, description: The `next` of the previous page., schema: {type: string}}
+        - {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 20000, default: 1000}}
+      responses:
+        "200":
+          description: GUIDs in ascending order. The last page has no `next`.
+          content:
+            application/json:
+              schema:
+                type: object
+                required: [objects]
+                properties:
+                  objects: {type: array, items: {$ref: "#/components/schemas/ID"}}
+                  next: {$ref: "#/components/schemas/ID"}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "401": *unauthorized
+        "403": *forbidden
+        "404": *noStore
+        "429": {$ref: "#/components/responses/RateLimit"}
+        "503": {$ref: "#/components/responses/Unavailable"}
+    post:
+      operationId: addStoreObjects
+      tags: [http]
+      summary: Add objects to a store.
+      security: [{token: []}]
+      requestBody: &storeObjects
+        required: true
+        content:
+          application/json:
+            schema:
+              type: object
+              required: [objects]
+              additionalProperties: false
+              properties:
+                objects: {type: array, maxItems: 20000, items: {$ref: "#/components/schemas/Identifier"}}
+      responses: *change
+    put:
+      operationId: replaceStoreObjects
+      tags: [http]
+      summary: Replace all objects of a store.
+      description: >-
+        Nothing changes unless the whole list arrives and is valid. Additions and withdrawals that
+        arrive meanwhile take precedence over it.
+      security: [{token: []}]
+      requestBody:
+        description: One object at the start of each line. The body may have any size, and pause for up to 30 s.
+        content: *text
+      responses: *change
+
+  /tapestry/v1/stores/{name}/objects/withdraw:
+    parameters: *name
+    post:
+      operationId: withdrawStoreObjects
+      tags: [http]
+      summary: Withdraw objects from a store.
+      security: [{token: []}]
+      requestBody: *storeObjects
+      responses: *change
 
   /tapestry/v1/objects:
     post:
@@ -363,7 +572,7 @@ components:
     LargeBody: {description: The body is larger than 4 MiB., content: *text}
     BadKey: {description: "The identifier is malformed, or it or a filter is too long.", content: *text}
     RateLimit:
-      description: This client has exceeded --http-rate.
+      description: This client has exceeded --http-rate, without the token or with wrong ones.
       headers:
         Retry-After: {required: true, description: Seconds., schema: {type: integer}}
       content: *text
@@ -400,6 +609,7 @@ components:
         Schema: {type: string, enum: [peer]}
         ID: {$ref: "#/components/schemas/PeerID"}
         Addrs: {$ref: "#/components/schemas/Addresses"}
+        Protocols: {type: array, items: {type: string}, description: The protocol that a delegated provider has named.}
         tapestry:
           type: object
           description: Only for providers.
@@ -433,7 +643,7 @@ components:
       required: [guid, replicas]
       properties:
         guid: {$ref: "#/components/schemas/ID"}
-        replicas:
+        replicas: &replicas
           type: array
           items:
             type: object
@@ -442,10 +652,44 @@ components:
               id: {$ref: "#/components/schemas/ID"}
               peer: {$ref: "#/components/schemas/PeerID"}
               addrs: {$ref: "#/components/schemas/Addresses"}
+              url: {type: string, description: "Only for a store: its URL, with the object in place of the placeholder."}
               rttMs: *rtt
               measured: *measured
               zone: {type: string}
               expires: *expires
+
+    Result:
+      type: object
+      required: [object, result, guid, replicas]
+      properties:
+        object: {type: string, description: As in the request.}
+        result: {type: string, enum: [found, absent, unknown]}
+        reason: {type: string, description: Why the result is unknown.}
+        guid: {$ref: "#/components/schemas/ID"}
+        replicas: *replicas
+
+    Store:
+      type: object
+      required: [name, url, app, configured, healthy, objects]
+      properties:
+        name: {type: string}
+        url: *url
+        check: *check
+        app: {$ref: "#/components/schemas/App"}
+        configured: {type: boolean, description: The store is in the config file.}
+        healthy: {type: boolean}
+        trouble: {type: string, description: Why it is not healthy.}
+        objects: {type: integer}
+
+    Change:
+      type: object
+      required: [added, withdrawn, missing, objects]
+      properties:
+        added: {type: integer, description: The objects that the store did not have.}
+        withdrawn: {type: integer}
+        missing: {type: integer, description: "The objects that were to be withdrawn, but that the store did not have."}
+        objects: {type: integer, description: The size of the set after the change.}
+        pending: {type: string, description: Why lookups do not show the whole change yet.}
 
     Report:
       type: object
@@ -462,6 +706,7 @@ components:
               object: {type: string}
               reason: {type: string}
         more: {type: integer, description: The failures that are not listed.}
+        missing: {type: integer, description: "Those of `done` that were to be withdrawn, but were not published, or only by a store."}
         messages: {type: integer, format: int64, description: The cost in overlay messages.}
         bytes: {type: integer, format: int64, description: The size of these messages.}
 

@@ -144,7 +144,7 @@ func TestDaemonHasFlagForEverySetting(t *testing.T) {
 	cmd := find(t, "daemon")
 	for _, key := range config.Keys() {
 		name := strings.ReplaceAll(key, "_", "-")
-		if key != config.RegistriesKey && cmd.Flags().Lookup(name) == nil && cmd.InheritedFlags().Lookup(name) == nil {
+		if key != config.RegistriesKey && key != "stores" && cmd.Flags().Lookup(name) == nil && cmd.InheritedFlags().Lookup(name) == nil {
 			t.Errorf("no flag --%s", name)
 		}
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"fmt"
 	"os"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -26,7 +27,7 @@ type bulkOptions struct {
 
 // flags adds --from and --app to cmd.
 func (s *bulkOptions) flags(cmd *cobra.Command) {
-	cmd.Flags().StringVar(&s.from, "from", "", "file with one GUID, CID or multihash per line, or - for standard input")
+	cmd.Flags().StringVar(&s.from, "from", "", "file with one GUID, SHA-256 or CID per line, or - for standard input")
 	cmd.Flags().StringVar(&s.app, "app", "", "application ID of the objects, if they are not files")
 }
 
@@ -66,10 +67,28 @@ func (s *bulkOptions) run(c *cli, cmd *cobra.Command) error {
 	if err != nil {
 		return err
 	}
-	return bulk.Run(&c.UI, in, bulk.Operation{
+	missing := 0
+	err = bulk.Run(&c.UI, in, bulk.Operation{
 		Source: source, Verb: s.verb,
 		Send: func(guids []tapestry.GUID) (control.ObjectsReply, error) {
-			return s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})
+			reply, err := s.do(client, cmd.Context(), control.ObjectsRequest{App: tapestry.AppID(s.app), GUIDs: guids})
+			missing += reply.Missing
+			return reply, err
 		},
 	})
+	if args := cmd.Flags().Args(); err == nil && missing > 0 && len(args) == 1 {
+		return stillPublished(cmd.Context(), client, tapestry.AppID(s.app), args[0])
+	}
+	return err
+}
+
+// stillPublished returns an error if this daemon publishes the other spelling of an object that it
+// was to withdraw, and did not publish.
+func stillPublished(ctx context.Context, client *control.Client, app tapestry.AppID, name string) error {
+	other, servers := findOtherSpelling(ctx, client, app, name)
+	status, err := client.Status(ctx, control.StatusRequest{})
+	if err != nil || !slices.ContainsFunc(servers, func(r control.Replica) bool { return r.ID == status.Node.ID }) {
+		return nil
+	}
+	return &control.Error{Code: control.NotFound, Message: fmt.Sprintf("this daemon publishes the same SHA-256 as %s, which is another object", other)}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 func (c *cli) locate() *cobra.Command {
@@ -25,8 +26,8 @@ func (c *cli) locate() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "locate GUID",
 		Short: "List the servers of an object, nearest first",
-		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A file's
-SHA-256 or raw CID works too.
+		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A SHA-256
+or a CID works too. A content store is listed with its URL.
 
 Exits with 3 if the roots agree that there is no server, and 4 if the roots or all servers are
 unreachable.`,
@@ -47,12 +48,16 @@ unreachable.`,
 				q.Zone, q.LocalOnly = only, true
 			}
 			if watch {
-				return client.Watch(cmd.Context(), q, c.printWatchEvent)
+				return client.Watch(cmd.Context(), q, func(e control.WatchEvent) {
+					expandURLs(e.Replicas, args[0])
+					c.printWatchEvent(e)
+				})
 			}
 			a, err := client.Locate(cmd.Context(), q)
 			if err != nil {
-				return err
+				return withOtherSpelling(cmd.Context(), client, q.App, args[0], err)
 			}
+			expandURLs(a.Replicas, args[0])
 			if a.Incomplete != "" {
 				fmt.Fprintln(c.Err, "warning:", termui.Escape(a.Incomplete))
 			}
@@ -150,9 +155,23 @@ func traceTables(w io.Writer, text string, names map[tapestry.ID]string) {
 
 // replicaTable writes one row per replica, in the given order (nearest first).
 func replicaTable(w io.Writer, replicas []control.Replica) {
-	termui.Row(w, "SERVER", "RTT", "PEER", "ADDRESS", "HOST")
+	hasURLs := slices.ContainsFunc(replicas, func(r control.Replica) bool { return r.URL != "" })
+	row := func(cells ...any) {
+		if !hasURLs {
+			cells = cells[:len(cells)-1]
+		}
+		termui.Row(w, cells...)
+	}
+	row("SERVER", "RTT", "PEER", "ADDRESS", "HOST", "URL")
 	for _, r := range replicas {
-		termui.Row(w, r.ID, rtt(r), r.Peer, firstAddr(r), cmp.Or(r.Host, "-"))
+		row(r.ID, rtt(r), r.Peer, firstAddr(r), cmp.Or(r.Host, "-"), cmp.Or(r.URL, "-"))
+	}
+}
+
+// expandURLs puts the name of an object into the URLs of its stores.
+func expandURLs(replicas []control.Replica, object string) {
+	for i, r := range replicas {
+		replicas[i].URL = stores.Expand(r.URL, object)
 	}
 }
 

@@ -151,6 +151,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	if a.IPFS != nil {
 		termui.Row(w, "IPFS node", ipfsText(*a.IPFS))
 	}
+	for _, s := range a.Stores {
+		termui.Row(w, "store", storeText(s))
+	}
 	if a.Mirror != nil {
 		mirrorRows(w, *a.Mirror)
 	}
@@ -280,4 +283,12 @@ func linksText(all, clients, limit, most int) string {
 		return fmt.Sprintf("%d of %d (most %d)", all, limit, most)
 	}
 	return fmt.Sprintf("%d of %d, and %d to clients (most %d)", all-clients, limit, clients, most)
+}
+
+func storeText(s control.Store) string {
+	state := "down"
+	if s.Healthy {
+		state = "up"
+	}
+	return fmt.Sprintf("%s: %s, %s in %s, at %s", s.Name, state, termui.Count(s.Objects, "object"), s.App, s.URL)
 }

@@ -106,3 +106,23 @@ func (b *body) restartTimeout() {
 func (b *body) setTimeout(timeout time.Duration) {
 	_ = http.NewResponseController(b.w).SetReadDeadline(time.Now().Add(timeout)) // Some writers have none.
 }
+
+// Stream returns the body of r, which may be of any size and take any time. Reading it fails if no
+// data arrives for ReadTimeout.
+func Stream(w http.ResponseWriter, r *http.Request) io.Reader {
+	return &stream{in: r.Body, control: http.NewResponseController(w)}
+}
+
+type stream struct {
+	in      io.Reader
+	control *http.ResponseController
+	err     error
+}
+
+func (s *stream) Read(p []byte) (n int, _ error) {
+	if s.err == nil { // At the end of the body, net/http clears the deadline.
+		_ = s.control.SetReadDeadline(time.Now().Add(ReadTimeout)) // Some writers have none.
+		n, s.err = s.in.Read(p)
+	}
+	return n, s.err
+}

@@ -37,6 +37,10 @@ type Lookup struct {
 	Zone    string
 	Limit   int
 	Without []idspace.ID
+
+	// OnStores, if not nil, is called if a server has stores. Their part of the result can change
+	// without any change of a pointer.
+	OnStores func()
 }
 
 // WantsEveryServer reports whether l asks for all servers, without a limit that one reply can meet.
@@ -120,6 +124,8 @@ type Replica struct {
 	Measured bool
 	Zone     string
 	Expires  time.Time
+	URL      string
+	Protocol string
 }
 
 // ReplicaOf decodes the record of r. An unreadable node record is reported to the caller: its
@@ -142,6 +148,18 @@ func (n *Node) ReplicaOf(r env.Replica) (Replica, error) {
 		at.Peer.Addrs[i] = slices.Clone(a) // The caller may modify it.
 	}
 	return at, nil
+}
+
+// RecordOf returns the node record of r, or nil if it has none that can be read.
+func (n *Node) RecordOf(r env.Replica) *wire.NodeRecord {
+	if r.Record == nil {
+		return nil
+	}
+	s, err := n.servers.decode(r)
+	if err != nil {
+		return nil
+	}
+	return s.record
 }
 
 // maxDecodedServers is the capacity of a serverCache.

@@ -19,6 +19,7 @@ var _ = [...]Body{
 	(*Locate)(nil), (*LocateReply)(nil), (*AppMessage)(nil), (*AppReply)(nil), (*ValueRequest)(nil), (*ValueReply)(nil), (*GuestReply)(nil),
 	(*GatherRequest)(nil), (*GatherReply)(nil), (*RegisterRequest)(nil), (*RegisterReply)(nil), (*RegisterRecord)(nil), (*MergedValue)(nil),
 	(*ServersRequest)(nil), (*ServersReply)(nil), (*ServersMessage)(nil), (*ServersAnswer)(nil),
+	(*StoreRequest)(nil), (*StoreReply)(nil), (*StoreList)(nil),
 }
 
 // Pack encodes a body. It panics if encoding fails, which is a programming error: the caller must

@@ -94,6 +94,8 @@ func checkCounts(packed []byte, into proto.Message) error {
 		return checkCount("unanswered subtrees", packed, 5, MaxUnanswered)
 	case *GuestReply:
 		return checkCount("guests", packed, 2, MaxGuests)
+	case *StoreList:
+		return checkCount("stores", packed, 1, MaxStores)
 	case *NodeRecord:
 		return checkCount("addresses", packed, 3, MaxAddrs)
 	}

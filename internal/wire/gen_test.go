@@ -533,6 +533,19 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 			MoreHandled: rapid.Uint32().Draw(t, "more handled"), MoreFailed: rapid.Uint32().Draw(t, "more failed"),
 		}
 	}),
+	"StoreRequest": rapid.Custom(func(t *rapid.T) wire.Body {
+		guid := rapid.SliceOfN(rapid.Byte(), idspace.Size, idspace.Size)
+		return &wire.StoreRequest{App: "app", Guids: guid.Draw(t, "guid"), Nonce: rapid.Uint64().Draw(t, "nonce")}
+	}),
+	"StoreReply": rapid.Custom(func(t *rapid.T) wire.Body {
+		return &wire.StoreReply{List: bytesUpTo(60).Draw(t, "list"), Signature: bytesUpTo(60).Draw(t, "signature")}
+	}),
+	"StoreList": rapid.Custom(func(t *rapid.T) wire.Body {
+		return &wire.StoreList{
+			Urls:    rapid.SliceOfN(rapid.String(), 0, wire.MaxStores).Draw(t, "urls"),
+			Holders: rapid.SliceOfN(rapid.Uint64(), 0, 8).Draw(t, "holders"),
+		}
+	}),
 	"GuestReply": rapid.Custom(func(t *rapid.T) wire.Body {
 		return &wire.GuestReply{Self: rapid.Bool().Draw(t, "self"), Words: rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.GuestWord {
 			return &wire.GuestWord{Payload: bytesUpTo(60).Draw(t, "payload"), Signature: bytesUpTo(60).Draw(t, "signature")}

@@ -1059,7 +1059,9 @@ type NodeRecord struct {
 	// If the overlay has a shared secret: the node's concatenated proofs, one for each of its secrets.
 	Proofs []byte `protobuf:"bytes,13,opt,name=proofs,proto3" json:"proofs,omitempty"`
 	// The node is a client that acts as a member while it reaches no router.
-	Interim       bool `protobuf:"varint,14,opt,name=interim,proto3" json:"interim,omitempty"`
+	Interim bool `protobuf:"varint,14,opt,name=interim,proto3" json:"interim,omitempty"`
+	// For each application in which the node has stores: the first four bytes of the hash of its name.
+	StoreApps     []byte `protobuf:"bytes,15,opt,name=store_apps,json=storeApps,proto3" json:"store_apps,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1190,6 +1192,13 @@ func (x *NodeRecord) GetInterim() bool {
 		return x.Interim
 	}
 	return false
+}
+
+func (x *NodeRecord) GetStoreApps() []byte {
+	if x != nil {
+		return x.StoreApps
+	}
+	return nil
 }
 
 // AdmissionRecord is a certificate, signed by an operator, that admits a node to a network.
@@ -6969,9 +6978,11 @@ func (x *GuestReply) GetMore() bool {
 
 // GuestWord is a delegated provider's signed record (IPIP-526), with its bytes unchanged.
 type GuestWord struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Payload       []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
-	Signature     []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`
+	state     protoimpl.MessageState `protogen:"open.v1"`
+	Payload   []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
+	Signature []byte                 `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`
+	// The transfer protocol that the guest has sent beside the payload. It is not signed.
+	Protocol      string `protobuf:"bytes,3,opt,name=protocol,proto3" json:"protocol,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -7020,6 +7031,185 @@ func (x *GuestWord) GetSignature() []byte {
 	return nil
 }
 
+func (x *GuestWord) GetProtocol() string {
+	if x != nil {
+		return x.Protocol
+	}
+	return ""
+}
+
+// StoreRequest asks a node which of its stores have some objects.
+type StoreRequest struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	App           string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
+	Guids         []byte                 `protobuf:"bytes,2,opt,name=guids,proto3" json:"guids,omitempty"`
+	Nonce         uint64                 `protobuf:"fixed64,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreRequest) Reset() {
+	*x = StoreRequest{}
+	mi := &file_wire_proto_msgTypes[77]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreRequest) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreRequest) ProtoMessage() {}
+
+func (x *StoreRequest) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[77]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
+func (*StoreRequest) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{77}
+}
+
+func (x *StoreRequest) GetApp() string {
+	if x != nil {
+		return x.App
+	}
+	return ""
+}
+
+func (x *StoreRequest) GetGuids() []byte {
+	if x != nil {
+		return x.Guids
+	}
+	return nil
+}
+
+func (x *StoreRequest) GetNonce() uint64 {
+	if x != nil {
+		return x.Nonce
+	}
+	return 0
+}
+
+// StoreReply answers a StoreRequest.
+type StoreReply struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// An encoded StoreList.
+	List []byte `protobuf:"bytes,1,opt,name=list,proto3" json:"list,omitempty"`
+	// The node's signature of the request and the list.
+	Signature     []byte `protobuf:"bytes,2,opt,name=signature,proto3" json:"signature,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreReply) Reset() {
+	*x = StoreReply{}
+	mi := &file_wire_proto_msgTypes[78]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreReply) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreReply) ProtoMessage() {}
+
+func (x *StoreReply) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[78]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreReply.ProtoReflect.Descriptor instead.
+func (*StoreReply) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{78}
+}
+
+func (x *StoreReply) GetList() []byte {
+	if x != nil {
+		return x.List
+	}
+	return nil
+}
+
+func (x *StoreReply) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
+// StoreList is the signed part of a StoreReply.
+type StoreList struct {
+	state protoimpl.MessageState `protogen:"open.v1"`
+	// The URLs of the healthy stores that have any of the objects.
+	Urls []string `protobuf:"bytes,1,rep,name=urls,proto3" json:"urls,omitempty"`
+	// One entry per object. Bit 0 means that the node also publishes it for another reason than a
+	// store, and bit i+1 that the store with URL i has it.
+	Holders       []uint64 `protobuf:"varint,2,rep,packed,name=holders,proto3" json:"holders,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *StoreList) Reset() {
+	*x = StoreList{}
+	mi := &file_wire_proto_msgTypes[79]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *StoreList) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*StoreList) ProtoMessage() {}
+
+func (x *StoreList) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[79]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use StoreList.ProtoReflect.Descriptor instead.
+func (*StoreList) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{79}
+}
+
+func (x *StoreList) GetUrls() []string {
+	if x != nil {
+		return x.Urls
+	}
+	return nil
+}
+
+func (x *StoreList) GetHolders() []uint64 {
+	if x != nil {
+		return x.Holders
+	}
+	return nil
+}
+
 // CatalogUpdate changes the copy of the sender's catalog that the receiver holds.
 type CatalogUpdate struct {
 	state  protoimpl.MessageState `protogen:"open.v1"`
@@ -7043,7 +7233,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7055,7 +7245,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7068,7 +7258,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7143,7 +7333,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7155,7 +7345,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7168,7 +7358,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7220,7 +7410,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7232,7 +7422,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7245,7 +7435,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -7312,7 +7502,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\x8a\x03\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xa9\x03\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -7331,7 +7521,9 @@ const file_wire_proto_rawDesc = "" +
 	"\bfeatures\x18\v \x01(\x04R\bfeatures\x12<\n" +
 	"\tadmission\x18\f \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\tadmission\x12\x16\n" +
 	"\x06proofs\x18\r \x01(\fR\x06proofs\x12\x18\n" +
-	"\ainterim\x18\x0e \x01(\bR\ainterim\"m\n" +
+	"\ainterim\x18\x0e \x01(\bR\ainterim\x12\x1d\n" +
+	"\n" +
+	"store_apps\x18\x0f \x01(\fR\tstoreApps\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +
@@ -7816,10 +8008,22 @@ const file_wire_proto_rawDesc = "" +
 	"GuestReply\x12\x12\n" +
 	"\x04self\x18\x01 \x01(\bR\x04self\x121\n" +
 	"\x05words\x18\x02 \x03(\v2\x1b.tapestry.wire.v1.GuestWordR\x05words\x12\x12\n" +
-	"\x04more\x18\x03 \x01(\bR\x04more\"C\n" +
+	"\x04more\x18\x03 \x01(\bR\x04more\"_\n" +
 	"\tGuestWord\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x02 \x01(\fR\tsignature\"\x9f\x02\n" +
+	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x1a\n" +
+	"\bprotocol\x18\x03 \x01(\tR\bprotocol\"L\n" +
+	"\fStoreRequest\x12\x10\n" +
+	"\x03app\x18\x01 \x01(\tR\x03app\x12\x14\n" +
+	"\x05guids\x18\x02 \x01(\fR\x05guids\x12\x14\n" +
+	"\x05nonce\x18\x03 \x01(\x06R\x05nonce\">\n" +
+	"\n" +
+	"StoreReply\x12\x12\n" +
+	"\x04list\x18\x01 \x01(\fR\x04list\x12\x1c\n" +
+	"\tsignature\x18\x02 \x01(\fR\tsignature\"9\n" +
+	"\tStoreList\x12\x12\n" +
+	"\x04urls\x18\x01 \x03(\tR\x04urls\x12\x18\n" +
+	"\aholders\x18\x02 \x03(\x04R\aholders\"\x9f\x02\n" +
 	"\rCatalogUpdate\x126\n" +
 	"\x06server\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x18\n" +
 	"\asession\x18\x02 \x01(\x04R\asession\x12\x14\n" +
@@ -7912,7 +8116,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 80)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                 // 0: tapestry.wire.v1.Use
 	(Finding)(0),             // 1: tapestry.wire.v1.Finding
@@ -7998,9 +8202,12 @@ var file_wire_proto_goTypes = []any{
 	(*RegisterReply)(nil),    // 81: tapestry.wire.v1.RegisterReply
 	(*GuestReply)(nil),       // 82: tapestry.wire.v1.GuestReply
 	(*GuestWord)(nil),        // 83: tapestry.wire.v1.GuestWord
-	(*CatalogUpdate)(nil),    // 84: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),   // 85: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),     // 86: tapestry.wire.v1.CatalogReply
+	(*StoreRequest)(nil),     // 84: tapestry.wire.v1.StoreRequest
+	(*StoreReply)(nil),       // 85: tapestry.wire.v1.StoreReply
+	(*StoreList)(nil),        // 86: tapestry.wire.v1.StoreList
+	(*CatalogUpdate)(nil),    // 87: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 88: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 89: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -8098,7 +8305,7 @@ var file_wire_proto_depIdxs = []int32{
 	79, // 92: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
 	83, // 93: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
 	8,  // 94: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	85, // 95: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	88, // 95: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
 	8,  // 96: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
 	97, // [97:97] is the sub-list for method output_type
 	97, // [97:97] is the sub-list for method input_type
@@ -8148,7 +8355,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   80,
+			NumMessages:   83,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

@@ -74,7 +74,7 @@ func (c *checker) check(e exchange) error {
 	if media != nil {
 		forbidUnknownFields(media.Schema)
 	}
-	if e.Status < 300 && e.Method != http.MethodHead {
+	if e.Status < 400 && e.Method != http.MethodHead {
 		c.exercised[route.Method+" "+route.Path] = true
 	}
 	documents, err := e.documents()

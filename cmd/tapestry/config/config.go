@@ -20,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/kubo"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/mirror"
 	"github.com/tapestry-dolr/tapestry/transfer"
 )
@@ -123,6 +124,8 @@ type Config struct {
 	IPFSPublish string `koanf:"ipfs_publish"`
 	// IPFSAuthFile is the path of a file with the secret for Kubo's RPC API, if it needs one.
 	IPFSAuthFile string `koanf:"ipfs_auth_file"`
+	// Stores holds the content stores by name. Only the config file can set it.
+	Stores map[string]stores.Spec `koanf:"stores"`
 	// Mirror is the HOST:PORT from which local clients pull container images and models. If empty, the
 	// mirror is disabled.
 	Mirror string `koanf:"mirror"`

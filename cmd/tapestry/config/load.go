@@ -139,6 +139,12 @@ func (src Sources) valueOf(key string, t reflect.Type, value any) (any, error) {
 	if key == RegistriesKey {
 		return src.registries(value)
 	}
+	if key == storesKey {
+		if reflect.TypeOf(value) != t {
+			return nil, errors.New("can be set only in the config file")
+		}
+		return value, nil
+	}
 	list, isList := value.([]string)
 	if t.Kind() == reflect.Slice {
 		split, clean := func(text string) []string { return strings.Split(text, ",") }, input.Clean
@@ -263,6 +269,8 @@ func (s *fileSettings) add(path string, e Entry) (err error) {
 		s.empty = append(s.empty, fmt.Sprintf("%s in %s:%d", e.Key, path, e.Line))
 	}
 	switch {
+	case e.Key == storesKey:
+		s.values[e.Key], err = readStores(path, e.mapping)
 	case e.mapping != nil:
 		s.values[e.Key], err = readRegistries(path, e.mapping)
 	case isPathKey(e.Key) || e.Key == "mirror_share" || e.Key == "ipfs":

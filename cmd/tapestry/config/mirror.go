@@ -17,7 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-// RegistriesKey is the key of the only setting that has no flag and no environment variable.
+// RegistriesKey is the key of a setting that has no flag and no environment variable.
 const RegistriesKey = "mirror_registries"
 
 // hostAndPort matches a host name or IP address with an optional port.
@@ -110,29 +110,10 @@ func readRegistries(file string, mapping *yaml.Node) (map[string]mirror.Registry
 
 // readRegistry parses the settings of one registry. Paths are relative to dir.
 func readRegistry(dir string, mapping *yaml.Node) (r mirror.Registry, err error) {
-	if mapping.Kind == yaml.AliasNode {
-		mapping = mapping.Alias
-	}
-	if mapping.Kind != yaml.MappingNode {
-		return r, errors.New("want keys and values, such as ca: ca.pem")
-	}
-	seen := map[string]bool{}
-	for i := 0; i+1 < len(mapping.Content); i += 2 {
-		e, err := entry(mapping.Content[i], mapping.Content[i+1])
-		switch {
-		case err != nil:
-			return r, err
-		case seen[e.Key]:
-			return r, fmt.Errorf("duplicate key %s", e.Key)
-		case e.List || len(e.Values) == 0:
-			return r, fmt.Errorf("%s: want one value", e.Key)
-		}
-		seen[e.Key] = true
-		if err := setRegistryKey(&r, dir, e.Key, e.Values[0]); err != nil {
-			return r, fmt.Errorf("%s: %w", e.Key, err)
-		}
-	}
+	err = readFields(mapping, "ca: ca.pem", func(key, value string) error { return setRegistryKey(&r, dir, key, value) })
 	switch {
+	case err != nil:
+		return r, err
 	case r.Key != "" && r.Cert == "":
 		return r, errors.New("key: requires cert")
 	case r.PlainHTTP && (r.CA != "" || r.Cert != "" || r.InsecureSkipVerify):

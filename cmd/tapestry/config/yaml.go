@@ -23,7 +23,7 @@ type Entry struct {
 	List   bool   // the values were written as a list
 	Former string // the value as earlier versions parsed it, for example "83" for 0123
 
-	mapping  *yaml.Node        // the value of RegistriesKey
+	mapping  *yaml.Node        // the value of RegistriesKey or storesKey
 	services []*serviceMapping // for each value of a list of services; nil for one in text form
 }
 
@@ -122,7 +122,7 @@ func entry(key, value *yaml.Node) (Entry, error) {
 	}
 	values := []*yaml.Node{value}
 	switch {
-	case e.Key == RegistriesKey:
+	case e.Key == RegistriesKey || e.Key == storesKey:
 		e.mapping = value
 		return e, nil
 	case value.Kind == yaml.MappingNode && len(value.Content) > 0:
@@ -156,4 +156,31 @@ func scalarText(n *yaml.Node) (string, error) {
 		text = input.Unquote(text)
 	}
 	return text, input.CheckText(text)
+}
+
+// readFields calls set with each key of a mapping, and its single value. example is for errors.
+func readFields(mapping *yaml.Node, example string, set func(key, value string) error) error {
+	if mapping.Kind == yaml.AliasNode {
+		mapping = mapping.Alias
+	}
+	if mapping.Kind != yaml.MappingNode {
+		return fmt.Errorf("want keys and values, such as %s", example)
+	}
+	seen := map[string]bool{}
+	for i := 0; i+1 < len(mapping.Content); i += 2 {
+		e, err := entry(mapping.Content[i], mapping.Content[i+1])
+		switch {
+		case err != nil:
+			return err
+		case seen[e.Key]:
+			return fmt.Errorf("duplicate key %s", e.Key)
+		case e.List || len(e.Values) == 0:
+			return fmt.Errorf("%s: want one value", e.Key)
+		}
+		seen[e.Key] = true
+		if err := set(e.Key, e.Values[0]); err != nil {
+			return fmt.Errorf("%s: %w", e.Key, err)
+		}
+	}
+	return nil
 }

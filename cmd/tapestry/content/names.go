@@ -1,7 +1,6 @@
 package content
 
 import (
-	"encoding/hex"
 	"fmt"
 
 	"github.com/ipfs/go-cid"
@@ -11,7 +10,7 @@ import (
 )
 
 // ParseGUID reads the name of a file: its GUID, or the whole SHA-256 of its bytes, which begins
-// with the GUID. That hash may be in hex, a multihash, or the CID of a raw block.
+// with the GUID. That hash may be a plain digest, a multihash, or the CID of a raw block.
 func ParseGUID(text string) (tapestry.GUID, error) {
 	s := input.Identifier(text)
 	if err := input.CheckLength(s, input.MaxBase58); err != nil {
@@ -20,7 +19,7 @@ func ParseGUID(text string) (tapestry.GUID, error) {
 	if g, err := tapestry.ParseID(s); err == nil {
 		return g, nil
 	}
-	if sum, err := hex.DecodeString(s); err == nil && len(sum) == 32 {
+	if sum, ok := input.SHA256(s); ok {
 		return tapestry.GUID(sum[:len(tapestry.GUID{})]), nil
 	}
 	if m, err := multihash.FromHexString(s); err == nil {

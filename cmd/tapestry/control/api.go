@@ -85,6 +85,8 @@ type ObjectsReply struct {
 	Done   int              `json:"done"`
 	Failed []ObjectsFailure `json:"failed"` // at most tapestry.MaxFailures
 	More   int              `json:"more"`   // number of failures omitted from Failed
+	// Missing is the number of objects in Done that were to be withdrawn, but were not published.
+	Missing int `json:"missing,omitempty"`
 	tapestry.Cost
 }
 
@@ -145,6 +147,7 @@ type Replica struct {
 	RTTMs    float64     `json:"rtt_ms"`
 	Measured bool        `json:"measured"`
 	Host     string      `json:"host,omitempty"`
+	URL      string      `json:"url,omitempty"` // set if the server is a content store
 }
 
 // RouteRequest asks to send a message to an object or a node.
@@ -243,6 +246,7 @@ type StatusReply struct {
 	Node    tapestry.Status `json:"node"`
 	IPFS    *IPFSNode       `json:"ipfs,omitempty"`
 	Mirror  *MirrorStatus   `json:"mirror,omitempty"` // nil if the mirror is disabled
+	Stores  []Store         `json:"stores,omitempty"`
 	Access  Access          `json:"access"`
 	Host    string          `json:"host,omitempty"`
 	// Process is zero for daemons up to 0.4.0.
@@ -318,6 +322,15 @@ func (e LogEntry) String() string {
 		when = fmt.Sprintf("%d times, last %s", e.Count, when)
 	}
 	return fmt.Sprintf("%s (%s)", strings.ReplaceAll(e.Text, "\n", "; "), when)
+}
+
+// Store is the status of a content store whose objects the daemon publishes.
+type Store struct {
+	Name    string `json:"name"`
+	URL     string `json:"url"`
+	App     string `json:"app"`
+	Healthy bool   `json:"healthy"`
+	Objects int    `json:"objects"`
 }
 
 // IPFSNode is the status of the IPFS node whose content the daemon publishes.

@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // api implements the control API. The operations on files are those of the share.Service.
@@ -48,8 +49,9 @@ func (a *api) PublishObjects(ctx context.Context, q control.ObjectsRequest) (con
 // UnpublishObjects withdraws objects that were published with PublishObjects.
 func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
 	return runBulk(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
+		missing := stores.Of(a.d.node).CountUnpublished(ctx, string(q.App), q.GUIDs)
 		r, err := a.d.node.UnpublishObjects(ctx, q.App, slices.Values(q.GUIDs), each)
-		return control.ObjectsReply{Done: r.Withdrawn, More: r.More, Cost: r.Cost}, r.Failed, err
+		return control.ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), More: r.More, Cost: r.Cost}, r.Failed, err
 	})
 }
 
@@ -243,7 +245,7 @@ func (a *api) Status(ctx context.Context, q control.StatusRequest) (control.Stat
 	reply := control.StatusReply{
 		Version: a.d.version, Addrs: a.d.Addrs(), UptimeS: time.Since(a.d.started).Seconds(),
 		Node: a.d.node.Status(), IPFS: a.d.ipfs.state(), Access: a.d.Access(), Logged: []control.LogEntry{},
-		Mirror: a.d.mirrorStatus(), Conditions: a.d.health.Conditions(0),
+		Mirror: a.d.mirrorStatus(), Stores: a.d.storeStatuses(), Conditions: a.d.health.Conditions(0),
 	}
 	reply.Node.Conditions = nil // reply.Conditions includes them.
 	if a.d.recentLog != nil {

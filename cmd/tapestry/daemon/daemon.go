@@ -125,7 +125,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	for _, step := range []func() error{
 		d.openState, d.openPlan, func() error { return d.openRestrictions(opts.Widened) }, d.saveOverlay,
 		d.openStore, d.saveRotation, d.checkBuffers, d.openHost,
-		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
+		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openStores, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 		d.watchConfig, d.startWatcher,
 	} {
 		if err := step(); err != nil {

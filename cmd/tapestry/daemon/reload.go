@@ -24,14 +24,15 @@ type settings struct {
 
 // isReloadable reports whether a change of the setting takes effect without a restart.
 func isReloadable(key string) bool {
-	return slices.Contains([]string{"expose", "connect", "proxy", "proxy_names", "seed", "seed_file", "log_level"}, key)
+	return slices.Contains([]string{"expose", "connect", "proxy", "proxy_names", "seed", "seed_file", "log_level", "stores"}, key)
 }
 
-// Reread reloads the configuration and the files that it refers to. Changes to the services, seeds,
-// log level, allow list and revocation list, and to the contents of the secret file, certificate,
-// HTTP token and IPFS secret take effect immediately. later lists the changed settings that need a
-// restart, such as the removal of a list. On error the daemon keeps its previous configuration, but
-// still disconnects the nodes that the lists, the secret file or the services no longer admit.
+// Reread reloads the configuration and the files that it refers to. Changes to the services,
+// stores, seeds, log level, allow list and revocation list, and to the contents of the secret file,
+// certificate, HTTP token and IPFS secret take effect immediately. later lists the changed settings
+// that need a restart, such as the removal of a list. On error the daemon keeps its previous
+// configuration, but still disconnects the nodes that the lists, the secret file or the services no
+// longer admit.
 func (d *Daemon) Reread() (later []string, err error) {
 	reply, err := d.reread()
 	return reply.Restart, err
@@ -117,6 +118,9 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	services, deferred := d.startableServices(next)
 	// This precedes the rest, because it depends on other programs' ports and on running commands.
 	if err := d.forwarder.Configure(services, d.logService); err != nil {
+		return nil, err
+	}
+	if err := d.configureStores(now.cfg.Stores, next.cfg.Stores); err != nil {
 		return nil, err
 	}
 	if applied, err = d.applyCertificate(next); err != nil {

@@ -2,9 +2,7 @@ package forward
 
 import (
 	"context"
-	"crypto/tls"
 	"errors"
-	"fmt"
 	"net"
 	"net/http"
 	"net/netip"
@@ -12,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -170,32 +169,9 @@ func (b *backend) dialForCheck(ctx context.Context, cfg *backendConfig, address 
 	return c, err
 }
 
-// checkHTTP uses no proxy, follows no redirect and keeps no connection.
 func (b *backend) checkHTTP(ctx context.Context, cfg *backendConfig) error {
-	client := http.Client{
-		Transport: &http.Transport{
-			// The transport's own context would outlast the check.
-			DialContext:       func(_ context.Context, _, address string) (net.Conn, error) { return b.dialForCheck(ctx, cfg, address) },
-			TLSClientConfig:   &tls.Config{RootCAs: cfg.roots},
-			DisableKeepAlives: true, ForceAttemptHTTP2: true, TLSHandshakeTimeout: cfg.CheckTimeout,
-		},
-		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
-	}
-	defer client.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, cfg.Check, nil)
-	if err != nil {
-		return err
-	}
-	resp, err := client.Do(req)
-	if errors.Is(err, context.DeadlineExceeded) {
-		return fmt.Errorf("%s does not respond within the check-timeout of %v", req.URL.Redacted(), cfg.CheckTimeout)
-	}
-	if err != nil {
-		return err
-	}
-	defer resp.Body.Close()
-	if resp.StatusCode >= http.StatusBadRequest {
-		return fmt.Errorf("%s responds with %s", req.URL.Redacted(), resp.Status)
-	}
-	return nil
+	return httpcheck.Check{
+		URL: cfg.Check, Timeout: cfg.CheckTimeout, Failure: http.StatusBadRequest, Roots: cfg.roots,
+		Dial: func(ctx context.Context, address string) (net.Conn, error) { return b.dialForCheck(ctx, cfg, address) },
+	}.Run(ctx)
 }

@@ -84,6 +84,13 @@ func (o *ownRecord) endInterim() {
 	}
 }
 
+// SetStoreApps puts the applications in which the node has stores into its record.
+func (n *Node) SetStoreApps(apps []string) {
+	if signed(n.selfRecord.SetStoreApps(apps)) {
+		n.record.announce(nil)
+	}
+}
+
 // updateAddrs puts the current addresses into the record.
 func (o *ownRecord) updateAddrs() {
 	o.addrsMu.Lock()

@@ -60,6 +60,11 @@ func (o *Self) SetRouters(ids []idspace.ID) error {
 	return o.update(func(r *wire.NodeRecord) { r.Routers = wire.PackIDs(ids) })
 }
 
+// SetStoreApps sets the applications in which the node has stores.
+func (o *Self) SetStoreApps(apps []string) error {
+	return o.update(func(r *wire.NodeRecord) { r.StoreApps = wire.PackStoreApps(apps...) })
+}
+
 // SetCertificate replaces the admission certificate.
 func (o *Self) SetCertificate(c *wire.SignedRecord) error {
 	return o.update(func(r *wire.NodeRecord) { r.Admission = c })

@@ -18,8 +18,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// Locate iterates over the providers of an object: its servers, or the guests that they publish
-// for. If it finds none, it yields one error.
+// Locate iterates over the providers of an object: its servers, or the guests and stores that they
+// publish for. If it finds none, it yields one error.
 func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup) iter.Seq2[overlay.Replica, error] {
 	return func(yield func(overlay.Replica, error) bool) {
 		ctx, cancel := overlay.WithDefaultTimeout(ctx) // One timeout covers all lookups below.
@@ -28,7 +28,7 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		task := s.node.Calls.Begin()
 		end := sync.OnceFunc(func() { s.node.Calls.End(task) })
 		defer end()
-		f := finder{service: s, object: key, yield: func(r overlay.Replica, err error) bool {
+		f := finder{service: s, object: key, onStores: l.OnStores, yield: func(r overlay.Replica, err error) bool {
 			end()
 			return yield(r, err)
 		}}
@@ -55,6 +55,7 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 type finder struct {
 	service   *Service
 	object    pointers.Key
+	onStores  func() // may be nil
 	yield     func(overlay.Replica, error) bool
 	offered   bool         // at least one provider has been yielded
 	stopped   bool         // the caller has stopped iterating
@@ -99,20 +100,47 @@ func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 // startQuery starts resolving a server to providers, and returns a function that waits for the
 // result.
 func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]overlay.Replica, error) {
-	if !r.Guests { // The server has no guests, so no network query is needed.
-		return func() ([]overlay.Replica, error) { return f.service.providersAt(ctx, r, f.object) }
+	resolve := f.service.providersAt
+	if f.service.stores.MayHave(r, f.object.App) {
+		resolve = f.service.holdersAt
+		if f.onStores != nil {
+			f.onStores()
+		}
+	} else if !r.Guests { // No network query is needed.
+		return func() ([]overlay.Replica, error) { return resolve(ctx, r, f.object) }
 	}
 	var providers []overlay.Replica
 	var err error
 	answered := make(chan struct{})
 	go func() {
 		defer close(answered)
-		providers, err = f.service.providersAt(ctx, r, f.object)
+		providers, err = resolve(ctx, r, f.object)
 	}()
 	return func() ([]overlay.Replica, error) {
 		<-answered
 		return providers, err
 	}
+}
+
+// holdersAt is like providersAt for a server with stores. Its healthy stores come first.
+func (s *Service) holdersAt(ctx context.Context, r env.Replica, key pointers.Key) (all []overlay.Replica, _ error) {
+	holding, err := s.stores.Ask(ctx, r, key)
+	if err != nil {
+		return nil, err
+	}
+	for _, url := range holding.URLs {
+		at, err := s.node.ReplicaOf(r)
+		if err != nil {
+			return nil, err
+		}
+		at.URL = url
+		all = append(all, at)
+	}
+	if !holding.Own {
+		return all, nil
+	}
+	others, err := s.providersAt(ctx, r, key)
+	return append(all, others...), err
 }
 
 // providersAt returns the providers of an object that the server r has published. That is r itself,
@@ -137,6 +165,7 @@ func (s *Service) providersAt(ctx context.Context, r env.Replica, key pointers.K
 	for _, w := range Authorized(m.Words, r.Server, key.GUID, time.Now()) {
 		guest := at
 		guest.Peer = w.Peer
+		guest.Protocol = w.Signed.Protocol
 		guest.Zone = ""
 		guest.Measured = false
 		if w.Until.Before(guest.Expires) {

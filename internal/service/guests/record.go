@@ -6,6 +6,7 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"regexp"
 	"slices"
 	"time"
 
@@ -31,6 +32,8 @@ const (
 
 // ErrInvalidRecord reports that a record is malformed, has no valid signature, or has expired.
 var ErrInvalidRecord = errors.New("the provider's signed record is not valid")
+
+var validProtocol = regexp.MustCompile(`^[\w./-]{0,63}$`)
 
 // A Record is the verified, decoded form of a record that a guest has signed.
 type Record struct {
@@ -58,6 +61,9 @@ type payload struct {
 func Open(signed *wire.GuestWord, now time.Time) (r Record, err error) {
 	if len(signed.Payload) > MaxRecordSize {
 		return r, fmt.Errorf("%w: %d bytes, at most %d allowed", ErrInvalidRecord, len(signed.Payload), MaxRecordSize)
+	}
+	if !validProtocol.MatchString(signed.Protocol) {
+		return r, fmt.Errorf("%w: the protocol must have up to 63 letters, digits, '.', '_', '/' and '-'", ErrInvalidRecord)
 	}
 	var p payload
 	if err := json.Unmarshal(signed.Payload, &p); err != nil {
@@ -159,6 +165,12 @@ func (r *Record) Dialable(own []multiaddr.Multiaddr) peer.AddrInfo {
 		})
 	}
 	return guest
+}
+
+// listensOnly reports whether the guest has signed the unspecified addresses on which it listens,
+// and no other.
+func (r *Record) listensOnly() bool {
+	return len(r.Peer.Addrs) > 0 && !slices.ContainsFunc(r.Peer.Addrs, func(a multiaddr.Multiaddr) bool { return !manet.IsIPUnspecified(a) })
 }
 
 // Allows reports whether the record authorizes node to return the guest as a provider of guid.

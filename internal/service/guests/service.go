@@ -14,11 +14,13 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -50,6 +52,7 @@ type Service struct {
 	cfg       Config
 	node      *overlay.Node
 	publisher *publisher.Publisher
+	stores    *stores.Service
 	store     *Store // nil unless cfg.Enabled
 	group     *job.Group
 
@@ -62,9 +65,9 @@ type Service struct {
 }
 
 // OpenService returns a Service with the records that an earlier run has persisted.
-func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, cfg Config) (s *Service, err error) {
+func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, st *stores.Service, cfg Config) (s *Service, err error) {
 	s = &Service{
-		cfg: cfg, node: n, publisher: p, group: job.NewGroup(),
+		cfg: cfg, node: n, publisher: p, stores: st, group: job.NewGroup(),
 		recovered:   job.NewSignal(),
 		dialSlots:   make(chan struct{}, maxConcurrentDials),
 		delegations: make(map[peer.ID]*Delegation),
@@ -126,6 +129,28 @@ func (s *Service) PublishFor(ctx context.Context, signed *wire.GuestWord) (until
 		return until, &overlay.OpError{Op: "publish for", Err: err}
 	}
 	return r.Until, s.publish(ctx, r.GUIDs, []peer.ID{r.Peer.ID})
+}
+
+// Conditions reports a guest that lookups return with no address that can be dialed.
+func (s *Service) Conditions() []health.Condition {
+	if s.cfg.MaxObjects == 0 {
+		return nil
+	}
+	var peers []string
+	for _, r := range s.store.Latest() {
+		if r.listensOnly() {
+			peers = append(peers, r.Peer.ID.String())
+		}
+	}
+	if len(peers) == 0 {
+		return nil
+	}
+	return []health.Condition{{
+		Kind: "guest_undialable", Severity: health.Warning,
+		Text: fmt.Sprintf("downloads from the provider %s will hang: it has signed only addresses such as 0.0.0.0 (%d such providers in all)",
+			slices.Min(peers), len(peers)),
+		Fix: "set Kubo's Addresses.Announce to addresses that others can dial, and restart it",
+	}}
 }
 
 // forEach applies op to content objects. Its error summarizes the failures under the given name.

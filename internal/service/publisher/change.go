@@ -156,6 +156,13 @@ func (p *Publisher) journalAndSubmit(ctx context.Context, c change, keys []point
 		}
 		keys = chosen
 	}
+	if c.withdraw {
+		rest, err := p.withoutHeld(detached, entries, keys)
+		if err != nil {
+			return submission{keys: keys, err: overlay.DatastoreError(err)}
+		}
+		keys = rest
+	}
 	if len(keys) == 0 {
 		return submission{}
 	}

@@ -102,7 +102,7 @@ func (p *Publisher) publishOp(c change) foreach.Operation {
 	op.Undo = func(ctx context.Context, keys []pointers.Key) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 		defer cancel()
-		if served, _ := p.SplitServed(p.unplaced(keys)); len(served) > 0 {
+		if served, _ := p.SplitServed(p.Unplaced(keys)); len(served) > 0 {
 			p.apply(ctx, undo, served)
 		}
 	}
@@ -196,7 +196,7 @@ func (p *Publisher) replayedPublication() change {
 		op: "publish",
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			published, err := entries.InState(ctx, journal.Published)
-			return p.unplaced(published), err
+			return p.Unplaced(published), err
 		},
 		record: recordRegrouped,
 	}

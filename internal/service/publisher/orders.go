@@ -94,7 +94,7 @@ func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done f
 func (p *Publisher) skipPermanent(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) []pointers.Key {
 	served, rest := p.SplitServed(keys)
 	for _, key := range served {
-		if p.Queue.HasOnce(key.GUID) || p.cfg.Guests && !p.isJournaled(ctx, key) {
+		if p.Queue.HasOnce(key.GUID) || ((p.cfg.Guests || p.held(key)) && !p.isJournaled(ctx, key)) {
 			rest = append(rest, key)
 		} else {
 			done(key, nil)

@@ -43,6 +43,7 @@ type Publisher struct {
 	journaling  job.Detacher     // runs everything that locks records of the journal
 	replay      *replay
 	inUse       func(idspace.ID) bool        // see KeepWhile
+	held        func(pointers.Key) bool      // see KeepHeld
 	announced   atomic.Bool                  // the node has published its own ID
 	network     atomic.Pointer[pointers.Key] // see announceNetwork
 	networkOnce sync.Once
@@ -74,6 +75,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 	p.Queue = newQueue(p.execute)
 	p.Queue.Add(merge, "", idspace.ID{})
 	p.inUse = p.Queue.HasOnce
+	p.held = func(pointers.Key) bool { return false }
 	if cfg.ProvideTTL > 0 {
 		p.Queue.Add(sweep, "", idspace.ID{})
 	}
@@ -184,8 +186,8 @@ func (p *Publisher) splitPlaced(c change, keys []pointers.Key) (placed, rest []p
 	return append(placed, more...), rest
 }
 
-// unplaced returns the keys that too few roots have acknowledged since the node started.
-func (p *Publisher) unplaced(keys []pointers.Key) []pointers.Key {
+// Unplaced returns the keys that too few roots have acknowledged since the node started.
+func (p *Publisher) Unplaced(keys []pointers.Key) []pointers.Key {
 	_, pending := p.split(keys, (*node.Node).IsPlaced)
 	return pending
 }

@@ -115,6 +115,7 @@ func (s *Stack) stopPublishing() {
 	s.node.P2P.MessageStreams.Drain()
 	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging, publisher.Expiring)
 	s.Guests.Stop()
+	s.Stores.Stop()
 }
 
 // finishRequests waits for the message handlers and the application's calls that are running now.

@@ -24,6 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/peers"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/service/watch"
 )
@@ -39,7 +40,7 @@ var (
 // layout.
 var storeFormats = formats.Parts{
 	"neighbors": 1, "values": 1, "guests": 1, "registers": 1,
-	"offline-values": 1, "writers": 1, "votes": 1, "received": 1,
+	"offline-values": 1, "writers": 1, "votes": 1, "received": 1, "stores": 1,
 }
 
 // Config configures the services.
@@ -65,6 +66,7 @@ type Stack struct {
 	Peers     *peers.Service
 	Publisher *publisher.Publisher
 	Registers *register.Service
+	Stores    *stores.Service
 	Values    *values.Service
 	Watches   *watch.Service
 }
@@ -100,7 +102,10 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 		s.Values, err = values.OpenService(ctx, n, cfg.Validator)
 	}
 	if err == nil {
-		s.Guests, err = guests.OpenService(ctx, n, s.Publisher, cfg.Guests)
+		s.Stores, err = stores.Open(ctx, n, s.Publisher, cfg.Publisher.MaxServed)
+	}
+	if err == nil {
+		s.Guests, err = guests.OpenService(ctx, n, s.Publisher, s.Stores, cfg.Guests)
 	}
 	if err != nil {
 		return nil, nil, err
@@ -120,7 +125,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 func (s *Stack) Start() {
 	for _, service := range []interface{ Start() }{
 		s.Peers, s.Nodes, s.Gather, s.Endpoint, s.Watches, s.Fanout, s.Catalogs,
-		s.Publisher, s.Values, s.Registers, s.Guests, s.Access,
+		s.Publisher, s.Values, s.Registers, s.Guests, s.Stores, s.Access,
 	} {
 		service.Start()
 	}
@@ -137,7 +142,7 @@ func (s *Stack) stop() {
 	s.Endpoint.Stop()
 	for _, service := range []interface{ Stop() }{
 		s.Publisher.Queue, s.Gather, s.Fanout, s.Watches, s.node.Jobs,
-		s.Values, s.Registers, s.Guests, s.Publisher,
+		s.Values, s.Registers, s.Guests, s.Stores, s.Publisher,
 	} {
 		service.Stop()
 	}

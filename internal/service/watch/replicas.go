@@ -24,6 +24,8 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 		var last watchResult
 		hadOthers := false // the last list had a server other than this node
 		err := s.Watch(ctx, key, func(ctx context.Context) error {
+			l, hasStores := l, false
+			l.OnStores = func() { hasStores = true }
 			replicas, err := s.replicasOf(ctx, key, l, hadOthers)
 			if ctx.Err() != nil || s.node.State() >= overlay.StateLeft {
 				return context.Canceled
@@ -38,6 +40,9 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 			changed := last.update(replicas, failure)
 			if changed && !yield(replicas, failure) {
 				cancel()
+			}
+			if hasStores {
+				return errors.Join(err, errStores)
 			}
 			return err
 		})
@@ -105,7 +110,7 @@ func (s *Service) neighborsAreSilent() bool {
 // A watchResult is what a watch has last yielded. The zero value means nothing.
 type watchResult struct {
 	failed   bool
-	replicas map[string]bool // the identity, zone and addresses of each; nil after a failure
+	replicas map[string]bool // the identity, zone, addresses and URL of each; nil after a failure
 }
 
 // update replaces the result, and reports whether it has changed.
@@ -118,7 +123,7 @@ func (w *watchResult) update(replicas []overlay.Replica, err error) (changed boo
 	w.replicas = map[string]bool{}
 	for _, r := range replicas {
 		addrs := slices.SortedFunc(slices.Values(r.Peer.Addrs), multiaddr.Multiaddr.Compare)
-		w.replicas[fmt.Sprintf("%s %s %q %s", r.ID, r.Peer.ID, r.Zone, addrs)] = true
+		w.replicas[fmt.Sprintf("%s %s %q %s %s", r.ID, r.Peer.ID, r.Zone, addrs, r.URL)] = true
 	}
 	return before.replicas == nil || !maps.Equal(before.replicas, w.replicas)
 }

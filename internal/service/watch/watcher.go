@@ -23,6 +23,8 @@ const (
 	// it if the last lookup failed, or if too few roots have accepted the subscription.
 	pollInterval     = time.Minute
 	fastPollInterval = 5 * time.Second
+	// storePollInterval replaces both while a server has stores, whose health no root knows of.
+	storePollInterval = 2 * time.Second
 	// lookupInterval is the minimum time between two lookups.
 	lookupInterval = 100 * time.Millisecond
 	// confirmDelay is the time until a lookup is repeated after a notification. The first one may have
@@ -32,6 +34,9 @@ const (
 	// for a failed root.
 	slowLookup = 500 * time.Millisecond
 )
+
+// errStores is part of the error of a Lookup that has met a server with stores.
+var errStores = errors.New("a server has stores")
 
 type watch struct {
 	request
@@ -124,6 +129,8 @@ func (s *Service) follow(ctx context.Context, w *watch, lookup Lookup) {
 		switch covered, complete := s.coverage(w); {
 		case notified && !complete:
 			delay = confirmDelay
+		case errors.Is(err, errStores):
+			delay = job.Jitter(storePollInterval)
 		case err != nil && !incomplete, !covered:
 			delay = job.Jitter(fastPollInterval)
 		}

@@ -75,6 +75,7 @@ var layers = []Package{
 	{Path: "internal/frame", Layer: 7, Only: []string{"internal/frame"}},
 	{Path: "internal/health", Layer: 7, Only: []string{"internal/health"}},
 	{Path: "internal/httpbody", Layer: 7, Only: []string{"internal/httpbody"}},
+	{Path: "internal/httpcheck", Layer: 7, Only: []string{}},
 	{Path: "internal/socket", Layer: 7, Only: []string{"internal/socket"}},
 	{Path: "internal/host", Layer: 7},
 	{Path: "internal/host/rostersync", Layer: 7},
@@ -84,7 +85,7 @@ var layers = []Package{
 	{Path: "internal/sim", Layer: 7},
 	{Path: ".", Layer: 8},
 	{Path: "docs", Layer: 8},
-	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/input", "internal/job", "internal/lru", "internal/overlay"}},
+	{Path: "delegated", Layer: 9, Only: []string{".", "internal/health", "internal/host", "internal/httpbody", "internal/input", "internal/job", "internal/lru", "internal/overlay", "internal/service"}},
 	{Path: "aggregate", Layer: 9, Only: []string{"aggregate"}},
 	{Path: "metrics", Layer: 9, Only: []string{"."}},
 	{Path: "mirror", Layer: 9, Only: []string{".", "mirror", "transfer", "internal/atomicfile", "internal/httpbody", "internal/job", "internal/lru", "internal/replicas", "internal/shastate", "internal/statfs", "internal/textfile"}},
@@ -109,6 +110,7 @@ var layers = []Package{
 //   - batch imports wire, because batch headers are messages.
 //   - The host verifies admission certificates.
 //   - The services call the overlay, which calls the host. All may use job and frame.
+//   - The service for stores checks them, and reports conditions.
 //   - The state directory holds the settings of the host and the data of the services.
 //   - The host enforces the roster, a service adds to it, and the state directory stores it.
 //   - The mirror moves its blobs with transfer.
@@ -124,6 +126,8 @@ var beside = map[[2]string]bool{
 	{"internal/host", "admission"}:                   true,
 	{"internal/host", "internal/job"}:                true,
 	{"internal/host", "internal/health"}:             true,
+	{"internal/service", "internal/health"}:          true,
+	{"internal/service", "internal/httpcheck"}:       true,
 	{"internal/service", "internal/job"}:             true,
 	{"internal/host", "internal/frame"}:              true,
 	{"internal/service", "internal/frame"}:           true,

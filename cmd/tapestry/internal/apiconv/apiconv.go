@@ -38,7 +38,7 @@ func WithApp(err error, app tapestry.AppID) error {
 
 // Replica converts a replica.
 func Replica(r tapestry.Replica) control.Replica {
-	to := control.Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, RTTMs: Millis(r.RTT), Measured: r.Measured}
+	to := control.Replica{ID: r.ID, Peer: r.Peer.ID.String(), Addrs: []string{}, RTTMs: Millis(r.RTT), Measured: r.Measured, URL: r.URL}
 	for _, a := range r.Peer.Addrs {
 		to.Addrs = append(to.Addrs, a.String())
 	}

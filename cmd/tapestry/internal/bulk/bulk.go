@@ -40,6 +40,9 @@ func Run(ui *termui.UI, in io.Reader, op Operation) error {
 	if r.total() == 0 && r.Invalid == 0 && stopped == nil {
 		fmt.Fprintf(ui.Err, "%s lists no objects\n", op.Source) // the program that produces the list may have failed
 	}
+	if r.Missing > 0 {
+		fmt.Fprintf(ui.Err, "warning: %s not published under this application, or only by a store\n", termui.Count(r.Missing, "object"))
+	}
 	return op.failure(r, stopped)
 }
 

@@ -7,6 +7,7 @@ import (
 	"unicode"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/input"
 )
 
 // errTwoObjects is returned for an ambiguous line, one that lists more than one object.
@@ -24,8 +25,13 @@ func parseEntry(text string) (tapestry.GUID, error) {
 		return g, err
 	}
 	g, firstErr := tapestry.ParseGUID(cells[0])
+	_, firstIsDigest := input.SHA256(input.Identifier(cells[0]))
 	for _, cell := range cells[1:] {
-		if _, cellErr := tapestry.ParseGUID(cell); cellErr == nil {
+		other, cellErr := tapestry.ParseGUID(cell)
+		if _, isDigest := input.SHA256(input.Identifier(cell)); isDigest && (!firstIsDigest || other == g) {
+			continue // It is the object's checksum.
+		}
+		if cellErr == nil {
 			return g, errTwoObjects
 		}
 	}

@@ -12,8 +12,9 @@ import (
 // report counts the outcomes for the objects of a stream.
 type report struct {
 	Done    int                      `json:"done"`
-	Failed  []control.ObjectsFailure `json:"failed"` // at most tapestry.MaxFailures
-	More    int                      `json:"more"`   // number of failures omitted from Failed
+	Failed  []control.ObjectsFailure `json:"failed"`            // at most tapestry.MaxFailures
+	More    int                      `json:"more"`              // number of failures omitted from Failed
+	Missing int                      `json:"missing,omitempty"` // objects of Done that were not published
 	Invalid int                      `json:"invalid"`
 	tapestry.Cost
 	WallS float64 `json:"wall_s"`
@@ -26,6 +27,7 @@ const maxShown = 10
 // reply does not account for count as failed.
 func (r *report) add(a control.ObjectsReply, objects int) {
 	r.Done += a.Done
+	r.Missing += a.Missing
 	r.Messages, r.Bytes = r.Messages+a.Messages, r.Bytes+a.Bytes
 	listed := a.Failed[:min(len(a.Failed), tapestry.MaxFailures-len(r.Failed))]
 	r.Failed = append(r.Failed, listed...)
@@ -46,7 +48,10 @@ func (r *report) failed() int { return len(r.Failed) + r.More }
 func (r *report) total() int { return r.Done + r.failed() }
 
 func reportTable(w io.Writer, verb string, r report) {
-	termui.Row(w, verb, r.Done)
+	termui.Row(w, verb, r.Done-r.Missing)
+	if r.Missing > 0 {
+		termui.Row(w, "not published", r.Missing)
+	}
 	if n := r.failed(); n > 0 {
 		termui.Row(w, "failed", n)
 	}

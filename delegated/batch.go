@@ -1,0 +1,150 @@
+package delegated
+
+import (
+	"bufio"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+)
+
+const (
+	// maxBatch is the number of objects in one batch lookup.
+	maxBatch = 10_000
+	// batchLookups is the number of concurrent lookups of all batches of one class of clients. It
+	// leaves most of the node's capacity to single requests.
+	batchLookups = 256
+)
+
+// batches serves /tapestry/v1/objects/locate.
+type batches struct {
+	*objects
+	anonymous, authenticated chan struct{} // one element per lookup in progress
+}
+
+func newBatches(o *objects) *batches {
+	return &batches{o, make(chan struct{}, batchLookups), make(chan struct{}, batchLookups)}
+}
+
+// batchResult is one line of the response.
+type batchResult struct {
+	Object string `json:"object"` // as in the request
+	Result string `json:"result"` // found, absent or unknown
+	ReplicasReply
+	Reason string `json:"reason,omitempty"` // why the result is unknown
+}
+
+// ServeHTTP streams one result per object, in the order in which the lookups end.
+func (b *batches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	lookups, err := b.parse(r)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	ctx, cancel := context.WithCancel(r.Context())
+	defer cancel()
+	slots := b.anonymous
+	if b.hasToken(r) {
+		slots = b.authenticated
+	}
+	results := make(chan batchResult, batchLookups)
+	go func() {
+		defer close(results)
+		var next atomic.Int64
+		var workers sync.WaitGroup
+		for range min(len(lookups), batchLookups) {
+			workers.Go(func() {
+				for i := next.Add(1) - 1; i < int64(len(lookups)) && ctx.Err() == nil; i = next.Add(1) - 1 {
+					results <- b.lookUp(ctx, lookups[i], slots)
+				}
+			})
+		}
+		workers.Wait()
+	}()
+
+	w.Header().Set("Content-Type", typeNDJSON)
+	w.Header().Set("Cache-Control", "no-store")
+	out, buffered := http.NewResponseController(w), bufio.NewWriterSize(w, 32<<10)
+	lines := json.NewEncoder(buffered)
+	for result := range results {
+		_ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) // Some writers have no deadlines.
+		err := lines.Encode(result)
+		if len(results) == 0 {
+			err = errors.Join(err, buffered.Flush(), out.Flush())
+		}
+		if err != nil && !errors.Is(err, http.ErrNotSupported) {
+			cancel()
+		}
+	}
+}
+
+// parse returns the lookups of a request. The query parameters are those of a single lookup.
+func (b *batches) parse(r *http.Request) (lookups []lookup, _ error) {
+	var q ObjectsRequest
+	if err := readJSON(r, &q, maxBatch, true); err != nil {
+		return nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]} with up to %d objects", err, maxBatch)
+	}
+	if q.App == "" {
+		q.App = appOf(r.URL.Query())
+	}
+	opts, err := locateOptions(r.URL.Query())
+	if err != nil {
+		return nil, fmt.Errorf("%w: %w", errRequest, err)
+	}
+	guids, err := parseObjects(q.Objects, func(name string) (tapestry.GUID, error) { return b.cfg.Names(q.App, name) })
+	if err != nil {
+		return nil, err
+	}
+	for i, g := range guids {
+		lookups = append(lookups, lookup{name: q.Objects[i], guid: g, app: q.App, opts: opts})
+	}
+	return lookups, b.checkLookup(q.App, opts)
+}
+
+// checkLookup returns the error of invalid arguments, which would fail every lookup. A lookup with
+// a canceled context checks them, and sends nothing.
+func (b *batches) checkLookup(app tapestry.AppID, opts []tapestry.LocateOption) error {
+	canceled, cancel := context.WithCancel(context.Background())
+	cancel()
+	for _, err := range b.node.LocateObject(canceled, tapestry.GUID{}, app, opts...) {
+		if errors.Is(err, tapestry.ErrOption) {
+			return err
+		}
+	}
+	return nil
+}
+
+// lookUp looks one object up. That counts as a request against the client's rate.
+func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) batchResult {
+	result := batchResult{Object: q.name, Result: "unknown", ReplicasReply: ReplicasReply{GUID: q.guid, Replicas: []Replica{}}}
+	if awaitRate(ctx) != nil {
+		return result
+	}
+	select {
+	case slots <- struct{}{}:
+		defer func() { <-slots }()
+	case <-ctx.Done():
+		return result
+	}
+	ctx, cancel := context.WithTimeout(ctx, routingTimeout)
+	defer cancel()
+	for r, err := range overlay.RetrySeq(ctx, overlay.Of(b.node).Retrier, b.node.LocateObject(ctx, q.guid, q.app, q.opts...)) {
+		switch {
+		case err == nil:
+			result.Result, result.Replicas = "found", append(result.Replicas, q.replicaOf(r))
+		case len(result.Replicas) > 0:
+		case errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)):
+			result.Result = "absent"
+		default:
+			result.Reason = publicError(err).Error()
+		}
+	}
+	return result
+}

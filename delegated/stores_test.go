@@ -1,0 +1,511 @@
+package delegated_test
+
+import (
+	"bufio"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"testing/iotest"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+const (
+	storeToken = "Authorization: Bearer secret"
+	storesPath = "/tapestry/v1/stores/"
+	// healthDelay is the documented time within which lookups follow a store's health.
+	healthDelay = 10 * time.Second
+)
+
+// A storeWorld is an overlay whose nodes have disks and HTTP services, and the web servers of its
+// stores. The URL of a store has the store's name as its host.
+type storeWorld struct {
+	t     *testing.T
+	net   *p2ptest.Net
+	disks []*nodetest.Disk
+	nodes []*tapestry.Node
+	api   []*service
+	opts  []tapestry.Option
+
+	mu    sync.Mutex
+	state map[string]storeState
+}
+
+type storeState int
+
+const (
+	running storeState = iota
+	refusing
+	hanging
+	failing
+)
+
+func newStoreWorld(t *testing.T, seed uint64, count int, opts ...tapestry.Option) *storeWorld {
+	w := &storeWorld{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: seed}), opts: opts, state: map[string]storeState{}}
+	w.nodes, w.api = make([]*tapestry.Node, count), make([]*service, count)
+	for i := range count {
+		w.disks = append(w.disks, nodetest.NewDisk())
+		w.start(i)
+	}
+	w.pass(nodetest.SettleTime)
+	return w
+}
+
+func (w *storeWorld) pass(d time.Duration) { time.Sleep(d) } // bubble: the caller's
+
+// start starts node i, or restarts it on its host.
+func (w *storeWorld) start(i int) {
+	var h host.Host
+	if w.nodes[i] == nil {
+		h = w.net.Host()
+	} else {
+		h = w.nodes[i].Host()
+	}
+	opts := append([]tapestry.Option{tapestry.WithDatastore(w.disks[i])}, w.opts...)
+	if i > 0 {
+		opts = append(opts, tapestry.WithSeeds(nodetest.Seeds(w.nodes[0].Host())))
+	}
+	n, err := tapestry.New(h, opts...)
+	if err != nil {
+		w.t.Fatal(err)
+	}
+	w.t.Cleanup(func() { n.Close() })
+	stores.Of(n).Dial = w.dial
+	if err := n.Join(w.t.Context()); err != nil {
+		w.t.Fatal(err)
+	}
+	w.nodes[i], w.api[i] = n, serve(w.t, n, delegated.Config{Token: "secret"})
+}
+
+func (w *storeWorld) set(store string, s storeState) {
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	w.state[store] = s
+}
+
+// dial connects a health check to a server that has no objects.
+func (w *storeWorld) dial(ctx context.Context, address string) (net.Conn, error) {
+	w.mu.Lock()
+	state := w.state[strings.TrimSuffix(address, ":80")]
+	w.mu.Unlock()
+	status := http.StatusNotFound
+	switch state {
+	case refusing:
+		return nil, errors.New("connection refused")
+	case hanging:
+		<-ctx.Done()
+		return nil, ctx.Err()
+	case failing:
+		status = http.StatusBadGateway
+	}
+	near, far := net.Pipe()
+	go func() {
+		defer far.Close()
+		if _, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
+			fmt.Fprintf(far, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", status)
+		}
+	}()
+	return near, nil
+}
+
+// call sends a request with the token to node i, and checks its status.
+func (w *storeWorld) call(i, want int, method, path, body string) string {
+	w.t.Helper()
+	r := w.api[i].request(method, path, body, storeToken)
+	if r.status != want {
+		w.t.Fatalf("%s %s: %d %s; want status %d", method, path, r.status, r.body, want)
+	}
+	return strings.TrimSpace(r.body)
+}
+
+func (w *storeWorld) register(i int, store string, objects ...string) {
+	w.t.Helper()
+	w.call(i, http.StatusOK, "PUT", storesPath+store, `{"url": "http://`+store+`/{hash}"}`)
+	if len(objects) > 0 {
+		w.call(i, http.StatusOK, "POST", storesPath+store+"/objects", objectList(objects...))
+	}
+}
+
+// list returns the GUIDs of a store, which it reads in pages.
+func (w *storeWorld) list(i int, store string, limit int) (all []string) {
+	w.t.Helper()
+	for from := ""; ; {
+		var page struct {
+			Objects []string
+			Next    string
+		}
+		w.decode(w.call(i, http.StatusOK, "GET", fmt.Sprintf("%s%s/objects?limit=%d&from=%s", storesPath, store, limit, from), ""), &page)
+		if all, from = append(all, page.Objects...), page.Next; from == "" {
+			return all
+		}
+	}
+}
+
+func (w *storeWorld) decode(text string, into any) {
+	w.t.Helper()
+	if err := json.Unmarshal([]byte(text), into); err != nil {
+		w.t.Fatalf("%q: %v", text, err)
+	}
+}
+
+// holders looks up objects in one batch. For each, it returns the sorted names of the stores, with
+// "-" for a server without a URL, or else the result.
+func (w *storeWorld) holders(i int, objects ...string) map[string]string {
+	w.t.Helper()
+	all := map[string]string{}
+	for line := range strings.Lines(w.call(i, http.StatusOK, "POST", "/tapestry/v1/objects/locate?limit=16", objectList(objects...))) {
+		var r struct {
+			Object, Result string
+			Replicas       []delegated.Replica
+		}
+		w.decode(line, &r)
+		if all[r.Object] = r.Result; r.Result == "found" {
+			all[r.Object] = storeNames(r.Replicas)
+		}
+	}
+	return all
+}
+
+func storeNames(replicas []delegated.Replica) string {
+	var names []string
+	for _, r := range replicas {
+		name, _, _ := strings.Cut(strings.TrimPrefix(r.URL, "http://"), "/")
+		names = append(names, cmp.Or(name, "-"))
+	}
+	slices.Sort(names)
+	return strings.Join(names, " ")
+}
+
+// interrupt sends the first lines of a replacement, and then breaks the connection.
+func (w *storeWorld) interrupt(i int, store, lines string) {
+	w.t.Helper()
+	body := io.MultiReader(strings.NewReader(lines), iotest.ErrReader(io.ErrUnexpectedEOF))
+	if status := w.replace(i, store, body); status == http.StatusOK {
+		w.t.Fatal("an interrupted replacement has succeeded")
+	}
+}
+
+// replace streams a replacement, and returns its status or 0.
+func (w *storeWorld) replace(i int, store string, body io.Reader) int {
+	r, _ := http.NewRequestWithContext(w.t.Context(), "PUT", base+storesPath+store+"/objects", body)
+	r.Header.Set("Authorization", "Bearer secret")
+	resp, err := w.api[i].Do(r)
+	if err != nil {
+		return 0
+	}
+	defer resp.Body.Close()
+	_, _ = io.Copy(io.Discard, resp.Body)
+	return resp.StatusCode
+}
+
+func objectList(objects ...string) string {
+	text, _ := json.Marshal(map[string][]string{"objects": objects})
+	return string(text)
+}
+
+func hashes(from, to int) (all []string) {
+	for i := from; i < to; i++ {
+		all = append(all, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, i))))
+	}
+	return all
+}
+
+// Two stores share a daemon, which also publishes some of the objects itself.
+func TestRandomStoreHistories(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 6, 200)), func(t *testing.T, seed uint64) {
+		synctest.Test(t, func(t *testing.T) {
+			const daemon, own = 1, "-"
+			w, random, objects := newStoreWorld(t, seed, 3), rand.New(rand.NewPCG(seed, 89)), hashes(0, 8)
+			held := map[string]map[string]bool{"a": {}, "b": {}, own: {}}
+			down := map[string]bool{}
+			w.register(daemon, "a")
+			w.register(daemon, "b")
+			for step := range 40 {
+				store := []string{"a", "b"}[random.IntN(2)]
+				path := storesPath + store + "/objects"
+				some := slices.DeleteFunc(slices.Clone(objects), func(string) bool { return random.IntN(2) == 0 })
+				some = append(some, objects[random.IntN(len(objects))])
+				hold := func(by string, holds bool) {
+					for _, o := range some {
+						held[by][o] = holds
+					}
+				}
+				action := random.IntN(11)
+				switch action {
+				case 0, 1:
+					w.call(daemon, http.StatusOK, "POST", path, objectList(some...))
+					hold(store, true)
+				case 2:
+					w.call(daemon, http.StatusOK, "POST", path+"/withdraw", objectList(some...))
+					hold(store, false)
+				case 3:
+					w.call(daemon, http.StatusOK, "PUT", path, strings.Join(some, "\n"))
+					clear(held[store])
+					hold(store, true)
+				case 4:
+					w.interrupt(daemon, store, strings.Join(some, "\n")+"\n")
+				case 5:
+					state := storeState(random.IntN(4))
+					w.set(store, state)
+					down[store] = state != running
+					w.pass(healthDelay)
+				case 6:
+					w.call(daemon, http.StatusOK, "DELETE", storesPath+store, "")
+					w.register(daemon, store)
+					clear(held[store])
+				case 7:
+					if random.IntN(2) == 0 {
+						_ = w.nodes[daemon].Shutdown(t.Context()) // The model has what must survive.
+					}
+					w.nodes[daemon].Close()
+					w.start(daemon)
+					w.pass(healthDelay)
+				case 8:
+					w.call(daemon, http.StatusOK, "POST", "/tapestry/v1/objects", objectList(some...))
+					hold(own, true)
+				case 9:
+					w.call(daemon, http.StatusOK, "POST", "/tapestry/v1/objects/withdraw", objectList(some...))
+					hold(own, false)
+				case 10:
+					w.pass(time.Duration(random.IntN(120)) * time.Second)
+				}
+				want, listed := map[string]string{}, []string(nil)
+				for _, o := range objects {
+					by := slices.DeleteFunc([]string{own, "a", "b"}, func(s string) bool { return down[s] || !held[s][o] })
+					want[o] = cmp.Or(strings.Join(by, " "), "absent")
+					if held[store][o] {
+						listed = append(listed, o[:40])
+					}
+				}
+				if got := w.holders(random.IntN(3), objects...); !maps.Equal(got, want) {
+					t.Fatalf("step %d, action %d on %s:\n got %v\nwant %v", step, action, store, got, want)
+				}
+				if got := w.list(daemon, store, 3); !slices.Equal(got, slices.Sorted(slices.Values(listed))) {
+					t.Fatalf("step %d, action %d: %s lists %v, want %v", step, action, store, got, listed)
+				}
+			}
+		})
+	})
+}
+
+func TestLookupsFollowTheHealthOfStores(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, object := newStoreWorld(t, 1, 3), hashes(0, 1)[0]
+		w.register(0, "near", object)
+		w.register(2, "far", object)
+		resp, err := w.api[1].Get(base + "/tapestry/v1/objects/" + object + "/watch")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		lines := json.NewDecoder(resp.Body)
+		w.api[0].CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
+		expect := func(watched, nearest string) {
+			t.Helper()
+			var reply delegated.ReplicasReply
+			began := time.Now()
+			if err := lines.Decode(&reply); err != nil || storeNames(reply.Replicas) != watched || time.Since(began) > healthDelay {
+				t.Fatalf("the watch has %q after %v, want %q; %v", storeNames(reply.Replicas), time.Since(began), watched, err)
+			}
+			one, redirect := w.api[0].get("/tapestry/v1/objects/"+object+"?limit=1"), w.api[0].get("/tapestry/v1/nearest/"+object)
+			if nearest == "" {
+				if one.status != http.StatusNotFound || redirect.status != http.StatusNotFound {
+					t.Fatalf("without a store: %+v, %+v", one, redirect)
+				}
+				return
+			}
+			url := "http://" + nearest + "/" + object
+			if !strings.Contains(one.body, url) || redirect.status != http.StatusFound || redirect.header.Get("Location") != url {
+				t.Fatalf("want %s: %+v, %+v", url, one, redirect)
+			}
+		}
+		expect("far near", "near")
+		for _, state := range []storeState{refusing, hanging, failing} {
+			w.set("near", state)
+			expect("far", "far")
+			if got := w.call(0, http.StatusOK, "GET", storesPath+"near", ""); !strings.Contains(got, `"healthy":false`) {
+				t.Errorf("status: %s", got)
+			}
+			if got := fmt.Sprint(w.nodes[0].Status().Conditions); !strings.Contains(got, "omit the store near") {
+				t.Errorf("conditions: %s", got)
+			}
+			w.set("near", running)
+			expect("far near", "near")
+		}
+		w.set("near", refusing)
+		expect("far", "far")
+		w.set("far", refusing)
+		expect("", "")
+		w.call(0, http.StatusOK, "DELETE", storesPath+"near", "")
+		w.net.Partition(2)
+		if got := w.holders(0, object)[object]; got != "unknown" {
+			t.Errorf("with a holder that cannot be asked: %s", got)
+		}
+	})
+}
+
+func TestSpellingsOfAHashNameOneObject(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, sum := newStoreWorld(t, 1, 1), sha256.Sum256([]byte("blob"))
+		bare, sri := fmt.Sprintf("%x", sum), "sha256-"+base64.StdEncoding.EncodeToString(sum[:])
+		w.register(0, "a")
+		w.call(0, http.StatusOK, "PUT", storesPath+"a/objects", "\ufeff"+bare+"  a file\r\n\r\n\\"+bare+" *another\\nfile\r\n")
+		for _, name := range []string{bare, strings.ToUpper(bare), "sha256:" + bare, sri} {
+			if got := w.call(0, http.StatusOK, "GET", "/tapestry/v1/objects/"+url.PathEscape(name), ""); !strings.Contains(got, `"http://a/`+bare+`"`) {
+				t.Errorf("%s: %s", name, got)
+			}
+		}
+		w.call(0, http.StatusNotFound, "GET", "/tapestry/v1/objects/1220"+bare, "")
+		if got := w.call(0, http.StatusOK, "POST", "/tapestry/v1/objects/withdraw", objectList(sri)); !strings.Contains(got, `"missing":1`) {
+			t.Errorf("withdrawing a store's object without the store: %s", got)
+		}
+		if got := w.call(0, http.StatusOK, "POST", storesPath+"a/objects/withdraw", objectList(sri, "1220"+bare)); got != `{"added":0,"withdrawn":1,"missing":1,"objects":0}` {
+			t.Errorf("withdrawing: %s", got)
+		}
+	})
+}
+
+func TestStoreRequestsAreChecked(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStoreWorld(t, 1, 1, tapestry.WithLimits(tapestry.Limits{Published: 20}))
+		objects := storesPath + "a/objects"
+		w.call(0, http.StatusNotFound, "POST", objects, objectList(hashes(0, 1)...))
+		w.register(0, "a", hashes(0, 10)...)
+		for _, route := range []string{"GET ", "GET /a", "PUT /a", "DELETE /a", "GET /a/objects", "PUT /a/objects", "POST /a/objects", "POST /a/objects/withdraw"} {
+			method, path, _ := strings.Cut(route, " ")
+			if r := w.api[0].request(method, "/tapestry/v1/stores"+path, ""); r.status != http.StatusUnauthorized {
+				t.Errorf("%s without the token: %d", route, r.status)
+			}
+		}
+		w.call(0, http.StatusBadRequest, "PUT", storesPath+"b", `{"url": "file:///etc/passwd"}`)
+		w.call(0, http.StatusBadRequest, "PUT", storesPath+"b", `{"uri": "http://b/"}`)
+		w.call(0, http.StatusConflict, "PUT", storesPath+"a", `{"url": "http://a/", "app": "other"}`)
+		w.call(0, http.StatusBadRequest, "GET", objects+"?limit=0", "")
+		w.call(0, http.StatusBadRequest, "GET", objects+"?limit=20001", "")
+		if got := w.call(0, http.StatusBadRequest, "PUT", objects, hashes(0, 1)[0]+"\nnonsense\n"); !strings.Contains(got, "line 2") {
+			t.Errorf("an invalid line: %s", got)
+		}
+		w.call(0, http.StatusInsufficientStorage, "PUT", objects, strings.Join(hashes(0, 21), "\n"))
+		w.call(0, http.StatusInsufficientStorage, "POST", objects, objectList(hashes(10, 21)...))
+		w.disks[0].Full.Store(true)
+		w.call(0, http.StatusInternalServerError, "POST", objects, objectList(hashes(10, 11)...))
+		w.disks[0].Full.Store(false)
+		if got := w.list(0, "a", 20000); len(got) != 10 {
+			t.Errorf("after refused requests, the store has %d objects", len(got))
+		}
+		w.call(0, http.StatusOK, "PUT", objects, strings.Join(hashes(100, 120), "\n"))
+		if got := w.call(0, http.StatusOK, "PUT", objects, ""); got != `{"added":0,"withdrawn":20,"missing":0,"objects":0}` {
+			t.Errorf("an empty list: %s", got)
+		}
+		for i := range 31 {
+			w.register(0, fmt.Sprint("s", i))
+		}
+		w.call(0, http.StatusInsufficientStorage, "PUT", storesPath+"b", `{"url": "http://b/"}`)
+		if got := w.call(0, http.StatusOK, "GET", "/tapestry/v1/stores", ""); strings.Count(got, `"name"`) != 32 {
+			t.Errorf("stores: %s", got)
+		}
+	})
+}
+
+// A store adds and withdraws objects while it streams a list that it has read earlier.
+func TestLaterCallsTakePrecedenceOverAReplacement(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, all := newStoreWorld(t, 1, 1), hashes(0, 3)
+		kept, withdrawn, added := all[0], all[1], all[2]
+		w.register(0, "a", withdrawn)
+		begin := func() (end func() int) {
+			body, list := io.Pipe()
+			status := make(chan int)
+			go func() { status <- w.replace(0, "a", body) }()
+			fmt.Fprintln(list, kept+"\n"+withdrawn)
+			w.pass(time.Second)
+			return func() int {
+				list.Close()
+				return <-status
+			}
+		}
+		first, second := begin(), begin()
+		w.call(0, http.StatusOK, "POST", storesPath+"a/objects", objectList(added))
+		w.call(0, http.StatusOK, "POST", storesPath+"a/objects/withdraw", objectList(withdrawn))
+		if a, b := first(), second(); a != http.StatusConflict || b != http.StatusOK {
+			t.Errorf("statuses %d and %d", a, b)
+		}
+		if got, want := w.holders(0, all...), (map[string]string{kept: "a", withdrawn: "absent", added: "a"}); !maps.Equal(got, want) {
+			t.Errorf("got %v, want %v", got, want)
+		}
+	})
+}
+
+func TestBatchLookup(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		const limit, path = 10_000, "/tapestry/v1/objects/locate"
+		w, all := newStoreWorld(t, 1, 2), hashes(0, limit+1)
+		w.register(1, "a", all[:1500]...)
+		results := map[string]int{}
+		for _, result := range w.holders(0, all[:limit]...) {
+			results[result]++
+		}
+		if want := (map[string]int{"a": 1500, "absent": limit - 1500}); !maps.Equal(results, want) {
+			t.Errorf("results: %v", results)
+		}
+		w.call(0, http.StatusBadRequest, "POST", path, objectList(all...))
+		w.call(0, http.StatusOK, "POST", path, `{"objects": []}`)
+		w.call(0, http.StatusBadRequest, "POST", path, objectList(all[0], "nonsense"))
+		w.call(0, http.StatusBadRequest, "POST", path+"?limit=99", objectList(all[0]))
+
+		// Without the token, each object counts as a request.
+		began := time.Now()
+		if r := w.api[0].request("POST", path, objectList(all[:1000]...)); strings.Count(r.body, `"found"`) != 1000 || time.Since(began) < 5*time.Second {
+			t.Errorf("status %d after %v", r.status, time.Since(began))
+		}
+	})
+}
+
+func TestOnlyTheTokenLiftsTheRateLimit(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := serve(t, newOverlay(t, 1)[0], delegated.Config{Token: "secret", Rate: 1})
+		refused := func(header string) (count int) {
+			for range 20 {
+				if s.get("/tapestry/v1/node", header).status == http.StatusTooManyRequests {
+					count++
+				}
+			}
+			return count
+		}
+		if none, right := refused("Accept: */*"), refused(storeToken); none != 16 || right != 0 {
+			t.Errorf("refused %d requests without the token, and %d with it", none, right)
+		}
+		if wrong, right := refused(storeToken+"2"), refused(storeToken); wrong != 20 || right != 20 {
+			t.Errorf("refused %d guesses, and then %d right ones", wrong, right)
+		}
+	})
+}
