@@ -27,6 +27,7 @@ type operation func(i int) error
 type benchmark struct {
 	name  string
 	op    operation
+	batch int    // the objects in one operation, if more than one; CPU time is then per object
 	pids  []int  // other processes whose CPU time is included
 	admin string // the --admin address of a daemon to profile instead of this process
 }
@@ -111,7 +112,7 @@ func (b benchmark) round(ctx context.Context, budget time.Duration) result {
 	all := slices.Concat(latencies...)
 	slices.Sort(all)
 	n := len(all)
-	return result{cpu: used / time.Duration(n), p50: all[n/2], p99: all[n*99/100], allocs: (after.Mallocs - before.Mallocs) / uint64(n)}
+	return result{cpu: used / time.Duration(n*max(b.batch, 1)), p50: all[n/2], p99: all[n*99/100], allocs: (after.Mallocs - before.Mallocs) / uint64(n)}
 }
 
 // awaitIdle waits up to 5 s for this process to become idle, so that deferred work is counted.

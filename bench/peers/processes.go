@@ -98,16 +98,18 @@ func startEtcd(ctx context.Context) []benchmark {
 
 var daemonAddr = regexp.MustCompile(`/ip4/127\S+/p2p/\w+`)
 
-// startDaemons starts five daemons. The first has an HTTP service, and three publish all objects.
+// startDaemons starts five daemons. The first takes the lookups, and three publish all objects.
 func startDaemons(ctx context.Context) []benchmark {
 	dir, httpAddr, adminAddr := tempDir(), freeAddr(), freeAddr()
 	state := func(i int) string { return filepath.Join(dir, strconv.Itoa(i)) }
 	var pids []int
-	extra := []string{"--http", httpAddr, "--http-rate", "0", "--admin", adminAddr}
-	secretFile := filepath.Join(dir, "secret")
+	secretFile, tokenFile := filepath.Join(dir, "secret"), filepath.Join(dir, "token")
+	check(os.WriteFile(tokenFile, []byte(apiToken), 0o600))
+	apis := []string{httpAddr, freeAddr(), freeAddr(), freeAddr(), freeAddr()}
+	extra := []string{"--http-rate", "0", "--admin", adminAddr}
 	check(os.WriteFile(secretFile, []byte(tapestry.NewSecret()), 0o600))
 	for i := range 5 {
-		args := append([]string{"daemon", "--state", state(i), "--listen", listenAddrs[*transport]}, extra...)
+		args := append([]string{"daemon", "--state", state(i), "--listen", listenAddrs[*transport], "--http", apis[i], "--http-token-file", tokenFile}, extra...)
 		if *trusted {
 			args = append(args, "--secret-file", secretFile)
 		}
@@ -134,7 +136,7 @@ func startDaemons(ctx context.Context) []benchmark {
 		})
 	}
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *callers, DisableCompression: true}}
-	return []benchmark{{name: "daemon/GetProviders", pids: pids, admin: adminAddr, op: func(i int) error {
+	return append(storeBenchmarks(client, apis, pids, adminAddr), benchmark{name: "daemon/GetProviders", pids: pids, admin: adminAddr, op: func(i int) error {
 		r, err := client.Get("http://" + httpAddr + "/routing/v1/providers/" + cids[i%objects])
 		if err != nil {
 			return err
@@ -145,5 +147,5 @@ func startDaemons(ctx context.Context) []benchmark {
 			err = fmt.Errorf("%s: %s", r.Status, body)
 		}
 		return err
-	}}}
+	}})
 }

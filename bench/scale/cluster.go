@@ -88,6 +88,12 @@ func (c *cluster) grow(ctx context.Context, binary string, count int) error {
 		flags := c.flags
 		if i != server {
 			flags = append([]string{"--seed", address(server)}, flags...)
+		} else if c.store {
+			api, err := c.serverFlags()
+			if err != nil {
+				return err
+			}
+			flags = append(api, flags...)
 		}
 		d, err := startDaemon(binary, dir, i, flags)
 		if err != nil {

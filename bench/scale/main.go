@@ -20,6 +20,9 @@
 // objects throughout, also while the idle rates are measured, and each looks up a sample after
 // every phase. A baseline binary runs afterwards, with the same node IDs and objects.
 //
+// With -store, a content store announces the objects over HTTP instead. It sends the same list
+// again, then one with 1 % changed, and then dies and returns.
+//
 // With -upgrade, daemons of the baseline hold the objects, and are replaced one by one.
 //
 // The command fails if the binary under test reports a published object absent, misses one after a
@@ -59,7 +62,7 @@ type config struct {
 	rate, sample            int
 	idle, quiet, pause      time.Duration
 	limit, timeout, slowP99 time.Duration
-	keep, private           bool
+	keep, private, store    bool
 }
 
 func parseFlags() config {
@@ -82,6 +85,7 @@ func parseFlags() config {
 	flag.DurationVar(&c.slowP99, "p99", 100*time.Millisecond, "bound on the p99 of lookups during the publish")
 	flag.BoolVar(&c.keep, "keep", false, "keep the logs and state directories")
 	flag.BoolVar(&c.private, "private", false, "give the daemons a shared secret, so that they trust each other")
+	flag.BoolVar(&c.store, "store", false, "measure a content store, in place of the phases")
 	flag.Parse()
 	if *baselineNames == "same" {
 		baselineNames = names
@@ -102,6 +106,8 @@ func (c config) validate() error {
 	switch {
 	case c.members < 2 || min(c.objects, c.rate, c.sample) < 1 || min(c.idle, c.quiet) <= 0:
 		return errors.New("want at least 2 members, and positive -objects, -rate, -sample, -idle and -quiet")
+	case c.store && (c.baseline != "" || c.objects < 100):
+		return errors.New("-store takes no -baseline, and requires at least 100 objects")
 	case c.upgrade == "":
 		return nil
 	case c.upgrade != serverFirst && c.upgrade != serverLast:
@@ -156,6 +162,9 @@ func run(c config) error {
 	scenario := (*cluster).benchmark
 	if c.upgrade != "" {
 		scenario = (*cluster).rollingUpgrade
+	}
+	if c.store {
+		scenario = (*cluster).storeBenchmark
 	}
 	tested, err := runCluster(ctx, c, scenario)
 	var baseline report
