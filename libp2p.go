@@ -182,6 +182,9 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient, selfLast bo
 				}
 				break
 			}
+			if replica.URL != "" { // A store is no peer.
+				continue
+			}
 			anyFound = true
 			if replica.Peer.ID == r.Host().ID() {
 				if self = replica.Peer; selfLast {

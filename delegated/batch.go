@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
@@ -21,16 +22,19 @@ const (
 	// batchLookups is the number of concurrent lookups of all batches of one class of clients. It
 	// leaves most of the node's capacity to single requests.
 	batchLookups = 256
+	// maxAnonymousBatches bounds the batches without the token, which may take minutes.
+	maxAnonymousBatches = 4
 )
 
 // batches serves /tapestry/v1/objects/locate.
 type batches struct {
 	*objects
 	anonymous, authenticated chan struct{} // one element per lookup in progress
+	anonymousBatches         chan struct{}
 }
 
 func newBatches(o *objects) *batches {
-	return &batches{o, make(chan struct{}, batchLookups), make(chan struct{}, batchLookups)}
+	return &batches{o, make(chan struct{}, batchLookups), make(chan struct{}, batchLookups), make(chan struct{}, maxAnonymousBatches)}
 }
 
 // batchResult is one line of the response.
@@ -50,9 +54,16 @@ func (b *batches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
-	slots := b.anonymous
-	if b.hasToken(r) {
-		slots = b.authenticated
+	slots := b.authenticated
+	if !b.hasToken(r) {
+		slots = b.anonymous
+		select {
+		case b.anonymousBatches <- struct{}{}:
+			defer func() { <-b.anonymousBatches }()
+		default:
+			writeError(w, httpbody.ErrBusy)
+			return
+		}
 	}
 	results := make(chan batchResult, batchLookups)
 	go func() {

@@ -10,6 +10,7 @@ import (
 	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
@@ -122,10 +123,17 @@ func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool) 
 
 type limiterKey struct{}
 
-// awaitRate waits until the client of a request may make another one.
+// awaitRate waits until a batch may make another lookup. It leaves half of the client's burst to
+// its other requests.
 func awaitRate(ctx context.Context) error {
-	if limiter, limited := ctx.Value(limiterKey{}).(*rate.Limiter); limited {
-		return limiter.Wait(ctx)
+	limiter, limited := ctx.Value(limiterKey{}).(*rate.Limiter)
+	if !limited || limiter.Limit() == rate.Inf {
+		return ctx.Err()
+	}
+	for limiter.Tokens() < float64(limiter.Burst())/2 || !limiter.Allow() {
+		if !job.Sleep(ctx, job.Jitter(time.Second)) {
+			return ctx.Err()
+		}
 	}
 	return ctx.Err()
 }

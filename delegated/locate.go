@@ -2,10 +2,13 @@ package delegated
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"net/http"
 	"net/url"
+	"regexp"
 	"strconv"
+	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -32,6 +35,22 @@ func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 		return q, fmt.Errorf("%w: %w", errRequest, err)
 	}
 	return q, nil
+}
+
+var pathWithBase64 = regexp.MustCompile(`^(/tapestry/v1/(?:objects|nearest)/)(sha256-[A-Za-z0-9+/]{43}=?)(/watch)?$`)
+
+// withEscapedHashes escapes the slashes of a hash in base64. The path would otherwise be unknown,
+// and its status 404 be taken for an absent object.
+func withEscapedHashes(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.Contains(r.URL.Path, "/sha256-") {
+			if m := pathWithBase64.FindStringSubmatch(r.URL.Path); m != nil {
+				r = r.Clone(r.Context())
+				r.URL.RawPath = m[1] + url.PathEscape(m[2]) + m[3]
+			}
+		}
+		h.ServeHTTP(w, r)
+	})
 }
 
 func appOf(query url.Values) tapestry.AppID {
@@ -83,18 +102,32 @@ func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
 	defer cancel()
-	err = fmt.Errorf("%w in a store: its servers have no URL", tapestry.ErrNotFound)
-	for replica, failure := range o.node.LocateObject(ctx, q.guid, q.app, append(q.opts, tapestry.Limit(maxCandidates))...) {
-		if failure != nil {
-			err = failure
-		} else if replica.URL != "" {
-			w.Header().Set("Location", stores.Locator(replica.URL, q.name))
-			w.Header().Set("Cache-Control", "no-store")
-			w.WriteHeader(http.StatusFound)
-			return
+	store, err := o.firstStore(ctx, q, tapestry.Limit(maxCandidates))
+	if err == errNoURL { // Other servers may have crowded out a store, or it may not have answered.
+		store, err = o.firstStore(ctx, q, tapestry.All())
+	}
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	w.Header().Set("Location", stores.Locator(store, q.name))
+	w.Header().Set("Cache-Control", "no-store")
+	w.WriteHeader(http.StatusFound)
+}
+
+var errNoURL = fmt.Errorf("%w in a store: its servers have no URL", tapestry.ErrNotFound)
+
+// firstStore returns the first URL that a lookup finds.
+func (o *objects) firstStore(ctx context.Context, q lookup, limit tapestry.LocateOption) (string, error) {
+	for replica, err := range o.node.LocateObject(ctx, q.guid, q.app, append(q.opts, limit)...) {
+		if errors.Is(err, tapestry.ErrIncomplete) {
+			return "", fmt.Errorf("%w: %w", tapestry.ErrUnknown, err)
+		}
+		if err != nil || replica.URL != "" {
+			return replica.URL, err
 		}
 	}
-	writeError(w, err)
+	return "", errNoURL
 }
 
 func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {

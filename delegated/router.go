@@ -71,6 +71,9 @@ func (p *providerIter) Next() bool {
 		return true
 	}
 	replica, err, ok := p.next()
+	for replica.URL != "" { // A store is no peer.
+		replica, err, ok = p.next()
+	}
 	ended := !ok || errors.Is(err, tapestry.ErrNotFound)
 	p.info.incomplete = !ended || p.info.err != nil
 	switch {
@@ -80,7 +83,7 @@ func (p *providerIter) Next() bool {
 		p.current = results.Result[types.Record]{Err: p.info.fail(err)}
 	default:
 		rec := recordOf(replica)
-		p.info.addRecord(rec, validUntil(replica))
+		p.info.addRecord(rec, replica.Expires)
 		p.current = results.Result[types.Record]{Val: rec}
 	}
 	return true

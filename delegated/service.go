@@ -108,7 +108,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	outer.Handle("/", guarded)
 	outer.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	outer.Handle("GET /readyz", &readiness{node: n})
-	return outer, nil
+	return withEscapedHashes(outer), nil
 }
 
 // newCompressor returns middleware that compresses responses with zstd or gzip. The minimum size is

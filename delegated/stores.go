@@ -182,14 +182,11 @@ func objectLines(body io.Reader) iter.Seq2[tapestry.GUID, error] {
 		number := 0
 		for lines.Scan() && lines.Err() == nil { // After an error, the last line may be incomplete.
 			number++
-			first := bytes.TrimLeft(lines.Bytes(), " \t\\")
-			if end := bytes.IndexAny(first, " \t"); end >= 0 {
-				first = first[:end]
-			}
-			if len(first) == 0 {
+			line := bytes.TrimLeft(lines.Bytes(), " \t\\")
+			if len(line) == 0 {
 				continue
 			}
-			g, err := tapestry.ParseGUID(string(first))
+			g, err := parseLine(line)
 			if err != nil {
 				err = fmt.Errorf("%w: line %d: %w; want one object per line", errRequest, number, err)
 			}
@@ -201,4 +198,25 @@ func objectLines(body io.Reader) iter.Seq2[tapestry.GUID, error] {
 			yield(tapestry.GUID{}, fmt.Errorf("%w: line %d: %w", errRequest, number+1, err))
 		}
 	}
+}
+
+var errSeveralObjects = errors.New("it has several objects")
+
+// parseLine returns the object at the start of a line. It refuses a whole list in one line, because
+// a replacement would withdraw all other objects. sha256sum puts two characters before a file's name.
+func parseLine(line []byte) (tapestry.GUID, error) {
+	end := bytes.IndexAny(line, " \t")
+	if end < 0 {
+		return tapestry.ParseGUID(string(line))
+	}
+	second, _, _ := bytes.Cut(line[end+1:], line[end:end+1])
+	if bytes.IndexByte(line, 0) >= 0 {
+		return tapestry.GUID{}, errSeveralObjects
+	}
+	if len(second) > 0 && second[0] != '*' {
+		if _, err := tapestry.ParseGUID(string(second)); err == nil {
+			return tapestry.GUID{}, errSeveralObjects
+		}
+	}
+	return tapestry.ParseGUID(string(line[:end]))
 }

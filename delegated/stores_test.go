@@ -26,6 +26,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -381,6 +382,11 @@ func TestSpellingsOfAHashNameOneObject(t *testing.T) {
 			}
 		}
 		w.call(0, http.StatusNotFound, "GET", "/tapestry/v1/objects/1220"+bare, "")
+		w.register(0, "b", strings.Repeat("f", 64))
+		if resp, err := (&http.Client{Transport: &http.Transport{DialContext: w.api[0].listener.dial, DisableKeepAlives: true}}).Get(
+			base + "/tapestry/v1/objects/sha256-" + strings.Repeat("/", 42) + "8="); err != nil || resp.Body.Close() != nil || resp.StatusCode != http.StatusOK {
+			t.Errorf("unescaped slashes: %+v, %v", resp, err)
+		}
 		if got := w.call(0, http.StatusOK, "POST", "/tapestry/v1/objects/withdraw", objectList(sri)); !strings.Contains(got, `"missing":1`) {
 			t.Errorf("withdrawing a store's object without the store: %s", got)
 		}
@@ -410,6 +416,9 @@ func TestStoreRequestsAreChecked(t *testing.T) {
 		w.call(0, http.StatusBadRequest, "GET", objects+"?limit=20001", "")
 		if got := w.call(0, http.StatusBadRequest, "PUT", objects, hashes(0, 1)[0]+"\nnonsense\n"); !strings.Contains(got, "line 2") {
 			t.Errorf("an invalid line: %s", got)
+		}
+		for _, separator := range []string{" ", "\t", "  file\x00"} {
+			w.call(0, http.StatusBadRequest, "PUT", objects, strings.Join(hashes(0, 3), separator))
 		}
 		w.call(0, http.StatusInsufficientStorage, "PUT", objects, strings.Join(hashes(0, 21), "\n"))
 		w.call(0, http.StatusInsufficientStorage, "POST", objects, objectList(hashes(10, 21)...))
@@ -483,6 +492,11 @@ func TestBatchLookup(t *testing.T) {
 
 		// Without the token, each object counts as a request.
 		began := time.Now()
+		time.AfterFunc(3*time.Second, func() {
+			if r := w.api[0].get("/tapestry/v1/objects/" + all[0]); r.status != http.StatusOK {
+				t.Errorf("a request beside the batch: %d", r.status)
+			}
+		})
 		if r := w.api[0].request("POST", path, objectList(all[:1000]...)); strings.Count(r.body, `"found"`) != 1000 || time.Since(began) < 5*time.Second {
 			t.Errorf("status %d after %v", r.status, time.Since(began))
 		}
@@ -506,6 +520,59 @@ func TestOnlyTheTokenLiftsTheRateLimit(t *testing.T) {
 		}
 		if wrong, right := refused(storeToken+"2"), refused(storeToken); wrong != 20 || right != 20 {
 			t.Errorf("refused %d guesses, and then %d right ones", wrong, right)
+		}
+	})
+}
+
+func TestStoresThatAreDownHideNoOther(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		count := sizetest.Of(4, 36, 60)
+		w, objects := newStoreWorld(t, 1, count), hashes(0, count)
+		w.set("down", refusing)
+		for i := range count {
+			w.register(i, "down", objects...)
+			w.register(i, "up", objects[i])
+		}
+		for object, got := range w.holders(0, objects...) {
+			if got != "up" {
+				t.Errorf("%s: %s", object, got)
+			}
+		}
+	})
+}
+
+func TestRedirectDoesNotDenyAStoreThatItCannotAsk(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, object := newStoreWorld(t, 1, 6), hashes(0, 1)[0]
+		w.call(1, http.StatusOK, "POST", "/tapestry/v1/objects", objectList(object))
+		w.call(0, http.StatusNotFound, "GET", "/tapestry/v1/nearest/"+object, "")
+		w.register(2, "a", object)
+		overlay.Of(w.nodes[2]).Handle("/tapestry/store", overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
+			return []byte("forged"), nil
+		}})
+		w.call(0, http.StatusServiceUnavailable, "GET", "/tapestry/v1/nearest/"+object, "")
+	})
+}
+
+func TestReplacementIsPendingUntilAllIsPublished(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w, own, list := newStoreWorld(t, 1, 1, tapestry.WithLimits(tapestry.Limits{Published: 20})), objectList(hashes(0, 15)...), strings.Join(hashes(15, 30), "\n")
+		w.call(0, http.StatusOK, "POST", "/tapestry/v1/objects", own)
+		w.register(0, "a")
+		for range 2 {
+			w.call(0, http.StatusAccepted, "PUT", storesPath+"a/objects", list)
+			w.pass(5 * time.Second)
+		}
+		w.call(0, http.StatusOK, "POST", "/tapestry/v1/objects/withdraw", own)
+		w.pass(2 * time.Minute)
+		w.call(0, http.StatusOK, "PUT", storesPath+"a/objects", list)
+		for object, got := range w.holders(0, hashes(15, 30)...) {
+			if got != "a" {
+				t.Errorf("%s: %s", object, got)
+			}
 		}
 	})
 }

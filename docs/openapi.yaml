@@ -285,7 +285,7 @@ paths:
           headers:
             Location: {required: true, schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
-        "404": {description: None of the object's 16 nearest servers is a healthy store., content: *text}
+        "404": {description: No healthy store has the object., content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}

@@ -9,6 +9,7 @@ import (
 	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/input"
 )
@@ -53,6 +54,11 @@ func withOtherSpelling(ctx context.Context, client *control.Client, app tapestry
 	}
 	if other, servers := findOtherSpelling(ctx, client, app, name); len(servers) > 0 {
 		return fmt.Errorf("%w; but the same SHA-256 is published as %s, which is another object", err, other)
+	}
+	if g, parseErr := tapestry.ParseGUID(name); app == content.App && parseErr == nil {
+		if _, missErr := client.Locate(ctx, control.LocateRequest{GUID: g, App: tapestry.ProvidersApp}); missErr == nil {
+			return fmt.Errorf("%w; but it is found with --app %s", err, tapestry.ProvidersApp)
+		}
 	}
 	return err
 }

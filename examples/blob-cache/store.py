@@ -13,6 +13,7 @@ It has no access control, and holds a whole blob in memory.
 """
 
 import argparse
+import contextlib
 import hashlib
 import http.client
 import http.server
@@ -22,6 +23,7 @@ import re
 import sys
 import tempfile
 import threading
+import time
 import urllib.error
 import urllib.request
 
@@ -120,6 +122,12 @@ class Handler(http.server.BaseHTTPRequestHandler):
             return self.send_error(400, f"want POST /blobs with up to {MAX_BLOB} bytes")
         self.reply(self.server.cache.put(self.rfile.read(size)).encode() + b"\n")
 
+    def handle_one_request(self):
+        try:
+            super().handle_one_request()
+        except urllib.error.URLError as error:
+            self.send_error(503, explain=f"the daemon has failed: {error}")
+
     def reply(self, body):
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -151,8 +159,13 @@ def main():
         daemon.replace(server.cache.hashes())  # The directory may have changed since the last run.
     except urllib.error.HTTPError as error:
         sys.exit(f"the daemon refuses: {error.read().decode().strip()}")
+    except OSError as error:
+        sys.exit(f"cannot reach the daemon at {args.daemon}: {error}")
     print("serving", url, flush=True)
-    threading.Event().wait()
+    while True:  # This announces what was stored while the daemon was down.
+        time.sleep(60)
+        with contextlib.suppress(OSError):
+            daemon.replace(server.cache.hashes())
 
 
 if __name__ == "__main__":

@@ -120,7 +120,7 @@ func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
 	if err := d.forwarder.Configure(services, d.logService); err != nil {
 		return nil, err
 	}
-	if err := d.configureStores(now.cfg.Stores, next.cfg.Stores); err != nil {
+	if err := d.configureStores(next.cfg.Stores); err != nil {
 		return nil, err
 	}
 	if applied, err = d.applyCertificate(next); err != nil {

@@ -3,7 +3,6 @@ package daemon
 import (
 	"context"
 	"fmt"
-	"maps"
 
 	"github.com/prometheus/client_golang/prometheus"
 
@@ -16,14 +15,11 @@ func (d *Daemon) openStores() error {
 	if err := d.edge.metrics().Register(storeMetrics{stores.Of(d.node)}); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
-	return d.configureStores(nil, d.cfg.Stores)
+	return d.configureStores(d.cfg.Stores)
 }
 
-func (d *Daemon) configureStores(now, next map[string]stores.Spec) error {
-	if maps.Equal(now, next) {
-		return nil
-	}
-	if err := stores.Of(d.node).Configure(context.Background(), next); err != nil {
+func (d *Daemon) configureStores(specs map[string]stores.Spec) error {
+	if err := stores.Of(d.node).Configure(context.Background(), specs); err != nil {
 		return fmt.Errorf("stores: %w", err)
 	}
 	return nil

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"math"
 	"sync"
 	"time"
 
@@ -36,6 +37,9 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
 			err = s.node.LocateEach(ctx, key, l.Excluding(f.exhausted...), f.offer(ctx))
 		}
+		if err != nil && !f.offered && !l.WantsEveryServer() && len(f.exhausted) >= wire.MaxFound {
+			err = f.searchAll(ctx, l)
+		}
 		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
 		}
@@ -61,6 +65,20 @@ type finder struct {
 	stopped   bool         // the caller has stopped iterating
 	exhausted []idspace.ID // servers that returned no provider, typically because their guests are gone
 	queryErr  error        // error from a server that did not list all its guests
+}
+
+// searchAll pages through the servers until one has a provider. Servers without any can fill a
+// root's ordinary reply, because the pointers of a store stay while it is down.
+func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
+	l.First, l.All, l.Limit = false, true, math.MaxInt
+	offer := f.offer(ctx)
+	err := f.service.node.LocateEach(ctx, f.object, l.Excluding(f.exhausted...), func(some []env.Replica) bool {
+		return offer(some) && !f.offered
+	})
+	if err == nil && !f.offered {
+		return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: overlay.ErrNotFound}
+	}
+	return err
 }
 
 // providersTimeout bounds a query for the guests of a server.

@@ -53,6 +53,13 @@ func newMonitor(spec Spec) *monitor {
 	return m
 }
 
+// inherit keeps a healthy store listed until its first check under a new Spec has ended.
+func (m *monitor) inherit(former *monitor) {
+	if former.health() == nil {
+		m.trouble = nil
+	}
+}
+
 // run checks the store until ctx is done or the monitor is stopped.
 func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (net.Conn, error)) {
 	checked := sync.OnceFunc(func() { close(m.checked) })

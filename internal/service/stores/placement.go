@@ -23,11 +23,22 @@ type placer struct {
 
 	mu      sync.Mutex
 	backlog map[string][]idspace.ID // by application
-	failure error                   // of the last attempt at the backlog
+	current *pass                   // the one that is running, or nil
+	next    *pass                   // the one that will take the backlog
+	failure error                   // of the last pass
 }
 
+// A pass is one attempt at the backlog.
+type pass struct {
+	objects map[string][]idspace.ID // by application
+	done    chan struct{}
+	errs    map[string]error // by application; valid after done
+}
+
+func newPass() *pass { return &pass{done: make(chan struct{}), errs: map[string]error{}} }
+
 func newPlacer(p *publisher.Publisher, holds func(pointers.Key) bool) *placer {
-	return &placer{publisher: p, holds: holds, wake: job.NewSignal(), backlog: map[string][]idspace.ID{}}
+	return &placer{publisher: p, holds: holds, wake: job.NewSignal(), backlog: map[string][]idspace.ID{}, next: newPass()}
 }
 
 // postpone leaves objects to run.
@@ -41,8 +52,8 @@ func (p *placer) postpone(app string, guids []idspace.ID) {
 	p.wake.Notify()
 }
 
-// run works off the backlog until ctx is done.
-func (p *placer) run(ctx context.Context) {
+// run works off the backlog until ctx is done. It calls passed after each attempt.
+func (p *placer) run(ctx context.Context, passed func()) {
 	backoff := job.Backoff{Min: time.Second, Max: time.Minute}
 	for {
 		select {
@@ -50,22 +61,67 @@ func (p *placer) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		p.mu.Lock()
-		backlog := p.backlog
-		p.backlog = map[string][]idspace.ID{}
-		p.mu.Unlock()
-		var err error
-		for app, guids := range backlog { // unordered: applications are independent
-			err = errors.Join(err, p.place(ctx, app, distinct(guids)))
-		}
-		p.mu.Lock()
-		p.failure = err
-		p.mu.Unlock()
+		err := p.runPass(ctx)
+		passed()
 		if err == nil {
 			backoff.Reset()
 		} else {
 			job.Sleep(ctx, job.Jitter(backoff.Next()))
 		}
+	}
+}
+
+func (p *placer) runPass(ctx context.Context) (err error) {
+	p.mu.Lock()
+	current := p.next
+	current.objects = p.backlog
+	p.current, p.next, p.backlog = current, newPass(), map[string][]idspace.ID{}
+	p.mu.Unlock()
+	for app, guids := range current.objects { // unordered: applications are independent
+		current.errs[app] = p.place(ctx, app, distinct(guids))
+		err = errors.Join(err, current.errs[app])
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.current, p.failure = nil, err
+	close(current.done)
+	return err
+}
+
+// lastPassFor returns the last pass that has objects of app left, or nil. The caller must hold p.mu.
+func (p *placer) lastPassFor(app string) *pass {
+	switch {
+	case len(p.backlog[app]) > 0:
+		return p.next
+	case p.current != nil && len(p.current.objects[app]) > 0:
+		return p.current
+	}
+	return nil
+}
+
+// isIdle reports whether no objects of app are postponed.
+func (p *placer) isIdle(app string) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	return p.lastPassFor(app) == nil
+}
+
+// await waits for the objects of app that have been postponed. It does not wait for a retry.
+func (p *placer) await(ctx context.Context, app string) error {
+	p.mu.Lock()
+	last, failure := p.lastPassFor(app), p.failure
+	p.mu.Unlock()
+	switch {
+	case last == nil:
+		return nil
+	case failure != nil:
+		return failure
+	}
+	select {
+	case <-last.done:
+		return last.errs[app]
+	case <-ctx.Done():
+		return ctx.Err()
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"slices"
+	"strings"
 	"sync"
 	"time"
 
@@ -39,9 +40,9 @@ type Holding struct {
 // MayHave reports whether the server r has stores in app.
 func (s *Service) MayHave(r env.Replica, app string) bool {
 	if r.Server == s.node.Self {
-		return slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == app })
+		return s.hasStores(app) || !s.placer.isIdle(app)
 	}
-	return s.node.RecordOf(r).HasStores(app)
+	return !strings.HasPrefix(app, reservedPrefix) && s.node.RecordOf(r).HasStores(app)
 }
 
 // Ask asks the server r about an object.
@@ -235,7 +236,7 @@ func (a *asker) query(ctx context.Context, r env.Replica, app string, questions 
 		Key: r.Server, Exact: true, Repeat: true, App: queryApp, Payload: request, Routers: r.Routers,
 	})
 	if errors.Is(err, overlay.ErrNoHandler) { // It has restarted with an older release.
-		return &wire.StoreList{Holders: make([]uint64, len(questions))}, nil
+		return &wire.StoreList{Holders: slices.Repeat([]uint64{1}, len(questions))}, nil
 	}
 	if err != nil {
 		return nil, err

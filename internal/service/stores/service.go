@@ -67,6 +67,9 @@ type record struct {
 	Configured bool `json:"configured,omitempty"` // it runs only while Configure names it
 }
 
+// deleted is the record of a store whose set is being deleted. It is never started.
+var deleted = record{Configured: true}
+
 // A Slot gives the HTTP API and the daemon access to the Service of a tapestry.Node, without adding
 // to the node's exported methods.
 type Slot struct{ service *Service }
@@ -151,7 +154,7 @@ func (s *Service) Start() {
 		for _, st := range restored {
 			s.group.Go(func() { st.monitor.run(s.group.Context(), s.Dial) })
 		}
-		s.placer.run(s.group.Context())
+		s.placer.run(s.group.Context(), s.pruneApps)
 	})
 }
 
@@ -188,19 +191,32 @@ func (s *Service) holds(key pointers.Key) bool {
 	return slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == key.App && st.set.has(key.GUID) })
 }
 
-// advertise adds app to the node's record. The application of a removed store stays there while
-// there is room, because lookups may still find its pointers.
+// advertise adds app to the node's record. If that is full, it does not wait for pruneApps.
 func (s *Service) advertise(app string) {
 	if slices.Contains(s.apps, app) {
 		return
 	}
 	if len(s.apps) == wire.MaxStores {
-		s.apps = slices.DeleteFunc(s.apps, func(former string) bool {
-			return !slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == former })
-		})
+		s.apps = slices.DeleteFunc(s.apps, func(former string) bool { return !s.hasStores(former) })
 	}
 	s.apps = append(s.apps, app)
 	s.node.P2P.SetStoreApps(s.apps)
+}
+
+// pruneApps removes the applications without stores from the node's record once their objects are
+// withdrawn, so that lookups need no query any more.
+func (s *Service) pruneApps() {
+	s.managing.Lock()
+	defer s.managing.Unlock()
+	before := len(s.apps)
+	s.apps = slices.DeleteFunc(s.apps, func(app string) bool { return !s.hasStores(app) && s.placer.isIdle(app) })
+	if len(s.apps) < before {
+		s.node.P2P.SetStoreApps(s.apps)
+	}
+}
+
+func (s *Service) hasStores(app string) bool {
+	return slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == app })
 }
 
 // begin admits a call that changes something. Its context also ends when the Service stops.
@@ -274,12 +290,12 @@ func (s *Service) register(ctx context.Context, name string, r record) (*store, 
 	var err error
 	if running != nil {
 		st.set = running.set
-	} else if st.set, err = s.openSet(ctx, name, func(former record) bool { return former.App == r.App }); err != nil {
+		st.monitor.inherit(running.monitor)
+	} else if st.set, err = s.openSet(ctx, name, r); err != nil {
 		return nil, err
 	}
-	text, _ := json.Marshal(r) // It has only strings and a bool.
-	if err := errors.Join(s.node.Store.Put(ctx, s.recordKey(name), text), s.node.Store.Sync(ctx, s.recordKey(name))); err != nil {
-		return nil, overlay.DatastoreError(err)
+	if err := s.writeRecord(ctx, name, r); err != nil {
+		return nil, err
 	}
 	s.advertise(r.App)
 	s.put(name, st)
@@ -290,28 +306,50 @@ func (s *Service) register(ctx context.Context, name string, r record) (*store, 
 	return st, nil
 }
 
-// openSet returns the set of a store that is not running. It clears the set unless keep accepts the
-// store's record, which is zero for a deleted store.
-func (s *Service) openSet(ctx context.Context, name string, keep func(record) bool) (*objectSet, error) {
+// openSet returns the set for a store r that is not running. It clears what a deleted store has
+// left, and what one of another application has, unless the config file names r.
+func (s *Service) openSet(ctx context.Context, name string, r record) (*objectSet, error) {
 	records, err := s.readRecords(ctx)
 	if err != nil {
 		return nil, err
 	}
 	set, err := loadSet(ctx, s.node.Store, s.setKey(name))
-	if err == nil && !keep(records[name]) {
+	former := records[name]
+	if keep := former.URL != "" && (r.Configured || former.App == r.App); err == nil && !keep {
 		err = set.apply(ctx, set.all(), false)
 	}
 	return set, err
 }
 
+func (s *Service) writeRecord(ctx context.Context, name string, r record) error {
+	text, _ := json.Marshal(r) // It has only strings and a bool.
+	return overlay.DatastoreError(errors.Join(s.node.Store.Put(ctx, s.recordKey(name), text), s.node.Store.Sync(ctx, s.recordKey(name))))
+}
+
 // Configure makes specs the stores of the config file. It withdraws the objects of a store that is
-// no longer among them, but keeps its set in the datastore in case it returns.
+// no longer among them, but keeps its set in the datastore in case it returns. A store that changes
+// its application takes its objects along.
 func (s *Service) Configure(ctx context.Context, specs map[string]Spec) error {
+	if len(specs) == 0 && !slices.ContainsFunc(s.all(), func(st *store) bool { return st.Configured }) {
+		return nil
+	}
 	return s.manage(ctx, func(ctx context.Context) error {
+		var leaving []*store
+		count := len(specs)
 		for _, st := range s.all() {
-			if spec, stays := specs[st.name]; st.Configured && (!stays || spec.withDefaults().App != st.App) {
-				s.placer.postpone(st.App, s.retire(st))
+			switch spec, named := specs[st.name]; {
+			case named && spec.withDefaults().App != st.App, !named && st.Configured:
+				leaving = append(leaving, st)
+			case !named:
+				count++
 			}
+		}
+		if count > wire.MaxStores {
+			return fmt.Errorf("%w: with those registered over HTTP, the daemon would have %d stores, and at most %d are allowed; "+
+				"omit some from the config file until you have deleted others", ErrFull, count, wire.MaxStores)
+		}
+		for _, st := range leaving {
+			s.retire(st)
 		}
 		var errs []error
 		for _, name := range slices.Sorted(maps.Keys(specs)) {
@@ -322,19 +360,21 @@ func (s *Service) Configure(ctx context.Context, specs map[string]Spec) error {
 	})
 }
 
-// retire stops a store, and returns its objects.
-func (s *Service) retire(st *store) []idspace.ID {
+// retire stops a store, and has its objects withdrawn. It returns their number.
+func (s *Service) retire(st *store) int {
 	st.set.writing.Lock()
 	defer st.set.writing.Unlock()
 	st.set.closed = true
+	all := st.set.all()
 	s.put(st.name, nil)
-	return st.set.all()
+	s.placer.postpone(st.App, all)
+	s.placer.wake.Notify() // for pruneApps, even if the set is empty
+	return len(all)
 }
 
 // Delete removes a store and its set, and withdraws its objects.
 func (s *Service) Delete(ctx context.Context, name string) (c Change, _ error) {
 	var app string
-	var dropped []idspace.ID
 	err := s.manage(ctx, func(ctx context.Context) error {
 		records, err := s.readRecords(ctx)
 		if err != nil {
@@ -347,13 +387,16 @@ func (s *Service) Delete(ctx context.Context, name string) (c Change, _ error) {
 		case st != nil && st.Configured:
 			return errConfigured(name)
 		}
-		if err := errors.Join(s.node.Store.Delete(ctx, s.recordKey(name)), s.node.Store.Sync(ctx, s.recordKey(name))); err != nil {
-			return overlay.DatastoreError(err)
+		if err := s.writeRecord(ctx, name, deleted); err != nil {
+			return err
 		}
 		if st != nil {
-			app, dropped = st.App, s.retire(st)
+			app, c.Withdrawn = st.App, s.retire(st)
 		}
-		if _, err := s.openSet(ctx, name, func(record) bool { return false }); err != nil { // The next such store clears it.
+		if _, err = s.openSet(ctx, name, record{}); err == nil {
+			err = s.node.Store.Delete(ctx, s.recordKey(name))
+		}
+		if err != nil { // The next call, or the next store of that name, deletes them.
 			logger.Warnw("cannot delete the objects of a store from the datastore", "store", name, "error", err)
 		}
 		return nil
@@ -361,5 +404,6 @@ func (s *Service) Delete(ctx context.Context, name string) (c Change, _ error) {
 	if err != nil {
 		return c, err
 	}
-	return Change{Withdrawn: len(dropped), Pending: s.place(ctx, app, dropped)}, nil
+	c.Pending = s.await(ctx, app)
+	return c, nil
 }

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
 // A Change is the result of a call that has changed a store's set.
@@ -122,7 +123,11 @@ func (s *Service) change(ctx context.Context, name string, named []idspace.ID, p
 	if named != nil { // The caller may be repeating a call that was left pending.
 		changed = named
 	}
-	return Change{Added: len(added), Withdrawn: len(dropped), Pending: s.place(ctx, st.App, changed), Objects: st.set.len()}, nil
+	pending := s.place(ctx, st.App, changed)
+	if pending == nil && named == nil { // The rest of the list may be left from an earlier call or run.
+		pending = s.await(ctx, st.App)
+	}
+	return Change{Added: len(added), Withdrawn: len(dropped), Pending: pending, Objects: st.set.len()}, nil
 }
 
 // persist changes the set. After an error, some of the objects that it returns may have changed.
@@ -173,6 +178,22 @@ func (s *Service) place(ctx context.Context, app string, guids []idspace.ID) err
 	}
 	defer end()
 	return s.placer.place(ctx, app, guids)
+}
+
+// await is placer.await, until the Service stops.
+func (s *Service) await(ctx context.Context, app string) error {
+	if s.placer.isIdle(app) {
+		return nil
+	}
+	if !s.node.Joined() {
+		return overlay.ErrNotJoined
+	}
+	ctx, end, err := s.begin(ctx)
+	if err != nil {
+		return err
+	}
+	defer end()
+	return s.placer.await(ctx, app)
 }
 
 // CountUnpublished returns the number of objects that a withdrawal outside any store would leave as

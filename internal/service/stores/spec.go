@@ -21,6 +21,11 @@ const (
 	Placeholder = "{hash}"
 	// NoCheck is the Spec.Check of a store that always counts as healthy.
 	NoCheck = "none"
+
+	// maxPlaceholders keeps a peer's URL from growing much when it is expanded.
+	maxPlaceholders = 2
+	// reservedPrefix begins the applications of the node itself.
+	reservedPrefix = "/tapestry/"
 )
 
 // A Spec describes a store.
@@ -61,7 +66,7 @@ func (s Spec) validate(name string) error {
 			return fmt.Errorf("check: %w; or %q", err, NoCheck)
 		}
 	}
-	if !(pointers.Key{App: s.App}).Valid() || strings.HasPrefix(s.App, "/tapestry/") {
+	if !(pointers.Key{App: s.App}).Valid() || strings.HasPrefix(s.App, reservedPrefix) {
 		return fmt.Errorf("app: want up to %d bytes of UTF-8 that do not begin with /tapestry/", wire.MaxApp)
 	}
 	return nil
@@ -75,6 +80,9 @@ var urlText = regexp.MustCompile(`^[A-Za-z0-9._~:/?\[\]@!$&'()*+,;=%-]*$`)
 func checkURL(text string) error {
 	if len(text) > wire.MaxStoreURL {
 		return fmt.Errorf("%d bytes, at most %d allowed", len(text), wire.MaxStoreURL)
+	}
+	if strings.Count(text, Placeholder) > maxPlaceholders {
+		return fmt.Errorf("it may have %s at most %d times", Placeholder, maxPlaceholders)
 	}
 	if !urlText.MatchString(strings.ReplaceAll(text, Placeholder, "")) {
 		return errors.New("percent-encode spaces, '#', quotes and other special characters; the only placeholder is " + Placeholder)

@@ -19,7 +19,7 @@ func TestSpecsAreValidated(t *testing.T) {
 		}
 	}
 	for _, url := range []string{
-		"h:80", "ftp://h/", "javascript:alert(1)", "http:///path", "http://user:hunter2@h/", "http://hunter2@h/", "http://{hash}.h/", "http://h/{sum}",
+		"h:80", "ftp://h/", "javascript:alert(1)", "http:///path", "http://user:hunter2@h/", "http://hunter2@h/", "http://{hash}.h/", "http://h/{sum}", "http://h/{hash}{hash}{hash}",
 		"http://0.0.0.0/", "http://[::]/", "http://h/a b", "http://h/\x1b[2J", "http://h/<b>", "http://h/\n", "http://h/#x", "http://h/é", ofLength(wire.MaxStoreURL + 1),
 	} {
 		for _, spec := range []Spec{{URL: url}, {URL: "http://h", Check: url}} {
