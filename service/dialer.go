@@ -38,11 +38,24 @@ func inZone(label string, option func(string) tapestry.LocateOption, local bool)
 // members you do not all trust, because any member can listen on any name.
 func OnlyPeers(peers ...peer.ID) DialOption {
 	return func(d *Dialer) {
-		if d.pinned == nil {
-			d.pinned = map[peer.ID]bool{}
-		}
+		OnlyNodes()(d)
 		for _, p := range peers {
-			d.pinned[p] = true
+			d.pinned[tapestry.NodeIDFromPeer(p)] = p
+		}
+	}
+}
+
+// OnlyNodes is like [OnlyPeers] for node IDs, and adds to its replicas. Prefer OnlyPeers in an open
+// overlay: it also finds a replica that many others of the same name have crowded out of a lookup.
+func OnlyNodes(ids ...tapestry.ID) DialOption {
+	return func(d *Dialer) {
+		if d.pinned == nil {
+			d.pinned = map[tapestry.ID]peer.ID{}
+		}
+		for _, id := range ids {
+			if _, known := d.pinned[id]; !known {
+				d.pinned[id] = ""
+			}
 		}
 	}
 }
@@ -77,7 +90,7 @@ type Dialer struct {
 	zone     string
 	local    bool
 	locate   []tapestry.LocateOption
-	pinned   map[peer.ID]bool // nil allows all peers
+	pinned   map[tapestry.ID]peer.ID // nil allows all; a peer ID may be unknown
 	policy   replicas.Policy
 	grace    *time.Duration // nil unless it is explicit
 

@@ -45,7 +45,8 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 		}
 		match, within := replicas.ZoneMatch(d.zone, f.Zone)
 		// The peer differs from the node if that publishes for guests, which cannot be replicas.
-		if tapestry.NodeIDFromPeer(f.Peer.ID) == f.ID && (d.pinned == nil || d.pinned[f.Peer.ID]) && (within || !d.local) {
+		_, isPinned := d.pinned[f.ID]
+		if tapestry.NodeIDFromPeer(f.Peer.ID) == f.ID && (d.pinned == nil || isPinned) && (within || !d.local) {
 			all = append(all, candidate{AddrInfo: f.Peer, zone: f.Zone, match: match, rtt: f.RTT})
 		}
 	}
@@ -119,7 +120,10 @@ func (p *pool) addFound(found []tapestry.Replica) (added map[*replica]bool, spar
 		}
 	}
 	if len(found) > len(candidates) && !p.dialer.local { // Others may have crowded out the pinned ones.
-		for id := range p.dialer.pinned {
+		for _, id := range p.dialer.pinned {
+			if id == "" {
+				continue
+			}
 			r := p.replica(id)
 			r.Score = p.score(id)
 			added[r] = true

@@ -82,7 +82,7 @@ To expose a server permanently, use the daemon's setting expose.`,
 func (c *cli) connect() *cobra.Command {
 	var stdio bool
 	options := pflag.NewFlagSet("connect", pflag.ContinueOnError)
-	options.StringArray("peer", nil, "use only the replica with this peer ID; repeatable (default: the daemon's other pins for NAME, or any)")
+	options.StringArray("peer", nil, "use only the replica with this peer ID or node ID; repeatable (default: the daemon's other pins for NAME, or any)")
 	options.String("prefer", "", "prefer replicas in this zone, even if others are nearer")
 	options.String("local-only", "", "use only replicas in this zone")
 	options.String("affinity", "", "client keeps all connections of this host on one replica; none spreads them (default: none)")

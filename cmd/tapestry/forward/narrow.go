@@ -124,12 +124,15 @@ func (f *Forwarder) narrowInherited(name string, wanted ConnectSpec) {
 
 // narrowPins pins the peers that both now and wanted trust, unless wanted trusts all those of now.
 func (s *ConnectSpec) narrowPins(now, wanted ConnectSpec) (changed bool) {
-	unwanted := func(p peer.ID) bool { return !slices.Contains(wanted.Peers, p) }
-	if !wanted.hasPins() || now.hasPins() && !slices.ContainsFunc(now.Peers, unwanted) {
+	unwantedNode := func(id tapestry.ID) bool { return !wanted.pins(id) }
+	unwantedPeer := func(p peer.ID) bool { return unwantedNode(tapestry.NodeIDFromPeer(p)) }
+	losesAny := slices.ContainsFunc(now.Peers, unwantedPeer) || slices.ContainsFunc(now.Nodes, unwantedNode)
+	if !wanted.hasPins() || (now.hasPins() && !losesAny) {
 		return false
 	}
 	now.inheritPins(wanted)
-	s.Peers = slices.DeleteFunc(slices.Clone(now.Peers), unwanted)
+	s.Peers = slices.DeleteFunc(slices.Clone(now.Peers), unwantedPeer)
+	s.Nodes = slices.DeleteFunc(slices.Clone(now.Nodes), unwantedNode)
 	s.OnlyPeers = true
 	return true
 }

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
 
@@ -36,8 +37,10 @@ func TestNarrowOnlyExcludes(t *testing.T) {
 			return forward.Settings{Proxy: must(forward.ParseProxy("1", []string{"svc " + options}))}
 		},
 	} {
-		c.expectNarrowed(keys, settings("peer="+server.id.String()))
+		byNodeID := "peer=" + tapestry.NodeIDFromPeer(server.id).String()
+		c.expectNarrowed(keys, settings(byNodeID))
 		open := c.expect("a")
+		c.expectNarrowed("", settings("peer="+server.id.String()))
 		c.expectNarrowed(keys, settings("peer="+c.id.String()))
 		awaitEnd(open)
 		c.expectNarrowed("", settings("peer="+server.id.String()))

@@ -49,13 +49,14 @@ func (t optionTable) forName(spec ConnectSpec) ConnectSpec {
 // merge adds the pins of entry, and its other options unless s has them.
 func (s *ConnectSpec) merge(entry ConnectSpec) {
 	s.Peers = slices.Concat(s.Peers, entry.Peers)
+	s.Nodes = slices.Concat(s.Nodes, entry.Nodes)
 	s.OnlyPeers = s.OnlyPeers || entry.OnlyPeers
 	s.inheritRouting(entry)
 }
 
 func (s *ConnectSpec) inheritPins(from ConnectSpec) {
 	if !s.hasPins() {
-		s.Peers = from.Peers
+		s.Peers, s.Nodes = from.Peers, from.Nodes
 		s.OnlyPeers = from.OnlyPeers
 	}
 }

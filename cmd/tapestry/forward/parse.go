@@ -125,11 +125,15 @@ func (s *ConnectSpec) Set(key, value string) (err error) {
 	return err
 }
 
-// Pin adds a peer ID in text form to s.Peers.
+// Pin adds a peer ID or a node ID in text form to s.Peers or s.Nodes.
 func (s *ConnectSpec) Pin(text string) error {
+	if raw, err := hex.DecodeString(text); err == nil && len(raw) == len(tapestry.ID{}) {
+		s.Nodes = append(s.Nodes, tapestry.ID(raw))
+		return nil
+	}
 	id, err := peer.Decode(text)
 	if err != nil {
-		return fmt.Errorf("peer %q: want a peer ID, as printed by tapestry id or tapestry services: %w", text, input.IdentityError(text, err))
+		return fmt.Errorf("peer %q: want a peer ID or node ID, as printed by tapestry id or tapestry services: %w", text, input.IdentityError(text, err))
 	}
 	s.Peers = append(s.Peers, id)
 	return nil

@@ -47,6 +47,7 @@ type ConnectSpec struct {
 	Name      string        `json:"name"`
 	Listen    string        `json:"listen"`          // HOST:PORT
 	Peers     []peer.ID     `json:"peers,omitempty"` // if not empty, only these replicas are used
+	Nodes     []tapestry.ID `json:"nodes,omitempty"` // further such replicas, by node ID
 	Prefer    string        `json:"prefer,omitempty"`
 	LocalOnly string        `json:"local_only,omitempty"`
 	Affinity  string        `json:"affinity,omitempty"` // "client" or "none"
@@ -146,17 +147,21 @@ func (s ConnectSpec) validateTarget() error {
 	return err
 }
 
-func (s ConnectSpec) hasPins() bool { return s.OnlyPeers || len(s.Peers) > 0 }
+func (s ConnectSpec) hasPins() bool { return s.OnlyPeers || len(s.Peers)+len(s.Nodes) > 0 }
 
 // trusts reports whether the pinned peers, if there are any, include the replica.
 func (s ConnectSpec) trusts(replica service.Addr) bool {
-	return !s.hasPins() || slices.Contains(s.Peers, replica.Peer)
+	return !s.hasPins() || s.pins(tapestry.NodeIDFromPeer(replica.Peer))
+}
+
+func (s ConnectSpec) pins(id tapestry.ID) bool {
+	return slices.Contains(s.Nodes, id) || slices.ContainsFunc(s.Peers, func(p peer.ID) bool { return tapestry.NodeIDFromPeer(p) == id })
 }
 
 func (s ConnectSpec) dialOptions() []service.DialOption {
 	opts := []service.DialOption{service.DisableCompression()}
 	if s.hasPins() {
-		opts = append(opts, service.OnlyPeers(s.Peers...))
+		opts = append(opts, service.OnlyPeers(s.Peers...), service.OnlyNodes(s.Nodes...))
 	}
 	if s.Prefer != "" {
 		opts = append(opts, service.Prefer(s.Prefer))
