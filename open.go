@@ -12,6 +12,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
@@ -130,6 +131,7 @@ func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error)
 // useState completes the settings with the overlay and the datastore of p.
 func (s *settings) useState(p *state.Program, h host.Host) error {
 	s.access = p.Overlay.Access()
+	s.access.Name = access.HostName()
 	s.resume = p.Member && len(s.seeds) == 0
 	if s.store == nil {
 		s.store = p.Store

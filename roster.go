@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -48,6 +49,7 @@ func WithToken(text string) Option {
 			return fmt.Errorf("WithToken: %w", err)
 		}
 		s.hasToken = true
+		s.access.Name = access.HostName()
 		s.access.Signer = t.Signer
 		s.access.Invitation = t.Invitation
 		s.seeds = append(s.seeds, seeds)
@@ -61,13 +63,15 @@ func WithToken(text string) Option {
 type Roster = access.Roster
 
 // A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,
-// the attribute "host", is not. Admitted and Running give its state, and Confirmed means that it
-// has saved all removals. An Outdated member enforces none, and a Stateless one may need an
-// invitation at each start. Hearsay means that only other hosts vouch for its past.
+// the attribute "host" or else the computer's name, is not. Admitted and Running give its state,
+// and Confirmed means that it has saved all removals. An Outdated member enforces none, and a
+// Stateless one may need an invitation at each start. Hearsay means that only other hosts vouch for
+// its past. An Unlisted member has a stateless invitation, and one that RefusesUnlisted runs
+// release 0.5.0.
 type Member = access.Member
 
 // An Invitation admits new hosts to a locked overlay until it Expires, is canceled by its ID, or
-// has been Used as often as its Uses allow.
+// has been Used as often as its Uses allow. A Stateless one ends only when it is canceled.
 type Invitation = access.Invitation
 
 // Errors of the methods that admit and remove hosts.
@@ -111,6 +115,10 @@ type InvitationConfig struct {
 	// Uses is the number of hosts that it admits, by default any. An invitation with such a limit also
 	// ends when this node stops, so that no backup can revive it.
 	Uses int
+	// Stateless is for hosts that have a new identity at each start. They leave nothing in the roster,
+	// and need no running signer. They cannot be removed one by one, and are all shut out when the
+	// invitation is canceled. It never expires, so For and Uses must be zero.
+	Stateless bool
 	// Addresses are the seeds to name, as in [Node.Invite].
 	Addresses []string
 }
@@ -121,7 +129,16 @@ func (n *Node) NewInvitation(ctx context.Context, cfg InvitationConfig) (token s
 	if err != nil {
 		return "", Invitation{}, err
 	}
-	v, code, err := n.services.Access.Invite(ctx, cmp.Or(cfg.For, 24*time.Hour), cfg.Uses)
+	var v Invitation
+	var code string
+	switch {
+	case !cfg.Stateless:
+		v, code, err = n.services.Access.Invite(ctx, cmp.Or(cfg.For, 24*time.Hour), cfg.Uses)
+	case cfg.For != 0 || cfg.Uses != 0:
+		err = fmt.Errorf("%w: a stateless invitation has no limit on its time or its uses", ErrOption)
+	default:
+		v, code, err = n.services.Access.InviteStateless(ctx)
+	}
 	if err != nil {
 		return "", Invitation{}, rosterError("invite", err)
 	}
@@ -130,7 +147,7 @@ func (n *Node) NewInvitation(ctx context.Context, cfg InvitationConfig) (token s
 }
 
 // CancelInvitation cancels the invitation with the given ID, or all if id is empty. The hosts that
-// have already joined stay.
+// have already joined stay, except those of a stateless invitation.
 func (n *Node) CancelInvitation(ctx context.Context, id string) error {
 	return rosterError("cancel invitation", n.services.Access.Cancel(ctx, id))
 }
@@ -140,7 +157,7 @@ func (n *Node) CancelInvitation(ctx context.Context, id string) error {
 // members, and its result shows which have confirmed. The others learn of it from their neighbors.
 // The result also lists the invitations that remain valid: cancel any that a removed host may have.
 func (n *Node) Remove(ctx context.Context, hosts ...Member) (Roster, error) {
-	r, err := n.services.Access.Remove(ctx, nil, hosts)
+	r, err := n.services.Access.Remove(ctx, nil, hosts, roster.Removal{})
 	return r, rosterError("remove", err)
 }
 

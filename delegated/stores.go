@@ -203,7 +203,8 @@ func objectLines(body io.Reader) iter.Seq2[tapestry.GUID, error] {
 var errSeveralObjects = errors.New("it has several objects")
 
 // parseLine returns the object at the start of a line. It refuses a whole list in one line, because
-// a replacement would withdraw all other objects. sha256sum puts two characters before a file's name.
+// a replacement would withdraw all other objects. sha256sum puts two characters before a file's
+// name.
 func parseLine(line []byte) (tapestry.GUID, error) {
 	end := bytes.IndexAny(line, " \t")
 	if end < 0 {

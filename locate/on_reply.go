@@ -216,7 +216,7 @@ func (l *Locator) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) 
 		a.addTombstone(o.server(), pointers.SequenceOf(o.Record))
 		return errWithdrawn
 	}
-	if slices.Contains(a.Without, o.server()) || l.Store.Barred.Has(o.server()) {
+	if slices.Contains(a.Without, o.server()) || l.Store.Barred.Has(o.server(), o.node) {
 		return errExcluded
 	}
 	match, ok := a.zone().match(o.node.Zone)

@@ -51,7 +51,7 @@ func (r *Router) OnRouted(e env.Env, from idspace.ID, m *wire.Routed) {
 	if busy {
 		return
 	}
-	if m.Reply && m.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Barred.HasAny(m.Trail) {
+	if m.Reply && m.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Barred.HasAny(from, m.Trail) {
 		drop(e, "reply from a node that is not admitted", from)
 		return
 	}
@@ -129,7 +129,7 @@ func (r *Router) decide(e env.Env, v inbound) {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_HANDLER)
 		return
 	}
-	if barred := r.links.Barred; barred.HasAny(v.msg.Path) || v.msg.Exact && barred.HasAny(v.msg.Key) {
+	if barred := r.links.Barred; barred.HasAny(v.from, v.msg.Path) || (v.msg.Exact && barred.HasAny(r.tables.Self, v.msg.Key)) {
 		r.refuse(e, v.msg, v.from, wire.Refusal_REFUSAL_NO_ROUTE)
 		return
 	}

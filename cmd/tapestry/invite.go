@@ -34,15 +34,22 @@ func (c *cli) invite() *cobra.Command {
 		Short:      "Print the command with which another host joins",
 		Long: `Print a command with which other hosts join this private overlay. Treat its token like a password.
 
-At first, any member can invite, and tokens do not expire. The first use of --for, --uses, --cancel
-or tapestry remove locks the overlay: it lists the hosts that stay, asks, and makes all earlier
-tokens invalid. From then on only the signer can invite, which is the host that has created the
-overlay. It must run while a new host joins.
+At first, any member can invite, and tokens do not expire. The first use of --for, --uses,
+--stateless, --cancel or tapestry remove locks the overlay: it lists the hosts that stay, asks, and
+makes all earlier tokens invalid. From then on only the signer can invite, which is the host that
+has created the overlay. It must run while a new host joins.
+
+--stateless is for pods and other hosts that have a new identity at each start. They need no running
+signer, and leave no entry behind. The invitation never expires. Its hosts cannot be removed one by
+one, and canceling it shuts all of them out.
 
 A signer that has no contact with the overlay refuses to lock it, because that would shut out the
 hosts that have joined meanwhile. --force overrides this.`,
 		Example: `  # Admit up to three hosts within an hour
   tapestry invite --for 1h --uses 3
+
+  # Admit any number of pods
+  tapestry invite --stateless
 
   # Cancel one invitation, by its ID or its token
   tapestry invite --cancel 5e1f09c2
@@ -58,7 +65,7 @@ hosts that have joined meanwhile. --force overrides this.`,
 			if q.cancel {
 				return c.cancelInvitation(cmd, client, args, q.consent)
 			}
-			if q.For != 0 || q.Uses != 0 {
+			if q.For != 0 || q.Uses != 0 || q.Stateless {
 				if err := c.ensureLocked(cmd, client, q.consent); err != nil {
 					return err
 				}
@@ -71,11 +78,12 @@ hosts that have joined meanwhile. --force overrides this.`,
 		"HOST or HOST:PORT at which the new host reaches a member; repeatable (default: the best addresses of this daemon and its neighbors)")
 	flags.DurationVar(&q.For, "for", 0, "how long the invitation is valid (default: 24h in a locked overlay)")
 	flags.IntVar(&q.Uses, "uses", 0, "number of hosts that may join; such an invitation also ends when this daemon stops (default: any)")
-	flags.BoolVar(&q.cancel, "cancel", false, "cancel the invitation whose ID or token follows, or all; hosts that have joined stay")
+	flags.BoolVar(&q.Stateless, "stateless", false, "admit hosts without state, such as pods, until the invitation is canceled")
+	flags.BoolVar(&q.cancel, "cancel", false, "cancel the invitation whose ID or token follows, or all; its hosts stay, unless it is stateless")
 	flags.BoolVar(&q.NewSigner, "new-signer", false, "make this host the signer of an overlay that has none; start each other host once with the token")
-	q.consent.flag(cmd)
-	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "for")
-	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "uses")
+	q.consent.flag(cmd, "")
+	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "stateless", "for")
+	cmd.MarkFlagsMutuallyExclusive("cancel", "new-signer", "stateless", "uses")
 	return cmd
 }
 
@@ -116,6 +124,9 @@ func (c *cli) printInvitation(cmd *cobra.Command, client *control.Client, q cont
 	switch v := a.Invitation; {
 	case q.NewSigner:
 		fmt.Fprintln(c.Err, "This host is now the signer. Back up signer.key in its state directory, and start each other host once with:")
+	case v.Stateless:
+		c.warnOfOlderHosts(cmd, client)
+		fmt.Fprintf(c.Err, "Invitation %s is valid until you cancel it, which shuts out all its hosts.\n", v.ID)
 	case v.Uses > 0:
 		fmt.Fprintf(c.Err, "Invitation %s admits %s until %s, or until this daemon stops.\n", v.ID, termui.Count(v.Uses, "host"), dateText(v.Expires))
 	case v.ID != "":
@@ -123,6 +134,29 @@ func (c *cli) printInvitation(cmd *cobra.Command, client *control.Client, q cont
 	}
 	_, err = fmt.Fprintln(c.Out, "tapestry daemon --join", a.Token)
 	return err
+}
+
+// warnOfOlderHosts names the hosts that would refuse those of a stateless invitation.
+func (c *cli) warnOfOlderHosts(cmd *cobra.Command, client *control.Client) {
+	r, _ := client.Roster(cmd.Context(), control.RosterRequest{}) // The token stands without it.
+	printMembers(c.Err, "Warning: upgrade these hosts before you use the token. They refuse its hosts, and any request that passes one:",
+		membersWhere(r.Members, func(m tapestry.Member) bool { return m.RefusesUnlisted }))
+}
+
+// confirmCancellation asks before a stateless invitation is canceled, and reports whether there is
+// one. An empty id stands for all invitations.
+func (c *cli) confirmCancellation(cmd *cobra.Command, client *control.Client, id string, ask consent) (stateless bool, _ error) {
+	r, err := client.Roster(cmd.Context(), control.RosterRequest{ToSign: true})
+	for _, v := range r.Invitations {
+		if v.Stateless && (id == "" || id == v.ID) {
+			stateless = true
+			fmt.Fprintf(c.Err, "Invitation %s is stateless, and has %s. Canceling it shuts them out.\n", v.ID, termui.Count(v.Used, "running host"))
+		}
+	}
+	if !stateless {
+		return false, err
+	}
+	return true, ask.confirm(cmd, "Cancel it?")
 }
 
 // cancelInvitation cancels the invitation in args, or all. Only the lock ends a token that has
@@ -142,15 +176,22 @@ func (c *cli) cancelInvitation(cmd *cobra.Command, client *control.Client, args 
 			return err
 		}
 	}
-	what := "all tokens from before the lock"
+	what, others := "all tokens from before the lock", ""
 	if !plainToken {
+		stateless, err := c.confirmCancellation(cmd, client, q.ID, ask)
+		if err != nil {
+			return err
+		}
+		if stateless {
+			others = " Those of stateless invitations are shut out."
+		}
 		what = cmp.Or(q.ID, "all invitations")
 		if _, err := client.Cancel(cmd.Context(), q); err != nil {
 			return err
 		}
 	}
 	return c.Print(map[string]string{"canceled": what}, func(w io.Writer) {
-		fmt.Fprintf(w, "Canceled %s. The hosts that tapestry nodes --all lists here stay.\n", what)
+		fmt.Fprintf(w, "Canceled %s. The hosts that tapestry nodes --all lists here stay.%s\n", what, others)
 	})
 }
 

@@ -18,9 +18,10 @@ import (
 // consent holds the flags --yes and --force.
 type consent struct{ yes, force bool }
 
-func (a *consent) flag(cmd *cobra.Command) {
+// flag defines the flags. alsoForces completes the help of --force.
+func (a *consent) flag(cmd *cobra.Command, alsoForces string) {
 	cmd.Flags().BoolVar(&a.yes, "yes", false, "do not ask for confirmation")
-	cmd.Flags().BoolVar(&a.force, "force", false, "lock the overlay even if this daemon has no contact with it")
+	cmd.Flags().BoolVar(&a.force, "force", false, "lock the overlay even if this daemon has no contact with it"+alsoForces)
 }
 
 // confirm returns an error unless the user agrees.
@@ -79,7 +80,7 @@ func (c *cli) planLock(r tapestry.Roster, removed []tapestry.ID, ask consent) (c
 	printMembers(c.Err, "These hosts will be shut out, because they are off and do not know the signer. To keep one, start it first:",
 		membersWhere(others, unidentified))
 	printMembers(c.Err, outdatedWarning, membersWhere(keep, func(m tapestry.Member) bool { return m.Outdated }))
-	printMembers(c.Err, "Warning: these pods and programs may restart with a new identity. Give them a token from tapestry invite --for 8760h:",
+	printMembers(c.Err, "Warning: these pods and programs may restart with a new identity. Give them a token from tapestry invite --stateless:",
 		membersWhere(keep, func(m tapestry.Member) bool { return m.Stateless }))
 	if warning := incompleteViewWarning(r); warning != "" {
 		fmt.Fprintf(c.Err, "Warning: %s.\n", warning)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"fmt"
 	"io"
+	"maps"
 	"slices"
 	"strconv"
 	"strings"
@@ -39,7 +40,9 @@ func (c *cli) listRoster(cmd *cobra.Command) error {
 		fmt.Fprintln(c.Err, "warning:", isolatedRoster)
 	}
 	return c.Print(r, func(w io.Writer) {
-		membersTable(w, r.Members)
+		shown, counts := condense(r.Members)
+		membersTable(w, shown)
+		fmt.Fprint(w, counts)
 		if len(r.Invitations) > 0 {
 			fmt.Fprintln(w)
 			invitationsTable(w, r.Invitations)
@@ -61,7 +64,11 @@ func invitationsTable(w io.Writer, invitations []tapestry.Invitation) {
 		if v.Uses > 0 {
 			used += " of " + strconv.Itoa(v.Uses)
 		}
-		termui.Row(w, v.ID, dateText(v.Expires), used)
+		expires := dateText(v.Expires)
+		if v.Stateless {
+			expires, used = "when canceled (stateless)", used+" running"
+		}
+		termui.Row(w, v.ID, expires, used)
 	}
 }
 
@@ -81,7 +88,7 @@ func memberState(m tapestry.Member) string {
 	if m.Hearsay {
 		words = append(words, "reported by others")
 	}
-	if m.Stateless {
+	if m.Stateless || m.Unlisted {
 		words = append(words, "stateless")
 	}
 	if m.Outdated {
@@ -109,6 +116,42 @@ func printMembers(w io.Writer, heading string, members []tapestry.Member) {
 	membersTable(table, members)
 	table.Flush()
 	fmt.Fprintln(w)
+}
+
+// printSome is like printMembers, but condenses the table.
+func printSome(w io.Writer, heading string, members []tapestry.Member) {
+	shown, counts := condense(members)
+	printMembers(w, heading, shown)
+	if counts != "" {
+		fmt.Fprintln(w, counts)
+	}
+}
+
+// maxGone is the number of one invitation's hosts that a table lists although they do not run.
+const maxGone = 10
+
+// condense omits all but the latest hosts of an invitation that has many that do not run, as pods
+// leave behind. counts has a line for each such invitation.
+func condense(members []tapestry.Member) (shown []tapestry.Member, counts string) {
+	gone := map[string][]tapestry.Member{}
+	for _, m := range members {
+		if !m.Running && !m.Signer && m.Invitation != "" {
+			gone[m.Invitation] = append(gone[m.Invitation], m)
+		}
+	}
+	omitted := map[tapestry.ID]bool{}
+	for _, invitation := range slices.Sorted(maps.Keys(gone)) {
+		group := gone[invitation]
+		if len(group) <= 2*maxGone {
+			continue
+		}
+		slices.SortStableFunc(group, func(a, b tapestry.Member) int { return b.Joined.Compare(a.Joined) })
+		for _, m := range group[maxGone:] {
+			omitted[m.ID] = true
+		}
+		counts += fmt.Sprintf("%d earlier hosts of the invitation %s do not run either; tapestry nodes --all --json lists them.\n", len(group)-maxGone, invitation)
+	}
+	return membersWhere(members, func(m tapestry.Member) bool { return !omitted[m.ID] }), counts
 }
 
 func membersWhere(members []tapestry.Member, match func(tapestry.Member) bool) []tapestry.Member {

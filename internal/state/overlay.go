@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
@@ -46,7 +47,8 @@ type OverlayInfo struct {
 	Signer idspace.ID `json:"signer,omitzero"`
 	// FormerSigners have been replaced, so their old tokens must not bring them back.
 	FormerSigners []idspace.ID `json:"former_signers,omitempty"`
-	// Invitation is the code in the token. It is saved only while the token is Unconfirmed.
+	// Invitation is the code in the token. It is saved only while the token is Unconfirmed, or if
+	// the host needs it at every start.
 	Invitation string `json:"invitation,omitempty"`
 }
 
@@ -190,7 +192,7 @@ func (o *Overlay) SaveInfo() error {
 		}
 	}
 	info := o.OverlayInfo
-	if !info.Unconfirmed {
+	if !info.Unconfirmed && !rostersync.IsStateless(info.Invitation) {
 		info.Invitation = ""
 	}
 	if err := writeJSON(path, info); err != nil {

@@ -123,8 +123,8 @@ func (o *Overlay) UseSigner(t token.Token) (changed bool) {
 		changed = true
 	}
 	if t.Invitation != "" && t.Invitation != o.Invitation {
+		changed = changed || o.Unconfirmed || rostersync.IsStateless(t.Invitation) || rostersync.IsStateless(o.Invitation)
 		o.Invitation = t.Invitation
-		changed = changed || o.Unconfirmed
 	}
 	return changed
 }

@@ -26,6 +26,7 @@ const (
 	MaxError    = 1 << 10    // bytes in an application's error text
 	MaxExclude  = 4          // nodes that a routed envelope excludes from routing
 	MaxRoots    = 16         // salts of an object
+	PassSize    = 100        // bytes of NodeRecord.pass
 	MaxGuests   = 16         // delegated providers (guests) in one response
 	MaxRouters  = 4          // routers of a client
 	MaxFound    = 16         // replicas in one lookup query or response

@@ -1061,7 +1061,11 @@ type NodeRecord struct {
 	// The node is a client that acts as a member while it reaches no router.
 	Interim bool `protobuf:"varint,14,opt,name=interim,proto3" json:"interim,omitempty"`
 	// For each application in which the node has stores: the first four bytes of the hash of its name.
-	StoreApps     []byte `protobuf:"bytes,15,opt,name=store_apps,json=storeApps,proto3" json:"store_apps,omitempty"`
+	StoreApps []byte `protobuf:"bytes,15,opt,name=store_apps,json=storeApps,proto3" json:"store_apps,omitempty"`
+	// The proof that the node has a stateless invitation.
+	Pass []byte `protobuf:"bytes,16,opt,name=pass,proto3" json:"pass,omitempty"`
+	// The first four bytes of the ID of each key whose roster the node enforces.
+	Trusts        []byte `protobuf:"bytes,17,opt,name=trusts,proto3" json:"trusts,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -1197,6 +1201,20 @@ func (x *NodeRecord) GetInterim() bool {
 func (x *NodeRecord) GetStoreApps() []byte {
 	if x != nil {
 		return x.StoreApps
+	}
+	return nil
+}
+
+func (x *NodeRecord) GetPass() []byte {
+	if x != nil {
+		return x.Pass
+	}
+	return nil
+}
+
+func (x *NodeRecord) GetTrusts() []byte {
+	if x != nil {
+		return x.Trusts
 	}
 	return nil
 }
@@ -7502,7 +7520,7 @@ const file_wire_proto_rawDesc = "" +
 	"public_key\x18\x01 \x01(\fR\tpublicKey\x12!\n" +
 	"\fpayload_type\x18\x02 \x01(\fR\vpayloadType\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x12\x1c\n" +
-	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xa9\x03\n" +
+	"\tsignature\x18\x05 \x01(\fR\tsignature\"\xd5\x03\n" +
 	"\n" +
 	"NodeRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
@@ -7523,7 +7541,9 @@ const file_wire_proto_rawDesc = "" +
 	"\x06proofs\x18\r \x01(\fR\x06proofs\x12\x18\n" +
 	"\ainterim\x18\x0e \x01(\bR\ainterim\x12\x1d\n" +
 	"\n" +
-	"store_apps\x18\x0f \x01(\fR\tstoreApps\"m\n" +
+	"store_apps\x18\x0f \x01(\fR\tstoreApps\x12\x12\n" +
+	"\x04pass\x18\x10 \x01(\fR\x04pass\x12\x16\n" +
+	"\x06trusts\x18\x11 \x01(\fR\x06trusts\"m\n" +
 	"\x0fAdmissionRecord\x12\x18\n" +
 	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
 	"\x04peer\x18\x02 \x01(\fR\x04peer\x12\x14\n" +

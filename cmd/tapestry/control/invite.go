@@ -18,6 +18,8 @@ type InviteRequest struct {
 	// For and Uses are those of tapestry.InvitationConfig. They require a locked overlay.
 	For  time.Duration `json:"for,omitempty"`
 	Uses int           `json:"uses,omitempty"`
+	// Stateless is that of tapestry.InvitationConfig.
+	Stateless bool `json:"stateless,omitempty"`
 	// NewSigner first makes the daemon the overlay's signer.
 	NewSigner bool `json:"new_signer,omitempty"`
 }

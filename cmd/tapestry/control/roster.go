@@ -41,6 +41,9 @@ type CancelRequest struct {
 type RemoveRequest struct {
 	Hosts []tapestry.Member `json:"hosts"`
 	Key   []byte            `json:"key,omitempty"` // a private key to use instead of the daemon's; not stored
+	// Force and KeepInvitation are the flags of tapestry remove.
+	Force          bool `json:"force,omitempty"`
+	KeepInvitation bool `json:"keep_invitation,omitempty"`
 }
 
 func serveRoster(mux *http.ServeMux, api RosterAPI) {
@@ -71,5 +74,6 @@ func (c *Client) Cancel(ctx context.Context, q CancelRequest) (struct{}, error) 
 
 // Remove implements RosterAPI.
 func (c *Client) Remove(ctx context.Context, q RemoveRequest) (tapestry.Roster, error) {
-	return call[tapestry.Roster](ctx, c, "remove", q)
+	r, err := call[tapestry.Roster](ctx, c, "remove", q)
+	return r, explainUnknownOption(err)
 }

@@ -39,8 +39,8 @@ func (a *api) Invite(ctx context.Context, q control.InviteRequest) (control.Invi
 	}
 	reply := control.InviteReply{Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic), Isolated: d.node.Status().Isolated}
 	var err error
-	if q.For != 0 || q.Uses != 0 || access.Of(d.node).IsLocked() {
-		reply.Token, reply.Invitation, err = d.node.NewInvitation(ctx, tapestry.InvitationConfig{For: q.For, Uses: q.Uses, Addresses: seeds})
+	if q.For != 0 || q.Uses != 0 || q.Stateless || access.Of(d.node).IsLocked() {
+		reply.Token, reply.Invitation, err = d.node.NewInvitation(ctx, tapestry.InvitationConfig{For: q.For, Uses: q.Uses, Stateless: q.Stateless, Addresses: seeds})
 	} else {
 		reply.Token, err = d.node.Invite(seeds...)
 	}

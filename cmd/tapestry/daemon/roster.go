@@ -64,7 +64,7 @@ func (a *api) Remove(ctx context.Context, q control.RemoveRequest) (tapestry.Ros
 	if err != nil {
 		return tapestry.Roster{}, err
 	}
-	return access.Of(a.d.node).Remove(ctx, key, q.Hosts)
+	return access.Of(a.d.node).Remove(ctx, key, q.Hosts, roster.Removal{Force: q.Force, KeepInvitations: q.KeepInvitation})
 }
 
 func optionalKey(b []byte) (crypto.PrivKey, error) {

@@ -8,8 +8,8 @@ imagePullSecrets: []
 # The name of a Secret with the overlay's secret under the key "secret". If empty, the chart generates
 # one. Required with Argo CD and helm template, which would generate a new one each time.
 existingSecret: ""
-# The name of a Secret with a token from tapestry invite under the key "token". The pods then join that
-# token's overlay, and existingSecret is ignored. A locked overlay requires it.
+# The name of a Secret with a token from tapestry invite --stateless under the key "token". The pods then join
+# that token's overlay, and existingSecret is ignored. A locked overlay requires it.
 joinSecret: ""
 
 # The pods use the nodes' network, so these ports must be free there.

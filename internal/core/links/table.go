@@ -13,7 +13,7 @@ import (
 
 // Table holds the links of one node.
 type Table struct {
-	Barred idspace.Filter // the nodes that are not admitted
+	Barred Bars // the nodes that are not admitted
 
 	cfg           Config
 	all           []*Link              // sorted by ID
@@ -335,3 +335,10 @@ func (t *Table) Check() error {
 	}
 	return nil
 }
+
+// Bars reports whether any of the concatenated IDs in a message from a neighbor, or from this node,
+// is not admitted. A nil Bars admits all.
+type Bars func(from idspace.ID, ids []byte) bool
+
+// HasAny calls b, unless it is nil.
+func (b Bars) HasAny(from idspace.ID, ids []byte) bool { return b != nil && b(from, ids) }

@@ -56,7 +56,9 @@ type Config struct {
 	Forward func(*env.Upcall) bool
 	// Barred has the nodes that the overlay does not admit, but that an uninformed neighbor may still
 	// forward for. Their requests are refused, and lookups omit them.
-	Barred idspace.Filter
+	Barred pointers.Bars
+	// BarredPath is the same for the nodes that a message has passed.
+	BarredPath links.Bars
 	// Group returns a label for a node's IP network, or "" if the network is unknown. The routing
 	// tables limit the number of entries with the same label. If Group is nil, there is no such limit.
 	Group func(idspace.ID, *wire.SignedRecord) string

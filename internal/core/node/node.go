@@ -87,7 +87,7 @@ func New(cfg Config) (*Node, error) {
 	}
 	n.store.Space = cfg.Space
 	n.store.Barred = cfg.Barred
-	n.links.Barred = cfg.Barred
+	n.links.Barred = cfg.BarredPath
 	n.served.WithRuns(n.store).LoadSegments(cfg.Segments)
 	if err := n.build(); err != nil {
 		return nil, fmt.Errorf("node: %w", err)

@@ -30,7 +30,7 @@ func (s *Store) pointersOf(key Key) (list []*Pointer) {
 
 // Live returns up to limit live pointers for key, nearest first.
 func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
-	live := slices.DeleteFunc(s.withRuns(key), func(p *Pointer) bool { return !p.live(now) || s.Barred.Has(p.Server.ID) })
+	live := slices.DeleteFunc(s.withRuns(key), func(p *Pointer) bool { return !p.live(now) || s.Barred.Has(p.Server.ID, p.Server.node) })
 	if s.runs.live > 0 { // Nothing is evicted from a run, so apply that limit here.
 		limit = min(limit, s.limits.PerObject)
 	}
@@ -43,7 +43,7 @@ func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
 func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 	all := s.withRuns(key)
 	for _, p := range all {
-		if s.Barred.Has(p.Server.ID) {
+		if s.Barred.Has(p.Server.ID, p.Server.node) {
 			continue
 		}
 		switch p.State {

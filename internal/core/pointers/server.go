@@ -223,3 +223,9 @@ func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 	}
 	return changed
 }
+
+// Bars reports whether a server is not admitted. A nil Bars admits all.
+type Bars func(idspace.ID, *wire.NodeRecord) bool
+
+// Has calls b, unless it is nil.
+func (b Bars) Has(id idspace.ID, record *wire.NodeRecord) bool { return b != nil && b(id, record) }

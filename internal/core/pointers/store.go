@@ -12,8 +12,8 @@ import (
 
 // Store holds the pointers that are stored at this node.
 type Store struct {
-	Space  idspace.Space  // of the keys; idspace.Hex unless it is set before the first use
-	Barred idspace.Filter // the servers that Live and Servers omit
+	Space  idspace.Space // of the keys; idspace.Hex unless it is set before the first use
+	Barred Bars          // the servers that Live and Servers omit
 
 	tally
 	limits         Limits

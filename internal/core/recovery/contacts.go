@@ -256,7 +256,7 @@ type Report struct {
 // Report describes a node, if it is a seed or a former neighbor.
 func (m *Machine) Report(now mono.Time, id idspace.ID) (Report, bool) {
 	c := m.contacts.find(id)
-	if c == nil || !c.is(seed|formerNeighbor) || id == m.cfg.Self {
+	if c == nil || !c.is(seed|formerNeighbor) || c.retired || id == m.cfg.Self {
 		return Report{}, false
 	}
 	return Report{

@@ -77,6 +77,7 @@ type situation struct {
 	census
 	mode      Mode
 	resume    bool // it has been a member, and continues alone if it reaches no seed
+	unlisted  bool // it has yet to redeem its invitation
 	wasClient bool // it was a client when its last run had neighbors
 
 	// The seeds.
@@ -105,6 +106,10 @@ type situation struct {
 // next returns what a node that has not joined does now.
 func (s *situation) next() step {
 	switch {
+	case s.unlisted && s.founds() && s.usable > 0:
+		return join
+	case s.unlisted && s.founds(): // A member may yet connect, and pass its request on.
+		return wait
 	case s.stranded && s.mode == Auto:
 		return foundInterim
 	case s.returning && (s.trialOver || s.usable == 0):

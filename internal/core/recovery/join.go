@@ -285,7 +285,7 @@ func (j *joiner) withoutClients(all contacts) contacts {
 
 func (j *joiner) situation(usable contacts) situation {
 	s := situation{
-		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume, wasClient: j.cfg.WasClient,
+		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume, unlisted: j.unlisted, wasClient: j.cfg.WasClient,
 		unconfigured: j.seeds.unconfigured, listing: j.seeds.isListing(), unanswered: j.seeds.unanswered,
 		bootstrap: j.request.Bootstrap, standalone: j.standalone, retry: j.request.Retry,
 		changing: j.change.ofRole(), returning: j.change.active && j.change.from == Interim,

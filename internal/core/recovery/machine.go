@@ -53,6 +53,8 @@ type Peers interface {
 	Role(id idspace.ID) (r Role, known bool)
 	// Admitted reports whether this node has a record that admits id.
 	Admitted(id idspace.ID) bool
+	// IsRemoved reports whether the overlay has excluded id permanently.
+	IsRemoved(id idspace.ID) bool
 	// IsRemote reports whether this host is connected to id outside its own networks.
 	IsRemote(id idspace.ID) bool
 	// Members returns up to limit regular members that this node has dealt with recently.
@@ -99,6 +101,7 @@ type state struct {
 	contacts contacts
 
 	standalone bool // see Request.Standalone
+	unlisted   bool // see SetUnlisted
 	role       Role
 	joining    bool // a request or a change of role is in progress
 	joined     bool
@@ -126,6 +129,7 @@ func New(cfg Config, peers Peers, random *rand.Rand) *Machine {
 // cause another action.
 func (m *Machine) Poll(now mono.Time) (actions []Action, next mono.Time) {
 	m.now, m.next = now, 0
+	m.seeds.forgetRemoved()
 	if m.joining || m.joined {
 		m.outage.poll()
 		m.restart.poll()

@@ -16,14 +16,16 @@ func idOf(i int) idspace.ID { return idspace.ID{1, byte(i >> 8), byte(i)} }
 
 // fakePeers knows the roles of some nodes.
 type fakePeers struct {
+	removed   idspace.ID
 	neighbors []idspace.ID
 	roles     map[idspace.ID]Role
 }
 
-func (p *fakePeers) Neighbors() []idspace.ID  { return p.neighbors }
-func (p *fakePeers) IsRemote(idspace.ID) bool { return false }
-func (p *fakePeers) Members(int) []idspace.ID { return nil }
-func (p *fakePeers) Admitted(idspace.ID) bool { return true }
+func (p *fakePeers) Neighbors() []idspace.ID      { return p.neighbors }
+func (p *fakePeers) IsRemote(idspace.ID) bool     { return false }
+func (p *fakePeers) IsRemoved(id idspace.ID) bool { return p.removed == id }
+func (p *fakePeers) Members(int) []idspace.ID     { return nil }
+func (p *fakePeers) Admitted(idspace.ID) bool     { return true }
 func (p *fakePeers) Role(id idspace.ID) (Role, bool) {
 	r, known := p.roles[id]
 	return r, known

@@ -59,6 +59,7 @@ type listing struct {
 	successor string     // the Node.Peer of another node at its address, which is not accepted
 	anonymous bool       // it is an address at which no node has responded yet
 	unnamed   bool       // it is anonymous, and has not been tried since the last lookup
+	retired   bool       // it is anonymous, and was the address of a removed node
 	retriedAt mono.Time  // see seedList.retry
 	missed    bool       // it has been a neighbor, or replaces a seed that has
 }
@@ -252,6 +253,8 @@ func (m *Machine) OnSeeds(now mono.Time, lookup int, seeds []Seed) {
 	for _, s := range seeds {
 		if s.Node.ID.IsZero() {
 			anonymous = append(anonymous, s.Addresses...)
+		} else if l.peers.IsRemoved(s.Node.ID) {
+			l.retire(s.Addresses)
 		} else {
 			l.addPinned(s)
 		}
@@ -276,7 +279,7 @@ func (l *seedList) addPinned(s Seed) {
 
 // addAddress adds a seed without an ID. If a node has responded there before, no handshake is
 // needed: a dial for that node would reveal a successor. But this node never dials itself.
-func (l *seedList) addAddress(a Address) {
+func (l *seedList) addAddress(a Address) *contact {
 	c := l.contacts.first(func(c *contact) bool {
 		return c.id != l.cfg.Self && c.successor == "" && containsAddress(c.listed, a)
 	})
@@ -284,8 +287,9 @@ func (l *seedList) addAddress(a Address) {
 		c = l.contacts.add(idspace.Hash([]byte(a.Name)), 0)
 		c.anonymous = true
 	}
-	c.unnamed = c.anonymous
+	c.unnamed = c.anonymous && !(c.retired && l.links > 0)
 	l.addSeed(c, []Address{a})
+	return c
 }
 
 // addSeed makes a contact a seed at the given addresses. A node that needs a seed, or whose user

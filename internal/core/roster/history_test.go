@@ -47,6 +47,12 @@ func (m model) admits(host int) bool {
 	return listed && !m.removed(host)
 }
 
+// admitsPod reports whether a host that may hold a stateless invitation is admitted.
+func (m model) admitsPod(host, invitation int) bool {
+	valid := m.locked() && m[fact{"shared", none, invitation}] && !m[fact{"canceled", none, invitation}]
+	return m.admits(host) || (valid && !m.removed(host))
+}
+
 func (m model) cancel(invitation int) {
 	for f := range maps.Clone(m) {
 		if f.what == "joined" && f.invitation == invitation && !m[fact{"canceled", none, invitation}] {
@@ -66,6 +72,8 @@ type testHost struct {
 	backup disk
 	signer *Signer // replaced at each restart
 	side   int     // of the partition
+	holds  int     // the stateless invitation in its token, or none
+	id     int     // changes when it is reinstalled
 	skew   int64
 }
 
@@ -73,6 +81,7 @@ type testInvitation struct {
 	run        *Signer
 	at, until  int64
 	uses, used int // used survives every restore
+	stateless  bool
 }
 
 // A history has numHosts hosts. Host 0 is the signer, and host 1 has a backup of its key.
@@ -82,6 +91,7 @@ type history struct {
 	now         int64
 	hosts       [numHosts]testHost
 	invitations []*testInvitation
+	ids         int // the number of identities so far
 }
 
 const numHosts = 16
@@ -90,11 +100,12 @@ func (h *history) lock(at *testHost) {
 	var keep []Host
 	for i := range 5 {
 		if i < 2 || h.IntN(3) > 0 {
-			keep = append(keep, Host{ID: idOf(i)})
-			at.model[fact{"confirmed", i, none}] = true
+			keep = append(keep, Host{ID: idOf(h.hosts[i].id)})
+			at.model[fact{"confirmed", h.hosts[i].id, none}] = true
 		}
 	}
 	at.model[fact{"locked", none, none}] = true
+	at.model[fact{"signs", at.id, none}] = true
 	at.roster = with(at.roster, at.signer.Lock(keep, h.now+at.skew)...)
 }
 
@@ -102,22 +113,31 @@ func (h *history) invite(at *testHost) {
 	now, id := h.now+at.skew, len(h.invitations)
 	v := &testInvitation{run: at.signer, at: now, until: now + h.Int64N(3000), uses: h.IntN(3)}
 	h.invitations = append(h.invitations, v)
+	if v.stateless = h.IntN(4) == 0; v.stateless {
+		at.model[fact{"shared", none, id}] = true
+		at.roster = with(at.roster, at.signer.Share(idOf(id), now)...)
+		return
+	}
 	at.model[fact{"invited", none, id}] = true
 	at.roster = with(at.roster, at.signer.Invite(idOf(id), uint32(v.uses), v.at, v.until)...)
 }
 
-func (h *history) join(at *testHost, host, id int) {
-	v, now, m := h.invitations[id], h.now+at.skew, at.model
+func (h *history) join(at, joining *testHost, id int) {
+	host, v, now, m := joining.id, h.invitations[id], h.now+at.skew, at.model
+	if v.stateless {
+		joining.holds = id
+	}
 	valid := m[fact{"invited", none, id}] && !m[fact{"canceled", none, id}] && now < v.until && now >= v.at-maxClockStep &&
 		(v.uses == 0 || v.run == at.signer && v.used < v.uses)
-	for user := range numHosts {
-		valid = valid && !(m[fact{"joined", user, id}] && m.removed(user))
+	for user := range h.ids {
+		valid = valid && !(m[fact{"joined", user, id}] && m[fact{"lost", user, none}])
 	}
+	declares := valid || (m[fact{"shared", none, id}] && !m[fact{"canceled", none, id}])
 	statements, err := at.signer.Admit(at.roster, requestOf(host, id), now)
 	if want := m.admits(host) || valid && !m.removed(host); want != (err == nil) {
 		h.Fatalf("host %d with invitation %+v at %d: error %v, want admitted = %v", host, v, now, err, want)
 	}
-	if valid && m.admits(host) && !m[fact{"joined", host, id}] {
+	if declares && m.admits(host) && !m[fact{"joined", host, id}] {
 		m[fact{"holds", host, id}] = true
 	}
 	if err == nil && !m.admits(host) {
@@ -128,12 +148,23 @@ func (h *history) join(at *testHost, host, id int) {
 }
 
 func (h *history) remove(at *testHost, host int) {
-	statements, err := at.signer.Remove(at.roster, []Host{{ID: idOf(host)}}, h.now+at.skew)
-	if err != nil {
-		h.Fatal(err)
+	how := Removal{Force: h.IntN(2) == 0, KeepInvitations: h.IntN(3) == 0}
+	statements, err := at.signer.Remove(at.roster, []Host{{ID: idOf(host)}}, how, h.now+at.skew)
+	refused := host == at.id || (at.model[fact{"signs", host, none}] && !at.model.removed(host) && !how.Force)
+	if refused != (err != nil) {
+		h.Fatalf("host %d removes host %d with %+v: %v", at.id, host, how, err)
+	}
+	if refused {
+		return
 	}
 	at.roster = with(at.roster, statements...)
+	if !at.model.removed(host) && !how.KeepInvitations {
+		at.model[fact{"lost", host, none}] = true
+	}
 	at.model[fact{"removed", host, none}] = true
+	if how.KeepInvitations {
+		return
+	}
 	for id := range h.invitations {
 		if at.model[fact{"joined", host, id}] || at.model[fact{"holds", host, id}] {
 			at.model.cancel(id)
@@ -152,20 +183,22 @@ func (h *history) operate(at *testHost) {
 		at.roster = with(at.roster, at.signer.Cancel(at.roster, idOf(recent))...)
 		at.model.cancel(recent)
 	case n < 8:
-		h.remove(at, 2+h.IntN(numHosts-2))
+		h.remove(at, 1+h.IntN(h.ids-1))
 	default:
-		h.join(at, h.IntN(numHosts), recent)
+		h.join(at, &h.hosts[h.IntN(numHosts)], recent)
 	}
 }
 
 func (h *history) send(from, to int) {
 	a, b := &h.hosts[from], &h.hosts[to]
-	offer := a.roster.Offer(idOf(from), idOf(to), b.roster.Summary())
+	offer := a.roster.Offer(idOf(a.id), idOf(b.id), idOf(b.holds), b.roster.Summary())
 	h.Shuffle(len(offer), func(i, j int) { offer[i], offer[j] = offer[j], offer[i] })
+	hadRoster := b.roster.Len() > 0
 	b.roster = b.roster.With(offer)
-	trusted := a.model.admits(to)
+	trusted := a.model.admitsPod(b.id, b.holds)
 	for f := range a.model {
-		if trusted || f.host == from || f.host == to {
+		isAboutEnds := (f.host == a.id || f.host == b.id) && f.what != "signs"
+		if trusted || isAboutEnds || (hadRoster && f == fact{"canceled", none, b.holds}) {
 			b.model[f] = true
 		}
 	}
@@ -188,6 +221,9 @@ func (h *history) step() {
 		at.skew = []int64{0, 0, -200, 1000, -1e8, 1e8}[h.IntN(6)]
 	case n == 5:
 		at.side = h.IntN(2)
+	case n == 6 && i >= 2: // A pod restarts, or a host is reinstalled.
+		*at = newTestHost(h.ids, at.holds)
+		h.ids++
 	case n < 20 && i < 2:
 		h.operate(at)
 	case at.side == h.hosts[other].side:
@@ -197,11 +233,20 @@ func (h *history) step() {
 	h.check(i)
 }
 
+func newTestHost(id, holds int) testHost {
+	return testHost{disk: disk{new(Roster), model{}}, backup: disk{new(Roster), model{}}, signer: NewSigner(idOf(id)), id: id, holds: holds}
+}
+
 func (h *history) check(at int) {
 	if !h.hosts[at].roster.IsComplete() {
 		h.Fatalf("at %d, the roster of host %d is incomplete", h.now, at)
 	}
-	for i := range numHosts + 1 {
+	for _, o := range h.hosts {
+		if got := h.hosts[at].roster.AdmitsWith(idOf(o.id), idOf(o.holds)); got != h.hosts[at].model.admitsPod(o.id, o.holds) {
+			h.Fatalf("at %d, host %d admits host %d with invitation %d: %v; it has heard %v", h.now, at, o.id, o.holds, got, h.hosts[at].model)
+		}
+	}
+	for i := range h.ids + 1 {
 		if got := h.hosts[at].roster.Admits(idOf(i)); got != h.hosts[at].model.admits(i) {
 			h.Fatalf("at %d, host %d admits host %d: %v; it has heard %v", h.now, at, i, got, h.hosts[at].model)
 		}
@@ -210,9 +255,9 @@ func (h *history) check(at int) {
 
 func TestRandomHistories(t *testing.T) {
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(10, 40, 2000)), func(t *testing.T, seed uint64) {
-		h := &history{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), now: 1e9}
+		h := &history{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), now: 1e9, ids: numHosts}
 		for i := range h.hosts {
-			h.hosts[i] = testHost{disk: disk{new(Roster), model{}}, backup: disk{new(Roster), model{}}, signer: NewSigner(idOf(i))}
+			h.hosts[i] = newTestHost(i, none)
 		}
 		for range 400 {
 			h.step()
@@ -223,7 +268,7 @@ func TestRandomHistories(t *testing.T) {
 		}
 		final := h.hosts[0]
 		for i, at := range h.hosts {
-			if final.model.admits(i) && at.roster.Summary() != final.roster.Summary() {
+			if final.model.admitsPod(at.id, at.holds) && at.roster.Summary() != final.roster.Summary() {
 				t.Errorf("member %d has another roster than the signer", i)
 			}
 			for f := range at.model {

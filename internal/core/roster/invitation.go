@@ -22,14 +22,15 @@ const (
 	ErrFuture    Refusal = "the signer's clock has been set back since it issued the invitation"
 	ErrSpent     Refusal = "the invitation has been used up"
 	ErrRestarted Refusal = "the invitation has a number of uses, so it ended when the signer restarted"
-	ErrFull      Refusal = "the roster is full: move the hosts to a new overlay"
+	ErrFull      Refusal = "the roster is full: ask for an invitation with --uses or --stateless"
+	ErrStateless Refusal = "the invitation is stateless, and this host's release does not support that: upgrade it"
 )
 
-// An Invitation is an Invited statement, and what has happened to it since.
+// An Invitation is an Invited or Shared statement, and what has happened to it since.
 type Invitation struct {
 	Statement
 	Users    []idspace.ID
-	Canceled bool // also if one of the users has been removed
+	Canceled bool // also if the removal of a user has implied that
 }
 
 // Invitations returns all invitations, the oldest first.
@@ -42,9 +43,14 @@ func (r *Roster) Invitations() (all []Invitation) {
 	}
 	for _, s := range r.invitations {
 		hosts := slices.Compact(slices.SortedFunc(slices.Values(users[s.Invitation]), idspace.Compare))
-		all = append(all, Invitation{s, hosts, r.canceled[s.Invitation] || slices.ContainsFunc(hosts, r.IsRemoved)})
+		all = append(all, Invitation{s, hosts, r.canceled[s.Invitation] || slices.ContainsFunc(hosts, r.isLost)})
 	}
 	return all
+}
+
+// isLost reports whether a host has been removed together with its invitations.
+func (r *Roster) isLost(host idspace.ID) bool {
+	return slices.ContainsFunc(r.byHost[host], func(s *Signed) bool { return s.Kind == Removed && s.Uses == 0 })
 }
 
 // Invitation returns the invitation with the given ID.

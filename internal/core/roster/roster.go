@@ -9,6 +9,7 @@ package roster
 import (
 	"cmp"
 	"encoding/binary"
+	"maps"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -22,6 +23,7 @@ type Roster struct {
 	hosts       []idspace.ID             // the keys of byHost
 	invitations []Statement
 	canceled    map[idspace.ID]bool
+	shared      map[idspace.ID]bool // the stateless invitations that are not canceled
 	signers     []idspace.ID
 	lockedBy    idspace.ID
 }
@@ -56,11 +58,13 @@ func (r *Roster) With(more []Signed) *Roster {
 	slices.SortFunc(all, compareEntries)
 	next := &Roster{
 		entries: slices.CompactFunc(all, func(a, b entry) bool { return a.hash == b.hash }),
-		byHost:  map[idspace.ID][]*Signed{}, canceled: map[idspace.ID]bool{},
+		byHost:  map[idspace.ID][]*Signed{}, canceled: map[idspace.ID]bool{}, shared: map[idspace.ID]bool{},
 	}
 	for _, e := range next.entries {
 		next.index(e)
 	}
+	maps.DeleteFunc(next.shared, func(id idspace.ID, _ bool) bool { return next.canceled[id] })
+	next.signers = slices.DeleteFunc(next.signers, next.IsRemoved)
 	return next
 }
 
@@ -73,6 +77,9 @@ func (r *Roster) index(e entry) {
 		r.signers = append(r.signers, e.Host)
 	case Invited:
 		r.invitations = append(r.invitations, e.Statement)
+	case Shared:
+		r.invitations = append(r.invitations, e.Statement)
+		r.shared[e.Invitation] = true
 	case Canceled:
 		r.canceled[e.Invitation] = true
 	case Kept, Joined, Holds, Removed:
@@ -119,13 +126,27 @@ func (r *Roster) IsLocked() bool { return !r.lockedBy.IsZero() }
 // LockedBy returns the ID of the key that has signed the lock, or zero.
 func (r *Roster) LockedBy() idspace.ID { return r.lockedBy }
 
-// SignerHosts returns the hosts that have, or have had, the signer's key.
+// SignerHosts returns the hosts that have, or have had, the signer's key, and are not removed.
 func (r *Roster) SignerHosts() []idspace.ID { return slices.Clone(r.signers) }
 
 // Admits reports whether a host with valid credentials belongs to the overlay.
 func (r *Roster) Admits(host idspace.ID) bool {
 	return !r.IsRemoved(host) && (!r.IsLocked() || slices.ContainsFunc(r.byHost[host], r.lists))
 }
+
+// Accepts reports whether the holders of a stateless invitation are admitted.
+func (r *Roster) Accepts(invitation idspace.ID) bool { return r.IsLocked() && r.shared[invitation] }
+
+// AcceptsAny reports whether Accepts holds for any invitation.
+func (r *Roster) AcceptsAny() bool { return r.IsLocked() && len(r.shared) > 0 }
+
+// AdmitsWith is like Admits, for a host that has proven to hold an invitation, which may be zero.
+func (r *Roster) AdmitsWith(host, invitation idspace.ID) bool {
+	return r.Admits(host) || (r.Accepts(invitation) && !r.IsRemoved(host))
+}
+
+// IsCanceled reports whether the roster has the cancellation of an invitation.
+func (r *Roster) IsCanceled(invitation idspace.ID) bool { return r.canceled[invitation] }
 
 // Lists reports whether the overlay is locked, and admits a host.
 func (r *Roster) Lists(host idspace.ID) bool { return r.IsLocked() && r.Admits(host) }
@@ -150,21 +171,51 @@ func (r *Roster) About(host idspace.ID) (all []Signed) {
 // Hosts returns every host that has ever been listed or removed.
 func (r *Roster) Hosts() []idspace.ID { return slices.Clone(r.hosts) }
 
+// HostCount returns the number of Hosts.
+func (r *Roster) HostCount() int { return len(r.hosts) }
+
+// JoinedSince counts the admissions by invitations from the given time on.
+func (r *Roster) JoinedSince(at int64) (count int) {
+	for i := len(r.entries) - 1; i >= 0 && r.entries[i].At >= at; i-- {
+		if r.entries[i].Kind == Joined {
+			count++
+		}
+	}
+	return count
+}
+
 // A Summary has the digest of each bucket of statements.
 type Summary [64]uint64
 
 // Summary returns what a peer needs to find the statements that r lacks.
 func (r *Roster) Summary() Summary { return r.summary }
 
-// Offer returns the statements that the host self sends to a peer with the given summary. A peer
-// that is not admitted learns only of itself and of self, which suffices for two members that have
-// missed each other's admissions.
-func (r *Roster) Offer(self, peer idspace.ID, theirs Summary) (all []Signed) {
-	if !r.Admits(peer) {
-		return append(r.About(self), r.About(peer)...)
+// Offer returns the statements that the host self sends to a peer with the given summary and
+// stateless invitation. They are in the order of their buckets, so that a broken transfer leaves
+// complete ones.
+//
+// A peer that is not admitted learns only of itself and of self, which suffices for two members
+// that have missed each other's admissions, and of the end of its invitation.
+func (r *Roster) Offer(self, peer, invitation idspace.ID, theirs Summary) []Signed {
+	if !r.AdmitsWith(peer, invitation) {
+		return slices.Concat(r.About(self), r.About(peer), r.cancellationsOf(invitation, theirs))
+	}
+	var buckets [len(Summary{})][]Signed
+	for _, e := range r.entries {
+		if b := e.bucket(); r.summary[b] != theirs[b] {
+			buckets[b] = append(buckets[b], *e.Signed)
+		}
+	}
+	return slices.Concat(buckets[:]...)
+}
+
+// cancellationsOf returns nothing for a peer without a roster, which is to store none.
+func (r *Roster) cancellationsOf(invitation idspace.ID, theirs Summary) (all []Signed) {
+	if !r.canceled[invitation] || theirs == (Summary{}) {
+		return nil
 	}
 	for _, e := range r.entries {
-		if r.summary[e.bucket()] != theirs[e.bucket()] {
+		if e.Kind == Canceled && e.Invitation == invitation && e.Uses == 0 {
 			all = append(all, *e.Signed)
 		}
 	}

@@ -66,7 +66,7 @@ func TestHostThatARestoredSignerShutsOutCanReturn(t *testing.T) {
 func TestRemoveRefusesHostsWithTheKey(t *testing.T) {
 	_, r := invited()
 	for host, want := range []error{ErrSigner, ErrSigner, nil} {
-		if _, err := NewSigner(idOf(1)).Remove(r, []Host{{ID: idOf(host)}}, 0); !errors.Is(err, want) {
+		if _, err := NewSigner(idOf(1)).Remove(r, []Host{{ID: idOf(host)}}, Removal{}, 0); !errors.Is(err, want) {
 			t.Errorf("host %d: %v, want %v", host, err, want)
 		}
 	}
@@ -75,18 +75,18 @@ func TestRemoveRefusesHostsWithTheKey(t *testing.T) {
 func TestFullRosterStillRemoves(t *testing.T) {
 	s, r := invited()
 	var keep []Host
-	for i := range maxHosts - 1 {
+	for i := range MaxHosts - 1 {
 		keep = append(keep, Host{ID: idOf(i)})
 	}
 	r = with(r, s.Lock(keep, 0)...)
 	for i, want := range []error{nil, ErrFull} {
-		statements, err := s.Admit(r, requestOf(maxHosts+i, 1), 1000)
+		statements, err := s.Admit(r, requestOf(MaxHosts+i, 1), 1000)
 		if err != want {
 			t.Fatalf("with %d hosts: %v, want %v", len(r.Hosts()), err, want)
 		}
 		r = with(r, statements...)
 	}
-	if statements, err := s.Remove(r, keep[1:2], 0); err != nil || with(r, statements...).Admits(keep[1].ID) {
+	if statements, err := s.Remove(r, keep[1:2], Removal{}, 0); err != nil || with(r, statements...).Admits(keep[1].ID) {
 		t.Errorf("the removal has failed: %v", err)
 	}
 }

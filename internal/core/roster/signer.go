@@ -9,8 +9,10 @@ import (
 )
 
 const (
-	// maxHosts bounds what a leaked invitation can add to the roster. Removals have no limit.
-	maxHosts = 1 << 16
+	// MaxHosts bounds what a leaked invitation can add to the roster. Removals have no limit.
+	MaxHosts = 1 << 16
+	// reservedHosts is how many more the invitations with a number of uses can admit.
+	reservedHosts = 1 << 14
 	// maxClockStep is how far the clock may be behind the time of an invitation, in seconds.
 	maxClockStep = 300
 )
@@ -71,10 +73,15 @@ func (s *Signer) Invite(id idspace.ID, uses uint32, now, until int64) []Statemen
 	return []Statement{{Kind: Invited, Host: s.self, Invitation: id, Uses: uses, At: now, Until: until}}
 }
 
+// Share issues a stateless invitation, which lasts until it is canceled.
+func (s *Signer) Share(id idspace.ID, now int64) []Statement {
+	return []Statement{{Kind: Shared, Host: s.self, Invitation: id, At: now}}
+}
+
 // Check returns a Refusal unless this signer accepts an invitation now.
 func (s *Signer) Check(v Invitation, now int64) error {
 	switch err := v.Check(); {
-	case err != nil:
+	case err != nil || v.Kind == Shared:
 		return err
 	case now >= v.Until:
 		return ErrExpired
@@ -99,7 +106,9 @@ func (s *Signer) Admit(r *Roster, request Signed, now int64) ([]Statement, error
 		return []Statement{{Kind: Holds, Host: request.Host, Invitation: v.Invitation, At: now}}, nil
 	case !known:
 		return nil, ErrUnknown
-	case len(r.hosts) >= maxHosts:
+	case v.Kind == Shared:
+		return nil, ErrStateless
+	case len(r.hosts) >= MaxHosts+reservedHosts, len(r.hosts) >= MaxHosts && v.Uses == 0:
 		return nil, ErrFull
 	}
 	if err := s.Check(v, now); err != nil {
@@ -122,15 +131,30 @@ func (s *Signer) Cancel(r *Roster, id idspace.ID) []Statement {
 	return withKept(Statement{Kind: Canceled, Invitation: id}, all)
 }
 
+// A Removal holds the operator's choices for Remove.
+type Removal struct {
+	// Force removes a host that has had the signer's key, other than this one.
+	Force bool
+	// KeepInvitations is for hosts that were erased, so that nobody can use their tokens.
+	KeepInvitations bool
+}
+
 // Remove removes hosts, and cancels the invitations whose tokens they have.
-func (s *Signer) Remove(r *Roster, hosts []Host, now int64) (all []Statement, _ error) {
+func (s *Signer) Remove(r *Roster, hosts []Host, how Removal, now int64) (all []Statement, _ error) {
 	canceled := map[idspace.ID]bool{}
 	for _, h := range hosts {
-		if h.ID == s.self || slices.Contains(r.signers, h.ID) {
+		if h.ID == s.self || (slices.Contains(r.signers, h.ID) && !how.Force) {
 			return nil, fmt.Errorf("host %v: %w", h.ID, ErrSigner)
 		}
+		removal := Statement{Kind: Removed, Host: h.ID, Name: h.Name, At: now}
+		if how.KeepInvitations {
+			removal.Uses = 1
+		}
 		if !r.IsRemoved(h.ID) {
-			all = append(all, Statement{Kind: Removed, Host: h.ID, Name: h.Name, At: now})
+			all = append(all, removal)
+		}
+		if how.KeepInvitations {
+			continue
 		}
 		for _, admission := range r.byHost[h.ID] {
 			if (admission.Kind == Joined || admission.Kind == Holds) && !canceled[admission.Invitation] {

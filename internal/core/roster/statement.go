@@ -23,6 +23,7 @@ const (
 	Removed                  // Host is never admitted again
 	Request                  // Host asks to join; signed by the invitation's key, and in no roster
 	Holds                    // Host has the token of Invitation, but was listed without it
+	Shared                   // Host has issued Invitation, which admits its holders without listing them
 )
 
 // MaxName is the maximum size of a host name, in bytes.
@@ -34,9 +35,11 @@ type Statement struct {
 	Host       idspace.ID
 	Invitation idspace.ID // the ID of the invitation's key
 	At, Until  int64      // in Unix seconds, by the signer's clock
-	Uses       uint32     // 0 for any number; for Locked and Canceled, the number of their Kept statements
-	Network    string
-	Name       string // of Host; not authenticated
+	// Uses is 0 for any number. For Locked and Canceled, it is the number of their Kept statements.
+	// For Removed, 1 means that the host's invitations stay valid.
+	Uses    uint32
+	Network string
+	Name    string // of Host; not authenticated
 }
 
 // header is the part of an encoded statement that precedes the network and the name.

@@ -37,7 +37,7 @@ func New(h host.Host, cfg Config) (*Node, error) {
 		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
 		c.Record, c.Lease, c.Forward, c.Group = n.selfRecord.Signed(), n.lease, n.Apps.forward, n.conns.group
 		if cfg.Roster != nil {
-			c.Barred = cfg.Roster.Bars
+			c.Barred, c.BarredPath = cfg.Roster.BarsServer, cfg.Roster.BarsPath
 		}
 		c.Messages.Stops = n.Apps.hasForward
 		if c.Messages.Inbound == 0 {
@@ -186,13 +186,17 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Network: n.cfg.Network, Peer: []byte(n.host.ID()), Generation: n.cfg.Generation, Zone: n.cfg.Zone, Lease: anchor,
 		Client: machine.Role == recovery.Client, Guests: n.cfg.Guests, Admission: certificate,
 		Proofs: n.gate.Secrets.Proofs(n.host.ID()), Interim: machine.Role == recovery.Interim,
+		Pass: n.cfg.Roster.Pass(), Trusts: n.cfg.Roster.TrustedPrefixes(),
 	})
+	if n.cfg.Roster != nil {
+		n.cfg.Roster.UseRecords(n.book.Record)
+	}
 	n.record = &ownRecord{self: n.selfRecord, saved: n.saved, traversal: n.traversal, mailbox: n.mailbox, jobs: n.jobs}
 	n.Recovery = rejoin.New(rejoin.Config{
 		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol,
 		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
 		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox}, Traversal: n.traversal,
-		Book: n.book, IsMember: n.gate.isMember, Saved: n.SavedNeighbors, Surroundings: surroundings,
+		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsRemoved, Saved: n.SavedNeighbors, Surroundings: surroundings,
 		Jobs: n.jobs, Now: n.clock.now, Random: rand.New(randomSource(n.cfg.Seed)),
 	})
 	n.record.recovery, n.gate.seeds = n.Recovery, n.Recovery

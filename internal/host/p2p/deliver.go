@@ -264,7 +264,7 @@ func (a *Apps) contextUntil(deadline mono.Time) (context.Context, context.Cancel
 }
 
 func (a *Apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
-	if err := a.roster.Check(ctx, m.From); err != nil {
+	if err := a.roster.CheckSender(ctx, m.From); err != nil {
 		return nil, fmt.Errorf("sender: %w", err)
 	}
 	if panics(m.App, "handler panicked", func() { reply, err = h.Deliver(ctx, m) }) {

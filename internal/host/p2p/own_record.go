@@ -91,6 +91,13 @@ func (n *Node) SetStoreApps(apps []string) {
 	}
 }
 
+// setTrusts puts the keys whose roster the node enforces into the record.
+func (o *ownRecord) setTrusts(prefixes []byte) {
+	if changed, err := o.self.SetTrusts(prefixes); changed && signed(err) {
+		o.announce(nil)
+	}
+}
+
 // updateAddrs puts the current addresses into the record.
 func (o *ownRecord) updateAddrs() {
 	o.addrsMu.Lock()

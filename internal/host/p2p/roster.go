@@ -53,6 +53,7 @@ type rosterTransport struct {
 	credentials *Credentials
 	recovery    *rejoin.Driver
 	warnings    *warnings
+	record      *ownRecord
 	recheck     func() // ends the links and streams of the peers that are no longer admitted
 
 	serving   streamCounts
@@ -67,7 +68,7 @@ func (n *Node) startRoster() {
 	}
 	t := &rosterTransport{
 		cfg: &n.cfg, host: n.host, jobs: n.jobs, book: n.book, gate: n.gate, conns: n.conns, credentials: n.Credentials,
-		recovery: n.Recovery, warnings: &n.warnings, partners: newLRU[peer.ID, struct{}](n.cfg.Book),
+		recovery: n.Recovery, record: n.record, warnings: &n.warnings, partners: newLRU[peer.ID, struct{}](n.cfg.Book),
 		recheck: func() {
 			n.loop.inspect((*loop).recheckCredentials)
 			n.StreamDialer.bulk.Retain(n.gate.allow.allows)
@@ -75,6 +76,9 @@ func (n *Node) startRoster() {
 	}
 	n.cfg.Roster.Start(t, n.jobs, n.SavedNeighbors.OfLastRun())
 	n.cfg.Roster.OnRestriction(t.expel)
+	report := func() { n.Recovery.RosterChanged(n.cfg.Roster.AwaitsAdmission()) }
+	report()
+	n.cfg.Roster.OnChange(report)
 	n.jobs.Go(func() {
 		<-n.jobs.Done()
 		n.host.RemoveStreamHandler(rosterProtocol(n.cfg.Network))
@@ -189,7 +193,10 @@ func (t *rosterTransport) Open(ctx context.Context, id idspace.ID) (io.ReadWrite
 	return s, err
 }
 
-func (t *rosterTransport) Listen() { t.host.SetStreamHandler(rosterProtocol(t.cfg.Network), t.serve) }
+func (t *rosterTransport) Listen() {
+	t.host.SetStreamHandler(rosterProtocol(t.cfg.Network), t.serve)
+	t.record.setTrusts(t.cfg.Roster.TrustedPrefixes())
+}
 
 func (t *rosterTransport) serve(raw network.Stream) {
 	defer raw.Reset()
@@ -226,7 +233,7 @@ func (t *rosterTransport) serve(raw network.Stream) {
 }
 
 func (t *rosterTransport) admits(p peer.ID) bool {
-	return t.cfg.Roster.Roster().Admits(records.IDOf(p))
+	return t.cfg.Roster.Admits(records.IDOf(p))
 }
 
 func (t *rosterTransport) writeHello(s io.Writer, to peer.ID) error {

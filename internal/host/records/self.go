@@ -65,6 +65,17 @@ func (o *Self) SetStoreApps(apps []string) error {
 	return o.update(func(r *wire.NodeRecord) { r.StoreApps = wire.PackStoreApps(apps...) })
 }
 
+// SetTrusts sets the keys whose roster the node enforces, and reports whether they have changed.
+func (o *Self) SetTrusts(prefixes []byte) (changed bool, _ error) {
+	o.mu.Lock()
+	defer o.mu.Unlock()
+	if bytes.Equal(o.record.Trusts, prefixes) {
+		return false, nil
+	}
+	o.record.Trusts = prefixes
+	return true, o.sign()
+}
+
 // SetCertificate replaces the admission certificate.
 func (o *Self) SetCertificate(c *wire.SignedRecord) error {
 	return o.update(func(r *wire.NodeRecord) { r.Admission = c })

@@ -89,7 +89,8 @@ type Config struct {
 	Dialer       Dialer
 	Traversal    *nat.Traversal
 	Book         *records.Book
-	IsMember     func(peer.ID) bool // reports whether the book has a record that admits a peer
+	IsMember     func(peer.ID) bool    // reports whether the book has a record that admits a peer
+	IsRemoved    func(idspace.ID) bool // whether the roster has removed a node
 	Saved        *SavedNeighbors
 	Surroundings *Surroundings
 
@@ -133,7 +134,7 @@ const maxLastAddrs = 1024
 func New(cfg Config) *Driver {
 	d := &Driver{cfg: cfg, wake: job.NewSignal(), polled: make(chan struct{}), source: cfg.Source, stopLookup: func() {}}
 	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs) // fails only for a size below 1
-	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemote: cfg.Traversal.IsRemote}
+	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.setLocalPeers()
 	return d
@@ -252,9 +253,10 @@ func (d *Driver) await(ctx context.Context, done func() bool) error {
 
 // peers implements recovery.Peers. It is guarded by Driver.mu.
 type peers struct {
-	book     *records.Book
-	isMember func(peer.ID) bool
-	isRemote func(peer.ID) bool
+	book      *records.Book
+	isMember  func(peer.ID) bool
+	isRemote  func(peer.ID) bool
+	isRemoved func(idspace.ID) bool
 
 	neighbors []idspace.ID
 	met       bool // there has been a neighbor
@@ -283,6 +285,8 @@ func (p *peers) IsRemote(id idspace.ID) bool {
 	who, known := p.book.Peer(id)
 	return known && p.isRemote(who)
 }
+
+func (p *peers) IsRemoved(id idspace.ID) bool { return p.isRemoved(id) }
 
 func (p *peers) Members(limit int) []idspace.ID { return p.book.Members(limit) }
 

@@ -127,6 +127,12 @@ func (d *Driver) hasDialed(p peer.ID) bool {
 	return has(network.DirOutbound) && (!has(network.DirInbound) || d.cfg.Host.ID() > p)
 }
 
+// RosterChanged reports that nodes may have been removed, and whether this one has yet to be
+// admitted.
+func (d *Driver) RosterChanged(unlisted bool) {
+	d.report(func(m *recovery.Machine, _ mono.Time) { m.SetUnlisted(unlisted) })
+}
+
 // ReachabilityChanged reports whether other hosts can dial this one.
 func (d *Driver) ReachabilityChanged(r network.Reachability) {
 	reach := map[network.Reachability]recovery.Reach{

@@ -132,6 +132,9 @@ func (d *Driver) causes(contacts, seeds []recovery.Report) (all []error) {
 			all = append(all, fmt.Errorf("no answer from %s", nameOfSeed(r)))
 		}
 	}
+	if d.machine.IsUnlisted() && len(all) == 0 {
+		all = append(all, errors.New("waiting for a member of the locked overlay to connect, and to admit this host"))
+	}
 	if d.lookupErr != nil {
 		all = append(all, d.lookupErr)
 	}

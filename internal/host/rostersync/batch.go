@@ -15,6 +15,7 @@ type batch struct {
 	network string
 	trusted []idspace.ID
 	fresh   map[roster.Statement]roster.Signed
+	hadTurn bool // see download
 }
 
 func (k *Keeper) newBatch() *batch {

@@ -1,6 +1,7 @@
 package rostersync
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"io"
@@ -57,9 +58,15 @@ func (k *Keeper) takeSync(peer idspace.ID) bool {
 func (k *Keeper) exchange(ctx context.Context, peer idspace.ID) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
+	b := k.newBatch()
+	defer k.download.end(b)
+	partial, err := k.download.await(ctx, b)
+	if err != nil {
+		return err
+	}
 	s, err := k.transport.Open(ctx, peer)
 	if err == nil {
-		err = k.initiate(newConn(s), peer)
+		err = k.initiate(newConn(s), peer, b, partial)
 	}
 	switch {
 	case errors.Is(err, ErrUnsupported):
@@ -67,7 +74,7 @@ func (k *Keeper) exchange(ctx context.Context, peer idspace.ID) error {
 		k.catchUp.record(k.Roster(), peer, uninformed)
 	case errors.Is(err, ErrCredentials):
 		k.catchUp.record(k.Roster(), peer, unreachable)
-	case isRefusal(err) && k.Roster().Admits(peer):
+	case isRefusal(err) && k.Admits(peer):
 		k.transport.Refused(peer, err)
 	}
 	return err
@@ -78,33 +85,51 @@ func (k *Keeper) Request(name string) (roster.Signed, error) {
 	return Sign(roster.Statement{Kind: roster.Request, Host: k.cfg.Self, Name: name}, k.cfg.Network, InvitationKey(k.cfg.Invitation))
 }
 
-func (k *Keeper) initiate(c conn, peer idspace.ID) error {
+// initiate runs an exchange, which fills b. If partial is not nil, the peer sends only what that
+// lacks.
+func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *roster.Roster) error {
 	own := k.greeting()
-	if k.mustRedeem(k.Roster()) {
+	if k.AwaitsAdmission() && k.pass == nil {
 		request, err := k.Request(own.Name)
 		if err != nil {
 			return err
 		}
 		own.Request = request.Envelope
 	}
+	if partial != nil {
+		own.Summary, b.known = partial.Summary(), partial
+	}
 	writeMessage(c, own)
 	theirs, err := c.readGreeting()
 	if err != nil {
 		return err
 	}
-	c.writeStatements(k.Roster().Offer(k.cfg.Self, peer, theirs.Summary))
-	if err := k.receive(c, peer, theirs); err != nil {
+	k.offer(c, peer, theirs)
+	if err := k.read(c, b); err != nil {
 		return err
 	}
-	verdict, err := readMessage[Verdict](c)
-	if err != nil {
+	verdict, verdictErr := readMessage[Verdict](c)
+	if partial != nil {
+		if verdictErr != nil || verdict.Error != "" || theirs.Summary == (roster.Summary{}) {
+			return cmp.Or(verdictErr, verdict.Err(), errBarred) // The peer has not completed it.
+		}
+		defer k.download.discard() // If it is not valid, the next exchange starts over.
+		for _, s := range partial.All() {
+			b.fresh[s.Statement] = s
+		}
+	}
+	if err := cmp.Or(k.accept(b, peer, theirs), verdictErr); err != nil {
 		return err
 	}
 	if verdict.Error == "" { // Otherwise the peer has withheld its roster.
 		k.catchUp.record(k.Roster(), peer, outcomeOf(theirs))
+	} else if verdict.Error == roster.ErrUnlisted.Error() && k.pass != nil && !theirs.ChecksPasses {
+		return errNoPasses
 	}
 	return verdict.Err()
 }
+
+const errNoPasses roster.Refusal = "it runs release 0.5.0, which admits no host of a stateless invitation: upgrade it"
 
 // Serve answers the exchange of a peer with valid credentials, which need not be admitted.
 func (k *Keeper) Serve(ctx context.Context, s io.ReadWriter, peer idspace.ID) error {
@@ -113,39 +138,90 @@ func (k *Keeper) Serve(ctx context.Context, s io.ReadWriter, peer idspace.ID) er
 	if err != nil {
 		return err
 	}
+	// A member may be the only way to the signer, and be reachable only over its own connection.
+	isMember := theirs.Summary != (roster.Summary{}) && theirs.Request == nil
+	if downloading := k.download.hasBegun(); isMember && k.AwaitsAdmission() && (k.pass == nil || downloading) {
+		k.Sync(peer)
+		if downloading {
+			return errDownloading
+		}
+	}
 	writeMessage(c, k.greeting())
-	if err := k.receive(c, peer, theirs); err != nil {
+	b := k.newBatch()
+	err = k.read(c, b)
+	if err == nil {
+		err = k.accept(b, peer, theirs)
+	}
+	k.download.end(b)
+	if err != nil {
 		return err
 	}
-	verdict := VerdictOf(k.admit(ctx, peer, theirs.Request))
-	c.writeStatements(k.Roster().Offer(k.cfg.Self, peer, theirs.Summary))
+	verdict := VerdictOf(k.admit(ctx, peer, theirs))
+	k.offer(c, peer, theirs)
 	writeMessage(c, verdict)
 	return c.Flush()
 }
 
 func (k *Keeper) greeting() greeting {
-	return greeting{Introduction: k.cfg.Service.Introduction(), CatchingUp: !k.catchUp.isOver(), Summary: k.Roster().Summary()}
+	return greeting{Introduction: k.Introduce(k.cfg.Service.Introduction()), CatchingUp: !k.catchUp.isOver(), Summary: k.Roster().Summary()}
 }
 
-func (k *Keeper) receive(c conn, peer idspace.ID, theirs greeting) error {
-	b := k.newBatch()
-	if err := c.readStatements(b.add); err != nil {
-		return err
+// Introduce adds the Keeper's part to the node's introduction.
+func (k *Keeper) Introduce(in Introduction) Introduction {
+	in.Pass, in.ChecksPasses = k.pass, true
+	return in
+}
+
+func (k *Keeper) offer(c conn, peer idspace.ID, theirs greeting) {
+	c.writeStatements(k.Roster().Offer(k.cfg.Self, peer, VerifyPass(theirs.Pass, peer), theirs.Summary))
+}
+
+// read reads a peer's statements into b. The caller must then call k.download.end.
+func (k *Keeper) read(c conn, b *batch) error {
+	if !k.AwaitsAdmission() {
+		return c.readStatements(b.add)
 	}
+	reported := 0
+	err := c.readStatements(func(envelope []byte) error {
+		if err := b.add(envelope); err != nil || len(b.fresh) < reported+downloadStep {
+			return err
+		}
+		reported = len(b.fresh)
+		return k.download.progress(b)
+	})
+	if err != nil {
+		k.download.keep(b)
+	}
+	return err
+}
+
+// accept commits the statements of a peer, and takes note of its introduction.
+func (k *Keeper) accept(b *batch, peer idspace.ID, theirs greeting) error {
 	if err := k.commit(b); err != nil {
 		return err
 	}
+	if !k.AwaitsAdmission() {
+		k.download.discard()
+	}
+	k.learn(k.Roster(), peer, theirs.Pass)
 	k.cfg.Service.Met(peer, &theirs.Introduction)
 	return nil
 }
 
+var errUnknownPass = errors.New("it does not know the invitation yet")
+
 // admit returns nil if the roster admits a peer, if necessary after its request has been granted.
-func (k *Keeper) admit(ctx context.Context, peer idspace.ID, envelope []byte) error {
+func (k *Keeper) admit(ctx context.Context, peer idspace.ID, theirs greeting) error {
+	envelope := theirs.Request
 	switch r := k.Roster(); {
 	case r.IsRemoved(peer):
 		return roster.ErrRemoved
-	case r.Lists(peer), r.Admits(peer) && envelope == nil:
+	case k.admits(r, peer) && (r.IsLocked() || envelope == nil):
 		return nil
+	case r.IsCanceled(claimedInvitation(theirs.Pass)):
+		return roster.ErrCanceled
+	case theirs.Pass != nil:
+		return errUnknownPass
 	case envelope == nil:
 		return roster.ErrUnlisted
 	}

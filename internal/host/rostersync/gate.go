@@ -23,29 +23,37 @@ func (k *Keeper) Bars(peer idspace.ID) bool {
 		return false
 	}
 	r := k.Roster()
-	return !r.Admits(peer) || !r.Admits(k.cfg.Self) || k.mustRedeem(r)
+	return !k.admits(r, peer) || k.isOutside(r)
 }
 
+func (k *Keeper) isOutside(r *roster.Roster) bool { return !k.admits(r, k.cfg.Self) || k.mustRedeem(r) }
+
+// mustRedeem reports whether the node has an invitation, and no locked roster that admits it.
 func (k *Keeper) mustRedeem(r *roster.Roster) bool {
-	return k.cfg.Invitation != "" && !r.Lists(k.cfg.Self)
+	return k.cfg.Invitation != "" && !(r.IsLocked() && k.admits(r, k.cfg.Self))
 }
+
+// AwaitsAdmission reports whether the node has yet to redeem its invitation.
+func (k *Keeper) AwaitsAdmission() bool { return k.mustRedeem(k.Roster()) }
 
 // IsRemoved reports whether a host has been removed. It does not block.
 func (k *Keeper) IsRemoved(host idspace.ID) bool { return k != nil && k.Roster().IsRemoved(host) }
 
 // AwaitListed precedes the check of an inbound stream, which may have overtaken its peer's
-// admission.
+// admission. If the peer may have a pass, it asks for that.
 func (k *Keeper) AwaitListed(peer idspace.ID) {
 	if !k.Bars(peer) {
 		return
 	}
-	timeout := time.After(spreadTimeout)
+	ctx, cancel := context.WithTimeout(k.jobs.Context(), spreadTimeout)
+	defer cancel()
+	if k.Roster().AcceptsAny() {
+		_ = k.EnsureListed(ctx, peer) // The caller checks the result.
+	}
 	for v := k.current.Load(); k.Bars(peer) && !v.IsRemoved(peer); v = k.current.Load() {
 		select {
 		case <-v.replaced:
-		case <-timeout:
-			return
-		case <-k.jobs.Done():
+		case <-ctx.Done():
 			return
 		}
 	}
@@ -57,12 +65,23 @@ func (k *Keeper) EnsureListed(ctx context.Context, peer idspace.ID) error {
 	if !k.Bars(peer) || k.IsRemoved(peer) {
 		return nil
 	}
-	err := k.exchange(ctx, peer)
+	// The exchange outlasts the call, because a large roster may need more time than the caller has.
+	ended := k.ensuring.DoChan(string(peer[:]), func() (any, error) {
+		if !k.jobs.Enter() {
+			return nil, context.Canceled
+		}
+		defer k.jobs.Leave()
+		return nil, k.exchange(k.jobs.Context(), peer)
+	})
+	var err error
+	select {
+	case result := <-ended:
+		err = result.Err
+	case <-ctx.Done():
+		err = ctx.Err()
+	}
 	if !k.Bars(peer) {
 		return nil
-	}
-	if ctx.Err() != nil { // A large roster may need more time than the caller has.
-		k.Sync(peer)
 	}
 	return cmp.Or(err, errBarred)
 }
@@ -118,4 +137,15 @@ func (k *Keeper) Check(ctx context.Context, peer idspace.ID) error {
 		return err
 	}
 	return errBarred
+}
+
+// CheckSender is Check for the origin of a routed message, whose path has passed BarsPath. That
+// counts only if the node had caught up by then.
+func (k *Keeper) CheckSender(ctx context.Context, origin idspace.ID) error {
+	wasInformed := k == nil || k.catchUp.isOver()
+	err := k.Check(ctx, origin)
+	if err == errBarred && wasInformed && k.mayHavePass(origin) {
+		return nil
+	}
+	return err
 }

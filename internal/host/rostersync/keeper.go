@@ -16,11 +16,13 @@ import (
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
+	"golang.org/x/sync/singleflight"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
-	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 var logger = logging.Logger("tapestry/net")
@@ -47,7 +49,8 @@ type Service interface {
 
 // Transport is the part of a node below the Keeper.
 type Transport interface {
-	// Listen passes the streams of peers with valid credentials to Keeper.Serve from now on.
+	// Listen passes the streams of peers with valid credentials to Keeper.Serve from now on, and
+	// announces Keeper.TrustedPrefixes.
 	Listen()
 	// Open opens a stream to a connected peer with valid credentials, which ends with ctx.
 	Open(ctx context.Context, peer idspace.ID) (io.ReadWriter, error)
@@ -72,6 +75,14 @@ type Keeper struct {
 	transport Transport
 	jobs      *job.Group
 	catchUp   *catchUp
+	download  download
+	ensuring  singleflight.Group // the exchanges of EnsureListed, by peer
+	opened    time.Time
+
+	pass       []byte                            // this node's own, or nil
+	invitation idspace.ID                        // that of pass
+	passes     lru.Cache[idspace.ID, idspace.ID] // the invitations of other hosts
+	record     func(idspace.ID) *wire.NodeRecord // see UseRecords
 
 	mu      sync.Mutex          // also serializes changes of current
 	syncing map[idspace.ID]bool // the peers with a running syncLoop; true if it must repeat
@@ -96,7 +107,11 @@ func Open(cfg Config) (*Keeper, error) {
 	if !r.IsLocked() && len(cfg.Operators) == 0 && slices.ContainsFunc(r.All(), byOperator) {
 		return nil, fmt.Errorf("%v has removed hosts, which could return under new keys: restore --operator or WithAdmission, or delete it to admit them", cfg.Store)
 	}
-	k := &Keeper{cfg: cfg, saver: newSaver(cfg.Store, r), syncing: map[idspace.ID]bool{}}
+	k := &Keeper{cfg: cfg, saver: newSaver(cfg.Store, r), syncing: map[idspace.ID]bool{}, opened: time.Now()}
+	k.pass = newPass(cfg.Invitation, cfg.Self)
+	k.invitation = claimedInvitation(k.pass)
+	k.record = func(idspace.ID) *wire.NodeRecord { return nil }
+	k.passes, _ = lru.New[idspace.ID, idspace.ID](maxPasses) // fails only for a size below 1
 	k.loaded = &version{r, make(chan struct{})}
 	k.current.Store(k.loaded)
 	k.trusted.Store(new(trustedKeys(cfg, r)))
@@ -122,8 +137,8 @@ func (k *Keeper) Start(t Transport, jobs *job.Group, former []idspace.ID) {
 	if !k.active() || len(former) == 0 && k.Roster().Len() == 0 {
 		k.catchUp.end()
 	}
-	k.onChange(k.syncAll)
-	k.onChange(k.saveWithRetries)
+	k.OnChange(k.syncAll)
+	k.OnChange(k.saveWithRetries)
 	if k.active() {
 		t.Listen()
 	}
@@ -144,11 +159,11 @@ func (k *Keeper) Trust(signer idspace.ID) {
 	k.syncAll()
 }
 
-// OnRestriction is like onChange, for the changes that can bar a peer. A change since Open counts
+// OnRestriction is like OnChange, for the changes that can bar a peer. A change since Open counts
 // too.
 func (k *Keeper) OnRestriction(f func()) {
 	seen := k.loaded.Restrictions()
-	k.onChange(func() {
+	k.OnChange(func() {
 		if now := k.Roster().Restrictions(); now != seen {
 			seen = now
 			f()
@@ -156,9 +171,9 @@ func (k *Keeper) OnRestriction(f func()) {
 	})
 }
 
-// onChange calls f, in a goroutine of its own, after the roster has changed. One call may cover
+// OnChange calls f, in a goroutine of its own, after the roster has changed. One call may cover
 // several changes.
-func (k *Keeper) onChange(f func()) {
+func (k *Keeper) OnChange(f func()) {
 	seen := k.loaded
 	k.jobs.Go(func() {
 		for {
@@ -223,20 +238,3 @@ func (k *Keeper) saveWithRetries() {
 
 // Saved returns the roster that a restart would load.
 func (k *Keeper) Saved() *roster.Roster { return k.saver.status.Load().saved }
-
-// Conditions returns the problems with the roster.
-func (k *Keeper) Conditions() (all []health.Condition) {
-	if err := k.saver.status.Load().err; err != nil {
-		all = append(all, health.Condition{
-			Kind: "roster_unsaved", Severity: health.Error, Text: "a restart would forget the latest admissions and removals: " + err.Error(),
-			Fix: "free disk space, or make the state directory writable",
-		})
-	}
-	if k.Roster().IsRemoved(k.cfg.Self) {
-		all = append(all, health.Condition{
-			Kind: "removed", Severity: health.Error, Text: "this host has been removed from the overlay",
-			Fix: "join with a new state directory and a new invitation",
-		})
-	}
-	return all
-}

@@ -96,7 +96,7 @@ func FuzzExchange(f *testing.F) {
 	f.Fuzz(func(t *testing.T, in []byte) {
 		var out bytes.Buffer
 		_ = k.Serve(t.Context(), pipe{bytes.NewReader(in), &out}, stranger)
-		_ = k.initiate(newConn(pipe{bytes.NewReader(in), &out}), stranger)
+		_ = k.initiate(newConn(pipe{bytes.NewReader(in), &out}), stranger, k.newBatch(), nil)
 		if k.Roster() != before || bytes.Contains(out.Bytes(), before.About(member)[0].Envelope) {
 			t.Fatal("the stranger has changed or read the roster")
 		}
@@ -132,10 +132,10 @@ func TestExchangeLimits(t *testing.T) {
 
 func TestRequestIsBoundToItsHost(t *testing.T) {
 	k, request := lockedKeeper(t, nil), signed(t, "code", "n", roster.Request, stranger).Envelope
-	if err := k.admit(t.Context(), stranger, request); err != roster.ErrUnknown {
+	if err := k.admit(t.Context(), stranger, greeting{Request: request}); err != roster.ErrUnknown {
 		t.Errorf("the host's own request: %v", err)
 	}
-	if err := k.admit(t.Context(), idspace.ID{9}, request); err == nil || err == roster.ErrUnknown {
+	if err := k.admit(t.Context(), idspace.ID{9}, greeting{Request: request}); err == nil || err == roster.ErrUnknown {
 		t.Errorf("a replayed request: %v", err)
 	}
 }

@@ -77,7 +77,7 @@ func (s *Service) Redeem(ctx context.Context, request roster.Signed) error {
 // declareToken tells the signer of an invitation that this host has, but did not need. The host's
 // removal then cancels it.
 func (s *Service) declareToken(ctx context.Context) {
-	if s.cfg.Invitation == "" {
+	if s.cfg.Invitation == "" || !s.Keeper.Roster().Lists(s.node.Self) {
 		return
 	}
 	request, err := s.Keeper.Request("")

@@ -43,6 +43,10 @@ type Member struct {
 	// Stateless means that it is a pod or has no state directory, so a restart may change its
 	// identity.
 	Stateless bool `json:"stateless,omitempty"`
+	// Unlisted means that it is admitted only while its stateless invitation is valid.
+	Unlisted bool `json:"unlisted,omitempty"`
+	// RefusesUnlisted means that it runs release 0.5.0, which does not communicate with such hosts.
+	RefusesUnlisted bool `json:"refuses_unlisted,omitempty"`
 	// Hearsay means that Joined comes from other hosts, as does the whole entry if the host is off.
 	Hearsay bool `json:"hearsay,omitempty"`
 }
@@ -50,13 +54,19 @@ type Member struct {
 // An Invitation admits new hosts to a locked overlay.
 type Invitation struct {
 	ID      string    `json:"id"`
-	Expires time.Time `json:"expires"`
-	Uses    int       `json:"uses,omitempty"` // 0 for any number
+	Expires time.Time `json:"expires,omitzero"` // zero if it is Stateless
+	Uses    int       `json:"uses,omitempty"`   // 0 for any number
 	Used    int       `json:"used"`
+	// Stateless means that its holders are not listed, and are admitted until it is canceled. Used
+	// then counts those that run.
+	Stateless bool `json:"stateless,omitempty"`
 }
 
 func invitationOf(v roster.Invitation) Invitation {
-	return Invitation{v.Invitation.Short(), time.Unix(v.Until, 0).UTC(), int(v.Uses), len(v.Users)}
+	if v.Kind == roster.Shared {
+		return Invitation{ID: v.Invitation.Short(), Stateless: true}
+	}
+	return Invitation{ID: v.Invitation.Short(), Expires: time.Unix(v.Until, 0).UTC(), Uses: int(v.Uses), Used: len(v.Users)}
 }
 
 // memberOf returns what the statements say about a host.

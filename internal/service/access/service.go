@@ -4,8 +4,10 @@
 package access
 
 import (
+	"cmp"
 	"context"
 	"errors"
+	"os"
 	"sync"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
@@ -29,14 +31,23 @@ const (
 // Config configures a Service.
 type Config struct {
 	Secrets    []string
-	Stateless  bool // the node may have a new identity at its next start
-	InMemory   bool // it certainly will
+	Name       string // the host's name, unless the node has the attribute "host"
+	Stateless  bool   // the node may have a new identity at its next start
+	InMemory   bool   // it certainly will
 	Signer     idspace.ID
 	Operators  []idspace.ID
 	Invitation string
 	Store      rostersync.Store // nil keeps the roster in memory
 	// Key returns the signer's key, or fs.ErrNotExist. It is called for each use, and may be nil.
 	Key func() (crypto.PrivKey, error)
+}
+
+// HostName returns the name of this computer for Config.Name, or "".
+func HostName() string {
+	if name, err := os.Hostname(); err == nil && roster.ValidName(name) {
+		return name
+	}
+	return ""
 }
 
 // The root package sets these, for the daemon.
@@ -121,7 +132,8 @@ func (s *Service) Signer() idspace.ID {
 
 // Introduction implements rostersync.Service.
 func (s *Service) Introduction() rostersync.Introduction {
-	return rostersync.Introduction{Name: s.nodes.Attribute(nameAttribute), Stateless: s.cfg.Stateless, InMemory: s.cfg.InMemory, Signs: s.proveKey()}
+	name := cmp.Or(s.nodes.Attribute(nameAttribute), s.cfg.Name)
+	return rostersync.Introduction{Name: name, Stateless: s.cfg.Stateless, InMemory: s.cfg.InMemory, Signs: s.proveKey()}
 }
 
 // Met implements rostersync.Service.

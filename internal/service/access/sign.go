@@ -1,8 +1,8 @@
 package access
 
 import (
+	"cmp"
 	"context"
-	"crypto/rand"
 	"errors"
 	"fmt"
 	"io/fs"
@@ -180,14 +180,29 @@ func (s *Service) Invite(ctx context.Context, validity time.Duration, uses int) 
 	if validity < time.Second || uses < 0 || uses > math.MaxInt32 {
 		return Invitation{}, "", fmt.Errorf("%w: an invitation for %v and %d uses: want at least 1s, and 0 to %d uses", overlay.ErrOption, validity, uses, math.MaxInt32)
 	}
-	code = rand.Text()
+	return s.issue(ctx, rostersync.NewCode(false), func(id idspace.ID, now time.Time) []roster.Statement {
+		return s.signer.Invite(id, uint32(uses), now.Unix(), now.Add(validity).Unix())
+	})
+}
+
+// InviteStateless is like Invite, for an invitation that admits its holders without listing them.
+func (s *Service) InviteStateless(ctx context.Context) (_ Invitation, code string, _ error) {
+	v, code, err := s.issue(ctx, rostersync.NewCode(true), func(id idspace.ID, now time.Time) []roster.Statement {
+		return s.signer.Share(id, now.Unix())
+	})
+	if err == nil { // Without the statement, a restarted signer could not list the invitation.
+		err = s.Keeper.Save()
+	}
+	return v, code, err
+}
+
+func (s *Service) issue(ctx context.Context, code string, invite func(idspace.ID, time.Time) []roster.Statement) (Invitation, string, error) {
 	id := rostersync.KeyID(rostersync.InvitationKey(code))
 	err := s.sign(ctx, nil, func(r *roster.Roster) ([]roster.Statement, error) {
 		if !r.IsLocked() {
 			return nil, ErrUnlocked
 		}
-		now := time.Now()
-		return s.signer.Invite(id, uint32(uses), now.Unix(), now.Add(validity).Unix()), nil
+		return invite(id, time.Now()), nil
 	})
 	if err != nil {
 		return Invitation{}, "", err
@@ -216,20 +231,47 @@ func (s *Service) Cancel(ctx context.Context, id string) error {
 
 // Remove removes hosts, and returns the roster after the running ones have had time to confirm. A
 // nil key selects the node's own.
-func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member) (Roster, error) {
+func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member, how roster.Removal) (Roster, error) {
+	if err := s.checkRemovable(ctx, key, hosts); err != nil {
+		return Roster{}, err
+	}
 	err := s.restrict(ctx, key, func(r *roster.Roster) ([]roster.Statement, error) {
 		if !s.restricts(r) {
 			return nil, ErrUnlocked
 		}
-		if i := slices.IndexFunc(hosts, func(m Member) bool { return m.Signer }); i >= 0 {
+		if i := slices.IndexFunc(hosts, func(m Member) bool { return m.Signer }); i >= 0 && !how.Force {
 			return nil, fmt.Errorf("host %v: %w", hosts[i].ID, roster.ErrSigner)
 		}
-		return s.signer.Remove(r, hostsOf(hosts), time.Now().Unix())
+		return s.signer.Remove(r, hostsOf(hosts), how, time.Now().Unix())
 	})
 	if err != nil {
 		return Roster{}, err
 	}
 	return s.awaitConfirmations(ctx), nil
+}
+
+// checkRemovable refuses the hosts of stateless invitations, which could return under new keys.
+func (s *Service) checkRemovable(ctx context.Context, key crypto.PrivKey, hosts []Member) error {
+	if err := s.CheckKey(key); err != nil {
+		return err
+	}
+	r := s.Keeper.Roster()
+	isUnlisted := func(id idspace.ID) bool { return !r.Admits(id) && !r.IsRemoved(id) }
+	if !r.AcceptsAny() || !slices.ContainsFunc(hosts, func(m Member) bool { return isUnlisted(m.ID) }) {
+		return nil
+	}
+	for _, m := range s.survey(ctx).Members {
+		if m.Unlisted && slices.ContainsFunc(hosts, func(h Member) bool { return h.ID == m.ID }) {
+			return fmt.Errorf("%w: host %v %w", overlay.ErrOption, m.ID, WhyNotRemovable(m))
+		}
+	}
+	return nil
+}
+
+// WhyNotRemovable returns the end of a sentence about a member that is Unlisted.
+func WhyNotRemovable(m Member) error {
+	return fmt.Errorf("has a stateless invitation, and cannot be removed alone, because it could return under a new key: "+
+		"give the other hosts of that invitation a new one, and run tapestry invite --cancel %s", cmp.Or(m.Invitation, "ID"))
 }
 
 // restricts reports whether a new identity needs more than the secret.

@@ -32,7 +32,7 @@ type report struct {
 }
 
 func (s *Service) report() *report {
-	r := &report{Introduction: s.Introduction(), Trusted: s.Keeper.Trusted(), Restrictions: s.Keeper.Saved().Restrictions()}
+	r := &report{Introduction: s.Keeper.Introduce(s.Introduction()), Trusted: s.Keeper.Trusted(), Restrictions: s.Keeper.Saved().Restrictions()}
 	r.Acquaintances = reportable(s.met.all(), s.Keeper.Roster())
 	return r
 }
@@ -83,6 +83,9 @@ func (s *Service) queryNodes(ctx context.Context) (all []*runningNode, complete 
 		all = append(all, n)
 		queries.Go(func() error {
 			n.report = s.queryReport(asking, n.id)
+			if n.name == "" && n.report != nil && roster.ValidName(n.report.Name) { // A program has no attribute.
+				n.name = n.report.Name
+			}
 			return nil
 		})
 	}
@@ -121,6 +124,7 @@ func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	c := newCensus(r, s.Keeper.Trusted())
 	for _, n := range running {
 		c.addRunning(n)
+		c.addPass(n, s.Keeper.InvitationOf(n.id))
 		if n.id != s.node.Self {
 			s.noteName(n.id, n.name)
 		}
@@ -134,6 +138,13 @@ func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	c.member(s.node.Self).Hearsay = false
 	result := Roster{Locked: s.restricts(r), Invitations: s.validInvitations(r), Incomplete: !complete}
 	result.Members, result.FormerNames = c.sorted()
+	for i, v := range result.Invitations {
+		for _, m := range result.Members {
+			if m.Unlisted && m.Invitation == v.ID {
+				result.Invitations[i].Used++
+			}
+		}
+	}
 	present := slices.DeleteFunc(slices.Clone(result.Members), func(m Member) bool { return !m.Admitted })
 	result.Isolated = s.isolated(present, func(m Member) bool { return !slices.Contains(distrusted, m.ID) })
 	return result
@@ -185,6 +196,24 @@ func (c *census) addRunning(n *runningNode) {
 		m.Stateless = n.report.Stateless
 		m.Outdated = !slices.ContainsFunc(n.report.Trusted, func(key idspace.ID) bool { return slices.Contains(c.trusted, key) })
 		m.Confirmed = !m.Outdated && n.report.Restrictions == c.restrictions
+		m.RefusesUnlisted = !m.Outdated && !n.report.ChecksPasses
+	}
+}
+
+// addPass marks a running node that a stateless invitation admits. known is the one that this node
+// has seen it prove, or zero. A node that hides its pass counts too, because it has been reached.
+func (c *census) addPass(n *runningNode, known idspace.ID) {
+	m := c.member(n.id)
+	if m.Admitted || c.roster.IsRemoved(n.id) || !c.roster.AcceptsAny() {
+		return
+	}
+	if !c.roster.Accepts(known) && n.report != nil {
+		known = cmp.Or(rostersync.VerifyPass(n.report.Pass, n.id), known)
+	}
+	m.Unlisted = known.IsZero() || c.roster.Accepts(known)
+	m.Admitted = m.Unlisted
+	if !known.IsZero() {
+		m.Invitation = known.Short()
 	}
 }
 

@@ -88,7 +88,8 @@ func (p *placer) runPass(ctx context.Context) (err error) {
 	return err
 }
 
-// lastPassFor returns the last pass that has objects of app left, or nil. The caller must hold p.mu.
+// lastPassFor returns the last pass that has objects of app left, or nil. The caller must hold
+// p.mu.
 func (p *placer) lastPassFor(app string) *pass {
 	switch {
 	case len(p.backlog[app]) > 0:

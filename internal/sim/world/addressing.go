@@ -69,8 +69,9 @@ func (p knownPeers) Admitted(id idspace.ID) bool {
 	return known
 }
 
-func (knownPeers) IsRemote(idspace.ID) bool { return false }
-func (knownPeers) Members(int) []idspace.ID { return nil }
+func (knownPeers) IsRemote(idspace.ID) bool  { return false }
+func (knownPeers) IsRemoved(idspace.ID) bool { return false }
+func (knownPeers) Members(int) []idspace.ID  { return nil }
 
 // count returns the number of neighbors, and how many of them are regular members.
 func (p knownPeers) count() (links, members int) {

@@ -43,6 +43,9 @@ func selectByName(r tapestry.Roster, text string) (tapestry.ID, error) {
 	case len(found) > 0 && len(renamed) > 0 && !matchesID(found[0], text):
 		return tapestry.ID{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf(
 			"%q is ambiguous, because another host has also had that name; use one of these node IDs:%s", text, candidates(append(found, renamed...)))}
+	case len(found) > 1 && !matchesID(found[0], text):
+		return tapestry.ID{}, &control.Error{Code: control.BadRequest, Message: fmt.Sprintf(
+			"%q is ambiguous; use one of these node IDs, or all those of one computer, whose programs have identities of their own:%s", text, candidates(found))}
 	case len(found) > 0:
 		return Select(tapestry.NodeList{Nodes: found}, text)
 	case len(matching(removed, text)) > 0:
