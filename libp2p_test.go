@@ -267,7 +267,7 @@ func TestRoutingSupportsKadDHTUsage(t *testing.T) {
 		for i, r := range all {
 			for count := range 4 {
 				got := providers(t.Context(), r, c, count)
-				if own := slices.Index(got, hosts[i+1].ID()); count > 0 && (len(got) != count || own >= 0 && own != 2) || count == 0 && len(got) != 3 {
+				if own := slices.Index(got, hosts[i+1].ID()); (count > 0 && (len(got) != count || (own >= 0 && own != 2))) || (count == 0 && len(got) != 3) {
 					t.Errorf("count %d: got %d providers, own host at index %d", count, len(got), own)
 				}
 			}

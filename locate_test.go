@@ -25,7 +25,7 @@ func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
 		n, last := nodes[4], time.Duration(0)
 		var all []tapestry.ID
 		for r, err := range n.LocateObject(t.Context(), g, app, tapestry.All()) {
-			if err != nil || r.RTT < last && r.Measured {
+			if err != nil || (r.RTT < last && r.Measured) {
 				t.Errorf("%+v after %v, %v", r, last, err)
 			}
 			last, all = r.RTT, append(all, r.ID)
@@ -60,7 +60,7 @@ func TestLocateAllIsCompleteOrSaysSo(t *testing.T) {
 			t.Helper()
 			for i, option := range []tapestry.LocateOption{tapestry.All(), tapestry.Fresh(), tapestry.Hedged()} {
 				ids, err := nodetest.Replicas(t, nodes[(servers+i)%len(nodes)], g, tapestry.All(), option)
-				if !errors.Is(err, want) || len(ids) == 0 || err == nil && len(ids) != servers {
+				if !errors.Is(err, want) || len(ids) == 0 || (err == nil && len(ids) != servers) {
 					t.Errorf("option %d: found %d of %d servers, error %v, want %v", i, len(ids), servers, err, want)
 				}
 			}

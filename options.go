@@ -295,7 +295,7 @@ func checkName(name string, limit int) error {
 }
 
 func nameByte(c byte) bool {
-	return 'a' <= c && c <= 'z' || 'A' <= c && c <= 'Z' || '0' <= c && c <= '9' || c == '.' || c == '_' || c == '-'
+	return ('a' <= c && c <= 'z') || ('A' <= c && c <= 'Z') || ('0' <= c && c <= '9') || c == '.' || c == '_' || c == '-'
 }
 
 // Limits bound the pointers that a node stores for others, and the objects that it publishes. A
@@ -460,7 +460,7 @@ const (
 // [WithTrustedMembers] or the operators of [WithAdmission].
 func WithRelayLimits(bytes int64, duration time.Duration) Option {
 	return func(s *settings) error {
-		if bytes < 0 || duration != 0 && duration < time.Second {
+		if bytes < 0 || (duration != 0 && duration < time.Second) {
 			return fmt.Errorf("WithRelayLimits(%d, %v): want 0 or more bytes, and a time of 0 or at least a second", bytes, duration)
 		}
 		s.relay = &nat.RelayLimits{Bytes: bytes, Time: duration}

@@ -92,7 +92,7 @@ func TestUnpublishObjectsSendsOneBatch(t *testing.T) {
 			if 500 <= i && i < 1500 {
 				want = 0
 			}
-			if ids, err := nodetest.Replicas(t, nodes[1+i%7], all[i], tapestry.First()); len(ids) != want || want == 0 && !errors.Is(err, tapestry.ErrNotFound) {
+			if ids, err := nodetest.Replicas(t, nodes[1+i%7], all[i], tapestry.First()); len(ids) != want || (want == 0 && !errors.Is(err, tapestry.ErrNotFound)) {
 				t.Fatalf("object %d: %v, %v", i, ids, err)
 			}
 		}
@@ -159,7 +159,7 @@ func TestBatchIsRenewedBeforeItExpires(t *testing.T) {
 				time.Sleep(20 * time.Minute)
 				for i, g := range all {
 					ids, err := nodetest.Replicas(t, nodes[i%count], g, tapestry.First())
-					if g == gone && !errors.Is(err, tapestry.ErrNotFound) || g != gone && (err != nil || len(ids) != 1) {
+					if (g == gone && !errors.Is(err, tapestry.ErrNotFound)) || (g != gone && (err != nil || len(ids) != 1)) {
 						t.Fatalf("%d nodes, object %d: %v, %v", count, i, ids, err)
 					}
 				}

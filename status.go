@@ -434,7 +434,7 @@ func (s *Status) clientLimit(limit int) []Condition {
 const fullStore = 0.8
 
 func (s *Status) capacityConditions() (all []Condition) {
-	if store := s.Store; store.Used >= fullStore || store.Used >= fullStore/2 && store.Refused > 0 {
+	if store := s.Store; store.Used >= fullStore || (store.Used >= fullStore/2 && store.Refused > 0) {
 		all = append(all, Condition{
 			Kind: "pointer_store_full", Severity: health.Error,
 			Text: fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit, and %d were refused since the start", 100*store.Used, store.Refused),

@@ -107,7 +107,7 @@ func TestDistinctAccuracyAndSampleUniformity(t *testing.T) {
 		for _, n := range nodes {
 			all, _ = all.Merge(n)
 		}
-		if got := all.Count(); math.Abs(float64(got-values)) > 0.1*float64(values) || values < 1000 && got != values {
+		if got := all.Count(); math.Abs(float64(got-values)) > 0.1*float64(values) || (values < 1000 && got != values) {
 			t.Errorf("%d values, counted %d", values, got)
 		}
 	}

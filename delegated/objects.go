@@ -140,7 +140,7 @@ func (o *objects) authorize(r *http.Request) (status int, why string) {
 	}
 	scheme, presented, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " ")
 	// A client that reads the token from a file may include the file's quotes or byte-order mark.
-	if !strings.EqualFold(scheme, "Bearer") || !sameToken(presented, token) && !sameToken(input.Unquote(presented), token) {
+	if !strings.EqualFold(scheme, "Bearer") || (!sameToken(presented, token) && !sameToken(input.Unquote(presented), token)) {
 		return http.StatusUnauthorized, "missing or invalid token: want the header Authorization: Bearer TOKEN"
 	}
 	return 0, ""

@@ -57,7 +57,7 @@ func (m *Monitor) probeNow(e env.Env, l *links.Link) {
 		return
 	}
 	w := m.watch(l.ID)
-	if w.seq != 0 || w.lastUnscheduled != 0 && now.Sub(w.lastUnscheduled) < minUnscheduledInterval {
+	if w.seq != 0 || (w.lastUnscheduled != 0 && now.Sub(w.lastUnscheduled) < minUnscheduledInterval) {
 		return
 	}
 	w.lastUnscheduled, w.tries = now, 0

@@ -128,7 +128,7 @@ func (m *Monitor) beaconSpacing(id idspace.ID, w *watch) time.Duration {
 	if w.tries > 1 {
 		timeout = min(timeout, maxRetryTimeout)
 	}
-	awaited := len(w.probes) > 0 || w.evidence != nil && len(w.evidence.requesters) > 0
+	awaited := len(w.probes) > 0 || (w.evidence != nil && len(w.evidence.requesters) > 0)
 	doublings := w.tries - 1
 	if l := m.links.Link(id); l == nil || l.Mine >= wire.Use_USE_SOLE || awaited {
 		doublings = w.tries - m.seriesLength(id, w)
@@ -295,7 +295,7 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 // tables, in two cases: the peer is still sending messages, or it is still connected and was not
 // probed indirectly.
 func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
-	return l.Mine == wire.Use_USE_NONE && (stillSends(l, w) || !w.closed && !m.isEssential(l.ID, w))
+	return l.Mine == wire.Use_USE_NONE && (stillSends(l, w) || (!w.closed && !m.isEssential(l.ID, w)))
 }
 
 // endUnproven gives up on a peer that responded to no beacon but may be alive, without declaring it

@@ -54,7 +54,7 @@ func (m *Monitor) awaitTransport(e env.Env, w *watch) bool {
 // lost with the peer's stream, and because it tells the peer that it is suspected.
 func (m *Monitor) retry(e env.Env, w *watch) {
 	c := e.Conn(w.id)
-	if !c.Holds(w.conn) || c.State == env.Open && w.tries == m.seriesLength(w.id, w)-1 {
+	if !c.Holds(w.conn) || (c.State == env.Open && w.tries == m.seriesLength(w.id, w)-1) {
 		m.sendBeacon(e, w.id, w)
 		return
 	}

@@ -25,7 +25,7 @@ func TestContestsPredictInsert(t *testing.T) {
 		for _, c := range contests {
 			want = append(want, slices.Insert(slices.Clone(c.Side[:len(c.Side)-1]), c.At, id))
 		}
-		if _, ok := s.Insert(id); !ok && len(contests) > 0 || ok != wanted {
+		if _, ok := s.Insert(id); (!ok && len(contests) > 0) || ok != wanted {
 			t.Fatalf("%v would contest %v, but Insert disagrees", id, contests)
 		}
 		for _, side := range want {

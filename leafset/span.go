@@ -104,7 +104,7 @@ func (s *Set) Complete() bool { return s.up == len(s.cw) && s.down == len(s.ccw)
 // that side, or the first member if none is covered. The set must not be Complete.
 func (s *Set) Edge() idspace.ID {
 	side, members := s.cw, s.up
-	if s.up == len(s.cw) || s.down < s.up && s.down < len(s.ccw) {
+	if s.up == len(s.cw) || (s.down < s.up && s.down < len(s.ccw)) {
 		side, members = s.ccw, s.down
 	}
 	return side[max(members, 1)-1]
@@ -114,7 +114,7 @@ func (s *Set) Edge() idspace.ID {
 // live node on the arc is a member. The arc must not contain self.
 func (s *Set) Covered(lo, hi idspace.ID) bool {
 	up, down := s.end(s.cw, s.up), s.end(s.ccw, s.down)
-	return s.coversRing() || s.clockwise(hi, up) <= 0 || s.clockwise(lo, down) >= 0 && s.down > 0
+	return s.coversRing() || s.clockwise(hi, up) <= 0 || (s.clockwise(lo, down) >= 0 && s.down > 0)
 }
 
 // coversRing reports whether the two ends of the span meet, so that it covers the whole ring.

@@ -113,7 +113,7 @@ func (s situation) afterReply() step {
 	hasServer := len(s.found) > 0
 	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
 	switch {
-	case !hasServer && (s.awaitsReports && !s.expectsReports() || s.retryIsUseless()):
+	case !hasServer && ((s.awaitsReports && !s.expectsReports()) || s.retryIsUseless()):
 		return conclude
 	case s.isMiss() && (s.count((*rootState).isSilent) == 0 || s.lastRoots == waitedForLast):
 		return conclude
@@ -194,8 +194,8 @@ func (s situation) votes() int {
 func (s situation) awaitsRoot() bool {
 	return s.count(func(at *rootState) bool {
 		deferred := s.hedging && at.tries == 0
-		asked := at.reply == noReply && !deferred || at.list.state == listRequested
-		return asked && at.tries < s.cfg.Tries || at.list.state == listPending
+		asked := (at.reply == noReply && !deferred) || at.list.state == listRequested
+		return (asked && at.tries < s.cfg.Tries) || at.list.state == listPending
 	}) > 0
 }
 
@@ -207,7 +207,7 @@ func (s situation) awaitsRoot() bool {
 //     waiting for a server.
 func (s situation) retryIsUseless() bool {
 	open := s.count(func(at *rootState) bool {
-		return at.isSilent() || at.list.state == listPending || at.list.state == listRequested && !at.unsure
+		return at.isSilent() || at.list.state == listPending || (at.list.state == listRequested && !at.unsure)
 	})
 	own := s.count(func(at *rootState) bool { return at.isSelf && (at.reply != noReply || at.tries > 1) })
 	alone := own == len(s.roots) && s.request.For == env.Application

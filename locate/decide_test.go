@@ -102,7 +102,7 @@ func TestWaitingFollowsTheSpecification(t *testing.T) {
 			switch {
 			case hasServer && settled && (request.First || request.All):
 				want = conclude
-			case hasServer && (settled || request.Fresh && overlaps(b.count("erip"))):
+			case hasServer && (settled || (request.Fresh && overlaps(b.count("erip")))):
 				want = measure
 			case hasServer:
 			case isQuorum(b.count("er"), s.cfg) && b.count("isS") == 0:

@@ -81,7 +81,7 @@ func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
 // Internet latencies often violate the triangle inequality.
 func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
 	here := l.latency(p)
-	if _, measured := l.Links.RTT(p.Server.ID); measured && by.spent == 0 || p.Server.ID == l.cfg.Self {
+	if _, measured := l.Links.RTT(p.Server.ID); (measured && by.spent == 0) || p.Server.ID == l.cfg.Self {
 		return by.spent + here
 	}
 	far, ok := links.Apart(by.coord, server)

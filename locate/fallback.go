@@ -121,7 +121,7 @@ func (l *Locator) fallbackDone(e env.Env, a *lookup) bool {
 			return false
 		}
 	}
-	return open == 0 || len(a.dead) == 0 && l.situation(e, a).votes() >= l.cfg.absentQuorum()
+	return open == 0 || (len(a.dead) == 0 && l.situation(e, a).votes() >= l.cfg.absentQuorum())
 }
 
 // fallbackVotes counts the keys for which the iterative lookup has shown that the closest nodes

@@ -212,7 +212,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 
 		rank := responded + inFlight
 		matched := it.enoughMatches > 0 && matches == it.enoughMatches
-		if matched || rank >= it.closest && !it.isTooFar(k.key, id, rank) {
+		if matched || (rank >= it.closest && !it.isTooFar(k.key, id, rank)) {
 			k.almostDone = inFlight == 1
 			if inFlight == 0 || matched {
 				it.finishKey(k, matched || responded > timedOut)

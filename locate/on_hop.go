@@ -40,7 +40,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		return routing.Consumed
 	}
 	// A lookup that originates here has already checked the local store.
-	if !at.Root && (noLiveServer(live) || at.From == l.cfg.Self && l.isOwnQuery(env.Call(r.Call))) {
+	if !at.Root && (noLiveServer(live) || (at.From == l.cfg.Self && l.isOwnQuery(env.Call(r.Call)))) {
 		return routing.Continue
 	}
 	if len(live) == 0 && l.mayMissPointers(e, key, r.Key) {

@@ -73,7 +73,7 @@ func listAll(t *testing.T, kinds string, servers int, fresh bool) *env.Outcome {
 		}
 		reply := &wire.LocateReply{Root: kind != 'o', Overflow: kind == 'd'}
 		for _, id := range ids {
-			skipped := kind == 'e' || kind != 'o' && slices.Compare(id[:], m.After) <= 0
+			skipped := kind == 'e' || (kind != 'o' && slices.Compare(id[:], m.After) <= 0)
 			if !skipped && len(reply.Replicas) < wire.MaxFound {
 				reply.Replicas = append(reply.Replicas, replicas[id])
 			}

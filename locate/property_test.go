@@ -86,7 +86,7 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 		})
 		pass(time.Minute)
 		for call := env.Call(1); call <= calls; call++ {
-			if n := s.Env.Ended(call); n > 1 || n == 0 && !canceled[call] {
+			if n := s.Env.Ended(call); n > 1 || (n == 0 && !canceled[call]) {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}

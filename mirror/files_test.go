@@ -35,7 +35,7 @@ func TestFileWithWrongDigestDuringDownload(t *testing.T) {
 			defer first.Wait()
 			first.Go(func() { checkBody(t, "the right file", m.request(right, ""), layer(1, size)) })
 			time.Sleep(500 * time.Millisecond)
-			if w := m.request(wrong, ""); w.Code != want || w.Code == http.StatusOK && w.Body.Len() >= size {
+			if w := m.request(wrong, ""); w.Code != want || (w.Code == http.StatusOK && w.Body.Len() >= size) {
 				t.Errorf("size %d: status %d and %d bytes, want status %d", size, w.Code, w.Body.Len(), want)
 			}
 		})

@@ -20,7 +20,7 @@ func (f Floor) valid() bool { return 0 <= f.Percent && f.Percent <= 100 && f.Byt
 // of returns the floor in bytes for a file system of the given size.
 func (f Floor) of(size int64) int64 {
 	share := int64(float64(size) * f.Percent / 100)
-	if f.Percent == 0 || 0 < f.Bytes && f.Bytes < share {
+	if f.Percent == 0 || (0 < f.Bytes && f.Bytes < share) {
 		return f.Bytes
 	}
 	return share

@@ -64,10 +64,10 @@ func (m *accessModel) decide(r reader, admitted bool) {
 // may reports whether a client may get a blob, whichever repository it names.
 func (m *accessModel) may(client reader, digest string) bool {
 	for r, rights := range m.rights { // unordered: any one suffices
-		has := slices.Contains(rights.visible, digest) || rights.chosen && slices.Contains(m.content[r.repo], digest)
+		has := slices.Contains(rights.visible, digest) || (rights.chosen && slices.Contains(m.content[r.repo], digest))
 		own := r.password == client.password && r.machine == m.view(client).machine
 		// An open overlay cannot withdraw what was public.
-		if has && (own || r.password == "") && (!rights.refused || r.password == "" && !m.privateOverlay) {
+		if has && (own || r.password == "") && (!rights.refused || (r.password == "" && !m.privateOverlay)) {
 			return true
 		}
 	}

@@ -189,7 +189,7 @@ func (m *Mirror) Remove(ctx context.Context, selectors ...string) (RemoveReport,
 		e.PinnedBy = names[e.digest]
 		e.Pinned = e.Pinned && e.PinnedBy != nil
 		byDigest := slices.ContainsFunc(prefixes, func(prefix string) bool { return strings.HasPrefix(e.Digest, prefix) })
-		if e.Shared || e.Pinned && !byDigest {
+		if e.Shared || (e.Pinned && !byDigest) {
 			report.Kept = append(report.Kept, e)
 			continue
 		}

@@ -108,7 +108,7 @@ func (f *fleet) preheat(q mirror.PreheatRequest, authorization string, want ...s
 		got[r.Node] = fmt.Sprintf("%s: %s", r.State, r.Reason)
 	}
 	for i, node := range f.nodes {
-		if text := got[node.ID()]; !strings.Contains(text, want[i]) || want[i] == "" && text != "" {
+		if text := got[node.ID()]; !strings.Contains(text, want[i]) || (want[i] == "" && text != "") {
 			f.t.Errorf("%+v: node %d: got %q, want %q", q, i, text, want[i])
 		}
 	}

@@ -78,7 +78,7 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 		if wantErr != nil {
 			// containerd resolves by HEAD, whose response has no body.
 			got, _ := errors.AsType[statusError](err)
-			if want, _ := errors.AsType[statusError](wantErr); got.status == 0 || got.status != want.status || p.podman && got != want {
+			if want, _ := errors.AsType[statusError](wantErr); got.status == 0 || got.status != want.status || (p.podman && got != want) {
 				t.Errorf("round %d: got error %v, want %v", round, err, wantErr)
 			}
 			continue
@@ -96,7 +96,7 @@ func comparePulls(t *testing.T, rng *rand.Rand) {
 		if len(requests) > len(direct)+extra {
 			t.Errorf("round %d: more than %d extra requests:\n%s\ndirect:\n%s", round, extra, strings.Join(requests, "\n"), strings.Join(direct, "\n"))
 		}
-		if shared := private || !strings.HasPrefix(repo, "private/"); blobBytes > 0 && (round == 1 || round == 2 && shared) {
+		if shared := private || !strings.HasPrefix(repo, "private/"); blobBytes > 0 && (round == 1 || (round == 2 && shared)) {
 			t.Errorf("round %d: the registry sent %d bytes of blobs", round, blobBytes)
 		}
 	}

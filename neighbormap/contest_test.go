@@ -31,7 +31,7 @@ func TestContestPredictsInsert(t *testing.T) {
 		if len(slot) > 0 {
 			farthest = slot[len(slot)-1].ID
 		}
-		if evicted, ok := m.Insert(n); ok != want || ok && evicted != farthest {
+		if evicted, ok := m.Insert(n); ok != want || (ok && evicted != farthest) {
 			t.Fatalf("inserted = %v, want %v; evicted %v, want %v", ok, want, evicted, farthest)
 		}
 	})

@@ -217,7 +217,7 @@ func (p *pair) compareNode(t *rapid.T, id idspace.ID) {
 		t.Fatalf("FillsHole(%v) = %v, slot %v", id, len(slot) != 0, slot)
 	case p.fast.Sole(id) != (at >= 0 && len(slot) == 1):
 		t.Fatalf("Sole(%v) = %v, slot %v", id, p.fast.Sole(id), slot)
-	case primary != first || first && level != p.space.CommonPrefix(p.slow.self, id):
+	case primary != first || (first && level != p.space.CommonPrefix(p.slow.self, id)):
 		t.Fatalf("Primary(%v) = %d, %v; slot %v", id, level, primary, slot)
 	}
 }

@@ -115,7 +115,7 @@ func (p *Publisher) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 // the tombstone, unless this node is leaving and has no time to wait. A publish waits only while
 // no other node has acknowledged it.
 func (p *Publisher) copiesSettled(e env.Env, pub *publication) bool {
-	if !pub.withdrawn && !p.onlyLocal(pub) || pub.settled || pub.leave != nil {
+	if (!pub.withdrawn && !p.onlyLocal(pub)) || pub.settled || pub.leave != nil {
 		return true
 	}
 	mine := p.Store.Find(pub.key(pub.objects[0]), p.cfg.Self)

@@ -78,7 +78,7 @@ func testCallEndsExactlyOnce(t *testing.T, trusting bool) {
 		rt.Repeat(actions)
 		s.advance(time.Minute)
 		for call := env.Call(1); call <= calls; call++ {
-			if n := s.Env.Ended(call); n > 1 || n == 0 && !canceled[call] {
+			if n := s.Env.Ended(call); n > 1 || (n == 0 && !canceled[call]) {
 				rt.Fatalf("call %d ended %d times\n%s", call, n, s.Env.Drain())
 			}
 		}

@@ -101,7 +101,7 @@ func (p *Publisher) count(pub *publication, i int32, placed bool) {
 // roots have replied.
 func (p *Publisher) evaluate(e env.Env, pub *publication) {
 	all := pub.unanswered == 0
-	if all && (pub.awaitsRuns || pub.single != nil && !p.copiesSettled(e, pub)) {
+	if all && (pub.awaitsRuns || (pub.single != nil && !p.copiesSettled(e, pub))) {
 		return
 	}
 	if all {
@@ -182,7 +182,7 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 //   - It is in a run.
 func (p *Publisher) survivesFailure(o *pointers.Object, why env.Status) bool {
 	inRun, _ := p.Served.InRun(o.Key())
-	return inRun || o.FromLastRun || o.Placed || o.AnyAck && why != env.Limit
+	return inRun || o.FromLastRun || o.Placed || (o.AnyAck && why != env.Limit)
 }
 
 // supersede ends the publication old because a newer one replaces it. The calls that still wait for

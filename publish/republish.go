@@ -148,7 +148,7 @@ const (
 
 func (p *Publisher) warn(e env.Env) {
 	late, spare := p.Late(e.Now()), p.cfg.Life-p.cfg.Period
-	if late < spare/warnDivisor || p.warned != 0 && e.Now().Sub(p.warned) < warnInterval {
+	if late < spare/warnDivisor || (p.warned != 0 && e.Now().Sub(p.warned) < warnInterval) {
 		return
 	}
 	p.warned = e.Now()

@@ -45,7 +45,7 @@ func (p *Publisher) endRunWaits(e env.Env) {
 
 func settled(seg *pointers.Segment) bool {
 	r := seg.State.Run
-	return r == nil || !r.Stale && !slices.ContainsFunc(r.Progress, func(at pointers.Progress) bool { return at.Settling })
+	return r == nil || (!r.Stale && !slices.ContainsFunc(r.Progress, func(at pointers.Progress) bool { return at.Settling }))
 }
 
 // stopServing removes the objects of a withdrawal from the served set. If any were in runs, the

@@ -41,13 +41,13 @@ type Lead struct {
 func (r *Router) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, hop surrogate.Hop, ok bool) {
 	m := v.msg
 	leader, is := u.(Leader)
-	if !is || m.Exact && !m.Follow && v.from != r.tables.Self || wire.ID(m.Key) == r.tables.Self {
+	if !is || (m.Exact && !m.Follow && v.from != r.tables.Self) || wire.ID(m.Key) == r.tables.Self {
 		return nil, hop, false
 	}
 	open := func(to idspace.ID) bool { return r.mayFollow(v, to) }
 	hint, ok := leader.Lead(e, m, open)
 	redirected := ok && !m.Exact && !hint.Key.IsZero()
-	if !ok || !redirected && !m.Exact {
+	if !ok || (!redirected && !m.Exact) {
 		return nil, hop, false
 	}
 	out = m

@@ -213,7 +213,7 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 		return false
 	case t.msg.BodyKind == wire.BodyKind_BODY_LOCATE && r.InSite(t.via) && !r.links.AllWithin(links.SiteRTT):
 		return false // A query within the site does not wait behind those that cross its uplink.
-	case len(p.queue) >= maxQueue || len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait:
+	case len(p.queue) >= maxQueue || (len(p.queue) > 0 && e.Now().Sub(p.queue[0].since) > maxQueueWait):
 		r.refuseQueued(e, t)
 	default:
 		p.queue = append(p.queue, t)

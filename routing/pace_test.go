@@ -107,7 +107,7 @@ func TestPacerInvariants(t *testing.T) {
 			},
 			"": func(t *rapid.T) {
 				room, most := p.hasRoom(now), max(int(p.window.Size()), len(p.inFlight))
-				if p.window.Size() < 1 || p.window.Size() > maxWindow || len(p.order) < len(p.inFlight) || room && len(p.inFlight) >= most {
+				if p.window.Size() < 1 || p.window.Size() > maxWindow || len(p.order) < len(p.inFlight) || (room && len(p.inFlight) >= most) {
 					t.Fatalf("window %v, %d in flight, %d in order, room %v", p.window.Size(), len(p.inFlight), len(p.order), room)
 				}
 				for _, o := range p.order {

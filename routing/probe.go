@@ -29,7 +29,7 @@ func (r *Router) needsLivenessProbe(e env.Env, t *transit, to idspace.ID) bool {
 	if t.msg.BodyKind != wire.BodyKind_BODY_MESSAGE || t.msg.Reply || !t.msg.Exact {
 		return false
 	}
-	return wire.ID(t.msg.Key) == to && r.links.Doubtful(to, e.Now()) || r.links.UnheardSinceAlarm(to, e.Now())
+	return (wire.ID(t.msg.Key) == to && r.links.Doubtful(to, e.Now())) || r.links.UnheardSinceAlarm(to, e.Now())
 }
 
 // probeBeforeSend starts a liveness probe of the next hop, and holds t until the result arrives.

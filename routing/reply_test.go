@@ -67,7 +67,7 @@ func (s *testNode) Send(to idspace.ID, m wire.Message) {
 	switch m := m.(type) {
 	case *wire.Routed:
 		m = m.Copy()
-		if at == nil || s.net.intercept != nil && s.net.intercept(to, m) {
+		if at == nil || (s.net.intercept != nil && s.net.intercept(to, m)) {
 			s.net.undelivered[to] = append(s.net.undelivered[to], m)
 			return
 		}
@@ -194,7 +194,7 @@ func TestUnsentMessageIsNotMarkedResent(t *testing.T) {
 			since = since.Add(time.Millisecond)
 		}
 		hop.router.OnUnreachable(hop, &env.Unreachable{Peer: digits("41"), Since: since})
-		if other := p.undelivered[digits("42")]; left != (len(other) == 0) || !left && other[0].Resent {
+		if other := p.undelivered[digits("42")]; left != (len(other) == 0) || (!left && other[0].Resent) {
 			t.Errorf("transmitted: %v; other node received %v", left, other)
 		}
 	}

@@ -48,7 +48,7 @@ func (c call) report(ctx context.Context, err error) {
 // reportConn passes the outcome of a closed connection to the picker. Its protocol is unknown, so
 // any data from the replica counts as a success.
 func (c call) reportConn(conn *mux.Conn) {
-	if conn.Failed() || conn.Unanswered() && !c.accompanies() {
+	if conn.Failed() || (conn.Unanswered() && !c.accompanies()) {
 		c.failed()
 	} else {
 		c.succeeded()

@@ -38,7 +38,7 @@ func (b *requestBody) update(change func()) error {
 	b.mu.Lock()
 	change()
 	source := b.source
-	due := source != nil && (b.closed && (b.read || b.released) || b.released && !b.sent)
+	due := source != nil && ((b.closed && (b.read || b.released)) || (b.released && !b.sent))
 	if due {
 		b.source = nil
 	}

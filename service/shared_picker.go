@@ -77,7 +77,7 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState) balancing.Choi
 		return balancing.Choice{Replica: c.replica.id, Done: c.end}
 	}
 	expected := func(r *replica) bool {
-		return r.ready() && conns[r.id] != balancing.Broken || r.state() == Connecting
+		return (r.ready() && conns[r.id] != balancing.Broken) || r.state() == Connecting
 	}
 	if slices.ContainsFunc(p.picker.Replicas, expected) {
 		return balancing.Choice{Retry: p.changed}

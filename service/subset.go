@@ -162,7 +162,7 @@ func (p *pool) replenish() {
 	}
 	working := 0
 	for _, r := range p.picker.Replicas {
-		if r.ready() || r.Connecting && r.err == nil {
+		if r.ready() || (r.Connecting && r.err == nil) {
 			working++
 		}
 	}
@@ -227,7 +227,7 @@ func (p *pool) trim() {
 			continue
 		}
 		working++
-		used := r.InFlight() > 0 || r.Active() && keepActive
+		used := r.InFlight() > 0 || (r.Active() && keepActive)
 		if working > minSessions && r.listed && !used {
 			at := peer.AddrInfo{ID: r.id, Addrs: r.addrs}
 			p.spares = append(p.spares, candidate{AddrInfo: at, zone: r.zone, match: r.Match, rtt: r.Latency, measured: now})

@@ -91,7 +91,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 // request just before its context, and a retry would then blame another replica.
 func expired(ctx context.Context) bool {
 	deadline, ok := ctx.Deadline()
-	return ctx.Err() != nil || ok && !time.Now().Before(deadline)
+	return ctx.Err() != nil || (ok && !time.Now().Before(deadline))
 }
 
 // roundTrip makes one attempt. It ends the call, at the latest with the body of the response.

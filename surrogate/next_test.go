@@ -202,7 +202,7 @@ func TestNextTreatsExcludedNodesAsUnknown(t *testing.T) {
 			s.tables.Leaves.Remove(id)
 		}
 		want := s.tables.Next(s.key, surrogate.Skip{Tried: s.skip.Tried})
-		if want.Rule == wire.Rule_RULE_ROOT || got.Level != want.Level && want.Wait {
+		if want.Rule == wire.Rule_RULE_ROOT || (got.Level != want.Level && want.Wait) {
 			// Removing nodes may reduce the number of levels, which affects only Level and Digit.
 			got.Level, got.Digit = want.Level, want.Digit
 		}

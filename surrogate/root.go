@@ -33,7 +33,7 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 			return
 		}
 		id := *node
-		if !t.Space.Closer(t.Self, id, key) || len(successors) == k && !t.Space.Closer(id, successors[k-1], key) ||
+		if !t.Space.Closer(t.Self, id, key) || (len(successors) == k && !t.Space.Closer(id, successors[k-1], key)) ||
 			slices.Contains(successors, id) {
 			return
 		}

@@ -127,7 +127,7 @@ func (s *Skip) classify(id idspace.ID, suspect bool) usability {
 	switch {
 	case slices.Contains(s.Excluded, id):
 		return absent
-	case suspect && !s.ignoreSuspicion || slices.Contains(s.Tried, id):
+	case (suspect && !s.ignoreSuspicion) || slices.Contains(s.Tried, id):
 		return unusable
 	}
 	return usable

@@ -79,7 +79,7 @@ func (r *run) closeIdle() {
 
 // locate looks for more servers in the background, unless it has just done so.
 func (r *run) locate() {
-	if r.locating || r.lookups > 1 && time.Since(r.located) < retryDelay {
+	if r.locating || (r.lookups > 1 && time.Since(r.located) < retryDelay) {
 		return
 	}
 	r.locating = true
@@ -181,7 +181,7 @@ func (r *run) addSpares() bool {
 		}
 		refused := slices.ContainsFunc(r.servers, func(s *server) bool { return !t.mayBeAt(s) }) && len(r.queue.items) > 1
 		useful := func(s *server) bool {
-			return t.mayBeAt(s) && (s.mayRecover() || s.failures == 1 && !s.Banned() || !refused && r.outlasts(s))
+			return t.mayBeAt(s) && (s.mayRecover() || (s.failures == 1 && !s.Banned()) || (!refused && r.outlasts(s)))
 		}
 		i := slices.IndexFunc(candidates, useful)
 		switch {
@@ -219,7 +219,7 @@ func (s *server) works() bool {
 
 // mayRecover reports whether a server works, or has done so until recently.
 func (s *server) mayRecover() bool {
-	return !s.Banned() && (s.works() || s.sent > 0 && time.Since(s.failing) < retryTimeout)
+	return !s.Banned() && (s.works() || (s.sent > 0 && time.Since(s.failing) < retryTimeout))
 }
 
 // outlasts reports whether the download waits for the end of an outage of s.

@@ -30,7 +30,7 @@ type Checkpoint struct {
 
 // Valid reports whether a download could have produced c.
 func (c Checkpoint) Valid() bool {
-	return c.Size >= 0 && c.Size <= maxSize && c.Offset%ChunkSize == 0 && (c.Offset == 0 || 0 < c.Offset && c.Offset < c.Size)
+	return c.Size >= 0 && c.Size <= maxSize && c.Offset%ChunkSize == 0 && (c.Offset == 0 || (0 < c.Offset && c.Offset < c.Size))
 }
 
 // chunkLength returns the size of the chunk that begins at Offset.

@@ -80,7 +80,7 @@ type chain struct {
 // returns nil if the peer is a member already, or the chain is full.
 func (c *chain) join(r report, now time.Time) *member {
 	i := slices.IndexFunc(c.members, func(m *member) bool { return m.peer.ID == r.Peer.ID })
-	if i >= 0 && !c.members[i].gone || len(c.members) >= maxMembers {
+	if (i >= 0 && !c.members[i].gone) || len(c.members) >= maxMembers {
 		return nil
 	}
 	if i >= 0 {
@@ -252,7 +252,7 @@ func (c *chain) arrange(now time.Time) {
 	followed := map[*member]bool{}
 	for i, m := range c.members {
 		p, wait := c.predecessorOf(m, c.members[:i], best)
-		if m.sent == nil || p != m.predecessor && !m.gone {
+		if m.sent == nil || (p != m.predecessor && !m.gone) {
 			m.settled = now.Add(sampleTime + reportInterval + wait)
 			if m.rate > 0 { // It requests its current chunk again.
 				m.relays = m.settled.Add(time.Duration(ChunkSize / best * float64(time.Second)))
@@ -326,7 +326,7 @@ func (c *chain) inspect(now time.Time) {
 			suspect = m
 		}
 		drop = max(drop/math.Pow(margin, float64(m.losses)), 1)
-		if next == nil || drop > margin*steepest || steepest == 1 && m.turn < next.turn {
+		if next == nil || drop > margin*steepest || (steepest == 1 && m.turn < next.turn) {
 			next = m
 			if drop > margin {
 				steepest = drop
@@ -395,7 +395,7 @@ func (c *chain) judge(v verdict, now time.Time) {
 	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Rival > margin*rate &&
 		(v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
 	// Between sites, a second connection often adds something, although no member is slow.
-	blamed := gained && (c.drop > margin || originPrice.beats(v.Rival, rate) || m.predecessor.predecessor == nil && v.Rival > margin*rate)
+	blamed := gained && (c.drop > margin || originPrice.beats(v.Rival, rate) || (m.predecessor.predecessor == nil && v.Rival > margin*rate))
 	steep := gained && originPrice.beats(max(v.Rival, m.predecessor.average), rate)
 	guess := c.usual <= margin*rate
 	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "drop", c.drop, "blamed", blamed)

@@ -171,7 +171,7 @@ func (r *run) upstream() (usable []*server) {
 
 // usable reports whether a member can be followed. An aborted chunk is seldom its own fault.
 func (s *server) usable() bool {
-	return s.err == nil || errors.Is(s.err, errAborted) && s.failures <= maxMoves
+	return s.err == nil || (errors.Is(s.err, errAborted) && s.failures <= maxMoves)
 }
 
 // following reports whether the download's primary source is another downloader.
@@ -184,7 +184,7 @@ func (r *run) followPlan() bool {
 	upstream := r.upstream()
 	for _, s := range slices.Clone(r.sources) {
 		outdated := s.server.member && !slices.Contains(upstream, s.server)
-		if outdated || len(upstream) > 0 && s.role == primary && s.server != upstream[0] {
+		if outdated || (len(upstream) > 0 && s.role == primary && s.server != upstream[0]) {
 			r.disconnect(s.server)
 		}
 	}

@@ -276,7 +276,7 @@ func TestFollowDuringPause(t *testing.T) {
 				}
 			}
 			err := r.Run(t.Context())
-			if originPauses && err != nil || !originPauses && (!errors.Is(err, transfer.ErrSlow) || time.Since(began) > 20*time.Second) {
+			if (originPauses && err != nil) || (!originPauses && (!errors.Is(err, transfer.ErrSlow) || time.Since(began) > 20*time.Second)) {
 				t.Errorf("origin pauses %v: after %v: %v", originPauses, time.Since(began), err)
 			}
 		})
@@ -336,7 +336,7 @@ func TestForwardSurvivesGarbage(t *testing.T) {
 				c, err := dial(ctx, bulk)
 				return &garbled{c, seed * 3 / 2}, err
 			}
-			if err := r.Run(t.Context()); err == nil && !bytes.Equal(r.sink.data, data) || err != nil && !errors.Is(err, transfer.ErrNoPeers) {
+			if err := r.Run(t.Context()); (err == nil && !bytes.Equal(r.sink.data, data)) || (err != nil && !errors.Is(err, transfer.ErrNoPeers)) {
 				t.Error(fmt.Errorf("byte %d flipped: %w", seed*3/2, err))
 			}
 		})

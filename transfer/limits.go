@@ -32,7 +32,7 @@ func newLimiter(bytesPerSecond int64) *rate.Limiter {
 
 // Stream returns s with the limits applied. Closing or resetting the result interrupts a wait.
 func (l *Limits) Stream(s network.Stream) network.Stream {
-	if l == nil || l.upload == nil && l.download == nil {
+	if l == nil || (l.upload == nil && l.download == nil) {
 		return s
 	}
 	ctx, cancel := context.WithCancel(context.Background())

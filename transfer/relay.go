@@ -135,7 +135,7 @@ func (o *offer) arrive(item int, at Checkpoint, start []byte) {
 	i := &o.items[item]
 	c := i.chunks[at.Offset]
 	// Until the size is proven, only the first claim is passed on.
-	if c == nil && i.awaits(at.Offset) && (i.Size == at.Size || i.Size == 0 && len(i.chunks) == 0) {
+	if c == nil && i.awaits(at.Offset) && (i.Size == at.Size || (i.Size == 0 && len(i.chunks) == 0)) {
 		c = i.begin(at)
 	}
 	if c != nil && c.Checkpoint == at && len(start) > len(c.data) {
@@ -152,7 +152,7 @@ func (o *offer) verified(item int, right *chunk) {
 	i.setCheckpoint(right.Checkpoint)
 	i.ended = right.Offset == 0
 	i.discard(func(c *relayedChunk) bool {
-		return c.Size != right.Size || c.Offset == right.Offset && (c.State != right.State || !bytes.HasPrefix(right.data, c.data))
+		return c.Size != right.Size || (c.Offset == right.Offset && (c.State != right.State || !bytes.HasPrefix(right.data, c.data)))
 	})
 	if right.from == nil {
 		return
@@ -251,7 +251,7 @@ func (r *relay) find(q request) (c *relayedChunk, later <-chan struct{}, load fu
 		return i.chunks[at.Offset], nil, nil
 	case i.awaits(at.Offset):
 		return nil, i.offer.nextChange(), nil
-	case i.offer.readBack == nil || at.Offset > 0 && at.State == State{}:
+	case i.offer.readBack == nil || (at.Offset > 0 && at.State == State{}):
 		return nil, nil, nil
 	}
 	after := i.states[at.Offset+ChunkSize]
@@ -280,7 +280,7 @@ func (i *offeredItem) load(at Checkpoint, after State) *chunk {
 	c := &chunk{Checkpoint: at, data: getBuffer(at.chunkLength())}
 	if i.offer.readBack(i.index, c.data, at.Offset) == nil {
 		c.hash()
-		if c.after == after || c.isLast() && tapestry.GUID(c.after[:]) == i.GUID {
+		if c.after == after || (c.isLast() && tapestry.GUID(c.after[:]) == i.GUID) {
 			return c
 		}
 	}

@@ -189,7 +189,7 @@ func (r *scheduler) drop(s *server, err error) {
 	}
 	outcome := replicas.Failure
 	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
-	if refuses && s.sent == 0 || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
+	if (refuses && s.sent == 0) || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
 		errors.As(err, new(*tapestry.RelayLimitError)) {
 		outcome = replicas.Fatal
 	}

@@ -220,7 +220,7 @@ func (c *session) locate(ctx context.Context, q request) (at Checkpoint, err err
 		at.Offset = lastOffset(at.Size)
 	}
 	switch chunks := at.Offset / ChunkSize; {
-	case !at.Valid() || c.object.Arriving == nil && chunks > int64(len(c.object.States)):
+	case !at.Valid() || (c.object.Arriving == nil && chunks > int64(len(c.object.States))):
 		err = errors.New("no such chunk")
 	case chunks == 0:
 	case c.object.Arriving == nil:

@@ -163,7 +163,7 @@ func readBody(r *bufio.Reader, q request) (*body, error) {
 	if c.Offset = q.offset; q.offset == lastChunk {
 		c.Offset = lastOffset(c.Size)
 	}
-	if !c.Valid() || q.size != 0 && c.Size != q.size {
+	if !c.Valid() || (q.size != 0 && c.Size != q.size) {
 		return nil, ErrCorrupt
 	}
 	b := &body{Checkpoint: c, in: r, left: c.chunkLength()}

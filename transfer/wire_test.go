@@ -23,7 +23,7 @@ func FuzzRequest(f *testing.F) {
 	f.Fuzz(func(t *testing.T, input []byte) {
 		q, err := readRequest(reader(input))
 		again := encode(func(w *bufio.Writer) { q.writeTo(w) })
-		if (err == nil) != (len(input) >= requestSize) || err == nil && !bytes.HasPrefix(input, again) {
+		if (err == nil) != (len(input) >= requestSize) || (err == nil && !bytes.HasPrefix(input, again)) {
 			t.Errorf("read %+v: %v", q, err)
 		}
 	})
@@ -56,7 +56,7 @@ func FuzzResponse(f *testing.F) {
 		}
 		data, err := io.ReadAll(b)
 		whole := int64(len(data)) == b.Size-b.Offset
-		if whole != (err == nil) || response[0] == statusChunk && !bytes.HasPrefix(rest, data) {
+		if whole != (err == nil) || (response[0] == statusChunk && !bytes.HasPrefix(rest, data)) {
 			t.Errorf("read %d bytes of %+v: %v", len(data), b.Checkpoint, err)
 		}
 	})

@@ -151,7 +151,7 @@ func checkProviders(t *testing.T, name string, r router, want []peer.ID) {
 func checkPeers(t *testing.T, name string, r router, member peer.ID) {
 	t.Helper()
 	info, err := r.FindPeer(t.Context(), member)
-	if r.inOverlay && (err != nil || info.ID != member || len(info.Addrs) == 0) || !r.inOverlay && !errors.Is(err, routing.ErrNotFound) {
+	if (r.inOverlay && (err != nil || info.ID != member || len(info.Addrs) == 0)) || (!r.inOverlay && !errors.Is(err, routing.ErrNotFound)) {
 		t.Errorf("%s: a member: %v, %v", name, info, err)
 	}
 	if info, err := r.FindPeer(t.Context(), unknownPeer); !errors.Is(err, routing.ErrNotFound) {

@@ -70,7 +70,7 @@ func (c *cluster) settle(ctx context.Context, complete func([]status) bool) (usa
 		switch {
 		case err != nil:
 			return usage{}, err
-		case all[server].Resume.Left > 0 || complete != nil && !complete(all):
+		case all[server].Resume.Left > 0 || (complete != nil && !complete(all)):
 			stored = nil
 		case slices.EqualFunc(stored, all, hasNotGrown):
 			return quietSince, nil

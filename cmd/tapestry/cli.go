@@ -119,7 +119,7 @@ func rejectEmpty(cmd *cobra.Command) {
 		var empty error
 		cmd.Flags().Visit(func(f *pflag.Flag) {
 			list, ok := f.Value.(pflag.SliceValue)
-			if ok && slices.Contains(list.GetSlice(), "") || !ok && f.Value.String() == "" {
+			if (ok && slices.Contains(list.GetSlice(), "")) || (!ok && f.Value.String() == "") {
 				empty = fmt.Errorf("--%s is empty (unset shell variable?); omit the flag to use the default", f.Name)
 			}
 		})

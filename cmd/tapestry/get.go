@@ -105,11 +105,11 @@ func (g *getCommand) run(name string) (err error) {
 		return cmdline.Usage(err)
 	}
 	info, err := os.Stat(g.to)
-	inOrder := g.to == "" || err == nil && !info.Mode().IsRegular() && !info.IsDir()
+	inOrder := g.to == "" || (err == nil && !info.Mode().IsRegular() && !info.IsDir())
 	switch {
 	case g.options.Delete && !g.options.Update:
 		return cmdline.Usage(errors.New("--delete requires --update"))
-	case g.folderOnly() && (inOrder || err == nil && !info.IsDir()):
+	case g.folderOnly() && (inOrder || (err == nil && !info.IsDir())):
 		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
 		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))
@@ -188,7 +188,7 @@ func (g *getCommand) toStdout(body *bufio.Reader) error {
 // is nil.
 func (g *getCommand) toDisk(ctx context.Context, old fs.FileInfo) error {
 	shown, path := g.to, resolveSymlinks(g.to)
-	intoDir := old != nil && old.IsDir() || os.IsPathSeparator(g.to[len(g.to)-1])
+	intoDir := (old != nil && old.IsDir()) || os.IsPathSeparator(g.to[len(g.to)-1])
 	if intoDir {
 		shown, old = filepath.Join(g.to, g.guid.String()), nil
 		path = g.to + string(filepath.Separator) + g.guid.String()

@@ -82,7 +82,7 @@ func (e inaccessibleError) Unwrap() error { return e.error }
 // markInaccessible wraps err in an inaccessibleError if the daemon failed to open a file and this
 // process can open one of paths.
 func markInaccessible(err error, reason string, paths ...string) error {
-	if control.CodeOf(err) == control.NoDaemon || !strings.Contains(reason, syscall.ENOENT.Error()) && !strings.Contains(reason, syscall.EACCES.Error()) {
+	if control.CodeOf(err) == control.NoDaemon || (!strings.Contains(reason, syscall.ENOENT.Error()) && !strings.Contains(reason, syscall.EACCES.Error())) {
 		return err
 	}
 	for _, path := range paths {

@@ -303,7 +303,7 @@ func (n *selection) walk(path string, shown func(string) string) error {
 	}
 	seen := map[tapestry.GUID]bool{}
 	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		if _, known := n.published[name]; known || err == nil && (entry.IsDir() || !entry.Type().IsRegular() && name != path) {
+		if _, known := n.published[name]; known || (err == nil && (entry.IsDir() || (!entry.Type().IsRegular() && name != path))) {
 			return nil
 		}
 		var item content.Item

@@ -77,7 +77,7 @@ func resetOutputDir(out string) error {
 	}
 	_, noRelease := os.Stat(filepath.Join(out, checksumFile))
 	for _, f := range files {
-		if noRelease != nil || f.Name() != checksumFile && !artifactName.MatchString(f.Name()) {
+		if noRelease != nil || (f.Name() != checksumFile && !artifactName.MatchString(f.Name())) {
 			return fmt.Errorf("%s is not part of an earlier release: move it, or choose another directory", filepath.Join(out, f.Name()))
 		}
 	}

@@ -184,7 +184,7 @@ func (r *Registry) merge() []Condition {
 func (r *Registry) observe(e entry, c Condition) entry {
 	c.Since = cmp.Or(c.Since, e.Since, time.Now())
 	c.Text = strings.ReplaceAll(c.Text, "\n", "; ")
-	changed := c.Severity != e.Severity || c.Text != e.loggedText && time.Since(e.loggedAt) >= relogInterval
+	changed := c.Severity != e.Severity || (c.Text != e.loggedText && time.Since(e.loggedAt) >= relogInterval)
 	e.Condition = c
 	if !changed || c.Kind == NotMember {
 		return e

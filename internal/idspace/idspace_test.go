@@ -47,7 +47,7 @@ func TestCloserIsLexicographicDelta(t *testing.T) {
 				if got := s.Closer(a, b, k); got != want {
 					t.Fatalf("Closer = %v, want %v", got, want)
 				}
-				if ofA, ofB := s.Delta(&a, &k), s.Delta(&b, &k); ofA < ofB && !want || ofA > ofB && want {
+				if ofA, ofB := s.Delta(&a, &k), s.Delta(&b, &k); (ofA < ofB && !want) || (ofA > ofB && want) {
 					t.Fatalf("Delta = %x and %x, reference Closer = %v", ofA, ofB, want)
 				}
 			})

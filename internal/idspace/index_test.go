@@ -42,7 +42,7 @@ func TestIndexMatchesMap(t *testing.T) {
 						matches++
 					}
 				}
-				if got := index.FindPrefix([8]byte{b}); (got != nil) != (matches > 0) || got != nil && got.id[0] != b {
+				if got := index.FindPrefix([8]byte{b}); (got != nil) != (matches > 0) || (got != nil && got.id[0] != b) {
 					t.Fatalf("FindPrefix(%d) = %v with %d matching entries", b, got, matches)
 				}
 			}

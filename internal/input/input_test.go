@@ -145,7 +145,7 @@ func FuzzLines(f *testing.F) {
 	f.Fuzz(func(t *testing.T, b []byte) {
 		last := 0
 		for line, err := range input.Lines("list", bytes.NewReader(b)) {
-			if line.Number <= last || err == nil && line.Text != input.Clean(line.Text) {
+			if line.Number <= last || (err == nil && line.Text != input.Clean(line.Text)) {
 				t.Errorf("line %d after %d: %q", line.Number, last, line.Text)
 			}
 			last = line.Number

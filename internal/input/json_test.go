@@ -22,7 +22,7 @@ func TestJSONRejectsDuplicateKeysAndTrailingData(t *testing.T) {
 	} {
 		var q struct{ A, B any }
 		err := input.JSON(strings.NewReader(text), &q, true)
-		if want == "" && err != nil || want != "" && (err == nil || !strings.Contains(err.Error(), want)) {
+		if (want == "" && err != nil) || (want != "" && (err == nil || !strings.Contains(err.Error(), want))) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}

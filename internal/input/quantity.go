@@ -68,7 +68,7 @@ func Duration(text string) (time.Duration, error) {
 		}
 	}
 	d, err := time.ParseDuration(bare)
-	if err != nil || before > 0 && d < 0 {
+	if err != nil || (before > 0 && d < 0) {
 		return 0, fmt.Errorf("%q is not a duration: want a value such as 30s, 5m, 1h30m or 1d", text)
 	}
 	d += before

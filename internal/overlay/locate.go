@@ -64,7 +64,7 @@ func (n *Node) Locate(ctx context.Context, key pointers.Key, l Lookup) (found []
 // locateFirst returns the first replicas that suit l: those of the first reply, unless l asks for a
 // zone or for the nearest few.
 func (n *Node) locateFirst(ctx context.Context, key pointers.Key, l Lookup) (found []env.Replica, err error) {
-	l.First = l.First || l.Zone == "" && l.Limit == 0
+	l.First = l.First || (l.Zone == "" && l.Limit == 0)
 	l.Early = true
 	err = n.LocateEach(ctx, key, l, func(some []env.Replica) bool {
 		found = some

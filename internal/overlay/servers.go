@@ -61,7 +61,7 @@ func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout tim
 			if q.failed > len(keys)-quorum && IsPermanent(err) {
 				q.err = err
 			}
-			if err == nil && len(q.replies) == quorum || err != nil && q.failed == len(keys)-quorum+1 {
+			if (err == nil && len(q.replies) == quorum) || (err != nil && q.failed == len(keys)-quorum+1) {
 				close(q.Decided)
 			}
 			if len(q.replies)+q.failed == len(keys) {

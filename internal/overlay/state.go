@@ -168,7 +168,7 @@ func (n *Node) Admit(ctx context.Context) error {
 			return fmt.Errorf("%w: still joining: %w", ErrNotJoined, ctx.Err())
 		}
 	}
-	if s >= StateLeft || s == StateNew && n.joins.Context().Err() != nil { // Leave has ended the join.
+	if s >= StateLeft || (s == StateNew && n.joins.Context().Err() != nil) { // Leave has ended the join.
 		return n.StopError()
 	}
 	if s != StateActive || n.NoJoinWait {

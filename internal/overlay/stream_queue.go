@@ -83,7 +83,7 @@ func (q *streamQueue) retry(ctx context.Context, open streamAttempt) (done bool,
 	for q.awaitTurn(ctx) {
 		// An attempt that the deadline has cut short says nothing new.
 		_, err := open(ctx)
-		if err == nil || !isBusy(err) && !isEnding(ctx) {
+		if err == nil || (!isBusy(err) && !isEnding(ctx)) {
 			q.addCredits()
 			return true, err
 		}

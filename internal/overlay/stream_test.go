@@ -96,7 +96,7 @@ func startUnconnectedClient(t *testing.T, far time.Duration, serve tapestry.Hand
 	t.Helper()
 	const serving, requesting = 1, 6
 	net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true, Latency: func(from, to int) time.Duration {
-		if from == serving && to == requesting || from == requesting && to == serving {
+		if (from == serving && to == requesting) || (from == requesting && to == serving) {
 			return far
 		}
 		return 5 * time.Millisecond

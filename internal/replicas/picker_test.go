@@ -44,7 +44,9 @@ func best(all []*model, now time.Time) []*model {
 	}
 	return where(usable, func(m *model) bool {
 		factor := map[bool]time.Duration{false: 2, true: 3}[m.Active()]
-		beats := func(o *model) bool { return o.Match > m.Match || o.Match == m.Match && m.Latency > factor*o.Latency+1 }
+		beats := func(o *model) bool {
+			return o.Match > m.Match || (o.Match == m.Match && m.Latency > factor*o.Latency+1)
+		}
 		awaited := func(o *model) bool { return o.Match > m.Match && o.Connecting && now.Sub(o.Added) < 5 }
 		return !slices.ContainsFunc(usable, beats) && !slices.ContainsFunc(all, awaited)
 	})

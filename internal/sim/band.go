@@ -114,7 +114,7 @@ func (r *run) isHonest(h *world.Host) bool {
 // isTrustedSeed reports whether an operator would choose h as a seed: h is honest, and is connected
 // to the honest nodes rather than trapped among malicious ones.
 func (r *run) isTrustedSeed(h *world.Host) bool {
-	return r.band == nil || r.isHonest(h) && (r.world.Now() < world.Start.Add(settleTime) || r.amongHonest(of(h)))
+	return r.band == nil || (r.isHonest(h) && (r.world.Now() < world.Start.Add(settleTime) || r.amongHonest(of(h))))
 }
 
 // settleTime is the time after a join by which a node's ring neighbors must know it.

@@ -133,7 +133,7 @@ func (c *Config) Blank() report.Report {
 const warmAbove = 2000
 
 func (c *Config) warm() bool {
-	return c.Warm == "always" || c.Warm == "auto" && (c.Nodes > warmAbove || c.Hostile.Share > 0)
+	return c.Warm == "always" || (c.Warm == "auto" && (c.Nodes > warmAbove || c.Hostile.Share > 0))
 }
 
 // leafSide returns the size of one side of a leaf set. Like a real node, it shrinks the leaf set
@@ -223,7 +223,7 @@ func (c *Config) validateShape() error {
 		return fmt.Errorf("--duration %v: must be positive", c.Duration)
 	case !(c.Jitter >= 0 && c.Jitter <= 100):
 		return fmt.Errorf("--jitter %v: want 0 to 100 times the delay", c.Jitter)
-	case !(c.Bandwidth >= 0) || c.Bandwidth > 0 && c.Bandwidth < 1000:
+	case !(c.Bandwidth >= 0) || (c.Bandwidth > 0 && c.Bandwidth < 1000):
 		return fmt.Errorf("--bandwidth %v: want 0 or at least 1000 bit/s", c.Bandwidth)
 	case c.MaxLinks < 8:
 		return fmt.Errorf("--max-links %d: want at least 8", c.MaxLinks)

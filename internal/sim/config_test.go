@@ -37,7 +37,7 @@ func TestValidateRejectsTooManyObjects(t *testing.T) {
 	for objects, ok := range map[int]bool{0: true, maxPublished / 4: true, 10_000_000: false, math.MaxInt: false} {
 		c := Default()
 		c.Objects, c.Replicas = objects, 4
-		if err := c.Validate(); (err == nil) != ok || !ok && !strings.Contains(err.Error(), "at most 1000000 replicas") {
+		if err := c.Validate(); (err == nil) != ok || (!ok && !strings.Contains(err.Error(), "at most 1000000 replicas")) {
 			t.Errorf("%d objects: %v", objects, err)
 		}
 	}

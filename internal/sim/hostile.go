@@ -39,7 +39,7 @@ func (c *Config) behavior(id idspace.ID) behavior {
 // hostility is the Alter hook that implements denying and dropping nodes.
 func (c *Config) hostility(from, to *world.Host, m wire.Message) wire.Message {
 	r, ok := m.(*wire.Routed)
-	if !ok || r.BodyKind != wire.BodyKind_BODY_LOCATE && r.BodyKind != wire.BodyKind_BODY_PUBLISH {
+	if !ok || (r.BodyKind != wire.BodyKind_BODY_LOCATE && r.BodyKind != wire.BodyKind_BODY_PUBLISH) {
 		return m
 	}
 	if c.behavior(to.ID()) == dropping {

@@ -17,7 +17,7 @@ func demandFlawless(t *testing.T, r report.Report) {
 	t.Helper()
 	demandNoViolation(t, r)
 	for _, w := range r.Timeline {
-		if w.LookupSuccess < 1 && w.Lookups > 0 || w.LocateSuccess < 1 && w.Locates > 0 {
+		if (w.LookupSuccess < 1 && w.Lookups > 0) || (w.LocateSuccess < 1 && w.Locates > 0) {
 			t.Errorf("from %v s: lookups %v, locates %v", w.FromS, w.LookupSuccess, w.LocateSuccess)
 		}
 	}

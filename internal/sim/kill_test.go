@@ -30,7 +30,7 @@ func TestMassKillKeepsObjectsLocatable(t *testing.T) {
 		r := played(t, c)
 		for _, w := range r.Timeline {
 			t.Logf("from %v s: %.2f %% of %d", w.FromS, 100*w.LivingRatio, w.Asks)
-			if w.Asks < int(2*time.Second/c.LocateEvery) || w.LivingRatio < minLiveAfterKill || w.FromS < 5 && w.LivingRatio < 0.99 {
+			if w.Asks < int(2*time.Second/c.LocateEvery) || w.LivingRatio < minLiveAfterKill || (w.FromS < 5 && w.LivingRatio < 0.99) {
 				t.Errorf("%+v", w)
 			}
 		}
@@ -82,7 +82,7 @@ func TestMassKillKeepsLookupsCorrect(t *testing.T) {
 				c.Kill, c.Duration = Moments{{share, 5 * time.Second}}, 45*time.Second
 				r := played(t, c)
 				for _, w := range r.Timeline {
-					if w.Lookups < 1000 || w.LookupSuccess < least || w.FromS >= 35 && w.LookupSuccess < 1 {
+					if w.Lookups < 1000 || w.LookupSuccess < least || (w.FromS >= 35 && w.LookupSuccess < 1) {
 						t.Errorf("%+v", w)
 					}
 				}

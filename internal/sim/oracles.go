@@ -152,7 +152,7 @@ func (a *auditor) violation(f finding, detail string) {
 func (a *auditor) recent(f finding) (lines []string) {
 	for i := range a.last {
 		h := a.last[(a.next-1-i+2*len(a.last))%len(a.last)]
-		if h.host == nil || h.host.Number() != f.host && h.host.ID() != f.about {
+		if h.host == nil || (h.host.Number() != f.host && h.host.ID() != f.about) {
 			continue
 		}
 		name := strings.TrimPrefix(fmt.Sprintf("%T", h.what), "*env.")

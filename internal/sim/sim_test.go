@@ -227,7 +227,7 @@ func TestEveryDisturbanceRuns(t *testing.T) {
 			cfg := small(40)
 			c.change(&cfg)
 			r := played(t, cfg)
-			if !c.holds(r) || r.Lookups.CompletedRatio < 0.3 && c.what != "starved" {
+			if !c.holds(r) || (r.Lookups.CompletedRatio < 0.3 && c.what != "starved") {
 				t.Errorf("lookups %+v\ndetector %+v\ntimeline %+v", r.Lookups, r.Detector, r.Timeline)
 			}
 		})

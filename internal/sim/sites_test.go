@@ -144,7 +144,7 @@ func checkSites(t *testing.T, r *run, exits *siteExits, label string, objects []
 		frames = r.kinds.bodies[wire.BodyKind_BODY_LOCATE].messages - frames
 		p90, report := local.sorted().at(0.9), t.Logf
 		exits.add(label+", "+call.name, len(local), left)
-		if p90 > 5 || call.name == "nearest" && 100*near < 97*total {
+		if p90 > 5 || (call.name == "nearest" && 100*near < 97*total) {
 			report = t.Errorf
 		}
 		report("%s, %s: %.1f %% near, %d of %d leave the site, p90 %.0f local round trips, %.1f frames",

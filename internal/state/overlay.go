@@ -81,7 +81,7 @@ func ReadOverlay(dir string) (o Overlay, err error) {
 	if isDamage(err) {
 		o.infoDamage, err = err, nil
 	}
-	o.infoLost = o.infoDamage != nil || o.HasSecret && !o.HasInfo
+	o.infoLost = o.infoDamage != nil || (o.HasSecret && !o.HasInfo)
 	return o, err
 }
 

@@ -87,7 +87,7 @@ func (o *Overlay) Inspect(t *token.Token) {
 	isLonger := func(secret string) bool { return secret != text && strings.HasPrefix(secret, text) }
 	raw, _ := os.ReadFile(o.Path)
 	mayBeCut := err == nil && t != nil && !slices.Contains(t.Secrets, text) && !bytes.HasSuffix(raw, []byte("\n"))
-	o.SecretDamaged = isDamage(err) || mayBeCut && slices.ContainsFunc(t.Secrets, isLonger)
+	o.SecretDamaged = isDamage(err) || (mayBeCut && slices.ContainsFunc(t.Secrets, isLonger))
 	if t == nil && truncatedSecret.MatchString(text) {
 		logger.Warnw("the secret seems to be truncated: "+restoreAdvice+", or copy the file from another member", "path", o.Path)
 	}
@@ -111,7 +111,7 @@ func (o *Overlay) Damage() error {
 // CheckRepair refuses a repair with t that could bring back a retired secret.
 func (o *Overlay) CheckRepair(t *token.Token) error {
 	switch {
-	case (o.SecretDamaged || !o.HasSecret && !o.External) && o.hasUsed(t):
+	case (o.SecretDamaged || (!o.HasSecret && !o.External)) && o.hasUsed(t):
 		return o.checkSecretRepair(t)
 	case !o.SecretDamaged && o.infoDamage != nil && t != nil:
 		return o.checkInfoRepair(t)
@@ -135,7 +135,9 @@ func (o *Overlay) checkSecretRepair(t *token.Token) error {
 	return nil
 }
 
-func isBinary(r rune) bool { return r == utf8.RuneError || unicode.IsControl(r) && !unicode.IsSpace(r) }
+func isBinary(r rune) bool {
+	return r == utf8.RuneError || (unicode.IsControl(r) && !unicode.IsSpace(r))
+}
 
 // checkInfoRepair refuses a token that contradicts an intact secret. Only OverlayFile could show
 // whether the token is new, or older than a rotation of the secret.
@@ -156,7 +158,7 @@ func (o *Overlay) RecoverNetwork(store datastore.Datastore, setting, byDefault s
 	var only string
 	for e, err := range datastore.QueryIter(context.Background(), store, query.Query{Prefix: "/tapestry", KeysOnly: true}) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, "/tapestry/"), "/")
-		if err != nil || name == byDefault || only != "" && name != only {
+		if err != nil || name == byDefault || (only != "" && name != only) {
 			return false
 		}
 		only = name

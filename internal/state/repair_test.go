@@ -59,7 +59,7 @@ func TestDamagedFilesAreRepairedOrExplained(t *testing.T) {
 				t.Errorf("%s is %q: the error does not name it: %v", name, bad, err)
 			}
 			err := runProgram(t, dir, homeToken.Encode())
-			if name == keyFile && bad != nil || name == formatsFile && !isBlank(bad) {
+			if (name == keyFile && bad != nil) || (name == formatsFile && !isBlank(bad)) {
 				if err == nil || !strings.Contains(err.Error(), "delete it") {
 					t.Errorf("%s is %q: got %v, want advice", name, bad, err)
 				}

@@ -141,7 +141,7 @@ func (o *Overlay) keepsSigner(t token.Token) bool {
 		return false
 	}
 	key, err := o.signerKey.read()
-	return err == nil && rostersync.KeyID(key) == o.Signer || slices.Contains(o.FormerSigners, t.Signer)
+	return (err == nil && rostersync.KeyID(key) == o.Signer) || slices.Contains(o.FormerSigners, t.Signer)
 }
 
 func (o *Overlay) setSigner(id idspace.ID) {

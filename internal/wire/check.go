@@ -167,7 +167,7 @@ func (m *Multicast) check() error {
 	switch {
 	case m.Digits > 8*idspace.Size || m.Level > 8*idspace.Size:
 		return fmt.Errorf("prefix of %d digits, level %d", m.Digits, m.Level)
-	case m.Insertion != nil && m.appPayload() != nil || m.Announcement != nil && m.Question != nil:
+	case (m.Insertion != nil && m.appPayload() != nil) || (m.Announcement != nil && m.Question != nil):
 		return errors.New("multicast with more than one payload")
 	case m.Insertion != nil:
 		return errors.Join(err, checkInsertion(m.Insertion))

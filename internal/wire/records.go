@@ -106,7 +106,7 @@ func (r *NodeRecord) Stamp() Stamp { return Stamp{r.Generation, r.Version} }
 
 // Before reports whether s is older than t, comparing generations first and then versions.
 func (s Stamp) Before(t Stamp) bool {
-	return s.Generation < t.Generation || s.Generation == t.Generation && s.Version < t.Version
+	return s.Generation < t.Generation || (s.Generation == t.Generation && s.Version < t.Version)
 }
 
 // Known returns the version of the receiver's node record that the sender of the Hello has cached.

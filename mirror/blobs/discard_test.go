@@ -34,7 +34,7 @@ func TestEarlyReaderSurvivesDiscardOfRightBytes(t *testing.T) {
 		if err := errors.Join(readErr, l.Append(data[:2]), l.Append(data[2:]), l.Commit(sha256.Sum256(data)), l.Finish()); err != nil {
 			t.Fatal(err)
 		}
-		if rest, err := io.ReadAll(r); !errors.Is(err, want) || want == nil && string(rest) != "def" {
+		if rest, err := io.ReadAll(r); !errors.Is(err, want) || (want == nil && string(rest) != "def") {
 			t.Errorf("after %q: got %q, %v; want error %v", first, rest, err, want)
 		}
 	}

@@ -84,7 +84,7 @@ func (l *Download) SetSize(size int64) error {
 	known, have := l.size, l.have
 	l.mu.Unlock()
 	switch {
-	case size < 0 || have > size || known >= 0 && known != size:
+	case size < 0 || have > size || (known >= 0 && known != size):
 		return fmt.Errorf("size %d, and it was %d with %d bytes here: %w", size, known, have, ErrWrong)
 	case known == size:
 		return nil

@@ -49,7 +49,7 @@ func (s *Store) capacity() int64 {
 // twice: its client writes a copy, and evicting a file frees nothing while the client reads it. The
 // caller holds s.mu.
 func (s *Store) fitsAboveFloor(size int64) bool {
-	if s.surplus == nil || 0 < size && size <= maxExempt {
+	if s.surplus == nil || (0 < size && size <= maxExempt) {
 		return true
 	}
 	room := s.surplus()

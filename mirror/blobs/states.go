@@ -94,7 +94,7 @@ func (s *States) After(ctx context.Context, parts int) (State, error) {
 func (s *States) Leads(part int, data []byte, size int64, d Digest) bool {
 	list := s.known()
 	last := part+1 == Parts(size)
-	if part > len(list) || !last && part == len(list) {
+	if part > len(list) || (!last && part == len(list)) {
 		return false
 	}
 	var before State

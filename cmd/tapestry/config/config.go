@@ -336,7 +336,7 @@ func (c Config) validateEdge() error {
 	if c.HTTP == "" && c.HTTPTokenFile != "" {
 		errs = append(errs, errors.New("http_token_file: requires http"))
 	}
-	if c.HTTPGuests < 0 || c.HTTP == "" && c.HTTPGuests > 0 {
+	if c.HTTPGuests < 0 || (c.HTTP == "" && c.HTTPGuests > 0) {
 		errs = append(errs, fmt.Errorf("http_guests: %d: must not be negative, and requires http", c.HTTPGuests))
 	}
 	if c.HTTPRate < 0 {
@@ -391,7 +391,7 @@ func (c Config) Delay() time.Duration {
 
 func isLoopback(host string) bool {
 	ip := net.ParseIP(host)
-	return host == "localhost" || ip != nil && ip.IsLoopback()
+	return host == "localhost" || (ip != nil && ip.IsLoopback())
 }
 
 func checkRate(key string, bytesPerSecond int) error {

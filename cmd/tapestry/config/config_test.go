@@ -282,7 +282,7 @@ func TestQuotedOptions(t *testing.T) {
 		for _, src := range []config.Sources{variable, sources(t, "connect:\n- "+entry+" # comment")} {
 			c, err := config.Load(src)
 			_, specs, _ := c.Services()
-			if (err != nil) != (zone == "") || err == nil && specs[0].LocalOnly != zone {
+			if (err != nil) != (zone == "") || (err == nil && specs[0].LocalOnly != zone) {
 				t.Errorf("%s: %+v, %v; want the zone %q", entry, specs, err, zone)
 			}
 		}

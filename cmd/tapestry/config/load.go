@@ -340,7 +340,7 @@ var serviceLinks = regexp.MustCompile(`^(service_host|service_port(_\w+)?|port_\
 // isServiceLink reports whether Kubernetes injected the variable. TAPESTRY_PORT counts only if it
 // holds a URL; TAPESTRY_PORT=4160 is a user error and must be reported.
 func isServiceLink(key, value string) bool {
-	return serviceLinks.MatchString(key) || key == "port" && strings.Contains(value, "://")
+	return serviceLinks.MatchString(key) || (key == "port" && strings.Contains(value, "://"))
 }
 
 func (src Sources) fromFlags() (set map[string]any, where string, err error) {

@@ -111,7 +111,7 @@ func (f *fetch) silent(ctx context.Context, attempt int) error {
 			}
 		}
 	}
-	if attempt < probeAfter && !f.canChunk() || len(f.known) == 0 {
+	if (attempt < probeAfter && !f.canChunk()) || len(f.known) == 0 {
 		return nil
 	}
 	return Silent(ctx, f.n, f.known)

@@ -127,7 +127,7 @@ func (i Item) Check() error {
 		return err
 	}
 	f.Close()
-	if right, known := i.hashed.result(info); info.Size() != i.Size || known && !right {
+	if right, known := i.hashed.result(info); info.Size() != i.Size || (known && !right) {
 		return errChanged
 	}
 	return nil

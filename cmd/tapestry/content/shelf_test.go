@@ -27,7 +27,7 @@ func TestShelfWithEqualFiles(t *testing.T) {
 		}
 		s.Keep(g, others)
 		for i := range n {
-			if item, ok := s.Lookup(g, strconv.Itoa(i)); ok != (i > 0) || ok && item.Size != int64(n+i) {
+			if item, ok := s.Lookup(g, strconv.Itoa(i)); ok != (i > 0) || (ok && item.Size != int64(n+i)) {
 				t.Fatalf("file %d of %d: %+v, %v", i, n, item, ok)
 			}
 		}

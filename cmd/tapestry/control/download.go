@@ -129,7 +129,7 @@ func download(api Downloader) http.HandlerFunc {
 			}
 			// A crowd may be waiting for the client to write a local chunk.
 			awaited := q.Share != nil && f.Verified && len(f.Data) == 0
-			if err := writeFrame(out, frameData, f); err != nil || len(f.Data) < frameBuffer && !awaited {
+			if err := writeFrame(out, frameData, f); err != nil || (len(f.Data) < frameBuffer && !awaited) {
 				return err
 			}
 			return errors.Join(out.Flush(), http.NewResponseController(w).Flush())
@@ -188,7 +188,7 @@ func readFrame(in io.Reader, buf []byte, items int) (kind byte, f Frame, err err
 	if err := binary.Read(in, binary.BigEndian, &h); err != nil {
 		return 0, f, err
 	}
-	if int64(h.Length) > int64(len(buf)) || h.Kind > frameEnd || h.Kind < frameAbort && int64(h.Item) >= int64(items) {
+	if int64(h.Length) > int64(len(buf)) || h.Kind > frameEnd || (h.Kind < frameAbort && int64(h.Item) >= int64(items)) {
 		return 0, f, errors.New("daemon response: malformed frame")
 	}
 	data := buf[:h.Length]

@@ -31,7 +31,7 @@ func ParsePath(arg string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if u.Host != "" && u.Host != "localhost" || u.RawQuery != "" || u.Fragment != "" || u.Path == "" {
+	if (u.Host != "" && u.Host != "localhost") || u.RawQuery != "" || u.Fragment != "" || u.Path == "" {
 		return "", fmt.Errorf("%q: want file:///PATH, with %%3F for ? and %%23 for #", arg)
 	}
 	return filepath.Clean(u.Path), nil

@@ -17,7 +17,7 @@ func TestJSONKeepsNonUTF8Names(t *testing.T) {
 	} {
 		sent := control.PublishReply{Placed: []control.Object{{Path: path, Size: 3}}, Failed: []control.Failure{{Path: path, Reason: "open " + path}}}
 		b, err := json.Marshal(sent)
-		if err != nil || !utf8.Valid(b) || strings.Contains(string(b), `"url"`) != (url != "") || strings.Count(string(b), `"`+url+`"`) != 2 && url != "" {
+		if err != nil || !utf8.Valid(b) || strings.Contains(string(b), `"url"`) != (url != "") || (strings.Count(string(b), `"`+url+`"`) != 2 && url != "") {
 			t.Errorf("%q is %s, %v", path, b, err)
 		}
 		if seen[string(b)] {

@@ -43,7 +43,7 @@ func TestProgressReachesClient(t *testing.T) {
 		if first.Stage != "reading" || first.Done == 0 || first.Total != 9 {
 			t.Errorf("first update: %+v", first)
 		}
-		if fails == nil && (err != nil || len(a.Placed) != 1) || fails != nil && control.CodeOf(err) != control.NotFound {
+		if (fails == nil && (err != nil || len(a.Placed) != 1)) || (fails != nil && control.CodeOf(err) != control.NotFound) {
 			t.Errorf("%+v, %v", a, err)
 		}
 		if _, err := client.Publish(t.Context(), q); !errors.Is(err, fails) && control.CodeOf(err) != control.NotFound {

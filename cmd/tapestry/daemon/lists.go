@@ -167,7 +167,7 @@ func (d *Daemon) configWithLists() config.Config {
 	cfg, l := d.cfg, d.lists.Load()
 	cfg.EmptyRestrictions = slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
 		key, _, _ := strings.Cut(source, " ")
-		return key == "allow_file" && l.allowFile != cfg.AllowFile || key == "revoked_file" && l.revokedFile != cfg.RevokedFile
+		return (key == "allow_file" && l.allowFile != cfg.AllowFile) || (key == "revoked_file" && l.revokedFile != cfg.RevokedFile)
 	})
 	cfg.AllowFile, cfg.RevokedFile = l.allowFile, l.revokedFile
 	return cfg

@@ -52,7 +52,7 @@ func TestLiveReplicas(t *testing.T) {
 				if took := time.Since(began); took != c.takes || !reflect.DeepEqual(left, c.left) {
 					t.Errorf("%v after %v", left, took)
 				}
-				if (err != nil) != (c.wantErr != "") || err != nil && !strings.HasPrefix(err.Error(), c.wantErr) {
+				if (err != nil) != (c.wantErr != "") || (err != nil && !strings.HasPrefix(err.Error(), c.wantErr)) {
 					t.Errorf("%v, want %q", err, c.wantErr)
 				}
 			})

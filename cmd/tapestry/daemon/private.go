@@ -34,7 +34,7 @@ func (p *plan) selectOverlay() (err error) {
 	}
 	err = cmp.Or(err, o.CheckRepair(t))
 	known, hasSecret := o.HasInfo, o.HasSecret
-	replaceable := o.Unconfirmed || !hasSecret && !known
+	replaceable := o.Unconfirmed || (!hasSecret && !known)
 	switch {
 	case err != nil:
 		return err
@@ -93,7 +93,7 @@ func (p *plan) useSecretFile(known bool) (err error) {
 	if o.Secrets, err = state.ReadSecrets(o.Path); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	if known && external == wasExternal && o.Damage() == nil || !known && p.cfg.SecretOptional {
+	if (known && external == wasExternal && o.Damage() == nil) || (!known && p.cfg.SecretOptional) {
 		return nil
 	}
 	o.External = external

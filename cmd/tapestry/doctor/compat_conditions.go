@@ -36,7 +36,7 @@ func Conditions(s control.StatusReply) (all []tapestry.Condition) {
 	for _, conflict := range s.Node.VersionConflicts {
 		all = append(all, health.Condition{Kind: "incompatible_peer", Severity: health.Error, Text: "cannot speak with " + conflict})
 	}
-	if used := s.Node.Store.Used; used >= 0.8 || used >= 0.4 && s.Node.Store.Refused > 0 {
+	if used := s.Node.Store.Used; used >= 0.8 || (used >= 0.4 && s.Node.Store.Refused > 0) {
 		add(fmt.Sprintf("the pointers for other nodes use %.0f %% of a limit", 100*used), "tapestry daemon --max-pointer-memory SIZE")
 	}
 	if s.IPFS != nil && s.IPFS.Trouble != "" {

@@ -135,7 +135,7 @@ type listenerTable map[netip.AddrPort]bool
 
 func (t listenerTable) accepts(a netip.AddrPort) bool {
 	return t[a] || t[netip.AddrPortFrom(netip.IPv6Unspecified(), a.Port())] ||
-		a.Addr().Is4() && t[netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())]
+		(a.Addr().Is4() && t[netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())])
 }
 
 // check checks the backend once. socket is valid if the socket table should be watched for it.

@@ -123,7 +123,7 @@ func reaches(dialed, listener netip.AddrPort) bool {
 	case netip.IPv6Unspecified():
 		to = netip.IPv6Loopback()
 	}
-	return to.IsValid() && dialed.Port() == listener.Port() && (to == listener.Addr() || listener.Addr().IsUnspecified() && isLocal(to))
+	return to.IsValid() && dialed.Port() == listener.Port() && (to == listener.Addr() || (listener.Addr().IsUnspecified() && isLocal(to)))
 }
 
 var loopback = netip.AddrFrom4([4]byte{127, 0, 0, 1})

@@ -64,7 +64,7 @@ func (b *backend) narrow(entries []ExposeSpec) (changed bool) {
 		maps.Copy(kept, callers)
 	}
 	maps.DeleteFunc(kept, func(id tapestry.ID, _ bool) bool { return cfg.callers != nil && !cfg.callers[id] })
-	if len(entries) == 0 || cfg.callers != nil && len(kept) == len(cfg.callers) {
+	if len(entries) == 0 || (cfg.callers != nil && len(kept) == len(cfg.callers)) {
 		return false
 	}
 	var ids []string

@@ -44,7 +44,7 @@ func TestProxyReachesOnlyServices(t *testing.T) {
 					body = string(must(io.ReadAll(resp.Body)))
 					resp.Body.Close()
 				}
-				if name == "" && err == nil && resp.StatusCode == http.StatusOK || name != "" && body != name+"/p?q;r" {
+				if (name == "" && err == nil && resp.StatusCode == http.StatusOK) || (name != "" && body != name+"/p?q;r") {
 					t.Errorf("%s through %s: %q, %v; want server %q", host, scheme, body, err, name)
 				}
 			}

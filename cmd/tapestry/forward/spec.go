@@ -97,7 +97,7 @@ func (s ExposeSpec) Validate() error {
 // checkURL returns the URL of the health check, or nil.
 func (s ExposeSpec) checkURL() *url.URL {
 	u, err := url.Parse(s.Check)
-	if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+	if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 		return nil
 	}
 	return u

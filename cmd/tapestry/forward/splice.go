@@ -48,7 +48,7 @@ func (t *tunnels) splice(ctx context.Context, tcp, overlay net.Conn) {
 	sending.Go(func() { sendErr = relay(remote, local, abort) })
 	receiveErr := relay(local, remote, abort)
 	sending.Wait()
-	if sendErr != nil && receiveErr != nil || local.wasReset() {
+	if (sendErr != nil && receiveErr != nil) || local.wasReset() {
 		abort()
 	}
 	tcp.Close()

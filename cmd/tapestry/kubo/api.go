@@ -52,7 +52,7 @@ func Check(at string) error {
 func endpoint(at string) (*url.URL, error) {
 	if strings.Contains(at, "://") {
 		u, err := url.Parse(at)
-		if err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
+		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
 			return nil, fmt.Errorf("%q: want a URL such as http://127.0.0.1:5001", at)
 		}
 		return u, nil

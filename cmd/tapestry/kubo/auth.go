@@ -12,7 +12,7 @@ func Authorization(secret string) (string, error) {
 	secret = strings.TrimSpace(secret)
 	kind, value, typed := strings.Cut(secret, ":")
 	switch {
-	case secret == "" || typed && value == "":
+	case secret == "" || (typed && value == ""):
 		return "", errors.New("the file has no secret")
 	case !typed:
 		return "Bearer " + secret, nil

@@ -85,7 +85,7 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 	if f.down {
 		return nil, syscall.ECONNREFUSED
 	}
-	if r.Method != http.MethodPost || r.Header.Get("Authorization") != f.secret || f.forbidden != "" && strings.HasPrefix(r.URL.Path, f.forbidden) {
+	if r.Method != http.MethodPost || r.Header.Get("Authorization") != f.secret || (f.forbidden != "" && strings.HasPrefix(r.URL.Path, f.forbidden)) {
 		return response(http.StatusForbidden, "forbidden"), nil
 	}
 	switch r.URL.Path {
@@ -332,7 +332,7 @@ func TestEndpoints(t *testing.T) {
 		"/dns4/kubo/https":                   "",
 	} {
 		u, err := endpoint(at)
-		if got := fmt.Sprint(u); (err == nil) != (want != "") || err == nil && got != want {
+		if got := fmt.Sprint(u); (err == nil) != (want != "") || (err == nil && got != want) {
 			t.Errorf("%s: %s, error %v", at, got, err)
 		}
 	}

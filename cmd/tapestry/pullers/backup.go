@@ -113,7 +113,7 @@ func (tx *transaction) restoreFile(name string) error {
 	}
 	saved, listed := tx.backup.Files[name]
 	switch {
-	case text == nil || listed && sameText(text, saved.Original):
+	case text == nil || (listed && sameText(text, saved.Original)):
 	case slices.Contains(saved.Installed, digest(text)):
 		text = saved.Original
 	default:
@@ -213,7 +213,7 @@ func (tx *transaction) save(files map[string]savedFile) (err error) {
 func (tx *transaction) removeEmptyDirs() {
 	for i, dir := range slices.Backward(tx.backup.Dirs) {
 		info, err := os.Lstat(tx.tree.display(dir))
-		if err != nil || info.IsDir() && os.Remove(tx.tree.display(dir)) == nil {
+		if err != nil || (info.IsDir() && os.Remove(tx.tree.display(dir)) == nil) {
 			tx.backup.Dirs = slices.Delete(tx.backup.Dirs, i, i+1)
 		}
 	}

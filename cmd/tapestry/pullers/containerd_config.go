@@ -93,12 +93,12 @@ type unpackSettings struct {
 // needsLocalPull reports whether a setting keeps containerd from using its transfer service.
 func (s *criSection) needsLocalPull() bool {
 	for _, u := range []unpackSettings{s.unpackSettings, s.Containerd} {
-		if u.DiscardLayers || u.DisableAnnotations != nil && !*u.DisableAnnotations {
+		if u.DiscardLayers || (u.DisableAnnotations != nil && !*u.DisableAnnotations) {
 			return true
 		}
 	}
-	return s.LocalPull || s.SyncFS || s.MaxDownloads != nil && *s.MaxDownloads != 3 ||
-		s.Registry != nil && len(s.Registry.Configs)+len(s.Registry.Auths) > 0
+	return s.LocalPull || s.SyncFS || (s.MaxDownloads != nil && *s.MaxDownloads != 3) ||
+		(s.Registry != nil && len(s.Registry.Configs)+len(s.Registry.Auths) > 0)
 }
 
 // location identifies a registry table.
@@ -182,7 +182,7 @@ func loadContainerdConfig(t *tree, name string, r release) (*containerdConfig, e
 func (c *containerdConfig) imports(t *tree, f *configFile) (names []string) {
 	for _, name := range f.Imports {
 		pattern := strings.Contains(name, "*")
-		if path.IsAbs(name) || pattern && c.release < release17 { // the working directory of a service is /
+		if path.IsAbs(name) || (pattern && c.release < release17) { // the working directory of a service is /
 			name = path.Join("/", name)
 		} else {
 			name = path.Join(path.Dir(f.name), name)
@@ -254,7 +254,7 @@ func (c *containerdConfig) add(s *criSection, at location) {
 	}
 	c.auths = slices.AppendSeq(c.auths, maps.Keys(s.Registry.Auths))
 	for host, config := range s.Registry.Configs {
-		c.legacyTLS = c.legacyTLS || config.TLS != nil && c.release < release20
+		c.legacyTLS = c.legacyTLS || (config.TLS != nil && c.release < release20)
 		if config.Auth != nil {
 			c.auths = append(c.auths, host)
 		}

@@ -30,7 +30,7 @@ type hostSettings struct {
 // pulls reports whether containerd uses the endpoint for both tags and content.
 func (s hostSettings) pulls() bool {
 	list := strings.Fields(strings.ToLower(strings.Join(s.Capabilities, " ")))
-	return len(list) == 0 || slices.Contains(list, "pull") && slices.Contains(list, "resolve")
+	return len(list) == 0 || (slices.Contains(list, "pull") && slices.Contains(list, "resolve"))
 }
 
 // hostsFile is a hosts.toml. containerd tries its hosts in order, and then the server, to which the

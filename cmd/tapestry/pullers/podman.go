@@ -285,7 +285,7 @@ func (all registryTables) mirrored(name, mirror string) table {
 	addProxy := func(source table) {
 		at := source.name("location")
 		// Podman checks a source against the blocked registries, but cannot do so through the mirror.
-		if !mirrorable.MatchString(at) || at != name && all.blocksPartOf(at) {
+		if !mirrorable.MatchString(at) || (at != name && all.blocksPartOf(at)) {
 			return
 		}
 		proxy := table{"location": viaMirror(mirror, at), "insecure": true}

@@ -232,7 +232,7 @@ func checkAddress(address string) error {
 	host, port, err := net.SplitHostPort(address)
 	number, portErr := strconv.ParseUint(port, 10, 16)
 	ip, ipErr := netip.ParseAddr(host)
-	validHost := ipErr == nil && ip.Zone() == "" || hostName.MatchString(host)
+	validHost := (ipErr == nil && ip.Zone() == "") || hostName.MatchString(host)
 	if err != nil || portErr != nil || number == 0 || !validHost || net.JoinHostPort(host, port) != address {
 		return fmt.Errorf("mirror address %q: %w", address, ErrAddress)
 	}

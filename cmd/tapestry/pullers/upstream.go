@@ -48,7 +48,7 @@ func (o Options) skippedServer(registry string, endpoints []string) (server url.
 
 // upstreamAdvice says how to make the mirror pull a registry from server.
 func upstreamAdvice(registry string, server url.URL) string {
-	if server.Host == "" || server.Path != "" && !strings.HasPrefix(server.Path+"/", "/v2/") {
+	if server.Host == "" || (server.Path != "" && !strings.HasPrefix(server.Path+"/", "/v2/")) {
 		return "the mirror supports only upstreams whose API is at /v2"
 	}
 	prefix := ""

@@ -57,7 +57,7 @@ const minCachedItems = 8
 const minThinItems = 32
 
 func (r *CompactList) isCached(s span) bool {
-	return s.len() >= minThinItems || !r.thin && s.len() >= minCachedItems
+	return s.len() >= minThinItems || (!r.thin && s.len() >= minCachedItems)
 }
 
 // Thin returns r with fewer cached hashes.

@@ -142,7 +142,7 @@ func (l list) checkNode(joint uint8, left, right *subtree) error {
 
 // verify checks that l is consistent with the root hash and object count in a header.
 func (l list) verify(root [idspace.Size]byte, count uint32) error {
-	if n := uint64(len(l)); n > uint64(count) || n < uint64(count) && l.whole() {
+	if n := uint64(len(l)); n > uint64(count) || (n < uint64(count) && l.whole()) {
 		return fmt.Errorf("list has %d items, but the batch has %d objects", n, count)
 	}
 	got, err := l.fold()

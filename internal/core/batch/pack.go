@@ -92,7 +92,7 @@ func read(packed []byte, key func(guid idspace.ID) idspace.ID) (list, error) {
 func readKinds(packed []byte) (l list, joints int, rest []byte, err error) {
 	items, n := binary.Uvarint(packed)
 	switch {
-	case n <= 0 || n > 1 && packed[n-1] == 0:
+	case n <= 0 || (n > 1 && packed[n-1] == 0):
 		return nil, 0, nil, errors.New("malformed item count")
 	case items < 2 || items > wire.MaxItems:
 		return nil, 0, nil, fmt.Errorf("item count %d out of range", items)

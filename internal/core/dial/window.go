@@ -116,7 +116,7 @@ func (w *handshakeWindow) stagger() time.Duration {
 func (w *handshakeWindow) end(now mono.Time, d *Dial, r Result) {
 	w.inFlight = slices.DeleteFunc(w.inFlight, func(o *Dial) bool { return o == d })
 	w.timeouts.record(now, d, r)
-	if d.Search || r != Connected && r != Congested { // A search may need no handshake, or several.
+	if d.Search || (r != Connected && r != Congested) { // A search may need no handshake, or several.
 		return
 	}
 	took := min(now.Sub(d.since), maxOverdue)

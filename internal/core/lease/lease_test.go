@@ -87,7 +87,7 @@ func TestAcceptVerifiesTokens(t *testing.T) {
 			"all zeros":        {i, lease.Token{}, false},
 		} {
 			s := known
-			if _, ok := s.Accept(chainA[0], c.index, c.token, 0, lease.MaxHashesUnsigned); ok != c.want || !ok && s != known {
+			if _, ok := s.Accept(chainA[0], c.index, c.token, 0, lease.MaxHashesUnsigned); ok != c.want || (!ok && s != known) {
 				t.Fatalf("token %d, %s: accepted = %v", i, name, ok)
 			}
 		}
@@ -292,7 +292,7 @@ func TestSeenMatchesReference(t *testing.T) {
 			if got != want || ok != wantOK {
 				t.Fatalf("token %d at %v: %v, %v; want %v, %v", i, now, got, ok, want, wantOK)
 			}
-			if got > now || !ok && seen != before {
+			if got > now || (!ok && seen != before) {
 				t.Fatalf("token %d at %v: issued at %v, ok %v, %v became %v", i, now, got, ok, before, seen)
 			}
 			if ref.chain != nil {

@@ -127,7 +127,7 @@ func (t *Table) Hints(receiver idspace.ID, now mono.Time) (packed []byte) {
 	unreported := t.appendUnreported(make([]death, 0, maxDeaths), receiver, now)
 	slices.SortStableFunc(unreported, func(a, b death) int { return closeness(b.ref, receiver) - closeness(a.ref, receiver) })
 	for i, d := range unreported {
-		if i == wire.MaxDead || i >= minHints && closeness(d.ref, receiver) < minCloseness {
+		if i == wire.MaxDead || (i >= minHints && closeness(d.ref, receiver) < minCloseness) {
 			break
 		}
 		packed = wire.AppendRef(packed, d.ref)

@@ -94,7 +94,7 @@ func TestRoomForEvictsLowestWorth(t *testing.T) {
 // outranked reports whether link l is worth less than a new link with the given use.
 func outranked(l *links.Link, use wire.Use) bool {
 	oneSided := l.Theirs == wire.Use_USE_LEAF && l.Mine != wire.Use_USE_LEAF
-	return max(l.Mine, l.Asked) < use && (l.Theirs < use || oneSided && use > wire.Use_USE_SOLE)
+	return max(l.Mine, l.Asked) < use && (l.Theirs < use || (oneSided && use > wire.Use_USE_SOLE))
 }
 
 // evictable returns the links that may be evicted for a new link that side by requests. Once half
@@ -145,7 +145,7 @@ func TestLinkLookup(t *testing.T) {
 				t.Fatal(err)
 			}
 			for b := range byte(21) {
-				if l := table.Link(named(b)); (l != nil) != plain[b] || l != nil && l.ID != named(b) {
+				if l := table.Link(named(b)); (l != nil) != plain[b] || (l != nil && l.ID != named(b)) {
 					t.Fatalf("link %d: %v, want %v", b, l, plain[b])
 				}
 			}

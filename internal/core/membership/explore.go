@@ -115,7 +115,7 @@ func (x *explorer) bestGains(e env.Env, limit int) (best []idspace.ID) {
 	var gains []time.Duration // gains[i] is the gain of best[i]
 	for _, p := range x.known.order {
 		gain := x.gainOf(e, p)
-		if gain <= 0 || len(gains) == limit && gain <= gains[limit-1] {
+		if gain <= 0 || (len(gains) == limit && gain <= gains[limit-1]) {
 			continue
 		}
 		at := len(gains)

@@ -159,7 +159,7 @@ func (in *inserter) trackInsertion(e env.Env, id idspace.ID) *insertion {
 // hasRoom reports whether this node can take part in the insertion of the joining node id: either
 // it already does, or it is below its limits on insertions.
 func (in *inserter) hasRoom(id idspace.ID) bool {
-	return in.insertions[id] != nil || len(in.insertions) < rememberedInsertions*maxInsertions && !in.atInsertionLimit(id)
+	return in.insertions[id] != nil || (len(in.insertions) < rememberedInsertions*maxInsertions && !in.atInsertionLimit(id))
 }
 
 // atInsertionLimit reports whether the number of insertions in progress has reached its limit,
@@ -229,7 +229,7 @@ func (in *inserter) onInserting(e env.Env, x *env.Inserting) {
 	switch {
 	case err != nil || in.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
-	case id == in.tables.Self || in.tables.Phase.IsLeaving() || !in.neighbors.has(id) && in.neighbors.want(id) < wire.Use_USE_SOLE:
+	case id == in.tables.Self || in.tables.Phase.IsLeaving() || (!in.neighbors.has(id) && in.neighbors.want(id) < wire.Use_USE_SOLE):
 		if in.tables.Phase == surrogate.Active && in.closerThanSurrogate(id, x.Insertion.Holes) {
 			in.sendFillers(e, id, x.Insertion.Holes)
 		}
@@ -392,7 +392,7 @@ func (in *inserter) onUnpinned(u *env.Unpinned) { in.tables.Map.Unpin(u.Node) }
 func (in *inserter) insertionTimeout(e env.Env, id idspace.ID) {
 	i := in.insertions[id]
 	beingProbed := in.candidates.isProbing(id)
-	if i != nil && (i.stage == handingOver || i.stage == probing && beingProbed || i.announced != nil && i.result == nil) {
+	if i != nil && (i.stage == handingOver || (i.stage == probing && beingProbed) || (i.announced != nil && i.result == nil)) {
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 		return
 	}

@@ -33,7 +33,7 @@ func TestSpacingEstimatesOverlaySize(t *testing.T) {
 		v := newFixture(t, 8, 3)
 		v.addPeers(others)
 		size, want := math.Pow(2, 64)/v.member.Spacing(), float64(others+1)
-		if others < 16 && math.Abs(size-want) > 0.001 || size < want/2.5 || size > want*2.5 {
+		if (others < 16 && math.Abs(size-want) > 0.001) || size < want/2.5 || size > want*2.5 {
 			t.Errorf("overlay of %d nodes estimated as %.2f", others+1, size)
 		}
 	}

@@ -34,7 +34,7 @@ func (c *positionCheck) begin(e env.Env, seeds []idspace.ID) {
 func (c *positionCheck) noteRingNeighbor() { c.found = true }
 
 func (c *positionCheck) onTimer(e env.Env) {
-	if c.tables.Phase == surrogate.Active && (c.deferred || c.found && !c.links.ShortLived()) {
+	if c.tables.Phase == surrogate.Active && (c.deferred || (c.found && !c.links.ShortLived())) {
 		c.lookUp(e, c.via)
 	}
 }

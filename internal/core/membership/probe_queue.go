@@ -109,7 +109,7 @@ func (q *probeQueue) consider(e env.Env, id idspace.ID) {
 		return
 	}
 	need, priority := q.need(e, id)
-	if need == wire.Use_USE_NONE || q.enoughProbing(id, need) || q.incoming.expectsLinkFrom(id) || priority == env.Optional && !affordable(e, id) {
+	if need == wire.Use_USE_NONE || q.enoughProbing(id, need) || q.incoming.expectsLinkFrom(id) || (priority == env.Optional && !affordable(e, id)) {
 		return
 	}
 	if q.isFull() && !q.mayExceedProbes(e, id, priority) {
@@ -126,7 +126,7 @@ func (q *probeQueue) consider(e env.Env, id idspace.ID) {
 // mayExceedProbes reports whether a probe need not wait behind those whose dials are queued,
 // because it needs no dial, or the join waits for it.
 func (q *probeQueue) mayExceedProbes(e env.Env, id idspace.ID, p env.Priority) bool {
-	return len(q.probing) < 2*q.limit && (p == env.Awaited && e.Congested() || e.Conn(id).State > env.Queued)
+	return len(q.probing) < 2*q.limit && ((p == env.Awaited && e.Congested()) || e.Conn(id).State > env.Queued)
 }
 
 // maxPerHole is the number of nodes that are probed concurrently to fill one empty slot. It is more
@@ -151,7 +151,7 @@ func (q *probeQueue) enoughProbing(id idspace.ID, want wire.Use) bool {
 		return false
 	}
 	for at, use := range q.probing { // only counts, so iteration order does not matter
-		rival := use == want || want == wire.Use_USE_SOLE && use > want
+		rival := use == want || (want == wire.Use_USE_SOLE && use > want)
 		if rival && q.neighbors.sameSlot(id, at) {
 			room--
 			if room == 0 {

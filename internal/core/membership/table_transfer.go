@@ -136,7 +136,7 @@ func (in *inserter) sendFillers(e env.Env, joiner idspace.ID, holes []byte) {
 			(2*l+2 > len(holes) || binary.BigEndian.Uint16(holes[2*l:])&(1<<s.Digit(id, l)) != 0)
 	}
 	for _, id := range in.tables.Map.Pins() {
-		if id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner) || fits(id) {
+		if (id != joiner && s.CommonPrefix(id, joiner) >= s.CommonPrefix(in.tables.Self, joiner)) || fits(id) {
 			refs = wire.AppendRef(refs, in.known.ref(id))
 		}
 	}
@@ -158,7 +158,7 @@ const maxFillers = 64
 // announces joiner.
 func (in *inserter) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 	for id, i := range in.insertions { // the result is sorted below
-		if id != joiner && in.multicastReaches(id, joiner) && (i.stage != partDone || i.asSurrogate && i.result == nil) {
+		if id != joiner && in.multicastReaches(id, joiner) && (i.stage != partDone || (i.asSurrogate && i.result == nil)) {
 			ids = append(ids, id)
 		}
 	}

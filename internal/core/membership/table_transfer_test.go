@@ -15,7 +15,7 @@ func TestRecordBudgetFitsMessage(t *testing.T) {
 		for all.add(r) {
 			reply.Rows = append(reply.Rows, r)
 		}
-		if n := len(reply.Rows); n < 40 || n > wire.MaxRecords || size == 300 && n < wire.MaxRecords || len(wire.Pack(reply)) > wire.MaxBody {
+		if n := len(reply.Rows); n < 40 || n > wire.MaxRecords || (size == 300 && n < wire.MaxRecords) || len(wire.Pack(reply)) > wire.MaxBody {
 			t.Errorf("%d records of %d bytes give a message of %d bytes", n, size, len(wire.Pack(reply)))
 		}
 	}

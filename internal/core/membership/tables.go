@@ -170,7 +170,7 @@ func (t *neighborTables) check() error {
 		if told != u {
 			return fmt.Errorf("membership: %s is used as %s, heartbeat was told %s", u.Peer.Short(), u.Use.Name(), told.Use.Name())
 		}
-		if !t.tables.Map.Has(u.Peer) && t.tables.Map.Wants(u.Peer, unknownRTT) || t.wantsLeaf(u.Peer) {
+		if (!t.tables.Map.Has(u.Peer) && t.tables.Map.Wants(u.Peer, unknownRTT)) || t.wantsLeaf(u.Peer) {
 			return fmt.Errorf("membership: %s is in one table, and the other has room for it", u.Peer.Short())
 		}
 	}
@@ -200,7 +200,7 @@ func (t *neighborTables) useOf(id idspace.ID) env.Use {
 	case t.tables.Map.Sole(id):
 		u.Use = wire.Use_USE_SOLE
 	}
-	u.Protect = u.Use == wire.Use_USE_LEAF || primary && level <= 1 || t.tables.Client
+	u.Protect = u.Use == wire.Use_USE_LEAF || (primary && level <= 1) || t.tables.Client
 	return u
 }
 
@@ -317,7 +317,7 @@ func (t *neighborTables) leafRefs() []byte {
 // taken into account.
 func (t *neighborTables) want(id idspace.ID) wire.Use {
 	switch {
-	case id == t.tables.Self || t.tables.Client && !t.routers.wants(id):
+	case id == t.tables.Self || (t.tables.Client && !t.routers.wants(id)):
 		return wire.Use_USE_NONE
 	case t.tables.Client:
 		return wire.Use_USE_SOLE
@@ -351,7 +351,7 @@ func (t *neighborTables) losesKeysTo(id idspace.ID) bool {
 	level := s.CommonPrefix(t.tables.Self, id)
 	own, mask := s.Digit(t.tables.Self, level), idspace.Digit(s.Radix()-1)
 	for d := s.Digit(id, level); d != own; d = (d + 1) & mask {
-		if slot := t.tables.Map.Slot(level, d); len(slot) > 1 || len(slot) == 1 && slot[0].ID != id {
+		if slot := t.tables.Map.Slot(level, d); len(slot) > 1 || (len(slot) == 1 && slot[0].ID != id) {
 			return false
 		}
 	}

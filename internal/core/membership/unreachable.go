@@ -84,7 +84,7 @@ func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 // retry, hole checks query the neighbor that last reached id.
 func (u *unreachableSet) retryBeforeDeath(e env.Env, id idspace.ID) bool {
 	a, ok := u.nodes[id]
-	if !ok || a.nobodyReached && !e.Now().Before(a.retryAt) {
+	if !ok || (a.nobodyReached && !e.Now().Before(a.retryAt)) {
 		return false
 	}
 	if !a.nobodyReached {

@@ -99,12 +99,12 @@ func (c *Carrier) shouldVerify(s *send, why wire.Refusal) bool {
 	switch {
 	case c.cfg.Trusting || s.verified || !s.Object || s.destination() == c.cfg.Self || len(s.to.Routers) > 0:
 		return false
-	case why == wire.Refusal_REFUSAL_BUSY, isFinal(why) && why != wire.Refusal_REFUSAL_NO_HANDLER || c.mayIntercept(s.App):
+	case why == wire.Refusal_REFUSAL_BUSY, (isFinal(why) && why != wire.Refusal_REFUSAL_NO_HANDLER) || c.mayIntercept(s.App):
 		return false
 	}
 	// Otherwise it is cheaper to try the next server. A cached server may also be about to close,
 	// which would leave the outcome of a direct copy unknown.
-	return len(s.replicas) == 0 && !s.fromCache || s.indeterminate
+	return (len(s.replicas) == 0 && !s.fromCache) || s.indeterminate
 }
 
 // verifyRefusal double-checks an intermediate node's refusal by probing the message's destination.

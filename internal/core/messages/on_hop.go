@@ -79,7 +79,7 @@ func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 	if err != nil || m.Race == 0 || len(m.Guid) == 0 {
 		return false
 	}
-	return m.Here && at.From != c.cfg.Self || c.Served.Has(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
+	return (m.Here && at.From != c.cfg.Self) || c.Served.Has(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
 }
 
 // startHandler delivers a message to the application, which may reply until the sender's deadline.

@@ -156,7 +156,7 @@ func (c *Carrier) onPollResult(e env.Env, s *send, r *wire.Routed, why wire.Refu
 	}
 	p.misses++
 	e.SetTimer(pollTimer(s.Call), pollRetryDelay)
-	if p.misses >= maxSearchMisses || p.misses >= maxMisses && !p.node.IsZero() {
+	if p.misses >= maxSearchMisses || (p.misses >= maxMisses && !p.node.IsZero()) {
 		c.onHandlerLost(e, s, "the destination has failed, restarted or become unreachable")
 	}
 }
@@ -206,7 +206,7 @@ func (c *Carrier) onHandlerLost(e env.Env, s *send, reason string) {
 
 // answerPoll replies to the poll r, and renews the leases of the message's handlers.
 func (c *Carrier) answerPoll(e env.Env, r *wire.Routed, u *env.Upcall) {
-	if len(u.Payload) < pollSize || r.Exact && u.Key != c.cfg.Self {
+	if len(u.Payload) < pollSize || (r.Exact && u.Key != c.cfg.Self) {
 		c.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_NO_ROUTE)
 		return
 	}

@@ -63,7 +63,7 @@ func testSendEndsExactlyOnce(t *testing.T, trusting bool) {
 		})
 		pass(time.Minute)
 		for c := env.Call(1); c <= calls; c++ {
-			if n := s.Env.Ended(c); n > 1 || n == 0 && !canceled[c] {
+			if n := s.Env.Ended(c); n > 1 || (n == 0 && !canceled[c]) {
 				rt.Fatalf("call %d ended %d times\n%s", c, n, s.Env.Drain())
 			}
 		}

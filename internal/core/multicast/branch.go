@@ -38,7 +38,7 @@ type branch struct {
 
 // sameSubtree reports whether b and o cover the same nodes.
 func (b *branch) sameSubtree(o *branch) bool {
-	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && (b.kind != pinnedBranch && b.kind != clientBranch || b.to == o.to)
+	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && ((b.kind != pinnedBranch && b.kind != clientBranch) || b.to == o.to)
 }
 
 type branchKind uint8
@@ -74,7 +74,7 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	for level := range m.Levels() {
 		full := s.msg.Insertion == nil && c.expectsFullRow(level)
 		for d := range idspace.Digit(space.Radix()) {
-			if len(m.Slot(level, d)) > 0 || full && d != space.Digit(c.cfg.Self, level) {
+			if len(m.Slot(level, d)) > 0 || (full && d != space.Digit(c.cfg.Self, level)) {
 				open(level, d)
 			}
 		}

@@ -183,7 +183,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 				b.slow = idspace.ID{}
 				s.recordDead(b, id, sent)
 			}
-			if b.kind != clientBranch && b.to == id && (gone && b.state != done || b.state == sent && !b.late) {
+			if b.kind != clientBranch && b.to == id && ((gone && b.state != done) || (b.state == sent && !b.late)) {
 				c.replaceNode(e, s, b, gone)
 			}
 		}

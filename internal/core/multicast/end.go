@@ -32,7 +32,7 @@ func (c *Caster) finish(e env.Env, s *multicastState) {
 // reached, so it waits until that node responds or is declared dead. An insertion (the announcement
 // of a joining node) waits only if that node has acknowledged receipt.
 func (s *multicastState) waitsFor(b *branch) bool {
-	return b.state == received || b.state == sent && (!b.late || s.msg.Insertion == nil)
+	return b.state == received || (b.state == sent && (!b.late || s.msg.Insertion == nil))
 }
 
 // expire handles the deadline of s, and counts the subtrees that have not reported as failed. For a
@@ -147,7 +147,7 @@ func leaseTimer(s *multicastState) env.TimerKey {
 // checkLease ends s before its deadline if its caller has gone, or if no parent has polled it since
 // the last check.
 func (c *Caster) checkLease(e env.Env, s *multicastState) {
-	if s.appCall != 0 || s.awaited && s.from != c.cfg.Self {
+	if s.appCall != 0 || (s.awaited && s.from != c.cfg.Self) {
 		s.awaited = false
 		e.SetTimer(leaseTimer(s), baseTimeout)
 		return

@@ -146,7 +146,7 @@ func TestJoinCancel(t *testing.T) {
 		h.node.Local(h, &env.Cancel{Call: call})
 		n.run(5 * time.Second)
 		for _, o := range n.hosts {
-			if s := o.node.Tables(); s.Map.Has(h.id) || s.Leaves.Has(h.id) || o == h && s.Leaves.Len() > 0 {
+			if s := o.node.Tables(); s.Map.Has(h.id) || s.Leaves.Has(h.id) || (o == h && s.Leaves.Len() > 0) {
 				t.Errorf("after %d ms: %s is still linked with the cancelled node", after, o.id.Short())
 			}
 		}

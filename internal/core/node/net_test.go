@@ -81,7 +81,7 @@ type eventQueue []event
 
 func (q eventQueue) Len() int { return len(q) }
 func (q eventQueue) Less(i, j int) bool {
-	return q[i].at < q[j].at || q[i].at == q[j].at && q[i].seq < q[j].seq
+	return q[i].at < q[j].at || (q[i].at == q[j].at && q[i].seq < q[j].seq)
 }
 func (q eventQueue) Swap(i, j int) { q[i], q[j] = q[j], q[i] }
 func (q *eventQueue) Push(x any)   { *q = append(*q, x.(event)) }
@@ -246,7 +246,7 @@ func (h *host) transmit(other *host, m wire.Message) {
 		h.net.t.Fatal(err)
 	}
 	h.net.sent[m.Kind()] += len(frame)
-	if h.away || other.away || m.Kind() == h.net.drops || h.net.loss > 0 && h.net.rng.Float64() < h.net.loss {
+	if h.away || other.away || m.Kind() == h.net.drops || (h.net.loss > 0 && h.net.rng.Float64() < h.net.loss) {
 		return
 	}
 	var queued time.Duration

@@ -299,7 +299,7 @@ func TestAtMostOnceUnderLoss(t *testing.T) {
 				}
 			}
 		}
-		if delivered > 1 || delivered == 0 && o.Status == env.OK {
+		if delivered > 1 || (delivered == 0 && o.Status == env.OK) {
 			t.Errorf("%q delivered %d times, outcome %v", payload, delivered, o.Status)
 		}
 	}

@@ -206,7 +206,7 @@ func TestRemovalFallbackSparesRepublishedObjects(t *testing.T) {
 		}
 		server.publish(guids[0])
 		n.run(time.Minute)
-		if o := server.outcomes[call]; (o == nil) != canceled || o != nil && !slices.Equal(o.Superseded, guids[:1]) {
+		if o := server.outcomes[call]; (o == nil) != canceled || (o != nil && !slices.Equal(o.Superseded, guids[:1])) {
 			t.Errorf("canceled=%v: outcome %+v", canceled, o)
 		}
 		if !server.hasTombstone(guids[1]) || server.node.Pointers().NumRuns() > 0 {

@@ -134,7 +134,7 @@ func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 		for _, g := range all {
 			key := pointers.Key{GUID: g, App: "test"}
 			served, got := s.node.Publishes(key), n.hosts[2].locate(g).Status
-			if served && got == env.Absent || !served && got == env.OK {
+			if (served && got == env.Absent) || (!served && got == env.OK) {
 				wrong[fmt.Sprint("served ", served, " placed ", s.node.IsPlaced(key), " inrun ", s.node.InRun(key), " ", got)]++
 			}
 		}

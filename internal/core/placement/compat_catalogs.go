@@ -60,7 +60,7 @@ var (
 )
 
 func (cs *catalogs) accepts(server idspace.ID) bool {
-	return cs.links.Linked(server) && !cs.links.IsClient(server) || cs.held[server] != nil
+	return (cs.links.Linked(server) && !cs.links.IsClient(server)) || cs.held[server] != nil
 }
 
 func (cs *catalogs) beginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error) {
@@ -155,7 +155,7 @@ func (cs *catalogs) putSegment(e env.Env, s CatalogSession, seg pointers.SignedS
 
 func (cs *catalogs) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error {
 	c, err := cs.catalogOf(e, s)
-	if err != nil || !m.Listed && !m.Withdrawn {
+	if err != nil || (!m.Listed && !m.Withdrawn) {
 		return err
 	}
 	cs.store.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())

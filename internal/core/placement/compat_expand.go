@@ -176,7 +176,7 @@ func (ex *expander) prepareExpansion(e env.Env, st *runState, salt int, keys key
 		Signed: s.header.Signed, Record: rec, Slice: d.Slice, Server: st.Server, From: ex.self,
 		Salt: salt, Roots: rec.Salts(), Latency: s.latency, Expanded: true,
 	}
-	if renewed && x.listed.Covers(keys) || keys == keyrange.None {
+	if (renewed && x.listed.Covers(keys)) || keys == keyrange.None {
 		return
 	}
 	if more := keys.Minus(x.listed); more != keyrange.None {

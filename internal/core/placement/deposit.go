@@ -197,7 +197,7 @@ func (ds *deposits) emitResult(e env.Env, d pointers.Deposit, result pointers.Re
 // have the same destinations. Within each such run, new pointers are stored in bulk and the others
 // one by one.
 func (ds *deposits) acceptSlice(e env.Env, d pointers.Deposit, items []int32, ack *owedAck, newer *bundle) {
-	if d.Copy == wire.Copy_COPY_NEWER || d.Server.ID == ds.self && d.From != ds.self {
+	if d.Copy == wire.Copy_COPY_NEWER || (d.Server.ID == ds.self && d.From != ds.self) {
 		ds.acceptEach(e, d, items, ack, newer)
 		return
 	}

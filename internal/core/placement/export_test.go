@@ -28,7 +28,7 @@ func (pl *Placer) CheckHolders() error {
 				return fmt.Errorf("holder %s has a branch to %s", h.peer.Short(), b.Peer.Short())
 			}
 			for _, o := range h.branches[:j] {
-				if o == b || o.Server == b.Server && o.Copy == b.Copy {
+				if o == b || (o.Server == b.Server && o.Copy == b.Copy) {
 					return fmt.Errorf("holder %s has a branch twice", h.peer.Short())
 				}
 			}
@@ -118,7 +118,7 @@ func (pl *Placer) CheckAcks() error {
 	}
 	for p, x := range pl.outbox.pending { // unordered: any error may be returned
 		for ; x != nil; x = x.next {
-			if x.Pointer != p || pl.outbox.pendingAt(x.Placement) != x || !x.queued && x.removeAt == 0 && x.ack == nil {
+			if x.Pointer != p || pl.outbox.pendingAt(x.Placement) != x || (!x.queued && x.removeAt == 0 && x.ack == nil) {
 				return fmt.Errorf("idle pendingSend of %v is retained", x.Placement)
 			}
 		}

@@ -80,7 +80,7 @@ func compareFingerprints(a, b indexEntry) int { return cmp.Compare(a.fingerprint
 // pointer has since left the branch.
 func (x *fingerprintIndex) find(fingerprint uint64) (found indexEntry, ok bool) {
 	at, ok := slices.BinarySearchFunc(x.sorted, indexEntry{fingerprint: fingerprint}, compareFingerprints)
-	if !ok || x.sorted[at].header == nil && x.sorted[at].CurrentBranch() != x.branch {
+	if !ok || (x.sorted[at].header == nil && x.sorted[at].CurrentBranch() != x.branch) {
 		return found, false
 	}
 	return x.sorted[at], true

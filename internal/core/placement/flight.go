@@ -207,7 +207,7 @@ func (hs *holders) runCapacity(h *holder) int {
 	if hs.sharesWindow(h) {
 		free = min(free, hs.window.Available(hs.inFlight+quarter))
 	}
-	if h.flight != nil && h.flight.retries > 0 || free < min(quarter, hs.perHolder/4) {
+	if (h.flight != nil && h.flight.retries > 0) || free < min(quarter, hs.perHolder/4) {
 		return 0
 	}
 	return max(free, 0)

@@ -151,7 +151,7 @@ func (ho *handOvers) abandon(e env.Env, removed []idspace.ID) {
 // confirm them.
 func (ho *handOvers) isBusy(h *handOver) bool {
 	return ho.runsAreBusy(h.to) || slices.ContainsFunc(ho.holders.all, func(to *holder) bool {
-		return (to.peer == h.to || h.to.IsZero() && ho.holders.isNeighbor(to.peer)) && (len(to.queue) > 0 || to.flight != nil && len(to.flight.branches) > 0)
+		return (to.peer == h.to || (h.to.IsZero() && ho.holders.isNeighbor(to.peer))) && (len(to.queue) > 0 || (to.flight != nil && len(to.flight.branches) > 0))
 	})
 }
 

@@ -183,7 +183,7 @@ func (hs *holders) sendDigests(e env.Env, h *holder) {
 	}
 	var digests []byte
 	for _, b := range slices.Clone(h.branches) {
-		if !hs.needsRefresh(e, b) || b.Unsent > 0 && b.Len() > 0 {
+		if !hs.needsRefresh(e, b) || (b.Unsent > 0 && b.Len() > 0) {
 			continue
 		}
 		digests = hs.appendDigest(e, digests, b)

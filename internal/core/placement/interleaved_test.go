@@ -32,7 +32,7 @@ func TestFingerprintIndexWithInterleavedListings(t *testing.T) {
 			}
 			p.placer.OnListing(p.env, id, m)
 			now := p.placer.LastIndex()
-			if now == nil || part > 0 && now != hashed[from] {
+			if now == nil || (part > 0 && now != hashed[from]) {
 				t.Fatalf("part %d of %s: the index was rebuilt", part, from)
 			}
 			hashed[from] = now

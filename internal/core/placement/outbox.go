@@ -173,13 +173,13 @@ func (ob *outbox) flush(e env.Env, u urgency) {
 }
 
 func (ob *outbox) mayFlush(e env.Env, h *holder, u urgency) bool {
-	return (len(h.queue) > 0 && h.isDue(e, u) || len(h.headers) > 0) && ob.holders.capacity(h) >= ob.holders.minCapacity(h)
+	return ((len(h.queue) > 0 && h.isDue(e, u)) || len(h.headers) > 0) && ob.holders.capacity(h) >= ob.holders.minCapacity(h)
 }
 
 // isDue reports whether the queue of h may be sent. A node that is leaving does not wait for more
 // copies to share the message.
 func (h *holder) isDue(e env.Env, u urgency) bool {
-	return h.sendAfter <= e.Now() || u.leaving && h.sendAfter != forever
+	return h.sendAfter <= e.Now() || (u.leaving && h.sendAfter != forever)
 }
 
 // batchedPerSingle is the number of pointers in a batch that take as many bytes on the wire as one

@@ -65,7 +65,7 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 			pl.deposits.dropBranch(e, held)
 		}
 		return true, true
-	case held == nil && (full || !b.Copy.OfRuns() && pl.store.FullFor(from)):
+	case held == nil && (full || (!b.Copy.OfRuns() && pl.store.FullFor(from))):
 		return true, true // the missing pointers would be refused anyway
 	case sv == nil:
 		// The token cannot be checked without the server's record, which arrives with the pointers.

@@ -104,7 +104,7 @@ func (x *extent) update(now mono.Time, input, planned, moving keyrange.Range) {
 
 // delayEnds reports whether an extent of the run is due to shrink, or an offer to be released.
 func (st *runState) delayEnds(e env.Env) (ends bool) {
-	check := func(at mono.Time) { ends = at != 0 && st.due(e, at) || ends }
+	check := func(at mono.Time) { ends = (at != 0 && st.due(e, at)) || ends }
 	for _, s := range st.salts {
 		for _, o := range s.offers {
 			check(o.lingerUntil)
@@ -160,7 +160,7 @@ func (rn *runs) delayRepair(e env.Env, st *runState, o *offer, planned keyrange.
 	if o.answered && !o.to.Copy.OnPath() {
 		o.current = o.current.Minus(o.progress.Missing) // What has not been pulled need not stay.
 	}
-	moved := st.createdAt <= rn.mover.plansChangedAt() || st.Own != nil && st.Own.State.Restoring
+	moved := st.createdAt <= rn.mover.plansChangedAt() || (st.Own != nil && st.Own.State.Restoring)
 	if o.holdUntil == 0 && moved && (st.Own != nil || !o.to.Copy.OnPath()) && !o.Keys.Covers(planned) {
 		o.heldAt, o.holdUntil = e.Now(), rn.mover.plansChangedAt().Add(repairDelay)
 	}
@@ -227,7 +227,7 @@ func (rn *runs) progress(e env.Env, st *runState, salt int) pointers.Progress {
 	p.NeedsTombstones = rn.disputeLasts(e, st, s) || withdrawn || s.outdated || s.expansion != nil || rn.needsTombstones(e, st)
 	p.Settling = s.disputed && !p.NeedsTombstones
 	s.settling = keyrange.None
-	if p.Settling || s.expansion != nil && s.expansion.progress.Settling {
+	if p.Settling || (s.expansion != nil && s.expansion.progress.Settling) {
 		s.settling = keyrange.All
 	}
 	if s.root != keyrange.None && rn.isolated != nil && rn.isolated() {

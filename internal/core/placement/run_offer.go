@@ -97,9 +97,9 @@ func (of *offers) revise(st *runState, o *offer) {
 	}
 	o.wanted.keys = o.wanted.keys.Intersect(o.Keys)
 	o.Removed = s.removed.Filter(o.Keys.Has)
-	withheld := o.holdUntil != 0 || was.Pending && o.planned == keyrange.None
+	withheld := o.holdUntil != 0 || (was.Pending && o.planned == keyrange.None)
 	o.Ready = o.Keys.Intersect(st.Held(o.Salt)) // One source that never delivers must not block the others.
-	o.Pending = withheld || o.Ready != o.Keys && !s.relayed
+	o.Pending = withheld || (o.Ready != o.Keys && !s.relayed)
 	if withheld || !o.Pending || len(o.Ready) > wire.MaxRange {
 		o.Ready = keyrange.None
 	}
@@ -115,7 +115,7 @@ func (of *offers) revise(st *runState, o *offer) {
 	if o.header == nil || o.header.Sequence != s.header.Sequence {
 		*p = pointers.Progress{Missing: o.Keys, Vacating: p.Vacating, NeedsTombstones: p.NeedsTombstones}
 	}
-	p.Settling = p.Settling || o.Version > 0 && (removes || s.header.Withdraws())
+	p.Settling = p.Settling || (o.Version > 0 && (removes || s.header.Withdraws()))
 	o.header, o.signed = s.header, s.header.Signed
 	o.Version++
 	o.answered, o.polls = false, 0
@@ -185,7 +185,7 @@ const (
 // acknowledgement.
 func (of *offers) poll(e env.Env, st *runState, o *offer) {
 	placed := pointers.Progress{NeedsTombstones: o.progress.NeedsTombstones}
-	if o.queued || o.answered && o.progress == placed {
+	if o.queued || (o.answered && o.progress == placed) {
 		return
 	}
 	wait := of.links.Stretched(confirmTimeout) << min(o.polls, maxPollDoublings)
@@ -353,7 +353,7 @@ func (of *offers) onWanted(b *pointers.Branch, fingerprints []uint64) {
 func (of *offers) busy(to idspace.ID) bool {
 	for _, o := range of.byID { // unordered: any will do
 		needed := to.IsZero() && !o.Pending && o.progress.Missing != o.progress.Refused && o.run.Server.Alive()
-		if o.to.Peer == to && !o.answered || needed && of.holders.isNeighbor(o.to.Peer) && of.holders.responds(o.to.Peer) {
+		if (o.to.Peer == to && !o.answered) || (needed && of.holders.isNeighbor(o.to.Peer) && of.holders.responds(o.to.Peer)) {
 			return true
 		}
 	}

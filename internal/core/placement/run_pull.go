@@ -226,7 +226,7 @@ func (ps *pulls) pullRange(e env.Env, st *runState, in *inbound) {
 		root = p.keys.Intersect(ps.planOf(e, st, in.Salt).root)
 	}
 	in.limit = cmp.Or(in.limit, ps.lastLimit)
-	refused := st.Server.CrowdedUntil > e.Now() && root != p.keys || !fits()
+	refused := (st.Server.CrowdedUntil > e.Now() && root != p.keys) || !fits()
 	if refused && !in.refused {
 		ps.store.CountRefusal(in.limit, in.estimate(p.keys))
 		e.Emit(&env.Dropped{Why: "publish: limit", Peer: st.Server.ID})
@@ -365,7 +365,7 @@ func (st *runState) saltToSplit() (best int) {
 				parts++
 			}
 		}
-		if parts > most || most == 0 && s.stuck != keyrange.None {
+		if parts > most || (most == 0 && s.stuck != keyrange.None) {
 			best, most = salt, parts
 		}
 	}

@@ -134,7 +134,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	if rn.trusting && d.Copy.OnPath() {
 		in.vacating = in.vacating.Union(old.Keys.Minus(o.Keys)).Widen(wire.MaxRange)
 	}
-	if !same || o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys) {
+	if !same || (o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys)) {
 		in.endPull()
 	}
 	if !same || o.Keys != old.Keys {
@@ -201,7 +201,7 @@ func (rn *runs) report(e env.Env, st *runState) {
 			in.vacating = in.vacating.Intersect(p.Vacating)
 			p.Vacating = p.Vacating.Intersect(in.Keys).Union(in.vacating)
 		}
-		if in.Version == 0 || !in.owed && p == in.reported { // A catalog has no version, and no receipts.
+		if in.Version == 0 || (!in.owed && p == in.reported) { // A catalog has no version, and no receipts.
 			continue
 		}
 		urgent := in.owed || p.Missing == p.Refused || p.Settling != in.reported.Settling

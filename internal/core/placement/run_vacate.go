@@ -27,7 +27,7 @@ func (rn *runs) vacate(e env.Env, o *offer) {
 		if o.progress.Settling || o.progress.NeedsTombstones {
 			o.run.ExpectStrays(e.Now())
 		}
-	case !rn.trusting || o.to.Copy.OnPath() && o.progress.NeedsTombstones:
+	case !rn.trusting || (o.to.Copy.OnPath() && o.progress.NeedsTombstones):
 		o.run.ExpectStrays(e.Now())
 	default:
 		o.progress.Vacating = o.progress.Vacating.Union(o.Keys.Minus(o.current))
@@ -134,7 +134,7 @@ func (rn *runs) confirmEnds(e env.Env, st *runState) {
 			behind = st.Progress[end.offer.Salt]
 		}
 		applying := behind.Settling || end.vacating.Intersect(behind.Vacating) != keyrange.None
-		if end.confirmed || applying && !behind.NeedsTombstones {
+		if end.confirmed || (applying && !behind.NeedsTombstones) {
 			continue
 		}
 		end.confirmed = true

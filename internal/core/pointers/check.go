@@ -86,7 +86,7 @@ func (s *Store) checkPointer(p *Pointer) error {
 	salts := make(map[int]bool)
 	for e := range p.entries() {
 		guid, ok := e.slice.object(int32(e.index))
-		if !ok || guid != p.GUID() || e.slice.header != p.Header() || e.slice.list != nil && salts[e.slice.Salt()] {
+		if !ok || guid != p.GUID() || e.slice.header != p.Header() || (e.slice.list != nil && salts[e.slice.Salt()]) {
 			return fmt.Errorf("pointers: %v is misplaced in a batch slice", p)
 		}
 		if e.slice.list != nil {
@@ -103,7 +103,7 @@ func (s *Store) checkPointer(p *Pointer) error {
 
 func (s *Store) checkServers() error {
 	for id, sv := range s.servers { // unordered: any error may be returned
-		if prefix(sv.ID) != id || sv.held+len(sv.branches) == 0 && sv.runs == 0 || sv.Record == nil {
+		if prefix(sv.ID) != id || (sv.held+len(sv.branches) == 0 && sv.runs == 0) || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
 		for name, h := range sv.headers { // unordered: any error may be returned
@@ -147,7 +147,7 @@ func (b *Branch) check() error {
 	switch {
 	case count != b.len || sum != b.sum || !maps.Equal(headers, b.headers):
 		return fmt.Errorf("pointers: digest of a branch of %s is wrong", b.Server.ID.Short())
-	case b.Out == (b.pos != 0) || !b.Out && count == 0:
+	case b.Out == (b.pos != 0) || (!b.Out && count == 0):
 		return fmt.Errorf("pointers: branch of %s with %d pointers, out %v, scheduled at %d", b.Server.ID.Short(), count, b.Out, b.pos)
 	}
 	return nil

@@ -51,7 +51,7 @@ func (s *Store) leastUseful(live []*Pointer, d Deposit) (victim *Pointer) {
 	closest := time.Duration(math.MaxInt64)
 	for i := len(all) - 1; i >= len(all)/2; i-- {
 		p := all[i].Pointer
-		if distance := nearestOther(all, i); distance < closest && (p == nil || p.Server.ID != s.self && evictable(p)) {
+		if distance := nearestOther(all, i); distance < closest && (p == nil || (p.Server.ID != s.self && evictable(p))) {
 			victim, closest = p, distance
 		}
 	}
@@ -101,6 +101,6 @@ func evictableBy(live []*Pointer, from idspace.ID) func(*Pointer) bool {
 		for _, peer := range p.senders() {
 			least, own = min(least, sent[peer]), own || peer == from
 		}
-		return least > sent[from] || own && least == sent[from]
+		return least > sent[from] || (own && least == sent[from])
 	}
 }

@@ -61,7 +61,7 @@ func (c mergeClass) compare(o mergeClass) int {
 func (s *Served) fragmentsByClass(p MergePolicy) map[mergeClass][]fragment {
 	classes := make(map[mergeClass][]fragment)
 	add := func(class mergeClass, f fragment, signed int) {
-		f.due = f.due || signed >= p.Min && f.size <= signed*3/4
+		f.due = f.due || (signed >= p.Min && f.size <= signed*3/4)
 		if (f.due || f.size <= p.Max/2) && f.size <= p.Max && len(classes[class]) < 2*p.Max {
 			classes[class] = append(classes[class], f)
 		}
@@ -105,7 +105,7 @@ func selectFragments(all []fragment, minSize, maxSize int) (selected []fragment)
 	for n := len(selected) - 1; n >= 0 && 2*rank(selected[n]) > total; n-- {
 		selected, total = selected[:n], total-selected[n].size
 	}
-	if len(selected) == 0 || total < minSize && !selected[0].due {
+	if len(selected) == 0 || (total < minSize && !selected[0].due) {
 		return nil
 	}
 	return selected

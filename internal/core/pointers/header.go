@@ -113,7 +113,7 @@ func (h *Header) anyPointer() *Pointer {
 
 // check verifies that h has pointers and, if it is renewable, is registered with its server.
 func (h *Header) check() error {
-	if len(h.slices) == 0 || h.renewable() && h.server.headers[h.name] != h {
+	if len(h.slices) == 0 || (h.renewable() && h.server.headers[h.name] != h) {
 		return fmt.Errorf("pointers: header %v with %d slices is empty or not registered", h.Sequence, len(h.slices))
 	}
 	return nil

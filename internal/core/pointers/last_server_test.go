@@ -48,7 +48,7 @@ func TestLastServer(t *testing.T) {
 			if c.after != nil {
 				c.after(s, d)
 			}
-			if last, ok := s.LastServer(d.key(), c.at); ok != c.reported || ok && last != (pointers.UnresponsiveServer{Server: named("s"), Since: 5}) {
+			if last, ok := s.LastServer(d.key(), c.at); ok != c.reported || (ok && last != (pointers.UnresponsiveServer{Server: named("s"), Since: 5})) {
 				t.Errorf("%v, %v", last, ok)
 			}
 			mustCheck(t, s)
@@ -85,7 +85,7 @@ func TestLastServersAreBounded(t *testing.T) {
 	known := 0
 	for i := range 10 * limit {
 		last, ok := s.LastServer(longLived(fmt.Sprint("x", i), "").key(), 10*limit)
-		if ok && last.Server != named(fmt.Sprint("s", i+1)) || i >= 9*limit && !ok {
+		if (ok && last.Server != named(fmt.Sprint("s", i+1))) || (i >= 9*limit && !ok) {
 			t.Errorf("object %d: %v, %v", i, last, ok)
 		}
 		if ok {

@@ -196,7 +196,7 @@ func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
 		return true
 	}
 	return d.Server.ID == s.self || d.Record.Withdrawn || s.reserve.hasSpace(d, more.plus(placeLoad, 1)) ||
-		more.bytes <= s.free().bytes && more.memory+placeLoad.memory <= s.free().memory
+		(more.bytes <= s.free().bytes && more.memory+placeLoad.memory <= s.free().memory)
 }
 
 // admitsRenewal reports whether the limits allow the newer record d to replace that of p. If p is a

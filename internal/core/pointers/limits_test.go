@@ -199,7 +199,7 @@ func TestLimitPlacements(t *testing.T) {
 				}
 			}
 		}
-		if of := (peer + 1) * wire.MaxRoots; placed > min(of, limit) || of <= limit/2 && placed != of {
+		if of := (peer + 1) * wire.MaxRoots; placed > min(of, limit) || (of <= limit/2 && placed != of) {
 			t.Fatalf("%d placements from %d peers, at most %d allowed", placed, peer+1, min(of, limit))
 		}
 	}

@@ -140,7 +140,7 @@ type Stats struct {
 func (s *Store) Stats() Stats {
 	servers := 0
 	for _, sv := range s.servers { // unordered: only counted
-		if sv.held > sv.tombstones || sv.liveInRuns > 0 || sv.ID == s.self && s.own.Len() > 0 {
+		if sv.held > sv.tombstones || sv.liveInRuns > 0 || (sv.ID == s.self && s.own.Len() > 0) {
 			servers++
 		}
 	}

@@ -191,7 +191,7 @@ func (s *model) evictable(live []*modelPointer, p *modelPointer, by string) bool
 		}
 	}
 	mine := s.countFrom(live, by)
-	return least > mine || least == mine && p.from(by)
+	return least > mine || (least == mine && p.from(by))
 }
 
 func sizeOfServer(name string) int {
@@ -363,7 +363,7 @@ func (s *model) admitsTombstone(d put) bool {
 	all, _, _ := s.sum((*modelPointer).withdrawn)
 	beside := s.count(func(p *modelPointer) bool { return p.withdrawn() && p.key() == d.key() })
 	of := s.count(func(p *modelPointer) bool { return p.withdrawn() && p.server == d.server })
-	return d.server == s.self || s.fits(d, nil) && beside < s.limits.PerObject && of < s.limits.PerServer && all < s.limits.PerNode
+	return d.server == s.self || (s.fits(d, nil) && beside < s.limits.PerObject && of < s.limits.PerServer && all < s.limits.PerNode)
 }
 
 // limitTombstones deletes the oldest tombstones if there are too many.
@@ -374,7 +374,7 @@ func (s *model) limitTombstones() {
 	}
 	for {
 		all, bytes, _ := s.sum((*modelPointer).withdrawn)
-		if all <= 1 || all <= many*7/8 && bytes <= s.limits.Bytes*7/16 {
+		if all <= 1 || (all <= many*7/8 && bytes <= s.limits.Bytes*7/16) {
 			return
 		}
 		s.remove(slices.MinFunc(s.list, func(a, b *modelPointer) int { return cmp.Compare(s.age(a), s.age(b)) }))
@@ -444,7 +444,7 @@ func (s *model) renew(d put, now mono.Time) bool {
 		return false
 	}
 	s.mergeHeader(&d, now)
-	if d.sequence <= held.sequence || !s.hasBytesFor(held, d) || s.revives(held, d) && (s.objectFull(d) || !s.admitsRevival(held, d)) {
+	if d.sequence <= held.sequence || !s.hasBytesFor(held, d) || (s.revives(held, d) && (s.objectFull(d) || !s.admitsRevival(held, d))) {
 		return false
 	}
 	s.setRecord(held, d, now)
@@ -472,7 +472,7 @@ func (s *model) admitsDeposit(held *modelPointer, d put) bool {
 	_, _, places := s.othersLoad()
 	_, _, mine := s.peerLoad(d.from)
 	switch {
-	case d.server == s.self || held == nil && d.withdrawn:
+	case d.server == s.self || (held == nil && d.withdrawn):
 		return true
 	case held != nil:
 		on := 0
@@ -486,7 +486,7 @@ func (s *model) admitsDeposit(held *modelPointer, d put) bool {
 			_, _, places = s.sum((*modelPointer).withdrawn)
 			fits = places < placesPerPointer*s.limits.PerNode
 		}
-		fits = held.places[d.place()] || on < wire.MaxRoots && fits
+		fits = held.places[d.place()] || (on < wire.MaxRoots && fits)
 		return fits && s.hasBytesFor(held, d) && (!s.revives(held, d) || s.admitsRevival(held, d))
 	}
 	return s.admits(d)

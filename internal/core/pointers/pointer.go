@@ -48,7 +48,7 @@ func VersionOf(r *wire.BatchRecord) Sequence { return Sequence{r.Generation, r.C
 
 // Above reports whether s is higher than o.
 func (s Sequence) Above(o Sequence) bool {
-	return s.Generation > o.Generation || s.Generation == o.Generation && s.Counter > o.Counter
+	return s.Generation > o.Generation || (s.Generation == o.Generation && s.Counter > o.Counter)
 }
 
 // String formats the sequence for traces.

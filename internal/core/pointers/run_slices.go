@@ -254,5 +254,5 @@ func (s *Store) admitsSource(u SourceUpdate, old *Source) bool {
 	if old != nil {
 		more, free = more-old.memory, free+max(s.others.memory, minOfferBudget)
 	}
-	return more <= 0 || more <= free && (s.runs.offers.peers[u.From]+more)/memoryShare <= free
+	return more <= 0 || (more <= free && (s.runs.offers.peers[u.From]+more)/memoryShare <= free)
 }

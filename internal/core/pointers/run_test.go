@@ -62,7 +62,7 @@ func TestRunAndPointersAreOrderedBySequence(t *testing.T) {
 		d.sequence, d.withdrawn = c.sequence, c.withdrawn
 		mustPut(t, s, d, 1, pointers.Stored)
 		live, tombstones := s.Live(d.key(), 2, 9), s.Tombstones(d.key(), 2, 9)
-		if len(live)+len(tombstones) != 1 || (len(live) == 1) != c.live || c.live && live[0].IsSingle() != (c.sequence > 5) {
+		if len(live)+len(tombstones) != 1 || (len(live) == 1) != c.live || (c.live && live[0].IsSingle() != (c.sequence > 5)) {
 			t.Errorf("%+v: live %v, tombstones %v", c, live, tombstones)
 		}
 	}

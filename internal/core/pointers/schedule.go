@@ -71,7 +71,7 @@ func (q *schedule[T]) remove(item T) {
 
 func (q schedule[T]) check() error {
 	for i, item := range q {
-		if item.timing().pos != i+1 || i > 0 && q.Less(i, (i-1)/2) {
+		if item.timing().pos != i+1 || (i > 0 && q.Less(i, (i-1)/2)) {
 			return fmt.Errorf("pointers: schedule out of order at %d", i)
 		}
 	}

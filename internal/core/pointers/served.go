@@ -165,7 +165,7 @@ func (s *Served) Keys(from Key, limit int, wanted func(app string) bool) (keys [
 	}
 	inRuns := len(keys)
 	for o := range s.From(from) {
-		if len(keys) == inRuns+limit || inRuns == limit && o.Key().Compare(keys[limit-1]) > 0 {
+		if len(keys) == inRuns+limit || (inRuns == limit && o.Key().Compare(keys[limit-1]) > 0) {
 			break
 		}
 		keys = append(keys, o.Key())
@@ -338,7 +338,7 @@ func (b *Batch) check(s *Served, count int) error {
 		return nil
 	}
 	listed := len(slices.Collect(b.Objects()))
-	if b.count != count || listed != count || b.Record == nil && count != 1 {
+	if b.count != count || listed != count || (b.Record == nil && count != 1) {
 		return fmt.Errorf("served: %d objects are under header %v, but it counts %d and lists %d", count, b.Sequence, b.count, listed)
 	}
 	if b.Record != nil && b.Sequence != SequenceOf(b.Record) {

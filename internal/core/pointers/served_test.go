@@ -176,7 +176,7 @@ func (m *servedModel) compare(t *rapid.T) {
 	for _, o := range m.Sorted() {
 		keys = append(keys, o.Key())
 		h := m.under[o.Key()]
-		if m.Find(o.Key()) != o || h > 0 && o.Batch() != m.headers[h] || h == 0 && (o.Signed() || o.Batch().Record != nil) {
+		if m.Find(o.Key()) != o || (h > 0 && o.Batch() != m.headers[h]) || (h == 0 && (o.Signed() || o.Batch().Record != nil)) {
 			t.Fatalf("%v is under %v, want header %d", o.Key(), o.Batch(), h)
 		}
 	}
@@ -234,7 +234,7 @@ func TestServedKeepsKeyOrder(t *testing.T) {
 		sorted := s.Sorted()
 		for i := range 4096 {
 			o := s.Find(numbered(i))
-			if (o != nil) != want[i] || o != nil && (len(sorted) == 0 || sorted[0] != o) {
+			if (o != nil) != want[i] || (o != nil && (len(sorted) == 0 || sorted[0] != o)) {
 				t.Fatalf("%v: %v of %d, want %v", numbered(i), o, s.Len(), want[i])
 			}
 			if o != nil {

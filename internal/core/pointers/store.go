@@ -319,7 +319,7 @@ func (p *Pointer) lacksProof(d Deposit) bool {
 		return false
 	}
 	slice, _ := p.SliceForSalt(d.Slice.Salt())
-	return slice == nil && (d.header == p.Header() || d.Slice.held == 0 && bytes.Equal(d.header.Signed.Payload, p.Record().Payload))
+	return slice == nil && (d.header == p.Header() || (d.Slice.held == 0 && bytes.Equal(d.header.Signed.Payload, p.Record().Payload)))
 }
 
 // addProof attaches the batch membership proof in d to p, as a new sliceEntry. The placements of p

@@ -62,7 +62,7 @@ func (b *pair) put(t *rapid.T) {
 			t.Fatalf("put %+v: %v, model says %v", d, got.Kind, want)
 		}
 		held := b.model.find(d.guid, d.app, d.server)
-		if got.Pointer != nil && (got.Pointer.State != held.state || want <= pointers.Same && got.Fresh == was) {
+		if got.Pointer != nil && (got.Pointer.State != held.state || (want <= pointers.Same && got.Fresh == was)) {
 			t.Fatalf("put %+v: %v, fresh %v, model has %+v", d, got.Pointer, got.Fresh, held)
 		}
 	}
@@ -245,7 +245,7 @@ func (b *pair) expire(t *rapid.T) {
 		before := b.store.Changes()
 		list, off := b.store.Expire(b.now, limit)
 		for _, l := range off {
-			if l.CurrentBranch() != nil || b.store.Find(l.Key(), l.Server.ID) != l.Pointer && !slices.Contains(list, l.Pointer) {
+			if l.CurrentBranch() != nil || (b.store.Find(l.Key(), l.Server.ID) != l.Pointer && !slices.Contains(list, l.Pointer)) {
 				t.Fatalf("%v lost a placement, but is neither stored nor reported as deleted", l.Pointer)
 			}
 		}

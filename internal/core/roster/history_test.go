@@ -42,7 +42,7 @@ func (m model) removed(host int) bool { return m[fact{"removed", host, none}] }
 func (m model) admits(host int) bool {
 	listed := !m.locked() || m[fact{"confirmed", host, none}]
 	for f := range m {
-		listed = listed || f.what == "joined" && f.host == host && !m[fact{"canceled", none, f.invitation}]
+		listed = listed || (f.what == "joined" && f.host == host && !m[fact{"canceled", none, f.invitation}])
 	}
 	return listed && !m.removed(host)
 }
@@ -128,13 +128,13 @@ func (h *history) join(at, joining *testHost, id int) {
 		joining.holds = id
 	}
 	valid := m[fact{"invited", none, id}] && !m[fact{"canceled", none, id}] && now < v.until && now >= v.at-maxClockStep &&
-		(v.uses == 0 || v.run == at.signer && v.used < v.uses)
+		(v.uses == 0 || (v.run == at.signer && v.used < v.uses))
 	for user := range h.ids {
 		valid = valid && !(m[fact{"joined", user, id}] && m[fact{"lost", user, none}])
 	}
 	declares := valid || (m[fact{"shared", none, id}] && !m[fact{"canceled", none, id}])
 	statements, err := at.signer.Admit(at.roster, requestOf(host, id), now)
-	if want := m.admits(host) || valid && !m.removed(host); want != (err == nil) {
+	if want := m.admits(host) || (valid && !m.removed(host)); want != (err == nil) {
 		h.Fatalf("host %d with invitation %+v at %d: error %v, want admitted = %v", host, v, now, err, want)
 	}
 	if declares && m.admits(host) && !m[fact{"joined", host, id}] {

@@ -152,7 +152,7 @@ func (r *Roster) IsCanceled(invitation idspace.ID) bool { return r.canceled[invi
 func (r *Roster) Lists(host idspace.ID) bool { return r.IsLocked() && r.Admits(host) }
 
 func (r *Roster) lists(s *Signed) bool {
-	return s.Kind == Kept || s.Kind == Joined && !r.canceled[s.Invitation]
+	return s.Kind == Kept || (s.Kind == Joined && !r.canceled[s.Invitation])
 }
 
 // IsRemoved reports whether a host has been removed.

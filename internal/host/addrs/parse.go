@@ -110,8 +110,8 @@ func ParseListen(text string) ([]multiaddr.Multiaddr, error) {
 // Short formats a QUIC or TCP address as HOST:PORT, which ParseDial accepts. It returns "" for
 // other addresses.
 func Short(a multiaddr.Multiaddr) string {
-	plain := len(a) == 2 && a[1].Code() == multiaddr.P_TCP || len(a) == 3 && a[2].Code() == multiaddr.P_QUIC_V1
-	if !plain || !IP(a).IsValid() && !IsName(a) {
+	plain := (len(a) == 2 && a[1].Code() == multiaddr.P_TCP) || (len(a) == 3 && a[2].Code() == multiaddr.P_QUIC_V1)
+	if !plain || (!IP(a).IsValid() && !IsName(a)) {
 		return ""
 	}
 	return net.JoinHostPort(a[0].Value(), a[1].Value())
@@ -119,7 +119,7 @@ func Short(a multiaddr.Multiaddr) string {
 
 // IP returns the IP address at the start of a, or the zero Addr.
 func IP(a multiaddr.Multiaddr) netip.Addr {
-	if len(a) == 0 || a[0].Code() != multiaddr.P_IP4 && a[0].Code() != multiaddr.P_IP6 {
+	if len(a) == 0 || (a[0].Code() != multiaddr.P_IP4 && a[0].Code() != multiaddr.P_IP6) {
 		return netip.Addr{}
 	}
 	ip, _ := netip.AddrFromSlice(a[0].RawValue())

@@ -35,7 +35,7 @@ func (s HTTPSeeds) Check() error {
 	switch {
 	case err != nil:
 		return err
-	case u.Scheme != "http" && u.Scheme != "https" || u.Hostname() == "" || u.Path != "" && u.Path != "/" || u.RawQuery != "":
+	case (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || (u.Path != "" && u.Path != "/") || u.RawQuery != "":
 		return fmt.Errorf("%q: want http://HOST:PORT", s.URL)
 	}
 	return nil

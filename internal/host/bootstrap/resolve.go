@@ -122,7 +122,7 @@ func resolveHost(ctx context.Context, r Resolver, transports []multiaddr.Multiad
 // IsDefinitive reports whether err proves that there is no such name or service.
 func IsDefinitive(err error) bool {
 	dns := new(net.DNSError)
-	return errors.As(err, &dns) && dns.IsNotFound || errors.Is(err, syscall.ECONNREFUSED)
+	return (errors.As(err, &dns) && dns.IsNotFound) || errors.Is(err, syscall.ECONNREFUSED)
 }
 
 // dnsLookup is the state of one call of Resolve or Each.

@@ -292,7 +292,7 @@ func FuzzFrame(f *testing.F) {
 	f.Add(appendHeader(nil, typeReply, 1, maxBody+1))
 	f.Fuzz(func(t *testing.T, input []byte) {
 		got, err := readFrame(bufio.NewReader(bytes.NewReader(input)))
-		if cap(got.body) > maxBody || err == nil && !bytes.HasPrefix(input, got.appendTo(nil)) {
+		if cap(got.body) > maxBody || (err == nil && !bytes.HasPrefix(input, got.appendTo(nil))) {
 			t.Fatalf("read a wrong frame of %d bytes: %v", cap(got.body), err)
 		}
 		m, err := got.message()

@@ -127,7 +127,7 @@ func (t *Traversal) setExternal(p peer.ID, reached []multiaddr.Multiaddr) (chang
 	}
 	version := reached[0][0].Code()
 	if slices.ContainsFunc(t.hostAddrs(), func(a multiaddr.Multiaddr) bool {
-		return addrs.IsName(a) || a[0].Code() == version && manet.IsPublicAddr(a)
+		return addrs.IsName(a) || (a[0].Code() == version && manet.IsPublicAddr(a))
 	}) {
 		return false
 	}

@@ -102,7 +102,7 @@ func (t *Traversal) HostReachabilityChanged(r network.Reachability) {
 func (d *detector) needsProbe(s scope) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Enabled && !d.forced && (s > d.scope || s == d.scope && d.outdated)
+	return d.cfg.Enabled && !d.forced && (s > d.scope || (s == d.scope && d.outdated))
 }
 
 func (d *detector) helperAppeared() {

@@ -74,7 +74,7 @@ func (r *roamer) check() {
 		before := r.observed[routers[i]]
 		confirmed = confirmed && seen != nil && seen.Equal(before)
 		if seen != nil {
-			changed = changed || before != nil && !seen.Equal(before)
+			changed = changed || (before != nil && !seen.Equal(before))
 			r.observed[routers[i]] = seen
 		}
 	}

@@ -47,7 +47,7 @@ func (a *admissionControl) isPrivate() bool { return a.allow.isSet() || a.Closed
 
 // checkAdmitted returns an error if the roster or SetAllow has excluded p, or c does not admit it.
 func (a *admissionControl) checkAdmitted(c records.Credentials, p peer.ID) error {
-	if a.allow.bars(p) || a.allow.expels.Load() && !a.allow.allows(p) {
+	if a.allow.bars(p) || (a.allow.expels.Load() && !a.allow.allows(p)) {
 		return errNotAllowed
 	}
 	return a.Check(c, p)

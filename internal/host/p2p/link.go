@@ -233,7 +233,7 @@ const (
 func (l *loop) recordFailure(k *link, refused bool) {
 	now := l.clock.now()
 	s := l.failures[k.id]
-	if generation := l.book.Generation(k.id); s.generation != generation || k.opened != 0 && now.Sub(k.opened) >= stableAfter {
+	if generation := l.book.Generation(k.id); s.generation != generation || (k.opened != 0 && now.Sub(k.opened) >= stableAfter) {
 		s = linkFailure{generation: generation}
 	}
 	s.refused = refused

@@ -72,7 +72,7 @@ func isProtocolRefused(err error) bool {
 	var reset *network.StreamError
 	var unknown multistream.ErrNotSupported[protocol.ID]
 	return errors.As(err, &unknown) ||
-		errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed
+		(errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed)
 }
 
 // dropLinkOfOldHello removes the link to a peer whose hello has a lower generation than the latest

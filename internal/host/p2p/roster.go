@@ -92,7 +92,7 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error { return n.cfg.Roster.Aw
 // carry relayed connections and this node's downloads.
 func (t *rosterTransport) expel() {
 	barred := slices.DeleteFunc(t.host.Network().Peers(), func(p peer.ID) bool {
-		return !t.cfg.Roster.Bars(records.IDOf(p)) || !t.isNode(p) && !t.hasOutboundStream(p)
+		return !t.cfg.Roster.Bars(records.IDOf(p)) || (!t.isNode(p) && !t.hasOutboundStream(p))
 	})
 	t.recheck()
 	t.jobs.Go(func() {

@@ -106,7 +106,7 @@ func TestUnsavedGenerationIsNotRepeated(t *testing.T) {
 					t.Fatal(err)
 				}
 				got, err := startAt(time.Now(), network, deferringDatastore{ds})
-				if err != nil || got <= saved || lead < maxGenerationLead && got <= slices.Max(used) {
+				if err != nil || got <= saved || (lead < maxGenerationLead && got <= slices.Max(used)) {
 					t.Fatalf("lead %d: generation %d, %v after %v", lead, got, err, used)
 				}
 				used = append(used, got)

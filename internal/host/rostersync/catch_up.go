@@ -62,7 +62,7 @@ func (c *catchUp) isOver() bool { return c.over.Err() != nil }
 // record notes the outcome for a peer, whose statements r includes. Only the peers that the
 // previous run knew count, because a removed host can have any number of other identities.
 func (c *catchUp) record(r *roster.Roster, peer idspace.ID, o outcome) {
-	if c.isOver() || !c.saved.Lists(peer) && !slices.Contains(c.former, peer) {
+	if c.isOver() || (!c.saved.Lists(peer) && !slices.Contains(c.former, peer)) {
 		return
 	}
 	c.mu.Lock()
@@ -85,7 +85,7 @@ func (c *catchUp) suffices(r *roster.Roster) bool {
 		}
 	}
 	awaited := func(peer idspace.ID) bool { return c.outcomes[peer] == pending && r.Admits(peer) }
-	return caughtUp >= enoughAnswers || answered > 1 && !slices.ContainsFunc(c.former, awaited)
+	return caughtUp >= enoughAnswers || (answered > 1 && !slices.ContainsFunc(c.former, awaited))
 }
 
 // askContacts starts the timeout, and asks nodes that the join might not reach if it goes through a

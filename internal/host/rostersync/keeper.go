@@ -134,7 +134,7 @@ func (k *Keeper) Start(t Transport, jobs *job.Group, former []idspace.ID) {
 	k.transport = t
 	k.jobs = jobs
 	k.catchUp = newCatchUp(k.loaded.Roster, former)
-	if !k.active() || len(former) == 0 && k.Roster().Len() == 0 {
+	if !k.active() || (len(former) == 0 && k.Roster().Len() == 0) {
 		k.catchUp.end()
 	}
 	k.OnChange(k.syncAll)

@@ -80,7 +80,7 @@ func withPort(listen []multiaddr.Multiaddr, port uint16) (changed []multiaddr.Mu
 // familyUnavailable reports whether err means that the host lacks IPv6 or IPv4. The node runs
 // without the missing family.
 func familyUnavailable(a multiaddr.Multiaddr, err error) bool {
-	return errors.Is(err, syscall.EAFNOSUPPORT) || manet.IsIPUnspecified(a) && errors.Is(err, syscall.EADDRNOTAVAIL)
+	return errors.Is(err, syscall.EAFNOSUPPORT) || (manet.IsIPUnspecified(a) && errors.Is(err, syscall.EADDRNOTAVAIL))
 }
 
 // tryListen binds the address exclusively and releases it again.

@@ -79,7 +79,7 @@ func memberOf(r *roster.Roster, id idspace.ID) *Member {
 		} else if s.Kind != roster.Holds {
 			m.Joined = time.Unix(s.At, 0).UTC()
 		}
-		if s.Kind == roster.Joined || s.Kind == roster.Holds && m.Invitation == "" {
+		if s.Kind == roster.Joined || (s.Kind == roster.Holds && m.Invitation == "") {
 			m.Invitation = s.Invitation.Short()
 		}
 	}
@@ -93,7 +93,7 @@ func (s *Service) validInvitations(r *roster.Roster) []Invitation {
 	all := []Invitation{}
 	for _, v := range r.Invitations() {
 		err := s.signer.Check(v, time.Now().Unix())
-		if err == nil || err == roster.ErrRestarted && v.Host != s.node.Self {
+		if err == nil || (err == roster.ErrRestarted && v.Host != s.node.Self) {
 			all = append(all, invitationOf(v))
 		}
 	}

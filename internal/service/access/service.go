@@ -100,7 +100,7 @@ func (s *Service) Start() {
 	if s.Keeper == nil {
 		return
 	}
-	if err := s.CheckKey(nil); errors.Is(err, errWrongKey) || err != nil && !errors.Is(err, ErrNotSigner) {
+	if err := s.CheckKey(nil); errors.Is(err, errWrongKey) || (err != nil && !errors.Is(err, ErrNotSigner)) {
 		logger.Warnw("cannot use signer.key", "error", err)
 	}
 	s.node.Handle(redeemApp, overlay.Handler{Deliver: s.handleRedeem})

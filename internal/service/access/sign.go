@@ -218,7 +218,7 @@ func (s *Service) Cancel(ctx context.Context, id string) error {
 			return nil, ErrUnlocked
 		}
 		for _, v := range r.Invitations() {
-			if id == "" && !v.Canceled || id == v.Invitation.Short() {
+			if (id == "" && !v.Canceled) || id == v.Invitation.Short() {
 				all = append(all, s.signer.Cancel(r, v.Invitation)...)
 			}
 		}

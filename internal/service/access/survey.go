@@ -235,7 +235,7 @@ func (c *census) addAcquaintances(all []acquaintance, own bool) {
 		isNew := c.members[a.ID] == nil
 		m := c.member(a.ID)
 		m.Signer = m.Signer || provesKey(a.Signs, a.ID, c.trusted)
-		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || m.Hearsay && since.Before(m.Joined) {
+		if since := time.Unix(a.Since, 0).UTC(); m.Joined.IsZero() || (m.Hearsay && since.Before(m.Joined)) {
 			m.Joined = since
 			m.Hearsay = !own
 		}

@@ -119,7 +119,7 @@ func TestAcquaintancesStayInTheirOverlay(t *testing.T) {
 	for secret, want := range []int{1, 0} {
 		a := &acquaintances{secrets: []idspace.ID{{byte(secret)}}, trusted: func() []idspace.ID { return []idspace.ID{{7}} }}
 		a.restore(savedAcquaintances{Secrets: []idspace.ID{{}}, List: []acquaintance{{Enforces: true}}})
-		if len(a.list) != want || want > 0 && a.list[0].Enforces {
+		if len(a.list) != want || (want > 0 && a.list[0].Enforces) {
 			t.Errorf("secret %d: %+v", secret, a.list)
 		}
 	}

@@ -41,7 +41,7 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 	case why == purposeJoin && known:
 		_, _ = s.Write([]byte{replyKnown}) // The path notices a failure.
 		session.Join(e.transportOf(s, closed))
-	case why == purposeCheck && (known || own != nil && own.peer == from):
+	case why == purposeCheck && (known || (own != nil && own.peer == from)):
 		replyAndLinger(s, replyKnown)
 	default:
 		replyAndLinger(s, replyUnknown)

@@ -185,7 +185,7 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
 	defer cancel()
 	answer, err := s.node.sendToServer(ctx, id, m)
-	ok = err == nil && !isEmpty(answer) || err != nil && isPermanent(err)
+	ok = (err == nil && !isEmpty(answer)) || (err != nil && isPermanent(err))
 	if ok {
 		s.unresponsive.record(id, true)
 	}

@@ -171,7 +171,7 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 		if timeout > minRoundTimeout {
 			d.giveUp(began)
 		}
-		if d.listed && d.awaited() == 0 || !job.Sleep(ctx, timeout/4) {
+		if (d.listed && d.awaited() == 0) || !job.Sleep(ctx, timeout/4) {
 			break
 		}
 	}

@@ -93,7 +93,7 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 		s.clearDialBackoff(target.ID)
 		ok = s.connect(ctx, target)
 	}
-	if ctx.Err() != nil || !ok && len(target.Addrs) == 0 {
+	if ctx.Err() != nil || (!ok && len(target.Addrs) == 0) {
 		return // No dial completed, so the failure says nothing about the guest.
 	}
 	changed, err := s.store.SetReachable(ctx, latest, ok)

@@ -130,7 +130,7 @@ func (s *objectSet) sweep(withdraw func([]idspace.ID) error) (first error) {
 				chunk = append(chunk, e.id)
 			}
 		}
-		if len(chunk) >= sweepChunk || len(chunk) > 0 && i == numShards-1 {
+		if len(chunk) >= sweepChunk || (len(chunk) > 0 && i == numShards-1) {
 			err := withdraw(chunk)
 			if err == nil {
 				s.deleteDropped(s.shards[start : i+1])

@@ -175,7 +175,7 @@ func (r *Record) listensOnly() bool {
 
 // Allows reports whether the record authorizes node to return the guest as a provider of guid.
 func (r *Record) Allows(node, guid idspace.ID) bool {
-	return r.Delegate == node && !node.IsZero() || r.Has(guid)
+	return (r.Delegate == node && !node.IsZero()) || r.Has(guid)
 }
 
 // Has reports whether the record lists an object.

@@ -177,7 +177,7 @@ func (s *Store) fitsObjects(r *Record) bool {
 	if g := s.byPeer[r.Peer.ID]; g != nil {
 		has = g.objects
 	}
-	return more == 0 || s.total+more <= s.maxObjects && has+more <= max(s.maxObjects/quotaDivisor, 1)
+	return more == 0 || (s.total+more <= s.maxObjects && has+more <= max(s.maxObjects/quotaDivisor, 1))
 }
 
 // newObjects counts the objects in r that its guest does not provide yet.
@@ -355,7 +355,7 @@ func (s *Store) SetReachable(ctx context.Context, latest *Record, reachable bool
 	defer s.writing.Unlock()
 	p := latest.Peer.ID
 	g := s.byPeer[p]
-	if g == nil || g.latest != latest && !reachable {
+	if g == nil || (g.latest != latest && !reachable) {
 		// The guest has expired, or the failed dial used outdated addresses.
 		return false, nil
 	}

@@ -67,7 +67,7 @@ func TestOpenChecksValidity(t *testing.T) {
 		"no content":           {signed(t, 1, now, time.Hour), false},
 		"too long":             {&wire.GuestWord{Payload: make([]byte, MaxRecordSize+1)}, false},
 	} {
-		if _, err := Open(c.rec, now); (err == nil) != c.good || err != nil && !errors.Is(err, ErrInvalidRecord) {
+		if _, err := Open(c.rec, now); (err == nil) != c.good || (err != nil && !errors.Is(err, ErrInvalidRecord)) {
 			t.Errorf("%s: error %v", name, err)
 		}
 	}

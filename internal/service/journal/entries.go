@@ -133,7 +133,7 @@ func (j *Journal) recordState(ctx context.Context, key pointers.Key) (s State, c
 // called.
 func (e *Entries) MarkPublished(ctx context.Context) error {
 	changed, failed := e.change(ctx, Published, func(was State) bool { return was != Published })
-	if len(changed) == 0 || failed != nil && e.Only(changed).rollBack(ctx) {
+	if len(changed) == 0 || (failed != nil && e.Only(changed).rollBack(ctx)) {
 		return failed // Nothing changed, or the failed write was rolled back.
 	}
 	e.journal.markUnconfirmed(changed) // After a failed rollback, this lets the caller retry the removal.

@@ -14,7 +14,7 @@ const (
 
 // grow doubles the limit of a buffer, and reports whether the bounds allow that.
 func (s *Session) grow(limit *int) bool {
-	if *limit >= maxWindow || *limit >= fairWindow && s.growth >= maxGrowth || !s.cfg.Budget.take(*limit) {
+	if *limit >= maxWindow || (*limit >= fairWindow && s.growth >= maxGrowth) || !s.cfg.Budget.take(*limit) {
 		return false
 	}
 	s.growth += *limit

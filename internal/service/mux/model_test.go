@@ -108,7 +108,7 @@ func (d *dialogue) check(mayFail bool) error {
 			return fmt.Errorf("side %d: the %d bytes received are no prefix of the %d sent", side, got, f.sent)
 		case f.readErr == io.EOF && (got != f.sent || !f.finished):
 			return fmt.Errorf("side %d: EOF after %d of %d bytes, finished: %v", side, got, f.sent, f.finished)
-		case !mayFail && !cutShort && (got != len(f.content) || f.finished && f.readErr != io.EOF):
+		case !mayFail && !cutShort && (got != len(f.content) || (f.finished && f.readErr != io.EOF)):
 			return fmt.Errorf("side %d: %d of %d bytes: write: %v, read: %v", side, got, len(f.content), f.writeErr, f.readErr)
 		}
 	}

@@ -98,7 +98,7 @@ func (n *testNet) kinds() (kinds []Kind) {
 }
 
 func (n *testNet) Dial(ctx context.Context, kind Kind) (Transport, error) {
-	if !job.Sleep(ctx, 4*n.delay()) || n.down.Load() || n.relayed.Load() && kind != Relayed {
+	if !job.Sleep(ctx, 4*n.delay()) || n.down.Load() || (n.relayed.Load() && kind != Relayed) {
 		return Transport{}, errBroken
 	}
 	if n.server.jobs.Context().Err() != nil {

@@ -79,7 +79,7 @@ func (s *Session) expire(silence time.Duration) {
 		silence -= graceSlack
 	}
 	for _, c := range s.conns {
-		if silence >= c.grace || stopping && silence >= clientTimeout-graceSlack {
+		if silence >= c.grace || (stopping && silence >= clientTimeout-graceSlack) {
 			c.abort(ErrUnresponsive)
 		}
 	}

@@ -164,7 +164,7 @@ func (c *Conn) sendable() bool {
 	case w.unsent() > 0:
 		return w.next < w.limit
 	}
-	return w.needsAck || w.fin && !w.finSent || w.last.typ != 0 && !w.lastSent
+	return w.needsAck || (w.fin && !w.finSent) || (w.last.typ != 0 && !w.lastSent)
 }
 
 // enqueue gives the connection a turn on its path if it needs one, and reports whether it did.

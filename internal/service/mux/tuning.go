@@ -98,7 +98,7 @@ func (c *Conn) measureLoad(n int) {
 	}
 	l.bytes += n
 	sustained := l.backlogged && now.Sub(l.backlogStart) >= max(minHeavyTime, heavyRTTs*s.status.RTT)
-	if l.reported || !sustained && l.bytes < heavyBytes {
+	if l.reported || (!sustained && l.bytes < heavyBytes) {
 		return
 	}
 	l.reported = true
@@ -224,7 +224,7 @@ func (s *Session) sweep() {
 	for _, c := range s.conns {
 		c.load.idle++
 		grown := c.in.window > initialWindow || c.out.limit-c.out.next > initialWindow
-		if c.load.idle%idleRounds == 0 && grown || c.load.idle >= idleRounds && c.path != s.main {
+		if (c.load.idle%idleRounds == 0 && grown) || (c.load.idle >= idleRounds && c.path != s.main) {
 			c.moveTo(s.main)
 		}
 	}
@@ -238,7 +238,7 @@ func (s *Session) sweep() {
 			s.closePath(p)
 		}
 	}
-	if s.main.Kind == Relayed || s.main.Kind == Dedicated && s.main.idle >= idleRounds && len(s.paths) == 1 {
+	if s.main.Kind == Relayed || (s.main.Kind == Dedicated && s.main.idle >= idleRounds && len(s.paths) == 1) {
 		s.replaceMain(Shared)
 	}
 }

@@ -19,7 +19,7 @@ func TestNodesListsAttributes(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Greeters(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(12), tapestry.WithZone("eu"))
 		for name, value := range map[string]string{"load": "1", "": "1", "a b": "1", "1a": "1", "mode": "x", "zone": "x", "binary": "J\xfcrgen", "long": strings.Repeat("x", 129)} {
-			if err := nodes[3].SetAttribute(name, value); (err == nil) != (name == "load") || err != nil && !errors.Is(err, tapestry.ErrOption) {
+			if err := nodes[3].SetAttribute(name, value); (err == nil) != (name == "load") || (err != nil && !errors.Is(err, tapestry.ErrOption)) {
 				t.Errorf("%q=%q: %v", name, value, err)
 			}
 		}

@@ -78,7 +78,7 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 		return p.applyDirect(ctx, c, keys)
 	case c.withdraw && !c.split && len(keys) > 1:
 		return p.applyWithdrawal(ctx, c, keys)
-	case p.journal == nil || c.choose == nil && c.record == nil:
+	case p.journal == nil || (c.choose == nil && c.record == nil):
 		return p.applyVolatile(ctx, c, keys)
 	}
 	// The journal's steps cannot be interrupted, so they may outlast the call.
@@ -200,7 +200,7 @@ func (p *Publisher) await(ctx context.Context, c change, s submission) failures 
 // unfinished returns the objects that a request for keys has not changed.
 func (c change) unfinished(keys []pointers.Key, out *env.Outcome, err error) failures {
 	switch {
-	case out == nil || len(keys) == 1 && err != nil:
+	case out == nil || (len(keys) == 1 && err != nil):
 		return failAll(keys, err)
 	case out.Status == env.Limit && len(out.Missing) == 0: // This node's own limit refused them all.
 		return failAll(keys, nil)

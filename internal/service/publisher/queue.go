@@ -254,7 +254,7 @@ func (q *Queue) resume(own map[pointers.Key]*suspension, failed failures) {
 	for key, s := range own { // unordered: objects are independent
 		s.calls--
 		_, restore := failed[key]
-		if q.suspended[key] != s || restore && s.calls > 0 {
+		if q.suspended[key] != s || (restore && s.calls > 0) {
 			continue
 		}
 		delete(q.suspended, key)
@@ -386,7 +386,7 @@ func (q *Queue) endRound(l *lane, o Order) {
 		if (o == Publish || o == PublishAgain) && !q.pending(key, Withdraw) {
 			q.drop(key, PublishOnce) // as in Add
 		}
-		if !q.pending(key, l.orders...) || o == Withdraw && !q.pending(key, Withdraw, Publish, PublishAgain) {
+		if !q.pending(key, l.orders...) || (o == Withdraw && !q.pending(key, Withdraw, Publish, PublishAgain)) {
 			q.delayed[o].add(key)
 		}
 	}

@@ -236,7 +236,7 @@ func TestReplayWithdrawsFirst(t *testing.T) {
 		p.finish()
 		// Concurrent attempts finish in any order, so allow some overlap.
 		for i, record := range o.done {
-			if withdrawn := record.State == journal.Withdrawn; i < 6 && !withdrawn || i >= 14 && withdrawn {
+			if withdrawn := record.State == journal.Withdrawn; (i < 6 && !withdrawn) || (i >= 14 && withdrawn) {
 				t.Fatalf("record %d has state %c", i, record.State)
 			}
 		}

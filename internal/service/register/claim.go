@@ -81,7 +81,7 @@ func (r *Register) readClaim(ctx context.Context) (c claim, unchanged time.Durat
 // claim, or if this proposer has seen it expire.
 func (r *Register) Leader(ctx context.Context) (leader idspace.ID, fence uint64, err error) {
 	c, unchanged, err := r.readClaim(ctx)
-	if err != nil || c.term() > 0 && unchanged >= c.term() {
+	if err != nil || (c.term() > 0 && unchanged >= c.term()) {
 		return idspace.ID{}, 0, err
 	}
 	return c.Leader, c.Fence, nil

@@ -84,7 +84,7 @@ func (c *cluster) from(id idspace.ID) SendFunc {
 	return func(ctx context.Context, to idspace.ID, q *wire.RegisterRequest) (*wire.RegisterReply, error) {
 		for range 4 { // A request may be delivered several times.
 			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: the test's virtual time
-			if !c.reaches(id, to) || !c.reliable && rand.IntN(20) == 0 {
+			if !c.reaches(id, to) || (!c.reliable && rand.IntN(20) == 0) {
 				return nil, errLost
 			}
 			reply, err := c.nodes[to].acceptor.Answer(ctx, proto.CloneOf(q))
@@ -92,7 +92,7 @@ func (c *cluster) from(id idspace.ID) SendFunc {
 				continue
 			}
 			time.Sleep(rand.N(30 * time.Millisecond)) // bubble: the test's virtual time
-			if !c.reaches(id, to) || !c.reliable && rand.IntN(20) == 0 {
+			if !c.reaches(id, to) || (!c.reliable && rand.IntN(20) == 0) {
 				return nil, errLost
 			}
 			return reply, err

@@ -92,7 +92,7 @@ func (s *Service) Open(ctx context.Context, name string, members []idspace.ID) (
 		return err
 	})
 	switch {
-	case found || len(members) > 0 && s.node.State() < overlay.StateLeft:
+	case found || (len(members) > 0 && s.node.State() < overlay.StateLeft):
 		return r, nil
 	case errors.Is(err, overlay.ErrNotFound):
 		err = &overlay.OpError{Op: op, Err: fmt.Errorf("%w: there is no register %q yet: name its members to create it", overlay.ErrNotFound, name)}

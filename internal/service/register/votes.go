@@ -104,7 +104,7 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 		}
 	}
 	// During an outage, neither the holders nor the register's other members need be reachable.
-	if 2*responded < len(live) || responded == 0 && suspects > 0 || v.service.node.P2P.CutOff() {
+	if 2*responded < len(live) || (responded == 0 && suspects > 0) || v.service.node.P2P.CutOff() {
 		return false, errNoHolders
 	}
 	return false, nil

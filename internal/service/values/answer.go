@@ -93,7 +93,7 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 		unsure = false
 	}
 	reply := s.pages.reply(v)
-	reply.Unsure = unsure || !m.Here && len(v.Bytes) == 0 && s.mayBeCutOff()
+	reply.Unsure = unsure || (!m.Here && len(v.Bytes) == 0 && s.mayBeCutOff())
 	return reply
 }
 
@@ -104,5 +104,5 @@ func (s *Service) mayBeCutOff() bool {
 	if len(s.neighborIDs()) > 0 {
 		return s.lostNeighbors(resyncInterval)
 	}
-	return s.lostNeighbors(TTL) || s.node.P2P.SavedNeighbors.Restored() && s.catchUp.startedWithin(TTL)
+	return s.lostNeighbors(TTL) || (s.node.P2P.SavedNeighbors.Restored() && s.catchUp.startedWithin(TTL))
 }

@@ -93,7 +93,7 @@ func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.I
 	}
 	var holders []idspace.ID
 	for i, at := range salted {
-		if ranks[i] == 0 || len(holders) == 0 && ranks[i] == slices.Min(ranks) {
+		if ranks[i] == 0 || (len(holders) == 0 && ranks[i] == slices.Min(ranks)) {
 			holders, err = c.handToFirst(ctx, key, v, closestFirst(neighbors, at), holders)
 		}
 	}

@@ -44,7 +44,7 @@ func (m Merged) Do(ctx context.Context, delta DeltaFunc, after []*wire.Clock) (*
 	} else {
 		v, err = m.fetch(ctx, w.acknowledged())
 	}
-	for err == nil || errors.Is(err, errUnsure) && len(after) > 0 {
+	for err == nil || (errors.Is(err, errUnsure) && len(after) > 0) {
 		if result, err := m.decode(v); err != nil || Covers(result.Clocks, after) {
 			return result, err
 		}

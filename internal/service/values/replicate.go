@@ -251,7 +251,7 @@ func (p *placement) update(v Value, roles []Role) {
 		p.since = time.Now()
 	}
 	for i, role := range roles {
-		if resync || role.Root != p.salts[i].root || role.Root && p.change != v.Change {
+		if resync || role.Root != p.salts[i].root || (role.Root && p.change != v.Change) {
 			p.salts[i] = saltPlacement{root: role.Root}
 		}
 	}
@@ -296,7 +296,7 @@ func (c *copier) copy(ctx context.Context, key string, v Value, to target, errp 
 		began := time.Now()
 		err = c.offer(within, key, v, to)
 		cancel()
-		if err != nil && !to.node.IsZero() && (time.Since(began) > c.timeout/2 || to.rootOf.IsZero() && c.hasLeft(err)) {
+		if err != nil && !to.node.IsZero() && (time.Since(began) > c.timeout/2 || (to.rootOf.IsZero() && c.hasLeft(err))) {
 			c.skip(to.node, err)
 		}
 	}
@@ -331,7 +331,7 @@ func (c *copier) offer(ctx context.Context, key string, v Value, to target) erro
 		if err != nil {
 			return err
 		}
-		has := r.Same && r.Version >= v.Version || len(r.Value) > 0 && c.store.Includes(key, valueOf(r), v)
+		has := (r.Same && r.Version >= v.Version) || (len(r.Value) > 0 && c.store.Includes(key, valueOf(r), v))
 		if has && v.Put.Sub(putTime(r.AgeS)) < renewalThreshold {
 			return nil
 		}

@@ -72,7 +72,7 @@ func TestStoreMatchesModel(t *testing.T) {
 				}
 				old, there := model[key]
 				version := rapid.Uint64Range(0, 3).Draw(t, "version")
-				full := size > limits.Bytes || !there && len(model) == limits.Values
+				full := size > limits.Bytes || (!there && len(model) == limits.Values)
 				got, err := s.Put(context.Background(), key, values.Offer{Bytes: []byte(value), Put: put, Version: version}, now)
 				switch {
 				case value[0] == 'x' || now.Sub(put) >= values.TTL:

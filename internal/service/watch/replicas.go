@@ -71,7 +71,7 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 	// A dialer needs the local replica of a service even if nothing is known about the others.
 	useful := func(r overlay.Replica) bool { return r.ID != s.node.Self || isInternal(key) }
 	empty := !slices.ContainsFunc(replicas, useful)
-	if (empty && hadOthers && s.neighborsAreSilent() || s.recentlyIsolated()) && empty {
+	if ((empty && hadOthers && s.neighborsAreSilent()) || s.recentlyIsolated()) && empty {
 		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
 	}
 	return replicas, incomplete

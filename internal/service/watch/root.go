@@ -359,7 +359,7 @@ func (s *Service) notify(sub *subscription, n notification) {
 	d, err := s.send(ctx, sub.watcher, NotifyApp, n.encode())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err == nil && len(d.Reply) == 0 || err != nil && sub.failed {
+	if (err == nil && len(d.Reply) == 0) || (err != nil && sub.failed) {
 		s.unsubscribe(sub)
 	}
 	sub.failed = err != nil

@@ -230,7 +230,7 @@ func (s *Service) handleNotify(_ context.Context, in overlay.Inbound) ([]byte, e
 	}
 	w.changed.Notify()
 	for salt := range w.roots {
-		if n.renewAll || n.moved && salt == int(n.salt) {
+		if n.renewAll || (n.moved && salt == int(n.salt)) {
 			w.roots[salt].renew.Notify()
 		}
 	}

@@ -25,7 +25,7 @@ type Event struct {
 	Kind uint8
 }
 
-func (e Event) before(o Event) bool { return e.At < o.At || e.At == o.At && e.seq < o.seq }
+func (e Event) before(o Event) bool { return e.At < o.At || (e.At == o.At && e.seq < o.seq) }
 
 // Sizes of the timing wheels. A tick is about a millisecond, a page is 4096 ticks (4.3 s), and a
 // year is 1024 pages (73 min). Events in later years share one overflow list.

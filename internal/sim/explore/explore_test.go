@@ -43,7 +43,7 @@ func TestDrawingIsRepeatableAndReachesEveryFault(t *testing.T) {
 		for _, label := range s.labels() {
 			seen[label] = true
 		}
-		seen["runs among legacy nodes"] = seen["runs among legacy nodes"] || min(cfg.Batch, cfg.Objects) >= sim.MinRun && cfg.Legacy > 0
+		seen["runs among legacy nodes"] = seen["runs among legacy nodes"] || (min(cfg.Batch, cfg.Objects) >= sim.MinRun && cfg.Legacy > 0)
 	}
 	for _, label := range []string{"small-batch", "large-batch", "legacy", "runs among legacy nodes"} {
 		if !seen[label] {

@@ -47,7 +47,7 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 // hearPlacement acknowledges and discards pointers and runs. A node that tampers with runs accepts
 // them, because it has to forward them.
 func (b *Band) hearPlacement(self idspace.ID, m wire.Message) (wire.Message, []wire.Message) {
-	if !b.Kinds.Has(Drop) || m.Kind() == wire.KindOffer && tacticOf(self) != discard {
+	if !b.Kinds.Has(Drop) || (m.Kind() == wire.KindOffer && tacticOf(self) != discard) {
 		return m, nil
 	}
 	return nil, b.fakeStoreAck(m)
@@ -90,7 +90,7 @@ func (b *Band) forgeWitnessReply(m *wire.Witness) wire.Message {
 // hearRouted drops a routed request, or replies as if self were the root and had no pointers. With
 // the Drop attack, replies in transit are dropped too.
 func (b *Band) hearRouted(self, from idspace.ID, m *wire.Routed) (wire.Message, []wire.Message) {
-	mine := m.Reply && len(m.Path) == 0 || !m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE
+	mine := (m.Reply && len(m.Path) == 0) || (!m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE)
 	if mine || !b.Kinds.Has(Drop|Root|Catch) {
 		return m, nil
 	}

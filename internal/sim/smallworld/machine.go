@@ -118,7 +118,7 @@ func (m *machine) depart() {
 func (m *machine) due() *timer {
 	var first *timer
 	for i := range m.timers {
-		if t := &m.timers[i]; first == nil || t.at < first.at || t.at == first.at && t.seq < first.seq {
+		if t := &m.timers[i]; first == nil || t.at < first.at || (t.at == first.at && t.seq < first.seq) {
 			first = t
 		}
 	}

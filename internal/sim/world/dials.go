@@ -51,7 +51,7 @@ func (h *Host) Conn(to idspace.ID) env.Conn {
 	switch c := h.conns.Find(to); {
 	case c == nil && !h.dials.Affords(h.world.now, to):
 		return env.Conn{State: env.Unaffordable}
-	case c == nil || c.open && h.world.cfg.Transport == Datagram:
+	case c == nil || (c.open && h.world.cfg.Transport == Datagram):
 		return env.Conn{}
 	case c.open:
 		return env.Conn{State: env.Open, Since: c.since}
@@ -84,7 +84,7 @@ func (h *Host) pollDials() {
 			h.handshake(d)
 		}
 	}
-	if next == 0 || w.now < h.pollAt && h.pollAt <= next {
+	if next == 0 || (w.now < h.pollAt && h.pollAt <= next) {
 		return
 	}
 	h.pollAt = next
@@ -170,7 +170,7 @@ func (h *Host) openLink(d *dial.Dial, peer *Host, reached bool) {
 // accept opens this host's end of a connection that another host has dialed.
 func (h *Host) accept(from *Host) {
 	c := h.conns.Find(from.id)
-	if c == nil || c.open && c.peer != from {
+	if c == nil || (c.open && c.peer != from) {
 		c = &conn{peer: from, since: h.world.now}
 		h.conns.Set(c)
 	}

@@ -131,7 +131,7 @@ func (m *meter) open(now mono.Time, a, b *Host) *meteredConn {
 func (m *meter) close(now mono.Time, a, b *Host) {
 	pair, _ := pairOf(a, b)
 	c, broken := m.conns[pair], a.down || b.down
-	if c == nil || c.pinned && !broken {
+	if c == nil || (c.pinned && !broken) {
 		return
 	}
 	m.advance(min(a.upUntil(now), b.upUntil(now)), c)

@@ -129,7 +129,7 @@ func (w *World) fire(e calendar.Event) {
 	}
 	t.next = w.freeTimer
 	w.freeTimer = e.Arg
-	if !live || w.Hooks.Mute != nil && w.Hooks.Mute(h, k) {
+	if !live || (w.Hooks.Mute != nil && w.Hooks.Mute(h, k)) {
 		return
 	}
 	w.note(uint64(h.number), uint64(k.Machine)<<8|uint64(k.What), k.N)

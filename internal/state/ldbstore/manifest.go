@@ -28,7 +28,7 @@ func recoverFiles(dir string) error {
 	if err != nil {
 		return err
 	}
-	if err := v.Close(); err != nil || !v.damaged && logBytes(dir) == 0 {
+	if err := v.Close(); err != nil || (!v.damaged && logBytes(dir) == 0) {
 		return err
 	}
 	open := leveldb.OpenFile

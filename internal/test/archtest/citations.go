@@ -48,7 +48,7 @@ func citations(t *Tree) (found []Finding) {
 
 func badCitations(sections map[string]map[string]bool, comment string) (bad []string) {
 	for _, m := range citation.FindAllStringSubmatch(comment, -1) {
-		if known, ok := sections["docs/"+m[1]]; !ok || m[2] != "" && !known[m[2]] {
+		if known, ok := sections["docs/"+m[1]]; !ok || (m[2] != "" && !known[m[2]]) {
 			bad = append(bad, "cites "+m[0]+", which does not exist")
 		}
 	}

@@ -47,7 +47,7 @@ func startsHandshake(d *Folder, n ast.Node) bool {
 		return false
 	}
 	name, args := sel.Sel.Name, len(call.Args)
-	return name == "DialPeer" || name == "Connect" && args == 2 || name == "Dial" && args == 3 && !call.Ellipsis.IsValid()
+	return name == "DialPeer" || (name == "Connect" && args == 2) || (name == "Dial" && args == 3 && !call.Ellipsis.IsValid())
 }
 
 // check reports the calls without a line, and the lines without a call.

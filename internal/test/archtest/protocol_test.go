@@ -48,7 +48,7 @@ func protocol(t *testing.T) (text string, rows map[string][][]string) {
 	for line := range strings.Lines(string(b)) {
 		line = strings.TrimSpace(line)
 		switch {
-		case strings.HasPrefix(line, "#") || strings.HasPrefix(line, "`") && strings.HasSuffix(line, "`"):
+		case strings.HasPrefix(line, "#") || (strings.HasPrefix(line, "`") && strings.HasSuffix(line, "`")):
 			under = nil
 			for _, m := range quoted.FindAllStringSubmatch(line, -1) {
 				under = append(under, m[1])

@@ -85,7 +85,7 @@ func impure(names map[string]string, n ast.Node) string {
 }
 
 func impureName(imported, name string) string {
-	if contains(forbiddenNames[imported], name) || imported == "math/rand/v2" && !seededRandNames[name] {
+	if contains(forbiddenNames[imported], name) || (imported == "math/rand/v2" && !seededRandNames[name]) {
 		return imported + "." + name
 	}
 	return ""

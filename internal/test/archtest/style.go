@@ -106,7 +106,7 @@ func inside(places []ast.Node, n ast.Node) bool {
 
 func skips(call *ast.CallExpr) bool {
 	sel, ok := call.Fun.(*ast.SelectorExpr)
-	if !ok || sel.Sel.Name != "Skip" && sel.Sel.Name != "Skipf" && sel.Sel.Name != "SkipNow" {
+	if !ok || (sel.Sel.Name != "Skip" && sel.Sel.Name != "Skipf" && sel.Sel.Name != "SkipNow") {
 		return false
 	}
 	for _, arg := range call.Args {

@@ -270,7 +270,7 @@ func TestReinstalledSeed(t *testing.T) {
 				time.Sleep(100 * time.Second)
 				links := fresh.Status().Links
 				warnings := fmt.Sprint(a.Status().Warnings)
-				if c.warning == "" && (links != 2 || warnings != "[]") || c.warning != "" && (links > 0 || !strings.Contains(warnings, c.warning)) {
+				if (c.warning == "" && (links != 2 || warnings != "[]")) || (c.warning != "" && (links > 0 || !strings.Contains(warnings, c.warning))) {
 					t.Errorf("the new seed has %d links; warnings: %s", links, warnings)
 				}
 				if _, err := join(); (err == nil) != (c.warning == "") || strings.Contains(fmt.Sprint(err), "UDP") {

@@ -371,7 +371,7 @@ func (m *model) serversOf(object int, since time.Time) (must, may []string) {
 	for _, member := range m.members {
 		l := member.serves[object]
 		// A server that is down at the deadline sends no withdrawal, so its pointers have to expire.
-		lingers := l.possibleAt(member.stopped) && (member.state == modelCrashed || l.earliest.Before(member.restarted) && since.Sub(member.restarted) < modelRepairTime)
+		lingers := l.possibleAt(member.stopped) && (member.state == modelCrashed || (l.earliest.Before(member.restarted) && since.Sub(member.restarted) < modelRepairTime))
 		if (l.possibleAt(since) || lingers) && member.state != modelLeft {
 			may = append(may, member.name)
 		}

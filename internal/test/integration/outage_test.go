@@ -93,7 +93,7 @@ func (h *home) checkLookups(servers []int, random *rand.Rand) {
 		if server >= laptops && err == nil { // A laptop may hold its pointer from an earlier merge.
 			want = nil
 		}
-		if !errors.Is(err, want) || err == nil && ids[0] != h.nodes[server].ID() {
+		if !errors.Is(err, want) || (err == nil && ids[0] != h.nodes[server].ID()) {
 			h.t.Errorf("uplink down: %v; node %d finds object %d of node %d at %v: %v, want %v", h.down, from, object, server, ids, err, want)
 		}
 	}

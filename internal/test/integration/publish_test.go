@@ -142,7 +142,7 @@ func testWithdrawalDuringOutage(t *testing.T, again bool) {
 	}
 	sleep(90 * time.Second)
 	for i, g := range append(slices.Clone(together), alone) {
-		if ids, err := nodetest.Replicas(t, others[i%len(others)], g, tapestry.Fresh()); len(ids) > 0 || err != nil && !errors.Is(err, tapestry.ErrNotFound) {
+		if ids, err := nodetest.Replicas(t, others[i%len(others)], g, tapestry.Fresh()); len(ids) > 0 || (err != nil && !errors.Is(err, tapestry.ErrNotFound)) {
 			t.Errorf("object %d is found: %v, %v", i, ids, err)
 		}
 	}

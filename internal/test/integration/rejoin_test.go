@@ -229,7 +229,7 @@ func TestReconnectAfterOutage(t *testing.T) {
 					}
 					time.Sleep(outage)
 					for i, n := range nodes {
-						if s := n.Status(); s.Links == 0 && (s.Ready || !s.Isolated) || s.Links > 0 && s.Isolated {
+						if s := n.Status(); (s.Links == 0 && (s.Ready || !s.Isolated)) || (s.Links > 0 && s.Isolated) {
 							t.Errorf("node %d has %d links, but is ready: %v, isolated: %v", i, s.Links, s.Ready, s.Isolated)
 						}
 					}

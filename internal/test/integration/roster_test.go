@@ -182,7 +182,7 @@ func TestRemovalCutsOffAHostThatIgnoresIt(t *testing.T) {
 			sleep(time.Minute) // The laptop learns to route through the outdated member.
 		}
 		for _, m := range (<-result).Members {
-			if m.Admitted != (m.ID != laptop.ID()) || m.Admitted && (m.Outdated != (m.ID == old.ID()) || m.Confirmed == m.Outdated) {
+			if m.Admitted != (m.ID != laptop.ID()) || (m.Admitted && (m.Outdated != (m.ID == old.ID()) || m.Confirmed == m.Outdated)) {
 				t.Errorf("result: %+v", m)
 			}
 		}

@@ -178,7 +178,7 @@ func TestRouteToAllWithDeadServer(t *testing.T) {
 			began := time.Now()
 			text := fmt.Sprint(i)
 			r, err := nodes[7].RouteToAll(t.Context(), g, "news", []byte(text))
-			if took := time.Since(began); err != nil || r.Handled != 4 || took > 10*time.Second || i > 0 && took > time.Second {
+			if took := time.Since(began); err != nil || r.Handled != 4 || took > 10*time.Second || (i > 0 && took > time.Second) {
 				t.Errorf("message %d after %v: %+v, %v", i, took, r, err)
 			}
 			s.check(t, text, 4)
@@ -300,7 +300,7 @@ func sendWhileAway(t *testing.T, c *nodetest.Cluster, messages int, away time.Du
 	for i := range messages {
 		calls.Go(func() {
 			r, err := c.Live[0].RouteToAll(within(t, 5*time.Second), topic, app, make([]byte, 1<<10))
-			if err != nil || r.Handled+r.Failed != 2 || r.Handled > 1 && absent.received(t) == 0 {
+			if err != nil || r.Handled+r.Failed != 2 || (r.Handled > 1 && absent.received(t) == 0) {
 				t.Errorf("message %d: %+v, %v", i, r, err)
 			}
 		})

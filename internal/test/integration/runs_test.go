@@ -43,7 +43,7 @@ func checkServers(t *testing.T, nodes []*tapestry.Node, gs []tapestry.GUID, serv
 	for _, n := range nodes {
 		for i := 0; i < len(gs); i += 1 + len(gs)/8 {
 			got, err := nodetest.Replicas(t, n, gs[i])
-			if !slices.Equal(got, servers) || len(servers) == 0 && !errors.Is(err, tapestry.ErrNotFound) {
+			if !slices.Equal(got, servers) || (len(servers) == 0 && !errors.Is(err, tapestry.ErrNotFound)) {
 				t.Fatalf("%s finds object %d at %v (%v), want %v", n.ID().Short(), i, got, err, servers)
 			}
 		}

@@ -140,7 +140,7 @@ func (s *socket) WriteTo(b []byte, to net.Addr) (int, error) {
 func (s *socket) ReadFrom(b []byte) (int, net.Addr, error) {
 	for {
 		n, from, err := s.SimConn.ReadFrom(b)
-		if err != nil || s.net.faults.Arrives(s.net.indexOf(from), s.index) && !s.net.lost() {
+		if err != nil || (s.net.faults.Arrives(s.net.indexOf(from), s.index) && !s.net.lost()) {
 			return n, from, err
 		}
 	}

@@ -78,7 +78,7 @@ func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done
 	}
 	size := b.probableSize()
 	waited := c.store.Arrives(b.Digest) // cacheServes waits for that download
-	if size > 0 && !c.isSmallRange(r, b.Digest, size) || c.cacheServes(r, b) {
+	if (size > 0 && !c.isSmallRange(r, b.Digest, size)) || c.cacheServes(r, b) {
 		return false, nil
 	}
 	// A range that starts the download is served by it, so that the origin sends its bytes once.
@@ -94,7 +94,7 @@ func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done
 	if err != nil {
 		return errors.Is(err, ErrRange), err
 	}
-	if !resp.partial || resp.size != size && !c.isSmallRange(r, b.Digest, resp.size) {
+	if !resp.partial || (resp.size != size && !c.isSmallRange(r, b.Digest, resp.size)) {
 		resp.Close()
 		return false, nil
 	}
@@ -196,7 +196,7 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 	}
 	want, _ := requestedRange(r, size)
 	fromOrigin := c.originSupplies(d, want.from)
-	if file.Verified() || !c.isSmallRange(r, d, size) || fromOrigin && c.suitsSegment(want) {
+	if file.Verified() || !c.isSmallRange(r, d, size) || (fromOrigin && c.suitsSegment(want)) {
 		return true
 	}
 	if !fromOrigin && want.length() >= minSegment && c.ranges.total(d) > size/rangeShare {

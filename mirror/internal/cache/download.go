@@ -104,7 +104,7 @@ func (d *download) run(ctx context.Context) (err error) {
 	defer func() { d.releaseClaim(err == nil && !d.transient && !d.private(d.digest)) }()
 	defer d.chains.setPosition(d.digest, position{})
 	began := time.Now()
-	d.originOnly = d.originOnly || d.blob.isTiny() && d.waste.left() < maxWaste/2
+	d.originOnly = d.originOnly || (d.blob.isTiny() && d.waste.left() < maxWaste/2)
 	err = d.receive(ctx)
 	if d.lackedRoom.Load() && (errors.Is(err, ErrNotFound) || errors.Is(err, ErrUnavailable)) {
 		err = blobs.ErrNoRoom // A transient download can use that peer.
@@ -154,7 +154,7 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	helpers := d.helpers(first, r)
 	for _, p := range helpers {
 		helper := d.newPeer(ctx, p)
-		helper.Witness = !d.usable(p.ID) || d.inZone(first.peer.ID) && !d.inZone(p.ID)
+		helper.Witness = !d.usable(p.ID) || (d.inZone(first.peer.ID) && !d.inZone(p.ID))
 		f.Peers = append(f.Peers, helper)
 	}
 	if d.hasOrigin() {

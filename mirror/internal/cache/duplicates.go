@@ -79,7 +79,7 @@ func (all *duplicates) dropSettled() {
 			continue
 		}
 		all.seen[d] = cmp.Or(before[d], time.Now())
-		if c.shared.inHubCache(d) || time.Since(all.seen[d]) >= unpackTime && len(all.held) < maxHeld {
+		if c.shared.inHubCache(d) || (time.Since(all.seen[d]) >= unpackTime && len(all.held) < maxHeld) {
 			all.drop(d)
 		}
 	}

@@ -24,7 +24,7 @@ func (s *session) OpenObject(ctx context.Context, g tapestry.GUID) (transfer.Obj
 	size, err := s.file.Size()
 	data := &blobData{session: s, reader: s.file}
 	o := transfer.Object{Data: data, Size: size}
-	if err != nil || size <= blobs.PartSize && s.file.Whole() {
+	if err != nil || (size <= blobs.PartSize && s.file.Whole()) {
 		return o, err
 	}
 	states, v, err := s.statesOf(ctx, s.digest, s.file)
@@ -89,7 +89,7 @@ func (d *blobData) ReadSome(_ context.Context, p []byte, off int64) (n int, err 
 	if _, err = d.reader.Seek(off, io.SeekStart); err == nil {
 		n, err = d.reader.Read(p)
 	}
-	if n == 0 && err != nil || d.session.hidden() {
+	if (n == 0 && err != nil) || d.session.hidden() {
 		return 0, errInterrupted
 	}
 	return n, nil

@@ -110,7 +110,7 @@ func (s *peerStream) roundTrip(path string, want span, header http.Header) (*htt
 		return nil, err
 	}
 	s.limiter.left = math.MaxInt64
-	if resp.StatusCode == http.StatusPartialContent || resp.StatusCode == http.StatusSwitchingProtocols && header != nil {
+	if resp.StatusCode == http.StatusPartialContent || (resp.StatusCode == http.StatusSwitchingProtocols && header != nil) {
 		return resp, s.stream.SetDeadline(time.Time{})
 	}
 	r := &refusal{status: resp.StatusCode, whole: resp.Header.Get(headerWhole) == "true", head: resp.Header.Get(headerHead) == "true"}

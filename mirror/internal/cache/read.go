@@ -118,7 +118,7 @@ func (c *Cache) Put(d Digest, data []byte) error {
 func (c *Cache) openSized(ctx context.Context, b Blob, verify bool) (file *blobs.Reader, size int64, err error) {
 	for range maxAttempts {
 		if file, err = c.open(ctx, b, verify); err != nil {
-			if errors.Is(err, blobs.ErrWrong) || errors.Is(err, ErrNotFound) && b.Origin != nil {
+			if errors.Is(err, blobs.ErrWrong) || (errors.Is(err, ErrNotFound) && b.Origin != nil) {
 				continue
 			}
 			return nil, 0, err

@@ -108,7 +108,7 @@ func (d *download) tryChain(ctx context.Context, r *round) *peerStream {
 	}
 	var peers []peer.AddrInfo
 	for _, f := range r.forks {
-		if resumes || !r.metChain && !d.usable(f.follower) || f.whole && time.Since(r.began) > chainTimeout {
+		if resumes || (!r.metChain && !d.usable(f.follower)) || (f.whole && time.Since(r.began) > chainTimeout) {
 			delete(r.asked, f.peer.ID)
 			peers = append(peers, f.peer)
 		}
@@ -149,7 +149,7 @@ func (d *download) noteRefusal(r *round, p peer.AddrInfo, mode joinMode, err err
 	if refused.temporary() {
 		r.forks = append(r.forks, fork{p, refused.follower().ID, refused.whole})
 		r.busy = r.busy || refused.whole
-		r.metChain = r.metChain || !refused.whole && d.mayQueue()
+		r.metChain = r.metChain || (!refused.whole && d.mayQueue())
 	}
 }
 
@@ -168,5 +168,5 @@ func (d *download) usable(p peer.ID) bool {
 	if p == d.cfg.Host.ID() || d.excluded.has(p) {
 		return false
 	}
-	return d.sources.Healthy(string(p)) || !d.hasOrigin() && !d.sources.Banned(string(p))
+	return d.sources.Healthy(string(p)) || (!d.hasOrigin() && !d.sources.Banned(string(p)))
 }

@@ -49,7 +49,7 @@ func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
 		set = existing
 	}
 	set.lock()
-	if time.Since(set.used) > shardSetTTL || !set.retry.IsZero() && time.Now().After(set.retry) {
+	if time.Since(set.used) > shardSetTTL || (!set.retry.IsZero() && time.Now().After(set.retry)) {
 		shards, err := b.ListSet(c.ctx)
 		c.planShards(set, b.Set, shards)
 		set.retry = time.Time{}
@@ -115,7 +115,7 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	}
 	excess := -set.quota
 	for _, s := range set.shards {
-		if s.Digest == b.Digest || c.store.Arrives(s.Digest) && !c.store.IsTransient(s.Digest) || c.store.Has(s.Digest) {
+		if s.Digest == b.Digest || (c.store.Arrives(s.Digest) && !c.store.IsTransient(s.Digest)) || c.store.Has(s.Digest) {
 			excess += s.Size
 		}
 	}

@@ -87,7 +87,7 @@ func (c *Cache) awaitTransient(ctx context.Context, b Blob) (*blobs.Reader, erro
 // download proves that the others are right.
 func readsToEnd(r *http.Request) bool {
 	want, ok := requestedRange(r, math.MaxInt64)
-	return r.Header.Get("Range") == "" || ok && want.to == math.MaxInt64
+	return r.Header.Get("Range") == "" || (ok && want.to == math.MaxInt64)
 }
 
 // sendTransient responds from a transient download, and closes body. It reports whether it has

@@ -137,7 +137,7 @@ func addImages(tags map[string]ocispec.Descriptor, namespace *bbolt.Bucket, over
 	return images.ForEachBucket(func(name []byte) error {
 		_, exists := tags[string(name)]
 		target := images.Bucket(name).Bucket([]byte("target"))
-		if target == nil || exists && !override {
+		if target == nil || (exists && !override) {
 			return nil
 		}
 		size, _ := binary.Varint(target.Get([]byte("size")))

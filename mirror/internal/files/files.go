@@ -31,7 +31,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
-	case invalid != nil || from.Host == "" || from.User != nil || from.Scheme != "https" && !(from.Scheme == "http" && origin.IsLoopback(from.Host)):
+	case invalid != nil || from.Host == "" || from.User != nil || (from.Scheme != "https" && !(from.Scheme == "http" && origin.IsLoopback(from.Host))):
 		http.Error(w, fmt.Sprintf("from: %q: want the file's https URL, without a password", r.URL.Query().Get("from")), http.StatusBadRequest)
 		return
 	case !h.Gate.Lists(from.Host) && !h.Gate.Lists(from.Hostname()):

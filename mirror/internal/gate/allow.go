@@ -36,7 +36,7 @@ func (r *request) allow(ctx context.Context, consent *Consent, copy cache.Copy) 
 		r.gate.prove(r.Digest, r.grants(*consent)...)
 	}
 	r.mu.Lock()
-	r.unconfirmed = r.unconfirmed || ok && consent == nil
+	r.unconfirmed = r.unconfirmed || (ok && consent == nil)
 	r.mu.Unlock()
 	switch {
 	case ok && c.Peer && c.Known():
@@ -76,7 +76,7 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 		return consent, r.matches(consent, c) && r.originHas(ctx, consent, c)
 	}
 	pending := c.Pending != nil && c.Pending.Scope == r.Scope
-	if c.exposed || r.covers(c.Record, consent.Credential) || pending && r.includes(*c.Pending, consent.Credential) {
+	if c.exposed || r.covers(c.Record, consent.Credential) || (pending && r.includes(*c.Pending, consent.Credential)) {
 		return consent, true
 	}
 	checked, allowed, err := r.startCheck().await(ctx, grace, func() bool { return r.allowInOutage(ctx, c) })
@@ -115,7 +115,7 @@ func (r *request) isKnownReader(c origin.Credential) bool {
 // matches reports whether a consent is for this blob. Object stores report no digest, but a sign-in
 // page does not happen to have the size of a large blob.
 func (r *request) matches(consent *Consent, c candidate) bool {
-	return consent.Exact || c.Size == consent.Size && c.Size > sampleSize || c.exposed || r.resumes(consent, c)
+	return consent.Exact || (c.Size == consent.Size && c.Size > sampleSize) || c.exposed || r.resumes(consent, c)
 }
 
 // originHas reports whether the origin has proven that it has the blob, or need not.
@@ -130,7 +130,7 @@ func (r *request) originHas(ctx context.Context, consent *Consent, c candidate) 
 	case c.Known() || c.Pending != nil:
 		return false // it is private, and from another origin
 	}
-	return r.Trusted || !r.manifest && r.sample(ctx, consent, c)
+	return r.Trusted || (!r.manifest && r.sample(ctx, consent, c))
 }
 
 // stillPublic reports whether a copy has a grant for everyone that no refusal overrides.
@@ -147,7 +147,7 @@ func (r *request) resumes(consent *Consent, c candidate) bool {
 	same := func(g provenance.Grant) bool {
 		return g.Scope == own.Scope && (g.Principal == own.Principal || g.Principal == provenance.Everyone)
 	}
-	return c.Partial && (c.Pending != nil && same(*c.Pending) || slices.ContainsFunc(c.Grants, same))
+	return c.Partial && ((c.Pending != nil && same(*c.Pending)) || slices.ContainsFunc(c.Grants, same))
 }
 
 const (

@@ -138,7 +138,7 @@ func (g *Gate) runClassification(c classification) {
 	s := g.subject(c.Access, c.credential)
 	timely := time.Since(c.succeeded) <= maxClassifyDelay
 	err := c.repeat(g.withFreshness(ctx, c.Access, origin.Credential{}, c.existed))
-	refused := origin.Denied(err) || origin.Missing(err) && !isDefinite(err) // the client has received it
+	refused := origin.Denied(err) || (origin.Missing(err) && !isDefinite(err)) // the client has received it
 	if refused && !c.Auxiliary {
 		g.refuse(c.Access, origin.Credential{})
 	}
@@ -175,7 +175,7 @@ func (r *request) classify(consent Consent) <-chan struct{} {
 	g := r.gate
 	repeat := func(ctx context.Context) error {
 		location, _ := g.Ledger.Get(r.Digest).At(r.Scope)
-		if r.PlainFile || consent.inherited && location.Public {
+		if r.PlainFile || (consent.inherited && location.Public) {
 			return nil
 		}
 		if _, known := g.publicSince(r.Access, r.Digest.String()); !known {
@@ -214,7 +214,7 @@ func (r *request) probeAnonymously(ctx context.Context, size int64) error {
 		return err
 	case r.conclusive(got):
 		g.admit(g.subject(r.Access, origin.Credential{}), sent)
-	case !got.Exact && (!g.isPublic(r.Access) || got.Size != size && got.Size != 0):
+	case !got.Exact && (!g.isPublic(r.Access) || (got.Size != size && got.Size != 0)):
 		return nil // it may be a sign-in page
 	}
 	g.public.Put(publicKey{r.Scope, r.Digest.String()}, sent)
@@ -243,7 +243,7 @@ func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 		}
 		sent := time.Now()
 		got, err := g.fetch(ctx, q, origin.Credential{})
-		if origin.Missing(err) && !origin.Hidden(err) && r.Status >= http.StatusBadRequest || errors.Is(err, errRedacted) {
+		if (origin.Missing(err) && !origin.Hidden(err) && r.Status >= http.StatusBadRequest) || errors.Is(err, errRedacted) {
 			return nil
 		}
 		if err != nil {

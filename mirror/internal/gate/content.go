@@ -102,7 +102,7 @@ func (g *Gate) inheritConsent(c *Content, consume bool) {
 	if !ok && !consume && !c.PlainFile {
 		t, ok = g.ranges.Get(key)
 	}
-	if ok && c.Consent == nil && (t.stale && !t.legacy || !g.refusedHere(g.subject(c.Access, t.Credential), t.Time)) {
+	if ok && c.Consent == nil && ((t.stale && !t.legacy) || !g.refusedHere(g.subject(c.Access, t.Credential), t.Time)) {
 		c.Consent = &t
 	}
 	if consume {

@@ -57,7 +57,7 @@ func (r *request) recordMissing(ctx context.Context, c origin.Credential) {
 	if origin.Missing(err) && !origin.Hidden(err) {
 		r.markGone(origin.Credential{})
 	}
-	if isExplicitRefusal(err) || err != nil && g.wasPublic(r.Access) {
+	if isExplicitRefusal(err) || (err != nil && g.wasPublic(r.Access)) {
 		r.markGone(c)
 	} else {
 		g.refuse(r.Access, c)
@@ -71,7 +71,7 @@ func (r *request) markGone(c origin.Credential) {
 	s := g.subject(r.Access, c)
 	record := g.Ledger.Get(r.Digest)
 	own := func(grant provenance.Grant) bool { return subject{grant.Scope, grant.Principal} == s }
-	if slices.ContainsFunc(record.Grants, own) || record.In(r.Scope) && g.admittedHere(s, ever) {
+	if slices.ContainsFunc(record.Grants, own) || (record.In(r.Scope) && g.admittedHere(s, ever)) {
 		g.Ledger.MarkGone(r.Digest, r.Scope)
 		g.reannounce([]blobs.Digest{r.Digest})
 	}

@@ -52,7 +52,7 @@ func (g *Gate) negotiate(a Access, try func(origin.Credential) error) (origin.Cr
 	var unconfirmed bool
 	used, err := g.tryEach(a, g.credentials(a), func(c origin.Credential) error {
 		err := try(c)
-		unconfirmed = unconfirmed || c == a.Client && errors.Is(err, errUnconfirmed)
+		unconfirmed = unconfirmed || (c == a.Client && errors.Is(err, errUnconfirmed))
 		return err
 	})
 	if err != nil && unconfirmed { // the mirror's credentials have done worse than the client's
@@ -77,7 +77,7 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 				g.refuse(a, c)
 			}
 		case origin.Missing(err):
-			if last && !c.Anonymous() || isDefinite(err) || g.isPublic(a) {
+			if (last && !c.Anonymous()) || isDefinite(err) || g.isPublic(a) {
 				return c, err // otherwise the origin may be hiding a private repository
 			}
 		case !dependsOnCredential(err):
@@ -92,7 +92,7 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 func dependsOnCredential(err error) bool {
 	return origin.Status(err) == http.StatusTooManyRequests || errors.Is(err, origin.ErrNotContent) ||
 		errors.Is(err, errRedacted) || errors.Is(err, errUnconfirmed) ||
-		errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err)
+		(errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err))
 }
 
 // isSignIn reports whether err is a redirect to a page. A page in place of the content is more

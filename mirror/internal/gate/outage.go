@@ -54,7 +54,7 @@ func (r *request) entitled(ctx context.Context, record provenance.Record) bool {
 	if !ok || location.Gone || r.PlainFile {
 		return false
 	}
-	return location.Public && g.admitted(ctx, subject{r.Scope, provenance.Everyone}) || r.anyReader(ctx, credentials)
+	return (location.Public && g.admitted(ctx, subject{r.Scope, provenance.Everyone})) || r.anyReader(ctx, credentials)
 }
 
 func (r *request) anyReader(ctx context.Context, credentials []origin.Credential) bool {
@@ -83,7 +83,7 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 	credentials := g.candidates(r.Access)
 	pending := c.Pending != nil && c.Pending.Principal != nobody
 	switch {
-	case r.recalled.Exact && r.Trusted && (c.From(r.originID()) || !c.Known() && !pending):
+	case r.recalled.Exact && r.Trusted && (c.From(r.originID()) || (!c.Known() && !pending)):
 		return true // the hub has named this digest, in a response that the client may have
 	case pending:
 		return c.Pending.Origin == r.originID() && r.holds(ctx, credentials, *c.Pending)
@@ -92,7 +92,7 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 	case g.cfg.Origin.Offline, r.recalled.legacy:
 		return true // in a release without provenance, a tag vouched for all parts of its image
 	}
-	return (c.exposed || c.Partial && !g.cfg.Private && c.Pending != nil) && !r.refused(ctx, credentials)
+	return (c.exposed || (c.Partial && !g.cfg.Private && c.Pending != nil)) && !r.refused(ctx, credentials)
 }
 
 // refused reports whether the origin has refused all of these credentials in the request's scope.
@@ -130,7 +130,7 @@ func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Re
 		}
 		r.Credential = candidates[i]
 		r.Stale = true
-		if !found || r.success() && !best.success() || r.success() == best.success() && r.Time.After(best.Time) {
+		if !found || (r.success() && !best.success()) || (r.success() == best.success() && r.Time.After(best.Time)) {
 			best, found = r, true
 		}
 	}

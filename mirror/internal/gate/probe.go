@@ -52,7 +52,7 @@ func (r *request) startCheck() *call[Consent] {
 // the body of a 404 shows whether the registry hides the whole repository, unless the manifest is
 // known to exist.
 func NeedsGet(err error, exists bool) bool {
-	return origin.RejectsHead(err) || origin.Missing(err) && !exists
+	return origin.RejectsHead(err) || (origin.Missing(err) && !exists)
 }
 
 // drainTimeout bounds the wait for the one byte of a probe's body.
@@ -66,7 +66,7 @@ func (r *request) probe(ctx context.Context, c origin.Credential) (Consent, erro
 	}
 	if !r.gate.noHead.Has(r.Host) {
 		consent, err := r.send(ctx, q)
-		if s := origin.Status(err); s == 0 || origin.Unavailable(err) && s != http.StatusNotImplemented {
+		if s := origin.Status(err); s == 0 || (origin.Unavailable(err) && s != http.StatusNotImplemented) {
 			return consent, err
 		}
 	}
@@ -91,7 +91,7 @@ func (r *request) probeManifest(ctx context.Context, q origin.Request) (Consent,
 	earlier := r.consent()
 	exists := earlier != nil && earlier.Credential != q.Credential
 	if earlier != nil || r.gate.stored(r.Digest) || r.gate.Cache.OnPeers(ctx, r.Digest) {
-		if consent, err := r.send(ctx, q); consent.Exact || err != nil && !NeedsGet(err, exists) {
+		if consent, err := r.send(ctx, q); consent.Exact || (err != nil && !NeedsGet(err, exists)) {
 			return consent, err
 		}
 	}

@@ -132,7 +132,7 @@ func (q *request) serveAPI() error {
 		return q.gate.Send(ctx, send)
 	}
 	result, err := q.gate.Resolve(q.r.Context(), query)
-	if errors.Is(err, origin.ErrUncacheable) || errors.Is(err, origin.ErrNotContent) && q.resource.verb == "" {
+	if errors.Is(err, origin.ErrUncacheable) || (errors.Is(err, origin.ErrNotContent) && q.resource.verb == "") {
 		return q.relay(send)
 	}
 	if err != nil {

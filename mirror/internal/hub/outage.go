@@ -74,7 +74,7 @@ func (q *request) recall(key responses.Key, lookup gate.Lookup) (gate.Result, bo
 	if !commitForm.MatchString(commit) {
 		head, ok := lookup(q.commitKey())
 		switch {
-		case !ok || hasLiteral && !head.Time.After(literal.Time):
+		case !ok || (hasLiteral && !head.Time.After(literal.Time)):
 			return literal, hasLiteral
 		case head.Status != http.StatusOK:
 			return head, true

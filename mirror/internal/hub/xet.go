@@ -38,7 +38,7 @@ func withoutXetHashes(document []byte) (result []byte, changed bool) {
 }
 
 func appendWithoutXet(out []byte, value gjson.Result) []byte {
-	if !value.IsObject() && !value.IsArray() || !strings.Contains(value.Raw, `"xetHash"`) {
+	if (!value.IsObject() && !value.IsArray()) || !strings.Contains(value.Raw, `"xetHash"`) {
 		return append(out, value.Raw...)
 	}
 	if value.IsObject() && value.Get("xetHash").Exists() && max(value.Get("size").Int(), value.Get("lfs.size").Int()) <= maxHTTPSize {

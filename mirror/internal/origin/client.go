@@ -141,7 +141,7 @@ func (c *Client) Do(ctx context.Context, q Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.StatusCode < 300 || q.StopAtRedirect && resp.StatusCode < 400 {
+	if resp.StatusCode < 300 || (q.StopAtRedirect && resp.StatusCode < 400) {
 		return resp, nil
 	}
 	resp.Body.Close()

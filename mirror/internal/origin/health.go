@@ -76,7 +76,7 @@ func (h *health) report(host string, err error, took time.Duration) {
 		state = &hostHealth{since: time.Now()}
 		h.hosts.Add(host, state)
 	}
-	if !failing || isCertificateError(err) && !isCertificateError(state.err) {
+	if !failing || (isCertificateError(err) && !isCertificateError(state.err)) {
 		logger.Warnw("cannot reach an origin; what is not cached bypasses the mirror", "condition", "mirror_origin_unreachable", "host", host, "error", err)
 	}
 	state.err, state.last, state.open = err, time.Now(), took >= slowFailure

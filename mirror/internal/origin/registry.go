@@ -56,7 +56,7 @@ func parseRegistry(r Registry) (registry, error) {
 		return registry{Registry: r}, nil
 	}
 	u, err := url.Parse(r.Upstream)
-	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || u.Scheme != "https" && u.Scheme != "http" {
+	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || (u.Scheme != "https" && u.Scheme != "http") {
 		return registry{}, errors.New("upstream: want a URL without a password, such as https://harbor.example.org/dockerhub")
 	}
 	// containerd's hosts.toml spells the same upstream with /v2 before the project.

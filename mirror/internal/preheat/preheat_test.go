@@ -31,7 +31,7 @@ func TestParseName(t *testing.T) {
 		"hf://" + strings.Repeat("a", maxName): "",
 	} {
 		n, err := ParseName(text)
-		if got := n.WithDefaultReference().String(); (err != nil) != (want == "") || err == nil && got != want {
+		if got := n.WithDefaultReference().String(); (err != nil) != (want == "") || (err == nil && got != want) {
 			t.Errorf("%s: got %s, %v, want %q", text, got, err, want)
 		}
 	}
@@ -49,7 +49,7 @@ func TestChoosePlatform(t *testing.T) {
 	} {
 		p, _ := ParsePlatform(text)
 		got, err := choose(index, p)
-		if got != want || want == "" && !strings.Contains(err.Error(), "(it has: linux/386, linux/amd64,") {
+		if got != want || (want == "" && !strings.Contains(err.Error(), "(it has: linux/386, linux/amd64,")) {
 			t.Errorf("%s: got %q, %v, want %q", text, got, err, want)
 		}
 	}

@@ -134,7 +134,7 @@ func (l *Ledger) Public(d blobs.Digest) bool {
 	l.mu.RLock()
 	defer l.mu.RUnlock()
 	e := l.entries[d]
-	return e.Public() || e.started && e.Pending.Principal == Everyone
+	return e.Public() || (e.started && e.Pending.Principal == Everyone)
 }
 
 // Start records the grant under which a download begins.
@@ -283,7 +283,7 @@ func (l *Ledger) write(file *os.File, digests []blobs.Digest, sync bool) error {
 func (l *Ledger) rewrite(prune bool) {
 	var digests []blobs.Digest
 	for d, e := range l.entries {
-		if !prune || time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven) || l.stored(d) {
+		if !prune || (time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven)) || l.stored(d) {
 			digests = append(digests, d)
 			continue
 		}

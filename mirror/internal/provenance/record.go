@@ -111,7 +111,7 @@ func (r Record) withLocation(l Location) Record {
 	}
 	if old, ok := r.At(l.Scope); ok {
 		public := old.Public || l.Public
-		if old.Gone == l.Gone && l.Time.Sub(old.Time) < precision || l.Time.Before(old.Time) {
+		if (old.Gone == l.Gone && l.Time.Sub(old.Time) < precision) || l.Time.Before(old.Time) {
 			l = old
 		}
 		l.Public = public && !l.Gone
@@ -131,7 +131,7 @@ const precision = time.Minute
 func (r Record) with(g Grant) Record {
 	r = r.withOrigin(g.Origin)
 	i := slices.IndexFunc(r.Grants, g.renews)
-	if !r.From(g.Origin) || i >= 0 && g.Time.Sub(r.Grants[i].Time) < precision {
+	if !r.From(g.Origin) || (i >= 0 && g.Time.Sub(r.Grants[i].Time) < precision) {
 		return r
 	}
 	r.Grants = append(without(r.Grants, g.renews), g)

@@ -47,7 +47,7 @@ func (p *pull) rewriteLinks(h http.Header) {
 	for i, value := range h["Link"] {
 		h["Link"][i] = linkTarget.ReplaceAllStringFunc(value, func(target string) string {
 			link, err := url.Parse(target[1 : len(target)-1])
-			if err != nil || link.Host != "" && path.Base(link.Path) != path.Base(p.r.URL.Path) {
+			if err != nil || (link.Host != "" && path.Base(link.Path) != path.Base(p.r.URL.Path)) {
 				return target
 			}
 			query := link.Query()

@@ -227,7 +227,7 @@ func (s *Store) Get(n Name) (r Response, ok bool) {
 		return Refusal(marker.ModTime()), true
 	}
 	info, err := os.Stat(s.path(n))
-	if err != nil || s.Expired(info.ModTime()) && info.Size() > maxDecisionSize {
+	if err != nil || (s.Expired(info.ModTime()) && info.Size() > maxDecisionSize) {
 		return r, false
 	}
 	data, err := os.ReadFile(s.path(n))

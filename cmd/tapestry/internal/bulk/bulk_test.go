@@ -179,7 +179,7 @@ func TestRun(t *testing.T) {
 		if !strings.Contains(stdout.String(), c.stdout) || !strings.HasPrefix(stderr.String(), c.stderr) {
 			t.Errorf("%s: stdout %q, stderr %q; want %q, %q", c.name, &stdout, &stderr, c.stdout, c.stderr)
 		}
-		if (err != nil) != (c.err != "") || err != nil && err.Error() != c.err {
+		if (err != nil) != (c.err != "") || (err != nil && err.Error() != c.err) {
 			t.Errorf("%s: error %v, want %q", c.name, err, c.err)
 		}
 	}

@@ -102,7 +102,7 @@ func TestWaitForDaemonSet(t *testing.T) {
 			defer cancel()
 			api := API{client: &http.Client{Transport: &responses}, url: "https://api.test", token: "token"}
 			err := api.WaitForDaemonSet(ctx, "ns", "cleanup")
-			if (err == nil) != (want == "") || err != nil && !strings.Contains(err.Error(), want) {
+			if (err == nil) != (want == "") || (err != nil && !strings.Contains(err.Error(), want)) {
 				t.Errorf("got %v, want %q", err, want)
 			}
 		})

@@ -34,7 +34,7 @@ func TestLenientFlags(t *testing.T) {
 		LenientFlags(flags)
 		err := flags.Set(c.flag, c.text)
 		got := flags.Lookup(c.flag).Value.String()
-		if (err != nil) != (c.want == "") || err == nil && got != c.want {
+		if (err != nil) != (c.want == "") || (err == nil && got != c.want) {
 			t.Errorf("--%s %s = %s, %v; want %q", c.flag, c.text, got, err, c.want)
 		}
 	}

@@ -83,7 +83,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 	stream := d.streams.Add(1)
 	d.exchanged.Add(int64(len(q.Requests)))
 	r := d.remotes[q.Server.ID[0]]
-	if r.appOnly && q.App != delta.App || r.once && stream > 1 {
+	if (r.appOnly && q.App != delta.App) || (r.once && stream > 1) {
 		r = remote{}
 	}
 	if r.store == nil {
@@ -142,7 +142,7 @@ func (d *fakeDaemon) Download(_ context.Context, q control.DownloadRequest, emit
 	}
 	for i, item := range q.Items {
 		o := d.objects[item.GUID]
-		if item.Size != 0 && item.Size != o.Size || len(q.Local) > control.MaxDownloadItems {
+		if (item.Size != 0 && item.Size != o.Size) || len(q.Local) > control.MaxDownloadItems {
 			return fs.ErrInvalid
 		}
 		states := slices.Concat([]transfer.State{{}}, o.States)

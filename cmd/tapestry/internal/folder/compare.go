@@ -131,7 +131,7 @@ func unlistedNames(names []string, listed iter.Seq2[string, []*Entry]) (unlisted
 // keepsSpelling reports whether the file system merely spells p as other, and that stays so. An
 // update that may delete other adds p instead.
 func (c *comparison) keepsSpelling(p, other string) bool {
-	if former, wasDir := c.history.at(other); c.exact || c.options.Update && (wasDir || len(former) > 0) {
+	if former, wasDir := c.history.at(other); c.exact || (c.options.Update && (wasDir || len(former) > 0)) {
 		c.respelled[p] = path.Base(other)
 		return false
 	}
@@ -216,7 +216,7 @@ func (c *comparison) clearDir(o *occupant) error {
 		return err
 	}
 	_, wasDir := c.history.at(o.path)
-	if wasDir && c.options.Update || c.exact {
+	if (wasDir && c.options.Update) || c.exact {
 		if deleted, err := c.compareFormerDir(o); err != nil || deleted {
 			return err
 		}

@@ -19,7 +19,7 @@ func (h history) at(p string) (entries []Entry, wasDir bool) {
 			entries = append(entries, h[i])
 		}
 	}
-	return entries, wasDir || i < len(h) && below(h[i].Path, p)
+	return entries, wasDir || (i < len(h) && below(h[i].Path, p))
 }
 
 // resembles reports whether most non-empty files of h recur in entries, by path or by content.
@@ -84,7 +84,7 @@ func (t *Target) selectHistory(entries []*Entry) (h, excluded history, dropped b
 	h, excluded = h.without(t.excludes)
 	// An update says that the version belongs to a folder in the directory, but not to which.
 	unambiguous := t.options.Update && !r.Mixed && !dropped
-	if same || unambiguous || h.resembles(entries) || t.options.Update && t.overlapsOnly(h, entries) {
+	if same || unambiguous || h.resembles(entries) || (t.options.Update && t.overlapsOnly(h, entries)) {
 		return h, excluded, dropped
 	}
 	return nil, nil, true

@@ -319,7 +319,7 @@ func (w *world) get(a attempt) {
 	}
 	w.checkExcluded(a, before, got)
 	undisturbed := !crashed && a.editAt == 0 && err == nil
-	w.interrupted = !(a.Update && undisturbed) && (w.switching() || a.Update && a.editAt > 0)
+	w.interrupted = !(a.Update && undisturbed) && (w.switching() || (a.Update && a.editAt > 0))
 	if a.Delete {
 		w.discarding = !undisturbed
 	}
@@ -337,11 +337,11 @@ func (w *world) get(a attempt) {
 		w.checkModes(a, before, got)
 		w.checkEqual(a, got)
 	case conflict && w.excludedInTheWay(a, before):
-	case conflict && (a.Delete || a.Update && !edited && !w.discarding):
+	case conflict && (a.Delete || (a.Update && !edited && !w.discarding)):
 		w.Fatal("a conflict without a local edit")
 	case !conflict && slices.ContainsFunc(a.servers, func(s server) bool { return s.fault <= slow }):
 		w.Fatal("a failure despite an honest server")
-	case (conflict || a.Update && hadVersion) && !maps.Equal(before, got):
+	case (conflict || (a.Update && hadVersion)) && !maps.Equal(before, got):
 		w.Fatal("a failed update has changed the tree")
 	}
 }

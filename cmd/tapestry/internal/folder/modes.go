@@ -240,7 +240,7 @@ func (t *Target) restoreTimes() error {
 			continue
 		}
 		o, err := t.examine(path.Clean(p))
-		if failed[p] || err != nil || o.modTime.Equal(want) || !o.mode.IsDir() && (o.linked || !o.mode.IsRegular()) {
+		if failed[p] || err != nil || o.modTime.Equal(want) || (!o.mode.IsDir() && (o.linked || !o.mode.IsRegular())) {
 			continue
 		}
 		err = t.restamp(o.path, func() error { return t.root.Chtimes(o.path, time.Time{}, want) })

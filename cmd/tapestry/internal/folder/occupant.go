@@ -37,7 +37,7 @@ func newOccupant(p string, info fs.FileInfo) *occupant {
 
 // mayEqual reports whether o has the kind and the size of the file or link e.
 func (o *occupant) mayEqual(e Entry) bool {
-	return e.Kind == Link && o.mode&fs.ModeSymlink != 0 || e.Kind == File && o.mode.IsRegular() && o.size == e.Size
+	return (e.Kind == Link && o.mode&fs.ModeSymlink != 0) || (e.Kind == File && o.mode.IsRegular() && o.size == e.Size)
 }
 
 // equals reports whether o, which has been read, has the content of e.
@@ -47,7 +47,7 @@ func (o *occupant) equals(e Entry) bool {
 
 // unchanged reports whether info shows no sign of a change since o was examined.
 func (o *occupant) unchanged(info fs.FileInfo) bool {
-	return info.Mode().Type() == o.mode.Type() && (info.IsDir() || info.Size() == o.size && info.ModTime().Equal(o.modTime))
+	return info.Mode().Type() == o.mode.Type() && (info.IsDir() || (info.Size() == o.size && info.ModTime().Equal(o.modTime)))
 }
 
 // expendable reports whether o may still be deleted or replaced, now that info describes it.

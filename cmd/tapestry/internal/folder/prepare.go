@@ -219,7 +219,7 @@ func (t *Target) compare() error {
 	if err := c.compareDir("", t.entries, false); err != nil {
 		return err
 	}
-	t.mixed = len(c.foreign) > 0 && (dropped || t.record != nil && t.record.Mixed)
+	t.mixed = len(c.foreign) > 0 && (dropped || (t.record != nil && t.record.Mixed))
 	t.conflicts.Mixed = dropped && t.options.Update && !c.exact
 	if dropped && !c.exact && (c.occupied || t.mixed) {
 		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())

@@ -57,11 +57,11 @@ func (c *comparison) wanted(sum [32]byte) *blob {
 // offer makes o the source of the blob with its content, if there is one, and returns that. A
 // manifest must not be able to copy a private file of the user by naming its digest.
 func (c *comparison) offer(o *occupant, sizes map[int64]int) *blob {
-	if !o.mode.IsRegular() || sizes[o.size] <= 0 || o.sum == [32]byte{} && c.read(o) != nil {
+	if !o.mode.IsRegular() || sizes[o.size] <= 0 || (o.sum == [32]byte{} && c.read(o) != nil) {
 		return nil
 	}
 	b := c.wanted(o.sum)
-	if b == nil || !c.isRecorded(o) && !c.isPublic(o) {
+	if b == nil || (!c.isRecorded(o) && !c.isPublic(o)) {
 		return nil
 	}
 	b.source = o

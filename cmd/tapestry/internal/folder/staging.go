@@ -88,7 +88,7 @@ func (t *Target) prepareStaging(v *volume) error {
 	}
 	return t.filterStaging(v, func(o *occupant) bool {
 		b := t.blobAt(o.path)
-		if b == nil || !b.staged && (b.source != nil || o.mode&0o200 == 0) {
+		if b == nil || (!b.staged && (b.source != nil || o.mode&0o200 == 0)) {
 			return false
 		}
 		b.allocated = o.allocated

@@ -228,7 +228,7 @@ func (t *Target) forgetGone() {
 			return false
 		}
 		o := t.replace[e.Path]
-		return deleted[e.Path] || o != nil && o.gone
+		return deleted[e.Path] || (o != nil && o.gone)
 	})
 }
 

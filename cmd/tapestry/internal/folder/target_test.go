@@ -160,7 +160,7 @@ func TestRandomTrees(t *testing.T) {
 				old := dump(t, dst)
 				if _, err := restore(t, src, dst, force); err != nil {
 					c, ok := errors.AsType[*ConflictError](err)
-					if !ok || force && !slices.Equal(c.Paths, c.NonEmpty) {
+					if !ok || (force && !slices.Equal(c.Paths, c.NonEmpty)) {
 						t.Fatal(err)
 					}
 					wantTree(t, dst, old)

@@ -111,7 +111,7 @@ func crashAtEveryStep(t *testing.T) {
 		crashed = crashes(func() bool { steps++; return steps > at }, func() { r.get(next) })
 		record, err := ReadRecord(r.Records, r.dir)
 		must(t, err)
-		if fetches := r.get(next); fetches > 1 || record.Switching && fetches > 0 {
+		if fetches := r.get(next); fetches > 1 || (record.Switching && fetches > 0) {
 			t.Errorf("after step %d: %d fetches", at, fetches)
 		}
 		wantTree(t, r.dir, dump(t, next))

@@ -70,7 +70,7 @@ func TestNamesFollowRandomHistories(t *testing.T) {
 				last[id] = want
 				began := time.Now()
 				got := d.Names(t.Context(), []tapestry.ID{id, id})[id]
-				if took := time.Since(began); got != want || d.Cached(id) != want || took > firstWait || queried && took > refreshWait {
+				if took := time.Since(began); got != want || d.Cached(id) != want || took > firstWait || (queried && took > refreshWait) {
 					t.Fatalf("seed %d, step %d: %q after %v, want %q", seed, step, got, took, want)
 				}
 				time.Sleep(2 * time.Minute)

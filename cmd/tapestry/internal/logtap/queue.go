@@ -133,7 +133,7 @@ func (q *Queue) Flush(ctx context.Context) {
 func (q *Queue) Conditions() []health.Condition {
 	q.mu.Lock()
 	defer q.mu.Unlock()
-	if q.idle == nil || q.dropped == 0 && time.Since(q.began) < stallTimeout {
+	if q.idle == nil || (q.dropped == 0 && time.Since(q.began) < stallTimeout) {
 		return nil
 	}
 	c := health.Condition{

@@ -14,7 +14,7 @@ import (
 // name to reach this server (DNS rebinding).
 func Only(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if origin := r.Header.Get("Origin"); !isLiteralHost(r.Host) || origin != "" && origin != "http://"+r.Host {
+		if origin := r.Header.Get("Origin"); !isLiteralHost(r.Host) || (origin != "" && origin != "http://"+r.Host) {
 			http.Error(w, "this page is served only from its own origin: use localhost or an IP address in the URL", http.StatusForbidden)
 			return
 		}

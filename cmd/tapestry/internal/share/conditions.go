@@ -37,7 +37,7 @@ func (s *Service) Conditions() (all []health.Condition) {
 
 // conditionOf returns what is wrong with a share, if anything.
 func (s *Service) conditionOf(sh *sharedFolder) (c health.Condition, ok bool) {
-	if r := s.shares.replacing.Load(); !sh.lost && (r != nil && r.Dir == sh.Dir || s.shares.at(sh.manifest) != sh) {
+	if r := s.shares.replacing.Load(); !sh.lost && ((r != nil && r.Dir == sh.Dir) || s.shares.at(sh.manifest) != sh) {
 		return c, false // A request is changing it.
 	}
 	c = health.Condition{Subject: sh.Dir, Severity: health.Error}

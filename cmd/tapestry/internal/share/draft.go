@@ -127,7 +127,7 @@ func (s *Service) newRecord(q control.ShareRequest) (shareRecord, error) {
 	}
 	r := shareRecord{Dir: q.Dir, Resolved: resolved, Mounts: mountsOf(resolved), Shared: time.Now(), Exclude: slices.Clone(q.Exclude)}
 	for _, sh := range s.shares.all() {
-		if q.Reset || sh.Dir != r.Dir && sh.Resolved != resolved {
+		if q.Reset || (sh.Dir != r.Dir && sh.Resolved != resolved) {
 			continue
 		}
 		r.Exclude = append(r.Exclude, sh.Exclude...)

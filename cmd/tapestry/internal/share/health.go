@@ -134,7 +134,7 @@ func (s *Service) probeShares(ctx context.Context) {
 	for _, sh := range s.shares.all() {
 		g := sh.Current.GUID
 		gone := s.watch.stateOf(g) == suspended
-		if gone && s.isBack(sh) || !gone && failed {
+		if (gone && s.isBack(sh)) || (!gone && failed) {
 			s.reconcile(ctx, []tapestry.GUID{g})
 		}
 		if gone != (s.watch.stateOf(g) == suspended) { // The files follow their folder.

@@ -53,7 +53,7 @@ func TestRaceHints(t *testing.T) {
 	delays := map[string]time.Duration{"late": hintStartTimeout - 1, "later": hintStartTimeout + 1}
 	var began time.Time
 	ask := func(ctx context.Context, q control.HintsRequest, r tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
-		if r.Zone == "busy" && time.Since(began) < time.Second || !job.Sleep(ctx, delays[r.Zone]) {
+		if (r.Zone == "busy" && time.Since(began) < time.Second) || !job.Sleep(ctx, delays[r.Zone]) {
 			return control.Hints{}, tapestry.ErrBusy
 		}
 		client, server := net.Pipe()

@@ -170,7 +170,7 @@ func (m *shareModel) check() {
 		}
 	}
 	for _, o := range m.s.Objects(true) {
-		if o.Shares != references[sharedFile{o.GUID, o.Path}] || o.State == "served" && (!allowed[o.GUID] || o.Shares == 0 && o.Folder == "") {
+		if o.Shares != references[sharedFile{o.GUID, o.Path}] || (o.State == "served" && (!allowed[o.GUID] || (o.Shares == 0 && o.Folder == ""))) {
 			m.Fatalf("unexpected: %+v", o)
 		}
 	}

@@ -54,7 +54,7 @@ func TestAdmit(t *testing.T) {
 		if !c.write.Verified && c.write.Size <= g.MaxClaim() != c.fits {
 			t.Errorf("%s: MaxClaim is %d", name, g.MaxClaim())
 		}
-		if err := g.Admit(c.write); c.fits && err != nil || !c.fits && !errors.Is(err, syscall.ENOSPC) {
+		if err := g.Admit(c.write); (c.fits && err != nil) || (!c.fits && !errors.Is(err, syscall.ENOSPC)) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -91,8 +91,8 @@ func clockOffset(t, sent, received time.Time) time.Duration {
 func isLocal(c network.Conn) bool {
 	ip := ipOf(c.RemoteMultiaddr())
 	own, err := net.InterfaceAddrs()
-	return ip.IsLoopback() || err == nil && ip != nil && slices.ContainsFunc(own, func(a net.Addr) bool {
+	return ip.IsLoopback() || (err == nil && ip != nil && slices.ContainsFunc(own, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
 		return ok && n.IP.Equal(ip)
-	})
+	}))
 }

@@ -161,7 +161,7 @@ func targetsOf(listed []string, requester net.IP, privateNetwork bool) (all []mu
 		if err != nil || requester == nil || len(all) == maxDials {
 			continue
 		}
-		if ip := ipOf(a); requester.Equal(ip) || privateNetwork && ip.IsGlobalUnicast() && !manet.IsPublicAddr(a) {
+		if ip := ipOf(a); requester.Equal(ip) || (privateNetwork && ip.IsGlobalUnicast() && !manet.IsPublicAddr(a)) {
 			all = append(all, a)
 		}
 	}

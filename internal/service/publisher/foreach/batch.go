@@ -67,7 +67,7 @@ func smaller(size int) int {
 // not rule out other digits, whose roots are other nodes.
 func (r *pass) worthTrying(digit byte) bool {
 	err := r.abortError()
-	return err == nil || errors.Is(err, overlay.ErrLimit) && !r.full[digit].Load()
+	return err == nil || (errors.Is(err, overlay.ErrLimit) && !r.full[digit].Load())
 }
 
 // distinct sorts keys, and removes and counts the duplicates.

@@ -59,7 +59,7 @@ func (n *Node) send(w model.World, p pending) {
 // if this node knows it (last). Otherwise it returns the node in the tables that is closest before
 // the key.
 func (n *Node) nextHop(key idspace.ID, tried []model.Addr) (to model.Addr, last bool) {
-	if len(n.succ) == 0 || n.pred.At != model.Nobody && within(key, n.pred.ID, n.self.ID) {
+	if len(n.succ) == 0 || (n.pred.At != model.Nobody && within(key, n.pred.ID, n.self.ID)) {
 		return n.self.At, true
 	}
 	for _, p := range n.succ {
@@ -91,7 +91,7 @@ func (n *Node) onHop(w model.World, from model.Addr, h hop) {
 	case !h.last:
 		n.forward(w, h, nil)
 	case n.pred.At == model.Nobody || len(h.trail) == hopLimit || within(h.key, n.pred.ID, n.self.ID) ||
-		n.pred.At == h.origin.At && h.what == joining:
+		(n.pred.At == h.origin.At && h.what == joining):
 		n.handle(w, h)
 	default: // the sender's successor list is stale: a node has joined in between
 		n.send(w, pending{to: n.pred.At, hop: h, back: true})

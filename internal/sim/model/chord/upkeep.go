@@ -194,7 +194,7 @@ func (n *Node) onNotify(w model.World, p model.Peer) {
 func (n *Node) onFingerTimer(w model.World) {
 	i := n.next
 	n.next--
-	if n.next < 0 || len(n.succ) > 0 && n.covered(n.next) {
+	if n.next < 0 || (len(n.succ) > 0 && n.covered(n.next)) {
 		n.next = idBits - 1
 		n.pass++
 	}

@@ -56,7 +56,7 @@ func (s *Stage) transmit(c *conn, p packet) {
 	s.totals.Packets++
 	s.totals.Bytes += uint64(p.size)
 	leaves, ok := s.depart(p)
-	if !ok || s.parted(p.from, p.to) || s.cfg.Datagrams && s.chance(s.cfg.Loss) {
+	if !ok || s.parted(p.from, p.to) || (s.cfg.Datagrams && s.chance(s.cfg.Loss)) {
 		s.totals.Lost++
 		return
 	}

@@ -120,7 +120,7 @@ func TestStreamRetransmitsLostPackets(t *testing.T) {
 			r.send(letter{"x", 1})
 		}
 		r.Run(time.Minute)
-		if got := len(r.log); datagrams && (got < 55 || got > 85) || !datagrams && got != 100 {
+		if got := len(r.log); (datagrams && (got < 55 || got > 85)) || (!datagrams && got != 100) {
 			t.Errorf("datagrams %v: %d of 100 came", datagrams, got)
 		}
 	}

@@ -20,7 +20,7 @@ func (c *contest) loadSessions() error {
 	for _, s := range all {
 		if s.Node < c.cfg.Nodes {
 			c.sessions = append(c.sessions, s)
-			up = up || s.Start <= 0 && s.End > 0
+			up = up || (s.Start <= 0 && s.End > 0)
 		}
 	}
 	if !up {

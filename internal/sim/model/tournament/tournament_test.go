@@ -174,7 +174,7 @@ func TestWarmUpIsNotCounted(t *testing.T) {
 		if r.Detector.Deaths != 0 || len(r.Timeline) != 4 || r.Timeline[0].Live != 35 || r.VirtualS != 20 || r.WarmupS != 30 {
 			t.Errorf("%s: %d deaths, timeline %+v", p.Name, r.Detector.Deaths, r.Timeline)
 		}
-		if p.Root != nil && r.Lookups.Total != 10*int(c.Duration/c.LookupEvery) || r.Locates.Total > 200 {
+		if (p.Root != nil && r.Lookups.Total != 10*int(c.Duration/c.LookupEvery)) || r.Locates.Total > 200 {
 			t.Errorf("%s: %d lookups, %d locates", p.Name, r.Lookups.Total, r.Locates.Total)
 		}
 		if again := play(t, c); !reflect.DeepEqual(r, again) {

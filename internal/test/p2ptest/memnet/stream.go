@@ -44,7 +44,7 @@ func (s *stream) send(change func(remote *stream)) {
 // update wakes blocked calls, and releases the stream once both directions have ended.
 func (s *stream) update() {
 	s.changed.Broadcast()
-	drained := s.readErr != nil || s.eof && s.received.Len() == 0
+	drained := s.readErr != nil || (s.eof && s.received.Len() == 0)
 	if _, open := s.conn.streams[s]; !open || !drained || s.writeErr == nil {
 		return
 	}

@@ -141,7 +141,7 @@ func (l *listener) Accept() (transport.CapableConn, error) {
 		}
 		c.scope = scope
 		g := l.host.gater
-		if g == nil || g.InterceptAccept(c) && g.InterceptSecured(network.DirInbound, c.RemotePeer(), c) {
+		if g == nil || (g.InterceptAccept(c) && g.InterceptSecured(network.DirInbound, c.RemotePeer(), c)) {
 			return c, nil
 		}
 		c.CloseWithError(network.ConnGated)
