@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
@@ -31,6 +32,8 @@ type Node struct {
 	services *stack.Stack
 	endpointSlot
 	storesSlot
+	overlaySlot
+	accessSlot
 
 	emitters    *eventEmitters
 	tracing     sync.WaitGroup
@@ -43,11 +46,13 @@ type Node struct {
 	owned   *state.Program // nil unless the node comes from Open
 }
 
-// endpointSlot is embedded in Node for package service.
-type endpointSlot = endpoint.Slot
-
-// storesSlot is embedded in Node for package delegated and the daemon.
-type storesSlot = stores.Slot
+// These are embedded in Node for package service, package delegated and the daemon.
+type (
+	endpointSlot = endpoint.Slot
+	storesSlot   = stores.Slot
+	overlaySlot  = overlay.Slot
+	accessSlot   = access.Slot
+)
 
 // New creates a node on the host h. The node belongs to no overlay until [Node.Join] is called, so
 // handlers can be registered first. A program without a host of its own uses [Open].
@@ -105,7 +110,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		return nil, errors.Join(err, emitters.close())
 	}
 	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
-	n.storesSlot = stores.NewSlot(services.Stores)
+	n.storesSlot, n.overlaySlot, n.accessSlot = stores.NewSlot(services.Stores), overlay.NewSlot(o), access.NewSlot(services.Access)
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()

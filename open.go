@@ -130,8 +130,8 @@ func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error)
 
 // useState completes the settings with the overlay and the datastore of p.
 func (s *settings) useState(p *state.Program, h host.Host) error {
-	s.access = p.Overlay.Access()
-	s.access.Name = access.HostName()
+	s.Access = p.Overlay.Access()
+	s.Access.Name = access.HostName()
 	s.resume = p.Member && len(s.seeds) == 0
 	if s.store == nil {
 		s.store = p.Store

@@ -41,32 +41,32 @@ const minLinks = 16
 
 // settings holds the values set by Options.
 type settings struct {
-	network       string
-	zone          string
-	mode          Mode
-	guests        guests.Config
-	maxLinks      int
-	roots         int
-	acks          int
-	signed        bool
-	separate      bool
-	provideTTL    time.Duration
-	noJoinWait    bool
-	standalone    bool // see NewRouting
-	fanout        fanout.Config
-	tracer        *Tracer
-	spans         trace.TracerProvider // nil selects the global provider
-	seeds         []SeedSource
-	resume        bool // see recovery.Config.Resume
-	setups        []func(*Node) error
-	store         datastore.Batching
-	limits        pointers.Limits
-	validator     record.NamespacedValidator // nil selects defaultValidator
-	validators    record.NamespacedValidator // added to validator
-	allow         func(peer.ID) bool
-	admission     *records.Admission    // nil if certificates are not used
-	secret        *records.SecretConfig // nil without a secret
-	access        access.Config         // from the state directory or WithToken
+	network    string
+	zone       string
+	mode       Mode
+	guests     guests.Config
+	maxLinks   int
+	roots      int
+	acks       int
+	signed     bool
+	separate   bool
+	provideTTL time.Duration
+	noJoinWait bool
+	standalone bool // see NewRouting
+	fanout     fanout.Config
+	tracer     *Tracer
+	spans      trace.TracerProvider // nil selects the global provider
+	seeds      []SeedSource
+	resume     bool // see recovery.Config.Resume
+	setups     []func(*Node) error
+	store      datastore.Batching
+	limits     pointers.Limits
+	validator  record.NamespacedValidator // nil selects defaultValidator
+	validators record.NamespacedValidator // added to validator
+	allow      func(peer.ID) bool
+	admission  *records.Admission    // nil if certificates are not used
+	secret     *records.SecretConfig // nil without a secret
+	accessSetting
 	hasToken      bool
 	relay         *nat.RelayLimits // nil selects the defaults
 	noPortMapping bool
@@ -78,6 +78,8 @@ type settings struct {
 // An Option configures a node. If its value is invalid, [Open] and [New] return an [ErrOption] that
 // names the option.
 type Option func(*settings) error
+
+type accessSetting = access.Setting
 
 func collect(opts []Option) (settings, error) {
 	s := settings{network: DefaultNetwork, maxLinks: DefaultMaxLinks, roots: DefaultRoots, acks: DefaultAcks}

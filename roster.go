@@ -11,19 +11,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
-func init() {
-	access.Of = func(public any) *access.Service { return public.(*Node).services.Access }
-	access.Option = func(cfg access.Config) any {
-		return Option(func(s *settings) error {
-			s.access = cfg
-			return nil
-		})
-	}
-}
-
 // accessConfig completes the configuration from the state directory with the options.
 func (s *settings) accessConfig() access.Config {
-	cfg := s.access
+	cfg := s.Access
 	if s.secret != nil {
 		cfg.Secrets = s.secret.Secrets
 	}
@@ -49,9 +39,9 @@ func WithToken(text string) Option {
 			return fmt.Errorf("WithToken: %w", err)
 		}
 		s.hasToken = true
-		s.access.Name = access.HostName()
-		s.access.Signer = t.Signer
-		s.access.Invitation = t.Invitation
+		s.Access.Name = access.HostName()
+		s.Access.Signer = t.Signer
+		s.Access.Invitation = t.Invitation
 		s.seeds = append(s.seeds, seeds)
 		return cmp.Or(WithNetwork(t.Network)(s), secretOption("WithToken", t.Secrets, false)(s))
 	}

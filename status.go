@@ -13,14 +13,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
-
-func init() {
-	overlay.Of = func(public any) *overlay.Node { return public.(*Node).overlay }
-}
 
 // Status is a snapshot of a node's state and counters. It is plain data and can be encoded as JSON.
 type Status struct {

@@ -70,9 +70,17 @@ type Node struct {
 	joinErr        atomic.Pointer[error] // error of the last Join, or nil
 }
 
-// Of returns the Node behind a *tapestry.Node, for diagnostics that the public API does not have.
-// The root package sets it.
-var Of func(public any) *Node
+// A Slot gives the module's other packages access to the Node behind a tapestry.Node, without adding
+// to its exported methods.
+type Slot struct{ node *Node }
+
+// NewSlot returns a Slot for n.
+func NewSlot(n *Node) Slot { return Slot{n} }
+
+func (s Slot) overlayNode() *Node { return s.node }
+
+// Of returns the Node behind a *tapestry.Node.
+func Of(public interface{ overlayNode() *Node }) *Node { return public.overlayNode() }
 
 // IDOf returns the ID of the node on the host p.
 func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }

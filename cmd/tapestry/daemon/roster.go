@@ -15,7 +15,7 @@ import (
 var _ control.RosterAPI = (*api)(nil)
 
 func (d *Daemon) rosterOption() tapestry.Option {
-	return access.Option(d.private.Access()).(tapestry.Option)
+	return access.Option[tapestry.Option](d.private.Access())
 }
 
 func (d *Daemon) becomeSigner() error {

@@ -50,13 +50,30 @@ func HostName() string {
 	return ""
 }
 
-// The root package sets these, for the daemon.
-var (
-	// Option returns the tapestry.Option that sets a node's Config.
-	Option func(Config) any
-	// Of returns the Service of a *tapestry.Node.
-	Of func(public any) *Service
-)
+// A Slot gives the daemon access to the Service of a tapestry.Node, without adding to its exported
+// methods.
+type Slot struct{ service *Service }
+
+// NewSlot returns a Slot for s.
+func NewSlot(s *Service) Slot { return Slot{s} }
+
+func (s Slot) accessService() *Service { return s.service }
+
+// Of returns the Service of a *tapestry.Node.
+func Of(node interface{ accessService() *Service }) *Service { return node.accessService() }
+
+// A Setting holds the Config among the settings of a tapestry.Node, which embed it.
+type Setting struct{ Access Config }
+
+func (s *Setting) setting() *Setting { return s }
+
+// Option returns the option that sets a node's Config. O is tapestry.Option.
+func Option[O ~func(S) error, S interface{ setting() *Setting }](cfg Config) O {
+	return func(s S) error {
+		s.setting().Access = cfg
+		return nil
+	}
+}
 
 // A Service is one node's part in admissions and removals. It is safe for concurrent use.
 type Service struct {

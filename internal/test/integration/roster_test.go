@@ -63,7 +63,7 @@ func (o *signedOverlay) create(cfg access.Config, opts ...tapestry.Option) *sign
 }
 
 func (o *signedOverlay) start(h *signedHost, opts ...tapestry.Option) {
-	opts = append(opts, tapestry.WithSecret(oldSecret), tapestry.WithDatastore(h.disk), access.Option(h.cfg).(tapestry.Option))
+	opts = append(opts, tapestry.WithSecret(oldSecret), tapestry.WithDatastore(h.disk), access.Option[tapestry.Option](h.cfg))
 	h.Node = nodetest.New(o.t, o.net.Again(h.key), opts...)
 	h.Handle("zeros", zeros(1))
 	h.index = o.hosts
