@@ -49,7 +49,8 @@ func WithToken(text string) Option {
 
 // A Roster lists the Members and the valid Invitations of a private overlay. Locked reports whether
 // a new host needs more than the secret, Incomplete that part of the overlay did not respond, and
-// Isolated that this node cannot see the overlay at all. FormerNames has those of renamed members.
+// Isolated that this node cannot see the overlay at all. FormerNames has those of renamed members,
+// and Holders the members whose removal would cancel a stateless invitation.
 type Roster = access.Roster
 
 // A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,

@@ -107,6 +107,7 @@ func (c *cli) prepareRemoval(cmd *cobra.Command, client *control.Client, names [
 	}
 	if q.KeepInvitation = o.keepInvitation; !q.KeepInvitation {
 		printSome(c.Err, "These hosts have used the same invitation, which will be canceled. They stay, unless you remove them too:", fellowUsers(r, q.Hosts))
+		c.warnOfStatelessHosts(r, q.Hosts)
 	}
 	printSome(c.Err, "These identities have the same name, and may be programs on the same computer. They stay, unless you remove them too:", namesakes(r, q.Hosts))
 	printMembers(c.Err, "To be removed:", q.Hosts)
@@ -132,6 +133,16 @@ const (
 	routerWarning = "Warning: this removes the only running host that others can connect to. The hosts behind NATs will be cut off, and may not learn " +
 		"of the removal, until a new host runs at its address or they get another seed. Add such a host first if you can."
 )
+
+// warnOfStatelessHosts names the stateless invitations that a removal cancels.
+func (c *cli) warnOfStatelessHosts(r tapestry.Roster, removed []tapestry.Member) {
+	for _, v := range r.Invitations {
+		if slices.ContainsFunc(removed, func(m tapestry.Member) bool { return slices.Contains(r.Holders[v.ID], m.ID) }) {
+			fmt.Fprintf(c.Err, "Warning: this cancels the stateless invitation %s, whose token a removed host has, and shuts out its %s. "+
+				"If that host was erased, add --keep-invitation.\n", v.ID, termui.Count(v.Used, "running host"))
+		}
+	}
+}
 
 // removesLastRouter reports whether the hosts that stay and run are all clients.
 func removesLastRouter(ctx context.Context, client *control.Client, removed []tapestry.Member) bool {
@@ -176,7 +187,7 @@ func (c *cli) planLockWithout(cmd *cobra.Command, client *control.Client, r tape
 // with a removed host may have created them.
 func fellowUsers(r tapestry.Roster, removed []tapestry.Member) []tapestry.Member {
 	return membersWhere(r.Members, func(m tapestry.Member) bool {
-		return m.Admitted && m.Invitation != "" && !slices.Contains(removed, m) &&
+		return m.Admitted && !m.Unlisted && m.Invitation != "" && !slices.Contains(removed, m) &&
 			slices.ContainsFunc(removed, func(gone tapestry.Member) bool { return gone.Invitation == m.Invitation })
 	})
 }

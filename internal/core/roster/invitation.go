@@ -63,6 +63,11 @@ func (r *Roster) Invitation(id idspace.ID) (_ Invitation, ok bool) {
 	return Invitation{}, false
 }
 
+// Holders returns the admitted hosts that are known to have the token of an invitation.
+func (r *Roster) Holders(invitation idspace.ID) []idspace.ID {
+	return slices.DeleteFunc(r.Hosts(), func(host idspace.ID) bool { return !r.HasToken(host, invitation) || !r.Admits(host) })
+}
+
 // HasToken reports whether a host is known to have the token of an invitation.
 func (r *Roster) HasToken(host, invitation idspace.ID) bool {
 	return slices.ContainsFunc(r.byHost[host], func(s *Signed) bool { return s.Invitation == invitation })

@@ -17,15 +17,16 @@ import (
 
 // A Roster is an immutable set of statements. The zero value is empty, and admits every host.
 type Roster struct {
-	entries     []entry // sorted by compareEntries
-	summary     Summary
-	byHost      map[idspace.ID][]*Signed // the kinds Kept, Joined, Holds and Removed
-	hosts       []idspace.ID             // the keys of byHost
-	invitations []Statement
-	canceled    map[idspace.ID]bool
-	shared      map[idspace.ID]bool // the stateless invitations that are not canceled
-	signers     []idspace.ID
-	lockedBy    idspace.ID
+	entries      []entry // sorted by compareEntries
+	summary      Summary
+	restrictions uint64
+	byHost       map[idspace.ID][]*Signed // the kinds Kept, Joined, Holds and Removed
+	hosts        []idspace.ID             // the keys of byHost
+	invitations  []Statement
+	canceled     map[idspace.ID]bool
+	shared       map[idspace.ID]bool // the stateless invitations that are not canceled
+	signers      []idspace.ID
+	lockedBy     idspace.ID
 }
 
 type entry struct {
@@ -70,6 +71,9 @@ func (r *Roster) With(more []Signed) *Roster {
 
 func (r *Roster) index(e entry) {
 	r.summary[e.bucket()] ^= e.digest()
+	if e.Kind == Locked || e.Kind == Canceled || e.Kind == Removed {
+		r.restrictions ^= e.digest()
+	}
 	switch e.Kind {
 	case Locked:
 		r.lockedBy = e.Signer
@@ -223,11 +227,4 @@ func (r *Roster) cancellationsOf(invitation idspace.ID, theirs Summary) (all []S
 }
 
 // Restrictions returns a digest of the statements that take access away.
-func (r *Roster) Restrictions() (digest uint64) {
-	for _, e := range r.entries {
-		if e.Kind == Locked || e.Kind == Canceled || e.Kind == Removed {
-			digest ^= e.digest()
-		}
-	}
-	return digest
-}
+func (r *Roster) Restrictions() uint64 { return r.restrictions }

@@ -264,8 +264,10 @@ func (a *Apps) contextUntil(deadline mono.Time) (context.Context, context.Cancel
 }
 
 func (a *Apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
-	if err := a.roster.CheckSender(ctx, m.From); err != nil {
-		return nil, fmt.Errorf("sender: %w", err)
+	if m.App != rostersync.PassApp { // Two hosts may be asking for each other's passes.
+		if err := a.roster.CheckSender(ctx, m.From); err != nil {
+			return nil, fmt.Errorf("sender: %w", err)
+		}
 	}
 	if panics(m.App, "handler panicked", func() { reply, err = h.Deliver(ctx, m) }) {
 		a.counts.faults.add(faultPanic)

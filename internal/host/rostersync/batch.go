@@ -15,7 +15,9 @@ type batch struct {
 	network string
 	trusted []idspace.ID
 	fresh   map[roster.Statement]roster.Signed
-	hadTurn bool // see download
+
+	hadTurn   bool // see download
+	resumesAt int  // the size of the partial roster that it continues
 }
 
 func (k *Keeper) newBatch() *batch {

@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -111,15 +112,65 @@ func TestNewHostReceivesALargeRosterOnce(t *testing.T) {
 
 func TestStalledDownloadDelaysOthersBriefly(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var d download
-		stalled, other, began := new(batch), new(batch), time.Now()
+		d := download{isNeeded: func() bool { return true }}
+		stalled, other, began := batchOf(downloadStep), batchOf(2*downloadStep), time.Now()
 		if first, second := d.progress(stalled), d.progress(other); first != nil || second != errDownloading {
 			t.Fatalf("two exchanges at once: %v, %v", first, second)
 		}
 		if _, err := d.await(t.Context(), other); err != nil || time.Since(began) != stallTime || d.progress(other) != nil {
 			t.Errorf("after %v, the other exchange has no turn: %v", time.Since(began), err)
 		}
+		d.end(other)
+		if d.progress(batchOf(2*downloadStep)) != nil || d.hasBegun() {
+			t.Error("a repetition of the same statements has got the turn")
+		}
+		if d.progress(batchOf(3*downloadStep)) != nil || !d.hasBegun() {
+			t.Error("further statements have not got the turn")
+		}
+		if d.isNeeded = func() bool { return false }; d.hasBegun() || d.progress(batchOf(downloadStep)) != nil {
+			t.Error("an exchange of an admitted host has to wait")
+		}
 	})
+}
+
+func batchOf(count int) *batch {
+	b := &batch{fresh: map[roster.Statement]roster.Signed{}}
+	for i := range count {
+		b.fresh[roster.Statement{Host: hostNumber(i)}] = roster.Signed{}
+	}
+	return b
+}
+
+// replay is a Transport whose peer sends the given bytes.
+type replay struct {
+	Transport
+	sent []byte
+}
+
+func (r replay) Open(context.Context, idspace.ID) (io.ReadWriter, error) {
+	return pipe{bytes.NewReader(r.sent), io.Discard}, nil
+}
+
+func TestRemovedHostCannotCompleteAPartialRoster(t *testing.T) {
+	member := memberKeeper(t, 200)
+	former := slices.DeleteFunc(member.Roster().All(), func(s roster.Signed) bool { return s.Kind == roster.Removed })
+	former = append(former, signed(t, "signer", "n", roster.Kept, laptop))
+	sent := append(transcript(greeting{Summary: roster.Summary{1}}, former...), "\x02{}"...)
+	for i := range 20 {
+		id := hostNumber(1000 + i)
+		k, err := Open(Config{Self: id, Network: "n", Signer: KeyID(InvitationKey("signer")), Invitation: "code", Service: fakeService{}})
+		if err := errors.Join(err, member.Add([][]byte{signed(t, "signer", "n", roster.Joined, id).Envelope})); err != nil {
+			t.Fatal(err)
+		}
+		k.catchUp, k.transport = newCatchUp(k.Roster(), nil), &link{member: member, host: id, breakAt: sizeOf(member) / 3}
+		if k.exchange(t.Context(), self) == nil || !k.download.hasBegun() {
+			t.Fatal("the first exchange has left no partial roster")
+		}
+		k.transport = replay{sent: sent}
+		if err := k.exchange(t.Context(), laptop); !k.Bars(laptop) {
+			t.Errorf("host %d trusts the removed host: %v", i, err)
+		}
+	}
 }
 
 func TestPodStartsLeaveNothingBehind(t *testing.T) {
@@ -150,11 +201,11 @@ func TestPassIsBoundToItsHostAndInvitation(t *testing.T) {
 	otherSignature := append(pass[:split:split], newPass(NewCode(true), stranger)[split:]...)
 	k := memberKeeper(t, 0)
 	for i, forged := range [][]byte{nil, pass[1:], append(pass[:len(pass):len(pass)], 0), newPass(podCode, member), otherSignature, newPass(NewCode(true), stranger)} {
-		if k.learn(k.Roster(), stranger, forged); !k.Bars(stranger) {
+		if k.learn(stranger, forged); !k.Bars(stranger) {
 			t.Errorf("forged pass %d admits its host", i)
 		}
 	}
-	if k.learn(k.Roster(), laptop, newPass(podCode, laptop)); !k.Bars(laptop) || !k.BarsPath(self, laptop[:]) {
+	if k.learn(laptop, newPass(podCode, laptop)); !k.Bars(laptop) || !k.BarsPath(self, laptop[:]) {
 		t.Error("a pass readmits a removed host")
 	}
 }

@@ -87,7 +87,7 @@ func (k *Keeper) Request(name string) (roster.Signed, error) {
 
 // initiate runs an exchange, which fills b. If partial is not nil, the peer sends only what that
 // lacks.
-func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *roster.Roster) error {
+func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *partial) error {
 	own := k.greeting()
 	if k.AwaitsAdmission() && k.pass == nil {
 		request, err := k.Request(own.Name)
@@ -97,7 +97,7 @@ func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *roster.Ros
 		own.Request = request.Envelope
 	}
 	if partial != nil {
-		own.Summary, b.known = partial.Summary(), partial
+		own.Summary, b.known = partial.Summary(), partial.Roster
 	}
 	writeMessage(c, own)
 	theirs, err := c.readGreeting()
@@ -105,15 +105,18 @@ func (k *Keeper) initiate(c conn, peer idspace.ID, b *batch, partial *roster.Ros
 		return err
 	}
 	k.offer(c, peer, theirs)
-	if err := k.read(c, b); err != nil {
+	if err := k.read(c, b, theirs); err != nil {
 		return err
 	}
 	verdict, verdictErr := readMessage[Verdict](c)
 	if partial != nil {
-		if verdictErr != nil || verdict.Error != "" || theirs.Summary == (roster.Summary{}) {
-			return cmp.Or(verdictErr, verdict.Err(), errBarred) // The peer has not completed it.
+		if err := cmp.Or(verdictErr, verdict.Err()); err != nil || theirs.Summary == (roster.Summary{}) {
+			return cmp.Or(err, errBarred) // The peer has withheld the rest, or has no roster.
 		}
-		defer k.download.discard() // If it is not valid, the next exchange starts over.
+		k.download.discard() // If it is not valid, the next exchange starts over.
+		if !partial.isCompletedBy(b) {
+			return errors.New("its roster has other removals than the one that this node has begun to receive")
+		}
 		for _, s := range partial.All() {
 			b.fresh[s.Statement] = s
 		}
@@ -148,7 +151,7 @@ func (k *Keeper) Serve(ctx context.Context, s io.ReadWriter, peer idspace.ID) er
 	}
 	writeMessage(c, k.greeting())
 	b := k.newBatch()
-	err = k.read(c, b)
+	err = k.read(c, b, theirs)
 	if err == nil {
 		err = k.accept(b, peer, theirs)
 	}
@@ -163,7 +166,11 @@ func (k *Keeper) Serve(ctx context.Context, s io.ReadWriter, peer idspace.ID) er
 }
 
 func (k *Keeper) greeting() greeting {
-	return greeting{Introduction: k.Introduce(k.cfg.Service.Introduction()), CatchingUp: !k.catchUp.isOver(), Summary: k.Roster().Summary()}
+	r := k.Roster()
+	return greeting{
+		Introduction: k.Introduce(k.cfg.Service.Introduction()), CatchingUp: !k.catchUp.isOver(),
+		Summary: r.Summary(), Restrictions: r.Restrictions(),
+	}
 }
 
 // Introduce adds the Keeper's part to the node's introduction.
@@ -177,10 +184,7 @@ func (k *Keeper) offer(c conn, peer idspace.ID, theirs greeting) {
 }
 
 // read reads a peer's statements into b. The caller must then call k.download.end.
-func (k *Keeper) read(c conn, b *batch) error {
-	if !k.AwaitsAdmission() {
-		return c.readStatements(b.add)
-	}
+func (k *Keeper) read(c conn, b *batch, theirs greeting) error {
 	reported := 0
 	err := c.readStatements(func(envelope []byte) error {
 		if err := b.add(envelope); err != nil || len(b.fresh) < reported+downloadStep {
@@ -190,7 +194,7 @@ func (k *Keeper) read(c conn, b *batch) error {
 		return k.download.progress(b)
 	})
 	if err != nil {
-		k.download.keep(b)
+		k.download.keep(b, theirs.Restrictions)
 	}
 	return err
 }
@@ -200,10 +204,7 @@ func (k *Keeper) accept(b *batch, peer idspace.ID, theirs greeting) error {
 	if err := k.commit(b); err != nil {
 		return err
 	}
-	if !k.AwaitsAdmission() {
-		k.download.discard()
-	}
-	k.learn(k.Roster(), peer, theirs.Pass)
+	k.relearn(peer, theirs.Pass)
 	k.cfg.Service.Met(peer, &theirs.Introduction)
 	return nil
 }
@@ -216,7 +217,7 @@ func (k *Keeper) admit(ctx context.Context, peer idspace.ID, theirs greeting) er
 	switch r := k.Roster(); {
 	case r.IsRemoved(peer):
 		return roster.ErrRemoved
-	case k.admits(r, peer) && (r.IsLocked() || envelope == nil):
+	case r.Lists(peer), envelope == nil && k.admits(r, peer):
 		return nil
 	case r.IsCanceled(claimedInvitation(theirs.Pass)):
 		return roster.ErrCanceled

@@ -14,6 +14,9 @@ import (
 // arrive.
 const spreadTimeout = 2 * time.Second
 
+// passTimeout is how long it waits for the pass of a peer, which may be any stranger.
+const passTimeout = 5 * time.Second
+
 var errBarred = errors.New("it is not on this overlay's roster")
 
 // Bars reports whether the node must not communicate with a peer. A node that is not admitted
@@ -47,8 +50,10 @@ func (k *Keeper) AwaitListed(peer idspace.ID) {
 	}
 	ctx, cancel := context.WithTimeout(k.jobs.Context(), spreadTimeout)
 	defer cancel()
-	if k.Roster().AcceptsAny() {
-		_ = k.EnsureListed(ctx, peer) // The caller checks the result.
+	if r := k.Roster(); r.AcceptsAny() && !r.IsRemoved(peer) {
+		asking, cancel := context.WithTimeout(k.jobs.Context(), passTimeout)
+		defer cancel()
+		_ = k.exchange(asking, peer) // The caller checks the result.
 	}
 	for v := k.current.Load(); k.Bars(peer) && !v.IsRemoved(peer); v = k.current.Load() {
 		select {
@@ -65,21 +70,8 @@ func (k *Keeper) EnsureListed(ctx context.Context, peer idspace.ID) error {
 	if !k.Bars(peer) || k.IsRemoved(peer) {
 		return nil
 	}
-	// The exchange outlasts the call, because a large roster may need more time than the caller has.
-	ended := k.ensuring.DoChan(string(peer[:]), func() (any, error) {
-		if !k.jobs.Enter() {
-			return nil, context.Canceled
-		}
-		defer k.jobs.Leave()
-		return nil, k.exchange(k.jobs.Context(), peer)
-	})
-	var err error
-	select {
-	case result := <-ended:
-		err = result.Err
-	case <-ctx.Done():
-		err = ctx.Err()
-	}
+	// A large roster may need more time than the caller has.
+	err := k.share(ctx, "exchange "+string(peer[:]), func(ctx context.Context) error { return k.exchange(ctx, peer) })
 	if !k.Bars(peer) {
 		return nil
 	}
@@ -139,13 +131,33 @@ func (k *Keeper) Check(ctx context.Context, peer idspace.ID) error {
 	return errBarred
 }
 
-// CheckSender is Check for the origin of a routed message, whose path has passed BarsPath. That
-// counts only if the node had caught up by then.
+// CheckSender is Check for the origin of a message, which need not be a neighbor. It asks an unknown
+// origin for its pass.
 func (k *Keeper) CheckSender(ctx context.Context, origin idspace.ID) error {
-	wasInformed := k == nil || k.catchUp.isOver()
 	err := k.Check(ctx, origin)
-	if err == errBarred && wasInformed && k.mayHavePass(origin) {
-		return nil
+	if err != errBarred || !k.mayHavePass(origin) {
+		return err
 	}
-	return err
+	_ = k.share(ctx, "pass "+string(origin[:]), func(ctx context.Context) error { // The check follows.
+		k.learn(origin, k.cfg.Service.AskForPass(ctx, origin))
+		return nil
+	})
+	return k.Check(ctx, origin)
+}
+
+// share waits for f, which runs once for all concurrent calls with the same key, and outlasts them.
+func (k *Keeper) share(ctx context.Context, key string, f func(context.Context) error) error {
+	ended := k.shared.DoChan(key, func() (any, error) {
+		if !k.jobs.Enter() {
+			return nil, context.Canceled
+		}
+		defer k.jobs.Leave()
+		return nil, f(k.jobs.Context())
+	})
+	select {
+	case result := <-ended:
+		return result.Err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
 }

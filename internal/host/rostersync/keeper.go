@@ -45,6 +45,8 @@ type Service interface {
 	Met(id idspace.ID, in *Introduction)
 	// Redeem has the signer answer a request, and adds the admission to the roster.
 	Redeem(ctx context.Context, request roster.Signed) error
+	// AskForPass returns what a host replies at PassApp, or nil.
+	AskForPass(ctx context.Context, host idspace.ID) []byte
 }
 
 // Transport is the part of a node below the Keeper.
@@ -76,7 +78,7 @@ type Keeper struct {
 	jobs      *job.Group
 	catchUp   *catchUp
 	download  download
-	ensuring  singleflight.Group // the exchanges of EnsureListed, by peer
+	shared    singleflight.Group // see share
 	opened    time.Time
 
 	pass       []byte                            // this node's own, or nil
@@ -108,6 +110,7 @@ func Open(cfg Config) (*Keeper, error) {
 		return nil, fmt.Errorf("%v has removed hosts, which could return under new keys: restore --operator or WithAdmission, or delete it to admit them", cfg.Store)
 	}
 	k := &Keeper{cfg: cfg, saver: newSaver(cfg.Store, r), syncing: map[idspace.ID]bool{}, opened: time.Now()}
+	k.download.isNeeded = k.AwaitsAdmission
 	k.pass = newPass(cfg.Invitation, cfg.Self)
 	k.invitation = claimedInvitation(k.pass)
 	k.record = func(idspace.ID) *wire.NodeRecord { return nil }

@@ -26,9 +26,10 @@ func signed(t testing.TB, key, network string, kind roster.Kind, host idspace.ID
 
 type fakeService struct{}
 
-func (fakeService) Introduction() Introduction                  { return Introduction{} }
-func (fakeService) Met(idspace.ID, *Introduction)               {}
-func (fakeService) Redeem(context.Context, roster.Signed) error { return roster.ErrUnknown }
+func (fakeService) Introduction() Introduction                    { return Introduction{} }
+func (fakeService) AskForPass(context.Context, idspace.ID) []byte { return nil }
+func (fakeService) Met(idspace.ID, *Introduction)                 {}
+func (fakeService) Redeem(context.Context, roster.Signed) error   { return roster.ErrUnknown }
 
 type fakeStore struct {
 	data []byte

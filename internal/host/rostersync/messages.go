@@ -32,7 +32,9 @@ type greeting struct {
 	Introduction
 	CatchingUp bool           `json:"catching_up,omitempty"`
 	Summary    roster.Summary `json:"summary,omitzero"`
-	Request    []byte         `json:"request,omitempty"`
+	// Restrictions is that digest of the sender's roster. Release 0.5.0 sends none.
+	Restrictions uint64 `json:"restrictions,omitempty"`
+	Request      []byte `json:"request,omitempty"`
 }
 
 // A Verdict tells a host why it is not admitted. The zero value means that it is.

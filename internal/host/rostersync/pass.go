@@ -17,6 +17,9 @@ import (
 // A host of a stateless invitation is in no statement. It presents a pass instead: the invitation's
 // public key, and that key's signature of the host's ID.
 
+// PassApp is the reserved application at which a node replies with its pass. Anyone may ask.
+const PassApp = "/tapestry/roster/pass"
+
 const (
 	// statelessPrefix begins the code of a stateless invitation.
 	statelessPrefix = "stateless-"
@@ -98,15 +101,25 @@ func (k *Keeper) TrustedPrefixes() (packed []byte) {
 // returns nil for an unknown node.
 func (k *Keeper) UseRecords(record func(idspace.ID) *wire.NodeRecord) { k.record = record }
 
-// learn remembers the invitation of a host if its pass is valid, and r accepts that invitation.
-func (k *Keeper) learn(r *roster.Roster, host idspace.ID, pass []byte) {
-	claimed := claimedInvitation(pass)
-	if !r.Accepts(claimed) {
+// learn remembers the invitation of a host if its pass is valid, and the roster knows that
+// invitation. Anyone can replay an earlier pass of the host, so it keeps one that is accepted.
+func (k *Keeper) learn(host idspace.ID, pass []byte) {
+	r, claimed := k.Roster(), claimedInvitation(pass)
+	if !r.Accepts(claimed) && !r.IsCanceled(claimed) {
 		return
 	}
-	if known, _ := k.passes.Get(host); !r.Accepts(known) && VerifyPass(pass, host) == claimed {
+	known, _ := k.passes.Get(host)
+	if claimed != known && !r.Accepts(known) && VerifyPass(pass, host) == claimed {
 		k.passes.Add(host, claimed)
 	}
+}
+
+// relearn is like learn for the pass, or the lack of one, that a host presents itself.
+func (k *Keeper) relearn(host idspace.ID, pass []byte) {
+	if known, found := k.passes.Get(host); found && known != claimedInvitation(pass) {
+		k.passes.Remove(host)
+	}
+	k.learn(host, pass)
 }
 
 // InvitationOf returns the stateless invitation that a host has proven to have, or zero.
@@ -114,10 +127,9 @@ func (k *Keeper) InvitationOf(host idspace.ID) idspace.ID {
 	if host == k.cfg.Self {
 		return k.invitation
 	}
-	r := k.Roster()
 	known, _ := k.passes.Get(host)
-	if !r.Accepts(known) {
-		k.learn(r, host, k.record(host).GetPass())
+	if !k.Roster().Accepts(known) {
+		k.learn(host, k.record(host).GetPass())
 		known, _ = k.passes.Get(host)
 	}
 	return known
@@ -143,6 +155,9 @@ func (k *Keeper) enforces(neighbor idspace.ID) bool {
 	if neighbor == k.cfg.Self {
 		return true
 	}
+	if k.Bars(neighbor) {
+		return false
+	}
 	lock := k.Roster().LockedBy()
 	for prefix := range slices.Chunk(k.record(neighbor).GetTrusts(), keyPrefixSize) {
 		if bytes.Equal(prefix, lock[:keyPrefixSize]) {
@@ -166,6 +181,6 @@ func (k *Keeper) BarsServer(host idspace.ID, record *wire.NodeRecord) bool {
 	if !k.Bars(host) {
 		return false
 	}
-	k.learn(k.Roster(), host, record.GetPass())
+	k.learn(host, record.GetPass())
 	return k.Bars(host)
 }

@@ -58,9 +58,11 @@ func (s *Service) inform(ctx context.Context, hosts []Member) {
 }
 
 // encodeNotice returns the whole roster if that fits in a message, and otherwise the latest
-// removals, which are valid on their own.
+// removals and cancellations that are valid on their own.
 func encodeNotice(r *roster.Roster) []byte {
-	removals := slices.DeleteFunc(r.All(), func(s roster.Signed) bool { return s.Kind != roster.Removed })
+	removals := slices.DeleteFunc(r.All(), func(s roster.Signed) bool {
+		return s.Kind != roster.Removed && (s.Kind != roster.Canceled || s.Uses > 0)
+	})
 	b, _ := json.Marshal(rostersync.Envelopes(r.All())) // Byte slices always encode.
 	for ; len(b) > wire.MaxPayload; removals = removals[len(removals)/2:] {
 		b, _ = json.Marshal(rostersync.Envelopes(removals))

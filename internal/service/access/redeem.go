@@ -74,6 +74,14 @@ func (s *Service) Redeem(ctx context.Context, request roster.Signed) error {
 	return failure
 }
 
+// AskForPass implements rostersync.Service.
+func (s *Service) AskForPass(ctx context.Context, host idspace.ID) []byte {
+	ctx, cancel := context.WithTimeout(ctx, redeemTimeout)
+	defer cancel()
+	d, _ := s.node.SendTo(ctx, host, rostersync.PassApp, nil) // Without a pass, the host stays barred.
+	return d.Reply
+}
+
 // declareToken tells the signer of an invitation that this host has, but did not need. The host's
 // removal then cancels it.
 func (s *Service) declareToken(ctx context.Context) {

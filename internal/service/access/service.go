@@ -123,6 +123,9 @@ func (s *Service) Start() {
 	s.node.Handle(redeemApp, overlay.Handler{Deliver: s.handleRedeem})
 	s.node.Handle(reportApp, overlay.Handler{Deliver: s.handleReport})
 	s.node.Handle(noticeApp, overlay.Handler{Deliver: s.handleNotice})
+	s.node.Handle(rostersync.PassApp, overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
+		return s.Keeper.Pass(), nil
+	}})
 	s.node.Spawn(s.met.keepSaved)
 	s.node.Spawn(func(ctx context.Context) {
 		if s.node.WaitReady(ctx) == nil {

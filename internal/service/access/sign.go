@@ -211,14 +211,17 @@ func (s *Service) issue(ctx context.Context, code string, invite func(idspace.ID
 	return invitationOf(v), code, nil
 }
 
-// Cancel cancels the invitation with the given ID, or all if that is empty.
+// Cancel cancels the invitation with the given ID, or all if that is empty. If that shuts hosts out,
+// it gives the running members time to confirm.
 func (s *Service) Cancel(ctx context.Context, id string) error {
-	return s.restrict(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
+	shutsOut := false
+	err := s.restrict(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
 		if !r.IsLocked() {
 			return nil, ErrUnlocked
 		}
 		for _, v := range r.Invitations() {
 			if (id == "" && !v.Canceled) || id == v.Invitation.Short() {
+				shutsOut = shutsOut || r.Accepts(v.Invitation)
 				all = append(all, s.signer.Cancel(r, v.Invitation)...)
 			}
 		}
@@ -227,20 +230,24 @@ func (s *Service) Cancel(ctx context.Context, id string) error {
 		}
 		return all, nil
 	})
+	if err == nil && shutsOut {
+		s.awaitConfirmations(ctx)
+	}
+	return err
 }
 
 // Remove removes hosts, and returns the roster after the running ones have had time to confirm. A
 // nil key selects the node's own.
 func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member, how roster.Removal) (Roster, error) {
-	if err := s.checkRemovable(ctx, key, hosts); err != nil {
-		return Roster{}, err
-	}
 	err := s.restrict(ctx, key, func(r *roster.Roster) ([]roster.Statement, error) {
 		if !s.restricts(r) {
 			return nil, ErrUnlocked
 		}
 		if i := slices.IndexFunc(hosts, func(m Member) bool { return m.Signer }); i >= 0 && !how.Force {
 			return nil, fmt.Errorf("host %v: %w", hosts[i].ID, roster.ErrSigner)
+		}
+		if err := s.checkRemovable(r, hosts); err != nil {
+			return nil, err
 		}
 		return s.signer.Remove(r, hostsOf(hosts), how, time.Now().Unix())
 	})
@@ -250,27 +257,24 @@ func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member
 	return s.awaitConfirmations(ctx), nil
 }
 
-// checkRemovable refuses the hosts of stateless invitations, which could return under new keys.
-func (s *Service) checkRemovable(ctx context.Context, key crypto.PrivKey, hosts []Member) error {
-	if err := s.CheckKey(key); err != nil {
-		return err
-	}
-	r := s.Keeper.Roster()
-	isUnlisted := func(id idspace.ID) bool { return !r.Admits(id) && !r.IsRemoved(id) }
-	if !r.AcceptsAny() || !slices.ContainsFunc(hosts, func(m Member) bool { return isUnlisted(m.ID) }) {
-		return nil
-	}
-	for _, m := range s.survey(ctx).Members {
-		if m.Unlisted && slices.ContainsFunc(hosts, func(h Member) bool { return h.ID == m.ID }) {
-			return fmt.Errorf("%w: host %v %w", overlay.ErrOption, m.ID, WhyNotRemovable(m))
+// checkRemovable refuses the hosts that a stateless invitation may admit, even if they are off. They
+// could return under new keys.
+func (s *Service) checkRemovable(r *roster.Roster, hosts []Member) error {
+	for _, m := range hosts {
+		if !r.AcceptsAny() || r.Admits(m.ID) || r.IsRemoved(m.ID) {
+			continue
 		}
+		if invitation := s.Keeper.InvitationOf(m.ID); !invitation.IsZero() {
+			m.Invitation = invitation.Short()
+		}
+		return fmt.Errorf("%w: host %v %w", overlay.ErrOption, m.ID, WhyNotRemovable(m))
 	}
 	return nil
 }
 
 // WhyNotRemovable returns the end of a sentence about a member that is Unlisted.
 func WhyNotRemovable(m Member) error {
-	return fmt.Errorf("has a stateless invitation, and cannot be removed alone, because it could return under a new key: "+
+	return fmt.Errorf("is not listed, so only a stateless invitation can admit it. It cannot be removed alone, because it could return under a new key: "+
 		"give the other hosts of that invitation a new one, and run tapestry invite --cancel %s", cmp.Or(m.Invitation, "ID"))
 }
 

@@ -138,6 +138,12 @@ func (s *Service) survey(ctx context.Context, distrusted ...idspace.ID) Roster {
 	c.member(s.node.Self).Hearsay = false
 	result := Roster{Locked: s.restricts(r), Invitations: s.validInvitations(r), Incomplete: !complete}
 	result.Members, result.FormerNames = c.sorted()
+	result.Holders = map[string][]idspace.ID{}
+	for _, v := range r.Invitations() {
+		if r.Accepts(v.Invitation) {
+			result.Holders[v.Invitation.Short()] = r.Holders(v.Invitation)
+		}
+	}
 	for i, v := range result.Invitations {
 		for _, m := range result.Members {
 			if m.Unlisted && m.Invitation == v.ID {

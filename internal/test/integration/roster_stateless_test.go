@@ -125,6 +125,14 @@ func TestStatelessInvitationIsNoWayBackIn(t *testing.T) {
 				t.Errorf("host %d deals with the thief", h.index)
 			}
 		}
+		handled := new(nodetest.Echo)
+		server.Handle("all", handled)
+		for _, sender := range []*signedHost{thief, pod} {
+			_, _ = sender.Multicast(within(t, 20*time.Second), tapestry.Everybody, "all", nil) // Others have no handler.
+		}
+		if got := handled.Count(); got != 1 {
+			t.Errorf("%d multicasts were handled, want only the pod's", got)
+		}
 		keeper := access.Of(server.Node).Keeper
 		if pass := access.Of(pod.Node).Keeper.Pass(); !rostersync.VerifyPass(pass, thief.ID()).IsZero() || keeper.Admits(thief.ID()) {
 			t.Error("a pod's pass admits another host")
@@ -133,6 +141,24 @@ func TestStatelessInvitationIsNoWayBackIn(t *testing.T) {
 		if o.join(guess, server) == nil {
 			t.Error("an invented invitation admits a host")
 		}
+	})
+}
+
+func TestStatelessHostCanBecomeAListedOne(t *testing.T) {
+	withSignedOverlay(t, p2ptest.Config{Seed: 1}, func(t *testing.T, o *signedOverlay) {
+		signer := o.add(asSigner)
+		o.add(asMember, signer)
+		o.lock(signer)
+		pods, _ := o.inviteStateless(signer)
+		pod := o.add(pods, signer)
+		pod.stop()
+		if _, err := signer.Remove(t.Context(), tapestry.Member{ID: pod.ID()}); !nodetest.ErrorContains(err, "cannot be removed alone") {
+			t.Errorf("removing it while it is off: %v", err)
+		}
+		pod.cfg = o.invite(signer, 0)
+		o.start(pod)
+		check(t, o.join(pod, signer))
+		o.remove(signer, pod)
 	})
 }
 
