@@ -1,6 +1,8 @@
-.PHONY: check test bench compare compare-churn gen demo long fuzz release
+.PHONY: quick check test bench compare compare-churn gen demo long fuzz release
 
 check: ; @.ci/run format vet staticcheck generated test
+# Checks only the packages that differ from main, and their direct importers.
+quick: ; @.ci/quick
 test: ; go test ./...
 bench: ; go test -run '^$$' -bench . -benchmem ./...
 # Compares with go-libp2p-kad-dht: make compare HOSTS='100 250' SEED='1 2 3'

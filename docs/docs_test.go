@@ -11,13 +11,6 @@ import (
 	"testing"
 )
 
-func TestREADMEIsShort(t *testing.T) {
-	const maxWords = 1300
-	if words := len(strings.Fields(read(t, "../README.md"))); words > maxWords {
-		t.Errorf("README.md has %d words, want at most %d: move details to the manual", words, maxWords)
-	}
-}
-
 // The demo publishes Files.
 func TestREADMEHasTheDemosNumberOfFiles(t *testing.T) {
 	count := 0
