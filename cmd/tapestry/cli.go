@@ -118,8 +118,11 @@ func rejectEmpty(cmd *cobra.Command) {
 		}
 		var empty error
 		cmd.Flags().Visit(func(f *pflag.Flag) {
-			list, ok := f.Value.(pflag.SliceValue)
-			if (ok && slices.Contains(list.GetSlice(), "")) || (!ok && f.Value.String() == "") {
+			values := []string{f.Value.String()}
+			if list, ok := f.Value.(pflag.SliceValue); ok {
+				values = list.GetSlice()
+			}
+			if slices.Contains(values, "") {
 				empty = fmt.Errorf("--%s is empty (unset shell variable?); omit the flag to use the default", f.Name)
 			}
 		})

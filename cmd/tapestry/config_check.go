@@ -70,7 +70,9 @@ func (c *cli) checkConfig(cmd *cobra.Command) error {
 // socket may be newer than that daemon.
 func runningSocket(cfg config.Config) string {
 	for _, socket := range []string{config.Config{State: cfg.State}.ControlSocket(), selectSocket(cfg, defaultState(), serviceState)} {
-		if info, err := os.Stat(socket); (os.IsPermission(err) || (err == nil && info.Mode().Type() == os.ModeSocket)) && !noDaemonAt(socket) {
+		info, err := os.Stat(socket)
+		mayBeSocket := os.IsPermission(err) || (err == nil && info.Mode().Type() == os.ModeSocket)
+		if mayBeSocket && !noDaemonAt(socket) {
 			return socket
 		}
 	}

@@ -105,7 +105,11 @@ To keep the port open permanently, use the daemon's setting connect.`,
   curl http://127.0.0.1:9000/
   ssh -o ProxyCommand='tapestry connect %h --stdio' build-server`,
 		Args: func(_ *cobra.Command, args []string) error {
-			if (stdio && len(args) != 1) || (!stdio && len(args) != 2) {
+			want := 2
+			if stdio {
+				want = 1
+			}
+			if len(args) != want {
 				return errors.New("want a name, and either a port or --stdio")
 			}
 			return nil

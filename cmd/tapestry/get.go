@@ -105,11 +105,12 @@ func (g *getCommand) run(name string) (err error) {
 		return cmdline.Usage(err)
 	}
 	info, err := os.Stat(g.to)
-	inOrder := g.to == "" || (err == nil && !info.Mode().IsRegular() && !info.IsDir())
+	isNoDirectory := err == nil && !info.IsDir()
+	inOrder := g.to == "" || (isNoDirectory && !info.Mode().IsRegular())
 	switch {
 	case g.options.Delete && !g.options.Update:
 		return cmdline.Usage(errors.New("--delete requires --update"))
-	case g.folderOnly() && (inOrder || (err == nil && !info.IsDir())):
+	case g.folderOnly() && (inOrder || isNoDirectory):
 		return cmdline.Usage(errors.New("--update, --dry-run, --exclude, --perms and --times require -o with a directory"))
 	case inOrder && g.share:
 		return cmdline.Usage(errors.New("--share requires -o with a file or directory"))

@@ -303,7 +303,9 @@ func (n *selection) walk(path string, shown func(string) string) error {
 	}
 	seen := map[tapestry.GUID]bool{}
 	return filepath.WalkDir(root, func(name string, entry fs.DirEntry, err error) error {
-		if _, known := n.published[name]; known || (err == nil && (entry.IsDir() || (!entry.Type().IsRegular() && name != path))) {
+		isSpecial := err == nil && !entry.Type().IsRegular() && name != path
+		isDirectory := err == nil && entry.IsDir()
+		if _, known := n.published[name]; known || isDirectory || isSpecial {
 			return nil
 		}
 		var item content.Item

@@ -70,8 +70,8 @@ type Node struct {
 	joinErr        atomic.Pointer[error] // error of the last Join, or nil
 }
 
-// A Slot gives the module's other packages access to the Node behind a tapestry.Node, without adding
-// to its exported methods.
+// A Slot gives the module's other packages access to the Node behind a tapestry.Node, without
+// adding to its exported methods.
 type Slot struct{ node *Node }
 
 // NewSlot returns a Slot for n.

@@ -167,7 +167,9 @@ func (d *Daemon) configWithLists() config.Config {
 	cfg, l := d.cfg, d.lists.Load()
 	cfg.EmptyRestrictions = slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
 		key, _, _ := strings.Cut(source, " ")
-		return (key == "allow_file" && l.allowFile != cfg.AllowFile) || (key == "revoked_file" && l.revokedFile != cfg.RevokedFile)
+		keepsAllowFile := key == "allow_file" && l.allowFile != cfg.AllowFile
+		keepsRevokedFile := key == "revoked_file" && l.revokedFile != cfg.RevokedFile
+		return keepsAllowFile || keepsRevokedFile
 	})
 	cfg.AllowFile, cfg.RevokedFile = l.allowFile, l.revokedFile
 	return cfg

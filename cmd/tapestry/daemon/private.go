@@ -93,7 +93,9 @@ func (p *plan) useSecretFile(known bool) (err error) {
 	if o.Secrets, err = state.ReadSecrets(o.Path); err != nil {
 		return fmt.Errorf("secret_file: %w", err)
 	}
-	if (known && external == wasExternal && o.Damage() == nil) || (!known && p.cfg.SecretOptional) {
+	isUpToDate := known && external == wasExternal && o.Damage() == nil
+	needsNoRecord := !known && p.cfg.SecretOptional
+	if isUpToDate || needsNoRecord {
 		return nil
 	}
 	o.External = external

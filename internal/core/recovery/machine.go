@@ -83,7 +83,7 @@ type Config struct {
 // A Machine holds the recovery state of one node. Its owner reports events, calls Poll after each
 // and at the time that Poll returns, and performs the actions. It is not safe for concurrent use.
 type Machine struct {
-	*state
+	state
 	seeds   seedList
 	search  searcher
 	outage  outage
@@ -111,8 +111,9 @@ type state struct {
 
 // New returns a Machine that is idle.
 func New(cfg Config, peers Peers, random *rand.Rand) *Machine {
-	s := &state{cfg: cfg, peers: peers, random: random, role: cfg.Role}
-	m := &Machine{state: s, search: searcher{state: s}, restart: restartWait{state: s}}
+	m := &Machine{state: state{cfg: cfg, peers: peers, random: random, role: cfg.Role}}
+	s := &m.state
+	m.search, m.restart = searcher{state: s}, restartWait{state: s}
 	m.seeds = seedList{state: s, search: &m.search, unconfigured: true}
 	m.outage = outage{state: s, search: &m.search}
 	m.joiner = joiner{state: s, seeds: &m.seeds, search: &m.search, outage: &m.outage}

@@ -71,8 +71,8 @@ func (l *loop) leadsToOldHost(k *link) bool {
 func isProtocolRefused(err error) bool {
 	var reset *network.StreamError
 	var unknown multistream.ErrNotSupported[protocol.ID]
-	return errors.As(err, &unknown) ||
-		(errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed)
+	resetInNegotiation := errors.As(err, &reset) && reset.Remote && reset.ErrorCode == network.StreamProtocolNegotiationFailed
+	return resetInNegotiation || errors.As(err, &unknown)
 }
 
 // dropLinkOfOldHello removes the link to a peer whose hello has a lower generation than the latest

@@ -118,7 +118,9 @@ const reasonSeedFull = "its host accepts no more connections: try again in a min
 func isRemote(err error) bool {
 	var conn *network.ConnError
 	var stream *network.StreamError
-	return (errors.As(err, &conn) && conn.Remote) || (errors.As(err, &stream) && stream.Remote)
+	closedByPeer := errors.As(err, &conn) && conn.Remote
+	resetByPeer := errors.As(err, &stream) && stream.Remote
+	return closedByPeer || resetByPeer
 }
 
 // seedErrorText returns a one-line explanation of a link error for the user.

@@ -131,8 +131,8 @@ func (k *Keeper) Check(ctx context.Context, peer idspace.ID) error {
 	return errBarred
 }
 
-// CheckSender is Check for the origin of a message, which need not be a neighbor. It asks an unknown
-// origin for its pass.
+// CheckSender is Check for the origin of a message, which need not be a neighbor. It asks an
+// unknown origin for its pass.
 func (k *Keeper) CheckSender(ctx context.Context, origin idspace.ID) error {
 	err := k.Check(ctx, origin)
 	if err != errBarred || !k.mayHavePass(origin) {

@@ -15,8 +15,8 @@ type Roster struct {
 	Locked      bool         `json:"locked"`
 	Members     []Member     `json:"members"`     // sorted by name
 	Invitations []Invitation `json:"invitations"` // those that are still valid
-	// Holders has the listed members that have the token of a stateless invitation, by its ID. Removing
-	// one cancels it.
+	// Holders has the listed members that have the token of a stateless invitation, by its ID.
+	// Removing one cancels it.
 	Holders map[string][]idspace.ID `json:"holders,omitempty"`
 	// Incomplete means that part of the overlay did not respond, so running hosts may be missing or
 	// off.

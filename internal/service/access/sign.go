@@ -211,8 +211,8 @@ func (s *Service) issue(ctx context.Context, code string, invite func(idspace.ID
 	return invitationOf(v), code, nil
 }
 
-// Cancel cancels the invitation with the given ID, or all if that is empty. If that shuts hosts out,
-// it gives the running members time to confirm.
+// Cancel cancels the invitation with the given ID, or all if that is empty. If that shuts hosts
+// out, it gives the running members time to confirm.
 func (s *Service) Cancel(ctx context.Context, id string) error {
 	shutsOut := false
 	err := s.restrict(ctx, nil, func(r *roster.Roster) (all []roster.Statement, _ error) {
@@ -257,8 +257,8 @@ func (s *Service) Remove(ctx context.Context, key crypto.PrivKey, hosts []Member
 	return s.awaitConfirmations(ctx), nil
 }
 
-// checkRemovable refuses the hosts that a stateless invitation may admit, even if they are off. They
-// could return under new keys.
+// checkRemovable refuses the hosts that a stateless invitation may admit, even if they are off.
+// They could return under new keys.
 func (s *Service) checkRemovable(r *roster.Roster, hosts []Member) error {
 	for _, m := range hosts {
 		if !r.AcceptsAny() || r.Admits(m.ID) || r.IsRemoved(m.ID) {

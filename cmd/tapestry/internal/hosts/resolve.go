@@ -42,7 +42,8 @@ func (d *Directory) resolve(ctx context.Context, text string) (tapestry.ID, erro
 	for _, n := range matching(d.known(), text) {
 		listed := slices.ContainsFunc(live, func(other tapestry.NodeInfo) bool { return other.ID == n.ID })
 		unreached := slices.ContainsFunc(list.Missing, func(m tapestry.Missing) bool { return hasDigits(n.ID, m.Prefix.String()) })
-		if len(live) == 0 || (!listed && (unreached || matchesID(n, text))) {
+		mayBeMeant := !listed && (unreached || matchesID(n, text))
+		if len(live) == 0 || mayBeMeant {
 			list.Nodes = append(list.Nodes, n)
 		}
 	}
