@@ -47,7 +47,9 @@ func startsHandshake(d *Folder, n ast.Node) bool {
 		return false
 	}
 	name, args := sel.Sel.Name, len(call.Args)
-	return name == "DialPeer" || (name == "Connect" && args == 2) || (name == "Dial" && args == 3 && !call.Ellipsis.IsValid())
+	isHostConnect := name == "Connect" && args == 2
+	isTransportDial := name == "Dial" && args == 3 && !call.Ellipsis.IsValid()
+	return name == "DialPeer" || isHostConnect || isTransportDial
 }
 
 // check reports the calls without a line, and the lines without a call.

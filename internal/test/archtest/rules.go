@@ -20,6 +20,7 @@ func Rules() []Rule {
 		{"comment-name", namedComments},
 		{"size", sizes},
 		{"methods", methodCounts},
+		{"conditions", conditions},
 		{"naming", naming},
 		{"errors", errorTexts},
 		{"tests", tests},

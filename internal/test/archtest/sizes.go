@@ -28,9 +28,18 @@ func sizes(t *Tree) (found []Finding) {
 	return found
 }
 
-// methodCounts checks that no type outside tests declares too many methods. Each can reach all of
-// the type's fields, however small the files are.
+// methodCounts checks that no type outside tests has too many methods. Each can reach all of the
+// type's fields, however small the files are. So can those of a type that embeds a pointer to it.
 func methodCounts(t *Tree) (found []Finding) {
+	embedded := map[string][]string{} // by type, the types of its package to which it embeds a pointer
+	t.production(func(d *Folder, f *File) {
+		ast.Inspect(f.File, func(n ast.Node) bool {
+			if spec, ok := n.(*ast.TypeSpec); ok {
+				embedded[d.Path+"."+spec.Name.Name] = embeddedPointers(spec)
+			}
+			return true
+		})
+	})
 	counts := map[string]int{}
 	t.production(func(d *Folder, f *File) {
 		for _, fn := range functions(f) {
@@ -38,14 +47,31 @@ func methodCounts(t *Tree) (found []Finding) {
 			if !isMethod {
 				continue
 			}
-			name := d.Path + "." + receiver
-			counts[name]++
-			if counts[name] == maxMethods+1 {
-				found = append(found, t.find(f, fn, "%s has over %d methods: split it into parts that own their state", receiver, maxMethods))
+			for _, reached := range append([]string{receiver}, embedded[d.Path+"."+receiver]...) {
+				name := d.Path + "." + reached
+				counts[name]++
+				if counts[name] == maxMethods+1 {
+					found = append(found, t.find(f, fn, "%s has over %d methods: split it into parts that own their state", reached, maxMethods))
+				}
 			}
 		}
 	})
 	return found
+}
+
+func embeddedPointers(spec *ast.TypeSpec) (names []string) {
+	s, ok := spec.Type.(*ast.StructType)
+	if !ok {
+		return nil
+	}
+	for _, field := range s.Fields.List {
+		if star, ok := field.Type.(*ast.StarExpr); ok && len(field.Names) == 0 {
+			if name, ok := star.X.(*ast.Ident); ok {
+				names = append(names, name.Name)
+			}
+		}
+	}
+	return names
 }
 
 func functions(f *File) (all []*ast.FuncDecl) {

@@ -2,6 +2,7 @@ package archtest
 
 import (
 	"go/ast"
+	"go/token"
 	"path"
 	"regexp"
 	"slices"
@@ -30,6 +31,23 @@ func naming(t *Tree) (found []Finding) {
 				found = append(found, t.find(f, fn, "%s: omit the Get prefix", fn.Name.Name))
 			}
 		}
+	})
+	return found
+}
+
+// conditions checks that no expression relies on && binding more tightly than ||.
+func conditions(t *Tree) (found []Finding) {
+	is := func(e ast.Node, op token.Token) bool {
+		b, ok := e.(*ast.BinaryExpr)
+		return ok && b.Op == op
+	}
+	t.production(func(_ *Folder, f *File) {
+		ast.Inspect(f.File, func(n ast.Node) bool {
+			if b, _ := n.(*ast.BinaryExpr); is(n, token.LOR) && (is(b.X, token.LAND) || is(b.Y, token.LAND)) {
+				found = append(found, t.find(f, b, "&& inside || needs parentheses or a name"))
+			}
+			return true
+		})
 	})
 	return found
 }
@@ -106,7 +124,7 @@ func inside(places []ast.Node, n ast.Node) bool {
 
 func skips(call *ast.CallExpr) bool {
 	sel, ok := call.Fun.(*ast.SelectorExpr)
-	if !ok || (sel.Sel.Name != "Skip" && sel.Sel.Name != "Skipf" && sel.Sel.Name != "SkipNow") {
+	if !ok || !slices.Contains([]string{"Skip", "Skipf", "SkipNow"}, sel.Sel.Name) {
 		return false
 	}
 	for _, arg := range call.Args {
