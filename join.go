@@ -356,7 +356,8 @@ func (n *Node) JoinAddrs() []string {
 	}
 	return token.SelectSeeds(n.Host(), own, func(p peer.ID) bool {
 		id := NodeIDFromPeer(p)
-		return slices.ContainsFunc(status.Neighbors, func(m Neighbor) bool { return m.ID == id && m.Mine != "none" && !m.Suspect })
+		isHealthy := slices.ContainsFunc(status.Neighbors, func(m Neighbor) bool { return m.ID == id && m.Mine != "none" && !m.Suspect })
+		return isHealthy && !n.services.Access.Keeper.IsUnlisted(id) // A pod's address does not last.
 	})
 }
 

@@ -214,6 +214,9 @@ func printRemoval(w io.Writer, r tapestry.Roster, q control.RemoveRequest) {
 		printSome(w, "Check these hosts, which have used the same invitation:", fellowUsers(r, q.Hosts))
 	}
 	for _, v := range r.Invitations {
+		if slices.ContainsFunc(q.Hosts, func(m tapestry.Member) bool { return m.Invitation == v.ID }) {
+			continue // It was kept on purpose.
+		}
 		fmt.Fprintf(w, "Invitation %s is still valid. If its token was on a removed host, run: tapestry invite --cancel %[1]s\n", v.ID)
 	}
 	if r.Incomplete {

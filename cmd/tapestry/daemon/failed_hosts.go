@@ -61,7 +61,8 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 	failed := &failedHosts{turn: make(chan struct{}, 1), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
-	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) || access.Of(d.node).Keeper.Bars(id) }
+	keeper := access.Of(d.node).Keeper // Hosts of stateless invitations are expected to disappear.
+	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) || keeper.Bars(id) || keeper.IsUnlisted(id) }
 	failed.reinstalled = d.hosts.Reinstalled
 	d.health.Register("neighbors", failed.conditions)
 	go func() {

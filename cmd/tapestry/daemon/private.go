@@ -178,7 +178,7 @@ func (d *Daemon) privateOptions() (options []tapestry.Option, err error) {
 	seeds := p.OtherSeeds(d.host.Addrs())
 	if len(seeds) == 0 {
 		untried, err := d.initial.checkOwnToken()
-		if untried {
+		if untried && p.Invitation == "" { // An invited host reports that it awaits its admission.
 			d.log.Warn(ownTokenProblem)
 		}
 		return options, err

@@ -28,7 +28,7 @@ func (l *seedList) forgetRemoved() {
 func (l *seedList) retire(addresses []Address) {
 	for _, a := range addresses {
 		if c := l.addAddress(a); c.anonymous && !c.retired {
-			c.retired, c.unnamed = true, false
+			c.retired, c.unnamed, c.status = true, false, Closed
 		}
 	}
 }

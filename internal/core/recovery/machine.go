@@ -53,7 +53,7 @@ type Peers interface {
 	Role(id idspace.ID) (r Role, known bool)
 	// Admitted reports whether this node has a record that admits id.
 	Admitted(id idspace.ID) bool
-	// IsRemoved reports whether the overlay has excluded id permanently.
+	// IsRemoved reports whether the overlay has shut id out.
 	IsRemoved(id idspace.ID) bool
 	// IsRemote reports whether this host is connected to id outside its own networks.
 	IsRemote(id idspace.ID) bool

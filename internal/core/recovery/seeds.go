@@ -132,7 +132,8 @@ func (l *seedList) isListing() bool {
 		return true
 	}
 	return l.contacts.count(func(c *contact) bool {
-		return c.anonymous && c.is(seed) && c.status == Untested && (c.searching || l.identified() < maxIdentified)
+		isUntested := c.anonymous && !c.retired && c.is(seed) && c.status == Untested
+		return isUntested && (c.searching || l.identified() < maxIdentified)
 	}) > 0
 }
 

@@ -196,7 +196,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		Machine: machine, Source: n.cfg.Seeds, Host: n.host, Protocol: n.linkProtocol,
 		Core:   recoveryCore{mailbox: n.mailbox, calls: n.calls, jobs: n.jobs, record: n.record},
 		Dialer: recoveryDialer{conns: n.conns, mailbox: n.mailbox}, Traversal: n.traversal,
-		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsRemoved, Saved: n.SavedNeighbors, Surroundings: surroundings,
+		Book: n.book, IsMember: n.gate.isMember, IsRemoved: n.cfg.Roster.IsShutOut, Saved: n.SavedNeighbors, Surroundings: surroundings,
 		Jobs: n.jobs, Now: n.clock.now, Random: rand.New(randomSource(n.cfg.Seed)),
 	})
 	n.record.recovery, n.gate.seeds = n.Recovery, n.Recovery

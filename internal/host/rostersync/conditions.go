@@ -28,7 +28,7 @@ func (k *Keeper) Conditions() (all []health.Condition) {
 		})
 	case k.mustRedeem(r) && r.IsCanceled(k.invitation):
 		all = append(all, health.Condition{
-			Kind: "invitation_canceled", Severity: health.Error, Text: "this host is shut out, because its stateless invitation has been canceled",
+			Kind: "invitation_canceled", Severity: health.Critical, Text: "this host is shut out, because its stateless invitation has been canceled",
 			Fix: "restart it with a new token from the signer",
 		})
 	case k.mustRedeem(r) && time.Since(k.opened) > admissionGrace:

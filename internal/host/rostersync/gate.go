@@ -42,6 +42,14 @@ func (k *Keeper) AwaitsAdmission() bool { return k.mustRedeem(k.Roster()) }
 // IsRemoved reports whether a host has been removed. It does not block.
 func (k *Keeper) IsRemoved(host idspace.ID) bool { return k != nil && k.Roster().IsRemoved(host) }
 
+// IsShutOut reports whether a host has been removed, or only has an invitation that is canceled.
+func (k *Keeper) IsShutOut(host idspace.ID) bool {
+	return k.IsRemoved(host) || (k.IsUnlisted(host) && k.Roster().IsCanceled(k.InvitationOf(host)))
+}
+
+// IsUnlisted reports whether no statement admits a host, so that at most a pass does.
+func (k *Keeper) IsUnlisted(host idspace.ID) bool { return k != nil && !k.Roster().Admits(host) }
+
 // AwaitListed precedes the check of an inbound stream, which may have overtaken its peer's
 // admission. If the peer may have a pass, it asks for that.
 func (k *Keeper) AwaitListed(peer idspace.ID) {

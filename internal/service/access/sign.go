@@ -82,7 +82,11 @@ func (s *Service) whereToSign() string {
 	switch {
 	case r.IsLocked():
 		var hosts []string
-		for _, id := range r.SignerHosts() {
+		signers := r.SignerHosts()
+		if others := slices.DeleteFunc(slices.Clone(signers), func(id idspace.ID) bool { return id == s.node.Self }); len(others) > 0 {
+			signers = others
+		}
+		for _, id := range signers {
 			hosts = append(hosts, strings.TrimSpace(memberOf(r, id).Name+" ("+id.Short()+")"))
 		}
 		return "use " + strings.Join(hosts, " or ") + ", or restore signer.key into this host's state directory"

@@ -213,7 +213,7 @@ func (c *census) addPass(n *runningNode, known idspace.ID) {
 	if m.Admitted || c.roster.IsRemoved(n.id) || !c.roster.AcceptsAny() {
 		return
 	}
-	if !c.roster.Accepts(known) && n.report != nil {
+	if n.report != nil {
 		known = cmp.Or(rostersync.VerifyPass(n.report.Pass, n.id), known)
 	}
 	m.Unlisted = known.IsZero() || c.roster.Accepts(known)

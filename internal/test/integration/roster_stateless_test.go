@@ -204,5 +204,17 @@ func TestRemovedSeedLeavesNoTrouble(t *testing.T) {
 		if s := member.Status(); len(s.Conditions) > 0 || s.Dials != dials {
 			t.Errorf("%d more dials, and the conditions %v", s.Dials-dials, s.Conditions)
 		}
+
+		// The removed seed does not delay the election after a restart of all hosts.
+		signer.stop()
+		member.stop()
+		o.start(signer)
+		o.start(member, tapestry.WithSeeds(nodetest.Seeds(seed.Host())))
+		began, joined := time.Now(), make(chan error)
+		go func() { joined <- o.join(signer) }()
+		check(t, errors.Join(o.join(member), <-joined))
+		if took := time.Since(began); took > 10*time.Second {
+			t.Errorf("the restart took %v", took)
+		}
 	})
 }
