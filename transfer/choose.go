@@ -181,7 +181,11 @@ func (r *run) addSpares() bool {
 		}
 		refused := slices.ContainsFunc(r.servers, func(s *server) bool { return !t.mayBeAt(s) }) && len(r.queue.items) > 1
 		useful := func(s *server) bool {
-			return t.mayBeAt(s) && (s.mayRecover() || (s.failures == 1 && !s.Banned()) || (!refused && r.outlasts(s)))
+			if !t.mayBeAt(s) {
+				return false
+			}
+			worthRetrying := s.mayRecover() || (s.failures == 1 && !s.Banned())
+			return worthRetrying || (!refused && r.outlasts(s))
 		}
 		i := slices.IndexFunc(candidates, useful)
 		switch {
@@ -219,8 +223,11 @@ func (s *server) works() bool {
 
 // mayRecover reports whether a server works, or has done so until recently.
 func (s *server) mayRecover() bool {
-	return !s.Banned() && (s.works() || (s.sent > 0 && time.Since(s.failing) < retryTimeout))
+	return !s.Banned() && (s.works() || s.workedRecently())
 }
+
+// workedRecently reports whether a failing server has sent data, and has not been failing for long.
+func (s *server) workedRecently() bool { return s.sent > 0 && time.Since(s.failing) < retryTimeout }
 
 // outlasts reports whether the download waits for the end of an outage of s.
 func (r *run) outlasts(s *server) bool {

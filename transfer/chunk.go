@@ -30,7 +30,9 @@ type Checkpoint struct {
 
 // Valid reports whether a download could have produced c.
 func (c Checkpoint) Valid() bool {
-	return c.Size >= 0 && c.Size <= maxSize && c.Offset%ChunkSize == 0 && (c.Offset == 0 || (0 < c.Offset && c.Offset < c.Size))
+	validSize := c.Size >= 0 && c.Size <= maxSize
+	withinObject := c.Offset == 0 || (0 < c.Offset && c.Offset < c.Size)
+	return validSize && withinObject && c.Offset%ChunkSize == 0
 }
 
 // chunkLength returns the size of the chunk that begins at Offset.

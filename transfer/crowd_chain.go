@@ -326,7 +326,8 @@ func (c *chain) inspect(now time.Time) {
 			suspect = m
 		}
 		drop = max(drop/math.Pow(margin, float64(m.losses)), 1)
-		if next == nil || drop > margin*steepest || (steepest == 1 && m.turn < next.turn) {
+		winsByTurn := next != nil && steepest == 1 && m.turn < next.turn
+		if next == nil || drop > margin*steepest || winsByTurn {
 			next = m
 			if drop > margin {
 				steepest = drop
@@ -392,15 +393,18 @@ func (c *chain) judge(v verdict, now time.Time) {
 	rate := max(v.Before, v.Predecessor)
 	// The race takes a part of the rival's uplink. If that slows the predecessor, it is not the
 	// limit.
-	gained := m.predecessor != nil && !now.Before(m.settled) && v.Predecessor+v.Rival > margin*rate &&
-		(v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
+	gainedSpeed := v.Predecessor+v.Rival > margin*rate && (v.Rival > rate || v.Predecessor > rate/math.Sqrt(margin))
+	gained := m.predecessor != nil && !now.Before(m.settled) && gainedSpeed
 	// Between sites, a second connection often adds something, although no member is slow.
-	blamed := gained && (c.drop > margin || originPrice.beats(v.Rival, rate) || (m.predecessor.predecessor == nil && v.Rival > margin*rate))
+	beatsHead := gained && m.predecessor.predecessor == nil && v.Rival > margin*rate
+	clearGain := c.drop > margin || originPrice.beats(v.Rival, rate) || beatsHead
+	blamed := gained && clearGain
 	steep := gained && originPrice.beats(max(v.Rival, m.predecessor.average), rate)
 	guess := c.usual <= margin*rate
+	withinGuesses := !guess || c.guesses < maxMoves
 	logger.Debugw("a race has ended", "peer", m.peer.ID, "position", slices.Index(c.members, m), "rates", v, "drop", c.drop, "blamed", blamed)
 	switch {
-	case blamed && m.predecessor.followers <= 1 && !m.leaf && (!guess || c.guesses < maxMoves) && c.moveBack(m, rate, steep):
+	case blamed && m.predecessor.followers <= 1 && !m.leaf && withinGuesses && c.moveBack(m, rate, steep):
 		m.losses = 0
 		if guess {
 			c.guesses++

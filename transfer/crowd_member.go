@@ -184,7 +184,8 @@ func (r *run) followPlan() bool {
 	upstream := r.upstream()
 	for _, s := range slices.Clone(r.sources) {
 		outdated := s.server.member && !slices.Contains(upstream, s.server)
-		if outdated || (len(upstream) > 0 && s.role == primary && s.server != upstream[0]) {
+		displaced := len(upstream) > 0 && s.role == primary && s.server != upstream[0]
+		if outdated || displaced {
 			r.disconnect(s.server)
 		}
 	}

@@ -81,8 +81,11 @@ func newForwardQueue(item Item, states []State, buffer func() int64) *queue {
 }
 
 func (q *queue) hasRoom() bool {
-	return q.queued == 0 || (q.queued < maxQueued && (q.buffer == nil || q.queued < q.buffer()))
+	return q.queued == 0 || (q.queued < maxQueued && q.belowBuffer())
 }
+
+// belowBuffer reports whether the queue holds less than its buffer, if it has one.
+func (q *queue) belowBuffer() bool { return q.buffer == nil || q.queued < q.buffer() }
 
 func (q *queue) done() bool { return q.item == len(q.items) && len(q.tasks) == 0 }
 
@@ -94,7 +97,8 @@ func (q *queue) assign(s *source, all []*source) {
 	}
 	q.retry = slices.DeleteFunc(q.retry, func(t *task) bool {
 		preferred := func(o *source) bool { return o.role != spare && t.mayBeAt(o.server) }
-		if !hasCapacity() || !t.mayBeAt(s.server) || (s.role == spare && slices.ContainsFunc(all, preferred)) {
+		leftToOthers := func() bool { return s.role == spare && slices.ContainsFunc(all, preferred) }
+		if !hasCapacity() || !t.mayBeAt(s.server) || leftToOthers() {
 			return false
 		}
 		t.ask(s)
@@ -127,7 +131,8 @@ func (q *queue) hedge(s *source, all []*source, slower func(*source) bool) {
 	now := time.Now()
 	promising := func(a asked) bool {
 		racing := s.role == challenger || a.source.role == challenger
-		return a.source == s || (!racing && now.Sub(a.at) < sampleTime+a.source.server.RTT) || !slower(a.source)
+		justAsked := !racing && now.Sub(a.at) < sampleTime+a.source.server.RTT
+		return a.source == s || justAsked || !slower(a.source)
 	}
 	for _, t := range q.tasks {
 		if s.inFlight >= s.window {

@@ -135,7 +135,8 @@ func (o *offer) arrive(item int, at Checkpoint, start []byte) {
 	i := &o.items[item]
 	c := i.chunks[at.Offset]
 	// Until the size is proven, only the first claim is passed on.
-	if c == nil && i.awaits(at.Offset) && (i.Size == at.Size || (i.Size == 0 && len(i.chunks) == 0)) {
+	acceptsSize := i.Size == at.Size || (i.Size == 0 && len(i.chunks) == 0)
+	if c == nil && i.awaits(at.Offset) && acceptsSize {
 		c = i.begin(at)
 	}
 	if c != nil && c.Checkpoint == at && len(start) > len(c.data) {
@@ -152,7 +153,8 @@ func (o *offer) verified(item int, right *chunk) {
 	i.setCheckpoint(right.Checkpoint)
 	i.ended = right.Offset == 0
 	i.discard(func(c *relayedChunk) bool {
-		return c.Size != right.Size || (c.Offset == right.Offset && (c.State != right.State || !bytes.HasPrefix(right.data, c.data)))
+		agrees := func() bool { return c.State == right.State && bytes.HasPrefix(right.data, c.data) }
+		return c.Size != right.Size || (c.Offset == right.Offset && !agrees())
 	})
 	if right.from == nil {
 		return

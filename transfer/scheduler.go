@@ -189,8 +189,10 @@ func (r *scheduler) drop(s *server, err error) {
 	}
 	outcome := replicas.Failure
 	refuses := errors.Is(err, ErrUnsupported) || errors.As(err, new(missingError)) // So does one that is restarting.
-	if (refuses && s.sent == 0) || errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
-		errors.As(err, new(*tapestry.RelayLimitError)) {
+	alwaysRefused := refuses && s.sent == 0
+	permanent := errors.Is(err, ErrCorrupt) || errors.Is(err, tapestry.ErrClosed) ||
+		errors.As(err, new(*tapestry.RelayLimitError))
+	if alwaysRefused || permanent {
 		outcome = replicas.Fatal
 	}
 	policy.Report(&s.State, time.Now(), outcome)
