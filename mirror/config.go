@@ -119,7 +119,7 @@ func (cfg Config) Check() error {
 // normalize validates cfg and returns it with defaults and canonical names, and the hub's URL.
 func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 	cfg.MaxBytes, cfg.Hub, cfg.Remember = cmp.Or(cfg.MaxBytes, DefaultMaxBytes), cmp.Or(cfg.Hub, DefaultHub), cmp.Or(cfg.Remember, DefaultRemember)
-	if hub, err = url.Parse(cfg.Hub); err != nil || hub.Host == "" || (hub.Scheme != "https" && hub.Scheme != "http") || hub.RawQuery != "" {
+	if hub, err = url.Parse(cfg.Hub); err != nil || !isHubURL(hub) {
 		withoutPassword := cfg.Hub[strings.LastIndex(cfg.Hub, "@")+1:]
 		return cfg, nil, fmt.Errorf("hub %q: want a URL such as %s", withoutPassword, DefaultHub)
 	}
@@ -141,6 +141,12 @@ func (cfg Config) normalize() (_ Config, hub *url.URL, err error) {
 		}
 	}
 	return cfg, hub, nil
+}
+
+// isHubURL reports whether u is an HTTP or HTTPS URL with a host and without a query.
+func isHubURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	return isHTTP && u.Host != "" && u.RawQuery == ""
 }
 
 // hostPatterns validates patterns of hosts, and returns their canonical forms.

@@ -48,7 +48,8 @@ func newMeter() *meter {
 func (m *meter) label(host string) string {
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	if len(host) > origin.MaxHost || !utf8.ValidString(host) || (!m.hosts[host] && len(m.hosts) >= maxHostLabels) {
+	overLimit := !m.hosts[host] && len(m.hosts) >= maxHostLabels
+	if len(host) > origin.MaxHost || !utf8.ValidString(host) || overLimit {
 		host = "other"
 	}
 	m.hosts[host] = true

@@ -233,7 +233,8 @@ func listsExplicitly(pattern, host string) bool {
 	name, _, _ := strings.Cut(host, ":")
 	_, notAddress := netip.ParseAddr(name)
 	domain, isDomain := strings.CutPrefix(pattern, "*.")
-	return pattern == host || (isDomain && notAddress != nil && !strings.ContainsAny(domain, "*?["))
+	namesDomain := isDomain && notAddress != nil && !strings.ContainsAny(domain, "*?[")
+	return pattern == host || namesDomain
 }
 
 // chargeDownloads takes files from the budget of an open overlay.

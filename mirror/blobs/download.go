@@ -83,8 +83,9 @@ func (l *Download) SetSize(size int64) error {
 	l.mu.Lock()
 	known, have := l.size, l.have
 	l.mu.Unlock()
+	changed := known >= 0 && known != size
 	switch {
-	case size < 0 || have > size || (known >= 0 && known != size):
+	case size < 0 || have > size || changed:
 		return fmt.Errorf("size %d, and it was %d with %d bytes here: %w", size, known, have, ErrWrong)
 	case known == size:
 		return nil

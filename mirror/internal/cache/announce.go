@@ -31,7 +31,12 @@ func (c *Cache) private(d Digest) bool { return c.cfg.Private != nil && c.cfg.Pr
 // offered reports whether d should be announced.
 func (c *Cache) offered(d Digest) bool {
 	_, record := c.records.Load(d)
-	return record || c.shared.contains(d) || ((c.store.Arrives(d) || c.store.Has(d)) && !c.private(d))
+	return record || c.shared.contains(d) || c.hasPublicCopy(d)
+}
+
+// hasPublicCopy reports whether peers may have the cache's own copy, which may still be arriving.
+func (c *Cache) hasPublicCopy(d Digest) bool {
+	return (c.store.Arrives(d) || c.store.Has(d)) && !c.private(d)
 }
 
 // Announce announces, in the background, that Config.Records has a record for d.

@@ -196,7 +196,8 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 	}
 	want, _ := requestedRange(r, size)
 	fromOrigin := c.originSupplies(d, want.from)
-	if file.Verified() || !c.isSmallRange(r, d, size) || (fromOrigin && c.suitsSegment(want)) {
+	getsSegment := func() bool { return fromOrigin && c.suitsSegment(want) }
+	if file.Verified() || !c.isSmallRange(r, d, size) || getsSegment() {
 		return true
 	}
 	if !fromOrigin && want.length() >= minSegment && c.ranges.total(d) > size/rangeShare {

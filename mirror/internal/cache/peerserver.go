@@ -209,7 +209,8 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 		return http.StatusServiceUnavailable, nil
 	}
 	size, known := s.file.KnownSize()
-	if r.path == bulkPath && r.mode != joinLeaf && ((!known && !link.small) || size > small) {
+	needsChain := size > small || (!known && !link.small)
+	if r.path == bulkPath && r.mode != joinLeaf && needsChain {
 		if instead := s.chains.join(s.digest, r.from); instead != nil {
 			return http.StatusServiceUnavailable, instead
 		}

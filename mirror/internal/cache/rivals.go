@@ -109,7 +109,8 @@ func (d *download) lookAhead(ctx context.Context, first *peerStream, pace transf
 		return nil, silent
 	}
 	// A peer that has just changed its source, or gets whole chunks, is faster than it seems.
-	if !d.pullsAway(at, pace) && (at.Age < minPeerTimeout || (pace.Trails(at.Rate) && at.Idle < minPeerTimeout)) {
+	fasterThanItSeems := at.Age < minPeerTimeout || (pace.Trails(at.Rate) && at.Idle < minPeerTimeout)
+	if !d.pullsAway(at, pace) && fasterThanItSeems {
 		return nil, false
 	}
 	if at.Source != nil {
@@ -156,14 +157,16 @@ type headRace struct {
 // find out at the same time, and not each in its turn as the head's follower.
 func (d *download) isStuck(p peer.ID, refused *refusal) bool {
 	referred := len(refused.instead) > 0
-	if !d.hasOrigin() || (!refused.head && (referred || p != d.holder.ID)) {
+	mayBeHead := refused.head || (!referred && p == d.holder.ID)
+	if !d.hasOrigin() || !mayBeHead {
 		return false
 	}
 	race := &d.headRace
 	if race.head != p {
 		*race = headRace{head: p, began: time.Now()}
 	}
-	if race.answered == nil && ((refused.head && !referred) || time.Since(race.began) >= joinTimeout) {
+	directlyBehindHead := refused.head && !referred
+	if race.answered == nil && (directlyBehindHead || time.Since(race.began) >= joinTimeout) {
 		answered := make(chan time.Time, 1)
 		race.answered = answered
 		d.group.Go(func() {

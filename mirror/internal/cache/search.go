@@ -108,7 +108,9 @@ func (d *download) tryChain(ctx context.Context, r *round) *peerStream {
 	}
 	var peers []peer.AddrInfo
 	for _, f := range r.forks {
-		if resumes || (!r.metChain && !d.usable(f.follower)) || (f.whole && time.Since(r.began) > chainTimeout) {
+		deadEnd := func() bool { return !r.metChain && !d.usable(f.follower) }
+		overdue := f.whole && time.Since(r.began) > chainTimeout
+		if resumes || deadEnd() || overdue {
 			delete(r.asked, f.peer.ID)
 			peers = append(peers, f.peer)
 		}

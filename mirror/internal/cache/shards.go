@@ -115,7 +115,7 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	}
 	excess := -set.quota
 	for _, s := range set.shards {
-		if s.Digest == b.Digest || (c.store.Arrives(s.Digest) && !c.store.IsTransient(s.Digest)) || c.store.Has(s.Digest) {
+		if s.Digest == b.Digest || c.takesSpace(s.Digest) {
 			excess += s.Size
 		}
 	}
@@ -140,6 +140,11 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	}
 	c.prefetch(ctx, b)
 	return true, false
+}
+
+// takesSpace reports whether a shard is stored, or is being downloaded to be stored.
+func (c *Cache) takesSpace(d Digest) bool {
+	return (c.store.Arrives(d) && !c.store.IsTransient(d)) || c.store.Has(d)
 }
 
 // isReceived reports whether all bytes of a shard have arrived, even if they are not yet committed.

@@ -76,7 +76,8 @@ func (v *verification) due() bool {
 		return false
 	}
 	age := time.Since(v.finished)
-	return v.err != nil || age >= verificationTTL || (age >= v.interval && time.Since(v.transferred) < retryWindow)
+	possibleRetry := age >= v.interval && time.Since(v.transferred) < retryWindow
+	return v.err != nil || age >= verificationTTL || possibleRetry
 }
 
 // dueForPeer is like due for a peer that verifies what it receives and reports corruption, so that

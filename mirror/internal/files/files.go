@@ -31,7 +31,7 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case err != nil:
 		http.Error(w, err.Error(), http.StatusBadRequest)
 		return
-	case invalid != nil || from.Host == "" || from.User != nil || (from.Scheme != "https" && !(from.Scheme == "http" && origin.IsLoopback(from.Host))):
+	case invalid != nil || !isFileURL(from):
 		http.Error(w, fmt.Sprintf("from: %q: want the file's https URL, without a password", r.URL.Query().Get("from")), http.StatusBadRequest)
 		return
 	case !h.Gate.Lists(from.Host) && !h.Gate.Lists(from.Hostname()):
@@ -52,4 +52,10 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	if err != nil {
 		h.Gate.Fail(w, r, from.Host, err, nil)
 	}
+}
+
+// isFileURL reports whether u has a host and no password, and uses HTTPS unless the host is local.
+func isFileURL(u *url.URL) bool {
+	secure := u.Scheme == "https" || (u.Scheme == "http" && origin.IsLoopback(u.Host))
+	return secure && u.Host != "" && u.User == nil
 }

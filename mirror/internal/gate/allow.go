@@ -76,7 +76,8 @@ func (r *request) allowWithConsent(ctx context.Context, consent *Consent, c cand
 		return consent, r.matches(consent, c) && r.originHas(ctx, consent, c)
 	}
 	pending := c.Pending != nil && c.Pending.Scope == r.Scope
-	if c.exposed || r.covers(c.Record, consent.Credential) || (pending && r.includes(*c.Pending, consent.Credential)) {
+	coversPending := func() bool { return pending && r.includes(*c.Pending, consent.Credential) }
+	if c.exposed || r.covers(c.Record, consent.Credential) || coversPending() {
 		return consent, true
 	}
 	checked, allowed, err := r.startCheck().await(ctx, grace, func() bool { return r.allowInOutage(ctx, c) })
@@ -115,7 +116,8 @@ func (r *request) isKnownReader(c origin.Credential) bool {
 // matches reports whether a consent is for this blob. Object stores report no digest, but a sign-in
 // page does not happen to have the size of a large blob.
 func (r *request) matches(consent *Consent, c candidate) bool {
-	return consent.Exact || (c.Size == consent.Size && c.Size > sampleSize) || c.exposed || r.resumes(consent, c)
+	sameLargeSize := c.Size == consent.Size && c.Size > sampleSize
+	return consent.Exact || sameLargeSize || c.exposed || r.resumes(consent, c)
 }
 
 // originHas reports whether the origin has proven that it has the blob, or need not.
@@ -147,7 +149,8 @@ func (r *request) resumes(consent *Consent, c candidate) bool {
 	same := func(g provenance.Grant) bool {
 		return g.Scope == own.Scope && (g.Principal == own.Principal || g.Principal == provenance.Everyone)
 	}
-	return c.Partial && ((c.Pending != nil && same(*c.Pending)) || slices.ContainsFunc(c.Grants, same))
+	samePending := c.Pending != nil && same(*c.Pending)
+	return c.Partial && (samePending || slices.ContainsFunc(c.Grants, same))
 }
 
 const (

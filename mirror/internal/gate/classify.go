@@ -209,12 +209,13 @@ func (r *request) probeAnonymously(ctx context.Context, size int64) error {
 	g := r.gate
 	sent := time.Now()
 	got, err := r.probe(ctx, origin.Credential{})
+	otherSize := got.Size != size && got.Size != 0
 	switch {
 	case err != nil:
 		return err
 	case r.conclusive(got):
 		g.admit(g.subject(r.Access, origin.Credential{}), sent)
-	case !got.Exact && (!g.isPublic(r.Access) || (got.Size != size && got.Size != 0)):
+	case !got.Exact && (!g.isPublic(r.Access) || otherSize):
 		return nil // it may be a sign-in page
 	}
 	g.public.Put(publicKey{r.Scope, r.Digest.String()}, sent)
@@ -243,7 +244,8 @@ func (g *Gate) classifyResult(q Query, r Result) <-chan struct{} {
 		}
 		sent := time.Now()
 		got, err := g.fetch(ctx, q, origin.Credential{})
-		if (origin.Missing(err) && !origin.Hidden(err) && r.Status >= http.StatusBadRequest) || errors.Is(err, errRedacted) {
+		alsoMissing := isPlainlyMissing(err) && r.Status >= http.StatusBadRequest
+		if alsoMissing || errors.Is(err, errRedacted) {
 			return nil
 		}
 		if err != nil {

@@ -102,12 +102,18 @@ func (g *Gate) inheritConsent(c *Content, consume bool) {
 	if !ok && !consume && !c.PlainFile {
 		t, ok = g.ranges.Get(key)
 	}
-	if ok && c.Consent == nil && ((t.stale && !t.legacy) || !g.refusedHere(g.subject(c.Access, t.Credential), t.Time)) {
+	if ok && c.Consent == nil && g.stillApplies(c.Access, t) {
 		c.Consent = &t
 	}
 	if consume {
 		g.extended.Remove(key)
 	}
+}
+
+// stillApplies reports whether an earlier consent may be inherited despite the refusals since then.
+func (g *Gate) stillApplies(a Access, earlier Consent) bool {
+	ignoresRefusals := earlier.stale && !earlier.legacy
+	return ignoresRefusals || !g.refusedHere(g.subject(a, earlier.Credential), earlier.Time)
 }
 
 // Serve responds to a GET or HEAD request for a blob. The caller has set Content-Type and Etag.

@@ -77,7 +77,8 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 				g.refuse(a, c)
 			}
 		case origin.Missing(err):
-			if (last && !c.Anonymous()) || isDefinite(err) || g.isPublic(a) {
+			lastCredential := last && !c.Anonymous()
+			if lastCredential || isDefinite(err) || g.isPublic(a) {
 				return c, err // otherwise the origin may be hiding a private repository
 			}
 		case !dependsOnCredential(err):
@@ -90,10 +91,14 @@ func (g *Gate) tryEach(a Access, all []origin.Credential, try func(origin.Creden
 // dependsOnCredential reports whether a request that was not refused may work with another
 // credential.
 func dependsOnCredential(err error) bool {
-	return origin.Status(err) == http.StatusTooManyRequests || errors.Is(err, origin.ErrNotContent) ||
-		errors.Is(err, errRedacted) || errors.Is(err, errUnconfirmed) ||
-		(errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err))
+	rateLimited := origin.Status(err) == http.StatusTooManyRequests
+	redirected := errors.Is(err, origin.ErrRedirected) && !origin.Unavailable(err)
+	return rateLimited || redirected || errors.Is(err, origin.ErrNotContent) ||
+		errors.Is(err, errRedacted) || errors.Is(err, errUnconfirmed)
 }
+
+// isPlainlyMissing reports whether the origin lacks a resource, and does not hide its repository.
+func isPlainlyMissing(err error) bool { return origin.Missing(err) && !origin.Hidden(err) }
 
 // isSignIn reports whether err is a redirect to a page. A page in place of the content is more
 // likely to announce maintenance.

@@ -82,8 +82,10 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 	g := r.gate
 	credentials := g.candidates(r.Access)
 	pending := c.Pending != nil && c.Pending.Principal != nobody
+	namedByHub := r.recalled.Exact && r.Trusted
+	unattributed := !c.Known() && !pending
 	switch {
-	case r.recalled.Exact && r.Trusted && (c.From(r.originID()) || (!c.Known() && !pending)):
+	case namedByHub && (c.From(r.originID()) || unattributed):
 		return true // the hub has named this digest, in a response that the client may have
 	case pending:
 		return c.Pending.Origin == r.originID() && r.holds(ctx, credentials, *c.Pending)
@@ -92,7 +94,8 @@ func (r *request) allowUnrecorded(ctx context.Context, c candidate) bool {
 	case g.cfg.Origin.Offline, r.recalled.legacy:
 		return true // in a release without provenance, a tag vouched for all parts of its image
 	}
-	return (c.exposed || (c.Partial && !g.cfg.Private && c.Pending != nil)) && !r.refused(ctx, credentials)
+	partialInOpenOverlay := c.Partial && !g.cfg.Private && c.Pending != nil
+	return (c.exposed || partialInOpenOverlay) && !r.refused(ctx, credentials)
 }
 
 // refused reports whether the origin has refused all of these credentials in the request's scope.
@@ -130,11 +133,19 @@ func (g *Gate) lookup(ctx context.Context, a Access, key responses.Key) (best Re
 		}
 		r.Credential = candidates[i]
 		r.Stale = true
-		if !found || (r.success() && !best.success()) || (r.success() == best.success() && r.Time.After(best.Time)) {
+		if !found || r.outranks(best) {
 			best, found = r, true
 		}
 	}
 	return best, found
+}
+
+// outranks reports whether r is the only success of the two, or else is later than other.
+func (r Result) outranks(other Result) bool {
+	if r.success() != other.success() {
+		return r.success()
+	}
+	return r.Time.After(other.Time)
 }
 
 // lookupOwn returns the latest response to credential c, or the zero value.

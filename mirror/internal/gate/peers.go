@@ -50,7 +50,8 @@ func (g *Gate) store(n responses.Name, r responses.Response) bool {
 	for _, old := range evicted {
 		g.withdraw(old.Digest)
 	}
-	if g.shares(n) && (g.cfg.Private || (r.Status < 400 && !r.Lasting())) && !g.announced.Has(n.Digest) {
+	worthAnnouncing := g.cfg.Private || (r.Status < 400 && !r.Lasting())
+	if g.shares(n) && worthAnnouncing && !g.announced.Has(n.Digest) {
 		g.announced.Put(n.Digest, struct{}{})
 		g.Cache.Announce(n.Digest)
 	}

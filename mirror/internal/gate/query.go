@@ -204,7 +204,8 @@ func (g *Gate) ask(ctx context.Context, q Query) (r Result, err error) {
 	if !origin.Unavailable(err) {
 		g.stale.Remove(q.series())
 	}
-	if !r.Credential.Anonymous() && (err == nil || (origin.Missing(err) && !origin.Hidden(err) && !r.success())) {
+	answered := err == nil || (isPlainlyMissing(err) && !r.success())
+	if !r.Credential.Anonymous() && answered {
 		r.classifying = g.classifyResult(q, r)
 	}
 	return r, err
@@ -250,7 +251,8 @@ func (g *Gate) fetch(ctx context.Context, q Query, c origin.Credential) (respons
 // says nothing about what readers get.
 func (g *Gate) audience(a Access, c origin.Credential, r responses.Response) []provenance.Principal {
 	s := g.subject(a, c)
-	if c.Anonymous() || a.Auxiliary || (r.Status >= http.StatusBadRequest && !g.admittedHere(s, ever)) {
+	failedForStranger := func() bool { return r.Status >= http.StatusBadRequest && !g.admittedHere(s, ever) }
+	if c.Anonymous() || a.Auxiliary || failedForStranger() {
 		return []provenance.Principal{s.Principal}
 	}
 	return []provenance.Principal{s.Principal, readers}

@@ -206,7 +206,8 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	x.eager = Credential{}
 	ip := net.ParseIP(r.URL.Hostname())
-	if (IsLoopback(r.URL.Host) && !IsLoopback(x.target.Host)) || ip.IsLinkLocalUnicast() || ip.IsUnspecified() {
+	turnsToLoopback := IsLoopback(r.URL.Host) && !IsLoopback(x.target.Host)
+	if turnsToLoopback || ip.IsLinkLocalUnicast() || ip.IsUnspecified() {
 		return nil, fmt.Errorf("refusing to connect to %s, which is on this machine or its link", r.URL.Host)
 	}
 	resp, err := x.roundTrip(r)

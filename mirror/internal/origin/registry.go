@@ -56,12 +56,18 @@ func parseRegistry(r Registry) (registry, error) {
 		return registry{Registry: r}, nil
 	}
 	u, err := url.Parse(r.Upstream)
-	if err != nil || u.Host == "" || u.User != nil || u.RawQuery != "" || (u.Scheme != "https" && u.Scheme != "http") {
+	if err != nil || !isUpstreamURL(u) {
 		return registry{}, errors.New("upstream: want a URL without a password, such as https://harbor.example.org/dockerhub")
 	}
 	// containerd's hosts.toml spells the same upstream with /v2 before the project.
 	u.Path = strings.TrimPrefix(strings.TrimLeft(strings.TrimRight(u.Path, "/")+"/", "/"), "v2/")
 	return registry{r, u}, nil
+}
+
+// isUpstreamURL reports whether u is an HTTP or HTTPS URL with a host, and no password or query.
+func isUpstreamURL(u *url.URL) bool {
+	isHTTP := u.Scheme == "https" || u.Scheme == "http"
+	return isHTTP && u.Host != "" && u.User == nil && u.RawQuery == ""
 }
 
 // Repository is a repository of a registry.

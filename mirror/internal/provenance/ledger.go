@@ -283,7 +283,8 @@ func (l *Ledger) write(file *os.File, digests []blobs.Digest, sync bool) error {
 func (l *Ledger) rewrite(prune bool) {
 	var digests []blobs.Digest
 	for d, e := range l.entries {
-		if !prune || (time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven)) || l.stored(d) {
+		retained := time.Since(e.changed) < retention && (e.Known() || len(l.entries) < maxUnproven)
+		if !prune || retained || l.stored(d) {
 			digests = append(digests, d)
 			continue
 		}
