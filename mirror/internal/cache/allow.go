@@ -25,7 +25,7 @@ type Copy struct {
 
 // allowLocal returns file if b.Allow accepts it, or else a shared copy that it accepts. It closes
 // file unless it returns it.
-func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*blobs.Reader, error) {
+func (dl *downloader) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*blobs.Reader, error) {
 	if b.Allow == nil {
 		return file, nil
 	}
@@ -34,14 +34,14 @@ func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*bl
 		file.Close()
 		return nil, err
 	}
-	shared := c.shared.owns(b.Digest, file)
+	shared := dl.local.shared.owns(b.Digest, file)
 	if b.Allow(ctx, Copy{Shared: shared, Partial: !file.Whole(), Size: size, ReadAt: localReadAt(file)}) {
 		return file, nil
 	}
 	file.Close()
 	if !shared {
-		if file, err := c.findVerified(ctx, b.Digest, clientVerifyWait, c.findShared, (*verification).due); err == nil && c.shared.owns(b.Digest, file) {
-			return c.allowLocal(ctx, b, file)
+		if file, err := dl.verifier.findVerified(ctx, b.Digest, clientVerifyWait, dl.local.findShared, (*verification).due); err == nil && dl.local.shared.owns(b.Digest, file) {
+			return dl.allowLocal(ctx, b, file)
 		} else if err == nil {
 			file.Close()
 		}
@@ -51,8 +51,8 @@ func (c *Cache) allowLocal(ctx context.Context, b Blob, file *blobs.Reader) (*bl
 
 // allowUnfinished reports whether a download for b may continue an interrupted one, if any.
 // It returns the version that it has accepted.
-func (c *Cache) allowUnfinished(ctx context.Context, b Blob) (accepted blobs.Stamp, ok bool) {
-	file, err := c.store.OpenUnfinished(b.Digest)
+func (in *inventory) allowUnfinished(ctx context.Context, b Blob) (accepted blobs.Stamp, ok bool) {
+	file, err := in.store.OpenUnfinished(b.Digest)
 	if err != nil {
 		return accepted, true
 	}
@@ -61,8 +61,8 @@ func (c *Cache) allowUnfinished(ctx context.Context, b Blob) (accepted blobs.Sta
 }
 
 // otherUnfinished reports whether an interrupted download has left anything but accepted.
-func (c *Cache) otherUnfinished(d Digest, accepted blobs.Stamp) bool {
-	file, err := c.store.OpenUnfinished(d)
+func (in *inventory) otherUnfinished(d Digest, accepted blobs.Stamp) bool {
+	file, err := in.store.OpenUnfinished(d)
 	if err != nil {
 		return false
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
 // withdrawTimeout bounds the withdrawal of blobs, which delays their eviction.
@@ -26,50 +27,64 @@ func guid(d Digest) tapestry.GUID {
 	return tapestry.GUIDFromMultihash(sum)
 }
 
-func (c *Cache) private(d Digest) bool { return c.cfg.Private != nil && c.cfg.Private(d) }
-
-// offered reports whether d should be announced.
-func (c *Cache) offered(d Digest) bool {
-	_, record := c.records.Load(d)
-	return record || c.shared.contains(d) || c.hasPublicCopy(d)
-}
-
-// hasPublicCopy reports whether peers may have the cache's own copy, which may still be arriving.
-func (c *Cache) hasPublicCopy(d Digest) bool {
-	return (c.store.Arrives(d) || c.store.Has(d)) && !c.private(d)
-}
-
-// Announce announces, in the background, that Config.Records has a record for d.
-func (c *Cache) Announce(d Digest) {
-	c.records.Store(d, struct{}{})
-	c.Reannounce(d)
-}
-
-// Withdraw undoes Announce. A blob with that digest stays announced.
-func (c *Cache) Withdraw(d Digest) {
-	c.records.Delete(d)
-	c.Reannounce(d)
-}
-
-// Reannounce announces or withdraws d in the background, after Config.Private has changed for it.
-func (c *Cache) Reannounce(d Digest) { c.group.Go(func() { c.reannounce(d) }) }
-
-// reannounce announces or withdraws d, and retries in the background if the overlay is busy.
-func (c *Cache) reannounce(d Digest) {
-	err := c.tryAnnounce(d)
-	if err == nil {
-		return
-	}
-	c.group.Go(func() { // a download does not wait for the retries
-		for attempt := range maxAnnounceRetries {
-			if !job.Sleep(c.ctx, job.Jitter(announceBackoff.Delay(attempt))) {
-				return
-			}
-			if err = c.tryAnnounce(d); err == nil {
+func guids(all []blobs.Digest) func(func(tapestry.GUID) bool) {
+	return func(yield func(tapestry.GUID) bool) {
+		for _, d := range all {
+			if !yield(guid(d)) {
 				return
 			}
 		}
-		if !errors.Is(err, tapestry.ErrNotJoined) && c.ctx.Err() == nil { // announceAll waits for the join
+	}
+}
+
+// An announcer keeps what the node publishes equal to what the cache offers to peers.
+type announcer struct {
+	node  *tapestry.Node
+	app   tapestry.AppID
+	local *inventory
+	group *job.Group
+
+	records sync.Map // set of the digests for which Config.Records has a record
+	batcher batcher
+}
+
+// offered reports whether d should be announced.
+func (a *announcer) offered(d Digest) bool {
+	_, record := a.records.Load(d)
+	return record || a.local.shared.contains(d) || a.local.hasPublicCopy(d)
+}
+
+// addRecord announces a record for d in the background.
+func (a *announcer) addRecord(d Digest) {
+	a.records.Store(d, struct{}{})
+	a.reannounceLater(d)
+}
+
+// removeRecord undoes addRecord. A blob with that digest stays announced.
+func (a *announcer) removeRecord(d Digest) {
+	a.records.Delete(d)
+	a.reannounceLater(d)
+}
+
+// reannounceLater announces or withdraws d in the background.
+func (a *announcer) reannounceLater(d Digest) { a.group.Go(func() { a.reannounce(d) }) }
+
+// reannounce announces or withdraws d, and retries in the background if the overlay is busy.
+func (a *announcer) reannounce(d Digest) {
+	err := a.tryAnnounce(d)
+	if err == nil {
+		return
+	}
+	a.group.Go(func() { // a download does not wait for the retries
+		for attempt := range maxAnnounceRetries {
+			if !job.Sleep(a.group.Context(), job.Jitter(announceBackoff.Delay(attempt))) {
+				return
+			}
+			if err = a.tryAnnounce(d); err == nil {
+				return
+			}
+		}
+		if !errors.Is(err, tapestry.ErrNotJoined) && a.group.Context().Err() == nil { // announceAll waits for the join
 			logger.Warnw("cannot announce a file, so peers will not find it until the next start", "sha256", d, "error", err)
 		}
 	})
@@ -81,64 +96,76 @@ var announceBackoff = job.Backoff{Min: 250 * time.Millisecond, Max: 30 * time.Se
 
 // tryAnnounce repeats its work if the answer has changed meanwhile, so that concurrent calls end in
 // the right state.
-func (c *Cache) tryAnnounce(d Digest) (err error) {
-	for c.ctx.Err() == nil {
-		offered := c.offered(d)
+func (a *announcer) tryAnnounce(d Digest) (err error) {
+	for a.group.Context().Err() == nil {
+		offered := a.offered(d)
 		if err = nil; offered {
-			err = c.publish(d)
+			err = a.publish(d)
 		} else {
-			c.withdraw([]Digest{d})
+			a.withdraw([]Digest{d})
 		}
-		if c.offered(d) == offered {
+		if a.offered(d) == offered {
 			break
 		}
 	}
 	return err
 }
 
-// announceAll announces what is on disk, and withdraws what is no longer there.
-func (c *Cache) announceAll() {
-	_, _, err := c.shared.scan() // clients need these files even if the node cannot join
-	if c.node.WaitReady(c.ctx) != nil {
+// awaitJoin waits until the node can announce, and reports whether it can.
+func (a *announcer) awaitJoin() bool { return a.node.WaitReady(a.group.Context()) == nil }
+
+// announceAll announces what is on disk, and withdraws what is no longer there. records lists
+// the records on disk, and may be nil.
+func (a *announcer) announceAll(records func() []Digest) {
+	_, _, err := a.local.shared.scan() // clients need these files even if the node cannot join
+	if !a.awaitJoin() {
 		return
 	}
-	all := c.digests()
-	if c.cfg.Announced != nil {
-		for _, d := range c.cfg.Announced() {
-			c.records.Store(d, struct{}{})
+	all := a.local.digests()
+	if records != nil {
+		for _, d := range records() {
+			a.records.Store(d, struct{}{})
 			all = append(all, d)
 		}
 	}
-	all = slices.DeleteFunc(all, func(d Digest) bool { return !c.offered(d) })
+	all = slices.DeleteFunc(all, func(d Digest) bool { return !a.offered(d) })
 	here := map[tapestry.GUID]bool{}
 	for g := range guids(all) {
 		here[g] = true
 	}
 	var gone []tapestry.GUID
-	for g := range c.node.PublishedIn(c.cfg.App) {
+	for g := range a.node.PublishedIn(a.app) {
 		if !here[g] {
 			gone = append(gone, g)
 		}
 	}
-	_, withdrawErr := c.node.UnpublishObjects(c.ctx, c.cfg.App, slices.Values(gone))
-	_, publishErr := c.node.PublishObjects(c.ctx, c.cfg.App, guids(all))
-	if err = errors.Join(err, withdrawErr, publishErr); err != nil && c.ctx.Err() == nil {
+	_, withdrawErr := a.node.UnpublishObjects(a.group.Context(), a.app, slices.Values(gone))
+	_, publishErr := a.node.PublishObjects(a.group.Context(), a.app, guids(all))
+	if err = errors.Join(err, withdrawErr, publishErr); err != nil && a.group.Context().Err() == nil {
 		logger.Warnw("cannot announce all files", "error", err)
 	}
-	c.withdraw(all) // those that have been evicted or become private meanwhile
+	a.withdraw(all) // those that have been evicted or become private meanwhile
 	if errors.Is(err, tapestry.ErrDatastore) {
-		c.group.Go(func() { c.retryAnnounce(all) })
+		a.group.Go(func() { a.retryAnnounce(all) })
 	}
+}
+
+// announceChanges announces the fresh digests, and withdraws those of gone that are not offered.
+func (a *announcer) announceChanges(fresh, gone []Digest) error {
+	gone = slices.DeleteFunc(gone, a.offered)
+	_, publishErr := a.node.PublishObjects(a.group.Context(), a.app, guids(fresh))
+	_, withdrawErr := a.node.UnpublishObjects(a.group.Context(), a.app, guids(gone))
+	return errors.Join(publishErr, withdrawErr)
 }
 
 // retryAnnounce publishes those of the digests that are still offered, once the datastore accepts
 // writes again.
-func (c *Cache) retryAnnounce(digests []Digest) {
+func (a *announcer) retryAnnounce(digests []Digest) {
 	backoff := job.Backoff{Min: time.Second, Max: 30 * time.Second}
-	for job.Sleep(c.ctx, backoff.Next()) {
-		digests = slices.DeleteFunc(digests, func(d Digest) bool { return !c.offered(d) })
-		_, err := c.node.PublishObjects(c.ctx, c.cfg.App, guids(digests))
-		c.withdraw(digests)
+	for job.Sleep(a.group.Context(), backoff.Next()) {
+		digests = slices.DeleteFunc(digests, func(d Digest) bool { return !a.offered(d) })
+		_, err := a.node.PublishObjects(a.group.Context(), a.app, guids(digests))
+		a.withdraw(digests)
 		if !errors.Is(err, tapestry.ErrDatastore) {
 			return
 		}
@@ -146,14 +173,14 @@ func (c *Cache) retryAnnounce(digests []Digest) {
 }
 
 // withdraw withdraws those of the digests that are no longer offered.
-func (c *Cache) withdraw(digests []Digest) {
-	gone := slices.DeleteFunc(slices.Clone(digests), c.offered)
+func (a *announcer) withdraw(digests []Digest) {
+	gone := slices.DeleteFunc(slices.Clone(digests), a.offered)
 	if len(gone) == 0 {
 		return
 	}
-	ctx, cancel := context.WithTimeout(c.ctx, withdrawTimeout)
+	ctx, cancel := context.WithTimeout(a.group.Context(), withdrawTimeout)
 	defer cancel()
-	if _, err := c.node.UnpublishObjects(ctx, c.cfg.App, guids(gone)); err != nil && c.ctx.Err() == nil {
+	if _, err := a.node.UnpublishObjects(ctx, a.app, guids(gone)); err != nil && a.group.Context().Err() == nil {
 		logger.Infow("cannot withdraw evicted files", "files", len(gone), "error", err)
 	}
 }
@@ -220,14 +247,14 @@ func (b *batcher) collect(ctx context.Context) {
 }
 
 // publish announces d, alone or in a batch.
-func (c *Cache) publish(d Digest) error {
-	b, first := c.batcher.add(d)
+func (a *announcer) publish(d Digest) error {
+	b, first := a.batcher.add(d)
 	if b == nil {
-		return c.node.PublishObject(c.ctx, guid(d), c.cfg.App)
+		return a.node.PublishObject(a.group.Context(), guid(d), a.app)
 	}
 	if first {
-		c.batcher.collect(c.ctx)
-		_, b.err = c.node.PublishObjects(c.ctx, c.cfg.App, guids(b.digests))
+		a.batcher.collect(a.group.Context())
+		_, b.err = a.node.PublishObjects(a.group.Context(), a.app, guids(b.digests))
 		close(b.done)
 	}
 	<-b.done

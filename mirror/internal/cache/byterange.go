@@ -32,6 +32,19 @@ const (
 	maxMissed = 16
 )
 
+// A rangeServer decides whether the origin or a download serves a range of an uncached blob.
+type rangeServer struct {
+	local      *inventory
+	downloader *downloader
+	shards     *shardQuotas
+	segmenter  *segmenter
+	chains     *chains
+	origins    *originClient
+	proxy      *proxy
+
+	usage rangeTracker
+}
+
 // rangeTracker adds up the proxied ranges of each file.
 type rangeTracker struct {
 	mu    sync.Mutex
@@ -72,52 +85,52 @@ func (t *rangeTracker) takeMissed(d blobs.Digest) (missed []span) {
 
 // proxyRange serves a small range of an uncached blob from the origin, and reports whether the
 // request is done. If the origin fails, the caller falls back to a whole download.
-func (c *Cache) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done bool, err error) {
-	if b.Origin == nil || !isPlainRange(w, r) || c.has(b.Digest) {
+func (s *rangeServer) proxyRange(w http.ResponseWriter, r *http.Request, b Blob) (done bool, err error) {
+	if b.Origin == nil || !isPlainRange(w, r) || s.local.has(b.Digest) {
 		return false, nil
 	}
 	size := b.probableSize()
-	waited := c.store.Arrives(b.Digest) // cacheServes waits for that download
-	if (size > 0 && !c.isSmallRange(r, b.Digest, size)) || c.cacheServes(r, b) {
+	waited := s.local.store.Arrives(b.Digest) // cacheServes waits for that download
+	if (size > 0 && !s.isSmallRange(r, b.Digest, size)) || s.cacheServes(r, b) {
 		return false, nil
 	}
 	// A range that starts the download is served by it, so that the origin sends its bytes once.
 	want, counted := requestedRange(r, size)
-	if counted && c.countRange(r.Context(), b, want, size) && !waited && c.downloadServes(r, b.Digest) {
+	if counted && s.countRange(r.Context(), b, want, size) && !waited && s.downloadServes(r, b.Digest) {
 		return false, nil
 	}
 	direct := b
-	if c.store.Arrives(b.Digest) || c.store.Fits(size) { // One download costs less than many prefixes.
+	if s.local.store.Arrives(b.Digest) || s.local.store.Fits(size) { // One download costs less than many prefixes.
 		direct = b.ranged()
 	}
-	resp, err := c.openInTime(w, r, direct)
+	resp, err := s.proxy.openInTime(w, r, direct)
 	if err != nil {
 		return errors.Is(err, ErrRange), err
 	}
-	if !resp.partial || (resp.size != size && !c.isSmallRange(r, b.Digest, resp.size)) {
+	if !resp.partial || (resp.size != size && !s.isSmallRange(r, b.Digest, resp.size)) {
 		resp.Close()
 		return false, nil
 	}
 	if !counted {
-		c.countRange(r.Context(), b, resp.span, resp.size)
+		s.countRange(r.Context(), b, resp.span, resp.size)
 	}
-	c.relay(w, r, b, resp)
+	s.proxy.relay(w, r, b, resp)
 	return true, nil
 }
 
 // countRange adds a range to those of a blob, and starts the download if they are too many. It
 // reports whether they are, and the range is long enough for a segment.
-func (c *Cache) countRange(ctx context.Context, b Blob, want span, size int64) bool {
-	usage := c.ranges.update(b.Digest, func(u *rangeUsage) {
+func (s *rangeServer) countRange(ctx context.Context, b Blob, want span, size int64) bool {
+	usage := s.usage.update(b.Digest, func(u *rangeUsage) {
 		u.bytes += want.length()
 		if want.length() >= minSegment && len(u.missed) < maxMissed {
 			u.missed = append(u.missed, want)
 		}
 	})
-	if usage.bytes <= size/rangeShare || !c.store.Fits(size) || !c.admitShard(ctx, b) {
+	if usage.bytes <= size/rangeShare || !s.local.store.Fits(size) || !s.shards.admit(ctx, b) {
 		return false
 	}
-	c.prefetch(ctx, b)
+	s.downloader.prefetch(ctx, b)
 	return want.length() >= minSegment
 }
 
@@ -132,32 +145,32 @@ func isPlainRange(w http.ResponseWriter, r *http.Request) bool {
 }
 
 // isSmallRange reports whether r requests too little of a file to wait for a whole download.
-func (c *Cache) isSmallRange(r *http.Request, d blobs.Digest, size int64) bool {
+func (s *rangeServer) isSmallRange(r *http.Request, d blobs.Digest, size int64) bool {
 	want, ok := requestedRange(r, size)
 	if !ok {
 		return true // the origin rejects it
 	}
 	limit := size / rangeShare
 	return size > small && want.length() <= limit &&
-		(want.length() <= maxShortRange || c.ranges.total(d)+want.length() <= limit)
+		(want.length() <= maxShortRange || s.usage.total(d)+want.length() <= limit)
 }
 
 // cacheServes reports whether a download should serve the small range that r requests.
 //
 // A peer's chunk cannot be verified without the rest of the blob, and a client that reads little of
 // a blob cannot verify it either. So it gets a peer's bytes only from a complete copy.
-func (c *Cache) cacheServes(r *http.Request, b Blob) bool {
-	usage := c.ranges.update(b.Digest, func(u *rangeUsage) { u.count++ })
+func (s *rangeServer) cacheServes(r *http.Request, b Blob) bool {
+	usage := s.usage.update(b.Digest, func(u *rangeUsage) { u.count++ })
 	size := b.probableSize()
-	if size > 0 && size <= usage.count*copyPerRange && usage.count >= usage.copyAt && c.store.Fits(size) && !c.store.Arrives(b.Digest) {
-		usage = c.copyFromPeer(r.Context(), b)
+	if size > 0 && size <= usage.count*copyPerRange && usage.count >= usage.copyAt && s.local.store.Fits(size) && !s.local.store.Arrives(b.Digest) {
+		usage = s.copyFromPeer(r.Context(), b)
 	}
 	if usage.copying.IsZero() || usage.bytes > size/rangeShare {
-		return c.downloadServes(r, b.Digest)
+		return s.downloadServes(r, b.Digest)
 	}
 	ctx, cancel := context.WithDeadline(r.Context(), usage.copying.Add(rangeWait))
 	defer cancel()
-	file, err := c.store.Open(ctx, b.Digest)
+	file, err := s.local.store.Open(ctx, b.Digest)
 	if err != nil {
 		return false
 	}
@@ -167,25 +180,23 @@ func (c *Cache) cacheServes(r *http.Request, b Blob) bool {
 }
 
 // copyFromPeer starts the download of a blob if a peer has all of it.
-func (c *Cache) copyFromPeer(ctx context.Context, b Blob) rangeUsage {
-	search := &download{Cache: c, blob: b, digest: b.Digest}
-	search.lookUp(ctx, localGrace)
-	if !search.anyWhole(ctx, search.known) {
-		return c.ranges.update(b.Digest, func(u *rangeUsage) { u.copyAt = 2 * u.count })
+func (s *rangeServer) copyFromPeer(ctx context.Context, b Blob) rangeUsage {
+	if !s.downloader.wholeOnPeer(ctx, b) {
+		return s.usage.update(b.Digest, func(u *rangeUsage) { u.copyAt = 2 * u.count })
 	}
-	usage := c.ranges.update(b.Digest, func(u *rangeUsage) { u.copying = time.Now() })
-	if c.admitShard(ctx, b) {
-		c.prefetch(ctx, b)
+	usage := s.usage.update(b.Digest, func(u *rangeUsage) { u.copying = time.Now() })
+	if s.shards.admit(ctx, b) {
+		s.downloader.prefetch(ctx, b)
 	}
 	return usage
 }
 
 // downloadServes reports whether a download in progress should serve r: the range is large, is
 // worth a segment, or arrives within rangeWait. A peer's bytes count once the blob is verified.
-func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
+func (s *rangeServer) downloadServes(r *http.Request, d blobs.Digest) bool {
 	ctx, cancel := context.WithTimeout(r.Context(), rangeWait)
 	defer cancel()
-	file, err := c.store.Open(ctx, d)
+	file, err := s.local.store.Open(ctx, d)
 	if err != nil {
 		return false
 	}
@@ -195,12 +206,12 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 		return false
 	}
 	want, _ := requestedRange(r, size)
-	fromOrigin := c.originSupplies(d, want.from)
-	getsSegment := func() bool { return fromOrigin && c.suitsSegment(want) }
-	if file.Verified() || !c.isSmallRange(r, d, size) || getsSegment() {
+	fromOrigin := s.segmenter.originSupplies(d, want.from)
+	getsSegment := func() bool { return fromOrigin && s.segmenter.suitsSegment(want) }
+	if file.Verified() || !s.isSmallRange(r, d, size) || getsSegment() {
 		return true
 	}
-	if !fromOrigin && want.length() >= minSegment && c.ranges.total(d) > size/rangeShare {
+	if !fromOrigin && want.length() >= minSegment && s.usage.total(d) > size/rangeShare {
 		// This client probably needs the whole blob, so it loses little by waiting for that.
 		ctx, cancel := context.WithTimeout(r.Context(), bypassTimeout)
 		defer cancel()
@@ -209,7 +220,7 @@ func (c *Cache) downloadServes(r *http.Request, d blobs.Digest) bool {
 	if !fromOrigin {
 		want.to = size + 1 // until the download has ended
 	}
-	if at := c.chains.get(d).position; at.intake != nil && time.Since(at.since) > rangeWait {
+	if at := s.chains.get(d).position; at.intake != nil && time.Since(at.since) > rangeWait {
 		if float64(want.to-file.Have()) > at.rate()*rangeWait.Seconds() {
 			return false
 		}

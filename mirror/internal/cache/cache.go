@@ -6,12 +6,10 @@ import (
 	"context"
 	"errors"
 	"io"
-	"sync"
-	"sync/atomic"
-	"time"
+	"path/filepath"
 
 	"github.com/libp2p/go-libp2p/core/host"
-	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -101,6 +99,14 @@ type noCounter struct{}
 // Add implements Counter.
 func (noCounter) Add(float64) {}
 
+// orNoCounter returns c, or a counter that does nothing if c is nil.
+func orNoCounter(c Counter) Counter {
+	if c == nil {
+		return noCounter{}
+	}
+	return c
+}
+
 // Config configures a Cache. The functions may be nil. They are called concurrently, possibly
 // before Open returns, and without any lock held.
 type Config struct {
@@ -124,68 +130,74 @@ type Config struct {
 	Announced func() []Digest
 }
 
-const (
-	maxLocations = 10_000
-	maxOrigins   = 1000
-)
-
 // Cache is a store of blobs that is filled from peers and origins. It is safe for concurrent use.
+//
+// It connects parts that own their state. A part uses only those that precede it here.
 type Cache struct {
-	cfg       Config
-	node      *tapestry.Node
-	store     *blobs.Store
-	chains    chains
-	shared    shared
-	locations lru.Cache[peer.ID, location]
-	verifier  verifier
-	batcher   batcher
-	shardSets lru.Cache[string, *shardSet]
-	ranges    rangeTracker
-	meter     Meter
+	group  *job.Group
+	store  *blobs.Store
+	served servedCounter
 
-	sources     transfer.Referee                 // how peers and origins have performed
-	originTimes lru.Cache[string, time.Duration] // per MiB of the last download, by OriginID
-	waste       budget
-	segments    sync.Map // Digest to the *segments of its download from the origin
-
-	peerDownloads atomic.Int32    // number of downloads from peers
-	arriving      sync.Map        // Digest to the OriginID of its download
-	starting      [256]sync.Mutex // by the first byte of a digest; serializes Blob.Started
-	records       sync.Map        // set of the digests passed to Announce
-
-	group *job.Group
-	ctx   context.Context // of group
+	local      *inventory    // the copies on this machine
+	announcer  *announcer    // publishes them
+	verifier   *verifier     // checks them against their digests
+	duplicates *duplicates   // drops those that a shared directory has too
+	peers      *peerClient   // finds peers and sends them requests
+	origins    *originClient // reads from origins
+	segmenter  *segmenter    // fetches ranges ahead of a download
+	proxy      *proxy        // serves clients without a copy
+	server     *peerServer   // serves peers
+	downloader *downloader   // gets missing blobs
+	shards     *shardQuotas  // limits the space of large models
+	ranges     *rangeServer  // serves ranges of missing blobs
 }
 
 // Open opens the cache in cfg.Dir and announces its blobs in the background.
 func Open(cfg Config) (*Cache, error) {
-	c := &Cache{
-		cfg: cfg, node: cfg.Node, meter: cfg.Meter, shared: shared{dirs: cfg.Shared},
-		locations: newCache[peer.ID, location](maxLocations), originTimes: newCache[string, time.Duration](maxOrigins),
-		verifier: verifier{
-			latest: newCache[Digest, *verification](maxVerifications),
-			slots:  make(chan struct{}, maxHashing),
-		},
-		ranges:    rangeTracker{files: newCache[Digest, rangeUsage](maxRangedFiles)},
-		shardSets: newCache[string, *shardSet](maxShardSets),
-	}
-	for _, counter := range []*Counter{&c.meter.Origin, &c.meter.Zone, &c.meter.Elsewhere, &c.meter.Served} {
-		if *counter == nil {
-			*counter = noCounter{}
-		}
-	}
+	c := &Cache{served: servedCounter{orNoCounter(cfg.Meter.Served)}}
 	var err error
-	if c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, c.withdraw); err != nil {
+	c.store, err = blobs.Open(cfg.Dir, cfg.MaxBytes, func(evicted []Digest) { c.announcer.withdraw(evicted) })
+	if err != nil {
 		return nil, err
 	}
-	c.removeSegments()
 	c.group = job.NewGroup()
-	c.ctx = c.group.Context()
+	c.connectParts(cfg)
+	c.segmenter.removeLeftovers()
 	c.group.Go(func() {
-		c.announceAll()
+		c.announcer.announceAll(cfg.Announced)
 		c.share()
 	})
 	return c, nil
+}
+
+// connectParts creates the parts around c.store and c.group.
+func (c *Cache) connectParts(cfg Config) {
+	c.local = &inventory{store: c.store, maxBytes: cfg.MaxBytes, shared: shared{dirs: cfg.Shared}, isPrivate: cfg.Private}
+	c.announcer = &announcer{node: cfg.Node, app: cfg.App, local: c.local, group: c.group}
+	c.verifier = newVerifier(c.local, c.group, c.announcer.withdraw)
+	c.duplicates = &duplicates{local: c.local, verifier: c.verifier, announcer: c.announcer}
+	c.peers = newPeerClient(cfg, c.group)
+	c.origins = newOriginClient(cfg.Limits, cfg.Meter.Origin)
+	c.segmenter = &segmenter{dir: filepath.Join(cfg.Dir, segmentsDir), store: c.store, origins: c.origins, group: c.group}
+	c.proxy = &proxy{origins: c.origins, served: c.served}
+	chains := new(chains)
+	c.server = &peerServer{
+		local: c.local, verifier: c.verifier, chains: chains,
+		limits: cfg.Limits, records: cfg.Records, ctx: c.group.Context(),
+	}
+	c.downloader = &downloader{
+		local: c.local, verifier: c.verifier, announcer: c.announcer,
+		peers: c.peers, origins: c.origins, segmenter: c.segmenter, chains: chains, group: c.group,
+	}
+	c.shards = &shardQuotas{
+		local: c.local, group: c.group, prefetch: c.downloader.prefetch, withdraw: c.announcer.withdraw,
+		sets: newCache[string, *shardSet](maxShardSets),
+	}
+	c.ranges = &rangeServer{
+		local: c.local, downloader: c.downloader, shards: c.shards,
+		segmenter: c.segmenter, chains: chains, origins: c.origins, proxy: c.proxy,
+		usage: rangeTracker{files: newCache[Digest, rangeUsage](maxRangedFiles)},
+	}
 }
 
 // Close stops all downloads. They resume when they are requested after the next Open.
@@ -197,17 +209,22 @@ func (c *Cache) Close() error {
 // Bytes returns the disk space in use, including that of unfinished downloads.
 func (c *Cache) Bytes() int64 { return c.store.Bytes() }
 
-// PauseHashing blocks all verifications of stored blobs until resume is called. It is for tests.
-func (c *Cache) PauseHashing() (resume func()) {
-	for range maxHashing {
-		c.verifier.slots <- struct{}{}
-	}
-	return func() {
-		for range maxHashing {
-			<-c.verifier.slots
-		}
-	}
+// Announce announces, in the background, that Config.Records has a record for d.
+func (c *Cache) Announce(d Digest) { c.announcer.addRecord(d) }
+
+// Withdraw undoes Announce. A blob with that digest stays announced.
+func (c *Cache) Withdraw(d Digest) { c.announcer.removeRecord(d) }
+
+// Reannounce announces or withdraws d in the background, after Config.Private has changed for it.
+func (c *Cache) Reannounce(d Digest) { c.announcer.reannounceLater(d) }
+
+// Stream serves the requests of a peer.
+func (c *Cache) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
+	c.server.serve(ctx, g, stream)
 }
+
+// PauseHashing blocks all verifications of stored blobs until resume is called. It is for tests.
+func (c *Cache) PauseHashing() (resume func()) { return c.verifier.pause() }
 
 // Verifications returns the number of blobs with a running or finished verification.
 func (c *Cache) Verifications() int { return c.verifier.latest.Len() }

@@ -126,7 +126,7 @@ func (d *download) claim(ctx context.Context) (mine bool) {
 	began := time.Now()
 	asking, done := d.withinBudget(ctx)
 	holder, err := d.sendClaim(asking, claimRequest{Failed: d.excluded.list()})
-	taken := err == nil && holder.ID != d.cfg.Host.ID()
+	taken := err == nil && holder.ID != d.peers.host.ID()
 	done(taken && d.usable(holder.ID))
 	if taken {
 		d.holder = holder
@@ -152,22 +152,23 @@ func (d *download) claim(ctx context.Context) (mine bool) {
 }
 
 func (d *download) sendClaim(ctx context.Context, q claimRequest) (holder peer.AddrInfo, err error) {
-	reply, err := d.askRoot(ctx, q)
+	reply, err := d.peers.askRoot(ctx, d.digest, q)
 	if err == nil {
 		err = json.Unmarshal(reply, &holder)
 	}
 	return holder, err
 }
 
-func (d *download) askRoot(ctx context.Context, q claimRequest) (reply []byte, err error) {
-	q.By = *host.InfoFromHost(d.cfg.Host)
+// askRoot sends a request to the root of the GUID of d.
+func (c *peerClient) askRoot(ctx context.Context, d Digest, q claimRequest) (reply []byte, err error) {
+	q.By = *host.InfoFromHost(c.host)
 	text, err := json.Marshal(q)
 	if err != nil {
 		return nil, err
 	}
 	ctx, cancel := context.WithTimeout(ctx, claimTimeout)
 	defer cancel()
-	delivery, err := d.node.RouteToNode(ctx, guid(d.digest), d.cfg.App, text, tapestry.Surrogate)
+	delivery, err := c.node.RouteToNode(ctx, guid(d), c.app, text, tapestry.Surrogate)
 	return delivery.Reply, err
 }
 
@@ -178,6 +179,6 @@ func (d *download) releaseClaim(stored bool) {
 		return
 	}
 	if d.endClaim(); !stored {
-		d.sendClaim(d.ctx, claimRequest{Over: true}) // after a failure, it expires soon
+		d.sendClaim(d.group.Context(), claimRequest{Over: true}) // after a failure, it expires soon
 	}
 }

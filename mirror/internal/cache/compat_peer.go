@@ -30,7 +30,7 @@ type releasedPeer struct {
 }
 
 // translate returns a connection to a local server for the blob on s. It ends with ctx.
-func (c *Cache) translate(ctx context.Context, s *peerStream, path string) transfer.Conn {
+func (c *peerClient) translate(ctx context.Context, s *peerStream, path string) transfer.Conn {
 	ctx, cancel := context.WithCancel(ctx)
 	client, server := net.Pipe()
 	context.AfterFunc(ctx, s.close)
@@ -73,7 +73,7 @@ func (p *releasedPeer) OpenObject(ctx context.Context, _ tapestry.GUID) (transfe
 // State implements transfer.Arriving.
 func (p *releasedPeer) State(ctx context.Context, chunks int) (state transfer.State, err error) {
 	if p.list == nil {
-		if p.list, err = p.cache.dial(ctx, p.peer, p.digest, statesPath, span{0, p.size}, nil); err != nil {
+		if p.list, err = p.client.dial(ctx, p.peer, p.digest, statesPath, span{0, p.size}, nil); err != nil {
 			return state, err
 		}
 		context.AfterFunc(ctx, p.list.close)
@@ -135,7 +135,7 @@ func (p *releasedPeer) Close() error { return nil }
 
 // sendStates responds to a request for statesPath.
 func (s *session) sendStates(ctx context.Context, header http.Header, size int64) error {
-	states, _, err := s.statesOf(ctx, s.digest, s.file)
+	states, _, err := s.server.verifier.statesOf(ctx, s.digest, s.file)
 	if err != nil {
 		return s.refuse(http.StatusNotFound)
 	}

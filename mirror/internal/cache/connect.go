@@ -30,7 +30,7 @@ type answer struct {
 // request asks a peer for a stream for package transfer, and sends the answer to answers unless ctx
 // is done first. The request continues even then, so that the history learns of a silent peer.
 func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mode joinMode, answers chan<- answer) {
-	if d.private(d.digest) { // this machine would break the chain
+	if d.local.private(d.digest) { // this machine would break the chain
 		mode = joinLeaf
 	}
 	// The range is empty, so that a peer that does not upgrade the stream sends no bytes yet. It
@@ -45,12 +45,12 @@ func (d *download) request(ctx context.Context, p peer.AddrInfo, path string, mo
 		peerTimeout += joinTimeout
 	}
 	d.group.Go(func() { // It fails only when the cache is closed.
-		dialing, cancel := context.WithTimeout(d.ctx, peerTimeout)
+		dialing, cancel := context.WithTimeout(d.group.Context(), peerTimeout)
 		defer cancel()
 		if !job.MayQueue(ctx) {
 			dialing = job.WithoutQueuing(dialing)
 		}
-		s, err := d.dial(dialing, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
+		s, err := d.peers.dial(dialing, p, d.digest, path, want, http.Header{"Upgrade": {upgradeProtocol}, headerJoin: {string(mode)}})
 		if err != nil && dialing.Err() != nil {
 			d.sources.TimedOut(string(p.ID))
 			d.waste.spend(peerTimeout) // Lookups will wait for that peer too.
@@ -99,7 +99,7 @@ func (d *download) connect(ctx context.Context, peers []peer.AddrInfo, path stri
 			limit = maxPeers
 		case <-ctx.Done():
 			return nil
-		case <-d.ctx.Done():
+		case <-d.group.Context().Done():
 			return nil
 		}
 	}
@@ -144,7 +144,7 @@ func (d *download) check(ctx context.Context, s *peerStream) error {
 // fits reports whether there is room for the blob. A mere search for peers has no file.
 func (d *download) fits(size int64) bool {
 	if d.file == nil {
-		return d.transient || d.store.Fits(size)
+		return d.transient || d.local.store.Fits(size)
 	}
 	return d.file.Fits(size)
 }
@@ -163,9 +163,11 @@ func (d *download) allowed(ctx context.Context, s *peerStream) bool {
 	ok := d.blob.Allow(ctx, Copy{
 		Peer: true, Released: !s.upgraded, Size: s.size,
 		Record: func(ctx context.Context, kind string) ([]byte, error) {
-			return d.readRecord(ctx, s.peer, d.digest, kind)
+			return d.peers.readRecord(ctx, s.peer, d.digest, kind)
 		},
-		ReadAt: func(ctx context.Context, p []byte, off int64) error { return d.readPeer(ctx, s.peer, d.digest, p, off) },
+		ReadAt: func(ctx context.Context, p []byte, off int64) error {
+			return d.peers.readAt(ctx, s.peer, d.digest, p, off)
+		},
 	})
 	if ok {
 		d.allowedAt.Store(s.peer.ID, time.Now())

@@ -43,7 +43,7 @@ func (d *download) raceOrigin(ctx context.Context) error {
 
 // rivalsOfOrigin returns the peers that may replace the origin.
 func (d *download) rivalsOfOrigin(ctx context.Context) (rivals []transfer.Rival) {
-	for _, p := range d.locate(ctx, d.digest) {
+	for _, p := range d.peers.locate(ctx, d.digest) {
 		if d.sources.Banned(string(p.ID)) {
 			continue
 		}
@@ -65,7 +65,7 @@ func (d *download) rivalsOfOrigin(ctx context.Context) (rivals []transfer.Rival)
 func (d *download) checkRival(ctx context.Context, p peer.AddrInfo, length int64) error {
 	dialing, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	s, err := d.dial(dialing, p, d.digest, singlePath, span{}, http.Header{"Upgrade": {upgradeProtocol}})
+	s, err := d.peers.dial(dialing, p, d.digest, singlePath, span{}, http.Header{"Upgrade": {upgradeProtocol}})
 	if err != nil {
 		return err
 	}

@@ -34,7 +34,18 @@ const (
 // A download is one attempt to get a blob from peers and its origin. states.go has the order of its
 // steps.
 type download struct {
-	*Cache
+	local     *inventory
+	peers     *peerClient
+	origins   *originClient
+	segmenter *segmenter
+	chains    *chains
+	group     *job.Group
+
+	// Shared with the other downloads; see downloader.
+	sources       *transfer.Referee
+	waste         *budget
+	peerDownloads *atomic.Int32
+
 	blob       Blob
 	digest     Digest
 	file       *blobs.Download
@@ -72,36 +83,8 @@ type download struct {
 	crawl   transfer.CrawlWatch // of the origin
 }
 
-// fetch downloads a blob into file, and ends that download. It continues if the client hangs up,
-// because peers may want the blob too.
-func (c *Cache) fetch(file *blobs.Download, b Blob) {
-	transient := c.store.IsTransient(b.Digest)
-	if !b.isTiny() { // Until a tiny blob is complete, its claim leads to it.
-		c.Reannounce(b.Digest)
-	}
-	var err error
-	for attempt := 1; ; attempt++ {
-		originOnly := attempt == maxAttempts && b.Origin != nil
-		err = (&download{Cache: c, blob: b, digest: b.Digest, file: file, transient: transient, originOnly: originOnly, distrust: originOnly}).run(c.ctx)
-		if !errors.Is(err, blobs.ErrWrong) || attempt == maxAttempts || file.Restart() != nil {
-			break
-		}
-	}
-	if err != nil {
-		file.Fail(err)
-		logger.Infow("download failed", "sha256", b.Digest, "error", err)
-	}
-	if transient {
-		c.withdraw([]Digest{b.Digest})
-	} else if err != nil {
-		c.reannounce(b.Digest)
-	} else if b.isTiny() {
-		c.Reannounce(b.Digest)
-	}
-}
-
 func (d *download) run(ctx context.Context) (err error) {
-	defer func() { d.releaseClaim(err == nil && !d.transient && !d.private(d.digest)) }()
+	defer func() { d.releaseClaim(err == nil && !d.transient && !d.local.private(d.digest)) }()
 	defer d.chains.setPosition(d.digest, position{})
 	began := time.Now()
 	d.originOnly = d.originOnly || (d.blob.isTiny() && d.waste.left() < maxWaste/2)
@@ -110,7 +93,7 @@ func (d *download) run(ctx context.Context) (err error) {
 		err = blobs.ErrNoRoom // A transient download can use that peer.
 	}
 	if d.blob.isTiny() && !d.originOnly && d.hasOrigin() {
-		worth, _ := d.worth()
+		worth, _ := d.origins.worth(d.blob)
 		d.waste.spend(time.Since(began) - worth)
 	}
 	if err == nil {
@@ -146,15 +129,15 @@ func (d *download) fromPeers(ctx context.Context, first *peerStream, r *round) e
 	f := transfer.Forward{
 		Sum: d.digest, Size: first.size, States: convertStates[transfer.State](states), Sink: out,
 		Peers:   []transfer.Peer{d.newPeer(ctx, first.peer)},
-		Referee: &d.sources,
+		Referee: d.sources,
 		Rivals:  func(ctx context.Context, pace transfer.Pace) []transfer.Rival { return d.rivals(ctx, first, pace) },
 		Buffer:  func() int64 { return max(peerBuffers/int64(d.peerDownloads.Load()), minPeerBuffer) },
 	}
-	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.conn(ctx, first, bulkPath), nil }
+	f.Peers[0].Dial = func(context.Context, bool) (transfer.Conn, error) { return d.peers.conn(ctx, first, bulkPath), nil }
 	helpers := d.helpers(first, r)
 	for _, p := range helpers {
 		helper := d.newPeer(ctx, p)
-		helper.Witness = !d.usable(p.ID) || (d.inZone(first.peer.ID) && !d.inZone(p.ID))
+		helper.Witness = !d.usable(p.ID) || (d.peers.inZone(first.peer.ID) && !d.peers.inZone(p.ID))
 		f.Peers = append(f.Peers, helper)
 	}
 	if d.hasOrigin() {
@@ -214,14 +197,14 @@ func (d *download) plausible(ctx context.Context, size int64) bool {
 	if actual, err := d.originSize(ctx); err == nil && actual >= 0 {
 		return size == actual
 	}
-	return size <= d.cfg.MaxBytes-d.store.Bytes()
+	return size <= d.local.maxBytes-d.local.store.Bytes()
 }
 
 // originSize asks the origin for the size of the blob, which is -1 if it does not tell.
 func (d *download) originSize(ctx context.Context) (int64, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	body, size, err := d.openOrigin(ctx, d.blob, span{0, 1})
+	body, size, err := d.origins.open(ctx, d.blob, span{0, 1})
 	if err == nil {
 		body.Close()
 	}
@@ -244,20 +227,11 @@ func (d *download) anyWhole(ctx context.Context, peers []peer.AddrInfo) bool {
 	}
 }
 
-// counter returns the counter for the bytes from p.
-func (c *Cache) counter(p peer.ID) Counter {
-	if c.inZone(p) {
-		return c.meter.Zone
-	}
-	return c.meter.Elsewhere
-}
-
 // newPeer returns a peer whose connections end with ctx at the latest.
 func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
-	counter := d.counter(p.ID)
-	at, _ := d.locations.Get(p.ID)
+	counter := d.peers.counter(p.ID)
 	return transfer.Peer{
-		Name: string(p.ID), RTT: at.rtt,
+		Name: string(p.ID), RTT: d.peers.rtt(p.ID),
 		Dial: func(dialCtx context.Context, bulk bool) (transfer.Conn, error) {
 			path := singlePath
 			if bulk {
@@ -267,10 +241,10 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 			if err != nil {
 				return nil, err
 			}
-			return d.conn(ctx, s, path), nil
+			return d.peers.conn(ctx, s, path), nil
 		},
 		Replaceable: func(ctx context.Context) bool {
-			return d.anyWhole(ctx, d.locate(ctx, d.digest, append(d.excluded.list(), tapestry.NodeIDFromPeer(p.ID))...))
+			return d.anyWhole(ctx, d.peers.locate(ctx, d.digest, append(d.excluded.list(), tapestry.NodeIDFromPeer(p.ID))...))
 		},
 		Received: func(n int) {
 			counter.Add(float64(n))
@@ -281,7 +255,7 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 			if errors.Is(err, transfer.ErrCorrupt) {
 				logger.Warnw("a peer has sent corrupt data and is banned for an hour", "sha256", d.digest, "peer", p.ID)
 				d.sources.Ban(string(p.ID))
-				d.group.Go(func() { d.reportCorruption(p, d.digest) })
+				d.group.Go(func() { d.peers.reportCorruption(p, d.digest) })
 			}
 			if errors.Is(err, transfer.ErrSlow) {
 				d.excluded.addSlow(p.ID)
@@ -291,17 +265,10 @@ func (d *download) newPeer(ctx context.Context, p peer.AddrInfo) transfer.Peer {
 	}
 }
 
-func (c *Cache) conn(ctx context.Context, s *peerStream, path string) transfer.Conn {
-	if s.upgraded {
-		return streamConn{Stream: s.stream}
-	}
-	return c.translate(ctx, s, path)
-}
-
 // fromOrigin downloads the rest of the blob from its origin.
 func (d *download) fromOrigin(ctx context.Context) error {
 	began, had := time.Now(), d.file.Have()
-	body, size, err := d.openOrigin(ctx, d.blob, span{from: d.file.Have()})
+	body, size, err := d.origins.open(ctx, d.blob, span{from: d.file.Have()})
 	if errors.Is(err, ErrRange) && d.file.Have() > 0 { // an earlier run has left all of it, or garbage
 		if valid, err := d.file.Complete(); err != nil || valid {
 			return err
@@ -315,8 +282,11 @@ func (d *download) fromOrigin(ctx context.Context) error {
 	if size < 0 {
 		return errNoSize
 	}
-	ahead := d.beginSegments(ctx, size)
-	defer ahead.end()
+	ahead := d.segmenter.begin(ctx, d.blob, d.file, size)
+	defer d.segmenter.end(ahead)
+	if !d.transient {
+		d.segmenter.offer(ahead)
+	}
 	if err := d.file.SetSize(size); err != nil {
 		return err
 	}
@@ -332,7 +302,7 @@ func (d *download) fromOrigin(ctx context.Context) error {
 			return fmt.Errorf("interrupted after %d of %d bytes: %w", d.file.Have(), size, err)
 		}
 	}
-	d.noteOriginTime(size-had, time.Since(began))
+	d.origins.noteTime(d.blob, size-had, time.Since(began))
 	return nil
 }
 
@@ -341,7 +311,7 @@ func (d *download) readOrigin(ctx context.Context, p []byte, off int64) error {
 	if len(p) == 0 {
 		return nil
 	}
-	body, _, err := d.openOrigin(ctx, d.blob, span{off, off + int64(len(p))})
+	body, _, err := d.origins.open(ctx, d.blob, span{off, off + int64(len(p))})
 	if err != nil {
 		return err
 	}

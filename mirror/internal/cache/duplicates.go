@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"io"
 	"io/fs"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
@@ -22,11 +23,17 @@ const (
 	maxHeld = 1000
 )
 
-// duplicates is the state of the goroutine that drops the cache's copies of shared files.
+// duplicates drops the cache's copies of shared files, and copies shared files into the cache.
 type duplicates struct {
-	cache *Cache
-	seen  map[Digest]time.Time // since when there are two copies
-	held  map[Digest]heldFile
+	local     *inventory
+	verifier  *verifier
+	announcer *announcer
+
+	replaces atomic.Bool // see Cache.DropDuplicates
+
+	// Only run uses these.
+	seen map[Digest]time.Time // since when there are two copies
+	held map[Digest]heldFile
 }
 
 type heldFile struct {
@@ -35,12 +42,11 @@ type heldFile struct {
 }
 
 // DropDuplicates makes the cache delete its copies of shared files. Otherwise it evicts them first.
-func (c *Cache) DropDuplicates() { c.shared.replaces.Store(true) }
+func (c *Cache) DropDuplicates() { c.duplicates.replaces.Store(true) }
 
-// deduplicate handles the duplicates after each scan of the shared directories, until scanned is
-// closed.
-func (c *Cache) deduplicate(scanned <-chan struct{}) {
-	all := duplicates{cache: c, held: map[Digest]heldFile{}}
+// run handles the duplicates after each scan of the shared directories, until scanned is closed.
+func (all *duplicates) run(scanned <-chan struct{}) {
+	all.held = map[Digest]heldFile{}
 	for range scanned {
 		all.release()
 		all.dropSettled()
@@ -53,11 +59,11 @@ func (c *Cache) deduplicate(scanned <-chan struct{}) {
 // release closes the held files that have lasted, and copies back those that are gone.
 func (all *duplicates) release() {
 	for d, file := range all.held { // unordered: each for itself
-		if !all.cache.has(d) {
-			if err := all.cache.copyIn(d, file.Reader); err != nil {
+		if !all.local.has(d) {
+			if err := all.copyIn(d, file.Reader); err != nil {
 				logger.Infow("cannot keep a file that has left a shared directory", "sha256", d, "error", err)
 			}
-		} else if time.Since(file.since) < holdTime && !all.cache.store.Has(d) {
+		} else if time.Since(file.since) < holdTime && !all.local.store.Has(d) {
 			continue
 		}
 		file.Close()
@@ -68,18 +74,18 @@ func (all *duplicates) release() {
 // dropSettled drops the duplicates that have outlasted unpacking. The Hugging Face client keeps its
 // files, so those need not wait.
 func (all *duplicates) dropSettled() {
-	c, before := all.cache, all.seen
+	before := all.seen
 	all.seen = map[Digest]time.Time{}
-	for _, d := range c.store.Digests() {
-		if !c.shared.contains(d) {
+	for _, d := range all.local.store.Digests() {
+		if !all.local.shared.contains(d) {
 			continue
 		}
-		c.store.EvictFirst(d, true)
-		if _, held := all.held[d]; held || !c.shared.replaces.Load() || c.store.Pinned(d) {
+		all.local.store.EvictFirst(d, true)
+		if _, held := all.held[d]; held || !all.replaces.Load() || all.local.store.Pinned(d) {
 			continue
 		}
 		all.seen[d] = cmp.Or(before[d], time.Now())
-		if c.shared.inHubCache(d) || (time.Since(all.seen[d]) >= unpackTime && len(all.held) < maxHeld) {
+		if all.local.shared.inHubCache(d) || (time.Since(all.seen[d]) >= unpackTime && len(all.held) < maxHeld) {
 			all.drop(d)
 		}
 	}
@@ -87,16 +93,15 @@ func (all *duplicates) dropSettled() {
 
 // drop deletes the cache's copy if the shared one is valid.
 func (all *duplicates) drop(d Digest) {
-	c := all.cache
-	file, err := c.shared.open(d)
+	file, err := all.local.shared.open(d)
 	if err != nil {
 		return
 	}
-	v := c.verifyIf(d, file, (*verification).due)
+	v := all.verifier.verifyIf(d, file, (*verification).due)
 	<-v.done
 	if v.err != nil {
-		c.store.EvictFirst(d, false)
-	} else if c.store.RemoveUnpinned(d) && !c.shared.inHubCache(d) {
+		all.local.store.EvictFirst(d, false)
+	} else if all.local.store.RemoveUnpinned(d) && !all.local.shared.inHubCache(d) {
 		all.held[d] = heldFile{file, time.Now()}
 		return
 	}
@@ -104,13 +109,13 @@ func (all *duplicates) drop(d Digest) {
 }
 
 // copyIn verifies and stores another program's file.
-func (c *Cache) copyIn(d Digest, file *blobs.Reader) error {
-	l, began, err := c.store.Begin(d)
+func (all *duplicates) copyIn(d Digest, file *blobs.Reader) error {
+	l, began, err := all.local.store.Begin(d)
 	if err != nil || !began {
 		return cmp.Or(err, fs.ErrExist)
 	}
-	defer c.Reannounce(d)
-	from := &slotReader{ctx: c.ctx, from: file, slots: c.verifier.slots}
+	defer all.announcer.reannounceLater(d)
+	from := all.verifier.withSlot(file)
 	if err = l.Restart(); err == nil {
 		err = l.SetSize(file.Have())
 	}

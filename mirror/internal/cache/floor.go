@@ -36,7 +36,7 @@ func (c *Cache) watchSpace(measure func() Space) {
 	for {
 		gone := c.store.Trim()
 		if len(gone) > 0 {
-			c.group.Go(func() { c.withdraw(gone) })
+			c.group.Go(func() { c.announcer.withdraw(gone) })
 		}
 		s := measure()
 		// Check again before half of the floor can be used up.
@@ -51,7 +51,7 @@ func (c *Cache) watchSpace(measure func() Space) {
 					"condition", "mirror_disk_low", "free_bytes", s.Free, "min_free_bytes", s.Floor)
 			}
 		}
-		if !job.Sleep(c.ctx, max(wait, minSpaceInterval)) {
+		if !job.Sleep(c.group.Context(), max(wait, minSpaceInterval)) {
 			return
 		}
 	}

@@ -15,27 +15,26 @@ const followerGrace = 3 * time.Second
 
 // beginTransient begins a download that is not stored. The grace period adds little to a blob or a
 // model that is larger than the cache. Other blobs pause only while a peer looks for them.
-func (c *Cache) beginTransient(ctx context.Context, b Blob) (*blobs.Download, *blobs.Reader, error) {
-	overQuota := b.Set != "" && c.store.Fits(b.Size)
-	l, r, err := c.store.BeginTransient(c.ctx, ctx, b.Digest, followerGrace)
+func (dl *downloader) beginTransient(ctx context.Context, b Blob) (*blobs.Download, *blobs.Reader, error) {
+	overQuota := b.Set != "" && dl.local.store.Fits(b.Size)
+	l, r, err := dl.local.store.BeginTransient(dl.group.Context(), ctx, b.Digest, followerGrace)
 	if err != nil {
 		return nil, nil, err
 	}
 	l.ExpectFollower(func() bool {
-		size, err := l.Size(c.ctx)
-		if err != nil || c.private(b.Digest) {
+		size, err := l.Size(dl.group.Context())
+		if err != nil || dl.local.private(b.Digest) {
 			return false
 		}
-		return overQuota || size > c.cfg.MaxBytes || c.isSought(b.Digest)
+		return overQuota || size > dl.local.maxBytes || dl.peers.isSought(b.Digest)
 	})
 	return l, r, nil
 }
 
 // isSought reports whether a peer has begun to download a blob, and has no source yet.
-func (c *Cache) isSought(d Digest) bool {
-	ctx, cancel := context.WithTimeout(c.ctx, locateTimeout)
+func (c *peerClient) isSought(d Digest) bool {
+	ctx, cancel := context.WithTimeout(c.group.Context(), locateTimeout)
 	defer cancel()
-	search := &download{Cache: c, digest: d}
 	var sought atomic.Bool
 	var asked []tapestry.ID
 	for more := true; more && ctx.Err() == nil; {
@@ -44,7 +43,7 @@ func (c *Cache) isSought(d Digest) bool {
 		for _, p := range peers {
 			asked = append(asked, tapestry.NodeIDFromPeer(p.ID))
 			requests.Go(func() {
-				if at, ok := search.progressOf(ctx, p); ok && !at.Whole && !at.Head && at.Source == nil {
+				if at, ok := c.progressOf(ctx, p, d); ok && !at.Whole && !at.Head && at.Source == nil {
 					sought.Store(true)
 					cancel()
 				}

@@ -9,16 +9,16 @@ import (
 
 // statesOf returns the hash states of a blob that is stored or being downloaded. If none are
 // stored, it returns the blob's verification too, whose states grow as the file is read.
-func (c *Cache) statesOf(ctx context.Context, d Digest, file *blobs.Reader) (*blobs.States, *verification, error) {
+func (f *verifier) statesOf(ctx context.Context, d Digest, file *blobs.Reader) (*blobs.States, *verification, error) {
 	if arriving := file.States(); arriving != nil {
 		return arriving, nil, nil
 	}
-	if stored, err := c.store.States(d); err == nil && stored.Len() >= blobs.Parts(file.Have())-1 {
+	if stored, err := f.local.store.States(d); err == nil && stored.Len() >= blobs.Parts(file.Have())-1 {
 		return stored, nil, nil
 	}
 	// The file may have changed since it was opened. Its stamp would then displace the verification
 	// of the current version.
-	current, err := c.find(ctx, d)
+	current, err := f.local.find(ctx, d)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -26,6 +26,6 @@ func (c *Cache) statesOf(ctx context.Context, d Digest, file *blobs.Reader) (*bl
 	if !current.Whole() {
 		return nil, nil, fs.ErrNotExist
 	}
-	v := c.verifyIf(d, current, func(v *verification) bool { return v.states == nil })
+	v := f.verifyIf(d, current, func(v *verification) bool { return v.states == nil })
 	return v.states, v, nil
 }

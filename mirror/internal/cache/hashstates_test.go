@@ -18,29 +18,28 @@ func TestStatesOfReplacedFileReusesVerification(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	c := &Cache{store: store, shared: shared{dirs: []string{dir}}, group: job.NewGroup()}
-	c.ctx = c.group.Context()
-	c.verifier.latest = newCache[blobs.Digest, *verification](1)
-	c.verifier.slots = make(chan struct{}, maxHashing)
-	defer c.Close()
+	local := &inventory{store: store, shared: shared{dirs: []string{dir}}}
+	group := job.NewGroup()
+	defer group.Stop()
+	f := newVerifier(local, group, func([]Digest) {})
 	var versions [2]*blobs.Reader
 	for i := range versions {
 		temp, path := filepath.Join(dir, "temp"), filepath.Join(dir, d.String())
 		if err := errors.Join(os.WriteFile(temp, data, 0o600), os.Rename(temp, path)); err != nil {
 			t.Fatal(err)
 		}
-		if _, _, err := c.shared.scan(); err != nil {
+		if _, _, err := local.shared.scan(); err != nil {
 			t.Fatal(err)
 		}
-		if versions[i], err = c.find(t.Context(), d); err != nil {
+		if versions[i], err = local.find(t.Context(), d); err != nil {
 			t.Fatal(err)
 		}
 		defer versions[i].Close()
 	}
-	v := c.verifyIf(d, versions[1], (*verification).due)
+	v := f.verifyIf(d, versions[1], (*verification).due)
 	<-v.done
 	for i, file := range versions {
-		if states, _, err := c.statesOf(t.Context(), d, file); err != nil || states != v.states {
+		if states, _, err := f.statesOf(t.Context(), d, file); err != nil || states != v.states {
 			t.Errorf("version %d: file was hashed again (error %v)", i, err)
 		}
 	}

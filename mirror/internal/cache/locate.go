@@ -14,6 +14,9 @@ import (
 // locateTimeout bounds the lookup of peers with a blob.
 const locateTimeout = 500 * time.Millisecond
 
+// maxLocations is the number of peers whose locations are remembered.
+const maxLocations = 10_000
+
 // A location is what a lookup has reported about a peer.
 type location struct {
 	zone string
@@ -21,7 +24,7 @@ type location struct {
 }
 
 // locate returns the peers that announce d. Those in this machine's zone come first.
-func (c *Cache) locate(ctx context.Context, d Digest, without ...tapestry.ID) []peer.AddrInfo {
+func (c *peerClient) locate(ctx context.Context, d Digest, without ...tapestry.ID) []peer.AddrInfo {
 	peers, _ := c.locateWithin(ctx, d, 0, without...)
 	return peers
 }
@@ -31,15 +34,15 @@ const localGrace = 2
 
 // locateWithin is like locate. If rtts is not 0, it ends that many round trips after it has found a
 // peer, and reports whether there may be more.
-func (c *Cache) locateWithin(ctx context.Context, d Digest, rtts int, without ...tapestry.ID) (peers []peer.AddrInfo, more bool) {
+func (c *peerClient) locateWithin(ctx context.Context, d Digest, rtts int, without ...tapestry.ID) (peers []peer.AddrInfo, more bool) {
 	ctx, cancel := context.WithTimeout(ctx, locateTimeout)
 	defer cancel()
 	opts := []tapestry.LocateOption{tapestry.Limit(maxPeers), tapestry.Without(append(without, c.node.ID())...)}
-	if c.cfg.Zone != "" {
+	if c.zone != "" {
 		opts = append(opts, tapestry.Prefer(""))
 	}
 	search := func(ctx context.Context) iter.Seq2[tapestry.Replica, error] {
-		return c.node.LocateObject(ctx, guid(d), c.cfg.App, opts...)
+		return c.node.LocateObject(ctx, guid(d), c.app, opts...)
 	}
 	found, more := job.CollectFirst(ctx, search, func(r tapestry.Replica) time.Duration { return time.Duration(rtts) * r.RTT })
 	for _, r := range found {
@@ -50,8 +53,14 @@ func (c *Cache) locateWithin(ctx context.Context, d Digest, rtts int, without ..
 }
 
 // inZone reports whether a peer is known to be in this machine's zone.
-func (c *Cache) inZone(p peer.ID) bool {
+func (c *peerClient) inZone(p peer.ID) bool {
 	at, ok := c.locations.Get(p)
-	_, within := replicas.ZoneMatch(c.cfg.Zone, at.zone)
-	return ok && c.cfg.Zone != "" && within
+	_, within := replicas.ZoneMatch(c.zone, at.zone)
+	return ok && c.zone != "" && within
+}
+
+// rtt returns the round-trip time to a peer, or 0 if no lookup has reported it.
+func (c *peerClient) rtt(p peer.ID) time.Duration {
+	at, _ := c.locations.Get(p)
+	return at.rtt
 }

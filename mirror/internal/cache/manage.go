@@ -21,11 +21,11 @@ type Entry struct {
 
 // List returns the complete blobs, sorted by digest.
 func (c *Cache) List() []Entry {
-	digests := c.digests()
+	digests := c.local.digests()
 	slices.SortFunc(digests, func(a, b Digest) int { return bytes.Compare(a[:], b[:]) })
 	var entries []Entry
 	for _, d := range slices.Compact(digests) {
-		if size, ok := c.Stat(c.ctx, d); ok {
+		if size, ok := c.Stat(c.group.Context(), d); ok {
 			entries = append(entries, Entry{d, size, c.store.LastUsed(d), c.store.Pinned(d), !c.store.Has(d)})
 		}
 	}
@@ -35,24 +35,13 @@ func (c *Cache) List() []Entry {
 // ErrShared reports that the only copy of a blob belongs to another program.
 var ErrShared = errors.New("the file is in a shared directory, not in the cache")
 
-// checkStored returns ErrShared or fs.ErrNotExist unless the cache has its own complete copy.
-func (c *Cache) checkStored(d Digest) error {
-	switch {
-	case c.store.Has(d):
-		return nil
-	case c.shared.contains(d):
-		return ErrShared
-	}
-	return fmt.Errorf("%v: %w", d, fs.ErrNotExist)
-}
-
 // Remove deletes the cache's own copy of a blob, and its pin.
 func (c *Cache) Remove(d Digest) error {
-	if err := errors.Join(c.store.Pin(d, false), c.checkStored(d)); err != nil {
+	if err := errors.Join(c.store.Pin(d, false), c.local.checkStored(d)); err != nil {
 		return err
 	}
 	c.store.Remove(d)
-	c.withdraw([]Digest{d})
+	c.announcer.withdraw([]Digest{d})
 	return nil
 }
 
@@ -72,22 +61,22 @@ func (c *Cache) StoredFirst(digests []Digest) []Digest {
 // Pin exempts a stored blob from eviction, or undoes that. See blobs.Store.Pin. It copies a shared
 // file into the cache, and returns ErrShared if it cannot.
 func (c *Cache) Pin(d Digest, pinned bool) error {
-	if file, err := c.store.Open(c.ctx, d); err == nil {
+	if file, err := c.store.Open(c.group.Context(), d); err == nil {
 		// A client gets the last byte of a download before the blob is synced and stored.
 		if size, ok := file.KnownSize(); ok && pinned && file.Have() == size {
-			_ = file.Await(c.ctx, size) // checkStored reports a failure
+			_ = file.Await(c.group.Context(), size) // checkStored reports a failure
 		}
 		file.Close()
 	}
 	if pinned && !c.store.Has(d) {
-		if file, err := c.shared.open(d); err == nil {
+		if file, err := c.local.shared.open(d); err == nil {
 			defer file.Close()
-			if err := c.copyIn(d, file); err != nil {
+			if err := c.duplicates.copyIn(d, file); err != nil {
 				return errors.Join(ErrShared, err)
 			}
 		}
 	}
-	if err := c.checkStored(d); err != nil && (pinned || !c.store.Pinned(d)) {
+	if err := c.local.checkStored(d); err != nil && (pinned || !c.store.Pinned(d)) {
 		return err
 	}
 	return c.store.Pin(d, pinned)
@@ -95,7 +84,7 @@ func (c *Cache) Pin(d Digest, pinned bool) error {
 
 // Verify hashes a complete blob. If it is corrupt, Verify evicts it and returns blobs.ErrWrong.
 func (c *Cache) Verify(ctx context.Context, d Digest) error {
-	file, err := c.find(ctx, d)
+	file, err := c.local.find(ctx, d)
 	if err != nil {
 		return err
 	}
@@ -103,7 +92,7 @@ func (c *Cache) Verify(ctx context.Context, d Digest) error {
 	if !file.Whole() {
 		return fmt.Errorf("%v: %w", d, fs.ErrNotExist)
 	}
-	v := c.verifyIf(d, file, func(v *verification) bool { return !v.running() })
+	v := c.verifier.verifyIf(d, file, func(v *verification) bool { return !v.running() })
 	select {
 	case <-v.done:
 		return v.err

@@ -27,7 +27,7 @@ func (s *session) OpenObject(ctx context.Context, g tapestry.GUID) (transfer.Obj
 	if err != nil || (size <= blobs.PartSize && s.file.Whole()) {
 		return o, err
 	}
-	states, v, err := s.statesOf(ctx, s.digest, s.file)
+	states, v, err := s.server.verifier.statesOf(ctx, s.digest, s.file)
 	if err != nil {
 		return o, err
 	}

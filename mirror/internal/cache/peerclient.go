@@ -16,6 +16,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
+	"github.com/tapestry-dolr/tapestry/transfer"
 )
 
 const (
@@ -25,9 +30,31 @@ const (
 	maxPeers = 8
 )
 
+// A peerClient finds the peers that have a blob, and sends them requests.
+type peerClient struct {
+	node   *tapestry.Node
+	host   host.Host
+	app    tapestry.AppID
+	zone   string
+	limits *transfer.Limits
+	group  *job.Group
+	// These count the bytes from peers in this zone, and from other peers.
+	fromZone, fromElsewhere Counter
+
+	locations lru.Cache[peer.ID, location]
+}
+
+func newPeerClient(cfg Config, group *job.Group) *peerClient {
+	return &peerClient{
+		node: cfg.Node, host: cfg.Host, app: cfg.App, zone: cfg.Zone, limits: cfg.Limits, group: group,
+		fromZone: orNoCounter(cfg.Meter.Zone), fromElsewhere: orNoCounter(cfg.Meter.Elsewhere),
+		locations: newCache[peer.ID, location](maxLocations),
+	}
+}
+
 // A peerStream is the client's side of a stream for one blob.
 type peerStream struct {
-	cache   *Cache
+	client  *peerClient
 	digest  Digest
 	peer    peer.AddrInfo
 	stream  network.Stream
@@ -61,14 +88,14 @@ func (r *refusal) temporary() bool { return r.status == http.StatusServiceUnavai
 func (r *refusal) follower() peer.AddrInfo { return r.instead[len(r.instead)-1] }
 
 // dial opens a stream to p and sends the first request. header may be nil.
-func (c *Cache) dial(ctx context.Context, p peer.AddrInfo, d Digest, path string, want span, header http.Header) (*peerStream, error) {
+func (c *peerClient) dial(ctx context.Context, p peer.AddrInfo, d Digest, path string, want span, header http.Header) (*peerStream, error) {
 	opening, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	stream, err := c.node.OpenStreamTo(opening, p, guid(d), c.cfg.App)
+	stream, err := c.node.OpenStreamTo(opening, p, guid(d), c.app)
 	if err != nil {
 		return nil, err
 	}
-	s := &peerStream{cache: c, digest: d, peer: p, stream: c.cfg.Limits.Stream(stream)}
+	s := &peerStream{client: c, digest: d, peer: p, stream: c.limits.Stream(stream)}
 	s.limiter = &headerLimiter{Reader: s.stream}
 	s.in = bufio.NewReader(s.limiter)
 	defer context.AfterFunc(ctx, s.close)()
@@ -87,7 +114,7 @@ func (s *peerStream) close() { s.stream.Reset() }
 
 // roundTrip sends a request and reads the header of the response.
 func (s *peerStream) roundTrip(path string, want span, header http.Header) (*http.Response, error) {
-	self, err := json.Marshal(host.InfoFromHost(s.cache.cfg.Host))
+	self, err := json.Marshal(host.InfoFromHost(s.client.host))
 	if err != nil {
 		return nil, err
 	}
@@ -130,8 +157,8 @@ func (s *peerStream) readInfo(resp *http.Response) error {
 	return errors.Join(sizeErr, hopsErr)
 }
 
-// readPeer fills buf with unverified bytes from a peer.
-func (c *Cache) readPeer(ctx context.Context, p peer.AddrInfo, d Digest, buf []byte, off int64) error {
+// readAt fills buf with unverified bytes from a peer.
+func (c *peerClient) readAt(ctx context.Context, p peer.AddrInfo, d Digest, buf []byte, off int64) error {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s, err := c.dial(ctx, p, d, singlePath, span{off, off + int64(len(buf))}, nil)
@@ -145,8 +172,24 @@ func (c *Cache) readPeer(ctx context.Context, p peer.AddrInfo, d Digest, buf []b
 }
 
 // reportCorruption tells a peer that its copy may be damaged.
-func (c *Cache) reportCorruption(p peer.AddrInfo, d Digest) {
-	if s, err := c.dial(c.ctx, p, d, corruptPath, span{}, nil); err == nil { // an older release
+func (c *peerClient) reportCorruption(p peer.AddrInfo, d Digest) {
+	if s, err := c.dial(c.group.Context(), p, d, corruptPath, span{}, nil); err == nil { // an older release
 		s.close()
 	}
+}
+
+// counter returns the counter for the bytes from p.
+func (c *peerClient) counter(p peer.ID) Counter {
+	if c.inZone(p) {
+		return c.fromZone
+	}
+	return c.fromElsewhere
+}
+
+// conn returns s as a connection for package transfer.
+func (c *peerClient) conn(ctx context.Context, s *peerStream, path string) transfer.Conn {
+	if s.upgraded {
+		return streamConn{Stream: s.stream}
+	}
+	return c.translate(ctx, s, path)
 }

@@ -29,13 +29,23 @@ const (
 // errUpgraded ends the HTTP phase of a stream.
 var errUpgraded = errors.New("the stream has been upgraded")
 
-// Stream serves the requests of a peer.
-func (c *Cache) Stream(ctx context.Context, g tapestry.GUID, stream network.Stream) {
+// A peerServer serves blobs and records to peers.
+type peerServer struct {
+	local    *inventory
+	verifier *verifier
+	chains   *chains
+	limits   *transfer.Limits
+	records  func(kind string, d Digest) ([]byte, bool) // Config.Records; may be nil
+	ctx      context.Context                            // ends when the cache is closed
+}
+
+// serve responds to the requests on a stream from a peer.
+func (srv *peerServer) serve(ctx context.Context, g tapestry.GUID, stream network.Stream) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
-	stream = c.cfg.Limits.Stream(stream)
+	stream = srv.limits.Stream(stream)
 	defer context.AfterFunc(ctx, func() { stream.Reset() })()
-	s := &session{Cache: c, out: deadlineWriter{stream}, guid: g, peer: stream.Conn().RemotePeer()}
+	s := &session{server: srv, out: deadlineWriter{stream}, guid: g, peer: stream.Conn().RemotePeer()}
 	defer s.close()
 	limiter := &headerLimiter{Reader: stream}
 	var err error
@@ -61,10 +71,10 @@ func (c *Cache) Stream(ctx context.Context, g tapestry.GUID, stream network.Stre
 
 // A session is the server's side of one stream.
 type session struct {
-	*Cache
-	out  io.Writer
-	guid tapestry.GUID
-	peer peer.ID
+	server *peerServer
+	out    io.Writer
+	guid   tapestry.GUID
+	peer   peer.ID
 
 	digest   Digest
 	file     *blobs.Reader // nil until the first request for it
@@ -76,10 +86,10 @@ type session struct {
 
 func (s *session) close() {
 	if s.follower {
-		s.chains.leave(s.digest)
+		s.server.chains.leave(s.digest)
 	}
 	if s.admitted && !s.current {
-		s.verifier.noteTransfer(s.digest)
+		s.server.verifier.noteTransfer(s.digest)
 	}
 	if s.file != nil {
 		s.file.Close()
@@ -87,7 +97,7 @@ func (s *session) close() {
 }
 
 // hidden reports whether the open file has become private.
-func (s *session) hidden() bool { return !s.shared && s.private(s.digest) }
+func (s *session) hidden() bool { return !s.shared && s.server.local.private(s.digest) }
 
 // reply writes a response.
 func (s *session) reply(status int, header http.Header, body io.Reader, length int64) error {
@@ -119,7 +129,7 @@ func (s *session) refuse(status int, instead ...peer.AddrInfo) error {
 
 // awaitsOrigin reports whether this machine is a head to which the origin has not responded yet.
 func (s *session) awaitsOrigin() bool {
-	if s.file == nil || !s.chains.get(s.digest).head {
+	if s.file == nil || !s.server.chains.get(s.digest).head {
 		return false
 	}
 	_, known := s.file.KnownSize()
@@ -162,7 +172,7 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 		return s.refuse(http.StatusBadRequest)
 	}
 	if r.path == corruptPath {
-		s.noteCorruption(ctx, r.digest)
+		s.server.verifier.noteCorruption(ctx, r.digest)
 		return s.refuse(http.StatusNoContent)
 	}
 	if r.path != bulkPath && r.path != singlePath && r.path != statesPath {
@@ -173,10 +183,10 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 		if s.current = r.upgrade; s.current {
 			due = (*verification).dueForPeer
 		}
-		if s.file, err = s.findVerified(ctx, r.digest, peerVerifyWait, s.findPublic, due); err != nil {
+		if s.file, err = s.server.verifier.findVerified(ctx, r.digest, peerVerifyWait, s.server.local.findPublic, due); err != nil {
 			return s.refuse(http.StatusNotFound)
 		}
-		s.digest, s.shared = r.digest, s.Cache.shared.owns(r.digest, s.file)
+		s.digest, s.shared = r.digest, s.server.local.shared.owns(r.digest, s.file)
 		s.file.Early()
 	}
 	if s.hidden() {
@@ -199,7 +209,7 @@ func (s *session) respond(ctx context.Context, q *http.Request) error {
 // A machine that is itself a follower serves only peers that have less than it has, so that a chain
 // never becomes a cycle.
 func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead []peer.AddrInfo) {
-	link := s.chains.get(s.digest)
+	link := s.server.chains.get(s.digest)
 	start := r.want.from / blobs.PartSize * blobs.PartSize
 	if r.path == bulkPath && !s.file.Retains(start) {
 		return http.StatusNotFound, link.referrals(s.peer)
@@ -211,7 +221,7 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 	size, known := s.file.KnownSize()
 	needsChain := size > small || (!known && !link.small)
 	if r.path == bulkPath && r.mode != joinLeaf && needsChain {
-		if instead := s.chains.join(s.digest, r.from); instead != nil {
+		if instead := s.server.chains.join(s.digest, r.from); instead != nil {
 			return http.StatusServiceUnavailable, instead
 		}
 		s.follower = true
@@ -226,7 +236,7 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 		size, err = s.file.AwaitSize(ctx)
 	}
 	if s.follower && (err != nil || size <= small) {
-		s.chains.leave(s.digest)
+		s.server.chains.leave(s.digest)
 		s.follower = false
 	}
 	if err != nil {
@@ -242,7 +252,7 @@ func (s *session) admit(ctx context.Context, r peerRequest) (status int, instead
 func (s *session) send(ctx context.Context, r peerRequest, size int64) error {
 	header := http.Header{
 		headerSize: {strconv.FormatInt(size, 10)}, headerWhole: {strconv.FormatBool(s.file.Whole())},
-		headerHops: {strconv.Itoa(s.chains.get(s.digest).hops)},
+		headerHops: {strconv.Itoa(s.server.chains.get(s.digest).hops)},
 	}
 	switch {
 	case r.upgrade:

@@ -80,7 +80,7 @@ func (q *queues) join(key queueKey, p peer.AddrInfo) place {
 // mayQueue reports whether the download may join the queue. One that has data could be ahead of its
 // predecessor, and a private one serves no successor.
 func (d *download) mayQueue() bool {
-	return !d.queued && d.originErr == nil && d.reach() == 0 && !d.private(d.digest)
+	return !d.queued && d.originErr == nil && d.reach() == 0 && !d.local.private(d.digest)
 }
 
 // queue joins the queue for the blob, and returns a stream to the predecessor once that has data.
@@ -89,7 +89,7 @@ func (d *download) mayQueue() bool {
 func (d *download) queue(ctx context.Context, r *round) *peerStream {
 	d.queued = true
 	var at place
-	reply, err := d.askRoot(ctx, claimRequest{Queue: true, Over: true, Zone: d.cfg.Zone})
+	reply, err := d.peers.askRoot(ctx, d.digest, claimRequest{Queue: true, Over: true, Zone: d.peers.zone})
 	if err == nil && (json.Unmarshal(reply, &at) != nil || at.Position <= 0) {
 		return nil
 	}

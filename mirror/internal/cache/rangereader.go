@@ -15,12 +15,13 @@ import (
 // only once the blob is verified. A large one waits for that before the last byte of the blob.
 type rangeReader struct {
 	*fallbackReader
-	cache *Cache
-	ctx   context.Context
-	blob  Blob
-	size  int64
-	end   int64 // of the range
-	small bool
+	origins   *originClient
+	segmenter *segmenter
+	ctx       context.Context
+	blob      Blob
+	size      int64
+	end       int64 // of the range
+	small     bool
 
 	segment *segment
 	data    *os.File      // of segment
@@ -29,24 +30,25 @@ type rangeReader struct {
 }
 
 // newRangeReader returns a reader for the range that r requests, or nil if file suffices.
-func (c *Cache) newRangeReader(w http.ResponseWriter, r *http.Request, b Blob, file *fallbackReader, size int64) *rangeReader {
+func (s *rangeServer) newRangeReader(w http.ResponseWriter, r *http.Request, b Blob, file *fallbackReader, size int64) *rangeReader {
 	want, ok := requestedRange(r, size)
 	if !ok || !isPlainRange(w, r) {
 		return nil
 	}
-	isSmall := c.isSmallRange(r, b.Digest, size)
+	isSmall := s.isSmallRange(r, b.Digest, size)
 	if !isSmall {
-		if !c.originSupplies(b.Digest, want.from) {
+		if !s.segmenter.originSupplies(b.Digest, want.from) {
 			return nil
 		}
 		// The client's last byte will wait for the ranges that have bypassed the download.
-		for _, missed := range c.ranges.takeMissed(b.Digest) {
-			c.segmentFor(b.Digest, missed)
+		for _, missed := range s.usage.takeMissed(b.Digest) {
+			s.segmenter.segmentFor(b.Digest, missed)
 		}
 	}
 	return &rangeReader{
-		fallbackReader: file, cache: c, ctx: r.Context(), blob: b, size: size, end: want.to, small: isSmall,
-		patient: !isSmall || !c.originSupplies(b.Digest, want.from),
+		fallbackReader: file, origins: s.origins, segmenter: s.segmenter,
+		ctx: r.Context(), blob: b, size: size, end: want.to, small: isSmall,
+		patient: !isSmall || !s.segmenter.originSupplies(b.Digest, want.from),
 	}
 }
 
@@ -61,12 +63,12 @@ func (r *rangeReader) Read(p []byte) (int, error) {
 		n, err = r.readCached(p, at)
 		switch {
 		case errors.Is(err, blobs.ErrNoRoom):
-			r.direct, _, err = r.cache.openOrigin(r.ctx, r.blob, span{at, r.end})
+			r.direct, _, err = r.origins.open(r.ctx, r.blob, span{at, r.end})
 		case errors.Is(err, errRangeWait):
 			err = nil
 			if !r.isNear(at) {
 				r.patient = true
-				r.direct, _, _ = r.cache.openOrigin(r.ctx, r.blob.ranged(), span{at, r.end}) // or else wait
+				r.direct, _, _ = r.origins.open(r.ctx, r.blob.ranged(), span{at, r.end}) // or else wait
 			}
 		default:
 			return n, err
@@ -98,7 +100,7 @@ func (r *rangeReader) readCached(p []byte, at int64) (int, error) {
 			return 0, err
 		}
 	}
-	if r.small && !r.Verified() && !r.cache.originSupplies(r.digest, at) {
+	if r.small && !r.Verified() && !r.segmenter.originSupplies(r.digest, at) {
 		if err := r.Await(ctx, r.size); err != nil { // until the download has ended
 			return 0, err
 		}
@@ -113,7 +115,7 @@ func (r *rangeReader) readSegment(ctx context.Context, p []byte, at int64) int {
 	}
 	if r.segment == nil || at >= r.segment.to {
 		r.closeSegment()
-		g := r.cache.segmentFor(r.digest, span{at, r.end})
+		g := r.segmenter.segmentFor(r.digest, span{at, r.end})
 		if g == nil {
 			return 0
 		}
@@ -134,7 +136,7 @@ func (r *rangeReader) isNear(at int64) bool {
 			reached = end
 		}
 	}
-	return at <= reached+originBuffer && r.cache.originSupplies(r.digest, at)
+	return at <= reached+originBuffer && r.segmenter.originSupplies(r.digest, at)
 }
 
 func (r *rangeReader) closeSegment() {

@@ -21,16 +21,16 @@ const maxRecord = 32 << 20
 func (c *Cache) AskPeers(ctx context.Context, d Digest, kind string) [][]byte {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
-	peers := c.locate(ctx, d)
-	records, busy := c.readRecords(job.WithoutQueuing(ctx), peers, d, kind)
+	peers := c.peers.locate(ctx, d)
+	records, busy := c.peers.readRecords(job.WithoutQueuing(ctx), peers, d, kind)
 	if len(records) == 0 && busy {
-		records, _ = c.readRecords(ctx, peers, d, kind)
+		records, _ = c.peers.readRecords(ctx, peers, d, kind)
 	}
 	return records
 }
 
 // readRecords asks the peers concurrently. busy reports that one had no room for a stream.
-func (c *Cache) readRecords(ctx context.Context, peers []peer.AddrInfo, d Digest, kind string) (records [][]byte, busy bool) {
+func (c *peerClient) readRecords(ctx context.Context, peers []peer.AddrInfo, d Digest, kind string) (records [][]byte, busy bool) {
 	replies := make([][]byte, len(peers))
 	errs := make([]error, len(peers))
 	var wg sync.WaitGroup
@@ -46,7 +46,7 @@ func (c *Cache) readRecords(ctx context.Context, peers []peer.AddrInfo, d Digest
 	return records, errors.Is(errors.Join(errs...), tapestry.ErrBusy)
 }
 
-func (c *Cache) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) ([]byte, error) {
+func (c *peerClient) readRecord(ctx context.Context, p peer.AddrInfo, d Digest, kind string) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
 	s, err := c.dial(ctx, p, d, "/"+kind, span{0, 1}, nil)
@@ -68,9 +68,9 @@ func (s *session) sendRecord(kind string, d Digest) error {
 	var ok bool
 	switch {
 	case kind == progressKind:
-		record, ok = s.progressRecord(d)
-	case s.cfg.Records != nil:
-		record, ok = s.cfg.Records(kind, d)
+		record, ok = s.server.progressRecord(d)
+	case s.server.records != nil:
+		record, ok = s.server.records(kind, d)
 	}
 	if !ok {
 		return s.refuse(http.StatusNotFound)
@@ -81,6 +81,6 @@ func (s *session) sendRecord(kind string, d Digest) error {
 
 // OnPeers reports whether a peer announces d.
 func (c *Cache) OnPeers(ctx context.Context, d Digest) bool {
-	peers, _ := c.locateWithin(ctx, d, localGrace)
+	peers, _ := c.peers.locateWithin(ctx, d, localGrace)
 	return len(peers) > 0
 }

@@ -37,14 +37,14 @@ type progress struct {
 }
 
 // progressRecord returns the progress of a blob that peers may have.
-func (c *Cache) progressRecord(d Digest) ([]byte, bool) {
-	file, err := c.findPublic(c.ctx, d)
+func (srv *peerServer) progressRecord(d Digest) ([]byte, bool) {
+	file, err := srv.local.findPublic(srv.ctx, d)
 	if err != nil {
 		return nil, false
 	}
 	defer file.Close()
 	p := progress{Have: file.Have(), Whole: file.Verified()}
-	if at := c.chains.get(d).position; at.intake != nil {
+	if at := srv.chains.get(d).position; at.intake != nil {
 		p.Head, p.Source = at.head, at.source
 		_, sized := file.KnownSize()
 		p.Waiting = at.head && !sized
@@ -57,14 +57,19 @@ func (c *Cache) progressRecord(d Digest) ([]byte, bool) {
 }
 
 // progressOf asks a peer for its progress. Older releases do not report it.
-func (d *download) progressOf(ctx context.Context, p peer.AddrInfo) (at progress, ok bool) {
-	ctx, cancel := context.WithTimeout(job.WithoutQueuing(ctx), d.peerTimeout())
-	defer cancel()
-	text, err := d.readRecord(ctx, p, d.digest, progressKind)
+func (c *peerClient) progressOf(ctx context.Context, p peer.AddrInfo, d Digest) (at progress, ok bool) {
+	text, err := c.readRecord(job.WithoutQueuing(ctx), p, d, progressKind)
 	if err != nil || json.Unmarshal(text, &at) != nil {
 		return progress{}, false
 	}
 	return at, true
+}
+
+// progressOf is like peerClient.progressOf, but gives up after peerTimeout.
+func (d *download) progressOf(ctx context.Context, p peer.AddrInfo) (at progress, ok bool) {
+	ctx, cancel := context.WithTimeout(ctx, d.peerTimeout())
+	defer cancel()
+	return d.peers.progressOf(ctx, p, d.digest)
 }
 
 // rivals returns the sources that may be faster than the peer on first and its helpers.
@@ -80,7 +85,7 @@ func (d *download) rivals(ctx context.Context, first *peerStream, pace transfer.
 		d.surveys++
 		p := others[(d.surveys-1)%len(others)]
 		if at, ok := d.progressOf(ctx, p); ok && d.pullsAway(at, pace) {
-			rivals = append(rivals, d.peerRival(p, d.inZone(first.peer.ID) && !d.inZone(p.ID)))
+			rivals = append(rivals, d.peerRival(p, d.peers.inZone(first.peer.ID) && !d.peers.inZone(p.ID)))
 		}
 	}
 	if d.hasOrigin() && (behind || pace.Stalled) {
@@ -125,7 +130,7 @@ func (d *download) pullsAway(at progress, pace transfer.Pace) bool {
 
 func (d *download) originRival() transfer.Rival {
 	open := func(ctx context.Context, _, length int64) (io.ReadCloser, error) {
-		body, _, err := d.openOrigin(ctx, d.blob, span{0, length}) // An origin without ranges would send the prefix too.
+		body, _, err := d.origins.open(ctx, d.blob, span{0, length}) // An origin without ranges would send the prefix too.
 		return body, err
 	}
 	return transfer.Rival{Name: "origin " + d.blob.OriginID, Costly: true, Open: open}
@@ -134,12 +139,12 @@ func (d *download) originRival() transfer.Rival {
 // peerRival returns p as a rival. Its sample is discarded, so Blob.Allow applies only if it wins.
 func (d *download) peerRival(p peer.AddrInfo, costly bool) transfer.Rival {
 	open := func(ctx context.Context, offset, length int64) (io.ReadCloser, error) {
-		s, err := d.dial(ctx, p, d.digest, singlePath, span{offset, offset + length}, nil)
+		s, err := d.peers.dial(ctx, p, d.digest, singlePath, span{offset, offset + length}, nil)
 		if err != nil {
 			return nil, err
 		}
 		context.AfterFunc(ctx, s.close)
-		return meteredBody{s.body, streamConn{Stream: s.stream}, d.counter(p.ID)}, nil
+		return meteredBody{s.body, streamConn{Stream: s.stream}, d.peers.counter(p.ID)}, nil
 	}
 	return transfer.Rival{Name: string(p.ID), Costly: costly, Open: open, Won: func() { d.winner = p }}
 }
@@ -170,7 +175,7 @@ func (d *download) isStuck(p peer.ID, refused *refusal) bool {
 		answered := make(chan time.Time, 1)
 		race.answered = answered
 		d.group.Go(func() {
-			if _, err := d.originSize(d.ctx); err == nil {
+			if _, err := d.originSize(d.group.Context()); err == nil {
 				answered <- time.Now()
 			}
 		})

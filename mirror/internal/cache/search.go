@@ -72,7 +72,7 @@ func (d *download) tryKnown(ctx context.Context, r *round) *peerStream {
 // lookUp adds the peers that announce the blob to the known ones. See locateWithin.
 func (d *download) lookUp(ctx context.Context, rtts int) (more bool) {
 	ctx, done := d.withinBudget(ctx)
-	peers, more := d.locateWithin(ctx, d.digest, rtts, d.excluded.list()...)
+	peers, more := d.peers.locateWithin(ctx, d.digest, rtts, d.excluded.list()...)
 	found := false
 	for _, p := range peers {
 		d.remember(p)
@@ -80,8 +80,7 @@ func (d *download) lookUp(ctx context.Context, rtts int) (more bool) {
 			d.excluded.add(p.ID) // to make room for others in the next lookup
 			continue
 		}
-		at, _ := d.locations.Get(p.ID)
-		d.rtt = max(d.rtt, at.rtt)
+		d.rtt = max(d.rtt, d.peers.rtt(p.ID))
 		found = true
 	}
 	done(found)
@@ -167,7 +166,7 @@ func (d *download) remember(p peer.AddrInfo) { d.known = appendPeer(d.known, p) 
 
 // usable reports whether p may be asked. A slow or silent peer is better than no source at all.
 func (d *download) usable(p peer.ID) bool {
-	if p == d.cfg.Host.ID() || d.excluded.has(p) {
+	if p == d.peers.host.ID() || d.excluded.has(p) {
 		return false
 	}
 	return d.sources.Healthy(string(p)) || (!d.hasOrigin() && !d.sources.Banned(string(p)))

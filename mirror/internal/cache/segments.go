@@ -12,6 +12,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
 // A download proceeds from the start of a blob, and many origins limit the rate of a connection. So
@@ -34,13 +35,22 @@ const (
 
 var segmentName = regexp.MustCompile(`^` + segmentPrefix + `[0-9]+$`)
 
-// removeSegments deletes the files that a crash has left. The directory may also hold the user's.
-func (c *Cache) removeSegments() {
-	dir := filepath.Join(c.cfg.Dir, segmentsDir)
-	entries, _ := os.ReadDir(dir) // Downloads work without the directory.
+// A segmenter holds the segments of all downloads from origins.
+type segmenter struct {
+	dir     string // of the temporary files
+	store   *blobs.Store
+	origins *originClient
+	group   *job.Group
+
+	downloads sync.Map // Digest to the *segments of its download
+}
+
+// removeLeftovers deletes the files that a crash has left. The directory may also hold the user's.
+func (m *segmenter) removeLeftovers() {
+	entries, _ := os.ReadDir(m.dir) // Downloads work without the directory.
 	for _, e := range entries {
 		if e.Type().IsRegular() && segmentName.MatchString(e.Name()) {
-			_ = os.Remove(filepath.Join(dir, e.Name())) // else at the next start
+			_ = os.Remove(filepath.Join(m.dir, e.Name())) // else at the next start
 		}
 	}
 }
@@ -59,11 +69,13 @@ type segment struct {
 
 // segments holds the segments of one download.
 type segments struct {
-	*download
-	ctx    context.Context
-	cancel context.CancelFunc
-	size   int64
-	base   int64 // the offset from which the bytes of the download are the origin's
+	origins *originClient
+	blob    Blob
+	file    *blobs.Download
+	ctx     context.Context
+	cancel  context.CancelFunc
+	size    int64
+	base    int64 // the offset from which the bytes of the download are the origin's
 
 	mu    sync.Mutex
 	list  []*segment // ordered and disjoint
@@ -71,37 +83,38 @@ type segments struct {
 	limit int // of conns; it falls when the origin refuses one
 }
 
-// beginSegments lets clients add segments until end is called.
-func (d *download) beginSegments(ctx context.Context, size int64) *segments {
-	s := &segments{download: d, size: size, base: d.file.Have(), limit: maxSegmentConns}
+// begin returns the segments for the download of b into file. The caller must pass them to end.
+func (m *segmenter) begin(ctx context.Context, b Blob, file *blobs.Download, size int64) *segments {
+	s := &segments{origins: m.origins, blob: b, file: file, size: size, base: file.Have(), limit: maxSegmentConns}
 	s.ctx, s.cancel = context.WithCancel(ctx)
-	if !d.transient {
-		d.segments.Store(d.digest, s)
-	}
 	return s
 }
 
-func (s *segments) end() {
-	s.segments.CompareAndDelete(s.digest, s)
+// offer lets clients add segments to s.
+func (m *segmenter) offer(s *segments) { m.downloads.Store(s.blob.Digest, s) }
+
+// end removes all segments of a download.
+func (m *segmenter) end(s *segments) {
+	m.downloads.CompareAndDelete(s.blob.Digest, s)
 	s.cancel()
 }
 
 // suitsSegment reports whether a range of a blob is long enough for a segment, and has room. Its
 // bytes take space twice until the download has passed it.
-func (c *Cache) suitsSegment(want span) bool {
-	return want.length() >= minSegment && c.store.CanReserve(want.length())
+func (m *segmenter) suitsSegment(want span) bool {
+	return want.length() >= minSegment && m.store.CanReserve(want.length())
 }
 
 // originSupplies reports whether a running download takes the bytes from offset on from the origin.
-func (c *Cache) originSupplies(d Digest, offset int64) bool {
-	s, ok := c.segments.Load(d)
+func (m *segmenter) originSupplies(d Digest, offset int64) bool {
+	s, ok := m.downloads.Load(d)
 	return ok && s.(*segments).base <= offset
 }
 
 // segmentFor returns the segment that holds want, which it starts if necessary. It returns nil if
 // the blob is not coming from the origin, or the download is about to reach want.
-func (c *Cache) segmentFor(d Digest, want span) *segment {
-	found, ok := c.segments.Load(d)
+func (m *segmenter) segmentFor(d Digest, want span) *segment {
+	found, ok := m.downloads.Load(d)
 	if !ok {
 		return nil
 	}
@@ -117,10 +130,10 @@ func (c *Cache) segmentFor(d Digest, want span) *segment {
 	default:
 		want.to = min(want.to, s.list[i].from)
 	}
-	if want.from <= s.file.Have()+originBuffer || s.conns >= s.limit || !c.suitsSegment(want) {
+	if want.from <= s.file.Have()+originBuffer || s.conns >= s.limit || !m.suitsSegment(want) {
 		return nil
 	}
-	g, err := s.start(want)
+	g, err := m.start(s, want)
 	if err != nil {
 		return nil // The client waits for the download instead.
 	}
@@ -129,13 +142,12 @@ func (c *Cache) segmentFor(d Digest, want span) *segment {
 	return g
 }
 
-// start starts to fetch a segment.
-func (s *segments) start(want span) (*segment, error) {
-	dir := filepath.Join(s.cfg.Dir, segmentsDir)
-	if err := os.MkdirAll(dir, 0o700); err != nil {
+// start starts to fetch a segment of s.
+func (m *segmenter) start(s *segments, want span) (*segment, error) {
+	if err := os.MkdirAll(m.dir, 0o700); err != nil {
 		return nil, err
 	}
-	file, err := os.CreateTemp(dir, segmentPrefix)
+	file, err := os.CreateTemp(m.dir, segmentPrefix)
 	if err != nil {
 		return nil, err
 	}
@@ -143,7 +155,7 @@ func (s *segments) start(want span) (*segment, error) {
 	fillCtx, stop := context.WithCancel(ctx)
 	g := &segment{span: want, path: file.Name(), stop: stop, remove: cancel, changed: make(chan struct{})}
 	run := func() {
-		if release, err := s.store.Reserve(want.length()); err == nil {
+		if release, err := m.store.Reserve(want.length()); err == nil {
 			defer release()
 			s.fill(fillCtx, g, file)
 		}
@@ -155,7 +167,7 @@ func (s *segments) start(want span) (*segment, error) {
 		<-ctx.Done()
 		_ = os.Remove(g.path) // else at the next start
 	}
-	if !s.group.Go(run) {
+	if !m.group.Go(run) {
 		return nil, errors.Join(errClosed, file.Close())
 	}
 	return g, nil
@@ -163,7 +175,7 @@ func (s *segments) start(want span) (*segment, error) {
 
 // fill copies a segment from the origin to its file. After an error, the download gets the rest.
 func (s *segments) fill(ctx context.Context, g *segment, file *os.File) {
-	body, size, err := s.openOrigin(ctx, s.blob.ranged(), g.span)
+	body, size, err := s.origins.open(ctx, s.blob.ranged(), g.span)
 	if err != nil {
 		if ctx.Err() == nil {
 			s.refused(err)
@@ -320,7 +332,7 @@ func (a *assembler) readGap(p []byte, end int64) (n int, err error) {
 func (a *assembler) openGap(end int64) (io.ReadCloser, error) {
 	for try := 0; ; try++ {
 		began := time.Now()
-		body, _, err := a.openOrigin(a.ctx, a.blob, span{a.at, end})
+		body, _, err := a.origins.open(a.ctx, a.blob, span{a.at, end})
 		timedOut := time.Since(began) > bypassTimeout
 		if !errors.Is(err, ErrUnavailable) || timedOut || try == gapRetries {
 			return body, err

@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
 
@@ -25,6 +26,16 @@ const (
 	commitWait = 3 * time.Second
 )
 
+// shardQuotas decides which shards of large models go through the cache.
+type shardQuotas struct {
+	local    *inventory
+	group    *job.Group
+	prefetch func(context.Context, Blob) // starts a download
+	withdraw func([]Digest)              // called after shards have been removed
+
+	sets lru.Cache[string, *shardSet] // by Blob.Set
+}
+
 // shardSet is the caching policy for the shards of one set.
 type shardSet struct {
 	locked chan struct{} // a mutex that may be held during a request to the hub
@@ -38,20 +49,20 @@ type shardSet struct {
 func (s *shardSet) lock()   { s.locked <- struct{}{} }
 func (s *shardSet) unlock() { <-s.locked }
 
-// admitShard reports whether a file of a model may go through the cache. For a shard of a model
+// admit reports whether a file of a model may go through the cache. For a shard of a model
 // that is larger than the cache, it makes room within the quota and starts the download.
-func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
-	if b.Set == "" || b.ListSet == nil || c.has(b.Digest) || c.store.Arrives(b.Digest) {
+func (q *shardQuotas) admit(ctx context.Context, b Blob) bool {
+	if b.Set == "" || b.ListSet == nil || q.local.has(b.Digest) || q.local.store.Arrives(b.Digest) {
 		return true
 	}
 	set := &shardSet{locked: make(chan struct{}, 1)}
-	if existing, ok, _ := c.shardSets.PeekOrAdd(b.Set, set); ok {
+	if existing, ok, _ := q.sets.PeekOrAdd(b.Set, set); ok {
 		set = existing
 	}
 	set.lock()
 	if time.Since(set.used) > shardSetTTL || (!set.retry.IsZero() && time.Now().After(set.retry)) {
-		shards, err := b.ListSet(c.ctx)
-		c.planShards(set, b.Set, shards)
+		shards, err := b.ListSet(q.group.Context())
+		q.plan(set, b.Set, shards)
 		set.retry = time.Time{}
 		if err != nil {
 			set.retry = time.Now().Add(listRetryDelay)
@@ -68,27 +79,27 @@ func (c *Cache) admitShard(ctx context.Context, b Blob) bool {
 		job.Sleep(ctx, lateShardDelay)
 	}
 	for deadline := time.Now().Add(commitWait); ; {
-		admitted, retry := c.startShard(ctx, set, b)
+		admitted, retry := q.start(ctx, set, b)
 		if admitted || !retry || time.Now().After(deadline) || !job.Sleep(ctx, minInterval) {
 			return admitted
 		}
 	}
 }
 
-// planShards sets the quota of shards that do not fit into the cache. The caller has locked set.
-func (c *Cache) planShards(set *shardSet, name string, shards []Member) {
+// plan sets the quota of shards that do not fit into the cache. The caller has locked set.
+func (q *shardQuotas) plan(set *shardSet, name string, shards []Member) {
 	var total, largest int64
-	others := c.store.Bytes()
+	others := q.local.store.Bytes()
 	for _, s := range shards {
 		total, largest = total+s.Size, max(largest, s.Size)
-		if c.store.Has(s.Digest) {
+		if q.local.store.Has(s.Digest) {
 			others -= s.Size
 		}
 	}
 	set.shards, set.head = nil, 0
 	// The floor must also leave room for the client's copy of a shard.
-	limit := min(c.cfg.MaxBytes, max(c.store.FloorCapacity()-largest, 0))
-	if c.store.Fits(total) {
+	limit := min(q.local.maxBytes, max(q.local.store.FloorCapacity()-largest, 0))
+	if q.local.store.Fits(total) {
 		return
 	}
 	set.shards, set.quota = shards, min(max(limit-others, limit/2, largest), limit)
@@ -96,7 +107,7 @@ func (c *Cache) planShards(set *shardSet, name string, shards []Member) {
 		left -= shards[set.head].Size
 	}
 	advice := "raise --mirror-max-bytes"
-	if limit < c.cfg.MaxBytes {
+	if limit < q.local.maxBytes {
 		advice = "free disk space or lower --mirror-min-free"
 	}
 	if set.head < len(shards) {
@@ -105,17 +116,17 @@ func (c *Cache) planShards(set *shardSet, name string, shards []Member) {
 	}
 }
 
-// startShard starts the download of a shard if it fits into the quota, if necessary in place of
+// start starts the download of a shard if it fits into the quota, if necessary in place of
 // other shards. Otherwise retry reports whether there will be room once a download is committed.
-func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started, retry bool) {
+func (q *shardQuotas) start(ctx context.Context, set *shardSet, b Blob) (started, retry bool) {
 	set.lock()
 	defer set.unlock()
-	if c.has(b.Digest) || c.store.Arrives(b.Digest) {
+	if q.local.has(b.Digest) || q.local.store.Arrives(b.Digest) {
 		return true, false
 	}
 	excess := -set.quota
 	for _, s := range set.shards {
-		if s.Digest == b.Digest || c.takesSpace(s.Digest) {
+		if s.Digest == b.Digest || q.takesSpace(s.Digest) {
 			excess += s.Size
 		}
 	}
@@ -123,33 +134,33 @@ func (c *Cache) startShard(ctx context.Context, set *shardSet, b Blob) (started,
 	// The last shard of the head is replaceable too. That leaves room to pass later shards on to
 	// machines that download at the same time.
 	for _, s := range slices.Backward(set.shards[max(set.head-1, 0):]) {
-		if excess > 0 && c.store.Has(s.Digest) && !c.store.Pinned(s.Digest) {
+		if excess > 0 && q.local.store.Has(s.Digest) && !q.local.store.Pinned(s.Digest) {
 			victims, excess = append(victims, s.Digest), excess-s.Size
 		} else if excess > 0 {
-			retry = retry || c.isReceived(ctx, s)
+			retry = retry || q.isReceived(ctx, s)
 		}
 	}
 	if excess > 0 {
 		return false, retry
 	}
 	for _, d := range victims {
-		c.store.Remove(d)
+		q.local.store.Remove(d)
 	}
 	if len(victims) > 0 {
-		c.group.Go(func() { c.withdraw(victims) })
+		q.group.Go(func() { q.withdraw(victims) })
 	}
-	c.prefetch(ctx, b)
+	q.prefetch(ctx, b)
 	return true, false
 }
 
 // takesSpace reports whether a shard is stored, or is being downloaded to be stored.
-func (c *Cache) takesSpace(d Digest) bool {
-	return (c.store.Arrives(d) && !c.store.IsTransient(d)) || c.store.Has(d)
+func (q *shardQuotas) takesSpace(d Digest) bool {
+	return (q.local.store.Arrives(d) && !q.local.store.IsTransient(d)) || q.local.store.Has(d)
 }
 
 // isReceived reports whether all bytes of a shard have arrived, even if they are not yet committed.
-func (c *Cache) isReceived(ctx context.Context, s Member) bool {
-	file, err := c.store.Open(ctx, s.Digest)
+func (q *shardQuotas) isReceived(ctx context.Context, s Member) bool {
+	file, err := q.local.store.Open(ctx, s.Digest)
 	if err != nil {
 		return false
 	}

@@ -2,19 +2,14 @@ package cache
 
 import (
 	"cmp"
-	"context"
 	"errors"
 	"io/fs"
-	"maps"
 	"os"
 	"path/filepath"
 	"regexp"
-	"slices"
 	"sync"
-	"sync/atomic"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
@@ -25,8 +20,7 @@ const ScanInterval = 10 * time.Second
 // shared tracks the read-only directories of other programs, such as containerd, whose files are
 // named by their SHA-256.
 type shared struct {
-	dirs     []string
-	replaces atomic.Bool // see DropDuplicates
+	dirs []string
 
 	mu      sync.Mutex
 	has     map[blobs.Digest]sharedFile
@@ -173,14 +167,14 @@ func (s *shared) open(d blobs.Digest) (*blobs.Reader, error) {
 
 // share announces and withdraws shared files as they come and go.
 func (c *Cache) share() {
-	if len(c.shared.dirs) == 0 || c.node.WaitReady(c.ctx) != nil {
+	if len(c.local.shared.dirs) == 0 || !c.announcer.awaitJoin() {
 		return
 	}
 	scanned := make(chan struct{}, 1)
 	defer close(scanned)
-	c.group.Go(func() { c.deduplicate(scanned) })
+	c.group.Go(func() { c.duplicates.run(scanned) })
 	for {
-		fresh, gone, err := c.shared.scan()
+		fresh, gone, err := c.local.shared.scan()
 		select {
 		case scanned <- struct{}{}:
 		default:
@@ -188,64 +182,21 @@ func (c *Cache) share() {
 		for _, d := range gone {
 			c.store.EvictFirst(d, false)
 		}
-		gone = slices.DeleteFunc(gone, c.offered)
-		_, offered := c.node.PublishObjects(c.ctx, c.cfg.App, guids(fresh))
-		_, withdrawn := c.node.UnpublishObjects(c.ctx, c.cfg.App, guids(gone))
-		if err = errors.Join(err, offered, withdrawn); err != nil && c.ctx.Err() == nil {
+		err = errors.Join(err, c.announcer.announceChanges(fresh, gone))
+		if err != nil && c.group.Context().Err() == nil {
 			logger.Warnw("cannot announce all shared files", "error", err)
 		}
-		if !job.Sleep(c.ctx, ScanInterval) {
+		if !job.Sleep(c.group.Context(), ScanInterval) {
 			return
 		}
 	}
 }
-
-func guids(all []blobs.Digest) func(func(tapestry.GUID) bool) {
-	return func(yield func(tapestry.GUID) bool) {
-		for _, d := range all {
-			if !yield(guid(d)) {
-				return
-			}
-		}
-	}
-}
-
-// find opens a blob that is stored, shared or being downloaded.
-func (c *Cache) find(ctx context.Context, d blobs.Digest) (*blobs.Reader, error) {
-	r, err := c.store.Open(ctx, d)
-	if errors.Is(err, fs.ErrNotExist) {
-		return c.shared.open(d)
-	}
-	return r, err
-}
-
-// digests lists the stored and the shared blobs. It may repeat one.
-func (c *Cache) digests() []blobs.Digest {
-	c.shared.mu.Lock()
-	defer c.shared.mu.Unlock()
-	return slices.AppendSeq(c.store.Digests(), maps.Keys(c.shared.has))
-}
-
-// findPublic is like find, but returns only what peers may have.
-func (c *Cache) findPublic(ctx context.Context, d Digest) (*blobs.Reader, error) {
-	if c.private(d) {
-		return c.shared.open(d)
-	}
-	return c.find(ctx, d)
-}
-
-// has reports whether a complete copy is here.
-func (c *Cache) has(d Digest) bool { return c.shared.contains(d) || c.store.Has(d) }
 
 func (s *shared) contains(d Digest) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	_, ok := s.has[d]
 	return ok
-}
-
-func (c *Cache) findShared(_ context.Context, d Digest) (*blobs.Reader, error) {
-	return c.shared.open(d)
 }
 
 // owns reports whether file is the shared copy of d.

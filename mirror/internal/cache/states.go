@@ -92,7 +92,7 @@ func (d *download) stepSearch(ctx context.Context) event {
 		return chained
 	case r.busy, r.pending && !d.hasOrigin():
 		return notYet
-	case !d.hasOrigin(), d.private(d.digest):
+	case !d.hasOrigin(), d.local.private(d.digest):
 		return noPeer
 	}
 	return needsClaim

@@ -59,24 +59,11 @@ func (b *budget) spend(d time.Duration) {
 	b.full = time.Now().Add(min(max(time.Until(b.full), 0)+wasteShare*max(d, 0), wasteShare*maxWaste))
 }
 
-// noteOriginTime records how long the origin has taken for size bytes.
-func (d *download) noteOriginTime(size int64, took time.Duration) {
-	d.originTimes.Add(d.blob.OriginID, took/time.Duration(max(size>>20, 1)))
-}
-
-// worth returns a little more than the time that the origin would take for the blob.
-func (d *download) worth() (_ time.Duration, known bool) {
-	size := d.blob.probableSize()
-	perMiB, measured := d.originTimes.Get(d.blob.OriginID)
-	perMiB = min(max(perMiB+perMiB/4, timeoutPerMiB), searchTimeout)
-	return time.Duration(max(size>>20, 1)) * perMiB, size > 0 && (measured || size <= small)
-}
-
 // withinBudget returns the context for a lookup or a claim. That may take as long as the download
 // from the origin would, plus what is left of the budget. The caller reports to done whether the
 // call has found a peer.
 func (d *download) withinBudget(ctx context.Context) (_ context.Context, done func(found bool)) {
-	worth, known := d.worth()
+	worth, known := d.origins.worth(d.blob)
 	if !d.hasOrigin() || !known {
 		return ctx, func(bool) {}
 	}

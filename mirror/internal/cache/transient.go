@@ -19,10 +19,10 @@ const turnInterval = 100 * time.Millisecond
 // serveTransient serves all of a blob for which there is no room, from peers or the origin, while
 // passing it on to peers that want it at the same time. It reports whether it has responded.
 func (c *Cache) serveTransient(w http.ResponseWriter, r *http.Request, b Blob) bool {
-	if r.Method != http.MethodGet || r.Header.Get("Range") != "" || c.has(b.Digest) {
+	if r.Method != http.MethodGet || r.Header.Get("Range") != "" || c.local.has(b.Digest) {
 		return false
 	}
-	body, err := c.start(r.Context(), b, true)
+	body, err := c.downloader.start(r.Context(), b, true)
 	return err == nil && c.sendTransient(w, r, b, body)
 }
 
@@ -30,7 +30,7 @@ func (c *Cache) serveTransient(w http.ResponseWriter, r *http.Request, b Blob) b
 // only peers can have the blob, so the request waits for a transient download of its own.
 func (c *Cache) serveWithoutRoom(w http.ResponseWriter, r *http.Request, b Blob, err error) error {
 	if b.Origin != nil {
-		err = c.ServeDirect(w, r, b)
+		err = c.proxy.serve(w, r, b)
 		if !errors.Is(err, ErrUnavailable) {
 			return err
 		}
@@ -38,7 +38,7 @@ func (c *Cache) serveWithoutRoom(w http.ResponseWriter, r *http.Request, b Blob,
 	if !readsToEnd(r) {
 		return err
 	}
-	body, startErr := c.awaitTransient(r.Context(), b)
+	body, startErr := c.downloader.awaitTransient(r.Context(), b)
 	if errors.Is(startErr, fs.ErrExist) {
 		return c.Serve(w, r, b)
 	}
@@ -48,15 +48,15 @@ func (c *Cache) serveWithoutRoom(w http.ResponseWriter, r *http.Request, b Blob,
 	return err
 }
 
-// openWithoutRoom is like serveWithoutRoom, but returns the whole blob and its size.
-func (c *Cache) openWithoutRoom(ctx context.Context, b Blob) (io.ReadCloser, int64, error) {
-	direct, size, err := c.openOrigin(ctx, b, span{})
+// openWithoutRoom is like Cache.serveWithoutRoom, but returns the whole blob and its size.
+func (dl *downloader) openWithoutRoom(ctx context.Context, b Blob) (io.ReadCloser, int64, error) {
+	direct, size, err := dl.origins.open(ctx, b, span{})
 	if b.Origin != nil && !errors.Is(err, ErrUnavailable) {
 		return direct, size, err
 	}
-	body, err := c.awaitTransient(ctx, b)
+	body, err := dl.awaitTransient(ctx, b)
 	if errors.Is(err, fs.ErrExist) {
-		return c.openSized(ctx, b, true)
+		return dl.openSized(ctx, b, true)
 	}
 	if err != nil {
 		return nil, 0, err
@@ -70,9 +70,9 @@ func (c *Cache) openWithoutRoom(ctx context.Context, b Blob) (io.ReadCloser, int
 
 // awaitTransient starts a transient download as soon as that is possible. The error is fs.ErrExist
 // if the blob has been stored meanwhile.
-func (c *Cache) awaitTransient(ctx context.Context, b Blob) (*blobs.Reader, error) {
-	for !c.store.Has(b.Digest) {
-		body, err := c.start(ctx, b, true)
+func (dl *downloader) awaitTransient(ctx context.Context, b Blob) (*blobs.Reader, error) {
+	for !dl.local.store.Has(b.Digest) {
+		body, err := dl.start(ctx, b, true)
 		if !errors.Is(err, blobs.ErrNoRoom) && !errors.Is(err, fs.ErrExist) {
 			return body, err
 		}
@@ -103,6 +103,6 @@ func (c *Cache) sendTransient(w http.ResponseWriter, r *http.Request, b Blob, bo
 	}
 	to := &counted{ResponseWriter: w}
 	http.ServeContent(to, r, "", time.Time{}, body)
-	c.countServed(r, to.bytes)
+	c.served.add(r, to.bytes)
 	return true
 }

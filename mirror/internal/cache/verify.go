@@ -9,6 +9,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 )
@@ -38,9 +39,21 @@ const (
 
 // verifier tracks the latest verification of each stored or shared file.
 type verifier struct {
+	local    *inventory
+	group    *job.Group
+	withdraw func([]Digest) // called after a corrupt file has been evicted
+
 	mu     sync.Mutex
 	latest lru.Cache[blobs.Digest, *verification]
 	slots  chan struct{} // semaphore with capacity maxHashing
+}
+
+func newVerifier(local *inventory, group *job.Group, withdraw func([]Digest)) *verifier {
+	return &verifier{
+		local: local, group: group, withdraw: withdraw,
+		latest: newCache[Digest, *verification](maxVerifications),
+		slots:  make(chan struct{}, maxHashing),
+	}
 }
 
 // verification is one check of one version of a file against its digest.
@@ -87,13 +100,13 @@ func (v *verification) dueForPeer() bool {
 }
 
 // noteCorruption records a peer's report about a file, and verifies the file if the backoff allows.
-func (c *Cache) noteCorruption(ctx context.Context, d Digest) {
-	c.verifier.mu.Lock()
-	if v, ok := c.verifier.latest.Peek(d); ok {
+func (f *verifier) noteCorruption(ctx context.Context, d Digest) {
+	f.mu.Lock()
+	if v, ok := f.latest.Peek(d); ok {
 		v.transferred, v.reported = time.Now(), true
 	}
-	c.verifier.mu.Unlock()
-	if file, err := c.findVerified(ctx, d, 0, c.findPublic, (*verification).due); err == nil {
+	f.mu.Unlock()
+	if file, err := f.findVerified(ctx, d, 0, f.local.findPublic, (*verification).due); err == nil {
 		file.Close()
 	}
 }
@@ -115,15 +128,15 @@ func (f *verifier) pending(d blobs.Digest, file *blobs.Reader) *verification {
 	return nil
 }
 
-// findVerified is like find, but verifies a whole file if that is due. A corrupt file is evicted
-// and counts as missing. A verification that takes longer than wait continues in the background.
-func (c *Cache) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration, find func(context.Context, Digest) (*blobs.Reader, error), due func(*verification) bool) (*blobs.Reader, error) {
+// findVerified calls find, and verifies a whole file if that is due. A corrupt file is evicted and
+// counts as missing. A verification that takes longer than wait continues in the background.
+func (f *verifier) findVerified(ctx context.Context, d blobs.Digest, wait time.Duration, find func(context.Context, Digest) (*blobs.Reader, error), due func(*verification) bool) (*blobs.Reader, error) {
 	for range 2 { // the cache and a shared directory may both have a copy
 		file, err := find(ctx, d)
 		if err != nil || !file.Whole() {
 			return file, err
 		}
-		v := c.verifyIf(d, file, due)
+		v := f.verifyIf(d, file, due)
 		if v.running() {
 			select {
 			case <-v.done:
@@ -144,17 +157,17 @@ func (c *Cache) findVerified(ctx context.Context, d blobs.Digest, wait time.Dura
 
 // verifyIf returns the latest verification of a whole file. It starts one if there is none for this
 // version of the file, or if again returns true.
-func (c *Cache) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verification) bool) *verification {
-	c.verifier.mu.Lock()
-	defer c.verifier.mu.Unlock()
+func (f *verifier) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verification) bool) *verification {
+	f.mu.Lock()
+	defer f.mu.Unlock()
 	stamp := file.Stamp()
 	v := &verification{stamp: stamp, started: time.Now(), interval: minVerifyInterval, done: make(chan struct{})}
-	last, ok := c.verifier.latest.Get(d)
+	last, ok := f.latest.Get(d)
 	ok = ok && last.stamp.Equal(stamp)
 	if !ok && !stamp.Downloaded().IsZero() {
 		last, ok = &verification{stamp: stamp, interval: minVerifyInterval, done: make(chan struct{}), finished: stamp.Downloaded()}, true
 		close(last.done)
-		c.verifier.latest.Add(d, last)
+		f.latest.Add(d, last)
 	}
 	if ok && !again(last) {
 		return last
@@ -163,12 +176,12 @@ func (c *Cache) verifyIf(d blobs.Digest, file *blobs.Reader, again func(*verific
 		v.interval = min(2*last.interval, maxVerifyInterval)
 	}
 	v.states = blobs.NewStates()
-	v.expected, _ = c.store.States(d) // nil if they are missing or unreadable
-	c.verifier.latest.Add(d, v)
+	v.expected, _ = f.local.store.States(d) // nil if they are missing or unreadable
+	f.latest.Add(d, v)
 	path := file.File().Name()
 	if info, err := file.File().Stat(); err != nil {
 		v.finish(err)
-	} else if !c.group.Go(func() { c.verify(d, path, info, v) }) {
+	} else if !f.group.Go(func() { f.verify(d, path, info, v) }) {
 		v.finish(errClosed)
 	}
 	return v
@@ -186,31 +199,48 @@ func (v *verification) finish(err error) {
 
 // verify hashes the file at path. It evicts a corrupt file, and repairs the states of a valid one.
 // A file that cannot be opened, or is no longer the one that info describes, is not corrupt.
-func (c *Cache) verify(d blobs.Digest, path string, info fs.FileInfo, v *verification) {
-	f, err := openSame(path, info)
+func (f *verifier) verify(d blobs.Digest, path string, info fs.FileInfo, v *verification) {
+	file, err := openSame(path, info)
 	if err != nil {
 		v.finish(err)
 		return
 	}
-	r := &slotReader{ctx: c.ctx, from: f, slots: c.verifier.slots}
+	r := f.withSlot(file)
 	err = blobs.ReadStates(v.states, r, d)
 	r.release()
-	f.Close()
+	file.Close()
 	switch {
 	case err == nil:
 		intact := v.expected != nil && v.states.CommonPrefix(v.expected, 0) == v.states.Len()
-		if !intact && c.store.Has(d) {
-			_ = c.store.KeepStates(d, v.states) // after a failure, statesOf returns v.states
+		if !intact && f.local.store.Has(d) {
+			_ = f.local.store.KeepStates(d, v.states) // after a failure, statesOf returns v.states
 		}
 		v.finish(nil)
-	case c.ctx.Err() != nil:
+	case f.group.Context().Err() != nil:
 		v.finish(errClosed)
 	default: // a digest mismatch or a read error
 		logger.Warnw("stored file is corrupt and will be fetched again", "path", path, "error", err)
-		c.store.Evict(d, v.stamp)
-		c.shared.ignore(d, path, v.stamp)
+		f.local.store.Evict(d, v.stamp)
+		f.local.shared.ignore(d, path, v.stamp)
 		v.finish(blobs.ErrWrong)
-		c.withdraw([]blobs.Digest{d})
+		f.withdraw([]blobs.Digest{d})
+	}
+}
+
+// withSlot returns a reader that counts towards maxHashing. The caller must release it.
+func (f *verifier) withSlot(from io.Reader) *slotReader {
+	return &slotReader{ctx: f.group.Context(), from: from, slots: f.slots}
+}
+
+// pause takes all slots until resume is called.
+func (f *verifier) pause() (resume func()) {
+	for range maxHashing {
+		f.slots <- struct{}{}
+	}
+	return func() {
+		for range maxHashing {
+			<-f.slots
+		}
 	}
 }
 
