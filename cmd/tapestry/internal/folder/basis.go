@@ -100,19 +100,10 @@ func compareBackwards(a, b string) int {
 // OpenBasis opens a file that is probably an older version of the missing file e: the one that it
 // replaces, or a similar one that has left the folder.
 func (t *Target) OpenBasis(e Entry) (*os.File, error) {
-	for _, e := range t.bySum[e.SHA256].entries {
-		if f, err := t.openOccupant(t.replace[e.Path]); err == nil {
+	for _, e := range t.plan.bySum[e.SHA256].entries {
+		if f, err := t.tree.openOccupant(t.plan.replace[e.Path]); err == nil {
 			return f, nil
 		}
 	}
-	return t.openOccupant(t.bases.nearest(e))
-}
-
-// openOccupant opens o, which may be nil, without the cursor.
-func (t *Target) openOccupant(o *occupant) (*os.File, error) {
-	if o == nil {
-		return nil, os.ErrNotExist
-	}
-	f, _, err := openRegular(t.root, o.path)
-	return f, err
+	return t.tree.openOccupant(t.plan.bases.nearest(e))
 }

@@ -9,20 +9,86 @@ import (
 	"strings"
 )
 
-// A comparison makes the plan of a Target. It changes nothing but staging directories.
+// A comparison walks the tree and the selected entries to make a plan. It changes nothing but
+// staging directories.
 type comparison struct {
-	*Target
-	history history
-	present []*Entry    // the files that are correct
-	spare   []*occupant // other files that belong to the folder or are in its way
-	foreign []*occupant // what belongs to no version
-	guard   *guard
-	exact   bool            // Options.Delete applies to the current directory
-	linked  map[inode]bool  // see isTwin
-	public  map[string]bool // caches isPublicDir
-	deleted map[string]bool // indexes the first of the deletions; see stays
+	tree      *tree
+	selection *selection
+	staging   *stagingArea
+	readOnly  *readOnlyDirs
+	stamps    *stampSet
+	perms     *permissions
+	report    *reporter
+	options   Options
+	record    *Record // nil if none can be kept
+	history   history
+	guard     *guard
 
-	keepsExcluded bool // an excluded path exists
+	plan    *plan
+	modes   *modePlanner
+	sources *sourceFinder
+
+	foreign       []*occupant     // what belongs to no version
+	exact         bool            // Options.Delete applies to the current directory
+	linked        map[inode]bool  // see isTwin
+	deleted       map[string]bool // indexes the first of the deletions; see stays
+	keepsExcluded bool            // an excluded path exists
+}
+
+// run makes the plan for the directory top. excluded and dropped are from recorder.selectHistory.
+func (c *comparison) run(top *occupant, excluded history, dropped bool) error {
+	c.perms.withhold(top)
+	c.noteReadOnly(top)
+	if err := c.compareDir("", c.selection.entries, false); err != nil {
+		return err
+	}
+	name := c.tree.root.Name()
+	hasForeign := len(c.foreign) > 0
+	followsHistory := c.options.Update && !c.exact
+	wasMixed := c.record != nil && c.record.Mixed
+	c.plan.mixed = hasForeign && (dropped || wasMixed)
+	c.plan.conflicts.Mixed = dropped && followsHistory
+	mayHoldDownloads := c.plan.occupied || c.plan.mixed
+	if dropped && !c.exact && mayHoldDownloads {
+		c.report.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", name)
+	}
+	if c.report.failed { // A part of the tree is unknown.
+		c.plan.older = slices.Compact(c.history)
+	}
+	slices.SortStableFunc(c.report.Leftovers, func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") })
+	if followsHistory && c.record.Manifest == nil && c.plan.occupied && hasForeign {
+		c.report.warn("no earlier version of %s is on record, so nothing is deleted", name)
+	}
+	c.adopt()
+	c.recordExcluded(excluded)
+	c.plan.deferred = c.options.Update && c.plan.occupied
+	for _, v := range c.tree.volumes {
+		c.staging.findComplete(v)
+	}
+	c.sources.find(c.foreign)
+	c.modes.planTopMode(top, hasForeign || c.keepsExcluded)
+	c.modes.planInheritedModes()
+	return c.tree.canceled()
+}
+
+// adopt decides whether the correct files of a directory without a record count as a copy, which
+// updates may change. They do if the directory is exactly the folder, or with Force, which gives up
+// whatever is at the folder's paths. Otherwise they may be the user's originals. A forced
+// update adopts them even if there is a record.
+func (c *comparison) adopt() {
+	if c.record == nil || len(c.plan.found) == 0 || c.plan.conflicts.orNil() != nil {
+		return
+	}
+	if c.record.Manifest != nil && !(c.options.Update && c.forces()) {
+		return
+	}
+	differences := len(c.plan.blobs) + len(c.plan.others) + len(c.foreign) + len(c.report.Excluded)
+	if c.forces() || (!c.report.failed && differences == 0) {
+		c.plan.found = nil
+		return
+	}
+	c.report.warn("%s already had %d of the folder's entries, which updates will treat as yours; if it is only a copy, get this version again with --update --force",
+		c.tree.root.Name(), len(c.plan.found))
 }
 
 // children groups entries below the directory p, in canonical order, by their next element.
@@ -51,16 +117,16 @@ func (c *comparison) visitDir(o *occupant, listed bool, compare func() error) er
 	p := o.path
 	var kind string
 	if c.exact {
-		kind = c.guard.protects(c.osPath(p))
+		kind = c.guard.protects(c.tree.osPath(p))
 	}
-	if err := c.findVolume(p, listed); err != nil && kind == "" {
+	if err := c.staging.findVolume(p, listed); err != nil && kind == "" {
 		return err
 	}
-	if c.exact && !listed && c.volumes.isMountPoint(p) {
+	if c.exact && !listed && c.tree.volumes.isMountPoint(p) {
 		kind = "a mount point"
 	}
 	if kind != "" {
-		c.warn("--delete spares %q, which is %s", p, kind)
+		c.report.warn("--delete spares %q, which is %s", p, kind)
 		c.exact = false
 		defer func() { c.exact = true }()
 	}
@@ -77,7 +143,7 @@ func (c *comparison) noteReadOnly(dir *occupant) {
 // compareDir compares the existing directory p with the entries below it. private means that not
 // everybody may enter it.
 func (c *comparison) compareDir(p string, entries []*Entry, private bool) error {
-	names, err := c.list(p)
+	names, err := c.tree.list(p)
 	if err != nil {
 		return err
 	}
@@ -97,15 +163,15 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 		}
 		err := c.compareListed(child, group, private)
 		if err != nil {
-			c.found = append(c.found, group...)
+			c.plan.found = append(c.plan.found, group...)
 		}
-		if err := c.skip(child, err); err != nil {
+		if err := c.report.skip(child, err); err != nil {
 			return err
 		}
 	}
 	for _, name := range unlisted {
 		if child := join(p, name); !aliases[name] {
-			if err := c.skip(child, c.compareUnlisted(child)); err != nil {
+			if err := c.report.skip(child, c.compareUnlisted(child)); err != nil {
 				return err
 			}
 		}
@@ -113,7 +179,7 @@ func (c *comparison) compareDir(p string, entries []*Entry, private bool) error 
 	if err := c.compareRespelled(p, entries); err != nil {
 		return err
 	}
-	return c.canceled()
+	return c.tree.canceled()
 }
 
 // unlistedNames returns the names that listed lacks. Both are sorted.
@@ -131,18 +197,19 @@ func unlistedNames(names []string, listed iter.Seq2[string, []*Entry]) (unlisted
 // keepsSpelling reports whether the file system merely spells p as other, and that stays so. An
 // update that may delete other adds p instead.
 func (c *comparison) keepsSpelling(p, other string) bool {
-	if former, wasDir := c.history.at(other); c.exact || (c.options.Update && (wasDir || len(former) > 0)) {
-		c.respelled[p] = path.Base(other)
+	mayDelete := c.exact || (c.options.Update && c.history.hasPath(other))
+	if mayDelete {
+		c.plan.respelled[p] = path.Base(other)
 		return false
 	}
-	_, err := c.examine(p)
+	_, err := c.tree.examine(p)
 	return err == nil
 }
 
 // compareListed compares the existing path p with the entries at or below it.
 func (c *comparison) compareListed(p string, entries []*Entry, private bool) error {
-	c.occupied = true
-	o, err := c.examine(p)
+	c.plan.occupied = true
+	o, err := c.tree.examine(p)
 	if err != nil {
 		return err
 	}
@@ -153,10 +220,10 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	switch {
 	case o.mode.IsDir() && want.Kind == Dir:
 		if _, wasDir := c.history.at(p); !wasDir && entries[0].Path == p {
-			c.found = append(c.found, entries[0])
+			c.plan.found = append(c.plan.found, entries[0])
 		}
-		c.planMode(o, &want)
-		c.withhold(o)
+		c.modes.planMode(o, &want)
+		c.perms.withhold(o)
 		return c.visitDir(o, true, func() error { return c.compareDir(p, entries, private || o.mode&dirAccess != dirAccess) })
 	case o.mode.IsDir():
 		c.missing(p, entries, private)
@@ -164,35 +231,41 @@ func (c *comparison) compareListed(p string, entries []*Entry, private bool) err
 	}
 	former, _ := c.history.at(p)
 	if o.mayEqual(want) {
-		err = c.identify(o, &want)
+		err = c.stamps.identify(o, &want)
 	} else if slices.ContainsFunc(former, o.mayEqual) {
-		err = c.read(o)
+		err = c.tree.read(o)
 	}
 	if err != nil && !(c.forces() && errors.Is(err, fs.ErrPermission)) {
 		return err
 	}
 	unedited := slices.ContainsFunc(former, o.equals)
 	if o.equals(want) && !unedited {
-		c.found = append(c.found, entries[0])
+		c.plan.found = append(c.plan.found, entries[0])
 	}
 	switch {
 	case o.equals(want) && want.Kind == Link:
 		return nil
-	case o.equals(want) && o.linked && (c.fixedMode(o, &want) != o.mode || c.isTwin(o)):
-		c.replace[p] = o // It must not share its mode or later edits with its other names.
+	case o.equals(want) && c.mustSeparate(o, &want):
+		c.plan.replace[p] = o
 	case o.equals(want):
-		c.planMode(o, &want)
-		c.present = append(c.present, entries[0])
+		c.modes.planMode(o, &want)
+		c.sources.present = append(c.sources.present, entries[0])
 		return nil
 	case unedited && c.options.Update:
-		c.replace[p] = o
+		c.plan.replace[p] = o
 	default:
 		c.inTheWay(o, len(former) > 0 && !unedited)
 	}
-	c.older = append(c.older, former...)
-	c.spare = append(c.spare, o)
+	c.plan.older = append(c.plan.older, former...)
+	c.sources.spare = append(c.sources.spare, o)
 	c.missing(p, entries, private || o.mode&fileAccess != fileAccess)
 	return nil
+}
+
+// mustSeparate reports whether o, which has the content of e, has other names with which it must
+// not share its mode or later edits.
+func (c *comparison) mustSeparate(o *occupant, e *Entry) bool {
+	return o.linked && (c.modes.fixedMode(o, e) != o.mode || c.isTwin(o))
 }
 
 // isTwin reports whether an interrupted switch may have linked o to a file that was compared
@@ -211,7 +284,7 @@ func (c *comparison) forces() bool { return c.options.Force || c.exact }
 
 // clearDir plans the removal of a directory that is in the place of a file or link.
 func (c *comparison) clearDir(o *occupant) error {
-	names, err := c.list(o.path)
+	names, err := c.tree.list(o.path)
 	if err != nil {
 		return err
 	}
@@ -221,13 +294,13 @@ func (c *comparison) clearDir(o *occupant) error {
 			return err
 		}
 	}
-	if len(names) > 0 || c.volumes.isMountPoint(o.path) {
-		c.conflicts.add(o.path, false)
-		c.conflicts.NonEmpty = append(c.conflicts.NonEmpty, o.path)
+	if len(names) > 0 || c.tree.volumes.isMountPoint(o.path) {
+		c.plan.conflicts.add(o.path, false)
+		c.plan.conflicts.NonEmpty = append(c.plan.conflicts.NonEmpty, o.path)
 		return nil
 	}
 	if wasDir {
-		c.older = append(c.older, Entry{Path: o.path, Kind: Dir})
+		c.plan.older = append(c.plan.older, Entry{Path: o.path, Kind: Dir})
 	}
 	c.inTheWay(o, false)
 	return nil
@@ -235,23 +308,23 @@ func (c *comparison) clearDir(o *occupant) error {
 
 func (c *comparison) inTheWay(o *occupant, edited bool) {
 	if !c.forces() {
-		c.conflicts.add(o.path, edited)
+		c.plan.conflicts.add(o.path, edited)
 		return
 	}
 	o.forced = true
-	c.replace[o.path] = o
+	c.plan.replace[o.path] = o
 }
 
 // compareUnlisted plans what happens to a path that the manifest lacks.
 func (c *comparison) compareUnlisted(p string) error {
-	o, err := c.examine(p)
+	o, err := c.tree.examine(p)
 	if errors.Is(err, fs.ErrNotExist) { // another program's temporary file
 		return nil
 	}
 	if err != nil {
 		return err
 	}
-	isStaging := p == c.volumes.of(p).staging
+	isStaging := p == c.tree.volumes.of(p).staging
 	switch former, wasDir := c.history.at(p); {
 	case isStaging && o.mode.IsDir():
 	case isStaging:
@@ -260,8 +333,8 @@ func (c *comparison) compareUnlisted(p string) error {
 		return c.visitDir(o, false, func() error { return c.compareUnlistedDir(o) })
 	case o.mode.IsDir():
 		c.keepForeign(o)
-	case isSiblingName(path.Base(p)) && (len(former) == 0 || c.read(o) != nil || !c.isRecorded(o)):
-		c.debris = append(c.debris, p)
+	case isSiblingName(path.Base(p)) && !c.isRecorded(o, former):
+		c.plan.debris = append(c.plan.debris, p)
 	case len(former) > 0 || c.exact:
 		return c.compareFormerFile(o, former)
 	default:
@@ -275,10 +348,10 @@ func (c *comparison) keepForeign(o *occupant) {
 	c.foreign = append(c.foreign, o)
 }
 
-// isRecorded reports whether o, which has been read, is from an earlier version.
-func (c *comparison) isRecorded(o *occupant) bool {
-	former, _ := c.history.at(o.path)
-	return slices.ContainsFunc(former, o.equals)
+// isRecorded reports whether o has the content of one of the former entries at its path. It reads o
+// if there are any.
+func (c *comparison) isRecorded(o *occupant, former []Entry) bool {
+	return len(former) > 0 && c.tree.read(o) == nil && slices.ContainsFunc(former, o.equals)
 }
 
 func (c *comparison) compareUnlistedDir(o *occupant) error {
@@ -292,41 +365,41 @@ func (c *comparison) compareUnlistedDir(o *occupant) error {
 
 // compareFormerDir plans to delete a directory that the manifest lacks, if nothing stays in it.
 func (c *comparison) compareFormerDir(o *occupant) (deleted bool, err error) {
-	c.occupied = true
+	c.plan.occupied = true
 	if _, wasDir := c.history.at(o.path); wasDir {
-		c.older = append(c.older, Entry{Path: o.path, Kind: Dir})
+		c.plan.older = append(c.plan.older, Entry{Path: o.path, Kind: Dir})
 	}
 	staying := func() int {
-		return len(c.report.Leftovers) + len(c.report.Excluded) + len(c.report.Failed) + len(c.conflicts.Paths)
+		return len(c.report.Leftovers) + len(c.report.Excluded) + len(c.report.Failed) + len(c.plan.conflicts.Paths)
 	}
 	before := staying()
 	leftovers := c.report.Leftovers
 	if err := c.compareDir(o.path, nil, false); err != nil {
 		return false, err
 	}
-	if !c.options.Update || c.volumes.isMountPoint(o.path) {
+	if !c.options.Update || c.tree.volumes.isMountPoint(o.path) {
 		c.report.Leftovers = append(leftovers, o.path)
 		return false, nil
 	}
 	if staying() > before {
 		return false, nil
 	}
-	c.deletions = append(c.deletions, o)
+	c.plan.deletions = append(c.plan.deletions, o)
 	return true, nil
 }
 
 // compareFormerFile plans to delete a file or link of an earlier version, if it is unchanged.
 // With Options.Delete, any file goes.
 func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
-	c.occupied = true
-	c.older = append(c.older, former...)
-	c.spare = append(c.spare, o)
-	if len(former) > 0 || c.isPublic(o) { // A server learns which blocks a basis has.
-		c.bases.add(o)
+	c.plan.occupied = true
+	c.plan.older = append(c.plan.older, former...)
+	c.sources.spare = append(c.sources.spare, o)
+	if len(former) > 0 || c.sources.isPublic(o) { // A server learns which blocks a basis has.
+		c.plan.bases.add(o)
 	}
 	if c.exact {
 		o.forced = true
-		c.deletions = append(c.deletions, o)
+		c.plan.deletions = append(c.plan.deletions, o)
 		return nil
 	}
 	if !c.options.Update {
@@ -335,18 +408,18 @@ func (c *comparison) compareFormerFile(o *occupant, former []Entry) error {
 		return nil
 	}
 	if slices.ContainsFunc(former, o.mayEqual) {
-		if err := c.read(o); err != nil {
+		if err := c.tree.read(o); err != nil {
 			return err
 		}
 	}
 	switch {
 	case slices.ContainsFunc(former, o.equals):
-		c.deletions = append(c.deletions, o)
+		c.plan.deletions = append(c.plan.deletions, o)
 	case c.options.Force: // From now on, it is the user's.
-		c.older = c.older[:len(c.older)-len(former)]
+		c.plan.older = c.plan.older[:len(c.plan.older)-len(former)]
 		c.report.Leftovers = append(c.report.Leftovers, o.path)
 	default:
-		c.conflicts.add(o.path, true)
+		c.plan.conflicts.add(o.path, true)
 	}
 	return nil
 }
@@ -357,16 +430,16 @@ func (c *comparison) missing(p string, entries []*Entry, private bool) {
 	for _, e := range entries {
 		c.readOnly.inherit(p, e)
 		if !e.hasData() {
-			c.others = append(c.others, e)
+			c.plan.others = append(c.plan.others, e)
 			continue
 		}
-		b := c.bySum[e.SHA256]
+		b := c.plan.bySum[e.SHA256]
 		if b == nil {
 			b = new(blob)
-			c.bySum[e.SHA256] = b
-			c.blobs = append(c.blobs, b)
+			c.plan.bySum[e.SHA256] = b
+			c.plan.blobs = append(c.plan.blobs, b)
 		}
 		b.entries = append(b.entries, e)
-		c.private = c.private || private || c.privateAtSource(e)
+		c.plan.private = c.plan.private || private || c.perms.privateAtSource(e)
 	}
 }

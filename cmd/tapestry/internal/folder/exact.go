@@ -29,12 +29,12 @@ func (t *Target) inexact() error {
 // error if names, contents or links differ, because another program has written there meanwhile.
 // It trusts the first comparison if that has left nothing to do.
 func (t *Target) Verify(ctx context.Context) error {
-	if len(t.blobs)+len(t.others)+len(t.deletions) == 0 {
+	if len(t.plan.blobs)+len(t.plan.others)+len(t.plan.deletions) == 0 {
 		return nil
 	}
 	options := t.options
 	options.Checksum = false
-	p, err := DryRun(ctx, t.resolved, t.version, options)
+	p, err := DryRun(ctx, t.tree.resolved, t.version, options)
 	if p == nil {
 		return err
 	}

@@ -1,9 +1,6 @@
 package folder
 
-import (
-	"bytes"
-	"slices"
-)
+import "slices"
 
 // A history is the entries that restores of one folder have written, in canonical order. A path may
 // have several. An update replaces and deletes only what is in its history.
@@ -20,6 +17,18 @@ func (h history) at(p string) (entries []Entry, wasDir bool) {
 		}
 	}
 	return entries, wasDir || (i < len(h) && below(h[i].Path, p))
+}
+
+// hasPath reports whether p has been an entry of any kind.
+func (h history) hasPath(p string) bool {
+	former, wasDir := h.at(p)
+	return wasDir || len(former) > 0
+}
+
+// hasContent reports whether o, which has been read, is from an earlier version.
+func (h history) hasContent(o *occupant) bool {
+	former, _ := h.at(o.path)
+	return slices.ContainsFunc(former, o.equals)
 }
 
 // resembles reports whether most non-empty files of h recur in entries, by path or by content.
@@ -59,50 +68,4 @@ func (h history) without(excludes func(string) bool) (rest, excluded history) {
 		return true
 	})
 	return rest, excluded
-}
-
-// selectHistory returns the history of the version with the given entries, and apart from it that
-// of the excluded paths. dropped reports that the record has more, which may belong to another
-// folder.
-func (t *Target) selectHistory(entries []*Entry) (h, excluded history, dropped bool) {
-	r := t.record
-	if r == nil || r.Manifest == nil {
-		return nil, nil, false
-	}
-	same := bytes.Equal(r.Manifest, t.version.Manifest)
-	resumes := same && r.Switching && t.options.Update
-	latest := r.written()
-	h = latest
-	for _, e := range r.older {
-		if former, wasDir := latest.at(e.Path); r.OneFolder || resumes || wasDir || len(former) > 0 {
-			h = append(h, e)
-		} else {
-			dropped = true
-		}
-	}
-	slices.SortFunc(h, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
-	h, excluded = h.without(t.excludes)
-	// An update says that the version belongs to a folder in the directory, but not to which.
-	unambiguous := t.options.Update && !r.Mixed && !dropped
-	if same || unambiguous || h.resembles(entries) || (t.options.Update && t.overlapsOnly(h, entries)) {
-		return h, excluded, dropped
-	}
-	return nil, nil, true
-}
-
-// overlapsOnly reports whether entries have the path of a non-empty file of h, and none that exists
-// but is not on record.
-func (t *Target) overlapsOnly(h history, entries []*Entry) (overlaps bool) {
-	found := t.record.foundPaths()
-	for _, e := range entries {
-		former, wasDir := h.at(e.Path)
-		overlaps = overlaps || slices.ContainsFunc(former, func(e Entry) bool { return e.hasData() })
-		if len(former) > 0 || wasDir || found[e.Path] {
-			continue
-		}
-		if _, err := t.examine(e.Path); err == nil {
-			return false
-		}
-	}
-	return overlaps
 }

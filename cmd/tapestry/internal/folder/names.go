@@ -8,6 +8,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"unicode"
 	"unicode/utf8"
 
 	"golang.org/x/text/cases"
@@ -27,9 +28,14 @@ func fold(name string) string {
 	return caseFolder.String(norm.NFD.String(strings.ToUpper(name)))
 }
 
+// dropClashes drops the entries whose names the file system cannot tell from earlier ones.
+func (s *selection) dropClashes() {
+	s.entries = s.appendDistinct(make([]*Entry, 0, len(s.entries)), "", s.entries)
+}
+
 // appendDistinct appends the entries below the directory p to kept. Of names that the file system
 // cannot distinguish, it keeps the first and rejects the others.
-func (t *Target) appendDistinct(kept []*Entry, p string, entries []*Entry) []*Entry {
+func (s *selection) appendDistinct(kept []*Entry, p string, entries []*Entry) []*Entry {
 	first := make(map[string]string)
 	similar := make(map[string][]string) // without the first
 	for name := range children(p, entries) {
@@ -42,20 +48,20 @@ func (t *Target) appendDistinct(kept []*Entry, p string, entries []*Entry) []*En
 	}
 	clashes := make(map[string]error)
 	for key, names := range similar {
-		if t.canceled() == nil {
-			t.probe(p, slices.Insert(names, 0, first[key]), clashes)
+		if s.tree.canceled() == nil {
+			s.tree.probe(p, slices.Insert(names, 0, first[key]), clashes)
 		}
 	}
 	for name, group := range children(p, entries) {
 		switch child := join(p, name); {
 		case clashes[name] != nil:
 			for _, e := range group {
-				t.reject(e.Path, clashes[name])
+				s.report.reject(e.Path, clashes[name])
 			}
 		case group[0].Path == child:
 			kept = append(kept, group[0])
 		default:
-			kept = t.appendDistinct(kept, child, group)
+			kept = s.appendDistinct(kept, child, group)
 		}
 	}
 	return kept
@@ -64,7 +70,7 @@ func (t *Target) appendDistinct(kept []*Entry, p string, entries []*Entry) []*En
 // probe creates the names in a temporary directory, and adds those that exist already to clashes.
 // Case sensitivity can be set per directory and is inherited, so it uses the deepest existing
 // ancestor of p. Other errors recur when the entry is created.
-func (t *Target) probe(p string, names []string, clashes map[string]error) {
+func (t *tree) probe(p string, names []string, clashes map[string]error) {
 	const scratch = staging + "-probe"
 	dir, _ := t.cursor.enter(p, nil)
 	if dir.RemoveAll(scratch) != nil || dir.Mkdir(scratch, 0o700) != nil {
@@ -80,4 +86,28 @@ func (t *Target) probe(p string, names []string, clashes map[string]error) {
 				"which this file system does not distinguish", names[0], name)
 		}
 	}
+}
+
+// ignoresCase reports whether p exists, and can also be reached by another spelling.
+func (t *tree) ignoresCase(p string) bool {
+	if _, err := t.lstat(p); err != nil {
+		return false
+	}
+	dir, name := split(p)
+	other := strings.Map(invertCase, name)
+	if other == name {
+		return dir != "" && t.ignoresCase(dir)
+	}
+	if _, err := t.lstat(join(dir, other)); err != nil {
+		return false
+	}
+	names, err := t.list(dir)
+	return err != nil || !slices.Contains(names, other) || !slices.Contains(names, name)
+}
+
+func invertCase(r rune) rune {
+	if unicode.IsUpper(r) {
+		return unicode.ToLower(r)
+	}
+	return unicode.ToUpper(r)
 }

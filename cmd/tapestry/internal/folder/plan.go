@@ -1,7 +1,6 @@
 package folder
 
 import (
-	"io/fs"
 	"iter"
 	"maps"
 	"path"
@@ -19,18 +18,22 @@ type blob struct {
 	allocated int64 // the bytes that an earlier run has staged
 }
 
+// resumesFrom reports whether the staged file o is complete, or a download can continue it.
+func (b *blob) resumesFrom(o *occupant) bool {
+	return b.staged || (b.source == nil && o.mode&ownerWrite != 0)
+}
+
 // A plan is the difference between a directory and a manifest.
 type plan struct {
 	blobs     []*blob // in canonical order
 	bySum     map[[32]byte]*blob
-	others    []*Entry               // missing empty files, directories and links
-	replace   map[string]*occupant   // what gives way to an entry
-	deletions []*occupant            // each directory after its content
-	chmods    []modeChange           // of what stays
-	newModes  []modeChange           // of the files that are replaced
-	withheld  map[string]fs.FileMode // by directory; see withhold
-	disputed  []string               // what keeps its mode only because the servers disagree
-	debris    []string               // temporary files of a killed process
+	others    []*Entry             // missing empty files, directories and links
+	replace   map[string]*occupant // what gives way to an entry
+	deletions []*occupant          // each directory after its content
+	chmods    []modeChange         // of what stays
+	newModes  []modeChange         // of the files that are replaced
+	disputed  []string             // what keeps its mode only because the servers disagree
+	debris    []string             // temporary files of a killed process
 	bases     basisIndex
 	respelled map[string]string // for new paths, the outgoing name that differs only in case
 	older     []Entry           // the entries of earlier versions that must stay on record
@@ -39,6 +42,15 @@ type plan struct {
 	occupied  bool // the directory holds a part of this version or of an earlier one
 	mixed     bool // it may also hold other downloaded folders
 	private   bool // not everybody may read some missing file
+	deferred  bool // files stay staged until Target.Finish
+}
+
+func newPlan() *plan {
+	return &plan{
+		bySum:     make(map[[32]byte]*blob),
+		replace:   make(map[string]*occupant),
+		respelled: make(map[string]string),
+	}
 }
 
 // A step creates one missing entry.
@@ -120,4 +132,41 @@ func (p *plan) changes() []Change {
 	}
 	slices.SortFunc(changes, func(a, b Change) int { return comparePaths(a.Path, b.Path) })
 	return changes
+}
+
+// predecessor returns the file whose permissions the new file e inherits, or nil.
+func (p *plan) predecessor(e *Entry) *occupant {
+	if o := p.replace[e.Path]; o != nil && o.mode.IsRegular() {
+		return o
+	}
+	if b := p.bySum[e.SHA256]; b != nil && b.moved {
+		return b.source
+	}
+	return nil
+}
+
+// respelledTop returns the new spelling at or above name, or name if there is none.
+func (p *plan) respelledTop(name string) string {
+	for top := name; top != ""; top, _ = split(top) {
+		if p.respelled[top] != "" {
+			return top
+		}
+	}
+	return name
+}
+
+// forgetGone takes what has been deleted or replaced off the record. If it reappears, it is the
+// user's.
+func (p *plan) forgetGone(selected *selection) {
+	deleted := make(map[string]bool)
+	for _, o := range p.deletions {
+		deleted[o.path] = o.gone
+	}
+	p.older = slices.DeleteFunc(p.older, func(e Entry) bool {
+		if now := selected.entryAt(e.Path); e.Kind == Dir && now != nil && now.Kind == Dir { // See recordExcluded.
+			return false
+		}
+		o := p.replace[e.Path]
+		return deleted[e.Path] || (o != nil && o.gone)
+	})
 }

@@ -4,11 +4,8 @@ import (
 	"cmp"
 	"context"
 	"errors"
-	"fmt"
 	"io/fs"
 	"os"
-	"slices"
-	"strings"
 )
 
 // Options control a restore.
@@ -75,215 +72,103 @@ func DryRun(ctx context.Context, dir string, v Version, options Options) (*Previ
 	if err != nil {
 		return nil, err
 	}
-	t.dryRun = true
+	t.staging.dryRun = true
 	switch err := t.attach(dir); {
 	case errors.Is(err, fs.ErrNotExist):
-		t.selectEntries()
-		c := comparison{Target: t}
-		c.missing("", t.entries, false)
+		t.selection.restrict()
+		c := t.newComparison(nil, nil)
+		c.missing("", t.selection.entries, false)
 		c.recordExcluded(nil)
 	case err != nil:
 		return nil, err
 	default:
-		defer t.root.Close()
-		defer t.cursor.truncate(0)
+		defer t.tree.root.Close()
+		defer t.tree.cursor.truncate(0)
 		if err := t.compare(); err != nil {
 			return nil, err
 		}
-		if err := t.checkWritable(t.mayWrite); err != nil {
+		if err := t.plan.checkWritable(t.readOnly.mayWrite, t.report); err != nil {
 			return nil, err
 		}
 	}
-	t.reportModes()
-	p := &Preview{Report: t.report, Changes: t.changes()}
-	for _, b := range t.blobs {
+	t.report.addModes(t.plan, t.tree.volumes)
+	p := &Preview{Report: t.Report(), Changes: t.plan.changes()}
+	for _, b := range t.plan.blobs {
 		if b.source == nil && !b.staged {
 			p.Missing += b.entries[0].Size
 		}
 	}
-	return p, errors.Join(t.conflicts.orNil(), cmp.Or(t.failure(), t.inexact()))
-}
-
-func newTarget(ctx context.Context, v Version, options Options) (*Target, error) {
-	m, err := v.Decode()
-	if err != nil {
-		return nil, err
-	}
-	hints, err := DecodeHints(m, v.Modes, v.Times)
-	if err != nil {
-		return nil, err
-	}
-	t := &Target{version: v, hints: hints, options: options, canceled: ctx.Err, buf: make([]byte, 256<<10)}
-	t.bySum = make(map[[32]byte]*blob)
-	t.replace = make(map[string]*occupant)
-	t.respelled = make(map[string]string)
-	t.withheld = make(map[string]fs.FileMode)
-	t.readOnly.byPath = make(map[string]readOnlyState)
-	t.volumes = volumes{newVolume("", mount{})}
-	if len(v.Modes) == 0 && hasExecutableBit {
-		t.warn("no modes have arrived, so private files may be readable by others; they need a release after 0.3.0 in the daemon and in a server")
-	}
-	if options.Unanswered > 0 {
-		t.warn("%d of the servers asked for modes did not answer, so --perms follows the others, which may be out of date", options.Unanswered)
-	}
-	t.entries = make([]*Entry, len(m.Entries))
-	for i := range m.Entries {
-		t.entries[i] = &m.Entries[i]
-	}
-	return t, nil
-}
-
-// selectEntries drops the entries that are excluded, or that this system cannot name.
-func (t *Target) selectEntries() {
-	t.selection = t.filter(t.entries)
-	t.entries = slices.DeleteFunc(t.entries, func(e *Entry) bool {
-		if e.Kind == File {
-			t.report.Files++
-			t.report.Size += e.Size
-		}
-		if representable(e.Path) {
-			return false
-		}
-		t.reject(e.Path, errors.New("not a valid file name on this system"))
-		return true
-	})
+	return p, errors.Join(t.plan.conflicts.orNil(), cmp.Or(t.report.failure(), t.inexact()))
 }
 
 // attach opens the directory and its record, and selects the entries for it.
 func (t *Target) attach(dir string) (err error) {
-	if t.resolved, err = realPath(dir); err != nil {
+	if t.tree.resolved, err = realPath(dir); err != nil {
 		return err
 	}
 	if t.options.Delete {
-		if err := newGuard(t.options).checkTarget(t.resolved); err != nil {
+		if err := newGuard(t.options).checkTarget(t.tree.resolved); err != nil {
 			return err
 		}
 	}
-	if t.root, err = os.OpenRoot(dir); err != nil {
+	if t.tree.root, err = os.OpenRoot(dir); err != nil {
 		return err
 	}
-	t.cursor.root = t.root
-	t.record, err = ReadRecord(t.options.Records, dir)
-	if err = t.recordFailed(err); err != nil {
-		t.root.Close()
+	t.tree.cursor.root = t.tree.root
+	if err := t.recorder.load(t.options.Records, dir); err != nil {
+		t.tree.root.Close()
 		return err
 	}
-	t.readOnly.load(t.record)
+	record := t.recorder.record
+	t.readOnly.load(record)
 	var trusted []byte
-	if t.record != nil && t.options.Update && !t.options.Checksum {
-		trusted = t.record.Stamps
+	if record != nil && t.options.Update && !t.options.Checksum {
+		trusted = record.Stamps
 	}
-	t.stamps = decodeStamps(trusted)
-	t.selectEntries()
+	t.stamps.load(trusted)
+	t.selection.restrict()
 	return nil
 }
 
-// recordFailed handles an error of the record, if any. Only an update without Delete needs it.
-func (t *Target) recordFailed(err error) error {
-	switch {
-	case err == nil:
-		return nil
-	case t.options.Update && !t.options.Delete:
-		return fmt.Errorf("cannot keep the record of %s: %w", t.root.Name(), err)
-	}
-	t.record = nil
-	t.warn("cannot keep the record of %s, which an update without --delete needs: %v", t.root.Name(), err)
-	return nil
-}
-
-func (t *Target) saveRecord(switching bool) error {
-	if t.record == nil {
-		return nil
-	}
-	testHookStep()
-	t.record.Stamps = t.stamps.encode()
-	return t.recordFailed(t.record.save(t.version, &t.plan, switching))
-}
-
+// compare makes the plan.
 func (t *Target) compare() error {
-	if err := t.findVolume("", true); err != nil {
+	if err := t.staging.findVolume("", true); err != nil {
 		return err
 	}
-	info, err := t.root.Stat(".")
+	info, err := t.tree.root.Stat(".")
 	if err != nil {
 		return err
 	}
 	top := newOccupant("", info)
-	own, excluded, dropped := t.selectHistory(t.entries)
-	c := comparison{
-		Target: t, history: own, guard: newGuard(t.options), exact: t.options.Delete,
-		linked: make(map[inode]bool), public: map[string]bool{"": true}, deleted: make(map[string]bool),
-	}
-	c.withhold(top)
-	c.noteReadOnly(top)
-	if err := c.compareDir("", t.entries, false); err != nil {
-		return err
-	}
-	t.mixed = len(c.foreign) > 0 && (dropped || (t.record != nil && t.record.Mixed))
-	t.conflicts.Mixed = dropped && t.options.Update && !c.exact
-	if dropped && !c.exact && (c.occupied || t.mixed) {
-		t.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", t.root.Name())
-	}
-	if t.failed { // A part of the tree is unknown.
-		t.older = slices.Compact(c.history)
-	}
-	slices.SortStableFunc(t.report.Leftovers, func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") })
-	if t.options.Update && !c.exact && t.record.Manifest == nil && t.occupied && len(c.foreign) > 0 {
-		t.warn("no earlier version of %s is on record, so nothing is deleted", t.root.Name())
-	}
-	c.adopt()
-	c.recordExcluded(excluded)
-	t.deferred = t.options.Update && t.occupied
-	c.findSources()
-	c.planTopMode(top)
-	c.planInheritedModes()
-	return t.canceled()
-}
-
-// adopt decides whether the correct files of a directory without a record count as a copy, which
-// updates may change. They do if the directory is exactly the folder, or with Force, which gives up
-// whatever is at the folder's paths. Otherwise they may be the user's originals. A forced
-// update adopts them even if there is a record.
-func (c *comparison) adopt() {
-	if c.record == nil || len(c.found) == 0 || c.conflicts.orNil() != nil {
-		return
-	}
-	if c.record.Manifest != nil && !(c.options.Update && c.forces()) {
-		return
-	}
-	if c.forces() || (!c.failed && len(c.blobs)+len(c.others)+len(c.foreign)+len(c.report.Excluded) == 0) {
-		c.found = nil
-		return
-	}
-	c.warn("%s already had %d of the folder's entries, which updates will treat as yours; if it is only a copy, get this version again with --update --force",
-		c.root.Name(), len(c.found))
+	own, excluded, dropped := t.recorder.selectHistory(t.selection)
+	return t.newComparison(own, newGuard(t.options)).run(top, excluded, dropped)
 }
 
 func (t *Target) prepare() error {
-	t.entries = t.appendDistinct(make([]*Entry, 0, len(t.entries)), "", t.entries)
+	t.selection.dropClashes()
 	if err := t.compare(); err != nil {
 		return err
 	}
-	if err := t.conflicts.orNil(); err != nil {
+	if err := t.plan.conflicts.orNil(); err != nil {
 		return err
 	}
-	if err := t.recordFailed(t.readOnly.save()); err != nil {
+	if err := t.recorder.handle(t.readOnly.save()); err != nil {
 		return err
 	}
-	if err := t.prepareVolumes(); err != nil {
+	if err := t.staging.prepareVolumes(t.writer.mkdir); err != nil {
 		return err
 	}
-	t.reportModes()
-	for _, p := range t.debris {
+	t.report.addModes(t.plan, t.tree.volumes)
+	for _, p := range t.plan.debris {
 		dir, _ := split(p)
-		t.unlock(dir)
-		t.root.Remove(p)
+		t.readOnly.unlock(dir)
+		t.tree.root.Remove(p)
 	}
-	t.linkSources()
-	if err := t.requireSpace(); err != nil {
+	t.staging.linkSources()
+	if err := t.plan.requireSpace(t.tree, t.hints); err != nil {
 		return err
 	}
-	if !t.deferred {
+	if !t.plan.deferred {
 		if err := t.begin(); err != nil {
 			return err
 		}
@@ -293,8 +178,26 @@ func (t *Target) prepare() error {
 
 // begin precedes the first change to the tree.
 func (t *Target) begin() error {
-	if err := t.saveRecord(t.deferred); err != nil {
+	if err := t.recorder.save(t.plan, t.plan.deferred); err != nil {
 		return err
 	}
-	return t.tightenModes()
+	return t.metadata.tightenModes(t.plan.chmods)
+}
+
+// reuse commits the blobs that need no download. It copies all before it commits one, which may
+// replace the source of another.
+func (t *Target) reuse() error {
+	for _, b := range t.plan.blobs {
+		if b.source != nil && !b.staged {
+			b.staged = t.writer.copySource(b)
+		}
+	}
+	for _, b := range t.plan.blobs {
+		if b.staged {
+			if err := t.Commit(*b.entries[0]); err != nil {
+				return err
+			}
+		}
+	}
+	return t.tree.canceled()
 }

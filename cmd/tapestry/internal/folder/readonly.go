@@ -30,6 +30,7 @@ const (
 // readOnlyDirs tracks the read-only directories of an update. What the update adds to one is
 // read-only too.
 type readOnlyDirs struct {
+	tree   *tree
 	byPath map[string]readOnlyState
 	// journal is a file that lists the paths while any may be unlocked, so that the next restore can
 	// lock them after a crash. It is "" if there is no record.
@@ -50,7 +51,7 @@ func (r *readOnlyDirs) load(record *Record) {
 	}
 }
 
-// save must precede the first call of Target.unlock.
+// save must precede the first call of unlock.
 func (r *readOnlyDirs) save() error {
 	if r.journal == "" || len(r.byPath) == 0 {
 		return nil
@@ -96,30 +97,30 @@ func (r *readOnlyDirs) holds(p string) bool {
 }
 
 // unlock lets the user write to the directory p, if it is locked. If that fails, so does the write.
-func (t *Target) unlock(p string) {
-	if t.readOnly.byPath[p] != locked {
+func (r *readOnlyDirs) unlock(p string) {
+	if r.byPath[p] != locked {
 		return
 	}
-	if info, err := t.lstat(path.Clean(p)); err == nil && t.setMode(p, info.Mode()|ownerWrite) == nil {
-		t.readOnly.byPath[p] = unlocked
+	if info, err := r.tree.lstat(path.Clean(p)); err == nil && r.tree.setMode(p, info.Mode()|ownerWrite) == nil {
+		r.byPath[p] = unlocked
 	}
 }
 
 // lockAll makes the unlocked directories read-only, as far as they exist.
-func (t *Target) lockAll() (failure error) {
-	defer t.cursor.truncate(0)
-	for p, state := range t.readOnly.byPath {
+func (r *readOnlyDirs) lockAll() (failure error) {
+	defer r.tree.cursor.truncate(0)
+	for p, state := range r.byPath {
 		if state != unlocked {
 			continue
 		}
-		if info, err := t.lstat(path.Clean(p)); err == nil && info.IsDir() && info.Mode()&ownerWrite != 0 {
-			failure = errors.Join(failure, t.setMode(p, info.Mode()&^ownerWrite))
+		if info, err := r.tree.lstat(path.Clean(p)); err == nil && info.IsDir() && info.Mode()&ownerWrite != 0 {
+			failure = errors.Join(failure, r.tree.setMode(p, info.Mode()&^ownerWrite))
 		}
 	}
-	if failure != nil || t.readOnly.journal == "" {
+	if failure != nil || r.journal == "" {
 		return failure
 	}
-	if err := os.Remove(t.readOnly.journal); !errors.Is(err, fs.ErrNotExist) {
+	if err := os.Remove(r.journal); !errors.Is(err, fs.ErrNotExist) {
 		return err
 	}
 	return nil

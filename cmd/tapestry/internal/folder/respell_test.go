@@ -47,7 +47,7 @@ func TestRespellingWaitsForStaleLookup(t *testing.T) {
 			want time.Duration
 		}{{"absent", 0}, {"early", time.Second}, {"late", staleLookupTimeout - time.Second}, {"late", 0}} {
 			began := time.Now()
-			if target.awaitAbsence(c.path); time.Since(began) != c.want {
+			if target.switcher.respeller.awaitAbsence(c.path); time.Since(began) != c.want {
 				t.Errorf("%s: waited %v, want %v", c.path, time.Since(began), c.want)
 			}
 		}

@@ -2,12 +2,9 @@ package folder
 
 import (
 	"cmp"
-	"errors"
-	"fmt"
 	"io/fs"
 	"maps"
 	"path"
-	"path/filepath"
 	"slices"
 	"strings"
 )
@@ -27,21 +24,21 @@ type schedule struct {
 	deletions    []*occupant
 }
 
-func (t *Target) newSchedule() *schedule {
+func newSchedule(p *plan, selected *selection, tree *tree) *schedule {
 	s := new(schedule)
-	swaps := t.findSwaps()
-	for st := range t.steps() {
+	swaps := p.findSwaps(selected)
+	for st := range p.steps() {
 		switch w := enclosing(swaps, st.Path); {
 		case w != nil:
 			w.steps = append(w.steps, st)
-		case t.replace[st.Path] != nil:
+		case p.replace[st.Path] != nil:
 			s.replacements = append(s.replacements, st)
 		default:
 			s.additions = append(s.additions, st)
 		}
 	}
-	s.spellings = t.findAliases()
-	for _, o := range t.deletions {
+	s.spellings = tree.findAliases(p.respelled)
+	for _, o := range p.deletions {
 		switch w := enclosing(swaps, o.path); {
 		case enclosing(s.spellings, o.path) != "":
 			s.aliases = append(s.aliases, o)
@@ -53,7 +50,7 @@ func (t *Target) newSchedule() *schedule {
 			w.content = append(w.content, o)
 		}
 	}
-	s.swaps = t.orderSwaps(swaps)
+	s.swaps = orderSwaps(swaps, tree.readLink, selected.linkTarget)
 	return s
 }
 
@@ -69,7 +66,7 @@ func enclosing[V any](byPath map[string]V, p string) (none V) {
 
 // orderSwaps puts a link after the swaps that its new target depends on, and before those that its
 // old target depends on. Otherwise links come last.
-func (t *Target) orderSwaps(swaps map[string]*swap) (ordered []*swap) {
+func orderSwaps(swaps map[string]*swap, oldLink, newLink func(string) string) (ordered []*swap) {
 	all := slices.SortedFunc(maps.Values(swaps), func(a, b *swap) int {
 		return cmp.Or(slices.Index(creationOrder, a.kind)-slices.Index(creationOrder, b.kind), comparePaths(a.old.path, b.old.path))
 	})
@@ -78,14 +75,14 @@ func (t *Target) orderSwaps(swaps map[string]*swap) (ordered []*swap) {
 		p := w.old.path
 		for _, s := range w.steps {
 			if s.Kind == Link {
-				earlier[p] = append(earlier[p], traverse(s.Path, t.newLink)...)
+				earlier[p] = append(earlier[p], traverse(s.Path, newLink)...)
 			}
 		}
 		for _, o := range w.outgoing() {
 			if o.mode&fs.ModeSymlink == 0 {
 				continue
 			}
-			for _, passed := range traverse(o.path, t.oldLink) {
+			for _, passed := range traverse(o.path, oldLink) {
 				earlier[passed] = append(earlier[passed], p)
 			}
 		}
@@ -108,20 +105,6 @@ func (t *Target) orderSwaps(swaps map[string]*swap) (ordered []*swap) {
 	return ordered
 }
 
-// oldLink returns the target of p on the disk, or "" if it is no link.
-func (t *Target) oldLink(p string) string {
-	target, _ := t.root.Readlink(p)
-	return filepath.ToSlash(target)
-}
-
-// newLink returns the target of p in the manifest, or "" if it is no link.
-func (t *Target) newLink(p string) string {
-	if e := t.entryAt(p); e != nil {
-		return e.Target
-	}
-	return ""
-}
-
 // traverse returns the paths that are looked up to resolve p, as far as they are in the tree.
 func traverse(p string, readLink func(string) string) (passed []string) {
 	dir := ""
@@ -141,43 +124,4 @@ func traverse(p string, readLink func(string) string) (passed []string) {
 		}
 	}
 	return passed
-}
-
-// carryOut changes the tree.
-func (t *Target) carryOut(s *schedule) error {
-	if err := t.deleteAll(slices.Concat(s.aliases, s.abandoned)); err != nil {
-		return err
-	}
-	for _, former := range slices.Sorted(maps.Keys(s.spellings)) {
-		p := s.spellings[former]
-		if err := t.skip(p, t.clearAlias(former, p)); err != nil {
-			return err
-		}
-	}
-	for _, steps := range [][]step{s.additions, s.replacements} {
-		if err := t.require(func() error { return t.createAll(slices.Values(steps)) }); err != nil {
-			return err
-		}
-	}
-	for _, w := range s.swaps {
-		if err := t.require(func() error { return t.swap(w) }); err != nil {
-			return err
-		}
-	}
-	return t.deleteAll(s.deletions)
-}
-
-// require runs a part of the switch on which the rest depends, and returns an error if an entry
-// fails in it. Links do not count where there can be none, or no update would ever complete.
-func (t *Target) require(part func() error) error {
-	before := len(t.report.Failed)
-	if err := part(); err != nil {
-		return err
-	}
-	for _, f := range t.report.Failed[before:] {
-		if !errors.Is(f.err, errNoLinks) {
-			return fmt.Errorf("the update is incomplete: %w", t.failure())
-		}
-	}
-	return nil
 }

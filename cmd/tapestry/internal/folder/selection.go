@@ -1,48 +1,75 @@
 package folder
 
 import (
+	"errors"
 	"slices"
-	"strings"
-	"unicode"
 )
 
-// A selection is a version without its excluded entries.
+// A selection is a version without the entries that are excluded, or that the system cannot
+// represent.
 type selection struct {
+	tree    *tree
+	report  *reporter
+	exclude Exclusions
+
 	entries  []*Entry // in canonical order
 	excluded []*Entry
 	emptied  []*Entry // those of entries that stand for a directory whose content is all excluded
 }
 
-// excludes reports whether the options exclude the path p itself. Where case is ignored, they also
-// exclude the other spellings of what exists.
-func (t *Target) excludes(p string) bool {
-	x := t.options.Exclude
-	if len(x.exact) == 0 {
-		return false
+// newSelection selects all entries of m.
+func newSelection(m *Manifest, exclude Exclusions, tree *tree, report *reporter) *selection {
+	s := &selection{tree: tree, report: report, exclude: exclude, entries: make([]*Entry, len(m.Entries))}
+	for i := range m.Entries {
+		s.entries[i] = &m.Entries[i]
 	}
-	return x.matches(p) || (anyMatches(x.folded, fold(p)) && t.root != nil && t.ignoresCase(p))
-}
-
-// filter applies the exclusions to entries, which are in canonical order.
-func (t *Target) filter(entries []*Entry) (s selection) {
-	if len(t.options.Exclude.exact) == 0 {
-		return selection{entries: entries}
-	}
-	s.add(t.excludes, "", entries)
 	return s
 }
 
+// restrict drops the entries that are excluded, or that this system cannot name.
+func (s *selection) restrict() {
+	if len(s.exclude.exact) > 0 {
+		all := s.entries
+		s.entries = nil
+		s.add("", all)
+	}
+	s.entries = slices.DeleteFunc(s.entries, func(e *Entry) bool {
+		if e.Kind == File {
+			s.report.Files++
+			s.report.Size += e.Size
+		}
+		if representable(e.Path) {
+			return false
+		}
+		s.report.reject(e.Path, errors.New("not a valid file name on this system"))
+		return true
+	})
+}
+
+// excludes reports whether the options exclude the path p itself. Where case is ignored, they also
+// exclude the other spellings of what exists.
+func (s *selection) excludes(p string) bool {
+	x := s.exclude
+	if len(x.exact) == 0 {
+		return false
+	}
+	if x.matches(p) {
+		return true
+	}
+	return anyMatches(x.folded, fold(p)) && s.tree.root != nil && s.tree.ignoresCase(p)
+}
+
 // add filters the entries below the directory p.
-func (s *selection) add(excludes func(string) bool, p string, entries []*Entry) {
+func (s *selection) add(p string, entries []*Entry) {
 	before := len(s.entries)
 	for name, group := range children(p, entries) {
 		switch child := join(p, name); {
-		case excludes(child):
+		case s.excludes(child):
 			s.excluded = append(s.excluded, group...)
 		case group[0].Path == child:
 			s.entries = append(s.entries, group[0])
 		default:
-			s.add(excludes, child, group)
+			s.add(child, group)
 		}
 	}
 	if p != "" && len(s.entries) == before {
@@ -52,65 +79,37 @@ func (s *selection) add(excludes func(string) bool, p string, entries []*Entry) 
 	}
 }
 
-// keepExcluded reports and removes the excluded ones of names, the sorted content of dir.
-func (c *comparison) keepExcluded(dir string, names []string) []string {
-	if len(c.options.Exclude.exact) == 0 {
-		return names
+// entryAt returns the entry with the path p, or nil.
+func (s *selection) entryAt(p string) *Entry {
+	if i, ok := slices.BinarySearchFunc(s.entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) }); ok {
+		return s.entries[i]
 	}
-	return slices.DeleteFunc(names, func(name string) bool {
-		p := join(dir, name)
-		if reserved(name) || !c.excludes(p) {
-			return false
-		}
-		c.keepsExcluded = true
-		c.report.Excluded = append(c.report.Excluded, p)
-		return true
-	})
+	return nil
 }
 
-// ignoresCase reports whether p exists, and can also be reached by another spelling.
-func (t *Target) ignoresCase(p string) bool {
-	if _, err := t.lstat(p); err != nil {
-		return false
+// entriesBelow returns the entries in the directory p, at any depth.
+func (s *selection) entriesBelow(p string) []*Entry {
+	start, found := slices.BinarySearchFunc(s.entries, p, func(e *Entry, p string) int { return comparePaths(e.Path, p) })
+	if found {
+		start++
 	}
-	dir, name := split(p)
-	other := strings.Map(invertCase, name)
-	if other == name {
-		return dir != "" && t.ignoresCase(dir)
+	end := start
+	for end < len(s.entries) && below(s.entries[end].Path, p) {
+		end++
 	}
-	if _, err := t.lstat(join(dir, other)); err != nil {
-		return false
-	}
-	names, err := t.list(dir)
-	return err != nil || !slices.Contains(names, other) || !slices.Contains(names, name)
+	return s.entries[start:end]
 }
 
-func invertCase(r rune) rune {
-	if unicode.IsUpper(r) {
-		return unicode.ToLower(r)
-	}
-	return unicode.ToUpper(r)
+// listsDir reports whether the version has a directory at p.
+func (s *selection) listsDir(p string) bool {
+	e := s.entryAt(p)
+	return len(s.entriesBelow(p)) > 0 || (e != nil && e.Kind == Dir)
 }
 
-// recordExcluded leaves the record of the excluded paths as it is. past is the part of the history
-// that they have.
-func (c *comparison) recordExcluded(past history) {
-	c.older = append(c.older, past...)
-	found := make(map[*Entry]bool)
-	if len(c.emptied) > 0 {
-		for _, e := range c.found {
-			found[e] = true
-		}
+// linkTarget returns the target of p in the manifest, or "" if it is no link.
+func (s *selection) linkTarget(p string) string {
+	if e := s.entryAt(p); e != nil {
+		return e.Target
 	}
-	for _, e := range c.emptied {
-		if !found[e] {
-			c.older = append(c.older, *e)
-		}
-	}
-	c.found = append(c.found, c.excluded...)
-	for _, e := range c.excluded {
-		c.report.Excluded = append(c.report.Excluded, topMatch(e.Path, c.excludes))
-	}
-	slices.SortFunc(c.report.Excluded, comparePaths)
-	c.report.Excluded = slices.Compact(c.report.Excluded)
+	return ""
 }

@@ -58,17 +58,18 @@ func stampOf(o *occupant, e *Entry) stamp {
 // A stampSet saves an update from reading the files that it keeps. It never decides that a file may
 // be deleted or replaced.
 type stampSet struct {
+	tree    *tree
 	current map[stamp]bool // false for the recorded stamps that this run has not seen
 	written time.Time      // of the latest call of addWritten
 }
 
-func decodeStamps(encoded []byte) stampSet {
+// load starts the set from the result of an earlier run's encode.
+func (s *stampSet) load(encoded []byte) {
 	const size = len(stamp{})
-	s := stampSet{current: make(map[stamp]bool, len(encoded)/size)}
+	s.current = make(map[stamp]bool, len(encoded)/size)
 	for ; len(encoded) >= size; encoded = encoded[size:] {
 		s.current[stamp(encoded)] = false
 	}
-	return s
 }
 
 // encode returns the stamps that this run has seen. It first waits until any further write would
@@ -109,35 +110,26 @@ func (s *stampSet) addWritten(o *occupant, e *Entry) {
 	}
 }
 
-// identify is like read for an occupant that may equal e, but uses and adds stamps.
-func (t *Target) identify(o *occupant, e *Entry) error {
+// identify is like tree.read for an occupant that may equal e, but uses and adds stamps.
+func (s *stampSet) identify(o *occupant, e *Entry) error {
 	if e.Kind != File {
-		return t.read(o)
+		return s.tree.read(o)
 	}
-	if t.stamps.confirm(o, e) {
+	if s.confirm(o, e) {
 		o.sum = e.SHA256
 		return nil
 	}
 	began := time.Now()
-	err := t.read(o)
+	err := s.tree.read(o)
 	if o.equals(*e) {
-		t.stamps.addRead(o, e, began)
+		s.addRead(o, e, began)
 	}
 	return err
 }
 
 // stampWritten adds the stamp of an entry that has just been put in place.
-func (t *Target) stampWritten(e *Entry) {
-	if o, err := t.examine(e.Path); err == nil && e.Kind == File {
-		t.stamps.addWritten(o, e)
+func (s *stampSet) stampWritten(e *Entry) {
+	if o, err := s.tree.examine(e.Path); err == nil && e.Kind == File {
+		s.addWritten(o, e)
 	}
-}
-
-// restamp calls change, which alters the mode or the times of p, and renews the stamp that p had.
-func (t *Target) restamp(p string, change func() error) error {
-	e := t.entryAt(p)
-	if o, err := t.examine(p); e != nil && err == nil && t.stamps.confirm(o, e) {
-		defer t.stampWritten(e)
-	}
-	return change()
 }

@@ -37,19 +37,19 @@ func newSwap(old *occupant, kind Kind) *swap {
 func (w *swap) outgoing() []*occupant { return append(slices.Clip(w.content), w.old) }
 
 // findSwaps returns the swaps of the plan by path, without their content and steps.
-func (t *Target) findSwaps() map[string]*swap {
+func (p *plan) findSwaps(selected *selection) map[string]*swap {
 	swaps := make(map[string]*swap)
-	for p, o := range t.replace {
-		switch e := t.entryAt(p); {
+	for name, o := range p.replace {
+		switch e := selected.entryAt(name); {
 		case o.gone: // It was in the way of a staging directory.
 		case e == nil:
-			swaps[p] = newSwap(o, Dir)
+			swaps[name] = newSwap(o, Dir)
 		case e.Kind != File || !o.mode.IsRegular():
-			swaps[p] = newSwap(o, e.Kind)
+			swaps[name] = newSwap(o, e.Kind)
 		}
 	}
-	for _, o := range t.deletions {
-		if e := t.entryAt(o.path); e != nil {
+	for _, o := range p.deletions {
+		if e := selected.entryAt(o.path); e != nil {
 			swaps[o.path] = newSwap(o, e.Kind)
 		}
 	}
@@ -58,7 +58,7 @@ func (t *Target) findSwaps() map[string]*swap {
 
 // recordDetours adds what may be under the temporary names to the older entries. After a crash, the
 // next update thus reuses and deletes it like any earlier version.
-func (t *Target) recordDetours(swaps []*swap) {
+func (p *plan) recordDetours(swaps []*swap) {
 	detours := make(map[string]detour)
 	var entries []Entry
 	for _, w := range swaps {
@@ -71,65 +71,65 @@ func (t *Target) recordDetours(swaps []*swap) {
 			entries = append(entries, *s.Entry)
 		}
 	}
-	for _, some := range [][]Entry{t.older, entries} {
+	for _, some := range [][]Entry{p.older, entries} {
 		for _, e := range some {
-			if p := enclosing(detours, e.Path).apply(e.Path); p != e.Path {
-				e.Path = p
-				t.older = append(t.older, e)
+			if moved := enclosing(detours, e.Path).apply(e.Path); moved != e.Path {
+				e.Path = moved
+				p.older = append(p.older, e)
 			}
 		}
 	}
 }
 
 // forgetDetours reverts recordDetours for the temporary names that are gone.
-func (t *Target) forgetDetours(swaps []*swap) {
+func (p *plan) forgetDetours(swaps []*swap, report *reporter) {
 	gone := make(map[string]bool)
 	for _, w := range swaps {
-		gone[w.detour.to] = w.old.gone && !t.failed
+		gone[w.detour.to] = w.old.gone && !report.failed
 	}
-	t.older = slices.DeleteFunc(t.older, func(e Entry) bool { return enclosing(gone, e.Path) })
+	p.older = slices.DeleteFunc(p.older, func(e Entry) bool { return enclosing(gone, e.Path) })
 }
 
 // swap carries out w. The old entry stays unless the new one is complete.
-func (t *Target) swap(w *swap) error {
-	create := func() error { return t.createAll(slices.Values(w.steps)) }
-	remove := func() error { return t.deleteAll(w.outgoing()) }
+func (sw *switcher) swap(w *swap) error {
+	create := func() error { return sw.writer.createAll(slices.Values(w.steps)) }
+	remove := func() error { return sw.writer.deleteAll(w.outgoing()) }
 	if w.detour == (detour{}) {
 		return create()
 	}
-	if err := t.require(func() error { return t.cursor.divert(w.detour, create) }); err != nil {
+	if err := sw.report.require(func() error { return sw.tree.cursor.divert(w.detour, create) }); err != nil {
 		return err
 	}
-	if _, err := t.examine(w.detour.to); err != nil { // It is a link, and its failure has been reported.
+	if _, err := sw.tree.examine(w.detour.to); err != nil { // It is a link, and its failure has been reported.
 		return nil
 	}
 	testHookStep()
-	if err := t.checkOutgoing(w); err != nil {
-		return t.skip(w.old.path, err)
+	if err := sw.checkOutgoing(w); err != nil {
+		return sw.report.skip(w.old.path, err)
 	}
-	if t.exchange(w.detour) == nil {
-		return t.cursor.divert(w.detour, remove)
+	if sw.tree.exchange(w.detour) == nil {
+		return sw.tree.cursor.divert(w.detour, remove)
 	}
 	if err := remove(); err != nil {
 		return err
 	}
-	dir, name, err := t.cursor.parent(w.old.path, nil)
+	dir, name, err := sw.tree.cursor.parent(w.old.path, nil)
 	if err == nil {
-		err = t.takePlace(dir, w.old.path, func() error { return dir.Rename(path.Base(w.detour.to), name) })
+		err = sw.writer.takePlace(dir, w.old.path, func() error { return dir.Rename(path.Base(w.detour.to), name) })
 	}
-	return t.skip(w.old.path, err)
+	return sw.report.skip(w.old.path, err)
 }
 
 // checkOutgoing returns a [*ConflictError] if w would take away more than was planned.
-func (t *Target) checkOutgoing(w *swap) error {
+func (sw *switcher) checkOutgoing(w *swap) error {
 	planned := make(map[string]bool)
 	conflicts := new(ConflictError)
 	for _, o := range w.outgoing() {
 		planned[o.path] = true
 		var names []string
-		info, err := t.lstat(o.path)
+		info, err := sw.tree.lstat(o.path)
 		if err == nil && info.IsDir() {
-			names, err = t.list(o.path)
+			names, err = sw.tree.list(o.path)
 		}
 		switch {
 		case errors.Is(err, fs.ErrNotExist):
@@ -148,7 +148,7 @@ func (t *Target) checkOutgoing(w *swap) error {
 }
 
 // exchange swaps the two ends of d atomically.
-func (t *Target) exchange(d detour) error {
+func (t *tree) exchange(d detour) error {
 	parent, name := split(d.from)
 	dir, err := t.openDir(parent)
 	if err != nil {

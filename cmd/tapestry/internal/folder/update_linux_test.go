@@ -72,7 +72,9 @@ func TestStampsFollowOwnChanges(t *testing.T) {
 	for range 2 {
 		for _, e := range []Entry{file("a", "1"), file("b", "22")} {
 			record, o := r.inspect(e)
-			if stamps := decodeStamps(record.Stamps); !stamps.confirm(o, &e) && o.inode.tick() == fineTick {
+			var stamps stampSet
+			stamps.load(record.Stamps)
+			if !stamps.confirm(o, &e) && o.inode.tick() == fineTick {
 				t.Errorf("%s has no stamp", e.Path)
 			}
 		}

@@ -216,10 +216,9 @@ func TestPeakGrowth(t *testing.T) {
 		"renamed":       {[]*blob{{entries: []*Entry{c}, moved: true}}, true, 0},
 		"sparse source": {[]*blob{{entries: []*Entry{c}, source: &occupant{allocated: 7}}}, false, 7},
 	} {
-		target := Target{deferred: test.deferred, volumes: volumes{{}}}
-		target.blobs = test.blobs
-		target.replace = map[string]*occupant{"a": {allocated: 100}, "b": {allocated: 30}}
-		if got := target.peakGrowth(0); got != test.want {
+		p := plan{deferred: test.deferred, blobs: test.blobs}
+		p.replace = map[string]*occupant{"a": {allocated: 100}, "b": {allocated: 30}}
+		if got := p.peakGrowth(0, volumes{{}}, nil); got != test.want {
 			t.Errorf("%s: %d bytes, want %d", name, got, test.want)
 		}
 	}
@@ -338,7 +337,7 @@ func TestInheritedPermissions(t *testing.T) {
 		must(t, os.Chmod(filepath.Join(r.dir, "a"), c.old))
 		must(t, os.Chmod(filepath.Join(r.dir, "b"), c.old))
 		target := r.prepare(src)
-		for _, o := range target.replace {
+		for _, o := range target.plan.replace {
 			o.owner.user += c.stranger
 			o.owner.group += c.stranger
 		}
@@ -383,7 +382,7 @@ func TestStrangerDoesNotInheritPrivateFile(t *testing.T) {
 	must(t, os.Chmod(filepath.Join(src, "key"), 0o600))
 	r := &replica{t, build(t, "key", "bait"), Options{Force: true, Records: t.TempDir()}}
 	target := r.prepare(src)
-	target.replace["key"].owner.user++
+	target.plan.replace["key"].owner.user++
 	supply(t, src, target)
 	must(t, errors.Join(target.Finish(), target.Close()))
 	info, err := os.Stat(filepath.Join(r.dir, "key"))
@@ -394,9 +393,9 @@ func TestStrangerDoesNotInheritPrivateFile(t *testing.T) {
 }
 
 func TestPermissionErrorNamesLocalCopy(t *testing.T) {
-	var target Target
-	target.reject("a", &fs.PathError{Err: syscall.EACCES})
-	if err := target.failure(); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "local copy") {
+	var report reporter
+	report.reject("a", &fs.PathError{Err: syscall.EACCES})
+	if err := report.failure(); !errors.Is(err, fs.ErrPermission) || !strings.Contains(err.Error(), "local copy") {
 		t.Errorf("failure = %v", err)
 	}
 }

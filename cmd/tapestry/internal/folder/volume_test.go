@@ -26,11 +26,12 @@ func TestMountHasItsOwnStagingAndSpace(t *testing.T) {
 	r := newReplica(t, build(t, "disk/old", "old"))
 	next := build(t, "a", "1", "disk/d/b", "333", "disk/twin", "1")
 	target := r.prepare(next)
-	if inner, top := target.peakGrowth(0), target.peakGrowth(1); inner != 4 || top != 1 {
+	growth := func(device uint64) int64 { return target.plan.peakGrowth(device, target.tree.volumes, target.hints) }
+	if inner, top := growth(0), growth(1); inner != 4 || top != 1 {
 		t.Errorf("the disk needs %d bytes, and the top %d", inner, top)
 	}
 	supply(t, next, target)
-	if staged, err := target.list("disk/" + staging); len(staged) != 2 {
+	if staged, err := target.tree.list("disk/" + staging); len(staged) != 2 {
 		t.Errorf("the disk has staged %q, %v", staged, err)
 	}
 	must(t, target.Close())
