@@ -55,7 +55,8 @@ func (r *replica) replaces(k *link) bool {
 	if r.link.since.After(k.status.AliveAt) { // r is new, or has had an outage too.
 		return k.status.TimedOut && answered.Sub(r.link.since) >= mux.ServerTimeout
 	}
-	return k.status.TimedOut || (!k.replica.listed && !k.status.Draining && time.Since(k.since) >= minOutage)
+	vanished := !k.replica.listed && !k.status.Draining
+	return k.status.TimedOut || (vanished && time.Since(k.since) >= minOutage)
 }
 
 // probeAll pings the responsive replicas, which shows whether this host is still connected.

@@ -38,7 +38,10 @@ func (b *requestBody) update(change func()) error {
 	b.mu.Lock()
 	change()
 	source := b.source
-	due := source != nil && ((b.closed && (b.read || b.released)) || (b.released && !b.sent))
+	retryable := !b.read && !b.released
+	abandoned := b.released && !b.sent // No http.Transport will close it.
+	finished := (b.closed && !retryable) || abandoned
+	due := source != nil && finished
 	if due {
 		b.source = nil
 	}

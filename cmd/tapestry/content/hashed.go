@@ -69,7 +69,8 @@ func (h *hashed) set(at time.Time, right bool) { h.record(at, Inode{}, right) }
 func (h *hashed) record(at time.Time, seen Inode, right bool) {
 	h.mu.Lock()
 	defer h.mu.Unlock()
-	if !right || !at.Equal(h.at) || (seen != (Inode{}) && seen != h.inode) {
+	replaced := seen != (Inode{}) && seen != h.inode
+	if !right || !at.Equal(h.at) || replaced {
 		h.inode = Inode{}
 	}
 	h.at = at

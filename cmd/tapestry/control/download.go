@@ -188,7 +188,9 @@ func readFrame(in io.Reader, buf []byte, items int) (kind byte, f Frame, err err
 	if err := binary.Read(in, binary.BigEndian, &h); err != nil {
 		return 0, f, err
 	}
-	if int64(h.Length) > int64(len(buf)) || h.Kind > frameEnd || (h.Kind < frameAbort && int64(h.Item) >= int64(items)) {
+	tooLong := int64(h.Length) > int64(len(buf))
+	unknownItem := h.Kind < frameAbort && int64(h.Item) >= int64(items)
+	if tooLong || h.Kind > frameEnd || unknownItem {
 		return 0, f, errors.New("daemon response: malformed frame")
 	}
 	data := buf[:h.Length]

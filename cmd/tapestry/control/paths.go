@@ -31,7 +31,9 @@ func ParsePath(arg string) (string, error) {
 	if err != nil {
 		return "", err
 	}
-	if (u.Host != "" && u.Host != "localhost") || u.RawQuery != "" || u.Fragment != "" || u.Path == "" {
+	isLocal := u.Host == "" || u.Host == "localhost"
+	hasOnlyPath := u.Path != "" && u.RawQuery == "" && u.Fragment == ""
+	if !isLocal || !hasOnlyPath {
 		return "", fmt.Errorf("%q: want file:///PATH, with %%3F for ? and %%23 for #", arg)
 	}
 	return filepath.Clean(u.Path), nil

@@ -134,8 +134,9 @@ func (f *Forwarder) checkListeners() {
 type listenerTable map[netip.AddrPort]bool
 
 func (t listenerTable) accepts(a netip.AddrPort) bool {
-	return t[a] || t[netip.AddrPortFrom(netip.IPv6Unspecified(), a.Port())] ||
-		(a.Addr().Is4() && t[netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())])
+	onAll := t[netip.AddrPortFrom(netip.IPv6Unspecified(), a.Port())]
+	onAllIPv4 := t[netip.AddrPortFrom(netip.IPv4Unspecified(), a.Port())]
+	return t[a] || onAll || (a.Addr().Is4() && onAllIPv4)
 }
 
 // check checks the backend once. socket is valid if the socket table should be watched for it.

@@ -47,12 +47,15 @@ func Check(at string) error {
 	return err
 }
 
+// isHTTP reports whether u is an HTTP or HTTPS URL with a host.
+func isHTTP(u *url.URL) bool { return u.Host != "" && (u.Scheme == "http" || u.Scheme == "https") }
+
 // endpoint resolves at to a URL. It is called for each request, because the address can change when
 // Kubo restarts.
 func endpoint(at string) (*url.URL, error) {
 	if strings.Contains(at, "://") {
 		u, err := url.Parse(at)
-		if err != nil || u.Host == "" || (u.Scheme != "http" && u.Scheme != "https") {
+		if err != nil || !isHTTP(u) {
 			return nil, fmt.Errorf("%q: want a URL such as http://127.0.0.1:5001", at)
 		}
 		return u, nil

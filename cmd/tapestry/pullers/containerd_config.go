@@ -97,8 +97,9 @@ func (s *criSection) needsLocalPull() bool {
 			return true
 		}
 	}
-	return s.LocalPull || s.SyncFS || (s.MaxDownloads != nil && *s.MaxDownloads != 3) ||
-		(s.Registry != nil && len(s.Registry.Configs)+len(s.Registry.Auths) > 0)
+	setsMaxDownloads := s.MaxDownloads != nil && *s.MaxDownloads != 3
+	configuresRegistries := s.Registry != nil && len(s.Registry.Configs)+len(s.Registry.Auths) > 0
+	return s.LocalPull || s.SyncFS || setsMaxDownloads || configuresRegistries
 }
 
 // location identifies a registry table.

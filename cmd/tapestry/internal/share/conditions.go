@@ -35,10 +35,16 @@ func (s *Service) Conditions() (all []health.Condition) {
 	return all
 }
 
+// isChanging reports whether a request is replacing sh, or has replaced or removed it.
+func (s *Service) isChanging(sh *sharedFolder) bool {
+	r := s.shares.replacing.Load()
+	return (r != nil && r.Dir == sh.Dir) || s.shares.at(sh.manifest) != sh
+}
+
 // conditionOf returns what is wrong with a share, if anything.
 func (s *Service) conditionOf(sh *sharedFolder) (c health.Condition, ok bool) {
-	if r := s.shares.replacing.Load(); !sh.lost && ((r != nil && r.Dir == sh.Dir) || s.shares.at(sh.manifest) != sh) {
-		return c, false // A request is changing it.
+	if !sh.lost && s.isChanging(sh) {
+		return c, false
 	}
 	c = health.Condition{Subject: sh.Dir, Severity: health.Error}
 	switch {

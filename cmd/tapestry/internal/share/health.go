@@ -134,7 +134,9 @@ func (s *Service) probeShares(ctx context.Context) {
 	for _, sh := range s.shares.all() {
 		g := sh.Current.GUID
 		gone := s.watch.stateOf(g) == suspended
-		if (gone && s.isBack(sh)) || (!gone && failed) {
+		returned := gone && s.isBack(sh)
+		mayHaveGone := !gone && failed
+		if returned || mayHaveGone {
 			s.reconcile(ctx, []tapestry.GUID{g})
 		}
 		if gone != (s.watch.stateOf(g) == suspended) { // The files follow their folder.
