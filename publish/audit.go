@@ -30,6 +30,21 @@ const (
 	minHolders = 2
 )
 
+// audits schedules the placement audits of single objects.
+type audits struct {
+	space     idspace.Space
+	roots     int
+	trusting  bool
+	served    *pointers.Served
+	directory Directory
+
+	timers    *timers
+	departure *departure
+
+	scheduled []scheduledAudit // sorted by due time; at most one per object
+	next      mono.Time        // earliest start of the next audit
+}
+
 // scheduledAudit is a pending placement audit of one object.
 type scheduledAudit struct {
 	due      mono.Time
@@ -48,27 +63,27 @@ type Directory interface {
 	Doubts(e env.Env, root, key idspace.ID) bool
 }
 
-// auditImplausibleRoots schedules an audit of each key of pub whose acknowledgement came from a
+// addImplausibleRoots schedules an audit of each key of pub whose acknowledgement came from a
 // node that is too far from the key to be its root.
-func (p *Publisher) auditImplausibleRoots(e env.Env, pub *publication) {
-	if p.cfg.Trusting || pub.withdrawn {
+func (as *audits) addImplausibleRoots(e env.Env, pub *publication) {
+	if as.trusting || pub.withdrawn {
 		return
 	}
 	var salts []int
 	for salt, at := range pub.roots {
-		if p.Directory.Doubts(e, at.id, p.cfg.Space.Salted(pub.objects[0], salt, p.cfg.Roots)) {
+		if as.directory.Doubts(e, at.id, as.space.Salted(pub.objects[0], salt, as.roots)) {
 			salts = append(salts, salt)
 		}
 	}
 	if len(salts) > 0 {
-		p.scheduleAudit(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, auditDelay/2+randomDuration(e, auditDelay))
+		as.schedule(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, auditDelay/2+randomDuration(e, auditDelay))
 	}
 }
 
-// auditUnansweredRoots schedules an immediate audit of those keys of pub whose roots have not
+// addUnansweredRoots schedules an immediate audit of those keys of pub whose roots have not
 // replied. It does so only once per publication.
-func (p *Publisher) auditUnansweredRoots(e env.Env, pub *publication) {
-	if p.cfg.Trusting || pub.withdrawn || pub.audited {
+func (as *audits) addUnansweredRoots(e env.Env, pub *publication) {
+	if as.trusting || pub.withdrawn || pub.audited {
 		return
 	}
 	pub.audited = true
@@ -78,94 +93,75 @@ func (p *Publisher) auditUnansweredRoots(e env.Env, pub *publication) {
 			salts = append(salts, salt)
 		}
 	}
-	p.scheduleAudit(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, 0)
+	as.schedule(e, scheduledAudit{key: pub.key(pub.objects[0]), salts: salts}, 0)
 }
 
-// scheduleAudit schedules the audit l after the given delay. If an audit of the same object is
+// schedule schedules the audit l after the given delay. If an audit of the same object is
 // already scheduled, the two are merged and run at the earlier time.
-func (p *Publisher) scheduleAudit(e env.Env, l scheduledAudit, in time.Duration) {
+func (as *audits) schedule(e env.Env, l scheduledAudit, in time.Duration) {
 	l.due = e.Now().Add(in)
-	if i := slices.IndexFunc(p.audits, func(o scheduledAudit) bool { return o.key == l.key }); i >= 0 {
-		l.due = min(l.due, p.audits[i].due)
-		if !slices.Equal(l.salts, p.audits[i].salts) {
+	if i := slices.IndexFunc(as.scheduled, func(o scheduledAudit) bool { return o.key == l.key }); i >= 0 {
+		l.due = min(l.due, as.scheduled[i].due)
+		if !slices.Equal(l.salts, as.scheduled[i].salts) {
 			l.salts = nil
 		}
-		p.audits = slices.Delete(p.audits, i, i+1)
+		as.scheduled = slices.Delete(as.scheduled, i, i+1)
 	}
-	at, _ := slices.BinarySearchFunc(p.audits, l.due+1, func(l scheduledAudit, t mono.Time) int { return cmp.Compare(l.due, t) })
-	p.audits = slices.Insert(p.audits, at, l)
-	p.armAudit(e)
+	at, _ := slices.BinarySearchFunc(as.scheduled, l.due+1, func(l scheduledAudit, t mono.Time) int { return cmp.Compare(l.due, t) })
+	as.scheduled = slices.Insert(as.scheduled, at, l)
+	as.arm(e)
 }
 
-// armAudit sets the timer for the next audit, keeping at least auditInterval between audits.
-func (p *Publisher) armAudit(e env.Env) {
-	if len(p.audits) > 0 {
-		p.arm(e, timerAudit, max(p.audits[0].due, p.nextAudit))
+// arm sets the timer for the next audit, keeping at least auditInterval between audits.
+func (as *audits) arm(e env.Env) {
+	if len(as.scheduled) > 0 {
+		as.timers.arm(e, timerAudit, max(as.scheduled[0].due, as.next))
 	}
 }
 
-// onAuditTimer starts the next due audit, skipping objects that are no longer served.
-func (p *Publisher) onAuditTimer(e env.Env) {
-	if e.Congested() && len(p.audits) > 0 && e.Now().Sub(p.audits[0].due) < maxAuditDeferral {
-		p.nextAudit = e.Now().Add(recheckDelay)
+// onTimer starts the next due audit, skipping objects that are no longer served.
+func (as *audits) onTimer(e env.Env) {
+	if e.Congested() && len(as.scheduled) > 0 && e.Now().Sub(as.scheduled[0].due) < maxAuditDeferral {
+		as.next = e.Now().Add(recheckDelay)
 	}
-	for len(p.audits) > 0 && max(p.audits[0].due, p.nextAudit) <= e.Now() {
-		l := p.audits[0]
-		p.audits = slices.Delete(p.audits, 0, 1)
-		if o := p.Served.Find(l.key); o == nil || !o.Signed() || p.leaving != nil || p.left {
+	for len(as.scheduled) > 0 && max(as.scheduled[0].due, as.next) <= e.Now() {
+		l := as.scheduled[0]
+		as.scheduled = slices.Delete(as.scheduled, 0, 1)
+		if o := as.served.Find(l.key); o == nil || !o.Signed() || as.departure.isLeavingOrGone() {
 			continue
 		}
 		if l.salts == nil {
-			l.salts = p.allSalts()
+			l.salts = as.allSalts()
 		}
 		e.Post(&env.Survey{GUID: l.key.GUID, App: l.key.App, Salts: l.salts, Before: l.failures})
-		p.nextAudit = e.Now().Add(auditInterval)
+		as.next = e.Now().Add(auditInterval)
 	}
-	p.armAudit(e)
+	as.arm(e)
 }
 
-// OnSurveyed handles the result of a placement audit, which checks that the nodes closest to an
-// object's keys hold this node's pointer. If enough nodes near a key hold it, that key's root
-// counts as having acknowledged. The audit is repeated later if a pointer was missing (package
-// placement stores it in the meantime), or if no node responded for some key.
-func (p *Publisher) OnSurveyed(e env.Env, m *env.Surveyed) {
-	missing := slices.ContainsFunc(m.Roots, func(r env.Surrounding) bool { return len(r.Lack) > 0 })
-	if missing {
-		p.extraSamples = min(p.extraSamples+samplesPerMiss, maxExtraSamples)
-	}
-	if m.Sample {
-		p.onSampled(e, m)
-		return
-	}
+// repeatIfNeeded schedules another audit unless the result m is conclusive. pub is the object's
+// running publication, or nil.
+func (as *audits) repeatIfNeeded(e env.Env, m *env.Surveyed, pub *publication) {
 	key := pointers.Key{GUID: m.GUID, App: m.App}
-	if pub := p.singles[key]; pub != nil && !pub.withdrawn {
-		p.countAudited(e, pub, m)
-	}
+	missing := foundMissing(m)
 	unanswered := slices.ContainsFunc(m.Salts, func(salt int) bool { return len(m.Roots[salt].Have)+len(m.Roots[salt].Lack) == 0 })
-	pub := p.singles[key]
 	switch {
 	case pub != nil && len(pub.waiters) > 0:
-		p.scheduleAudit(e, scheduledAudit{key: key}, recheckDelay)
-	case missing && len(m.Salts) < p.cfg.Roots: // a pointer was missing, so audit the other keys too
-		p.scheduleAudit(e, scheduledAudit{key: key}, recheckDelay)
+		as.schedule(e, scheduledAudit{key: key}, recheckDelay)
+	case missing && len(m.Salts) < as.roots: // a pointer was missing, so audit the other keys too
+		as.schedule(e, scheduledAudit{key: key}, recheckDelay)
 	case missing || unanswered || pub != nil:
-		p.scheduleAudit(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+randomDuration(e, auditRetryDelay))<<m.Before)
+		as.schedule(e, scheduledAudit{key: key, failures: min(m.Before+1, maxAuditDoublings)}, (auditRetryDelay/2+randomDuration(e, auditRetryDelay))<<m.Before)
 	}
 }
 
-// countAudited counts a root as acknowledged if minHolders nodes near its key hold the pointer.
-func (p *Publisher) countAudited(e env.Env, pub *publication, m *env.Surveyed) {
-	for salt, r := range m.Roots {
-		if at := &pub.roots[salt]; !at.answered && len(r.Have) >= minHolders {
-			at.answered, at.id = true, r.Have[0]
-			p.count(pub, 0, true)
-		}
-	}
-	p.evaluate(e, pub)
+// foundMissing reports whether an audit has found a node that lacks the pointer.
+func foundMissing(m *env.Surveyed) bool {
+	return slices.ContainsFunc(m.Roots, func(r env.Surrounding) bool { return len(r.Lack) > 0 })
 }
 
-func (p *Publisher) allSalts() (all []int) {
-	for salt := range p.cfg.Roots {
+func (as *audits) allSalts() (all []int) {
+	for salt := range as.roots {
 		all = append(all, salt)
 	}
 	return all

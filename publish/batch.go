@@ -26,11 +26,11 @@ const (
 // An object may also have a single-object publication running. If one is a publish and the other a
 // withdrawal, the batch cancels the single-object publication. Otherwise the single-object
 // publication continues, and takes a higher sequence number if it meets the batch's record.
-func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, until mono.Time) *pointers.Batch {
-	p.begin(pub)
-	rec := p.record(pub)
+func (ps *publications) beginBatch(e env.Env, pub *publication, part *batch.Part, until mono.Time) *pointers.Batch {
+	ps.begin(pub)
+	rec := ps.signer.record(pub)
 	part.Commit(rec)
-	signed := p.sign(e, rec)
+	signed := ps.signer.sign(e, rec)
 	served := &pointers.Batch{App: pub.app, Sequence: pub.sequence}
 	if len(pub.objects) > 1 { // The record of one object cannot be renewed, so it is signed again.
 		served.Record = rec
@@ -39,58 +39,53 @@ func (p *Publisher) beginBatch(e env.Env, pub *publication, part *batch.Part, un
 	for i, guid := range pub.objects {
 		pub.index[guid] = int32(i)
 		key := pub.key(guid)
-		if old := p.singles[key]; old != nil && old.withdrawn != pub.withdrawn {
-			p.supersede(e, old)
+		if old := ps.singles[key]; old != nil && old.withdrawn != pub.withdrawn {
+			ps.supersede(e, old)
 		}
-		if o := p.Served.Find(key); o != nil && !pub.withdrawn {
+		if o := ps.served.Find(key); o != nil && !pub.withdrawn {
 			pub.tallies[i].object = o
-			p.Served.MoveToBatch(o, served)
+			ps.served.MoveToBatch(o, served)
 		}
 	}
-	p.batches[pub.sequence.Counter] = pub
+	ps.batches[pub.sequence.Counter] = pub
 	if !pub.withdrawn {
 		pub.served = served
 	}
-	p.Placement.Serve(e, pub.sequence.Counter, signed, part, until)
+	ps.placement.Serve(e, pub.sequence.Counter, signed, part, until)
 	return served
 }
 
 // build builds a batch from objects that were already in a valid batch, so it cannot fail.
-func (p *Publisher) build(guids []idspace.ID) *batch.Part {
-	part, err := batch.Build(p.cfg.Space, guids, p.cfg.Roots)
+func (ps *publications) build(guids []idspace.ID) *batch.Part {
+	part, err := batch.Build(ps.space, guids, ps.roots)
 	if err != nil {
 		panic(fmt.Sprintf("publish: %v", err))
 	}
 	return part
 }
 
-// OnPlaced records whether an object of a batch has arrived at one of its roots. It is called from
-// within package placement, so any follow-up work is deferred to a timer.
-func (p *Publisher) OnPlaced(e env.Env, counter uint64, guid idspace.ID, placed bool) {
-	pub := p.batches[counter]
-	if pub == nil {
-		return
-	}
-	p.count(pub, pub.index[guid], placed)
-	if pub.undecided == 0 || pub.unanswered == 0 {
-		p.arm(e, timerBatches, e.Now())
+// onBatches evaluates the batches in flight, oldest first.
+func (ps *publications) onBatches(e env.Env) {
+	for _, counter := range slices.Sorted(maps.Keys(ps.batches)) {
+		ps.evaluate(e, ps.batches[counter])
 	}
 }
 
-// onBatches evaluates the batches in flight, oldest first.
-func (p *Publisher) onBatches(e env.Env) {
-	for _, counter := range slices.Sorted(maps.Keys(p.batches)) {
-		p.evaluate(e, p.batches[counter])
+// batchWaiters returns the waiters of all batches, oldest batch first.
+func (ps *publications) batchWaiters() (all []*waiter) {
+	for _, counter := range slices.Sorted(maps.Keys(ps.batches)) {
+		all = append(all, ps.batches[counter].waiters...)
 	}
+	return all
 }
 
 // addFailures fills in the failed objects of a batch in the outcome o. o.Missing lists the objects
 // that too few roots acknowledged. o.Superseded lists the objects for which a later call has
 // reversed this publish or withdrawal.
-func (p *Publisher) addFailures(pub *publication, o *env.Outcome) {
-	o.Missing, o.Superseded = p.missing(pub), pub.superseded
+func (ps *publications) addFailures(pub *publication, o *env.Outcome) {
+	o.Missing, o.Superseded = ps.missing(pub), pub.superseded
 	for _, guid := range pub.objects {
-		if p.Served.Has(pub.key(guid)) == pub.withdrawn {
+		if ps.served.Has(pub.key(guid)) == pub.withdrawn {
 			o.Superseded = append(o.Superseded, guid)
 		}
 	}

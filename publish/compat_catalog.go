@@ -25,13 +25,13 @@ type CatalogStore interface {
 func (p *Publisher) AddSegment(e env.Env, c catalog.Contents, existing bool) bool {
 	var err error
 	c.Roots, err = batch.Roots(p.cfg.Space, c.Objects, p.cfg.Roots)
-	if err != nil || p.left || p.leaving != nil || !p.Router.Active() {
+	if err != nil || p.departure.isLeavingOrGone() || !p.Router.Active() {
 		return false
 	}
 	if existing {
-		c = p.onlyServed(c)
+		c = p.runs.onlyServed(c)
 	}
-	return c.Len() == 0 || p.addRun(e, c) != nil
+	return c.Len() == 0 || p.runs.add(e, c) != nil
 }
 
 // EndSegment ends the publication of a segment. If it is placed, it replaces the earlier records of
@@ -42,7 +42,7 @@ func (p *Publisher) EndSegment(e env.Env, id catalog.ID, placed bool) {
 	switch seg := p.Served.Segment(id); {
 	case seg == nil: // All its objects have been withdrawn.
 	case placed:
-		p.settleRun(e, seg, nil)
+		p.runs.settle(e, seg, nil)
 	default:
 		p.Served.DropSegment(seg)
 	}

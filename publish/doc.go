@@ -1,19 +1,48 @@
-// Package publish announces the objects that this node serves, and withdraws them (JSAC §III-B,
-// Fig. 2). It also passes the pointers in other nodes' publish requests to package placement.
+// Package publish announces the objects that this node serves, and withdraws them. It implements
+// object publication from the Tapestry paper (JSAC §III-B, Fig. 2), and the calls PublishObject and
+// UnpublishObject (JSAC §III-A). JSAC is reference [1] in docs/papers.md.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.PublishObject.
 //
-// A publication is a signed record about one object or a batch of objects. Each object has one root
-// per salted key, and counts as published once Config.Acks of these roots have stored its pointer.
-// A withdrawal takes the same paths and stores tombstones. After that, package placement maintains
-// the pointers, and this package only re-signs records before they expire (republish.go).
+// Read algorithm.go first. It has the paper's algorithm for one object: route toward each salted
+// root, store a pointer at each hop, acknowledge, refresh and unpublish. The rest of the paper is
+// in other packages:
+//   - the pointer store in internal/core/pointers, to which internal/core/placement writes;
+//   - routing toward a root in package routing, and finding a pointer in package locate;
+//   - RouteToObject in internal/core/messages;
+//   - the join in internal/core/membership.
 //
-// publication.go has the life cycle of a publication. requests.go and batch.go have the parts
-// specific to single objects and to batches, and waiters.go tracks the calls that wait for a
-// result. audit.go and samples.go verify that pointers have really been stored.
+// # Additions to the paper
 //
-// Large batches are runs, which are tracked by key range (runs.go, runs_withdraw.go).
+// A publication is a signed record about one object or a batch of objects. An object counts as
+// published once Config.Acks of its roots have stored its pointer. A withdrawal takes the same
+// paths and stores tombstones. After that, package placement repairs the paths, and this package
+// only signs records again before they expire. The additions are:
+//   - quorums, retries and the rollback of a failed publish (publication.go, single.go);
+//   - batches: many objects under one signature (on_batch.go, batch.go);
+//   - runs: large batches, which are tracked by key range (on_run.go, runs.go, removal.go);
+//   - audits, which verify that pointers have really been stored (audit.go, samples.go);
+//   - the withdrawal of all objects when this node leaves (on_withdraw.go).
+//
+// # Parts
+//
+// The Publisher connects parts that own the state. Its entry points are in algorithm.go and the
+// files on_*.go. No part knows the Publisher, and each uses only parts that are listed before it:
+//
+//	timers        timers.go       sets the shared timers
+//	departure     departure.go    tracks a graceful leave
+//	signer        signer.go       numbers and signs records
+//	samples       samples.go      audits random objects of batches and runs
+//	audits        audit.go        audits single objects
+//	holder        holder.go       answers requests as a hop or a root
+//	requests      requests.go     sends requests, and matches their replies
+//	waiters       waiters.go      holds the calls that wait for publications
+//	runWaits      run_waits.go    waits for the holders of runs
+//	publications  publication.go  counts replies, and decides the results
+//	republisher   republish.go    renews records before they expire
+//	removals      removal.go      withdraws objects of runs without tombstones
+//	runs          runs.go         signs, renews and withdraws runs
 //
 // Invariants: a sequence number is never used twice; every call ends exactly once; every request in
 // flight has a timer. The router may deliver a reply before Route returns, so loops that send

@@ -11,12 +11,12 @@ import (
 // and no requests, because package placement forwards the pointers.
 func (p *Publisher) OnSought(e env.Env, key pointers.Key) {
 	o := p.Served.Find(key)
-	if o == nil || o.Signed() || p.leaving != nil || p.left {
+	if o == nil || o.Signed() || p.departure.isLeavingOrGone() {
 		return
 	}
 	pub := &publication{app: key.App, objects: []idspace.ID{key.GUID}, single: new(single)}
-	p.begin(pub)
+	p.publications.begin(pub)
 	p.Served.SignAlone(o).Sequence = pub.sequence
-	p.signSingle(e, pub)
-	_ = p.storeLocally(e, pub) // fails only if this node has no lease, and so cannot publish at all
+	p.signer.signSingle(e, pub)
+	_ = p.requests.storeLocally(e, pub) // fails only if this node has no lease, and so cannot publish at all
 }

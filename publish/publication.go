@@ -1,16 +1,39 @@
 package publish
 
 import (
-	"fmt"
 	"slices"
-
-	"google.golang.org/protobuf/proto"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// publications holds the running publications, and decides when each has succeeded or failed.
+type publications struct {
+	self       idspace.ID
+	space      idspace.Space
+	generation uint64
+	roots      int
+	acks       int
+	giveUp     time.Duration
+	router     Router
+	placement  Placement
+	store      *pointers.Store
+	served     *pointers.Served
+
+	timers    *timers
+	departure *departure
+	signer    *signer
+	samples   *samples
+	audits    *audits
+	requests  *requests
+	waiters   *waiters
+	runWaits  *runWaits
+
+	singles map[pointers.Key]*publication
+	batches map[uint64]*publication // keyed by sequence counter
+}
 
 // publication tracks a record signed by this node until the roots of its objects have replied. The
 // record states that this node serves the objects or, if withdrawn is set, no longer does.
@@ -21,7 +44,7 @@ import (
 //	              └──► deadline: the caller is notified, and failed objects are withdrawn
 //
 // A single-object record travels in routed requests, and roots can give a reason for refusing it
-// (requests.go). A batch record is forwarded by package placement (batch.go). This file has the
+// (single.go). A batch record is forwarded by package placement (batch.go). This file has the
 // logic common to both.
 type publication struct {
 	app        string
@@ -42,6 +65,10 @@ type publication struct {
 	*single // nil for a batch
 }
 
+func (pub *publication) key(guid idspace.ID) pointers.Key {
+	return pointers.Key{GUID: guid, App: pub.app}
+}
+
 // tally counts the successful and failed replies of one object's roots.
 type tally struct {
 	object         *pointers.Object // nil for a withdrawal
@@ -51,78 +78,59 @@ type tally struct {
 func (a *tally) decided(roots, acks int) bool { return a.placed >= acks || roots-a.failed < acks }
 
 // begin assigns the next sequence number to pub and initializes its reply counters.
-func (p *Publisher) begin(pub *publication) {
-	p.last.Counter++
-	pub.sequence = p.last
+func (ps *publications) begin(pub *publication) {
+	pub.sequence = ps.signer.nextSequence()
 	pub.tallies = make([]tally, len(pub.objects))
-	pub.undecided, pub.unanswered = len(pub.objects), len(pub.objects)*p.cfg.Roots
-}
-
-// record returns the record to sign for pub, without the fields that identify its objects.
-func (p *Publisher) record(pub *publication) *wire.BatchRecord {
-	return &wire.BatchRecord{
-		Network: p.cfg.Network, App: pub.app, Server: p.cfg.Self[:],
-		Generation: pub.sequence.Generation, Counter: pub.sequence.Counter,
-		Withdrawn: pub.withdrawn, LifeS: uint32(p.cfg.Life.Seconds()),
-	}
-}
-
-func (p *Publisher) sign(e env.Env, rec *wire.BatchRecord) *wire.SignedRecord {
-	p.Placement.Date(e.Now(), rec)
-	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(rec)
-	if err != nil {
-		panic(fmt.Sprintf("publish: encoding a record: %v", err)) // checkCall has validated the key
-	}
-	return e.Sign(wire.BatchKind, payload)
+	pub.undecided, pub.unanswered = len(pub.objects), len(pub.objects)*ps.roots
 }
 
 // count records one root's reply about object i of pub. The caller must call evaluate afterwards.
-func (p *Publisher) count(pub *publication, i int32, placed bool) {
+func (ps *publications) count(pub *publication, i int32, placed bool) {
 	a := &pub.tallies[i]
-	before := a.decided(p.cfg.Roots, p.cfg.Acks)
+	before := a.decided(ps.roots, ps.acks)
 	if placed {
 		a.placed++
 	} else {
 		a.failed++
 	}
-	if !before && a.decided(p.cfg.Roots, p.cfg.Acks) {
+	if !before && a.decided(ps.roots, ps.acks) {
 		pub.undecided--
 	}
 	pub.unanswered--
 	if o := a.object; placed && o != nil {
 		o.AnyAck = true
-		if a.placed == p.cfg.Acks {
-			p.Served.MarkPlaced(o)
+		if a.placed == ps.acks {
+			ps.served.MarkPlaced(o)
 		}
 	}
 }
 
 // evaluate notifies the callers waiting for pub once its result is known, and deletes pub once all
 // roots have replied.
-func (p *Publisher) evaluate(e env.Env, pub *publication) {
+func (ps *publications) evaluate(e env.Env, pub *publication) {
 	all := pub.unanswered == 0
-	if all && (pub.awaitsRuns || (pub.single != nil && !p.copiesSettled(e, pub))) {
+	if all && (pub.awaitsRuns || ps.awaitsCopies(e, pub)) {
 		return
 	}
 	if all {
-		p.remove(pub)
-		p.countWithdrawn(e, pub)
+		ps.remove(pub)
+		ps.departure.countWithdrawn(e, pub)
 	}
 	switch {
 	case all && pub.single != nil:
-		p.auditImplausibleRoots(e, pub)
+		ps.audits.addImplausibleRoots(e, pub)
 	case all && pub.served != nil:
-		p.sampleLater(e, pub.served)
+		ps.samples.addBatch(e, pub.served)
 	}
 	switch {
 	case pub.undecided > 0:
 	case pub.withdrawn && !all:
-		p.shortenDeadlines(e, pub)
-	case !all && pub.single != nil && !p.copiesSettled(e, pub):
+		ps.waiters.shortenDeadlines(e, pub)
+	case !all && ps.awaitsCopies(e, pub):
 	default:
 		for _, w := range slices.Clone(pub.waiters) {
 			if all || !w.explain {
-				p.end(e, w, p.status(pub))
+				ps.end(e, w, ps.status(pub))
 			}
 		}
 	}
@@ -130,8 +138,8 @@ func (p *Publisher) evaluate(e env.Env, pub *publication) {
 
 // status returns the result of a publication that has enough replies to succeed or fail. For a
 // batch the result is always OK, and the outcome lists the individual objects that failed.
-func (p *Publisher) status(pub *publication) env.Status {
-	if pub.single != nil && pub.tallies[0].placed < p.cfg.Acks {
+func (ps *publications) status(pub *publication) env.Status {
+	if pub.single != nil && pub.tallies[0].placed < ps.acks {
 		return env.Limit
 	}
 	return env.OK
@@ -139,39 +147,82 @@ func (p *Publisher) status(pub *publication) env.Status {
 
 // missing lists the objects of pub that too few roots have acknowledged. It omits an object if a
 // later call has reversed pub's publish or withdrawal of that object.
-func (p *Publisher) missing(pub *publication) (missing []idspace.ID) {
+func (ps *publications) missing(pub *publication) (missing []idspace.ID) {
 	for i, guid := range pub.objects {
-		if pub.tallies[i].placed < p.cfg.Acks && p.Served.Has(pub.key(guid)) != pub.withdrawn {
+		if pub.tallies[i].placed < ps.acks && ps.served.Has(pub.key(guid)) != pub.withdrawn {
 			missing = append(missing, guid)
 		}
 	}
 	return missing
 }
 
-func (pub *publication) key(guid idspace.ID) pointers.Key {
-	return pointers.Key{GUID: guid, App: pub.app}
+// end delivers the outcome to the waiting call w. After a failure, it also withdraws the objects
+// that could not be published.
+func (ps *publications) end(e env.Env, w *waiter, status env.Status) {
+	ps.waiters.release(e, w)
+	o := &env.Outcome{Call: w.call, Status: status}
+	if w.pub.single != nil {
+		w.pub.fillOutcome(w, o)
+	} else {
+		ps.addFailures(w.pub, o)
+	}
+	e.Deliver(o)
+	if status != env.OK {
+		ps.rollBack(e, w.pub, status)
+	}
+}
+
+// onDeadline ends a call whose deadline has passed.
+func (ps *publications) onDeadline(e env.Env, call env.Call) {
+	w := ps.waiters.byCall[call]
+	if w == nil {
+		return
+	}
+	status := env.TimedOut
+	switch {
+	case w.pub.undecided == 0 && ps.status(w.pub) == env.OK: // the quorum was reached
+		status = env.OK
+	case w.pub.single != nil && w.pub.invalid() > ps.roots-ps.acks:
+		status = env.Invalid
+	}
+	ps.end(e, w, status)
+}
+
+// cancel abandons call, if it waits for a publication.
+func (ps *publications) cancel(e env.Env, call env.Call) {
+	if w := ps.waiters.byCall[call]; w != nil {
+		ps.waiters.release(e, w)
+		ps.rollBack(e, w.pub, env.TimedOut)
+	}
 }
 
 // rollBack undoes a publish whose callers were told that it failed: it withdraws the objects that
 // too few roots have acknowledged. It does nothing while other callers still wait for pub.
-func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
-	if pub.withdrawn || len(pub.waiters) > 0 || p.leaving != nil {
+func (ps *publications) rollBack(e env.Env, pub *publication, why env.Status) {
+	if pub.withdrawn || len(pub.waiters) > 0 || ps.departure.isLeaving() {
 		return
 	}
 	var failed []idspace.ID
-	for _, guid := range p.missing(pub) {
-		if o := p.Served.Find(pub.key(guid)); o != nil && o.Sequence() == pub.sequence && !p.survivesFailure(o, why) {
-			p.Served.Remove(o.Key())
+	for _, guid := range ps.missing(pub) {
+		if key := pub.key(guid); ps.shouldRollBack(pub, key, why) {
+			ps.served.Remove(key)
 			failed = append(failed, guid)
 		}
 	}
 	if len(failed) >= minBatch {
-		p.beginBatch(e, &publication{app: pub.app, objects: failed, withdrawn: true}, p.build(failed), e.Now().Add(p.cfg.GiveUp))
+		ps.beginBatch(e, &publication{app: pub.app, objects: failed, withdrawn: true}, ps.build(failed), e.Now().Add(ps.giveUp))
 		return
 	}
 	for _, guid := range failed {
-		p.beginSingle(e, pub.key(guid), &publication{withdrawn: true})
+		ps.beginSingle(e, pub.key(guid), &publication{withdrawn: true})
 	}
+}
+
+// shouldRollBack reports whether the object key must no longer be served after pub has failed with
+// status why: pub has its latest record, and it does not survive the failure.
+func (ps *publications) shouldRollBack(pub *publication, key pointers.Key, why env.Status) bool {
+	o := ps.served.Find(key)
+	return o != nil && o.Sequence() == pub.sequence && !survivesFailure(ps.served, o, why)
 }
 
 // survivesFailure reports whether object o stays served although its publication failed with status
@@ -180,29 +231,41 @@ func (p *Publisher) rollBack(e env.Env, pub *publication, why env.Status) {
 //   - At least one root has acknowledged it, so others may follow. This does not apply if the
 //     publication failed because of a limit.
 //   - It is in a run.
-func (p *Publisher) survivesFailure(o *pointers.Object, why env.Status) bool {
-	inRun, _ := p.Served.InRun(o.Key())
+func survivesFailure(served *pointers.Served, o *pointers.Object, why env.Status) bool {
+	inRun, _ := served.InRun(o.Key())
 	return inRun || o.FromLastRun || o.Placed || (o.AnyAck && why != env.Limit)
 }
 
 // supersede ends the publication old because a newer one replaces it. The calls that still wait for
 // old fail.
-func (p *Publisher) supersede(e env.Env, old *publication) {
+func (ps *publications) supersede(e env.Env, old *publication) {
 	why := env.Busy
-	if p.leaving != nil {
+	if ps.departure.isLeaving() {
 		why = env.NotJoined
 	}
-	p.remove(old)
+	ps.remove(old)
 	for _, w := range slices.Clone(old.waiters) {
-		p.end(e, w, why)
+		ps.end(e, w, why)
 	}
 }
 
+// supersedeWithdrawal ends the single-object withdrawal of key, if one is running.
+func (ps *publications) supersedeWithdrawal(e env.Env, key pointers.Key) {
+	if old := ps.singles[key]; old != nil && old.withdrawn {
+		ps.supersede(e, old)
+	}
+}
+
+// isRunning reports whether a publication of o is running, alone or in a batch.
+func (ps *publications) isRunning(o *pointers.Object) bool {
+	return ps.singles[o.Key()] != nil || ps.batches[o.Sequence().Counter] != nil
+}
+
 // remove deletes pub from the running publications, so that its requests are no longer retried.
-func (p *Publisher) remove(pub *publication) {
+func (ps *publications) remove(pub *publication) {
 	if pub.single == nil {
-		delete(p.batches, pub.sequence.Counter)
-	} else if key := pub.key(pub.objects[0]); p.singles[key] == pub {
-		delete(p.singles, key)
+		delete(ps.batches, pub.sequence.Counter)
+	} else if key := pub.key(pub.objects[0]); ps.singles[key] == pub {
+		delete(ps.singles, key)
 	}
 }

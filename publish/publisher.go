@@ -46,40 +46,25 @@ type Deps struct {
 	Catalog CatalogStore
 }
 
-// Publisher is the state machine that publishes and withdraws this node's objects. See the package
-// comment.
+// Publisher is the state machine that publishes and withdraws this node's objects. It passes each
+// event to the parts that own the state. See the package comment.
 type Publisher struct {
 	cfg Config
 	Deps
 
-	last          pointers.Sequence // the last sequence number used; never decreases
-	minGeneration uint64            // older batches need a new record; see renewOne
-	singles       map[pointers.Key]*publication
-	batches       map[uint64]*publication // keyed by sequence counter
-	waiters       map[env.Call]*waiter
-	attempts      map[env.Call]attempt // requests in flight
-	held          []heldWithdrawal     // withdrawals whose acknowledgement this root is delaying
-	runCalls      []*runCall
-	runWaits      []*runWait
-	removals      []*removal
-
-	audits    []scheduledAudit // scheduled audits, sorted by due time; at most one per object
-	nextAudit mono.Time        // earliest start of the next audit
-
-	samplings       []*sampling // batches whose objects await a sample audit, oldest first
-	samplesInFlight int         // sample audits in flight
-	extraSamples    int         // additional samples to take because audits found pointers missing
-	// For a while, an audit of one run also covers the same keys of others, which take the same paths.
-	runsCovered      *idspace.Regions[bool]
-	runsCoveredUntil mono.Time
-
-	warned  mono.Time // time of the last warning that republishing is behind
-	leaving *leaveState
-	// left is true from the end of a graceful leave, which withdraws all objects, until this node
-	// rejoins. It cannot be derived from surrogate.Phase, because a node that leaves only briefly
-	// keeps its objects published.
-	left  bool
-	armed [timerKinds]mono.Time
+	timers       *timers
+	departure    *departure
+	signer       *signer
+	samples      *samples
+	audits       *audits
+	holder       *holder
+	requests     *requests
+	waiters      *waiters
+	runWaits     *runWaits
+	publications *publications
+	republisher  *republisher
+	removals     *removals
+	runs         *runs
 }
 
 var _ routing.Upcall = (*Publisher)(nil)
@@ -93,55 +78,110 @@ func New(cfg Config, deps Deps) *Publisher {
 		}
 	}
 	cfg.FromLastRun = nil
-	return &Publisher{
-		cfg:      cfg,
-		Deps:     deps,
-		last:     pointers.Sequence{Generation: cfg.Generation},
-		singles:  make(map[pointers.Key]*publication),
-		batches:  make(map[uint64]*publication),
-		waiters:  make(map[env.Call]*waiter),
-		attempts: make(map[env.Call]attempt),
+	p := &Publisher{cfg: cfg, Deps: deps}
+	p.buildBaseParts(cfg)
+	p.buildPublishingParts(cfg)
+	return p
+}
+
+// buildBaseParts builds the parts that begin no publications, each from earlier ones.
+func (p *Publisher) buildBaseParts(cfg Config) {
+	p.timers = &timers{giveUp: cfg.GiveUp}
+	p.departure = &departure{
+		served: p.Served,
+		timers: p.timers,
+	}
+	p.signer = &signer{
+		self: cfg.Self, network: cfg.Network, life: cfg.Life,
+		placement: p.Placement,
+		last:      pointers.Sequence{Generation: cfg.Generation},
+	}
+	p.samples = &samples{
+		space: cfg.Space, roots: cfg.Roots, trusting: cfg.Trusting, portion: cfg.Portion,
+		placement: p.Placement, served: p.Served,
+		timers: p.timers, departure: p.departure,
+	}
+	p.audits = &audits{
+		space: cfg.Space, roots: cfg.Roots, trusting: cfg.Trusting,
+		served: p.Served, directory: p.Directory,
+		timers: p.timers, departure: p.departure,
+	}
+	p.holder = &holder{
+		self: cfg.Self, space: cfg.Space,
+		router: p.Router, placement: p.Placement, store: p.Store,
+	}
+	p.requests = &requests{
+		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, life: cfg.Life, retry: cfg.Retry,
+		router: p.Router, placement: p.Placement, store: p.Store,
+		nodeRecord: cfg.Record, attempts: make(map[env.Call]attempt),
+	}
+	p.waiters = &waiters{
+		retry:  cfg.Retry,
+		timers: p.timers,
+		byCall: make(map[env.Call]*waiter),
+	}
+	p.runWaits = &runWaits{
+		retry:  cfg.Retry,
+		timers: p.timers,
+	}
+}
+
+// buildPublishingParts builds the remaining parts, on top of the base parts.
+func (p *Publisher) buildPublishingParts(cfg Config) {
+	p.publications = &publications{
+		self: cfg.Self, space: cfg.Space, generation: cfg.Generation, roots: cfg.Roots,
+		acks: cfg.Acks, giveUp: cfg.GiveUp,
+		router: p.Router, placement: p.Placement, store: p.Store, served: p.Served,
+		timers: p.timers, departure: p.departure, signer: p.signer, samples: p.samples,
+		audits: p.audits, requests: p.requests, waiters: p.waiters, runWaits: p.runWaits,
+		singles: make(map[pointers.Key]*publication), batches: make(map[uint64]*publication),
+	}
+	p.republisher = &republisher{
+		period: cfg.Period, life: cfg.Life, giveUp: cfg.GiveUp, portion: cfg.Portion,
+		window:    cfg.Window,
+		placement: p.Placement, served: p.Served,
+		timers: p.timers, departure: p.departure, signer: p.signer, samples: p.samples,
+		publications: p.publications,
+	}
+	p.removals = &removals{
+		router: p.Router, served: p.Served,
+		timers: p.timers, departure: p.departure, publications: p.publications,
+	}
+	p.runs = &runs{
+		self: cfg.Self, space: cfg.Space, roots: cfg.Roots, acks: cfg.Acks,
+		store: p.Store, served: p.Served, placement: p.Runs,
+		timers: p.timers, signer: p.signer, samples: p.samples, publications: p.publications,
+		republisher: p.republisher,
 	}
 }
 
 // Outstanding returns the numbers of running publications and of calls waiting for them.
 func (p *Publisher) Outstanding() (publications, calls int) {
-	return len(p.singles) + len(p.batches) + len(p.removals), len(p.waiters) + len(p.runCalls)
+	return len(p.publications.singles) + len(p.publications.batches) + len(p.removals.pending), len(p.waiters.byCall) + len(p.runs.calls)
 }
+
+// Late returns how far republishing is behind schedule for the most overdue object. Pointers start
+// to expire when this reaches Config.Life minus Config.Period.
+func (p *Publisher) Late(now mono.Time) time.Duration { return p.republisher.late(now) }
 
 // OnSelf handles a change of this node's signed record. The generation in the record rises if this
 // node learns that it used a higher generation before its restart. Other nodes would consider the
 // pointers from that earlier run newer, so all objects are republished under the new generation.
 func (p *Publisher) OnSelf(e env.Env, m *env.SelfChanged) {
-	p.cfg.Record = m.Record
+	p.requests.nodeRecord = m.Record
 	node, err := m.Record.Node()
-	if err != nil || m.Lease != nil || node.Generation <= p.last.Generation {
+	if err != nil || m.Lease != nil || node.Generation <= p.signer.last.Generation {
 		return // a new lease signals a switch between client and member, not an earlier run
 	}
-	p.minGeneration = node.Generation
-	p.raiseSequence(pointers.Sequence{Generation: node.Generation})
+	p.signer.raiseSequence(pointers.Sequence{Generation: node.Generation})
 	for _, seg := range p.Served.Segments() {
-		p.outrank(e, seg)
+		p.runs.outrank(e, seg)
 	}
-	var batches []*pointers.Batch
-	for _, o := range p.Served.Sorted() {
-		if b := o.Batch(); o.Signed() && (len(batches) == 0 || batches[len(batches)-1] != b) {
-			batches = append(batches, b)
-		}
-	}
-	for _, b := range batches {
-		p.schedule(e, b, randomDuration(e, p.cfg.GiveUp))
-	}
-}
-
-// raiseSequence ensures that the next sequence number is above s. It never lowers the counter, even
-// if the generation rises, because batches in flight are identified by their counter alone.
-func (p *Publisher) raiseSequence(s pointers.Sequence) {
-	p.last = pointers.Sequence{Generation: s.Generation, Counter: max(s.Counter, p.last.Counter)}
+	p.republisher.raiseGeneration(e, node.Generation)
 }
 
 // OnActivated is called when this node has become a member.
-func (p *Publisher) OnActivated() { p.left = false }
+func (p *Publisher) OnActivated() { p.departure.left = false }
 
 // Withdrawn reports whether all objects were withdrawn for a graceful leave.
-func (p *Publisher) Withdrawn() bool { return p.left }
+func (p *Publisher) Withdrawn() bool { return p.departure.left }

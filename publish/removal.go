@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -12,16 +11,17 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// A withdrawal is a call that withdraws objects of one application.
-type withdrawal struct {
-	call     env.Call
-	app      string
-	objects  []idspace.ID
-	part     *batch.Part // of objects; nil for a single object, whose tombstone is routed
-	deadline mono.Time
-}
+// removals holds the removals that await their confirmation.
+type removals struct {
+	router Router
+	served *pointers.Served
 
-func (w withdrawal) key(guid idspace.ID) pointers.Key { return pointers.Key{GUID: guid, App: w.app} }
+	timers       *timers
+	departure    *departure
+	publications *publications
+
+	pending []*removal
+}
 
 // A removal is a withdrawal that only takes objects out of their runs. It succeeds when all holders
 // have confirmed that. Otherwise it falls back to tombstones, for which a quorum of roots is enough
@@ -39,32 +39,17 @@ const (
 	removalTimeoutPerObject = 2 * time.Millisecond
 )
 
-// withdraw stops serving objects, and tells their holders.
-func (p *Publisher) withdraw(e env.Env, w withdrawal) {
-	needsTombstone := func(guid idspace.ID) bool { return !p.Served.Removable(w.key(guid)) }
-	if p.Router.Active() && !slices.ContainsFunc(w.objects, needsTombstone) {
-		r := beginRemoval(p.Served, w, e.Now())
-		p.removals = append(p.removals, r)
-		p.arm(e, timerRunCalls, r.fallBackAt)
-		return
+// tryBegin begins w as a removal, and reports whether that was possible. If not, w needs
+// tombstones.
+func (rm *removals) tryBegin(e env.Env, w withdrawal) bool {
+	needsTombstone := func(guid idspace.ID) bool { return !rm.served.Removable(w.key(guid)) }
+	if !rm.router.Active() || slices.ContainsFunc(w.objects, needsTombstone) {
+		return false
 	}
-	pub := &publication{app: w.app, objects: w.objects, withdrawn: true}
-	p.stopServing(e, pub)
-	p.sendTombstones(e, pub, w)
-}
-
-// sendTombstones begins pub, and has the caller of w wait for it.
-func (p *Publisher) sendTombstones(e env.Env, pub *publication, w withdrawal) {
-	if w.part == nil {
-		pub.waiters = []*waiter{p.newWaiter(e, w.call, w.deadline)}
-		p.beginSingle(e, w.key(w.objects[0]), pub)
-		return
-	}
-	joined := p.checkMember(e, w.call)
-	p.beginBatch(e, pub, w.part, w.deadline)
-	if joined { // if not, the call has failed; the roots get the tombstones after a rejoin
-		p.awaitBatch(e, pub, w.call, w.deadline)
-	}
+	r := beginRemoval(rm.served, w, e.Now())
+	rm.pending = append(rm.pending, r)
+	rm.timers.arm(e, timerRunCalls, r.fallBackAt)
+	return true
 }
 
 func beginRemoval(served *pointers.Served, w withdrawal, now mono.Time) *removal {
@@ -81,21 +66,21 @@ func beginRemoval(served *pointers.Served, w withdrawal, now mono.Time) *removal
 	return r
 }
 
-// evaluateRemovals ends the removals that are confirmed, or that need tombstones after all.
-func (p *Publisher) evaluateRemovals(e env.Env) {
-	all := p.removals
-	p.removals = nil
+// evaluate ends the removals that are confirmed, or that need tombstones after all.
+func (rm *removals) evaluate(e env.Env) {
+	all := rm.pending
+	rm.pending = nil
 	for _, r := range all {
-		r.unpinConfirmed(p.Served)
+		r.unpinConfirmed(rm.served)
 		switch {
 		case len(r.segments) == 0:
-			_, superseded := r.split(p.Served)
+			_, superseded := r.split(rm.served)
 			r.complete(e, superseded)
-		case r.fallBackAt <= e.Now() || p.leaving != nil || slices.ContainsFunc(r.segments, pointers.NeedsTombstones):
-			p.fallBack(e, r)
+		case r.fallBackAt <= e.Now() || rm.departure.isLeaving() || slices.ContainsFunc(r.segments, pointers.NeedsTombstones):
+			rm.fallBack(e, r)
 		default:
-			p.removals = append(p.removals, r)
-			p.arm(e, timerRunCalls, r.fallBackAt)
+			rm.pending = append(rm.pending, r)
+			rm.timers.arm(e, timerRunCalls, r.fallBackAt)
 		}
 	}
 }
@@ -113,18 +98,6 @@ func (r *removal) unpinConfirmed(served *pointers.Served) {
 // isMoving reports whether keys have yet to reach their new holders, or to leave their old ones.
 func isMoving(at pointers.Progress) bool { return inProgress(at) || at.Vacating != keyrange.None }
 
-// split separates the objects of w that a later call has published again.
-func (w withdrawal) split(served *pointers.Served) (withdrawn, superseded []idspace.ID) {
-	for _, guid := range w.objects {
-		if served.Has(w.key(guid)) {
-			superseded = append(superseded, guid)
-		} else {
-			withdrawn = append(withdrawn, guid)
-		}
-	}
-	return withdrawn, superseded
-}
-
 func (r *removal) complete(e env.Env, superseded []idspace.ID) {
 	switch {
 	case r.canceled:
@@ -136,28 +109,35 @@ func (r *removal) complete(e env.Env, superseded []idspace.ID) {
 }
 
 // fallBack sends tombstones for the objects of r that are still withdrawn.
-func (p *Publisher) fallBack(e env.Env, r *removal) {
+func (rm *removals) fallBack(e env.Env, r *removal) {
 	for _, seg := range r.segments {
-		p.Served.Unpin(seg)
+		rm.served.Unpin(seg)
 	}
-	withdrawn, superseded := r.split(p.Served)
+	withdrawn, superseded := r.split(rm.served)
 	if len(withdrawn) == 0 {
 		r.complete(e, superseded)
 		return
 	}
 	if len(superseded) > 0 {
-		r.objects, r.part = withdrawn, p.build(withdrawn)
+		r.objects, r.part = withdrawn, rm.publications.build(withdrawn)
 	}
 	pub := &publication{app: r.app, objects: withdrawn, withdrawn: true, superseded: superseded}
 	if r.fallBackAt > e.Now() {
-		p.awaitHolders(e, pub, r.segments)
+		rm.publications.awaitHolders(e, pub, r.segments)
 	}
 	switch {
 	case !r.canceled:
-		p.sendTombstones(e, pub, r.withdrawal)
+		rm.publications.sendTombstones(e, pub, r.withdrawal)
 	case r.part == nil:
-		p.beginSingle(e, r.key(withdrawn[0]), pub)
+		rm.publications.beginSingle(e, r.key(withdrawn[0]), pub)
 	default:
-		p.beginBatch(e, pub, r.part, r.deadline)
+		rm.publications.beginBatch(e, pub, r.part, r.deadline)
+	}
+}
+
+// cancel abandons call, if it waits for a removal. The removal continues.
+func (rm *removals) cancel(call env.Call) {
+	if i := slices.IndexFunc(rm.pending, func(r *removal) bool { return r.call == call }); i >= 0 {
+		rm.pending[i].canceled = true
 	}
 }

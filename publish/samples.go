@@ -32,6 +32,27 @@ const (
 	runCandidates = 512
 )
 
+// samples runs the sample audits of batches and runs.
+type samples struct {
+	space     idspace.Space
+	roots     int
+	trusting  bool
+	portion   int
+	placement Placement
+	served    *pointers.Served
+
+	timers    *timers
+	departure *departure
+
+	samplings []*sampling // batches whose objects await a sample audit, oldest first
+	inFlight  int         // sample audits in flight
+	extra     int         // additional samples to take because audits found pointers missing
+	// For a while, an audit of one run also covers the same keys of others, which take the same
+	// paths.
+	runsCovered      *idspace.Regions[bool]
+	runsCoveredUntil mono.Time
+}
+
 // sampling is the state of the sample audits of one batch.
 type sampling struct {
 	batch   *pointers.Batch   // nil for a run
@@ -44,60 +65,65 @@ type sampling struct {
 	covered *idspace.Regions[bool] // key prefixes that completed audits have already checked
 }
 
-// sampleLater schedules an audit of a random sample of batch b. The audit starts after a few
+// addBatch schedules an audit of a random sample of batch b. The audit starts after a few
 // seconds, so that the roots have had time to replicate the pointers.
-func (p *Publisher) sampleLater(e env.Env, b *pointers.Batch) {
-	p.addSampling(e, &sampling{batch: b, app: b.App})
+func (ss *samples) addBatch(e env.Env, b *pointers.Batch) {
+	ss.add(e, &sampling{batch: b, app: b.App})
 }
 
-// sampleRunLater is sampleLater for a run.
-func (p *Publisher) sampleRunLater(e env.Env, seg *pointers.Segment) {
-	p.addSampling(e, &sampling{run: seg, app: seg.App})
+// addRun is addBatch for a run.
+func (ss *samples) addRun(e env.Env, seg *pointers.Segment) {
+	ss.add(e, &sampling{run: seg, app: seg.App})
 }
 
-func (p *Publisher) addSampling(e env.Env, s *sampling) {
-	if p.cfg.Trusting || slices.ContainsFunc(p.samplings, func(o *sampling) bool { return o.batch == s.batch && o.run == s.run }) {
+func (ss *samples) add(e env.Env, s *sampling) {
+	if ss.trusting || slices.ContainsFunc(ss.samplings, func(o *sampling) bool { return o.batch == s.batch && o.run == s.run }) {
 		return
 	}
 	s.due = e.Now().Add(auditDelay/2 + randomDuration(e, auditDelay))
-	p.samplings = append(p.samplings, s)
-	p.armSampling(e, 0)
+	ss.samplings = append(ss.samplings, s)
+	ss.arm(e, 0)
 }
 
-func (p *Publisher) armSampling(e env.Env, delay time.Duration) {
-	if len(p.samplings) > 0 && p.samplesInFlight < maxSamplesInFlight {
-		p.arm(e, timerSample, max(p.samplings[0].due, e.Now().Add(delay)))
+// takeMore raises the number of samples, because an audit has found a pointer missing.
+func (ss *samples) takeMore() {
+	ss.extra = min(ss.extra+samplesPerMiss, maxExtraSamples)
+}
+
+func (ss *samples) arm(e env.Env, delay time.Duration) {
+	if len(ss.samplings) > 0 && ss.inFlight < maxSamplesInFlight {
+		ss.timers.arm(e, timerSample, max(ss.samplings[0].due, e.Now().Add(delay)))
 	}
 }
 
-// onSample starts the next sample audits of the oldest batch.
-func (p *Publisher) onSample(e env.Env) {
-	if p.leaving != nil || p.left {
-		p.samplings = nil
+// onTimer starts the next sample audits of the oldest batch.
+func (ss *samples) onTimer(e env.Env) {
+	if ss.departure.isLeavingOrGone() {
+		ss.samplings = nil
 	}
-	for range p.cfg.Portion {
-		if len(p.samplings) == 0 || p.samplings[0].due > e.Now() || p.samplesInFlight == maxSamplesInFlight {
+	for range ss.portion {
+		if len(ss.samplings) == 0 || ss.samplings[0].due > e.Now() || ss.inFlight == maxSamplesInFlight {
 			break
 		}
-		s := p.samplings[0]
+		s := ss.samplings[0]
 		if s.objects == nil {
-			p.beginSampling(e, s)
+			ss.begin(e, s)
 		}
 		switch {
-		case s.next == len(s.objects)*p.cfg.Roots:
-			p.samplings = p.samplings[1:]
-		case s.samples+p.extraSamples == 0 && p.samplesInFlight > 0:
+		case s.next == len(s.objects)*ss.roots:
+			ss.samplings = ss.samplings[1:]
+		case s.samples+ss.extra == 0 && ss.inFlight > 0:
 			return // the running audits decide whether more samples are needed
-		case s.run != nil && p.extraSamples == 0 && p.samplesInFlight >= p.cfg.Roots:
+		case s.run != nil && ss.extra == 0 && ss.inFlight >= ss.roots:
 			return // they may cover the next samples
 		default:
-			p.sample(e, s)
+			ss.sample(e, s)
 		}
 	}
-	p.armSampling(e, chunkInterval)
+	ss.arm(e, chunkInterval)
 }
 
-func (p *Publisher) beginSampling(e env.Env, s *sampling) {
+func (ss *samples) begin(e env.Env, s *sampling) {
 	if s.run != nil {
 		for range runCandidates {
 			s.objects = append(s.objects, s.run.GUID(e.Rand().IntN(s.run.Objects.Len())))
@@ -109,26 +135,26 @@ func (p *Publisher) beginSampling(e env.Env, s *sampling) {
 	}
 	e.Rand().Shuffle(len(s.objects), func(i, j int) { s.objects[i], s.objects[j] = s.objects[j], s.objects[i] })
 	s.samples = min(max((len(s.objects)+objectsPerSample-1)/objectsPerSample, minSamples), maxSamples)
-	s.covered = idspace.NewRegions[bool](p.cfg.Space)
+	s.covered = idspace.NewRegions[bool](ss.space)
 	if s.run == nil {
 		return
 	}
-	if p.runsCoveredUntil <= e.Now() {
-		p.runsCovered, p.runsCoveredUntil = s.covered, e.Now().Add(auditRetryDelay)
+	if ss.runsCoveredUntil <= e.Now() {
+		ss.runsCovered, ss.runsCoveredUntil = s.covered, e.Now().Add(auditRetryDelay)
 	}
-	s.covered = p.runsCovered
+	s.covered = ss.runsCovered
 }
 
 // sample starts an audit of the next key (an object and a salt) of s. It skips the key if an
 // earlier audit has already checked that part of the key space, or if no more samples are needed.
-func (p *Publisher) sample(e env.Env, s *sampling) {
+func (ss *samples) sample(e env.Env, s *sampling) {
 	key, salt := pointers.Key{GUID: s.objects[s.next%len(s.objects)], App: s.app}, s.next/len(s.objects)
 	if s.run != nil { // Under one salt, all its objects may have the same first hop.
-		salt = (salt + s.next%len(s.objects)) % p.cfg.Roots
+		salt = (salt + s.next%len(s.objects)) % ss.roots
 	}
 	s.next++
-	at := p.cfg.Space.Salted(key.GUID, salt, p.cfg.Roots)
-	if known, _ := s.covered.Find(at); known || !p.Served.Has(key) {
+	at := ss.space.Salted(key.GUID, salt, ss.roots)
+	if known, _ := s.covered.Find(at); known || !ss.served.Has(key) {
 		if known && s.run != nil {
 			s.samples = max(s.samples-1, 0)
 		}
@@ -137,23 +163,23 @@ func (p *Publisher) sample(e env.Env, s *sampling) {
 	switch {
 	case s.samples > 0:
 		s.samples--
-	case p.Placement.HasOutposts(at): // always audit: direct replicas expire unless an audit shows a need for them
-	case p.extraSamples > 0:
-		p.extraSamples--
+	case ss.placement.HasOutposts(at): // always audit: direct replicas expire unless an audit shows a need for them
+	case ss.extra > 0:
+		ss.extra--
 	default:
 		return
 	}
-	p.samplesInFlight++
+	ss.inFlight++
 	e.Post(&env.Survey{GUID: key.GUID, App: key.App, Salts: []int{salt}, Sample: true})
 }
 
-// onSampled handles the result of a sample audit. It records the key prefix for which the result
+// onResult handles the result of a sample audit. It records the key prefix for which the result
 // holds, so that other keys with this prefix are skipped, and continues sampling.
-func (p *Publisher) onSampled(e env.Env, m *env.Surveyed) {
-	p.samplesInFlight--
+func (ss *samples) onResult(e env.Env, m *env.Surveyed) {
+	ss.inFlight--
 	salt := m.Salts[0]
-	if r := m.Roots[salt]; len(p.samplings) > 0 && p.samplings[0].covered != nil && len(r.Have)+len(r.Lack) > 0 {
-		p.samplings[0].covered.Set(p.cfg.Space.Salted(m.GUID, salt, p.cfg.Roots), r.Digits, true)
+	if r := m.Roots[salt]; len(ss.samplings) > 0 && ss.samplings[0].covered != nil && len(r.Have)+len(r.Lack) > 0 {
+		ss.samplings[0].covered.Set(ss.space.Salted(m.GUID, salt, ss.roots), r.Digits, true)
 	}
-	p.armSampling(e, 0)
+	ss.arm(e, 0)
 }

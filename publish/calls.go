@@ -1,0 +1,40 @@
+package publish
+
+import (
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+)
+
+// checkCall reports whether this node can accept a call for key. If not, it fails the call.
+func (p *Publisher) checkCall(e env.Env, call env.Call, key pointers.Key) bool {
+	switch {
+	case p.departure.isLeavingOrGone():
+		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
+	case !key.Valid():
+		e.Deliver(&env.Outcome{Call: call, Status: env.NoHandler})
+	default:
+		return true
+	}
+	return false
+}
+
+// checkMember reports whether this node is a member. If not, it fails the call.
+func checkMember(e env.Env, router Router, call env.Call) bool {
+	if !router.Active() {
+		e.Deliver(&env.Outcome{Call: call, Status: env.NotJoined})
+	}
+	return router.Active()
+}
+
+// refuseOverLimit fails a call that would exceed the limit on served objects.
+func (p *Publisher) refuseOverLimit(e env.Env, call env.Call) {
+	e.Deliver(&env.Outcome{Call: call, Status: env.Limit, Refused: []env.Refused{{By: p.cfg.Self, Limit: env.LimitServed}}})
+}
+
+// OnCancel abandons a call without delivering an outcome. As after a timeout, objects that could
+// not be published are withdrawn.
+func (p *Publisher) OnCancel(e env.Env, call env.Call) {
+	p.runs.cancel(e, call)
+	p.removals.cancel(call)
+	p.publications.cancel(e, call)
+}
