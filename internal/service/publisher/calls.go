@@ -32,14 +32,14 @@ func (p *Publisher) Provide(ctx context.Context, g idspace.ID) error {
 // ProvideMany is Provide for many objects.
 func (p *Publisher) ProvideMany(ctx context.Context, gs []idspace.ID, o Observer) (Report, error) {
 	p.renew(ctx, gs)
-	return p.runTraced(ctx, "publish", ProvidersApp, slices.Values(gs), o, p.publishOp(direct(p.announcement())))
+	return p.runTraced(ctx, "publish", ProvidersApp, slices.Values(gs), o, p.publishOp(p.publishDirect, p.announcement()))
 }
 
 // publishOrShare applies c to key or, under load, has the equivalent order executed for a batch.
 func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key pointers.Key) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	alone := func() error { return p.applyOne(ctx, direct(c), key) }
+	alone := func() error { return applyOne(ctx, p.publishDirect, c, key) }
 	if p.cfg.Separate {
 		return alone()
 	}
@@ -51,78 +51,42 @@ func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key p
 
 // UnpublishObject withdraws an object for an application.
 func (p *Publisher) UnpublishObject(ctx context.Context, key pointers.Key) error {
-	return p.applyOne(ctx, direct(p.withdrawal()), key)
+	return applyOne(ctx, p.withdrawDirect, p.withdrawal(), key)
 }
 
 // PublishObjects is PublishObject for many objects.
 func (p *Publisher) PublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
-	return p.runTraced(ctx, "publish", app, gs, o, p.publishOp(direct(p.publication())))
+	return p.runTraced(ctx, "publish", app, gs, o, p.publishOp(p.publishDirect, p.publication()))
 }
 
 // UnpublishObjects is UnpublishObject for many objects.
 func (p *Publisher) UnpublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
-	return p.runTraced(ctx, "unpublish", app, gs, o, p.operation(direct(p.withdrawal())))
+	return p.runTraced(ctx, "unpublish", app, gs, o, operation(p.withdrawDirect, p.withdrawal()))
 }
 
 // Publish journals and publishes an object of one of the node's services.
 func (p *Publisher) Publish(ctx context.Context, key pointers.Key) error {
-	return p.applyOne(ctx, p.refresh(), key)
+	return applyOne(ctx, p.publish, p.refresh(), key)
 }
 
 // Unpublish undoes Publish.
 func (p *Publisher) Unpublish(ctx context.Context, key pointers.Key) error {
-	return p.applyOne(ctx, p.withdrawal(), key)
+	return applyOne(ctx, p.withdraw, p.withdrawal(), key)
 }
 
 // PublishVolatile publishes an object without journaling it. op names the operation in errors.
 func (p *Publisher) PublishVolatile(ctx context.Context, op string, key pointers.Key) error {
-	return p.applyOne(ctx, change{op: op}, key)
+	return applyOne(ctx, p.publish, change{op: op, kind: kindRefresh}, key)
 }
 
 // UnpublishVolatile undoes PublishVolatile.
 func (p *Publisher) UnpublishVolatile(ctx context.Context, op string, key pointers.Key) error {
-	return p.applyOne(ctx, change{op: op, withdraw: true}, key)
+	return applyOne(ctx, p.withdraw, change{op: op, kind: kindWithdraw}, key)
 }
 
 // VolatilePublishOp returns the bulk operation that publishes objects without journaling them.
 func (p *Publisher) VolatilePublishOp(op string) foreach.Operation {
-	return p.publishOp(change{op: op})
-}
-
-func direct(c change) change {
-	c.direct = true
-	return c
-}
-
-// applyDirect validates an application's call, and applies it in place of conflicting orders.
-func (p *Publisher) applyDirect(ctx context.Context, c change, keys []pointers.Key) (failed failures) {
-	conflicts := []Order{Publish, PublishAgain, PublishOnce}
-	err := overlay.CheckApp(c.op, keys[0])
-	if !c.withdraw {
-		conflicts = []Order{Withdraw, PublishOnce}
-		err = cmp.Or(err, p.node.CheckNotDraining(keys[0].GUID))
-	}
-	if err != nil {
-		return failAll(keys, err)
-	}
-	if c.withdraw {
-		if err := p.Queue.awaitShared(ctx, keys); err != nil {
-			return c.fail(keys, err)
-		}
-	}
-	resume := p.Queue.suspend(keys)
-	defer func() { resume(failed) }()
-	if err := p.Queue.override(ctx, keys, conflicts...); err != nil {
-		return c.fail(keys, err)
-	}
-	c.direct = false
-	failed = p.apply(ctx, c, keys)
-	if !c.withdraw { // A concurrent PublishOnce may have taken the objects for unpublished.
-		if err := p.Queue.override(ctx, succeeded(keys, failed), PublishOnce); err != nil {
-			return c.fail(keys, err)
-		}
-	}
-	return failed
+	return p.publishOp(p.publish, change{op: op, kind: kindRefresh})
 }
 
 // runTraced is like o.Run, but also records a span and the cost.
@@ -153,8 +117,9 @@ func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastEr
 	for key := range p.Served(p.isUserApp) {
 		byApp[key.App] = append(byApp[key.App], key.GUID)
 	}
+	drain := operation(p.withdraw, change{op: "drain", kind: kindWithdraw})
 	for app, gs := range byApp { // unordered: applications are independent
-		r, err := o.Run(ctx, "drain", app, slices.Values(gs), p.operation(change{op: "drain", withdraw: true}))
+		r, err := o.Run(ctx, "drain", app, slices.Values(gs), drain)
 		lastErr = cmp.Or(err, lastErr)
 		total.Done += r.Done
 		total.Failed += r.Failed

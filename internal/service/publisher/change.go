@@ -7,31 +7,33 @@ import (
 	"math/rand/v2"
 	"slices"
 	"sync/atomic"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
 
+// A changeKind says what a change asks of the core.
+type changeKind uint8
+
+const (
+	kindPublish  changeKind = iota // publish the objects that are not placed yet
+	kindRefresh                    // like kindPublish, but also send placed pointers again
+	kindMerge                      // publish the objects that are still served as one batch
+	kindWithdraw                   // withdraw the objects
+)
+
 // A change describes one way to publish or withdraw objects. Its functions are the journal's part
 // in it. They may be nil, and are ignored without a journal.
 type change struct {
-	op       string // names the operation in errors
-	withdraw bool
-	existing bool // publish only objects that are still served
-	lazy     bool // do not refresh the pointers of objects that are placed
-	expiring bool // publish for Config.ProvideTTL, if that is set
-	direct   bool // an application's call, which overrides the orders in the queue
-	split    bool // see applyWithdrawal
+	op   string // names the operation in errors
+	kind changeKind
 
 	// choose returns those of the locked objects that need the change.
 	choose func(context.Context, *journal.Entries) ([]pointers.Key, error)
@@ -41,46 +43,25 @@ type change struct {
 	finish func(ctx context.Context, keys []pointers.Key, failed failures)
 }
 
+// isVolatile reports whether c bypasses the journal.
+func (c change) isVolatile() bool { return c.choose == nil && c.record == nil }
+
 // failures holds the unfinished objects of a change, as described at [foreach.Operation.Batch].
 type failures = map[pointers.Key]error
 
-// operation returns the bulk operation that applies c.
-func (p *Publisher) operation(c change) foreach.Operation {
-	return foreach.Operation{
-		One:   func(ctx context.Context, key pointers.Key) error { return p.applyOne(ctx, c, key) },
-		Batch: func(ctx context.Context, keys []pointers.Key) failures { return p.apply(ctx, c, keys) },
-	}
-}
-
-func (p *Publisher) applyOne(ctx context.Context, c change, key pointers.Key) error {
-	ctx, cancel := overlay.WithDefaultTimeout(ctx)
-	defer cancel()
-	return p.apply(ctx, c, []pointers.Key{key})[key]
-}
-
-// apply applies c to distinct objects of one application, under one signature. It may still read
-// keys after it has returned.
-func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) failures {
-	ctx, cancel := overlay.WithFallbackTimeout(ctx, foreach.TimeFor(len(keys)))
-	defer cancel()
-	if !c.withdraw { // The core accepts a withdrawal at any time.
-		if err := p.node.P2P.Recovery.AwaitRole(ctx); err != nil {
-			return c.fail(keys, fmt.Errorf("%w: changing between member and client: %w", overlay.ErrNotJoined, err))
-		}
-	}
-	if !c.withdraw && !c.direct && !c.existing && p.restored > 0 {
-		p.awaitRestore(ctx, keys)
-	}
+// commit passes c to the core, through the journal if c uses it, and waits for the outcome. It is
+// the last step of every applyFunc.
+func (p *Publisher) commit(ctx context.Context, c change, keys []pointers.Key) failures {
 	switch {
 	case p.node.IsClosed():
 		return c.fail(keys, overlay.ErrClosed)
-	case c.direct:
-		return p.applyDirect(ctx, c, keys)
-	case c.withdraw && !c.split && len(keys) > 1:
-		return p.applyWithdrawal(ctx, c, keys)
-	case p.journal == nil || (c.choose == nil && c.record == nil):
-		return p.applyVolatile(ctx, c, keys)
+	case p.journal == nil || c.isVolatile():
+		return p.commitVolatile(ctx, c, keys)
 	}
+	return p.commitJournaled(ctx, c, keys)
+}
+
+func (p *Publisher) commitJournaled(ctx context.Context, c change, keys []pointers.Key) failures {
 	// The journal's steps cannot be interrupted, so they may outlast the call.
 	var result atomic.Pointer[failures]
 	err := p.journaling.Do(ctx, overlay.StoreGrace, func() {
@@ -97,26 +78,10 @@ func (p *Publisher) apply(ctx context.Context, c change, keys []pointers.Key) fa
 	return c.fail(keys, overlay.DatastoreError(fmt.Errorf("no response: %w", err)))
 }
 
-// restorePollInterval is how often awaitRestore asks the core.
-const restorePollInterval = 100 * time.Millisecond
-
-// awaitRestore waits, for half of ctx's time, until the runs from before a restart that have any of
-// keys are placed. Applications often publish everything at each start, which then sends nothing.
-func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
-	ctx, cancel := p.node.WithTimeFraction(ctx, 0.5)
-	defer cancel()
-	for p.node.AdmitJoined(ctx) == nil {
-		restoring := false
-		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
-		if !restoring || !job.Sleep(ctx, restorePollInterval) {
-			return
-		}
-	}
-}
-
-func (p *Publisher) applyVolatile(ctx context.Context, c change, keys []pointers.Key) failures {
-	if !c.withdraw && !c.existing && ctx.Err() == nil {
-		_, keys = p.splitPlaced(c, keys)
+func (p *Publisher) commitVolatile(ctx context.Context, c change, keys []pointers.Key) failures {
+	skipsPlaced := c.kind == kindPublish || c.kind == kindRefresh
+	if skipsPlaced && ctx.Err() == nil {
+		_, keys = p.splitPlaced(c.kind, keys)
 	}
 	if len(keys) == 0 {
 		return nil
@@ -156,7 +121,7 @@ func (p *Publisher) journalAndSubmit(ctx context.Context, c change, keys []point
 		}
 		keys = chosen
 	}
-	if c.withdraw {
+	if c.kind == kindWithdraw {
 		rest, err := p.withoutHeld(detached, entries, keys)
 		if err != nil {
 			return submission{keys: keys, err: overlay.DatastoreError(err)}
@@ -176,7 +141,7 @@ func (p *Publisher) journalAndSubmit(ctx context.Context, c change, keys []point
 		}
 	}
 	call, err := p.node.Submit(ctx, request)
-	if err != nil && c.withdraw && ctx.Err() != nil {
+	if err != nil && c.kind == kindWithdraw && ctx.Err() != nil {
 		// The core must not go on serving objects that the journal lists as withdrawn.
 		if late, err := p.node.P2P.Submit(detached, request); err == nil {
 			_, _ = late.Wait(ctx) // The core completes a withdrawal without a caller.
@@ -242,25 +207,26 @@ func succeeded(keys []pointers.Key, failed failures) []pointers.Key {
 // objects share a salted key, and so cannot be in one batch.
 func (p *Publisher) request(c change, keys []pointers.Key) (overlay.Request, *catalog.List, error) {
 	app := keys[0].App
+	existing := c.kind == kindMerge
 	switch {
-	case len(keys) == 1 && c.withdraw:
+	case len(keys) == 1 && c.kind == kindWithdraw:
 		return func(call env.Call, deadline mono.Time) env.Local {
 			return &env.UnpublishRequest{Call: call, GUID: keys[0].GUID, App: app, Deadline: deadline}
 		}, nil, nil
-	case len(keys) == 1 && !c.existing:
+	case len(keys) == 1 && !existing:
 		return PublishRequest(keys[0], false), nil, nil
-	case len(keys) >= foreach.MinRun && !c.withdraw:
+	case len(keys) >= foreach.MinRun && c.kind != kindWithdraw:
 		run, err := p.buildRun(keys)
 		return func(call env.Call, deadline mono.Time) env.Local {
-			return &env.PublishRunRequest{Call: call, List: run, Existing: c.existing, Deadline: deadline}
+			return &env.PublishRunRequest{Call: call, List: run, Existing: existing, Deadline: deadline}
 		}, &run, err
 	}
 	part, err := batch.Build(idspace.Hex, GUIDs(keys), p.node.Roots)
 	return func(call env.Call, deadline mono.Time) env.Local {
-		if c.withdraw {
+		if c.kind == kindWithdraw {
 			return &env.UnpublishBatchRequest{Call: call, App: app, Part: part, Deadline: deadline}
 		}
-		return &env.PublishBatchRequest{Call: call, App: app, Part: part, Existing: c.existing, Deadline: deadline}
+		return &env.PublishBatchRequest{Call: call, App: app, Part: part, Existing: existing, Deadline: deadline}
 	}, nil, err
 }
 

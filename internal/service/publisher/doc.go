@@ -5,7 +5,8 @@
 //	calls.go     the calls that wait for their result; bulk.go reports on those with many objects
 //	queue.go     the desired states that no caller waits for; share.go batches concurrent calls
 //	orders.go    what each order of the queue does; replay.go tracks those from the journal
-//	change.go    the one path to the core: select, journal, submit, wait, clean up
+//	apply.go     the steps of a publish and of a withdrawal, in order
+//	change.go    their last step, the one path to the core: select, journal, submit, wait, clean up
 //	journal.go   the journal's part in each kind of change
 //	expiry.go    the deadlines of announcements, and their withdrawal
 //

@@ -21,17 +21,25 @@ import (
 // maxSweepInterval bounds the time between two searches for expired objects.
 const maxSweepInterval = time.Minute
 
+// A retention says for how long an object is published.
+type retention uint8
+
+const (
+	permanent retention = iota
+	expiring            // for Config.ProvideTTL, if that is set
+)
+
 // announcement is like publication, for objects that expire after Config.ProvideTTL.
 func (p *Publisher) announcement() change {
-	return p.journaled(change{op: "publish", lazy: true, expiring: true})
+	return p.journaled(kindPublish, expiring)
 }
 
-// recordLifetime journals for how long c publishes the locked objects.
-func (p *Publisher) recordLifetime(ctx context.Context, c change, entries *journal.Entries) error {
+// recordLifetime journals for how long the locked objects are published.
+func (p *Publisher) recordLifetime(ctx context.Context, keep retention, entries *journal.Entries) error {
 	switch {
 	case p.cfg.ProvideTTL == 0 || entries.Keys()[0].App != ProvidersApp:
 		return nil
-	case !c.expiring:
+	case keep == permanent:
 		return entries.Pin(ctx)
 	}
 	at := time.Now().Add(p.cfg.ProvideTTL)
@@ -95,7 +103,7 @@ func (p *Publisher) sweep(ctx context.Context) {
 
 func (p *Publisher) sweepOnce(ctx context.Context) (err error) {
 	if expired := p.journal.Expired(time.Now()); len(expired) > 0 {
-		_, err = Observer{}.Run(ctx, "expire", ProvidersApp, slices.Values(expired), p.operation(p.expiry()))
+		_, err = Observer{}.Run(ctx, "expire", ProvidersApp, slices.Values(expired), operation(p.withdraw, p.expiry()))
 	}
 	return errors.Join(err, p.withJournal(ctx, p.journal.CompactDeadlines))
 }
@@ -105,7 +113,7 @@ func (p *Publisher) sweepOnce(ctx context.Context) (err error) {
 // themselves.
 func (p *Publisher) expiry() change {
 	return change{
-		op: "expire", withdraw: true,
+		op: "expire", kind: kindWithdraw,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			var kept, unused []pointers.Key
 			for _, key := range entries.Expired(time.Now()) {

@@ -28,18 +28,19 @@ const (
 
 // publication journals objects and publishes those that are not placed yet. It rolls back the new
 // records of those that fail.
-func (p *Publisher) publication() change { return p.journaled(change{op: "publish", lazy: true}) }
+func (p *Publisher) publication() change { return p.journaled(kindPublish, permanent) }
 
 // refresh is like publication, but also sends placed pointers again.
-func (p *Publisher) refresh() change { return p.journaled(change{op: "publish"}) }
+func (p *Publisher) refresh() change { return p.journaled(kindRefresh, permanent) }
 
-// journaled adds the journal's part to a change that publishes.
-func (p *Publisher) journaled(c change) change {
+// journaled returns a change that journals objects and publishes them.
+func (p *Publisher) journaled(kind changeKind, keep retention) change {
+	c := change{op: "publish", kind: kind}
 	c.choose = func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
-		if err := p.recordLifetime(ctx, c, entries); err != nil {
+		if err := p.recordLifetime(ctx, keep, entries); err != nil {
 			return nil, err
 		}
-		placed, rest := p.splitPlaced(c, entries.Keys())
+		placed, rest := p.splitPlaced(kind, entries.Keys())
 		if len(placed) == 0 {
 			return rest, nil
 		}
@@ -85,8 +86,8 @@ func (p *Publisher) rollBack(ctx context.Context, keys []pointers.Key) error {
 
 // publishOp returns the bulk operation for a change that publishes. If it is aborted, it withdraws
 // the objects that only some roots have stored, unless an earlier call has published them.
-func (p *Publisher) publishOp(c change) foreach.Operation {
-	undo := change{op: "unpublish", withdraw: true}
+func (p *Publisher) publishOp(apply applyFunc, c change) foreach.Operation {
+	undo := change{op: "unpublish", kind: kindWithdraw}
 	if c.record != nil {
 		undo.choose = func(_ context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			return entries.Unconfirmed(), nil
@@ -97,13 +98,13 @@ func (p *Publisher) publishOp(c change) foreach.Operation {
 			}
 		}
 	}
-	op := p.operation(c)
+	op := operation(apply, c)
 	op.GivesUp = true
 	op.Undo = func(ctx context.Context, keys []pointers.Key) {
 		ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), undoTimeout)
 		defer cancel()
 		if served, _ := p.SplitServed(p.Unplaced(keys)); len(served) > 0 {
-			p.apply(ctx, undo, served)
+			p.withdraw(ctx, undo, served)
 		}
 	}
 	return op
@@ -114,7 +115,7 @@ func (p *Publisher) publishOp(c change) foreach.Operation {
 // as the objects' root itself, so the real roots still need the withdrawal.
 func (p *Publisher) withdrawal() change {
 	return change{
-		op: "unpublish", withdraw: true,
+		op: "unpublish", kind: kindWithdraw,
 		record: func(ctx context.Context, entries *journal.Entries, _ *catalog.List) error {
 			return entries.MarkWithdrawn(ctx)
 		},
@@ -143,7 +144,7 @@ func (p *Publisher) saveQueue(ctx context.Context) error {
 		errs = append(errs, fmt.Errorf("%w: keys of StopProviding may be provided again after a restart", err))
 	}
 	err := p.journalAll(ctx, publications, func(entries *journal.Entries, ctx context.Context) error {
-		if err := p.recordLifetime(ctx, p.publication(), entries); err != nil {
+		if err := p.recordLifetime(ctx, permanent, entries); err != nil {
 			return err
 		}
 		return entries.MarkPublished(ctx)
@@ -193,7 +194,7 @@ func (p *Publisher) removeWithdrawn(ctx context.Context, keys []pointers.Key) {
 // that calls made since then take precedence.
 func (p *Publisher) replayedPublication() change {
 	return change{
-		op: "publish",
+		op: "publish", kind: kindRefresh,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			published, err := entries.InState(ctx, journal.Published)
 			return p.Unplaced(published), err
@@ -217,7 +218,7 @@ func recordRegrouped(ctx context.Context, entries *journal.Entries, run *catalog
 // replayedWithdrawal completes withdrawals from before a restart, until the pointers have expired.
 func (p *Publisher) replayedWithdrawal() change {
 	return change{
-		op: "unpublish", withdraw: true,
+		op: "unpublish", kind: kindWithdraw,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			return entries.InState(ctx, journal.Withdrawn)
 		},
@@ -237,8 +238,8 @@ func (p *Publisher) replayedWithdrawal() change {
 // To publish an object concurrently without the journal, first make inUse return true for it, then
 // call AwaitWithdrawals, and then publish.
 func (p *Publisher) UnpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Operation {
-	return p.operation(change{
-		op: "unpublish", withdraw: true,
+	return operation(p.withdraw, change{
+		op: "unpublish", kind: kindWithdraw,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
 			keys, err := entries.InState(ctx, journal.None, journal.Withdrawn)
 			return slices.DeleteFunc(keys, func(key pointers.Key) bool { return inUse(key.GUID) }), err

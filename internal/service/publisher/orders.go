@@ -36,20 +36,20 @@ const (
 func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, done func(pointers.Key, error)) {
 	switch o {
 	case Withdraw:
-		p.provide(ctx, p.operation(p.withdrawal()), keys, done)
+		p.provide(ctx, operation(p.withdraw, p.withdrawal()), keys, done)
 	case Publish:
 		if p.cfg.ProvideTTL == 0 { // Otherwise served objects may have deadlines.
 			keys = p.skipPermanent(ctx, keys, done)
 		}
-		p.provide(ctx, p.publishOp(p.publication()), keys, done)
+		p.provide(ctx, p.publishOp(p.publish, p.publication()), keys, done)
 	case PublishAgain:
-		p.provide(ctx, p.publishOp(p.refresh()), keys, done)
+		p.provide(ctx, p.publishOp(p.publish, p.refresh()), keys, done)
 	case PublishOnce:
 		p.provideOnce(ctx, keys, done)
 	case replayWithdrawal:
-		p.replay.run(ctx, p.operation(p.replayedWithdrawal()), keys, done)
+		p.replay.run(ctx, operation(p.withdraw, p.replayedWithdrawal()), keys, done)
 	case replayPublish:
-		p.replay.run(ctx, p.operation(p.replayedPublication()), keys, done)
+		p.replay.run(ctx, operation(p.publish, p.replayedPublication()), keys, done)
 	case announce:
 		done(keys[0], p.announce(ctx))
 	case merge:
@@ -94,13 +94,19 @@ func (p *Publisher) provideOnce(ctx context.Context, keys []pointers.Key, done f
 func (p *Publisher) skipPermanent(ctx context.Context, keys []pointers.Key, done func(pointers.Key, error)) []pointers.Key {
 	served, rest := p.SplitServed(keys)
 	for _, key := range served {
-		if p.Queue.HasOnce(key.GUID) || ((p.cfg.Guests || p.held(key)) && !p.isJournaled(ctx, key)) {
+		if p.Queue.HasOnce(key.GUID) || p.servesOnlyForOthers(ctx, key) {
 			rest = append(rest, key)
 		} else {
 			done(key, nil)
 		}
 	}
 	return rest
+}
+
+// servesOnlyForOthers reports whether a served object may be a guest's or is held, and is not in
+// the journal.
+func (p *Publisher) servesOnlyForOthers(ctx context.Context, key pointers.Key) bool {
+	return (p.cfg.Guests || p.held(key)) && !p.isJournaled(ctx, key)
 }
 
 // SelfProvides reports whether this node provides an object itself, and not only on behalf of
@@ -163,7 +169,7 @@ func (p *Publisher) merge(ctx context.Context) {
 			return
 		}
 		merging, cancel := context.WithTimeout(ctx, mergeInterval+time.Duration(len(keys))*mergeTimeoutPerObject)
-		failed := p.apply(merging, change{op: "publish", existing: true, record: recordRegrouped}, keys)
+		failed := p.publish(merging, change{op: "publish", kind: kindMerge, record: recordRegrouped}, keys)
 		cancel()
 		if last || len(failed) > 0 {
 			return

@@ -176,10 +176,10 @@ func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointer
 }
 
 // splitPlaced partitions keys by whether they are placed, and so need no publishing. An object in a
-// run stays there. Placed pointers are published again if c is not lazy, or if they can join a run.
-func (p *Publisher) splitPlaced(c change, keys []pointers.Key) (placed, rest []pointers.Key) {
+// run stays there. Placed pointers are published again for kindRefresh, or if they can join a run.
+func (p *Publisher) splitPlaced(kind changeKind, keys []pointers.Key) (placed, rest []pointers.Key) {
 	rest, placed = p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InRun(key) })
-	if !c.lazy || len(rest) >= foreach.MinRun {
+	if kind == kindRefresh || len(rest) >= foreach.MinRun {
 		return placed, rest
 	}
 	more, rest := p.split(rest, (*node.Node).HasPlacedPointer)

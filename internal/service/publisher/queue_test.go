@@ -70,7 +70,7 @@ func (h *history) state(key pointers.Key) lifetime {
 	return always
 }
 
-// call makes a direct call, as Publisher.applyDirect does.
+// call makes a direct call, as Publisher.publishDirect and Publisher.withdrawDirect do.
 func (h *history) call(key pointers.Key, to lifetime, conflicts ...Order) {
 	if err := h.q.override(h.t.Context(), []pointers.Key{key}, conflicts...); err != nil {
 		h.t.Fatal(err)
