@@ -203,7 +203,7 @@ func TestDepositOmitsKnownNodeRecord(t *testing.T) {
 		for o.store.Len() > 0 {
 			o.store.RemovePlacement(o.store.Sorted()[0].PlacementList()[0])
 		}
-		o.store.Emptied()
+		o.store.Branches.Emptied()
 	}
 	meanDepositSize(objects[30:40])
 	n.run(2 * lease.Period)

@@ -104,7 +104,7 @@ func (ds *deposits) storeFromSlice(e env.Env, a *incomingDeposit, budget int) in
 		a.index = items[len(items)-1] + 1
 		return len(items) * cost
 	}
-	ds.store.Compact(d.Slice)
+	ds.store.Batches.Compact(d.Slice)
 	a.slices, a.index = a.slices[1:], 0
 	return 0
 }

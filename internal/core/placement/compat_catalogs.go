@@ -133,7 +133,7 @@ func (cs *catalogs) putSegment(e env.Env, s CatalogSession, seg pointers.SignedS
 	if seg.Objects != nil {
 		u.Removed = u.Removed.With(removedHeads(cs.space, seg.Objects, seg.Removed, nil, 0, 1))
 	}
-	src := cs.store.PutSource(u, e.Now())
+	src := cs.store.RunTable.PutSource(u, e.Now())
 	if src == nil {
 		return ErrCatalogFull
 	}
@@ -141,13 +141,13 @@ func (cs *catalogs) putSegment(e env.Env, s CatalogSession, seg pointers.SignedS
 	var limit wire.Limit
 	var ok bool
 	if seg.Objects != nil {
-		limit, ok = cs.store.AddSlice(src.Run, pointers.Slice{List: seg.Objects, Keys: keyrange.All}, s.Server)
+		limit, ok = cs.store.RunTable.AddSlice(src.Run, pointers.Slice{List: seg.Objects, Keys: keyrange.All}, s.Server)
 	} else {
-		limit, ok = cs.store.HasSpaceFor(src.Run, s.Server, count)
+		limit, ok = cs.store.RunTable.HasSpaceFor(src.Run, s.Server, count)
 		err = ErrNoList
 	}
 	if !ok {
-		cs.store.CountRefusal(limit, count)
+		cs.store.RunTable.CountRefusal(limit, count)
 		return ErrCatalogFull
 	}
 	return err
@@ -158,7 +158,7 @@ func (cs *catalogs) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate
 	if err != nil || (!m.Listed && !m.Withdrawn) {
 		return err
 	}
-	cs.store.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())
+	cs.store.Awaited.Received(pointers.Transfer{From: wire.ServerRefTo(s.Server), Catalog: true}, e.Now())
 	if m.Withdrawn {
 		cs.drop(e, s.Server)
 		return nil
@@ -167,7 +167,7 @@ func (cs *catalogs) endUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate
 	cs.dropUnlisted(e, s.Server, c.segments)
 	if b := cs.branch(s.Server); b != nil {
 		cs.servers.markAlive(e, b.Server, e.Now())
-		cs.store.ExtendDeadline(b, c.expires)
+		cs.store.Branches.ExtendDeadline(b, c.expires)
 	}
 	return nil
 }
@@ -188,7 +188,7 @@ func (cs *catalogs) dropUnlisted(e env.Env, server idspace.ID, segments map[cata
 	if b := cs.branch(server); b != nil {
 		for _, src := range b.Sources() {
 			if !listed[src] {
-				cs.store.DropSource(src, e.Now())
+				cs.store.RunTable.DropSource(src, e.Now())
 			}
 		}
 	}
@@ -215,7 +215,7 @@ func (cs *catalogs) listed() (servers []wire.ServerRef) {
 // expected returns packed references to the servers that will send a catalog to a joining
 // node.
 func (cs *catalogs) expected(e env.Env, joining idspace.ID) (packed []byte) {
-	refs := append(cs.store.AwaitedCatalogs(e.Now()), cs.listed()...)
+	refs := append(cs.store.Awaited.Catalogs(e.Now()), cs.listed()...)
 	slices.SortFunc(refs, func(a, b wire.ServerRef) int { return bytes.Compare(a[:], b[:]) })
 	refs = slices.Compact(refs)
 	for _, ref := range refs[:min(len(refs), wire.MaxRefs)] {
@@ -230,7 +230,7 @@ func (cs *catalogs) expected(e env.Env, joining idspace.ID) (packed []byte) {
 func (cs *catalogs) await(e env.Env, packed []byte) {
 	for _, ref := range wire.ServerRefs(packed) {
 		if !slices.Contains(cs.listed(), ref) {
-			cs.store.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
+			cs.store.Awaited.Await(pointers.Transfer{From: ref, Catalog: true}, e.Now())
 		}
 	}
 }

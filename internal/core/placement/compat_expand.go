@@ -167,7 +167,7 @@ func (ex *expander) prepareExpansion(e env.Env, st *runState, salt int, keys key
 		panic(fmt.Sprintf("placement: invalid stored header: %v", err))
 	}
 	if h := st.Server.Header(rec); h != nil && s.header.Version.Above(h.Version) {
-		ex.store.RenewHeader(h, s.header.Signed, rec, s.header.Expires())
+		ex.store.Batches.RenewHeader(h, s.header.Signed, rec, s.header.Expires())
 		ex.sendHeader(h, ex.self)
 	}
 	d := &x.deposit

@@ -13,7 +13,7 @@ import (
 // A join must not take longer because the overlay holds many objects. If a hand-over is not done
 // quickly, or catalogs exist, this node sends the joining node a notice of what is still to come.
 // Once the notice is confirmed, the join proceeds. The new member reports no object absent until
-// the transfers have finished (pointers.Store.Incomplete).
+// the transfers have finished (pointers.Transfers.Incomplete).
 
 const (
 	// fewPointers fill about two packets. A notice must not queue behind more on a slow link.
@@ -73,9 +73,9 @@ func (ho *handOvers) onNotice(e env.Env, from idspace.ID, m *wire.Refresh) {
 	t, joining := pointers.Transfer{From: wire.ServerRefTo(from)}, !ho.tables.Phase.Joined()
 	switch {
 	case m.HandedOver:
-		ho.store.Received(t, e.Now())
-	case m.HandingOver && (joining || ho.store.Awaits(t, e.Now())):
-		ho.store.Await(t, e.Now())
+		ho.store.Awaited.Received(t, e.Now())
+	case m.HandingOver && (joining || ho.store.Awaited.Awaits(t, e.Now())):
+		ho.store.Awaited.Await(t, e.Now())
 	}
 	if joining {
 		ho.catalogs.await(e, m.Catalogs)

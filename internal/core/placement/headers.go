@@ -26,7 +26,7 @@ func (ds *deposits) acceptHeader(e env.Env, d pointers.Deposit, newer *bundle) {
 			newer.headers = append(newer.headers, h)
 		}
 	case version.Above(h.Version) && d.LifeLeft > 0:
-		ds.store.RenewHeader(h, d.Signed, d.Record, e.Now().Add(d.LifeLeft))
+		ds.store.Batches.RenewHeader(h, d.Signed, d.Record, e.Now().Add(d.LifeLeft))
 		ds.outbox.sendHeader(h, d.From)
 	}
 }

@@ -193,7 +193,7 @@ func (hs *holders) sendDigests(e env.Env, h *holder) {
 		}
 		if b.Len() == 0 {
 			h.branches = slices.DeleteFunc(h.branches, func(o *pointers.Branch) bool { return o == b })
-			hs.store.ForgetBranch(b)
+			hs.store.Branches.Forget(b)
 		}
 	}
 	if len(digests) > 0 {

@@ -427,7 +427,7 @@ func (mv *mover) replan(e env.Env) {
 func (mv *mover) invalidateRuns(e env.Env) {
 	mv.movedAt = e.Now()
 	for _, r := range mv.store.Runs() {
-		mv.store.Invalidate(r)
+		mv.store.RunTable.Invalidate(r)
 	}
 }
 

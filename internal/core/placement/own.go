@@ -48,7 +48,7 @@ func (pl *Placer) Renew(e env.Env, signed *wire.SignedRecord, rec *wire.BatchRec
 	if h == nil {
 		return false
 	}
-	pl.store.RenewHeader(h, signed, rec, e.Now().Add(inSeconds(rec.LifeS)))
+	pl.store.Batches.RenewHeader(h, signed, rec, e.Now().Add(inSeconds(rec.LifeS)))
 	pl.outbox.sendHeader(h, pl.self)
 	pl.flush(e)
 	return true

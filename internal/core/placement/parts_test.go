@@ -99,8 +99,8 @@ func objectRootedAt(node idspace.ID) (guid idspace.ID) {
 func (f *fixture) storeRun() (*runStates, *runState) {
 	u := pointers.SourceUpdate{Deposit: f.deposit(f.ID("x"), f.ID("y")), Offer: pointers.Offer{ID: 1, Version: 1, Keys: keyrange.All, Count: 2}}
 	u.Copy = wire.Copy_COPY_RUN_SPARE
-	src := f.store.PutSource(u, f.Now())
-	rs := &runStates{space: idspace.Hex, store: f.store, byRun: make(map[*pointers.Run]*runState)}
+	src := f.store.RunTable.PutSource(u, f.Now())
+	rs := &runStates{space: idspace.Hex, runTable: &f.store.RunTable, byRun: make(map[*pointers.Run]*runState)}
 	st := rs.ensure(src.Run)
 	st.inboundOf(src)
 	st.salts[0].header = src.Header
@@ -279,10 +279,10 @@ func TestCatalogsRejectEarlierSession(t *testing.T) {
 func TestRunStatesDoNotWakeDeletedRun(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()
-	f.store.Sleep(st.Run, forever)
+	f.store.RunTable.Sleep(st.Run, forever)
 	rs.wake(st)
 	f.want("due", rs.anyDue(f), true)
-	f.store.DropSource(st.Sources[0], f.Now())
+	f.store.RunTable.DropSource(st.Sources[0], f.Now())
 	rs.delete(st)
 	rs.wake(st)
 	f.want("due after deletion", rs.anyDue(f), false)
@@ -301,7 +301,7 @@ func TestOffersRepeatUntilPlaced(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()
 	o := &offer{run: st, to: pointers.Destination{Peer: f.peer, Copy: wire.Copy_COPY_RUN_PATH}, extent: extent{current: keyrange.All}}
-	of := &offers{store: f.store, links: f.links, leases: new(leases), holders: f.holders(), states: rs, byID: map[uint64]*offer{o.ID: o}}
+	of := &offers{branches: &f.store.Branches, links: f.links, leases: new(leases), holders: f.holders(), states: rs, byID: map[uint64]*offer{o.ID: o}}
 	of.revise(st, o)
 	repeatedAfter := func(version uint32) bool {
 		of.flush(f)
@@ -317,7 +317,7 @@ func TestOffersRepeatUntilPlaced(t *testing.T) {
 func TestPullsRequestLackingRangeOnce(t *testing.T) {
 	f := newFixture(t)
 	rs, st := f.storeRun()
-	ps := &pulls{space: idspace.Hex, store: f.store, links: f.links, states: rs, receipts: new(receipts)}
+	ps := &pulls{space: idspace.Hex, runTable: &f.store.RunTable, links: f.links, states: rs, receipts: new(receipts)}
 	ps.pullLacking(f, st)
 	ps.pullLacking(f, st)
 	f.want("pulls", len(ps.receipts.to(st.Server.ID).Pulls), 1)
@@ -331,7 +331,7 @@ func TestExpanderWaitsForCapacity(t *testing.T) {
 	rs, st := f.storeRun()
 	list, err := batch.BuildWhole(idspace.Hex, []idspace.ID{f.ID("x"), f.ID("y")})
 	f.want("error", err, nil)
-	f.store.AddSlice(st.Run, pointers.Slice{List: list, Keys: keyrange.All}, st.Server.ID)
+	f.store.RunTable.AddSlice(st.Run, pointers.Slice{List: list, Keys: keyrange.All}, st.Server.ID)
 	st.salts[0].expansion = &expansion{extent: extent{current: keyrange.All}, stale: true}
 	deposited := 0
 	ex := &expander{
@@ -348,7 +348,7 @@ func TestExpanderWaitsForCapacity(t *testing.T) {
 func TestRunsDropUnlistedSourceAfterDelay(t *testing.T) {
 	f := newFixture(t)
 	_, st := f.storeRun()
-	rn := &runs{store: f.store}
+	rn := &runs{runTable: &f.store.RunTable}
 	rn.onOfferListing(f, st.Sources[0].Branch, &wire.Listing{High: math.MaxUint64})
 	rn.expireSources(f, st)
 	f.want("sources", len(st.Sources), 1)

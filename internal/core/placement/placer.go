@@ -160,15 +160,16 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 		servers: pl.servers,
 		held:    make(map[idspace.ID]*heldCatalog),
 	}
-	pl.states = &runStates{space: cfg.Space, store: deps.Store, byRun: make(map[*pointers.Run]*runState)}
+	runTable := &deps.Store.RunTable
+	pl.states = &runStates{space: cfg.Space, runTable: runTable, byRun: make(map[*pointers.Run]*runState)}
 	receipts := new(receipts)
 	pl.offers = &offers{
-		store: deps.Store, links: deps.Links, peers: deps.Peers,
+		branches: &deps.Store.Branches, links: deps.Links, peers: deps.Peers,
 		leases: pl.leases, holders: pl.holders, states: pl.states,
 		byID: make(map[uint64]*offer), ended: make(map[uint64]*offer), relayed: make(map[*saltState]pointers.Slice),
 	}
 	pl.pulls = &pulls{
-		space: cfg.Space, store: deps.Store, links: deps.Links,
+		space: cfg.Space, runTable: runTable, links: deps.Links,
 		states: pl.states, receipts: receipts, offers: pl.offers,
 		responds: pl.holders.responds, planOf: pl.mover.rangePlanOf,
 	}
@@ -179,7 +180,7 @@ func (pl *Placer) buildRunParts(cfg Config, deps Deps) {
 		releaseAck: pl.acks.release,
 	}
 	pl.runs = &runs{
-		self: cfg.Self, space: cfg.Space, store: deps.Store, tables: deps.Tables, peers: deps.Peers,
+		self: cfg.Self, space: cfg.Space, runTable: runTable, tables: deps.Tables, peers: deps.Peers,
 		isolated: deps.Isolated, trusting: cfg.Trusting,
 		timers: pl.timers, mover: pl.mover, servers: pl.servers, full: pl.full, states: pl.states,
 		receipts: receipts, offers: pl.offers, pulls: pl.pulls, expander: expander,
@@ -223,7 +224,7 @@ func (pl *Placer) OnTimer(e env.Env, t env.TimerKey) {
 
 // ArmRuns sets the timer for the run that is due next. It must be called at the end of each step.
 func (pl *Placer) ArmRuns(e env.Env) {
-	r, at := pl.store.NextRun()
+	r, at := pl.store.RunTable.Next()
 	if r == nil || at >= forever {
 		return
 	}
@@ -240,7 +241,7 @@ func (pl *Placer) flush(e env.Env) {
 	e = pl.direct.withDialing(e)
 	pl.outbox.flush(e, urgency{leaving: pl.mover.frozen, handingOver: pl.handOvers.active()})
 	pl.offers.flush(e)
-	for _, b := range pl.store.Emptied() {
+	for _, b := range pl.store.Branches.Emptied() {
 		pl.holders.refreshSoon(e, pl.holders.ensure(b.Peer))
 	}
 }

@@ -85,7 +85,7 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	if count, sum := held.Digest(); !full && (count != b.Count || sum != b.Sum) {
 		return false, true
 	}
-	pl.store.ExtendDeadline(held, until)
+	pl.store.Branches.ExtendDeadline(held, until)
 	return true, true
 }
 
@@ -296,7 +296,7 @@ func (pl *Placer) OnListing(e env.Env, from idspace.ID, m *wire.Listing) {
 	case len(wanted.Prints) > 0 && !full:
 		e.Send(from, wanted)
 	case ok && b != nil && b.Len() > 0:
-		pl.store.ExtendDeadline(b, until)
+		pl.store.Branches.ExtendDeadline(b, until)
 	}
 	pl.flush(e)
 }

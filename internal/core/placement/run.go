@@ -18,7 +18,7 @@ import (
 type runs struct {
 	self        idspace.ID
 	space       idspace.Space
-	store       *pointers.Store
+	runTable    *pointers.RunTable
 	tables      *surrogate.Tables
 	peers       Peers
 	isolated    func() bool // may be nil
@@ -48,7 +48,7 @@ func (rn *runs) onTimer(e env.Env) {
 		if !rn.states.anyDue(e) || rn.states.stepIsFull() {
 			break
 		}
-		r, _ := rn.store.NextRun()
+		r, _ := rn.runTable.Next()
 		rn.reconcile(e, rn.states.ensure(r))
 	}
 	rn.receipts.send(e)
@@ -88,9 +88,9 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 		rn.states.delete(st)
 		return
 	}
-	rn.store.Sleep(st.Run, st.wakeAt)
+	rn.runTable.Sleep(st.Run, st.wakeAt)
 	if st.Stale {
-		rn.store.Wake(st.Run)
+		rn.runTable.Wake(st.Run)
 	}
 }
 
@@ -98,7 +98,7 @@ func (rn *runs) reconcile(e env.Env, st *runState) {
 func (rn *runs) expireSources(e env.Env, st *runState) {
 	for _, src := range slices.Clone(st.Sources) {
 		if st.due(e, min(src.Header.Expires(), cmp.Or(src.EndAt, forever))) {
-			rn.store.DropSource(src, e.Now())
+			rn.runTable.DropSource(src, e.Now())
 		} else {
 			st.inboundOf(src)
 		}
@@ -115,7 +115,7 @@ func (rn *runs) expireSources(e env.Env, st *runState) {
 // busy reports whether a hand-over must wait for runs. to is the joining node, or zero if
 // this node is leaving.
 func (rn *runs) busy(to idspace.ID) bool {
-	if r, at := rn.store.NextRun(); (r != nil && at < 0) || (rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)) {
+	if r, at := rn.runTable.Next(); (r != nil && at < 0) || (rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)) {
 		return true
 	}
 	return rn.offers.busy(to)

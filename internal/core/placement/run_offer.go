@@ -20,12 +20,12 @@ import (
 // Invariant: an offer is repeated until its receiver reports the current version as placed, and the
 // digest of its branch covers the version that was sent last.
 type offers struct {
-	store   *pointers.Store
-	links   *links.Table
-	peers   Peers
-	leases  *leases
-	holders *holders
-	states  *runStates
+	branches *pointers.BranchTable
+	links    *links.Table
+	peers    Peers
+	leases   *leases
+	holders  *holders
+	states   *runStates
 
 	byID        map[uint64]*offer
 	ended       map[uint64]*offer             // by ID; see awaitEnd

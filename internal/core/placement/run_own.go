@@ -21,9 +21,9 @@ func (rn *runs) serve(e env.Env, seg *pointers.Segment, signed *wire.SignedRecor
 	}}
 	removed := seg.Contents().Removed
 	for salt := range rec.Salts() {
-		u.Offer = pointers.Offer{Salt: salt, Keys: rn.store.Span(seg, salt, rec.Salts()), Count: seg.Objects.Len()}
+		u.Offer = pointers.Offer{Salt: salt, Keys: rn.runTable.Span(seg, salt, rec.Salts()), Count: seg.Objects.Len()}
 		u.Removed = u.Removed.With(removedHeads(rn.space, seg.Objects, removed, nil, salt, rec.Salts()))
-		r := rn.store.PutSource(u, e.Now()).Run
+		r := rn.runTable.PutSource(u, e.Now()).Run
 		r.Own, seg.State.Run = seg, r
 		if rec.SinceCounter == 0 {
 			r.Progress[salt] = pointers.Progress{Missing: u.Keys}
@@ -55,7 +55,7 @@ func (rn *runs) syncOwn(e env.Env, st *runState) {
 	removed := st.Own.Contents().Removed
 	for _, src := range slices.Clone(st.Sources) {
 		if st.Own.State.Ended() {
-			rn.store.DropSource(src, e.Now())
+			rn.runTable.DropSource(src, e.Now())
 		} else {
 			src.Removed = src.Removed.With(removedHeads(rn.space, st.Own.Objects, removed, st.ownRemoved, src.Salt, len(st.salts)))
 		}

@@ -22,7 +22,7 @@ import (
 // Invariant: a source has at most one pull, and none begins while its supplier's window is full.
 type pulls struct {
 	space    idspace.Space
-	store    *pointers.Store
+	runTable *pointers.RunTable
 	links    *links.Table
 	states   *runStates
 	receipts *receipts
@@ -195,7 +195,7 @@ func (ps *pulls) pullWhole(e env.Env, st *runState, ready []*inbound) (waits boo
 		if !in.Whole || in.Pending || in.failures > 0 {
 			continue
 		}
-		if _, ok := ps.store.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
+		if _, ok := ps.runTable.HasSpaceFor(st.Run, in.Branch.Peer, count); !ok {
 			continue
 		}
 		if ps.begin(e, &pull{request: request{in.Keys, true}, in: in, objects: count}) {
@@ -215,7 +215,7 @@ func (ps *pulls) pullRange(e env.Env, st *runState, in *inbound) {
 	p := &pull{request: request{keys: in.pullable()}, in: in}
 	fits := func() (ok bool) {
 		var limit wire.Limit
-		limit, ok = ps.store.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
+		limit, ok = ps.runTable.HasSpaceFor(st.Run, in.Branch.Peer, st.NumHeld()+in.estimate(p.keys)+st.margin)
 		if !ok {
 			in.limit, ps.lastLimit = limit, limit
 		}
@@ -228,7 +228,7 @@ func (ps *pulls) pullRange(e env.Env, st *runState, in *inbound) {
 	in.limit = cmp.Or(in.limit, ps.lastLimit)
 	refused := (st.Server.CrowdedUntil > e.Now() && root != p.keys) || !fits()
 	if refused && !in.refused {
-		ps.store.CountRefusal(in.limit, in.estimate(p.keys))
+		ps.runTable.CountRefusal(in.limit, in.estimate(p.keys))
 		e.Emit(&env.Dropped{Why: "publish: limit", Peer: st.Server.ID})
 	}
 	st.Stale = st.Stale || refused != in.refused
@@ -343,7 +343,7 @@ func (ps *pulls) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
 		ps.offers.relay(e, st, in, slice)
 		return
 	}
-	if _, ok := ps.store.AddSlice(st.Run, slice, p.from.peer); ok {
+	if _, ok := ps.runTable.AddSlice(st.Run, slice, p.from.peer); ok {
 		in.failures, st.margin, st.shedFor = 0, 0, keyrange.None
 		st.trimAt = cmp.Or(st.trimAt, e.Now().Add(trimDelay))
 		return

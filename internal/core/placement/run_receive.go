@@ -93,7 +93,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 		Count: int(min(r.Count, d.Record.Count)), Pending: r.Pending, Ready: keyrange.Range(r.Ready), Whole: r.Whole,
 	}
 	var old pointers.Offer
-	run := rn.store.FindRun(d.Server, d.Record)
+	run := rn.runTable.Find(d.Server, d.Record)
 	src := run.Source(d.From, d.Copy, o.Salt)
 	if src != nil {
 		old = src.Offer
@@ -110,7 +110,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	case same && o.Version == old.Version:
 		src.EndAt = 0
 		rn.states.ensure(src.Run).inboundOf(src).owed = true
-		rn.store.Wake(src.Run)
+		rn.runTable.Wake(src.Run)
 		return
 	}
 	listed := keyrange.Heads(nil).With(wire.Prints(r.Removed))
@@ -122,7 +122,7 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 		rn.receipts.addState(d.From, &wire.RangeState{Id: o.ID, Version: o.Version, Resend: true})
 		return
 	}
-	src = rn.store.PutSource(pointers.SourceUpdate{Offer: o, Deposit: d}, e.Now())
+	src = rn.runTable.PutSource(pointers.SourceUpdate{Offer: o, Deposit: d}, e.Now())
 	if src == nil {
 		rn.full.add(e, branchOf(d.From, d.Server.ID, d.Copy))
 		refusal := pointers.Refusal{By: rn.self, Limit: wire.Limit_LIMIT_BYTES, Objects: o.Count}
@@ -167,7 +167,7 @@ func (rn *runs) onOfferListing(e env.Env, b *pointers.Branch, m *wire.Listing) (
 // restarted may be about to offer it again.
 func (rn *runs) endSource(e env.Env, src *pointers.Source) {
 	src.EndAt = cmp.Or(src.EndAt, e.Now().Add(removalDelay))
-	rn.store.Wake(src.Run)
+	rn.runTable.Wake(src.Run)
 }
 
 // localProgress returns what this node itself lacks of a source.

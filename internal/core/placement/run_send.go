@@ -161,12 +161,12 @@ func (of *offers) packOffer(e env.Env, o *offer) *wire.OfferedRange {
 func (of *offers) markSent(e env.Env, o *offer) {
 	old := o.branch
 	if o.Keys != keyrange.None {
-		o.branch = of.store.AddOffer(o.run.Server, o.to, o.Offer)
+		o.branch = of.branches.AddOffer(o.run.Server, o.to, o.Offer)
 		of.holders.addBranch(o.branch)
 		of.states.wake(o.run)
 	}
 	if old != nil {
-		of.store.RemoveOffer(old, o.sent)
+		of.branches.RemoveOffer(old, o.sent)
 	}
 	o.queued, o.sent, o.sentAt = false, o.Offer, e.Now()
 }

@@ -17,8 +17,8 @@ import (
 //
 // Invariant: a run has at most one state, and is not woken after its deletion.
 type runStates struct {
-	space idspace.Space
-	store *pointers.Store
+	space    idspace.Space
+	runTable *pointers.RunTable
 
 	byRun map[*pointers.Run]*runState
 	tries []cachedTrie // most recently built last
@@ -74,18 +74,18 @@ func (rs *runStates) ensure(r *pointers.Run) *runState {
 
 func (rs *runStates) delete(st *runState) {
 	delete(rs.byRun, st.Run)
-	rs.store.DeleteRun(st.Run)
+	rs.runTable.Delete(st.Run)
 }
 
 // wake makes a run due, unless it has been deleted.
 func (rs *runStates) wake(st *runState) {
 	if rs.byRun[st.Run] == st {
-		rs.store.Wake(st.Run)
+		rs.runTable.Wake(st.Run)
 	}
 }
 
 func (rs *runStates) anyDue(e env.Env) bool {
-	r, at := rs.store.NextRun()
+	r, at := rs.runTable.Next()
 	return r != nil && at <= e.Now()
 }
 

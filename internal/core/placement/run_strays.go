@@ -45,10 +45,10 @@ func (rn *runs) noteLostHolder(e env.Env, peer idspace.ID) {
 	held := func(s saltState) bool {
 		return slices.ContainsFunc(s.offers, toPeer) || slices.ContainsFunc(s.ended, toPeer)
 	}
-	for _, r := range rn.store.Runs() {
+	for _, r := range rn.runTable.All() {
 		if st := rn.states.byRun[r]; st != nil && slices.ContainsFunc(st.salts, held) {
 			r.Server.ExpectStrays(e.Now())
-			rn.store.Wake(r)
+			rn.runTable.Wake(r)
 		}
 	}
 }

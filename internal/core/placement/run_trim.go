@@ -95,7 +95,7 @@ func (ps *pulls) shrink(st *runState, within keyrange.Range) bool {
 		kept = append(kept, held)
 	}
 	ps.states.charge(st.NumHeld())
-	return ps.store.Shrink(st.Run, kept)
+	return ps.runTable.Shrink(st.Run, kept)
 }
 
 // shedUntil releases objects of a server of which this node is not the root, until fits returns
@@ -106,7 +106,7 @@ func (ps *pulls) shedUntil(e env.Env, sv *pointers.Server, fits func() bool) boo
 		return true
 	}
 	sv.CrowdedUntil = e.Now().Add(2 * lease.Period) // or what is shed would be pulled again
-	for _, r := range ps.store.Runs() {
+	for _, r := range ps.runTable.All() {
 		if r.Server != sv || r.NumHeld() == 0 {
 			continue
 		}

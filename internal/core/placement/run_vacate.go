@@ -115,7 +115,7 @@ func (rn *runs) onEnd(e env.Env, src *pointers.Source, o pointers.Offer) {
 		}
 		st.ended = append(st.ended, end)
 	}
-	rn.store.DropSource(src, e.Now())
+	rn.runTable.DropSource(src, e.Now())
 }
 
 // hasEnded reports whether a sender has recently ended its offer of r, which may be nil.

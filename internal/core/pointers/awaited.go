@@ -18,8 +18,8 @@ type Transfer struct {
 	Catalog bool
 }
 
-// awaited tracks the unfinished transfers.
-type awaited struct {
+// Transfers is the part of a Store that tracks the unfinished transfers.
+type Transfers struct {
 	until map[Transfer]mono.Time // when each is considered abandoned
 
 	// These fields limit how long peers can keep this node from reporting objects absent.
@@ -38,8 +38,7 @@ const (
 )
 
 // Await records that t has begun or has made progress.
-func (s *Store) Await(t Transfer, now mono.Time) {
-	a := &s.awaited
+func (a *Transfers) Await(t Transfer, now mono.Time) {
 	a.advance(now)
 	if a.until == nil {
 		a.until = make(map[Transfer]mono.Time)
@@ -50,18 +49,18 @@ func (s *Store) Await(t Transfer, now mono.Time) {
 }
 
 // Awaits reports whether t is unfinished.
-func (s *Store) Awaits(t Transfer, now mono.Time) bool { return s.awaited.until[t] > now }
+func (a *Transfers) Awaits(t Transfer, now mono.Time) bool { return a.until[t] > now }
 
 // Received records that t has finished.
-func (s *Store) Received(t Transfer, now mono.Time) {
-	s.awaited.advance(now)
-	delete(s.awaited.until, t)
+func (a *Transfers) Received(t Transfer, now mono.Time) {
+	a.advance(now)
+	delete(a.until, t)
 }
 
 // Incomplete reports whether any transfer is unfinished.
-func (s *Store) Incomplete(now mono.Time) bool { return s.awaited.last() > now }
+func (a *Transfers) Incomplete(now mono.Time) bool { return a.last() > now }
 
-func (a *awaited) last() (last mono.Time) {
+func (a *Transfers) last() (last mono.Time) {
 	for _, until := range a.until { // unordered: selects the maximum
 		last = max(last, until)
 	}
@@ -69,7 +68,7 @@ func (a *awaited) last() (last mono.Time) {
 }
 
 // advance accounts for the time up to now, and forgets abandoned transfers.
-func (a *awaited) advance(now mono.Time) {
+func (a *Transfers) advance(now mono.Time) {
 	a.spent += max(min(now, a.last()).Sub(a.spentAt), 0)
 	a.spentAt = now
 	if now >= a.periodEnd {

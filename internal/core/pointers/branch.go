@@ -19,7 +19,7 @@ import (
 // Each incoming branch has its own deadline. With one deadline per server, a holder would keep
 // stale pointers for as long as it held any other object of that server.
 type Branch struct {
-	timed // entry in Store.deadlines; used only for incoming branches
+	timed // entry in BranchTable.deadlines; used only for incoming branches
 
 	Server *Server
 	Peer   idspace.ID // the other end; this node itself for its own objects
@@ -123,50 +123,15 @@ func (b *Branch) countGroup(h *Header, delta int) {
 	}
 }
 
-// branch returns the branch of sv to or from peer, creating it if necessary.
-func (s *Store) branch(sv *Server, peer idspace.ID, copy wire.Copy, out bool) *Branch {
-	b := sv.Branch(peer, copy, out)
-	if b == nil {
-		if !out && sv.ID != s.self && !sv.ReceivedFrom(peer) {
-			s.charge(peer, sv.load(), 1)
-		}
-		b = &Branch{Server: sv, Peer: peer, Copy: copy, Out: out}
-		sv.branches = append(sv.branches, b)
-	}
-	return b
-}
+// Sources returns the sources on an incoming branch.
+func (b *Branch) Sources() []*Source { return slices.Clone(b.sources) }
 
-// deleteBranch deletes the empty branch b. It also deletes b.Server from the store if that server
-// has no pointers or branches left.
-func (s *Store) deleteBranch(b *Branch) {
-	s.deadlines.remove(b)
-	sv := b.Server
-	sv.branches = slices.DeleteFunc(sv.branches, func(o *Branch) bool { return o == b })
-	if !b.Out && sv.ID != s.self && !sv.ReceivedFrom(b.Peer) {
-		s.charge(b.Peer, sv.load(), -1)
+// countOffer adds an offer to the digest of b if times is 1, and subtracts it if times is -1.
+func (b *Branch) countOffer(o Offer, times int) {
+	term := wire.SumOf(wire.AppendPrint(nil, o.Fingerprint()))
+	if times < 0 {
+		term = wire.Sum{}.Minus(term)
 	}
-	s.deleteServerIfUnused(sv)
-}
-
-// Emptied returns the outgoing branches that have become empty since the last call, for example
-// through expiry or eviction. The caller must notify their peers and then call ForgetBranch.
-func (s *Store) Emptied() (emptied []*Branch) {
-	emptied, s.emptied = s.emptied, nil
-	return emptied
-}
-
-// ForgetBranch deletes b if it is an empty outgoing branch. Call it after notifying the peer.
-func (s *Store) ForgetBranch(b *Branch) {
-	if b.Out && b.len == 0 {
-		s.changes++
-		s.deleteBranch(b)
-	}
-}
-
-// ExtendDeadline moves the deadline of an incoming branch to until, if that is later.
-func (s *Store) ExtendDeadline(b *Branch, until mono.Time) {
-	if until > b.at && b.pos != 0 {
-		s.changes++
-		s.deadlines.set(b, until)
-	}
+	b.len += times
+	b.changeDigest(b.sum.Plus(term))
 }

@@ -10,36 +10,51 @@ import (
 
 // Changes returns a counter that increases whenever the store is modified. Callers can skip Check
 // while the counter is unchanged.
-func (s *Store) Changes() uint64 { return s.changes }
+func (s *Store) Changes() uint64 {
+	return s.changes + s.servers.changes + s.Branches.changes + s.Batches.changes + s.RunTable.changes
+}
 
 // Check verifies the invariants listed in the package documentation.
 func (s *Store) Check() error {
-	for _, h := range s.expiries {
+	if err := s.Batches.check(); err != nil {
+		return err
+	}
+	if err := s.RunTable.check(); err != nil {
+		return err
+	}
+	return errors.Join(s.servers.check(), s.objects.check(), s.checkPointers(), s.Branches.deadlines.check())
+}
+
+func (bt *BatchTable) check() error {
+	for _, h := range bt.expiries {
 		if err := h.check(); err != nil {
 			return err
 		}
 	}
-	for _, t := range s.slices {
-		if err := t.check(s); err != nil {
+	for _, t := range bt.slices {
+		if err := t.check(bt); err != nil {
 			return err
 		}
 	}
-	for _, r := range s.runs.all {
-		if err := r.check(s); err != nil {
+	return bt.expiries.check()
+}
+
+func (t *RunTable) check() error {
+	for _, r := range t.all {
+		if err := r.check(t); err != nil {
 			return err
 		}
 	}
-	return errors.Join(s.checkServers(), s.objects.check(), s.checkPointers(), s.expiries.check(), s.deadlines.check(),
-		s.runs.all.check(), s.runs.index.Check(), s.own.Check())
+	return errors.Join(t.all.check(), t.index.Check(), t.own.Check())
 }
 
 // checkPointers verifies every pointer, and compares the store's counters with a recount.
 func (s *Store) checkPointers() error {
 	counted := newTally(s.self)
-	for _, sv := range s.servers { // unordered: addition is commutative
+	for _, sv := range s.servers.byRef { // unordered: addition is commutative
 		counted.server(sv, 1)
 	}
-	for _, r := range s.runs.all {
+	for _, r := range s.RunTable.all {
 		counted.run(r, 1)
 	}
 	held, tombstones, memory := make(map[*Server]int), make(map[*Server]int), make(map[*Server]int)
@@ -60,15 +75,20 @@ func (s *Store) checkPointers() error {
 			return fmt.Errorf("pointers: server %s has %d pointers and %d tombstones, but its counters say %d and %d", sv.ID.Short(), n, tombstones[sv], sv.held, sv.tombstones)
 		}
 	}
-	if counted.bytes != s.bytes || counted.others != s.others || counted.tombstones != s.tombstones ||
-		counted.ownTombstones != s.ownTombstones || !maps.Equal(counted.peers, s.peers) {
-		return fmt.Errorf("pointers: recount is %+v, but the tally is %+v", counted, s.tally)
+	return s.quota.check(counted)
+}
+
+// check compares the tally with a recount, and with the limits.
+func (q *quota) check(counted tally) error {
+	if counted.bytes != q.bytes || counted.others != q.others || counted.tombstones != q.tombstones ||
+		counted.ownTombstones != q.ownTombstones || !maps.Equal(counted.peers, q.peers) {
+		return fmt.Errorf("pointers: recount is %+v, but the tally is %+v", counted, q.tally)
 	}
-	if counted.reserve.used != s.reserve.used || !maps.Equal(counted.reserve.peers, s.reserve.peers) {
-		return fmt.Errorf("pointers: recount of the reserve is %+v, but its tally is %+v", counted.reserve, s.reserve)
+	if counted.reserve.used != q.reserve.used || !maps.Equal(counted.reserve.peers, q.reserve.peers) {
+		return fmt.Errorf("pointers: recount of the reserve is %+v, but its tally is %+v", counted.reserve, q.reserve)
 	}
-	if !s.limited().within(s.limits.total()) {
-		return fmt.Errorf("pointers: load of other servers %+v exceeds the limits %+v", s.others, s.limits)
+	if !q.limited().within(q.limits.total()) {
+		return fmt.Errorf("pointers: load of other servers %+v exceeds the limits %+v", q.others, q.limits)
 	}
 	return nil
 }
@@ -77,7 +97,7 @@ func (s *Store) checkPointers() error {
 // server is dead. It also verifies that each placement of p is stored in the sliceEntry for the
 // placement's salt.
 func (s *Store) checkPointer(p *Pointer) error {
-	if s.Find(p.Key(), p.Server.ID) != p || s.servers[prefix(p.Server.ID)] != p.Server || p.numIncoming() == 0 {
+	if s.Find(p.Key(), p.Server.ID) != p || s.servers.at(p.Server.ID) != p.Server || p.numIncoming() == 0 {
 		return fmt.Errorf("pointers: %v is misplaced", p)
 	}
 	if p.State == Live && !p.Server.Alive() {
@@ -86,7 +106,9 @@ func (s *Store) checkPointer(p *Pointer) error {
 	salts := make(map[int]bool)
 	for e := range p.entries() {
 		guid, ok := e.slice.object(int32(e.index))
-		if !ok || guid != p.GUID() || e.slice.header != p.Header() || (e.slice.list != nil && salts[e.slice.Salt()]) {
+		sameRecord := ok && guid == p.GUID() && e.slice.header == p.Header()
+		repeatsSalt := e.slice.list != nil && salts[e.slice.Salt()]
+		if !sameRecord || repeatsSalt {
 			return fmt.Errorf("pointers: %v is misplaced in a batch slice", p)
 		}
 		if e.slice.list != nil {
@@ -101,9 +123,9 @@ func (s *Store) checkPointer(p *Pointer) error {
 	return nil
 }
 
-func (s *Store) checkServers() error {
-	for id, sv := range s.servers { // unordered: any error may be returned
-		if prefix(sv.ID) != id || (sv.held+len(sv.branches) == 0 && sv.runs == 0) || sv.Record == nil {
+func (t *serverTable) check() error {
+	for id, sv := range t.byRef { // unordered: any error may be returned
+		if prefix(sv.ID) != id || sv.unused() || sv.Record == nil {
 			return fmt.Errorf("pointers: server %s under %x with %d pointers", sv.ID.Short(), id, sv.held)
 		}
 		for name, h := range sv.headers { // unordered: any error may be returned
@@ -169,11 +191,11 @@ func (b *Branch) checkSources() error {
 }
 
 // check verifies that r is registered, and the capacity that it uses.
-func (r *Run) check(s *Store) error {
+func (r *Run) check(t *RunTable) error {
 	if used := loadOfSlices(r.Slices()); !r.used.within(used) || r.used.memory != used.memory {
 		return fmt.Errorf("pointers: a run uses %+v, but its counter says %+v", used, r.used)
 	}
-	if s.FindRun(r.Server, r.Record) != r || s.servers[prefix(r.Server.ID)] != r.Server {
+	if t.Find(r.Server, r.Record) != r || t.servers.at(r.Server.ID) != r.Server {
 		return fmt.Errorf("pointers: a run of %s is not registered", r.Server.ID.Short())
 	}
 	return nil

@@ -7,9 +7,9 @@ import (
 
 // Only servers of release 0.3.0 send catalogs.
 
-// AwaitedCatalogs reports the servers whose catalogs are on their way, in no particular order.
-func (s *Store) AwaitedCatalogs(now mono.Time) (servers []wire.ServerRef) {
-	for t, until := range s.awaited.until { // unordered: documented above
+// Catalogs reports the servers whose catalogs are on their way, in no particular order.
+func (a *Transfers) Catalogs(now mono.Time) (servers []wire.ServerRef) {
+	for t, until := range a.until { // unordered: documented above
 		if t.Catalog && until > now {
 			servers = append(servers, t.From)
 		}

@@ -4,7 +4,6 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // load measures the store capacity that a set of pointers uses.
@@ -117,30 +116,6 @@ func (l peerLoads) add(peer idspace.ID, by load, times int) {
 	}
 }
 
-// count updates the store's tally and the server's counters for p. times is 1 to add p and -1 to
-// subtract it.
-func (s *Store) count(p *Pointer, times int) {
-	used := s.tally.pointer(p, times)
-	p.Server.held += times
-	if p.State == Withdrawn {
-		p.Server.tombstones += times
-	} else {
-		p.Server.memory += times * used.memory
-	}
-}
-
-// countNew updates the capacity accounting after PutMany has stored pointers from d. added is the
-// capacity that they use.
-func (s *Store) countNew(d Deposit, added load) {
-	s.bytes += added.bytes
-	d.Server.held += added.pointers
-	d.Server.memory += added.memory
-	if d.Server.ID != s.self {
-		s.others = s.others.plus(added, 1)
-		s.charge(d.From, added, 1)
-	}
-}
-
 // senders returns the neighbors that have stored pointers of sv at this node.
 func (sv *Server) senders() (peers []idspace.ID) {
 	for _, b := range sv.branches {
@@ -149,37 +124,4 @@ func (sv *Server) senders() (peers []idspace.ID) {
 		}
 	}
 	return peers
-}
-
-// updateRecord replaces the node record of sv. It keeps the old record if the new one is larger and
-// would take the store over its limits.
-func (s *Store) updateRecord(sv *Server, signed *wire.SignedRecord, node *wire.NodeRecord) {
-	known := s.servers[prefix(sv.ID)] == sv
-	if grows := serverLoad(signed.Size()).plus(sv.load(), -1); known && sv.ID != s.self && !sv.chargedToOffers && grows.bytes > 0 && !grows.within(s.free()) {
-		return
-	}
-	if known {
-		s.changes++
-		s.tally.server(sv, -1)
-	}
-	sv.Record, sv.node = signed, node
-	if known {
-		s.tally.server(sv, 1)
-	}
-}
-
-// addServer inserts sv into the server table unless it is already there.
-func (s *Store) addServer(sv *Server) {
-	if s.servers[prefix(sv.ID)] == nil {
-		s.servers[prefix(sv.ID)] = sv
-		s.tally.server(sv, 1)
-	}
-}
-
-// deleteServerIfUnused deletes sv from the server table if it has no pointers, branches or runs.
-func (s *Store) deleteServerIfUnused(sv *Server) {
-	if sv.held == 0 && len(sv.branches) == 0 && sv.runs == 0 && s.servers[prefix(sv.ID)] == sv {
-		s.tally.server(sv, -1)
-		delete(s.servers, prefix(sv.ID))
-	}
 }

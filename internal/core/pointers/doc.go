@@ -37,6 +37,15 @@
 // Limits bound the state that other nodes can make this node keep: in total, per server, per object
 // and per neighbor.
 //
+// A Store owns the table of pointers. The rest of its state is in parts:
+//
+//	BatchTable    the headers and slices of batches, and their expiry
+//	quota         the capacity in use, and what the limits admit
+//	serverTable   the servers; uses quota
+//	BranchTable   the branches and their deadlines; uses quota and serverTable
+//	RunTable      the runs; uses quota, serverTable and BranchTable
+//	Transfers     the pointers that are on their way to this node
+//
 // Invariants, verified by Store.Check and Served.Check:
 //   - there is at most one pointer per key and server, and it is on an incoming branch;
 //   - a server that was found dead has no live pointers;

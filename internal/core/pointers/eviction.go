@@ -42,6 +42,7 @@ func candidateOf(p *Pointer, latency time.Duration, coord wire.Coord) candidate 
 // should be refused instead. This node's own pointer is never evicted.
 func (s *Store) leastUseful(live []*Pointer, d Deposit) (victim *Pointer) {
 	evictable := evictableBy(live, d.From)
+	mayLose := func(p *Pointer) bool { return p == nil || (p.Server.ID != s.self && evictable(p)) }
 	all := make([]candidate, 0, len(live)+1)
 	for _, p := range live {
 		all = append(all, candidateOf(p, p.Latency, p.Server.Coord))
@@ -51,7 +52,7 @@ func (s *Store) leastUseful(live []*Pointer, d Deposit) (victim *Pointer) {
 	closest := time.Duration(math.MaxInt64)
 	for i := len(all) - 1; i >= len(all)/2; i-- {
 		p := all[i].Pointer
-		if distance := nearestOther(all, i); distance < closest && (p == nil || (p.Server.ID != s.self && evictable(p))) {
+		if distance := nearestOther(all, i); distance < closest && mayLose(p) {
 			victim, closest = p, distance
 		}
 	}

@@ -5,7 +5,6 @@ import (
 	"cmp"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
@@ -13,10 +12,10 @@ import (
 // NextExpiry returns the earliest time at which Expire has work to do: when a record expires, or
 // when a branch expires for lack of lease tokens. ok is false if the store is empty.
 func (s *Store) NextExpiry() (at mono.Time, ok bool) {
-	if h, some := s.expiries.first(); some {
+	if h, some := s.Batches.expiries.first(); some {
 		at, ok = h.at, true
 	}
-	if b, some := s.deadlines.first(); some && (!ok || b.at < at) {
+	if b, some := s.Branches.deadlines.first(); some && (!ok || b.at < at) {
 		at, ok = b.at, true
 	}
 	return at, ok
@@ -25,7 +24,7 @@ func (s *Store) NextExpiry() (at mono.Time, ok bool) {
 // NextDeadline returns the earliest time at which an incoming branch expires for lack of lease
 // tokens. ok is false if no branch expires earlier than the argument before.
 func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
-	b, ok := s.deadlines.first()
+	b, ok := s.Branches.deadlines.first()
 	if !ok || b.at >= before {
 		return 0, false
 	}
@@ -37,12 +36,12 @@ func (s *Store) NextDeadline(before mono.Time) (at mono.Time, ok bool) {
 // from the store. removed lists the expired placements of pointers that remain on other branches.
 func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []Placement) {
 	for ; limit > 0; limit-- {
-		b, ok := s.deadlines.first()
+		b, ok := s.Branches.deadlines.first()
 		if !ok || b.at > now {
 			break
 		}
 		if b.Copy.OfRuns() {
-			s.DropSource(b.sources[0], now)
+			s.RunTable.DropSource(b.sources[0], now)
 		} else if l := b.Any(); s.ExpirePlacement(l, now) {
 			deleted = append(deleted, l.Pointer)
 		} else {
@@ -50,7 +49,7 @@ func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []
 		}
 	}
 	for ; limit > 0; limit-- {
-		h, ok := s.expiries.first()
+		h, ok := s.Batches.expiries.first()
 		if !ok || h.at > now {
 			break
 		}
@@ -58,7 +57,7 @@ func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []
 		s.drop(p)
 		deleted = append(deleted, p)
 	}
-	s.counts.Expired += uint64(len(deleted))
+	s.quota.counts.Expired += uint64(len(deleted))
 	s.trimTombstones()
 	return deleted, removed
 }
@@ -67,12 +66,12 @@ func (s *Store) Expire(now mono.Time, limit int) (deleted []*Pointer, removed []
 // it. It reports whether the pointer was deleted as a result. If the deleted pointer's server is
 // unresponsive, the store remembers that server for LastServer.
 func (s *Store) ExpirePlacement(l Placement, now mono.Time) (deleted bool) {
-	until, since := l.Expires(), s.unresponsiveSince(l.Server, now)
+	until, since := l.Expires(), s.servers.unresponsiveSince(l.Server, now)
 	if !s.RemovePlacement(l) {
 		return false
 	}
 	if since != 0 && l.State != Withdrawn && until > now {
-		s.lastServers.add(s.objects.hash(l.Key()), UnresponsiveServer{l.Server.ID, since}, until, now, min(s.limits.PerNode, s.limits.Memory/1000))
+		s.lastServers.add(s.objects.hash(l.Key()), UnresponsiveServer{l.Server.ID, since}, until, now, min(s.quota.limits.PerNode, s.quota.limits.Memory/1000))
 	}
 	return true
 }
@@ -151,29 +150,13 @@ func (s *lastServers) remove(hash uint64, server idspace.ID) {
 	}
 }
 
-// unresponsiveSince returns the time at which sv became unresponsive, or zero if sv is not known to
-// be unresponsive.
-func (s *Store) unresponsiveSince(sv *Server, now mono.Time) mono.Time {
-	switch {
-	case sv.ID == s.self:
-		return 0
-	case !sv.Alive():
-		return sv.hiddenSince
-	case sv.ReportedDead():
-		return sv.reportedDeadAt
-	case sv.TokenIssuedAt != 0 && now.Sub(sv.TokenIssuedAt) >= lease.PointerLife(sv.SlowRate()):
-		return sv.TokenIssuedAt
-	}
-	return 0
-}
-
 // LastServer returns the server of key that became unresponsive most recently, so that a failed
 // lookup can say who last had the object. It ignores servers whose record is withdrawn or expired.
 func (s *Store) LastServer(key Key, now mono.Time) (last UnresponsiveServer, ok bool) {
 	hash := s.objects.hash(key)
 	last, ok = s.lastServers.find(hash, now)
 	for p := range s.objects.lookup(hash, key) { // unordered: selects the maximum
-		at := UnresponsiveServer{p.Server.ID, s.unresponsiveSince(p.Server, now)}
+		at := UnresponsiveServer{p.Server.ID, s.servers.unresponsiveSince(p.Server, now)}
 		if at.Since != 0 && p.State != Withdrawn && p.Expires() > now && at.after(last) {
 			last, ok = at, true
 		}

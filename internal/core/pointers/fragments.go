@@ -74,7 +74,7 @@ func (s *Served) fragmentsByClass(p MergePolicy) map[mergeClass][]fragment {
 	for seg := range s.segments.Segments() {
 		class := mergeClass{seg.App, mixedDigits}
 		if len(seg.State.groups) == 1 && seg.Len() >= p.Min {
-			class.digit = int(s.store.Space.Digit(seg.GUID(0), 0))
+			class.digit = int(s.runs.space.Digit(seg.GUID(0), 0))
 		}
 		// Where capacity is lacking, only a merge that frees some is worth trying.
 		refused := func(p Progress) bool { return p.Refusal.Objects > 0 }

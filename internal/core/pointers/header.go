@@ -13,7 +13,7 @@ import (
 // server periodically re-signs the header, and a renewal sends only the header, not the objects
 // (docs/protocol.md §4.7). Headers of single objects and of withdrawals are never renewed.
 type Header struct {
-	timed // entry in Store.expiries; holds the record's expiry time
+	timed // entry in BatchTable.expiries; holds the record's expiry time
 
 	Signed   *wire.SignedRecord
 	Sequence Sequence // orders the objects' records; unchanged by renewals
@@ -71,37 +71,6 @@ func (h *Header) termOf(key Key, salt, roots int) wire.Sum {
 	packed = binary.BigEndian.AppendUint64(packed, lo)
 	packed = append(packed, byte(salt), byte(roots))
 	return wire.SumOf(append(packed, key.App...))
-}
-
-// RenewHeader replaces the record of h with a newer one that is valid until the given time. The
-// cost is proportional to the server's number of branches, regardless of the size of the batch.
-func (s *Store) RenewHeader(h *Header, signed *wire.SignedRecord, record *wire.BatchRecord, until mono.Time) {
-	s.changes++
-	before := h.term()
-	h.Signed, h.Version = signed, VersionOf(record)
-	after := h.term()
-	for _, b := range h.server.branches {
-		if b.Has(h) {
-			b.changeDigest(b.sum.Minus(before).Plus(after))
-		}
-	}
-	s.expiries.set(h, max(h.at, until)) // a neighbor must not be able to shorten the lifetime
-}
-
-// findHeader sets d.header to the newest known header of the deposit's batch. If the deposit
-// carries a newer header than the stored one, the stored header is renewed first.
-func (s *Store) findHeader(d *Deposit, now mono.Time) {
-	d.header = d.Server.headers[d.Slice.name]
-	if d.header == nil && d.Slice.held > 0 {
-		d.header = d.Slice.header
-	}
-	switch {
-	case d.header == nil:
-		d.header = newHeader(d.Server, d.Signed, d.Record)
-	case VersionOf(d.Record).Above(d.header.Version):
-		s.RenewHeader(d.header, d.Signed, d.Record, now.Add(d.LifeLeft))
-	}
-	d.header.Expanded = d.header.Expanded || d.Expanded
 }
 
 // anyPointer returns an arbitrary stored pointer of h's batch.

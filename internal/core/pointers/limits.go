@@ -78,13 +78,10 @@ func (l Limits) total() load {
 	return load{l.PerNode, l.Bytes, placesPerPointer * min(l.PerNode, Unlimited/placesPerPointer), l.Memory}
 }
 
-// free returns the capacity that remains for other servers' pointers.
-func (s *Store) free() load { return s.limits.total().plus(s.limited(), -1) }
-
 // FullFor reports whether the limits would refuse any new pointer from peer.
 func (s *Store) FullFor(peer idspace.ID) bool {
 	one := pointerLoad.plus(placeLoad, 1).plus(load{bytes: 1}, 1)
-	return !one.within(s.free()) || !s.peers[peer].plus(one, 1).withinShare(s.free())
+	return !one.within(s.quota.free()) || !s.quota.peers[peer].plus(one, 1).withinShare(s.quota.free())
 }
 
 // admits reports whether the limits admit the new pointer d. If the object already has the maximum
@@ -94,11 +91,11 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 	if d.Server.ID == s.self || d.Record.Withdrawn {
 		return nil, 0, true
 	}
-	if d.Server.used().pointers >= s.limits.PerServer && !s.reserve.fits(d) {
+	if d.Server.used().pointers >= s.quota.limits.PerServer && !s.quota.reserve.fits(d) {
 		return nil, wire.Limit_LIMIT_SERVER, false
 	}
 	list := slices.DeleteFunc(s.pointersOf(d.Key()), func(o *Pointer) bool { return o.State == Withdrawn })
-	if len(list) < s.limits.PerObject {
+	if len(list) < s.quota.limits.PerObject {
 		limit, ok = s.hasCapacity(d, load{})
 		return nil, limit, ok
 	}
@@ -123,80 +120,18 @@ func (s *Store) admits(d Deposit) (evict *Pointer, limit wire.Limit, ok bool) {
 // hasCapacity reports whether the store has space for the new pointer d. freed is the capacity that
 // a planned eviction will release. If ok is false, limit is the reason.
 func (s *Store) hasCapacity(d Deposit, freed load) (limit wire.Limit, ok bool) {
-	if s.reserve.fits(d) {
+	if s.quota.reserve.fits(d) {
 		return 0, true
 	}
-	needed, left := d.load(), s.free().plus(freed, 1)
+	needed, left := d.load(), s.quota.free().plus(freed, 1)
 	withRecord := needed.plus(d.Server.load(), 1)
-	if s.servers[prefix(d.Server.ID)] != d.Server {
+	if s.servers.at(d.Server.ID) != d.Server {
 		needed = withRecord
 	}
-	if limit, ok = s.fits(d.Server, d.From, needed, left); !ok || d.Server.ReceivedFrom(d.From) {
+	if limit, ok = s.quota.fits(d.Server, d.From, needed, left); !ok || d.Server.ReceivedFrom(d.From) {
 		return limit, ok
 	}
-	return wire.Limit_LIMIT_PEER, s.peers[d.From].plus(withRecord, 1).withinShare(left)
-}
-
-// fits reports whether the pointers of sv from a neighbor may grow by needed while free remains. If
-// ok is false, limit is the reason.
-func (s *Store) fits(sv *Server, from idspace.ID, needed, free load) (limit wire.Limit, ok bool) {
-	switch used := sv.used().plus(needed, 1); {
-	case needed.pointers > free.pointers || needed.places > free.places:
-		return wire.Limit_LIMIT_NODE, false
-	case !needed.within(free):
-		return wire.Limit_LIMIT_BYTES, false
-	case used.pointers > s.limits.PerServer || used.memory/memoryShare > free.memory:
-		return wire.Limit_LIMIT_SERVER, false
-	}
-	return wire.Limit_LIMIT_PEER, s.peers[from].plus(needed, 1).withinShare(free)
-}
-
-// admitsExisting reports whether the limits allow d to update the stored pointer p and to add it to
-// the sender's branch. If ok is false, limit is the reason.
-func (s *Store) admitsExisting(p *Pointer, d Deposit) (limit wire.Limit, ok bool) {
-	if d.Server.ID == s.self {
-		return 0, true
-	}
-	otherSalts := 0 // other salts under which p is already on this branch
-	for l := range p.incoming() {
-		if l.branch.Peer != d.From || l.branch.Copy != d.Copy {
-			continue
-		}
-		if l.Salt == d.Salt && l.Roots == d.Roots {
-			return wire.Limit_LIMIT_BYTES, s.hasBytesFor(p, d)
-		}
-		otherSalts++
-	}
-	places := s.limits.total().places
-	switch {
-	case otherSalts >= wire.MaxRoots:
-		return wire.Limit_LIMIT_PEER, false
-	case d.Record.Withdrawn:
-		return wire.Limit_LIMIT_NODE, s.tally.tombstones.places < places
-	case s.reserve.fits(d):
-		return 0, true
-	case s.free().places <= 0:
-		return wire.Limit_LIMIT_NODE, false
-	case !placeLoad.within(s.free()):
-		return wire.Limit_LIMIT_BYTES, false
-	case s.peers[d.From].places >= s.free().places || s.peers[d.From].memory/memoryShare > s.free().memory:
-		return wire.Limit_LIMIT_PEER, false
-	}
-	return wire.Limit_LIMIT_BYTES, s.hasBytesFor(p, d)
-}
-
-// hasBytesFor reports whether the limits on bytes and memory allow d to replace the record of p
-// with a newer one, or to add a proof to p.
-func (s *Store) hasBytesFor(p *Pointer, d Deposit) bool {
-	more := d.Slice.entryLoad()
-	switch {
-	case d.header.Sequence.Above(p.Sequence()):
-		more = more.plus(pointerLoad, 1).plus(p.recordLoad(), -1)
-	case !p.lacksProof(d):
-		return true
-	}
-	return d.Server.ID == s.self || d.Record.Withdrawn || s.reserve.hasSpace(d, more.plus(placeLoad, 1)) ||
-		(more.bytes <= s.free().bytes && more.memory+placeLoad.memory <= s.free().memory)
+	return wire.Limit_LIMIT_PEER, s.quota.peers[d.From].plus(withRecord, 1).withinShare(left)
 }
 
 // admitsRenewal reports whether the limits allow the newer record d to replace that of p. If p is a
@@ -208,11 +143,11 @@ func (s *Store) admitsRenewal(p *Pointer, d Deposit) (evict *Pointer, limit wire
 	}
 	needed := d.load().plus(placeLoad, p.numIncoming())
 	switch {
-	case s.reserve.admits(d, needed):
+	case s.quota.reserve.admits(d, needed):
 		return s.admits(d)
-	case p.numIncoming() >= s.free().places:
+	case p.numIncoming() >= s.quota.free().places:
 		return nil, wire.Limit_LIMIT_NODE, false
-	case needed.memory > s.free().memory:
+	case needed.memory > s.quota.free().memory:
 		return nil, wire.Limit_LIMIT_BYTES, false
 	}
 	return s.admits(d)

@@ -31,8 +31,8 @@ func (s *Store) pointersOf(key Key) (list []*Pointer) {
 // Live returns up to limit live pointers for key, nearest first.
 func (s *Store) Live(key Key, now mono.Time, limit int) []*Pointer {
 	live := slices.DeleteFunc(s.withRuns(key), func(p *Pointer) bool { return !p.live(now) || s.Barred.Has(p.Server.ID, p.Server.node) })
-	if s.runs.live > 0 { // Nothing is evicted from a run, so apply that limit here.
-		limit = min(limit, s.limits.PerObject)
+	if s.RunTable.live > 0 { // Nothing is evicted from a run, so apply that limit here.
+		limit = min(limit, s.quota.limits.PerObject)
 	}
 	return live[:min(len(live), limit)]
 }
@@ -53,7 +53,7 @@ func (s *Store) Servers(key Key) (live, dead []*Server, more bool) {
 			dead = append(dead, p.Server)
 		}
 	}
-	return live, dead, 4*len(all) >= 3*s.limits.PerObject
+	return live, dead, 4*len(all) >= 3*s.quota.limits.PerObject
 }
 
 // Tombstones returns up to limit unexpired tombstones for key.
@@ -65,26 +65,26 @@ func (s *Store) Tombstones(key Key, now mono.Time, limit int) []*Pointer {
 // Len returns the number of pointers, including tombstones, pointers to dead servers and the
 // objects of active runs.
 func (s *Store) Len() int {
-	return s.objects.len + s.runs.live + s.own.Len()
+	return s.objects.len + s.RunTable.numObjects()
 }
 
-// Cursor is a position in an iteration over all pointers. The iteration visits Store.slices from
-// last to first.
+// Cursor is a position in an iteration over all pointers. The iteration visits BatchTable.slices
+// from last to first.
 type Cursor struct {
 	slices int        // number of slices not yet visited
 	left   []*Pointer // unvisited pointers of the current slice
 }
 
 // NewCursor returns a cursor at the start of an iteration over all pointers.
-func (s *Store) NewCursor() Cursor { return Cursor{slices: len(s.slices)} }
+func (s *Store) NewCursor() Cursor { return Cursor{slices: len(s.Batches.slices)} }
 
 // Done reports whether the iteration is complete.
 func (c Cursor) Done() bool { return c.slices == 0 && len(c.left) == 0 }
 
 // Next advances c and returns the next pointer, or nil at the end. The store may be modified
 // between calls. The iteration may then miss new pointers, but never one that stays in the store.
-// This holds because it runs backward through Store.slices, and a deletion moves only the last
-// element, which has already been visited.
+// This holds because it runs backward through BatchTable.slices, and a deletion moves only the
+// last element, which has already been visited.
 func (s *Store) Next(c *Cursor) *Pointer {
 	for {
 		for n := len(c.left) - 1; n >= 0; n-- {
@@ -96,12 +96,12 @@ func (s *Store) Next(c *Cursor) *Pointer {
 				return p
 			}
 		}
-		c.slices = min(c.slices, len(s.slices))
+		c.slices = min(c.slices, len(s.Batches.slices))
 		if c.slices == 0 {
 			return nil
 		}
 		c.slices--
-		c.left = s.slices[c.slices].appendTo(c.left)
+		c.left = s.Batches.slices[c.slices].appendTo(c.left)
 	}
 }
 
@@ -139,19 +139,18 @@ type Stats struct {
 // Stats returns the store's current statistics.
 func (s *Store) Stats() Stats {
 	servers := 0
-	for _, sv := range s.servers { // unordered: only counted
-		if sv.held > sv.tombstones || sv.liveInRuns > 0 || (sv.ID == s.self && s.own.Len() > 0) {
+	for _, sv := range s.servers.byRef { // unordered: only counted
+		hasOwnRuns := sv.ID == s.self && s.RunTable.own.Len() > 0
+		if sv.held > sv.tombstones || sv.liveInRuns > 0 || hasOwnRuns {
 			servers++
 		}
 	}
-	needed := s.limited()
-	for at := s.runs.idle.Front(); at != nil; at = at.Next() {
-		needed = needed.plus(at.Value.(*Run).used, -1)
-	}
+	q := &s.quota
+	needed := q.limited().plus(s.RunTable.idleLoad(), -1)
 	fraction := func(used, limit int) float64 { return float64(used) / float64(limit) }
 	return Stats{
-		Pointers: s.Len(), Servers: servers, Bytes: s.bytes, Memory: s.others.memory, Counts: s.counts,
-		WithdrawnMemory: s.tombstones.memory + s.ownTombstones.memory + s.runs.removalMemory(),
-		Used:            max(fraction(needed.memory, s.limits.Memory), fraction(needed.pointers, s.limits.PerNode), fraction(needed.bytes, s.limits.Bytes)),
+		Pointers: s.Len(), Servers: servers, Bytes: q.bytes, Memory: q.others.memory, Counts: q.counts,
+		WithdrawnMemory: q.tombstones.memory + q.ownTombstones.memory + s.RunTable.removalMemory(),
+		Used:            max(fraction(needed.memory, q.limits.Memory), fraction(needed.pointers, q.limits.PerNode), fraction(needed.bytes, q.limits.Bytes)),
 	}
 }

@@ -70,7 +70,7 @@ func loadOfSlices(all []Slice) (sum load) {
 }
 
 // removalMemory returns what the removals from all runs cost.
-func (t *runTable) removalMemory() int {
+func (t *RunTable) removalMemory() int {
 	removed := 0
 	for _, r := range t.all {
 		for _, src := range r.Sources {

@@ -30,5 +30,5 @@ func (o *overflows) add(key Key, now mono.Time) {
 // includes an object exactly at the limit, because earlier hops drop the excess too.
 func (s *Store) Overflowed(key Key, now mono.Time) bool {
 	live, dead, _ := s.Servers(key)
-	return len(live)+len(dead) >= s.limits.PerObject || max(s.overflows.current[key], s.overflows.previous[key]) > now
+	return len(live)+len(dead) >= s.quota.limits.PerObject || max(s.overflows.current[key], s.overflows.previous[key]) > now
 }

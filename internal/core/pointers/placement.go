@@ -126,7 +126,7 @@ func (p *Pointer) isAt(l place) bool { return slices.Contains(p.entryFor(l.Salt)
 // placement is new.
 func (s *Store) AddOutgoing(p *Pointer, to idspace.ID, copy wire.Copy, salt, roots int) (l Placement, fresh bool) {
 	s.changes++
-	l = Placement{p, place{s.branch(p.Server, to, copy, true), salt, roots}}
+	l = Placement{p, place{s.Branches.ensure(p.Server, to, copy, true), salt, roots}}
 	fresh = !p.isAt(l.place)
 	if fresh {
 		s.add(l)
@@ -160,7 +160,7 @@ func (s *Store) addToDigest(l Placement) {
 
 // removeFromDigest subtracts l from the length and digest of its branch. An incoming branch that
 // becomes empty is deleted. An outgoing branch that becomes empty is kept, and the next call of
-// Emptied returns it.
+// BranchTable.Emptied returns it.
 func (s *Store) removeFromDigest(l Placement) {
 	b := l.branch
 	b.len--
@@ -168,9 +168,9 @@ func (s *Store) removeFromDigest(l Placement) {
 	switch {
 	case b.len > 0:
 	case b.Out:
-		s.emptied = append(s.emptied, b)
+		s.Branches.noteEmpty(b)
 	default:
-		s.deleteBranch(b)
+		s.Branches.delete(b)
 	}
 }
 
@@ -188,8 +188,8 @@ func (s *Store) RemovePlacement(l Placement) (deleted bool) {
 		s.drop(l.Pointer)
 		return true
 	}
-	s.count(l.Pointer, -1)
+	s.quota.count(l.Pointer, -1)
 	s.remove(l)
-	s.count(l.Pointer, 1)
+	s.quota.count(l.Pointer, 1)
 	return false
 }

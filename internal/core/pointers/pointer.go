@@ -193,7 +193,7 @@ func (p *Pointer) addEntry() *sliceEntry {
 }
 
 // clearEntries frees all entries of p except the first. It returns copies of all entries, which the
-// caller passes to Store.releaseEntries to remove p from their groups.
+// caller passes to BatchTable.releaseEntries to remove p from their groups.
 func (p *Pointer) clearEntries() (left []sliceEntry) {
 	for e := range p.entries() {
 		left = append(left, *e)

@@ -35,11 +35,11 @@ func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mo
 			continue
 		}
 		if to == nil {
-			s.findHeader(&d, now)
+			s.Batches.findHeader(&d, now)
 			to = s.groupFor(d, onward)
 		}
 		s.lastServers.remove(hash, d.Server.ID)
-		s.hold(d.Slice, d.header)
+		s.Batches.hold(d.Slice, d.header)
 		if p == nil {
 			p = new(Pointer)
 			to.add(p, &p.sliceEntry, uint16(index))
@@ -53,17 +53,17 @@ func (s *Store) PutMany(d Deposit, indexes []int32, onward []Destination, now mo
 		stored[i] = p
 	}
 	if added.pointers > 0 {
-		s.expiries.set(d.header, max(d.header.at, now.Add(d.LifeLeft)))
+		s.Batches.extendExpiry(d.header, now.Add(d.LifeLeft))
 	}
 	if to == nil {
 		return stored
 	}
-	s.countNew(d, added)
+	s.quota.countNew(d, added)
 	for _, l := range to.places {
 		l.branch.len += added.places
 		l.branch.changeDigest(l.branch.sum.Plus(sum))
 	}
-	s.setDeadline(to.places[0].branch, d.Deadline)
+	s.Branches.setDeadline(to.places[0].branch, d.Deadline)
 	return stored
 }
 
@@ -85,21 +85,21 @@ func (s *Store) addsOnlySalt(p *Pointer, d Deposit, now mono.Time) bool {
 // hasCapacityFor reports whether n more pointers like d are certain to fit. They count twice in the
 // check, because a new pointer both raises its sender's use and lowers what is free.
 func (s *Store) hasCapacityFor(d Deposit, n int) bool {
-	if other := s.servers[prefix(d.Server.ID)]; other != nil && other != d.Server {
+	if other := s.servers.at(d.Server.ID); other != nil && other != d.Server {
 		return false
 	}
 	needed := d.Server.load().plus(d.load(), n)
-	_, fits := s.fits(d.Server, d.From, needed, s.free().plus(needed, -1))
+	_, fits := s.quota.fits(d.Server, d.From, needed, s.quota.free().plus(needed, -1))
 	return fits || d.Server.ID == s.self
 }
 
 // groupFor returns the group for new pointers that are received like d and forwarded to the
 // destinations in onward.
 func (s *Store) groupFor(d Deposit, onward []Destination) *group {
-	s.addServer(d.Server)
+	s.servers.add(d.Server)
 	c := shared{State: d.state(), Latency: max(d.Latency, 0), places: []place{s.source(d)}}
 	for _, to := range onward {
-		c.places = append(c.places, place{s.branch(d.Server, to.Peer, to.Copy, true), d.Salt, d.Roots})
+		c.places = append(c.places, place{s.Branches.ensure(d.Server, to.Peer, to.Copy, true), d.Salt, d.Roots})
 	}
 	return d.Slice.groupWith(&d.Slice.lastGroup, d.Server, c)
 }

@@ -164,7 +164,7 @@ func (p put) deposit(t fatal, s *pointers.Store) pointers.Deposit {
 func (p put) apply(t fatal, s *pointers.Store, now mono.Time) pointers.Result {
 	d := p.deposit(t, s)
 	result := s.Put(d, now)
-	s.Compact(d.Slice)
+	s.Batches.Compact(d.Slice)
 	return result
 }
 

@@ -58,16 +58,16 @@ func (r *Run) pointer(heads *saltedHeads, list *batch.CompactList, index int) *P
 	return &Pointer{sliceEntry{group: &group{shared: c, Server: r.Server, slice: slice}, index: uint16(index)}}
 }
 
-// inRuns returns a temporary pointer for each list that has key.
-func (s *Store) inRuns(key Key) (found []*Pointer) {
-	if len(s.runs.all) == 0 {
+// pointersOf returns a temporary pointer for each list that has key.
+func (t *RunTable) pointersOf(key Key) (found []*Pointer) {
+	if len(t.all) == 0 {
 		return nil
 	}
-	heads := saltedHeads{space: s.Space, guid: key.GUID}
-	for _, m := range s.runs.index.Find(key.GUID, key.App) {
+	heads := saltedHeads{space: *t.space, guid: key.GUID}
+	for _, m := range t.index.Find(key.GUID, key.App) {
 		found = append(found, m.State.pointer(&heads, m.Objects, m.Index))
 	}
-	for _, m := range s.own.Find(key.GUID, key.App) {
+	for _, m := range t.own.Find(key.GUID, key.App) {
 		if m.State.Run != nil {
 			found = append(found, m.State.Run.pointer(&heads, m.Objects, m.Index))
 		}
@@ -78,7 +78,7 @@ func (s *Store) inRuns(key Key) (found []*Pointer) {
 // withRuns returns the stored and the temporary pointers for key, sorted by comparePointers. Of
 // several with the same server, the one with the highest sequence wins.
 func (s *Store) withRuns(key Key) []*Pointer {
-	list, more := s.pointersOf(key), s.inRuns(key)
+	list, more := s.pointersOf(key), s.RunTable.pointersOf(key)
 	if len(more) == 0 {
 		return list
 	}
@@ -95,7 +95,7 @@ func (s *Store) withRuns(key Key) []*Pointer {
 // Lookup is like Find, but also returns the temporary pointers of runs.
 func (s *Store) Lookup(key Key, server idspace.ID) *Pointer {
 	best := s.Find(key, server)
-	for _, p := range s.inRuns(key) {
+	for _, p := range s.RunTable.pointersOf(key) {
 		if p.Server.ID == server && (best == nil || !best.Sequence().Above(p.Sequence())) {
 			best = p
 		}
@@ -105,11 +105,16 @@ func (s *Store) Lookup(key Key, server idspace.ID) *Pointer {
 
 // MayLack reports whether pointers for key may belong at this node, but are not here.
 func (s *Store) MayLack(key Key, now mono.Time) bool {
-	if s.Incomplete(now) || s.runs.overflow > now {
+	return s.Awaited.Incomplete(now) || s.RunTable.mayLack(key, now)
+}
+
+// mayLack reports whether key may be in an offer whose objects this node does not hold.
+func (t *RunTable) mayLack(key Key, now mono.Time) bool {
+	if t.overflow > now {
 		return true
 	}
-	heads := saltedHeads{space: s.Space, guid: key.GUID}
-	for r := range s.runs.lacking { // unordered: any will do
+	heads := saltedHeads{space: *t.space, guid: key.GUID}
+	for r := range t.lacking { // unordered: any will do
 		if r.Record.App == key.App && r.Server.Alive() && r.mayLack(&heads, now) {
 			return true
 		}
@@ -127,14 +132,14 @@ func (r *Run) mayLack(heads *saltedHeads, now mono.Time) bool {
 
 // lastRunServer is like LastServer, for runs.
 func (s *Store) lastRunServer(key Key, now mono.Time) (last UnresponsiveServer) {
-	for _, m := range s.runs.index.Find(key.GUID, key.App) {
+	for _, m := range s.RunTable.index.Find(key.GUID, key.App) {
 		r := m.State
 		at, until := UnresponsiveServer{r.Server.ID, r.silentSince}, r.silentUntil
 		if p := s.Lookup(key, r.Server.ID); p != nil {
 			if p.State == Withdrawn {
 				continue
 			}
-			at.Since, until = s.unresponsiveSince(r.Server, now), p.Expires()
+			at.Since, until = s.servers.unresponsiveSince(r.Server, now), p.Expires()
 		}
 		if at.Since != 0 && until > now && at.after(last) {
 			last = at

@@ -67,7 +67,7 @@ type RunStatus struct {
 
 // WithRuns makes the own runs of a store part of the set.
 func (s *Served) WithRuns(store *Store) *Served {
-	s.store, s.segments = store, &store.own
+	s.runs, s.segments = &store.RunTable, &store.RunTable.own
 	return s
 }
 
@@ -111,7 +111,7 @@ func (s *Served) AddSegment(c catalog.Contents) *Segment {
 }
 
 func (s *Served) digitGroups(seg *Segment) (groups []digitGroup) {
-	digit := func(i int) idspace.Digit { return s.store.Space.Digit(seg.GUID(i), 0) }
+	digit := func(i int) idspace.Digit { return s.runs.space.Digit(seg.GUID(i), 0) }
 	for start, n := 0, seg.Objects.Len(); start < n; {
 		end := sort.Search(n, func(i int) bool { return digit(i) > digit(start) })
 		groups = append(groups, digitGroup{seg.GUID(start), end - start})
@@ -121,16 +121,16 @@ func (s *Served) digitGroups(seg *Segment) (groups []digitGroup) {
 }
 
 // Span returns a range that has all keys of a segment under a salt.
-func (s *Store) Span(seg *Segment, salt, roots int) (keys keyrange.Range) {
+func (t *RunTable) Span(seg *Segment, salt, roots int) (keys keyrange.Range) {
 	for _, g := range seg.State.groups {
-		keys = keys.Union(keyrange.Prefix(s.Space, s.Space.Salted(g.example, salt, roots), 1))
+		keys = keys.Union(keyrange.Prefix(*t.space, t.space.Salted(g.example, salt, roots), 1))
 	}
 	return keys
 }
 
 // Unplaced estimates how many objects of seg fewer than acks roots hold. It hashes none of them.
 // The result is zero only if there is no such object.
-func (s *Store) Unplaced(seg *Segment, acks int) int {
+func (t *RunTable) Unplaced(seg *Segment, acks int) int {
 	r := seg.State.Run
 	if r == nil {
 		return seg.Len()
@@ -139,7 +139,7 @@ func (s *Store) Unplaced(seg *Segment, acks int) int {
 	for _, g := range seg.State.groups {
 		odds := [wire.MaxRoots + 1]float64{1} // that exactly i roots hold an object of g
 		for salt, at := range r.Progress {
-			keys := keyrange.Prefix(s.Space, s.Space.Salted(g.example, salt, len(r.Progress)), 1)
+			keys := keyrange.Prefix(*t.space, t.space.Salted(g.example, salt, len(r.Progress)), 1)
 			miss := at.Missing.Intersect(keys).Fraction() / keys.Fraction()
 			for i := salt; i >= 0; i-- {
 				odds[i+1] += odds[i] * (1 - miss)
@@ -227,8 +227,7 @@ func (s *Served) RemoveFromSegment(seg *Segment, i int) {
 
 func (s *Served) segmentChanged(seg *Segment) {
 	if r := seg.State.Run; r != nil && r.Own == seg {
-		s.store.runs.version++
-		s.store.Invalidate(r)
+		s.runs.ownChanged(r)
 	}
 }
 

@@ -63,7 +63,7 @@ func (r *Run) Held(salt int) keyrange.Range { return r.Slice(salt).Keys }
 func (r *Run) NumHeld() int { return r.used.places }
 
 // AddSlice adds a verified slice from a neighbor to r. If ok is false, limit is the reason.
-func (s *Store) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, ok bool) {
+func (t *RunTable) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, ok bool) {
 	old := r.Slice(add.List.Salt())
 	switch {
 	case r.Whole() != nil:
@@ -75,9 +75,9 @@ func (s *Store) AddSlice(r *Run, add Slice, from idspace.ID) (limit wire.Limit, 
 	}
 	all := slices.DeleteFunc(r.Slices(), func(o Slice) bool { return o == old || r.isWhole(add.List) })
 	all = append(all, add)
-	limit, ok = s.makeSpaceFor(r, from, loadOfSlices(all))
+	limit, ok = t.makeSpaceFor(r, from, loadOfSlices(all))
 	if ok {
-		s.setSlices(r, all, from)
+		t.setSlices(r, all, from)
 	}
 	return limit, ok
 }
@@ -100,23 +100,23 @@ func (r *Run) Join(old, add Slice) (joined Slice, ok bool) {
 func (r *Run) isWhole(list *batch.CompactList) bool { return list.NumObjects() == int(r.Record.Count) }
 
 // Shrink replaces the slices of r, unless that would free no capacity. It reports whether it did.
-func (s *Store) Shrink(r *Run, to []Slice) bool {
+func (t *RunTable) Shrink(r *Run, to []Slice) bool {
 	after := loadOfSlices(to)
 	after.pointers = 0
 	if !after.within(r.used) || after.memory == r.used.memory {
 		return false
 	}
 	counted := r.used.pointers
-	s.setSlices(r, to, r.payer)
-	s.countAtMost(r, counted)
+	t.setSlices(r, to, r.payer)
+	t.countAtMost(r, counted)
 	return true
 }
 
-func (s *Store) setSlices(r *Run, to []Slice, payer idspace.ID) {
+func (t *RunTable) setSlices(r *Run, to []Slice, payer idspace.ID) {
 	r.slices = slices.DeleteFunc(r.slices, func(held heldSlice) bool {
 		gone := !slices.Contains(to, held.Slice)
 		if gone {
-			s.runs.index.Delete(held.segment)
+			t.index.Delete(held.segment)
 		}
 		return gone
 	})
@@ -124,27 +124,27 @@ func (s *Store) setSlices(r *Run, to []Slice, payer idspace.ID) {
 	for _, add := range to {
 		if !slices.Contains(kept, add) {
 			add.List = add.List.Thin()
-			s.runs.lastID++
-			seg := s.runs.index.Add(catalog.Contents{List: catalog.List{ID: s.runs.lastID, App: r.Record.App, Objects: add.List}})
+			t.lastID++
+			seg := t.index.Add(catalog.Contents{List: catalog.List{ID: t.lastID, App: r.Record.App, Objects: add.List}})
 			seg.State = r
 			r.slices = append(r.slices, heldSlice{add, r.isWhole(add.List), seg})
 		}
 	}
-	s.chargeRun(r, -1)
+	t.charge(r, -1)
 	r.used, r.payer = loadOfSlices(to), payer
-	s.chargeRun(r, 1)
-	s.runChanged(r)
+	t.charge(r, 1)
+	t.changed(r)
 }
 
-// chargeRun adds the slices of r to the tally if times is 1, and subtracts them if times is -1.
-func (s *Store) chargeRun(r *Run, times int) {
-	s.tally.run(r, times)
+// charge adds the slices of r to the tally if times is 1, and subtracts them if times is -1.
+func (t *RunTable) charge(r *Run, times int) {
+	t.quota.run(r, times)
 	r.Server.inRuns = r.Server.inRuns.plus(r.used, times)
 }
 
 // countLive updates the number of objects that lookups can find in r. Removed objects still take
 // memory, but no longer count against the limits on the number of pointers.
-func (s *Store) countLive(r *Run) {
+func (t *RunTable) countLive(r *Run) {
 	offered, removed := 0, 0
 	for _, src := range r.Sources {
 		offered, removed = offered+src.Count, removed+len(src.Removed)
@@ -152,38 +152,38 @@ func (s *Store) countLive(r *Run) {
 	live := 0
 	if r.Active() {
 		live = r.NumHeld() - int(int64(r.NumHeld())*int64(min(removed, offered))/int64(max(offered, 1)))
-		s.countAtMost(r, live)
+		t.countAtMost(r, live)
 	}
-	s.runs.live += live - r.live
+	t.live += live - r.live
 	r.Server.liveInRuns += live - r.live
 	r.live = live
 }
 
-func (s *Store) countAtMost(r *Run, pointers int) {
-	s.chargeRun(r, -1)
+func (t *RunTable) countAtMost(r *Run, pointers int) {
+	t.charge(r, -1)
 	r.used.pointers = min(r.used.pointers, pointers)
-	s.chargeRun(r, 1)
+	t.charge(r, 1)
 }
 
 // HasSpaceFor reports whether r may grow to the given number of objects from a neighbor. If ok is
 // false, limit is the reason.
-func (s *Store) HasSpaceFor(r *Run, from idspace.ID, objects int) (limit wire.Limit, ok bool) {
-	return s.makeSpaceFor(r, from, sliceLoad(objects, objects*sliceObjectSize))
+func (t *RunTable) HasSpaceFor(r *Run, from idspace.ID, objects int) (limit wire.Limit, ok bool) {
+	return t.makeSpaceFor(r, from, sliceLoad(objects, objects*sliceObjectSize))
 }
 
 // CountRefusal adds objects of a run to the number of refused pointers.
-func (s *Store) CountRefusal(limit wire.Limit, objects int) {
-	s.counts.Refused += uint64(objects)
-	s.counts.RefusedByLimit[limit] += uint64(objects)
+func (t *RunTable) CountRefusal(limit wire.Limit, objects int) {
+	t.quota.counts.Refused += uint64(objects)
+	t.quota.counts.RefusedByLimit[limit] += uint64(objects)
 }
 
 // makeSpaceFor reports whether the slices of r may be replaced by ones that use total.
-func (s *Store) makeSpaceFor(r *Run, from idspace.ID, total load) (limit wire.Limit, ok bool) {
-	s.chargeRun(r, -1)
-	defer s.chargeRun(r, 1)
-	s.makeSpace(r, func() bool {
-		limit, ok = s.fits(r.Server, from, total, s.free())
-		if s.runs.index.NumSegments() > catalog.MaxSegments-wire.MaxRoots {
+func (t *RunTable) makeSpaceFor(r *Run, from idspace.ID, total load) (limit wire.Limit, ok bool) {
+	t.charge(r, -1)
+	defer t.charge(r, 1)
+	t.makeSpace(r, func() bool {
+		limit, ok = t.quota.fits(r.Server, from, total, t.quota.free())
+		if t.index.NumSegments() > catalog.MaxSegments-wire.MaxRoots {
 			limit, ok = wire.Limit_LIMIT_NODE, false
 		}
 		return ok
@@ -191,17 +191,25 @@ func (s *Store) makeSpaceFor(r *Run, from idspace.ID, total load) (limit wire.Li
 	return limit, ok
 }
 
+// idleLoad returns the capacity that makeSpace can free.
+func (t *RunTable) idleLoad() (sum load) {
+	for at := t.idle.Front(); at != nil; at = at.Next() {
+		sum = sum.plus(at.Value.(*Run).used, 1)
+	}
+	return sum
+}
+
 // makeSpace deletes the slices of inactive runs other than keep until fits returns true. It returns
 // the last result of fits.
-func (s *Store) makeSpace(keep *Run, fits func() bool) bool {
-	for next := s.runs.idle.Front(); !fits(); {
+func (t *RunTable) makeSpace(keep *Run, fits func() bool) bool {
+	for next := t.idle.Front(); !fits(); {
 		if next == nil {
 			return false
 		}
 		r := next.Value.(*Run)
 		next = next.Next()
 		if r != keep {
-			s.setSlices(r, nil, r.payer)
+			t.setSlices(r, nil, r.payer)
 		}
 	}
 	return true
@@ -227,8 +235,8 @@ func (t *offerTally) charge(src *Source, memory int) {
 	src.memory = memory
 }
 
-func (s *Store) sourceMemory(u SourceUpdate) int {
-	if u.Server.ID == s.self {
+func (t *RunTable) sourceMemory(u SourceUpdate) int {
+	if u.Server.ID == t.self {
 		return 0
 	}
 	size := sourceOverhead + u.Signed.Size() + len(u.Keys) + len(u.Ready) + removedSize*len(u.Removed)
@@ -240,19 +248,19 @@ func (s *Store) sourceMemory(u SourceUpdate) int {
 
 // admitsSource reports whether u may replace old, which is nil for a new source. Removals must not
 // end a source, so existing ones may also use as much memory as the store does.
-func (s *Store) admitsSource(u SourceUpdate, old *Source) bool {
+func (t *RunTable) admitsSource(u SourceUpdate, old *Source) bool {
 	sv := u.Server
-	switch known := s.servers[prefix(sv.ID)]; {
-	case sv.ID == s.self:
+	switch known := t.servers.at(sv.ID); {
+	case sv.ID == t.self:
 		return true
 	case known == nil:
-		sv.chargedToOffers = sv.chargedToOffers || !sv.load().within(s.free())
+		sv.chargedToOffers = sv.chargedToOffers || !sv.load().within(t.quota.free())
 	case known != sv:
 		return false
 	}
-	more, free := s.sourceMemory(u), max(min(s.limits.Memory, s.limits.Bytes)/2, minOfferBudget)-s.runs.offers.total
+	more, free := t.sourceMemory(u), max(min(t.quota.limits.Memory, t.quota.limits.Bytes)/2, minOfferBudget)-t.offers.total
 	if old != nil {
-		more, free = more-old.memory, free+max(s.others.memory, minOfferBudget)
+		more, free = more-old.memory, free+max(t.quota.others.memory, minOfferBudget)
 	}
-	return more <= 0 || (more <= free && (s.runs.offers.peers[u.From]+more)/memoryShare <= free)
+	return more <= 0 || (more <= free && (t.offers.peers[u.From]+more)/memoryShare <= free)
 }

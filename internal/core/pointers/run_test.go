@@ -44,7 +44,7 @@ func newRun(t *testing.T, s *pointers.Store, server string, id, size int) (point
 func fill(t *testing.T, s *pointers.Store, server string, size, limit int) (n int) {
 	for ; n < limit; n++ {
 		u, slice := newRun(t, s, server, n, size)
-		if _, ok := s.AddSlice(s.PutSource(u, 1).Run, slice, u.From); !ok {
+		if _, ok := s.RunTable.AddSlice(s.RunTable.PutSource(u, 1).Run, slice, u.From); !ok {
 			break
 		}
 	}
@@ -79,7 +79,7 @@ func TestRunExpiresButIsRetained(t *testing.T) {
 	}
 	u, _ := newRun(t, s, "s1", 0, 10)
 	u.Deadline += now
-	s.PutSource(u, now)
+	s.RunTable.PutSource(u, now)
 	if len(s.Live(key, now, 9)) != 1 {
 		t.Error("the objects were not retained")
 	}
@@ -94,7 +94,7 @@ func TestNeighborCannotRemoveWhatAnotherOffers(t *testing.T) {
 	u.Removed = keyrange.Heads{keyrange.Head(idspace.Hex.Salted(key.GUID, 0, 1))}
 	for i, from := range []string{"liar", "s1"} {
 		u.From = named(from)
-		s.PutSource(u, 1)
+		s.RunTable.PutSource(u, 1)
 		if live := s.Live(key, 2, 9); len(live) != 1-i {
 			t.Errorf("after the removal by %s: %v", from, live)
 		}
@@ -166,7 +166,7 @@ func TestMemoryEstimate(t *testing.T) {
 func TestAwaitingHasBudget(t *testing.T) {
 	s, transfer, unsure := pointers.New(named("me"), pointers.Limits{}), pointers.Transfer{Catalog: true}, time.Duration(0)
 	for now := mono.Time(1); now < mono.Time(2*time.Hour); now = now.Add(time.Second) {
-		if s.Await(transfer, now); s.Incomplete(now) {
+		if s.Awaited.Await(transfer, now); s.Awaited.Incomplete(now) {
 			unsure += time.Second
 		}
 	}
@@ -179,7 +179,7 @@ func TestOffersAreBounded(t *testing.T) {
 	s := pointers.New(named("me"), pointers.Limits{Memory: 1 << 20})
 	for id := 0; !s.MayLack(keyOf("x", "b"), 1); id++ {
 		u, _ := newRun(t, s, "flooder", id, 2)
-		if s.PutSource(u, 1); s.NumRuns() > 1000 {
+		if s.RunTable.PutSource(u, 1); s.NumRuns() > 1000 {
 			t.Fatal("offers accumulate")
 		}
 	}

@@ -71,7 +71,7 @@ type Served struct {
 	objects   *btree.BTreeG[treeItem] // ordered by key
 	unsigned  map[string]*Batch       // objects without a header, by application
 	renewals  schedule[*Batch]
-	store     *Store
+	runs      *RunTable
 	segments  *catalog.Set[SegmentState]
 	exceeded  bool // the runs from before a restart exceeded the limit
 	limit     int
@@ -338,7 +338,8 @@ func (b *Batch) check(s *Served, count int) error {
 		return nil
 	}
 	listed := len(slices.Collect(b.Objects()))
-	if b.count != count || listed != count || (b.Record == nil && count != 1) {
+	miscounted := b.count != count || listed != count
+	if miscounted || (b.Record == nil && count != 1) {
 		return fmt.Errorf("served: %d objects are under header %v, but it counts %d and lists %d", count, b.Sequence, b.count, listed)
 	}
 	if b.Record != nil && b.Sequence != SequenceOf(b.Record) {

@@ -60,20 +60,18 @@ const (
 // The store retains a Server only while it has pointers or branches for that server. For any other
 // id, each call returns a new Server.
 func (s *Store) UpdateServer(id idspace.ID, signed *wire.SignedRecord, node *wire.NodeRecord) *Server {
-	sv := s.servers[prefix(id)]
+	sv := s.servers.at(id)
 	if sv == nil || sv.ID != id {
 		sv = &Server{ID: id}
 	}
 	if sv.node == nil || node.Newer(sv.node) {
-		s.updateRecord(sv, signed, node)
+		s.servers.updateRecord(sv, signed, node)
 	}
 	return sv
 }
 
 // Server returns the Server for ref, or nil if the store has no pointers or branches of it.
-func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers[ref] }
-
-func prefix(id idspace.ID) wire.ServerRef { return wire.ServerRefTo(id) }
+func (s *Store) Server(ref wire.ServerRef) *Server { return s.servers.byRef[ref] }
 
 // SlowRate reports whether the server issues lease tokens at the slow rate. Once a token has
 // announced the slow rate, SlowRate stays true for the next lease.SlowRatePeriods token indexes,
@@ -87,6 +85,9 @@ func (sv *Server) SlowRate() bool {
 func (sv *Server) used() load {
 	return sv.inRuns.plus(load{pointers: sv.held - sv.tombstones, memory: sv.memory}, 1)
 }
+
+// unused reports whether the server has no pointers, branches or runs.
+func (sv *Server) unused() bool { return sv.held == 0 && len(sv.branches) == 0 && sv.runs == 0 }
 
 // Zone returns the server's location label.
 func (sv *Server) Zone() string { return sv.node.GetZone() }
@@ -143,7 +144,7 @@ func (sv *Server) ReportedDead() bool { return sv.reportedDeadAt != 0 }
 // HidePointers marks a server as dead, changes its live pointers to the Dead state and returns
 // them.
 func (s *Store) HidePointers(server idspace.ID, now mono.Time) []*Pointer {
-	sv := s.servers[prefix(server)]
+	sv := s.servers.at(server)
 	if sv == nil || sv.ID != server || server == s.self {
 		return nil
 	}
@@ -208,7 +209,7 @@ func (s *Store) changeState(sv *Server, from, to State) (changed []*Pointer) {
 	s.changes++
 	for _, b := range sv.branches {
 		for _, src := range b.sources {
-			s.runChanged(src.Run)
+			s.RunTable.changed(src.Run)
 		}
 		for l := range b.All() {
 			// A pointer may be on several branches; collect it only once.

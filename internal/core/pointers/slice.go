@@ -1,10 +1,8 @@
 package pointers
 
 import (
-	"cmp"
 	"fmt"
 	"iter"
-	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/batch"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -13,8 +11,8 @@ import (
 
 // BatchSlice is the part of a batch that arrived in one message, under one salt. Its pointers share
 // the batch header and a list of GUIDs and hashes that proves their membership in the batch. The
-// list is immutable. When only a few of the pointers are still stored, Store.Compact replaces the
-// slice with a smaller one.
+// list is immutable. When only a few of the pointers are still stored, BatchTable.Compact replaces
+// the slice with a smaller one.
 type BatchSlice struct {
 	Roots int // number of salts of the batch
 
@@ -30,7 +28,7 @@ type BatchSlice struct {
 	held      int      // number of its pointers that are stored
 	groups    []*group // the groups of those pointers
 	lastGroup *group   // cache: the group to which the last new pointer was added
-	inStore   int32    // index in Store.slices
+	inTable   int32    // index in BatchTable.slices
 	inHeader  int32    // index in Header.slices
 }
 
@@ -131,83 +129,8 @@ func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	return all
 }
 
-// hold increments the number of stored pointers of t. For the first pointer, it also registers t
-// with the store and with the header h, and registers h with its server.
-func (s *Store) hold(t *BatchSlice, h *Header) {
-	t.held++
-	if t.held > 1 {
-		return
-	}
-	t.header, t.inStore, t.inHeader = h, int32(len(s.slices)), int32(len(h.slices))
-	s.slices, h.slices = append(s.slices, t), append(h.slices, t)
-	if h.renewable() {
-		if h.server.headers == nil {
-			h.server.headers = make(map[wire.Sum]*Header)
-		}
-		h.server.headers[h.name] = h
-	}
-}
-
-// release decrements the number of stored pointers of t. At zero it unregisters t, and also the
-// header of t if that header has no other slices.
-func (s *Store) release(t *BatchSlice) {
-	t.held--
-	if t.held > 0 {
-		// Compaction is expensive, so wait until at most a quarter of the objects are still stored.
-		if 4*t.held <= t.objects {
-			s.Compact(t)
-		}
-		return
-	}
-	h := t.header
-	var last *BatchSlice
-	s.slices, last = swapRemove(s.slices, int(t.inStore))
-	last.inStore = t.inStore
-	h.slices, last = swapRemove(h.slices, int(t.inHeader))
-	last.inHeader = t.inHeader
-	if len(h.slices) == 0 {
-		s.expiries.remove(h)
-		if h.renewable() {
-			delete(h.server.headers, h.name)
-		}
-	}
-}
-
-// Compact replaces t with a smaller slice if at most half of its objects are stored. Call it after
-// storing the pointers of a new slice, because some may have been refused. When pointers are
-// deleted later, the store compacts the slice by itself once a quarter is left.
-func (s *Store) Compact(t *BatchSlice) {
-	t.lastGroup = nil
-	if t.held == 0 || 2*t.held > t.objects {
-		return
-	}
-	entries := make([]*sliceEntry, 0, t.held)
-	for _, g := range t.groups {
-		for _, p := range g.pointers {
-			entries = append(entries, p.entryIn(g))
-		}
-	}
-	slices.SortFunc(entries, func(a, b *sliceEntry) int { return cmp.Compare(a.index, b.index) })
-	indexes := make([]int32, len(entries))
-	for i, e := range entries {
-		indexes[i] = int32(e.index)
-	}
-	rest := *t
-	rest.list, rest.objects = t.list.Subset(indexes), t.held
-	for _, g := range rest.groups {
-		g.slice = &rest
-	}
-	for at := range rest.Objects() {
-		entries[0].index = uint16(at)
-		entries = entries[1:]
-	}
-	s.slices[t.inStore], t.header.slices[t.inHeader] = &rest, &rest
-	// Reset t, because the caller may still store more pointers from it.
-	t.held, t.groups = 0, nil
-}
-
-// check verifies the groups and counters of t, and that the store and the header refer back to it.
-func (t *BatchSlice) check(s *Store) error {
+// check verifies the groups and counters of t, and that the table and the header refer back to it.
+func (t *BatchSlice) check(bt *BatchTable) error {
 	held := 0
 	for i, g := range t.groups {
 		held += len(g.pointers)
@@ -218,7 +141,7 @@ func (t *BatchSlice) check(s *Store) error {
 			return err
 		}
 	}
-	if t.held == 0 || t.held != held || t.objects < held || s.slices[t.inStore] != t || t.header.slices[t.inHeader] != t || t.name != t.header.name {
+	if t.held == 0 || t.held != held || t.objects < held || bt.slices[t.inTable] != t || t.header.slices[t.inHeader] != t || t.name != t.header.name {
 		return fmt.Errorf("pointers: inconsistent batch slice: %d pointers stored of %d objects, counter says %d", held, t.objects, t.held)
 	}
 	return nil

@@ -108,7 +108,7 @@ func (b *pair) putMany(t *rapid.T) {
 			t.Fatalf("put %+v: %v, model says %v", d, got, want)
 		}
 	}
-	b.store.Compact(deposit.Slice)
+	b.store.Batches.Compact(deposit.Slice)
 }
 
 func (b *pair) renew(t *rapid.T) {
@@ -188,14 +188,14 @@ func (b *pair) branch(of modelBranch, out bool) *pointers.Branch {
 func (b *pair) extend(t *rapid.T) {
 	if of, ok := anyBranch(t, b.model.in); ok {
 		until := b.now.Add(seconds(t, "until", 9) - time.Second)
-		b.store.ExtendDeadline(b.branch(of, false), until)
+		b.store.Branches.ExtendDeadline(b.branch(of, false), until)
 		b.model.in[of] = max(b.model.in[of], until)
 	}
 }
 
 func (b *pair) forgetBranch(t *rapid.T) {
 	if of, ok := anyBranch(t, b.model.out); ok {
-		b.store.ForgetBranch(b.branch(of, true))
+		b.store.Branches.Forget(b.branch(of, true))
 		b.model.forgetBranch(of)
 	}
 }
@@ -378,7 +378,7 @@ func (b *pair) compareBranches(t *rapid.T) {
 	if all != len(b.model.in)+len(b.model.out) {
 		t.Fatalf("%d branches, model has %d and %d", all, len(b.model.in), len(b.model.out))
 	}
-	for _, empty := range b.store.Emptied() {
+	for _, empty := range b.store.Branches.Emptied() {
 		if !empty.Out {
 			t.Fatal("Emptied returned an incoming branch")
 		}
@@ -486,11 +486,11 @@ func TestServerIsDeletedWhenUnused(t *testing.T) {
 	if s.Len() != 0 || s.Server(wire.ServerRefTo(named("s"))) == nil {
 		t.Fatal("the server was deleted before the next hop was notified")
 	}
-	if emptied := s.Emptied(); len(emptied) != 1 || emptied[0] != out || len(s.Emptied()) != 0 {
+	if emptied := s.Branches.Emptied(); len(emptied) != 1 || emptied[0] != out || len(s.Branches.Emptied()) != 0 {
 		t.Fatalf("emptied: %v", emptied)
 	}
 	mustCheck(t, s)
-	s.ForgetBranch(out)
+	s.Branches.Forget(out)
 	if s.Server(wire.ServerRefTo(named("s"))) != nil {
 		t.Fatal("a server without pointers or branches was not deleted")
 	}
@@ -501,16 +501,16 @@ func TestForgetBranchKeepsNonEmptyBranch(t *testing.T) {
 	s := pointers.New(idspace.ID{}, pointers.Limits{})
 	p := mustPut(t, s, longLived("x", "s"), 0, pointers.Stored).Pointer
 	l, _ := s.AddOutgoing(p, named("next"), wire.Copy_COPY_PATH, 0, 1)
-	s.ForgetBranch(l.CurrentBranch())
-	s.ForgetBranch(p.PlacementList()[0].CurrentBranch())
+	s.Branches.Forget(l.CurrentBranch())
+	s.Branches.Forget(p.PlacementList()[0].CurrentBranch())
 	mustCheck(t, s)
 	if len(p.Server.Branches()) != 2 {
 		t.Fatalf("branches %v", p.Server.Branches())
 	}
 }
 
-// Store.Emptied must return an outgoing branch whatever caused it to become empty, so that the
-// neighbor can be notified.
+// BranchTable.Emptied must return an outgoing branch whatever caused it to become empty, so that
+// the neighbor can be notified.
 func TestEmptiedReportsEveryCause(t *testing.T) {
 	for name, c := range map[string]struct {
 		d   put
@@ -538,7 +538,7 @@ func TestEmptiedReportsEveryCause(t *testing.T) {
 		out := l.CurrentBranch()
 		c.end(s, p)
 		mustCheck(t, s)
-		if out.Len() != 0 || !slices.Contains(s.Emptied(), out) {
+		if out.Len() != 0 || !slices.Contains(s.Branches.Emptied(), out) {
 			t.Errorf("%s: %d pointers, not listed", name, out.Len())
 		}
 	}

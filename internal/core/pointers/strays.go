@@ -27,7 +27,7 @@ func (r *Run) ExpectStrays(now mono.Time) {
 func (s *Served) ExpectStrays(seg *Segment, now mono.Time) {
 	if r := seg.State.Run; r != nil {
 		r.ExpectStrays(now)
-		s.store.Wake(r)
+		s.runs.Wake(r)
 	}
 }
 

@@ -91,7 +91,10 @@ func (t *table) probe(hash uint64, key *Key, yield func(*Pointer) bool) {
 	for at := p.home(hash); ; at = p.after(at) {
 		g := &p.buckets[at]
 		for i, m := range g.tags {
-			if m == tagEmpty || (m == tag && g.slots[i].Key() == *key && !yield(g.slots[i])) {
+			if m == tagEmpty {
+				return
+			}
+			if m == tag && g.slots[i].Key() == *key && !yield(g.slots[i]) {
 				return
 			}
 		}

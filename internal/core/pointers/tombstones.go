@@ -49,17 +49,17 @@ func (s *Store) admitsTombstone(d Deposit) bool {
 		}
 	}
 	limit, fits := s.hasCapacity(d, load{})
-	fits = (fits || limit == wire.Limit_LIMIT_SERVER) && s.tombstones.memory < s.tombstoneLimit.memory
-	return fits && ofObject < s.limits.PerObject && d.Server.tombstones < s.limits.PerServer && s.tombstones.pointers < s.limits.PerNode
+	fits = (fits || limit == wire.Limit_LIMIT_SERVER) && s.quota.tombstones.memory < s.quota.tombstoneLimit.memory
+	return fits && ofObject < s.quota.limits.PerObject && d.Server.tombstones < s.quota.limits.PerServer && s.quota.tombstones.pointers < s.quota.limits.PerNode
 }
 
 // limitTombstones deletes the oldest tombstones if there are too many. It deletes down to 7/8 of
 // the limit, so that it runs rarely: every round of deletions makes neighbors resynchronize with
 // this node.
 func (s *Store) limitTombstones() {
-	if limit := s.tombstoneLimit; !s.tombstones.within(limit) {
+	if limit := s.quota.tombstoneLimit; !s.quota.tombstones.within(limit) {
 		limit = limit.plus(load{(limit.pointers + 7) / 8, limit.bytes / 8, 0, limit.memory / 8}, -1)
-		for s.tombstones.pointers > 1 && !s.tombstones.within(limit) {
+		for s.quota.tombstones.pointers > 1 && !s.quota.tombstones.within(limit) {
 			if oldest := s.oldTombstones[0]; oldest.isCurrent() {
 				s.drop(oldest.Pointer)
 			}
@@ -73,7 +73,7 @@ func (s *Store) limitTombstones() {
 // trimTombstones removes the entries of deleted or replaced tombstones from s.oldTombstones, once
 // such entries make up more than half of the list.
 func (s *Store) trimTombstones() {
-	if len(s.oldTombstones) > 2*s.tombstones.pointers+maxIdleCapacity {
+	if len(s.oldTombstones) > 2*s.quota.tombstones.pointers+maxIdleCapacity {
 		s.oldTombstones = slices.DeleteFunc(s.oldTombstones, func(t queuedTombstone) bool { return !t.isCurrent() })
 	}
 }
