@@ -114,7 +114,11 @@ func (r *run) isHonest(h *world.Host) bool {
 // isTrustedSeed reports whether an operator would choose h as a seed: h is honest, and is connected
 // to the honest nodes rather than trapped among malicious ones.
 func (r *run) isTrustedSeed(h *world.Host) bool {
-	return r.band == nil || (r.isHonest(h) && (r.world.Now() < world.Start.Add(settleTime) || r.amongHonest(of(h))))
+	if r.band == nil {
+		return true
+	}
+	settling := r.world.Now() < world.Start.Add(settleTime)
+	return r.isHonest(h) && (settling || r.amongHonest(of(h)))
 }
 
 // settleTime is the time after a join by which a node's ring neighbors must know it.

@@ -133,7 +133,8 @@ func (c *Config) Blank() report.Report {
 const warmAbove = 2000
 
 func (c *Config) warm() bool {
-	return c.Warm == "always" || (c.Warm == "auto" && (c.Nodes > warmAbove || c.Hostile.Share > 0))
+	byDefault := c.Nodes > warmAbove || c.Hostile.Share > 0
+	return c.Warm == "always" || (c.Warm == "auto" && byDefault)
 }
 
 // leafSide returns the size of one side of a leaf set. Like a real node, it shrinks the leaf set

@@ -167,7 +167,7 @@ func (m *Multicast) check() error {
 	switch {
 	case m.Digits > 8*idspace.Size || m.Level > 8*idspace.Size:
 		return fmt.Errorf("prefix of %d digits, level %d", m.Digits, m.Level)
-	case (m.Insertion != nil && m.appPayload() != nil) || (m.Announcement != nil && m.Question != nil):
+	case m.hasSeveralPayloads():
 		return errors.New("multicast with more than one payload")
 	case m.Insertion != nil:
 		return errors.Join(err, checkInsertion(m.Insertion))
@@ -175,6 +175,13 @@ func (m *Multicast) check() error {
 		return errors.Join(err, checkAnnouncement(m.appPayload()))
 	}
 	return err
+}
+
+func (m *Multicast) hasSeveralPayloads() bool {
+	if m.Insertion != nil {
+		return m.appPayload() != nil
+	}
+	return m.Announcement != nil && m.Question != nil
 }
 
 func (m *Multicast) appPayload() *Announcement { return cmp.Or(m.Announcement, m.Question) }

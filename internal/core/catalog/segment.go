@@ -50,7 +50,8 @@ func (b Bitmap) Len() (n int) {
 
 // Below reports whether the set can describe a list of n objects.
 func (b Bitmap) Below(n int) bool {
-	return len(b) <= n/8 || (len(b) == n/8+1 && n%8 != 0 && b[n/8]<<(n%8) == 0)
+	endsInPartialByte := len(b) == n/8+1 && n%8 != 0
+	return len(b) <= n/8 || (endsInPartialByte && b[n/8]<<(n%8) == 0)
 }
 
 // Contents is an immutable snapshot of a segment.

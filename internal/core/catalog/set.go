@@ -209,7 +209,8 @@ func (s *Set[T]) Check() error {
 	indexed, last := 0, entry(0)
 	for i, page := range s.index.pages {
 		for _, e := range page {
-			if s.index.firsts[i] != page[0] || s.slots[e.slot()] == nil || (indexed > 0 && s.compare(last, e) >= 0) {
+			misplaced := s.index.firsts[i] != page[0] || s.slots[e.slot()] == nil
+			if misplaced || (indexed > 0 && s.compare(last, e) >= 0) {
 				return fmt.Errorf("catalog: index entry %x is out of order", e)
 			}
 			indexed, last = indexed+1, e

@@ -147,7 +147,7 @@ func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
 // its initial size and holds dials back.
 func (s *Scheduler) Congested(now mono.Time) bool {
 	w := &s.window
-	return w.isCollapsed(now) || w.overloadPause(now) > 0 || (w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue)
+	return w.isCollapsed(now) || w.overloadPause(now) > 0 || w.isBottleneck(now)
 }
 
 // Accepted reports that a peer has completed a handshake with this node.

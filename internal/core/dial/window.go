@@ -150,3 +150,9 @@ func (t *timeoutShare) record(now mono.Time, d *Dial, r Result) {
 		t.share -= t.share / 4
 	}
 }
+
+// isBottleneck reports whether the window is in congestion avoidance below its initial size, and
+// has recently held a dial back.
+func (w *handshakeWindow) isBottleneck(now mono.Time) bool {
+	return w.size.Steady() && w.size.Size() < initialWindow && now.Sub(w.heldAt) < 2*maxOverdue
+}

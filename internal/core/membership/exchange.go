@@ -235,7 +235,8 @@ func (x *exchanger) onRow(e env.Env, from idspace.ID, r *wire.Row) {
 	if int(r.Level) == x.tables.Space.CommonPrefix(x.tables.Self, from) {
 		lacking = x.updateDigests(incomingList{from, rowList, r.Digest, r.Have, r.Whole() && !open})
 	}
-	if x.tables.Phase != surrogate.Idle && ((r.WantReply && int(r.Level) < x.tables.Space.Digits()) || lacking) {
+	requested := r.WantReply && int(r.Level) < x.tables.Space.Digits()
+	if x.tables.Phase != surrogate.Idle && (requested || lacking) {
 		x.sendRow(e, from, rowToSend{level: int(r.Level)})
 	}
 }

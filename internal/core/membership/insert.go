@@ -229,14 +229,22 @@ func (in *inserter) onInserting(e env.Env, x *env.Inserting) {
 	switch {
 	case err != nil || in.tables.Phase == surrogate.Idle:
 		e.Post(&env.InsertingDone{Spread: x.Spread, Failed: true})
-	case id == in.tables.Self || in.tables.Phase.IsLeaving() || (!in.neighbors.has(id) && in.neighbors.want(id) < wire.Use_USE_SOLE):
+	case !in.needsJoiner(id):
 		if in.tables.Phase == surrogate.Active && in.closerThanSurrogate(id, x.Insertion.Holes) {
 			in.sendFillers(e, id, x.Insertion.Holes)
 		}
-		e.Post(&env.InsertingDone{Spread: x.Spread}) // this node does not need the joiner
+		e.Post(&env.InsertingDone{Spread: x.Spread})
 	default:
 		in.addJoiner(e, id, x)
 	}
+}
+
+// needsJoiner reports whether the joining node id is in this node's tables, or belongs there.
+func (in *inserter) needsJoiner(id idspace.ID) bool {
+	if id == in.tables.Self || in.tables.Phase.IsLeaving() {
+		return false
+	}
+	return in.neighbors.has(id) || in.neighbors.want(id) >= wire.Use_USE_SOLE
 }
 
 // closerThanSurrogate reports whether this node's ID shares a longer prefix with the joining node's
@@ -390,13 +398,23 @@ func (in *inserter) onUnpinned(u *env.Unpinned) { in.tables.Map.Unpin(u.Node) }
 // these has its own timeout. Otherwise every retry of the join would restart the insertion, and a
 // large transfer or a slow probe could never finish.
 func (in *inserter) insertionTimeout(e env.Env, id idspace.ID) {
-	i := in.insertions[id]
-	beingProbed := in.candidates.isProbing(id)
-	if i != nil && (i.stage == handingOver || (i.stage == probing && beingProbed) || (i.announced != nil && i.result == nil)) {
+	if in.inProgress(id) {
 		e.SetTimer(env.TimerKey{Machine: env.Membership, What: timerInsertion, Peer: id}, insertionTTL)
 		return
 	}
 	in.forgetInsertion(e, id)
+}
+
+// inProgress reports whether the insertion of id waits for a probe, a pointer transfer or a
+// multicast.
+func (in *inserter) inProgress(id idspace.ID) bool {
+	i := in.insertions[id]
+	if i == nil {
+		return false
+	}
+	awaitsProbe := i.stage == probing && in.candidates.isProbing(id)
+	awaitsMulticast := i.announced != nil && i.result == nil
+	return awaitsProbe || i.stage == handingOver || awaitsMulticast
 }
 
 // forgetInsertion deletes the insertion state of the joining node id. If this node has not finished

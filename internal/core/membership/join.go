@@ -152,7 +152,8 @@ func (a *joinAttempt) suspended() bool { return a.suspendedUntil != 0 }
 
 // awaits reports whether r replies to the join request, or belatedly accepts the previous one.
 func (a *joinAttempt) awaits(r *wire.Routed) bool {
-	return r.Call == a.request || (r.Call != 0 && r.Call == a.earlierRequest && r.Refusal == wire.Refusal_REFUSAL_NONE)
+	acceptsEarlier := r.Call != 0 && r.Call == a.earlierRequest && r.Refusal == wire.Refusal_REFUSAL_NONE
+	return r.Call == a.request || acceptsEarlier
 }
 
 // finishedJoin records the last successful join, in case the caller canceled the join just as it
@@ -361,7 +362,10 @@ func (j *joiner) ringConfirmed() bool {
 	}
 	for _, id := range nearest.All() {
 		l := j.links.Link(id)
-		if l == nil || !j.tables.Leaves.Has(id) || (!l.Suspect && l.Theirs == wire.Use_USE_NONE) {
+		if l == nil || !j.tables.Leaves.Has(id) {
+			return false
+		}
+		if awaited := !l.Suspect && l.Theirs == wire.Use_USE_NONE; awaited {
 			return false
 		}
 	}

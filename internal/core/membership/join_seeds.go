@@ -49,7 +49,11 @@ const maxUnreachableSurrogates = wire.MaxExclude - 1
 // If id was merely slow, its Inserted message is still accepted later.
 func (j *joiner) excludeIfUnreached(id idspace.ID) bool {
 	_, reached := j.links.RTT(id)
-	if (reached && (j.attempt.stage != inserting || j.attempt.inserted)) || len(j.attempt.unreachable) == maxUnreachableSurrogates || slices.Contains(j.attempt.unreachable, id) {
+	stalled := j.attempt.stage == inserting && !j.attempt.inserted
+	if reached && !stalled {
+		return false
+	}
+	if len(j.attempt.unreachable) == maxUnreachableSurrogates || slices.Contains(j.attempt.unreachable, id) {
 		return false
 	}
 	j.attempt.unreachable = append(j.attempt.unreachable, id)

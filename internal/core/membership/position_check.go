@@ -34,10 +34,13 @@ func (c *positionCheck) begin(e env.Env, seeds []idspace.ID) {
 func (c *positionCheck) noteRingNeighbor() { c.found = true }
 
 func (c *positionCheck) onTimer(e env.Env) {
-	if c.tables.Phase == surrogate.Active && (c.deferred || (c.found && !c.links.ShortLived())) {
+	if c.tables.Phase == surrogate.Active && c.needsLookup() {
 		c.lookUp(e, c.via)
 	}
 }
+
+// needsLookup reports whether a lookup was deferred, or the last one is worth repeating.
+func (c *positionCheck) needsLookup() bool { return c.deferred || (c.found && !c.links.ShortLived()) }
 
 // positionCheckDelays are the delays before the second and third call to lookUp after a
 // join. Each of these calls happens only if the previous check found unknown ring neighbors.

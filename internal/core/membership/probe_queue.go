@@ -109,7 +109,8 @@ func (q *probeQueue) consider(e env.Env, id idspace.ID) {
 		return
 	}
 	need, priority := q.need(e, id)
-	if need == wire.Use_USE_NONE || q.enoughProbing(id, need) || q.incoming.expectsLinkFrom(id) || (priority == env.Optional && !affordable(e, id)) {
+	redundant := need == wire.Use_USE_NONE || q.enoughProbing(id, need) || q.incoming.expectsLinkFrom(id)
+	if redundant || (priority == env.Optional && !affordable(e, id)) {
 		return
 	}
 	if q.isFull() && !q.mayExceedProbes(e, id, priority) {
@@ -126,7 +127,11 @@ func (q *probeQueue) consider(e env.Env, id idspace.ID) {
 // mayExceedProbes reports whether a probe need not wait behind those whose dials are queued,
 // because it needs no dial, or the join waits for it.
 func (q *probeQueue) mayExceedProbes(e env.Env, id idspace.ID, p env.Priority) bool {
-	return len(q.probing) < 2*q.limit && ((p == env.Awaited && e.Congested()) || e.Conn(id).State > env.Queued)
+	if len(q.probing) >= 2*q.limit {
+		return false
+	}
+	delaysJoin := p == env.Awaited && e.Congested()
+	return delaysJoin || e.Conn(id).State > env.Queued
 }
 
 // maxPerHole is the number of nodes that are probed concurrently to fill one empty slot. It is more

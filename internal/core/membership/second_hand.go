@@ -31,5 +31,12 @@ func (p *knownNode) goneAndUnreported() bool {
 // skipped if it is in backoff, has died or left, or has not been reported alive recently. The last
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map.
 func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	return p.ignored(e.Now(), use) || p.goneAndUnreported() || (q.reportExpired(e, p) && (use != wire.Use_USE_SOLE || !q.neighbors.wouldBeWrongRoot(p.id)))
+	if p.ignored(e.Now(), use) || p.goneAndUnreported() {
+		return true
+	}
+	if !q.reportExpired(e, p) {
+		return false
+	}
+	preventsWrongRoot := use == wire.Use_USE_SOLE && q.neighbors.wouldBeWrongRoot(p.id)
+	return !preventsWrongRoot
 }

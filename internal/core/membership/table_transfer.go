@@ -158,7 +158,8 @@ const maxFillers = 64
 // announces joiner.
 func (in *inserter) otherJoiners(joiner idspace.ID) (ids []idspace.ID) {
 	for id, i := range in.insertions { // the result is sorted below
-		if id != joiner && in.multicastReaches(id, joiner) && (i.stage != partDone || (i.asSurrogate && i.result == nil)) {
+		unfinished := i.stage != partDone || (i.asSurrogate && i.result == nil)
+		if id != joiner && in.multicastReaches(id, joiner) && unfinished {
 			ids = append(ids, id)
 		}
 	}

@@ -200,7 +200,8 @@ func (t *neighborTables) useOf(id idspace.ID) env.Use {
 	case t.tables.Map.Sole(id):
 		u.Use = wire.Use_USE_SOLE
 	}
-	u.Protect = u.Use == wire.Use_USE_LEAF || (primary && level <= 1) || t.tables.Client
+	topPrimary := primary && level <= 1
+	u.Protect = u.Use == wire.Use_USE_LEAF || topPrimary || t.tables.Client
 	return u
 }
 

@@ -130,7 +130,7 @@ func (c *Carrier) storedRoutes(e env.Env, live []*pointers.Pointer, open func(id
 // is a server in this node's site, since a failed uplink looks like churn and breaks those routes.
 func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open func(idspace.ID) bool) (all []route) {
 	rtt, _ := c.Links.RTT(server)
-	if open(server) && (c.Links.LikelyAlive(server, e.Now()) || (rtt <= links.SiteRTT && !c.Links.AllWithin(links.SiteRTT))) {
+	if open(server) && (c.Links.LikelyAlive(server, e.Now()) || c.inOwnSite(rtt)) {
 		return []route{{server: server, first: server, rtt: rtt}}
 	}
 	if p == nil || p.State != pointers.Live {
@@ -148,6 +148,12 @@ func (c *Carrier) routes(e env.Env, server idspace.ID, p *pointers.Pointer, open
 		}
 	}
 	return all
+}
+
+// inOwnSite reports whether a node at the given distance is in this node's site, in an overlay that
+// extends beyond that site.
+func (c *Carrier) inOwnSite(rtt time.Duration) bool {
+	return rtt <= links.SiteRTT && !c.Links.AllWithin(links.SiteRTT)
 }
 
 // usableRelays returns the nodes through which this node can reach a server in two hops. packed

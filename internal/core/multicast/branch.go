@@ -38,7 +38,9 @@ type branch struct {
 
 // sameSubtree reports whether b and o cover the same nodes.
 func (b *branch) sameSubtree(o *branch) bool {
-	return b.kind == o.kind && b.level == o.level && b.digit == o.digit && ((b.kind != pinnedBranch && b.kind != clientBranch) || b.to == o.to)
+	sameSlot := b.kind == o.kind && b.level == o.level && b.digit == o.digit
+	toOneNode := b.kind == pinnedBranch || b.kind == clientBranch
+	return sameSlot && (!toOneNode || b.to == o.to)
 }
 
 type branchKind uint8

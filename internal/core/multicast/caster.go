@@ -183,7 +183,9 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 				b.slow = idspace.ID{}
 				s.recordDead(b, id, sent)
 			}
-			if b.kind != clientBranch && b.to == id && ((gone && b.state != done) || (b.state == sent && !b.late)) {
+			abandoned := gone && b.state != done
+			unacknowledged := b.state == sent && !b.late
+			if b.kind != clientBranch && b.to == id && (abandoned || unacknowledged) {
 				c.replaceNode(e, s, b, gone)
 			}
 		}

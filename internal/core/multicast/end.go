@@ -32,7 +32,8 @@ func (c *Caster) finish(e env.Env, s *multicastState) {
 // reached, so it waits until that node responds or is declared dead. An insertion (the announcement
 // of a joining node) waits only if that node has acknowledged receipt.
 func (s *multicastState) waitsFor(b *branch) bool {
-	return b.state == received || (b.state == sent && (!b.late || s.msg.Insertion == nil))
+	givenUp := b.late && s.msg.Insertion != nil
+	return b.state == received || (b.state == sent && !givenUp)
 }
 
 // expire handles the deadline of s, and counts the subtrees that have not reported as failed. For a

@@ -69,11 +69,21 @@ func (ak *acks) waitForCopies(e env.Env, p *pointers.Pointer) *copyWait {
 // not suspected of having failed.
 func (ak *acks) unconfirmed(l pointers.Placement) bool {
 	b := l.CurrentBranch()
-	if b == nil || !b.Out || (b.Copy == wire.Copy_COPY_PATH && !ak.outbox.removing(l)) || ak.links.Suspect(b.Peer) {
+	if b == nil || !b.Out {
+		return false
+	}
+	atNextHop := b.Copy == wire.Copy_COPY_PATH && !ak.outbox.removing(l)
+	if atNextHop || ak.links.Suspect(b.Peer) {
 		return false
 	}
 	x, h := ak.outbox.pendingAt(l), ak.holders.find(b.Peer)
-	return (x != nil && x.queued) || (h != nil && h.flight != nil && slices.Contains(h.flight.branches, b))
+	queued := x != nil && x.queued
+	return queued || (h != nil && h.hasInFlight(b))
+}
+
+// hasInFlight reports whether the flight of h includes branch b.
+func (h *holder) hasInFlight(b *pointers.Branch) bool {
+	return h.flight != nil && slices.Contains(h.flight.branches, b)
 }
 
 // endCopyWaits completes the waits whose copies are all confirmed or whose deadline has passed.

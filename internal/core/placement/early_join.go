@@ -33,7 +33,8 @@ func (ho *handOvers) allowEarlyJoin(e env.Env, h *handOver) {
 	}
 	h.early, h.noticeAt = true, e.Now().Add(noticeDelay)
 	to := ho.holders.find(h.to)
-	if !h.cursor.Done() || (to != nil && len(to.queue) > fewPointers) || len(ho.catalogs.expected(e, h.to)) > 0 {
+	longQueue := to != nil && len(to.queue) > fewPointers
+	if !h.cursor.Done() || longQueue || len(ho.catalogs.expected(e, h.to)) > 0 {
 		h.noticeAt = e.Now()
 		ho.sendNotice(e, h)
 	}

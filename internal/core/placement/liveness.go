@@ -27,7 +27,10 @@ const demandInterval = 3 * time.Second
 // noteDemand notifies the neighbors that sent this node the pointers of a server that is in demand.
 // If there are none, or the server sent the pointers itself, this node probes the server.
 func (ss *servers) noteDemand(e env.Env, sv *pointers.Server) {
-	if sv.ID == ss.self || !sv.Alive() || sv.ReportedDead() || (sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval) {
+	if sv.ID == ss.self || !sv.Alive() || sv.ReportedDead() {
+		return
+	}
+	if recent := sv.DemandReportedAt != 0 && e.Now().Sub(sv.DemandReportedAt) < demandInterval; recent {
 		return
 	}
 	sv.DemandReportedAt = e.Now()

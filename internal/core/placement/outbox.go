@@ -173,7 +173,8 @@ func (ob *outbox) flush(e env.Env, u urgency) {
 }
 
 func (ob *outbox) mayFlush(e env.Env, h *holder, u urgency) bool {
-	return ((len(h.queue) > 0 && h.isDue(e, u)) || len(h.headers) > 0) && ob.holders.capacity(h) >= ob.holders.minCapacity(h)
+	pointersDue := len(h.queue) > 0 && h.isDue(e, u)
+	return (pointersDue || len(h.headers) > 0) && ob.holders.capacity(h) >= ob.holders.minCapacity(h)
 }
 
 // isDue reports whether the queue of h may be sent. A node that is leaving does not wait for more

@@ -65,7 +65,7 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 			pl.deposits.dropBranch(e, held)
 		}
 		return true, true
-	case held == nil && (full || (!b.Copy.OfRuns() && pl.store.FullFor(from))):
+	case held == nil && (full || pl.refusesPointers(from, b.Copy)):
 		return true, true // the missing pointers would be refused anyway
 	case sv == nil:
 		// The token cannot be checked without the server's record, which arrives with the pointers.
@@ -87,6 +87,12 @@ func (pl *Placer) compareDigest(e env.Env, from idspace.ID, b wire.Branch, full,
 	}
 	pl.store.Branches.ExtendDeadline(held, until)
 	return true, true
+}
+
+// refusesPointers reports whether the store has no space for a neighbor's pointers of the given
+// kind. Offers of runs have a budget of their own.
+func (pl *Placer) refusesPointers(from idspace.ID, copy wire.Copy) bool {
+	return !copy.OfRuns() && pl.store.FullFor(from)
 }
 
 // OnRefreshReply handles a holder's reply to this node's digests. The reply confirms the pointers

@@ -115,8 +115,8 @@ func (rn *runs) expireSources(e env.Env, st *runState) {
 // busy reports whether a hand-over must wait for runs. to is the joining node, or zero if
 // this node is leaving.
 func (rn *runs) busy(to idspace.ID) bool {
-	if r, at := rn.runTable.Next(); (r != nil && at < 0) || (rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)) {
-		return true
-	}
-	return rn.offers.busy(to)
+	r, at := rn.runTable.Next()
+	woken := r != nil && at < 0
+	expanding := rn.expander.inFlight > 0 && !understandsRuns(rn.peers, to)
+	return woken || expanding || rn.offers.busy(to)
 }

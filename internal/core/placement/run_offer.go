@@ -115,7 +115,8 @@ func (of *offers) revise(st *runState, o *offer) {
 	if o.header == nil || o.header.Sequence != s.header.Sequence {
 		*p = pointers.Progress{Missing: o.Keys, Vacating: p.Vacating, NeedsTombstones: p.NeedsTombstones}
 	}
-	p.Settling = p.Settling || (o.Version > 0 && (removes || s.header.Withdraws()))
+	takesBack := o.Version > 0 && (removes || s.header.Withdraws())
+	p.Settling = p.Settling || takesBack
 	o.header, o.signed = s.header, s.header.Signed
 	o.Version++
 	o.answered, o.polls = false, 0
@@ -353,7 +354,9 @@ func (of *offers) onWanted(b *pointers.Branch, fingerprints []uint64) {
 func (of *offers) busy(to idspace.ID) bool {
 	for _, o := range of.byID { // unordered: any will do
 		needed := to.IsZero() && !o.Pending && o.progress.Missing != o.progress.Refused && o.run.Server.Alive()
-		if (o.to.Peer == to && !o.answered) || (needed && of.holders.isNeighbor(o.to.Peer) && of.holders.responds(o.to.Peer)) {
+		unanswered := o.to.Peer == to && !o.answered
+		awaitsPull := needed && of.holders.isNeighbor(o.to.Peer) && of.holders.responds(o.to.Peer)
+		if unanswered || awaitsPull {
 			return true
 		}
 	}

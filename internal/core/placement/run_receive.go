@@ -134,7 +134,8 @@ func (rn *runs) acceptRange(e env.Env, d pointers.Deposit, r *wire.OfferedRange)
 	if rn.trusting && d.Copy.OnPath() {
 		in.vacating = in.vacating.Union(old.Keys.Minus(o.Keys)).Widen(wire.MaxRange)
 	}
-	if !same || (o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys)) {
+	pullsUnavailable := o.Pending && in.pull != nil && !o.Ready.Covers(in.pull.keys)
+	if !same || pullsUnavailable {
 		in.endPull()
 	}
 	if !same || o.Keys != old.Keys {

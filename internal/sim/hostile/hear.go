@@ -90,8 +90,9 @@ func (b *Band) forgeWitnessReply(m *wire.Witness) wire.Message {
 // hearRouted drops a routed request, or replies as if self were the root and had no pointers. With
 // the Drop attack, replies in transit are dropped too.
 func (b *Band) hearRouted(self, from idspace.ID, m *wire.Routed) (wire.Message, []wire.Message) {
-	mine := (m.Reply && len(m.Path) == 0) || (!m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE)
-	if mine || !b.Kinds.Has(Drop|Root|Catch) {
+	ownReply := m.Reply && len(m.Path) == 0
+	ownRequest := !m.Reply && wire.ID(m.Key) == self && m.BodyKind != wire.BodyKind_BODY_LOCATE
+	if ownReply || ownRequest || !b.Kinds.Has(Drop|Root|Catch) {
 		return m, nil
 	}
 	var answers []wire.Message

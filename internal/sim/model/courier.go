@@ -48,7 +48,7 @@ func (payloadReply) Size() int    { return 8 + 32 }
 // Here completes a request immediately if this node has the object, and reports whether it did.
 func (c *Courier) Here(w World, r Request) bool {
 	deliver := r.Op == Deliver
-	if !c.Has(r.Key) || (!deliver && (r.Op != Locate || r.Want != First)) {
+	if !c.Has(r.Key) || !r.NeedsOneServer() {
 		return false
 	}
 	if deliver {

@@ -82,6 +82,9 @@ type Request struct {
 	Want Want
 }
 
+// NeedsOneServer reports whether any one server of the object satisfies r.
+func (r Request) NeedsOneServer() bool { return r.Op == Deliver || (r.Op == Locate && r.Want == First) }
+
 // Outcome is the result of a request. Every request has exactly one, unless the node dies.
 type Outcome struct {
 	Call    uint64

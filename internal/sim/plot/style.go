@@ -185,7 +185,8 @@ func decades(axis *plot.Axis, label func(float64) string) {
 	for power := 1e-3; power < 1e9; power *= 10 {
 		for m := 1; m < 10; m++ {
 			t := plot.Tick{Value: power * float64(m)}
-			if m == 1 || (roomy && (m == 2 || m == 5)) {
+			intermediate := m == 2 || m == 5
+			if m == 1 || (roomy && intermediate) {
 				t.Label = label(t.Value)
 			}
 			if t.Value >= axis.Min && t.Value <= axis.Max {

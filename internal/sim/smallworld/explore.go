@@ -71,7 +71,9 @@ func Explore(p Plan, b Bounds) (r Result, err error) {
 		r.Settled = settled
 		// Estimate the factor by which the next iteration would multiply the states.
 		growth := r.States / max(1, before)
-		if r.Problem != nil || depth == b.Depth || r.States == before || (before > 0 && growth*r.States > b.States) {
+		exhausted := depth == b.Depth || r.States == before
+		tooLarge := before > 0 && growth*r.States > b.States
+		if r.Problem != nil || exhausted || tooLarge {
 			return r, nil
 		}
 	}

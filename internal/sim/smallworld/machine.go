@@ -118,12 +118,15 @@ func (m *machine) depart() {
 func (m *machine) due() *timer {
 	var first *timer
 	for i := range m.timers {
-		if t := &m.timers[i]; first == nil || t.at < first.at || (t.at == first.at && t.seq < first.seq) {
+		if t := &m.timers[i]; first == nil || t.before(first) {
 			first = t
 		}
 	}
 	return first
 }
+
+// before reports whether t fires before o.
+func (t *timer) before(o *timer) bool { return t.at < o.at || (t.at == o.at && t.seq < o.seq) }
 
 func (m *machine) fire() {
 	k := m.due().key

@@ -55,7 +55,10 @@ func checkList(calls []call) error {
 			return fmt.Errorf("%v: applied despite its error", b)
 		}
 		for _, a := range seen {
-			if before := len(a.result.Value); a.to.Before(b.from) && ((at > 0 && at <= before) || (b.ok() && len(b.result.Value) < before)) {
+			before := len(a.result.Value)
+			appliedEarlier := at > 0 && at <= before
+			sawLess := b.ok() && len(b.result.Value) < before
+			if a.to.Before(b.from) && (appliedEarlier || sawLess) {
 				return fmt.Errorf("%v: ordered before an earlier call, %v", b, a)
 			}
 		}

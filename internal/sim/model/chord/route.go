@@ -90,12 +90,20 @@ func (n *Node) onHop(w model.World, from model.Addr, h hop) {
 	switch {
 	case !h.last:
 		n.forward(w, h, nil)
-	case n.pred.At == model.Nobody || len(h.trail) == hopLimit || within(h.key, n.pred.ID, n.self.ID) ||
-		(n.pred.At == h.origin.At && h.what == joining):
+	case n.endsHere(h):
 		n.handle(w, h)
 	default: // the sender's successor list is stale: a node has joined in between
 		n.send(w, pending{to: n.pred.At, hop: h, back: true})
 	}
+}
+
+// endsHere reports whether this node handles a last hop, instead of passing it to its predecessor.
+func (n *Node) endsHere(h hop) bool {
+	if n.pred.At == model.Nobody || len(h.trail) == hopLimit {
+		return true
+	}
+	predecessorJoins := n.pred.At == h.origin.At && h.what == joining
+	return within(h.key, n.pred.ID, n.self.ID) || predecessorJoins
 }
 
 func (n *Node) settled(w model.World, seq uint64) {

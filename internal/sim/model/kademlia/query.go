@@ -108,8 +108,7 @@ func (q *query) waits() bool {
 
 // satisfied reports whether the request needs only one server and has found one.
 func (q *query) satisfied() bool {
-	r := q.request
-	return len(q.servers) > 0 && q.external && (r.Op == model.Deliver || (r.Op == model.Locate && r.Want == model.First))
+	return len(q.servers) > 0 && q.external && q.request.NeedsOneServer()
 }
 
 // start begins a query from the local routing table and provider store.

@@ -56,7 +56,7 @@ func (s *Stage) transmit(c *conn, p packet) {
 	s.totals.Packets++
 	s.totals.Bytes += uint64(p.size)
 	leaves, ok := s.depart(p)
-	if !ok || s.parted(p.from, p.to) || (s.cfg.Datagrams && s.chance(s.cfg.Loss)) {
+	if !ok || s.parted(p.from, p.to) || s.losesDatagram() {
 		s.totals.Lost++
 		return
 	}
@@ -67,6 +67,9 @@ func (s *Stage) transmit(c *conn, p packet) {
 	}
 	s.push(calendar.Event{At: at, Kind: evPacket, Host: int32(p.to.self.At), Arg: s.packets.put(p)})
 }
+
+// losesDatagram draws whether a packet is lost for good. Streams retransmit instead.
+func (s *Stage) losesDatagram() bool { return s.cfg.Datagrams && s.chance(s.cfg.Loss) }
 
 // depart returns when a packet leaves the uplink of its sender, or false if the uplink drops it.
 func (s *Stage) depart(p packet) (mono.Time, bool) {

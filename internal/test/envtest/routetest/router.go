@@ -136,7 +136,8 @@ func (r *Router) hop(e env.Env, m *wire.Routed, from idspace.ID) {
 // lead asks the upcall for a route hint, under the same conditions as the real router.
 func (r *Router) lead(e env.Env, m *wire.Routed, from idspace.ID) (on *wire.Routed, hop surrogate.Hop, ok bool) {
 	leader, is := r.Upcall.(routing.Leader)
-	if !is || (m.Exact && !m.Follow && from != r.Env.Self) || wire.ID(m.Key) == r.Env.Self {
+	byKeyOnly := m.Exact && !m.Follow && from != r.Env.Self
+	if !is || byKeyOnly || wire.ID(m.Key) == r.Env.Self {
 		return nil, hop, false
 	}
 	lead, ok := leader.Lead(e, m, func(to idspace.ID) bool {
