@@ -53,7 +53,7 @@ func (c *comparison) run(top *occupant, excluded history, dropped bool) error {
 		c.report.warn("earlier downloads in %s may belong to another folder, so updates will treat them as your files", name)
 	}
 	if c.report.failed { // A part of the tree is unknown.
-		c.plan.older = slices.Compact(c.history)
+		c.plan.older = slices.Compact(slices.Clone(c.history))
 	}
 	slices.SortStableFunc(c.report.Leftovers, func(a, b string) int { return strings.Count(a, "/") - strings.Count(b, "/") })
 	if followsHistory && c.record.Manifest == nil && c.plan.occupied && hasForeign {
