@@ -2,7 +2,7 @@
 # shellcheck shell=bash
 # shellcheck disable=SC2034,SC2154 # variables shared with run and lib.sh
 
-checks=(pull outage private foreign_pod frozen killed restart values floor company_cache offline uninstall upgrade)
+checks=(pull outage private foreign_pod locked frozen killed restart values floor company_cache offline uninstall upgrade)
 
 # An image comes from the registry once, and then from a node in the same zone or another one.
 check_pull() {
@@ -61,6 +61,28 @@ check_foreign_pod() {
 	END
 	eventually 'a pod with the secret has joined' prints ^4 count_nodes member
 	kubectl delete pod member >/dev/null
+}
+
+# The mirrors join a locked overlay with a stateless invitation, and are shut out when it is canceled.
+check_locked() {
+	local token app
+	uninstall
+	kubectl run signer --image "$image" -- --private --port-mapping=false >/dev/null
+	eventually 'the signer has locked its overlay' kubectl exec signer -- tapestry invite --stateless --yes
+	token=$(grep -o 'tapestry1[a-z0-9]*' <<<"$last_output")
+	kubectl create secret generic join --from-literal "token=$token" >/dev/null
+	helm upgrade --install mirror $chart --set image=$image,minFree=0,joinSecret=join >/dev/null
+	kubectl rollout status daemonset/mirror --timeout 10m >/dev/null
+	eventually 'the mirrors have joined' prints 'stateless. +3 running' kubectl exec signer -- tapestry nodes --all
+	eventually 'the nodes use their mirrors' cluster on n1 grep -q 127.0.0.1 /etc/containerd/certs.d/_default/hosts.toml
+	eventually 'the nodes use their mirrors' cluster on n2 grep -q 127.0.0.1 /etc/containerd/certs.d/_default/hosts.toml
+	app=$(new_image registry.test)
+	expect_pull_from origin n1 "$app"
+	expect_pull_from zone n2 "$app"
+	kubectl exec signer -- tapestry invite --cancel --yes >/dev/null 2>&1
+	eventually 'the mirrors are not ready' prints '^0$' kubectl get daemonset mirror --output 'jsonpath={.status.numberReady}'
+	uninstall
+	kubectl delete pod/signer secret/join >/dev/null
 }
 
 # A pull outlasts a frozen mirror, and the node uses the mirror again after the liveness probe has
