@@ -59,7 +59,11 @@ func (m *Monitor) pushAttributes(e env.Env) {
 // beacon response reveals the change, and this node requests the attributes then.
 func (m *Monitor) onAttributePush(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 	w := m.watches.Find(from)
-	if w == nil || m.use(from) == wire.Use_USE_NONE || (w.lastPush != 0 && e.Now().Sub(w.lastPush) < attributePushInterval/2) {
+	if w == nil || m.use(from) == wire.Use_USE_NONE {
+		return
+	}
+	tooSoon := w.lastPush != 0 && e.Now().Sub(w.lastPush) < attributePushInterval/2
+	if tooSoon {
 		return
 	}
 	w.lastPush = e.Now()

@@ -27,7 +27,8 @@ type indirectProbe struct {
 // does so only if correct routing depends on id, and no other node has yet reached id or reported
 // it dead.
 func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
-	if !m.isEssential(id, w) || w.isReached() || (w.evidence != nil && len(w.evidence.confirmed) > 0) {
+	reportedDead := w.evidence != nil && len(w.evidence.confirmed) > 0
+	if !m.isEssential(id, w) || w.isReached() || reportedDead {
 		return
 	}
 	helpers := m.helpers(id)

@@ -295,7 +295,11 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 // tables, in two cases: the peer is still sending messages, or it is still connected and was not
 // probed indirectly.
 func (m *Monitor) isUnproven(l *links.Link, w *watch) bool {
-	return l.Mine == wire.Use_USE_NONE && (stillSends(l, w) || (!w.closed && !m.isEssential(l.ID, w)))
+	if l.Mine != wire.Use_USE_NONE {
+		return false
+	}
+	connectedAndUnprobed := !w.closed && !m.isEssential(l.ID, w)
+	return stillSends(l, w) || connectedAndUnprobed
 }
 
 // endUnproven gives up on a peer that responded to no beacon but may be alive, without declaring it

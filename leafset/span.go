@@ -114,7 +114,9 @@ func (s *Set) Edge() idspace.ID {
 // live node on the arc is a member. The arc must not contain self.
 func (s *Set) Covered(lo, hi idspace.ID) bool {
 	up, down := s.end(s.cw, s.up), s.end(s.ccw, s.down)
-	return s.coversRing() || s.clockwise(hi, up) <= 0 || (s.clockwise(lo, down) >= 0 && s.down > 0)
+	onClockwiseSide := s.clockwise(hi, up) <= 0
+	onCounterclockwiseSide := s.clockwise(lo, down) >= 0 && s.down > 0
+	return s.coversRing() || onClockwiseSide || onCounterclockwiseSide
 }
 
 // coversRing reports whether the two ends of the span meet, so that it covers the whole ring.

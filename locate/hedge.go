@@ -18,7 +18,9 @@ const maxHedgeRTT = 10 * time.Millisecond
 
 // mayHedge reports whether a lookup may start with one root.
 func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
-	needsAllRoots := (a.All && !a.Hedged) || a.Fresh || a.Explain || a.Zone != "" || (len(a.Without) > 0 && !a.First)
+	needsAllServers := a.All && !a.Hedged
+	filtersServers := a.Zone != "" || (len(a.Without) > 0 && !a.First)
+	needsAllRoots := needsAllServers || filtersServers || a.Fresh || a.Explain
 	// After a death or a merge, a new root may have the pointers of only some servers.
 	unsettled := e.Now() < l.mergingUntil || (len(l.dead) > 0 && e.Now().Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp)
 	return l.cfg.Trusting && len(a.roots) > 1 && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
@@ -43,7 +45,11 @@ func (l *Locator) queryOneRoot(e env.Env, a *lookup) {
 // ownSalt returns a salt for which this node is the root, if the servers from the local store can
 // stand for that root's reply. Otherwise it returns -1.
 func (l *Locator) ownSalt(e env.Env, a *lookup) int {
-	if l.Vicinity == nil || !a.hasLiveServer() || len(a.found) >= wire.MaxFound || (a.Paged && l.Store.Overflowed(a.key, e.Now())) {
+	if l.Vicinity == nil || !a.hasLiveServer() {
+		return -1
+	}
+	truncated := len(a.found) >= wire.MaxFound || (a.Paged && l.Store.Overflowed(a.key, e.Now()))
+	if truncated {
 		return -1
 	}
 	for salt := range a.roots {

@@ -117,7 +117,8 @@ func (l *Locator) earliestChoice(a *lookup) mono.Time {
 // streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
 // Early. It probes those that appear to be that near, but are not known to be alive.
 func (l *Locator) streamLocal(e env.Env, a *lookup) {
-	if !a.Early || a.site.router == nil || a.site.awaited || (a.phase != gathering && a.phase != measuring) {
+	comparing := a.phase == gathering || a.phase == measuring
+	if !a.Early || a.site.router == nil || a.site.awaited || !comparing {
 		return
 	}
 	a.dropWithdrawn()
@@ -129,7 +130,11 @@ func (l *Locator) streamLocal(e env.Env, a *lookup) {
 	bestMatch, _ := a.zone().match(a.Zone)
 	var local []env.Replica
 	for _, r := range a.found {
-		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch || (r.RTT > localRTT && !a.site.router.InSite(r.Server)) {
+		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch {
+			continue
+		}
+		isLocal := r.RTT <= localRTT || a.site.router.InSite(r.Server)
+		if !isLocal {
 			continue
 		}
 		if r.Measured {

@@ -25,7 +25,7 @@ func (m *Map) Check() error {
 	if n := m.Levels(); n > 0 && m.emptyLast() {
 		return fmt.Errorf("last level %d is empty", n-1)
 	}
-	if n := len(m.ends); (n > 0 && int(m.ends[n-1]) != len(m.all)) || (n == 0 && len(m.all) > 0) {
+	if inSlots := int(m.begin(len(m.ends))); inSlots != len(m.all) {
 		return fmt.Errorf("%d neighbors, slots end at %v", len(m.all), m.ends)
 	}
 	return nil

@@ -41,7 +41,8 @@ type Lead struct {
 func (r *Router) routeByHint(e env.Env, u Upcall, v inbound) (out *wire.Routed, hop surrogate.Hop, ok bool) {
 	m := v.msg
 	leader, is := u.(Leader)
-	if !is || (m.Exact && !m.Follow && v.from != r.tables.Self) || wire.ID(m.Key) == r.tables.Self {
+	pastHints := m.Exact && !m.Follow && v.from != r.tables.Self // the third phase
+	if !is || pastHints || wire.ID(m.Key) == r.tables.Self {
 		return nil, hop, false
 	}
 	open := func(to idspace.ID) bool { return r.mayFollow(v, to) }

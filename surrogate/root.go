@@ -33,8 +33,11 @@ func (t *Tables) Heirs(key idspace.ID, k int) []idspace.ID {
 			return
 		}
 		id := *node
-		if !t.Space.Closer(t.Self, id, key) || (len(successors) == k && !t.Space.Closer(id, successors[k-1], key)) ||
-			slices.Contains(successors, id) {
+		if !t.Space.Closer(t.Self, id, key) {
+			return
+		}
+		beyondLast := len(successors) == k && !t.Space.Closer(id, successors[k-1], key)
+		if beyondLast || slices.Contains(successors, id) {
 			return
 		}
 		at := len(successors)

@@ -61,7 +61,9 @@ func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout tim
 			if q.failed > len(keys)-quorum && IsPermanent(err) {
 				q.err = err
 			}
-			if (err == nil && len(q.replies) == quorum) || (err != nil && q.failed == len(keys)-quorum+1) {
+			completesQuorum := err == nil && len(q.replies) == quorum
+			rulesOutQuorum := err != nil && q.failed == len(keys)-quorum+1
+			if completesQuorum || rulesOutQuorum {
 				close(q.Decided)
 			}
 			if len(q.replies)+q.failed == len(keys) {

@@ -110,8 +110,9 @@ func (o *Overlay) Damage() error {
 
 // CheckRepair refuses a repair with t that could bring back a retired secret.
 func (o *Overlay) CheckRepair(t *token.Token) error {
+	secretLost := o.SecretDamaged || (!o.HasSecret && !o.External)
 	switch {
-	case (o.SecretDamaged || (!o.HasSecret && !o.External)) && o.hasUsed(t):
+	case secretLost && o.hasUsed(t):
 		return o.checkSecretRepair(t)
 	case !o.SecretDamaged && o.infoDamage != nil && t != nil:
 		return o.checkInfoRepair(t)
@@ -158,7 +159,8 @@ func (o *Overlay) RecoverNetwork(store datastore.Datastore, setting, byDefault s
 	var only string
 	for e, err := range datastore.QueryIter(context.Background(), store, query.Query{Prefix: "/tapestry", KeysOnly: true}) {
 		name, _, _ := strings.Cut(strings.TrimPrefix(e.Key, "/tapestry/"), "/")
-		if err != nil || name == byDefault || (only != "" && name != only) {
+		ambiguous := only != "" && name != only
+		if err != nil || name == byDefault || ambiguous {
 			return false
 		}
 		only = name

@@ -110,7 +110,9 @@ func ParseListen(text string) ([]multiaddr.Multiaddr, error) {
 // Short formats a QUIC or TCP address as HOST:PORT, which ParseDial accepts. It returns "" for
 // other addresses.
 func Short(a multiaddr.Multiaddr) string {
-	plain := (len(a) == 2 && a[1].Code() == multiaddr.P_TCP) || (len(a) == 3 && a[2].Code() == multiaddr.P_QUIC_V1)
+	isTCP := len(a) == 2 && a[1].Code() == multiaddr.P_TCP
+	isQUIC := len(a) == 3 && a[2].Code() == multiaddr.P_QUIC_V1
+	plain := isTCP || isQUIC
 	if !plain || (!IP(a).IsValid() && !IsName(a)) {
 		return ""
 	}

@@ -32,10 +32,12 @@ type HTTPSeeds struct {
 // Check returns an error if the URL is not valid.
 func (s HTTPSeeds) Check() error {
 	u, err := url.Parse(s.URL)
-	switch {
-	case err != nil:
+	if err != nil {
 		return err
-	case (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "" || (u.Path != "" && u.Path != "/") || u.RawQuery != "":
+	}
+	isHTTP := u.Scheme == "http" || u.Scheme == "https"
+	hasPath := u.Path != "" && u.Path != "/"
+	if !isHTTP || u.Hostname() == "" || hasPath || u.RawQuery != "" {
 		return fmt.Errorf("%q: want http://HOST:PORT", s.URL)
 	}
 	return nil

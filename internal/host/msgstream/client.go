@@ -163,7 +163,8 @@ func (c *Client) finished(start time.Time) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	silent := min(time.Since(start), time.Since(c.heard)) > silenceTimeout
-	c.draining = c.draining || silent || (len(c.pending) == 0 && time.Since(c.used) > idleTimeout)
+	idle := len(c.pending) == 0 && time.Since(c.used) > idleTimeout
+	c.draining = c.draining || silent || idle
 	return silent || (c.draining && len(c.pending) == 0)
 }
 
@@ -175,7 +176,8 @@ func (c *Client) receive(r *bufio.Reader) error {
 	if err != nil {
 		return err
 	}
-	if len(f.body) > wire.MaxPayload || (f.typ == typeError && (len(f.body) == 0 || len(f.body) > wire.MaxError)) {
+	badError := f.typ == typeError && (len(f.body) == 0 || len(f.body) > wire.MaxError)
+	if len(f.body) > wire.MaxPayload || badError {
 		return fmt.Errorf("%w: answer of %d bytes", ErrMalformed, len(f.body))
 	}
 	c.mu.Lock()

@@ -113,7 +113,10 @@ func (f frame) message() (Message, error) {
 		return Message{}, fmt.Errorf("%w: message of %d bytes", ErrMalformed, len(f.body))
 	}
 	app, span, rest := int(f.body[messageHeaderSize-2]), int(f.body[messageHeaderSize-1]), f.body[messageHeaderSize:]
-	if payload := len(rest) - app - span; app > wire.MaxApp || (span != 0 && span != wire.SpanSize) || payload < 0 || payload > wire.MaxPayload {
+	payload := len(rest) - app - span
+	badSpan := span != 0 && span != wire.SpanSize
+	badPayload := payload < 0 || payload > wire.MaxPayload
+	if app > wire.MaxApp || badSpan || badPayload {
 		return Message{}, fmt.Errorf("%w: application of %d bytes, span of %d, payload of %d", ErrMalformed, app, span, payload)
 	}
 	return Message{

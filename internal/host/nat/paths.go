@@ -151,8 +151,9 @@ func limitsOf(c network.Conn) (l RelayLimits) {
 // exceeds reports whether c has used the given share of its relay's limits.
 func (u *usage) exceeds(c network.Conn, share float64) bool {
 	l := limitsOf(c)
-	return (l.Bytes > 0 && float64(max(u.read.Load(), u.written.Load())) >= share*float64(l.Bytes)) ||
-		(l.Time > 0 && time.Since(c.Stat().Opened).Seconds() >= share*l.Time.Seconds())
+	bytesUsed := l.Bytes > 0 && float64(max(u.read.Load(), u.written.Load())) >= share*float64(l.Bytes)
+	timeUsed := l.Time > 0 && time.Since(c.Stat().Opened).Seconds() >= share*l.Time.Seconds()
+	return bytesUsed || timeUsed
 }
 
 // CloseWornConns closes the idle relayed connections to p that have used a tenth of their limits,

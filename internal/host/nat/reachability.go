@@ -102,7 +102,8 @@ func (t *Traversal) HostReachabilityChanged(r network.Reachability) {
 func (d *detector) needsProbe(s scope) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	return d.cfg.Enabled && !d.forced && (s > d.scope || (s == d.scope && d.outdated))
+	informative := s > d.scope || (s == d.scope && d.outdated)
+	return d.cfg.Enabled && !d.forced && informative
 }
 
 func (d *detector) helperAppeared() {

@@ -93,9 +93,12 @@ func (s *suspicion) update(now counters, newest time.Time) {
 	ceased := inUse && s.receiving && received < fullPacket
 	// A receiver cannot see what is lost, only that little arrives on a new or formerly fast stream.
 	slow := inUse && (newest.After(s.largeAt) || s.flowedAt.After(s.largeAt))
-	s.smallDue = s.smallDue || unacked || ceased || (inUse && s.unanswered > maxUnanswered)
-	s.largeDue = s.largeDue || unacked || slow || (inUse && lost >= fullPacket)
-	if received >= flowing || (sent >= flowing && acked && lost < sent/8) {
+	silent := inUse && s.unanswered > maxUnanswered
+	lossy := inUse && lost >= fullPacket
+	s.smallDue = s.smallDue || unacked || ceased || silent
+	s.largeDue = s.largeDue || unacked || slow || lossy
+	sendsWell := sent >= flowing && acked && lost < sent/8
+	if received >= flowing || sendsWell {
 		s.smallDue, s.largeDue, s.flowedAt = false, false, time.Now()
 	}
 	s.last, s.receiving = now, received >= fullPacket

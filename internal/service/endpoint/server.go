@@ -30,6 +30,7 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 	session, own := e.inbound[from], e.outbound[id]
 	e.mu.Unlock()
 	known := session.Session != nil && session.id == id
+	knownOutbound := own != nil && own.peer == from
 	ctx, closed := context.WithCancel(ctx)
 	defer closed()
 	switch why := purpose(why); {
@@ -41,7 +42,7 @@ func (e *Endpoint) serveStream(ctx context.Context, id idspace.ID, s network.Str
 	case why == purposeJoin && known:
 		_, _ = s.Write([]byte{replyKnown}) // The path notices a failure.
 		session.Join(e.transportOf(s, closed))
-	case why == purposeCheck && (known || (own != nil && own.peer == from)):
+	case why == purposeCheck && (known || knownOutbound):
 		replyAndLinger(s, replyKnown)
 	default:
 		replyAndLinger(s, replyUnknown)

@@ -67,7 +67,8 @@ type recipient struct {
 
 // noteAttempt records a transmission that began at the given time and ended with err.
 func (d *delivery) noteAttempt(to *recipient, began time.Time, answer *wire.ServersAnswer, err error) {
-	if to.maybeAt.IsZero() && ((err != nil && !isUndelivered(err)) || len(answer.GetLacking()) > 0) {
+	mayHaveArrived := (err != nil && !isUndelivered(err)) || len(answer.GetLacking()) > 0
+	if to.maybeAt.IsZero() && mayHaveArrived {
 		to.maybeAt = began
 	}
 }
@@ -309,7 +310,8 @@ func (d *delivery) unanswered() int {
 	waits := len(d.subtrees) + len(d.unconfirmed) + len(d.unreachable)
 	for id, to := range d.servers {
 		_, confirmed := d.handled[wire.ServerRefTo(id)]
-		if !confirmed && (to.waits() || (to.silent && !to.answered)) {
+		vanished := to.silent && !to.answered
+		if !confirmed && (to.waits() || vanished) {
 			waits++
 		}
 	}

@@ -185,7 +185,9 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	ctx, cancel := context.WithTimeout(ctx, minRoundTimeout)
 	defer cancel()
 	answer, err := s.node.sendToServer(ctx, id, m)
-	ok = (err == nil && !isEmpty(answer)) || (err != nil && isPermanent(err))
+	answered := err == nil && !isEmpty(answer)
+	refusedForGood := err != nil && isPermanent(err)
+	ok = answered || refusedForGood
 	if ok {
 		s.unresponsive.record(id, true)
 	}

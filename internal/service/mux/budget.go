@@ -14,7 +14,8 @@ const (
 
 // grow doubles the limit of a buffer, and reports whether the bounds allow that.
 func (s *Session) grow(limit *int) bool {
-	if *limit >= maxWindow || (*limit >= fairWindow && s.growth >= maxGrowth) || !s.cfg.Budget.take(*limit) {
+	overFairShare := *limit >= fairWindow && s.growth >= maxGrowth
+	if *limit >= maxWindow || overFairShare || !s.cfg.Budget.take(*limit) {
 		return false
 	}
 	s.growth += *limit

@@ -164,7 +164,9 @@ func (c *Conn) sendable() bool {
 	case w.unsent() > 0:
 		return w.next < w.limit
 	}
-	return w.needsAck || (w.fin && !w.finSent) || (w.last.typ != 0 && !w.lastSent)
+	finDue := w.fin && !w.finSent
+	lastDue := w.last.typ != 0 && !w.lastSent
+	return w.needsAck || finDue || lastDue
 }
 
 // enqueue gives the connection a turn on its path if it needs one, and reports whether it did.

@@ -224,7 +224,9 @@ func (s *Session) sweep() {
 	for _, c := range s.conns {
 		c.load.idle++
 		grown := c.in.window > initialWindow || c.out.limit-c.out.next > initialWindow
-		if (c.load.idle%idleRounds == 0 && grown) || (c.load.idle >= idleRounds && c.path != s.main) {
+		unusedWindow := c.load.idle%idleRounds == 0 && grown
+		unusedLane := c.load.idle >= idleRounds && c.path != s.main
+		if unusedWindow || unusedLane {
 			c.moveTo(s.main)
 		}
 	}
@@ -238,7 +240,8 @@ func (s *Session) sweep() {
 			s.closePath(p)
 		}
 	}
-	if s.main.Kind == Relayed || (s.main.Kind == Dedicated && s.main.idle >= idleRounds && len(s.paths) == 1) {
+	unusedDedicated := s.main.Kind == Dedicated && s.main.idle >= idleRounds && len(s.paths) == 1
+	if s.main.Kind == Relayed || unusedDedicated {
 		s.replaceMain(Shared)
 	}
 }

@@ -103,8 +103,9 @@ func (v *votes) includes(ctx context.Context, name string) (bool, error) {
 			responded++
 		}
 	}
+	tooFewResponded := 2*responded < len(live) || (responded == 0 && suspects > 0)
 	// During an outage, neither the holders nor the register's other members need be reachable.
-	if 2*responded < len(live) || (responded == 0 && suspects > 0) || v.service.node.P2P.CutOff() {
+	if tooFewResponded || v.service.node.P2P.CutOff() {
 		return false, errNoHolders
 	}
 	return false, nil

@@ -93,7 +93,8 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 		unsure = false
 	}
 	reply := s.pages.reply(v)
-	reply.Unsure = unsure || (!m.Here && len(v.Bytes) == 0 && s.mayBeCutOff())
+	missAtRoot := !m.Here && len(v.Bytes) == 0
+	reply.Unsure = unsure || (missAtRoot && s.mayBeCutOff())
 	return reply
 }
 

@@ -251,7 +251,9 @@ func (p *placement) update(v Value, roles []Role) {
 		p.since = time.Now()
 	}
 	for i, role := range roles {
-		if resync || role.Root != p.salts[i].root || (role.Root && p.change != v.Change) {
+		roleChanged := role.Root != p.salts[i].root
+		changedAtRoot := role.Root && p.change != v.Change
+		if resync || roleChanged || changedAtRoot {
 			p.salts[i] = saltPlacement{root: role.Root}
 		}
 	}
@@ -296,8 +298,12 @@ func (c *copier) copy(ctx context.Context, key string, v Value, to target, errp 
 		began := time.Now()
 		err = c.offer(within, key, v, to)
 		cancel()
-		if err != nil && !to.node.IsZero() && (time.Since(began) > c.timeout/2 || (to.rootOf.IsZero() && c.hasLeft(err))) {
-			c.skip(to.node, err)
+		if err != nil && !to.node.IsZero() {
+			slow := time.Since(began) > c.timeout/2
+			left := to.rootOf.IsZero() && c.hasLeft(err)
+			if slow || left {
+				c.skip(to.node, err)
+			}
 		}
 	}
 	if err != nil {
@@ -331,7 +337,8 @@ func (c *copier) offer(ctx context.Context, key string, v Value, to target) erro
 		if err != nil {
 			return err
 		}
-		has := (r.Same && r.Version >= v.Version) || (len(r.Value) > 0 && c.store.Includes(key, valueOf(r), v))
+		hasSame := r.Same && r.Version >= v.Version
+		has := hasSame || (len(r.Value) > 0 && c.store.Includes(key, valueOf(r), v))
 		if has && v.Put.Sub(putTime(r.AgeS)) < renewalThreshold {
 			return nil
 		}

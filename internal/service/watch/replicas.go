@@ -71,7 +71,10 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 	// A dialer needs the local replica of a service even if nothing is known about the others.
 	useful := func(r overlay.Replica) bool { return r.ID != s.node.Self || isInternal(key) }
 	empty := !slices.ContainsFunc(replicas, useful)
-	if ((empty && hadOthers && s.neighborsAreSilent()) || s.recentlyIsolated()) && empty {
+	lostContact := empty && hadOthers && s.neighborsAreSilent()
+	// recentlyIsolated also records an isolation, so it runs even if there are replicas.
+	isolated := lostContact || s.recentlyIsolated()
+	if empty && isolated {
 		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
 	}
 	return replicas, incomplete

@@ -359,7 +359,9 @@ func (s *Service) notify(sub *subscription, n notification) {
 	d, err := s.send(ctx, sub.watcher, NotifyApp, n.encode())
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if (err == nil && len(d.Reply) == 0) || (err != nil && sub.failed) {
+	watchEnded := err == nil && len(d.Reply) == 0
+	failedTwice := err != nil && sub.failed
+	if watchEnded || failedTwice {
 		s.unsubscribe(sub)
 	}
 	sub.failed = err != nil

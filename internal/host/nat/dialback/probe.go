@@ -90,9 +90,14 @@ func clockOffset(t, sent, received time.Time) time.Duration {
 // isLocal reports whether the remote end of c is on this host.
 func isLocal(c network.Conn) bool {
 	ip := ipOf(c.RemoteMultiaddr())
+	return ip.IsLoopback() || isInterfaceIP(ip)
+}
+
+// isInterfaceIP reports whether one of this host's network interfaces has the address ip.
+func isInterfaceIP(ip net.IP) bool {
 	own, err := net.InterfaceAddrs()
-	return ip.IsLoopback() || (err == nil && ip != nil && slices.ContainsFunc(own, func(a net.Addr) bool {
+	return err == nil && ip != nil && slices.ContainsFunc(own, func(a net.Addr) bool {
 		n, ok := a.(*net.IPNet)
 		return ok && n.IP.Equal(ip)
-	}))
+	})
 }

@@ -161,7 +161,9 @@ func targetsOf(listed []string, requester net.IP, privateNetwork bool) (all []mu
 		if err != nil || requester == nil || len(all) == maxDials {
 			continue
 		}
-		if ip := ipOf(a); requester.Equal(ip) || (privateNetwork && ip.IsGlobalUnicast() && !manet.IsPublicAddr(a)) {
+		ip := ipOf(a)
+		bothPrivate := privateNetwork && ip.IsGlobalUnicast() && !manet.IsPublicAddr(a)
+		if requester.Equal(ip) || bothPrivate {
 			all = append(all, a)
 		}
 	}
