@@ -1,13 +1,10 @@
 package locate
 
 import (
-	"cmp"
-	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -26,30 +23,6 @@ type offer struct {
 	coord wire.Coord
 	rtt   time.Duration
 	match int // number of leading zone labels shared with the requested zone
-}
-
-// nearest returns up to limit live pointers for key from the local store, ranked by their servers'
-// distance to the requester rather than to this node.
-func (l *Locator) nearest(e env.Env, key pointers.Key, by requester, limit int) []offer {
-	return l.rank(l.Store.Live(key, e.Now(), l.Store.Len()), by, limit)
-}
-
-// rank sorts pointers by liveness, zone match and estimated RTT to the requester, and returns the
-// first limit of them.
-func (l *Locator) rank(stored []*pointers.Pointer, by requester, limit int) []offer {
-	var offers []offer
-	for _, p := range stored {
-		if match, ok := by.zone.match(p.Server.Zone()); ok {
-			c := l.serverCoord(p)
-			offers = append(offers, offer{p, c, l.estimateRTT(p, c, by), match})
-		}
-	}
-	slices.SortFunc(offers, func(a, b offer) int {
-		return cmp.Or(
-			cmp.Compare(deadRank(a), deadRank(b)), cmp.Compare(b.match, a.match), cmp.Compare(a.rtt, b.rtt), idspace.Compare(a.Server.ID, b.Server.ID),
-		)
-	})
-	return offers[:min(len(offers), limit)]
 }
 
 // deadRank is a sort key that puts servers reported dead by a neighbor last.

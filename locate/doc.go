@@ -1,27 +1,26 @@
-// Package locate finds the servers of an object (JSAC §III-B, Fig. 3). It also answers other nodes'
-// lookups from the pointers stored at this node.
+// Package locate finds the servers of an object, and answers other nodes' lookups from the pointers
+// stored at this node. It is the object location of the Tapestry paper (JSAC §III-B;
+// docs/papers.md).
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], and call Node.LocateObject.
 //
-// The paper routes one request toward the root. Here a lookup queries all salted roots in parallel.
-// It also queries one near node in each of three RTT tiers, because nearby servers store pointers
-// there too. On each path, the first node that has pointers replies with the servers nearest to the
-// requester, ranked by network coordinates. The first reply often misses the nearest replica, so
-// the requester waits briefly for more replies and then probes the best few servers (measure.go).
-// If all members are trusted and near, a lookup queries one root first (hedge.go). A lookup for
-// all servers pages through the lists of the roots (pages.go). A server in the requester's own site
-// is reported without waiting for other sites (site.go). Replies omit the records that the
-// requester has already (known.go).
+// Begin with algorithm.go, which is the paper's algorithm. decide.go says when a lookup answers
+// found, absent or unknown. The rest of that section of the paper is elsewhere:
+//   - Pointers are stored on the way to the root in publish/algorithm.go.
+//   - The pointer store is internal/core/pointers/store.go. It returns an object's pointers
+//     (lookup.go) in order of latency (comparePointers in pointer.go).
+//   - RouteToObject is internal/core/messages/on_send.go.
 //
-// Begin with decide.go: it has what a lookup has learned, and when it answers found, absent or
-// unknown. The other files collect that evidence and carry out the decisions.
-//
-// Malicious nodes can drop or forge routed replies, so three tasks use an iterative lookup
-// (iterative.go), which queries the nodes closest to a key directly:
-//   - An object lookup that finds no server falls back to it (fallback.go).
-//   - A placement audit checks that this node's own pointers are stored (audit.go).
-//   - A new member searches for its true ring neighbors (settle.go).
+// These files are additions to the paper:
+//   - near.go, site.go: nearby nodes are queried too, because nearby servers store pointers there.
+//   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
+//   - hedge.go: if all members are trusted and near, one root is queried first.
+//   - pages.go: a lookup for all servers pages through the lists of the roots.
+//   - known.go: replies omit the records that the requester has already.
+//   - iterative.go: malicious nodes can drop or forge routed replies, so the nodes closest to a key
+//     are queried directly if no server is found (fallback.go), to check that this node's pointers
+//     are stored (audit.go), and to find a new member's true ring neighbors (settle.go).
 //
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver

@@ -1,6 +1,8 @@
 package locate
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -9,6 +11,18 @@ import (
 // A malicious node on the path to a root can drop a query or reply in place of the root. So an
 // object lookup that has found no server falls back to an iterative lookup of all salted keys,
 // which either finds a pointer or confirms that the object is absent.
+
+// fallbackDelay is how long a lookup waits for its first server before it starts an iterative
+// lookup. The first reply almost always arrives sooner, so a longer wait suggests that malicious
+// nodes have dropped the queries.
+const fallbackDelay = 600 * time.Millisecond
+
+// scheduleFallback makes a new lookup fall back if it has no server after fallbackDelay.
+func (l *Locator) scheduleFallback(e env.Env, a *lookup) {
+	if a.phase == racing && !l.cfg.Trusting && !a.Explain {
+		l.setTimer(e, timerReplies, a.Call, e.Now().Add(fallbackDelay))
+	}
+}
 
 // startOrContinueFallback advances the iterative lookup that the object lookup a falls back to, and
 // starts it if necessary. It reports whether the iterative lookup is still in progress.

@@ -77,6 +77,15 @@ func (l *Locator) sampleReplyTime(e env.Env, a *lookup, remote bool) {
 	}
 }
 
+// reviewHedging sends the deferred queries, unless the reply m makes them unnecessary.
+func (l *Locator) reviewHedging(e env.Env, a *lookup, m *wire.LocateReply) {
+	if a.hedging && l.listsAllFound(a, m) {
+		l.stopTimer(e, timerHedge, a.Call)
+	} else {
+		l.stopHedging(e, a)
+	}
+}
+
 // listsAllFound reports whether m, the reply to the only query of a hedged lookup, has a live
 // server and omits none that the local store has, unless for lack of room. A lookup
 // for all servers also needs a list that was not truncated.

@@ -187,15 +187,6 @@ func (l *Locator) onServerFound(e env.Env, a *lookup) {
 	}
 }
 
-// evaluate continues a lookup after news from a root.
-func (l *Locator) evaluate(e env.Env, a *lookup) {
-	if a.phase == measuring || a.phase == finished || l.awaitsSite(a) {
-		return
-	}
-	a.dropWithdrawn()
-	l.take(e, a, l.situation(e, a).afterReply())
-}
-
 // conclude discards the servers that may not be returned. It then ends the lookup, or resumes the
 // search if none is left.
 func (l *Locator) conclude(e env.Env, a *lookup) {

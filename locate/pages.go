@@ -66,6 +66,12 @@ func (at *rootState) advanceList(m *wire.LocateReply, direct bool) {
 	}
 }
 
+// isWholeList reports whether the page m can stand for the whole list: it is the last one, and no
+// earlier page can have contributed a server.
+func (a *lookup) isWholeList(list rootList, m *wire.LocateReply) bool {
+	return len(m.Replicas) < wire.MaxFound && (list.pages == 0 || len(a.found) == 0)
+}
+
 // ascends reports whether ids is not empty, and increases strictly from after.
 func ascends(after idspace.ID, ids []idspace.ID) bool {
 	for _, id := range ids {

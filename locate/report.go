@@ -32,23 +32,9 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 }
 
 // report passes the result of a lookup to its caller, which is the application or a local state
-// machine. If an application has set First, the replicas are sorted by expected time to the first
-// response.
+// machine.
 func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
-	order := compareReplicas
-	if a.First && a.For == env.Application {
-		order = compareFirstResponse
-		for _, r := range a.found {
-			l.fillKnownRTT(e, r)
-		}
-	}
-	slices.SortFunc(a.found, order)
-	var replicas []env.Replica
-	for i, r := range a.found {
-		if i < a.Limit || a.All {
-			replicas = append(replicas, r.Replica)
-		}
-	}
+	replicas := l.results(e, a)
 	s := l.situation(e, a)
 	ways, silent := a.traces(), env.Silent{}
 	if status == env.Absent || status == env.Unknown {

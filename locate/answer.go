@@ -8,56 +8,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// OnHop replies to a lookup request if this node has pointers to the object or is the root (JSAC
-// Fig. 3). Otherwise the request is forwarded.
-func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+// unpackRequest decodes the body of the lookup request r. It refuses a malformed one.
+func (l *Locator) unpackRequest(e env.Env, r *wire.Routed, from idspace.ID) (m *wire.Locate, ok bool) {
 	m, err := wire.Unpack(r.Body, new(wire.Locate))
 	if err != nil {
-		e.Emit(&env.Dropped{Why: "locate: bad request", Peer: at.From})
+		e.Emit(&env.Dropped{Why: "locate: bad request", Peer: from})
 		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_INVALID)
-		return routing.Consumed
+		return nil, false
 	}
-	if m.Fresh && !at.Root {
-		return routing.Continue
-	}
-	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	l.Placement.Sought(e, key)
-	live := l.nearest(e, key, requesterOf(r, m), int(min(max(m.Limit, 1), wire.MaxFound)))
-	if at.Note != nil {
-		at.Note.Pointers = uint32(len(live))
-	}
-	if m.Here && at.From != l.cfg.Self {
-		unsure := len(live) == 0 && l.mayMissPointers(e, key, r.Key)
-		if m.Nearest > 0 {
-			live = l.withTombstones(e, key, live)
-		}
-		reply := newReply(live, env.Call(r.Call), m, e.Now())
-		l.addNearest(r, m, reply, unsure)
-		l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
-		return routing.Consumed
-	}
-	// A lookup that originates here has already checked the local store.
-	if !at.Root && (noLiveServer(live) || (at.From == l.cfg.Self && l.isOwnQuery(env.Call(r.Call)))) {
-		return routing.Continue
-	}
-	if len(live) == 0 && l.mayMissPointers(e, key, r.Key) {
-		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_UNSURE)
-		return routing.Consumed
-	}
-	if at.Note != nil && len(live) > 0 {
-		at.Note.Rule = wire.Rule_RULE_POINTER
-	}
-	l.replyFromStore(e, r, m, live, at.Root)
-	return routing.Consumed
+	return m, true
 }
 
-// isOwnQuery reports whether call is a query in flight from this node.
-func (l *Locator) isOwnQuery(call env.Call) bool {
-	_, routed := l.queries[call]
-	_, iterative := l.iterativeQueries[call]
+// isOwnQuery reports whether r, whose previous hop is from, is a query that this node is sending.
+func (l *Locator) isOwnQuery(r *wire.Routed, from idspace.ID) bool {
+	if from != l.cfg.Self {
+		return false
+	}
+	_, routed := l.queries[env.Call(r.Call)]
+	_, iterative := l.iterativeQueries[env.Call(r.Call)]
 	return routed || iterative
 }
 
@@ -87,6 +57,19 @@ func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live
 	if len(live) == 0 {
 		l.addUnresponsive(e, key, m, reply)
 	}
+	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
+}
+
+// replyToDirectQuery replies to a request that is meant for this node and not for the root: a query
+// to a near node, or a step of an iterative lookup.
+func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
+	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	unsure := len(live) == 0 && l.mayMissPointers(e, key, r.Key)
+	if m.Nearest > 0 {
+		live = l.withTombstones(e, key, live)
+	}
+	reply := newReply(live, env.Call(r.Call), m, e.Now())
+	l.addNearest(r, m, reply, unsure)
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }
 

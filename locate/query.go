@@ -14,9 +14,9 @@ import (
 // minQueryTimeout is the minimum lifetime of a query, even if the lookup's deadline is closer.
 const minQueryTimeout = 100 * time.Millisecond
 
-// OnLocate starts a lookup of an object's servers. It checks the local store, and then queries the
-// near nodes and all roots in parallel, unless the lookup is hedged.
-func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
+// startLookup registers a lookup for m and sets its deadline. If m cannot be served, it reports
+// the reason to the caller and returns nil.
+func (l *Locator) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}, started: e.Now()}
 	if a.Limit <= 0 || a.Limit > wire.MaxFound || a.Paged {
 		a.Limit = wire.MaxFound
@@ -24,10 +24,10 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	switch {
 	case !a.key.Valid():
 		l.report(e, a, env.NoHandler)
-		return
+		return nil
 	case l.running() >= l.cfg.Asks || l.lookups[m.Call] != nil:
 		l.report(e, a, env.Busy)
-		return
+		return nil
 	}
 	if a.Deadline == 0 {
 		a.Deadline = e.Now().Add(l.cfg.GiveUp)
@@ -37,34 +37,9 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	l.setTimer(e, timerDeadline, m.Call, a.Deadline)
 	if !a.Fresh {
 		a.site = l.siteOf(a)
-		l.checkLocalStore(e, a)
-		if a.phase == racing && a.First && !a.All && !a.Explain && a.hasLiveServer() {
-			a.hedging = true // Only the site node can improve the result.
-			l.querySite(e, a)
-			return
-		}
-		l.querySite(e, a)
-		if a.phase != finished && l.mayHedge(e, a) {
-			l.queryOneRoot(e, a)
-			return
-		}
-		l.queryNear(e, a)
 	}
-	for salt := range a.roots {
-		if a.phase == finished {
-			return // the lookup finished synchronously
-		}
-		l.queryRoot(e, a, salt)
-	}
-	if a.phase == racing && !l.cfg.Trusting && !a.Explain {
-		l.setTimer(e, timerReplies, a.Call, e.Now().Add(fallbackDelay))
-	}
+	return a
 }
-
-// fallbackDelay is how long a lookup waits for its first server before it starts an iterative
-// lookup. The first reply almost always arrives sooner, so a longer wait suggests that malicious
-// nodes have dropped the queries.
-const fallbackDelay = 600 * time.Millisecond
 
 // checkLocalStore adds the pointers stored at this node to a lookup's results.
 func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
@@ -95,9 +70,26 @@ func (l *Locator) addStored(a *lookup, o offer, now mono.Time) {
 	})
 }
 
-// queryRoot sends a query toward the root of one salted key. The first node on the path that has
-// pointers replies in place of the root.
-func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
+// tryShortcuts sends the queries that may find a server sooner or more cheaply than those to all
+// roots. It reports whether the latter are deferred until stopHedging.
+func (l *Locator) tryShortcuts(e env.Env, a *lookup) (deferred bool) {
+	if a.phase == racing && a.First && !a.All && !a.Explain && a.hasLiveServer() {
+		a.hedging = true // Only the site node can improve the result.
+		l.querySite(e, a)
+		return true
+	}
+	l.querySite(e, a)
+	if a.phase != finished && l.mayHedge(e, a) {
+		l.queryOneRoot(e, a)
+		return true
+	}
+	l.queryNear(e, a)
+	return false
+}
+
+// openRootQuery registers another query to the root of one salted key, and sets its retry timer. It
+// returns the call number and the request.
+func (l *Locator) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wire.Locate) {
 	at := &a.roots[salt]
 	at.tries++
 	at.congested, at.unsure = false, false
@@ -117,7 +109,7 @@ func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 		m.Known = q.known.pack(call)
 	}
 	l.queries[call] = q
-	l.Router.Route(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
+	return call, m
 }
 
 // newQuery completes m with the parameters of req, and wraps it in an envelope addressed to key.
@@ -129,39 +121,6 @@ func (l *Locator) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key
 		Body:       wire.Pack(m),
 		DeadlineMs: uint32(max(req.Deadline.Sub(e.Now()), minQueryTimeout).Milliseconds()),
 	}
-}
-
-// saltedKey returns the key of the object's root for the given salt.
-func (l *Locator) saltedKey(guid idspace.ID, salt int) idspace.ID {
-	return l.cfg.Space.Salted(guid, salt, l.cfg.Roots)
-}
-
-// nearSalt selects which of an object's salted keys is used to choose the nearby neighbors to query
-// (see Router.Near).
-const nearSalt = 0
-
-// queryNear queries the near nodes: the neighbors at which a nearby server would have stored its
-// pointer. These queries are not retried. Near nodes are not roots, so their empty replies are not
-// evidence that the object is absent.
-func (l *Locator) queryNear(e env.Env, a *lookup) {
-	key := l.saltedKey(a.GUID, nearSalt)
-	for _, near := range l.Router.Near(key) {
-		if a.phase == finished {
-			return // the lookup finished synchronously
-		}
-		if near != a.site.node && !l.isRedundant(a, near, key) {
-			l.queryNearNode(e, a, near)
-		}
-	}
-}
-
-func (l *Locator) queryNearNode(e env.Env, a *lookup, near idspace.ID) {
-	call := env.Call(e.Rand().Uint64())
-	a.near = append(a.near, call)
-	known := a.known()
-	l.queries[call] = query{lookup: a, known: known, near: true, site: near == a.site.node}
-	m := &wire.Locate{Salt: nearSalt, Here: true, Known: known.pack(call)}
-	l.Router.RouteVia(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, nearSalt), m), near)
 }
 
 // queryLimit returns the number of replicas to request in each query. The responder ranks replicas

@@ -14,79 +14,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnReply handles the reply to a lookup query. The reply is a list of replicas, an empty list
-// (which counts toward declaring the object absent), or a refusal.
-func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
-	if q, ok := l.iterativeQueries[env.Call(r.Call)]; ok {
-		if m, ok := unpackReply(e, r, nil); ok {
-			q.onReply(e, r, m)
-		}
-		return
-	}
-	q, ok := l.queries[env.Call(r.Call)]
-	if !ok {
-		return
-	}
-	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
-		l.onUnsure(e, q, via(r) == nil)
-	}
-	m, ok := unpackReply(e, r, q.known)
-	if !ok {
-		l.stopHedging(e, q.lookup)
-		return // a refusal does not prove absence; the root is queried again on timeout
-	}
-	a := q.lookup
-	empty, askRoot := l.addReplicas(e, a, m, via(r), a.Fresh || a.roots[q.salt].rootOnly)
-	way := env.Way{Hops: r.Notes, Answered: e.Now()}
-	if q.near {
-		delete(l.queries, env.Call(r.Call))
-		a.otherTraces = append(a.otherTraces, way)
-	} else {
-		at := &a.roots[q.salt]
-		l.closeCalls(e, at)
-		if at.list.state == listRequested {
-			empty = empty && len(m.Replicas) < wire.MaxFound && (at.list.pages == 0 || len(a.found) == 0)
-		} else {
-			l.sampleReplyTime(e, a, via(r) != nil)
-		}
-		if askRoot {
-			at.rootOnly, at.tries = true, 0
-			l.queryRoot(e, a, q.salt)
-			return
-		}
-		if trail := wire.IDs(r.Trail); len(trail) > 0 {
-			at.by = trail[len(trail)-1]
-		}
-		at.reply, at.trace, at.isSelf, at.unresponsive = somePointer, way, via(r) == nil, l.unresponsiveIn(e, m)
-		if empty {
-			at.reply = noPointer
-		}
-		if listed := serversIfFull(m); listed != nil {
-			at.listed = append(at.listed, listed...)
-		} else {
-			at.listed = nil
-		}
-		if a.Paged {
-			at.advanceList(m, a.Fresh || at.rootOnly)
-		}
-	}
-	if q.site {
-		l.onSiteDone(e, a)
-		return
-	}
-	l.onReplicas(e, a)
-	if a.hedging && l.listsAllFound(a, m) {
-		l.stopTimer(e, timerHedge, a.Call)
-	} else {
-		l.stopHedging(e, a)
-	}
-	if !q.near && empty {
-		l.onEmptyRoot(e, a, q.salt)
-	}
-	l.requestPages(e, a)
-	l.evaluate(e, a)
-}
-
 // unpackReply decodes the body of r, the reply to a query that listed known. ok is false if r is a
 // refusal or is malformed.
 func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.LocateReply, ok bool) {
@@ -102,6 +29,35 @@ func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.Locate
 		return nil, false
 	}
 	return m, true
+}
+
+// onRefusal handles a refusal or a malformed reply. Neither proves absence, so the root is queried
+// again on timeout.
+func (l *Locator) onRefusal(e env.Env, q query, r *wire.Routed) {
+	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
+		l.onUnsure(e, q, via(r) == nil)
+	}
+	l.stopHedging(e, q.lookup)
+}
+
+// recordReply records who has replied for a root and by which path, and what the reply says about
+// servers that it does not list.
+func (l *Locator) recordReply(e env.Env, q query, r *wire.Routed, m *wire.LocateReply) {
+	a, at := q.lookup, &q.lookup.roots[q.salt]
+	if trail := wire.IDs(r.Trail); len(trail) > 0 {
+		at.by = trail[len(trail)-1]
+	}
+	at.trace = env.Way{Hops: r.Notes, Answered: e.Now()}
+	at.isSelf = via(r) == nil
+	at.unresponsive = l.unresponsiveIn(e, m)
+	if listed := serversIfFull(m); listed != nil {
+		at.listed = append(at.listed, listed...)
+	} else {
+		at.listed = nil
+	}
+	if a.Paged {
+		at.advanceList(m, a.Fresh || at.rootOnly)
+	}
 }
 
 // addReplicas adds the replicas of reply m to a lookup. direct tells whether the reply comes from
