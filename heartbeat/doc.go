@@ -1,11 +1,15 @@
-// Package heartbeat is the failure detector. Its Monitor sends beacons to this node's neighbors to
-// detect their failure, measure round-trip times (RTTs) and renew this node's backpointers at them
-// (JSAC §IV-A; docs/protocol/membership.md §5.1). It also responds to the beacons of peers and
-// probes candidates for the routing tables. It is the only writer of the link table
-// (internal/core/links).
+// Package heartbeat is the failure detector: the fault detection and latency measurement of the
+// Tapestry paper's neighbor link layer (JSAC §IV-A; docs/papers.md; docs/protocol/membership.md
+// §5.1). Its Monitor sends beacons to this node's neighbors to detect their failure, measure
+// round-trip times (RTTs) and renew this node's backpointers at them. It also responds to the
+// beacons of peers and probes candidates for the routing tables. It is the only writer of the link
+// table (internal/core/links).
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry].
+//
+// Begin with series.go, which sends the beacons; on_beacon.go answers them. The tables are repaired
+// after a failure in internal/core/membership/maintenance.go.
 //
 // A neighbor that misses an acknowledgement becomes a suspect, and routing avoids it immediately.
 // It is declared dead only after DeathProbes further unanswered beacons, sent at least ProbeSpacing
@@ -18,7 +22,7 @@
 //     too (indirect.go, docs/adr/0015-links-are-not-transitive.md).
 //   - A node that suspects several neighbors in quick succession alerts the rest (alarm.go).
 //   - A link that is only slow gets more time, and no repeated beacons (transport.go).
-//   - A node that is slow itself lengthens its timeouts (health.go).
+//   - A node that is slow itself lengthens its timeouts, as in Lifeguard (health.go).
 //   - The beacon period adapts to the failure rate, and other traffic substitutes for beacons
 //     (tune.go, docs/adr/0009-adaptive-beacons.md). A new node starts from its neighbors'
 //     periods (newcomer.go).

@@ -1,15 +1,20 @@
-// Package routing forwards envelopes (wire.Routed messages) over open links. A request travels hop
-// by hop toward the root of a key, and its reply travels back along the same path (JSAC Fig. 3;
-// docs/protocol.md §6).
+// Package routing is the router of the Tapestry paper (JSAC §IV, Fig. 7; docs/papers.md). It
+// forwards envelopes (wire.Routed messages) over open links. A request travels hop by hop toward
+// the root of a key, and its reply travels back along the same path (docs/protocol.md §6).
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root
 // package, [github.com/tapestry-dolr/tapestry], whose Node.Routing is the libp2p router.
 //
-// A request enters the Router through OnRouted, or through Route if it originates at this node.
-// decide (request.go) chooses the next hop and calls the Upcall registered for the request's body
-// kind, as in JSAC Fig. 7. Unless the Upcall consumes the request, send (transit.go) passes it to
-// the next hop. Answer (reply.go) sends the reply.
+// Begin with request.go. A request enters the Router through OnRouted, or through Route if it
+// originates at this node. decide chooses the next hop (surrogate/surrogate.go) and calls the
+// Upcall registered for the request's body kind. Unless the Upcall consumes the request, send
+// (transit.go) passes it to the next hop. Answer (reply.go) sends the reply.
 //
+// The paper's router also holds the object pointers. Here they are in
+// internal/core/pointers/store.go, and Upcalls store them (publish/algorithm.go) and look them up
+// (locate/algorithm.go). RouteToObject and RouteToNode are in internal/core/messages/on_send.go.
+//
+// The rest of the package adds to the paper's router:
 //   - Each hop acknowledges an envelope to the previous hop. If the acknowledgement times out, the
 //     sender immediately tries a different node and notifies the failure detector (retry.go,
 //     docs/adr/0003-per-hop-acknowledgement.md).
