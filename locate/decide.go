@@ -112,8 +112,9 @@ type situation struct {
 func (s situation) afterReply() step {
 	hasServer := len(s.found) > 0
 	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
+	reportsAreIn := s.awaitsReports && !s.expectsReports()
 	switch {
-	case !hasServer && ((s.awaitsReports && !s.expectsReports()) || s.retryIsUseless()):
+	case !hasServer && (reportsAreIn || s.retryIsUseless()):
 		return conclude
 	case s.isMiss() && (s.count((*rootState).isSilent) == 0 || s.lastRoots == waitedForLast):
 		return conclude
@@ -207,7 +208,8 @@ func (s situation) awaitsRoot() bool {
 //     waiting for a server.
 func (s situation) retryIsUseless() bool {
 	open := s.count(func(at *rootState) bool {
-		return at.isSilent() || at.list.state == listPending || (at.list.state == listRequested && !at.unsure)
+		owesPage := at.list.state == listRequested && !at.unsure
+		return at.isSilent() || at.list.state == listPending || owesPage
 	})
 	own := s.count(func(at *rootState) bool { return at.isSelf && (at.reply != noReply || at.tries > 1) })
 	alone := own == len(s.roots) && s.request.For == env.Application
