@@ -22,6 +22,10 @@ const (
 	// batchLookups is the number of concurrent lookups of all batches of one class of clients. It
 	// leaves most of the node's capacity to single requests.
 	batchLookups = 256
+	// flushDelay is how long a result may wait for others, so that they share one write.
+	flushDelay = 100 * time.Millisecond
+	// minWorkers is the number of concurrent lookups of one batch among many.
+	minWorkers = 8
 	// maxAnonymousBatches bounds the batches without the token, which may take minutes.
 	maxAnonymousBatches = 4
 )
@@ -31,10 +35,14 @@ type batches struct {
 	*objects
 	anonymous, authenticated chan struct{} // one element per lookup in progress
 	anonymousBatches         chan struct{}
+	running                  atomic.Int32
 }
 
 func newBatches(o *objects) *batches {
-	return &batches{o, make(chan struct{}, batchLookups), make(chan struct{}, batchLookups), make(chan struct{}, maxAnonymousBatches)}
+	return &batches{
+		objects: o, anonymous: make(chan struct{}, batchLookups), authenticated: make(chan struct{}, batchLookups),
+		anonymousBatches: make(chan struct{}, maxAnonymousBatches),
+	}
 }
 
 // batchResult is one line of the response.
@@ -65,12 +73,15 @@ func (b *batches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
-	results := make(chan batchResult, batchLookups)
+	// Idle workers would only add stacks for the garbage collector to scan.
+	share := max(batchLookups/int(b.running.Add(1)), minWorkers)
+	defer b.running.Add(-1)
+	results := make(chan batchResult, share)
 	go func() {
 		defer close(results)
 		var next atomic.Int64
 		var workers sync.WaitGroup
-		for range min(len(lookups), batchLookups) {
+		for range min(len(lookups), share) {
 			workers.Go(func() {
 				for i := next.Add(1) - 1; i < int64(len(lookups)) && ctx.Err() == nil; i = next.Add(1) - 1 {
 					results <- b.lookUp(ctx, lookups[i], slots)
@@ -80,18 +91,38 @@ func (b *batches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		workers.Wait()
 	}()
 
+	if writeResults(w, results) != nil {
+		cancel()
+		for range results { // The workers are ending.
+		}
+	}
+}
+
+// writeResults streams results until the channel is closed or a write fails.
+func writeResults(w http.ResponseWriter, results <-chan batchResult) error {
 	w.Header().Set("Content-Type", typeNDJSON)
 	w.Header().Set("Cache-Control", "no-store")
 	out, buffered := http.NewResponseController(w), bufio.NewWriterSize(w, 32<<10)
 	lines := json.NewEncoder(buffered)
-	for result := range results {
-		_ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) // Some writers have no deadlines.
-		err := lines.Encode(result)
-		if len(results) == 0 {
-			err = errors.Join(err, buffered.Flush(), out.Flush())
-		}
-		if err != nil && !errors.Is(err, http.ErrNotSupported) {
-			cancel()
+	var due <-chan time.Time // nil while nothing is buffered
+	for {
+		select {
+		case result, more := <-results:
+			if !more {
+				return buffered.Flush()
+			}
+			if due == nil {
+				due = time.After(flushDelay)
+				_ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) // Some writers have no deadlines.
+			}
+			if err := lines.Encode(result); err != nil {
+				return err
+			}
+		case <-due:
+			due = nil
+			if err := errors.Join(buffered.Flush(), out.Flush()); err != nil && !errors.Is(err, http.ErrNotSupported) {
+				return err
+			}
 		}
 	}
 }

@@ -15,7 +15,7 @@ import (
 const (
 	apiToken = "peers"
 	// batchSize is the number of objects in one batch lookup.
-	batchSize = 1000
+	batchSize = 100
 )
 
 // storeBenchmarks gives some daemons a store with all objects, and looks them up at the first one.
