@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/routing"
 )
 
-// This file is the algorithm of JSAC §III-B, to be read beside Fig. 2. A server S publishes an
+// This file is the algorithm of JSAC §III-B, to be read beside its figure. A server S publishes an
 // object by routing a message toward the object's root R. Every node on the way stores a pointer
 // from the object to S. An object has several roots, one for each salted key.
 //
@@ -79,7 +79,7 @@ func (rq *requests) send(e env.Env, a attempt) {
 }
 
 // OnHop stores the pointer carried by a publish request, at every node from the server to the root
-// (step 3; JSAC Fig. 2). The root also replies.
+// (step 3; JSAC §III-B). The root also replies.
 func (p *Publisher) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
 	result, err := p.holder.deposit(e, r, at)
 	if err != nil {

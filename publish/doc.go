@@ -1,5 +1,5 @@
 // Package publish announces the objects that this node serves, and withdraws them. It implements
-// object publication from the Tapestry paper (JSAC §III-B, Fig. 2), and the calls PublishObject and
+// object publication from the Tapestry paper (JSAC §III-B), and the calls PublishObject and
 // UnpublishObject (JSAC §III-A). JSAC is reference [1] in docs/papers.md.
 //
 // This package is a part of a node, and is not meant to be used alone. Programs import the root

@@ -17,7 +17,7 @@ type Arrival struct {
 	Latency time.Duration // time the request has spent in transit
 }
 
-// Arrive stores the pointer carried by a routed publish request (JSAC Fig. 2) and sends its
+// Arrive stores the pointer carried by a routed publish request (JSAC §III-B) and sends its
 // off-path copies. The caller forwards the request itself to the next hop.
 func (pl *Placer) Arrive(e env.Env, a Arrival) (pointers.Result, error) {
 	result, err := pl.deposits.arrive(e, a)
