@@ -62,7 +62,9 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
 	keeper := access.Of(d.node).Keeper // Hosts of stateless invitations are expected to disappear.
-	failed.excluded = func(id tapestry.ID) bool { return d.lists.Load().excludes(id) || keeper.Bars(id) || keeper.IsUnlisted(id) }
+	failed.excluded = func(id tapestry.ID) bool {
+		return d.lists.Load().excludes(id) || keeper.Bars(id) || keeper.IsUnlisted(id)
+	}
 	failed.reinstalled = d.hosts.Reinstalled
 	d.health.Register("neighbors", failed.conditions)
 	go func() {
