@@ -48,15 +48,19 @@ func TestParseGUIDRejectsInvalidText(t *testing.T) {
 	}
 }
 
-// ParseGUID rejects bare hex digests, although about 1 in 256 of them is also a well-formed
-// multihash.
-func TestParseGUIDRejectsBareDigests(t *testing.T) {
+// ParseGUID takes 64 hex digits as a SHA-256, and rejects other bare digests, although about 1 in
+// 256 of them is also a well-formed multihash.
+func TestParseGUIDOfBareDigests(t *testing.T) {
 	t.Parallel()
 	for i := range 20_000 {
 		b := fmt.Append(nil, i)
-		for _, sum := range []string{
-			fmt.Sprintf("%x", sha256.Sum256(b)), fmt.Sprintf("%X", sha256.Sum256(b)), fmt.Sprintf("%x", sha512.Sum512(b)), fmt.Sprintf("%x", md5.Sum(b)),
-		} {
+		digest := sha256.Sum256(b)
+		for _, sum := range []string{fmt.Sprintf("%x", digest), fmt.Sprintf("%X", digest)} {
+			if g, err := tapestry.ParseGUID(sum); err != nil || g.String() != fmt.Sprintf("%x", digest[:20]) {
+				t.Fatalf("%s: %v, %v", sum, g, err)
+			}
+		}
+		for _, sum := range []string{fmt.Sprintf("%x", sha512.Sum512(b)), fmt.Sprintf("%x", md5.Sum(b))} {
 			if _, err := tapestry.ParseGUID(sum); err == nil || !strings.Contains(err.Error(), "does not say of which kind") {
 				t.Fatalf("%s: %v", sum, err)
 			}

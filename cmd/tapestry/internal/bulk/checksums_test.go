@@ -32,7 +32,10 @@ func TestChecksumLines(t *testing.T) {
 			}
 		}
 	}
-	for _, line := range []string{sum, sum[1:] + "  a", sum + sum + "  a", "BLAKE3 (a) = " + sum} {
+	if got, invalid := parse(sum + "\n"); !slices.Equal(got, []tapestry.GUID{g}) || invalid != 0 {
+		t.Errorf("a bare SHA-256: %v, %d invalid", got, invalid)
+	}
+	for _, line := range []string{sum[1:] + "  a", sum + sum + "  a", "BLAKE3 (a) = " + sum} {
 		if got, invalid := parse(line + "\n"); len(got) != 0 || invalid != 1 {
 			t.Errorf("%q: %v, %d invalid", line, got, invalid)
 		}
