@@ -126,18 +126,19 @@ func TestExplanationString(t *testing.T) {
 	x := tapestry.Explanation{
 		GUID: tapestry.GUID{0xcd}, App: "app", Answer: "found",
 		Replicas: []tapestry.Replica{{ID: tapestry.ID{0xef}, RTT: 1234567}},
-		Paths:    []tapestry.Path{{Hops: []tapestry.Hop{hop}}},
+		Paths:    []tapestry.Path{{Key: tapestry.ID{0xa9}, Hops: []tapestry.Hop{hop, {Node: tapestry.ID{0xaa}, Rule: "pointer", Pointers: 1}}}},
 		Laid:     []tapestry.Path{{}},
 	}
 	const want = `cd00000000000000000000000000000000000000 is found
   server ef00000000000000000000000000000000000000  1.235ms
 
-asked root 1
-NODE                                      RULE  SLOT  POINTERS  LINK   HELD
-ab00000000000000000000000000000000000000  slot  1 a   2         5.4ms  0s
+lookup toward key 1, a900000000000000000000000000000000000000
+NODE                                      MATCHED  POINTERS  STEP                                 RTT    DELAY
+ab00000000000000000000000000000000000000  1        2         level 1, digit a as surrogate for 9  5.4ms  0s
+aa00000000000000000000000000000000000000  1        1         meets a pointer                      0s     0s
 
-laid to root 1
-NODE  RULE  SLOT  POINTERS  LINK  HELD
+publish toward key 1, 0000000000000000000000000000000000000000
+NODE  MATCHED  POINTERS  STEP  RTT  DELAY
 `
 	if got := x.String(); got != want {
 		t.Errorf("got\n%s\nwant\n%s", got, want)

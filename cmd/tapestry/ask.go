@@ -176,7 +176,7 @@ func resultsTable(w io.Writer, q query, results []queryResult) {
 		}
 		return
 	}
-	termui.Row(w, q.groupBy, q.function, "NODES")
+	termui.Row(w, strings.ToUpper(q.groupBy), strings.ToUpper(q.function), "NODES")
 	for _, a := range results {
 		name := a.Group
 		if name == "" {

@@ -14,6 +14,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/docs"
 )
 
+// anyLocalPort is the value of --watch without an address.
+const anyLocalPort = "127.0.0.1:0"
+
 func (c *cli) demo() *cobra.Command {
 	cfg := demo.Config{Files: docs.Files}
 	var dir, watch string
@@ -26,7 +29,14 @@ the nodes, and fetches again. It needs neither privileges nor a network.
 
 Exits with 0 only if every file with a live server arrived intact. --timeout applies to each
 join and download (default: 1m).`,
-		Args: cobra.NoArgs,
+		Args: func(cmd *cobra.Command, args []string) error {
+			// The value of --watch is optional, so the parser takes one after a space for an argument.
+			if watch == anyLocalPort && len(args) == 1 {
+				watch = args[0]
+				return nil
+			}
+			return cobra.NoArgs(cmd, args)
+		},
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if dir != "" {
 				if info, err := os.Stat(dir); err != nil || !info.IsDir() {
@@ -83,7 +93,7 @@ join and download (default: 1m).`,
 	cmd.Flags().IntVar(&cfg.Replicas, "replicas", 3, "number of servers per file")
 	cmd.Flags().StringVar(&dir, "dir", "", "directory of files to publish (default: this project's documentation)")
 	cmd.Flags().StringVar(&watch, "watch", "", "publish the files, then serve a live page at `host:port` until interrupted; the page can publish, look up and kill nodes")
-	cmd.Flags().Lookup("watch").NoOptDefVal = "127.0.0.1:0"
+	cmd.Flags().Lookup("watch").NoOptDefVal = anyLocalPort
 	cmd.Flags().Uint64Var(&cfg.Seed, "seed", 0, "random seed, to repeat an earlier run")
 	return cmd
 }

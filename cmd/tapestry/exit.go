@@ -74,7 +74,7 @@ func (c *cli) hint(err error) string {
 	var locked lockedError
 	switch {
 	case errors.As(err, &partial):
-		return "the result omits those nodes; try again, and update nodes that run the first release"
+		return "the result omits those nodes; try again, or check them with: tapestry doctor"
 	case errors.As(err, &inaccessible):
 		return "the file exists, but the daemon cannot read it: tapestry.service hides home directories and /tmp, and a container has its own " +
 			"file system; give the daemon access to the file and its directory, or run a daemon as the file's owner (docs/operations.md)"

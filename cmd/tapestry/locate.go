@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -24,10 +25,10 @@ func (c *cli) locate() *cobra.Command {
 	var app, prefer, only string
 	var watch bool
 	cmd := &cobra.Command{
-		Use:   "locate GUID",
+		Use:   "locate GUID|SERVICE",
 		Short: "List the servers of an object, nearest first",
-		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A SHA-256
-or a CID works too. A content store is listed with its URL.
+		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A SHA-256,
+a CID or the name of a service works too. A content store is listed with its URL.
 
 Exits with 3 if the roots agree that there is no server, and 4 if the roots or all servers are
 unreachable.`,
@@ -35,7 +36,7 @@ unreachable.`,
   tapestry locate --prefer eu/frankfurt 2cf24dba5fb0a30e26e83b2ac5b9e29e1b161e5c`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			g, err := parseGUID(tapestry.AppID(app), args[0])
+			g, app, err := c.resolveObject(cmd, tapestry.AppID(app), args[0])
 			if err != nil {
 				return err
 			}
@@ -43,7 +44,7 @@ unreachable.`,
 			if err != nil {
 				return err
 			}
-			q.GUID, q.App, q.Zone, q.LocalOnly = g, tapestry.AppID(app), prefer, false
+			q.GUID, q.App, q.Zone, q.LocalOnly = g, app, prefer, false
 			if only != "" {
 				q.Zone, q.LocalOnly = only, true
 			}
@@ -96,14 +97,18 @@ func (c *cli) printWatchEvent(e control.WatchEvent) {
 func (c *cli) explain() *cobra.Command {
 	var app string
 	cmd := &cobra.Command{
-		Use:   "explain GUID",
+		Use:   "explain GUID|SERVICE",
 		Short: "Trace an object lookup hop by hop",
-		Long: `Show a lookup's path to each root of an object. Each hop has its routing rule, neighbor map slot
-(level and digit), pointer count, round-trip time and processing time. Exits with 0 even if the
-object does not exist.`,
+		Long: `Show a lookup's path toward each salted key of an object, and on a server also the path of its
+publish. Exits with 0 even if the object does not exist.
+
+MATCHED counts the leading digits that a node shares with the key. STEP names the slot of the
+neighbor map to which the node has passed the request, or says why the request has ended. A
+surrogate is the next filled slot after a hole. RTT is that of the link to the next node, and DELAY
+the time spent at this one.`,
 		Args: cobra.ExactArgs(1),
 		RunE: func(cmd *cobra.Command, args []string) error {
-			g, err := parseGUID(tapestry.AppID(app), args[0])
+			g, app, err := c.resolveObject(cmd, tapestry.AppID(app), args[0])
 			if err != nil {
 				return err
 			}
@@ -111,7 +116,7 @@ object does not exist.`,
 			if err != nil {
 				return err
 			}
-			a, err := client.Explain(cmd.Context(), control.ExplainRequest{GUID: g, App: tapestry.AppID(app)})
+			a, err := client.Explain(cmd.Context(), control.ExplainRequest{GUID: g, App: app})
 			if err != nil {
 				return err
 			}
@@ -201,4 +206,23 @@ func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 		return g, cmdline.Usage(err)
 	}
 	return g, nil
+}
+
+// resolveObject is like parseGUID, but also takes the name of a running service, and returns the
+// object's application.
+func (c *cli) resolveObject(cmd *cobra.Command, app tapestry.AppID, arg string) (tapestry.GUID, tapestry.AppID, error) {
+	g, invalid := parseGUID(app, arg)
+	name, err := endpoint.CanonicalName(arg)
+	if invalid == nil || err != nil || cmd.Flags().Changed("app") {
+		return g, app, invalid
+	}
+	client, err := c.client(cmd, tapestry.DefaultTimeout)
+	if err != nil {
+		return g, app, invalid
+	}
+	q := control.LocateRequest{GUID: endpoint.GUID(name), App: endpoint.App, First: true}
+	if _, err := client.Locate(cmd.Context(), q); err != nil {
+		return g, app, fmt.Errorf("%w, nor the name of a service that this daemon finds", invalid)
+	}
+	return q.GUID, q.App, nil
 }

@@ -77,15 +77,18 @@ func nodesTable(w io.Writer, nodes []tapestry.NodeInfo) {
 	}
 	columns := []any{"NODE"}
 	for _, name := range names {
-		columns = append(columns, name)
+		columns = append(columns, strings.ToUpper(name))
 	}
 	termui.Row(w, append(columns, "ADDRESS")...)
 	for _, n := range nodes {
 		columns = []any{n.ID}
 		for _, name := range names {
 			value := n.Attributes[name]
-			if name == "host" {
+			switch {
+			case name == "host":
 				value = hosts.NameOf(n)
+			case name == "mode" && value == tapestry.ModeServer.String(): // A server is a node that has an object.
+				value = "member"
 			}
 			if value == "" {
 				value = "-"

@@ -9,22 +9,35 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
 func (c *cli) objects() *cobra.Command {
-	var cids bool
+	var cids, pointers bool
+	var app string
 	cmd := &cobra.Command{
-		Use:   "objects",
+		Use:   "objects [--pointers [GUID]]",
 		Short: "List the files that this daemon publishes",
 		Long: `List the published files and whether they can be served. Republish or unpublish those that were
 modified or deleted.
 
 A shared folder is "incomplete" if some files cannot be served. If none can, it is "gone", and
-withdrawn until they return.`,
-		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error {
+withdrawn until they return.
+
+With --pointers, list instead up to 1,000 of the pointers that this node stores for other servers,
+or those to one object or service. An object's pointers are sorted by the latency to their servers.`,
+		Args: func(cmd *cobra.Command, args []string) error {
+			if pointers {
+				return cobra.MaximumNArgs(1)(cmd, args)
+			}
+			return cobra.NoArgs(cmd, args)
+		},
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if pointers {
+				return c.listPointers(cmd, tapestry.AppID(app), args)
+			}
 			client, err := c.client(cmd, 0)
 			if err != nil {
 				return err
@@ -40,6 +53,9 @@ withdrawn until they return.`,
 		},
 	}
 	cmd.Flags().BoolVar(&cids, "cid", false, "show CIDs instead of GUIDs")
+	cmd.Flags().BoolVar(&pointers, "pointers", false, "list the pointers that this node stores for others")
+	cmd.MarkFlagsMutuallyExclusive("cid", "pointers")
+	appFlag(cmd, &app)
 	return cmd
 }
 

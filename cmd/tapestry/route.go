@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"strings"
 
 	"github.com/spf13/cobra"
 
@@ -48,9 +49,11 @@ func (c *cli) route() *cobra.Command {
 			case node:
 				target = control.ToNode
 			}
-			a, err := client.Route(cmd.Context(), control.RouteRequest{
-				To: to, Target: target, App: tapestry.AppID(app), Message: args[1], Raced: raced,
-			})
+			q := control.RouteRequest{To: to, Target: target, App: tapestry.AppID(app), Message: args[1], Raced: raced}
+			a, err := client.Route(cmd.Context(), q)
+			if target == control.ToObject && control.CodeOf(err) == control.NotFound && strings.EqualFold(args[0], to.String()) {
+				return fmt.Errorf("%w; if this is the ID of a node, add --node", err)
+			}
 			if err != nil {
 				return err
 			}

@@ -48,7 +48,8 @@ func (c *cli) status() *cobra.Command {
 }
 
 func (c *cli) peers() *cobra.Command {
-	return &cobra.Command{
+	var asMap bool
+	cmd := &cobra.Command{
 		Use:   "peers",
 		Short: "List the daemon's neighbors",
 		Long: `List the neighbors, with round-trip time, neighbor map level, and each side's use of the link:
@@ -68,9 +69,14 @@ to non-neighbors are listed too.`,
 				fields[&peers[i].Host] = p.ID
 			}
 			c.fillHosts(fields)
+			if asMap {
+				return c.Print(peers, func(w io.Writer) { neighborMap(w, a.Node.ID, peers) })
+			}
 			return c.Print(peers, func(w io.Writer) { peersTable(w, peers) })
 		},
 	}
+	cmd.Flags().BoolVar(&asMap, "map", false, "draw the neighbor map by levels and digits, with the leaf set and the backpointers")
+	return cmd
 }
 
 func (c *cli) requestStatus(cmd *cobra.Command, q control.StatusRequest) (control.StatusReply, error) {

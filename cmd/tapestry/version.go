@@ -14,8 +14,13 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
 )
 
+// lastRelease is the release that this source follows.
+const lastRelease = "0.5.0"
+
 // release is the version to report if the build info has none. Release builds set it with -ldflags.
-var release = "development"
+var release = development
+
+const development = "development"
 
 // archived holds the commit hash and date in a source archive made by git archive or GitHub, which
 // expand the placeholders (see .gitattributes). In a checkout it starts with "$Format".
@@ -26,9 +31,10 @@ var archived string
 // build describes the source that this binary was built from.
 type build struct {
 	Version  string `json:"version"`
-	Commit   string `json:"commit"`   // full hash or its first 12 digits; empty if unknown
-	Date     string `json:"date"`     // commit date in RFC 3339 format; empty if unknown
-	Modified bool   `json:"modified"` // the working tree had uncommitted changes
+	Follows  string `json:"follows,omitempty"` // lastRelease, unless Version names a release
+	Commit   string `json:"commit"`            // full hash or its first 12 digits; empty if unknown
+	Date     string `json:"date"`              // commit date in RFC 3339 format; empty if unknown
+	Modified bool   `json:"modified"`          // the working tree had uncommitted changes
 	Go       string `json:"go"`
 	Libp2p   string `json:"libp2p"`
 }
@@ -46,6 +52,9 @@ func (c *cli) printVersion() error {
 	b := thisBuild()
 	return c.Print(b, func(w io.Writer) {
 		termui.Row(w, "tapestry", b.Version)
+		if b.Follows != "" {
+			termui.Row(w, "after release", b.Follows)
+		}
 		if commit := b.commitText(); commit != "" {
 			termui.Row(w, "commit", commit)
 		}
@@ -71,6 +80,9 @@ func describeBuild(info *debug.BuildInfo, archived string) build {
 	if v := info.Main.Version; v != "" && v != "(devel)" {
 		b.Version = v
 		b.fromVersion(v)
+	}
+	if v, _, _ := strings.Cut(b.Version, "+"); v == development || module.IsPseudoVersion(v) {
+		b.Follows = lastRelease
 	}
 	if commit, date, ok := strings.Cut(strings.TrimSpace(archived), " "); ok && !strings.HasPrefix(commit, "$") {
 		b.Commit, b.Date = commit, date
@@ -107,7 +119,7 @@ func (b *build) fromVersion(v string) {
 func (b build) commitText() string {
 	switch {
 	case b.Commit == "" && b.Version == release:
-		return "unknown: the go command has noted none"
+		return "unknown: it was built without version control information"
 	case b.Commit == "":
 		return ""
 	}

@@ -20,10 +20,13 @@ func TestDescribeBuild(t *testing.T) {
 		"go install of a commit":  {"v0.0.0-20261220121314-925132a01234", "$Format:%H %cI$\n", nil, "v0.0.0-20261220121314-925132a01234, 925132a01234 of " + date},
 		"go install of a release": {"v1.2.3", "$Format:%H %cI$\n", nil, "v1.2.3, "},
 		"source archive":          {"(devel)", commit + " " + date + "\n", nil, "development, 925132a01234 of " + date},
-		"nothing known":           {"", "$Format:%H %cI$\n", nil, "development, unknown: the go command has noted none"},
+		"nothing known":           {"", "$Format:%H %cI$\n", nil, "development, unknown: it was built without version control information"},
 	} {
 		info := &debug.BuildInfo{Main: debug.Module{Version: c.version}, Settings: c.settings}
 		b := describeBuild(info, c.archived)
+		if isRelease := c.version == "v1.2.3"; (b.Follows == "") != isRelease {
+			t.Errorf("version %q follows %q", c.version, b.Follows)
+		}
 		if got := b.Version + ", " + b.commitText(); got != c.want {
 			t.Errorf("%s: %q, want %q", name, got, c.want)
 		}

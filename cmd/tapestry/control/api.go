@@ -215,7 +215,8 @@ type ExplainReply struct {
 
 // Path is the path to one root of the object.
 type Path struct {
-	Hops []Hop `json:"hops"`
+	Hops []Hop       `json:"hops"`
+	Key  tapestry.ID `json:"key,omitzero"` // the salted key
 }
 
 // Hop is one node on a path.

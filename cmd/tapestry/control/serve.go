@@ -42,6 +42,9 @@ func Serve(api API) http.Handler {
 	if api, ok := api.(Inviter); ok {
 		mux.Handle("POST /v1/invite", verb(maxRequest, api.Invite))
 	}
+	if api, ok := api.(PointerLister); ok {
+		mux.Handle("POST /v1/pointers", verb(maxRequest, api.Pointers))
+	}
 	if api, ok := api.(RosterAPI); ok {
 		serveRoster(mux, api)
 	}

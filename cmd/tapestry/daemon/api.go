@@ -225,7 +225,7 @@ func pathsOf(paths []tapestry.Path) []control.Path {
 }
 
 func pathOf(p tapestry.Path) control.Path {
-	path := control.Path{Hops: []control.Hop{}}
+	path := control.Path{Hops: []control.Hop{}, Key: p.Key}
 	for _, h := range p.Hops {
 		path.Hops = append(path.Hops, control.Hop{
 			Node: h.Node, Rule: h.Rule, Level: h.Level, Digit: h.Digit, Pointers: h.Pointers,

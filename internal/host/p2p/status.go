@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
@@ -211,4 +212,10 @@ func (t *counterMap) all() map[string]uint64 {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return maps.Clone(t.counts)
+}
+
+// ListPointers is pointers.Store.List.
+func (n *Node) ListPointers(key *pointers.Key, limit int) (listed []pointers.Listed, more bool) {
+	n.Inspect(func(core *node.Node) { listed, more = core.Pointers().List(key, n.clock.now(), limit) })
+	return listed, more
 }

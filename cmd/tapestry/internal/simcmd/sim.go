@@ -7,6 +7,7 @@ import (
 	"io"
 	"os"
 	"runtime/debug"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -48,7 +49,12 @@ and --warmup.`,
   tapestry sim --scenario storm.yaml --json
   tapestry sim --protocol chord --nodes 1000`,
 		Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return simulate(ui, cmd, s) },
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if slices.Contains(s.cfg.Without, "caching") {
+				fmt.Fprintln(ui.Err, "warning: --without caching has no effect, because nodes cache no pointers")
+			}
+			return simulate(ui, cmd, s)
+		},
 	}
 	s.flags(cmd.Flags())
 	cmd.AddCommand(newCompare(ui), newChurn(ui), newDraw(ui), newExplore(ui))
@@ -100,7 +106,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.IntVar(&c.MaxPointers, "max-pointers-per-server", c.MaxPointers, "maximum number of one server's pointers at a node; 0 means 100000")
 	f.IntVar(&c.Roots, "roots", c.Roots, "number of roots (responsible nodes) per object")
 	f.IntVar(&c.MaxLinks, "max-links", c.MaxLinks, "maximum number of links per node")
-	f.Var(&c.Without, "without", "mechanisms to disable: awareness, confirmations, helpers, stalls, telling (failure detector); caching, copies, near, doors (pointers); walks, surveys, straight, drawn (defenses)")
+	f.Var(&c.Without, "without", "mechanisms to disable: awareness, confirmations, helpers, stalls, telling (failure detector); copies, near, doors (pointers); walks, surveys, straight, drawn (defenses); caching is accepted, but has no effect")
 	f.StringVar(&c.Recovery, "recovery", c.Recovery, "periodic (exchange tables at fixed intervals) or reactive (after every change, for comparison)")
 	f.StringVar(&c.Warm, "warm", c.Warm, "always (start with a converged overlay), never (join nodes one by one) or auto (converged above 2000 nodes)")
 	f.Lookup("warm").NoOptDefVal = "always"

@@ -29,7 +29,7 @@ func simTable(w io.Writer, r report.Report) {
 		termui.Row(w, "gone", fmt.Sprintf("%d answers name a former server: in first place up to %.1f s after its end (%d after more than 15 s), in any place up to %.1f s", g.Answers, g.FirstMaxS, g.FirstLate, g.NamedMaxS))
 	}
 	if l := r.Litter; l.Stale+l.Stray > 0 {
-		termui.Row(w, "litter", fmt.Sprintf("%d pointers, %d of them to former servers and %d off the present paths", l.Pointers, l.Stale, l.Stray))
+		termui.Row(w, "stale", fmt.Sprintf("%d pointers, %d of them to former servers and %d off the present paths", l.Pointers, l.Stale, l.Stray))
 	}
 	if p := r.Publish; p.MessagesPerObject > 0 {
 		termui.Row(w, "publish", fmt.Sprintf("%s placed; %.1f messages, %.0f bytes and %.1f pointers per copy; seen after %.0f ms, gone after %.0f ms",
@@ -84,7 +84,7 @@ func locateRows(w io.Writer, l report.Locates) {
 		termui.Row(w, "", fmt.Sprintf("%s without a message, %s with one", percent(l.LocatedRatio), percent(l.DeliveredRatio)))
 	}
 	if l.LivingFirstRatio > 0 { // models do not measure this
-		termui.Row(w, "", fmt.Sprintf("%s name a server that lives, measured %s; %s name it first",
+		termui.Row(w, "", fmt.Sprintf("%s name a live server, measured %s; %s name it first",
 			percent(l.LivingRatio), percent(l.LivingMeasuredRatio), percent(l.LivingFirstRatio)))
 	}
 	termui.Row(w, "", fmt.Sprintf("nearest in %s, measured in %s; first answer %s",
