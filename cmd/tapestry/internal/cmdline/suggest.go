@@ -35,3 +35,20 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 	}
 	return err
 }
+
+// ShowUsage makes the commands below cmd name the arguments that they take when they refuse others.
+func ShowUsage(cmd *cobra.Command) {
+	for _, sub := range cmd.Commands() {
+		ShowUsage(sub)
+	}
+	check := cmd.Args
+	if check == nil || cmd.HasSubCommands() {
+		return
+	}
+	cmd.Args = func(cmd *cobra.Command, args []string) error {
+		if err := check(cmd, args); err != nil {
+			return fmt.Errorf("%w; usage: %s", err, cmd.UseLine())
+		}
+		return nil
+	}
+}
