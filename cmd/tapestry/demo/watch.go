@@ -114,7 +114,8 @@ func (s *stage) object(name string) object {
 }
 
 // Search traces a lookup of an object from the node at. Meanwhile it downloads the object, so that
-// the first server in the result is the one that has really sent it.
+// the first server in the result is the one that has really sent it. It then traces that server's
+// publish paths.
 func (s *stage) Search(ctx context.Context, at, name string) (live.Search, error) {
 	client, err := s.at(at)
 	if err != nil {
@@ -137,8 +138,26 @@ func (s *stage) Search(ctx context.Context, at, name string) (live.Search, error
 		err = d.err
 	case d != nil:
 		result.Answer, result.FetchMs, result.Servers = "found", millis(d.took), d.servers()
+		if d.from != client {
+			result.PublishPaths = d.from.publishPaths(ctx, o)
+		}
 	}
 	return result, err
+}
+
+// traceTimeout bounds the trace of a publish, which may wait for a node that has just crashed.
+const traceTimeout = 5 * time.Second
+
+// publishPaths republishes o on its server m, and returns the paths taken. It returns nil if that
+// fails, because the page can show a lookup without them.
+func (m *member) publishPaths(ctx context.Context, o object) [][]live.Hop {
+	ctx, cancel := context.WithTimeout(ctx, traceTimeout)
+	defer cancel()
+	trace, err := live.Explain(ctx, m.node, o.item.GUID, content.App)
+	if err != nil {
+		return nil
+	}
+	return trace.PublishPaths
 }
 
 // servers lists the live servers of a measured download: the chosen one, then the rest by distance.

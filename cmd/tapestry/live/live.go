@@ -108,6 +108,9 @@ type Search struct {
 	Paths   [][]Hop  `json:"paths"`  // one per root that was queried
 	Servers []Server `json:"servers"`
 	Roots   []Root   `json:"roots"` // one per path; Handler sets them
+	// PublishPaths holds the paths from one server to the roots, in the order of Paths. Only a server
+	// can trace them, so a daemon has them only for its own objects.
+	PublishPaths [][]Hop `json:"publish_paths,omitempty"`
 	// FetchMs is how long a download from the first of Servers took, including the lookup and any
 	// failover. It is 0 if the object was not downloaded.
 	FetchMs float64 `json:"fetch_ms,omitempty"`

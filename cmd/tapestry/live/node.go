@@ -55,24 +55,32 @@ func Links(n *tapestry.Node) []Link {
 	return links
 }
 
-// Explain traces a lookup of an object from n.
+// Explain traces a lookup of an object from n and, if n serves the object, its publish paths.
 func Explain(ctx context.Context, n *tapestry.Node, g tapestry.GUID, app tapestry.AppID) (Search, error) {
 	x, err := n.Explain(ctx, g, app)
 	if err != nil {
 		return Search{}, err
 	}
-	s := Search{GUID: g.String(), Answer: x.Answer, By: n.ID().String(), Paths: [][]Hop{}, Servers: []Server{}}
-	for _, p := range x.Paths {
-		hops := []Hop{}
-		for _, h := range p.Hops {
-			hops = append(hops, Hop{h.Node.String(), h.Rule, h.Pointers, millis(h.RTT), millis(h.Held)})
-		}
-		s.Paths = append(s.Paths, hops)
+	s := Search{
+		GUID: g.String(), Answer: x.Answer, By: n.ID().String(), Servers: []Server{},
+		Paths: hopsOf(x.Paths), PublishPaths: hopsOf(x.Laid),
 	}
 	for _, r := range x.Replicas {
 		s.Servers = append(s.Servers, Server{r.ID.String(), millis(r.RTT)})
 	}
 	return s, nil
+}
+
+func hopsOf(paths []tapestry.Path) [][]Hop {
+	all := [][]Hop{}
+	for _, p := range paths {
+		hops := []Hop{}
+		for _, h := range p.Hops {
+			hops = append(hops, Hop{h.Node.String(), h.Rule, h.Pointers, millis(h.RTT), millis(h.Held)})
+		}
+		all = append(all, hops)
+	}
+	return all
 }
 
 // rootsOf returns the roots among nodes of the object that s has looked up.

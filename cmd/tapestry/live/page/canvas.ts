@@ -4,8 +4,10 @@ import { select } from "d3-selection";
 import { ms, sharedDigits } from "./format";
 import { land } from "./land";
 import { around, Box, distance, Layout, Point, Space, spacingFor, spread } from "./layout";
-import { answeringPath, Member, servers, State } from "./model";
+import { Member, servers, State } from "./model";
+import { Hop } from "./overlay";
 import { offRing, ringLayout } from "./ring";
+import { traceOf } from "./trace";
 import { worldLayout } from "./world";
 import { zoneLayout } from "./zones";
 
@@ -92,12 +94,13 @@ function drawNodes(s: State, scene: Scene, onSelect: (id: string) => void) {
 interface Arc {
   key: string;
   kind: string;
+  ends: string; // the IDs of its two nodes
   path: string;
   at: (t: number) => Point;
   label?: string;
 }
 
-function arc(key: string, kind: string, from: Point, to: Point, control: Point): Arc {
+function arc(key: string, kind: string, from: Point, to: Point, control: Point): Omit<Arc, "ends"> {
   const toward = (p: Point, by: number): Point => {
     const t = Math.min(by / (distance(p, control) || 1), 0.8);
     return [p[0] + t * (control[0] - p[0]), p[1] + t * (control[1] - p[1])];
@@ -107,7 +110,8 @@ function arc(key: string, kind: string, from: Point, to: Point, control: Point):
   return { key, kind, path: `M${a}Q${control} ${b}`, at };
 }
 
-// arcsOf returns the hops of the lookup, and a line from each server to the searching node.
+// arcsOf returns the hops of the lookup and of the publish path. The ring adds the lookups that
+// answered later, and the other layouts a line from each server to the searching node.
 function arcsOf(s: State, scene: Scene): Arc[] {
   const search = s.search;
   if (!search || s.searching) {
@@ -121,17 +125,23 @@ function arcsOf(s: State, scene: Scene): Arc[] {
       return;
     }
     // Bending to the left of its direction keeps an arc apart from the one that returns.
-    const bend = distance(from, to) < 90 ? 0.45 : 0.16;
+    // A publish path bends more, because a lookup or a download may connect the same nodes.
+    const extra = kind === "publish" ? 0.14 + 14 / distance(from, to) : 0;
+    const bend = (distance(from, to) < 90 ? 0.45 : 0.16) + extra;
     let control: Point = [(from[0] + to[0]) / 2 + bend * (to[1] - from[1]), (from[1] + to[1]) / 2 - bend * (to[0] - from[0])];
     if (s.layout === "ring") {
-      const pull = Math.min(0.5, (0.6 * distance(from, to)) / scene.circles[0].radius); // toward the center
+      const pull = Math.min(0.5, (0.6 * distance(from, to)) / scene.circles[0].radius) + extra; // toward the center
       control = [0, 1].map((i) => ((1 - pull) * (from[i] + to[i])) / 2 + pull * scene.circles[0].at[i]) as Point;
     }
-    arcs.push({ ...arc(key, kind, from, to, control), label });
+    arcs.push({ ...arc(key, kind, from, to, control), ends: `${fromID} ${toID}`, label });
   };
-  const paths = s.layout === "ring" ? search.paths : [search.paths[answeringPath(search)] ?? []];
-  paths.forEach((path) => path.slice(1).forEach((hop, i) => add(i ? "hop later" : "hop", path[i].node, hop.node)));
-  if (s.layout !== "ring") {
+  const addPath = (path: Hop[], kind: string, laterKind = kind) => path.slice(1).forEach((hop, i) => add(i ? laterKind : kind, path[i].node, hop.node));
+  const { lookup, publish } = traceOf(s);
+  addPath(lookup, "hop", "hop later");
+  addPath(publish, "publish");
+  if (s.layout === "ring") {
+    search.paths.filter((path) => path !== lookup).forEach((path) => addPath(path, "slower"));
+  } else {
     servers(s).slice(0, 5).forEach(({ node, rtt_ms }, i) => add(i ? "other" : "chosen", node, search.by, rtt_ms ? ms(rtt_ms) : undefined));
   }
   return arcs;
@@ -139,7 +149,19 @@ function arcsOf(s: State, scene: Scene): Arc[] {
 
 function drawArcs(arcs: Arc[]) {
   svg.select("#arcs").selectAll<SVGPathElement, Arc>("path").data([...arcs].reverse(), (a) => a.key).join("path")
-    .attr("class", (a) => a.kind).attr("d", (a) => a.path).attr("pathLength", (a) => (a.kind === "chosen" ? 1 : null));
+    .attr("class", (a) => a.kind).attr("data-ends", (a) => a.ends).attr("d", (a) => a.path).attr("pathLength", (a) => (a.kind === "chosen" ? 1 : null));
+}
+
+// holdersOf returns the nodes on the two drawn paths that hold pointers, except the publishing server.
+function holdersOf(s: State): string[] {
+  const { lookup, publish } = traceOf(s);
+  return s.searching ? [] : [...new Set([...lookup, ...publish.slice(1)].filter((hop) => hop.pointers).map((hop) => hop.node))];
+}
+
+function drawPointers(s: State, scene: Scene) {
+  svg.select("#pointers").selectAll("circle").data(holdersOf(s).filter((id) => s.members.has(id))).join("circle")
+    .attr("class", "pointer").attr("data-id", (id) => id).attr("transform", (id) => `translate(${scene.spots.get(id)})`)
+    .attr("r", (id) => (["origin", "server"].includes(roleOf(s, s.members.get(id)!)) ? 13 : 8.5));
 }
 
 // A Label is text in a box. Its first matched characters are highlighted.
@@ -182,12 +204,14 @@ function labelsOf(s: State, scene: Scene, arcs: Arc[]): Label[] {
   };
   const ring = s.layout === "ring" ? scene.circles[0] : undefined;
   const keys = keysOf(s);
-  const onPath = new Set(arcs.flatMap((a) => a.key.split(" ")));
+  const onPath = new Set(arcs.filter((a) => a.kind !== "slower").flatMap((a) => a.ends.split(" ")));
+  const last = s.searching ? undefined : traceOf(s).publish.at(-1);
+  const root = last?.rule === "root" ? last.node : "";
   const matters = (m: Member) => m.id === s.view.self || m.id === s.killed || roleOf(s, m) === "server" || onPath.has(m.id) || isRoot(s, m.id);
   const essential = [s.view.self, s.selected, servers(s)[0]?.node];
   const addNode = (m: Member, large: boolean) => {
     const name = m.label.length > 22 ? `${m.label.slice(0, 21)}…` : m.label;
-    const text = ring && m.name ? `${m.id.slice(0, 4)} ${name}` : name;
+    const text = ring && m.name ? `${m.id.slice(0, 4)} ${name}` : m.id === root ? `${name} (root)` : name;
     const places = (width: number) => beside(scene.spots.get(m.id)!, width, large ? 13 : 10, ring && offRing(scene.spots.get(m.id)!, ring, 400));
     add(m.id, `${matters(m) ? "strong" : ""} ${m.state}`, text, places, essential.includes(m.id), ring && matters(m) ? Math.min(4, sharedDigits(m.id, keys)) : 0);
   };
@@ -228,6 +252,7 @@ export function drawCanvas(s: State, onSelect: (id: string) => void) {
   drawBackground(s, scene);
   drawKeys(s, scene);
   drawArcs(arcs);
+  drawPointers(s, scene);
   drawNodes(s, scene, onSelect);
   drawLabels(labelsOf(s, scene, arcs));
 }

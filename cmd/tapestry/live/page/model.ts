@@ -1,7 +1,7 @@
 // The state of the page, and how it follows from successive views.
 
 import { short } from "./format";
-import { Hop, Node, Search, View } from "./overlay";
+import { Node, Search, View } from "./overlay";
 
 // A Member is a node that the page shows, which may have died.
 export interface Member extends Node {
@@ -31,15 +31,6 @@ export const labelOf = (s: State, id: string) => s.members.get(id)?.label ?? sho
 
 // servers returns the servers of the current search, except those that have died since.
 export const servers = (s: State) => s.search?.servers.filter(({ node }) => s.members.get(node)?.state !== "dead") ?? [];
-
-// answeringPath returns the index of the quickest path that found a pointer or, if none did, of the
-// quickest that got a reply. Paths that left the searching node come first, since they show more.
-export function answeringPath(search: Search): number {
-  const rank = (path: Hop[]) => !path.length ? Infinity :
-    (path.at(-1)!.pointers ? 0 : 2e6) + (path.length > 1 ? 0 : 1e6) + path.reduce((sum, hop) => sum + hop.rtt_ms, 0);
-  const ranks = search.paths.map(rank);
-  return ranks.indexOf(Math.min(...ranks));
-}
 
 // update applies a view to members, and logs the changes. If part of the overlay does not respond,
 // its nodes count as unresponsive for a while, because they may still be alive.

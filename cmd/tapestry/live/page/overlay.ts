@@ -67,6 +67,7 @@ export interface Search {
   answer: "found" | "absent" | "unknown";
   by: string;
   paths: Hop[][];
+  publish_paths?: Hop[][];
   servers: { node: string; rtt_ms: number }[];
   roots: { key: string; node: string }[];
   fetch_ms?: number;

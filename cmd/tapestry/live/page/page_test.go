@@ -44,6 +44,14 @@ func TestDemoPageInBrowser(t *testing.T) {
 	p.check("the touch targets are large and apart", touchTargets)
 	p.picture("search")
 
+	p.check("the responses are recorded", recordSearches)
+	for _, city := range []string{"Helsinki", "Sydney", "Bogotá", "Lisbon"} {
+		p.check("searching from "+city, fmt.Sprintf(searchFrom, city))
+		p.await(city+" has searched", fmt.Sprintf(`!!window.traced && %s && text("#headline").startsWith(%q)`, settled, city))
+		p.check("the drawn lookup from "+city+" is the one that answered first", drawnLookupAnsweredFirst)
+		p.check("the publish path for "+city+" leads from the chosen server to the same key's root", drawnPublishPathMatches)
+	}
+
 	p.do("opening the ring", chromedp.Click(`#ring`))
 	p.await("the roots are marked", `count("#keys path") == 4 && count(".node.root") > 0`)
 	p.check("only matching digits are highlighted", `all("#labels .match").every(m => all("#labels .key").some(k => k.textContent.startsWith("key " + m.textContent)))`)
@@ -81,9 +89,30 @@ func TestDemoPageInBrowser(t *testing.T) {
 const (
 	// helpers precedes every condition.
 	helpers = `const one = s => document.querySelector(s), all = s => [...document.querySelectorAll(s)],
-		count = s => all(s).length, text = s => one(s)?.textContent ?? "";`
+		count = s => all(s).length, text = s => one(s)?.textContent ?? "",
+		arcs = path => path.slice(1).map((hop, i) => path[i].node + " " + hop.node).sort().join();`
 	// settled is true once a search has found a server.
 	settled = `count("#copies .chosen") == 1`
+	// recordSearches keeps the server's response to the latest search in window.traced.
+	recordSearches = `(original => window.fetch = async (...args) => {
+		const response = await original(...args);
+		if (args[0].startsWith("search")) window.traced = await response.clone().json();
+		return response;
+	})(window.fetch) != null`
+	// searchFrom is a format that repeats the search from the node with a given name.
+	searchFrom = `(window.traced = null, one("#from").value = all("#from option").find(o => o.text == %q).value,
+		one("#from").dispatchEvent(new Event("change")))`
+	// drawnLookupAnsweredFirst compares the arcs with the earliest pointer in window.traced.
+	drawnLookupAnsweredFirst = `(() => {
+		const drawn = all("#arcs .hop").map(a => a.dataset.ends).sort().join();
+		if (traced.paths.some(p => p[0]?.pointers)) return drawn == "" && text("#meeting").includes("itself");
+		const time = p => p.reduce((sum, h) => sum + h.rtt_ms + h.held_ms, 0), found = traced.paths.filter(p => p.at(-1)?.pointers);
+		return found.some(p => found.every(q => time(p) <= time(q)) && arcs(p) == drawn) && text("#meeting").includes("answered first");
+	})()`
+	// drawnPublishPathMatches compares the arcs with the traced publish path for the same key.
+	drawnPublishPathMatches = `(p => p[0].node == traced.servers[0].node && p.at(-1).rule == "root" &&
+		arcs(p) == all("#arcs .publish").map(a => a.dataset.ends).sort().join()
+	)(traced.publish_paths[traced.roots.findIndex(r => text("#route-key").endsWith(r.key.slice(0, 4)))])`
 	// touchTargets holds for the default number of nodes; with hundreds, they must shrink.
 	touchTargets = `count(".node") > 24 || all(".node .target, button, input, select").map(e => e.getBoundingClientRect()).filter(r => r.width).every((a, i, rects) =>
 		Math.min(a.width, a.height) >= 24 && rects.slice(0, i).every(b => Math.hypot(a.x - b.x, a.y - b.y) >= 24))`

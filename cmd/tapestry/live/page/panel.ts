@@ -2,7 +2,9 @@
 
 import { select } from "d3-selection";
 import { bytes, count, duration, ms, sharedDigits, short } from "./format";
-import { answeringPath, labelOf, servers, State } from "./model";
+import { labelOf, servers, State } from "./model";
+import { Hop } from "./overlay";
+import { passes, replyTime, traceOf } from "./trace";
 
 export const element = <T extends HTMLElement>(id: string) => document.getElementById(id) as T;
 
@@ -48,6 +50,23 @@ function headline(s: State): [string, string] {
   return [title, all.length > 1 ? `A random one of these ${all.length} copies would be ${ms(mean)} away on average.` : "That is the only copy."];
 }
 
+// meeting describes where the lookup found its first pointer, and whether the publish path passes there.
+function meeting(s: State): string {
+  const { lookup, publish } = traceOf(s);
+  const last = lookup.at(-1);
+  if (s.searching || !last?.pointers || !servers(s).length) {
+    return "";
+  }
+  const [holder, server] = [labelOf(s, last.node), labelOf(s, servers(s)[0].node)];
+  const answer = lookup.length === 1 ? `${holder} held ${last.pointers === 1 ? "a pointer" : "pointers"} itself, so the first answer took no hop.` :
+    `${holder} answered first, after ${count(lookup.length - 1, "hop")} and ${ms(replyTime(lookup))}.`;
+  if (!publish.length || last.node === publish[0].node) {
+    return answer;
+  }
+  return passes(publish, last.node) ? `${answer} There the lookup met the publish path from ${server}.` :
+    `${answer} It is off the publish path from ${server}: it has a spare pointer, or one to another server.`;
+}
+
 // victim returns the server that the main button kills: the nearest one, except the searching node.
 export const victim = (s: State) => servers(s).find(({ node }) => node !== s.view.self)?.node;
 
@@ -55,6 +74,7 @@ function drawHeadline(s: State) {
   const [title, details] = headline(s);
   setText("headline", title);
   setText("details", details);
+  setText("meeting", meeting(s));
   const unpublished = !!s.search && !s.searching && !servers(s).length;
   // The buttons are not really disabled, because they would lose the keyboard focus.
   select("#kill-nearest").property("hidden", !s.view.stage || unpublished).attr("aria-disabled", s.searching || !victim(s));
@@ -93,21 +113,28 @@ const rules: Record<string, string> = {
   backup: "forwards via a backup",
   closer: "forwards toward the root",
   root: "is the key's root",
-  pointer: "knows a copy",
 };
 
-function drawRoute(s: State) {
-  const index = s.search ? answeringPath(s.search) : -1;
-  const hops = s.search?.paths[index] ?? [];
-  const key = s.search?.roots[index]?.key ?? "";
-  setText("key", key && `toward key ${key.slice(0, 4)}`);
-  fill("route", hops.map((h, i) => ["", labelOf(s, h.node), rules[h.rule] ?? h.rule, i ? ms(hops[i - 1].rtt_ms + h.held_ms) : ""]))
+// drawPath fills a table with one row per hop: its ID, with the digits that match key highlighted, its
+// name, and the given cells.
+function drawPath(s: State, id: string, hops: Hop[], key: string, cells: (hop: Hop, i: number) => string[]) {
+  fill(id, hops.map((hop, i) => ["", labelOf(s, hop.node), ...cells(hop, i)]))
     .select<HTMLElement>("td").each(function (_, i) {
       const matched = Math.min(4, sharedDigits(hops[i].node, [key]));
       select(this).append("mark").text(hops[i].node.slice(0, matched));
       this.append(hops[i].node.slice(matched, 4));
     });
-  element("route-card").hidden = !hops.length;
+  setText(`${id}-key`, key && `toward key ${key.slice(0, 4)}`);
+  element(`${id}-card`).hidden = !hops.length;
+}
+
+function drawPaths(s: State) {
+  const { key, lookup, publish } = traceOf(s);
+  drawPath(s, "route", lookup, key, (hop, i) => [
+    hop.rule === "pointer" ? `holds ${count(hop.pointers, "pointer")}` : rules[hop.rule] ?? hop.rule,
+    i ? ms(lookup[i - 1].rtt_ms + hop.held_ms) : "",
+  ]);
+  drawPath(s, "publish-path", publish, key, (hop, i) => [hop.rule === "root" ? "root" : i ? "" : "server", count(hop.pointers, "pointer")]);
 }
 
 function drawSelected(s: State) {
@@ -145,5 +172,5 @@ export function drawPanel(s: State) {
   document.body.className = `${s.view.stage ? "demo" : "daemon"} ${s.layout}${s.searching ? " searching" : ""}`;
   setText("latency", s.view.stage ? "Map" : "Latency");
   ["latency", "ring"].forEach((id) => element(id).setAttribute("aria-pressed", String(id === s.layout)));
-  [drawHeadline, drawForm, drawCopies, drawRoute, drawSelected, drawDaemon, drawConditions].forEach((draw) => draw(s));
+  [drawHeadline, drawForm, drawCopies, drawPaths, drawSelected, drawDaemon, drawConditions].forEach((draw) => draw(s));
 }

@@ -14,7 +14,7 @@ export function ringLayout(members: Member[], keys: string[], width: number, hei
   };
   return {
     anchors: new Map(ids.map((id, i) => [id, anchor(i)])),
-    caption: "Nodes in ID order. A file has several keys. Each hop matches more digits of a key, until a node knows a copy or is the key's root.",
+    caption: "Nodes in ID order. A file has several keys. Each hop matches more digits of a key, until a node holds a pointer or is the key's root.",
     circles: [ring],
   };
 }
