@@ -1,5 +1,5 @@
 // Package live serves a web page that visualizes a running overlay: its nodes, placed by
-// latency or on the identifier ring, and lookups hop by hop.
+// latency or on the identifier ring, lookups and publish paths hop by hop, and neighbor maps.
 //
 // The page is static/page.html. Its script is built from the TypeScript sources in the page
 // directory.
@@ -92,6 +92,8 @@ type Link struct {
 	To      string  `json:"to"`
 	RTTMs   float64 `json:"rtt_ms"`
 	Suspect bool    `json:"suspect"` // the neighbor is currently unresponsive
+	Level   int     `json:"level"`   // level in the neighbor map, or -1 if not in the map
+	Primary bool    `json:"primary"` // the neighbor is the first in its slot
 }
 
 // Object is an object that the page lists for one-click lookups.

@@ -50,7 +50,7 @@ func coordinate(p *tapestry.Place) []float64 {
 func Links(n *tapestry.Node) []Link {
 	links := []Link{}
 	for _, nb := range n.Status().Neighbors {
-		links = append(links, Link{nb.ID.String(), nb.RTTMs, nb.Suspect})
+		links = append(links, Link{nb.ID.String(), nb.RTTMs, nb.Suspect, nb.Level, nb.Primary})
 	}
 	return links
 }

@@ -47,7 +47,11 @@ func (c *crowd) view(w http.ResponseWriter, _ *http.Request) {
 	}
 	links := []map[string]any{}
 	for _, n := range c.nodes[1:100] {
-		links = append(links, map[string]any{"to": n["id"], "rtt_ms": 1, "suspect": false})
+		self, id, level := c.nodes[0]["id"].(string), n["id"].(string), 0
+		for id[level] == self[level] {
+			level++
+		}
+		links = append(links, map[string]any{"to": id, "rtt_ms": 1, "suspect": false, "level": level})
 	}
 	json.NewEncoder(w).Encode(map[string]any{
 		"self": c.nodes[0]["id"], "nodes": c.nodes, "links": links, "objects": []any{}, "missing": 0, "stage": false,
@@ -81,6 +85,7 @@ func TestDaemonPageWith1000NodesInBrowser(t *testing.T) {
 	p.await("a node has left", `count(".node.dead") > 0`)
 	p.check("all nodes are drawn, in their zones", fmt.Sprintf(`count(".node:not(.dead)") == %d && count("#circles .zone") == 5`, nodes))
 	p.check("the service and the mirror are listed", `text("#services").includes("3 replicas") && text("#saved") == "75% saved"`)
+	p.check("the daemon's neighbor map is shown", neighborMap)
 	p.check("the page is read-only", `["#kill", "#kill-nearest", "#publish"].every(s => !one(s).checkVisibility())`)
 	longest, err := chromedp.Run(p.tab, chromedp.Evaluate[[]int](frames, chromedp.EvalAwaitPromise))
 	if err != nil {

@@ -3,6 +3,7 @@
 import { drawCanvas } from "./canvas";
 import { duration } from "./format";
 import { labelOf, Member, servers, State, update } from "./model";
+import { drawNeighbors } from "./neighbors";
 import { kill, look, publish, search } from "./overlay";
 import { drawPanel, element, log, setText, victim } from "./panel";
 
@@ -21,10 +22,24 @@ function draw() {
     state.selected = state.view.self;
   }
   drawPanel(state);
+  drawNeighbors(state);
   drawCanvas(state, (id) => {
     state.selected = id;
     draw();
+    refreshSelected().catch(() => {}); // the next poll tries again, and reports errors
   });
+}
+
+// refreshSelected fetches the neighbor map of the selected node. Only a demo has those of other nodes.
+async function refreshSelected() {
+  if (!state?.view.stage || state.selected === state.view.self) {
+    return;
+  }
+  const view = await look(state.selected);
+  if (view.self === state.selected) {
+    state.selectedView = view;
+    drawNeighbors(state);
+  }
 }
 
 async function refresh() {
@@ -111,6 +126,7 @@ async function poll() {
     if (!document.hidden) {
       await refresh();
       searchIfNeeded();
+      await refreshSelected();
     }
   } catch (error) {
     setText("summary", error instanceof TypeError ? "The server of this page does not respond" : String(error));

@@ -18,6 +18,7 @@ export interface State {
   members: Map<string, Member>;
   layout: "latency" | "ring";
   selected: string;
+  selectedView?: View; // in a demo, the latest view of a selected node other than the observing one
   object: string; // name of the object last searched for
   search?: Search;
   searching: boolean;

@@ -12,6 +12,8 @@ export interface Link {
   to: string;
   rtt_ms: number;
   suspect: boolean;
+  level: number;
+  primary: boolean;
 }
 
 export interface Named {

@@ -40,6 +40,7 @@ func TestDemoPageInBrowser(t *testing.T) {
 	p.await("the first search runs by itself", settled+` && text("#headline").startsWith("Lisbon gets start.md from") && count("#arcs .chosen") == 1`)
 	p.check("the servers are marked", `count(".node.server") == 3 && count("#copies tr") == 3`)
 	p.check("the nodes have labels", `count(".node") > 24 || count("#labels text:not(.rtt)") == count(".node")`)
+	p.check("the searching node's neighbor map is shown", neighborMap)
 	p.check("nothing scrolls", `["html", "#side"].map(one).every(e => e.scrollHeight <= e.clientHeight && e.scrollWidth <= e.clientWidth)`)
 	p.check("the touch targets are large and apart", touchTargets)
 	p.picture("search")
@@ -67,6 +68,7 @@ func TestDemoPageInBrowser(t *testing.T) {
 
 	p.do("selecting by keyboard", chromedp.Focus(`.node[tabindex="0"]`), chromedp.KeyEvent(kb.ArrowLeft), chromedp.KeyEvent(kb.Enter))
 	p.await("selecting does not search", `text("#node-name") != "Lisbon" && text("#headline").startsWith("Lisbon now gets")`)
+	p.await("the selected node's neighbor map is shown", neighborMap)
 	p.do("searching from there", chromedp.Click(`#search-here`))
 	p.await("the selected node searches", settled+` && text("#headline").startsWith(text("#node-name"))`)
 
@@ -113,6 +115,10 @@ const (
 	drawnPublishPathMatches = `(p => p[0].node == traced.servers[0].node && p.at(-1).rule == "root" &&
 		arcs(p) == all("#arcs .publish").map(a => a.dataset.ends).sort().join()
 	)(traced.publish_paths[traced.roots.findIndex(r => text("#route-key").endsWith(r.key.slice(0, 4)))])`
+	// neighborMap is true if the map belongs to the selected node, and each slot's ID fits its place.
+	neighborMap = `count("#neighbors .filled") > 0 && all("#neighbors tr").every((row, level) => row.cells.length == 17 &&
+		[...row.querySelectorAll("code")].every((slot, digit) =>
+			slot.textContent.startsWith(one('.node[aria-pressed="true"]').dataset.id.slice(0, level) + digit.toString(16))))`
 	// touchTargets holds for the default number of nodes; with hundreds, they must shrink.
 	touchTargets = `count(".node") > 24 || all(".node .target, button, input, select").map(e => e.getBoundingClientRect()).filter(r => r.width).every((a, i, rects) =>
 		Math.min(a.width, a.height) >= 24 && rects.slice(0, i).every(b => Math.hypot(a.x - b.x, a.y - b.y) >= 24))`
