@@ -193,7 +193,7 @@ function labelsOf(s: State, scene: Scene, arcs: Arc[]): Label[] {
   const space = new Space(scene.width, scene.height, [
     ...[...scene.spots.values()].map((p) => around(p, scene.spacing * 0.5)),
     ...arcs.filter((a) => a.kind === "chosen").flatMap((a) => [0.05, 0.15, 0.3, 0.7, 0.85, 0.95].map((t) => around(a.at(t), 4))),
-  ]);
+  ], arcs.filter((a) => !["other", "slower"].includes(a.kind)).flatMap((a) => Array.from({ length: 21 }, (_, i) => around(a.at(i / 20), 4))));
   const labels: Label[] = [];
   ruler.font = `600 12.5px ${getComputedStyle(document.body).fontFamily}`;
   const add = (key: string, kind: string, text: string, places: (width: number) => Box[], required: boolean, matched = 0) => {
@@ -209,11 +209,12 @@ function labelsOf(s: State, scene: Scene, arcs: Arc[]): Label[] {
   const root = last?.rule === "root" ? last.node : "";
   const matters = (m: Member) => m.id === s.view.self || m.id === s.killed || roleOf(s, m) === "server" || onPath.has(m.id) || isRoot(s, m.id);
   const essential = [s.view.self, s.selected, servers(s)[0]?.node];
+  const isSparse = scene.width * scene.height >= 3 * minAreaPerLabel * s.members.size; // labels rarely have to overlap
   const addNode = (m: Member, large: boolean) => {
     const name = m.label.length > 22 ? `${m.label.slice(0, 21)}…` : m.label;
     const text = ring && m.name ? `${m.id.slice(0, 4)} ${name}` : m.id === root ? `${name} (root)` : name;
     const places = (width: number) => beside(scene.spots.get(m.id)!, width, large ? 13 : 10, ring && offRing(scene.spots.get(m.id)!, ring, 400));
-    add(m.id, `${matters(m) ? "strong" : ""} ${m.state}`, text, places, essential.includes(m.id), ring && matters(m) ? Math.min(4, sharedDigits(m.id, keys)) : 0);
+    add(m.id, `${matters(m) ? "strong" : ""} ${m.state}`, text, places, (isSparse && (large || !ring)) || essential.includes(m.id), ring && matters(m) ? Math.min(4, sharedDigits(m.id, keys)) : 0);
   };
   for (const c of scene.circles.filter((c) => c.label)) {
     add(`zone ${c.label}`, "strong", c.label, (w) => [-1, 1].flatMap((side) => [0, 30, -30].map((dx) => around([c.at[0] + dx, c.at[1] + side * (c.radius + 11)], w, lineHeight))), true);

@@ -63,8 +63,11 @@ function meeting(s: State): string {
   if (!publish.length || last.node === publish[0].node) {
     return answer;
   }
-  return passes(publish, last.node) ? `${answer} There the lookup met the publish path from ${server}.` :
-    `${answer} It is off the publish path from ${server}: it has a spare pointer, or one to another server.`;
+  if (passes(publish, last.node)) {
+    return `${answer} There the lookup met the publish path from ${server}.`;
+  }
+  // A trace counts a node's pointers, but does not list their servers.
+  return s.killed ? `${answer} It may have pointed only to the dead server.` : `${answer} It is off the drawn publish path, and got its ${last.pointers === 1 ? "pointer" : "pointers"} another way.`;
 }
 
 // victim returns the server that the main button kills: the nearest one, except the searching node.

@@ -51,7 +51,7 @@ var traceCases = map[string]struct {
 	},
 	"the pointer is off the path": {
 		[][]hop{path("03", "3", 10), path("05", "5", 50), path("06", "6", 50)},
-		"aaaa", "03", "12", "2 3", "n3 answered first, after 1 hop and 10 ms. It is off the publish path from n1",
+		"aaaa", "03", "12", "2 3", "n3 answered first, after 1 hop and 10 ms. It is off the drawn publish path",
 	},
 	"the node holds the pointer": {
 		[][]hop{path("02", "02", 300), path("05", "05", 200), path("06", "06", 400)},
