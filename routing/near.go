@@ -9,7 +9,7 @@ import (
 )
 
 // Circles are the upper bounds of two RTT tiers: the local area, and the same region of the
-// world. Router.Near chooses one node from each tier (docs/adr/0024-near-nodes.md). All nodes must
+// world. Router.Near chooses one node from each tier (docs/adr/0061-sites.md). All nodes must
 // use the same values.
 var Circles = [...]time.Duration{15 * time.Millisecond, 60 * time.Millisecond}
 

@@ -98,6 +98,7 @@ mirror install and mirror uninstall do not need a running daemon.`,
 	root.AddCommand(chart.Command())
 	groupCommands(root)
 	cmdline.SuggestCommands(root)
+	cmdline.ShowUsage(root)
 	for _, sub := range root.Commands() {
 		c.wrapTree(sub)
 		rejectEmpty(sub)

@@ -40,6 +40,10 @@ func (c *cli) listPointers(cmd *cobra.Command, app tapestry.AppID, args []string
 }
 
 func pointersTable(w io.Writer, a control.PointersReply) {
+	if len(a.Pointers) == 0 && !a.More {
+		fmt.Fprintln(w, "This node stores no such pointers for other servers.")
+		return
+	}
 	termui.Row(w, "GUID", "APPLICATION", "SERVER", "LATENCY", "EXPIRES IN", "HOST")
 	for _, p := range a.Pointers {
 		left := time.Duration(p.ExpiresInS * float64(time.Second)).Round(time.Second)

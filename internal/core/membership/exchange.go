@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// exchanger exchanges leaf sets and rows with neighbors (docs/protocol/membership.md §5.5).
+// exchanger gossips leaf sets and rows with neighbors (docs/protocol/membership.md §5.5).
 //
 // Invariants: a received list adds no node to the tables and removes none, but only yields
 // candidates. Digests are stored only for linked peers, and deleted in the period after an unlink.

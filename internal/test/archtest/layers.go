@@ -33,7 +33,7 @@ const (
 const TopPure = 6
 
 // layers encodes the diagram in docs/architecture.md. For why application messages have their own
-// package, see docs/adr/0005-package-for-messages.md.
+// package, see docs/adr/0041-directory-tree.md.
 var layers = []Package{
 	{Path: "internal/idspace", Layer: 0},
 	{Path: "internal/keyrange", Layer: 0},
