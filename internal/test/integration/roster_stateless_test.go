@@ -208,8 +208,8 @@ func TestRemovedSeedLeavesNoTrouble(t *testing.T) {
 		// The removed seed does not delay the election after a restart of all hosts.
 		signer.stop()
 		member.stop()
-		o.start(signer)
-		o.start(member, tapestry.WithSeeds(nodetest.Seeds(seed.Host())))
+		o.startInPlace(signer)
+		o.startInPlace(member, tapestry.WithSeeds(nodetest.Seeds(seed.Host())))
 		began, joined := time.Now(), make(chan error)
 		go func() { joined <- o.join(signer) }()
 		check(t, errors.Join(o.join(member), <-joined))

@@ -63,11 +63,20 @@ func (o *signedOverlay) create(cfg access.Config, opts ...tapestry.Option) *sign
 }
 
 func (o *signedOverlay) start(h *signedHost, opts ...tapestry.Option) {
-	opts = append(opts, tapestry.WithSecret(oldSecret), tapestry.WithDatastore(h.disk), access.Option[tapestry.Option](h.cfg))
-	h.Node = nodetest.New(o.t, o.net.Again(h.key), opts...)
-	h.Handle("zeros", zeros(1))
+	o.startOn(o.net.Again(h.key), h, opts...)
 	h.index = o.hosts
 	o.hosts++
+}
+
+// startInPlace starts a stopped host at the address that it had.
+func (o *signedOverlay) startInPlace(h *signedHost, opts ...tapestry.Option) {
+	o.startOn(o.net.Move(h.key, h.index), h, opts...)
+}
+
+func (o *signedOverlay) startOn(on host.Host, h *signedHost, opts ...tapestry.Option) {
+	opts = append(opts, tapestry.WithSecret(oldSecret), tapestry.WithDatastore(h.disk), access.Option[tapestry.Option](h.cfg))
+	h.Node = nodetest.New(o.t, on, opts...)
+	h.Handle("zeros", zeros(1))
 }
 
 func (o *signedOverlay) join(h *signedHost, seeds ...*signedHost) error {
