@@ -165,3 +165,27 @@ func TestFairQueueRequeueOrder(t *testing.T) {
 		t.Errorf("order %v with %d frames left, want [3 1 1 2] and none", order, b.Len())
 	}
 }
+
+// A flow that is never empty reuses its slice, and moves its frames only when that is full.
+func TestFlowReusesSpace(t *testing.T) {
+	const backlog = 4
+	s, next := &Flow{queue: make([]Frame, 0, 2*backlog)}, 0
+	moves := 0
+	for i := range 1000 {
+		before := s.next
+		s.push(Frame{Size: i})
+		if s.next < before {
+			moves++
+		}
+		if i < backlog {
+			continue
+		}
+		if got := s.pop().Size; got != next {
+			t.Fatalf("popped frame %d, want %d", got, next)
+		}
+		next++
+	}
+	if cap(s.queue) != 2*backlog || moves > 1000/backlog {
+		t.Errorf("capacity %d after %d moves", cap(s.queue), moves)
+	}
+}

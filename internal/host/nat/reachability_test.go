@@ -47,3 +47,30 @@ func TestForwardedAddrsPreferMappedPorts(t *testing.T) {
 		}
 	}
 }
+
+// A result holds until a recheck, also one that is requested while its probe is in flight.
+func TestRecheckOutdatesTheResult(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net, jobs := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), job.NewGroup()
+		defer jobs.Stop()
+		d := NewTraversal(net.Host(libp2p.EnableRelay()), starOverlay{}, jobs, Config{Enabled: true, NoPortMapping: true}).reachability
+		probe := func() verdict {
+			return verdict{result: network.ReachabilityPrivate, scope: publicScope, rechecks: d.rechecks.Load()}
+		}
+		expect := func(when string, want bool) {
+			t.Helper()
+			if got := d.needsProbe(publicScope); got != want {
+				t.Errorf("%s: a probe is needed: %v, want %v", when, got, want)
+			}
+		}
+		d.setResult(probe(), false)
+		expect("after a result", false)
+		inFlight := probe()
+		d.recheck()
+		expect("after a recheck", true)
+		d.setResult(inFlight, false)
+		expect("after the result of an earlier probe", true)
+		d.setResult(probe(), false)
+		expect("after the result of a later probe", false)
+	})
+}

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -138,13 +139,15 @@ func TestProbeLocalFailureKeepsConn(t *testing.T) {
 // streamLimit is a resource manager that rejects all new streams once none is set.
 type streamLimit struct {
 	network.ResourceManager
-	none atomic.Bool
+	none   atomic.Bool
+	opened atomic.Int32
 }
 
 func (l *streamLimit) OpenStream(p peer.ID, dir network.Direction) (network.StreamManagementScope, error) {
 	if l.none.Load() {
 		return nil, network.ErrResourceLimitExceeded
 	}
+	l.opened.Add(1)
 	return l.ResourceManager.OpenStream(p, dir)
 }
 
@@ -188,6 +191,34 @@ func TestRestartedPeerGetsRecordAgain(t *testing.T) {
 		time.Sleep(2 * time.Second)
 		if n, faults := len(again.got(wire.KindBeacon)), again.Status().Faults; n != 1 || len(faults) > 0 {
 			t.Errorf("%d beacons arrived, want 1, faults %v", n, faults)
+		}
+	})
+}
+
+// A record with other addresses is no reason to doubt a connection that the node has not refused.
+func TestWorkingConnToUnlistedAddressIsUsed(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		elsewhere := libp2p.AddrsFactory(func([]multiaddr.Multiaddr) []multiaddr.Multiaddr {
+			return []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/1.2.3.4/udp/1/quic-v1")}
+		})
+		streams := &streamLimit{ResourceManager: new(network.NullResourceManager)}
+		a := start(t, net.Host(libp2p.ResourceManager(streams)), p2p.Config{Generation: 1})
+		b := start(t, net.Host(elsewhere), p2p.Config{Generation: 1})
+		introduce(a, b)
+		if err := b.host.Connect(t.Context(), *host.InfoFromHost(a.host)); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(time.Second)
+		streams.opened.Store(0)
+		a.Act(func(w env.World) {
+			for i := range 3 {
+				w.SendDial(b.ID(), beacon(1+i), env.Required)
+			}
+		})
+		time.Sleep(time.Second)
+		if n, opened := len(b.got(wire.KindBeacon)), streams.opened.Load(); n != 3 || opened != 1 {
+			t.Errorf("%d beacons arrived on %d new streams, want 3 on one, without a probe", n, opened)
 		}
 	})
 }

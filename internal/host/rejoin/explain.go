@@ -176,7 +176,7 @@ var (
 	cutOffCondition = health.Condition{
 		Kind: "cut_off", Severity: health.Error,
 		Text: "cut off from the overlay: this node has lost its routers, and continues with the clients that it can reach",
-		Fix:  "check the uplink and the public nodes; this node rejoins by itself. If they are gone permanently, give it a new seed or run it in server mode",
+		Fix:  "check the uplink and the public nodes; this node rejoins by itself. If they are gone permanently, give it a new seed or run it with --mode member",
 	}
 	aloneCondition = health.Condition{
 		Kind: "alone", Severity: health.Warning,
