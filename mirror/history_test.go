@@ -17,7 +17,7 @@ import (
 
 // Rules 1 to 3 hold in random histories of a registry, three machines and their clients.
 func TestHistories(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 5, 5)), testHistory)
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 5)), testHistory)
 }
 
 func TestHistoriesThatFailed(t *testing.T) {

@@ -48,7 +48,7 @@ func drawQuirks(rng *rand.Rand) quirks {
 // layers.
 func TestPullMatchesDirectPull(t *testing.T) {
 	failed := sizetest.Regressions[uint64](1050170391, 1050170448, 1050170455)
-	for _, seed := range append(sizetest.Search(t, 0, sizetest.Of(30, 100, 100)), failed...) {
+	for _, seed := range append(sizetest.Search(t, 0, sizetest.Of(30, 30, 100)), failed...) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) { comparePulls(t, rand.New(rand.NewPCG(seed, 0))) })

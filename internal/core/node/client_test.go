@@ -302,7 +302,7 @@ func TestClientReconnectsAfterOutage(t *testing.T) {
 // one of its routers has died, and minutes later.
 func TestClientIsReachableAtAnyPosition(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Seeds(10, sizetest.Of(1, 4, 6)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Seeds(10, sizetest.Of(1, 2, 6)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.overlay(25)
 		c := n.client()

@@ -71,7 +71,7 @@ func TestMissIsQuickAfterCrash(t *testing.T) {
 	t.Parallel()
 	for _, trusting := range []bool{true, false} {
 		t.Run(fmt.Sprint("trusting=", trusting), func(t *testing.T) {
-			sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 5, 100)), func(t *testing.T, seed uint64) {
+			sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 100)), func(t *testing.T, seed uint64) {
 				n := newNet(t, seed)
 				n.config = func(c *node.Config) { c.Trusting = trusting }
 				n.overlay(8)

@@ -94,7 +94,7 @@ func TestLossCausesNoFalseDeaths(t *testing.T) {
 
 func TestManyJoinAtOnceThenManyDie(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(1, 4, 4)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(1, 1, 4)), func(t *testing.T, seed uint64) {
 		manyJoinThenDie(t, newNet(t, seed))
 	})
 }

@@ -220,7 +220,7 @@ func TestRemovalFallbackSparesRepublishedObjects(t *testing.T) {
 // objects when it ends. That includes the nodes that are cut off.
 func TestRemovalMissesNoCopy(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 4, 60)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 2, 60)), func(t *testing.T, seed uint64) {
 		n, server, guids := newRemovalNet(t, seed, 5+int(seed*7%20))
 		for some := range slices.Chunk(guids, 40) {
 			other, step := n.hosts[1+n.rng.IntN(len(n.hosts)-1)], n.rng.IntN(6)

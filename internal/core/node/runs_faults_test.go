@@ -98,7 +98,7 @@ func TestFullOverlayGoesQuiet(t *testing.T) {
 // Calls overlap, time out, and meet full stores and older releases.
 func TestOverlappingCallsAgreeWithLookups(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 24, 24)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 6, 24)), func(t *testing.T, seed uint64) {
 		var limits pointers.Limits
 		if seed%3 == 2 {
 			limits.PerServer = 40

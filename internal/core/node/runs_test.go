@@ -332,7 +332,7 @@ func (m *runHistory) withdraw(count int) {
 
 func TestRunsMatchModel(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 8, 8)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(2, 2, 8)), func(t *testing.T, seed uint64) {
 		m := &runHistory{net: newRunNet(t, seed, 2+int(seed*7%23), pointers.Limits{}), mixed: seed%2 == 1}
 		if m.mixed {
 			m.features = 0

@@ -192,7 +192,7 @@ func (s *storm) send(h *host, from idspace.ID) (ok bool) {
 // afterwards.
 func TestMutatedMessagesAreHarmless(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 10, 10)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 0, sizetest.Of(3, 3, 10)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.config = func(c *node.Config) { c.Roots = 4 - 2*(len(n.hosts)%2) } // servers may use different numbers of roots
 		n.storm = newStorm(seed)

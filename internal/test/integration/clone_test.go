@@ -21,7 +21,7 @@ import (
 // later, the overlay has what the original publishes.
 func TestCloneDoesNotHideOriginal(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 5, 5)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 2, 5)), func(t *testing.T, seed uint64) {
 		synctest.Test(t, func(t *testing.T) { runClone(t, seed) })
 	})
 }

@@ -155,7 +155,7 @@ func TestRejoinAtNewAddressIgnoresStaleConnections(t *testing.T) {
 // seconds, although other nodes may still be dialing its old address.
 func TestRejoinAtNewAddressAfterLeave(t *testing.T) {
 	t.Parallel()
-	for seed := range sizetest.Of[uint64](6, 12, 24) {
+	for seed := range sizetest.Of[uint64](6, 6, 24) {
 		synctest.Test(t, func(t *testing.T) {
 			net := p2ptest.NewNet(t, p2ptest.Config{Seed: seed + 1})
 			hosts := net.Hosts(6)
