@@ -267,3 +267,39 @@ func TestBudgetBoundsWindowsOfAllSessions(t *testing.T) {
 		}
 	})
 }
+
+func TestSessionStatusFollowsTheServer(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const delay = 10 * time.Millisecond
+		n := (&testNet{delay: fixed(delay)}).start(t, func(*Conn) {})
+		if got := n.client.Status(); got.Ready {
+			t.Errorf("before the server has answered: %+v", got)
+		}
+		n.open(t)
+		sleep(5 * time.Second)
+		if got := n.client.Status(); !got.Ready || got.RTT != 2*delay {
+			t.Errorf("got %+v, want ready with an RTT of %v", got, 2*delay)
+		}
+	})
+}
+
+// A pending timer would keep its connection in memory until the deadline.
+func TestObsoleteDeadlinesLeaveNoTimers(t *testing.T) {
+	for name, end := range map[string]func(*Conn) error{
+		"extended": func(c *Conn) error { return c.SetDeadline(time.Now().Add(2 * time.Hour)) },
+		"cleared":  func(c *Conn) error { return c.SetDeadline(time.Time{}) },
+		"closed":   (*Conn).Close,
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			c := (&testNet{delay: fixed(time.Millisecond)}).start(t, func(*Conn) {}).open(t)
+			err := c.SetDeadline(time.Now().Add(time.Hour))
+			read, write := c.readDeadline.timer, c.writeDeadline.timer
+			if err := errors.Join(err, end(c)); err != nil {
+				t.Fatal(err)
+			}
+			if read.Stop() || write.Stop() {
+				t.Errorf("%s: a timer of the old deadline is pending", name)
+			}
+		})
+	}
+}
