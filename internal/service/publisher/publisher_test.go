@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"errors"
+	"fmt"
 	"slices"
 	"sync/atomic"
 	"testing"
@@ -12,11 +13,13 @@ import (
 	"github.com/ipfs/go-datastore/failstore"
 	dssync "github.com/ipfs/go-datastore/sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
@@ -168,6 +171,32 @@ func TestDrainWithdrawsOnlyObjectsOfTheUser(t *testing.T) {
 		}
 		if s.MayPublish(user.App) || !s.MayPublish(internal.App) {
 			t.Error("a draining node must publish only for itself")
+		}
+	})
+}
+
+func TestDrainReportsEachObjectOfARun(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s := startSolo(t, nil, Config{MaxServed: foreach.MinRun})
+		s.join(t)
+		guids := make([]idspace.ID, foreach.MinRun)
+		for i := range guids {
+			guids[i] = idspace.Hash(fmt.Append(nil, i))
+		}
+		_, err := s.PublishObjects(t.Context(), "user", slices.Values(guids), Observer{})
+		var runs int
+		s.node.P2P.Inspect(func(core *node.Node) { runs = len(core.Runs()) })
+		if err != nil || runs == 0 {
+			t.Fatalf("%d runs, %v", runs, err)
+		}
+		s.node.BeginDrain()
+		reported := map[idspace.ID]int{}
+		r, err := s.Drain(t.Context(), Observer{Each: func(g idspace.ID, _ error) { reported[g]++ }})
+		if left := len(s.served()); err != nil || r.Done != len(guids) || left != 0 {
+			t.Errorf("%d of %d objects are done, and %d still served: %v", r.Done, len(guids), left, err)
+		}
+		if i := slices.IndexFunc(guids, func(g idspace.ID) bool { return reported[g] != 1 }); i >= 0 {
+			t.Errorf("object %d is reported %d times", i, reported[guids[i]])
 		}
 	})
 }

@@ -184,3 +184,25 @@ func TestLanesAreIndependent(t *testing.T) {
 		}
 	})
 }
+
+func TestRetryRestartsTheBackoff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var attempts atomic.Int32
+		q := newQueue(func(context.Context, Order, []pointers.Key, func(pointers.Key, error)) { attempts.Add(1) })
+		defer q.Stop()
+		ready := make(chan struct{})
+		close(ready)
+		q.start(ready)
+		attemptsAfter := func(cause func()) int32 {
+			attempts.Store(0)
+			cause()
+			time.Sleep(10 * time.Minute)
+			synctest.Wait()
+			return attempts.Load()
+		}
+		fresh := attemptsAfter(func() { q.Add(Publish, ProvidersApp, idspace.ID{1}) })
+		if got := attemptsAfter(func() { q.Retry() }); got != fresh {
+			t.Errorf("%d attempts after Retry, want %d as for a new order", got, fresh)
+		}
+	})
+}
