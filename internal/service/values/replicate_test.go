@@ -68,3 +68,32 @@ func TestReplicationSendsLargeValueOnlyIfNeeded(t *testing.T) {
 		offer("unrenewed", 2, true)
 	})
 }
+
+func TestUnchangedValueIsOfferedOncePerResyncInterval(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		n := loneNodeOn(t, p2ptest.NewNet(t, p2ptest.Config{}).Host())
+		s, err := OpenService(t.Context(), n, record.NamespacedValidator{"kv": unordered(0)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		var offered atomic.Bool
+		n.Handle(valueApp, overlay.Handler{Deliver: func(ctx context.Context, in overlay.Inbound) ([]byte, error) {
+			offered.Store(true)
+			return s.handle(ctx, in)
+		}})
+		const key = "/kv/k"
+		if err := s.Put(t.Context(), key, []byte("a")); err != nil {
+			t.Fatal(err)
+		}
+		offered.Store(false)
+		// The lone node also plays the root to which it offers the value.
+		c, roles := &copier{Service: s, timeout: sendTimeout}, []Role{{Peers: []Peer{{ID: n.Self}}}}
+		for i, want := range []bool{true, false, true, false, true} {
+			err := c.place(t.Context(), key, s.salted(key), roles)
+			if got := offered.Swap(false); err != nil || got != want {
+				t.Errorf("pass %d: offered: %v, %v, want %v", i, got, err, want)
+			}
+			time.Sleep(resyncInterval * 2 / 3)
+		}
+	})
+}
