@@ -55,6 +55,7 @@ type relayedPair struct {
 	t                      *testing.T
 	net                    *p2ptest.Net
 	router, server, caller host.Host
+	atRouter, atServer     *Traversal
 	stream                 network.Stream
 	punches                atomic.Int32 // attempts in which the caller has taken part
 }
@@ -71,11 +72,11 @@ func newRelayedPair(t *testing.T) *relayedPair {
 	r.server = r.net.Host(libp2p.EnableRelay(), HostOptions)
 	r.caller = r.net.Host(libp2p.EnableRelay(), libp2p.EnableHolePunching(holepunch.WithTracer(r), holepunch.DirectDialTimeout(directDialTimeout)))
 	r.block()
-	r.start(r.router)
+	r.atRouter = r.start(r.router)
 	r.start(r.caller)
-	server := r.start(r.server)
+	r.atServer = r.start(r.server)
 	r.server.SetStreamHandler("/echo", func(s network.Stream) { io.Copy(s, s) })
-	r.check(r.caller.Connect(network.WithAllowLimitedConn(t.Context(), "test"), peer.AddrInfo{ID: r.server.ID(), Addrs: server.Addrs()}))
+	r.check(r.caller.Connect(network.WithAllowLimitedConn(t.Context(), "test"), peer.AddrInfo{ID: r.server.ID(), Addrs: r.atServer.Addrs()}))
 	var err error
 	r.stream, err = r.caller.NewStream(network.WithAllowLimitedConn(t.Context(), "test"), r.server.ID(), "/echo")
 	r.check(err)
@@ -239,5 +240,23 @@ func TestInvalidObservationIsRejected(t *testing.T) {
 				t.Errorf("%x is accepted as %v", raw, got)
 			}
 		}
+	})
+}
+
+func TestOnlyPathBetweenClientsIsPunched(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		r := newRelayedPair(t)
+		expectPath := func(name string, from *Traversal, to host.Host, want Path) {
+			t.Helper()
+			if got, addr := from.PathTo(to.ID()); got != want {
+				t.Errorf("%s: %q at %v, want %q", name, got, addr, want)
+			}
+		}
+		expectPath("router to client", r.atRouter, r.server, Direct)
+		expectPath("client to router", r.atServer, r.router, Direct)
+		expectPath("blocked clients", r.atServer, r.caller, Relayed)
+		r.unblock()
+		r.expect(4*exchangeInterval, network.Connected)
+		expectPath("unblocked clients", r.atServer, r.caller, Punched)
 	})
 }
