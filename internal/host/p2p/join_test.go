@@ -14,8 +14,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"google.golang.org/protobuf/proto"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
+	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -146,6 +149,39 @@ func TestJoinedNeighborIsSavedPromptly(t *testing.T) {
 		key := datastore.NewKey("/tapestry/" + overlay + "/" + p2p.IDOf(hosts[0]).String() + "/neighbors")
 		if b, err := s.Get(t.Context(), key); len(b) == 0 {
 			t.Errorf("the seed has saved no neighbor: %v", err)
+		}
+	})
+}
+
+// A removal is permanent, so a caller that wants to retry waits without further attempts.
+func TestJoinOfRemovedHostFails(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		h, signer := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), rostersync.InvitationKey("signer")
+		keeper, err := rostersync.Open(rostersync.Config{Self: p2p.IDOf(h), Network: overlay, Signer: rostersync.KeyID(signer)})
+		if err != nil {
+			t.Fatal(err)
+		}
+		removal, err := rostersync.Sign(roster.Statement{Kind: roster.Removed, Host: p2p.IDOf(h)}, overlay, signer)
+		if err = errors.Join(err, keeper.Add([][]byte{removal.Envelope})); err != nil {
+			t.Fatal(err)
+		}
+		n := start(t, h, p2p.Config{Roster: keeper})
+		for _, c := range []struct {
+			name  string
+			retry func(*env.Outcome, error) bool
+			wait  time.Duration
+		}{
+			{"retry declined", func(*env.Outcome, error) bool { return false }, 0},
+			{"retry wanted", func(*env.Outcome, error) bool { return true }, time.Second},
+			{"single attempt", nil, 0},
+		} {
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			begin := time.Now()
+			_, err := n.JoinWith(ctx, rejoin.Request{Retry: c.retry})
+			cancel()
+			if took := time.Since(begin); !errors.Is(err, roster.ErrRemoved) || took != c.wait {
+				t.Fatalf("%s: %v after %v, want the removal after %v", c.name, err, took, c.wait)
+			}
 		}
 	})
 }
