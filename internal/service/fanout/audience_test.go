@@ -43,7 +43,7 @@ func TestServerIsUnresponsiveUntilItAnswersOrExpires(t *testing.T) {
 		if !s.has(dead) || s.has(recovered) {
 			t.Errorf("just before the expiry: %v", s.since)
 		}
-		time.Sleep(1)
+		time.Sleep(time.Nanosecond)
 		if s.has(dead) {
 			t.Error("the server has not expired")
 		}
