@@ -17,23 +17,31 @@ type Listed struct {
 	Left    time.Duration // until it expires
 }
 
-// List describes the live pointers of other servers, by object and then nearest first. It looks at
-// no more than limit pointers, and more reports whether it has omitted any. If key is nil, it lists
-// all objects except those of runs.
+// scanFactor bounds the work of List: it examines this many entries for each that it may return.
+const scanFactor = 100
+
+// List describes up to limit live pointers of other servers, by object and then nearest first. more
+// reports whether it may have omitted any. If key is nil, it lists all objects outside of runs.
 func (s *Store) List(key *Key, now mono.Time, limit int) (listed []Listed, more bool) {
-	var some []*Pointer
+	candidates := s.All()
 	if key != nil {
-		some = s.Live(*key, now, limit+1)
+		candidates = slices.Values(s.withRuns(*key))
 	} else {
-		for p := range s.All() {
-			if some = append(some, p); len(some) > limit {
-				break
-			}
-		}
 		more = s.RunTable.Len() > 0
 	}
-	more = more || len(some) > limit
-	some = slices.DeleteFunc(some[:min(len(some), limit)], func(p *Pointer) bool { return !p.live(now) || p.Server.ID == s.self })
+	var some []*Pointer
+	scanned := 0
+	for p := range candidates {
+		wanted := p.live(now) && p.Server.ID != s.self && !s.Barred.Has(p.Server.ID, p.Server.node)
+		scanned++
+		if scanned > scanFactor*limit || (wanted && len(some) == limit) {
+			more = true
+			break
+		}
+		if wanted {
+			some = append(some, p)
+		}
+	}
 	slices.SortFunc(some, func(a, b *Pointer) int {
 		return cmp.Or(idspace.Compare(a.GUID(), b.GUID()), cmp.Compare(a.Key().App, b.Key().App), comparePointers(a, b))
 	})
