@@ -71,7 +71,7 @@ check_locked() {
 	eventually 'the signer has locked its overlay' kubectl exec signer -- tapestry invite --stateless --yes
 	token=$(grep -o 'tapestry1[a-z0-9]*' <<<"$last_output")
 	kubectl create secret generic join --from-literal "token=$token" >/dev/null
-	helm upgrade --install mirror $chart --set image=$image,minFree=0,joinSecret=join >/dev/null
+	helm upgrade --install mirror "$chart" --set "image=$image,minFree=0,joinSecret=join" >/dev/null
 	kubectl rollout status daemonset/mirror --timeout 10m >/dev/null
 	eventually 'the mirrors have joined' prints 'stateless. +3 running' kubectl exec signer -- tapestry nodes --all
 	eventually 'the nodes use their mirrors' cluster on n1 grep -q 127.0.0.1 /etc/containerd/certs.d/_default/hosts.toml
