@@ -13,7 +13,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -87,7 +86,10 @@ func (n *Node) tracePublish(ctx context.Context, key pointers.Key) ([]Path, erro
 	if !n.overlay.Serves(key) {
 		return nil, nil
 	}
-	out, err := n.overlay.Do(ctx, "publish", key.GUID, publisher.PublishRequest(key, true))
+	out, err := n.overlay.Do(ctx, "publish", key.GUID, func(c env.Call, until mono.Time) env.Local {
+		// The object may have been withdrawn since the check above.
+		return &env.PublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: until, Explain: true, IfServed: true}
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -38,6 +38,10 @@ func (p *Publisher) OnPublish(e env.Env, m *env.PublishRequest) {
 	if !p.checkCall(e, m.Call, key) {
 		return
 	}
+	if m.IfServed && !p.Served.Has(key) { // Addition: a trace must not undo a withdrawal.
+		e.Deliver(&env.Outcome{Call: m.Call, Status: env.OK})
+		return
+	}
 	o := p.Served.Add(key)
 	if o == nil {
 		p.refuseOverLimit(e, m.Call)

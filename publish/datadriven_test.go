@@ -29,7 +29,7 @@ const roots = envtest.Roots
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Publisher's actions. KEY is OBJECT#SALT. Commands:
 //
-//	publish CALL OBJECT [deadline=5s] [explain]
+//	publish CALL OBJECT [deadline=5s] [explain] [if-served]
 //	unpublish CALL OBJECT [deadline=5s]
 //	batch|take-back CALL o=1-40    publish or withdraw a batch of numbered objects
 //	placed|missing COUNTER o=1-40  report the roots' results for a batch
@@ -204,7 +204,8 @@ func (s *harness) do(d *datadriven.TestData) {
 		s.build(pointers.Limits{PerObject: 3, PerServer: 5, Served: 5})
 	case "publish":
 		s.p.OnPublish(s.Env, &env.PublishRequest{
-			Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d), Deadline: s.Deadline(d), Explain: d.HasArg("explain"),
+			Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d), Deadline: s.Deadline(d),
+			Explain: d.HasArg("explain"), IfServed: d.HasArg("if-served"),
 		})
 	case "unpublish":
 		s.p.OnUnpublish(s.Env, &env.UnpublishRequest{

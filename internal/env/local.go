@@ -90,6 +90,7 @@ type PublishRequest struct {
 	Deadline mono.Time
 	Explain  bool // wait for all roots, and return the route trace of each request
 	Traced   bool // return the route traces of the requests that got a response
+	IfServed bool // do nothing unless this node serves the object already
 }
 
 // PublishBatchRequest publishes all objects of Part in application App. Part must be a complete

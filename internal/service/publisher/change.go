@@ -214,7 +214,9 @@ func (p *Publisher) request(c change, keys []pointers.Key) (overlay.Request, *ca
 			return &env.UnpublishRequest{Call: call, GUID: keys[0].GUID, App: app, Deadline: deadline}
 		}, nil, nil
 	case len(keys) == 1 && !existing:
-		return PublishRequest(keys[0], false), nil, nil
+		return func(call env.Call, deadline mono.Time) env.Local {
+			return &env.PublishRequest{Call: call, GUID: keys[0].GUID, App: app, Deadline: deadline}
+		}, nil, nil
 	case len(keys) >= foreach.MinRun && c.kind != kindWithdraw:
 		run, err := p.buildRun(keys)
 		return func(call env.Call, deadline mono.Time) env.Local {
@@ -237,12 +239,4 @@ func (p *Publisher) buildRun(keys []pointers.Key) (run catalog.List, err error) 
 		run.Roots, err = batch.Roots(idspace.Hex, run.Objects, p.node.Roots)
 	}
 	return run, err
-}
-
-// PublishRequest returns the request to publish key. With explain, the outcome includes the paths
-// to the roots.
-func PublishRequest(key pointers.Key, explain bool) overlay.Request {
-	return func(c env.Call, deadline mono.Time) env.Local {
-		return &env.PublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: deadline, Explain: explain}
-	}
 }
