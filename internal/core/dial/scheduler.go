@@ -27,8 +27,8 @@ const (
 	Timeout = 5 * time.Second
 	// minFirstTimeout ends before QUIC sends its first packets for the fifth time.
 	minFirstTimeout = 2900 * time.Millisecond
-	// MinSearchTimeout ends before it does so for the fourth time.
-	MinSearchTimeout = 1300 * time.Millisecond
+	// minShortTimeout ends before it does so for the fourth time.
+	minShortTimeout = 1300 * time.Millisecond
 	// MaxInFlight is the default limit on concurrent dials.
 	MaxInFlight = 64
 )
@@ -245,11 +245,17 @@ func (s *Scheduler) timeoutOf(d *Dial) time.Duration {
 	case d.priority == env.Awaited || s.losses.Outage || d.thorough:
 		return s.timeout
 	case d.Search || (isFirst && d.priority == env.Optional):
-		return min(max(4*s.window.mean, MinSearchTimeout), s.timeout)
+		return s.ShortTimeout()
 	case isFirst:
 		return min(max(8*s.window.mean, minFirstTimeout), s.timeout)
 	}
 	return s.timeout
+}
+
+// ShortTimeout is the timeout of a handshake that will probably fail. It follows the duration of
+// recent handshakes.
+func (s *Scheduler) ShortTimeout() time.Duration {
+	return min(max(4*s.window.mean, minShortTimeout), s.timeout)
 }
 
 func (s *Scheduler) begin(now mono.Time, d *Dial) {

@@ -194,3 +194,15 @@ func TestTimeoutsPauseDialsOnlyUnderOverload(t *testing.T) {
 		}
 	}
 }
+
+func TestShortTimeoutFollowsHandshakes(t *testing.T) {
+	for mean, want := range map[time.Duration]time.Duration{
+		0: minShortTimeout, time.Millisecond: minShortTimeout, time.Second: 4 * time.Second, 2 * time.Second: Timeout,
+	} {
+		s := New(MaxInFlight, Timeout, nil)
+		s.window.mean = mean
+		if got := s.ShortTimeout(); got != want {
+			t.Errorf("handshakes take %v: got %v, want %v", mean, got, want)
+		}
+	}
+}

@@ -341,3 +341,29 @@ func TestOwnAddressIsIdentifiedAgain(t *testing.T) {
 		r.clock = r.clock.Add(2 * refreshInterval)
 	}
 }
+
+func TestAddressesAreBounded(t *testing.T) {
+	for _, count := range []int{0, 1, maxAddresses - 1, maxAddresses, maxAddresses + 1} {
+		var current []Address
+		for i := range count {
+			current = append(current, Address{Name: fmt.Sprint(i)})
+		}
+		var kept addresses
+		kept.update(slices.Concat(current, current))
+		if len(kept) != min(count, maxAddresses) {
+			t.Errorf("%d addresses: kept %d", count, len(kept))
+		}
+	}
+}
+
+func TestSeedsAreBounded(t *testing.T) {
+	for _, count := range []int{0, 1, maxSeeds - 1, maxSeeds, maxSeeds + 1} {
+		r := joinedRig(1)
+		for i := range count { // A source may report its seeds in parts.
+			r.OnSeeds(r.clock, 0, []Seed{{Node: Node{ID: idOf(i)}}})
+		}
+		if kept := len(r.contacts.of(seed)); kept != min(count, maxSeeds) {
+			t.Errorf("%d seeds: kept %d", count, kept)
+		}
+	}
+}

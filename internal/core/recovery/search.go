@@ -240,7 +240,7 @@ func (s *searcher) nextDue() dueContact {
 
 // BeginSearch reports that a Search has its turn, and returns where to make a handshake. current
 // has the contact's addresses. ok is false if the search is no longer needed. The owner must call
-// OnSearched in either case. All but the first handshake may end after dial.MinSearchTimeout.
+// OnSearched in either case. All but the first handshake may end after the ShortTimeout.
 func (m *Machine) BeginSearch(now mono.Time, id idspace.ID, current []Address) (at []Address, ok bool) {
 	m.now = now
 	s, c := &m.search, m.contacts.find(id)

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -56,6 +57,11 @@ func (d recoveryDialer) Search(s dial.Search, search func(context.Context) (int,
 
 func (d recoveryDialer) PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error) {
 	return d.conns.peerAt(ctx, a)
+}
+
+func (d recoveryDialer) ShortTimeout() (timeout time.Duration) {
+	d.conns.dials.update(func(s *dial.Scheduler, _ mono.Time) { timeout = s.ShortTimeout() })
+	return timeout
 }
 
 func (d recoveryDialer) CanDial(a multiaddr.Multiaddr) bool { return d.conns.transportFor(a) != nil }

@@ -72,6 +72,8 @@ type Dialer interface {
 	Search(s dial.Search, search func(context.Context) (handshakes int, reached bool))
 	// PeerAt returns the peer ID of the host at a. Only a search may call it.
 	PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error)
+	// ShortTimeout is the timeout of a handshake that will probably fail.
+	ShortTimeout() time.Duration
 	// CanDial reports whether the host has a transport for a.
 	CanDial(a multiaddr.Multiaddr) bool
 	ClearBackoff(peer.ID)

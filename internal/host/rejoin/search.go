@@ -14,7 +14,6 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
@@ -26,8 +25,10 @@ import (
 const (
 	// transportStagger is the delay between the handshakes over the transports of one address.
 	transportStagger = 250 * time.Millisecond
-	// resolveTimeout bounds the DNS lookups of one search.
-	resolveTimeout = 2 * time.Second
+	// resolveTimeout bounds the DNS lookups of one search, so that they hardly delay its other
+	// addresses. A thorough search outlasts two dead name servers, which cost five seconds each.
+	resolveTimeout         = 2 * time.Second
+	thoroughResolveTimeout = 12 * time.Second
 )
 
 // nameOf returns the recovery.Address.Name of a, which may be nil.
@@ -69,7 +70,7 @@ func (d *Driver) search(s recovery.Search) {
 	connected := p != "" && d.cfg.Dialer.Ping(p)
 	var current []recovery.Address
 	if !connected {
-		current = d.resolve(slices.Concat(transportsOf(s.Listed...), d.knownAddrs(s.To, p)))
+		current = d.resolve(slices.Concat(transportsOf(s.Listed...), d.knownAddrs(s.To, p)), s.Thorough)
 	}
 	d.cfg.Dialer.Search(s.Search, func(ctx context.Context) (int, bool) {
 		var at []recovery.Address
@@ -94,8 +95,12 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 }
 
 // resolve returns the addresses that the host can dial, with one for each IP address of a name.
-func (d *Driver) resolve(all []multiaddr.Multiaddr) (current []recovery.Address) {
-	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), resolveTimeout)
+func (d *Driver) resolve(all []multiaddr.Multiaddr, thorough bool) (current []recovery.Address) {
+	timeout := resolveTimeout
+	if thorough {
+		timeout = thoroughResolveTimeout
+	}
+	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), timeout)
 	defer cancel()
 	for _, group := range addressesOf(all) {
 		var resolved []multiaddr.Multiaddr
@@ -124,7 +129,7 @@ func (d *Driver) handshakes(ctx context.Context, id idspace.ID, at []recovery.Ad
 			ctx := ctx
 			if i > 0 {
 				var stop context.CancelFunc
-				ctx, stop = context.WithTimeout(ctx, dial.MinSearchTimeout)
+				ctx, stop = context.WithTimeout(ctx, d.cfg.Dialer.ShortTimeout())
 				defer stop()
 			}
 			p, err := d.peerAt(ctx, transportsOf(a))
