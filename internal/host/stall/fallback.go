@@ -1,6 +1,7 @@
 package stall
 
 import (
+	"context"
 	"fmt"
 	"slices"
 	"strings"
@@ -123,12 +124,38 @@ func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
 		if time.Since(testedAt) < retestInterval || m.overlay.IsClient(p) {
 			continue
 		}
+		isFirstTest := testedAt.IsZero()
 		testedAt = time.Now()
 		at := m.addrsBeside(p, conns[0], multiaddr.P_UDP)
 		if works, _ := m.handshake(p, at, env.Background); works {
 			return
 		}
-		m.setInForce(f, conns[0], len(at) > 0 && !conns[0].IsClosed())
+		quicFailed := len(at) > 0 && !conns[0].IsClosed()
+		m.setInForce(f, conns[0], quicFailed)
+		if quicFailed && isFirstTest {
+			m.testSegments(conns[0])
+		}
+	}
+}
+
+// testSegments sends full segments over a TCP connection, which may have been opened before its
+// path was known to be faulty. If they do not pass and c carries only links, it is replaced: the
+// failure detector would need long to notice a loss in one direction.
+func (m *Monitor) testSegments(c network.Conn) {
+	m.mu.Lock()
+	watched := m.conns[c]
+	m.mu.Unlock()
+	if watched == nil {
+		return
+	}
+	before := watched.read()
+	ctx, cancel := context.WithTimeout(m.jobs.Context(), minTimeout+6*before.rtt)
+	defer cancel()
+	watched.probe(ctx, fillProbe) // The counters tell the result.
+	passed := watched.read().acks-before.acks >= fullPacket
+	timedOut := ctx.Err() == context.DeadlineExceeded
+	if streams, _ := m.dataStreams(watched); timedOut && !passed && streams == 0 && !c.IsClosed() {
+		m.replace(watched)
 	}
 }
 

@@ -256,3 +256,48 @@ func TestLargeProbesArePaced(t *testing.T) {
 		}
 	})
 }
+
+func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
+	for _, c := range []struct {
+		name            string
+		echoes, hasData bool
+		acked           int64
+		redials         int32
+	}{
+		{name: "working", echoes: true},
+		{name: "slow", acked: fullPacket},
+		{name: "in use", hasData: true},
+		{name: "faulty", acked: fullPacket - 1, redials: 1},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := &pair{hosts: p2ptest.NewNet(t, p2ptest.Config{}).Hosts(2)}
+			p.hosts[1].SetStreamHandler(probeProtocol, func(s network.Stream) {
+				if c.echoes {
+					io.Copy(s, s)
+				}
+			})
+			if err := p.hosts[0].Connect(t.Context(), *host.InfoFromHost(p.hosts[1])); err != nil {
+				t.Fatal(err)
+			}
+			jobs := job.NewGroup()
+			defer jobs.Stop()
+			m := NewMonitor(p.hosts[0].Network(), p, jobs)
+			tested, began := m.network.Conns()[0], time.Now()
+			m.conns[tested] = &conn{Conn: tested, owner: m.network, read: func() (now counters) {
+				if time.Now().After(began) {
+					now.acks = c.acked
+				}
+				return now
+			}}
+			if c.hasData {
+				if _, err := tested.NewStream(t.Context()); err != nil {
+					t.Fatal(err)
+				}
+			}
+			m.testSegments(tested)
+			if got := p.redials.Load(); got != c.redials || tested.IsClosed() != (c.redials > 0) {
+				t.Errorf("%s: %d redials, closed: %v", c.name, got, tested.IsClosed())
+			}
+		})
+	}
+}

@@ -45,6 +45,7 @@ const (
 	emptyProbe           // a stream is ended and reset, which flow control does not delay
 	smallProbe           // a few bytes pass in both directions
 	largeProbe           // full packets pass in both directions
+	fillProbe            // like largeProbe, but sends full packets over TCP too
 )
 
 // hasStalled probes c until it passes data or closes, or until a stall is certain.
@@ -183,7 +184,7 @@ func (c *conn) exchange(s network.Stream, size probeSize) error {
 		return err
 	}
 	err := multistream.SelectProtoOrFail(probeProtocol, s)
-	if err != nil || size == smallProbe || !c.quic { // In TCP, nothing overtakes a lost packet.
+	if err != nil || size == smallProbe || (size == largeProbe && !c.quic) { // In TCP, nothing overtakes a lost packet.
 		return err
 	}
 	echo := make([]byte, echoSize)
