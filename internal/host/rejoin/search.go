@@ -25,10 +25,8 @@ import (
 const (
 	// transportStagger is the delay between the handshakes over the transports of one address.
 	transportStagger = 250 * time.Millisecond
-	// resolveTimeout bounds the DNS lookups of one search, so that they hardly delay its other
-	// addresses. A thorough search outlasts two dead name servers, which cost five seconds each.
-	resolveTimeout         = 2 * time.Second
-	thoroughResolveTimeout = 12 * time.Second
+	// resolveTimeout bounds the DNS lookups of one search, for which the other searches wait.
+	resolveTimeout = 2 * time.Second
 )
 
 // nameOf returns the recovery.Address.Name of a, which may be nil.
@@ -70,7 +68,7 @@ func (d *Driver) search(s recovery.Search) {
 	connected := p != "" && d.cfg.Dialer.Ping(p)
 	var current []recovery.Address
 	if !connected {
-		current = d.resolve(slices.Concat(transportsOf(s.Listed...), d.knownAddrs(s.To, p)), s.Thorough)
+		current = d.resolve(slices.Concat(transportsOf(s.Listed...), d.knownAddrs(s.To, p)))
 	}
 	d.cfg.Dialer.Search(s.Search, func(ctx context.Context) (int, bool) {
 		var at []recovery.Address
@@ -95,12 +93,8 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 }
 
 // resolve returns the addresses that the host can dial, with one for each IP address of a name.
-func (d *Driver) resolve(all []multiaddr.Multiaddr, thorough bool) (current []recovery.Address) {
-	timeout := resolveTimeout
-	if thorough {
-		timeout = thoroughResolveTimeout
-	}
-	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), timeout)
+func (d *Driver) resolve(all []multiaddr.Multiaddr) (current []recovery.Address) {
+	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), resolveTimeout)
 	defer cancel()
 	for _, group := range addressesOf(all) {
 		var resolved []multiaddr.Multiaddr

@@ -30,27 +30,18 @@ type anyTransport struct{ Dialer }
 
 func (anyTransport) CanDial(multiaddr.Multiaddr) bool { return true }
 
-func TestThoroughSearchWaitsForSlowDNS(t *testing.T) {
+func TestSlowDNSHidesNoOtherAddress(t *testing.T) {
 	defer func(r *madns.Resolver) { madns.DefaultResolver = r }(madns.DefaultResolver)
 	at := []multiaddr.Multiaddr{multiaddr.StringCast("/dns4/a.example/tcp/4160"), multiaddr.StringCast("/ip4/192.0.2.2/tcp/4160")}
-	for _, c := range []struct {
-		delay    time.Duration
-		thorough bool
-		want     int
-	}{
-		{resolveTimeout - 1, false, 2},
-		{resolveTimeout + 1, false, 1},
-		{thoroughResolveTimeout - 1, true, 2},
-		{thoroughResolveTimeout + 1, true, 1},
-	} {
+	for delay, want := range map[time.Duration]int{0: 2, resolveTimeout - 1: 2, resolveTimeout + 1: 1} {
 		synctest.Test(t, func(t *testing.T) {
 			var err error
-			if madns.DefaultResolver, err = madns.NewResolver(madns.WithDefaultResolver(slowDNS{delay: c.delay})); err != nil {
+			if madns.DefaultResolver, err = madns.NewResolver(madns.WithDefaultResolver(slowDNS{delay: delay})); err != nil {
 				t.Fatal(err)
 			}
 			d := &Driver{cfg: Config{Jobs: job.NewGroup(), Dialer: anyTransport{}}}
-			if got := d.resolve(at, c.thorough); len(got) != c.want {
-				t.Errorf("%+v: %v", c, got)
+			if got := d.resolve(at); len(got) != want {
+				t.Errorf("after %v: %v", delay, got)
 			}
 		})
 	}
