@@ -152,9 +152,13 @@ func (m *Monitor) testSegments(c network.Conn) {
 	ctx, cancel := context.WithTimeout(m.jobs.Context(), minTimeout+6*before.rtt)
 	defer cancel()
 	watched.probe(ctx, fillProbe) // The counters tell the result.
-	passed := watched.read().acks-before.acks >= fullPacket
-	timedOut := ctx.Err() == context.DeadlineExceeded
-	if streams, _ := m.dataStreams(watched); timedOut && !passed && streams == 0 && !c.IsClosed() {
+	if ctx.Err() != context.DeadlineExceeded || watched.read().sent-before.sent < fullPacket {
+		return
+	}
+	reachable, _ := m.reach(watched, time.Now()) // That rules out an outage.
+	after := watched.read()
+	dropped := after.acks-before.acks < fullPacket && !after.windowFull
+	if streams, _ := m.dataStreams(watched); reachable && dropped && streams == 0 && !c.IsClosed() {
 		m.replace(watched)
 	}
 }

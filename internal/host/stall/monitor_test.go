@@ -259,15 +259,17 @@ func TestLargeProbesArePaced(t *testing.T) {
 
 func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 	for _, c := range []struct {
-		name            string
-		echoes, hasData bool
-		acked           int64
-		redials         int32
+		name                  string
+		echoes, hasData, down bool
+		sent, acked           int64
+		redials               int32
 	}{
-		{name: "working", echoes: true},
-		{name: "slow", acked: fullPacket},
-		{name: "in use", hasData: true},
-		{name: "faulty", acked: fullPacket - 1, redials: 1},
+		{name: "working", sent: echoSize, echoes: true},
+		{name: "slow", sent: echoSize, acked: fullPacket},
+		{name: "in use", sent: echoSize, hasData: true},
+		{name: "paused peer", sent: fullPacket - 1},
+		{name: "outage", sent: echoSize, down: true},
+		{name: "faulty", sent: fullPacket, acked: fullPacket - 1, redials: 1},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := &pair{hosts: p2ptest.NewNet(t, p2ptest.Config{}).Hosts(2)}
@@ -285,7 +287,7 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 			tested, began := m.network.Conns()[0], time.Now()
 			m.conns[tested] = &conn{Conn: tested, owner: m.network, read: func() (now counters) {
 				if time.Now().After(began) {
-					now.acks = c.acked
+					now.sent, now.acks = c.sent, c.acked
 				}
 				return now
 			}}
@@ -294,6 +296,7 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 					t.Fatal(err)
 				}
 			}
+			p.down.Store(c.down)
 			m.testSegments(tested)
 			if got := p.redials.Load(); got != c.redials || tested.IsClosed() != (c.redials > 0) {
 				t.Errorf("%s: %d redials, closed: %v", c.name, got, tested.IsClosed())
