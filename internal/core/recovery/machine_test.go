@@ -367,3 +367,18 @@ func TestSeedsAreBounded(t *testing.T) {
 		}
 	}
 }
+
+// A client that starts during an outage may get a newcomer as its first router.
+func TestNewcomerAsFirstRouterHidesNoOutage(t *testing.T) {
+	r := newRig(Config{})
+	r.role = Client
+	r.OnReady(r.clock)
+	r.peers.roles[idOf(1000)], r.peers.roles[idOf(1001)] = Member, Interim
+	for routers := 1; routers <= 2; routers++ {
+		r.setNeighbors(routers)
+		r.run(tick)
+	}
+	if !r.outage.isCutOff() {
+		t.Error("the newcomer counts as evidence of the regular overlay")
+	}
+}

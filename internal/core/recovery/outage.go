@@ -27,6 +27,7 @@ type outage struct {
 	search *searcher
 
 	since     mono.Time // 0 outside an outage
+	readyAt   mono.Time // when the node has last entered an overlay
 	checkFrom mono.Time // earlier checks of the contacts do not count
 	stranded  bool      // see isStranded
 	suspendAt mono.Time // when to suspend absence again
@@ -113,6 +114,7 @@ func (o *outage) onReady() {
 	if o.isCutOff() || o.since != 0 {
 		o.suspendAbsence()
 	}
+	o.readyAt = o.now
 	o.checkFrom, o.returnAt, o.stranded = o.now, 0, false // The peers must learn of a new role.
 }
 
@@ -133,7 +135,10 @@ func (o *outage) poll() {
 	switch regular := o.regular(neighbors); {
 	case !o.isCutOff() && len(regular) > 0:
 		o.since = 0
-		o.contacts.set(router, regular)
+		// A client's first router may be a newcomer, and only its next one reveal the outage.
+		if len(o.ofOverlay(neighbors)) > 0 || o.passed(o.readyAt.Add(outageTick)) {
+			o.contacts.set(router, regular)
+		}
 	case cutOff || len(o.contacts.of(local)) > 0:
 		o.step(neighbors)
 	}
