@@ -103,7 +103,8 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 		return
 	}
 	if !l.fallbackDone(e, a) {
-		if a.replies(noPointer) >= l.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
+		emptyRoots := max(a.replies(noPointer), a.directRootVotes())
+		if emptyRoots >= l.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
 			a.fallback.hurryLast(e)
 		}
 		return
@@ -144,6 +145,20 @@ func (l *Locator) fallbackDone(e env.Env, a *lookup) bool {
 func (a *lookup) fallbackVotes() (n int) {
 	for _, k := range a.fallback.keys {
 		if root := a.roots[k.salt]; k.conclusive && !(root.isSelf && root.unsure) {
+			n++
+		}
+	}
+	return n
+}
+
+// directRootVotes counts the keys whose closest known node has told the iterative lookup that it has
+// no pointer. Its routed reply comes later if the route passes a crashed node.
+func (a *lookup) directRootVotes() (n int) {
+	for _, k := range a.fallback.keys {
+		if len(k.candidates) == 0 {
+			continue
+		}
+		if c := k.contacts[k.candidates[0]]; c != nil && c.responded && !c.unsure {
 			n++
 		}
 	}

@@ -3,6 +3,7 @@ package locate
 import (
 	"math"
 	"slices"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -122,6 +123,8 @@ type iterativeQuery struct {
 	key    *keyLookup
 	to     idspace.ID
 	sent   mono.Time
+	// hurriedTo is the deadline that hurryLast has set, or zero.
+	hurriedTo mono.Time
 }
 
 // mayIterate reports whether an optional iterative lookup may start now.
@@ -196,7 +199,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 			if c.match {
 				matches++
 			}
-		case it.unresponsive[id] || (c != nil && c.timedOut) || (it.skipsFailed && it.l.hasFailed(id, now)):
+		case it.skips(id, now) || (c != nil && c.timedOut):
 			timedOut++
 			continue
 		case c == nil && k.queries < maxQueries:
@@ -227,6 +230,11 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 		it.finishKey(k, it.isMajority(responded))
 	}
 	return next, false
+}
+
+// skips reports whether the node id counts as timed out for all keys.
+func (it *iterativeLookup) skips(id idspace.ID, now mono.Time) bool {
+	return it.unresponsive[id] || (it.skipsFailed && it.l.hasFailed(id, now))
 }
 
 // finishKey marks k as done, unless the keepOpen callback prevents it. foundClosest tells whether
@@ -275,6 +283,7 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 
 // hurryLast shortens the timeout of the queries in flight to twice the round-trip time, if they are
 // all to one neighbor. Other nodes must have responded, so that congestion does not explain that.
+// The timer first expires when the response is late; see onTimer.
 func (it *iterativeLookup) hurryLast(e env.Env) {
 	var last iterativeQuery
 	var lastCall env.Call
@@ -288,8 +297,28 @@ func (it *iterativeLookup) hurryLast(e env.Env) {
 		}
 		last, lastCall = q, call
 	}
-	if rtt, linked := it.l.Links.RTT(last.to); lastCall != 0 && linked {
-		it.l.setTimer(e, timerStep, lastCall, last.sent.Add(min(max(2*rtt, links.Slack), it.l.cfg.Probe)))
+	rtt, linked := it.l.Links.RTT(last.to)
+	if lastCall == 0 || !linked || last.hurriedTo != 0 {
+		return
+	}
+	after := func(d time.Duration) mono.Time { return last.sent.Add(min(max(d, links.Slack), it.l.cfg.Probe)) }
+	last.hurriedTo = after(2 * rtt)
+	it.l.iterativeQueries[lastCall] = last
+	it.l.setTimer(e, timerStep, lastCall, after(rtt+rtt/8))
+}
+
+// querySubstitutes sends the queries that would follow a timeout of the node late. Its timeout and
+// their round trips then overlap.
+func (it *iterativeLookup) querySubstitutes(e env.Env, late idspace.ID) {
+	for _, k := range it.keys {
+		if c := k.contacts[late]; c == nil || c.responded || k.done || k.queries >= maxQueries {
+			continue
+		}
+		i := slices.IndexFunc(k.candidates, func(id idspace.ID) bool { return k.contacts[id] == nil && !it.skips(id, e.Now()) })
+		if i >= 0 {
+			k.queries++
+			it.query(e, k, k.candidates[i], k.key)
+		}
 	}
 }
 
@@ -311,6 +340,19 @@ func (q iterativeQuery) onReply(e env.Env, r *wire.Routed, m *wire.LocateReply) 
 	}
 	it.addCandidates(q.key, c.referrals)
 	it.onProgress(e)
+}
+
+// onTimer handles the expiry of the timer of q, whose number is call.
+func (q iterativeQuery) onTimer(e env.Env, call env.Call) {
+	if e.Now() >= q.hurriedTo {
+		q.onTimeout(e)
+		return
+	}
+	it := q.lookup
+	it.l.setTimer(e, timerStep, call, q.hurriedTo)
+	if it.running() && !e.Congested() {
+		it.querySubstitutes(e, q.to)
+	}
 }
 
 // onTimeout continues the lookup without the queried node. A late response is still accepted.

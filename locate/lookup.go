@@ -105,7 +105,7 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		return
 	case timerStep:
 		if q, ok := l.iterativeQueries[call]; ok {
-			q.onTimeout(e)
+			q.onTimer(e, call)
 		}
 		return
 	}

@@ -34,11 +34,11 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 
 // hasFailed reports whether id is a suspected neighbor, or one that has recently been found dead.
 func (l *Locator) hasFailed(id idspace.ID, now mono.Time) bool {
-	if _, responds := l.Links.Heard(id); responds {
-		return false
+	if _, measured := l.Links.RTT(id); measured { // A link may be reopened on hearsay.
+		_, responds := l.Links.Heard(id)
+		return !responds
 	}
-	_, linked := l.Links.RTT(id)
-	return linked || slices.ContainsFunc(l.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < l.cfg.GiveUp })
+	return slices.ContainsFunc(l.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < l.cfg.GiveUp })
 }
 
 // mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not

@@ -71,7 +71,12 @@ func TestMissIsQuickAfterCrash(t *testing.T) {
 	t.Parallel()
 	for _, trusting := range []bool{true, false} {
 		t.Run(fmt.Sprint("trusting=", trusting), func(t *testing.T) {
-			sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 100)), func(t *testing.T, seed uint64) {
+			seeds := sizetest.Search(t, 1, sizetest.Of(1, 1, 100))
+			if !trusting {
+				// The crashed member is far away (53), has a new link (167), or is on a route (313).
+				seeds = append(seeds, sizetest.Regressions[uint64](53, 167, 313)...)
+			}
+			sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 				n := newNet(t, seed)
 				n.config = func(c *node.Config) { c.Trusting = trusting }
 				n.overlay(8)
