@@ -114,7 +114,7 @@ func (m *Monitor) hasExpired(f *fallback) bool {
 func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
 	var testedAt time.Time
 	for seen := time.Now(); time.Since(seen) < reconnectTimeout && !m.hasExpired(f) && job.Sleep(m.jobs.Context(), sampleInterval); {
-		conns := slices.DeleteFunc(m.network.ConnsToPeer(p), func(c network.Conn) bool { return addrs.IsRelayed(c.RemoteMultiaddr()) })
+		conns := m.directConns(p)
 		if len(conns) == 0 || slices.ContainsFunc(conns, isQUIC) {
 			m.setInForce(f, nil, false)
 			continue
@@ -133,8 +133,19 @@ func (m *Monitor) awaitRecovery(p peer.ID, f *fallback) {
 		quicFailed := len(at) > 0 && !conns[0].IsClosed()
 		m.setInForce(f, conns[0], quicFailed)
 		if quicFailed && isFirstTest {
-			m.testSegments(conns[0])
+			m.testAllSegments(p)
 		}
+	}
+}
+
+func (m *Monitor) directConns(p peer.ID) []network.Conn {
+	return slices.DeleteFunc(m.network.ConnsToPeer(p), func(c network.Conn) bool { return addrs.IsRelayed(c.RemoteMultiaddr()) })
+}
+
+// testAllSegments tests each TCP connection to p. There are two if both ends have dialed.
+func (m *Monitor) testAllSegments(p peer.ID) {
+	for _, c := range slices.DeleteFunc(m.directConns(p), isQUIC) {
+		m.testSegments(c)
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"context"
 	"io"
 	"math/rand/v2"
+	"slices"
 	"sync/atomic"
 	"testing"
 	"testing/synctest"
@@ -32,15 +33,19 @@ type pair struct {
 	down    atomic.Bool
 	delay   atomic.Int64 // added to the latency
 	redials atomic.Int32
+
+	addrs      []multiaddr.Multiaddr // of host 1, besides that of conn
+	handshakes atomic.Int32
 }
 
 func (p *pair) LinkProtocol() protocol.ID             { return "/link" }
 func (p *pair) Knows(peer.ID) bool                    { return true }
 func (p *pair) IsClient(peer.ID) bool                 { return false }
-func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return nil }
+func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return slices.Clone(p.addrs) }
 func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }
 
 func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr, _ env.Priority) (peer.ID, time.Duration, error) {
+	p.handshakes.Add(1)
 	took := 2 * time.Duration(p.delay.Load())
 	inTime := job.Sleep(ctx, took)
 	if !inTime || p.down.Load() {
@@ -120,6 +125,48 @@ func TestStalledConnectionIsReplaced(t *testing.T) {
 					t.Errorf("%d redials, want %d; closed: %v", p.redials.Load(), c.redials, p.conn.IsClosed())
 				}
 			})
+		})
+	}
+}
+
+// A peer refuses probes while too many are open. That neither hides a stall nor proves one.
+func TestRefusedProbesAreRepeated(t *testing.T) {
+	for _, c := range []struct {
+		refusals int32
+		stalled  bool
+	}{{0, true}, {1, true}, {5, true}, {6, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPair(t, p2ptest.Config{})
+			var probes atomic.Int32
+			p.hosts[1].SetStreamHandler(probeProtocol, func(s network.Stream) {
+				if probes.Add(1) <= c.refusals {
+					s.ResetWithError(network.StreamResourceLimitExceeded)
+				}
+			})
+			watched := &conn{Conn: p.conn, quic: true, read: func() counters { return counters{} }}
+			if got := p.monitor.failsAgain(watched, 0); got != c.stalled {
+				t.Errorf("after %d refusals and %d probes, the probe has failed: %v", c.refusals, probes.Load(), got)
+			}
+		})
+	}
+}
+
+// A check of an idle TCP connection sends no QUIC handshake to a peer that is probably dead.
+func TestIdleTCPConnectionIsCheckedOverTCP(t *testing.T) {
+	for hasData, want := range map[bool]int32{false: 1, true: 2} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPair(t, p2ptest.Config{})
+			time.Sleep(time.Second)
+			ip, _ := multiaddr.SplitFirst(p.conn.RemoteMultiaddr())
+			p.addrs = []multiaddr.Multiaddr{multiaddr.StringCast(ip.String() + "/tcp/1")}
+			p.down.Store(true)
+			if hasData {
+				p.send(0, "/read", 1)
+				time.Sleep(time.Second)
+			}
+			if ok, _ := p.monitor.reach(&conn{Conn: p.conn}, time.Now()); ok || p.handshakes.Load() != want {
+				t.Errorf("data: %v; reachable: %v after %d handshakes, want %d", hasData, ok, p.handshakes.Load(), want)
+			}
 		})
 	}
 }
@@ -257,6 +304,14 @@ func TestLargeProbesArePaced(t *testing.T) {
 	})
 }
 
+// withSecondConn lists an unwatched connection before the real one.
+type withSecondConn struct{ network.Network }
+
+func (n withSecondConn) ConnsToPeer(p peer.ID) []network.Conn {
+	c := n.Network.ConnsToPeer(p)[0]
+	return []network.Conn{struct{ network.Conn }{c}, c}
+}
+
 func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 	for _, c := range []struct {
 		name                  string
@@ -285,6 +340,7 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 			defer jobs.Stop()
 			m := NewMonitor(p.hosts[0].Network(), p, jobs)
 			tested, began := m.network.Conns()[0], time.Now()
+			m.network = withSecondConn{m.network}
 			m.conns[tested] = &conn{Conn: tested, owner: m.network, read: func() (now counters) {
 				if time.Now().After(began) {
 					now.sent, now.acks = c.sent, c.acked
@@ -297,7 +353,7 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 				}
 			}
 			p.down.Store(c.down)
-			m.testSegments(tested)
+			m.testAllSegments(tested.RemotePeer())
 			if got := p.redials.Load(); got != c.redials || tested.IsClosed() != (c.redials > 0) {
 				t.Errorf("%s: %d redials, closed: %v", c.name, got, tested.IsClosed())
 			}

@@ -33,6 +33,8 @@ const (
 	minFailures = 2
 	// maxHandshakes bounds the addresses that are tried.
 	maxHandshakes = 3
+	// peerPingTimeout is how long libp2p keeps a ping open on which nothing arrives.
+	peerPingTimeout = 10 * time.Second
 	// quicIdleTimeout is the length of the outage that closes a QUIC connection.
 	quicIdleTimeout = 30 * time.Second
 )
@@ -77,7 +79,7 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 			// comes within as much time again.
 			certain = time.Now().Add(time.Since(began))
 		}
-		if !m.fails(c, largeProbe, took) {
+		if !m.failsAgain(c, took) {
 			return false
 		}
 		if reachable {
@@ -139,8 +141,28 @@ func (m *Monitor) isFlowControlled(c *conn, handshake time.Duration) bool {
 // or a local failure. handshake is how long a handshake with the peer takes, if that is known.
 func (m *Monitor) fails(c *conn, size probeSize, handshake time.Duration) bool {
 	progressed, err := m.try(c, size, handshake)
+	return isTimeout(err) && !c.IsClosed() && !progressed
+}
+
+// failsAgain is fails for a large probe that follows a failed one. The peer refuses it while the
+// earlier ones are open at its end, which says nothing about full packets.
+func (m *Monitor) failsAgain(c *conn, handshake time.Duration) bool {
+	for end := time.Now().Add(peerPingTimeout); ; {
+		progressed, err := m.try(c, largeProbe, handshake)
+		if progressed || !isRefusal(err) || time.Now().After(end) || !job.Sleep(m.jobs.Context(), minTimeout) {
+			return isTimeout(err) && !c.IsClosed() && !progressed
+		}
+	}
+}
+
+func isTimeout(err error) bool {
 	timeout, ok := errors.AsType[net.Error](err)
-	return ok && timeout.Timeout() && !c.IsClosed() && !progressed
+	return ok && timeout.Timeout()
+}
+
+func isRefusal(err error) bool {
+	reset, ok := errors.AsType[*network.StreamError](err)
+	return ok && reset.Remote && reset.ErrorCode == network.StreamResourceLimitExceeded
 }
 
 // try sends a probe with a timeout, and reports whether c has made progress meanwhile.
@@ -202,11 +224,17 @@ func (m *Monitor) reach(c *conn, stalledSince time.Time) (ok bool, took time.Dur
 		// It dials again or is reached through a relay, so any proof that it is running will do.
 		return time.Since(stalledSince) > quicIdleTimeout || !m.fails(c, smallProbe, 0), 0
 	}
-	priority := env.Background
-	if streams, _ := m.dataStreams(c); streams > 0 {
+	priority, at := env.Background, m.addrsBeside(p, c, multiaddr.P_TCP)
+	streams, _ := m.dataStreams(c)
+	if streams > 0 {
 		priority = env.Required
 	}
-	return m.handshake(p, append(m.addrsBeside(p, c, multiaddr.P_TCP), m.addrsBeside(p, c, multiaddr.P_UDP)...), priority)
+	// A silent TCP connection usually has a dead peer, to which a QUIC handshake sends 13 kB. If it
+	// carries only links, the search for that peer tries QUIC.
+	if c.quic || streams > 0 || len(at) == 0 {
+		at = append(at, m.addrsBeside(p, c, multiaddr.P_UDP)...)
+	}
+	return m.handshake(p, at, priority)
 }
 
 // addrsBeside returns the TCP or UDP addresses of p that may take the same path as c.
