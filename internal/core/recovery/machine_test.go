@@ -370,15 +370,22 @@ func TestSeedsAreBounded(t *testing.T) {
 
 // A client that starts during an outage may get a newcomer as its first router.
 func TestNewcomerAsFirstRouterHidesNoOutage(t *testing.T) {
-	r := newRig(Config{})
-	r.role = Client
-	r.OnReady(r.clock)
-	r.peers.roles[idOf(1000)], r.peers.roles[idOf(1001)] = Member, Interim
-	for routers := 1; routers <= 2; routers++ {
-		r.setNeighbors(routers)
-		r.run(tick)
-	}
-	if !r.outage.isCutOff() {
-		t.Error("the newcomer counts as evidence of the regular overlay")
+	for _, readyFirst := range []bool{true, false} {
+		r := newRig(Config{})
+		r.role, r.joining = Client, true
+		r.peers.roles[idOf(1000)], r.peers.roles[idOf(1001)] = Member, Interim
+		if !readyFirst {
+			r.setNeighbors(1)
+			r.outage.now = r.clock
+			r.outage.poll()
+		}
+		r.OnReady(r.clock)
+		for routers := 1; routers <= 2; routers++ {
+			r.setNeighbors(routers)
+			r.run(tick)
+		}
+		if !r.outage.isCutOff() {
+			t.Errorf("ready first: %v; the newcomer counts as evidence of the regular overlay", readyFirst)
+		}
 	}
 }

@@ -136,7 +136,7 @@ func (o *outage) poll() {
 	case !o.isCutOff() && len(regular) > 0:
 		o.since = 0
 		// A client's first router may be a newcomer, and only its next one reveal the outage.
-		if len(o.ofOverlay(neighbors)) > 0 || o.passed(o.readyAt.Add(outageTick)) {
+		if len(o.ofOverlay(neighbors)) > 0 || (o.joined && o.passed(o.readyAt.Add(outageTick))) {
 			o.contacts.set(router, regular)
 		}
 	case cutOff || len(o.contacts.of(local)) > 0:
