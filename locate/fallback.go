@@ -151,8 +151,8 @@ func (a *lookup) fallbackVotes() (n int) {
 	return n
 }
 
-// directRootVotes counts the keys whose closest known node has told the iterative lookup that it has
-// no pointer. Its routed reply comes later if the route passes a crashed node.
+// directRootVotes counts the keys whose closest known node has told the iterative lookup that it
+// has no pointer. Its routed reply comes later if the route passes a crashed node.
 func (a *lookup) directRootVotes() (n int) {
 	for _, k := range a.fallback.keys {
 		if len(k.candidates) == 0 {

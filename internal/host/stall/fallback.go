@@ -159,17 +159,21 @@ func (m *Monitor) testSegments(c network.Conn) {
 	if watched == nil {
 		return
 	}
-	before := watched.read()
+	began, before := time.Now(), watched.read()
 	ctx, cancel := context.WithTimeout(m.jobs.Context(), minTimeout+6*before.rtt)
 	defer cancel()
 	watched.probe(ctx, fillProbe) // The counters tell the result.
 	if ctx.Err() != context.DeadlineExceeded || watched.read().sent-before.sent < fullPacket {
 		return
 	}
-	reachable, _ := m.reach(watched, time.Now()) // That rules out an outage.
+	// A handshake rules out an outage, unless that has just ended; see hasStalled.
+	reachable, _ := m.reach(watched, time.Now())
+	if !reachable || !job.Sleep(m.jobs.Context(), time.Since(began)) {
+		return
+	}
 	after := watched.read()
 	dropped := after.acks-before.acks < fullPacket && !after.windowFull
-	if streams, _ := m.dataStreams(watched); reachable && dropped && streams == 0 && !c.IsClosed() {
+	if streams, _ := m.dataStreams(watched); dropped && streams == 0 && !c.IsClosed() {
 		m.replace(watched)
 	}
 }

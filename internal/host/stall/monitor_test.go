@@ -134,18 +134,22 @@ func TestRefusedProbesAreRepeated(t *testing.T) {
 	for _, c := range []struct {
 		refusals int32
 		stalled  bool
-	}{{0, true}, {1, true}, {5, true}, {6, false}} {
+	}{{0, true}, {1, true}, {maxRefusals, true}, {maxRefusals + 1, false}} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPair(t, p2ptest.Config{})
-			var probes atomic.Int32
+			var large atomic.Int32
 			p.hosts[1].SetStreamHandler(probeProtocol, func(s network.Stream) {
-				if probes.Add(1) <= c.refusals {
-					s.ResetWithError(network.StreamResourceLimitExceeded)
+				if _, err := s.Read(make([]byte, 1)); err == nil {
+					if n := large.Add(1); n == 1 || n > 1+c.refusals {
+						io.Copy(io.Discard, s)
+					}
 				}
+				s.ResetWithError(network.StreamResourceLimitExceeded)
 			})
-			watched := &conn{Conn: p.conn, quic: true, read: func() counters { return counters{} }}
-			if got := p.monitor.failsAgain(watched, 0); got != c.stalled {
-				t.Errorf("after %d refusals and %d probes, the probe has failed: %v", c.refusals, probes.Load(), got)
+			watched := &conn{Conn: p.conn, quic: true, read: quicCounters(p.conn)}
+			m := NewMonitor(p.monitor.network, p, p.monitor.jobs) // It starts no checks of its own.
+			if got := m.hasStalled(watched, largeProbe); got != c.stalled {
+				t.Errorf("after %d refusals and %d probes, stalled: %v", c.refusals, large.Load(), got)
 			}
 		})
 	}
@@ -317,10 +321,12 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 		name                  string
 		echoes, hasData, down bool
 		sent, acked           int64
+		ackedAfter            time.Duration
 		redials               int32
 	}{
 		{name: "working", sent: echoSize, echoes: true},
 		{name: "slow", sent: echoSize, acked: fullPacket},
+		{name: "short outage", sent: echoSize, acked: echoSize, ackedAfter: 3 * minTimeout / 2},
 		{name: "in use", sent: echoSize, hasData: true},
 		{name: "paused peer", sent: fullPacket - 1},
 		{name: "outage", sent: echoSize, down: true},
@@ -343,7 +349,10 @@ func TestConnectionThatDropsFullSegmentsIsReplaced(t *testing.T) {
 			m.network = withSecondConn{m.network}
 			m.conns[tested] = &conn{Conn: tested, owner: m.network, read: func() (now counters) {
 				if time.Now().After(began) {
-					now.sent, now.acks = c.sent, c.acked
+					now.sent = c.sent
+				}
+				if time.Since(began) > c.ackedAfter {
+					now.acks = c.acked
 				}
 				return now
 			}}

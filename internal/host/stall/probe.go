@@ -33,8 +33,8 @@ const (
 	minFailures = 2
 	// maxHandshakes bounds the addresses that are tried.
 	maxHandshakes = 3
-	// peerPingTimeout is how long libp2p keeps a ping open on which nothing arrives.
-	peerPingTimeout = 10 * time.Second
+	// maxRefusals lets a check outlast the 10 s for which libp2p keeps a silent ping open.
+	maxRefusals = 5
 	// quicIdleTimeout is the length of the outage that closes a QUIC connection.
 	quicIdleTimeout = 30 * time.Second
 )
@@ -63,10 +63,12 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 	m.Suspect(c.node()) // Its other connections take the same path.
 	var (
 		failures int
+		refusals int
+		refused  bool // the last probe
 		certain  time.Time
 		previous time.Duration
 	)
-	for failures < minFailures || time.Now().Before(certain) {
+	for refused || failures < minFailures || time.Now().Before(certain) {
 		reachable, took := m.reach(c, began)
 		if streams, _ := m.dataStreams(c); !reachable && streams == 0 && m.Congested() {
 			return false // Further probes would add to the load.
@@ -79,7 +81,13 @@ func (m *Monitor) hasStalled(c *conn, size probeSize) bool {
 			// comes within as much time again.
 			certain = time.Now().Add(time.Since(began))
 		}
-		if !m.failsAgain(c, took) {
+		progressed, err := m.try(c, largeProbe, took)
+		refused = c.isRefusal(progressed, err)
+		if refused && refusals < maxRefusals && job.Sleep(m.jobs.Context(), minTimeout) {
+			refusals++
+			continue
+		}
+		if !c.isFailure(progressed, err) {
 			return false
 		}
 		if reachable {
@@ -140,29 +148,20 @@ func (m *Monitor) isFlowControlled(c *conn, handshake time.Duration) bool {
 // fails reports whether a probe times out while c makes no progress. Any other error is a response
 // or a local failure. handshake is how long a handshake with the peer takes, if that is known.
 func (m *Monitor) fails(c *conn, size probeSize, handshake time.Duration) bool {
-	progressed, err := m.try(c, size, handshake)
-	return isTimeout(err) && !c.IsClosed() && !progressed
+	return c.isFailure(m.try(c, size, handshake))
 }
 
-// failsAgain is fails for a large probe that follows a failed one. The peer refuses it while the
-// earlier ones are open at its end, which says nothing about full packets.
-func (m *Monitor) failsAgain(c *conn, handshake time.Duration) bool {
-	for end := time.Now().Add(peerPingTimeout); ; {
-		progressed, err := m.try(c, largeProbe, handshake)
-		if progressed || !isRefusal(err) || time.Now().After(end) || !job.Sleep(m.jobs.Context(), minTimeout) {
-			return isTimeout(err) && !c.IsClosed() && !progressed
-		}
-	}
-}
-
-func isTimeout(err error) bool {
+// isFailure classifies the result of try; see fails.
+func (c *conn) isFailure(progressed bool, err error) bool {
 	timeout, ok := errors.AsType[net.Error](err)
-	return ok && timeout.Timeout()
+	return ok && timeout.Timeout() && !c.IsClosed() && !progressed
 }
 
-func isRefusal(err error) bool {
+// isRefusal reports whether the peer has refused a probe, as it does while earlier ones are open at
+// its end. Over QUIC, that says nothing about full packets.
+func (c *conn) isRefusal(progressed bool, err error) bool {
 	reset, ok := errors.AsType[*network.StreamError](err)
-	return ok && reset.Remote && reset.ErrorCode == network.StreamResourceLimitExceeded
+	return c.quic && !progressed && ok && reset.Remote && reset.ErrorCode == network.StreamResourceLimitExceeded
 }
 
 // try sends a probe with a timeout, and reports whether c has made progress meanwhile.
