@@ -268,7 +268,8 @@ func TestOverlayRespectsLinkLimit(t *testing.T) {
 		size := sizetest.Of(16, 32, 100)
 		_, o := simulated(t, size, cfg)
 		time.Sleep(time.Minute)
-		exercise(o, size, size/2, 2)
+		objects := size / 2
+		exerciseWithAudits(o, size, objects, 2, uint64(objects/50)) // The overlay is open.
 		most := 0
 		for _, n := range o.Nodes {
 			s := n.Status()
