@@ -126,6 +126,10 @@ func (f *failedHosts) add(ctx context.Context, id tapestry.ID, confirmed bool) {
 
 func (f *failedHosts) probe(ctx context.Context, h *failedHost) {
 	defer f.removeFunc(func(other *failedHost) bool { return other == h })
+	// The overlay has just confirmed the failure with probes of its own, and is busy with the repair.
+	if h.confirmed.Load() && !job.Sleep(ctx, failedProbePause) {
+		return
+	}
 	for attempt := 0; job.Sleep(ctx, failedHostProbes.Delay(attempt)) && f.expected(h); attempt++ {
 		select {
 		case f.turn <- struct{}{}:

@@ -14,10 +14,11 @@ import (
 
 func TestFailedHosts(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
-		var alive sync.Map
+		var alive, probed sync.Map
 		var probes atomic.Int64
 		f := &failedHosts{turn: make(chan struct{}, 1), name: tapestry.ID.Short, responds: func(_ context.Context, id tapestry.ID) bool {
 			probes.Add(1)
+			probed.Store(id, true)
 			_, ok := alive.Load(id)
 			return ok
 		}}
@@ -46,7 +47,10 @@ func TestFailedHosts(t *testing.T) {
 		f.add(t.Context(), revoked, true)
 		f.add(t.Context(), reinstalled, true)
 		expect(0, dead)
-		expect(failedHostProbes.Min+failedProbePause, dead, cutOffAndDead)
+		expect(failedProbePause, dead, cutOffAndDead)
+		if _, ok := probed.Load(dead); ok {
+			t.Error("a host was probed right after its failure was confirmed")
+		}
 
 		f.remove(dead) // It rejoins, and fails again before its prober has ended.
 		f.add(t.Context(), dead, true)
