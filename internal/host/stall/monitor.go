@@ -8,7 +8,8 @@
 //	probe.go       probes keep failing while new handshakes with the peer succeed
 //	fallback.go    the connection is closed, and the peer is dialed again
 //
-// The same counters show when the host's link is congested (congestion.go).
+// The same counters show when the host's link is congested (congestion.go), and when a connection
+// keeps retransmitting data that has arrived (spurious.go).
 // See docs/adr/0076-stalled-connections.md.
 package stall
 
@@ -79,6 +80,8 @@ type conn struct {
 	quic      bool
 	read      func() counters
 	delegator atomic.Pointer[peer.ID] // see Monitor.Delegated
+
+	resampledAcks atomic.Int64 // the value of counters.acks at the last resampleRTT
 
 	// The following fields are guarded by Monitor.mu.
 	suspicion
@@ -194,6 +197,7 @@ func (m *Monitor) sample() bool {
 		now := c.read()
 		if c.quic {
 			count.add(c.last, now)
+			m.endLoop(c, now)
 		}
 		if now != c.last || c.streams > 0 { // A stream cannot begin without a packet.
 			var newest time.Time

@@ -1,0 +1,116 @@
+package stall
+
+import (
+	"fmt"
+	"io"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/quic-go/quic-go"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+// keepAlive bounds the bytes of one keep-alive and of the acknowledgement of the peer's.
+const keepAlive = 100
+
+// Both hosts send one message just as the RTT rises. Up to an RTT of a second, one monitor is
+// enough. Far above it, a peer without one stays in a slower loop of its own.
+func TestSpuriousRetransmissionsEnd(t *testing.T) {
+	for _, rtt := range []time.Duration{200 * time.Millisecond, time.Second, maxResampleTime - time.Second/10} {
+		t.Run(fmt.Sprint(rtt), func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				p := newPair(t, p2ptest.Config{})
+				if rtt > time.Second {
+					NewMonitor(p.hosts[1].Network(), p, p.monitor.jobs).Start()
+				}
+				accepted := make(chan network.Stream, 1)
+				p.hosts[1].SetStreamHandler(p.LinkProtocol(), func(s network.Stream) {
+					accepted <- s
+					io.Copy(io.Discard, s)
+				})
+				one, err := p.hosts[0].NewStream(t.Context(), p.hosts[1].ID(), p.LinkProtocol())
+				if err != nil {
+					t.Fatal(err)
+				}
+				one.Write([]byte{0})
+				other := <-accepted
+				exchange := func(size int) {
+					one.Write(make([]byte, size))
+					other.Write(make([]byte, size))
+				}
+				for range 30 { // The estimates of the RTT settle.
+					exchange(1)
+					time.Sleep(100 * time.Millisecond)
+				}
+				p.delay.Store(int64(rtt / 2))
+				exchange(500)
+				time.Sleep(3*sampleInterval + 6*rtt) // The peer still needs its own backoff.
+				read := quicCounters(p.conn)
+				before := read()
+				time.Sleep(5 * time.Second)
+				if sent := read().sent - before.sent; sent > keepAlive {
+					t.Errorf("the idle connection has sent %d bytes", sent)
+				}
+			})
+		})
+	}
+}
+
+func TestLoopNeedsDataRepliesAndNoRTTSample(t *testing.T) {
+	for now, want := range map[counters]bool{
+		{}: false,
+		{sent: fullPacket, packetsReceived: minLoopPackets}:          true,
+		{sent: fullPacket - 1, packetsReceived: minLoopPackets}:      false,
+		{sent: fullPacket, packetsReceived: minLoopPackets - 1}:      false,
+		{sent: fullPacket, packetsReceived: minLoopPackets, acks: 1}: false,
+	} {
+		if got := isLooping(counters{}, now); got != want {
+			t.Errorf("%+v: got %v", now, got)
+		}
+	}
+}
+
+// The counters of a working connection can look like those of a loop.
+func TestDatagramsAreBounded(t *testing.T) {
+	for name, c := range map[string]struct {
+		heardFor, lasts time.Duration
+	}{
+		"constant RTT": {time.Hour, maxResampleTime},
+		"silent peer":  {sampleInterval, sampleInterval},
+	} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPair(t, p2ptest.Config{})
+			var q *quic.Conn
+			for len(p.hosts[1].Network().Conns()) == 0 {
+				time.Sleep(time.Second)
+			}
+			p.hosts[1].Network().Conns()[0].As(&q)
+			var received atomic.Int64
+			go func() {
+				for _, err := q.ReceiveDatagram(t.Context()); err == nil; _, err = q.ReceiveDatagram(t.Context()) {
+					received.Add(1)
+				}
+			}()
+			p.monitor.jobs.Stop()
+			jobs := job.NewGroup()
+			defer jobs.Stop()
+			m, began := NewMonitor(p.monitor.network, p, jobs), time.Now()
+			m.conns[p.conn] = &conn{Conn: p.conn, quic: true, suspicion: suspicion{last: counters{acks: 1}}, read: func() counters {
+				elapsed := min(time.Since(began), c.heardFor).Milliseconds()
+				return counters{sent: 2 * elapsed, packetsReceived: elapsed, acks: 1}
+			}}
+			for range 30 {
+				time.Sleep(sampleInterval)
+				m.sample()
+			}
+			if got, want := received.Load(), int64(c.lasts/datagramSlack); got != want {
+				t.Errorf("%s: %d datagrams, want %d", name, got, want)
+			}
+		})
+	}
+}
