@@ -25,7 +25,7 @@ import (
 // certificate is valid from one hour before the host starts. If the clock is ahead at startup and
 // corrected later, peers reject the certificate until the host restarts. To avoid that, QUIC uses
 // the template from certificate, and TCP prefers Noise, which has no certificates. With a swarm
-// key, only TCP is available.
+// key, only TCP is available. QUIC packets have a fixed size; see newQUIC.
 func Option(hasSwarmKey bool) (libp2p.Option, error) {
 	security := libp2p.ChainOptions(libp2p.Security(noise.ID, noise.New), libp2p.Security(libp2ptls.ID, bulk.NewTLS))
 	if hasSwarmKey {
@@ -39,7 +39,7 @@ func Option(hasSwarmKey bool) (libp2p.Option, error) {
 		security,
 		libp2p.DefaultMuxers, libp2p.Muxer(bulk.MuxerID, bulk.Muxer()), libp2p.Muxer(bulk.SingleID, bulk.Single{}),
 		libp2p.Transport(stall.NewTCP),
-		libp2p.Transport(libp2pquic.NewTransport, libp2pquic.WithTLSIdentityOption(libp2ptls.WithCertTemplate(template))),
+		libp2p.Transport(newQUIC, libp2pquic.WithTLSIdentityOption(libp2ptls.WithCertTemplate(template))),
 		libp2p.Transport(websocket.New),
 		libp2p.Transport(libp2pwebtransport.New),
 		libp2p.Transport(libp2pwebrtc.New),

@@ -37,21 +37,22 @@ func TestCertificateIsClockIndependent(t *testing.T) {
 	})
 }
 
-func TestTransportsConnect(t *testing.T) {
-	open := func(listen string) host.Host {
-		option, err := Option(false)
-		if err != nil {
-			t.Fatal(err)
-		}
-		h, err := libp2p.New(option, libp2p.ListenAddrStrings(listen))
-		if err != nil {
-			t.Fatal(err)
-		}
-		t.Cleanup(func() { h.Close() })
-		return h
+func newHost(t *testing.T, listen string) host.Host {
+	option, err := Option(false)
+	if err != nil {
+		t.Fatal(err)
 	}
+	h, err := libp2p.New(option, libp2p.ListenAddrStrings(listen))
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { h.Close() })
+	return h
+}
+
+func TestTransportsConnect(t *testing.T) {
 	for _, listen := range []string{"/ip4/127.0.0.1/tcp/0", "/ip4/127.0.0.1/udp/0/quic-v1", "/ip4/127.0.0.1/tcp/0/ws"} {
-		one, other := open(listen), open(listen)
+		one, other := newHost(t, listen), newHost(t, listen)
 		if err := one.Connect(t.Context(), peer.AddrInfo{ID: other.ID(), Addrs: other.Addrs()}); err != nil {
 			t.Errorf("%s: %v", listen, err)
 		}
