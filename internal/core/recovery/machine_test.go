@@ -368,24 +368,26 @@ func TestSeedsAreBounded(t *testing.T) {
 	}
 }
 
-// A client that starts during an outage may get a newcomer as its first router.
+// A client that starts during an outage may get a newcomer as its first router. If no second one
+// follows, the first is all that it knows of the overlay.
 func TestNewcomerAsFirstRouterHidesNoOutage(t *testing.T) {
 	for _, readyFirst := range []bool{true, false} {
-		r := newRig(Config{})
-		r.role, r.joining = Client, true
-		r.peers.roles[idOf(1000)], r.peers.roles[idOf(1001)] = Member, Interim
-		if !readyFirst {
+		for _, secondAfter := range []time.Duration{0, tick, outageTick + tick, maxRouterWait, maxRouterWait + tick} {
+			r := newRig(Config{})
+			r.role, r.joining = Client, true
+			r.peers.roles[idOf(1000)], r.peers.roles[idOf(1001)] = Member, Interim
 			r.setNeighbors(1)
-			r.outage.now = r.clock
-			r.outage.poll()
-		}
-		r.OnReady(r.clock)
-		for routers := 1; routers <= 2; routers++ {
-			r.setNeighbors(routers)
+			if !readyFirst {
+				r.outage.now = r.clock
+				r.outage.poll()
+			}
+			r.OnReady(r.clock)
+			r.run(secondAfter)
+			r.setNeighbors(2)
 			r.run(tick)
-		}
-		if !r.outage.isCutOff() {
-			t.Errorf("ready first: %v; the newcomer counts as evidence of the regular overlay", readyFirst)
+			if got, want := r.outage.isCutOff(), secondAfter <= maxRouterWait; got != want {
+				t.Errorf("ready first: %v; second router after %v; cut off: %v", readyFirst, secondAfter, got)
+			}
 		}
 	}
 }

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -16,6 +17,8 @@ const (
 	// within these bounds.
 	minCheckInterval = time.Second
 	maxCheckInterval = 30 * time.Second
+	// maxRouterWait is how long a client's second router may take: a dial that fails, and another.
+	maxRouterWait = 2 * dial.Timeout
 )
 
 // An outage lasts for as long as a client has no regular member as a router. Clients that reach no
@@ -135,8 +138,7 @@ func (o *outage) poll() {
 	switch regular := o.regular(neighbors); {
 	case !o.isCutOff() && len(regular) > 0:
 		o.since = 0
-		// A client's first router may be a newcomer, and only its next one reveal the outage.
-		if len(o.ofOverlay(neighbors)) > 0 || (o.joined && o.passed(o.readyAt.Add(outageTick))) {
+		if len(o.ofOverlay(neighbors)) > 0 || o.hasAllRouters(len(neighbors)) {
 			o.contacts.set(router, regular)
 		}
 	case cutOff || len(o.contacts.of(local)) > 0:
@@ -145,6 +147,16 @@ func (o *outage) poll() {
 	if cutOff && o.now >= o.suspendAt {
 		o.suspendAbsence()
 	}
+}
+
+// hasAllRouters reports whether a client has had the time to find its routers. The first may have
+// joined during an outage, which only a later one reveals by being an interim member.
+func (o *outage) hasAllRouters(count int) bool {
+	wait := outageTick
+	if count < 2 {
+		wait = maxRouterWait
+	}
+	return o.joined && o.passed(o.readyAt.Add(wait))
 }
 
 func (o *outage) begin() {
