@@ -105,7 +105,7 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 	if !l.fallbackDone(e, a) {
 		emptyRoots := max(a.replies(noPointer), a.directRootVotes())
 		if emptyRoots >= l.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
-			a.fallback.hurryLast(e)
+			a.fallback.shortenLastTimeout(e)
 		}
 		return
 	}

@@ -123,8 +123,8 @@ type iterativeQuery struct {
 	key    *keyLookup
 	to     idspace.ID
 	sent   mono.Time
-	// hurriedTo is the deadline that hurryLast has set, or zero.
-	hurriedTo mono.Time
+	// shortDeadline is the deadline that shortenLastTimeout has set, or zero.
+	shortDeadline mono.Time
 }
 
 // mayIterate reports whether an optional iterative lookup may start now.
@@ -281,10 +281,10 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 	l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
 }
 
-// hurryLast shortens the timeout of the queries in flight to twice the round-trip time, if they are
-// all to one neighbor. Other nodes must have responded, so that congestion does not explain that.
-// The timer first expires when the response is late; see onTimer.
-func (it *iterativeLookup) hurryLast(e env.Env) {
+// shortenLastTimeout lets the queries in flight time out after twice the round-trip time, if all of
+// them are to one neighbor. Other nodes must have responded, which rules out congestion. The timer
+// first expires after 9/8 of the round-trip time, for querySubstitutes.
+func (it *iterativeLookup) shortenLastTimeout(e env.Env) {
 	var last iterativeQuery
 	var lastCall env.Call
 	for _, call := range it.calls {
@@ -298,17 +298,17 @@ func (it *iterativeLookup) hurryLast(e env.Env) {
 		last, lastCall = q, call
 	}
 	rtt, linked := it.l.Links.RTT(last.to)
-	if lastCall == 0 || !linked || last.hurriedTo != 0 {
+	if lastCall == 0 || !linked || last.shortDeadline != 0 {
 		return
 	}
 	after := func(d time.Duration) mono.Time { return last.sent.Add(min(max(d, links.Slack), it.l.cfg.Probe)) }
-	last.hurriedTo = after(2 * rtt)
+	last.shortDeadline = after(2 * rtt)
 	it.l.iterativeQueries[lastCall] = last
 	it.l.setTimer(e, timerStep, lastCall, after(rtt+rtt/8))
 }
 
-// querySubstitutes sends the queries that would follow a timeout of the node late. Its timeout and
-// their round trips then overlap.
+// querySubstitutes queries the next candidate of each key that waits for the node late. If that
+// node then times out, the responses of its substitutes are already on their way.
 func (it *iterativeLookup) querySubstitutes(e env.Env, late idspace.ID) {
 	for _, k := range it.keys {
 		if c := k.contacts[late]; c == nil || c.responded || k.done || k.queries >= maxQueries {
@@ -344,12 +344,12 @@ func (q iterativeQuery) onReply(e env.Env, r *wire.Routed, m *wire.LocateReply) 
 
 // onTimer handles the expiry of the timer of q, whose number is call.
 func (q iterativeQuery) onTimer(e env.Env, call env.Call) {
-	if e.Now() >= q.hurriedTo {
+	if e.Now() >= q.shortDeadline {
 		q.onTimeout(e)
 		return
 	}
 	it := q.lookup
-	it.l.setTimer(e, timerStep, call, q.hurriedTo)
+	it.l.setTimer(e, timerStep, call, q.shortDeadline)
 	if it.running() && !e.Congested() {
 		it.querySubstitutes(e, q.to)
 	}

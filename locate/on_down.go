@@ -34,7 +34,8 @@ func (l *Locator) OnDown(e env.Env, d *env.Down) {
 
 // hasFailed reports whether id is a suspected neighbor, or one that has recently been found dead.
 func (l *Locator) hasFailed(id idspace.ID, now mono.Time) bool {
-	if _, measured := l.Links.RTT(id); measured { // A link may be reopened on hearsay.
+	// A link without an RTT proves nothing, because a second-hand record may have reopened it.
+	if _, measured := l.Links.RTT(id); measured {
 		_, responds := l.Links.Heard(id)
 		return !responds
 	}
