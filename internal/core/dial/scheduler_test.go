@@ -53,25 +53,6 @@ func TestWindowAdapts(t *testing.T) {
 	}
 }
 
-func TestAnnouncedDialsGoOneAtATime(t *testing.T) {
-	// Prompt handshakes follow each other, and one with a dead host holds the others back briefly.
-	for took, gap := range map[time.Duration]time.Duration{time.Millisecond: time.Millisecond, Timeout: minOverdue} {
-		s := newScheduler(1)
-		for i := range 4 {
-			s.Request(start, idOf(i), env.Announced)
-		}
-		all, _ := run(s, start, start.Add(time.Minute), took, Connected)
-		if len(all) != 4 {
-			t.Fatalf("%d dials have started", len(all))
-		}
-		for i, d := range all {
-			if got := d.since.Sub(start); got != time.Duration(i)*gap {
-				t.Errorf("handshakes of %v: dial %d starts after %v", took, i, got)
-			}
-		}
-	}
-}
-
 func TestAwaitedDialGoesFirst(t *testing.T) {
 	s := newScheduler(1)
 	var last *Dial

@@ -82,9 +82,6 @@ func (w *handshakeWindow) begin(d *Dial) { w.inFlight, w.beganAt = append(w.inFl
 // handshake, because a burst overflows a short queue.
 func (w *handshakeWindow) opensAt(now mono.Time, p env.Priority) (at mono.Time) {
 	size, count := int(w.size.Size()), len(w.inFlight)
-	if p == env.Announced { // Its target serves a crowd, and the window may date from a faster link.
-		size = 1
-	}
 	if p == env.Awaited {
 		size += min(size, awaitedHeadroom)
 	} else if count > 0 {
