@@ -17,7 +17,7 @@ const (
 	// within these bounds.
 	minCheckInterval = time.Second
 	maxCheckInterval = 30 * time.Second
-	// maxRouterWait is how long a client's second router may take: a dial that fails, and another.
+	// maxRouterWait is how long a client's second router may take: two dials with the default timeout.
 	maxRouterWait = 2 * dial.Timeout
 )
 

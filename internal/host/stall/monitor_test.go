@@ -31,6 +31,7 @@ type pair struct {
 	conn    network.Conn
 	monitor *Monitor
 	down    atomic.Bool
+	unknown atomic.Bool  // the hosts lack each other's records
 	delay   atomic.Int64 // added to the latency
 	redials atomic.Int32
 
@@ -39,7 +40,7 @@ type pair struct {
 }
 
 func (p *pair) LinkProtocol() protocol.ID             { return "/link" }
-func (p *pair) Knows(peer.ID) bool                    { return true }
+func (p *pair) Knows(peer.ID) bool                    { return !p.unknown.Load() }
 func (p *pair) IsClient(peer.ID) bool                 { return false }
 func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return slices.Clone(p.addrs) }
 func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }

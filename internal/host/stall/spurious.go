@@ -13,7 +13,7 @@ const (
 	minLoopPackets = 6
 	// datagramSlack is added to the RTT between two datagrams. quic-go's PTO adds at least 25 ms.
 	datagramSlack = 20 * time.Millisecond
-	// maxResampleTime is the highest RTT that resampleRTT waits for. No dial works with more.
+	// maxResampleTime bounds one attempt. It equals the default timeout of a dial.
 	maxResampleTime = 5 * time.Second
 )
 
@@ -43,7 +43,11 @@ func (m *Monitor) endLoop(c *conn, now counters) {
 func (m *Monitor) resampleRTT(c *conn, last counters) {
 	var q *quic.Conn
 	isPlainQUIC := c.ConnState().Transport == "quic-v1" // WebTransport's datagrams need a header.
-	if !isPlainQUIC || !c.As(&q) || !m.overlay.Knows(c.node()) {
+	if !isPlainQUIC || !c.As(&q) {
+		return
+	}
+	if !m.overlay.Knows(c.node()) {
+		c.resampledAcks.Store(0) // Its record may still arrive.
 		return
 	}
 	began, heardAt := time.Now(), time.Now()

@@ -78,10 +78,12 @@ func TestLoopNeedsDataRepliesAndNoRTTSample(t *testing.T) {
 // The counters of a working connection can look like those of a loop.
 func TestDatagramsAreBounded(t *testing.T) {
 	for name, c := range map[string]struct {
-		heardFor, lasts time.Duration
+		knownAfter, heardFor, lasts time.Duration
 	}{
-		"constant RTT": {time.Hour, maxResampleTime},
-		"silent peer":  {sampleInterval, sampleInterval},
+		"constant RTT": {0, time.Hour, maxResampleTime},
+		"silent peer":  {0, sampleInterval, sampleInterval},
+		"late record":  {3 * sampleInterval, time.Hour, maxResampleTime},
+		"other peer":   {time.Hour, time.Hour, 0},
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPair(t, p2ptest.Config{})
@@ -106,6 +108,7 @@ func TestDatagramsAreBounded(t *testing.T) {
 			}}
 			for range 30 {
 				time.Sleep(sampleInterval)
+				p.unknown.Store(time.Since(began) < c.knownAfter)
 				m.sample()
 			}
 			if got, want := received.Load(), int64(c.lasts/datagramSlack); got != want {
