@@ -97,7 +97,7 @@ func routes(m control.Machine, conditions []health.Condition) (all []Finding) {
 	case len(all) > 0, slices.ContainsFunc(conditions, func(c health.Condition) bool { return c.Kind == stall.ConditionKind }):
 		return all
 	case len(m.Routes) == 0:
-		return []Finding{{Check: check, State: OK, Text: "no seed has only a QUIC address"}}
+		return []Finding{{Check: check, State: OK, Text: "no seed with a peer ID has only a QUIC address"}}
 	}
 	return []Finding{{Check: check, State: OK, Text: "QUIC packets fit the path to " + count(len(m.Routes), "seed")}}
 }

@@ -66,7 +66,7 @@ func paths(s tapestry.Status) []Finding {
 		return []Finding{{Check: check, State: Warning, Text: text + "; no router serves as a relay, so nodes behind other NATs " +
 			"cannot fetch from this one: update tapestry at the routers"}}
 	case strings.Contains(text, "relayed"):
-		text += "; hole punching fails if a NAT changes ports, or if the hosts have no IP version in common"
+		text += "; a direct connection fails if a firewall blocks it, a NAT changes ports, or the hosts have no IP version in common"
 	}
 	return []Finding{{Check: check, State: OK, Text: text}}
 }
