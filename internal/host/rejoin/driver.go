@@ -27,6 +27,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
+	madns "github.com/multiformats/go-multiaddr-dns"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
@@ -112,6 +113,7 @@ type Driver struct {
 	unsettled  atomic.Bool
 	lacksSeeds atomic.Bool
 	lastAddrs  lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
+	resolver   *resolver
 
 	// These belong to the goroutine of Run.
 	abort      context.CancelFunc // cancels the operation in flight
@@ -136,6 +138,7 @@ const maxLastAddrs = 1024
 func New(cfg Config) *Driver {
 	d := &Driver{cfg: cfg, wake: job.NewSignal(), polled: make(chan struct{}), source: cfg.Source, stopLookup: func() {}}
 	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs) // fails only for a size below 1
+	d.resolver = newResolver(cfg.Jobs, madns.DefaultResolver)
 	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.setLocalPeers()

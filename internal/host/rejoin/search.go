@@ -12,7 +12,6 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
-	madns "github.com/multiformats/go-multiaddr-dns"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
@@ -22,12 +21,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-const (
-	// transportStagger is the delay between the handshakes over the transports of one address.
-	transportStagger = 250 * time.Millisecond
-	// resolveTimeout bounds the DNS lookups of one search, for which the other searches wait.
-	resolveTimeout = 2 * time.Second
-)
+// transportStagger is the delay between the handshakes over the transports of one address.
+const transportStagger = 250 * time.Millisecond
 
 // nameOf returns the recovery.Address.Name of a, which may be nil.
 func nameOf(a multiaddr.Multiaddr) string { return cmp.Or(addrs.Short(a), a.String()) }
@@ -94,13 +89,12 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 
 // resolve returns the addresses that the host can dial, with one for each IP address of a name.
 func (d *Driver) resolve(all []multiaddr.Multiaddr) (current []recovery.Address) {
-	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), resolveTimeout)
-	defer cancel()
-	for _, group := range addressesOf(all) {
+	groups := addressesOf(all)
+	d.resolver.refresh(transportsOf(groups...))
+	for _, group := range groups {
 		var resolved []multiaddr.Multiaddr
 		for _, a := range transportsOf(group) {
-			ips, _ := madns.DefaultResolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
-			resolved = append(resolved, ips...)
+			resolved = append(resolved, d.resolver.latest(a)...)
 		}
 		for _, a := range addressesOf(slices.DeleteFunc(resolved, func(a multiaddr.Multiaddr) bool { return !d.cfg.Dialer.CanDial(a) })) {
 			if a.Name != group.Name {
