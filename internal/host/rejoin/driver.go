@@ -113,7 +113,7 @@ type Driver struct {
 	unsettled  atomic.Bool
 	lacksSeeds atomic.Bool
 	lastAddrs  lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
-	resolver   *resolver
+	resolver   *madns.Resolver
 
 	// These belong to the goroutine of Run.
 	abort      context.CancelFunc // cancels the operation in flight
@@ -137,8 +137,8 @@ const maxLastAddrs = 1024
 // New returns a Driver. It does nothing before Run.
 func New(cfg Config) *Driver {
 	d := &Driver{cfg: cfg, wake: job.NewSignal(), polled: make(chan struct{}), source: cfg.Source, stopLookup: func() {}}
-	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs) // fails only for a size below 1
-	d.resolver = newResolver(cfg.Jobs, madns.DefaultResolver)
+	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs)                                    // fails only for a size below 1
+	d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(newDNSCache(cfg.Jobs, madns.DefaultResolver))) // never fails
 	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.setLocalPeers()

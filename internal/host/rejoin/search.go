@@ -21,8 +21,12 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// transportStagger is the delay between the handshakes over the transports of one address.
-const transportStagger = 250 * time.Millisecond
+const (
+	// transportStagger is the delay between the handshakes over the transports of one address.
+	transportStagger = 250 * time.Millisecond
+	// resolveTimeout is how long a search waits for DNS, because the other searches wait for it.
+	resolveTimeout = 2 * time.Second
+)
 
 // nameOf returns the recovery.Address.Name of a, which may be nil.
 func nameOf(a multiaddr.Multiaddr) string { return cmp.Or(addrs.Short(a), a.String()) }
@@ -89,12 +93,13 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 
 // resolve returns the addresses that the host can dial, with one for each IP address of a name.
 func (d *Driver) resolve(all []multiaddr.Multiaddr) (current []recovery.Address) {
-	groups := addressesOf(all)
-	d.resolver.refresh(transportsOf(groups...))
-	for _, group := range groups {
+	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), resolveTimeout)
+	defer cancel()
+	for _, group := range addressesOf(all) {
 		var resolved []multiaddr.Multiaddr
 		for _, a := range transportsOf(group) {
-			resolved = append(resolved, d.resolver.latest(a)...)
+			ips, _ := d.resolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
+			resolved = append(resolved, ips...)
 		}
 		for _, a := range addressesOf(slices.DeleteFunc(resolved, func(a multiaddr.Multiaddr) bool { return !d.cfg.Dialer.CanDial(a) })) {
 			if a.Name != group.Name {

@@ -33,7 +33,7 @@ func isLooping(before, now counters) bool {
 // the same RTT each time, so each estimate gets only one attempt. The caller holds m.mu.
 func (m *Monitor) endLoop(c *conn, now counters) {
 	if isLooping(c.last, now) && c.resampledAcks.Swap(now.acks) != now.acks {
-		// It is no job, because Stop must not wait for a full send queue. Closing c ends that wait.
+		// It does not run in m.jobs, because it may wait for a full send queue until c is closed.
 		go m.resampleRTT(c, now)
 	}
 }
