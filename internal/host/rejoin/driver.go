@@ -137,8 +137,9 @@ const maxLastAddrs = 1024
 // New returns a Driver. It does nothing before Run.
 func New(cfg Config) *Driver {
 	d := &Driver{cfg: cfg, wake: job.NewSignal(), polled: make(chan struct{}), source: cfg.Source, stopLookup: func() {}}
-	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs)                                    // fails only for a size below 1
-	d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(newDNSCache(cfg.Jobs, madns.DefaultResolver))) // never fails
+	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs) // fails only for a size below 1
+	cache := newDNSCache(cfg.Jobs, madns.DefaultResolver)
+	d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(cache)) // The option never fails.
 	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.setLocalPeers()

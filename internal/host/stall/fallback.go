@@ -41,7 +41,7 @@ type fallback struct {
 }
 
 // replace closes a stalled connection. The next dial needs no advice on the transport: a QUIC
-// handshake succeeds only if its padded packets pass, and then begins with that size again.
+// handshake succeeds only if its padded packets pass, and the connection starts with that size.
 func (m *Monitor) replace(c *conn) {
 	logger.Warnw("replacing a connection that passes no data", "peer", c.node(), "address", c.RemoteMultiaddr())
 	if c.owner != m.network || c.node() != c.RemotePeer() { // Its user falls back to the host's.

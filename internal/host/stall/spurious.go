@@ -9,7 +9,7 @@ import (
 )
 
 const (
-	// minLoopPackets is how many packets a connection in a loop receives between two samples.
+	// minLoopPackets is how many packets a connection in a loop receives per sampleInterval.
 	minLoopPackets = 6
 	// datagramSlack is added to the RTT between two datagrams. quic-go's PTO adds at least 25 ms.
 	datagramSlack = 20 * time.Millisecond
