@@ -3,6 +3,7 @@ package values
 import (
 	"bytes"
 	"context"
+	"errors"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -46,12 +47,19 @@ func (s *Service) answerPut(ctx context.Context, at, by idspace.ID, m *wire.Valu
 
 // accept stores a value from another node and schedules its replication, unless this node is
 // leaving. It returns the value that is stored afterwards.
+//
+// It discards an expired value without an error. Ages are rounded up, so any copy that is sent in a
+// value's last second is such a one.
 func (s *Service) accept(ctx context.Context, key string, o Offer, how arrival) (Value, error) {
 	if s.leaving.Load() {
 		return Value{}, errLeaving
 	}
 	before, known := s.store.peek(key)
 	v, err := s.store.Put(ctx, key, o, time.Now())
+	if errors.Is(err, errExpired) {
+		v, _ = s.store.Value(key, time.Now())
+		return v, nil
+	}
 	if err != nil {
 		return v, err
 	}

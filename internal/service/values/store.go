@@ -36,6 +36,8 @@ var DefaultLimits = Limits{Values: 20_000, Bytes: 32 << 20}
 // ErrFull reports that storing a value would exceed the limits.
 var ErrFull = errors.New("value store is full")
 
+var errExpired = errors.New("value expired")
+
 // A Store holds the best value for each key. It is safe for concurrent use.
 type Store struct {
 	validator record.Validator
@@ -108,7 +110,7 @@ func (s *Store) Put(ctx context.Context, key string, o Offer, now time.Time) (be
 		return best, err
 	}
 	if now.Sub(o.Put) >= TTL {
-		return best, fmt.Errorf("value expired: put %v ago", now.Sub(o.Put))
+		return best, fmt.Errorf("%w: put %v ago", errExpired, now.Sub(o.Put))
 	}
 	lock := s.keyLock(key)
 	if err := lock.LockContext(ctx); err != nil {

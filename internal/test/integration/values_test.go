@@ -308,6 +308,32 @@ func TestReadsDoNotKeepValueAlive(t *testing.T) {
 	})
 }
 
+// Ages are rounded up, so a copy that is sent in a value's last second has expired on arrival.
+func TestLastSecondOfValue(t *testing.T) {
+	for name, test := range map[string]func(*testing.T, *nodetest.Cluster){
+		"new roots reply": func(t *testing.T, c *nodetest.Cluster) {
+			for range 6 {
+				addToCounter(t, c.Add(), 0)
+			}
+		},
+		"a holder shuts down": func(_ *testing.T, c *nodetest.Cluster) { c.Shutdown(c.Live[0]) },
+	} {
+		t.Run(name, func(t *testing.T) {
+			withCluster(t, 1, func(t *testing.T, c *nodetest.Cluster) {
+				first := c.Live[0]
+				addToCounter(t, first, 7)
+				expires := time.Now().Add(48 * time.Hour)
+				c.Kill(first)
+				sleep(time.Until(expires) - time.Minute)
+				c.Restart(first, first.Disk)
+				sleep(time.Until(expires) - 950*time.Millisecond)
+				c.Add()
+				test(t, c)
+			})
+		})
+	}
+}
+
 // The second writer's cached value has room, so the roots refuse its update.
 func TestRefusedUpdatesAddNoWriters(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
