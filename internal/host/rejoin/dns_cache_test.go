@@ -95,3 +95,23 @@ func TestBackgroundLookupsAreBounded(t *testing.T) {
 		})
 	}
 }
+
+func TestCachedNamesAreBounded(t *testing.T) {
+	for _, names := range []int{0, 1, maxNames - 1, maxNames, maxNames + 1} {
+		synctest.Test(t, func(t *testing.T) {
+			dns := &fakeDNS{ips: 1}
+			c := cacheOf(t, dns)
+			for i := range names {
+				countIPs(c, fmt.Sprint(i, ".example"))
+			}
+			dns.err = &net.DNSError{IsTemporary: true}
+			cached := 0
+			for i := range names {
+				cached += countIPs(c, fmt.Sprint(i, ".example"))
+			}
+			if cached != min(names, maxNames) {
+				t.Errorf("%d of %d names are cached", cached, names)
+			}
+		})
+	}
+}

@@ -91,21 +91,31 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 	return d.cfg.Host.Peerstore().Addrs(p)
 }
 
-// resolve returns the addresses that the host can dial, with one for each IP address of a name.
-func (d *Driver) resolve(all []multiaddr.Multiaddr) (current []recovery.Address) {
+// resolve returns the addresses that the host can dial, with one for each IP address of a name. It
+// looks the names up concurrently, so that a dead one does not use up the time of the others.
+func (d *Driver) resolve(all []multiaddr.Multiaddr) []recovery.Address {
 	ctx, cancel := context.WithTimeout(d.cfg.Jobs.Context(), resolveTimeout)
 	defer cancel()
-	for _, group := range addressesOf(all) {
-		var resolved []multiaddr.Multiaddr
-		for _, a := range transportsOf(group) {
-			ips, _ := d.resolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
-			resolved = append(resolved, ips...)
-		}
-		for _, a := range addressesOf(slices.DeleteFunc(resolved, func(a multiaddr.Multiaddr) bool { return !d.cfg.Dialer.CanDial(a) })) {
-			if a.Name != group.Name {
-				a.Of = group.Name
-			}
-			current = append(current, a)
+	groups := addressesOf(all)
+	results := make([][]recovery.Address, len(groups))
+	var lookups sync.WaitGroup
+	for i, group := range groups {
+		lookups.Go(func() { results[i] = d.resolveGroup(ctx, group) })
+	}
+	lookups.Wait()
+	return slices.Concat(results...)
+}
+
+func (d *Driver) resolveGroup(ctx context.Context, group recovery.Address) []recovery.Address {
+	var resolved []multiaddr.Multiaddr
+	for _, a := range transportsOf(group) {
+		ips, _ := d.resolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
+		resolved = append(resolved, ips...)
+	}
+	current := addressesOf(slices.DeleteFunc(resolved, func(a multiaddr.Multiaddr) bool { return !d.cfg.Dialer.CanDial(a) }))
+	for i := range current {
+		if current[i].Name != group.Name {
+			current[i].Of = group.Name
 		}
 	}
 	return current

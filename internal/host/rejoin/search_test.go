@@ -1,6 +1,7 @@
 package rejoin
 
 import (
+	"fmt"
 	"testing"
 	"testing/synctest"
 	"time"
@@ -47,4 +48,28 @@ func TestSearchWithSlowDNS(t *testing.T) {
 			}
 		})
 	}
+}
+
+// Without room for a background lookup, each name still gets the whole timeout.
+func TestSlowNameDoesNotHideAnother(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		dns := &fakeDNS{delay: time.Hour, ips: 1}
+		cache := cacheOf(t, dns)
+		for i := range maxLookups {
+			cache.start(fmt.Sprint(i, ".example"))
+		}
+		synctest.Wait()
+		dns.delay = resolveTimeout / 2
+		resolver, err := madns.NewResolver(madns.WithDefaultResolver(cache))
+		if err != nil {
+			t.Fatal(err)
+		}
+		d := &Driver{cfg: Config{Jobs: job.NewGroup(), Dialer: anyTransport{}}, resolver: resolver}
+		got := d.resolve([]multiaddr.Multiaddr{
+			multiaddr.StringCast("/dns4/0.example/tcp/4160"), multiaddr.StringCast("/dns4/healthy.example/tcp/4160"),
+		})
+		if len(got) != 1 {
+			t.Errorf("got %v, want the address of the healthy name", got)
+		}
+	})
 }
