@@ -60,11 +60,12 @@ type Overlay interface {
 
 // A Monitor watches the connections of a node. It is safe for concurrent use.
 type Monitor struct {
-	network network.Network
-	overlay Overlay
-	jobs    *job.Group
-	added   job.Signal
-	echoes  chan struct{} // semaphore; see firstProbe
+	network   network.Network
+	overlay   Overlay
+	jobs      *job.Group
+	added     job.Signal
+	echoes    chan struct{} // semaphore; see firstProbe
+	resamples chan struct{} // semaphore; see resampleRTT
 
 	congestedAt atomic.Pointer[time.Time]
 
@@ -101,7 +102,8 @@ func (c *conn) node() peer.ID {
 // NewMonitor returns a monitor for a node's host, whose goroutines will run in jobs.
 func NewMonitor(n network.Network, overlay Overlay, jobs *job.Group) *Monitor {
 	return &Monitor{
-		network: n, overlay: overlay, jobs: jobs, added: job.NewSignal(), echoes: make(chan struct{}, maxEchoes),
+		network: n, overlay: overlay, jobs: jobs, added: job.NewSignal(),
+		echoes: make(chan struct{}, maxEchoes), resamples: make(chan struct{}, maxResamples),
 		conns: map[network.Conn]*conn{}, fallbacks: map[peer.ID]*fallback{},
 	}
 }

@@ -1,6 +1,7 @@
 package stall
 
 import (
+	"sync"
 	"time"
 
 	"github.com/quic-go/quic-go"
@@ -15,6 +16,9 @@ const (
 	datagramSlack = 20 * time.Millisecond
 	// maxResampleTime bounds one attempt. It equals the default timeout of a dial.
 	maxResampleTime = 5 * time.Second
+	// maxResamples bounds the concurrent attempts, because a full uplink affects all connections at
+	// once. Together they send at most 800 datagrams per second.
+	maxResamples = 16
 )
 
 // isLooping reports whether a QUIC connection seems to retransmit data that has long arrived.
@@ -50,6 +54,16 @@ func (m *Monitor) resampleRTT(c *conn, last counters) {
 		c.resampledAcks.Store(0) // Its record may still arrive.
 		return
 	}
+	select {
+	case m.resamples <- struct{}{}:
+	default:
+		c.resampledAcks.Store(0) // The next sample tries again.
+		return
+	}
+	// A peer that stops acknowledging blocks SendDatagram, but must not keep the slot.
+	release := sync.OnceFunc(func() { <-m.resamples })
+	defer release()
+	defer time.AfterFunc(maxResampleTime, release).Stop()
 	began, heardAt := time.Now(), time.Now()
 	for time.Since(began) < maxResampleTime {
 		if time.Since(heardAt) >= sampleInterval {

@@ -87,21 +87,8 @@ func TestDatagramsAreBounded(t *testing.T) {
 	} {
 		synctest.Test(t, func(t *testing.T) {
 			p := newPair(t, p2ptest.Config{})
-			var q *quic.Conn
-			for len(p.hosts[1].Network().Conns()) == 0 {
-				time.Sleep(time.Second)
-			}
-			p.hosts[1].Network().Conns()[0].As(&q)
-			var received atomic.Int64
-			go func() {
-				for _, err := q.ReceiveDatagram(t.Context()); err == nil; _, err = q.ReceiveDatagram(t.Context()) {
-					received.Add(1)
-				}
-			}()
-			p.monitor.jobs.Stop()
-			jobs := job.NewGroup()
-			defer jobs.Stop()
-			m, began := NewMonitor(p.monitor.network, p, jobs), time.Now()
+			m, received := countDatagrams(t, p)
+			began := time.Now()
 			m.conns[p.conn] = &conn{Conn: p.conn, quic: true, suspicion: suspicion{last: counters{acks: 1}}, read: func() counters {
 				elapsed := min(time.Since(began), c.heardFor).Milliseconds()
 				return counters{sent: 2 * elapsed, packetsReceived: elapsed, acks: 1}
@@ -115,5 +102,75 @@ func TestDatagramsAreBounded(t *testing.T) {
 				t.Errorf("%s: %d datagrams, want %d", name, got, want)
 			}
 		})
+	}
+}
+
+// Connections that find no free slot get their attempt later.
+func TestConcurrentAttemptsAreBounded(t *testing.T) {
+	for _, looping := range []int{0, 1, maxResamples - 1, maxResamples, maxResamples + 1} {
+		synctest.Test(t, func(t *testing.T) {
+			p := newPair(t, p2ptest.Config{})
+			m, received := countDatagrams(t, p)
+			const perAttempt = 10
+			addLoops(m, p, looping, maxResampleTime/perAttempt-datagramSlack)
+			for elapsed := sampleInterval; elapsed <= 3*maxResampleTime; elapsed += sampleInterval {
+				time.Sleep(sampleInterval)
+				if got := int(received.Load()); elapsed == sampleInterval+maxResampleTime && got != min(looping, maxResamples)*perAttempt {
+					t.Errorf("%d connections: %d datagrams in the time of one attempt", looping, got)
+				}
+				m.sample()
+			}
+			if got := int(received.Load()); got != looping*perAttempt {
+				t.Errorf("%d connections: %d datagrams, want %d each", looping, got, perAttempt)
+			}
+		})
+	}
+}
+
+// countDatagrams replaces the monitor of p with one that samples only when told to, and counts the
+// datagrams that the other host receives.
+func countDatagrams(t *testing.T, p *pair) (*Monitor, *atomic.Int64) {
+	var q *quic.Conn
+	for len(p.hosts[1].Network().Conns()) == 0 {
+		time.Sleep(time.Second) // bubble: the caller's
+	}
+	p.hosts[1].Network().Conns()[0].As(&q)
+	received := new(atomic.Int64)
+	go func() {
+		for _, err := q.ReceiveDatagram(t.Context()); err == nil; _, err = q.ReceiveDatagram(t.Context()) {
+			received.Add(1)
+		}
+	}()
+	p.monitor.jobs.Stop()
+	jobs := job.NewGroup()
+	t.Cleanup(jobs.Stop)
+	return NewMonitor(p.monitor.network, p, jobs), received
+}
+
+// Without acknowledgements the congestion window fills, and then the queue of datagrams.
+func TestBlockedAttemptsFreeTheirSlots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, p2ptest.Config{})
+		m, _ := countDatagrams(t, p)
+		p.setOutage(true)
+		addLoops(m, p, maxResamples, 0)
+		time.Sleep(sampleInterval)
+		m.sample()
+		time.Sleep(maxResampleTime + sampleInterval)
+		if taken := len(m.resamples); taken > 0 {
+			t.Errorf("%d slots are still taken", taken)
+		}
+	})
+}
+
+// addLoops has m watch p's connection several times, with counters that always suggest a loop.
+func addLoops(m *Monitor, p *pair, count int, rtt time.Duration) {
+	began := time.Now()
+	for range count {
+		c := &conn{Conn: p.conn, quic: true, suspicion: suspicion{last: counters{acks: 1}}, read: func() counters {
+			elapsed := time.Since(began).Milliseconds()
+			return counters{sent: 2 * elapsed, packetsReceived: elapsed, acks: 1, rtt: rtt}
+		}}
+		m.conns[c] = c
 	}
 }
