@@ -100,6 +100,9 @@ func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.I
 	if len(holders) > 0 {
 		return nil
 	}
+	if _, ok := c.store.Value(key, time.Now()); !ok { // It has become invalid on the way.
+		return nil
+	}
 	return err
 }
 

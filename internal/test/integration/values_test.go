@@ -334,6 +334,30 @@ func TestLastSecondOfValue(t *testing.T) {
 	}
 }
 
+// validUntil is a validator that accepts a value until the time that the value names.
+type validUntil struct{ greatest }
+
+func (validUntil) Validate(_ string, value []byte) error {
+	end, err := time.Parse(time.RFC3339Nano, string(value))
+	if err == nil && time.Now().After(end) {
+		return errors.New("the record has expired")
+	}
+	return err
+}
+
+// Some values expire between the sender's validation and the receiver's, as IPNS records may.
+func TestShutdownWhileRecordsExpire(t *testing.T) {
+	withCluster(t, 2, func(t *testing.T, c *nodetest.Cluster) {
+		stop := time.Now().Add(time.Minute)
+		for i := range 50 {
+			end := stop.Add(time.Duration(i) * 2 * time.Millisecond)
+			check(t, c.Live[0].Routing().PutValue(t.Context(), fmt.Sprint("/until/", i), []byte(end.Format(time.RFC3339Nano))))
+		}
+		sleep(time.Until(stop))
+		c.Shutdown(c.Live[0])
+	}, tapestry.WithNamespacedValidator("until", validUntil{}))
+}
+
 // The second writer's cached value has room, so the roots refuse its update.
 func TestRefusedUpdatesAddNoWriters(t *testing.T) {
 	withCluster(t, 3, func(t *testing.T, c *nodetest.Cluster) {
