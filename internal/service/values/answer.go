@@ -48,8 +48,8 @@ func (s *Service) answerPut(ctx context.Context, at, by idspace.ID, m *wire.Valu
 // accept stores a value from another node and schedules its replication, unless this node is
 // leaving. It returns the value that is stored afterwards.
 //
-// It discards an expired value without an error. Ages are rounded up, so any copy that is sent in a
-// value's last second is such a one.
+// It discards an expired value without an error, because the sender is not at fault: ages are
+// rounded up, so a copy that is sent in a value's last second has expired when it arrives.
 func (s *Service) accept(ctx context.Context, key string, o Offer, how arrival) (Value, error) {
 	if s.leaving.Load() {
 		return Value{}, errLeaving

@@ -100,7 +100,7 @@ func (c *copier) handOver(ctx context.Context, key string, neighbors []idspace.I
 	if len(holders) > 0 {
 		return nil
 	}
-	if _, ok := c.store.Value(key, time.Now()); !ok { // It has become invalid on the way.
+	if _, ok := c.store.Value(key, time.Now()); !ok { // It has expired in transit.
 		return nil
 	}
 	return err
