@@ -139,6 +139,8 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 	}
 	m, ok := unpackReply(e, r, q.known)
 	switch {
+	case q.probed != nil: // Addition: unreachable.go.
+		l.onProbeReply(e, q, r)
 	case !ok:
 		l.onRefusal(e, q, r)
 	case q.near: // Addition: near.go, site.go.

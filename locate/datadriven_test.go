@@ -32,7 +32,9 @@ const roots = envtest.Roots
 //	      [confirmed=INDEX]
 //	                              reply to the last request for KEY, or to request n
 //	lost KEY why=not-joined       the request could not be sent
-//	verdict NODE dead|rtt=20ms    deliver a probe result
+//	verdict NODE dead|unreachable|silent|rtt=20ms
+//	                              deliver a probe result; after a failure, the query to the node's
+//	                              ID is answered by another node, by the node itself, or not at all
 //	arrive LABEL KEY [limit=4] [spent=10ms] [here] [fresh] [message] [zone=eu [local]] [explain]
 //	                              receive another node's lookup request
 //	hold|withdraw OBJECT SERVER=10ms … [doors=2]
@@ -179,9 +181,7 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 	case "lost":
 		s.router.Lose(s.Env, s.request(d), s.Refusal(envtest.Arg(d, "why", "")))
 	case "verdict":
-		peer := s.Env.ID(d.CmdArgs[0].Key)
-		rtt := envtest.Arg(d, "rtt", "0s")
-		s.l.OnVerdict(s.Env, &env.Verdict{Peer: peer, For: env.Locate, Alive: !d.HasArg("dead"), RTT: s.Duration(rtt)})
+		s.verdict(d)
 	case "arrive":
 		s.arrive(d)
 	case "hold", "withdraw":
@@ -244,6 +244,17 @@ func (s *harness) locate(d *datadriven.TestData) {
 		m.For = env.Messages
 	}
 	s.l.OnLocate(s.Env, m)
+}
+
+func (s *harness) verdict(d *datadriven.TestData) {
+	peer, rtt := s.Env.ID(d.CmdArgs[0].Key), s.Duration(envtest.Arg(d, "rtt", "0s"))
+	s.l.OnVerdict(s.Env, &env.Verdict{Peer: peer, For: env.Locate, Alive: d.HasArg("rtt"), RTT: rtt})
+	switch {
+	case d.HasArg("dead"):
+		s.router.Reply(s.Env, s.router.Last(peer), new(wire.Routed), s.Env.ID("root"))
+	case d.HasArg("unreachable"):
+		s.router.Reply(s.Env, s.router.Last(peer), new(wire.Routed), peer)
+	}
 }
 
 func (s *harness) reply(d *datadriven.TestData) {

@@ -79,11 +79,17 @@ func (l *Locator) latency(p *pointers.Pointer) time.Duration {
 	return p.Latency
 }
 
-// compareReplicas orders replicas, best first. The criteria are, in order: not reported dead, best
-// zone match, measured rather than estimated RTT, and lowest RTT.
+// compareReplicas orders replicas, best first. The criteria are, in order: not reported dead,
+// directly reachable, best zone match, measured rather than estimated RTT, and lowest RTT.
 func compareReplicas(a, b *replica) int {
 	if a.reportedDead != b.reportedDead {
 		if b.reportedDead {
+			return -1
+		}
+		return 1
+	}
+	if a.unreachable != b.unreachable {
+		if b.unreachable {
 			return -1
 		}
 		return 1

@@ -15,6 +15,7 @@
 // These files are additions to the paper:
 //   - near.go, site.go: nearby nodes are queried too, because nearby servers store pointers there.
 //   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
+//   - unreachable.go: a server that fails its probe is dead only if no route reaches it either.
 //   - hedge.go: if all members are trusted and near, one root is queried first.
 //   - pages.go: a lookup for all servers pages through the lists of the roots.
 //   - known.go: replies omit the records that the requester has already.

@@ -84,8 +84,9 @@ type query struct {
 	lookup *lookup
 	salt   int
 	known  knownReplicas
-	near   bool // sent to a nearby neighbor, whose empty reply does not count toward "absent"
-	site   bool // that neighbor is the site node
+	near   bool     // not sent to a root, so an empty reply does not count toward "absent"
+	site   bool     // sent to the site node
+	probed *replica // sent to this server, to see whether it is alive
 }
 
 // replica is a server found by a lookup.
@@ -100,7 +101,8 @@ type replica struct {
 	linked       bool // the server is a neighbor and is not suspected of failure
 	probing      bool // an RTT probe is in flight
 	verified     bool // the RTT probe succeeded
-	dead         bool // the RTT probe failed
+	unreachable  bool // this node cannot reach the server directly
+	dead         bool // no other node has reached it either
 	streamed     bool // already streamed to the caller
 }
 

@@ -22,8 +22,9 @@ type lookup struct {
 	phase   phase
 
 	site        siteState
-	near        []env.Call       // queries sent to near nodes
+	near        []env.Call       // queries sent to nodes other than the roots
 	probed      []idspace.ID     // the servers whose RTT probes were started
+	probesEnd   mono.Time        // when the lookup stops waiting for them
 	pagingAt    mono.Time        // when paging begins at the latest; see requestPages
 	fallback    *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 	otherTraces []env.Way        // route traces of replies from nodes other than roots

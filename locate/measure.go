@@ -25,7 +25,10 @@ func (l *Locator) measure(e env.Env, a *lookup) {
 		l.conclude(e, a)
 		return
 	}
-	l.setTimer(e, timerProbe, a.Call, min(e.Now().Add(l.cfg.Probe), a.Deadline))
+	l.limitProbes(e, a, l.cfg.Probe)
+	for _, r := range probe {
+		r.probing = true // A probe that ends synchronously must not conclude the lookup early.
+	}
 	for _, r := range probe {
 		l.probe(e, a, r)
 	}
@@ -35,6 +38,11 @@ func (l *Locator) measure(e env.Env, a *lookup) {
 func (l *Locator) probe(e env.Env, a *lookup, r *replica) {
 	r.probing = true
 	a.probed = append(a.probed, r.Server)
+	if l.isKnownUnreachable(r) {
+		r.unreachable = true
+		l.probeThroughOverlay(e, a, r)
+		return
+	}
 	l.probes[r.Server] = append(l.probes[r.Server], a)
 	if len(l.probes[r.Server]) == 1 {
 		e.Post(&env.Probe{Peer: r.Server, Use: wire.Use_USE_NONE, For: env.Locate})
@@ -47,7 +55,7 @@ func (a *lookup) awaitsProbes() bool {
 
 // needsProbe reports whether a new probe could measure r. Clients cannot be dialed.
 func (r *replica) needsProbe() bool {
-	return !r.Measured && !r.probing && !r.dead && (r.isNeighbor || !r.node.Client)
+	return !r.Measured && !r.probing && !r.unreachable && (r.isNeighbor || !r.node.Client)
 }
 
 // fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
@@ -56,7 +64,7 @@ func (r *replica) needsProbe() bool {
 func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
 	if r.Server == l.cfg.Self {
 		r.RTT, r.Measured = 0, true
-	} else if rtt, ok := l.Links.RTT(r.Server); ok && !r.verified && !r.dead {
+	} else if rtt, ok := l.Links.RTT(r.Server); ok && !r.verified && !r.unreachable {
 		heard, healthy := l.Links.Heard(r.Server)
 		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < l.cfg.Silence, true, healthy
 	}
@@ -108,16 +116,21 @@ func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
 			continue
 		}
 		r := a.found[i]
-		r.probing = false
-		if v.Alive {
-			r.RTT, r.Measured, r.verified = v.RTT, true, true
-		} else {
-			r.dead = true
+		if !v.Alive {
+			l.onProbeFailed(e, a, r, v.By)
+			continue
 		}
-		l.streamLocal(e, a)
-		if a.phase == measuring && !a.awaitsProbes() {
-			l.conclude(e, a)
-		}
+		r.RTT, r.Measured, r.verified = v.RTT, true, true
+		l.endProbe(e, a, r)
+	}
+}
+
+// endProbe continues a lookup once the state of r's server is known.
+func (l *Locator) endProbe(e env.Env, a *lookup, r *replica) {
+	r.probing = false
+	l.streamLocal(e, a)
+	if a.phase == measuring && !a.awaitsProbes() {
+		l.conclude(e, a)
 	}
 }
 

@@ -234,6 +234,9 @@ func (l *Locator) merge(a *lookup, n *replica) {
 // roots. REFUSAL_UNSURE means that this node is the root but may not reply as root.
 func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	q, ok := l.queries[env.Call(r.Call)]
+	if q.probed != nil {
+		l.onProbeReply(e, q, r)
+	}
 	if !ok || q.near {
 		return
 	}

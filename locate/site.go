@@ -140,7 +140,7 @@ func (l *Locator) streamLocal(e env.Env, a *lookup) {
 		if r.Measured {
 			r.streamed = true
 			local = append(local, r.Replica)
-		} else if a.phase == gathering && r.needsProbe() && len(a.probed) < l.cfg.Measure {
+		} else if a.phase == gathering && r.needsProbe() && !l.isKnownUnreachable(r) && len(a.probed) < l.cfg.Measure {
 			l.probe(e, a, r)
 		}
 	}

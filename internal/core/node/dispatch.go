@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -264,6 +265,7 @@ func (n *Node) probeResult(e env.Env, v *env.Verdict) {
 	case env.Routing:
 		n.router.OnVerdict(e, v)
 	case env.Placement:
+		v.By = cmp.Or(v.By, n.membership.Reaches(v.Peer)) // Its probes are not repeated through neighbors.
 		n.placement.OnVerdict(e, v)
 	case env.Heartbeat:
 		n.membership.OnMet(e, v)
