@@ -173,8 +173,11 @@ func (s *situation) isFirst() bool {
 	return s.unconfigured
 }
 
-// holdsElection reports whether the core may found an overlay by an election.
-func (s *situation) holdsElection() bool { return !s.listing && (!s.unanswered || s.standalone) }
+// holdsElection reports whether the core may found an overlay by an election. Former members
+// of a private overlay need no seeds for that, as when they boot before their name server.
+func (s *situation) holdsElection() bool {
+	return !s.listing && (!s.unanswered || s.standalone || s.provenBefore)
+}
 
 // rejected reports whether all contacts have other secrets. A node that has only former neighbors
 // founds an overlay instead.

@@ -69,3 +69,12 @@ func TestNextRole(t *testing.T) {
 		}
 	}
 }
+
+func TestElectionWithoutNameServer(t *testing.T) {
+	for _, proven := range []bool{false, true} {
+		s := situation{census: census{formerNeighbors: 2, provenBefore: proven}, unanswered: true}
+		if s.holdsElection() != proven {
+			t.Errorf("former neighbors have proven a secret: %v, but the election: %v", proven, !proven)
+		}
+	}
+}
