@@ -66,8 +66,8 @@
 //   - It yields servers.
 //   - It fails with [ErrNotFound]: the roots agree that the object has no server. If the last
 //     server became unresponsive, the error is also a [*SilentError].
-//   - It fails with [ErrUnknown]: the roots could not be reached, for example just after a large
-//     part of the overlay failed. The object may or may not exist.
+//   - It fails with [ErrUnknown]: the roots could not be reached, or this node may be cut off from
+//     the rest of the overlay (docs/absence.md). The object may or may not exist.
 //
 // # Messages
 //

@@ -14,9 +14,9 @@ var (
 	// ErrNotFound means that the object's roots agree that it has no server. If the last server became
 	// unresponsive, the error is also a [*SilentError].
 	ErrNotFound = overlay.ErrNotFound
-	// ErrUnknown means that too few of the responsible nodes replied to give a definite result. After
-	// a lookup, the object may or may not exist; after an update, the update may or may not take
-	// effect.
+	// ErrUnknown means that too few of the responsible nodes replied to give a definite result, or
+	// that they may be cut off from the rest of the overlay (docs/absence.md). After a lookup, the
+	// object may or may not exist; after an update, the update may or may not take effect.
 	ErrUnknown = overlay.ErrUnknown
 	// ErrNotJoined means that this node is not an active member of an overlay.
 	ErrNotJoined = overlay.ErrNotJoined

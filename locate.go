@@ -30,7 +30,7 @@ import (
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
 //     [*SilentError] if the last server became unresponsive.
 //   - [ErrUnknown] if the roots, or a server that publishes for guests or stores, could not be
-//     reached.
+//     reached, or if this node may be cut off (docs/absence.md).
 //
 // With [All], the servers may be followed by [ErrIncomplete].
 func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
@@ -74,8 +74,8 @@ var ErrIncomplete = overlay.ErrIncomplete
 // by estimated distance. Where that lookup would end with [ErrIncomplete], the set lacks servers
 // without an error, and the node repeats the lookup within a second and then ever more slowly.
 //
-// A node that has lost all its neighbors yields [ErrUnknown] instead of a set that is empty or
-// holds only itself.
+// A node that may be cut off (docs/absence.md) yields [ErrUnknown] instead of a set that is empty
+// or holds only itself.
 //
 // If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
 // is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
@@ -188,7 +188,8 @@ func Hedged() LocateOption {
 
 // Fresh bypasses the pointers along the way and queries a quorum of the object's roots. The lookup
 // is slower, but never returns a server whose [Node.UnpublishObject] completed before it began. If
-// too few roots reply, it fails with [ErrUnknown].
+// too few roots reply, it fails with [ErrUnknown]. It waits while the roots change, as after a
+// restart of all nodes.
 //
 // A partition is the exception, because each side then has roots of its own. A member that is left
 // with fewer neighbors than it has lost, and fewer than 16, omits the servers that it cannot reach,

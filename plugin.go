@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
@@ -167,15 +168,19 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 	}
 }
 
-// awaitSeeds reports whether err is due to seeds that the node had not reached, and now has.
+// awaitSeeds reports whether err is due to seeds or saved neighbors that a standalone node had not
+// reached, and now has.
 func (r *Routing) awaitSeeds(ctx context.Context, err error) bool {
-	recovery := r.node.overlay.P2P.Recovery
-	if !errors.Is(err, ErrUnknown) || !recovery.LacksSeeds() {
+	isSeeking := func() bool {
+		doubt := r.node.overlay.P2P.Doubt(absence.Query{})
+		return doubt == absence.NoSeed || doubt == absence.Alone
+	}
+	if !errors.Is(err, ErrUnknown) || !r.node.settings.standalone || !isSeeking() {
 		return false
 	}
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	return recovery.AwaitSeeds(ctx) == nil
+	return r.node.overlay.P2P.Recovery.AwaitChange(ctx, isSeeking) == nil
 }
 
 // withDeadline makes the error of a call that has run out of time match context.DeadlineExceeded.

@@ -73,15 +73,15 @@ func TestRegisterSurvivesCrashesAndReconfiguration(t *testing.T) {
 		if want := 5 * (8 + 3 + 2 + 2); err != nil || string(value) != strconv.Itoa(want) || version < uint64(want) {
 			t.Errorf("%s, version %d, %v; want %d", value, version, err, want)
 		}
+		if _, err := nodes[7].Register(t.Context(), "nosuch"); !errors.Is(err, tapestry.ErrNotFound) {
+			t.Errorf("a register that does not exist: %v", err)
+		}
 		net.Crash(8)
 		net.Crash(9)
 		ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 		defer cancel()
 		if _, _, err := r.Update(ctx, increment); !errors.Is(err, tapestry.ErrUnknown) {
 			t.Errorf("without a majority: %v", err)
-		}
-		if _, err := nodes[7].Register(t.Context(), "nosuch"); !errors.Is(err, tapestry.ErrNotFound) {
-			t.Errorf("a register that does not exist: %v", err)
 		}
 		if _, err := nodes[7].Register(t.Context(), "two", members[:2]...); !errors.Is(err, tapestry.ErrOption) {
 			t.Errorf("two members: %v", err)

@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -94,10 +95,8 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 			at.Note.Rule = wire.Rule_RULE_POINTER
 		}
 		l.replyFromStore(e, r, m, live, at.Root)
-	case l.mayMissPointers(e, key, r.Key): // Addition: a new root may lack pointers (on_down.go).
-		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_UNSURE)
-	default: // The root has no pointer: its empty list says "absent".
-		l.replyFromStore(e, r, m, nil, at.Root)
+	default: // The root has no pointer: its empty list says "absent", unless it has a doubt.
+		l.replyWithoutPointer(e, r, m)
 	}
 	return routing.Consumed
 }
@@ -145,6 +144,8 @@ func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
 		l.onRefusal(e, q, r)
 	case q.near: // Addition: near.go, site.go.
 		l.onNearReply(e, q, r, m)
+	case l.mustRepeat(e, q.lookup, m): // Addition: doubt.go.
+		l.onUnsure(e, q, r, absence.Doubt(m.Doubt))
 	default:
 		l.onRootReply(e, q, r, m)
 	}

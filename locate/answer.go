@@ -3,6 +3,7 @@ package locate
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -51,6 +52,9 @@ func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live
 		listed = l.withTombstones(e, key, live)
 	}
 	reply := newReply(listed, env.Call(r.Call), m, e.Now())
+	if m.Fresh {
+		l.addDoubt(e, reply)
+	}
 	if m.All && isRoot {
 		reply.Root, reply.Overflow = true, l.Store.Overflowed(key, e.Now())
 	}
@@ -64,7 +68,7 @@ func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live
 // to a near node, or a step of an iterative lookup.
 func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	unsure := len(live) == 0 && l.mayMissPointers(e, key, r.Key)
+	unsure := len(live) == 0 && l.rootDoubt(e, key, wire.ID(r.Key)) != absence.None
 	if m.Nearest > 0 {
 		live = l.withTombstones(e, key, live)
 	}

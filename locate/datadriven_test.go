@@ -404,6 +404,8 @@ func (s *harness) down(d *datadriven.TestData) {
 		}
 		if len(a.Vals) > 2 {
 			why = env.Left
+		} else {
+			s.l.Absence.OnDeath(s.Env.Now(), id)
 		}
 		s.l.OnDown(s.Env, &env.Down{Peer: id, Why: why})
 	}

@@ -1,8 +1,10 @@
 package locate
 
 import (
+	"cmp"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -63,10 +65,12 @@ const (
 type rootState struct {
 	rootQuery
 	reply        reply
-	unsure       bool       // it has refused the last query, because it may lack pointers (on_down.go)
-	by           idspace.ID // the node that replied
-	isSelf       bool       // this node is the root
-	unresponsive env.Silent // the object's last server, if the root reports it as unresponsive
+	unsure       bool          // it has refused the last query, because it may lack pointers (doubt.go)
+	doubt        absence.Doubt // its latest reason, if it has given one
+	unvouched    []idspace.ID  // the servers whose withdrawals it may have missed
+	by           idspace.ID    // the node that replied
+	isSelf       bool          // this node is the root
+	unresponsive env.Silent    // the object's last server, if the root reports it as unresponsive
 	list         rootList
 
 	// listed holds the servers in the root's replies, including withdrawn ones. It is set only if the
@@ -95,13 +99,14 @@ type fallbackResult struct {
 // A situation is everything that a decision depends on.
 type situation struct {
 	*evidence
-	cfg      *Config
-	request  *env.LocateRequest
-	phase    phase
-	fallback fallbackResult
-	merging  bool // two overlays are merging, so roots may not have their pointers yet
-	overdue  bool // the first queries have timed out
-	expired  bool // the deadline has passed
+	cfg         *Config
+	request     *env.LocateRequest
+	phase       phase
+	fallback    fallbackResult
+	doubt       absence.Doubt // why this node may not say "absent", whatever the roots reply
+	recentDeath bool          // a neighbor has just died, and may be restarting
+	overdue     bool          // the first queries have timed out
+	expired     bool          // the deadline has passed
 }
 
 // afterReply decides after a root has replied, refused or been given up on. It normally waits for
@@ -133,7 +138,7 @@ func (s situation) afterReply() step {
 // isMiss reports whether a quorum of the roots has no pointer, and no reply suggests a server.
 func (s situation) isMiss() bool {
 	hints := len(s.found) + len(s.dead) + s.replies(somePointer) + s.lists(listPending) + s.lists(listRequested)
-	return hints == 0 && s.hasAbsentQuorum() && !s.merging && !s.request.Explain && !s.expectsReports()
+	return hints == 0 && s.hasAbsentQuorum() && !s.doubt.RootsAreMoving() && !s.request.Explain && !s.expectsReports()
 }
 
 // afterTimeout decides when the lookup has waited long enough for further replies. If there is no
@@ -156,7 +161,7 @@ func (s situation) conclusion(hadPointer bool) step {
 		return answerFound
 	case s.hedging && !s.expired:
 		return askOtherRoots
-	case !s.request.Fresh && !s.expired:
+	case !s.request.Fresh && !s.expired && s.doubt != absence.Alone && s.doubt != absence.Isolated:
 		return askClosestNodes
 	}
 	return s.withoutServer(hadPointer)
@@ -165,7 +170,7 @@ func (s situation) conclusion(hadPointer bool) step {
 // withoutServer is the only source of the answer "absent". One pointer to a server that is
 // unreachable or unconfirmed outweighs any number of votes.
 func (s situation) withoutServer(hadPointer bool) step {
-	if s.hasAbsentQuorum() && !hadPointer && len(s.dead) == 0 && !s.merging {
+	if s.hasAbsentQuorum() && !hadPointer && len(s.dead) == 0 && s.doubt == absence.None {
 		return answerAbsent
 	}
 	return answerUnknown
@@ -196,6 +201,7 @@ func (s situation) awaitsRoot() bool {
 	return s.count(func(at *rootState) bool {
 		deferred := s.hedging && at.tries == 0
 		asked := (at.reply == noReply && !deferred) || at.list.state == listRequested
+		asked = asked && !(at.unsure && at.doubt.Lasts() && len(s.found) > 0)
 		return (asked && at.tries < s.cfg.Tries) || at.list.state == listPending
 	}) > 0
 }
@@ -206,6 +212,7 @@ func (s situation) awaitsRoot() bool {
 //   - The object's last server is known to be unresponsive.
 //   - This node has no neighbors, and so is the root of every key. A lookup for a message keeps
 //     waiting for a server.
+//   - The roots that have refused will do so again.
 func (s situation) retryIsUseless() bool {
 	open := s.count(func(at *rootState) bool {
 		owesPage := at.list.state == listRequested && !at.unsure
@@ -213,14 +220,23 @@ func (s situation) retryIsUseless() bool {
 	})
 	own := s.count(func(at *rootState) bool { return at.isSelf && (at.reply != noReply || at.tries > 1) })
 	alone := own == len(s.roots) && s.request.For == env.Application
-	return open == 0 && (alone || !s.unresponsiveServer().Server.IsZero())
+	return open == 0 && (alone || s.onlyLastingRefusals() || !s.unresponsiveServer().Server.IsZero())
+}
+
+// onlyLastingRefusals reports whether the roots without a reply, of which there are some, have all
+// refused for a lasting reason. One that gives no reason is taken to share this node's.
+func (s situation) onlyLastingRefusals() bool {
+	lasting := s.count(func(at *rootState) bool { return at.reply == noReply && at.unsure && cmp.Or(at.doubt, s.doubt).Lasts() })
+	awaitsRestart := s.request.For != env.Application && s.recentDeath
+	return lasting > 0 && lasting == s.replies(noReply) && !awaitsRestart
 }
 
 // isConfirmed reports whether r may be returned to the caller. A fresh lookup needs so many replies
 // that one would show a withdrawal. A reply that may be truncated counts only if it lists r.
 func (s situation) isConfirmed(r *replica) bool {
 	return !s.request.Fresh || s.count(func(at *rootState) bool {
-		return at.reply != noReply && (at.listed == nil || slices.Contains(at.listed, r.Server))
+		covers := at.listed == nil || slices.Contains(at.listed, r.Server)
+		return at.reply != noReply && covers && !slices.Contains(at.unvouched, r.Server)
 	}) >= s.cfg.overlap()
 }
 

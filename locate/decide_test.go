@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -70,7 +71,10 @@ func isQuorum(votes int, c *Config) bool { return 2*votes > c.Roots && c.Roots-v
 func TestAnswerFollowsTheSpecification(t *testing.T) {
 	for b, s := range allSituations() {
 		for _, doubt := range []string{"", "merge", "unconfirmed server", "dead server"} {
-			s.expired, s.merging = true, doubt == "merge"
+			s.expired, s.doubt = true, absence.None
+			if doubt == "merge" {
+				s.doubt = absence.Merging
+			}
 			if doubt == "dead server" {
 				s.dead = []idspace.ID{{1}}
 			}

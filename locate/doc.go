@@ -16,6 +16,7 @@
 //   - near.go, site.go: nearby nodes are queried too, because nearby servers store pointers there.
 //   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
 //   - unreachable.go: a server that fails its probe is dead only if no route reaches it either.
+//   - doubt.go: a node that may be cut off, or may lack pointers, does not say "absent".
 //   - hedge.go: if all members are trusted and near, one root is queried first.
 //   - pages.go: a lookup for all servers pages through the lists of the roots.
 //   - known.go: replies omit the records that the requester has already.

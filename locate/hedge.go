@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -22,7 +23,7 @@ func (l *Locator) mayHedge(e env.Env, a *lookup) bool {
 	filtersServers := a.Zone != "" || (len(a.Without) > 0 && !a.First)
 	needsAllRoots := needsAllServers || filtersServers || a.Fresh || a.Explain
 	// After a death or a merge, a new root may have the pointers of only some servers.
-	unsettled := e.Now() < l.mergingUntil || (len(l.dead) > 0 && e.Now().Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp)
+	unsettled := l.nodeDoubt(e) != absence.None || l.hasRecentDeath(e.Now())
 	return l.cfg.Trusting && len(a.roots) > 1 && !needsAllRoots && !unsettled && a.Deadline.Sub(e.Now()) > l.cfg.Retry &&
 		l.Vicinity != nil && l.Vicinity.AllWithin(maxHedgeRTT)
 }
@@ -53,7 +54,7 @@ func (l *Locator) ownSalt(e env.Env, a *lookup) int {
 		return -1
 	}
 	for salt := range a.roots {
-		if key := l.saltedKey(a.GUID, salt); l.Vicinity.IsRoot(key) && !l.mayMissPointers(e, a.key, key[:]) {
+		if key := l.saltedKey(a.GUID, salt); l.Vicinity.IsRoot(key) && l.rootDoubt(e, a.key, key) == absence.None {
 			return salt
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -141,7 +142,7 @@ func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
 func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLookup {
 	l := it.l
 	object := pointers.Key{GUID: it.request.GUID, App: it.request.App}
-	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.mayMissPointers(e, object, key[:])}
+	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.rootDoubt(e, object, key) != absence.None}
 	k := &keyLookup{
 		key: key, salt: salt, candidates: l.Directory.Nearest(key, maxCandidates/2),
 		contacts: map[idspace.ID]*contact{self.id: self},

@@ -3,6 +3,7 @@ package locate
 import (
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -36,7 +37,8 @@ type Deps struct {
 	Store     *pointers.Store
 	Placement Placement
 	Directory Directory
-	Vicinity  Vicinity // if nil, no lookup is hedged
+	Vicinity  Vicinity        // if nil, no lookup is hedged
+	Absence   *absence.Ledger // if nil, the Locator knows only of merges
 }
 
 // Vicinity describes this node's place in the overlay, for hedged lookups.
@@ -74,7 +76,6 @@ type Locator struct {
 	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
 	replyTime       time.Duration // smoothed time until a root replies; see hedgeDelay
 	remoteReplyTime time.Duration // like replyTime, without this node's own replies; 0 at first
-	mergingUntil    mono.Time     // no object is reported absent before this time; see OnStrangers
 }
 
 var _ routing.Upcall = (*Locator)(nil)
@@ -123,6 +124,9 @@ const (
 // New returns a Locator; cfg must be valid.
 func New(cfg Config, deps Deps) *Locator {
 	cfg = cfg.withDefaults()
+	if deps.Absence == nil {
+		deps.Absence = absence.New(absence.Config{Space: cfg.Space, Self: cfg.Self})
+	}
 	return &Locator{
 		cfg:     cfg,
 		Deps:    deps,
@@ -138,7 +142,7 @@ func New(cfg Config, deps Deps) *Locator {
 // OnStrangers handles the discovery of nodes of another overlay, with which this overlay will
 // merge. During the merge, keys get new roots immediately, but the pointers reach those roots
 // later. Until s.Until, lookups therefore report "unknown" instead of "absent".
-func (l *Locator) OnStrangers(s *env.Strangers) { l.mergingUntil = max(l.mergingUntil, s.Until) }
+func (l *Locator) OnStrangers(s *env.Strangers) { l.Absence.OnMerge(s.Until) }
 
 // Outstanding returns the numbers of running lookups, queries in flight, and servers being probed.
 func (l *Locator) Outstanding() (asks, calls, probes int) {

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // lookup is a running search for an object's servers. This file carries out the steps that
@@ -54,7 +54,7 @@ type rootQuery struct {
 func (l *Locator) situation(e env.Env, a *lookup) situation {
 	s := situation{
 		cfg: &l.cfg, request: &a.LocateRequest, evidence: &a.evidence, phase: a.phase,
-		merging: e.Now() < l.mergingUntil,
+		doubt: l.Absence.Doubt(e.Now(), absence.Query{Requester: true}), recentDeath: l.hasRecentDeath(e.Now()),
 		overdue: e.Now().Sub(a.started) >= l.cfg.Retry, expired: e.Now() >= a.Deadline,
 	}
 	if a.fallbackIsReliable() {
@@ -198,7 +198,7 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 		if r.dead {
 			a.dead = append(a.dead, r.Server)
 		}
-		return r.dead || !before.isConfirmed(r) || (a.Fresh && l.isBeyondPartition(e, r))
+		return r.dead || !before.isConfirmed(r) || (a.Fresh && before.doubt.IsPartition() && l.isBeyondPartition(r.node))
 	})
 	if len(a.found) == 0 {
 		a.phase = racing
@@ -213,26 +213,6 @@ func (l *Locator) conclude(e env.Env, a *lookup) {
 		next = l.situation(e, a).withoutServer(hadPointer)
 	}
 	l.take(e, a, next)
-}
-
-// A partitionDetector is a Vicinity that can tell when this node has probably been cut off.
-type partitionDetector interface {
-	// InMinority reports whether every member that this node can reach is its neighbor, and it has
-	// lost at least as many so recently that pointers from before the loss may still be valid.
-	InMinority(now mono.Time) bool
-}
-
-// isBeyondPartition reports whether this node is on the small side of a partition, and the server r
-// is not known to be there too. No root on this side would have seen its withdrawal.
-func (l *Locator) isBeyondPartition(e env.Env, r *replica) bool {
-	d, ok := l.Vicinity.(partitionDetector)
-	if !ok || r.Server == l.cfg.Self || !d.InMinority(e.Now()) {
-		return false
-	}
-	return !slices.ContainsFunc(append(wire.IDs(r.Routers), r.Server), func(id idspace.ID) bool {
-		_, responds := l.Links.Heard(id)
-		return responds
-	})
 }
 
 // dropWithdrawn removes the replicas that their servers have withdrawn: those for which the lookup

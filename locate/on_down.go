@@ -3,11 +3,9 @@ package locate
 import (
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // maxDead is the maximum number of recently dead neighbors that the Locator remembers. It is larger
@@ -20,13 +18,12 @@ type death struct {
 	at mono.Time
 }
 
-// OnDown records a neighbor that was declared dead. Graceful leaves are ignored, because a leaving
-// node hands over its pointers.
+// OnDown records a neighbor that was declared dead, so that lookups do not wait for it.
 func (l *Locator) OnDown(e env.Env, d *env.Down) {
 	if d.Why != env.Dead {
 		return
 	}
-	if len(l.dead) == maxDead {
+	for len(l.dead) == maxDead || (len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp) {
 		l.dead = l.dead[1:]
 	}
 	l.dead = append(l.dead, death{d.Peer, e.Now()})
@@ -42,23 +39,6 @@ func (l *Locator) hasFailed(id idspace.ID, now mono.Time) bool {
 	return slices.ContainsFunc(l.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < l.cfg.GiveUp })
 }
 
-// mayMissPointers reports whether this node, as the root of key, may lack pointers and so must not
-// report an object as absent. There are three cases:
-//   - Pointers are on their way, or this node has no capacity for a range of a run.
-//   - Two overlays are merging.
-//   - A neighbor closer to key has died within the last Config.GiveUp. Servers send their pointers
-//     here only after they too have detected the death.
-func (l *Locator) mayMissPointers(e env.Env, object pointers.Key, key []byte) bool {
-	if e.Now() < l.mergingUntil || l.Store.MayLack(object, e.Now()) {
-		return true
-	}
-	for len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp {
-		l.dead = l.dead[1:]
-	}
-	for _, d := range l.dead {
-		if l.cfg.Space.Closer(d.id, l.cfg.Self, wire.ID(key)) {
-			return true
-		}
-	}
-	return false
+func (l *Locator) hasRecentDeath(now mono.Time) bool {
+	return len(l.dead) > 0 && now.Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -35,7 +36,7 @@ func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.Locate
 // again on timeout.
 func (l *Locator) onRefusal(e env.Env, q query, r *wire.Routed) {
 	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
-		l.onUnsure(e, q, via(r) == nil)
+		l.onUnsure(e, q, r, doubtIn(r))
 	}
 	l.stopHedging(e, q.lookup)
 }
@@ -48,7 +49,8 @@ func (l *Locator) recordReply(e env.Env, q query, r *wire.Routed, m *wire.Locate
 		at.by = trail[len(trail)-1]
 	}
 	at.trace = env.Way{Hops: r.Notes, Answered: e.Now()}
-	at.isSelf = via(r) == nil
+	at.isSelf, at.doubt = via(r) == nil, absence.Doubt(m.Doubt)
+	at.unvouched = append(at.unvouched, l.unvouchedIn(m)...)
 	at.unresponsive = l.unresponsiveIn(e, m)
 	if listed := serversIfFull(m); listed != nil {
 		at.listed = append(at.listed, listed...)
@@ -102,10 +104,10 @@ func serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 }
 
 // onUnsure records that a root refused a query because it cannot tell whether the object exists.
-func (l *Locator) onUnsure(e env.Env, q query, own bool) {
+func (l *Locator) onUnsure(e env.Env, q query, r *wire.Routed, why absence.Doubt) {
 	at := &q.lookup.roots[q.salt]
-	at.unsure, at.isSelf = true, own
-	if own {
+	at.unsure, at.doubt, at.isSelf = true, why, via(r) == nil
+	if at.isSelf {
 		at.unresponsive = l.lastUnresponsive(e, q.lookup.key)
 	}
 	l.evaluate(e, q.lookup)

@@ -40,8 +40,12 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 	if status == env.Absent || status == env.Unknown {
 		silent = s.unresponsiveServer()
 	}
+	why := ""
+	if status == env.Unknown {
+		why = s.explainUnknown()
+	}
 	if a.For == env.Application {
-		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Incomplete: s.isIncomplete()}
+		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Error: why, Incomplete: s.isIncomplete()}
 		if status == env.Busy {
 			o.RetryAfter = l.Router.RetryAfter(e)
 			o.Error = "too many concurrent lookups for this node's congestion window"
@@ -51,7 +55,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		}
 		e.Deliver(o)
 	} else {
-		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Iterative: a.fallback != nil})
+		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Error: why, Iterative: a.fallback != nil})
 	}
 }
 

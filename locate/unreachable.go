@@ -20,9 +20,11 @@ type relayFinder interface {
 }
 
 // isKnownUnreachable reports whether a direct probe of the server would only delay the lookup.
-func (l *Locator) isKnownUnreachable(r *replica) bool {
+func (l *Locator) isKnownUnreachable(r *replica) bool { return !r.isNeighbor && l.hasRelay(r.Server) }
+
+func (l *Locator) hasRelay(id idspace.ID) bool {
 	finder, ok := l.Directory.(relayFinder)
-	return ok && !r.isNeighbor && !finder.Reaches(r.Server).IsZero()
+	return ok && !finder.Reaches(id).IsZero()
 }
 
 // onProbeFailed handles a server that has not responded to this node. by has reached it, or is zero.

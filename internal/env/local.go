@@ -70,9 +70,22 @@ type Seeds struct {
 // to another part of a partitioned overlay.
 type Reachable struct{ Peer idspace.ID }
 
-// SuspendAbsence is sent by the host while pointers may be at nodes that this one cannot reach. The
-// node must not report any object or node as absent before the time Until.
-type SuspendAbsence struct{ Until mono.Time }
+// PeerFate is sent by the host when it has learned what has become of a member that is gone.
+type PeerFate struct {
+	Peer idspace.ID
+	Fate Fate
+}
+
+// A Fate is what the host knows of such a member.
+type Fate uint8
+
+// The fates.
+const (
+	FateUnknown Fate = iota // its host does not respond
+	FateRefused             // its host refuses the connection
+	FateStopped             // it has announced its end
+	FateRemoved             // the overlay has shut it out
+)
 
 // LeaveRequest asks this node to hand over the pointers that it stores and leave the overlay.
 type LeaveRequest struct {
@@ -417,6 +430,7 @@ type Located struct {
 	Replicas  []Replica
 	Ways      []Way  // route traces, as in Outcome
 	Silent    Silent // the object's last server, if it is unresponsive
+	Error     string // explains the status Unknown, as in Outcome
 	Iterative bool   // routed queries were lost or not trusted; an iterative lookup was used
 }
 
@@ -487,7 +501,7 @@ func (*Up) local()                    {}
 func (*Suspect) local()               {}
 func (*Down) local()                  {}
 func (*Changed) local()               {}
-func (*SuspendAbsence) local()        {}
+func (*PeerFate) local()              {}
 func (*Strangers) local()             {}
 func (*OutOfReach) local()            {}
 func (*Stalled) local()               {}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
@@ -42,6 +43,11 @@ type indeterminate struct{ error }
 
 func (indeterminate) Is(target error) bool { return target == ErrUnknown }
 func (e indeterminate) Unwrap() error      { return e.error }
+
+// DoubtError returns an ErrUnknown that explains the doubts of this node and of another root.
+func DoubtError(own, root absence.Doubt) error {
+	return fmt.Errorf("%w: %s", ErrUnknown, absence.Explain(own, root))
+}
 
 // IsPermanent reports whether a retry is useless, because this node is not a member or the peer's
 // release lacks the application.
@@ -254,7 +260,11 @@ func OutcomeError(o *env.Outcome) error {
 		return limitError(o)
 	}
 	if !o.Silent.Server.IsZero() {
-		return &SilentError{Server: o.Silent.Server, Since: time.Now().Add(-o.Silent.For), Unsure: o.Status == env.Unknown}
+		err := &SilentError{Server: o.Silent.Server, Since: time.Now().Add(-o.Silent.For), Unsure: o.Status == env.Unknown}
+		if o.Error != "" {
+			return fmt.Errorf("%w, and %s", err, o.Error)
+		}
+		return err
 	}
 	err, ok := statusErrors[o.Status]
 	switch {

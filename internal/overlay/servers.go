@@ -6,6 +6,7 @@ import (
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -31,6 +32,8 @@ type ServersQuery struct {
 	cancel  context.CancelFunc
 	calls   sync.WaitGroup
 
+	quorum int
+
 	mu      sync.Mutex
 	replies []*wire.ServersReply
 	failed  int
@@ -39,11 +42,10 @@ type ServersQuery struct {
 
 // QueryServers starts a ServersQuery. The caller must stop it.
 func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout time.Duration) *ServersQuery {
-	q := &ServersQuery{Decided: make(chan struct{}), all: make(chan struct{})}
+	q := &ServersQuery{Decided: make(chan struct{}), all: make(chan struct{}), quorum: n.ReadQuorum()}
 	ctx, q.cancel = context.WithTimeout(ctx, timeout)
 	request := wire.Pack(&wire.ServersRequest{Guid: object.GUID[:], App: object.App})
 	keys := n.SaltedKeys(object.GUID)
-	quorum := n.ReadQuorum()
 	for _, key := range keys {
 		q.calls.Go(func() {
 			var r *wire.ServersReply
@@ -58,11 +60,11 @@ func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout tim
 			} else {
 				q.failed++
 			}
-			if q.failed > len(keys)-quorum && IsPermanent(err) {
+			if q.failed > len(keys)-q.quorum && IsPermanent(err) {
 				q.err = err
 			}
-			completesQuorum := err == nil && len(q.replies) == quorum
-			rulesOutQuorum := err != nil && q.failed == len(keys)-quorum+1
+			completesQuorum := err == nil && len(q.replies) == q.quorum
+			rulesOutQuorum := err != nil && q.failed == len(keys)-q.quorum+1
 			if completesQuorum || rulesOutQuorum {
 				close(q.Decided)
 			}
@@ -89,6 +91,24 @@ func (q *ServersQuery) Results() ([]*wire.ServersReply, error) {
 	return slices.Clone(q.replies), q.err
 }
 
+// MissError returns the error for a quorum of replies without a server: ErrNotFound, unless too
+// many roots have doubts. If one has, it waits up to the given time for the other roots.
+func (q *ServersQuery) MissError(timeout time.Duration) error {
+	replies, _ := q.Results()
+	i := slices.IndexFunc(replies, func(r *wire.ServersReply) bool { return r.Doubt != 0 })
+	if i < 0 {
+		return ErrNotFound
+	}
+	doubt := absence.Doubt(replies[i].Doubt)
+	q.AwaitAll(timeout)
+	replies, _ = q.Results()
+	sure := slices.DeleteFunc(replies, func(r *wire.ServersReply) bool { return r.Doubt != 0 || len(r.Members)+len(r.Clients) > 0 })
+	if len(sure) >= q.quorum {
+		return ErrNotFound
+	}
+	return DoubtError(absence.None, doubt)
+}
+
 // Stop cancels the outstanding requests and waits for them.
 func (q *ServersQuery) Stop() {
 	q.cancel()
@@ -111,8 +131,12 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (*wire.S
 	if _, root := core.Answers(key, 0); !root {
 		return nil, ErrNotJoined
 	}
-	live, dead, more := core.Pointers().Servers(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
+	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	live, dead, more := core.Pointers().Servers(object)
 	reply := &wire.ServersReply{More: more || len(live) > wire.MaxServers}
+	if len(live) == 0 {
+		reply.Doubt = uint32(core.RootDoubt(object, key))
+	}
 	for _, s := range dead[:min(len(dead), wire.MaxServers)] {
 		reply.Silent = append(reply.Silent, s.ID[:]...)
 	}

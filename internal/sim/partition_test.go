@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -281,8 +282,12 @@ func TestIsolatedNodeDoesNotReportAbsent(t *testing.T) {
 		t.Errorf("just cut off: %v", got)
 	}
 	h.world.Run(time.Minute)
-	if got := ask(); got != env.Absent {
+	if got := ask(); got != env.Unknown {
 		t.Errorf("after a minute without peers: %v", got)
+	}
+	h.world.Run(absence.IsolationTime)
+	if got := ask(); got != env.Absent {
+		t.Errorf("as the last survivor: %v", got)
 	}
 	h.heal()
 	h.until("one overlay", func() bool { return h.faults() == 0 })

@@ -51,7 +51,7 @@ func (m *Publish) restore() (short bool) {
 
 // Brief returns a copy of m whose signed records omit the fields that the receiver can derive.
 func (m *LocateReply) Brief() *LocateReply {
-	short := &LocateReply{Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure, Root: m.Root, Overflow: m.Overflow, Confirmed: m.Confirmed}
+	short := &LocateReply{Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure, Root: m.Root, Overflow: m.Overflow, Confirmed: m.Confirmed, Doubt: m.Doubt}
 	for _, r := range m.Replicas {
 		short.Replicas = append(short.Replicas, &FoundReplica{
 			Pointer: r.Pointer.brief(BatchKind, r.Server), Server: r.Server.brief(NodeKind, nil), RttUs: r.RttUs, Doubted: r.Doubted,

@@ -4725,9 +4725,11 @@ func (x *Join) GetLent() []*Loan {
 }
 
 type JoinReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Records       []*SignedRecord        `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
-	Lent          []*Loan                `protobuf:"bytes,2,rep,name=lent,proto3" json:"lent,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Records []*SignedRecord        `protobuf:"bytes,1,rep,name=records,proto3" json:"records,omitempty"`
+	Lent    []*Loan                `protobuf:"bytes,2,rep,name=lent,proto3" json:"lent,omitempty"`
+	// How much longer the overlay counts as just founded, so that no member reports an absence.
+	NewMs         uint32 `protobuf:"varint,3,opt,name=new_ms,json=newMs,proto3" json:"new_ms,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -4774,6 +4776,13 @@ func (x *JoinReply) GetLent() []*Loan {
 		return x.Lent
 	}
 	return nil
+}
+
+func (x *JoinReply) GetNewMs() uint32 {
+	if x != nil {
+		return x.NewMs
+	}
+	return 0
 }
 
 // Loan is a routing table row that a node on a join request's path transfers to the joining node.
@@ -5242,7 +5251,9 @@ type LocateReply struct {
 	// With root: the sender may have dropped servers, because of its limit per object.
 	Overflow bool `protobuf:"varint,7,opt,name=overflow,proto3" json:"overflow,omitempty"`
 	// Further replicas, which the request lists as known.
-	Confirmed     []*ConfirmedReplica `protobuf:"bytes,8,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
+	Confirmed []*ConfirmedReplica `protobuf:"bytes,8,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
+	// Why the sender would not report an absence, or 0. The body of REFUSAL_UNSURE has only this field.
+	Doubt         uint32 `protobuf:"varint,9,opt,name=doubt,proto3" json:"doubt,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5331,6 +5342,13 @@ func (x *LocateReply) GetConfirmed() []*ConfirmedReplica {
 		return x.Confirmed
 	}
 	return nil
+}
+
+func (x *LocateReply) GetDoubt() uint32 {
+	if x != nil {
+		return x.Doubt
+	}
+	return 0
 }
 
 // ConfirmedReplica stands for a FoundReplica whose records the requester has.
@@ -5971,6 +5989,7 @@ type ValueReply struct {
 	Same          bool       `protobuf:"varint,4,opt,name=same,proto3" json:"same,omitempty"`             // the sender's value has the digest in have, and is omitted
 	Unsure        bool       `protobuf:"varint,5,opt,name=unsure,proto3" json:"unsure,omitempty"`         // a value may exist that the sender has not received yet
 	Version       uint64     `protobuf:"varint,6,opt,name=version,proto3" json:"version,omitempty"`       // of the sender's value
+	Doubt         uint32     `protobuf:"varint,7,opt,name=doubt,proto3" json:"doubt,omitempty"`           // with unsure: as in LocateReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6043,6 +6062,13 @@ func (x *ValueReply) GetUnsure() bool {
 func (x *ValueReply) GetVersion() uint64 {
 	if x != nil {
 		return x.Version
+	}
+	return 0
+}
+
+func (x *ValueReply) GetDoubt() uint32 {
+	if x != nil {
+		return x.Doubt
 	}
 	return 0
 }
@@ -6382,6 +6408,7 @@ type ServersReply struct {
 	Clients       []byte                 `protobuf:"bytes,2,opt,name=clients,proto3" json:"clients,omitempty"`
 	More          bool                   `protobuf:"varint,3,opt,name=more,proto3" json:"more,omitempty"`    // the object may have more servers than the root stores
 	Silent        []byte                 `protobuf:"bytes,4,opt,name=silent,proto3" json:"silent,omitempty"` // members and clients that appear dead
+	Doubt         uint32                 `protobuf:"varint,5,opt,name=doubt,proto3" json:"doubt,omitempty"`  // as in LocateReply
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6442,6 +6469,13 @@ func (x *ServersReply) GetSilent() []byte {
 		return x.Silent
 	}
 	return nil
+}
+
+func (x *ServersReply) GetDoubt() uint32 {
+	if x != nil {
+		return x.Doubt
+	}
+	return 0
 }
 
 // ServersMessage carries a message to the application of a node that serves the object.
@@ -7849,10 +7883,11 @@ const file_wire_proto_rawDesc = "" +
 	"\aheld_us\x18\a \x01(\x04R\x06heldUs\"j\n" +
 	"\x04Join\x126\n" +
 	"\x06record\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06record\x12*\n" +
-	"\x04lent\x18\x02 \x03(\v2\x16.tapestry.wire.v1.LoanR\x04lent\"q\n" +
+	"\x04lent\x18\x02 \x03(\v2\x16.tapestry.wire.v1.LoanR\x04lent\"\x88\x01\n" +
 	"\tJoinReply\x128\n" +
 	"\arecords\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\arecords\x12*\n" +
-	"\x04lent\x18\x02 \x03(\v2\x16.tapestry.wire.v1.LoanR\x04lent\"R\n" +
+	"\x04lent\x18\x02 \x03(\v2\x16.tapestry.wire.v1.LoanR\x04lent\x12\x15\n" +
+	"\x06new_ms\x18\x03 \x01(\rR\x05newMs\"R\n" +
 	"\x04Loan\x126\n" +
 	"\x06lender\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06lender\x12\x12\n" +
 	"\x04refs\x18\x02 \x01(\fR\x04refs\"C\n" +
@@ -7886,7 +7921,7 @@ const file_wire_proto_rawDesc = "" +
 	"\anearest\x18\v \x01(\rR\anearest\x12\x10\n" +
 	"\x03all\x18\f \x01(\bR\x03all\x12\x14\n" +
 	"\x05after\x18\r \x01(\fR\x05after\x12\x14\n" +
-	"\x05known\x18\x0e \x01(\fR\x05known\"\xc0\x02\n" +
+	"\x05known\x18\x0e \x01(\fR\x05known\"\xd6\x02\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
@@ -7895,7 +7930,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x12\n" +
 	"\x04root\x18\x06 \x01(\bR\x04root\x12\x1a\n" +
 	"\boverflow\x18\a \x01(\bR\boverflow\x12@\n" +
-	"\tconfirmed\x18\b \x03(\v2\".tapestry.wire.v1.ConfirmedReplicaR\tconfirmed\"p\n" +
+	"\tconfirmed\x18\b \x03(\v2\".tapestry.wire.v1.ConfirmedReplicaR\tconfirmed\x12\x14\n" +
+	"\x05doubt\x18\t \x01(\rR\x05doubt\"p\n" +
 	"\x10ConfirmedReplica\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
 	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
@@ -7948,7 +7984,7 @@ const file_wire_proto_rawDesc = "" +
 	"\tValuePage\x12\x16\n" +
 	"\x06digest\x18\x01 \x01(\x06R\x06digest\x12\x12\n" +
 	"\x04size\x18\x02 \x01(\rR\x04size\x12\x16\n" +
-	"\x06offset\x18\x03 \x01(\rR\x06offset\"\xae\x01\n" +
+	"\x06offset\x18\x03 \x01(\rR\x06offset\"\xc4\x01\n" +
 	"\n" +
 	"ValueReply\x12\x14\n" +
 	"\x05value\x18\x01 \x01(\fR\x05value\x12\x13\n" +
@@ -7956,7 +7992,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x04page\x18\x03 \x01(\v2\x1b.tapestry.wire.v1.ValuePageR\x04page\x12\x12\n" +
 	"\x04same\x18\x04 \x01(\bR\x04same\x12\x16\n" +
 	"\x06unsure\x18\x05 \x01(\bR\x06unsure\x12\x18\n" +
-	"\aversion\x18\x06 \x01(\x04R\aversion\"f\n" +
+	"\aversion\x18\x06 \x01(\x04R\aversion\x12\x14\n" +
+	"\x05doubt\x18\a \x01(\rR\x05doubt\"f\n" +
 	"\vMergedValue\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x14\n" +
 	"\x05value\x18\x02 \x01(\fR\x05value\x12/\n" +
@@ -7982,12 +8019,13 @@ const file_wire_proto_rawDesc = "" +
 	"\x06age_ms\x18\x06 \x01(\x04R\x05ageMs\"6\n" +
 	"\x0eServersRequest\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
-	"\x03app\x18\x02 \x01(\tR\x03app\"n\n" +
+	"\x03app\x18\x02 \x01(\tR\x03app\"\x84\x01\n" +
 	"\fServersReply\x12\x18\n" +
 	"\amembers\x18\x01 \x01(\fR\amembers\x12\x18\n" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x16\n" +
-	"\x06silent\x18\x04 \x01(\fR\x06silent\"\xae\x01\n" +
+	"\x06silent\x18\x04 \x01(\fR\x06silent\x12\x14\n" +
+	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xae\x01\n" +
 	"\x0eServersMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +

@@ -32,19 +32,18 @@ const (
 type death struct {
 	ref    wire.Ref
 	at     mono.Time
-	number uint64 // sequence number among all deaths that this node has detected
-	client bool   // clients come and go, so their deaths do not suggest a partition
+	heard  mono.Time // its last message
+	number uint64    // sequence number among all deaths that this node has detected
 }
 
 // AddDeath records that this node's own probes found the neighbor of link l dead.
 func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.RemoveDeath(l.ID)
 	if len(t.recent) == maxDeaths {
-		oldest := max(slices.IndexFunc(t.recent, func(d death) bool { return d.client }), 0)
-		t.recent = slices.Delete(t.recent, oldest, oldest+1)
+		t.recent = slices.Delete(t.recent, 0, 1)
 	}
 	t.deaths++
-	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, t.deaths, l.onlyClient()})
+	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, l.Heard, t.deaths})
 }
 
 // cautionWindow is how long this node stays cautious after it suspected a neighbor or got a
@@ -80,27 +79,12 @@ func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 	return l != nil && l.Heard.Before(t.alarm)
 }
 
-// MostlyLost reports whether this node has lost at least half of the members among its neighbors
-// within the last d: it found at least as many dead as it still has links to.
-func (t *Table) MostlyLost(d time.Duration, now mono.Time) bool {
-	lost := t.lostMembers(d, now)
-	return lost > 0 && lost >= min(t.Members(), maxDeaths)
-}
-
-// Outnumbered reports whether the members that this node has lost within the last d are at least as
-// many as this node and the members that it still has links to.
-func (t *Table) Outnumbered(d time.Duration, now mono.Time) bool {
-	lost := t.lostMembers(d, now)
-	return lost > 0 && lost > t.Members()
-}
-
-func (t *Table) lostMembers(d time.Duration, now mono.Time) (lost int) {
-	for _, x := range t.recent {
-		if !x.client && now.Sub(x.at) < d {
-			lost++
-		}
+// LastHeard returns the time of the last message from a neighbor that was recently found dead.
+func (t *Table) LastHeard(id idspace.ID) (at mono.Time, ok bool) {
+	if i := slices.IndexFunc(t.recent, func(d death) bool { return d.ref.Matches(id) }); i >= 0 {
+		return t.recent[i].heard, true
 	}
-	return lost
+	return 0, false
 }
 
 // RemoveDeath deletes the death record of a node that has turned out to be alive.

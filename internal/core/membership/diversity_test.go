@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -56,6 +57,7 @@ func newDiversityFixture(t testing.TB, group func(name string) string) *diversit
 	if group != nil {
 		deps.Group = func(id idspace.ID, _ *wire.SignedRecord) string { return group(c.Of(id)) }
 	}
+	deps.Absence = absence.New(absence.Config{})
 	m, err := membership.New(membership.Config{}.WithDefaults(), deps)
 	if err != nil {
 		t.Fatal(err)

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -24,6 +25,7 @@ type inserter struct {
 	neighbors   *neighborTables
 	unreachable *unreachableSet
 	candidates  *probeQueue
+	absence     *absence.Ledger
 
 	insertions map[idspace.ID]*insertion // by joiner
 }
@@ -101,7 +103,7 @@ func (in *inserter) insertAsSurrogate(e env.Env, r *wire.Routed, lent []*wire.Lo
 		in.router.Answer(e, r, nil, wire.Refusal_REFUSAL_BUSY)
 		return
 	}
-	reply := &wire.JoinReply{Records: in.recordsForReply(id), Lent: lent}
+	reply := &wire.JoinReply{Records: in.recordsForReply(id), Lent: lent, NewMs: uint32(in.absence.NewFor(e.Now()).Milliseconds())}
 	in.router.Answer(e, r, wire.Pack(reply), wire.Refusal_REFUSAL_NONE)
 	in.insert(e, id)
 }

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -63,6 +64,7 @@ type joiner struct {
 	routers    *routerSet
 	incoming   *incomingLinks
 	candidates *probeQueue
+	absence    *absence.Ledger
 	position   *positionCheck
 	exchanges  exchangeStarter
 	selfProbes selfProbeStarter
@@ -256,6 +258,7 @@ func (j *joiner) onReply(e env.Env, r *wire.Routed) {
 		e.Emit(&env.Dropped{Why: "join reply: " + err.Error()})
 		return
 	}
+	j.absence.OnFounded(e.Now(), time.Duration(b.NewMs)*time.Millisecond)
 	j.attempt.advance(inserting)
 	j.attempt.surrogate = trail[len(trail)-1]
 	j.attempt.inserted = j.attempt.inserted || slices.Contains(j.attempt.insertedBy, j.attempt.surrogate)

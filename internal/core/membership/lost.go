@@ -41,16 +41,6 @@ func (l *lostList) expire(now mono.Time, ttl time.Duration) {
 	*l = slices.DeleteFunc(*l, func(n lostNode) bool { return now.Sub(n.at) > ttl })
 }
 
-// countSince returns the number of neighbors lost within the last d.
-func (l *lostList) countSince(now mono.Time, d time.Duration) (count int) {
-	for i := range *l {
-		if now.Sub((*l)[i].at) <= d {
-			count++
-		}
-	}
-	return count
-}
-
 // onDown handles the loss of a neighbor. A failed neighbor is added to the lost list, and peers'
 // reports that it is alive are ignored for a while. If this node has no neighbors left and lost
 // several of them recently, it considers itself isolated.
@@ -80,7 +70,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 		return // the peer is alive, so do not mark it gone
 	}
 	p.known.markGone(d.Peer, e.Now().Add(deathTTL))
-	if p.tables.Phase == surrogate.Active && p.neighbors.isEmpty() && p.lost.countSince(e.Now(), isolationTimeout) >= minLostForIsolation {
+	if p.tables.Phase == surrogate.Active && p.neighbors.isEmpty() && p.absence.Lost(e.Now(), isolationTimeout) >= minLostForIsolation {
 		p.becomeIsolated(e)
 	}
 }

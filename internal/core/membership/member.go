@@ -4,6 +4,7 @@ import (
 	"fmt"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -139,10 +140,11 @@ var _ routing.Upcall = (*Member)(nil)
 
 // Deps holds the tables that a Member updates and the components that it calls.
 type Deps struct {
-	Tables *surrogate.Tables
-	Links  *links.Table
-	Router *routing.Router
-	Own    *wire.SignedRecord // this node's signed record
+	Tables  *surrogate.Tables
+	Links   *links.Table
+	Router  *routing.Router
+	Absence *absence.Ledger    // it must learn of a loss before the Member does
+	Own     *wire.SignedRecord // this node's signed record
 	// Same deduplicates records to save memory: it returns a shared copy that equals its argument. If
 	// Same is nil, records are stored as received.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
@@ -159,7 +161,7 @@ func New(cfg Config, d Deps) (*Member, error) {
 		known: &directory{size: cfg.Known, same: d.Same, group: d.Group, links: d.Links},
 	}
 	m.buildTables()
-	m.buildProtocols(d.Router)
+	m.buildProtocols(d.Router, d.Absence)
 	if err := m.setOwn(d.Own); err != nil {
 		return nil, fmt.Errorf("own record: %w", err)
 	}
@@ -194,7 +196,7 @@ func (m *Member) buildTables() {
 }
 
 // buildProtocols creates the parts that run a protocol on top of those of buildTables.
-func (m *Member) buildProtocols(router *routing.Router) {
+func (m *Member) buildProtocols(router *routing.Router, ledger *absence.Ledger) {
 	merge, doubts := new(mergeWindow), &rootDoubts{router: router}
 	m.exchanger = &exchanger{
 		cfg: m.cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
@@ -205,10 +207,12 @@ func (m *Member) buildProtocols(router *routing.Router) {
 	m.partition = &partitionHealer{
 		cfg: m.cfg.Partition, tables: m.tables, router: router, known: m.known, neighbors: m.neighbors,
 		candidates: m.candidates, doubts: doubts, merge: merge, scheduleExchanges: m.exchanger.scheduleBoth,
+		absence: ledger,
 	}
 	m.inserter = &inserter{
 		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
 		unreachable: m.unreachable, candidates: m.candidates, insertions: make(map[idspace.ID]*insertion),
+		absence: ledger,
 	}
 	m.departure = &departure{tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors}
 	m.position = &positionCheck{tables: m.tables, links: m.links}
@@ -216,6 +220,7 @@ func (m *Member) buildProtocols(router *routing.Router) {
 		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
 		routers: m.routers, incoming: m.incoming, candidates: m.candidates, position: m.position,
 		exchanges: m.exchanger, selfProbes: m.partition,
+		absence: ledger,
 	}
 }
 

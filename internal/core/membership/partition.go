@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/setting"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -26,7 +27,7 @@ const (
 	isolationTimeout = time.Minute
 	// mergeWindowLength is how long this node reports no object as absent after discovering another
 	// overlay. It equals the deadline of a request.
-	mergeWindowLength = 10 * time.Second
+	mergeWindowLength = absence.MoveTime
 )
 
 // PartitionConfig configures the detection and healing of partitions (Bamboo; FreePastry;
@@ -67,6 +68,7 @@ type partitionHealer struct {
 	neighbors         *neighborTables
 	candidates        *probeQueue
 	doubts            *rootDoubts
+	absence           *absence.Ledger
 	scheduleExchanges func(env.Env)
 
 	merge *mergeWindow // while open, no object is reported absent

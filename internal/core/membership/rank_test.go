@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -60,7 +61,7 @@ func newRankFixture(t *testing.T, change func(*membership.Config)) *rankFixture 
 	change(&cfg)
 	var err error
 	s.member, err = membership.New(cfg, membership.Deps{
-		Tables: s.tables, Links: s.links, Own: envtest.Node("me", 1),
+		Tables: s.tables, Links: s.links, Own: envtest.Node("me", 1), Absence: absence.New(absence.Config{}),
 		Router: routing.New(routing.Config{}.WithDefaults(), s.tables, s.links),
 	})
 	if err != nil {

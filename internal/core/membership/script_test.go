@@ -9,6 +9,7 @@ import (
 
 	"github.com/cockroachdb/datadriven"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -71,10 +72,11 @@ func (w *recordingEnv) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 
 type script struct {
 	*recordingEnv
-	member *membership.Member
-	tables *surrogate.Tables
-	links  *links.Table
-	router *routing.Router
+	member  *membership.Member
+	absence *absence.Ledger
+	tables  *surrogate.Tables
+	links   *links.Table
+	router  *routing.Router
 
 	spreads, asked uint64
 }
@@ -131,9 +133,10 @@ func newScript(t *testing.T, d *datadriven.TestData) *script {
 	cfg = cfg.WithDefaults()
 	s.router = routing.New(routing.Config{}.WithDefaults(), s.tables, s.links)
 	s.router.Serve(wire.BodyKind_BODY_LOCATE, locateStub{s})
+	s.absence = absence.New(absence.Config{})
 	m, err := membership.New(cfg, membership.Deps{
 		Tables: s.tables, Links: s.links, Own: envtest.Node("me", 1),
-		Router: s.router,
+		Router: s.router, Absence: s.absence,
 	})
 	if err != nil {
 		t.Fatal(err)
@@ -341,6 +344,8 @@ func (s *script) runPeerCommand(t *testing.T, d *datadriven.TestData, peer idspa
 			why = env.Left
 		} else if d.HasArg("unlinked") {
 			why = env.Unlinked
+		} else {
+			s.absence.OnLost(w.Now(), peer, w.Now())
 		}
 		s.links.Close(peer)
 		m.OnDown(w, &env.Down{Peer: peer, Why: why, Heirs: s.refs(heirs)})

@@ -7,6 +7,7 @@ import (
 
 	"pgregory.net/rapid"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -48,7 +49,7 @@ func newFixture(tb fataler, side, slot int) *fixture {
 		Map: neighbormap.New(idspace.Hex, e.Self, slot), Leaves: leafset.New(e.Self, side),
 	}
 	m, err := New(Config{}.WithDefaults(), Deps{
-		Tables: tables, Links: v.links, Own: envtest.Node("me", 1),
+		Tables: tables, Links: v.links, Own: envtest.Node("me", 1), Absence: absence.New(absence.Config{}),
 		Router: routing.New(routing.Config{}.WithDefaults(), tables, v.links),
 	})
 	if err != nil {

@@ -92,6 +92,9 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	s.traces = append(s.traces, m.Ways...)
 	s.unresponsive = m.Silent
 	if m.Status != env.OK {
+		if len(s.tried) == 0 {
+			s.reason = m.Error
+		}
 		c.endWithoutServer(e, s, m.Status)
 		return
 	}

@@ -4,14 +4,13 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
-	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -20,10 +19,14 @@ import (
 
 // build creates the state machines and registers the handler for each kind of routed request.
 func (n *Node) build() (err error) {
+	evidence := n.cfg.Absence
+	evidence.Space, evidence.Self, evidence.Reached = n.cfg.Space, n.cfg.Self, n.reached
+	n.absence = absence.New(evidence)
 	n.router = routing.New(n.cfg.Routing, n.tables, n.links)
 	n.heartbeat = heartbeat.New(n.cfg.Heartbeat, n.links)
 	n.membership, err = membership.New(n.cfg.Membership, membership.Deps{
 		Tables: n.tables, Links: n.links, Router: n.router, Own: n.cfg.Record, Group: n.cfg.Group, Same: n.cfg.Same,
+		Absence: n.absence,
 	})
 	if err != nil {
 		return err
@@ -41,6 +44,7 @@ func (n *Node) build() (err error) {
 	n.placement.SetRunPublisher(n.publish)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Vicinity: vicinity{n},
+		Absence: n.absence,
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
@@ -64,10 +68,7 @@ type vicinity struct{ *Node }
 
 func (n vicinity) AllWithin(rtt time.Duration) bool { return n.links.AllWithin(rtt) }
 
-func (n vicinity) InMinority(now mono.Time) bool {
-	knowsAll := n.tables.Leaves.Len() < 2*n.cfg.LeafSide
-	return !n.tables.Client && n.links.Outnumbered(lease.MaxPointerLife, now) && knowsAll
-}
+func (n vicinity) KnowsAllMembers() bool { return n.tables.Leaves.Len() < 2*n.cfg.LeafSide }
 
 func (n vicinity) IsRoot(key idspace.ID) bool {
 	return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self

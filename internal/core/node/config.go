@@ -4,6 +4,7 @@ import (
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -67,6 +68,7 @@ type Config struct {
 	// simulation share memory. If Same is nil, each node stores its own copies.
 	Same func(*wire.SignedRecord) *wire.SignedRecord
 
+	Absence    absence.Config
 	Links      links.Config
 	Heartbeat  heartbeat.Config
 	Routing    routing.Config

@@ -74,6 +74,7 @@ func (n *Node) dispatch(e env.Env, from idspace.ID, m wire.Message) {
 
 // local passes a local message to the state machines that handle it.
 func (n *Node) local(e env.Env, l env.Local) {
+	n.noteLocal(e.Now(), l)
 	if !(n.fromHost(e, l) || n.fromApplication(e, l) || n.aboutNodes(e, l) || n.aboutMembership(e, l)) {
 		panic(fmt.Sprintf("node: no state machine handles %T", l)) // a test checks that every type has a case
 	}
@@ -101,9 +102,8 @@ func (n *Node) fromHost(e env.Env, l env.Local) bool {
 		n.membership.OnSeeds(e, l)
 	case *env.Reachable:
 		n.membership.OnReachable(e, l)
-	case *env.SuspendAbsence:
-		n.locate.OnStrangers((*env.Strangers)(l))
-		n.holeCheck.OnStrangers()
+	case *env.PeerFate:
+		n.noteFate(l)
 	case *env.HandlerReply:
 		n.handlerReply(e, l)
 	default:

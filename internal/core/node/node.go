@@ -16,6 +16,7 @@ import (
 	"fmt"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
@@ -37,11 +38,12 @@ import (
 // Node is the deterministic core of one overlay node; a host supplies its I/O and clock. It is not
 // safe for concurrent use.
 type Node struct {
-	cfg    Config
-	tables *surrogate.Tables
-	links  *links.Table
-	store  *pointers.Store
-	served *pointers.Served
+	cfg     Config
+	tables  *surrogate.Tables
+	links   *links.Table
+	store   *pointers.Store
+	served  *pointers.Served
+	absence *absence.Ledger
 
 	router     *routing.Router
 	heartbeat  *heartbeat.Monitor
@@ -121,6 +123,7 @@ func (n *Node) Begin(w env.World, from idspace.ID, m wire.Message) (more bool) {
 	defer n.endStep(n.beginStep(w))
 	earlier := n.placement.Unfinished(from)
 	n.heartbeat.OnTraffic(&n.env, from)
+	n.noteMessage(from, m)
 	n.dispatch(&n.env, from, m)
 	return !earlier && n.placement.Unfinished(from)
 }

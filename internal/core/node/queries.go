@@ -1,8 +1,6 @@
 package node
 
 import (
-	"time"
-
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -118,12 +116,6 @@ func (n *Node) RunStatus() pointers.RunStatus { return n.publish.RunStatus() }
 
 // Fragments returns objects that should be published again as one batch.
 func (n *Node) Fragments(p pointers.MergePolicy) []pointers.Key { return n.served.Fragments(p) }
-
-// MayBeCutOff reports whether this node has lost most of its neighbors within the last d. If so, it
-// may be in a small partition of the overlay.
-func (n *Node) MayBeCutOff(d time.Duration) bool {
-	return n.env.World != nil && n.links.MostlyLost(d, n.env.Now())
-}
 
 // Neighborhood returns the records of up to limit neighbors through which this node could rejoin
 // after a restart. The closest ring neighbors come first. Next come the first nodes of the map's

@@ -1,6 +1,10 @@
 package recovery
 
-import "slices"
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+)
 
 // This file handles a locked overlay, which decides who belongs to it.
 
@@ -19,6 +23,7 @@ func (l *seedList) forgetRemoved() {
 		if c.anonymous || c.id == l.cfg.Self || (c.kinds == 0 && !c.isLost()) || !l.peers.IsRemoved(c.id) {
 			continue
 		}
+		l.reportFate(c, env.FateRemoved)
 		listed := c.listed
 		c.kinds, c.listing, c.loss, c.problem = 0, listing{}, loss{}, ""
 		l.retire(listed)

@@ -69,6 +69,8 @@ type contact struct {
 	rejects   bool   // it has refused this node's secret, and has sent no hello since
 	retryable bool   // that has been reported, so the next attempt may try it again
 
+	refusalReported bool // see reportRefusals
+
 	connecting bool
 	checkedAt  mono.Time // when the last Connect ended
 	greeted    bool      // it has sent a hello since that began

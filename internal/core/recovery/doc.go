@@ -12,7 +12,8 @@
 //   - seeds.go: when to look up the seeds, and what to make of the result.
 //   - join.go, role.go: carrying out the decisions.
 //   - outage.go: a client that has lost its routers.
-//   - restart.go: a member that waits for its former neighbors.
+//   - restart.go: a member that dials its former neighbors.
+//   - evidence.go: what package absence needs to know.
 //
 // Invariants: at most one Operation is in flight. Only a request, a change of role or the start of
 // an outage dials outside the budget of package dial. The table of contacts is bounded.

@@ -4,6 +4,7 @@ import (
 	"math/rand/v2"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -87,7 +88,7 @@ type Machine struct {
 	seeds   seedList
 	search  searcher
 	outage  outage
-	restart restartWait
+	restart restartDialer
 	joiner  joiner
 	stopped bool
 }
@@ -113,7 +114,7 @@ type state struct {
 func New(cfg Config, peers Peers, random *rand.Rand) *Machine {
 	m := &Machine{state: state{cfg: cfg, peers: peers, random: random, role: cfg.Role}}
 	s := &m.state
-	m.search, m.restart = searcher{state: s}, restartWait{state: s}
+	m.search, m.restart = searcher{state: s}, restartDialer{state: s}
 	m.seeds = seedList{state: s, search: &m.search, unconfigured: true}
 	m.outage = outage{state: s, search: &m.search}
 	m.joiner = joiner{state: s, seeds: &m.seeds, search: &m.search, outage: &m.outage}
@@ -131,6 +132,7 @@ func New(cfg Config, peers Peers, random *rand.Rand) *Machine {
 func (m *Machine) Poll(now mono.Time) (actions []Action, next mono.Time) {
 	m.now, m.next = now, 0
 	m.seeds.forgetRemoved()
+	m.reportRefusals()
 	if m.joining || m.joined {
 		m.outage.poll()
 		m.restart.poll()
@@ -202,6 +204,11 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	c := m.contacts.add(l.ID, 0)
 	c.status = Untested
 	m.joiner.lostNeighbor = m.joiner.lostNeighbor || l.Failed
+	if m.peers.IsRemoved(l.ID) {
+		m.reportFate(c, env.FateRemoved)
+	} else if !l.Failed {
+		m.reportFate(c, env.FateStopped)
+	}
 	if l.Address != "" {
 		c.worked = l.Address
 	}

@@ -32,13 +32,14 @@ type network struct {
 
 // A computer has a disk and addresses, which outlast a run of its node.
 type computer struct {
-	index      int
-	host       *world.Host // its latest run
-	addrs      []string    // those with the prefix deadFamily pass nothing
-	natted     bool
-	standalone bool
-	firewall   bool // while no node runs, its addresses are silent, and do not refuse connections
-	seeds      []listedSeed
+	index         int
+	host          *world.Host // its latest run
+	addrs         []string    // those with the prefix deadFamily pass nothing
+	natted        bool
+	standalone    bool
+	singleAttempt bool // it joins as Node.Join does
+	firewall      bool // while no node runs, its addresses are silent, and do not refuse connections
+	seeds         []listedSeed
 
 	book  map[idspace.ID]record             // what this run knows
 	given map[idspace.ID][]recovery.Address // see recovery.Learn
@@ -224,6 +225,10 @@ func (n *network) start(c *computer, fresh bool) {
 	n.boot(c, fresh)
 	c.host.Recover(func(m *recovery.Machine, now mono.Time) {
 		m.SetSeeds(len(c.seeds) > 0)
+		if c.singleAttempt {
+			m.Join(now, recovery.Request{Deadline: now.Add(10 * time.Second)})
+			return
+		}
 		m.Join(now, recovery.Request{Retry: true, Bootstrap: c.standalone, Standalone: c.standalone})
 	})
 }

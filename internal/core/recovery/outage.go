@@ -5,7 +5,6 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
-	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
@@ -33,7 +32,7 @@ type outage struct {
 	readyAt   mono.Time // when the node has last entered an overlay
 	checkFrom mono.Time // earlier checks of the contacts do not count
 	stranded  bool      // see isStranded
-	suspendAt mono.Time // when to suspend absence again
+	cutOffAt  mono.Time // when the node was last cut off, or entered an overlay during an outage
 
 	// via is non-nil while a node that is no interim member is in the overlay of these ones.
 	via []idspace.ID
@@ -115,15 +114,10 @@ func (o *outage) onReady() {
 		o.do(EndInterim{})
 	}
 	if o.isCutOff() || o.since != 0 {
-		o.suspendAbsence()
+		o.cutOffAt = o.now
 	}
 	o.readyAt = o.now
 	o.checkFrom, o.returnAt, o.stranded = o.now, 0, false // The peers must learn of a new role.
-}
-
-func (o *outage) suspendAbsence() {
-	o.suspendAt = o.now.Add(outageTick)
-	o.do(Tell{&env.SuspendAbsence{Until: o.now.Add(mergeTime)}})
 }
 
 func (o *outage) poll() {
@@ -144,8 +138,8 @@ func (o *outage) poll() {
 	case cutOff || len(o.contacts.of(local)) > 0:
 		o.step(neighbors)
 	}
-	if cutOff && o.now >= o.suspendAt {
-		o.suspendAbsence()
+	if cutOff {
+		o.cutOffAt = o.now
 	}
 }
 

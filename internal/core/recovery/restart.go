@@ -4,54 +4,46 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/leafset"
 )
 
 const (
-	// awaitedPerSide is the number of saved ring neighbors on each side that a restarted node waits
-	// for, and restartTimeout bounds that wait.
-	awaitedPerSide = 4
+	// restartTimeout is how long a restarted node tries its closest saved neighbors, before it leaves
+	// them to the search.
 	restartTimeout = 10 * time.Second
 	// restartDialDelay is how long the join's own probes get before the node dials one of them.
 	restartDialDelay = 500 * time.Millisecond
-	// handOverDelay is how long a new neighbor may take to transfer its pointers.
-	handOverDelay = time.Second
 )
 
-// A restartWait keeps a restarted member from reporting objects as absent until its closest saved
-// neighbors are back, or it has given up on them. When all nodes restart together, several may
-// found an overlay, and each is then the root of keys whose pointers another one has.
-type restartWait struct {
+// A restartDialer dials the closest saved neighbors of a restarted member that its join has not
+// brought back. When all nodes restart together, several may found an overlay.
+type restartDialer struct {
 	*state
-	since     mono.Time // when the node first joined
-	missing   []idspace.ID
-	suspendAt mono.Time
+	since     mono.Time    // when the node first joined
+	missing   []idspace.ID // those that have neither returned nor failed a dial
+	missingAt mono.Time    // when there last were any, or 0
 }
 
-func (w *restartWait) begin() {
+func (w *restartDialer) begin() {
 	if w.since == 0 && w.role != Client {
 		w.since, w.missing = w.now, w.contacts.of(savedNeighbor).ids()
-		w.poll()
+		w.missing = w.closestMissing()
 	}
 }
 
-func (w *restartWait) poll() {
-	if len(w.missing) == 0 || !w.passed(w.suspendAt) {
+func (w *restartDialer) poll() {
+	if len(w.missing) == 0 {
 		return
 	}
-	w.missing = w.closestMissing()
-	if len(w.missing) == 0 || w.now.Sub(w.since) >= restartTimeout {
+	w.missing, w.missingAt = w.closestMissing(), w.now
+	if w.passed(w.since.Add(restartTimeout)) {
 		w.missing = nil
-		return
 	}
-	w.suspendAt = w.now.Add(handOverDelay / 4)
-	w.passed(w.suspendAt)
-	w.do(Tell{&env.SuspendAbsence{Until: w.suspendAt.Add(handOverDelay)}})
 	for _, id := range w.missing {
-		if c := w.contacts.find(id); c.checkedAt < w.since && w.now.Sub(w.since) >= restartDialDelay {
+		if c := w.contacts.find(id); c.checkedAt < w.since && w.passed(w.since.Add(restartDialDelay)) {
 			w.connect(c)
 		}
 	}
@@ -59,9 +51,9 @@ func (w *restartWait) poll() {
 
 // closestMissing returns those of the missing nodes that may run, and would be close ring
 // neighbors.
-func (w *restartWait) closestMissing() []idspace.ID {
+func (w *restartDialer) closestMissing() []idspace.ID {
 	neighbors := w.peers.Neighbors()
-	closest := leafset.New(w.cfg.Self, awaitedPerSide)
+	closest := leafset.New(w.cfg.Self, absence.SavedPerSide)
 	for _, id := range slices.Concat(neighbors, w.missing) {
 		if role, _ := w.peers.Role(id); role != Client {
 			closest.Insert(id)

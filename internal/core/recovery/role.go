@@ -84,7 +84,7 @@ func (m *Machine) IsBusy() bool { return m.joiner.operation != nil }
 func (j *joiner) restartAs(r Role) {
 	if r != j.role {
 		if r == Interim || j.role == Interim {
-			j.outage.suspendAbsence()
+			j.outage.cutOffAt = j.now
 		}
 		j.role = r
 		j.do(Restart{r})

@@ -29,8 +29,6 @@ const (
 	watchTime = 15 * time.Minute
 	// seedGrace is how long a seed may be missing before that is reported. It allows for a restart.
 	seedGrace = time.Minute
-	// suspendInterval is how often a node that is unsure renews the suspension of "absent".
-	suspendInterval = time.Second
 
 	// maxSeeds bounds the seeds of one lookup.
 	maxSeeds = 512
@@ -111,12 +109,10 @@ type seedList struct {
 
 	troubleSince mono.Time // since when the node needs a seed, or 0
 	watchUntil   mono.Time
-	savedUntil   mono.Time // until when a standalone node expects its saved neighbors
 	// unreachedSince is when the node joined, if it has seeds that may run, and none has responded.
 	unreachedSince mono.Time
-	unsure         bool // see checkUnreached
+	isNewSeed      bool // it was among its own seeds when it joined, and had no saved neighbors
 	hadNeighbor    bool
-	suspendAt      mono.Time
 	told           []idspace.ID // the seeds that the core has
 }
 
@@ -166,53 +162,35 @@ func (l *seedList) poll(isolated bool) {
 	}
 }
 
-// checkUnreached notices when the node has found a seed in an overlay. While none responds, a
-// newcomer that is no seed itself reports no object as absent, for up to watchTime: it may be
-// behind a partition. A standalone node does so until it meets a member, and for at least seedGrace
-// if that member has joined through it.
+// checkUnreached notices when the node has found its overlay, through a seed or a saved neighbor.
 func (l *seedList) checkUnreached() {
-	l.hadNeighbor, l.unsure = l.hadNeighbor || l.members > 0, false
+	l.hadNeighbor = l.hadNeighbor || l.members > 0
 	switch {
-	case l.standalone && !l.hadNeighbor && l.expectsOthers():
-		l.unreachedSince, l.unsure = cmp.Or(l.unreachedSince, l.now), true
+	case l.isWaitingAlone():
+		l.unreachedSince = cmp.Or(l.unreachedSince, l.now)
 	case l.unreachedSince != 0:
 		n := l.census(nil)
-		if (n.respondingSeeds > 0 && l.links > 0) || n.openSeeds == 0 {
+		if (n.respondingSeeds > 0 && l.links > 0) || n.openSeeds == 0 || l.hasSavedNeighbor() {
 			l.unreachedSince = 0
-			return
 		}
-		isNewcomer := !n.listsSelf && n.formerNeighbors == 0 && n.respondingSeeds == 0
-		limit := watchTime
-		if l.standalone {
-			limit = seedGrace
-		}
-		l.unsure = isNewcomer && l.now.Sub(l.unreachedSince) < limit
-	}
-	if l.unsure && l.passed(l.suspendAt) {
-		l.suspendAt = l.now.Add(suspendInterval)
-		l.passed(l.suspendAt)
-		l.do(Tell{&env.SuspendAbsence{Until: l.suspendAt.Add(suspendInterval)}})
 	}
 }
 
-// expectsOthers reports whether the seeds or the saved neighbors suggest that an overlay exists, or
-// may yet do so.
-func (l *seedList) expectsOthers() bool {
-	mayRun := func(c *contact) bool { return c.status != Closed && c.status != Unusable }
-	if l.now < l.savedUntil && l.contacts.of(savedNeighbor).count(mayRun) > 0 {
-		return true
-	}
-	if l.unconfigured {
+// hasSavedNeighbor reports whether a neighbor of the last run is one again.
+func (l *seedList) hasSavedNeighbor() bool {
+	return slices.ContainsFunc(l.peers.Neighbors(), func(id idspace.ID) bool { return slices.Contains(l.cfg.Saved, id) })
+}
+
+// isWaitingAlone reports whether a standalone node has met no member, although its seeds suggest
+// that an overlay exists, or may yet do so.
+func (l *seedList) isWaitingAlone() bool {
+	if !l.standalone || l.hadNeighbor || l.members > 0 || l.unconfigured {
 		return false
 	}
 	n := l.census(nil)
 	listsAny := l.contacts.count(func(c *contact) bool { return c.is(seed) }) > 0
 	return l.isListing() || l.unanswered || n.openSeeds > 0 || (listsAny && !n.listsSelf)
 }
-
-// LacksSeeds reports whether a standalone node has yet to reach its seeds, so that it can tell
-// nothing about the absence of an object or a value.
-func (m *Machine) LacksSeeds() bool { return m.standalone && m.seeds.unsure }
 
 func (l *seedList) isWatching() bool {
 	return l.now < l.watchUntil || l.contacts.count((*contact).isMissing) > 0
@@ -461,7 +439,7 @@ func (l *seedList) onLost(c *contact) {
 // node has entered.
 func (l *seedList) onReady() {
 	l.deadline, l.told = 0, nil
-	l.savedUntil = cmp.Or(l.savedUntil, l.now.Add(watchTime))
+	l.isNewSeed = l.census(nil).listsSelf && len(l.cfg.Saved) == 0 && !l.hadNeighbor
 	neighbors := l.peers.Neighbors()
 	viaSeed := len(neighbors) > 0 && l.contacts.of(seed).count(func(c *contact) bool {
 		return slices.Contains(neighbors, c.id) || (c.status == Up && !c.isAsking(l.now))

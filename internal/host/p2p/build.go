@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
@@ -39,6 +40,7 @@ func New(h host.Host, cfg Config) (*Node, error) {
 		if cfg.Roster != nil {
 			c.Barred, c.BarredPath = cfg.Roster.BarsServer, cfg.Roster.BarsPath
 		}
+		c.Absence = absence.Config{Saved: n.SavedNeighbors.OfLastRun(), Stale: n.SavedNeighbors.Stale(), Standing: n.Recovery.Standing}
 		c.Messages.Stops = n.Apps.hasForward
 		if c.Messages.Inbound == 0 {
 			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
@@ -168,13 +170,14 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 		}
 	}
 	surroundings := rejoin.LoadSurroundings(n.jobs.Context(), n.saved, n.book)
-	var current func() []*wire.SignedRecord
-	if n.cfg.Store != nil {
-		current = n.neighborhood
+	source := rejoin.NeighborSource{
+		Stale:        n.staleNeighbors,
+		SaveOwnAddrs: func() { surroundings.SaveOwn(n.traversal.DirectAddrs(), n.IsClient()) },
 	}
-	n.SavedNeighbors = rejoin.LoadNeighbors(n.jobs.Context(), n.saved, n.verifier, current, func() {
-		surroundings.SaveOwn(n.traversal.DirectAddrs(), n.IsClient())
-	})
+	if n.cfg.Store != nil {
+		source.Current = n.neighborhood
+	}
+	n.SavedNeighbors = rejoin.LoadNeighbors(n.jobs.Context(), n.saved, n.verifier, source)
 	machine := recovery.Config{
 		Self: n.self, Mode: n.cfg.Mode, Saved: n.SavedNeighbors.OfLastRun(),
 		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Resume: n.cfg.Resume,

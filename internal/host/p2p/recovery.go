@@ -9,6 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -96,6 +98,28 @@ func (n *Node) IsClient() bool { return n.selfRecord.IsClient() }
 
 // CutOff is rejoin.Driver.CutOff.
 func (n *Node) CutOff() bool { return n.Recovery.CutOff() }
+
+// Doubt is node.Node.Doubt.
+func (n *Node) Doubt(q absence.Query) (d absence.Doubt) {
+	n.Inspect(func(core *node.Node) { d = core.Doubt(q) })
+	return d
+}
+
+// MayBeCutOff reports whether what this node writes may not reach the rest of its overlay, judging
+// by the last d.
+func (n *Node) MayBeCutOff(d time.Duration) (yes bool) {
+	n.Inspect(func(core *node.Node) { yes = core.HasLostHalf(d) })
+	return yes || n.CutOff()
+}
+
+// staleNeighbors implements rejoin.NeighborSource.Stale.
+func (n *Node) staleNeighbors(former []idspace.ID) (stale []idspace.ID, ok bool) {
+	if n.core == nil || n.CutOff() {
+		return nil, false
+	}
+	n.Inspect(func(core *node.Node) { stale, ok = slices.DeleteFunc(former, core.Expects), core.Active() })
+	return stale, ok
+}
 
 // recoveryCore implements rejoin.Core.
 type recoveryCore struct {

@@ -27,8 +27,9 @@ const MaxSavedNeighbors = 32
 
 // Keys in the datastore, below /tapestry/NETWORK/NODE.
 var (
-	generationKey = datastore.NewKey("generation") // last used generation; 8 bytes, big-endian
-	neighborsKey  = datastore.NewKey("neighbors")  // a wire.Records message
+	generationKey = datastore.NewKey("generation")      // last used generation; 8 bytes, big-endian
+	neighborsKey  = datastore.NewKey("neighbors")       // a wire.Records message
+	staleKey      = datastore.NewKey("stale-neighbors") // concatenated IDs; optional
 )
 
 // ErrDatastore wraps errors from reading or writing the datastore.
@@ -164,6 +165,24 @@ func (m *Store) SaveNeighbors(ctx context.Context, records []*wire.SignedRecord)
 		return err
 	}
 	return m.put(ctx, neighborsKey, b)
+}
+
+// LoadStale returns the saved neighbors that the last run had stopped expecting.
+func (m *Store) LoadStale(ctx context.Context) ([]idspace.ID, error) {
+	b, err := m.get(ctx, staleKey)
+	if len(b)%idspace.Size != 0 {
+		return nil, fmt.Errorf("stale neighbors: %d bytes, want a multiple of %d", len(b), idspace.Size)
+	}
+	return wire.IDs(b), err
+}
+
+// SaveStale replaces what LoadStale returns.
+func (m *Store) SaveStale(ctx context.Context, ids []idspace.ID) error {
+	var b []byte
+	for _, id := range ids {
+		b = append(b, id[:]...)
+	}
+	return m.put(ctx, staleKey, b)
 }
 
 // get returns the value of k, or nil if there is none.

@@ -29,6 +29,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 	madns "github.com/multiformats/go-multiaddr-dns"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -105,15 +106,14 @@ type Config struct {
 // A Driver is safe for concurrent use. The methods that report events never block, so the event
 // loop may call them.
 type Driver struct {
-	cfg        Config
-	wake       job.Signal
-	joined     atomic.Bool // see publish
-	cutOff     atomic.Bool
-	client     atomic.Bool
-	unsettled  atomic.Bool
-	lacksSeeds atomic.Bool
-	lastAddrs  lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
-	resolver   *madns.Resolver
+	cfg       Config
+	wake      job.Signal
+	joined    atomic.Bool // see publish
+	client    atomic.Bool
+	unsettled atomic.Bool
+	standing  atomic.Pointer[absence.Standing]
+	lastAddrs lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
+	resolver  *madns.Resolver
 
 	// These belong to the goroutine of Run.
 	abort      context.CancelFunc // cancels the operation in flight
@@ -142,6 +142,7 @@ func New(cfg Config) *Driver {
 	d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(cache)) // The option never fails.
 	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
+	d.standing.Store(new(absence.Standing))
 	d.setLocalPeers()
 	return d
 }
@@ -158,10 +159,9 @@ func (d *Driver) report(event func(m *recovery.Machine, now mono.Time)) {
 // publish copies the results that are read without the lock.
 func (d *Driver) publish() {
 	d.joined.Store(d.machine.IsActive())
-	d.cutOff.Store(d.machine.IsCutOff())
 	d.client.Store(d.machine.Role() == recovery.Client)
 	d.unsettled.Store(d.standalone && (len(d.peers.neighbors) == 0 || d.machine.IsSettling()))
-	d.lacksSeeds.Store(d.machine.LacksSeeds())
+	d.standing.Store(new(d.machine.Standing()))
 }
 
 // Run performs the machine's actions until the node closes.

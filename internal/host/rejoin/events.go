@@ -7,6 +7,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -148,9 +149,11 @@ func (d *Driver) AddrsChanged(former, current []multiaddr.Multiaddr) {
 	d.report(func(m *recovery.Machine, _ mono.Time) { m.OnOwnAddressesGone(addressesOf(gone)) })
 }
 
-// CutOff reports whether this node is part of an overlay of interim members. The absence of a
-// pointer, a value or a vote then proves nothing.
-func (d *Driver) CutOff() bool { return d.cutOff.Load() }
+// Standing is recovery.Machine.Standing. It does not block.
+func (d *Driver) Standing() absence.Standing { return *d.standing.Load() }
+
+// CutOff reports whether this node is part of an overlay of interim members.
+func (d *Driver) CutOff() bool { return d.Standing().Interim }
 
 // Contacts returns a few seeds and saved neighbors. The choice is not random.
 func (d *Driver) Contacts() []idspace.ID {

@@ -3,6 +3,7 @@ package rejoin
 import (
 	"bytes"
 	"context"
+	"errors"
 	"slices"
 	"sync/atomic"
 	"time"
@@ -29,24 +30,40 @@ const (
 // that restarts without seeds and with stale neighbors would start an overlay of its own, so the
 // loss of neighbors never empties the saved list. It is safe for concurrent use.
 type SavedNeighbors struct {
-	store        *records.Store
-	current      func() []*wire.SignedRecord // returns the neighbors to save; nil disables saving
-	saveOwnAddrs func()                      // called whenever there are any
+	store  *records.Store
+	source NeighborSource
 
 	ofLastRun []idspace.ID
-	changed   job.Signal // a neighbor has appeared or has a new record
+	stale     atomic.Pointer[[]idspace.ID] // as in the store
+	changed   job.Signal                   // a neighbor has appeared or has a new record
 	last      atomic.Pointer[[]*wire.SignedRecord]
 }
 
-// LoadNeighbors loads the neighbors of the previous run into the address book of v. current returns
-// those to save; if it is nil, none are. saveOwnAddrs is called whenever there are any.
-func LoadNeighbors(ctx context.Context, store *records.Store, v *records.Verifier, current func() []*wire.SignedRecord, saveOwnAddrs func()) *SavedNeighbors {
+// A NeighborSource supplies what SavedNeighbors saves.
+type NeighborSource struct {
+	// Current returns the neighbors. If it is nil, nothing is saved.
+	Current func() []*wire.SignedRecord
+	// Stale returns those of the given former neighbors that the node no longer expects. ok is false
+	// if it cannot tell, because it is not in its overlay.
+	Stale func(former []idspace.ID) (stale []idspace.ID, ok bool)
+	// SaveOwnAddrs is called whenever there are neighbors.
+	SaveOwnAddrs func()
+}
+
+// LoadNeighbors loads the neighbors of the previous run into the address book of v.
+func LoadNeighbors(ctx context.Context, store *records.Store, v *records.Verifier, source NeighborSource) *SavedNeighbors {
 	ids, err := store.LoadNeighbors(ctx, v)
-	if err != nil {
+	stale, staleErr := store.LoadStale(ctx)
+	if err := errors.Join(err, staleErr); err != nil {
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
-	return &SavedNeighbors{store: store, current: current, saveOwnAddrs: saveOwnAddrs, ofLastRun: ids, changed: job.NewSignal()}
+	s := &SavedNeighbors{store: store, source: source, ofLastRun: ids, changed: job.NewSignal()}
+	s.stale.Store(&stale)
+	return s
 }
+
+// Stale returns the saved neighbors that are kept only as a way back into the overlay.
+func (s *SavedNeighbors) Stale() []idspace.ID { return *s.stale.Load() }
 
 // OfLastRun returns the neighbors that the previous run has saved.
 func (s *SavedNeighbors) OfLastRun() []idspace.ID { return s.ofLastRun }
@@ -57,8 +74,8 @@ func (s *SavedNeighbors) Restored() bool { return len(s.ofLastRun) > 0 }
 // Save saves the current neighbors. Node.Close also calls it. A node that leaves the overlay
 // must call it first, while it still has neighbors.
 func (s *SavedNeighbors) Save() {
-	if s.current != nil {
-		s.save(s.current())
+	if s.source.Current != nil {
+		s.save(s.source.Current())
 	}
 }
 
@@ -66,8 +83,9 @@ func (s *SavedNeighbors) Save() {
 // stop one after the other, those may be the first to return.
 func (s *SavedNeighbors) save(neighbors []*wire.SignedRecord) {
 	if len(neighbors) > 0 {
-		s.saveOwnAddrs()
+		s.source.SaveOwnAddrs()
 	}
+	present := len(neighbors)
 	if last := s.last.Load(); last != nil {
 		for _, old := range *last {
 			current := slices.ContainsFunc(neighbors, func(r *wire.SignedRecord) bool { return bytes.Equal(r.PublicKey, old.PublicKey) })
@@ -78,11 +96,34 @@ func (s *SavedNeighbors) save(neighbors []*wire.SignedRecord) {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
 	defer cancel()
-	if err := s.store.SaveNeighbors(ctx, neighbors); err != nil {
+	err := s.store.SaveNeighbors(ctx, neighbors)
+	if err == nil && len(neighbors) > 0 {
+		err = s.saveStale(ctx, neighbors[present:])
+	}
+	if err != nil {
 		logger.Warnw("cannot save the neighbors", "error", err)
 	}
 	// A failure counts too, so that a full disk is retried only by the periodic save.
 	s.last.Store(&neighbors)
+}
+
+// saveStale saves which of the former neighbors the next run need not expect, if that has changed.
+func (s *SavedNeighbors) saveStale(ctx context.Context, former []*wire.SignedRecord) error {
+	var ids []idspace.ID
+	for _, signed := range former {
+		if r, err := signed.Node(); err == nil {
+			ids = append(ids, r.ID())
+		}
+	}
+	stale, ok := s.source.Stale(ids)
+	if !ok || slices.Equal(stale, s.Stale()) {
+		return nil
+	}
+	if err := s.store.SaveStale(ctx, stale); err != nil {
+		return err
+	}
+	s.stale.Store(&stale)
+	return nil
 }
 
 // run saves the neighbors whenever a quarter of them is new, and periodically. The loss of
@@ -90,7 +131,7 @@ func (s *SavedNeighbors) save(neighbors []*wire.SignedRecord) {
 func (s *SavedNeighbors) run(ctx context.Context) {
 	periodic := time.NewTimer(firstSaveDelay)
 	defer periodic.Stop()
-	for s.current != nil {
+	for s.source.Current != nil {
 		select {
 		case <-periodic.C:
 			periodic.Reset(job.Jitter(saveInterval))
@@ -100,10 +141,10 @@ func (s *SavedNeighbors) run(ctx context.Context) {
 		case <-ctx.Done():
 			return
 		}
-		if current := s.current(); 4*s.unsaved(current) >= max(len(current), 1) {
+		if current := s.source.Current(); 4*s.unsaved(current) >= max(len(current), 1) {
 			s.save(current)
 		} else if len(current) > 0 {
-			s.saveOwnAddrs()
+			s.source.SaveOwnAddrs()
 		}
 		job.Sleep(ctx, minSaveInterval)
 	}

@@ -1,6 +1,9 @@
 package rejoin
 
-import "context"
+import (
+	"context"
+	"time"
+)
 
 // Unsettled reports whether a standalone node has no neighbors, or is changing its overlay or its
 // role. A new connection may then change what its calls find.
@@ -18,10 +21,19 @@ func (d *Driver) AwaitSettled(ctx context.Context) error {
 	return d.await(ctx, func() bool { return !d.machine.IsSettling() })
 }
 
-// LacksSeeds is recovery.Machine.LacksSeeds.
-func (d *Driver) LacksSeeds() bool { return d.lacksSeeds.Load() }
+// recheckInterval is how often AwaitChange checks its condition, which may depend on the core.
+const recheckInterval = 100 * time.Millisecond
 
-// AwaitSeeds waits while LacksSeeds holds.
-func (d *Driver) AwaitSeeds(ctx context.Context) error {
-	return d.await(ctx, func() bool { return !d.machine.LacksSeeds() })
+// AwaitChange waits while holds returns true.
+func (d *Driver) AwaitChange(ctx context.Context, holds func() bool) error {
+	for holds() {
+		select {
+		case <-time.After(recheckInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-d.cfg.Jobs.Done():
+			return ErrClosed
+		}
+	}
+	return nil
 }

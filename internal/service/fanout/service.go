@@ -208,7 +208,7 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 		}
 		d.applyRootReplies(replies)
 		if pass > 0 && d.listed && d.noServers() {
-			return overlay.ErrNotFound
+			return q.MissError(lateRootTimeout)
 		}
 		d.sendPending(ctx, timeout)
 	}

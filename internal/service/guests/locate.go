@@ -11,6 +11,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -75,10 +76,14 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 	err := f.service.node.LocateEach(ctx, f.object, l.Excluding(f.exhausted...), func(some []env.Replica) bool {
 		return offer(some) && !f.offered
 	})
-	if err == nil && !f.offered {
-		return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: overlay.ErrNotFound}
+	if err != nil || f.offered {
+		return err
 	}
-	return err
+	err = overlay.ErrNotFound
+	if doubt := f.service.node.P2P.Doubt(absence.Query{Requester: true}); doubt != absence.None {
+		err = overlay.DoubtError(doubt, absence.None)
+	}
+	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
 }
 
 // providersTimeout bounds a query for the guests of a server.

@@ -10,7 +10,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -171,10 +170,7 @@ func (p *Publisher) journalAll(ctx context.Context, keys []pointers.Key, record 
 	return nil
 }
 
-func (p *Publisher) mayBePartitioned() (partitioned bool) {
-	p.node.P2P.Inspect(func(core *node.Node) { partitioned = core.MayBeCutOff(stalePointerTTL) })
-	return partitioned || p.node.P2P.CutOff()
-}
+func (p *Publisher) mayBePartitioned() bool { return p.node.P2P.MayBeCutOff(stalePointerTTL) }
 
 // removeWithdrawn removes the records of keys, unless they have been published again. A record that
 // remains only causes a harmless second withdrawal after a restart.

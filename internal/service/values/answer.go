@@ -6,6 +6,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -101,17 +102,13 @@ func (s *Service) answerRead(ctx context.Context, at idspace.ID, m *wire.ValueRe
 		unsure = false
 	}
 	reply := s.pages.reply(v)
-	missAtRoot := !m.Here && len(v.Bytes) == 0
-	reply.Unsure = unsure || (missAtRoot && s.mayBeCutOff())
+	reply.Unsure = unsure
+	if !m.Here && len(v.Bytes) == 0 {
+		doubt := s.node.P2P.Doubt(absence.Query{InTransit: unsure, Stored: storage})
+		reply.Unsure, reply.Doubt = doubt != absence.None, uint32(doubt)
+	}
 	return reply
 }
 
-// mayBeCutOff reports whether values may be stored in a part of the overlay that this node cannot
-// reach. After resyncInterval, every holder that it can reach has offered its values. A node
-// without any neighbor assumes so until the values from before its isolation have expired.
-func (s *Service) mayBeCutOff() bool {
-	if len(s.neighborIDs()) > 0 {
-		return s.lostNeighbors(resyncInterval)
-	}
-	return s.lostNeighbors(TTL) || (s.node.P2P.SavedNeighbors.Restored() && s.catchUp.startedWithin(TTL))
-}
+// storage describes values to package absence.
+var storage = absence.Storage{TTL: TTL, Copies: 1 + numSuccessors, CatchUp: catchUpTime}

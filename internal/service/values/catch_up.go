@@ -53,13 +53,6 @@ func (c *catchUp) isNew(now time.Time) bool {
 	return c.isNewLocked(now)
 }
 
-// startedWithin reports whether the node has become a member within the last d.
-func (c *catchUp) startedWithin(d time.Duration) bool {
-	c.mu.Lock()
-	defer c.mu.Unlock()
-	return time.Since(c.started) < d
-}
-
 func (c *catchUp) isNewLocked(now time.Time) bool {
 	return c.started.IsZero() || now.Before(c.newUntil)
 }

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -87,10 +86,4 @@ func (s *Service) neighborIDs() (ids []idspace.ID) {
 		}
 	})
 	return ids
-}
-
-// lostNeighbors reports whether this node has lost most of its neighbors within the last d.
-func (s *Service) lostNeighbors(d time.Duration) (yes bool) {
-	s.node.P2P.Inspect(func(core *node.Node) { yes = core.MayBeCutOff(d) })
-	return yes || s.node.P2P.CutOff() || s.node.P2P.Recovery.LacksSeeds()
 }

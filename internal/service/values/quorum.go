@@ -2,6 +2,7 @@ package values
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -9,6 +10,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -23,7 +25,7 @@ var (
 	ErrFewRoots = errors.New("too few roots replied")
 )
 
-var errUnsure = fmt.Errorf("%w: the others may not have received the value yet", ErrFewRoots)
+var errUnsure = fmt.Errorf("%w with certainty", ErrFewRoots)
 
 // put sends a value to all roots of key, and returns once enough of them have stored it. It
 // returns ErrOutdated if a root has a better value. ctx must have a deadline.
@@ -132,7 +134,7 @@ collect:
 				continue
 			}
 			replies = append(replies, r)
-			if !r.unsure {
+			if r.doubt == absence.None {
 				sure++
 			}
 			if len(replies) == quorum {
@@ -150,17 +152,30 @@ collect:
 	switch {
 	case len(replies) < quorum:
 		return replies, errors.Join(errs...)
-	case !found && sure < quorum:
-		return replies, errUnsure
+	case !found:
+		return replies, s.checkMiss(replies, quorum-sure)
 	}
 	return replies, nil
 }
 
+// checkMiss returns nil if replies without a value show that there is none. lacking is the number of
+// replies without a doubt that a quorum still needs.
+func (s *Service) checkMiss(replies []rootReply, lacking int) error {
+	own, root := s.node.P2P.Doubt(absence.Query{Requester: true, Stored: storage}), absence.None
+	if own == absence.None && lacking <= 0 {
+		return nil
+	}
+	for _, r := range replies {
+		root = cmp.Or(root, r.doubt)
+	}
+	return fmt.Errorf("%w: %s", errUnsure, absence.Explain(own, root))
+}
+
 // A rootReply is the result of querying one root.
 type rootReply struct {
-	Value             // empty if the root has no value, or the same value as the request
-	unsure bool       // a value may exist that the root has not received yet
-	salted idspace.ID // the salted key that the query was routed to
+	Value                // empty if the root has no value, or the same value as the request
+	doubt  absence.Doubt // why a value may exist that the root does not have
+	salted idspace.ID    // the salted key that the query was routed to
 	err    error
 }
 
@@ -183,7 +198,10 @@ func (s *Service) queryRoots(ctx context.Context, request *wire.ValueRequest) <-
 			m, err := s.queryRoot(ctx, salted, request)
 			r := rootReply{salted: salted, err: err}
 			if err == nil {
-				r.Value, r.unsure = valueOf(m), m.Unsure
+				r.Value = valueOf(m)
+			}
+			if err == nil && m.Unsure { // Older releases give no reason.
+				r.doubt = cmp.Or(absence.Doubt(m.Doubt), absence.InTransit)
 			}
 			replies <- r
 		})

@@ -7,11 +7,10 @@ import (
 	"iter"
 	"maps"
 	"slices"
-	"time"
 
 	"github.com/multiformats/go-multiaddr"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
@@ -22,20 +21,16 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 		ctx, cancel := context.WithCancel(ctx)
 		defer cancel()
 		var last watchResult
-		hadOthers := false // the last list had a server other than this node
 		err := s.Watch(ctx, key, func(ctx context.Context) error {
 			l, hasStores := l, false
 			l.OnStores = func() { hasStores = true }
-			replicas, err := s.replicasOf(ctx, key, l, hadOthers)
+			replicas, err := s.replicasOf(ctx, key, l)
 			if ctx.Err() != nil || s.node.State() >= overlay.StateLeft {
 				return context.Canceled
 			}
 			failure := err
 			if errors.Is(err, overlay.ErrIncomplete) {
 				failure = nil
-			}
-			if failure == nil {
-				hadOthers = slices.ContainsFunc(replicas, func(r overlay.Replica) bool { return r.ID != s.node.Self })
 			}
 			changed := last.update(replicas, failure)
 			if changed && !yield(replicas, failure) {
@@ -54,7 +49,7 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 
 // replicasOf returns all results of a lookup. An object without servers is not an error.
 // The results may come with overlay.ErrIncomplete.
-func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup, hadOthers bool) ([]overlay.Replica, error) {
+func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) ([]overlay.Replica, error) {
 	var replicas []overlay.Replica
 	var incomplete error
 	l.ReportIncomplete = true
@@ -68,46 +63,15 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 			return nil, err
 		}
 	}
-	// A dialer needs the local replica of a service even if nothing is known about the others.
-	useful := func(r overlay.Replica) bool { return r.ID != s.node.Self || isInternal(key) }
-	empty := !slices.ContainsFunc(replicas, useful)
-	lostContact := empty && hadOthers && s.neighborsAreSilent()
-	// recentlyIsolated also records an isolation, so it runs even if there are replicas.
-	isolated := lostContact || s.recentlyIsolated()
-	if empty && isolated {
-		return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: errIsolated}
+	// A list of only this node says that the other servers are absent. But a dialer needs the local
+	// replica of a service even if nothing is known about the others.
+	isOther := func(r overlay.Replica) bool { return r.ID != s.node.Self }
+	if len(replicas) > 0 && !slices.ContainsFunc(replicas, isOther) && !isInternal(key) {
+		if doubt := s.node.P2P.Doubt(absence.Query{Requester: true}); doubt != absence.None {
+			return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: overlay.DoubtError(doubt, absence.None)}
+		}
 	}
 	return replicas, incomplete
-}
-
-var errIsolated = fmt.Errorf("%w: this node has lost its neighbors", overlay.ErrUnknown)
-
-// rejoinTime is how long a node that was isolated may still lack the pointers of its keys.
-const rejoinTime = 3 * fastPollInterval
-
-// recentlyIsolated reports whether this node is isolated, or was within rejoinTime. Such a node
-// answers its own lookups, so their results say nothing about other servers.
-func (s *Service) recentlyIsolated() bool {
-	alone := false
-	s.node.P2P.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
-	isolated := alone && s.node.Status().Isolated // Status is too costly for every lookup.
-	s.mu.Lock()
-	defer s.mu.Unlock()
-	if isolated {
-		s.isolatedAt = time.Now()
-	}
-	return time.Since(s.isolatedAt) < rejoinTime
-}
-
-// neighborsAreSilent reports whether this node has neighbors, but reaches no peer. A node that is
-// cut off loses them one by one, and may lose an object's servers first.
-func (s *Service) neighborsAreSilent() bool {
-	silent, _, _ := s.probe.Do("", func() (any, error) {
-		alone := false
-		s.node.P2P.Inspect(func(core *node.Node) { alone = core.Tables().Map.Len() == 0 })
-		return !alone && !s.node.P2P.StreamDialer.Connected(""), nil
-	})
-	return silent.(bool)
 }
 
 // A watchResult is what a watch has last yielded. The zero value means nothing.

@@ -10,10 +10,8 @@ package watch
 import (
 	"context"
 	"sync"
-	"time"
 
 	"golang.org/x/sync/semaphore"
-	"golang.org/x/sync/singleflight"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -40,11 +38,8 @@ type Service struct {
 
 	appQuota, internalQuota *semaphore.Weighted // see MaxWatches
 
-	probe singleflight.Group // see neighborsAreSilent
-
-	mu         sync.Mutex
-	watches    map[uint64]*watch // this node's own, by token
-	isolatedAt time.Time         // when a watch has last found this node isolated
+	mu      sync.Mutex
+	watches map[uint64]*watch // this node's own, by token
 
 	subscriptions map[idspace.ID]map[subscriber]*subscription // those of other nodes, by GUID
 	perWatcher    map[account]int

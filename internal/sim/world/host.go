@@ -5,6 +5,7 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
@@ -81,6 +82,7 @@ func (w *World) Add(b Birth) (*Host, error) {
 	chain := h.newRecord(key)
 	cfg := node.Config{
 		Self: h.id, Network: w.cfg.Network, Record: h.record, Generation: h.generation, Lease: chain, Same: w.same,
+		Absence: absence.Config{Saved: b.Recovery.Saved, Standing: h.machine.Standing},
 	}
 	if w.cfg.Node != nil {
 		w.cfg.Node(&cfg)

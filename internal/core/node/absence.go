@@ -1,0 +1,119 @@
+package node
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// This file passes evidence to the absence.Ledger, and lets the host ask it.
+
+// Doubt returns absence.None if this node may report as absent what it has not found.
+func (n *Node) Doubt(q absence.Query) absence.Doubt { return n.absence.Doubt(n.now(), q) }
+
+// RootDoubt is Doubt for the pointers to an object, as the root of one of its salted keys.
+func (n *Node) RootDoubt(object pointers.Key, key idspace.ID) absence.Doubt {
+	return n.Doubt(absence.Query{Key: key, InTransit: n.store.MayLack(object, n.now())})
+}
+
+// Expects reports whether this node takes the former neighbor id for a member beyond a partition.
+func (n *Node) Expects(id idspace.ID) bool { return n.absence.Expects(n.now(), id) }
+
+// HasLostHalf reports whether this node has lost at least half of its neighbors within the last d.
+// What it writes may then not reach the nodes that should have it.
+func (n *Node) HasLostHalf(d time.Duration) bool {
+	return n.absence.Lost(n.now(), d) >= max(n.reached(), 1)
+}
+
+// now returns the host's time, or 0 before Start.
+func (n *Node) now() mono.Time {
+	if n.env.World == nil {
+		return 0
+	}
+	return n.env.Now()
+}
+
+// reached counts the members in the tables, and those that a neighbor reaches for this node.
+func (n *Node) reached() int {
+	count := n.tables.Map.Len()
+	for _, id := range n.tables.Leaves.All() {
+		if !n.tables.Map.Has(id) {
+			count++
+		}
+	}
+	for _, id := range n.tables.Away {
+		if !n.membership.Reaches(id).IsZero() {
+			count++
+		}
+	}
+	return count
+}
+
+// noteMessage records the evidence in a peer's message.
+func (n *Node) noteMessage(from idspace.ID, m wire.Message) {
+	if b, ok := m.(*wire.Beacon); ok && b.Client {
+		n.absence.Forget(from)
+	}
+	if n.absence.IsQuiet() && n.links.Linked(from) && !n.links.IsClient(from) {
+		n.absence.OnHeard()
+	}
+}
+
+// noteLocal records the evidence in a local message, before the state machines act on it.
+func (n *Node) noteLocal(now mono.Time, l env.Local) {
+	switch l := l.(type) {
+	case *env.Activated:
+		if n.tables.Client {
+			n.absence.OnClient(now)
+		} else {
+			n.absence.OnJoined(now)
+		}
+	case *env.Use:
+		if link := n.links.Link(l.Peer); link != nil && link.Mine == wire.Use_USE_NONE && l.Use != wire.Use_USE_NONE {
+			n.absence.OnReached(now, l.Peer)
+		}
+	case *env.OutOfReach:
+		if n.absence.IsMissing(l.Peer) {
+			n.absence.OnReached(now, l.Peer)
+		}
+	case *env.Inserting:
+		if record, err := l.Insertion.GetRecord().Node(); err == nil {
+			n.absence.Forget(n.cfg.Space.Truncate(record.ID()))
+		}
+	case *env.Suspect:
+		n.absence.OnSuspect()
+	case *env.Down:
+		n.noteDown(now, l)
+	}
+}
+
+func (n *Node) noteDown(now mono.Time, d *env.Down) {
+	inTables := n.tables.Map.Has(d.Peer) || n.tables.Leaves.Has(d.Peer)
+	if !inTables || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
+		return
+	}
+	switch d.Why {
+	case env.Left:
+		n.absence.OnLeft(now, d.Peer)
+	case env.Dead:
+		heard, _ := n.links.LastHeard(d.Peer)
+		n.absence.OnDeath(now, d.Peer)
+		n.absence.OnLost(now, d.Peer, heard)
+	}
+}
+
+func (n *Node) noteFate(f *env.PeerFate) {
+	switch f.Fate {
+	case env.FateUnknown, env.FateRefused:
+		n.absence.OnDialFailed(f.Peer, f.Fate == env.FateRefused)
+	case env.FateStopped:
+		n.absence.OnStopped(f.Peer)
+	case env.FateRemoved:
+		n.absence.Forget(f.Peer)
+	}
+}
