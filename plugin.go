@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/routing"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
@@ -171,16 +170,13 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 // awaitSeeds reports whether err is due to seeds or saved neighbors that a standalone node had not
 // reached, and now has.
 func (r *Routing) awaitSeeds(ctx context.Context, err error) bool {
-	isSeeking := func() bool {
-		doubt := r.node.overlay.P2P.Doubt(absence.Query{})
-		return doubt == absence.NoSeed || doubt == absence.Alone
-	}
-	if !errors.Is(err, ErrUnknown) || !r.node.settings.standalone || !isSeeking() {
+	p2p := r.node.overlay.P2P
+	if !errors.Is(err, ErrUnknown) || !p2p.IsSeeking() {
 		return false
 	}
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	return r.node.overlay.P2P.Recovery.AwaitChange(ctx, isSeeking) == nil
+	return p2p.AwaitOverlay(ctx) == nil
 }
 
 // withDeadline makes the error of a call that has run out of time match context.DeadlineExceeded.

@@ -73,7 +73,7 @@ func (l *Locator) unvouchedIn(m *wire.LocateReply) (servers []idspace.ID) {
 // mustRepeat reports whether a fresh lookup has to treat a root's reply as a refusal, because the
 // withdrawal of a server may be on its way to that root.
 func (l *Locator) mustRepeat(e env.Env, a *lookup, m *wire.LocateReply) bool {
-	return a.Fresh && (absence.Doubt(m.Doubt).RootsAreMoving() || l.nodeDoubt(e).RootsAreMoving())
+	return a.Fresh && !a.Prompt && (absence.Doubt(m.Doubt).RootsAreMoving() || l.nodeDoubt(e).RootsAreMoving())
 }
 
 // A smallVicinity is a Vicinity that can tell whether the overlay fits in the leaf set.
@@ -91,11 +91,11 @@ func (l *Locator) isBeyondPartition(server *wire.NodeRecord) bool {
 	})
 }
 
-// explainUnknown says why a lookup has no definite result, or returns "".
-func (s situation) explainUnknown() string {
+// explainUnknown says why a lookup has no definite result, and whether that reason will last.
+func (s situation) explainUnknown() (why string, lasting bool) {
 	root := absence.None
 	for _, at := range s.roots {
 		root = cmp.Or(root, at.doubt)
 	}
-	return absence.Explain(s.doubt, root)
+	return absence.Explain(s.doubt, root), !s.expired && cmp.Or(s.doubt, root).Lasts()
 }

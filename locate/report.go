@@ -40,12 +40,15 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 	if status == env.Absent || status == env.Unknown {
 		silent = s.unresponsiveServer()
 	}
-	why := ""
+	why, lasting := "", false
 	if status == env.Unknown {
-		why = s.explainUnknown()
+		why, lasting = s.explainUnknown()
 	}
 	if a.For == env.Application {
-		o := &env.Outcome{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Error: why, Incomplete: s.isIncomplete()}
+		o := &env.Outcome{
+			Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent,
+			Error: why, Lasting: lasting, Incomplete: s.isIncomplete(),
+		}
 		if status == env.Busy {
 			o.RetryAfter = l.Router.RetryAfter(e)
 			o.Error = "too many concurrent lookups for this node's congestion window"
@@ -55,7 +58,10 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 		}
 		e.Deliver(o)
 	} else {
-		e.Post(&env.Located{Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent, Error: why, Iterative: a.fallback != nil})
+		e.Post(&env.Located{
+			Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent,
+			Error: why, Lasting: lasting, Iterative: a.fallback != nil,
+		})
 	}
 }
 

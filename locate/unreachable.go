@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -75,8 +76,8 @@ func (l *Locator) onProbeReply(e env.Env, q query, m *wire.Routed) {
 	switch {
 	case len(path) > 0 && path[len(path)-1] == r.Server:
 		r.dead = false
-	case m.Reply && m.Refusal == wire.Refusal_REFUSAL_NONE: // Another node has taken its place.
-		r.dead = true
+	case m.Reply && (m.Refusal == wire.Refusal_REFUSAL_NONE || doubtIn(m) != absence.None):
+		r.dead = true // Another node is the root of its ID.
 	}
 	l.endProbe(e, q.lookup, r)
 }

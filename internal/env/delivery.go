@@ -90,6 +90,7 @@ type Outcome struct {
 	Status     Status
 	Replicas   []Replica     // locate: the servers found
 	Incomplete bool          // locate with Paged: the object may have further servers
+	Lasting    bool          // with status Unknown: a retry in the next seconds would end the same
 	Placed     []idspace.ID  // publish: the roots that acknowledged the pointer
 	Missing    []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots
 	Superseded []idspace.ID  // batch: objects since withdrawn (for a publish) or published

@@ -81,8 +81,7 @@ type Fate uint8
 
 // The fates.
 const (
-	FateUnknown Fate = iota // its host does not respond
-	FateRefused             // its host refuses the connection
+	FateRefused Fate = iota // its host has refused a connection
 	FateStopped             // it has announced its end
 	FateRemoved             // the overlay has shut it out
 )
@@ -165,6 +164,7 @@ type LocateRequest struct {
 	Early      bool         // deliver a server as soon as no other can be meaningfully nearer
 	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
+	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone
 	Without    []idspace.ID // servers to ignore
@@ -430,7 +430,8 @@ type Located struct {
 	Replicas  []Replica
 	Ways      []Way  // route traces, as in Outcome
 	Silent    Silent // the object's last server, if it is unresponsive
-	Error     string // explains the status Unknown, as in Outcome
+	Error     string // as in Outcome
+	Lasting   bool   // as in Outcome
 	Iterative bool   // routed queries were lost or not trusted; an iterative lookup was used
 }
 

@@ -91,7 +91,7 @@ func (n *Node) sendExact(ctx context.Context, req *env.SendRequest) (Delivery, e
 	if !slices.Contains(listed, req.Key) {
 		return d, err
 	}
-	found, _ := n.Locate(half, presence, Lookup{Fresh: true}) // Without a result, err stands.
+	found, _ := n.Locate(half, presence, Lookup{Fresh: true, Prompt: true}) // Without a result, err stands.
 	i := slices.IndexFunc(found, func(r env.Replica) bool { return r.Server == req.Key && !bytes.Equal(r.Routers, req.Routers) })
 	if i < 0 {
 		return d, err

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -44,10 +45,23 @@ type indeterminate struct{ error }
 func (indeterminate) Is(target error) bool { return target == ErrUnknown }
 func (e indeterminate) Unwrap() error      { return e.error }
 
-// DoubtError returns an ErrUnknown that explains the doubts of this node and of another root.
-func DoubtError(own, root absence.Doubt) error {
-	return fmt.Errorf("%w: %s", ErrUnknown, absence.Explain(own, root))
+// DoubtError adds the doubts of this node and of another root to the error of an unknown result.
+func DoubtError(err error, own, root absence.Doubt) error {
+	err = fmt.Errorf("%w: %s", err, absence.Explain(own, root))
+	if cmp.Or(own, root).Lasts() {
+		return lastingError{err}
+	}
+	return err
 }
+
+// ErrLasting matches an unknown result that a retry in the next seconds would only repeat.
+var ErrLasting = errors.New("the doubt will last")
+
+// A lastingError makes an error match ErrLasting, without changing its text.
+type lastingError struct{ error }
+
+func (e lastingError) Is(target error) bool { return target == ErrLasting }
+func (e lastingError) Unwrap() error        { return e.error }
 
 // IsPermanent reports whether a retry is useless, because this node is not a member or the peer's
 // release lacks the application.
@@ -270,6 +284,8 @@ func OutcomeError(o *env.Outcome) error {
 	switch {
 	case !ok:
 		return fmt.Errorf("ended with status %v", o.Status)
+	case o.Lasting:
+		return lastingError{fmt.Errorf("%w: %s", err, o.Error)}
 	case o.Error != "":
 		return fmt.Errorf("%w: %s", err, o.Error)
 	}

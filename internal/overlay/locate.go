@@ -29,7 +29,7 @@ var ErrIncomplete = errors.New("the list of servers may be incomplete")
 
 // A Lookup holds the options of a lookup, which env.LocateRequest describes.
 type Lookup struct {
-	First, All, Hedged, Fresh, Local, Early bool
+	First, All, Hedged, Fresh, Prompt, Local, Early bool
 
 	// ReportIncomplete makes a lookup for all servers end with ErrIncomplete if it may lack any.
 	ReportIncomplete bool
@@ -94,7 +94,8 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
 			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(), Early: l.Early,
-			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Zone: l.Zone, Local: l.Local, Without: l.Without,
+			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Prompt: l.Prompt,
+			Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	}, some)
 	if err == nil && more {

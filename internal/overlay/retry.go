@@ -173,7 +173,7 @@ func (r *Retrier) grantRetry(ctx context.Context, err error, retries *int) bool 
 		return false
 	case errors.Is(err, ErrBusy):
 		return true
-	case !isIndeterminate(err) || *retries == maxRetries:
+	case !isIndeterminate(err) || errors.Is(err, ErrLasting) || *retries == maxRetries:
 		return false
 	}
 	select {

@@ -1,6 +1,7 @@
 package overlay
 
 import (
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -29,10 +30,9 @@ type Roots interface {
 type ServersQuery struct {
 	Decided chan struct{} // closed when a quorum has replied or has become impossible
 	all     chan struct{} // closed when all roots have replied or failed
+	roots   int
 	cancel  context.CancelFunc
 	calls   sync.WaitGroup
-
-	quorum int
 
 	mu      sync.Mutex
 	replies []*wire.ServersReply
@@ -42,10 +42,12 @@ type ServersQuery struct {
 
 // QueryServers starts a ServersQuery. The caller must stop it.
 func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout time.Duration) *ServersQuery {
-	q := &ServersQuery{Decided: make(chan struct{}), all: make(chan struct{}), quorum: n.ReadQuorum()}
+	q := &ServersQuery{Decided: make(chan struct{}), all: make(chan struct{})}
 	ctx, q.cancel = context.WithTimeout(ctx, timeout)
 	request := wire.Pack(&wire.ServersRequest{Guid: object.GUID[:], App: object.App})
 	keys := n.SaltedKeys(object.GUID)
+	quorum := n.ReadQuorum()
+	q.roots = len(keys)
 	for _, key := range keys {
 		q.calls.Go(func() {
 			var r *wire.ServersReply
@@ -60,11 +62,11 @@ func QueryServers(ctx context.Context, n Roots, object pointers.Key, timeout tim
 			} else {
 				q.failed++
 			}
-			if q.failed > len(keys)-q.quorum && IsPermanent(err) {
+			if q.failed > len(keys)-quorum && IsPermanent(err) {
 				q.err = err
 			}
-			completesQuorum := err == nil && len(q.replies) == q.quorum
-			rulesOutQuorum := err != nil && q.failed == len(keys)-q.quorum+1
+			completesQuorum := err == nil && len(q.replies) == quorum
+			rulesOutQuorum := err != nil && q.failed == len(keys)-quorum+1
 			if completesQuorum || rulesOutQuorum {
 				close(q.Decided)
 			}
@@ -91,23 +93,24 @@ func (q *ServersQuery) Results() ([]*wire.ServersReply, error) {
 	return slices.Clone(q.replies), q.err
 }
 
-// MissError returns the error for a quorum of replies without a server: ErrNotFound, unless too
-// many roots have doubts. If one has, it waits up to the given time for the other roots.
-func (q *ServersQuery) MissError(timeout time.Duration) error {
-	replies, _ := q.Results()
-	i := slices.IndexFunc(replies, func(r *wire.ServersReply) bool { return r.Doubt != 0 })
-	if i < 0 {
+// MissError returns the error for replies that list no server. If a root has a doubt, a majority of
+// the roots must be sure. own is the doubt of this node.
+func (q *ServersQuery) MissError(replies []*wire.ServersReply, own absence.Doubt) error {
+	sure, root := 0, absence.None
+	for _, r := range replies {
+		root = cmp.Or(root, absence.Doubt(r.Doubt))
+		if r.Doubt == 0 {
+			sure++
+		}
+	}
+	if own == absence.None && (root == absence.None || 2*sure > q.roots) {
 		return ErrNotFound
 	}
-	doubt := absence.Doubt(replies[i].Doubt)
-	q.AwaitAll(timeout)
-	replies, _ = q.Results()
-	sure := slices.DeleteFunc(replies, func(r *wire.ServersReply) bool { return r.Doubt != 0 || len(r.Members)+len(r.Clients) > 0 })
-	if len(sure) >= q.quorum {
-		return ErrNotFound
-	}
-	return DoubtError(absence.None, doubt)
+	return DoubtError(ErrUnknown, own, root)
 }
+
+// Doubt returns why this node may not conclude that an object has no server, or absence.None.
+func (n *Node) Doubt() absence.Doubt { return n.P2P.Doubt(absence.Query{Requester: true}) }
 
 // Stop cancels the outstanding requests and waits for them.
 func (q *ServersQuery) Stop() {

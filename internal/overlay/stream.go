@@ -51,7 +51,7 @@ func (n *Node) tryOpenStream(ctx context.Context, key pointers.Key, options *Loo
 		chosen.Avoid()
 	}
 	if errors.Is(o.err, errNotServed) { // The pointers were stale, so ask the roots.
-		l.Fresh = true
+		l.Fresh, l.Prompt = true, true
 		o = n.openStream(ctx, key, l, nil)
 	}
 	return o

@@ -11,6 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -165,6 +166,7 @@ func (l *listener) QueryAll(ctx context.Context, to overlay.Prefix, app string, 
 func (l *listener) Handle(app string, h overlay.Handler)  { l.app, l.handler = app, h }
 func (l *listener) HandleMerge(_ string, m overlay.Merge) { l.merge = m }
 func (l *listener) Serves(pointers.Key) bool              { return l.serves }
+func (l *listener) Doubt() absence.Doubt                  { return absence.None }
 
 func (l *listener) DeliverNested(_ context.Context, in overlay.Inbound) error {
 	l.crowd.mu.Lock()

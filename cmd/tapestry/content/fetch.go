@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
@@ -62,7 +63,8 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 		if len(f.known) > 0 && errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) { // the overlay has dropped its servers since
 			err = cmp.Or(Silent(ctx, f.n, f.known), err)
 		}
-		if err == nil || final(err) || ctx.Err() != nil || attempt == maxAttempts {
+		noServer := len(f.known) == 0 && errors.Is(err, overlay.ErrLasting)
+		if err == nil || final(err) || noServer || ctx.Err() != nil || attempt == maxAttempts {
 			return got, err
 		}
 		if got.From.ID != (tapestry.ID{}) {

@@ -45,8 +45,9 @@ type Config struct {
 type Ledger struct {
 	cfg Config
 	evidence
-	arrivals []arrival // of the neighbors that may turn out to be visitors
-	quiet    bool      // no member has been heard since the last one became a suspect
+	arrivals []arrival    // of the neighbors that may turn out to be visitors
+	visitors []idspace.ID // the latest that have gone
+	quiet    bool         // no member has been heard since the last one became a suspect
 }
 
 type arrival struct {
@@ -116,13 +117,17 @@ func (l *Ledger) OnReached(now mono.Time, id idspace.ID) {
 	case m == nil && now.Sub(l.joinedAt) > VisitTime:
 		l.arrivals = slices.DeleteFunc(l.arrivals, func(a arrival) bool { return a.id == id || now.Sub(a.at) > arrivalTTL })
 		l.arrivals = push(l.arrivals, arrival{id, now})
-	case m != nil && (m.saved || len(l.missing) >= l.cfg.Reached()):
+	case m != nil && (startedApart(*m, now) || len(l.missing) >= l.cfg.Reached()):
 		apart := min(max(now.Sub(m.lostAt), HandOverTime), MoveTime)
 		l.returns = pushMove(l.returns, now, move{id, now.Add(apart)})
 	}
 	l.met = true
+	l.visitors = slices.DeleteFunc(l.visitors, func(v idspace.ID) bool { return v == id })
 	l.missing = slices.DeleteFunc(l.missing, func(m missing) bool { return m.id == id || m.stale })
 }
+
+// startedApart reports whether m may have restarted together with this node, in another overlay.
+func startedApart(m missing, now mono.Time) bool { return m.saved && now.Sub(m.lostAt) < FoundingTime }
 
 // Forget records that a node is in no other part of the overlay: it is joining this one, has become
 // a client, or has been removed.
@@ -170,12 +175,12 @@ func (l *Ledger) OnStopped(id idspace.ID) {
 	}
 }
 
-// OnDialFailed records whether the host of a saved neighbor has refused the latest connection. That
-// is weak evidence, because a firewall can refuse too, so it is not accepted for a member that was
-// running a moment ago.
-func (l *Ledger) OnDialFailed(id idspace.ID, refused bool) {
+// OnRefused records that the host of a saved neighbor has refused a connection. That is weak
+// evidence, because a firewall can refuse too, so it is not accepted for a member that was running
+// a moment ago.
+func (l *Ledger) OnRefused(id idspace.ID) {
 	if m := l.find(id); m != nil && m.saved {
-		m.stopped = refused
+		m.stopped = true
 	}
 }
 
@@ -187,6 +192,9 @@ func (l *Ledger) endVisit(id idspace.ID, heard mono.Time) bool {
 	}
 	stay := heard.Sub(l.arrivals[i].at)
 	l.arrivals = slices.Delete(l.arrivals, i, i+1)
+	if stay < VisitTime {
+		l.visitors = push(l.visitors, id)
+	}
 	return stay < VisitTime
 }
 
@@ -202,11 +210,27 @@ func (l *Ledger) settle(at mono.Time) {
 // IsMissing reports whether a member is missing.
 func (l *Ledger) IsMissing(id idspace.ID) bool { return l.find(id) != nil }
 
-// Expects reports whether a member is missing, and the node still thinks itself cut off from it.
-func (l *Ledger) Expects(now mono.Time, id idspace.ID) bool {
+// Former is what a node expects of a former neighbor, and so what its next run should.
+type Former uint8
+
+// The expectations.
+const (
+	Expected Former = iota // the node thinks itself cut off from it
+	Stale                  // it has left or is taken for dead, but may be the first to return
+	Visitor
+)
+
+// Former classifies a node that is no longer a neighbor.
+func (l *Ledger) Former(now mono.Time, id idspace.ID) Former {
 	l.reached = l.cfg.Reached()
 	lostSeveral := l.reached == 0 && len(l.missing) > 1 // They may have stored data for much longer.
-	return l.IsMissing(id) && (lostSeveral || l.outOfReach(now, Storage{}) > l.reached)
+	switch {
+	case l.IsMissing(id) && (lostSeveral || l.outOfReach(now, Storage{}) > l.reached):
+		return Expected
+	case slices.Contains(l.visitors, id):
+		return Visitor
+	}
+	return Stale
 }
 
 // Lost counts the missing members that this run has lost within the last d.

@@ -75,7 +75,7 @@ func (n *node) leave(i ...int) *node {
 func (n *node) close(i ...int) *node  { return n.lose(i...).each(i, 0, n.OnStopped) }
 func (n *node) forget(i ...int) *node { return n.each(i, 0, n.Forget) }
 func (n *node) refuse(i ...int) *node {
-	return n.each(i, 0, func(id idspace.ID) { n.OnDialFailed(id, true) })
+	return n.each(i, 0, n.OnRefused)
 }
 
 // Each doubt holds until the last instant of its time, and no longer.
@@ -114,6 +114,7 @@ func TestDoubts(t *testing.T) {
 		"it returns to a majority":  {settled(2).lose(1).wait(time.Minute).meet(1), None, 0, 0},
 		"restart":                   {restarted(3, 3), None, 0, 0},
 		"restart, one is late":      {restarted(2, 3).meet(3), Merging, HandOverTime, HandOverTime},
+		"restart, one is very late": {restarted(2, 3).wait(FoundingTime).meet(3), None, 0, 0},
 		"restart, alone":            {restarted(0, 1), Alone, PartitionTime, values.TTL},
 		"restart, the other is off": {restarted(0, 1).refuse(1), Alone, 0, values.TTL},
 		"restart of a survivor":     {restarted(0, 1, idOf(1)), Alone, PartitionTime, PartitionTime},
@@ -154,6 +155,18 @@ func TestFirstLossNeedsAWitness(t *testing.T) {
 	n.OnHeard()
 	if d := n.Doubt(n.now, Query{Requester: true}); d != None {
 		t.Errorf("after a message, the node %v", d)
+	}
+}
+
+func TestFormerNeighbors(t *testing.T) {
+	n := settled(2).leave(1).meet(3).lose(3, 2)
+	for i, want := range map[int]Former{1: Stale, 2: Expected, 3: Visitor} {
+		if got := n.Former(n.now, idOf(i)); got != want {
+			t.Errorf("node %d: %d, want %d", i, got, want)
+		}
+	}
+	if got := n.Former(n.now.Add(IsolationTime), idOf(2)); got != Stale {
+		t.Errorf("for the last survivor: %d", got)
 	}
 }
 

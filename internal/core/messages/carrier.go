@@ -90,6 +90,7 @@ type send struct {
 	unresponsive  env.Silent   // unresponsive server reported by the last lookup
 	indeterminate bool         // a refused attempt may have been delivered anyway
 	reason        string       // explains the status, if the send fails
+	lasting       bool         // see env.Outcome
 	poll          poller
 
 	located    mono.Time     // when the last lookup returned servers

@@ -93,7 +93,7 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	s.unresponsive = m.Silent
 	if m.Status != env.OK {
 		if len(s.tried) == 0 {
-			s.reason = m.Error
+			s.reason, s.lasting = m.Error, m.Lasting
 		}
 		c.endWithoutServer(e, s, m.Status)
 		return
@@ -292,7 +292,7 @@ func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 		o.PeerBusy = s.peerBusy
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))
 	case env.Absent, env.Unknown:
-		o.Silent = s.unresponsive
+		o.Silent, o.Lasting = s.unresponsive, s.lasting
 	}
 	e.Deliver(o)
 }

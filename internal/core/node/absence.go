@@ -21,8 +21,8 @@ func (n *Node) RootDoubt(object pointers.Key, key idspace.ID) absence.Doubt {
 	return n.Doubt(absence.Query{Key: key, InTransit: n.store.MayLack(object, n.now())})
 }
 
-// Expects reports whether this node takes the former neighbor id for a member beyond a partition.
-func (n *Node) Expects(id idspace.ID) bool { return n.absence.Expects(n.now(), id) }
+// Former returns what this node expects of a former neighbor.
+func (n *Node) Former(id idspace.ID) absence.Former { return n.absence.Former(n.now(), id) }
 
 // HasLostHalf reports whether this node has lost at least half of its neighbors within the last d.
 // What it writes may then not reach the nodes that should have it.
@@ -76,11 +76,10 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 	case *env.Use:
 		if link := n.links.Link(l.Peer); link != nil && link.Mine == wire.Use_USE_NONE && l.Use != wire.Use_USE_NONE {
 			n.absence.OnReached(now, l.Peer)
+			n.noteRelayed(now)
 		}
 	case *env.OutOfReach:
-		if n.absence.IsMissing(l.Peer) {
-			n.absence.OnReached(now, l.Peer)
-		}
+		n.noteRelayed(now)
 	case *env.Inserting:
 		if record, err := l.Insertion.GetRecord().Node(); err == nil {
 			n.absence.Forget(n.cfg.Space.Truncate(record.ID()))
@@ -92,25 +91,40 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 	}
 }
 
+// noteRelayed records the missing members that a neighbor now reaches.
+func (n *Node) noteRelayed(now mono.Time) {
+	for _, id := range n.tables.Away {
+		if n.absence.IsMissing(id) && !n.membership.Reaches(id).IsZero() {
+			n.absence.OnReached(now, id)
+		}
+	}
+}
+
 func (n *Node) noteDown(now mono.Time, d *env.Down) {
 	inTables := n.tables.Map.Has(d.Peer) || n.tables.Leaves.Has(d.Peer)
 	if !inTables || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
 		return
 	}
+	heard := now
 	switch d.Why {
 	case env.Left:
 		n.absence.OnLeft(now, d.Peer)
 	case env.Dead:
-		heard, _ := n.links.LastHeard(d.Peer)
+		heard, _ = n.links.LastHeard(d.Peer)
 		n.absence.OnDeath(now, d.Peer)
 		n.absence.OnLost(now, d.Peer, heard)
+	}
+	for _, id := range n.tables.Away { // The neighbor may have been the only way to them.
+		if n.membership.Reaches(id).IsZero() && !n.absence.IsMissing(id) {
+			n.absence.OnLost(now, id, heard)
+		}
 	}
 }
 
 func (n *Node) noteFate(f *env.PeerFate) {
 	switch f.Fate {
-	case env.FateUnknown, env.FateRefused:
-		n.absence.OnDialFailed(f.Peer, f.Fate == env.FateRefused)
+	case env.FateRefused:
+		n.absence.OnRefused(f.Peer)
 	case env.FateStopped:
 		n.absence.OnStopped(f.Peer)
 	case env.FateRemoved:

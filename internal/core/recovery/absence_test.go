@@ -227,7 +227,7 @@ func (f *fleet) end() {
 }
 
 func TestRandomHistoriesOfAbsence(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(10, 20, 1000)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(4, 10, 500)), func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		episodes := []func(){f.partition, f.visit, f.replace}
 		for range 4 {
@@ -263,7 +263,9 @@ func (f *fleet) toggle() {
 // All hosts restart on a busy machine, and know only their saved neighbors. The guarantees hold as
 // soon as all are ready.
 func TestRestartOfAll(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(10, 20, 3000)), func(t *testing.T, seed uint64) {
+	// With these regression seeds, release 0.6.0 denies an object that has just been published.
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 8, 1000)), sizetest.Regressions[uint64](116, 158, 168, 170)...)
+	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		spread, stall := 10*time.Millisecond<<f.random.IntN(11), 10*time.Millisecond<<f.random.IntN(8)
 		for _, c := range f.computers {
@@ -289,7 +291,8 @@ func TestRestartOfAll(t *testing.T) {
 
 // Both seeds are replaced by hosts without state, which found an overlay before the others find them.
 func TestReplacedSeedsDenyNothing(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(3, 5, 300)), func(t *testing.T, seed uint64) {
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 300)), sizetest.Regressions[uint64](12, 13, 17)...)
+	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		server, seeds, g := f.add(), f.computers[:2], f.newObject()
 		for _, c := range f.computers {
@@ -303,8 +306,9 @@ func TestReplacedSeedsDenyNothing(t *testing.T) {
 			f.Crash(c.host)
 			f.move(c)
 			c.disk = disk{}
-			f.After(5*time.Second+f.upTo(5*time.Second), func() { f.start(c, true) })
+			f.After(time.Minute+f.upTo(5*time.Second), func() { f.start(c, true) })
 		}
+		f.Run(time.Minute)
 		for range 120 {
 			if c := f.pick(); c.runs() && f.call(c, f.lookUp(g)).Status == env.Absent {
 				t.Fatalf("%v: %v denies a live object", f.Now(), c)

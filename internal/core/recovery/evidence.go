@@ -34,15 +34,9 @@ func (l *seedList) noneReached() bool {
 // reportRefusals tells the core which hosts of saved neighbors refuse connections.
 func (s *state) reportRefusals() {
 	for _, c := range s.contacts {
-		refuses := c.status == Closed || c.status == Unusable
-		if !c.is(savedNeighbor) || c.status == Untested || refuses == c.refusalReported {
-			continue
-		}
-		c.refusalReported = refuses
-		if refuses {
+		if c.is(savedNeighbor) && c.status == Closed && !c.refusalReported {
+			c.refusalReported = true
 			s.reportFate(c, env.FateRefused)
-		} else {
-			s.reportFate(c, env.FateUnknown)
 		}
 	}
 }

@@ -171,7 +171,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	}
 	surroundings := rejoin.LoadSurroundings(n.jobs.Context(), n.saved, n.book)
 	source := rejoin.NeighborSource{
-		Stale:        n.staleNeighbors,
+		Classify:     n.classifyFormer,
 		SaveOwnAddrs: func() { surroundings.SaveOwn(n.traversal.DirectAddrs(), n.IsClient()) },
 	}
 	if n.cfg.Store != nil {

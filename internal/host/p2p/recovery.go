@@ -31,6 +31,8 @@ const (
 	reservationTimeout = 2 * time.Second
 	// identifyWait is how long AwaitPeers waits for a new peer to name its protocols.
 	identifyWait = time.Second
+	// seekPollInterval is how often AwaitOverlay asks the core.
+	seekPollInterval = 100 * time.Millisecond
 )
 
 // Join is JoinWith for the given seeds and a single attempt.
@@ -105,6 +107,26 @@ func (n *Node) Doubt(q absence.Query) (d absence.Doubt) {
 	return d
 }
 
+// IsSeeking reports whether a standalone node expects an overlay that it has not reached yet.
+func (n *Node) IsSeeking() bool {
+	doubt := n.Doubt(absence.Query{})
+	return n.Recovery.Standing().Standalone && (doubt == absence.NoSeed || doubt == absence.Alone)
+}
+
+// AwaitOverlay waits while IsSeeking holds.
+func (n *Node) AwaitOverlay(ctx context.Context) error {
+	for n.IsSeeking() {
+		select {
+		case <-time.After(seekPollInterval):
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-n.jobs.Done():
+			return ErrClosed
+		}
+	}
+	return nil
+}
+
 // MayBeCutOff reports whether what this node writes may not reach the rest of its overlay, judging
 // by the last d.
 func (n *Node) MayBeCutOff(d time.Duration) (yes bool) {
@@ -112,13 +134,21 @@ func (n *Node) MayBeCutOff(d time.Duration) (yes bool) {
 	return yes || n.CutOff()
 }
 
-// staleNeighbors implements rejoin.NeighborSource.Stale.
-func (n *Node) staleNeighbors(former []idspace.ID) (stale []idspace.ID, ok bool) {
+// classifyFormer implements rejoin.NeighborSource.Classify.
+func (n *Node) classifyFormer(ids []idspace.ID) (kinds map[idspace.ID]absence.Former) {
 	if n.core == nil || n.CutOff() {
-		return nil, false
+		return nil
 	}
-	n.Inspect(func(core *node.Node) { stale, ok = slices.DeleteFunc(former, core.Expects), core.Active() })
-	return stale, ok
+	n.Inspect(func(core *node.Node) {
+		if !core.Active() {
+			return
+		}
+		kinds = make(map[idspace.ID]absence.Former)
+		for _, id := range ids {
+			kinds[id] = core.Former(id)
+		}
+	})
+	return kinds
 }
 
 // recoveryCore implements rejoin.Core.

@@ -118,7 +118,7 @@ func (m *Store) lastGeneration(ctx context.Context) (uint64, error) {
 // LoadNeighbors verifies the saved neighbor records, adds them to the address book of v and returns
 // the neighbors' IDs. Invalid records are logged and skipped.
 func (m *Store) LoadNeighbors(ctx context.Context, v *Verifier) (ids []idspace.ID, err error) {
-	saved, err := m.neighbors(ctx)
+	saved, err := m.Neighbors(ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -141,8 +141,8 @@ func (m *Store) LoadNeighbors(ctx context.Context, v *Verifier) (ids []idspace.I
 	return ids, nil
 }
 
-// neighbors returns the saved neighbor records, unverified.
-func (m *Store) neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
+// Neighbors returns the saved neighbor records, unverified.
+func (m *Store) Neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
 	b, err := m.get(ctx, neighborsKey)
 	if err != nil {
 		return nil, err
@@ -154,12 +154,8 @@ func (m *Store) neighbors(ctx context.Context) ([]*wire.SignedRecord, error) {
 	return all.Records[:min(len(all.Records), MaxSavedNeighbors)], nil
 }
 
-// SaveNeighbors replaces the saved neighbor records. An empty list is ignored, because a node that
-// has lost all its neighbors needs the saved ones to rejoin.
+// SaveNeighbors replaces the saved neighbor records.
 func (m *Store) SaveNeighbors(ctx context.Context, records []*wire.SignedRecord) error {
-	if m.store == nil || len(records) == 0 {
-		return nil
-	}
 	b, err := proto.MarshalOptions{Deterministic: true}.Marshal(&wire.Records{Records: records})
 	if err != nil {
 		return err

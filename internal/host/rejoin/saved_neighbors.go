@@ -8,6 +8,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -28,12 +29,14 @@ const (
 
 // SavedNeighbors tracks the neighbors through which this node can rejoin after a restart. A node
 // that restarts without seeds and with stale neighbors would start an overlay of its own, so the
-// loss of neighbors never empties the saved list. It is safe for concurrent use.
+// loss of neighbors other than visitors never empties the saved list.
+// It is safe for concurrent use.
 type SavedNeighbors struct {
 	store  *records.Store
 	source NeighborSource
 
 	ofLastRun []idspace.ID
+	loaded    []*wire.SignedRecord         // their records
 	stale     atomic.Pointer[[]idspace.ID] // as in the store
 	changed   job.Signal                   // a neighbor has appeared or has a new record
 	last      atomic.Pointer[[]*wire.SignedRecord]
@@ -43,9 +46,9 @@ type SavedNeighbors struct {
 type NeighborSource struct {
 	// Current returns the neighbors. If it is nil, nothing is saved.
 	Current func() []*wire.SignedRecord
-	// Stale returns those of the given former neighbors that the node no longer expects. ok is false
-	// if it cannot tell, because it is not in its overlay.
-	Stale func(former []idspace.ID) (stale []idspace.ID, ok bool)
+	// Classify returns what the node expects of the given former neighbors, or nil if it cannot tell
+	// because it is not in its overlay.
+	Classify func(former []idspace.ID) map[idspace.ID]absence.Former
 	// SaveOwnAddrs is called whenever there are neighbors.
 	SaveOwnAddrs func()
 }
@@ -58,6 +61,7 @@ func LoadNeighbors(ctx context.Context, store *records.Store, v *records.Verifie
 		logger.Warnw("cannot load the saved neighbors", "error", err)
 	}
 	s := &SavedNeighbors{store: store, source: source, ofLastRun: ids, changed: job.NewSignal()}
+	s.loaded, _ = store.Neighbors(ctx) // LoadNeighbors has reported any error.
 	s.stale.Store(&stale)
 	return s
 }
@@ -85,45 +89,59 @@ func (s *SavedNeighbors) save(neighbors []*wire.SignedRecord) {
 	if len(neighbors) > 0 {
 		s.source.SaveOwnAddrs()
 	}
-	present := len(neighbors)
+	former := s.loaded
 	if last := s.last.Load(); last != nil {
-		for _, old := range *last {
-			current := slices.ContainsFunc(neighbors, func(r *wire.SignedRecord) bool { return bytes.Equal(r.PublicKey, old.PublicKey) })
-			if !current && len(neighbors) < recovery.MaxFormerNeighbors {
-				neighbors = append(neighbors, old)
-			}
+		former = *last
+	} else if len(neighbors) == 0 {
+		return
+	}
+	current, formerIDs := idsOf(neighbors), idsOf(former)
+	kinds := s.source.Classify(formerIDs)
+	var stale []idspace.ID
+	for i, id := range formerIDs {
+		kind, known := kinds[id]
+		if !known && slices.Contains(s.Stale(), id) {
+			kind = absence.Stale
+		}
+		// A record of the last run goes once it is stale, or every later run would wait for that node.
+		obsolete := kind == absence.Visitor || (kind == absence.Stale && len(current) > 0 && slices.Contains(s.loaded, former[i]))
+		if obsolete || slices.Contains(current, id) || len(neighbors) >= recovery.MaxFormerNeighbors {
+			continue
+		}
+		neighbors = append(neighbors, former[i])
+		if kind == absence.Stale {
+			stale = append(stale, id)
 		}
 	}
-	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
-	defer cancel()
-	err := s.store.SaveNeighbors(ctx, neighbors)
-	if err == nil && len(neighbors) > 0 {
-		err = s.saveStale(ctx, neighbors[present:])
-	}
-	if err != nil {
+	if err := s.write(neighbors, stale); err != nil {
 		logger.Warnw("cannot save the neighbors", "error", err)
 	}
 	// A failure counts too, so that a full disk is retried only by the periodic save.
 	s.last.Store(&neighbors)
 }
 
-// saveStale saves which of the former neighbors the next run need not expect, if that has changed.
-func (s *SavedNeighbors) saveStale(ctx context.Context, former []*wire.SignedRecord) error {
-	var ids []idspace.ID
-	for _, signed := range former {
-		if r, err := signed.Node(); err == nil {
-			ids = append(ids, r.ID())
-		}
-	}
-	stale, ok := s.source.Stale(ids)
-	if !ok || slices.Equal(stale, s.Stale()) {
-		return nil
+func (s *SavedNeighbors) write(neighbors []*wire.SignedRecord, stale []idspace.ID) error {
+	ctx, cancel := context.WithTimeout(context.Background(), saveTimeout)
+	defer cancel()
+	if err := s.store.SaveNeighbors(ctx, neighbors); err != nil || slices.Equal(stale, s.Stale()) {
+		return err
 	}
 	if err := s.store.SaveStale(ctx, stale); err != nil {
 		return err
 	}
 	s.stale.Store(&stale)
 	return nil
+}
+
+// idsOf returns the ID in each record, or zero for one that is malformed.
+func idsOf(all []*wire.SignedRecord) []idspace.ID {
+	ids := make([]idspace.ID, len(all))
+	for i, signed := range all {
+		if r, err := signed.Node(); err == nil {
+			ids[i] = r.ID()
+		}
+	}
+	return ids
 }
 
 // run saves the neighbors whenever a quarter of them is new, and periodically. The loss of

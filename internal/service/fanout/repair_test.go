@@ -9,6 +9,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -29,6 +30,7 @@ type flakyOverlay struct {
 }
 
 func (*flakyOverlay) SaltedKeys(g idspace.ID) []idspace.ID { return []idspace.ID{g} }
+func (*flakyOverlay) Doubt() absence.Doubt                 { return absence.None }
 func (*flakyOverlay) ReadQuorum() int                      { return 1 }
 
 func (*flakyOverlay) Query(context.Context, idspace.ID, string, []byte) (overlay.Delivery, error) {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -18,6 +19,7 @@ type Node interface {
 	QueryAll(ctx context.Context, to overlay.Prefix, app string, payload []byte) (*env.Outcome, error)
 	Handle(app string, h overlay.Handler)
 	HandleMerge(app string, m overlay.Merge)
+	Doubt() absence.Doubt
 	Serves(pointers.Key) bool
 	DeliverNested(context.Context, overlay.Inbound) error
 }

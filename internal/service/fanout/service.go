@@ -198,8 +198,8 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 	d.sendPending(ctx, timeout)
 	<-q.Decided
 	for pass := range 2 { // The second pass picks up roots that replied late.
-		if pass > 0 && d.afterFailure(time.Now().Add(-unresponsiveTTL)) {
-			// A root that has replaced a failed one may lack servers, so a quorum is not enough.
+		if pass > 0 && (d.noServers() || d.afterFailure(time.Now().Add(-unresponsiveTTL))) {
+			// A root that has a doubt, or has replaced a failed one, may lack servers.
 			q.AwaitAll(lateRootTimeout)
 		}
 		replies, err := q.Results()
@@ -208,7 +208,7 @@ func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 		}
 		d.applyRootReplies(replies)
 		if pass > 0 && d.listed && d.noServers() {
-			return q.MissError(lateRootTimeout)
+			return q.MissError(replies, d.Doubt())
 		}
 		d.sendPending(ctx, timeout)
 	}

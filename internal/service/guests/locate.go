@@ -80,8 +80,8 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 		return err
 	}
 	err = overlay.ErrNotFound
-	if doubt := f.service.node.P2P.Doubt(absence.Query{Requester: true}); doubt != absence.None {
-		err = overlay.DoubtError(doubt, absence.None)
+	if doubt := f.service.node.Doubt(); doubt != absence.None {
+		err = overlay.DoubtError(overlay.ErrUnknown, doubt, absence.None)
 	}
 	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
 }

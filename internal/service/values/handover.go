@@ -51,7 +51,7 @@ func (s *Service) HandOver(ctx context.Context) error {
 // handOverOnce offers the values of keys to the current neighbors, and returns the failures by key.
 func (s *Service) handOverOnce(ctx context.Context, keys []string) map[string]error {
 	neighbors := s.neighborIDs()
-	cutOff := len(neighbors) == 0 && (s.node.P2P.MayBeCutOff(resyncInterval) || s.node.P2P.Recovery.Standing().NoSeed)
+	cutOff := len(neighbors) == 0 && (s.node.P2P.MayBeCutOff(resyncInterval) || s.node.P2P.IsSeeking())
 	c := &copier{Service: s, timeout: handoverTimeout, handover: true}
 	var sending errgroup.Group
 	sending.SetLimit(maxConcurrentSends)

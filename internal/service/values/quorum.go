@@ -119,6 +119,12 @@ const lastRootsTimeout = 3 * time.Second
 // been found so far. read returns the replies that add has accepted. The error is nil if a quorum
 // has replied and either a value was found, or a quorum is sure that there is none.
 func (s *Service) read(ctx context.Context, key string, quorum, wanted int, add func(Value) (found bool, err error)) (replies []rootReply, _ error) {
+	// A node that has just lost its neighbors refuses its own queries, which would then time out.
+	if len(s.Local(key).Bytes) == 0 && s.node.P2P.Doubt(absence.Query{Stored: storage}) == absence.Isolated {
+		if found, _ := add(Value{}); !found {
+			return nil, overlay.DoubtError(errUnsure, absence.Isolated, absence.None)
+		}
+	}
 	pending := s.queryRoots(ctx, &wire.ValueRequest{Key: []byte(key)})
 	errs, sure, found := []error{ErrFewRoots}, 0, false
 	var timeout <-chan time.Time
@@ -168,7 +174,7 @@ func (s *Service) checkMiss(replies []rootReply, lacking int) error {
 	for _, r := range replies {
 		root = cmp.Or(root, r.doubt)
 	}
-	return fmt.Errorf("%w: %s", errUnsure, absence.Explain(own, root))
+	return overlay.DoubtError(errUnsure, own, root)
 }
 
 // A rootReply is the result of querying one root.

@@ -52,7 +52,7 @@ func (s *Service) Replicas(ctx context.Context, key pointers.Key, l overlay.Look
 func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lookup) ([]overlay.Replica, error) {
 	var replicas []overlay.Replica
 	var incomplete error
-	l.ReportIncomplete = true
+	l.ReportIncomplete, l.Prompt = true, true
 	for r, err := range s.guests.Locate(ctx, key, l) {
 		switch {
 		case err == nil:
@@ -67,8 +67,8 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 	// replica of a service even if nothing is known about the others.
 	isOther := func(r overlay.Replica) bool { return r.ID != s.node.Self }
 	if len(replicas) > 0 && !slices.ContainsFunc(replicas, isOther) && !isInternal(key) {
-		if doubt := s.node.P2P.Doubt(absence.Query{Requester: true}); doubt != absence.None {
-			return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: overlay.DoubtError(doubt, absence.None)}
+		if doubt := s.node.Doubt(); doubt != absence.None {
+			return nil, &overlay.OpError{Op: "watch", ID: key.GUID, Err: overlay.DoubtError(overlay.ErrUnknown, doubt, absence.None)}
 		}
 	}
 	return replicas, incomplete

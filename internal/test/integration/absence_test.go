@@ -14,7 +14,7 @@ import (
 
 // checkMisses makes each call that can report an absence. All must promptly do so or, if why is not
 // empty, fail with an ErrUnknown that gives this reason.
-func checkMisses(t *testing.T, m *nodetest.Member, why string) {
+func checkMisses(t *testing.T, m *nodetest.Member, why, except string) {
 	t.Helper()
 	ctx, g := t.Context(), guid(-1)
 	for name, call := range map[string]func() error{
@@ -34,6 +34,9 @@ func checkMisses(t *testing.T, m *nodetest.Member, why string) {
 			return nil
 		},
 	} {
+		if name == except {
+			continue
+		}
 		began := time.Now()
 		err := call()
 		ok := errors.Is(err, tapestry.ErrNotFound) || errors.Is(err, routing.ErrNotFound)
@@ -77,6 +80,24 @@ func TestAbsenceIsTheSameForAllCalls(t *testing.T) {
 			c.Kill(c.Live[0])
 			c.RestartWithoutSeeds(m, m.Disk)
 		}, "none of its former neighbors"},
+		"restart alone after visitors": {1, func(c *nodetest.Cluster) {
+			visit(c)
+			sleep(time.Minute)
+			m := c.Live[0]
+			c.Shutdown(m)
+			c.Restart(m, m.Disk)
+		}, ""},
+		"restarts in a minority": {5, func(c *nodetest.Cluster) {
+			for range 3 {
+				c.Kill(c.Live[0])
+			}
+			for range 2 {
+				sleep(time.Minute)
+				m := c.Live[1]
+				c.Shutdown(m)
+				c.Restart(m, m.Disk)
+			}
+		}, "this node cannot reach most"},
 		"restart after visitors": {2, func(c *nodetest.Cluster) {
 			visit(c)
 			sleep(time.Minute)
@@ -89,10 +110,10 @@ func TestAbsenceIsTheSameForAllCalls(t *testing.T) {
 			withCluster(t, test.members, func(t *testing.T, c *nodetest.Cluster) {
 				sleep(time.Minute)
 				test.event(c)
-				for range 2 { // An isolated node refuses all requests in its first minute.
-					sleep(time.Minute)
-					checkMisses(t, c.Live[len(c.Live)-1], test.why)
-				}
+				sleep(time.Minute) // An isolated node refuses its own requests for a minute after the loss.
+				checkMisses(t, c.Live[len(c.Live)-1], test.why, "RouteToAll")
+				sleep(time.Minute)
+				checkMisses(t, c.Live[len(c.Live)-1], test.why, "")
 			})
 		})
 	}

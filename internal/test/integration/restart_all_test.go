@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
 
@@ -72,10 +73,12 @@ func TestRestartGivesUpOnSavedNeighbors(t *testing.T) {
 		f.startAll()
 		f.restartTogether(1)
 		g := tapestry.GUIDFromBytes([]byte("never published"))
-		if reportsAbsent(t, f.nodes[0], g) {
-			t.Error("the node reports an absence before it has given up")
+		for _, wait := range []time.Duration{absence.PartitionTime - time.Minute, time.Minute} {
+			if reportsAbsent(t, f.nodes[0], g) {
+				t.Error("the node reports an absence before it has given up")
+			}
+			sleep(wait)
 		}
-		sleep(12 * time.Second)
 		if !reportsAbsent(t, f.nodes[0], g) {
 			t.Error("the node still waits for its saved neighbors")
 		}

@@ -237,7 +237,14 @@ func (s *Service) noteIsolation(err error) error {
 	if !status.Isolated || errors.Is(err, tapestry.ErrNotFound) {
 		return err
 	}
-	return fmt.Errorf("%w; %s", err, strings.Join(append([]string{"this node has lost all its neighbors"}, status.Warnings...), "; "))
+	notes := status.Warnings
+	if isolated := "this node has lost all its neighbors"; !strings.Contains(err.Error(), isolated) {
+		notes = append([]string{isolated}, notes...)
+	}
+	for _, note := range notes {
+		err = fmt.Errorf("%w; %s", err, note)
+	}
+	return err
 }
 
 // A frameSink is a content.DownloadSink that turns one file into frames.
