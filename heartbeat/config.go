@@ -33,7 +33,7 @@ type Config struct {
 	// Helpers is the number of neighbors that are asked to probe a suspect on this node's behalf
 	// before the suspect is declared dead (SWIM's indirect probes). This applies only to a suspect
 	// that is in the leaf set or is the only node of a slot. The default is 3; a negative value
-	// disables indirect probes.
+	// disables indirect probes. A node with at most 16 neighbors asks them all.
 	Helpers int
 	// Untold disables Lifeguard's buddy system, which tells a suspect that it is suspected.
 	Untold bool

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -32,6 +33,11 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 		return
 	}
 	helpers := m.helpers(id)
+	for _, p := range w.probes {
+		if !p.Helper.IsZero() && !slices.Contains(helpers, p.Helper) {
+			helpers = append(helpers, p.Helper)
+		}
+	}
 	if len(helpers) == 0 {
 		return
 	}
@@ -43,6 +49,9 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: id[:]})
 	}
 }
+
+// askedHelpers reports whether the current series has had an indirect probe.
+func (w *watch) askedHelpers() bool { return w.evidence != nil && w.evidence.seq != 0 }
 
 // isReached reports whether an indirect probe through a neighbor has found w's peer alive.
 func (w *watch) isReached() bool { return w.evidence != nil && !w.evidence.reachedBy.IsZero() }
@@ -56,9 +65,15 @@ func (m *Monitor) isEssential(id idspace.ID, w *watch) bool {
 	return slices.ContainsFunc(w.probes, func(p env.Probe) bool { return p.Use >= wire.Use_USE_SOLE })
 }
 
+// fewNeighbors is the size of a default leaf set. Below it, every neighbor is a helper.
+const fewNeighbors = 16
+
 // helpers chooses the neighbors that will probe peer id on this node's behalf. It picks those
 // closest to id on the ring, which are the most likely to have a link to id. Under high churn one
 // helper is enough, because nearly all unresponsive peers are then dead.
+//
+// A node with few neighbors asks them all. In a small overlay, the position on the ring says
+// nothing about links, and a single hub may be the only node that reaches id.
 func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 	limit := m.cfg.Helpers
 	if m.links.ShortLived() {
@@ -67,11 +82,14 @@ func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 	if limit <= 0 {
 		return nil
 	}
+	usable := slices.DeleteFunc(slices.Clone(m.links.All()), func(l *links.Link) bool {
+		return l.ID == id || l.Suspect || l.Client || l.Mutual() == wire.Use_USE_NONE
+	})
+	if len(usable) < fewNeighbors {
+		limit = fewNeighbors
+	}
 	var distances []idspace.ID // distances[i] is the ring distance from ids[i] to id
-	for _, l := range m.links.All() {
-		if l.ID == id || l.Suspect || l.Client || l.Mutual() == wire.Use_USE_NONE {
-			continue
-		}
+	for _, l := range usable {
 		far := idspace.RingDistance(l.ID, id)
 		at := len(distances)
 		for at > 0 && idspace.Compare(far, distances[at-1]) < 0 {

@@ -245,7 +245,8 @@ type Probe struct {
 	Use  wire.Use // the intended use of the link; USE_NONE only measures the RTT
 	For  Machine  // the state machine that receives the Verdict
 
-	Priority Priority // of a dial for package membership; For determines that of the others
+	Priority Priority   // of a dial for package membership; For determines that of the others
+	Helper   idspace.ID // a neighbor that probably reaches Peer, for an indirect probe; or zero
 }
 
 // Verdict is the result of a Probe. If Peer responds after the probe has timed out, heartbeat posts

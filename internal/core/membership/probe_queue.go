@@ -192,6 +192,7 @@ func affordable(e env.Env, id idspace.ID) bool { return e.Conn(id).State != env.
 func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 	if q.unreachable.has(p.Peer) {
 		p.Use = max(p.Use, wire.Use_USE_SOLE) // requests indirect probes too, as it may still be unreachable
+		p.Helper = q.unreachable.relay(p.Peer)
 	}
 	p.For = env.Membership
 	q.probing[p.Peer] = p.Use

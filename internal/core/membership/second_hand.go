@@ -29,12 +29,13 @@ func (p *knownNode) goneAndUnreported() bool {
 
 // notWorthProbing reports whether to skip probing p for a link with the given use. A node is
 // skipped if it is in backoff, has died or left, or has not been reported alive recently. The last
-// reason does not apply if this node would wrongly act as root for p's keys without p in its map.
+// reason does not apply if this node would wrongly act as root for p's keys without p in its map,
+// or if p is unreachable: it would count as alive until a probe fails.
 func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
 	if p.ignored(e.Now(), use) || p.goneAndUnreported() {
 		return true
 	}
-	if !q.reportExpired(e, p) {
+	if !q.reportExpired(e, p) || q.unreachable.has(p.id) {
 		return false
 	}
 	preventsWrongRoot := use == wire.Use_USE_SOLE && q.neighbors.wouldBeWrongRoot(p.id)
