@@ -30,9 +30,9 @@ type MulticastReport struct {
 // A node without a handler for app counts as reached. Clients (see [Mode]) are included, unless
 // they or their routers run an older release.
 //
-// Multicasts are not relayed. A member that the forwarding member cannot connect to counts as
-// failed, also for up to ten minutes after it has stopped. If it is the only node with the prefix,
-// Reached is 0 instead.
+// A member that the forwarding member cannot connect to gets the message through a common neighbor.
+// It counts as failed if one of the three runs an older release, and for a few minutes after it has
+// stopped.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)

@@ -163,7 +163,7 @@ func (m *Row) check() error {
 }
 
 func (m *Multicast) check() error {
-	err := errors.Join(checkID("prefix", m.Prefix), checkIDs("dead nodes", m.Gone, MaxGone))
+	err := errors.Join(checkID("prefix", m.Prefix), checkIDs("dead nodes", m.Gone, MaxGone), checkRelay(m.RelayTo, m.RelayedFrom))
 	switch {
 	case m.Digits > 8*idspace.Size || m.Level > 8*idspace.Size:
 		return fmt.Errorf("prefix of %d digits, level %d", m.Digits, m.Level)
@@ -175,6 +175,10 @@ func (m *Multicast) check() error {
 		return errors.Join(err, checkAnnouncement(m.appPayload()))
 	}
 	return err
+}
+
+func checkRelay(to, from []byte) error {
+	return errors.Join(checkIDs("relay target", to, 1), checkIDs("relayed sender", from, 1))
 }
 
 func (m *Multicast) hasSeveralPayloads() bool {
@@ -207,7 +211,7 @@ func (m *MulticastAck) check() error {
 	for _, a := range m.Answers {
 		bytes += len(a)
 	}
-	return errors.Join(checkLen("answers", bytes, MaxAnswerSize), checkUnanswered(m.Unanswered), m.checkSources())
+	return errors.Join(checkLen("answers", bytes, MaxAnswerSize), checkUnanswered(m.Unanswered), m.checkSources(), checkRelay(m.RelayTo, m.RelayedFrom))
 }
 
 func (m *MulticastAck) checkSources() error {

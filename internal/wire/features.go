@@ -10,17 +10,18 @@ type Feature uint64
 
 // Optional features.
 const (
-	Brief            Feature = 1 << iota // short records, which omit redundant fields (brief.go)
-	LateAcks                             // delayed Acks, each of which may acknowledge several envelopes
-	ConfirmedStreams                     // direct streams whose acceptance the server confirms
-	SharedSecrets                        // the stream reset codes for a missing or wrong proof of a secret
-	ClientMulticasts                     // as a client, the node accepts multicasts from its routers
-	Catalogs                             // the node stores catalogs, and joins without waiting for a hand-over
-	Runs                                 // key ranges of runs, in place of their pointers
+	Brief             Feature = 1 << iota // short records, which omit redundant fields (brief.go)
+	LateAcks                              // delayed Acks, each of which may acknowledge several envelopes
+	ConfirmedStreams                      // direct streams whose acceptance the server confirms
+	SharedSecrets                         // the stream reset codes for a missing or wrong proof of a secret
+	ClientMulticasts                      // as a client, the node accepts multicasts from its routers
+	Catalogs                              // the node stores catalogs, and joins without waiting for a hand-over
+	Runs                                  // key ranges of runs, in place of their pointers
+	RelayedMulticasts                     // multicasts between two nodes through a common neighbor
 )
 
 // Features is the set of all features that this version supports.
-const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | Catalogs | Runs
+const Features = Brief | LateAcks | ConfirmedStreams | SharedSecrets | ClientMulticasts | Catalogs | Runs | RelayedMulticasts
 
 // Understands reports whether the record advertises all features in f.
 func (r *NodeRecord) Understands(f Feature) bool { return Feature(r.GetFeatures())&f == f }

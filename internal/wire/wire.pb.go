@@ -2271,7 +2271,11 @@ type Multicast struct {
 	Question *Announcement `protobuf:"bytes,9,opt,name=question,proto3" json:"question,omitempty"`
 	// Dead nodes that were responsible for this subtree before the receiver. A node that got the
 	// multicast from one of them reports to the sender of this message instead.
-	Gone          []byte `protobuf:"bytes,10,opt,name=gone,proto3" json:"gone,omitempty"`
+	Gone []byte `protobuf:"bytes,10,opt,name=gone,proto3" json:"gone,omitempty"`
+	// The node to which the receiver forwards this message instead of handling it; or empty.
+	RelayTo []byte `protobuf:"bytes,11,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
+	// The node for which the sender has relayed this message; or empty.
+	RelayedFrom   []byte `protobuf:"bytes,12,opt,name=relayed_from,json=relayedFrom,proto3" json:"relayed_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2372,6 +2376,20 @@ func (x *Multicast) GetQuestion() *Announcement {
 func (x *Multicast) GetGone() []byte {
 	if x != nil {
 		return x.Gone
+	}
+	return nil
+}
+
+func (x *Multicast) GetRelayTo() []byte {
+	if x != nil {
+		return x.RelayTo
+	}
+	return nil
+}
+
+func (x *Multicast) GetRelayedFrom() []byte {
+	if x != nil {
+		return x.RelayedFrom
 	}
 	return nil
 }
@@ -2513,7 +2531,10 @@ type MulticastAck struct {
 	// For a query: the first 64 of the parts that did not answer.
 	Unanswered []*Unanswered `protobuf:"bytes,8,rep,name=unanswered,proto3" json:"unanswered,omitempty"`
 	// For a query: the source of each of answers, in the same order; or empty.
-	Sources       []*Source `protobuf:"bytes,9,rep,name=sources,proto3" json:"sources,omitempty"`
+	Sources []*Source `protobuf:"bytes,9,rep,name=sources,proto3" json:"sources,omitempty"`
+	// As in Multicast.
+	RelayTo       []byte `protobuf:"bytes,10,opt,name=relay_to,json=relayTo,proto3" json:"relay_to,omitempty"`
+	RelayedFrom   []byte `protobuf:"bytes,11,opt,name=relayed_from,json=relayedFrom,proto3" json:"relayed_from,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -2607,6 +2628,20 @@ func (x *MulticastAck) GetUnanswered() []*Unanswered {
 func (x *MulticastAck) GetSources() []*Source {
 	if x != nil {
 		return x.Sources
+	}
+	return nil
+}
+
+func (x *MulticastAck) GetRelayTo() []byte {
+	if x != nil {
+		return x.RelayTo
+	}
+	return nil
+}
+
+func (x *MulticastAck) GetRelayedFrom() []byte {
+	if x != nil {
+		return x.RelayedFrom
 	}
 	return nil
 }
@@ -7670,7 +7705,7 @@ const file_wire_proto_rawDesc = "" +
 	"\aRecords\x128\n" +
 	"\arecords\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\arecords\x12\x16\n" +
 	"\x06coords\x18\n" +
-	" \x01(\fR\x06coords\"\xed\x02\n" +
+	" \x01(\fR\x06coords\"\xab\x03\n" +
 	"\tMulticast\x12\x12\n" +
 	"\x04call\x18\x01 \x01(\x06R\x04call\x12\x16\n" +
 	"\x06prefix\x18\x02 \x01(\fR\x06prefix\x12\x16\n" +
@@ -7683,7 +7718,9 @@ const file_wire_proto_rawDesc = "" +
 	"\fannouncement\x18\b \x01(\v2\x1e.tapestry.wire.v1.AnnouncementR\fannouncement\x12:\n" +
 	"\bquestion\x18\t \x01(\v2\x1e.tapestry.wire.v1.AnnouncementR\bquestion\x12\x12\n" +
 	"\x04gone\x18\n" +
-	" \x01(\fR\x04gone\"Y\n" +
+	" \x01(\fR\x04gone\x12\x19\n" +
+	"\brelay_to\x18\v \x01(\fR\arelayTo\x12!\n" +
+	"\frelayed_from\x18\f \x01(\fR\vrelayedFrom\"Y\n" +
 	"\tInsertion\x126\n" +
 	"\x06record\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06record\x12\x14\n" +
 	"\x05holes\x18\x02 \x01(\fR\x05holes\"\x86\x01\n" +
@@ -7691,7 +7728,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
 	"\x04from\x18\x02 \x01(\fR\x04from\x12\x18\n" +
 	"\apayload\x18\x03 \x01(\fR\apayload\x126\n" +
-	"\x06origin\x18\x04 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06origin\"\xa4\x02\n" +
+	"\x06origin\x18\x04 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06origin\"\xe2\x02\n" +
 	"\fMulticastAck\x12\x12\n" +
 	"\x04call\x18\x01 \x01(\x06R\x04call\x12\x12\n" +
 	"\x04done\x18\x02 \x01(\bR\x04done\x12\x14\n" +
@@ -7703,7 +7740,10 @@ const file_wire_proto_rawDesc = "" +
 	"\n" +
 	"unanswered\x18\b \x03(\v2\x1c.tapestry.wire.v1.UnansweredR\n" +
 	"unanswered\x122\n" +
-	"\asources\x18\t \x03(\v2\x18.tapestry.wire.v1.SourceR\asources\"N\n" +
+	"\asources\x18\t \x03(\v2\x18.tapestry.wire.v1.SourceR\asources\x12\x19\n" +
+	"\brelay_to\x18\n" +
+	" \x01(\fR\arelayTo\x12!\n" +
+	"\frelayed_from\x18\v \x01(\fR\vrelayedFrom\"N\n" +
 	"\x06Source\x12\x16\n" +
 	"\x06prefix\x18\x01 \x01(\fR\x06prefix\x12\x16\n" +
 	"\x06digits\x18\x02 \x01(\rR\x06digits\x12\x14\n" +

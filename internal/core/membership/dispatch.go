@@ -65,6 +65,10 @@ func (m *Member) Features(id idspace.ID) wire.Feature {
 // Reaches returns the linked neighbor that last reached the unreachable node id, or the zero ID.
 func (m *Member) Reaches(id idspace.ID) (by idspace.ID) { return m.unreachable.relay(id) }
 
+// Candidates returns the nodes that would fill an empty slot and are not yet known to be reachable,
+// unreachable or dead, sorted by ID.
+func (m *Member) Candidates() []idspace.ID { return m.candidates.undecided() }
+
 // Changes returns a counter that increases whenever the state that Check inspects changes.
 func (m *Member) Changes() uint64 { return m.neighbors.changes() }
 

@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"maps"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -55,6 +56,14 @@ func (q *probeQueue) addPendingTo(set *leafset.Set) {
 	for _, id := range q.incoming.expected {
 		set.Insert(id)
 	}
+}
+
+// undecided implements Member.Candidates.
+func (q *probeQueue) undecided() []idspace.ID {
+	ids := slices.AppendSeq(slices.Clone(q.queue), maps.Keys(q.probing))
+	ids = slices.DeleteFunc(ids, func(id idspace.ID) bool { return !q.tables.Map.FillsHole(id) || q.unreachable.has(id) })
+	slices.SortFunc(ids, idspace.Compare)
+	return ids
 }
 
 // need is like want, but assumes that the probes in flight will succeed. It also returns the

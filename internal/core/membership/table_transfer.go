@@ -74,7 +74,7 @@ func (in *inserter) leavesForReply(joiner idspace.ID) []idspace.ID {
 
 // recordsAfterReply returns the node records that the surrogate sends to joiner after the join
 // reply. The most important come first: the rest of the leaf set, then the primary of each slot
-// (deepest level first), then the backups.
+// (deepest level first), then the nodes that the surrogate cannot reach, then the backups.
 func (in *inserter) recordsAfterReply(joiner idspace.ID) (records []*wire.SignedRecord) {
 	ids := in.tables.Leaves.All()
 	var spares []idspace.ID
@@ -92,7 +92,7 @@ func (in *inserter) recordsAfterReply(joiner idspace.ID) (records []*wire.Signed
 	for _, id := range in.leavesForReply(joiner) {
 		seen[id] = true
 	}
-	for _, id := range append(ids, spares...) {
+	for _, id := range slices.Concat(ids, in.tables.Away, spares) {
 		p := in.known.find(id)
 		if p == nil || seen[id] || !all.add(p.record) {
 			continue

@@ -18,6 +18,8 @@ type branch struct {
 	digit        idspace.Digit // for slotBranch: the digit of the slot
 	late         bool          // only tracks a replaced node, which may still respond
 	to           idspace.ID    // the node responsible for the branch; zero while there is none
+	via          idspace.ID    // the relay to that node; or zero
+	relayed      []idspace.ID  // cut-off nodes that were sent the message through a relay
 	tried        []idspace.ID  // nodes that did not respond
 	slow         idspace.ID    // the last node that timed out and may still respond; or zero
 	alone        []idspace.ID  // nodes that refused the message or could not forward it
@@ -63,8 +65,8 @@ const (
 // openBranches returns the branches (child subtrees) to which this node forwards s. There is one
 // for each nonempty routing table slot in the levels that s covers, and one for each joining node
 // that needs a copy. A slot whose last node has just died gets a branch too, because another node
-// may fill the slot. So does an empty slot whose subtree is expected to have nodes, unless s is an
-// insertion.
+// may fill the slot. So does an empty slot whose subtree is expected to have nodes, or has a
+// cut-off node or a candidate, unless s is an insertion.
 func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 	m, space := c.Tables.Map, c.Tables.Space
 	open := func(level int, d idspace.Digit) {
@@ -81,7 +83,12 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 			}
 		}
 	}
-	for _, id := range wire.IDs(s.gone) {
+	outside := wire.IDs(s.gone)
+	if s.msg.Insertion == nil {
+		relayable := slices.DeleteFunc(slices.Clone(c.Tables.Away), func(id idspace.ID) bool { return c.Members.Relay(id).IsZero() })
+		outside = slices.Concat(outside, relayable, c.Members.Candidates())
+	}
+	for _, id := range outside {
 		if m.FillsHole(id) {
 			level := space.CommonPrefix(c.cfg.Self, id)
 			open(level, space.Digit(id, level))
@@ -130,12 +137,21 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 		return
 	}
 	b.to, b.state, b.polled = to, sent, false
+	b.via = idspace.ID{}
+	if s.msg.Insertion == nil {
+		b.via = c.Members.Relay(to)
+	}
 	if to.IsZero() { // wait for a suspected node to recover, or for the slot to be refilled
 		b.tried = nil
 		e.SetTimer(branchTimer(s, b), retryInterval)
 		return
 	}
 	c.sendBranch(e, s, b)
+	if !b.via.IsZero() {
+		b.relayed = append(b.relayed, to)
+		e.SetTimer(branchTimer(s, b), pollInterval)
+		return
+	}
 	e.SetTimer(branchTimer(s, b), c.Links.Timeout(to))
 }
 
@@ -188,7 +204,7 @@ func (c *Caster) sendBranch(e env.Env, s *multicastState, b *branch) {
 	if s.msg.Insertion == nil {
 		m.Gone = c.deadPredecessors(s, b)
 	}
-	e.Send(b.to, m)
+	peer{b.to, b.via}.send(e, m)
 }
 
 // childTimeout returns the timeout to give a child. left is the time until this node's deadline.
@@ -216,7 +232,8 @@ func (c *Caster) next(s *multicastState, b *branch) (to idspace.ID, retry bool) 
 	case b.kind == onwardBranch:
 		hop := c.Tables.Next(wire.ID(s.msg.Prefix), surrogate.Skip{Tried: b.tried, Excluded: append(s.excluded(b), wire.IDs(s.gone)...)})
 		if hop.Rule == wire.Rule_RULE_ROOT { // this node knows no other node under the prefix
-			return idspace.ID{}, s.hasDead(b) && b.awaitRefill()
+			to, retry = c.nextCutOff(s, b)
+			return to, retry || (s.hasDead(b) && b.awaitRefill())
 		}
 		return hop.To, true
 	}
@@ -246,7 +263,10 @@ func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, retry 
 	if spare.IsZero() && s.coveredBySlowNode(b) {
 		return idspace.ID{}, false
 	}
-	if len(nodes) == 0 && s.msg.Insertion == nil {
+	if !retry {
+		spare, retry = c.nextCutOff(s, b)
+	}
+	if !retry && len(nodes) == 0 && s.msg.Insertion == nil {
 		retry = b.awaitRefill()
 	}
 	return spare, retry
@@ -293,13 +313,19 @@ func (s *multicastState) inserts(id idspace.ID) bool {
 }
 
 // branchTimeout handles the timer of branch b. If the branch's node has acknowledged receipt of the
-// message, it is asked for its progress. Otherwise it is replaced by another node.
+// message, it is asked for its progress. Otherwise it is replaced by another node. A cut-off node
+// is always polled, because its relay reports its death.
 func (c *Caster) branchTimeout(e env.Env, s *multicastState, b *branch) {
 	switch {
 	case b.kind == clientBranch:
 		c.clientTimeout(e, s, b)
 	case b.to.IsZero():
 		c.assign(e, s, b)
+	case s.msg.Insertion == nil && !c.Members.Relay(b.to).IsZero():
+		b.via = c.Members.Relay(b.to)
+		peer{b.to, b.via}.send(e, s.pollMessage())
+		e.Post(&env.Unheard{Peer: b.via})
+		e.SetTimer(branchTimer(s, b), pollInterval)
 	case b.polled: // the poll is unanswered, so the node may have died
 		b.polled = false
 		e.Post(&env.Missed{Peer: b.to})
@@ -328,6 +354,10 @@ func (c *Caster) replaceNode(e env.Env, s *multicastState, b *branch, gone bool)
 	c.assign(e, s, b)
 }
 
+func (s *multicastState) pollMessage() *wire.Multicast {
+	return &wire.Multicast{Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: s.msg.Digits}
+}
+
 // poll asks the node responsible for branch b for its progress. If that node is no longer in the
 // neighbor map, the link may be closed, so the node is dialed.
 func (c *Caster) poll(e env.Env, s *multicastState, b *branch) {
@@ -335,7 +365,7 @@ func (c *Caster) poll(e env.Env, s *multicastState, b *branch) {
 	if !c.Tables.Map.Has(b.to) {
 		send = func(to idspace.ID, m wire.Message) { e.SendDial(to, m, env.Required) }
 	}
-	send(b.to, &wire.Multicast{Call: s.call, Prefix: s.msg.Prefix, Digits: s.msg.Digits, Level: s.msg.Digits})
+	send(b.to, s.pollMessage())
 	b.polled = true
 	e.SetTimer(branchTimer(s, b), c.Links.Timeout(b.to))
 }

@@ -40,12 +40,23 @@ type Clients interface {
 	Has(id idspace.ID) bool
 }
 
+// Members provides what this node knows about the members outside its neighbor map.
+type Members interface {
+	// Candidates returns the nodes that would fill an empty slot, and whose probes are pending.
+	Candidates() []idspace.ID
+	// Relay returns a neighbor that relays to node id, or zero if there is none or id is not cut off.
+	Relay(id idspace.ID) idspace.ID
+	// CanRelay reports whether this node can relay from one node to another.
+	CanRelay(from, to idspace.ID) bool
+}
+
 // Deps holds the dependencies of a Caster.
 type Deps struct {
 	Tables  *surrogate.Tables
 	Links   Links
 	Router  Router
 	Clients Clients // may be nil
+	Members Members // may be nil
 }
 
 // Caster is the multicast state machine. It is not safe for concurrent use.
@@ -67,11 +78,13 @@ type multicastState struct {
 	call         uint64
 	key          uint64 // the call number; random for a subtree that was taken over
 	msg          *wire.Multicast
-	level, below int          // the message is forwarded in routing table levels [level, below)
-	from         idspace.ID   // the parent, which gets the counts; Self at the origin
-	fromDied     bool         // the parent was declared dead
-	otherSenders []idspace.ID // senders of duplicates; they get no counts (see onDuplicate)
-	appCall      env.Call     // the application's call; 0 for insertions and remote origins
+	level, below int        // the message is forwarded in routing table levels [level, below)
+	from         idspace.ID // the parent, which gets the counts; Self at the origin
+	via          idspace.ID // the relay to the parent; or zero
+	payer        idspace.ID // the neighbor whose quota is charged; Self at the origin
+	fromDied     bool       // the parent was declared dead
+	otherSenders []peer     // senders of duplicates; they get no counts (see onDuplicate)
+	appCall      env.Call   // the application's call; 0 for insertions and remote origins
 	deadline     mono.Time
 	branches     []*branch
 	ticket       uint64 // identifies the pending call to the application; 0 if none
@@ -93,10 +106,10 @@ type multicastState struct {
 }
 
 // newState returns the initial state for the multicast m received from the given node.
-func (c *Caster) newState(e env.Env, from idspace.ID, m *wire.Multicast) *multicastState {
+func (c *Caster) newState(e env.Env, from peer, m *wire.Multicast) *multicastState {
 	return &multicastState{
-		call: m.Call, key: m.Call, msg: m, from: from, deadline: e.Now().Add(c.timeFor(m)),
-		level: int(m.Level), below: math.MaxInt, gone: m.Gone,
+		call: m.Call, key: m.Call, msg: m, from: from.id, via: from.via, payer: cmp.Or(from.via, from.id),
+		deadline: e.Now().Add(c.timeFor(m)), level: int(m.Level), below: math.MaxInt, gone: m.Gone,
 	}
 }
 
@@ -108,6 +121,9 @@ func (s *multicastState) appMessage() *wire.Announcement {
 
 // New returns a Caster. cfg must be valid.
 func New(cfg Config, deps Deps) *Caster {
+	if deps.Members == nil {
+		deps.Members = noMembers{}
+	}
 	return &Caster{
 		cfg: cfg, Deps: deps, multicasts: make(map[uint64]*multicastState), tickets: make(map[uint64]*multicastState),
 		running: make(map[account]int),
@@ -159,9 +175,9 @@ func (c *Caster) OnChanged(e env.Env, m *env.Changed) {
 }
 
 // OnUnreachable handles a former neighbor that can no longer be dialed. The subtrees for which it
-// was responsible are reassigned to other nodes.
+// was responsible are reassigned to other nodes, unless a relay reaches it.
 func (c *Caster) OnUnreachable(e env.Env, u *env.Unreachable) {
-	if !c.Tables.Map.Has(u.Peer) {
+	if !c.Tables.Map.Has(u.Peer) && c.Members.Relay(u.Peer).IsZero() {
 		c.reassignFrom(e, u.Peer, true)
 	}
 }
@@ -184,7 +200,7 @@ func (c *Caster) reassignFrom(e env.Env, id idspace.ID, gone bool) {
 				s.recordDead(b, id, sent)
 			}
 			abandoned := gone && b.state != done
-			unacknowledged := b.state == sent && !b.late
+			unacknowledged := b.state == sent && !b.late && b.via.IsZero()
 			if b.kind != clientBranch && b.to == id && (abandoned || unacknowledged) {
 				c.replaceNode(e, s, b, gone)
 			}

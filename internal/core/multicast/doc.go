@@ -16,7 +16,7 @@
 // because their neighbor maps are incomplete.
 //
 // A client multicasts through one of its routers. It receives the multicasts to all nodes from its
-// routers (clients.go).
+// routers (clients.go). Members that cannot connect use a common neighbor (relay.go).
 //
 // Invariants: a node handles each call once; every call is answered no later than its deadline; the
 // number of running calls is bounded, both in total and per neighbor.

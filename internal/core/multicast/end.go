@@ -113,7 +113,7 @@ func (c *Caster) end(e env.Env, s *multicastState) {
 // sendSum sends the final counts to the parent. Other nodes that sent this node the same multicast
 // are told only that it is complete.
 func (c *Caster) sendSum(e env.Env, s *multicastState) {
-	e.Send(s.from, c.finalAck(s))
+	peer{s.from, s.via}.ack(e, c.finalAck(s))
 	c.ackOtherSenders(e, s)
 	if len(s.replies.unmerged.answers) > 0 { // keep the replies while the parent may still poll for them
 		e.SetTimer(endTimer(s), baseTimeout)
@@ -123,8 +123,8 @@ func (c *Caster) sendSum(e env.Env, s *multicastState) {
 // ackOtherSenders tells the nodes that sent duplicates of the multicast that it is complete here.
 // They get no counts; only the parent does.
 func (c *Caster) ackOtherSenders(e env.Env, s *multicastState) {
-	for _, id := range s.otherSenders {
-		e.Send(id, &wire.MulticastAck{Call: s.call, Done: true, Alone: s.sum.Alone})
+	for _, sender := range s.otherSenders {
+		sender.ack(e, &wire.MulticastAck{Call: s.call, Done: true, Alone: s.sum.Alone})
 	}
 	s.otherSenders = nil
 }

@@ -38,23 +38,23 @@ func distance(a, b idspace.ID) uint64 {
 }
 
 // failCutOff counts each cut-off node that s has left out as failed. Such a node is alive, but this
-// node cannot reach it (ADR 15), so it gets the message only through another node of its slot.
+// node cannot reach it (ADR 15), so it gets the message only through a relay or another node of its
+// slot.
 func (c *Caster) failCutOff(s *multicastState) {
 	if s.msg.Insertion != nil {
 		return
 	}
-	if s.msg.Question == nil && s.sum.Reached == 0 {
-		return // The totals would look like a refusal; see declines.
-	}
 	for _, id := range c.Tables.Away {
 		if c.isResponsibleFor(s, id) && !c.isAccountedFor(s, id) {
-			s.fail(id, c.Tables.Space.Digits(), "no connection from the node that forwards to it")
+			// An announcement lists the node too, or its totals could look like a refusal; see declines.
+			s.sum.Failed = sum(s.sum.Failed, 1)
+			s.replies.addUnanswered(id, c.Tables.Space.Digits(), "no connection from the node that forwards to it")
 		}
 	}
 }
 
 // isResponsibleFor reports whether s must forward the message toward the cut-off node id. A
-// multicast to that node alone is exempt: a requester that repeats a query for each part listed as
+// query to that node alone is exempt: a requester that repeats a query for each part listed as
 // unanswered would never finish.
 func (c *Caster) isResponsibleFor(s *multicastState, id idspace.ID) bool {
 	space := c.Tables.Space
@@ -62,7 +62,8 @@ func (c *Caster) isResponsibleFor(s *multicastState, id idspace.ID) bool {
 		return s.covers(space.CommonPrefix(c.cfg.Self, id))
 	}
 	digits := int(s.msg.Digits)
-	return !c.isTarget(s.msg) && digits < space.Digits() && space.CommonPrefix(id, wire.ID(s.msg.Prefix)) >= digits
+	exempt := s.msg.Question != nil && digits == space.Digits()
+	return !c.isTarget(s.msg) && !exempt && space.CommonPrefix(id, wire.ID(s.msg.Prefix)) >= digits
 }
 
 // isAccountedFor reports whether a branch of s that includes node id has reported or failed.

@@ -12,17 +12,26 @@ import (
 
 // OnMulticast handles a multicast from a neighbor. It acknowledges receipt immediately, and
 // acknowledges again when this node's subtree is complete.
-func (c *Caster) OnMulticast(e env.Env, from idspace.ID, m *wire.Multicast) {
+func (c *Caster) OnMulticast(e env.Env, neighbor idspace.ID, m *wire.Multicast) {
+	if len(m.RelayTo) > 0 {
+		c.relay(e, neighbor, m)
+		return
+	}
+	from := senderOf(neighbor, m.RelayedFrom)
+	if from.id == c.cfg.Self {
+		e.Emit(&env.Dropped{Why: "multicast: invalid relayed sender", Peer: neighbor})
+		return
+	}
 	if known := c.multicasts[m.Call]; known != nil {
 		c.onDuplicate(e, known, from, m)
 		return
 	}
 	s := c.newState(e, from, m)
-	if !c.wellFormed(m) || !c.originMatches(e, from, s) || !c.register(e.Now(), s) {
-		e.Send(from, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
+	if !c.wellFormed(m) || !c.originMatches(e, s) || !c.register(e.Now(), s) {
+		from.ack(e, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
 		return
 	}
-	e.Send(from, &wire.MulticastAck{Call: m.Call})
+	from.ack(e, &wire.MulticastAck{Call: m.Call})
 	c.begin(e, s)
 }
 
@@ -33,7 +42,7 @@ func (c *Caster) wellFormed(m *wire.Multicast) bool {
 
 // originMatches checks that the sender's signed record, if there is one, matches this multicast.
 // The host has already verified the signature.
-func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bool {
+func (c *Caster) originMatches(e env.Env, s *multicastState) bool {
 	m, a := s.msg, s.appMessage()
 	if a == nil || a.Origin == nil {
 		return true
@@ -44,7 +53,7 @@ func (c *Caster) originMatches(e env.Env, from idspace.ID, s *multicastState) bo
 		rec.App == a.App && bytes.Equal(rec.PayloadHash, hash[:]) {
 		return true
 	}
-	e.Emit(&env.Dropped{Why: "multicast: origin record of another message", Peer: from})
+	e.Emit(&env.Dropped{Why: "multicast: origin record of another message", Peer: s.payer})
 	return false
 }
 
@@ -68,23 +77,26 @@ func (c *Caster) timeFor(m *wire.Multicast) time.Duration {
 // this node's subtree, two nodes that forward to each other would deadlock until the deadline. Such
 // a cycle can arise when an acknowledgement is late, so that the message is sent to two nodes of
 // the same slot.
-func (c *Caster) onDuplicate(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) {
+func (c *Caster) onDuplicate(e env.Env, own *multicastState, from peer, m *wire.Multicast) {
 	for _, p := range own.parts() {
 		p.awaited = true
 	}
-	s := own.partFor(from)
+	s := own.partFor(from.id)
+	if s != nil {
+		s.via = from.via
+	}
 	if len(m.Gone) > 0 && c.takeOver(e, own, from, m) {
 		return
 	}
 	switch {
 	case s != nil && s.ended:
-		e.Send(from, c.finalAck(s))
+		from.ack(e, c.finalAck(s))
 	case s != nil:
-		e.Send(from, &wire.MulticastAck{Call: own.call})
+		from.ack(e, &wire.MulticastAck{Call: own.call})
 	case own.ended, own.localDone:
-		e.Send(from, &wire.MulticastAck{Call: own.call, Done: true, Alone: own.sum.Alone})
+		from.ack(e, &wire.MulticastAck{Call: own.call, Done: true, Alone: own.sum.Alone})
 	default:
-		e.Send(from, &wire.MulticastAck{Call: own.call})
+		from.ack(e, &wire.MulticastAck{Call: own.call})
 		if len(own.otherSenders) < maxOtherSenders {
 			own.otherSenders = append(own.otherSenders, from)
 		}
@@ -140,6 +152,9 @@ func (c *Caster) open(e env.Env, s *multicastState) {
 	s.branches = c.openBranches(s)
 	for _, b := range s.branches {
 		c.assign(e, s, b)
+	}
+	if s.msg.Insertion != nil {
+		c.relayInsertion(e, s)
 	}
 	c.sendToClients(e, s)
 	c.finish(e, s)

@@ -10,17 +10,22 @@ import (
 )
 
 // OnMulticastAck handles a child's acknowledgement of receipt, or the final counts of its subtree.
-func (c *Caster) OnMulticastAck(e env.Env, from idspace.ID, a *wire.MulticastAck) {
+func (c *Caster) OnMulticastAck(e env.Env, neighbor idspace.ID, a *wire.MulticastAck) {
+	if len(a.RelayTo) > 0 {
+		c.relayAck(e, neighbor, a)
+		return
+	}
 	own := c.multicasts[a.Call]
 	if own == nil {
 		return
 	}
-	s, b := own.branchOf(from)
-	if b == nil {
+	from := senderOf(neighbor, a.RelayedFrom)
+	s, b := own.branchOf(from.id)
+	if b == nil || (!from.via.IsZero() && from.via != b.via) {
 		return
 	}
 	b.lost, b.polled = false, false
-	b.to, b.slow = from, idspace.ID{} // a slow node keeps its branch if it is not replaced yet
+	b.to, b.slow = from.id, idspace.ID{} // a slow node keeps its branch if it is not replaced yet
 	if a.Done {
 		c.onFinalAck(e, s, b, a)
 		return
@@ -56,6 +61,8 @@ func (c *Caster) onFinalAck(e env.Env, s *multicastState, b *branch, a *wire.Mul
 		c.replaceNode(e, s, b, true)
 	case b.late && a.Reached == 0 && len(a.Unanswered) == 0: // no copy received, or counted by another parent
 		c.close(e, s, b)
+	case declines(a) && !b.via.IsZero(): // if no other node takes the branch, failCutOff reports this one
+		c.assign(e, s, b)
 	case declines(a) && s.msg.Question != nil:
 		b.alone, b.tried, b.refused = append(b.alone, b.to), append(b.tried, b.to), true
 		c.assign(e, s, b)

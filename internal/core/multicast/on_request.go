@@ -37,7 +37,7 @@ func (c *Caster) OnRequest(e env.Env, r *env.MulticastRequest) {
 	} else {
 		m.Announcement = a
 	}
-	s := c.newState(e, c.cfg.Self, m)
+	s := c.newState(e, peer{id: c.cfg.Self}, m)
 	s.appCall, s.replies.skipMerge = r.Call, true // the caller merges the replies itself
 	if r.Deadline != 0 {
 		s.deadline = min(r.Deadline, e.Now().Add(math.MaxUint32*time.Millisecond))
@@ -69,7 +69,7 @@ func (c *Caster) OnInsert(e env.Env, r *env.Insert) {
 	m := &wire.Multicast{
 		Call: e.Rand().Uint64(), Prefix: r.Node[:], Digits: uint32(r.Digits), Level: uint32(r.Digits), Insertion: r.Insertion,
 	}
-	s := c.newState(e, c.cfg.Self, m)
+	s := c.newState(e, peer{id: c.cfg.Self}, m)
 	if !c.register(e.Now(), s) {
 		e.Post(&env.Inserted{Node: r.Node, Insertion: r.Insertion, Failed: 1})
 		return

@@ -25,10 +25,10 @@ type account struct {
 // poolsOf returns the pools that s is charged to.
 func (c *Caster) poolsOf(s *multicastState) []pool {
 	insertion := s.msg.Insertion != nil
-	if s.from == c.cfg.Self {
+	if s.payer == c.cfg.Self {
 		return []pool{{insertion: insertion}}
 	}
-	return []pool{{insertion: insertion}, {s.from, insertion}}
+	return []pool{{insertion: insertion}, {s.payer, insertion}}
 }
 
 func (c *Caster) used(p pool) int { return c.running[account{pool: p, all: true}] }

@@ -24,7 +24,7 @@ const maxTakenOver = 32
 // takeOver handles a request m to take over a dead node's subtree, at a node that already has the
 // message. It reports whether it has responded to m. It returns false if there is nothing to take
 // over, because all nodes that m covers already report to live parents.
-func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wire.Multicast) bool {
+func (c *Caster) takeOver(e env.Env, own *multicastState, from peer, m *wire.Multicast) bool {
 	s := c.newState(e, from, m)
 	s.localDone, s.below = true, own.level
 	for _, p := range own.parts() {
@@ -33,16 +33,16 @@ func (c *Caster) takeOver(e env.Env, own *multicastState, from idspace.ID, m *wi
 			s.inherited = append(s.inherited, p)
 		}
 	}
-	if len(s.inherited) == 0 && (s.level >= s.below || own.partFor(from) != nil) {
+	if len(s.inherited) == 0 && (s.level >= s.below || own.partFor(from.id) != nil) {
 		return false
 	}
 	s.key = e.Rand().Uint64()
-	if m.Insertion != nil || !c.wellFormed(m) || !c.originMatches(e, from, s) || len(own.takenOver) == maxTakenOver || !c.register(e.Now(), s) {
-		e.Send(from, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
+	if m.Insertion != nil || !c.wellFormed(m) || !c.originMatches(e, s) || len(own.takenOver) == maxTakenOver || !c.register(e.Now(), s) {
+		from.ack(e, &wire.MulticastAck{Call: m.Call, Done: true, Failed: 1})
 		return true
 	}
 	own.takenOver = append(own.takenOver, s)
-	e.Send(from, &wire.MulticastAck{Call: m.Call})
+	from.ack(e, &wire.MulticastAck{Call: m.Call})
 	for _, p := range s.inherited {
 		p.into = s
 		if p.ended {

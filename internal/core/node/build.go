@@ -50,7 +50,9 @@ func (n *Node) build() (err error) {
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
 		Routers: n.routers,
 	})
-	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}})
+	n.multicast = multicast.New(n.cfg.Multicast, multicast.Deps{
+		Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}, Members: multicastMembers{n},
+	})
 
 	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
 	n.router.SetGuard(n.holeCheck)
@@ -86,6 +88,22 @@ func (n multicastClients) All() (ids []idspace.ID) {
 		}
 	}
 	return ids
+}
+
+// multicastMembers implements multicast.Members.
+type multicastMembers struct{ *Node }
+
+func (n multicastMembers) Candidates() []idspace.ID { return n.membership.Candidates() }
+
+func (n multicastMembers) Relay(id idspace.ID) idspace.ID {
+	if by := n.membership.Reaches(id); n.supportsRelaying(by) && n.supportsRelaying(id) {
+		return by
+	}
+	return idspace.ID{}
+}
+
+func (n multicastMembers) CanRelay(from, to idspace.ID) bool {
+	return from != to && n.links.Linked(from) && n.links.Linked(to) && n.supportsRelaying(to)
 }
 
 // routers returns the routers of this node, which must be a client.

@@ -41,6 +41,8 @@ type net struct {
 	replay time.Duration // if not 0, every frame is delivered again after this delay
 	storm  *storm        // the message fuzzer; nil if unused
 
+	blocked func(a, b *host) bool // reports the pairs that cannot connect; may be nil
+
 	private  bool                    // new hosts are clients and cannot be dialed
 	features wire.Feature            // of new hosts
 	sent     [wire.KindSlice + 1]int // bytes
@@ -240,13 +242,17 @@ func (h *host) Send(to idspace.ID, m wire.Message) {
 	}
 }
 
+func (h *host) reaches(other *host) bool {
+	return !h.away && !other.away && (h.net.blocked == nil || !h.net.blocked(h, other))
+}
+
 func (h *host) transmit(other *host, m wire.Message) {
 	frame, err := wire.AppendFrame(nil, m)
 	if err != nil {
 		h.net.t.Fatal(err)
 	}
 	h.net.sent[m.Kind()] += len(frame)
-	if h.away || other.away || m.Kind() == h.net.drops || (h.net.loss > 0 && h.net.rng.Float64() < h.net.loss) {
+	if !h.reaches(other) || m.Kind() == h.net.drops || (h.net.loss > 0 && h.net.rng.Float64() < h.net.loss) {
 		return
 	}
 	var queued time.Duration
@@ -289,7 +295,7 @@ func (h *host) SendDial(to idspace.ID, m wire.Message, _ env.Priority) {
 	if m.Kind() != wire.KindBeacon { // don't count probes of table candidates, which dial with beacons
 		h.net.dials++
 	}
-	if other == nil || other.down || other.private || h.away || other.away {
+	if other == nil || other.down || other.private || !h.reaches(other) {
 		h.net.at(100*time.Millisecond, func() { h.local(&env.Unreachable{Peer: to}) })
 		return
 	}
@@ -344,7 +350,8 @@ func (h *host) Emit(ev env.Event) {
 		h.net.at(0, func() { h.sign(func(r *wire.NodeRecord) { r.Routers = wire.PackIDs(ev.IDs) }) })
 	case *env.Forwarded:
 		h.net.forwards = append(h.net.forwards, *ev)
-		if h.net.storm == nil && !ev.Reply && ev.Rule != wire.Rule_RULE_NONE && ev.Rule != wire.Rule_RULE_FOLLOW && ev.Rule != wire.Rule_RULE_CLIENT && !idspace.Hex.Closer(ev.To, h.id, ev.Key) {
+		relayed := h.net.blocked != nil && ev.Rule == wire.Rule_RULE_RELAY
+		if h.net.storm == nil && !ev.Reply && ev.Rule != wire.Rule_RULE_NONE && ev.Rule != wire.Rule_RULE_FOLLOW && ev.Rule != wire.Rule_RULE_CLIENT && !relayed && !idspace.Hex.Closer(ev.To, h.id, ev.Key) {
 			h.net.t.Errorf("%s forwards %s to %s, which is no closer", h.id.Short(), ev.Key.Short(), ev.To.Short())
 		}
 	}

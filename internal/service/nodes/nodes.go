@@ -142,7 +142,7 @@ func (s *Service) List(ctx context.Context, to overlay.Prefix, withPlaces bool, 
 }
 
 // queryMissing sends query to each missing part that is one node. Unlike a multicast, a unicast is
-// relayed to a node that is cut off. It returns the replies, and the parts that are still missing.
+// relayed by older releases too. It returns the replies, and the parts that are still missing.
 func (s *Service) queryMissing(ctx context.Context, parts []*wire.Unanswered, query []byte) (found []Info, missing []*wire.Unanswered) {
 	replies := make([][]Info, len(parts))
 	missing = slices.Clone(parts)

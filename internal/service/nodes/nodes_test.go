@@ -61,8 +61,8 @@ func TestNodesListsCutOffNode(t *testing.T) {
 		c.Net.Cut(caller.Index, cutOff.Index)
 		c.Net.Cut(cutOff.Index, caller.Index)
 		time.Sleep(30 * time.Second) // bubble: the test's virtual time
-		if report, err := caller.Multicast(t.Context(), tapestry.Everybody, "app", nil); err != nil || report.Reached != 7 || report.Failed != 1 {
-			t.Errorf("multicast: %+v, %v; want 7 reached and 1 failed", report, err)
+		if report, err := caller.Multicast(t.Context(), tapestry.Everybody, "app", nil); err != nil || report.Reached != 8 || report.Failed != 0 {
+			t.Errorf("multicast: %+v, %v; want 8 reached", report, err)
 		}
 		wantAll := func() {
 			t.Helper()

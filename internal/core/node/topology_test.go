@@ -1,0 +1,89 @@
+package node_test
+
+import (
+	"slices"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// randomTopology returns a value for net.blocked: a star, two or three offices, or random pairs.
+// The first host is a hub that all others reach.
+func (n *net) randomTopology(size int) func(a, b *host) bool {
+	offices, share := []int{size, 2, 3, 1}[n.rng.IntN(4)], n.rng.Float64()
+	blocked := map[[2]int]bool{}
+	for i := 1; i < size; i++ {
+		for j := 1; j < i; j++ {
+			cut := i%offices != j%offices || (offices == 1 && n.rng.Float64() < share)
+			blocked[[2]int{i, j}], blocked[[2]int{j, i}] = cut, cut
+		}
+	}
+	n.t.Logf("%d hosts in %d offices", size, offices)
+	return func(a, b *host) bool { return blocked[[2]int{slices.Index(n.hosts, a), slices.Index(n.hosts, b)}] }
+}
+
+// checkRandomMulticast sends an announcement or a query from a random host to a random prefix. No
+// host may get it twice, and the result must count all live targets or report a failure.
+func (n *net) checkRandomMulticast(mayFail bool) {
+	n.t.Helper()
+	live := n.alive()
+	from, prefix := n.byID[live[n.rng.IntN(len(live))]], live[n.rng.IntN(len(live))]
+	digits, query := []int{0, 0, 1, 3}[n.rng.IntN(4)], n.rng.IntN(2) == 0
+	before := n.sent[wire.KindMulticast]
+	o := from.do(11*time.Second, func(c env.Call) env.Local {
+		return &env.MulticastRequest{Call: c, App: "test", Prefix: prefix, Digits: digits, Question: query}
+	})
+	targets := 0
+	for _, id := range live {
+		h, want := n.byID[id], 0
+		if idspace.Hex.CommonPrefix(id, prefix) >= digits {
+			want = 1
+		}
+		if len(h.upcalls) > want {
+			n.t.Fatalf("%s got the message %d times", id.Short(), len(h.upcalls))
+		}
+		h.upcalls, targets = nil, targets+want
+	}
+	complete := o.Spread == env.Spread{Reached: targets, Handled: targets}
+	admitsFailure := o.Spread.Failed > 0 && o.Spread.Reached <= targets
+	if !complete && !(mayFail && admitsFailure) {
+		n.t.Fatalf("at %v, from %s to %d digits of %s: %+v, want %d nodes; %v", n.now, from.id.Short(), digits, prefix.Short(), o.Spread, targets, o.Unanswered)
+	}
+	if sent := n.sent[wire.KindMulticast] - before; sent > 2000*len(n.hosts) {
+		n.t.Fatalf("%d bytes for a multicast among %d hosts", sent, len(n.hosts))
+	}
+}
+
+// The blocks begin before or after the joins. In some overlays, a third of the hosts cannot relay.
+func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(8, 16, 100)), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		size, mixed := 3+n.rng.IntN(15), seed%8 >= 6
+		topology := n.randomTopology(size)
+		if seed%2 == 0 {
+			n.blocked = topology
+		}
+		for range size {
+			n.features = wire.Features
+			if mixed && n.rng.IntN(3) == 0 {
+				n.features &^= wire.RelayedMulticasts
+			}
+			n.overlay(1)
+		}
+		n.checkRandomMulticast(true)
+		n.run(30 * time.Second)
+		n.blocked = topology
+		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(4 * time.Second) {
+			n.checkRandomMulticast(mixed || n.now.Sub(began) < time.Minute)
+		}
+		n.hosts[1+n.rng.IntN(size-1)].crash()
+		for began := n.now; n.now.Sub(began) < 4*time.Minute; n.run(8 * time.Second) {
+			n.checkRandomMulticast(mixed || n.now.Sub(began) < 3*time.Minute)
+		}
+	})
+}
