@@ -319,6 +319,11 @@ func (q *probeQueue) onNamed(e env.Env, n *env.HoleCandidate) {
 		e.Post(&env.HoleCandidateResult{Peer: id})
 	case q.unreachable.freshRelay(e, id) != idspace.ID{}:
 		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: q.unreachable.freshRelay(e, id)})
+	case q.unreachable.isConfirmed(id): // requests do not wait for the retry, which takes seconds
+		e.Post(&env.HoleCandidateResult{Peer: id, Alive: true, By: q.unreachable.relay(id)})
+		if !probed {
+			q.probe(e, id, wire.Use_USE_STARVED)
+		}
 	case probed && e.Conn(id).State != env.Queued:
 		q.forHoleCheck[id] = true
 	default:

@@ -123,6 +123,11 @@ func (u *unreachableSet) relay(id idspace.ID) (by idspace.ID) {
 	return by
 }
 
+// isConfirmed reports whether a neighbor that is still linked reached node id in the last probe.
+func (u *unreachableSet) isConfirmed(id idspace.ID) bool {
+	return !u.relay(id).IsZero() && !u.nodes[id].nobodyReached
+}
+
 // freshRelay returns a neighbor that can reach the unreachable node id, like relay. It returns
 // the zero ID if that information is old enough that id is due for another probe.
 func (u *unreachableSet) freshRelay(e env.Env, id idspace.ID) (by idspace.ID) {
