@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -18,6 +19,8 @@ import (
 type Cluster struct {
 	Net  *p2ptest.Net
 	Live []*Member // oldest first; a test may range over it while it adds or stops members
+
+	HostOptions []libp2p.Option // for the hosts of future members
 
 	t     *testing.T
 	hosts int
@@ -74,7 +77,7 @@ func (c *Cluster) start(key int, disk *Disk, seeds []*Member) *Member {
 	if disk != nil {
 		opts = append(opts, tapestry.WithDatastore(disk))
 	}
-	h := c.Net.Again(key)
+	h := c.Net.Again(key, c.HostOptions...)
 	m := &Member{Node: New(c.t, h, opts...), Host: h, Index: c.hosts, Disk: disk, key: key}
 	c.hosts++
 	for _, setup := range c.setup {
