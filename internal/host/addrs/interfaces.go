@@ -39,14 +39,23 @@ func Local() Interfaces {
 			}
 		}
 	}
-	// Connecting a UDP socket selects a route, but sends nothing. These are documentation addresses.
-	for _, far := range []string{"198.51.100.1:9", "[2001:db8::1]:9"} {
-		if c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.MustParseAddrPort(far))); err == nil {
-			all[c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()] = DefaultRoute
-			c.Close()
+	for _, far := range []string{"198.51.100.1", "2001:db8::1"} { // documentation addresses
+		if ip := Source(netip.MustParseAddr(far)); ip.IsValid() {
+			all[ip] = DefaultRoute
 		}
 	}
 	return all
+}
+
+// Source returns the source address of packets to the given address, or zero if there is no route.
+func Source(to netip.Addr) netip.Addr {
+	// Connecting a UDP socket selects a route, but sends nothing.
+	c, err := net.DialUDP("udp", nil, net.UDPAddrFromAddrPort(netip.AddrPortFrom(to, 9)))
+	if err != nil {
+		return netip.Addr{}
+	}
+	defer c.Close()
+	return c.LocalAddr().(*net.UDPAddr).AddrPort().Addr().Unmap()
 }
 
 // Subnets returns the networks to which this computer is attached, except those of its containers.

@@ -5,6 +5,7 @@ import (
 	"net"
 	"net/netip"
 	"slices"
+	"sync"
 	"time"
 
 	"github.com/multiformats/go-multiaddr"
@@ -18,16 +19,50 @@ import (
 // them for a minute, and two nodes that both move in that time would lose each other.
 const interfacePollInterval = 2 * time.Second
 
-// watchInterfaces reports changes of the interfaces' addresses to the overlay.
+// interfaceEventDelay coalesces the events of one change, and limits the rate of unscheduled reads.
+const interfaceEventDelay = 50 * time.Millisecond
+
+// CheckLocalAddrs requests a check for connections that have lost their local address. It does not
+// block.
+func (t *Traversal) CheckLocalAddrs() { t.addrCheck.Notify() }
+
+// subscribeToAddrs has the system report address changes, because a poll may come only after the
+// peers have declared this node dead.
+func (t *Traversal) subscribeToAddrs() {
+	t.jobs.Go(func() {
+		err := addrs.Watch(t.jobs.Context(), t.CheckLocalAddrs)
+		logger.Debugw("not receiving address events", "error", err)
+	})
+}
+
+// watchInterfaces reports changes of the interfaces' addresses to the overlay. It replaces
+// connections immediately, but announces addresses only at a poll, which skips intermediate states.
 func (t *Traversal) watchInterfaces() {
 	var last []net.Addr
-	former := t.own.interfaces()
-	for job.Sleep(t.jobs.Context(), interfacePollInterval) {
+	former, tracker, subscribe := t.own.interfaces(), t.newAddrTracker(), sync.OnceFunc(t.subscribeToAddrs)
+	poll := time.NewTicker(interfacePollInterval)
+	defer poll.Stop()
+	t.CheckLocalAddrs()
+	for {
+		polled := false
+		select {
+		case <-poll.C:
+			polled = true
+		case <-t.addrCheck:
+			job.Sleep(t.jobs.Context(), interfaceEventDelay)
+		case <-t.jobs.Done():
+			return
+		}
 		if len(t.wildcardListeners()) == 0 {
 			continue
 		}
+		subscribe()
 		current, err := net.InterfaceAddrs() // much cheaper than addrs.Local
-		if err != nil || slices.EqualFunc(current, last, func(a, b net.Addr) bool { return a.String() == b.String() }) {
+		if err != nil {
+			continue
+		}
+		tracker.update(unicastIPs(current), slices.DeleteFunc(t.host.Network().Conns(), isRelayed))
+		if !polled || slices.EqualFunc(current, last, func(a, b net.Addr) bool { return a.String() == b.String() }) {
 			continue
 		}
 		last = current

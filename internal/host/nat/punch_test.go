@@ -29,6 +29,7 @@ func (o starOverlay) IsClient(p peer.ID) bool                { return p != o.rou
 func (starOverlay) AddrsOf(peer.ID) []multiaddr.Multiaddr    { return nil }
 func (starOverlay) AddrsChanged()                            {}
 func (starOverlay) SendRecord()                              {}
+func (starOverlay) Reconnect(network.Conn, bool)             {}
 func (starOverlay) ReachabilityChanged(network.Reachability) {}
 
 func (starOverlay) ServesDialBack(peer.ID) bool { return false }

@@ -43,6 +43,9 @@ type Overlay interface {
 	Responds(c network.Conn, within time.Duration) bool
 	// CloseIfDead closes c if it neither responds in time nor receives a packet.
 	CloseIfDead(c network.Conn, within time.Duration)
+	// Reconnect closes c, whose local address is gone, and dials its peer again. If mayMigrate is set,
+	// it keeps a connection that still works.
+	Reconnect(c network.Conn, mayMigrate bool)
 	// ServesDialBack reports whether p advertises the dial-back protocol.
 	ServesDialBack(p peer.ID) bool
 	// OpenDialBack opens a stream of that protocol to a connected peer, or else one of
@@ -83,12 +86,13 @@ type Traversal struct {
 	reservations *reservations
 	roamer       *roamer
 	members      *memberACL
+	addrCheck    job.Signal // see CheckLocalAddrs
 }
 
 // NewTraversal returns a Traversal whose goroutines will run in jobs. It does not call the overlay.
 func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Traversal {
 	cfg.Enabled = cfg.Enabled && canUseRelays(h)
-	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs()}
+	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs(), addrCheck: job.NewSignal()}
 	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
 	t.reachability = newDetector(t)
 	t.reservations = &reservations{Traversal: t, wake: job.NewSignal()}

@@ -74,7 +74,7 @@ func (l *loop) link(to idspace.ID) (k *link, reason string) {
 		return nil, toSelf
 	case !ok:
 		return nil, noAddress
-	case l.failures[to].blocks(l.book.Generation(to), l.now):
+	case l.failures[to].blocks(l.book.Generation(to), l.now) && !l.failures[to].isSuperseded(l.host.Network().ConnsToPeer(p)):
 		return nil, backingOff
 	case l.host.Network().Connectedness(p) != network.Connected:
 		return nil, noLink
@@ -214,6 +214,24 @@ type linkFailure struct {
 	count      int
 	until      mono.Time // no new link is created before this time
 	refused    bool      // the remote host did not support the protocol
+	connOpened time.Time // when the connection of the last broken link was opened
+}
+
+// isSuperseded reports whether the peer has replaced the connection on which the last link broke,
+// as it does after an address change. conns holds the current connections to it.
+func (s linkFailure) isSuperseded(conns []network.Conn) bool {
+	redialed := false
+	for _, c := range conns {
+		stat := c.Stat()
+		if stat.Limited {
+			continue
+		}
+		if !stat.Opened.After(s.connOpened) {
+			return false
+		}
+		redialed = redialed || stat.Direction == network.DirInbound
+	}
+	return redialed
 }
 
 // blocks reports whether the backoff currently forbids a new link.
@@ -236,7 +254,7 @@ func (l *loop) recordFailure(k *link, refused bool) {
 	if generation := l.book.Generation(k.id); s.generation != generation || (k.opened != 0 && now.Sub(k.opened) >= stableAfter) {
 		s = linkFailure{generation: generation}
 	}
-	s.refused = refused
+	s.refused, s.connOpened = refused, k.conn.Stat().Opened
 	s.count++
 	if s.count > 1 {
 		s.until = now.Add(job.Backoff{Min: time.Second, Max: maxBackoff}.Delay(s.count - 2))
@@ -304,7 +322,7 @@ func (t lostTask) run(l *loop) {
 	}
 	delete(l.links, k.id)
 	k.closeReplaced()
-	if k.opened != 0 {
+	if k.opened != 0 && l.reconnecting[k.id] == 0 {
 		l.recordFailure(k, t.refused)
 	}
 	if t.supplanted {

@@ -55,7 +55,8 @@ type loop struct {
 	failures map[idspace.ID]linkFailure
 	// dialed is the set of peers whose connection was dialed by a link. sweep closes such a connection
 	// when neither the overlay nor another protocol uses it.
-	dialed map[idspace.ID]bool
+	dialed       map[idspace.ID]bool
+	reconnecting map[idspace.ID]int // the number of running calls of natOverlay.Reconnect
 
 	pending []env.Local   // local messages caused by a step, to be run as later steps
 	done    chan struct{} // closed when the loop has exited
@@ -66,7 +67,8 @@ func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 		Node: n, machine: core, random: random, timers: mailbox.NewTimers(),
 		links: map[idspace.ID]*link{}, uses: map[idspace.ID]linkUse{},
 		failures: map[idspace.ID]linkFailure{}, dialed: map[idspace.ID]bool{},
-		done: make(chan struct{}),
+		reconnecting: map[idspace.ID]int{},
+		done:         make(chan struct{}),
 	}
 }
 

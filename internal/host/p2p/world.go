@@ -63,6 +63,8 @@ func (l *loop) Conn(to idspace.ID) env.Conn {
 		return env.Conn{}
 	case l.outdated(k) || k.droppedAt == l.now:
 		return env.Conn{}
+	case l.reconnecting[to] > 0: // As for a queued dial, the delay is this host's.
+		return env.Conn{State: env.Queued, Since: max(k.created, k.droppedAt)}
 	case k.opened != 0:
 		return env.Conn{State: env.Open, Since: max(k.created, k.droppedAt), Packets: packetsReceived(k.conn)}
 	case k.turn.isWaiting():
@@ -114,9 +116,11 @@ func (l *loop) Emit(ev env.Event) {
 	l.observe(ev)
 }
 
-// neighborChanged keeps recovery and the stall monitor up to date.
+// neighborChanged keeps recovery, NAT traversal and the stall monitor up to date.
 func (l *loop) neighborChanged(ev *env.NeighborChanged) {
 	switch ev.State {
+	case env.NeighborSuspected:
+		l.traversal.CheckLocalAddrs()
 	case env.NeighborJoined, env.NeighborRenewed:
 		l.Recovery.NeighborJoined(ev.Peer)
 	case env.NeighborDead, env.NeighborCutOff, env.NeighborLeft:
