@@ -2,6 +2,7 @@ package state
 
 import (
 	"cmp"
+	"context"
 	"crypto/rand"
 	"errors"
 	"fmt"
@@ -12,6 +13,7 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/crypto"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
@@ -67,10 +69,22 @@ func OpenProgram(r Request) (*Program, error) {
 		p.Overlay.RecoverNetwork(p.Store, r.Network, r.DefaultNetwork)
 		p.Overlay.Network, err = p.Overlay.NetworkFor(r.Network, r.DefaultNetwork)
 	}
+	if err == nil && p.Member && !r.HasSeeds { // Seeds may lead to another overlay.
+		err = p.inheritNeighbors()
+	}
 	if err != nil {
 		return nil, errors.Join(err, p.Close())
 	}
 	return p, nil
+}
+
+// inheritNeighbors keeps a program with a new key in the overlay of its state directory.
+func (p *Program) inheritNeighbors() error {
+	self, err := peer.IDFromPrivateKey(p.Key)
+	if err != nil {
+		return err
+	}
+	return records.InheritNeighbors(context.Background(), p.Store, p.Overlay.Network, records.IDOf(self))
 }
 
 func (p *Program) load(r Request) (err error) {

@@ -124,7 +124,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 	}
 	for _, step := range []func() error{
 		d.openState, d.openPlan, func() error { return d.openRestrictions(opts.Widened) }, d.saveOverlay,
-		d.openStore, d.saveRotation, d.checkBuffers, d.openHost,
+		d.openStore, d.saveRotation, d.checkBuffers, d.openHost, d.inheritNeighbors,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openStores, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
 		d.watchConfig, d.startWatcher,
 	} {

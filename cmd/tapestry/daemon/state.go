@@ -1,10 +1,13 @@
 package daemon
 
 import (
+	"context"
+
 	"github.com/libp2p/go-libp2p/core/crypto"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
 
@@ -49,4 +52,13 @@ func (d *Daemon) openStore() (err error) {
 		defer d.reloadMu.Unlock()
 		return save()
 	})
+}
+
+// inheritNeighbors keeps a daemon with a new key in the overlay of its state directory. Seeds and a
+// new token take precedence, because they may lead to another overlay, which must stay separate.
+func (d *Daemon) inheritNeighbors() error {
+	if len(d.initial.seeds) > 0 || d.private.Unconfirmed {
+		return nil
+	}
+	return records.InheritNeighbors(context.Background(), d.store, d.cfg.Network, records.IDOf(d.host.ID()))
 }
