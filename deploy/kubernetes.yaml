@@ -1,4 +1,9 @@
-# An overlay of three or more nodes as a StatefulSet: kubectl apply -f deploy/kubernetes.yaml
+# An overlay of three or more nodes as a StatefulSet. To install it:
+#
+#   kubectl create secret generic tapestry-token --from-literal=token="$(openssl rand -hex 32)" --from-literal=network="k8s-$(openssl rand -hex 8)"
+#   kubectl apply -f deploy/kubernetes.yaml
+#
+# To upgrade it, run only the second command.
 #
 # The nodes find each other through the headless service, even before they are ready, so they form one overlay in any start order.
 apiVersion: v1
@@ -59,6 +64,11 @@ spec:
         - name: tapestry
           image: tapestry # built by deploy/Dockerfile
           env:
+            # Open overlays with the same name merge when a pod of one gets a former address of the other. The name is in the Secret,
+            # so that no upgrade changes it. An installation whose Secret lacks the key keeps the name "default".
+            - name: TAPESTRY_NETWORK
+              valueFrom:
+                secretKeyRef: {name: tapestry-token, key: network, optional: true}
             - {name: TAPESTRY_HTTP, value: ":8190"}
             - {name: TAPESTRY_SEED, value: "http://tapestry-nodes:8190"}
             - {name: TAPESTRY_HTTP_TOKEN_FILE, value: /etc/tapestry/token}
@@ -102,7 +112,7 @@ spec:
             - {name: token, mountPath: /etc/tapestry, readOnly: true}
       volumes:
         - name: token
-          secret: {secretName: tapestry-token} # kubectl create secret generic tapestry-token --from-literal=token=…
+          secret: {secretName: tapestry-token} # see the top of this file
   volumeClaimTemplates:
     - metadata:
         name: state

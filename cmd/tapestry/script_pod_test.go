@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 	"os"
+	"path/filepath"
 	"strings"
 
 	"github.com/rogpeppe/go-internal/testscript"
@@ -14,7 +15,7 @@ import (
 
 // startPod starts a daemon with the environment from deploy/kubernetes.yaml. Each pod gets its own
 // loopback IP address, and the name of the bootstrap service is replaced by the first pod's
-// address.
+// address. Files in the work directory stand for the keys of the Secret.
 func startPod(ts *testscript.TestScript, neg bool, args []string) {
 	if neg || len(args) != 1 {
 		ts.Fatalf("usage: pod tapestry-NUMBER")
@@ -22,7 +23,7 @@ func startPod(ts *testscript.TestScript, neg bool, args []string) {
 	number := strings.TrimPrefix(args[0], "tapestry-")
 	network := fmt.Sprintf("127.%d.%d.", 1+os.Getpid()/250%250, 1+os.Getpid()%250)
 	token := ts.MkAbs("token")
-	settings, err := podSettings()
+	settings, err := podSettings(ts.MkAbs("."))
 	ts.Check(err)
 	for name, value := range settings {
 		if strings.HasPrefix(value, ":") {
@@ -35,7 +36,7 @@ func startPod(ts *testscript.TestScript, neg bool, args []string) {
 }
 
 // podSettings returns the environment variables of the StatefulSet's container.
-func podSettings() (map[string]string, error) {
+func podSettings(secretDir string) (map[string]string, error) {
 	manifest, err := os.ReadFile("../../deploy/kubernetes.yaml")
 	if err != nil {
 		return nil, err
@@ -47,7 +48,7 @@ func podSettings() (map[string]string, error) {
 				Template struct {
 					Spec struct {
 						Containers []struct {
-							Env []struct{ Name, Value string }
+							Env []podVariable
 						}
 					}
 				}
@@ -63,8 +64,32 @@ func podSettings() (map[string]string, error) {
 		}
 		all := map[string]string{}
 		for _, e := range part.Spec.Template.Spec.Containers[0].Env {
-			all[e.Name] = e.Value
+			if all[e.Name], err = e.resolve(secretDir); err != nil {
+				return nil, err
+			}
 		}
 		return all, nil
 	}
+}
+
+// A podVariable is an environment variable of a container.
+type podVariable struct {
+	Name, Value string
+	From        struct {
+		Secret struct {
+			Key      string
+			Optional bool
+		} `yaml:"secretKeyRef"`
+	} `yaml:"valueFrom"`
+}
+
+func (v podVariable) resolve(secretDir string) (string, error) {
+	if v.From.Secret.Key == "" {
+		return v.Value, nil
+	}
+	value, err := os.ReadFile(filepath.Join(secretDir, v.From.Secret.Key))
+	if v.From.Secret.Optional && errors.Is(err, os.ErrNotExist) {
+		return "", nil
+	}
+	return string(value), err
 }
