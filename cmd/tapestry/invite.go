@@ -10,11 +10,13 @@ import (
 	"strings"
 	"time"
 
+	"github.com/multiformats/go-multiaddr"
 	"github.com/spf13/cobra"
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/termui"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -110,6 +112,9 @@ func (c *cli) printInvitation(cmd *cobra.Command, client *control.Client, q cont
 	if err == nil && a.Isolated {
 		fmt.Fprintln(c.Err, "Warning: this daemon has lost its overlay, so the token may be out of date. See tapestry status.")
 	}
+	if err == nil && a.Invitation.Stateless {
+		c.warnIfOnlySeed(cmd, client, a.Addresses)
+	}
 	switch {
 	case control.CodeOf(err) == control.NoDaemon:
 		return err
@@ -134,6 +139,29 @@ func (c *cli) printInvitation(cmd *cobra.Command, client *control.Client, q cont
 	}
 	_, err = fmt.Fprintln(c.Out, "tapestry daemon --join", a.Token)
 	return err
+}
+
+// warnIfOnlySeed warns if all seeds of a stateless token are addresses of the signer. It does not
+// resolve names, which may have other addresses where the token is used.
+func (c *cli) warnIfOnlySeed(cmd *cobra.Command, client *control.Client, seeds []string) {
+	status, _ := client.Status(cmd.Context(), control.StatusRequest{}) // The token stands without it.
+	for _, seed := range seeds {
+		if !slices.ContainsFunc(status.Node.Addrs, func(own string) bool { return endpointOf(own) == endpointOf(seed) }) {
+			return
+		}
+	}
+	fmt.Fprintln(c.Err, "Warning: this signer is the token's only address, so its hosts cannot join while the signer is off. "+
+		"Invite again with --address for other members.")
+}
+
+// endpointOf returns an address as HOST:PORT, or unchanged if it has no such form.
+func endpointOf(address string) string {
+	address, _, _ = strings.Cut(address, "/p2p/")
+	a, _ := multiaddr.NewMultiaddr(address)
+	if parsed, err := addrs.ParseDial(address); err == nil {
+		a = parsed[0]
+	}
+	return cmp.Or(addrs.Short(a), address)
 }
 
 // warnOfOlderHosts names the hosts that would refuse those of a stateless invitation.
