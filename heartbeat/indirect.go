@@ -83,11 +83,13 @@ func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 		return nil
 	}
 	usable := slices.DeleteFunc(slices.Clone(m.links.All()), func(l *links.Link) bool {
-		return l.ID == id || l.Suspect || l.Client || l.Mutual() == wire.Use_USE_NONE
+		return l.ID == id || l.Client || l.Mutual() == wire.Use_USE_NONE
 	})
 	if len(usable) < fewNeighbors {
 		limit = fewNeighbors
 	}
+	// Suspects count above, so that a mass failure does not multiply the probes.
+	usable = slices.DeleteFunc(usable, func(l *links.Link) bool { return l.Suspect })
 	var distances []idspace.ID // distances[i] is the ring distance from ids[i] to id
 	for _, l := range usable {
 		far := idspace.RingDistance(l.ID, id)

@@ -65,6 +65,7 @@ func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 	}
 	u.remove(id)
 	u.expire(e)
+	u.makeRoomFor(id)
 	if len(u.nodes) < maxUnreachable {
 		a := unreachableNode{reachedBy: by, confirmedAt: e.Now(), retryAt: until}
 		if p := u.known.find(id); p != nil {
@@ -72,6 +73,23 @@ func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 		}
 		u.nodes[id] = a
 		u.tables.Away = append(u.tables.Away, id)
+	}
+}
+
+// makeRoomFor removes a node from a full set if id would be the first of its slot, and another slot
+// has several. A multicast needs one node of each slot.
+func (u *unreachableSet) makeRoomFor(id idspace.ID) {
+	t := u.tables
+	sharesSlot := func(a idspace.ID) bool {
+		return slices.ContainsFunc(t.Away, func(b idspace.ID) bool {
+			return a != b && t.Space.CommonPrefix(a, b) > t.Space.CommonPrefix(t.Self, a)
+		})
+	}
+	if len(u.nodes) < maxUnreachable || sharesSlot(id) {
+		return
+	}
+	if i := slices.IndexFunc(t.Away, sharesSlot); i >= 0 {
+		u.remove(t.Away[i])
 	}
 }
 

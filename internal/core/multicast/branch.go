@@ -16,6 +16,7 @@ type branch struct {
 	kind         branchKind
 	level        int           // for slotBranch: the level of the slot
 	digit        idspace.Digit // for slotBranch: the digit of the slot
+	tentative    bool          // only a candidate, which may be dead, suggests that the subtree has a node
 	late         bool          // only tracks a replaced node, which may still respond
 	to           idspace.ID    // the node responsible for the branch; zero while there is none
 	via          idspace.ID    // the relay to that node; or zero
@@ -83,15 +84,21 @@ func (c *Caster) openBranches(s *multicastState) (branches []*branch) {
 			}
 		}
 	}
-	outside := wire.IDs(s.gone)
-	if s.msg.Insertion == nil {
-		relayable := slices.DeleteFunc(slices.Clone(c.Tables.Away), func(id idspace.ID) bool { return c.Members.Relay(id).IsZero() })
-		outside = slices.Concat(outside, relayable, c.Members.Candidates())
+	openHoles := func(ids []idspace.ID) {
+		for _, id := range ids {
+			if m.FillsHole(id) {
+				level := space.CommonPrefix(c.cfg.Self, id)
+				open(level, space.Digit(id, level))
+			}
+		}
 	}
-	for _, id := range outside {
-		if m.FillsHole(id) {
-			level := space.CommonPrefix(c.cfg.Self, id)
-			open(level, space.Digit(id, level))
+	openHoles(wire.IDs(s.gone))
+	if s.msg.Insertion == nil {
+		openHoles(slices.DeleteFunc(slices.Clone(c.Tables.Away), func(id idspace.ID) bool { return c.Members.Relay(id).IsZero() }))
+		certain := len(branches)
+		openHoles(c.Members.Candidates())
+		for _, b := range branches[certain:] {
+			b.tentative = true
 		}
 	}
 	for _, id := range m.Pins() {
@@ -146,6 +153,7 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 		e.SetTimer(branchTimer(s, b), retryInterval)
 		return
 	}
+	b.tentative = false
 	c.sendBranch(e, s, b)
 	if !b.via.IsZero() {
 		b.relayed = append(b.relayed, to)
@@ -160,7 +168,7 @@ func (c *Caster) assign(e env.Env, s *multicastState, b *branch) {
 // the slot lists.
 func (c *Caster) mayHaveMore(s *multicastState, b *branch) bool {
 	switch {
-	case b.late:
+	case b.late || b.tentative:
 		return false
 	case b.kind == onwardBranch:
 		return s.hasDead(b)
@@ -266,7 +274,7 @@ func (c *Caster) nextOfSlot(s *multicastState, b *branch) (to idspace.ID, retry 
 	if !retry {
 		spare, retry = c.nextCutOff(s, b)
 	}
-	if !retry && len(nodes) == 0 && s.msg.Insertion == nil {
+	if !retry && !b.tentative && len(nodes) == 0 && s.msg.Insertion == nil {
 		retry = b.awaitRefill()
 	}
 	return spare, retry

@@ -82,7 +82,7 @@ func (c *Caster) onDuplicate(e env.Env, own *multicastState, from peer, m *wire.
 		p.awaited = true
 	}
 	s := own.partFor(from.id)
-	if s != nil {
+	if s != nil && (from.via.IsZero() || !c.Tables.Map.Has(from.id)) { // Any neighbor can claim to relay.
 		s.via = from.via
 	}
 	if len(m.Gone) > 0 && c.takeOver(e, own, from, m) {

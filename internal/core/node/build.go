@@ -103,7 +103,7 @@ func (n multicastMembers) Relay(id idspace.ID) idspace.ID {
 }
 
 func (n multicastMembers) CanRelay(from, to idspace.ID) bool {
-	return from != to && n.links.Linked(from) && n.links.Linked(to) && n.supportsRelaying(to)
+	return from != to && n.links.Linked(from) && !n.links.IsClient(from) && n.links.Linked(to) && n.supportsRelaying(to)
 }
 
 // routers returns the routers of this node, which must be a client.
