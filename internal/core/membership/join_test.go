@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -46,7 +47,7 @@ func newSeeking(t *testing.T) joinFixture {
 	q := e.newProbeQueue(16)
 	e.j = &joiner{
 		tables: e.tables, links: e.links, router: e.router, known: e.known, neighbors: q.neighbors,
-		routers: q.neighbors.routers, incoming: q.incoming, candidates: q,
+		routers: q.neighbors.routers, incoming: q.incoming, candidates: q, absence: absence.New(absence.Config{}),
 		position: &positionCheck{tables: e.tables, links: e.links}, exchanges: e, selfProbes: e,
 	}
 	e.j.onJoin(e, &env.JoinRequest{Call: 1, Seeds: []idspace.ID{e.ID("amy")}})

@@ -41,7 +41,7 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 	switch {
 	case !v.Alive && !v.By.IsZero():
 		m.unreachable.add(e, v.Peer, v.By)
-	case !v.Alive && use < wire.Use_USE_SOLE && m.neighbors.want(v.Peer) >= wire.Use_USE_SOLE:
+	case !v.Alive && use < wire.Use_USE_SOLE && m.neighbors.want(v.Peer) >= wire.Use_USE_SOLE && !m.neighbors.isEmpty():
 		m.candidates.consider(e, v.Peer) // no helper was asked, so the node may only be unreachable
 	case !v.Alive:
 		if m.unreachable.retryBeforeDeath(e, v.Peer) {

@@ -14,7 +14,7 @@ func TestSlowApplicationsLeaveRoomForOthers(t *testing.T) {
 	var key uint64
 	fill := func(m *wire.Multicast, first, last byte) (accepted int) {
 		for peer := first; peer <= last; peer++ {
-			for c.register(0, &multicastState{key: key, from: idspace.ID{peer}, msg: m}) {
+			for c.register(0, &multicastState{key: key, payer: idspace.ID{peer}, msg: m}) {
 				key++
 				accepted++
 			}
