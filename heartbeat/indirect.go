@@ -33,6 +33,9 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 		return
 	}
 	helpers := m.helpers(id)
+	if _, responds := m.links.Heard(m.hub); responds && m.hub != id && !slices.Contains(helpers, m.hub) {
+		helpers = append(helpers, m.hub)
+	}
 	for _, p := range w.probes {
 		if !p.Helper.IsZero() && !slices.Contains(helpers, p.Helper) {
 			helpers = append(helpers, p.Helper)
@@ -127,6 +130,7 @@ func (m *Monitor) answerTimeout(helpers []idspace.ID) (longest time.Duration) {
 // CutOff if an indirect probe reached the peer, and with the reason Dead otherwise.
 func (m *Monitor) giveUp(e env.Env, id idspace.ID, w *watch) {
 	if w.isReached() {
+		m.hub = w.evidence.reachedBy
 		m.down(e, id, env.Down{Why: env.CutOff, By: w.evidence.reachedBy})
 		return
 	}
@@ -151,7 +155,7 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 		d.reachedBy = from
 	case wire.Finding_FINDING_DEAD:
 		m.confirm(id, from)
-		if !w.isReached() && m.mayGiveUp(e, id, w) {
+		if !w.isReached() && !slices.Contains(d.pending, m.hub) && m.mayGiveUp(e, id, w) {
 			m.giveUp(e, id, w)
 		}
 	}

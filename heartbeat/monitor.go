@@ -39,6 +39,7 @@ type Monitor struct {
 	failures        failures
 	reported        reported
 	indirectTargets map[uint64]idspace.ID // target of each indirect probe in flight, by sequence number
+	hub             idspace.ID            // the last helper that has reached a peer that this node cannot
 	period          time.Duration         // current beacon period
 	paced           time.Duration         // longest period since retune last moved beacons forward
 }

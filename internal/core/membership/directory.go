@@ -24,6 +24,7 @@ type knownNode struct {
 	lastSeen          mono.Time    // for a sampled peer: when it was sampled or last responded
 	lastReported      mono.Time    // when the node or a peer last reported the node alive
 	group             *string      // label of the node's IP network; nil until first needed
+	listedBy          *idspace.ID  // the last peer that has listed the node while it was gone; or nil
 	inserted          uint64       // generation in which this node last inserted it; 0 if never
 	ignoredUse        wire.Use     // highest link use to which ignoredUntil applies
 	rttUs             uint32       // probed RTT in microseconds; 0 if unmeasured or coord is newer
@@ -31,6 +32,7 @@ type knownNode struct {
 	client            bool         // the node is a client, so it must not enter a table
 	sampled           bool         // the node is the sampled peer of its slot; exempt from eviction
 	gone              bool         // the node was found dead or has left; see markGone
+	recheck           bool         // it was a neighbor when it was found dead, and has not been probed since
 	refusals          uint8        // link requests refused since the node last entered the tables
 }
 

@@ -261,6 +261,9 @@ func (x *exchanger) handleRefs(e env.Env, from idspace.ID, packed, coords []byte
 	for i, r := range wire.Refs(packed) {
 		p, coord := x.known.resolve(r), wire.CoordAt(coords, i)
 		x.known.noteReportedCoord(e, p, coord)
+		if p != nil && p.gone {
+			p.listedBy = new(from)
+		}
 		switch {
 		case p == nil && (x.neighbors.want(r.Guess()) != wire.Use_USE_NONE || x.explorer.seemsNearer(r.Guess(), coord) || x.sampler.wouldSample(r.Guess())):
 			unknown = wire.AppendRef(unknown, r)

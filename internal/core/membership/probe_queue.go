@@ -1,6 +1,7 @@
 package membership
 
 import (
+	"cmp"
 	"maps"
 	"slices"
 
@@ -202,6 +203,12 @@ func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 	if q.unreachable.has(p.Peer) {
 		p.Use = max(p.Use, wire.Use_USE_SOLE) // requests indirect probes too, as it may still be unreachable
 		p.Helper = q.unreachable.relay(p.Peer)
+	}
+	if k := q.known.find(p.Peer); k != nil && p.Use >= wire.Use_USE_SOLE {
+		if k.listedBy != nil { // It may be the only neighbor that reaches the node.
+			p.Helper = cmp.Or(p.Helper, *k.listedBy)
+		}
+		k.listedBy, k.recheck = nil, false
 	}
 	p.For = env.Membership
 	q.probing[p.Peer] = p.Use

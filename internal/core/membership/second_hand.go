@@ -32,10 +32,12 @@ func (p *knownNode) goneAndUnreported() bool {
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map,
 // or if p is unreachable: it would count as alive until a probe fails.
 func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	if p.ignored(e.Now(), use) || p.goneAndUnreported() {
+	// Where links are not transitive, the helpers of its last probe may all have been cut off too.
+	recheck := p.recheck && len(q.tables.Away) > 0 && use >= wire.Use_USE_SOLE
+	if p.ignored(e.Now(), use) || (p.goneAndUnreported() && !recheck) {
 		return true
 	}
-	if !q.reportExpired(e, p) || q.unreachable.has(p.id) {
+	if !q.reportExpired(e, p) || q.unreachable.has(p.id) || recheck {
 		return false
 	}
 	preventsWrongRoot := use == wire.Use_USE_SOLE && q.neighbors.wouldBeWrongRoot(p.id)
