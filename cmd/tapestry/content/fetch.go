@@ -63,8 +63,7 @@ func Fetch(ctx context.Context, n Overlay, g tapestry.GUID, sink Sink) (Fetched,
 		if len(f.known) > 0 && errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)) { // the overlay has dropped its servers since
 			err = cmp.Or(Silent(ctx, f.n, f.known), err)
 		}
-		noServer := len(f.known) == 0 && errors.Is(err, overlay.ErrLasting)
-		if err == nil || final(err) || noServer || ctx.Err() != nil || attempt == maxAttempts {
+		if err == nil || final(err) || f.staysUnknown(err) || ctx.Err() != nil || attempt == maxAttempts {
 			return got, err
 		}
 		if got.From.ID != (tapestry.ID{}) {
@@ -98,6 +97,11 @@ type fetch struct {
 	bans   replicas.Bans[tapestry.ID] // servers that sent wrong bytes or failed
 	reason error                      // the error of the last of them
 	known  []tapestry.ID              // servers that were located after an unanswered attempt
+}
+
+// staysUnknown reports whether the overlay names no server, and will not in the next seconds.
+func (f *fetch) staysUnknown(err error) bool {
+	return len(f.known) == 0 && errors.Is(err, overlay.ErrLasting)
 }
 
 // probeAfter is the number of unanswered attempts after which the servers are probed.
@@ -141,7 +145,7 @@ func (f *fetch) once(ctx context.Context, attempt int) (Fetched, error) {
 	}
 	began := time.Now()
 	d, err := f.request(ctx, timeout)
-	if err != nil && (d.Replica.ID.IsZero() || time.Since(began) >= timeout/2) && !final(err) && ctx.Err() == nil {
+	if err != nil && (d.Replica.ID.IsZero() || time.Since(began) >= timeout/2) && !final(err) && !f.staysUnknown(err) && ctx.Err() == nil {
 		got := Fetched{From: d.Replica, Streamed: true}
 		if ok, err := f.chunked(ctx, &got); ok {
 			return got, err
