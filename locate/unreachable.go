@@ -28,7 +28,7 @@ func (l *Locator) hasRelay(id idspace.ID) bool {
 	return ok && !finder.Reaches(id).IsZero()
 }
 
-// onProbeFailed handles a server that has not responded to this node. by has reached it, or is zero.
+// onProbeFailed handles a server that has not responded. by is a node that reaches it, or zero.
 func (l *Locator) onProbeFailed(e env.Env, a *lookup, r *replica, by idspace.ID) {
 	r.unreachable, r.dead = true, by.IsZero()
 	if !r.dead || r.node.Client { // No route leads to the ID of a client.

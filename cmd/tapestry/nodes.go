@@ -153,7 +153,7 @@ func (q *nodesOptions) whyIncomplete(list tapestry.NodeList, s control.StatusRep
 		return ""
 	}
 	for _, c := range s.Conditions {
-		if c.Kind == "isolated" || c.Kind == "cut_off" || c.Kind == "alone" {
+		if c.Kind == "isolated" || c.Kind == "cut_off" || c.Kind == "alone" || c.Kind == "minority" {
 			return c.Text
 		}
 	}

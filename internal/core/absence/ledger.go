@@ -45,6 +45,7 @@ type Config struct {
 type Ledger struct {
 	cfg Config
 	evidence
+	closest  []idspace.ID // the saved ring neighbors
 	arrivals []arrival    // of the neighbors that may turn out to be visitors
 	visitors []idspace.ID // the latest that have gone
 	quiet    bool         // no member has been heard since the last one became a suspect
@@ -68,7 +69,8 @@ func New(cfg Config) *Ledger {
 	for _, id := range cfg.Saved {
 		closest.Insert(id)
 	}
-	for _, id := range closest.All() {
+	l.closest = closest.All()
+	for _, id := range l.closest {
 		l.missing = append(l.missing, missing{id: id, saved: true, stale: slices.Contains(cfg.Stale, id)})
 	}
 	return l
@@ -83,9 +85,12 @@ func (l *Ledger) Doubt(now mono.Time, q Query) Doubt {
 	return l.doubt(now, q)
 }
 
-// OnJoined records that the node has become a member.
-func (l *Ledger) OnJoined(now mono.Time) {
+// OnJoined records that the node has become a member, with the given neighbors. Those of a join
+// that it has abandoned do not count.
+func (l *Ledger) OnJoined(now mono.Time, isNeighbor func(idspace.ID) bool) {
 	l.joinedAt, l.first = now, l.cfg.Reached() == 0
+	l.met = l.met || !l.first
+	l.missing = slices.DeleteFunc(l.missing, func(m missing) bool { return isNeighbor(m.id) || (m.stale && l.met) })
 	for i := range l.missing {
 		if l.missing[i].lostAt == 0 {
 			l.missing[i].lostAt = now
@@ -97,7 +102,9 @@ func (l *Ledger) OnJoined(now mono.Time) {
 }
 
 // OnClient records that the node has become a client. It then relies on the roots' evidence.
-func (l *Ledger) OnClient(now mono.Time) { l.joinedAt, l.missing, l.silent = now, nil, false }
+func (l *Ledger) OnClient(now mono.Time) {
+	l.joinedAt, l.missing, l.met, l.silent = now, nil, true, false
+}
 
 // OnFounded records that the node's overlay counts as new for the given time.
 func (l *Ledger) OnFounded(now mono.Time, left time.Duration) {
@@ -114,11 +121,15 @@ func (l *Ledger) OnMerge(until mono.Time) { l.mergeUntil = max(l.mergeUntil, unt
 func (l *Ledger) OnReached(now mono.Time, id idspace.ID) {
 	switch m := l.find(id); {
 	case l.joinedAt == 0:
+		return
 	case m == nil && now.Sub(l.joinedAt) > VisitTime:
 		l.arrivals = slices.DeleteFunc(l.arrivals, func(a arrival) bool { return a.id == id || now.Sub(a.at) > arrivalTTL })
 		l.arrivals = push(l.arrivals, arrival{id, now})
-	case m != nil && (startedApart(*m, now) || len(l.missing) >= l.cfg.Reached()):
+	case m != nil && ((m.saved && l.restartsWith(now, id)) || len(l.missing) >= l.cfg.Reached()):
 		apart := min(max(now.Sub(m.lostAt), HandOverTime), MoveTime)
+		if m.saved && l.first { // It may have founded an overlay too.
+			apart = MoveTime
+		}
 		l.returns = pushMove(l.returns, now, move{id, now.Add(apart)})
 	}
 	l.met = true
@@ -126,11 +137,21 @@ func (l *Ledger) OnReached(now mono.Time, id idspace.ID) {
 	l.missing = slices.DeleteFunc(l.missing, func(m missing) bool { return m.id == id || m.stale })
 }
 
-// startedApart reports whether m may have restarted together with this node, in another overlay.
-func startedApart(m missing, now mono.Time) bool { return m.saved && now.Sub(m.lostAt) < FoundingTime }
+// restartsWith reports whether id is a saved neighbor, and may have restarted with this node.
+func (l *Ledger) restartsWith(now mono.Time, id idspace.ID) bool {
+	return now.Sub(l.joinedAt) < FoundingTime && slices.Contains(l.closest, id)
+}
 
-// Forget records that a node is in no other part of the overlay: it is joining this one, has become
-// a client, or has been removed.
+// OnJoining records that a node joins this overlay, so that its data moves in good order. That is
+// not certain when both have just restarted, because it may yet abandon its join.
+func (l *Ledger) OnJoining(now mono.Time, id idspace.ID) {
+	if !l.restartsWith(now, id) {
+		l.Forget(id)
+	}
+}
+
+// Forget records that a node is in no other part of the overlay, as when it has become a client or
+// has been removed.
 func (l *Ledger) Forget(id idspace.ID) {
 	l.missing = slices.DeleteFunc(l.missing, func(m missing) bool { return m.id == id })
 	l.returns = slices.DeleteFunc(l.returns, func(m move) bool { return m.id == id })
@@ -165,6 +186,15 @@ func (l *Ledger) OnLost(now mono.Time, id idspace.ID, heard mono.Time) {
 func (l *Ledger) OnLeft(now mono.Time, id idspace.ID) {
 	if !l.endVisit(id, now) {
 		l.settle(now)
+	}
+}
+
+// OnUnlinked records that a neighbor has closed its link. Soon after a restart, a saved one has
+// probably abandoned its join, and founded an overlay of its own.
+func (l *Ledger) OnUnlinked(now mono.Time, id idspace.ID) {
+	if l.restartsWith(now, id) && !l.IsMissing(id) {
+		l.missing = push(l.missing, missing{id: id, lostAt: now, saved: true})
+		l.OnMerge(now.Add(MoveTime))
 	}
 }
 

@@ -47,6 +47,9 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		if m.unreachable.retryBeforeDeath(e, v.Peer) {
 			return
 		}
+		if last, ok := m.unreachable.nodes[v.Peer]; ok && m.tables.Phase == surrogate.Active && !m.absence.IsMissing(v.Peer) {
+			m.absence.OnLost(e.Now(), v.Peer, last.confirmedAt)
+		}
 		m.unreachable.remove(v.Peer)
 		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 		m.candidates.fillSlot(e, v.Peer)

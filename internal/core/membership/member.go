@@ -115,9 +115,10 @@ const (
 // Member is the membership state machine of one node. All its state is in its parts, each of which
 // calls only parts that are listed before it. Member is not safe for concurrent use.
 type Member struct {
-	cfg    Config
-	tables *surrogate.Tables
-	links  *links.Table
+	cfg     Config
+	tables  *surrogate.Tables
+	links   *links.Table
+	absence *absence.Ledger
 
 	known       *directory
 	unreachable *unreachableSet
@@ -157,11 +158,11 @@ type Deps struct {
 // record.
 func New(cfg Config, d Deps) (*Member, error) {
 	m := &Member{
-		cfg: cfg, tables: d.Tables, links: d.Links,
+		cfg: cfg, tables: d.Tables, links: d.Links, absence: d.Absence,
 		known: &directory{size: cfg.Known, same: d.Same, group: d.Group, links: d.Links},
 	}
 	m.buildTables()
-	m.buildProtocols(d.Router, d.Absence)
+	m.buildProtocols(d.Router)
 	if err := m.setOwn(d.Own); err != nil {
 		return nil, fmt.Errorf("own record: %w", err)
 	}
@@ -196,7 +197,7 @@ func (m *Member) buildTables() {
 }
 
 // buildProtocols creates the parts that run a protocol on top of those of buildTables.
-func (m *Member) buildProtocols(router *routing.Router, ledger *absence.Ledger) {
+func (m *Member) buildProtocols(router *routing.Router) {
 	merge, doubts := new(mergeWindow), &rootDoubts{router: router}
 	m.exchanger = &exchanger{
 		cfg: m.cfg, tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors,
@@ -207,12 +208,12 @@ func (m *Member) buildProtocols(router *routing.Router, ledger *absence.Ledger) 
 	m.partition = &partitionHealer{
 		cfg: m.cfg.Partition, tables: m.tables, router: router, known: m.known, neighbors: m.neighbors,
 		candidates: m.candidates, doubts: doubts, merge: merge, scheduleExchanges: m.exchanger.scheduleBoth,
-		absence: ledger,
+		absence: m.absence,
 	}
 	m.inserter = &inserter{
 		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
 		unreachable: m.unreachable, candidates: m.candidates, insertions: make(map[idspace.ID]*insertion),
-		absence: ledger,
+		absence: m.absence,
 	}
 	m.departure = &departure{tables: m.tables, links: m.links, known: m.known, neighbors: m.neighbors}
 	m.position = &positionCheck{tables: m.tables, links: m.links}
@@ -220,7 +221,7 @@ func (m *Member) buildProtocols(router *routing.Router, ledger *absence.Ledger) 
 		tables: m.tables, links: m.links, router: router, known: m.known, neighbors: m.neighbors,
 		routers: m.routers, incoming: m.incoming, candidates: m.candidates, position: m.position,
 		exchanges: m.exchanger, selfProbes: m.partition,
-		absence: ledger,
+		absence: m.absence,
 	}
 }
 

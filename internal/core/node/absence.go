@@ -54,6 +54,8 @@ func (n *Node) reached() int {
 	return count
 }
 
+func (n *Node) inTables(id idspace.ID) bool { return n.tables.Map.Has(id) || n.tables.Leaves.Has(id) }
+
 // noteMessage records the evidence in a peer's message.
 func (n *Node) noteMessage(from idspace.ID, m wire.Message) {
 	if b, ok := m.(*wire.Beacon); ok && b.Client {
@@ -71,7 +73,7 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 		if n.tables.Client {
 			n.absence.OnClient(now)
 		} else {
-			n.absence.OnJoined(now)
+			n.absence.OnJoined(now, func(id idspace.ID) bool { return n.inTables(id) || !n.membership.Reaches(id).IsZero() })
 		}
 	case *env.Use:
 		if link := n.links.Link(l.Peer); link != nil && link.Mine == wire.Use_USE_NONE && l.Use != wire.Use_USE_NONE {
@@ -79,10 +81,10 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 			n.noteRelayed(now)
 		}
 	case *env.OutOfReach:
-		n.noteRelayed(now)
+		n.absence.OnReached(now, l.Peer)
 	case *env.Inserting:
-		if record, err := l.Insertion.GetRecord().Node(); err == nil {
-			n.absence.Forget(n.cfg.Space.Truncate(record.ID()))
+		if record, err := l.Insertion.GetRecord().Node(); err == nil && n.Active() {
+			n.absence.OnJoining(now, n.cfg.Space.Truncate(record.ID()))
 		}
 	case *env.Suspect:
 		n.absence.OnSuspect()
@@ -101,12 +103,13 @@ func (n *Node) noteRelayed(now mono.Time) {
 }
 
 func (n *Node) noteDown(now mono.Time, d *env.Down) {
-	inTables := n.tables.Map.Has(d.Peer) || n.tables.Leaves.Has(d.Peer)
-	if !inTables || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
+	if !n.inTables(d.Peer) || n.tables.Client || !n.Active() { // A client's routers hold no data on its behalf.
 		return
 	}
 	heard := now
 	switch d.Why {
+	case env.Unlinked:
+		n.absence.OnUnlinked(now, d.Peer)
 	case env.Left:
 		n.absence.OnLeft(now, d.Peer)
 	case env.Dead:

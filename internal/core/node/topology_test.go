@@ -5,6 +5,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -86,4 +87,44 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 			n.checkRandomMulticast(mixed || n.now.Sub(began) < 3*time.Minute)
 		}
 	})
+}
+
+// With more neighbors than a leaf set, an indirect probe does not ask them all.
+func TestMulticastFindsTheHubOfALargerStar(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 24)), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.features = wire.Features
+		n.overlay(18 + n.rng.IntN(18))
+		n.run(30 * time.Second)
+		n.blocked = func(a, b *host) bool { return a != b && a != n.hosts[0] && b != n.hosts[0] }
+		n.run(5 * time.Minute)
+		for range 20 {
+			n.checkRandomMulticast(false)
+		}
+	})
+}
+
+// Members that a node reaches only through a hub count as lost like its neighbors.
+func TestLossBehindAHubIsADoubt(t *testing.T) {
+	t.Parallel()
+	for _, lost := range [][]int{{2}, {0}, {2, 3, 4}} {
+		n := newNet(t, 1)
+		n.features = wire.Features
+		office := func(h *host) int { return (slices.Index(n.hosts, h) + 1) / 2 }
+		n.blocked = func(a, b *host) bool { return office(a)*office(b) == 2 }
+		n.overlay(5)
+		n.run(3 * time.Minute)
+		for _, i := range lost {
+			n.hosts[i].away = true
+		}
+		n.run(3 * time.Minute)
+		want := absence.Minority
+		if slices.Equal(lost, []int{2}) {
+			want = absence.None
+		}
+		if got := n.hosts[1].node.Doubt(absence.Query{}); got != want {
+			t.Errorf("without hosts %v, the node %v", lost, got)
+		}
+	}
 }

@@ -34,7 +34,7 @@ type fleet struct {
 	pending map[env.Call]func(*env.Outcome)
 }
 
-// newFleet returns a settled overlay. The first computer has no seeds, and is the seed of the others.
+// newFleet returns a settled overlay. The first computer has no seeds, and is that of the others.
 func newFleet(t *testing.T, seed uint64) *fleet {
 	f := &fleet{network: newNetwork(t, seed), pending: map[env.Call]func(*env.Outcome){}}
 	f.Hooks.Outcome = func(_ *world.Host, o *env.Outcome) {
@@ -263,8 +263,8 @@ func (f *fleet) toggle() {
 // All hosts restart on a busy machine, and know only their saved neighbors. The guarantees hold as
 // soon as all are ready.
 func TestRestartOfAll(t *testing.T) {
-	// With these regression seeds, release 0.6.0 denies an object that has just been published.
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 8, 1000)), sizetest.Regressions[uint64](116, 158, 168, 170)...)
+	// In the regression seeds, a node abandons its join at the last moment, and founds an overlay.
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 8, 1000)), sizetest.Regressions[uint64](116, 158, 168, 170, 230, 944)...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		spread, stall := 10*time.Millisecond<<f.random.IntN(11), 10*time.Millisecond<<f.random.IntN(8)
@@ -289,7 +289,7 @@ func TestRestartOfAll(t *testing.T) {
 	})
 }
 
-// Both seeds are replaced by hosts without state, which found an overlay before the others find them.
+// Both seeds are replaced by hosts without state, which found an overlay before they are found.
 func TestReplacedSeedsDenyNothing(t *testing.T) {
 	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 300)), sizetest.Regressions[uint64](12, 13, 17)...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/health"
@@ -121,9 +122,18 @@ func (n *Node) Status() Status {
 		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.Recovery.LostLastNeighbor())
 		if n.core != nil && n.core.Active() {
 			s.Conditions = append(s.Conditions, n.Recovery.OverlayConditions()...)
+			if n.core.Doubt(absence.Query{}) == absence.Minority {
+				s.Conditions = append(s.Conditions, minorityCondition)
+			}
 		}
 	})
 	return s
+}
+
+var minorityCondition = health.Condition{
+	Kind: "minority", Severity: health.Warning,
+	Text: "this node cannot reach most of its neighbors, so it reports nothing as absent for up to 15 minutes",
+	Fix:  "check the network and the other hosts, or remove those that will not return",
 }
 
 func (n *Node) paths() (all []Path) {

@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/test"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/logtest"
@@ -51,12 +52,14 @@ func newStore() *records.Store {
 
 func TestSavedNeighborsKeepFormerOnes(t *testing.T) {
 	amy, bob := newSelf(), newSelf()
-	s := &SavedNeighbors{store: newStore(), saveOwnAddrs: func() {}}
+	v := must(records.NewVerifier("test", 8, newBook(), records.Gate{}))
+	s := LoadNeighbors(t.Context(), newStore(), v, NeighborSource{
+		SaveOwnAddrs: func() {}, Classify: func([]idspace.ID) map[idspace.ID]absence.Former { return nil },
+	})
 	for _, current := range [][]*wire.SignedRecord{{amy.Signed()}, {bob.Signed()}, {bob.Signed()}, {}} {
-		s.current = func() []*wire.SignedRecord { return current }
+		s.source.Current = func() []*wire.SignedRecord { return current }
 		s.Save()
 	}
-	v := must(records.NewVerifier("test", 8, newBook(), records.Gate{}))
 	if ids := must(s.store.LoadNeighbors(t.Context(), v)); len(ids) != 2 {
 		t.Errorf("saved %v, want both neighbors", ids)
 	}

@@ -164,8 +164,8 @@ collect:
 	return replies, nil
 }
 
-// checkMiss returns nil if replies without a value show that there is none. lacking is the number of
-// replies without a doubt that a quorum still needs.
+// checkMiss returns nil if replies without a value show that there is none. lacking is the number
+// of replies without a doubt that a quorum still needs.
 func (s *Service) checkMiss(replies []rootReply, lacking int) error {
 	own, root := s.node.P2P.Doubt(absence.Query{Requester: true, Stored: storage}), absence.None
 	if own == absence.None && lacking <= 0 {

@@ -3,6 +3,7 @@ package integration_test
 import (
 	"cmp"
 	"errors"
+	"strings"
 	"testing"
 	"time"
 
@@ -114,6 +115,9 @@ func TestAbsenceIsTheSameForAllCalls(t *testing.T) {
 				checkMisses(t, c.Live[len(c.Live)-1], test.why, "RouteToAll")
 				sleep(time.Minute)
 				checkMisses(t, c.Live[len(c.Live)-1], test.why, "")
+				if m := c.Live[len(c.Live)-1]; hasCondition(m.Node, "minority") != strings.Contains(name, "minority") {
+					t.Errorf("conditions: %v", m.Status().Conditions)
+				}
 			})
 		})
 	}
