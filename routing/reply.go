@@ -136,6 +136,9 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 		m = m.Copy()
 		m.Resent = true
 	}
+	if refusesMessage(m) {
+		r.stopResending(m.Call, from)
+	}
 	r.untrackProxied(e, m)
 	switch {
 	case len(m.Path) == 0:
@@ -155,6 +158,21 @@ func (r *Router) onReply(e env.Env, m *wire.Routed, from idspace.ID, app string)
 	}
 }
 
+// refusesMessage reports whether the reply m may make its origin try another server.
+func refusesMessage(m *wire.Routed) bool {
+	return m.BodyKind == wire.BodyKind_BODY_MESSAGE && m.Refusal != wire.Refusal_REFUSAL_NONE
+}
+
+// stopResending keeps a request that the next hop has answered from being sent again, should the
+// acknowledgement be lost.
+func (r *Router) stopResending(call uint64, hop idspace.ID) {
+	for _, t := range r.pending { // unordered: each is marked on its own
+		if t.msg.Call == call && t.to == hop && !t.msg.Reply {
+			t.accepted = new(true)
+		}
+	}
+}
+
 // sendReply forwards a reply back along its path, skipping nodes that are suspected of failure or
 // were already tried. If no node of the path remains, it routes the reply to the origin's ID. It
 // modifies t.msg, so the caller must pass a copy that has not been sent.
@@ -170,6 +188,9 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 			t.msg.Path = rest
 			r.send(e, t, surrogate.Hop{To: last})
 			return
+		}
+		if last != r.tables.Self && len(rest) > 0 && refusesMessage(t.msg) { // That hop may have sent the request twice.
+			t.msg.Resent = true
 		}
 	}
 	origin := wire.ID(t.msg.Key)

@@ -125,7 +125,8 @@ type attempt struct {
 	routed            mono.Time
 	lifeMs            uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight
-	copyIndeterminate bool   // one copy was refused, but may have been delivered anyway
+	copyIndeterminate bool   // one of them has failed, but either may have been delivered
+	bypassed          []byte // the trail of the refusal after which a direct copy was sent; or nil
 }
 
 // hasTried reports whether the message was already sent to server r. If r is a client and the

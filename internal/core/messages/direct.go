@@ -91,6 +91,7 @@ func (c *Carrier) mayIntercept(app string) bool { return c.cfg.Stops != nil && c
 type hopRefusal struct {
 	call             env.Call
 	wasIndeterminate bool // the value of send.indeterminate before this refusal
+	trail            []byte
 }
 
 // shouldVerify reports whether to double-check an intermediate node's refusal of the message, by
@@ -146,7 +147,7 @@ func (c *Carrier) bypassRefusal(e env.Env, s *send) {
 	e.StopTimer(verifyTimer(s.Call))
 	indeterminate := s.indeterminate
 	s.direct, s.indeterminate, s.call = true, r.wasIndeterminate, r.call
-	c.calls[r.call] = s
+	c.calls[r.call], s.bypassed = s, r.trail
 	c.sendCopy(e, s, indeterminate)
 }
 

@@ -1,6 +1,7 @@
 package messages
 
 import (
+	"bytes"
 	"slices"
 	"time"
 
@@ -28,6 +29,9 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 		c.complete(e, s, r)
 		return
 	}
+	if s.attemptOf(call).isRepeat(r) {
+		return
+	}
 	s.peerBusy = s.peerBusy || r.Refusal == wire.Refusal_REFUSAL_BUSY
 	if s.isCopy(call) {
 		c.copyFailed(e, s, r)
@@ -49,7 +53,7 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	}
 	switch {
 	case !isFromServer(s, r) && c.shouldVerify(s, r.Refusal):
-		c.verifyRefusal(e, s, r.Refusal, hopRefusal{call, before})
+		c.verifyRefusal(e, s, r.Refusal, hopRefusal{call, before, r.Trail})
 	case indeterminate:
 		c.giveUp(e, s, env.MaybeDelivered)
 	default:
@@ -57,14 +61,21 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	}
 }
 
+// isRepeat reports whether r is a retransmission of the refusal that made this node send a direct
+// copy. It says nothing about that copy.
+func (a *attempt) isRepeat(r *wire.Routed) bool {
+	return a.bypassed != nil && bytes.Equal(a.bypassed, r.Trail)
+}
+
 // failOneCopy records that one copy of an attempt has failed. It reports whether a second copy is
-// still in flight.
+// still in flight. The next refusal may be a retransmission of this one, so it proves nothing
+// unless it comes from the server.
 func (s *send) failOneCopy(failed *wire.Routed) bool {
 	a := s.attemptOf(env.Call(failed.Call))
 	if !a.twoCopies {
 		return false
 	}
-	a.twoCopies, a.copyIndeterminate = false, failed.Resent
+	a.twoCopies, a.copyIndeterminate = false, true
 	return true
 }
 
