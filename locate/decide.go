@@ -227,9 +227,11 @@ func (s situation) retryIsUseless() bool {
 // refused for a lasting reason. One that gives no reason is taken to share this node's.
 func (s situation) onlyLastingRefusals() bool {
 	lasting := s.count(func(at *rootState) bool { return at.reply == noReply && at.unsure && cmp.Or(at.doubt, s.doubt).Lasts() })
-	awaitsRestart := s.request.For != env.Application && s.recentDeath
-	return lasting > 0 && lasting == s.replies(noReply) && !awaitsRestart
+	return lasting > 0 && lasting == s.replies(noReply) && !s.awaitsRestart()
 }
+
+// awaitsRestart reports whether the lookup is for a message whose server may be restarting.
+func (s situation) awaitsRestart() bool { return s.request.For != env.Application && s.recentDeath }
 
 // isConfirmed reports whether r may be returned to the caller. A fresh lookup needs so many replies
 // that one would show a withdrawal. A reply that may be truncated counts only if it lists r.

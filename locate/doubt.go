@@ -97,5 +97,5 @@ func (s situation) explainUnknown() (why string, lasting bool) {
 	for _, at := range s.roots {
 		root = cmp.Or(root, at.doubt)
 	}
-	return absence.Explain(s.doubt, root), !s.expired && cmp.Or(s.doubt, root).Lasts()
+	return absence.Explain(s.doubt, root), !s.expired && !s.awaitsRestart() && cmp.Or(s.doubt, root).Lasts()
 }

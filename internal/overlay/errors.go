@@ -264,6 +264,13 @@ var statusErrors = map[env.Status]error{
 
 // OutcomeError returns the error for an outcome, or nil if its status is env.OK.
 func OutcomeError(o *env.Outcome) error {
+	if o.Lasting {
+		return lastingError{statusError(o)}
+	}
+	return statusError(o)
+}
+
+func statusError(o *env.Outcome) error {
 	if o.Status == env.OK {
 		return nil
 	}
@@ -284,8 +291,6 @@ func OutcomeError(o *env.Outcome) error {
 	switch {
 	case !ok:
 		return fmt.Errorf("ended with status %v", o.Status)
-	case o.Lasting:
-		return lastingError{fmt.Errorf("%w: %s", err, o.Error)}
 	case o.Error != "":
 		return fmt.Errorf("%w: %s", err, o.Error)
 	}

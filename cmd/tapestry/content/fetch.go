@@ -101,7 +101,8 @@ type fetch struct {
 
 // staysUnknown reports whether the overlay names no server, and will not in the next seconds.
 func (f *fetch) staysUnknown(err error) bool {
-	return len(f.known) == 0 && errors.Is(err, overlay.ErrLasting)
+	noServer := len(f.known) == 0 || errors.As(err, new(*tapestry.SilentError))
+	return noServer && errors.Is(err, overlay.ErrLasting)
 }
 
 // probeAfter is the number of unanswered attempts after which the servers are probed.
