@@ -95,7 +95,7 @@ func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Hole
 //	request KEY call=N path=A+B [hops=N] [from=X] [left_ms=N] [spent_us=N] [exact [follow]]
 //	                              receive a request with origin A from B (or from X)
 //	reply BODY | refuse           reply to or refuse the oldest consumed request
-//	returned call=N path=A+B from=X
+//	returned call=N path=A+B from=X [refused]
 //	                              receive a reply from X
 //	ack DIGITS                    the neighbor acknowledges its last envelope
 //	ack-earlier DIGITS            the same, in the Earlier field of another acknowledgement
@@ -317,6 +317,9 @@ func (s *harness) envelope(t *testing.T, d *datadriven.TestData) {
 			origin = idspace.ID(m.Path[:idspace.Size])
 		}
 		m.Key, m.Reply, m.HopsLeft, m.Body = origin[:], true, uint32(hops), []byte("found")
+		if d.HasArg("refused") {
+			m.Body, m.Refusal = nil, wire.Refusal_REFUSAL_NO_ROUTE
+		}
 		s.router.OnRouted(s.recordingEnv, s.named(from), m)
 	default:
 		t.Fatalf("%s: no command %q", d.Pos, d.Cmd)
