@@ -46,7 +46,7 @@ func TestRefusalAffectsOnlyItsAttempt(t *testing.T) {
 	refuse(1, wire.Refusal_REFUSAL_NO_ROUTE)
 	refuse(2, wire.Refusal_REFUSAL_NO_HANDLER)
 	s.Env.Drain()
-	refuse(3, wire.Refusal_REFUSAL_NO_HANDLER)
+	s.router.Reply(s.Env, 3, &wire.Routed{Refusal: wire.Refusal_REFUSAL_NO_HANDLER, Resent: true}, node)
 	if got := s.Env.Drain(); !strings.Contains(got, "outcome 1 no handler") {
 		t.Errorf("outcome after all attempts were refused = %q, want no handler", got)
 	}
