@@ -22,7 +22,7 @@ type Explanation struct {
 	App      AppID
 	Answer   string // "found", "absent" or "unknown"
 	Replicas []Replica
-	Silent   *SilentError // set if the object is absent because its last server is unresponsive
+	Silent   *SilentError // set if no server is found, and the last one is unresponsive
 	Paths    []Path       // the lookup's path toward each root
 	// Laid holds the paths along which this node has just republished the object. It is empty if this
 	// node does not serve the object.
@@ -62,12 +62,12 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 	switch {
 	case errors.Is(err, ErrNotFound):
 		x.Answer = "absent"
-		errors.As(publicError(err), &x.Silent)
 	case errors.Is(err, ErrUnknown):
 		x.Answer = "unknown"
 	case err != nil:
 		return x, publicError(err)
 	}
+	errors.As(publicError(err), &x.Silent)
 	for _, r := range out.Replicas {
 		at, err := n.overlay.ReplicaOf(r)
 		if err != nil {
