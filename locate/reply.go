@@ -107,6 +107,9 @@ func serversIfFull(m *wire.LocateReply) (named []idspace.ID) {
 func (l *Locator) onUnsure(e env.Env, q query, r *wire.Routed, why absence.Doubt) {
 	at := &q.lookup.roots[q.salt]
 	at.unsure, at.doubt, at.isSelf = true, why, via(r) == nil
+	if q.lookup.Fresh && !q.lookup.Prompt && (why.RootsAreMoving() || l.nodeDoubt(e).RootsAreMoving()) {
+		at.tries = 1 // The root responds, and is needed for the quorum, so it is not given up on.
+	}
 	if at.isSelf {
 		at.unresponsive = l.lastUnresponsive(e, q.lookup.key)
 	}

@@ -77,6 +77,7 @@ type Config struct {
 
 	// What the previous run has saved.
 	Saved           []idspace.ID // neighbors
+	Stale           []idspace.ID // those of them that it had stopped expecting
 	FormerAddresses []Address    // this host's own
 	WasClient       bool
 }

@@ -30,6 +30,9 @@ type restartDialer struct {
 func (w *restartDialer) begin() {
 	if w.since == 0 && w.role != Client {
 		w.since, w.missing = w.now, w.contacts.of(savedNeighbor).ids()
+		if len(w.peers.Neighbors()) > 0 { // Stale ones matter only as a way into the overlay.
+			w.missing = without(w.missing, w.cfg.Stale)
+		}
 		w.missing = w.closestMissing()
 	}
 }

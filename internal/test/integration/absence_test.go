@@ -3,6 +3,7 @@ package integration_test
 import (
 	"cmp"
 	"errors"
+	"fmt"
 	"strings"
 	"testing"
 	"time"
@@ -117,6 +118,31 @@ func TestAbsenceIsTheSameForAllCalls(t *testing.T) {
 				checkMisses(t, c.Live[len(c.Live)-1], test.why, "")
 				if m := c.Live[len(c.Live)-1]; hasCondition(m.Node, "minority") != strings.Contains(name, "minority") {
 					t.Errorf("conditions: %v", m.Status().Conditions)
+				}
+			})
+		})
+	}
+}
+
+// A restarted node dials a former neighbor that is gone. A fresh lookup outlasts that, and does not
+// even wait if the node knew of the departure.
+func TestFreshLookupAfterRestart(t *testing.T) {
+	for _, knew := range []bool{true, false} {
+		t.Run(fmt.Sprint("knew=", knew), func(t *testing.T) {
+			withCluster(t, 5, func(t *testing.T, c *nodetest.Cluster) {
+				server, first, second := c.Live[0], c.Live[1], c.Live[2]
+				check(t, server.PublishObject(t.Context(), guid(0), app))
+				sleep(time.Minute)
+				c.Shutdown(first)
+				c.Shutdown(second)
+				m := first
+				if knew {
+					m = second
+				}
+				m, began := c.Restart(m, m.Disk), time.Now()
+				_, err := nodetest.Replicas(t, m.Node, guid(0), tapestry.Fresh())
+				if took := time.Since(began); err != nil || (knew && took > 2*time.Second) {
+					t.Errorf("after %v: %v", took, err)
 				}
 			})
 		})
