@@ -87,7 +87,7 @@ func (l *Locator) isBeyondPartition(server *wire.NodeRecord) bool {
 	id := l.cfg.Space.Truncate(server.ID())
 	return id != l.cfg.Self && !slices.ContainsFunc(append(wire.IDs(server.Routers), id), func(id idspace.ID) bool {
 		_, responds := l.Links.Heard(id)
-		return responds || l.hasRelay(id)
+		return (responds || l.hasRelay(id)) && !l.Absence.IsMissing(id) // A probe opens a link too.
 	})
 }
 
