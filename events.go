@@ -258,6 +258,9 @@ type Tracer struct {
 	// LinkUsed reports how both sides use a link; see [Neighbor]. If keep is true, the host must keep
 	// the connection open.
 	LinkUsed func(peer ID, mine, theirs string, keep bool)
+	// ReplicaAvoided is called when this node stops sending new calls to a replica for a while. name
+	// is the AppID, or the name of a service. why is failing, backlogged, declining or unreachable.
+	ReplicaAvoided func(name string, server ID, why string)
 }
 
 // A TraceHop describes one hop of a request or reply.
@@ -324,6 +327,10 @@ func (t *Tracer) dispatch(ev env.Event) {
 		}
 	case *env.Measured:
 		call2(t.Measured, ev.Peer, ev.RTT)
+	case *env.ReplicaAvoided:
+		if t.ReplicaAvoided != nil {
+			t.ReplicaAvoided(ev.App, ev.Server, ev.Why)
+		}
 	case *env.LinkUsed:
 		if t.LinkUsed != nil {
 			t.LinkUsed(ev.Peer, useName(ev.Mine), useName(ev.Theirs), ev.Protect)

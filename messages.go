@@ -67,17 +67,18 @@ func OnlyZone(label string) SendOption {
 // the server's addresses. Raced cannot be combined with a zone option.
 func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
-// RouteToObject sends payload to the nearest server of the object g of app, and returns the reply
-// of that server's [Handler]. If this node sends an object more than a few messages a second, it
-// spreads them by load among the servers that are about equally near, unless it is one itself. It
-// then also connects to them, and sends the messages directly instead of routing them.
+// RouteToObject sends payload to the nearest working server of the object g of app, and returns the
+// reply of that server's [Handler]. Servers that are about equally near share the messages, unless
+// this node is one itself. A server at which calls time out or pile up is avoided until it works
+// again, and one whose handler returns [ErrDeclined] passes the message on to the next. See "Which
+// replica gets a message" in docs/library.md.
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
 // The handler may run until ctx's deadline, but the call ends earlier if the server fails.
 //
-// While the server's handler is saturated, the call waits for up to half of its time, and then
-// fails with [ErrBusy]. Calls to other applications and servers are not affected.
+// While all servers have as many messages as they accept, the call waits for up to half of its
+// time, and then fails with [ErrBusy]. Calls to other applications and servers are not affected.
 //
 // An error from the handler is returned as a [HandlerError], together with a Delivery that
 // identifies the server.
@@ -133,8 +134,10 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 //
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
-// like [Node.LocateObject], which takes several times as long. Without options, more than a few
-// streams a second to one object are spread among the servers that are about equally near.
+// like [Node.LocateObject], which takes several times as long.
+//
+// OpenStream chooses among the servers as [Node.RouteToObject] does. A stream counts against its
+// server if it misses a deadline, and is closed before the server has sent a byte.
 //
 // OpenStream returns when the server has accepted the stream, which takes one round trip. It may
 // dial the server, because streams do not use the overlay's links. It does not wait for a server
@@ -167,8 +170,9 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app
 // A Handler may also implement [Forwarder] and [StreamHandler].
 type Handler interface {
 	// Deliver handles a message and returns a reply of up to [MaxPayload] bytes. An error reaches the
-	// sender as a [HandlerError]. ctx is done at the sender's deadline, or when the node closes. It
-	// is also done within three minutes after the sender has canceled the call or has failed.
+	// sender as a [HandlerError], unless it is [ErrDeclined]. ctx is done at the sender's deadline, or
+	// when the node closes. It is also done within three minutes after the sender has canceled the
+	// call or has failed.
 	Deliver(ctx context.Context, m Message) (reply []byte, err error)
 }
 

@@ -208,6 +208,7 @@ func (l *Locator) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	slices.SortFunc(a.found, order)
 	for i, r := range a.found {
 		if i < a.Limit || a.All {
+			r.Doubtful = r.reportedDead || r.unreachable
 			replicas = append(replicas, r.Replica)
 		}
 	}

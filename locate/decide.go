@@ -117,6 +117,7 @@ type situation struct {
 func (s situation) afterReply() step {
 	hasServer := len(s.found) > 0
 	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
+	listed := s.request.AtRoots && hasServer && s.replies(somePointer) >= s.cfg.overlap()
 	reportsAreIn := s.awaitsReports && !s.expectsReports()
 	switch {
 	case !hasServer && (reportsAreIn || s.retryIsUseless()):
@@ -125,7 +126,7 @@ func (s situation) afterReply() step {
 		return conclude
 	case s.isMiss() && s.awaitsRoot() && s.cfg.Trusting && s.lastRoots == notWaiting:
 		return waitBriefly
-	case s.awaitsRoot() && !confirmed:
+	case s.awaitsRoot() && !confirmed && !listed:
 		return wait
 	case hasServer && !s.request.First && !s.request.All:
 		return measure

@@ -33,6 +33,9 @@ func (l *Locator) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 		a.Deadline = e.Now().Add(l.cfg.GiveUp)
 	}
 	a.roots = make([]rootState, l.cfg.Roots)
+	for i := range a.roots {
+		a.roots[i].rootOnly = a.AtRoots
+	}
 	l.lookups[m.Call] = a
 	l.setTimer(e, timerDeadline, m.Call, a.Deadline)
 	if !a.Fresh {

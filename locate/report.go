@@ -22,7 +22,7 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 	slices.SortFunc(a.found, compareFirstResponse)
 	for _, r := range a.found {
 		if !r.streamed {
-			r.streamed = true
+			r.streamed, r.Doubtful = true, r.reportedDead
 			some = append(some, r.Replica)
 		}
 	}

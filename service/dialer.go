@@ -81,7 +81,8 @@ func DisableCompression() DialOption { return func(d *Dialer) { d.disableCompres
 // For each service in use, a dialer watches the replicas, and measures the round-trip time (RTT) to
 // them. Replicas within 1.5 times the lowest RTT, plus a millisecond, count as equally
 // near. Each call goes to the less loaded of two random ones among them. Farther replicas take over
-// while the near ones are saturated, failing, unresponsive or shutting down.
+// while the near ones are saturated, failing, unresponsive or shutting down, or while calls pile up
+// there. [tapestry.Node.RouteToObject] has the same policy.
 type Dialer struct {
 	pickerSlot
 
@@ -102,7 +103,7 @@ type Dialer struct {
 
 // NewDialer returns a dialer that uses node. It runs until it or the node is closed.
 func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
-	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: balancing.DefaultPolicy, pools: map[string]*pool{}}
+	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: replicas.Default, pools: map[string]*pool{}}
 	d.pickerSlot = func(name string) balancing.Picker { return sharedPicker{d, name} }
 	for _, o := range opts {
 		o(d)
@@ -149,6 +150,7 @@ func (d *Dialer) dial(ctx context.Context, name string, only peer.ID) (net.Conn,
 		}
 		conn, err := c.open(ctx)
 		if err == nil {
+			conn.OnWait = c.await
 			conn.OnClose = func() {
 				c.reportConn(conn)
 				c.end()

@@ -5,6 +5,7 @@ import (
 	"errors"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
@@ -29,6 +30,28 @@ func (c call) open(ctx context.Context) (*mux.Conn, error) {
 	defer p.mu.Unlock()
 	p.picker.Report(&c.replica.State, time.Now(), replicas.Success)
 	return conn, nil
+}
+
+// await records that the call waits for its first response, at most until deadline unless that is
+// zero. The result ends the wait.
+func (c call) await(deadline time.Time) (end func(responded bool)) {
+	p, now := c.replica.pool, time.Now()
+	timeout := tapestry.DefaultTimeout
+	if !deadline.IsZero() {
+		timeout = deadline.Sub(now)
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	wait := c.replica.Await(now, timeout)
+	return func(responded bool) {
+		p.mu.Lock()
+		defer p.mu.Unlock()
+		if responded {
+			c.replica.Responded(wait, time.Now(), false)
+		} else {
+			c.replica.Abandon(wait)
+		}
+	}
 }
 
 // report passes the outcome of the call to the picker. ctx is the caller's. A missed deadline
@@ -74,7 +97,7 @@ func (c call) succeeded() {
 
 func (c call) refused() {
 	p := c.replica.pool
-	p.update(func() { p.awaitReturn(p.picker.Report(&c.replica.State, time.Now(), replicas.Failure)) })
+	p.update(func() { p.awaitReturn(p.picker.BackOff(c.replica, time.Now(), replicas.Declining)) })
 }
 
 func (c call) failed() {

@@ -46,6 +46,7 @@ type pool struct {
 func newPool(d *Dialer, name string) *pool {
 	p := &pool{dialer: d, name: name, changed: make(chan struct{})}
 	p.picker.Policy = d.policy
+	p.picker.Avoided = func(r *replica, why replicas.Reason) { d.endpoint.Avoided(name, r.id, why) }
 	p.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
 	p.ctx, p.cancel = context.WithCancel(d.endpoint.Jobs.Context())
 	p.update(p.locateNearest)

@@ -85,6 +85,16 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState) balancing.Choi
 	return balancing.Choice{}
 }
 
+func (s sharedPicker) Await(id peer.ID, deadline time.Time) func(responded bool) {
+	if p, err := s.dialer.acquire(s.name); err == nil {
+		defer p.release()
+		if c, _ := p.linkTo(id); c.link != nil {
+			return c.await(deadline)
+		}
+	}
+	return func(bool) {}
+}
+
 func (s sharedPicker) Report(id peer.ID, began time.Time, failure error) {
 	p, err := s.dialer.acquire(s.name)
 	if err != nil {

@@ -115,7 +115,10 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 	if isIdempotent(req) {
 		stop = c.link.onAbandon(cancel)
 	}
+	deadline, _ := ctx.Deadline()
+	endWait := c.await(deadline)
 	resp, err := c.link.http.RoundTrip(attempt)
+	endWait(err == nil && !isFailure(resp))
 	if !stop() && err == nil { // The body would fail, because ctx is about to be canceled.
 		resp.Body.Close()
 		err = mux.ErrUnresponsive
@@ -136,7 +139,7 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 // follow reports the outcome of a response as soon as it is known, and calls end after its body.
 func (c call) follow(resp *http.Response, end func()) {
 	body := &responseBody{ReadCloser: resp.Body, ctx: resp.Request.Context(), call: c, end: end}
-	if resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests {
+	if isFailure(resp) {
 		body.reported.Do(c.failed)
 	}
 	if conn, ok := resp.Body.(upgradedConn); ok {
@@ -147,6 +150,10 @@ func (c call) follow(resp *http.Response, end func()) {
 	} else {
 		body.finish(nil)
 	}
+}
+
+func isFailure(resp *http.Response) bool {
+	return resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests
 }
 
 func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }

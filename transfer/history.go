@@ -1,6 +1,7 @@
 package transfer
 
 import (
+	"reflect"
 	"sync"
 	"time"
 
@@ -54,7 +55,7 @@ func (h *History) with(name string, f func(*performance)) {
 		p = new(performance)
 	}
 	f(p)
-	if !ok && *p != (performance{}) {
+	if !ok && !reflect.ValueOf(p).Elem().IsZero() {
 		h.sources.Add(name, p)
 	}
 	p.used = time.Now()

@@ -68,6 +68,7 @@ type Replica struct {
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
 	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
 	Measured bool
+	Doubtful bool          // the server is reported dead, or cannot be reached directly
 	Left     time.Duration // time until the pointer expires, unless a lease token renews it
 	Via      []idspace.ID  // path from this node to the node that returned the pointer
 	Coord    wire.Coord    // the server's network coordinate, if known
@@ -108,6 +109,7 @@ type Outcome struct {
 
 	RetryAfter time.Duration // with status Busy or Limit: the delay before a retry, 0 if unknown
 	PeerBusy   bool          // with status Busy: another node has refused the message
+	Declined   bool          // with status Busy: the handler of Replica has declined the message
 	Refused    []Refused     // with status Limit: the nodes known to have refused the pointer
 	Silent     Silent        // with Absent or Unknown: the object's last server, if unresponsive
 }

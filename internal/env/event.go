@@ -78,6 +78,13 @@ type (
 		Peer  idspace.ID
 		Pairs []string
 	}
+	// ReplicaAvoided reports that this node sends a server no new calls of an application for now.
+	ReplicaAvoided struct {
+		App    string
+		Server idspace.ID
+		Why    string
+	}
+
 	// Measured reports an RTT sample for a neighbor.
 	Measured struct {
 		Peer idspace.ID
@@ -116,5 +123,6 @@ func (*Removed) event()           {}
 func (*RunsChanged) event()       {}
 func (*RepublishLag) event()      {}
 func (*Routers) event()           {}
+func (*ReplicaAvoided) event()    {}
 func (*Measured) event()          {}
 func (*AttributesChanged) event() {}

@@ -165,6 +165,7 @@ type LocateRequest struct {
 	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again
+	AtRoots    bool         // with All: ask the roots themselves, and end when enough have replied
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone
 	Without    []idspace.ID // servers to ignore
@@ -172,6 +173,14 @@ type LocateRequest struct {
 	Explain    bool         // Explain and Traced are as in PublishRequest
 	Traced     bool
 	Deadline   mono.Time
+}
+
+// MeasureRequest probes a server that a lookup has found. Its Outcome has the RTT, or the status
+// NoRoute if the server does not respond.
+type MeasureRequest struct {
+	Call     Call
+	Server   idspace.ID
+	Optional bool // end with the status Busy instead of exceeding the budget for dials
 }
 
 // SendRequest sends Payload to the root of Key or, if Object is set, to the nearest server of the
@@ -184,12 +193,12 @@ type SendRequest struct {
 	App      string
 	Payload  []byte
 	Signed   bool
-	Repeat   bool    // resend until a reply arrives; the message may be delivered more than once
-	Raced    bool    // send a copy towards each root of the object; several servers may receive it
-	Routers  []byte  // if the node Key is a client: the packed IDs of its routers
-	Span     []byte  // the caller's tracing span, if any (see wire.AppMessage)
-	Server   Replica // for an object: the server to try first, if not zero
-	Zone     string  // for an object: as in LocateRequest
+	Repeat   bool   // resend until a reply arrives; the message may be delivered more than once
+	Raced    bool   // send a copy towards each root of the object; several servers may receive it
+	Routers  []byte // if the node Key is a client: the packed IDs of its routers
+	Span     []byte // the caller's tracing span, if any (see wire.AppMessage)
+	Choice   Choice // for an object
+	Zone     string // for an object: as in LocateRequest
 	Local    bool
 	Prefix   []byte // if the message is a client's copy of a multicast: the multicast's prefix
 	Deadline mono.Time
@@ -210,11 +219,12 @@ type MulticastRequest struct {
 
 // HandlerReply is the application's response to the Upcall with the same Ticket.
 type HandlerReply struct {
-	For     Machine // copied from the Upcall
-	Ticket  uint64
-	Payload []byte
-	Error   string       // the error returned by the handler; empty on success
-	Refused wire.Refusal // set if the message was refused instead of handled
+	For      Machine // copied from the Upcall
+	Ticket   uint64
+	Payload  []byte
+	Error    string       // the error returned by the handler; empty on success
+	Declined bool         // with Error: the handler has done nothing
+	Refused  wire.Refusal // set if the message was refused instead of handled
 	// Rejected maps the indexes of the replies in Upcall.Merge that Payload omits to the reasons.
 	Rejected map[int]string
 }
@@ -488,6 +498,7 @@ func (*PublishBatchRequest) local()   {}
 func (*UnpublishBatchRequest) local() {}
 func (*UnpublishRequest) local()      {}
 func (*LocateRequest) local()         {}
+func (*MeasureRequest) local()        {}
 func (*SendRequest) local()           {}
 func (*HandlerReply) local()          {}
 func (*Cancel) local()                {}

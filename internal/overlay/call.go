@@ -25,6 +25,8 @@ const DefaultTimeout = 10 * time.Second
 // margin lets the core's outcome, which is more informative than a context error, arrive in time.
 const maxDeadlineMargin = 100 * time.Millisecond
 
+func deadlineMargin(timeout time.Duration) time.Duration { return min(maxDeadlineMargin, timeout/10) }
+
 // WithDefaultTimeout derives a context that has DefaultTimeout, unless ctx has its own deadline.
 func WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
 	return WithFallbackTimeout(ctx, DefaultTimeout)
@@ -105,7 +107,7 @@ func (n *Node) Submit(ctx context.Context, request Request) (*Pending, error) {
 		request = traced(request)
 	}
 	deadline, _ := ctx.Deadline()
-	margin := min(maxDeadlineMargin, time.Until(deadline)/10)
+	margin := deadlineMargin(time.Until(deadline))
 	return n.P2P.Submit(ctx, func(c env.Call, until mono.Time) env.Local { return request(c, until.Add(-margin)) })
 }
 

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -35,6 +36,7 @@ var (
 	ErrLimit           = errors.New("limit reached")
 	ErrInvalid         = errors.New("record not accepted")
 	ErrDatastore       = records.ErrDatastore
+	ErrDeclined        = p2p.ErrDeclined // only handlers return it
 )
 
 // Indeterminate wraps the error of a call with an unknown outcome, so that it matches ErrUnknown.

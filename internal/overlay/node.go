@@ -10,7 +10,7 @@
 //	multicast.go   messages and queries to all nodes under a prefix
 //	clients.go     reaches the nodes that are in no routing table
 //	stream.go      direct streams, with failover; stream_queue.go waits for room
-//	spread.go      the choice of a server for a busy object
+//	choose.go      connects package choice, which picks the server of a message or a stream
 //	store.go       bounds the waits for the datastore
 //	span.go        OpenTelemetry spans; query_events.go has libp2p's equivalent
 package overlay
@@ -18,6 +18,7 @@ package overlay
 import (
 	"cmp"
 	"context"
+	"math/rand/v2"
 	"sync"
 	"sync/atomic"
 
@@ -32,6 +33,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay/choice"
 )
 
 // Config holds the settings that the calls and the services share.
@@ -61,7 +63,7 @@ type Node struct {
 	Retrier *Retrier // for the calls of Routing, and of the HTTP service that exposes it
 
 	store          *boundedStore
-	chooser        *chooser
+	chooser        *choice.Chooser
 	streams        streamQueues
 	servers        serverCache
 	multicasts     sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
@@ -93,7 +95,7 @@ func New(cfg Config) *Node {
 	if cfg.Store != nil {
 		n.Store = n.store
 	}
-	n.chooser = newChooser(n.locateForChooser)
+	n.chooser = choice.New(n.Self, chooserNetwork{n}, rand.New(rand.NewPCG(rand.Uint64(), 0)))
 	return n
 }
 

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/overlay/choice"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -37,41 +38,70 @@ func (n *Node) SendToRoot(ctx context.Context, key idspace.ID, app string, paylo
 	return n.Send(ctx, "route to node", &env.SendRequest{Key: key, App: app, Payload: payload})
 }
 
-// SendToObject sends a message to a server of the object req.Key. The core chooses the server,
-// unless the object is busy.
+// SendToObject sends a message to a server of the object req.Key, and to the next one for as long
+// as they decline it.
 func (n *Node) SendToObject(ctx context.Context, req *env.SendRequest) (Delivery, error) {
 	const op = "route to object"
+	if err := checkMessage(op, req); err != nil {
+		return Delivery{}, err
+	}
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	began := time.Now()
+	deadline, _ := ctx.Deadline()
+	target := choice.Target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local}
+	selector := &choice.Selector{Call: n.chooser.Begin(target, choice.Message, deadline)}
 	req.Object = true
-	if req.Raced {
-		return n.Send(ctx, op, req)
+	for {
+		req.Choice = selector.Choose(req.Raced)
+		out, err := n.exchange(ctx, op, req, selector.IsBusy() && !req.Raced)
+		isLate := time.Until(deadline) <= deadlineMargin(deadline.Sub(began))
+		if again := selector.End(resultOf(out, err, isLate)); !again || isLate {
+			return n.deliveryOf(op, req, out, err)
+		}
 	}
-	choice := n.chooser.Choose(target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local})
-	defer choice.Done()
-	if !choice.Sole || req.Zone != "" { // The core caches one server itself, but not for a zone.
-		req.Server = choice.Server
+}
+
+// resultOf returns what the end of a send says about its server, and which server has responded.
+func resultOf(out *env.Outcome, err error, isLate bool) (result choice.Result, by idspace.ID) {
+	switch {
+	case err == nil && out.Error == "":
+		return choice.Answered, out.Replica.Server
+	case err == nil && !isLate: // A late error is that of the handler's expired context.
+		return choice.Erred, out.Replica.Server
+	case out != nil && out.Declined:
+		return choice.Declined, out.Replica.Server
+	case errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed) || (err != nil && !errors.Is(err, ErrMaybeDelivered)):
+		return choice.Abandoned, by
+	case isLate:
+		return choice.TimedOut, by
 	}
-	d, err := n.sendVia(ctx, op, req, choice.Server)
-	if d.Replica.ID != choice.Server.Server && !errors.Is(err, context.Canceled) {
-		choice.Avoid()
-	}
-	return d, err
+	return choice.Unreachable, by
 }
 
 // Send routes a message and returns its reply. op names the call in errors and spans.
 func (n *Node) Send(ctx context.Context, op string, req *env.SendRequest) (Delivery, error) {
-	return n.sendVia(ctx, op, req, env.Replica{})
-}
-
-// sendVia is like Send, but first tries the message stream to server, unless that is zero.
-func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (Delivery, error) {
-	if err := CheckApp(op, pointers.Key{GUID: req.Key, App: req.App}); err != nil {
+	if err := checkMessage(op, req); err != nil {
 		return Delivery{}, err
 	}
-	if len(req.Payload) > wire.MaxPayload {
-		return Delivery{}, &OpError{Op: op, ID: req.Key, Err: payloadError(req.Payload)}
+	ctx, cancel := WithDefaultTimeout(ctx)
+	defer cancel()
+	out, err := n.exchange(ctx, op, req, false)
+	return n.deliveryOf(op, req, out, err)
+}
+
+func checkMessage(op string, req *env.SendRequest) error {
+	if err := CheckApp(op, pointers.Key{GUID: req.Key, App: req.App}); err != nil {
+		return err
 	}
-	req.Signed = n.Signed
-	out, err := n.exchange(ctx, op, req, server)
+	if len(req.Payload) > wire.MaxPayload {
+		return &OpError{Op: op, ID: req.Key, Err: payloadError(req.Payload)}
+	}
+	return nil
+}
+
+// deliveryOf converts the results of exchange.
+func (n *Node) deliveryOf(op string, req *env.SendRequest, out *env.Outcome, err error) (Delivery, error) {
 	if err != nil {
 		return Delivery{}, err
 	}
@@ -86,10 +116,10 @@ func (n *Node) sendVia(ctx context.Context, op string, req *env.SendRequest, ser
 	return d, nil
 }
 
-// exchange is like Do for a message, which it routes unless the stream to server takes it.
-func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, server env.Replica) (*env.Outcome, error) {
-	ctx, cancel := WithDefaultTimeout(ctx)
-	defer cancel()
+// exchange is like Do for a message. If mayStream is set, it first tries the message stream to the
+// chosen server. ctx must have a deadline.
+func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, mayStream bool) (*env.Outcome, error) {
+	req.Signed = n.Signed
 	s := n.StartSpan(ctx, op, req.Key)
 	if s.IsRecording() {
 		req.Span = packSpan(s.SpanContext())
@@ -101,7 +131,7 @@ func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, se
 				return nil, err
 			}
 		}
-		if !server.Server.IsZero() && n.State() < StateLeft {
+		if server := req.Choice.Server; mayStream && !server.Server.IsZero() && n.State() < StateLeft {
 			out, err := n.P2P.MessageStreams.Send(ctx, server, req)
 			if out != nil || err != nil {
 				sent = true

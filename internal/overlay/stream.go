@@ -16,18 +16,26 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay/choice"
 )
 
-// OpenStream opens a direct stream to a nearby server of an object, other than this node. If
-// options is nil, it spreads the streams of a busy object.
+// OpenStream opens a direct stream to a nearby server of an object, other than this node. options
+// may be nil.
 func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup) (network.Stream, Replica, error) {
+	l, kind := Lookup{}, choice.Stream
+	if options != nil {
+		l, kind = *options, choice.FilteredStream
+	}
+	to := streamOpener{node: n, object: key, caller: ctx}
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
 	defer cancel()
+	deadline, _ := ctx.Deadline()
+	to.call = n.chooser.Begin(choice.Target{Object: key, Zone: l.Zone, Local: l.Local}, kind, deadline)
 	var o openResult
 	err := n.streams.do(ctx, key.GUID, func(ctx context.Context) (idspace.ID, error) {
-		o = n.tryOpenStream(ctx, key, options)
+		o = to.try(ctx, l.Excluding(n.Self))
 		return o.busy, o.err
 	})
 	if err != nil && n.State() >= StateLeft {
@@ -36,77 +44,64 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 	return o.stream, o.server, err
 }
 
-// tryOpenStream is like OpenStream, but does not wait if the servers have no room.
-func (n *Node) tryOpenStream(ctx context.Context, key pointers.Key, options *Lookup) openResult {
-	var l Lookup
-	var chosen choice
-	if options != nil {
-		l = *options
-	} else {
-		chosen = n.chooser.Choose(target{Object: key})
-		defer chosen.Done()
-	}
-	o := n.openStream(ctx, key, l, n.streamCandidates(chosen))
-	if o.server.ID != chosen.Server.Server && !o.firstWasBusy && !errors.Is(o.err, context.Canceled) {
-		chosen.Avoid()
-	}
-	if errors.Is(o.err, errNotServed) { // The pointers were stale, so ask the roots.
+// try is like OpenStream, but does not wait if the servers have no room.
+func (o streamOpener) try(ctx context.Context, l Lookup) openResult {
+	result := o.search(ctx, l, o.knownServers())
+	if errors.Is(result.err, errNotServed) { // The pointers were stale, so ask the roots.
 		l.Fresh, l.Prompt = true, true
-		o = n.openStream(ctx, key, l, nil)
+		result = o.search(ctx, l, nil)
 	}
-	return o
+	return result
 }
 
-// streamCandidates returns the servers to try without a lookup: the chosen one, and then the others
-// that are known. It returns nil if the chosen one is unsuitable.
-func (n *Node) streamCandidates(chosen choice) []env.Replica {
-	// Only a server that confirms streams reveals that it no longer has the object.
-	suitable := func(r env.Replica) bool { return r.Server != n.Self && len(r.Routers) == 0 && n.confirmsStreams(r) }
-	if !suitable(chosen.Server) {
+// knownServers returns the servers to try without a lookup. Only a server that confirms streams
+// reveals that it no longer has the object.
+func (o streamOpener) knownServers() []env.Replica {
+	known := o.call.Known(func(r env.Replica) bool { return r.Server == o.node.Self || len(r.Routers) > 0 })
+	if slices.ContainsFunc(known, func(r env.Replica) bool { return !o.node.confirmsStreams(r) }) {
 		return nil
 	}
-	servers := append(make([]env.Replica, 0, len(chosen.Known)), chosen.Server)
-	for _, r := range chosen.Known {
-		if r.Server != chosen.Server.Server && suitable(r) {
-			servers = append(servers, r)
-		}
-	}
-	return servers
+	return known
 }
 
-// openStream tries the given servers first, or those of the first lookup reply if there are none.
-func (n *Node) openStream(ctx context.Context, key pointers.Key, l Lookup, found []env.Replica) (o openResult) {
-	l = l.Excluding(n.Self)
-	to := streamOpener{node: n, object: key}
-	var first chan openResult
-	var awaited []env.Replica // the servers of a first attempt that is still waiting
-	var err error
-	if !l.All && !l.Fresh { // The first servers may suffice.
-		if len(found) == 0 {
-			found, err = n.locateFirst(ctx, key, l)
-		}
-		if err != nil {
+// search tries the given servers first, or those of the first lookup reply if there are none.
+func (o streamOpener) search(ctx context.Context, l Lookup, found []env.Replica) openResult {
+	if l.All || l.Fresh {
+		return o.locateAndOpen(ctx, l, nil)
+	}
+	if len(found) == 0 {
+		var err error
+		if found, err = o.locateFirst(ctx, l); err != nil {
 			return openResult{err: err}
 		}
-		tried := slices.Clone(found)
-		first = to.begin(ctx, found)
-		select {
-		case o = <-first:
-			if o.err == nil {
-				return o
-			}
-			first = nil
-		case <-time.After(hedgeDelay):
-			awaited = tried
+	}
+	first := o.begin(ctx, found)
+	select {
+	case result := <-first:
+		if result.err == nil {
+			return result
 		}
+		return o.locateAndOpen(ctx, l, nil)
+	case <-time.After(hedgeDelay):
+		o.call.Stalled()
+		return o.locateAndOpen(ctx, l, found).or(first)
 	}
-	firstWasBusy := o.firstWasBusy
-	o = to.locateAndOpen(ctx, l, awaited)
-	if first != nil {
-		o = o.or(first)
+}
+
+// locateFirst returns the servers of the first lookup reply. If they are all doing badly, it asks
+// the roots for others.
+func (o streamOpener) locateFirst(ctx context.Context, l Lookup) ([]env.Replica, error) {
+	found, err := o.node.locateFirst(ctx, o.object, l)
+	if err != nil || !o.call.Found(found, false) {
+		return found, err
 	}
-	o.firstWasBusy = firstWasBusy
-	return o
+	ctx, cancel := o.node.WithTimeFraction(ctx, 0.5)
+	defer cancel()
+	if all := o.node.listAtRoots(ctx, o.object, l); len(all) > 0 {
+		found = all
+		o.call.Found(found, true)
+	}
+	return found, nil
 }
 
 // locateAndOpen completes a lookup and tries its servers. They may all have died just now, so if
@@ -117,6 +112,7 @@ func (o streamOpener) locateAndOpen(ctx context.Context, l Lookup, awaited []env
 	if err != nil {
 		return openResult{err: err}
 	}
+	o.call.Found(found, false)
 	result := openResult{err: errNotConfirmed, slow: found}
 	onlyAwaited := len(found) == 1 && slices.ContainsFunc(awaited, func(r env.Replica) bool { return r.Server == found[0].Server })
 	if !onlyAwaited {
@@ -152,9 +148,11 @@ const hedgeDelay = time.Second
 type streamOpener struct {
 	node        *Node
 	object      pointers.Key
-	verifyAlive bool // accept only a server that is known to be alive
-	waitForLast bool // confirmTimeout does not apply to the last server
-	unconfirmed bool // the only server is slow, so do not add a round trip for its confirmation
+	call        *choice.Call
+	caller      context.Context // the context that the application has passed
+	verifyAlive bool            // accept only a server that is known to be alive
+	waitForLast bool            // confirmTimeout does not apply to the last server
+	unconfirmed bool            // the only server is slow, so do not add a round trip for its confirmation
 }
 
 // An openResult is a stream to a server, or an error.
@@ -164,8 +162,6 @@ type openResult struct {
 	err    error
 	slow   []env.Replica // after an error: the servers that did not confirm in time
 	busy   idspace.ID    // after an error: the first server that had no room
-	// firstWasBusy reports that the first server tried had no room for another stream.
-	firstWasBusy bool
 }
 
 // or returns o, the result of the second attempt, if it succeeded; the stream of the first attempt,
@@ -195,23 +191,23 @@ func (o streamOpener) begin(ctx context.Context, found []env.Replica) chan openR
 	return first
 }
 
-// open opens a stream to the first reachable server in found. Clients are tried last, because they
-// can rarely be dialed.
+// open opens a stream to the best server in found that accepts it.
 func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult {
-	slices.SortStableFunc(found, func(a, b env.Replica) int { return cmp.Compare(len(a.Routers), len(b.Routers)) })
 	var failures []error
 	var slow []env.Replica
 	var busy idspace.ID
-	firstWasBusy := false
-	for i, r := range found {
+	for len(found) > 0 {
+		attempt := o.call.Start(found)
+		r := attempt.Server
 		at, err := o.node.ReplicaOf(r)
 		if err == nil {
 			var s network.Stream
-			s, err = o.openTo(ctx, r, at.Peer.ID, o.waitForLast && i == len(found)-1)
+			s, err = o.openTo(ctx, r, at.Peer.ID, o.waitForLast && len(found) == 1)
 			if err == nil {
-				return openResult{stream: s, server: at, firstWasBusy: firstWasBusy}
+				return openResult{stream: &watchedStream{Stream: s, attempt: attempt, caller: o.caller}, server: at}
 			}
 		}
+		attempt.End(refusalOf(ctx, err))
 		failures = append(failures, err)
 		if errors.Is(err, errNotConfirmed) {
 			slow = append(slow, r)
@@ -219,9 +215,28 @@ func (o streamOpener) open(ctx context.Context, found []env.Replica) openResult 
 		if isBusy(err) {
 			busy = cmp.Or(busy, r.Server)
 		}
-		firstWasBusy = isBusy(failures[0])
+		if ctx.Err() != nil {
+			break
+		}
+		found = slices.DeleteFunc(slices.Clone(found), func(other env.Replica) bool { return other.Server == r.Server })
 	}
-	return openResult{err: &OpError{Op: "open stream", ID: o.object.GUID, Err: errors.Join(failures...)}, slow: slow, busy: busy, firstWasBusy: firstWasBusy}
+	return openResult{err: &OpError{Op: "open stream", ID: o.object.GUID, Err: errors.Join(failures...)}, slow: slow, busy: busy}
+}
+
+// refusalOf returns what the failure to open a stream says about the server. One without room has
+// it again as soon as a stream ends.
+func refusalOf(ctx context.Context, err error) choice.Result {
+	switch {
+	case isBusy(err) || ctx.Err() == context.Canceled:
+		return choice.Abandoned
+	case ctx.Err() != nil:
+		return choice.TimedOut
+	case errors.Is(err, errNotServed):
+		return choice.NotServed
+	case errors.Is(err, ErrNoHandler):
+		return choice.Declined
+	}
+	return choice.Unreachable
 }
 
 // isBusy reports whether a stream has failed because of a limit at either end.

@@ -25,10 +25,6 @@ type health struct {
 
 // Report records an outcome. If that ejects the replica, it returns for how long. Failures during
 // an ejection do not extend it, because concurrent calls tend to fail together.
-//
-// The callers, each with its Policy, are service/outcome.go and cmd/tapestry/forward/call.go (a
-// refused connection), transfer/scheduler.go (a failed chunk) and internal/overlay/spread.go (a
-// busy object's call).
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 	switch o {
 	case Success:
@@ -43,6 +39,15 @@ func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 		s.banned = true
 	}
 	return 0
+}
+
+// BackOff is Report for a Failure, and passes the reason for an ejection to Avoided.
+func (p *Picker[R]) BackOff(r R, now time.Time, why Reason) time.Duration {
+	ejection := p.Report(r.state(), now, Failure)
+	if ejection > 0 {
+		p.notify(r, why)
+	}
+	return ejection
 }
 
 // Healthy reports whether the replica is up, and neither ejected nor banned.

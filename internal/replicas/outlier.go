@@ -61,7 +61,7 @@ func (s *results) outlier(now time.Time) bool { return now.Before(s.returns) }
 func (s *State) Failing() bool { return s.streak >= maxStreak }
 
 func (p *Picker[R]) outdated(s *State) bool {
-	return p.observed-s.lastCounted > staleCalls*len(p.Replicas)
+	return p.observed-s.lastCounted > staleCalls*max(len(p.Replicas), 1)
 }
 
 func (p *Picker[R]) count(s *State, failures float64) {
@@ -94,14 +94,15 @@ func (p *Picker[R]) Failed(r R, now time.Time, took time.Duration) time.Duration
 	s := r.state()
 	p.observed++
 	s.lastFailure = moment{now, p.observed}
-	s.trialEnds = time.Time{}
 	s.streak++
 	if s.streak <= outageStreak {
 		p.count(s, 1)
 	}
-	if s.outlier(now) { // Concurrent calls tend to fail together.
+	// Concurrent calls tend to fail together, and one that the ejection found in flight is no trial.
+	if s.outlier(now) || (s.absence > 0 && now.Add(-took).Before(s.ejected.time)) {
 		return 0
 	}
+	s.trialEnds = time.Time{}
 	usual, ok := p.usualRate(r, now)
 	if !ok {
 		if s.Failing() {
@@ -120,10 +121,11 @@ func (p *Picker[R]) Failed(r R, now time.Time, took time.Duration) time.Duration
 	if !exceeds || !slices.ContainsFunc(p.Replicas, works) {
 		return 0
 	}
-	s.absence = p.nextAbsence(s, now)
+	s.absence = max(p.nextAbsence(s, now), min(took, p.MaxEjection)) // A slow failure is a costly trial.
 	s.ejected = s.lastFailure
 	s.returns = now.Add(s.absence)
 	s.trial = min(2*took+p.MinEjection, maxAbsence)
+	p.notify(r, Failing)
 	return s.absence
 }
 

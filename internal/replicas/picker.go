@@ -1,5 +1,6 @@
 // Package replicas decides which replica of an object or a service gets the next call. It ranks
-// replicas by zone and round-trip time (RTT), spreads calls by load, and ejects those that fail.
+// replicas by zone and round-trip time (RTT), spreads calls by load, passes over those at which
+// calls pile up (backlog.go), and ejects those that fail (outlier.go) or refuse (eject.go).
 //
 // It is a pure state machine: the caller provides the time, randomness and locking.
 package replicas
@@ -30,6 +31,26 @@ type Policy struct {
 	MinEjection, MaxEjection time.Duration
 }
 
+// Default is the policy for messages, streams, services and their backends.
+var Default = Policy{
+	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
+	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
+}
+
+// LastResort is the State.Match of a replica that may be dead or out of reach.
+const LastResort = -1
+
+// A Reason says why a replica gets no new calls for now.
+type Reason string
+
+// The values of Reason.
+const (
+	Failing     Reason = "failing"    // its calls time out or fail
+	Backlogged  Reason = "backlogged" // calls pile up there
+	Declining   Reason = "declining"  // it has refused a call
+	Unreachable Reason = "unreachable"
+)
+
 // NearLimit returns the highest RTT that counts as equal to best.
 func (p *Policy) NearLimit(best time.Duration) time.Duration {
 	return time.Duration(p.NearFactor*float64(best)) + p.NearSlack
@@ -49,6 +70,7 @@ type State struct {
 	lastPick uint64 // Picker.picks at the latest call
 	health
 	results
+	backlog
 }
 
 // Active reports whether the replica was among those that get new calls at the last Rank.
@@ -72,9 +94,17 @@ type Replica interface {
 type Picker[R Replica] struct {
 	Policy
 	Replicas []R // best first
+	// Avoided, if set, is called when a replica stops getting calls for another reason than its rank.
+	Avoided func(R, Reason)
 
 	picks    uint64
 	observed int // calls of Succeeded and Failed
+}
+
+func (p *Picker[R]) notify(r R, why Reason) {
+	if p.Avoided != nil {
+		p.Avoided(r, why)
+	}
 }
 
 // Rank sorts the replicas by zone, latency and tieBreak, and marks the active ones.
@@ -83,7 +113,7 @@ func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
 		s, t := a.state(), b.state()
 		return cmp.Or(cmp.Compare(t.Match, s.Match), cmp.Compare(s.Latency, t.Latency), tieBreak(a, b))
 	})
-	active := p.candidates(nil, now, func(R) bool { return true })
+	active := p.candidates(make([]R, 0, 32), now, func(R) bool { return true })
 	for _, r := range p.Replicas {
 		r.state().active = slices.Contains(active, r)
 	}
@@ -126,6 +156,7 @@ func (p *Picker[R]) start(s *State, now time.Time) {
 	p.picks++
 	s.lastPick = p.picks
 	s.inFlight++
+	s.piledUp = false
 	p.startTrial(s, now)
 }
 
@@ -133,7 +164,7 @@ func lessLoaded[R Replica](all []R, rng *rand.Rand) R {
 	i := rng.IntN(len(all))
 	if len(all) > 1 {
 		other := all[(i+1+rng.IntN(len(all)-1))%len(all)]
-		if other.state().inFlight < all[i].state().inFlight {
+		if s, t := all[i].state(), other.state(); t.inFlight < s.inFlight && !t.errsMore(&s.backlog) {
 			return other
 		}
 	}
@@ -142,7 +173,8 @@ func lessLoaded[R Replica](all []R, rng *rand.Rand) R {
 
 // choices fills the empty slice buf with the replicas among which Pick chooses.
 func (p *Picker[R]) choices(buf []R, now time.Time, eligible func(R) bool) []R {
-	trusted := func(r R) bool { return !r.state().outlier(now) && !r.state().onTrial(now) && eligible(r) }
+	works := func(r R) bool { return !r.state().outlier(now) && !r.state().onTrial(now) && eligible(r) }
+	trusted := func(r R) bool { return works(r) && !p.pilesUp(r, now, works) }
 	switch {
 	case p.Affinity:
 		for _, r := range p.Replicas {
@@ -214,9 +246,17 @@ func ZoneMatch(want, zone string) (match int, within bool) {
 	if want == "" {
 		return 0, true
 	}
-	a, b := strings.Split(want, "/"), strings.Split(zone, "/")
-	for match < min(len(a), len(b)) && a[match] == b[match] {
+	for {
+		var a, b string
+		var wantsMore, hasMore bool
+		a, want, wantsMore = strings.Cut(want, "/")
+		b, zone, hasMore = strings.Cut(zone, "/")
+		if a != b {
+			return match, false
+		}
 		match++
+		if !wantsMore || !hasMore {
+			return match, !wantsMore
+		}
 	}
-	return match, match == len(a)
 }

@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -5715,9 +5716,11 @@ func (x *AppMessage) GetWaitMs() uint32 {
 }
 
 type AppReply struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Payload       []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
-	Error         string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Payload []byte                 `protobuf:"bytes,1,opt,name=payload,proto3" json:"payload,omitempty"`
+	Error   string                 `protobuf:"bytes,2,opt,name=error,proto3" json:"error,omitempty"`
+	// The handler has done nothing, so the sender may ask another server. error is set too.
+	Declined      bool `protobuf:"varint,3,opt,name=declined,proto3" json:"declined,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5764,6 +5767,13 @@ func (x *AppReply) GetError() string {
 		return x.Error
 	}
 	return ""
+}
+
+func (x *AppReply) GetDeclined() bool {
+	if x != nil {
+		return x.Declined
+	}
+	return false
 }
 
 // StreamHello opens a direct stream for a body (docs/protocol/extensions.md §8).
@@ -8002,10 +8012,11 @@ const file_wire_proto_rawDesc = "" +
 	"\x02id\x18\n" +
 	" \x01(\x06R\x02id\x12\x16\n" +
 	"\x06prefix\x18\v \x01(\fR\x06prefix\x12\x17\n" +
-	"\await_ms\x18\f \x01(\rR\x06waitMs\":\n" +
+	"\await_ms\x18\f \x01(\rR\x06waitMs\"V\n" +
 	"\bAppReply\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x14\n" +
-	"\x05error\x18\x02 \x01(\tR\x05error\"\x89\x01\n" +
+	"\x05error\x18\x02 \x01(\tR\x05error\x12\x1a\n" +
+	"\bdeclined\x18\x03 \x01(\bR\bdeclined\"\x89\x01\n" +
 	"\vStreamHello\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12<\n" +

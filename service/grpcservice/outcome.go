@@ -21,6 +21,8 @@ type attemptKey struct{}
 type attempt struct {
 	replica  atomic.Pointer[service.Addr] // nil until the request is sent
 	answered atomic.Bool
+	unary    atomic.Bool // a stream may be silent for good reasons
+	endWait  atomic.Pointer[func(responded bool)]
 }
 
 func (reporter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
@@ -33,13 +35,22 @@ func (r reporter) HandleRPC(ctx context.Context, event stats.RPCStats) {
 		return
 	}
 	switch event := event.(type) {
+	case *stats.Begin:
+		a.unary.Store(!event.IsClientStream && !event.IsServerStream)
 	case *stats.OutHeader:
 		if addr, ok := event.RemoteAddr.(service.Addr); ok {
 			a.replica.Store(&addr)
+			if a.unary.Load() {
+				deadline, _ := ctx.Deadline()
+				a.endWait.Store(new(r.picker.Await(addr.Peer, deadline)))
+			}
 		}
 	case *stats.InPayload:
 		a.answered.Store(true)
 	case *stats.End:
+		if end := a.endWait.Load(); end != nil {
+			(*end)(a.answered.Load())
+		}
 		addr := a.replica.Load()
 		if addr != nil && (a.answered.Load() || status.Code(event.Error) != codes.Canceled) {
 			r.picker.Report(addr.Peer, event.BeginTime, a.fault(event.Error))

@@ -12,7 +12,6 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
-	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -93,7 +92,7 @@ func (f *Forwarder) attach(b *backend) {
 	if e == nil {
 		ctx, cancel := context.WithCancel(f.running.Context())
 		e = &exposure{f: f, name: b.name, changed: job.NewSignal(), cancel: cancel, done: make(chan struct{})}
-		e.backends.Policy = balancing.DefaultPolicy
+		e.backends.Policy = replicas.Default
 		e.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
 		f.exposed[b.name] = e
 		f.metrics.published.WithLabelValues(b.name).Set(0)

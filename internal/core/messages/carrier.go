@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	lru "github.com/hashicorp/golang-lru/v2/simplelru"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -55,17 +54,17 @@ type Carrier struct {
 	cfg Config
 	Deps
 
-	sends       map[env.Call]*send
-	calls       map[env.Call]*send // the send to which each attempt belongs, by call number
-	polls       map[env.Call]*send // likewise for each poll
-	inbound     map[uint64]inbound // messages being handled by the application, by ticket
-	perPeer     map[peerApp]int    // number of inbound messages per neighbor and application; no zeros
-	perApp      map[string]int     // number of sends per application; no zero entries
-	lanes       map[peerApp]*lane
-	ticket      uint64 // the last number (ticket) assigned to an inbound message
-	started     mono.Time
-	seen        seenSet
-	serverCache *lru.LRU[pointers.Key, cachedServer]
+	sends     map[env.Call]*send
+	calls     map[env.Call]*send // the send to which each attempt belongs, by call number
+	polls     map[env.Call]*send // likewise for each poll
+	inbound   map[uint64]inbound // messages being handled by the application, by ticket
+	perPeer   map[peerApp]int    // number of inbound messages per neighbor and application; no zeros
+	perApp    map[string]int     // number of sends per application; no zero entries
+	lanes     map[peerApp]*lane
+	ticket    uint64 // the last number (ticket) assigned to an inbound message
+	started   mono.Time
+	seen      seenSet
+	measuring map[idspace.ID][]env.Call // the MeasureRequests that wait for a probe, by server
 }
 
 var _ routing.Leader = (*Carrier)(nil)
@@ -93,8 +92,9 @@ type send struct {
 	lasting       bool         // see env.Outcome
 	poll          poller
 
-	located    mono.Time     // when the last lookup returned servers
-	fromCache  bool          // the current server came from the server cache
+	fromCache  bool          // the current server is Choice.Server, which no lookup has just confirmed
+	atRoots    bool          // the roots have been asked for further servers
+	declined   bool          // the handler has declined the last attempt
 	retryAfter time.Duration // retry delay suggested by the last busy node
 	peerBusy   bool          // another node has refused an attempt as busy
 
@@ -133,7 +133,7 @@ type attempt struct {
 // members through which it is reached (r.Routers) have changed, it counts as untried, because it
 // may now be reachable.
 func (s *send) hasTried(r env.Replica) bool {
-	return slices.ContainsFunc(s.tried, func(t env.Replica) bool { return t.Server == r.Server && bytes.Equal(t.Routers, r.Routers) })
+	return slices.Contains(s.Choice.Declined, r.Server) || slices.ContainsFunc(s.tried, func(t env.Replica) bool { return t.Server == r.Server && bytes.Equal(t.Routers, r.Routers) })
 }
 
 // mayBeDelivered reports whether the message may have reached a handler. This is so if an attempt
@@ -163,23 +163,19 @@ const (
 
 // New returns a Carrier; cfg must be valid.
 func New(cfg Config, deps Deps) *Carrier {
-	serverCache, err := lru.NewLRU[pointers.Key, cachedServer](maxCachedServers, nil)
-	if err != nil {
-		panic(err) // cannot happen: the size is positive
-	}
 	cfg = cfg.withDefaults()
 	return &Carrier{
-		serverCache: serverCache,
-		cfg:         cfg,
-		Deps:        deps,
-		sends:       make(map[env.Call]*send),
-		calls:       make(map[env.Call]*send),
-		polls:       make(map[env.Call]*send),
-		inbound:     make(map[uint64]inbound),
-		perPeer:     make(map[peerApp]int),
-		perApp:      make(map[string]int),
-		lanes:       make(map[peerApp]*lane),
-		seen:        seenSet{size: maxSeen / 2},
+		cfg:       cfg,
+		Deps:      deps,
+		sends:     make(map[env.Call]*send),
+		calls:     make(map[env.Call]*send),
+		polls:     make(map[env.Call]*send),
+		inbound:   make(map[uint64]inbound),
+		perPeer:   make(map[peerApp]int),
+		perApp:    make(map[string]int),
+		lanes:     make(map[peerApp]*lane),
+		measuring: make(map[idspace.ID][]env.Call),
+		seen:      seenSet{size: maxSeen / 2},
 	}
 }
 

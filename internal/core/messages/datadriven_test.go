@@ -21,10 +21,11 @@ import (
 // each command prints the Carrier's actions. Commands:
 //
 //	send CALL KEY [object] [exact] [signed] [repeat] [raced] [payload=hi] [size=N] [deadline=5s]
+//	     [server=NODE [silence=1s]] [declined=NODE+NODE]
 //	cancel CALL
 //	located CALL [status=absent] [via=NODE+NODE] [doors=NODE+NODE] [SERVER=10ms …]
 //	                             deliver a lookup result
-//	reply KEY by=NODE [payload=yes] [error=…] [refused=stale [again=1s] [resent]] [garbage]
+//	reply KEY by=NODE [payload=yes] [error=…] [refused=stale [again=1s] [resent]] [declined] [garbage]
 //	                             reply to the last request for KEY
 //	lost KEY why=no-route        the last request for KEY could not be sent
 //	arrive LABEL KEY [guid=OBJECT] [exact [follow]] [via=NODE+NODE] [race=N [here]]
@@ -40,7 +41,7 @@ import (
 //	hop KEY=NODE … | all=NODE    set next hops
 //	stop | pass                  set the result of Config.Forward
 //	live 10s                     set how long a node counts as likely alive after contact;
-//	                             initially 0, which disables the server cache
+//	                             initially 0, so that no chosen server is tried
 //	distrust                     restart without Config.Trusting
 //	verdict NODE [dead]          deliver a probe result
 //	full | room                  set whether the router's window is full
@@ -189,8 +190,9 @@ func (s *harness) send(d *datadriven.TestData) {
 	}
 	m.Deadline, m.Zone = s.Deadline(d), envtest.Arg(d, "zone", "")
 	if server := envtest.Arg(d, "server", ""); server != "" {
-		m.Server.Server = s.Env.ID(server)
+		m.Choice.Server.Server = s.Env.ID(server)
 	}
+	m.Choice.Silence, m.Choice.Declined = s.Duration(envtest.Arg(d, "silence", "0s")), s.IDs(envtest.Arg(d, "declined", ""))
 	s.c.OnSend(s.Env, m)
 }
 
@@ -268,7 +270,7 @@ func (s *harness) reply(d *datadriven.TestData) {
 	if d.HasArg("again") {
 		m.RetryAfterMs = uint32(s.Duration(envtest.Arg(d, "again", "")).Milliseconds())
 	}
-	m.Body = wire.Pack(&wire.AppReply{Payload: []byte(envtest.Arg(d, "payload", "yes")), Error: envtest.Arg(d, "error", "")})
+	m.Body = wire.Pack(&wire.AppReply{Payload: []byte(envtest.Arg(d, "payload", "yes")), Error: envtest.Arg(d, "error", ""), Declined: d.HasArg("declined")})
 	if d.HasArg("garbage") {
 		m.Body = []byte{0xff}
 	}

@@ -124,6 +124,7 @@ func verifyTimer(call env.Call) env.TimerKey {
 // OnVerdict handles v, the result of a liveness probe, and continues the sends whose
 // destination was being probed.
 func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
+	c.endMeasurements(e, v)
 	for _, call := range slices.Sorted(maps.Keys(c.sends)) {
 		s := c.sends[call]
 		switch {
@@ -163,5 +164,5 @@ func (c *Carrier) acceptRefusal(e env.Env, s *send) {
 		c.giveUp(e, s, env.MaybeDelivered)
 		return
 	}
-	c.onRefused(e, s, s.last)
+	c.onRefused(e, s, s.last, false)
 }

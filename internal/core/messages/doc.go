@@ -10,6 +10,8 @@
 // server detects and ignores duplicates (dedup.go). If a hop appears to drop the message, the
 // sender contacts the server directly (direct.go).
 //
+// The caller chooses among the servers (env.Choice), and the Carrier remembers nothing about them.
+//
 // The caller can allow duplicate delivery in two ways. A raced message to an object skips the
 // lookup, and is sent toward all roots in parallel (race.go). A repeated message to a key is resent
 // until a reply arrives (repeat.go).

@@ -20,7 +20,7 @@ func (c *Carrier) OnHandlerReply(e env.Env, m *env.HandlerReply) {
 		c.Router.Answer(e, r, nil, m.Refused)
 		return
 	}
-	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error)}
+	reply := &wire.AppReply{Payload: m.Payload, Error: errorText(m.Error), Declined: m.Declined}
 	if len(reply.Payload) > wire.MaxPayload {
 		// Reply with an error, because a refusal would imply that the message was not delivered.
 		reply.Error = fmt.Sprintf("reply of %d bytes, at most %d allowed", len(reply.Payload), wire.MaxPayload)

@@ -57,7 +57,7 @@ func (c *Carrier) OnReply(e env.Env, r *wire.Routed) {
 	case indeterminate:
 		c.giveUp(e, s, env.MaybeDelivered)
 	default:
-		c.onRefused(e, s, r.Refusal)
+		c.onRefused(e, s, r.Refusal, isFromServer(s, r))
 	}
 }
 
@@ -83,7 +83,6 @@ func (s *send) failOneCopy(failed *wire.Routed) bool {
 // the attempt may have been delivered anyway. The send then counts as possibly delivered, even if
 // all its other attempts are refused.
 func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
-	c.uncacheServer(s)
 	delete(c.calls, call)
 	s.earlier = slices.DeleteFunc(s.earlier, func(a attempt) bool { return a.call == call })
 	if s.call == call {
@@ -92,8 +91,13 @@ func (c *Carrier) dropAttempt(s *send, call env.Call, indeterminate bool) {
 	s.indeterminate = s.indeterminate || indeterminate
 }
 
-// complete ends a send with the application's reply r.
+// complete ends a send with the application's reply r, unless that declines the message.
 func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
+	m, err := wire.Unpack(r.Body, new(wire.AppReply))
+	if err == nil && m.Declined && s.mayDecline(r) {
+		c.onDeclined(e, s, r)
+		return
+	}
 	o := &env.Outcome{
 		Call: s.Call, Status: env.OK, Replica: s.to,
 		Path: wire.IDs(r.Trail), RTT: e.Now().Sub(s.attemptOf(env.Call(r.Call)).routed), Ways: s.traces,
@@ -104,7 +108,6 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 	if n := len(o.Path); n > 0 {
 		o.Replica.Server = o.Path[n-1]
 	}
-	m, err := wire.Unpack(r.Body, new(wire.AppReply))
 	if err != nil {
 		// The message was delivered, but the reply is malformed.
 		e.Emit(&env.Dropped{Why: "message: bad reply", Peer: o.Replica.Server})
@@ -116,7 +119,6 @@ func (c *Carrier) complete(e env.Env, s *send, r *wire.Routed) {
 		s.lane.onHandled(e.Now())
 	}
 	c.remove(e, s)
-	c.cacheServer(e, s)
 	e.Deliver(o)
 }
 
@@ -137,8 +139,11 @@ func isFromServer(s *send, r *wire.Routed) bool {
 
 // onRefused handles an attempt that was certainly not delivered: it tries the next server or ends
 // the send.
-func (c *Carrier) onRefused(e env.Env, s *send, why wire.Refusal) {
+func (c *Carrier) onRefused(e env.Env, s *send, why wire.Refusal, byServer bool) {
 	s.last = why
+	if s.Choice.Selector != nil {
+		s.Choice.Selector.Refused(why, byServer)
+	}
 	if why == wire.Refusal_REFUSAL_TOO_LARGE || why == wire.Refusal_REFUSAL_LIMIT || !s.Object {
 		c.end(e, s, statusOf(why))
 		return
@@ -185,6 +190,6 @@ func (c *Carrier) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	if indeterminate {
 		c.giveUp(e, s, env.MaybeDelivered) // an earlier, unacknowledged copy may have arrived
 	} else {
-		c.onRefused(e, s, why)
+		c.onRefused(e, s, why, false)
 	}
 }

@@ -43,24 +43,30 @@ func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
 	c.sends[s.Call] = s
 	c.perApp[s.App]++
 	e.SetTimer(sendTimer(s.Call), max(s.Deadline.Sub(e.Now()), 0))
+	if s.Object {
+		c.findServer(e, s)
+		return
+	}
+	s.to.Routers = s.Routers
+	c.try(e, s, s.Key)
+	c.scheduleRepeat(e, s)
+}
+
+// findServer starts a message to an object.
+func (c *Carrier) findServer(e env.Env, s *send) {
+	self := env.Replica{Server: c.cfg.Self, Measured: true}
+	isNearest := s.Zone == "" && !s.hasTried(self) && c.Served.Has(pointers.Key{GUID: s.Key, App: s.App})
+	isChosen := !s.Choice.Server.Server.IsZero() && c.Links.LikelySince(e.Now().Add(-s.Choice.Silence), e.Now())
 	switch {
-	case !s.Object:
-		s.to.Routers = s.Routers
-		c.try(e, s, s.Key)
-		c.scheduleRepeat(e, s)
-	case !s.Server.Server.IsZero():
+	case isChosen && (!isNearest || s.Choice.OverSelf):
 		s.fromCache = true
-		c.tryServer(e, s, s.Server)
-	case s.Zone != "": // neither this node nor the cached server need be in the zone
-		c.locate(e, s)
-	case c.Served.Has(pointers.Key{GUID: s.Key, App: s.App}): // this node is the nearest server
-		c.tryServer(e, s, env.Replica{Server: c.cfg.Self, Measured: true})
-	case s.Raced:
+		c.tryServer(e, s, s.Choice.Server)
+	case isNearest:
+		c.onServersFound(e, s, []env.Replica{self})
+	case s.Raced && !s.Choice.SkipRace:
 		c.race(e, s)
 	default:
-		if !c.tryCachedServer(e, s) {
-			c.locate(e, s)
-		}
+		c.locate(e, s)
 	}
 }
 
@@ -69,16 +75,21 @@ func sendTimer(call env.Call) env.TimerKey {
 }
 
 // locate starts a lookup of the object's servers. The first lookup for a message returns as soon as
-// any node replies with servers. Further lookups run only if all those servers have refused the
-// message, and ask for every server that the roots know.
+// any node replies with servers. Further lookups run only if none of those is of use, and wait for
+// more replies.
 func (c *Carrier) locate(e env.Env, s *send) {
 	s.rounds++
+	s.atRoots = s.atRoots || len(s.Choice.Declined) > 0
 	m := &env.LocateRequest{
 		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local,
 		Limit: lookupReplicas, First: s.Zone == "", ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
 	}
-	if s.rounds > 1 {
-		m.Limit, m.First, m.ForMessage, m.All = wire.MaxFound, false, false, true
+	if s.rounds > 1 || s.atRoots {
+		m.Limit, m.First, m.All = wire.MaxFound, false, true
+		m.AtRoots, m.ForMessage = s.atRoots, s.atRoots
+	}
+	if s.atRoots { // The roots may be out of reach, and the message needs time too.
+		m.Deadline = e.Now().Add(min(s.Deadline.Sub(e.Now()), defaultTimeout) / 2)
 	}
 	e.Post(m)
 }
@@ -91,23 +102,31 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	}
 	s.traces = append(s.traces, m.Ways...)
 	s.unresponsive = m.Silent
-	if m.Status != env.OK {
+	switch {
+	case m.Status == env.OK:
+		s.direct = s.direct || m.Iterative
+		c.onServersFound(e, s, m.Replicas)
+	case len(s.replicas) > 0: // The search for better ones has failed.
+		c.tryNextServer(e, s)
+	default:
 		if len(s.tried) == 0 {
 			s.reason, s.lasting = m.Error, m.Lasting
 		}
 		c.endWithoutServer(e, s, m.Status)
-		return
 	}
-	s.located, s.direct = e.Now(), s.direct || m.Iterative
-	for _, r := range m.Replicas {
-		if !s.hasTried(r) {
-			s.replicas = append(s.replicas, r)
-		}
-	}
+}
+
+// onServersFound sends the message to one of the given servers, or looks for others.
+func (c *Carrier) onServersFound(e env.Env, s *send, found []env.Replica) {
+	wantsMore := s.Choice.Selector != nil && s.Choice.Selector.Found(c.withLinkRTTs(found), s.atRoots)
+	s.replicas = slices.DeleteFunc(slices.Clone(found), s.hasTried)
 	switch {
+	case wantsMore && !s.atRoots:
+		s.atRoots = true
+		c.locate(e, s)
 	case len(s.replicas) > 0:
 		c.tryNextServer(e, s)
-	case s.rounds == 1: // the first reply listed only servers that were already tried
+	case s.rounds == 1 && !s.atRoots: // the first reply listed only servers that were already tried
 		c.locate(e, s)
 	default:
 		c.endWithoutServer(e, s, env.Unknown)
@@ -118,7 +137,9 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 // message, that refusal is reported, because it is more informative than the lookup's status.
 func (c *Carrier) endWithoutServer(e env.Env, s *send, found env.Status) {
 	status := found
-	if len(s.tried) > 0 {
+	if len(s.Choice.Declined) > 0 {
+		status, s.peerBusy, s.reason = env.Busy, true, reasonDeclined
+	} else if len(s.tried) > 0 {
 		status = statusOf(s.last)
 	}
 	if found == env.Absent {
@@ -137,20 +158,31 @@ func statusOf(r wire.Refusal) env.Status {
 	return env.StatusOf(r)
 }
 
-// tryNextServer sends the message to the best untried server, or starts another lookup. It prefers
-// servers for which the message need not wait.
+// tryNextServer sends the message to the best untried server, or starts another lookup.
 func (c *Carrier) tryNextServer(e env.Env, s *send) {
 	switch {
 	case len(s.replicas) > 0:
-		i := max(0, slices.IndexFunc(s.replicas, func(r env.Replica) bool { return !c.laneIsFull(r.Server, s.App) }))
-		r := s.replicas[i]
-		s.replicas = slices.Delete(s.replicas, i, i+1)
+		r := c.selectServer(s)
+		s.replicas = slices.DeleteFunc(s.replicas, func(other env.Replica) bool { return other.Server == r.Server })
 		c.tryServer(e, s, r)
 	case s.rounds < maxRounds:
 		c.locate(e, s)
 	default:
 		c.endWithoutServer(e, s, env.Unknown)
 	}
+}
+
+// selectServer chooses among the untried servers. It prefers those for which the message need not
+// wait.
+func (c *Carrier) selectServer(s *send) env.Replica {
+	among := slices.DeleteFunc(slices.Clone(s.replicas), func(r env.Replica) bool { return c.laneIsFull(r.Server, s.App) })
+	if len(among) == 0 {
+		among = s.replicas
+	}
+	if s.Choice.Selector == nil {
+		return among[0]
+	}
+	return among[s.Choice.Selector.Select(among)]
 }
 
 func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
@@ -289,7 +321,7 @@ func (c *Carrier) deliver(e env.Env, s *send, status env.Status) {
 	o := &env.Outcome{Call: s.Call, Status: status, Replica: s.to, Ways: s.traces, Error: s.reason}
 	switch status {
 	case env.Busy:
-		o.PeerBusy = s.peerBusy
+		o.PeerBusy, o.Declined = s.peerBusy, s.declined
 		o.RetryAfter = cmp.Or(s.retryAfter, c.Router.RetryAfter(e))
 	case env.Absent, env.Unknown:
 		o.Silent, o.Lasting = s.unresponsive, s.lasting

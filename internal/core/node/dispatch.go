@@ -138,6 +138,8 @@ func (n *Node) fromApplication(e env.Env, l env.Local) bool {
 		n.locate.OnLocate(e, l)
 	case *env.SendRequest:
 		n.messages.OnSend(e, l)
+	case *env.MeasureRequest:
+		n.messages.OnMeasure(e, l)
 	case *env.MulticastRequest:
 		n.multicast.OnRequest(e, l)
 	default:

@@ -93,6 +93,8 @@ func (f frame) reply() (Reply, error) {
 	switch f.typ {
 	case typeRefusal:
 		return Reply{}, ErrNotDelivered
+	case typeDeclined:
+		return Reply{Declined: true}, nil
 	case typeError:
 		return Reply{Error: strings.ToValidUTF8(string(f.body), "?")}, nil
 	}
@@ -187,7 +189,7 @@ func (c *Client) receive(r *bufio.Reader) error {
 		c.refused = c.heard
 	}
 	switch f.typ {
-	case typeReply, typeError, typeRefusal:
+	case typeReply, typeError, typeRefusal, typeDeclined:
 		if call := c.pending[f.id]; call != nil {
 			delete(c.pending, f.id)
 			call.answer <- f

@@ -44,8 +44,9 @@ type Message struct {
 
 // A Reply is the result of a message's handler.
 type Reply struct {
-	Payload []byte
-	Error   string
+	Payload  []byte
+	Error    string
+	Declined bool // the handler has done nothing; a server must set Error too
 }
 
 type frameType byte
@@ -58,6 +59,7 @@ const (
 	typePing
 	typePong
 	typeDrain
+	typeDeclined
 )
 
 const (

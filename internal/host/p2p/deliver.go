@@ -2,6 +2,7 @@ package p2p
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -35,6 +36,9 @@ type Inbound struct {
 	Span          []byte // the sender's tracing span (see wire.AppMessage)
 	Payload       []byte
 }
+
+// ErrDeclined is the error of a handler that has done nothing, so that another may get the message.
+var ErrDeclined = errors.New("declined")
 
 // Handler holds an application's callbacks for messages and streams. Any field may be nil.
 type Handler struct {
@@ -205,6 +209,7 @@ func (a *Apps) handle(u *env.Upcall, handle handleFunc) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
 	err := handle(u, reply)
 	reply.Payload, reply.Error = handlerResult(reply.Payload, err)
+	reply.Declined = errors.Is(err, ErrDeclined)
 	<-a.messages
 	a.post(reply)
 }
@@ -223,7 +228,7 @@ func handlerResult(payload []byte, err error) ([]byte, string) {
 // errorText returns the text of err for a peer. Truncation may split a UTF-8 sequence. Protobuf
 // rejects invalid strings, so the peer would get no reply at all.
 func errorText(err error) string {
-	text := err.Error()
+	text := cmp.Or(err.Error(), "error without a text") // An empty one would mean success.
 	return strings.ToValidUTF8(text[:min(len(text), wire.MaxError)], "")
 }
 
@@ -285,6 +290,9 @@ func (a *Apps) DeliverNested(ctx context.Context, m Inbound) error {
 	}
 	defer a.running.End(a.running.Begin())
 	_, err := a.callHandler(ctx, h, m)
+	if errors.Is(err, ErrDeclined) { // The outer message has had its effect.
+		return errors.New(err.Error())
+	}
 	return err
 }
 

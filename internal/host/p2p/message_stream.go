@@ -30,6 +30,8 @@ const (
 	maxMessageStreamsPerPeer = 2
 	// The delays before a stream is reopened, if the server has responded on the last one or not.
 	reopenDelay, reopenFailedDelay = time.Second, 30 * time.Second
+	// declineRetryDelay is the delay that a caller is advised to wait after a declined message.
+	declineRetryDelay = time.Second
 )
 
 const faultMessageStream = "malformed frame on a message stream"
@@ -102,6 +104,10 @@ func (m *MessageStreams) Send(ctx context.Context, to env.Replica, req *env.Send
 		return &env.Outcome{Status: env.MaybeDelivered, Replica: to}, nil
 	case err != nil:
 		return nil, err
+	case reply.Declined:
+		return &env.Outcome{
+			Status: env.Busy, Replica: to, Declined: true, PeerBusy: true, Error: "the message was declined", RetryAfter: job.Jitter(declineRetryDelay),
+		}, nil
 	}
 	out := &env.Outcome{
 		Status: env.OK, Replica: to, Path: []idspace.ID{m.self, to.Server}, RTT: time.Since(start), Reply: reply.Payload, Error: reply.Error,
@@ -240,6 +246,7 @@ func (r streamReceiver) Start(lease context.Context, m msgstream.Message, reply 
 		if ctx.Err() == nil { // As on the routed path, a late reply is dropped.
 			result = new(msgstream.Reply)
 			result.Payload, result.Error = handlerResult(payload, err)
+			result.Declined = errors.Is(err, ErrDeclined)
 		}
 		reply(result)
 	})

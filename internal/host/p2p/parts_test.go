@@ -206,7 +206,7 @@ func TestSubscribersFilterAndDrop(t *testing.T) {
 	s := newSubscribers()
 	events, _ := s.Subscribe(1, func(ev env.Event) bool { return ev.(*env.Dropped).Why != "a" })
 	for _, why := range []string{"a", "b", "c"} {
-		s.send(&env.Dropped{Why: why})
+		s.Send(&env.Dropped{Why: why})
 	}
 	s.close()
 	if first := (<-events).(*env.Dropped).Why; first != "b" || <-events != nil || s.lost.Load() != 1 {

@@ -57,7 +57,8 @@ func (t *Subscribers) close() {
 	}
 }
 
-func (t *Subscribers) send(ev env.Event) {
+// Send passes an event to the subscribers. It does not block.
+func (t *Subscribers) Send(ev env.Event) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	for c, want := range t.wanted {
@@ -77,5 +78,5 @@ func (l *loop) observe(ev env.Event) {
 	if l.cfg.Observe != nil {
 		l.cfg.Observe(ev)
 	}
-	l.Subscribers.send(ev)
+	l.Subscribers.Send(ev)
 }

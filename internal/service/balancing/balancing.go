@@ -9,18 +9,10 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
-
-	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // BackendTimeout bounds a replica's wait for its backends. It allows for several DNS timeouts.
 const BackendTimeout = 30 * time.Second
-
-// DefaultPolicy is the policy for backends, and that of a dialer without options.
-var DefaultPolicy = replicas.Policy{
-	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
-	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
-}
 
 // A ConnState is the state of a client's connection to a replica.
 type ConnState uint8
@@ -45,6 +37,9 @@ type Picker interface {
 	Dial(ctx context.Context, replica peer.ID) (net.Conn, error)
 	// Pick starts a call to a replica whose connection is ready. It does not block.
 	Pick(conns map[peer.ID]ConnState) Choice
+	// Await records that a call waits for its first response. deadline may be zero. The result ends
+	// the wait.
+	Await(replica peer.ID, deadline time.Time) (end func(responded bool))
 	// Report records the result of a call. err is nil unless the replica may be at fault.
 	Report(replica peer.ID, began time.Time, err error)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 	"github.com/tapestry-dolr/tapestry/internal/service/peers"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
@@ -156,4 +157,9 @@ func (e *Endpoint) Stop() {
 		ending.Go(func() { s.End(ctx) })
 	}
 	ending.Wait()
+}
+
+// Avoided tells the node's tracer that a replica of a service gets no new calls for now.
+func (e *Endpoint) Avoided(service string, replica peer.ID, why replicas.Reason) {
+	e.node.Avoided(service, overlay.IDOf(replica), why)
 }

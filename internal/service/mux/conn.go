@@ -12,6 +12,9 @@ import (
 type Conn struct {
 	// OnClose, if set before the connection is shared, is called once when this end closes it.
 	OnClose func()
+	// OnWait, if set likewise, is called when a Read with a deadline waits for the first byte. Its
+	// result is called when that Read returns.
+	OnWait func(deadline time.Time) (end func(responded bool))
 
 	session       *Session
 	id            uint32

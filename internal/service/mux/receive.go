@@ -126,8 +126,14 @@ func (c *Conn) awaitData() error {
 }
 
 // Read implements net.Conn.
-func (c *Conn) Read(p []byte) (int, error) {
+func (c *Conn) Read(p []byte) (n int, err error) {
 	c.session.mu.Lock()
+	if deadline := c.readDeadline.at; c.OnWait != nil && c.in.received == 0 && !deadline.IsZero() {
+		c.session.mu.Unlock()
+		end := c.OnWait(deadline)
+		defer func() { end(n > 0) }()
+		c.session.mu.Lock()
+	}
 	defer c.session.mu.Unlock()
 	if len(p) == 0 {
 		return 0, c.checkReadable()
@@ -135,7 +141,7 @@ func (c *Conn) Read(p []byte) (int, error) {
 	if err := c.awaitData(); err != nil {
 		return 0, err
 	}
-	n := c.in.buf.peek(p)
+	n = c.in.buf.peek(p)
 	c.in.buf.discard(n)
 	c.consume(n)
 	return n, nil

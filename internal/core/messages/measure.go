@@ -1,0 +1,42 @@
+package messages
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// OnMeasure probes a server for a caller that ranks the servers of an object. The RTT of a link
+// would not do: it is smoothed over minutes unless the link is busy.
+func (c *Carrier) OnMeasure(e env.Env, m *env.MeasureRequest) {
+	if m.Optional && e.Conn(m.Server).State == env.Unaffordable {
+		e.Deliver(&env.Outcome{Call: m.Call, Status: env.Busy})
+		return
+	}
+	c.measuring[m.Server] = append(c.measuring[m.Server], m.Call)
+	e.Post(&env.Probe{Peer: m.Server, Use: wire.Use_USE_NONE, For: env.Messages})
+}
+
+// endMeasurements passes the result of a probe to the callers that wait for it.
+func (c *Carrier) endMeasurements(e env.Env, v *env.Verdict) {
+	status := env.OK
+	if !v.Alive {
+		status = env.NoRoute
+	}
+	for _, call := range c.measuring[v.Peer] {
+		e.Deliver(&env.Outcome{Call: call, Status: status, RTT: v.RTT})
+	}
+	delete(c.measuring, v.Peer)
+}
+
+// withLinkRTTs returns a copy of found in which the RTTs of links replace the estimates.
+func (c *Carrier) withLinkRTTs(found []env.Replica) []env.Replica {
+	found = slices.Clone(found)
+	for i, r := range found {
+		if rtt, ok := c.Links.RTT(r.Server); ok && !r.Measured {
+			found[i].RTT = rtt
+		}
+	}
+	return found
+}

@@ -1,0 +1,167 @@
+package choice
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
+)
+
+const (
+	// firstNearFactor replaces Policy.NearFactor until an object is in use. Its first calls rest on
+	// estimates, whose errors would add to that margin.
+	firstNearFactor = 1.1
+	// firstContactRTTs is the number of round trips that a stream to an unconnected server takes.
+	firstContactRTTs = 3
+)
+
+// A Call chooses the servers for the attempts of one message or stream.
+type Call struct {
+	chooser  *Chooser
+	target   Target
+	kind     Kind
+	deadline time.Time
+	object   *object
+	pool     *pool
+	busy     bool
+
+	latest     *server // of the latest attempt
+	mayRefresh bool    // Known has spared the call a lookup, and no attempt has begun since
+	complete   bool    // its own lookup has asked the roots
+}
+
+// IsBusy reports whether the object gets more than a few calls a second.
+func (c *Call) IsBusy() bool { return c.busy }
+
+// Known returns the servers that the call may try without a lookup. The result must not be
+// modified.
+func (c *Call) Known(excluded func(env.Replica) bool) []env.Replica {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	return c.known(excluded, time.Now())
+}
+
+func (c *Call) known(excluded func(env.Replica) bool, now time.Time) []env.Replica {
+	o := c.object
+	if now.After(o.expires) || c.kind == FilteredStream || (c.kind == Stream && !o.inUse()) {
+		return nil
+	}
+	servers := without(o.servers, excluded)
+	if len(servers) == 0 || (!o.complete && c.allStruggle(servers, now)) {
+		return nil
+	}
+	c.mayRefresh = o.inUse()
+	return servers
+}
+
+// Found records the result of one of the call's lookups; see env.Selector.
+func (c *Call) Found(found []env.Replica, complete bool) (wantsMore bool) {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	now := time.Now()
+	c.add(found, complete, now)
+	c.complete = c.complete || complete
+	mayBeMore := !c.object.complete || len(c.object.servers) > len(found)
+	return !c.complete && mayBeMore && c.allStruggle(found, now)
+}
+
+func (c *Call) add(found []env.Replica, complete bool, now time.Time) {
+	c.object.add(found, complete, now)
+	for _, r := range found {
+		s := c.serverOf(r)
+		c.describe(s, r)
+		s.heard = now
+	}
+}
+
+func (c *Call) serverOf(r env.Replica) *server {
+	s, ok := c.pool.servers.Get(r.Server)
+	if !ok {
+		s = &server{id: r.Server}
+		c.describe(s, r)
+		c.pool.servers.Add(r.Server, s)
+	}
+	return s
+}
+
+func (c *Call) describe(s *server, r env.Replica) {
+	s.zone = c.chooser.network.ZoneOf(r)
+	if s.id != c.chooser.self {
+		s.estimate, s.doubtful = r.RTT, r.Doubtful
+	}
+}
+
+func (c *Call) struggles(r env.Replica, now time.Time) bool {
+	s := c.serverOf(r)
+	return s.isLost(now) || replicas.Default.Struggles(&s.State, now)
+}
+
+func (c *Call) allStruggle(servers []env.Replica, now time.Time) bool {
+	return !slices.ContainsFunc(servers, func(r env.Replica) bool { return !c.struggles(r, now) })
+}
+
+// rank makes the given servers the replicas of the pool's picker, in the order that suits the call.
+func (c *Call) rank(servers []env.Replica, now time.Time) {
+	p := &c.pool.picker
+	p.Policy, p.Replicas = replicas.Default, p.Replicas[:0]
+	if !c.object.inUse() {
+		p.NearFactor, p.Hysteresis = firstNearFactor, 0
+	}
+	for _, r := range servers {
+		s := c.serverOf(r)
+		s.Match = c.match(s, r, now)
+		s.Latency, _ = s.distance(now)
+		if c.kind != Message && !c.mayRefresh && !r.Measured && !c.chooser.network.IsConnected(r) {
+			s.Latency *= firstContactRTTs
+		}
+		p.Replicas = append(p.Replicas, s)
+	}
+	p.Rank(now, func(a, b *server) int { return idspace.Compare(a.id, b.id) })
+}
+
+// match returns the State.Match of s. Within its zone, this node comes before all others.
+func (c *Call) match(s *server, r env.Replica, now time.Time) int {
+	match, _ := replicas.ZoneMatch(c.target.Zone, s.zone)
+	switch {
+	case s.id == c.chooser.self:
+		return 2*match + 1
+	case s.doubtful || s.isLost(now) || (c.kind != Message && len(r.Routers) > 0):
+		return replicas.LastResort
+	}
+	return 2 * match
+}
+
+// Stalled reports that the server of the latest attempt has not responded for long, while that
+// attempt goes on.
+func (c *Call) Stalled() {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	if c.latest != nil {
+		c.pool.markLost(c.latest, time.Now(), probeInterval)
+	}
+}
+
+// Start starts an attempt at the best of the given servers, of which there must be at least one.
+func (c *Call) Start(among []env.Replica) *Attempt {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	return c.start(among, time.Now())
+}
+
+func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
+	c.rank(among, now)
+	s, _ := c.pool.picker.Pick(now, c.chooser.rng, func(*server) bool { return true })
+	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s}
+	if rtt, measured := s.distance(now); measured {
+		a.Server.RTT, a.Server.Measured = rtt, true
+	}
+	if s.id == c.chooser.self && c.target.Zone == "" { // No other server can be nearer.
+		a.Server = env.Replica{Server: s.id, Measured: true}
+	} else if c.mayRefresh {
+		c.refresh(among, now)
+	}
+	c.latest, c.mayRefresh = s, false
+	return a
+}

@@ -1,0 +1,111 @@
+// Package choice chooses the server for each message and stream to an object
+// (docs/adr/0091-one-policy-chooses-replicas.md). The policy is that of package replicas. This
+// package supplies it with the servers of each object (object.go), their distances (server.go), and
+// the results of calls (attempt.go).
+//
+// The evidence is kept per server and application, so it also serves a caller that never calls an
+// object twice. Only a call starts a lookup or a probe, so an idle chooser costs nothing.
+package choice
+
+import (
+	"math/rand/v2"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
+)
+
+// A chooser forgets the least recently used objects, applications and servers beyond these numbers.
+const (
+	maxObjects = 256
+	maxApps    = 64
+	maxServers = 1024 // per application
+)
+
+// A Target is an object, and the zone in which its servers are sought.
+type Target struct {
+	Object pointers.Key
+	Zone   string
+	Local  bool
+}
+
+// A Network is what a Chooser needs from its node. No method may block or call the Chooser, except
+// through report in another goroutine.
+type Network interface {
+	// List asks the roots for the servers of t. It reports nil if that fails.
+	List(t Target, report func([]env.Replica))
+	// Measure probes a server; see env.MeasureRequest. It may report nothing.
+	Measure(server idspace.ID, optional bool, report func(rtt time.Duration, responds bool))
+	ZoneOf(env.Replica) string
+	IsConnected(env.Replica) bool
+	Avoided(app string, server idspace.ID, why replicas.Reason)
+}
+
+// A Chooser chooses servers for one node. It, its calls and their attempts are safe for concurrent
+// use.
+type Chooser struct {
+	self    idspace.ID
+	network Network
+
+	mu      sync.Mutex
+	rng     *rand.Rand
+	objects lru.Cache[Target, *object]
+	pools   lru.Cache[string, *pool]
+}
+
+// New returns a Chooser for the node self.
+func New(self idspace.ID, network Network, rng *rand.Rand) *Chooser {
+	objects, _ := lru.New[Target, *object](maxObjects) // Fails only for a size below 1.
+	pools, _ := lru.New[string, *pool](maxApps)
+	return &Chooser{self: self, network: network, rng: rng, objects: objects, pools: pools}
+}
+
+// A Kind is a kind of call.
+type Kind uint8
+
+// The values of Kind.
+const (
+	Message Kind = iota
+	Stream
+	// FilteredStream is a stream whose lookups have options, so their results suit no other call.
+	FilteredStream
+)
+
+// Begin starts a call that has the given deadline.
+func (c *Chooser) Begin(t Target, kind Kind, deadline time.Time) *Call {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	now := time.Now()
+	o, ok := c.objects.Get(t)
+	if !ok {
+		o = new(object)
+		c.objects.Add(t, o)
+	}
+	o.countCall(now)
+	if kind == FilteredStream {
+		o = &object{usage: o.usage}
+	}
+	return &Call{chooser: c, target: t, kind: kind, deadline: deadline, object: o, pool: c.poolOf(t.Object.App), busy: o.isBusy(now)}
+}
+
+// A pool holds the servers of one application.
+type pool struct {
+	servers lru.Cache[idspace.ID, *server]
+	picker  replicas.Picker[*server] // its replicas are those of the current call; see Call.rank
+}
+
+func (c *Chooser) poolOf(app string) *pool {
+	p, ok := c.pools.Get(app)
+	if !ok {
+		p = new(pool)
+		p.picker.Policy = replicas.Default
+		p.servers, _ = lru.New[idspace.ID, *server](maxServers)
+		p.picker.Avoided = func(s *server, why replicas.Reason) { c.network.Avoided(app, s.id, why) }
+		c.pools.Add(app, p)
+	}
+	return p
+}
