@@ -23,7 +23,8 @@ var rttMillis = map[string]map[string]int{
 	"tokyo":     {"sydney": 110},
 }
 
-// simulate runs the replicas and a client on an in-memory network, and crashes the nearest replica.
+// simulate runs the replicas and a client on an in-memory network. The nearest replica hangs,
+// recovers and crashes.
 func simulate(ctx context.Context, out io.Writer) error {
 	overlay := tapestrytest.NewOverlay()
 	defer overlay.Close()
@@ -48,20 +49,47 @@ func simulate(ctx context.Context, out io.Writer) error {
 		return err
 	}
 
+	fmt.Fprintln(out, "\nThe handler in frankfurt hangs. One attempt times out.")
+	replicas["frankfurt"].Handle(app, tapestry.HandlerFunc(hang))
+	if err := askThrice(ctx, client, out); err != nil {
+		return err
+	}
+
+	fmt.Fprintln(out, "\nIt recovers, and a second later it has its calls back.")
+	if err := serve(ctx, replicas["frankfurt"], "frankfurt"); err != nil {
+		return err
+	}
+	time.Sleep(time.Second)
+	if err := askThrice(ctx, client, out); err != nil {
+		return err
+	}
+
 	fmt.Fprintln(out, "\nThe replica in frankfurt crashes. The next call has to detect that.")
 	overlay.Kill(replicas["frankfurt"])
 	delete(replicas, "frankfurt")
 	return compare(ctx, client, replicas, out)
 }
 
-// compare prints the times of three calls beside that of a call to a random replica.
-func compare(ctx context.Context, client *tapestry.Node, replicas map[string]*tapestry.Node, out io.Writer) error {
+func hang(ctx context.Context, _ tapestry.Message) ([]byte, error) {
+	<-ctx.Done()
+	return nil, ctx.Err()
+}
+
+func askThrice(ctx context.Context, client *tapestry.Node, out io.Writer) error {
 	for range 3 {
 		forecast, took, err := ask(ctx, client, "Lisbon")
 		if err != nil {
 			return err
 		}
 		printTimed(out, took, forecast)
+	}
+	return nil
+}
+
+// compare prints the times of three calls beside that of a call to a random replica.
+func compare(ctx context.Context, client *tapestry.Node, replicas map[string]*tapestry.Node, out io.Writer) error {
+	if err := askThrice(ctx, client, out); err != nil {
+		return err
 	}
 	var total time.Duration
 	for _, replica := range replicas {

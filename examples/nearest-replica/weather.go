@@ -26,10 +26,17 @@ func serve(ctx context.Context, node *tapestry.Node, name string) error {
 // ask returns the nearest replica's forecast for a city, and the duration of the whole call.
 func ask(ctx context.Context, node *tapestry.Node, city string) (string, time.Duration, error) {
 	began := time.Now()
-	delivery, err := node.RouteToObject(ctx, forecasts, app, []byte(city))
+	delivery, err := call(ctx, node, city)
 	if errors.Is(err, tapestry.ErrMaybeDelivered) {
-		// The replica has failed during the call. Only the application knows that a retry is safe.
-		delivery, err = node.RouteToObject(ctx, forecasts, app, []byte(city))
+		// The replica has crashed or hangs. Only the application knows that a retry is safe.
+		delivery, err = call(ctx, node, city)
 	}
 	return string(delivery.Reply), time.Since(began), err
+}
+
+// call makes one attempt. Its timeout is how the node learns that a replica hangs.
+func call(ctx context.Context, node *tapestry.Node, city string) (tapestry.Delivery, error) {
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	return node.RouteToObject(ctx, forecasts, app, []byte(city))
 }
