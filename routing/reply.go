@@ -166,11 +166,15 @@ func refusesMessage(m *wire.Routed) bool {
 // stopResending keeps a request that the next hop has answered from being sent again, should the
 // acknowledgement be lost.
 func (r *Router) stopResending(call uint64, hop idspace.ID) {
-	for _, t := range r.pending { // unordered: each is marked on its own
-		if t.msg.Call == call && t.to == hop && !t.msg.Reply {
-			t.accepted = new(true)
-		}
+	if t := r.messages[sentCall{call, hop}]; t != nil {
+		t.accepted = new(true)
 	}
+}
+
+// A sentCall is a call, and the next hop to which it was sent.
+type sentCall struct {
+	call uint64
+	to   idspace.ID
 }
 
 // sendReply forwards a reply back along its path, skipping nodes that are suspected of failure or
@@ -189,7 +193,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 			r.send(e, t, surrogate.Hop{To: last})
 			return
 		}
-		if last != r.tables.Self && len(rest) > 0 && refusesMessage(t.msg) { // That hop may have sent the request twice.
+		if last != r.tables.Self && refusesMessage(t.msg) { // That hop may have sent the request twice.
 			t.msg.Resent = true
 		}
 	}

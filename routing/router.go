@@ -26,6 +26,7 @@ type Router struct {
 
 	lastTx        uint64
 	pending       map[uint64]*transit    // envelopes awaiting an acknowledgement, by transmission number
+	messages      map[sentCall]*transit  // the application messages among them
 	parked        []*transit             // envelopes without a usable next hop, oldest first
 	awaitingProbe []probeWait            // envelopes awaiting a liveness probe of their next hop
 	waiting       map[idspace.ID]int     // number of waiting envelopes charged to each neighbor; see hasQuota
@@ -56,6 +57,7 @@ func New(cfg Config, tables *surrogate.Tables, table *links.Table) *Router {
 		cfg: cfg, tables: tables, links: table,
 		joining: joining{proxied: make(map[uint64]mono.Time)},
 		pending: make(map[uint64]*transit), waiting: make(map[idspace.ID]int), pacer: newPacer(),
+		messages: make(map[sentCall]*transit),
 		outboxes: make(map[idspace.ID]*outbox),
 		calls:    newCallCache(cfg.Calls), arrived: newRecentCache[struct{}](cfg.Calls), resent: newRecentCache[struct{}](cfg.Calls),
 		timedOut: newRecentCache[transmission](cfg.Pending),

@@ -116,6 +116,9 @@ func (r *Router) transmitNow(e env.Env, t *transit, hop surrogate.Hop) {
 	out.Tx = r.lastTx
 	t.to, t.sent = hop.To, e.Now()
 	r.pending[out.Tx] = t
+	if out.BodyKind == wire.BodyKind_BODY_MESSAGE && !out.Reply {
+		r.messages[sentCall{out.Call, t.to}] = t
+	}
 	r.charge(t.owner, 1)
 	r.countInFlight(t, 1)
 	if t.misses == 0 {
@@ -194,8 +197,12 @@ func (r *Router) OnAck(e env.Env, from idspace.ID, a *wire.Ack) {
 
 // clearPending stops waiting for the acknowledgement of transmission tx.
 func (r *Router) clearPending(e env.Env, tx uint64) {
-	r.charge(r.pending[tx].owner, -1)
-	r.countInFlight(r.pending[tx], -1)
+	t := r.pending[tx]
+	if sent := (sentCall{t.msg.Call, t.to}); r.messages[sent] == t {
+		delete(r.messages, sent)
+	}
+	r.charge(t.owner, -1)
+	r.countInFlight(t, -1)
 	delete(r.pending, tx)
 	e.StopTimer(hopTimer(tx))
 }

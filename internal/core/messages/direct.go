@@ -149,6 +149,7 @@ func (c *Carrier) bypassRefusal(e env.Env, s *send) {
 	indeterminate := s.indeterminate
 	s.direct, s.indeterminate, s.call = true, r.wasIndeterminate, r.call
 	c.calls[r.call], s.bypassed = s, r.trail
+	e.SetTimer(directTimer(s.Call), c.Router.Stretched(repeatDelay)) // It may be rerouted to the same hop.
 	c.sendCopy(e, s, indeterminate)
 }
 
