@@ -16,6 +16,7 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/cmdline"
@@ -248,6 +249,9 @@ replica is active if this host's connections would go to it, and standby if near
 				return err
 			}
 			c.fillHosts(serviceHosts(a.Services))
+			if err := missingParts(tapestry.NodeList{Missing: a.Missing}); err != nil {
+				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(err.Error()))
+			}
 			return c.Print(a, func(w io.Writer) { serviceTable(w, a.Services) })
 		},
 	}

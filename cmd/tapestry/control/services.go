@@ -6,6 +6,7 @@ import (
 	"errors"
 	"net/http"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 )
 
@@ -36,7 +37,8 @@ type ServicesRequest struct {
 
 // ServicesReply lists services by name.
 type ServicesReply struct {
-	Services []Service `json:"services"`
+	Services []Service          `json:"services"`
+	Missing  []tapestry.Missing `json:"missing,omitempty"` // parts of the overlay that did not name theirs
 }
 
 // Service lists the replicas of a service, nearest first.

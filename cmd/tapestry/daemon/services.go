@@ -93,10 +93,12 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 	if len(q.Names) == 0 {
 		listing, cancel := context.WithTimeout(ctx, tapestry.DefaultTimeout)
 		defer cancel()
-		if q.Names, err = service.Names(listing, a.d.node); err != nil {
+		all, err := a.d.node.Gather(listing, tapestry.Everybody, endpoint.App, nil)
+		if err != nil {
 			return reply, err
 		}
-		q.Names = slices.AppendSeq(q.Names, maps.Keys(failures))
+		reply.Missing = all.Missing
+		q.Names = slices.AppendSeq(endpoint.DecodeNames(all.Answer), maps.Keys(failures))
 		slices.Sort(q.Names)
 		q.Names = slices.Compact(q.Names)
 	}
