@@ -22,18 +22,26 @@ type indirectProbe struct {
 	seq       uint64       // sequence number of the request; 0 if there is none
 	pending   []idspace.ID // helpers that have not replied yet
 	reachedBy idspace.ID   // a helper that reached the peer; zero if none has
+	searches  bool         // all neighbors are helpers; see startHubSearch
+	left      bool         // the helper that a probe has named has seen the peer leave
 }
 
 // probeIndirectly asks some neighbors to probe the unresponsive peer id on this node's behalf. It
-// does so only if correct routing depends on id, and no other node has yet reached id or reported
-// it dead.
+// does so only if correct routing depends on id, and no other node has yet reached id. If another
+// has reported it dead, only a hub could know better.
 func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
-	reportedDead := w.evidence != nil && len(w.evidence.confirmed) > 0
-	if !m.isEssential(id, w) || w.isReached() || reportedDead {
+	if !m.isEssential(id, w) || w.isReached() {
 		return
 	}
-	helpers := m.helpers(id)
-	if _, responds := m.links.Heard(m.hub); responds && m.hub != id && !slices.Contains(helpers, m.hub) {
+	reportedDead := w.evidence != nil && len(w.evidence.confirmed) > 0
+	hasHub := m.hasHub() && m.hub != id
+	hasHelper := slices.ContainsFunc(w.probes, func(p env.Probe) bool { return !p.Helper.IsZero() })
+	searches := !hasHelper && (hasHub || m.startHubSearch(e, id))
+	var helpers []idspace.ID
+	if searches || !reportedDead {
+		helpers = m.helpers(id, searches)
+	}
+	if hasHub && !slices.Contains(helpers, m.hub) {
 		helpers = append(helpers, m.hub)
 	}
 	for _, p := range w.probes {
@@ -46,7 +54,7 @@ func (m *Monitor) probeIndirectly(e env.Env, id idspace.ID, w *watch) {
 	}
 	d := w.ensureEvidence()
 	m.endIndirectProbe(d)
-	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers}
+	d.indirectProbe = indirectProbe{seq: e.Rand().Uint64() | 1, pending: helpers, searches: searches}
 	m.indirectTargets[d.indirectProbe.seq] = id
 	for _, h := range helpers {
 		e.Send(h, &wire.IndirectProbe{Seq: d.indirectProbe.seq, Target: id[:]})
@@ -77,7 +85,7 @@ const fewNeighbors = 16
 //
 // A node with few neighbors asks them all. In a small overlay, the position on the ring says
 // nothing about links, and a single hub may be the only node that reaches id.
-func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
+func (m *Monitor) helpers(id idspace.ID, all bool) (ids []idspace.ID) {
 	limit := m.cfg.Helpers
 	if m.links.ShortLived() {
 		limit = min(limit, 1)
@@ -88,8 +96,8 @@ func (m *Monitor) helpers(id idspace.ID) (ids []idspace.ID) {
 	usable := slices.DeleteFunc(slices.Clone(m.links.All()), func(l *links.Link) bool {
 		return l.ID == id || l.Client || l.Mutual() == wire.Use_USE_NONE
 	})
-	if len(usable) < fewNeighbors {
-		limit = fewNeighbors
+	if all || len(usable) < fewNeighbors {
+		limit = len(usable)
 	}
 	// Suspects count above, so that a mass failure does not multiply the probes.
 	usable = slices.DeleteFunc(usable, func(l *links.Link) bool { return l.Suspect })
@@ -150,12 +158,14 @@ func (m *Monitor) OnIndirectAck(e env.Env, from idspace.ID, a *wire.IndirectAck)
 		return
 	}
 	d.pending = slices.Delete(d.pending, at, at+1)
+	d.left = d.left || (a.Left && slices.ContainsFunc(w.probes, func(p env.Probe) bool { return p.Helper == from }))
 	switch a.Finding {
 	case wire.Finding_FINDING_ALIVE:
 		d.reachedBy = from
 	case wire.Finding_FINDING_DEAD:
 		m.confirm(id, from)
-		if !w.isReached() && !slices.Contains(d.pending, m.hub) && m.mayGiveUp(e, id, w) {
+		awaitsHub := slices.Contains(d.pending, m.hub) || (d.searches && len(d.pending) > 0)
+		if !w.isReached() && !awaitsHub && m.mayGiveUp(e, id, w) {
 			m.giveUp(e, id, w)
 		}
 	}
@@ -194,7 +204,7 @@ func (m *Monitor) OnIndirectProbe(e env.Env, from idspace.ID, p *wire.IndirectPr
 	} else if m.links.FoundDead(id, e.Now()) {
 		answer = wire.Finding_FINDING_DEAD
 	}
-	e.Send(from, &wire.IndirectAck{Seq: p.Seq, Finding: answer})
+	e.Send(from, &wire.IndirectAck{Seq: p.Seq, Finding: answer, Left: slices.Contains(m.left, id)})
 }
 
 // answerRequesters sends found, the outcome of probing w's peer, to the nodes that asked this node

@@ -40,8 +40,12 @@ type Monitor struct {
 	reported        reported
 	indirectTargets map[uint64]idspace.ID // target of each indirect probe in flight, by sequence number
 	hub             idspace.ID            // the last helper that has reached a peer that this node cannot
-	period          time.Duration         // current beacon period
-	paced           time.Duration         // longest period since retune last moved beacons forward
+	searchedOnce    bool
+	searchPause     time.Duration
+	nextHubSearch   mono.Time
+	left            []idspace.ID  // the latest neighbors that have left
+	period          time.Duration // current beacon period
+	paced           time.Duration // longest period since retune last moved beacons forward
 }
 
 // watch is the beacon state that this node keeps for one peer.

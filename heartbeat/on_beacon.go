@@ -1,6 +1,7 @@
 package heartbeat
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -65,6 +66,7 @@ func (m *Monitor) accept(e env.Env, from idspace.ID, b *wire.Beacon) bool {
 	}
 	switch {
 	case !b.Client && !pointed:
+		m.left = slices.DeleteFunc(m.left, func(id idspace.ID) bool { return id == from })
 		m.retuneNewcomer(e)
 		e.Post(&env.BackpointerAdded{Peer: from})
 	case b.Client && before == wire.Use_USE_NONE:
@@ -164,5 +166,6 @@ func (m *Monitor) OnUnlink(e env.Env, from idspace.ID) {
 // OnLeave acknowledges a neighbor's graceful leave and closes the link.
 func (m *Monitor) OnLeave(e env.Env, from idspace.ID, l *wire.Leave) {
 	e.Send(from, &wire.Unlink{})
+	m.noteLeft(from)
 	m.down(e, from, env.Down{Why: env.Left, Heirs: l.Refs})
 }

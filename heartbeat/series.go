@@ -285,8 +285,9 @@ func (m *Monitor) down(e env.Env, id idspace.ID, how env.Down) {
 	if how.Why == env.Dead {
 		finding = wire.Finding_FINDING_DEAD
 	}
+	left := w.evidence != nil && w.evidence.left
 	m.answerRequesters(e, w, finding)
-	m.answerProbes(e, id, w, env.Verdict{By: how.By})
+	m.answerProbes(e, id, w, env.Verdict{By: how.By, Left: left})
 	m.forgetIdle(e, id)
 }
 

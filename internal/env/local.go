@@ -265,6 +265,7 @@ type Verdict struct {
 	Peer    idspace.ID
 	For     Machine
 	Alive   bool
+	Left    bool // if not Alive: Probe.Helper has seen Peer leave
 	Refused bool // Peer is alive, but Peer or this node is at its link limit
 	RTT     time.Duration
 	Coord   wire.Coord // Peer's network coordinate
@@ -349,7 +350,10 @@ type HoleCandidateResult struct {
 type Witnessed struct{}
 
 // OutOfReach is sent by membership to holecheck when Peer is alive but unreachable from this node.
-type OutOfReach struct{ Peer idspace.ID }
+type OutOfReach struct {
+	Peer        idspace.ID
+	WasNeighbor bool
+}
 
 // Strangers is sent by membership to locate and holecheck when this overlay starts to merge with
 // another one. They must not report any object or node as absent before the time Until.

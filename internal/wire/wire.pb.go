@@ -3072,9 +3072,11 @@ func (x *IndirectProbe) GetTarget() []byte {
 }
 
 type IndirectAck struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	Seq           uint64                 `protobuf:"fixed64,1,opt,name=seq,proto3" json:"seq,omitempty"`
-	Finding       Finding                `protobuf:"varint,2,opt,name=finding,proto3,enum=tapestry.wire.v1.Finding" json:"finding,omitempty"`
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Seq     uint64                 `protobuf:"fixed64,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	Finding Finding                `protobuf:"varint,2,opt,name=finding,proto3,enum=tapestry.wire.v1.Finding" json:"finding,omitempty"`
+	// The target has sent the helper a Leave, and has not returned.
+	Left          bool `protobuf:"varint,3,opt,name=left,proto3" json:"left,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -3121,6 +3123,13 @@ func (x *IndirectAck) GetFinding() Finding {
 		return x.Finding
 	}
 	return Finding_FINDING_UNKNOWN
+}
+
+func (x *IndirectAck) GetLeft() bool {
+	if x != nil {
+		return x.Left
+	}
+	return false
 }
 
 // Refresh carries digests of the pointers that the sender has stored at the receiver, and lease
@@ -7783,10 +7792,11 @@ const file_wire_proto_rawDesc = "" +
 	"\x05named\x18\x03 \x03(\v2\x1e.tapestry.wire.v1.SignedRecordR\x05named\"9\n" +
 	"\rIndirectProbe\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x16\n" +
-	"\x06target\x18\x02 \x01(\fR\x06target\"T\n" +
+	"\x06target\x18\x02 \x01(\fR\x06target\"h\n" +
 	"\vIndirectAck\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x123\n" +
-	"\afinding\x18\x02 \x01(\x0e2\x19.tapestry.wire.v1.FindingR\afinding\"\xc1\x01\n" +
+	"\afinding\x18\x02 \x01(\x0e2\x19.tapestry.wire.v1.FindingR\afinding\x12\x12\n" +
+	"\x04left\x18\x03 \x01(\bR\x04left\"\xc1\x01\n" +
 	"\aRefresh\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12\x1a\n" +
 	"\bbranches\x18\x02 \x01(\fR\bbranches\x12\x12\n" +

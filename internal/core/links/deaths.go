@@ -97,6 +97,11 @@ func (t *Table) FoundDead(id idspace.ID, now mono.Time) bool {
 	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathTTL })
 }
 
+// HasDeathSince reports whether this node has found a neighbor dead since the given time.
+func (t *Table) HasDeathSince(since mono.Time) bool {
+	return len(t.recent) > 0 && t.recent[len(t.recent)-1].at >= since
+}
+
 // HintsSent records that receiver has been told of all dead nodes so far, so that Hints does not
 // return them again.
 func (t *Table) HintsSent(receiver idspace.ID) {

@@ -342,3 +342,10 @@ type Bars func(from idspace.ID, ids []byte) bool
 
 // HasAny calls b, unless it is nil.
 func (b Bars) HasAny(from idspace.ID, ids []byte) bool { return b != nil && b(from, ids) }
+
+// maxHubMembers is the number of linked members up to which an overlay may depend on one hub.
+const maxHubMembers = 48
+
+// MayHaveHub reports whether the overlay is so small that one neighbor may reach all members. In a
+// larger one, no single neighbor is believed about the fate of every other.
+func (t *Table) MayHaveHub() bool { return t.Members() <= maxHubMembers }

@@ -58,7 +58,7 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 		return // a client reconnects to its routers by itself
 	}
 	if node != nil {
-		node.recheck = true
+		node.recheck = d.Why == env.Dead
 		p.lost.add(lostNode{id: d.Peer, record: node.record, at: e.Now()}, maxLost)
 		if p.postponed && p.tables.Phase == surrogate.Active {
 			p.schedule(e) // shorten the interval just once, or churn would keep resetting the timer

@@ -41,13 +41,14 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 	switch {
 	case !v.Alive && !v.By.IsZero():
 		m.unreachable.add(e, v.Peer, v.By)
+		m.candidates.recheckDead(e)
 	case !v.Alive && use < wire.Use_USE_SOLE && m.neighbors.want(v.Peer) >= wire.Use_USE_SOLE && !m.neighbors.isEmpty():
 		m.candidates.consider(e, v.Peer) // no helper was asked, so the node may only be unreachable
 	case !v.Alive:
-		if m.unreachable.retryBeforeDeath(e, v.Peer) {
+		if !v.Left && m.unreachable.retryBeforeDeath(e, v.Peer) {
 			return
 		}
-		if last, ok := m.unreachable.nodes[v.Peer]; ok && m.tables.Phase == surrogate.Active && !m.absence.IsMissing(v.Peer) {
+		if last, ok := m.unreachable.nodes[v.Peer]; ok && !v.Left && m.tables.Phase == surrogate.Active && !m.absence.IsMissing(v.Peer) {
 			m.absence.OnLost(e.Now(), v.Peer, last.confirmedAt)
 		}
 		m.unreachable.remove(v.Peer)
@@ -130,6 +131,7 @@ func (m *Member) OnDown(e env.Env, d *env.Down) {
 	}
 	m.exchanger.handleRefs(e, d.Peer, d.Heirs, nil)
 	m.exchanger.reactToLoss(e, loss{of: d.Peer, inMap: inMap, inLeaves: inLeaves})
+	m.candidates.recheckDead(e)
 }
 
 // maintainMap performs the periodic maintenance of the neighbor map. It re-sorts the slots by the

@@ -205,7 +205,7 @@ func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 		p.Helper = q.unreachable.relay(p.Peer)
 	}
 	if k := q.known.find(p.Peer); k != nil && p.Use >= wire.Use_USE_SOLE {
-		if k.listedBy != nil { // It may be the only neighbor that reaches the node.
+		if k.listedBy != nil && q.links.MayHaveHub() { // It may be the only neighbor that reaches the node.
 			p.Helper = cmp.Or(p.Helper, *k.listedBy)
 		}
 		k.listedBy, k.recheck = nil, false

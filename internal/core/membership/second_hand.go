@@ -32,14 +32,33 @@ func (p *knownNode) goneAndUnreported() bool {
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map,
 // or if p is unreachable: it would count as alive until a probe fails.
 func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	// Where links are not transitive, the helpers of its last probe may all have been cut off too.
-	recheck := p.recheck && len(q.tables.Away) > 0 && use >= wire.Use_USE_SOLE
-	if p.ignored(e.Now(), use) || (p.goneAndUnreported() && !recheck) {
+	if q.needsRecheck(p, use) {
+		return false
+	}
+	if p.ignored(e.Now(), use) || p.goneAndUnreported() {
 		return true
 	}
-	if !q.reportExpired(e, p) || q.unreachable.has(p.id) || recheck {
+	if !q.reportExpired(e, p) || q.unreachable.has(p.id) {
 		return false
 	}
 	preventsWrongRoot := use == wire.Use_USE_SOLE && q.neighbors.wouldBeWrongRoot(p.id)
 	return !preventsWrongRoot
+}
+
+// needsRecheck reports whether to probe a dead neighbor once more. Where links are not transitive,
+// the helpers of its last probe may all have been cut off too.
+func (q *probeQueue) needsRecheck(p *knownNode, use wire.Use) bool {
+	return p.recheck && p.gone && len(q.tables.Away) > 0 && use >= wire.Use_USE_SOLE
+}
+
+// recheckDead starts those probes. Until they end, a multicast does not pass over these nodes.
+func (q *probeQueue) recheckDead(e env.Env) {
+	if len(q.tables.Away) == 0 {
+		return
+	}
+	for _, p := range q.known.order {
+		if p.recheck && q.needsRecheck(p, q.neighbors.want(p.id)) {
+			q.consider(e, p.id)
+		}
+	}
 }

@@ -61,7 +61,7 @@ func (u *unreachableSet) add(e env.Env, id, by idspace.ID) {
 	until := e.Now().Add(deadRetryDelay + env.Jitter(e, deadRetryDelay/4))
 	u.known.ignoreUntil(id, until)
 	if !u.has(id) {
-		e.Post(&env.OutOfReach{Peer: id})
+		e.Post(&env.OutOfReach{Peer: id, WasNeighbor: u.tables.Map.Has(id) || u.tables.Leaves.Has(id)})
 	}
 	u.remove(id)
 	u.expire(e)

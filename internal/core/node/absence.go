@@ -81,7 +81,9 @@ func (n *Node) noteLocal(now mono.Time, l env.Local) {
 			n.noteRelayed(now)
 		}
 	case *env.OutOfReach:
-		n.absence.OnReached(now, l.Peer)
+		if !l.WasNeighbor { // Otherwise it would count as new, and its loss as that of a visitor.
+			n.absence.OnReached(now, l.Peer)
+		}
 	case *env.Inserting:
 		if record, err := l.Insertion.GetRecord().Node(); err == nil && n.Active() {
 			n.absence.OnJoining(now, n.cfg.Space.Truncate(record.ID()))

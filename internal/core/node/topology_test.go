@@ -90,15 +90,15 @@ func TestMulticastOnNonTransitiveTopologies(t *testing.T) {
 }
 
 // With more neighbors than a leaf set, an indirect probe does not ask them all.
-func TestMulticastFindsTheHubOfALargerStar(t *testing.T) {
+func TestMulticastFindsTheHubOfALargerOverlay(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 24)), func(t *testing.T, seed uint64) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 60)), func(t *testing.T, seed uint64) {
 		n := newNet(t, seed)
 		n.features = wire.Features
 		n.overlay(18 + n.rng.IntN(18))
 		n.run(30 * time.Second)
-		n.blocked = func(a, b *host) bool { return a != b && a != n.hosts[0] && b != n.hosts[0] }
-		n.run(5 * time.Minute)
+		n.blocked = n.randomTopology(len(n.hosts))
+		n.run(2 * time.Minute)
 		for range 20 {
 			n.checkRandomMulticast(false)
 		}
@@ -125,6 +125,46 @@ func TestLossBehindAHubIsADoubt(t *testing.T) {
 		}
 		if got := n.hosts[1].node.Doubt(absence.Query{}); got != want {
 			t.Errorf("without hosts %v, the node %v", lost, got)
+		}
+	}
+}
+
+// Two offices lose their direct links, and the hub fails soon afterwards.
+func TestCutOffNeighborsAreNoVisitors(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, 1)
+	n.features = wire.Features
+	n.overlay(5)
+	n.run(10 * time.Minute)
+	office := func(h *host) int { return (slices.Index(n.hosts, h) + 1) / 2 }
+	n.blocked = func(a, b *host) bool { return office(a)*office(b) == 2 }
+	for began := n.now; len(n.hosts[1].node.Tables().Away) < 2 && n.now.Sub(began) < 5*time.Minute; {
+		n.run(time.Second)
+	}
+	n.hosts[0].away = true
+	for n.hosts[1].node.Linked(n.hosts[0].id) {
+		n.run(time.Second)
+	}
+	if got := n.hosts[1].node.Doubt(absence.Query{}); got != absence.Minority {
+		t.Errorf("the node %v", got)
+	}
+}
+
+func TestLeavesBehindAHubAreNoDoubt(t *testing.T) {
+	t.Parallel()
+	n := newNet(t, 1)
+	n.features = wire.Features
+	n.blocked = func(a, b *host) bool { return a != b && a != n.hosts[0] && b != n.hosts[0] }
+	n.overlay(5)
+	n.run(3 * time.Minute)
+	for _, h := range n.hosts[2:] {
+		h.do(time.Minute, func(c env.Call) env.Local { return &env.LeaveRequest{Call: c} })
+		h.crash()
+	}
+	for range 30 {
+		n.run(10 * time.Second)
+		if got := n.hosts[1].node.Doubt(absence.Query{}); got != absence.None {
+			t.Fatalf("at %v, the node %v", n.now, got)
 		}
 	}
 }
