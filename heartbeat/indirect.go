@@ -184,7 +184,7 @@ type requester struct {
 }
 
 // maxRequesters limits the pending indirect probe requests for one target.
-const maxRequesters = 16
+const maxRequesters = 64
 
 // OnIndirectProbe handles a peer's request to probe p.Target on the peer's behalf. This node never
 // dials the target. If it has no link to the target, it replies immediately: "dead" if it recently

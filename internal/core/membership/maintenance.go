@@ -51,6 +51,9 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		if last, ok := m.unreachable.nodes[v.Peer]; ok && !v.Left && m.tables.Phase == surrogate.Active && !m.absence.IsMissing(v.Peer) {
 			m.absence.OnLost(e.Now(), v.Peer, last.confirmedAt)
 		}
+		if p := m.known.find(v.Peer); p != nil && len(m.tables.Away) == 0 {
+			p.recheck = true
+		}
 		m.unreachable.remove(v.Peer)
 		m.known.markGone(v.Peer, e.Now().Add(deadRetryDelay))
 		m.candidates.fillSlot(e, v.Peer)

@@ -48,7 +48,7 @@ func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool
 // needsRecheck reports whether to probe a dead neighbor once more. Where links are not transitive,
 // the helpers of its last probe may all have been cut off too.
 func (q *probeQueue) needsRecheck(p *knownNode, use wire.Use) bool {
-	return p.recheck && p.gone && len(q.tables.Away) > 0 && use >= wire.Use_USE_SOLE
+	return p.recheck && p.gone && len(q.tables.Away) > 0 && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
 }
 
 // recheckDead starts those probes. Until they end, a multicast does not pass over these nodes.

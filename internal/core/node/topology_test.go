@@ -98,7 +98,7 @@ func TestMulticastFindsTheHubOfALargerOverlay(t *testing.T) {
 		n.overlay(18 + n.rng.IntN(18))
 		n.run(30 * time.Second)
 		n.blocked = n.randomTopology(len(n.hosts))
-		n.run(2 * time.Minute)
+		n.run(5 * time.Minute) // A host may first have to get a link to the hub.
 		for range 20 {
 			n.checkRandomMulticast(false)
 		}
