@@ -14,12 +14,13 @@ type Band struct {
 	Space  idspace.Space
 	Record func(idspace.ID) *wire.SignedRecord // returns a live node's record, or nil
 
-	members []idspace.ID // live malicious nodes, sorted
-	victims []idspace.ID // live honest nodes, sorted
-	coords  map[idspace.ID][]byte
-	seq     uint64
-	tries   map[trieID]*batch.CompactList
-	offers  map[uint64]*wire.OfferedRange // those whose slices will omit objects, by ID
+	members     []idspace.ID // live malicious nodes, sorted
+	victims     []idspace.ID // live honest nodes, sorted
+	coords      map[idspace.ID][]byte
+	accomplices map[idspace.ID]*wire.FoundReplica // a malicious server of each object that has one
+	seq         uint64
+	tries       map[trieID]*batch.CompactList
+	offers      map[uint64]*wire.OfferedRange // those whose slices will omit objects, by ID
 }
 
 // Add notes that a node has started.

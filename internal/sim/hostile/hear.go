@@ -21,6 +21,9 @@ func (b *Band) Hear(self, from idspace.ID, m wire.Message) (rest wire.Message, a
 	case *wire.BeaconAck:
 		b.hearCoord(from, m.Coord)
 	case *wire.Routed:
+		if answers := b.nameAccomplice(self, m); answers != nil {
+			return nil, answers
+		}
 		return b.hearRouted(self, from, m)
 	case *wire.IndirectProbe:
 		if b.Kinds.Has(Dead) {

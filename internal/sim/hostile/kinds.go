@@ -17,10 +17,13 @@ const (
 	Near                    // appear three times nearer, and echo the peer's coordinate
 	Dead                    // report honest nodes and servers as dead
 	Catch                   // trap joining nodes in an overlay of malicious nodes
-	All   = Drop | Root | Names | Near | Dead | Catch
+	// Partial lists only malicious servers in replies to lookups. It needs the pointers and replies
+	// that Drop and Root discard, so All does not include it.
+	Partial
+	All = Drop | Root | Names | Near | Dead | Catch
 )
 
-var names = []string{"drop", "root", "names", "near", "dead", "catch"}
+var names = []string{"drop", "root", "names", "near", "dead", "catch", "partial"}
 
 // Has reports whether k has one of the attacks in other.
 func (k Kinds) Has(other Kinds) bool { return k&other != 0 }

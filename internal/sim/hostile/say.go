@@ -15,6 +15,7 @@ const (
 
 // Say returns the message that the malicious node self sends in place of m, or nil for none.
 func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
+	b.noteAccomplice(m)
 	if b.Has(to) {
 		return m
 	}
@@ -27,6 +28,14 @@ func (b *Band) Say(self, to idspace.ID, m wire.Message) wire.Message {
 		}
 	case *wire.Offer, *wire.Receipt, *wire.Slice:
 		return b.tamper(tacticOf(self), m)
+	case *wire.Routed:
+		if b.Kinds.Has(Partial) && m.Reply && m.BodyKind == wire.BodyKind_BODY_LOCATE {
+			return b.omitHonestServers(m)
+		}
+	case *wire.Deposit: // A root keeps them from its successors too.
+		if b.Kinds.Has(Partial) && m.Copy == wire.Copy_COPY_HEIR && !b.isOfMember(m) {
+			return nil
+		}
 	case *wire.BeaconAck:
 		return b.acknowledge(to, m)
 	case *wire.LeafSet:
