@@ -34,7 +34,7 @@ func (c call) open(ctx context.Context) (*mux.Conn, error) {
 
 // await records that the call waits for its first response, at most until deadline unless that is
 // zero. The result ends the wait.
-func (c call) await(deadline time.Time) (end func(responded bool)) {
+func (c call) await(deadline time.Time) (end func(responded, isError bool)) {
 	p, now := c.replica.pool, time.Now()
 	timeout := tapestry.DefaultTimeout
 	if !deadline.IsZero() {
@@ -43,11 +43,11 @@ func (c call) await(deadline time.Time) (end func(responded bool)) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	wait := c.replica.Await(now, timeout)
-	return func(responded bool) {
+	return func(responded, isError bool) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if responded {
-			c.replica.Responded(wait, time.Now(), false)
+			c.replica.Responded(wait, time.Now(), isError)
 		} else {
 			c.replica.Abandon(wait)
 		}

@@ -85,14 +85,14 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState) balancing.Choi
 	return balancing.Choice{}
 }
 
-func (s sharedPicker) Await(id peer.ID, deadline time.Time) func(responded bool) {
+func (s sharedPicker) Await(id peer.ID, deadline time.Time) func(responded, isError bool) {
 	if p, err := s.dialer.acquire(s.name); err == nil {
 		defer p.release()
 		if c, _ := p.linkTo(id); c.link != nil {
 			return c.await(deadline)
 		}
 	}
-	return func(bool) {}
+	return func(_, _ bool) {}
 }
 
 func (s sharedPicker) Report(id peer.ID, began time.Time, failure error) {

@@ -118,7 +118,7 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 	deadline, _ := ctx.Deadline()
 	endWait := c.await(deadline)
 	resp, err := c.link.http.RoundTrip(attempt)
-	endWait(err == nil && !isFailure(resp))
+	endWait(err == nil, err == nil && resp.StatusCode >= http.StatusBadRequest)
 	if !stop() && err == nil { // The body would fail, because ctx is about to be canceled.
 		resp.Body.Close()
 		err = mux.ErrUnresponsive
@@ -139,7 +139,7 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 // follow reports the outcome of a response as soon as it is known, and calls end after its body.
 func (c call) follow(resp *http.Response, end func()) {
 	body := &responseBody{ReadCloser: resp.Body, ctx: resp.Request.Context(), call: c, end: end}
-	if isFailure(resp) {
+	if resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests {
 		body.reported.Do(c.failed)
 	}
 	if conn, ok := resp.Body.(upgradedConn); ok {
@@ -150,10 +150,6 @@ func (c call) follow(resp *http.Response, end func()) {
 	} else {
 		body.finish(nil)
 	}
-}
-
-func isFailure(resp *http.Response) bool {
-	return resp.StatusCode >= http.StatusInternalServerError || resp.StatusCode == http.StatusTooManyRequests
 }
 
 func hasBody(req *http.Request) bool { return req.Body != nil && req.Body != http.NoBody }

@@ -12,6 +12,7 @@ import (
 type Choice struct {
 	Server   Replica       // the server to try without a lookup, if not zero
 	Silence  time.Duration // time since the last sign of life of Server
+	Sole     bool          // the roots know no other server
 	OverSelf bool          // Server was chosen although this node serves the object
 	SkipRace bool          // with Raced: begin with a lookup, because a race may lead to a bad server
 	Declined []idspace.ID  // the servers whose handlers have declined the message

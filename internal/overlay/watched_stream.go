@@ -72,7 +72,9 @@ func (s *watchedStream) end(result choice.Result) {
 
 // giveUp ends the attempt because the caller reads no more.
 func (s *watchedStream) giveUp() {
-	if s.timedOut.Load() || (s.reading.Load() && s.caller.Err() == context.DeadlineExceeded) {
+	deadline, _ := s.caller.Deadline()
+	justExpired := s.caller.Err() == context.DeadlineExceeded && time.Since(deadline) < time.Second
+	if s.timedOut.Load() || (s.reading.Load() && justExpired) {
 		s.end(choice.TimedOut)
 	} else {
 		s.end(choice.Abandoned)

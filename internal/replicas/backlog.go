@@ -73,7 +73,7 @@ func (s *State) Responded(w Wait, now time.Time, isError bool) {
 		return
 	}
 	s.errors -= s.errors / 8
-	s.sample(now, max(0, now.Sub(w.began)-w.latency))
+	s.sample(now, max(0, min(now.Sub(w.began), w.timeout)-w.latency))
 }
 
 func (b *backlog) sample(now time.Time, service time.Duration) {
@@ -126,7 +126,8 @@ func (p *Picker[R]) pilesUp(r R, now time.Time, eligible func(R) bool) bool {
 	}
 	isQuicker := func(other R) bool {
 		t := other.state()
-		if t == s || !t.Healthy(now) || t.Match == LastResort || t.errsMore(&s.backlog) || !eligible(other) {
+		onlyFailsFaster := t.errsMore(&s.backlog) && delay < timeout/4
+		if t == s || !t.Healthy(now) || t.Match == LastResort || onlyFailsFaster || !eligible(other) {
 			return false
 		}
 		otherDelay, _ := p.delay(t, now)

@@ -105,7 +105,7 @@ func (p *Picker[R]) Failed(r R, now time.Time, took time.Duration) time.Duration
 	s.trialEnds = time.Time{}
 	usual, ok := p.usualRate(r, now)
 	if !ok {
-		if s.Failing() {
+		if s.Failing() && len(p.Replicas) > 1 {
 			p.restoreOutliers()
 		}
 		return 0

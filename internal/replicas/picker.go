@@ -200,7 +200,7 @@ func (p *Picker[R]) choices(buf []R, now time.Time, eligible func(R) bool) []R {
 // candidates fills the empty slice buf with the eligible replicas that should share the next calls.
 func (p *Picker[R]) candidates(buf []R, now time.Time, eligible func(R) bool) []R {
 	near := p.nearest(buf, func(r R) bool { return r.state().Healthy(now) && eligible(r) })
-	if len(near) == 0 { // An ejected replica is better than none.
+	if len(near) == 0 || near[0].state().Match == LastResort { // An ejected replica is better.
 		near = p.nearest(buf, func(r R) bool { return r.state().usable() && eligible(r) })
 	}
 	awaited := func(r R) bool {

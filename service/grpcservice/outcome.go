@@ -22,7 +22,7 @@ type attempt struct {
 	replica  atomic.Pointer[service.Addr] // nil until the request is sent
 	answered atomic.Bool
 	unary    atomic.Bool // a stream may be silent for good reasons
-	endWait  atomic.Pointer[func(responded bool)]
+	endWait  atomic.Pointer[func(responded, isError bool)]
 }
 
 func (reporter) TagRPC(ctx context.Context, _ *stats.RPCTagInfo) context.Context {
@@ -49,7 +49,8 @@ func (r reporter) HandleRPC(ctx context.Context, event stats.RPCStats) {
 		a.answered.Store(true)
 	case *stats.End:
 		if end := a.endWait.Load(); end != nil {
-			(*end)(a.answered.Load())
+			code := status.Code(event.Error)
+			(*end)(code != codes.Canceled && code != codes.DeadlineExceeded, code != codes.OK)
 		}
 		addr := a.replica.Load()
 		if addr != nil && (a.answered.Load() || status.Code(event.Error) != codes.Canceled) {

@@ -170,3 +170,8 @@ func (c *Carrier) retryInLane(e env.Env, s *send) bool {
 	l.admit(e)
 	return true
 }
+
+// hasBetterLane reports whether s would wait for the chosen server, although there may be others.
+func (c *Carrier) hasBetterLane(s *send) bool {
+	return !s.Choice.Sole && c.laneIsFull(s.Choice.Server.Server, s.App)
+}

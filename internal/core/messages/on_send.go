@@ -58,7 +58,7 @@ func (c *Carrier) findServer(e env.Env, s *send) {
 	isNearest := s.Zone == "" && !s.hasTried(self) && c.Served.Has(pointers.Key{GUID: s.Key, App: s.App})
 	isChosen := !s.Choice.Server.Server.IsZero() && c.Links.LikelySince(e.Now().Add(-s.Choice.Silence), e.Now())
 	switch {
-	case isChosen && (!isNearest || s.Choice.OverSelf):
+	case isChosen && (!isNearest || s.Choice.OverSelf) && !c.hasBetterLane(s):
 		s.fromCache = true
 		c.tryServer(e, s, s.Choice.Server)
 	case isNearest:

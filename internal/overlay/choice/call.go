@@ -157,9 +157,11 @@ func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
 	if rtt, measured := s.distance(now); measured {
 		a.Server.RTT, a.Server.Measured = rtt, true
 	}
-	if s.id == c.chooser.self && c.target.Zone == "" { // No other server can be nearer.
+	isOwn := s.id == c.chooser.self && c.target.Zone == "" // No other server can be nearer.
+	if isOwn {
 		a.Server = env.Replica{Server: s.id, Measured: true}
-	} else if c.mayRefresh {
+	}
+	if c.mayRefresh && (!isOwn || c.struggles(a.Server, now)) {
 		c.refresh(among, now)
 	}
 	c.latest, c.mayRefresh = s, false

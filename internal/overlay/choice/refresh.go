@@ -18,6 +18,8 @@ func (c *Call) refresh(servers []env.Replica, now time.Time) {
 	listEvery, probeEvery := listInterval, probeInterval
 	if c.busy {
 		listEvery, probeEvery = busyInterval, busyInterval
+	} else if c.allStruggle(servers, now) { // A replacement may be starting.
+		listEvery = busyInterval
 	}
 	if o := c.object; !o.listing && now.Sub(o.listedAt) >= listEvery {
 		o.listing, o.listedAt = true, now

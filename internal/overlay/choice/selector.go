@@ -45,7 +45,7 @@ func (s *Selector) Choose(raced bool) env.Choice {
 		if choice.Silence > maxSilence && a.server.InFlight() > 1 {
 			s.endAttempt(Abandoned, now)
 		} else {
-			choice.Server = a.Server
+			choice.Server, choice.Sole = a.Server, len(known) == 1 && s.object.complete
 		}
 	}
 	return choice

@@ -39,7 +39,7 @@ type Picker interface {
 	Pick(conns map[peer.ID]ConnState) Choice
 	// Await records that a call waits for its first response. deadline may be zero. The result ends
 	// the wait.
-	Await(replica peer.ID, deadline time.Time) (end func(responded bool))
+	Await(replica peer.ID, deadline time.Time) (end func(responded, isError bool))
 	// Report records the result of a call. err is nil unless the replica may be at fault.
 	Report(replica peer.ID, began time.Time, err error)
 }

@@ -14,7 +14,7 @@ type Conn struct {
 	OnClose func()
 	// OnWait, if set likewise, is called when a Read with a deadline waits for the first byte. Its
 	// result is called when that Read returns.
-	OnWait func(deadline time.Time) (end func(responded bool))
+	OnWait func(deadline time.Time) (end func(responded, isError bool))
 
 	session       *Session
 	id            uint32

@@ -131,7 +131,7 @@ func (c *Conn) Read(p []byte) (n int, err error) {
 	if deadline := c.readDeadline.at; c.OnWait != nil && c.in.received == 0 && !deadline.IsZero() {
 		c.session.mu.Unlock()
 		end := c.OnWait(deadline)
-		defer func() { end(n > 0) }()
+		defer func() { end(n > 0, false) }()
 		c.session.mu.Lock()
 	}
 	defer c.session.mu.Unlock()

@@ -1,0 +1,124 @@
+package choice
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A fakeNetwork counts the background work, which never ends.
+type fakeNetwork struct{ lists, probes int }
+
+func (n *fakeNetwork) List(Target, func([]env.Replica))                    { n.lists++ }
+func (n *fakeNetwork) Measure(idspace.ID, bool, func(time.Duration, bool)) { n.probes++ }
+func (*fakeNetwork) ZoneOf(env.Replica) string                             { return "" }
+func (*fakeNetwork) IsConnected(env.Replica) bool                          { return true }
+func (*fakeNetwork) Avoided(string, idspace.ID, replicas.Reason)           {}
+
+var (
+	near = env.Replica{Server: idspace.ID{1}, RTT: 20 * time.Millisecond}
+	far  = env.Replica{Server: idspace.ID{2}, RTT: 80 * time.Millisecond}
+)
+
+func inBubble(t *testing.T, test func(*testing.T, *Chooser, *fakeNetwork)) {
+	synctest.Test(t, func(t *testing.T) {
+		n := new(fakeNetwork)
+		test(t, New(idspace.ID{9}, n, rand.New(rand.NewPCG(1, 0))), n)
+	})
+}
+
+func idOf(i int) idspace.ID { return idspace.Hash(fmt.Append(nil, i)) }
+
+// send starts a message as the core does, and returns the chosen server.
+func send(c *Chooser, object int, servers ...env.Replica) (*Selector, idspace.ID) {
+	target := Target{Object: pointers.Key{GUID: idOf(object), App: "app"}}
+	s := &Selector{Call: c.Begin(target, Message, time.Now().Add(2*time.Second))}
+	if id := s.Choose(false).Server.Server; !id.IsZero() {
+		return s, id
+	}
+	s.Found(servers, false)
+	return s, servers[s.Select(servers)].Server
+}
+
+func TestOnlyObjectsInUseCostBackgroundWork(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, n *fakeNetwork) {
+		for object := range maxServers + 1 {
+			for range inUseCalls - 1 {
+				s, by := send(c, object, near, env.Replica{Server: idOf(object)})
+				s.End(Answered, by)
+			}
+		}
+		if servers := c.poolOf("app").servers.Len(); *n != (fakeNetwork{}) || c.objects.Len() != maxObjects || servers != maxServers {
+			t.Errorf("%+v, %d objects and %d servers", *n, c.objects.Len(), servers)
+		}
+		for range 100 {
+			send(c, maxServers)
+		}
+		if *n != (fakeNetwork{lists: 1, probes: 2}) {
+			t.Errorf("an object in use has caused %+v", *n)
+		}
+	})
+}
+
+func TestRootsAreAskedWhenTheOnlyKnownServerFails(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		s, _ := send(c, 1, near)
+		if s.Found([]env.Replica{near}, false) {
+			t.Error("a healthy server is not enough")
+		}
+		time.Sleep(2 * time.Second) // bubble: see inBubble
+		s.End(TimedOut, idspace.ID{})
+		s, _ = send(c, 2, near)
+		if !s.Found([]env.Replica{near}, false) || s.Found([]env.Replica{near}, true) {
+			t.Error("want exactly one lookup at the roots")
+		}
+	})
+}
+
+func TestServerThatHasDeclinedBeatsADeadOne(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		dead := env.Replica{Server: near.Server, Doubtful: true}
+		for range 2 {
+			s, by := send(c, 1, far, dead)
+			if s.End(Declined, by); by != far.Server {
+				t.Fatalf("the message went to %v", by)
+			}
+		}
+	})
+}
+
+func TestBacklogSpillsToAServerThatReturnsErrors(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		lost := 0
+		for range 80 {
+			if s, by := send(c, 1, near, far); by == far.Server {
+				s.End(Erred, by)
+			} else {
+				lost++
+			}
+			time.Sleep(25 * time.Millisecond) // bubble: see inBubble
+		}
+		if lost > 23 { // three, and a quarter of the timeout
+			t.Errorf("%d messages went to the server that hangs", lost)
+		}
+	})
+}
+
+func TestMessageIsOfferedToABoundedNumberOfServers(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		s, _ := send(c, 1, near)
+		for i := 1; i <= wire.MaxFound; i++ {
+			if again := s.End(Declined, idOf(i)); again != (i < wire.MaxFound) {
+				t.Errorf("after %d servers, again is %v", i, again)
+			}
+		}
+	})
+}
