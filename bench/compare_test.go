@@ -24,35 +24,41 @@ var (
 
 // Row labels of the result table.
 const (
-	rowAll        = "`FindProvidersAsync`, count 0: first provider named"
-	rowOne        = "`FindProvidersAsync`, count 1: provider named"
-	rowOneEcho    = "find one, connect, echo"
-	rowAllEcho    = "find all, connect, first echo wins"
-	rowOneCost    = "providers contacted and dials for find one, connect, echo"
-	rowAllCost    = "the same for find all"
-	rowStream     = "`OpenStream`, echo"
-	rowMessage    = "`RouteToObject`"
-	rowAgain      = "`RouteToObject`, the second message to the same object"
-	rowRaced      = "`RouteToObject`, raced"
-	rowMissing    = "missing key, ms"
-	rowPublish    = "one publish, kB / packets"
-	rowFind       = "find one, kB / packets"
-	rowFrames     = "frames for one message"
-	rowFramesFind = "the same for finding one"
-	rowIdle       = "idle host, B/s"
-	rowServing    = "idle host that serves 8 objects, B/s"
-	rowMemory     = "heap and stacks of such an idle host, MiB"
-	rowMemBusy    = "the same right after the questions, MiB"
-	rowCPU        = "processor time of all hosts for one message, ms"
-	rowCPUFind    = "the same for finding one, ms"
-	rowCPUBegin   = "the same for one publish, ms"
-	rowCrash      = "replies in the minute after a fifth crashed, find all and connect, %"
-	rowCrashMsg   = "the same, `RouteToObject`, %"
-	rowCrashRac   = "the same, `RouteToObject`, raced, %"
+	rowAll           = "`FindProvidersAsync`, count 0: first provider named"
+	rowOne           = "`FindProvidersAsync`, count 1: provider named"
+	rowOneEcho       = "find one, connect, echo"
+	rowAllEcho       = "find all, connect, first echo wins"
+	rowOneCost       = "providers contacted and dials for find one, connect, echo"
+	rowAllCost       = "the same for find all"
+	rowStream        = "`OpenStream`, echo"
+	rowMessage       = "`RouteToObject`"
+	rowAgain         = "`RouteToObject`, the second message to the same object"
+	rowRaced         = "`RouteToObject`, raced"
+	rowMissing       = "missing key, ms"
+	rowPublish       = "one publish, kB / packets"
+	rowFind          = "find one, kB / packets"
+	rowFrames        = "frames for one message"
+	rowFramesFind    = "the same for finding one"
+	rowFramesMiss    = "the same for a missing key"
+	rowFramesPublish = "the same for one publish"
+	rowMiss          = "missing key, kB / packets"
+	rowDialsFind     = "dials for finding one"
+	rowDialsMiss     = "dials for a missing key"
+	rowIdle          = "idle host, B/s"
+	rowServing       = "idle host that serves 8 objects, B/s"
+	rowMemory        = "heap and stacks of such an idle host, MiB"
+	rowMemBusy       = "the same right after the questions, MiB"
+	rowCPU           = "processor time of all hosts for one message, ms"
+	rowCPUFind       = "the same for finding one, ms"
+	rowCPUBegin      = "the same for one publish, ms"
+	rowCrash         = "replies in the minute after a fifth crashed, find all and connect, %"
+	rowCrashMsg      = "the same, `RouteToObject`, %"
+	rowCrashRac      = "the same, `RouteToObject`, raced, %"
 )
 
 var rows = []string{
-	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowFrames, rowFramesFind,
+	rowAll, rowOne, rowOneEcho, rowAllEcho, rowStream, rowMessage, rowAgain, rowRaced, rowMissing, rowPublish, rowFind, rowMiss,
+	rowFrames, rowFramesFind, rowFramesMiss, rowFramesPublish, rowDialsFind, rowDialsMiss,
 	rowIdle, rowServing, rowMemory, rowMemBusy, rowCPU, rowCPUFind, rowCPUBegin, rowCrash, rowCrashMsg, rowCrashRac,
 	rowOneCost, rowAllCost,
 	rowSiteFind, rowSiteLocal, rowSiteEcho, rowSiteEchoCost, rowSiteRace, rowSiteRaceCost, rowSiteLocate, rowSiteMessage, rowUplink, rowUplinkFast,
@@ -106,7 +112,7 @@ func (w *world) measure() {
 	w.measureIdle(rowServing)
 	w.measureMemory(rowMemory)
 	w.measureQueries(all, rowAll, costRows{}, firstProvider(0))
-	w.measureQueries(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind}, firstProvider(1))
+	w.measureQueries(all, rowOne, costRows{rowFind, rowFramesFind, rowCPUFind, rowDialsFind}, firstProvider(1))
 	w.countContacts(rowOneCost, w.numQueries(), func() { w.measureQueries(all, rowOneEcho, costRows{}, firstEcho(1)) })
 	w.countContacts(rowAllCost, w.numQueries(), func() { w.measureQueries(all, rowAllEcho, costRows{}, firstEcho(0)) })
 	if w.nodes != nil {
@@ -122,7 +128,7 @@ func (w *world) measure() {
 func (w *world) publish(all []object) {
 	before := w.usage()
 	w.provide(all)
-	w.recordCost(costRows{traffic: rowPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
+	w.recordCost(costRows{traffic: rowPublish, frames: rowFramesPublish, cpu: rowCPUBegin}, before, len(all)*replicas)
 }
 
 func (w *world) provide(all []object) {
@@ -170,7 +176,7 @@ func spread(format string, all []float64) string {
 
 // measureMisses measures the latency of lookups for content that no host serves.
 func (w *world) measureMisses() {
-	took := make([]float64, 2*len(w.hosts))
+	took, before := make([]float64, 2*len(w.hosts)), w.usage()
 	forEach(len(took), func(ctx context.Context, i int) {
 		began := time.Now()
 		for p := range w.routers[i%len(w.hosts)].FindProvidersAsync(ctx, content(fmt.Sprint("missing ", i)), 1) {
@@ -178,6 +184,7 @@ func (w *world) measureMisses() {
 		}
 		took[i] = float64(time.Since(began).Milliseconds())
 	})
+	w.recordCost(costRows{traffic: rowMiss, frames: rowFramesMiss, dials: rowDialsMiss}, before, len(took))
 	w.cells[rowMissing] = spread("%.0f / %.0f", took)
 }
 

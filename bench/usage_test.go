@@ -19,6 +19,7 @@ type usage struct {
 	frames         float64 // counted only for tapestry
 	cpu            float64 // user CPU time, in real seconds
 	seconds        float64 // virtual time
+	dials          float64
 }
 
 func (w *world) usage() usage {
@@ -31,7 +32,7 @@ func (w *world) usage() usage {
 	if err := syscall.Getrusage(syscall.RUSAGE_SELF, &r); err != nil {
 		w.t.Fatal(err)
 	}
-	return usage{float64(bytes), float64(packets), float64(frames), float64(r.Utime.Nano()) / 1e9, float64(time.Now().UnixNano()) / 1e9}
+	return usage{float64(bytes), float64(packets), float64(frames), float64(r.Utime.Nano()) / 1e9, float64(time.Now().UnixNano()) / 1e9, float64(w.dials.Load())}
 }
 
 // since returns the usage since the snapshot u, scaled by f.
@@ -39,6 +40,7 @@ func (w *world) since(u usage, f float64) usage {
 	now := w.usage()
 	return usage{
 		f * (now.bytes - u.bytes), f * (now.packets - u.packets), f * (now.frames - u.frames), f * (now.cpu - u.cpu), f * (now.seconds - u.seconds),
+		f * (now.dials - u.dials),
 	}
 }
 
@@ -55,7 +57,7 @@ func (w *world) measureIdle(row string) {
 
 // costRows holds the labels of the rows for the costs of one operation. A cost with an empty label
 // is not recorded.
-type costRows struct{ traffic, frames, cpu string }
+type costRows struct{ traffic, frames, cpu, dials string }
 
 // recordCost records the mean cost of the count operations since the snapshot before, after
 // subtracting the idle usage.
@@ -67,6 +69,9 @@ func (w *world) recordCost(rows costRows, before usage, count int) {
 	}
 	if rows.traffic != "" {
 		w.cells[rows.traffic] = fmt.Sprintf("%.1f / %.0f", each(u.bytes, w.idle.bytes)/1000, each(u.packets, w.idle.packets))
+	}
+	if rows.dials != "" {
+		w.cells[rows.dials] = fmt.Sprintf("%.2f", each(u.dials, w.idle.dials))
 	}
 	if rows.cpu != "" {
 		w.cells[rows.cpu] = fmt.Sprintf("%.1f", 1000*each(u.cpu, w.idle.cpu))

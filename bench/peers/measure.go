@@ -19,6 +19,8 @@ import (
 	"sync/atomic"
 	"syscall"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry"
 )
 
 // An operation is what a benchmark repeats. i counts the calls of a round.
@@ -27,20 +29,22 @@ type operation func(i int) error
 type benchmark struct {
 	name  string
 	op    operation
-	batch int    // the objects in one operation, if more than one; CPU time is then per object
-	pids  []int  // other processes whose CPU time is included
-	admin string // the --admin address of a daemon to profile instead of this process
+	batch int              // the objects in one operation, if more than one; CPU time is then per object
+	pids  []int            // other processes whose CPU time is included
+	nodes []*tapestry.Node // whose frames are counted
+	admin string           // the --admin address of a daemon to profile instead of this process
 }
 
 // A result summarizes one round.
 type result struct {
 	cpu, p50, p99 time.Duration // per operation
 	allocs        uint64        // per operation, in this process
+	frames, bytes float64       // per operation, on the links of benchmark.nodes
 }
 
 func (r result) String() string {
-	return fmt.Sprintf("%7.1f CPU µs/op %6d allocs/op  p50 %6d µs  p99 %6d µs",
-		r.cpu.Seconds()*1e6, r.allocs, r.p50.Microseconds(), r.p99.Microseconds())
+	return fmt.Sprintf("%7.1f CPU µs/op %6d allocs/op  p50 %6d µs  p99 %6d µs  %4.1f frames/op %5.0f B/op",
+		r.cpu.Seconds()*1e6, r.allocs, r.p50.Microseconds(), r.p99.Microseconds(), r.frames, r.bytes)
 }
 
 // median warms b up, and returns the round with the median CPU time.
@@ -87,6 +91,7 @@ func (b benchmark) round(ctx context.Context, budget time.Duration) result {
 	running, stop := context.WithCancelCause(ctx)
 	defer stop(nil)
 	latencies := make([][]time.Duration, *callers)
+	framesBefore, bytesBefore := b.traffic()
 	runtime.ReadMemStats(&before)
 	start := cpuTime(b.pids)
 	for c := range latencies {
@@ -112,7 +117,20 @@ func (b benchmark) round(ctx context.Context, budget time.Duration) result {
 	all := slices.Concat(latencies...)
 	slices.Sort(all)
 	n := len(all)
-	return result{cpu: used / time.Duration(n*max(b.batch, 1)), p50: all[n/2], p99: all[n*99/100], allocs: (after.Mallocs - before.Mallocs) / uint64(n)}
+	frames, bytes := b.traffic()
+	return result{
+		cpu: used / time.Duration(n*max(b.batch, 1)), p50: all[n/2], p99: all[n*99/100], allocs: (after.Mallocs - before.Mallocs) / uint64(n),
+		frames: (frames - framesBefore) / float64(n), bytes: (bytes - bytesBefore) / float64(n),
+	}
+}
+
+func (b benchmark) traffic() (frames, bytes float64) {
+	for _, n := range b.nodes {
+		s := n.Status()
+		frames += float64(s.FramesOut)
+		bytes += float64(s.BytesOut)
+	}
+	return frames, bytes
 }
 
 // awaitIdle waits up to 5 s for this process to become idle, so that deferred work is counted.

@@ -116,14 +116,19 @@ func startOverlay(ctx context.Context) []benchmark {
 			}
 			return requestEcho(s)
 		}},
-		{name: "tapestry/LocateObject", op: func(i int) error {
-			for _, err := range member.LocateObject(ctx, guids[i%objects], app) {
-				if err != nil {
-					return err
-				}
+		{name: "tapestry/LocateObject", op: locate(member, guids), nodes: append(others, member)},
+		{name: "tapestry/LocateObject/client", op: locate(client, guids), nodes: slices.Concat(others, []*tapestry.Node{member, client})},
+	}
+}
+
+func locate(from *tapestry.Node, guids []tapestry.GUID) operation {
+	return func(i int) error {
+		for _, err := range from.LocateObject(context.Background(), guids[i%objects], app) {
+			if err != nil {
+				return err
 			}
-			return nil
-		}},
+		}
+		return nil
 	}
 }
 
