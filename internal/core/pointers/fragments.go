@@ -16,8 +16,8 @@ import (
 // MergePolicy says which objects Served.Fragments selects.
 type MergePolicy struct {
 	Min, Max int // size of a batch that is worth building, and of the largest one
-	// MinOfApp lists the applications for which a smaller batch is worth building.
-	MinOfApp map[string]int
+	// Small, if not 0, replaces Min as the size of a batch that is worth building.
+	Small int
 }
 
 // A fragment is a batch or a segment that could be merged with others.
@@ -32,7 +32,7 @@ type fragment struct {
 func (s *Served) Fragments(p MergePolicy) (keys []Key) {
 	classes := s.fragmentsByClass(p)
 	for _, class := range slices.SortedFunc(maps.Keys(classes), mergeClass.compare) {
-		for _, f := range selectFragments(classes[class], cmp.Or(p.MinOfApp[class.app], p.Min), p.Max) {
+		for _, f := range selectFragments(classes[class], cmp.Or(p.Small, p.Min), p.Max) {
 			for guid := range f.objects {
 				keys = append(keys, Key{guid, class.app})
 			}

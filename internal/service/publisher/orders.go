@@ -21,10 +21,10 @@ const ProvidersApp = journal.ExpiringApp
 const (
 	// mergeInterval is how often small and sparse batches are merged.
 	mergeInterval = 5 * time.Minute
-	// minProvidedBatch is the number of provided objects that are merged without waiting for enough to
+	// minSmallBatch is the number of objects that are merged without waiting for enough to
 	// fill a run. A single object is routed and audited at each renewal, but a batch only sends its
 	// header, and is sampled.
-	minProvidedBatch = 32
+	minSmallBatch = 32
 	// mergePause is the pause between two merges, which leaves the node time for other work.
 	mergePause = 500 * time.Millisecond
 	// mergeTimeoutPerObject is a last resort, which no usable link comes close to. The core ends the
@@ -162,7 +162,7 @@ func (p *Publisher) merge(ctx context.Context) {
 		keys := p.fragments(policy)
 		last := len(keys) == 0
 		if last { // A steady stream would always fill a small batch, so there is only one per interval.
-			policy.MinOfApp = map[string]int{ProvidersApp: minProvidedBatch}
+			policy.Small = minSmallBatch
 			keys = p.fragments(policy)
 		}
 		if len(keys) == 0 {
