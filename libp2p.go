@@ -129,7 +129,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 	go func() {
 		defer close(found)
 		sent := 0
-		for info, err := range r.providers(ctx, c, true, count > 0) {
+		for info, err := range r.providers(ctx, c, true, max(count, 0)) {
 			if err != nil {
 				return // The interface cannot report errors; the caller sees the closed channel.
 			}
@@ -152,7 +152,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 // without a provider is no error. If the lookup finds none and has no definite result, the error is
 // [ErrUnknown].
 func (r *Routing) FindProviders(ctx context.Context, c cid.Cid) (all []peer.AddrInfo, _ error) {
-	for info, err := range r.providers(ctx, c, false, false) {
+	for info, err := range r.providers(ctx, c, false, 0) {
 		if err != nil {
 			return nil, err
 		}
@@ -162,8 +162,8 @@ func (r *Routing) FindProviders(ctx context.Context, c cid.Cid) (all []peer.Addr
 }
 
 // providers iterates over the providers of c. It yields an error only in place of the first one.
-// See retrySeq for patient.
-func (r *Routing) providers(ctx context.Context, c cid.Cid, patient, selfLast bool) iter.Seq2[peer.AddrInfo, error] {
+// count is the number that the caller wants, or 0 for all. See retrySeq for patient.
+func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count int) iter.Seq2[peer.AddrInfo, error] {
 	return func(yield func(peer.AddrInfo, error) bool) {
 		if !c.Defined() {
 			yield(peer.AddrInfo{}, routingError("find providers", errUndefined))
@@ -175,7 +175,7 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient, selfLast bo
 			self = peer.AddrInfo{ID: r.Host().ID(), Addrs: r.node.overlay.P2P.Addrs()}
 		}
 		anyFound := self.ID != ""
-		for replica, err := range retrySeq(ctx, r, patient && !anyFound, r.node.LocateObject(ctx, g, ProvidersApp, All())) {
+		for replica, err := range retrySeq(ctx, r, patient && !anyFound, r.node.LocateObject(ctx, g, ProvidersApp, All(), enough(count))) {
 			if err != nil {
 				if !anyFound && !errors.Is(err, ErrNotFound) {
 					yield(peer.AddrInfo{}, err)
@@ -187,7 +187,7 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient, selfLast bo
 			}
 			anyFound = true
 			if replica.Peer.ID == r.Host().ID() {
-				if self = replica.Peer; selfLast {
+				if self = replica.Peer; count > 0 {
 					continue
 				}
 				self = peer.AddrInfo{}

@@ -176,9 +176,19 @@ func All() LocateOption {
 	}
 }
 
-// Hedged lets a lookup with [All] end with the complete list of one root, if all members are
-// trusted ([WithTrustedMembers]) and within 10 ms. Lookups without All do so by default. It takes a
-// third of the CPU time, but may miss a server that has only just published the object.
+// enough tells a lookup with [All] that its caller will stop after count servers, unless that is 0.
+func enough(count int) LocateOption {
+	return func(s *locateOptions) error {
+		if count < wire.MaxFound {
+			s.lookup.Enough = count
+		}
+		return nil
+	}
+}
+
+// Hedged lets a lookup with [All] use the complete list that this node stores, or that of one root
+// if all members are trusted ([WithTrustedMembers]) and within 10 ms. Lookups without All do so by
+// default. It takes less CPU time, but may miss a server that has only just published the object.
 func Hedged() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.Hedged = true

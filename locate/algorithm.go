@@ -19,7 +19,7 @@ import (
 //	    ├──── servers ─────┘                      │
 //	    └──── servers, or "no pointer" ───────────┘
 //
-//  1. The requester routes a query toward each salted root of the object (OnLocate).
+//  1. The requester routes a query toward each salted root of the object (race).
 //  2. The first node on a path that has a pointer ends the route (OnHop).
 //  3. That node replies with the servers, sorted by latency (nearest).
 //  4. A root without a pointer replies with an empty list (OnHop).
@@ -38,17 +38,17 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 	if a == nil {
 		return
 	}
-	if !a.Fresh { // Addition: a fresh lookup believes only the roots.
-		l.checkLocalStore(e, a)
-		if deferred := l.tryShortcuts(e, a); deferred { // Addition: sites, hedging, near nodes.
-			return
-		}
+	if deferred := l.followPlan(e, a); !deferred { // Addition: one node may suffice (plan.go).
+		l.race(e, a)
 	}
+}
+
+// race queries the roots of all salted keys at once.
+func (l *Locator) race(e env.Env, a *lookup) {
 	for salt := range a.roots {
-		if a.phase == finished {
-			return // the lookup finished synchronously
+		if a.phase != finished && a.roots[salt].tries == 0 { // A reply may come synchronously.
+			l.queryRoot(e, a, salt)
 		}
-		l.queryRoot(e, a, salt)
 	}
 	l.scheduleFallback(e, a) // Addition: fallback.go.
 }
@@ -56,7 +56,7 @@ func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) {
 // queryRoot routes a query toward the root of one salted key.
 func (l *Locator) queryRoot(e env.Env, a *lookup, salt int) {
 	call, m := l.openRootQuery(e, a, salt)
-	l.Router.Route(e, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
+	l.sendToRoot(e, a, salt, l.newQuery(e, &a.LocateRequest, call, l.saltedKey(a.GUID, salt), m))
 }
 
 // saltedKey returns the key of the object's root for the given salt.
@@ -80,7 +80,7 @@ func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 	if at.Note != nil {
 		at.Note.Pointers = uint32(len(live))
 	}
-	if m.Here && at.From != l.cfg.Self { // Addition: near.go, site.go, iterative.go.
+	if (m.Here || m.Salts != 0) && at.From != l.cfg.Self { // Addition: plan.go, iterative.go.
 		l.replyToDirectQuery(e, r, m, live)
 		return routing.Consumed
 	}
@@ -126,24 +126,14 @@ func (l *Locator) nearest(e env.Env, key pointers.Key, by requester, limit int) 
 // OnReply handles the reply to a lookup query. The reply is a list of replicas, an empty list
 // (which counts toward declaring the object absent), or a refusal.
 func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
-	if q, ok := l.iterativeQueries[env.Call(r.Call)]; ok { // Addition: iterative.go.
-		if m, ok := unpackReply(e, r, nil); ok {
-			q.onReply(e, r, m)
-		}
-		return
-	}
 	q, ok := l.queries[env.Call(r.Call)]
-	if !ok {
+	if !ok || q.near { // Addition: the query was not for a root.
+		l.onOtherReply(e, r)
 		return
 	}
-	m, ok := unpackReply(e, r, q.known)
-	switch {
-	case q.probed != nil: // Addition: unreachable.go.
-		l.onProbeReply(e, q, r)
+	switch m, ok := unpackReply(e, r, q.known); {
 	case !ok:
 		l.onRefusal(e, q, r)
-	case q.near: // Addition: near.go, site.go.
-		l.onNearReply(e, q, r, m)
 	case l.mustRepeat(e, q.lookup, m): // Addition: doubt.go.
 		l.onUnsure(e, q, r, absence.Doubt(m.Doubt))
 	default:
@@ -174,12 +164,7 @@ func (l *Locator) onRootReply(e env.Env, q query, r *wire.Routed, m *wire.Locate
 	}
 	l.recordReply(e, q, r, m)
 	l.onReplicas(e, a)
-
-	l.reviewHedging(e, a, m) // Addition: hedge.go.
-	if empty {
-		l.onEmptyRoot(e, a, q.salt) // Addition: fallback.go.
-	}
-	l.requestPages(e, a) // Addition: pages.go.
+	l.afterRootReply(e, a, q.salt, m) // Addition: plan.go, fallback.go, pages.go.
 	l.evaluate(e, a)
 }
 
@@ -189,7 +174,7 @@ func (l *Locator) evaluate(e env.Env, a *lookup) {
 	if a.phase == measuring || a.phase == finished {
 		return
 	}
-	if l.awaitsSite(a) { // Addition: site.go.
+	if l.awaitsSite(a) { // Addition: local.go.
 		return
 	}
 	a.dropWithdrawn()

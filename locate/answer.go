@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
@@ -65,28 +66,26 @@ func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live
 }
 
 // replyToDirectQuery replies to a request that is meant for this node and not for the root: a query
-// to a near node, or a step of an iterative lookup.
+// to a holder or a near node, or a step of an iterative lookup.
 func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	unsure := len(live) == 0 && l.rootDoubt(e, key, wire.ID(r.Key)) != absence.None
+	empty := len(live) == 0
 	if m.Nearest > 0 {
 		live = l.withTombstones(e, key, live)
+	} else {
+		l.notifyAsked(e, live)
 	}
 	reply := newReply(live, env.Call(r.Call), m, e.Now())
-	l.addNearest(r, m, reply, unsure)
+	switch at := wire.ID(r.Key); {
+	case m.Salts != 0:
+		l.testify(e, r, m, reply, empty)
+	case m.Nearest > 0:
+		reply.Unsure = empty && l.rootDoubt(e, key, at) != absence.None
+		reply.Nearest = l.referrals(at, m, nil)
+	case empty:
+		reply.Holder = slices.Contains(l.holders.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
+	}
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
-}
-
-// addNearest adds the known nodes closest to the key to reply, if the request is an iterative
-// query.
-func (l *Locator) addNearest(r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, unsure bool) {
-	if m.Nearest == 0 {
-		return
-	}
-	reply.Unsure = unsure
-	for _, id := range l.Directory.Nearest(wire.ID(r.Key), int(min(m.Nearest, wire.MaxNearest))) {
-		reply.Nearest = append(reply.Nearest, l.Directory.Record(id))
-	}
 }
 
 // addUnresponsive tells the requester, in a reply without replicas, that the object's last server

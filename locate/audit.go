@@ -37,7 +37,7 @@ func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
 	}
 
 	a.lookup = l.newIterativeLookup(iterativeConfig{
-		request: request, closest: defaultClosest, enoughMatches: minHolders,
+		request: request, closest: defaultClosest, enoughMatches: minHolders, salted: true,
 		onResponse: a.onResponse, onProgress: a.advance,
 	})
 	for salt := range l.cfg.Roots {

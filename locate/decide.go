@@ -22,7 +22,7 @@ import (
 // A caller that takes any server skips gathering and measuring, and so does one that wants all.
 // A fresh lookup must not return a withdrawn server. It counts only the roots, because only they
 // have acknowledged the withdrawal.
-// While the site node may yet name a nearer server, the decisions wait for it (site.go).
+// While the site node may yet name a nearer server, the decisions wait for it (local.go).
 
 // A step is what a lookup does next.
 type step uint8
@@ -30,7 +30,7 @@ type step uint8
 const (
 	wait            step = iota
 	waitBriefly          // for the roots that a quorum does not need; see lastRootsDeadline
-	askOtherRoots        // send the queries that hedging has deferred
+	askOtherRoots        // start the race that the plan has deferred
 	askClosestNodes      // query the nodes around the keys directly, unless all members are trusted
 	measure              // probe the nearest servers, and then conclude
 	conclude             // discard the dead and unconfirmed servers; see situation.conclusion
@@ -46,8 +46,9 @@ type evidence struct {
 	dead       []idspace.ID                     // the servers that failed their probes, in that order
 	tombstones map[idspace.ID]pointers.Sequence // the highest one of each server
 
-	hedging       bool // at most one root has been queried; see hedge.go
-	likelyAbsent  bool // a credible root has no pointer, so the closest nodes are queried together
+	deferring     bool // the race has not begun; see plan.go
+	awaitsHolder  bool // the holder that the plan has asked has not replied
+	likelyAbsent  bool // a holder has no pointer, so the closest nodes are queried together
 	awaitsReports bool // the object is absent, and only expectsReports delays the result
 	lastRoots     patience
 }
@@ -146,6 +147,8 @@ func (s situation) isMiss() bool {
 // server, malicious nodes may have dropped the queries, unless congestion explains the delay.
 func (s situation) afterTimeout(congested bool) step {
 	switch {
+	case s.deferring: // Its own timer ends the deferral.
+		return wait
 	case s.phase == gathering:
 		return measure
 	case len(s.found) == 0 && !congested:
@@ -160,7 +163,7 @@ func (s situation) conclusion(hadPointer bool) step {
 	switch {
 	case len(s.found) > 0:
 		return answerFound
-	case s.hedging && !s.expired:
+	case s.deferring && !s.expired:
 		return askOtherRoots
 	case !s.request.Fresh && !s.expired && s.doubt != absence.Alone && s.doubt != absence.Isolated:
 		return askClosestNodes
@@ -200,7 +203,7 @@ func (s situation) votes() int {
 // awaitsRoot reports whether a root owes a reply or a page, and has not been given up on.
 func (s situation) awaitsRoot() bool {
 	return s.count(func(at *rootState) bool {
-		deferred := s.hedging && at.tries == 0
+		deferred := s.deferring && at.tries == 0 && !s.awaitsHolder && s.request.Enough == 0
 		asked := (at.reply == noReply && !deferred) || at.list.state == listRequested
 		asked = asked && !(at.unsure && at.doubt.Lasts() && len(s.found) > 0)
 		return (asked && at.tries < s.cfg.Tries) || at.list.state == listPending
@@ -247,7 +250,7 @@ func (s situation) isConfirmed(r *replica) bool {
 // include every publish, unless as many roots contradict them.
 func (s situation) isIncomplete() bool {
 	quorum := s.cfg.overlap()
-	if s.hedging {
+	if s.deferring {
 		quorum = 1
 	}
 	return s.request.Paged && (s.lists(listComplete) < quorum || s.lists(listOverflowed) >= quorum)

@@ -139,10 +139,10 @@ func TestQuorumOutwaitsSilentRoot(t *testing.T) {
 
 func TestOthersAreAskedBeforeANegativeAnswer(t *testing.T) {
 	for b, s := range allSituations() {
-		for hedging, want := range map[bool]step{true: askOtherRoots, false: askClosestNodes} {
-			s.hedging = hedging
+		for deferring, want := range map[bool]step{true: askOtherRoots, false: askClosestNodes} {
+			s.deferring = deferring
 			if got := s.conclusion(false); b.count("p") == 0 && got != want {
-				t.Fatalf("%s, hedging %v: step %d, want %d", b, hedging, got, want)
+				t.Fatalf("%s, deferring %v: step %d, want %d", b, deferring, got, want)
 			}
 		}
 	}

@@ -13,16 +13,17 @@
 //   - RouteToObject is internal/core/messages/on_send.go.
 //
 // These files are additions to the paper:
-//   - near.go, site.go: nearby nodes are queried too, because nearby servers store pointers there.
+//   - plan.go: the nearest node that has the whole list is asked first, and so are nearby nodes.
+//   - local.go: a server in the requester's site is preferred, and is reported at once.
 //   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
 //   - unreachable.go: a server that fails its probe is dead only if no route reaches it either.
 //   - doubt.go: a node that may be cut off, or may lack pointers, does not say "absent".
-//   - hedge.go: if all members are trusted and near, one root is queried first.
 //   - pages.go: a lookup for all servers pages through the lists of the roots.
 //   - known.go: replies omit the records that the requester has already.
 //   - iterative.go: malicious nodes can drop or forge routed replies, so the nodes closest to a key
 //     are queried directly if no server is found (fallback.go), to check that this node's pointers
 //     are stored (audit.go), and to find a new member's true ring neighbors (settle.go).
+//     witness.go makes those queries cheap.
 //
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver

@@ -17,10 +17,15 @@ import (
 // nodes have dropped the queries.
 const fallbackDelay = 600 * time.Millisecond
 
-// scheduleFallback makes a new lookup fall back if it has no server after fallbackDelay.
+// scheduleFallback makes a racing lookup fall back if it has no server after fallbackDelay, or at
+// once if a holder has none.
 func (l *Locator) scheduleFallback(e env.Env, a *lookup) {
-	if a.phase == racing && !l.cfg.Trusting && !a.Explain {
-		l.setTimer(e, timerReplies, a.Call, e.Now().Add(fallbackDelay))
+	if a.phase != racing || l.cfg.Trusting || a.Explain {
+		return
+	}
+	l.setTimer(e, timerReplies, a.Call, a.started.Add(fallbackDelay))
+	if a.likelyAbsent && len(a.found) == 0 {
+		l.startOrContinueFallback(e, a)
 	}
 }
 
@@ -47,6 +52,8 @@ func (l *Locator) startFallback(e env.Env, a *lookup) {
 		request:     &a.LocateRequest,
 		closest:     defaultClosest,
 		skipsFailed: true,
+		salted:      true,
+		mayRoute:    func() bool { return a.likelyAbsent },
 		onResponse: func(e env.Env, c *contact, r *wire.Routed, m *wire.LocateReply) []idspace.ID {
 			l.onFallbackResponse(e, a, c, r, m)
 			return l.memberIDs(m.Nearest)

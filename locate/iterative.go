@@ -62,8 +62,10 @@ type iterativeLookup struct {
 	iterativeConfig
 	l            *Locator
 	keys         []*keyLookup
-	calls        []env.Call          // all queries sent, for cleanup
-	unresponsive map[idspace.ID]bool // nodes whose query for any key has timed out
+	calls        []env.Call                        // all queries sent, for cleanup
+	unresponsive map[idspace.ID]bool               // nodes whose query for any key has timed out
+	referred     map[idspace.ID]*wire.SignedRecord // the records that responders have listed
+	routeFailed  bool                              // a routed query has had no genuine reply
 	closed       bool
 }
 
@@ -78,6 +80,10 @@ type iterativeConfig struct {
 	enoughMatches int
 	// skipsFailed means that a neighbor that has stopped responding counts as timed out at once.
 	skipsFailed bool
+	// salted means that the keys are the salted keys of the object; see witness.go.
+	salted bool
+	// mayRoute, if set, reports whether a witness may be asked by a routed query.
+	mayRoute func() bool
 
 	// onResponse handles the response r, with decoded body m, from the node c. It may set c.match and
 	// c.unsure, and may close the lookup. It returns further nodes that the lookup may query.
@@ -121,7 +127,8 @@ type contact struct {
 // iterativeQuery identifies a query in flight of an iterative lookup.
 type iterativeQuery struct {
 	lookup *iterativeLookup
-	key    *keyLookup
+	keys   []*keyLookup // the first is the one that has caused the query
+	routed []byte       // the body of the query, if it is not sent directly
 	to     idspace.ID
 	sent   mono.Time
 	// shortDeadline is the deadline that shortenLastTimeout has set, or zero.
@@ -134,7 +141,7 @@ func (l *Locator) mayIterate() bool { return !l.cfg.Trusting && l.iterating < ma
 // newIterativeLookup returns an iterative lookup without keys.
 func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
 	l.iterating++
-	return &iterativeLookup{iterativeConfig: cfg, l: l, unresponsive: make(map[idspace.ID]bool)}
+	return &iterativeLookup{iterativeConfig: cfg, l: l, unresponsive: make(map[idspace.ID]bool), referred: make(map[idspace.ID]*wire.SignedRecord)}
 }
 
 // addKey adds a key to search for. This node never queries itself, so it is recorded as having
@@ -274,12 +281,30 @@ func (it *iterativeLookup) isMajority(n int) bool {
 // also call query directly, to contact additional nodes.
 func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID) {
 	l, call := it.l, env.Call(e.Rand().Uint64())
-	k.contacts[to] = &contact{id: to}
-	it.calls = append(it.calls, call)
-	l.iterativeQueries[call] = iterativeQuery{lookup: it, key: k, to: to, sent: e.Now()}
-	l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
+	q := iterativeQuery{lookup: it, keys: []*keyLookup{k}, to: to, sent: e.Now()}
 	m := &wire.Locate{Salt: uint32(k.salt), Here: true, Nearest: uint32(it.closest)}
-	l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
+	it.widen(e, &q, m)
+	for _, k := range q.keys {
+		k.contacts[to] = &contact{id: to}
+	}
+	it.calls = append(it.calls, call)
+	if m.Here {
+		l.iterativeQueries[call] = q
+		l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
+		l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
+		return
+	}
+	r := l.newQuery(e, it.request, call, to, m)
+	q.routed = r.Body
+	l.iterativeQueries[call] = q
+	l.setTimer(e, timerStep, call, e.Now().Add(l.routedTimeout()))
+	l.Router.Route(e, r)
+}
+
+// forget undoes the query to a node, so that it is asked again.
+func (k *keyLookup) forget(id idspace.ID) {
+	delete(k.contacts, id)
+	k.queries--
 }
 
 // shortenLastTimeout lets the queries in flight time out after twice the round-trip time, if all of
@@ -290,10 +315,10 @@ func (it *iterativeLookup) shortenLastTimeout(e env.Env) {
 	var lastCall env.Call
 	for _, call := range it.calls {
 		q, inFlight := it.l.iterativeQueries[call]
-		if !inFlight || it.unresponsive[q.to] || q.key.done {
+		if !inFlight || it.unresponsive[q.to] || !slices.ContainsFunc(q.keys, func(k *keyLookup) bool { return !k.done }) {
 			continue
 		}
-		if (lastCall != 0 && q.to != last.to) || q.key.remoteResponses() == 0 {
+		if (lastCall != 0 && q.to != last.to) || q.keys[0].remoteResponses() == 0 {
 			return
 		}
 		last, lastCall = q, call
@@ -323,28 +348,50 @@ func (it *iterativeLookup) querySubstitutes(e env.Env, late idspace.ID) {
 	}
 }
 
-// onReply handles the reply r to q, with decoded body m.
-func (q iterativeQuery) onReply(e env.Env, r *wire.Routed, m *wire.LocateReply) {
-	if path := via(r); len(path) != 1 || path[0] != q.to {
-		return // only the queried node itself may respond
-	}
+// onReply handles the reply r to q.
+func (q iterativeQuery) onReply(e env.Env, r *wire.Routed) {
 	it, call := q.lookup, env.Call(r.Call)
+	m, ok := unpackReply(e, r, nil)
+	if !ok || !q.isGenuine(r, m) {
+		if q.routed != nil { // The reply may be synchronous, so the timer continues the lookup.
+			it.l.setTimer(e, timerStep, call, e.Now())
+		}
+		return
+	}
 	delete(it.l.iterativeQueries, call)
 	it.l.stopTimer(e, timerStep, call)
 	delete(it.unresponsive, q.to)
+	for _, record := range m.Nearest {
+		if node, err := record.Node(); err == nil && it.salted {
+			it.referred[it.l.cfg.Space.Truncate(node.ID())] = record
+		}
+	}
 
-	c := q.key.contacts[q.to]
-	c.responded, c.unsure, c.listsNodes = true, m.Unsure, len(m.Nearest) > 0
+	c := q.keys[0].contacts[q.to]
+	c.responded, c.unsure, c.listsNodes = true, m.Unsure && q.routed == nil, len(m.Nearest) > 0 || m.Salts != 0
 	c.referrals = it.onResponse(e, c, r, m)
 	if it.closed {
 		return
 	}
-	it.addCandidates(q.key, c.referrals)
+	response := *c
+	for i, k := range q.keys {
+		if i > 0 && m.Salts&(1<<k.salt) == 0 {
+			k.forget(q.to)
+			continue
+		}
+		*k.contacts[q.to] = response
+		k.contacts[q.to].unsure = response.unsure || m.UnsureSalts&(1<<k.salt) != 0
+		it.addCandidates(k, response.referrals)
+	}
 	it.onProgress(e)
 }
 
 // onTimer handles the expiry of the timer of q, whose number is call.
 func (q iterativeQuery) onTimer(e env.Env, call env.Call) {
+	if q.routed != nil {
+		q.dial(e, call)
+		return
+	}
 	if e.Now() >= q.shortDeadline {
 		q.onTimeout(e)
 		return
@@ -360,7 +407,9 @@ func (q iterativeQuery) onTimer(e env.Env, call env.Call) {
 func (q iterativeQuery) onTimeout(e env.Env) {
 	it := q.lookup
 	it.unresponsive[q.to] = true
-	q.key.contacts[q.to].timedOut = true
+	for _, k := range q.keys {
+		k.contacts[q.to].timedOut = true
+	}
 	it.l.Directory.PutBack(q.to)
 	it.onProgress(e)
 }

@@ -37,11 +37,11 @@ type Deps struct {
 	Store     *pointers.Store
 	Placement Placement
 	Directory Directory
-	Vicinity  Vicinity        // if nil, no lookup is hedged
+	Vicinity  Vicinity        // if nil, each lookup asks all roots
 	Absence   *absence.Ledger // if nil, the Locator knows only of merges
 }
 
-// Vicinity describes this node's place in the overlay, for hedged lookups.
+// Vicinity describes this node's place in the overlay, for the plans of lookups.
 type Vicinity interface {
 	// AllWithin reports whether no neighbor is farther away than rtt.
 	AllWithin(rtt time.Duration) bool
@@ -64,6 +64,7 @@ type Placement interface {
 type Locator struct {
 	cfg Config
 	Deps
+	holders holderFinder
 
 	lookups map[env.Call]*lookup
 	queries map[env.Call]query       // queries in flight to roots and near nodes
@@ -74,7 +75,7 @@ type Locator struct {
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
 	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
-	replyTime       time.Duration // smoothed time until a root replies; see hedgeDelay
+	replyTime       time.Duration // smoothed time until a root replies; see limitDeferral
 	remoteReplyTime time.Duration // like replyTime, without this node's own replies; 0 at first
 }
 
@@ -86,6 +87,7 @@ type query struct {
 	salt   int
 	known  knownReplicas
 	near   bool     // not sent to a root, so an empty reply does not count toward "absent"
+	holder bool     // sent to the holder that the plan has chosen
 	site   bool     // sent to the site node
 	probed *replica // sent to this server, to see whether it is alive
 }
@@ -115,7 +117,7 @@ const (
 	timerProbe
 	timerRetry
 	timerStep
-	timerHedge
+	timerDeferral
 	timerPage
 	timerSite
 	timerLastRoots
@@ -127,7 +129,12 @@ func New(cfg Config, deps Deps) *Locator {
 	if deps.Absence == nil {
 		deps.Absence = absence.New(absence.Config{Space: cfg.Space, Self: cfg.Self})
 	}
+	holders, ok := deps.Vicinity.(holderFinder)
+	if !ok {
+		holders = noHolders{}
+	}
 	return &Locator{
+		holders: holders,
 		cfg:     cfg,
 		Deps:    deps,
 		lookups: make(map[env.Call]*lookup),

@@ -23,6 +23,7 @@ type lookup struct {
 
 	site        siteState
 	near        []env.Call       // queries sent to nodes other than the roots
+	asked       []idspace.ID     // those nodes
 	probed      []idspace.ID     // the servers whose RTT probes were started
 	probesEnd   mono.Time        // when the lookup stops waiting for them
 	pagingAt    mono.Time        // when paging begins at the latest; see requestPages
@@ -45,8 +46,9 @@ const (
 type rootQuery struct {
 	calls     []env.Call // the last Config.Tries queries; late replies to them are accepted
 	tries     int
-	rootOnly  bool // ask the root itself, because earlier hops know only some servers
-	congested bool // the last query was refused locally because of congestion
+	linked    idspace.ID // the presumed root, if it is a neighbor
+	rootOnly  bool       // ask the root itself, because earlier hops know only some servers
+	congested bool       // the last query was refused locally because of congestion
 	trace     env.Way
 }
 
@@ -74,7 +76,8 @@ func (l *Locator) take(e env.Env, a *lookup, next step) {
 		a.lastRoots = waitingForLast
 		l.setTimer(e, timerLastRoots, a.Call, l.lastRootsDeadline(e, a))
 	case askOtherRoots:
-		l.stopHedging(e, a)
+		a.forgetOwnReplies(l.cfg.Self)
+		l.endDeferral(e, a)
 	case askClosestNodes:
 		l.startOrContinueFallback(e, a)
 	case measure:
@@ -87,6 +90,16 @@ func (l *Locator) take(e env.Env, a *lookup, next step) {
 		l.end(e, a, env.Absent)
 	case answerUnknown:
 		l.end(e, a, env.Unknown)
+	}
+}
+
+// forgetOwnReplies lets the race include the salts for which the local store has replied, because
+// none of its servers is of use.
+func (a *lookup) forgetOwnReplies(self idspace.ID) {
+	for salt, at := range a.roots {
+		if at.by == self && !at.isSelf {
+			a.roots[salt] = rootState{}
+		}
 	}
 }
 
@@ -126,10 +139,11 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 	case timerLastRoots:
 		a.lastRoots = waitedForLast
 		l.evaluate(e, a)
-	case timerHedge:
-		l.stopHedging(e, a)
+	case timerDeferral:
+		l.endDeferral(e, a)
 	case timerSite:
 		l.onSiteDone(e, a)
+		l.evaluate(e, a)
 	case timerPage:
 		l.requestPages(e, a)
 	default:
@@ -234,7 +248,7 @@ func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
 func (l *Locator) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(l.lookups, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerHedge, timerPage, timerSite, timerLastRoots} {
+	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerDeferral, timerPage, timerSite, timerLastRoots} {
 		l.stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {

@@ -73,23 +73,6 @@ func (l *Locator) addStored(a *lookup, o offer, now mono.Time) {
 	})
 }
 
-// tryShortcuts sends the queries that may find a server sooner or more cheaply than those to all
-// roots. It reports whether the latter are deferred until stopHedging.
-func (l *Locator) tryShortcuts(e env.Env, a *lookup) (deferred bool) {
-	if a.phase == racing && a.First && !a.All && !a.Explain && a.hasLiveServer() {
-		a.hedging = true // Only the site node can improve the result.
-		l.querySite(e, a)
-		return true
-	}
-	l.querySite(e, a)
-	if a.phase != finished && l.mayHedge(e, a) {
-		l.queryOneRoot(e, a)
-		return true
-	}
-	l.queryNear(e, a)
-	return false
-}
-
 // openRootQuery registers another query to the root of one salted key, and sets its retry timer. It
 // returns the call number and the request.
 func (l *Locator) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wire.Locate) {

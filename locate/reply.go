@@ -32,13 +32,34 @@ func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.Locate
 	return m, true
 }
 
+// onOtherReply handles the reply to a query that was meant for one node, and not for a root.
+func (l *Locator) onOtherReply(e env.Env, r *wire.Routed) {
+	call := env.Call(r.Call)
+	if q, ok := l.iterativeQueries[call]; ok {
+		q.onReply(e, r)
+		return
+	}
+	q, ok := l.queries[call]
+	if !ok {
+		return
+	}
+	switch m, ok := unpackReply(e, r, q.known); {
+	case q.probed != nil:
+		l.onProbeReply(e, q, r)
+	case ok:
+		l.onNeighborReply(e, q, r, m)
+	case q.holder:
+		l.endDeferral(e, q.lookup)
+	}
+}
+
 // onRefusal handles a refusal or a malformed reply. Neither proves absence, so the root is queried
 // again on timeout.
 func (l *Locator) onRefusal(e env.Env, q query, r *wire.Routed) {
-	if r.Refusal == wire.Refusal_REFUSAL_UNSURE && !q.near {
+	if r.Refusal == wire.Refusal_REFUSAL_UNSURE {
 		l.onUnsure(e, q, r, doubtIn(r))
 	}
-	l.stopHedging(e, q.lookup)
+	l.endDeferral(e, q.lookup)
 }
 
 // recordReply records who has replied for a root and by which path, and what the reply says about
@@ -242,10 +263,13 @@ func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
 	if q.probed != nil {
 		l.onProbeReply(e, q, r)
 	}
+	if q.holder {
+		l.endDeferral(e, q.lookup)
+	}
 	if !ok || q.near {
 		return
 	}
-	l.stopHedging(e, q.lookup)
+	l.endDeferral(e, q.lookup)
 	if q.lookup.phase == finished || len(q.lookup.found) > 0 {
 		return
 	}

@@ -165,6 +165,7 @@ type LocateRequest struct {
 	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again
+	Enough     int          // with All: the caller will probably stop after so many other servers; or 0
 	AtRoots    bool         // with All: ask the roots themselves, and end when enough have replied
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone

@@ -36,6 +36,7 @@ type Lookup struct {
 
 	Zone    string
 	Limit   int
+	Enough  int
 	Without []idspace.ID
 
 	// OnStores, if not nil, is called if a server has stores. Their part of the result can change
@@ -94,7 +95,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
 			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(), Early: l.Early,
-			First: l.First, All: l.All, Hedged: l.Hedged, Fresh: l.Fresh, Prompt: l.Prompt,
+			First: l.First, All: l.All, Hedged: l.Hedged, Enough: l.Enough, Fresh: l.Fresh, Prompt: l.Prompt,
 			Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	}, some)

@@ -76,7 +76,7 @@ func (m *Locate) check() error {
 	}
 	return errors.Join(
 		checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("zone", len(m.Zone), MaxZone), checkCoord(m.Coord),
-		checkPacked("known replicas", m.Known, fingerprintSize, MaxFound),
+		checkPacked("known replicas", m.Known, fingerprintSize, MaxFound), checkPacked("known nodes", m.Omit, fingerprintSize, MaxFound),
 	)
 }
 
@@ -99,6 +99,11 @@ func (m *LocateReply) check() error {
 	}
 	for _, r := range m.Nearest {
 		if err := checkRecord(r); err != nil {
+			return err
+		}
+	}
+	if m.Testimony != nil {
+		if err := checkRecord(m.Testimony); err != nil {
 			return err
 		}
 	}

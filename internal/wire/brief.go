@@ -51,7 +51,10 @@ func (m *Publish) restore() (short bool) {
 
 // Brief returns a copy of m whose signed records omit the fields that the receiver can derive.
 func (m *LocateReply) Brief() *LocateReply {
-	short := &LocateReply{Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure, Root: m.Root, Overflow: m.Overflow, Confirmed: m.Confirmed, Doubt: m.Doubt}
+	short := &LocateReply{
+		Silent: m.Silent, SilentS: m.SilentS, Unsure: m.Unsure, Root: m.Root, Overflow: m.Overflow, Confirmed: m.Confirmed, Doubt: m.Doubt,
+		Holder: m.Holder, Salts: m.Salts, UnsureSalts: m.UnsureSalts, Testimony: m.Testimony,
+	}
 	for _, r := range m.Replicas {
 		short.Replicas = append(short.Replicas, &FoundReplica{
 			Pointer: r.Pointer.brief(BatchKind, r.Server), Server: r.Server.brief(NodeKind, nil), RttUs: r.RttUs, Doubted: r.Doubted,

@@ -18,6 +18,8 @@ const (
 	NodeKind   RecordKind = "/tapestry/node"
 	BatchKind  RecordKind = "/tapestry/batch"
 	OriginKind RecordKind = "/tapestry/origin"
+	// TestimonyKind is the kind of the records with which witnesses sign their routed replies.
+	TestimonyKind RecordKind = "/tapestry/testimony"
 	// AdmissionKind is the kind of admission certificates, which are signed by an operator rather than
 	// by the node.
 	AdmissionKind RecordKind = "/tapestry/admission"
@@ -74,6 +76,18 @@ func (r *SignedRecord) Origin() (*MessageRecord, error) {
 	}
 	return rec, errors.Join(checkID("key", rec.Key), checkLen("app", len(rec.App), MaxApp))
 }
+
+// Testimony decodes and validates the record that authenticates the reply of a witness. The caller
+// must verify the signature.
+func (r *SignedRecord) Testimony() (*TestimonyRecord, error) {
+	rec, err := openRecord(r, TestimonyKind, new(TestimonyRecord))
+	if err != nil {
+		return nil, err
+	}
+	return rec, rec.check()
+}
+
+func (m *TestimonyRecord) check() error { return checkID("node", m.Node) }
 
 // Admission decodes and validates the admission certificate in r. The caller must verify the
 // signature.
@@ -214,6 +228,9 @@ func signedInLocateReply(m *Routed) ([]*SignedRecord, error) {
 	var records []*SignedRecord
 	for _, r := range b.Replicas {
 		records = append(records, r.Pointer, r.Server)
+	}
+	if b.Testimony != nil {
+		records = append(records, b.Testimony)
 	}
 	return append(records, b.Nearest...), nil
 }

@@ -5147,7 +5147,11 @@ type Locate struct {
 	// With fresh: a node ID. The root lists the servers with higher IDs, in ascending order.
 	After []byte `protobuf:"bytes,13,opt,name=after,proto3" json:"after,omitempty"`
 	// The packed fingerprints of the replicas whose records the requester has.
-	Known         []byte `protobuf:"bytes,14,opt,name=known,proto3" json:"known,omitempty"`
+	Known []byte `protobuf:"bytes,14,opt,name=known,proto3" json:"known,omitempty"`
+	// With nearest: the salts, as bits, about whose keys the receiver is asked as a witness.
+	Salts uint32 `protobuf:"varint,15,opt,name=salts,proto3" json:"salts,omitempty"`
+	// With nearest: the packed fingerprints of the node records that the requester has.
+	Omit          []byte `protobuf:"bytes,16,opt,name=omit,proto3" json:"omit,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5280,6 +5284,20 @@ func (x *Locate) GetKnown() []byte {
 	return nil
 }
 
+func (x *Locate) GetSalts() uint32 {
+	if x != nil {
+		return x.Salts
+	}
+	return 0
+}
+
+func (x *Locate) GetOmit() []byte {
+	if x != nil {
+		return x.Omit
+	}
+	return nil
+}
+
 type LocateReply struct {
 	state    protoimpl.MessageState `protogen:"open.v1"`
 	Replicas []*FoundReplica        `protobuf:"bytes,1,rep,name=replicas,proto3" json:"replicas,omitempty"`
@@ -5298,7 +5316,14 @@ type LocateReply struct {
 	// Further replicas, which the request lists as known.
 	Confirmed []*ConfirmedReplica `protobuf:"bytes,8,rep,name=confirmed,proto3" json:"confirmed,omitempty"`
 	// Why the sender would not report an absence, or 0. The body of REFUSAL_UNSURE has only this field.
-	Doubt         uint32 `protobuf:"varint,9,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	Doubt uint32 `protobuf:"varint,9,opt,name=doubt,proto3" json:"doubt,omitempty"`
+	// In an empty reply to a request with here: the sender is the root or a successor, and has no doubt.
+	Holder bool `protobuf:"varint,10,opt,name=holder,proto3" json:"holder,omitempty"`
+	// The requested salts that the reply covers, and those for which the sender is unsure.
+	Salts       uint32 `protobuf:"varint,11,opt,name=salts,proto3" json:"salts,omitempty"`
+	UnsureSalts uint32 `protobuf:"varint,12,opt,name=unsure_salts,json=unsureSalts,proto3" json:"unsure_salts,omitempty"`
+	// In the reply of a witness to a routed request: a TestimonyRecord.
+	Testimony     *SignedRecord `protobuf:"bytes,13,opt,name=testimony,proto3" json:"testimony,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -5396,6 +5421,96 @@ func (x *LocateReply) GetDoubt() uint32 {
 	return 0
 }
 
+func (x *LocateReply) GetHolder() bool {
+	if x != nil {
+		return x.Holder
+	}
+	return false
+}
+
+func (x *LocateReply) GetSalts() uint32 {
+	if x != nil {
+		return x.Salts
+	}
+	return 0
+}
+
+func (x *LocateReply) GetUnsureSalts() uint32 {
+	if x != nil {
+		return x.UnsureSalts
+	}
+	return 0
+}
+
+func (x *LocateReply) GetTestimony() *SignedRecord {
+	if x != nil {
+		return x.Testimony
+	}
+	return nil
+}
+
+// TestimonyRecord proves that a routed LocateReply comes from the node that was asked.
+type TestimonyRecord struct {
+	state   protoimpl.MessageState `protogen:"open.v1"`
+	Network string                 `protobuf:"bytes,1,opt,name=network,proto3" json:"network,omitempty"`
+	Node    []byte                 `protobuf:"bytes,2,opt,name=node,proto3" json:"node,omitempty"`
+	// A hash of the request and the reply.
+	Digest        []byte `protobuf:"bytes,3,opt,name=digest,proto3" json:"digest,omitempty"`
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *TestimonyRecord) Reset() {
+	*x = TestimonyRecord{}
+	mi := &file_wire_proto_msgTypes[54]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *TestimonyRecord) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*TestimonyRecord) ProtoMessage() {}
+
+func (x *TestimonyRecord) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[54]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use TestimonyRecord.ProtoReflect.Descriptor instead.
+func (*TestimonyRecord) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{54}
+}
+
+func (x *TestimonyRecord) GetNetwork() string {
+	if x != nil {
+		return x.Network
+	}
+	return ""
+}
+
+func (x *TestimonyRecord) GetNode() []byte {
+	if x != nil {
+		return x.Node
+	}
+	return nil
+}
+
+func (x *TestimonyRecord) GetDigest() []byte {
+	if x != nil {
+		return x.Digest
+	}
+	return nil
+}
+
 // ConfirmedReplica stands for a FoundReplica whose records the requester has.
 type ConfirmedReplica struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -5411,7 +5526,7 @@ type ConfirmedReplica struct {
 
 func (x *ConfirmedReplica) Reset() {
 	*x = ConfirmedReplica{}
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5423,7 +5538,7 @@ func (x *ConfirmedReplica) String() string {
 func (*ConfirmedReplica) ProtoMessage() {}
 
 func (x *ConfirmedReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[54]
+	mi := &file_wire_proto_msgTypes[55]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5436,7 +5551,7 @@ func (x *ConfirmedReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ConfirmedReplica.ProtoReflect.Descriptor instead.
 func (*ConfirmedReplica) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{54}
+	return file_wire_proto_rawDescGZIP(), []int{55}
 }
 
 func (x *ConfirmedReplica) GetIndex() uint32 {
@@ -5490,7 +5605,7 @@ type FoundReplica struct {
 
 func (x *FoundReplica) Reset() {
 	*x = FoundReplica{}
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5502,7 +5617,7 @@ func (x *FoundReplica) String() string {
 func (*FoundReplica) ProtoMessage() {}
 
 func (x *FoundReplica) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[55]
+	mi := &file_wire_proto_msgTypes[56]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5515,7 +5630,7 @@ func (x *FoundReplica) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use FoundReplica.ProtoReflect.Descriptor instead.
 func (*FoundReplica) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{55}
+	return file_wire_proto_rawDescGZIP(), []int{56}
 }
 
 func (x *FoundReplica) GetPointer() *SignedRecord {
@@ -5612,7 +5727,7 @@ type AppMessage struct {
 
 func (x *AppMessage) Reset() {
 	*x = AppMessage{}
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5624,7 +5739,7 @@ func (x *AppMessage) String() string {
 func (*AppMessage) ProtoMessage() {}
 
 func (x *AppMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[56]
+	mi := &file_wire_proto_msgTypes[57]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5637,7 +5752,7 @@ func (x *AppMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppMessage.ProtoReflect.Descriptor instead.
 func (*AppMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{56}
+	return file_wire_proto_rawDescGZIP(), []int{57}
 }
 
 func (x *AppMessage) GetApp() string {
@@ -5736,7 +5851,7 @@ type AppReply struct {
 
 func (x *AppReply) Reset() {
 	*x = AppReply{}
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5748,7 +5863,7 @@ func (x *AppReply) String() string {
 func (*AppReply) ProtoMessage() {}
 
 func (x *AppReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[57]
+	mi := &file_wire_proto_msgTypes[58]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5761,7 +5876,7 @@ func (x *AppReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use AppReply.ProtoReflect.Descriptor instead.
 func (*AppReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{57}
+	return file_wire_proto_rawDescGZIP(), []int{58}
 }
 
 func (x *AppReply) GetPayload() []byte {
@@ -5800,7 +5915,7 @@ type StreamHello struct {
 
 func (x *StreamHello) Reset() {
 	*x = StreamHello{}
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5812,7 +5927,7 @@ func (x *StreamHello) String() string {
 func (*StreamHello) ProtoMessage() {}
 
 func (x *StreamHello) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[58]
+	mi := &file_wire_proto_msgTypes[59]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5825,7 +5940,7 @@ func (x *StreamHello) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StreamHello.ProtoReflect.Descriptor instead.
 func (*StreamHello) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{58}
+	return file_wire_proto_rawDescGZIP(), []int{59}
 }
 
 func (x *StreamHello) GetApp() string {
@@ -5881,7 +5996,7 @@ type ValueRequest struct {
 
 func (x *ValueRequest) Reset() {
 	*x = ValueRequest{}
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5893,7 +6008,7 @@ func (x *ValueRequest) String() string {
 func (*ValueRequest) ProtoMessage() {}
 
 func (x *ValueRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[59]
+	mi := &file_wire_proto_msgTypes[60]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -5906,7 +6021,7 @@ func (x *ValueRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueRequest.ProtoReflect.Descriptor instead.
 func (*ValueRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{59}
+	return file_wire_proto_rawDescGZIP(), []int{60}
 }
 
 func (x *ValueRequest) GetKey() []byte {
@@ -5984,7 +6099,7 @@ type ValuePage struct {
 
 func (x *ValuePage) Reset() {
 	*x = ValuePage{}
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -5996,7 +6111,7 @@ func (x *ValuePage) String() string {
 func (*ValuePage) ProtoMessage() {}
 
 func (x *ValuePage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[60]
+	mi := &file_wire_proto_msgTypes[61]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6009,7 +6124,7 @@ func (x *ValuePage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValuePage.ProtoReflect.Descriptor instead.
 func (*ValuePage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{60}
+	return file_wire_proto_rawDescGZIP(), []int{61}
 }
 
 func (x *ValuePage) GetDigest() uint64 {
@@ -6050,7 +6165,7 @@ type ValueReply struct {
 
 func (x *ValueReply) Reset() {
 	*x = ValueReply{}
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6062,7 +6177,7 @@ func (x *ValueReply) String() string {
 func (*ValueReply) ProtoMessage() {}
 
 func (x *ValueReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[61]
+	mi := &file_wire_proto_msgTypes[62]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6075,7 +6190,7 @@ func (x *ValueReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ValueReply.ProtoReflect.Descriptor instead.
 func (*ValueReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{61}
+	return file_wire_proto_rawDescGZIP(), []int{62}
 }
 
 func (x *ValueReply) GetValue() []byte {
@@ -6139,7 +6254,7 @@ type MergedValue struct {
 
 func (x *MergedValue) Reset() {
 	*x = MergedValue{}
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6151,7 +6266,7 @@ func (x *MergedValue) String() string {
 func (*MergedValue) ProtoMessage() {}
 
 func (x *MergedValue) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[62]
+	mi := &file_wire_proto_msgTypes[63]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6164,7 +6279,7 @@ func (x *MergedValue) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use MergedValue.ProtoReflect.Descriptor instead.
 func (*MergedValue) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{62}
+	return file_wire_proto_rawDescGZIP(), []int{63}
 }
 
 func (x *MergedValue) GetApp() string {
@@ -6199,7 +6314,7 @@ type Clock struct {
 
 func (x *Clock) Reset() {
 	*x = Clock{}
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6211,7 +6326,7 @@ func (x *Clock) String() string {
 func (*Clock) ProtoMessage() {}
 
 func (x *Clock) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[63]
+	mi := &file_wire_proto_msgTypes[64]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6224,7 +6339,7 @@ func (x *Clock) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Clock.ProtoReflect.Descriptor instead.
 func (*Clock) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{63}
+	return file_wire_proto_rawDescGZIP(), []int{64}
 }
 
 func (x *Clock) GetWriter() uint64 {
@@ -6256,7 +6371,7 @@ type GatherRequest struct {
 
 func (x *GatherRequest) Reset() {
 	*x = GatherRequest{}
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6268,7 +6383,7 @@ func (x *GatherRequest) String() string {
 func (*GatherRequest) ProtoMessage() {}
 
 func (x *GatherRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[64]
+	mi := &file_wire_proto_msgTypes[65]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6281,7 +6396,7 @@ func (x *GatherRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherRequest.ProtoReflect.Descriptor instead.
 func (*GatherRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{64}
+	return file_wire_proto_rawDescGZIP(), []int{65}
 }
 
 func (x *GatherRequest) GetPrefix() []byte {
@@ -6333,7 +6448,7 @@ type GatherReply struct {
 
 func (x *GatherReply) Reset() {
 	*x = GatherReply{}
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6345,7 +6460,7 @@ func (x *GatherReply) String() string {
 func (*GatherReply) ProtoMessage() {}
 
 func (x *GatherReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[65]
+	mi := &file_wire_proto_msgTypes[66]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6358,7 +6473,7 @@ func (x *GatherReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GatherReply.ProtoReflect.Descriptor instead.
 func (*GatherReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{65}
+	return file_wire_proto_rawDescGZIP(), []int{66}
 }
 
 func (x *GatherReply) GetAnswer() []byte {
@@ -6414,7 +6529,7 @@ type ServersRequest struct {
 
 func (x *ServersRequest) Reset() {
 	*x = ServersRequest{}
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6426,7 +6541,7 @@ func (x *ServersRequest) String() string {
 func (*ServersRequest) ProtoMessage() {}
 
 func (x *ServersRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[66]
+	mi := &file_wire_proto_msgTypes[67]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6439,7 +6554,7 @@ func (x *ServersRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersRequest.ProtoReflect.Descriptor instead.
 func (*ServersRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{66}
+	return file_wire_proto_rawDescGZIP(), []int{67}
 }
 
 func (x *ServersRequest) GetGuid() []byte {
@@ -6469,7 +6584,7 @@ type ServersReply struct {
 
 func (x *ServersReply) Reset() {
 	*x = ServersReply{}
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6481,7 +6596,7 @@ func (x *ServersReply) String() string {
 func (*ServersReply) ProtoMessage() {}
 
 func (x *ServersReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[67]
+	mi := &file_wire_proto_msgTypes[68]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6494,7 +6609,7 @@ func (x *ServersReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersReply.ProtoReflect.Descriptor instead.
 func (*ServersReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{67}
+	return file_wire_proto_rawDescGZIP(), []int{68}
 }
 
 func (x *ServersReply) GetMembers() []byte {
@@ -6551,7 +6666,7 @@ type ServersMessage struct {
 
 func (x *ServersMessage) Reset() {
 	*x = ServersMessage{}
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6563,7 +6678,7 @@ func (x *ServersMessage) String() string {
 func (*ServersMessage) ProtoMessage() {}
 
 func (x *ServersMessage) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[68]
+	mi := &file_wire_proto_msgTypes[69]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6576,7 +6691,7 @@ func (x *ServersMessage) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersMessage.ProtoReflect.Descriptor instead.
 func (*ServersMessage) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{68}
+	return file_wire_proto_rawDescGZIP(), []int{69}
 }
 
 func (x *ServersMessage) GetId() uint64 {
@@ -6642,7 +6757,7 @@ type ServersAnswer struct {
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6654,7 +6769,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[69]
+	mi := &file_wire_proto_msgTypes[70]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6667,7 +6782,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{69}
+	return file_wire_proto_rawDescGZIP(), []int{70}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -6717,7 +6832,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6729,7 +6844,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[71]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6742,7 +6857,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_proto_rawDescGZIP(), []int{71}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -6773,7 +6888,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6785,7 +6900,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6798,7 +6913,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -6848,7 +6963,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6860,7 +6975,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6873,7 +6988,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -6911,7 +7026,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6923,7 +7038,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6936,7 +7051,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -6977,7 +7092,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6989,7 +7104,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7002,7 +7117,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -7033,7 +7148,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7045,7 +7160,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7058,7 +7173,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -7095,7 +7210,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7107,7 +7222,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7120,7 +7235,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -7156,7 +7271,7 @@ type StoreRequest struct {
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7168,7 +7283,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7181,7 +7296,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *StoreRequest) GetApp() string {
@@ -7218,7 +7333,7 @@ type StoreReply struct {
 
 func (x *StoreReply) Reset() {
 	*x = StoreReply{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7230,7 +7345,7 @@ func (x *StoreReply) String() string {
 func (*StoreReply) ProtoMessage() {}
 
 func (x *StoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7243,7 +7358,7 @@ func (x *StoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreReply.ProtoReflect.Descriptor instead.
 func (*StoreReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *StoreReply) GetList() []byte {
@@ -7274,7 +7389,7 @@ type StoreList struct {
 
 func (x *StoreList) Reset() {
 	*x = StoreList{}
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7286,7 +7401,7 @@ func (x *StoreList) String() string {
 func (*StoreList) ProtoMessage() {}
 
 func (x *StoreList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7299,7 +7414,7 @@ func (x *StoreList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreList.ProtoReflect.Descriptor instead.
 func (*StoreList) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *StoreList) GetUrls() []string {
@@ -7339,7 +7454,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7351,7 +7466,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7364,7 +7479,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7439,7 +7554,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7451,7 +7566,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7464,7 +7579,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7516,7 +7631,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7528,7 +7643,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7541,7 +7656,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -7965,7 +8080,7 @@ const file_wire_proto_rawDesc = "" +
 	"\x05pulse\x18\a \x01(\v2\x17.tapestry.wire.v1.PulseR\x05pulse\"Z\n" +
 	"\fPublishReply\x12'\n" +
 	"\x0fheld_generation\x18\x01 \x01(\x04R\x0eheldGeneration\x12!\n" +
-	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xb2\x02\n" +
+	"\fheld_counter\x18\x02 \x01(\x04R\vheldCounter\"\xdc\x02\n" +
 	"\x06Locate\x12\x12\n" +
 	"\x04guid\x18\x01 \x01(\fR\x04guid\x12\x10\n" +
 	"\x03app\x18\x02 \x01(\tR\x03app\x12\x12\n" +
@@ -7981,7 +8096,9 @@ const file_wire_proto_rawDesc = "" +
 	"\anearest\x18\v \x01(\rR\anearest\x12\x10\n" +
 	"\x03all\x18\f \x01(\bR\x03all\x12\x14\n" +
 	"\x05after\x18\r \x01(\fR\x05after\x12\x14\n" +
-	"\x05known\x18\x0e \x01(\fR\x05known\"\xd6\x02\n" +
+	"\x05known\x18\x0e \x01(\fR\x05known\x12\x14\n" +
+	"\x05salts\x18\x0f \x01(\rR\x05salts\x12\x12\n" +
+	"\x04omit\x18\x10 \x01(\fR\x04omit\"\xe5\x03\n" +
 	"\vLocateReply\x12:\n" +
 	"\breplicas\x18\x01 \x03(\v2\x1e.tapestry.wire.v1.FoundReplicaR\breplicas\x12\x16\n" +
 	"\x06silent\x18\x02 \x01(\fR\x06silent\x12\x19\n" +
@@ -7991,7 +8108,16 @@ const file_wire_proto_rawDesc = "" +
 	"\x04root\x18\x06 \x01(\bR\x04root\x12\x1a\n" +
 	"\boverflow\x18\a \x01(\bR\boverflow\x12@\n" +
 	"\tconfirmed\x18\b \x03(\v2\".tapestry.wire.v1.ConfirmedReplicaR\tconfirmed\x12\x14\n" +
-	"\x05doubt\x18\t \x01(\rR\x05doubt\"p\n" +
+	"\x05doubt\x18\t \x01(\rR\x05doubt\x12\x16\n" +
+	"\x06holder\x18\n" +
+	" \x01(\bR\x06holder\x12\x14\n" +
+	"\x05salts\x18\v \x01(\rR\x05salts\x12!\n" +
+	"\funsure_salts\x18\f \x01(\rR\vunsureSalts\x12<\n" +
+	"\ttestimony\x18\r \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\ttestimony\"W\n" +
+	"\x0fTestimonyRecord\x12\x18\n" +
+	"\anetwork\x18\x01 \x01(\tR\anetwork\x12\x12\n" +
+	"\x04node\x18\x02 \x01(\fR\x04node\x12\x16\n" +
+	"\x06digest\x18\x03 \x01(\fR\x06digest\"p\n" +
 	"\x10ConfirmedReplica\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
 	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
@@ -8235,7 +8361,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 83)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                 // 0: tapestry.wire.v1.Use
 	(Finding)(0),             // 1: tapestry.wire.v1.Finding
@@ -8298,35 +8424,36 @@ var file_wire_proto_goTypes = []any{
 	(*PublishReply)(nil),     // 58: tapestry.wire.v1.PublishReply
 	(*Locate)(nil),           // 59: tapestry.wire.v1.Locate
 	(*LocateReply)(nil),      // 60: tapestry.wire.v1.LocateReply
-	(*ConfirmedReplica)(nil), // 61: tapestry.wire.v1.ConfirmedReplica
-	(*FoundReplica)(nil),     // 62: tapestry.wire.v1.FoundReplica
-	(*AppMessage)(nil),       // 63: tapestry.wire.v1.AppMessage
-	(*AppReply)(nil),         // 64: tapestry.wire.v1.AppReply
-	(*StreamHello)(nil),      // 65: tapestry.wire.v1.StreamHello
-	(*ValueRequest)(nil),     // 66: tapestry.wire.v1.ValueRequest
-	(*ValuePage)(nil),        // 67: tapestry.wire.v1.ValuePage
-	(*ValueReply)(nil),       // 68: tapestry.wire.v1.ValueReply
-	(*MergedValue)(nil),      // 69: tapestry.wire.v1.MergedValue
-	(*Clock)(nil),            // 70: tapestry.wire.v1.Clock
-	(*GatherRequest)(nil),    // 71: tapestry.wire.v1.GatherRequest
-	(*GatherReply)(nil),      // 72: tapestry.wire.v1.GatherReply
-	(*ServersRequest)(nil),   // 73: tapestry.wire.v1.ServersRequest
-	(*ServersReply)(nil),     // 74: tapestry.wire.v1.ServersReply
-	(*ServersMessage)(nil),   // 75: tapestry.wire.v1.ServersMessage
-	(*ServersAnswer)(nil),    // 76: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),           // 77: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),    // 78: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),   // 79: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil),  // 80: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),    // 81: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),       // 82: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),        // 83: tapestry.wire.v1.GuestWord
-	(*StoreRequest)(nil),     // 84: tapestry.wire.v1.StoreRequest
-	(*StoreReply)(nil),       // 85: tapestry.wire.v1.StoreReply
-	(*StoreList)(nil),        // 86: tapestry.wire.v1.StoreList
-	(*CatalogUpdate)(nil),    // 87: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),   // 88: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),     // 89: tapestry.wire.v1.CatalogReply
+	(*TestimonyRecord)(nil),  // 61: tapestry.wire.v1.TestimonyRecord
+	(*ConfirmedReplica)(nil), // 62: tapestry.wire.v1.ConfirmedReplica
+	(*FoundReplica)(nil),     // 63: tapestry.wire.v1.FoundReplica
+	(*AppMessage)(nil),       // 64: tapestry.wire.v1.AppMessage
+	(*AppReply)(nil),         // 65: tapestry.wire.v1.AppReply
+	(*StreamHello)(nil),      // 66: tapestry.wire.v1.StreamHello
+	(*ValueRequest)(nil),     // 67: tapestry.wire.v1.ValueRequest
+	(*ValuePage)(nil),        // 68: tapestry.wire.v1.ValuePage
+	(*ValueReply)(nil),       // 69: tapestry.wire.v1.ValueReply
+	(*MergedValue)(nil),      // 70: tapestry.wire.v1.MergedValue
+	(*Clock)(nil),            // 71: tapestry.wire.v1.Clock
+	(*GatherRequest)(nil),    // 72: tapestry.wire.v1.GatherRequest
+	(*GatherReply)(nil),      // 73: tapestry.wire.v1.GatherReply
+	(*ServersRequest)(nil),   // 74: tapestry.wire.v1.ServersRequest
+	(*ServersReply)(nil),     // 75: tapestry.wire.v1.ServersReply
+	(*ServersMessage)(nil),   // 76: tapestry.wire.v1.ServersMessage
+	(*ServersAnswer)(nil),    // 77: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),           // 78: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),    // 79: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),   // 80: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil),  // 81: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),    // 82: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),       // 83: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),        // 84: tapestry.wire.v1.GuestWord
+	(*StoreRequest)(nil),     // 85: tapestry.wire.v1.StoreRequest
+	(*StoreReply)(nil),       // 86: tapestry.wire.v1.StoreReply
+	(*StoreList)(nil),        // 87: tapestry.wire.v1.StoreList
+	(*CatalogUpdate)(nil),    // 88: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 89: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 90: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -8404,33 +8531,34 @@ var file_wire_proto_depIdxs = []int32{
 	8,  // 72: tapestry.wire.v1.Publish.pointer:type_name -> tapestry.wire.v1.SignedRecord
 	8,  // 73: tapestry.wire.v1.Publish.server:type_name -> tapestry.wire.v1.SignedRecord
 	39, // 74: tapestry.wire.v1.Publish.pulse:type_name -> tapestry.wire.v1.Pulse
-	62, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
+	63, // 75: tapestry.wire.v1.LocateReply.replicas:type_name -> tapestry.wire.v1.FoundReplica
 	8,  // 76: tapestry.wire.v1.LocateReply.nearest:type_name -> tapestry.wire.v1.SignedRecord
-	61, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
-	8,  // 78: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 79: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 80: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
-	8,  // 81: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
-	67, // 82: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
-	67, // 83: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
-	70, // 84: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
-	28, // 85: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	77, // 86: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	77, // 87: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	78, // 88: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	77, // 89: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	78, // 90: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	77, // 91: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	79, // 92: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	83, // 93: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
-	8,  // 94: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	88, // 95: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
-	8,  // 96: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
-	97, // [97:97] is the sub-list for method output_type
-	97, // [97:97] is the sub-list for method input_type
-	97, // [97:97] is the sub-list for extension type_name
-	97, // [97:97] is the sub-list for extension extendee
-	0,  // [0:97] is the sub-list for field type_name
+	62, // 77: tapestry.wire.v1.LocateReply.confirmed:type_name -> tapestry.wire.v1.ConfirmedReplica
+	8,  // 78: tapestry.wire.v1.LocateReply.testimony:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 79: tapestry.wire.v1.FoundReplica.pointer:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 80: tapestry.wire.v1.FoundReplica.server:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 81: tapestry.wire.v1.AppMessage.origin:type_name -> tapestry.wire.v1.SignedRecord
+	8,  // 82: tapestry.wire.v1.StreamHello.admission:type_name -> tapestry.wire.v1.SignedRecord
+	68, // 83: tapestry.wire.v1.ValueRequest.page:type_name -> tapestry.wire.v1.ValuePage
+	68, // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
+	71, // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
+	28, // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
+	78, // 87: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	78, // 88: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	79, // 89: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	78, // 90: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	79, // 91: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	78, // 92: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	80, // 93: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	84, // 94: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	8,  // 95: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
+	89, // 96: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	8,  // 97: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
+	98, // [98:98] is the sub-list for method output_type
+	98, // [98:98] is the sub-list for method input_type
+	98, // [98:98] is the sub-list for extension type_name
+	98, // [98:98] is the sub-list for extension extendee
+	0,  // [0:98] is the sub-list for field type_name
 }
 
 func init() { file_wire_proto_init() }
@@ -8474,7 +8602,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   83,
+			NumMessages:   84,
 			NumExtensions: 0,
 			NumServices:   0,
 		},

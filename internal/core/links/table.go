@@ -349,3 +349,12 @@ const maxHubMembers = 48
 // MayHaveHub reports whether the overlay is so small that one neighbor may reach all members. In a
 // larger one, no single neighbor is believed about the fate of every other.
 func (t *Table) MayHaveHub() bool { return t.Members() <= maxHubMembers }
+
+// CompactRTT is the highest unloaded RTT to any neighbor in a compact overlay.
+const CompactRTT = 10 * time.Millisecond
+
+// InCompactReach reports whether neighbor id is so near that it may think the overlay compact.
+func (t *Table) InCompactReach(id idspace.ID) bool {
+	l := t.Link(id)
+	return l != nil && l.lowest <= CompactRTT
+}

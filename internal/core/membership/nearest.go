@@ -34,6 +34,22 @@ func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
 	return near
 }
 
+// Closest is like Nearest, but omits the nodes that are probably not among the limit closest of all
+// members, because this node knows only some of those.
+func (m *Member) Closest(key idspace.ID, limit int) []idspace.ID {
+	near := m.Nearest(key, limit)
+	if len(near) == 0 || slices.Contains(near, m.tables.Self) { // It knows its own surroundings.
+		return near
+	}
+	unknownDensity := max(0, 1/m.Spacing()-float64(m.countMembers())/math.Pow(2, 64))
+	for rank, id := range near {
+		if float64(rank)+1.5*unknownDensity*float64(m.tables.Space.Delta(&id, &key)) >= float64(limit) {
+			return near[:rank]
+		}
+	}
+	return near
+}
+
 // Learn stores the node records that an iterative lookup returned. It returns the IDs of those
 // nodes that are neither clients nor known to be dead. If this node is still joining, it also adds
 // the first returned node to its seeds.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/heartbeat"
@@ -74,6 +75,25 @@ func (n vicinity) KnowsAllMembers() bool { return n.tables.Leaves.Len() < 2*n.cf
 
 func (n vicinity) IsRoot(key idspace.ID) bool {
 	return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
+}
+
+func (n vicinity) Holders(key idspace.ID) []idspace.ID {
+	if !n.Active() {
+		return nil
+	}
+	return n.membership.Closest(key, 1+placement.SuccessorCopies)
+}
+
+func (n vicinity) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
+	if l := n.links.Link(id); l != nil && !l.Suspect && l.MinRTT() > 0 {
+		return l.MinRTT(), true
+	}
+	return 0, false
+}
+
+func (n vicinity) IsFirstHop() bool {
+	sharesSlot := func(id idspace.ID) bool { return n.cfg.Space.CommonPrefix(id, n.tables.Self) > 0 }
+	return len(n.tables.Away) == 0 && !slices.ContainsFunc(n.tables.Leaves.All(), sharesSlot)
 }
 
 // multicastClients implements multicast.Clients.

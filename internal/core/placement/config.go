@@ -37,10 +37,12 @@ func (c Config) withDefaults() Config {
 	return c
 }
 
+// SuccessorCopies is the number of successors to which a root copies a pointer.
+const SuccessorCopies = 2
+
 const (
-	successorCopies = 2             // number of successors to which a root copies a pointer
-	backupCopies    = 1             // number of backup first hops that get a server's pointer
-	maxRecordTTL    = 2 * time.Hour // cap on the lifetime of a pointer record
+	backupCopies = 1             // number of backup first hops that get a server's pointer
+	maxRecordTTL = 2 * time.Hour // cap on the lifetime of a pointer record
 
 	// probeIdleTimeout applies to a server that lookups are returning. If its first hop has heard
 	// nothing from it for this long, the first hop sends it a liveness probe.

@@ -24,6 +24,8 @@ type outbox struct {
 	holders *holders
 	acks    ackTracker
 
+	trusting bool // see Config
+
 	pending    map[*pointers.Pointer]*pendingSend // head of each pointer's list of pending sends
 	removals   []*pendingSend                     // scheduled removals, oldest first; canceled if removeAt is 0
 	coalescing bool                               // hold back queued pointers until more of the batch is stored
@@ -70,12 +72,22 @@ func (ob *outbox) enqueueLater(e env.Env, l pointers.Placement) {
 	if b == nil || !b.Out {
 		return
 	}
+	if b.Copy == wire.Copy_COPY_HEIR && ob.trusting && ob.hasOtherServers(e, l.Pointer) && ob.links.InCompactReach(b.Peer) {
+		ob.enqueue(l)
+		return
+	}
 	h := ob.holders.ensure(b.Peer)
 	if len(h.queue) == 0 {
 		h.sendAfter = e.Now().Add(coalesceDelay)
 		ob.timers.arm(e, timerHolders, h.sendAfter)
 	}
 	h.add(ob.ensurePending(l), b.Copy != wire.Copy_COPY_PATH)
+}
+
+// hasOtherServers reports whether a successor would believe a list that lacks p. It does not
+// believe an empty one (locate/plan.go).
+func (ob *outbox) hasOtherServers(e env.Env, p *pointers.Pointer) bool {
+	return len(ob.store.Live(p.Key(), e.Now(), 2)) > 1
 }
 
 // expediteTombstone ends the delay of the queued copies of p if it is a tombstone, because its

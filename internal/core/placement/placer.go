@@ -123,7 +123,8 @@ func (pl *Placer) buildPointerParts(cfg Config, deps Deps) {
 	pl.outbox = &outbox{
 		self: cfg.Self, store: deps.Store, links: deps.Links,
 		timers: pl.timers, leases: pl.leases, holders: pl.holders,
-		pending: make(map[*pointers.Pointer]*pendingSend),
+		trusting: cfg.Trusting,
+		pending:  make(map[*pointers.Pointer]*pendingSend),
 	}
 	pl.acks = &acks{
 		self: cfg.Self, space: cfg.Space, tables: deps.Tables, links: deps.Links, isolated: deps.Isolated,

@@ -83,7 +83,7 @@ func (pn *planner) cells() (all []keyrange.Cell) {
 		if pn.tables.Course(c.Key).Rule == wire.Rule_RULE_SLOT {
 			all = append(all, c)
 		} else {
-			all = append(all, keyrange.Partition(pn.space, c.Range, known, 1+successorCopies+spareSuccessors)...)
+			all = append(all, keyrange.Partition(pn.space, c.Range, known, 1+SuccessorCopies+spareSuccessors)...)
 		}
 	}
 	return all

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
-// spareSuccessors is the number of further successors, beyond the first successorCopies, among
+// spareSuccessors is the number of further successors, beyond the first SuccessorCopies, among
 // which a root looks for one in a different IP network.
 const spareSuccessors = 2
 
@@ -22,16 +22,16 @@ func (pn *planner) successors(key idspace.ID) []idspace.ID {
 	case pn.tables.Phase == surrogate.Joining: // The former root has them, and the tables are filling.
 		return nil
 	case pn.ipNetwork == nil:
-		return pn.tables.Heirs(key, successorCopies)
+		return pn.tables.Heirs(key, SuccessorCopies)
 	}
-	near := pn.tables.Heirs(key, successorCopies+spareSuccessors)
-	if len(near) <= successorCopies {
+	near := pn.tables.Heirs(key, SuccessorCopies+spareSuccessors)
+	if len(near) <= SuccessorCopies {
 		return near
 	}
 	network := pn.ipNetwork(near[0])
 	other := slices.IndexFunc(near, func(id idspace.ID) bool { return pn.ipNetwork(id) != network })
-	if network != "" && other >= successorCopies {
-		near[successorCopies-1] = near[other]
+	if network != "" && other >= SuccessorCopies {
+		near[SuccessorCopies-1] = near[other]
 	}
-	return near[:successorCopies]
+	return near[:SuccessorCopies]
 }

@@ -98,7 +98,9 @@ func (v *Verifier) Verify(ctx context.Context, r *wire.SignedRecord, by Throttle
 	if err != nil {
 		return err
 	}
-	v.valid.Add(hash, id)
+	if wire.RecordKind(r.PayloadType) != wire.TestimonyKind { // Each of those is used once.
+		v.valid.Add(hash, id)
+	}
 	return nil
 }
 
@@ -124,6 +126,12 @@ func (v *Verifier) checkSubject(r *wire.SignedRecord, by peer.ID) (idspace.ID, e
 		}
 		v.learn(rec)
 		return rec.ID(), nil
+	case wire.TestimonyKind:
+		rec, err := r.Testimony()
+		if err == nil && (rec.Network != v.network || wire.ID(rec.Node) != IDOf(by)) {
+			err = errors.New("testimony of another node or network")
+		}
+		return idspace.ID{}, err
 	case wire.BatchKind:
 		rec, err := r.Batch()
 		switch {

@@ -33,7 +33,7 @@ const siteTimeout = 4 * links.SiteRTT
 // siteState is a lookup's state for the requester's site.
 type siteState struct {
 	router  siteRouter // nil if the site does not matter to the lookup
-	node    idspace.ID // the site node; zero unless querySite queries it
+	node    idspace.ID // the site node; zero unless the lookup asks it
 	awaited bool       // it has neither replied nor timed out
 	// heardOutside is set once a node outside the site has named a server.
 	heardOutside bool
@@ -53,24 +53,8 @@ func (l *Locator) siteOf(a *lookup) siteState {
 	return siteState{router: router, node: node, awaited: true}
 }
 
-// isRedundant reports whether a query to the near node of key would repeat the one toward the root,
-// because that node is its first hop. With distant or suspected neighbors the repetition is useful:
-// a near node replies even while it may not reply as root.
-func (l *Locator) isRedundant(a *lookup, near, key idspace.ID) bool {
-	router, ok := l.Router.(siteRouter)
-	inOneSite := ok && l.Vicinity != nil && l.Vicinity.AllWithin(links.SiteRTT)
-	return inOneSite && a.roots[nearSalt].tries == 0 && router.Next(key).To == near
-}
-
-// querySite queries the site node, if the lookup awaits one.
-func (l *Locator) querySite(e env.Env, a *lookup) {
-	if a.phase != finished && a.site.awaited {
-		l.setTimer(e, timerSite, a.Call, e.Now().Add(siteTimeout))
-		l.queryNearNode(e, a, a.site.node)
-	}
-}
-
-// onSiteDone continues a lookup after the site node has replied, or timerSite has expired.
+// onSiteDone continues a lookup after the site node has replied, or timerSite has expired. The
+// caller must then evaluate it.
 func (l *Locator) onSiteDone(e env.Env, a *lookup) {
 	a.site.awaited = false
 	l.stopTimer(e, timerSite, a.Call)
@@ -79,10 +63,6 @@ func (l *Locator) onSiteDone(e env.Env, a *lookup) {
 		return
 	}
 	l.onReplicas(e, a)
-	if !slices.ContainsFunc(a.roots, func(at rootState) bool { return at.tries > 0 }) {
-		l.stopHedging(e, a)
-	}
-	l.evaluate(e, a)
 }
 
 // awaitsSite reports whether the site node may yet name a server that is nearer than those found.
@@ -104,7 +84,7 @@ func (s *siteState) noteResponder(path []idspace.ID) {
 // one, so its lookup waits for a reply from outside, for as long as a clearly nearer server would
 // take to respond.
 func (l *Locator) earliestChoice(a *lookup) mono.Time {
-	if !a.ForMessage || a.hedging || a.site.node.IsZero() || a.site.heardOutside {
+	if !a.ForMessage || (a.deferring && !a.awaitsHolder) || a.site.node.IsZero() || a.site.heardOutside {
 		return a.started
 	}
 	rtt := slices.MinFunc(a.found, byRTT).RTT

@@ -1,0 +1,130 @@
+package locate
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+)
+
+// This file decides whom a lookup asks, and when (docs/adr/0092-a-lookup-asks-once.md). Its
+// functions have no effects; survey.go collects their input, and ask.go carries out the plan.
+//
+// The paper's lookup is a race of the routes to all roots. That hides slow paths and malicious
+// nodes, but usually fetches the same list several times. So a lookup first asks those that are
+// likely to suffice:
+//   - A holder is a root or one of its two successors. It stores the object's whole list.
+//   - A near node stores the pointers of the servers near it, in each of three RTT tiers. The site
+//     node is the one in the requester's site (docs/adr/0061-sites.md).
+//
+// The race follows if they are empty or late. So no lookup ends as "absent" or "unknown" on the
+// word of one node.
+
+// maxHolderRTT is the RTT beyond which the race usually meets a pointer before a holder replies.
+const maxHolderRTT = 60 * time.Millisecond
+
+// A neighbor is a node that a lookup can ask without a dial.
+type neighbor struct {
+	id   idspace.ID
+	rtt  time.Duration // without load
+	salt int           // of a holder
+}
+
+func (n neighbor) isNear() bool { return !n.id.IsZero() && n.rtt <= maxHolderRTT }
+
+// surroundings is everything that a plan depends on.
+type surroundings struct {
+	request  *env.LocateRequest
+	roots    int
+	trusting bool
+	settled  bool // no death, merge or doubt suggests that a holder lacks some servers
+	hurried  bool // the deadline leaves no time for a second try
+	compact  bool // all neighbors are so near that any route is short
+
+	stored   int   // live servers in the local store, other than this node unless any will do
+	held     []int // the salts whose whole list the local store has
+	isHolder bool  // of any salt, even if the list is empty
+	rootOf   []int // those of held for which this node is the root
+	// unmediated means that this node is a root, and no other is on the members' routes to it.
+	unmediated bool
+
+	holder neighbor // the nearest linked one; zero if there is none
+	near   []neighbor
+}
+
+// A plan is what a lookup does first. It also asks the site node, if there is one.
+type plan struct {
+	own    []int // the salts for which the local store replies
+	defers bool  // the race waits for the following
+
+	holder neighbor   // asked for its own pointers, unless it is zero
+	near   []neighbor // asked at the same time
+
+	asksRoot bool // one root is asked
+	salt     int  // of that root
+}
+
+// takesAny reports whether the caller stops at the first few servers that it gets.
+func takesAny(r *env.LocateRequest) bool { return (r.First && !r.All) || r.Enough > 0 }
+
+// needsAllRoots reports whether only the race can satisfy a request.
+func needsAllRoots(r *env.LocateRequest) bool {
+	if r.Fresh || r.Explain {
+		return true
+	}
+	return !takesAny(r) && ((r.All && !r.Hedged) || r.Zone != "" || len(r.Without) > 0)
+}
+
+func (s *surroundings) plan() plan {
+	switch {
+	case needsAllRoots(s.request):
+		return plan{}
+	case takesAny(s.request):
+		return s.planForAny()
+	}
+	return s.planForList()
+}
+
+// planForAny believes one holder even if it may be malicious, as the race believes its first reply.
+func (s *surroundings) planForAny() plan {
+	switch {
+	case s.stored >= max(s.request.Enough, 1):
+		return plan{defers: true}
+	case s.isHolder || s.hurried || s.request.Zone != "":
+		return plan{}
+	case s.holder.isNear():
+		nearer := slices.DeleteFunc(slices.Clone(s.near), func(n neighbor) bool { return n.rtt >= s.holder.rtt-links.SiteRTT })
+		return plan{defers: true, holder: s.holder, near: nearer}
+	case s.trusting && s.settled && s.compact && !s.request.All:
+		return s.anyRoot()
+	}
+	return plan{}
+}
+
+// planForList needs the word of each root unless all members are trusted, because a malicious one
+// may list only its accomplices. A successor has that word already, in its copies. One remote
+// root suffices only if it is so near that it has the latest publish.
+func (s *surroundings) planForList() plan {
+	switch {
+	case !s.settled || s.hurried || s.roots == 1:
+		return plan{}
+	case !s.trusting && s.unmediated:
+		return plan{own: s.held, defers: true}
+	case !s.trusting: // The copies may be a second old, so two roots are asked in any case.
+		return plan{own: s.held[:min(len(s.held), s.roots-2)]}
+	case len(s.rootOf) > 0 || (s.compact && len(s.held) > 0): // Elsewhere, a successor's copies may be on their way.
+		return plan{own: s.held, defers: true}
+	case s.isHolder && s.stored == 0:
+		return plan{}
+	case s.compact:
+		return s.anyRoot()
+	}
+	return plan{}
+}
+
+// anyRoot lets the call number select a root, which spreads the load of a popular object.
+func (s *surroundings) anyRoot() plan {
+	return plan{defers: true, asksRoot: true, salt: int(uint64(s.request.Call) % uint64(s.roots))}
+}

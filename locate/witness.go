@@ -1,0 +1,159 @@
+package locate
+
+import (
+	"bytes"
+	"cmp"
+	"crypto/sha256"
+	"encoding/binary"
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// The nodes that an iterative lookup asks about an object are its witnesses. One with the feature
+// wire.Witnesses is asked once for all keys, and omits the node records that the requester has. It
+// need not be dialed either: it signs its reply to a routed query, so a node on the path can only
+// drop that reply, and the witness is then dialed after all.
+
+// omittedPerKey is the number of known nodes that a query lists for each of its keys. It exceeds
+// the number asked for, because the witness may not know some of them.
+const omittedPerKey = defaultClosest + 1
+
+// recordPrint identifies one version of a node's record.
+func recordPrint(id idspace.ID, record *wire.SignedRecord) uint64 {
+	var signature [8]byte
+	copy(signature[:], record.GetSignature())
+	return binary.BigEndian.Uint64(id[:]) ^ binary.BigEndian.Uint64(signature[:])
+}
+
+// recordOf returns the record of a candidate.
+func (it *iterativeLookup) recordOf(id idspace.ID) *wire.SignedRecord {
+	if r := it.referred[id]; r != nil {
+		return r
+	}
+	return it.l.Directory.Record(id)
+}
+
+// widen turns the query q, with the body m, into one for a witness, if q.to can be one.
+func (it *iterativeLookup) widen(e env.Env, q *iterativeQuery, m *wire.Locate) {
+	if node, err := it.recordOf(q.to).Node(); !it.salted || err != nil || !node.Understands(wire.Witnesses) {
+		return
+	}
+	for _, k := range it.keys {
+		isDue := !k.done && k.contacts[q.to] == nil && k.queries < maxQueries
+		if isDue && slices.Contains(k.candidates[:min(len(k.candidates), it.closest)], q.to) {
+			k.queries++
+			q.keys = append(q.keys, k)
+		}
+	}
+	var omitted []idspace.ID
+	for _, k := range q.keys {
+		m.Salts |= 1 << k.salt
+		for _, id := range k.candidates[:min(len(k.candidates), omittedPerKey)] {
+			if !slices.Contains(omitted, id) && len(omitted) < wire.MaxFound {
+				omitted = append(omitted, id)
+				m.Omit = wire.AppendPrint(m.Omit, recordPrint(id, it.recordOf(id)))
+			}
+		}
+	}
+	_, linked := it.l.Links.RTT(q.to)
+	if it.mayRoute != nil && it.mayRoute() && !it.routeFailed && !linked && e.Conn(q.to).State != env.Open {
+		m.Here, m.Fresh = false, true
+	}
+}
+
+// routedTimeout returns how long a lookup waits for a witness before it dials it.
+func (l *Locator) routedTimeout() time.Duration {
+	return min(l.cfg.Gather+3*cmp.Or(l.remoteReplyTime, l.cfg.Retry/4), fallbackDelay)
+}
+
+// dial repeats the routed query q, whose number is call, directly. The lookup routes no further
+// ones, because nodes on the paths may be malicious.
+func (q iterativeQuery) dial(e env.Env, call env.Call) {
+	it := q.lookup
+	it.routeFailed = true
+	delete(it.l.iterativeQueries, call)
+	it.l.stopTimer(e, timerStep, call)
+	for _, k := range q.keys {
+		k.forget(q.to)
+	}
+	it.onProgress(e)
+}
+
+// isGenuine reports whether the reply r, with the body m, comes from the node that q has asked.
+// The host has verified the signature.
+func (q iterativeQuery) isGenuine(r *wire.Routed, m *wire.LocateReply) bool {
+	if q.routed == nil {
+		path := via(r)
+		return len(path) == 1 && path[0] == q.to
+	}
+	signed, err := m.Testimony.Testimony()
+	return err == nil && wire.ID(signed.Node) == q.to && bytes.Equal(signed.Digest, digest(r.Call, q.routed, m))
+}
+
+// testify completes a witness's reply. It leaves out the salts whose referrals do not fit.
+func (l *Locator) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, empty bool) {
+	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	for i := range l.cfg.Roots {
+		salt := int((uint64(m.Salt) + uint64(i)) % uint64(l.cfg.Roots))
+		if m.Salts&(1<<salt) == 0 {
+			continue
+		}
+		key := l.saltedKey(object.GUID, salt)
+		all := l.referrals(key, m, reply.Nearest)
+		if len(all) > wire.MaxNearest {
+			continue
+		}
+		reply.Nearest = all
+		reply.Salts |= 1 << salt
+		if empty && l.rootDoubt(e, object, key) != absence.None {
+			reply.UnsureSalts |= 1 << salt
+		}
+	}
+	if !m.Here && wire.ID(r.Key) == l.cfg.Self {
+		record := &wire.TestimonyRecord{Network: l.cfg.Network, Node: l.cfg.Self[:], Digest: digest(r.Call, r.Body, reply)}
+		reply.Testimony = e.Sign(wire.TestimonyKind, wire.Pack(record))
+	}
+}
+
+// referrals appends to list the known nodes closest to key, except those that the requester has.
+func (l *Locator) referrals(key idspace.ID, m *wire.Locate, list []*wire.SignedRecord) []*wire.SignedRecord {
+	omitted := wire.Prints(m.Omit)
+	for _, id := range l.Directory.Nearest(key, int(min(max(m.Nearest, 1), wire.MaxNearest))) {
+		if r := l.Directory.Record(id); !slices.Contains(omitted, recordPrint(id, r)) && !slices.Contains(list, r) {
+			list = append(list, r)
+		}
+	}
+	return list
+}
+
+// digest covers a query, and all that decides what its reply proves.
+func digest(call uint64, query []byte, m *wire.LocateReply) []byte {
+	var b []byte
+	number := func(n uint64) { b = binary.BigEndian.AppendUint64(b, n) }
+	text := func(s []byte) {
+		number(uint64(len(s)))
+		b = append(b, s...)
+	}
+	number(call)
+	text(query)
+	number(uint64(m.Salts))
+	number(uint64(m.UnsureSalts))
+	number(uint64(len(m.Replicas)))
+	for _, f := range m.Replicas {
+		text(f.Pointer.GetPayload())
+		text(f.Server.GetPayload())
+		text(f.Proof)
+		number(uint64(f.Under))
+	}
+	for _, r := range m.Nearest {
+		text(r.GetPayload())
+	}
+	sum := sha256.Sum256(b)
+	return sum[:]
+}
