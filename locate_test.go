@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 func TestLocateOrdersAndFiltersReplicas(t *testing.T) {
@@ -147,4 +148,41 @@ NODE  MATCHED  POINTERS  STEP  RTT  DELAY
 	if got := x.String(); !strings.Contains(got, "2555555h") {
 		t.Errorf("a very long time: %s", got)
 	}
+}
+
+// In a trusted LAN, most nodes answer from their own copies, which must be as current as a root's.
+func TestLookupListsASecondServerAtOnce(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay(tapestry.WithTrustedMembers())
+		defer o.Close()
+		var nodes []*tapestry.Node
+		for range 6 {
+			nodes = append(nodes, o.Add("lan"))
+		}
+		const objects = 30
+		stale, frames := 0, uint64(0)
+		for i := range objects {
+			g, from := tapestry.GUIDFromBytes([]byte{byte(i)}), nodes[2+i%4]
+			for _, server := range nodes[:2] {
+				time.Sleep(2 * time.Second)
+				if err := server.PublishObject(t.Context(), g, "app"); err != nil {
+					t.Fatal(err)
+				}
+			}
+			time.Sleep(time.Millisecond) // The requester has to hear of the publish.
+			synctest.Wait()
+			frames -= from.Status().FramesOut
+			stale += 2
+			for _, err := range from.LocateObject(t.Context(), g, "app") {
+				if err == nil {
+					stale--
+				}
+			}
+			frames += from.Status().FramesOut
+		}
+		if stale > 0 || frames > objects {
+			t.Errorf("%d lookups have missed %d servers, and sent %d frames", objects, stale, frames)
+		}
+	})
 }

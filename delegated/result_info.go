@@ -41,6 +41,10 @@ func (info *resultInfo) add(expires time.Time) {
 
 // addRecord is like add, but ignores a record that the filters will remove.
 func (info *resultInfo) addRecord(rec *types.PeerRecord, expires time.Time) {
+	if len(info.addrs)+len(info.protocols) == 0 {
+		info.add(expires)
+		return
+	}
 	copied := *rec // The filters modify it.
 	one := results.FromSlice([]results.Result[types.Record]{{Val: &copied}})
 	if filters.ApplyFiltersToIter(one, info.addrs, info.protocols).Next() {

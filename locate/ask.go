@@ -28,6 +28,10 @@ func (l *Locator) followPlan(e env.Env, a *lookup) (deferred bool) {
 		a.roots[salt] = rootState{rootQuery: rootQuery{tries: 1}, reply: somePointer, by: l.cfg.Self, list: rootList{state: listComplete}}
 		a.roots[salt].isSelf = slices.Contains(s.rootOf, salt)
 	}
+	a.onlyRoots, a.site.awaited = p.onlyRoots, a.site.awaited && !p.onlyRoots
+	if p.onlyRoots {
+		l.onReplicas(e, a) // They may have waited for the site node.
+	}
 	if a.site.awaited {
 		l.setTimer(e, timerSite, a.Call, e.Now().Add(siteTimeout))
 		if a.site.node != p.holder.id {
@@ -35,7 +39,7 @@ func (l *Locator) followPlan(e env.Env, a *lookup) (deferred bool) {
 		}
 	}
 	switch {
-	case a.phase == finished:
+	case a.phase == finished || (p.onlyRoots && !p.defers):
 	case !p.defers:
 		l.askNearNodes(e, a)
 	case p.asksRoot:
@@ -181,7 +185,7 @@ func (l *Locator) afterRootReply(e env.Env, a *lookup, salt int, m *wire.LocateR
 // sendToRoot routes a query to the root of a salt. A first try goes directly to a linked root, if
 // the pointers on the way are of no use.
 func (l *Locator) sendToRoot(e env.Env, a *lookup, salt int, query *wire.Routed) {
-	if at := &a.roots[salt]; at.tries == 1 && !at.linked.IsZero() && (a.likelyAbsent || a.deferring) {
+	if at := &a.roots[salt]; at.tries == 1 && !at.linked.IsZero() && (a.likelyAbsent || a.deferring || a.onlyRoots) {
 		l.Router.RouteVia(e, query, at.linked)
 	} else {
 		l.Router.Route(e, query)

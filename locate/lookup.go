@@ -21,6 +21,7 @@ type lookup struct {
 	started mono.Time
 	phase   phase
 
+	onlyRoots   bool // see plan
 	site        siteState
 	near        []env.Call       // queries sent to nodes other than the roots
 	asked       []idspace.ID     // those nodes

@@ -48,16 +48,19 @@ type surroundings struct {
 	isHolder bool  // of any salt, even if the list is empty
 	rootOf   []int // those of held for which this node is the root
 	// unmediated means that this node is a root, and no other is on the members' routes to it.
-	unmediated bool
+	unmediated   bool
+	reachesRoots bool // each root is this node or a neighbor
 
 	holder neighbor // the nearest linked one; zero if there is none
 	near   []neighbor
 }
 
-// A plan is what a lookup does first. It also asks the site node, if there is one.
+// A plan is what a lookup does first. It also asks the site node, unless onlyRoots is set.
 type plan struct {
-	own    []int // the salts for which the local store replies
-	defers bool  // the race waits for the following
+	own []int // the salts for which the local store replies
+	// onlyRoots means that the roots are as near as any node, and are asked directly.
+	onlyRoots bool
+	defers    bool // the race waits for the following
 
 	holder neighbor   // asked for its own pointers, unless it is zero
 	near   []neighbor // asked at the same time
@@ -84,7 +87,9 @@ func (s *surroundings) plan() plan {
 	case takesAny(s.request):
 		return s.planForAny()
 	}
-	return s.planForList()
+	p := s.planForList()
+	p.onlyRoots = s.compact && s.settled && (p.defers || s.reachesRoots)
+	return p
 }
 
 // planForAny believes one holder even if it may be malicious, as the race believes its first reply.

@@ -35,8 +35,13 @@ func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	s.settled = l.nodeDoubt(e) == absence.None && !l.hasRecentDeath(e.Now())
 	s.hurried = a.Deadline.Sub(e.Now()) <= l.cfg.Retry
 	s.compact = l.Vicinity.AllWithin(links.CompactRTT)
+	s.reachesRoots = true
+	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && l.Store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
-		l.surveySalt(e, a, s, salt)
+		l.surveySalt(e, a, s, salt, truncated)
+		if len(s.held) > 0 && s.trusting && s.compact && s.settled { // No other salt could change the plan.
+			break
+		}
 	}
 	if takesAny(s.request) && s.holder.isNear() {
 		for _, id := range l.Router.Near(l.saltedKey(a.GUID, nearSalt)) {
@@ -59,8 +64,9 @@ func (l *Locator) countLive(a *lookup) (n int) {
 	return n
 }
 
-// surveySalt adds the holders of one salt to s.
-func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int) {
+// surveySalt adds the holders of one salt to s. truncated means that the lookup lacks some of the
+// servers that a holder should have.
+func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
 	key := l.saltedKey(a.GUID, salt)
 	holders, isRoot := l.holders.Holders(key), l.Vicinity.IsRoot(key)
 	for rank, id := range holders {
@@ -75,11 +81,11 @@ func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int) {
 			a.roots[salt].linked = id
 		}
 	}
+	s.reachesRoots = s.reachesRoots && (isRoot || !a.roots[salt].linked.IsZero())
 	if (!isRoot && !slices.Contains(holders, l.cfg.Self)) || l.rootDoubt(e, a.key, key) != absence.None {
 		return
 	}
 	s.isHolder = true
-	truncated := len(a.found) >= wire.MaxFound || (a.Paged && l.Store.Overflowed(a.key, e.Now()))
 	if s.stored > 0 && !truncated && (isRoot || l.hasRootsCopy(e, a.key, salt)) {
 		s.held = append(s.held, salt)
 		if isRoot {

@@ -34,6 +34,8 @@ var (
 
 const (
 	provideTTL = 48 * time.Hour // as in kad-dht
+	// announceTime covers the first announcements of an hour's blocks.
+	announceTime = 30 * time.Second
 	// goneDays is the age at which a block is no longer listed: a day in the cache, and provideTTL.
 	goneDays = 3
 	// maxGrowth bounds the ratio of the last two days' usage to that of the two before. Without
@@ -112,6 +114,9 @@ func newWorld(t *testing.T, start startFunc) *world {
 		seeds = append(seeds, *host.InfoFromHost(h))
 	}
 	time.Sleep(15 * time.Minute) // bubble: the caller's; fills the routing tables
+	w.traffic.sent.Store(0)
+	time.Sleep(time.Hour) // bubble: the caller's
+	t.Logf("without blocks: traffic %.1f MB a day", 24*float64(w.traffic.sent.Load())/1e6)
 	w.cache = newCache(t, w.members[0], 24**perHour)
 	return w
 }
@@ -122,16 +127,21 @@ func (w *world) runWeek() map[string][7]float64 {
 	var heap, stored, traffic [7]float64
 	for day := range 7 {
 		w.traffic.sent.Store(0)
+		announcing := 0.0
 		for range 24 {
+			before := w.traffic.sent.Load()
 			for range *perHour {
 				w.cache.advance(w.t)
 			}
-			time.Sleep(time.Hour) // bubble: the caller's
+			time.Sleep(announceTime) // bubble: the caller's
+			announcing += float64(w.traffic.sent.Load()-before) / 1e6
+			time.Sleep(time.Hour - announceTime) // bubble: the caller's
 			heap[day] += (heapMB() - w.baseline) / 24
 			stored[day] += w.storedMB() / 24
 		}
 		traffic[day] = float64(w.traffic.sent.Load()) / 1e6
-		w.t.Logf("day %d: heap %.1f MB, datastores %.2f MB, traffic %.1f MB", day+1, heap[day], stored[day], traffic[day])
+		w.t.Logf("day %d: heap %.1f MB, datastores %.2f MB, traffic %.1f MB, of which %.1f right after new blocks",
+			day+1, heap[day], stored[day], traffic[day], announcing)
 		w.checkLookups(day)
 		w.checkFetches()
 	}

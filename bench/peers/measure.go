@@ -43,8 +43,12 @@ type result struct {
 }
 
 func (r result) String() string {
-	return fmt.Sprintf("%7.1f CPU µs/op %6d allocs/op  p50 %6d µs  p99 %6d µs  %4.1f frames/op %5.0f B/op",
-		r.cpu.Seconds()*1e6, r.allocs, r.p50.Microseconds(), r.p99.Microseconds(), r.frames, r.bytes)
+	text := fmt.Sprintf("%7.1f CPU µs/op %6d allocs/op  p50 %6d µs  p99 %6d µs",
+		r.cpu.Seconds()*1e6, r.allocs, r.p50.Microseconds(), r.p99.Microseconds())
+	if r.frames > 0 {
+		text += fmt.Sprintf("  %4.1f frames/op %5.0f B/op", r.frames, r.bytes)
+	}
+	return text
 }
 
 // median warms b up, and returns the round with the median CPU time.

@@ -4,6 +4,7 @@ package sim
 
 import (
 	"fmt"
+	"math"
 	"slices"
 	"testing"
 	"time"
@@ -17,14 +18,7 @@ import (
 	"google.golang.org/protobuf/proto"
 )
 
-// lookupCalls are the lookups whose costs and results the tests below count.
-var lookupCalls = []struct {
-	name    string
-	request env.LocateRequest
-}{
-	{"first", env.LocateRequest{Limit: 4, First: true}},
-	{"list", env.LocateRequest{Limit: 4}},
-}
+var anyServer, nearestServers = env.LocateRequest{Limit: 4, First: true}, env.LocateRequest{Limit: 4}
 
 // quietOverlay returns an overlay without a workload, and objects that have four servers each.
 func quietOverlay(t *testing.T, c Config, objects int) *run {
@@ -105,45 +99,62 @@ func (r *run) costOf(request env.LocateRequest, objects []*object, count int) (c
 	return c
 }
 
+// The bounds on the results are those of a race to all roots, less three standard deviations.
 func TestLookupCosts(t *testing.T) {
 	t.Parallel()
-	for name, c := range map[string]Config{"open/100": small(100), "trusted/100": trusting(small(100)), "open/1000": small(1000)} {
+	for name, c := range map[string]struct {
+		Config
+		bytes, nearest float64 // of a lookup for any server
+	}{"open/100": {small(100), 2600, 0.78}, "trusted/100": {trusting(small(100)), 2600, 0.78}, "open/1000": {small(1000), 7500, 0.59}} {
 		t.Run(name, func(t *testing.T) {
-			r := quietOverlay(t, c, 200)
+			r := quietOverlay(t, c.Config, 200)
 			var missing []*object
 			for range 400 {
 				missing = append(missing, &object{guid: r.guid()})
 			}
-			miss := r.costOf(lookupCalls[0].request, missing, 400)
-			t.Log("miss:", miss)
-			for _, call := range lookupCalls {
-				hit := r.costOf(call.request, r.objects, 1000)
-				t.Logf("%s: %v", call.name, hit)
+			miss := r.costOf(anyServer, missing, len(missing))
+			first, list := r.costOf(anyServer, r.objects, 1000), r.costOf(nearestServers, r.objects, 1000)
+			t.Logf("miss: %v\nfirst: %v\nlist: %v", miss, first, list)
+			if miss.dials > 2 || first.bytes > c.bytes {
+				t.Error("lookups cost too much")
+			}
+			if miss.absent < 0.98 || first.absent+list.absent > 0 || first.nearest < c.nearest || list.nearest < 0.965 {
+				t.Error("the results are worse than those of a race")
 			}
 		})
 	}
 }
 
-// A quarter of the nodes lists only accomplices, of which each object has one.
+// A quarter of the nodes lists only accomplices, of which each object has one. The results must
+// have an honest server as often as those of a race to all roots, within three standard deviations.
 func TestHostileNodesReturnPartialLists(t *testing.T) {
 	t.Parallel()
-	for _, nodes := range []int{12, 100} {
-		for _, kinds := range []hostile.Kinds{hostile.Partial, hostile.Partial | hostile.Near} {
-			honest := map[string]float64{}
-			const seeds = 4
-			for _, seed := range sizetest.Seeds(1, seeds) {
-				c := small(nodes)
-				c.Seed, c.Hostile = seed, Hostile{0.25, kinds}
-				r := quietOverlay(t, c, 100)
-				band := slices.DeleteFunc(slices.Clone(r.people.active), func(m *member) bool { return r.isHonest(m.host) })
-				for i := 0; i < len(r.objects) && len(band) > 0; i++ {
-					r.publish(r.objects[i], band[i%len(band)], nil)
-				}
-				r.world.Run(10 * time.Second)
-				honest["first"] += 100 * r.costOf(lookupCalls[0].request, r.objects, 3000).honest / seeds
-				honest["list"] += 100 * r.costOf(lookupCalls[1].request, r.objects, 500).honest / seeds
+	for _, race := range []struct {
+		nodes       int
+		kinds       hostile.Kinds
+		first, list float64
+	}{
+		{12, hostile.Partial, 0.970, 0.997}, {12, hostile.Partial | hostile.Near, 0.944, 0.994},
+		{100, hostile.Partial, 0.708, 0.974}, {100, hostile.Partial | hostile.Near, 0.492, 0.872},
+	} {
+		const seeds, firsts, lists = 4, 3000, 500
+		var first, list float64
+		for _, seed := range sizetest.Seeds(1, seeds) {
+			c := small(race.nodes)
+			c.Seed, c.Hostile = seed, Hostile{0.25, race.kinds}
+			r := quietOverlay(t, c, 100)
+			band := slices.DeleteFunc(slices.Clone(r.people.active), func(m *member) bool { return r.isHonest(m.host) })
+			for i := 0; i < len(r.objects) && len(band) > 0; i++ {
+				r.publish(r.objects[i], band[i%len(band)], nil)
 			}
-			t.Logf("%d nodes, %v: first %.1f %%, list %.1f %%", nodes, kinds, honest["first"], honest["list"])
+			r.world.Run(10 * time.Second)
+			first += r.costOf(anyServer, r.objects, firsts).honest / seeds
+			list += r.costOf(nearestServers, r.objects, lists).honest / seeds
+		}
+		t.Logf("%d nodes, %v: first %.1f %%, list %.1f %%", race.nodes, race.kinds, 100*first, 100*list)
+		least := func(p, n float64) float64 { return p - 3*math.Sqrt(p*(1-p)/(seeds*n)) }
+		if first < least(race.first, firsts) || list < least(race.list, lists) {
+			t.Errorf("a race has %.1f %% and %.1f %%", 100*race.first, 100*race.list)
 		}
 	}
 }
@@ -168,14 +179,17 @@ func TestLookupsFollowAMove(t *testing.T) {
 			r.complete(some[0], publish)
 			r.world.Run(1500 * time.Millisecond)
 			r.complete(some[1], publish)
-			if finds(lookupCalls[1].request) {
+			if finds(nearestServers) {
 				listed++
 			}
 			r.complete(some[0], func(c env.Call) env.Local { return &env.UnpublishRequest{Call: c, GUID: g, App: app} })
-			if finds(lookupCalls[i%2].request) {
+			if finds([]env.LocateRequest{anyServer, nearestServers}[i%2]) {
 				moved++
 			}
 		}
 		t.Logf("%s: of %d lookups, %d list the second server at once, and %d after the withdrawal", name, moves, listed, moved)
+		if least := map[int]int{8: 255, 50: 283}[c.Nodes]; listed < least || moved < moves { // A race has 271 and 292.
+			t.Errorf("want at least %d, and all", least)
+		}
 	}
 }
