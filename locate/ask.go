@@ -154,8 +154,10 @@ func (l *Locator) onNeighborReply(e env.Env, q query, r *wire.Routed, m *wire.Lo
 	} else {
 		l.onReplicas(e, a)
 	}
-	if q.holder && l.countLive(a) < max(a.Enough, 1) {
-		l.endDeferral(e, a)
+	a.dropWithdrawn()
+	awaitsRoot := a.count(func(at *rootState) bool { return len(at.calls) > 0 }) > 0
+	if a.deferring && !a.awaitsHolder && !awaitsRoot && l.countLive(a) < max(a.Enough, 1) {
+		l.take(e, a, askOtherRoots)
 	}
 	l.requestPages(e, a)
 	l.evaluate(e, a)
@@ -185,7 +187,8 @@ func (l *Locator) afterRootReply(e env.Env, a *lookup, salt int, m *wire.LocateR
 // sendToRoot routes a query to the root of a salt. A first try goes directly to a linked root, if
 // the pointers on the way are of no use.
 func (l *Locator) sendToRoot(e env.Env, a *lookup, salt int, query *wire.Routed) {
-	if at := &a.roots[salt]; at.tries == 1 && !at.linked.IsZero() && (a.likelyAbsent || a.deferring || a.onlyRoots) {
+	direct := a.deferring || a.onlyRoots || (a.likelyAbsent && l.cfg.Trusting) // Otherwise the holder may have lied.
+	if at := &a.roots[salt]; at.tries == 1 && !at.linked.IsZero() && direct {
 		l.Router.RouteVia(e, query, at.linked)
 	} else {
 		l.Router.Route(e, query)

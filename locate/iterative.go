@@ -126,11 +126,12 @@ type contact struct {
 
 // iterativeQuery identifies a query in flight of an iterative lookup.
 type iterativeQuery struct {
-	lookup *iterativeLookup
-	keys   []*keyLookup // the first is the one that has caused the query
-	routed []byte       // the body of the query, if it is not sent directly
-	to     idspace.ID
-	sent   mono.Time
+	lookup  *iterativeLookup
+	keys    []*keyLookup // the first is the one that has caused the query
+	omitted []idspace.ID // the nodes that the reply need not list
+	routed  []byte       // the body of the query, if it is not sent directly
+	to      idspace.ID
+	sent    mono.Time
 	// shortDeadline is the deadline that shortenLastTimeout has set, or zero.
 	shortDeadline mono.Time
 }
@@ -283,7 +284,7 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 	l, call := it.l, env.Call(e.Rand().Uint64())
 	q := iterativeQuery{lookup: it, keys: []*keyLookup{k}, to: to, sent: e.Now()}
 	m := &wire.Locate{Salt: uint32(k.salt), Here: true, Nearest: uint32(it.closest)}
-	it.widen(e, &q, m)
+	it.widen(e, call, &q, m)
 	for _, k := range q.keys {
 		k.contacts[to] = &contact{id: to}
 	}
@@ -381,7 +382,7 @@ func (q iterativeQuery) onReply(e env.Env, r *wire.Routed) {
 		}
 		*k.contacts[q.to] = response
 		k.contacts[q.to].unsure = response.unsure || m.UnsureSalts&(1<<k.salt) != 0
-		it.addCandidates(k, response.referrals)
+		it.addCandidates(k, slices.Concat(response.referrals, q.omitted))
 	}
 	it.onProgress(e)
 }

@@ -72,6 +72,7 @@ type Locator struct {
 
 	iterating        int                         // number of running iterative lookups
 	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
+	postponed        []*wire.Routed              // requests to this witness that wait for a hole check
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
 	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
@@ -121,6 +122,7 @@ const (
 	timerPage
 	timerSite
 	timerLastRoots
+	timerPostponed
 )
 
 // New returns a Locator; cfg must be valid.

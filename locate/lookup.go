@@ -79,6 +79,7 @@ func (l *Locator) take(e env.Env, a *lookup, next step) {
 	case askOtherRoots:
 		a.forgetOwnReplies(l.cfg.Self)
 		l.endDeferral(e, a)
+		l.evaluate(e, a) // This node may be the root of all salts.
 	case askClosestNodes:
 		l.startOrContinueFallback(e, a)
 	case measure:
@@ -117,6 +118,9 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 	switch k.What {
 	case timerRetry:
 		l.onRetry(e, call)
+		return
+	case timerPostponed:
+		l.answerPostponed(e)
 		return
 	case timerStep:
 		if q, ok := l.iterativeQueries[call]; ok {

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/routing"
 )
 
 // nearSalt selects the salted key by which the near nodes are chosen (see Router.Near).
@@ -24,6 +25,8 @@ type holderFinder interface {
 	UnloadedRTT(id idspace.ID) (rtt time.Duration, ok bool)
 	// IsFirstHop reports whether all members route directly to this node.
 	IsFirstHop() bool
+	// CheckRoot starts or reports the hole check for key, if this node takes itself for its root.
+	CheckRoot(e env.Env, key idspace.ID) routing.Holes
 }
 
 // survey returns the input of the plan for a lookup that has checked the local store.
@@ -114,3 +117,4 @@ type noHolders struct{}
 func (noHolders) Holders(idspace.ID) []idspace.ID              { return nil }
 func (noHolders) UnloadedRTT(idspace.ID) (time.Duration, bool) { return 0, false }
 func (noHolders) IsFirstHop() bool                             { return false }
+func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }

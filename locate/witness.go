@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/routing"
 )
 
 // The nodes that an iterative lookup asks about an object are its witnesses. One with the feature
@@ -24,11 +25,15 @@ import (
 // the number asked for, because the witness may not know some of them.
 const omittedPerKey = defaultClosest + 1
 
-// recordPrint identifies one version of a node's record.
-func recordPrint(id idspace.ID, record *wire.SignedRecord) uint64 {
-	var signature [8]byte
-	copy(signature[:], record.GetSignature())
-	return binary.BigEndian.Uint64(id[:]) ^ binary.BigEndian.Uint64(signature[:])
+// recordPrint identifies one version of a node's record. Like fingerprint, it includes the call
+// number, so that no node can prepare a record that hides another.
+func recordPrint(call env.Call, id idspace.ID, record *wire.SignedRecord) uint64 {
+	var b [8 + idspace.Size + 16]byte
+	binary.BigEndian.PutUint64(b[:], uint64(call))
+	copy(b[8:], id[:])
+	copy(b[8+idspace.Size:], record.GetSignature())
+	sum := idspace.Hash(b[:])
+	return binary.BigEndian.Uint64(sum[:])
 }
 
 // recordOf returns the record of a candidate.
@@ -40,24 +45,23 @@ func (it *iterativeLookup) recordOf(id idspace.ID) *wire.SignedRecord {
 }
 
 // widen turns the query q, with the body m, into one for a witness, if q.to can be one.
-func (it *iterativeLookup) widen(e env.Env, q *iterativeQuery, m *wire.Locate) {
+func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m *wire.Locate) {
 	if node, err := it.recordOf(q.to).Node(); !it.salted || err != nil || !node.Understands(wire.Witnesses) {
 		return
 	}
 	for _, k := range it.keys {
-		isDue := !k.done && k.contacts[q.to] == nil && k.queries < maxQueries
+		isDue := k != q.keys[0] && !k.done && k.contacts[q.to] == nil && k.queries < maxQueries
 		if isDue && slices.Contains(k.candidates[:min(len(k.candidates), it.closest)], q.to) {
 			k.queries++
 			q.keys = append(q.keys, k)
 		}
 	}
-	var omitted []idspace.ID
 	for _, k := range q.keys {
 		m.Salts |= 1 << k.salt
 		for _, id := range k.candidates[:min(len(k.candidates), omittedPerKey)] {
-			if !slices.Contains(omitted, id) && len(omitted) < wire.MaxFound {
-				omitted = append(omitted, id)
-				m.Omit = wire.AppendPrint(m.Omit, recordPrint(id, it.recordOf(id)))
+			if !slices.Contains(q.omitted, id) && len(q.omitted) < wire.MaxFound {
+				q.omitted = append(q.omitted, id)
+				m.Omit = wire.AppendPrint(m.Omit, recordPrint(call, id, it.recordOf(id)))
 			}
 		}
 	}
@@ -96,36 +100,76 @@ func (q iterativeQuery) isGenuine(r *wire.Routed, m *wire.LocateReply) bool {
 	return err == nil && wire.ID(signed.Node) == q.to && bytes.Equal(signed.Digest, digest(r.Call, q.routed, m))
 }
 
-// testify completes a witness's reply. It leaves out the salts whose referrals do not fit.
-func (l *Locator) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, empty bool) {
+// testify completes a witness's reply. It leaves out the salts whose referrals do not fit. It
+// returns false if the reply has to wait for a hole check.
+func (l *Locator) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, empty bool) bool {
 	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	pending := false
 	for i := range l.cfg.Roots {
 		salt := int((uint64(m.Salt) + uint64(i)) % uint64(l.cfg.Roots))
 		if m.Salts&(1<<salt) == 0 {
 			continue
 		}
 		key := l.saltedKey(object.GUID, salt)
-		all := l.referrals(key, m, reply.Nearest)
+		all := l.referrals(env.Call(r.Call), key, m, reply.Nearest)
 		if len(all) > wire.MaxNearest {
 			continue
 		}
 		reply.Nearest = all
 		reply.Salts |= 1 << salt
-		if empty && l.rootDoubt(e, object, key) != absence.None {
+		if !empty {
+			continue
+		}
+		holes := l.holders.CheckRoot(e, key)
+		pending = pending || holes == routing.HolesAsked
+		if holes != routing.HolesEmpty || l.rootDoubt(e, object, key) != absence.None {
 			reply.UnsureSalts |= 1 << salt
 		}
+	}
+	if pending && l.postpone(e, r) {
+		return false
 	}
 	if !m.Here && wire.ID(r.Key) == l.cfg.Self {
 		record := &wire.TestimonyRecord{Network: l.cfg.Network, Node: l.cfg.Self[:], Digest: digest(r.Call, r.Body, reply)}
 		reply.Testimony = e.Sign(wire.TestimonyKind, wire.Pack(record))
 	}
+	return true
+}
+
+// A witness postpones up to maxPostponed replies, and tries them again every postponement.
+const (
+	maxPostponed = 256
+	postponement = 20 * time.Millisecond
+)
+
+// postpone arranges for the request r to be answered later, if there is room and time.
+func (l *Locator) postpone(e env.Env, r *wire.Routed) bool {
+	pause := uint32(postponement.Milliseconds())
+	if len(l.postponed) >= maxPostponed || r.DeadlineMs <= pause {
+		return false
+	}
+	if len(l.postponed) == 0 {
+		l.setTimer(e, timerPostponed, 0, e.Now().Add(postponement))
+	}
+	r = r.Copy()
+	r.DeadlineMs = min(r.DeadlineMs-pause, uint32(l.cfg.GiveUp.Milliseconds()))
+	l.postponed = append(l.postponed, r)
+	return true
+}
+
+func (l *Locator) answerPostponed(e env.Env) {
+	requests := l.postponed
+	l.postponed = nil
+	for _, r := range requests {
+		l.OnHop(e, r, routing.At{Root: true})
+	}
 }
 
 // referrals appends to list the known nodes closest to key, except those that the requester has.
-func (l *Locator) referrals(key idspace.ID, m *wire.Locate, list []*wire.SignedRecord) []*wire.SignedRecord {
+func (l *Locator) referrals(call env.Call, key idspace.ID, m *wire.Locate, list []*wire.SignedRecord) []*wire.SignedRecord {
 	omitted := wire.Prints(m.Omit)
 	for _, id := range l.Directory.Nearest(key, int(min(max(m.Nearest, 1), wire.MaxNearest))) {
-		if r := l.Directory.Record(id); !slices.Contains(omitted, recordPrint(id, r)) && !slices.Contains(list, r) {
+		if r := l.Directory.Record(id); !slices.Contains(omitted, recordPrint(call, id, r)) && !slices.Contains(list, r) {
 			list = append(list, r)
 		}
 	}
@@ -140,19 +184,23 @@ func digest(call uint64, query []byte, m *wire.LocateReply) []byte {
 		number(uint64(len(s)))
 		b = append(b, s...)
 	}
+	record := func(r *wire.SignedRecord) {
+		text(r.GetPublicKey())
+		text(r.GetPayload())
+	}
 	number(call)
 	text(query)
 	number(uint64(m.Salts))
 	number(uint64(m.UnsureSalts))
 	number(uint64(len(m.Replicas)))
 	for _, f := range m.Replicas {
-		text(f.Pointer.GetPayload())
-		text(f.Server.GetPayload())
+		record(f.Pointer)
+		record(f.Server)
 		text(f.Proof)
 		number(uint64(f.Under))
 	}
 	for _, r := range m.Nearest {
-		text(r.GetPayload())
+		record(r)
 	}
 	sum := sha256.Sum256(b)
 	return sum[:]

@@ -31,7 +31,11 @@ func (r *Router) RouteAround(e env.Env, m *wire.Routed, tried []idspace.ID) (fir
 func (r *Router) RouteVia(e env.Env, m *wire.Routed, first idspace.ID) {
 	r.initRequest(m)
 	hop := surrogate.Hop{To: first, Rule: wire.Rule_RULE_NONE}
-	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.newHopNote(m, hop), dial: r.cfg.Dial})
+	dial := r.cfg.Dial
+	if _, linked := r.links.RTT(first); linked && m.BodyKind == wire.BodyKind_BODY_LOCATE && e.Conn(first).State == env.Open {
+		dial = 0 // A neighbor that hangs is then suspected before the next lookup chooses it.
+	}
+	r.forward(e, decision{out: m, from: r.tables.Self, hop: hop, note: r.newHopNote(m, hop), dial: dial})
 }
 
 // initRequest sets the hop limit and the default deadline of a new request.

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
@@ -89,6 +90,17 @@ func (n vicinity) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
 		return l.MinRTT(), true
 	}
 	return 0, false
+}
+
+func (n vicinity) CheckRoot(e env.Env, key idspace.ID) routing.Holes {
+	if n.router.Next(key).To != n.tables.Self {
+		return routing.HolesEmpty
+	}
+	if !n.Active() || !n.router.Sure() {
+		return routing.HolesUnknown
+	}
+	found, _ := n.holeCheck.Judge(e, key, nil)
+	return found
 }
 
 func (n vicinity) IsFirstHop() bool {

@@ -82,7 +82,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.DurationVar(&c.Busy, "busy", 0, "mean processing time per message and timer, during which other events queue")
 	f.Float64Var(&c.Deny, "deny", 0, "fraction of nodes that respond to every lookup that the object does not exist")
 	f.Float64Var(&c.DropObjects, "drop-objects", 0, "fraction of nodes that drop all publishes and lookups")
-	f.Var(&c.Hostile, "hostile", "fraction of colluding malicious nodes, and their attacks: all, or some of drop, root, names, near, dead, catch")
+	f.Var(&c.Hostile, "hostile", "fraction of colluding malicious nodes, and their attacks: all, or some of drop, root, names, near, dead, catch, partial")
 	f.DurationVar(&c.SessionMedian, "session-median", 0, "median session length (exponentially distributed); 0 disables churn")
 	f.StringVar(&c.ChurnTrace, "churn-trace", "", "`FILE` of measured sessions, of which the first --nodes nodes are used")
 	f.Float64Var(&c.ChurnSpeedup, "churn-speedup", c.ChurnSpeedup, "factor by which to speed up --churn-trace")
