@@ -134,7 +134,8 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 //
 // By default the server comes from the first lookup reply, which nearly always contains the nearest
 // one. With [Prefer], [LocalOnly], [Limit], [All] or [Fresh], OpenStream first completes a lookup
-// like [Node.LocateObject], which takes several times as long.
+// like [Node.LocateObject], which takes several times as long. Repeated streams to an object need
+// no lookup, unless they have other options than a zone.
 //
 // OpenStream chooses among the servers as [Node.RouteToObject] does. A stream counts against its
 // server if it misses a deadline, and is closed before the server has sent a byte.

@@ -66,8 +66,7 @@ func simulate(ctx context.Context, out io.Writer) error {
 
 	fmt.Fprintln(out, "\nThe replica in frankfurt crashes. The next call has to detect that.")
 	overlay.Kill(replicas["frankfurt"])
-	delete(replicas, "frankfurt")
-	return compare(ctx, client, replicas, out)
+	return askThrice(ctx, client, out)
 }
 
 func hang(ctx context.Context, _ tapestry.Message) ([]byte, error) {

@@ -24,7 +24,10 @@ import (
 func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup) (network.Stream, Replica, error) {
 	l, kind := Lookup{}, choice.Stream
 	if options != nil {
-		l, kind = *options, choice.FilteredStream
+		l = *options
+	}
+	if l.First || l.All || l.Fresh || l.Limit > 0 || len(l.Without) > 0 {
+		kind = choice.FilteredStream
 	}
 	to := streamOpener{node: n, object: key, caller: ctx}
 	ctx, cancel := WithDefaultTimeout(ctx)

@@ -88,8 +88,14 @@ func (c *Call) serverOf(r env.Replica) *server {
 
 func (c *Call) describe(s *server, r env.Replica) {
 	s.zone = c.chooser.network.ZoneOf(r)
-	if s.id != c.chooser.self {
-		s.estimate, s.doubtful = r.RTT, r.Doubtful
+	if s.id == c.chooser.self {
+		return
+	}
+	s.estimate = r.RTT
+	if !r.Doubtful {
+		s.doubted = time.Time{}
+	} else if s.doubted.IsZero() {
+		s.doubted = time.Now()
 	}
 }
 
@@ -127,7 +133,7 @@ func (c *Call) match(s *server, r env.Replica, now time.Time) int {
 	switch {
 	case s.id == c.chooser.self:
 		return 2*match + 1
-	case s.doubtful || s.isLost(now) || (c.kind != Message && len(r.Routers) > 0):
+	case s.isDoubtful(now) || s.isLost(now) || (c.kind != Message && len(r.Routers) > 0):
 		return replicas.LastResort
 	}
 	return 2 * match

@@ -71,7 +71,8 @@ type Kind uint8
 const (
 	Message Kind = iota
 	Stream
-	// FilteredStream is a stream whose lookups have options, so their results suit no other call.
+	// FilteredStream is a stream whose lookups have other options than a zone. Their results suit no
+	// other call.
 	FilteredStream
 )
 

@@ -122,3 +122,17 @@ func TestMessageIsOfferedToABoundedNumberOfServers(t *testing.T) {
 		}
 	})
 }
+
+func TestProbeRefutesAReportOfDeath(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		paused := env.Replica{Server: near.Server, Doubtful: true}
+		s, by := send(c, 1, far, paused)
+		s.End(Answered, by)
+		time.Sleep(time.Second) // bubble: see inBubble
+		s.onProbed(s.serverOf(paused), near.RTT, true)
+		s.onListed([]env.Replica{far, paused})
+		if _, by := send(c, 1); by != near.Server {
+			t.Errorf("the message went to %v", by)
+		}
+	})
+}

@@ -42,7 +42,7 @@ func (c *Call) refresh(servers []env.Replica, now time.Time) {
 // can rarely be dialed.
 func (c *Call) nextToProbe(servers []env.Replica, due time.Time) (next *server) {
 	for _, s := range c.pool.picker.Replicas {
-		if s.probedAt.After(due) || s.doubtful || s.id == c.chooser.self || len(servers[indexOf(servers, s.id)].Routers) > 0 {
+		if s.probedAt.After(due) || s.id == c.chooser.self || len(servers[indexOf(servers, s.id)].Routers) > 0 {
 			continue
 		}
 		if next == nil || s.probedAt.Before(next.probedAt) {

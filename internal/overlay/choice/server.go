@@ -26,7 +26,7 @@ type server struct {
 	// From the latest lookup:
 	zone     string
 	estimate time.Duration
-	doubtful bool
+	doubted  time.Time // since when lookups call it doubtful; or zero
 
 	heard     time.Time // when it has last responded, or has been listed
 	lostUntil time.Time // it is a last resort until then
@@ -51,6 +51,13 @@ func (s *server) addSample(now time.Time, rtt time.Duration) {
 	s.samples = slices.DeleteFunc(s.samples, func(old sample) bool { return now.Sub(old.at) > sampleWindow })
 	s.samples = append(s.samples, sample{now, rtt})
 	s.heard, s.lostUntil = now, time.Time{}
+}
+
+// isDoubtful reports whether lookups doubt the server, and no recent probe has proved them wrong.
+// A report of its death can outlast a pause by half a minute.
+func (s *server) isDoubtful(now time.Time) bool {
+	refutes := func(p sample) bool { return p.at.After(s.doubted) && now.Sub(p.at) <= sampleWindow }
+	return !s.doubted.IsZero() && !slices.ContainsFunc(s.samples, refutes)
 }
 
 func (s *server) isLost(now time.Time) bool { return now.Before(s.lostUntil) }
