@@ -103,9 +103,24 @@ func (p *partitionHealer) endIsolation(e env.Env) {
 // to the other overlay. This node then routes a self-probe through id, to find its own ring
 // neighbors in that overlay.
 func (p *partitionHealer) admitted(e env.Env, id idspace.ID) {
+	p.doubtDeathsWith(e, id)
 	p.lost.drop(id)
 	p.endIsolation(e)
 	if now := e.Now(); p.merge.isOpen(now) && now.Sub(p.overlayFoundAt) > mergeWindowLength && now.Sub(p.sent) > mergeWindowLength/10 {
 		p.probeExcludingSelf(e, id) // otherwise id would route the probe straight back
+	}
+}
+
+// doubtDeathsWith lets peers' reports of the lost nodes count again, if id was lost too and has
+// returned without a restart. A short partition can heal link by link, without a merge.
+func (p *partitionHealer) doubtDeathsWith(e env.Env, id idspace.ID) {
+	i := slices.IndexFunc(p.lost, func(n lostNode) bool { return n.id == id })
+	if i < 0 || p.lost[i].record != p.known.record(id) {
+		return
+	}
+	for _, n := range p.lost {
+		if node := p.known.find(n.id); node != nil && node.gone {
+			node.ignoredUntil = min(node.ignoredUntil, e.Now())
+		}
 	}
 }
