@@ -84,7 +84,7 @@ func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, 
 	case m.Nearest > 0:
 		reply.Unsure = empty && l.rootDoubt(e, key, at) != absence.None
 		reply.Nearest = l.referrals(env.Call(r.Call), at, m, nil)
-	case empty:
+	case empty && !l.holders.IsChanging(e.Now()):
 		reply.Holder = slices.Contains(l.holders.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
 	}
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)

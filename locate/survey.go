@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
 )
@@ -23,6 +24,8 @@ type holderFinder interface {
 	Holders(key idspace.ID) []idspace.ID
 	// UnloadedRTT returns the RTT to a neighbor that responds, without queueing delay.
 	UnloadedRTT(id idspace.ID) (rtt time.Duration, ok bool)
+	// IsChanging reports whether members have just come or gone, so that lists may be on the move.
+	IsChanging(now mono.Time) bool
 	// IsFirstHop reports whether all members route directly to this node.
 	IsFirstHop() bool
 	// CheckRoot starts or reports the hole check for key, if this node takes itself for its root.
@@ -32,7 +35,7 @@ type holderFinder interface {
 // survey returns the input of the plan for a lookup that has checked the local store.
 func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: l.cfg.Trusting, stored: l.countLive(a)}
-	if l.Vicinity == nil || needsAllRoots(s.request) {
+	if l.Vicinity == nil || needsAllRoots(s.request) || l.holders.IsChanging(e.Now()) {
 		return s
 	}
 	s.settled = l.nodeDoubt(e) == absence.None && !l.hasRecentDeath(e.Now())
@@ -118,3 +121,4 @@ func (noHolders) Holders(idspace.ID) []idspace.ID              { return nil }
 func (noHolders) UnloadedRTT(idspace.ID) (time.Duration, bool) { return 0, false }
 func (noHolders) IsFirstHop() bool                             { return false }
 func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }
+func (noHolders) IsChanging(mono.Time) bool                    { return false }

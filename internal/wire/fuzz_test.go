@@ -184,6 +184,10 @@ func FuzzRecordOrigin(f *testing.F) {
 	fuzzRecord(f, wire.OriginKind, func(seed int) proto.Message { return anyOrigin.Example(seed) })
 }
 
+func FuzzTestimonyRecord(f *testing.F) {
+	fuzzRecord(f, wire.TestimonyKind, func(seed int) proto.Message { return &wire.TestimonyRecord{Node: id20, Digest: []byte{byte(seed)}} })
+}
+
 func FuzzRecordAdmission(f *testing.F) {
 	fuzzRecord(f, wire.AdmissionKind, func(seed int) proto.Message { return anyAdmission.Example(seed) })
 }

@@ -22,6 +22,7 @@ var openers = map[wire.RecordKind]func(*wire.SignedRecord) (proto.Message, error
 	wire.NodeKind:      func(r *wire.SignedRecord) (proto.Message, error) { return r.Node() },
 	wire.OriginKind:    func(r *wire.SignedRecord) (proto.Message, error) { return r.Origin() },
 	wire.BatchKind:     func(r *wire.SignedRecord) (proto.Message, error) { return r.Batch() },
+	wire.TestimonyKind: func(r *wire.SignedRecord) (proto.Message, error) { return r.Testimony() },
 	wire.AdmissionKind: func(r *wire.SignedRecord) (proto.Message, error) { return r.Admission() },
 }
 

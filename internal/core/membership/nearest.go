@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
@@ -33,6 +34,9 @@ func (m *Member) Nearest(key idspace.ID, limit int) []idspace.ID {
 	}
 	return near
 }
+
+// LeavesChanged returns the time of the last change of the leaf set.
+func (m *Member) LeavesChanged() mono.Time { return m.neighbors.changed[leafList] }
 
 // Closest is like Nearest, but omits the nodes that are probably not among the limit closest of all
 // members, because this node knows only some of those.

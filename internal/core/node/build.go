@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -101,6 +102,13 @@ func (n vicinity) CheckRoot(e env.Env, key idspace.ID) routing.Holes {
 	}
 	found, _ := n.holeCheck.Judge(e, key, nil)
 	return found
+}
+
+// copyTime is how long a new successor may wait for its copies.
+const copyTime = 3 * time.Second
+
+func (n vicinity) IsChanging(now mono.Time) bool {
+	return now.Sub(n.membership.LeavesChanged()) < copyTime
 }
 
 func (n vicinity) IsFirstHop() bool {

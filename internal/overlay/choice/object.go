@@ -10,7 +10,7 @@ import (
 )
 
 const (
-	// An object is in use from this call on. Only then is it worth lookups and probes in the background.
+	// An object is in use from this call on. Only then is it worth background lookups and probes.
 	inUseCalls = 4
 	// An object is busy while it gets busyCalls within busyInterval. Its servers are then listed and
 	// probed at that interval.

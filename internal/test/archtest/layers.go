@@ -98,7 +98,7 @@ var layers = []Package{
 	{Path: "cmd/tapestry/internal/folder", Layer: 10, Only: []string{"cmd/tapestry/internal/filestat", "cmd/tapestry/internal/space", "internal/atomicfile"}},
 	{Path: "cmd/tapestry/internal/delta", Layer: 10, Only: []string{".", "cmd/tapestry/internal/folder", "internal/lru", "internal/shastate", "transfer"}},
 	{Path: "examples/*", Layer: 10, Only: []string{".", "mirror", "service", "tapestrytest"}},
-	{Path: "bench", Layer: 10, Only: []string{".", "service", "internal/test/p2ptest"}},
+	{Path: "bench", Layer: 10, Only: []string{".", "service", "tapestrytest", "internal/test/p2ptest"}},
 	{Path: "deploy/release", Layer: 10, Only: []string{}},
 	{Path: "internal/test", Kind: TestOnly},
 	{Path: ".ci/tools", Kind: Tool},
