@@ -29,6 +29,7 @@ const (
 	// of Policy.MaxEjection and the time that callsPerTrial calls per outlier take.
 	ejectionGrowth = 4
 	callsPerTrial  = 200
+	longAbsence    = 30 * time.Second
 	maxAbsence     = 5 * time.Minute
 )
 
@@ -205,7 +206,11 @@ func (p *Picker[R]) nextAbsence(s *State, now time.Time) time.Duration {
 			limit += callsPerTrial * interval
 		}
 	}
-	return min(ejectionGrowth*max(s.absence, interval), max(limit, p.MaxEjection), maxAbsence)
+	next := ejectionGrowth * max(s.absence, interval)
+	if s.absence >= longAbsence { // A replica that recovers then waits about as long as it has failed.
+		next /= 2
+	}
+	return min(next, max(limit, p.MaxEjection), maxAbsence)
 }
 
 // startTrial makes a call to an outlier that has returned its only one, until there is a result. A
