@@ -187,7 +187,7 @@ func enough(count int) LocateOption {
 }
 
 // Hedged lets a lookup with [All] use the complete list that this node stores, or that of one root
-// if all members are trusted ([WithTrustedMembers]) and within 10 ms. Lookups without All do so by
+// within 10 ms if all members are trusted ([WithTrustedMembers]). Lookups without All do so by
 // default. It takes less CPU time, but may miss a server that has only just published the object.
 func Hedged() LocateOption {
 	return func(s *locateOptions) error {

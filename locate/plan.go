@@ -23,7 +23,7 @@ import (
 // word of one node.
 
 // maxHolderRTT is the RTT beyond which the race usually meets a pointer before a holder replies.
-const maxHolderRTT = 60 * time.Millisecond
+const maxHolderRTT = 40 * time.Millisecond
 
 // A neighbor is a node that a lookup can ask without a dial.
 type neighbor struct {
@@ -43,10 +43,11 @@ type surroundings struct {
 	hurried  bool // the deadline leaves no time for a second try
 	compact  bool // all neighbors are so near that any route is short
 
-	stored   int   // live servers in the local store, other than this node unless any will do
-	held     []int // the salts whose whole list the local store has
-	isHolder bool  // of any salt, even if the list is empty
-	rootOf   []int // those of held for which this node is the root
+	stored     int   // live servers in the local store, other than this node unless any will do
+	held       []int // the salts whose whole list the local store has
+	isHolder   bool  // of any salt, even if the list is empty
+	rootOf     []int // those of held for which this node is the root
+	closeRoots []int // the salts whose roots are neighbors within links.CompactRTT
 	// unmediated means that this node is a root, and no other is on the members' routes to it.
 	unmediated   bool
 	reachesRoots bool // each root is this node or a neighbor
@@ -100,7 +101,7 @@ func (s *surroundings) planForAny() plan {
 	case s.isHolder || s.hurried || s.request.Zone != "":
 		return plan{}
 	case s.holder.isNear():
-		nearer := slices.DeleteFunc(slices.Clone(s.near), func(n neighbor) bool { return n.rtt >= s.holder.rtt-links.SiteRTT })
+		nearer := slices.DeleteFunc(slices.Clone(s.near), func(n neighbor) bool { return max(n.rtt, links.SiteRTT) >= s.holder.rtt })
 		return plan{defers: true, holder: s.holder, near: nearer}
 	case s.trusting && s.settled && s.compact && !s.request.All:
 		return s.anyRoot()
@@ -119,14 +120,23 @@ func (s *surroundings) planForList() plan {
 		return plan{own: s.held, defers: true}
 	case !s.trusting: // The copies may be a second old, so two roots are asked in any case.
 		return plan{own: s.held[:min(len(s.held), s.roots-2)]}
-	case len(s.rootOf) > 0 || (s.compact && len(s.held) > 0): // Elsewhere, a successor's copies may be on their way.
+	case s.holdsCurrentList():
 		return plan{own: s.held, defers: true}
 	case s.isHolder && s.stored == 0:
 		return plan{}
 	case s.compact:
 		return s.anyRoot()
+	case len(s.closeRoots) > 0:
+		return plan{defers: true, asksRoot: true, salt: s.closeRoots[uint64(s.request.Call)%uint64(len(s.closeRoots))]}
 	}
 	return plan{}
+}
+
+// holdsCurrentList reports whether this node is a root, or the successor of a close one. The copies
+// of a farther root may be on their way. Load on other links does not change the result.
+func (s *surroundings) holdsCurrentList() bool {
+	isClose := func(salt int) bool { return s.compact || slices.Contains(s.closeRoots, salt) }
+	return len(s.rootOf) > 0 || slices.ContainsFunc(s.held, isClose)
 }
 
 // anyRoot lets the call number select a root, which spreads the load of a popular object.

@@ -24,7 +24,7 @@ func TestPlan(t *testing.T) {
 		"holder at the limit": {surroundings{request: first, holder: at(maxHolderRTT)}, plan{defers: true, holder: at(maxHolderRTT)}},
 		"holder too far":      {surroundings{request: first, holder: at(maxHolderRTT + 1)}, plan{}},
 		"nearer near node": {
-			surroundings{request: first, holder: at(30 * ms), near: []neighbor{at(10 * ms), at(29 * ms)}},
+			surroundings{request: first, holder: at(30 * ms), near: []neighbor{at(10 * ms), at(31 * ms)}},
 			plan{defers: true, holder: at(30 * ms), near: []neighbor{at(10 * ms)}},
 		},
 		"no time":          {surroundings{request: first, holder: at(ms), hurried: true}, plan{}},
@@ -38,6 +38,8 @@ func TestPlan(t *testing.T) {
 		"open root":        {surroundings{request: list, held: one, rootOf: one}, plan{own: one}},
 		"open first hop":   {surroundings{request: list, held: one, rootOf: one, unmediated: true}, plan{own: one, defers: true}},
 		"trusted root":     {surroundings{request: list, trusting: true, held: one, rootOf: one}, plan{own: one, defers: true}},
+		"close successor":  {surroundings{request: list, trusting: true, held: one, closeRoots: one}, plan{own: one, defers: true}},
+		"close root":       {surroundings{request: list, trusting: true, closeRoots: one}, plan{defers: true, asksRoot: true, salt: 1}},
 		"far successor":    {surroundings{request: list, trusting: true, held: one}, plan{}},
 		"near successor":   {surroundings{request: list, trusting: true, held: one, compact: true}, plan{own: one, defers: true, onlyRoots: true}},
 		"compact":          {surroundings{request: list, trusting: true, compact: true}, plan{defers: true, onlyRoots: true, asksRoot: true, salt: 2}},

@@ -24,6 +24,8 @@ type holderFinder interface {
 	Holders(key idspace.ID) []idspace.ID
 	// UnloadedRTT returns the RTT to a neighbor that responds, without queueing delay.
 	UnloadedRTT(id idspace.ID) (rtt time.Duration, ok bool)
+	// IsClose reports whether a neighbor has ever responded within links.CompactRTT.
+	IsClose(id idspace.ID) bool
 	// IsChanging reports whether members have just come or gone, so that lists may be on the move.
 	IsChanging(now mono.Time) bool
 	// IsFirstHop reports whether all members route directly to this node.
@@ -45,7 +47,7 @@ func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && l.Store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
 		l.surveySalt(e, a, s, salt, truncated)
-		if len(s.held) > 0 && s.trusting && s.compact && s.settled { // No other salt could change the plan.
+		if s.trusting && s.settled && s.holdsCurrentList() { // No other salt could change the plan.
 			break
 		}
 	}
@@ -86,6 +88,9 @@ func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, tr
 		if rank == 0 {
 			a.roots[salt].linked = id
 		}
+		if rank == 0 && l.holders.IsClose(id) {
+			s.closeRoots = append(s.closeRoots, salt)
+		}
 	}
 	s.reachesRoots = s.reachesRoots && (isRoot || !a.roots[salt].linked.IsZero())
 	if (!isRoot && !slices.Contains(holders, l.cfg.Self)) || l.rootDoubt(e, a.key, key) != absence.None {
@@ -122,3 +127,4 @@ func (noHolders) UnloadedRTT(idspace.ID) (time.Duration, bool) { return 0, false
 func (noHolders) IsFirstHop() bool                             { return false }
 func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }
 func (noHolders) IsChanging(mono.Time) bool                    { return false }
+func (noHolders) IsClose(idspace.ID) bool                      { return false }

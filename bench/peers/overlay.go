@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"io"
 	"slices"
+	"time"
 
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p"
@@ -25,6 +26,9 @@ const (
 	servers = 3 // of each object
 	objects = 2000
 )
+
+// settleTime lets the pointers reach all holders, so that their copying is not measured.
+const settleTime = 10 * time.Second
 
 var small, large = make([]byte, 100), make([]byte, 4096)
 
@@ -93,7 +97,7 @@ func startOverlay(ctx context.Context) []benchmark {
 	}
 	go newEchoServer().Serve(must(service.Listen(ctx, others[0], "echo")))
 	conn := must(grpcservice.NewClient(service.NewDialer(member), "echo"))
-	awaitIdle()
+	time.Sleep(settleTime)
 
 	route := func(from *tapestry.Node, payload []byte) operation {
 		return func(int) error {

@@ -135,6 +135,7 @@ func startDaemons(ctx context.Context) []benchmark {
 			return exec.CommandContext(ctx, "tapestry", "--state", state(1+i), "publish", "--app", string(app), "--from", list).Run()
 		})
 	}
+	time.Sleep(settleTime)
 	client := &http.Client{Transport: &http.Transport{MaxIdleConnsPerHost: *callers, DisableCompression: true}}
 	return append(storeBenchmarks(client, apis, pids, adminAddr), benchmark{name: "daemon/GetProviders", pids: pids, admin: adminAddr, op: func(i int) error {
 		r, err := client.Get("http://" + httpAddr + "/routing/v1/providers/" + cids[i%objects])

@@ -353,7 +353,7 @@ func (t *Table) MayHaveHub() bool { return t.Members() <= maxHubMembers }
 // CompactRTT is the highest unloaded RTT to any neighbor in a compact overlay.
 const CompactRTT = 10 * time.Millisecond
 
-// InCompactReach reports whether neighbor id is so near that it may think the overlay compact.
+// InCompactReach reports whether neighbor id has no RTT samples, or one within CompactRTT.
 func (t *Table) InCompactReach(id idspace.ID) bool {
 	l := t.Link(id)
 	return l != nil && l.lowest <= CompactRTT

@@ -111,6 +111,8 @@ func (n vicinity) IsChanging(now mono.Time) bool {
 	return now.Sub(n.membership.LeavesChanged()) < copyTime
 }
 
+func (n vicinity) IsClose(id idspace.ID) bool { return n.links.InCompactReach(id) }
+
 func (n vicinity) IsFirstHop() bool {
 	sharesSlot := func(id idspace.ID) bool { return n.cfg.Space.CommonPrefix(id, n.tables.Self) > 0 }
 	return len(n.tables.Away) == 0 && !slices.ContainsFunc(n.tables.Leaves.All(), sharesSlot)
