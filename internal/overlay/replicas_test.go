@@ -280,7 +280,10 @@ var situations = map[string]func(f *fleet, call api){
 
 func TestEveryCallReachesTheNearestReplicaThatWorks(t *testing.T) {
 	t.Parallel()
-	apis := map[string]api{"message": (*fleet).message, "stream": (*fleet).stream, "request": (*fleet).request, "connection": (*fleet).connection}
+	apis := map[string]api{"message": (*fleet).message, "stream": (*fleet).stream, "request": (*fleet).request}
+	if sizetest.Long() {
+		apis["connection"] = (*fleet).connection
+	}
 	for situation, test := range situations {
 		for name, call := range apis {
 			t.Run(situation+"/"+name, func(t *testing.T) {

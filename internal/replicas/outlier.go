@@ -225,4 +225,12 @@ func (p *Policy) startTrial(s *State, now time.Time) {
 	s.trial = 0
 }
 
+// RepeatTrial makes the next call the replica's trial, if the current one has ended without a
+// result.
+func (s *State) RepeatTrial(now time.Time) {
+	if s.onTrial(now) {
+		s.trial, s.trialEnds = s.trialEnds.Sub(now), time.Time{}
+	}
+}
+
 func (s *results) onTrial(now time.Time) bool { return now.Before(s.trialEnds) }

@@ -71,6 +71,8 @@ func (a *Attempt) end(result Result, now time.Time) {
 	}
 	isSilent := s.Abandon(a.wait)
 	switch result {
+	case Abandoned:
+		s.RepeatTrial(now)
 	case Declined:
 		s.heard = now
 		p.picker.BackOff(s, now, replicas.Declining)

@@ -136,3 +136,22 @@ func TestProbeRefutesAReportOfDeath(t *testing.T) {
 		}
 	})
 }
+
+// The core may prefer a lookup to the chosen server, and then has the server chosen again.
+func TestTrialSurvivesALookup(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		for range 3 {
+			s, _ := send(c, 1, near, far)
+			time.Sleep(2 * time.Second) // bubble: see inBubble
+			s.End(TimedOut, idspace.ID{})
+			time.Sleep(2 * time.Second) // bubble: see inBubble
+		}
+		trial, _ := send(c, 1)
+		if trial.Select([]env.Replica{near, far}) != 0 {
+			t.Error("the trial is lost")
+		}
+		if _, by := send(c, 1, near, far); by != far.Server {
+			t.Error("a second call has joined the trial")
+		}
+	})
+}
