@@ -78,12 +78,12 @@ func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, 
 	reply := newReply(live, env.Call(r.Call), m, e.Now())
 	switch at := wire.ID(r.Key); {
 	case m.Salts != 0:
-		if !l.testify(e, r, m, reply, empty) {
+		if !l.witness.testify(e, r, m, reply, empty) {
 			return
 		}
 	case m.Nearest > 0:
 		reply.Unsure = empty && l.rootDoubt(e, key, at) != absence.None
-		reply.Nearest = l.referrals(env.Call(r.Call), at, m, nil)
+		reply.Nearest = l.witness.referrals(env.Call(r.Call), at, m, nil)
 	case empty && !l.holders.IsChanging(e.Now()):
 		reply.Holder = slices.Contains(l.holders.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
 	}

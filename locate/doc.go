@@ -23,7 +23,7 @@
 //   - iterative.go: malicious nodes can drop or forge routed replies, so the nodes closest to a key
 //     are queried directly if no server is found (fallback.go), to check that this node's pointers
 //     are stored (audit.go), and to find a new member's true ring neighbors (settle.go).
-//     witness.go makes those queries cheap.
+//     witness.go and testify.go make those queries cheap.
 //
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver

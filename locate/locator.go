@@ -65,6 +65,7 @@ type Locator struct {
 	cfg Config
 	Deps
 	holders holderFinder
+	witness witness
 
 	lookups map[env.Call]*lookup
 	queries map[env.Call]query       // queries in flight to roots and near nodes
@@ -72,7 +73,6 @@ type Locator struct {
 
 	iterating        int                         // number of running iterative lookups
 	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
-	postponed        []*wire.Routed              // requests to this witness that wait for a hole check
 	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
 
 	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
@@ -135,7 +135,7 @@ func New(cfg Config, deps Deps) *Locator {
 	if !ok {
 		holders = noHolders{}
 	}
-	return &Locator{
+	l := &Locator{
 		holders: holders,
 		cfg:     cfg,
 		Deps:    deps,
@@ -146,6 +146,8 @@ func New(cfg Config, deps Deps) *Locator {
 		iterativeQueries: make(map[env.Call]iterativeQuery),
 		tasks:            make(map[env.Call]func(env.Env)),
 	}
+	l.witness = witness{cfg: &l.cfg, directory: deps.Directory, holders: holders, rootDoubt: l.rootDoubt}
+	return l
 }
 
 // OnStrangers handles the discovery of nodes of another overlay, with which this overlay will

@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/routing"
 )
 
 // lookup is a running search for an object's servers. This file carries out the steps that
@@ -120,7 +121,9 @@ func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
 		l.onRetry(e, call)
 		return
 	case timerPostponed:
-		l.answerPostponed(e)
+		for _, r := range l.witness.takePostponed() {
+			l.OnHop(e, r, routing.At{Root: true})
+		}
 		return
 	case timerStep:
 		if q, ok := l.iterativeQueries[call]; ok {

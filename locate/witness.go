@@ -8,12 +8,9 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
-	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"github.com/tapestry-dolr/tapestry/routing"
 )
 
 // The nodes that an iterative lookup asks about an object are its witnesses. One with the feature
@@ -98,82 +95,6 @@ func (q iterativeQuery) isGenuine(r *wire.Routed, m *wire.LocateReply) bool {
 	}
 	signed, err := m.Testimony.Testimony()
 	return err == nil && wire.ID(signed.Node) == q.to && bytes.Equal(signed.Digest, digest(r.Call, q.routed, m))
-}
-
-// testify completes a witness's reply. It leaves out the salts whose referrals do not fit. It
-// returns false if the reply has to wait for a hole check.
-func (l *Locator) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire.LocateReply, empty bool) bool {
-	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	pending := false
-	for i := range l.cfg.Roots {
-		salt := int((uint64(m.Salt) + uint64(i)) % uint64(l.cfg.Roots))
-		if m.Salts&(1<<salt) == 0 {
-			continue
-		}
-		key := l.saltedKey(object.GUID, salt)
-		all := l.referrals(env.Call(r.Call), key, m, reply.Nearest)
-		if len(all) > wire.MaxNearest {
-			continue
-		}
-		reply.Nearest = all
-		reply.Salts |= 1 << salt
-		if !empty {
-			continue
-		}
-		holes := l.holders.CheckRoot(e, key)
-		pending = pending || holes == routing.HolesAsked
-		if holes != routing.HolesEmpty || l.rootDoubt(e, object, key) != absence.None {
-			reply.UnsureSalts |= 1 << salt
-		}
-	}
-	if pending && l.postpone(e, r) {
-		return false
-	}
-	if !m.Here && wire.ID(r.Key) == l.cfg.Self {
-		record := &wire.TestimonyRecord{Network: l.cfg.Network, Node: l.cfg.Self[:], Digest: digest(r.Call, r.Body, reply)}
-		reply.Testimony = e.Sign(wire.TestimonyKind, wire.Pack(record))
-	}
-	return true
-}
-
-// A witness postpones up to maxPostponed replies, and tries them again every postponement.
-const (
-	maxPostponed = 256
-	postponement = 20 * time.Millisecond
-)
-
-// postpone arranges for the request r to be answered later, if there is room and time.
-func (l *Locator) postpone(e env.Env, r *wire.Routed) bool {
-	pause := uint32(postponement.Milliseconds())
-	if len(l.postponed) >= maxPostponed || r.DeadlineMs <= pause {
-		return false
-	}
-	if len(l.postponed) == 0 {
-		l.setTimer(e, timerPostponed, 0, e.Now().Add(postponement))
-	}
-	r = r.Copy()
-	r.DeadlineMs = min(r.DeadlineMs-pause, uint32(l.cfg.GiveUp.Milliseconds()))
-	l.postponed = append(l.postponed, r)
-	return true
-}
-
-func (l *Locator) answerPostponed(e env.Env) {
-	requests := l.postponed
-	l.postponed = nil
-	for _, r := range requests {
-		l.OnHop(e, r, routing.At{Root: true})
-	}
-}
-
-// referrals appends to list the known nodes closest to key, except those that the requester has.
-func (l *Locator) referrals(call env.Call, key idspace.ID, m *wire.Locate, list []*wire.SignedRecord) []*wire.SignedRecord {
-	omitted := wire.Prints(m.Omit)
-	for _, id := range l.Directory.Nearest(key, int(min(max(m.Nearest, 1), wire.MaxNearest))) {
-		if r := l.Directory.Record(id); !slices.Contains(omitted, recordPrint(call, id, r)) && !slices.Contains(list, r) {
-			list = append(list, r)
-		}
-	}
-	return list
 }
 
 // digest covers a query, and all that decides what its reply proves.
