@@ -111,8 +111,13 @@ func (n *Node) Start(cfg p2p.Config) (err error) {
 		if observe != nil {
 			observe(ev)
 		}
-		if _, ok := ev.(*env.Ready); ok {
+		switch ev := ev.(type) {
+		case *env.Ready:
 			n.becomeReady()
+		case *env.NeighborChanged:
+			if ev.State == env.NeighborLeft || ev.State == env.NeighborDead {
+				n.chooser.Forget(ev.Peer)
+			}
 		}
 	}
 	n.P2P, err = p2p.New(n.Host, cfg)

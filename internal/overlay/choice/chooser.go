@@ -93,6 +93,19 @@ func (c *Chooser) Begin(t Target, kind Kind, deadline time.Time) *Call {
 	return &Call{chooser: c, target: t, kind: kind, deadline: deadline, object: o, pool: c.poolOf(t.Object.App), busy: o.isBusy(now)}
 }
 
+// Forget removes a node that has left or died from the servers of all objects, until a lookup lists
+// it again. Otherwise a message could go to its next run while that is still joining.
+func (c *Chooser) Forget(id idspace.ID) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, o := range c.objects.Values() {
+		if indexOf(o.servers, id) >= 0 {
+			o.remove(id)
+			o.listedAt = time.Now().Add(probeInterval - listInterval) // It may be restarting.
+		}
+	}
+}
+
 // A pool holds the servers of one application.
 type pool struct {
 	servers lru.Cache[idspace.ID, *server]

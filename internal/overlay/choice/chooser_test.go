@@ -155,3 +155,13 @@ func TestTrialSurvivesALookup(t *testing.T) {
 		}
 	})
 }
+
+func TestServerThatHasLeftGetsNoMessage(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		send(c, 1, near, far)
+		c.Forget(near.Server)
+		if _, by := send(c, 1); by != far.Server {
+			t.Errorf("the message went to %v", by)
+		}
+	})
+}
