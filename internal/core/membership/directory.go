@@ -32,6 +32,7 @@ type knownNode struct {
 	client            bool         // the node is a client, so it must not enter a table
 	sampled           bool         // the node is the sampled peer of its slot; exempt from eviction
 	gone              bool         // the node was found dead or has left; see markGone
+	lateRechecks      uint8        // how many more times it is rechecked, each after ignoredUntil
 	recheck           bool         // it was found dead, perhaps without asking a hub; see needsRecheck
 	refusals          uint8        // link requests refused since the node last entered the tables
 }

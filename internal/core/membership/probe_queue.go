@@ -208,6 +208,11 @@ func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 		if k.listedBy != nil && q.links.MayHaveHub() { // It may be the only neighbor that reaches the node.
 			p.Helper = cmp.Or(p.Helper, *k.listedBy)
 		}
+		if k.recheck {
+			k.lateRechecks = lateRechecks
+		} else if k.lateRechecks > 0 {
+			k.lateRechecks--
+		}
 		k.listedBy, k.recheck = nil, false
 	}
 	p.For = env.Membership

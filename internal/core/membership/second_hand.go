@@ -32,7 +32,7 @@ func (p *knownNode) goneAndUnreported() bool {
 // reason does not apply if this node would wrongly act as root for p's keys without p in its map,
 // or if p is unreachable: it would count as alive until a probe fails.
 func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool {
-	if q.needsRecheck(p, use) {
+	if q.needsRecheck(e, p, use) {
 		return false
 	}
 	if p.ignored(e.Now(), use) || p.goneAndUnreported() {
@@ -45,10 +45,14 @@ func (q *probeQueue) notWorthProbing(e env.Env, p *knownNode, use wire.Use) bool
 	return !preventsWrongRoot
 }
 
+// lateRechecks is the number of rechecks after the first. The node may yet get a link to the hub.
+const lateRechecks = 2
+
 // needsRecheck reports whether to probe a dead neighbor once more. Where links are not transitive,
 // the helpers of its last probe may all have been cut off too.
-func (q *probeQueue) needsRecheck(p *knownNode, use wire.Use) bool {
-	return p.recheck && p.gone && len(q.tables.Away) > 0 && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
+func (q *probeQueue) needsRecheck(e env.Env, p *knownNode, use wire.Use) bool {
+	isDue := p.recheck || (p.lateRechecks > 0 && !p.ignored(e.Now(), use))
+	return isDue && p.gone && len(q.tables.Away) > 0 && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
 }
 
 // recheckDead starts those probes. Until they end, a multicast does not pass over these nodes.
@@ -57,7 +61,7 @@ func (q *probeQueue) recheckDead(e env.Env) {
 		return
 	}
 	for _, p := range q.known.order {
-		if p.recheck && q.needsRecheck(p, q.neighbors.want(p.id)) {
+		if p.recheck && q.needsRecheck(e, p, q.neighbors.want(p.id)) {
 			q.consider(e, p.id)
 		}
 	}
