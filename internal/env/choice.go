@@ -11,7 +11,7 @@ import (
 // value, the servers are tried in the order of a lookup.
 type Choice struct {
 	Server   Replica       // the server to try without a lookup, if not zero
-	Silence  time.Duration // time since the last sign of life of Server
+	Silence  time.Duration // time since Server last responded or was listed
 	Sole     bool          // the roots know no other server
 	OverSelf bool          // Server was chosen although this node serves the object
 	SkipRace bool          // with Raced: begin with a lookup, because a race may lead to a bad server

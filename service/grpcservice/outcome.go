@@ -21,7 +21,7 @@ type attemptKey struct{}
 type attempt struct {
 	replica  atomic.Pointer[service.Addr] // nil until the request is sent
 	answered atomic.Bool
-	unary    atomic.Bool // a stream may be silent for good reasons
+	unary    atomic.Bool // only unary calls count as a backlog, because a stream may be idle
 	endWait  atomic.Pointer[func(responded, isError bool)]
 }
 
