@@ -41,7 +41,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 			return
 		}
 		l.ReportIncomplete, l.Early = true, true
-		for r, err := range n.services.Guests.Locate(ctx, keyOf(g, app), l) {
+		for r, err := range n.services.Providers.Locate(ctx, keyOf(g, app), l) {
 			if !yield(Replica(r), publicError(err)) {
 				return
 			}

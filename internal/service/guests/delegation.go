@@ -14,7 +14,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
+	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -25,7 +26,7 @@ type Delegation struct {
 	peer    peer.ID
 
 	syncMu  job.Mutex // serializes calls of Sync
-	objects *objectSet
+	objects objectSet
 
 	mu     sync.Mutex
 	record *Record // nil while the guest is hidden
@@ -36,7 +37,7 @@ func (s *Service) Delegation(p peer.ID) *Delegation {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.delegations[p] == nil {
-		s.delegations[p] = &Delegation{service: s, peer: p, syncMu: job.NewMutex(), objects: newObjectSet()}
+		s.delegations[p] = &Delegation{service: s, peer: p, syncMu: job.NewMutex()}
 	}
 	return s.delegations[p]
 }
@@ -86,8 +87,9 @@ func (d *Delegation) Sync(ctx context.Context, list iter.Seq2[idspace.ID, error]
 
 // Missing returns the number of the guest's objects that are not published, and the total number.
 func (d *Delegation) Missing() (missing, total int) {
-	for chunk := range chunks(d.objects.all(), foreach.BatchSize) {
-		missing += len(d.service.unserved(chunk))
+	for chunk := range hosted.Batches(d.objects.all()) {
+		_, unserved := d.service.publisher.SplitServed(publisher.Keys(publisher.ProvidersApp, chunk))
+		missing += len(unserved)
 		total += len(chunk)
 	}
 	return missing, total

@@ -2,6 +2,7 @@ package guests
 
 import (
 	"context"
+	"math"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
@@ -9,7 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"golang.org/x/sync/errgroup"
 
-	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
 const (
@@ -85,14 +86,14 @@ func (s *Service) dialNow(ctx context.Context, p peer.ID) {
 func (s *Service) dial(ctx context.Context, latest *Record) {
 	target := latest.Dialable(s.node.Host.Addrs())
 	everReached, unreachable := s.store.Reached(target.ID)
-	if everReached {
-		s.clearDialBackoff(target.ID)
-	}
-	ok := s.connect(ctx, target)
-	if !ok && everReached && !unreachable && job.Sleep(ctx, redialDelay) {
-		s.clearDialBackoff(target.ID)
-		ok = s.connect(ctx, target)
-	}
+	redial := hosted.Retry{Within: math.MaxInt64, Delay: redialDelay}
+	dialErr := redial.Check(ctx, everReached && !unreachable, func(ctx context.Context) error {
+		if everReached {
+			s.clearDialBackoff(target.ID)
+		}
+		return s.connect(ctx, target)
+	})
+	ok := dialErr == nil
 	if ctx.Err() != nil || (!ok && len(target.Addrs) == 0) {
 		return // No dial completed, so the failure says nothing about the guest.
 	}
@@ -116,12 +117,12 @@ func (s *Service) clearDialBackoff(p peer.ID) {
 	}
 }
 
-// connect reports whether a direct or relayed connection to a guest exists or can be opened.
-func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) bool {
+// connect opens a direct or relayed connection to a guest, unless there is one.
+func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) error {
 	if guest.ID == s.node.Host.ID() {
-		return true
+		return nil
 	}
 	ctx, cancel := context.WithTimeout(network.WithAllowLimitedConn(ctx, "guest reachability check"), dialTimeout)
 	defer cancel()
-	return s.node.Host.Connect(ctx, guest) == nil
+	return s.node.Host.Connect(ctx, guest)
 }

@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
 
-// numbered returns an ID that ends in i. Such IDs would all share one shard without the hash.
+// numbered returns an ID that ends in i.
 func numbered(i int) (id idspace.ID) {
 	binary.BigEndian.PutUint32(id[idspace.Size-4:], uint32(i))
 	return id
@@ -68,7 +68,7 @@ func swept(t *testing.T, s *objectSet, result error) (all []idspace.ID) {
 
 func TestObjectSetKeepsOrderOfLatestListing(t *testing.T) {
 	const n = sweepChunk + minWindow // several windows and chunks
-	s := newObjectSet()
+	s := new(objectSet)
 	mustReplace(t, s, 0, n)
 	mustReplace(t, s, n-10, n+10, 0, n)
 	checkIDs(t, "in order", slices.Collect(s.inOrder()), n-10, n+10, 0, n-10)
@@ -80,7 +80,7 @@ func TestObjectSetKeepsOrderOfLatestListing(t *testing.T) {
 
 func TestObjectSetSurvivesFailures(t *testing.T) {
 	failure := errors.New("failure")
-	s := newObjectSet()
+	s := new(objectSet)
 	mustReplace(t, s, 0, 10)
 	err := s.replace(listOf(func() error {
 		if !s.has(numbered(9)) {
@@ -115,7 +115,7 @@ func liveHeap() float64 {
 // memory is released with them.
 func TestObjectSetMemory(t *testing.T) {
 	const n, changed = 1_000_000, 10_000
-	s := newObjectSet()
+	s := new(objectSet)
 	base := liveHeap()
 	check := func(when string, limit float64) error {
 		perObject := (liveHeap() - base) / n

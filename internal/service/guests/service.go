@@ -18,9 +18,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -52,7 +51,6 @@ type Service struct {
 	cfg       Config
 	node      *overlay.Node
 	publisher *publisher.Publisher
-	stores    *stores.Service
 	store     *Store // nil unless cfg.Enabled
 	group     *job.Group
 
@@ -65,9 +63,9 @@ type Service struct {
 }
 
 // OpenService returns a Service with the records that an earlier run has persisted.
-func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, st *stores.Service, cfg Config) (s *Service, err error) {
+func OpenService(ctx context.Context, n *overlay.Node, p *publisher.Publisher, cfg Config) (s *Service, err error) {
 	s = &Service{
-		cfg: cfg, node: n, publisher: p, stores: st, group: job.NewGroup(),
+		cfg: cfg, node: n, publisher: p, group: job.NewGroup(),
 		recovered:   job.NewSignal(),
 		dialSlots:   make(chan struct{}, maxConcurrentDials),
 		delegations: make(map[peer.ID]*Delegation),
@@ -124,10 +122,6 @@ func (s *Service) PublishFor(ctx context.Context, signed *wire.GuestWord) (until
 		return until, &overlay.OpError{Op: "publish for", Err: err}
 	}
 	s.dialSoon(r.Peer.ID) // The guest may have new addresses.
-	// The publish must follow any withdrawal that this Service has already decided on.
-	if err := s.publisher.AwaitWithdrawals(ctx, publisher.Keys(publisher.ProvidersApp, r.GUIDs)); err != nil {
-		return until, &overlay.OpError{Op: "publish for", Err: err}
-	}
 	return r.Until, s.publish(ctx, r.GUIDs, []peer.ID{r.Peer.ID})
 }
 
@@ -151,12 +145,6 @@ func (s *Service) Conditions() []health.Condition {
 			slices.Min(peers), len(peers)),
 		Fix: "set Kubo's Addresses.Announce to addresses that others can dial, and restart it",
 	}}
-}
-
-// forEach applies op to content objects. Its error summarizes the failures under the given name.
-func forEach(ctx context.Context, name string, guids iter.Seq[idspace.ID], op foreach.Operation) error {
-	_, err := publisher.Observer{}.Run(ctx, name, publisher.ProvidersApp, guids, op)
-	return err
 }
 
 // reconcile keeps the published objects in sync with the store until ctx is done. Its first round
@@ -186,30 +174,8 @@ func (s *Service) publish(ctx context.Context, guids []idspace.ID, peers []peer.
 	return errors.Join(s.publishPeers(ctx, overlay.PeerApp, peers), s.publishContent(ctx, slices.Values(guids)))
 }
 
-// publishContent publishes the content objects among guids that the node does not serve.
 func (s *Service) publishContent(ctx context.Context, guids iter.Seq[idspace.ID]) error {
-	const op = "provide"
-	return forEach(ctx, op, func(yield func(idspace.ID) bool) {
-		// Collect a full batch before yielding it. The search for a few new objects among millions has
-		// pauses, each of which would end a batch early.
-		var pending []idspace.ID
-		for chunk := range chunks(guids, foreach.BatchSize) {
-			pending = append(pending, s.unserved(chunk)...)
-			if len(pending) >= foreach.BatchSize {
-				if !yieldAll(pending[:foreach.BatchSize], yield) {
-					return
-				}
-				pending = slices.Delete(pending, 0, foreach.BatchSize)
-			}
-		}
-		yieldAll(pending, yield)
-	}, s.publisher.VolatilePublishOp(op))
-}
-
-// unserved returns the content objects among guids that the node does not serve.
-func (s *Service) unserved(guids []idspace.ID) []idspace.ID {
-	_, unserved := s.publisher.SplitServed(publisher.Keys(publisher.ProvidersApp, guids))
-	return publisher.GUIDs(unserved)
+	return hosted.Publish(ctx, s.publisher, "provide", publisher.ProvidersApp, guids)
 }
 
 // publishPeers publishes peers under their IDs, so that FindPeer reaches this node.
@@ -235,7 +201,7 @@ func (s *Service) withdraw(ctx context.Context, guids []idspace.ID, peers []peer
 	for _, p := range peers {
 		errs = errors.Join(errs, s.publisher.UnpublishVolatile(ctx, "unpublish", s.peerKey(overlay.PeerApp, p)))
 	}
-	return errors.Join(errs, forEach(ctx, "unpublish", slices.Values(guids), s.publisher.UnpublishUnusedOp(s.inVolatileUse)))
+	return errors.Join(errs, hosted.Withdraw(ctx, s.publisher, "unpublish", publisher.ProvidersApp, guids))
 }
 
 // inVolatileUse reports whether an object is provided in a way that the journal does not record: by

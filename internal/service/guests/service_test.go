@@ -18,7 +18,7 @@ func TestRecordsSurviveARunWithoutGuests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, disk := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), dssync.MutexWrap(datastore.NewMapDatastore())
 		restart := func(cfg Config) *Store {
-			s, err := OpenService(t.Context(), overlay.New(overlay.Config{Host: h, Network: "test", Store: disk}), new(publisher.Publisher), nil, cfg)
+			s, err := OpenService(t.Context(), overlay.New(overlay.Config{Host: h, Network: "test", Store: disk}), new(publisher.Publisher), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

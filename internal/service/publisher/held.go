@@ -21,7 +21,7 @@ func (p *Publisher) KeepHeld(held func(pointers.Key) bool) { p.held = held }
 // ReleaseOp returns the bulk operation that withdraws objects of app that are no longer held,
 // unless PublishesItself.
 func (p *Publisher) ReleaseOp(app string) foreach.Operation {
-	return p.UnpublishUnusedOp(func(g idspace.ID) bool { return app == ProvidersApp && p.inUse(g) })
+	return p.unpublishUnusedOp(func(g idspace.ID) bool { return app == ProvidersApp && p.inUse(g) })
 }
 
 // PublishesItself reports whether an object is in the journal, or is provided once or for a guest.

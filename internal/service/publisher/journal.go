@@ -227,13 +227,13 @@ func (p *Publisher) replayedWithdrawal() change {
 	}
 }
 
-// UnpublishUnusedOp returns the bulk operation that withdraws objects unless they are still in use.
+// unpublishUnusedOp returns the bulk operation that withdraws objects unless they are still in use.
 // An object is in use if the journal lists it as published, or if inUse returns true for it. The
 // Publisher must have a datastore.
 //
 // To publish an object concurrently without the journal, first make inUse return true for it, then
 // call AwaitWithdrawals, and then publish.
-func (p *Publisher) UnpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Operation {
+func (p *Publisher) unpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Operation {
 	return operation(p.withdraw, change{
 		op: "unpublish", kind: kindWithdraw,
 		choose: func(ctx context.Context, entries *journal.Entries) ([]pointers.Key, error) {
@@ -247,7 +247,7 @@ func (p *Publisher) UnpublishUnusedOp(inUse func(idspace.ID) bool) foreach.Opera
 	})
 }
 
-// AwaitWithdrawals waits until any operation from UnpublishUnusedOp that has found one of keys
+// AwaitWithdrawals waits until any operation from unpublishUnusedOp that has found one of keys
 // unused has submitted its withdrawal. A later publish then reaches the core after the withdrawal.
 func (p *Publisher) AwaitWithdrawals(ctx context.Context, keys []pointers.Key) error {
 	return p.journaling.Do(ctx, overlay.StoreGrace, func() { p.journal.Lock(keys...).Unlock() })

@@ -22,6 +22,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
 	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
 	"github.com/tapestry-dolr/tapestry/internal/service/peers"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
@@ -64,6 +65,7 @@ type Stack struct {
 	Guests    *guests.Service
 	Nodes     *nodes.Service
 	Peers     *peers.Service
+	Providers *providers.Service
 	Publisher *publisher.Publisher
 	Registers *register.Service
 	Stores    *stores.Service
@@ -105,14 +107,15 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 		s.Stores, err = stores.Open(ctx, n, s.Publisher, cfg.Publisher.MaxServed)
 	}
 	if err == nil {
-		s.Guests, err = guests.OpenService(ctx, n, s.Publisher, s.Stores, cfg.Guests)
+		s.Guests, err = guests.OpenService(ctx, n, s.Publisher, cfg.Guests)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
 	s.Nodes = nodes.New(n, s.Gather)
 	s.Peers = peers.New(n, s.Guests)
-	s.Watches = watch.New(n, s.Guests)
+	s.Providers = providers.New(n, s.Guests, s.Stores)
+	s.Watches = watch.New(n, s.Providers)
 	s.Endpoint = endpoint.New(n, s.Publisher, s.Peers)
 	if cfg.Access.Store == nil && n.Store != nil {
 		cfg.Access.Store = storedRoster{n}

@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
 // A failed store is noticed within checkInterval, retryDelay and checkTimeout together. That leaves
@@ -69,11 +70,7 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 	check := m.check
 	check.Dial = dial
 	for check.URL != "" {
-		began := time.Now()
-		err := check.Run(ctx)
-		if err != nil && m.health() == nil && time.Since(began) < retryDelay && job.Sleep(ctx, retryDelay) {
-			err = check.Run(ctx)
-		}
+		err := hosted.Retry{Within: retryDelay, Delay: retryDelay}.Check(ctx, m.health() == nil, check.Run)
 		if ctx.Err() != nil {
 			return
 		}

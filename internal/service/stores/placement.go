@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -134,41 +135,32 @@ func (p *placer) lastFailure() error {
 
 // place brings distinct objects into the state that the sets ask for, or postpones them.
 func (p *placer) place(ctx context.Context, app string, guids []idspace.ID) error {
-	unpublished, unused, err := p.differences(ctx, app, guids)
-	if err != nil {
-		p.postpone(app, guids)
-		return err
-	}
-	_, withdrawErr := publisher.Observer{}.Run(ctx, "withdraw", app, slices.Values(unused), p.publisher.ReleaseOp(app))
+	held, unused := p.split(app, guids)
+	withdrawErr := hosted.Withdraw(ctx, p.publisher, "withdraw", app, unused)
 	if withdrawErr != nil {
 		p.postpone(app, unused)
 	}
-	_, publishErr := publisher.Observer{}.Run(ctx, "publish", app, slices.Values(unpublished), p.publisher.VolatilePublishOp("publish"))
+	publishErr := hosted.Publish(ctx, p.publisher, "publish", app, slices.Values(held))
 	if publishErr == nil { // A concurrent call may have dropped some before they were published.
-		unpublished = slices.DeleteFunc(unpublished, func(g idspace.ID) bool { return p.holds(pointers.Key{GUID: g, App: app}) })
+		held = slices.DeleteFunc(held, func(g idspace.ID) bool { return p.holds(pointers.Key{GUID: g, App: app}) })
 	}
-	p.postpone(app, unpublished)
+	p.postpone(app, held)
 	return errors.Join(withdrawErr, publishErr)
 }
 
-// differences returns the objects that a store has but that are not placed, and those that no store
-// has but that are served.
-func (p *placer) differences(ctx context.Context, app string, guids []idspace.ID) (unpublished, unused []idspace.ID, _ error) {
+// split returns the objects that a store has, and those that no store has but that are served.
+func (p *placer) split(app string, guids []idspace.ID) (held, unused []idspace.ID) {
 	for chunk := range slices.Chunk(guids, foreach.BatchSize) {
-		var held, released []pointers.Key
+		var released []pointers.Key
 		for _, key := range publisher.Keys(app, chunk) {
 			if p.holds(key) {
-				held = append(held, key)
+				held = append(held, key.GUID)
 			} else {
 				released = append(released, key)
 			}
 		}
-		if err := p.publisher.AwaitWithdrawals(ctx, held); err != nil {
-			return nil, nil, err
-		}
 		served, _ := p.publisher.SplitServed(released)
-		unpublished = append(unpublished, publisher.GUIDs(p.publisher.Unplaced(held))...)
 		unused = append(unused, publisher.GUIDs(served)...)
 	}
-	return unpublished, unused, nil
+	return held, unused
 }

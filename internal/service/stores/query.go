@@ -8,7 +8,6 @@ import (
 	"slices"
 	"strings"
 	"sync"
-	"time"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
@@ -16,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -24,8 +24,6 @@ const (
 	queryApp = "/tapestry/store"
 	// signaturePrefix keeps the signature of a reply from being valid for any other purpose.
 	signaturePrefix = "tapestry store reply:"
-	// queryTimeout bounds one query.
-	queryTimeout = 2 * time.Second
 	// maxQueries is the number of queries in flight to one node about one application. The objects
 	// that are asked for meanwhile share the next query.
 	maxQueries = 2
@@ -225,25 +223,16 @@ func (a *asker) drain(ctx context.Context, to target) {
 }
 
 func (a *asker) query(ctx context.Context, r env.Replica, app string, questions []*question) (*wire.StoreList, error) {
-	ctx, cancel := context.WithTimeout(ctx, queryTimeout)
-	defer cancel()
 	m := &wire.StoreRequest{App: app, Nonce: rand.Uint64()}
 	for _, q := range questions {
 		m.Guids = append(m.Guids, q.guid[:]...)
 	}
 	request := wire.Pack(m)
-	d, err := a.node.Send(ctx, "locate", &env.SendRequest{
-		Key: r.Server, Exact: true, Repeat: true, App: queryApp, Payload: request, Routers: r.Routers,
+	l, err := hosted.Query(ctx, a.node, r, queryApp, request, func(reply []byte) (*wire.StoreList, error) {
+		return openReply(r.Record.GetPublicKey(), request, reply, len(questions))
 	})
 	if errors.Is(err, overlay.ErrNoHandler) { // It has restarted with an older release.
 		return &wire.StoreList{Holders: slices.Repeat([]uint64{1}, len(questions))}, nil
 	}
-	if err != nil {
-		return nil, err
-	}
-	l, err := openReply(r.Record.GetPublicKey(), request, d.Reply, len(questions))
-	if err != nil {
-		return nil, &overlay.OpError{Op: "locate", ID: r.Server, Err: fmt.Errorf("%w: %w", overlay.ErrInvalid, err)}
-	}
-	return l, nil
+	return l, err
 }

@@ -3,17 +3,17 @@ package stores
 import (
 	"context"
 	"fmt"
+	"math"
 	"path"
 	"slices"
-	"sync"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/query"
-	"github.com/tidwall/btree"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
 // writeChunk is the number of objects in one write to the datastore.
@@ -24,14 +24,13 @@ type objectSet struct {
 	disk   datastore.Batching
 	prefix datastore.Key
 
-	// writing serializes the changes, and guards the fields up to mu.
+	// writing serializes the changes, and guards the next three fields.
 	writing     job.Mutex
 	closed      bool         // the store has been removed
 	uncertain   []idspace.ID // the objects of a failed write, which the datastore may have applied
 	replacement *replacement // the latest one whose list is being read, or nil
 
-	mu      sync.RWMutex
-	objects *btree.BTreeG[idspace.ID]
+	objects hosted.Set[struct{}]
 }
 
 // A replacement collects the objects that are added or withdrawn while a new list is being read.
@@ -40,8 +39,7 @@ type replacement struct{ touched map[idspace.ID]bool }
 
 // loadSet reads the set that the datastore has under prefix.
 func loadSet(ctx context.Context, disk datastore.Batching, prefix datastore.Key) (*objectSet, error) {
-	less := func(a, b idspace.ID) bool { return idspace.Compare(a, b) < 0 }
-	s := &objectSet{disk: disk, prefix: prefix, writing: job.NewMutex(), objects: btree.NewBTreeGOptions(less, btree.Options{NoLocks: true})}
+	s := &objectSet{disk: disk, prefix: prefix, writing: job.NewMutex()}
 	results, err := disk.Query(ctx, query.Query{Prefix: prefix.String(), KeysOnly: true})
 	if err != nil {
 		return nil, overlay.DatastoreError(err)
@@ -55,47 +53,40 @@ func loadSet(ctx context.Context, disk datastore.Batching, prefix datastore.Key)
 		if err != nil {
 			return nil, overlay.DatastoreError(fmt.Errorf("%s: %w", r.Key, err))
 		}
-		s.objects.Load(g)
+		s.objects.Put(g, struct{}{})
 	}
 	return s, ctx.Err()
 }
 
 func (s *objectSet) has(g idspace.ID) bool {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
 	_, found := s.objects.Get(g)
 	return found
 }
 
 func (s *objectSet) len() int {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
 	return s.objects.Len()
 }
 
 // all returns the objects in ascending order.
 func (s *objectSet) all() []idspace.ID {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	return s.objects.Items()
+	return s.page(idspace.ID{}, math.MaxInt)
 }
 
 // page returns up to limit objects in ascending order, beginning with from.
 func (s *objectSet) page(from idspace.ID, limit int) (page []idspace.ID) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	s.objects.Ascend(from, func(g idspace.ID) bool {
+	page = make([]idspace.ID, 0, min(limit, s.len()))
+	for g := range s.objects.From(from) {
+		if len(page) == limit {
+			break
+		}
 		page = append(page, g)
-		return len(page) < limit
-	})
+	}
 	return page
 }
 
 // diff returns what the sorted list has and the set lacks, and the reverse.
 func (s *objectSet) diff(list []idspace.ID) (added, dropped []idspace.ID) {
-	s.mu.RLock()
-	defer s.mu.RUnlock()
-	s.objects.Scan(func(g idspace.ID) bool {
+	for g := range s.objects.All() {
 		for len(list) > 0 && idspace.Compare(list[0], g) < 0 {
 			added, list = append(added, list[0]), list[1:]
 		}
@@ -104,8 +95,7 @@ func (s *objectSet) diff(list []idspace.ID) (added, dropped []idspace.ID) {
 		} else {
 			dropped = append(dropped, g)
 		}
-		return true
-	})
+	}
 	return append(added, list...), dropped
 }
 
@@ -121,15 +111,13 @@ func (s *objectSet) apply(ctx context.Context, guids []idspace.ID, add bool) err
 			s.uncertain = slices.Clone(chunk)
 			return err
 		}
-		s.mu.Lock()
 		for _, g := range chunk {
 			if add {
-				s.objects.Set(g)
+				s.objects.Put(g, struct{}{})
 			} else {
 				s.objects.Delete(g)
 			}
 		}
-		s.mu.Unlock()
 	}
 	return nil
 }

@@ -53,7 +53,7 @@ func (s *Service) replicasOf(ctx context.Context, key pointers.Key, l overlay.Lo
 	var replicas []overlay.Replica
 	var incomplete error
 	l.ReportIncomplete, l.Prompt = true, true
-	for r, err := range s.guests.Locate(ctx, key, l) {
+	for r, err := range s.providers.Locate(ctx, key, l) {
 		switch {
 		case err == nil:
 			replicas = append(replicas, r)

@@ -16,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 )
 
 // The reserved applications of subscriptions and notifications.
@@ -27,8 +27,8 @@ const (
 
 // Service implements both roles, watcher and root. It is safe for concurrent use.
 type Service struct {
-	node   *overlay.Node
-	guests *guests.Service
+	node      *overlay.Node
+	providers *providers.Service
 	// send is node.SendTo, except in tests.
 	send    func(ctx context.Context, to idspace.ID, app string, payload []byte) (overlay.Delivery, error)
 	group   *job.Group
@@ -51,9 +51,9 @@ type Service struct {
 }
 
 // New returns a Service.
-func New(n *overlay.Node, g *guests.Service) *Service {
+func New(n *overlay.Node, p *providers.Service) *Service {
 	return &Service{
-		node: n, guests: g, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
+		node: n, providers: p, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
 		perWatcher: map[account]int{}, dirty: map[idspace.ID]struct{}{},
 		slots: make(chan struct{}, maxNotifying), outboxes: map[idspace.ID]*outbox{},

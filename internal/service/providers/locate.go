@@ -1,4 +1,6 @@
-package guests
+// Package providers implements LocateObject. It finds an object's servers, and resolves each to its
+// providers: the server itself, or the guests and stores that it publishes for.
+package providers
 
 import (
 	"context"
@@ -7,18 +9,27 @@ import (
 	"iter"
 	"math"
 	"sync"
-	"time"
-
-	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
+
+// A Service looks up providers. It is safe for concurrent use.
+type Service struct {
+	node   *overlay.Node
+	guests *guests.Service
+	stores *stores.Service
+}
+
+// New returns a Service.
+func New(n *overlay.Node, g *guests.Service, st *stores.Service) *Service { return &Service{n, g, st} }
 
 // Locate iterates over the providers of an object: its servers, or the guests and stores that they
 // publish for. If it finds none, it yields one error.
@@ -86,15 +97,12 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
 }
 
-// providersTimeout bounds a query for the guests of a server.
-const providersTimeout = 2 * time.Second
-
 // offer returns a callback that yields the providers behind the given servers, and returns false
 // when the caller stops iterating. The callback queries the servers concurrently, because several
 // may be unresponsive.
 func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 	return func(some []env.Replica) bool {
-		within, cancel := context.WithTimeout(ctx, providersTimeout)
+		within, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
 		defer cancel()
 		var waits []func() ([]overlay.Replica, error)
 		for _, r := range some {
@@ -123,7 +131,7 @@ func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 // startQuery starts resolving a server to providers, and returns a function that waits for the
 // result.
 func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]overlay.Replica, error) {
-	resolve := f.service.providersAt
+	resolve := f.service.guests.ProvidersAt
 	if f.service.stores.MayHave(r, f.object.App) {
 		resolve = f.service.holdersAt
 		if f.onStores != nil {
@@ -145,7 +153,7 @@ func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]overla
 	}
 }
 
-// holdersAt is like providersAt for a server with stores. Its healthy stores come first.
+// holdersAt returns the providers behind a server with stores. Its healthy stores come first.
 func (s *Service) holdersAt(ctx context.Context, r env.Replica, key pointers.Key) (all []overlay.Replica, _ error) {
 	holding, err := s.stores.Ask(ctx, r, key)
 	if err != nil {
@@ -162,88 +170,6 @@ func (s *Service) holdersAt(ctx context.Context, r env.Replica, key pointers.Key
 	if !holding.Own {
 		return all, nil
 	}
-	others, err := s.providersAt(ctx, r, key)
+	others, err := s.guests.ProvidersAt(ctx, r, key)
 	return append(all, others...), err
-}
-
-// providersAt returns the providers of an object that the server r has published. That is r itself,
-// unless r publishes for guests. In that case providersAt queries r, and verifies the guests'
-// records. If r has omitted some, it returns the others together with an error.
-func (s *Service) providersAt(ctx context.Context, r env.Replica, key pointers.Key) ([]overlay.Replica, error) {
-	at, err := s.node.ReplicaOf(r)
-	switch {
-	case err != nil:
-		return nil, err
-	case key.App != publisher.ProvidersApp || !r.Guests:
-		return []overlay.Replica{at}, nil
-	}
-	m, err := s.queryProviders(ctx, r, key.GUID)
-	if err != nil {
-		return nil, err
-	}
-	var all []overlay.Replica
-	if m.Self {
-		all = append(all, at)
-	}
-	for _, w := range Authorized(m.Words, r.Server, key.GUID, time.Now()) {
-		guest := at
-		guest.Peer = w.Peer
-		guest.Protocol = w.Signed.Protocol
-		guest.Zone = ""
-		guest.Measured = false
-		if w.Until.Before(guest.Expires) {
-			guest.Expires = w.Until
-		}
-		all = append(all, guest)
-	}
-	if m.More {
-		return all, fmt.Errorf("server %s has more guests than fit in one reply (at most %d)", r.Server, wire.MaxGuests)
-	}
-	return all, nil
-}
-
-// queryProviders asks r, a server that publishes for guests, for the providers of an object.
-func (s *Service) queryProviders(ctx context.Context, r env.Replica, g idspace.ID) (*wire.GuestReply, error) {
-	if r.Server == s.node.Self && s.cfg.Enabled() {
-		return s.Providers(ctx, g), nil
-	}
-	d, err := s.node.Send(ctx, "locate", &env.SendRequest{
-		Key: r.Server, Exact: true, Repeat: true, App: guestApp, Payload: g[:], Routers: r.Routers,
-	})
-	if err != nil {
-		return nil, err
-	}
-	m, err := wire.Unpack(d.Reply, new(wire.GuestReply))
-	if err != nil {
-		return nil, &overlay.OpError{Op: "locate", ID: r.Server, Err: fmt.Errorf("%w: %w", overlay.ErrInvalid, err)}
-	}
-	return m, nil
-}
-
-// handleProvidersQuery tells a requester which guests provide an object.
-func (s *Service) handleProvidersQuery(ctx context.Context, in overlay.Inbound) ([]byte, error) {
-	if len(in.Payload) != len(idspace.ID{}) {
-		return nil, errors.New("want a GUID")
-	}
-	return wire.Pack(s.Providers(ctx, idspace.ID(in.Payload))), nil
-}
-
-// handleDelegationQuery returns the signed addresses of the delegating provider whose peer ID is
-// the payload.
-func (s *Service) handleDelegationQuery(_ context.Context, in overlay.Inbound) ([]byte, error) {
-	return s.DelegationReply(peer.ID(in.Payload)), nil
-}
-
-// ParsePeerReply returns the addresses of the guest p from a node's reply, after verifying p's
-// signature.
-func ParsePeerReply(p peer.ID, reply []byte) (peer.AddrInfo, error) {
-	m, err := wire.Unpack(reply, new(wire.GuestReply))
-	if err != nil || len(m.Words) == 0 {
-		return peer.AddrInfo{}, fmt.Errorf("%w: no signed record for %s", overlay.ErrInvalid, p)
-	}
-	w, err := Open(m.Words[0], time.Now())
-	if err == nil && w.Peer.ID != p {
-		err = fmt.Errorf("%w: the record is not for %s", overlay.ErrInvalid, p)
-	}
-	return w.Peer, err
 }
