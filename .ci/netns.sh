@@ -81,11 +81,11 @@ behind() {
 }
 
 # impair HOST PROTOCOL FLAG… passes a host's loopback packets through bench/impair, and sets
-# $impair_pid. The packet counts go to $scratch/impair.log.
+# $impair_pid. The packet counts go to $scratch/impair.log. $impaired_device selects another device.
 impair() {
 	need iptables-legacy:iptables
 	go build -C bench -o "$scratch/impair" ./impair
-	on "$1" iptables-legacy -A INPUT -i lo -p "$2" -j NFQUEUE --queue-num 1
+	on "$1" iptables-legacy -A INPUT -i "${impaired_device:-lo}" -p "$2" -j NFQUEUE --queue-num 1
 	ip netns exec "$prefix$1" "$scratch/impair" -queue 1 "${@:3}" >"$scratch/impair.log" 2>&1 &
 	# shellcheck disable=SC2034 # used by callers
 	impair_pid=$!

@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 )
 
 const (
@@ -140,12 +141,17 @@ func (b *batches) parse(r *http.Request) (lookups []lookup, _ error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", errRequest, err)
 	}
-	guids, err := parseObjects(q.Objects, func(name string) (tapestry.GUID, error) { return b.cfg.Names(q.App, name) })
+	names, err := b.namingIn(r.URL.Query(), q.App)
 	if err != nil {
 		return nil, err
 	}
-	for i, g := range guids {
-		lookups = append(lookups, lookup{name: q.Objects[i], guid: g, app: q.App, opts: opts})
+	all, err := names.parseAll(q.Objects)
+	if err != nil {
+		return nil, err
+	}
+	goal := goalOf(r.URL.Query())
+	for i, o := range all {
+		lookups = append(lookups, lookup{object: o, text: q.Objects[i], app: q.App, opts: opts, goal: goal})
 	}
 	return lookups, b.checkLookup(q.App, opts)
 }
@@ -165,7 +171,7 @@ func (b *batches) checkLookup(app tapestry.AppID, opts []tapestry.LocateOption) 
 
 // lookUp looks one object up. That counts as a request against the client's rate.
 func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) batchResult {
-	result := batchResult{Object: q.name, Result: "unknown", ReplicasReply: ReplicasReply{GUID: q.guid, Replicas: []Replica{}}}
+	result := batchResult{Object: q.text, Result: "unknown", ReplicasReply: ReplicasReply{GUID: q.guid, Replicas: []Replica{}}}
 	if awaitRate(ctx) != nil {
 		return result
 	}
@@ -175,13 +181,14 @@ func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) bat
 	case <-ctx.Done():
 		return result
 	}
-	ctx, cancel := context.WithTimeout(ctx, routingTimeout)
+	ctx, cancel := context.WithTimeout(providers.WithGoal(ctx, q.goal), routingTimeout)
 	defer cancel()
 	for r, err := range overlay.RetrySeq(ctx, overlay.Of(b.node).Retrier, b.node.LocateObject(ctx, q.guid, q.app, q.opts...)) {
 		switch {
 		case err == nil:
 			result.Result, result.Replicas = "found", append(result.Replicas, q.replicaOf(r))
 		case len(result.Replicas) > 0:
+			result.Incomplete = incompleteText
 		case errors.Is(err, tapestry.ErrNotFound) && !errors.As(err, new(*tapestry.SilentError)):
 			result.Result = "absent"
 		default:

@@ -1,10 +1,12 @@
 package delegated
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"net/http"
 	"net/netip"
+	"strings"
 	"time"
 
 	"golang.org/x/time/rate"
@@ -22,8 +24,9 @@ const (
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
 // on the size and read time of request bodies. Requests with a valid token have no limit on their
-// rate, and slots of their own, which anonymous clients cannot occupy.
-func guard(h *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
+// rate, and slots of their own, which anonymous clients cannot occupy. A request without a slot
+// gets status 503, unless busy has its route.
+func guard(h, busy *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (http.Handler, error) {
 	clients, err := lru.New[netip.Prefix, *clientRates](maxClients)
 	if err != nil {
 		return nil, err
@@ -34,7 +37,7 @@ func guard(h *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (htt
 		pool, ctx := authenticated, r.Context()
 		switch valid, allowed := client.admit(r, hasToken); {
 		case !allowed:
-			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cfg.Rate))
+			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cmp.Or(cfg.Rate, DefaultRate)))
 			return
 		case !valid:
 			pool, ctx = anonymous, context.WithValue(ctx, limiterKey{}, client.requests)
@@ -44,6 +47,10 @@ func guard(h *http.ServeMux, cfg Config, hasToken func(*http.Request) bool) (htt
 			case slots <- struct{}{}:
 				defer func() { <-slots }()
 			default:
+				if _, pattern := busy.Handler(r); pattern != "" {
+					busy.ServeHTTP(w, r)
+					return
+				}
 				rejectTemporarily(w, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
 				return
 			}
@@ -93,14 +100,18 @@ type clientRates struct {
 
 // ratesOf returns a client's rate limiters, creating them if necessary. A new client's concurrent
 // first requests may each create some; this race is harmless.
-func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix, perSecond float64) *clientRates {
+func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix, configured float64) *clientRates {
 	c, ok := clients.Get(client)
 	if !ok {
+		perSecond := cmp.Or(configured, DefaultRate)
 		limit, burst := rate.Limit(perSecond), max(1, int(burstSeconds*perSecond))
 		if perSecond < 0 {
 			limit = rate.Inf
 		}
 		c = &clientRates{rate.NewLimiter(limit, burst), rate.NewLimiter(limit, burst)}
+		if configured == 0 && client.Addr().IsLoopback() {
+			c.requests.SetLimit(rate.Inf)
+		}
 		clients.Add(client, c)
 	}
 	return c
@@ -109,8 +120,8 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 // admit reports whether r has the token, and whether it is within the client's rate. A client that
 // has guessed too often is refused without a look at its token.
 func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool) (valid, allowed bool) {
-	switch {
-	case r.Header.Get("Authorization") == "":
+	switch scheme, _, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " "); {
+	case !strings.EqualFold(scheme, "Bearer"):
 	case c.guesses.Limit() != rate.Inf && c.guesses.Tokens() < 1:
 		return false, false
 	case hasToken(r):
@@ -157,8 +168,8 @@ func networkOf(hostPort string) netip.Prefix {
 		return netip.Prefix{}
 	}
 	addr, bits := at.Addr().Unmap(), 64
-	if addr.Is4() {
-		bits = 32
+	if addr.Is4() || addr.IsLoopback() {
+		bits = addr.BitLen()
 	}
 	p, err := addr.WithZone("").Prefix(bits)
 	if err != nil {

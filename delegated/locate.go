@@ -12,23 +12,29 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // A lookup holds the arguments of a request for the servers of an object.
 type lookup struct {
-	name string // of the object, as the client has written it
-	guid tapestry.GUID
+	object
+	text string // the object as the client has written it
 	app  tapestry.AppID
 	opts []tapestry.LocateOption
+	goal providers.Goal
 }
 
-// parseLookup parses the object in the path, and the query parameters app=NAME, limit=N, zone=LABEL
-// and local=true.
+// parseLookup parses the object in the path, and the query parameters app=NAME, limit=N,
+// zone=LABEL, local=true and paths=true.
 func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 	query := r.URL.Query()
-	q.name, q.app = r.PathValue("object"), appOf(query)
-	if q.guid, err = o.cfg.Names(q.app, q.name); err == nil {
+	q.text, q.app, q.goal = r.PathValue("object"), appOf(query), goalOf(query)
+	names, err := o.namingIn(query, q.app)
+	if err != nil {
+		return q, err
+	}
+	if q.object, err = names.parse(q.text); err == nil {
 		q.opts, err = locateOptions(query)
 	}
 	if err != nil {
@@ -36,6 +42,16 @@ func (o *objects) parseLookup(r *http.Request) (q lookup, err error) {
 	}
 	return q, nil
 }
+
+// goalOf makes a lookup wait for distant stores only if its client asks for a number of servers.
+func goalOf(query url.Values) providers.Goal {
+	if query.Get("limit") != "" {
+		return providers.EveryStore
+	}
+	return providers.NearStores
+}
+
+const incompleteText = "some stores are distant or have not responded; a lookup with limit=N waits for distant ones"
 
 var pathWithBase64 = regexp.MustCompile(`^(/tapestry/v1/(?:objects|nearest)/)(sha256-[A-Za-z0-9+/]{43}=?)(/watch)?$`)
 
@@ -67,10 +83,14 @@ func (o *objects) locate(w http.ResponseWriter, r *http.Request) {
 		writeError(w, err)
 		return
 	}
-	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
+	ctx, cancel := context.WithTimeout(providers.WithGoal(r.Context(), q.goal), routingTimeout)
 	defer cancel()
 	reply, v := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}, new(resultInfo)
 	for replica, err := range o.node.LocateObject(ctx, q.guid, q.app, q.opts...) {
+		if errors.Is(err, tapestry.ErrIncomplete) {
+			reply.Incomplete = incompleteText
+			break
+		}
 		if err != nil {
 			writeError(w, err)
 			return
@@ -88,46 +108,6 @@ func validUntil(r tapestry.Replica) time.Time {
 		return time.Time{}
 	}
 	return r.Expires
-}
-
-// maxCandidates is the number of servers among which a redirect looks for a store.
-const maxCandidates = 16
-
-// redirect sends the client to the object at its nearest store.
-func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
-	q, err := o.parseLookup(r)
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	ctx, cancel := context.WithTimeout(r.Context(), routingTimeout)
-	defer cancel()
-	store, err := o.firstStore(ctx, q, tapestry.Limit(maxCandidates))
-	if err == errNoURL { // Other servers may have crowded out a store, or it may not have answered.
-		store, err = o.firstStore(ctx, q, tapestry.All())
-	}
-	if err != nil {
-		writeError(w, err)
-		return
-	}
-	w.Header().Set("Location", stores.Locator(store, q.name))
-	w.Header().Set("Cache-Control", "no-store")
-	w.WriteHeader(http.StatusFound)
-}
-
-var errNoURL = fmt.Errorf("%w in a store: its servers have no URL", tapestry.ErrNotFound)
-
-// firstStore returns the first URL that a lookup finds.
-func (o *objects) firstStore(ctx context.Context, q lookup, limit tapestry.LocateOption) (string, error) {
-	for replica, err := range o.node.LocateObject(ctx, q.guid, q.app, append(q.opts, limit)...) {
-		if errors.Is(err, tapestry.ErrIncomplete) {
-			return "", fmt.Errorf("%w: %w", tapestry.ErrUnknown, err)
-		}
-		if err != nil || replica.URL != "" {
-			return replica.URL, err
-		}
-	}
-	return "", errNoURL
 }
 
 func locateOptions(query url.Values) (opts []tapestry.LocateOption, err error) {

@@ -28,7 +28,7 @@ type objects struct {
 // ObjectsRequest is the body of a request to publish or withdraw objects.
 type ObjectsRequest struct {
 	App     tapestry.AppID `json:"app"`     // default: tapestry.ProvidersApp
-	Objects []string       `json:"objects"` // as for tapestry.ParseGUID, at most MaxObjects
+	Objects []string       `json:"objects"` // as for tapestry.ParseGUID, or "./PATH"; at most MaxObjects
 }
 
 // ObjectsReply is the result of an ObjectsRequest.
@@ -51,6 +51,8 @@ type Failure struct {
 type ReplicasReply struct {
 	GUID     tapestry.GUID `json:"guid"`
 	Replicas []Replica     `json:"replicas"`
+	// Incomplete says why a lookup without a limit has omitted stores, if it has.
+	Incomplete string `json:"incomplete,omitempty"`
 }
 
 // Replica describes a server of an object, as seen from this node.
@@ -176,27 +178,24 @@ func readObjects(r *http.Request) (q ObjectsRequest, guids []tapestry.GUID, name
 	case q.App == "":
 		q.App = tapestry.ProvidersApp
 	}
-	all, err := parseObjects(q.Objects, tapestry.ParseGUID)
+	all, err := parseObjects(r, q.Objects)
 	names = make(map[tapestry.GUID]string, len(all))
-	for i, g := range all {
-		if _, duplicate := names[g]; !duplicate {
-			guids = append(guids, g)
-			names[g] = q.Objects[i]
+	for i, o := range all {
+		if _, duplicate := names[o.guid]; !duplicate {
+			guids = append(guids, o.guid)
+			names[o.guid] = q.Objects[i]
 		}
 	}
 	return q, guids, names, err
 }
 
-// parseObjects returns the GUID of each name in a request.
-func parseObjects(names []string, parse func(string) (tapestry.GUID, error)) ([]tapestry.GUID, error) {
-	guids := make([]tapestry.GUID, len(names))
-	for i, name := range names {
-		var err error
-		if guids[i], err = parse(name); err != nil {
-			return nil, fmt.Errorf("%w: objects[%d]: %w", errRequest, i, err)
-		}
+// parseObjects parses the names that r publishes or withdraws.
+func parseObjects(r *http.Request, names []string) ([]object, error) {
+	n, err := namingOf(r.URL.Query(), tapestry.ParseGUID)
+	if err != nil {
+		return nil, err
 	}
-	return guids, nil
+	return n.parseAll(names)
 }
 
 func (o *objects) publish(ctx context.Context, app tapestry.AppID, gs []tapestry.GUID, each tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error) {

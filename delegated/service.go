@@ -3,12 +3,14 @@ package delegated
 import (
 	"errors"
 	"fmt"
+	"maps"
 	"net/http"
 	"time"
 
 	"github.com/klauspost/compress/gzhttp"
 	"github.com/libp2p/go-libp2p/core/routing"
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
@@ -45,18 +47,21 @@ type Config struct {
 	// Except lists applications whose objects cannot be published or withdrawn over HTTP.
 	Except []tapestry.AppID
 	// Rate is the maximum number of requests per second per client (an IPv4 address or an IPv6 /64).
-	// Bursts of four times that number are allowed. Zero means DefaultRate. A negative value disables
-	// the limit; use that behind a proxy that does its own rate limiting. Requests with the token are
-	// not limited.
+	// Bursts of four times that number are allowed. Zero means DefaultRate, and no limit on loopback.
+	// A negative value disables the limit; use that behind a proxy that does its own rate limiting.
+	// Requests with the token are not limited.
 	Rate float64
 	// Requests is the maximum number of concurrent requests from all anonymous clients. Clients with
 	// the token may make as many again. Zero means DefaultRequests.
 	Requests int
 	// Names converts an object name in a URL to a GUID. If nil, tapestry.ParseGUID is used for all
-	// applications.
+	// applications. A name that begins with "./" is a path (docs/stores.md), and is not passed to it.
 	Names func(app tapestry.AppID, name string) (tapestry.GUID, error)
 	// Registry receives the Delegated Routing V1 metrics. If nil, no metrics are exported.
 	Registry prometheus.Registerer
+	// Origins has, by application, the base URL to which the client of a path is redirected if no
+	// store has that path.
+	Origins map[tapestry.AppID]string
 }
 
 // New returns a handler that serves n.
@@ -67,8 +72,11 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	if cfg.Requests == 0 {
 		cfg.Requests = DefaultRequests
 	}
-	if cfg.Rate == 0 {
-		cfg.Rate = DefaultRate
+	cfg.Origins = maps.Clone(cfg.Origins)
+	for app, origin := range cfg.Origins { // unordered: any error will do
+		if err := stores.CheckOrigin(string(app), origin); err != nil {
+			return nil, fmt.Errorf("%w: delegated: Origins[%q]: %w", tapestry.ErrOption, app, err)
+		}
 	}
 	if cfg.CurrentToken == nil {
 		cfg.CurrentToken = func() string { return cfg.Token }
@@ -95,11 +103,12 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.Handle("GET /tapestry/v1/objects/{object}/watch", newWatches(o))
 	mux.Handle("POST /tapestry/v1/objects/locate", newBatches(o))
 	mux.HandleFunc("GET /tapestry/v1/nearest/{object}", o.redirect)
+	mux.Handle(pathsPattern, o.servePath(o.nearestStore))
 	o.handleStores(mux)
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))
 	mux.HandleFunc("POST /tapestry/v1/objects/withdraw", o.write(o.withdraw))
 	mux.HandleFunc("GET /tapestry/v1/node", describeNode(n))
-	guarded, err := guard(mux, cfg, o.hasToken)
+	guarded, err := guard(mux, o.whenBusy(), cfg, o.hasToken)
 	if err != nil {
 		return nil, fmt.Errorf("delegated: %w", err)
 	}
@@ -108,7 +117,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	outer.Handle("/", guarded)
 	outer.HandleFunc("GET /healthz", func(w http.ResponseWriter, _ *http.Request) { fmt.Fprintln(w, "ok") })
 	outer.Handle("GET /readyz", &readiness{node: n})
-	return withEscapedHashes(outer), nil
+	return withOpaquePaths(withEscapedHashes(outer)), nil
 }
 
 // newCompressor returns middleware that compresses responses with zstd or gzip. The minimum size is

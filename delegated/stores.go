@@ -1,13 +1,9 @@
 package delegated
 
 import (
-	"bufio"
-	"bytes"
 	"context"
 	"errors"
 	"fmt"
-	"io"
-	"iter"
 	"net/http"
 	"slices"
 	"strconv"
@@ -15,7 +11,6 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
-	"github.com/tapestry-dolr/tapestry/internal/input"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -126,9 +121,16 @@ func (s *storeAPI) update(apply func(context.Context, string, []tapestry.GUID) (
 		if err := readJSON(r, &q, MaxObjects, true); err != nil {
 			return nil, fmt.Errorf("%w: want {\"objects\": [\"…\", \"…\"]}", err)
 		}
-		guids, err := parseObjects(q.Objects, tapestry.ParseGUID)
+		all, err := parseObjects(r, q.Objects)
 		if err != nil {
 			return nil, err
+		}
+		var sampler stores.Sampler
+		defer s.service.Remember(name, &sampler)
+		guids := make([]tapestry.GUID, len(all))
+		for i, o := range all {
+			guids[i] = o.guid
+			sampler.Add(o.guid, o.name)
 		}
 		return replyTo(apply(r.Context(), name, guids))
 	}
@@ -170,54 +172,11 @@ func (s *storeAPI) replace(w http.ResponseWriter, r *http.Request, name string) 
 	default:
 		return nil, httpbody.ErrBusy
 	}
-	return replyTo(s.service.Replace(r.Context(), name, objectLines(httpbody.Stream(w, r))))
-}
-
-// objectLines iterates over the objects of a list that has one at the start of each line, as the
-// output of sha256sum does.
-func objectLines(body io.Reader) iter.Seq2[tapestry.GUID, error] {
-	return func(yield func(tapestry.GUID, error) bool) {
-		lines := bufio.NewScanner(input.NewReader(body))
-		lines.Buffer(make([]byte, input.MaxLine), input.MaxLine)
-		number := 0
-		for lines.Scan() && lines.Err() == nil { // After an error, the last line may be incomplete.
-			number++
-			line := bytes.TrimLeft(lines.Bytes(), " \t\\")
-			if len(line) == 0 {
-				continue
-			}
-			g, err := parseLine(line)
-			if err != nil {
-				err = fmt.Errorf("%w: line %d: %w; want one object per line", errRequest, number, err)
-			}
-			if !yield(g, err) {
-				return
-			}
-		}
-		if err := lines.Err(); err != nil {
-			yield(tapestry.GUID{}, fmt.Errorf("%w: line %d: %w", errRequest, number+1, err))
-		}
+	names, err := namingOf(r.URL.Query(), tapestry.ParseGUID)
+	if err != nil {
+		return nil, err
 	}
-}
-
-var errSeveralObjects = errors.New("it has several objects")
-
-// parseLine returns the object at the start of a line. It refuses a whole list in one line, because
-// a replacement would withdraw all other objects. sha256sum puts two characters before a file's
-// name.
-func parseLine(line []byte) (tapestry.GUID, error) {
-	end := bytes.IndexAny(line, " \t")
-	if end < 0 {
-		return tapestry.ParseGUID(string(line))
-	}
-	second, _, _ := bytes.Cut(line[end+1:], line[end:end+1])
-	if bytes.IndexByte(line, 0) >= 0 {
-		return tapestry.GUID{}, errSeveralObjects
-	}
-	if len(second) > 0 && second[0] != '*' {
-		if _, err := tapestry.ParseGUID(string(second)); err == nil {
-			return tapestry.GUID{}, errSeveralObjects
-		}
-	}
-	return tapestry.ParseGUID(string(line[:end]))
+	var sampler stores.Sampler
+	defer s.service.Remember(name, &sampler)
+	return replyTo(s.service.Replace(r.Context(), name, names.lines(httpbody.Stream(w, r), &sampler)))
 }

@@ -1,237 +1,29 @@
 package delegated_test
 
 import (
-	"bufio"
 	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"maps"
 	"math/rand/v2"
-	"net"
 	"net/http"
 	"net/url"
 	"slices"
 	"strings"
-	"sync"
 	"testing"
-	"testing/iotest"
 	"testing/synctest"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
-
-const (
-	storeToken = "Authorization: Bearer secret"
-	storesPath = "/tapestry/v1/stores/"
-	// healthDelay is the documented time within which lookups follow a store's health.
-	healthDelay = 10 * time.Second
-)
-
-// A storeWorld is an overlay whose nodes have disks and HTTP services, and the web servers of its
-// stores. The URL of a store has the store's name as its host.
-type storeWorld struct {
-	t     *testing.T
-	net   *p2ptest.Net
-	disks []*nodetest.Disk
-	nodes []*tapestry.Node
-	api   []*service
-	opts  []tapestry.Option
-
-	mu    sync.Mutex
-	state map[string]storeState
-}
-
-type storeState int
-
-const (
-	running storeState = iota
-	refusing
-	hanging
-	failing
-)
-
-func newStoreWorld(t *testing.T, seed uint64, count int, opts ...tapestry.Option) *storeWorld {
-	w := &storeWorld{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: seed}), opts: opts, state: map[string]storeState{}}
-	w.nodes, w.api = make([]*tapestry.Node, count), make([]*service, count)
-	for i := range count {
-		w.disks = append(w.disks, nodetest.NewDisk())
-		w.start(i)
-	}
-	w.pass(nodetest.SettleTime)
-	return w
-}
-
-func (w *storeWorld) pass(d time.Duration) { time.Sleep(d) } // bubble: the caller's
-
-// start starts node i, or restarts it on its host.
-func (w *storeWorld) start(i int) {
-	var h host.Host
-	if w.nodes[i] == nil {
-		h = w.net.Host()
-	} else {
-		h = w.nodes[i].Host()
-	}
-	opts := append([]tapestry.Option{tapestry.WithDatastore(w.disks[i])}, w.opts...)
-	if i > 0 {
-		opts = append(opts, tapestry.WithSeeds(nodetest.Seeds(w.nodes[0].Host())))
-	}
-	n, err := tapestry.New(h, opts...)
-	if err != nil {
-		w.t.Fatal(err)
-	}
-	w.t.Cleanup(func() { n.Close() })
-	stores.Of(n).Dial = w.dial
-	if err := n.Join(w.t.Context()); err != nil {
-		w.t.Fatal(err)
-	}
-	w.nodes[i], w.api[i] = n, serve(w.t, n, delegated.Config{Token: "secret"})
-}
-
-func (w *storeWorld) set(store string, s storeState) {
-	w.mu.Lock()
-	defer w.mu.Unlock()
-	w.state[store] = s
-}
-
-// dial connects a health check to a server that has no objects.
-func (w *storeWorld) dial(ctx context.Context, address string) (net.Conn, error) {
-	w.mu.Lock()
-	state := w.state[strings.TrimSuffix(address, ":80")]
-	w.mu.Unlock()
-	status := http.StatusNotFound
-	switch state {
-	case refusing:
-		return nil, errors.New("connection refused")
-	case hanging:
-		<-ctx.Done()
-		return nil, ctx.Err()
-	case failing:
-		status = http.StatusBadGateway
-	}
-	near, far := net.Pipe()
-	go func() {
-		defer far.Close()
-		if _, err := http.ReadRequest(bufio.NewReader(far)); err == nil {
-			fmt.Fprintf(far, "HTTP/1.1 %d X\r\nContent-Length: 0\r\n\r\n", status)
-		}
-	}()
-	return near, nil
-}
-
-// call sends a request with the token to node i, and checks its status.
-func (w *storeWorld) call(i, want int, method, path, body string) string {
-	w.t.Helper()
-	r := w.api[i].request(method, path, body, storeToken)
-	if r.status != want {
-		w.t.Fatalf("%s %s: %d %s; want status %d", method, path, r.status, r.body, want)
-	}
-	return strings.TrimSpace(r.body)
-}
-
-func (w *storeWorld) register(i int, store string, objects ...string) {
-	w.t.Helper()
-	w.call(i, http.StatusOK, "PUT", storesPath+store, `{"url": "http://`+store+`/{hash}"}`)
-	if len(objects) > 0 {
-		w.call(i, http.StatusOK, "POST", storesPath+store+"/objects", objectList(objects...))
-	}
-}
-
-// list returns the GUIDs of a store, which it reads in pages.
-func (w *storeWorld) list(i int, store string, limit int) (all []string) {
-	w.t.Helper()
-	for from := ""; ; {
-		var page struct {
-			Objects []string
-			Next    string
-		}
-		w.decode(w.call(i, http.StatusOK, "GET", fmt.Sprintf("%s%s/objects?limit=%d&from=%s", storesPath, store, limit, from), ""), &page)
-		if all, from = append(all, page.Objects...), page.Next; from == "" {
-			return all
-		}
-	}
-}
-
-func (w *storeWorld) decode(text string, into any) {
-	w.t.Helper()
-	if err := json.Unmarshal([]byte(text), into); err != nil {
-		w.t.Fatalf("%q: %v", text, err)
-	}
-}
-
-// holders looks up objects in one batch. For each, it returns the sorted names of the stores, with
-// "-" for a server without a URL, or else the result.
-func (w *storeWorld) holders(i int, objects ...string) map[string]string {
-	w.t.Helper()
-	all := map[string]string{}
-	for line := range strings.Lines(w.call(i, http.StatusOK, "POST", "/tapestry/v1/objects/locate?limit=16", objectList(objects...))) {
-		var r struct {
-			Object, Result string
-			Replicas       []delegated.Replica
-		}
-		w.decode(line, &r)
-		if all[r.Object] = r.Result; r.Result == "found" {
-			all[r.Object] = storeNames(r.Replicas)
-		}
-	}
-	return all
-}
-
-func storeNames(replicas []delegated.Replica) string {
-	var names []string
-	for _, r := range replicas {
-		name, _, _ := strings.Cut(strings.TrimPrefix(r.URL, "http://"), "/")
-		names = append(names, cmp.Or(name, "-"))
-	}
-	slices.Sort(names)
-	return strings.Join(names, " ")
-}
-
-// interrupt sends the first lines of a replacement, and then breaks the connection.
-func (w *storeWorld) interrupt(i int, store, lines string) {
-	w.t.Helper()
-	body := io.MultiReader(strings.NewReader(lines), iotest.ErrReader(io.ErrUnexpectedEOF))
-	if status := w.replace(i, store, body); status == http.StatusOK {
-		w.t.Fatal("an interrupted replacement has succeeded")
-	}
-}
-
-// replace streams a replacement, and returns its status or 0.
-func (w *storeWorld) replace(i int, store string, body io.Reader) int {
-	r, _ := http.NewRequestWithContext(w.t.Context(), "PUT", base+storesPath+store+"/objects", body)
-	r.Header.Set("Authorization", "Bearer secret")
-	resp, err := w.api[i].Do(r)
-	if err != nil {
-		return 0
-	}
-	defer resp.Body.Close()
-	_, _ = io.Copy(io.Discard, resp.Body)
-	return resp.StatusCode
-}
-
-func objectList(objects ...string) string {
-	text, _ := json.Marshal(map[string][]string{"objects": objects})
-	return string(text)
-}
-
-func hashes(from, to int) (all []string) {
-	for i := from; i < to; i++ {
-		all = append(all, fmt.Sprintf("%x", sha256.Sum256(fmt.Append(nil, i))))
-	}
-	return all
-}
 
 // Two stores share a daemon, which also publishes some of the objects itself.
 func TestRandomStoreHistories(t *testing.T) {
@@ -239,7 +31,7 @@ func TestRandomStoreHistories(t *testing.T) {
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 6, 200)), func(t *testing.T, seed uint64) {
 		synctest.Test(t, func(t *testing.T) {
 			const daemon, own = 1, "-"
-			w, random, objects := newStoreWorld(t, seed, 3), rand.New(rand.NewPCG(seed, 89)), hashes(0, 8)
+			w, random, objects := newStoreWorld(t, seed, 3), rand.New(rand.NewPCG(seed, 89)), append(hashes(0, 5), "./a", "./a b/c+d", "./%41")
 			held := map[string]map[string]bool{"a": {}, "b": {}, own: {}}
 			down := map[string]bool{}
 			w.register(daemon, "a")
@@ -263,7 +55,7 @@ func TestRandomStoreHistories(t *testing.T) {
 					w.call(daemon, http.StatusOK, "POST", path+"/withdraw", objectList(some...))
 					hold(store, false)
 				case 3:
-					w.call(daemon, http.StatusOK, "PUT", path, strings.Join(some, "\n"))
+					w.call(daemon, http.StatusOK, "PUT", path, strings.Join(some, "\n")+"\n")
 					clear(held[store])
 					hold(store, true)
 				case 4:
@@ -298,7 +90,13 @@ func TestRandomStoreHistories(t *testing.T) {
 					by := slices.DeleteFunc([]string{own, "a", "b"}, func(s string) bool { return down[s] || !held[s][o] })
 					want[o] = cmp.Or(strings.Join(by, " "), "absent")
 					if held[store][o] {
-						listed = append(listed, o[:40])
+						listed = append(listed, guidOf(o))
+					}
+					if stores.IsPath(o) {
+						by = slices.DeleteFunc(by, func(s string) bool { return s == own })
+						if got := w.storeOf(random.IntN(3), o); !slices.Contains(by, got) && (len(by) > 0 || got != "absent") {
+							t.Fatalf("step %d, action %d: %s leads to %s, want one of %v", step, action, o, got, by)
+						}
 					}
 				}
 				if got := w.holders(random.IntN(3), objects...); !maps.Equal(got, want) {
@@ -324,7 +122,6 @@ func TestLookupsFollowTheHealthOfStores(t *testing.T) {
 		}
 		defer resp.Body.Close()
 		lines := json.NewDecoder(resp.Body)
-		w.api[0].CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 		expect := func(watched, nearest string) {
 			t.Helper()
 			var reply delegated.ReplicasReply
@@ -345,7 +142,7 @@ func TestLookupsFollowTheHealthOfStores(t *testing.T) {
 			}
 		}
 		expect("far near", "near")
-		for _, state := range []storeState{refusing, hanging, failing} {
+		for _, state := range []storeState{refusing, hanging, failing, emptied, denying} {
 			w.set("near", state)
 			expect("far", "far")
 			if got := w.call(0, http.StatusOK, "GET", storesPath+"near", ""); !strings.Contains(got, `"healthy":false`) {

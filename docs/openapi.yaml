@@ -199,7 +199,7 @@ paths:
       tags: [http]
       summary: Find the servers of any object.
       parameters: &lookup
-        - &object {name: object, in: path, required: true, description: "A SHA-256, GUID, CID or multihash.", schema: {$ref: "#/components/schemas/Identifier"}}
+        - &object {name: object, in: path, required: true, description: "A SHA-256, GUID, CID or multihash, or a path that begins with `./`.", schema: {$ref: "#/components/schemas/Identifier"}}
         - &app {name: app, in: query, schema: {$ref: "#/components/schemas/App"}}
         - &zone {name: zone, in: query, description: Prefer servers in this zone., schema: {type: string}}
         - &local
@@ -207,7 +207,8 @@ paths:
           in: query
           description: Return only servers in `zone`, or without it, in the daemon's zone.
           schema: {type: boolean, default: false}
-        - &limit {name: limit, in: query, schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
+        - &limit {name: limit, in: query, description: "Without it, stores that are much farther than the nearest may be omitted.", schema: {type: integer, minimum: 1, maximum: 16, default: 4}}
+        - &paths {name: paths, in: query, description: "All objects are paths, with or without `./`.", schema: {type: boolean, default: false}}
       responses:
         "200":
           description: The servers, nearest to the daemon first.
@@ -249,7 +250,7 @@ paths:
       summary: Find the servers of many objects.
       description: Without the token, each object counts as a request, and the stream is paced to --http-rate.
       security: [{}, {token: []}]
-      parameters: [*app, *zone, *local, *limit]
+      parameters: [*app, *zone, *local, *limit, *paths]
       requestBody:
         required: true
         content:
@@ -278,18 +279,41 @@ paths:
       operationId: redirectToObject
       tags: [http]
       summary: Redirect to an object at its nearest healthy store.
-      parameters: [*object, *app, *zone, *local]
+      parameters: [*object, *app, *zone, *local, *paths]
       responses:
         "302":
           description: If the store's URL has no placeholder, the object is appended to its path.
           headers:
             Location: {required: true, schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
-        "404": {description: No healthy store has the object., content: *text}
+        "404": {description: "No healthy store has the object, or its last holder has died.", content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
         "504": {$ref: "#/components/responses/Timeout"}
+
+  /tapestry/v1/paths/{app}/{path}:
+    get:
+      operationId: redirectToPath
+      tags: [http]
+      summary: Redirect to a path at its nearest healthy store, or else at the application's origin.
+      description: A request with the token is refused.
+      parameters:
+        - {name: app, in: path, required: true, schema: {$ref: "#/components/schemas/App"}}
+        - {name: path, in: path, required: true, description: Its slashes need no escaping., schema: {type: string, maxLength: 1024}}
+      responses:
+        "302":
+          description: A redirect to the origin has a reason.
+          headers:
+            Location: {required: true, schema: {type: string}}
+            Tapestry-Reason: {schema: &reason {type: string, enum: [absent, unreachable, unknown, busy]}}
+        "400": {$ref: "#/components/responses/BadRequest"}
+        "404":
+          description: The daemon has no store to offer, and the application has no origin.
+          headers:
+            Tapestry-Reason: {required: true, schema: *reason}
+          content: *text
+        "429": {$ref: "#/components/responses/RateLimit"}
 
   /tapestry/v1/stores:
     get:
@@ -413,6 +437,7 @@ paths:
         "503": {$ref: "#/components/responses/Unavailable"}
     post:
       operationId: addStoreObjects
+      parameters: [*paths]
       tags: [http]
       summary: Add objects to a store.
       security: [{token: []}]
@@ -429,6 +454,7 @@ paths:
       responses: *change
     put:
       operationId: replaceStoreObjects
+      parameters: [*paths]
       tags: [http]
       summary: Replace all objects of a store.
       description: >-
@@ -444,6 +470,7 @@ paths:
     parameters: *name
     post:
       operationId: withdrawStoreObjects
+      parameters: [*paths]
       tags: [http]
       summary: Withdraw objects from a store.
       security: [{token: []}]
@@ -453,6 +480,7 @@ paths:
   /tapestry/v1/objects:
     post:
       operationId: publishObjects
+      parameters: [*paths]
       tags: [http]
       summary: Publish objects, with the daemon's node as their server.
       security: [{token: []}]
@@ -486,6 +514,7 @@ paths:
   /tapestry/v1/objects/withdraw:
     post:
       operationId: withdrawObjects
+      parameters: [*paths]
       tags: [http]
       summary: Withdraw objects.
       security: [{token: []}]
@@ -643,6 +672,7 @@ components:
       required: [guid, replicas]
       properties:
         guid: {$ref: "#/components/schemas/ID"}
+        incomplete: &omitted {type: string, description: Why a lookup without a limit has omitted stores.}
         replicas: &replicas
           type: array
           items:
@@ -666,6 +696,7 @@ components:
         result: {type: string, enum: [found, absent, unknown]}
         reason: {type: string, description: Why the result is unknown.}
         guid: {$ref: "#/components/schemas/ID"}
+        incomplete: *omitted
         replicas: *replicas
 
     Store:

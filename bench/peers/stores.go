@@ -49,7 +49,24 @@ func storeBenchmarks(client *http.Client, apis []string, pids []int, admin strin
 		}
 		return err
 	}
+	for i := range servers {
+		must(call(1+i, http.MethodPut, "stores/files", `{"url": "http://store.example/", "check": "none", "app": "files"}`))
+		must(call(1+i, http.MethodPut, "stores/files/objects?paths=true", strings.Join(hashes, "\n")))
+	}
+	direct := *client
+	direct.CheckRedirect = func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }
 	return []benchmark{
+		{name: "daemon/Store/redirect", pids: pids, admin: admin, op: func(i int) error {
+			r, err := direct.Get("http://" + apis[0] + "/tapestry/v1/paths/files/" + hashes[i%objects])
+			if err != nil {
+				return err
+			}
+			defer r.Body.Close()
+			if r.StatusCode != http.StatusFound {
+				return fmt.Errorf("%s: %s", r.Status, r.Header.Get("Tapestry-Reason"))
+			}
+			return nil
+		}},
 		{name: "daemon/Store/single", pids: pids, admin: admin, op: func(i int) error {
 			return lookUp(http.MethodGet, "objects/"+hashes[i%objects], "", 1)
 		}},

@@ -2,6 +2,7 @@ package main
 
 import (
 	"cmp"
+	"errors"
 	"fmt"
 	"io"
 	"regexp"
@@ -28,7 +29,8 @@ func (c *cli) locate() *cobra.Command {
 		Use:   "locate GUID|SERVICE",
 		Short: "List the servers of an object, nearest first",
 		Long: `List the servers of an object, nearest first. "~" marks estimated round-trip times. A SHA-256,
-a CID or the name of a service works too. A content store is listed with its URL.
+a CID or the name of a service works too, as does ./PATH with the --app of a content store. A store
+is listed with its URL.
 
 Exits with 3 if the roots agree that there is no server, and 4 if the roots or all servers are
 unreachable.`,
@@ -175,8 +177,13 @@ func replicaTable(w io.Writer, replicas []control.Replica) {
 
 // expandURLs puts the name of an object into the URLs of its stores.
 func expandURLs(replicas []control.Replica, object string) {
+	if path, err := stores.ParsePath(object); err == nil && stores.IsPath(object) {
+		object = string(path)
+	}
 	for i, r := range replicas {
-		replicas[i].URL = stores.Expand(r.URL, object)
+		if r.URL != "" {
+			replicas[i].URL = stores.Expand(r.URL, object)
+		}
 	}
 }
 
@@ -208,9 +215,19 @@ func parseGUID(app tapestry.AppID, arg string) (tapestry.GUID, error) {
 	return g, nil
 }
 
-// resolveObject is like parseGUID, but also takes the name of a running service, and returns the
-// object's application.
+// resolveObject is like parseGUID, but also takes a store's path or the name of a running service,
+// and returns the object's application.
 func (c *cli) resolveObject(cmd *cobra.Command, app tapestry.AppID, arg string) (tapestry.GUID, tapestry.AppID, error) {
+	if stores.IsPath(arg) {
+		path, err := stores.ParsePath(arg)
+		if err == nil && app == content.App {
+			err = errors.New("a path names an object of a content store: add --app with the store's application")
+		}
+		if err != nil {
+			return tapestry.GUID{}, app, cmdline.Usage(err)
+		}
+		return path.GUID(), app, nil
+	}
 	g, invalid := parseGUID(app, arg)
 	name, err := endpoint.CanonicalName(arg)
 	if invalid == nil || err != nil || cmd.Flags().Changed("app") {

@@ -7,14 +7,17 @@ import (
 	"crypto/x509"
 	"errors"
 	"fmt"
+	"maps"
 	"net"
 	"net/http"
 	"time"
 )
 
-// A Check is a GET request. It uses no proxy, follows no redirect and keeps no connection.
+// A Check is one request. It uses no proxy, follows no redirect and keeps no connection.
 type Check struct {
 	URL     string
+	Method  string // GET if empty
+	Header  http.Header
 	Timeout time.Duration
 	Failure int            // the lowest status that fails the check
 	Roots   *x509.CertPool // nil selects the system's
@@ -35,10 +38,11 @@ func (c Check) Run(ctx context.Context) error {
 		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
 	}
 	defer client.CloseIdleConnections()
-	req, err := http.NewRequestWithContext(ctx, http.MethodGet, c.URL, nil)
+	req, err := http.NewRequestWithContext(ctx, c.Method, c.URL, nil)
 	if err != nil {
 		return err
 	}
+	maps.Copy(req.Header, c.Header)
 	resp, err := client.Do(req)
 	if errors.Is(err, context.DeadlineExceeded) {
 		return fmt.Errorf("%s does not respond within the check-timeout of %v", req.URL.Redacted(), c.Timeout)
@@ -48,7 +52,22 @@ func (c Check) Run(ctx context.Context) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode >= c.Failure {
-		return fmt.Errorf("%s responds with %s", req.URL.Redacted(), resp.Status)
+		return &statusError{resp.StatusCode, fmt.Sprintf("%s responds with %s", req.URL.Redacted(), resp.Status)}
 	}
 	return nil
+}
+
+type statusError struct {
+	status int
+	text   string
+}
+
+func (e *statusError) Error() string { return e.text }
+
+// StatusOf returns the status that has failed a check, or 0 if err has another cause or is nil.
+func StatusOf(err error) int {
+	if e, ok := errors.AsType[*statusError](err); ok {
+		return e.status
+	}
+	return 0
 }

@@ -20,6 +20,8 @@ import (
 // typeNDJSON is the media type of streams. Their schema describes one line.
 const typeNDJSON = "application/x-ndjson"
 
+const pathsPrefix = "/tapestry/v1/paths/"
+
 // An exchange is a recorded request and its response.
 type exchange struct {
 	Method, URL string
@@ -55,6 +57,9 @@ func (c *checker) check(e exchange) error {
 	}
 	if r.Method == http.MethodHead {
 		r.Method = http.MethodGet
+	}
+	if strings.HasPrefix(r.URL.Path, pathsPrefix) { // OpenAPI has no parameter with slashes.
+		r.URL.Path, r.URL.RawPath = pathsPrefix+"app/path", ""
 	}
 	route, _, err := c.router.FindRoute(r)
 	if err != nil && e.rejectsRoute() {

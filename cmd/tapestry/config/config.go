@@ -162,8 +162,11 @@ type Config struct {
 	// ProxyNames lists the services that the proxy reaches. If empty, it reaches all. An empty list
 	// in the config file becomes the single element forward.EmptyList.
 	ProxyNames []string `koanf:"proxy_names"`
-	// HTTPRate limits the requests per second of each client. 0 means unlimited.
+	// HTTPRate limits the requests per second of each client. 0 means unlimited. The default does not
+	// apply on loopback.
 	HTTPRate float64 `koanf:"http_rate"`
+	// HTTPOrigin has an entry APP=URL for each application whose paths have an origin.
+	HTTPOrigin []string `koanf:"http_origin"`
 	// HTTPConnections limits the total number of HTTP connections.
 	HTTPConnections int `koanf:"http_connections"`
 	// HTTPClientConnections limits the HTTP connections of each client. If it is 0, only
@@ -186,7 +189,8 @@ type Config struct {
 	// LogLevel is debug, info, warn or error.
 	LogLevel string `koanf:"log_level"`
 
-	mappings serviceMappings `koanf:"-"`
+	mappings  serviceMappings `koanf:"-"`
+	rateIsSet bool            `koanf:"-"` // a source has set HTTPRate
 }
 
 // defaults returns the default settings, except for listen, which depends on other settings (see
@@ -227,6 +231,7 @@ func defaults(dataHome string) map[string]any {
 		"http_token_file":         "",
 		"http_guests":             0,
 		"http_rate":               100.0,
+		"http_origin":             []string{},
 		"ipfs":                    "",
 		"ipfs_publish":            kubo.Strategies[0],
 		"ipfs_auth_file":          "",
@@ -338,6 +343,9 @@ func (c Config) validateEdge() error {
 	}
 	if c.HTTPGuests < 0 || (c.HTTP == "" && c.HTTPGuests > 0) {
 		errs = append(errs, fmt.Errorf("http_guests: %d: must not be negative, and requires http", c.HTTPGuests))
+	}
+	if _, err := c.origins(); err != nil {
+		errs = append(errs, err)
 	}
 	if c.HTTPRate < 0 {
 		errs = append(errs, fmt.Errorf("http_rate: %g: want requests per second, or 0 for no limit", c.HTTPRate))

@@ -50,6 +50,7 @@ func (src Sources) load(file string, named bool) (Config, error) {
 	}
 	var inFile fileSettings
 	var unknown []string
+	rateIsSet := false
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
 			inFile, err = fromFile(file, named)
@@ -75,11 +76,12 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		if err != nil {
 			return Config{}, fmt.Errorf("%s: %w", where, err)
 		}
+		rateIsSet = rateIsSet || set["http_rate"] != nil
 		if _, again := set["network"]; again && !strings.HasPrefix(where, "config file") {
 			inFile.formerNetwork = ""
 		}
 	}
-	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings}
+	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings, rateIsSet: rateIsSet}
 	if err := k.Unmarshal("", &c); err != nil {
 		return Config{}, err
 	}

@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -115,6 +116,9 @@ func cause(failed []tapestry.Failure, err error) error {
 // Locate looks up the servers of an object.
 func (a *api) Locate(ctx context.Context, q control.LocateRequest) (control.LocateReply, error) {
 	reply := control.LocateReply{GUID: q.GUID, Replicas: []control.Replica{}}
+	if q.Limit == 0 && !q.All && !q.Fresh {
+		ctx = providers.WithGoal(ctx, providers.NearStores)
+	}
 	for r, err := range a.d.node.LocateObject(ctx, q.GUID, q.App, locateOptions(q)...) {
 		if errors.Is(err, tapestry.ErrIncomplete) {
 			reply.Incomplete = err.Error()

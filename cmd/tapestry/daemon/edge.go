@@ -112,10 +112,12 @@ func (e *edge) withShutdown(h http.Handler) http.Handler {
 
 // delegated returns the handler of the public HTTP API.
 func (d *Daemon) delegated() (http.Handler, error) {
-	cfg := delegated.Config{CurrentToken: d.token, Except: []tapestry.AppID{content.App}, Rate: d.cfg.HTTPRate, Requests: d.cfg.HTTPRequests, Registry: d.edge.metrics(), Names: content.ParseObject}
-	if cfg.Rate == 0 {
-		cfg.Rate = -1
+	cfg, err := d.cfg.HTTPAPI()
+	if err != nil {
+		return nil, err
 	}
+	cfg.CurrentToken, cfg.Registry = d.token, d.edge.metrics()
+	cfg.Except, cfg.Names = []tapestry.AppID{content.App}, content.ParseObject
 	return delegated.New(d.node, cfg)
 }
 

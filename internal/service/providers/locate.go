@@ -9,6 +9,7 @@ import (
 	"iter"
 	"math"
 	"sync"
+	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
@@ -41,7 +42,7 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		task := s.node.Calls.Begin()
 		end := sync.OnceFunc(func() { s.node.Calls.End(task) })
 		defer end()
-		f := finder{service: s, object: key, onStores: l.OnStores, yield: func(r overlay.Replica, err error) bool {
+		f := finder{service: s, object: key, goal: goalOf(ctx), zone: l.Zone, onStores: l.OnStores, yield: func(r overlay.Replica, err error) bool {
 			end()
 			return yield(r, err)
 		}}
@@ -55,7 +56,7 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
 		}
-		if err == nil && f.queryErr != nil && l.ReportIncomplete && l.WantsEveryServer() {
+		if err == nil && f.queryErr != nil && l.ReportIncomplete && (l.WantsEveryServer() || f.briefly != nil) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %v", overlay.ErrIncomplete, f.queryErr)}
 		}
 		if errors.Is(err, overlay.ErrIncomplete) && !f.offered {
@@ -71,12 +72,18 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 type finder struct {
 	service   *Service
 	object    pointers.Key
+	goal      Goal
+	zone      string // the preferred one
 	onStores  func() // may be nil
 	yield     func(overlay.Replica, error) bool
 	offered   bool         // at least one provider has been yielded
 	stopped   bool         // the caller has stopped iterating
 	exhausted []idspace.ID // servers that returned no provider, typically because their guests are gone
-	queryErr  error        // error from a server that did not list all its guests
+	queryErr  error        // error from a server that did not list all its providers
+
+	// For NearStores, these are set once a store has been yielded.
+	farRTT  time.Duration   // a server beyond it is waited for only briefly
+	briefly <-chan struct{} // closed when that wait ends
 }
 
 // searchAll pages through the servers until one has a provider. Servers without any can fill a
@@ -98,58 +105,93 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 }
 
 // offer returns a callback that yields the providers behind the given servers, and returns false
-// when the caller stops iterating. The callback queries the servers concurrently, because several
-// may be unresponsive.
+// when the caller stops iterating.
 func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
 	return func(some []env.Replica) bool {
-		within, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
+		ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
 		defer cancel()
-		var waits []func() ([]overlay.Replica, error)
-		for _, r := range some {
-			waits = append(waits, f.startQuery(within, r))
+		if f.goal == OneStore {
+			return f.offerOne(ctx, some)
 		}
-		for i, r := range some {
-			providers, err := waits[i]()
-			if err != nil {
-				f.queryErr = err
-			}
-			if len(providers) == 0 {
-				f.exhausted = append(f.exhausted, r.Server)
-			}
-			for _, at := range providers {
-				f.offered = true
-				if !f.yield(at, nil) {
-					f.stopped = true
-					return false
-				}
-			}
-		}
-		return true
+		return f.offerAll(ctx, some)
 	}
 }
 
-// startQuery starts resolving a server to providers, and returns a function that waits for the
-// result.
-func (f *finder) startQuery(ctx context.Context, r env.Replica) func() ([]overlay.Replica, error) {
+// offerAll queries the servers concurrently, because several may be unresponsive.
+func (f *finder) offerAll(ctx context.Context, some []env.Replica) bool {
+	queries := make([]query, len(some))
+	for i, r := range some {
+		f.start(ctx, r, &queries[i])
+	}
+	for i, r := range some {
+		providers, err := f.await(r, &queries[i])
+		if err != nil {
+			f.queryErr = err
+		}
+		if len(providers) == 0 {
+			f.exhausted = append(f.exhausted, r.Server)
+		}
+		for _, at := range providers {
+			f.offered = true
+			if f.goal == NearStores && at.URL != "" && f.briefly == nil {
+				over := make(chan struct{})
+				time.AfterFunc(replySlack, func() { close(over) })
+				f.farRTT, f.briefly = patience(at.RTT)+replySlack, over
+			}
+			if !f.yield(at, nil) {
+				f.stopped = true
+				return false
+			}
+		}
+	}
+	return true
+}
+
+// A query resolves a server to providers.
+type query struct {
+	done      chan struct{} // nil if it needed no message
+	providers []overlay.Replica
+	err       error
+}
+
+func (f *finder) start(ctx context.Context, r env.Replica, q *query) {
 	resolve := f.service.guests.ProvidersAt
 	if f.service.stores.MayHave(r, f.object.App) {
 		resolve = f.service.holdersAt
 		if f.onStores != nil {
 			f.onStores()
 		}
-	} else if !r.Guests { // No network query is needed.
-		return func() ([]overlay.Replica, error) { return resolve(ctx, r, f.object) }
+	} else if !r.Guests {
+		q.providers, q.err = resolve(ctx, r, f.object)
+		return
 	}
-	var providers []overlay.Replica
-	var err error
-	answered := make(chan struct{})
+	q.done = make(chan struct{})
 	go func() {
-		defer close(answered)
-		providers, err = resolve(ctx, r, f.object)
+		defer close(q.done)
+		q.providers, q.err = resolve(ctx, r, f.object)
 	}()
-	return func() ([]overlay.Replica, error) {
-		<-answered
-		return providers, err
+}
+
+var errDistant = errors.New("the lookup has not waited for distant stores; set a limit to include them")
+
+// await returns the result of the query q to the server r.
+func (f *finder) await(r env.Replica, q *query) ([]overlay.Replica, error) {
+	if q.done == nil {
+		return q.providers, q.err
+	}
+	var giveUp <-chan struct{}
+	if r.RTT > f.farRTT {
+		giveUp = f.briefly
+	}
+	select {
+	case <-q.done:
+	case <-giveUp:
+	}
+	select {
+	case <-q.done:
+		return q.providers, q.err
+	default:
+		return nil, errDistant
 	}
 }
 

@@ -10,7 +10,6 @@ import (
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
-	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -132,9 +131,7 @@ func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastEr
 // drainRuns withdraws the runs of applications by their headers, and reports their objects to o.
 func (p *Publisher) drainRuns(ctx context.Context, o Observer) (Report, error) {
 	keep := func(app string) bool { return !p.isUserApp(app) }
-	var runs []catalog.Contents
-	p.node.P2P.Inspect(func(core *node.Node) { runs = core.Runs() })
-	runs = slices.DeleteFunc(runs, func(c catalog.Contents) bool { return keep(c.App) })
+	runs := slices.DeleteFunc(p.Runs(), func(c catalog.Contents) bool { return keep(c.App) })
 	if len(runs) == 0 {
 		return Report{}, nil
 	}

@@ -2,9 +2,13 @@ package publisher
 
 import (
 	"context"
+	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/journal"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher/foreach"
 )
@@ -46,4 +50,59 @@ func (p *Publisher) withoutHeld(ctx context.Context, entries *journal.Entries, k
 		return keys, nil
 	}
 	return rest, entries.Only(kept).Remove(ctx)
+}
+
+// Runs returns snapshots of the runs that the core serves.
+func (p *Publisher) Runs() (runs []catalog.Contents) {
+	p.node.P2P.Inspect(func(core *node.Node) { runs = core.Runs() })
+	return runs
+}
+
+// WithHeldRuns returns the runs with which the core must start: the journal's, and those of held
+// objects that fit under Config.MaxServed. It must be called before Start.
+func (p *Publisher) WithHeldRuns(journaled, held []catalog.Contents) []catalog.Contents {
+	if len(held) == 0 {
+		return journaled
+	}
+	var all catalog.Set[struct{}]
+	all.Load(journaled)
+	room := p.cfg.MaxServed - p.replay.snapshot().Left
+	for _, run := range held {
+		seg := all.Get(run.ID) // A merge can put both kinds of objects into one run.
+		var removed catalog.Bitmap
+		added := 0
+		for i := range run.Objects.Len() {
+			in := all.Find(run.GUID(i), run.App)
+			if len(in) == 0 && !run.Removed.Has(i) {
+				added++
+			} else if !slices.ContainsFunc(in, func(m catalog.Match[struct{}]) bool { return m.Segment == seg }) {
+				removed = removed.With(i)
+			}
+		}
+		switch {
+		case added == 0 || all.Len()+added > room:
+		case seg != nil:
+			all.SetRemoved(seg, removed)
+		case all.NumSegments() < catalog.MaxSegments:
+			all.Add(catalog.Contents{List: run.List, Removed: removed})
+		}
+	}
+	p.restored = all.Len()
+	var runs []catalog.Contents
+	for seg := range all.Segments() {
+		runs = append(runs, seg.Contents())
+	}
+	return runs
+}
+
+// AwaitRestore waits a few seconds for the runs from before the restart that have any of guids.
+func (p *Publisher) AwaitRestore(ctx context.Context, app string, guids []idspace.ID) {
+	if p.restored == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
+	defer cancel()
+	for chunk := range slices.Chunk(guids, inspectChunk) {
+		p.awaitRestore(ctx, Keys(app, chunk))
+	}
 }

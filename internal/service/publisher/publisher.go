@@ -52,8 +52,8 @@ type Publisher struct {
 	room        func() int // how many objects MaxServed allowed to be added when the node began to stop
 
 	opened    time.Time
-	restored  int  // objects in the journal's runs when it was opened
-	overLimit bool // the journal then held more than MaxServed objects, so the core lacks some
+	restored  int  // objects in the runs with which the core has started
+	overLimit bool // the journal held more than MaxServed objects, so the core lacks some
 }
 
 // Open returns a Publisher. With a datastore, it reads the journal and also returns its runs, with

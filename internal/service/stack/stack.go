@@ -112,6 +112,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	if err != nil {
 		return nil, nil, err
 	}
+	segments = s.Publisher.WithHeldRuns(segments, s.Stores.TakeRuns())
 	s.Nodes = nodes.New(n, s.Gather)
 	s.Peers = peers.New(n, s.Guests)
 	s.Providers = providers.New(n, s.Guests, s.Stores)

@@ -10,7 +10,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/httpcheck"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
@@ -24,29 +23,39 @@ const (
 	// retryDelay is the time until a check is repeated that has failed quickly, after one that has
 	// passed. A store may be restarting.
 	retryDelay = 500 * time.Millisecond
+
+	// maxAsked is the number of announced objects that one check asks for, until one is served.
+	maxAsked = 8
+	// minMissing is the number of those that must be missing for an outage, if the store has as many.
+	minMissing = 3
 )
 
 var errUnchecked = errors.New("not checked yet")
 
 // A monitor checks one store.
 type monitor struct {
-	check   httpcheck.Check // without a URL if there is none
-	stopped context.Context
-	stop    context.CancelFunc
-	checked chan struct{} // closed after the first check
+	check     httpcheck.Check // without a URL if there is none
+	objectURL string          // the store's URL if the check also asks for objects
+	set       *objectSet
+	wake      job.Signal
+	stopped   context.Context
+	stop      context.CancelFunc
+	checked   chan struct{} // closed after the first check
 
 	mu      sync.Mutex
 	trouble error // nil while the store is healthy
+	doubt   error // why the store may not serve its objects; nil if it does
 }
 
-func newMonitor(spec Spec) *monitor {
-	m := &monitor{checked: make(chan struct{}), trouble: errUnchecked}
+func newMonitor(spec Spec, set *objectSet) *monitor {
+	m := &monitor{set: set, wake: job.NewSignal(), checked: make(chan struct{}), trouble: errUnchecked}
 	m.stopped, m.stop = context.WithCancel(context.Background())
 	absent := strings.Repeat("0", 64)
 	switch spec.Check {
 	case NoCheck:
 		m.trouble = nil
 	case "":
+		m.objectURL = spec.URL
 		m.check = httpcheck.Check{URL: Locator(spec.URL, absent), Timeout: checkTimeout, Failure: http.StatusInternalServerError}
 	default:
 		m.check = httpcheck.Check{URL: Expand(spec.Check, absent), Timeout: checkTimeout, Failure: http.StatusBadRequest}
@@ -67,10 +76,9 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 	defer checked()
 	ctx, cancel := job.WithCancelOf(ctx, m.stopped)
 	defer cancel()
-	check := m.check
-	check.Dial = dial
-	for check.URL != "" {
-		err := hosted.Retry{Within: retryDelay, Delay: retryDelay}.Check(ctx, m.health() == nil, check.Run)
+	m.check.Dial = dial
+	for m.check.URL != "" {
+		err := hosted.Retry{Within: retryDelay, Delay: retryDelay}.Check(ctx, m.health() == nil, m.checkOnce)
 		if ctx.Err() != nil {
 			return
 		}
@@ -78,8 +86,78 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 		m.trouble = err
 		m.mu.Unlock()
 		checked()
-		job.Sleep(ctx, checkInterval)
+		m.set.samples.save(ctx)
+		select {
+		case <-time.After(checkInterval):
+		case <-m.wake:
+		case <-ctx.Done():
+		}
 	}
+}
+
+func (m *monitor) checkOnce(ctx context.Context) error {
+	if err := m.check.Run(ctx); err != nil || m.objectURL == "" {
+		return err
+	}
+	outage, doubt := m.checkObjects(ctx)
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.doubt = doubt
+	if outage {
+		return doubt
+	}
+	return nil
+}
+
+// checkObjects returns an error if the store serves none of its samples. That is an outage if they
+// are paths, or if it has served one before. Otherwise its clients may have credentials, or make
+// URLs in their own way.
+func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
+	all, proven := m.set.samples.candidates()
+	if len(all) == 0 {
+		return false, nil
+	}
+	asked := maxAsked
+	if m.lastDoubt() != nil { // Later checks try the others in turn.
+		asked = 2
+	}
+	for _, o := range all[:min(len(all), asked)] {
+		failure := m.request(ctx, o)
+		m.set.samples.record(o, failure == nil)
+		if failure == nil {
+			return false, nil
+		}
+		if err != nil && httpcheck.StatusOf(err) == 0 { // Further timeouts would delay the result.
+			break
+		}
+		err = failure
+	}
+	if len(all) < min(minMissing, m.set.len()) {
+		return false, nil
+	}
+	return proven || IsPath(all[0].Name), fmt.Errorf("it serves none of the announced objects that were tried: %w", err)
+}
+
+// request asks the store for an object without downloading it.
+func (m *monitor) request(ctx context.Context, o sample) error {
+	check := m.check
+	check.URL, check.Method, check.Failure = Locator(m.objectURL, o.Name), http.MethodHead, http.StatusBadRequest
+	err := check.Run(ctx)
+	if status := httpcheck.StatusOf(err); status == http.StatusMethodNotAllowed || status == http.StatusNotImplemented {
+		check.Method, check.Header = http.MethodGet, http.Header{"Range": {"bytes=0-0"}}
+		err = check.Run(ctx)
+	}
+	switch httpcheck.StatusOf(err) {
+	case http.StatusRequestedRangeNotSatisfiable, http.StatusTooManyRequests: // It is empty, or the store is busy.
+		return nil
+	}
+	return err
+}
+
+func (m *monitor) lastDoubt() error {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	return m.doubt
 }
 
 // awaitFirst waits for the first check, but no longer than that may take.
@@ -96,60 +174,4 @@ func (m *monitor) health() error {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.trouble
-}
-
-// Status describes a store.
-type Status struct {
-	Name string `json:"name"`
-	Spec
-	Configured bool   `json:"configured"` // it is in the daemon's config file
-	Healthy    bool   `json:"healthy"`
-	Trouble    string `json:"trouble,omitempty"` // why it is not healthy
-	Objects    int    `json:"objects"`
-}
-
-func (st *store) status() Status {
-	s := Status{Name: st.name, Spec: st.Spec, Configured: st.Configured, Healthy: true, Objects: st.set.len()}
-	if err := st.monitor.health(); err != nil {
-		s.Healthy, s.Trouble = false, err.Error()
-	}
-	return s
-}
-
-// Status describes one store.
-func (s *Service) Status(name string) (Status, error) {
-	st, err := s.find(name)
-	if err != nil {
-		return Status{}, err
-	}
-	return st.status(), nil
-}
-
-// Statuses describes all stores, in the order of their names.
-func (s *Service) Statuses() []Status {
-	all := []Status{}
-	for _, st := range s.all() {
-		all = append(all, st.status())
-	}
-	return all
-}
-
-// Conditions reports the stores that fail their checks, and objects that cannot be published.
-func (s *Service) Conditions() (all []health.Condition) {
-	for _, st := range s.all() {
-		if err := st.monitor.health(); err != nil && err != errUnchecked {
-			all = append(all, health.Condition{
-				Kind: "store_down", Subject: st.name, Severity: health.Error,
-				Text: fmt.Sprintf("lookups omit the store %s, which fails its check: %v", st.name, err),
-				Fix:  "start the store, or correct its url or check; it is listed again within seconds",
-			})
-		}
-	}
-	if err := s.placer.lastFailure(); err != nil && !s.node.Draining() {
-		all = append(all, health.Condition{
-			Kind: "store_unpublished", Severity: health.Warning, Text: fmt.Sprintf("lookups may miss some objects of the stores: %v", err),
-			Fix: "if this lasts, check the other members and the limits; this node keeps retrying",
-		})
-	}
-	return all
 }

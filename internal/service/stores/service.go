@@ -17,6 +17,7 @@ import (
 	"github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/input"
@@ -47,10 +48,15 @@ type Service struct {
 	group      *job.Group
 	placer     *placer
 	asker      *asker
+	runs       *runCache
+	exposure   atomic.Pointer[exposure]
 
 	stores   atomic.Pointer[[]*store] // sorted by name; replaced under managing
-	managing job.Mutex                // serializes the changes of stores, and guards apps
+	managing job.Mutex                // serializes the changes of stores, and guards the rest
 	apps     []string                 // in the node's record
+	// dormant has the stores of the config file whose objects the core may have started with, until
+	// Configure names them or the node joins.
+	dormant map[string]*store
 }
 
 // A store is immutable, apart from its set and its health. A new Spec makes a new store.
@@ -88,6 +94,7 @@ func Open(ctx context.Context, n *overlay.Node, p *publisher.Publisher, maxObjec
 	s.Dial = func(ctx context.Context, address string) (net.Conn, error) {
 		return new(net.Dialer).DialContext(ctx, "tcp", address)
 	}
+	s.runs, s.dormant = newRunCache(n, p.Runs, s.hasStores, s.holds), map[string]*store{}
 	s.placer = newPlacer(p, s.holds)
 	s.stores.Store(new([]*store))
 	if n.Store == nil {
@@ -98,17 +105,43 @@ func Open(ctx context.Context, n *overlay.Node, p *publisher.Publisher, maxObjec
 	if err != nil {
 		return nil, err
 	}
+	s.runs.load(ctx)
 	for name, r := range records { // unordered: put sorts them
-		if r.Configured {
+		if r.Configured && !s.runs.hasLoaded(r.App) {
 			continue
 		}
-		set, err := loadSet(ctx, n.Store, s.setKey(name))
+		set, err := s.loadSet(ctx, name)
 		if err != nil {
 			return nil, err
 		}
-		s.put(name, &store{name, r, set, newMonitor(r.Spec)})
+		if st := (&store{name, r, set, newMonitor(r.Spec, set)}); r.Configured {
+			s.dormant[name] = st
+		} else {
+			s.put(name, st)
+		}
 	}
 	return s, nil
+}
+
+// TakeRuns returns the runs in which the stores' objects were published before the restart. The
+// core should start with them. It must be called before Start.
+func (s *Service) TakeRuns() []catalog.Contents {
+	all := slices.AppendSeq(slices.Clone(s.all()), maps.Values(s.dormant))
+	return s.runs.take(func(key pointers.Key) bool { return anyHolds(all, key) })
+}
+
+func (s *Service) loadSet(ctx context.Context, name string) (*objectSet, error) {
+	set, err := loadSet(ctx, s.node.Store, s.setKey(name))
+	if err != nil {
+		return nil, err
+	}
+	set.samples = &samples{disk: s.node.Store, key: s.samplesKey(name), has: set.has}
+	set.samples.load(ctx)
+	return set, nil
+}
+
+func (s *Service) samplesKey(name string) datastore.Key {
+	return datastore.NewKey(s.node.StoreKey("stores/samples/" + name))
 }
 
 func (s *Service) recordKey(name string) datastore.Key {
@@ -145,6 +178,9 @@ func (s *Service) Start() {
 		s.advertise(st.App)
 		s.placer.postpone(st.App, st.set.all())
 	}
+	for _, st := range s.dormant { // unordered: the record has a set of applications
+		s.advertise(st.App)
+	}
 	s.group.Go(func() {
 		select {
 		case <-s.node.Ready():
@@ -154,8 +190,24 @@ func (s *Service) Start() {
 		for _, st := range restored {
 			s.group.Go(func() { st.monitor.run(s.group.Context(), s.Dial) })
 		}
-		s.placer.run(s.group.Context(), s.pruneApps)
+		s.withdrawDormant()
+		s.group.Go(func() { s.runs.run(s.group.Context()) })
+		s.placer.run(s.group.Context(), func() {
+			s.pruneApps()
+			s.runs.wake.Notify()
+		})
 	})
+}
+
+// withdrawDormant withdraws the objects of the stores that the config file no longer has.
+func (s *Service) withdrawDormant() {
+	s.managing.Lock()
+	defer s.managing.Unlock()
+	for _, st := range s.dormant { // unordered: the backlog is a set
+		s.placer.postpone(st.App, st.set.all())
+		s.placer.wake.Notify() // for pruneApps, even if the set is empty
+	}
+	clear(s.dormant)
 }
 
 // Stop ends the checks and the publishing. Calls that change anything fail from then on.
@@ -187,8 +239,10 @@ func (s *Service) put(name string, st *store) {
 }
 
 // holds reports whether any store has an object, healthy or not.
-func (s *Service) holds(key pointers.Key) bool {
-	return slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == key.App && st.set.has(key.GUID) })
+func (s *Service) holds(key pointers.Key) bool { return anyHolds(s.all(), key) }
+
+func anyHolds(all []*store, key pointers.Key) bool {
+	return slices.ContainsFunc(all, func(st *store) bool { return st.App == key.App && st.set.has(key.GUID) })
 }
 
 // advertise adds app to the node's record. If that is full, it does not wait for pruneApps.
@@ -286,16 +340,22 @@ func (s *Service) register(ctx context.Context, name string, r record) (*store, 
 	if running != nil && running.App != r.App {
 		return nil, fmt.Errorf("%w: the store %s belongs to the application %q; remove it first", ErrConflict, name, running.App)
 	}
-	st := &store{name: name, record: r, monitor: newMonitor(r.Spec)}
+	st := &store{name: name, record: r}
 	var err error
 	if running != nil {
 		st.set = running.set
-		st.monitor.inherit(running.monitor)
 	} else if st.set, err = s.openSet(ctx, name, r); err != nil {
 		return nil, err
 	}
 	if err := s.writeRecord(ctx, name, r); err != nil {
 		return nil, err
+	}
+	st.monitor = newMonitor(r.Spec, st.set)
+	if running != nil {
+		st.monitor.inherit(running.monitor)
+	}
+	if d := s.dormant[name]; d != nil && d.set == st.set {
+		delete(s.dormant, name)
 	}
 	s.advertise(r.App)
 	s.put(name, st)
@@ -313,8 +373,11 @@ func (s *Service) openSet(ctx context.Context, name string, r record) (*objectSe
 	if err != nil {
 		return nil, err
 	}
-	set, err := loadSet(ctx, s.node.Store, s.setKey(name))
 	former := records[name]
+	if d := s.dormant[name]; d != nil && d.record == former && d.App == r.App {
+		return d.set, nil
+	}
+	set, err := s.loadSet(ctx, name)
 	if keep := former.URL != "" && (r.Configured || former.App == r.App); err == nil && !keep {
 		err = set.apply(ctx, set.all(), false)
 	}
@@ -394,7 +457,7 @@ func (s *Service) Delete(ctx context.Context, name string) (c Change, _ error) {
 			app, c.Withdrawn = st.App, s.retire(st)
 		}
 		if _, err = s.openSet(ctx, name, record{}); err == nil {
-			err = s.node.Store.Delete(ctx, s.recordKey(name))
+			err = errors.Join(s.node.Store.Delete(ctx, s.samplesKey(name)), s.node.Store.Delete(ctx, s.recordKey(name)))
 		}
 		if err != nil { // The next call, or the next store of that name, deletes them.
 			logger.Warnw("cannot delete the objects of a store from the datastore", "store", name, "error", err)

@@ -177,6 +177,7 @@ func (s *Service) place(ctx context.Context, app string, guids []idspace.ID) err
 		return err
 	}
 	defer end()
+	defer s.runs.wake.Notify()
 	return s.placer.place(ctx, app, guids)
 }
 

@@ -4,6 +4,7 @@ import (
 	"encoding/hex"
 	"errors"
 	"fmt"
+	"net"
 	"net/netip"
 	"net/url"
 	"regexp"
@@ -32,7 +33,7 @@ const (
 type Spec struct {
 	URL string `json:"url"`
 	// Check is the URL of the health check, or NoCheck. If it is empty, the check asks URL for an
-	// object that does not exist.
+	// object that does not exist, and for one that the store has announced.
 	Check string `json:"check,omitempty"`
 	App   string `json:"app"` // publisher.ProvidersApp if empty
 }
@@ -92,7 +93,7 @@ func checkURL(text string) error {
 	case err != nil || (u.Scheme != "http" && u.Scheme != "https") || u.Hostname() == "":
 		return errors.New("want http://HOST[:PORT][/PATH] or the same with https, and a placeholder only after the host")
 	case u.User != nil:
-		return errors.New("it must not contain a user or a password, because all members can read it")
+		return errors.New("it must not contain a user or a password, because others can read it")
 	}
 	if ip, err := netip.ParseAddr(u.Hostname()); err == nil && ip.IsUnspecified() {
 		return fmt.Errorf("%v is no address that other hosts can connect to", ip)
@@ -100,9 +101,30 @@ func checkURL(text string) error {
 	return nil
 }
 
-// Expand replaces the placeholder in a store's URL with an object's name as a user has written it.
-// A SHA-256 in any form becomes 64 hex digits.
+// CheckOrigin returns an error unless clients of app may be redirected to the base URL origin.
+func CheckOrigin(app, origin string) error {
+	if app == "" {
+		return errors.New("app: it is empty")
+	}
+	return Spec{URL: origin, App: app}.validate("origin")
+}
+
+// isLoopback reports whether a valid URL names the host on which it is used.
+func isLoopback(storeURL string) bool {
+	u, err := url.Parse(storeURL)
+	if err != nil {
+		return false
+	}
+	host := "." + strings.TrimSuffix(strings.ToLower(u.Hostname()), ".")
+	return strings.HasSuffix(host, ".localhost") || net.ParseIP(u.Hostname()).IsLoopback()
+}
+
+// Expand replaces the placeholder in a store's URL with an object's name: a Path, or a hash as a
+// user has written it. A SHA-256 in any form becomes 64 hex digits. A Path needs no placeholder.
 func Expand(storeURL, object string) string {
+	if IsPath(object) {
+		return strings.ReplaceAll(withPlaceholder(storeURL), Placeholder, Path(object).escaped())
+	}
 	object = input.Identifier(object)
 	if sum, ok := input.SHA256(object); ok {
 		object = hex.EncodeToString(sum[:])
@@ -110,14 +132,17 @@ func Expand(storeURL, object string) string {
 	return strings.ReplaceAll(storeURL, Placeholder, url.QueryEscape(object))
 }
 
-// Locator is like Expand, but appends the name to the path of a URL without a placeholder.
-func Locator(storeURL, object string) string {
-	if !strings.Contains(storeURL, Placeholder) {
-		path, query, hasQuery := strings.Cut(storeURL, "?")
-		storeURL = strings.TrimSuffix(path, "/") + "/" + Placeholder
-		if hasQuery {
-			storeURL += "?" + query
-		}
+// Locator is like Expand, but also appends a hash to the path of a URL without a placeholder.
+func Locator(storeURL, object string) string { return Expand(withPlaceholder(storeURL), object) }
+
+func withPlaceholder(storeURL string) string {
+	if strings.Contains(storeURL, Placeholder) {
+		return storeURL
 	}
-	return Expand(storeURL, object)
+	path, query, hasQuery := strings.Cut(storeURL, "?")
+	storeURL = strings.TrimSuffix(path, "/") + "/" + Placeholder
+	if hasQuery {
+		storeURL += "?" + query
+	}
+	return storeURL
 }

@@ -31,6 +31,7 @@ type objectSet struct {
 	replacement *replacement // the latest one whose list is being read, or nil
 
 	objects hosted.Set[struct{}]
+	samples *samples
 }
 
 // A replacement collects the objects that are added or withdrawn while a new list is being read.

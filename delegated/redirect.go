@@ -1,0 +1,146 @@
+package delegated
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/service/providers"
+	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+)
+
+const (
+	// maxCandidates is the number of servers among which a redirect first looks for a store.
+	maxCandidates = 16
+	// pathsPrefix, followed by an application, is the base URL for that application's clients.
+	pathsPrefix  = "/tapestry/v1/paths/"
+	pathsPattern = "GET " + pathsPrefix + "{app}/{path}"
+	// pathTimeout bounds the lookup of a path, whose client has other sources.
+	pathTimeout = 3 * time.Second
+	// headerReason says why a request for a path is not redirected to a store.
+	headerReason = "Tapestry-Reason"
+)
+
+// A reason is a value of headerReason.
+type reason string
+
+const (
+	reasonAbsent      reason = "absent"      // no healthy store has the object
+	reasonUnreachable reason = "unreachable" // its last holder does not respond
+	reasonBusy        reason = "busy"
+	reasonUnknown     reason = "unknown"
+)
+
+func reasonOf(err error) reason {
+	switch {
+	case errors.As(err, new(*tapestry.SilentError)):
+		return reasonUnreachable
+	case errors.Is(err, tapestry.ErrUnknown):
+		return reasonUnknown
+	case errors.Is(err, tapestry.ErrNotFound):
+		return reasonAbsent
+	case errors.Is(err, tapestry.ErrBusy):
+		return reasonBusy
+	}
+	return reasonUnknown
+}
+
+// nearestStore returns one of the nearest healthy stores that have an object.
+func (o *objects) nearestStore(ctx context.Context, q lookup, timeout time.Duration) (store tapestry.Replica, err error) {
+	ctx, cancel := context.WithTimeout(providers.WithGoal(ctx, providers.OneStore), timeout)
+	defer cancel()
+	for store, err = range o.node.LocateObject(ctx, q.guid, q.app, append(q.opts, tapestry.Limit(maxCandidates))...) {
+		break
+	}
+	return store, err
+}
+
+func redirectTo(w http.ResponseWriter, base string, o object) {
+	w.Header().Set("Location", stores.Locator(base, o.name))
+	w.WriteHeader(http.StatusFound)
+}
+
+// redirect serves /tapestry/v1/nearest/{object}.
+func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
+	w.Header().Set("Cache-Control", "no-store")
+	q, err := o.parseLookup(r)
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	store, err := o.nearestStore(r.Context(), q, routingTimeout)
+	if silent, ok := errors.AsType[*tapestry.SilentError](err); ok && !silent.Unsure {
+		writeText(w, err.Error(), http.StatusNotFound)
+		return
+	}
+	if err != nil {
+		writeError(w, err)
+		return
+	}
+	if store.ID != o.node.ID() && o.hasToken(r) {
+		token := o.cfg.CurrentToken()
+		stores.Of(o.node).ReportExposedToken(store.URL, func() bool { return o.cfg.CurrentToken() == token })
+	}
+	redirectTo(w, store.URL, q.object)
+}
+
+// withOpaquePaths turns the path after a base URL into one segment. A ServeMux would otherwise
+// resolve "..", and redirect the client to another route.
+func withOpaquePaths(h http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if rest, ok := strings.CutPrefix(r.URL.EscapedPath(), pathsPrefix); ok {
+			app, path, _ := strings.Cut(rest, "/")
+			r = r.Clone(r.Context())
+			r.URL.RawPath = pathsPrefix + app + "/" + strings.ReplaceAll(stores.PathPrefix+path, "/", "%2F")
+			r.URL.Path, _ = url.PathUnescape(r.URL.RawPath) // EscapedPath is always valid.
+		}
+		h.ServeHTTP(w, r)
+	})
+}
+
+// servePath returns a handler for pathsPattern. To its clients any other error than 404 is fatal,
+// so it sends them to their next source whatever has made find fail.
+func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (tapestry.Replica, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		w.Header().Set("Cache-Control", "no-store")
+		if o.hasToken(r) {
+			writeError(w, fmt.Errorf("%w: omit the token, because clients pass it on to the store after a redirect", errRequest))
+			return
+		}
+		path, err := stores.ParsePath(r.PathValue("path"))
+		if err != nil {
+			writeError(w, fmt.Errorf("%w: %w", errRequest, err))
+			return
+		}
+		q := lookup{object: object{string(path), path.GUID()}, app: tapestry.AppID(r.PathValue("app"))}
+		store, err := find(r.Context(), q, pathTimeout)
+		if err == nil {
+			redirectTo(w, store.URL, q.object)
+			return
+		}
+		if errors.Is(err, tapestry.ErrOption) {
+			writeError(w, err)
+			return
+		}
+		w.Header().Set(headerReason, string(reasonOf(err)))
+		if origin := o.cfg.Origins[q.app]; origin != "" {
+			redirectTo(w, origin, q.object)
+			return
+		}
+		writeText(w, publicError(err).Error(), http.StatusNotFound)
+	}
+}
+
+// whenBusy returns the routes that have an answer beyond the limit on concurrent requests.
+func (o *objects) whenBusy() *http.ServeMux {
+	mux := http.NewServeMux()
+	mux.Handle(pathsPattern, o.servePath(func(context.Context, lookup, time.Duration) (tapestry.Replica, error) {
+		return tapestry.Replica{}, fmt.Errorf("%w: too many concurrent requests", tapestry.ErrBusy)
+	}))
+	return mux
+}
