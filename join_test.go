@@ -23,6 +23,7 @@ import (
 	madns "github.com/multiformats/go-multiaddr-dns"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -259,7 +260,7 @@ func TestJoinConnectionsDoNotAccumulateAtSeed(t *testing.T) {
 		seed := net.Host()
 		nodetest.Start(t, seed, tapestry.WithMaxLinks(links))
 		for range hosts - 1 {
-			nodetest.Start(t, net.Host(), tapestry.WithMaxLinks(links), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
+			nodetest.Start(t, net.Host(hostconfig.Dedicated), tapestry.WithMaxLinks(links), tapestry.WithSeeds(tapestry.SeedList{*host.InfoFromHost(seed)}))
 		}
 		time.Sleep(5 * time.Second)
 		if n := len(seed.Network().Peers()); n > links+4 {

@@ -74,13 +74,16 @@ func WithProvideTTL(ttl time.Duration) Option {
 
 // Provide announces that this host has the content c. The announcement lasts until
 // [Routing.Withdraw] or until it expires (see [WithProvideTTL]), and survives restarts if the node
-// has a datastore. Repeating it sends nothing. If announce is false, Provide does nothing, because
-// the node keeps no local-only provider records.
+// has a datastore. Repeating it sends nothing.
+//
+// If announce is false, only this node's own searches for providers return the host. The node keeps
+// the latest Limits.Published such records, in memory.
 func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	if !c.Defined() {
 		return routingError("provide", errUndefined)
 	}
 	if !announce {
+		r.provideLocally(GUIDFromMultihash(c.Hash()))
 		return nil
 	}
 	return r.call(ctx, func() error { return r.node.services.Publisher.Provide(ctx, GUIDFromMultihash(c.Hash())) })
@@ -93,6 +96,7 @@ func (r *Routing) Withdraw(ctx context.Context, c cid.Cid) error {
 	if !c.Defined() {
 		return routingError("withdraw", errUndefined)
 	}
+	r.node.plugin.unannounced.Remove(GUIDFromMultihash(c.Hash()))
 	return r.call(ctx, func() error { return r.node.UnpublishObject(ctx, GUIDFromMultihash(c.Hash()), ProvidersApp) })
 }
 
@@ -117,13 +121,14 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 //
 // Replies from nearby nodes arrive first. Within a reply, providers are sorted by expected time to
 // a first response: one round trip for a connected host, three for any other. If count is positive
-// and this host is a provider, it is sent last.
+// and this host is a provider, it is sent last. If there are more than count, those after the first
+// are drawn from the about equally near ones, so that repeated searches meet them all.
 //
 // A provider that crashed may be returned for up to two minutes. In contrast, [Node.LocateObject]
 // measures candidates and returns the responsive ones first.
 //
 // If a node from [NewRouting] finds nothing before it has reached its seeds, the call waits for
-// them until ctx is done, or for [DefaultTimeout].
+// them until ctx is done, or without a deadline for [DefaultTimeout] after its lookup has failed.
 func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) <-chan peer.AddrInfo {
 	found := make(chan peer.AddrInfo)
 	go func() {
@@ -150,18 +155,19 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 
 // FindProviders returns all providers of c, in the order of [Routing.FindProvidersAsync]. Content
 // without a provider is no error. If the lookup finds none and has no definite result, the error is
-// [ErrUnknown].
+// [ErrUnknown]. A list that may lack providers, as when there are over 128, is returned together
+// with [ErrIncomplete].
 func (r *Routing) FindProviders(ctx context.Context, c cid.Cid) (all []peer.AddrInfo, _ error) {
 	for info, err := range r.providers(ctx, c, false, 0) {
 		if err != nil {
-			return nil, err
+			return all, err
 		}
 		all = append(all, info)
 	}
 	return all, nil
 }
 
-// providers iterates over the providers of c. It yields an error only in place of the first one.
+// providers iterates over the providers of c. The only error after one is ErrIncomplete.
 // count is the number that the caller wants, or 0 for all. See retrySeq for patient.
 func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count int) iter.Seq2[peer.AddrInfo, error] {
 	return func(yield func(peer.AddrInfo, error) bool) {
@@ -171,14 +177,15 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 		}
 		g := GUIDFromMultihash(c.Hash())
 		var self peer.AddrInfo // set while it has yet to be yielded
-		if r.node.settings.standalone && r.node.State() < StateDraining && r.node.services.Publisher.Queue.IsQueued(g) {
+		if r.providesLocally(g) {
 			self = peer.AddrInfo{ID: r.Host().ID(), Addrs: r.node.overlay.P2P.Addrs()}
 		}
 		anyFound := self.ID != ""
+		var failure error
 		for replica, err := range retrySeq(ctx, r, patient && !anyFound, r.node.LocateObject(ctx, g, ProvidersApp, All(), enough(count))) {
 			if err != nil {
-				if !anyFound && !errors.Is(err, ErrNotFound) {
-					yield(peer.AddrInfo{}, err)
+				if errors.Is(err, ErrIncomplete) || (!anyFound && !errors.Is(err, ErrNotFound)) {
+					failure = err
 				}
 				break
 			}
@@ -197,8 +204,11 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 				return
 			}
 		}
-		if self.ID != "" {
-			yield(self, nil)
+		if self.ID != "" && !yield(self, nil) {
+			return
+		}
+		if failure != nil {
+			yield(peer.AddrInfo{}, failure)
 		}
 	}
 }
@@ -229,6 +239,9 @@ func (r *Routing) StartProviding(force bool, keys ...multihash.Multihash) error 
 // With a datastore, [Node.Shutdown] and [Node.Close] persist the withdrawals that are still queued,
 // or return an error. A crash loses them.
 func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
+	for _, k := range keys {
+		r.node.plugin.unannounced.Remove(GUIDFromMultihash(k))
+	}
 	return r.order(publisher.Withdraw, keys)
 }
 

@@ -6,12 +6,15 @@ import (
 	"fmt"
 	"maps"
 	"sync"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
@@ -38,6 +41,7 @@ type Node struct {
 	emitters    *eventEmitters
 	tracing     sync.WaitGroup
 	delegations sync.Map // peer.ID to *Delegation
+	plugin      pluginState
 	closeOnce   sync.Once
 	closeErr    error
 
@@ -98,7 +102,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	err = o.Start(p2p.Config{
 		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Resume: s.resume,
 		Allow: s.allow, Admission: s.admission, Secret: s.secret, Roster: services.Access.Keeper,
-		NAT: s.natConfig(), BulkConns: s.bulkConns,
+		NAT: s.natConfig(), BulkConns: s.bulkConns, SharedHost: !hostconfig.IsDedicated(h),
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Observe: services.Observe, MayPublish: services.Publisher.MayPublish,
 		Node: node.Config{
@@ -111,6 +115,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	}
 	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
 	n.storesSlot, n.overlaySlot, n.accessSlot = stores.NewSlot(services.Stores), overlay.NewSlot(o), access.NewSlot(services.Access)
+	n.plugin.unannounced, _ = lru.New[GUID, time.Time](s.limits.WithDefaults().Served) // The size is positive.
 	n.emitEvents()
 	n.trace(s.tracer)
 	services.Start()

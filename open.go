@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
@@ -125,7 +126,7 @@ func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error)
 	if err != nil {
 		return nil, err
 	}
-	return libp2p.New(secured, libp2p.Identity(p.Key), libp2p.ListenAddrs(at...), HostOptions(maxLinks))
+	return libp2p.New(secured, libp2p.Identity(p.Key), libp2p.ListenAddrs(at...), HostOptions(maxLinks), hostconfig.Dedicated)
 }
 
 // useState completes the settings with the overlay and the datastore of p.

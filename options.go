@@ -367,8 +367,8 @@ func HostOptions(maxLinks int) libp2p.Option {
 //
 // It turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed, and if
 // not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off. A member
-// relays only for the nodes of its overlay, unless the options given to libp2p.EnableRelayService
-// set another ACL or other limits.
+// relays only for the nodes of its overlay. An ACL given to libp2p.EnableRelayService applies too,
+// and limits given there take the place of [WithRelayLimits].
 //
 // It also keeps libp2p from blocking dials after long runs of failures, so that the node recovers
 // quickly from an outage.
@@ -385,7 +385,8 @@ type Mode uint8
 // The values of Mode.
 const (
 	// ModeAuto selects client mode while members report that the host cannot be dialed, and server
-	// mode otherwise. That includes hosts of unknown reachability, as in a private network.
+	// mode otherwise. That includes hosts of unknown reachability, as in a private network. The test
+	// needs a node from [Open] or [NewRouting], or a host with [NATOptions].
 	ModeAuto Mode = iota
 	ModeServer
 	ModeClient
@@ -500,7 +501,7 @@ func WithBulkConnections() Option {
 }
 
 func (s *settings) natConfig() nat.Config {
-	c := nat.Config{MaxClients: s.maxLinks * links.ClientsPerLink, NoPortMapping: s.noPortMapping}
+	c := nat.Config{MaxClients: s.maxLinks * links.ClientsPerLink, NoPortMapping: s.noPortMapping, Detect: s.standalone && s.mode == ModeAuto}
 	switch {
 	case s.relay != nil:
 		c.Relay = *s.relay

@@ -5,17 +5,22 @@ import (
 	"errors"
 	"fmt"
 	"iter"
+	"sync"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/routing"
 
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 )
 
 // defaultProvideTTL is how long kad-dht keeps a provider record.
 const defaultProvideTTL = 48 * time.Hour
+
+// leaveTimeout bounds the graceful part of Routing.Close.
+const leaveTimeout = 2 * time.Second
 
 // NewRouting starts a node on h, and returns a Routing that owns it. It takes the place of
 // kad-dht's constructor, also inside libp2p.Routing:
@@ -30,7 +35,8 @@ const defaultProvideTTL = 48 * time.Hour
 // then, it reports nothing as absent if it has seeds, or for 15 minutes if it has saved neighbors.
 //
 // With [ModeClient], the node cannot be an overlay of one. Its calls fail with [ErrNotJoined] until
-// it knows of a member, and then wait for it to join.
+// it knows of a member, and then wait for it to join. No call waits for a seed whose host responds
+// without the overlay's protocol.
 //
 // Announcements expire after 48 hours, unless [WithProvideTTL] sets another time. The caller keeps
 // ownership of h, and must close the Routing first.
@@ -91,16 +97,61 @@ func (r *Routing) ForceRefresh() <-chan error { return r.RefreshRoutingTable() }
 // Ready reports whether the node is an active member of an overlay, which may be an overlay of one.
 func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
 
-// Close closes the node, as [Node.Close] does, if r is the result of [NewRouting].
+// Close stops the node if r is the result of [NewRouting]. It first spends up to two seconds on
+// withdrawing its content, handing over values and leaving, so that the others see no crash. It is
+// no error if that is cut short. The host's connections stay open.
 //
 // If r comes from [Node.Routing], Close only stops the background queue of StartProviding,
 // StopProviding and ProvideOnce. Provided keys stay provided until the node stops.
 func (r *Routing) Close() error {
 	if r.ownsNode {
+		r.node.plugin.leave.Do(r.leave)
 		return r.node.Close()
 	}
 	r.node.services.Publisher.Queue.StopLanes(publisher.Providing)
 	return nil
+}
+
+// leave leaves the overlay, unless there is no peer to tell, as after the host has been closed.
+func (r *Routing) leave() {
+	if len(r.Host().Network().Peers()) == 0 {
+		return
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
+	defer cancel()
+	r.node.services.Depart(ctx)
+}
+
+// pluginState is what the Routings of one node share.
+type pluginState struct {
+	leave       sync.Once
+	unannounced lru.Cache[GUID, time.Time] // when content was last provided without an announcement
+}
+
+// providesLocally reports whether this host provides g, although the overlay may not know.
+func (r *Routing) providesLocally(g GUID) bool {
+	n := r.node
+	if n.State() >= StateDraining {
+		return false
+	}
+	if at, ok := n.plugin.unannounced.Peek(g); ok && !r.hasExpired(at) {
+		return true
+	}
+	return n.settings.standalone && n.services.Publisher.Queue.IsQueued(g)
+}
+
+// provideLocally records g for this node's own lookups, and drops the records that have expired.
+func (r *Routing) provideLocally(g GUID) {
+	records := r.node.plugin.unannounced
+	records.Add(g, time.Now())
+	for oldest, at, ok := records.GetOldest(); ok && r.hasExpired(at); oldest, at, ok = records.GetOldest() {
+		records.Remove(oldest)
+	}
+}
+
+func (r *Routing) hasExpired(provided time.Time) bool {
+	ttl := r.node.settings.provideTTL
+	return ttl > 0 && time.Since(provided) >= ttl
 }
 
 // call runs f, and once more if its result is outdated.

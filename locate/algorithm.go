@@ -120,7 +120,7 @@ func (l *Locator) nearest(e env.Env, key pointers.Key, by requester, limit int) 
 			idspace.Compare(a.Server.ID, b.Server.ID),
 		)
 	})
-	return offers[:min(len(offers), limit)]
+	return by.take(e, offers, limit)
 }
 
 // OnReply handles the reply to a lookup query. The reply is a list of replicas, an empty list

@@ -37,7 +37,7 @@ func (l *Locator) isOwnQuery(r *wire.Routed, from idspace.ID) bool {
 func requesterOf(r *wire.Routed, m *wire.Locate) requester {
 	return requester{
 		coord: wire.CoordIn(m.Coord), spent: time.Duration(min(r.SpentUs, maxSpent)) * time.Microsecond,
-		zone: zone{m.Zone, m.Local},
+		zone: zone{m.Zone, m.Local}, wantsVariety: m.All && !m.Fresh,
 	}
 }
 

@@ -126,7 +126,7 @@ func (l *Locator) askNeighbor(e env.Env, a *lookup, id idspace.ID, q query) {
 	a.near, a.asked = append(a.near, call), append(a.asked, id)
 	q.lookup, q.known, q.near, q.site = a, a.known(), true, id == a.site.node
 	l.queries[call] = q
-	m := &wire.Locate{Salt: uint32(q.salt), Here: true, Known: q.known.pack(call)}
+	m := &wire.Locate{Salt: uint32(q.salt), Here: true, All: a.Paged && a.Enough != 1, Known: q.known.pack(call)}
 	request := a.LocateRequest
 	if a.deferring && a.Enough > 0 {
 		request.Limit = max(a.Enough+1, minChoice)

@@ -15,6 +15,8 @@ type requester struct {
 	coord wire.Coord
 	spent time.Duration // sum of the link RTTs on the path from the requester to this node
 	zone  zone
+
+	wantsVariety bool // see vary.go
 }
 
 // offer is a stored pointer with the estimated RTT from the requester to its server.

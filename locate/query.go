@@ -47,7 +47,7 @@ func (l *Locator) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 // checkLocalStore adds the pointers stored at this node to a lookup's results.
 func (l *Locator) checkLocalStore(e env.Env, a *lookup) {
 	l.Placement.Sought(e, a.key)
-	here := requester{coord: wire.CoordIn(l.Links.Coord()), zone: a.zone()}
+	here := requester{coord: wire.CoordIn(l.Links.Coord()), zone: a.zone(), wantsVariety: a.Paged && !a.Fresh}
 	stored := l.nearest(e, a.key, here, wire.MaxFound)
 	for _, o := range stored {
 		l.addStored(a, o, e.Now())

@@ -20,6 +20,7 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 		l.fillKnownRTT(e, r)
 	}
 	slices.SortFunc(a.found, compareFirstResponse)
+	a.varyFound(e)
 	for _, r := range a.found {
 		if !r.streamed {
 			r.streamed, r.Doubtful = true, r.reportedDead

@@ -2,6 +2,7 @@ package contract_test
 
 import (
 	"context"
+	"errors"
 	"io"
 	"slices"
 	"sync/atomic"
@@ -164,6 +165,31 @@ func (w world) exchange(a, b program) {
 	}
 }
 
+// shortCommands runs programs that make one lookup and exit. The servers must still know what is
+// absent.
+func (w world) shortCommands(closing bool) {
+	all := w.network()
+	key, _ := ipnsRecord(w.T, 1)
+	time.Sleep(time.Minute) // bubble: TestLifeCycles
+	for i := range 8 {
+		p := w.start(settings{seeds: all[0].asSeed()})
+		w.awaitPeers(p, 1, 10*time.Second)
+		_, err := p.FindProviders(w.Context(), cidOf(w.T, "absent"))
+		w.check("FindProviders", err)
+		if closing {
+			w.check("Close", p.Close())
+			w.check("Close", p.Host().Close())
+		}
+		w.net.Crash(len(all) + i)
+		time.Sleep(20 * time.Second) // bubble: TestLifeCycles
+	}
+	for _, p := range all {
+		if _, err := p.GetValue(w.Context(), key); !errors.Is(err, routing.ErrNotFound) {
+			w.Errorf("an absent value: %v", err)
+		}
+	}
+}
+
 var lifeCycles = map[string]func(world){
 	"no seeds": func(w world) {
 		all := w.network()
@@ -258,6 +284,29 @@ var lifeCycles = map[string]func(world){
 		w.awaitPeers(p, 1, 2*time.Second)
 		w.exchange(p, all[2])
 	},
+	"short commands with Close":    func(w world) { w.shortCommands(true) },
+	"short commands without Close": func(w world) { w.shortCommands(false) },
+	"the program's connections": func(w world) {
+		all := w.network()
+		for range 3 {
+			all = append(all, w.start(settings{seeds: all[0].asSeed()}))
+		}
+		p := w.start(settings{seeds: all[0].asSeed(), client: true})
+		time.Sleep(10 * time.Second) // bubble: TestLifeCycles
+		w.exchange(p, all[2])
+		for _, o := range all {
+			w.check("Connect", p.Host().Connect(w.Context(), o.info()))
+		}
+		conns := p.Host().Network().Conns()
+		time.Sleep(3 * time.Minute) // bubble: TestLifeCycles
+		w.check("Close", p.Close())
+		if slices.ContainsFunc(conns, network.Conn.IsClosed) {
+			w.Errorf("%d of %d connections are left", len(p.Host().Network().Conns()), len(conns))
+		}
+	},
+	"migration with Parallel":           func(w world) { w.migrate(parallel) },
+	"migration with Tiered":             func(w world) { w.migrate(tiered) },
+	"migration with ComposableParallel": func(w world) { w.migrate(composable) },
 	// A bubble fails if any goroutine remains. The host outlives the router here.
 	"close without leaks": func(w world) {
 		all := w.network()

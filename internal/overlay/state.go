@@ -163,6 +163,9 @@ func (n *Node) Admit(ctx context.Context) error {
 	}
 	s := n.State()
 	if s == StateJoining && !n.NoJoinWait {
+		if err := n.checkSeeds(ctx); err != nil {
+			return fmt.Errorf("%w: %w", ErrNotJoined, err)
+		}
 		s = n.Await(ctx, func(s State) bool { return s != StateJoining })
 		if s == StateJoining {
 			return fmt.Errorf("%w: still joining: %w", ErrNotJoined, ctx.Err())
@@ -182,6 +185,18 @@ func (n *Node) Admit(ctx context.Context) error {
 	default:
 		return err
 	}
+}
+
+// checkSeeds fails if a standalone client would wait in vain. Any other standalone node founds an
+// overlay instead.
+func (n *Node) checkSeeds(ctx context.Context) error {
+	if !n.Standalone || !n.P2P.IsClient() {
+		return nil
+	}
+	ctx, cancel := job.WithCancelOf(ctx, n.joins.Context())
+	defer cancel()
+	_ = n.P2P.Settle(ctx) // The host may just have connected to a member. The caller checks ctx.
+	return n.P2P.Recovery.AwaitJoin(ctx)
 }
 
 // AdmitJoined is like Admit, but fails unless the node has joined.

@@ -29,6 +29,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/hosts"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/health"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -187,7 +188,7 @@ func (d *Daemon) openHost() error {
 		return err
 	}
 	d.host, err = libp2p.New(privateNetwork(d.secrets.Load().swarm), announced, secured, libp2p.PrometheusRegisterer(d.edge.metrics()),
-		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks))
+		libp2p.Identity(key), libp2p.ListenAddrStrings(d.cfg.Listen...), tapestry.HostOptions(d.cfg.MaxLinks), hostconfig.Dedicated)
 	return err
 }
 

@@ -16,10 +16,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"golang.org/x/sync/errgroup"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"golang.org/x/sync/errgroup"
 )
 
 // maxLinks is each node's link limit, the same as in production.
@@ -147,7 +149,7 @@ func (s *cluster) newMember(i int) (*member, error) {
 		return nil, err
 	}
 	m := &member{name: nameOf(i), city: cityOf(i), socket: s.net.listen(i)}
-	m.host, err = libp2p.New(libp2p.Identity(key), m.socket.transport(), tapestry.HostOptions(maxLinks), libp2p.DisableRelay(), libp2p.DisableMetrics())
+	m.host, err = libp2p.New(libp2p.Identity(key), m.socket.transport(), tapestry.HostOptions(maxLinks), hostconfig.Dedicated, libp2p.DisableRelay(), libp2p.DisableMetrics())
 	if err != nil {
 		return nil, err
 	}

@@ -67,6 +67,7 @@ type contact struct {
 	reason    string // why its last link has failed
 	problem   string // a lasting reason
 	rejects   bool   // it has refused this node's secret, and has sent no hello since
+	foreign   bool   // its host has responded without the overlay's protocol
 	retryable bool   // that has been reported, so the next attempt may try it again
 
 	refusalReported bool // see reportRefusals
@@ -204,7 +205,7 @@ func (s *state) census(usable contacts) (n census) {
 		case c.id == s.cfg.Self:
 			n.listsSelf = c.is(seed)
 		case c.is(seed | formerNeighbor):
-			n.countOwn(c)
+			n.countOwn(c, c.status != Closed && !(c.foreign && s.standalone))
 		}
 		n.localPeers += one(c.is(local))
 		if c.isAsking(s.now) {
@@ -221,14 +222,14 @@ func (s *state) census(usable contacts) (n census) {
 }
 
 // countOwn counts a seed or a former neighbor.
-func (n *census) countOwn(c *contact) {
+func (n *census) countOwn(c *contact, mayRun bool) {
 	n.formerNeighbors += one(c.is(formerNeighbor))
 	rejects := c.rejects && !c.retryable
 	n.rejecting += one(rejects)
 	n.notRejecting += one(!rejects && !(c.anonymous && c.status == Closed))
 	if c.is(seed) {
 		n.seeds += one(!c.anonymous)
-		n.openSeeds += one(c.status != Closed)
+		n.openSeeds += one(mayRun)
 		n.respondingSeeds += one(c.status == Up)
 	}
 }

@@ -236,7 +236,7 @@ func (m *Machine) OnHello(now mono.Time, id idspace.ID) {
 	}
 	if c != nil {
 		c.status, c.rejects, c.greeted = Up, false, true
-		c.problem, c.successor = "", ""
+		c.problem, c.successor, c.foreign = "", "", false
 	}
 }
 

@@ -4,6 +4,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -56,6 +57,21 @@ func (m *Machine) IsSettling() bool {
 		return false
 	}
 	return j.change.away || j.change.rejoin || (j.mayRejoin() && len(m.contacts.of(visitor)) > 0)
+}
+
+// OnProtocol reports whether the host of a node speaks the overlay's protocol.
+func (m *Machine) OnProtocol(id idspace.ID, speaks bool) {
+	if c := m.contacts.find(id); c != nil {
+		c.foreign = !speaks
+	}
+}
+
+// HasOnlyForeignSeeds reports whether a seed's host lacks the overlay's protocol, and no other
+// contact is left to try. That lasts until a program is replaced, so no call should wait for it.
+func (m *Machine) HasOnlyForeignSeeds() bool {
+	foreign := m.contacts.count(func(c *contact) bool { return c.foreign && c.is(seed) })
+	open := m.contacts.count(func(c *contact) bool { return c.kinds != 0 && !c.foreign && !c.isDown() && c.id != m.cfg.Self })
+	return foreign > 0 && open == 0 && !m.seeds.isListing()
 }
 
 // IsLooking reports whether a seed or a peer may be about to give the node its first neighbor.

@@ -86,3 +86,31 @@ func protocolsOf(a multiaddr.Multiaddr) string {
 	}
 	return strings.Join(names, "/")
 }
+
+// keptPerKind is how many addresses of each kind Truncate tries to keep: one for each of libp2p's
+// default transports.
+const keptPerKind = 4
+
+// Truncate returns up to limit of the ranked addresses, in their order. Different peers can dial
+// different kinds, so it first keeps a few of each: relayed, public and private, and by IP version.
+func Truncate(ranked []multiaddr.Multiaddr, limit int) []multiaddr.Multiaddr {
+	if len(ranked) <= limit {
+		return ranked
+	}
+	type kind struct{ relayed, public, ip6 bool }
+	counts, turns, order := map[kind]int{}, make([]int, len(ranked)), make([]int, len(ranked))
+	for i, a := range ranked {
+		order[i], turns[i] = i, keptPerKind
+		if ip := IP(a); IsRelayed(a) || !(ip.IsLoopback() || ip.IsLinkLocalUnicast()) {
+			k := kind{IsRelayed(a), manet.IsPublicAddr(a), ip.Is6()}
+			turns[i] = min(counts[k], keptPerKind)
+			counts[k]++
+		}
+	}
+	slices.SortStableFunc(order, func(i, j int) int { return cmp.Compare(turns[i], turns[j]) })
+	kept := make([]multiaddr.Multiaddr, 0, limit)
+	for _, i := range slices.Sorted(slices.Values(order[:limit])) {
+		kept = append(kept, ranked[i])
+	}
+	return kept
+}

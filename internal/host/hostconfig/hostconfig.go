@@ -13,28 +13,38 @@ import (
 	"go.uber.org/fx"
 )
 
-// configs maps a weak pointer to the network of each open host to its *libp2p.Config.
-var configs sync.Map
+// These map a weak pointer to the network of an open host to its *libp2p.Config.
+var configs, dedicated sync.Map
 
 // Option makes a host's configuration available to Of until the host closes.
-func Option(cfg *libp2p.Config) error {
+func Option(cfg *libp2p.Config) error { return register(&configs, cfg) }
+
+// Dedicated marks a host that serves only its node, which may therefore close idle connections.
+func Dedicated(cfg *libp2p.Config) error { return register(&dedicated, cfg) }
+
+// Of returns the configuration of h, or nil if h was created without Option. The caller must not
+// modify it.
+func Of(h host.Host) *libp2p.Config { return find(&configs, h) }
+
+// IsDedicated reports whether h was created with Dedicated.
+func IsDedicated(h host.Host) bool { return find(&dedicated, h) != nil }
+
+func register(in *sync.Map, cfg *libp2p.Config) error {
 	return OnCreate(cfg, func(h host.Host) (undo func()) {
 		network, ok := h.Network().(*swarm.Swarm)
 		if !ok {
 			return func() {}
 		}
 		key := weak.Make(network)
-		configs.Store(key, cfg)
-		runtime.AddCleanup(network, configs.Delete, any(key)) // A host that cannot start never closes.
-		return func() { configs.Delete(key) }
+		in.Store(key, cfg)
+		runtime.AddCleanup(network, in.Delete, any(key)) // A host that cannot start never closes.
+		return func() { in.Delete(key) }
 	})
 }
 
-// Of returns the configuration of h, or nil if h was created without Option. The caller must not
-// modify it.
-func Of(h host.Host) *libp2p.Config {
+func find(in *sync.Map, h host.Host) *libp2p.Config {
 	network, _ := h.Network().(*swarm.Swarm)
-	v, _ := configs.Load(weak.Make(network))
+	v, _ := in.Load(weak.Make(network))
 	cfg, _ := v.(*libp2p.Config)
 	return cfg
 }

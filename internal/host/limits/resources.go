@@ -9,8 +9,11 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/protocol"
 	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	circuit "github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
+	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/relay"
 	"github.com/libp2p/go-libp2p/x/rate"
 	"github.com/multiformats/go-multiaddr"
 
@@ -32,7 +35,7 @@ func ResourceManager(maxLinks int) (network.ResourceManager, error) {
 	perIP := 4 * maxLinks
 	subnets := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 32, ConnCount: perIP}}
 	subnets6 := []rcmgr.ConnLimitPerSubnet{{PrefixLength: 56, ConnCount: perIP}, {PrefixLength: 48, ConnCount: 4 * perIP}}
-	rm, err := rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limitConfig(maxLinks)),
+	rm, err := rcmgr.NewResourceManager(rcmgr.NewFixedLimiter(limitConfig(maxLinks, (*rcmgr.ScalingLimitConfig).AutoScale)),
 		rcmgr.WithLimitPerSubnet(subnets, subnets6),
 		rcmgr.WithConnRateLimiters(connRates(maxLinks)),
 		rcmgr.WithMetricsDisabled())
@@ -42,12 +45,12 @@ func ResourceManager(maxLinks int) (network.ResourceManager, error) {
 	return &countingManager{ResourceManager: rm, hits: map[string]uint64{}}, nil
 }
 
-// limitConfig returns libp2p's default limits, scaled to this computer and raised where they are
+// limitConfig returns libp2p's default limits, scaled to a computer and raised where they are
 // too low for maxLinks links and their share of clients.
-func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
+func limitConfig(maxLinks int, scale func(*rcmgr.ScalingLimitConfig) rcmgr.ConcreteLimitConfig) rcmgr.ConcreteLimitConfig {
 	scaling := rcmgr.DefaultLimits
 	libp2p.SetDefaultServiceLimits(&scaling)
-	base := scaling.AutoScale()
+	base := scale(&scaling)
 	// A link needs one connection and two streams, and each side's dial may leave an older connection
 	// behind. Double that for candidates and non-neighbors. The clients that a full node refuses
 	// need a connection too.
@@ -69,7 +72,22 @@ func limitConfig(maxLinks int) rcmgr.ConcreteLimitConfig {
 			Streams: 64, StreamsInbound: 32, StreamsOutbound: 32, Memory: 8 << 20,
 		}},
 	}
+	liftRelay(&lift, base.ToPartialLimitConfig(), links.ClientsPerLink*maxLinks)
 	return lift.Build(base)
+}
+
+// circuitMemory is what a relay reserves for one circuit, plus the share that it must leave free.
+const circuitMemory = 96 << 10
+
+// liftRelay makes room for a circuit per client. By default, a small computer has room for 128.
+func liftRelay(lift *rcmgr.PartialLimitConfig, base rcmgr.PartialLimitConfig, clients int) {
+	service := withStreams(base.Service[relay.ServiceName], 2*clients)
+	service.Memory = max(service.Memory, rcmgr.LimitVal64(clients)*circuitMemory)
+	lift.Service[relay.ServiceName] = service
+	lift.Protocol = map[protocol.ID]rcmgr.ResourceLimits{}
+	for _, id := range []protocol.ID{circuit.ProtoIDv2Hop, circuit.ProtoIDv2Stop} {
+		lift.Protocol[id] = withStreams(base.Protocol[id], clients)
+	}
 }
 
 // atLeast returns l with its connection and stream limits raised to at least conns and streams.

@@ -184,5 +184,5 @@ func (t *Traversal) rankedAddrs() []multiaddr.Multiaddr {
 func (t *Traversal) Addrs() []multiaddr.Multiaddr {
 	all := t.rankedAddrs()
 	_, relayed := t.reservations.current()
-	return append(all[:min(len(all), wire.MaxAddrs-len(relayed))], relayed...)
+	return append(addrs.Truncate(all, wire.MaxAddrs-len(relayed)), relayed...)
 }

@@ -167,7 +167,7 @@ func (t *Traversal) CloseWornConns(p peer.ID) {
 func (t *Traversal) Sweep() {
 	t.closeIdle(func(c network.Conn, u *usage) bool {
 		idle := time.Since(u.lastBusy)
-		return idle > relayedIdle || (idle > punchTimeout && t.host.Network().Connectedness(c.RemotePeer()) == network.Connected)
+		return (idle > relayedIdle && !t.cfg.KeepIdle) || (idle > punchTimeout && t.host.Network().Connectedness(c.RemotePeer()) == network.Connected)
 	})
 }
 

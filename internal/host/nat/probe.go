@@ -63,6 +63,12 @@ func (d *detector) helpersAmong(peers []peer.ID) ([]peer.ID, scope) {
 	public := filter(peers, func(p peer.ID) bool {
 		return d.atPublicAddr(p) && !d.seenBy(p).IsPrivate() && (d.overlay.ServesDialBack(p) || d.serves(p, autonat.AutoNATProto))
 	})
+	if !d.cfg.Enabled {
+		suspect := d.Reachability() == network.ReachabilityPrivate || slices.ContainsFunc(public, d.seesTranslation)
+		if !suspect || len(public) == 0 {
+			return nil, noScope
+		}
+	}
 	if len(public) > 0 {
 		return public, publicScope
 	}

@@ -27,6 +27,9 @@ const (
 	// quickTimeout bounds the probe before a join, where a wrong result costs only a later mode
 	// change.
 	quickTimeout = 2500 * time.Millisecond
+	// plainTimeout takes its place on a host without HostOptions, which is known to be behind a NAT
+	// when it asks. Few of those can be dialed, and the others should not wait long.
+	plainTimeout = 500 * time.Millisecond
 	// maxHelpers is the number of members that are asked together. One success is enough, so a single
 	// liar cannot make this node a client.
 	maxHelpers = 3
@@ -103,7 +106,7 @@ func (d *detector) needsProbe(s scope) bool {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	informative := s > d.scope || (s == d.scope && d.outdated)
-	return d.cfg.Enabled && !d.forced && informative
+	return d.cfg.Detect && !d.forced && informative
 }
 
 func (d *detector) helperAppeared() {
@@ -186,7 +189,11 @@ func (t *Traversal) QuickProbe(ctx context.Context, seed peer.ID) network.Reacha
 		return network.ReachabilityUnknown
 	}
 	d.addTranslation(seed)
-	v := d.probeAll(ctx, helpers, s, quickTimeout)
+	timeout, presumed := quickTimeout, verdict{}
+	if !d.cfg.Enabled {
+		timeout, presumed = plainTimeout, verdict{result: network.ReachabilityPrivate}
+	}
+	v := presumed.merge(d.probeAll(ctx, helpers, s, timeout))
 	if v.result == network.ReachabilityPublic {
 		d.setResult(v, false)
 	}

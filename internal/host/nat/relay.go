@@ -58,12 +58,12 @@ func (t *Traversal) startRelay() (stop func()) {
 	// neighbor may have one too.
 	resources.MaxReservations = max(resources.MaxReservations, 2*t.cfg.MaxClients)
 	resources.MaxReservationsPerIP, resources.MaxReservationsPerASN = resources.MaxReservations, resources.MaxReservations
-	served, options := t.host, []relay.Option{relay.WithACL(t.members)}
+	served, options := t.host, []relay.Option{relay.WithResources(resources), relay.WithACL(t.members)}
 	if cfg := hostconfig.Of(t.host); cfg != nil && cfg.EnableRelayService && len(cfg.RelayServiceOpts) > 0 {
 		// A relay has only one ACL, and that of the program replaces the one above.
 		served, options = memberHost{t.host, t.members}, append(options, cfg.RelayServiceOpts...)
 	}
-	r, err := relay.New(served, append(options, relay.WithResources(resources))...)
+	r, err := relay.New(served, options...)
 	if err != nil {
 		logger.Warnw("cannot serve as a relay", "error", err)
 		return func() {}

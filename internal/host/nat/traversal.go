@@ -61,9 +61,14 @@ type Overlay interface {
 
 // Config configures a Traversal.
 type Config struct {
-	// Enabled means that the host was made with HostOptions. Otherwise the node neither tests its
-	// reachability nor serves as or uses a relay for inbound connections.
+	// Enabled means that the host was made with HostOptions. Otherwise the node maps no ports, and
+	// neither serves as nor uses a relay for inbound connections.
 	Enabled bool
+	// Detect makes a node without Enabled test its reachability too, but only if a public member sees
+	// it at a translated address.
+	Detect bool
+	// KeepIdle keeps an idle relayed connection open unless a direct one has replaced it.
+	KeepIdle bool
 	// Relay limits each connection that this node relays.
 	Relay RelayLimits
 	// MaxClients is the number of clients that may use this node as a relay.
@@ -92,6 +97,7 @@ type Traversal struct {
 // NewTraversal returns a Traversal whose goroutines will run in jobs. It does not call the overlay.
 func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Traversal {
 	cfg.Enabled = cfg.Enabled && canUseRelays(h)
+	cfg.Detect, cfg.NoPortMapping = cfg.Detect || cfg.Enabled, cfg.NoPortMapping || !cfg.Enabled
 	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs(), addrCheck: job.NewSignal()}
 	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
 	t.reachability = newDetector(t)
@@ -114,11 +120,13 @@ func (t *Traversal) Start() {
 	notifiee := &network.NotifyBundle{ConnectedF: t.connected, DisconnectedF: t.paths.disconnected}
 	t.host.Network().Notify(notifiee)
 	t.jobs.Go(t.watchInterfaces)
+	if t.cfg.Detect {
+		t.jobs.Go(t.reachability.run)
+	}
 	stopRelay := func() {}
 	if t.cfg.Enabled {
 		traversals.Store(t.host.Network(), t)
 		stopRelay = t.startRelay()
-		t.jobs.Go(t.reachability.run)
 		t.jobs.Go(t.reservations.run)
 		t.jobs.Go(t.roamer.run)
 	}

@@ -133,7 +133,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.Apps.roster = cfg.Roster
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	cfg.NAT.Enabled = hostconfig.Of(h) != nil
+	cfg.NAT.Enabled, cfg.NAT.KeepIdle = hostconfig.Of(h) != nil, cfg.SharedHost
 	overlay := new(natOverlay) // The parts do not call it before they start.
 	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())

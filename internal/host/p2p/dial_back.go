@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -23,6 +24,9 @@ func dialBackProtocol(network string) protocol.ID {
 // serveDialBacks serves reachability probes until the node closes, if the host can.
 func (srv *StreamServer) serveDialBacks() {
 	probes := dialback.ServerOf(srv.host)
+	if hostconfig.Of(srv.host) == nil {
+		probes = dialback.PlainServer(srv.host)
+	}
 	if probes == nil {
 		return
 	}

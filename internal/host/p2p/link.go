@@ -372,7 +372,7 @@ func (t streamEndedTask) run(l *loop) {
 }
 
 // sweep runs periodically. It closes idle links, migrates links off duplicate connections, expires
-// backoff state, and closes unused connections that links have dialed.
+// backoff state, and trims the connections of a host that the node owns.
 func (l *loop) sweep() {
 	now := l.clock.now()
 	for id, k := range l.links {
@@ -391,6 +391,15 @@ func (l *loop) sweep() {
 			delete(l.failures, id)
 		}
 	}
+	if !l.cfg.SharedHost {
+		l.trimConns()
+	}
+	l.senders.sweep()
+	l.jobs.Go(l.traversal.Sweep)
+}
+
+// trimConns closes the unused connections that links have dialed.
+func (l *loop) trimConns() {
 	for id := range l.dialed {
 		_, linked := l.links[id]
 		_, used := l.uses[id]
@@ -404,8 +413,6 @@ func (l *loop) sweep() {
 			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
 		}
 	}
-	l.senders.sweep()
-	l.jobs.Go(l.traversal.Sweep)
 }
 
 // shouldMigrate reports whether k should move to the connection on which the peer sends. After a

@@ -110,7 +110,7 @@ func (n *Node) Doubt(q absence.Query) (d absence.Doubt) {
 // IsSeeking reports whether a standalone node expects an overlay that it has not reached yet.
 func (n *Node) IsSeeking() bool {
 	doubt := n.Doubt(absence.Query{})
-	return n.Recovery.Standing().Standalone && (doubt == absence.NoSeed || doubt == absence.Alone)
+	return n.Recovery.Standing().Standalone && (doubt == absence.NoSeed || doubt == absence.Alone) && !n.Recovery.HasOnlyForeignSeeds()
 }
 
 // AwaitOverlay waits while IsSeeking holds.
@@ -224,7 +224,7 @@ func (t releaseTask) run(l *loop) {
 			continue
 		}
 		l.remove(k)
-		if !l.host.ConnManager().IsProtected(k.peer, "") {
+		if !l.cfg.SharedHost && !l.host.ConnManager().IsProtected(k.peer, "") {
 			l.jobs.Go(func() { l.conns.closeLinkOnlyConns(k.peer) })
 		}
 	}

@@ -103,6 +103,9 @@ func (d *Driver) WatchPeers() {
 func (d *Driver) Identified(c network.Conn) {
 	p := c.RemotePeer()
 	served, _ := d.cfg.Host.Peerstore().SupportsProtocols(p, d.cfg.Protocol)
+	if all, _ := d.cfg.Host.Peerstore().GetProtocols(p); len(all) > 0 {
+		d.report(func(m *recovery.Machine, _ mono.Time) { m.OnProtocol(records.IDOf(p), len(served) > 0) })
+	}
 	if len(served) == 0 || c.Stat().Limited {
 		return
 	}

@@ -44,6 +44,9 @@ func (d *Driver) LinkFailed(p peer.ID, err error) {
 			fault.Status = recovery.Unusable
 			m.OnOtherNode(now, id, at, nodeOf(other))
 		}
+		if fault.Reason == reasonNoNode {
+			m.OnProtocol(id, false)
+		}
 		m.OnFault(now, id, fault)
 	})
 }

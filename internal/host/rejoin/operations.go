@@ -95,9 +95,16 @@ func (d *Driver) testSeeds(seeds []idspace.ID) []idspace.ID {
 		return seeds
 	}
 	public := slices.DeleteFunc(slices.Clone(seeds), func(id idspace.ID) bool {
-		return !slices.ContainsFunc(d.cfg.Book.Addrs(id), manet.IsPublicAddr)
+		return !slices.ContainsFunc(d.cfg.Book.Addrs(id), manet.IsPublicAddr) && !d.isConnectedPublicly(id)
 	})
 	return public[:min(len(public), maxTestSeeds)]
+}
+
+// isConnectedPublicly reports whether the host is connected to a node at a public address. The book
+// has no address of a peer that the program has dialed.
+func (d *Driver) isConnectedPublicly(id idspace.ID) bool {
+	p, _ := d.cfg.Book.Peer(id)
+	return slices.ContainsFunc(d.cfg.Host.Network().ConnsToPeer(p), func(c network.Conn) bool { return manet.IsPublicAddr(c.RemoteMultiaddr()) })
 }
 
 // firstConnected dials nodes concurrently, and returns the first that connects.

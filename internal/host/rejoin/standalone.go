@@ -1,6 +1,9 @@
 package rejoin
 
-import "context"
+import (
+	"context"
+	"errors"
+)
 
 // Unsettled reports whether a standalone node has no neighbors, or is changing its overlay or its
 // role. A new connection may then change what its calls find.
@@ -16,4 +19,25 @@ func (d *Driver) IsSettling() bool {
 // AwaitSettled waits while IsSettling holds.
 func (d *Driver) AwaitSettled(ctx context.Context) error {
 	return d.await(ctx, func() bool { return !d.machine.IsSettling() })
+}
+
+// HasOnlyForeignSeeds is recovery.Machine.HasOnlyForeignSeeds.
+func (d *Driver) HasOnlyForeignSeeds() bool {
+	d.mu.Lock()
+	defer d.mu.Unlock()
+	return d.machine.HasOnlyForeignSeeds()
+}
+
+// AwaitJoin waits until the node has joined or closed, or ctx is done. It fails only if there
+// is nothing to wait for; see HasOnlyForeignSeeds.
+func (d *Driver) AwaitJoin(ctx context.Context) error {
+	futile := false
+	_ = d.await(ctx, func() bool { // The caller checks the node's state.
+		futile = !d.machine.IsActive() && d.machine.HasOnlyForeignSeeds()
+		return futile || d.machine.IsActive()
+	})
+	if futile {
+		return errors.New("its seeds run no node of this network")
+	}
+	return nil
 }

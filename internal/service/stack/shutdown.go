@@ -48,6 +48,20 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 	return append(errs, streamsErr)
 }
 
+// Depart withdraws the node's objects and leaves, as far as ctx allows. It waits for no request.
+// The caller must then call Close.
+func (s *Stack) Depart(ctx context.Context) {
+	if state := s.node.State(); state == overlay.StateActive || state == overlay.StateDraining {
+		work, cancel := s.node.WithTimeFraction(ctx, 1.0/3)
+		defer cancel()
+		defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
+		_, _ = s.Drain(work, publisher.Observer{}) // The others drop what remains when the node has left.
+	}
+	if err := s.leave(ctx, false); err != nil {
+		routingLogger.Debugw("cannot leave gracefully", "network", s.node.Network, "error", err)
+	}
+}
+
 // Leave waits briefly for running requests, hands over what the node stores, and leaves.
 func (s *Stack) Leave(ctx context.Context) error {
 	if err := s.leave(ctx, true); err != nil {

@@ -50,6 +50,9 @@ type Server struct {
 	allows  func(peer.ID, multiaddr.Multiaddr) bool // the host's connection gater
 	mtu     func(multiaddr.Multiaddr) (int, error)
 	rate    *rate.Limiter
+	// mayLackKey reports whether requesters may use a swarm key that newHost does not know. An open
+	// port then counts as reached.
+	mayLackKey func() bool
 
 	mu       sync.Mutex
 	dialer   host.Host // shared by the probes in flight; nil if there are none
@@ -59,7 +62,7 @@ type Server struct {
 
 func newServer(newHost func() (host.Host, error)) *Server {
 	return &Server{
-		newHost: newHost, allows: func(peer.ID, multiaddr.Multiaddr) bool { return true },
+		newHost: newHost, allows: func(peer.ID, multiaddr.Multiaddr) bool { return true }, mayLackKey: func() bool { return false },
 		mtu: RouteMTU, rate: rate.NewLimiter(maxRate, 60*maxRate), probesOf: map[peer.ID]int{},
 	}
 }
@@ -179,7 +182,7 @@ func (srv *Server) try(ctx context.Context, h host.Host, p peer.ID, a multiaddr.
 	if srv.allows(p, a) {
 		err = dial(ctx, h, p, a)
 	}
-	if err == nil {
+	if err == nil || (srv.mayLackKey() && requester.Equal(ipOf(a)) && failedInHandshake(err)) {
 		return Tried{Addr: a.String()}
 	}
 	if !requester.Equal(ipOf(a)) {
