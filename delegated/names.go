@@ -2,6 +2,7 @@ package delegated
 
 import (
 	"bufio"
+	"bytes"
 	"errors"
 	"fmt"
 	"io"
@@ -53,7 +54,7 @@ func (n naming) parse(name string) (object, error) {
 	}
 	g, err := n.hashes(name)
 	if err != nil {
-		err = fmt.Errorf("%w (a path must begin with ./, unless the request has ?paths=true)", err)
+		err = fmt.Errorf("%w (a path must be relative, and begin with ./ unless the request has ?paths=true)", err)
 	}
 	return object{name, g}, err
 }
@@ -87,10 +88,14 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler) iter.Seq2[tapestr
 			switch isOnly := number == 1 && readErr != nil; {
 			case readErr != nil && readErr != io.EOF && readErr != bufio.ErrBufferFull:
 				err = readErr
+			case bytes.IndexByte(line, 0) >= 0:
+				err = errors.New("it has a zero byte; want one object per line, as find prints without -print0")
 			case isOnly && (readErr == bufio.ErrBufferFull || n.mayBeJoined(string(line))):
 				err = errNoLineEnds
 			case readErr == bufio.ErrBufferFull:
 				err = fmt.Errorf("it is longer than %d bytes", input.MaxLine)
+			case number == 1 && !n.isPath(o.name) && joinedHash.Match(line) && isAtEnd(lines):
+				err = fmt.Errorf("%w; want one object per line", errSeveralObjects)
 			case isOnly && err != nil:
 				err = fmt.Errorf("%w; %w", errNoLineEnds, err)
 			case err != nil:
@@ -111,6 +116,11 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler) iter.Seq2[tapestr
 	}
 }
 
+func isAtEnd(r *bufio.Reader) bool {
+	_, err := r.Peek(1)
+	return err != nil
+}
+
 // joinedHash matches a hash that has been appended to a comment, and has a comment of its own.
 var joinedHash = regexp.MustCompile(`\S[ \t].*[\w+/=]{40}[ \t]+\S`)
 
@@ -126,7 +136,7 @@ func (n naming) parseLine(line string) (object, error) {
 	switch {
 	case trimmed == "" || line == ".": // find prints its starting point.
 		return object{}, nil
-	case strings.Contains(line, "\x00"), n.isPath(line) && strings.Contains(line, " "+stores.PathPrefix):
+	case n.isPath(line) && strings.Contains(line, " "+stores.PathPrefix):
 		return object{}, errSeveralObjects
 	case n.isPath(line):
 		return n.parse(line)

@@ -56,7 +56,7 @@ func TestListWithoutLineEndsChangesNothing(t *testing.T) {
 				t.Errorf("%.80s: %s", list, got)
 			}
 		}
-		for _, list := range []string{"./a ./b\n", "./aaaaaaaa\x00./bbbbbbbb\x00\n", "./a\n/srv/b\n"} {
+		for _, list := range []string{all[0] + " a " + all[1] + " b\n", "./a ./b\n", "./aaaaaaaa\x00./bbbbbbbb\x00\n", "./a\n/srv/b\n"} {
 			w.call(0, http.StatusBadRequest, "PUT", storesPath+"a/objects", list)
 		}
 		if got := w.list(0, "a", 10); len(got) != 2 {

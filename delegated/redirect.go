@@ -132,7 +132,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 			redirectTo(w, origin, q.object)
 			return
 		}
-		writeText(w, publicError(err).Error(), http.StatusNotFound)
+		writeText(w, fmt.Sprintf("no store of the application %q offers %q: %v", q.app, path, publicError(err)), http.StatusNotFound)
 	}
 }
 

@@ -229,6 +229,9 @@ func (c *cli) resolveObject(cmd *cobra.Command, app tapestry.AppID, arg string) 
 		return path.GUID(), app, nil
 	}
 	g, invalid := parseGUID(app, arg)
+	if invalid != nil && app != content.App {
+		invalid = fmt.Errorf("%w (a path must begin with ./)", invalid)
+	}
 	name, err := endpoint.CanonicalName(arg)
 	if invalid == nil || err != nil || cmd.Flags().Changed("app") {
 		return g, app, invalid

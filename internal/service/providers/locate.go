@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"iter"
 	"math"
+	"slices"
 	"sync"
 	"time"
 
@@ -24,13 +25,16 @@ import (
 
 // A Service looks up providers. It is safe for concurrent use.
 type Service struct {
-	node   *overlay.Node
-	guests *guests.Service
-	stores *stores.Service
+	node      *overlay.Node
+	guests    *guests.Service
+	stores    *stores.Service
+	distances *distances
 }
 
 // New returns a Service.
-func New(n *overlay.Node, g *guests.Service, st *stores.Service) *Service { return &Service{n, g, st} }
+func New(n *overlay.Node, g *guests.Service, st *stores.Service) *Service {
+	return &Service{n, g, st, newDistances()}
+}
 
 // Locate iterates over the providers of an object: its servers, or the guests and stores that they
 // publish for. If it finds none, it yields one error.
@@ -46,14 +50,14 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 			end()
 			return yield(r, err)
 		}}
-		err := s.node.LocateEach(ctx, key, l, f.offer(ctx))
+		err := f.search(ctx, l, false)
 		for err == nil && !f.offered { // The servers found had no providers left, so look for others.
-			err = s.node.LocateEach(ctx, key, l.Excluding(f.exhausted...), f.offer(ctx))
+			err = f.search(ctx, l.Excluding(f.exhausted...), false)
 		}
 		if err != nil && !f.offered && !l.WantsEveryServer() && len(f.exhausted) >= wire.MaxFound {
 			err = f.searchAll(ctx, l)
 		}
-		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !errors.As(err, new(*overlay.SilentError)) {
+		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !f.isExplainedBy(err) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
 		}
 		if err == nil && f.queryErr != nil && l.ReportIncomplete && (l.WantsEveryServer() || f.briefly != nil) {
@@ -80,6 +84,7 @@ type finder struct {
 	stopped   bool         // the caller has stopped iterating
 	exhausted []idspace.ID // servers that returned no provider, typically because their guests are gone
 	queryErr  error        // error from a server that did not list all its providers
+	failed    []idspace.ID // all such servers
 
 	// For NearStores, these are set once a store has been yielded.
 	farRTT  time.Duration   // a server beyond it is waited for only briefly
@@ -90,10 +95,7 @@ type finder struct {
 // root's ordinary reply, because the pointers of a store stay while it is down.
 func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 	l.First, l.All, l.Limit = false, true, math.MaxInt
-	offer := f.offer(ctx)
-	err := f.service.node.LocateEach(ctx, f.object, l.Excluding(f.exhausted...), func(some []env.Replica) bool {
-		return offer(some) && !f.offered
-	})
+	err := f.search(ctx, l.Excluding(f.exhausted...), true)
 	if err != nil || f.offered {
 		return err
 	}
@@ -104,21 +106,32 @@ func (f *finder) searchAll(ctx context.Context, l overlay.Lookup) error {
 	return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: err}
 }
 
-// offer returns a callback that yields the providers behind the given servers, and returns false
-// when the caller stops iterating.
-func (f *finder) offer(ctx context.Context) func(some []env.Replica) bool {
-	return func(some []env.Replica) bool {
-		ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
-		defer cancel()
-		if f.goal == OneStore {
-			return f.offerOne(ctx, some)
-		}
-		return f.offerAll(ctx, some)
+// search makes one lookup, and yields the providers behind the servers found. If untilAny is set,
+// it stops after the first reply that leads to a provider.
+func (f *finder) search(ctx context.Context, l overlay.Lookup, untilAny bool) error {
+	if f.goal == OneStore {
+		return f.searchOne(ctx, l)
 	}
+	return f.service.node.LocateEach(ctx, f.object, l, func(some []env.Replica) bool {
+		return f.offer(ctx, some) && !(untilAny && f.offered)
+	})
 }
 
-// offerAll queries the servers concurrently, because several may be unresponsive.
-func (f *finder) offerAll(ctx context.Context, some []env.Replica) bool {
+func (f *finder) fail(r env.Replica, err error) {
+	f.queryErr, f.failed = err, append(f.failed, r.Server)
+}
+
+// isExplainedBy reports whether err says that the only server whose query has failed is dead.
+func (f *finder) isExplainedBy(err error) bool {
+	silent, ok := errors.AsType[*overlay.SilentError](err)
+	return ok && !slices.ContainsFunc(f.failed, func(id idspace.ID) bool { return id != silent.Server })
+}
+
+// offer yields the providers behind some servers, and returns false when the caller stops
+// iterating. It queries the servers concurrently, because several may be unresponsive.
+func (f *finder) offer(ctx context.Context, some []env.Replica) bool {
+	ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
+	defer cancel()
 	queries := make([]query, len(some))
 	for i, r := range some {
 		f.start(ctx, r, &queries[i])
@@ -126,7 +139,7 @@ func (f *finder) offerAll(ctx context.Context, some []env.Replica) bool {
 	for i, r := range some {
 		providers, err := f.await(r, &queries[i])
 		if err != nil {
-			f.queryErr = err
+			f.fail(r, err)
 		}
 		if len(providers) == 0 {
 			f.exhausted = append(f.exhausted, r.Server)

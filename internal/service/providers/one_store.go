@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
@@ -18,58 +19,74 @@ type candidate struct {
 	asked  bool
 }
 
-// offerOne yields one store behind the given servers, and reports whether the lookup must go on. It
-// asks one server first, and twice as many whenever the others have no store or are late.
-func (f *finder) offerOne(ctx context.Context, some []env.Replica) bool {
-	type answer struct {
-		from env.Replica
-		stores.Holding
-		err error
-	}
+// A race asks servers until one has a healthy store. It lasts for one call of LocateEach.
+type race struct {
+	*finder
+	random   *rand.Rand
+	answers  chan answer
+	inFlight int
+}
+
+type answer struct {
+	from env.Replica
+	stores.Holding
+	err error
+}
+
+// searchOne is search for OneStore.
+func (f *finder) searchOne(ctx context.Context, l overlay.Lookup) error {
 	ctx, cancel := context.WithCancel(ctx)
-	defer cancel()
-	picker, random := f.newPicker(some), rand.New(rand.NewPCG(rand.Uint64(), 0))
-	answers := make(chan answer, len(some))
-	inFlight, wave := 0, 1
-	ask := func() (late <-chan time.Time) {
-		for range wave {
-			c, among := picker.Pick(time.Now(), random, func(c *candidate) bool { return !c.asked })
-			if among == 0 {
-				return nil
-			}
-			c.asked = true
-			inFlight++
-			late = time.After(patience(c.server.RTT))
-			go func() {
-				holding, err := f.service.stores.Ask(ctx, c.server, f.object)
-				answers <- answer{c.server, holding, err}
-			}()
-		}
-		wave *= 2
-		return late
+	r := race{finder: f, random: rand.New(rand.NewPCG(rand.Uint64(), 0)), answers: make(chan answer)}
+	err := f.service.node.LocateEach(ctx, f.object, l, func(some []env.Replica) bool {
+		r.add(ctx, some)
+		return !f.offered
+	})
+	r.await(nil)
+	cancel()
+	for range r.inFlight {
+		<-r.answers
 	}
-	for late := ask(); inFlight > 0; {
+	return err
+}
+
+// add asks one of the servers, and twice as many whenever the others have no store or are late. It
+// does not wait for the last ones beyond that, because the lookup may have further servers.
+func (r *race) add(ctx context.Context, some []env.Replica) {
+	picker := r.newPicker(some)
+	for left, wave := len(picker.Replicas), 1; left > 0 && !r.offered; left, wave = left-wave, 2*wave {
+		var farthest time.Duration
+		for range min(wave, left) {
+			c, _ := picker.Pick(time.Now(), r.random, func(c *candidate) bool { return !c.asked })
+			c.asked, farthest = true, max(farthest, c.server.RTT)
+			r.inFlight++
+			go func() { r.answers <- r.service.ask(ctx, c.server, r.object) }()
+		}
+		r.await(time.After(patience(farthest)))
+	}
+	r.service.measureAnother(picker.Replicas, r.object)
+	for _, server := range some {
+		r.exhausted = append(r.exhausted, server.Server)
+	}
+}
+
+// await handles answers until one has a store, none is outstanding, or late fires.
+func (r *race) await(late <-chan time.Time) {
+	for r.inFlight > 0 && !r.offered {
 		select {
 		case <-late:
-			late = ask()
-		case a := <-answers:
-			at, err := f.service.node.ReplicaOf(a.from)
-			if err == nil && len(a.URLs) > 0 {
-				at.URL = a.URLs[random.IntN(len(a.URLs))]
-				f.offered, f.stopped = true, true
-				f.yield(at, nil)
-				return false
-			}
-			f.queryErr = cmp.Or(a.err, err, f.queryErr)
-			if inFlight--; inFlight == 0 {
-				late = ask()
+			return
+		case a := <-r.answers:
+			r.inFlight--
+			at, err := r.service.node.ReplicaOf(a.from)
+			if err = cmp.Or(a.err, err); err != nil {
+				r.fail(a.from, err)
+			} else if len(a.URLs) > 0 {
+				at.URL = a.URLs[r.random.IntN(len(a.URLs))]
+				r.offered, r.stopped = true, true
+				r.yield(at, nil)
 			}
 		}
 	}
-	for _, r := range some {
-		f.exhausted = append(f.exhausted, r.Server)
-	}
-	return true
 }
 
 // newPicker ranks the servers that have stores. This node comes before all others of its zone,
@@ -81,7 +98,7 @@ func (f *finder) newPicker(some []env.Replica) *replicas.Picker[*candidate] {
 		if !f.service.stores.MayHave(r, f.object.App) {
 			continue
 		}
-		c := &candidate{server: r, State: replicas.State{Latency: r.RTT}}
+		c := &candidate{server: r, State: replicas.State{Latency: f.service.distances.of(r)}}
 		switch match, _ := replicas.ZoneMatch(f.zone, node.RecordOf(r).GetZone()); {
 		case r.Server == node.Self:
 			match, _ = replicas.ZoneMatch(f.zone, node.Zone)

@@ -129,16 +129,17 @@ const restorePollInterval = 100 * time.Millisecond
 
 // awaitRestore waits, for half of ctx's time, until the runs from before a restart that have any of
 // keys are placed. Applications often publish everything at each start, which then sends nothing.
-func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) {
+func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) (done bool) {
 	ctx, cancel := p.node.WithTimeFraction(ctx, 0.5)
 	defer cancel()
 	for p.node.AdmitJoined(ctx) == nil {
 		restoring := false
 		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
 		if !restoring || !job.Sleep(ctx, restorePollInterval) {
-			return
+			return !restoring
 		}
 	}
+	return false
 }
 
 // applyOne applies c to one object.

@@ -2,6 +2,7 @@ package publisher
 
 import (
 	"context"
+	"errors"
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
@@ -95,14 +96,23 @@ func (p *Publisher) WithHeldRuns(journaled, held []catalog.Contents) []catalog.C
 	return runs
 }
 
-// AwaitRestore waits a few seconds for the runs from before the restart that have any of guids.
-func (p *Publisher) AwaitRestore(ctx context.Context, app string, guids []idspace.ID) {
+// IsRestoring reports whether any object in a run from before the restart is not placed yet.
+func (p *Publisher) IsRestoring() bool {
 	if p.restored == 0 {
-		return
+		return false
 	}
+	_, runs := p.Status()
+	return runs.Restoring > 0
+}
+
+// AwaitRestore waits a few seconds for such runs, and fails if one that has any of guids remains.
+func (p *Publisher) AwaitRestore(ctx context.Context, app string, guids []idspace.ID) error {
 	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
 	defer cancel()
 	for chunk := range slices.Chunk(guids, inspectChunk) {
-		p.awaitRestore(ctx, Keys(app, chunk))
+		if !p.awaitRestore(ctx, Keys(app, chunk)) {
+			return errors.New("the objects from before the restart are still being published")
+		}
 	}
+	return nil
 }

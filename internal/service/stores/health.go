@@ -113,24 +113,25 @@ func (m *monitor) checkOnce(ctx context.Context) error {
 // are paths, or if it has served one before. Otherwise its clients may have credentials, or make
 // URLs in their own way.
 func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
-	all, proven := m.set.samples.candidates()
+	all, proven := m.set.samples.candidates(m.objectURL)
 	if len(all) == 0 {
 		return false, nil
 	}
-	asked := maxAsked
-	if m.lastDoubt() != nil { // Later checks try the others in turn.
-		asked = 2
+	asked, timeout := maxAsked, checkTimeout
+	if m.lastDoubt() != nil { // Later checks try the others in turn, even if the first one hangs.
+		asked, timeout = 2, 2*checkTimeout
 	}
-	for _, o := range all[:min(len(all), asked)] {
-		failure := m.request(ctx, o)
-		m.set.samples.record(o, failure == nil)
-		if failure == nil {
+	ctx, cancel := context.WithTimeout(ctx, timeout)
+	defer cancel()
+	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
+		err = m.request(ctx, all[i])
+		if status := httpcheck.StatusOf(err); status/100 == 3 || status == http.StatusTooManyRequests {
+			return false, nil // That is no failure, but no proof either.
+		}
+		m.set.samples.record(all[i], m.objectURL, err == nil)
+		if err == nil {
 			return false, nil
 		}
-		if err != nil && httpcheck.StatusOf(err) == 0 { // Further timeouts would delay the result.
-			break
-		}
-		err = failure
 	}
 	if len(all) < min(minMissing, m.set.len()) {
 		return false, nil
@@ -141,14 +142,13 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 // request asks the store for an object without downloading it.
 func (m *monitor) request(ctx context.Context, o sample) error {
 	check := m.check
-	check.URL, check.Method, check.Failure = Locator(m.objectURL, o.Name), http.MethodHead, http.StatusBadRequest
+	check.URL, check.Method, check.Failure = Locator(m.objectURL, o.Name), http.MethodHead, http.StatusMultipleChoices
 	err := check.Run(ctx)
 	if status := httpcheck.StatusOf(err); status == http.StatusMethodNotAllowed || status == http.StatusNotImplemented {
 		check.Method, check.Header = http.MethodGet, http.Header{"Range": {"bytes=0-0"}}
 		err = check.Run(ctx)
 	}
-	switch httpcheck.StatusOf(err) {
-	case http.StatusRequestedRangeNotSatisfiable, http.StatusTooManyRequests: // It is empty, or the store is busy.
+	if httpcheck.StatusOf(err) == http.StatusRequestedRangeNotSatisfiable { // The object is empty.
 		return nil
 	}
 	return err

@@ -141,7 +141,6 @@ func (p *placer) place(ctx context.Context, app string, guids []idspace.ID) erro
 		p.postpone(app, unused)
 	}
 	publishErr := hosted.Publish(ctx, p.publisher, "publish", app, slices.Values(held))
-	p.publisher.AwaitRestore(ctx, app, held)
 	if publishErr == nil { // A concurrent call may have dropped some before they were published.
 		held = slices.DeleteFunc(held, func(g idspace.ID) bool { return p.holds(pointers.Key{GUID: g, App: app}) })
 	}

@@ -1,6 +1,7 @@
 package stores
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -46,7 +47,7 @@ func (s *Service) MayHave(r env.Replica, app string) bool {
 // Ask asks the server r about an object.
 func (s *Service) Ask(ctx context.Context, r env.Replica, key pointers.Key) (Holding, error) {
 	if r.Server == s.node.Self {
-		return holdingAt(s.list(ctx, key.App, []idspace.ID{key.GUID}), 0), nil
+		return holdingAt(s.list(ctx, key.App, []idspace.ID{key.GUID}), 0), ctx.Err()
 	}
 	return s.asker.ask(ctx, r, key)
 }
@@ -60,6 +61,9 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID) *wir
 		}
 	}
 	for _, st := range s.all() {
+		if st.App == app && st.monitor.health() == errUnchecked && slices.ContainsFunc(guids, st.set.has) {
+			st.monitor.awaitFirst(ctx) // After a restart, its objects must not appear to be absent.
+		}
 		if st.App != app || st.monitor.health() != nil {
 			continue
 		}
@@ -104,7 +108,7 @@ func (s *Service) handleQuery(ctx context.Context, in overlay.Inbound) ([]byte, 
 	}
 	reply := &wire.StoreReply{List: wire.Pack(s.list(ctx, q.App, wire.IDs(q.Guids)))}
 	reply.Signature, err = key.Sign(signedText(in.Payload, reply.List))
-	return wire.Pack(reply), err
+	return wire.Pack(reply), cmp.Or(err, ctx.Err())
 }
 
 // openReply verifies the reply to a request about count objects. publicKey is the server's.

@@ -58,6 +58,7 @@ type samples struct {
 type sampleState struct {
 	Queue  []sample `json:"queue"`           // in the order in which the check tries them
 	Served sample   `json:"served,omitzero"` // the last one that the store has served
+	URL    string   `json:"url,omitempty"`   // the store's URL at that time
 }
 
 // load reads the samples. If they are missing or damaged, the next announcement replaces them.
@@ -112,8 +113,8 @@ func (s *samples) add(added []sample) (first bool) {
 }
 
 // candidates returns the distinct samples in the order in which to try them. proven reports whether
-// the store has served the first.
-func (s *samples) candidates() (all []sample, proven bool) {
+// the store has served the first at storeURL.
+func (s *samples) candidates(storeURL string) (all []sample, proven bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	s.prune()
@@ -122,16 +123,16 @@ func (s *samples) candidates() (all []sample, proven bool) {
 	if served.Name == "" {
 		return all, false
 	}
-	return slices.Insert(all, 0, served), true
+	return slices.Insert(all, 0, served), s.state.URL == storeURL
 }
 
 // record notes whether the store has served a sample. One that it has not is tried last.
-func (s *samples) record(o sample, served bool) {
+func (s *samples) record(o sample, storeURL string, served bool) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if served {
-		s.dirty = s.dirty || s.state.Served != o
-		s.state.Served = o
+		s.dirty = s.dirty || s.state.Served != o || s.state.URL != storeURL
+		s.state.Served, s.state.URL = o, storeURL
 	} else if i := slices.Index(s.state.Queue, o); i >= 0 {
 		s.state.Queue = append(slices.Delete(s.state.Queue, i, i+1), o)
 	}

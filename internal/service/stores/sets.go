@@ -127,6 +127,12 @@ func (s *Service) change(ctx context.Context, name string, named []idspace.ID, p
 	if pending == nil && named == nil { // The rest of the list may be left from an earlier call or run.
 		pending = s.await(ctx, st.App)
 	}
+	if pending == nil && s.publisher.IsRestoring() {
+		if named == nil {
+			changed = st.set.all()
+		}
+		pending = s.publisher.AwaitRestore(ctx, st.App, changed)
+	}
 	return Change{Added: len(added), Withdrawn: len(dropped), Pending: pending, Objects: st.set.len()}, nil
 }
 
