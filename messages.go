@@ -120,7 +120,7 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // Unlike [Node.RouteToNode], Query retransmits until a reply arrives: first after 1.5 s, then at
 // doubling intervals. Each attempt goes to the current root, so the message may be handled more
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
-// application deduplicates.
+// application deduplicates. A node on the way may handle it instead; see [Intercept].
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	return deliveryOf(n.overlay.Query(ctx, key, string(app), payload))
@@ -187,8 +187,11 @@ func (f HandlerFunc) Deliver(ctx context.Context, m Message) ([]byte, error) { r
 // node (the forward upcall of the Common API for structured overlays). Message.From is not
 // authenticated at this point.
 type Forwarder interface {
-	// Forward decides whether to forward a message. It must not block, because it stalls the whole
-	// node.
+	// Forward decides about a message. It is called neither at the sender nor at the destination.
+	//
+	// The whole node waits for Forward, so it must not block. It may call [Node.Responsibility] and
+	// [Node.ID]. Any other method of the node, such as Status or Query, can deadlock, and so can
+	// taking a mutex that is held during such a call. Return Intercept, and make them in Deliver.
 	Forward(ctx context.Context, m Message) Verdict
 }
 
@@ -197,8 +200,16 @@ type Verdict uint8
 
 // The values of Verdict.
 const (
-	Pass Verdict = iota // forward the message to the next hop
-	Stop                // drop the message; the sender gets ErrNoRoute
+	// Pass forwards the message to the next hop.
+	Pass Verdict = iota
+	// Stop drops the message, and the sender gets [ErrNoRoute]. [Node.Query] first repeats it until
+	// its deadline.
+	Stop
+	// Intercept delivers a message of [Node.Query] to this node's handler in place of the root's. The
+	// sender gets that reply, and its [Delivery] names this node. The handler may send messages of its
+	// own, also to the same key. Other calls promise one delivery or a particular node, so for them
+	// Intercept means Pass.
+	Intercept
 )
 
 // A StreamHandler is a [Handler] that also accepts streams from [Node.OpenStream].
@@ -220,6 +231,9 @@ type Message struct {
 	// as Query and Raced allow, has the same ID each time, so a handler can ignore duplicates. All
 	// recipients of a multicast see the same ID.
 	ID uint64
+	// EnRoute is set for a message of Query that has yet to reach its root. In Forward, it can be
+	// intercepted, and in Deliver, it has been.
+	EnRoute bool
 }
 
 // Handle sets this node's handler for the messages of app. A nil handler removes it. A node can
@@ -238,7 +252,15 @@ func upcalls(h Handler) overlay.Handler {
 		return h.Deliver(overlay.WithSpan(ctx, in.Span), messageOf(in))
 	}}
 	if f, ok := h.(Forwarder); ok {
-		to.Forward = func(in overlay.Inbound) bool { return f.Forward(context.Background(), messageOf(in)) == Pass }
+		to.Forward = func(in overlay.Inbound) env.Transit {
+			switch f.Forward(context.Background(), messageOf(in)) {
+			case Pass:
+				return env.Pass
+			case Intercept:
+				return env.Intercept
+			}
+			return env.Stop
+		}
 	}
 	if s, ok := h.(StreamHandler); ok {
 		to.Stream = s.Stream
@@ -249,6 +271,6 @@ func upcalls(h Handler) overlay.Handler {
 func messageOf(in overlay.Inbound) Message {
 	return Message{
 		From: in.From, Authenticated: in.Authenticated, App: AppID(in.App),
-		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID,
+		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID, EnRoute: in.EnRoute,
 	}
 }

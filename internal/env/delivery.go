@@ -194,7 +194,19 @@ type Upcall struct {
 	Race    uint64         // ID shared by the copies of a message sent with Raced; otherwise 0
 	// Deadline is when the sender stops waiting for the reply, or zero if unknown.
 	Deadline mono.Time
+	// Interceptable is set for a repeated message to a key's root, at a node on the way there.
+	Interceptable bool
 }
+
+// A Transit is what an application decides about a message that passes through its node.
+type Transit uint8
+
+// The values of Transit.
+const (
+	Pass      Transit = iota
+	Stop              // refuse it
+	Intercept         // deliver it here if it is Interceptable, and otherwise pass it
+)
 
 // Abandoned reports that no caller awaits the reply to an Upcall any longer, although its deadline
 // has not passed. The host should cancel the handler.

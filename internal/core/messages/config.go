@@ -30,9 +30,9 @@ type Config struct {
 
 	Trusting bool // assume that no member is malicious, and believe every refusal
 
-	// Forward, if set, is called for each message in transit through this node. If it returns false,
-	// the message is refused. It runs on the event loop and must not block.
-	Forward func(*env.Upcall) bool
+	// Forward, if set, is called for each message in transit through this node. It runs on the event
+	// loop and must not block.
+	Forward func(*env.Upcall) env.Transit
 	// Stops, if set, reports whether Forward may refuse messages of the given application.
 	Stops func(app string) bool
 }

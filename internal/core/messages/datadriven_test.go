@@ -7,6 +7,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -97,9 +98,12 @@ func newHarness(t testing.TB, forward bool) *harness {
 	s.store = pointers.New(s.Env.Self, pointers.Limits{})
 	cfg := messages.Config{Space: idspace.Hex, Self: s.Env.Self, Network: envtest.Network, Sends: 3, Inbound: 3}
 	if forward {
-		cfg.Forward = func(u *env.Upcall) bool {
+		cfg.Forward = func(u *env.Upcall) env.Transit {
 			s.Env.Line("forward? %q from=%s", u.Payload, s.Env.Of(u.From))
-			return !s.stop
+			if s.stop {
+				return env.Stop
+			}
+			return env.Pass
 		}
 	}
 	s.router = routetest.New(s.Env)

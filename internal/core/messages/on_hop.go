@@ -17,26 +17,42 @@ import (
 // OnHop delivers a message that ends at this node to the application, and passes a message in
 // transit to Config.Forward (Common API: deliver and forward).
 func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
-	if !c.endsHere(r, at) {
-		return c.forward(e, r, at)
+	ends := c.endsHere(r, at)
+	if !ends && (c.cfg.Forward == nil || at.From == c.cfg.Self) {
+		return routing.Continue
 	}
 	u, why := c.upcall(e, r, at)
+	if why == wire.Refusal_REFUSAL_NONE && !ends {
+		switch c.forward(r, u) {
+		case env.Pass:
+			return routing.Continue
+		case env.Stop:
+			why = wire.Refusal_REFUSAL_NO_ROUTE
+		}
+	}
 	if why == wire.Refusal_REFUSAL_NONE {
-		if u.App == pollApp {
-			c.answerPoll(e, r, u)
-			return routing.Consumed
-		}
-		if u.Race == 0 && !c.seen.add(e, r.Call) {
-			return routing.Consumed // a duplicate; the first copy gets the reply
-		}
-		why = c.checkDelivery(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
+		why = c.accept(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
 	}
 	if why != wire.Refusal_REFUSAL_NONE {
 		c.Router.Answer(e, r, nil, why)
-	} else {
-		c.startHandler(e, u, inbound{request: r, from: peerApp{at.From, u.App}})
 	}
 	return routing.Consumed
+}
+
+// accept starts the handler of a message, or returns the reason to refuse it.
+func (c *Carrier) accept(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
+	if u.App == pollApp {
+		c.answerPoll(e, in.request, u)
+		return wire.Refusal_REFUSAL_NONE
+	}
+	if u.Race == 0 && !c.seen.add(e, in.request.Call) {
+		return wire.Refusal_REFUSAL_NONE // a duplicate; the first copy gets the reply
+	}
+	why := c.checkDelivery(e, u, in)
+	if why == wire.Refusal_REFUSAL_NONE {
+		c.startHandler(e, u, in)
+	}
+	return why
 }
 
 // checkDelivery returns the reason to refuse a message that ends at this node, or REFUSAL_NONE if
@@ -115,20 +131,16 @@ func inboundTimer(ticket uint64) env.TimerKey {
 	return env.TimerKey{Machine: env.Messages, What: timerInbound, N: ticket}
 }
 
-// forward passes a message in transit to Config.Forward, and refuses it if that returns false.
-func (c *Carrier) forward(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
-	if c.cfg.Forward == nil || at.From == c.cfg.Self {
-		return routing.Continue
+// forward decides about a message in transit. A poll ends where its message was intercepted.
+func (c *Carrier) forward(r *wire.Routed, u *env.Upcall) env.Transit {
+	if u.App == pollApp && !r.Exact && c.handles(u) {
+		return env.Intercept
 	}
-	u, why := c.upcall(e, r, at)
-	if why == wire.Refusal_REFUSAL_NONE {
-		if c.cfg.Forward(u) {
-			return routing.Continue
-		}
-		why = wire.Refusal_REFUSAL_NO_ROUTE
+	decision := c.cfg.Forward(u)
+	if decision == env.Intercept && !u.Interceptable {
+		return env.Pass
 	}
-	c.Router.Answer(e, r, nil, why)
-	return routing.Consumed
+	return decision
 }
 
 // upcall decodes the request r into the form that the application receives.
@@ -145,6 +157,9 @@ func (c *Carrier) upcall(e env.Env, r *wire.Routed, at routing.At) (*env.Upcall,
 		App: m.App, Key: wire.ID(r.Key), Call: env.Call(r.Call), From: c.origin(r),
 		Origin: m.Origin, Payload: m.Payload, Span: m.Span, Prefix: m.Prefix, Race: m.Race, ID: cmp.Or(m.Id, m.Race, r.Call),
 	}
+	// Rerouting can take a message past two nodes that intercept, so it must be one that may repeat.
+	isQuery := m.Id != 0 && !r.Exact && m.Race == 0 && len(m.Guid) == 0
+	u.Interceptable = isQuery && !at.Root && u.From != c.cfg.Self
 	life := cmp.Or(time.Duration(r.DeadlineMs)*time.Millisecond, defaultTimeout)
 	u.Deadline = e.Now().Add(min(life, maxEnvelopeLife) + time.Duration(m.WaitMs)*time.Millisecond)
 	if at.From != c.cfg.Self {

@@ -204,6 +204,19 @@ func (c *Carrier) onHandlerLost(e env.Env, s *send, reason string) {
 	}
 }
 
+// handles reports whether a handler is running for the message that a poll asks about.
+func (c *Carrier) handles(poll *env.Upcall) bool {
+	if len(poll.Payload) < pollSize {
+		return false
+	}
+	for _, in := range c.inbound { // unordered: any match suffices
+		if in.id == binary.BigEndian.Uint64(poll.Payload) && c.origin(in.request) == poll.From {
+			return true
+		}
+	}
+	return false
+}
+
 // answerPoll replies to the poll r, and renews the leases of the message's handlers.
 func (c *Carrier) answerPoll(e env.Env, r *wire.Routed, u *env.Upcall) {
 	if len(u.Payload) < pollSize || (r.Exact && u.Key != c.cfg.Self) {

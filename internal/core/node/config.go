@@ -52,9 +52,9 @@ type Config struct {
 	// Trusting disables the defenses against malicious members: this node does not verify that other
 	// nodes forward, store and respond correctly.
 	Trusting bool
-	// Forward is called for each application message routed through this node, and returns false to
-	// stop the message. If Forward is nil, all messages are forwarded.
-	Forward func(*env.Upcall) bool
+	// Forward is called for each application message routed through this node. If it is nil, all
+	// messages are forwarded.
+	Forward func(*env.Upcall) env.Transit
 	// Barred has the nodes that the overlay does not admit, but that an uninformed neighbor may still
 	// forward for. Their requests are refused, and lookups omit them.
 	Barred pointers.Bars

@@ -31,6 +31,7 @@ type Inbound struct {
 	GUID          idspace.ID // the destination object; zero for a message to a node
 	Key           idspace.ID // the routing key
 	Multicast     bool       // the message is for all nodes under a prefix of Key
+	EnRoute       bool       // see env.Upcall.Interceptable
 	Call          env.Call
 	ID            uint64 // the same in each delivery of the message
 	Span          []byte // the sender's tracing span (see wire.AppMessage)
@@ -45,10 +46,9 @@ type Handler struct {
 	// Deliver handles a message and returns the reply. It runs in its own goroutine, and must return
 	// when ctx is done, at the latest at the sender's deadline or when the node closes.
 	Deliver func(ctx context.Context, m Inbound) (reply []byte, err error)
-	// Forward is called for each message that this node is about to forward, and returns false to drop
-	// it. The message is not authenticated. Forward runs on the event loop, so it must not block or
-	// call the node.
-	Forward func(m Inbound) bool
+	// Forward is called for each message that this node is about to forward. The message is not
+	// authenticated. Forward runs on the event loop, so it must not block or call the node.
+	Forward func(m Inbound) env.Transit
 	// Stream serves a direct stream for the content of an object. The stream is closed when Stream
 	// returns, and reset when ctx is done.
 	Stream func(ctx context.Context, guid idspace.ID, s network.Stream)
@@ -99,17 +99,16 @@ func (a *Apps) handler(app string) Handler {
 	return a.handlers[app]
 }
 
-// forward reports whether the application allows a message to be forwarded. If its handler panics,
+// forward returns the application's decision about a message in transit. If its handler panics,
 // the message is forwarded.
-func (a *Apps) forward(u *env.Upcall) (allow bool) {
+func (a *Apps) forward(u *env.Upcall) (decision env.Transit) {
 	h := a.handler(u.App)
-	allow = true
 	if h.Forward != nil {
 		m := inbound(u)
 		m.Payload = bytes.Clone(m.Payload) // The original payload is still to be forwarded.
-		panics(u.App, "forward handler panicked", func() { allow = h.Forward(m) })
+		panics(u.App, "forward handler panicked", func() { decision = h.Forward(m) })
 	}
-	return allow
+	return decision
 }
 
 // hasForward reports whether an application has a Forward handler, which could drop messages.
@@ -130,6 +129,7 @@ func panics(app, text string, handler func()) (panicked bool) {
 
 func inbound(u *env.Upcall) Inbound {
 	m := Inbound{From: u.From, By: u.PrevHop, App: u.App, GUID: u.GUID, Key: u.Key, Multicast: u.For == env.Multicast, Call: u.Call, ID: u.ID, Span: u.Span, Payload: u.Payload}
+	m.EnRoute = u.Interceptable
 	if len(u.Prefix) > 0 {
 		m.Key, m.Multicast = wire.ID(u.Prefix), true
 	}
@@ -138,6 +138,7 @@ func inbound(u *env.Upcall) Inbound {
 
 // Deliver passes a result to the waiting caller, or a message to its application handler.
 func (l *loop) Deliver(d env.Delivery) {
+	l.updateKeys() // The receiver may ask at once.
 	switch d := d.(type) {
 	case *env.Found:
 		l.calls.found(d)

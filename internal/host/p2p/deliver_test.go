@@ -147,8 +147,13 @@ func TestForwardHandlerFiltersMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		_, s := startNodes(t, 1, p2p.Config{})
 		n := s[0]
-		n.Apps.Handle("gate", p2p.Handler{Forward: func(m p2p.Inbound) bool { return len(m.Payload) < 3 }})
-		n.Apps.Handle("panics", p2p.Handler{Forward: func(p2p.Inbound) bool { panic("oh") }})
+		n.Apps.Handle("gate", p2p.Handler{Forward: func(m p2p.Inbound) env.Transit {
+			if len(m.Payload) < 3 {
+				return env.Pass
+			}
+			return env.Stop
+		}})
+		n.Apps.Handle("panics", p2p.Handler{Forward: func(p2p.Inbound) env.Transit { panic("oh") }})
 		for _, c := range []struct {
 			app, payload string
 			pass         bool

@@ -52,7 +52,7 @@ func IDOf(h host.Host) idspace.ID { return records.IDOf(h.ID()) }
 func (n *Node) MailboxLen() int { return n.mailbox.Frames.Len() }
 
 // Forward calls the application's Forward handler, as the core would.
-func (n *Node) Forward(u *env.Upcall) bool { return n.Apps.forward(u) }
+func (n *Node) Forward(u *env.Upcall) bool { return n.Apps.forward(u) == env.Pass }
 
 // Group returns the IP group of a node.
 func (n *Node) Group(id idspace.ID, record *wire.SignedRecord) string {

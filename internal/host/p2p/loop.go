@@ -58,11 +58,14 @@ type loop struct {
 	dialed       map[idspace.ID]bool
 	reconnecting map[idspace.ID]int // the number of running calls of natOverlay.Reconnect
 
+	keysFrom tablesVersion // see updateKeys
+
 	pending []env.Local   // local messages caused by a step, to be run as later steps
 	done    chan struct{} // closed when the loop has exited
 }
 
 func newLoop(n *Node, core machine, random *rand.Rand) *loop {
+	n.keys.Store(&Keys{changed: make(chan struct{})})
 	return &loop{
 		Node: n, machine: core, random: random, timers: mailbox.NewTimers(),
 		links: map[idspace.ID]*link{}, uses: map[idspace.ID]linkUse{},
@@ -76,6 +79,7 @@ func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 func (l *loop) run() {
 	defer close(l.done)
 	defer l.releasePriorities()
+	defer l.setKeys(nil)
 	timer := time.NewTimer(0)
 	defer timer.Stop()
 	sweep := time.NewTicker(l.cfg.IdleGrace / 3)
@@ -120,6 +124,7 @@ func (l *loop) run() {
 func (l *loop) step(f func()) {
 	l.now = l.clock.now()
 	f()
+	l.updateKeys()
 }
 
 // maxBatchTime bounds how long the loop runs steps before it flushes their frames. Writing frames
@@ -165,6 +170,7 @@ func (l *loop) receiveNext() bool {
 	}
 	began := l.now
 	more := l.dispatch(a)
+	l.updateKeys()
 	took := l.clock.now().Sub(began)
 	if more {
 		l.mailbox.Frames.Requeue(a, took)

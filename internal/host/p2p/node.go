@@ -5,6 +5,7 @@ import (
 	"net/netip"
 	"slices"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
@@ -59,6 +60,7 @@ type Node struct {
 	jobs         *job.Group
 	mailbox      *mailbox.Mailbox[task]
 	calls        *calls
+	keys         atomic.Pointer[Keys]
 
 	// Records and admission.
 	book       *records.Book

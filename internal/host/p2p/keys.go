@@ -1,0 +1,86 @@
+package p2p
+
+import (
+	"slices"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+// Keys is an immutable snapshot of the members that a node knows, from which the roots of keys
+// follow. Reading it does not involve the event loop.
+type Keys struct {
+	self    idspace.ID
+	members []idspace.ID // sorted; includes self only while that is an active member
+	active  bool
+	changed chan struct{}
+}
+
+// Keys returns the current snapshot. Unlike other methods, it may be called from the event loop.
+func (n *Node) Keys() *Keys { return n.keys.Load() }
+
+// Changed returns a channel that is closed when there is a newer snapshot.
+func (k *Keys) Changed() <-chan struct{} { return k.changed }
+
+// IsRoot reports whether this node is the root of key.
+func (k *Keys) IsRoot(key idspace.ID) bool {
+	return k.active && !slices.ContainsFunc(k.members, func(id idspace.ID) bool { return idspace.Hex.Closer(id, k.self, key) })
+}
+
+// Closest returns up to count members in the order in which they would be the root of key.
+func (k *Keys) Closest(key idspace.ID, count int) []idspace.ID {
+	count = min(count, len(k.members))
+	if count <= 0 {
+		return nil
+	}
+	closest := make([]idspace.ID, 0, count)
+	for _, id := range k.members {
+		at := len(closest)
+		for at > 0 && idspace.Hex.Closer(id, closest[at-1], key) {
+			at--
+		}
+		if at < count {
+			closest = slices.Insert(closest[:min(len(closest), count-1)], at, id)
+		}
+	}
+	return closest
+}
+
+// A tablesVersion identifies the state of the tables from which a snapshot was made.
+type tablesVersion struct {
+	turns uint64
+	phase surrogate.Phase
+	away  []idspace.ID
+}
+
+// updateKeys replaces the snapshot if the tables have changed. It is cheap if they have not.
+func (l *loop) updateKeys() {
+	if l.core == nil {
+		return
+	}
+	t := l.core.Tables()
+	if v := &l.keysFrom; t.Turns() == v.turns && t.Phase == v.phase && slices.Equal(t.Away, v.away) {
+		return
+	}
+	l.keysFrom = tablesVersion{t.Turns(), t.Phase, slices.Clone(t.Away)}
+	if t.Client || !t.Phase.Joined() {
+		l.setKeys(nil)
+		return
+	}
+	members := slices.Concat(t.Leaves.CW(), t.Leaves.CCW(), t.Away)
+	for _, n := range t.Map.All() {
+		members = append(members, n.ID)
+	}
+	if t.Phase == surrogate.Active {
+		members = append(members, l.self)
+	}
+	slices.SortFunc(members, idspace.Compare)
+	l.setKeys(slices.Compact(members))
+}
+
+func (l *loop) setKeys(members []idspace.ID) {
+	if former := l.Keys(); !slices.Equal(members, former.members) {
+		l.keys.Store(&Keys{self: l.self, members: members, active: slices.Contains(members, l.self), changed: make(chan struct{})})
+		close(former.changed)
+	}
+}

@@ -1,0 +1,33 @@
+package tapestry
+
+import "github.com/tapestry-dolr/tapestry/internal/host/p2p"
+
+// A Responsibility says which keys a node was the root of at one moment, as far as it knew. The
+// root of a key is the node that [Node.Query] reaches. It is the replicaSet and the update of the
+// Common API; see "Routing by key" in docs/library.md.
+//
+// Responsibility is no lock: while nodes join, fail or are cut off, several may claim one key, or
+// none. [Register.Lead] elects a single leader.
+//
+// A Responsibility comes from [Node.Responsibility], never changes, and is safe for concurrent use.
+type Responsibility struct{ keys *p2p.Keys }
+
+// Responsibility returns the node's current responsibility for keys. Neither it nor the methods of
+// its result send anything or wait for the node, so a [Forwarder] may call them.
+func (n *Node) Responsibility() Responsibility { return Responsibility{n.overlay.P2P.Keys()} }
+
+// IsRoot reports whether the node is the root of key. It is false for a client, and for a node that
+// has not joined, is leaving or has stopped.
+func (r Responsibility) IsRoot(key ID) bool { return r.keys.IsRoot(key) }
+
+// ReplicaSet returns up to count nodes: the root of key, and then those that would take over one
+// after the other. It is empty for a client, and for a node that has not joined or has stopped.
+//
+// A node knows all members whose IDs are near its own, but only some of the others. So use the
+// result for keys that the node holds or has just held, and for a count of up to about eight.
+func (r Responsibility) ReplicaSet(key ID, count int) []ID { return r.keys.Closest(key, count) }
+
+// Changed returns a channel that is closed as soon as the results of r may be out of date. Call
+// [Node.Responsibility] again then. Changes in between coalesce, and none is lost. Once the node
+// has stopped, nothing changes any more, so wait for a context too.
+func (r Responsibility) Changed() <-chan struct{} { return r.keys.Changed() }
