@@ -100,7 +100,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		return nil, err
 	}
 	err = o.Start(p2p.Config{
-		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Resume: s.resume,
+		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Founding: s.founding,
 		Allow: s.allow, Admission: s.admission, Secret: s.secret, Roster: services.Access.Keeper,
 		NAT: s.natConfig(), BulkConns: s.bulkConns, SharedHost: !hostconfig.IsDedicated(h),
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -133,7 +134,9 @@ func newHost(p *state.Program, listen []string, maxLinks int) (host.Host, error)
 func (s *settings) useState(p *state.Program, h host.Host) error {
 	s.Access = p.Overlay.Access()
 	s.Access.Name = access.HostName()
-	s.resume = p.Member && len(s.seeds) == 0
+	if p.Member && len(s.seeds) == 0 {
+		s.founding = recovery.IfUnreached
+	}
 	if s.store == nil {
 		s.store = p.Store
 	}

@@ -58,7 +58,7 @@ type settings struct {
 	tracer     *Tracer
 	spans      trace.TracerProvider // nil selects the global provider
 	seeds      []SeedSource
-	resume     bool // see recovery.Config.Resume
+	founding   recovery.Founding
 	setups     []func(*Node) error
 	store      datastore.Batching
 	limits     pointers.Limits

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
@@ -148,7 +149,11 @@ func (n *Node) joinInBackground() {
 	go func() {
 		defer n.endJoin()
 		always := n.reporter(func(error) bool { return true })
-		_ = n.join(n.joins.Context(), rejoin.Request{Retry: always, Bootstrap: true, Standalone: n.Standalone}) // Status has the error.
+		founding := recovery.IfAsked
+		if n.Standalone {
+			founding = recovery.IfAlone
+		}
+		_ = n.join(n.joins.Context(), rejoin.Request{Retry: always, Founding: founding}) // Status has the error.
 	}()
 }
 

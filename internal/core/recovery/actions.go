@@ -82,7 +82,7 @@ type Release struct{ IDs []idspace.ID }
 // Joined ends the Request.
 type Joined struct{}
 
-// Failed ends the Request, or reports its trouble if Request.Retry is set.
+// Failed ends the Request, or reports its trouble if its policy is KeepTrying.
 type Failed struct{ Cause Cause }
 
 // A Cause says why a node has not joined.
@@ -127,10 +127,15 @@ type outbox struct {
 
 func (o *outbox) do(a Action) { o.actions = append(o.actions, a) }
 
-// passed reports whether t has come. If not, Poll asks to be called then.
-func (o *outbox) passed(t mono.Time) bool {
+// wakeAt makes Poll ask to be called at t, unless that has come.
+func (o *outbox) wakeAt(t mono.Time) {
 	if t > o.now && (o.next == 0 || t < o.next) {
 		o.next = t
 	}
+}
+
+// dueOrWake reports whether t has come, and otherwise calls wakeAt.
+func (o *outbox) dueOrWake(t mono.Time) bool {
+	o.wakeAt(t)
 	return t <= o.now
 }

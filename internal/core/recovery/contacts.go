@@ -205,7 +205,7 @@ func (s *state) census(usable contacts) (n census) {
 		case c.id == s.cfg.Self:
 			n.listsSelf = c.is(seed)
 		case c.is(seed | formerNeighbor):
-			n.countOwn(c, c.status != Closed && !(c.foreign && s.standalone))
+			n.countOwn(c, c.status != Closed && !(c.foreign && s.isStandalone()))
 		}
 		n.localPeers += one(c.is(local))
 		if c.isAsking(s.now) {

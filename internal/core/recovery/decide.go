@@ -76,7 +76,6 @@ type census struct {
 type situation struct {
 	census
 	mode      Mode
-	resume    bool // it has been a member, and continues alone if it reaches no seed
 	unlisted  bool // it has yet to redeem its invitation
 	wasClient bool // it was a client when its last run had neighbors
 
@@ -86,12 +85,11 @@ type situation struct {
 	unanswered   bool // a source has failed, and may know seeds that no other one lists
 
 	// The request.
-	bootstrap  bool // without seeds, it waits for another node
-	standalone bool // it waits for no other node
-	retry      bool // a failure does not end it
-	waited     bool // the contacts have had their time (see silentWait), or are exhausted
-	exhausted  bool // the core has given up on all the usable contacts, or there have long been none
-	stale      bool // the core is still trying contacts that are no longer usable
+	founding  Founding
+	onFailure Failure
+	waited    bool // the contacts have had their time (see silentWait), or are exhausted
+	exhausted bool // the core has given up on all the usable contacts, or there have long been none
+	stale     bool // the core is still trying contacts that are no longer usable
 	// trialOver is set if contacts respond, but have not taken the node in its role: for clientTrial
 	// as a client, or until they are exhausted. It applies during a change of role, and after one test
 	// has suggested a NAT.
@@ -124,7 +122,7 @@ func (s *situation) next() step {
 		return tryOtherRole
 	case s.usable == 0 && s.lacksContacts():
 		return failNoSeeds
-	case s.exhausted && !s.retry && !s.listing:
+	case s.exhausted && s.onFailure == GiveUp && !s.listing:
 		return failRefused
 	case s.usable == 0 || (s.exhausted && s.listing):
 		return wait // for the lookup, the search, or a node that asks to join
@@ -139,15 +137,15 @@ func (s *situation) founds() bool {
 	switch {
 	case s.mode == AlwaysClient || s.changing:
 		return false
-	case s.standalone && s.exhausted:
+	case s.founding == IfAlone && s.exhausted:
 		return !s.trialOver
-	case s.standalone:
+	case s.founding == IfAlone:
 		return (s.usable == 0 && !s.listing) || (s.waited && s.respondingSeeds == 0)
 	case s.listing:
 		return false
 	case s.isFirst():
 		return s.formerNeighbors == 0 || s.waited
-	case s.resume:
+	case s.founding == IfUnreached:
 		return s.waited && s.respondingSeeds == 0
 	case s.unanswered && !s.provenBefore: // Only a former member can do without its seeds.
 		return false
@@ -165,7 +163,7 @@ func (s *situation) isFirst() bool {
 		return false
 	case s.listsSelf:
 		return true
-	case s.bootstrap && s.seeds == 0:
+	case s.founding == IfAsked && s.seeds == 0:
 		// The program may yet name seeds, or connect to a member. So the node waits to be asked.
 		asked := s.askers > 0 && s.responding == 0 && s.untested == 0
 		return asked || (s.unconfigured && s.formerNeighbors > 0)
@@ -176,7 +174,7 @@ func (s *situation) isFirst() bool {
 // holdsElection reports whether the core may found an overlay by an election. Former members
 // of a private overlay need no seeds for that, as when they boot before their name server.
 func (s *situation) holdsElection() bool {
-	return !s.listing && (!s.unanswered || s.standalone || s.provenBefore)
+	return !s.listing && (!s.unanswered || s.founding == IfAlone || s.provenBefore)
 }
 
 // rejected reports whether all contacts have other secrets. A node that has only former neighbors
@@ -187,7 +185,7 @@ func (s *situation) rejected() bool {
 
 // lacksContacts reports whether no lookup or search can yield a usable contact.
 func (s *situation) lacksContacts() bool {
-	return !s.listing && !s.changing && !s.resume && s.seeds+s.formerNeighbors+s.localPeers == 0
+	return !s.listing && !s.changing && s.founding != IfUnreached && s.seeds+s.formerNeighbors+s.localPeers == 0
 }
 
 // A standing is everything that the role of a node depends on once it has joined.

@@ -5,6 +5,7 @@
 // a libp2p host, and the simulator performs them too.
 //
 //   - decide.go: when a node joins, founds an overlay, gives up or changes its role. Start here.
+//   - policy.go: the choices that the owner has.
 //   - machine.go, actions.go: the inputs and the outputs.
 //   - contacts.go: the table of the nodes that may lead into the overlay.
 //   - addresses.go: which of a contact's addresses to try next.
@@ -13,6 +14,8 @@
 //   - join.go, role.go: carrying out the decisions.
 //   - outage.go: a client that has lost its routers.
 //   - restart.go: a member that dials its former neighbors.
+//   - standalone.go: a node that is an overlay of one until it meets another.
+//   - admission.go: a locked overlay.
 //   - evidence.go: what package absence needs to know.
 //
 // Invariants: at most one Operation is in flight. Only a request, a change of role or the start of

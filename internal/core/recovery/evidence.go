@@ -12,7 +12,7 @@ func (m *Machine) Standing() absence.Standing {
 	return absence.Standing{
 		Interim: m.IsCutOff(), InterimAt: m.outage.cutOffAt,
 		Dialing: len(m.restart.missing) > 0, DialingAt: m.restart.missingAt,
-		NoSeed: m.seeds.noneReached(), NewSeed: m.seeds.isNewSeed, Standalone: m.standalone,
+		NoSeed: m.seeds.noneReached(), NewSeed: m.seeds.isNewSeed, Standalone: m.isStandalone(),
 	}
 }
 

@@ -29,12 +29,9 @@ const (
 
 // A Request asks a Machine to get its node into an overlay.
 type Request struct {
-	Deadline  mono.Time // when the owner will cancel it, or 0; it must be set unless Retry is
-	Retry     bool      // a failure does not end it
-	Bootstrap bool      // without seeds, the node waits for another one; see situation.isFirst
-	// Standalone makes the node an overlay of one for as long as no contact takes it. Unlike the rest
-	// of the request, it lasts after the node has joined.
-	Standalone bool
+	Deadline  mono.Time // when the owner will cancel it, or 0
+	Founding  Founding
+	OnFailure Failure
 }
 
 // A joiner carries out a request or a change of role.
@@ -74,24 +71,30 @@ type attempt struct {
 // Join starts a request. The node must have neither joined nor be joining.
 func (m *Machine) Join(now mono.Time, r Request) {
 	m.now = now
-	j := &m.joiner
-	m.standalone = m.standalone || r.Standalone
+	m.seeds.onRequest(r.Deadline)
+	m.joiner.onRequest(r)
+}
+
+func (j *joiner) onRequest(r Request) {
 	j.begin(r)
-	j.requested, m.seeds.requested, m.seeds.deadline, m.seeds.troubleSince = true, true, r.Deadline, 0
-	for _, c := range m.contacts {
+	j.requested = true
+	for _, c := range j.contacts {
 		if c.isDown() {
 			c.status, c.rejects, c.loss = Untested, false, loss{}
 		}
 	}
 	if !j.searchedSaved { // They may have moved, or be in another overlay than the seeds.
 		j.searchedSaved = true
-		for _, c := range m.contacts.of(savedNeighbor).upTo(MaxFormerNeighbors) {
-			m.search.begin(c, probablyDead)
+		for _, c := range j.contacts.of(savedNeighbor).upTo(MaxFormerNeighbors) {
+			j.search.begin(c, probablyDead)
 		}
 	}
 }
 
 func (j *joiner) begin(r Request) {
+	if !j.isStandalone() {
+		j.founding = max(j.cfg.Founding, r.Founding)
+	}
 	j.joining, j.request, j.began, j.usableAt = true, r, j.now, j.now
 	j.reported, j.reportAt = TimedOut, j.now.Add(reportInterval)
 	j.attempt, j.failedAt, j.failedVia, j.trial = attempt{}, 0, nil, trial{}
@@ -147,7 +150,7 @@ func (j *joiner) onReady() {
 		j.releaseAt = j.now.Add(releaseDelay)
 		j.do(Joined{})
 	}
-	if j.standalone {
+	if j.isStandalone() {
 		j.reviewVisitors()
 		j.endChange()
 		j.contacts.set(leftNeighbor, nil)
@@ -169,13 +172,13 @@ func (j *joiner) poll() {
 	case j.operation != nil:
 	case j.joined:
 		j.pollRole()
-		if j.standalone && j.operation == nil {
+		if j.isStandalone() && j.operation == nil {
 			j.pollVisitors()
 		}
 	case !j.frozen:
 		j.restartAs(firstRole(j.cfg.Mode, j.role, j.reach))
 	}
-	if j.joined && j.releaseAt != 0 && j.passed(j.releaseAt) {
+	if j.joined && j.releaseAt != 0 && j.dueOrWake(j.releaseAt) {
 		j.releaseAt = 0
 		j.do(Release{j.otherSeeds().ids()})
 	}
@@ -186,7 +189,7 @@ func (j *joiner) pollJoin() {
 	s := j.situation(usable)
 	next := s.next()
 	j.testRivals(&s, usable)
-	if j.requested && j.request.Retry && j.passed(j.reportAt) && next < failNoSeeds {
+	if j.requested && j.request.OnFailure == KeepTrying && j.dueOrWake(j.reportAt) && next < failNoSeeds {
 		j.fail(j.standingCause())
 	}
 	if j.operation != nil {
@@ -249,8 +252,8 @@ func (j *joiner) usable() contacts {
 	for _, c := range notDown(visitor | local) {
 		role, known := j.peers.Role(c.id)
 		switch {
-		case j.standalone && c.is(visitor) && !c.isAsking(j.now):
-			if j.passed(c.usableAt) {
+		case j.isStandalone() && c.is(visitor) && !c.isAsking(j.now):
+			if j.dueOrWake(c.usableAt) {
 				all = append(all, c)
 			}
 		case role == Client:
@@ -258,7 +261,7 @@ func (j *joiner) usable() contacts {
 			if j.cfg.Mode == AlwaysClient && known && c.status == Up {
 				all = append(all, c)
 			}
-		case j.passed(c.usableAt) && !ownHelp && (c.isAsking(j.now) || j.expectsVisitors()):
+		case j.dueOrWake(c.usableAt) && !ownHelp && (c.isAsking(j.now) || j.expectsVisitors()):
 			all = append(all, c)
 		}
 	}
@@ -269,7 +272,7 @@ func (j *joiner) usable() contacts {
 // open overlay, that could be one of an unrelated overlay.
 func (j *joiner) expectsVisitors() bool {
 	self := j.contacts.find(j.cfg.Self)
-	return j.cfg.Private || j.request.Bootstrap || (self != nil && self.is(seed))
+	return j.cfg.Private || j.founding == IfAsked || (self != nil && self.is(seed))
 }
 
 // withoutClients removes duplicates, and the clients unless nothing else is up. A client forwards a
@@ -285,19 +288,19 @@ func (j *joiner) withoutClients(all contacts) contacts {
 
 func (j *joiner) situation(usable contacts) situation {
 	s := situation{
-		census: j.census(usable), mode: j.cfg.Mode, resume: j.cfg.Resume, unlisted: j.unlisted, wasClient: j.cfg.WasClient,
+		census: j.census(usable), mode: j.cfg.Mode, unlisted: j.unlisted, wasClient: j.cfg.WasClient,
 		unconfigured: j.seeds.unconfigured, listing: j.seeds.isListing(), unanswered: j.seeds.unanswered,
-		bootstrap: j.request.Bootstrap, standalone: j.standalone, retry: j.request.Retry,
+		founding: j.founding, onFailure: j.request.OnFailure,
 		changing: j.change.ofRole(), returning: j.change.active && j.change.from == Interim,
 		stranded: j.outage.isStranded() || (j.change.active && j.change.to == Interim),
 	}
 	s.exhausted = j.failedAt != 0 && len(without(usable.ids(), j.failedVia)) == 0
 	if len(usable) > 0 {
 		j.usableAt = j.now
-	} else if !j.request.Retry && j.passed(j.usableAt.Add(respondingWait)) {
+	} else if j.request.OnFailure == GiveUp && j.dueOrWake(j.usableAt.Add(respondingWait)) {
 		s.exhausted = true
 	}
-	s.waited = s.exhausted || j.passed(j.waitEnd(s.responding+s.askingMembers > 0))
+	s.waited = s.exhausted || j.dueOrWake(j.waitEnd(s.responding+s.askingMembers > 0))
 	s.trialOver = j.isTrialOver(&s)
 	s.stale = len(without(j.attempt.given.IDs, usable.ids())) > 0
 	return s
@@ -306,7 +309,7 @@ func (j *joiner) situation(usable contacts) situation {
 // waitEnd returns the time until which the contacts may take; see silentWait.
 func (j *joiner) waitEnd(anyResponds bool) mono.Time {
 	switch {
-	case !j.request.Retry:
+	case j.request.OnFailure == GiveUp:
 		return j.halfway(j.began, j.request.Deadline.Sub(j.began))
 	case anyResponds && j.change.rejoin:
 		return j.began.Add(j.rejoinWait())
@@ -330,7 +333,7 @@ func (j *joiner) testRivals(s *situation, usable contacts) {
 	if s.responding > 0 || s.untested == 0 {
 		return
 	}
-	if j.contacts.of(visitor).count(func(c *contact) bool { return j.passed(c.usableAt) }) > 0 {
+	if j.contacts.of(visitor).count(func(c *contact) bool { return j.dueOrWake(c.usableAt) }) > 0 {
 		j.connectUntested(usable)
 	}
 }
@@ -346,10 +349,10 @@ func (j *joiner) connectUntested(usable contacts) {
 // prepareAndJoin takes the next step of an attempt.
 func (j *joiner) prepareAndJoin(s *situation, usable contacts) {
 	a := &j.attempt
-	if s.exhausted && !j.passed(j.failedAt.Add(retryDelay)) {
+	if s.exhausted && !j.dueOrWake(j.failedAt.Add(retryDelay)) {
 		return
 	}
-	if s.listing && !j.passed(j.began.Add(fastLookupTime)) {
+	if s.listing && !j.dueOrWake(j.began.Add(fastLookupTime)) {
 		return
 	}
 	up := slices.DeleteFunc(slices.Clone(usable), func(c *contact) bool { return c.status != Up })
@@ -358,12 +361,12 @@ func (j *joiner) prepareAndJoin(s *situation, usable contacts) {
 			a.raceEnd = j.now.Add(raceTime)
 			j.connectUntested(usable)
 		}
-		if !j.passed(a.raceEnd) {
+		if !j.dueOrWake(a.raceEnd) {
 			return
 		}
 	}
 	first := usable
-	if (s.formerNeighbors > 0 || j.standalone) && len(up) > 0 {
+	if (s.formerNeighbors > 0 || j.isStandalone()) && len(up) > 0 {
 		first = up
 	}
 	if !j.change.ofRole() && !j.trial.open {
@@ -381,7 +384,7 @@ func (j *joiner) prepareAndJoin(s *situation, usable contacts) {
 }
 
 func (j *joiner) found(how step) {
-	if hasFailed := j.failedAt != 0 && len(j.failedVia) == 0; hasFailed && !j.passed(j.failedAt.Add(retryDelay)) {
+	if hasFailed := j.failedAt != 0 && len(j.failedVia) == 0; hasFailed && !j.dueOrWake(j.failedAt.Add(retryDelay)) {
 		return
 	}
 	switch {
@@ -404,14 +407,14 @@ func (j *joiner) standingCause() Cause {
 
 // fail ends the request, or reports its trouble unless that has just been done.
 func (j *joiner) fail(cause Cause) {
-	if !j.request.Retry {
+	if j.request.OnFailure == GiveUp {
 		j.requested, j.joining = false, false
 		j.do(Failed{cause})
 		return
 	}
-	if j.requested && (cause != j.reported || j.passed(j.reportAt)) {
+	if j.requested && (cause != j.reported || j.dueOrWake(j.reportAt)) {
 		j.reported, j.reportAt = cause, j.now.Add(reportInterval)
-		j.passed(j.reportAt)
+		j.wakeAt(j.reportAt)
 		j.do(Failed{cause})
 	}
 	if cause == NotAdmitted { // The search finds them again, and they may have changed their minds.

@@ -72,8 +72,8 @@ type Config struct {
 	Private bool
 	// HasSecret means that members prove a secret, so a seed need not have a particular key.
 	HasSecret bool
-	// Resume means that the node has been a member, and continues alone if it reaches no seed.
-	Resume bool
+	// Founding is the policy for all requests.
+	Founding Founding
 
 	// What the previous run has saved.
 	Saved           []idspace.ID // neighbors
@@ -102,13 +102,13 @@ type state struct {
 	random   *rand.Rand
 	contacts contacts
 
-	standalone bool // see Request.Standalone
-	unlisted   bool // see SetUnlisted
-	role       Role
-	joining    bool // a request or a change of role is in progress
-	joined     bool
-	links      int // the number of neighbors
-	members    int // the number of those that are regular members
+	founding Founding // the policy in force
+	unlisted bool     // see SetUnlisted
+	role     Role
+	joining  bool // a request or a change of role is in progress
+	joined   bool
+	links    int // the number of neighbors
+	members  int // the number of those that are regular members
 }
 
 // New returns a Machine that is idle.
@@ -204,7 +204,7 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	m.now = now
 	c := m.contacts.add(l.ID, 0)
 	c.status = Untested
-	m.joiner.lostNeighbor = m.joiner.lostNeighbor || l.Failed
+	m.joiner.onLost(l)
 	if m.peers.IsRemoved(l.ID) {
 		m.reportFate(c, env.FateRemoved)
 	} else if !l.Failed {
@@ -273,7 +273,7 @@ func (m *Machine) OnPeer(now mono.Time, id idspace.ID, dialed bool) bool {
 		}
 	case m.isIsolated():
 		m.connect(m.contacts.addVisitor(now, id))
-	case m.standalone && m.role == Member && !m.peers.Admitted(id):
+	case m.isStandalone() && m.role == Member && !m.peers.Admitted(id):
 		c := m.contacts.addVisitor(now, id)
 		c.status, c.usableAt = Up, now.Add(probeDelay)
 	default:

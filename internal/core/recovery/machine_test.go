@@ -195,7 +195,7 @@ func TestAllOfTooManySeedsGetATurn(t *testing.T) {
 		r.seeds = append(r.seeds, Seed{Node: Node{ID: idOf(i)}})
 	}
 	r.SetSeeds(true)
-	r.Join(r.clock, Request{Retry: true})
+	r.Join(r.clock, Request{OnFailure: KeepTrying})
 	r.run(time.Second)
 	for _, s := range r.seeds {
 		r.OnFault(r.clock, s.Node.ID, Fault{Status: Silent})

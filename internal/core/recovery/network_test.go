@@ -229,7 +229,11 @@ func (n *network) start(c *computer, fresh bool) {
 			m.Join(now, recovery.Request{Deadline: now.Add(10 * time.Second)})
 			return
 		}
-		m.Join(now, recovery.Request{Retry: true, Bootstrap: c.standalone, Standalone: c.standalone})
+		r := recovery.Request{OnFailure: recovery.KeepTrying}
+		if c.standalone {
+			r.Founding = recovery.IfAlone
+		}
+		m.Join(now, r)
 	})
 }
 

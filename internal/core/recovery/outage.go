@@ -101,6 +101,13 @@ func (o *outage) review(neighbors []idspace.ID) {
 	}
 }
 
+// onRestart handles the start of a new generation in another role than the current one.
+func (o *outage) onRestart(next Role) {
+	if next == Interim || o.role == Interim {
+		o.cutOffAt = o.now
+	}
+}
+
 // onReady decides whether the overlay that this node has just entered is the regular one.
 func (o *outage) onReady() {
 	neighbors := o.peers.Neighbors()
@@ -110,8 +117,7 @@ func (o *outage) onReady() {
 	}
 	found := len(o.ofOverlay(neighbors)) > 0 || (len(regular) > 0 && len(interim) == 0)
 	if found && o.role == Interim {
-		o.role = Member
-		o.do(EndInterim{})
+		o.endInterim()
 	}
 	if o.isCutOff() || o.since != 0 {
 		o.cutOffAt = o.now
@@ -150,7 +156,7 @@ func (o *outage) hasAllRouters(count int) bool {
 	if count < 2 {
 		wait = maxRouterWait
 	}
-	return o.joined && o.passed(o.readyAt.Add(wait))
+	return o.joined && o.dueOrWake(o.readyAt.Add(wait))
 }
 
 func (o *outage) begin() {
@@ -167,7 +173,7 @@ func (o *outage) step(neighbors []idspace.ID) {
 	if o.since == 0 {
 		o.begin()
 	}
-	o.passed(o.now.Add(outageTick)) // The records of other nodes change without an event.
+	o.wakeAt(o.now.Add(outageTick)) // The records of other nodes change without an event.
 	if o.now < o.checkFrom {
 		return
 	}

@@ -42,11 +42,11 @@ func (w *restartDialer) poll() {
 		return
 	}
 	w.missing, w.missingAt = w.closestMissing(), w.now
-	if w.passed(w.since.Add(restartTimeout)) {
+	if w.dueOrWake(w.since.Add(restartTimeout)) {
 		w.missing = nil
 	}
 	for _, id := range w.missing {
-		if c := w.contacts.find(id); c.checkedAt < w.since && w.passed(w.since.Add(restartDialDelay)) {
+		if c := w.contacts.find(id); c.checkedAt < w.since && w.dueOrWake(w.since.Add(restartDialDelay)) {
 			w.connect(c)
 		}
 	}

@@ -83,19 +83,23 @@ func (m *Machine) IsBusy() bool { return m.joiner.operation != nil }
 
 func (j *joiner) restartAs(r Role) {
 	if r != j.role {
-		if r == Interim || j.role == Interim {
-			j.outage.cutOffAt = j.now
-		}
+		j.outage.onRestart(r)
 		j.role = r
 		j.do(Restart{r})
 	}
+}
+
+// endInterim makes an interim member a regular one.
+func (s *state) endInterim() {
+	s.role = Member
+	s.do(EndInterim{})
 }
 
 // pollRole begins a change of role if one is due.
 func (j *joiner) pollRole() {
 	s := standing{
 		mode: j.cfg.Mode, role: j.role, reach: j.reach, hasNeighbors: j.members > 0,
-		stranded: j.outage.isStranded(), merged: j.outage.isMerged(), backingOff: !j.passed(j.changeAt),
+		stranded: j.outage.isStranded(), merged: j.outage.isMerged(), backingOff: !j.dueOrWake(j.changeAt),
 	}
 	next := s.nextRole()
 	if next == j.role || j.frozen {
@@ -128,7 +132,7 @@ func (j *joiner) onLeft(ok bool) {
 		return
 	}
 	j.joined = false
-	j.begin(Request{Retry: true, Bootstrap: j.change.rejoin})
+	j.begin(Request{OnFailure: KeepTrying})
 	if j.change.rejoin {
 		j.do(Restart{j.role})
 		return
@@ -146,11 +150,11 @@ func (j *joiner) isTrialOver(s *situation) bool {
 	if s.exhausted {
 		return anyUp || s.returning
 	}
-	return j.role == Client && (anyUp || s.returning) && j.passed(j.halfway(j.trial.since, clientTrial))
+	return j.role == Client && (anyUp || s.returning) && j.dueOrWake(j.halfway(j.trial.since, clientTrial))
 }
 
 func (j *joiner) tryOtherRole(s *situation) {
-	j.trial = trial{open: j.request.Retry}
+	j.trial = trial{open: j.request.OnFailure == KeepTrying}
 	j.attempt.tested, j.failedAt = true, 0
 	j.restartAs(s.otherRole(j.role))
 }

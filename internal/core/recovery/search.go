@@ -132,7 +132,7 @@ func (s *searcher) poll() {
 	if s.queued != nil {
 		return
 	}
-	if due := s.nextDue(); due.contact != nil && s.passed(due.at) {
+	if due := s.nextDue(); due.contact != nil && s.dueOrWake(due.at) {
 		s.queued = due.contact
 		// Some searches get the full time, for hosts that are much slower than the others.
 		s.start(due.contact, dial.Search{Priority: env.Background, Thorough: due.contact.failures%4 == 3})

@@ -122,6 +122,11 @@ func (m *Machine) SetSeeds(configured bool) {
 	m.seeds.unconfigured, m.seeds.requested = !configured, true
 }
 
+// onRequest has the seeds looked up at once for a request with the given deadline.
+func (l *seedList) onRequest(deadline mono.Time) {
+	l.requested, l.deadline, l.troubleSince = true, deadline, 0
+}
+
 // isListing reports whether the user's last lookup may yet yield seeds.
 func (l *seedList) isListing() bool {
 	if l.requested || (l.running && l.awaited) {
@@ -147,10 +152,10 @@ func (l *seedList) poll(isolated bool) {
 	case l.troubleSince == 0:
 		l.troubleSince = l.now
 	}
-	if l.requested || (!l.running && !l.unconfigured && l.passed(l.due())) {
+	if l.requested || (!l.running && !l.unconfigured && l.dueOrWake(l.due())) {
 		l.begin()
 	}
-	if isolated && l.passed(l.troubleSince.Add(minLookupInterval)) {
+	if isolated && l.dueOrWake(l.troubleSince.Add(minLookupInterval)) {
 		for _, c := range l.commonSeeds() {
 			l.search.begin(c, expected)
 		}
@@ -184,7 +189,7 @@ func (l *seedList) hasSavedNeighbor() bool {
 // isWaitingAlone reports whether a standalone node has met no member, although its seeds suggest
 // that an overlay exists, or may yet do so.
 func (l *seedList) isWaitingAlone() bool {
-	if !l.standalone || l.hadNeighbor || l.members > 0 || l.unconfigured {
+	if !l.isStandalone() || l.hadNeighbor || l.members > 0 || l.unconfigured {
 		return false
 	}
 	n := l.census(nil)
@@ -370,7 +375,7 @@ func (l *seedList) drop(c *contact) {
 
 // identify starts handshakes that reveal which nodes run at the anonymous addresses.
 func (l *seedList) identify() {
-	if l.running && !l.passed(l.beganAt.Add(fastLookupTime)) { // Further transports may be listed.
+	if l.running && !l.dueOrWake(l.beganAt.Add(fastLookupTime)) { // Further transports may be listed.
 		return
 	}
 	busy := l.contacts.count(func(c *contact) bool { return c.anonymous && c.searching })
@@ -447,10 +452,10 @@ func (l *seedList) onReady() {
 	if !viaSeed {
 		l.watchUntil = l.now.Add(watchTime)
 	}
-	if isOwnJoin := l.number > 0 && l.unreachedSince == 0; isOwnJoin && !viaSeed && !l.cfg.Resume && l.role == Member {
+	if isOwnJoin := l.number > 0 && l.unreachedSince == 0; isOwnJoin && !viaSeed && l.cfg.Founding != IfUnreached && l.role == Member {
 		l.unreachedSince = l.now
 	}
-	if l.standalone && len(neighbors) > 0 { // Any member is as good as a seed.
+	if l.isStandalone() && len(neighbors) > 0 { // Any member is as good as a seed.
 		l.unreachedSince = 0
 	}
 	for _, c := range l.contacts.of(seed) {

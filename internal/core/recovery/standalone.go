@@ -34,10 +34,12 @@ type meetings struct {
 	probeAt      mono.Time
 }
 
+func (m *meetings) onLost(l Loss) { m.lostNeighbor = m.lostNeighbor || l.Failed }
+
 // mayRejoin reports whether the node would leave its overlay for that of a peer.
 func (j *joiner) mayRejoin() bool {
 	alone := j.joined && j.role == Member && j.links == 0 && !j.lostNeighbor
-	return j.standalone && alone && !j.frozen && j.now >= j.rejoinAt
+	return j.isStandalone() && alone && !j.frozen && j.now >= j.rejoinAt
 }
 
 // rejoinWait returns how long the node stays out of its own overlay for peers that are connected.
@@ -53,7 +55,7 @@ func (j *joiner) rejoinWait() time.Duration {
 // role. A call should wait for that.
 func (m *Machine) IsSettling() bool {
 	j := &m.joiner
-	if !m.standalone {
+	if !m.isStandalone() {
 		return false
 	}
 	return j.change.away || j.change.rejoin || (j.mayRejoin() && len(m.contacts.of(visitor)) > 0)
@@ -86,12 +88,12 @@ func (j *joiner) pollVisitors() {
 		switch {
 		case c.isDown() || (j.links > 0 && j.peers.Admitted(c.id)):
 			c.kinds &^= visitor
-		case !j.passed(c.usableAt):
+		case !j.dueOrWake(c.usableAt):
 		case j.mayRejoin():
 			j.change = change{active: true, away: true, rejoin: true, from: Member, to: Member}
 			j.start(Leave{})
 			return
-		case j.passed(j.probeAt):
+		case j.dueOrWake(j.probeAt):
 			j.probeAt = j.now.Add(probeGap)
 			c.kinds &^= visitor
 			j.connect(j.addGuess(c.id))

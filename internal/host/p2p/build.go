@@ -180,7 +180,7 @@ func (n *Node) restore(certificate *wire.SignedRecord) (err error) {
 	n.SavedNeighbors = rejoin.LoadNeighbors(n.jobs.Context(), n.saved, n.verifier, source)
 	machine := recovery.Config{
 		Self: n.self, Mode: n.cfg.Mode, Saved: n.SavedNeighbors.OfLastRun(), Stale: n.SavedNeighbors.Stale(),
-		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Resume: n.cfg.Resume,
+		Private: n.gate.isPrivate(), HasSecret: n.gate.Secrets.Required(), Founding: n.cfg.Founding,
 	}
 	surroundings.Restore(&machine)
 	var anchor []byte

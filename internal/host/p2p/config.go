@@ -75,8 +75,8 @@ type Config struct {
 	// Seeds looks up bootstrap peers. It is called at every Join, about every ten minutes, and when
 	// the node has lost all its neighbors. If nil, only the seeds passed to Join are used.
 	Seeds bootstrap.Source
-	// Resume is recovery.Config.Resume.
-	Resume bool
+	// Founding is recovery.Config.Founding.
+	Founding recovery.Founding
 	// Store persists the node's generation and some of its neighbors across restarts. The caller must
 	// close it after closing the node. If nil, nothing is persisted.
 	Store datastore.Datastore

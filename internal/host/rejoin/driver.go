@@ -160,8 +160,9 @@ func (d *Driver) report(event func(m *recovery.Machine, now mono.Time)) {
 func (d *Driver) publish() {
 	d.joined.Store(d.machine.IsActive())
 	d.client.Store(d.machine.Role() == recovery.Client)
-	d.unsettled.Store(d.standalone && (len(d.peers.neighbors) == 0 || d.machine.IsSettling()))
-	d.standing.Store(new(d.machine.Standing()))
+	standing := d.machine.Standing()
+	d.unsettled.Store(standing.Standalone && (len(d.peers.neighbors) == 0 || d.machine.IsSettling()))
+	d.standing.Store(&standing)
 }
 
 // Run performs the machine's actions until the node closes.

@@ -24,11 +24,13 @@ type Request struct {
 	// Seeds are used besides those of the source, now and later.
 	Seeds []peer.AddrInfo
 	// Retry, if not nil, is called with each failure, and reports whether to go on.
-	Retry func(*env.Outcome, error) bool
-	// Bootstrap is recovery.Request.Bootstrap. Such a request waits for any other to end.
-	Bootstrap bool
-	// Standalone is recovery.Request.Standalone.
-	Standalone bool
+	Retry    func(*env.Outcome, error) bool
+	Founding recovery.Founding
+}
+
+// isBootstrap reports whether r runs in the background. Such a request waits for any other to end.
+func (r Request) isBootstrap() bool {
+	return r.Founding == recovery.IfAsked || r.Founding == recovery.IfAlone
 }
 
 // A result is the end of a request, or a failure after which it may go on.
@@ -45,7 +47,6 @@ type requests struct {
 	refusal    *env.Outcome // of the last join that the core has given up
 	delivered  bool         // a request has returned a success
 	watchPeers bool         // see WatchPeers
-	standalone bool         // a request has set Standalone
 }
 
 // A mailbox holds the latest result of a request.
@@ -79,7 +80,7 @@ func (d *Driver) resultsOf(actions []recovery.Action) (results []result) {
 // have a deadline. If it is set and ctx ends, the result is the last failure, if that has a cause.
 func (d *Driver) Join(ctx context.Context, r Request) (*env.Outcome, error) {
 	results, out := d.admit(ctx, r)
-	for r.Bootstrap && results == nil && out.Status == env.Busy {
+	for r.isBootstrap() && results == nil && out.Status == env.Busy {
 		if err := d.await(ctx, func() bool { return d.request == nil }); err != nil {
 			return nil, err
 		}
@@ -113,20 +114,22 @@ func (d *Driver) Join(ctx context.Context, r Request) (*env.Outcome, error) {
 func (d *Driver) admit(ctx context.Context, r Request) (results mailbox, out *env.Outcome) {
 	d.report(func(m *recovery.Machine, now mono.Time) {
 		switch {
-		case d.request == nil && m.IsActive() && (!d.delivered || r.Bootstrap):
+		case d.request == nil && m.IsActive() && (!d.delivered || r.isBootstrap()):
 			d.delivered, out = true, new(env.Outcome)
 			return
 		case d.request != nil || m.IsActive():
 			out = &env.Outcome{Status: env.Busy, Error: "already joined or joining"}
 			return
 		}
-		if !r.Bootstrap {
+		if !r.isBootstrap() {
 			d.given = slices.Clone(r.Seeds)
 		}
 		results = make(mailbox, 1)
 		d.request, d.lookupErr, d.refusal = results, nil, nil
-		request := recovery.Request{Retry: r.Retry != nil, Bootstrap: r.Bootstrap, Standalone: r.Standalone}
-		d.standalone = d.standalone || r.Standalone
+		request := recovery.Request{Founding: r.Founding}
+		if r.Retry != nil {
+			request.OnFailure = recovery.KeepTrying
+		}
 		if deadline, ok := ctx.Deadline(); ok {
 			request.Deadline = now.Add(time.Until(deadline))
 		}
