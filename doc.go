@@ -5,15 +5,14 @@
 // node keeps links to a few dozen others and is responsible for part of the identifier space, and
 // the overlay repairs itself when nodes fail.
 //
-// Most programs need ten names:
+// The overlay has three calls:
 //
-//   - [Open] starts a node from a [Config], and [Node.Close] stops it.
-//   - [Node.Invite] returns the token with which other nodes join. After [Node.LockOverlay], tokens
-//     from [Node.NewInvitation] expire, and [Node.Remove] removes a host.
-//   - [GUIDFromBytes] names an object, [Node.PublishObject] announces a copy, and
-//     [Node.LocateObject] finds the nearest ones.
-//   - [Node.RouteToObject] sends a message to the nearest copy. [Node.Handle] registers the
-//     receiver, preferably in [WithSetup].
+//   - [Node.PublishObject] announces that this node has a copy of an object.
+//   - [Node.RouteToObject] sends a message to the nearest copy that works, and returns the reply.
+//   - [Node.RouteToNode] sends one to a node by its ID.
+//
+// [Open] starts a node, [Node.Invite] returns the token with which others join, and [Node.Close]
+// stops it. [GUIDFromBytes] names an object, and [Node.Handle] registers the receiver of messages.
 //
 // For HTTP, gRPC or TCP by name, pass the node to [github.com/tapestry-dolr/tapestry/service].
 //
@@ -38,6 +37,8 @@
 //   - Request and reply: [Node.RouteToObject] reaches the nearest server of an object,
 //     [Node.RouteToNode] a given node, and [Node.Query] the node responsible for a key.
 //     [Node.Handle] registers the receiver.
+//   - Routing by key: [Node.Responsibility] says which keys are this node's, and a [Forwarder] sees
+//     messages on their way.
 //   - Large transfers: [Node.OpenStream] opens a direct stream to a nearby server.
 //   - One to many: [Node.Multicast] reaches all nodes, and [Node.RouteToAll] all servers of an
 //     object. [Node.Gather] and [Node.Nodes] query all nodes and aggregate the replies.
@@ -45,6 +46,8 @@
 //     linearizable and supports leader election.
 //   - libp2p and IPFS: [NewRouting] replaces kad-dht, and [Node.Routing] adapts any
 //     node. [Node.PublishFor] and [Node.Delegate] publish for providers that are not nodes.
+//   - Private overlays: after [Node.LockOverlay], tokens from [Node.NewInvitation] expire, and
+//     [Node.Remove] removes a host.
 //   - Diagnostics: [Node.Status], [Node.Explain], [Node.Published], [WithTracerProvider], and
 //     events such as [EvtReady].
 //   - Shutdown: [Node.Shutdown], or its steps [Node.Drain], [Node.Leave] and [Node.Close].

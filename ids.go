@@ -17,7 +17,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 )
 
-// An ID identifies a node or an object. It has 160 bits and is written as 40 hex digits.
+// An ID identifies a node or an object. It has 160 bits and is written as 40 hex digits. It is a
+// [20]byte with these methods:
+//
+//	IsZero() bool
+//	MarshalText() ([]byte, error)
+//	Short() string   // the first digits, for logs
+//	String() string  // all 40 digits
+//	UnmarshalText([]byte) error
 type ID = idspace.ID
 
 // A GUID identifies an object.

@@ -69,6 +69,8 @@ func (f SeedFunc) Seeds(ctx context.Context) ([]peer.AddrInfo, error) { return f
 
 // A Resolver resolves one level of DNS names in a multiaddr. It is implemented by *madns.Resolver
 // from go-multiaddr-dns.
+//
+//	Resolve(context.Context, multiaddr.Multiaddr) ([]multiaddr.Multiaddr, error)
 type Resolver = bootstrap.Resolver
 
 // ParseSeeds returns a [SeedSource] for seeds in any of these forms:

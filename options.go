@@ -472,8 +472,12 @@ func WithRelayLimits(bytes int64, duration time.Duration) Option {
 	}
 }
 
-// A RelayLimitError reports that a relay has closed a stream's connection at one of its limits. Its
-// fields are the relay's peer ID (Relay) and the limits (Bytes and Time, which are 0 if unlimited).
+// A RelayLimitError reports that a relay has closed a stream's connection at one of its limits.
+//
+//	Relay peer.ID
+//	Bytes int64          // in each direction; 0 if unlimited
+//	Time  time.Duration  // 0 if unlimited
+//	Error() string
 type RelayLimitError = nat.RelayLimitError
 
 // WithoutPortMapping keeps the node from asking the local router to forward its ports (UPnP,

@@ -47,22 +47,42 @@ func WithToken(text string) Option {
 	}
 }
 
-// A Roster lists the Members and the valid Invitations of a private overlay. Locked reports whether
-// a new host needs more than the secret, Incomplete that part of the overlay did not respond, and
-// Isolated that this node cannot see the overlay at all. FormerNames has those of renamed members,
-// and Holders the members whose removal would cancel a stateless invitation.
+// A Roster describes the hosts and the invitations of a private overlay. It has these fields:
+//
+//	Locked      bool             // a new host needs more than the secret
+//	Members     []Member         // sorted by name
+//	Invitations []Invitation     // those that are still valid
+//	Holders     map[string][]ID  // by stateless invitation, the members whose removal cancels it
+//	Incomplete  bool             // part of the overlay did not respond
+//	Isolated    bool             // this node cannot see the overlay at all
+//	FormerNames map[ID][]string  // of the members that have been renamed
 type Roster = access.Roster
 
-// A Member is a current or former host of a private overlay. Its ID is authenticated, but its Name,
-// the attribute "host" or else the computer's name, is not. Admitted and Running give its state,
-// and Confirmed means that it has saved all removals. An Outdated member enforces none, and a
-// Stateless one may need an invitation at each start. Hearsay means that only other hosts vouch for
-// its past. An Unlisted member has a stateless invitation, and one that RefusesUnlisted runs
-// release 0.5.0.
+// A Member is a current or former host of a private overlay. It has these fields:
+//
+//	ID              ID         // authenticated
+//	Name            string     // its attribute "host" or its computer's name; not authenticated
+//	Joined          time.Time  // when it was admitted or first seen
+//	Invitation      string     // the ID of the one that it has used
+//	Removed         time.Time  // zero unless it has been removed
+//	Admitted        bool       // it may take part
+//	Running         bool       // it has responded
+//	Signer          bool       // it signs invitations and removals
+//	Confirmed       bool       // it runs, and has saved all removals that this node knows
+//	Outdated        bool       // it enforces no removal: it is too old, or does not know the signer
+//	Stateless       bool       // it keeps no state, so it may need an invitation at each start
+//	Unlisted        bool       // it is admitted only while its stateless invitation is valid
+//	RefusesUnlisted bool       // it runs release 0.5.0, which ignores such hosts
+//	Hearsay         bool       // Joined comes from other hosts, as does the rest if it is off
 type Member = access.Member
 
-// An Invitation admits new hosts to a locked overlay until it Expires, is canceled by its ID, or
-// has been Used as often as its Uses allow. A Stateless one ends only when it is canceled.
+// An Invitation admits new hosts to a locked overlay. It has these fields:
+//
+//	ID        string     // the name by which it is canceled
+//	Expires   time.Time  // zero if it is Stateless
+//	Uses      int        // how often it may be used; 0 for any number
+//	Used      int        // how often it has been; if it is Stateless, its hosts that run
+//	Stateless bool       // its hosts are not listed, and are admitted until it is canceled
 type Invitation = access.Invitation
 
 // Errors of the methods that admit and remove hosts.

@@ -311,9 +311,16 @@ func statusOf(w p2p.Status) Status {
 	return to
 }
 
-// A Condition is a current problem of a node: its Kind and Subject identify it, Text describes it,
-// and Fix says what to do. Its Severity is "critical" if the node is not ready because of it,
-// "error" if one part does not work, and otherwise "warning". Only the daemon sets Since.
+// A Condition is a current problem of a node. Its Severity is a string type: "critical" if the node
+// is not ready because of it, "error" if one part does not work, and otherwise "warning".
+//
+//	Kind     string     // a constant, such as "store_down"
+//	Subject  string     // tells conditions of one kind apart
+//	Severity Severity
+//	Text     string     // what is wrong
+//	Fix      string     // what to do
+//	Since    time.Time  // set only by the daemon
+//	String() string
 type Condition = health.Condition
 
 // setConditions sets Conditions, and the older Troubles and Warnings, which list some of them.
