@@ -27,6 +27,9 @@ const (
 // at its probe timeout (PTO), so the late acknowledgement yields no RTT sample. Each end also
 // acknowledges the other's retransmissions, and the responses to those packets reset the PTO's
 // backoff. The loop lasts until one end measures the RTT.
+//
+// The cause is in sentPacketHandler.ReceivedAck of quic-go v0.64, which resets ptoCount even if no
+// newly acknowledged packet was ack-eliciting. TestWorkaroundIsStillNeeded tells when that changes.
 func isLooping(before, now counters) bool {
 	sendsData := now.sent-before.sent >= fullPacket
 	receives := now.packetsReceived-before.packetsReceived >= minLoopPackets

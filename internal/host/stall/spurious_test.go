@@ -28,37 +28,54 @@ func TestSpuriousRetransmissionsEnd(t *testing.T) {
 				if rtt > time.Second {
 					NewMonitor(p.hosts[1].Network(), p, p.monitor.jobs).Start()
 				}
-				accepted := make(chan network.Stream, 1)
-				p.hosts[1].SetStreamHandler(p.LinkProtocol(), func(s network.Stream) {
-					accepted <- s
-					io.Copy(io.Discard, s)
-				})
-				one, err := p.hosts[0].NewStream(t.Context(), p.hosts[1].ID(), p.LinkProtocol())
-				if err != nil {
-					t.Fatal(err)
-				}
-				one.Write([]byte{0})
-				other := <-accepted
-				exchange := func(size int) {
-					one.Write(make([]byte, size))
-					other.Write(make([]byte, size))
-				}
-				for range 30 { // The estimates of the RTT settle.
-					exchange(1)
-					time.Sleep(100 * time.Millisecond)
-				}
-				p.delay.Store(int64(rtt / 2))
-				exchange(500)
-				time.Sleep(3*sampleInterval + 6*rtt) // The peer still needs its own backoff.
-				read := quicCounters(p.conn)
-				before := read()
-				time.Sleep(5 * time.Second)
-				if sent := read().sent - before.sent; sent > keepAlive {
+				if sent := idleBytesAfterRise(t, p, rtt); sent > keepAlive {
 					t.Errorf("the idle connection has sent %d bytes", sent)
 				}
 			})
 		})
 	}
+}
+
+// This test fails once quic-go ends the loop by itself.
+func TestWorkaroundIsStillNeeded(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		p := newPair(t, p2ptest.Config{})
+		p.monitor.jobs.Stop()
+		if idleBytesAfterRise(t, p, time.Second) <= keepAlive {
+			t.Error("quic-go no longer retransmits in a loop: delete spurious.go and its tests")
+		}
+	})
+}
+
+// idleBytesAfterRise raises the RTT while both hosts send, and returns what the connection then
+// sends in five seconds without any data.
+func idleBytesAfterRise(t *testing.T, p *pair, rtt time.Duration) int64 {
+	accepted := make(chan network.Stream, 1)
+	p.hosts[1].SetStreamHandler(p.LinkProtocol(), func(s network.Stream) {
+		accepted <- s
+		io.Copy(io.Discard, s)
+	})
+	one, err := p.hosts[0].NewStream(t.Context(), p.hosts[1].ID(), p.LinkProtocol())
+	if err != nil {
+		t.Fatal(err)
+	}
+	one.Write([]byte{0})
+	other := <-accepted
+	exchange := func(size int) {
+		one.Write(make([]byte, size))
+		other.Write(make([]byte, size))
+	}
+	for range 30 { // The estimates of the RTT settle.
+		exchange(1)
+		time.Sleep(100 * time.Millisecond) // bubble: the caller's
+	}
+	p.delay.Store(int64(rtt / 2))
+	exchange(500)
+	time.Sleep(3*sampleInterval + 6*rtt) // bubble: the caller's; the peer needs its own backoff
+	read := quicCounters(p.conn)
+	before := read()
+	time.Sleep(5 * time.Second) // bubble: the caller's
+	return read().sent - before.sent
 }
 
 func TestLoopNeedsDataRepliesAndNoRTTSample(t *testing.T) {
