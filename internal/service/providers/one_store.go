@@ -22,9 +22,10 @@ type candidate struct {
 // A race asks servers until one has a healthy store. It lasts for one call of LocateEach.
 type race struct {
 	*finder
-	random   *rand.Rand
-	answers  chan answer
-	inFlight int
+	random    *rand.Rand
+	answers   chan answer
+	inFlight  int
+	endLookup context.CancelFunc // keeps a late answer from waiting for further replies
 }
 
 type answer struct {
@@ -36,8 +37,9 @@ type answer struct {
 // searchOne is search for OneStore.
 func (f *finder) searchOne(ctx context.Context, l overlay.Lookup) error {
 	ctx, cancel := context.WithCancel(ctx)
-	r := race{finder: f, random: rand.New(rand.NewPCG(rand.Uint64(), 0)), answers: make(chan answer)}
-	err := f.service.node.LocateEach(ctx, f.object, l, func(some []env.Replica) bool {
+	looking, endLookup := context.WithCancel(ctx)
+	r := race{finder: f, endLookup: endLookup, random: rand.New(rand.NewPCG(rand.Uint64(), 0)), answers: make(chan answer)}
+	err := f.service.node.LocateEach(looking, f.object, l, func(some []env.Replica) bool {
 		r.add(ctx, some)
 		return !f.offered
 	})
@@ -59,7 +61,13 @@ func (r *race) add(ctx context.Context, some []env.Replica) {
 			c, _ := picker.Pick(time.Now(), r.random, func(c *candidate) bool { return !c.asked })
 			c.asked, farthest = true, max(farthest, c.server.RTT)
 			r.inFlight++
-			go func() { r.answers <- r.service.ask(ctx, c.server, r.object) }()
+			go func() {
+				a := r.service.ask(ctx, c.server, r.object)
+				if a.err == nil && len(a.URLs) > 0 {
+					r.endLookup()
+				}
+				r.answers <- a
+			}()
 		}
 		r.await(time.After(patience(farthest)))
 	}

@@ -117,16 +117,19 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	if len(all) == 0 {
 		return false, nil
 	}
-	asked, timeout := maxAsked, checkTimeout
-	if m.lastDoubt() != nil { // Later checks try the others in turn, even if the first one hangs.
-		asked, timeout = 2, 2*checkTimeout
+	asked := maxAsked
+	if m.lastDoubt() != nil { // Later checks try the others in turn.
+		asked = 2
 	}
-	ctx, cancel := context.WithTimeout(ctx, timeout)
+	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
 	defer cancel()
 	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
 		err = m.request(ctx, all[i])
-		if status := httpcheck.StatusOf(err); status/100 == 3 || status == http.StatusTooManyRequests {
-			return false, nil // That is no failure, but no proof either.
+		switch status := httpcheck.StatusOf(err); {
+		case status == http.StatusTooManyRequests:
+			return m.health() != nil, m.lastDoubt()
+		case status/100 == 3: // That is no failure, but no proof either.
+			return false, nil
 		}
 		m.set.samples.record(all[i], m.objectURL, err == nil)
 		if err == nil {

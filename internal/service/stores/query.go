@@ -61,7 +61,8 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID) *wir
 		}
 	}
 	for _, st := range s.all() {
-		if st.App == app && st.monitor.health() == errUnchecked && slices.ContainsFunc(guids, st.set.has) {
+		onlyThere := func(g idspace.ID) bool { return st.set.has(g) && !s.offers(app, g) }
+		if st.App == app && st.monitor.health() == errUnchecked && slices.ContainsFunc(guids, onlyThere) {
 			st.monitor.awaitFirst(ctx) // After a restart, its objects must not appear to be absent.
 		}
 		if st.App != app || st.monitor.health() != nil {
@@ -79,6 +80,11 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID) *wir
 		}
 	}
 	return l
+}
+
+// offers reports whether a healthy store has an object.
+func (s *Service) offers(app string, g idspace.ID) bool {
+	return slices.ContainsFunc(s.all(), func(st *store) bool { return st.App == app && st.set.has(g) && st.monitor.health() == nil })
 }
 
 func holdingAt(l *wire.StoreList, index int) Holding {
