@@ -184,7 +184,11 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 		var failure error
 		for replica, err := range retrySeq(ctx, r, patient && !anyFound, r.node.LocateObject(ctx, g, ProvidersApp, All(), enough(count))) {
 			if err != nil {
-				if errors.Is(err, ErrIncomplete) || (!anyFound && !errors.Is(err, ErrNotFound)) {
+				switch {
+				case errors.Is(err, ErrNotFound):
+				case anyFound && !errors.Is(err, ErrIncomplete):
+					failure = routingError("find providers", fmt.Errorf("%w: %w", ErrIncomplete, err))
+				default:
 					failure = err
 				}
 				break

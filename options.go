@@ -368,7 +368,8 @@ func HostOptions(maxLinks int) libp2p.Option {
 // It turns on NAT traversal (docs/networking.md): the node tests whether it can be dialed, and if
 // not, uses its routers as relays and punches holes. libp2p.DisableRelay turns that off. A member
 // relays only for the nodes of its overlay. An ACL given to libp2p.EnableRelayService applies too,
-// and limits given there take the place of [WithRelayLimits].
+// and limits given there take the place of [WithRelayLimits]. Set them with relay.WithLimit:
+// relay.WithResources also replaces the number of clients for which the node relays.
 //
 // It also keeps libp2p from blocking dials after long runs of failures, so that the node recovers
 // quickly from an outage.

@@ -99,7 +99,7 @@ func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
 
 // Close stops the node if r is the result of [NewRouting]. It first spends up to two seconds on
 // withdrawing its content, handing over values and leaving, so that the others see no crash. It is
-// no error if that is cut short. The host's connections stay open.
+// no error if that is cut short. It then closes the node, as [Node.Close] does.
 //
 // If r comes from [Node.Routing], Close only stops the background queue of StartProviding,
 // StopProviding and ProvideOnce. Provided keys stay provided until the node stops.

@@ -24,6 +24,8 @@ func tiered(routers ...routing.Routing) routing.Routing {
 	return routinghelpers.Tiered{Routers: routers, Validator: ipns.Validator{}}
 }
 
+// ComposableParallel waits for its first result on a mutex, which stops the clock of a bubble. It
+// works here only because the old router stores every record on all of so few hosts.
 func composable(routers ...routing.Routing) routing.Routing {
 	var all []*routinghelpers.ParallelRouter
 	for _, r := range routers {

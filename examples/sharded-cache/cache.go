@@ -18,7 +18,8 @@ const (
 	hot = 2
 )
 
-// A cache is one node's part of a cache of values that never change. It evicts nothing.
+// A cache is one node's part of a cache of values that never change. It evicts nothing, and trusts
+// the other members.
 type cache struct {
 	node       *tapestry.Node
 	load       func(name string) []byte // reads the database
@@ -55,6 +56,9 @@ func (c *cache) Forward(_ context.Context, m tapestry.Message) tapestry.Verdict 
 
 // Deliver answers a request. On a miss, the root reads the database, and any other node asks on.
 func (c *cache) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
+	if m.Key != tapestry.GUIDFromBytes(m.Payload) {
+		return nil, errors.New("the key does not belong to the name")
+	}
 	values := c.copies
 	if !m.EnRoute {
 		values = c.owned

@@ -85,7 +85,7 @@ func (t *Traversal) useObservation(p peer.ID) {
 	dialedUs := slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
 		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
 	})
-	if dialedUs && manet.IsPublicAddr(seen.addr) && t.cfg.Enabled && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
+	if dialedUs && manet.IsPublicAddr(seen.addr) && t.cfg.Detect && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
 		changed = t.setExternal(p, t.listenAddrsAt(addrs.IP(seen.addr), seen.addr[1].Value())) || changed
 	}
 	if changed {

@@ -186,9 +186,9 @@ func (cn *connector) newStream(ctx context.Context, p peer.ID, proto protocol.ID
 }
 
 // closeIdleConns closes the outbound connections to p that have no streams, unless p is protected
-// in the connection manager.
+// in the connection manager or the host is shared.
 func (cn *connector) closeIdleConns(p peer.ID) {
-	if cn.host.ConnManager().IsProtected(p, "") {
+	if cn.cfg.SharedHost || cn.host.ConnManager().IsProtected(p, "") {
 		return
 	}
 	cn.closeUnused(cn.host.Network().ConnsToPeer(p))

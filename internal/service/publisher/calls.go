@@ -128,18 +128,33 @@ func (p *Publisher) Drain(ctx context.Context, o Observer) (total Report, lastEr
 	return total, lastErr
 }
 
+// DrainBriefly is like Drain, but reports nothing, and so takes no time per object of a run.
+func (p *Publisher) DrainBriefly(ctx context.Context) {
+	p.room()
+	if len(p.Runs()) > 0 && p.withdrawRuns(ctx) != nil {
+		return
+	}
+	drain := operation(p.withdraw, change{op: "drain", kind: kindWithdraw})
+	drain.Pace, drain.Done = foreach.NewPace(), func(pointers.Key, error) {}
+	_ = foreach.Run(ctx, p.Served(p.isUserApp), drain) // The others drop the rest when the node leaves.
+}
+
+func (p *Publisher) withdrawRuns(ctx context.Context) error {
+	_, err := p.node.Do(ctx, "drain", idspace.ID{}, func(c env.Call, deadline mono.Time) env.Local {
+		return &env.WithdrawRunsRequest{Call: c, Keep: func(app string) bool { return !p.isUserApp(app) }, Deadline: deadline}
+	})
+	return err
+}
+
 // drainRuns withdraws the runs of applications by their headers, and reports their objects to o.
 func (p *Publisher) drainRuns(ctx context.Context, o Observer) (Report, error) {
-	keep := func(app string) bool { return !p.isUserApp(app) }
-	runs := slices.DeleteFunc(p.Runs(), func(c catalog.Contents) bool { return keep(c.App) })
+	runs := slices.DeleteFunc(p.Runs(), func(c catalog.Contents) bool { return !p.isUserApp(c.App) })
 	if len(runs) == 0 {
 		return Report{}, nil
 	}
 	b := newBulk(o)
 	defer b.reportProgress()()
-	_, err := p.node.Do(ctx, "drain", idspace.ID{}, func(c env.Call, deadline mono.Time) env.Local {
-		return &env.WithdrawRunsRequest{Call: c, Keep: keep, Deadline: deadline}
-	})
+	err := p.withdrawRuns(ctx)
 	for _, c := range runs {
 		keys := make([]pointers.Key, 0, c.Len())
 		for _, g := range c.All() {

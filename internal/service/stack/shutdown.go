@@ -55,10 +55,13 @@ func (s *Stack) Depart(ctx context.Context) {
 		work, cancel := s.node.WithTimeFraction(ctx, 1.0/3)
 		defer cancel()
 		defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
-		_, _ = s.Drain(work, publisher.Observer{}) // The others drop what remains when the node has left.
+		_ = s.node.P2P.Settle(work) // The objects cannot be withdrawn between two overlays.
+		s.stopPublishing()
+		s.Publisher.DrainBriefly(work)
 	}
-	if err := s.leave(ctx, false); err != nil {
-		routingLogger.Debugw("cannot leave gracefully", "network", s.node.Network, "error", err)
+	joined := s.node.State() == overlay.StateDraining
+	if err := s.leave(ctx, false); err != nil && joined {
+		routingLogger.Warnw("cannot leave gracefully", "network", s.node.Network, "error", err)
 	}
 }
 

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"errors"
 	"slices"
-	"strings"
 	"sync"
 
 	"github.com/libp2p/go-libp2p"
@@ -12,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
-	"github.com/libp2p/go-libp2p/core/sec"
 	"github.com/libp2p/go-libp2p/p2p/host/peerstore/pstoremem"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multiaddr"
@@ -46,11 +44,11 @@ func ServerOf(h host.Host) *Server {
 	return srv
 }
 
-// PlainServer returns a Server for a host whose configuration is unknown, or nil if the host has no
-// swarm. It dials with libp2p's default transports.
+// PlainServer returns a Server for a host whose configuration is unknown. It dials with libp2p's
+// default transports. So a host without QUIC gets none: it may have a swarm key, or use a proxy.
 func PlainServer(h host.Host) *Server {
 	own, ok := h.Network().(*swarm.Swarm)
-	if !ok {
+	if !ok || own.TransportForDialing(anyQUIC) == nil {
 		return nil
 	}
 	srv := newServer(func() (host.Host, error) {
@@ -64,25 +62,17 @@ func PlainServer(h host.Host) *Server {
 		return newDialer(&cfg)
 	})
 	srv.allows = own.CanDial
-	// libp2p refuses QUIC beside a swarm key.
-	srv.mayLackKey = func() bool { return own.TransportForDialing(anyQUIC) == nil }
 	return srv
 }
 
 var anyQUIC = multiaddr.StringCast("/ip4/192.0.2.1/udp/1/quic-v1")
 
-// listensOnMachine reports whether n listens on an interface, unlike a simulated or proxied host.
+// listensOnMachine reports whether n listens on an external interface, unlike a simulated host.
 func listensOnMachine(n network.Network) bool {
 	local, _ := manet.InterfaceMultiaddrs() // An unspecified address needs none.
 	return slices.ContainsFunc(n.ListenAddresses(), func(a multiaddr.Multiaddr) bool {
-		return manet.IsIPUnspecified(a) || multiaddr.Contains(local, a[:1])
+		return manet.IsIPUnspecified(a) || (multiaddr.Contains(local, a[:1]) && !manet.IsIPLoopback(a))
 	})
-}
-
-// failedInHandshake reports whether a dial has reached a port, but could not secure the connection.
-// libp2p has no type for that error.
-func failedInHandshake(err error) bool {
-	return strings.Contains(err.Error(), "failed to negotiate security protocol") && !errors.As(err, new(sec.ErrPeerIDMismatch))
 }
 
 // newDialer returns a dial-only host with a new identity and the transports of cfg.

@@ -50,9 +50,6 @@ type Server struct {
 	allows  func(peer.ID, multiaddr.Multiaddr) bool // the host's connection gater
 	mtu     func(multiaddr.Multiaddr) (int, error)
 	rate    *rate.Limiter
-	// mayLackKey reports whether requesters may use a swarm key that newHost does not know. An open
-	// port then counts as reached.
-	mayLackKey func() bool
 
 	mu       sync.Mutex
 	dialer   host.Host // shared by the probes in flight; nil if there are none
@@ -62,7 +59,7 @@ type Server struct {
 
 func newServer(newHost func() (host.Host, error)) *Server {
 	return &Server{
-		newHost: newHost, allows: func(peer.ID, multiaddr.Multiaddr) bool { return true }, mayLackKey: func() bool { return false },
+		newHost: newHost, allows: func(peer.ID, multiaddr.Multiaddr) bool { return true },
 		mtu: RouteMTU, rate: rate.NewLimiter(maxRate, 60*maxRate), probesOf: map[peer.ID]int{},
 	}
 }
@@ -182,7 +179,7 @@ func (srv *Server) try(ctx context.Context, h host.Host, p peer.ID, a multiaddr.
 	if srv.allows(p, a) {
 		err = dial(ctx, h, p, a)
 	}
-	if err == nil || (srv.mayLackKey() && requester.Equal(ipOf(a)) && failedInHandshake(err)) {
+	if err == nil {
 		return Tried{Addr: a.String()}
 	}
 	if !requester.Equal(ipOf(a)) {

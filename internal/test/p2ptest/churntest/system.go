@@ -10,7 +10,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 )
 
 // A System is a content router under test.
@@ -28,9 +27,7 @@ type Router struct {
 
 // Tapestry is an open overlay with the default settings.
 var Tapestry = System{
-	Options: func() []libp2p.Option {
-		return []libp2p.Option{tapestry.HostOptions(tapestry.DefaultMaxLinks), hostconfig.Dedicated}
-	},
+	Options: func() []libp2p.Option { return []libp2p.Option{tapestry.HostOptions(tapestry.DefaultMaxLinks)} },
 	Start: func(t *testing.T, h host.Host, seeds []peer.AddrInfo) Router {
 		n, err := tapestry.New(h, tapestry.WithNetwork("bench"), tapestry.WithSeeds(tapestry.SeedList(seeds)))
 		if err != nil {
