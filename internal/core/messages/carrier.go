@@ -107,10 +107,11 @@ type send struct {
 	to      env.Replica // the server of the latest attempt
 	traces  []env.Way   // route traces collected so far, if the send is traced
 
-	direct    bool       // dial the server, because intermediate nodes may drop the message
-	probing   bool       // the destination is being probed because no reply has come
-	verifying hopRefusal // an intermediate node's refusal, while it is being double-checked
-	verified  bool       // a refusal was double-checked; this is done only once per send
+	direct     bool       // dial the server, because intermediate nodes may drop the message
+	probing    bool       // the destination is being probed because no reply has come
+	verifying  hopRefusal // an intermediate node's refusal, while it is being double-checked
+	unverified hopRefusal // one whose probe has timed out, until another server is tried
+	verified   bool       // a refusal was double-checked; this is done only once per send
 
 	racing    bool         // copies were sent to all roots (see race.go), and no lookup has started
 	races     int          // number of times that the copies were sent again

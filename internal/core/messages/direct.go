@@ -133,6 +133,9 @@ func (c *Carrier) OnVerdict(e env.Env, v *env.Verdict) {
 			c.bypassRefusal(e, s)
 		case s.verifying.call != 0:
 			c.acceptRefusal(e, s)
+		case s.unverified.call != 0 && v.Alive && !s.racing: // The probe was only slow.
+			s.verifying, s.unverified = s.unverified, hopRefusal{}
+			c.bypassRefusal(e, s)
 		case s.probing && v.Alive:
 			c.sendSecondCopy(e, s)
 		}
@@ -159,7 +162,7 @@ func (c *Carrier) acceptRefusal(e env.Env, s *send) {
 	if s == nil || s.verifying.call == 0 {
 		return
 	}
-	s.verifying = hopRefusal{}
+	s.verifying, s.unverified = hopRefusal{}, s.verifying
 	e.StopTimer(verifyTimer(s.Call))
 	if s.indeterminate {
 		c.giveUp(e, s, env.MaybeDelivered)

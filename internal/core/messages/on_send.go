@@ -7,12 +7,13 @@ import (
 	"slices"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // minAttemptTimeout is the minimum lifetime of an attempt, even if the send's deadline is closer.
@@ -195,7 +196,7 @@ func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
 // of earlier attempts, because a node on their paths may be dropping the message. The send may end
 // before try returns, so the caller must not use s afterwards.
 func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
-	s.handlersBusy = false
+	s.handlersBusy, s.unverified = false, hopRefusal{}
 	if !c.enterLane(e, s, key) {
 		return
 	}
