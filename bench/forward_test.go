@@ -4,6 +4,7 @@ import (
 	"bufio"
 	"context"
 	"errors"
+	"fmt"
 	"io"
 	"slices"
 	"sync"
@@ -17,6 +18,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multiaddr"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -123,11 +125,28 @@ func overlayChain(b *testing.B) func([]byte) error {
 		}
 		nodes[i] = n
 	}
-	nodes[2].Handle("bench", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) { return []byte{1}, nil }))
+	var handled, answered, unsure atomic.Int64
+	nodes[2].Handle("bench", tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
+		handled.Add(1)
+		return []byte{1}, nil
+	}))
+	b.Cleanup(func() {
+		if unsure.Load() > 0 {
+			b.Logf("of %d messages that may have been delivered, %d were", unsure.Load(), handled.Load()-answered.Load())
+		}
+	})
 	send := func(payload []byte) error {
 		for {
+			began := time.Now()
 			_, err := nodes[0].RouteToNode(context.Background(), nodes[2].ID(), "bench", payload, tapestry.Exactly)
-			if !errors.Is(err, tapestry.ErrBusy) {
+			switch {
+			case err == nil:
+				answered.Add(1)
+				return nil
+			case errors.Is(err, tapestry.ErrMaybeDelivered):
+				unsure.Add(1)
+				return fmt.Errorf("after %v: %w", time.Since(began), err)
+			case !errors.Is(err, tapestry.ErrBusy):
 				return err
 			}
 			<-time.After(10 * time.Millisecond) // back off in real time, as this benchmark uses no bubble

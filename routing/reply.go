@@ -185,6 +185,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
+	path := rest
 	for len(rest) > 0 {
 		last := idspace.ID(rest[len(rest)-idspace.Size:])
 		rest = rest[:len(rest)-idspace.Size]
@@ -201,6 +202,9 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	hop := r.step(origin, surrogate.Skip{Tried: t.tried})
 	switch {
 	case hop.Wait:
+		r.park(e, t)
+	case hop.Rule == wire.Rule_RULE_ROOT && t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && slices.ContainsFunc(wire.IDs(path), r.links.Suspect):
+		t.msg.Path = path // The only way back may just be slow, and the request cannot be repeated.
 		r.park(e, t)
 	case hop.Rule == wire.Rule_RULE_ROOT:
 		drop(e, "no way back", t.from)
