@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -56,7 +57,7 @@ func newWorld(t *testing.T, hosts int, seed uint64) *world {
 		access := time.Duration((0.5 + 4*rng.ExpFloat64()) * float64(time.Millisecond))
 		w.places = append(w.places, place{rng.Float64(), rng.Float64(), access})
 	}
-	w.net = p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: w.delay, QUIC: true})
+	w.net = p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: w.driftingDelay, QUIC: true})
 	return w
 }
 
@@ -67,6 +68,14 @@ func (w *world) delay(from, to int) time.Duration {
 		return localRTT / 2
 	}
 	return a.access + b.access + time.Duration(float64(sideDelay)*math.Hypot(a.x-b.x, a.y-b.y))
+}
+
+// driftingDelay varies delay by up to 10 µs, too slowly to reorder packets. A node takes an RTT
+// that never changes for a sign of spurious retransmissions, and sends packets to end those.
+func (w *world) driftingDelay(from, to int) time.Duration {
+	const period = 210 * time.Millisecond
+	phase := time.Duration(time.Now().UnixNano()) % period
+	return w.delay(from, to) + min(phase, period-phase)/10_500
 }
 
 func (w *world) rtt(from, to int) time.Duration { return 2 * w.delay(from, to) }
