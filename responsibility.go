@@ -27,6 +27,11 @@ func (r Responsibility) IsRoot(key ID) bool { return r.keys.IsRoot(key) }
 // result for keys that the node holds or has just held, and for a count of up to about eight.
 func (r Responsibility) ReplicaSet(key ID, count int) []ID { return r.keys.Closest(key, count) }
 
+// Generation returns a number that changes whenever another node of a replica set restarts. A quick
+// restart changes no set, but the node may have lost what it had. The result is 0 for this node,
+// and for one that it does not know.
+func (r Responsibility) Generation(node ID) uint64 { return r.keys.Generation(node) }
+
 // Changed returns a channel that is closed as soon as the results of r may be out of date. Call
 // [Node.Responsibility] again then. Changes in between coalesce, and none is lost. Once the node
 // has stopped, nothing changes any more, so wait for a context too.

@@ -176,6 +176,35 @@ func TestInterceptorMayTakeUntilTheDeadline(t *testing.T) {
 	})
 }
 
+func TestQuickRestartChangesResponsibility(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		all := []*tapestry.Node{o.Add(""), o.Add(""), o.Add(""), o.Add("")}
+		time.Sleep(time.Minute)
+		var before []tapestry.Responsibility
+		for _, n := range all[:3] {
+			before = append(before, n.Responsibility())
+		}
+		o.Kill(all[3])
+		restarted := o.Restart(all[3]).ID()
+		time.Sleep(time.Second)
+		for i, was := range before {
+			select {
+			case <-was.Changed():
+			default:
+				t.Errorf("node %d is not notified", i)
+			}
+			for _, n := range all {
+				if changed := all[i].Responsibility().Generation(n.ID()) != was.Generation(n.ID()); changed != (n.ID() == restarted) {
+					t.Errorf("node %d: the generation of %s has changed: %v", i, n.ID(), changed)
+				}
+			}
+		}
+	})
+}
+
 // Each node's claims are those of the last Responsibility of which it was notified.
 func TestRandomResponsibilityHistories(t *testing.T) {
 	t.Parallel()

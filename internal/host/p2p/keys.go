@@ -10,10 +10,11 @@ import (
 // Keys is an immutable snapshot of the members that a node knows, from which the roots of keys
 // follow. Reading it does not involve the event loop.
 type Keys struct {
-	self    idspace.ID
-	members []idspace.ID // sorted; includes self only while that is an active member
-	active  bool
-	changed chan struct{}
+	self        idspace.ID
+	members     []idspace.ID // sorted; includes self only while that is an active member
+	generations []uint64     // of members
+	active      bool
+	changed     chan struct{}
 }
 
 // Keys returns the current snapshot. Unlike other methods, it may be called from the event loop.
@@ -21,6 +22,14 @@ func (n *Node) Keys() *Keys { return n.keys.Load() }
 
 // Changed returns a channel that is closed when there is a newer snapshot.
 func (k *Keys) Changed() <-chan struct{} { return k.changed }
+
+// Generation returns the generation of a member, or 0.
+func (k *Keys) Generation(id idspace.ID) uint64 {
+	if i, found := slices.BinarySearchFunc(k.members, id, idspace.Compare); found {
+		return k.generations[i]
+	}
+	return 0
+}
 
 // IsRoot reports whether this node is the root of key.
 func (k *Keys) IsRoot(key idspace.ID) bool {
@@ -51,6 +60,7 @@ type tablesVersion struct {
 	turns uint64
 	phase surrogate.Phase
 	away  []idspace.ID
+	stale bool // a neighbor has sent a record since
 }
 
 // updateKeys replaces the snapshot if the tables have changed. It is cheap if they have not.
@@ -59,10 +69,10 @@ func (l *loop) updateKeys() {
 		return
 	}
 	t := l.core.Tables()
-	if v := &l.keysFrom; t.Turns() == v.turns && t.Phase == v.phase && slices.Equal(t.Away, v.away) {
+	if v := &l.keysFrom; !v.stale && t.Turns() == v.turns && t.Phase == v.phase && slices.Equal(t.Away, v.away) {
 		return
 	}
-	l.keysFrom = tablesVersion{t.Turns(), t.Phase, slices.Clone(t.Away)}
+	l.keysFrom = tablesVersion{turns: t.Turns(), phase: t.Phase, away: slices.Clone(t.Away)}
 	if t.Client || !t.Phase.Joined() {
 		l.setKeys(nil)
 		return
@@ -79,8 +89,14 @@ func (l *loop) updateKeys() {
 }
 
 func (l *loop) setKeys(members []idspace.ID) {
-	if former := l.Keys(); !slices.Equal(members, former.members) {
-		l.keys.Store(&Keys{self: l.self, members: members, active: slices.Contains(members, l.self), changed: make(chan struct{})})
+	generations := make([]uint64, len(members))
+	for i, id := range members {
+		if id != l.self {
+			generations[i] = l.core.Known(id).Generation
+		}
+	}
+	if former := l.Keys(); !slices.Equal(members, former.members) || !slices.Equal(generations, former.generations) {
+		l.keys.Store(&Keys{self: l.self, members: members, generations: generations, active: slices.Contains(members, l.self), changed: make(chan struct{})})
 		close(former.changed)
 	}
 }

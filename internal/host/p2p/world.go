@@ -103,6 +103,7 @@ func (l *loop) Emit(ev env.Event) {
 		}
 	case *env.NeighborChanged:
 		l.neighborChanged(ev)
+		l.keysFrom.stale = true
 		if ev.State == env.NeighborDead {
 			l.MessageStreams.abort(ev.Peer)
 		}
