@@ -27,12 +27,10 @@ type MulticastReport struct {
 //
 // Each node receives the message once, over existing links, at a cost of about one message and one
 // acknowledgement per node. The handlers' replies are discarded; use [Node.Gather] to collect them.
-// A node without a handler for app counts as reached. Clients (see [Mode]) are included, unless
-// they or their routers run an older release.
+// A node without a handler for app counts as reached. Clients (see [Mode]) are included.
 //
 // A member that the forwarding member cannot connect to gets the message through a common neighbor.
-// It counts as failed if one of the three runs an older release, and for a few minutes after it has
-// stopped.
+// It counts as failed for a few minutes after it has stopped.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
 	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
 	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)

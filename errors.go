@@ -64,8 +64,7 @@ var (
 
 // ErrDeclined is what a [Handler] returns, possibly wrapped, to say "I have done nothing; ask
 // another". [Node.RouteToObject] then tries the next server. If all decline, or the message was for
-// a node or a key, the sender gets [ErrBusy]. A sender of release 0.6.0 or earlier gets a
-// [HandlerError].
+// a node or a key, the sender gets [ErrBusy].
 //
 // No call returns an error that matches ErrDeclined, so a handler cannot pass one on by accident.
 var ErrDeclined = overlay.ErrDeclined

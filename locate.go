@@ -54,7 +54,6 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 //   - The object has reached Limits.ServersPerGUID (by default 128) at its roots, has exceeded it
 //     within the last eight minutes, or has 1024 or more servers.
 //   - Too few roots responded in time.
-//   - The object has 16 or more servers, and its roots run release 0.3.0 or older.
 //   - A server that publishes for guests did not respond within 2 s, or has more than 16 for the
 //     object.
 var ErrIncomplete = overlay.ErrIncomplete
@@ -66,9 +65,8 @@ var ErrIncomplete = overlay.ErrIncomplete
 //	for replicas, err := range node.WatchObject(ctx, guid, "files") { … }
 //
 // The object's roots notify this node, so a publish or withdrawal appears within a second. A failed
-// server disappears when the roots notice the failure, at the latest when its lease expires. If
-// the roots run an older release, the node polls them about every five seconds. A slow caller
-// misses intermediate sets, but never the latest one.
+// server disappears when the roots notice the failure, at the latest when its lease expires.
+// A slow caller misses intermediate sets, but never the latest one.
 //
 // Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
 // by estimated distance. Where that lookup would end with [ErrIncomplete], the set lacks servers
@@ -201,11 +199,10 @@ func Hedged() LocateOption {
 // too few roots reply, it fails with [ErrUnknown]. It waits while the roots change, as after a
 // restart of all nodes.
 //
-// A partition is the exception, because each side then has roots of its own. A member that is left
-// with fewer neighbors than it has lost, and fewer than 16, omits the servers that it cannot reach,
-// or fails with ErrUnknown. Any other node cannot tell a partition from crashes, and may return a
-// server that has withdrawn on the other side, until its lease expires. So may any node in the
-// seconds after a partition begins or ends.
+// A partition is the exception, because each side then has roots of its own. A member that knows it
+// is in a minority (docs/absence.md) omits the servers that it cannot reach, or fails with
+// ErrUnknown. Any other node may return a server that has withdrawn on the other side, until its
+// lease expires. So may any node in the seconds after a partition begins or ends.
 func Fresh() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.Fresh = true

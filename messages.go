@@ -141,9 +141,8 @@ func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (De
 // server if it misses a deadline, and is closed before the server has sent a byte.
 //
 // OpenStream returns when the server has accepted the stream, which takes one round trip. It may
-// dial the server, because streams do not use the overlay's links. It does not wait for a server
-// of an older release, nor longer than a second for the only server. If such a server refuses the
-// stream, the first read fails.
+// dial the server, because streams do not use the overlay's links. It waits at most a second for
+// the only server. If that then refuses the stream, the first read fails.
 func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...LocateOption) (network.Stream, Replica, error) {
 	var options *overlay.Lookup
 	if len(opts) > 0 {

@@ -65,8 +65,7 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 // NAME (see [WithValidator]), and [ErrInvalid] if the value is invalid or the roots have a better
 // one.
 //
-// Of two values that the validator ranks equally, the later put wins. Roots of release 0.3.0 and
-// earlier keep the first; if too many do, the error is [ErrUnknown].
+// Of two values that the validator ranks equally, the later put wins.
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
 	_, err := retry(ctx, r, func() (struct{}, error) { return struct{}{}, r.node.services.Values.Put(ctx, key, value, opts...) })
 	return err

@@ -26,8 +26,9 @@ import (
 func (c *cli) unpublish() *cobra.Command {
 	many := bulkOptions{verb: "withdrawn", idArgs: true, do: (*control.Client).UnpublishObjects}
 	cmd := &cobra.Command{
-		Use:   "unpublish GUID|FILE…",
-		Short: "Withdraw published files or objects",
+		Use:        "unpublish GUID|FILE…",
+		SuggestFor: []string{"unshare"},
+		Short:      "Withdraw published files or objects",
 		Long: `Withdraw files by GUID, CID or path, even if modified or deleted since. A directory selects all
 files published from it. An unpublished file selects its published copies outside shared
 folders. An object stays published while another published file has its content. --app withdraws

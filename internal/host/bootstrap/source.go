@@ -8,7 +8,7 @@ import (
 )
 
 // ErrNoSeeds means that the node found no seed and must not create a new overlay.
-var ErrNoSeeds = errors.New("no seed to join by")
+var ErrNoSeeds = errors.New("no seeds to join through")
 
 // ErrNotAdmitted means that this node and its seeds have no secret in common.
 var ErrNotAdmitted = errors.New("not admitted")

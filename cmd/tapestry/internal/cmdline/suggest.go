@@ -2,6 +2,7 @@ package cmdline
 
 import (
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -30,7 +31,8 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	err := fmt.Errorf("unknown command %q for %q", args[0], cmd.CommandPath())
-	if names := cmd.SuggestionsFor(args[0]); len(names) > 0 && args[0] != "" {
+	isOpposite := func(name string) bool { return "un"+name == args[0] }
+	if names := slices.DeleteFunc(cmd.SuggestionsFor(args[0]), isOpposite); len(names) > 0 && args[0] != "" {
 		err = fmt.Errorf("%w: did you mean %s?", err, strings.Join(names, " or "))
 	}
 	return err
@@ -47,6 +49,9 @@ func ShowUsage(cmd *cobra.Command) {
 	}
 	cmd.Args = func(cmd *cobra.Command, args []string) error {
 		if err := check(cmd, args); err != nil {
+			if strings.Contains(err.Error(), "arg(s)") { // cobra's text
+				err = fmt.Errorf("wrong number of arguments (%d)", len(args))
+			}
 			return fmt.Errorf("%w; usage: %s", err, cmd.UseLine())
 		}
 		return nil
