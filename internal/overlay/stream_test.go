@@ -18,6 +18,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
@@ -101,7 +102,7 @@ func startUnconnectedClient(t *testing.T, far time.Duration, serve tapestry.Hand
 		}
 		return 5 * time.Millisecond
 	}})
-	hosts := net.Hosts(requesting + 1)
+	hosts := net.Hosts(requesting+1, hostconfig.Dedicated)
 	nodes := nodetest.Overlay(t, hosts[:requesting], nil)
 	nodes[serving].Handle(nodetest.App, serve)
 	g = tapestry.GUIDFromBytes([]byte("object"))

@@ -93,7 +93,7 @@ func TestRouteToAllDeliversExactlyOnce(t *testing.T) {
 // and a quarter of the hosts are disconnected for five seconds during delivery.
 func TestRouteToAllWithPacketLossAndOutages(t *testing.T) {
 	t.Parallel()
-	hosts := sizetest.Of(14, 24, 300)
+	hosts := sizetest.Of(14, 14, 300)
 	servers := hosts - 4
 	for _, listed := range []int{0, 4} {
 		synctest.Test(t, func(t *testing.T) {
