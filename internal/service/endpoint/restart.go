@@ -18,6 +18,10 @@ import (
 // streams prefer the connection to older ones.
 const helloDelay = 100 * time.Millisecond
 
+// recheckDelay is when an unanswered check is repeated. If the hello was late, the first one has
+// taken a dead connection.
+const recheckDelay = 500 * time.Millisecond
+
 // watchPeers checks the sessions with each peer that connects again. It may have restarted.
 func (e *Endpoint) watchPeers() {
 	notifiee := &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
@@ -52,7 +56,13 @@ func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session
 		if len(e.node.Host.Network().ConnsToPeer(p)) == 0 {
 			return // A dial would lead to another check.
 		}
-		if err := e.check(ctx, peer.AddrInfo{ID: p}, id); err == errUnknownSession || err == errVersion1 {
+		first, cancel := context.WithTimeout(ctx, recheckDelay)
+		err := e.check(first, peer.AddrInfo{ID: p}, id)
+		if err != nil && first.Err() != nil {
+			err = e.check(ctx, peer.AddrInfo{ID: p}, id)
+		}
+		cancel()
+		if err == errUnknownSession || err == errVersion1 {
 			s.Abort(err)
 		}
 	}
