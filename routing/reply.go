@@ -185,9 +185,11 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
-	path := rest
 	for len(rest) > 0 {
 		last := idspace.ID(rest[len(rest)-idspace.Size:])
+		if t.skipped == nil && t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Suspect(last) {
+			t.skipped = rest
+		}
 		rest = rest[:len(rest)-idspace.Size]
 		if last != r.tables.Self && !r.links.Suspect(last) && !slices.Contains(t.tried, last) {
 			t.msg.Path = rest
@@ -203,8 +205,9 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	switch {
 	case hop.Wait:
 		r.park(e, t)
-	case hop.Rule == wire.Rule_RULE_ROOT && t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && slices.ContainsFunc(wire.IDs(path), r.links.Suspect):
-		t.msg.Path = path // The only way back may just be slow, and the request cannot be repeated.
+	case hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil:
+		// The only way back may just be slow, and the request cannot be repeated.
+		t.msg.Path, t.skipped = t.skipped, nil
 		r.park(e, t)
 	case hop.Rule == wire.Rule_RULE_ROOT:
 		drop(e, "no way back", t.from)

@@ -27,6 +27,7 @@ type transit struct {
 	dial        time.Duration // if nonzero, the next transmission dials with this timeout
 	app         string        // for a reply that originates here: the application of its request
 	path        []byte        // reverse path to fall back on if a direct reply fails
+	skipped     []byte        // for a message's reply: its path up to the first node that it has skipped as suspected
 
 	to     idspace.ID // the hop whose acknowledgement is awaited
 	sent   mono.Time
