@@ -111,6 +111,7 @@ type send struct {
 	probing    bool       // the destination is being probed because no reply has come
 	verifying  hopRefusal // an intermediate node's refusal, while it is being double-checked
 	unverified hopRefusal // one whose probe has timed out, until another server is tried
+	locating   bool       // a lookup is in flight
 	verified   bool       // a refusal was double-checked; this is done only once per send
 
 	racing    bool         // copies were sent to all roots (see race.go), and no lookup has started

@@ -79,6 +79,10 @@ func sendTimer(call env.Call) env.TimerKey {
 // any node replies with servers. Further lookups run only if none of those is of use, and wait for
 // more replies.
 func (c *Carrier) locate(e env.Env, s *send) {
+	if s.locating {
+		return
+	}
+	s.locating = true
 	s.rounds++
 	s.atRoots = s.atRoots || len(s.Choice.Declined) > 0
 	m := &env.LocateRequest{
@@ -98,7 +102,11 @@ func (c *Carrier) locate(e env.Env, s *send) {
 // OnLocated handles the result of a lookup, and sends the message to the best untried server.
 func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 	s := c.sends[m.Call]
-	if s == nil || s.call != 0 || s.verifying.call != 0 {
+	if s == nil {
+		return
+	}
+	s.locating = false
+	if s.call != 0 || s.verifying.call != 0 {
 		return
 	}
 	s.traces = append(s.traces, m.Ways...)

@@ -110,6 +110,7 @@ func (c *Carrier) giveUp(e env.Env, s *send, status env.Status) {
 		return
 	}
 	s.races++
+	s.unverified = hopRefusal{}
 	s.replicas, s.tried, s.rounds, s.last = nil, nil, 0, wire.Refusal_REFUSAL_NONE
 	c.repeatIn(e, s, delay)
 }
