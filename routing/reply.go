@@ -185,6 +185,9 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
+	if n := len(t.skipped); n > 0 && !r.links.Suspect(idspace.ID(t.skipped[n-idspace.Size:])) {
+		rest, t.skipped = t.skipped, nil
+	}
 	for len(rest) > 0 {
 		last := idspace.ID(rest[len(rest)-idspace.Size:])
 		if t.skipped == nil && t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && r.links.Suspect(last) {
@@ -203,12 +206,8 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	origin := wire.ID(t.msg.Key)
 	hop := r.step(origin, surrogate.Skip{Tried: t.tried})
 	switch {
-	case hop.Wait:
-		r.park(e, t)
-	case hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil:
-		// The only way back may just be slow, and the request cannot be repeated.
-		t.msg.Path, t.skipped = t.skipped, nil
-		r.park(e, t)
+	case hop.Wait || (hop.Rule == wire.Rule_RULE_ROOT && t.skipped != nil):
+		r.park(e, t) // The skipped node may just be slow, and the request cannot be repeated.
 	case hop.Rule == wire.Rule_RULE_ROOT:
 		drop(e, "no way back", t.from)
 	default:
