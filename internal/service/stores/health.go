@@ -15,8 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
-// A failed store is noticed within checkInterval, retryDelay and checkTimeout together. That leaves
-// a watch time to notice it within ten seconds.
+// A failed store is noticed within checkInterval and twice checkTimeout. That leaves a watch
+// time to notice it within ten seconds.
 const (
 	checkInterval = 2 * time.Second
 	checkTimeout  = 3 * time.Second
@@ -34,13 +34,14 @@ var errUnchecked = errors.New("not checked yet")
 
 // A monitor checks one store.
 type monitor struct {
-	check     httpcheck.Check // without a URL if there is none
-	objectURL string          // the store's URL if the check also asks for objects
-	set       *objectSet
-	wake      job.Signal
-	stopped   context.Context
-	stop      context.CancelFunc
-	checked   chan struct{} // closed after the first check
+	check        httpcheck.Check // without a URL if there is none
+	objectURL    string          // the store's URL if the check also asks for objects
+	set          *objectSet
+	wake         job.Signal
+	stopped      context.Context
+	stop         context.CancelFunc
+	checked      chan struct{} // closed after the first check
+	lacksObjects bool          // the last result of checkObjects; used only by run
 
 	mu      sync.Mutex
 	trouble error // nil while the store is healthy
@@ -96,13 +97,15 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 }
 
 func (m *monitor) checkOnce(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
+	defer cancel()
 	if err := m.check.Run(ctx); err != nil || m.objectURL == "" {
 		return err
 	}
 	outage, doubt := m.checkObjects(ctx)
 	m.mu.Lock()
 	defer m.mu.Unlock()
-	m.doubt = doubt
+	m.doubt, m.lacksObjects = doubt, outage
 	if outage {
 		return doubt
 	}
@@ -121,13 +124,11 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	if m.lastDoubt() != nil { // Later checks try the others in turn.
 		asked = 2
 	}
-	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
-	defer cancel()
 	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
 		err = m.request(ctx, all[i])
 		switch status := httpcheck.StatusOf(err); {
 		case status == http.StatusTooManyRequests:
-			return m.health() != nil, m.lastDoubt()
+			return m.lacksObjects, m.lastDoubt()
 		case status/100 == 3: // That is no failure, but no proof either.
 			return false, nil
 		}
