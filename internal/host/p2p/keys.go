@@ -57,10 +57,11 @@ func (k *Keys) Closest(key idspace.ID, count int) []idspace.ID {
 
 // A tablesVersion identifies the state of the tables from which a snapshot was made.
 type tablesVersion struct {
-	turns uint64
-	phase surrogate.Phase
-	away  []idspace.ID
-	stale bool // a neighbor has sent a record since
+	turns           uint64
+	phase           surrogate.Phase
+	away            []idspace.ID
+	awayGenerations uint64 // their sum; no event reports the restart of such a member
+	stale           bool   // a neighbor has sent a record since
 }
 
 // updateKeys replaces the snapshot if the tables have changed. It is cheap if they have not.
@@ -69,10 +70,14 @@ func (l *loop) updateKeys() {
 		return
 	}
 	t := l.core.Tables()
-	if v := &l.keysFrom; !v.stale && t.Turns() == v.turns && t.Phase == v.phase && slices.Equal(t.Away, v.away) {
+	var generations uint64
+	for _, id := range t.Away {
+		generations += l.core.Known(id).Generation
+	}
+	if v := &l.keysFrom; !v.stale && t.Turns() == v.turns && t.Phase == v.phase && slices.Equal(t.Away, v.away) && generations == v.awayGenerations {
 		return
 	}
-	l.keysFrom = tablesVersion{turns: t.Turns(), phase: t.Phase, away: slices.Clone(t.Away)}
+	l.keysFrom = tablesVersion{turns: t.Turns(), phase: t.Phase, away: slices.Clone(t.Away), awayGenerations: generations}
 	if t.Client || !t.Phase.Joined() {
 		l.setKeys(nil)
 		return
