@@ -42,6 +42,7 @@ type surroundings struct {
 	settled  bool // no death, merge or doubt suggests that a holder lacks some servers
 	hurried  bool // the deadline leaves no time for a second try
 	compact  bool // all neighbors are so near that any route is short
+	wide     bool // many neighbors are far, so a publish reaches the roots at different times
 
 	stored     int   // live servers in the local store, other than this node unless any will do
 	held       []int // the salts whose whole list the local store has
@@ -110,8 +111,8 @@ func (s *surroundings) planForAny() plan {
 }
 
 // planForList needs the word of each root unless all members are trusted, because a malicious one
-// may list only its accomplices. A successor has that word already, in its copies. One remote
-// root suffices only if it is so near that it has the latest publish.
+// may list only its accomplices. A successor has that word already, in its copies. One root
+// suffices only if it is so near to the servers that it has the latest publish.
 func (s *surroundings) planForList() plan {
 	switch {
 	case !s.settled || s.hurried || s.roots == 1:
@@ -120,6 +121,8 @@ func (s *surroundings) planForList() plan {
 		return plan{own: s.held, defers: true}
 	case !s.trusting: // The copies may be a second old, so two roots are asked in any case.
 		return plan{own: s.held[:min(len(s.held), s.roots-2)]}
+	case s.wide:
+		return plan{}
 	case s.holdsCurrentList():
 		return plan{own: s.held, defers: true}
 	case s.isHolder && s.stored == 0:

@@ -38,6 +38,7 @@ func TestPlan(t *testing.T) {
 		"open root":        {surroundings{request: list, held: one, rootOf: one}, plan{own: one}},
 		"open first hop":   {surroundings{request: list, held: one, rootOf: one, unmediated: true}, plan{own: one, defers: true}},
 		"trusted root":     {surroundings{request: list, trusting: true, held: one, rootOf: one}, plan{own: one, defers: true}},
+		"root, wide area":  {surroundings{request: list, trusting: true, held: one, rootOf: one, wide: true}, plan{}},
 		"close successor":  {surroundings{request: list, trusting: true, held: one, closeRoots: one}, plan{own: one, defers: true}},
 		"close root":       {surroundings{request: list, trusting: true, closeRoots: one}, plan{defers: true, asksRoot: true, salt: 1}},
 		"far successor":    {surroundings{request: list, trusting: true, held: one}, plan{}},

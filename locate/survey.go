@@ -26,6 +26,8 @@ type holderFinder interface {
 	UnloadedRTT(id idspace.ID) (rtt time.Duration, ok bool)
 	// IsClose reports whether a neighbor has ever responded within links.CompactRTT.
 	IsClose(id idspace.ID) bool
+	// MostAreClose reports whether that is true of three quarters of the neighbors.
+	MostAreClose() bool
 	// IsChanging reports whether members have just come or gone, so that lists may be on the move.
 	IsChanging(now mono.Time) bool
 	// IsFirstHop reports whether all members route directly to this node.
@@ -43,11 +45,12 @@ func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	s.settled = l.nodeDoubt(e) == absence.None && !l.hasRecentDeath(e.Now())
 	s.hurried = a.Deadline.Sub(e.Now()) <= l.cfg.Retry
 	s.compact = l.Vicinity.AllWithin(links.CompactRTT)
+	s.wide = !s.compact && !l.holders.MostAreClose()
 	s.reachesRoots = true
 	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && l.Store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
 		l.surveySalt(e, a, s, salt, truncated)
-		if s.trusting && s.settled && s.holdsCurrentList() { // No other salt could change the plan.
+		if s.trusting && s.settled && !s.wide && s.holdsCurrentList() { // No other salt matters.
 			break
 		}
 	}
@@ -128,3 +131,4 @@ func (noHolders) IsFirstHop() bool                             { return false }
 func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }
 func (noHolders) IsChanging(mono.Time) bool                    { return false }
 func (noHolders) IsClose(idspace.ID) bool                      { return false }
+func (noHolders) MostAreClose() bool                           { return false }

@@ -170,6 +170,18 @@ func (t *Table) AllWithin(limit time.Duration) bool {
 	return !slices.ContainsFunc(t.all, func(l *Link) bool { return l.Suspect || l.lowest > limit })
 }
 
+// MostWithin reports whether at most a quarter of the neighbors has only RTT samples above limit.
+// Unlike AllWithin, it does not change when load slows a link down.
+func (t *Table) MostWithin(limit time.Duration) bool {
+	far := 0
+	for _, l := range t.all {
+		if l.lowest > limit {
+			far++
+		}
+	}
+	return 4*far <= len(t.all)
+}
+
 // LikelyAlive reports whether neighbor id is very probably alive: it is not suspected, its RTT has
 // been measured, and its last message is recent (see LikelySince).
 func (t *Table) LikelyAlive(id idspace.ID, now mono.Time) bool {

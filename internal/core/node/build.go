@@ -7,6 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
@@ -112,6 +113,8 @@ func (n vicinity) IsChanging(now mono.Time) bool {
 }
 
 func (n vicinity) IsClose(id idspace.ID) bool { return n.links.InCompactReach(id) }
+
+func (n vicinity) MostAreClose() bool { return n.links.MostWithin(links.CompactRTT) }
 
 func (n vicinity) IsFirstHop() bool {
 	sharesSlot := func(id idspace.ID) bool { return n.cfg.Space.CommonPrefix(id, n.tables.Self) > 0 }
