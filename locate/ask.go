@@ -72,13 +72,17 @@ func (l *Locator) limitDeferral(e env.Env, a *lookup, asked idspace.ID, compact 
 	l.setTimer(e, timerDeferral, a.Call, e.Now().Add(min(wait, l.cfg.Retry/4)))
 }
 
+// replyTimeWindow is the number of samples over which reply times are smoothed.
+const replyTimeWindow = 16
+
 // sampleReplyTime records that a root has just replied to a.
 func (l *Locator) sampleReplyTime(e env.Env, a *lookup, remote bool) {
 	took := min(e.Now().Sub(a.started), l.cfg.Retry/4)
-	l.replyTime += (took - l.replyTime) / 16
+	l.replyTime += (took - l.replyTime) / replyTimeWindow
 	if remote {
 		usual := cmp.Or(l.remoteReplyTime, took)
-		l.remoteReplyTime = usual + (took-usual)/16
+		l.remoteReplyTime = usual + (took-usual)/replyTimeWindow
+		l.remoteSamples = min(l.remoteSamples+1, replyTimeWindow)
 	}
 }
 

@@ -78,6 +78,7 @@ type Locator struct {
 	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
 	replyTime       time.Duration // smoothed time until a root replies; see limitDeferral
 	remoteReplyTime time.Duration // like replyTime, without this node's own replies; 0 at first
+	remoteSamples   int           // in remoteReplyTime, up to replyTimeWindow
 }
 
 var _ routing.Upcall = (*Locator)(nil)

@@ -2,7 +2,6 @@ package locate
 
 import (
 	"bytes"
-	"cmp"
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
@@ -70,7 +69,10 @@ func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m 
 
 // routedTimeout returns how long a lookup waits for a witness before it dials it.
 func (l *Locator) routedTimeout() time.Duration {
-	return min(l.cfg.Gather+3*cmp.Or(l.remoteReplyTime, l.cfg.Retry/4), fallbackDelay)
+	if l.remoteSamples < replyTimeWindow { // The first sample is the winner of a race, and too low.
+		return fallbackDelay
+	}
+	return min(l.cfg.Gather+3*l.remoteReplyTime, fallbackDelay)
 }
 
 // dial repeats the routed query q, whose number is call, directly. The lookup routes no further
