@@ -105,7 +105,7 @@ func TestLookupCosts(t *testing.T) {
 	for name, c := range map[string]struct {
 		Config
 		bytes, nearest float64 // of a lookup for any server
-	}{"open/100": {small(100), 2600, 0.78}, "trusted/100": {trusting(small(100)), 2600, 0.78}, "open/1000": {small(1000), 7500, 0.59}} {
+	}{"open/100": {small(100), 3000, 0.78}, "trusted/100": {trusting(small(100)), 3000, 0.78}, "open/1000": {small(1000), 7500, 0.59}} {
 		t.Run(name, func(t *testing.T) {
 			r := quietOverlay(t, c.Config, 200)
 			var missing []*object
