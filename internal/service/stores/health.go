@@ -15,8 +15,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
-// A failed store is noticed within checkInterval and twice checkTimeout. That leaves a watch
-// time to notice it within ten seconds.
+// A failed store is noticed within checkInterval, one response time and twice checkTimeout. That
+// leaves a watch time to notice it within ten seconds, unless the store responds slowly.
 const (
 	checkInterval = 2 * time.Second
 	checkTimeout  = 3 * time.Second
@@ -97,8 +97,6 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 }
 
 func (m *monitor) checkOnce(ctx context.Context) error {
-	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
-	defer cancel()
 	if err := m.check.Run(ctx); err != nil || m.objectURL == "" {
 		return err
 	}
@@ -124,6 +122,8 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	if m.lastDoubt() != nil { // Later checks try the others in turn.
 		asked = 2
 	}
+	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
+	defer cancel()
 	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
 		err = m.request(ctx, all[i])
 		switch status := httpcheck.StatusOf(err); {
