@@ -185,7 +185,7 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 	if t.path != nil { // the direct reply was not acknowledged; fall back to the reverse path
 		rest, t.path = t.path, nil
 	}
-	if n := len(t.skipped); n > 0 && !r.links.Suspect(idspace.ID(t.skipped[n-idspace.Size:])) {
+	if t.skipped != nil && r.canRetrace(t) {
 		rest, t.skipped = t.skipped, nil
 	}
 	for len(rest) > 0 {
@@ -217,6 +217,16 @@ func (r *Router) sendReply(e env.Env, t *transit) {
 		}
 		r.send(e, t, hop)
 	}
+}
+
+// canRetrace reports whether a node of t.skipped is worth a try: the last one is no longer
+// suspected, or another is an untried neighbor that responds.
+func (r *Router) canRetrace(t *transit) bool {
+	path := wire.IDs(t.skipped)
+	return !r.links.Suspect(path[len(path)-1]) || slices.ContainsFunc(path, func(id idspace.ID) bool {
+		_, linked := r.links.RTT(id)
+		return linked && !r.links.Suspect(id) && !slices.Contains(t.tried, id)
+	})
 }
 
 // maxEnvelopeTTL caps the deadline that a peer can set on an envelope.
