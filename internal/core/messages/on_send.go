@@ -174,7 +174,7 @@ func (c *Carrier) tryNextServer(e env.Env, s *send) {
 		r := c.selectServer(s)
 		s.replicas = slices.DeleteFunc(s.replicas, func(other env.Replica) bool { return other.Server == r.Server })
 		c.tryServer(e, s, r)
-	case s.rounds < maxRounds:
+	case s.locating || s.rounds < maxRounds:
 		c.locate(e, s)
 	default:
 		c.endWithoutServer(e, s, env.Unknown)
