@@ -43,7 +43,8 @@ func storeBenchmarks(client *http.Client, apis []string, pids []int, admin strin
 		must(call(1+i, http.MethodPut, "stores/blobs/objects", strings.Join(hashes, "\n")))
 	}
 	lookUp := func(method, path, body string, count int) error {
-		reply, err := call(0, method, path+"?app=blobs", body)
+		// Without a limit, a store whose RTT the load has raised may be omitted as distant.
+		reply, err := call(0, method, path+"?app=blobs&limit=4", body)
 		if urls := bytes.Count(reply, []byte(`"url"`)); err == nil && urls != count*servers {
 			err = fmt.Errorf("%d URLs for %d objects", urls, count)
 		}
