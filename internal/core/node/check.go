@@ -12,26 +12,36 @@ type table interface {
 
 // checker tracks which tables have changed, so that unchanged tables are not checked again.
 type checker struct {
-	steps   uint64
-	changes []uint64 // each table's change counter at its last check
+	steps uint64
+	last  []checkpoint // each table's last check
 }
 
+// A checkpoint holds the node's step counter and a table's change counter.
+type checkpoint struct{ steps, changes uint64 }
+
 const (
-	// fullCheckInterval is the number of steps between checks of all tables, changed or not. These
-	// checks catch changes that a table failed to count.
+	// fullCheckInterval is the number of steps between checks of an unchanged table. These checks
+	// catch changes that a table failed to count.
 	fullCheckInterval = 64
 	// Checking a large table after every change would dominate the run time. A table with more than
-	// largeTable entries may therefore skip one check per entriesPerChange additional entries.
+	// largeTable entries may therefore skip one check of either kind per entriesPerChange
+	// additional entries.
 	largeTable       = 256
-	entriesPerChange = 64
+	entriesPerChange = 8
 )
 
-// maxUnchecked returns how many changes of t may accumulate before t is checked.
+// maxUnchecked returns how many consecutive checks t may skip.
 func maxUnchecked(t table) uint64 {
 	if sized, ok := t.(interface{ Len() int }); ok {
 		return uint64(max(sized.Len()-largeTable, 0) / entriesPerChange)
 	}
 	return 0
+}
+
+// isDue reports whether t must be checked again.
+func isDue(t table, last, now checkpoint) bool {
+	skips := maxUnchecked(t)
+	return now.changes-last.changes > skips || (now.steps-last.steps)/fullCheckInterval > skips
 }
 
 func (n *Node) checkedTables() []table {
@@ -53,16 +63,16 @@ func (n *Node) Check() error {
 // place without counting changes.
 func (n *Node) checkStep() {
 	c := &n.checker
-	if c.changes == nil {
-		c.changes = make([]uint64, len(n.checkedTables()))
+	if c.last == nil {
+		c.last = make([]checkpoint, len(n.checkedTables()))
 	}
 	c.steps++
 	for i, t := range n.checkedTables() {
-		changes := t.Changes()
-		if c.steps > 1 && changes-c.changes[i] <= maxUnchecked(t) && c.steps%fullCheckInterval != 0 {
+		now := checkpoint{c.steps, t.Changes()}
+		if c.steps > 1 && !isDue(t, c.last[i], now) {
 			continue
 		}
-		c.changes[i] = changes
+		c.last[i] = now
 		must(t.Check())
 	}
 	must(n.links.Check())
