@@ -77,6 +77,9 @@ func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, 
 	}
 	reply := newReply(live, env.Call(r.Call), m, e.Now())
 	switch at := wire.ID(r.Key); {
+	case m.Salts != 0 && empty && l.holders.IsOutside():
+		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_NOT_JOINED)
+		return
 	case m.Salts != 0:
 		if !l.witness.testify(e, r, m, reply, empty) {
 			return

@@ -118,6 +118,7 @@ type contact struct {
 	id         idspace.ID
 	responded  bool
 	timedOut   bool         // no timer is left, even if the node has since responded for another key
+	outside    bool         // the node has refused, because it is no member
 	unsure     bool         // the node may have missed a pointer
 	listsNodes bool         // the response lists nodes; false for nodes that run the first release
 	referrals  []idspace.ID // the nodes listed in the response, closest first
@@ -200,7 +201,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 		parallelism = it.parallelism()
 	}
 	k.almostDone = false
-	responded, matches, timedOut, inFlight := 0, 0, 0, 0
+	responded, matches, timedOut, outside, inFlight := 0, 0, 0, 0, 0
 	for _, id := range k.candidates {
 		switch c := k.contacts[id]; {
 		case c != nil && c.responded:
@@ -208,6 +209,9 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 			if c.match {
 				matches++
 			}
+		case c != nil && c.outside:
+			outside++
+			continue
 		case it.skips(id, now) || (c != nil && c.timedOut):
 			timedOut++
 			continue
@@ -235,8 +239,8 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 	if inFlight == 0 {
 		// No node is left to query, yet too few close nodes have responded. The result counts only if
 		// most of the overlay has responded. Otherwise this node is cut off by a partition, or the
-		// responders have concealed closer nodes.
-		it.finishKey(k, it.isMajority(responded))
+		// responders have concealed closer nodes. The estimated size may include former members.
+		it.finishKey(k, it.isMajority(responded+outside))
 	}
 	return next, false
 }
@@ -352,6 +356,10 @@ func (it *iterativeLookup) querySubstitutes(e env.Env, late idspace.ID) {
 // onReply handles the reply r to q.
 func (q iterativeQuery) onReply(e env.Env, r *wire.Routed) {
 	it, call := q.lookup, env.Call(r.Call)
+	if r.Refusal == wire.Refusal_REFUSAL_NOT_JOINED && it.salted && q.routed == nil && q.isGenuine(r, nil) {
+		q.onOutside(e, call)
+		return
+	}
 	m, ok := unpackReply(e, r, nil)
 	if !ok || !q.isGenuine(r, m) {
 		if q.routed != nil { // The reply may be synchronous, so the timer continues the lookup.

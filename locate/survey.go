@@ -32,6 +32,8 @@ type holderFinder interface {
 	IsChanging(now mono.Time) bool
 	// IsFirstHop reports whether all members route directly to this node.
 	IsFirstHop() bool
+	// IsOutside reports whether this node has left its overlay, or has yet to begin a join.
+	IsOutside() bool
 	// CheckRoot starts or reports the hole check for key, if this node takes itself for its root.
 	CheckRoot(e env.Env, key idspace.ID) routing.Holes
 }
@@ -127,6 +129,7 @@ type noHolders struct{}
 
 func (noHolders) Holders(idspace.ID) []idspace.ID              { return nil }
 func (noHolders) UnloadedRTT(idspace.ID) (time.Duration, bool) { return 0, false }
+func (noHolders) IsOutside() bool                              { return false }
 func (noHolders) IsFirstHop() bool                             { return false }
 func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }
 func (noHolders) IsChanging(mono.Time) bool                    { return false }

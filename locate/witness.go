@@ -88,6 +88,19 @@ func (q iterativeQuery) dial(e env.Env, call env.Call) {
 	it.onProgress(e)
 }
 
+// onOutside continues the lookup without the witness of q, which is no member. Its keys have other
+// roots, so it neither votes nor casts doubt.
+func (q iterativeQuery) onOutside(e env.Env, call env.Call) {
+	it := q.lookup
+	delete(it.l.iterativeQueries, call)
+	it.l.stopTimer(e, timerStep, call)
+	for _, k := range q.keys {
+		k.contacts[q.to].outside = true
+	}
+	it.l.Directory.PutBack(q.to)
+	it.onProgress(e)
+}
+
 // isGenuine reports whether the reply r, with the body m, comes from the node that q has asked.
 // The host has verified the signature.
 func (q iterativeQuery) isGenuine(r *wire.Routed, m *wire.LocateReply) bool {

@@ -19,6 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
 	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // build creates the state machines and registers the handler for each kind of routed request.
@@ -93,6 +94,8 @@ func (n vicinity) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
 	}
 	return 0, false
 }
+
+func (n vicinity) IsOutside() bool { return n.tables.Phase == surrogate.Idle }
 
 func (n vicinity) CheckRoot(e env.Env, key idspace.ID) routing.Holes {
 	if n.router.Next(key).To != n.tables.Self {

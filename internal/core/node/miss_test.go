@@ -141,3 +141,27 @@ func TestFreshLookupInMinority(t *testing.T) {
 		t.Errorf("own object: %v; %d others are unknown", got, unknown)
 	}
 }
+
+// A node that has left still responds while its host runs. A late reply to a probe makes the others
+// take it for a member again, so they ask it as a witness.
+func TestWitnessThatHasLeftDoesNotPreventAbsence(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, 12), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.overlay(2 + int(seed%3))
+		n.run(time.Minute)
+		asker, leaver := n.hosts[0], n.hosts[1]
+		asker.publish(guid(0))
+		leaver.do(10*time.Second, func(c env.Call) env.Local { return &env.LeaveRequest{Call: c} })
+		for i := range 20 {
+			asker.local(&env.Verdict{Peer: leaver.id, Alive: true, For: env.Locate})
+			want, began := env.Absent, n.now
+			if i == 0 {
+				want = env.OK
+			}
+			if o := asker.locate(guid(i)); o.Status != want || n.now.Sub(began) >= time.Second {
+				t.Fatalf("object %d: %v after %v, want %v without a timeout", i, o.Status, n.now.Sub(began), want)
+			}
+		}
+	})
+}
