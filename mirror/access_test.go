@@ -78,6 +78,7 @@ func pretender(size int) func(*http.Request) (*http.Response, error) {
 // Rule 2: a stranger who knows the digest of a private layer does not get it, wherever the copy is,
 // whichever registry or repository they name, and whether or not the origin is up.
 func TestPrivateLayerNeedsItsOriginsConsent(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name            string
 		private, shared bool
@@ -127,6 +128,7 @@ func TestPrivateLayerNeedsItsOriginsConsent(t *testing.T) {
 
 // The part of a private layer that an interrupted download leaves behind is private too.
 func TestUnfinishedPrivateLayerStaysPrivate(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{CutAfter: 2 << 20, Pause: time.Second})
 		data := origin.push("private/app", layer(1, 6<<20)).blobs[1]
@@ -146,6 +148,7 @@ func TestUnfinishedPrivateLayerStaysPrivate(t *testing.T) {
 
 // A second registry that has the same private layer sends it once, as proof.
 func TestOtherOriginProvesPossession(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		data := origin.push("private/app", layer(1, 300_000)).blobs[1]
@@ -162,6 +165,7 @@ func TestOtherOriginProvesPossession(t *testing.T) {
 
 // One refusal, on any machine, ends the access to the whole repository.
 func TestRefusalRevokesRepository(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		repo   string
 		puller puller
@@ -197,6 +201,7 @@ func TestRefusalRevokesRepository(t *testing.T) {
 
 // Docker sends its mirrors the credential for Docker Hub, whatever the image is called.
 func TestDockerHubCredentialStaysWithDockerHub(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		r := httptest.NewRequest(http.MethodGet, "/v2/other.example/private/app/manifests/latest", nil)
@@ -210,6 +215,7 @@ func TestDockerHubCredentialStaysWithDockerHub(t *testing.T) {
 
 // Only a refusal revokes access, and it does so for longer than grants last.
 func TestWhatRevokesAccess(t *testing.T) {
+	t.Parallel()
 	page := func(r *http.Request) (*http.Response, error) {
 		return &http.Response{StatusCode: http.StatusOK, Header: http.Header{"Content-Type": {"text/html"}}, Body: http.NoBody, Request: r}, nil
 	}
@@ -255,6 +261,7 @@ func TestWhatRevokesAccess(t *testing.T) {
 }
 
 func TestOwnCredentialsAndUpstream(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, file := newFakeRegistry(quirks{Tokens: true}), filepath.Join(t.TempDir(), "config.json")
 		pushed := origin.push("private/app", layer(1, 1000))
@@ -279,6 +286,7 @@ func TestOwnCredentialsAndUpstream(t *testing.T) {
 }
 
 func TestHostHeaderIsChecked(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := cluster(t, 1, newRegistry(), func(_ int, c *mirror.Config) { c.Hosts = []string{"*.corp.example"} })[0]
 		ctx := context.WithValue(t.Context(), http.LocalAddrContextKey, &net.TCPAddr{})
@@ -296,6 +304,7 @@ func TestHostHeaderIsChecked(t *testing.T) {
 }
 
 func TestOutageDoesNotRestoreRevokedAccess(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 1000)
 		manifest, blob := origin.image("app", "latest", data)
@@ -324,6 +333,7 @@ func TestOutageDoesNotRestoreRevokedAccess(t *testing.T) {
 // A 401 while the token server is down is no refusal, so it must not block a layer during a later
 // outage of the registry.
 func TestTokenServerOutageIsNoRefusal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := &troubled{registry: newRegistry()}, layer(1, 1000)
 		manifest, blob := origin.image("app", "latest", data)
@@ -384,6 +394,7 @@ var pages = []page{
 
 // A sign-in page grants nothing, whether the client asks before or after the content is cached.
 func TestSignInPageIsNoConsent(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		m := cluster(t, 1, origin.registry, func(_ int, cfg *mirror.Config) {
@@ -434,6 +445,7 @@ func TestSignInPageIsNoConsent(t *testing.T) {
 // A maintenance page does not replace the stored response for a tag, also if the registry reports
 // no digests.
 func TestMaintenancePageKeepsStoredTag(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		m := cluster(t, 1, origin.registry, func(_ int, cfg *mirror.Config) { cfg.Transport = origin })[0]

@@ -33,6 +33,7 @@ func checkRange(t *testing.T, m *machine, url, spec string, want []byte) {
 }
 
 func TestRangeStartsNoDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		sum := origin.modelFile("weights", data)
@@ -59,6 +60,7 @@ func TestRangeStartsNoDownload(t *testing.T) {
 }
 
 func TestRangeDoesNotWaitForDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		origin.modelFile("weights", data)
@@ -77,6 +79,7 @@ func TestRangeDoesNotWaitForDownload(t *testing.T) {
 }
 
 func TestRangesOfWholeFileFillCache(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const step = 64 << 10
 		origin, data := newRegistry(), layer(1, 2<<20)
@@ -94,6 +97,7 @@ func TestRangesOfWholeFileFillCache(t *testing.T) {
 }
 
 func TestRangeUsesPeersDuringOutage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		origin.modelFile("weights", data)
@@ -107,6 +111,7 @@ func TestRangeUsesPeersDuringOutage(t *testing.T) {
 }
 
 func TestRangePrefetchRecordsGrant(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		_, blob := origin.image("private", "latest", data)
@@ -125,6 +130,7 @@ func TestRangePrefetchRecordsGrant(t *testing.T) {
 
 // An origin may pause for minutes, but not forever.
 func TestStalledRangeIsCutOff(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		_, blob := origin.image("app", "latest", layer(1, 2<<20))
@@ -142,6 +148,7 @@ func TestStalledRangeIsCutOff(t *testing.T) {
 }
 
 func TestSlowRangeIsNoOutage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := &troubled{registry: newRegistry()}, layer(1, 2<<20)
 		_, blob := origin.image("app", "latest", data)
@@ -161,6 +168,7 @@ func TestSlowRangeIsNoOutage(t *testing.T) {
 }
 
 func TestRangesRespectShardQuota(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size = 2 << 20
 		hub := newRegistry()

@@ -49,6 +49,7 @@ func pullTogether(t *testing.T, all []*machine, url string, want []byte, spread 
 
 // Many machines request a new layer within a second. All links carry 64 Mbit/s, the origin's too.
 func TestChainOfMachines(t *testing.T) {
+	t.Parallel()
 	const rate = 8 << 20
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, sizetest.Of(2, 4, 64)<<20)
@@ -69,6 +70,7 @@ func TestChainOfMachines(t *testing.T) {
 
 // A crowd that searched for the end of the chain would not find it in time, and turn to the origin.
 func TestCrowdQueuesForChain(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		origin.rate = 128 << 10
@@ -85,6 +87,7 @@ func TestCrowdQueuesForChain(t *testing.T) {
 }
 
 func TestBlobLargerThanCachePassesThrough(t *testing.T) {
+	t.Parallel()
 	for spread, copies := range map[time.Duration]int{0: 1, 3 * time.Second: 1, time.Minute: 3} { // unordered: each for itself
 		synctest.Test(t, func(t *testing.T) {
 			hub, data := newRegistry(), layer(1, 12<<20)
@@ -114,6 +117,7 @@ func (w stuckWriter) Write([]byte) (int, error) {
 }
 
 func TestStuckClientDoesNotBlockPassThrough(t *testing.T) {
+	t.Parallel()
 	for stuck := range 2 { // at the head of the chain, or behind it
 		synctest.Test(t, func(t *testing.T) {
 			hub, data := newRegistry(), layer(1, 20<<20)

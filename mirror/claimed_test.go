@@ -32,6 +32,7 @@ func (b *boaster) Stream(_ context.Context, _ tapestry.GUID, s network.Stream) {
 }
 
 func TestPeerWithFalseSizeIsSkipped(t *testing.T) {
+	t.Parallel()
 	for i, size := range []string{"-1", "0", "9223372036854775807", "1099511627776", "x", "", "3000000", "3000000"} {
 		t.Run(size, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -26,6 +26,7 @@ func mirrorOfTwoFiles(t *testing.T, origin *registry, size int) (m *machine, rig
 
 // A wrong file of up to 1 MiB gets an error status, and a larger one is cut off.
 func TestFileWithWrongDigestDuringDownload(t *testing.T) {
+	t.Parallel()
 	for size, want := range map[int]int{1: http.StatusNotFound, 1 << 20: http.StatusNotFound, 1<<20 + 1: http.StatusOK} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newRegistry()
@@ -44,6 +45,7 @@ func TestFileWithWrongDigestDuringDownload(t *testing.T) {
 
 // The first response ends before the file is synced. The second must not depend on that.
 func TestFileWithWrongDigestRightAfterDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, right, wrong := mirrorOfTwoFiles(t, newRegistry(), 2<<20)
 		first := m.request(right, "")
@@ -54,6 +56,7 @@ func TestFileWithWrongDigestRightAfterDownload(t *testing.T) {
 }
 
 func TestCacheKeepsFilesOfUser(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		folder := t.TempDir()
 		inFolder := func(_ int, cfg *mirror.Config) { cfg.Folder = folder }
@@ -80,6 +83,7 @@ func TestCacheKeepsFilesOfUser(t *testing.T) {
 }
 
 func TestCacheDeletesOnlyItsLeftovers(t *testing.T) {
+	t.Parallel()
 	hex := strings.Repeat("ab", 32)
 	own := []string{"segments/tapestry-segment-123", "states/" + hex, "states/" + hex + ".123", "unfinished/" + hex, "answers/" + hex + ".new"}
 	upper, other := strings.ToUpper(hex), strings.Repeat("cd", 32)
@@ -113,6 +117,7 @@ func TestCacheDeletesOnlyItsLeftovers(t *testing.T) {
 }
 
 func TestCacheKeepsFileNamedSegments(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		path := filepath.Join(t.TempDir(), "segments")
 		if err := os.WriteFile(path, nil, 0o600); err != nil {

@@ -15,6 +15,7 @@ import (
 )
 
 func TestFullDiskStillServesLayer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, folder := newRegistry(), layer(1, 1<<20), t.TempDir()
 		_, blob := origin.image("app", "latest", data)

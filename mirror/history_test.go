@@ -17,10 +17,12 @@ import (
 
 // Rules 1 to 3 hold in random histories of a registry, three machines and their clients.
 func TestHistories(t *testing.T) {
+	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 5)), testHistory)
 }
 
 func TestHistoriesThatFailed(t *testing.T) {
+	t.Parallel()
 	sizetest.EachSeed(t, []uint64{78, 7, 46, 57, 0}[:sizetest.Of(1, 1, 5)], testHistory)
 }
 

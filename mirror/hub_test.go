@@ -99,6 +99,7 @@ func (m *machine) head(url string) *httptest.ResponseRecorder {
 
 // A model works in an outage however the client names it, and files that it lacks are missing.
 func TestOutageServesModelByAnyName(t *testing.T) {
+	t.Parallel()
 	for _, pulledAs := range []string{"main", commit1} {
 		t.Run(pulledAs, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -135,6 +136,7 @@ func TestOutageServesModelByAnyName(t *testing.T) {
 }
 
 func TestOutageFollowsMovedBranch(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub := &fakeHub{main: commit1}
 		m := mirrors(t, 1, hub, false)[0]
@@ -150,6 +152,7 @@ func TestOutageFollowsMovedBranch(t *testing.T) {
 }
 
 func TestGatedModelStaysOutOfOpenOverlay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const url = "/hf/org/gated/resolve/main/weights"
 		hub := &fakeHub{main: commit1, weights: layer(1, 100_000)}
@@ -171,6 +174,7 @@ func TestGatedModelStaysOutOfOpenOverlay(t *testing.T) {
 
 // The hub's client sends HEAD and then GET. The mirror must not add a HEAD of its own.
 func TestModelFileCostsNoExtraRequests(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub := &fakeHub{main: commit1}
 		m := mirrors(t, 1, hub, false)[0]
@@ -186,6 +190,7 @@ func TestModelFileCostsNoExtraRequests(t *testing.T) {
 
 // The hub's client refuses to download more than 50 GB without Xet, and the CDN to send it at once.
 func TestHugeModelFile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub := &fakeHub{main: commit1, weights: layer(1, 1000)}
 		m := mirrors(t, 1, hub, false)[0]

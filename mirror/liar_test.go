@@ -106,6 +106,7 @@ func statesOf(t *testing.T, data []byte) []byte {
 // Some machines lie about a file, alone or all alike. Its client gets the right bytes, at once, and
 // not much more is received than these.
 func TestLieCostsOneChunk(t *testing.T) {
+	t.Parallel()
 	const parts = 7
 	data := layer(1, parts*blobs.PartSize-1000)
 	right := statesOf(t, data)
@@ -164,6 +165,7 @@ func TestLieCostsOneChunk(t *testing.T) {
 // The only machine with a file has made its lie fit its list, but for one place in the middle. The
 // client is cut off there. It has the right bytes when it tries again.
 func TestLieIsDetectedLater(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 10
 		data := layer(1, parts*blobs.PartSize)
@@ -183,6 +185,7 @@ func TestLieIsDetectedLater(t *testing.T) {
 
 // Machines that need a second for each part send different ones at the same time.
 func TestPeersSendChunksConcurrently(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const parts = 12
 		data := layer(1, parts*blobs.PartSize)
@@ -205,6 +208,7 @@ func TestPeersSendChunksConcurrently(t *testing.T) {
 
 // A machine needs 16 seconds for each part. The rest comes from another one, else from the origin.
 func TestSlowPeerIsReplaced(t *testing.T) {
+	t.Parallel()
 	for what, others := range map[string]int{"by the origin": 0, "by another machine": 1} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -230,6 +234,7 @@ func TestSlowPeerIsReplaced(t *testing.T) {
 
 // A peer claims that it is still receiving a file, and trickles it. The origin is available.
 func TestTricklingPeerIsReplaced(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := layer(1, 2*blobs.PartSize)
 		origin := newRegistry()

@@ -9,6 +9,7 @@ import (
 )
 
 func TestRequestLimits(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m, file, _ := mirrorOfTwoFiles(t, newRegistry(), 100_000) // large enough to be served from the cache
 		for _, c := range []struct {

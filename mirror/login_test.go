@@ -30,6 +30,7 @@ func checkPull(t *testing.T, what string, p puller, m *machine, repo string, wan
 }
 
 func TestOutageTrust(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Tokens: true})
 		pushed := origin.push("private/app", layer(1, 1000))
@@ -57,6 +58,7 @@ func TestOutageTrust(t *testing.T) {
 
 // A lookup reaches only the nearest few machines. Decisions and confirmations must reach all.
 func TestDecisionsReachAllMachines(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		base := layer(1, 70_000)
@@ -84,6 +86,7 @@ func TestDecisionsReachAllMachines(t *testing.T) {
 
 // A runtime that has a whole image only resolves its tag.
 func TestResolvedTagConfirmsSharedImage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Storage: "https://cdn.example"})
 		pushed := origin.push("team/app", layer(1, 1000_000), make([]byte, 64<<10), make([]byte, 64<<10+1))
@@ -106,6 +109,7 @@ func TestResolvedTagConfirmsSharedImage(t *testing.T) {
 
 // A registry may show a manifest to everyone, and its layer only to customers.
 func TestPublicManifestOpensNoPrivateLayer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		data := origin.push("team/app", layer(1, 1000)).blobs[1]
@@ -127,6 +131,7 @@ func TestPublicManifestOpensNoPrivateLayer(t *testing.T) {
 }
 
 func TestNameOfPrincipalIsNoCredential(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("private/app", layer(1, 1000))
@@ -143,6 +148,7 @@ func TestNameOfPrincipalIsNoCredential(t *testing.T) {
 
 // The anonymous requests for a public model do not grow with its number of files.
 func TestHubGetsClientsToken(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub := &fakeHub{main: commit1, weights: layer(1, 1000)}
 		m := mirrors(t, 1, hub, false)[0]
@@ -166,6 +172,7 @@ func TestHubGetsClientsToken(t *testing.T) {
 
 // Only the weights of a gated model show that a token may read it.
 func TestModelCardOpensNoGatedModel(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const files = "/hf/org/gated/resolve/main/"
 		hub := &fakeHub{main: commit1, weights: layer(1, 1000)}
@@ -195,6 +202,7 @@ const alicePrincipal = "9970a1fe2a7b4b6ace03e9ea2df7fc599583b734b05329b8e7fc9c5f
 
 // The grants of release 0.3.0 are for one blob each, and stay so until the origin says more.
 func TestFormat2LedgerWidensNoGrant(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		public, alices, others := layer(1, 1000), layer(2, 1000), layer(3, 1000)
@@ -239,6 +247,7 @@ func TestFormat2LedgerWidensNoGrant(t *testing.T) {
 
 // An admission covers the images that others have pulled, until it expires.
 func TestAdmissionCoversRepository(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Tokens: true})
 		origin.policy = func(_ *http.Request, _, password string) bool { return password != "" }

@@ -31,6 +31,7 @@ func (f *fleet) evictUnpinned() {
 }
 
 func TestPinsLastUntilNoNameNeedsThem(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 1, smallCache, func(t *testing.T, f *fleet) {
 		base, old, current := f.origin.Layer("app", layer(1, 100<<10)), f.origin.Layer("app", layer(2, 100<<10)), f.origin.Layer("app", layer(3, 100<<10))
 		f.origin.Image("app", "base", base)
@@ -61,6 +62,7 @@ func TestPinsLastUntilNoNameNeedsThem(t *testing.T) {
 }
 
 func TestRemove(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 1, nil, func(t *testing.T, f *fleet) {
 		m := f.mirrors[0]
 		base, top, other := f.origin.Layer("app", layer(1, 1000)), f.origin.Layer("app", layer(2, 1000)), f.image("other", "1", 3, 1000)
@@ -101,6 +103,7 @@ func TestRemove(t *testing.T) {
 }
 
 func TestVerifyRemovesCorruptFiles(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 1, nil, func(t *testing.T, f *fleet) {
 		l := f.image("app", "1", 1, 5000)
 		f.pull("reg.test/app:1", true)

@@ -235,6 +235,7 @@ func checkBody(t *testing.T, what string, w *httptest.ResponseRecorder, want []b
 // The first machine pulls from the origin, and the next from that machine. Both serve the image in
 // an outage.
 func TestImageComesFromNearestPeer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 3<<20)
 		manifest, blob := origin.image("app", "latest", data)
@@ -269,6 +270,7 @@ func TestImageComesFromNearestPeer(t *testing.T) {
 
 // A client that the origin refuses does not get an image from the cache or from a peer.
 func TestOriginControlsAccess(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 1000)
 		_, blob := origin.image("secret", "latest", data)
@@ -296,6 +298,7 @@ func TestOriginControlsAccess(t *testing.T) {
 
 // When a peer dies, its followers fetch only what they lack.
 func TestDownloadSurvivesDeadPeer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 8<<20)
 		origin.rate = 1 << 20
@@ -324,6 +327,7 @@ func TestDownloadSurvivesDeadPeer(t *testing.T) {
 
 // One machine stores other bytes under the digests of two layers.
 func TestCorruptPeerIsNotUsed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, large, small, folder := newRegistry(), layer(1, 2<<20), layer(3, 1000), t.TempDir()
 		if err := os.Mkdir(filepath.Join(folder, "sha256"), 0o700); err != nil {
@@ -347,6 +351,7 @@ func TestCorruptPeerIsNotUsed(t *testing.T) {
 }
 
 func TestLayerLargerThanCache(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 1<<20)
 		_, blob := origin.image("app", "latest", data)
@@ -360,6 +365,7 @@ func TestLayerLargerThanCache(t *testing.T) {
 }
 
 func TestOriginWithoutContentLength(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 3<<20)
 		manifest, blob := origin.image("app", "latest", data)
@@ -382,6 +388,7 @@ func TestOriginWithoutContentLength(t *testing.T) {
 
 // A mirror refers requesters to earlier ones, so it accepts only a requester's own address.
 func TestPeerCannotGiveAnothersAddress(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 3<<20)
 		_, blob := origin.image("app", "latest", data)
@@ -416,6 +423,7 @@ func TestPeerCannotGiveAnothersAddress(t *testing.T) {
 }
 
 func TestRestartKeepsImagesAndTags(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 1000)
 		manifest, blob := origin.image("app", "latest", data)
@@ -438,6 +446,7 @@ func TestRestartKeepsImagesAndTags(t *testing.T) {
 }
 
 func TestInvalidRequestsAreRejected(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		m := cluster(t, 1, newRegistry(), func(_ int, cfg *mirror.Config) { cfg.Origins = []string{"registry.*"} })[0]
 		for path, want := range map[string]int{
@@ -465,6 +474,7 @@ func TestInvalidRequestsAreRejected(t *testing.T) {
 
 // Large files come from peers, and small ones from stored responses during an outage.
 func TestModelComesFromNearestPeer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub, weights := newRegistry(), layer(1, 3<<20)
 		sum := strings.TrimPrefix(digestOf(weights), "sha256:")
@@ -496,6 +506,7 @@ func TestModelComesFromNearestPeer(t *testing.T) {
 
 // A shared file is offered to peers for as long as it exists.
 func TestSharedFilesAreOffered(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, folder := newRegistry(), layer(1, 1000), t.TempDir()
 		_, blob := origin.image("app", "latest", data)
@@ -525,6 +536,7 @@ func TestSharedFilesAreOffered(t *testing.T) {
 
 // The server must be listed, and the URL must be that of the file.
 func TestFileWithKnownDigest(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, other := newRegistry(), layer(1, 100_000), layer(2, 100_000)
 		sum := strings.TrimPrefix(digestOf(data), "sha256:")
@@ -560,6 +572,7 @@ func TestFileWithKnownDigest(t *testing.T) {
 
 // Errors reach the client intact, and are not cached.
 func TestOriginErrorsAreRelayed(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		_, blob := origin.image("app", "latest", layer(1, 1000))
@@ -578,6 +591,7 @@ func TestOriginErrorsAreRelayed(t *testing.T) {
 }
 
 func TestMirrorWorksWithoutOverlay(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 2<<20)
 		manifest, blob := origin.image("app", "latest", data)
@@ -595,6 +609,7 @@ func TestMirrorWorksWithoutOverlay(t *testing.T) {
 }
 
 func TestDownloadSurvivesStalledPeer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 8<<20)
 		_, blob := origin.image("app", "latest", data)

@@ -42,6 +42,7 @@ func (hung) Close() error { return nil }
 
 // The mirror was killed before it verified a complete download, or one that is too long.
 func TestUnverifiedDownloadIsRecovered(t *testing.T) {
+	t.Parallel()
 	for what, more := range map[string]int{"complete": 0, "too long": 100} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -66,6 +67,7 @@ func TestUnverifiedDownloadIsRecovered(t *testing.T) {
 }
 
 func TestSlowOriginDelaysOnlyItsClients(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		data := layer(1, 2*blobs.PartSize)
 		origin := &troubled{registry: newRegistry()}
@@ -90,6 +92,7 @@ func TestSlowOriginDelaysOnlyItsClients(t *testing.T) {
 
 // A small blob whose origin hangs must not look like an empty one.
 func TestHangingOriginIsAnError(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		_, blob := origin.image("app", "latest", layer(1, 1000))
@@ -108,6 +111,7 @@ func TestHangingOriginIsAnError(t *testing.T) {
 
 // The hub's clients time out after ten seconds.
 func TestStoredResponseBeatsClientTimeout(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		origin.files["/team/model/resolve/main/config.json"] = []byte("{}")
@@ -129,6 +133,7 @@ func TestStoredResponseBeatsClientTimeout(t *testing.T) {
 
 // Clients request the size of every file at each start.
 func TestHeadOfModelStartsNoDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub, weights := newRegistry(), layer(1, 3<<20)
 		sum := strings.TrimPrefix(digestOf(weights), "sha256:")
@@ -147,6 +152,7 @@ func TestHeadOfModelStartsNoDownload(t *testing.T) {
 
 // Neither a URL nor a redirect steers the mirror to another host.
 func TestRequestsStayWithOrigin(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := &troubled{registry: newRegistry()}
 		asked := map[string]bool{}

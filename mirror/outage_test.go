@@ -38,6 +38,7 @@ func restartable(t *testing.T, count int, change func(int, *mirror.Config)) (all
 
 // Rule 3: what one machine has pulled works on all, however the registry fails.
 func TestOutageServesWhatWasPulled(t *testing.T) {
+	t.Parallel()
 	for _, outage := range outages {
 		for _, private := range []bool{false, true} {
 			t.Run(fmt.Sprintf("%s/private overlay=%v", outage.name, private), func(t *testing.T) {
@@ -80,6 +81,7 @@ func TestOutageServesWhatWasPulled(t *testing.T) {
 
 // A runtime pulls a base layer only for the first image that has it.
 func TestOutageServesBaseLayerOfOtherRepository(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, base := newFakeRegistry(quirks{}), layer(1, 1000)
 		first, second := origin.push("private/first", base), origin.push("private/second", base, base)
@@ -94,6 +96,7 @@ func TestOutageServesBaseLayerOfOtherRepository(t *testing.T) {
 
 // What a client gets in an outage for another reason than the origin's consent stays private.
 func TestOutageGrantsNothingNew(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		secret := origin.push("private/app", layer(1, 1000))
@@ -111,6 +114,7 @@ func TestOutageGrantsNothingNew(t *testing.T) {
 }
 
 func TestOutageReportsMissingTagQuickly(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		m := mirrors(t, 1, origin, false)[0]
@@ -124,6 +128,7 @@ func TestOutageReportsMissingTagQuickly(t *testing.T) {
 }
 
 func TestSlowOriginUpdatesStoredTag(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		old, m := origin.push("team/app", layer(1, 1000)), mirrors(t, 1, origin, false)[0]
@@ -138,6 +143,7 @@ func TestSlowOriginUpdatesStoredTag(t *testing.T) {
 
 // The latest response to any machine applies, until it expires.
 func TestOutageUsesLatestTag(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		all := cluster(t, 2, nil, func(_ int, c *mirror.Config) { c.Transport, c.Private, c.Remember = origin, true, time.Minute })
@@ -185,6 +191,7 @@ func shareDir(t *testing.T, dir string, images ...image) string {
 }
 
 func TestOfflineMirrorServesSharedImages(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		imported := origin.push("team/app", layer(1, 100_000))
@@ -208,6 +215,7 @@ func TestOfflineMirrorServesSharedImages(t *testing.T) {
 // Format 1 has no provenance. What its anonymous responses name stays public, and the rest is
 // withheld from peers, but not downloaded again.
 func TestFormat1CacheIsMigrated(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		public, secret := origin.push("team/app", layer(1, 100_000)), origin.push("private/app", layer(2, 1000_000))
@@ -249,6 +257,7 @@ func TestFormat1CacheIsMigrated(t *testing.T) {
 }
 
 func TestImageIsConfirmedAfterNextScan(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, dir := newFakeRegistry(quirks{}), t.TempDir()
 		pushed := origin.push("team/app", layer(1, 70_000))

@@ -137,6 +137,7 @@ func everywhere(name string) mirror.PreheatRequest {
 }
 
 func TestPreheatEverywhere(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 8, nil, func(t *testing.T, f *fleet) {
 		const size = 2 << 20
 		var layers, manifests []ocispec.Descriptor
@@ -168,6 +169,7 @@ func TestPreheatEverywhere(t *testing.T) {
 }
 
 func TestPreheatSelectsNodes(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 2, nil, func(t *testing.T, f *fleet) {
 		one, two := f.image("app", "1", 1, 1000), f.image("app", "2", 2, 1000)
 		f.preheat(mirror.PreheatRequest{Name: "reg.test/app:1"}, "", "done", "")
@@ -179,6 +181,7 @@ func TestPreheatSelectsNodes(t *testing.T) {
 }
 
 func TestPreheatModel(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 2, nil, func(t *testing.T, f *fleet) {
 		files := map[string][]byte{
 			"config.json": []byte("{}"), "empty.py": nil, "sub dir/ü#%.safetensors": layer(1, 2<<20), "model.gguf": layer(2, 5000),
@@ -202,6 +205,7 @@ func TestPreheatModel(t *testing.T) {
 }
 
 func TestPreheatKeepsCredentialsLocal(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "config.json")
 	if err := os.WriteFile(file, []byte(`{"auths":{"reg.test":{"username":"alice","password":"secret"}}}`), 0o600); err != nil {
 		t.Fatal(err)
@@ -227,6 +231,7 @@ func TestPreheatKeepsCredentialsLocal(t *testing.T) {
 }
 
 func TestPreheatReportsEveryKindOfNode(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 2, func(i int, cfg *mirror.Config) { cfg.MaxBytes = []int64{0, 1000}[i] }, func(t *testing.T, f *fleet) {
 		add := func(app tapestry.AppID, h tapestry.Handler) *tapestry.Node {
 			node, _ := f.addNode("eu/a")
@@ -252,6 +257,7 @@ func TestPreheatReportsEveryKindOfNode(t *testing.T) {
 }
 
 func TestPreheatInOpenOverlay(t *testing.T) {
+	t.Parallel()
 	file := filepath.Join(t.TempDir(), "config.json")
 	if err := os.WriteFile(file, []byte(`{}`), 0o600); err != nil {
 		t.Fatal(err)
@@ -276,6 +282,7 @@ func TestPreheatInOpenOverlay(t *testing.T) {
 }
 
 func TestPreheatBudgetsOfOpenOverlay(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 2, func(_ int, cfg *mirror.Config) { cfg.Private, cfg.MaxBytes = false, 4<<20 }, func(t *testing.T, f *fleet) {
 		remote := func(tag, want string) {
 			t.Helper()
@@ -309,6 +316,7 @@ func (hangingOrigin) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestPreheatLimitsAndExpiresJobs(t *testing.T) {
+	t.Parallel()
 	inFleet(t, 2, func(_ int, cfg *mirror.Config) { cfg.Transport = hangingOrigin{} }, func(t *testing.T, f *fleet) {
 		states := map[mirror.PreheatState]int{}
 		poll := func(job int) mirror.PreheatState {

@@ -34,6 +34,7 @@ func (s quittingStream) Read(p []byte) (int, error) {
 
 // The peer proves the last chunk, sends a forged first one, and leaves the rest to the origin.
 func TestLiarThatQuitsIsBanned(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data := newRegistry(), layer(1, 5*blobs.PartSize)
 		other := slices.Concat(layer(2, blobs.PartSize), data[blobs.PartSize:])
@@ -52,6 +53,7 @@ func TestLiarThatQuitsIsBanned(t *testing.T) {
 }
 
 func TestFalseSizeDoesNotFlushCache(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, junk := newRegistry(), layer(1, 2*blobs.PartSize), layer(2, 12*blobs.PartSize)
 		_, blob := origin.image("app", "latest", data)

@@ -81,6 +81,7 @@ func (r *rangeTest) request(from, to float64, limit time.Duration) {
 }
 
 func TestSegmentsGiveWayToDownload(t *testing.T) {
+	t.Parallel()
 	runRangeTest(t, 0, func(r *rangeTest) {
 		var mu sync.Mutex
 		var open []*http.Request
@@ -102,6 +103,7 @@ func TestSegmentsGiveWayToDownload(t *testing.T) {
 }
 
 func TestSmallRangeDoesNotWaitBehindSegment(t *testing.T) {
+	t.Parallel()
 	for _, segment := range [][2]float64{{6, 7}, {3, 7.9}} {
 		runRangeTest(t, 0, func(r *rangeTest) {
 			r.request(0, 8, 9*time.Second)
@@ -112,6 +114,7 @@ func TestSmallRangeDoesNotWaitBehindSegment(t *testing.T) {
 }
 
 func TestResumedDownloadOfWrongContentIsCutOff(t *testing.T) {
+	t.Parallel()
 	runRangeTest(t, 0, func(r *rangeTest) {
 		r.origin.set(func() { r.origin.files[r.path] = layer(2, len(r.data)) })
 		if got := r.get(weightsURL, "Range", "bytes=4194304-").Body.Len(); got != 4<<20-1 {
@@ -121,6 +124,7 @@ func TestResumedDownloadOfWrongContentIsCutOff(t *testing.T) {
 }
 
 func TestOriginWithoutRangesSendsOneCopy(t *testing.T) {
+	t.Parallel()
 	runRangeTest(t, 0, func(r *rangeTest) {
 		r.admit = func(q *http.Request) bool {
 			q.Header.Del("Range")
@@ -137,6 +141,7 @@ func TestOriginWithoutRangesSendsOneCopy(t *testing.T) {
 }
 
 func TestSegmentLeavesRoomForDownload(t *testing.T) {
+	t.Parallel()
 	for spare, limit := range []time.Duration{9 * time.Second, 5 * time.Second} {
 		runRangeTest(t, 13<<20-1+int64(spare), func(r *rangeTest) {
 			pinned := r.origin.layers(1, 1<<20)[0]
@@ -156,6 +161,7 @@ func TestSegmentLeavesRoomForDownload(t *testing.T) {
 }
 
 func TestSmallRangeAvoidsUnverifiedDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		origin.rate = 1 << 20
@@ -172,6 +178,7 @@ func TestSmallRangeAvoidsUnverifiedDownload(t *testing.T) {
 }
 
 func TestPassingThroughDoesNotPause(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		data := origin.layers(1, 9<<20)[0]
@@ -189,6 +196,7 @@ func TestPassingThroughDoesNotPause(t *testing.T) {
 }
 
 func TestShardQuotaFollowsFloor(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		_, hub := shardedCluster(t, 0, 0)
 		m, _, room := simulatedDisk(t, hub)
@@ -202,6 +210,7 @@ func TestShardQuotaFollowsFloor(t *testing.T) {
 }
 
 func TestMachinesBelowFloorShareDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		data := origin.layers(1, 9<<20)[0]

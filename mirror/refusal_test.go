@@ -33,6 +33,7 @@ func (m *machine) peek(url, authorization string) (w *httptest.ResponseRecorder)
 // The owner's retry during an outage does not open an unfinished layer to others, even if a peer
 // is downloading the same digest for everyone.
 func TestResumedLayerStaysPrivate(t *testing.T) {
+	t.Parallel()
 	for _, private := range []bool{false, true} {
 		t.Run(fmt.Sprint("private overlay=", private), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -76,6 +77,7 @@ func TestResumedLayerStaysPrivate(t *testing.T) {
 
 // A 404 for known content is a refusal if the registry sends the same to anonymous requests.
 func TestPlainNotFoundMayBeRefusal(t *testing.T) {
+	t.Parallel()
 	data := layer(1, 1000)
 	for _, url := range []string{tagURL("team/app", "latest"), blobURL("team/app", data)} {
 		for _, witness := range []int{0, 1} {
@@ -111,6 +113,7 @@ func TestPlainNotFoundMayBeRefusal(t *testing.T) {
 
 // A 404 to a client that is logged in ends the access to that layer for all, and to nothing else.
 func TestMissingLayerAffectsOnlyItself(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ repo, password string }{{"team/app", ""}, {"private/app", aliceBasic}} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newFakeRegistry(quirks{})
@@ -133,6 +136,7 @@ func TestMissingLayerAffectsOnlyItself(t *testing.T) {
 }
 
 func TestPasswordInHubURLIsNotAnonymous(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const file = "/hf/org/open/resolve/main/weights"
 		hub := &fakeHub{main: commit1, weights: layer(1, 1000)}
@@ -155,6 +159,7 @@ func TestPasswordInHubURLIsNotAnonymous(t *testing.T) {
 }
 
 func TestRefusalFoundOnPeerIsKept(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("private/app", layer(1, 1000))
@@ -175,6 +180,7 @@ func TestRefusalFoundOnPeerIsKept(t *testing.T) {
 
 // A refusal overrides a peer's grant from a clock that is ahead, and a public grant of 0.2.0.
 func TestRefusalOverridesOlderReleasesGrants(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct{ grant, password string }{
 		{`"origin":"reg.example","scope":"reg.example/private/app","time":"2100-01-01T00:00:00Z"`, ""},
 		{`"time":"2000-01-01T00:00:00Z"`, basic("invented")},
@@ -201,6 +207,7 @@ func TestRefusalOverridesOlderReleasesGrants(t *testing.T) {
 
 // Without a result for the anonymous attempt, consent restores only what the client has pulled.
 func TestConsentRestoresOwnGrants(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Tokens: true})
 		origin.policy = func(_ *http.Request, _, password string) bool { return password != "" && !origin.revoked }
@@ -227,6 +234,7 @@ func TestConsentRestoresOwnGrants(t *testing.T) {
 }
 
 func TestMirrorsRefusedCredentialFailsNoPull(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, file := newFakeRegistry(quirks{NoDigest: true}), filepath.Join(t.TempDir(), "config.json")
 		data := origin.push("private/app", layer(1, 1000)).blobs[1]
@@ -239,6 +247,7 @@ func TestMirrorsRefusedCredentialFailsNoPull(t *testing.T) {
 }
 
 func TestNoticeIsDatedByItsAge(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("private/app", layer(1, 1000))
@@ -258,6 +267,7 @@ func TestNoticeIsDatedByItsAge(t *testing.T) {
 
 // An anonymous attempt that has waited until the repository is private admits nobody.
 func TestLateClassificationAdmitsNoStranger(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("team/app", layer(1, 1000))
@@ -283,6 +293,7 @@ func TestLateClassificationAdmitsNoStranger(t *testing.T) {
 
 // A throttled list of tags and a part that cannot be confirmed are not retried with each request.
 func TestBackgroundRequestsPause(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		data := origin.push("team/other", layer(1, 1000)).blobs[1]

@@ -13,6 +13,7 @@ import (
 )
 
 func TestRestartResumesDownload(t *testing.T) {
+	t.Parallel()
 	for what, damaged := range map[string]bool{"intact": false, "damaged": true} { // unordered: each for itself
 		t.Run(what, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {

@@ -57,6 +57,7 @@ func (c *challenger) Stream(ctx context.Context, g tapestry.GUID, s network.Stre
 
 // During an outage, the only honest peer loses a race to one that then lies or quits.
 func TestLoserOfRaceRemainsUseful(t *testing.T) {
+	t.Parallel()
 	data := layer(1, 5*blobs.PartSize)
 	forged := append(layer(2, 4*blobs.PartSize), data[4*blobs.PartSize:]...)
 	right := statesOf(t, data)
@@ -91,6 +92,7 @@ func TestLoserOfRaceRemainsUseful(t *testing.T) {
 }
 
 func TestFailedPeerReplacesBadOrigin(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		size          int
 		header, chunk time.Duration
@@ -127,6 +129,7 @@ func TestFailedPeerReplacesBadOrigin(t *testing.T) {
 
 // The disk has room for the blob once, but not for a second one of its size.
 func TestPeerIsReplacedNearFloor(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		origin.rate = blobs.PartSize

@@ -9,6 +9,7 @@ import (
 )
 
 func TestPullUsesFirstPeerWithRoomForStream(t *testing.T) {
+	t.Parallel()
 	for _, busy := range [][2]time.Duration{{time.Hour, 0}, {0, time.Hour}, {7050 * time.Millisecond, time.Hour}} {
 		synctest.Test(t, func(t *testing.T) {
 			origin, data := newRegistry(), layer(1, 1<<20)

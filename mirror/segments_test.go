@@ -17,6 +17,7 @@ import (
 
 // Clients request overlapping ranges at random times, while the origin cuts its responses off.
 func TestRandomRangesDuringDownload(t *testing.T) {
+	t.Parallel()
 	data := layer(1, 6<<20)
 	for seed := range uint64(4) {
 		synctest.Test(t, func(t *testing.T) {

@@ -59,6 +59,7 @@ func pullShardsConcurrently(t *testing.T, m *machine) {
 }
 
 func TestShardsDoNotFlushCache(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := shardedCluster(t, 1, 4*shardSize)
 		data := layer(99, shardSize)
@@ -71,6 +72,7 @@ func TestShardsDoNotFlushCache(t *testing.T) {
 }
 
 func TestShardsStayForNextMachine(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name   string
 		pull   func(*testing.T, *machine)
@@ -96,6 +98,7 @@ func TestShardsStayForNextMachine(t *testing.T) {
 }
 
 func TestShardsReachMachinesThatDownloadTogether(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := shardedCluster(t, 3, 2*shardSize)
 		var pulls sync.WaitGroup
@@ -128,6 +131,7 @@ func fillQuota(t *testing.T, m *machine, hub *registry) (wait func()) {
 }
 
 func TestExcessShardUsesPeerDuringOutage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		all, hub := shardedCluster(t, 2, 4*shardSize)
 		const last = shardCount - 1
@@ -145,6 +149,7 @@ func TestExcessShardUsesPeerDuringOutage(t *testing.T) {
 }
 
 func TestFailedShardListingIsRetried(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const path = "/api/models/team/model/tree/c0ffee"
 		all, hub := shardedCluster(t, 1, 4*shardSize)

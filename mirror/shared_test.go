@@ -12,6 +12,7 @@ import (
 )
 
 func TestShareHuggingFaceCache(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		hub, data, dir := newRegistry(), layer(1, 2<<20), t.TempDir()
 		sum := hub.modelFile("weights", data)
@@ -38,6 +39,7 @@ func TestShareHuggingFaceCache(t *testing.T) {
 }
 
 func TestCorruptSharedFileKeepsOwnCopy(t *testing.T) {
+	t.Parallel()
 	for _, sub := range []string{".", "models--team--model/blobs"} {
 		synctest.Test(t, func(t *testing.T) {
 			hub, data, dir := newRegistry(), layer(1, 2<<20), t.TempDir()

@@ -17,6 +17,7 @@ import (
 // Each case replaces a shared file. The outside file has valid content, so only the origin's byte
 // count shows whether it was used.
 func TestShareIgnoresUnusableFiles(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		replace func(file, outside string) error

@@ -49,6 +49,7 @@ func fromOrigin(t *testing.T, all []*machine) (bytes int) {
 
 // Machines join a chain one after the other. One has a tenth of the others' bandwidth.
 func TestSlowMachineDoesNotSlowChain(t *testing.T) {
+	t.Parallel()
 	const rate = 1 << 20
 	for _, test := range []struct {
 		name     string
@@ -101,6 +102,7 @@ func (silentRoot) Deliver(ctx context.Context, _ tapestry.Message) ([]byte, erro
 }
 
 func TestBadHoldersCostTimeOnce(t *testing.T) {
+	t.Parallel()
 	const holders = 3
 	for _, test := range []struct {
 		name   string
@@ -134,6 +136,7 @@ func TestBadHoldersCostTimeOnce(t *testing.T) {
 
 // No single layer takes long enough to be worth a race.
 func TestSlowHolderOfSmallLayersIsReplaced(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		layers := origin.layers(20, 50_000)
@@ -146,6 +149,7 @@ func TestSlowHolderOfSmallLayersIsReplaced(t *testing.T) {
 }
 
 func TestHeadWithoutResponseIsReplaced(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct{ machines, layers int }{{1, 3}, {2, 1}, {3, 1}, {sizetest.Of(6, 12, 48), 1}} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newRegistry()
@@ -176,6 +180,7 @@ func TestHeadWithoutResponseIsReplaced(t *testing.T) {
 }
 
 func TestSmallLayersAreNotPolledFor(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const count, size, delay = 10, 5000, 60 * time.Millisecond
 		origin := &troubled{newRegistry(), func(q *http.Request, resp *http.Response) (*http.Response, error) {
@@ -192,6 +197,7 @@ func TestSmallLayersAreNotPolledFor(t *testing.T) {
 
 // The origin sends 1 MiB/s on each connection.
 func TestParallelRangesUseParallelConnections(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct{ clients, rounds, length int }{{4, 1, 2<<20 + 7}, {4, 3, 1 << 20}} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := &troubled{newRegistry(), func(_ *http.Request, resp *http.Response) (*http.Response, error) {
@@ -223,6 +229,7 @@ func TestParallelRangesUseParallelConnections(t *testing.T) {
 }
 
 func TestRangesComeFromNeighbor(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		data := origin.layers(1, 2<<20)[0]
@@ -240,6 +247,7 @@ func TestRangesComeFromNeighbor(t *testing.T) {
 
 // The neighbor's first chunks match its states, so only a later one exposes it.
 func TestRangeFromLyingNeighborIsRight(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		data := origin.layers(1, 4*blobs.PartSize)[0]

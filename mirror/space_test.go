@@ -43,6 +43,7 @@ func simulatedDisk(t *testing.T, origin *registry) (m *machine, dir string, room
 }
 
 func TestFloorOfDisk(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		floor      mirror.Floor
 		size, want int64
@@ -61,6 +62,7 @@ func TestFloorOfDisk(t *testing.T) {
 
 // Pulls succeed whatever other programs write, and the cache holds what a simple model does.
 func TestFloorInRandomHistory(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const size, minCapacity = 300_000, 1 << 20
 		origin, rng := newRegistry(), rand.New(rand.NewPCG(1, 2))
@@ -87,6 +89,7 @@ func TestFloorInRandomHistory(t *testing.T) {
 }
 
 func TestDiskFillsDuringDownload(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, pinned := newRegistry(), layer(1, 10<<20), layer(2, 2<<20)
 		origin.rate = 4 << 20
@@ -134,6 +137,7 @@ func chartFloor(t *testing.T) (floor mirror.Floor) {
 
 // The kubelet lets a disk fill to 85 %. The cache must last almost that long, and be gone by then.
 func TestOutageOnKubeletDisks(t *testing.T) {
+	t.Parallel()
 	const disk = 100_000_000_000
 	for _, c := range []struct {
 		used                int64 // percent
@@ -163,6 +167,7 @@ func TestOutageOnKubeletDisks(t *testing.T) {
 
 // More layers than pass through memory at once, two clients for each, and resumed downloads.
 func TestOutageWithoutRoom(t *testing.T) {
+	t.Parallel()
 	const floor = 10 << 30
 	for _, free := range []int64{0, floor + 100_000} {
 		synctest.Test(t, func(t *testing.T) {
@@ -194,6 +199,7 @@ func TestOutageWithoutRoom(t *testing.T) {
 }
 
 func TestLargeManifestInOutageWithoutRoom(t *testing.T) {
+	t.Parallel()
 	for _, size := range []int{64 << 10, 64<<10 + 1, 1 << 20} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newFakeRegistry(quirks{Tokens: true})
@@ -211,6 +217,7 @@ func TestLargeManifestInOutageWithoutRoom(t *testing.T) {
 }
 
 func TestOfflineCacheSurvivesFullDisk(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const floor, size = 10 << 30, 100_000
 		only, added, dir, shared := layer(1, 2<<20), layer(2, size), t.TempDir(), t.TempDir()
@@ -233,6 +240,7 @@ func TestOfflineCacheSurvivesFullDisk(t *testing.T) {
 }
 
 func TestPinningSharedLayerKeepsRestOfImage(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		base, top, dir, shared := layer(1, 100_000), layer(2, 110_000), t.TempDir(), t.TempDir()
 		writeBlob(t, shared, base)
@@ -248,6 +256,7 @@ func TestPinningSharedLayerKeepsRestOfImage(t *testing.T) {
 }
 
 func TestRuntimeLayerIsStoredOnce(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name                     string
 		lasts                    time.Duration

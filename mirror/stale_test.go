@@ -27,6 +27,7 @@ func (m *machine) staleResponses(t *testing.T) (n int) {
 // A tag is stale only if the origin does not respond to the request for it, whatever has happened
 // to other requests.
 func TestRespondingOriginDecides(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, stuck    string
 		count          int

@@ -7,6 +7,7 @@ import (
 )
 
 func TestStatusNamesFailingRegistry(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newRegistry()
 		m := cluster(t, 1, origin, nil)[0]

@@ -46,6 +46,7 @@ func (r revocation) checkRefused(t *testing.T, url, password string) {
 }
 
 func TestTokenFromBeforeRevocationReadsNothingNew(t *testing.T) {
+	t.Parallel()
 	for _, c := range []struct {
 		name, password            string
 		wasPublic, privateOverlay bool
@@ -82,6 +83,7 @@ func TestTokenFromBeforeRevocationReadsNothingNew(t *testing.T) {
 
 // A blob that the client was given needs a new token after 10 s, or after a refusal on any machine.
 func TestTokenReuseEnds(t *testing.T) {
+	t.Parallel()
 	for _, refused := range []bool{false, true} {
 		synctest.Test(t, func(t *testing.T) {
 			r := newRevocation(t, basic("b"), false, true)
@@ -98,6 +100,7 @@ func TestTokenReuseEnds(t *testing.T) {
 
 // A success with a token from when the repository was public does not make its client a reader.
 func TestTokenReuseAdmitsNobody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRevocation(t, basic("b"), true, true)
 		mustPull(t, "owner", containerdAlice, r.machines[0], "team/app", "latest", r.after)
@@ -114,6 +117,7 @@ func TestTokenReuseAdmitsNobody(t *testing.T) {
 }
 
 func TestTokenRequestsDoNotGrowWithLayers(t *testing.T) {
+	t.Parallel()
 	for _, repo := range []string{"team/app", "private/app"} {
 		synctest.Test(t, func(t *testing.T) {
 			origin := newFakeRegistry(quirks{Tokens: true, Pause: time.Second})
@@ -148,6 +152,7 @@ func TestTokenRequestsDoNotGrowWithLayers(t *testing.T) {
 }
 
 func TestTokenServiceOutageSparesRunningPull(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Tokens: true})
 		pushed := origin.push("team/app", layer(1, 1000))
@@ -168,6 +173,7 @@ func TestTokenServiceOutageSparesRunningPull(t *testing.T) {
 
 // A success with an earlier token does not outdate a refusal whose notice is still on its way.
 func TestTokenReuseYieldsToLateRefusal(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		r := newRevocation(t, basic("b"), false, true)
 		mustPull(t, "owner", containerdAlice, r.machines[0], "team/app", "latest", r.after)
@@ -182,6 +188,7 @@ func TestTokenReuseYieldsToLateRefusal(t *testing.T) {
 
 // Anyone may have kept a token from when the repository was public.
 func TestTokenOfClientAdmitsNobody(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		const token = "Bearer t0" // the first that the registry has issued
 		r := newRevocation(t, "", true, true)

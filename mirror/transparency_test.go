@@ -47,6 +47,7 @@ func drawQuirks(rng *rand.Rand) quirks {
 // takes about as long, and costs the registry about as many requests. Later pulls cost it no
 // layers.
 func TestPullMatchesDirectPull(t *testing.T) {
+	t.Parallel()
 	failed := sizetest.Regressions[uint64](1050170391, 1050170448, 1050170455)
 	for _, seed := range append(sizetest.Search(t, 0, sizetest.Of(30, 30, 100)), failed...) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
@@ -137,6 +138,7 @@ func classificationRequests(q quirks, repo string, blobs int) int {
 }
 
 func TestRegistryResponsesReachTheClient(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{Tokens: true})
 		origin.push("team/app", layer(1, 1000))
@@ -167,6 +169,7 @@ func TestRegistryResponsesReachTheClient(t *testing.T) {
 // If only the mirror cannot reach a registry, clients must fall back to it without a delay per
 // layer.
 func TestUnreachableOriginFailsFast(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		pushed := origin.push("team/app", layer(1, 1000))

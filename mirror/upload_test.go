@@ -37,6 +37,7 @@ func (h *writableHub) RoundTrip(r *http.Request) (*http.Response, error) {
 }
 
 func TestUploadUsesOnlyClientCredentials(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		file := filepath.Join(t.TempDir(), "config.json")
 		if err := os.WriteFile(file, []byte(`{"auths":{"huggingface.co":{"registrytoken":"mirror"}}}`), 0o600); err != nil {

@@ -74,6 +74,7 @@ func overwrite(t *testing.T, path string, data []byte, shift time.Duration) {
 }
 
 func TestVerifyReplacesCorruptFile(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name    string
 		size    int
@@ -106,6 +107,7 @@ func TestVerifyReplacesCorruptFile(t *testing.T) {
 
 // Corruption that leaves the size and time unchanged also shows whether a hit was hashed.
 func TestVerifySilentCorruption(t *testing.T) {
+	t.Parallel()
 	for _, test := range []struct {
 		name     string
 		delays   []time.Duration // before each pull
@@ -138,6 +140,7 @@ func TestVerifySilentCorruption(t *testing.T) {
 }
 
 func TestVerifyBeforeServingPeer(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		overwrite(t, c.file, flipped(c.data), time.Second)
@@ -155,6 +158,7 @@ func TestVerifyBeforeServingPeer(t *testing.T) {
 }
 
 func TestVerifyRepairsStates(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		overwrite(t, filepath.Join(c.cfg.Folder, "states", filepath.Base(c.file)), layer(2, 40), 0)
@@ -168,6 +172,7 @@ func TestVerifyRepairsStates(t *testing.T) {
 }
 
 func TestVerifyIgnoresCorruptSharedFile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		origin, data, dir := newRegistry(), layer(1, 1000), t.TempDir()
 		_, blob := origin.image("app", "latest", data)
@@ -212,6 +217,7 @@ func (w *sendfileRecorder) ReadFrom(r io.Reader) (int64, error) {
 }
 
 func TestLocalHitAllowsSendfile(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 100_000)
 		for _, when := range []string{"after the download", "after a restart"} {
@@ -227,6 +233,7 @@ func TestLocalHitAllowsSendfile(t *testing.T) {
 }
 
 func TestResumeDoesNotWaitForVerification(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		c.restart(t)
@@ -245,6 +252,7 @@ func TestResumeDoesNotWaitForVerification(t *testing.T) {
 }
 
 func TestVerificationWaitsForSlot(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		c.restart(t)
@@ -262,6 +270,7 @@ func TestVerificationWaitsForSlot(t *testing.T) {
 }
 
 func TestHeadStartsNoVerification(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 1000)
 		sum := c.origin.modelFile("weights", c.data)
@@ -280,6 +289,7 @@ func TestHeadStartsNoVerification(t *testing.T) {
 }
 
 func TestRangeDuringVerificationIsChecked(t *testing.T) {
+	t.Parallel()
 	for _, keepStates := range []bool{true, false} {
 		synctest.Test(t, func(t *testing.T) {
 			c := newCachedLayer(t, 3<<20)
@@ -304,6 +314,7 @@ func TestRangeDuringVerificationIsChecked(t *testing.T) {
 }
 
 func TestPeerReportsSilentCorruption(t *testing.T) {
+	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		c := newCachedLayer(t, 3<<20)
 		path := filepath.Join(c.cfg.Folder, "sha256", strings.TrimPrefix(digestOf(c.data), "sha256:"))

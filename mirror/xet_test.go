@@ -16,6 +16,7 @@ import (
 // A client that sees a Xet hash or link downloads past the mirror. Neither may appear in listings,
 // live or stored, in errors, or with a file that is too large for the cache.
 func TestXetIsHiddenFromClients(t *testing.T) {
+	t.Parallel()
 	const (
 		listing = `[{"id":9007199254740993,"path":"xetHash","xetHash":"XETHASH"},{"size":50000000001,"xetHash":"needed"}]`
 		want    = `[{"id":9007199254740993,"path":"xetHash"},{"size":50000000001,"xetHash":"needed"}]`
@@ -74,6 +75,7 @@ func TestXetIsHiddenFromClients(t *testing.T) {
 
 // A client that has Xet hashes in its own cache gets a token, which the mirror does not store.
 func TestXetTokenIsForwardedButNotStored(t *testing.T) {
+	t.Parallel()
 	const path = "/api/models/team/model/xet-read-token/c0ffee"
 	synctest.Test(t, func(t *testing.T) {
 		hub, dir := &troubled{registry: newRegistry()}, t.TempDir()

@@ -17,9 +17,9 @@ type principalKey struct {
 	origin.Fingerprint
 }
 
-// kdfIterations makes it expensive to guess a password from its principal, which is persisted and
-// known to the members of a private overlay.
-const kdfIterations = 50_000
+// KDFIterations makes it expensive to guess a password from its principal, which is persisted and
+// known to the members of a private overlay. Only tests change it.
+var KDFIterations = 50_000
 
 // principal returns the principal that the origin sees in a request with credential c.
 func (g *Gate) principal(a Access, c origin.Credential) provenance.Principal {
@@ -54,7 +54,7 @@ func (g *Gate) derive(ctx context.Context, host string, c origin.Credential) (pr
 	}
 	iterations := 1 // tokens are random
 	if strings.HasPrefix(strings.ToLower(c.Authorization), "basic ") {
-		iterations = kdfIterations
+		iterations = KDFIterations
 		select {
 		case g.deriving <- struct{}{}:
 			defer func() { <-g.deriving }()
