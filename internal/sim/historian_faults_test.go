@@ -8,9 +8,10 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 // TestHistoryCatchesFaults injects one fault per case, which the history checker must detect.

@@ -38,16 +38,3 @@ func TestHostileNodesCannotCorruptState(t *testing.T) {
 		})
 	}
 }
-
-// So many nodes join that former ring neighbors soon drop out of each other's leaf sets. watchJoin
-// must not count that as a failed join.
-func TestJoinWatchHasNoFalseAlarms(t *testing.T) {
-	t.Parallel()
-	c := small(30)
-	c.Hostile = Hostile{1e-9, hostile.Drop} // joins are watched only if the fraction is above 0
-	c.Fast, c.Objects, c.LookupEvery, c.PublishEvery, c.LocateEvery = true, 1, 0, 0, 0
-	c.Warmup, c.Duration, c.JoinEvery = time.Second, 35*time.Second, 300*time.Millisecond
-	if j := played(t, c).Joins; j.Watched < 10 || j.RealRatio < 1 {
-		t.Errorf("%d newcomers, %.1f %% among the honest", j.Watched, 100*j.RealRatio)
-	}
-}

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/sim/hostile"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"google.golang.org/protobuf/proto"
 )
 
 var anyServer, nearestServers = env.LocateRequest{Limit: 4, First: true}, env.LocateRequest{Limit: 4}

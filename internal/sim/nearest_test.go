@@ -20,7 +20,7 @@ import (
 // The bounds leave room for chance.
 func TestNearestReplica(t *testing.T) {
 	t.Parallel()
-	eachTopology(t, func(t *testing.T, matrix string) {
+	sizetest.EachTopology(t, func(t *testing.T, matrix string) {
 		sizetest.EachSeed(t, sizetest.Seeds(1, 3), func(t *testing.T, seed uint64) { nearestReplica(t, matrix, seed) })
 	})
 }

@@ -123,7 +123,7 @@ func (n *nearness) estimates(pairs int) (wrong samples) {
 // coordinates, which determine the candidates that a node learns of.
 func TestMapsAreNearlyPerfect(t *testing.T) {
 	t.Parallel()
-	eachTopology(t, func(t *testing.T, matrix string) {
+	sizetest.EachTopology(t, func(t *testing.T, matrix string) {
 		sizetest.EachSeed(t, sizetest.Seeds(1, 3), func(t *testing.T, seed uint64) { compareMaps(t, matrix, seed) })
 	})
 }

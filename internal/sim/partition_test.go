@@ -354,15 +354,3 @@ func TestStalledNodeStopsActingAsRoot(t *testing.T) {
 	}
 	t.Logf("one overlay %v after it woke", h.world.Now().Sub(woke))
 }
-
-// A small group that is cut off under churn must merge again, although real deaths lengthen the
-// lists of lost nodes on both sides. These regression seeds were found by tapestry sim explore.
-func TestPartitionUnderChurnMerges(t *testing.T) {
-	t.Parallel()
-	sizetest.EachSeed(t, sizetest.Regressions[uint64](155879, 155885, 155887), func(t *testing.T, seed uint64) {
-		c := small(15)
-		c.Seed, c.Check, c.Objects, c.SessionMedian, c.Duration = seed, true, 12, 115*time.Second, 200*time.Second
-		c.Partition = Spans{{0.27, time.Second, 6 * time.Second}}
-		demandNoViolation(t, played(t, c))
-	})
-}

@@ -5,6 +5,8 @@ package sim
 import (
 	"testing"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
 // TestRelayNeighborsReduceStretch sends messages to objects with and without relay neighbors
@@ -12,7 +14,7 @@ import (
 // messages.
 func TestRelayNeighborsReduceStretch(t *testing.T) {
 	t.Parallel()
-	eachTopology(t, compareRelayNeighbors)
+	sizetest.EachTopology(t, compareRelayNeighbors)
 }
 
 func compareRelayNeighbors(t *testing.T, matrix string) {

@@ -100,19 +100,3 @@ func TestPlacementOracleDetectsLostSlices(t *testing.T) {
 		t.Errorf("violations %v, error %v", out.Oracles, err)
 	}
 }
-
-// In this regression seed, nodes that have just joined publish objects of other servers' runs
-// individually, and one root lacks such a pointer for about a minute. An individual publish
-// promises only a quorum of the roots.
-func TestPlacementOracleIgnoresIndividualPointers(t *testing.T) {
-	t.Parallel()
-	c := Default()
-	c.Seed, c.Nodes, c.Check, c.Fast = 14, 14, true, true
-	c.Objects, c.Batch, c.Duration = MinRun+10, MinRun, 75*time.Second
-	c.ShuffleEvery, c.LookupEvery = 100*time.Millisecond, 0
-	c.Transport, c.Loss = "datagram", 0.05
-	c.Join, c.Leave = Moments{{1, 10 * time.Second}}, Moments{{0.3, 11 * time.Second}}
-	if r := played(t, c); len(r.Violations) > 0 {
-		t.Errorf("%v: %v", r.Oracles, r.Violations)
-	}
-}

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/routing"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -18,7 +19,7 @@ import (
 // empty, fail with an ErrUnknown that gives this reason.
 func checkMisses(t *testing.T, m *nodetest.Member, why, except string) {
 	t.Helper()
-	ctx, g := t.Context(), guid(-1)
+	ctx, g := t.Context(), nodetest.Object(-1)
 	for name, call := range map[string]func() error{
 		"LocateObject":  func() error { return nodetest.ErrorOf(nodetest.Replicas(t, m.Node, g)) },
 		"Fresh":         func() error { return nodetest.ErrorOf(nodetest.Replicas(t, m.Node, g, tapestry.Fresh())) },
@@ -116,7 +117,7 @@ func TestAbsenceIsTheSameForAllCalls(t *testing.T) {
 				checkMisses(t, c.Live[len(c.Live)-1], test.why, "RouteToAll")
 				sleep(time.Minute)
 				checkMisses(t, c.Live[len(c.Live)-1], test.why, "")
-				if m := c.Live[len(c.Live)-1]; hasCondition(m.Node, "minority") != strings.Contains(name, "minority") {
+				if m := c.Live[len(c.Live)-1]; nodetest.HasCondition(m.Node, "minority") != strings.Contains(name, "minority") {
 					t.Errorf("conditions: %v", m.Status().Conditions)
 				}
 			})
@@ -131,7 +132,7 @@ func TestFreshLookupAfterRestart(t *testing.T) {
 		t.Run(fmt.Sprint("knew=", knew), func(t *testing.T) {
 			withCluster(t, 5, func(t *testing.T, c *nodetest.Cluster) {
 				server, first, second := c.Live[0], c.Live[1], c.Live[2]
-				check(t, server.PublishObject(t.Context(), guid(0), app))
+				check(t, server.PublishObject(t.Context(), nodetest.Object(0), app))
 				sleep(time.Minute)
 				c.Shutdown(first)
 				c.Shutdown(second)
@@ -140,7 +141,7 @@ func TestFreshLookupAfterRestart(t *testing.T) {
 					m = second
 				}
 				m, began := c.Restart(m, m.Disk), time.Now()
-				_, err := nodetest.Replicas(t, m.Node, guid(0), tapestry.Fresh())
+				_, err := nodetest.Replicas(t, m.Node, nodetest.Object(0), tapestry.Fresh())
 				if took := time.Since(began); err != nil || (knew && took > 2*time.Second) {
 					t.Errorf("after %v: %v", took, err)
 				}

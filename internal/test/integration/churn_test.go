@@ -62,7 +62,7 @@ func newChurn(t *testing.T, seed uint64, hosts int) *churn {
 	return &churn{
 		Runtimes: &nodetest.Runtimes{T: t},
 		rng:      rand.New(rand.NewPCG(seed, 7)),
-		net:      p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: latency(seed, 10*hosts)}),
+		net:      p2ptest.NewNet(t, p2ptest.Config{Seed: seed, Latency: nodetest.RandomLatency(seed, 10*hosts)}),
 		sessions: make([]*session, hosts),
 		servers:  map[idspace.ID][]*session{},
 		dead:     map[idspace.ID]bool{},
@@ -74,7 +74,7 @@ func newChurn(t *testing.T, seed uint64, hosts int) *churn {
 func (c *churn) startSession(position int) {
 	i := len(c.Nodes)
 	shared := 1_000_000 + position%(len(c.sessions)/churnServers)
-	l := &session{index: i, node: c.Add(c.net.Host(hostOptions(c.T)), p2p.Config{}), objects: [2]idspace.ID{guid(i), guid(shared)}}
+	l := &session{index: i, node: c.Add(c.net.Host(nodetest.RuntimeHost()), p2p.Config{}), objects: [2]idspace.ID{nodetest.Object(i), nodetest.Object(shared)}}
 	c.sessions[position] = l
 	seeds := c.seeds()
 	c.work.Go(func() { c.joinAndPublish(l, seeds) })

@@ -1,3 +1,4 @@
-// Package integration tests whole overlays: joins, publishing, messages and stored values, under
-// restarts and network faults. The overlays come from nodetest and tapestrytest.
+// Package integration tests lookups, messages and stored values in whole overlays, under churn and
+// network faults. Its subpackages test membership and publishing. The overlays come from nodetest
+// and tapestrytest.
 package integration

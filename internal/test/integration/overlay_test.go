@@ -24,8 +24,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/aggregate"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -34,8 +32,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
-
-func guid(i int) idspace.ID { return idspace.Hash(fmt.Appendf(nil, "object %d", i)) }
 
 func runtimeIDs(o *nodetest.Runtimes) (ids []idspace.ID) {
 	for _, n := range o.Nodes {
@@ -138,23 +134,23 @@ func exerciseWithAudits(o *nodetest.Runtimes, seed, objects, requesters int, max
 	before := dialsByReason(o)
 	for i := range servers {
 		servers[i] = rng.IntN(len(o.Nodes))
-		out := o.Publish(servers[i], guid(i))
+		out := o.Publish(servers[i], nodetest.Object(i))
 		if out.Status != env.OK || len(out.Placed) < 3 {
 			o.T.Fatalf("publish of object %d: %v, %d roots", i, out.Status, len(out.Placed))
 		}
-		checkRoots(o, guid(i), out.Placed)
+		checkRoots(o, nodetest.Object(i), out.Placed)
 	}
 	for i, server := range servers {
 		for range requesters {
-			out := o.Locate(rng.IntN(len(o.Nodes)), guid(i))
+			out := o.Locate(rng.IntN(len(o.Nodes)), nodetest.Object(i))
 			if out.Status != env.OK || out.Replicas[0].Server != o.Nodes[server].ID() {
 				o.T.Errorf("locate of object %d: %v", i, out.Status)
 			}
 		}
-		if out := o.Send(rng.IntN(len(o.Nodes)), guid(i), true); out.Status != env.OK || string(out.Reply) != "ping" {
+		if out := o.Send(rng.IntN(len(o.Nodes)), nodetest.Object(i), true); out.Status != env.OK || string(out.Reply) != "ping" {
 			o.T.Errorf("message to object %d: %v %s", i, out.Status, out.Error)
 		}
-		key := guid(1_000_000 + i)
+		key := nodetest.Object(1_000_000 + i)
 		if out := o.Send(rng.IntN(len(o.Nodes)), key, false); out.Status != env.OK {
 			o.T.Errorf("message to the root of %s: %v", key.Short(), out.Status)
 		} else {
@@ -172,22 +168,8 @@ func exerciseWithAudits(o *nodetest.Runtimes, seed, objects, requesters int, max
 		}
 	}
 	o.T.Logf("%d nodes, %d objects, %d locates; dials meanwhile: %v", len(o.Nodes), objects, objects*requesters, meanwhile)
-	if out := o.Locate(0, guid(-1)); out.Status != env.Absent {
+	if out := o.Locate(0, nodetest.Object(-1)); out.Status != env.Absent {
 		o.T.Errorf("locate of an unpublished object: %v", out.Status)
-	}
-}
-
-// latency returns a latency model that places the hosts at random points in a square. One-way
-// latencies range from 1 ms to about 60 ms.
-func latency(seed uint64, hosts int) func(from, to int) time.Duration {
-	r := rand.New(rand.NewPCG(seed, 9))
-	x, y := make([]float64, hosts), make([]float64, hosts)
-	for i := range x {
-		x[i], y[i] = r.Float64(), r.Float64()
-	}
-	return func(from, to int) time.Duration {
-		dx, dy := x[from]-x[to], y[from]-y[to]
-		return time.Millisecond + time.Duration((dx*dx+dy*dy)*float64(30*time.Millisecond))
 	}
 }
 
@@ -201,28 +183,14 @@ func simulated(t *testing.T, size int, cfg p2p.Config) (*p2ptest.Net, *nodetest.
 func simulatedOn(t *testing.T, network p2ptest.Config, size int, cfg p2p.Config) (*p2ptest.Net, *nodetest.Runtimes) {
 	t.Helper()
 	network.Seed = uint64(size)
-	network.Latency = latency(uint64(size), size)
+	network.Latency = nodetest.RandomLatency(uint64(size), size)
 	net := p2ptest.NewNet(t, network)
 	o := &nodetest.Runtimes{T: t}
 	for i := range size {
-		o.Add(net.Host(hostOptions(t)), cfg)
+		o.Add(net.Host(nodetest.RuntimeHost()), cfg)
 		o.Join(i)
 	}
 	return net, o
-}
-
-// hostOptions returns the resource and connection managers that are recommended to users.
-func hostOptions(t testing.TB) libp2p.Option {
-	t.Helper()
-	return libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option)
-}
-
-// noSampling returns a configuration that disables random peer sampling, so that nodes rarely dial
-// once their tables are full.
-func noSampling() p2p.Config {
-	var cfg p2p.Config
-	cfg.Node.Membership.Sample = 24 * time.Hour
-	return cfg
 }
 
 // A private overlay opens no connection for a request. An open one verifies its own position, and
@@ -235,7 +203,7 @@ func TestOverlayOfManyHosts(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			synctest.Test(t, func(t *testing.T) {
-				cfg := noSampling()
+				cfg := nodetest.NoSampling()
 				cfg.Node.Trusting = name == "private"
 				_, o := simulated(t, size, cfg)
 				time.Sleep(time.Minute)
@@ -263,7 +231,7 @@ func checkTables(o *nodetest.Runtimes) {
 func TestOverlayRespectsLinkLimit(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		cfg := noSampling()
+		cfg := nodetest.NoSampling()
 		cfg.Node.Links.Cap = 40
 		size := sizetest.Of(16, 32, 100)
 		_, o := simulated(t, size, cfg)
@@ -291,11 +259,11 @@ func TestOverlayOfFewHosts(t *testing.T) {
 				time.Sleep(time.Second)
 				exercise(o, size, 10, 2)
 				last := size - 1
-				o.Publish(last, guid(500))
-				if out := o.Unpublish(last, guid(500)); out.Status != env.OK {
+				o.Publish(last, nodetest.Object(500))
+				if out := o.Unpublish(last, nodetest.Object(500)); out.Status != env.OK {
 					t.Errorf("unpublish: %v", out.Status)
 				}
-				if out := o.Locate(0, guid(500)); out.Status != env.Absent {
+				if out := o.Locate(0, nodetest.Object(500)); out.Status != env.Absent {
 					t.Errorf("locate after unpublish: %v", out.Status)
 				}
 				if out := o.Do(last, func(c env.Call, _ mono.Time) env.Local { return &env.LeaveRequest{Call: c} }); out.Status != env.OK {
@@ -313,7 +281,7 @@ func TestOverlayOnLoopbackTCP(t *testing.T) {
 	size := sizetest.Of(8, 16, 100)
 	o := &nodetest.Runtimes{T: t, ExtraTimeout: timeout}
 	for i := range size {
-		o.Add(p2ptest.Loopback(t, uint64(i), 1, hostOptions(t))[0], noSampling())
+		o.Add(p2ptest.Loopback(t, uint64(i), 1, nodetest.RuntimeHost())[0], nodetest.NoSampling())
 		o.Join(i)
 	}
 	waitForFullTables(o, timeout)
@@ -329,7 +297,7 @@ func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
 		red := &nodetest.Runtimes{T: t}
 		blue := &nodetest.Runtimes{T: t}
 		for i := range 3 {
-			h := net.Host(hostOptions(t))
+			h := net.Host(nodetest.RuntimeHost())
 			red.Add(h, p2p.Config{Network: "red"})
 			red.Join(i)
 			if i > 0 { // the first host runs only the red network
@@ -338,8 +306,8 @@ func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
 			}
 		}
 		time.Sleep(time.Minute)
-		red.Publish(1, guid(1))
-		if out := blue.Locate(0, guid(1)); out.Status != env.Absent {
+		red.Publish(1, nodetest.Object(1))
+		if out := blue.Locate(0, nodetest.Object(1)); out.Status != env.Absent {
 			t.Errorf("blue finds what red has published: %v", out.Status)
 		}
 		for _, n := range blue.Nodes {
@@ -357,11 +325,11 @@ func TestNetworksOnSharedHostsAreIsolated(t *testing.T) {
 func TestLocateAfterServerCrashes(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
-		net, o := simulated(t, 24, noSampling())
+		net, o := simulated(t, 24, nodetest.NoSampling())
 		time.Sleep(30 * time.Second)
 		for i := range 24 {
-			o.Publish(i, guid(i))
-			o.Publish((i+1)%24, guid(i))
+			o.Publish(i, nodetest.Object(i))
+			o.Publish((i+1)%24, nodetest.Object(i))
 		}
 		dead := map[idspace.ID]bool{}
 		for i := 1; i < 24; i += 4 {
@@ -370,7 +338,7 @@ func TestLocateAfterServerCrashes(t *testing.T) {
 		}
 		found := func(when string) (stale int) {
 			for i := range 24 {
-				out := o.Locate(2, guid(i))
+				out := o.Locate(2, nodetest.Object(i))
 				if out.Status != env.OK {
 					t.Errorf("%s, object %d has a live server: %v", when, i, out.Status)
 				} else if dead[out.Replicas[0].Server] {

@@ -207,8 +207,8 @@ func TestGuaranteesHoldWithoutDirectLinks(t *testing.T) {
 		t.Run(name, func(t *testing.T) {
 			sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 6)), func(t *testing.T, seed uint64) {
 				synctest.Test(t, func(t *testing.T) {
-					c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed}, tapestry.WithValidator(record.NamespacedValidator{"test": greatest{}}))
-					c.HostOptions = []libp2p.Option{libp2p.EnableRelay(), fleetHost}
+					c := nodetest.NewClusterOn(t, p2ptest.Config{Seed: seed}, tapestry.WithValidator(record.NamespacedValidator{"test": nodetest.Greatest{}}))
+					c.HostOptions = []libp2p.Option{libp2p.EnableRelay(), nodetest.HostWithoutAutoNAT}
 					c.BeforeJoin(func(m *nodetest.Member) {
 						nodetest.Echoes([]*tapestry.Node{m.Node})
 						m.HandleMerge(app, concatenation{})

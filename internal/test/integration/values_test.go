@@ -335,7 +335,7 @@ func TestLastSecondOfValue(t *testing.T) {
 }
 
 // validUntil is a validator that accepts a value until the time that the value names.
-type validUntil struct{ greatest }
+type validUntil struct{ nodetest.Greatest }
 
 func (validUntil) Validate(_ string, value []byte) error {
 	end, err := time.Parse(time.RFC3339Nano, string(value))

@@ -82,3 +82,8 @@ func Greeters(t *testing.T, hosts []host.Host, opts ...tapestry.Option) (nodes [
 	}
 	return nodes
 }
+
+// HasCondition reports whether the status of n lists a condition.
+func HasCondition(n *tapestry.Node, kind string) bool {
+	return slices.ContainsFunc(n.Status().Conditions, func(c tapestry.Condition) bool { return c.Kind == kind })
+}

@@ -5,7 +5,11 @@ import (
 	"testing"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
+
+// Object returns the GUID of a numbered object.
+func Object(i int) tapestry.GUID { return idspace.Hash(fmt.Appendf(nil, "object %d", i)) }
 
 // GUIDs returns count distinct GUIDs, the same in every call.
 func GUIDs(count int) (all []tapestry.GUID) {
