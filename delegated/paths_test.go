@@ -236,3 +236,14 @@ func TestLoopbackHasNoRateLimitByDefault(t *testing.T) {
 		}
 	})
 }
+
+func TestPathOfInvalidApplicationIsNoMiss(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		s := serve(t, newStoreWorld(t, 1, 1).nodes[0], delegated.Config{Token: "secret"})
+		r := s.get("/tapestry/v1/paths/" + strings.Repeat("x", 1000) + "/file")
+		if r.status != http.StatusBadRequest || r.header.Get("Tapestry-Reason") != "" {
+			t.Errorf("%+v", r)
+		}
+	})
+}

@@ -391,3 +391,47 @@ func TestNewcomerAsFirstRouterHidesNoOutage(t *testing.T) {
 		}
 	}
 }
+
+// In an open overlay, a member that merely connects may belong to an unrelated overlay.
+func TestJoinThroughUnchosenNodes(t *testing.T) {
+	stranger := idOf(1)
+	greets := func(r *rig) { r.OnHello(r.clock, stranger) }
+	greetsBesideSeed := func(r *rig) {
+		r.contacts.add(idOf(2), seed).status = Up
+		greets(r)
+	}
+	isLocal := func(r *rig) { r.SetLocalPeers([]idspace.ID{stranger}) }
+	for name, c := range map[string]struct {
+		private  bool
+		founding Founding
+		appears  func(*rig)
+		after    time.Duration
+		want     bool
+	}{
+		"open":                   {false, IfFirst, greets, visitorDelay, false},
+		"private":                {true, IfFirst, greets, visitorDelay, true},
+		"private, too early":     {true, IfFirst, greets, visitorDelay - 1, false},
+		"private, with a seed":   {true, IfFirst, greetsBesideSeed, visitorDelay, false},
+		"standalone":             {false, IfAlone, greets, visitorDelay, true},
+		"standalone, local peer": {false, IfAlone, isLocal, visitorDelay, false},
+	} {
+		r := newRig(Config{Private: c.private})
+		r.founding, r.now = c.founding, r.clock
+		c.appears(r)
+		r.now = r.clock.Add(c.after)
+		if got := slices.Contains(r.joiner.usable().ids(), stranger); got != c.want {
+			t.Errorf("%s: usable is %v", name, got)
+		}
+	}
+}
+
+func TestStandaloneNodeWaitsOnlyIfItHasSeeds(t *testing.T) {
+	for _, configured := range []bool{false, true} {
+		r := joinedRig(0)
+		r.founding = IfAlone
+		r.SetSeeds(configured)
+		if got := r.Standing().NoSeed; got != configured {
+			t.Errorf("seeds are configured: %v, the node waits for them: %v", configured, got)
+		}
+	}
+}

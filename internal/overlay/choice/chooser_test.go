@@ -165,3 +165,49 @@ func TestServerThatHasLeftGetsNoMessage(t *testing.T) {
 		}
 	})
 }
+
+func TestSilentServerGetsOneMessageWithoutALookup(t *testing.T) {
+	for silence, want := range map[time.Duration]int{maxSilence: 3, maxSilence + 1: 1} {
+		inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+			first, by := send(c, 1, near)
+			first.End(Answered, by)
+			time.Sleep(silence) // bubble: see inBubble
+			direct := 0
+			for range 3 {
+				s := &Selector{Call: c.Begin(first.target, Message, time.Now().Add(time.Second))}
+				if s.Choose(false).Server.Server == near.Server {
+					direct++
+				}
+			}
+			if direct != want {
+				t.Errorf("after %v, %d messages were sent without a lookup, want %d", silence, direct, want)
+			}
+		})
+	}
+}
+
+func TestStalledServerIsAvoided(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		s, stalled := send(c, 1, near, far)
+		s.Stalled()
+		if _, by := send(c, 1); by == stalled {
+			t.Errorf("the next message went to %v too", by)
+		}
+	})
+}
+
+func TestPartialListExtendsOnlyACurrentOne(t *testing.T) {
+	for _, c := range []struct {
+		complete bool
+		age      time.Duration
+		want     int
+	}{{false, 0, 2}, {false, listTTL, 2}, {false, listTTL + 1, 1}, {true, 0, 1}} {
+		var o object
+		began := time.Unix(1, 0)
+		o.add([]env.Replica{near}, true, began)
+		o.add([]env.Replica{far}, c.complete, began.Add(c.age))
+		if len(o.servers) != c.want || o.servers[0].Server != far.Server {
+			t.Errorf("%+v: %v", c, o.servers)
+		}
+	}
+}

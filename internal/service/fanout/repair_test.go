@@ -229,3 +229,35 @@ func TestRepairWithStalledSubtrees(t *testing.T) {
 		})
 	}
 }
+
+// silentRootOverlay is a flakyOverlay with a second root, which never replies.
+type silentRootOverlay struct{ flakyOverlay }
+
+func (*silentRootOverlay) SaltedKeys(idspace.ID) []idspace.ID { return []idspace.ID{{}, {1}} }
+
+func (h *silentRootOverlay) Query(ctx context.Context, key idspace.ID, app string, request []byte) (overlay.Delivery, error) {
+	if key.IsZero() {
+		return h.flakyOverlay.Query(ctx, key, app, request)
+	}
+	<-ctx.Done()
+	return overlay.Delivery{}, ctx.Err()
+}
+
+func (h *silentRootOverlay) QueryAll(context.Context, overlay.Prefix, string, []byte) (*env.Outcome, error) {
+	ref := wire.ServerRefTo(h.server)
+	return &env.Outcome{Spread: env.Spread{Reached: 1}, Answers: [][]byte{wire.Pack(&wire.ServersAnswer{Handled: ref[:]})}}, nil
+}
+
+func TestSendWaitsOnlyForAQuorumOfRoots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, err := Open(t.Context(), &silentRootOverlay{flakyOverlay{server: idspace.ID{0xab}}}, Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer s.Stop()
+		began := time.Now()
+		if _, err := s.Send(t.Context(), pointers.Key{App: "app"}, nil); err != nil || time.Since(began) >= lateRootTimeout {
+			t.Errorf("Send returned %v after %v", err, time.Since(began))
+		}
+	})
+}

@@ -100,3 +100,11 @@ func TestStoreIsListedWhileItPassesItsCheck(t *testing.T) {
 		}
 	})
 }
+
+func TestUnknownStoreHasNoStatus(t *testing.T) {
+	withStore(t, func(t *testing.T, d *daemon) {
+		if s, err := d.Status("other"); !errors.Is(err, stores.ErrNoStore) {
+			t.Errorf("%+v, %v", s, err)
+		}
+	})
+}

@@ -1,0 +1,26 @@
+package membership
+
+import (
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+func TestLateRechecksAreSpacedAndBounded(t *testing.T) {
+	for _, left := range []uint8{0, 1, lateRechecks} {
+		e := newPartEnv(t, surrogate.Active)
+		q, dead := e.newProbeQueue(1), e.known.find(e.learn("a"))
+		e.tables.Away = []idspace.ID{e.learn("b")}
+		e.known.markGone(dead.id, e.Now().Add(deadRetryDelay))
+		dead.lateRechecks = left
+		if q.needsRecheck(e, dead, wire.Use_USE_SOLE) {
+			t.Errorf("%d left: a recheck is due during the backoff", left)
+		}
+		dead.ignoredUntil = e.Now()
+		if due := q.needsRecheck(e, dead, wire.Use_USE_SOLE); due != (left > 0) {
+			t.Errorf("%d left: due is %v after the backoff", left, due)
+		}
+	}
+}

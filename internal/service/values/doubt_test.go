@@ -1,0 +1,42 @@
+package values_test
+
+import (
+	"testing"
+	"testing/synctest"
+	"time"
+
+	record "github.com/libp2p/go-libp2p-record"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/values"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A reader that has just joined the small side of a partition has no doubt of its own.
+func TestRootTellsReadersItsDoubt(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		n := overlay.Of(nodetest.Greeters(t, net.Hosts(5))[0])
+		root, err := values.OpenService(t.Context(), n, record.NamespacedValidator{"kv": nodetest.Greatest{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		expect := func(want absence.Doubt) {
+			t.Helper()
+			time.Sleep(2 * time.Minute)
+			reply, err := root.Answer(t.Context(), n.Self, n.Self, &wire.ValueRequest{Key: []byte("/kv/none")})
+			if err != nil || reply.Unsure != (want != absence.None) || absence.Doubt(reply.Doubt) != want {
+				t.Errorf("got %v, %v, want the doubt %d", reply, err, want)
+			}
+		}
+		expect(absence.None)
+		for _, host := range []int{2, 3, 4} {
+			net.Crash(host)
+		}
+		expect(absence.Minority)
+	})
+}
