@@ -92,13 +92,13 @@ func (a *audit) finish(e env.Env) {
 func (a *audit) summarize(k *keyLookup, r *env.Surrounding) {
 	rank := 0
 	for _, id := range k.candidates {
-		if !a.lookup.unresponsive[id] {
+		c := k.contacts[id]
+		if !a.lookup.unresponsive[id] && (c == nil || !c.outside) {
 			rank++
 			if rank == defaultClosest { // no farther node shares a longer prefix with the key
 				r.Digits = min(r.Digits, a.l.cfg.Space.CommonPrefix(id, k.key)+1)
 			}
 		}
-		c := k.contacts[id]
 		if c == nil || !c.responded {
 			continue
 		}

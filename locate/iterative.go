@@ -239,8 +239,13 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 	if inFlight == 0 {
 		// No node is left to query, yet too few close nodes have responded. The result counts only if
 		// most of the overlay has responded. Otherwise this node is cut off by a partition, or the
-		// responders have concealed closer nodes. The estimated size may include former members.
-		it.finishKey(k, it.isMajority(responded+outside))
+		// responders have concealed closer nodes.
+		if responded+outside == len(k.candidates) { // The estimated size may include former members.
+			responded += outside
+		}
+		// A client's estimate omits the members that it has lost, even if its routers still list them.
+		outnumbered := timedOut >= responded && !slices.Contains(k.candidates, it.l.cfg.Self)
+		it.finishKey(k, it.isMajority(responded) && !outnumbered)
 	}
 	return next, false
 }

@@ -165,3 +165,43 @@ func TestWitnessThatHasLeftDoesNotPreventAbsence(t *testing.T) {
 		}
 	})
 }
+
+// A client reaches one of three members, and two nodes that have left. That member has not noticed
+// the partition yet, so it may deny the objects whose root it mostly is, but no others.
+func TestFormerMembersMakeNoMajority(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, 12), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.overlay(5)
+		asker := n.client()
+		n.run(time.Minute)
+		for _, h := range n.hosts[1:3] {
+			h.do(10*time.Second, func(c env.Call) env.Local { return &env.LeaveRequest{Call: c} })
+		}
+		n.run(30 * time.Second)
+		majority := n.hosts[3:5]
+		n.blocked = func(a, b *host) bool { return slices.Contains(majority, a) != slices.Contains(majority, b) }
+		n.run(5 * time.Second)
+		const objects, firstCall = 20, 1000
+		for i := range objects {
+			majority[1].publish(guid(i))
+		}
+		for i := range objects {
+			asker.local(&env.LocateRequest{Call: env.Call(firstCall + i), GUID: guid(i), App: "test", Deadline: asker.deadline(10 * time.Second)})
+			n.run(200 * time.Millisecond)
+		}
+		n.run(12 * time.Second)
+		for i := range objects {
+			votes := 0
+			for salt := range 4 {
+				key := idspace.Hex.Salted(guid(i), salt, 4)
+				if !slices.ContainsFunc(majority, func(h *host) bool { return idspace.Hex.Closer(h.id, n.hosts[0].id, key) }) {
+					votes++
+				}
+			}
+			if asker.outcomes[env.Call(firstCall+i)].Status == env.Absent && votes < 3 {
+				t.Fatalf("object %d is absent, although only %d of its roots are reachable", i, votes)
+			}
+		}
+	})
+}
