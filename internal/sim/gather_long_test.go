@@ -7,6 +7,8 @@ import (
 	"testing"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
 
@@ -66,15 +68,23 @@ func gatherInChurn(t *testing.T, seed uint64) {
 	r.warmUp()
 	r.census(t, 200)
 	outcome := r.world.Hooks.Outcome
+	respond, responders := r.world.Hooks.Upcall, map[*world.Host]bool{}
+	r.world.Hooks.Upcall = func(h *world.Host, u *env.Upcall) *env.HandlerReply {
+		if u.Merge == nil {
+			responders[h] = true
+		}
+		return respond(h, u)
+	}
 	live, counted, unnamed := 0, 0, 0
 	for range 40 {
+		clear(responders)
 		before := len(r.people.active)
 		o, all, took := r.askAll(t, r.people.random())
 		if o == nil {
 			continue
 		}
-		if all.Numbers.Count != o.Spread.Handled || all.Numbers.Count > max(before, len(r.people.active))+3 {
-			t.Errorf("%d answers of %d nodes, %+v", all.Numbers.Count, before, o.Spread)
+		if all.Numbers.Count != o.Spread.Handled || all.Numbers.Count > len(responders) {
+			t.Errorf("%d answers from %d nodes, %+v", all.Numbers.Count, len(responders), o.Spread)
 		}
 		live, counted = live+before, counted+all.Numbers.Count
 		if len(o.Unanswered) == 0 && all.Numbers.Count < before*98/100 {
