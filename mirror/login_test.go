@@ -202,7 +202,7 @@ const alicePrincipal = "9970a1fe2a7b4b6ace03e9ea2df7fc599583b734b05329b8e7fc9c5f
 
 // The grants of release 0.3.0 are for one blob each, and stay so until the origin says more.
 func TestFormat2LedgerWidensNoGrant(t *testing.T) {
-	t.Parallel()
+	useRealPrincipals(t)
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		public, alices, others := layer(1, 1000), layer(2, 1000), layer(3, 1000)

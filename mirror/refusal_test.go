@@ -33,7 +33,7 @@ func (m *machine) peek(url, authorization string) (w *httptest.ResponseRecorder)
 // The owner's retry during an outage does not open an unfinished layer to others, even if a peer
 // is downloading the same digest for everyone.
 func TestResumedLayerStaysPrivate(t *testing.T) {
-	t.Parallel()
+	useRealPrincipals(t)
 	for _, private := range []bool{false, true} {
 		t.Run(fmt.Sprint("private overlay=", private), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
@@ -247,7 +247,7 @@ func TestMirrorsRefusedCredentialFailsNoPull(t *testing.T) {
 }
 
 func TestNoticeIsDatedByItsAge(t *testing.T) {
-	t.Parallel()
+	useRealPrincipals(t)
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("private/app", layer(1, 1000))
