@@ -131,7 +131,7 @@ func TestPublicManifestOpensNoPrivateLayer(t *testing.T) {
 }
 
 func TestNameOfPrincipalIsNoCredential(t *testing.T) {
-	t.Parallel()
+	useRealPrincipals(t)
 	synctest.Test(t, func(t *testing.T) {
 		origin := newFakeRegistry(quirks{})
 		origin.push("private/app", layer(1, 1000))
