@@ -163,10 +163,25 @@ func (cn *connector) openStream(ctx context.Context, p peer.ID, proto protocol.I
 	return cn.newStream(ctx, p, proto)
 }
 
+type connKey struct{}
+
+// WithConn returns a context in which streams to the peer of c use c, while that is open.
+func WithConn(ctx context.Context, c network.Conn) context.Context {
+	return context.WithValue(ctx, connKey{}, c)
+}
+
+// preferredConn returns the connection for a stream to p, or nil if libp2p is to choose.
+func (cn *connector) preferredConn(ctx context.Context, p peer.ID) network.Conn {
+	if c, ok := ctx.Value(connKey{}).(network.Conn); ok && c.RemotePeer() == p && !c.IsClosed() {
+		return c
+	}
+	return cn.senders.conn(p, cn.book.Generation(records.IDOf(p)))
+}
+
 // newStream is openStream for any peer.
 func (cn *connector) newStream(ctx context.Context, p peer.ID, proto protocol.ID) (s *outStream, err error) {
 	var raw network.Stream
-	if c := cn.senders.conn(p, cn.book.Generation(records.IDOf(p))); c != nil {
+	if c := cn.preferredConn(ctx, p); c != nil {
 		raw, err = c.NewStream(ctx)
 	} else {
 		raw, err = cn.host.Network().NewStream(network.WithNoDial(ctx, "tapestry"), p)

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -18,15 +19,15 @@ import (
 // streams prefer the connection to older ones.
 const helloDelay = 100 * time.Millisecond
 
-// recheckDelay is when an unanswered check is repeated. If the hello was late, the first one has
-// taken a dead connection.
+// recheckDelay is when an unanswered check is repeated on the new connection. If the hello was
+// late, the first one has taken a dead connection.
 const recheckDelay = 500 * time.Millisecond
 
 // watchPeers checks the sessions with each peer that connects again. It may have restarted.
 func (e *Endpoint) watchPeers() {
 	notifiee := &network.NotifyBundle{ConnectedF: func(_ network.Network, c network.Conn) {
 		if sessions := e.sessionsWith(c.RemotePeer()); len(sessions) > 0 {
-			e.Jobs.Go(func() { e.checkSessions(c.RemotePeer(), sessions) })
+			e.Jobs.Go(func() { e.checkSessions(c, sessions) })
 		}
 	}}
 	e.node.Host.Network().Notify(notifiee)
@@ -49,8 +50,8 @@ func (e *Endpoint) sessionsWith(p peer.ID) map[idspace.ID]*mux.Session {
 	return all
 }
 
-func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session) {
-	ctx := e.Jobs.Context()
+func (e *Endpoint) checkSessions(opened network.Conn, sessions map[idspace.ID]*mux.Session) {
+	ctx, p := e.Jobs.Context(), opened.RemotePeer()
 	job.Sleep(ctx, helloDelay)
 	for id, s := range sessions {
 		if len(e.node.Host.Network().ConnsToPeer(p)) == 0 {
@@ -59,7 +60,7 @@ func (e *Endpoint) checkSessions(p peer.ID, sessions map[idspace.ID]*mux.Session
 		first, cancel := context.WithTimeout(ctx, recheckDelay)
 		err := e.check(first, peer.AddrInfo{ID: p}, id)
 		if err != nil && first.Err() != nil {
-			err = e.check(ctx, peer.AddrInfo{ID: p}, id)
+			err = e.check(overlay.WithConn(ctx, opened), peer.AddrInfo{ID: p}, id)
 		}
 		cancel()
 		if err == errUnknownSession || err == errVersion1 {
