@@ -5,6 +5,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -65,6 +66,16 @@ func (l *Locator) startFallback(e env.Env, a *lookup) {
 	for salt := range a.roots {
 		a.fallback.addKey(e, l.saltedKey(a.GUID, salt), salt)
 	}
+}
+
+// doubtsRoutes reports whether the lookup has fallen back because routed queries were lost or not
+// believed. A fallback that began early, because a holder had no pointer, shows neither.
+func (a *lookup) doubtsRoutes(now mono.Time) bool {
+	if a.fallback == nil {
+		return false
+	}
+	onlyHolder := a.likelyAbsent && a.replies(noPointer) == 0
+	return !onlyHolder || a.fallback.routeFailed || now.Sub(a.started) >= fallbackDelay
 }
 
 // fallbackParallelism returns the number of concurrent iterative queries per key. If the object is

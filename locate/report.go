@@ -61,7 +61,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 	} else {
 		e.Post(&env.Located{
 			Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent,
-			Error: why, Lasting: lasting, Iterative: a.fallback != nil,
+			Error: why, Lasting: lasting, Iterative: a.doubtsRoutes(e.Now()),
 		})
 	}
 }
