@@ -274,14 +274,17 @@ func TestOverlayOfFewHosts(t *testing.T) {
 	}
 }
 
-// This test runs in real time, so its timeouts are long enough for an overloaded computer.
+// This test runs in real time, so its timeouts are long enough for an overloaded computer. The
+// overlay is private, because an open one dials witnesses whenever replies are slow.
 func TestOverlayOnLoopbackTCP(t *testing.T) {
 	t.Parallel()
 	const timeout = time.Hour
 	size := sizetest.Of(8, 16, 100)
 	o := &nodetest.Runtimes{T: t, ExtraTimeout: timeout}
+	cfg := nodetest.NoSampling()
+	cfg.Node.Trusting = true
 	for i := range size {
-		o.Add(p2ptest.Loopback(t, uint64(i), 1, nodetest.RuntimeHost())[0], nodetest.NoSampling())
+		o.Add(p2ptest.Loopback(t, uint64(i), 1, nodetest.RuntimeHost())[0], cfg)
 		o.Join(i)
 	}
 	waitForFullTables(o, timeout)

@@ -93,9 +93,9 @@ func TestRouteToAllDeliversExactlyOnce(t *testing.T) {
 // and a quarter of the hosts are disconnected for five seconds during delivery.
 func TestRouteToAllWithPacketLossAndOutages(t *testing.T) {
 	t.Parallel()
-	hosts := sizetest.Of(14, 14, 300)
-	servers := hosts - 4
-	for _, listed := range []int{0, 4} {
+	// With 300 hosts, the roots cannot list all servers even at the default limit.
+	for listed, hosts := range map[int]int{0: sizetest.Of(14, 14, 300), 4: 14} {
+		servers := hosts - 4
 		synctest.Test(t, func(t *testing.T) {
 			net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1, QUIC: true})
 			nodes := nodetest.Greeters(t, net.Hosts(hosts, tapestry.HostOptions(tapestry.DefaultMaxLinks)), tapestry.WithLimits(tapestry.Limits{ServersPerGUID: listed}))
