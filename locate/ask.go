@@ -23,7 +23,8 @@ func (l *Locator) followPlan(e env.Env, a *lookup) (deferred bool) {
 	s := l.survey(e, a)
 	p := s.plan()
 	a.deferring, a.awaitsHolder = p.defers, !p.holder.id.IsZero()
-	a.likelyAbsent = s.isHolder && s.settled && len(a.found) == 0
+	a.emptyHolder = s.isHolder && s.settled && len(a.found) == 0
+	a.likelyAbsent = a.emptyHolder
 	for _, salt := range p.own {
 		a.roots[salt] = rootState{rootQuery: rootQuery{tries: 1}, reply: somePointer, by: l.cfg.Self, list: rootList{state: listComplete}}
 		a.roots[salt].isSelf = slices.Contains(s.rootOf, salt)
@@ -150,7 +151,9 @@ func (l *Locator) onNeighborReply(e env.Env, q query, r *wire.Routed, m *wire.Lo
 	a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
 	if q.holder {
 		a.awaitsHolder = false
-		a.likelyAbsent = a.likelyAbsent || (m.Holder && len(a.found) == 0 && !l.hasRecentDeath(e.Now()))
+		if m.Holder && len(a.found) == 0 && !l.hasRecentDeath(e.Now()) {
+			a.emptyHolder, a.likelyAbsent = true, true
+		}
 		l.sampleReplyTime(e, a, false)
 	}
 	if q.site {

@@ -48,7 +48,8 @@ type evidence struct {
 
 	deferring     bool // the race has not begun; see plan.go
 	awaitsHolder  bool // the holder that the plan has asked has not replied
-	likelyAbsent  bool // a holder has no pointer, so the closest nodes are queried together
+	emptyHolder   bool // a holder has no pointer
+	likelyAbsent  bool // a holder or root has none, so the closest nodes are queried together
 	awaitsReports bool // the object is absent, and only expectsReports delays the result
 	lastRoots     patience
 }

@@ -74,7 +74,7 @@ func (a *lookup) doubtsRoutes(now mono.Time) bool {
 	if a.fallback == nil {
 		return false
 	}
-	onlyHolder := a.likelyAbsent && a.replies(noPointer) == 0
+	onlyHolder := a.emptyHolder && a.replies(noPointer) == 0
 	return !onlyHolder || a.fallback.routeFailed || now.Sub(a.started) >= fallbackDelay
 }
 

@@ -15,7 +15,7 @@ func TestFallbackDoubtsRoutesOnlyAfterTheyFailed(t *testing.T) {
 		want                   bool
 	}{
 		"no fallback":                  {nil, true, true, fallbackDelay, false},
-		"retried root":                 {started, false, false, 0, true},
+		"forged pointer":               {started, false, false, 0, true},
 		"empty holder":                 {started, true, false, fallbackDelay - 1, false},
 		"empty holder, silent roots":   {started, true, false, fallbackDelay, true},
 		"empty holder, empty root":     {started, true, true, 0, true},
@@ -23,7 +23,7 @@ func TestFallbackDoubtsRoutesOnlyAfterTheyFailed(t *testing.T) {
 	} {
 		a := &lookup{fallback: c.fallback}
 		a.roots = make([]rootState, 4)
-		a.likelyAbsent = c.emptyHolder
+		a.likelyAbsent, a.emptyHolder = true, c.emptyHolder
 		if c.emptyRoot {
 			a.roots[0].reply = noPointer
 		}

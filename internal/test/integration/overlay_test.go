@@ -289,6 +289,16 @@ func TestOverlayOnLoopbackTCP(t *testing.T) {
 	}
 	waitForFullTables(o, timeout)
 	exercise(o, 1, size/2, 2)
+
+	// A node that trusts nobody also asks witnesses.
+	o.Add(p2ptest.Loopback(t, uint64(size), 1, nodetest.RuntimeHost())[0], nodetest.NoSampling())
+	o.Join(size)
+	waitForFullTables(o, timeout)
+	for object, want := range map[int]env.Status{0: env.OK, -1: env.Absent} {
+		if out := o.Locate(size, nodetest.Object(object)); out.Status != want {
+			t.Errorf("locate of object %d: %v, want %v", object, out.Status, want)
+		}
+	}
 }
 
 // Two overlays with different network names share hosts. Neither may see the other's objects or
