@@ -43,6 +43,8 @@ type loop struct {
 	random  *rand.Rand
 	now     mono.Time // time of the current step
 	timers  *mailbox.Timers
+	// messagesUntil is the time until which queued messages go before timers; see runTimers.
+	messagesUntil mono.Time
 
 	links    map[idspace.ID]*link
 	toFlush  []*link // links whose writers the next flush must wake
@@ -103,7 +105,11 @@ func (l *loop) run() {
 			l.runPending()
 			l.runBatch()
 		case <-timer.C:
-			l.runTimers()
+			if l.clock.now().Before(l.messagesUntil) {
+				l.runBatch()
+			} else {
+				l.runTimers()
+			}
 		case <-l.ackTimer:
 			l.ackTimer = nil
 		case <-sweep.C:
@@ -132,19 +138,20 @@ func (l *loop) step(f func()) {
 const maxBatchTime = 100 * time.Microsecond
 
 // runBatch processes queued input for up to maxBatchTime. After each message from a peer it runs
-// one task and the due timers, so that expensive messages cannot starve them.
+// one task, and the due timers if it is their turn, so that expensive messages cannot starve them.
 func (l *loop) runBatch() {
 	l.now = l.clock.now()
 	until := l.now.Add(maxBatchTime)
 	for more := true; more && l.now.Before(until); l.now = l.clock.now() {
 		more = l.receiveNext()
+		timersWait := more && l.now.Before(l.messagesUntil)
 		select {
 		case t := <-l.mailbox.Tasks():
 			t.run(l)
 			more = true
 		default:
 		}
-		if at, ok := l.timers.Next(); ok && !l.now.Before(at) {
+		if at, ok := l.timers.Next(); ok && !l.now.Before(at) && !timersWait {
 			l.runTimers()
 		}
 		l.runPending()
@@ -199,12 +206,17 @@ func (l *loop) local(m env.Local) {
 }
 
 // runTimers fires the timers that are due. Timers set during this call wait for the next one.
+//
+// Queued messages then get as much time as the timers took. Otherwise a node with slow background
+// work would process one message per chunk of it, and its neighbors would declare it dead.
 func (l *loop) runTimers() {
 	now, last := l.clock.now(), l.timers.LastSeq()
 	yielded := false
 	for {
 		k, ok := l.timers.PopDue(now, last)
 		if !ok {
+			end := l.clock.now()
+			l.messagesUntil = end.Add(end.Sub(now))
 			return
 		}
 		if k.Machine == env.Heartbeat && !yielded {

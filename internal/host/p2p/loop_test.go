@@ -207,3 +207,36 @@ func TestLoopIsNotStarvedByTimer(t *testing.T) {
 		n.Act(func(w env.World) { w.StopTimer(key) })
 	})
 }
+
+// Background work continues from a timer. On a slow machine, that is due again whenever it ends.
+func TestLoopSharesTimeBetweenTimersAndMessages(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const chunk, message = 50 * time.Millisecond, time.Millisecond
+		_, s := startNodes(t, 2, p2p.Config{QueueFrames: 1 << 16})
+		node, neighbor, key := s[0], s[1], env.TimerKey{Machine: env.Routing}
+		neighbor.Act(func(w env.World) { w.SendDial(node.ID(), beacon(0), env.Required) })
+		time.Sleep(time.Second)
+		var inTimers, inMessages atomic.Int64
+		node.onTimer.set(func(w env.World, k env.TimerKey) {
+			w.SetTimer(k, chunk/5)
+			time.Sleep(chunk)
+			inTimers.Add(int64(chunk))
+		})
+		node.onStep.set(func(env.World, idspace.ID, wire.Message) {
+			time.Sleep(message)
+			inMessages.Add(int64(message))
+		})
+		node.Act(func(w env.World) { w.SetTimer(key, 0) })
+		neighbor.Act(func(w env.World) {
+			for range 2000 {
+				w.Send(node.ID(), beacon(0))
+			}
+		})
+		time.Sleep(2 * time.Second)
+		timers, messages := time.Duration(inTimers.Load()), time.Duration(inMessages.Load())
+		if min(timers, messages) < 800*time.Millisecond {
+			t.Errorf("of 2 s, timers got %v and messages %v, want about half each", timers, messages)
+		}
+		node.Act(func(w env.World) { w.StopTimer(key) })
+	})
+}
