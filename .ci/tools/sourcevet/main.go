@@ -1,5 +1,5 @@
-// Sourcevet checks types and runs the analyzers of go vet. It reads dependencies from their source,
-// whereas go vet compiles them first, which is slow for a system that the build cache has not seen.
+// Command sourcevet checks types and runs the analyzers of go vet. It reads dependencies from their
+// source, whereas go vet compiles them first, which is slow for a system that is not in the cache.
 package main
 
 import (
