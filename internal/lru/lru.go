@@ -31,3 +31,12 @@ func New[K comparable, V any](size int) (Cache[K, V], error) { return NewWithEvi
 func NewWithEvict[K comparable, V any](size int, evicted func(K, V)) (Cache[K, V], error) {
 	return lru.NewWithEvict(size, evicted)
 }
+
+// DeleteFunc removes the entries for which del returns true. It is not atomic.
+func DeleteFunc[K comparable, V any](c Cache[K, V], del func(K, V) bool) {
+	for _, k := range c.Keys() {
+		if v, ok := c.Peek(k); ok && del(k, v) {
+			c.Remove(k)
+		}
+	}
+}

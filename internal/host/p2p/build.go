@@ -127,7 +127,7 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 		cfg: cfg, host: h, key: key, self: records.IDOf(h.ID()), linkProtocol: Protocol(cfg.Network),
 		clock: newClock(), jobs: job.NewGroup(), book: b, verifier: v, counts: newCounts(), Subscribers: newSubscribers(),
 		saved:       records.NewStore(cfg.Store, cfg.Network, records.IDOf(h.ID())),
-		closedPeers: newLRU[idspace.ID, struct{}](maxClosedPeers), flushEvents: make(chan chan struct{}),
+		closedPeers: newLRU[idspace.ID, time.Time](maxClosedPeers), flushEvents: make(chan chan struct{}),
 	}
 	n.Apps = newApps(cfg.Handlers, n.jobs, n.clock, n.counts, n.post)
 	n.Apps.roster = cfg.Roster

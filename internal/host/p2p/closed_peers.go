@@ -2,10 +2,12 @@ package p2p
 
 import (
 	"errors"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 )
 
 // A node that closes resets the streams from its peers with StreamShutdown, and waits briefly for
@@ -14,6 +16,14 @@ import (
 
 // maxClosedPeers is the number of such nodes that are remembered.
 const maxClosedPeers = 1024
+
+// closedPeerTTL is how long one is remembered at least. Its failure is detected within minutes.
+const closedPeerTTL = time.Hour
+
+func (n *linkStreams) addClosedPeer(id idspace.ID) {
+	lru.DeleteFunc(n.closedPeers, func(_ idspace.ID, at time.Time) bool { return time.Since(at) > closedPeerTTL })
+	n.closedPeers.Add(id, time.Now())
+}
 
 // HasClosed reports whether a node has said that it stops on purpose, and has sent no hello since.
 func (n *Node) HasClosed(id idspace.ID) bool { return n.closedPeers.Contains(id) }

@@ -1,6 +1,8 @@
 package p2p
 
 import (
+	"time"
+
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -33,5 +35,5 @@ type linkStreams struct {
 	faults      *faultReporter
 	conflicts   *conflicts
 	warnings    *warnings
-	closedPeers lru.Cache[idspace.ID, struct{}]
+	closedPeers lru.Cache[idspace.ID, time.Time]
 }

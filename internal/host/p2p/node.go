@@ -79,7 +79,7 @@ type Node struct {
 	traversal   *nat.Traversal
 	relays      *relayFinder
 	stalls      *stall.Monitor
-	closedPeers lru.Cache[idspace.ID, struct{}] // see HasClosed
+	closedPeers lru.Cache[idspace.ID, time.Time] // see HasClosed
 
 	// Diagnostics.
 	counts    *counts

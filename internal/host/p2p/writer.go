@@ -138,7 +138,7 @@ func (w *writer) watchEnd() {
 	defer close(w.broken)
 	defer func() {
 		if isShutdown(w.reason) {
-			w.closedPeers.Add(w.link.id, struct{}{})
+			w.addClosedPeer(w.link.id)
 		}
 	}()
 	_, w.reason = w.stream.Read(nil) // A zero-length read completes the protocol negotiation.

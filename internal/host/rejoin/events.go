@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -47,6 +48,7 @@ func (d *Driver) NeighborGone(id idspace.ID, failed bool) {
 	}
 	d.cfg.Surroundings.stale.Notify()
 	loss := recovery.Loss{ID: id, Failed: failed, Address: d.lastAddress(id)}
+	lru.DeleteFunc(d.lastAddrs, func(id idspace.ID, _ multiaddr.Multiaddr) bool { return !d.cfg.Book.Contains(id) })
 	d.report(func(m *recovery.Machine, now mono.Time) {
 		d.peers.lastLost = failed
 		m.OnNeighborLost(now, loss)

@@ -26,6 +26,9 @@ const (
 	maxServers = 1024 // per application
 )
 
+// maxIdle is the time after which an object without calls, or a silent server, may be forgotten.
+const maxIdle = time.Hour
+
 // A Target is an object, and the zone in which its servers are sought.
 type Target struct {
 	Object pointers.Key
@@ -98,11 +101,20 @@ func (c *Chooser) Begin(t Target, kind Kind, deadline time.Time) *Call {
 func (c *Chooser) Forget(id idspace.ID) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
+	c.expire(time.Now())
 	for _, o := range c.objects.Values() {
 		if indexOf(o.servers, id) >= 0 {
 			o.remove(id)
 			o.listedAt = time.Now().Add(probeInterval - listInterval) // It may be restarting.
 		}
+	}
+}
+
+// expire frees idle objects and servers. Under churn, they would make the heap grow for weeks.
+func (c *Chooser) expire(now time.Time) {
+	lru.DeleteFunc(c.objects, func(_ Target, o *object) bool { return now.Sub(o.since) > maxIdle })
+	for _, p := range c.pools.Values() {
+		lru.DeleteFunc(p.servers, func(_ idspace.ID, s *server) bool { return now.Sub(s.heard) > maxIdle })
 	}
 }
 

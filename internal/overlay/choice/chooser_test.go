@@ -211,3 +211,17 @@ func TestPartialListExtendsOnlyACurrentOne(t *testing.T) {
 		}
 	}
 }
+
+func TestIdleObjectsAndServersExpire(t *testing.T) {
+	for idle, want := range map[time.Duration]int{0: 1, maxIdle: 1, maxIdle + 1: 0} {
+		inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+			s, by := send(c, 1, near)
+			s.End(Answered, by)
+			time.Sleep(idle) // bubble: see inBubble
+			c.Forget(far.Server)
+			if objects, servers := c.objects.Len(), c.poolOf("app").servers.Len(); objects != want || servers != want {
+				t.Errorf("after %v: %d objects and %d servers, want %d", idle, objects, servers, want)
+			}
+		})
+	}
+}
