@@ -205,6 +205,10 @@ func (l *loop) local(m env.Local) {
 	l.step(func() { l.machine.Local(l, m) })
 }
 
+// maxTimerDelay bounds how long queued messages go before timers. A timer that seems to take longer
+// was probably interrupted by a pause of the process.
+const maxTimerDelay = time.Second
+
 // runTimers fires the timers that are due. Timers set during this call wait for the next one.
 //
 // Queued messages then get as much time as the timers took. Otherwise a node with slow background
@@ -216,7 +220,7 @@ func (l *loop) runTimers() {
 		k, ok := l.timers.PopDue(now, last)
 		if !ok {
 			end := l.clock.now()
-			l.messagesUntil = end.Add(end.Sub(now))
+			l.messagesUntil = end.Add(min(end.Sub(now), maxTimerDelay))
 			return
 		}
 		if k.Machine == env.Heartbeat && !yielded {

@@ -240,3 +240,37 @@ func TestLoopSharesTimeBetweenTimersAndMessages(t *testing.T) {
 		node.Act(func(w env.World) { w.StopTimer(key) })
 	})
 }
+
+// A process may be paused inside a timer, and then finds its queues full.
+func TestLoopBoundsDelayOfTimers(t *testing.T) {
+	const message = 10 * time.Millisecond
+	for _, pause := range []time.Duration{900 * time.Millisecond, 1100 * time.Millisecond, 5 * time.Second} {
+		synctest.Test(t, func(t *testing.T) {
+			_, s := startNodes(t, 2, p2p.Config{QueueFrames: 1 << 16})
+			node, neighbor := s[0], s[1]
+			neighbor.Act(func(w env.World) { w.SendDial(node.ID(), beacon(0), env.Required) })
+			time.Sleep(time.Second)
+			var resumed time.Time
+			delay := make(chan time.Duration, 1)
+			node.onTimer.set(func(w env.World, k env.TimerKey) {
+				if !resumed.IsZero() {
+					delay <- time.Since(resumed)
+					return
+				}
+				w.SetTimer(k, 0)
+				time.Sleep(pause)
+				resumed = time.Now()
+			})
+			node.onStep.set(func(env.World, idspace.ID, wire.Message) { time.Sleep(message) })
+			node.Act(func(w env.World) { w.SetTimer(env.TimerKey{Machine: env.Routing}, 0) })
+			neighbor.Act(func(w env.World) {
+				for range 300 {
+					w.Send(node.ID(), beacon(0))
+				}
+			})
+			if got, want := <-delay, min(pause, time.Second); (got - want).Abs() > 2*message {
+				t.Errorf("after a pause of %v, the next timer waited %v, want %v", pause, got, want)
+			}
+		})
+	}
+}
