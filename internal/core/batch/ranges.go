@@ -2,7 +2,6 @@ package batch
 
 import (
 	"errors"
-	"fmt"
 	"math/bits"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -139,19 +138,6 @@ func OpenRange(space idspace.Space, header *wire.BatchRecord, salt int, packed [
 func (r *CompactList) GUIDs() []byte {
 	packed := r.Packed()
 	return packed[len(packed)-r.Len()*idspace.Size:]
-}
-
-// OpenGUIDs builds the whole list of one of the header's salts from the concatenated objects of the
-// batch, in any order, and verifies it. The caller must have verified the header's signature.
-func OpenGUIDs(space idspace.Space, header *wire.BatchRecord, salt int, guids []byte) (*CompactList, error) {
-	if header.Count < 2 || int64(len(guids)) != int64(header.Count)*idspace.Size {
-		return nil, fmt.Errorf("%d bytes for %d objects", len(guids), header.Count)
-	}
-	r, err := buildWhole(salted(space, header.Salts()), salt, guids, true)
-	if err == nil && r.Root() != header.Root(salt) {
-		return nil, errors.New("root hash mismatch")
-	}
-	return r, err
 }
 
 // Roots returns the root hashes for the header of a batch, given its whole list under salt 0.

@@ -35,6 +35,13 @@ func TestListProvesItsRange(t *testing.T) {
 		if _, err := OpenGUIDs(idspace.Hex, header, salt, wire.PackIDs(ids(first.Len()))); err == nil {
 			t.Fatal("other objects are accepted")
 		}
+		opener, steps := NewOpener(idspace.Hex, header, salt, first.GUIDs()), 1
+		for opener.Step(7) {
+			steps++
+		}
+		if got, err := opener.Finish(); err != nil || !bytes.Equal(got.Packed(), whole.Packed()) || steps != 2*first.Len()/7+1 {
+			t.Fatalf("%d objects in %d steps: wrong list or number of steps, error %v", first.Len(), steps, err)
+		}
 		var merged *CompactList
 		var covered keyrange.Range
 		for _, c := range keyrange.Partition(idspace.Hex, keyrange.All, ids(1+rng.IntN(20)), 1) {

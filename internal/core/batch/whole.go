@@ -4,7 +4,6 @@ import (
 	"encoding/binary"
 	"errors"
 	"fmt"
-	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -18,45 +17,6 @@ func BuildWhole(space idspace.Space, guids []idspace.ID) (*CompactList, error) {
 		return nil, fmt.Errorf("list of %d objects, want 2 to %d", len(guids), wire.MaxItems)
 	}
 	return buildWhole(salted(space, 1), 0, wire.PackIDs(guids), false)
-}
-
-// buildWhole returns the whole list of concatenated objects. It writes the stored form directly,
-// with a fifth of the temporary memory that Build needs.
-func buildWhole(key keyFunc, salt int, guids []byte, thin bool) (*CompactList, error) {
-	n := len(guids) / idspace.Size
-	keys := make([]idspace.ID, n)
-	for i := range keys {
-		keys[i] = key(salt, idspace.ID(guids[i*idspace.Size:]))
-	}
-	order := sortedOrder(keys)
-	head := newPacker(make([]byte, 0, 2+kindBytes(n)+n*(1+idspace.Size)), n)
-	r := &CompactList{data: head.data, key: key, items: int32(n), kinds: uint8(head.kinds), salt: uint8(salt), thin: thin}
-	for _, at := range order {
-		r.data = append(r.data, guids[at*idspace.Size:][:idspace.Size]...)
-	}
-	r.data = append(r.data, 0)
-	for i, at := range order[1:] {
-		joint, ok := firstDiff(keys[order[i]], keys[at])
-		if !ok {
-			return nil, fmt.Errorf("two objects have the key %v", keys[at])
-		}
-		r.data = append(r.data, joint)
-	}
-	var open []subtreeRoot // the subtrees whose right siblings are not complete
-	for i := range r.items {
-		t := subtreeRoot{span: span{i, i + 1}, hash: hashLeaf(keys[order[i]])}
-		for ; len(open) > 0 && (t.hi == r.items || r.joint(t.lo) > r.joint(t.hi)); open = open[:len(open)-1] {
-			left := open[len(open)-1]
-			t = subtreeRoot{span{left.lo, t.hi}, t.lo, hashNode(r.joint(t.lo), left.hash, t.hash)}
-			if r.isCached(t.span) {
-				r.cached = append(r.cached, t)
-			}
-		}
-		open = append(open, t)
-	}
-	slices.SortFunc(r.cached, func(a, b subtreeRoot) int { return a.compare(b.span) })
-	r.cached = slices.Clone(r.cached) // release the spare capacity
-	return r, nil
 }
 
 // OpenWhole decodes a packed list, and verifies that it is the whole list of the given header. The

@@ -21,6 +21,9 @@ const (
 	// proofBytesPerPointer is the number of bytes of a batch's membership proof that count as one
 	// pointer toward chunkSize. Verifying them takes about as long as storing a pointer.
 	proofBytesPerPointer = 512
+	// hashedPerChunk is the number of a run's objects that are hashed in one chunk. That takes under a
+	// millisecond, even without SHA instructions.
+	hashedPerChunk = 512
 )
 
 // chunkedTask performs one chunk of work per call, and reports whether more remains.

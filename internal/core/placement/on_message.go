@@ -70,7 +70,8 @@ func (pl *Placer) OnReceipt(e env.Env, from idspace.ID, m *wire.Receipt) {
 
 // OnSlice handles a part of the answer to a pull. After a gap, the pull is repeated.
 func (pl *Placer) OnSlice(e env.Env, from idspace.ID, m *wire.Slice) {
-	if pl.pulls.onSlice(e, from, m) {
+	if verify := pl.pulls.onSlice(e, from, m); verify != nil {
+		pl.deposits.runChunked(e, from, verify)
 		pl.flush(e)
 	}
 }

@@ -96,8 +96,10 @@ func objectRootedAt(node idspace.ID) (guid idspace.ID) {
 }
 
 // storeRun stores the server's offer of a run of two objects.
-func (f *fixture) storeRun() (*runStates, *runState) {
-	u := pointers.SourceUpdate{Deposit: f.deposit(f.ID("x"), f.ID("y")), Offer: pointers.Offer{ID: 1, Version: 1, Keys: keyrange.All, Count: 2}}
+func (f *fixture) storeRun() (*runStates, *runState) { return f.storeRunOf(f.ID("x"), f.ID("y")) }
+
+func (f *fixture) storeRunOf(guids ...idspace.ID) (*runStates, *runState) {
+	u := pointers.SourceUpdate{Deposit: f.deposit(guids...), Offer: pointers.Offer{ID: 1, Version: 1, Keys: keyrange.All, Count: len(guids)}}
 	u.Copy = wire.Copy_COPY_RUN_SPARE
 	src := f.store.RunTable.PutSource(u, f.Now())
 	rs := &runStates{space: idspace.Hex, runTable: &f.store.RunTable, byRun: make(map[*pointers.Run]*runState)}
@@ -322,8 +324,52 @@ func TestPullsRequestLackingRangeOnce(t *testing.T) {
 	ps.pullLacking(f, st)
 	f.want("pulls", len(ps.receipts.to(st.Server.ID).Pulls), 1)
 	data := f.deposit(f.ID("x"), f.ID("y")).Slice.Prove([]int32{0, 1})
-	ps.onSlice(f, st.Server.ID, &wire.Slice{Id: 1, Size: uint32(len(data)), Data: data})
+	verify := ps.onSlice(f, st.Server.ID, &wire.Slice{Id: 1, Size: uint32(len(data)), Data: data})
+	f.want("more", verify(f), false)
 	f.want("objects", st.NumHeld(), 2)
+}
+
+func TestPullsVerifyWholeRunInChunks(t *testing.T) {
+	guids := make([]idspace.ID, 2*hashedPerChunk)
+	for i := range guids {
+		guids[i] = idspace.Hash([]byte{byte(i), byte(i >> 8)})
+	}
+	for name, c := range map[string]struct {
+		forged, ended          bool
+		chunks, held, failures int
+	}{
+		"valid":  {chunks: 5, held: len(guids)},
+		"forged": {forged: true, chunks: 5, failures: 1},
+		"ended":  {ended: true, chunks: 2},
+	} {
+		t.Run(name, func(t *testing.T) {
+			f := newFixture(t)
+			rs, st := f.storeRunOf(guids...)
+			ps := &pulls{space: idspace.Hex, runTable: &f.store.RunTable, links: f.links, states: rs, receipts: new(receipts)}
+			in := st.inbound[0]
+			in.Whole = true
+			st.salts[0].needed = keyrange.All
+			ps.pullLacking(f, st)
+			m := &wire.Slice{Id: 1, Whole: true, Size: uint32(len(guids) * idspace.Size), Data: wire.PackIDs(guids)}
+			if c.forged {
+				m.Data[0]++
+			}
+			verify, chunks := ps.onSlice(f, st.Server.ID, m), 1
+			for ; verify(f); chunks++ {
+				f.want("unverified objects", st.NumHeld(), 0)
+				f.want("duplicate is ignored", ps.onSlice(f, st.Server.ID, m) == nil, true)
+				f.Pass(time.Minute)
+				ps.pullLacking(f, st)
+				if c.ended {
+					in.endPull()
+				}
+			}
+			f.want("chunks", chunks, c.chunks)
+			f.want("objects", st.NumHeld(), c.held)
+			f.want("failures", int(in.failures), c.failures)
+			f.want("pulls", len(ps.receipts.to(st.Server.ID).Pulls), 1)
+		})
+	}
 }
 
 func TestExpanderWaitsForCapacity(t *testing.T) {

@@ -46,7 +46,7 @@ type supplier struct {
 	received  []byte
 }
 
-// A pull is a request to a supplier that has not been answered.
+// A pull is a request to a supplier that has no verified answer yet.
 type pull struct {
 	request
 	from    *supplier
@@ -56,6 +56,8 @@ type pull struct {
 	began   mono.Time
 	retryAt mono.Time
 	tries   int // since the last progress
+
+	verifying bool // the answer has arrived
 }
 
 const (
@@ -274,7 +276,7 @@ func (ps *pulls) begin(e env.Env, p *pull) bool {
 func (ps *pulls) send(e env.Env, st *runState, in *inbound) {
 	p := in.pull
 	switch {
-	case p == nil || !st.due(e, p.retryAt):
+	case p == nil || p.verifying || !st.due(e, p.retryAt):
 	case p.tries == maxPullTries:
 		in.failPull(e.Now())
 		st.wakeBy(in.retryAt)
@@ -287,22 +289,23 @@ func (ps *pulls) send(e env.Env, st *runState, in *inbound) {
 	}
 }
 
-// onSlice appends m to the answer that is being received, and accepts the answer at its end.
-func (ps *pulls) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bool) {
+// onSlice appends m to the answer that is being received. At the end of the answer, it returns the
+// task that verifies and accepts it.
+func (ps *pulls) onSlice(e env.Env, from idspace.ID, m *wire.Slice) chunkedTask {
 	s := ps.findSupplier(from)
 	if s == nil {
-		return false
+		return nil
 	}
-	i := slices.IndexFunc(s.pulls, func(p *pull) bool { return p.in.ID == m.Id })
+	i := slices.IndexFunc(s.pulls, func(p *pull) bool { return p.in.ID == m.Id && !p.verifying })
 	if i < 0 {
-		return false
+		return nil
 	}
 	p := s.pulls[i]
 	if m.Offset == 0 {
 		s.receiving, s.received = p, slices.Grow(s.received[:0], int(m.Size))
 	}
 	if s.receiving != p || int(m.Offset) != len(s.received) {
-		return false
+		return nil
 	}
 	s.received = append(s.received, m.Data...)
 	for _, passed := range s.pulls[:i] { // These may be lost or queued, so they are repeated, but do not fail.
@@ -313,26 +316,55 @@ func (ps *pulls) onSlice(e env.Env, from idspace.ID, m *wire.Slice) (complete bo
 		queued.retryAt = e.Now().Add(ps.links.Stretched(confirmTimeout))
 	}
 	if len(s.received) != int(m.Size) {
-		return false
+		return nil
 	}
-	ps.acceptAnswer(e, p, m.Whole, s.received)
-	return true
+	data := s.received
+	s.receiving, s.received = nil, nil
+	p.verifying = true
+	if m.Whole && p.whole {
+		return ps.verifyWhole(p, data)
+	}
+	return ps.verifyRange(p, data)
 }
 
-// acceptAnswer verifies the answer to a pull, and stores it or passes it on.
-func (ps *pulls) acceptAnswer(e env.Env, p *pull, whole bool, data []byte) {
+// ended reports whether a pull is no longer wanted. That can change between chunks.
+func (p *pull) ended() bool { return p.in.pull != p }
+
+func (ps *pulls) verifyWhole(p *pull, guids []byte) chunkedTask {
+	st := ps.states.ensure(p.in.Run)
+	opener := batch.NewOpener(ps.space, st.Record, st.saltToSplit(), guids)
+	return func(e env.Env) (more bool) {
+		if p.ended() {
+			return false
+		}
+		if opener.Step(hashedPerChunk) {
+			return true
+		}
+		list, err := opener.Finish()
+		ps.acceptAnswer(e, p, pointers.Slice{List: list, Keys: keyrange.All}, err)
+		return false
+	}
+}
+
+func (ps *pulls) verifyRange(p *pull, packed []byte) chunkedTask {
+	return func(e env.Env) (more bool) {
+		if p.ended() {
+			return false
+		}
+		in := p.in
+		in.Whole = in.Whole && !p.whole
+		keys := p.keys.Intersect(in.Keys)
+		list, err := batch.OpenRange(ps.space, in.Run.Record, in.Salt, packed, keys)
+		ps.acceptAnswer(e, p, pointers.Slice{List: list, Keys: keys}, err)
+		return false
+	}
+}
+
+// acceptAnswer ends a pull, and stores its answer or passes it on. err is from the verification.
+func (ps *pulls) acceptAnswer(e env.Env, p *pull, slice pointers.Slice, err error) {
 	in, st := p.in, ps.states.ensure(p.in.Run)
 	in.endPull()
 	ps.states.wake(st)
-	var err error
-	slice := pointers.Slice{Keys: keyrange.All}
-	if whole && p.whole {
-		slice.List, err = batch.OpenGUIDs(ps.space, st.Record, st.saltToSplit(), data)
-	} else {
-		slice.Keys = p.keys.Intersect(in.Keys)
-		slice.List, err = batch.OpenRange(ps.space, st.Record, in.Salt, data, slice.Keys)
-		in.Whole = in.Whole && !p.whole
-	}
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "slice: bad proof", Peer: p.from.peer})
 		in.failPull(e.Now())
