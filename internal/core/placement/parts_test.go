@@ -361,7 +361,8 @@ func TestPullsVerifyWholeRunInChunks(t *testing.T) {
 				f.Pass(time.Minute)
 				ps.pullLacking(f, st)
 				if c.ended {
-					in.endPull()
+					f.Pass(2 * time.Hour)
+					(&runs{runTable: ps.runTable}).expireSources(f, st)
 				}
 			}
 			f.want("chunks", chunks, c.chunks)

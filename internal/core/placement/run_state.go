@@ -90,7 +90,7 @@ func (rs *runStates) anyDue(e env.Env) bool {
 }
 
 const (
-	// runStepWork bounds a step. Building a trie of so many objects takes a few milliseconds.
+	// runStepWork bounds a step. Building a trie of so many objects takes up to about 20 ms.
 	runStepWork = 8192
 	// reconcileWork is the least that one call of reconcile counts for.
 	reconcileWork = 128
