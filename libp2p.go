@@ -122,7 +122,8 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 // Replies from nearby nodes arrive first. Within a reply, providers are sorted by expected time to
 // a first response: one round trip for a connected host, three for any other. If count is positive
 // and this host is a provider, it is sent last. If there are more than count, those after the first
-// are drawn from the about equally near ones, so that repeated searches meet them all.
+// are drawn from the about equally near ones, so that repeated searches meet them all. For the
+// second half of count, these include all within three times the lookup's own round trip.
 //
 // A provider that crashed may be returned for up to two minutes. In contrast, [Node.LocateObject]
 // measures candidates and returns the responsive ones first.

@@ -12,29 +12,39 @@ import (
 // A caller that repeatedly takes a few of many servers, as peer discovery does, must not get the
 // same ones each time. So both the responder and the requester blur the distances when they choose.
 
-// varied returns all in the order of RTTs that are each raised by a random amount, up to where
-// servers no longer count as equally near. The first element stays, and class takes precedence.
-func varied[T any](e env.Env, all []T, rtt func(T) time.Duration, class func(a, b T) int) []T {
+// vary reorders sorted servers, of which the first n will be taken. The first one stays, and class
+// takes precedence. span is the RTT between requester and responder.
+//
+// Estimates up to three spans are unreliable: clients of the same routers get similar coordinates,
+// and a client without any is estimated by way of the responder and a router. These errors last, so
+// the second half of the n is drawn without regard to them.
+func vary[T any](e env.Env, all []T, n int, span time.Duration, rtt func(T) time.Duration, class func(a, b T) int) {
+	sortBlurred(e, all[1:], rtt, class)
+	sortBlurred(e, all[(n+1)/2:], func(server T) time.Duration { return max(rtt(server), 3*span) }, class)
+}
+
+// sortBlurred sorts by class, and then by RTTs that are each raised by a random amount, up to where
+// servers no longer count as equally near.
+func sortBlurred[T any](e env.Env, servers []T, rtt func(T) time.Duration, class func(a, b T) int) {
 	type blurred struct {
 		server T
 		rtt    time.Duration
 	}
-	rest := make([]blurred, len(all)-1)
-	for i, server := range all[1:] {
+	all := make([]blurred, len(servers))
+	for i, server := range servers {
 		d := rtt(server)
-		rest[i] = blurred{server, d + time.Duration(e.Rand().Float64()*float64(replicas.Default.NearLimit(d)-d))}
+		all[i] = blurred{server, d + time.Duration(e.Rand().Float64()*float64(replicas.Default.NearLimit(d)-d))}
 	}
-	slices.SortStableFunc(rest, func(a, b blurred) int { return cmp.Or(class(a.server, b.server), cmp.Compare(a.rtt, b.rtt)) })
-	for i, b := range rest {
-		all[1+i] = b.server
+	slices.SortStableFunc(all, func(a, b blurred) int { return cmp.Or(class(a.server, b.server), cmp.Compare(a.rtt, b.rtt)) })
+	for i, b := range all {
+		servers[i] = b.server
 	}
-	return all
 }
 
 // take returns up to limit of the sorted offers.
 func (by requester) take(e env.Env, offers []offer, limit int) []offer {
 	if by.wantsVariety && len(offers) > limit {
-		offers = varied(e, offers, func(o offer) time.Duration { return o.rtt }, func(a, b offer) int {
+		vary(e, offers, limit, by.spent, func(o offer) time.Duration { return o.rtt }, func(a, b offer) int {
 			return cmp.Or(cmp.Compare(deadRank(a), deadRank(b)), cmp.Compare(b.match, a.match))
 		})
 	}
@@ -47,7 +57,7 @@ func (a *lookup) varyFound(e env.Env) {
 	if a.Enough <= 1 || len(a.found) <= a.Enough {
 		return
 	}
-	a.found = varied(e, a.found, func(r *replica) time.Duration { return r.RTT }, func(x, y *replica) int {
+	vary(e, a.found, a.Enough, e.Now().Sub(a.started), func(r *replica) time.Duration { return r.RTT }, func(x, y *replica) int {
 		return compareReplicas(&replica{reportedDead: x.reportedDead, match: x.match}, &replica{reportedDead: y.reportedDead, match: y.match})
 	})
 }
