@@ -143,7 +143,13 @@ func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 		fresh, freshTime := crowdCost(t, data, "", lead)
 		update, updateTime := crowdCost(t, data, basis, lead)
 		t.Logf("lead of %v: %.3f copies in %v for a download, %.3f in %v for an update", lead, fresh, freshTime, update, updateTime)
-		if update > fresh {
+		limit := fresh
+		if lead == 1900*ms {
+			// The first host has requested its whole patch, and never joins the chain. If the others
+			// then choose the source, it sends two patches, which make a copy, and the checksums.
+			limit += 0.01
+		}
+		if update > limit {
 			t.Errorf("lead of %v: the update costs more", lead)
 		}
 		if updateTime > freshTime*5/4 {
