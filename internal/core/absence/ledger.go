@@ -198,6 +198,14 @@ func (l *Ledger) OnUnlinked(now mono.Time, id idspace.ID) {
 	}
 }
 
+// OnDropped records that a ring neighbor has stopped using this node. Soon after a restart, when
+// hosts are busy, it has probably taken this node for dead, and stores pointers elsewhere.
+func (l *Ledger) OnDropped(now mono.Time, id idspace.ID) {
+	if l.restartsWith(now, id) {
+		l.OnMerge(now.Add(MoveTime))
+	}
+}
+
 // OnStopped records that a lost member has announced its end.
 func (l *Ledger) OnStopped(id idspace.ID) {
 	if m := l.find(id); m != nil {

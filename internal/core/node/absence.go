@@ -58,11 +58,22 @@ func (n *Node) inTables(id idspace.ID) bool { return n.tables.Map.Has(id) || n.t
 
 // noteMessage records the evidence in a peer's message.
 func (n *Node) noteMessage(from idspace.ID, m wire.Message) {
-	if b, ok := m.(*wire.Beacon); ok && b.Client {
-		n.absence.Forget(from)
+	if b, ok := m.(*wire.Beacon); ok {
+		n.noteBeacon(from, b)
 	}
 	if n.absence.IsQuiet() && n.links.Linked(from) && !n.links.IsClient(from) {
 		n.absence.OnHeard()
+	}
+}
+
+func (n *Node) noteBeacon(from idspace.ID, b *wire.Beacon) {
+	switch {
+	case b.Client:
+		n.absence.Forget(from)
+	case b.Use == wire.Use_USE_NONE && n.Active() && n.tables.Leaves.Has(from):
+		if link := n.links.Link(from); link != nil && link.Theirs == wire.Use_USE_LEAF {
+			n.absence.OnDropped(n.now(), from)
+		}
 	}
 }
 

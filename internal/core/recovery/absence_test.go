@@ -227,7 +227,9 @@ func (f *fleet) end() {
 }
 
 func TestRandomHistoriesOfAbsence(t *testing.T) {
-	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(4, 10, 500)), func(t *testing.T, seed uint64) {
+	// With the seed 195, the last member still has the record of one that is long gone.
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 10, 500)), 195)
+	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		episodes := []func(){f.partition, f.visit, f.replace}
 		for range 4 {
@@ -264,7 +266,8 @@ func (f *fleet) toggle() {
 // soon as all are ready.
 func TestRestartOfAll(t *testing.T) {
 	// In the regression seeds, a node abandons its join at the last moment, and founds an overlay.
-	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 8, 1000)), sizetest.Regressions[uint64](116, 158, 168, 170, 230, 944)...)
+	// With 773, one takes the other for dead.
+	seeds := append(sizetest.Search(t, 1, sizetest.Of(4, 8, 1000)), sizetest.Regressions[uint64](116, 158, 168, 170, 230, 773, 944)...)
 	sizetest.EachSeed(t, seeds, func(t *testing.T, seed uint64) {
 		f := newFleet(t, seed)
 		spread, stall := 10*time.Millisecond<<f.random.IntN(11), 10*time.Millisecond<<f.random.IntN(8)
