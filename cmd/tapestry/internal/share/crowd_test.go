@@ -145,8 +145,8 @@ func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 		t.Logf("lead of %v: %.3f copies in %v for a download, %.3f in %v for an update", lead, fresh, freshTime, update, updateTime)
 		limit := fresh
 		if lead == 1900*ms {
-			// The first host has requested its whole patch, and never joins the chain. If the others
-			// then choose the source, it sends two patches, which make a copy, and the checksums.
+			// The first host finishes just as the others join. If one of them misses it, the source
+			// sends two patches, which make a copy, and the checksums.
 			limit += 0.01
 		}
 		if update > limit {
