@@ -16,7 +16,7 @@ import (
 // takes precedence. span is the RTT between requester and responder.
 //
 // Estimates up to three spans are unreliable: clients of the same routers get similar coordinates,
-// and a client without any is estimated by way of the responder and a router. These errors last, so
+// and a client without any is estimated via the responder and a router. These errors persist, so
 // the second half of the n is drawn without regard to them.
 func vary[T any](e env.Env, all []T, n int, span time.Duration, rtt func(T) time.Duration, class func(a, b T) int) {
 	sortBlurred(e, all[1:], rtt, class)
