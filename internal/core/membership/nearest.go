@@ -83,7 +83,7 @@ func (m *Member) Spacing() float64 {
 	leaves := m.tables.Leaves
 	up, down := leaves.CW(), leaves.CCW()
 	switch {
-	case len(up) == 0 && !m.tables.Client && m.tables.Phase == surrogate.Active:
+	case len(up) == 0 && m.neighbors.isEmpty() && !m.tables.Client && m.tables.Phase == surrogate.Active:
 		return math.Pow(2, 64) // Whether it is cut off is for package absence to decide.
 	case len(up) == 0:
 		return math.Pow(2, 64) / float64(max(m.countMembers(), 1))
