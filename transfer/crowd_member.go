@@ -60,12 +60,7 @@ func (r *run) joinCrowd() {
 	if r.offer == nil || len(candidates) == 0 {
 		return
 	}
-	tracker := candidates[0]
-	for _, s := range candidates {
-		if s.isNear(candidates[0]) && r.inGoodStanding(s) && s.Peer.ID < tracker.Peer.ID {
-			tracker = s
-		}
-	}
+	tracker := r.trackerAmong(candidates)
 	largest := largestItem(r.queue.items)
 	self := host.InfoFromHost(r.Crowd.Host)
 	self.Addrs = self.Addrs[:min(len(self.Addrs), maxAddrs)]
@@ -94,6 +89,22 @@ func (r *run) joinCrowd() {
 			}
 		}
 	})
+}
+
+// trackerAmong returns the lowest peer ID among the nearest candidates. Earlier servers come first.
+func (r *run) trackerAmong(candidates []*server) *server {
+	best := candidates[0]
+	near := []*server{best}
+	for _, s := range candidates[1:] {
+		if s.isNear(best) && r.inGoodStanding(s) {
+			near = append(near, s)
+		}
+	}
+	earlier := slices.DeleteFunc(slices.Clone(near), func(s *server) bool { return !slices.Contains(r.EarlierServers, s.ID) })
+	if len(earlier) > 0 {
+		near = earlier
+	}
+	return slices.MinFunc(near, func(a, b *server) int { return cmp.Compare(a.Peer.ID, b.Peer.ID) })
 }
 
 // send writes reports until ctx is done. It ignores errors, because the reader gets them too.

@@ -73,6 +73,10 @@ type Download struct {
 	Resumed bool
 	// Crowd, if not nil, exchanges chunks with others that download the same items.
 	Crowd *Crowd
+	// EarlierServers lists the servers at the time when the caller began to prepare the download. A
+	// Crowd prefers to meet at these, so that a new server does not separate hosts that began
+	// together.
+	EarlierServers []tapestry.ID
 	// ReadBack, if not nil, fills p with bytes that were passed to Write, for members of the crowd
 	// that are far behind or lack a local chunk. It is called concurrently, also after Run has
 	// returned. The bytes are verified.

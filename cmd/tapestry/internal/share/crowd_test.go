@@ -143,13 +143,7 @@ func TestCrowdUpdateCostBesideDownload(t *testing.T) {
 		fresh, freshTime := crowdCost(t, data, "", lead)
 		update, updateTime := crowdCost(t, data, basis, lead)
 		t.Logf("lead of %v: %.3f copies in %v for a download, %.3f in %v for an update", lead, fresh, freshTime, update, updateTime)
-		limit := fresh
-		if lead == 1900*ms {
-			// The first host finishes just as the others join. If one of them misses it, the source
-			// sends two patches, which make a copy, and the checksums.
-			limit += 0.01
-		}
-		if update > limit {
+		if update > fresh {
 			t.Errorf("lead of %v: the update costs more", lead)
 		}
 		if updateTime > freshTime*5/4 {

@@ -150,11 +150,7 @@ func (s *Service) downloadFromFolder(ctx context.Context, q control.DownloadRequ
 }
 
 func (s *Service) anyAnswers(ctx context.Context, servers []tapestry.Replica) bool {
-	var ids []tapestry.ID
-	for _, r := range servers {
-		ids = append(ids, r.ID)
-	}
-	return content.Silent(ctx, s.node, ids) == nil
+	return content.Silent(ctx, s.node, idsOf(servers)) == nil
 }
 
 func (s *Service) newSink(ctx context.Context, q control.DownloadRequest, i int, emit func(control.Frame) error) *frameSink {

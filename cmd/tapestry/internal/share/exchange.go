@@ -46,6 +46,7 @@ func (s *Service) Sources(ctx context.Context, q control.SourcesRequest) (contro
 	if q.Folder {
 		servers = s.downloads.remember(q.GUID, servers)
 	}
+	s.downloads.patchers.Add(q.GUID, idsOf(servers))
 	reply.Servers = healthyFirst(&s.downloads.history, servers)
 	return reply, nil
 }

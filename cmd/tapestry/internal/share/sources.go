@@ -1,6 +1,7 @@
 package share
 
 import (
+	"cmp"
 	"context"
 	"io/fs"
 	"os"
@@ -24,11 +25,14 @@ type downloads struct {
 	// servers has the last known servers of recent folders. One that shares a new version withdraws
 	// the manifest, but still has most of its files.
 	servers lru.Cache[tapestry.GUID, []tapestry.Replica]
+	// patchers has the servers that recent updates have asked for patches, by folder or file.
+	patchers lru.Cache[tapestry.GUID, []tapestry.ID]
 }
 
 func newDownloads(cfg Config, store transfer.Store) *downloads {
 	d := &downloads{crowd: transfer.Crowd{Host: cfg.Host, Zone: cfg.Zone, Store: store}}
 	d.servers, _ = lru.New[tapestry.GUID, []tapestry.Replica](maxFolders) // The size is valid.
+	d.patchers, _ = lru.New[tapestry.GUID, []tapestry.ID](maxFolders)
 	return d
 }
 
@@ -51,6 +55,13 @@ func (s *Service) serversOf(folder tapestry.GUID) func(context.Context) []tapest
 	}
 }
 
+func idsOf(servers []tapestry.Replica) (ids []tapestry.ID) {
+	for _, r := range servers {
+		ids = append(ids, r.ID)
+	}
+	return ids
+}
+
 // configure sets the options of a download of the items of q with the given indexes, which ascend.
 func (s *Service) configure(d *transfer.Download, q control.DownloadRequest, indexes []int) {
 	d.History = &s.downloads.history
@@ -67,6 +78,9 @@ func (s *Service) configure(d *transfer.Download, q control.DownloadRequest, ind
 		return
 	}
 	d.Crowd = &s.downloads.crowd
+	if isUpdate := len(d.Local) > 0 || d.Prefill != nil; isUpdate {
+		d.EarlierServers, _ = s.downloads.patchers.Get(cmp.Or(q.Folder, q.Items[indexes[0]].GUID))
+	}
 	d.ReadBack = func(item int, p []byte, offset int64) error {
 		for _, name := range q.Share.Paths[indexes[item]] {
 			if readRegular(filepath.Join(string(q.Share.Dir), string(name)), p, offset) == nil {
