@@ -76,6 +76,9 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 	if w.tries == 1 {
 		b.Coord = m.links.Coord() // omitted from retries, whose target is probably dead
 	}
+	if ref, ok := m.links.DeadRef(id, e.Now()); ok {
+		b.DeadRef = wire.AppendRef(nil, ref)
+	}
 	if w.closed || len(w.probes) > 0 {
 		e.SendDial(id, b, w.dialPriority())
 	} else {

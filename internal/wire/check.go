@@ -134,7 +134,12 @@ func (m *Hello) check() error {
 	return checkRecord(m.Record)
 }
 
-func (m *Beacon) check() error { return errors.Join(checkUse(m.Use), checkCoord(m.Coord)) }
+func (m *Beacon) check() error {
+	if n := len(m.DeadRef); n != 0 && n != RefSize {
+		return fmt.Errorf("reference of %d bytes", n)
+	}
+	return errors.Join(checkUse(m.Use), checkCoord(m.Coord))
+}
 func (m *BeaconAck) check() error {
 	return errors.Join(checkCoord(m.Coord), checkDead(m.DeadRefs), checkAttributes(m.Attributes))
 }

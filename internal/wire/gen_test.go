@@ -189,6 +189,7 @@ var messages = map[wire.Kind]*rapid.Generator[wire.Message]{
 		return &wire.Beacon{
 			Seq: rapid.Uint64().Draw(t, "seq"), Use: enum[wire.Use](wire.Use_name).Draw(t, "use"),
 			LifeS: rapid.Uint32().Draw(t, "life"), Coord: anyCoords(t, 1), AsksAttributes: rapid.Bool().Draw(t, "asks"),
+			DeadRef: packed(10, 1).Draw(t, "dead"),
 		}
 	}),
 	wire.KindBeaconAck: rapid.Custom(func(t *rapid.T) wire.Message {

@@ -1688,6 +1688,8 @@ type Beacon struct {
 	Client bool `protobuf:"varint,5,opt,name=client,proto3" json:"client,omitempty"`
 	// The sender requests the receiver's attributes.
 	AsksAttributes bool `protobuf:"varint,6,opt,name=asks_attributes,json=asksAttributes,proto3" json:"asks_attributes,omitempty"`
+	// A short reference to the receiver, if the sender has recently found that generation of it dead.
+	DeadRef []byte `protobuf:"bytes,7,opt,name=dead_ref,json=deadRef,proto3" json:"dead_ref,omitempty"`
 	// The sender's network coordinate (docs/protocol/membership.md §5.8).
 	Coord         []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -1764,6 +1766,13 @@ func (x *Beacon) GetAsksAttributes() bool {
 		return x.AsksAttributes
 	}
 	return false
+}
+
+func (x *Beacon) GetDeadRef() []byte {
+	if x != nil {
+		return x.DeadRef
+	}
+	return nil
 }
 
 func (x *Beacon) GetCoord() []byte {
@@ -7787,14 +7796,15 @@ const file_wire_proto_rawDesc = "" +
 	"\anetwork\x18\x03 \x01(\tR\anetwork\x126\n" +
 	"\x06record\x18\x04 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06record\x12)\n" +
 	"\x10known_generation\x18\x05 \x01(\x04R\x0fknownGeneration\x12#\n" +
-	"\rknown_version\x18\x06 \x01(\x04R\fknownVersion\"\xcf\x01\n" +
+	"\rknown_version\x18\x06 \x01(\x04R\fknownVersion\"\xea\x01\n" +
 	"\x06Beacon\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x06R\x03seq\x12'\n" +
 	"\x03use\x18\x02 \x01(\x0e2\x15.tapestry.wire.v1.UseR\x03use\x12\x15\n" +
 	"\x06life_s\x18\x03 \x01(\rR\x05lifeS\x12\x1c\n" +
 	"\tsuspected\x18\x04 \x01(\bR\tsuspected\x12\x16\n" +
 	"\x06client\x18\x05 \x01(\bR\x06client\x12'\n" +
-	"\x0fasks_attributes\x18\x06 \x01(\bR\x0easksAttributes\x12\x14\n" +
+	"\x0fasks_attributes\x18\x06 \x01(\bR\x0easksAttributes\x12\x19\n" +
+	"\bdead_ref\x18\a \x01(\fR\adeadRef\x12\x14\n" +
 	"\x05coord\x18\n" +
 	" \x01(\fR\x05coord\"\xe3\x01\n" +
 	"\tBeaconAck\x12\x10\n" +

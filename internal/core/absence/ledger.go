@@ -198,9 +198,10 @@ func (l *Ledger) OnUnlinked(now mono.Time, id idspace.ID) {
 	}
 }
 
-// OnDropped records that a ring neighbor has stopped using this node. Soon after a restart, when
-// hosts are busy, it has probably taken this node for dead, and stores pointers elsewhere.
-func (l *Ledger) OnDropped(now mono.Time, id idspace.ID) {
+// OnTakenForDead records that a member has taken this node for dead, and may have stored pointers
+// elsewhere. That is likely on busy hosts after a restart. Later claims are ignored, or one
+// neighbor could keep this node in doubt.
+func (l *Ledger) OnTakenForDead(now mono.Time, id idspace.ID) {
 	if l.restartsWith(now, id) {
 		l.OnMerge(now.Add(MoveTime))
 	}

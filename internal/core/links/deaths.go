@@ -94,7 +94,18 @@ func (t *Table) RemoveDeath(id idspace.ID) {
 
 // FoundDead reports whether this node's own probes found id dead within the last deathTTL.
 func (t *Table) FoundDead(id idspace.ID, now mono.Time) bool {
-	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathTTL })
+	_, ok := t.DeadRef(id, now)
+	return ok
+}
+
+// DeadRef is like FoundDead, and also tells which generation of id was found dead.
+func (t *Table) DeadRef(id idspace.ID, now mono.Time) (ref wire.Ref, ok bool) {
+	for _, d := range t.recent {
+		if d.ref.Matches(id) && now.Sub(d.at) <= deathTTL {
+			return d.ref, true
+		}
+	}
+	return wire.Ref{}, false
 }
 
 // HasDeathSince reports whether this node has found a neighbor dead since the given time.

@@ -67,12 +67,14 @@ func (n *Node) noteMessage(from idspace.ID, m wire.Message) {
 }
 
 func (n *Node) noteBeacon(from idspace.ID, b *wire.Beacon) {
-	switch {
-	case b.Client:
+	if b.Client {
 		n.absence.Forget(from)
-	case b.Use == wire.Use_USE_NONE && n.Active() && n.tables.Leaves.Has(from):
-		if link := n.links.Link(from); link != nil && link.Theirs == wire.Use_USE_LEAF {
-			n.absence.OnDropped(n.now(), from)
+		return
+	}
+	self := n.tables.Self
+	for _, dead := range wire.Refs(b.DeadRef) { // The death of an earlier generation is no news.
+		if n.Active() && dead == wire.RefTo(self, n.membership.Known(self).Generation) {
+			n.absence.OnTakenForDead(n.now(), from)
 		}
 	}
 }

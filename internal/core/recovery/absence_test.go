@@ -292,6 +292,28 @@ func TestRestartOfAll(t *testing.T) {
 	})
 }
 
+// Hosts restart in turn. Neither the death of a host's last run, nor a neighbor that has forgotten
+// it, is a reason for doubt.
+func TestRollingRestartCausesNoDoubt(t *testing.T) {
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 6, 200)), func(t *testing.T, seed uint64) {
+		f := newFleet(t, seed)
+		f.add() // A majority remains.
+		f.run(time.Minute)
+		for _, c := range f.shuffled() {
+			f.Crash(c.host)
+			f.Run(f.upTo(3 * time.Second))
+			f.start(c, false)
+			f.await("a restart", c.host.Node().Active)
+			f.Run(3 * time.Second)
+			for _, other := range f.computers {
+				if doubt := other.host.Node().Doubt(absence.Query{}); doubt != absence.None {
+					t.Fatalf("after the restart of %v,\n%v %v", c, other, doubt)
+				}
+			}
+		}
+	})
+}
+
 // Both seeds are replaced by hosts without state, which found an overlay before they are found.
 func TestReplacedSeedsDenyNothing(t *testing.T) {
 	seeds := append(sizetest.Search(t, 1, sizetest.Of(1, 2, 300)), sizetest.Regressions[uint64](12, 13, 17)...)

@@ -64,7 +64,7 @@ func (w *watcher) expect(after time.Duration, want ...*tapestry.Node) {
 	defer w.mu.Unlock()
 	missing := slices.ContainsFunc(want, func(n *tapestry.Node) bool { return !slices.Contains(w.servers, n.ID()) })
 	if w.yields == 0 || missing || len(w.servers) != len(want) {
-		w.t.Fatalf("after %d yields, the servers are %v; want %d others", w.yields, w.servers, len(want))
+		w.t.Fatalf("after %d yields, the servers are %v, and the error is %v; want %d others", w.yields, w.servers, w.err, len(want))
 	}
 }
 
