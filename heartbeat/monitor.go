@@ -173,7 +173,7 @@ func (m *Monitor) OnTimer(e env.Env, k env.TimerKey) {
 func (m *Monitor) OnTraffic(e env.Env, from idspace.ID) {
 	l := m.links.Link(from)
 	if l == nil {
-		m.links.RemoveDeath(from)
+		m.links.RefuteDeath(from)
 		return
 	}
 	l.Heard = e.Now()

@@ -72,12 +72,10 @@ func (m *Monitor) sendBeacon(e env.Env, id idspace.ID, w *watch) {
 		Seq: w.seq, Use: w.sentUse, LifeS: uint32((w.sentTTL + time.Second - 1) / time.Second),
 		Suspected: w.tries >= firstSuspectedBeacon && len(w.probes) == 0 && !m.cfg.Untold,
 		Client:    m.client && w.sentUse != wire.Use_USE_NONE, AsksAttributes: w.wantsAttributes,
+		DeadRef: m.links.DeadRef(id, e.Now()),
 	}
 	if w.tries == 1 {
 		b.Coord = m.links.Coord() // omitted from retries, whose target is probably dead
-	}
-	if ref, ok := m.links.DeadRef(id, e.Now()); ok {
-		b.DeadRef = wire.AppendRef(nil, ref)
 	}
 	if w.closed || len(w.probes) > 0 {
 		e.SendDial(id, b, w.dialPriority())

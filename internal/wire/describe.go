@@ -16,10 +16,7 @@ func Describe(m Message) string {
 	case *Hello:
 		return fmt.Sprintf("hello v%d %q %s", m.Version, m.Network, describeRecord(m.Record))
 	case *Beacon:
-		if m.Client {
-			return fmt.Sprintf("beacon %s of a client", m.Use.Name())
-		}
-		return fmt.Sprintf("beacon %s", m.Use.Name())
+		return describeBeacon(m)
 	case *BeaconAck:
 		if m.Alarm {
 			return "beacon-ack alarm"
@@ -90,6 +87,17 @@ func Describe(m Message) string {
 		return describeRouted(m)
 	}
 	return m.Kind().String()
+}
+
+func describeBeacon(m *Beacon) string {
+	text := "beacon " + m.Use.Name()
+	if m.Client {
+		text += " of a client"
+	}
+	if len(m.DeadRef) > 0 {
+		text += " to a node taken for dead"
+	}
+	return text
 }
 
 func describeServer(record *SignedRecord, ref []byte) string {

@@ -39,11 +39,20 @@ type death struct {
 // AddDeath records that this node's own probes found the neighbor of link l dead.
 func (t *Table) AddDeath(l *Link, now mono.Time) {
 	t.RemoveDeath(l.ID)
-	if len(t.recent) == maxDeaths {
-		t.recent = slices.Delete(t.recent, 0, 1)
-	}
 	t.deaths++
-	t.recent = append(t.recent, death{wire.RefTo(l.ID, l.Generation), now, l.Heard, t.deaths})
+	t.recent = pushDeath(t.recent, death{wire.RefTo(l.ID, l.Generation), now, l.Heard, t.deaths})
+}
+
+// pushDeath appends a record. It displaces the oldest of a full list.
+func pushDeath(list []death, d death) []death {
+	if len(list) == maxDeaths {
+		list = slices.Delete(list, 0, 1)
+	}
+	return append(list, d)
+}
+
+func deathOf(id idspace.ID) func(death) bool {
+	return func(d death) bool { return d.ref.Matches(id) }
 }
 
 // cautionWindow is how long this node stays cautious after it suspected a neighbor or got a
@@ -81,31 +90,40 @@ func (t *Table) UnheardSinceAlarm(id idspace.ID, now mono.Time) bool {
 
 // LastHeard returns the time of the last message from a neighbor that was recently found dead.
 func (t *Table) LastHeard(id idspace.ID) (at mono.Time, ok bool) {
-	if i := slices.IndexFunc(t.recent, func(d death) bool { return d.ref.Matches(id) }); i >= 0 {
+	if i := slices.IndexFunc(t.recent, deathOf(id)); i >= 0 {
 		return t.recent[i].heard, true
 	}
 	return 0, false
 }
 
-// RemoveDeath deletes the death record of a node that has turned out to be alive.
+// RefuteDeath records that a node has turned out to be alive. Only DeadRef still reports its death.
+func (t *Table) RefuteDeath(id idspace.ID) {
+	if i := slices.IndexFunc(t.recent, deathOf(id)); i >= 0 {
+		t.refuted = pushDeath(t.refuted, t.recent[i])
+		t.recent = slices.Delete(t.recent, i, i+1)
+	}
+}
+
+// RemoveDeath deletes the death record of a node that is a neighbor again.
 func (t *Table) RemoveDeath(id idspace.ID) {
-	t.recent = slices.DeleteFunc(t.recent, func(d death) bool { return d.ref.Matches(id) })
+	t.recent = slices.DeleteFunc(t.recent, deathOf(id))
+	t.refuted = slices.DeleteFunc(t.refuted, deathOf(id))
+}
+
+// DeadRef returns a packed reference to the generation of id that this node has found dead within
+// the last deathTTL, rightly or not. It returns nil if there is none.
+func (t *Table) DeadRef(id idspace.ID, now mono.Time) []byte {
+	for _, list := range [...][]death{t.recent, t.refuted} {
+		if i := slices.IndexFunc(list, deathOf(id)); i >= 0 && now.Sub(list[i].at) <= deathTTL {
+			return wire.AppendRef(nil, list[i].ref)
+		}
+	}
+	return nil
 }
 
 // FoundDead reports whether this node's own probes found id dead within the last deathTTL.
 func (t *Table) FoundDead(id idspace.ID, now mono.Time) bool {
-	_, ok := t.DeadRef(id, now)
-	return ok
-}
-
-// DeadRef is like FoundDead, and also tells which generation of id was found dead.
-func (t *Table) DeadRef(id idspace.ID, now mono.Time) (ref wire.Ref, ok bool) {
-	for _, d := range t.recent {
-		if d.ref.Matches(id) && now.Sub(d.at) <= deathTTL {
-			return d.ref, true
-		}
-	}
-	return wire.Ref{}, false
+	return slices.ContainsFunc(t.recent, func(d death) bool { return d.ref.Matches(id) && now.Sub(d.at) <= deathTTL })
 }
 
 // HasDeathSince reports whether this node has found a neighbor dead since the given time.

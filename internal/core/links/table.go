@@ -20,6 +20,7 @@ type Table struct {
 	byID          idspace.Index[*Link] // index of the links in all
 	peak          int                  // highest Count so far
 	recent        []death              // recent neighbor deaths; see AddDeath
+	refuted       []death              // see RefuteDeath
 	lastSuspicion mono.Time            // when a neighbor was last suspected; 0 if never
 	alarm         mono.Time            // time of the last mass-failure alarm; 0 if never
 	deaths        uint64               // total number of neighbors found dead

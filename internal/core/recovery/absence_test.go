@@ -2,6 +2,7 @@ package recovery_test
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"testing"
 	"time"
@@ -13,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/sim/world"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // These tests check both directions of the rule for "absent": a node that may be cut off denies no
@@ -311,6 +313,32 @@ func TestRollingRestartCausesNoDoubt(t *testing.T) {
 				}
 			}
 		}
+	})
+}
+
+// A restarted host stalls until its neighbor has published without it. It must be in doubt by the
+// time that it is a neighbor again.
+func TestRestartedHostLearnsOfItsDeath(t *testing.T) {
+	// With the seed 53, it speaks before the neighbor has probed it again.
+	sizetest.EachSeed(t, append(sizetest.Search(t, 1, sizetest.Of(2, 4, 200)), 53), func(t *testing.T, seed uint64) {
+		f := newFleet(t, seed)
+		c, neighbor := f.computers[0], f.computers[1]
+		usesIt := func() bool { return maps.Collect(neighbor.host.Node().Uses)[c.host.ID()] != wire.Use_USE_NONE }
+		f.Crash(c.host)
+		f.start(c, false)
+		f.await("a restart", c.host.Node().Active)
+		f.Run(3 * time.Second)
+		f.Stall(c.host, 12*time.Second)
+		for range 20 {
+			f.begin(neighbor, publish(f.newObject()), func(*env.Outcome) {})
+		}
+		f.await("its death", func() bool { return !usesIt() })
+		f.await("its return", usesIt)
+		if doubt := c.host.Node().Doubt(absence.Query{}); doubt != absence.Merging {
+			t.Errorf("%v %v", c, doubt)
+		}
+		f.Run(2 * absence.MoveTime)
+		f.wantDefiniteMisses()
 	})
 }
 
