@@ -1,6 +1,9 @@
 package folder
 
-import "slices"
+import (
+	"path"
+	"slices"
+)
 
 // A history is the entries that restores of one folder have written, in canonical order. A path may
 // have several. An update replaces and deletes only what is in its history.
@@ -58,14 +61,24 @@ func (h history) resembles(entries []*Entry) bool {
 	return 2*recurring > files
 }
 
-// without splits off the entries at or below the excluded paths.
+// without splits off the entries at or below the excluded paths. Their parent directories stay.
 func (h history) without(excludes func(string) bool) (rest, excluded history) {
-	rest = slices.DeleteFunc(h, func(e Entry) bool {
-		if topMatch(e.Path, excludes) == "" {
-			return false
+	parents := make(map[string]bool)
+	rest = h[:0]
+	for _, e := range h {
+		top := topMatch(e.Path, excludes)
+		if top == "" {
+			rest = append(rest, e)
+			continue
 		}
 		excluded = append(excluded, e)
-		return true
-	})
+		if parent := path.Dir(top); parent != "." && !parents[parent] {
+			parents[parent] = true
+			rest = append(rest, Entry{Path: parent, Kind: Dir})
+		}
+	}
+	if len(parents) > 0 {
+		slices.SortFunc(rest, func(a, b Entry) int { return comparePaths(a.Path, b.Path) })
+	}
 	return rest, excluded
 }

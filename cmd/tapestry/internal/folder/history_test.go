@@ -32,7 +32,8 @@ const umask = 0o022
 func TestRandomHistories(t *testing.T) {
 	folder.DropRoot(t)
 	defer syscall.Umask(syscall.Umask(umask))
-	for _, seed := range sizetest.Search(t, 0, 24) {
+	// With the last seed, the user empties a directory whose former content is then excluded.
+	for _, seed := range append(sizetest.Search(t, 0, 24), 651162874) {
 		t.Run(fmt.Sprint(seed), func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
 				w := &world{T: t, Rand: rand.New(rand.NewPCG(seed, 0)), src: t.TempDir(), dst: t.TempDir(), records: t.TempDir()}
