@@ -78,7 +78,7 @@ func TestStatelessHostsWorkUntilTheirInvitationIsCanceled(t *testing.T) {
 		isOpen := o.connect(canceled[0], staying[1], "db")
 
 		o.start(signer)
-		check(t, o.join(signer, member))
+		check(t, o.join(signer, canceled[1])) // It knows the invitation only of a host that it has met.
 		if _, err := signer.Remove(t.Context(), tapestry.Member{ID: canceled[1].ID()}); !nodetest.ErrorContains(err, "--cancel "+firstID) {
 			t.Errorf("removing one host: %v", err)
 		}
