@@ -90,6 +90,7 @@ func (s *harness) Judge(_ env.Env, key idspace.ID, _ []idspace.ID) (routing.Hole
 //	new [inactive]                create the node; it is a member unless inactive
 //	neighbor DIGITS [rtt=D]       add a linked neighbor to the neighbor map
 //	suspect|alive|remove DIGITS   change a neighbor's state and call OnChanged
+//	left DIGITS                   like remove, for a neighbor that has sent Leave
 //	route KEY call=N [explain] [around=A+B]
 //	                              originate a request, avoiding first hops A and B
 //	request KEY call=N path=A+B [hops=N] [from=X] [left_ms=N] [spent_us=N] [exact [follow]]
@@ -161,7 +162,7 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) {
 		rtt := "10ms"
 		d.MaybeScanArgs(t, "rtt", &rtt)
 		s.addNeighbor(s.named(arg), duration(t, rtt))
-	case "suspect", "alive", "remove":
+	case "suspect", "alive", "remove", "left":
 		s.change(d.Cmd, s.named(arg))
 	case "heard":
 		s.links.Link(s.named(arg)).Heard = s.Now()
@@ -244,6 +245,9 @@ func (s *harness) change(how string, id idspace.ID) {
 	case "alive":
 		s.tables.Map.SetState(id, neighbormap.Alive)
 		s.links.Link(id).Suspect = false
+	case "left":
+		s.router.OnDown(&env.Down{Peer: id, Why: env.Left})
+		fallthrough
 	case "remove":
 		s.tables.Map.Remove(id)
 		s.links.Close(id)

@@ -40,6 +40,7 @@ func (r *Router) resend(e env.Env, t *transit) {
 	t.tried = append(t.tried, t.to)
 	t.msg = t.msg.Copy() // the previous copy may still be in a send queue
 	t.msg.Resent = true
+	t.crossedLeave = false
 	r.resent.add(t.msg.Call, e.Now())
 	r.reroute(e, t)
 }
@@ -61,9 +62,23 @@ func (r *Router) resendPendingTo(e env.Env, removed idspace.ID) {
 	r.rerouteHeldBack(e, removed)
 	defer r.sendHeldBack(e, removed)
 	for _, tx := range r.pendingTo(removed) {
+		if t := r.pending[tx]; !t.crossedLeave {
+			r.clearPending(e, tx)
+			r.resend(e, t)
+		}
+	}
+}
+
+// OnDown handles the loss of a neighbor, before OnChanged. One that leaves still answers the
+// application messages that are on their way to it, so these wait for their acknowledgements.
+// Rerouting would end in a refusal that cannot tell whether they were delivered.
+func (r *Router) OnDown(d *env.Down) {
+	if d.Why != env.Left {
+		return
+	}
+	for _, tx := range r.pendingTo(d.Peer) {
 		t := r.pending[tx]
-		r.clearPending(e, tx)
-		r.resend(e, t)
+		t.crossedLeave = t.msg.BodyKind == wire.BodyKind_BODY_MESSAGE && !t.msg.Reply && wire.ID(t.msg.Key) == d.Peer
 	}
 }
 

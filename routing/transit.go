@@ -37,6 +37,8 @@ type transit struct {
 	// first timeout. Router.timedOut points to this flag and not to the transit, so that it keeps no
 	// message body in memory.
 	accepted *bool
+
+	crossedLeave bool // see Router.OnDown
 }
 
 // acceptedLate reports whether a hop has accepted an earlier transmission of t after its timeout.

@@ -173,6 +173,7 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 	case *env.Suspect:
 		n.membership.OnSuspect(e, l)
 	case *env.Down:
+		n.router.OnDown(l)
 		n.membership.OnDown(e, l)
 		n.locate.OnDown(e, l)
 		n.placement.OnDown(e, l)
