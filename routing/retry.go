@@ -16,7 +16,8 @@ func (r *Router) onTimeout(e env.Env, tx uint64, t *transit) {
 	e.Post(&env.Missed{Peer: t.to})
 	t.misses++
 	giveUp := t.misses >= maxMaintenanceMisses && isMaintenance(t.msg.BodyKind)
-	if !giveUp && !t.acceptedLate() && e.Now().Before(t.deadline) && !r.budget.spend(e.Now()) {
+	needsBudget := !giveUp && !t.crossedLeave && !t.acceptedLate() && e.Now().Before(t.deadline)
+	if needsBudget && !r.budget.spend(e.Now()) {
 		e.SetTimer(hopTimer(tx), t.backOff(r.links.Timeout(t.to)))
 		return
 	}
@@ -40,7 +41,6 @@ func (r *Router) resend(e env.Env, t *transit) {
 	t.tried = append(t.tried, t.to)
 	t.msg = t.msg.Copy() // the previous copy may still be in a send queue
 	t.msg.Resent = true
-	t.crossedLeave = false
 	r.resent.add(t.msg.Call, e.Now())
 	r.reroute(e, t)
 }

@@ -206,6 +206,7 @@ func (r *Router) clearPending(e env.Env, tx uint64) {
 	}
 	r.charge(t.owner, -1)
 	r.countInFlight(t, -1)
+	t.crossedLeave = false
 	delete(r.pending, tx)
 	e.StopTimer(hopTimer(tx))
 }
