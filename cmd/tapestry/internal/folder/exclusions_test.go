@@ -51,6 +51,19 @@ func TestExcludedPathsKeepTheirRecord(t *testing.T) {
 	wantTree(t, r.dir, dump(t, build(t, "a", "3", "skipped", "3", "mine", "same")))
 }
 
+func TestFormerDirectoryOfExcludedFileIsDeletedOnce(t *testing.T) {
+	r := newReplica(t, build(t, "a", "1", "d/x.log", "2"))
+	r.exclude("*.log")
+	next := build(t, "a", "1")
+	r.get(next)
+	must(t, os.Remove(r.dir+"/d/x.log"))
+	r.get(next)
+	wantTree(t, r.dir, dump(t, next))
+	must(t, os.Mkdir(r.dir+"/d", 0o777))
+	r.get(next)
+	wantTree(t, r.dir, dump(t, build(t, "a", "1", "d", "/")))
+}
+
 func TestExclusionsOfSharedDirectory(t *testing.T) {
 	top := build(t, "srv/site/sub/f", "1", "srv/site/cache/f", "1", "srv/site/socket", "", "srv/site2", "/", "current", "->srv/site",
 		"srv/site/sub/lib", "->../../../ext/lib", "ext/lib", "/")

@@ -162,11 +162,14 @@ func (p *plan) forgetGone(selected *selection) {
 	for _, o := range p.deletions {
 		deleted[o.path] = o.gone
 	}
+	isGone := func(path string) bool {
+		o := p.replace[path]
+		return deleted[path] || (o != nil && o.gone)
+	}
 	p.older = slices.DeleteFunc(p.older, func(e Entry) bool {
 		if now := selected.entryAt(e.Path); e.Kind == Dir && now != nil && now.Kind == Dir { // See recordExcluded.
 			return false
 		}
-		o := p.replace[e.Path]
-		return deleted[e.Path] || (o != nil && o.gone)
+		return topMatch(e.Path, isGone) != ""
 	})
 }
