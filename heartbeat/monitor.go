@@ -17,6 +17,7 @@ const (
 	timerBeaconTimeout              // timeout of the last beacon to TimerKey.Peer
 	timerSweep                      // periodic expiry of backpointers and retuning of the period
 	timerAttributes                 // announcement of this node's changed attributes
+	timerTick                       // causes a step, so that a short pause shows; see tick
 )
 
 // Monitor is the failure detector's state machine. It is not safe for concurrent use.

@@ -14,11 +14,17 @@ import (
 type activity struct {
 	lastStep    mono.Time // time of the last step; zero before Start
 	sweepDue    mono.Time
+	tickDue     mono.Time
 	lastReprobe mono.Time // time of the last call to reprobe; 0 if never
 	lastLag     mono.Time // when the timeout of a beacon last fired late; 0 if never
 }
 
 const (
+	// minPause is about the shortest pause in which a close neighbor can declare this node dead.
+	minPause = time.Second
+	// tickInterval is the longest time between two steps of a member with at most maxTickLinks links.
+	tickInterval = minPause / 2
+	maxTickLinks = 16
 	// maxSweepDelay is how late the sweep timer may fire before this node assumes that it stalled.
 	maxSweepDelay = time.Second
 	// minReprobeInterval is the minimum interval between two rounds of extra beacons caused by a late
@@ -47,6 +53,7 @@ func (m *Monitor) Awake(e env.Env) {
 	slept, late := now.Sub(a.lastStep), now.Sub(a.sweepDue)
 	started := a.lastStep != 0
 	a.lastStep = now
+	m.tick(e)
 	switch {
 	case !started || !m.open || m.cfg.Asleep < 0:
 	case slept > m.cfg.Asleep:
@@ -55,6 +62,32 @@ func (m *Monitor) Awake(e env.Env) {
 	case late > maxSweepDelay && (a.lastReprobe == 0 || now.Sub(a.lastReprobe) > minReprobeInterval):
 		m.reprobe(e, func(l *links.Link) bool { return l.Mine == wire.Use_USE_LEAF })
 	}
+}
+
+// tick keeps a timer running in a small overlay, so that Paused misses no pause. Only there can one
+// node be a majority of an object's roots.
+func (m *Monitor) tick(e env.Env) {
+	if e.Now() >= m.activity.tickDue && m.detectsPauses() && len(m.links.All()) <= maxTickLinks {
+		m.activity.tickDue = e.Now().Add(tickInterval)
+		e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerTick}, tickInterval)
+	}
+}
+
+// detectsPauses reports whether other nodes could take over this node's keys during a pause.
+func (m *Monitor) detectsPauses() bool {
+	return m.open && !m.client && m.cfg.Asleep >= 0 && len(m.links.All()) > 0
+}
+
+// Paused returns the time since the last step if the process has been paused since then, and
+// otherwise 0. A busy node is not paused: its timers may be late, but it keeps taking steps.
+func (m *Monitor) Paused(now mono.Time) time.Duration {
+	a := &m.activity
+	slept := now.Sub(a.lastStep)
+	missedTimer := a.tickDue > a.lastStep || now.Sub(a.sweepDue) > maxSweepDelay
+	if slept > minPause && missedTimer && m.detectsPauses() {
+		return slept
+	}
+	return 0
 }
 
 // reprobe contacts neighbors after this node's process has stalled. It schedules a beacon within

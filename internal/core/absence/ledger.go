@@ -207,6 +207,13 @@ func (l *Ledger) OnTakenForDead(now mono.Time, id idspace.ID) {
 	}
 }
 
+// OnPaused records that the node has just resumed after a pause of at most the given length. Its
+// neighbors may have taken it for dead, which makes it one side of a partition that is healing.
+// After a short pause they have little to hand over, and their connections are still open.
+func (l *Ledger) OnPaused(now mono.Time, pause time.Duration) {
+	l.OnMerge(now.Add(min(2*pause, MoveTime)))
+}
+
 // OnStopped records that a lost member has announced its end.
 func (l *Ledger) OnStopped(id idspace.ID) {
 	if m := l.find(id); m != nil {

@@ -14,7 +14,10 @@ import (
 // This file passes evidence to the absence.Ledger, and lets the host ask it.
 
 // Doubt returns absence.None if this node may report as absent what it has not found.
-func (n *Node) Doubt(q absence.Query) absence.Doubt { return n.absence.Doubt(n.now(), q) }
+func (n *Node) Doubt(q absence.Query) absence.Doubt {
+	n.notePause() // The host may ask before the first step after a pause.
+	return n.absence.Doubt(n.now(), q)
+}
 
 // RootDoubt is Doubt for the pointers to an object, as the root of one of its salted keys.
 func (n *Node) RootDoubt(object pointers.Key, key idspace.ID) absence.Doubt {
@@ -55,6 +58,14 @@ func (n *Node) reached() int {
 }
 
 func (n *Node) inTables(id idspace.ID) bool { return n.tables.Map.Has(id) || n.tables.Leaves.Has(id) }
+
+// notePause records a pause of the process since the last step.
+func (n *Node) notePause() {
+	now := n.now()
+	if pause := n.heartbeat.Paused(now); pause > 0 {
+		n.absence.OnPaused(now, pause)
+	}
+}
 
 // noteMessage records the evidence in a peer's message.
 func (n *Node) noteMessage(from idspace.ID, m wire.Message) {

@@ -171,6 +171,7 @@ func (n *Node) OnTimer(w env.World, k env.TimerKey) {
 // notified first, so that they do not act on stale state.
 func (n *Node) beginStep(w env.World) env.Env {
 	n.env.World = w
+	n.notePause()
 	n.heartbeat.Awake(&n.env)
 	n.dispatchPosted(&n.env)
 	return &n.env

@@ -8,6 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -273,4 +274,19 @@ func TestLoopBoundsDelayOfTimers(t *testing.T) {
 			}
 		})
 	}
+}
+
+// The state machine must see the current time outside its steps too, or it would miss a pause.
+func TestLoopUpdatesTimeForInspect(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		_, s := startNodes(t, 1, p2p.Config{})
+		var world env.World
+		s[0].Act(func(w env.World) { world = w })
+		time.Sleep(123 * time.Millisecond)
+		s[0].Inspect(func(*node.Node) {
+			if lag := time.Since(s[0].WallTime(world.Now())); lag != 0 {
+				t.Errorf("the time is %v behind", lag)
+			}
+		})
+	})
 }

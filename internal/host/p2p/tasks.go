@@ -37,6 +37,7 @@ type inspectTask struct {
 
 func (t inspectTask) run(l *loop) {
 	defer close(t.done)
+	l.now = l.clock.now() // The last step may be long ago, as before a pause of the process.
 	t.inspect(l)
 }
 

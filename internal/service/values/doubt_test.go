@@ -8,6 +8,7 @@ import (
 	record "github.com/libp2p/go-libp2p-record"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -38,5 +39,27 @@ func TestRootTellsReadersItsDoubt(t *testing.T) {
 			net.Crash(host)
 		}
 		expect(absence.Minority)
+	})
+}
+
+// A read that has queued during a pause is answered before the node's next step.
+func TestResumedRootIsUnsure(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
+		n := overlay.Of(nodetest.Greeters(t, net.Hosts(2))[0])
+		root, err := values.OpenService(t.Context(), n, record.NamespacedValidator{"kv": nodetest.Greatest{}})
+		if err != nil {
+			t.Fatal(err)
+		}
+		for _, pause := range []time.Duration{0, 3 * time.Second} {
+			time.Sleep(time.Minute)
+			go n.P2P.Inspect(func(*node.Node) { time.Sleep(pause) })
+			synctest.Wait()
+			reply, err := root.Answer(t.Context(), n.Self, n.Self, &wire.ValueRequest{Key: []byte("/kv/none")})
+			if err != nil || reply.Unsure != (pause > 0) {
+				t.Fatalf("after a pause of %v: %v, %v", pause, reply, err)
+			}
+		}
 	})
 }
