@@ -69,11 +69,12 @@ var ErrIncomplete = overlay.ErrIncomplete
 // A slow caller misses intermediate sets, but never the latest one.
 //
 // Each set is the result of a lookup with [All] and [Fresh], to which opts are added. It is sorted
-// by estimated distance. Where that lookup would end with [ErrIncomplete], the set lacks servers
-// without an error, and the node repeats the lookup within a second and then ever more slowly.
+// by estimated distance. A set may lack servers, which only [ReportIncomplete] reveals. The node
+// then repeats the lookup within a second, and then ever more slowly.
 //
 // A node that may be cut off (docs/absence.md) yields [ErrUnknown] instead of a set that is empty
-// or holds only itself.
+// or holds only itself. If it has lost the servers together with all its neighbors, that error
+// lasts until it meets a member.
 //
 // If a lookup fails, the iterator yields the error once and keeps trying. It ends silently when ctx
 // is done. It ends with an error if an argument is invalid, if the node stops, or with [ErrBusy] if
@@ -170,6 +171,17 @@ func All() LocateOption {
 	return func(s *locateOptions) error {
 		s.lookup.All = true
 		s.lookup.Limit = math.MaxInt
+		return nil
+	}
+}
+
+// ReportIncomplete makes [Node.WatchObject] yield [ErrIncomplete] together with a set that may lack
+// servers. Besides the causes listed there, this node or the roots may be in doubt
+// (docs/absence.md). The watch yields again when the set becomes complete or incomplete. Other
+// calls ignore the option.
+func ReportIncomplete() LocateOption {
+	return func(s *locateOptions) error {
+		s.lookup.WatchIncomplete = true
 		return nil
 	}
 }

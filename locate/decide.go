@@ -257,6 +257,12 @@ func (s situation) isIncomplete() bool {
 	return s.request.Paged && (s.lists(listComplete) < quorum || s.lists(listOverflowed) >= quorum)
 }
 
+// isInDoubt reports whether a paged lookup has too few lists from roots without a doubt.
+func (s situation) isInDoubt() bool {
+	sure := s.count(func(at *rootState) bool { return at.list.state == listComplete && at.doubt == absence.None })
+	return s.request.Paged && sure < s.cfg.overlap()
+}
+
 // unresponsiveServer explains a lookup that found no live server: it returns the object's last
 // known server, which has stopped responding, or the zero value.
 //

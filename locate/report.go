@@ -48,7 +48,7 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 	if a.For == env.Application {
 		o := &env.Outcome{
 			Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent,
-			Error: why, Lasting: lasting, Incomplete: s.isIncomplete(),
+			Error: why, Lasting: lasting, Incomplete: s.isIncomplete() || (a.Prompt && s.isInDoubt()),
 		}
 		if status == env.Busy {
 			o.RetryAfter = l.Router.RetryAfter(e)

@@ -164,7 +164,7 @@ type LocateRequest struct {
 	Early      bool         // deliver a server as soon as no other can be meaningfully nearer
 	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
-	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again
+	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again; their lists count as incomplete
 	Enough     int          // with All: the caller will probably stop after so many other servers; or 0
 	AtRoots    bool         // with All: ask the roots themselves, and end when enough have replied
 	Zone       string       // sort servers in this zone first

@@ -33,6 +33,8 @@ type Lookup struct {
 
 	// ReportIncomplete makes a lookup for all servers end with ErrIncomplete if it may lack any.
 	ReportIncomplete bool
+	// WatchIncomplete makes a watch pass that error on.
+	WatchIncomplete bool
 
 	Zone    string
 	Limit   int
@@ -106,7 +108,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	case out == nil || len(reported) == 0:
 		return err
 	case more && out.Incomplete && l.ReportIncomplete:
-		cause := fmt.Errorf("%w: the roots are at their limit of servers per object, did not respond, or run an older release", ErrIncomplete)
+		cause := fmt.Errorf("%w: the roots are at their limit of servers per object, did not respond, may lack pointers, or run an older release", ErrIncomplete)
 		return &OpError{Op: "locate", ID: key.GUID, Err: cause}
 	}
 	return nil // The reported servers stand, even if they have since turned out to be gone.

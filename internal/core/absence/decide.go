@@ -40,6 +40,9 @@ type Query struct {
 	InTransit bool
 	// Requester means that the node concludes its own call, so its neighbors have had time to reply.
 	Requester bool
+	// Indefinite means that the asker never takes this node for a last survivor, so that the loss of
+	// all neighbors is a doubt until a member is reached.
+	Indefinite bool
 	// Stored is set for data that no server republishes.
 	Stored Storage
 }
@@ -105,7 +108,9 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 	pending := func(m move) bool { return now < m.until }
 	wasRoot := func(m move) bool { return pending(m) && v.space.Closer(m.id, v.self, q.Key) }
 	within := func(d time.Duration, of mono.Time) bool { return of != 0 && now.Sub(of) < d }
-	outnumbered := v.outOfReach(now, q.Stored) > v.reached
+	mayRun := func(m missing) bool { return !m.stopped && !m.stale }
+	mayBeCutOff := q.Indefinite && v.reached == 0 && slices.ContainsFunc(v.missing, mayRun)
+	outnumbered := mayBeCutOff || v.outOfReach(now, q.Stored) > v.reached
 	switch {
 	case outnumbered && !v.met:
 		return Alone

@@ -16,6 +16,7 @@ import (
 	"go.opentelemetry.io/otel/trace/noop"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/watch"
@@ -31,19 +32,23 @@ type watcher struct {
 	mu      sync.Mutex
 	servers []tapestry.ID
 	yields  int
+	sizes   []int // of the sets that came without an error
 	err     error // of the latest yield
 }
 
 // watcherKey marks the context of a watcher's lookups. A client also makes lookups of its own.
 type watcherKey struct{}
 
-func startWatcher(t *testing.T, n *tapestry.Node) *watcher {
+func startWatcher(t *testing.T, n *tapestry.Node, opts ...tapestry.LocateOption) *watcher {
 	w := &watcher{t: t}
 	go func() {
-		for replicas, err := range n.WatchObject(context.WithValue(t.Context(), watcherKey{}, true), watched, "app") {
+		for replicas, err := range n.WatchObject(context.WithValue(t.Context(), watcherKey{}, true), watched, "app", opts...) {
 			w.mu.Lock()
 			w.err = err
 			if err == nil {
+				w.sizes = append(w.sizes, len(replicas))
+			}
+			if err == nil || errors.Is(err, tapestry.ErrIncomplete) {
 				w.servers = nil
 				w.yields++
 			}
@@ -65,6 +70,26 @@ func (w *watcher) expect(after time.Duration, want ...*tapestry.Node) {
 	missing := slices.ContainsFunc(want, func(n *tapestry.Node) bool { return !slices.Contains(w.servers, n.ID()) })
 	if w.yields == 0 || missing || len(w.servers) != len(want) {
 		w.t.Fatalf("after %d yields, the servers are %v, and the error is %v; want %d others", w.yields, w.servers, w.err, len(want))
+	}
+}
+
+// expectError checks the error of the latest yield.
+func (w *watcher) expectError(want error) {
+	w.t.Helper()
+	synctest.Wait()
+	w.mu.Lock()
+	defer w.mu.Unlock()
+	if !errors.Is(w.err, want) {
+		w.t.Fatalf("the servers are %v, and the error is %v; want %v", w.servers, w.err, want)
+	}
+}
+
+func publish(t *testing.T, servers ...*tapestry.Node) {
+	t.Helper()
+	for _, n := range servers {
+		if err := n.PublishObject(t.Context(), watched, "app"); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 
@@ -340,5 +365,142 @@ func TestIncompleteListIsRetriedEverMoreSlowly(t *testing.T) {
 		if late := lookups.Load(); early < 2 || late > 15 {
 			t.Errorf("%d lookups in 15 s, and then %d in five minutes", early, late)
 		}
+	})
+}
+
+// pastIsolation is a time after which lookups take a node without neighbors for a last survivor.
+const pastIsolation = absence.IsolationTime + 5*time.Minute
+
+func TestIsolatedWatchKeepsErrorUntilMemberReturns(t *testing.T) {
+	for _, c := range []struct {
+		members int
+		mode    tapestry.Mode
+		serves  bool
+	}{{1, tapestry.ModeServer, false}, {3, tapestry.ModeServer, true}, {2, tapestry.ModeClient, false}} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay()
+			defer o.Close()
+			servers := addNodes(o, c.members)[:1]
+			n := o.Add("", tapestry.WithMode(c.mode))
+			if c.serves {
+				servers = append(servers, n)
+			}
+			publish(t, servers...)
+			w := startWatcher(t, n)
+			w.expect(10*time.Second, servers...)
+			o.Partition(n)
+			w.expect(pastIsolation, servers...)
+			renewed := startWatcher(t, n, tapestry.ReportIncomplete())
+			w.expect(time.Minute, servers...)
+			for _, w := range []*watcher{w, renewed} {
+				w.expectError(tapestry.ErrUnknown)
+			}
+			o.Heal()
+			w.expect(5*time.Minute, servers...)
+			renewed.expect(0, servers...)
+			renewed.expectError(nil)
+			// While the node merges, a list may lack a server, but is not empty, and says so if asked.
+			if slices.Contains(w.sizes, 0) || slices.Min(renewed.sizes) < len(servers) {
+				t.Errorf("%+v: lists of %v servers without an error, and of %v with the option", c, w.sizes, renewed.sizes)
+			}
+		})
+	}
+}
+
+func TestWatchOfLastSurvivor(t *testing.T) {
+	survive := func(name string, test func(t *testing.T, o *tapestrytest.Overlay, n, other *tapestry.Node)) {
+		t.Run(name, func(t *testing.T) {
+			synctest.Test(t, func(t *testing.T) {
+				o := tapestrytest.NewOverlay()
+				defer o.Close()
+				nodes := addNodes(o, 2)
+				time.Sleep(time.Minute)
+				test(t, o, nodes[0], nodes[1])
+			})
+		})
+	}
+	survive("no server is lost", func(t *testing.T, o *tapestrytest.Overlay, n, other *tapestry.Node) {
+		w := startWatcher(t, n)
+		w.expect(time.Second)
+		o.Partition(other)
+		w.expect(pastIsolation)
+		w.expectError(nil)
+		w.toggle(n, time.Second)
+	})
+	survive("begun in doubt", func(t *testing.T, o *tapestrytest.Overlay, n, other *tapestry.Node) {
+		o.Partition(other)
+		time.Sleep(2 * time.Minute) // bubble: see survive
+		w := startWatcher(t, n)
+		time.Sleep(pastIsolation) // bubble: see survive
+		w.expectError(tapestry.ErrUnknown)
+		publish(t, n)
+		w.expect(10*time.Second, n)
+	})
+	survive("begun after the doubt", func(t *testing.T, o *tapestrytest.Overlay, n, other *tapestry.Node) {
+		o.Partition(other)
+		time.Sleep(pastIsolation) // bubble: see survive
+		plain, strict := startWatcher(t, n), startWatcher(t, n, tapestry.ReportIncomplete())
+		plain.expect(5 * time.Second)
+		plain.expectError(nil)
+		strict.expectError(tapestry.ErrIncomplete)
+	})
+	survive("the server leaves", func(t *testing.T, _ *tapestrytest.Overlay, n, other *tapestry.Node) {
+		publish(t, other)
+		w := startWatcher(t, n)
+		w.expect(time.Second, other)
+		if err := other.Shutdown(t.Context()); err != nil {
+			t.Fatal(err)
+		}
+		w.expect(10 * time.Second)
+		w.expectError(nil)
+	})
+	survive("a new member joins", func(t *testing.T, o *tapestrytest.Overlay, n, other *tapestry.Node) {
+		publish(t, other)
+		w := startWatcher(t, n)
+		w.expect(time.Second, other)
+		o.Kill(other)
+		w.expect(pastIsolation, other)
+		w.expectError(tapestry.ErrUnknown)
+		o.Add("")
+		w.expect(30 * time.Second)
+		w.expectError(nil)
+	})
+}
+
+func TestWatchReportsIncompleteOnlyIfAsked(t *testing.T) {
+	for _, mode := range []tapestry.Mode{tapestry.ModeServer, tapestry.ModeClient} {
+		synctest.Test(t, func(t *testing.T) {
+			o := tapestrytest.NewOverlay()
+			defer o.Close()
+			minority := addNodes(o, 2)
+			n := o.Add("", tapestry.WithMode(mode))
+			near, far := minority[0], addNodes(o, 5)[0]
+			time.Sleep(time.Minute)
+			publish(t, near, far)
+			plain, strict := startWatcher(t, n), startWatcher(t, n, tapestry.ReportIncomplete())
+			strict.expect(5*time.Second, near, far)
+			strict.expectError(nil)
+			o.Partition(append(minority, n)...)
+			strict.expect(5*time.Minute, near)
+			strict.expectError(tapestry.ErrIncomplete)
+			plain.expect(0, near)
+			plain.expectError(nil)
+			o.Heal()
+			strict.expect(5*time.Minute, near, far)
+			strict.expectError(nil)
+		})
+	}
+}
+
+func TestWatchReportsFullRoots(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay(tapestry.WithLimits(tapestry.Limits{ServersPerGUID: 2}))
+		defer o.Close()
+		nodes := addNodes(o, 3)
+		time.Sleep(time.Minute)
+		publish(t, nodes[1:]...)
+		w := startWatcher(t, nodes[0], tapestry.ReportIncomplete())
+		w.expect(5*time.Second, nodes[1:]...)
+		w.expectError(tapestry.ErrIncomplete)
 	})
 }

@@ -13,8 +13,10 @@ import (
 
 	"golang.org/x/sync/semaphore"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/providers"
 )
@@ -38,6 +40,8 @@ type Service struct {
 
 	appQuota, internalQuota *semaphore.Weighted // see MaxWatches
 
+	expected lru.Cache[pointers.Key, expectation] // of the latest watches
+
 	mu      sync.Mutex
 	watches map[uint64]*watch // this node's own, by token
 
@@ -52,8 +56,9 @@ type Service struct {
 
 // New returns a Service.
 func New(n *overlay.Node, p *providers.Service) *Service {
+	expected, _ := lru.New[pointers.Key, expectation](maxExpectations) // Fails only for a size below 1.
 	return &Service{
-		node: n, providers: p, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
+		node: n, providers: p, expected: expected, send: n.SendTo, group: job.NewGroup(), changed: job.NewSignal(),
 		watches: map[uint64]*watch{}, subscriptions: map[idspace.ID]map[subscriber]*subscription{},
 		perWatcher: map[account]int{}, dirty: map[idspace.ID]struct{}{},
 		slots: make(chan struct{}, maxNotifying), outboxes: map[idspace.ID]*outbox{},
