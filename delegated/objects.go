@@ -51,7 +51,8 @@ type Failure struct {
 type ReplicasReply struct {
 	GUID     tapestry.GUID `json:"guid"`
 	Replicas []Replica     `json:"replicas"`
-	// Incomplete says why a lookup without a limit has omitted stores, if it has.
+	// Incomplete says why a lookup without a limit has omitted stores, if it has. In a watch with
+	// incomplete=true, it says why the list may lack servers.
 	Incomplete string `json:"incomplete,omitempty"`
 }
 

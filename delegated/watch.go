@@ -3,11 +3,14 @@ package delegated
 import (
 	"context"
 	"encoding/json"
+	"errors"
 	"fmt"
 	"net/http"
+	"strconv"
 	"sync"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -36,7 +39,7 @@ func newWatches(o *objects) *watches {
 // ServeHTTP streams a ReplicasReply for each change of an object's servers. It takes the parameters
 // of objects.locate. A failed lookup is the response if it comes first, and is otherwise skipped.
 func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	q, err := s.parseLookup(r)
+	q, err := s.parseWatch(r)
 	if err != nil {
 		writeError(w, err)
 		return
@@ -55,6 +58,10 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	extend := func() { _ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) } // Some writers have no deadlines.
 	defer extend()
 	for replicas, err := range s.node.WatchObject(job.AsInternal(ctx), q.guid, q.app, q.opts...) {
+		reply := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}
+		if errors.Is(err, tapestry.ErrIncomplete) {
+			reply.Incomplete, err = err.Error(), nil
+		}
 		if err != nil && !started {
 			writeError(w, err)
 			return
@@ -65,7 +72,6 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		started = true
 		w.Header().Set("Content-Type", typeNDJSON)
 		w.Header().Set("Cache-Control", "no-store")
-		reply := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}
 		for _, replica := range replicas {
 			reply.Replicas = append(reply.Replicas, q.replicaOf(replica))
 		}
@@ -74,6 +80,23 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 			return
 		}
 	}
+}
+
+// parseWatch is parseLookup with the further parameter of a watch.
+func (s *watches) parseWatch(r *http.Request) (lookup, error) {
+	q, err := s.parseLookup(r)
+	text := r.URL.Query().Get("incomplete")
+	if err != nil || text == "" {
+		return q, err
+	}
+	report, err := strconv.ParseBool(text)
+	if err != nil {
+		return q, fmt.Errorf("%w: incomplete: %q: want true or false", errRequest, text)
+	}
+	if report {
+		q.opts = append(q.opts, tapestry.ReportIncomplete())
+	}
+	return q, nil
 }
 
 // shutdownOf returns a context that is canceled when the server of r shuts down. The server would

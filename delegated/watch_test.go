@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
 
 func TestWatchStreamsChangesUntilShutdown(t *testing.T) {
@@ -64,6 +65,32 @@ func TestWatchLeavesQuotaToApplication(t *testing.T) {
 			defer stop()
 			if _, err, _ := next(); err != nil {
 				t.Fatalf("watch %d: %v", i, err)
+			}
+		}
+	})
+}
+
+func TestWatchMarksIncompleteListsIfAsked(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay(tapestry.WithLimits(tapestry.Limits{ServersPerGUID: 2}))
+		defer o.Close()
+		g := tapestry.GUIDFromBytes([]byte("watched"))
+		s := serve(t, o.Add(""), delegated.Config{})
+		for range 2 {
+			if err := o.Add("").PublishObject(t.Context(), g, "app"); err != nil {
+				t.Fatal(err)
+			}
+		}
+		for value, want := range map[string]struct{ status, replicas int }{"": {200, 2}, "true": {200, 2}, "maybe": {400, 0}} {
+			resp, err := s.Get(base + "/tapestry/v1/objects/" + g.String() + "/watch?app=app&incomplete=" + value)
+			if err != nil {
+				t.Fatal(err)
+			}
+			var reply delegated.ReplicasReply
+			json.NewDecoder(resp.Body).Decode(&reply)
+			resp.Body.Close()
+			if resp.StatusCode != want.status || len(reply.Replicas) != want.replicas || (reply.Incomplete != "") != (value == "true") {
+				t.Errorf("incomplete=%s: status %d, %+v", value, resp.StatusCode, reply)
 			}
 		}
 	})

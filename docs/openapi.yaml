@@ -228,7 +228,17 @@ paths:
       tags: [http]
       summary: Stream the servers of an object as they change.
       description: Watches may use a quarter of --http-requests, and at most 256.
-      parameters: *lookup
+      parameters:
+        - *object
+        - *app
+        - *zone
+        - *local
+        - *limit
+        - *paths
+        - name: incomplete
+          in: query
+          description: Set `incomplete` in each list that may lack servers, and send another line when that changes.
+          schema: {type: boolean, default: false}
       responses:
         "200":
           description: >-
@@ -672,7 +682,7 @@ components:
       required: [guid, replicas]
       properties:
         guid: {$ref: "#/components/schemas/ID"}
-        incomplete: &omitted {type: string, description: Why a lookup without a limit has omitted stores.}
+        incomplete: &omitted {type: string, description: "Why a lookup without a limit has omitted stores, or why the list of a watch may lack servers."}
         replicas: &replicas
           type: array
           items:
