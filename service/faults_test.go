@@ -134,3 +134,20 @@ func TestPostIsResentOnlyIfUnread(t *testing.T) {
 		})
 	}
 }
+
+func TestPostInBacklogOfClosedListenerIsResent(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
+		l := listen(t, o.Add("near"))
+		serveHTTP(t, o.Add("far"), "far")
+		client := &http.Client{Transport: service.NewDialer(o.Add("home"), service.Prefer("near")).Transport()}
+		time.AfterFunc(time.Second, func() { l.Close() })
+		resp, err := client.Post("http://weather/", "", strings.NewReader("+body"))
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		if text, _ := io.ReadAll(resp.Body); string(text) != "far+body" {
+			t.Errorf("got %q", text)
+		}
+	})
+}

@@ -169,6 +169,9 @@ func (l *Listener) Shutdown(ctx context.Context) error {
 
 // Close withdraws the service and makes Accept fail. It does not block, and leaves accepted
 // connections open. It always returns nil.
+//
+// [net/http.Server.Shutdown] calls Close, and drops the requests that it reads from then on, as it
+// does with TCP. Call [Listener.Shutdown] first, so that there are none.
 func (l *Listener) Close() error {
 	l.registration.Withdraw()
 	l.stop()
@@ -180,7 +183,7 @@ func (l *Listener) stop() {
 	var backlog []*mux.Conn
 	l.update(func() { l.closed, backlog, l.backlog = true, l.backlog, nil })
 	for _, c := range backlog {
-		c.Reset()
+		c.Refuse(mux.Draining) // Unlike a reset, this tells the client that nothing has been read.
 	}
 }
 

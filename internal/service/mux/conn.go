@@ -60,7 +60,8 @@ func (c *Conn) Accept() {
 	c.send(frame{typ: frameAccept})
 }
 
-// Refuse closes a new connection, so that the client's Open fails with code.
+// Refuse closes a new connection, so that the client's Open fails with code. With Draining, it may
+// follow Accept if nothing has been read; the client may then send its data elsewhere (see Mark).
 func (c *Conn) Refuse(code Code) { _ = c.close(frame{typ: frameReset, value: uint32(code)}) }
 
 // Close closes the connection. Data that was written is still delivered.

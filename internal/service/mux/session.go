@@ -205,6 +205,7 @@ func (s *Session) handle(p *path, f frame) error {
 	switch c := s.conns[f.id]; {
 	case c == nil:
 	case f.typ == frameRelease:
+		c.out.peerClosed = c.out.peerClosed || Code(f.value) == Draining // It has read nothing; see Refuse.
 		c.fail(Code(f.value))
 	case c.path == p && !c.attaching:
 		return c.handle(f)
