@@ -69,9 +69,9 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 
 // RouteToObject sends payload to the nearest working server of the object g of app, and returns the
 // reply of that server's [Handler]. Servers that are about equally near share the messages, unless
-// this node is one itself. A server at which calls time out or pile up is avoided until it works
-// again, and one whose handler returns [ErrDeclined] passes the message on to the next. See "Which
-// replica gets a message" in docs/library.md.
+// this node is one itself. A server is avoided while another is clearly likelier to reply within
+// ctx's deadline, or much quicker. One whose handler returns [ErrDeclined] passes the message on to
+// the next. See "Which replica gets a message" in docs/library.md.
 //
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.

@@ -11,6 +11,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
 )
 
@@ -77,9 +78,9 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
-	c, ok := p.startCall(s.eligible)
+	c, ok := p.startCall(s.deadline, s.eligible)
 	if !ok && s.readmitSlow() {
-		c, ok = p.startCall(s.eligible)
+		c, ok = p.startCall(s.deadline, s.eligible)
 	}
 	switch {
 	case ok:
@@ -98,12 +99,12 @@ func (p *pool) tryPick(s *selection) (call, <-chan struct{}) {
 }
 
 // startCall starts a call to the best eligible replica, if there is one. It requires p.mu.
-func (p *pool) startCall(eligible func(*replica) bool) (c call, ok bool) {
+func (p *pool) startCall(deadline time.Time, eligible func(*replica) bool) (c call, ok bool) {
 	if p.settling() {
 		return c, false
 	}
 	now := time.Now()
-	r, among := p.picker.Pick(now, p.rng, eligible)
+	r, among := p.picker.Pick(replicas.Call{Now: now, Deadline: deadline}, p.rng, eligible)
 	if among == 0 {
 		return c, false
 	}

@@ -56,7 +56,7 @@ func TestReplicaThatNeverAcceptsIsAvoided(t *testing.T) {
 			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
 			_, err := d.DialContext(ctx, "tcp", "weather")
 			cancel()
-			if (err == nil) != (attempt == 3) {
+			if (err == nil) != (attempt > 0) {
 				t.Errorf("dial %d with a deadline: %v", attempt, err)
 			}
 		}

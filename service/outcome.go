@@ -47,7 +47,7 @@ func (c call) await(deadline time.Time) (end func(responded, isError bool)) {
 		p.mu.Lock()
 		defer p.mu.Unlock()
 		if responded {
-			c.replica.Responded(wait, time.Now(), isError)
+			p.picker.Responded(c.replica, wait, time.Now(), isError)
 		} else {
 			c.replica.Abandon(wait)
 		}
@@ -55,7 +55,7 @@ func (c call) await(deadline time.Time) (end func(responded, isError bool)) {
 }
 
 // report passes the outcome of the call to the picker. ctx is the caller's. A missed deadline
-// counts as a failure, and a cancellation as nothing.
+// counts as a failure, and a cancellation as nothing; see canceled.
 func (c call) report(ctx context.Context, err error) {
 	switch {
 	case err == nil:
@@ -63,6 +63,8 @@ func (c call) report(ctx context.Context, err error) {
 	case ctx.Err() == context.Canceled, errors.Is(err, mux.Draining):
 	case ctx.Err() == nil && errors.As(err, new(dialError)):
 		c.refused()
+	case ctx.Err() != nil:
+		c.timedOut()
 	default:
 		c.failed()
 	}
@@ -88,28 +90,33 @@ func (c call) accompanies() bool {
 }
 
 func (c call) succeeded() {
-	p := c.replica.pool
+	p, now := c.replica.pool, time.Now()
 	p.mu.Lock()
-	defer p.mu.Unlock()
-	p.picker.Report(&c.replica.State, time.Now(), replicas.Success)
-	p.picker.Succeeded(c.replica)
+	p.picker.Succeeded(c.replica, now)
+	mayReturn := !c.replica.Healthy(now)
+	p.mu.Unlock()
+	if mayReturn {
+		p.update(func() {})
+	}
 }
 
 func (c call) refused() {
 	p := c.replica.pool
-	p.update(func() { p.awaitReturn(p.picker.BackOff(c.replica, time.Now(), replicas.Declining)) })
+	p.update(func() {
+		if pause := p.picker.Declined(c.replica, c.began, replicas.Call{Now: time.Now()}); pause > 0 {
+			p.updateAfter(pause)
+		}
+	})
 }
 
-func (c call) failed() {
-	p := c.replica.pool
-	p.update(func() { p.awaitReturn(p.picker.Failed(c.replica, time.Now(), time.Since(c.began))) })
-}
+func (c call) failed()   { c.record(c.replica.pool.picker.Failed) }
+func (c call) timedOut() { c.record(c.replica.pool.picker.TimedOut) }
 
-// awaitReturn arranges for the replicas to be ranked again after an ejection, if there is one.
-func (p *pool) awaitReturn(ejection time.Duration) {
-	if ejection > 0 {
-		p.updateAfter(ejection)
-	}
+// canceled reports that the caller has stopped waiting for the first response.
+func (c call) canceled() { c.record(c.replica.pool.picker.Canceled) }
+
+func (c call) record(result func(r *replica, began, now time.Time)) {
+	c.replica.pool.update(func() { result(c.replica, c.began, time.Now()) })
 }
 
 // end must be called once for each call.

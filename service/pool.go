@@ -40,6 +40,7 @@ type pool struct {
 	changed    chan struct{} // closed and replaced by update
 	resolved   bool          // a lookup has ended
 	lookupErr  error         // from the latest lookup
+	watchErr   error         // from the latest result of the watch
 	refreshing bool
 }
 
@@ -80,7 +81,7 @@ func (p *pool) expire() {
 func (p *pool) watch() {
 	for found, err := range p.dialer.node.WatchObject(p.ctx, endpoint.GUID(p.name), endpoint.App, p.dialer.locate...) {
 		p.update(func() {
-			p.resolved, p.lookupErr = true, err
+			p.resolved, p.lookupErr, p.watchErr = true, err, err
 			if err == nil {
 				p.setListed(found)
 			}

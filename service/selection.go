@@ -4,6 +4,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"time"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -15,7 +16,8 @@ const maxSlow = 3
 
 // A selection is the state of one dial or request across its attempts.
 type selection struct {
-	only       peer.ID // if not empty, no other replica is eligible
+	only       peer.ID   // if not empty, no other replica is eligible
+	deadline   time.Time // of the response; or zero
 	tried      []*link
 	slow       []*link // have refused with mux.Slow
 	readmitted bool    // the slow links have become eligible again

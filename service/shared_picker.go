@@ -57,7 +57,7 @@ func (p *pool) linkTo(id peer.ID) (c call, changed <-chan struct{}) {
 	return c, p.changed
 }
 
-func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState) balancing.Choice {
+func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState, deadline time.Time) balancing.Choice {
 	p, err := s.dialer.acquire(s.name)
 	if err != nil {
 		return balancing.Choice{}
@@ -72,7 +72,7 @@ func (s sharedPicker) Pick(conns map[peer.ID]balancing.ConnState) balancing.Choi
 		return balancing.Choice{Retry: p.changed}
 	}
 	// A replica that is down gets no call, but the picker may wait for it.
-	c, ok := p.startCall(func(r *replica) bool { return r.Down || conns[r.id] == balancing.Ready })
+	c, ok := p.startCall(deadline, func(r *replica) bool { return r.Down || conns[r.id] == balancing.Ready })
 	if ok {
 		return balancing.Choice{Replica: c.replica.id, Done: c.end}
 	}
@@ -103,6 +103,10 @@ func (s sharedPicker) Report(id peer.ID, began time.Time, failure error) {
 	defer p.release()
 	if c, _ := p.linkTo(id); c.link != nil {
 		c.began = began
-		c.report(context.Background(), failure)
+		if failure == context.Canceled {
+			c.canceled()
+		} else {
+			c.report(context.Background(), failure)
+		}
 	}
 }

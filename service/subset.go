@@ -176,7 +176,7 @@ func (p *pool) replenish() {
 func (p *pool) explore(used *replica, now time.Time) {
 	i := slices.IndexFunc(p.spares, func(c candidate) bool {
 		switch {
-		case used.Failing() || !used.Healthy(now):
+		case used.IsPoor() || !used.Healthy(now):
 			return true
 		case c.match != used.Match:
 			return c.match > used.Match

@@ -60,6 +60,7 @@ func (t transport) RoundTrip(req *http.Request) (*http.Response, error) {
 	}
 	defer p.release()
 	var s selection
+	s.deadline, _ = req.Context().Deadline()
 	for sends := 0; ; {
 		c, err := p.pick(req.Context(), &s)
 		if err != nil {
@@ -124,7 +125,11 @@ func (c call) roundTrip(req *http.Request, body *requestBody) (*http.Response, e
 		err = mux.ErrUnresponsive
 	}
 	if err != nil {
-		c.report(req.Context(), err)
+		if req.Context().Err() == context.Canceled {
+			c.canceled()
+		} else {
+			c.report(req.Context(), err)
+		}
 		end()
 		if unread() { // The request has crossed the close of an idle connection.
 			err = dialError{err}

@@ -1,6 +1,7 @@
 package service
 
 import (
+	"cmp"
 	"context"
 	"iter"
 	"net"
@@ -95,8 +96,9 @@ func (p *pool) view() (view, <-chan struct{}) {
 		}
 		v.replicas = append(v.replicas, at)
 	}
-	if len(v.replicas) == 0 && p.lookupErr != nil {
-		v.err = opError("watch", Addr{Service: p.name}, p.lookupErr)
+	// A node that has long been alone trusts its lookups again, but not its watches.
+	if err := cmp.Or(p.lookupErr, p.watchErr); len(v.replicas) == 0 && err != nil {
+		v.err = opError("watch", Addr{Service: p.name}, err)
 	}
 	return v, p.changed
 }

@@ -29,7 +29,7 @@ const (
 // policy determines which servers are used together, and when one that has failed is tried again.
 var policy = replicas.Policy{
 	NearFactor: 2, NearSlack: 10 * time.Millisecond,
-	MinEjection: retryDelay, MaxEjection: retryDelay,
+	MinBackoff: retryDelay, MaxBackoff: retryDelay,
 }
 
 // errStreamLimit is the error of a server that has too many open streams.

@@ -19,7 +19,7 @@ const (
 )
 
 // historyPolicy determines how long a source is avoided after it has failed or lost a race.
-var historyPolicy = replicas.Policy{MinEjection: 30 * time.Second, MaxEjection: rateTTL}
+var historyPolicy = replicas.Policy{MinBackoff: 30 * time.Second, MaxBackoff: rateTTL}
 
 // A History remembers how sources have performed, so that a slow or dead one delays only the first
 // of many downloads. The name of a peer is its ID, converted to a string.

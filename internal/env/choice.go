@@ -25,7 +25,8 @@ type Selector interface {
 	// Found reports the result of a lookup. complete tells whether it comes from the roots. Found
 	// returns true if these servers are doing so badly that the roots should be asked for others.
 	Found(servers []Replica, complete bool) (wantsMore bool)
-	// Select returns the index of the server for the next attempt. untried is not empty.
+	// Select returns the index of the server for the next attempt. untried is not empty. After a
+	// decline, it returns -1 if none of them is likely to respond.
 	Select(untried []Replica) int
 	// Refused reports that the last attempt was not delivered.
 	Refused(why wire.Refusal, byServer bool)

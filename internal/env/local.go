@@ -203,6 +203,7 @@ type SendRequest struct {
 	Local    bool
 	Prefix   []byte // if the message is a client's copy of a multicast: the multicast's prefix
 	Deadline mono.Time
+	Grace    time.Duration // how long after Deadline a message that is in flight may get its reply
 }
 
 // MulticastRequest sends Payload to every node whose ID begins with the first Digits digits of

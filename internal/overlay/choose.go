@@ -12,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/overlay/choice"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // chooserNetwork implements choice.Network.
@@ -19,6 +20,13 @@ type chooserNetwork struct{ *Node }
 
 func (n chooserNetwork) List(t choice.Target, report func([]env.Replica)) {
 	n.Spawn(func(ctx context.Context) { report(n.listAtRoots(ctx, t.Object, Lookup{Zone: t.Zone, Local: t.Local})) })
+}
+
+func (n chooserNetwork) ListAll(t choice.Target, report func([]env.Replica)) {
+	n.Spawn(func(ctx context.Context) {
+		found, _ := n.Locate(ctx, t.Object, Lookup{All: true, Limit: wire.MaxServers, Zone: t.Zone, Local: t.Local})
+		report(found)
+	})
 }
 
 // listAtRoots returns the nearest servers that the roots know, or nil if the lookup fails. Of l,

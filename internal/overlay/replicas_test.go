@@ -20,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -164,6 +165,7 @@ func (f *fleet) stream(ctx context.Context) string {
 	}
 	deadline, _ := ctx.Deadline()
 	s.SetDeadline(deadline)
+	defer context.AfterFunc(ctx, func() { s.Reset() })()
 	return readName(s)
 }
 
@@ -354,21 +356,64 @@ func TestOptionsKeepTheirMeaningWhileAReplicaHangs(t *testing.T) {
 	})
 }
 
-func TestCancellationsAndErrorsEjectNobody(t *testing.T) {
+// canceledAfter returns a call whose caller sets no deadline, but cancels.
+func canceledAfter(patience time.Duration, call api) api {
+	return func(f *fleet, _ context.Context) string {
+		ctx, cancel := context.WithCancel(f.t.Context())
+		defer cancel()
+		time.AfterFunc(patience, cancel)
+		return call(f, ctx)
+	}
+}
+
+func TestEarlyCancellationsAndErrorsMoveNoCalls(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		f := newFleet(t)
 		far, near := f.add("far", "far", works), f.add("near", "near", hangs)
 		time.Sleep(2 * time.Second)
-		f.run(func(f *fleet, ctx context.Context) string {
-			ctx, cancel := context.WithCancel(ctx)
-			time.AfterFunc(500*time.Millisecond, cancel)
-			return f.message(ctx)
-		}, 1, 10)
+		f.run(canceledAfter(75*time.Millisecond, (*fleet).message), 1, 10) // The far replica is no quicker.
 		near.set(fails)
 		f.run((*fleet).message, 20, 2)
 		if far.calls.Load() > 0 {
 			t.Errorf("the far replica got %d calls", far.calls.Load())
 		}
+	})
+}
+
+func TestLateCancellationsLeaveAHungReplica(t *testing.T) {
+	for _, call := range []api{(*fleet).message, (*fleet).stream, (*fleet).request} {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			f.add("far", "far", works)
+			f.add("near", "near", hangs)
+			f.expect(f.run(canceledAfter(500*time.Millisecond, call), 1, 30), "failed", 1, 7)
+		})
+	}
+}
+
+func TestHungZoneDoesNotHideFartherReplicas(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		for range wire.MaxFound + 1 {
+			f.add("home", "home", hangs)
+		}
+		f.add("far", "far", works)
+		f.run((*fleet).message, 10, 20)
+		f.expect(f.run((*fleet).message, 10, 40), "far", 380, 400)
+	})
+}
+
+// A routed message may use the end of its caller's time, as one on a message stream does.
+func TestReplyJustBeforeTheDeadlineCounts(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := newFleet(t)
+		f.add("remote", "remote", works)
+		f.run((*fleet).message, 1, 5)
+		f.expect(f.run(func(f *fleet, ctx context.Context) string {
+			ctx, cancel := context.WithTimeout(ctx, 260*time.Millisecond)
+			defer cancel()
+			return f.message(ctx)
+		}, 1, 5), "remote", 5, 5)
 	})
 }
 
@@ -435,7 +480,7 @@ func TestRandomFaultsOfReplicas(t *testing.T) {
 			for dead[want] || mood(all[want].mood.Load()) != works {
 				want++
 			}
-			f.run((*fleet).message, 1, 140)                                       // longer than any ejection that these faults can cause
+			f.run((*fleet).message, 1, 140)                                       // longer than any interval between trials that these faults can cause
 			f.expect(f.run((*fleet).message, 1, 20), all[want].name, 20-want, 20) // Nearer ones get trials.
 		})
 	})

@@ -52,11 +52,15 @@ func (n *Node) SendToObject(ctx context.Context, req *env.SendRequest) (Delivery
 	target := choice.Target{Object: pointers.Key{GUID: req.Key, App: req.App}, Zone: req.Zone, Local: req.Local}
 	selector := &choice.Selector{Call: n.chooser.Begin(target, choice.Message, deadline)}
 	req.Object = true
+	req.Choice, _ = selector.Choose(req.Raced)
 	for {
-		req.Choice = selector.Choose(req.Raced)
 		out, err := n.exchange(ctx, op, req, selector.IsBusy() && !req.Raced)
 		isLate := time.Until(deadline) <= deadlineMargin(deadline.Sub(began))
-		if again := selector.End(resultOf(out, err, isLate)); !again || isLate {
+		again := selector.End(resultOf(out, err, isLate)) && !isLate
+		if again {
+			req.Choice, again = selector.Choose(req.Raced)
+		}
+		if !again {
 			return n.deliveryOf(op, req, out, err)
 		}
 	}
@@ -71,8 +75,10 @@ func resultOf(out *env.Outcome, err error, isLate bool) (result choice.Result, b
 		return choice.Erred, out.Replica.Server
 	case out != nil && out.Declined:
 		return choice.Declined, out.Replica.Server
-	case errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed) || (err != nil && !errors.Is(err, ErrMaybeDelivered)):
+	case errors.Is(err, ErrClosed) || (err != nil && !errors.Is(err, ErrMaybeDelivered)):
 		return choice.Abandoned, by
+	case errors.Is(err, context.Canceled):
+		return choice.Canceled, by
 	case isLate:
 		return choice.TimedOut, by
 	}
@@ -116,6 +122,16 @@ func (n *Node) deliveryOf(op string, req *env.SendRequest, out *env.Outcome, err
 	return d, nil
 }
 
+// replyGrace returns most of the margin that Submit keeps. A message in flight has nothing to
+// report at its deadline, and its reply may still come in time.
+func replyGrace(ctx context.Context, req *env.SendRequest) time.Duration {
+	if req.Repeat {
+		return 0
+	}
+	deadline, _ := ctx.Deadline()
+	return deadlineMargin(time.Until(deadline)) * 9 / 10
+}
+
 // exchange is like Do for a message. If mayStream is set, it first tries the message stream to the
 // chosen server. ctx must have a deadline.
 func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, mayStream bool) (*env.Outcome, error) {
@@ -138,11 +154,13 @@ func (n *Node) exchange(ctx context.Context, op string, req *env.SendRequest, ma
 				return out, err
 			}
 		}
+		grace := replyGrace(ctx, req)
 		pending, err := n.Submit(ctx, func(c env.Call, until mono.Time) env.Local {
 			request := *req
 			sent = true
 			request.Call = c
 			request.Deadline = until
+			request.Grace = grace
 			request.Payload = bytes.Clone(req.Payload) // A canceled call may return before the payload is sent.
 			return &request
 		})

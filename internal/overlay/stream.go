@@ -34,8 +34,7 @@ func (n *Node) OpenStream(ctx context.Context, key pointers.Key, options *Lookup
 	defer cancel()
 	ctx, cancel = job.WithCancelOf(ctx, n.Jobs.Context())
 	defer cancel()
-	deadline, _ := ctx.Deadline()
-	to.call = n.chooser.Begin(choice.Target{Object: key, Zone: l.Zone, Local: l.Local}, kind, deadline)
+	to.call = n.chooser.Begin(choice.Target{Object: key, Zone: l.Zone, Local: l.Local}, kind, time.Time{})
 	var o openResult
 	err := n.streams.do(ctx, key.GUID, func(ctx context.Context) (idspace.ID, error) {
 		o = to.try(ctx, l.Excluding(n.Self))

@@ -12,16 +12,16 @@ import (
 
 // A watchedStream reports whether its server has responded. A node accepts a stream even if its
 // handler hangs, so only the first byte shows that the application works. The stream's protocol is
-// unknown, so silence counts only while the caller reads under a deadline: that of the stream, or
-// that of the context with which it was opened.
+// unknown, so silence counts only while the caller reads under a deadline, or until the context
+// with which it was opened ends.
 type watchedStream struct {
 	network.Stream
 	attempt *choice.Attempt
 	caller  context.Context
 
 	ended    atomic.Bool
-	timedOut atomic.Bool // a read or write has; the caller may still go on
-	reading  atomic.Bool
+	timedOut atomic.Bool               // a read or write has; the caller may still go on
+	reading  atomic.Bool               // and has begun to while the caller's context was alive
 	deadline atomic.Pointer[time.Time] // of reads
 }
 
@@ -31,9 +31,9 @@ func (s *watchedStream) Read(p []byte) (int, error) {
 	}
 	if deadline, ok := s.readDeadline(); ok {
 		s.attempt.Await(deadline)
-		s.reading.Store(true)
-		defer s.reading.Store(false)
 	}
+	s.reading.Store(s.caller.Err() == nil)
+	defer s.reading.Store(false)
 	n, err := s.Stream.Read(p)
 	switch {
 	case n > 0:
@@ -74,9 +74,12 @@ func (s *watchedStream) end(result choice.Result) {
 func (s *watchedStream) giveUp() {
 	deadline, _ := s.caller.Deadline()
 	justExpired := s.caller.Err() == context.DeadlineExceeded && time.Since(deadline) < time.Second
-	if s.timedOut.Load() || (s.reading.Load() && justExpired) {
+	switch {
+	case s.timedOut.Load() || (s.reading.Load() && justExpired):
 		s.end(choice.TimedOut)
-	} else {
+	case s.reading.Load() && s.caller.Err() == context.Canceled:
+		s.end(choice.Canceled)
+	default:
 		s.end(choice.Abandoned)
 	}
 }

@@ -1,12 +1,18 @@
-// Package replicas decides which replica of an object or a service gets the next call. It ranks
-// replicas by zone and round-trip time (RTT), spreads calls by load, passes over those at which
-// calls pile up (backlog.go), and ejects those that fail (outlier.go) or refuse (eject.go).
+// Package replicas decides which replica of an object or a service gets the next call. It asks one
+// question: which replica is likeliest to respond within the call's deadline, and among the about
+// equally likely, which is quickest?
+//
+// Results become Evidence (evidence.go) of a replica's loss rate (loss.go) and its delay
+// (delay.go). For each call, the picker compares the estimates that follow from it (estimate.go),
+// and spreads the calls among the nearest of the best. Now and then, a call tests evidence instead
+// (trial.go).
 //
 // It is a pure state machine: the caller provides the time, randomness and locking.
 package replicas
 
 import (
 	"cmp"
+	"math"
 	"math/rand/v2"
 	"slices"
 	"strings"
@@ -26,15 +32,15 @@ type Policy struct {
 	PreferenceTimeout time.Duration
 	// Affinity keeps calls on one replica instead of spreading them. It overrides SpillAt.
 	Affinity bool
-	// The first ejection lasts MinEjection. Consecutive ones grow, up to MaxEjection. An outlier
-	// stays out for longer if calls are rare.
-	MinEjection, MaxEjection time.Duration
+	// The first pause after a refusal or a failure lasts MinBackoff. Consecutive ones grow, up to
+	// MaxBackoff. Those between trials grow further if calls are rare.
+	MinBackoff, MaxBackoff time.Duration
 }
 
 // Default is the policy for messages, streams, services and their backends.
 var Default = Policy{
 	NearFactor: 1.5, NearSlack: time.Millisecond, Hysteresis: 0.5, PreferenceTimeout: time.Second,
-	MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second,
+	MinBackoff: 100 * time.Millisecond, MaxBackoff: 5 * time.Second,
 }
 
 // LastResort is the State.Match of a replica that may be dead or out of reach.
@@ -46,7 +52,7 @@ type Reason string
 // The values of Reason.
 const (
 	Failing     Reason = "failing"    // its calls time out or fail
-	Backlogged  Reason = "backlogged" // calls pile up there
+	Backlogged  Reason = "backlogged" // calls pile up there, or take too long
 	Declining   Reason = "declining"  // it has refused a call
 	Unreachable Reason = "unreachable"
 )
@@ -63,14 +69,17 @@ type State struct {
 	Down       bool          // the replica cannot take calls
 	Connecting bool          // it is down, but may be up soon
 	Added      time.Time
-	Score      uint64 // Affinity starts with the highest among equally near replicas
+	Score      uint64    // Affinity starts with the highest among equally near replicas
+	Object     *Evidence // from the calls for the same object as the current one; or nil
 
+	own      Evidence
+	errors   float64 // smoothed share of the responses that were errors
+	banned   bool
 	active   bool
+	failing  bool // at the last Rank, it was clearly less likely to respond than another
 	inFlight int
+	waits    uint64 // number of the latest Wait
 	lastPick uint64 // Picker.picks at the latest call
-	health
-	results
-	backlog
 }
 
 // Active reports whether the replica was among those that get new calls at the last Rank.
@@ -81,6 +90,15 @@ func (s *State) InFlight() int { return s.inFlight }
 
 // Done ends a call that Pick has started.
 func (s *State) Done() { s.inFlight-- }
+
+// Struggles reports whether a replica would do so badly with a call that it is worth looking for
+// others.
+func (s *State) Struggles(c Call) bool {
+	var e estimate
+	s.estimate(&e, c.Now, 0)
+	e.addTimes(&c)
+	return e.loss > poorLoss || e.refuses()
+}
 
 func (s *State) state() *State { return s }
 
@@ -94,11 +112,12 @@ type Replica interface {
 type Picker[R Replica] struct {
 	Policy
 	Replicas []R // best first
-	// Avoided, if set, is called when a replica stops getting calls for another reason than its rank.
+	// Avoided, if set, is called when a replica stops getting calls for another reason than its
+	// rank.
 	Avoided func(R, Reason)
 
-	picks    uint64
-	observed int // calls of Succeeded and Failed
+	trials
+	choice choice // reused by each call
 }
 
 func (p *Picker[R]) notify(r R, why Reason) {
@@ -107,121 +126,109 @@ func (p *Picker[R]) notify(r R, why Reason) {
 	}
 }
 
-// Rank sorts the replicas by zone, latency and tieBreak, and marks the active ones.
-func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
+// Sort sorts the replicas by zone, latency and tieBreak.
+func (p *Picker[R]) Sort(tieBreak func(a, b R) int) {
 	slices.SortFunc(p.Replicas, func(a, b R) int {
 		s, t := a.state(), b.state()
-		return cmp.Or(cmp.Compare(t.Match, s.Match), cmp.Compare(s.Latency, t.Latency), tieBreak(a, b))
+		if order := cmp.Or(cmp.Compare(t.Match, s.Match), cmp.Compare(s.Latency, t.Latency)); order != 0 {
+			return order
+		}
+		return tieBreak(a, b)
 	})
-	active := p.candidates(make([]R, 0, 32), now, func(R) bool { return true })
+}
+
+// Rank sorts the replicas, and marks the active ones. It ignores backlogs and service times, which
+// change from call to call.
+func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
+	p.Sort(tieBreak)
+	c := p.begin(Call{Now: now}, func(R) bool { return true })
+	c.all.judge(c.Policy, &c.Call)
+	c.findNearest(0)
+	p.MarkActive()
+}
+
+// MarkActive makes the replicas active among which the latest Pick has chosen. It spares the Rank
+// of a caller whose replicas differ from call to call.
+func (p *Picker[R]) MarkActive() {
+	c := &p.choice
 	for _, r := range p.Replicas {
-		r.state().active = slices.Contains(active, r)
+		r.state().active, r.state().failing = false, false
 	}
+	for i := range c.all {
+		c.all[i].failing = c.all[i].avoided == Failing && c.all[i].Match != LastResort
+	}
+	for _, e := range c.best {
+		e.active = true
+	}
+}
+
+// begin estimates what the eligible replicas would do with a call, except for the time they take.
+func (p *Picker[R]) begin(call Call, eligible func(R) bool) *choice {
+	c := &p.choice
+	*c = choice{Policy: &p.Policy, Call: call, all: c.all[:0], best: c.best[:0], awaited: math.MinInt}
+	for i, r := range p.Replicas {
+		s := r.state()
+		if s.own.hasSurvived(call.Now) || (s.Object != nil && s.Object.hasSurvived(call.Now)) {
+			p.Succeeded(r, call.Now)
+		}
+		if (s.usable() || s.Connecting) && eligible(r) {
+			c.add(s, i)
+		}
+	}
+	return c
 }
 
 // Pick starts a call to the less loaded of two random replicas among the best eligible ones. It
 // also returns the number of those, which is 0 if no replica should get the call now.
 //
 // With Affinity, it takes the one that it took last, and calls in flight outweigh a replica's rank.
-func (p *Picker[R]) Pick(now time.Time, rng *rand.Rand, eligible func(R) bool) (r R, among int) {
-	best := p.choices(make([]R, 0, 32), now, eligible) // on the stack
-	switch {
-	case len(best) == 0:
-		return r, 0
-	case p.Affinity:
-		r = slices.MaxFunc(best, func(a, b R) int {
-			s, t := a.state(), b.state()
-			return cmp.Or(cmp.Compare(s.lastPick, t.lastPick), cmp.Compare(s.Score, t.Score))
-		})
-	default:
-		r = lessLoaded(best, rng)
+func (p *Picker[R]) Pick(call Call, rng *rand.Rand, eligible func(R) bool) (r R, among int) {
+	if !p.Affinity {
+		return p.pick(call, eligible, func(best []*estimate) *estimate { return lessLoaded(best, rng) })
 	}
-	p.start(r.state(), now)
-	return r, len(best)
+	return p.pick(call, eligible, func(best []*estimate) *estimate {
+		return slices.MaxFunc(best, func(a, b *estimate) int {
+			return cmp.Or(cmp.Compare(a.lastPick, b.lastPick), cmp.Compare(a.Score, b.Score))
+		})
+	})
 }
 
 // PickByScore is like Pick, but takes the replica with the highest score instead of a less loaded
 // one. It provides affinity where several clients share the picker.
-func (p *Picker[R]) PickByScore(now time.Time, score func(R) uint64, eligible func(R) bool) (r R, among int) {
-	best := p.choices(nil, now, eligible)
-	if len(best) == 0 {
+func (p *Picker[R]) PickByScore(call Call, score func(R) uint64, eligible func(R) bool) (r R, among int) {
+	call.isSticky = true
+	return p.pick(call, eligible, func(best []*estimate) *estimate {
+		return slices.MaxFunc(best, func(a, b *estimate) int {
+			return cmp.Compare(score(p.Replicas[a.index]), score(p.Replicas[b.index]))
+		})
+	})
+}
+
+func (p *Picker[R]) pick(call Call, eligible func(R) bool, among func([]*estimate) *estimate) (r R, count int) {
+	c := p.begin(call, eligible)
+	e := c.choose(&p.trials, among)
+	if e == nil {
 		return r, 0
 	}
-	r = slices.MaxFunc(best, func(a, b R) int { return cmp.Compare(score(a), score(b)) })
-	p.start(r.state(), now)
-	return r, len(best)
+	for i := range c.all {
+		if why := c.news(&c.all[i], e); why != "" {
+			p.notify(p.Replicas[c.all[i].index], why)
+		}
+	}
+	e.lastPick = p.picks
+	e.inFlight++
+	return p.Replicas[e.index], len(c.best)
 }
 
-func (p *Picker[R]) start(s *State, now time.Time) {
-	p.picks++
-	s.lastPick = p.picks
-	s.inFlight++
-	s.piledUp = false
-	p.startTrial(s, now)
-}
-
-func lessLoaded[R Replica](all []R, rng *rand.Rand) R {
+func lessLoaded(all []*estimate, rng *rand.Rand) *estimate {
 	i := rng.IntN(len(all))
 	if len(all) > 1 {
 		other := all[(i+1+rng.IntN(len(all)-1))%len(all)]
-		if s, t := all[i].state(), other.state(); t.inFlight < s.inFlight && !t.errsMore(&s.backlog) {
+		if other.inFlight < all[i].inFlight && !other.errsMore(all[i].State) {
 			return other
 		}
 	}
 	return all[i]
-}
-
-// choices fills the empty slice buf with the replicas among which Pick chooses.
-func (p *Picker[R]) choices(buf []R, now time.Time, eligible func(R) bool) []R {
-	works := func(r R) bool { return !r.state().outlier(now) && !r.state().onTrial(now) && eligible(r) }
-	trusted := func(r R) bool { return works(r) && !p.pilesUp(r, now, works) }
-	switch {
-	case p.Affinity:
-		for _, r := range p.Replicas {
-			if s := r.state(); s.inFlight > 0 && s.usable() && trusted(r) {
-				buf = append(buf, r)
-			}
-		}
-	case p.SpillAt > 0:
-		buf = p.candidates(buf, now, func(r R) bool {
-			s := r.state()
-			return s.inFlight < p.SpillAt && (s.Healthy(now) || s.Connecting) && trusted(r)
-		})
-	}
-	if len(buf) == 0 {
-		buf = p.candidates(buf, now, trusted)
-	}
-	if len(buf) == 0 {
-		buf = p.candidates(buf, now, eligible)
-	}
-	return buf
-}
-
-// candidates fills the empty slice buf with the eligible replicas that should share the next calls.
-func (p *Picker[R]) candidates(buf []R, now time.Time, eligible func(R) bool) []R {
-	near := p.nearest(buf, func(r R) bool { return r.state().Healthy(now) && eligible(r) })
-	if len(near) == 0 || near[0].state().Match == LastResort { // An ejected replica is better.
-		near = p.nearest(buf, func(r R) bool { return r.state().usable() && eligible(r) })
-	}
-	awaited := func(r R) bool {
-		s := r.state()
-		return s.Connecting && s.Match > near[0].state().Match &&
-			now.Sub(s.Added) < p.PreferenceTimeout && eligible(r)
-	}
-	if len(near) > 0 && slices.ContainsFunc(p.Replicas, awaited) {
-		return buf
-	}
-	return near
-}
-
-// nearest fills the empty slice buf with the best eligible replica, and those about as near.
-func (p *Picker[R]) nearest(buf []R, eligible func(R) bool) []R {
-	for _, r := range p.Replicas {
-		if eligible(r) && (len(buf) == 0 || p.asNear(r.state(), buf[0].state())) {
-			buf = append(buf, r)
-		}
-	}
-	return buf
 }
 
 func (p *Policy) asNear(s, best *State) bool {
@@ -232,11 +239,11 @@ func (p *Policy) asNear(s, best *State) bool {
 	return s.Match == best.Match && s.Latency <= limit
 }
 
-// Healthy returns the healthy replicas, for a caller that uses several at once. Those that were
-// ejected come last, in the order of their return, so that a failing one cannot keep others out.
+// Healthy returns the healthy replicas, for a caller that uses several at once. Those that have
+// backed off come last, in the order of their return, so that a failing one cannot keep others out.
 func Healthy[R Replica](all []R, now time.Time) []R {
 	all = slices.DeleteFunc(slices.Clone(all), func(r R) bool { return !r.state().Healthy(now) })
-	slices.SortStableFunc(all, func(a, b R) int { return a.state().ejectedUntil.Compare(b.state().ejectedUntil) })
+	slices.SortStableFunc(all, func(a, b R) int { return a.state().own.backoff.ends.Compare(b.state().own.backoff.ends) })
 	return all
 }
 

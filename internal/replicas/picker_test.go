@@ -57,7 +57,7 @@ func TestPickerAgreesWithModel(t *testing.T) {
 		rng := rand.New(rand.NewPCG(seed, 0))
 		p := Picker[*model]{Policy: Policy{
 			NearFactor: 2, NearSlack: 1, Hysteresis: 1, SpillAt: rng.IntN(3), PreferenceTimeout: 5,
-			MinEjection: 10, MaxEjection: 50,
+			MinBackoff: 10, MaxBackoff: 50,
 		}}
 		for id := range 1 + rng.IntN(8) {
 			p.Replicas = append(p.Replicas, &model{id: id})
@@ -98,7 +98,7 @@ func TestPickerAgreesWithModel(t *testing.T) {
 			if len(want) == 0 {
 				want = best(where(p.Replicas, eligible), now)
 			}
-			got, among := p.Pick(now, rng, eligible)
+			got, among := p.Pick(Call{Now: now}, rng, eligible)
 			check("candidates", among == len(want))
 			if among > 0 {
 				asLoaded := where(want, func(m *model) bool { return m.load >= got.load })

@@ -163,7 +163,8 @@ func (p *callPicker) Pick(info balancer.PickInfo) (balancer.PickResult, error) {
 	if len(p.conns) == 0 {
 		return p.fallback.Pick(info)
 	}
-	choice := p.picker.Pick(p.states)
+	deadline, _ := info.Ctx.Deadline()
+	choice := p.picker.Pick(p.states, deadline)
 	if choice.Retry != nil {
 		p.retry.Do(func() { go p.balancer.publishAfter(choice.Retry) })
 		return balancer.PickResult{}, balancer.ErrNoSubConnAvailable

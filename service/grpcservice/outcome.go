@@ -53,8 +53,12 @@ func (r reporter) HandleRPC(ctx context.Context, event stats.RPCStats) {
 			(*end)(code != codes.Canceled && code != codes.DeadlineExceeded, code != codes.OK)
 		}
 		addr := a.replica.Load()
-		if addr != nil && (a.answered.Load() || status.Code(event.Error) != codes.Canceled) {
+		switch {
+		case addr == nil:
+		case a.answered.Load() || status.Code(event.Error) != codes.Canceled:
 			r.picker.Report(addr.Peer, event.BeginTime, a.fault(event.Error))
+		case a.unary.Load():
+			r.picker.Report(addr.Peer, event.BeginTime, context.Canceled)
 		}
 	}
 }

@@ -37,7 +37,8 @@ func (e *exposure) pick(caller *mux.Conn, tried []*backend) *call {
 	e.f.mu.Lock()
 	defer e.f.mu.Unlock()
 	for _, inTier := range []func(*backend) bool{
-		// The failures of other callers may eject this backend, but must not separate related calls.
+		// The failures of other callers may count against this backend, but must not separate
+		// related calls.
 		func(b *backend) bool { return b.health == up && b.isTiedTo(caller) },
 		func(b *backend) bool { return b.health == up },
 		func(b *backend) bool { return b.health == unchecked },
@@ -47,9 +48,9 @@ func (e *exposure) pick(caller *mux.Conn, tried []*backend) *call {
 		}
 		var b *backend
 		if caller.Affinity() {
-			b, _ = e.backends.PickByScore(time.Now(), score, eligible)
+			b, _ = e.backends.PickByScore(replicas.Call{Now: time.Now()}, score, eligible)
 		} else {
-			b, _ = e.backends.Pick(time.Now(), e.rng, eligible)
+			b, _ = e.backends.Pick(replicas.Call{Now: time.Now()}, e.rng, eligible)
 		}
 		if b != nil {
 			return b.newCall(caller)
@@ -144,7 +145,7 @@ func (c *call) refused() {
 
 func (c *call) succeeded() {
 	c.report(func(p *backendPicker) {
-		p.Succeeded(c.backend)
+		p.Succeeded(c.backend, time.Now())
 		if !c.caller.Affinity() {
 			return
 		}
@@ -158,7 +159,7 @@ func (c *call) succeeded() {
 
 func (c *call) failed() {
 	c.report(func(p *backendPicker) {
-		p.Failed(c.backend, time.Now(), time.Since(c.began))
+		p.Failed(c.backend, c.began, time.Now())
 		if c.caller.Affinity() {
 			delete(c.backend.affine, remoteOf(c.caller).Peer)
 		}

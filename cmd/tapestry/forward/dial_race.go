@@ -67,7 +67,7 @@ func (r *dialRace) stop() {
 func reportSlow(calls []*call) {
 	for _, c := range calls {
 		c.refused()
-		c.failed() // Each attempt delays a caller, so repeated ones justify an outlier's longer ejection.
+		c.failed() // Each attempt delays a caller, so it counts as a failure.
 		c.backend.dialAbandoned()
 		if time.Since(c.began) >= slowDialDelay {
 			c.report(func(*backendPicker) { c.backend.lastSlow = time.Now() })

@@ -171,7 +171,11 @@ func statusOf(r wire.Refusal) env.Status {
 func (c *Carrier) tryNextServer(e env.Env, s *send) {
 	switch {
 	case len(s.replicas) > 0:
-		r := c.selectServer(s)
+		r, ok := c.selectServer(s)
+		if !ok {
+			c.endWithoutServer(e, s, env.Unknown)
+			return
+		}
 		s.replicas = slices.DeleteFunc(s.replicas, func(other env.Replica) bool { return other.Server == r.Server })
 		c.tryServer(e, s, r)
 	case s.locating || s.rounds < maxRounds:
@@ -182,16 +186,19 @@ func (c *Carrier) tryNextServer(e env.Env, s *send) {
 }
 
 // selectServer chooses among the untried servers. It prefers those for which the message need not
-// wait.
-func (c *Carrier) selectServer(s *send) env.Replica {
+// wait. It returns false if none is worth an attempt.
+func (c *Carrier) selectServer(s *send) (env.Replica, bool) {
 	among := slices.DeleteFunc(slices.Clone(s.replicas), func(r env.Replica) bool { return c.laneIsFull(r.Server, s.App) })
 	if len(among) == 0 {
 		among = s.replicas
 	}
 	if s.Choice.Selector == nil {
-		return among[0]
+		return among[0], true
 	}
-	return among[s.Choice.Selector.Select(among)]
+	if i := s.Choice.Selector.Select(among); i >= 0 {
+		return among[i], true
+	}
+	return env.Replica{}, false
 }
 
 func (c *Carrier) tryServer(e env.Env, s *send, r env.Replica) {
@@ -253,12 +260,12 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 
 // leftMs returns the remaining lifetime, in milliseconds, of an attempt that began at routed.
 func (s *send) leftMs(e env.Env, routed mono.Time) uint32 {
-	return milliseconds(max(min(s.Deadline, routed.Add(maxEnvelopeLife)).Sub(e.Now()), minAttemptTimeout))
+	return milliseconds(max(min(s.Deadline.Add(s.Grace), routed.Add(maxEnvelopeLife)).Sub(e.Now()), minAttemptTimeout))
 }
 
 // waitMs returns for how many milliseconds s outlasts an attempt that began at routed.
 func (s *send) waitMs(routed mono.Time) uint32 {
-	return milliseconds(s.Deadline.Sub(routed) - maxEnvelopeLife)
+	return milliseconds(s.Deadline.Sub(routed) + s.Grace - maxEnvelopeLife)
 }
 
 // milliseconds converts d for the wire, where the maximum is 49 days.
@@ -288,6 +295,9 @@ func (c *Carrier) onDeadline(e env.Env, call env.Call) {
 	s := c.sends[call]
 	switch {
 	case s == nil:
+	case s.Grace > 0 && (s.call != 0 || len(s.earlier) > 0):
+		e.SetTimer(sendTimer(call), max(s.Deadline.Add(s.Grace).Sub(e.Now()), 0))
+		s.Deadline, s.Grace = s.Deadline.Add(s.Grace), 0
 	case len(s.tried) > 0 || s.last != wire.Refusal_REFUSAL_NONE:
 		c.end(e, s, statusOf(s.last))
 	default:

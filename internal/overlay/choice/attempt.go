@@ -1,7 +1,6 @@
 package choice
 
 import (
-	"cmp"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -20,17 +19,20 @@ const (
 	NotServed                 // the server no longer has the object
 	Unreachable               // its node has failed, or no route leads there
 	TimedOut
+	Canceled // the caller has stopped waiting before its deadline
 )
 
 // An Attempt is a call's use of one server. It counts toward that server's load until it ends.
 type Attempt struct {
 	Server env.Replica
 
-	call   *Call
-	server *server
-	wait   replicas.Wait
-	began  time.Time // of the wait; zero before
-	ended  bool
+	call     *Call
+	server   *server
+	evidence *replicas.Evidence // about the call's object
+	started  time.Time
+	wait     replicas.Wait
+	waits    bool
+	ended    bool
 }
 
 // Await records that the caller now waits for the first response, at most until deadline.
@@ -41,8 +43,10 @@ func (a *Attempt) Await(deadline time.Time) {
 }
 
 func (a *Attempt) await(deadline, now time.Time) {
-	if a.began.IsZero() && !a.ended {
-		a.began, a.wait = now, a.server.Await(now, deadline.Sub(now))
+	if !a.waits && !a.ended {
+		a.server.Object = a.evidence
+		began := now.Add(-min(now.Sub(a.started), a.server.Latency)) // A stream's opening is part of the wait.
+		a.waits, a.wait = true, a.server.Await(began, deadline.Sub(began))
 	}
 }
 
@@ -60,47 +64,34 @@ func (a *Attempt) end(result Result, now time.Time) {
 	a.ended = true
 	s, p := a.server, a.call.pool
 	s.Done()
+	if result == TimedOut || result == Canceled || result == Declined { // These are judged by the alternatives.
+		a.call.rank(a.call.object.servers, now)
+	}
+	s.Object = a.evidence
 	if result == Answered || result == Erred {
 		s.heard = now
-		if !a.began.IsZero() {
-			s.Responded(a.wait, now, result == Erred)
+		if a.waits {
+			p.picker.Responded(s, a.wait, now, result == Erred)
 		}
-		p.picker.Report(&s.State, now, replicas.Success)
-		p.picker.Succeeded(s)
+		p.picker.Succeeded(s, now)
 		return
 	}
-	isSilent := s.Abandon(a.wait)
+	s.Abandon(a.wait)
 	switch result {
-	case Abandoned:
-		s.RepeatTrial(now)
+	case TimedOut:
+		p.picker.TimedOut(s, a.started, now)
+	case Canceled:
+		p.picker.Canceled(s, a.started, now)
 	case Declined:
 		s.heard = now
-		p.picker.BackOff(s, now, replicas.Declining)
+		p.picker.Declined(s, a.started, a.call.describeCall(now))
+	case Unreachable:
+		p.markLost(s, now, probeInterval)
+		fallthrough
 	case NotServed:
 		a.call.object.remove(s.id)
-	case Unreachable:
-		a.call.object.remove(s.id)
-		p.markLost(s, now, probeInterval)
-	case TimedOut:
-		a.timedOut(isSilent, now)
-	}
-}
-
-// timedOut counts a timeout against the server, unless no reply could have come in that time. If
-// the server has answered no later call either, the caller's retry goes elsewhere.
-func (a *Attempt) timedOut(isSilent bool, now time.Time) {
-	s, p := a.server, &a.call.pool.picker
-	took := now.Sub(cmp.Or(a.began, now))
-	if rtt, _ := s.distance(now); !a.began.IsZero() && took <= rtt {
-		return
-	}
-	a.call.rank(a.call.object.servers, now)
-	p.Failed(s, now, took)
-	if isSilent && !s.Failing() {
-		longer := p.Policy
-		longer.MinEjection = max(p.MinEjection, took/4)
-		if longer.Report(&s.State, now, replicas.Failure) > 0 {
-			p.Avoided(s, replicas.Failing)
-		}
+		fallthrough
+	default:
+		p.picker.Inconclusive(s)
 	}
 }

@@ -1,6 +1,7 @@
 package choice
 
 import (
+	"cmp"
 	"slices"
 	"time"
 
@@ -19,17 +20,18 @@ const (
 
 // A Call chooses the servers for the attempts of one message or stream.
 type Call struct {
-	chooser  *Chooser
-	target   Target
-	kind     Kind
-	deadline time.Time
-	object   *object
-	pool     *pool
-	busy     bool
+	chooser         *Chooser
+	target          Target
+	kind            Kind
+	began, deadline time.Time
+	object          *object
+	pool            *pool
+	busy            bool
 
 	latest     *server // of the latest attempt
 	mayRefresh bool    // Known has spared the call a lookup, and no attempt has begun since
 	complete   bool    // its own lookup has asked the roots
+	declined   []idspace.ID
 }
 
 // IsBusy reports whether the object gets more than a few calls a second.
@@ -45,15 +47,28 @@ func (c *Call) Known(excluded func(env.Replica) bool) []env.Replica {
 
 func (c *Call) known(excluded func(env.Replica) bool, now time.Time) []env.Replica {
 	o := c.object
-	if now.After(o.expires) || c.kind == FilteredStream || (c.kind == Stream && !o.inUse()) {
+	if c.kind == FilteredStream || (c.kind == Stream && !o.inUse()) {
 		return nil
 	}
 	servers := without(o.servers, excluded)
-	if len(servers) == 0 || (!o.complete && c.allStruggle(servers, now)) {
+	isOutdated := now.After(o.expires) || (!o.complete && c.allStruggle(servers, now))
+	if len(servers) == 0 || (isOutdated && c.lookupHelps(now)) {
 		return nil
 	}
 	c.mayRefresh = o.inUse()
 	return servers
+}
+
+// lookupHelps reports whether a lookup of the call's own is better than the known servers. It is
+// not if it takes much of the call's time, or would miss the spares.
+func (c *Call) lookupHelps(now time.Time) bool {
+	o := c.object
+	left := cmp.Or(o.patience, maxListAge)
+	if !c.deadline.IsZero() {
+		left = min(left, c.deadline.Sub(now))
+	}
+	isUrgent := left < 2*o.nearest.took
+	return now.Sub(o.expires) > maxListAge || (!isUrgent && len(o.spares) == 0)
 }
 
 // Found records the result of one of the call's lookups; see env.Selector.
@@ -69,6 +84,10 @@ func (c *Call) Found(found []env.Replica, complete bool) (wantsMore bool) {
 
 func (c *Call) add(found []env.Replica, complete bool, now time.Time) {
 	c.object.add(found, complete, now)
+	c.heardOf(found, now)
+}
+
+func (c *Call) heardOf(found []env.Replica, now time.Time) {
 	for _, r := range found {
 		s := c.serverOf(r)
 		c.describe(s, r)
@@ -76,6 +95,7 @@ func (c *Call) add(found []env.Replica, complete bool, now time.Time) {
 	}
 }
 
+// serverOf returns the server r, with the evidence about the call's object.
 func (c *Call) serverOf(r env.Replica) *server {
 	s, ok := c.pool.servers.Get(r.Server)
 	if !ok {
@@ -83,6 +103,7 @@ func (c *Call) serverOf(r env.Replica) *server {
 		c.describe(s, r)
 		c.pool.servers.Add(r.Server, s)
 	}
+	s.Object = c.object.evidence[r.Server]
 	return s
 }
 
@@ -101,7 +122,13 @@ func (c *Call) describe(s *server, r env.Replica) {
 
 func (c *Call) struggles(r env.Replica, now time.Time) bool {
 	s := c.serverOf(r)
-	return s.isLost(now) || replicas.Default.Struggles(&s.State, now)
+	s.Latency, _ = s.distance(now)
+	s.Match = c.match(s, r, now)
+	return s.isLost(now) || s.Struggles(c.describeCall(now))
+}
+
+func (c *Call) describeCall(now time.Time) replicas.Call {
+	return replicas.Call{Now: now, Deadline: c.deadline, Declined: len(c.declined) > 0}
 }
 
 func (c *Call) allStruggle(servers []env.Replica, now time.Time) bool {
@@ -124,7 +151,7 @@ func (c *Call) rank(servers []env.Replica, now time.Time) {
 		}
 		p.Replicas = append(p.Replicas, s)
 	}
-	p.Rank(now, func(a, b *server) int { return idspace.Compare(a.id, b.id) })
+	p.Sort(func(a, b *server) int { return idspace.Compare(a.id, b.id) })
 }
 
 // match returns the State.Match of s. Within its zone, this node comes before all others.
@@ -156,10 +183,15 @@ func (c *Call) Start(among []env.Replica) *Attempt {
 	return c.start(among, time.Now())
 }
 
+// start returns nil if a server has declined the call, and the others would not respond.
 func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
 	c.rank(among, now)
-	s, _ := c.pool.picker.Pick(now, c.chooser.rng, func(*server) bool { return true })
-	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s}
+	s, count := c.pool.picker.Pick(c.describeCall(now), c.chooser.rng, func(*server) bool { return true })
+	if count == 0 {
+		return nil
+	}
+	c.pool.picker.MarkActive()
+	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s, evidence: c.object.evidenceOf(s.id), started: now}
 	if rtt, measured := s.distance(now); measured {
 		a.Server.RTT, a.Server.Measured = rtt, true
 	}

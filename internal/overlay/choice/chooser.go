@@ -3,8 +3,9 @@
 // package supplies it with the servers of each object (object.go), their distances (server.go), and
 // the results of calls (attempt.go).
 //
-// The evidence is kept per server and application, so it also serves a caller that never calls an
-// object twice. Only a call starts a lookup or a probe, so an idle chooser costs nothing.
+// Evidence is kept per server and application, which also serves a caller that never calls an
+// object twice, and for the servers of each recently used object. Only a call starts a lookup or a
+// probe, so an idle chooser costs nothing.
 package choice
 
 import (
@@ -39,8 +40,10 @@ type Target struct {
 // A Network is what a Chooser needs from its node. No method may block or call the Chooser, except
 // through report in another goroutine.
 type Network interface {
-	// List asks the roots for the servers of t. It reports nil if that fails.
+	// List asks the roots for the nearest servers of t. It reports nil if that fails.
 	List(t Target, report func([]env.Replica))
+	// ListAll is like List, for all servers.
+	ListAll(t Target, report func([]env.Replica))
 	// Measure probes a server; see env.MeasureRequest. It may report nothing.
 	Measure(server idspace.ID, optional bool, report func(rtt time.Duration, responds bool))
 	ZoneOf(env.Replica) string
@@ -74,26 +77,26 @@ type Kind uint8
 const (
 	Message Kind = iota
 	Stream
-	// FilteredStream is a stream whose lookups have other options than a zone. Their results suit no
-	// other call.
+	// FilteredStream is a stream whose lookups have other options than a zone. Their results suit
+	// no other call.
 	FilteredStream
 )
 
-// Begin starts a call that has the given deadline.
+// Begin starts a call. deadline is that of the response, or zero if it is not known yet.
 func (c *Chooser) Begin(t Target, kind Kind, deadline time.Time) *Call {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	now := time.Now()
 	o, ok := c.objects.Get(t)
 	if !ok {
-		o = new(object)
+		o = &object{evidence: map[idspace.ID]*replicas.Evidence{}}
 		c.objects.Add(t, o)
 	}
 	o.countCall(now)
 	if kind == FilteredStream {
-		o = &object{usage: o.usage}
+		o = &object{usage: o.usage, evidence: o.evidence}
 	}
-	return &Call{chooser: c, target: t, kind: kind, deadline: deadline, object: o, pool: c.poolOf(t.Object.App), busy: o.isBusy(now)}
+	return &Call{chooser: c, target: t, kind: kind, began: now, deadline: deadline, object: o, pool: c.poolOf(t.Object.App), busy: o.isBusy(now)}
 }
 
 // Forget removes a node that has left or died from the servers of all objects, until a lookup lists
@@ -105,7 +108,7 @@ func (c *Chooser) Forget(id idspace.ID) {
 	for _, o := range c.objects.Values() {
 		if indexOf(o.servers, id) >= 0 {
 			o.remove(id)
-			o.listedAt = time.Now().Add(probeInterval - listInterval) // It may be restarting.
+			o.nearest.began = time.Now().Add(probeInterval - listInterval) // It may be restarting.
 		}
 	}
 }

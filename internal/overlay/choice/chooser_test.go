@@ -15,9 +15,10 @@ import (
 )
 
 // A fakeNetwork counts the background work, which never ends.
-type fakeNetwork struct{ lists, probes int }
+type fakeNetwork struct{ lists, fullLists, probes int }
 
 func (n *fakeNetwork) List(Target, func([]env.Replica))                    { n.lists++ }
+func (n *fakeNetwork) ListAll(Target, func([]env.Replica))                 { n.fullLists++ }
 func (n *fakeNetwork) Measure(idspace.ID, bool, func(time.Duration, bool)) { n.probes++ }
 func (*fakeNetwork) ZoneOf(env.Replica) string                             { return "" }
 func (*fakeNetwork) IsConnected(env.Replica) bool                          { return true }
@@ -41,8 +42,8 @@ func idOf(i int) idspace.ID { return idspace.Hash(fmt.Append(nil, i)) }
 func send(c *Chooser, object int, servers ...env.Replica) (*Selector, idspace.ID) {
 	target := Target{Object: pointers.Key{GUID: idOf(object), App: "app"}}
 	s := &Selector{Call: c.Begin(target, Message, time.Now().Add(2*time.Second))}
-	if id := s.Choose(false).Server.Server; !id.IsZero() {
-		return s, id
+	if choice, _ := s.Choose(false); !choice.Server.Server.IsZero() {
+		return s, choice.Server.Server
 	}
 	s.Found(servers, false)
 	return s, servers[s.Select(servers)].Server
@@ -130,7 +131,7 @@ func TestProbeRefutesAReportOfDeath(t *testing.T) {
 		s.End(Answered, by)
 		time.Sleep(time.Second) // bubble: see inBubble
 		s.onProbed(s.serverOf(paused), near.RTT, true)
-		s.onListed([]env.Replica{far, paused})
+		s.onListed([]env.Replica{far, paused}, time.Now())
 		if _, by := send(c, 1); by != near.Server {
 			t.Errorf("the message went to %v", by)
 		}
@@ -140,11 +141,13 @@ func TestProbeRefutesAReportOfDeath(t *testing.T) {
 // The core may prefer a lookup to the chosen server, and then has the server chosen again.
 func TestTrialSurvivesALookup(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
-		for range 3 {
-			s, _ := send(c, 1, near, far)
-			time.Sleep(2 * time.Second) // bubble: see inBubble
-			s.End(TimedOut, idspace.ID{})
-			time.Sleep(2 * time.Second) // bubble: see inBubble
+		s, _ := send(c, 1, near, far)
+		time.Sleep(2 * time.Second) // bubble: see inBubble
+		s.End(TimedOut, idspace.ID{})
+		for range 2 {
+			s, by := send(c, 1)
+			s.End(Answered, by)
+			time.Sleep(400 * time.Millisecond) // bubble: see inBubble
 		}
 		trial, _ := send(c, 1)
 		if trial.Select([]env.Replica{near, far}) != 0 {
@@ -175,7 +178,7 @@ func TestSilentServerGetsOneMessageWithoutALookup(t *testing.T) {
 			direct := 0
 			for range 3 {
 				s := &Selector{Call: c.Begin(first.target, Message, time.Now().Add(time.Second))}
-				if s.Choose(false).Server.Server == near.Server {
+				if choice, _ := s.Choose(false); choice.Server.Server == near.Server {
 					direct++
 				}
 			}

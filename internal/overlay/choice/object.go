@@ -1,25 +1,31 @@
 package choice
 
 import (
+	"maps"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 const (
 	// An object is in use from this call on. Only then is it worth background lookups and probes.
 	inUseCalls = 4
-	// An object is busy while it gets busyCalls within busyInterval. Its servers are then listed and
-	// probed at that interval.
+	// An object is busy while it gets busyCalls within busyInterval. Its servers are then listed
+	// and probed at that interval.
 	busyCalls    = 8
 	busyInterval = 2 * time.Second
 	// listInterval is the time between the lookups of an object that is in use, but not busy.
 	listInterval = 20 * time.Second
 	// listTTL is how long the servers that a lookup has found are used. A nearer one may appear.
 	listTTL = 30 * time.Second
+	// maxListAge replaces listTTL for an object in use, if a lookup would not help the call.
+	maxListAge = 5 * time.Minute
+	// maxSpares is the number of servers that an object keeps beyond the nearest.
+	maxSpares = 2 * wire.MaxFound
 )
 
 // An object holds the known servers of a Target.
@@ -28,12 +34,33 @@ type object struct {
 	servers  []env.Replica // never modified, because calls share it
 	complete bool          // the roots have listed them
 	expires  time.Time
-	listing  bool      // a lookup runs in the background
-	listedAt time.Time // when the last one began
+	spares   []env.Replica // beyond the nearest, from when none of those was good; also in servers
+	evidence map[idspace.ID]*replicas.Evidence
 
-	declinedAt    time.Time // when a call has last found that all servers decline
+	nearest, all listing
+
+	declinedAt    time.Time // when a declined call has last looked for others in vain
 	skipRaceUntil time.Time
+	patience      time.Duration // after which a caller has canceled, unless one has waited longer since
 }
+
+// A listing is a kind of lookup that runs in the background.
+type listing struct {
+	running bool
+	began   time.Time
+	took    time.Duration
+}
+
+// start reports whether a lookup is due, which must then be followed by end.
+func (l *listing) start(now time.Time, interval time.Duration) bool {
+	if l.running || now.Sub(l.began) < interval {
+		return false
+	}
+	l.running, l.began = true, now
+	return true
+}
+
+func (l *listing) end(took time.Duration) { l.running, l.took = false, took }
 
 // usage tells how often an object is called.
 type usage struct {
@@ -59,20 +86,56 @@ func (u *usage) isBusy(now time.Time) bool { return now.Sub(u.busyAt) <= 2*busyI
 
 // add records the result of a lookup. A node on the way to a root may know only some servers.
 func (o *object) add(found []env.Replica, complete bool, now time.Time) {
+	if now.Sub(o.all.began) > maxListAge || (complete && len(found) < wire.MaxFound) {
+		o.spares = nil
+	}
 	if complete || now.After(o.expires) || len(o.servers) == 0 {
 		o.servers, o.complete, o.expires = nil, complete, now.Add(listTTL)
 	}
-	others := without(o.servers, func(r env.Replica) bool { return indexOf(found, r.Server) >= 0 })
-	all := slices.Concat(found, others)
-	o.servers = all[:min(len(all), wire.MaxFound)]
+	all := union(found, o.servers)
+	o.servers = union(all[:min(len(all), wire.MaxFound)], o.spares)
+}
+
+// setSpares replaces the spares.
+func (o *object) setSpares(spares []env.Replica) {
+	o.spares = spares[:min(len(spares), maxSpares)]
+	o.servers = union(o.nearestServers(), o.spares)
+}
+
+func (o *object) nearestServers() []env.Replica {
+	return o.servers[:min(len(o.servers), wire.MaxFound)]
+}
+
+// evidenceOf returns what the object's calls have shown about a server that gets one now.
+func (o *object) evidenceOf(id idspace.ID) *replicas.Evidence {
+	e := o.evidence[id]
+	if e == nil {
+		if len(o.evidence) >= 2*(wire.MaxFound+maxSpares) {
+			maps.DeleteFunc(o.evidence, func(id idspace.ID, _ *replicas.Evidence) bool { return indexOf(o.servers, id) < 0 })
+		}
+		e = new(replicas.Evidence)
+		o.evidence[id] = e
+	}
+	return e
 }
 
 func (o *object) remove(id idspace.ID) {
-	o.servers = without(o.servers, func(r env.Replica) bool { return r.Server == id })
+	isRemoved := func(r env.Replica) bool { return r.Server == id }
+	o.servers, o.spares = without(o.servers, isRemoved), without(o.spares, isRemoved)
+}
+
+// union returns a new slice with a, followed by the other servers of b.
+func union(a, b []env.Replica) []env.Replica {
+	return slices.Concat(a, without(b, func(r env.Replica) bool { return indexOf(a, r.Server) >= 0 }))
 }
 
 func indexOf(servers []env.Replica, id idspace.ID) int {
-	return slices.IndexFunc(servers, func(r env.Replica) bool { return r.Server == id })
+	for i := range servers { // slices.IndexFunc would copy each.
+		if servers[i].Server == id {
+			return i
+		}
+	}
+	return -1
 }
 
 // without is like slices.DeleteFunc, but does not modify servers.

@@ -1,9 +1,12 @@
 package choice
 
 import (
+	"cmp"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 const (
@@ -15,15 +18,10 @@ const (
 
 // refresh starts the lookup and the probes that are due. servers are those that rank has ranked.
 func (c *Call) refresh(servers []env.Replica, now time.Time) {
-	listEvery, probeEvery := listInterval, probeInterval
+	c.list(servers, now)
+	probeEvery := probeInterval
 	if c.busy {
-		listEvery, probeEvery = busyInterval, busyInterval
-	} else if c.allStruggle(servers, now) { // A replacement may be starting.
-		listEvery = busyInterval
-	}
-	if o := c.object; !o.listing && now.Sub(o.listedAt) >= listEvery {
-		o.listing, o.listedAt = true, now
-		c.chooser.network.List(c.target, c.onListed)
+		probeEvery = busyInterval
 	}
 	if len(servers) < 2 {
 		return
@@ -52,13 +50,58 @@ func (c *Call) nextToProbe(servers []env.Replica, due time.Time) (next *server) 
 	return next
 }
 
-func (c *Call) onListed(found []env.Replica) {
+// list starts the lookups that are due. If the nearest servers fill a reply and none is good, they
+// may hide a better one.
+func (c *Call) list(servers []env.Replica, now time.Time) {
+	o, interval := c.object, listInterval
+	if c.busy || c.allStruggle(servers, now) { // A replacement may be starting.
+		interval = busyInterval
+	}
+	c.listNearest(interval, now)
+	mayHide := len(o.servers) >= wire.MaxFound && c.allStruggle(o.nearestServers(), now)
+	if mayHide && o.all.start(now, listInterval) {
+		c.chooser.network.ListAll(c.target, func(found []env.Replica) { c.onListedAll(found, now) })
+	}
+}
+
+func (c *Call) listNearest(interval time.Duration, now time.Time) {
+	if c.object.nearest.start(now, interval) {
+		c.chooser.network.List(c.target, func(found []env.Replica) { c.onListed(found, now) })
+	}
+}
+
+func (c *Call) onListed(found []env.Replica, began time.Time) {
 	c.chooser.mu.Lock()
 	defer c.chooser.mu.Unlock()
-	c.object.listing = false
+	now := time.Now()
+	c.object.nearest.end(now.Sub(began))
 	if len(found) > 0 {
-		c.add(found, true, time.Now())
+		c.add(found, true, now)
 	}
+}
+
+// onListedAll keeps the best of the servers beyond the nearest as spares.
+func (c *Call) onListedAll(found []env.Replica, began time.Time) {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	now, o := time.Now(), c.object
+	o.all.end(now.Sub(began))
+	if len(found) == 0 {
+		return
+	}
+	var good, others []env.Replica
+	for _, r := range found {
+		switch {
+		case indexOf(o.nearestServers(), r.Server) >= 0:
+		case c.pool.servers.Contains(r.Server) && c.struggles(r, now):
+			others = append(others, r)
+		default:
+			good = append(good, r)
+		}
+	}
+	slices.SortStableFunc(good, func(a, b env.Replica) int { return cmp.Compare(a.RTT, b.RTT) })
+	o.setSpares(append(good, others...))
+	c.heardOf(o.spares, now)
 }
 
 func (c *Call) onProbed(s *server, rtt time.Duration, responds bool) {

@@ -10,8 +10,8 @@ import (
 )
 
 const (
-	// After maxSilence, only one message at a time goes to a server without a lookup, so that few are
-	// lost if it has died. Before, a lookup would not know of its death either.
+	// After maxSilence, only one message at a time goes to a server without a lookup, so that few
+	// are lost if it has died. Before, a lookup would not know of its death either.
 	maxSilence = 4 * time.Second
 	// declinedTTL is how long no call looks for further servers after one has done so in vain.
 	declinedTTL = 500 * time.Millisecond
@@ -21,40 +21,42 @@ const (
 // of them, and may still do so after the caller has given up.
 type Selector struct {
 	*Call
-	attempt  *Attempt
-	declined []idspace.ID
-	stopped  bool
-	racing   bool
+	attempt *Attempt
+	stopped bool
+	racing  bool
 }
 
 var _ env.Selector = (*Selector)(nil)
 
-// Choose returns the choice for the message's next send, after which End must be called.
-func (s *Selector) Choose(raced bool) env.Choice {
+// Choose returns the choice for the message's next send, after which End must be called. After a
+// decline, it returns false if no other server is worth asking.
+func (s *Selector) Choose(raced bool) (env.Choice, bool) {
 	s.chooser.mu.Lock()
 	defer s.chooser.mu.Unlock()
 	now := time.Now()
 	s.stopped, s.racing = false, raced && s.mayRace(now)
 	choice := env.Choice{Selector: s, Declined: s.declined, SkipRace: !s.racing}
 	if s.racing {
-		return choice
+		return choice, true
 	}
-	if known := s.known(s.hasDeclined, now); known != nil {
-		a := s.startAttempt(known, now)
-		choice.Silence, choice.OverSelf = now.Sub(a.server.heard), indexOf(known, s.chooser.self) >= 0
-		if choice.Silence > maxSilence && a.server.InFlight() > 1 {
-			s.endAttempt(Abandoned, now)
-		} else {
-			choice.Server, choice.Sole = a.Server, len(known) == 1 && s.object.complete
-		}
+	known := s.known(s.hasDeclined, now)
+	a := s.startAttempt(known, now)
+	if a == nil {
+		return choice, len(s.declined) == 0 || now.Sub(s.object.declinedAt) >= declinedTTL
 	}
-	return choice
+	choice.Silence, choice.OverSelf = now.Sub(a.server.heard), indexOf(known, s.chooser.self) >= 0
+	if choice.Silence > maxSilence && a.server.InFlight() > 1 && s.lookupHelps(now) {
+		s.endAttempt(Abandoned, now)
+	} else {
+		choice.Server, choice.Sole = a.Server, len(known) == 1 && s.object.complete
+	}
+	return choice, true
 }
 
 // mayRace reports whether it is safe to leave the choice to the nodes on the way.
 func (s *Selector) mayRace(now time.Time) bool {
 	o := s.object
-	if now.Before(o.expires) && slices.ContainsFunc(o.servers, func(r env.Replica) bool { return s.serverOf(r).Failing() }) {
+	if now.Before(o.expires) && slices.ContainsFunc(o.servers, func(r env.Replica) bool { return s.serverOf(r).IsPoor() }) {
 		o.skipRaceUntil = now.Add(listTTL)
 	}
 	return now.After(o.skipRaceUntil)
@@ -62,10 +64,13 @@ func (s *Selector) mayRace(now time.Time) bool {
 
 func (s *Selector) hasDeclined(r env.Replica) bool { return slices.Contains(s.declined, r.Server) }
 
+// startAttempt returns nil if none of the servers is worth an attempt.
 func (s *Selector) startAttempt(among []env.Replica, now time.Time) *Attempt {
 	s.endAttempt(Abandoned, now)
 	s.attempt = s.start(among, now)
-	s.attempt.await(s.deadline, now)
+	if s.attempt != nil {
+		s.attempt.await(s.deadline, now)
+	}
 	return s.attempt
 }
 
@@ -83,7 +88,10 @@ func (s *Selector) Select(untried []env.Replica) int {
 	if s.stopped {
 		return 0
 	}
-	return indexOf(untried, s.startAttempt(untried, time.Now()).server.id)
+	if a := s.startAttempt(untried, time.Now()); a != nil {
+		return indexOf(untried, a.server.id)
+	}
+	return -1
 }
 
 // Refused implements env.Selector.
@@ -102,6 +110,21 @@ func (s *Selector) Refused(why wire.Refusal, byServer bool) {
 	s.endAttempt(result, time.Now())
 }
 
+// notePatience records how long the caller has waited. If that was too short for a lookup, the next
+// call gets the servers from one in the background.
+func (s *Selector) notePatience(result Result, now time.Time) {
+	o, waited := s.object, now.Sub(s.began)
+	if result == Canceled {
+		o.patience = waited
+	} else if waited > o.patience {
+		o.patience = 0
+	}
+	hasRunOut := result == Canceled || s.deadline.Sub(now) < waited/4
+	if hasRunOut && s.latest == nil && !s.racing && o.inUse() {
+		s.listNearest(listInterval, now)
+	}
+}
+
 // End reports the result of a send, and the server that has responded, if any. It returns true if
 // that server has declined, and there may be another to ask.
 func (s *Selector) End(result Result, by idspace.ID) (again bool) {
@@ -109,8 +132,12 @@ func (s *Selector) End(result Result, by idspace.ID) (again bool) {
 	defer s.chooser.mu.Unlock()
 	now, o := time.Now(), s.object
 	s.stopped = true
+	s.notePatience(result, now)
 	if s.attempt != nil && !by.IsZero() && by != s.attempt.server.id { // A raced copy has won.
 		s.endAttempt(Abandoned, now)
+	}
+	if len(s.declined) > 0 && s.complete && (s.attempt == nil || result == Declined) {
+		o.declinedAt = now
 	}
 	s.endAttempt(result, now)
 	if s.racing && result == TimedOut {
@@ -119,13 +146,5 @@ func (s *Selector) End(result Result, by idspace.ID) (again bool) {
 	if result == Declined {
 		s.declined = append(s.declined, by)
 	}
-	if len(s.declined) == 0 {
-		return false
-	}
-	allDecline := len(without(o.servers, s.hasDeclined)) == 0
-	if allDecline && s.complete {
-		o.declinedAt = now
-	}
-	isHopeless := allDecline && now.Sub(o.declinedAt) < declinedTTL
-	return result == Declined && !isHopeless && len(s.declined) < wire.MaxFound
+	return result == Declined && len(s.declined) < wire.MaxFound
 }

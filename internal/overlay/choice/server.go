@@ -12,8 +12,9 @@ import (
 const (
 	// probeInterval is the time between the probes of a server of an object that is in use.
 	probeInterval = 5 * time.Second
-	// A server's distance is its lowest RTT within sampleWindow before the latest. It falls at once,
-	// and only a lasting delay raises it. After sampleTTL, the estimates of lookups count again.
+	// A server's distance is its lowest RTT within sampleWindow before the latest. It falls at
+	// once, and only a lasting delay raises it. After sampleTTL, the estimates of lookups count
+	// again.
 	sampleWindow = 15 * time.Second
 	sampleTTL    = time.Minute
 )

@@ -35,12 +35,14 @@ type Choice struct {
 type Picker interface {
 	// Dial opens a connection that does not count as a call. It waits while the replica is down.
 	Dial(ctx context.Context, replica peer.ID) (net.Conn, error)
-	// Pick starts a call to a replica whose connection is ready. It does not block.
-	Pick(conns map[peer.ID]ConnState) Choice
+	// Pick starts a call to a replica whose connection is ready. deadline may be zero. It does not
+	// block.
+	Pick(conns map[peer.ID]ConnState, deadline time.Time) Choice
 	// Await records that a call waits for its first response. deadline may be zero. The result ends
 	// the wait.
 	Await(replica peer.ID, deadline time.Time) (end func(responded, isError bool))
-	// Report records the result of a call. err is nil unless the replica may be at fault.
+	// Report records the result of a call. err is nil unless the replica may be at fault. It is
+	// context.Canceled if the caller has stopped waiting for the response.
 	Report(replica peer.ID, began time.Time, err error)
 }
 

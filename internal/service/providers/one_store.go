@@ -58,7 +58,7 @@ func (r *race) add(ctx context.Context, some []env.Replica) {
 	for left, wave := len(picker.Replicas), 1; left > 0 && !r.offered; left, wave = left-wave, 2*wave {
 		var farthest time.Duration
 		for range min(wave, left) {
-			c, _ := picker.Pick(time.Now(), r.random, func(c *candidate) bool { return !c.asked })
+			c, _ := picker.Pick(replicas.Call{Now: time.Now()}, r.random, func(c *candidate) bool { return !c.asked })
 			c.asked, farthest = true, max(farthest, c.server.RTT)
 			r.inFlight++
 			go func() {

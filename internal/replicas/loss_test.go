@@ -27,15 +27,15 @@ type client struct {
 }
 
 type openCall struct {
-	to    *server
-	ends  time.Time
-	fails bool
+	to          *server
+	began, ends time.Time
+	fails       bool
 }
 
 // newClient returns a client of servers with the given failure rates. The first near are nearest.
 func newClient(seed uint64, interval time.Duration, near int, rates ...float64) *client {
 	c := &client{rng: rand.New(rand.NewPCG(seed, 1)), now: time.Unix(0, 0), interval: interval, failAfter: time.Millisecond}
-	c.Policy = Policy{NearFactor: 1.5, MinEjection: 100 * time.Millisecond, MaxEjection: 5 * time.Second}
+	c.Policy = Policy{NearFactor: 1.5, MinBackoff: 100 * time.Millisecond, MaxBackoff: 5 * time.Second}
 	for id, rate := range rates {
 		c.Replicas = append(c.Replicas, &server{id: id, fails: rate, State: State{Latency: time.Duration(min(id/near, 1))}})
 	}
@@ -52,11 +52,11 @@ func (c *client) run(calls int) (failed float64) {
 	for range calls {
 		c.now = c.now.Add(c.interval)
 		c.open = slices.DeleteFunc(c.open, c.finish)
-		s, _ := c.Pick(c.now, c.rng, anyServer)
+		s, _ := c.Pick(Call{Now: c.now}, c.rng, anyServer)
 		s.got++
-		call := openCall{to: s, ends: c.now.Add(20 * time.Millisecond)}
+		call := openCall{to: s, began: c.now, ends: c.now.Add(20 * time.Millisecond)}
 		if c.rng.Float64() < s.fails {
-			call = openCall{s, c.now.Add(c.failAfter), true}
+			call = openCall{s, c.now, c.now.Add(c.failAfter), true}
 			failed++
 		}
 		c.open = append(c.open, call)
@@ -69,9 +69,9 @@ func (c *client) finish(call openCall) bool {
 	case call.ends.After(c.now):
 		return false
 	case call.fails:
-		c.Failed(call.to, call.ends, c.failAfter)
+		c.Failed(call.to, call.began, call.ends)
 	default:
-		c.Succeeded(call.to)
+		c.Succeeded(call.to, call.ends)
 	}
 	call.to.Done()
 	return true
@@ -142,13 +142,13 @@ func TestOutlierIsFoundAfterCommonOutage(t *testing.T) {
 	eachClient(t, []float64{1, 1, 1}, func(c *client) (got, limit float64) {
 		c.run(500)
 		c.Replicas[2].fails = 0
-		c.run(200 + int(c.MaxEjection/c.interval))
+		c.run(200 + int(c.MaxBackoff/c.interval))
 		return c.run(1000), 0.02
 	})
 }
 
 func TestOutlierReturns(t *testing.T) {
-	for interval, within := range map[time.Duration]time.Duration{10 * time.Millisecond: 5 * time.Second, time.Minute: maxAbsence} {
+	for interval, within := range map[time.Duration]time.Duration{10 * time.Millisecond: 5 * time.Second, time.Minute: maxTrialInterval} {
 		c := newClient(0, interval, 1, 1, 0)
 		c.run(3000)
 		c.Replicas[0].fails = 0
@@ -163,7 +163,7 @@ func TestRandomResultsKeepInvariants(t *testing.T) {
 	for _, seed := range sizetest.Search(t, 0, 200) {
 		c := newClient(seed, 0, 1, make([]float64, 1+seed%5)...)
 		c.Affinity = seed%2 == 0
-		var open []*server
+		var open []openCall
 		var last *server
 		failures := map[*server]int{}
 		for step := range 500 {
@@ -180,32 +180,33 @@ func TestRandomResultsKeepInvariants(t *testing.T) {
 				s.Down = c.rng.IntN(5) == 0
 			}
 			c.Rank(c.now, func(a, b *server) int { return a.id - b.id })
-			good := func(s *server) bool { return s.Healthy(c.now) && !s.onTrial(c.now) }
-			goodOnes := slices.DeleteFunc(slices.Clone(c.Replicas), func(s *server) bool { return !good(s) })
-			stays := c.Affinity && last != nil && good(last) && slices.Contains(open, last)
-			s, among := c.Pick(c.now, c.rng, anyServer)
-			check("a call starts if a server is up", (among > 0) == slices.ContainsFunc(c.Replicas, func(s *server) bool { return !s.Down }))
-			check("outliers are the last resort", len(goodOnes) == 0 || slices.Contains(goodOnes, s))
+			healthy := Healthy(c.Replicas, c.now)
+			isUp := slices.ContainsFunc(c.Replicas, func(s *server) bool { return !s.Down })
+			check("a healthy server remains", (len(healthy) > 0) == isUp)
+			for _, s := range c.Replicas {
+				check("it takes a failure to be avoided", s.Down || s.Healthy(c.now) || failures[s] > 0)
+				check("affinity ends after three", s.Down || s.Healthy(c.now) || failures[s] >= 3 || !c.Affinity)
+			}
+			stays := c.Affinity && slices.Contains(healthy, last) && last.InFlight() > 0
+			s, among := c.Pick(Call{Now: c.now}, c.rng, anyServer)
+			check("a call starts if a server is up", (among > 0) == isUp)
+			check("only trials go to failing servers", !isUp || slices.Contains(healthy, s) || s.own.trial != "")
 			check("affinity follows open calls", !stays || s == last)
 			if among > 0 {
 				last = s
-				open = append(open, s)
+				open = append(open, openCall{to: s, began: c.now})
 			}
 			for len(open) > 0 && c.rng.IntN(3) > 0 {
 				i := c.rng.IntN(len(open))
-				s := open[i]
+				call := open[i]
 				open = slices.Delete(open, i, i+1)
-				s.Done()
-				if c.rng.Float64() >= s.fails {
-					c.Succeeded(s)
-					continue
+				call.ends, call.fails = c.now, c.rng.Float64() < call.to.fails
+				if call.fails {
+					failures[call.to]++
 				}
-				failures[s]++
-				if ejection := c.Failed(s, c.now, time.Second); ejection != 0 {
-					check("an ejection takes three failures", failures[s] >= 3)
-					check("an ejection leaves a healthy server", len(Healthy(c.Replicas, c.now)) > 0)
-					check("an ejection ends", ejection <= maxAbsence && s.Healthy(c.now.Add(ejection)) != s.Down)
-				}
+				c.finish(call)
+				loss := call.to.own.loss.value()
+				check("a loss rate is a probability", loss > 0 && loss < 1)
 			}
 		}
 	}

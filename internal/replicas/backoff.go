@@ -12,47 +12,46 @@ type Outcome uint8
 // The values of Outcome.
 const (
 	Success Outcome = iota // resets the backoff
-	Failure                // ejects the replica
+	Failure                // starts a pause
 	Fatal                  // bans the replica: it is never used again
 )
 
-// health summarizes the outcomes of a replica.
-type health struct {
-	ejection     time.Duration // length of the latest ejection since the last success
-	ejectedUntil time.Time
-	banned       bool
+// A backoff is the pause after a failed attempt.
+type backoff struct {
+	length time.Duration // of the latest pause since the last success
+	ends   time.Time
 }
 
-// Report records an outcome. If that ejects the replica, it returns for how long. Failures during
-// an ejection do not extend it, because concurrent calls tend to fail together.
+func (b *backoff) reset()                      { b.length = 0 }
+func (b *backoff) isActive(now time.Time) bool { return now.Before(b.ends) }
+
+// extend starts the next pause, and returns its length. Failures during a pause do not extend it,
+// because concurrent calls tend to fail together.
+func (b *backoff) extend(p *Policy, now time.Time) time.Duration {
+	if b.isActive(now) {
+		return 0
+	}
+	b.length = min(max(2*b.length, p.MinBackoff), p.MaxBackoff)
+	b.ends = now.Add(b.length)
+	return b.length
+}
+
+// Report records an outcome. If that starts a pause, it returns its length.
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
-	switch o {
-	case Success:
-		s.ejection = 0
-	case Failure:
-		if s.usable() && !now.Before(s.ejectedUntil) {
-			s.ejection = min(max(2*s.ejection, p.MinEjection), p.MaxEjection)
-			s.ejectedUntil = now.Add(s.ejection)
-			return s.ejection
-		}
-	case Fatal:
+	switch {
+	case o == Success:
+		s.own.backoff.reset()
+	case o == Fatal:
 		s.banned = true
+	case s.usable():
+		return s.own.backoff.extend(p, now)
 	}
 	return 0
 }
 
-// BackOff is Report for a Failure, and passes the reason for an ejection to Avoided.
-func (p *Picker[R]) BackOff(r R, now time.Time, why Reason) time.Duration {
-	ejection := p.Report(r.state(), now, Failure)
-	if ejection > 0 {
-		p.notify(r, why)
-	}
-	return ejection
-}
-
-// Healthy reports whether the replica is up, and neither ejected nor banned.
+// Healthy reports whether the replica is up, and is not banned, backing off or failing.
 func (s *State) Healthy(now time.Time) bool {
-	return s.usable() && !now.Before(s.ejectedUntil) && !s.outlier(now)
+	return s.usable() && !s.own.backoff.isActive(now) && !s.failing
 }
 
 // Banned reports whether the replica has had a Fatal outcome.

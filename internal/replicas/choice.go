@@ -1,0 +1,178 @@
+package replicas
+
+import (
+	"cmp"
+	"slices"
+)
+
+// A choice is the decision about one call.
+type choice struct {
+	*Policy
+	Call
+	all     estimates   // of the eligible replicas that are up
+	best    []*estimate // those that should share the next calls
+	awaited int         // the highest Match of a new replica that is worth waiting for
+}
+
+func (c *choice) add(s *State, index int) {
+	if !s.usable() {
+		if c.Now.Sub(s.Added) < c.PreferenceTimeout {
+			c.awaited = max(c.awaited, s.Match)
+		}
+		return
+	}
+	minFailures := 0
+	if c.sticks() {
+		minFailures = affinityFailures
+	}
+	c.all = slices.Grow(c.all, 1)[:len(c.all)+1]
+	e := &c.all[len(c.all)-1]
+	s.estimate(e, c.Now, minFailures)
+	e.index = index
+}
+
+func (c *choice) sticks() bool { return c.Affinity || c.isSticky }
+
+// choose returns the replica for the call, or nil. among selects one of several equals.
+func (c *choice) choose(t *trials, among func([]*estimate) *estimate) *estimate {
+	for i := 0; i < len(c.all) && !c.sticks(); i++ {
+		c.all[i].addTimes(&c.Call)
+	}
+	c.all.judge(c.Policy, &c.Call)
+	if c.Affinity {
+		c.findInUse()
+	} else if c.SpillAt > 0 {
+		c.findNearest(c.SpillAt)
+	}
+	isTied := c.Affinity && len(c.best) > 0
+	if len(c.best) == 0 {
+		c.findNearest(0)
+	}
+	if len(c.best) == 0 {
+		return nil
+	}
+	chosen := among(c.best)
+	t.countCall(c.Now, chosen.loss)
+	if isTied {
+		return chosen
+	}
+	if e := c.dueForTrial(t, chosen); e != nil && !c.keepsAffinity(chosen, e, among) {
+		c.startTrial(t, e, chosen)
+		return e
+	}
+	if c.isFutile(chosen) {
+		return nil
+	}
+	return chosen
+}
+
+// isFutile reports whether a call had better end with the refusal that it has got.
+func (c *choice) isFutile(chosen *estimate) bool { return c.Declined && chosen.loss > hopelessLoss }
+
+// keepsAffinity reports whether the call would go to chosen even if other were good.
+func (c *choice) keepsAffinity(chosen, other *estimate, among func([]*estimate) *estimate) bool {
+	return c.sticks() && chosen.loss <= poorLoss && c.outranks(chosen, other) && among([]*estimate{chosen, other}) == chosen
+}
+
+// findInUse sets best to the good replicas that have calls in flight.
+func (c *choice) findInUse() {
+	for i := range c.all {
+		if e := &c.all[i]; e.inFlight > 0 && e.avoided != Failing {
+			c.best = append(c.best, e)
+		}
+	}
+}
+
+// findNearest sets best to the first good replica and those about as near, unless a better zone is
+// awaited. If limit is not 0, they must have fewer calls in flight.
+func (c *choice) findNearest(limit int) {
+	for i := range c.all {
+		e := &c.all[i]
+		hasRoom := limit == 0 || (e.inFlight < limit && !e.backsOff)
+		if e.avoided == "" && hasRoom && (len(c.best) == 0 || c.asNear(e.State, c.best[0].State)) {
+			c.best = append(c.best, e)
+		}
+	}
+	if len(c.best) > 0 && c.awaited > c.best[0].Match {
+		c.best = c.best[:0]
+	}
+}
+
+// outranks reports whether e would get calls beside or instead of other, if both were good.
+func (c *choice) outranks(e, other *estimate) bool {
+	return e.Match > other.Match || c.asNear(e.State, other.State)
+}
+
+// dueForTrial returns a replica that might be a better choice than chosen if the evidence against
+// it were outdated, and whose trial is due. It returns nil if there is none.
+func (c *choice) dueForTrial(t *trials, chosen *estimate) (oldest *estimate) {
+	var oldestAgainst *Evidence
+	for i := range c.all {
+		e := &c.all[i]
+		against, _ := e.against()
+		if against == nil || !c.mayBeBetter(e, chosen) {
+			continue
+		}
+		isOlder := oldest == nil || against.tested.time.Before(oldestAgainst.tested.time)
+		if isOlder && t.isDue(c.Policy, against, c.Now, c.trialCost(e, chosen)) && t.hasEarned(against, e, chosen, c.Now) {
+			oldest, oldestAgainst = e, against
+		}
+	}
+	return oldest
+}
+
+// mayBeBetter reports whether e would get calls instead of chosen, if it turned out to be good.
+func (c *choice) mayBeBetter(e, chosen *estimate) bool {
+	mayBe := (e.avoided != "" && c.outranks(e, chosen)) ||
+		(chosen.loss > poorLoss && e.loss > lossMargin) ||
+		chosen.isOutrunBy(&estimate{State: e.State})
+	if !mayBe || e.avoided == Declining || !c.hasTimeFor(e.Latency) {
+		return false
+	}
+	return c.isFutile(chosen) || !slices.Contains(c.best, e) // The best are tested by their calls.
+}
+
+// trialCost returns the share of a failed trial of e that chosen would have avoided. A trial
+// that also takes longer is cheap only if the call would fail anyway.
+func (c *choice) trialCost(e, chosen *estimate) float64 {
+	switch {
+	case c.isFutile(chosen):
+		return 1
+	case chosen.loss > hopelessLoss:
+		return minTrialCost
+	case e.avoided == Failing && c.outranks(e, chosen):
+		return max(1-chosen.loss/e.loss, minTrialCost)
+	}
+	return 1
+}
+
+func (c *choice) startTrial(t *trials, e, chosen *estimate) {
+	against, why := e.against()
+	loss, chance := chosen.loss, 0.0
+	if c.isFutile(chosen) {
+		loss = 0
+	}
+	if c.outranks(e, chosen) { // Its rank gives it the benefit of the doubt.
+		chance = cmp.Or(against.chance, 1) * min(loss, maxChance)
+	}
+	t.startTrial(c.Policy, &against.retest, why, c.Now, loss)
+	against.chance = chance
+}
+
+// news returns why e has lost the call to chosen despite its rank, unless that has been reported.
+func (c *choice) news(e, chosen *estimate) Reason {
+	if e == chosen && len(c.all) > 1 {
+		for _, from := range e.evidence(new([2]*Evidence)) {
+			from.reported = false
+		}
+	}
+	if e == chosen || e.avoided == "" || e.avoided == Declining || !c.outranks(e, chosen) {
+		return ""
+	}
+	against, why := e.against()
+	if against == nil || against.reported {
+		return ""
+	}
+	against.reported = true
+	return why
+}

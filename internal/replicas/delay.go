@@ -1,0 +1,124 @@
+package replicas
+
+import (
+	"cmp"
+	"slices"
+	"time"
+)
+
+const (
+	// minSamples is the number of calls in a row that must be slow before a replica counts as slow.
+	minSamples = 3
+	// minPatience is the wait that a pause of the garbage collector or a lost packet may explain.
+	minPatience = 100 * time.Millisecond
+)
+
+// serviceTimes holds the latest times until a response, without the replica's latency.
+type serviceTimes struct {
+	samples [8]time.Duration // latest first
+	added   int
+	watched int           // number of further samples of which a single one shows slowness
+	latency time.Duration // that has been subtracted from the latest
+	spread
+}
+
+// A spread summarizes service times. Calls may differ by their nature, so only low shows that a
+// replica is slow, and only high that it is quick.
+type spread struct {
+	low  time.Duration // the lowest of the latest minSamples
+	high time.Duration // the highest, except for one outlier
+}
+
+func (t *serviceTimes) add(took, latency time.Duration) {
+	if !t.holdsAt(latency) {
+		t.added = 0
+	}
+	copy(t.samples[1:], t.samples[:])
+	t.samples[0] = max(0, took-latency)
+	t.added = min(t.added+1, len(t.samples))
+	t.latency = latency
+	var highest, second time.Duration
+	for _, d := range t.samples[:t.added] {
+		highest, second = max(highest, d), max(second, min(highest, d))
+	}
+	t.low = slices.Min(t.samples[:min(t.added, minSamples)])
+	if t.watched > 0 {
+		t.watched--
+		t.low = t.samples[0]
+	}
+	t.high = max(second, t.low)
+}
+
+// holdsAt reports whether there are samples that hold for a replica's current latency. If that has
+// changed much, they include a part of the change.
+func (t *serviceTimes) holdsAt(latency time.Duration) bool {
+	return t.added > 0 && !isSlower(latency, t.latency) && !isSlower(t.latency, latency)
+}
+
+func (t *serviceTimes) isKnownAt(latency time.Duration) bool {
+	return t.added >= minSamples && t.holdsAt(latency)
+}
+
+// A Wait is a call's wait for the first response of a replica.
+type Wait struct {
+	number  uint64
+	began   time.Time
+	timeout time.Duration
+	latency time.Duration
+	usual   spread
+}
+
+// A backlog consists of the unanswered calls that no later call has overtaken, oldest first. It
+// grows at a replica that hangs or is overloaded, long before calls time out. An overtaken call is
+// merely slow, and says nothing about the next one.
+type backlog []Wait
+
+func (b backlog) find(w Wait) (int, bool) {
+	if len(b) > 0 && b[0].number == w.number {
+		return 0, true
+	}
+	return slices.BinarySearchFunc(b, w.number, func(w Wait, number uint64) int { return cmp.Compare(w.number, number) })
+}
+
+func (b *backlog) abandon(w Wait) {
+	if i, found := b.find(w); found {
+		*b = slices.Delete(*b, i, i+1)
+	}
+}
+
+func (b *backlog) respond(w Wait) {
+	i, found := b.find(w)
+	switch {
+	case found && i+1 == len(*b):
+		*b = (*b)[:0] // keeps the array
+	case found:
+		*b = (*b)[i+1:]
+	}
+}
+
+// overdue returns by how much minSamples calls in a row are late, and the risk that a new call
+// would time out. That risk begins at a fifth of the timeout, because the queue may still be
+// growing.
+func (b backlog) overdue(now time.Time) (late time.Duration, risk float64) {
+	if len(b) < minSamples {
+		return 0, 0
+	}
+	w := &b[minSamples-1]
+	waited := now.Sub(w.began)
+	if waited <= min(minPatience, w.timeout/4) {
+		return 0, 0
+	}
+	late = max(0, waited-w.latency-w.usual.low)
+	slack := max(w.timeout-w.latency-w.usual.high, w.timeout/4, 1)
+	return late, min(max(float64(waited-w.latency-w.usual.high)/float64(slack)-0.2, 0)*2, 1)
+}
+
+// isRecent reports whether the backlog has had a new call within pause, or within the time that it
+// took to build up. Otherwise its calls may just be long ones.
+func (b backlog) isRecent(now time.Time, pause time.Duration) bool {
+	if len(b) == 0 {
+		return false
+	}
+	first, last := b[0].began, b[len(b)-1].began
+	return now.Sub(last) <= min(max(last.Sub(first), pause), maxTrialInterval)
+}

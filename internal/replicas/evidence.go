@@ -1,0 +1,160 @@
+package replicas
+
+import "time"
+
+// maxOvertaken is the number of overtaken calls in a row whose failures count. Timeouts come later
+// than responses, so a replica that gets no more calls would seem to fail all.
+const maxOvertaken = 2
+
+// Evidence is what calls have shown about a replica: all calls, or those for one object. Once an
+// object's calls often fail at a replica, it is an exception: its own evidence decides, and its
+// results say nothing about other objects. The zero value is ready to use.
+type Evidence struct {
+	loss      lossRate
+	failures  int       // since the loss was last negligible
+	servedAt  time.Time // of the latest success
+	overtaken int       // failures of earlier calls since then
+	times     serviceTimes
+	backlog   backlog
+	backoff   backoff
+	declined  bool // at any time
+	retest
+}
+
+func (e *Evidence) isPoor() bool { return e.loss.value() > poorLoss }
+
+// evidence returns all that applies to the current call, in a slice of buf.
+func (s *State) evidence(buf *[2]*Evidence) []*Evidence {
+	*buf = [2]*Evidence{&s.own, s.Object}
+	if s.Object == nil {
+		return buf[:1]
+	}
+	return buf[:]
+}
+
+// liable returns the evidence to which the current call adds.
+func (s *State) liable(buf *[2]*Evidence) []*Evidence {
+	all := s.evidence(buf)
+	if s.Object != nil && s.Object.isPoor() {
+		return all[1:]
+	}
+	return all
+}
+
+// Await starts a wait that the caller gives up after timeout. It must be ended by Responded or
+// Abandon.
+func (s *State) Await(now time.Time, timeout time.Duration) Wait {
+	s.waits++
+	w := Wait{number: s.waits, began: now, timeout: timeout, latency: s.Latency}
+	w.usual, _ = s.serviceTimes()
+	for _, e := range s.liable(new([2]*Evidence)) {
+		e.backlog = append(e.backlog, w)
+	}
+	return w
+}
+
+// Abandon ends a wait without a response.
+func (s *State) Abandon(w Wait) {
+	for _, e := range s.evidence(new([2]*Evidence)) {
+		e.backlog.abandon(w)
+	}
+}
+
+// Responded ends a wait. An error may be a valid answer, but says nothing about the service time.
+func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
+	s := r.state()
+	s.errors -= s.errors / 8
+	if isError {
+		s.errors += 1.0 / 8
+	}
+	took := now.Sub(w.began)
+	for _, e := range s.evidence(new([2]*Evidence)) {
+		e.backlog.respond(w)
+		hasSpedUp := !isError && isSlower(w.latency+e.times.low, took)
+		if e.trial == Backlogged && hasSpedUp {
+			e.times.watched = len(e.times.samples)
+			p.passTrial(&e.retest)
+			e.interval, e.isConfirmed = 0, false
+		} else if e.trial == Backlogged {
+			p.failTrial(&e.retest, now)
+		}
+		if !isError {
+			e.times.add(took, w.latency)
+		}
+	}
+}
+
+// Succeeded records that a replica has served a call.
+func (p *Picker[R]) Succeeded(r R, now time.Time) {
+	s := r.state()
+	isTrial, isFirstTrial := false, false
+	for _, e := range s.evidence(new([2]*Evidence)) {
+		e.backoff.reset()
+		if e.trial == Failing {
+			isTrial, isFirstTrial = true, !e.onProbation
+			p.passTrial(&e.retest)
+		}
+	}
+	for _, e := range s.liable(new([2]*Evidence)) {
+		if isFirstTrial {
+			e.loss.addSuccess(highHazard)
+		} else {
+			e.loss.addSuccess(hazardOf(now.Sub(e.tested.time)))
+		}
+		if !isTrial {
+			e.overtaken = 0
+		}
+		e.tested, e.servedAt = moment{now, p.picks}, now
+		e.interval -= e.interval / forgiveness
+		if e.failures > 0 && e.loss.value() <= lossMargin {
+			e.failures, e.onProbation, e.isConfirmed = 0, false, false
+		}
+	}
+}
+
+// Failed records that a replica has failed a call that began at the given time.
+func (p *Picker[R]) Failed(r R, began, now time.Time) {
+	s, took := r.state(), now.Sub(began)
+	liable := s.liable(new([2]*Evidence))
+	interval := min(took/4, p.MaxBackoff)
+	for _, e := range s.evidence(new([2]*Evidence)) {
+		if began.Before(e.tested.time.Add(-took / 2)) { // The call is too old to be a trial.
+			continue
+		}
+		if e.trial != "" {
+			p.failTrial(&e.retest, now)
+			interval = e.interval
+		} else if e.onProbation && e.instead <= poorLoss { // A few successes have let it pass for good.
+			p.charge(&e.retest, 1)
+			e.onProbation = false
+		}
+	}
+	for _, e := range liable {
+		e.failures++
+		e.hasLapsed = false
+		if e.servedAt.After(began) { // The replica has worked since.
+			e.overtaken++
+			if e.overtaken <= maxOvertaken {
+				e.loss.addFailure(0)
+			}
+			continue
+		}
+		if took >= minPatience {
+			e.loss.addFailure(highHazard)
+		} else {
+			e.loss.addFailure(hazardOf(now.Sub(e.tested.time)))
+		}
+		e.onProbation = e.onProbation && e.chance > 0
+		e.tested, e.took = moment{now, p.picks}, took
+		e.interval = max(e.interval, interval)
+	}
+}
+
+// Inconclusive records that a call has ended without a result. If it was a trial, the next call is.
+func (p *Picker[R]) Inconclusive(r R) {
+	for _, e := range r.state().evidence(new([2]*Evidence)) {
+		if e.trial != "" {
+			p.voidTrial(&e.retest)
+		}
+	}
+}

@@ -1,0 +1,88 @@
+package replicas
+
+import (
+	"slices"
+	"time"
+)
+
+// A call that ends without a response counts against its replica only if another could have done
+// better. Otherwise the fault is the caller's.
+
+// TimedOut is like Failed, unless no replica could have responded in that time.
+func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
+	s := r.state()
+	own, _ := s.serviceTimes()
+	quickest := s.Latency + own.low
+	if elsewhere, ok := p.elsewhere(s, (*State).usable); ok {
+		quickest = min(quickest, elsewhere.low)
+	}
+	if now.Sub(began) > quickest {
+		p.Failed(r, began, now)
+	} else {
+		p.Inconclusive(r)
+	}
+}
+
+// Canceled records that the caller has given up a call before its deadline. That counts as a
+// timeout if another replica would have responded long before, or if some replica is already known
+// to fail.
+func (p *Picker[R]) Canceled(r R, began, now time.Time) {
+	s := r.state()
+	elsewhere, ok := p.elsewhere(s, (*State).usable)
+	if !ok {
+		own, _ := s.serviceTimes()
+		elsewhere.high = s.Latency + own.high + minPatience
+	}
+	hasFailures := slices.ContainsFunc(p.Replicas, func(r R) bool { return r.state().IsPoor() })
+	if hasFailures || now.Sub(began) > elsewhere.high+elsewhere.high/5 {
+		p.TimedOut(r, began, now)
+	} else {
+		p.Inconclusive(r)
+	}
+}
+
+// elsewhere returns the lowest response times of the included replicas other than s, if there are
+// any. Unknown service times are taken to be those of s.
+func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
+	own, _ := s.serviceTimes()
+	for _, r := range p.Replicas {
+		other := r.state()
+		if other == s || !other.usable() || !include(other) {
+			continue
+		}
+		t, known := other.serviceTimes()
+		if known == nil {
+			t = own
+		}
+		t.low += other.Latency
+		t.high += other.Latency
+		if ok {
+			t.low, t.high = min(t.low, quickest.low), min(t.high, quickest.high)
+		}
+		quickest, ok = t, true
+	}
+	return quickest, ok
+}
+
+// Declined records that a replica has refused a call, which can go to another. Only the first
+// refusal of an object counts against the replica's other objects.
+func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration) {
+	s, now := r.state(), c.Now
+	isGood := func(other *State) bool { return !other.Struggles(Call{Now: now}) }
+	if next, ok := p.elsewhere(s, isGood); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
+		p.Failed(r, began, now) // The detour has cost the call.
+	} else {
+		p.Inconclusive(r)
+	}
+	if s.Object == nil || !s.Object.declined {
+		pause = s.own.backoff.extend(&p.Policy, now)
+	}
+	if s.Object != nil {
+		s.Object.declined = true
+		pause = max(pause, s.Object.backoff.extend(&p.Policy, now))
+	}
+	if pause > 0 {
+		p.notify(r, Declining)
+	}
+	return pause
+}
