@@ -61,6 +61,7 @@ func (c call) report(ctx context.Context, err error) {
 	case err == nil:
 		c.succeeded()
 	case ctx.Err() == context.Canceled, errors.Is(err, mux.Draining):
+		c.inconclusive()
 	case ctx.Err() == nil && errors.As(err, new(dialError)):
 		c.refused()
 	case ctx.Err() != nil:
@@ -98,6 +99,13 @@ func (c call) succeeded() {
 	if mayReturn {
 		p.update(func() {})
 	}
+}
+
+func (c call) inconclusive() {
+	p := c.replica.pool
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.picker.Inconclusive(c.replica)
 }
 
 func (c call) refused() {

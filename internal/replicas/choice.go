@@ -14,7 +14,7 @@ type choice struct {
 	awaited int         // the highest Match of a new replica that is worth waiting for
 }
 
-func (c *choice) add(s *State, index int) {
+func (c *choice) add(s *State, index int, picks uint64) {
 	if !s.usable() {
 		if c.Now.Sub(s.Added) < c.PreferenceTimeout {
 			c.awaited = max(c.awaited, s.Match)
@@ -29,6 +29,9 @@ func (c *choice) add(s *State, index int) {
 	e := &c.all[len(c.all)-1]
 	s.estimate(e, c.Now, minFailures)
 	e.index = index
+	if s.errors > 0 && (picks-s.erred.picks < callsPerTrial || c.Now.Sub(s.erred.time) < c.MaxBackoff) {
+		e.erring = s.errors
+	}
 }
 
 func (c *choice) sticks() bool { return c.Affinity || c.isSticky }
@@ -74,10 +77,10 @@ func (c *choice) keepsAffinity(chosen, other *estimate, among func([]*estimate) 
 	return c.sticks() && chosen.loss <= poorLoss && c.outranks(chosen, other) && among([]*estimate{chosen, other}) == chosen
 }
 
-// findInUse sets best to the good replicas that have calls in flight.
+// findInUse sets best to the replicas that have calls in flight, unless they fail.
 func (c *choice) findInUse() {
 	for i := range c.all {
-		if e := &c.all[i]; e.inFlight > 0 && e.avoided != Failing {
+		if e := &c.all[i]; e.inFlight > 0 && (e.avoided != Failing || e.own.onProbation) {
 			c.best = append(c.best, e)
 		}
 	}
@@ -109,6 +112,9 @@ func (c *choice) dueForTrial(t *trials, chosen *estimate) (oldest *estimate) {
 	var oldestAgainst *Evidence
 	for i := range c.all {
 		e := &c.all[i]
+		if !c.isFutile(chosen) && slices.Contains(c.best, e) { // The best are tested by their calls.
+			continue
+		}
 		against, _ := e.against()
 		if against == nil || !c.mayBeBetter(e, chosen) {
 			continue
@@ -123,13 +129,11 @@ func (c *choice) dueForTrial(t *trials, chosen *estimate) (oldest *estimate) {
 
 // mayBeBetter reports whether e would get calls instead of chosen, if it turned out to be good.
 func (c *choice) mayBeBetter(e, chosen *estimate) bool {
-	mayBe := (e.avoided != "" && c.outranks(e, chosen)) ||
+	isSaturated := c.SpillAt > 0 && !c.Affinity && chosen.inFlight >= c.SpillAt
+	mayBe := (e.avoided != "" && (isSaturated || c.outranks(e, chosen))) ||
 		(chosen.loss > poorLoss && e.loss > lossMargin) ||
-		chosen.isOutrunBy(&estimate{State: e.State})
-	if !mayBe || e.avoided == Declining || !c.hasTimeFor(e.Latency) {
-		return false
-	}
-	return c.isFutile(chosen) || !slices.Contains(c.best, e) // The best are tested by their calls.
+		chosen.isOutrunBy(&estimate{State: e.State, erring: e.erring})
+	return mayBe && e.avoided != Declining && c.hasTimeFor(e.Latency)
 }
 
 // trialCost returns the share of a failed trial of e that chosen would have avoided. A trial

@@ -71,39 +71,50 @@ type Wait struct {
 // A backlog consists of the unanswered calls that no later call has overtaken, oldest first. It
 // grows at a replica that hangs or is overloaded, long before calls time out. An overtaken call is
 // merely slow, and says nothing about the next one.
-type backlog []Wait
+type backlog struct {
+	waits []Wait
+	array []Wait // of which waits is a part; empty
+}
 
-func (b backlog) find(w Wait) (int, bool) {
-	if len(b) > 0 && b[0].number == w.number {
+func (b *backlog) add(w Wait) {
+	if len(b.waits) == cap(b.waits) {
+		if size := 4*len(b.waits) + 1; cap(b.array) < size/2+1 || cap(b.array) > 16*size {
+			b.array = make([]Wait, 0, size)
+		}
+		b.waits = append(b.array, b.waits...)
+	}
+	b.waits = append(b.waits, w)
+}
+
+func (b *backlog) find(w Wait) (int, bool) {
+	if len(b.waits) > 0 && b.waits[0].number == w.number {
 		return 0, true
 	}
-	return slices.BinarySearchFunc(b, w.number, func(w Wait, number uint64) int { return cmp.Compare(w.number, number) })
+	return slices.BinarySearchFunc(b.waits, w.number, func(w Wait, number uint64) int { return cmp.Compare(w.number, number) })
 }
 
 func (b *backlog) abandon(w Wait) {
-	if i, found := b.find(w); found {
-		*b = slices.Delete(*b, i, i+1)
+	if i, found := b.find(w); found && i == 0 {
+		b.waits = b.waits[1:]
+	} else if found {
+		b.waits = slices.Delete(b.waits, i, i+1)
 	}
 }
 
 func (b *backlog) respond(w Wait) {
-	i, found := b.find(w)
-	switch {
-	case found && i+1 == len(*b):
-		*b = (*b)[:0] // keeps the array
-	case found:
-		*b = (*b)[i+1:]
+	if i, found := b.find(w); found {
+		b.waits = b.waits[i+1:]
 	}
 }
 
 // overdue returns by how much minSamples calls in a row are late, and the risk that a new call
 // would time out. That risk begins at a fifth of the timeout, because the queue may still be
 // growing.
-func (b backlog) overdue(now time.Time) (late time.Duration, risk float64) {
-	if len(b) < minSamples {
+func (b *backlog) overdue(now time.Time) (late time.Duration, risk float64) {
+	if len(b.waits) < minSamples {
 		return 0, 0
 	}
-	w := &b[minSamples-1]
+	w := &b.waits[minSamples-1]
 	waited := now.Sub(w.began)
 	if waited <= min(minPatience, w.timeout/4) {
 		return 0, 0
@@ -115,10 +126,10 @@ func (b backlog) overdue(now time.Time) (late time.Duration, risk float64) {
 
 // isRecent reports whether the backlog has had a new call within pause, or within the time that it
 // took to build up. Otherwise its calls may just be long ones.
-func (b backlog) isRecent(now time.Time, pause time.Duration) bool {
-	if len(b) == 0 {
+func (b *backlog) isRecent(now time.Time, pause time.Duration) bool {
+	if len(b.waits) == 0 {
 		return false
 	}
-	first, last := b[0].began, b[len(b)-1].began
+	first, last := b.waits[0].began, b.waits[len(b.waits)-1].began
 	return now.Sub(last) <= min(max(last.Sub(first), pause), maxTrialInterval)
 }

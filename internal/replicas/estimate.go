@@ -57,8 +57,10 @@ type estimate struct {
 	late      time.Duration // added by a backlog
 	lateFrom  *Evidence
 
-	pause    time.Duration // after the latest refusal; 0 if it has served a call since
-	backsOff bool          // a pause is not over
+	pause     time.Duration // after the latest refusal; 0 if it has served a call since
+	pauseEnds time.Time
+	erring    float64 // State.errors, unless that is outdated
+	backsOff  bool    // a pause is not over
 
 	avoided Reason // why it is not among the best; or empty
 }
@@ -92,6 +94,9 @@ func (s *State) estimate(e *estimate, now time.Time, minFailures int) {
 	for _, from := range s.evidence(new([2]*Evidence)) {
 		e.pause = max(e.pause, from.backoff.length)
 		e.backsOff = e.backsOff || from.backoff.isActive(now)
+		if from.backoff.length > 0 && from.backoff.ends.After(e.pauseEnds) {
+			e.pauseEnds = from.backoff.ends
+		}
 	}
 	from := &s.own
 	loss := from.loss.value()
@@ -152,9 +157,9 @@ func (e *estimate) against() (*Evidence, Reason) {
 
 func (e *estimate) refuses() bool { return e.pause > 0 || e.backsOff }
 
-// errsMore reports whether s responds with an error clearly more often than other. It may then be
+// errsMore reports whether e responds with an error clearly more often than other. It may then be
 // quick and idle only because failing is.
-func (s *State) errsMore(other *State) bool { return s.errors > other.errors+errorMargin }
+func (e *estimate) errsMore(other *estimate) bool { return e.erring > other.erring+errorMargin }
 
 // losesMoreThan reports whether the call is clearly likelier to succeed at other. It takes a larger
 // difference to justify a longer way or a worse zone.
@@ -177,7 +182,7 @@ func (e *estimate) isOutrunBy(other *estimate) bool {
 	if other.Match < e.Match || (other.timesFrom == nil && other.loss > poorLoss) {
 		service = max(service, e.service.low)
 	}
-	return isSlower(e.time(), max(e.Latency, other.Latency)+service+other.late) && !other.errsMore(e.State)
+	return isSlower(e.time(), max(e.Latency, other.Latency)+service+other.late) && !other.errsMore(e)
 }
 
 // estimates holds the estimates for one call, in the order of the replicas' ranks.
@@ -221,10 +226,16 @@ func (all estimates) lowestLoss(include func(*estimate) bool) float64 {
 // others are poor, it is enough that the replica has just served a call.
 func (all estimates) avoidRefusals(p *Policy, c *Call) {
 	var fallback *estimate
+	refusals := 0
 	for i := range all {
-		if e := &all[i]; !e.refuses() && (fallback == nil || !isEquallyLikely(fallback.loss, e.loss)) {
+		if e := &all[i]; e.refuses() {
+			refusals++
+		} else if fallback == nil || (e.loss < fallback.loss && !isEquallyLikely(fallback.loss, e.loss)) {
 			fallback = e
 		}
+	}
+	if refusals == 0 {
+		return
 	}
 	hasFallback := fallback != nil && fallback.loss < hopelessLoss
 	others := all.lowestLoss(func(e *estimate) bool { return !e.backsOff })
@@ -233,7 +244,8 @@ func (all estimates) avoidRefusals(p *Policy, c *Call) {
 		if !e.refuses() {
 			continue
 		}
-		isTooLate := hasFallback && (c.Declined || !c.hasTimeFor(e.Latency+fallback.time()+timeMargin))
+		isRecent := c.Now.Sub(e.pauseEnds) < p.MaxBackoff // Otherwise only a call that may be lost can tell.
+		isTooLate := hasFallback && (c.Declined || (isRecent && !c.hasTimeFor(e.Latency+fallback.time()+timeMargin)))
 		isNeeded := others >= hopelessLoss || (others > poorLoss && e.pause <= p.MinBackoff)
 		if isTooLate || (e.backsOff && !isNeeded) {
 			e.avoided = Declining

@@ -48,7 +48,7 @@ func (s *State) Await(now time.Time, timeout time.Duration) Wait {
 	w := Wait{number: s.waits, began: now, timeout: timeout, latency: s.Latency}
 	w.usual, _ = s.serviceTimes()
 	for _, e := range s.liable(new([2]*Evidence)) {
-		e.backlog = append(e.backlog, w)
+		e.backlog.add(w)
 	}
 	return w
 }
@@ -66,6 +66,7 @@ func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
 	s.errors -= s.errors / 8
 	if isError {
 		s.errors += 1.0 / 8
+		s.erred = moment{now, p.picks}
 	}
 	took := now.Sub(w.began)
 	for _, e := range s.evidence(new([2]*Evidence)) {

@@ -52,13 +52,14 @@ func (l *lossRate) add(h hazard, offset, slope float32) {
 		h = 1
 	}
 	var sum, mean float32
-	for i, level := range lossLevels {
+	for i, level := range &lossLevels {
 		before := l.belief[i] + float32(h)*(level.prior-l.belief[i])
 		l.belief[i] = before * (offset + slope*level.rate)
 		sum += l.belief[i]
 	}
-	for i, level := range lossLevels {
-		l.belief[i] /= sum
+	scale := 1 / sum
+	for i, level := range &lossLevels {
+		l.belief[i] *= scale
 		mean += l.belief[i] * level.rate
 	}
 	l.mean = float64(mean)

@@ -187,10 +187,10 @@ func TestRandomResultsKeepInvariants(t *testing.T) {
 				check("it takes a failure to be avoided", s.Down || s.Healthy(c.now) || failures[s] > 0)
 				check("affinity ends after three", s.Down || s.Healthy(c.now) || failures[s] >= 3 || !c.Affinity)
 			}
-			stays := c.Affinity && slices.Contains(healthy, last) && last.InFlight() > 0
+			stays := c.Affinity && last != nil && last.InFlight() > 0 && !last.Down && last.own.failures < 3
 			s, among := c.Pick(Call{Now: c.now}, c.rng, anyServer)
 			check("a call starts if a server is up", (among > 0) == isUp)
-			check("only trials go to failing servers", !isUp || slices.Contains(healthy, s) || s.own.trial != "")
+			check("only trials go to failing servers", !isUp || slices.Contains(healthy, s) || s.own.trial != "" || (c.Affinity && s.own.onProbation))
 			check("affinity follows open calls", !stays || s == last)
 			if among > 0 {
 				last = s
@@ -209,5 +209,19 @@ func TestRandomResultsKeepInvariants(t *testing.T) {
 				check("a loss rate is a probability", loss > 0 && loss < 1)
 			}
 		}
+	}
+}
+
+// A connection has no result until it is closed.
+func TestTrialThatStaysOpenRestoresAReplica(t *testing.T) {
+	c := newClient(0, 10*time.Millisecond, 1, 1, 0)
+	c.run(3000)
+	var last *server
+	for range 30 {
+		c.now = c.now.Add(time.Second)
+		last, _ = c.Pick(Call{Now: c.now}, c.rng, anyServer)
+	}
+	if near := c.Replicas[0]; last != near || near.IsPoor() {
+		t.Errorf("the last call went to %d, and the loss of the near replica is %.2f", last.id, near.own.loss.value())
 	}
 }

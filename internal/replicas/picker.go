@@ -74,9 +74,10 @@ type State struct {
 
 	own      Evidence
 	errors   float64 // smoothed share of the responses that were errors
+	erred    moment  // the latest
 	banned   bool
 	active   bool
-	failing  bool // at the last Rank, it was clearly less likely to respond than another
+	failing  bool // at the last Rank, it would have been active but for its failures
 	inFlight int
 	waits    uint64 // number of the latest Wait
 	lastPick uint64 // Picker.picks at the latest call
@@ -155,7 +156,8 @@ func (p *Picker[R]) MarkActive() {
 		r.state().active, r.state().failing = false, false
 	}
 	for i := range c.all {
-		c.all[i].failing = c.all[i].avoided == Failing && c.all[i].Match != LastResort
+		e := &c.all[i]
+		e.failing = e.avoided == Failing && (len(c.best) == 0 || c.outranks(e, c.best[0]))
 	}
 	for _, e := range c.best {
 		e.active = true
@@ -172,7 +174,7 @@ func (p *Picker[R]) begin(call Call, eligible func(R) bool) *choice {
 			p.Succeeded(r, call.Now)
 		}
 		if (s.usable() || s.Connecting) && eligible(r) {
-			c.add(s, i)
+			c.add(s, i, p.picks)
 		}
 	}
 	return c
@@ -224,7 +226,7 @@ func lessLoaded(all []*estimate, rng *rand.Rand) *estimate {
 	i := rng.IntN(len(all))
 	if len(all) > 1 {
 		other := all[(i+1+rng.IntN(len(all)-1))%len(all)]
-		if other.inFlight < all[i].inFlight && !other.errsMore(all[i].State) {
+		if other.inFlight < all[i].inFlight && !other.errsMore(all[i]) {
 			return other
 		}
 	}

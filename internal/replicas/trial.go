@@ -107,7 +107,11 @@ func (t *trials) startTrial(p *Policy, r *retest, why Reason, now time.Time, los
 	if !r.onProbation {
 		r.interval = max(r.interval, min(now.Sub(r.tested.time), p.MaxBackoff))
 	}
-	r.trial, r.trialEnds = why, now.Add(min(max(2*r.took, p.MaxBackoff), maxTrialInterval))
+	lasts := max(2*r.took, p.MaxBackoff)
+	if p.Affinity { // Related calls must soon be able to follow.
+		lasts = 2*r.took + p.MinBackoff
+	}
+	r.trial, r.trialEnds = why, now.Add(min(lasts, maxTrialInterval))
 }
 
 // charge adds lost calls to the debt, or subtracts them. The trial that confirms evidence is free.
@@ -120,7 +124,7 @@ func (t *trials) charge(r *retest, calls float64) {
 // hasSurvived reports whether a trial has lasted much longer than a failure takes, and waits for
 // nothing. A connection has no other result until it is closed.
 func (e *Evidence) hasSurvived(now time.Time) bool {
-	return e.trial == Failing && !now.Before(e.trialEnds) && len(e.backlog) == 0
+	return e.trial == Failing && !now.Before(e.trialEnds) && len(e.backlog.waits) == 0
 }
 
 // voidTrial ends a trial that has no result.

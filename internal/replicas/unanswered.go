@@ -68,8 +68,12 @@ func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spr
 // refusal of an object counts against the replica's other objects.
 func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration) {
 	s, now := r.state(), c.Now
-	isGood := func(other *State) bool { return !other.Struggles(Call{Now: now}) }
-	if next, ok := p.elsewhere(s, isGood); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
+	mayServe := func(other *State) bool {
+		var e estimate
+		other.estimate(&e, now, 0)
+		return e.loss < hopelessLoss && !e.refuses()
+	}
+	if next, ok := p.elsewhere(s, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
 		p.Failed(r, began, now) // The detour has cost the call.
 	} else {
 		p.Inconclusive(r)

@@ -59,6 +59,8 @@ func (r reporter) HandleRPC(ctx context.Context, event stats.RPCStats) {
 			r.picker.Report(addr.Peer, event.BeginTime, a.fault(event.Error))
 		case a.unary.Load():
 			r.picker.Report(addr.Peer, event.BeginTime, context.Canceled)
+		default: // A stream may have been idle, so it has not waited.
+			r.picker.Report(addr.Peer, event.EndTime, context.Canceled)
 		}
 	}
 }

@@ -106,6 +106,7 @@ func (c *call) dial(ctx context.Context) *backendConn {
 	if ctx.Err() != context.Canceled {
 		c.refused()
 	}
+	c.report(func(p *backendPicker) { p.Inconclusive(c.backend) })
 	return nil
 }
 

@@ -50,7 +50,10 @@ func (c *Call) known(excluded func(env.Replica) bool, now time.Time) []env.Repli
 	if c.kind == FilteredStream || (c.kind == Stream && !o.inUse()) {
 		return nil
 	}
-	servers := without(o.servers, excluded)
+	servers := o.servers
+	if excluded != nil {
+		servers = without(servers, excluded)
+	}
 	isOutdated := now.After(o.expires) || (!o.complete && c.allStruggle(servers, now))
 	if len(servers) == 0 || (isOutdated && c.lookupHelps(now)) {
 		return nil
@@ -90,6 +93,7 @@ func (c *Call) add(found []env.Replica, complete bool, now time.Time) {
 func (c *Call) heardOf(found []env.Replica, now time.Time) {
 	for _, r := range found {
 		s := c.serverOf(r)
+		c.pool.servers.Get(s.id) // It stays among the recently used.
 		c.describe(s, r)
 		s.heard = now
 	}
@@ -97,13 +101,17 @@ func (c *Call) heardOf(found []env.Replica, now time.Time) {
 
 // serverOf returns the server r, with the evidence about the call's object.
 func (c *Call) serverOf(r env.Replica) *server {
+	if u := c.object.uses[r.Server]; u != nil && !u.server.isEvicted {
+		u.server.Object = &u.evidence
+		return u.server
+	}
 	s, ok := c.pool.servers.Get(r.Server)
 	if !ok {
 		s = &server{id: r.Server}
 		c.describe(s, r)
 		c.pool.servers.Add(r.Server, s)
 	}
-	s.Object = c.object.evidence[r.Server]
+	s.Object = nil
 	return s
 }
 
@@ -191,7 +199,7 @@ func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
 		return nil
 	}
 	c.pool.picker.MarkActive()
-	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s, evidence: c.object.evidenceOf(s.id), started: now}
+	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s, evidence: c.object.use(s), started: now}
 	if rtt, measured := s.distance(now); measured {
 		a.Server.RTT, a.Server.Measured = rtt, true
 	}

@@ -66,7 +66,7 @@ type Chooser struct {
 // New returns a Chooser for the node self.
 func New(self idspace.ID, network Network, rng *rand.Rand) *Chooser {
 	objects, _ := lru.New[Target, *object](maxObjects) // Fails only for a size below 1.
-	pools, _ := lru.New[string, *pool](maxApps)
+	pools, _ := lru.NewWithEvict(maxApps, func(_ string, p *pool) { p.servers.Purge() })
 	return &Chooser{self: self, network: network, rng: rng, objects: objects, pools: pools}
 }
 
@@ -89,12 +89,12 @@ func (c *Chooser) Begin(t Target, kind Kind, deadline time.Time) *Call {
 	now := time.Now()
 	o, ok := c.objects.Get(t)
 	if !ok {
-		o = &object{evidence: map[idspace.ID]*replicas.Evidence{}}
+		o = &object{uses: map[idspace.ID]*use{}}
 		c.objects.Add(t, o)
 	}
 	o.countCall(now)
 	if kind == FilteredStream {
-		o = &object{usage: o.usage, evidence: o.evidence}
+		o = &object{usage: o.usage, uses: o.uses}
 	}
 	return &Call{chooser: c, target: t, kind: kind, began: now, deadline: deadline, object: o, pool: c.poolOf(t.Object.App), busy: o.isBusy(now)}
 }
@@ -132,7 +132,7 @@ func (c *Chooser) poolOf(app string) *pool {
 	if !ok {
 		p = new(pool)
 		p.picker.Policy = replicas.Default
-		p.servers, _ = lru.New[idspace.ID, *server](maxServers)
+		p.servers, _ = lru.NewWithEvict(maxServers, func(_ idspace.ID, s *server) { s.isEvicted = true })
 		p.picker.Avoided = func(s *server, why replicas.Reason) { c.network.Avoided(app, s.id, why) }
 		c.pools.Add(app, p)
 	}

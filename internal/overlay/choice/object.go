@@ -35,13 +35,19 @@ type object struct {
 	complete bool          // the roots have listed them
 	expires  time.Time
 	spares   []env.Replica // beyond the nearest, from when none of those was good; also in servers
-	evidence map[idspace.ID]*replicas.Evidence
+	uses     map[idspace.ID]*use
 
 	nearest, all listing
 
 	declinedAt    time.Time // when a declined call has last looked for others in vain
 	skipRaceUntil time.Time
 	patience      time.Duration // after which a caller has canceled, unless one has waited longer since
+}
+
+// A use is a server that has had calls for an object, and what they have shown.
+type use struct {
+	server   *server
+	evidence replicas.Evidence
 }
 
 // A listing is a kind of lookup that runs in the background.
@@ -106,17 +112,17 @@ func (o *object) nearestServers() []env.Replica {
 	return o.servers[:min(len(o.servers), wire.MaxFound)]
 }
 
-// evidenceOf returns what the object's calls have shown about a server that gets one now.
-func (o *object) evidenceOf(id idspace.ID) *replicas.Evidence {
-	e := o.evidence[id]
-	if e == nil {
-		if len(o.evidence) >= 2*(wire.MaxFound+maxSpares) {
-			maps.DeleteFunc(o.evidence, func(id idspace.ID, _ *replicas.Evidence) bool { return indexOf(o.servers, id) < 0 })
-		}
-		e = new(replicas.Evidence)
-		o.evidence[id] = e
+// use returns the evidence about a server that gets a call now. serverOf must have returned it.
+func (o *object) use(s *server) *replicas.Evidence {
+	if s.Object != nil {
+		return s.Object
 	}
-	return e
+	if len(o.uses) >= 2*(wire.MaxFound+maxSpares) {
+		maps.DeleteFunc(o.uses, func(id idspace.ID, _ *use) bool { return indexOf(o.servers, id) < 0 })
+	}
+	u := &use{server: s}
+	o.uses[s.id] = u
+	return &u.evidence
 }
 
 func (o *object) remove(id idspace.ID) {

@@ -39,7 +39,11 @@ func (s *Selector) Choose(raced bool) (env.Choice, bool) {
 	if s.racing {
 		return choice, true
 	}
-	known := s.known(s.hasDeclined, now)
+	var excluded func(env.Replica) bool
+	if len(s.declined) > 0 {
+		excluded = s.hasDeclined
+	}
+	known := s.known(excluded, now)
 	a := s.startAttempt(known, now)
 	if a == nil {
 		return choice, len(s.declined) == 0 || now.Sub(s.object.declinedAt) >= declinedTTL

@@ -22,7 +22,8 @@ const (
 // A server holds the evidence about one application on one node.
 type server struct {
 	replicas.State
-	id idspace.ID
+	id        idspace.ID
+	isEvicted bool // from its pool
 
 	// From the latest lookup:
 	zone     string

@@ -1,0 +1,84 @@
+package replicas
+
+import (
+	"testing"
+	"time"
+)
+
+// Whatever has kept calls from a replica must end without a call to it.
+
+// respond makes a call that takes the replica's latency plus work, and returns the replica.
+func (c *client) respond(timeout time.Duration, work func(*server) time.Duration) *server {
+	s, _ := c.Pick(Call{Now: c.now, Deadline: c.now.Add(timeout)}, c.rng, anyServer)
+	w := s.Await(c.now, timeout)
+	c.now = c.now.Add(s.Latency + work(s))
+	c.Responded(s, w, c.now, false)
+	c.Succeeded(s, c.now)
+	s.Done()
+	return s
+}
+
+func nearAndFar() (c *client, near, far *server) {
+	c = newClient(0, 0, 1, 0, 0)
+	near, far = c.Replicas[0], c.Replicas[1]
+	near.Latency, far.Latency = 20*time.Millisecond, 80*time.Millisecond
+	return c, near, far
+}
+
+func TestRefusalEndsAlthoughDeadlinesAreTight(t *testing.T) {
+	c, near, _ := nearAndFar()
+	c.Declined(near, c.now, Call{Now: c.now})
+	ends := c.now.Add(c.MinBackoff + c.MaxBackoff + time.Second)
+	var last *server
+	for c.now.Before(ends) {
+		last = c.respond(110*time.Millisecond, func(*server) time.Duration { return 0 })
+	}
+	if last != near {
+		t.Error("the near replica is still avoided")
+	}
+}
+
+func TestOldErrorsKeepNoCallsAtASlowReplica(t *testing.T) {
+	c, near, far := nearAndFar()
+	for range 3 {
+		c.Responded(far, far.Await(c.now, time.Second), c.now, true)
+	}
+	work := map[*server]time.Duration{near: 2 * time.Second}
+	slow := 0
+	for range 5 * callsPerTrial {
+		if c.respond(5*time.Second, func(s *server) time.Duration { return work[s] }) == near {
+			slow++
+		}
+	}
+	if slow > callsPerTrial+20 {
+		t.Errorf("the slow replica got %d calls", slow)
+	}
+}
+
+func TestCallsSpillAgainAfterAFailure(t *testing.T) {
+	c, _, far := nearAndFar()
+	c.SpillAt = 1
+	c.Failed(far, c.now, c.now)
+	c.Pick(Call{Now: c.now}, c.rng, anyServer) // It saturates the near replica.
+	var last *server
+	for range 20 {
+		last = c.respond(time.Second, func(*server) time.Duration { return 0 })
+	}
+	if last != far {
+		t.Error("calls no longer spill over")
+	}
+}
+
+func TestAffinityFollowsAnOpenTrial(t *testing.T) {
+	c, near, _ := nearAndFar()
+	c.Affinity = true
+	for range affinityFailures {
+		c.Failed(near, c.now, c.now)
+	}
+	for range 3 {
+		c.now = c.now.Add(c.MinBackoff)
+		if s, _ := c.Pick(Call{Now: c.now}, c.rng, anyServer); s != near {
+			t.Fatal("related calls were separated")
+		}
+	}
+}
