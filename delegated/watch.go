@@ -38,8 +38,9 @@ func newWatches(o *objects) *watches {
 
 // ServeHTTP streams a ReplicasReply for each change of an object's servers. It takes the parameters
 // of objects.locate. A failed lookup is the response if it comes first, and is otherwise skipped.
+// With incomplete=true, it repeats the last list with the reason.
 func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
-	q, err := s.parseWatch(r)
+	q, reportsIncomplete, err := s.parseWatch(r)
 	if err != nil {
 		writeError(w, err)
 		return
@@ -57,10 +58,13 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	out, started := http.NewResponseController(w), false
 	extend := func() { _ = out.SetWriteDeadline(time.Now().Add(writeTimeout)) } // Some writers have no deadlines.
 	defer extend()
+	var last []tapestry.Replica
 	for replicas, err := range s.node.WatchObject(job.AsInternal(ctx), q.guid, q.app, q.opts...) {
 		reply := ReplicasReply{GUID: q.guid, Replicas: []Replica{}}
 		if errors.Is(err, tapestry.ErrIncomplete) {
 			reply.Incomplete, err = err.Error(), nil
+		} else if err != nil && started && reportsIncomplete {
+			replicas, reply.Incomplete, err = last, err.Error(), nil
 		}
 		if err != nil && !started {
 			writeError(w, err)
@@ -69,7 +73,7 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		if err != nil {
 			continue
 		}
-		started = true
+		started, last = true, replicas
 		w.Header().Set("Content-Type", typeNDJSON)
 		w.Header().Set("Cache-Control", "no-store")
 		for _, replica := range replicas {
@@ -83,20 +87,20 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 // parseWatch is parseLookup with the further parameter of a watch.
-func (s *watches) parseWatch(r *http.Request) (lookup, error) {
-	q, err := s.parseLookup(r)
+func (s *watches) parseWatch(r *http.Request) (q lookup, incomplete bool, err error) {
+	q, err = s.parseLookup(r)
 	text := r.URL.Query().Get("incomplete")
 	if err != nil || text == "" {
-		return q, err
+		return q, false, err
 	}
-	report, err := strconv.ParseBool(text)
+	incomplete, err = strconv.ParseBool(text)
 	if err != nil {
-		return q, fmt.Errorf("%w: incomplete: %q: want true or false", errRequest, text)
+		return q, false, fmt.Errorf("%w: incomplete: %q: want true or false", errRequest, text)
 	}
-	if report {
+	if incomplete {
 		q.opts = append(q.opts, tapestry.ReportIncomplete())
 	}
-	return q, nil
+	return q, incomplete, nil
 }
 
 // shutdownOf returns a context that is canceled when the server of r shuts down. The server would

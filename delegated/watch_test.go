@@ -95,3 +95,27 @@ func TestWatchMarksIncompleteListsIfAsked(t *testing.T) {
 		}
 	})
 }
+
+func TestOpenWatchSaysThatItsNodeIsCutOff(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		g, watcher := tapestry.GUIDFromBytes([]byte("watched")), o.Add("")
+		s := serve(t, watcher, delegated.Config{})
+		if err := o.Add("").PublishObject(t.Context(), g, "app"); err != nil {
+			t.Fatal(err)
+		}
+		resp, err := s.Get(base + "/tapestry/v1/objects/" + g.String() + "/watch?app=app&incomplete=true")
+		if err != nil {
+			t.Fatal(err)
+		}
+		defer resp.Body.Close()
+		o.Partition(watcher)
+		var reply delegated.ReplicasReply
+		for lines := json.NewDecoder(resp.Body); reply.Incomplete == ""; {
+			if err := lines.Decode(&reply); err != nil || len(reply.Replicas) != 1 {
+				t.Fatalf("%+v, %v", reply, err)
+			}
+		}
+	})
+}

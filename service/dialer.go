@@ -150,12 +150,7 @@ func (d *Dialer) dial(ctx context.Context, name string, only peer.ID) (net.Conn,
 		}
 		conn, err := c.open(ctx)
 		if err == nil {
-			conn.OnWait = c.await
-			conn.OnClose = func() {
-				c.reportConn(conn)
-				c.end()
-				p.release()
-			}
+			c.followConn(conn)
 			return conn, nil
 		}
 		c.end()

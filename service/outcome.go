@@ -3,6 +3,7 @@ package service
 import (
 	"context"
 	"errors"
+	"sync/atomic"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -71,13 +72,28 @@ func (c call) report(ctx context.Context, err error) {
 	}
 }
 
-// reportConn passes the outcome of a closed connection to the picker. Its protocol is unknown, so
-// any data from the replica counts as a success.
-func (c call) reportConn(conn *mux.Conn) {
-	if conn.Failed() || (conn.Unanswered() && !c.accompanies()) {
-		c.failed()
-	} else {
-		c.succeeded()
+// followConn passes the outcome of a connection to the picker when it is closed, and then ends the
+// call and releases the pool. The protocol is unknown, so any data from the replica is a success.
+func (c call) followConn(conn *mux.Conn) {
+	var timedOut atomic.Bool
+	conn.OnWait = func(deadline time.Time) func(responded, isError bool) {
+		end := c.await(deadline)
+		return func(responded, isError bool) {
+			timedOut.Store(!responded && !time.Now().Before(deadline))
+			end(responded, isError)
+		}
+	}
+	conn.OnClose = func() {
+		switch unanswered := conn.Unanswered(); {
+		case unanswered && timedOut.Load():
+			c.timedOut()
+		case conn.Failed() || (unanswered && !c.accompanies()):
+			c.failed()
+		default:
+			c.succeeded()
+		}
+		c.end()
+		c.replica.pool.release()
 	}
 }
 

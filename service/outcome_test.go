@@ -177,3 +177,25 @@ func TestAffinitySpreadsClients(t *testing.T) {
 		}
 	})
 }
+
+func TestAffinityLeavesAReplicaThatHangs(t *testing.T) {
+	bubble(t, func(t *testing.T, o *tapestrytest.Overlay) {
+		go handleConns(listen(t, o.Add("near")), func(c net.Conn) { io.Copy(io.Discard, c) })
+		go handleConns(listen(t, o.Add("far")), writeName("far"))
+		call := readName(t, warmDialer(t, o, service.ClientAffinity()))
+		names := make(chan string, 40)
+		for range cap(names) { // Each connection overlaps the next.
+			go func() { names <- call() }()
+			sleep(500 * time.Millisecond)
+		}
+		failed := 0
+		for range cap(names) {
+			if <-names == "" {
+				failed++
+			}
+		}
+		if failed > 10 {
+			t.Errorf("%d of %d calls failed", failed, cap(names))
+		}
+	})
+}

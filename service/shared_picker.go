@@ -103,9 +103,12 @@ func (s sharedPicker) Report(id peer.ID, began time.Time, failure error) {
 	defer p.release()
 	if c, _ := p.linkTo(id); c.link != nil {
 		c.began = began
-		if failure == context.Canceled {
+		switch failure {
+		case context.Canceled:
 			c.canceled()
-		} else {
+		case context.DeadlineExceeded:
+			c.timedOut()
+		default:
 			c.report(context.Background(), failure)
 		}
 	}

@@ -11,6 +11,8 @@ const (
 	minSamples = 3
 	// minPatience is the wait that a pause of the garbage collector or a lost packet may explain.
 	minPatience = 100 * time.Millisecond
+	// fastestTTL is how long a replica's lowest service time shows what it can do without a queue.
+	fastestTTL = time.Minute
 )
 
 // serviceTimes holds the latest times until a response, without the replica's latency.
@@ -20,6 +22,9 @@ type serviceTimes struct {
 	watched int           // number of further samples of which a single one shows slowness
 	latency time.Duration // that has been subtracted from the latest
 	spread
+
+	fastest   time.Duration // within about fastestTTL
+	fastestAt time.Time
 }
 
 // A spread summarizes service times. Calls may differ by their nature, so only low shows that a
@@ -29,12 +34,15 @@ type spread struct {
 	high time.Duration // the highest, except for one outlier
 }
 
-func (t *serviceTimes) add(took, latency time.Duration) {
+func (t *serviceTimes) add(now time.Time, took, latency time.Duration) {
 	if !t.holdsAt(latency) {
 		t.added = 0
 	}
 	copy(t.samples[1:], t.samples[:])
 	t.samples[0] = max(0, took-latency)
+	if t.added == 0 || t.samples[0] <= t.fastest || now.Sub(t.fastestAt) > fastestTTL {
+		t.fastest, t.fastestAt = t.samples[0], now
+	}
 	t.added = min(t.added+1, len(t.samples))
 	t.latency = latency
 	var highest, second time.Duration

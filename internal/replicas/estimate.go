@@ -85,6 +85,12 @@ func (s *State) serviceTimes() (spread, *Evidence) {
 	return times, &s.own
 }
 
+// usualTimes is like serviceTimes, without the source.
+func (s *State) usualTimes() spread {
+	times, _ := s.serviceTimes()
+	return times
+}
+
 // IsPoor reports whether the replica fails many calls.
 func (s *State) IsPoor() bool { return s.own.isPoor() || (s.Object != nil && s.Object.isPoor()) }
 
@@ -157,6 +163,14 @@ func (e *estimate) against() (*Evidence, Reason) {
 
 func (e *estimate) refuses() bool { return e.pause > 0 || e.backsOff }
 
+// unloaded returns the service time without a queue, or 0 if that is unknown.
+func (e *estimate) unloaded() time.Duration {
+	if e.timesFrom == nil {
+		return 0
+	}
+	return e.timesFrom.times.fastest
+}
+
 // errsMore reports whether e responds with an error clearly more often than other. It may then be
 // quick and idle only because failing is.
 func (e *estimate) errsMore(other *estimate) bool { return e.erring > other.erring+errorMargin }
@@ -173,14 +187,17 @@ func (e *estimate) losesMoreThan(other *estimate) bool {
 
 // isOutrunBy reports whether the call would take clearly less time at other. The distances have
 // already decided their rank, so being nearer is no advantage here. A replica of a better zone is
-// outrun only because of its backlog.
+// outrun only because of its load.
 func (e *estimate) isOutrunBy(other *estimate) bool {
 	service := other.service.high
 	if other.timesFrom == nil {
 		service = e.service.low / 4 // optimistic, because only a call can tell
 	}
-	if other.Match < e.Match || (other.timesFrom == nil && other.loss > poorLoss) {
-		service = max(service, e.service.low)
+	if other.timesFrom == nil && other.loss > poorLoss {
+		service = e.service.low
+	}
+	if other.Match < e.Match {
+		service = max(service, e.unloaded())
 	}
 	return isSlower(e.time(), max(e.Latency, other.Latency)+service+other.late) && !other.errsMore(e)
 }

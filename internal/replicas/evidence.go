@@ -6,6 +6,9 @@ import "time"
 // than responses, so a replica that gets no more calls would seem to fail all.
 const maxOvertaken = 2
 
+// Above outageLoss, a trial that succeeds suggests a change. Below, it may be luck.
+const outageLoss = 0.6
+
 // Evidence is what calls have shown about a replica: all calls, or those for one object. Once an
 // object's calls often fail at a replica, it is an exception: its own evidence decides, and its
 // results say nothing about other objects. The zero value is ready to use.
@@ -46,7 +49,7 @@ func (s *State) liable(buf *[2]*Evidence) []*Evidence {
 func (s *State) Await(now time.Time, timeout time.Duration) Wait {
 	s.waits++
 	w := Wait{number: s.waits, began: now, timeout: timeout, latency: s.Latency}
-	w.usual, _ = s.serviceTimes()
+	w.usual = s.usualTimes()
 	for _, e := range s.liable(new([2]*Evidence)) {
 		e.backlog.add(w)
 	}
@@ -80,7 +83,7 @@ func (p *Picker[R]) Responded(r R, w Wait, now time.Time, isError bool) {
 			p.failTrial(&e.retest, now)
 		}
 		if !isError {
-			e.times.add(took, w.latency)
+			e.times.add(now, took, w.latency)
 		}
 	}
 }
@@ -97,7 +100,7 @@ func (p *Picker[R]) Succeeded(r R, now time.Time) {
 		}
 	}
 	for _, e := range s.liable(new([2]*Evidence)) {
-		if isFirstTrial {
+		if isFirstTrial && (!e.isConfirmed || e.loss.value() > outageLoss) {
 			e.loss.addSuccess(highHazard)
 		} else {
 			e.loss.addSuccess(hazardOf(now.Sub(e.tested.time)))

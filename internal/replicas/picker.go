@@ -98,7 +98,8 @@ func (s *State) Struggles(c Call) bool {
 	var e estimate
 	s.estimate(&e, c.Now, 0)
 	e.addTimes(&c)
-	return e.loss > poorLoss || e.refuses()
+	hasQueue := e.timesFrom != nil && isSlower(e.time(), s.Latency+e.unloaded()+minPatience)
+	return e.loss > poorLoss || e.refuses() || hasQueue
 }
 
 func (s *State) state() *State { return s }

@@ -82,3 +82,30 @@ func TestAffinityFollowsAnOpenTrial(t *testing.T) {
 		}
 	}
 }
+
+func TestDeadlineThatNoReplicaCanMeetCountsAgainstNone(t *testing.T) {
+	c, near, far := nearAndFar()
+	for timeout, counts := range map[time.Duration]bool{far.Latency: false, far.Latency + 1: true} {
+		near.own = Evidence{}
+		c.TimedOut(near, c.now, c.now.Add(timeout))
+		if near.IsPoor() != counts {
+			t.Errorf("a timeout of %v counts: %v", timeout, near.IsPoor())
+		}
+	}
+}
+
+func TestBetterZoneIsLeftForItsQueueButNotForItsSpeed(t *testing.T) {
+	for growth, leaves := range map[time.Duration]bool{0: false, 50 * time.Millisecond: true} {
+		c, near, far := nearAndFar()
+		near.Match = 1
+		work := map[*server]time.Duration{near: 500 * time.Millisecond}
+		left := false
+		for range 20 {
+			left = left || c.respond(10*time.Second, func(s *server) time.Duration { return work[s] }) == far
+			work[near] += growth
+		}
+		if left != leaves {
+			t.Errorf("with a queue that grows by %v, calls have left the zone: %v", growth, left)
+		}
+	}
+}

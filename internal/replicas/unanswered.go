@@ -8,15 +8,14 @@ import (
 // A call that ends without a response counts against its replica only if another could have done
 // better. Otherwise the fault is the caller's.
 
-// TimedOut is like Failed, unless no replica could have responded in that time.
+// TimedOut is like Failed, unless no other replica could have responded in that time.
 func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 	s := r.state()
-	own, _ := s.serviceTimes()
-	quickest := s.Latency + own.low
-	if elsewhere, ok := p.elsewhere(s, (*State).usable); ok {
-		quickest = min(quickest, elsewhere.low)
+	quickest, ok := p.elsewhere(s, now, (*State).usable)
+	if !ok {
+		quickest.low = s.Latency + s.usualTimes().low
 	}
-	if now.Sub(began) > quickest {
+	if now.Sub(began) > quickest.low {
 		p.Failed(r, began, now)
 	} else {
 		p.Inconclusive(r)
@@ -24,17 +23,16 @@ func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 }
 
 // Canceled records that the caller has given up a call before its deadline. That counts as a
-// timeout if another replica would have responded long before, or if some replica is already known
+// timeout if another replica would have responded well before, or if some replica is already known
 // to fail.
 func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	s := r.state()
-	elsewhere, ok := p.elsewhere(s, (*State).usable)
+	quickest, ok := p.elsewhere(s, now, (*State).usable)
 	if !ok {
-		own, _ := s.serviceTimes()
-		elsewhere.high = s.Latency + own.high + minPatience
+		quickest.high = s.Latency + s.usualTimes().high + minPatience
 	}
 	hasFailures := slices.ContainsFunc(p.Replicas, func(r R) bool { return r.state().IsPoor() })
-	if hasFailures || now.Sub(began) > elsewhere.high+elsewhere.high/5 {
+	if hasFailures || now.Sub(began) > quickest.high+quickest.high/5 {
 		p.TimedOut(r, began, now)
 	} else {
 		p.Inconclusive(r)
@@ -42,16 +40,16 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 }
 
 // elsewhere returns the lowest response times of the included replicas other than s, if there are
-// any. Unknown service times are taken to be those of s.
-func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
-	own, _ := s.serviceTimes()
+// any. A service time that is unknown, or long and not recent, is taken to be that of s.
+func (p *Picker[R]) elsewhere(s *State, now time.Time, include func(*State) bool) (quickest spread, ok bool) {
+	own := s.usualTimes()
 	for _, r := range p.Replicas {
 		other := r.state()
 		if other == s || !other.usable() || !include(other) {
 			continue
 		}
-		t, known := other.serviceTimes()
-		if known == nil {
+		t, from := other.serviceTimes()
+		if from == nil || (t.low > own.low && now.Sub(from.servedAt) > p.MaxBackoff) {
 			t = own
 		}
 		t.low += other.Latency
@@ -73,7 +71,7 @@ func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration)
 		other.estimate(&e, now, 0)
 		return e.loss < hopelessLoss && !e.refuses()
 	}
-	if next, ok := p.elsewhere(s, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
+	if next, ok := p.elsewhere(s, now, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
 		p.Failed(r, began, now) // The detour has cost the call.
 	} else {
 		p.Inconclusive(r)

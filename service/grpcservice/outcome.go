@@ -65,14 +65,15 @@ func (r reporter) HandleRPC(ctx context.Context, event stats.RPCStats) {
 	}
 }
 
-// fault returns err if the replica may be its cause. The codes correspond to HTTP's 5xx and 429.
+// fault returns an error if the replica may be its cause. The codes correspond to HTTP's 5xx and
+// 429.
 func (a *attempt) fault(err error) error {
 	switch status.Code(err) {
 	case codes.Unknown, codes.Unimplemented, codes.Internal, codes.Unavailable, codes.DataLoss, codes.ResourceExhausted:
 		return err
 	case codes.DeadlineExceeded:
 		if !a.answered.Load() { // A deadline is a normal end for a stream.
-			return err
+			return context.DeadlineExceeded
 		}
 	}
 	return nil

@@ -23,7 +23,7 @@ const (
 var texts = [...]string{
 	None:       "has no doubt",
 	Restarted:  "has just restarted, and is waiting for its former neighbors",
-	Merging:    "is merging with another part of the overlay",
+	Merging:    "is merging with another part of the overlay, or has just been paused",
 	InTransit:  "has not received all its data yet",
 	NewRoot:    "has just replaced a failed root",
 	Alone:      "has reached none of its former neighbors since it started",

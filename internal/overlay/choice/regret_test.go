@@ -198,7 +198,7 @@ func TestRegretIsBounded(t *testing.T) {
 
 // Each of these scenarios has exposed a fault of the policy.
 func TestRegretRegressions(t *testing.T) {
-	for _, seed := range sizetest.Regressions[uint64](1, 7, 27, 93, 103, 303, 481, 757, 1023, 1096, 1378) {
+	for _, seed := range sizetest.Regressions[uint64](1, 7, 27, 93, 103, 279, 303, 481, 757, 1023, 1096, 1378) {
 		if check(t, seed).Failure != "" {
 			t.Error(explain(t, seed))
 		}

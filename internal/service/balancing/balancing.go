@@ -42,7 +42,8 @@ type Picker interface {
 	// the wait.
 	Await(replica peer.ID, deadline time.Time) (end func(responded, isError bool))
 	// Report records the result of a call. err is nil unless the replica may be at fault. It is
-	// context.Canceled if the caller has stopped waiting for the response.
+	// context.Canceled or context.DeadlineExceeded if the caller has stopped waiting for a
+	// response.
 	Report(replica peer.ID, began time.Time, err error)
 }
 
