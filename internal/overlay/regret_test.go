@@ -213,6 +213,9 @@ func TestRegretOnNodes(t *testing.T) {
 				if name != "message" {
 					withoutDeclines(&s)
 				}
+				if name == "stream" { // A server accepts only 31 at a time from one node.
+					s.Interval = max(s.Interval, 100*time.Millisecond)
+				}
 				if name == "request" { // A service has no objects, and a new connection takes a round trip.
 					s.Objects, s.Patience = 1, max(s.Patience, time.Second)
 				}

@@ -392,15 +392,19 @@ func TestLateCancellationsLeaveAHungReplica(t *testing.T) {
 }
 
 func TestHungZoneDoesNotHideFartherReplicas(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		f := newFleet(t)
-		for range wire.MaxFound + 1 {
-			f.add("home", "home", hangs)
-		}
-		f.add("far", "far", works)
-		f.run((*fleet).message, 10, 20)
-		f.expect(f.run((*fleet).message, 10, 40), "far", 380, 400)
-	})
+	t.Parallel()
+	apis := []api{(*fleet).message, (*fleet).stream, (*fleet).request}
+	for _, call := range apis[:sizetest.Of(1, 1, len(apis))] {
+		synctest.Test(t, func(t *testing.T) {
+			f := newFleet(t)
+			for range wire.MaxFound + 1 {
+				f.add("home", "home", hangs)
+			}
+			f.add("far", "far", works)
+			f.run(call, 10, 20)
+			f.expect(f.run(call, 10, 40), "far", 380, 400)
+		})
+	}
 }
 
 // A routed message may use the end of its caller's time, as one on a message stream does.

@@ -69,13 +69,13 @@ type estimate struct {
 func (e *estimate) time() time.Duration { return e.Latency + e.service.low + e.late }
 
 // serviceTimes returns the service times of the current call, and their source, unless they are
-// unknown. Those of its object are the better guide.
+// unknown. Those of its object are the better guide, and are worth one call to learn.
 func (s *State) serviceTimes() (spread, *Evidence) {
 	o := s.Object
 	switch {
 	case o != nil && o.times.isKnownAt(s.Latency):
 		return o.times.spread, o
-	case !s.own.times.isKnownAt(s.Latency):
+	case s.Untried || !s.own.times.isKnownAt(s.Latency):
 		return spread{}, nil
 	}
 	times := s.own.times.spread

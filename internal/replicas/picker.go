@@ -71,6 +71,7 @@ type State struct {
 	Added      time.Time
 	Score      uint64    // Affinity starts with the highest among equally near replicas
 	Object     *Evidence // from the calls for the same object as the current one; or nil
+	Untried    bool      // that object has had no call here, but will have more than this one
 
 	own      Evidence
 	errors   float64 // smoothed share of the responses that were errors

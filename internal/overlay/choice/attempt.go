@@ -44,7 +44,7 @@ func (a *Attempt) Await(deadline time.Time) {
 
 func (a *Attempt) await(deadline, now time.Time) {
 	if !a.waits && !a.ended {
-		a.server.Object = a.evidence
+		a.server.Object, a.server.Untried = a.evidence, false
 		began := now.Add(-min(now.Sub(a.started), a.server.Latency)) // A stream's opening is part of the wait.
 		a.waits, a.wait = true, a.server.Await(began, deadline.Sub(began))
 	}
@@ -67,7 +67,7 @@ func (a *Attempt) end(result Result, now time.Time) {
 	if result == TimedOut || result == Canceled || result == Declined { // These are judged by the alternatives.
 		a.call.rank(a.call.object.servers, now)
 	}
-	s.Object = a.evidence
+	s.Object, s.Untried = a.evidence, false
 	if result == Answered || result == Erred {
 		s.heard = now
 		if a.waits {

@@ -102,7 +102,7 @@ func (c *Call) heardOf(found []env.Replica, now time.Time) {
 // serverOf returns the server r, with the evidence about the call's object.
 func (c *Call) serverOf(r env.Replica) *server {
 	if u := c.object.uses[r.Server]; u != nil && !u.server.isEvicted {
-		u.server.Object = &u.evidence
+		u.server.Object, u.server.Untried = &u.evidence, false
 		return u.server
 	}
 	s, ok := c.pool.servers.Get(r.Server)
@@ -111,7 +111,7 @@ func (c *Call) serverOf(r env.Replica) *server {
 		c.describe(s, r)
 		c.pool.servers.Add(r.Server, s)
 	}
-	s.Object = nil
+	s.Object, s.Untried = nil, c.object.inUse()
 	return s
 }
 

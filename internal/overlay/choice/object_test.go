@@ -173,3 +173,32 @@ func TestCallWithoutTimeForItsLookupStartsOneInTheBackground(t *testing.T) {
 		}
 	})
 }
+
+func TestObjectThatIsSlowByNatureMovesNoOther(t *testing.T) {
+	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
+		type call struct {
+			*Selector
+			by idspace.ID
+		}
+		var inFlight []call
+		var last idspace.ID
+		for i := range 400 {
+			for range 3 {
+				s, by := send(c, 1, near)
+				inFlight = append(inFlight, call{s, by})
+			}
+			if i < 200 {
+				time.Sleep(far.RTT) // bubble: see inBubble
+			} else {
+				last = answer(c, 2, near, far)
+			}
+			for time.Since(inFlight[0].began) > time.Second {
+				inFlight[0].End(Answered, inFlight[0].by)
+				inFlight = inFlight[1:]
+			}
+		}
+		if last != near.Server {
+			t.Error("the quick object still goes to the far server")
+		}
+	})
+}
