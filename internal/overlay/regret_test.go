@@ -38,21 +38,21 @@ type try struct {
 	Number int
 }
 
-// A stageAPI makes one try. It calls patient when the caller's patience begins to run, and returns
-// the reply, which is empty after a failure.
-type stageAPI func(s *stage, object tapestry.GUID, payload string, patient func() context.Context) string
+// A stageAPI makes one try. It calls startTimer when the caller's timeout begins to run, and
+// returns the reply, which is empty after a failure.
+type stageAPI func(s *stage, object tapestry.GUID, payload string, startTimer func() context.Context) string
 
-func (s *stage) message(object tapestry.GUID, payload string, patient func() context.Context) string {
+func (s *stage) message(object tapestry.GUID, payload string, startTimer func() context.Context) string {
 	var opts []tapestry.SendOption
 	if s.Prefer != "" {
 		opts = append(opts, tapestry.PreferZone(s.Prefer))
 	}
-	d, _ := s.caller.RouteToObject(patient(), object, "app", []byte(payload), opts...)
+	d, _ := s.caller.RouteToObject(startTimer(), object, "app", []byte(payload), opts...)
 	return string(d.Reply)
 }
 
 // stream does not count the round trip that opens the stream, which the oracle does not have.
-func (s *stage) stream(object tapestry.GUID, payload string, patient func() context.Context) string {
+func (s *stage) stream(object tapestry.GUID, payload string, startTimer func() context.Context) string {
 	var opts []tapestry.LocateOption
 	if s.Prefer != "" {
 		opts = append(opts, tapestry.Prefer(s.Prefer))
@@ -63,7 +63,7 @@ func (s *stage) stream(object tapestry.GUID, payload string, patient func() cont
 	if err != nil {
 		return ""
 	}
-	ctx := patient()
+	ctx := startTimer()
 	if deadline, ok := ctx.Deadline(); ok {
 		stream.SetDeadline(deadline)
 	} else {
@@ -73,8 +73,8 @@ func (s *stage) stream(object tapestry.GUID, payload string, patient func() cont
 	return readName(stream)
 }
 
-func (s *stage) request(_ tapestry.GUID, payload string, patient func() context.Context) string {
-	req, _ := http.NewRequestWithContext(patient(), http.MethodPost, "http://web/", strings.NewReader(payload))
+func (s *stage) request(_ tapestry.GUID, payload string, startTimer func() context.Context) string {
+	req, _ := http.NewRequestWithContext(startTimer(), http.MethodPost, "http://web/", strings.NewReader(payload))
 	resp, err := s.dialer.Transport().RoundTrip(req)
 	if err != nil {
 		return ""
@@ -136,14 +136,14 @@ func (s *stage) addReplica(o *tapestrytest.Overlay, index int) {
 	}
 }
 
-// newContext returns a context that ends with the caller's patience.
+// newContext returns a context that ends with the caller's timeout.
 func (s *stage) newContext() context.Context {
 	if s.Cancels {
 		ctx, cancel := context.WithCancel(s.t.Context())
-		time.AfterFunc(s.Patience, cancel)
+		time.AfterFunc(s.Timeout, cancel)
 		return ctx
 	}
-	ctx, cancel := context.WithTimeout(s.t.Context(), s.Patience)
+	ctx, cancel := context.WithTimeout(s.t.Context(), s.Timeout)
 	s.t.Cleanup(cancel)
 	return ctx
 }
@@ -217,7 +217,7 @@ func TestRegretOnNodes(t *testing.T) {
 					s.Interval = max(s.Interval, 100*time.Millisecond)
 				}
 				if name == "request" { // A service has no objects, and a new connection takes a round trip.
-					s.Objects, s.Patience = 1, max(s.Patience, time.Second)
+					s.Objects, s.Timeout = 1, max(s.Timeout, time.Second)
 				}
 				play := playOnNodes(t, api)
 				if r := regret.Check(s, play); r.Loss > regret.WorstLoss {

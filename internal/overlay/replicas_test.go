@@ -357,11 +357,11 @@ func TestOptionsKeepTheirMeaningWhileAReplicaHangs(t *testing.T) {
 }
 
 // canceledAfter returns a call whose caller sets no deadline, but cancels.
-func canceledAfter(patience time.Duration, call api) api {
+func canceledAfter(timeout time.Duration, call api) api {
 	return func(f *fleet, _ context.Context) string {
 		ctx, cancel := context.WithCancel(f.t.Context())
 		defer cancel()
-		time.AfterFunc(patience, cancel)
+		time.AfterFunc(timeout, cancel)
 		return call(f, ctx)
 	}
 }

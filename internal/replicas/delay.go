@@ -9,8 +9,8 @@ import (
 const (
 	// minSamples is the number of calls in a row that must be slow before a replica counts as slow.
 	minSamples = 3
-	// minPatience is the wait that a pause of the garbage collector or a lost packet may explain.
-	minPatience = 100 * time.Millisecond
+	// minStall is the wait that a pause of the garbage collector or a lost packet may explain.
+	minStall = 100 * time.Millisecond
 	// fastestTTL is how long a replica's lowest service time shows what it can do without a queue.
 	fastestTTL = time.Minute
 )
@@ -124,7 +124,7 @@ func (b *backlog) overdue(now time.Time) (late time.Duration, risk float64) {
 	}
 	w := &b.waits[minSamples-1]
 	waited := now.Sub(w.began)
-	if waited <= min(minPatience, w.timeout/4) {
+	if waited <= min(minStall, w.timeout/4) {
 		return 0, 0
 	}
 	late = max(0, waited-w.latency-w.usual.low)

@@ -128,7 +128,7 @@ func (p *Picker[R]) Failed(r R, began, now time.Time) {
 		if e.trial != "" {
 			p.failTrial(&e.retest, now)
 			interval = e.interval
-		} else if e.onProbation && e.instead <= poorLoss { // A few successes have let it pass for good.
+		} else if e.onProbation && e.replacedLoss <= poorLoss { // It was restored too early.
 			p.charge(&e.retest, 1)
 			e.onProbation = false
 		}
@@ -143,7 +143,7 @@ func (p *Picker[R]) Failed(r R, began, now time.Time) {
 			}
 			continue
 		}
-		if took >= minPatience {
+		if took >= minStall {
 			e.loss.addFailure(highHazard)
 		} else {
 			e.loss.addFailure(hazardOf(now.Sub(e.tested.time)))

@@ -99,7 +99,7 @@ func (s *State) Struggles(c Call) bool {
 	var e estimate
 	s.estimate(&e, c.Now, 0)
 	e.addTimes(&c)
-	hasQueue := e.timesFrom != nil && isSlower(e.time(), s.Latency+e.unloaded()+minPatience)
+	hasQueue := e.timesFrom != nil && isSlower(e.time(), s.Latency+e.unloaded()+minStall)
 	return e.loss > poorLoss || e.refuses() || hasQueue
 }
 

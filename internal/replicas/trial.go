@@ -38,17 +38,17 @@ type moment struct {
 
 // retest schedules the trials that test one piece of Evidence.
 type retest struct {
-	tested      moment        // the latest result
-	took        time.Duration // of the latest failure
-	interval    time.Duration
-	isConfirmed bool   // by a trial; further ones need tokens
-	onProbation bool   // the trials so far speak for the replica, so the next is due at once
-	trial       Reason // what the trial in flight tests; or empty
-	trialEnds   time.Time
-	hasLapsed   bool    // calls have paused since a short outage, so it is ignored until a failure
-	instead     float64 // the loss of the call that it has replaced
-	chance      float64 // that the alternative would have failed the latest trials too; 0 before the first
-	reported    bool    // Picker.Avoided has been called since the replica was last chosen
+	tested       moment        // the latest result
+	took         time.Duration // of the latest failure
+	interval     time.Duration
+	isConfirmed  bool   // by a trial; further ones need tokens
+	onProbation  bool   // the trials so far speak for the replica, so the next is due at once
+	trial        Reason // what the trial in flight tests; or empty
+	trialEnds    time.Time
+	hasLapsed    bool    // calls have paused since a short outage, so it is ignored until a failure
+	replacedLoss float64 // the loss of the call that it has replaced
+	chance       float64 // that the alternative would have failed the latest trials too; 0 before the first
+	reported     bool    // Picker.Avoided has been called since the replica was last chosen
 }
 
 // trials holds the budget for trials: a token bucket, with a token for each call that trials
@@ -101,7 +101,7 @@ func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.T
 
 // startTrial starts a trial instead of a call with the given loss, and charges it as a failure.
 func (t *trials) startTrial(p *Policy, r *retest, why Reason, now time.Time, loss float64) {
-	r.instead = loss
+	r.replacedLoss = loss
 	t.charge(r, 1-loss)
 	r.hasLapsed = why == Failing && !r.onProbation && r.interval < p.MaxBackoff && t.idle > max(2*r.interval, r.took)
 	if !r.onProbation {
@@ -130,7 +130,7 @@ func (e *Evidence) hasSurvived(now time.Time) bool {
 // voidTrial ends a trial that has no result.
 func (t *trials) voidTrial(r *retest) {
 	r.trial, r.trialEnds = "", time.Time{}
-	t.charge(r, r.instead-1)
+	t.charge(r, r.replacedLoss-1)
 }
 
 func (t *trials) passTrial(r *retest) {

@@ -29,7 +29,7 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	s := r.state()
 	quickest, ok := p.elsewhere(s, now, (*State).usable)
 	if !ok {
-		quickest.high = s.Latency + s.usualTimes().high + minPatience
+		quickest.high = s.Latency + s.usualTimes().high + minStall
 	}
 	hasFailures := slices.ContainsFunc(p.Replicas, func(r R) bool { return r.state().IsPoor() })
 	if hasFailures || now.Sub(began) > quickest.high+quickest.high/5 {

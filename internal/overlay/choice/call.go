@@ -66,7 +66,7 @@ func (c *Call) known(excluded func(env.Replica) bool, now time.Time) []env.Repli
 // not if it takes much of the call's time, or would miss the spares.
 func (c *Call) lookupHelps(now time.Time) bool {
 	o := c.object
-	left := cmp.Or(o.patience, maxListAge)
+	left := cmp.Or(o.cancelTimeout, maxListAge)
 	if !c.deadline.IsZero() {
 		left = min(left, c.deadline.Sub(now))
 	}

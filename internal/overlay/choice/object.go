@@ -41,7 +41,7 @@ type object struct {
 
 	declinedAt    time.Time // when a declined call has last looked for others in vain
 	skipRaceUntil time.Time
-	patience      time.Duration // after which a caller has canceled, unless one has waited longer since
+	cancelTimeout time.Duration // after which a caller has canceled, unless one has waited longer since
 }
 
 // A use is a server that has had calls for an object, and what they have shown.

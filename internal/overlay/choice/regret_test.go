@@ -86,7 +86,7 @@ type try struct {
 }
 
 func (p *player) start(c regret.Call, number int) {
-	timeout := p.Patience
+	timeout := p.Timeout
 	if p.Cancels {
 		timeout = defaultTimeout
 	}
@@ -98,7 +98,7 @@ func (p *player) start(c regret.Call, number int) {
 
 // after calls f after a delay, unless the caller gives up before.
 func (t *try) after(delay time.Duration, f func()) {
-	left := t.began + t.Patience - t.Now
+	left := t.began + t.Timeout - t.Now
 	if delay < left {
 		t.After(delay, f)
 		return

@@ -114,14 +114,14 @@ func (s *Selector) Refused(why wire.Refusal, byServer bool) {
 	s.endAttempt(result, time.Now())
 }
 
-// notePatience records how long the caller has waited. If that was too short for a lookup, the next
+// noteTimeout records how long the caller has waited. If that was too short for a lookup, the next
 // call gets the servers from one in the background.
-func (s *Selector) notePatience(result Result, now time.Time) {
+func (s *Selector) noteTimeout(result Result, now time.Time) {
 	o, waited := s.object, now.Sub(s.began)
 	if result == Canceled {
-		o.patience = waited
-	} else if waited > o.patience {
-		o.patience = 0
+		o.cancelTimeout = waited
+	} else if waited > o.cancelTimeout {
+		o.cancelTimeout = 0
 	}
 	hasRunOut := result == Canceled || s.deadline.Sub(now) < waited/4
 	if hasRunOut && s.latest == nil && !s.racing && o.inUse() {
@@ -136,7 +136,7 @@ func (s *Selector) End(result Result, by idspace.ID) (again bool) {
 	defer s.chooser.mu.Unlock()
 	now, o := time.Now(), s.object
 	s.stopped = true
-	s.notePatience(result, now)
+	s.noteTimeout(result, now)
 	if s.attempt != nil && !by.IsZero() && by != s.attempt.server.id { // A raced copy has won.
 		s.endAttempt(Abandoned, now)
 	}

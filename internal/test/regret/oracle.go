@@ -14,11 +14,11 @@ func playOracle(w *World) {
 		if i := w.best(c, schedule.Now); i >= 0 {
 			rtt := w.Replicas[i].RTT
 			delay, _ := w.Serve(i, c, try, schedule.Now+rtt/2)
-			if rtt+delay < w.Patience {
+			if rtt+delay < w.Timeout {
 				w.Served(i, c, rtt+delay)
 				return
 			}
-			wasted = w.Patience
+			wasted = w.Timeout
 		}
 		if try+1 < w.Tries {
 			schedule.After(wasted, func() { start(c, try+1) })
@@ -40,7 +40,7 @@ func (w *World) best(c Call, now time.Duration) int {
 		if !w.isPreferred(i) {
 			next.abroad = 1
 		}
-		if !b.declines && next.took < w.Patience && next.precedes(bestRank) {
+		if !b.declines && next.took < w.Timeout && next.precedes(bestRank) {
 			best, bestRank = i, next
 		}
 	}

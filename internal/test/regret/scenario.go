@@ -57,7 +57,7 @@ type Scenario struct {
 
 	Interval time.Duration // mean time between calls
 	Burst    int           // calls that start together
-	Patience time.Duration // after which the caller gives up a try
+	Timeout  time.Duration // after which the caller gives up a try
 	Cancels  bool          // it then cancels the try, and sets no deadline
 	Tries    int
 	Prefer   string // a zone, or empty
@@ -79,7 +79,7 @@ func Draw(seed uint64, maxReplicas int) Scenario {
 		Seed: seed, Objects: oneOf(rng, 1, 3, 12), Work: oneOf(rng, ms, 10*ms, 30*ms), Tail: oneOf(rng, 0, 0.01, 0.03),
 		Phases: oneOf(rng, 1, 1, 2, 3), Learning: 1000, Measured: 1000,
 		Interval: oneOf(rng, 5*ms, 20*ms, 100*ms, 500*ms), Burst: oneOf(rng, 1, 1, 1, 10),
-		Patience: oneOf(rng, 100*ms, 300*ms, 2000*ms), Cancels: rng.IntN(4) == 0, Tries: oneOf(rng, 1, 1, 3),
+		Timeout: oneOf(rng, 100*ms, 300*ms, 2000*ms), Cancels: rng.IntN(4) == 0, Tries: oneOf(rng, 1, 1, 3),
 	}
 	s.Learning = max(s.Learning, int(15*time.Second/s.Interval)) // A busy caller needs time too.
 	s.drawReplicas(rng, 2+rng.IntN(min(oneOf(rng, 6, 6, 6, 6, 16, 40), maxReplicas)-1))
@@ -135,7 +135,7 @@ func (s Scenario) isFairAt(replica, phase int) bool {
 	r := s.Replicas[replica]
 	lacksAlternative := func(object int) bool {
 		return !slices.ContainsFunc(s.Replicas, func(other Replica) bool {
-			return other.Faults[phase] == Works && other.Serves(object) && other.RTT+s.Work < s.Patience
+			return other.Faults[phase] == Works && other.Serves(object) && other.RTT+s.Work < s.Timeout
 		})
 	}
 	return (r.Faults[phase] != Queues && r.Faults[phase] != Sheds) || !slices.ContainsFunc(r.Objects, lacksAlternative)
@@ -174,8 +174,8 @@ func (r Replica) Serves(object int) bool { return slices.Contains(r.Objects, obj
 
 func (s Scenario) String() string {
 	var b strings.Builder
-	fmt.Fprintf(&b, "%d objects, work %v, tail %v; %d calls every %v, patience %v, cancels %v, %d tries, prefers %q",
-		s.Objects, s.Work, s.Tail, s.Burst, time.Duration(s.Burst)*s.Interval, s.Patience, s.Cancels, s.Tries, s.Prefer)
+	fmt.Fprintf(&b, "%d objects, work %v, tail %v; %d calls every %v, timeout %v, cancels %v, %d tries, prefers %q",
+		s.Objects, s.Work, s.Tail, s.Burst, time.Duration(s.Burst)*s.Interval, s.Timeout, s.Cancels, s.Tries, s.Prefer)
 	for _, r := range s.Replicas {
 		fmt.Fprintf(&b, "\n\t%5v away, objects %v: %q", r.RTT, r.Objects, r.Faults)
 	}

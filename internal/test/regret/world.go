@@ -53,7 +53,7 @@ func (w *World) behaviorOf(replica int, c Call, now time.Duration) behavior {
 		b.declines = true
 	case fault == Queues, fault == Sheds:
 		b.delay += queue
-		if r.RTT+b.delay < w.Patience { // It skips the calls that it cannot finish in time.
+		if r.RTT+b.delay < w.Timeout { // It skips the calls that it cannot finish in time.
 			b.freeAt = now + queue + 2*w.Interval
 		}
 	}
@@ -72,7 +72,7 @@ func (w *World) Serve(replica int, c Call, try int, now time.Duration) (delay ti
 	}
 	luck := rand.New(rand.NewPCG(w.Seed, uint64(c.Number*w.Tries+try)*0x9e3779b97f4a7c15))
 	if luck.Float64() < b.hangs {
-		return 2 * w.Patience, false
+		return 2 * w.Timeout, false
 	}
 	return b.delay, false
 }
