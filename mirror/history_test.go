@@ -23,7 +23,7 @@ func TestHistories(t *testing.T) {
 
 func TestHistoriesThatFailed(t *testing.T) {
 	t.Parallel()
-	sizetest.EachSeed(t, []uint64{78, 7, 46, 57, 0}[:sizetest.Of(1, 1, 5)], testHistory)
+	sizetest.EachSeed(t, sizetest.Regressions[uint64](78, 7, 46, 57, 0), testHistory)
 }
 
 func testHistory(t *testing.T, seed uint64) {

@@ -139,6 +139,7 @@ func TestHostileJoinRequests(t *testing.T) {
 		time.Sleep(time.Second)
 		join(2, v.id, nodeRecord(overlay, v.host.ID(), v.key))
 		time.Sleep(time.Second)
+		v.send(&wire.Records{Records: []*wire.SignedRecord{someRecord(0)}}) // This fails after a reset.
 	})
 }
 

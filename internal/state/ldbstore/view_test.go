@@ -11,6 +11,7 @@ import (
 	"slices"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
 
 	"github.com/ipfs/go-datastore"
@@ -157,19 +158,29 @@ func TestIntactManifestIsNotRebuilt(t *testing.T) {
 }
 
 func TestCompactionDeletesRecoveredTable(t *testing.T) {
-	dir := t.TempDir()
-	s := mustOpen(t, dir)
-	must(t, put(s, "a"))
-	must(t, s.Close())
-	s = mustOpen(t, dir)
-	defer s.Close()
-	must(t, s.Delete(t.Context(), datastore.NewKey("a")))
-	must(t, s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{}))
-	for job.Sleep(t.Context(), time.Millisecond) {
-		if tables, _ := filepath.Glob(filepath.Join(dir, "*.ldb")); len(tables) == 0 {
-			return
+	synctest.Test(t, func(t *testing.T) {
+		defer time.Sleep(2 * time.Second) // A goroutine of LevelDB outlives Close by a second.
+		dir := t.TempDir()
+		s := mustOpen(t, dir)
+		must(t, put(s, "a"))
+		must(t, s.Close())
+		s = mustOpen(t, dir)
+		defer s.Close()
+		tables := func() []string {
+			synctest.Wait() // LevelDB deletes tables in the background.
+			paths, err := filepath.Glob(filepath.Join(dir, "*.ldb"))
+			must(t, err)
+			return paths
 		}
-	}
+		if len(tables()) == 0 {
+			t.Fatal("opening the store has not recovered a table")
+		}
+		must(t, s.Delete(t.Context(), datastore.NewKey("a")))
+		must(t, s.db.(*leveldb.Datastore).DB.CompactRange(util.Range{}))
+		if left := tables(); len(left) > 0 {
+			t.Errorf("tables remain after the compaction: %v", left)
+		}
+	})
 }
 
 func TestDeferredWritesPrecedeLaterOnes(t *testing.T) {

@@ -131,7 +131,7 @@ func TestRunRetriesBatchWithLongerTimeout(t *testing.T) {
 }
 
 // If a whole batch times out, or a limit refuses many objects in a row, the remaining objects fail
-// with the same error without being tried.
+// with the same error without being tried. What a refused batch may have stored is undone.
 func TestRunAborts(t *testing.T) {
 	for name, c := range map[string]struct {
 		batch   func(context.Context, []pointers.Key) map[pointers.Key]error
@@ -146,12 +146,17 @@ func TestRunAborts(t *testing.T) {
 	} {
 		t.Run(name, func(t *testing.T) {
 			synctest.Test(t, func(t *testing.T) {
-				began, tries, undone := time.Now(), new(atomic.Int32), new(atomic.Int32)
+				began, tries := time.Now(), new(atomic.Int32)
+				var batched, undone, alone keySet
 				var got results
 				err := Run(t.Context(), slices.Values(keys(60_000)), Operation{Pace: NewPace(), Done: got.add, GivesUp: true,
-					Batch: c.batch,
-					Undo:  func(_ context.Context, keys []pointers.Key) { undone.Add(int32(len(keys))) },
-					One: func(context.Context, pointers.Key) error {
+					Batch: func(ctx context.Context, keys []pointers.Key) map[pointers.Key]error {
+						batched.add(keys...)
+						return c.batch(ctx, keys)
+					},
+					Undo: func(_ context.Context, keys []pointers.Key) { undone.add(keys...) },
+					One: func(_ context.Context, key pointers.Key) error {
+						alone.add(key)
 						tries.Add(1)
 						return errFull
 					},
@@ -163,8 +168,35 @@ func TestRunAborts(t *testing.T) {
 				if last, ok := errors.AsType[*overlay.OpError](got.last); !ok || last.ID.IsZero() {
 					t.Errorf("%+v", got.last)
 				}
+				for key := range undone.has {
+					if !batched.has[key] {
+						t.Fatalf("%v is undone, but was in no batch", key)
+					}
+				}
+				for key := range batched.has {
+					if c.why == overlay.ErrLimit && !undone.has[key] && !alone.has[key] {
+						t.Fatalf("%v was refused in a batch, and is neither undone nor tried alone", key)
+					}
+				}
 			})
 		})
+	}
+}
+
+// A keySet collects keys from several goroutines.
+type keySet struct {
+	mu  sync.Mutex
+	has map[pointers.Key]bool
+}
+
+func (s *keySet) add(keys ...pointers.Key) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.has == nil {
+		s.has = map[pointers.Key]bool{}
+	}
+	for _, key := range keys {
+		s.has[key] = true
 	}
 }
 
