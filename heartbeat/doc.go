@@ -34,4 +34,6 @@
 //
 // Invariants: every series ends in Up, Down or a Verdict (a probe result); the number of links
 // never exceeds the limit.
+//
+// [github.com/tapestry-dolr/tapestry.EvtNeighborSuspected] has an example in a running overlay.
 package heartbeat

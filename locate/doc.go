@@ -29,4 +29,6 @@
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver
 // a reply before Route returns, so loops that send queries check that their lookup is still
 // running.
+//
+// [github.com/tapestry-dolr/tapestry.Node.LocateObject] has an example in a running overlay.
 package locate

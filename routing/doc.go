@@ -35,4 +35,6 @@
 //     distance (δ) to its key than this node.
 //   - An Upcall never sees a call again after consuming it, and duplicates get the same reply.
 //   - All state is bounded in size, and every envelope is dropped at its deadline.
+//
+// [github.com/tapestry-dolr/tapestry.Node.Query] has an example in a running overlay.
 package routing

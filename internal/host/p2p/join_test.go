@@ -20,7 +20,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
-	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -133,22 +132,6 @@ func TestLosingLastNeighborTriggersRejoin(t *testing.T) {
 		time.Sleep(100 * time.Second)
 		if more := updates() - before; more != 0 {
 			t.Errorf("%d more seed lookups after the node got a neighbor", more)
-		}
-	})
-}
-
-func TestJoinedNeighborIsSavedPromptly(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		hosts, s := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2), store()
-		r := &nodetest.Runtimes{T: t}
-		for i, cfg := range []p2p.Config{{Network: overlay, Store: s}, {Network: overlay}} {
-			r.Add(hosts[i], cfg)
-			r.Join(i)
-			time.Sleep(time.Second)
-		}
-		key := datastore.NewKey("/tapestry/" + overlay + "/" + p2p.IDOf(hosts[0]).String() + "/neighbors")
-		if b, err := s.Get(t.Context(), key); len(b) == 0 {
-			t.Errorf("the seed has saved no neighbor: %v", err)
 		}
 	})
 }

@@ -1,4 +1,4 @@
 // Package integration tests lookups, messages and stored values in whole overlays, under churn and
-// network faults. Its subpackages test membership and publishing. The overlays come from nodetest
-// and tapestrytest.
+// network faults. Its subpackages test membership, publishing and calls. The overlays come from
+// nodetest and tapestrytest.
 package integration

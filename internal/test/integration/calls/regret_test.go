@@ -1,4 +1,4 @@
-package overlay_test
+package calls_test
 
 import (
 	"context"
@@ -97,7 +97,7 @@ func (a actor) serve(payload io.Reader) (string, error) {
 	if declines {
 		return "", tapestry.ErrDeclined
 	}
-	job.Sleep(a.t.Context(), delay)
+	job.Sleep(a.t.Context(), delay) // bubble: the calling test's
 	return strconv.Itoa(a.index), nil
 }
 

@@ -1,4 +1,4 @@
-package guests_test
+package objects_test
 
 import (
 	"fmt"

@@ -1,4 +1,4 @@
-package overlay_test
+package calls_test
 
 import (
 	"cmp"
@@ -17,6 +17,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -116,7 +117,7 @@ func (r *replica) work(ctx context.Context) error {
 	case dawdles:
 		took += time.Duration(number%2) * time.Second
 	}
-	job.Sleep(r.fleet.t.Context(), took)
+	job.Sleep(r.fleet.t.Context(), took) // bubble: the calling test's
 	return ctx.Err()
 }
 

@@ -1,4 +1,4 @@
-package rejoin_test
+package members_test
 
 import (
 	"context"
@@ -8,11 +8,14 @@ import (
 	"testing/synctest"
 	"time"
 
+	"github.com/ipfs/go-datastore"
+	dssync "github.com/ipfs/go-datastore/sync"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/memnet"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -63,4 +66,20 @@ func TestHostJoinsInItsFinalRole(t *testing.T) {
 			}
 		})
 	}
+}
+
+func TestJoinedNeighborIsSavedPromptly(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		hosts, s := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2), dssync.MutexWrap(datastore.NewMapDatastore())
+		r := &nodetest.Runtimes{T: t}
+		for i, cfg := range []p2p.Config{{Network: "test", Store: s}, {Network: "test"}} {
+			r.Add(hosts[i], cfg)
+			r.Join(i)
+			time.Sleep(time.Second)
+		}
+		key := datastore.NewKey("/tapestry/test/" + tapestry.NodeIDFromPeer(hosts[0].ID()).String() + "/neighbors")
+		if b, err := s.Get(t.Context(), key); len(b) == 0 {
+			t.Errorf("the seed has saved no neighbor: %v", err)
+		}
+	})
 }

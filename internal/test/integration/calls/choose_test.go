@@ -1,4 +1,4 @@
-package overlay_test
+package calls_test
 
 import (
 	"context"
