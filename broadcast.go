@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/fanout"
 	"github.com/tapestry-dolr/tapestry/internal/service/nodes"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -32,8 +33,8 @@ type MulticastReport struct {
 // A member that the forwarding member cannot connect to gets the message through a common neighbor.
 // It counts as failed for a few minutes after it has stopped.
 func (n *Node) Multicast(ctx context.Context, to Prefix, app AppID, payload []byte) (MulticastReport, error) {
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
-	out, err := n.overlay.Multicast(ctx, to.internal(), string(app), payload)
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	out, err := overlayOf(n).Multicast(ctx, to.internal(), string(app), payload)
 	if err != nil {
 		return MulticastReport{}, publicError(err)
 	}
@@ -78,13 +79,13 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 	}
 	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
 	defer cancel()
-	if err := n.overlay.AdmitJoined(ctx); err != nil {
+	if err := overlayOf(n).AdmitJoined(ctx); err != nil {
 		return fail(err)
 	}
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
-	all, err := n.services.Fanout.Send(ctx, keyOf(g, app), payload)
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	all, err := stack.Of(n).Fanout.Send(ctx, keyOf(g, app), payload)
 	switch {
-	case n.overlay.IsClosed():
+	case overlayOf(n).IsClosed():
 		err = ErrClosed
 	case errors.Is(ctx.Err(), context.Canceled):
 		err = ctx.Err()
@@ -131,12 +132,12 @@ func (n *Node) HandleMerge(app AppID, m Merger) {
 	if w, ok := m.(Weigher); ok {
 		weigh = w.Weight
 	}
-	n.services.Values.SetWeigher(string(app), weigh)
+	stack.Of(n).Values.SetWeigher(string(app), weigh)
 	if m == nil {
-		n.overlay.HandleMerge(string(app), nil)
+		overlayOf(n).HandleMerge(string(app), nil)
 		return
 	}
-	n.overlay.HandleMerge(string(app), m.Merge)
+	overlayOf(n).HandleMerge(string(app), m.Merge)
 }
 
 // Gathered is the result of [Node.Gather].
@@ -198,7 +199,7 @@ func maxAgeOf(opts []GatherOption) time.Duration {
 // queried at different times. Clients are queried as for [Node.Multicast]. Nodes of the first
 // release do not reply.
 func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte, opts ...GatherOption) (Gathered, error) {
-	g, err := n.services.Gather.Gather(ctx, to.internal(), string(app), question, maxAgeOf(opts))
+	g, err := stack.Of(n).Gather.Gather(ctx, to.internal(), string(app), question, maxAgeOf(opts))
 	return Gathered{Answer: g.Answer, Nodes: g.Nodes, Reached: g.Reached, Failed: g.Failed, Missing: missingOf(g.Missing), Age: g.Age}, publicError(err)
 }
 
@@ -226,20 +227,20 @@ type NodeList struct {
 // A name consists of up to 32 letters, digits and underscores, and must not start with a digit. A
 // value has up to 128 bytes of UTF-8. A node can set up to 16 attributes.
 func (n *Node) SetAttribute(name, value string) error {
-	return publicError(n.services.Nodes.SetAttribute(name, value))
+	return publicError(stack.Of(n).Nodes.SetAttribute(name, value))
 }
 
 // Nodes returns the attributes of all nodes whose IDs have the prefix to; see [Node.SetAttribute].
 // The result can hold on the order of ten thousand nodes. Beyond that, NodeList.Missing lists the
 // prefixes that did not fit, which can be queried separately.
 func (n *Node) Nodes(ctx context.Context, to Prefix, opts ...GatherOption) (NodeList, error) {
-	return nodeListOf(n.services.Nodes.List(ctx, to.internal(), false, maxAgeOf(opts)))
+	return nodeListOf(stack.Of(n).Nodes.List(ctx, to.internal(), false, maxAgeOf(opts)))
 }
 
 // Places is like [Node.Nodes], but also returns each node's network coordinate, so fewer nodes fit
 // into the result.
 func (n *Node) Places(ctx context.Context, to Prefix, opts ...GatherOption) (NodeList, error) {
-	return nodeListOf(n.services.Nodes.List(ctx, to.internal(), true, maxAgeOf(opts)))
+	return nodeListOf(stack.Of(n).Nodes.List(ctx, to.internal(), true, maxAgeOf(opts)))
 }
 
 func nodeListOf(infos []nodes.Info, missing []*wire.Unanswered, err error) (NodeList, error) {

@@ -128,15 +128,15 @@ func (b *eventEmitters) close() error {
 // emitEvents forwards the core's events to the bus until the node closes. It uses its own
 // goroutine, because a stalled subscriber blocks Emit.
 func (n *Node) emitEvents() {
-	events, _ := n.overlay.P2P.Subscribers.Subscribe(eventQueueSize, isPublic)
+	events, _ := overlayOf(n).P2P.Subscribers.Subscribe(eventQueueSize, isPublic)
 	go func() {
 		defer close(n.emitters.done)
 		for ev := range events {
 			switch ev := ev.(type) {
 			case *env.Ready:
-				n.overlay.Await(context.Background(), func(s overlay.State) bool { return s >= overlay.StateActive }) // It saves its neighbors first.
+				overlayOf(n).Await(context.Background(), func(s overlay.State) bool { return s >= overlay.StateActive }) // It saves its neighbors first.
 				// Emit fails only on a closed emitter.
-				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.overlay.Self})
+				_ = n.emitters.ready.Emit(EvtReady{n.settings.network, n.id})
 			case *env.AttributesChanged:
 				_ = n.emitters.attributes.Emit(EvtNeighborAttributes{n.neighborEvent(ev.Peer), mapOf(ev.Pairs)})
 			case *env.NeighborChanged:
@@ -157,8 +157,8 @@ func isPublic(ev env.Event) bool {
 }
 
 func (n *Node) neighborEvent(id ID) NeighborEvent {
-	p, _ := n.overlay.P2P.PeerInfo(id)
-	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p, Closed: n.overlay.P2P.HasClosed(id)}
+	p, _ := overlayOf(n).P2P.PeerInfo(id)
+	return NeighborEvent{Network: n.settings.network, ID: id, Peer: p, Closed: overlayOf(n).P2P.HasClosed(id)}
 }
 
 // mapOf converts a list of alternating names and values to a map.
@@ -189,7 +189,7 @@ func (n *Node) eventOf(ev *env.NeighborChanged) any {
 		return EvtNeighborCutOff{about}
 	}
 	changed := EvtNeighborChanged{NeighborEvent: about}
-	_, record := n.overlay.P2P.PeerInfo(ev.Peer)
+	_, record := overlayOf(n).P2P.PeerInfo(ev.Peer)
 	if record != nil {
 		changed.Generation, changed.Version, changed.Zone = record.Generation, record.Version, record.Zone
 		changed.Addrs, _ = overlay.AddrsOf(record) // Keep the addresses before the first invalid one.
@@ -291,7 +291,7 @@ func (n *Node) trace(t *Tracer) {
 	if t == nil {
 		return
 	}
-	events, _ := n.overlay.P2P.Subscribers.Subscribe(traceQueue, nil)
+	events, _ := overlayOf(n).P2P.Subscribers.Subscribe(traceQueue, nil)
 	n.tracing.Go(func() {
 		for ev := range events {
 			t.dispatch(ev)

@@ -55,7 +55,7 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 	if err := overlay.CheckApp("explain", key); err != nil {
 		return Explanation{}, publicError(err)
 	}
-	out, err := n.overlay.Do(ctx, "explain", g, func(c env.Call, until mono.Time) env.Local {
+	out, err := overlayOf(n).Do(ctx, "explain", g, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{Call: c, GUID: g, App: string(app), Limit: wire.MaxFound, Explain: true, Deadline: until}
 	})
 	x := Explanation{GUID: g, App: app, Answer: "found"}
@@ -69,7 +69,7 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 	}
 	errors.As(publicError(err), &x.Silent)
 	for _, r := range out.Replicas {
-		at, err := n.overlay.ReplicaOf(r)
+		at, err := overlayOf(n).ReplicaOf(r)
 		if err != nil {
 			return x, publicError(err)
 		}
@@ -83,10 +83,10 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 // tracePublish republishes an object and returns the paths taken. It does nothing if this node does
 // not serve the object.
 func (n *Node) tracePublish(ctx context.Context, key pointers.Key) ([]Path, error) {
-	if !n.overlay.Serves(key) {
+	if !overlayOf(n).Serves(key) {
 		return nil, nil
 	}
-	out, err := n.overlay.Do(ctx, "publish", key.GUID, func(c env.Call, until mono.Time) env.Local {
+	out, err := overlayOf(n).Do(ctx, "publish", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		// The object may have been withdrawn since the check above.
 		return &env.PublishRequest{Call: c, GUID: key.GUID, App: key.App, Deadline: until, Explain: true, IfServed: true}
 	})

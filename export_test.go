@@ -18,7 +18,7 @@ func WithTamper(t p2p.Tamper) Option {
 
 // RootsOf returns the roots of the value with the given key, as seen from n.
 func RootsOf(n *Node, key string) (roots []ID) {
-	for _, salted := range n.overlay.SaltedKeys(GUIDFromBytes([]byte(key))) {
+	for _, salted := range overlayOf(n).SaltedKeys(GUIDFromBytes([]byte(key))) {
 		d, err := n.Query(context.Background(), salted, overlay.PeerApp, nil)
 		if err == nil {
 			roots = append(roots, d.Replica.ID)
@@ -29,7 +29,7 @@ func RootsOf(n *Node, key string) (roots []ID) {
 
 // RootsWith returns how many roots store the value with the given key.
 func RootsWith(n *Node, key string) (with int) {
-	for _, salted := range n.overlay.SaltedKeys(GUIDFromBytes([]byte(key))) {
+	for _, salted := range overlayOf(n).SaltedKeys(GUIDFromBytes([]byte(key))) {
 		d, _ := n.Query(context.Background(), salted, "/tapestry/value", wire.Pack(&wire.ValueRequest{Key: []byte(key)}))
 		m, err := wire.Unpack(d.Reply, new(wire.ValueReply))
 		if err == nil && len(m.Value) > 0 {

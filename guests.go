@@ -12,6 +12,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/service/guests"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -53,7 +54,7 @@ func (n *Node) PublishFor(ctx context.Context, p SignedProvider) (until time.Tim
 	if n.settings.guests.MaxObjects == 0 {
 		return until, &OpError{Op: "publish for", Err: routing.ErrNotSupported}
 	}
-	return publicResult(n.services.Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature, Protocol: p.Protocol}))
+	return publicResult(stack.Of(n).Guests.PublishFor(ctx, &wire.GuestWord{Payload: p.Payload, Signature: p.Signature, Protocol: p.Protocol}))
 }
 
 // WithDelegations enables [Node.Delegate], which publishes on behalf of a provider that is not a
@@ -72,7 +73,14 @@ type Delegation struct {
 	node  *Node
 	key   crypto.PubKey
 	peer  peer.ID
-	state *guests.Delegation
+	state delegationState
+}
+
+// delegationState is a *guests.Delegation. It hides that type from importers; see stack.Slot.
+type delegationState interface {
+	SetRecord(*guests.Record)
+	Sync(context.Context, iter.Seq2[GUID, error]) (objects int, err error)
+	Missing() (missing, total int)
 }
 
 // Delegate returns the Delegation for the provider with the given key, and creates it if necessary.
@@ -86,22 +94,26 @@ func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	if err != nil {
 		return nil, &OpError{Op: "delegate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
-	d, _ := n.delegations.LoadOrStore(id, &Delegation{node: n, key: key, peer: id, state: n.services.Guests.Delegation(id)})
-	return d.(*Delegation), nil
+	n.mu.Lock()
+	defer n.mu.Unlock()
+	if n.delegations[id] == nil {
+		n.delegations[id] = &Delegation{node: n, key: key, peer: id, state: stack.Of(n).Guests.Delegation(id)}
+	}
+	return n.delegations[id], nil
 }
 
 // Payload returns the bytes that the provider must sign to authorize this node and to advertise
 // addrs for the duration life. The provider signs them with the key of its peer ID, in the manner
 // of `ipfs key sign`.
 func (d *Delegation) Payload(addrs []multiaddr.Multiaddr, life time.Duration) ([]byte, error) {
-	return guests.DelegationPayload(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.overlay.Self, time.Now(), life)
+	return guests.DelegationPayload(d.key, peer.AddrInfo{ID: d.peer, Addrs: addrs}, d.node.id, time.Now(), life)
 }
 
 // Renew installs a signed [Delegation.Payload]. Lookups return the provider until the payload
 // expires.
 func (d *Delegation) Renew(p SignedProvider) error {
 	w, err := guests.Open(&wire.GuestWord{Payload: p.Payload, Signature: p.Signature}, time.Now())
-	if err == nil && (w.Peer.ID != d.peer || w.Delegate != d.node.overlay.Self) {
+	if err == nil && (w.Peer.ID != d.peer || w.Delegate != d.node.id) {
 		err = fmt.Errorf("%w: it is not a delegation from %s to this node", ErrWord, d.peer)
 	}
 	if err != nil {
@@ -132,7 +144,7 @@ func (d *Delegation) Publish(ctx context.Context, has []GUID) error {
 // objects in it. It reads the whole list before it waits for the network, and keeps about 27 bytes
 // per object. If has yields an error, Sync returns that error, and publishes and withdraws nothing.
 func (d *Delegation) Sync(ctx context.Context, has iter.Seq2[GUID, error]) (objects int, err error) {
-	if err := d.node.overlay.CheckNotDraining(GUID{}); err != nil {
+	if err := overlayOf(d.node).CheckNotDraining(GUID{}); err != nil {
 		return 0, publicError(err)
 	}
 	return publicResult(d.state.Sync(ctx, has))

@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -28,13 +29,13 @@ import (
 // already joining, Join waits for that to succeed. A node that has left cannot join again: the
 // error is [ErrLeft].
 func (n *Node) Join(ctx context.Context, seeds ...peer.AddrInfo) error {
-	return publicError(n.overlay.Join(ctx, seeds...))
+	return publicError(overlayOf(n).Join(ctx, seeds...))
 }
 
 // WaitReady blocks until the node is an active member: its neighbors have confirmed it, and it is
 // responsible for its part of the identifier space. A failed Join does not end the wait, because a
 // later Join may succeed. WaitReady has no default timeout.
-func (n *Node) WaitReady(ctx context.Context) error { return publicError(n.overlay.WaitReady(ctx)) }
+func (n *Node) WaitReady(ctx context.Context) error { return publicError(overlayOf(n).WaitReady(ctx)) }
 
 // A SeedSource finds seeds: bootstrap peers through which a node joins the overlay. See
 // [WithSeeds].
@@ -175,7 +176,7 @@ func isNilSource(s SeedSource) bool {
 // contacts the new seeds in the background, and merges their overlay with its own. Nil sources
 // are ignored.
 func (n *Node) SetSeeds(sources ...SeedSource) {
-	n.overlay.P2P.Recovery.SetSource(combineSources(slices.DeleteFunc(slices.Clone(sources), isNilSource)))
+	overlayOf(n).P2P.Recovery.SetSource(combineSources(slices.DeleteFunc(slices.Clone(sources), isNilSource)))
 }
 
 // A streamingSource reports seeds as it finds them, before its lookup has finished.
@@ -290,14 +291,14 @@ func (n *Node) setSecrets(secrets []string) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if n.owned != nil && records.CheckSecrets(secrets) == nil {
-		if n.overlay.IsClosed() { // Another node may have the state directory by now.
+		if overlayOf(n).IsClosed() { // Another node may have the state directory by now.
 			return ErrClosed
 		}
 		if err := n.owned.SaveSecrets(secrets); err != nil {
 			return err
 		}
 	}
-	if err := n.overlay.P2P.Credentials.SetSecrets(secrets); err != nil {
+	if err := overlayOf(n).P2P.Credentials.SetSecrets(secrets); err != nil {
 		return fmt.Errorf("%w: %w", ErrOption, err)
 	}
 	n.secrets = secrets
@@ -312,7 +313,7 @@ func (n *Node) setSecrets(secrets []string) error {
 // addresses are the seeds to name, in the forms of [ParseSeeds]. The default is [Node.JoinAddrs].
 // Pass them if the host does not know the address at which others reach it.
 func (n *Node) Invite(addresses ...string) (string, error) {
-	if n.services.Access.IsLocked() {
+	if stack.Of(n).Access.IsLocked() {
 		text, _, err := n.NewInvitation(context.Background(), InvitationConfig{Addresses: addresses})
 		return text, err
 	}
@@ -326,7 +327,7 @@ func (n *Node) Invite(addresses ...string) (string, error) {
 // newToken returns a token without an invitation.
 func (n *Node) newToken(addresses []string) (t token.Token, _ error) {
 	if n.State() >= StateLeft {
-		return t, &OpError{Op: "invite", Err: n.overlay.StopError()}
+		return t, &OpError{Op: "invite", Err: overlayOf(n).StopError()}
 	}
 	n.mu.Lock()
 	secrets := n.secrets
@@ -343,7 +344,7 @@ func (n *Node) newToken(addresses []string) (t token.Token, _ error) {
 	if len(addresses) == 0 {
 		return t, &OpError{Op: "invite", Err: fmt.Errorf("%w: this node knows no address that others could dial: pass one", ErrNoSeeds)}
 	}
-	return token.Token{Network: n.settings.network, Secrets: secrets, Seeds: addresses, Signer: n.services.Access.Signer()}, nil
+	return token.Token{Network: n.settings.network, Secrets: secrets, Seeds: addresses, Signer: stack.Of(n).Access.Signer()}, nil
 }
 
 // JoinAddrs returns up to five seeds for [ParseSeeds] through which other hosts can probably join,
@@ -359,7 +360,7 @@ func (n *Node) JoinAddrs() []string {
 	return token.SelectSeeds(n.Host(), own, func(p peer.ID) bool {
 		id := NodeIDFromPeer(p)
 		isHealthy := slices.ContainsFunc(status.Neighbors, func(m Neighbor) bool { return m.ID == id && m.Mine != "none" && !m.Suspect })
-		return isHealthy && !n.services.Access.Keeper.IsUnlisted(id) // A pod's address does not last.
+		return isHealthy && !stack.Of(n).Access.Keeper.IsUnlisted(id) // A pod's address does not last.
 	})
 }
 
@@ -386,7 +387,7 @@ func WithAllow(allowed func(peer.ID) bool) Option {
 // immediately ends the links, service connections and inbound streams of the peers that are not
 // allowed, or whose certificates are revoked. Unlike WithAllow, it implies no other option.
 // allowed must neither block nor call the methods of the node.
-func (n *Node) SetAllow(allowed func(peer.ID) bool) { n.overlay.P2P.SetAllow(allowed) }
+func (n *Node) SetAllow(allowed func(peer.ID) bool) { overlayOf(n).P2P.SetAllow(allowed) }
 
 // RenewalTime is how long before its certificate expires a node starts to warn. See
 // [WithAdmission].
@@ -418,7 +419,7 @@ func WithAdmission(operators []peer.ID, certificate string, revoked func(admissi
 // RenewCertificate replaces the certificate given to [WithAdmission], and announces the new one
 // immediately. If the new certificate is invalid, the node keeps the old one and returns an error.
 func (n *Node) RenewCertificate(certificate string) error {
-	if err := n.overlay.P2P.Credentials.RenewCertificate(certificate); err != nil {
+	if err := overlayOf(n).P2P.Credentials.RenewCertificate(certificate); err != nil {
 		return &OpError{Op: "renew certificate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
 	return nil

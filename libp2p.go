@@ -14,6 +14,7 @@ import (
 	"github.com/multiformats/go-multihash"
 
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // ProvidersApp, "providers", is the application under which [Routing] provides and finds content.
@@ -86,7 +87,7 @@ func (r *Routing) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 		r.provideLocally(GUIDFromMultihash(c.Hash()))
 		return nil
 	}
-	return r.call(ctx, func() error { return r.node.services.Publisher.Provide(ctx, GUIDFromMultihash(c.Hash())) })
+	return r.call(ctx, func() error { return stack.Of(r.node).Publisher.Provide(ctx, GUIDFromMultihash(c.Hash())) })
 }
 
 var errUndefined = fmt.Errorf("%w: an undefined CID", ErrOption)
@@ -110,7 +111,7 @@ func (r *Routing) ProvideMany(ctx context.Context, keys []multihash.Multihash) e
 		guids[i] = GUIDFromMultihash(k)
 	}
 	return r.call(ctx, func() error {
-		_, err := r.node.services.Publisher.ProvideMany(ctx, guids, publisher.Observer{})
+		_, err := stack.Of(r.node).Publisher.ProvideMany(ctx, guids, publisher.Observer{})
 		return err
 	})
 }
@@ -143,7 +144,7 @@ func (r *Routing) FindProvidersAsync(ctx context.Context, c cid.Cid, count int) 
 			case found <- info:
 			case <-ctx.Done():
 				return
-			case <-r.node.overlay.Closed():
+			case <-overlayOf(r.node).Closed():
 				return
 			}
 			if sent++; sent == count {
@@ -179,7 +180,7 @@ func (r *Routing) providers(ctx context.Context, c cid.Cid, patient bool, count 
 		g := GUIDFromMultihash(c.Hash())
 		var self peer.AddrInfo // set while it has yet to be yielded
 		if r.providesLocally(g) {
-			self = peer.AddrInfo{ID: r.Host().ID(), Addrs: r.node.overlay.P2P.Addrs()}
+			self = peer.AddrInfo{ID: r.Host().ID(), Addrs: overlayOf(r.node).P2P.Addrs()}
 		}
 		anyFound := self.ID != ""
 		var failure error
@@ -261,11 +262,11 @@ const OnceLife = publisher.OnceTTL
 
 // Clear drops the keys that are queued to be provided, and returns their number. Keys that are
 // already provided are not affected.
-func (r *Routing) Clear() int { return r.node.services.Publisher.Queue.Clear() }
+func (r *Routing) Clear() int { return stack.Of(r.node).Publisher.Queue.Clear() }
 
 // RefreshSchedule immediately retries the queued operations that have failed.
 func (r *Routing) RefreshSchedule() error {
-	if !r.node.services.Publisher.Queue.Retry() {
+	if !stack.Of(r.node).Publisher.Queue.Retry() {
 		return routingError("refresh schedule", ErrClosed)
 	}
 	return nil
@@ -281,7 +282,7 @@ func (r *Routing) order(o publisher.Order, keys []multihash.Multihash) error {
 		}
 		gs[i] = GUIDFromMultihash(k)
 	}
-	if !r.node.services.Publisher.Queue.Add(o, publisher.ProvidersApp, gs...) {
+	if !stack.Of(r.node).Publisher.Queue.Add(o, publisher.ProvidersApp, gs...) {
 		return routingError("provide", ErrClosed)
 	}
 	return nil

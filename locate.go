@@ -14,6 +14,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -41,7 +42,7 @@ func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...Loca
 			return
 		}
 		l.ReportIncomplete, l.Early = true, true
-		for r, err := range n.services.Providers.Locate(ctx, keyOf(g, app), l) {
+		for r, err := range stack.Of(n).Providers.Locate(ctx, keyOf(g, app), l) {
 			if !yield(Replica(r), publicError(err)) {
 				return
 			}
@@ -87,7 +88,7 @@ func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...Locat
 			yield(nil, publicError(err))
 			return
 		}
-		for found, err := range n.services.Watches.Replicas(ctx, keyOf(g, app), l) {
+		for found, err := range stack.Of(n).Watches.Replicas(ctx, keyOf(g, app), l) {
 			var replicas []Replica
 			for _, r := range found {
 				replicas = append(replicas, Replica(r))

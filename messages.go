@@ -100,19 +100,19 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 		req.Zone = l.Zone
 		req.Local = l.Local
 	}
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
-	return deliveryOf(n.overlay.SendToObject(ctx, req))
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	return deliveryOf(overlayOf(n).SendToObject(ctx, req))
 }
 
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
 // such node exists, exact determines whether the call fails or the node responsible for id receives
 // the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
 	if exact == Exactly {
-		return deliveryOf(n.overlay.SendTo(ctx, id, string(app), payload))
+		return deliveryOf(overlayOf(n).SendTo(ctx, id, string(app), payload))
 	}
-	return deliveryOf(n.overlay.SendToRoot(ctx, id, string(app), payload))
+	return deliveryOf(overlayOf(n).SendToRoot(ctx, id, string(app), payload))
 }
 
 // Query sends payload to the root of key, the node responsible for it, and returns the reply.
@@ -122,8 +122,8 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates. A node on the way may handle it instead; see [Intercept].
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
-	return deliveryOf(n.overlay.Query(ctx, key, string(app), payload))
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	return deliveryOf(overlayOf(n).Query(ctx, key, string(app), payload))
 }
 
 // OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
@@ -152,8 +152,8 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 		}
 		options = &l
 	}
-	defer n.overlay.Calls.End(n.overlay.Calls.Begin())
-	s, server, err := n.overlay.OpenStream(ctx, keyOf(g, app), options)
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	s, server, err := overlayOf(n).OpenStream(ctx, keyOf(g, app), options)
 	return s, Replica(server), publicError(err)
 }
 
@@ -161,7 +161,7 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 // g. The node need not have published g, so it can be one that the application learned of in
 // another way. The call waits while this node has too many streams to it; see [Node.OpenStream].
 func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app AppID) (network.Stream, error) {
-	return publicResult(n.overlay.OpenStreamTo(ctx, node, g, string(app)))
+	return publicResult(overlayOf(n).OpenStreamTo(ctx, node, g, string(app)))
 }
 
 // A Handler receives the messages of one application; see [Node.Handle]. Each message is handled in
@@ -239,7 +239,7 @@ type Message struct {
 // publish objects without a handler, but messages to them then fail with [ErrNoHandler]. AppIDs
 // that begin with "/tapestry/" are reserved.
 func (n *Node) Handle(app AppID, h Handler) {
-	n.overlay.Handle(string(app), upcalls(h))
+	overlayOf(n).Handle(string(app), upcalls(h))
 }
 
 // upcalls converts h to the callbacks of package overlay.

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
@@ -16,12 +17,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/service/stack"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
-	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/publish"
 )
 
@@ -30,33 +27,27 @@ const DefaultTimeout = overlay.DefaultTimeout
 
 // A Node is a participant in an overlay, attached to a libp2p host. It is safe for concurrent use.
 type Node struct {
+	// No field or method leads to the type of the overlay or of a service; see stack.Slot.
+	stackSlot
+	host     host.Host
+	id       ID
 	settings settings
-	overlay  *overlay.Node
-	services *stack.Stack
-	endpointSlot
-	storesSlot
-	overlaySlot
-	accessSlot
 
-	emitters    *eventEmitters
-	tracing     sync.WaitGroup
-	delegations sync.Map // peer.ID to *Delegation
-	plugin      pluginState
-	closeOnce   sync.Once
-	closeErr    error
+	emitters  *eventEmitters
+	tracing   sync.WaitGroup
+	plugin    pluginState
+	closeOnce sync.Once
+	closeErr  error
 
-	mu      sync.Mutex
-	secrets []string       // nil if the overlay has none
-	owned   *state.Program // nil unless the node comes from Open
+	mu          sync.Mutex
+	secrets     []string   // nil if the overlay has none
+	owned       ownedState // nil unless the node comes from Open
+	delegations map[peer.ID]*Delegation
 }
 
-// These are embedded in Node for package service, package delegated and the daemon.
-type (
-	endpointSlot = endpoint.Slot
-	storesSlot   = stores.Slot
-	overlaySlot  = overlay.Slot
-	accessSlot   = access.Slot
-)
+type stackSlot = stack.Slot
+
+func overlayOf(n *Node) *overlay.Node { return stack.Of(n).Overlay }
 
 // New creates a node on the host h. The node belongs to no overlay until [Node.Join] is called, so
 // handlers can be registered first. A program without a host of its own uses [Open].
@@ -113,8 +104,8 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	if err != nil {
 		return nil, errors.Join(err, emitters.close())
 	}
-	n := &Node{settings: s, overlay: o, services: services, endpointSlot: endpoint.NewSlot(services.Endpoint, publicError), emitters: emitters}
-	n.storesSlot, n.overlaySlot, n.accessSlot = stores.NewSlot(services.Stores), overlay.NewSlot(o), access.NewSlot(services.Access)
+	n := &Node{stackSlot: stack.NewSlot(services, publicError), host: h, id: o.Self, settings: s, emitters: emitters}
+	n.delegations = map[peer.ID]*Delegation{}
 	n.plugin.unannounced, _ = lru.New[GUID, time.Time](s.limits.WithDefaults().Served) // The size is positive.
 	n.emitEvents()
 	n.trace(s.tracer)
@@ -131,10 +122,10 @@ func newNode(h host.Host, s settings) (*Node, error) {
 }
 
 // Host returns the node's libp2p host, for example to subscribe to events.
-func (n *Node) Host() host.Host { return n.overlay.Host }
+func (n *Node) Host() host.Host { return n.host }
 
 // ID returns the node's identifier, which is [NodeIDFromPeer] of its host's peer ID.
-func (n *Node) ID() ID { return n.overlay.Self }
+func (n *Node) ID() ID { return n.id }
 
 // A State is a stage in the life cycle of a [Node]. A node passes through the states in order, and
 // may skip some. The only step back is from StateJoining to StateNew, when a join fails.
@@ -162,7 +153,7 @@ func (s State) String() string {
 }
 
 // State returns the node's current stage in its life cycle.
-func (n *Node) State() State { return State(n.overlay.State()) }
+func (n *Node) State() State { return State(overlayOf(n).State()) }
 
 // Shutdown stops the node gracefully, so that a rolling restart fails no request. In order, it
 //
@@ -177,10 +168,10 @@ func (n *Node) State() State { return State(n.overlay.State()) }
 //
 // Shutdown must not be called from a handler.
 func (n *Node) Shutdown(ctx context.Context) error {
-	if n.overlay.IsClosed() {
+	if overlayOf(n).IsClosed() {
 		return &OpError{Op: "shutdown", Err: ErrClosed}
 	}
-	errs := n.services.Shutdown(ctx)
+	errs := stack.Of(n).Shutdown(ctx)
 	errs = append(errs, n.Close())
 	if err := errors.Join(errs...); err != nil {
 		return &OpError{Op: "shutdown", Err: publicError(err)}
@@ -195,7 +186,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 // Unlike [Node.UnpublishObject], Drain leaves the datastore unchanged, so the node republishes its
 // objects after a restart. Drain may be called again after a failure.
 func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, error) {
-	r, err := n.services.Drain(ctx, observerOf(opts))
+	r, err := stack.Of(n).Drain(ctx, observerOf(opts))
 	return UnpublishReport{r.Done, appendFailures(nil, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 
@@ -207,7 +198,7 @@ func (n *Node) Drain(ctx context.Context, opts ...BulkOption) (UnpublishReport, 
 //
 // Leave does not remove objects from the datastore, so the node republishes them after a restart.
 // Use [Node.UnpublishObject] to withdraw an object permanently.
-func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.Leave(ctx)) }
+func (n *Node) Leave(ctx context.Context) error { return publicError(stack.Of(n).Leave(ctx)) }
 
 // Close stops the node immediately. Calls in progress fail with [ErrClosed], and the contexts of
 // handlers are canceled. When Close returns, all goroutines and handlers of the node have finished,
@@ -221,7 +212,7 @@ func (n *Node) Leave(ctx context.Context) error { return publicError(n.services.
 // see [NeighborEvent]. [Node.Shutdown] stops a node gracefully.
 func (n *Node) Close() error {
 	n.closeOnce.Do(func() {
-		n.closeErr = n.services.Close()
+		n.closeErr = stack.Of(n).Close()
 		n.tracing.Wait()
 		n.emitters.wait()
 		n.closeErr = errors.Join(n.closeErr, n.release())

@@ -104,14 +104,14 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	defer closeOnFailure(n)
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	err = n.overlay.KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) })
+	err = overlayOf(n).KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) })
 	if err != nil && ctx.Err() != nil && !errors.Is(err, ctx.Err()) {
 		err = fmt.Errorf("%w: %w", ctx.Err(), err)
 	}
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return n, n.adopt(p)
+	return n, adopt(n, p)
 }
 
 // newHost starts the host of a node from Open.
@@ -154,11 +154,18 @@ func (s *settings) useState(p *state.Program, h host.Host) error {
 	return s.apply(opts)
 }
 
-// adopt saves p, and makes the node the owner of p and of its host.
-func (n *Node) adopt(p *state.Program) error {
+// ownedState is a *state.Program. It hides that type from importers; see stack.Slot.
+type ownedState interface {
+	SaveSecrets([]string) error
+	BecomeSigner() (ID, error)
+	Close() error
+}
+
+// adopt saves p, and makes n the owner of p and of its host.
+func adopt(n *Node, p *state.Program) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
-	if n.overlay.IsClosed() { // The function given to WithSetup may have passed the node on.
+	if overlayOf(n).IsClosed() { // The function given to WithSetup may have passed the node on.
 		return ErrClosed
 	}
 	if err := p.Commit(n.secrets); err != nil {

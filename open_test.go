@@ -52,7 +52,7 @@ func awaitNeighbor(t *testing.T, n, other *tapestry.Node) {
 	t.Helper()
 	joined := must(n.Host().EventBus().Subscribe(new(tapestry.EvtNeighborJoined)))
 	defer joined.Close()
-	timeout := time.After(5 * time.Minute)
+	timeout := time.After(5 * time.Minute) // realtime: limits the wait for real hosts
 	for !hasNeighbor(n, other) {
 		select {
 		case <-joined.Out():

@@ -13,13 +13,14 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // FindPeer returns the addresses of p. If p is connected to this host, they come from the
 // peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
 // routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
-	info, err := retry(ctx, r, func() (peer.AddrInfo, error) { return r.node.services.Peers.Find(ctx, p) })
+	info, err := retry(ctx, r, func() (peer.AddrInfo, error) { return stack.Of(r.node).Peers.Find(ctx, p) })
 	if err == nil {
 		r.remember(info)
 	}
@@ -44,7 +45,7 @@ func (r *Routing) GetPublicKey(ctx context.Context, p peer.ID) (crypto.PubKey, e
 	if key := keys.PubKey(p); key != nil {
 		return key, nil
 	}
-	key, err := retry(ctx, r, func() (crypto.PubKey, error) { return r.node.services.Peers.PublicKey(ctx, p) })
+	key, err := retry(ctx, r, func() (crypto.PubKey, error) { return stack.Of(r.node).Peers.PublicKey(ctx, p) })
 	if err != nil && !errors.Is(err, ErrOption) {
 		stored, valueErr := r.storedKey(ctx, p)
 		if valueErr == nil || (err == routing.ErrNotFound && valueErr != routing.ErrNotSupported) {
@@ -77,11 +78,11 @@ func (r *Routing) ClosestPeers(ctx context.Context, c cid.Cid) ([]peer.AddrInfo,
 	if !c.Defined() {
 		return nil, routingError("closest peers", errUndefined)
 	}
-	return r.roots(ctx, r.node.overlay.SaltedKeys(GUIDFromMultihash(c.Hash())))
+	return r.roots(ctx, overlayOf(r.node).SaltedKeys(GUIDFromMultihash(c.Hash())))
 }
 
 func (r *Routing) roots(ctx context.Context, keys []ID) ([]peer.AddrInfo, error) {
-	return retry(ctx, r, func() ([]peer.AddrInfo, error) { return r.node.services.Peers.Roots(ctx, keys) })
+	return retry(ctx, r, func() ([]peer.AddrInfo, error) { return stack.Of(r.node).Peers.Roots(ctx, keys) })
 }
 
 // GetClosestPeers is like [Routing.ClosestPeers] for any key: the bytes of a multihash or of a peer
@@ -95,7 +96,7 @@ func (r *Routing) GetClosestPeers(ctx context.Context, key string) ([]peer.ID, e
 		return nil, routingError("closest peers", fmt.Errorf("%w: an empty key", ErrOption))
 	}
 	g := GUIDFromBytes([]byte(key))
-	roots, err := r.roots(ctx, append([]ID{g}, r.node.overlay.SaltedKeys(g)...))
+	roots, err := r.roots(ctx, append([]ID{g}, overlayOf(r.node).SaltedKeys(g)...))
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +128,7 @@ func (r *Routing) RoutingTable() *RoutingTable { return &RoutingTable{r.node} }
 // ListPeers returns the peer IDs of the members, whose addresses are in the host's peerstore.
 func (t *RoutingTable) ListPeers() []peer.ID {
 	var ids []peer.ID
-	for _, info := range t.node.services.Peers.Neighbors() {
+	for _, info := range stack.Of(t.node).Peers.Neighbors() {
 		t.node.Routing().remember(info)
 		ids = append(ids, info.ID)
 	}
@@ -135,4 +136,4 @@ func (t *RoutingTable) ListPeers() []peer.ID {
 }
 
 // Size returns the number of the members. It is 0 in an overlay of one.
-func (t *RoutingTable) Size() int { return len(t.node.services.Peers.Neighbors()) }
+func (t *RoutingTable) Size() int { return len(stack.Of(t.node).Peers.Neighbors()) }

@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // defaultProvideTTL is how long kad-dht keeps a provider record.
@@ -49,7 +50,7 @@ func NewRouting(h host.Host, opts ...Option) (*Routing, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := n.overlay.Bootstrap(); err != nil {
+	if err := overlayOf(n).Bootstrap(); err != nil {
 		return nil, errors.Join(publicError(err), n.Close())
 	}
 	return &Routing{node: n, ownsNode: true}, nil
@@ -74,7 +75,7 @@ func (r *Routing) Host() host.Host { return r.node.Host() }
 // A node from [NewRouting] has started by itself. If it is alone, Bootstrap makes it query its
 // sources again.
 func (r *Routing) Bootstrap(context.Context) error {
-	return publicError(r.node.overlay.Bootstrap())
+	return publicError(overlayOf(r.node).Bootstrap())
 }
 
 // RefreshRoutingTable is like [Routing.Bootstrap], and also has a node without neighbors try its
@@ -86,7 +87,7 @@ func (r *Routing) RefreshRoutingTable() <-chan error {
 	done := make(chan error, 1)
 	go func() {
 		defer close(done)
-		done <- publicError(r.node.overlay.Refresh(context.Background()))
+		done <- publicError(overlayOf(r.node).Refresh(context.Background()))
 	}()
 	return done
 }
@@ -95,7 +96,7 @@ func (r *Routing) RefreshRoutingTable() <-chan error {
 func (r *Routing) ForceRefresh() <-chan error { return r.RefreshRoutingTable() }
 
 // Ready reports whether the node is an active member of an overlay, which may be an overlay of one.
-func (r *Routing) Ready() bool { return r.node.overlay.Joined() }
+func (r *Routing) Ready() bool { return overlayOf(r.node).Joined() }
 
 // Close stops the node if r is the result of [NewRouting]. It first spends up to two seconds on
 // withdrawing its content, handing over values and leaving, so that the others see no crash. It is
@@ -108,7 +109,7 @@ func (r *Routing) Close() error {
 		r.node.plugin.leave.Do(r.leave)
 		return r.node.Close()
 	}
-	r.node.services.Publisher.Queue.StopLanes(publisher.Providing)
+	stack.Of(r.node).Publisher.Queue.StopLanes(publisher.Providing)
 	return nil
 }
 
@@ -119,7 +120,7 @@ func (r *Routing) leave() {
 	}
 	ctx, cancel := context.WithTimeout(context.Background(), leaveTimeout)
 	defer cancel()
-	r.node.services.Depart(ctx)
+	stack.Of(r.node).Depart(ctx)
 }
 
 // pluginState is what the Routings of one node share.
@@ -137,7 +138,7 @@ func (r *Routing) providesLocally(g GUID) bool {
 	if at, ok := n.plugin.unannounced.Peek(g); ok && !r.hasExpired(at) {
 		return true
 	}
-	return n.settings.standalone && n.services.Publisher.Queue.IsQueued(g)
+	return n.settings.standalone && stack.Of(n).Publisher.Queue.IsQueued(g)
 }
 
 // provideLocally records g for this node's own lookups, and drops the records that have expired.
@@ -156,7 +157,7 @@ func (r *Routing) hasExpired(provided time.Time) bool {
 
 // call runs f, and once more if its result is outdated.
 func (r *Routing) call(ctx context.Context, f func() error) error {
-	wasAlone := r.node.overlay.P2P.Recovery.Unsettled()
+	wasAlone := overlayOf(r.node).P2P.Recovery.Unsettled()
 	err := f()
 	if r.isOutdated(ctx, err, wasAlone) {
 		err = f()
@@ -173,14 +174,14 @@ func (r *Routing) isOutdated(ctx context.Context, err error, wasAlone bool) bool
 	if isMiss := errors.Is(err, ErrNotFound) || errors.Is(err, routing.ErrNotFound); !isMiss || !wasAlone {
 		return errors.Is(err, ErrNotJoined)
 	}
-	p2p := r.node.overlay.P2P
+	p2p := overlayOf(r.node).P2P
 	return p2p.AwaitPeers(ctx) != nil || !p2p.Recovery.Unsettled()
 }
 
 // retry is like call, and repeats f as described at [Routing].
 func retry[T any](ctx context.Context, r *Routing, f func() (T, error)) (result T, err error) {
 	err = r.call(ctx, func() error {
-		return r.node.overlay.Retrier.Do(ctx, func() error {
+		return overlayOf(r.node).Retrier.Do(ctx, func() error {
 			result, err = f()
 			return publicError(err)
 		})
@@ -196,7 +197,7 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 	return func(yield func(T, error) bool) {
 		begun := false
 		attempt := func() error {
-			for result, err := range overlay.RetrySeq(ctx, r.node.overlay.Retrier, results) {
+			for result, err := range overlay.RetrySeq(ctx, overlayOf(r.node).Retrier, results) {
 				if err != nil {
 					return err
 				}
@@ -206,7 +207,7 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 			}
 			return nil
 		}
-		wasAlone := r.node.overlay.P2P.Recovery.Unsettled()
+		wasAlone := overlayOf(r.node).P2P.Recovery.Unsettled()
 		err := attempt()
 		if !begun && (r.isOutdated(ctx, err, wasAlone) || (patient && r.awaitSeeds(ctx, err))) {
 			err = attempt()
@@ -221,7 +222,7 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 // awaitSeeds reports whether err is due to seeds or saved neighbors that a standalone node had not
 // reached, and now has.
 func (r *Routing) awaitSeeds(ctx context.Context, err error) bool {
-	p2p := r.node.overlay.P2P
+	p2p := overlayOf(r.node).P2P
 	if !errors.Is(err, ErrUnknown) || !p2p.IsSeeking() {
 		return false
 	}

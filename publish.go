@@ -6,6 +6,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // PublishObject announces that this node serves the object g of app. It returns once enough roots
@@ -22,7 +23,7 @@ import (
 // When many goroutines publish concurrently, their objects are batched as in [Node.PublishObjects].
 // [WithSeparatePublishes] disables this.
 func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
-	return publicError(n.services.Publisher.PublishObject(ctx, keyOf(g, app)))
+	return publicError(stack.Of(n).Publisher.PublishObject(ctx, keyOf(g, app)))
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
@@ -36,7 +37,7 @@ func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 // With [WithDatastore], the withdrawal is persisted first, so the object does not reappear after a
 // crash.
 func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
-	return publicError(n.services.Publisher.UnpublishObject(ctx, keyOf(g, app)))
+	return publicError(stack.Of(n).Publisher.UnpublishObject(ctx, keyOf(g, app)))
 }
 
 // Published returns an iterator over the objects that this node serves, each once. After a restart
@@ -44,7 +45,7 @@ func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 // published or withdrawn during the iteration may or may not be included.
 func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	return func(yield func(GUID, AppID) bool) {
-		for g, app := range n.services.Publisher.Published(func(string) bool { return true }) {
+		for g, app := range stack.Of(n).Publisher.Published(func(string) bool { return true }) {
 			if !yield(g, AppID(app)) {
 				return
 			}
@@ -56,7 +57,7 @@ func (n *Node) Published() iter.Seq2[GUID, AppID] {
 // applications have many objects.
 func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 	return func(yield func(GUID) bool) {
-		for g := range n.services.Publisher.Published(func(a string) bool { return a == string(app) }) {
+		for g := range stack.Of(n).Publisher.Published(func(a string) bool { return a == string(app) }) {
 			if !yield(g) {
 				return
 			}
@@ -80,7 +81,7 @@ func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 // The report is valid even if the error is not nil. The error is not nil if any object failed, or
 // if ctx was done before gs was exhausted.
 func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (PublishReport, error) {
-	r, err := n.services.Publisher.PublishObjects(ctx, string(app), gs, observerOf(opts))
+	r, err := stack.Of(n).Publisher.PublishObjects(ctx, string(app), gs, observerOf(opts))
 	return PublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 
@@ -88,7 +89,7 @@ func (n *Node) PublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID],
 // retries like [Node.PublishObjects], regardless of how the objects were published, but never
 // aborts early.
 func (n *Node) UnpublishObjects(ctx context.Context, app AppID, gs iter.Seq[GUID], opts ...BulkOption) (UnpublishReport, error) {
-	r, err := n.services.Publisher.UnpublishObjects(ctx, string(app), gs, observerOf(opts))
+	r, err := stack.Of(n).Publisher.UnpublishObjects(ctx, string(app), gs, observerOf(opts))
 	return UnpublishReport{r.Done, appendFailures([]Failure{}, r), r.Failed - len(r.Failures), Cost(r.Cost)}, publicError(err)
 }
 

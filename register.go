@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/service/register"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -45,7 +46,7 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 	if err := checkMembers(members); len(members) > 0 && err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	r, err := n.services.Registers.Open(ctx, name, members)
+	r, err := stack.Of(n).Registers.Open(ctx, name, members)
 	if err != nil {
 		return nil, publicError(err)
 	}
@@ -53,7 +54,7 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 }
 
 func (r *Register) call(ctx context.Context, op string, f func(context.Context) error) error {
-	return publicError(r.node.services.Registers.Call(ctx, op, f))
+	return publicError(stack.Of(r.node).Registers.Call(ctx, op, f))
 }
 
 func checkMembers(members []ID) error {
@@ -107,7 +108,7 @@ func (r *Register) SetMembers(ctx context.Context, members ...ID) error {
 		return &OpError{Op: op, Err: err}
 	}
 	return r.call(ctx, op, func(ctx context.Context) error {
-		if err := r.node.overlay.AdmitJoined(ctx); err != nil {
+		if err := overlayOf(r.node).AdmitJoined(ctx); err != nil {
 			return err
 		}
 		return r.r.SetMembers(ctx, members)
@@ -142,12 +143,12 @@ func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, e
 	if term < minTerm || term > register.MaxTerm {
 		return nil, &OpError{Op: op, Err: fmt.Errorf("%w: a term of %v, want 100 ms to 49 days", ErrOption, term)}
 	}
-	if err := r.node.overlay.Admit(ctx); err != nil {
+	if err := overlayOf(r.node).Admit(ctx); err != nil {
 		return nil, &OpError{Op: op, Err: err}
 	}
-	l, err := r.node.services.Registers.Lead(ctx, r.r, term)
+	l, err := stack.Of(r.node).Registers.Lead(ctx, r.r, term)
 	if err != nil {
-		return nil, publicError(r.node.services.Registers.CallError(op, err))
+		return nil, publicError(stack.Of(r.node).Registers.CallError(op, err))
 	}
 	return &Leadership{r.node, l}, nil
 }
@@ -186,5 +187,5 @@ func (l *Leadership) Done() <-chan struct{} { return l.Context().Done() }
 // Resign ends the leadership immediately, and waits until another node can become the leader. If
 // ctx is done first, the lease is released in the background. Resign may be called more than once.
 func (l *Leadership) Resign(ctx context.Context) error {
-	return publicError(l.node.services.Registers.CallError("resign", l.l.Resign(ctx)))
+	return publicError(stack.Of(l.node).Registers.CallError("resign", l.l.Resign(ctx)))
 }

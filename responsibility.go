@@ -14,7 +14,7 @@ type Responsibility struct{ keys *p2p.Keys }
 
 // Responsibility returns the node's current responsibility for keys. Neither it nor the methods of
 // its result send anything or wait for the node, so a [Forwarder] may call them.
-func (n *Node) Responsibility() Responsibility { return Responsibility{n.overlay.P2P.Keys()} }
+func (n *Node) Responsibility() Responsibility { return Responsibility{overlayOf(n).P2P.Keys()} }
 
 // IsRoot reports whether the node is the root of key. It is false for a client, and for a node that
 // has not joined, is leaving or has stopped.

@@ -135,7 +135,7 @@ func (slowInterceptor) Forward(context.Context, tapestry.Message) tapestry.Verdi
 
 func (slowInterceptor) Deliver(ctx context.Context, m tapestry.Message) ([]byte, error) {
 	select {
-	case <-time.After(4 * time.Minute):
+	case <-time.After(4 * time.Minute): // bubble: the calling test's
 	case <-ctx.Done():
 	}
 	return fmt.Append(nil, m.EnRoute), ctx.Err()

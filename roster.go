@@ -8,6 +8,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
@@ -99,7 +100,7 @@ var (
 // all running nodes. Before the lock, they can invent hosts that are off, so pass those that you
 // are about to remove as distrusted.
 func (n *Node) Roster(ctx context.Context, distrusted ...ID) (Roster, error) {
-	r, err := n.services.Access.Survey(ctx, distrusted...)
+	r, err := stack.Of(n).Access.Survey(ctx, distrusted...)
 	return r, rosterError("roster", err)
 }
 
@@ -110,13 +111,13 @@ func (n *Node) Roster(ctx context.Context, distrusted ...ID) (Roster, error) {
 // It fails with [ErrIsolated] if this node reaches none of those members, or is cut off, because it
 // then knows nothing of the hosts that have joined meanwhile.
 func (n *Node) LockOverlay(ctx context.Context, keep ...Member) error {
-	return rosterError("lock overlay", n.services.Access.Lock(ctx, keep))
+	return rosterError("lock overlay", stack.Of(n).Access.Lock(ctx, keep))
 }
 
 // ForceLockOverlay is like [Node.LockOverlay], but also works on an isolated node. Use it if you
 // know that the other hosts are off.
 func (n *Node) ForceLockOverlay(ctx context.Context, keep ...Member) error {
-	return rosterError("lock overlay", n.services.Access.ForceLock(ctx, keep))
+	return rosterError("lock overlay", stack.Of(n).Access.ForceLock(ctx, keep))
 }
 
 // InvitationConfig configures [Node.NewInvitation].
@@ -144,11 +145,11 @@ func (n *Node) NewInvitation(ctx context.Context, cfg InvitationConfig) (token s
 	var code string
 	switch {
 	case !cfg.Stateless:
-		v, code, err = n.services.Access.Invite(ctx, cmp.Or(cfg.For, 24*time.Hour), cfg.Uses)
+		v, code, err = stack.Of(n).Access.Invite(ctx, cmp.Or(cfg.For, 24*time.Hour), cfg.Uses)
 	case cfg.For != 0 || cfg.Uses != 0:
 		err = fmt.Errorf("%w: a stateless invitation has no limit on its time or its uses", ErrOption)
 	default:
-		v, code, err = n.services.Access.InviteStateless(ctx)
+		v, code, err = stack.Of(n).Access.InviteStateless(ctx)
 	}
 	if err != nil {
 		return "", Invitation{}, rosterError("invite", err)
@@ -160,7 +161,7 @@ func (n *Node) NewInvitation(ctx context.Context, cfg InvitationConfig) (token s
 // CancelInvitation cancels the invitation with the given ID, or all if id is empty. The hosts that
 // have already joined stay, except those of a stateless invitation.
 func (n *Node) CancelInvitation(ctx context.Context, id string) error {
-	return rosterError("cancel invitation", n.services.Access.Cancel(ctx, id))
+	return rosterError("cancel invitation", stack.Of(n).Access.Cancel(ctx, id))
 }
 
 // Remove permanently removes hosts from a locked overlay, and cancels the invitations that they
@@ -168,7 +169,7 @@ func (n *Node) CancelInvitation(ctx context.Context, id string) error {
 // members, and its result shows which have confirmed. The others learn of it from their neighbors.
 // The result also lists the invitations that remain valid: cancel any that a removed host may have.
 func (n *Node) Remove(ctx context.Context, hosts ...Member) (Roster, error) {
-	r, err := n.services.Access.Remove(ctx, nil, hosts, roster.Removal{})
+	r, err := stack.Of(n).Access.Remove(ctx, nil, hosts, roster.Removal{})
 	return r, rosterError("remove", err)
 }
 
@@ -180,12 +181,12 @@ func (n *Node) BecomeSigner() error {
 	defer n.mu.Unlock()
 	const op = "become signer"
 	switch {
-	case n.overlay.IsClosed():
+	case overlayOf(n).IsClosed():
 		return rosterError(op, ErrClosed)
 	case n.owned == nil:
 		return rosterError(op, fmt.Errorf("%w: only a node from Open can keep the signer's key", ErrOption))
 	}
-	return rosterError(op, n.services.Access.BecomeSigner(n.owned.Overlay.BecomeSigner))
+	return rosterError(op, stack.Of(n).Access.BecomeSigner(n.owned.BecomeSigner))
 }
 
 func rosterError(op string, err error) error {

@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -176,19 +177,19 @@ type Connection struct {
 
 // Status returns a snapshot of the node. It may be called after Close.
 func (n *Node) Status() Status {
-	w := n.overlay.Status()
+	w := overlayOf(n).Status()
 	s := statusOf(w)
-	progress, runs := n.services.Publisher.Status()
+	progress, runs := stack.Of(n).Publisher.Status()
 	s.Resume = resumeOf(progress)
-	s.RoutingFailures = n.overlay.Retrier.Failures()
-	s.Draining = n.overlay.Draining()
+	s.RoutingFailures = overlayOf(n).Retrier.Failures()
+	s.Draining = overlayOf(n).Draining()
 	s.Store.MemoryLimit = n.settings.limits.WithDefaults().Memory
-	s.Values.Count, s.Values.Bytes = n.services.Values.Stats()
+	s.Values.Count, s.Values.Bytes = stack.Of(n).Values.Stats()
 	s.Mode = ModeServer.String()
-	if n.overlay.P2P.IsClient() {
+	if overlayOf(n).P2P.IsClient() {
 		s.Mode = ModeClient.String()
 	}
-	s.Published = max(0, s.Published-n.services.Publisher.Announced())
+	s.Published = max(0, s.Published-stack.Of(n).Publisher.Announced())
 	state := n.State()
 	s.Ready = s.Ready && (state == StateActive || state == StateDraining)
 	if state == StateClosed {
@@ -334,11 +335,11 @@ func (n *Node) setConditions(s *Status, w p2p.Status) {
 		s.Warnings = append(s.Warnings, c.Text+": "+c.Fix)
 	}
 	s.Conditions = slices.Concat(s.membershipConditions(), troubles, warnings, s.capacityConditions(),
-		n.services.Stores.Conditions(), n.services.Guests.Conditions())
+		stack.Of(n).Stores.Conditions(), stack.Of(n).Guests.Conditions())
 }
 
 func (n *Node) troubles() (all []Condition) {
-	if err := n.overlay.JoinError(); err != nil {
+	if err := overlayOf(n).JoinError(); err != nil {
 		c := Condition{
 			Kind: "join_failed", Severity: health.Critical, Text: fmt.Sprintf("the last try to join an overlay has failed: %v", err),
 			Fix: "check the seeds and the firewall, or use a new token if their addresses have changed; the daemon keeps trying",

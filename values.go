@@ -13,6 +13,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/routing"
 
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
 )
 
@@ -67,7 +68,7 @@ func defaultValidator(keys peerstore.KeyBook) record.NamespacedValidator {
 //
 // Of two values that the validator ranks equally, the later put wins.
 func (r *Routing) PutValue(ctx context.Context, key string, value []byte, opts ...routing.Option) error {
-	_, err := retry(ctx, r, func() (struct{}, error) { return struct{}{}, r.node.services.Values.Put(ctx, key, value, opts...) })
+	_, err := retry(ctx, r, func() (struct{}, error) { return struct{}{}, stack.Of(r.node).Values.Put(ctx, key, value, opts...) })
 	return err
 }
 
@@ -109,7 +110,7 @@ func (r *Routing) GetValue(ctx context.Context, key string, opts ...routing.Opti
 func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Option) iter.Seq2[[]byte, error] {
 	return func(yield func([]byte, error) bool) {
 		more := true
-		err := r.node.services.Values.Search(ctx, op, key, opts, func(value []byte) bool {
+		err := stack.Of(r.node).Values.Search(ctx, op, key, opts, func(value []byte) bool {
 			more = yield(value, nil)
 			return more
 		})
@@ -123,7 +124,7 @@ func (r *Routing) search(ctx context.Context, op, key string, opts []routing.Opt
 // the previous one. It closes the channel after the best value of a majority of the roots, when no
 // value is found, or when ctx is done.
 func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.Option) (<-chan []byte, error) {
-	if _, err := r.node.services.Values.CheckKey("search value", key, opts); err != nil {
+	if _, err := stack.Of(r.node).Values.CheckKey("search value", key, opts); err != nil {
 		return nil, publicError(err)
 	}
 	found := make(chan []byte)
@@ -137,7 +138,7 @@ func (r *Routing) SearchValue(ctx context.Context, key string, opts ...routing.O
 			case found <- value:
 			case <-ctx.Done():
 				return
-			case <-r.node.overlay.Jobs.Done():
+			case <-overlayOf(r.node).Jobs.Done():
 				return
 			}
 		}
@@ -192,7 +193,7 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 	if err := overlay.CheckApp("merge value", keyOf(GUID{}, app)); err != nil {
 		return Merged{}, publicError(err)
 	}
-	value, token, err := n.services.Values.Merge(ctx, string(app), key, delta, o.after)
+	value, token, err := stack.Of(n).Values.Merge(ctx, string(app), key, delta, o.after)
 	return Merged{Value: value, Token: token}, publicError(err)
 }
 
@@ -222,7 +223,7 @@ func (n *Node) Counter(key string) *Counter { return &Counter{n, key} }
 // Add adds delta, which may be negative, and returns the total. If the error matches [ErrUnknown],
 // delta may or may not be counted, but is counted at most once.
 func (c *Counter) Add(ctx context.Context, delta int64) (total int64, err error) {
-	return publicResult(c.node.services.Values.Add(ctx, c.key, delta))
+	return publicResult(stack.Of(c.node).Values.Add(ctx, c.key, delta))
 }
 
 // Value returns the total. It may miss recent additions by other nodes.

@@ -65,7 +65,7 @@ type reprovider struct {
 
 func (r reprovider) Provide(ctx context.Context, c cid.Cid, announce bool) error {
 	go func() {
-		for job.Sleep(r.running, job.Jitter(cmp.Or(*kadUpkeep, amino.DefaultReprovideInterval))) {
+		for job.Sleep(r.running, job.Jitter(cmp.Or(*kadUpkeep, amino.DefaultReprovideInterval))) { // bubble: the calling test's
 			_ = r.IpfsDHT.Provide(r.running, c, announce) // The calls show any failure.
 		}
 	}()

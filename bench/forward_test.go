@@ -149,11 +149,11 @@ func overlayChain(b *testing.B) func([]byte) error {
 			case !errors.Is(err, tapestry.ErrBusy):
 				return err
 			}
-			<-time.After(10 * time.Millisecond) // back off in real time, as this benchmark uses no bubble
+			<-time.After(10 * time.Millisecond) // realtime: backs off among real hosts
 		}
 	}
 	for try := 0; send(nil) != nil; try++ { // wait until the first node has a route to the last
-		<-time.After(100 * time.Millisecond)
+		<-time.After(100 * time.Millisecond) // realtime: polls real hosts
 		if try == 200 {
 			b.Fatal("no route to the last host")
 		}

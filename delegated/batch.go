@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/providers"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 const (
@@ -183,7 +184,7 @@ func (b *batches) lookUp(ctx context.Context, q lookup, slots chan struct{}) bat
 	}
 	ctx, cancel := context.WithTimeout(providers.WithGoal(ctx, q.goal), routingTimeout)
 	defer cancel()
-	for r, err := range overlay.RetrySeq(ctx, overlay.Of(b.node).Retrier, b.node.LocateObject(ctx, q.guid, q.app, q.opts...)) {
+	for r, err := range overlay.RetrySeq(ctx, stack.Of(b.node).Overlay.Retrier, b.node.LocateObject(ctx, q.guid, q.app, q.opts...)) {
 		switch {
 		case err == nil:
 			result.Result, result.Replicas = "found", append(result.Replicas, q.replicaOf(r))

@@ -15,7 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
 	"github.com/tapestry-dolr/tapestry/internal/input"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // objects serves /tapestry/v1/objects, which locates, publishes and withdraws objects of any
@@ -205,7 +205,7 @@ func (o *objects) publish(ctx context.Context, app tapestry.AppID, gs []tapestry
 }
 
 func (o *objects) withdraw(ctx context.Context, app tapestry.AppID, gs []tapestry.GUID, each tapestry.BulkOption) (ObjectsReply, []tapestry.Failure, error) {
-	missing := stores.Of(o.node).CountUnpublished(ctx, string(app), gs)
+	missing := stack.Of(o.node).Stores.CountUnpublished(ctx, string(app), gs)
 	r, err := o.node.UnpublishObjects(ctx, app, slices.Values(gs), each)
 	return ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), More: r.More, Cost: r.Cost}, r.Failed, err
 }

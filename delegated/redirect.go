@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/service/providers"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -84,7 +85,7 @@ func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
 	}
 	if store.ID != o.node.ID() && o.hasToken(r) {
 		token := o.cfg.CurrentToken()
-		stores.Of(o.node).ReportExposedToken(store.URL, func() bool { return o.cfg.CurrentToken() == token })
+		stack.Of(o.node).Stores.ReportExposedToken(store.URL, func() bool { return o.cfg.CurrentToken() == token })
 	}
 	redirectTo(w, store.URL, q.object)
 }

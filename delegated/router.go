@@ -14,8 +14,10 @@ import (
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/routing"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // peerTTL is how long clients may cache a peer's addresses. It is fixed because peer records,
@@ -34,7 +36,7 @@ var _ server.DelegatedRouter = (*router)(nil)
 // tapestry.Routing, because boxo's client reports a failed lookup as one without providers.
 func newRouter(n *tapestry.Node) *router {
 	locate := func(ctx context.Context, g tapestry.GUID, app tapestry.AppID, opts ...tapestry.LocateOption) iter.Seq2[tapestry.Replica, error] {
-		return overlay.RetrySeq(ctx, overlay.Of(n).Retrier, n.LocateObject(ctx, g, app, opts...))
+		return overlay.RetrySeq(ctx, stack.Of(n).Overlay.Retrier, n.LocateObject(ctx, g, app, opts...))
 	}
 	return &router{locate, n.Routing()}
 }

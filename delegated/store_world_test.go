@@ -23,6 +23,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -96,7 +97,7 @@ func (w *storeWorld) start(i int) {
 		w.t.Fatal(err)
 	}
 	w.t.Cleanup(func() { n.Close() })
-	stores.Of(n).Dial = w.dial
+	stack.Of(n).Stores.Dial = w.dial
 	if err := n.Join(w.t.Context()); err != nil {
 		w.t.Fatal(err)
 	}

@@ -11,6 +11,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/httpbody"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -31,7 +32,7 @@ type storeAPI struct {
 }
 
 func (o *objects) handleStores(mux *http.ServeMux) {
-	s := &storeAPI{o, stores.Of(o.node), make(chan struct{}, maxReplacements)}
+	s := &storeAPI{o, stack.Of(o.node).Stores, make(chan struct{}, maxReplacements)}
 	for pattern, handle := range map[string]storeHandler{ // unordered: the patterns are distinct
 		"GET /tapestry/v1/stores":                          s.list,
 		"GET /tapestry/v1/stores/{name}":                   s.describe,

@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/delegated"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
 )
@@ -346,7 +347,7 @@ func TestRedirectDoesNotDenyAStoreThatItCannotAsk(t *testing.T) {
 		w.call(1, http.StatusOK, "POST", "/tapestry/v1/objects", objectList(object))
 		w.call(0, http.StatusNotFound, "GET", "/tapestry/v1/nearest/"+object, "")
 		w.register(2, "a", object)
-		overlay.Of(w.nodes[2]).Handle("/tapestry/store", overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
+		stack.Of(w.nodes[2]).Overlay.Handle("/tapestry/store", overlay.Handler{Deliver: func(context.Context, overlay.Inbound) ([]byte, error) {
 			return []byte("forged"), nil
 		}})
 		w.call(0, http.StatusServiceUnavailable, "GET", "/tapestry/v1/nearest/"+object, "")

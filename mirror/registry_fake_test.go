@@ -125,7 +125,7 @@ func (f *fakeRegistry) pushManifest(repo string, manifest []byte) {
 // sleep waits for d, unless the request is canceled first.
 func sleep(r *http.Request, d time.Duration) error {
 	select {
-	case <-time.After(d):
+	case <-time.After(d): // bubble: the calling test's
 		return nil
 	case <-r.Context().Done():
 		return r.Context().Err()

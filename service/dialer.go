@@ -12,9 +12,12 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/balancing"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // A DialOption configures [NewDialer].
@@ -30,7 +33,7 @@ func LocalOnly(label string) DialOption { return inZone(label, tapestry.LocalOnl
 
 func inZone(label string, option func(string) tapestry.LocateOption, local bool) DialOption {
 	return func(d *Dialer) {
-		d.zone, d.local, d.locate = cmp.Or(label, d.endpoint.Zone), local, []tapestry.LocateOption{option(label)}
+		d.zone, d.local, d.locate = cmp.Or(label, d.home), local, []tapestry.LocateOption{option(label)}
 	}
 }
 
@@ -87,7 +90,10 @@ type Dialer struct {
 	pickerSlot
 
 	node     *tapestry.Node
-	endpoint *endpoint.Endpoint
+	endpoint clientEndpoint
+	jobs     *job.Group // stops when the node leaves or closes
+	self     peer.ID
+	home     string // the node's zone
 	zone     string
 	local    bool
 	locate   []tapestry.LocateOption
@@ -101,9 +107,19 @@ type Dialer struct {
 	pools map[string]*pool // by service name; nil after Close
 }
 
+// clientEndpoint is an *endpoint.Endpoint. It hides that type from importers; see stack.Slot.
+type clientEndpoint interface {
+	Connect(ctx context.Context, replica peer.AddrInfo, target mux.Target) (*mux.Channel, error)
+	Connected(except peer.ID) bool
+	SetAddrs(replica peer.AddrInfo)
+	CloseDeadConns(replica peer.ID)
+	Avoided(service string, replica peer.ID, why replicas.Reason)
+}
+
 // NewDialer returns a dialer that uses node. It runs until it or the node is closed.
 func NewDialer(node *tapestry.Node, opts ...DialOption) *Dialer {
-	d := &Dialer{node: node, endpoint: endpoint.Of(node), policy: replicas.Default, pools: map[string]*pool{}}
+	e := stack.Of(node).Endpoint
+	d := &Dialer{node: node, endpoint: e, jobs: e.Jobs, self: e.Self, home: e.Zone, policy: replicas.Default, pools: map[string]*pool{}}
 	d.pickerSlot = func(name string) balancing.Picker { return sharedPicker{d, name} }
 	for _, o := range opts {
 		o(d)
@@ -178,7 +194,7 @@ func (d *Dialer) acquire(name string) (*pool, error) {
 	}
 	d.mu.Lock()
 	defer d.mu.Unlock()
-	if d.pools == nil || d.endpoint.Jobs.Context().Err() != nil {
+	if d.pools == nil || d.jobs.Context().Err() != nil {
 		return nil, net.ErrClosed
 	}
 	p := d.pools[name]

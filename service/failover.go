@@ -41,11 +41,10 @@ func (p *pool) failOver() {
 // replaces reports whether r justifies giving up the unresponsive link k. It must rule out an
 // outage of this host, which also ends k's listing, and after which sessions recover one by one.
 func (r *replica) replaces(k *link) bool {
-	e := r.pool.dialer.endpoint
 	if !r.ready() {
 		return false
 	}
-	if r.id == e.Self {
+	if r.id == r.pool.dialer.self {
 		return k.status.TimedOut && !k.connectedSince.IsZero() && time.Since(k.connectedSince) >= mux.ServerTimeout/2
 	}
 	answered := r.link.status.AliveAt
@@ -74,7 +73,7 @@ func (k *link) checkConnected() {
 	p, e := k.pool, k.pool.dialer.endpoint
 	p.mu.Lock()
 	p.probeAll()
-	own := slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.id == e.Self })
+	own := slices.ContainsFunc(p.picker.Replicas, func(r *replica) bool { return r.id == p.dialer.self })
 	p.mu.Unlock()
 	connected := own && e.Connected(k.replica.id)
 	p.update(func() {

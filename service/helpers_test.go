@@ -70,7 +70,7 @@ func serveHTTP(t *testing.T, n *tapestry.Node, name string, opts ...service.List
 	go http.Serve(l, http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		body, _ := io.ReadAll(r.Body)
 		select {
-		case <-time.After(5 * time.Millisecond):
+		case <-time.After(5 * time.Millisecond): // bubble: the calling test's
 		case <-r.Context().Done():
 		}
 		io.WriteString(w, name+string(body))

@@ -13,8 +13,10 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 const (
@@ -72,7 +74,7 @@ type Listener struct {
 	maxGrace     atomic.Int64
 	admit        func(context.Context, net.Conn) error
 	admitTimeout time.Duration
-	registration *endpoint.Registration
+	registration registration
 	ctx          context.Context // canceled by Close
 	cancel       context.CancelFunc
 
@@ -82,6 +84,12 @@ type Listener struct {
 	closed  bool
 }
 
+// registration is an *endpoint.Registration. It hides that type from importers; see stack.Slot.
+type registration interface {
+	Withdraw() <-chan struct{}
+	AwaitSessions(context.Context) (remaining int)
+}
+
 // Listen publishes node as a replica of the named service, until the listener or the node is
 // closed. ctx bounds only the call itself. Unlike other objects, a service is not republished after
 // a restart.
@@ -89,7 +97,7 @@ type Listener struct {
 // A name has up to 253 letters, digits, '.', '_' and '-'. Case is ignored, as in host names. A node
 // can have one listener per name.
 func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...ListenOption) (*Listener, error) {
-	e := endpoint.Of(node)
+	e := stack.Of(node).Endpoint
 	l := &Listener{
 		quota: quota{maxConns: defaultMaxConns, maxPerPeer: defaultMaxConnsPerPeer, perPeer: map[peer.ID]int{}},
 	}
@@ -114,16 +122,16 @@ func Listen(ctx context.Context, node *tapestry.Node, name string, opts ...Liste
 	l.ctx, l.cancel = context.WithCancel(context.Background())
 	if l.registration, err = e.Register(ctx, name, l.serve); err != nil {
 		l.stop()
-		return nil, opError("listen", Addr{Service: name}, endpoint.PublicError(node, err))
+		return nil, opError("listen", Addr{Service: name}, stack.PublicError(node, err))
 	}
-	go l.followNode(e)
+	go l.followNode(e.Jobs)
 	return l, nil
 }
 
 // followNode closes the listener along with its node.
-func (l *Listener) followNode(e *endpoint.Endpoint) {
+func (l *Listener) followNode(jobs *job.Group) {
 	select {
-	case <-e.Jobs.Done():
+	case <-jobs.Done():
 		l.Close()
 	case <-l.ctx.Done():
 	}
@@ -161,7 +169,7 @@ func (l *Listener) Shutdown(ctx context.Context) error {
 	case <-l.registration.Withdraw():
 	case <-ctx.Done():
 	}
-	if !l.quota.awaitEmpty(ctx) || l.registration.Sessions.Wait(ctx) > 0 {
+	if !l.quota.awaitEmpty(ctx) || l.registration.AwaitSessions(ctx) > 0 {
 		return opError("shutdown", l.addr, ctx.Err())
 	}
 	return nil

@@ -49,10 +49,10 @@ func newPool(d *Dialer, name string) *pool {
 	p.picker.Policy = d.policy
 	p.picker.Avoided = func(r *replica, why replicas.Reason) { d.endpoint.Avoided(name, r.id, why) }
 	p.rng = rand.New(rand.NewPCG(rand.Uint64(), 0))
-	p.ctx, p.cancel = context.WithCancel(d.endpoint.Jobs.Context())
+	p.ctx, p.cancel = context.WithCancel(d.jobs.Context())
 	p.update(p.locateNearest)
-	d.endpoint.Jobs.Go(p.watch)
-	d.endpoint.Jobs.Go(p.expire)
+	d.jobs.Go(p.watch)
+	d.jobs.Go(p.expire)
 	return p
 }
 
@@ -100,7 +100,7 @@ func (p *pool) locateNearest() {
 		return
 	}
 	d := p.dialer
-	p.locating = d.endpoint.Jobs.Go(func() {
+	p.locating = d.jobs.Go(func() {
 		defer p.update(func() { p.locating = false })
 		for found, err := range d.node.LocateObject(p.ctx, endpoint.GUID(p.name), endpoint.App, d.locate...) {
 			if err == nil {
@@ -129,7 +129,7 @@ func (p *pool) refresh() {
 	if p.lookupErr != nil {
 		p.locateNearest()
 	}
-	p.refreshing = p.dialer.endpoint.Jobs.Go(func() {
+	p.refreshing = p.dialer.jobs.Go(func() {
 		var found []tapestry.Replica
 		var failure error
 		opts := append([]tapestry.LocateOption{tapestry.All(), tapestry.Fresh()}, p.dialer.locate...)

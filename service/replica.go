@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // reconnectBackoff gives the delays between attempts to open a session.
@@ -63,7 +64,7 @@ func (p *pool) replica(id peer.ID) *replica {
 	}
 	r := &replica{pool: p, id: id, wake: job.NewSignal(), State: replicas.State{Connecting: true, Added: time.Now()}}
 	p.picker.Replicas = append(p.picker.Replicas, r)
-	p.dialer.endpoint.Jobs.Go(r.keepConnected)
+	p.dialer.jobs.Go(r.keepConnected)
 	p.updateAfter(p.picker.PreferenceTimeout)
 	return r
 }
@@ -122,10 +123,10 @@ func (r *replica) keepConnected() {
 // runLink opens a session, and returns when it takes no more calls. A session that is draining
 // continues in the background.
 func (r *replica) runLink() error {
-	p, e := r.pool, r.pool.dialer.endpoint
+	p := r.pool
 	channel, err := r.connect()
 	if err != nil {
-		return endpoint.PublicError(p.dialer.node, err)
+		return stack.PublicError(p.dialer.node, err)
 	}
 	k := &link{pool: p, replica: r, channel: channel, retired: make(chan struct{})}
 	k.wanted, k.abandon = context.WithCancel(context.Background())
@@ -139,7 +140,7 @@ func (r *replica) runLink() error {
 	})
 	defer p.update(k.retire)
 	ended := make(chan error, 1)
-	if !e.Jobs.Go(func() { ended <- k.follow() }) {
+	if !p.dialer.jobs.Go(func() { ended <- k.follow() }) {
 		return net.ErrClosed
 	}
 	select {
@@ -174,7 +175,7 @@ func (r *replica) connect() (*mux.Channel, error) {
 func (r *replica) target() mux.Target {
 	d, name := r.pool.dialer, r.pool.name
 	t := mux.Target{
-		Service: endpoint.GUID(name), Local: Addr{d.endpoint.Self, name}, Remote: Addr{r.id, name},
+		Service: endpoint.GUID(name), Local: Addr{d.self, name}, Remote: Addr{r.id, name},
 		Grace: defaultGrace, Affinity: d.policy.Affinity,
 	}
 	if d.grace != nil {

@@ -40,8 +40,8 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 	d := p.dialer
 	for _, f := range found {
 		if f.ID == d.node.ID() {
-			f.Peer = peer.AddrInfo{ID: d.endpoint.Self}
-			f.Zone = d.endpoint.Zone
+			f.Peer = peer.AddrInfo{ID: d.self}
+			f.Zone = d.home
 		}
 		match, within := replicas.ZoneMatch(d.zone, f.Zone)
 		// The peer differs from the node if that publishes for guests, which cannot be replicas.
@@ -55,7 +55,7 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 	}
 	near := p.picker.NearLimit(slices.MinFunc(all, func(a, b candidate) int { return cmp.Compare(a.rtt, b.rtt) }).rtt)
 	home := func(c candidate) int {
-		match, _ := replicas.ZoneMatch(d.endpoint.Zone, c.zone)
+		match, _ := replicas.ZoneMatch(d.home, c.zone)
 		return match
 	}
 	slices.SortFunc(all, func(a, b candidate) int {
@@ -67,7 +67,7 @@ func (p *pool) candidates(found ...tapestry.Replica) (all []candidate) {
 
 // score returns the rendezvous hash of this client and a replica.
 func (p *pool) score(id peer.ID) uint64 {
-	sum := sha256.Sum256([]byte(p.dialer.endpoint.Self + id))
+	sum := sha256.Sum256([]byte(p.dialer.self + id))
 	return binary.BigEndian.Uint64(sum[:])
 }
 

@@ -105,13 +105,14 @@ func startHosts(t *testing.T, hosts []crowdHost, servers int, store transfer.Sto
 			replicas = append(replicas, tapestry.Replica{ID: n.ID(), Peer: *host.InfoFromHost(n.Host()), RTT: 2 * latency(i, len(hosts)-1), Measured: true})
 		}
 	}
-	job.Sleep(t.Context(), 5*time.Second) // The nodes measure their neighbors.
+	// The nodes measure their neighbors.
+	job.Sleep(t.Context(), 5*time.Second) // bubble: the calling test's
 	return replicas
 }
 
 // download gets the files, and checks each chunk.
 func (h *crowdHost) download(t *testing.T, d transfer.Download, servers []tapestry.Replica, files [][]byte, items []transfer.Item) {
-	job.Sleep(t.Context(), h.delay)
+	job.Sleep(t.Context(), h.delay) // bubble: the calling test's
 	ctx, cancel := context.WithTimeout(t.Context(), cmp.Or(h.quits, time.Hour))
 	defer cancel()
 	left := 0
@@ -161,7 +162,7 @@ func runCrowd(t *testing.T, hosts []crowdHost, files ...[]byte) {
 	var downloads sync.WaitGroup
 	for i := 1; i < len(hosts); i++ {
 		downloads.Go(func() { hosts[i].download(t, transfer.Download{Crowd: hosts[i].crowd}, servers, files, items) })
-		job.Sleep(t.Context(), 50*time.Millisecond)
+		job.Sleep(t.Context(), 50*time.Millisecond) // bubble: the calling test's
 	}
 	downloads.Wait()
 }
@@ -297,7 +298,7 @@ type lyingTracker struct {
 func (l lyingTracker) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
 	for turn := 1; ; turn++ {
 		member, _ := json.Marshal(l.members[turn%2])
-		if _, err := fmt.Fprintf(s, `{"upstream": [%s], "turn": %d}`+"\n", member, turn); err != nil || !job.Sleep(ctx, 300*time.Millisecond) {
+		if _, err := fmt.Fprintf(s, `{"upstream": [%s], "turn": %d}`+"\n", member, turn); err != nil || !job.Sleep(ctx, 300*time.Millisecond) { // bubble: the calling test's
 			return
 		}
 	}

@@ -69,7 +69,7 @@ type arriving struct {
 
 func (a arriving) wait(ctx context.Context, offset int64) error {
 	select {
-	case <-time.After(time.Until(a.at(offset))):
+	case <-time.After(time.Until(a.at(offset))): // bubble: the calling test's
 		return nil
 	case <-ctx.Done():
 		return ctx.Err()

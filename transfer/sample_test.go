@@ -18,7 +18,7 @@ type steadyReader struct {
 }
 
 func (r steadyReader) Read([]byte) (int, error) {
-	if !job.Sleep(r.ctx, time.Second/r.rate) {
+	if !job.Sleep(r.ctx, time.Second/r.rate) { // bubble: the calling test's
 		return 0, r.ctx.Err()
 	}
 	return 1, nil

@@ -66,7 +66,7 @@ func TestSecondInterruptKillsCommand(t *testing.T) {
 	}
 	ended := make(chan error, 1)
 	go func() { ended <- cmd.Wait() }()
-	again, limit := time.NewTicker(50*time.Millisecond), time.After(waitTimeout)
+	again, limit := time.NewTicker(50*time.Millisecond), time.After(waitTimeout) // realtime: limits the wait for a process
 	defer again.Stop()
 	for {
 		select {

@@ -23,6 +23,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/rogpeppe/go-internal/testscript"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -141,7 +142,7 @@ func (p *process) follow(out io.Reader) {
 // wait returns the first line of output that matches, or "" if the process exits or waitTimeout
 // passes first.
 func (p *process) wait(match *regexp.Regexp) string {
-	limit := time.After(waitTimeout)
+	limit := time.After(waitTimeout) // realtime: limits the wait for a process
 	for {
 		p.mu.Lock()
 		more := p.more
@@ -263,7 +264,7 @@ func waitForExit(ts *testscript.TestScript, _ bool, args []string) {
 	p := member(ts, args[0])
 	select {
 	case <-p.exited:
-	case <-time.After(waitTimeout):
+	case <-time.After(waitTimeout): // realtime: limits the wait for a process
 		ts.Fatalf("daemon %s has not exited", args[0])
 	}
 	if got := strconv.Itoa(p.cmd.ProcessState.ExitCode()); got != args[1] {

@@ -14,7 +14,7 @@ func TestCollectFirst(t *testing.T) {
 	search := func(ctx context.Context) iter.Seq2[int, error] {
 		return func(yield func(int, error) bool) {
 			for i := range 4 {
-				job.Sleep(ctx, 2*time.Second)
+				job.Sleep(ctx, 2*time.Second) // bubble: the calling test's
 				if !yield(i, ctx.Err()) {
 					return
 				}

@@ -11,7 +11,7 @@ import (
 // Servers of release 0.3.0 send catalogs, which package catalogs receives with these methods.
 
 // StepCatalogs runs f as a step of the core, unless the node is closing.
-func (n *Node) StepCatalogs(f func(env.Env, *placement.Placer)) { n.P2P.StepCatalogs(f) }
+func (n *Node) StepCatalogs(f func(env.Env, placement.CatalogHolder)) { n.P2P.StepCatalogs(f) }
 
 // Verify checks the signature, signer and network of a record.
 func (n *Node) Verify(ctx context.Context, r *wire.SignedRecord) error { return n.P2P.Verify(ctx, r) }

@@ -58,7 +58,7 @@ func (n *Node) mergedWith(ctx context.Context, seed idspace.ID) bool {
 	}
 	quiet := min(100*time.Millisecond+4*time.Since(began), DefaultTimeout/4)
 	nearest := func() (ids []idspace.ID) {
-		n.P2P.Inspect(func(core *node.Node) { ids, _ = core.Answers(n.Self, 2) })
+		n.P2P.Inspect(func(core node.View) { ids, _ = core.Answers(n.Self, 2) })
 		return ids
 	}
 	for before := nearest(); job.Sleep(ctx, quiet); before = nearest() {

@@ -116,7 +116,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 
 // Serves reports whether this node serves an object.
 func (n *Node) Serves(key pointers.Key) (yes bool) {
-	n.P2P.Inspect(func(core *node.Node) { yes = core.Publishes(key) })
+	n.P2P.Inspect(func(core node.View) { yes = core.Publishes(key) })
 	return yes
 }
 

@@ -19,7 +19,6 @@ import (
 	"cmp"
 	"context"
 	"math/rand/v2"
-	"sync"
 	"sync/atomic"
 
 	"github.com/ipfs/go-datastore"
@@ -66,23 +65,11 @@ type Node struct {
 	chooser        *choice.Chooser
 	streams        streamQueues
 	servers        serverCache
-	multicasts     sync.Map              // application ID to *semaphore.Weighted; see awaitMulticastTurn
+	multicasts     multicastTurns
 	awaitsContacts atomic.Bool           // Bootstrap has been called on a node without contacts
 	bootstrapped   atomic.Bool           // Bootstrap has made its request
 	joinErr        atomic.Pointer[error] // error of the last Join, or nil
 }
-
-// A Slot gives the module's other packages access to the Node behind a tapestry.Node, without
-// adding to its exported methods.
-type Slot struct{ node *Node }
-
-// NewSlot returns a Slot for n.
-func NewSlot(n *Node) Slot { return Slot{n} }
-
-func (s Slot) overlayNode() *Node { return s.node }
-
-// Of returns the Node behind a *tapestry.Node.
-func Of(public interface{ overlayNode() *Node }) *Node { return public.overlayNode() }
 
 // IDOf returns the ID of the node on the host p.
 func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }

@@ -125,17 +125,17 @@ func (n *Node) handleServersQuery(_ context.Context, in p2p.Inbound) ([]byte, er
 		return nil, err
 	}
 	var reply *wire.ServersReply
-	n.P2P.Inspect(func(core *node.Node) { reply, err = ServersOf(core, in.Key, m) })
+	n.P2P.Inspect(func(core node.View) { reply, err = ServersOf(core, in.Key, m) })
 	return wire.Pack(reply), err
 }
 
 // ServersOf returns the servers of an object that core stores pointers for, as the root of key.
-func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (*wire.ServersReply, error) {
+func ServersOf(core node.View, key idspace.ID, m *wire.ServersRequest) (*wire.ServersReply, error) {
 	if _, root := core.Answers(key, 0); !root {
 		return nil, ErrNotJoined
 	}
 	object := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	live, dead, more := core.Pointers().Servers(object)
+	live, dead, more := core.Servers(object)
 	reply := &wire.ServersReply{More: more || len(live) > wire.MaxServers}
 	if len(live) == 0 {
 		reply.Doubt = uint32(core.RootDoubt(object, key))
@@ -144,7 +144,7 @@ func ServersOf(core *node.Node, key idspace.ID, m *wire.ServersRequest) (*wire.S
 		reply.Silent = append(reply.Silent, s.ID[:]...)
 	}
 	for _, s := range live[:min(len(live), wire.MaxServers)] {
-		if s.Node().GetClient() {
+		if s.Record.GetClient() {
 			reply.Clients = append(reply.Clients, s.ID[:]...)
 		} else {
 			reply.Members = append(reply.Members, s.ID[:]...)

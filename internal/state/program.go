@@ -20,6 +20,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -275,6 +276,9 @@ func (p *Program) SaveSecrets(secrets []string) error {
 	p.Overlay.InUse = o.InUse
 	return writeFile(o.Path, secretText(secrets))
 }
+
+// BecomeSigner is Overlay.BecomeSigner.
+func (p *Program) BecomeSigner() (idspace.ID, error) { return p.Overlay.BecomeSigner() }
 
 // Close closes the datastore and releases the lock.
 func (p *Program) Close() (err error) {

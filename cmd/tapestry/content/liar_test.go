@@ -10,6 +10,7 @@ import (
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/network"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -29,7 +30,7 @@ func (l *liar) Deliver(context.Context, tapestry.Message) ([]byte, error) {
 }
 
 func (l *liar) Stream(ctx context.Context, g tapestry.GUID, s network.Stream) {
-	for l.drips && job.Sleep(ctx, time.Second) {
+	for l.drips && job.Sleep(ctx, time.Second) { // bubble: the calling test's
 		if _, err := s.Write([]byte{0}); err != nil {
 			return
 		}

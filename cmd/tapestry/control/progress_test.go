@@ -21,7 +21,7 @@ func (s *slow) Publish(ctx context.Context, q control.PublishRequest) (control.P
 		select {
 		case <-s.received:
 			return s.fake.Publish(ctx, q)
-		case <-time.After(time.Millisecond):
+		case <-time.After(time.Millisecond): // realtime: repeats until a socket delivers
 		}
 	}
 	return s.fake.Publish(ctx, q)

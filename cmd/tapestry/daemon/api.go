@@ -13,7 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/share"
 	"github.com/tapestry-dolr/tapestry/internal/service/providers"
-	"github.com/tapestry-dolr/tapestry/internal/service/stores"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // api implements the control API. The operations on files are those of the share.Service.
@@ -50,7 +50,7 @@ func (a *api) PublishObjects(ctx context.Context, q control.ObjectsRequest) (con
 // UnpublishObjects withdraws objects that were published with PublishObjects.
 func (a *api) UnpublishObjects(ctx context.Context, q control.ObjectsRequest) (control.ObjectsReply, error) {
 	return runBulk(q, func(each tapestry.BulkOption) (control.ObjectsReply, []tapestry.Failure, error) {
-		missing := stores.Of(a.d.node).CountUnpublished(ctx, string(q.App), q.GUIDs)
+		missing := stack.Of(a.d.node).Stores.CountUnpublished(ctx, string(q.App), q.GUIDs)
 		r, err := a.d.node.UnpublishObjects(ctx, q.App, slices.Values(q.GUIDs), each)
 		return control.ObjectsReply{Done: r.Withdrawn, Missing: min(missing, r.Withdrawn), More: r.More, Cost: r.Cost}, r.Failed, err
 	})

@@ -33,6 +33,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/ldbstore"
 	"github.com/tapestry-dolr/tapestry/mirror"
@@ -220,7 +221,7 @@ func (d *Daemon) openNode(show func(tapestry.Message)) (err error) {
 		hosts.AcceptPings(d.node)
 		d.health.Register("node", d.nodeConditions)
 		err = d.setAttributes()
-		overlay.Of(d.node).P2P.ServeLegacyDialBacks()
+		stack.Of(d.node).Overlay.P2P.ServeLegacyDialBacks()
 		err = errors.Join(err, d.openFiles(show))
 	}
 	if errors.Is(err, tapestry.ErrDatastore) {
@@ -270,7 +271,7 @@ func (d *Daemon) Join(ctx context.Context) error {
 	newToken := d.private.Unconfirmed // Only this goroutine changes the field.
 	const maxRefusals = 3
 	refusals, rejected := 0, false
-	err := overlay.Of(d.node).KeepJoining(ctx, func(err error) bool {
+	err := stack.Of(d.node).Overlay.KeepJoining(ctx, func(err error) bool {
 		if newToken && errors.Is(err, tapestry.ErrNotAdmitted) {
 			refusals++
 			rejected = refusals == maxRefusals || overlay.IsRejection(err)

@@ -23,7 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // maxProbes is the number of neighbors that are asked to dial this node back.
@@ -175,7 +175,7 @@ func (d *Daemon) process() control.Process {
 // returns the results of those that respond.
 func (d *Daemon) probeNeighbors(ctx context.Context, limit int) []control.Member {
 	results := []control.Member{}
-	reports := overlay.Of(d.node).P2P.Examine(ctx, d.neighbors(limit))
+	reports := stack.Of(d.node).Overlay.P2P.Examine(ctx, d.neighbors(limit))
 	announced := d.resolvedAddrs(ctx)
 	for p, r := range reports { // unordered: sorted below
 		results = append(results, memberOf(p, r, announced))
@@ -216,7 +216,7 @@ func (d *Daemon) neighbors(limit int) (all []peer.ID) {
 
 // resolvedAddrs returns the addresses in the node's record, with DNS names resolved.
 func (d *Daemon) resolvedAddrs(ctx context.Context) (all []multiaddr.Multiaddr) {
-	for _, a := range overlay.Of(d.node).P2P.Addrs() {
+	for _, a := range stack.Of(d.node).Overlay.P2P.Addrs() {
 		resolved, _ := madns.DefaultResolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
 		all = append(all, resolved...)
 	}

@@ -12,7 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/job"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 const (
@@ -61,7 +61,7 @@ func (d *Daemon) watchNeighbors(ctx context.Context) error {
 	failed := &failedHosts{turn: make(chan struct{}, 1), name: d.describeHost, responds: func(ctx context.Context, id tapestry.ID) bool {
 		return len(content.Answering(ctx, d.node, []tapestry.ID{id})) > 0
 	}}
-	keeper := access.Of(d.node).Keeper // Hosts of stateless invitations are expected to disappear.
+	keeper := stack.Of(d.node).Access.Keeper // Hosts of stateless invitations are expected to disappear.
 	failed.excluded = func(id tapestry.ID) bool {
 		return d.lists.Load().excludes(id) || keeper.Bars(id) || keeper.IsUnlisted(id)
 	}

@@ -10,7 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
-	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 var _ control.Inviter = (*api)(nil)
@@ -39,7 +39,7 @@ func (a *api) Invite(ctx context.Context, q control.InviteRequest) (control.Invi
 	}
 	reply := control.InviteReply{Addresses: seeds, Public: slices.ContainsFunc(seeds, isPublic), Isolated: d.node.Status().Isolated}
 	var err error
-	if q.For != 0 || q.Uses != 0 || q.Stateless || access.Of(d.node).IsLocked() {
+	if q.For != 0 || q.Uses != 0 || q.Stateless || stack.Of(d.node).Access.IsLocked() {
 		reply.Token, reply.Invitation, err = d.node.NewInvitation(ctx, tapestry.InvitationConfig{For: q.For, Uses: q.Uses, Stateless: q.Stateless, Addresses: seeds})
 	} else {
 		reply.Token, err = d.node.Invite(seeds...)

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 // maxPointers bounds a listing, which runs on the node's event loop.
@@ -21,7 +21,7 @@ func (a *api) Pointers(_ context.Context, q control.PointersRequest) (control.Po
 	if q.GUID != nil {
 		key = &pointers.Key{GUID: *q.GUID, App: string(q.App)}
 	}
-	listed, more := overlay.Of(a.d.node).P2P.ListPointers(key, maxPointers)
+	listed, more := stack.Of(a.d.node).Overlay.P2P.ListPointers(key, maxPointers)
 	reply := control.PointersReply{Pointers: []control.Pointer{}, More: more}
 	for _, p := range listed {
 		reply.Pointers = append(reply.Pointers, control.Pointer{

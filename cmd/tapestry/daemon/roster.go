@@ -10,6 +10,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 var _ control.RosterAPI = (*api)(nil)
@@ -24,14 +25,14 @@ func (d *Daemon) becomeSigner() error {
 	if d.private.Unconfirmed {
 		return tapestry.ErrNotJoined
 	}
-	return access.Of(d.node).BecomeSigner(d.private.BecomeSigner)
+	return stack.Of(d.node).Access.BecomeSigner(d.private.BecomeSigner)
 }
 
 // Roster implements control.RosterAPI.
 func (a *api) Roster(ctx context.Context, q control.RosterRequest) (tapestry.Roster, error) {
 	key, err := optionalKey(q.Key)
 	if err == nil && q.ToSign {
-		err = access.Of(a.d.node).CheckKey(key)
+		err = stack.Of(a.d.node).Access.CheckKey(key)
 	}
 	if err != nil {
 		return tapestry.Roster{}, err
@@ -64,7 +65,7 @@ func (a *api) Remove(ctx context.Context, q control.RemoveRequest) (tapestry.Ros
 	if err != nil {
 		return tapestry.Roster{}, err
 	}
-	return access.Of(a.d.node).Remove(ctx, key, q.Hosts, roster.Removal{Force: q.Force, KeepInvitations: q.KeepInvitation})
+	return stack.Of(a.d.node).Access.Remove(ctx, key, q.Hosts, roster.Removal{Force: q.Force, KeepInvitations: q.KeepInvitation})
 }
 
 func optionalKey(b []byte) (crypto.PrivKey, error) {

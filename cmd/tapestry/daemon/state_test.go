@@ -63,8 +63,12 @@ func (f *stateFixture) restart() (err error) {
 }
 
 func (f *stateFixture) await(done func() bool) {
-	for !done() {
-		job.Sleep(f.Context(), 10*time.Millisecond)
+	f.Helper()
+	for deadline := time.Now().Add(2 * time.Minute); !done(); {
+		if time.Now().After(deadline) {
+			f.Fatal("the daemon has not reached the expected state")
+		}
+		job.Sleep(f.Context(), 10*time.Millisecond) // realtime: polls a real daemon
 	}
 }
 

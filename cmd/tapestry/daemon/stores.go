@@ -7,26 +7,27 @@ import (
 	"github.com/prometheus/client_golang/prometheus"
 
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
 // openStores starts the content stores of the settings. The node has restored the others.
 func (d *Daemon) openStores() error {
-	if err := d.edge.metrics().Register(storeMetrics{stores.Of(d.node)}); err != nil {
+	if err := d.edge.metrics().Register(storeMetrics{stack.Of(d.node).Stores}); err != nil {
 		return fmt.Errorf("metrics: %w", err)
 	}
 	return d.configureStores(d.cfg.Stores)
 }
 
 func (d *Daemon) configureStores(specs map[string]stores.Spec) error {
-	if err := stores.Of(d.node).Configure(context.Background(), specs); err != nil {
+	if err := stack.Of(d.node).Stores.Configure(context.Background(), specs); err != nil {
 		return fmt.Errorf("stores: %w", err)
 	}
 	return nil
 }
 
 func (d *Daemon) storeStatuses() (all []control.Store) {
-	for _, s := range stores.Of(d.node).Statuses() {
+	for _, s := range stack.Of(d.node).Stores.Statuses() {
 		all = append(all, control.Store{Name: s.Name, URL: s.URL, App: s.App, Healthy: s.Healthy, Objects: s.Objects})
 	}
 	return all

@@ -46,7 +46,7 @@ func exposeFakes(t *testing.T, o *tapestrytest.Overlay, zone string, backends ..
 		client, server := net.Pipe()
 		switch {
 		case !published.Load():
-		case !job.Sleep(ctx, b.delay):
+		case !job.Sleep(ctx, b.delay): // bubble: the calling test's
 			return nil, ctx.Err()
 		case b.serve == nil:
 			return nil, errors.New("refused")

@@ -11,7 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/service"
 )
 
@@ -130,7 +130,7 @@ type entryKey struct{ name, address string }
 
 // checkConflicts returns an error if all has a backend twice, or a loop.
 func (f *Forwarder) checkConflicts(all Settings) error {
-	e := endpoint.Of(f.node)
+	e := stack.Of(f.node).Endpoint
 	return all.checkConflicts(e.Self, e.Zone)
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -37,7 +37,7 @@ func newDrainingHost(t *testing.T, o *tapestrytest.Overlay, drainTimeout time.Du
 	node := o.Add("")
 	f := forward.New(node, prometheus.NewRegistry(), drainTimeout)
 	t.Cleanup(f.Stop)
-	return &host{f, make(events, 10_000), t, endpoint.Of(node).Self, service.NewDialer(node)}
+	return &host{f, make(events, 10_000), t, stack.Of(node).Endpoint.Self, service.NewDialer(node)}
 }
 
 // tryConfigure applies lines such as "expose web=80", "connect web=0", "proxy 0" and "name web".

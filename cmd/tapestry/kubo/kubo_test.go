@@ -77,7 +77,7 @@ func (f *fake) RoundTrip(r *http.Request) (*http.Response, error) {
 		}
 		frozen = f.frozen
 	})
-	if time.Now().Before(frozen) && !job.Sleep(r.Context(), time.Until(frozen)) {
+	if time.Now().Before(frozen) && !job.Sleep(r.Context(), time.Until(frozen)) { // bubble: the calling test's
 		return nil, r.Context().Err()
 	}
 	f.mu.Lock()

@@ -46,7 +46,7 @@ func TestCatalogIsReceived(t *testing.T) {
 		{&wire.CatalogUpdate{Session: 3, Listed: true}, nil, 0, placement.ErrUnknownSession, 0},
 	} {
 		step.update.Server = server.record
-		member.node.StepCatalogs(member, func(e env.Env, pl *placement.Placer) {
+		member.node.StepCatalogs(member, func(e env.Env, pl placement.CatalogHolder) {
 			session, err := pl.BeginUpdate(e, server.id, step.update)
 			if step.segment != nil {
 				err = errors.Join(err, pl.PutSegment(e, session, *step.segment, rec.LifeS))

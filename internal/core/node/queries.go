@@ -4,6 +4,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
@@ -66,6 +67,34 @@ func (n *Node) Tables() *surrogate.Tables { return n.tables }
 
 // Pointers returns the pointer store, for inspection by tests and the simulator.
 func (n *Node) Pointers() *pointers.Store { return n.store }
+
+// A Server is a node for which this one stores pointers.
+type Server struct {
+	ID     idspace.ID
+	Record *wire.NodeRecord
+}
+
+// Servers returns the live and the dead servers of key; see pointers.Store.Servers.
+func (n *Node) Servers(key pointers.Key) (live, dead []Server, more bool) {
+	storedLive, storedDead, more := n.store.Servers(key)
+	return serversOf(storedLive), serversOf(storedDead), more
+}
+
+func serversOf(stored []*pointers.Server) []Server {
+	servers := make([]Server, len(stored))
+	for i, s := range stored {
+		servers[i] = Server{s.ID, s.Node()}
+	}
+	return servers
+}
+
+// HasServer reports whether this node stores pointers or branches of a server.
+func (n *Node) HasServer(id idspace.ID) bool { return n.store.Server(wire.ServerRefTo(id)) != nil }
+
+// ListPointers describes stored pointers; see pointers.Store.List.
+func (n *Node) ListPointers(key *pointers.Key, now mono.Time, limit int) (listed []pointers.Listed, more bool) {
+	return n.store.List(key, now, limit)
+}
 
 // Published returns the keys of up to limit objects that this node publishes, starting at from. The
 // listing is paginated because there may be millions. It may omit applications that are not wanted.

@@ -36,6 +36,14 @@ type catalogs struct {
 	held map[idspace.ID]*heldCatalog // by server
 }
 
+// A CatalogHolder is the part of a Placer that receives catalogs.
+type CatalogHolder interface {
+	AcceptsCatalog(server idspace.ID) bool
+	BeginUpdate(e env.Env, from idspace.ID, m *wire.CatalogUpdate) (CatalogSession, error)
+	PutSegment(e env.Env, s CatalogSession, seg pointers.SignedSegment, leftS uint32) error
+	EndUpdate(e env.Env, s CatalogSession, m *wire.CatalogUpdate) error
+}
+
 // A CatalogSession identifies a sequence of updates from one server.
 type CatalogSession struct {
 	Server idspace.ID

@@ -32,7 +32,7 @@ func (bt *BatchTable) check() error {
 		}
 	}
 	for _, t := range bt.slices {
-		if err := t.check(bt); err != nil {
+		if err := bt.checkSlice(t); err != nil {
 			return err
 		}
 	}
@@ -41,7 +41,7 @@ func (bt *BatchTable) check() error {
 
 func (t *RunTable) check() error {
 	for _, r := range t.all {
-		if err := r.check(t); err != nil {
+		if err := t.checkRun(r); err != nil {
 			return err
 		}
 	}
@@ -190,8 +190,8 @@ func (b *Branch) checkSources() error {
 	return nil
 }
 
-// check verifies that r is registered, and the capacity that it uses.
-func (r *Run) check(t *RunTable) error {
+// checkRun verifies that r is registered, and the capacity that it uses.
+func (t *RunTable) checkRun(r *Run) error {
 	if used := loadOfSlices(r.Slices()); !r.used.within(used) || r.used.memory != used.memory {
 		return fmt.Errorf("pointers: a run uses %+v, but its counter says %+v", used, r.used)
 	}

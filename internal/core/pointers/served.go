@@ -68,8 +68,8 @@ func (b *Batch) Objects() iter.Seq[*Object] {
 // Served is the set of objects that this node publishes. It consists of a tree, with an Object for
 // each one that is published by pointers, and of the own runs (run_own.go).
 type Served struct {
-	objects   *btree.BTreeG[treeItem] // ordered by key
-	unsigned  map[string]*Batch       // objects without a header, by application
+	objects   tree              // ordered by key
+	unsigned  map[string]*Batch // objects without a header, by application
 	renewals  schedule[*Batch]
 	runs      *RunTable
 	segments  *catalog.Set[SegmentState]
@@ -77,6 +77,16 @@ type Served struct {
 	limit     int
 	changes   uint64 // see Changes
 	searchBuf Object // search key of Find, reused to avoid allocations
+}
+
+// tree is a *btree.BTreeG[treeItem]. It hides that type's 77 methods, which every package that
+// uses a Served would compile again (ADR 95).
+type tree interface {
+	Get(treeItem) (treeItem, bool)
+	Set(treeItem) (treeItem, bool)
+	Delete(treeItem) (treeItem, bool)
+	Ascend(from treeItem, yield func(treeItem) bool)
+	Len() int
 }
 
 // treeItem is a B-tree item: an object with the first 8 bytes of its GUID inline. These bytes

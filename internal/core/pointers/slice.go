@@ -129,8 +129,8 @@ func (t *BatchSlice) appendTo(all []*Pointer) []*Pointer {
 	return all
 }
 
-// check verifies the groups and counters of t, and that the table and the header refer back to it.
-func (t *BatchSlice) check(bt *BatchTable) error {
+// checkSlice verifies the groups and counters of t, and that the table and the header refer to it.
+func (bt *BatchTable) checkSlice(t *BatchSlice) error {
 	held := 0
 	for i, g := range t.groups {
 		held += len(g.pointers)

@@ -46,13 +46,16 @@ func New(h host.Host, cfg Config) (*Node, error) {
 			c.Messages.Inbound = n.cfg.Handlers // The core divides this capacity among the neighbors.
 		}
 		core, err := node.New(c)
+		if err != nil {
+			return nil, err
+		}
 		// The core has taken over the objects of the previous run. There may be millions, so release this
 		// copy of the list.
 		n.core, n.cfg.Node.Publish.FromLastRun = core, nil
-		if cfg.Tamper != nil && err == nil {
+		if cfg.Tamper != nil {
 			return &tamperedMachine{core, cfg.Tamper, n.self}, nil
 		}
-		return core, err
+		return core, nil
 	})
 }
 

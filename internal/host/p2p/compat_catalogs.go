@@ -12,7 +12,7 @@ import (
 
 // StepCatalogs runs f on the event loop, as a step of the core, and waits for it to return. It does
 // not run f if the node is closing. It must not be called from the loop.
-func (n *Node) StepCatalogs(f func(env.Env, *placement.Placer)) {
+func (n *Node) StepCatalogs(f func(env.Env, placement.CatalogHolder)) {
 	n.loop.inspect(func(l *loop) {
 		if n.jobs.Context().Err() == nil {
 			l.step(func() { n.core.StepCatalogs(l, f) })

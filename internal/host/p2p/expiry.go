@@ -41,6 +41,6 @@ func clearExpiredAddrs(h host.Host) {
 
 // needsRecord reports whether a node is connected, or the core may dial it.
 func (l *loop) needsRecord(id idspace.ID, p peer.ID) bool {
-	return l.core.Known(id) != (wire.Stamp{}) || l.core.Pointers().Server(wire.ServerRefTo(id)) != nil ||
+	return l.core.Known(id) != (wire.Stamp{}) || l.core.HasServer(id) ||
 		len(l.host.Network().ConnsToPeer(p)) > 0
 }

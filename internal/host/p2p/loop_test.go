@@ -283,7 +283,7 @@ func TestLoopUpdatesTimeForInspect(t *testing.T) {
 		var world env.World
 		s[0].Act(func(w env.World) { world = w })
 		time.Sleep(123 * time.Millisecond)
-		s[0].Inspect(func(*node.Node) {
+		s[0].Inspect(func(node.View) {
 			if lag := time.Since(s[0].WallTime(world.Now())); lag != 0 {
 				t.Errorf("the time is %v behind", lag)
 			}

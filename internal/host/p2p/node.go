@@ -19,6 +19,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
+	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
@@ -55,7 +56,7 @@ type Node struct {
 	key          crypto.PrivKey
 	self         idspace.ID
 	linkProtocol protocol.ID
-	core         *node.Node // nil if a test runs a fake state machine
+	core         core // nil if a test runs a fake state machine
 	clock        clock
 	jobs         *job.Group
 	mailbox      *mailbox.Mailbox[task]
@@ -92,6 +93,12 @@ type Node struct {
 	afterLoop   sync.Mutex // guards loop after its goroutine has exited
 	events      event.Subscription
 	flushEvents chan chan struct{} // asks watchHost to handle the queued events; see Settle
+}
+
+// core is a *node.Node. It hides that type from importers; see node.View.
+type core interface {
+	node.View
+	StepCatalogs(env.World, func(env.Env, placement.CatalogHolder))
 }
 
 // watchHost handles events of the libp2p host. Every 17 hours, when half of the lease's tokens are
@@ -164,7 +171,7 @@ func (n *Node) neighborhood() (neighbors []*wire.SignedRecord) {
 	if n.core == nil || n.CutOff() {
 		return nil
 	}
-	n.Inspect(func(core *node.Node) { neighbors = core.Neighborhood(records.MaxSavedNeighbors) })
+	n.Inspect(func(core node.View) { neighbors = core.Neighborhood(records.MaxSavedNeighbors) })
 	return slices.DeleteFunc(neighbors, func(signed *wire.SignedRecord) bool {
 		r, _ := signed.Node()
 		return r.GetInterim()
@@ -182,20 +189,20 @@ func (n *Node) PeerInfo(id idspace.ID) (peer.ID, *wire.NodeRecord) {
 }
 
 // Inspect runs f on the event loop and waits for it to return. It must not be called from the loop.
-func (n *Node) Inspect(f func(*node.Node)) {
+func (n *Node) Inspect(f func(node.View)) {
 	n.loop.inspect(func(*loop) { f(n.core) })
 }
 
 // publishes reports whether this node publishes an object.
 func (n *Node) publishes(k pointers.Key) (yes bool) {
-	n.Inspect(func(core *node.Node) { yes = core.Publishes(k) })
+	n.Inspect(func(core node.View) { yes = core.Publishes(k) })
 	return yes
 }
 
 // acceptPublished accepts the messages to objects that this node publishes. Asking the core costs
 // one visit to the loop per batch, and ensures that no message is accepted after a withdrawal.
 func (n *Node) acceptPublished(batch []msgstream.Message, accepted []bool) {
-	n.Inspect(func(core *node.Node) {
+	n.Inspect(func(core node.View) {
 		for i, m := range batch {
 			accepted[i] = core.Publishes(pointers.Key{GUID: m.GUID, App: m.App})
 		}
@@ -229,7 +236,7 @@ const flushInterval = 10 * time.Millisecond
 func (n *Node) Flush(ctx context.Context) {
 	for {
 		pending := n.MessageStreams.inboundCount()
-		n.Inspect(func(core *node.Node) { pending += core.Pending() })
+		n.Inspect(func(core node.View) { pending += core.Pending() })
 		if pending == 0 || !job.Sleep(ctx, flushInterval) {
 			return
 		}

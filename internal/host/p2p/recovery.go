@@ -103,7 +103,7 @@ func (n *Node) CutOff() bool { return n.Recovery.CutOff() }
 
 // Doubt is node.Node.Doubt.
 func (n *Node) Doubt(q absence.Query) (d absence.Doubt) {
-	n.Inspect(func(core *node.Node) { d = core.Doubt(q) })
+	n.Inspect(func(core node.View) { d = core.Doubt(q) })
 	return d
 }
 
@@ -130,7 +130,7 @@ func (n *Node) AwaitOverlay(ctx context.Context) error {
 // MayBeCutOff reports whether what this node writes may not reach the rest of its overlay, judging
 // by the last d.
 func (n *Node) MayBeCutOff(d time.Duration) (yes bool) {
-	n.Inspect(func(core *node.Node) { yes = core.HasLostHalf(d) })
+	n.Inspect(func(core node.View) { yes = core.HasLostHalf(d) })
 	return yes || n.CutOff()
 }
 
@@ -139,7 +139,7 @@ func (n *Node) classifyFormer(ids []idspace.ID) (kinds map[idspace.ID]absence.Fo
 	if n.core == nil || n.CutOff() {
 		return nil
 	}
-	n.Inspect(func(core *node.Node) {
+	n.Inspect(func(core node.View) {
 		if !core.Active() {
 			return
 		}

@@ -226,6 +226,6 @@ func (t *counterMap) all() map[string]uint64 {
 
 // ListPointers is pointers.Store.List.
 func (n *Node) ListPointers(key *pointers.Key, limit int) (listed []pointers.Listed, more bool) {
-	n.Inspect(func(core *node.Node) { listed, more = core.Pointers().List(key, n.clock.now(), limit) })
+	n.Inspect(func(core node.View) { listed, more = core.ListPointers(key, n.clock.now(), limit) })
 	return listed, more
 }

@@ -26,7 +26,7 @@ type fakeDNS struct {
 func (r *fakeDNS) LookupIPAddr(ctx context.Context, _ string) (ips []net.IPAddr, err error) {
 	r.inFlight.Add(1)
 	defer r.inFlight.Add(-1)
-	if !job.Sleep(ctx, r.delay) {
+	if !job.Sleep(ctx, r.delay) { // bubble: the calling test's
 		return nil, ctx.Err()
 	}
 	for i := range r.ips {

@@ -63,7 +63,7 @@ func (k *Keeper) AwaitListed(peer idspace.ID) {
 		defer cancel()
 		_ = k.exchange(asking, peer) // The caller checks the result.
 	}
-	for v := k.current.Load(); k.Bars(peer) && !v.IsRemoved(peer); v = k.current.Load() {
+	for v := k.current.Load(); k.Bars(peer) && !v.roster.IsRemoved(peer); v = k.current.Load() {
 		select {
 		case <-v.replaced:
 		case <-ctx.Done():

@@ -92,7 +92,7 @@ type Keeper struct {
 
 // A version is the roster between two changes.
 type version struct {
-	*roster.Roster
+	roster   *roster.Roster
 	replaced chan struct{}
 }
 
@@ -136,7 +136,7 @@ func trustedKeys(cfg Config, r *roster.Roster) []idspace.ID {
 func (k *Keeper) Start(t Transport, jobs *job.Group, former []idspace.ID) {
 	k.transport = t
 	k.jobs = jobs
-	k.catchUp = newCatchUp(k.loaded.Roster, former)
+	k.catchUp = newCatchUp(k.loaded.roster, former)
 	if !k.active() || (len(former) == 0 && k.Roster().Len() == 0) {
 		k.catchUp.end()
 	}
@@ -148,7 +148,7 @@ func (k *Keeper) Start(t Transport, jobs *job.Group, former []idspace.ID) {
 }
 
 // Roster returns the current roster.
-func (k *Keeper) Roster() *roster.Roster { return k.current.Load().Roster }
+func (k *Keeper) Roster() *roster.Roster { return k.current.Load().roster }
 
 // Trusted returns the IDs of the keys whose statements count. The caller must not modify them.
 func (k *Keeper) Trusted() []idspace.ID { return *k.trusted.Load() }
@@ -165,7 +165,7 @@ func (k *Keeper) Trust(signer idspace.ID) {
 // OnRestriction is like OnChange, for the changes that can bar a peer. A change since Open counts
 // too.
 func (k *Keeper) OnRestriction(f func()) {
-	seen := k.loaded.Restrictions()
+	seen := k.loaded.roster.Restrictions()
 	k.OnChange(func() {
 		if now := k.Roster().Restrictions(); now != seen {
 			seen = now
@@ -219,11 +219,11 @@ func (k *Keeper) extend(statements []roster.Signed) error {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	before := k.current.Load()
-	next := before.With(statements)
+	next := before.roster.With(statements)
 	if !next.IsComplete() {
 		return errors.New("a lock or a cancellation lacks hosts that it keeps")
 	}
-	if next != before.Roster && next.Restrictions() != 0 {
+	if next != before.roster && next.Restrictions() != 0 {
 		k.current.Store(&version{next, make(chan struct{})})
 		close(before.replaced)
 	}

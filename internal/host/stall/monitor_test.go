@@ -48,7 +48,7 @@ func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }
 func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr, _ env.Priority) (peer.ID, time.Duration, error) {
 	p.handshakes.Add(1)
 	took := 2 * time.Duration(p.delay.Load())
-	inTime := job.Sleep(ctx, took)
+	inTime := job.Sleep(ctx, took) // bubble: the calling test's
 	if !inTime || p.down.Load() {
 		return "", took, io.EOF
 	}

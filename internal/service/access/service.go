@@ -50,18 +50,6 @@ func HostName() string {
 	return ""
 }
 
-// A Slot gives the daemon access to the Service of a tapestry.Node, without adding to its exported
-// methods.
-type Slot struct{ service *Service }
-
-// NewSlot returns a Slot for s.
-func NewSlot(s *Service) Slot { return Slot{s} }
-
-func (s Slot) accessService() *Service { return s.service }
-
-// Of returns the Service of a *tapestry.Node.
-func Of(node interface{ accessService() *Service }) *Service { return node.accessService() }
-
 // A Setting holds the Config among the settings of a tapestry.Node, which embed it.
 type Setting struct{ Access Config }
 

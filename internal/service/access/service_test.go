@@ -15,6 +15,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -62,7 +63,7 @@ func (o *privateOverlay) lock(signer *tapestry.Node) {
 
 func (o *privateOverlay) survey(n *tapestry.Node) access.Roster {
 	o.t.Helper()
-	r, err := access.Of(n).Survey(o.t.Context())
+	r, err := stack.Of(n).Access.Survey(o.t.Context())
 	check(o.t, err)
 	return r
 }
@@ -92,7 +93,7 @@ func TestRemovalIsRoutedToHostsThatNoExchangeReaches(t *testing.T) {
 		removed, began := tapestry.ID{1}, time.Now()
 		r, err := signer.Remove(t.Context(), tapestry.Member{ID: removed})
 		check(t, err)
-		if m := memberOf(t, r, server); !m.Confirmed || !access.Of(server).Keeper.Roster().IsRemoved(removed) {
+		if m := memberOf(t, r, server); !m.Confirmed || !stack.Of(server).Access.Keeper.Roster().IsRemoved(removed) {
 			t.Errorf("the removal has not reached %+v", m)
 		}
 		if m, took := memberOf(t, r, router), time.Since(began); !m.Outdated || m.Confirmed || took > 4*time.Second {
@@ -118,7 +119,7 @@ func TestRosterFollowsLockAndRemoval(t *testing.T) {
 		if _, err := member.Remove(t.Context(), tapestry.Member{ID: tapestry.ID{1}}); !nodetest.ErrorContains(err, "use signer ("+signer.ID().Short()) {
 			t.Errorf("a removal without the key: %v", err)
 		}
-		if _, err := access.Of(member).Remove(t.Context(), signerKey, []access.Member{memberOf(t, r, signer)}, roster.Removal{}); !errors.Is(err, roster.ErrSigner) {
+		if _, err := stack.Of(member).Access.Remove(t.Context(), signerKey, []access.Member{memberOf(t, r, signer)}, roster.Removal{}); !errors.Is(err, roster.ErrSigner) {
 			t.Errorf("a removal of the signer: %v", err)
 		}
 		r, err := signer.Remove(t.Context(), memberOf(t, r, member))
@@ -133,7 +134,7 @@ func TestInvitationAdmitsAsManyHostsAsItHasUses(t *testing.T) {
 	withOverlay(t, func(t *testing.T, o *privateOverlay) {
 		signer := o.add(asSigner)
 		o.lock(signer)
-		v, code, err := access.Of(signer).Invite(t.Context(), time.Hour, 2)
+		v, code, err := stack.Of(signer).Access.Invite(t.Context(), time.Hour, 2)
 		check(t, err)
 		invited := access.Config{Name: "guest", Signer: asSigner.Signer, Invitation: code}
 		first := o.add(invited)
@@ -155,7 +156,7 @@ func TestInvitationsEndWhenCanceledOrExpired(t *testing.T) {
 	withOverlay(t, func(t *testing.T, o *privateOverlay) {
 		signer := o.add(asSigner)
 		o.lock(signer)
-		s := access.Of(signer)
+		s := stack.Of(signer).Access
 		invite := func(validity time.Duration) string {
 			v, _, err := s.Invite(t.Context(), validity, 0)
 			check(t, err)
@@ -192,7 +193,7 @@ func TestInvitationLimits(t *testing.T) {
 			uses     int
 			want     error
 		}{{time.Second, 0, nil}, {time.Second - 1, 0, overlay.ErrOption}, {time.Hour, -1, overlay.ErrOption}, {time.Hour, math.MaxInt32, nil}} {
-			v, _, err := access.Of(signer).Invite(t.Context(), c.validity, c.uses)
+			v, _, err := stack.Of(signer).Access.Invite(t.Context(), c.validity, c.uses)
 			if !errors.Is(err, c.want) || (err == nil && (v.Uses != c.uses || v.Expires.Unix() != time.Now().Add(c.validity).Unix())) {
 				t.Errorf("%+v: %+v, %v", c, v, err)
 			}
@@ -203,7 +204,7 @@ func TestInvitationLimits(t *testing.T) {
 func TestSigningDependsOnTheStateOfTheOverlay(t *testing.T) {
 	withOverlay(t, func(t *testing.T, o *privateOverlay) {
 		signer, ctx := o.add(asSigner), t.Context()
-		s := access.Of(signer)
+		s := stack.Of(signer).Access
 		expect := func(when string, want error) {
 			_, _, inviteErr := s.Invite(ctx, time.Hour, 0)
 			_, _, statelessErr := s.InviteStateless(ctx)
@@ -235,7 +236,7 @@ func TestOnlyTrustedKeysSign(t *testing.T) {
 		other, errDisk := rostersync.InvitationKey("another key"), errors.New("disk failure")
 		var own crypto.PrivKey
 		var ownErr error
-		s := access.Of(o.create(access.Config{Signer: asSigner.Signer, Key: func() (crypto.PrivKey, error) { return own, ownErr }}))
+		s := stack.Of(o.create(access.Config{Signer: asSigner.Signer, Key: func() (crypto.PrivKey, error) { return own, ownErr }})).Access
 		synctest.Wait()
 		for _, c := range []struct {
 			own, given crypto.PrivKey

@@ -88,7 +88,7 @@ func (in *inbound) begin(ctx context.Context, server idspace.ID) (_ context.Cont
 func (s *Service) serveStream(ctx context.Context, _ idspace.ID, stream network.Stream) {
 	server := overlay.IDOf(stream.Conn().RemotePeer())
 	accepted := false
-	s.node.StepCatalogs(func(_ env.Env, pl *placement.Placer) { accepted = pl.AcceptsCatalog(server) })
+	s.node.StepCatalogs(func(_ env.Env, pl placement.CatalogHolder) { accepted = pl.AcceptsCatalog(server) })
 	if !accepted {
 		stream.Reset()
 		return
@@ -139,12 +139,12 @@ func readUpdate(stream network.Stream) (*wire.CatalogUpdate, error) {
 }
 
 // step runs f on the core's goroutine, unless ctx is done.
-func (s *Service) step(ctx context.Context, f func(env.Env, *placement.Placer) error) error {
+func (s *Service) step(ctx context.Context, f func(env.Env, placement.CatalogHolder) error) error {
 	if err := ctx.Err(); err != nil {
 		return err
 	}
 	var err error = overlay.ErrClosed
-	s.node.StepCatalogs(func(e env.Env, pl *placement.Placer) { err = f(e, pl) })
+	s.node.StepCatalogs(func(e env.Env, pl placement.CatalogHolder) { err = f(e, pl) })
 	return err
 }
 
@@ -153,7 +153,7 @@ func (s *Service) receive(ctx context.Context, server idspace.ID, u *wire.Catalo
 		return nil, err
 	}
 	var session placement.CatalogSession
-	err := s.step(ctx, func(e env.Env, pl *placement.Placer) (err error) {
+	err := s.step(ctx, func(e env.Env, pl placement.CatalogHolder) (err error) {
 		session, err = pl.BeginUpdate(e, server, u)
 		return err
 	})
@@ -171,7 +171,7 @@ func (s *Service) receive(ctx context.Context, server idspace.ID, u *wire.Catalo
 			return nil, fmt.Errorf("segment %x: %w", m.Id, err)
 		}
 	}
-	return reply, s.step(ctx, func(e env.Env, pl *placement.Placer) error { return pl.EndUpdate(e, session, u) })
+	return reply, s.step(ctx, func(e env.Env, pl placement.CatalogHolder) error { return pl.EndUpdate(e, session, u) })
 }
 
 // put verifies a segment and stores it.
@@ -190,5 +190,5 @@ func (s *Service) put(ctx context.Context, session placement.CatalogSession, m *
 			return err
 		}
 	}
-	return s.step(ctx, func(e env.Env, pl *placement.Placer) error { return pl.PutSegment(e, session, seg, m.LeftS) })
+	return s.step(ctx, func(e env.Env, pl placement.CatalogHolder) error { return pl.PutSegment(e, session, seg, m.LeftS) })
 }

@@ -19,6 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/catalogs"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -34,7 +35,7 @@ type oldServer struct {
 func withServer(t *testing.T, test func(*testing.T, *oldServer), opts ...tapestry.Option) {
 	synctest.Test(t, func(t *testing.T) {
 		nodes := nodetest.Overlay(t, p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Hosts(2), nodetest.OnlyAt(0, opts...))
-		test(t, &oldServer{t, overlay.Of(nodes[1]), nodes[0]})
+		test(t, &oldServer{t, stack.Of(nodes[1]).Overlay, nodes[0]})
 	})
 }
 
@@ -104,9 +105,9 @@ func (s *oldServer) expect(u *wire.CatalogUpdate, want *wire.CatalogReply) {
 func (s *oldServer) expectHeld(guids []idspace.ID, want int) {
 	s.t.Helper()
 	held := 0
-	overlay.Of(s.member).P2P.Inspect(func(core *node.Node) {
+	stack.Of(s.member).Overlay.P2P.Inspect(func(core node.View) {
 		for _, g := range guids {
-			if live, _, _ := core.Pointers().Servers(pointers.Key{GUID: g, App: string(nodetest.App)}); len(live) > 0 {
+			if live, _, _ := core.Servers(pointers.Key{GUID: g, App: string(nodetest.App)}); len(live) > 0 {
 				held++
 			}
 		}
@@ -153,7 +154,7 @@ func TestInvalidUpdateStoresNothing(t *testing.T) {
 		guids := nodetest.GUIDs(20)
 		for name, spoil := range map[string]func(*wire.CatalogUpdate){
 			"signature of the node record": func(u *wire.CatalogUpdate) { u.Server = corrupt(u.Server) },
-			"record of another node":       func(u *wire.CatalogUpdate) { u.Server = overlay.Of(s.member).P2P.Record() },
+			"record of another node":       func(u *wire.CatalogUpdate) { u.Server = stack.Of(s.member).Overlay.P2P.Record() },
 			"signature of the header":      func(u *wire.CatalogUpdate) { u.Segments[0].Header = corrupt(u.Segments[0].Header) },
 			"header of another kind":       func(u *wire.CatalogUpdate) { u.Segments[0].Header = u.Server },
 			"list of another header":       func(u *wire.CatalogUpdate) { u.Segments[0].List = s.segment(1, guids[10:]).List },

@@ -33,7 +33,7 @@ func (e *Endpoint) serveVersion1(ctx context.Context, guid idspace.ID, stream ne
 		stream.ResetWithError(overlay.CodeNotServed)
 		return
 	}
-	defer r.Sessions.End(r.Sessions.Begin())
+	defer r.sessions.End(r.sessions.Begin())
 	s := mux.New(e.transportOf(stream, func() {}), mux.Config{
 		Version1: true, Budget: e.serverBudget,
 		Lookup: func(idspace.ID) (mux.Service, bool) { return r.service(stream.Conn().RemotePeer()) },

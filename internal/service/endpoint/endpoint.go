@@ -36,24 +36,6 @@ const growthBudget = 256 << 20
 // ErrInUse is an error of Register.
 var ErrInUse = errors.New("this node already listens on the name")
 
-// A Slot gives package service access to the Endpoint of a tapestry.Node, without adding to the
-// node's exported methods. The node embeds it under an unexported name.
-type Slot struct {
-	endpoint    *Endpoint
-	publicError func(error) error
-}
-
-// NewSlot returns a Slot for e. publicError converts e's errors to the root package's types.
-func NewSlot(e *Endpoint, publicError func(error) error) Slot { return Slot{e, publicError} }
-
-func (s Slot) slot() Slot { return s }
-
-// Of returns the Endpoint of a node.
-func Of(node interface{ slot() Slot }) *Endpoint { return node.slot().endpoint }
-
-// PublicError converts an error of a node's Endpoint for the application.
-func PublicError(node interface{ slot() Slot }, err error) error { return node.slot().publicError(err) }
-
 // A Handler returns a listener as one client sees it. It must not block.
 type Handler func(client peer.ID) mux.Service
 

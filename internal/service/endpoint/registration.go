@@ -15,8 +15,8 @@ import (
 
 // A Registration is the entry of one listener.
 type Registration struct {
-	// Sessions has those of version 1, which deliver a closed connection's data only as they end.
-	Sessions job.Tracker
+	// sessions has those of version 1, which deliver a closed connection's data only as they end.
+	sessions job.Tracker
 
 	endpoint    *Endpoint
 	name        string
@@ -77,6 +77,11 @@ func (r *Registration) Withdraw() <-chan struct{} {
 		r.remove()
 	}
 	return r.withdrawn
+}
+
+// AwaitSessions waits for the sessions of version 1, and returns how many outlast ctx.
+func (r *Registration) AwaitSessions(ctx context.Context) (remaining int) {
+	return r.sessions.Wait(ctx)
 }
 
 func (r *Registration) unpublish() {

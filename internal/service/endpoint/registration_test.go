@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/service"
 )
@@ -26,13 +27,13 @@ func check(t *testing.T, err error) {
 }
 
 func isPublished(n *tapestry.Node, name string) bool {
-	return overlay.Of(n).Serves(pointers.Key{GUID: endpoint.GUID(name), App: endpoint.App})
+	return stack.Of(n).Overlay.Serves(pointers.Key{GUID: endpoint.GUID(name), App: endpoint.App})
 }
 
 func TestNameHasOneListenerAtATime(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 2)[0]
-		e := endpoint.Of(n)
+		e := stack.Of(n).Endpoint
 		web, err := e.Register(t.Context(), "web", nil)
 		check(t, errors.Join(err, nodetest.ErrorOf(e.Register(t.Context(), "db", nil))))
 		if _, err := e.Register(t.Context(), "web", nil); !errors.Is(err, endpoint.ErrInUse) || !slices.Equal(e.Names(), []string{"db", "web"}) {
@@ -59,7 +60,7 @@ func TestNameHasOneListenerAtATime(t *testing.T) {
 func TestFailedRegistrationFreesTheName(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		n := nodetest.Settled(t, 1)[0]
-		e := endpoint.Of(n)
+		e := stack.Of(n).Endpoint
 		canceled, cancel := context.WithCancel(t.Context())
 		cancel()
 		if _, err := e.Register(canceled, "web", nil); !errors.Is(err, context.Canceled) {
@@ -138,7 +139,7 @@ func TestConnectionEndsWhenThePeerRestarts(t *testing.T) {
 func TestOnlySessionsWithBarredNodesAreAborted(t *testing.T) {
 	for side := range 2 {
 		withConnection(t, func(t *testing.T, c *nodetest.Cluster, accepted, dialed net.Conn) {
-			e := endpoint.Of(c.Live[side].Node)
+			e := stack.Of(c.Live[side].Node).Endpoint
 			e.AbortSessions(func(id tapestry.ID) bool { return id == c.Live[2].ID() })
 			transfer(t, dialed, accepted)
 			e.AbortSessions(func(id tapestry.ID) bool { return id == c.Live[1-side].ID() })
@@ -149,7 +150,7 @@ func TestOnlySessionsWithBarredNodesAreAborted(t *testing.T) {
 
 func TestDrainWaitsForOpenConnections(t *testing.T) {
 	withConnection(t, func(t *testing.T, c *nodetest.Cluster, accepted, dialed net.Conn) {
-		e := endpoint.Of(c.Live[0].Node)
+		e := stack.Of(c.Live[0].Node).Endpoint
 		remaining := func() int {
 			ctx, cancel := context.WithTimeout(t.Context(), 5*time.Second)
 			defer cancel()

@@ -5,8 +5,8 @@ import (
 	"testing"
 	"testing/synctest"
 
-	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/tapestrytest"
 )
@@ -22,10 +22,10 @@ func TestOnlyOwnerCanResumeSession(t *testing.T) {
 		if err := errors.Join(err, ownerErr, otherErr); err != nil {
 			t.Fatal(err)
 		}
-		if err := endpoint.Of(other).JoinSessionOf(t.Context(), endpoint.Of(owner), server.Host().ID()); !errors.Is(err, mux.ErrLost) {
+		if err := stack.Of(other).Endpoint.JoinSessionOf(t.Context(), stack.Of(owner).Endpoint, server.Host().ID()); !errors.Is(err, mux.ErrLost) {
 			t.Errorf("another member: %v", err)
 		}
-		if err := endpoint.Of(owner).JoinSessionOf(t.Context(), endpoint.Of(owner), server.Host().ID()); err != nil {
+		if err := stack.Of(owner).Endpoint.JoinSessionOf(t.Context(), stack.Of(owner).Endpoint, server.Host().ID()); err != nil {
 			t.Errorf("the owner: %v", err)
 		}
 	})

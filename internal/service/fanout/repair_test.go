@@ -108,7 +108,7 @@ func (h *slowOverlay) QueryAll(ctx context.Context, _ overlay.Prefix, _ string, 
 	}
 	h.maxRuns.Store(max(h.maxRuns.Load(), h.running.Add(1)))
 	defer h.running.Add(-1)
-	if !job.Sleep(ctx, h.delay) {
+	if !job.Sleep(ctx, h.delay) { // bubble: the calling test's
 		return nil, ctx.Err()
 	}
 	h.answered.Add(1)
@@ -152,7 +152,7 @@ func (h *laggingOverlay) QueryAll(ctx context.Context, _ overlay.Prefix, _ strin
 	m, err := wire.Unpack(payload, new(wire.ServersMessage))
 	if len(m.GetRecent()) > 0 {
 		deadline, _ := ctx.Deadline()
-		job.Sleep(ctx, time.Until(deadline)*9/10)
+		job.Sleep(ctx, time.Until(deadline)*9/10) // bubble: the calling test's
 		out.Answers = [][]byte{wire.Pack(&wire.ServersAnswer{Lacking: h.server[:]})}
 	}
 	return out, err

@@ -98,7 +98,7 @@ func (n *testNet) kinds() (kinds []Kind) {
 }
 
 func (n *testNet) Dial(ctx context.Context, kind Kind) (Transport, error) {
-	if !job.Sleep(ctx, 4*n.delay()) || n.down.Load() || (n.relayed.Load() && kind != Relayed) {
+	if !job.Sleep(ctx, 4*n.delay()) || n.down.Load() || (n.relayed.Load() && kind != Relayed) { // bubble: the calling test's
 		return Transport{}, errBroken
 	}
 	if n.server.jobs.Context().Err() != nil {
@@ -110,7 +110,7 @@ func (n *testNet) Dial(ctx context.Context, kind Kind) (Transport, error) {
 }
 
 func (n *testNet) Resume(ctx context.Context) (Transport, error) {
-	for again := true; again; again = job.Sleep(ctx, time.Second) {
+	for again := true; again; again = job.Sleep(ctx, time.Second) { // bubble: the calling test's
 		kind := Shared
 		if n.relayed.Load() {
 			kind = Relayed
@@ -192,7 +192,7 @@ func (w *wire) Write(p []byte) (int, error) {
 	w.buffered = nil
 	for chunk := range slices.Chunk(all, 10_000) {
 		if rate := w.net.rate; rate > 0 {
-			job.Sleep(w.ctx, time.Duration(len(chunk))*time.Second/time.Duration(rate))
+			job.Sleep(w.ctx, time.Duration(len(chunk))*time.Second/time.Duration(rate)) // bubble: the calling test's
 		}
 		select {
 		case w.peer.inbound <- packet{time.Now().Add(w.delay), chunk}:
@@ -207,8 +207,8 @@ func (w *wire) Read(p []byte) (int, error) {
 	if len(w.unread) == 0 {
 		select {
 		case next := <-w.inbound:
-			job.Sleep(w.ctx, time.Until(next.due))
-			for (w.net.down.Load() || w.deaf.Load()) && job.Sleep(w.ctx, time.Second) {
+			job.Sleep(w.ctx, time.Until(next.due))                                      // bubble: the calling test's
+			for (w.net.down.Load() || w.deaf.Load()) && job.Sleep(w.ctx, time.Second) { // bubble: the calling test's
 			}
 			w.unread = next.data
 		case <-w.ctx.Done():

@@ -97,7 +97,7 @@ func (s *Service) askClient(ctx context.Context, p peer.ID) ([]byte, error) {
 // Neighbors returns the members to which this node has links, with the addresses in their records.
 func (s *Service) Neighbors() (all []peer.AddrInfo) {
 	var ids []idspace.ID
-	s.node.P2P.Inspect(func(core *node.Node) { ids = core.LinkedMembers() })
+	s.node.P2P.Inspect(func(core node.View) { ids = core.LinkedMembers() })
 	if s.node.State() >= overlay.StateLeft {
 		return nil
 	}

@@ -95,7 +95,7 @@ func (p *Publisher) withdraw(ctx context.Context, c change, keys []pointers.Key)
 	if p.node.IsClosed() {
 		return c.fail(keys, overlay.ErrClosed)
 	}
-	removable, others := p.split(keys, (*node.Node).Removable)
+	removable, others := p.split(keys, node.View.Removable)
 	if len(removable) == 0 {
 		return p.commit(ctx, c, keys)
 	}
@@ -134,7 +134,7 @@ func (p *Publisher) awaitRestore(ctx context.Context, keys []pointers.Key) (done
 	defer cancel()
 	for p.node.AdmitJoined(ctx) == nil {
 		restoring := false
-		p.node.P2P.Inspect(func(core *node.Node) { restoring = core.Restores(keys) })
+		p.node.P2P.Inspect(func(core node.View) { restoring = core.Restores(keys) })
 		if !restoring || !job.Sleep(ctx, restorePollInterval) {
 			return !restoring
 		}

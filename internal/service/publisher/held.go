@@ -55,7 +55,7 @@ func (p *Publisher) withoutHeld(ctx context.Context, entries *journal.Entries, k
 
 // Runs returns snapshots of the runs that the core serves.
 func (p *Publisher) Runs() (runs []catalog.Contents) {
-	p.node.P2P.Inspect(func(core *node.Node) { runs = core.Runs() })
+	p.node.P2P.Inspect(func(core node.View) { runs = core.Runs() })
 	return runs
 }
 

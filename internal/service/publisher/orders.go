@@ -178,6 +178,6 @@ func (p *Publisher) merge(ctx context.Context) {
 }
 
 func (p *Publisher) fragments(policy pointers.MergePolicy) (keys []pointers.Key) {
-	p.node.P2P.Inspect(func(core *node.Node) { keys = core.Fragments(policy) })
+	p.node.P2P.Inspect(func(core node.View) { keys = core.Fragments(policy) })
 	return keys
 }

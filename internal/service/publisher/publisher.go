@@ -69,7 +69,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (p *Publisher, runs 
 	}
 	p.overLimit = records.Len()+p.restored > cfg.MaxServed
 	p.room = sync.OnceValue(func() (room int) {
-		n.P2P.Inspect(func(core *node.Node) { room = cfg.MaxServed - core.ServedCount() })
+		n.P2P.Inspect(func(core node.View) { room = cfg.MaxServed - core.ServedCount() })
 		return max(room-p.replay.snapshot().Left, 0)
 	})
 	p.Queue = newQueue(p.execute)
@@ -128,7 +128,7 @@ func (p *Publisher) Close() error {
 
 // Status returns the progress of the journal replay, and the placement of the runs.
 func (p *Publisher) Status() (progress Progress, runs pointers.RunStatus) {
-	p.node.P2P.Inspect(func(core *node.Node) { runs = core.RunStatus() })
+	p.node.P2P.Inspect(func(core node.View) { runs = core.RunStatus() })
 	progress = p.replay.snapshot()
 	progress.Done += p.restored - runs.Restoring
 	progress.Left += runs.Restoring
@@ -155,7 +155,7 @@ func (p *Publisher) Served(wanted func(app string) bool) iter.Seq[pointers.Key] 
 		var from pointers.Key
 		for {
 			var keys []pointers.Key
-			p.node.P2P.Inspect(func(core *node.Node) { keys = core.Published(from, inspectChunk, wanted) })
+			p.node.P2P.Inspect(func(core node.View) { keys = core.Published(from, inspectChunk, wanted) })
 			for _, key := range keys {
 				if wanted(key.App) && !yield(key) {
 					return
@@ -172,31 +172,31 @@ func (p *Publisher) Served(wanted func(app string) bool) iter.Seq[pointers.Key] 
 
 // SplitServed partitions keys by whether the core serves them.
 func (p *Publisher) SplitServed(keys []pointers.Key) (served, unserved []pointers.Key) {
-	return p.split(keys, (*node.Node).Publishes)
+	return p.split(keys, node.View.Publishes)
 }
 
 // splitPlaced partitions keys by whether they are placed, and so need no publishing. An object in a
 // run stays there. Placed pointers are published again for kindRefresh, or if they can join a run.
 func (p *Publisher) splitPlaced(kind changeKind, keys []pointers.Key) (placed, rest []pointers.Key) {
-	rest, placed = p.split(keys, func(core *node.Node, key pointers.Key) bool { return !core.InRun(key) })
+	rest, placed = p.split(keys, func(core node.View, key pointers.Key) bool { return !core.InRun(key) })
 	if kind == kindRefresh || len(rest) >= foreach.MinRun {
 		return placed, rest
 	}
-	more, rest := p.split(rest, (*node.Node).HasPlacedPointer)
+	more, rest := p.split(rest, node.View.HasPlacedPointer)
 	return append(placed, more...), rest
 }
 
 // Unplaced returns the keys that too few roots have acknowledged since the node started.
 func (p *Publisher) Unplaced(keys []pointers.Key) []pointers.Key {
-	_, pending := p.split(keys, (*node.Node).IsPlaced)
+	_, pending := p.split(keys, node.View.IsPlaced)
 	return pending
 }
 
 // split partitions keys by a query of the core.
-func (p *Publisher) split(keys []pointers.Key, match func(*node.Node, pointers.Key) bool) (yes, no []pointers.Key) {
+func (p *Publisher) split(keys []pointers.Key, match func(node.View, pointers.Key) bool) (yes, no []pointers.Key) {
 	yes = make([]pointers.Key, 0, len(keys))
 	for chunk := range slices.Chunk(keys, inspectChunk) {
-		p.node.P2P.Inspect(func(core *node.Node) {
+		p.node.P2P.Inspect(func(core node.View) {
 			for _, key := range chunk {
 				if match(core, key) {
 					yes = append(yes, key)

@@ -185,7 +185,7 @@ func TestDrainReportsEachObjectOfARun(t *testing.T) {
 		}
 		_, err := s.PublishObjects(t.Context(), "user", slices.Values(guids), Observer{})
 		var runs int
-		s.node.P2P.Inspect(func(core *node.Node) { runs = len(core.Runs()) })
+		s.node.P2P.Inspect(func(core node.View) { runs = len(core.Runs()) })
 		if err != nil || runs == 0 {
 			t.Fatalf("%d runs, %v", runs, err)
 		}

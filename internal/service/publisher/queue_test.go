@@ -45,7 +45,7 @@ func (h *history) execute(ctx context.Context, o Order, keys []pointers.Key, don
 	if o == PublishOnce {
 		h.q.expireLater(slices.DeleteFunc(slices.Clone(keys), func(key pointers.Key) bool { return h.state(key) == always }))
 	}
-	job.Sleep(ctx, time.Duration(h.faults.Int64N(int64(time.Second))))
+	job.Sleep(ctx, time.Duration(h.faults.Int64N(int64(time.Second)))) // bubble: the calling test's
 	h.mu.Lock()
 	defer h.mu.Unlock()
 	for _, key := range keys {

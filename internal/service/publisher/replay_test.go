@@ -43,7 +43,7 @@ func (o *fakeReplayer) replay(ctx context.Context, key pointers.Key, state journ
 	o.maxInFlight = max(o.maxInFlight, o.inFlight)
 	o.at = append(o.at, time.Since(o.begun))
 	o.mu.Unlock()
-	job.Sleep(ctx, o.latency)
+	job.Sleep(ctx, o.latency) // bubble: the calling test's
 	o.mu.Lock()
 	defer o.mu.Unlock()
 	o.inFlight--
@@ -64,7 +64,7 @@ func (o *fakeReplayer) replayBatch(ctx context.Context, keys []pointers.Key) map
 	o.batches = append(o.batches, len(keys))
 	o.mu.Unlock()
 	left := make(map[pointers.Key]error)
-	if !job.Sleep(ctx, o.latency) {
+	if !job.Sleep(ctx, o.latency) { // bubble: the calling test's
 		for _, key := range keys {
 			left[key] = ctx.Err()
 		}

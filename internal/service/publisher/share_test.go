@@ -27,7 +27,7 @@ type slowNode struct {
 func (n *slowNode) execute(ctx context.Context, _ Order, keys []pointers.Key, done func(pointers.Key, error)) {
 	n.batches.Add(1)
 	n.objects.Add(int32(len(keys)))
-	job.Sleep(ctx, time.Second)
+	job.Sleep(ctx, time.Second) // bubble: the calling test's
 	err := cmp.Or(ctx.Err(), n.ends)
 	for _, key := range keys[:len(keys)-1] {
 		done(key, err)

@@ -133,7 +133,7 @@ func (s *Service) CallError(op string, err error) error {
 
 // isNeighbor reports whether p is this node's host, or has a link to it.
 func (s *Service) isNeighbor(p peer.ID) (yes bool) {
-	s.node.P2P.Inspect(func(core *node.Node) { yes = core.Linked(overlay.IDOf(p)) })
+	s.node.P2P.Inspect(func(core node.View) { yes = core.Linked(overlay.IDOf(p)) })
 	return yes || p == s.node.Host.ID()
 }
 
@@ -221,7 +221,7 @@ func (s *Service) discover(ctx context.Context, name string, found func(*wire.Re
 func (s *Service) advertise(ctx context.Context, name string, isMember bool) error {
 	key := registerKey(name)
 	var placed, served bool
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		placed = core.IsPlaced(key)
 		served = core.Publishes(key)
 	})
@@ -236,7 +236,7 @@ func (s *Service) advertise(ctx context.Context, name string, isMember bool) err
 
 // logHolders returns the node's responsive ring neighbors, and the number of the others.
 func (s *Service) logHolders() (live []idspace.ID, suspects int) {
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		for _, id := range core.Tables().Leaves.All() {
 			if core.Suspects(id) {
 				suspects++

@@ -14,10 +14,10 @@ import (
 
 // Drain withdraws the node's objects, and makes it refuse new ones.
 func (s *Stack) Drain(ctx context.Context, o publisher.Observer) (publisher.Report, error) {
-	if s.node.State() >= overlay.StateLeft {
-		return publisher.Report{}, &overlay.OpError{Op: "drain", Err: s.node.StopError()}
+	if s.Overlay.State() >= overlay.StateLeft {
+		return publisher.Report{}, &overlay.OpError{Op: "drain", Err: s.Overlay.StopError()}
 	}
-	_ = s.node.P2P.Settle(ctx) // The objects cannot be withdrawn between two overlays.
+	_ = s.Overlay.P2P.Settle(ctx) // The objects cannot be withdrawn between two overlays.
 	s.stopPublishing()
 	return s.Publisher.Drain(ctx, o)
 }
@@ -25,14 +25,14 @@ func (s *Stack) Drain(ctx context.Context, o publisher.Observer) (publisher.Repo
 // Shutdown drains the node, waits for its work and leaves. It returns the errors of these steps.
 // The caller must then call Close.
 func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
-	defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
+	defer context.AfterFunc(ctx, s.Overlay.StopWaitingForStore)()
 	var streamsErr error
-	switch s.node.State() {
+	switch s.Overlay.State() {
 	case overlay.StateActive, overlay.StateDraining:
-		work, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
+		work, cancel := s.Overlay.WithTimeFraction(ctx, 2.0/3)
 		_, err := s.Drain(work, publisher.Observer{})
 		errs = append(errs, err, s.finishRequests(work))
-		streamsErr = unfinished(work, s.node.P2P.StreamServer.Await(work)+s.Endpoint.AwaitSessions(work), "streams")
+		streamsErr = unfinished(work, s.Overlay.P2P.StreamServer.Await(work)+s.Endpoint.AwaitSessions(work), "streams")
 		cancel()
 		fallthrough
 	case overlay.StateJoining:
@@ -41,9 +41,9 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 			errs = append(errs, err)
 		}
 	}
-	s.node.P2P.StreamServer.Refuse()
+	s.Overlay.P2P.StreamServer.Refuse()
 	if streamsErr == nil { // Streams that name this node, and not an object, have been accepted until now.
-		streamsErr = unfinished(ctx, s.node.P2P.StreamServer.Await(ctx), "streams")
+		streamsErr = unfinished(ctx, s.Overlay.P2P.StreamServer.Await(ctx), "streams")
 	}
 	return append(errs, streamsErr)
 }
@@ -51,17 +51,17 @@ func (s *Stack) Shutdown(ctx context.Context) (errs []error) {
 // Depart withdraws the node's objects and leaves, as far as ctx allows. It waits for no request.
 // The caller must then call Close.
 func (s *Stack) Depart(ctx context.Context) {
-	if state := s.node.State(); state == overlay.StateActive || state == overlay.StateDraining {
-		work, cancel := s.node.WithTimeFraction(ctx, 1.0/3)
+	if state := s.Overlay.State(); state == overlay.StateActive || state == overlay.StateDraining {
+		work, cancel := s.Overlay.WithTimeFraction(ctx, 1.0/3)
 		defer cancel()
-		defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
-		_ = s.node.P2P.Settle(work) // The objects cannot be withdrawn between two overlays.
+		defer context.AfterFunc(ctx, s.Overlay.StopWaitingForStore)()
+		_ = s.Overlay.P2P.Settle(work) // The objects cannot be withdrawn between two overlays.
 		s.stopPublishing()
 		s.Publisher.DrainBriefly(work)
 	}
-	joined := s.node.State() == overlay.StateDraining
+	joined := s.Overlay.State() == overlay.StateDraining
 	if err := s.leave(ctx, false); err != nil && joined {
-		routingLogger.Warnw("cannot leave gracefully", "network", s.node.Network, "error", err)
+		routingLogger.Warnw("cannot leave gracefully", "network", s.Overlay.Network, "error", err)
 	}
 }
 
@@ -84,26 +84,26 @@ const (
 func (s *Stack) leave(ctx context.Context, finish bool) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
-	ctx, cancel = job.WithCancelOf(ctx, s.node.Jobs.Context())
+	ctx, cancel = job.WithCancelOf(ctx, s.Overlay.Jobs.Context())
 	defer cancel()
-	state := s.node.State()
+	state := s.Overlay.State()
 	if state == overlay.StateNew {
 		return overlay.ErrNotJoined
 	}
-	first := s.node.BeginLeave()
+	first := s.Overlay.BeginLeave()
 	if !first { // Another call of Leave, or Close, came first.
-		s.node.Await(ctx, func(s overlay.State) bool { return s >= overlay.StateLeft })
-		return s.node.StopError()
+		s.Overlay.Await(ctx, func(s overlay.State) bool { return s >= overlay.StateLeft })
+		return s.Overlay.StopError()
 	}
-	defer context.AfterFunc(ctx, s.node.StopWaitingForStore)()
+	defer context.AfterFunc(ctx, s.Overlay.StopWaitingForStore)()
 	defer s.stop()
-	defer s.node.SetLeft()
+	defer s.Overlay.SetLeft()
 	s.stopPublishing()
-	s.node.AwaitJoins()
-	s.node.P2P.Recovery.Freeze()
+	s.Overlay.AwaitJoins()
+	s.Overlay.P2P.Recovery.Freeze()
 	waitCtx := ctx
 	if finish {
-		half, cancel := s.node.WithTimeFraction(ctx, 0.5)
+		half, cancel := s.Overlay.WithTimeFraction(ctx, 0.5)
 		defer cancel()
 		waitCtx, cancel = context.WithTimeout(half, leaveWait)
 		defer cancel()
@@ -112,13 +112,13 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 	err := s.handOver(ctx)
 	s.Publisher.Queue.StopLanes(publisher.Announcing)
 	s.Registers.Stop()
-	err = errors.Join(err, s.node.Leave(ctx, state))
+	err = errors.Join(err, s.Overlay.Leave(ctx, state))
 	// Messages to a key have been arriving until now, because this node was the key's root.
-	s.node.P2P.Apps.AwaitHandlers(waitCtx)
+	s.Overlay.P2P.Apps.AwaitHandlers(waitCtx)
 	flush, cancel := context.WithTimeout(ctx, flushTimeout)
 	defer cancel()
-	s.node.P2P.Flush(flush)
-	if s.node.IsClosed() {
+	s.Overlay.P2P.Flush(flush)
+	if s.Overlay.IsClosed() {
 		return overlay.ErrClosed
 	}
 	return err
@@ -127,9 +127,9 @@ func (s *Stack) leave(ctx context.Context, finish bool) error {
 // stopPublishing makes the node refuse new objects, and stops the services that publish in the
 // background.
 func (s *Stack) stopPublishing() {
-	s.node.BeginDrain()
+	s.Overlay.BeginDrain()
 	s.Endpoint.Drain()
-	s.node.P2P.MessageStreams.Drain()
+	s.Overlay.P2P.MessageStreams.Drain()
 	s.Publisher.Queue.StopLanes(publisher.Providing, publisher.Replaying, publisher.Merging, publisher.Expiring)
 	s.Guests.Stop()
 	s.Stores.Stop()
@@ -138,10 +138,10 @@ func (s *Stack) stopPublishing() {
 // finishRequests waits for the message handlers and the application's calls that are running now.
 // Some calls have no timeout, so those get at most DefaultTimeout.
 func (s *Stack) finishRequests(ctx context.Context) error {
-	err := unfinished(ctx, s.node.P2P.Apps.AwaitHandlers(ctx), "handlers")
+	err := unfinished(ctx, s.Overlay.P2P.Apps.AwaitHandlers(ctx), "handlers")
 	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
 	defer cancel()
-	return errors.Join(err, unfinished(ctx, s.node.Calls.Wait(ctx), "calls"))
+	return errors.Join(err, unfinished(ctx, s.Overlay.Calls.Wait(ctx), "calls"))
 }
 
 // unfinished returns the error for tasks that were still running when ctx was done, if any.
@@ -155,7 +155,7 @@ func unfinished(ctx context.Context, count int, what string) error {
 // handOver releases the node's leaderships and passes on its values and watchers. It leaves some of
 // ctx's time for leaving the overlay.
 func (s *Stack) handOver(ctx context.Context) error {
-	ctx, cancel := s.node.WithTimeFraction(ctx, 2.0/3)
+	ctx, cancel := s.Overlay.WithTimeFraction(ctx, 2.0/3)
 	defer cancel()
 	var resignErr error
 	var resigning sync.WaitGroup
@@ -173,16 +173,16 @@ const closeResignTimeout = 500 * time.Millisecond
 func (s *Stack) Close() error {
 	ctx, cancel := context.WithTimeout(context.Background(), closeResignTimeout)
 	defer cancel()
-	s.node.BeginClose()
-	s.node.StopWaitingForStore()
+	s.Overlay.BeginClose()
+	s.Overlay.StopWaitingForStore()
 	_ = s.Registers.Resign(ctx) // A lease that is not released expires.
-	s.node.SetClosed()
+	s.Overlay.SetClosed()
 	s.stop()
-	err := errors.Join(s.Publisher.Close(), s.node.P2P.Close())
-	s.node.AwaitJoins()
-	released := s.node.ReleaseStore()
+	err := errors.Join(s.Publisher.Close(), s.Overlay.P2P.Close())
+	s.Overlay.AwaitJoins()
+	released := s.Overlay.ReleaseStore()
 	if !released {
-		logger.Warnw("closed while the datastore does not respond", "network", s.node.Network)
+		logger.Warnw("closed while the datastore does not respond", "network", s.Overlay.Network)
 	}
 	return err
 }

@@ -55,7 +55,7 @@ type Config struct {
 
 // A Stack holds the services of one node.
 type Stack struct {
-	node *overlay.Node
+	Overlay *overlay.Node
 
 	Access    *access.Service
 	Catalogs  *catalogs.Service
@@ -87,7 +87,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 			return nil, nil, overlay.DatastoreError(err)
 		}
 	}
-	s = &Stack{node: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
+	s = &Stack{Overlay: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
 	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
 	cfg.Publisher.Guests = cfg.Guests.Enabled()
 	cfg.Fanout.Self = n.Self
@@ -145,7 +145,7 @@ func (s *Stack) Start() {
 func (s *Stack) stop() {
 	s.Endpoint.Stop()
 	for _, service := range []interface{ Stop() }{
-		s.Publisher.Queue, s.Gather, s.Fanout, s.Watches, s.node.Jobs,
+		s.Publisher.Queue, s.Gather, s.Fanout, s.Watches, s.Overlay.Jobs,
 		s.Values, s.Registers, s.Guests, s.Stores, s.Publisher,
 	} {
 		service.Stop()
@@ -158,9 +158,9 @@ func (s *Stack) Observe(ev env.Event) {
 	case *env.Ready:
 		s.Values.Joined()
 		s.Publisher.ModeChanged()
-		routingLogger.Infow("active member", "network", s.node.Network, "node", s.node.Self)
+		routingLogger.Infow("active member", "network", s.Overlay.Network, "node", s.Overlay.Self)
 	case *env.NeighborChanged:
-		routingLogger.Debugw("neighbor", "network", s.node.Network, "node", ev.Peer, "state", ev.State)
+		routingLogger.Debugw("neighbor", "network", s.Overlay.Network, "node", ev.Peer, "state", ev.State)
 		s.neighborChanged(ev)
 	case *env.Stored:
 		s.Watches.PointersChanged(ev.GUID)
@@ -169,7 +169,7 @@ func (s *Stack) Observe(ev env.Event) {
 	case *env.RunsChanged:
 		s.Watches.AnyPointerChanged()
 	case *env.RepublishLag:
-		logger.Warnw("republishing is behind schedule", "network", s.node.Network,
+		logger.Warnw("republishing is behind schedule", "network", s.Overlay.Network,
 			"late", ev.Late, "spare", ev.Spare, "objects", ev.Served)
 	}
 }

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -35,11 +36,11 @@ func TestEachQuestionGetsTheStoresOfItsObject(t *testing.T) {
 		}
 		peer := d.cluster.Add()
 		time.Sleep(5 * time.Second) // bubble: started by withStore
-		found, err := overlay.Of(peer.Node).Locate(ctx, pointers.Key{GUID: objects[0], App: a.App}, overlay.Lookup{All: true, Limit: 1})
+		found, err := stack.Of(peer.Node).Overlay.Locate(ctx, pointers.Key{GUID: objects[0], App: a.App}, overlay.Lookup{All: true, Limit: 1})
 		if err != nil || len(found) != 1 {
 			t.Fatalf("%v, %v", found, err)
 		}
-		for _, s := range []*stores.Service{d.Service, stores.Of(peer.Node)} {
+		for _, s := range []*stores.Service{d.Service, stack.Of(peer.Node).Stores} {
 			if !s.MayHave(found[0], a.App) || s.MayHave(found[0], "unused") {
 				t.Error("the server must advertise only the applications of its stores")
 			}

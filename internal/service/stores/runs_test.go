@@ -11,7 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 )
@@ -31,7 +31,7 @@ func TestRestartServesTheSameRuns(t *testing.T) {
 		runs := func(after time.Duration) map[catalog.ID]int {
 			time.Sleep(after) // bubble: started by withStore
 			sizes := map[catalog.ID]int{}
-			overlay.Of(d.member.Node).P2P.Inspect(func(core *node.Node) {
+			stack.Of(d.member.Node).Overlay.P2P.Inspect(func(core node.View) {
 				for _, run := range core.Runs() {
 					sizes[run.ID] = run.Len()
 				}
@@ -41,7 +41,7 @@ func TestRestartServesTheSameRuns(t *testing.T) {
 		expectServed := func(want []idspace.ID) {
 			t.Helper()
 			got := slices.DeleteFunc(slices.Clone(all), func(g idspace.ID) bool {
-				return !overlay.Of(d.member.Node).Serves(pointers.Key{GUID: g, App: unchecked.App})
+				return !stack.Of(d.member.Node).Overlay.Serves(pointers.Key{GUID: g, App: unchecked.App})
 			})
 			if !slices.Equal(got, want) {
 				t.Fatalf("the node serves %d objects, want %d", len(got), len(want))

@@ -76,18 +76,6 @@ type record struct {
 // deleted is the record of a store whose set is being deleted. It is never started.
 var deleted = record{Configured: true}
 
-// A Slot gives the HTTP API and the daemon access to the Service of a tapestry.Node, without adding
-// to the node's exported methods.
-type Slot struct{ service *Service }
-
-// NewSlot returns a Slot for s.
-func NewSlot(s *Service) Slot { return Slot{s} }
-
-func (s Slot) stores() *Service { return s.service }
-
-// Of returns the Service of a node.
-func Of(node interface{ stores() *Service }) *Service { return node.stores() }
-
 // Open returns a Service with the stores that have been registered in earlier runs.
 func Open(ctx context.Context, n *overlay.Node, p *publisher.Publisher, maxObjects int) (*Service, error) {
 	s := &Service{node: n, publisher: p, maxObjects: maxObjects, group: job.NewGroup(), managing: job.NewMutex(), asker: newAsker(n)}

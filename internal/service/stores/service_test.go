@@ -14,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -38,7 +39,7 @@ func withStore(t *testing.T, test func(*testing.T, *daemon), opts ...tapestry.Op
 	synctest.Test(t, func(t *testing.T) {
 		d := &daemon{t: t, cluster: nodetest.NewCluster(t, opts...)}
 		d.member = d.cluster.Add()
-		d.Service = stores.Of(d.member.Node)
+		d.Service = stack.Of(d.member.Node).Stores
 		d.register("a", unchecked, nil)
 		test(t, d)
 	})
@@ -47,7 +48,7 @@ func withStore(t *testing.T, test func(*testing.T, *daemon), opts ...tapestry.Op
 func (d *daemon) restart() {
 	d.cluster.Kill(d.member)
 	d.member = d.cluster.Restart(d.member, d.member.Disk)
-	d.Service = stores.Of(d.member.Node)
+	d.Service = stack.Of(d.member.Node).Stores
 }
 
 func (d *daemon) register(name string, spec stores.Spec, want error) {
@@ -240,7 +241,7 @@ func TestChangesNeedARunningNodeWithADisk(t *testing.T) {
 		d.expectPublished()
 		d.cluster.Remove(d.member)
 		d.fails(overlay.ErrClosed)(d.Add(t.Context(), "a", objects))
-		d.Service = stores.Of(d.cluster.AddDiskless().Node)
+		d.Service = stack.Of(d.cluster.AddDiskless().Node).Stores
 		d.register("a", unchecked, routing.ErrNotSupported)
 	})
 }

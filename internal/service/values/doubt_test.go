@@ -9,7 +9,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/overlay"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/values"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -21,7 +21,7 @@ func TestRootTellsReadersItsDoubt(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		n := overlay.Of(nodetest.Greeters(t, net.Hosts(5))[0])
+		n := stack.Of(nodetest.Greeters(t, net.Hosts(5))[0]).Overlay
 		root, err := values.OpenService(t.Context(), n, record.NamespacedValidator{"kv": nodetest.Greatest{}})
 		if err != nil {
 			t.Fatal(err)
@@ -47,14 +47,14 @@ func TestResumedRootIsUnsure(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		n := overlay.Of(nodetest.Greeters(t, net.Hosts(2))[0])
+		n := stack.Of(nodetest.Greeters(t, net.Hosts(2))[0]).Overlay
 		root, err := values.OpenService(t.Context(), n, record.NamespacedValidator{"kv": nodetest.Greatest{}})
 		if err != nil {
 			t.Fatal(err)
 		}
 		for _, pause := range []time.Duration{0, 3 * time.Second} {
 			time.Sleep(time.Minute)
-			go n.P2P.Inspect(func(*node.Node) { time.Sleep(pause) })
+			go n.P2P.Inspect(func(node.View) { time.Sleep(pause) })
 			synctest.Wait()
 			reply, err := root.Answer(t.Context(), n.Self, n.Self, &wire.ValueRequest{Key: []byte("/kv/none")})
 			if err != nil || reply.Unsure != (pause > 0) {

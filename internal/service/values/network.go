@@ -61,7 +61,7 @@ func (s *Service) salted(key string) []idspace.ID {
 func (s *Service) roles(keys []idspace.ID, successors int) []Role {
 	roles := make([]Role, len(keys))
 	peers := make([][]idspace.ID, len(keys))
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		for i, key := range keys {
 			peers[i], roles[i].Root = core.Answers(key, successors)
 			if !roles[i].Root && core.Active() {
@@ -80,7 +80,7 @@ func (s *Service) roles(keys []idspace.ID, successors int) []Role {
 
 // neighborIDs returns the nodes in this node's routing tables.
 func (s *Service) neighborIDs() (ids []idspace.ID) {
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		for id := range core.Uses {
 			ids = append(ids, id)
 		}

@@ -91,7 +91,7 @@ func (s *Service) handleSubscribe(_ context.Context, in overlay.Inbound) ([]byte
 	}
 	var digest uint64
 	err = errNotRoot
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		_, root := core.Answers(in.Key, 0)
 		digest = digestOf(core, r.object)
 		roots := s.digestOfRoots(core, r.object)
@@ -125,18 +125,18 @@ func (s *Service) keyOf(object pointers.Key, salt int) idspace.ID {
 }
 
 // digestOf summarizes the live servers of an object, and the versions of their node records.
-func digestOf(core *node.Node, object pointers.Key) (digest uint64) {
-	live, _, _ := core.Pointers().Servers(object)
+func digestOf(core node.View, object pointers.Key) (digest uint64) {
+	live, _, _ := core.Servers(object)
 	for _, server := range live {
-		b := binary.BigEndian.AppendUint64(slices.Clone(server.ID[:]), server.Node().GetGeneration())
-		digest += xxhash.Sum64(binary.BigEndian.AppendUint64(b, server.Node().GetVersion()))
+		b := binary.BigEndian.AppendUint64(slices.Clone(server.ID[:]), server.Record.GetGeneration())
+		digest += xxhash.Sum64(binary.BigEndian.AppendUint64(b, server.Record.GetVersion()))
 	}
 	return digest
 }
 
 // digestOfRoots summarizes the neighbors that are closest to the keys of an object. If it changes,
 // a root may have crashed or restarted, which a watcher that is not its neighbor cannot see.
-func (s *Service) digestOfRoots(core *node.Node, object pointers.Key) (digest uint64) {
+func (s *Service) digestOfRoots(core node.View, object pointers.Key) (digest uint64) {
 	tables := core.Tables()
 	for _, key := range s.node.SaltedKeys(object.GUID) {
 		hop := tables.Course(key)
@@ -279,7 +279,7 @@ func (s *Service) scanInterval() time.Duration {
 func (s *Service) check(subs []*subscription) {
 	digests := map[pointers.Key]uint64{}
 	roots := map[pointers.Key]uint64{}
-	s.node.P2P.Inspect(func(core *node.Node) {
+	s.node.P2P.Inspect(func(core node.View) {
 		s.mu.Lock()
 		defer s.mu.Unlock()
 		for _, sub := range subs {

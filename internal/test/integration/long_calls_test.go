@@ -58,7 +58,7 @@ func (f *jobFixture) Deliver(ctx context.Context, m tapestry.Message) ([]byte, e
 	f.running.Add(1)
 	defer f.running.Add(-1)
 	if len(m.Payload) > 0 {
-		job.Sleep(ctx, jobTime)
+		job.Sleep(ctx, jobTime) // bubble: the calling test's
 	}
 	return nil, ctx.Err()
 }
@@ -127,7 +127,7 @@ func TestLongMessageSurvivesReplacedMembers(t *testing.T) {
 		replacing.Go(func() {
 			for _, m := range f.members {
 				f.Add("")
-				job.Sleep(t.Context(), time.Minute)
+				job.Sleep(t.Context(), time.Minute) // bubble: the calling test's
 				f.Kill(m)
 			}
 		})
@@ -174,7 +174,7 @@ func TestAbandonedHandlersAreCanceled(t *testing.T) {
 				t.Errorf("%s: %v", name, err)
 			}
 		})
-		job.Sleep(t.Context(), 3*time.Minute)
+		job.Sleep(t.Context(), 3*time.Minute) // bubble: the calling test's
 		if n := f.running.Load(); n != 0 {
 			t.Errorf("%d handlers still run", n)
 		}
@@ -184,7 +184,7 @@ func TestAbandonedHandlersAreCanceled(t *testing.T) {
 func TestRouteToAllWaitsForRunningHandler(t *testing.T) {
 	withJobFixtures(t, func(t *testing.T, f *jobFixture) {
 		f.server.Handle(app, tapestry.HandlerFunc(func(ctx context.Context, _ tapestry.Message) ([]byte, error) {
-			job.Sleep(ctx, 49*time.Second)
+			job.Sleep(ctx, 49*time.Second) // bubble: the calling test's
 			return nil, ctx.Err()
 		}))
 		if r, err := f.caller.RouteToAll(t.Context(), topic, app, nil); err != nil || r.Handled != 1 {

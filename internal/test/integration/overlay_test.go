@@ -77,7 +77,7 @@ func checkRoots(o *nodetest.Runtimes, g idspace.ID, placed []idspace.ID) {
 func falseHoles(o *nodetest.Runtimes) (all []string) {
 	ids := runtimeIDs(o)
 	for i, h := range o.Nodes {
-		h.Inspect(func(core *node.Node) {
+		h.Inspect(func(core node.View) {
 			for k, id := range ids {
 				if core.Tables().Map.FillsHole(id) {
 					all = append(all, fmt.Sprintf("node %d lacks %d", i, k))
@@ -92,7 +92,7 @@ func falseHoles(o *nodetest.Runtimes) (all []string) {
 func waitForFullTables(o *nodetest.Runtimes, timeout time.Duration) {
 	o.T.Helper()
 	tick := time.NewTicker(200 * time.Millisecond)
-	end := time.After(timeout)
+	end := time.After(timeout) // bubble: the calling test's
 	defer tick.Stop()
 	for len(falseHoles(o)) > 0 {
 		select {
@@ -220,7 +220,7 @@ func checkTables(o *nodetest.Runtimes) {
 		o.T.Errorf("false holes: %v", holes)
 	}
 	for i := range o.Nodes {
-		o.Nodes[i].Inspect(func(n *node.Node) {
+		o.Nodes[i].Inspect(func(n node.View) {
 			if err := n.Check(); err != nil {
 				o.T.Error(err)
 			}

@@ -30,13 +30,13 @@ var service = tapestry.GUIDFromBytes([]byte("service"))
 type slowServer time.Duration
 
 func (d slowServer) Deliver(ctx context.Context, _ tapestry.Message) ([]byte, error) {
-	job.Sleep(ctx, time.Duration(d))
+	job.Sleep(ctx, time.Duration(d)) // bubble: the calling test's
 	return nil, ctx.Err()
 }
 
 func (d slowServer) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
 	defer s.Close()
-	if job.Sleep(ctx, time.Duration(d)) {
+	if job.Sleep(ctx, time.Duration(d)) { // bubble: the calling test's
 		s.Write([]byte("done"))
 	}
 }
@@ -79,7 +79,7 @@ func TestRollingRestartFailsNoRequest(t *testing.T) {
 		for name, request := range requests {
 			for range 2 {
 				load.Go(func() {
-					for job.Sleep(running, 30*time.Millisecond) {
+					for job.Sleep(running, 30*time.Millisecond) { // bubble: the calling test's
 						if err := request(within(t, 10*time.Second)); err != nil {
 							t.Errorf("%s: %v", name, err)
 						}

@@ -15,6 +15,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/aggregate"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -174,8 +175,8 @@ var guaranteedCalls = []struct {
 	{"store lookup", func(ctx context.Context, p blockedPair) error {
 		const url = "http://store.test" // never dialed
 		g := tapestry.GUIDFromBytes([]byte("stored " + p.name))
-		check(p.t, nodetest.ErrorOf(stores.Of(p.server.Node).Register(ctx, "store", stores.Spec{URL: url, Check: stores.NoCheck, App: string(app)})))
-		check(p.t, nodetest.ErrorOf(stores.Of(p.server.Node).Add(ctx, "store", []tapestry.GUID{g})))
+		check(p.t, nodetest.ErrorOf(stack.Of(p.server.Node).Stores.Register(ctx, "store", stores.Spec{URL: url, Check: stores.NoCheck, App: string(app)})))
+		check(p.t, nodetest.ErrorOf(stack.Of(p.server.Node).Stores.Add(ctx, "store", []tapestry.GUID{g})))
 		sleep(time.Second)
 		var urls []string
 		for r, err := range p.caller.LocateObject(ctx, g, app) {

@@ -118,7 +118,7 @@ func (f *fleet) resident() *member { return f.residents[f.random.IntN(residents)
 // hour runs for one hour, and returns the visitors, which have all stopped. The first takes part in
 // the load and restarts. The others only join.
 func (f *fleet) hour() (visitors []peer.ID) {
-	end := time.After(time.Hour)
+	end := time.After(time.Hour) // bubble: the calling test's
 	for i := range visitorsPerHour {
 		mode := tapestry.ModeServer
 		if f.random.IntN(4) == 0 {

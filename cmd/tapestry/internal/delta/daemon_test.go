@@ -89,7 +89,7 @@ func (d *fakeDaemon) Exchange(ctx context.Context, q control.ExchangeRequest) (i
 	if r.store == nil {
 		r.store = d.objects
 	}
-	job.Sleep(ctx, time.Millisecond)
+	job.Sleep(ctx, time.Millisecond) // bubble: the calling test's
 	near, far := net.Pipe()
 	context.AfterFunc(ctx, func() { near.Close() })
 	go near.Write(q.Requests)
@@ -127,8 +127,8 @@ func (l *link) Read(p []byte) (int, error) {
 	}
 	l.read += n
 	l.total.Add(int64(n))
-	job.Sleep(l.ctx, time.Duration(n)*l.perByte)
-	if l.ctx.Err() != nil { // The bytes were still on their way.
+	job.Sleep(l.ctx, time.Duration(n)*l.perByte) // bubble: the calling test's
+	if l.ctx.Err() != nil {                      // The bytes were still on their way.
 		return 0, l.ctx.Err()
 	}
 	return n, err

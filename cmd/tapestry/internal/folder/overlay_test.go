@@ -137,14 +137,14 @@ type clientConn struct{ network.Conn }
 func (clientConn) RemotePeer() peer.ID { return "client" }
 
 func (s *stream) Write(p []byte) (int, error) {
-	job.Sleep(s.ctx, time.Millisecond)
+	job.Sleep(s.ctx, time.Millisecond) // bubble: the calling test's
 	if s.fault == healthy || len(p) <= s.after {
 		s.after -= len(p)
 		return s.pipe.Write(p)
 	}
 	switch s.fault {
 	case slow:
-		job.Sleep(s.ctx, time.Duration(len(p))*20*time.Microsecond)
+		job.Sleep(s.ctx, time.Duration(len(p))*20*time.Microsecond) // bubble: the calling test's
 	case lying:
 		p = append([]byte(nil), p...)
 		p[s.after]++

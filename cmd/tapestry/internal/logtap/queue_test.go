@@ -28,7 +28,7 @@ func (r *pausedReader) Write(p []byte) (int, error) {
 	r.mu.Lock()
 	wait := time.Until(r.until)
 	r.mu.Unlock()
-	<-time.After(wait)
+	<-time.After(wait) // bubble: the calling test's
 	r.words = append(r.words, strings.Fields(string(p[:min(len(p), 20)]))[0])
 	return len(p), nil
 }

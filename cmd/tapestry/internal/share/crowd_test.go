@@ -63,7 +63,8 @@ func startSite(t *testing.T, hosts int) (services []*Service) {
 		}
 		services = append(services, s)
 	}
-	job.Sleep(t.Context(), 5*time.Second) // The nodes measure their neighbors.
+	// The nodes measure their neighbors.
+	job.Sleep(t.Context(), 5*time.Second) // bubble: the calling test's
 	return services
 }
 

@@ -33,7 +33,7 @@ type trickle struct {
 
 func (w trickle) Write(p []byte) (n int, err error) {
 	for ; n < len(p) && err == nil; n++ {
-		if !job.Sleep(w.ctx, w.pause) {
+		if !job.Sleep(w.ctx, w.pause) { // bubble: the calling test's
 			return n, w.ctx.Err()
 		}
 		_, err = w.ReadWriter.Write(p[n : n+1])
@@ -53,7 +53,7 @@ func TestRaceHints(t *testing.T) {
 	delays := map[string]time.Duration{"late": hintStartTimeout - 1, "later": hintStartTimeout + 1}
 	var began time.Time
 	ask := func(ctx context.Context, q control.HintsRequest, r tapestry.Replica, received *atomic.Int64) (control.Hints, error) {
-		if (r.Zone == "busy" && time.Since(began) < time.Second) || !job.Sleep(ctx, delays[r.Zone]) {
+		if (r.Zone == "busy" && time.Since(began) < time.Second) || !job.Sleep(ctx, delays[r.Zone]) { // bubble: the calling test's
 			return control.Hints{}, tapestry.ErrBusy
 		}
 		client, server := net.Pipe()
@@ -155,7 +155,7 @@ func TestStrictestModesWin(t *testing.T) {
 	}
 	delays := map[string]time.Duration{"near": hintWindow - 1, "far": hintWindow + 1}
 	ask := func(ctx context.Context, _ control.HintsRequest, r tapestry.Replica, _ *atomic.Int64) (control.Hints, error) {
-		job.Sleep(ctx, delays[r.Zone])
+		job.Sleep(ctx, delays[r.Zone]) // bubble: the calling test's
 		return has[r.Zone], ctx.Err()
 	}
 	crowd := strings.Repeat("stale ", hintWitnesses)
@@ -186,7 +186,7 @@ func TestStrictestModesWin(t *testing.T) {
 
 func TestPermsWaitsForSlowServers(t *testing.T) {
 	ask := func(ctx context.Context, _ control.HintsRequest, r tapestry.Replica, _ *atomic.Int64) (control.Hints, error) {
-		job.Sleep(ctx, r.RTT)
+		job.Sleep(ctx, r.RTT) // bubble: the calling test's
 		return control.Hints{Modes: []byte("modes")}, ctx.Err()
 	}
 	for delays, unanswered := range map[[2]time.Duration]int{

@@ -143,7 +143,7 @@ func TestRestartWithLostFileRecords(t *testing.T) {
 		if maps.Equal(left, map[tapestry.GUID]bool{kept: true, again: true}) {
 			return
 		}
-		<-time.After(20 * time.Millisecond)
+		<-time.After(20 * time.Millisecond) // realtime: polls a real node
 	}
 	t.Error("a lost object is still published, or a kept one is not")
 }

@@ -112,7 +112,7 @@ func countGenerations(ctx context.Context, n *tapestry.Node) int {
 		select {
 		case <-ctx.Done():
 			return len(seen)
-		case <-time.After(time.Second):
+		case <-time.After(time.Second): // bubble: the calling test's
 		}
 	}
 }

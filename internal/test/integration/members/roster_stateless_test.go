@@ -13,6 +13,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/roster"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -29,7 +30,7 @@ func (o *signedOverlay) inviteStateless(signer *signedHost) (_ access.Config, id
 	return access.Config{Signer: parsed.Signer, Invitation: parsed.Invitation}, v.ID
 }
 
-func (h *signedHost) statements() int { return access.Of(h.Node).Keeper.Roster().Len() }
+func (h *signedHost) statements() int { return stack.Of(h.Node).Access.Keeper.Roster().Len() }
 
 func (o *signedOverlay) finds(from, server *signedHost) bool {
 	for r, err := range from.LocateObject(o.t.Context(), server.ID(), "own") {
@@ -133,8 +134,8 @@ func TestStatelessInvitationIsNoWayBackIn(t *testing.T) {
 		if got := handled.Count(); got != 1 {
 			t.Errorf("%d multicasts were handled, want only the pod's", got)
 		}
-		keeper := access.Of(server.Node).Keeper
-		if pass := access.Of(pod.Node).Keeper.Pass(); !rostersync.VerifyPass(pass, thief.ID()).IsZero() || keeper.Admits(thief.ID()) {
+		keeper := stack.Of(server.Node).Access.Keeper
+		if pass := stack.Of(pod.Node).Access.Keeper.Pass(); !rostersync.VerifyPass(pass, thief.ID()).IsZero() || keeper.Admits(thief.ID()) {
 			t.Error("a pod's pass admits another host")
 		}
 		guess := o.create(access.Config{Signer: pods.Signer, Invitation: rostersync.NewCode(true)})

@@ -23,6 +23,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
@@ -288,7 +289,7 @@ type trickle struct{ zeros }
 
 func (trickle) Stream(ctx context.Context, _ tapestry.GUID, s network.Stream) {
 	defer s.Reset()
-	for job.Sleep(ctx, 100*time.Millisecond) {
+	for job.Sleep(ctx, 100*time.Millisecond) { // bubble: the calling test's
 		if _, err := s.Write([]byte{0}); err != nil {
 			return
 		}
@@ -314,7 +315,7 @@ func TestRemovalCutsDownloadsInProgress(t *testing.T) {
 		if len(by)+len(from) > 0 {
 			t.Fatal("a download has ended before the removal")
 		}
-		deadline := time.After(5 * time.Second)
+		deadline := time.After(5 * time.Second) // bubble: the calling test's
 		o.remove(signer, laptop)
 		<-deadline
 		if len(by) == 0 || len(from) == 0 || len(other) > 0 || <-by == nil || <-from == nil {
@@ -370,7 +371,7 @@ func TestRosterBeforeTheLock(t *testing.T) {
 		sleep(5 * time.Second)
 		pod.stop()
 		invented := tapestry.ID{1}
-		access.Of(laptop.Node).Met(invented, new(rostersync.Introduction))
+		stack.Of(laptop.Node).Access.Met(invented, new(rostersync.Introduction))
 		for _, distrusted := range [][]tapestry.ID{nil, {laptop.ID()}} {
 			r, err := signer.Roster(t.Context(), distrusted...)
 			check(t, err)
@@ -408,7 +409,7 @@ func TestRosterWaitEndsWithOutdatedNeighbors(t *testing.T) {
 		o.start(h)
 		ctx := within(t, time.Second)
 		check(t, o.join(h, a, b))
-		check(t, access.Of(h.Node).Keeper.AwaitCaughtUp(ctx))
+		check(t, stack.Of(h.Node).Access.Keeper.AwaitCaughtUp(ctx))
 		check(t, ctx.Err())
 	})
 }
@@ -419,7 +420,7 @@ func TestRosterLimitsStrangers(t *testing.T) {
 		signer := o.add(asSigner)
 		o.lock(signer)
 		for i := range maxRequests + 1 {
-			if err := access.Of(signer.Node).Redeem(t.Context(), roster.Signed{}); errors.Is(err, roster.ErrUnknown) != (i < maxRequests) {
+			if err := stack.Of(signer.Node).Access.Redeem(t.Context(), roster.Signed{}); errors.Is(err, roster.ErrUnknown) != (i < maxRequests) {
 				t.Errorf("request %d: %v", i, err)
 			}
 		}
@@ -453,8 +454,8 @@ func TestInvitationForANodeFromNew(t *testing.T) {
 		check(t, n.Join(t.Context()))
 		_, openErr := tapestry.Open(t.Context(), tapestry.Config{}, tapestry.WithToken(text))
 		_, cutErr := tapestry.New(o.net.Host(), tapestry.WithToken(text[:20]))
-		if !access.Of(n).IsLocked() || !errors.Is(openErr, tapestry.ErrOption) || !errors.Is(cutErr, tapestry.ErrOption) {
-			t.Errorf("locked: %v; with Open: %v; with a truncated token: %v", access.Of(n).IsLocked(), openErr, cutErr)
+		if !stack.Of(n).Access.IsLocked() || !errors.Is(openErr, tapestry.ErrOption) || !errors.Is(cutErr, tapestry.ErrOption) {
+			t.Errorf("locked: %v; with Open: %v; with a truncated token: %v", stack.Of(n).Access.IsLocked(), openErr, cutErr)
 		}
 	})
 }
@@ -530,7 +531,7 @@ func TestRemovalInRandomHistories(t *testing.T) {
 				for _, to := range h.members {
 					for i, from := range slices.Concat(h.members, h.removed) {
 						admitted := i < len(h.members)
-						if access.Of(to.Node).Keeper.Bars(from.ID()) == admitted || o.reaches(from, to) != admitted {
+						if stack.Of(to.Node).Access.Keeper.Bars(from.ID()) == admitted || o.reaches(from, to) != admitted {
 							t.Fatalf("step %d: host %d does not treat host %d as admitted = %v", step, to.key, from.key, admitted)
 						}
 					}

@@ -1,0 +1,61 @@
+package node
+
+import (
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+// A View is what the host and the services may ask a Node between two steps. The methods of Node
+// document it.
+//
+// No signature may lead to a state machine or to the pointer store. Every package that uses the
+// View would compile their generic types again (ADR 95).
+type View interface {
+	Active() bool
+	Pending() int
+	Status(now mono.Time) Status
+	Check() error
+
+	// Neighbors and routes.
+	Tables() *surrogate.Tables
+	NextHop(key idspace.ID) surrogate.Hop
+	Answers(key idspace.ID, limit int) (successors []idspace.ID, root bool)
+	Linked(idspace.ID) bool
+	LinkedMembers() []idspace.ID
+	Uses(yield func(idspace.ID, wire.Use) bool)
+	Suspects(idspace.ID) bool
+	Known(idspace.ID) wire.Stamp
+	Neighborhood(limit int) []*wire.SignedRecord
+
+	// Reasons to doubt that something is absent.
+	Doubt(absence.Query) absence.Doubt
+	RootDoubt(object pointers.Key, key idspace.ID) absence.Doubt
+	Former(idspace.ID) absence.Former
+	HasLostHalf(time.Duration) bool
+
+	// The objects of this node.
+	ServedCount() int
+	Published(from pointers.Key, limit int, wanted func(app string) bool) []pointers.Key
+	Publishes(pointers.Key) bool
+	IsPlaced(pointers.Key) bool
+	HasPlacedPointer(pointers.Key) bool
+	Removable(pointers.Key) bool
+	InRun(pointers.Key) bool
+	Restores([]pointers.Key) bool
+	Runs() []catalog.Contents
+	RunStatus() pointers.RunStatus
+	Fragments(pointers.MergePolicy) []pointers.Key
+
+	// The pointers that it stores for others.
+	Servers(pointers.Key) (live, dead []Server, more bool)
+	HasServer(idspace.ID) bool
+	ListPointers(key *pointers.Key, now mono.Time, limit int) (listed []pointers.Listed, more bool)
+	IsOwnOffer(id uint64) bool
+}
