@@ -6,10 +6,11 @@
 // TestRulesReportViolations runs them over small modules in testdata that violate them, to prove
 // that the checks work.
 //
-// Two marker comments allow an exception on the same line or the next. Each must give a reason:
+// Three marker comments allow an exception on the same line or the next. Each must give a reason:
 //
 //	// unordered: why the iteration order of this map is unobservable
 //	// bubble: why this sleep runs in virtual time
+//	// realtime: which process, socket or disk this test waits for
 //
 // The file removeall.txt lists the permitted calls of RemoveAll, and dials.txt the dials.
 //

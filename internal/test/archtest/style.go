@@ -83,8 +83,9 @@ func badError(text string) bool {
 	return capitalized.MatchString(text) || strings.Contains(text, "failed to") || strings.HasSuffix(text, ".") || strings.HasSuffix(text, "\n")
 }
 
-// tests checks that tests sleep only inside a synctest bubble; a sleep in a helper needs a "bubble"
-// marker. It also checks that tests skip only when measured data is missing.
+// tests checks that tests sleep only inside a synctest bubble. A sleep in a helper needs a "bubble"
+// marker, and a poll or a timeout for real I/O a "realtime" marker. It also checks that tests skip
+// only when measured data is missing.
 func tests(t *Tree) (found []Finding) {
 	for _, d := range t.Folders {
 		for _, f := range d.Files {
@@ -107,8 +108,8 @@ func (t *Tree) sleepsAndSkips(f *File) (found []Finding) {
 		switch imported, name := calledFrom(names, call.Fun); {
 		case imported == "testing/synctest" && name == "Test":
 			bubbles = append(bubbles, call)
-		case imported == "time" && name == "Sleep" && !inside(bubbles, call) && !t.marked(f, call, "bubble"):
-			found = append(found, t.find(f, call, "time.Sleep outside a bubble"))
+		case t.sleeps(imported, name) && !inside(bubbles, call) && !t.marked(f, call, "bubble") && !t.marked(f, call, "realtime"):
+			found = append(found, t.find(f, call, "%s.%s outside a bubble", path.Base(imported), name))
 		}
 		if skips(call) {
 			found = append(found, t.find(f, call, "skipped test"))
@@ -116,6 +117,14 @@ func (t *Tree) sleepsAndSkips(f *File) (found []Finding) {
 		return true
 	})
 	return found
+}
+
+// sleeps reports whether a function waits for a duration.
+func (t *Tree) sleeps(imported, name string) bool {
+	if imported == "time" {
+		return name == "Sleep" || name == "After"
+	}
+	return imported == t.Module+"/internal/job" && name == "Sleep"
 }
 
 func inside(places []ast.Node, n ast.Node) bool {

@@ -45,11 +45,11 @@ func (o *Overlay) keepCalling(m *member, joined <-chan struct{}, r *Result) {
 	began := time.Now()
 	select {
 	case <-joined:
-	case <-time.After(CallTimeout):
+	case <-time.After(CallTimeout): // bubble: the calling test's
 	}
 	o.work.Go(func() { o.firstCall(m, began, r) })
 	random := rand.New(rand.NewPCG(o.seed, uint64(100+m.index)))
-	for job.Sleep(m.ctx, time.Duration(random.ExpFloat64()*float64(CallInterval))) {
+	for job.Sleep(m.ctx, time.Duration(random.ExpFloat64()*float64(CallInterval))) { // bubble: the calling test's
 		if server, c, r := o.chooseObject(m, random); server != nil {
 			o.work.Go(func() { o.countCall(m, server, c, r) })
 		}
@@ -65,7 +65,7 @@ func (o *Overlay) firstCall(m *member, began time.Time, r *Result) {
 			return
 		}
 		err := m.call(c)
-		if err == nil || !job.Sleep(m.ctx, firstCallDelay) {
+		if err == nil || !job.Sleep(m.ctx, firstCallDelay) { // bubble: the calling test's
 			o.record(&r.FirstCalls, began, err)
 			return
 		}

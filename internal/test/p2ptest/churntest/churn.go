@@ -164,7 +164,7 @@ func (o *Overlay) add(publishAt time.Time) {
 		}
 		o.locked(func() { m.joined = true })
 		close(joined)
-		if job.Sleep(m.ctx, time.Until(publishAt)) {
+		if job.Sleep(m.ctx, time.Until(publishAt)) { // bubble: the calling test's
 			o.publish(m)
 		}
 	})
