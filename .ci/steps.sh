@@ -11,37 +11,11 @@ export SHARED_BIN=$scratch/bin
 # go_test ARG… runs go test, and records its output for the summary.
 go_test() { run go test "$@" 2>&1 | tee -a "$scratch/results"; }
 
-# race FLAG… -- PATTERN… tests packages with the race detector.
-#
-# Packages that use synctest bubbles run with -cpu 1. All timers of a bubble share one context of the
-# race detector, and two threads that fire them concurrently corrupt it (golang.org/issue/78156,
-# SIGSEGV in __tsan::SlotLock). The detector does not need parallel threads to find a race, and the go
-# command still runs several packages at a time.
-race() {
-	local flags=(-race -tags invariants -timeout 30m) serial parallel
-	while [ "$1" != -- ]; do
-		flags+=("$1")
-		shift
-	done
-	shift
-	go list "$@" >"$scratch/race-all"
-	[ -s "$scratch/race-all" ] || fail "no packages match $*"
-	packages_with_bubbles "$@" >"$scratch/race-serial"
-	mapfile -t serial <"$scratch/race-serial"
-	mapfile -t parallel < <(grep -vxFf "$scratch/race-serial" "$scratch/race-all")
-	[ ${#serial[@]} -eq 0 ] || go_test "${flags[@]}" -cpu 1 "${serial[@]}"
-	[ ${#parallel[@]} -eq 0 ] || go_test "${flags[@]}" "${parallel[@]}"
-}
-
 # tree_state prints the state of the working tree. Comparing it before and after a step detects
 # changes even if the tree was not clean.
 tree_state() { git status --porcelain; git diff; }
 
 step_clean() { tree_state | diff "$scratch/start" - || fail 'the checks modified the working tree'; }
-
-# The real Python client of the Hugging Face Hub, and the real Helm. Both come from conda-forge.
-step_hf() { run .ci/interop/hf/run; }
-step_helm() { run .ci/interop/helm/run; }
 
 # check_release COMMIT checks the compatibility with the daemon and state directory of a release.
 check_release() {

@@ -82,7 +82,7 @@ race_targets() {
 race_trial() { # SEED DIR TEST…
 	local threads
 	threads=$(nproc)
-	[ -z "$(packages_with_bubbles "$2")" ] || threads=1 # see race in .ci/steps.sh
+	[ -z "$(packages_with_bubbles "$2")" ] || threads=1 # see race in .ci/long
 	enter_package "$2" -race -tags invariants
 	run_tests -shuffle="$1" -cpu="$threads" -run="$(exactly "${@:3}")" -skip="$sequential_tests"
 	count_passed_tests
