@@ -100,27 +100,37 @@ func (r *run) costOf(request env.LocateRequest, objects []*object, count int) (c
 	return c
 }
 
-// The bounds on the results are those of a race to all roots, less three standard deviations.
+// The bounds on the results are those of a race to all roots, less three standard deviations. The
+// bytes of a small overlay vary by a tenth from seed to seed, so their bound is for the mean.
 func TestLookupCosts(t *testing.T) {
 	t.Parallel()
 	for name, c := range map[string]struct {
 		Config
+		seeds          int
 		bytes, nearest float64 // of a lookup for any server
-	}{"open/100": {small(100), 3000, 0.78}, "trusted/100": {trusting(small(100)), 3000, 0.78}, "open/1000": {small(1000), 7500, 0.59}} {
+	}{"open/100": {small(100), 8, 2600, 0.78}, "trusted/100": {trusting(small(100)), 8, 2600, 0.78}, "open/1000": {small(1000), 1, 7500, 0.59}} {
 		t.Run(name, func(t *testing.T) {
-			r := quietOverlay(t, c.Config, 200)
-			var missing []*object
-			for range 400 {
-				missing = append(missing, &object{guid: r.guid()})
+			var bytes float64
+			for _, c.Seed = range sizetest.Seeds(c.Seed, c.seeds) {
+				r := quietOverlay(t, c.Config, 200)
+				var missing []*object
+				for range 400 {
+					missing = append(missing, &object{guid: r.guid()})
+				}
+				miss := r.costOf(anyServer, missing, len(missing))
+				first, list := r.costOf(anyServer, r.objects, 1000), r.costOf(nearestServers, r.objects, 1000)
+				t.Logf("seed %d\nmiss: %v\nfirst: %v\nlist: %v", c.Seed, miss, first, list)
+				bytes += first.bytes / float64(c.seeds)
+				if miss.dials > 2 {
+					t.Errorf("seed %d: a miss dials too much", c.Seed)
+				}
+				if miss.absent < 0.98 || first.absent+list.absent > 0 || first.nearest < c.nearest || list.nearest < 0.965 {
+					t.Errorf("seed %d: the results are worse than those of a race", c.Seed)
+				}
 			}
-			miss := r.costOf(anyServer, missing, len(missing))
-			first, list := r.costOf(anyServer, r.objects, 1000), r.costOf(nearestServers, r.objects, 1000)
-			t.Logf("miss: %v\nfirst: %v\nlist: %v", miss, first, list)
-			if miss.dials > 2 || first.bytes > c.bytes {
-				t.Error("lookups cost too much")
-			}
-			if miss.absent < 0.98 || first.absent+list.absent > 0 || first.nearest < c.nearest || list.nearest < 0.965 {
-				t.Error("the results are worse than those of a race")
+			t.Logf("mean: %.0f B", bytes)
+			if bytes > c.bytes {
+				t.Errorf("a lookup takes %.0f bytes, want at most %.0f", bytes, c.bytes)
 			}
 		})
 	}
