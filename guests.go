@@ -94,8 +94,8 @@ func (n *Node) Delegate(key crypto.PubKey) (*Delegation, error) {
 	if err != nil {
 		return nil, &OpError{Op: "delegate", Err: fmt.Errorf("%w: %w", ErrOption, err)}
 	}
-	n.mu.Lock()
-	defer n.mu.Unlock()
+	n.delegationsMu.Lock()
+	defer n.delegationsMu.Unlock()
 	if n.delegations[id] == nil {
 		n.delegations[id] = &Delegation{node: n, key: key, peer: id, state: stack.Of(n).Guests.Delegation(id)}
 	}

@@ -39,10 +39,12 @@ type Node struct {
 	closeOnce sync.Once
 	closeErr  error
 
-	mu          sync.Mutex
-	secrets     []string   // nil if the overlay has none
-	owned       ownedState // nil unless the node comes from Open
-	delegations map[peer.ID]*Delegation
+	delegationsMu sync.Mutex
+	delegations   map[peer.ID]*Delegation
+
+	mu      sync.Mutex // may be held while files are written
+	secrets []string   // nil if the overlay has none
+	owned   ownedState // nil unless the node comes from Open
 }
 
 type stackSlot = stack.Slot
