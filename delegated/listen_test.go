@@ -64,7 +64,7 @@ func TestListenLimitsConnectionsPerClient(t *testing.T) {
 	select {
 	case c := <-accepted:
 		far[0] = c
-	case <-time.After(10 * time.Minute): // realtime: limits the wait for a socket
+	case <-time.After(2 * time.Minute): // realtime: limits the wait for a socket
 		t.Error("no connection was accepted after one was closed")
 	}
 	expectRejected("after a double close")

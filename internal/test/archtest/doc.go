@@ -10,7 +10,7 @@
 //
 //	// unordered: why the iteration order of this map is unobservable
 //	// bubble: why this sleep runs in virtual time
-//	// realtime: which process, socket or disk this test waits for
+//	// realtime: why this code has to wait in real time
 //
 // The file removeall.txt lists the permitted calls of RemoveAll, and dials.txt the dials.
 //

@@ -97,11 +97,11 @@ func (t *Transport) handshake(ctx context.Context, addr multiaddr.Multiaddr) (*l
 		l := t.net.listeners[addr.String()]
 		t.net.mu.Unlock()
 		if l != nil && t.net.Send(t.index, l.host.index) && t.net.Send(l.host.index, t.index) {
-			if job.Sleep(ctx, t.net.latency(t.index, l.host.index)+t.net.latency(l.host.index, t.index)) { // bubble: the calling test's
+			if job.Sleep(ctx, t.net.latency(t.index, l.host.index)+t.net.latency(l.host.index, t.index)) { // realtime: simulates a delay, also outside bubbles
 				return l, nil
 			}
 		}
-		if !job.Sleep(ctx, retry.Next()) { // bubble: the calling test's
+		if !job.Sleep(ctx, retry.Next()) { // realtime: simulates a delay, also outside bubbles
 			return nil, context.Cause(ctx)
 		}
 	}
