@@ -35,17 +35,21 @@ import (
 //
 // With [All], the servers may be followed by [ErrIncomplete].
 func (n *Node) LocateObject(ctx context.Context, g GUID, app AppID, opts ...LocateOption) iter.Seq2[Replica, error] {
-	return func(yield func(Replica, error) bool) {
-		l, err := n.lookupOf("locate", g, opts...)
-		if err != nil {
-			yield(Replica{}, err)
+	return func(yield func(Replica, error) bool) { n.locate(ctx, g, app, opts, yield) }
+}
+
+// locate is separate, because callers inline LocateObject and must not reach the services; see
+// stack.Slot.
+func (n *Node) locate(ctx context.Context, g GUID, app AppID, opts []LocateOption, yield func(Replica, error) bool) {
+	l, err := n.lookupOf("locate", g, opts...)
+	if err != nil {
+		yield(Replica{}, err)
+		return
+	}
+	l.ReportIncomplete, l.Early = true, true
+	for r, err := range stack.Of(n).Providers.Locate(ctx, keyOf(g, app), l) {
+		if !yield(Replica(r), publicError(err)) {
 			return
-		}
-		l.ReportIncomplete, l.Early = true, true
-		for r, err := range stack.Of(n).Providers.Locate(ctx, keyOf(g, app), l) {
-			if !yield(Replica(r), publicError(err)) {
-				return
-			}
 		}
 	}
 }

@@ -45,7 +45,7 @@ func (n *Node) UnpublishObject(ctx context.Context, g GUID, app AppID) error {
 // published or withdrawn during the iteration may or may not be included.
 func (n *Node) Published() iter.Seq2[GUID, AppID] {
 	return func(yield func(GUID, AppID) bool) {
-		for g, app := range stack.Of(n).Publisher.Published(func(string) bool { return true }) {
+		for g, app := range n.published(func(string) bool { return true }) {
 			if !yield(g, AppID(app)) {
 				return
 			}
@@ -57,12 +57,20 @@ func (n *Node) Published() iter.Seq2[GUID, AppID] {
 // applications have many objects.
 func (n *Node) PublishedIn(app AppID) iter.Seq[GUID] {
 	return func(yield func(GUID) bool) {
-		for g := range stack.Of(n).Publisher.Published(func(a string) bool { return a == string(app) }) {
+		for g := range n.published(func(a string) bool { return a == string(app) }) {
 			if !yield(g) {
 				return
 			}
 		}
 	}
+}
+
+// published is separate, because callers inline Published and must not reach the services; see
+// stack.Slot.
+//
+//go:noinline
+func (n *Node) published(wanted func(app string) bool) iter.Seq2[GUID, string] {
+	return stack.Of(n).Publisher.Published(wanted)
 }
 
 // PublishObjects publishes every object in gs, as [Node.PublishObject] does. It groups objects that
