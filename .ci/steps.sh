@@ -38,6 +38,7 @@ run_steps() {
 	for step in "${steps[@]}"; do
 		declare -F "step_$step" >/dev/null && continue
 		echo "unknown step $step; the steps are: $(declare -F | sed -n 's/^declare -f step_//p' | xargs)" >&2
+		[ "${0##*/}" != run ] || ! .ci/long --list | grep -xF -- "$step" >/dev/null || echo "$step is a step of .ci/long" >&2
 		exit 2
 	done
 	for step in "${steps[@]}"; do

@@ -35,5 +35,6 @@
 // Invariants: every series ends in Up, Down or a Verdict (a probe result); the number of links
 // never exceeds the limit.
 //
-// [github.com/tapestry-dolr/tapestry.EvtNeighborSuspected] has an example in a running overlay.
+// [github.com/tapestry-dolr/tapestry.EvtNeighborSuspected] has an example in a running overlay:
+// ExampleEvtNeighborSuspected, in example_protocols_test.go.
 package heartbeat

@@ -30,5 +30,6 @@
 // a reply before Route returns, so loops that send queries check that their lookup is still
 // running.
 //
-// [github.com/tapestry-dolr/tapestry.Node.LocateObject] has an example in a running overlay.
+// [github.com/tapestry-dolr/tapestry.Node.LocateObject] has an example in a running overlay:
+// ExampleNode_LocateObject_absence, in example_protocols_test.go.
 package locate

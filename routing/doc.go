@@ -36,5 +36,6 @@
 //   - An Upcall never sees a call again after consuming it, and duplicates get the same reply.
 //   - All state is bounded in size, and every envelope is dropped at its deadline.
 //
-// [github.com/tapestry-dolr/tapestry.Node.Query] has an example in a running overlay.
+// [github.com/tapestry-dolr/tapestry.Node.Query] has an example in a running overlay:
+// ExampleNode_Query_crash, in example_protocols_test.go.
 package routing
