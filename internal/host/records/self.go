@@ -4,6 +4,7 @@ import (
 	"bytes"
 	"crypto/rand"
 	"encoding/binary"
+	"math"
 	"slices"
 	"sync"
 
@@ -12,6 +13,7 @@ import (
 	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/lease"
+	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -21,6 +23,7 @@ type Self struct {
 	key crypto.PrivKey
 
 	mu     sync.Mutex
+	addrs  []multiaddr.Multiaddr // the record has as many of them as fit
 	record *wire.NodeRecord
 	signed *wire.SignedRecord
 }
@@ -32,18 +35,15 @@ func NewSelf(key crypto.PrivKey, record *wire.NodeRecord) *Self {
 }
 
 // SetAddrs updates the record's addresses, and reports whether they have changed. It keeps the
-// first wire.MaxAddrs.
-func (o *Self) SetAddrs(addrs []multiaddr.Multiaddr) (changed bool, err error) {
-	var raw [][]byte
-	for _, a := range addrs[:min(len(addrs), wire.MaxAddrs)] {
-		raw = append(raw, a.Bytes())
-	}
+// first wire.MaxAddrs, or fewer if the record would be too large.
+func (o *Self) SetAddrs(ranked []multiaddr.Multiaddr) (changed bool, err error) {
+	ranked = slices.Clone(ranked[:min(len(ranked), wire.MaxAddrs)])
 	o.mu.Lock()
 	defer o.mu.Unlock()
-	if o.signed != nil && slices.EqualFunc(raw, o.record.Addrs, bytes.Equal) {
+	if o.signed != nil && slices.EqualFunc(ranked, o.addrs, multiaddr.Multiaddr.Equal) {
 		return false, nil
 	}
-	o.record.Addrs = raw
+	o.addrs = ranked
 	return true, o.sign()
 }
 
@@ -150,6 +150,33 @@ func (o *Self) Credentials() Credentials {
 // sign increments the version and signs the record. The caller must hold the lock.
 func (o *Self) sign() error {
 	o.record.Version++
+	o.setAddrs(math.MaxInt)
+	for {
+		if err := o.seal(); err != nil {
+			return err
+		}
+		excess := o.signed.Size() - wire.MaxRecord
+		if excess <= 0 || len(o.record.Addrs) == 0 {
+			return nil
+		}
+		o.setAddrs(proto.Size(o.record) - excess)
+	}
+}
+
+// setAddrs gives the record as many addresses as keep its encoding within size bytes.
+func (o *Self) setAddrs(size int) {
+	for count := len(o.addrs); count >= 0; count-- {
+		o.record.Addrs = nil
+		for _, a := range addrs.Truncate(o.addrs, count) {
+			o.record.Addrs = append(o.record.Addrs, a.Bytes())
+		}
+		if proto.Size(o.record) <= size {
+			return
+		}
+	}
+}
+
+func (o *Self) seal() error {
 	sent := proto.CloneOf(o.record)
 	sent.Peer = nil // Receivers derive the peer ID from the public key.
 	payload, err := proto.MarshalOptions{Deterministic: true}.Marshal(sent)
