@@ -30,6 +30,8 @@ type Config struct {
 	// QUIC selects real QUIC and TLS over simulated packets, in place of the in-memory transport. It
 	// costs several times the CPU. Loss and Rate imply it; SetLoss and Traffic require it.
 	QUIC bool
+	// TCP gives the in-memory transport TCP addresses, at which a host that has closed refuses dials.
+	TCP bool
 	// Loss is the share of packets that are lost, from 0 to 1.
 	Loss float64
 	// Rate is how many bytes per second each host can send, and receive. Zero means no limit.
@@ -45,6 +47,7 @@ type Net struct {
 
 	t       testing.TB
 	seed    uint64
+	tcp     bool
 	memory  *memnet.Network
 	packets *packetNet // if not nil, the hosts use it in place of memory
 
@@ -62,7 +65,7 @@ func NewNet(t testing.TB, cfg Config) *Net {
 		cfg.Latency = func(int, int) time.Duration { return 5 * time.Millisecond }
 	}
 	memory := memnet.New(cfg.Latency)
-	n := &Net{Faults: memory.Faults, t: t, seed: cfg.Seed, memory: memory}
+	n := &Net{Faults: memory.Faults, t: t, seed: cfg.Seed, tcp: cfg.TCP, memory: memory}
 	if cfg.QUIC || cfg.Loss > 0 || cfg.Rate > 0 || os.Getenv("TAPESTRY_TEST_QUIC") != "" {
 		n.packets = newPacketNet(t, n.Faults, cfg)
 	} else {
@@ -146,6 +149,9 @@ func (n *Net) host(i int, key crypto.PrivKey, opts []libp2p.Option) host.Host {
 	if n.packets != nil {
 		transport = n.packets.transport(i, udp)
 	} else {
+		if n.tcp {
+			addr = multiaddr.StringCast(fmt.Sprintf("/ip4/%s/tcp/%d", udp.IP, port))
+		}
 		transport = libp2p.Transport(n.memory.Transport(i, addr))
 	}
 	all := append([]libp2p.Option{

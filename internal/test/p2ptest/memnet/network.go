@@ -4,7 +4,8 @@
 //
 // It models what the layers above can observe of QUIC: latency, a handshake of one round trip, flow
 // control and resets per stream, the limit on open streams, and the handshake and idle timeouts. It
-// does not model packet loss or bandwidth.
+// does not model packet loss or bandwidth. At a TCP address, it also refuses a dial if the host can
+// be reached but does not listen.
 package memnet
 
 import (
@@ -28,12 +29,13 @@ type Network struct {
 	mu        sync.Mutex           // guards all listeners, connections and streams
 	listeners map[string]*listener // by address
 	conns     map[*conn]struct{}   // open connection ends
+	owners    map[string]int       // by IP address, the index of the host that has listened there last
 }
 
 // New returns a network without hosts. latency returns the one-way delay between two hosts, by
 // their indexes. It must not call the Network.
 func New(latency func(from, to int) time.Duration) *Network {
-	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}}
+	n := &Network{latency: latency, listeners: map[string]*listener{}, conns: map[*conn]struct{}{}, owners: map[string]int{}}
 	n.Faults = newFaults(n.faultsChanged)
 	return n
 }

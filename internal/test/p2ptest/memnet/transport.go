@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"net"
 	"sync"
+	"syscall"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/connmgr"
@@ -45,11 +46,11 @@ func (n *Network) Transport(index int, addr multiaddr.Multiaddr) Constructor {
 	}
 }
 
-func (t *Transport) Protocols() []int { return []int{multiaddr.P_QUIC_V1} }
+func (t *Transport) Protocols() []int { return []int{t.addr[len(t.addr)-1].Code()} }
 func (t *Transport) Proxy() bool      { return false }
 
 func (t *Transport) CanDial(addr multiaddr.Multiaddr) bool {
-	return len(addr) == 3 && addr[2].Code() == multiaddr.P_QUIC_V1 && manet.IsThinWaist(addr)
+	return len(addr) == len(t.addr) && addr[len(addr)-1].Code() == t.Protocols()[0] && manet.IsThinWaist(addr)
 }
 
 // Dial connects to p after one round trip. The listener accepts half a round trip later.
@@ -95,11 +96,17 @@ func (t *Transport) handshake(ctx context.Context, addr multiaddr.Multiaddr) (*l
 	for {
 		t.net.mu.Lock()
 		l := t.net.listeners[addr.String()]
+		to, refuses := t.net.owners[addr[0].Value()]
 		t.net.mu.Unlock()
-		if l != nil && t.net.Send(t.index, l.host.index) && t.net.Send(l.host.index, t.index) {
-			if job.Sleep(ctx, t.net.latency(t.index, l.host.index)+t.net.latency(l.host.index, t.index)) { // realtime: simulates a delay, also outside bubbles
-				return l, nil
+		if refuses = refuses && addr[1].Code() == multiaddr.P_TCP; l != nil {
+			to = l.host.index
+		}
+		responds := (l != nil || refuses) && t.net.Send(t.index, to) && t.net.Send(to, t.index)
+		if responds && job.Sleep(ctx, t.net.latency(t.index, to)+t.net.latency(to, t.index)) { // realtime: simulates a delay, also outside bubbles
+			if l == nil {
+				return nil, &net.OpError{Op: "dial", Net: "tcp", Err: syscall.ECONNREFUSED}
 			}
+			return l, nil
 		}
 		if !job.Sleep(ctx, retry.Next()) { // realtime: simulates a delay, also outside bubbles
 			return nil, context.Cause(ctx)
@@ -115,7 +122,7 @@ func (t *Transport) Listen(addr multiaddr.Multiaddr) (transport.Listener, error)
 		return nil, fmt.Errorf("address %s is in use", addr)
 	}
 	l := &listener{host: t, addr: addr, changed: sync.NewCond(&t.net.mu)}
-	t.net.listeners[addr.String()] = l
+	t.net.listeners[addr.String()], t.net.owners[addr[0].Value()] = l, t.index
 	return l, nil
 }
 
@@ -191,6 +198,6 @@ func (l *listener) Close() error {
 func (l *listener) Multiaddr() multiaddr.Multiaddr { return l.addr }
 
 func (l *listener) Addr() net.Addr {
-	addr, _ := manet.ToNetAddr(l.addr[:2]) // an IP address and a UDP port always convert
+	addr, _ := manet.ToNetAddr(l.addr[:2]) // an IP address and a port always convert
 	return addr
 }
