@@ -13,7 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/lru"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -78,7 +78,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	s.validator = maps.Clone(s.validator)
 	maps.Copy(s.validator, s.validators)
 	o := overlay.New(overlay.Config{
-		Host: h, Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
+		Host: nodehost.New(h, s.network), Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
 		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
@@ -95,7 +95,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	err = o.Start(p2p.Config{
 		Mode: s.mode.hostMode(), Guests: s.guests.Enabled(), Seeds: combineSources(s.seeds), Founding: s.founding,
 		Allow: s.allow, Admission: s.admission, Secret: s.secret, Roster: services.Access.Keeper,
-		NAT: s.natConfig(), BulkConns: s.bulkConns, SharedHost: !hostconfig.IsDedicated(h),
+		NAT: s.natConfig(), BulkConns: s.bulkConns,
 		Tamper: s.tamper, RoutedOnly: s.tracer != nil || s.tamper != nil,
 		Observe: services.Observe, MayPublish: services.Publisher.MayPublish,
 		Node: node.Config{

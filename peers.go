@@ -17,8 +17,8 @@ import (
 )
 
 // FindPeer returns the addresses of p. If p is connected to this host, they come from the
-// peerstore. Otherwise FindPeer queries the overlay for addresses signed by p. The error is
-// routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
+// peerstore, and may be none. Otherwise FindPeer queries the overlay for addresses signed by p. The
+// error is then routing.ErrNotFound if p is not a member, a client or a guest in the overlay.
 func (r *Routing) FindPeer(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 	info, err := retry(ctx, r, func() (peer.AddrInfo, error) { return stack.Of(r.node).Peers.Find(ctx, p) })
 	if err == nil {

@@ -51,6 +51,9 @@ func (m *Monitor) OnUse(e env.Env, u *env.Use) {
 	if l == nil {
 		return // the link closed in this step, and Down was already posted
 	}
+	if u.Unlinked {
+		l.Theirs, l.Client = wire.Use_USE_NONE, false
+	}
 	was, restarted := l.Mine, l.Generation != u.Generation
 	l.Mine, l.Asked, l.Protect, l.Generation = u.Use, wire.Use_USE_NONE, u.Protect, u.Generation
 	switch {
@@ -144,10 +147,15 @@ func (m *Monitor) OnUnheard(e env.Env, x *env.Unheard) {
 	}
 }
 
-// OnLinkClosed suspects and probes a neighbor whose connection has closed.
+// OnLinkClosed suspects and probes a neighbor whose connection has closed. A trimmed connection
+// ends the link instead, because the peer is alive and a new one would be trimmed too.
 func (m *Monitor) OnLinkClosed(e env.Env, x *env.LinkClosed) {
 	l := m.links.Link(x.Peer)
 	if l == nil {
+		return
+	}
+	if x.Trimmed {
+		m.down(e, x.Peer, env.Down{Why: env.Unlinked})
 		return
 	}
 	if l.Mine != wire.Use_USE_NONE || l.Client || e.Now().Sub(l.Heard) < idleTimeout {

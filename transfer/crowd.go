@@ -17,7 +17,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 )
 
 // CrowdApp is the application under which a [Crowd] must be registered.
@@ -72,7 +72,7 @@ type place struct {
 func (c *Crowd) place() place {
 	rtts := map[peer.ID]time.Duration{c.Host.ID(): 0}
 	for _, p := range c.Host.Network().Peers() {
-		if rtt := p2p.MinRTT(c.Host.Peerstore(), p); rtt > 0 {
+		if rtt := nodehost.MinRTT(c.Host.Peerstore(), p); rtt > 0 {
 			rtts[p] = rtt
 		}
 	}

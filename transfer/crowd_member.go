@@ -15,7 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry"
-	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -152,7 +152,7 @@ func (r *run) member(p peer.AddrInfo) *server {
 	if i := slices.IndexFunc(r.members, func(s *server) bool { return s.Peer.ID == p.ID }); i >= 0 {
 		return r.members[i]
 	}
-	s := r.newServer(tapestry.Replica{ID: tapestry.NodeIDFromPeer(p.ID), Peer: p, RTT: p2p.MinRTT(r.Crowd.Host.Peerstore(), p.ID)})
+	s := r.newServer(tapestry.Replica{ID: tapestry.NodeIDFromPeer(p.ID), Peer: p, RTT: nodehost.MinRTT(r.Crowd.Host.Peerstore(), p.ID)})
 	s.member = true
 	s.dropped = nil
 	s.prefiller = nil

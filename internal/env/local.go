@@ -31,7 +31,11 @@ type LinkOpened struct {
 }
 
 // LinkClosed reports that the connection to Peer was closed.
-type LinkClosed struct{ Peer idspace.ID }
+type LinkClosed struct {
+	Peer idspace.ID
+	// Trimmed means that a connection manager has closed it, and that both ends can do without it.
+	Trimmed bool
+}
 
 // SelfChanged reports a change in the addresses, version or lease of this node's own record.
 type SelfChanged struct {
@@ -280,6 +284,7 @@ type Use struct {
 	Peer       idspace.ID
 	Use        wire.Use // USE_NONE if this node no longer uses the link
 	Protect    bool     // the host must not close the connection
+	Unlinked   bool     // Peer has been sent an Unlink, so it no longer uses the link either
 	Generation uint64   // generation of Peer's record, included in reports of Peer's death
 }
 

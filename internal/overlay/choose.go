@@ -6,6 +6,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -65,7 +66,7 @@ func (n chooserNetwork) ZoneOf(r env.Replica) string {
 }
 
 func (n chooserNetwork) IsConnected(r env.Replica) bool {
-	return n.Host.Network().Connectedness(peer.ID(n.RecordOf(r).GetPeer())) == network.Connected
+	return n.Host.Connectedness(peer.ID(n.RecordOf(r).GetPeer())) == network.Connected
 }
 
 // Avoided tells the tracer that a replica of an application or a service gets no new calls for now.

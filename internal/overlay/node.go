@@ -22,12 +22,12 @@ import (
 	"sync/atomic"
 
 	"github.com/ipfs/go-datastore"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"go.opentelemetry.io/otel/trace"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -37,7 +37,7 @@ import (
 
 // Config holds the settings that the calls and the services share.
 type Config struct {
-	Host       host.Host
+	Host       nodehost.Host
 	Network    string
 	Zone       string
 	Roots      int                  // per object
@@ -73,6 +73,9 @@ type Node struct {
 
 // IDOf returns the ID of the node on the host p.
 func IDOf(p peer.ID) idspace.ID { return records.IDOf(p) }
+
+// WithDialBackoff is nodehost.WithBackoff, for the services.
+func WithDialBackoff(ctx context.Context) context.Context { return nodehost.WithBackoff(ctx) }
 
 // New returns a Node that does not run yet, so that the services can first load their state.
 func New(cfg Config) *Node {

@@ -256,7 +256,7 @@ func (o streamOpener) openTo(ctx context.Context, r env.Replica, host peer.ID, l
 		return o.openConfirmed(ctx, r, last)
 	}
 	// Without an existing connection, the handshake proves that the server is alive.
-	alive := r.Measured || o.node.Host.Network().Connectedness(host) != network.Connected
+	alive := r.Measured || o.node.Host.Connectedness(host) != network.Connected
 	s, err := o.node.P2P.StreamDialer.OpenStream(ctx, r.Server, r.Record, o.object.App, o.object.GUID)
 	if err != nil || !o.verifyAlive || alive {
 		return s, err

@@ -63,6 +63,8 @@ type Standing struct {
 	NoSeed     bool      // it has seeds, has reached none, and has no other sign of their overlay
 	NewSeed    bool      // it is among its own seeds, and has no saved neighbors
 	Standalone bool      // it founds an overlay whenever no contact takes it
+	Meeting    bool      // it is connected to a member of what is probably another overlay
+	MetUntil   mono.Time // until when data may move, after such a member has become a neighbor
 }
 
 // A missing member has gone without handing over its data.
@@ -119,7 +121,7 @@ func (v *evidence) doubt(now mono.Time, q Query) Doubt {
 
 	case v.Dialing || within(HandOverTime, v.DialingAt):
 		return Restarted
-	case now < v.mergeUntil || slices.ContainsFunc(v.returns, pending):
+	case v.Meeting || now < max(v.mergeUntil, v.MetUntil) || slices.ContainsFunc(v.returns, pending):
 		return Merging
 	case q.InTransit:
 		return InTransit

@@ -21,10 +21,11 @@ const (
 
 // A backoff holds the recent failures of the dials to one node.
 type backoff struct {
-	id       idspace.ID
-	failures int // consecutive
-	failedAt mono.Time
-	timedOut bool // the last failure was a timeout
+	id        idspace.ID
+	failures  int // consecutive
+	failedAt  mono.Time
+	timedOut  bool      // the last failure was a timeout
+	restUntil mono.Time // see Scheduler.Rest
 }
 
 // holds reports whether a dial of priority p is refused. b may be nil.
@@ -58,16 +59,21 @@ func (t backoffs) clear(id idspace.ID) {
 	}
 }
 
-func (t *backoffs) fail(now mono.Time, id idspace.ID, r Result) {
+func (t *backoffs) add(id idspace.ID) *backoff {
 	b := t.find(id)
 	if b == nil {
 		b = &backoff{id: id}
 		*t = append((*t)[max(0, len(*t)-MaxBackoffs+1):], b)
 	}
+	return b
+}
+
+func (t *backoffs) fail(now mono.Time, id idspace.ID, r Result) {
+	b := t.add(id)
 	b.failures++
 	b.failedAt, b.timedOut = now, r == TimedOut
 }
 
 func (t *backoffs) expire(now mono.Time) {
-	*t = slices.DeleteFunc(*t, func(b *backoff) bool { return now.Sub(b.failedAt) > 2*maxBackoff })
+	*t = slices.DeleteFunc(*t, func(b *backoff) bool { return now.Sub(b.failedAt) > 2*maxBackoff && now >= b.restUntil })
 }

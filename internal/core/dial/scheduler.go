@@ -103,7 +103,8 @@ type Scheduler struct {
 	losses   Losses
 	random   *rand.Rand
 
-	searchTurn bool // the last background dial was no search
+	searchTurn bool      // the last background dial was no search
+	restUntil  mono.Time // see RestAll
 }
 
 // New returns a Scheduler that keeps at most maxInFlight dials in flight, each for at most
@@ -137,11 +138,20 @@ func (s *Scheduler) Search(r Search) *Dial {
 // Affords reports whether a dial of priority env.Optional should be requested now. A lost contact
 // is left to the search.
 func (s *Scheduler) Affords(now mono.Time, to idspace.ID) bool {
-	if slices.Contains(s.losses.Lost, to) || s.backoffs.find(to).holds(now, env.Optional) {
+	b := s.backoffs.find(to)
+	isResting := now < s.restUntil || (b != nil && now < b.restUntil)
+	if isResting || slices.Contains(s.losses.Lost, to) || b.holds(now, env.Optional) {
 		return false
 	}
 	return s.budget.availableAt(1, s.refillInterval()) <= now
 }
+
+// Rest makes optional dials to a node unaffordable until the given time, because its host has too
+// many connections.
+func (s *Scheduler) Rest(id idspace.ID, until mono.Time) { s.backoffs.add(id).restUntil = until }
+
+// RestAll is like Rest for all nodes, because this host has too many connections.
+func (s *Scheduler) RestAll(until mono.Time) { s.restUntil = until }
 
 // Congested reports whether the window has just shrunk to one, pauses for an overload, or is below
 // its initial size and holds dials back.

@@ -2,6 +2,7 @@ package membership
 
 import (
 	"fmt"
+	"maps"
 	"slices"
 	"time"
 
@@ -460,6 +461,7 @@ func (j *joiner) onCancel(e env.Env, call env.Call) {
 
 // abandon rolls back a failed join. It closes all links, so that peers stop routing requests to
 // this node. The peers get an Unlink rather than a Leave message, because this node may join again.
+// The next join must then rely neither on their backpointers, nor on the probes in flight.
 func (j *joiner) abandon(e env.Env) {
 	e.StopTimer(joinTimer)
 	j.router.Defer(e, j.seed()) // forward held and future requests to the seed
@@ -467,7 +469,9 @@ func (j *joiner) abandon(e env.Env) {
 	j.incoming.reset()
 	for _, l := range j.links.All() {
 		e.Send(l.ID, &wire.Unlink{})
+		e.Post(&env.Use{Peer: l.ID, Unlinked: true})
 	}
+	j.candidates.outdated = maps.Clone(j.candidates.probing)
 	e.Post(&env.Departing{})
 	j.neighbors.reset(e)
 }

@@ -24,6 +24,8 @@ func (m *Member) OnVerdict(e env.Env, v *env.Verdict) {
 
 // applyProbeResult acts on the result of a probe that requested a link for the given use.
 func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
+	_, outdated := m.candidates.outdated[v.Peer]
+	delete(m.candidates.outdated, v.Peer)
 	switch {
 	case m.tables.Phase == surrogate.Idle:
 		e.Post(&env.Use{Peer: v.Peer}) // release the link: this node has left or abandoned its join
@@ -33,6 +35,11 @@ func (m *Member) applyProbeResult(e env.Env, v *env.Verdict, use wire.Use) {
 		return
 	case m.joiner.isSeed(v.Peer):
 		m.joiner.onSeedProbed(v)
+		return
+	}
+	if outdated && v.Alive && !m.neighbors.has(v.Peer) { // The peer has closed the link since.
+		e.Post(&env.Use{Peer: v.Peer})
+		m.candidates.consider(e, v.Peer)
 		return
 	}
 	if handled := m.partition.onProbeResult(e, v, use); handled {

@@ -29,6 +29,7 @@ type probeQueue struct {
 	incoming    *incomingLinks
 
 	probing      map[idspace.ID]wire.Use // candidates being probed, and the link use requested
+	outdated     map[idspace.ID]wire.Use // those of them whose probes precede an Unlink; see joiner.abandon
 	queue        []idspace.ID            // candidates waiting to be probed
 	forHoleCheck map[idspace.ID]bool     // candidates whose probe result package holecheck awaits
 }

@@ -34,6 +34,7 @@ const (
 	local                           // a client that this client can probably dial
 	guess                           // it runs at an address where a member used to be
 	visitor                         // it has connected while this node was open to other overlays
+	dialed                          // the program has connected to it
 
 	formerNeighbor = savedNeighbor | leftNeighbor
 )
@@ -74,8 +75,11 @@ type contact struct {
 
 	connecting bool
 	checkedAt  mono.Time // when the last Connect ended
+	outsider   bool      // it was one when that began; see isOutsider
 	greeted    bool      // it has sent a hello since that began
 	askedAt    mono.Time // when it last asked to join through this node
+	meetUntil  mono.Time // see isMeetingWith
+	restUntil  mono.Time // see Machine.Rest
 
 	seenAt, usableAt mono.Time // of a visitor or a guess
 }

@@ -15,6 +15,7 @@
 //   - outage.go: a client that has lost its routers.
 //   - restart.go: a member that dials its former neighbors.
 //   - standalone.go: a node that is an overlay of one until it meets another.
+//   - dialed.go: the peers that the program has dialed.
 //   - admission.go: a locked overlay.
 //   - evidence.go: what package absence needs to know.
 //

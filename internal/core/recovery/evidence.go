@@ -13,6 +13,7 @@ func (m *Machine) Standing() absence.Standing {
 		Interim: m.IsCutOff(), InterimAt: m.outage.cutOffAt,
 		Dialing: len(m.restart.missing) > 0, DialingAt: m.restart.missingAt,
 		NoSeed: m.seeds.noneReached(), NewSeed: m.seeds.isNewSeed, Standalone: m.isStandalone(),
+		Meeting: m.joiner.isMeeting(), MetUntil: m.joiner.metUntil,
 	}
 }
 

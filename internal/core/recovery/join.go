@@ -154,6 +154,7 @@ func (j *joiner) onReady() {
 		j.reviewVisitors()
 		j.endChange()
 		j.contacts.set(leftNeighbor, nil)
+		j.pollMerge()
 		return
 	}
 	j.endChange()
@@ -174,6 +175,7 @@ func (j *joiner) poll() {
 		j.pollRole()
 		if j.isStandalone() && j.operation == nil {
 			j.pollVisitors()
+			j.pollMerge()
 		}
 	case !j.frozen:
 		j.restartAs(firstRole(j.cfg.Mode, j.role, j.reach))

@@ -188,7 +188,8 @@ func (m *Machine) OnNeighborJoined(id idspace.ID, addresses func() []Address) {
 	if len(c.addresses) > 0 {
 		m.search.vacated.add(c.addresses.except(addresses()))
 	}
-	c.status, c.missed = Up, false
+	m.joiner.onNeighbor(c)
+	c.status, c.missed, c.restUntil = Up, false, 0
 	c.loss = loss{}
 }
 
@@ -206,6 +207,7 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	c.status = Untested
 	m.joiner.onLost(l)
 	if m.peers.IsRemoved(l.ID) {
+		c.forgetDialed()
 		m.reportFate(c, env.FateRemoved)
 	} else if !l.Failed {
 		m.reportFate(c, env.FateStopped)
@@ -216,6 +218,8 @@ func (m *Machine) OnNeighborLost(now mono.Time, l Loss) {
 	switch {
 	case c.is(seed):
 		m.seeds.onLost(c)
+	case c.is(dialed):
+		m.search.begin(c, expected)
 	case l.Failed:
 		m.search.begin(c, probablyDead)
 	default:
@@ -321,6 +325,14 @@ func (m *Machine) OnFault(now mono.Time, id idspace.ID, f Fault) {
 func (m *Machine) OnRefused(id idspace.ID, reason string) {
 	if c := m.contacts.find(id); c != nil {
 		c.reason = reason
+	}
+}
+
+// Rest keeps the node from dialing a contact until the given time, because its host has too many
+// connections.
+func (m *Machine) Rest(id idspace.ID, until mono.Time) {
+	if c := m.contacts.find(id); c != nil {
+		c.restUntil = until
 	}
 }
 

@@ -141,12 +141,17 @@ func (o *outage) poll() {
 		if len(o.ofOverlay(neighbors)) > 0 || o.hasAllRouters(len(neighbors)) {
 			o.contacts.set(router, regular)
 		}
-	case cutOff || len(o.contacts.of(local)) > 0:
+	case cutOff || (len(o.contacts.of(local)) > 0 && !o.isResting()):
 		o.step(neighbors)
 	}
 	if cutOff {
 		o.cutOffAt = o.now
 	}
+}
+
+// isResting reports whether a member has trimmed this client, which is no outage.
+func (o *outage) isResting() bool {
+	return o.contacts.count(func(c *contact) bool { return !o.dueOrWake(c.restUntil) }) > 0
 }
 
 // hasAllRouters reports whether a client has had the time to find its routers. The first may have

@@ -78,7 +78,7 @@ func (s *searcher) countLost(o outlook) int {
 // beginByKind searches for a contact that is down, if there is a reason to.
 func (s *searcher) beginByKind(c *contact) {
 	switch {
-	case c.is(seed | router):
+	case c.is(seed | router | dialed):
 		s.begin(c, expected)
 	case c.is(formerNeighbor | local):
 		s.begin(c, probablyDead)
@@ -152,6 +152,7 @@ func (s *searcher) expire() {
 		}
 		if c.isLost() && s.members > 0 && s.now.Sub(c.lostAt) > ttl {
 			c.loss = loss{}
+			c.forgetDialed()
 		}
 	}
 }
@@ -209,13 +210,21 @@ func sooner(a, b dueContact, turnOfB bool) dueContact {
 // isLatest reports whether c was lost together with the contact that was lost last.
 func (s *searcher) isLatest(c *contact) bool { return s.lastLoss.Sub(c.lostAt) <= lossSpread }
 
+// restEnd returns the end of a contact's rest. A member that is alone cannot afford one.
+func (s *state) restEnd(c *contact) mono.Time {
+	if s.role != Client && s.members == 0 {
+		return 0
+	}
+	return c.restUntil
+}
+
 // firstDue returns the matching contact that is due first.
 func (s *searcher) firstDue(notBefore mono.Time, matches func(*contact) bool) (first dueContact) {
 	for _, c := range s.contacts {
 		if c.searching || c.connecting || !matches(c) {
 			continue
 		}
-		due := c.searchedAt.Add(time.Duration(c.jitter * float64(s.interval(c))))
+		due := max(c.searchedAt.Add(time.Duration(c.jitter*float64(s.interval(c)))), s.restEnd(c))
 		if first.contact == nil || due < first.at {
 			first = dueContact{c, due}
 		}

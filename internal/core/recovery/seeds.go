@@ -156,7 +156,7 @@ func (l *seedList) poll(isolated bool) {
 		l.begin()
 	}
 	if isolated && l.dueOrWake(l.troubleSince.Add(minLookupInterval)) {
-		for _, c := range l.commonSeeds() {
+		for _, c := range append(l.commonSeeds(), l.contacts.of(dialed)...) {
 			l.search.begin(c, expected)
 		}
 	}
@@ -466,9 +466,10 @@ func (l *seedList) onReady() {
 	l.awaited = l.awaited && !viaSeed
 }
 
-// tell passes the seeds and some saved neighbors to the core, if they have changed.
+// tell passes the seeds, the dialed peers and some saved neighbors to the core, if they have
+// changed.
 func (l *seedList) tell() {
-	ids := slices.Concat(l.otherSeeds(), l.contacts.of(savedNeighbor).upTo(MaxFormerNeighbors)).ids()
+	ids := slices.Concat(l.otherSeeds(), l.contacts.of(dialed), l.contacts.of(savedNeighbor).upTo(MaxFormerNeighbors)).ids()
 	if !slices.Equal(ids, l.told) && (len(ids) > 0 || !l.running) {
 		l.told = ids
 		l.do(Tell{&env.Seeds{IDs: ids}})

@@ -19,7 +19,7 @@ var configs, dedicated sync.Map
 // Option makes a host's configuration available to Of until the host closes.
 func Option(cfg *libp2p.Config) error { return register(&configs, cfg) }
 
-// Dedicated marks a host that serves only its node, which may therefore close idle connections.
+// Dedicated marks a host that serves only its node, which may therefore do more; see nodehost.
 func Dedicated(cfg *libp2p.Config) error { return register(&dedicated, cfg) }
 
 // Of returns the configuration of h, or nil if h was created without Option. The caller must not

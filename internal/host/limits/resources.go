@@ -169,6 +169,12 @@ func Hits(rm network.ResourceManager) map[string]uint64 {
 	return nil
 }
 
+// IsSized reports whether rm was created by ResourceManager.
+func IsSized(rm network.ResourceManager) bool {
+	_, ok := rm.(*countingManager)
+	return ok
+}
+
 // Name returns the name of the limit that caused err, such as "peer: outbound stream". It returns
 // "" if err was not caused by a resource limit.
 func Name(err error) string {

@@ -9,7 +9,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/host/autonat"
-	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 )
@@ -26,8 +25,7 @@ func serveAutoNAT(cfg *libp2p.Config) {
 // public addresses, and does not report which port it has reached.
 func (d *detector) requestAutoNAT(ctx context.Context, p peer.ID, _ func(dialback.Tried) bool) (dialback.Report, network.Conn, error) {
 	forwarded := d.forwardedAddrs(d.seenBy(p))
-	h := &cancelingHost{Host: d.host}
-	err := autonat.NewAutoNATClient(h, func() []multiaddr.Multiaddr { return slices.Concat(forwarded, d.DirectAddrs()) }, nil).DialBack(ctx, p)
+	conn, err := d.host.AskAutoNAT(ctx, p, slices.Concat(forwarded, d.DirectAddrs()))
 	var tried dialback.Tried
 	if len(forwarded) > 0 {
 		tried.Addr = forwarded[0].String()
@@ -36,7 +34,7 @@ func (d *detector) requestAutoNAT(ctx context.Context, p peer.ID, _ func(dialbac
 	case autonat.IsDialError(err):
 		tried.Failure = err.Error()
 	case err != nil:
-		return dialback.Report{}, h.conn, err
+		return dialback.Report{}, conn, err
 	}
-	return dialback.Report{Tried: []dialback.Tried{tried}}, h.conn, nil
+	return dialback.Report{Tried: []dialback.Tried{tried}}, conn, nil
 }

@@ -12,6 +12,7 @@ import (
 	manet "github.com/multiformats/go-multiaddr/net"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -61,7 +62,9 @@ func (t *Traversal) watchInterfaces() {
 		if err != nil {
 			continue
 		}
-		tracker.update(unicastIPs(current), slices.DeleteFunc(t.host.Network().Conns(), isRelayed))
+		if t.host.MayClose(nodehost.Dead) {
+			tracker.update(unicastIPs(current), slices.DeleteFunc(t.host.Conns(), isRelayed))
+		}
 		if !polled || slices.EqualFunc(current, last, func(a, b net.Addr) bool { return a.String() == b.String() }) {
 			continue
 		}
@@ -80,7 +83,11 @@ func (t *Traversal) watchInterfaces() {
 // dropCachedAddrs makes libp2p read the interfaces again. It refuses to dial what it takes for its
 // own address, which another member may have by now.
 func (t *Traversal) dropCachedAddrs() {
-	if s, ok := t.host.Network().(interface{ ListenClose(...multiaddr.Multiaddr) }); ok {
+	full := t.host.Consent()
+	if full == nil {
+		return
+	}
+	if s, ok := full.Network().(interface{ ListenClose(...multiaddr.Multiaddr) }); ok {
 		s.ListenClose() // closes no listener
 	}
 }
@@ -93,7 +100,7 @@ func (o *ownAddrs) interfaces() addrs.Interfaces {
 
 // wildcardListeners returns the QUIC and TCP listen addresses that cover all interfaces.
 func (t *Traversal) wildcardListeners() []multiaddr.Multiaddr {
-	return slices.DeleteFunc(t.host.Network().ListenAddresses(), func(a multiaddr.Multiaddr) bool {
+	return slices.DeleteFunc(t.host.ListenAddresses(), func(a multiaddr.Multiaddr) bool {
 		return !addrs.IP(a).IsUnspecified() || addrs.Short(a) == ""
 	})
 }
@@ -136,8 +143,7 @@ func defaultRoutes(all addrs.Interfaces) addrs.Interfaces {
 // user has replaced or filtered stays as it is.
 func (t *Traversal) hostAddrs() []multiaddr.Multiaddr {
 	all, o := slices.Clone(t.host.Addrs()), t.own
-	h, ok := t.host.(interface{ AllAddrs() []multiaddr.Multiaddr })
-	if !ok || slices.ContainsFunc(h.AllAddrs(), func(a multiaddr.Multiaddr) bool { return !multiaddr.Contains(all, a) }) {
+	if !t.host.AnnouncesAllAddrs() {
 		return all
 	}
 	listeners := t.wildcardListeners()

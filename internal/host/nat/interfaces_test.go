@@ -6,11 +6,13 @@ import (
 	"strings"
 	"testing"
 
+	"github.com/libp2p/go-libp2p/core/connmgr"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 )
 
 // A staleHost never notices a change of its interfaces. Its fields are lists of IP addresses.
@@ -22,6 +24,8 @@ type staleHost struct {
 func (h staleHost) Addrs() []multiaddr.Multiaddr    { return tcpAddrs(h.announced) }
 func (h staleHost) AllAddrs() []multiaddr.Multiaddr { return tcpAddrs(h.cached) }
 func (h staleHost) Network() network.Network        { return listeningNetwork{listen: h.listen} }
+
+func (staleHost) ConnManager() connmgr.ConnManager { return connmgr.NullConnMgr{} }
 
 type listeningNetwork struct {
 	network.Network
@@ -50,7 +54,7 @@ func TestAddrsFollowInterfaces(t *testing.T) {
 		{"one interface", first, first, first, second, first},
 	} {
 		h := staleHost{listen: test.listen, cached: test.cached, announced: test.announced}
-		traversal := &Traversal{host: h, own: newOwnAddrs()}
+		traversal := &Traversal{host: nodehost.New(h, "test"), own: newOwnAddrs()}
 		for ip := range strings.FieldsSeq(first + " " + test.moves) {
 			local := addrs.Interfaces{netip.MustParseAddr(ip): addrs.Ordinary}
 			traversal.own.readInterfaces(func() addrs.Interfaces { return local }, h.Addrs())

@@ -1,15 +1,21 @@
 package nat
 
 import (
+	"bufio"
 	"context"
 	"errors"
 	"io"
 	"time"
 
+	"github.com/libp2p/go-libp2p/core/event"
 	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
+	"github.com/libp2p/go-libp2p/p2p/protocol/identify"
+	identifypb "github.com/libp2p/go-libp2p/p2p/protocol/identify/pb"
 	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
+	"google.golang.org/protobuf/encoding/protodelim"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 )
@@ -57,6 +63,29 @@ func requestObservation(ctx context.Context, c network.Conn) (multiaddr.Multiadd
 		return nil, errors.New("the observed address is not a QUIC or TCP address")
 	}
 	return a, nil
+}
+
+// maxIdentifySize is libp2p's size limit of a message of the identify protocol, in bytes.
+const maxIdentifySize = 8 << 10
+
+// repeatIdentify asks p at which address it sees this host, if their connection is older than the
+// node. libp2p has then reported that before the node was listening, and has not kept it.
+func (t *Traversal) repeatIdentify(ctx context.Context, p peer.ID) {
+	c, seen := t.observedConn(p)
+	if c == nil || seen != nil || c.Stat().Opened.After(t.startedAt) {
+		return
+	}
+	s, err := openStream(ctx, c, identify.ID)
+	if err != nil {
+		return
+	}
+	var reply identifypb.Identify
+	if (protodelim.UnmarshalOptions{MaxSize: maxIdentifySize}).UnmarshalFrom(bufio.NewReader(s), &reply) != nil {
+		return
+	}
+	if seen, err := multiaddr.NewMultiaddrBytes(reply.ObservedAddr); err == nil {
+		t.own.remember(event.EvtPeerIdentificationCompleted{Peer: p, Conn: c, ObservedAddr: seen})
+	}
 }
 
 // openStream opens a stream on c and negotiates its protocol. The stream is reset when ctx is done.

@@ -82,7 +82,7 @@ func (t *Traversal) useObservation(p peer.ID) {
 	}
 	t.reachability.observedBy(p)
 	changed := t.own.markObserved(addrs.IP(seen.addr))
-	dialedUs := slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+	dialedUs := slices.ContainsFunc(t.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return c.ID() == seen.conn && c.Stat().Direction == network.DirInbound && !t.paths.followsRelay(c)
 	})
 	if dialedUs && manet.IsPublicAddr(seen.addr) && t.cfg.Detect && !t.overlay.IsClient(t.host.ID()) && t.Reachability() != network.ReachabilityPrivate {
@@ -106,7 +106,7 @@ func (o *ownAddrs) markObserved(ip netip.Addr) (changed bool) {
 // listenAddrsAt returns the QUIC and TCP listen addresses of ip's version, with ip as their
 // address. If port is not empty, it replaces their ports.
 func (t *Traversal) listenAddrsAt(ip netip.Addr, port string) (all []multiaddr.Multiaddr) {
-	for _, a := range t.host.Network().ListenAddresses() {
+	for _, a := range t.host.ListenAddresses() {
 		if own := addrs.IP(a); addrs.Short(a) == "" || own.Is4() != ip.Is4() || own.IsLoopback() {
 			continue
 		}
@@ -132,7 +132,7 @@ func (t *Traversal) setExternal(p peer.ID, reached []multiaddr.Multiaddr) (chang
 		return false
 	}
 	return t.own.addExternal(external{reached, p, time.Now()}, func(p peer.ID) bool {
-		return t.host.Network().Connectedness(p) == network.Connected
+		return t.host.Connectedness(p) == network.Connected
 	})
 }
 

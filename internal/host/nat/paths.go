@@ -21,6 +21,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 )
 
 const (
@@ -95,7 +96,7 @@ func (ps *paths) followsRelay(c network.Conn) bool {
 // PathTo returns the best path to p, and the remote address of that connection. The path is empty
 // if there is no connection.
 func (t *Traversal) PathTo(p peer.ID) (path Path, addr multiaddr.Multiaddr) {
-	for _, c := range t.host.Network().ConnsToPeer(p) {
+	for _, c := range t.host.ConnsToPeer(p) {
 		switch remote := addrs.Remote(c); {
 		case isRelayed(c) && path == "":
 			path, addr = Relayed, remote
@@ -112,14 +113,14 @@ func (t *Traversal) PathTo(p peer.ID) (path Path, addr multiaddr.Multiaddr) {
 
 // AwaitConn waits until there is any connection to p. It returns false if ctx is done first.
 func (t *Traversal) AwaitConn(ctx context.Context, p peer.ID) bool {
-	return t.paths.changed.await(ctx, func() bool { return len(t.host.Network().ConnsToPeer(p)) > 0 })
+	return t.paths.changed.await(ctx, func() bool { return len(t.host.ConnsToPeer(p)) > 0 })
 }
 
 // AwaitPunch gives hole punching time to replace a new relayed connection to p with a direct one.
 // It takes at most half of the time until ctx's deadline.
 func (t *Traversal) AwaitPunch(ctx context.Context, p peer.ID) {
 	var end time.Time
-	for _, c := range t.host.Network().ConnsToPeer(p) {
+	for _, c := range t.host.ConnsToPeer(p) {
 		if until := c.Stat().Opened.Add(punchTimeout); until.After(end) {
 			end = until
 		}
@@ -128,12 +129,12 @@ func (t *Traversal) AwaitPunch(ctx context.Context, p peer.ID) {
 	if deadline, ok := ctx.Deadline(); ok {
 		wait = min(wait, time.Until(deadline)/2)
 	}
-	if !t.cfg.Enabled || wait <= 0 {
+	if t.full == nil || wait <= 0 {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, wait)
 	defer cancel()
-	t.paths.changed.await(ctx, func() bool { return t.host.Network().Connectedness(p) != network.Limited })
+	t.paths.changed.await(ctx, func() bool { return t.host.Connectedness(p) != network.Limited })
 }
 
 // limitsOf returns the limits that the relay of c has announced.
@@ -167,7 +168,7 @@ func (t *Traversal) CloseWornConns(p peer.ID) {
 func (t *Traversal) Sweep() {
 	t.closeIdle(func(c network.Conn, u *usage) bool {
 		idle := time.Since(u.lastBusy)
-		return (idle > relayedIdle && !t.cfg.KeepIdle) || (idle > punchTimeout && t.host.Network().Connectedness(c.RemotePeer()) == network.Connected)
+		return (idle > relayedIdle && t.host.MayClose(nodehost.Unused)) || (idle > punchTimeout && t.host.Connectedness(c.RemotePeer()) == network.Connected)
 	})
 }
 
@@ -178,7 +179,7 @@ func (t *Traversal) closeIdle(unwanted func(network.Conn, *usage) bool) {
 	for c, u := range t.paths.used {
 		if slices.ContainsFunc(c.GetStreams(), carriesData) {
 			u.lastBusy = time.Now()
-		} else if c.IsClosed() || unwanted(c, u) {
+		} else if c.IsClosed() || (t.host.MayClose(nodehost.Replaced) && unwanted(c, u)) {
 			closing[c] = u
 			delete(t.paths.used, c)
 		}
@@ -188,7 +189,7 @@ func (t *Traversal) closeIdle(unwanted func(network.Conn, *usage) bool) {
 		// A closed stream's last bytes may still be queued. The response to a probe comes after them.
 		flushed := c.IsClosed() || time.Since(time.Unix(0, u.lastWrite.Load())) > flushTime || t.overlay.Responds(c, responseTimeout)
 		if flushed && !slices.ContainsFunc(c.GetStreams(), carriesData) {
-			c.CloseWithError(network.ConnGarbageCollected)
+			t.host.CloseConn(c, nodehost.Replaced)
 			continue
 		}
 		t.paths.mu.Lock()
@@ -205,7 +206,7 @@ func carriesData(s network.Stream) bool {
 // Track returns s, wrapped so that its errors name the relay's limits if it is relayed. It also
 // makes this node responsible for closing the relayed connections to the peer.
 func (t *Traversal) Track(s network.Stream) network.Stream {
-	conns, ps := t.host.Network().ConnsToPeer(s.Conn().RemotePeer()), t.paths
+	conns, ps := t.host.ConnsToPeer(s.Conn().RemotePeer()), t.paths
 	ps.mu.Lock()
 	defer ps.mu.Unlock()
 	for _, c := range conns {

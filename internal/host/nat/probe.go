@@ -47,7 +47,7 @@ func (v verdict) merge(other verdict) verdict {
 }
 
 func (d *detector) connectedMembers() []peer.ID {
-	return filter(d.host.Network().Peers(), func(p peer.ID) bool { return d.overlay.IsMember(p) && !d.overlay.IsClient(p) })
+	return filter(d.host.Peers(), func(p peer.ID) bool { return d.overlay.IsMember(p) && !d.overlay.IsClient(p) })
 }
 
 // publicMembers returns the members to which this host is connected at a public address.
@@ -63,7 +63,7 @@ func (d *detector) helpersAmong(peers []peer.ID) ([]peer.ID, scope) {
 	public := filter(peers, func(p peer.ID) bool {
 		return d.atPublicAddr(p) && !d.seenBy(p).IsPrivate() && (d.overlay.ServesDialBack(p) || d.serves(p, autonat.AutoNATProto))
 	})
-	if !d.cfg.Enabled {
+	if d.full == nil {
 		suspect := d.Reachability() == network.ReachabilityPrivate || slices.ContainsFunc(public, d.seesTranslation)
 		if !suspect || len(public) == 0 {
 			return nil, noScope
@@ -97,14 +97,13 @@ func (d *detector) atPublicAddr(p peer.ID) bool { return d.hasDirectConn(p, mane
 // hasDirectConn reports whether this host is connected to p at an address that satisfies at,
 // without a relay or a punched hole.
 func (d *detector) hasDirectConn(p peer.ID, at func(multiaddr.Multiaddr) bool) bool {
-	return slices.ContainsFunc(d.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+	return slices.ContainsFunc(d.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return !isRelayed(c) && !d.paths.followsRelay(c) && at(c.RemoteMultiaddr())
 	})
 }
 
 func (t *Traversal) serves(p peer.ID, id protocol.ID) bool {
-	supported, err := t.host.Peerstore().SupportsProtocols(p, id)
-	return err == nil && len(supported) > 0
+	return t.host.Serves(p, id)
 }
 
 // seenBy returns the IP address at which p sees this host, or the zero Addr.
@@ -120,7 +119,7 @@ func (d *detector) isTranslated(ip netip.Addr) bool { return ip.IsValid() && !d.
 
 func (d *detector) owns(ip netip.Addr) bool {
 	return ip.IsLoopback() || d.own.interfaces()[ip] != 0 ||
-		slices.ContainsFunc(d.host.Network().ListenAddresses(), func(a multiaddr.Multiaddr) bool { return addrs.IP(a) == ip })
+		slices.ContainsFunc(d.host.ListenAddresses(), func(a multiaddr.Multiaddr) bool { return addrs.IP(a) == ip })
 }
 
 // probeAll asks several helpers concurrently, until one has reached this host.

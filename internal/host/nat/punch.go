@@ -60,7 +60,7 @@ func (t *Traversal) keepPunching(c network.Conn) {
 func (p *puncher) step() {
 	abandoned := p.abandonedConns()
 	p.closeDead(abandoned, responseTimeout)
-	if p.host.Network().Connectedness(p.conn.RemotePeer()) != network.Limited {
+	if p.host.Connectedness(p.conn.RemotePeer()) != network.Limited {
 		p.tried = nil
 		return
 	}
@@ -109,7 +109,7 @@ func (p *puncher) attempt() error {
 		return err
 	}
 	p.due = time.Now().Add(job.Jitter(p.backoff.Next()))
-	p.host.Peerstore().AddAddrs(p.conn.RemotePeer(), remote, peerstore.TempAddrTTL)
+	p.host.AddAddrs(p.conn.RemotePeer(), remote, peerstore.TempAddrTTL)
 	job.Sleep(ctx, rtt/2)
 	if p.dial(network.WithSimultaneousConnect(ctx, false, "hole punching")) == nil {
 		return nil
@@ -138,7 +138,7 @@ func (p *puncher) dial(ctx context.Context) error {
 	}
 	ctx, cancel := context.WithTimeout(network.WithForceDirectDial(ctx, "hole punching"), directDialTimeout)
 	defer cancel()
-	_, err := p.host.Network().DialPeer(ctx, p.conn.RemotePeer())
+	_, err := p.full.Network().DialPeer(ctx, p.conn.RemotePeer())
 	return err
 }
 

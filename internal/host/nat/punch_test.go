@@ -17,6 +17,8 @@ import (
 	"github.com/libp2p/go-libp2p/p2p/protocol/ping"
 	"github.com/multiformats/go-multiaddr"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -71,7 +73,7 @@ func newRelayedPair(t *testing.T) *relayedPair {
 	r := &relayedPair{t: t, net: p2ptest.NewNet(t, p2ptest.Config{Seed: 1})}
 	r.router = r.net.Host(libp2p.EnableRelay(), HostOptions)
 	r.server = r.net.Host(libp2p.EnableRelay(), HostOptions)
-	r.caller = r.net.Host(libp2p.EnableRelay(), libp2p.EnableHolePunching(holepunch.WithTracer(r), holepunch.DirectDialTimeout(directDialTimeout)))
+	r.caller = r.net.Host(libp2p.EnableRelay(), hostconfig.Option, libp2p.EnableHolePunching(holepunch.WithTracer(r), holepunch.DirectDialTimeout(directDialTimeout)))
 	r.block()
 	r.atRouter = r.start(r.router)
 	r.start(r.caller)
@@ -88,7 +90,7 @@ func newRelayedPair(t *testing.T) *relayedPair {
 func (r *relayedPair) start(h host.Host) *Traversal {
 	jobs := job.NewGroup()
 	r.t.Cleanup(jobs.Stop)
-	t := NewTraversal(h, starOverlay{r.router.ID()}, jobs, Config{Enabled: true, NoPortMapping: true})
+	t := NewTraversal(nodehost.New(h, "test"), starOverlay{r.router.ID()}, jobs, Config{NoPortMapping: true})
 	t.Start()
 	if h != r.router {
 		r.check(h.Connect(r.t.Context(), *host.InfoFromHost(r.router)))

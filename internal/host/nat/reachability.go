@@ -86,7 +86,7 @@ func (t *Traversal) Reachability() network.Reachability {
 // HostReachabilityChanged reports a result of the host's own AutoNAT client. That client is slow
 // and does not know of mapped ports, so it only prompts a probe once there has been one.
 func (t *Traversal) HostReachabilityChanged(r network.Reachability) {
-	d, alone := t.reachability, len(t.host.Network().Peers()) == 0
+	d, alone := t.reachability, len(t.host.Peers()) == 0
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	switch {
@@ -190,7 +190,7 @@ func (t *Traversal) QuickProbe(ctx context.Context, seed peer.ID) network.Reacha
 	}
 	d.addTranslation(seed)
 	timeout, presumed := quickTimeout, verdict{}
-	if !d.cfg.Enabled {
+	if d.full == nil {
 		timeout, presumed = plainTimeout, verdict{result: network.ReachabilityPrivate}
 	}
 	v := presumed.merge(d.probeAll(ctx, helpers, s, timeout))
@@ -210,10 +210,10 @@ func (t *Traversal) QuickProbe(ctx context.Context, seed peer.ID) network.Reacha
 func (d *detector) awaitObservation(ctx context.Context, p peer.ID) {
 	ctx, cancel := context.WithTimeout(ctx, responseTimeout)
 	defer cancel()
+	d.repeatIdentify(ctx, p)
 	d.identified.await(ctx, func() bool {
-		served, _ := d.host.Peerstore().GetProtocols(p)
 		observable := d.hasDirectConn(p, func(a multiaddr.Multiaddr) bool { return addrs.Short(a) != "" })
-		return len(served) > 0 && (!observable || d.seenBy(p).IsValid())
+		return d.host.IsIdentified(p) && (!observable || d.seenBy(p).IsValid())
 	})
 }
 
@@ -336,7 +336,7 @@ func (d *detector) mapPorts(ctx context.Context) bool {
 	if d.mapper != nil {
 		d.mapper.Close() // It has found no router, and does not look again.
 	}
-	d.mapper = basichost.NewNATManager(d.host.Network())
+	d.mapper = basichost.NewNATManager(d.full.Network())
 	for end := time.Now().Add(mappingTimeout); time.Now().Before(end) && job.Sleep(ctx, time.Second); {
 		if len(d.mappedAddrs()) > 0 {
 			return true
@@ -350,7 +350,7 @@ func (d *detector) mappedAddrs() (mapped []multiaddr.Multiaddr) {
 	if d.mapper == nil {
 		return nil
 	}
-	for _, a := range d.host.Network().ListenAddresses() {
+	for _, a := range d.host.ListenAddresses() {
 		if m := d.mapper.GetMapping(a); addrs.IP(a).Is4() && addrs.Short(m) != "" && manet.IsPublicAddr(m) {
 			mapped = append(mapped, m)
 		}

@@ -13,6 +13,8 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -20,7 +22,7 @@ import (
 func TestQuickProbeFailureIsProvisionalResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net := p2ptest.NewNet(t, p2ptest.Config{Seed: 1})
-		seed, h := net.Host(), net.Host(libp2p.EnableRelay())
+		seed, h := net.Host(), net.Host(libp2p.EnableRelay(), hostconfig.Option)
 		// A dial into a firewall outlasts the probe, so the seed does not respond.
 		seed.SetStreamHandler(autonat.AutoNATProto, func(s network.Stream) { io.Copy(io.Discard, s) })
 		if err := h.Connect(t.Context(), *host.InfoFromHost(seed)); err != nil {
@@ -28,7 +30,7 @@ func TestQuickProbeFailureIsProvisionalResult(t *testing.T) {
 		}
 		jobs := job.NewGroup()
 		defer jobs.Stop()
-		tr := NewTraversal(h, starOverlay{seed.ID()}, jobs, Config{Enabled: true, NoPortMapping: true})
+		tr := NewTraversal(nodehost.New(h, "test"), starOverlay{seed.ID()}, jobs, Config{NoPortMapping: true})
 		if got := tr.QuickProbe(t.Context(), seed.ID()); got != network.ReachabilityPrivate || tr.Reachability() != got {
 			t.Errorf("probe: %v, reachability: %v, want both private", got, tr.Reachability())
 		}
@@ -39,7 +41,7 @@ func TestQuickProbeFailureIsProvisionalResult(t *testing.T) {
 }
 
 func TestForwardedAddrsPreferMappedPorts(t *testing.T) {
-	d := newDetector(&Traversal{host: staleHost{listen: "10.0.0.1"}})
+	d := newDetector(&Traversal{host: nodehost.New(staleHost{listen: "10.0.0.1"}, "test")})
 	d.mapped = []multiaddr.Multiaddr{multiaddr.StringCast("/ip4/1.0.0.1/tcp/9999")}
 	for _, want := range [][]multiaddr.Multiaddr{d.mapped, tcpAddrs("1.0.0.2")} {
 		if got := d.forwardedAddrs(addrs.IP(want[0])); !slices.EqualFunc(got, want, multiaddr.Multiaddr.Equal) {
@@ -53,7 +55,7 @@ func TestRecheckOutdatesTheResult(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, jobs := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), job.NewGroup()
 		defer jobs.Stop()
-		d := NewTraversal(net.Host(libp2p.EnableRelay()), starOverlay{}, jobs, Config{Enabled: true, NoPortMapping: true}).reachability
+		d := NewTraversal(nodehost.New(net.Host(libp2p.EnableRelay(), hostconfig.Option), "test"), starOverlay{}, jobs, Config{NoPortMapping: true}).reachability
 		probe := func() verdict {
 			return verdict{result: network.ReachabilityPrivate, scope: publicScope, rechecks: d.rechecks.Load()}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"math"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/host"
@@ -45,7 +44,7 @@ const (
 // libp2p's own relay service would wait for AutoNAT, which never confirms an overlay's only public
 // node.
 func (t *Traversal) startRelay() (stop func()) {
-	if slices.Contains(t.host.Mux().Protocols(), proto.ProtoIDv2Hop) {
+	if t.host.HasHandler(proto.ProtoIDv2Hop) {
 		logger.Warn("the host already runs a relay, which must also admit this overlay's clients")
 		return func() {}
 	}
@@ -58,10 +57,10 @@ func (t *Traversal) startRelay() (stop func()) {
 	// neighbor may have one too.
 	resources.MaxReservations = max(resources.MaxReservations, 2*t.cfg.MaxClients)
 	resources.MaxReservationsPerIP, resources.MaxReservationsPerASN = resources.MaxReservations, resources.MaxReservations
-	served, options := t.host, []relay.Option{relay.WithResources(resources), relay.WithACL(t.members)}
-	if cfg := hostconfig.Of(t.host); cfg != nil && cfg.EnableRelayService && len(cfg.RelayServiceOpts) > 0 {
+	served, options := t.full, []relay.Option{relay.WithResources(resources), relay.WithACL(t.members)}
+	if cfg := hostconfig.Of(t.full); cfg != nil && cfg.EnableRelayService && len(cfg.RelayServiceOpts) > 0 {
 		// A relay has only one ACL, and that of the program replaces the one above.
-		served, options = memberHost{t.host, t.members}, append(options, cfg.RelayServiceOpts...)
+		served, options = memberHost{t.full, t.members}, append(options, cfg.RelayServiceOpts...)
 	}
 	r, err := relay.New(served, options...)
 	if err != nil {

@@ -8,11 +8,8 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/client"
 	"github.com/libp2p/go-libp2p/p2p/protocol/circuitv2/proto"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
@@ -126,7 +123,7 @@ func (r *reservations) untilDue() time.Duration {
 func (r *reservations) reserve(p peer.ID, res *reservation) {
 	ctx, cancel := context.WithTimeout(r.jobs.Context(), reserveTimeout)
 	defer cancel()
-	granted, err := client.Reserve(ctx, &cancelingHost{Host: r.host}, peer.AddrInfo{ID: p})
+	granted, err := r.host.Reserve(ctx, p)
 	var through []multiaddr.Multiaddr
 	if err == nil {
 		through = r.addrsThrough(p)
@@ -153,12 +150,12 @@ func (t *Traversal) IsRelay(p peer.ID) bool { return t.serves(p, proto.ProtoIDv2
 // Reserve makes this host reachable through a connected relay, which is none of its routers. The
 // reservation is not renewed, and does not enter the node's record.
 func (t *Traversal) Reserve(ctx context.Context, relay peer.ID) error {
-	if !canUseRelays(t.host) {
+	if !t.host.HasTransport(anyCircuit) {
 		return errors.New("the host has no relay transport")
 	}
 	ctx, cancel := context.WithTimeout(ctx, reserveTimeout)
 	defer cancel()
-	_, err := client.Reserve(ctx, &cancelingHost{Host: t.host}, peer.AddrInfo{ID: relay})
+	_, err := t.host.Reserve(ctx, relay)
 	return err
 }
 
@@ -166,7 +163,7 @@ func (t *Traversal) Reserve(ctx context.Context, relay peer.ID) error {
 // version. An address at which this host has reached the relay comes first.
 func (r *reservations) addrsThrough(relay peer.ID) (through []multiaddr.Multiaddr) {
 	var all []multiaddr.Multiaddr
-	for _, c := range r.host.Network().ConnsToPeer(relay) {
+	for _, c := range r.host.ConnsToPeer(relay) {
 		if c.Stat().Direction == network.DirOutbound {
 			all = append(all, c.RemoteMultiaddr())
 		}
@@ -210,22 +207,6 @@ func (t *Traversal) AwaitReservation(ctx context.Context) {
 	r.changed.await(ctx, func() bool {
 		r.mu.Lock()
 		defer r.mu.Unlock()
-		return !t.cfg.Enabled || slices.ContainsFunc(slices.Collect(maps.Values(r.relays)), func(res *reservation) bool { return res.tried })
+		return t.full == nil || slices.ContainsFunc(slices.Collect(maps.Values(r.relays)), func(res *reservation) bool { return res.tried })
 	})
-}
-
-// A cancelingHost opens streams that are reset when their context is done, and never dials. The
-// clients of AutoNAT and of the relay protocol do not watch their context once the stream is open.
-type cancelingHost struct {
-	host.Host
-	conn network.Conn // of the last stream; nil if none has been opened
-}
-
-func (h *cancelingHost) NewStream(ctx context.Context, p peer.ID, ids ...protocol.ID) (network.Stream, error) {
-	s, err := h.Host.NewStream(network.WithNoDial(ctx, "nat"), p, ids...)
-	if err == nil {
-		h.conn = s.Conn()
-		context.AfterFunc(ctx, func() { s.Reset() })
-	}
-	return s, err
 }

@@ -55,7 +55,7 @@ func (r *roamer) run() {
 }
 
 func (r *roamer) interval() time.Duration {
-	for _, c := range r.host.Network().Conns() {
+	for _, c := range r.host.Conns() {
 		inUse := slices.ContainsFunc(c.GetStreams(), carriesData) || time.Since(c.Stat().Opened) < punchTimeout
 		if inUse && (isRelayed(c) || r.paths.followsRelay(c)) {
 			return busyObserveInterval
@@ -86,8 +86,8 @@ func (r *roamer) check() {
 		return
 	}
 	logger.Debug("the host has a new address")
-	r.closeDead(slices.DeleteFunc(r.host.Network().Conns(), isRelayed), responseTimeout)
-	r.observe(slices.DeleteFunc(r.host.Network().Peers(), func(p peer.ID) bool { return !r.overlay.IsMember(p) }))
+	r.closeDead(slices.DeleteFunc(r.host.Conns(), isRelayed), responseTimeout)
+	r.observe(slices.DeleteFunc(r.host.Peers(), func(p peer.ID) bool { return !r.overlay.IsMember(p) }))
 }
 
 // interfaceReplaced reports whether the host has moved to another network since the last call.
@@ -129,7 +129,7 @@ func (r *roamer) observe(peers []peer.ID) []multiaddr.Multiaddr {
 // that connection has closed, it returns any direct one, and no address.
 func (t *Traversal) observedConn(p peer.ID) (conn network.Conn, addr multiaddr.Multiaddr) {
 	seen, _ := t.own.observationOf(p)
-	for _, c := range t.host.Network().ConnsToPeer(p) {
+	for _, c := range t.host.ConnsToPeer(p) {
 		if c.ID() == seen.conn {
 			return c, seen.addr
 		}
@@ -143,14 +143,14 @@ func (t *Traversal) observedConn(p peer.ID) (conn network.Conn, addr multiaddr.M
 // publish replaces the address that the peer of c has observed. libp2p takes observations only
 // from identify events, so this repeats the peer's event with the new address.
 func (r *roamer) publish(c network.Conn, seen multiaddr.Multiaddr) {
-	p, store := c.RemotePeer(), r.host.Peerstore()
+	p, store := c.RemotePeer(), r.full.Peerstore()
 	protocols, err := store.GetProtocols(p)
 	if err != nil {
 		return
 	}
 	ev := event.EvtPeerIdentificationCompleted{Peer: p, Conn: c, ListenAddrs: store.Addrs(p), Protocols: protocols, ObservedAddr: seen}
 	r.own.remember(ev)
-	emitter, err := r.host.EventBus().Emitter(&ev)
+	emitter, err := r.full.EventBus().Emitter(&ev)
 	if err != nil {
 		return
 	}
@@ -160,7 +160,7 @@ func (r *roamer) publish(c network.Conn, seen multiaddr.Multiaddr) {
 
 // directConnsBefore returns the direct connections to p that were opened before the given time.
 func (t *Traversal) directConnsBefore(p peer.ID, when time.Time) []network.Conn {
-	return slices.DeleteFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+	return slices.DeleteFunc(t.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return isRelayed(c) || !c.Stat().Opened.Before(when)
 	})
 }

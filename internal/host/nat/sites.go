@@ -37,7 +37,7 @@ func (t *Traversal) ObservedNetwork() netip.Prefix {
 func (t *Traversal) IsRemote(p peer.ID) bool {
 	for _, own := range t.hostAddrs() {
 		local := networkOf(addrs.IP(own))
-		if slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool { return local.Contains(addrs.IP(c.RemoteMultiaddr())) }) {
+		if slices.ContainsFunc(t.host.ConnsToPeer(p), func(c network.Conn) bool { return local.Contains(addrs.IP(c.RemoteMultiaddr())) }) {
 			return false
 		}
 	}

@@ -11,11 +11,11 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/core/transport"
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -61,14 +61,9 @@ type Overlay interface {
 
 // Config configures a Traversal.
 type Config struct {
-	// Enabled means that the host was made with HostOptions. Otherwise the node maps no ports, and
-	// neither serves as nor uses a relay for inbound connections.
-	Enabled bool
-	// Detect makes a node without Enabled test its reachability too, but only if a public member sees
-	// it at a translated address.
+	// Detect makes a node test its reachability even if the host was made without HostOptions, but
+	// only if a public member sees it at a translated address.
 	Detect bool
-	// KeepIdle keeps an idle relayed connection open unless a direct one has replaced it.
-	KeepIdle bool
 	// Relay limits each connection that this node relays.
 	Relay RelayLimits
 	// MaxClients is the number of clients that may use this node as a relay.
@@ -80,8 +75,11 @@ type Config struct {
 // A Traversal makes a node reachable, and lets it reach others, through NATs. It is safe for
 // concurrent use.
 type Traversal struct {
-	cfg     Config
-	host    host.Host
+	cfg  Config
+	host nodehost.Host
+	// full is nil unless the host was made with HostOptions, and can use relays. Without it, the node
+	// maps no ports, and neither serves as nor uses a relay for inbound connections.
+	full    host.Host
 	overlay Overlay
 	jobs    *job.Group
 
@@ -92,13 +90,17 @@ type Traversal struct {
 	roamer       *roamer
 	members      *memberACL
 	addrCheck    job.Signal // see CheckLocalAddrs
+	startedAt    time.Time  // Identified has missed the connections until then
 }
 
 // NewTraversal returns a Traversal whose goroutines will run in jobs. It does not call the overlay.
-func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Traversal {
-	cfg.Enabled = cfg.Enabled && canUseRelays(h)
-	cfg.Detect, cfg.NoPortMapping = cfg.Detect || cfg.Enabled, cfg.NoPortMapping || !cfg.Enabled
-	t := &Traversal{cfg: cfg, host: h, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs(), addrCheck: job.NewSignal()}
+func NewTraversal(h nodehost.Host, overlay Overlay, jobs *job.Group, cfg Config) *Traversal {
+	var full host.Host
+	if h.HasTransport(anyCircuit) {
+		full = h.Consent()
+	}
+	cfg.Detect, cfg.NoPortMapping = cfg.Detect || full != nil, cfg.NoPortMapping || full == nil
+	t := &Traversal{cfg: cfg, host: h, full: full, overlay: overlay, jobs: jobs, paths: newPaths(), own: newOwnAddrs(), addrCheck: job.NewSignal()}
 	t.members = &memberACL{overlay: overlay, ctx: jobs.Context()}
 	t.reachability = newDetector(t)
 	t.reservations = &reservations{Traversal: t, wake: job.NewSignal()}
@@ -108,40 +110,35 @@ func NewTraversal(h host.Host, overlay Overlay, jobs *job.Group, cfg Config) *Tr
 
 var anyCircuit = multiaddr.StringCast("/p2p-circuit")
 
-func canUseRelays(h host.Host) bool {
-	swarm, ok := h.Network().(interface {
-		TransportForDialing(multiaddr.Multiaddr) transport.Transport
-	})
-	return ok && swarm.TransportForDialing(anyCircuit) != nil
-}
-
 // Start starts the background work, which ends with the job group.
 func (t *Traversal) Start() {
-	notifiee := &network.NotifyBundle{ConnectedF: t.connected, DisconnectedF: t.paths.disconnected}
-	t.host.Network().Notify(notifiee)
+	t.startedAt = time.Now()
+	stopNotify := t.host.Notify(&network.NotifyBundle{ConnectedF: t.connected, DisconnectedF: t.paths.disconnected})
 	t.jobs.Go(t.watchInterfaces)
 	if t.cfg.Detect {
 		t.jobs.Go(t.reachability.run)
 	}
-	stopRelay := func() {}
-	if t.cfg.Enabled {
-		traversals.Store(t.host.Network(), t)
-		stopRelay = t.startRelay()
+	if t.full != nil {
+		traversals.Store(t.full.Network(), t)
+		stopRelay := t.startRelay()
+		t.jobs.Go(func() {
+			<-t.jobs.Done()
+			traversals.CompareAndDelete(t.full.Network(), t)
+			stopRelay()
+		})
 		t.jobs.Go(t.reservations.run)
 		t.jobs.Go(t.roamer.run)
 	}
 	t.jobs.Go(func() {
 		<-t.jobs.Done()
-		traversals.CompareAndDelete(t.host.Network(), t)
-		stopRelay()
-		t.host.Network().StopNotify(notifiee)
+		stopNotify()
 	})
 }
 
 // connected handles a new connection. It does not block.
 func (t *Traversal) connected(n network.Network, c network.Conn) {
 	t.paths.connected(n, c)
-	if !t.cfg.Enabled {
+	if t.full == nil {
 		return
 	}
 	inbound := c.Stat().Direction == network.DirInbound

@@ -10,6 +10,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/admission"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
@@ -156,7 +157,7 @@ func (l *loop) disconnect(p peer.ID, f *fault) {
 	l.local(&env.LinkClosed{Peer: id})
 	l.jobs.Go(func() { // Close the connection later, unless other protocols use it.
 		if job.Sleep(l.jobs.Context(), l.cfg.IdleGrace) {
-			l.conns.closeIdleConns(p)
+			l.conns.closeUnused(l.host.ConnsToPeer(p), nodehost.Unused)
 		}
 	})
 }

@@ -82,7 +82,7 @@ func (d *StreamDialer) renewStreams() {
 	direct := directProtocols(d.cfg.Network)
 	isDirect := func(s network.Stream) bool { return slices.Contains(direct, s.Protocol()) }
 	peers := map[peer.ID]bool{}
-	for _, c := range d.host.Network().Conns() {
+	for _, c := range d.host.Conns() {
 		if slices.ContainsFunc(c.GetStreams(), isDirect) {
 			peers[c.RemotePeer()] = true
 		}

@@ -6,22 +6,18 @@ import (
 	"errors"
 	"fmt"
 	"math/rand/v2"
-	"slices"
 	"time"
 
 	"github.com/libp2p/go-libp2p/core/event"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/p2p/host/eventbus"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/recovery"
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
@@ -32,7 +28,7 @@ import (
 
 // New attaches a node to h and starts it, without joining an overlay. The caller must close the
 // node, and then the host.
-func New(h host.Host, cfg Config) (*Node, error) {
+func New(h nodehost.Host, cfg Config) (*Node, error) {
 	return build(h, cfg, func(n *Node) (machine, error) {
 		c := n.cfg.Node
 		c.Self, c.Network, c.Generation = n.self, n.cfg.Network, n.cfg.Generation
@@ -60,7 +56,7 @@ func New(h host.Host, cfg Config) (*Node, error) {
 }
 
 // build creates and starts a node that runs the state machine returned by newMachine.
-func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*Node, error) {
+func build(h nodehost.Host, cfg Config, newMachine func(*Node) (machine, error)) (*Node, error) {
 	n, err := prepare(h, cfg)
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
@@ -70,14 +66,13 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
 	n.loop = newLoop(n, m, rand.New(randomSource(n.cfg.Seed)))
-	n.events, err = h.EventBus().Subscribe(
-		[]any{
-			new(event.EvtLocalAddressesUpdated), new(event.EvtPeerConnectednessChanged), new(event.EvtLocalReachabilityChanged),
-			new(event.EvtPeerIdentificationCompleted),
-		}, eventbus.BufSize(256))
+	n.events, err = h.Subscribe(
+		new(event.EvtLocalAddressesUpdated), new(event.EvtPeerConnectednessChanged), new(event.EvtLocalReachabilityChanged),
+		new(event.EvtPeerIdentificationCompleted))
 	if err != nil {
 		return nil, fmt.Errorf("p2p: %w", err)
 	}
+	n.detach = h.Attach()
 	n.startRoster()
 	n.traversal.Start()
 	n.StreamServer.serveDialBacks()
@@ -89,20 +84,20 @@ func build(h host.Host, cfg Config, newMachine func(*Node) (machine, error)) (*N
 	n.stalls.Start()
 	h.SetStreamHandler(n.linkProtocol, n.streams.accept)
 	n.StreamServer.start()
-	n.counts.lowHighWater.Store(int64(limits.CheckHighWater(h.ConnManager())))
+	n.counts.lowHighWater.Store(int64(h.LowHighWater()))
 	return n, nil
 }
 
 // prepare creates a node's components, except for the state machine. It starts no goroutines.
-func prepare(h host.Host, cfg Config) (*Node, error) {
+func prepare(h nodehost.Host, cfg Config) (*Node, error) {
 	if err := cfg.Validate(); err != nil {
 		return nil, err
 	}
 	cfg = cfg.withDefaults()
-	if slices.Contains(h.Mux().Protocols(), Protocol(cfg.Network)) {
+	if h.HasHandler(Protocol(cfg.Network)) {
 		return nil, fmt.Errorf("the host already runs a node of network %q", cfg.Network)
 	}
-	key := h.Peerstore().PrivKey(h.ID())
+	key := h.Key()
 	if key == nil {
 		return nil, errors.New("the host has no private key")
 	}
@@ -136,12 +131,11 @@ func prepare(h host.Host, cfg Config) (*Node, error) {
 	n.Apps.roster = cfg.Roster
 	n.gate = newAdmissionControl(&cfg, gate, b, n.jobs)
 	n.cfg.Allow = n.gate.allow.allows
-	cfg.NAT.Enabled, cfg.NAT.KeepIdle = hostconfig.Of(h) != nil, cfg.SharedHost
 	overlay := new(natOverlay) // The parts do not call it before they start.
 	n.traversal = nat.NewTraversal(h, overlay, n.jobs, cfg.NAT)
 	n.mailbox = mailbox.New[task](cfg.Mailbox, n.jobs.Done())
 	n.calls = newCalls(n.mailbox, n.jobs, n.clock, cfg.Timeout)
-	n.stalls = stall.NewMonitor(h.Network(), stallOverlay{overlay}, n.jobs)
+	n.stalls = stall.NewMonitor(networkOf(h), stallOverlay{overlay}, n.jobs)
 	n.rival = rival{network: cfg.Network, self: n.self, wake: job.NewSignal()}
 	v.OnOwn = func(r *wire.NodeRecord) {
 		if n.selfRecord.HiddenBy(r) {

@@ -44,7 +44,7 @@ func (d *StreamDialer) openBulkStream(ctx context.Context, server peer.AddrInfo,
 
 func (d *StreamDialer) withKnownAddrs(server peer.AddrInfo) peer.AddrInfo {
 	server.Addrs = slices.Concat(server.Addrs, d.book.Addrs(records.IDOf(server.ID)))
-	for _, c := range d.host.Network().ConnsToPeer(server.ID) {
+	for _, c := range d.host.ConnsToPeer(server.ID) {
 		if c.Stat().Direction == network.DirOutbound {
 			server.Addrs = append(server.Addrs, c.RemoteMultiaddr())
 		}
@@ -101,8 +101,6 @@ func (srv *StreamServer) acceptBulk(s network.Stream) {
 		srv.reject(delegated, &fault{reason: faultBodyBusy, code: BodyBusy})
 		return
 	}
-	delegate, tag := s.Conn().RemotePeer(), "tapestry/bulk/"+s.ID()
-	srv.host.ConnManager().Protect(delegate, tag)
-	defer srv.host.ConnManager().Unprotect(delegate, tag)
+	defer srv.host.Hold(s)()
 	srv.acceptBody(delegated)
 }

@@ -14,7 +14,7 @@ import (
 // ServeLegacyDialBacks serves the probes of older daemons. Only a daemon calls it, because their
 // application ID is not reserved.
 func (n *Node) ServeLegacyDialBacks() {
-	if srv := dialback.ServerOf(n.host); srv != nil {
+	if srv := n.host.DialBackServer(); srv != nil {
 		n.Apps.Handle(dialback.LegacyApp, Handler{Stream: func(ctx context.Context, _ idspace.ID, s network.Stream) { srv.ServeLegacy(ctx, s) }})
 	}
 }

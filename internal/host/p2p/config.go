@@ -51,12 +51,9 @@ type Config struct {
 	Roster *rostersync.Keeper
 	// BulkConns makes OpenStreamTo prefer a TCP connection of its own; see package bulk.
 	BulkConns bool
-	// SharedHost means that the program may want a connection that has no streams. The node then
-	// leaves idle connections to the connection manager.
-	SharedHost bool
 	// RoutedOnly disables message streams, whose messages cause no events.
 	RoutedOnly bool
-	// NAT configures NAT traversal. New sets its field Enabled.
+	// NAT configures NAT traversal.
 	NAT nat.Config
 	// Tamper, if not nil, alters the messages that the node receives and sends. Tests use it to
 	// simulate malicious nodes.

@@ -7,17 +7,16 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
 	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/multiformats/go-multistream"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -27,7 +26,7 @@ import (
 // never touches the loop's state, so any goroutine may use it.
 type connector struct {
 	cfg          *Config
-	host         host.Host
+	host         nodehost.Host
 	jobs         *job.Group
 	book         *records.Book
 	senders      *senders
@@ -79,11 +78,11 @@ func (cn *connector) awaitTurn(k *link) error {
 
 // isConnected reports whether there is a direct connection to p.
 func (cn *connector) isConnected(p peer.ID) bool {
-	return cn.host.Network().Connectedness(p) == network.Connected
+	return cn.host.Connectedness(p) == network.Connected
 }
 
 func (cn *connector) hasInboundConn(p peer.ID) bool {
-	return slices.ContainsFunc(cn.host.Network().ConnsToPeer(p), func(c network.Conn) bool { return c.Stat().Direction == network.DirInbound })
+	return slices.ContainsFunc(cn.host.ConnsToPeer(p), func(c network.Conn) bool { return c.Stat().Direction == network.DirInbound })
 }
 
 var errNotAllowed = errors.New(faultNotAllowed)
@@ -122,15 +121,14 @@ func (cn *connector) dialDirect(ctx context.Context, id idspace.ID, p peer.ID) (
 	if !cn.mayDial(p) {
 		return nil, fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
 	}
-	cn.host.Peerstore().AddAddrs(p, slices.DeleteFunc(cn.book.Addrs(id), addrs.IsRelayed), peerstore.AddressTTL)
+	cn.host.AddAddrs(p, slices.DeleteFunc(cn.book.Addrs(id), addrs.IsRelayed), peerstore.AddressTTL)
 	ctx = network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout)
-	cn.clearHostBackoff(p)
-	c, err := cn.host.Network().DialPeer(ctx, p)
+	c, err := cn.host.Dial(ctx, p)
 	if err == nil && c.Stat().Limited {
 		// libp2p returned an existing relayed connection instead of dialing, so force a direct dial. The
 		// first dial is not forced, because go-libp2p can panic in a forced dial while the host is
 		// closing.
-		c, err = cn.host.Network().DialPeer(network.WithForceDirectDial(ctx, "a link needs a direct connection"), p)
+		c, err = cn.host.Dial(network.WithForceDirectDial(ctx, "a link needs a direct connection"), p)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("dialing %s: %w", id.Short(), err)
@@ -143,13 +141,6 @@ func (cn *connector) dialDirect(ctx context.Context, id idspace.ID, p peer.ID) (
 
 // clearDialBackoff lets p be dialed immediately, even if recent dials have failed.
 func (cn *connector) clearDialBackoff(p peer.ID) { cn.dials.clearBackoff(records.IDOf(p)) }
-
-// clearHostBackoff clears libp2p's backoff for p, because the scheduler has applied its own.
-func (cn *connector) clearHostBackoff(p peer.ID) {
-	if s, ok := cn.host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
-		s.Backoff().Clear(p)
-	}
-}
 
 // openStream opens a stream to a connected peer, preferring the connection on which the peer sends.
 // It never dials, and uses a relayed connection only if ctx allows that.
@@ -184,7 +175,7 @@ func (cn *connector) newStream(ctx context.Context, p peer.ID, proto protocol.ID
 	if c := cn.preferredConn(ctx, p); c != nil {
 		raw, err = c.NewStream(ctx)
 	} else {
-		raw, err = cn.host.Network().NewStream(network.WithNoDial(ctx, "tapestry"), p)
+		raw, err = cn.host.NewStream(ctx, p)
 	}
 	if err != nil {
 		return nil, err
@@ -200,39 +191,30 @@ func (cn *connector) newStream(ctx context.Context, p peer.ID, proto protocol.ID
 	return &outStream{Stream: raw, negotiated: multistream.NewMSSelect(raw, proto)}, nil
 }
 
-// closeIdleConns closes the outbound connections to p that have no streams, unless p is protected
-// in the connection manager or the host is shared.
-func (cn *connector) closeIdleConns(p peer.ID) {
-	if cn.cfg.SharedHost || cn.host.ConnManager().IsProtected(p, "") {
-		return
-	}
-	cn.closeUnused(cn.host.Network().ConnsToPeer(p))
-}
-
 // closeDuplicateConns closes the unused connections among conns, provided that a direct one is in
 // use. Duplicates arise when two hosts dial each other simultaneously. QUIC would keep both alive,
 // and each takes memory.
 func (cn *connector) closeDuplicateConns(conns []network.Conn) {
 	if slices.ContainsFunc(conns, func(c network.Conn) bool { return len(c.GetStreams()) > 0 && !c.Stat().Limited }) {
-		cn.closeUnused(conns)
+		cn.closeUnused(conns, nodehost.Duplicate)
 	}
 }
 
 // closeUnused closes the outbound connections that have no streams. It spares connections younger
 // than Config.IdleGrace, which may be about to get their first stream.
-func (cn *connector) closeUnused(conns []network.Conn) {
+func (cn *connector) closeUnused(conns []network.Conn, why nodehost.Reason) {
 	for _, c := range conns {
 		if len(c.GetStreams()) == 0 && c.Stat().Direction == network.DirOutbound && time.Since(c.Stat().Opened) > cn.cfg.IdleGrace {
-			c.CloseWithError(network.ConnGarbageCollected)
+			cn.host.CloseConn(c, why)
 		}
 	}
 }
 
 // closeLinkOnlyConns closes the outbound connections to p that carry no streams other than links.
 func (cn *connector) closeLinkOnlyConns(p peer.ID) {
-	for _, c := range cn.host.Network().ConnsToPeer(p) {
+	for _, c := range cn.host.ConnsToPeer(p) {
 		if c.Stat().Direction == network.DirOutbound && cn.carriesOnlyLinks(c) {
-			c.CloseWithError(network.ConnGarbageCollected)
+			cn.host.CloseConn(c, nodehost.Unused)
 		}
 	}
 }

@@ -8,7 +8,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 
-	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
@@ -23,10 +22,7 @@ func dialBackProtocol(network string) protocol.ID {
 
 // serveDialBacks serves reachability probes until the node closes, if the host can.
 func (srv *StreamServer) serveDialBacks() {
-	probes := dialback.ServerOf(srv.host)
-	if hostconfig.Of(srv.host) == nil {
-		probes = dialback.PlainServer(srv.host)
-	}
+	probes := srv.host.DialBackServer()
 	if probes == nil {
 		return
 	}
@@ -67,8 +63,7 @@ func (n *Node) Examine(ctx context.Context, neighbors []peer.ID) map[peer.ID]dia
 
 // ServesDialBack implements nat.Overlay.
 func (n *natOverlay) ServesDialBack(p peer.ID) bool {
-	served, _ := n.host.Peerstore().SupportsProtocols(p, dialBackProtocol(n.cfg.Network))
-	return len(served) > 0
+	return n.host.Serves(p, dialBackProtocol(n.cfg.Network))
 }
 
 // OpenDialBack implements nat.Overlay.

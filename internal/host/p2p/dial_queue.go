@@ -9,7 +9,6 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/p2p/net/swarm"
 	"github.com/quic-go/quic-go"
@@ -17,7 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/dial"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -56,11 +55,10 @@ func newDialQueue(cfg *Config, ranked func(idspace.ID) []network.AddrDelay, c cl
 }
 
 // rankedAddrs returns dialQueue.ranked for a host.
-func rankedAddrs(h host.Host, book *records.Book) func(idspace.ID) []network.AddrDelay {
-	rank := limits.RankerOf(h)
+func rankedAddrs(h nodehost.Host, book *records.Book) func(idspace.ID) []network.AddrDelay {
 	return func(id idspace.ID) []network.AddrDelay {
 		p, _ := book.Peer(id)
-		return rank(h.Peerstore().Addrs(p))
+		return h.RankedAddrsOf(p)
 	}
 }
 

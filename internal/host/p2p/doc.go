@@ -4,6 +4,7 @@
 // event loop:
 //
 //	mailbox     the loop's input queues and timers
+//	nodehost    the libp2p host, as far as the node may use it
 //	limits      resource manager, connection manager, rate limits and bans
 //	records     signing, verifying and storing node records; admission certificates
 //	rejoin      joining, rejoining and changing the role (adapter: recovery.go)

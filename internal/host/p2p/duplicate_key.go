@@ -224,7 +224,7 @@ func (n *Node) raiseGeneration() {
 	}
 	logger.Infow("peers had a record from another run with this node's key: continuing with a higher generation", "network", n.cfg.Network)
 	n.mailbox.Put(reopenTask{})
-	members := slices.DeleteFunc(n.host.Network().Peers(), func(p peer.ID) bool { return !n.gate.isMember(p) })
+	members := slices.DeleteFunc(n.host.Peers(), func(p peer.ID) bool { return !n.gate.isMember(p) })
 	n.loop.inspect(func(l *loop) {
 		clear(l.failures) // The rival has broken these links.
 		for _, p := range members {

@@ -3,7 +3,6 @@ package p2p
 import (
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -22,25 +21,14 @@ const (
 // overlays, and would otherwise grow for months in a small one.
 func (l *loop) expireRecords() {
 	l.verifier.Purge()
-	l.jobs.Go(func() { clearExpiredAddrs(l.host) })
+	l.jobs.Go(l.host.FreeExpiredAddrs)
 	if l.core != nil && len(l.uses) > 0 { // An isolated node may need any address to rejoin.
 		l.book.Expire(minBookLen, l.needsRecord)
-	}
-}
-
-// clearExpiredAddrs frees the addresses of former peers. The in-memory peerstore of go-libp2p v0.52
-// hides an expired address, but never collects it if its peer was once connected.
-func clearExpiredAddrs(h host.Host) {
-	store := h.Peerstore()
-	for _, p := range store.PeersWithAddrs() {
-		if len(h.Network().ConnsToPeer(p)) == 0 && len(store.Addrs(p)) == 0 {
-			store.ClearAddrs(p)
-		}
 	}
 }
 
 // needsRecord reports whether a node is connected, or the core may dial it.
 func (l *loop) needsRecord(id idspace.ID, p peer.ID) bool {
 	return l.core.Known(id) != (wire.Stamp{}) || l.core.HasServer(id) ||
-		len(l.host.Network().ConnsToPeer(p)) > 0
+		len(l.host.ConnsToPeer(p)) > 0
 }

@@ -6,6 +6,7 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -16,7 +17,7 @@ type Machine = machine
 
 // NewWith is like New, but runs m instead of the protocol core.
 func NewWith(h host.Host, cfg Config, m Machine) (*Node, error) {
-	return build(h, cfg, func(*Node) (machine, error) { return m, nil })
+	return build(nodehost.New(h, cfg.Network), cfg, func(*Node) (machine, error) { return m, nil })
 }
 
 // Act runs f on the loop, as if it were a step of the state machine.

@@ -8,6 +8,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -162,7 +163,7 @@ func startNodesOn(t testing.TB, netCfg p2ptest.Config, count int, cfg p2p.Config
 	net := p2ptest.NewNet(t, netCfg)
 	all := make([]*testNode, count)
 	for i := range all {
-		all[i] = start(t, net.Host(), cfg)
+		all[i] = start(t, net.Host(hostconfig.Dedicated), cfg)
 		all[i].net = net
 	}
 	introduce(all...)

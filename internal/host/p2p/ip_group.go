@@ -19,7 +19,7 @@ import (
 // or loopback addresses get "".
 func (cn *connector) group(id idspace.ID, record *wire.SignedRecord) string {
 	if p, ok := cn.book.Peer(id); ok {
-		for _, c := range cn.host.Network().ConnsToPeer(p) {
+		for _, c := range cn.host.ConnsToPeer(p) {
 			if !c.Stat().Limited {
 				return groupOf(c.RemoteMultiaddr())
 			}

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -74,9 +75,9 @@ func (l *loop) link(to idspace.ID) (k *link, reason string) {
 		return nil, toSelf
 	case !ok:
 		return nil, noAddress
-	case l.failures[to].blocks(l.book.Generation(to), l.now) && !l.failures[to].isSuperseded(l.host.Network().ConnsToPeer(p)):
+	case l.failures[to].blocks(l.book.Generation(to), l.now) && !l.failures[to].isSuperseded(l.host.ConnsToPeer(p)):
 		return nil, backingOff
-	case l.host.Network().Connectedness(p) != network.Connected:
+	case l.host.Connectedness(p) != network.Connected:
 		return nil, noLink
 	}
 	k, reason = l.newLink(link{id: to, peer: p})
@@ -299,10 +300,9 @@ func (t openedTask) run(l *loop) {
 
 // lostTask reports that a writer's stream broke or failed to open.
 type lostTask struct {
-	link       *link
-	accepted   bool // the peer had accepted the stream
-	supplanted bool // the peer received a newer stream from this node's peer ID
-	refused    bool // the remote host does not support the protocol
+	link     *link
+	accepted bool  // the peer had accepted the stream
+	cause    error // why the stream has ended; nil if it has not opened
 }
 
 func (t lostTask) run(l *loop) {
@@ -323,9 +323,9 @@ func (t lostTask) run(l *loop) {
 	delete(l.links, k.id)
 	k.closeReplaced()
 	if k.opened != 0 && l.reconnecting[k.id] == 0 {
-		l.recordFailure(k, t.refused)
+		l.recordFailure(k, isProtocolRefused(t.cause))
 	}
-	if t.supplanted {
+	if isSupplanted(t.cause) {
 		l.supplanted(k)
 	}
 	switch {
@@ -334,7 +334,7 @@ func (t lostTask) run(l *loop) {
 	case k.reportUnreachable && !t.accepted:
 		l.local(&env.Unreachable{Peer: k.id})
 	default:
-		l.local(&env.LinkClosed{Peer: k.id})
+		l.linkClosed(k.id, t.cause)
 	}
 }
 
@@ -345,27 +345,32 @@ func (t disconnectedTask) run(l *loop) {
 	id := records.IDOf(t.peer)
 	k, linked := l.links[id]
 	switch {
-	case l.host.Network().Connectedness(t.peer) == network.Connected:
+	case l.host.Connectedness(t.peer) == network.Connected:
 		return // Another connection remains. If the stream broke, the writer reports it.
 	case linked && k.opened == 0:
 		return // The writer is still connecting, and will report the result.
 	}
 	delete(l.dialed, id)
+	var cause error
 	if linked {
+		cause = nodehost.CloseCause(k.conn)
 		l.remove(k)
 	}
 	if _, used := l.uses[id]; linked || used {
-		l.local(&env.LinkClosed{Peer: id})
+		l.linkClosed(id, cause)
 	}
 }
 
 // streamEndedTask reports that a peer has closed its stream to this node without opening a new one.
-type streamEndedTask struct{ id idspace.ID }
+type streamEndedTask struct {
+	id    idspace.ID
+	cause error
+}
 
 func (t streamEndedTask) run(l *loop) {
 	k, linked := l.links[t.id]
 	if _, used := l.uses[t.id]; used {
-		l.local(&env.LinkClosed{Peer: t.id})
+		l.linkClosed(t.id, t.cause)
 	} else if linked && k.opened != 0 && l.clock.now().Sub(k.lastUsed) >= l.cfg.IdleGrace/2 {
 		l.remove(k) // The link only carried replies. Without streams, the peer closes the connection.
 	}
@@ -391,7 +396,7 @@ func (l *loop) sweep() {
 			delete(l.failures, id)
 		}
 	}
-	if !l.cfg.SharedHost {
+	if l.host.MayClose(nodehost.Unused) {
 		l.trimConns()
 	}
 	l.senders.sweep()
@@ -406,11 +411,11 @@ func (l *loop) trimConns() {
 		switch p, known := l.book.Peer(id); {
 		case !known: // The peer was evicted from the address book.
 		case linked || used:
-			if conns := l.host.Network().ConnsToPeer(p); len(conns) > 1 {
+			if conns := l.host.ConnsToPeer(p); len(conns) > 1 {
 				l.jobs.Go(func() { l.conns.closeDuplicateConns(conns) })
 			}
 		default:
-			l.jobs.Go(func() { l.conns.closeIdleConns(p) })
+			l.jobs.Go(func() { l.conns.closeUnused(l.host.ConnsToPeer(p), nodehost.Unused) })
 		}
 	}
 }
@@ -455,7 +460,7 @@ func (l *loop) renewLinks() {
 // greet sends a hello to a connected peer, unless a link to it exists.
 func (l *loop) greet(p peer.ID) {
 	id := records.IDOf(p)
-	if l.links[id] != nil || l.host.Network().Connectedness(p) != network.Connected {
+	if l.links[id] != nil || l.host.Connectedness(p) != network.Connected {
 		return
 	}
 	if k, _ := l.newLink(link{id: id, peer: p}); k != nil {

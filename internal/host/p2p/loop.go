@@ -80,7 +80,6 @@ func newLoop(n *Node, core machine, random *rand.Rand) *loop {
 // run runs the event loop until the node closes.
 func (l *loop) run() {
 	defer close(l.done)
-	defer l.releasePriorities()
 	defer l.setKeys(nil)
 	timer := time.NewTimer(0)
 	defer timer.Stop()

@@ -11,7 +11,6 @@ import (
 	logging "github.com/ipfs/go-log/v2"
 	"github.com/libp2p/go-libp2p/core/crypto"
 	"github.com/libp2p/go-libp2p/core/event"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -25,6 +24,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/msgstream"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/stall"
@@ -52,7 +52,7 @@ type Node struct {
 	Subscribers    *Subscribers
 
 	cfg          Config
-	host         host.Host
+	host         nodehost.Host
 	key          crypto.PrivKey
 	self         idspace.ID
 	linkProtocol protocol.ID
@@ -81,6 +81,7 @@ type Node struct {
 	relays      *relayFinder
 	stalls      *stall.Monitor
 	closedPeers lru.Cache[idspace.ID, time.Time] // see HasClosed
+	trimmedBy   atomic.Pointer[trimmer]          // a client's last router, until it has one again
 
 	// Diagnostics.
 	counts    *counts
@@ -92,6 +93,7 @@ type Node struct {
 	loop        *loop
 	afterLoop   sync.Mutex // guards loop after its goroutine has exited
 	events      event.Subscription
+	detach      func()             // see nodehost.Host.Attach
 	flushEvents chan chan struct{} // asks watchHost to handle the queued events; see Settle
 }
 
@@ -146,6 +148,7 @@ func (n *Node) onHostEvent(ev any) {
 			n.conns.dials.connected(records.IDOf(ev.Peer), n.conns.hasInboundConn(ev.Peer))
 		} else {
 			n.mailbox.Put(disconnectedTask{ev.Peer})
+			n.Recovery.Disconnected(ev.Peer)
 		}
 	}
 }
@@ -222,6 +225,7 @@ func (n *Node) Close() error {
 	}
 	n.jobs.Stop()
 	if first {
+		n.detach()
 		n.SavedNeighbors.Save()
 	}
 	n.Subscribers.close()

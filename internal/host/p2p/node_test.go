@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/hostconfig"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat/dialback"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -31,9 +32,9 @@ import (
 // member starts a node with the real protocol core on a new simulated host.
 func member(t testing.TB, net *p2ptest.Net, cfg p2p.Config) *p2p.Node {
 	t.Helper()
-	opt := libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option)
+	opt := libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option, hostconfig.Dedicated)
 	cfg.Network = overlay
-	n, err := p2p.New(net.Host(opt), cfg)
+	n, err := p2p.New(nodehost.New(net.Host(opt), cfg.Network), cfg)
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -238,8 +239,9 @@ func TestStreamServerChecksCredentialsOfDialer(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		net, cfg, jobs := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}), &Config{Network: "test", Timeout: time.Minute}, newJobs(t)
 		results := make(chan string, 1)
+		server := net.Host()
 		srv := &StreamServer{
-			cfg: cfg, host: net.Host(), jobs: jobs, gate: newAdmissionControl(cfg, gateOf("a"), newBook(), jobs), slots: make(chan struct{}, 1),
+			cfg: cfg, host: nodehost.New(server, "test"), jobs: jobs, gate: newAdmissionControl(cfg, gateOf("a"), newBook(), jobs), slots: make(chan struct{}, 1),
 			handler: func(app string) Handler {
 				return Handler{Stream: func(context.Context, idspace.ID, network.Stream) { results <- app }}
 			},
@@ -248,14 +250,17 @@ func TestStreamServerChecksCredentialsOfDialer(t *testing.T) {
 		srv.gate.seeds = seedReports{}
 		srv.start()
 		for letter, want := range map[string]string{"a": "app", "b": faultWrongSecret} {
-			h := net.Host()
+			h := nodehost.New(net.Host(), "test")
 			d := &StreamDialer{
 				cfg: cfg, host: h, jobs: jobs, counts: newCounts(), credentials: newCredentials(h.ID(), letter),
 				conns:     &connector{cfg: cfg, host: h, book: newBook(), senders: newSenders(cfg, nil)},
 				traversal: nat.NewTraversal(h, nil, jobs, nat.Config{}),
-				dial:      func(ctx context.Context, p peer.ID) error { return h.Connect(ctx, peer.AddrInfo{ID: p}) },
+				dial: func(ctx context.Context, p peer.ID) error {
+					_, err := h.Dial(ctx, p)
+					return err
+				},
 			}
-			s := must(d.OpenStreamTo(t.Context(), *host.InfoFromHost(srv.host), "app", idspace.ID{}))
+			s := must(d.OpenStreamTo(t.Context(), *host.InfoFromHost(server), "app", idspace.ID{}))
 			if got := <-results; got != want {
 				t.Errorf("secret %s: %q, want %q", letter, got, want)
 			}

@@ -9,6 +9,8 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/multiformats/go-multistream"
 	"github.com/quic-go/quic-go"
+
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 )
 
 // probeTimeout is the maximum time to wait for the response to a connection probe.
@@ -54,10 +56,13 @@ func (cn *connector) responds(c network.Conn, within time.Duration) bool {
 // closeIfDead is the one rule for dead connections: it closes c if a probe times out and no packet
 // arrives meanwhile. A congested connection responds late, but is not silent.
 func (cn *connector) closeIfDead(c network.Conn, within time.Duration) probeResult {
+	if !cn.host.MayClose(nodehost.Dead) {
+		return probeInconclusive
+	}
 	before := packetsReceived(c)
 	result := cn.probeConn(c, within)
 	if result == probeTimedOut && packetsReceived(c) == before {
-		c.CloseWithError(network.ConnSupplanted)
+		cn.host.CloseConn(c, nodehost.Dead)
 	}
 	return result
 }

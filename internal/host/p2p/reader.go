@@ -82,7 +82,7 @@ func (r *reader) end(err error) {
 		r.stream.Close()
 	}
 	if last {
-		r.mailbox.Put(streamEndedTask{r.sender.id})
+		r.mailbox.Put(streamEndedTask{r.sender.id, r.streamErr})
 	}
 }
 

@@ -6,6 +6,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/quic-go/quic-go"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -23,7 +24,7 @@ func (n *natOverlay) Reconnect(c network.Conn, mayMigrate bool) {
 	if mayMigrate {
 		n.conns.closeIfDead(c, migrationTimeout(c))
 	} else {
-		c.CloseWithError(network.ConnSupplanted)
+		n.host.CloseConn(c, nodehost.Dead)
 	}
 	if !c.IsClosed() || n.IsClient(p) {
 		return

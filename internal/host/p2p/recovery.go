@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -62,8 +63,10 @@ func (n *Node) JoinWith(ctx context.Context, r rejoin.Request) (*env.Outcome, er
 }
 
 // Settle waits while a standalone node enters the overlay of a peer. That includes every peer for
-// which Host.Connect has returned.
+// which Host.Connect has returned. It also waits while a client returns to a router that has
+// trimmed it.
 func (n *Node) Settle(ctx context.Context) error {
+	n.reattach(ctx)
 	if !n.Recovery.Unsettled() {
 		return nil
 	}
@@ -84,10 +87,9 @@ func (n *Node) Settle(ctx context.Context) error {
 // AwaitPeers is like Settle, but also includes the peers that have just dialed this host.
 func (n *Node) AwaitPeers(ctx context.Context) error {
 	isNew := func(c network.Conn) bool {
-		protocols, _ := n.host.Peerstore().GetProtocols(c.RemotePeer())
-		return len(protocols) == 0 && time.Since(c.Stat().Opened) < identifyWait
+		return !n.host.IsIdentified(c.RemotePeer()) && time.Since(c.Stat().Opened) < identifyWait
 	}
-	for conns := n.host.Network().Conns(); slices.ContainsFunc(conns, isNew); {
+	for conns := n.host.Conns(); slices.ContainsFunc(conns, isNew); {
 		if !job.Sleep(ctx, identifyWait/100) {
 			return ctx.Err()
 		}
@@ -224,7 +226,7 @@ func (t releaseTask) run(l *loop) {
 			continue
 		}
 		l.remove(k)
-		if !l.cfg.SharedHost && !l.host.ConnManager().IsProtected(k.peer, "") {
+		if l.host.MayClose(nodehost.Unused) {
 			l.jobs.Go(func() { l.conns.closeLinkOnlyConns(k.peer) })
 		}
 	}

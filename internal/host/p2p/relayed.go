@@ -61,10 +61,10 @@ type unreachable struct {
 // candidates returns the members to which this host is connected directly, the nearest first.
 func (f *relayFinder) candidates() []peer.ID {
 	h := f.conns.host
-	all := slices.DeleteFunc(h.Network().Peers(), func(p peer.ID) bool {
+	all := slices.DeleteFunc(h.Peers(), func(p peer.ID) bool {
 		return !f.conns.isConnected(p) || !f.isMember(p) || f.conns.book.Record(records.IDOf(p)).GetClient() || !f.traversal.IsRelay(p)
 	})
-	rtt := func(p peer.ID) time.Duration { return cmp.Or(h.Peerstore().LatencyEWMA(p), time.Hour) }
+	rtt := func(p peer.ID) time.Duration { return cmp.Or(h.RTT(p), time.Hour) }
 	slices.SortFunc(all, func(a, b peer.ID) int { return cmp.Compare(rtt(a), rtt(b)) })
 	return all
 }
@@ -93,7 +93,7 @@ func (f *relayFinder) connect(ctx context.Context, p peer.ID) bool {
 		return false
 	}
 	relay := candidates[i]
-	f.conns.host.Peerstore().AddAddr(p, multiaddr.StringCast("/p2p/"+relay.String()+"/p2p-circuit"), peerstore.TempAddrTTL)
+	f.conns.host.AddAddrs(p, []multiaddr.Multiaddr{multiaddr.StringCast("/p2p/" + relay.String() + "/p2p-circuit")}, peerstore.TempAddrTTL)
 	if f.conns.dialAnyPath(ctx, p) != nil {
 		return false
 	}
@@ -106,7 +106,7 @@ func (f *relayFinder) connect(ctx context.Context, p peer.ID) bool {
 func (f *relayFinder) diagnose(p, relay peer.ID) {
 	f.conns.clearDialBackoff(p)
 	err := f.conns.dialPeer(f.conns.jobs.Context(), p, env.Required)
-	if err == nil || errors.Is(err, context.Canceled) || f.conns.host.Network().Connectedness(p) != network.Limited {
+	if err == nil || errors.Is(err, context.Canceled) || f.conns.host.Connectedness(p) != network.Limited {
 		return
 	}
 	f.mu.Lock()
@@ -155,7 +155,7 @@ func (f *relayFinder) conditions() (all []health.Condition) {
 	defer f.mu.Unlock()
 	for _, p := range f.causes.Keys() {
 		u, _ := f.causes.Peek(p)
-		path := f.conns.host.Network().Connectedness(p)
+		path := f.conns.host.Connectedness(p)
 		if path == network.Connected || (path != network.Limited && time.Since(u.at) > warningTTL) {
 			f.causes.Remove(p)
 			continue

@@ -5,6 +5,7 @@ import (
 	"testing"
 	"testing/synctest"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
@@ -12,7 +13,7 @@ import (
 func TestRelayRequestIsBounded(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
-		f := &relayFinder{conns: &connector{host: h}, serving: make(chan struct{}, 1)}
+		f := &relayFinder{conns: &connector{host: nodehost.New(h, "test")}, serving: make(chan struct{}, 1)}
 		for size, want := range map[int]string{
 			0:                                       "no common neighbor",
 			1:                                       "malformed",

@@ -9,9 +9,9 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
-	"github.com/multiformats/go-multiaddr"
 	"github.com/multiformats/go-multistream"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -20,7 +20,7 @@ import (
 // A node that crashes and restarts at another address leaves stale connections behind. Its
 // neighbors consider them open until an idle timeout of 30 s. Until then libp2p would keep using
 // them, losing messages and never dialing the new address. The code in this file detects the
-// restart from a record with a higher generation, and replaces the stale connections.
+// restart from a record with a higher generation, and replaces the stale connections if it may.
 
 // generationFor returns the peer generation that a new link leads to. On an existing connection
 // that is the generation of the peer's latest hello, if there is one. A peer that left gracefully
@@ -34,7 +34,7 @@ func (l *loop) generationFor(k *link) uint64 {
 		return generation
 	}
 	restarted := l.book.RestartedAt(k.id)
-	if slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool { return c.Stat().Opened.Before(restarted) }) {
+	if slices.ContainsFunc(l.host.ConnsToPeer(k.peer), func(c network.Conn) bool { return c.Stat().Opened.Before(restarted) }) {
 		return latest - 1
 	}
 	return latest
@@ -59,10 +59,10 @@ func (l *loop) helloSinceRestart(k *link) bool {
 // longer runs the node. The signs are that the host rejected the protocol on the previous link, and
 // that the node's record lists other addresses.
 func (l *loop) leadsToOldHost(k *link) bool {
-	return k.opened == 0 && k.turn == nil && l.failures[k.id].refused &&
+	return k.opened == 0 && k.turn == nil && l.failures[k.id].refused && l.host.MayClose(nodehost.Moved) &&
 		l.senders.conn(k.peer, l.book.Generation(k.id)) == nil &&
-		slices.ContainsFunc(l.host.Network().ConnsToPeer(k.peer), func(c network.Conn) bool {
-			return l.conns.hasMovedFrom(k.peer, c.RemoteMultiaddr())
+		slices.ContainsFunc(l.host.ConnsToPeer(k.peer), func(c network.Conn) bool {
+			return l.conns.hasMovedFrom(c)
 		})
 }
 
@@ -97,26 +97,25 @@ func (cn *connector) closeDeadConns(p peer.ID, generation uint64) {
 		return
 	}
 	timeout := probeTimeout
-	if rtt := cn.host.Peerstore().LatencyEWMA(p); rtt > 0 {
+	if rtt := cn.host.RTT(p); rtt > 0 {
 		timeout = min(timeout, probeTimeout/10+3*rtt)
 	}
 	var all sync.WaitGroup
-	for _, c := range cn.host.Network().ConnsToPeer(p) {
+	for _, c := range cn.host.ConnsToPeer(p) {
 		all.Go(func() {
-			if cn.closeIfDead(c, timeout) == probeNoNode && cn.hasMovedFrom(p, c.RemoteMultiaddr()) {
-				cn.host.Peerstore().ClearAddrs(p) // Otherwise libp2p would dial the old host again.
-				c.CloseWithError(network.ConnSupplanted)
+			if cn.closeIfDead(c, timeout) == probeNoNode && cn.hasMovedFrom(c) {
+				cn.host.CloseConn(c, nodehost.Moved)
 			}
 		})
 	}
 	all.Wait()
 }
 
-// hasMovedFrom reports whether a member's latest record lists addresses, but not addr. If the
-// record does list addr, the node has merely been closed, and other protocols may still use the
-// connection.
-func (cn *connector) hasMovedFrom(p peer.ID, addr multiaddr.Multiaddr) bool {
-	record := cn.book.Record(records.IDOf(p))
-	return !record.GetClient() && len(record.GetAddrs()) > 0 &&
+// hasMovedFrom reports whether a member has restarted, and lists addresses, but not
+// that of c. Otherwise the node has merely been closed, and other protocols may still use c.
+func (cn *connector) hasMovedFrom(c network.Conn) bool {
+	id, addr := records.IDOf(c.RemotePeer()), c.RemoteMultiaddr()
+	record := cn.book.Record(id)
+	return !record.GetClient() && len(record.GetAddrs()) > 0 && !cn.book.RestartedAt(id).IsZero() &&
 		!slices.ContainsFunc(record.GetAddrs(), func(raw []byte) bool { return bytes.Equal(raw, addr.Bytes()) })
 }

@@ -10,7 +10,6 @@ import (
 	"sync/atomic"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
@@ -19,6 +18,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/host/rostersync"
@@ -45,7 +45,7 @@ func rosterProtocol(network string) protocol.ID {
 // rosterTransport implements rostersync.Transport, and enforces changes of the roster.
 type rosterTransport struct {
 	cfg         *Config
-	host        host.Host
+	host        nodehost.Host
 	jobs        *job.Group
 	book        *records.Book
 	gate        *admissionControl
@@ -91,7 +91,7 @@ func (n *Node) AwaitCaughtUp(ctx context.Context) error { return n.cfg.Roster.Aw
 // expel ends the links and streams of the barred peers, and then their connections, which also
 // carry relayed connections and this node's downloads.
 func (t *rosterTransport) expel() {
-	barred := slices.DeleteFunc(t.host.Network().Peers(), func(p peer.ID) bool {
+	barred := slices.DeleteFunc(t.host.Peers(), func(p peer.ID) bool {
 		return !t.cfg.Roster.Bars(records.IDOf(p)) || (!t.isNode(p) && !t.hasOutboundStream(p))
 	})
 	t.recheck()
@@ -99,10 +99,26 @@ func (t *rosterTransport) expel() {
 		job.Sleep(t.jobs.Context(), expelDelay)
 		for _, p := range barred {
 			if t.cfg.Roster.Bars(records.IDOf(p)) {
-				_ = t.host.Network().ClosePeer(p) // The connection may be closed already.
+				t.disconnect(p)
 			}
 		}
 	})
+}
+
+// disconnect ends this overlay's streams with p, and closes the connections if it may.
+func (t *rosterTransport) disconnect(p peer.ID) {
+	for _, c := range t.host.ConnsToPeer(p) {
+		t.host.CloseConn(c, nodehost.Barred)
+		for _, s := range c.GetStreams() {
+			if t.isOwn(s) {
+				s.ResetWithError(network.StreamGated)
+			}
+		}
+	}
+}
+
+func (t *rosterTransport) isOwn(s network.Stream) bool {
+	return strings.HasPrefix(string(s.Protocol()), "/tapestry/"+t.cfg.Network+"/")
 }
 
 // isNode tells the overlay's nodes from the peers of the host's other protocols, and from the
@@ -112,15 +128,15 @@ func (t *rosterTransport) isNode(p peer.ID) bool {
 }
 
 func (t *rosterTransport) hasOutboundStream(p peer.ID) bool {
-	return slices.ContainsFunc(t.host.Network().ConnsToPeer(p), func(c network.Conn) bool {
+	return slices.ContainsFunc(t.host.ConnsToPeer(p), func(c network.Conn) bool {
 		return slices.ContainsFunc(c.GetStreams(), func(s network.Stream) bool {
-			return s.Stat().Direction == network.DirOutbound && strings.HasPrefix(string(s.Protocol()), "/tapestry/"+t.cfg.Network+"/")
+			return s.Stat().Direction == network.DirOutbound && t.isOwn(s)
 		})
 	})
 }
 
 func (t *rosterTransport) Connected() (ids []idspace.ID) {
-	for _, p := range t.host.Network().Peers() {
+	for _, p := range t.host.Peers() {
 		if t.isNode(p) {
 			ids = append(ids, records.IDOf(p))
 		}
@@ -135,7 +151,7 @@ func (t *rosterTransport) peerOf(id idspace.ID) (peer.ID, error) {
 	if p, ok := t.book.Peer(id); ok {
 		return p, nil
 	}
-	for _, p := range t.host.Network().Peers() {
+	for _, p := range t.host.Peers() {
 		if records.IDOf(p) == id {
 			return p, nil
 		}

@@ -10,7 +10,6 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"github.com/libp2p/go-libp2p/core/connmgr"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -100,7 +99,7 @@ func EndsSession(err error) bool {
 // Connected reports whether some peer other than except responds now. It adds probes one by one,
 // the newest connection first, because old ones may lead to peers that have restarted.
 func (d *StreamDialer) Connected(except peer.ID) bool {
-	conns := slices.DeleteFunc(d.host.Network().Conns(), func(c network.Conn) bool {
+	conns := slices.DeleteFunc(d.host.Conns(), func(c network.Conn) bool {
 		return c.RemotePeer() == except || !d.book.Contains(records.IDOf(c.RemotePeer()))
 	})
 	slices.SortFunc(conns, func(a, b network.Conn) int { return b.Stat().Opened.Compare(a.Stat().Opened) })
@@ -126,7 +125,7 @@ func (d *StreamDialer) Connected(except peer.ID) bool {
 // delivers data only while the server's credentials are valid.
 func (d *StreamDialer) OpenSession(ctx context.Context, server peer.AddrInfo, app string, guid idspace.ID) (network.Stream, error) {
 	return d.openSession(ctx, app, guid, func(context.Context) (peer.ID, error) {
-		d.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
+		d.host.AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
 		d.conns.clearDialBackoff(server.ID) // The caller has a backoff of its own.
 		return server.ID, nil
 	})
@@ -142,7 +141,7 @@ func (d *StreamDialer) openSession(ctx context.Context, app string, guid idspace
 }
 
 func (d *StreamDialer) newSessionStream(s network.Stream) *sessionStream {
-	session := &sessionStream{Stream: s, gate: d.gate, unprotect: protectSession(d.host.ConnManager(), s)}
+	session := &sessionStream{Stream: s, gate: d.gate, unprotect: d.host.Hold(s)}
 	session.ctx, session.cancel = context.WithCancel(context.Background())
 	return session
 }
@@ -180,13 +179,6 @@ func (s *sessionStream) Reset() error {
 	return s.Stream.Reset()
 }
 
-// protectSession keeps the connection manager from closing the connection of a session.
-func protectSession(m connmgr.ConnManager, s network.Stream) (unprotect func()) {
-	p, tag := s.Conn().RemotePeer(), "tapestry/session/"+string(s.Conn().LocalPeer())+s.ID()
-	m.Protect(p, tag)
-	return func() { m.Unprotect(p, tag) }
-}
-
 // CloseDeadConns closes the connections to p that no longer respond, so that the next stream does
 // not use one that leads to a previous run of p.
 func (d *StreamDialer) CloseDeadConns(p peer.ID) {
@@ -206,7 +198,7 @@ func (srv *StreamServer) serveSession(ctx context.Context, h Handler, hello *wir
 	if err := writeBodyHello(s, srv.credentials.sessionReply(hello)); err != nil {
 		return nil // The client has gone.
 	}
-	defer protectSession(srv.host.ConnManager(), s)()
+	defer srv.host.Hold(s)()
 	h.Session(ctx, wire.ID(hello.Guid), s)
 	return nil
 }

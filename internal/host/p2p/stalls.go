@@ -10,9 +10,18 @@ import (
 	"github.com/multiformats/go-multiaddr"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
+
+// networkOf returns the network whose connections may be replaced when they stall, or nil.
+func networkOf(h nodehost.Host) network.Network {
+	if full := h.Consent(); full != nil {
+		return full.Network()
+	}
+	return nil
+}
 
 // stallOverlay implements stall.Overlay.
 type stallOverlay struct{ *natOverlay }
@@ -24,10 +33,10 @@ func (n stallOverlay) Knows(p peer.ID) bool {
 	return known && n.cfg.allows(p)
 }
 
-func (n stallOverlay) PeerAt(ctx context.Context, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error) {
+func (n stallOverlay) PeerAt(ctx context.Context, want peer.ID, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error) {
 	err = n.conns.dials.do(ctx, idspace.Hash(a.Bytes()), priority, func(ctx context.Context) (network.Conn, error) {
 		began := time.Now()
-		p, err = n.conns.peerAt(ctx, a)
+		p, err = n.host.Probe(ctx, want, a)
 		took = time.Since(began)
 		return nil, err
 	})

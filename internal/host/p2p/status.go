@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 )
@@ -100,7 +101,7 @@ func (n *Node) Status() Status {
 		Conflicts: n.conflicts.all(),
 	}
 	s.AdmittedUntil, s.Refused = n.gate.Certificates.Status()
-	for name, times := range limits.Hits(n.host.Network().ResourceManager()) {
+	for name, times := range n.host.LimitHits() {
 		s.Limits[name] += times
 	}
 	for _, a := range n.traversal.DirectAddrs() {
@@ -137,7 +138,7 @@ var minorityCondition = health.Condition{
 }
 
 func (n *Node) paths() (all []Path) {
-	for _, p := range n.host.Network().Peers() {
+	for _, p := range n.host.Peers() {
 		id := records.IDOf(p)
 		if kind, addr := n.traversal.PathTo(p); kind != "" && n.book.Contains(id) {
 			all = append(all, Path{id, kind, addr.String()})
@@ -170,7 +171,7 @@ func (l *loop) status() []Link {
 	}
 	for id, u := range l.uses {
 		s := all[id]
-		s.ID, s.Peer, s.Used, s.Protect = id, u.peer, true, u.Protect
+		s.ID, s.Peer, s.Used, s.Protect = id, u.peer, true, u.Claim == nodehost.Essential || u.Claim == nodehost.Guest
 		all[id] = s
 	}
 	return slices.SortedFunc(maps.Values(all), func(a, b Link) int { return idspace.Compare(a.ID, b.ID) })

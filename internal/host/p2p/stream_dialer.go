@@ -4,7 +4,6 @@ import (
 	"context"
 	"fmt"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -13,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bulk"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -23,7 +23,7 @@ import (
 // a hello that has this node's current credentials. It is safe for concurrent use.
 type StreamDialer struct {
 	cfg         *Config
-	host        host.Host
+	host        nodehost.Host
 	jobs        *job.Group
 	counts      *counts
 	book        *records.Book
@@ -73,7 +73,7 @@ func (d *StreamDialer) OpenStreamTo(ctx context.Context, server peer.AddrInfo, a
 		return s, nil
 	}
 	return d.openBodyStream(ctx, BodyProtocol(d.cfg.Network), app, guid, func(context.Context) (peer.ID, error) {
-		d.host.Peerstore().AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
+		d.host.AddAddrs(server.ID, server.Addrs, peerstore.TempAddrTTL)
 		return server.ID, nil
 	})
 }
@@ -114,16 +114,16 @@ func (d *StreamDialer) openBodyStream(ctx context.Context, proto protocol.ID, ap
 // connect opens a connection on which a direct stream can run. It may be relayed, but only
 // if hole punching has had its time. Between two members, that rarely helps.
 func (d *StreamDialer) connect(ctx context.Context, p peer.ID) error {
-	if d.host.Network().Connectedness(p) == network.Limited {
+	if d.host.Connectedness(p) == network.Limited {
 		d.traversal.CloseWornConns(p)
 	}
-	if len(d.host.Network().ConnsToPeer(p)) == 0 {
+	if len(d.host.ConnsToPeer(p)) == 0 {
 		d.counts.bodyDials.Add(1)
 		if err := d.dial(ctx, p); err != nil {
 			return err
 		}
 	}
-	if d.host.Network().Connectedness(p) == network.Limited && d.involvesClient(p) {
+	if d.host.Connectedness(p) == network.Limited && d.involvesClient(p) {
 		if d.conns.dials.affords(records.IDOf(p)) { // It may be dialable too.
 			d.jobs.Go(func() { _ = d.conns.dialPeer(d.jobs.Context(), p, env.Optional) })
 		}

@@ -5,12 +5,12 @@ import (
 	"sync"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -20,7 +20,7 @@ import (
 // only if its peer is admitted, and only within the limits. It is safe for concurrent use.
 type StreamServer struct {
 	cfg         *Config
-	host        host.Host
+	host        nodehost.Host
 	jobs        *job.Group
 	gate        *admissionControl
 	credentials *Credentials

@@ -6,7 +6,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/peerstore"
@@ -15,6 +14,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/addrs"
 	"github.com/tapestry-dolr/tapestry/internal/host/mailbox"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/rejoin"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -23,7 +23,7 @@ import (
 // natOverlay implements nat.Overlay.
 type natOverlay struct {
 	cfg         *Config
-	host        host.Host
+	host        nodehost.Host
 	book        *records.Book
 	gate        *admissionControl
 	conns       *connector
@@ -77,25 +77,24 @@ func (t greetTask) run(l *loop) { l.greet(t.peer) }
 
 // dialAnyPath opens a connection to p, directly or through one of its relays.
 func (cn *connector) dialAnyPath(ctx context.Context, p peer.ID) error {
-	id, store := records.IDOf(p), cn.host.Peerstore()
+	id := records.IDOf(p)
 	if !cn.cfg.allows(p) {
 		return fmt.Errorf("dialing %s: %w", id.Short(), errNotAllowed)
 	}
-	store.AddAddrs(p, cn.book.Addrs(id), peerstore.TempAddrTTL)
-	relayed := slices.DeleteFunc(store.Addrs(p), func(a multiaddr.Multiaddr) bool { return !addrs.IsRelayed(a) })
+	cn.host.AddAddrs(p, cn.book.Addrs(id), peerstore.TempAddrTTL)
+	relayed := slices.DeleteFunc(cn.host.AddrsOf(p), func(a multiaddr.Multiaddr) bool { return !addrs.IsRelayed(a) })
 	for _, a := range relayed {
 		// libp2p would try a relay's addresses one after the other, with a timeout for each.
 		through, _ := multiaddr.SplitFunc(a, func(c multiaddr.Component) bool { return c.Code() == multiaddr.P_CIRCUIT })
 		if transport, relay := peer.SplitAddr(through); relay != "" && len(transport) > 0 {
-			store.AddAddr(relay, transport, peerstore.TempAddrTTL)
+			cn.host.AddAddrs(relay, []multiaddr.Multiaddr{transport}, peerstore.TempAddrTTL)
 		}
 	}
 	if len(relayed) > 0 {
 		cn.clearDialBackoff(p) // A relay that lacked the reservation a moment ago may have it now.
 	}
 	err := cn.dials.do(ctx, id, env.Awaited, func(ctx context.Context) (network.Conn, error) {
-		cn.clearHostBackoff(p)
-		return cn.host.Network().DialPeer(network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout), p)
+		return cn.host.Dial(network.WithDialPeerTimeout(ctx, cn.cfg.DialTimeout), p)
 	})
 	if err != nil {
 		return fmt.Errorf("dialing %s: %w", id.Short(), err)

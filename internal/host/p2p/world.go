@@ -7,7 +7,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/peer"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/host/limits"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -99,7 +99,7 @@ func (l *loop) Emit(ev env.Event) {
 		l.setUse(ev)
 	case *env.Measured:
 		if p, ok := l.peer(ev.Peer); ok {
-			recordRTT(l.host.Peerstore(), p, ev.RTT)
+			l.host.RecordRTT(p, ev.RTT)
 		}
 	case *env.NeighborChanged:
 		l.neighborChanged(ev)
@@ -141,21 +141,30 @@ func (l *loop) drop(reason string, peer idspace.ID) {
 // linkUse is the priority that the connection manager was last given for a peer.
 type linkUse struct {
 	peer peer.ID
-	limits.Priority
+	nodehost.Priority
 }
 
-// releasePriorities lets the connection manager trim the node's connections, because the host may
-// outlive the node.
-func (l *loop) releasePriorities() {
-	for _, use := range l.uses {
-		limits.SetPriority(l.host.ConnManager(), use.peer, use.Priority, limits.Priority{})
+// weights maps the use of a link to its weight in the connection manager.
+var weights = [...]int{wire.Use_USE_NONE: 0, wire.Use_USE_SPARE: 5, wire.Use_USE_SOLE: 20, wire.Use_USE_STARVED: 20, wire.Use_USE_LEAF: 40}
+
+func priorityOf(ev *env.LinkUsed) nodehost.Priority {
+	use := max(ev.Mine, ev.Theirs)
+	p := nodehost.Priority{Weight: weights[use]}
+	switch {
+	case ev.Protect && ev.Mine == wire.Use_USE_NONE: // a client
+		p.Claim = nodehost.Guest
+	case ev.Protect:
+		p.Claim = nodehost.Essential
+	case use >= wire.Use_USE_SOLE:
+		p.Claim = nodehost.Member
 	}
+	return p
 }
 
 // setUse records how a link is used and updates its priority in the connection manager.
 func (l *loop) setUse(ev *env.LinkUsed) {
 	old, known := l.uses[ev.Peer]
-	next := linkUse{old.peer, limits.PriorityOf(max(ev.Mine, ev.Theirs), ev.Protect)}
+	next := linkUse{old.peer, priorityOf(ev)}
 	if !known {
 		p, ok := l.peer(ev.Peer)
 		if !ok {
@@ -163,13 +172,14 @@ func (l *loop) setUse(ev *env.LinkUsed) {
 		}
 		next.peer = p
 	}
-	limits.SetPriority(l.host.ConnManager(), next.peer, old.Priority, next.Priority)
-	used := next.Priority != (limits.Priority{})
+	l.host.SetPriority(next.peer, next.Priority)
+	used := next.Priority != (nodehost.Priority{})
 	if used != known {
 		l.Recovery.LinkUsed(ev.Peer, used)
 	}
 	if used {
 		l.uses[ev.Peer] = next
+		l.trimmedBy.Store(nil)
 		return
 	}
 	delete(l.uses, ev.Peer)

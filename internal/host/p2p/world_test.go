@@ -120,7 +120,7 @@ func TestConnManagerPriorities(t *testing.T) {
 		cm, p := a.host.ConnManager(), b.host.ID()
 		tag := func() int {
 			if info := cm.GetTagInfo(p); info != nil {
-				return info.Tags["tapestry"]
+				return info.Tags["tapestry/test"]
 			}
 			return 0
 		}
@@ -128,11 +128,11 @@ func TestConnManagerPriorities(t *testing.T) {
 			w.Emit(&env.LinkUsed{Peer: b.ID(), Mine: wire.Use_USE_SPARE, Theirs: wire.Use_USE_LEAF, Protect: true})
 		})
 		leaf := tag()
-		if !cm.IsProtected(p, "tapestry") || leaf == 0 {
+		if !cm.IsProtected(p, "") || leaf == 0 {
 			t.Error("a leaf-set member is not protected")
 		}
 		useLink(a, b, wire.Use_USE_SPARE)
-		if cm.IsProtected(p, "tapestry") || tag() == 0 || tag() >= leaf {
+		if cm.IsProtected(p, "") || tag() == 0 || tag() >= leaf {
 			t.Errorf("a spare link: tag %d, a leaf-set member's %d", tag(), leaf)
 		}
 		useLink(a, b, wire.Use_USE_NONE)

@@ -54,7 +54,7 @@ func (w *writer) run() {
 	if err := w.write(); err != nil {
 		w.stream.Reset()
 		w.linkFailed(err)
-		w.mailbox.Put(lostTask{link: w.link, accepted: w.accepted.Load(), supplanted: isSupplanted(err), refused: isProtocolRefused(err)})
+		w.mailbox.Put(lostTask{link: w.link, accepted: w.accepted.Load(), cause: err})
 		return
 	}
 	if w.stream.Conn().IsClosed() { // The loop saw the disconnect first, and removed the link.

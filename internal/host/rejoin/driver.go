@@ -23,7 +23,6 @@ import (
 	"time"
 
 	logging "github.com/ipfs/go-log/v2"
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/core/protocol"
 	"github.com/multiformats/go-multiaddr"
@@ -35,6 +34,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
 	"github.com/tapestry-dolr/tapestry/internal/host/nat"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
@@ -72,8 +72,8 @@ type Dialer interface {
 	// Search waits for a turn and calls search, which returns the number of its handshakes, and
 	// whether one has succeeded.
 	Search(s dial.Search, search func(context.Context) (handshakes int, reached bool))
-	// PeerAt returns the peer ID of the host at a. Only a search may call it.
-	PeerAt(ctx context.Context, a multiaddr.Multiaddr) (peer.ID, error)
+	// PeerAt is nodehost.Host.Probe. Only a search may call it.
+	PeerAt(ctx context.Context, want peer.ID, a multiaddr.Multiaddr) (peer.ID, error)
 	// ShortTimeout is the timeout of a handshake that will probably fail.
 	ShortTimeout() time.Duration
 	// CanDial reports whether the host has a transport for a.
@@ -87,7 +87,7 @@ type Config struct {
 	Machine recovery.Config
 	Source  bootstrap.Source // may be nil
 
-	Host         host.Host
+	Host         nodehost.Host
 	Protocol     protocol.ID // of links
 	Core         Core
 	Dialer       Dialer
@@ -113,7 +113,7 @@ type Driver struct {
 	unsettled atomic.Bool
 	standing  atomic.Pointer[absence.Standing]
 	lastAddrs lru.Cache[idspace.ID, multiaddr.Multiaddr] // of the connections of recent hellos
-	resolver  *madns.Resolver
+	resolver  *madns.Resolver                            // nil if the host resolves names
 
 	// These belong to the goroutine of Run.
 	abort      context.CancelFunc // cancels the operation in flight
@@ -138,8 +138,10 @@ const maxLastAddrs = 1024
 func New(cfg Config) *Driver {
 	d := &Driver{cfg: cfg, wake: job.NewSignal(), polled: make(chan struct{}), source: cfg.Source, stopLookup: func() {}}
 	d.lastAddrs, _ = lru.New[idspace.ID, multiaddr.Multiaddr](maxLastAddrs) // fails only for a size below 1
-	cache := newDNSCache(cfg.Jobs, madns.DefaultResolver)
-	d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(cache)) // The option never fails.
+	if !cfg.Host.ResolvesNames() {
+		cache := newDNSCache(cfg.Jobs, madns.DefaultResolver)
+		d.resolver, _ = madns.NewResolver(madns.WithDefaultResolver(cache)) // The option never fails.
+	}
 	d.peers = peers{book: cfg.Book, isMember: cfg.IsMember, isRemoved: cfg.IsRemoved, isRemote: cfg.Traversal.IsRemote}
 	d.machine = recovery.New(cfg.Machine, &d.peers, cfg.Random)
 	d.standing.Store(new(absence.Standing))

@@ -96,7 +96,7 @@ func (d *Driver) WatchPeers() {
 	d.mu.Lock()
 	d.watchPeers = true
 	d.mu.Unlock()
-	for _, c := range d.cfg.Host.Network().Conns() {
+	for _, c := range d.cfg.Host.Conns() {
 		d.Identified(c)
 	}
 }
@@ -104,16 +104,20 @@ func (d *Driver) WatchPeers() {
 // Identified reports that libp2p has learned the protocols of the host at the other end of c.
 func (d *Driver) Identified(c network.Conn) {
 	p := c.RemotePeer()
-	served, _ := d.cfg.Host.Peerstore().SupportsProtocols(p, d.cfg.Protocol)
-	if all, _ := d.cfg.Host.Peerstore().GetProtocols(p); len(all) > 0 {
-		d.report(func(m *recovery.Machine, _ mono.Time) { m.OnProtocol(records.IDOf(p), len(served) > 0) })
+	speaks := d.cfg.Host.Serves(p, d.cfg.Protocol)
+	if d.cfg.Host.IsIdentified(p) {
+		d.report(func(m *recovery.Machine, _ mono.Time) { m.OnProtocol(records.IDOf(p), speaks) })
 	}
-	if len(served) == 0 || c.Stat().Limited {
+	if !speaks || c.Stat().Limited {
 		return
 	}
 	d.cfg.Surroundings.stale.Notify()
 	dialed := d.hasDialed(p)
+	byProgram := c.Stat().Direction == network.DirOutbound && d.cfg.Host.DialedByProgram(p)
 	d.report(func(m *recovery.Machine, now mono.Time) {
+		if d.watchPeers && byProgram && m.OnDialed(records.IDOf(p)) {
+			d.cfg.Book.AddSeed(peer.AddrInfo{ID: p, Addrs: d.dialedAddrs(c)})
+		}
 		if !d.watchPeers || !m.OnPeer(now, records.IDOf(p), dialed) {
 			return
 		}
@@ -123,10 +127,38 @@ func (d *Driver) Identified(c network.Conn) {
 	})
 }
 
+// Disconnected reports that the host has lost its connections to p. If the program has dialed p,
+// and the connection has ended before p could list its protocols, p may have had no room for it.
+func (d *Driver) Disconnected(p peer.ID) {
+	if !d.cfg.Host.DialedByProgram(p) || d.cfg.Host.IsIdentified(p) {
+		return
+	}
+	d.report(func(m *recovery.Machine, now mono.Time) {
+		if d.watchPeers && m.OnDialRefused(now, records.IDOf(p)) {
+			d.cfg.Book.AddSeed(peer.AddrInfo{ID: p, Addrs: d.cfg.Host.AddrsOf(p)})
+		}
+	})
+}
+
+// dialedAddrs returns the address of c, and the names that may have led to it. The peer's record
+// need not have them.
+func (d *Driver) dialedAddrs(c network.Conn) []multiaddr.Multiaddr {
+	names := multiaddr.FilterAddrs(d.cfg.Host.AddrsOf(c.RemotePeer()), addrs.IsName)
+	return append(names[:min(len(names), maxDialedNames)], c.RemoteMultiaddr())
+}
+
+// maxDialedNames bounds those names, some of which come from the peer.
+const maxDialedNames = 4
+
+// Rest is recovery.Machine.Rest.
+func (d *Driver) Rest(id idspace.ID, until mono.Time) {
+	d.report(func(m *recovery.Machine, _ mono.Time) { m.Rest(id, until) })
+}
+
 // hasDialed reports whether this host has opened its connections to p. If both have dialed, only
 // one counts as the dialer, so that they do not both leave to join the other.
 func (d *Driver) hasDialed(p peer.ID) bool {
-	conns := d.cfg.Host.Network().ConnsToPeer(p)
+	conns := d.cfg.Host.ConnsToPeer(p)
 	has := func(dir network.Direction) bool {
 		return slices.ContainsFunc(conns, func(c network.Conn) bool { return c.Stat().Direction == dir })
 	}

@@ -32,7 +32,7 @@ func (d *Driver) LinkFailed(p peer.ID, err error) {
 		return
 	}
 	id, fault := records.IDOf(p), recovery.Fault{Status: statusOf(err), Reason: seedErrorText(err)}
-	if d.cfg.Host.Network().Connectedness(p) == network.Connected {
+	if d.cfg.Host.Connectedness(p) == network.Connected {
 		fault.Status = recovery.Unusable
 	}
 	d.report(func(m *recovery.Machine, now mono.Time) {

@@ -104,7 +104,7 @@ func (d *Driver) testSeeds(seeds []idspace.ID) []idspace.ID {
 // has no address of a peer that the program has dialed.
 func (d *Driver) isConnectedPublicly(id idspace.ID) bool {
 	p, _ := d.cfg.Book.Peer(id)
-	return slices.ContainsFunc(d.cfg.Host.Network().ConnsToPeer(p), func(c network.Conn) bool { return manet.IsPublicAddr(c.RemoteMultiaddr()) })
+	return slices.ContainsFunc(d.cfg.Host.ConnsToPeer(p), func(c network.Conn) bool { return manet.IsPublicAddr(c.RemoteMultiaddr()) })
 }
 
 // firstConnected dials nodes concurrently, and returns the first that connects.

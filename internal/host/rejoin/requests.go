@@ -240,6 +240,11 @@ func (d *Driver) AwaitNeighbor(ctx context.Context) error {
 	return d.explainSolitude(err)
 }
 
+// AwaitLink waits until the node has a neighbor.
+func (d *Driver) AwaitLink(ctx context.Context) error {
+	return d.await(ctx, func() bool { return len(d.peers.neighbors) > 0 })
+}
+
 // AwaitRole waits while the node is out of its overlay for a change of role.
 func (d *Driver) AwaitRole(ctx context.Context) error {
 	d.mu.Lock()

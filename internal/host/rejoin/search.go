@@ -59,8 +59,7 @@ func transportsOf(groups ...recovery.Address) (all []multiaddr.Multiaddr) {
 	return all
 }
 
-// search performs a Search. It begins with handshakes that leave no connection. Those reveal which
-// node runs at an address, and libp2p does not take their failures for a black hole.
+// search performs a Search. It begins with probes, which reveal which node runs at an address.
 func (d *Driver) search(s recovery.Search) {
 	var results []recovery.Handshake
 	p, _ := d.cfg.Book.Peer(s.To)
@@ -77,7 +76,7 @@ func (d *Driver) search(s recovery.Search) {
 			results = []recovery.Handshake{{Node: nodeOf(p)}}
 			return 0, true
 		}
-		results = d.handshakes(ctx, s.To, at)
+		results = d.handshakes(ctx, p, at)
 		return len(at), slices.ContainsFunc(results, func(h recovery.Handshake) bool { return h.Node.Peer != "" && (h.Node.ID == s.To || p == "") })
 	})
 	d.report(func(m *recovery.Machine, now mono.Time) { m.OnSearched(now, s.To, results) })
@@ -88,7 +87,7 @@ func (d *Driver) knownAddrs(id idspace.ID, p peer.ID) []multiaddr.Multiaddr {
 	if known := d.cfg.Book.Addrs(id); len(known) > 0 || p == "" {
 		return known
 	}
-	return d.cfg.Host.Peerstore().Addrs(p)
+	return d.cfg.Host.AddrsOf(p)
 }
 
 // resolve returns the addresses that the host can dial, with one for each IP address of a name. It
@@ -109,7 +108,10 @@ func (d *Driver) resolve(all []multiaddr.Multiaddr) []recovery.Address {
 func (d *Driver) resolveGroup(ctx context.Context, group recovery.Address) []recovery.Address {
 	var resolved []multiaddr.Multiaddr
 	for _, a := range transportsOf(group) {
-		ips, _ := d.resolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
+		ips := []multiaddr.Multiaddr{a}
+		if d.resolver != nil {
+			ips, _ = d.resolver.Resolve(ctx, a) // An unresolvable name cannot be dialed.
+		}
 		resolved = append(resolved, ips...)
 	}
 	current := addressesOf(slices.DeleteFunc(resolved, func(a multiaddr.Multiaddr) bool { return !d.cfg.Dialer.CanDial(a) }))
@@ -121,8 +123,8 @@ func (d *Driver) resolveGroup(ctx context.Context, group recovery.Address) []rec
 	return current
 }
 
-// handshakes contacts addresses concurrently, until the node id responds at one.
-func (d *Driver) handshakes(ctx context.Context, id idspace.ID, at []recovery.Address) []recovery.Handshake {
+// handshakes contacts addresses concurrently, until want, which may be empty, responds at one.
+func (d *Driver) handshakes(ctx context.Context, want peer.ID, at []recovery.Address) []recovery.Handshake {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	results := make([]recovery.Handshake, len(at))
@@ -135,9 +137,9 @@ func (d *Driver) handshakes(ctx context.Context, id idspace.ID, at []recovery.Ad
 				ctx, stop = context.WithTimeout(ctx, d.cfg.Dialer.ShortTimeout())
 				defer stop()
 			}
-			p, err := d.peerAt(ctx, transportsOf(a))
+			p, err := d.peerAt(ctx, want, transportsOf(a))
 			results[i] = handshakeOf(a, p, err)
-			if results[i].Node.ID == id {
+			if err == nil && p == want {
 				cancel()
 			}
 		})
@@ -159,8 +161,8 @@ func handshakeOf(a recovery.Address, p peer.ID, err error) recovery.Handshake {
 }
 
 // peerAt returns the peer ID of the host that has the given transports. QUIC goes first.
-func (d *Driver) peerAt(parent context.Context, at []multiaddr.Multiaddr) (peer.ID, error) {
-	own, _ := d.cfg.Host.Network().InterfaceListenAddresses()
+func (d *Driver) peerAt(parent context.Context, want peer.ID, at []multiaddr.Multiaddr) (peer.ID, error) {
+	own := d.cfg.Host.InterfaceListenAddresses()
 	if slices.ContainsFunc(at, func(a multiaddr.Multiaddr) bool { return multiaddr.Contains(own, a) }) {
 		return d.cfg.Host.ID(), nil
 	}
@@ -176,7 +178,7 @@ func (d *Driver) peerAt(parent context.Context, at []multiaddr.Multiaddr) (peer.
 			if !job.Sleep(ctx, time.Duration(i)*transportStagger) {
 				return
 			}
-			ids[i], errs[i] = d.cfg.Dialer.PeerAt(ctx, a)
+			ids[i], errs[i] = d.cfg.Dialer.PeerAt(ctx, want, a)
 			if bootstrap.IsDefinitive(errs[i]) { // The host is up, so UDP gets only a moment more.
 				job.Sleep(ctx, 2*transportStagger)
 				cancel()

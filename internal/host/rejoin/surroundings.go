@@ -142,9 +142,9 @@ func (s *Surroundings) localPeers() []peer.AddrInfo {
 // connectedClients returns some clients to which this host has a direct connection. They may be
 // far away, so they are too few to displace all local peers.
 func (d *Driver) connectedClients() (ids []idspace.ID) {
-	for _, p := range d.cfg.Host.Network().Peers() {
+	for _, p := range d.cfg.Host.Peers() {
 		id := records.IDOf(p)
-		if d.cfg.Book.Record(id).NeedsRouters() && d.cfg.Host.Network().Connectedness(p) == network.Connected {
+		if d.cfg.Book.Record(id).NeedsRouters() && d.cfg.Host.Connectedness(p) == network.Connected {
 			ids = append(ids, id)
 		}
 	}

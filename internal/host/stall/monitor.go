@@ -53,7 +53,7 @@ type Overlay interface {
 	AddrsOf(p peer.ID) []multiaddr.Multiaddr
 	// PeerAt identifies the host at a by a handshake that leaves no connection. It waits for the
 	// dial scheduler, and fails immediately while the address is in backoff. took excludes the wait.
-	PeerAt(ctx context.Context, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error)
+	PeerAt(ctx context.Context, want peer.ID, a multiaddr.Multiaddr, priority env.Priority) (p peer.ID, took time.Duration, err error)
 	// Redial connects to p.
 	Redial(ctx context.Context, p peer.ID)
 }
@@ -99,7 +99,8 @@ func (c *conn) node() peer.ID {
 	return c.RemotePeer()
 }
 
-// NewMonitor returns a monitor for a node's host, whose goroutines will run in jobs.
+// NewMonitor returns a monitor for a node's host, whose goroutines will run in jobs. If n is nil,
+// it has only the connections that Watch adds.
 func NewMonitor(n network.Network, overlay Overlay, jobs *job.Group) *Monitor {
 	return &Monitor{
 		network: n, overlay: overlay, jobs: jobs, added: job.NewSignal(),
@@ -110,7 +111,9 @@ func NewMonitor(n network.Network, overlay Overlay, jobs *job.Group) *Monitor {
 
 // Start starts the background work, which ends with the job group.
 func (m *Monitor) Start() {
-	m.Watch(m.network)
+	if m.network != nil {
+		m.Watch(m.network)
+	}
 	m.jobs.Go(m.run)
 }
 

@@ -45,7 +45,7 @@ func (p *pair) IsClient(peer.ID) bool                 { return false }
 func (p *pair) AddrsOf(peer.ID) []multiaddr.Multiaddr { return slices.Clone(p.addrs) }
 func (p *pair) Redial(context.Context, peer.ID)       { p.redials.Add(1) }
 
-func (p *pair) PeerAt(ctx context.Context, _ multiaddr.Multiaddr, _ env.Priority) (peer.ID, time.Duration, error) {
+func (p *pair) PeerAt(ctx context.Context, _ peer.ID, _ multiaddr.Multiaddr, _ env.Priority) (peer.ID, time.Duration, error) {
 	p.handshakes.Add(1)
 	took := 2 * time.Duration(p.delay.Load())
 	inTime := job.Sleep(ctx, took) // bubble: the calling test's

@@ -253,7 +253,7 @@ func (m *Monitor) addrsBeside(p peer.ID, c network.Conn, transport int) []multia
 // handshake reports whether p completes a handshake at one of the addresses, and how long it takes.
 func (m *Monitor) handshake(p peer.ID, at []multiaddr.Multiaddr, priority env.Priority) (ok bool, took time.Duration) {
 	for _, a := range at[:min(len(at), maxHandshakes)] {
-		found, took, err := m.overlay.PeerAt(m.jobs.Context(), a, priority)
+		found, took, err := m.overlay.PeerAt(m.jobs.Context(), p, a, priority)
 		if err == nil && found == p {
 			return true, took
 		}

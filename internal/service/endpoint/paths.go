@@ -58,7 +58,7 @@ func (o *outbound) Dial(ctx context.Context, kind mux.Kind) (mux.Transport, erro
 		t.Kind = kind
 		return t, err
 	}
-	if node.Host.Network().Connectedness(o.peer) == network.Limited {
+	if node.Host.Connectedness(o.peer) == network.Limited {
 		return mux.Transport{}, errRelayed
 	}
 	t, err := o.join(ctx, node.P2P.StreamDialer.OpenSession, o.addrs())

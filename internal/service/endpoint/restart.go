@@ -30,8 +30,7 @@ func (e *Endpoint) watchPeers() {
 			e.Jobs.Go(func() { e.checkSessions(c, sessions) })
 		}
 	}}
-	e.node.Host.Network().Notify(notifiee)
-	defer e.node.Host.Network().StopNotify(notifiee)
+	defer e.node.Host.Notify(notifiee)()
 	<-e.Jobs.Done()
 }
 
@@ -54,7 +53,7 @@ func (e *Endpoint) checkSessions(opened network.Conn, sessions map[idspace.ID]*m
 	ctx, p := e.Jobs.Context(), opened.RemotePeer()
 	job.Sleep(ctx, helloDelay)
 	for id, s := range sessions {
-		if len(e.node.Host.Network().ConnsToPeer(p)) == 0 {
+		if len(e.node.Host.ConnsToPeer(p)) == 0 {
 			return // A dial would lead to another check.
 		}
 		first, cancel := context.WithTimeout(ctx, recheckDelay)

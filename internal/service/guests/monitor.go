@@ -7,9 +7,10 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
-	"github.com/libp2p/go-libp2p/p2p/net/swarm"
+	"github.com/libp2p/go-libp2p/core/peerstore"
 	"golang.org/x/sync/errgroup"
 
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 )
 
@@ -34,8 +35,7 @@ func (s *Service) monitor(ctx context.Context) {
 	notifiee := &network.NotifyBundle{DisconnectedF: func(_ network.Network, c network.Conn) {
 		s.group.Go(func() { s.dialNow(ctx, c.RemotePeer()) })
 	}}
-	s.node.Host.Network().Notify(notifiee)
-	defer s.node.Host.Network().StopNotify(notifiee)
+	defer s.node.Host.Notify(notifiee)()
 	ticker := time.NewTicker(dialInterval)
 	defer ticker.Stop()
 	for ctx.Err() == nil {
@@ -88,8 +88,8 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 	everReached, unreachable := s.store.Reached(target.ID)
 	redial := hosted.Retry{Within: math.MaxInt64, Delay: redialDelay}
 	dialErr := redial.Check(ctx, everReached && !unreachable, func(ctx context.Context) error {
-		if everReached {
-			s.clearDialBackoff(target.ID)
+		if !everReached { // Its record may list the addresses of others.
+			ctx = overlay.WithDialBackoff(ctx)
 		}
 		return s.connect(ctx, target)
 	})
@@ -109,14 +109,6 @@ func (s *Service) dial(ctx context.Context, latest *Record) {
 	}
 }
 
-// clearDialBackoff lets libp2p dial p immediately. After failed dials libp2p backs off for up to
-// five minutes, during which a recovered guest would still appear unreachable.
-func (s *Service) clearDialBackoff(p peer.ID) {
-	if sw, ok := s.node.Host.Network().(interface{ Backoff() *swarm.DialBackoff }); ok {
-		sw.Backoff().Clear(p)
-	}
-}
-
 // connect opens a direct or relayed connection to a guest, unless there is one.
 func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) error {
 	if guest.ID == s.node.Host.ID() {
@@ -124,5 +116,7 @@ func (s *Service) connect(ctx context.Context, guest peer.AddrInfo) error {
 	}
 	ctx, cancel := context.WithTimeout(network.WithAllowLimitedConn(ctx, "guest reachability check"), dialTimeout)
 	defer cancel()
-	return s.node.Host.Connect(ctx, guest)
+	s.node.Host.AddAddrs(guest.ID, guest.Addrs, peerstore.TempAddrTTL)
+	_, err := s.node.Host.Dial(ctx, guest.ID)
+	return err
 }

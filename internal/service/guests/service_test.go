@@ -9,6 +9,7 @@ import (
 	"github.com/ipfs/go-datastore"
 	dssync "github.com/ipfs/go-datastore/sync"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
@@ -18,7 +19,7 @@ func TestRecordsSurviveARunWithoutGuests(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h, disk := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host(), dssync.MutexWrap(datastore.NewMapDatastore())
 		restart := func(cfg Config) *Store {
-			s, err := OpenService(t.Context(), overlay.New(overlay.Config{Host: h, Network: "test", Store: disk}), new(publisher.Publisher), cfg)
+			s, err := OpenService(t.Context(), overlay.New(overlay.Config{Host: nodehost.New(h, "test"), Network: "test", Store: disk}), new(publisher.Publisher), cfg)
 			if err != nil {
 				t.Fatal(err)
 			}

@@ -41,12 +41,17 @@ func (s *Service) Find(ctx context.Context, p peer.ID) (peer.AddrInfo, error) {
 	if err := p.Validate(); err != nil {
 		return peer.AddrInfo{}, &overlay.OpError{Op: "find peer", Err: fmt.Errorf("%w: %w", overlay.ErrOption, err)}
 	}
-	if h := s.node.Host; p == h.ID() || h.Network().Connectedness(p) == network.Connected {
-		if info := h.Peerstore().PeerInfo(p); len(info.Addrs) > 0 {
-			return info, nil
-		}
+	h := s.node.Host
+	local, path := peer.AddrInfo{ID: p, Addrs: h.AddrsOf(p)}, h.Connectedness(p)
+	_, record := s.node.P2P.PeerInfo(overlay.IDOf(p))
+	isConnected, isDirect := path == network.Connected || path == network.Limited, p == h.ID() || path == network.Connected
+	if (isDirect && len(local.Addrs) > 0) || (isConnected && record == nil) {
+		return local, nil
 	}
 	reply, err := s.ask(ctx, p)
+	if isConnected && errors.Is(err, routing.ErrNotFound) { // Its node has stopped.
+		return local, nil
+	}
 	if err != nil {
 		return peer.AddrInfo{}, err
 	}
@@ -185,7 +190,7 @@ func (s *Service) handleQuery(_ context.Context, in overlay.Inbound) ([]byte, er
 	if len(in.Payload) > 0 && peer.ID(in.Payload) != s.node.Host.ID() {
 		return s.guests.PeerReply(peer.ID(in.Payload)), nil
 	}
-	key := s.node.Host.Peerstore().PrivKey(s.node.Host.ID())
+	key := s.node.Host.Key()
 	if key == nil {
 		return nil, errors.New("the host's private key is not in its peerstore")
 	}

@@ -16,6 +16,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -33,7 +34,7 @@ type soloNode struct {
 func startSolo(t *testing.T, disk datastore.Batching, cfg Config) *soloNode {
 	t.Helper()
 	h := p2ptest.NewNet(t, p2ptest.Config{Seed: 1}).Host()
-	n := overlay.New(overlay.Config{Host: h, Network: "test", Roots: 1, Acks: 1, Store: disk})
+	n := overlay.New(overlay.Config{Host: nodehost.New(h, "test"), Network: "test", Roots: 1, Acks: 1, Store: disk})
 	p, _, err := Open(t.Context(), n, cfg)
 	if err != nil {
 		t.Fatal(err)

@@ -12,6 +12,7 @@ import (
 	dssync "github.com/ipfs/go-datastore/sync"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/publisher"
@@ -28,7 +29,7 @@ func TestAdvertiserRetriesAfterFailure(t *testing.T) {
 			return nil
 		})
 		h := p2ptest.NewNet(t, p2ptest.Config{}).Host()
-		n := overlay.New(overlay.Config{Host: h, Network: "test", Roots: 1, Acks: 1, Store: disk})
+		n := overlay.New(overlay.Config{Host: nodehost.New(h, "test"), Network: "test", Roots: 1, Acks: 1, Store: disk})
 		p, _, err := publisher.Open(t.Context(), n, publisher.Config{MaxServed: 10})
 		if err != nil {
 			t.Fatal(err)

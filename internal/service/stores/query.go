@@ -108,7 +108,7 @@ func (s *Service) handleQuery(ctx context.Context, in overlay.Inbound) ([]byte, 
 	if err != nil {
 		return nil, err
 	}
-	key := s.node.Host.Peerstore().PrivKey(s.node.Host.ID())
+	key := s.node.Host.Key()
 	if key == nil {
 		return nil, errors.New("the host's private key is not in its peerstore")
 	}

@@ -3,7 +3,6 @@ package stores
 import (
 	"slices"
 
-	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
@@ -53,7 +52,7 @@ func (s *Service) Statuses() []Status {
 func (s *Service) Conditions() (all []health.Condition) {
 	for _, st := range s.all() {
 		all = append(all, st.conditions()...)
-		if isLoopback(st.URL) && hasRemotePeers(s.node.Host) {
+		if isLoopback(st.URL) && hasRemotePeers(s.node.Host.Conns()) {
 			all = append(all, health.Condition{
 				Kind: "store_loopback", Subject: st.name, Severity: health.Warning,
 				Text: fmt.Sprintf("clients on other hosts are sent to their own localhost for the store %s, whose url is %s", st.name, st.URL),
@@ -95,10 +94,10 @@ func (st *store) conditions() []health.Condition {
 	return nil
 }
 
-// hasRemotePeers reports whether h is connected to another machine.
-func hasRemotePeers(h host.Host) bool {
+// hasRemotePeers reports whether one of conns leads to another machine.
+func hasRemotePeers(conns []network.Conn) bool {
 	own, _ := manet.InterfaceMultiaddrs() // Without them, only loopback counts as this machine.
-	return slices.ContainsFunc(h.Network().Conns(), func(c network.Conn) bool {
+	return slices.ContainsFunc(conns, func(c network.Conn) bool {
 		remote := c.RemoteMultiaddr()
 		sameIP := func(a multiaddr.Multiaddr) bool { return len(remote) > 0 && a.Equal(remote[:1]) }
 		return !manet.IsIPLoopback(remote) && !slices.ContainsFunc(own, sameIP)

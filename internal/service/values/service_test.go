@@ -8,6 +8,7 @@ import (
 	record "github.com/libp2p/go-libp2p-record"
 	"github.com/libp2p/go-libp2p/core/host"
 
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
@@ -25,7 +26,7 @@ func loneNode(t testing.TB) *overlay.Node {
 }
 
 func loneNodeOn(t testing.TB, h host.Host) *overlay.Node {
-	n := overlay.New(overlay.Config{Host: h, Network: "test", Roots: 1, Acks: 1})
+	n := overlay.New(overlay.Config{Host: nodehost.New(h, "test"), Network: "test", Roots: 1, Acks: 1})
 	if err := n.Start(p2p.Config{}); err != nil {
 		t.Fatal(err)
 	}

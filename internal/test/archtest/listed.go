@@ -36,7 +36,8 @@ var dials = callList{
 	matches: startsHandshake,
 }
 
-// startsHandshake recognizes the dials of a libp2p host, network or transport.
+// startsHandshake recognizes the dials of a nodehost.Host, and of a libp2p host, network or
+// transport.
 func startsHandshake(d *Folder, n ast.Node) bool {
 	call, ok := n.(*ast.CallExpr)
 	if !ok || slices.ContainsFunc([]string{"bench", "examples", "internal/test/"}, func(p string) bool { return strings.HasPrefix(d.Path, p) }) {
@@ -49,7 +50,8 @@ func startsHandshake(d *Folder, n ast.Node) bool {
 	name, args := sel.Sel.Name, len(call.Args)
 	isHostConnect := name == "Connect" && args == 2
 	isTransportDial := name == "Dial" && args == 3 && !call.Ellipsis.IsValid()
-	return name == "DialPeer" || isHostConnect || isTransportDial
+	onNodeHost := strings.HasSuffix(strings.ToLower(types.ExprString(sel.X)), "host") && (name == "Dial" || name == "Probe")
+	return name == "DialPeer" || onNodeHost || isHostConnect || isTransportDial
 }
 
 // check reports the calls without a line, and the lines without a call.

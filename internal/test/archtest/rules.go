@@ -15,6 +15,7 @@ func Rules() []Rule {
 		{"map-order", mapOrder},
 		{"remove-all", removals.check},
 		{"dials", dials.check},
+		{"hosts", hosts.check},
 		{"package-doc", packageDocs},
 		{"exported-doc", exportedDocs},
 		{"comment-name", namedComments},

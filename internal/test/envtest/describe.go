@@ -98,6 +98,9 @@ func (e *Env) describeNeighborhood(m env.Local) string {
 	case *env.BackpointerAdded:
 		return "pointed " + e.Of(m.Peer)
 	case *env.Use:
+		if m.Unlinked {
+			return "unlinked " + e.Of(m.Peer)
+		}
 		return fmt.Sprintf("use %s %s protect=%v", e.Of(m.Peer), m.Use.Name(), m.Protect)
 	case *env.Verdict:
 		return fmt.Sprintf("verdict %s alive=%v refused=%v rtt=%v", e.Of(m.Peer), m.Alive, m.Refused, m.RTT)

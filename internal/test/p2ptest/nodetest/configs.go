@@ -28,7 +28,7 @@ func RandomLatency(seed uint64, hosts int) func(from, to int) time.Duration {
 
 // RuntimeHost returns the resource and connection managers that are recommended to users.
 func RuntimeHost() libp2p.Option {
-	return libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option)
+	return libp2p.ChainOptions(limits.Managers(160), limits.DialOptions, hostconfig.Option, hostconfig.Dedicated)
 }
 
 // NoSampling returns a configuration that disables random peer sampling, so that nodes rarely dial

@@ -10,6 +10,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
 	"github.com/tapestry-dolr/tapestry/internal/host/p2p"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -32,7 +33,7 @@ func (r *Runtimes) Add(h host.Host, cfg p2p.Config) *p2p.Node {
 	r.T.Helper()
 	cfg.Network = cmp.Or(cfg.Network, "test")
 	cfg.Seed = uint64(len(r.Nodes) + 1)
-	n, err := p2p.New(h, cfg)
+	n, err := p2p.New(nodehost.New(h, cfg.Network), cfg)
 	if err != nil {
 		r.T.Fatal(err)
 	}

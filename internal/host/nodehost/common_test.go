@@ -1,4 +1,4 @@
-package p2p
+package nodehost
 
 import (
 	"slices"
@@ -20,7 +20,7 @@ func TestOnlyExpiredAddrsAreCleared(t *testing.T) {
 		store.AddAddrs(expired.ID(), expired.Addrs(), peerstore.ConnectedAddrTTL)
 		store.UpdateAddrs(expired.ID(), peerstore.ConnectedAddrTTL, time.Second)
 		time.Sleep(2 * time.Second)
-		clearExpiredAddrs(hosts[0])
+		newOwned(hosts[0], "test").FreeExpiredAddrs()
 		if len(store.Addrs(valid.ID())) == 0 {
 			t.Error("the valid addresses of an unconnected peer are gone")
 		}

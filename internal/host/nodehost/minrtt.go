@@ -1,4 +1,4 @@
-package p2p
+package nodehost
 
 import (
 	"time"
@@ -18,7 +18,8 @@ func MinRTT(store peerstore.Peerstore, p peer.ID) time.Duration {
 	return time.Duration(nanoseconds)
 }
 
-func recordRTT(store peerstore.Peerstore, p peer.ID, rtt time.Duration) {
+func (h *common) RecordRTT(p peer.ID, rtt time.Duration) {
+	store := h.host.Peerstore()
 	store.RecordLatency(p, rtt)
 	if least := MinRTT(store, p); least == 0 || rtt < least {
 		_ = store.Put(p, minRTTKey, int64(max(rtt, 1))) // It is only a hint.

@@ -1,0 +1,82 @@
+package p2p
+
+import (
+	"context"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/dial"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A connection manager trims connections because its host has too many, so a redial would only
+// displace another. Both ends therefore give up a trimmed backup link, and a client gives up its
+// router (docs/protocol/membership.md §5.2).
+
+// These are the mean times for which a node then avoids the dial. A client is back sooner, because
+// nobody finds its objects while it has no router.
+const (
+	memberRest = 10 * time.Minute
+	clientRest = 2 * time.Minute
+)
+
+// linkClosed tells the state machine that the link to a node has ended with cause, which may be
+// nil.
+func (l *loop) linkClosed(id idspace.ID, cause error) {
+	trimmed, remote := nodehost.IsTrim(cause)
+	use, used := l.uses[id]
+	isClient := l.IsClient()
+	if !trimmed || !used || (!isClient && use.Weight > weights[wire.Use_USE_SPARE]) {
+		l.local(&env.LinkClosed{Peer: id})
+		return
+	}
+	if k := l.links[id]; k != nil { // Its writer has yet to notice, so a probe would seem to need no dial.
+		l.remove(k)
+	}
+	rest := memberRest
+	if isClient {
+		rest = clientRest
+	}
+	until := l.clock.now().Add(job.Jitter(rest))
+	l.rest(id, until)
+	if !remote && !l.book.Record(id).NeedsRouters() {
+		l.conns.dials.update(func(s *dial.Scheduler, _ mono.Time) { s.RestAll(until) })
+	}
+	if isClient && len(l.uses) == 1 {
+		l.trimmedBy.Store(&trimmer{id: id})
+	}
+	l.local(&env.LinkClosed{Peer: id, Trimmed: true})
+}
+
+func (n *Node) rest(id idspace.ID, until mono.Time) {
+	n.conns.dials.update(func(s *dial.Scheduler, _ mono.Time) { s.Rest(id, until) })
+	n.Recovery.Rest(id, until)
+}
+
+// A trimmer is the last router of a client, which has trimmed it.
+type trimmer struct {
+	id       idspace.ID
+	attempt  sync.Once
+	deadline time.Time // of the one attempt that calls wait for
+}
+
+// reattach brings a client whose last router has trimmed it back at once, for a call.
+func (n *Node) reattach(ctx context.Context) {
+	router := n.trimmedBy.Load()
+	if router == nil {
+		return
+	}
+	router.attempt.Do(func() {
+		router.deadline = time.Now().Add(n.cfg.DialTimeout)
+		n.rest(router.id, 0)
+		n.mailbox.Put(probeTask{router.id})
+	})
+	ctx, cancel := context.WithDeadline(ctx, router.deadline)
+	defer cancel()
+	_ = n.Recovery.AwaitLink(ctx) // After a failure, the call fails as in any outage.
+}

@@ -1,0 +1,154 @@
+package tapestry_test
+
+import (
+	"errors"
+	"fmt"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/routing"
+	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
+	mocknet "github.com/libp2p/go-libp2p/p2p/net/mock"
+	"github.com/multiformats/go-multiaddr"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+)
+
+// This file is about the peers to which a program connects its host. bench/contract compares random
+// histories of such programs with kad-dht.
+
+func findsProvider(t *testing.T, r, provider *tapestry.Routing) bool {
+	found, _ := r.FindProviders(t.Context(), cidOf(t, string(provider.Host().ID())))
+	return len(found) == 1
+}
+
+func TestDialedPeerIsSoughtAfterItHasLeft(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		first, a, b := newRouting(t, net.Host()), newRouting(t, net.Host()), newRouting(t, net.Host())
+		connect(t, a, first)
+		connect(t, b, first)
+		provideOwn(t, a)
+		for _, away := range []time.Duration{time.Second, 3 * time.Second, 20 * time.Second} {
+			pass(time.Minute)
+			first.Close()
+			first.Host().Close()
+			pass(away)
+			first = newRouting(t, net.Move(0, 0))
+			pass(10 * time.Second)
+			if !findsProvider(t, first, a) {
+				t.Errorf("away for %v: it is still alone", away)
+			}
+		}
+	})
+}
+
+func TestValuesOfProgramsThatStartTogether(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		var all []*tapestry.Routing
+		for range 12 {
+			all = append(all, newRouting(t, net.Host(), tapestry.WithNamespacedValidator("v", unordered{})))
+		}
+		var work sync.WaitGroup
+		for i, r := range all {
+			for _, o := range all[:i] {
+				work.Go(func() { r.Host().Connect(t.Context(), *host.InfoFromHost(o.Host())) })
+			}
+		}
+		work.Wait()
+		pass(time.Second)
+		for i, writer := range all {
+			work.Go(func() {
+				key := fmt.Sprint("/v/", i)
+				if writer.PutValue(t.Context(), key, []byte("x")) != nil {
+					return
+				}
+				pass(time.Second / 2)
+				for j, reader := range all {
+					if _, err := reader.GetValue(t.Context(), key); errors.Is(err, routing.ErrNotFound) {
+						t.Errorf("program %d takes the value of %d for absent", j, i)
+					}
+				}
+			})
+		}
+		work.Wait()
+	})
+}
+
+func TestConnectBeforeNewRouting(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		all, h := routingOverlay(t, net, 2), net.Host()
+		provideOwn(t, all[1])
+		must(0, h.Connect(t.Context(), *host.InfoFromHost(all[0].Host())))
+		pass(time.Second)
+		began := time.Now()
+		if !findsProvider(t, newRouting(t, h), all[1]) || time.Since(began) > time.Second {
+			t.Errorf("the first lookup has failed, or has taken %v", time.Since(began))
+		}
+	})
+}
+
+func TestFindPeerWithoutRouter(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		r := routingOverlay(t, net, 2)[0]
+		for _, h := range []host.Host{net.Host(), net.Host(libp2p.AddrsFactory(func([]multiaddr.Multiaddr) []multiaddr.Multiaddr { return nil }))} {
+			must(0, h.Connect(t.Context(), *host.InfoFromHost(r.Host())))
+			pass(time.Second)
+			if info, err := r.FindPeer(t.Context(), h.ID()); err != nil || info.ID != h.ID() || len(info.Addrs) != len(h.Addrs()) {
+				t.Errorf("with %d addresses: %v, %v", len(h.Addrs()), info, err)
+			}
+		}
+	})
+}
+
+// Clients beyond the budget are trimmed. They stay away, unless they make a call.
+func TestTrimmedClientsReturnOnDemand(t *testing.T) {
+	inPluginNet(t, func(t *testing.T, net *p2ptest.Net) {
+		const low, protected, count = 2, 1, 8
+		manager := must(connmgr.NewConnManager(low, 2*low, connmgr.WithGracePeriod(5*time.Second)))
+		server := newRouting(t, net.Host(libp2p.ConnectionManager(manager)))
+		provideOwn(t, server)
+		var clients []*tapestry.Routing
+		for range count {
+			seeds := tapestry.SeedList{*host.InfoFromHost(server.Host())}
+			clients = append(clients, newRouting(t, net.Host(), tapestry.WithMode(tapestry.ModeClient), tapestry.WithSeeds(seeds)))
+		}
+		pass(15 * time.Second)
+		for range 30 {
+			if pass(time.Second); len(server.Host().Network().Peers()) != low+protected {
+				t.Fatalf("the server has %d peers", len(server.Host().Network().Peers()))
+			}
+		}
+		for i, c := range clients {
+			if began := time.Now(); !findsProvider(t, c, server) || time.Since(began) > quickly {
+				t.Errorf("the lookup of client %d has failed, or has taken %v", i, time.Since(began))
+			}
+		}
+	})
+}
+
+// libp2p's mocknet has no swarm.
+func TestPartitionHealsOnMocknet(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		net := must(mocknet.FullMeshLinked(2))
+		defer net.Close()
+		a, b := newRouting(t, net.Hosts()[0]), newRouting(t, net.Hosts()[1])
+		ids := [2]peer.ID{a.Host().ID(), b.Host().ID()}
+		connect(t, a, b)
+		pass(time.Minute)
+		must(0, errors.Join(net.UnlinkPeers(ids[0], ids[1]), net.DisconnectPeers(ids[0], ids[1])))
+		pass(2 * time.Minute)
+		provideOwn(t, a)
+		must(net.LinkPeers(ids[0], ids[1]))
+		pass(20 * time.Second)
+		if !findsProvider(t, b, a) {
+			t.Error("the two are still apart")
+		}
+	})
+}
