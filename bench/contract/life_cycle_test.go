@@ -49,11 +49,20 @@ type settings struct {
 	client bool
 }
 
+// anyValue accepts all values.
+type anyValue struct{}
+
+func (anyValue) Validate(string, []byte) error        { return nil }
+func (anyValue) Select(string, [][]byte) (int, error) { return 0, nil }
+
 type constructor func(host.Host, settings) (plugin, table, error)
 
 var constructors = map[string]constructor{
 	"kad-dht": func(h host.Host, s settings) (plugin, table, error) {
-		opts := []dht.Option{dht.ProtocolPrefix("/myapp/mainnet"), dht.Datastore(s.store), dht.Mode(dht.ModeServer)}
+		opts := []dht.Option{
+			dht.ProtocolPrefix("/myapp/mainnet"), dht.Datastore(s.store), dht.Mode(dht.ModeServer),
+			dht.NamespacedValidator("v", anyValue{}),
+		}
 		if s.seeds != nil {
 			opts = append(opts, dht.BootstrapPeersFunc(s.seeds))
 		}
@@ -67,7 +76,10 @@ var constructors = map[string]constructor{
 		return r, r.RoutingTable(), nil
 	},
 	"tapestry": func(h host.Host, s settings) (plugin, table, error) {
-		opts := []tapestry.Option{tapestry.WithProtocolPrefix("/myapp/mainnet"), tapestry.WithDatastore(s.store), tapestry.WithMode(tapestry.ModeServer)}
+		opts := []tapestry.Option{
+			tapestry.WithProtocolPrefix("/myapp/mainnet"), tapestry.WithDatastore(s.store), tapestry.WithMode(tapestry.ModeServer),
+			tapestry.WithNamespacedValidator("v", anyValue{}),
+		}
 		if s.seeds != nil {
 			opts = append(opts, tapestry.WithSeeds(tapestry.SeedFunc(func(context.Context) ([]peer.AddrInfo, error) { return s.seeds(), nil })))
 		}

@@ -1,0 +1,421 @@
+package contract_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"slices"
+	"sync"
+	"sync/atomic"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/libp2p/go-libp2p"
+	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/network"
+	"github.com/libp2p/go-libp2p/core/peer"
+	"github.com/libp2p/go-libp2p/core/peerstore"
+	"github.com/libp2p/go-libp2p/core/routing"
+	rcmgr "github.com/libp2p/go-libp2p/p2p/host/resource-manager"
+	"github.com/libp2p/go-libp2p/p2p/net/conngater"
+	"github.com/libp2p/go-libp2p/p2p/net/connmgr"
+	"github.com/multiformats/go-multiaddr"
+	manet "github.com/multiformats/go-multiaddr/net"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
+	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
+)
+
+// Plays random histories with both systems. Each kind of check that kad-dht passes throughout a
+// history, tapestry must pass too.
+func TestHistoriesBesideKadDHT(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 2, 200)), func(t *testing.T, seed uint64) {
+		p := newPlan(seed)
+		theirs, ours := play(t, p, constructors["kad-dht"]), play(t, p, constructors["tapestry"])
+		t.Logf("kad-dht fails %v, tapestry %v", slices.Sorted(maps.Keys(theirs)), slices.Sorted(maps.Keys(ours)))
+		for kind, failure := range ours {
+			if theirs[kind] == "" {
+				t.Errorf("%s: %s", kind, failure)
+			}
+		}
+		if t.Failed() {
+			t.Logf("%+v", p)
+		}
+	})
+}
+
+const (
+	// recoveryTime is how long the programs get after an event.
+	recoveryTime = 15 * time.Second
+	callTimeout  = 15 * time.Second
+	echoProtocol = "/myapp/echo"
+)
+
+// A history is a plan in progress.
+type history struct {
+	plan
+	world
+	running  []*instance
+	indexes  int // that the network has given out
+	streams  []echoStream
+	newConns atomic.Int32
+
+	mu       sync.Mutex
+	stage    string
+	failures map[string]string // the first of each kind
+}
+
+// An instance is one run of a program.
+type instance struct {
+	host.Host
+	traits
+	router    plugin
+	key, addr int // indexes in the network
+}
+
+// An echoStream is a stream of the program's own, to a peer whose address it keeps for good.
+type echoStream struct {
+	network.Stream
+	from, to *instance
+}
+
+// play returns the failures of a plan, by kind.
+func play(t *testing.T, p plan, c constructor) (failures map[string]string) {
+	synctest.Test(t, func(t *testing.T) {
+		net := p2ptest.NewNet(t, p2ptest.Config{Seed: p.Seed, QUIC: p.Transport == "quic", TCP: p.Transport == "tcp"})
+		h := &history{plan: p, world: world{t, net, c}, stage: "the start", failures: map[string]string{}}
+		h.startAll()
+		h.openStreams()
+		for i, e := range p.Events {
+			h.setStage(fmt.Sprint("event ", i, ", ", e))
+			h.happen(e)
+			time.Sleep(recoveryTime) // bubble: the caller's
+			if p.StreamsFirst {
+				h.checkStreams()
+			}
+			// A slow router must not gain from the timeouts of dead connections.
+			end := time.Now().Add(3 * callTimeout)
+			h.checkRouting()
+			time.Sleep(time.Until(end)) // bubble: the caller's
+			h.checkStreams()
+		}
+		h.checkIdle()
+		h.checkClose()
+		failures = h.failures
+	})
+	return failures
+}
+
+func (h *history) setStage(stage string) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	h.stage = stage
+}
+
+func (h *history) fail(kind, format string, args ...any) {
+	h.mu.Lock()
+	defer h.mu.Unlock()
+	if h.failures[kind] == "" {
+		h.failures[kind] = "after " + h.stage + ": " + fmt.Sprintf(format, args...)
+	}
+}
+
+func must[T any](v T, err error) T {
+	if err != nil {
+		panic(err)
+	}
+	return v
+}
+
+// A dialWatcher sees every handshake that a transport starts.
+type dialWatcher struct {
+	network.ResourceManager
+	onDial func(multiaddr.Multiaddr)
+}
+
+func (w dialWatcher) OpenConnection(dir network.Direction, usesFD bool, a multiaddr.Multiaddr) (network.ConnManagementScope, error) {
+	if dir == network.DirOutbound {
+		w.onDial(a)
+	}
+	return w.ResourceManager.OpenConnection(dir, usesFD, a)
+}
+
+var privateIP = multiaddr.StringCast("/ip4/192.168.7.7")
+
+func (h *history) hostOptions(t traits) []libp2p.Option {
+	limits := rcmgr.NewFixedLimiter(rcmgr.DefaultLimits.Scale(1<<30, 1024))
+	opts := []libp2p.Option{libp2p.ResourceManager(dialWatcher{must(rcmgr.NewResourceManager(limits, rcmgr.WithMetricsDisabled())), func(a multiaddr.Multiaddr) {
+		if t.Gater && manet.IsPrivateAddr(a) {
+			h.fail("gater", "a host has dialed %v", a)
+		}
+	}})}
+	if t.Gater {
+		gater := must(conngater.NewBasicConnectionGater(nil))
+		must(0, gater.BlockAddr(must(manet.ToIP(privateIP))))
+		opts = append(opts, libp2p.ConnectionGater(gater))
+	}
+	if t.LowWater > 0 {
+		opts = append(opts, libp2p.ConnectionManager(must(connmgr.NewConnManager(t.LowWater, 2*t.LowWater))))
+	}
+	if t.ManyAddrs {
+		opts = append(opts, libp2p.AddrsFactory(withMoreAddrs))
+	}
+	if t.NATOptions {
+		opts = append(opts, tapestry.NATOptions())
+	}
+	return opts
+}
+
+func withMoreAddrs(own []multiaddr.Multiaddr) []multiaddr.Multiaddr {
+	if len(own) == 0 {
+		return nil
+	}
+	a := own[0]
+	for port := range 8 {
+		at := multiaddr.StringCast(fmt.Sprintf("/%s/%d", a[1].Protocol().Name, 9000+port))
+		own = append(own, slices.Concat(a[:1], at, a[2:]))
+	}
+	return append(own, slices.Concat(privateIP, a[1:]))
+}
+
+// newHost starts the host of program i. back says what it has of its former run, if any.
+func (h *history) newHost(i int, back string) {
+	in := &instance{traits: h.Programs[i], key: h.indexes, addr: h.indexes}
+	switch opts := h.hostOptions(in.traits); back {
+	case "same":
+		in.key, in.addr = h.running[i].key, h.running[i].addr
+		in.Host = h.net.Move(in.key, in.addr, opts...)
+	case "moved":
+		in.key = h.running[i].key
+		in.Host = h.net.Again(in.key, opts...)
+		h.indexes++
+	default:
+		in.Host = h.net.Host(opts...)
+		h.indexes++
+	}
+	in.SetStreamHandler(echoProtocol, func(s network.Stream) { io.Copy(s, s); s.Close() })
+	in.Network().Notify(&network.NotifyBundle{ConnectedF: func(network.Network, network.Conn) { h.newConns.Add(1) }})
+	h.running[i] = in
+}
+
+// info returns the address at which in listens.
+func (in *instance) info() peer.AddrInfo {
+	return peer.AddrInfo{ID: in.ID(), Addrs: in.Network().ListenAddresses()}
+}
+
+// startRouter makes the router of program i, and connects to its peers.
+func (h *history) startRouter(i int) {
+	in, s := h.running[i], settings{store: newStore(), client: h.Programs[i].Client}
+	var peers []*instance
+	switch first := h.running[0].info(); {
+	case i == 0:
+	case h.Discovery == "seeds":
+		s.seeds = func() []peer.AddrInfo { return []peer.AddrInfo{first} }
+	case h.Discovery == "all":
+		peers = h.running[:i]
+	default:
+		peers = h.running[:1]
+	}
+	if in.ConnectsFirst {
+		h.connect(in, peers...)
+	}
+	router, _, err := h.new(in.Host, s)
+	in.router = must(router, err)
+	h.Cleanup(func() { router.Close() })
+	if !in.ConnectsFirst {
+		h.connect(in, peers...)
+	}
+}
+
+func (h *history) connect(from *instance, to ...*instance) {
+	ctx, cancel := context.WithTimeout(h.Context(), callTimeout)
+	defer cancel()
+	var all sync.WaitGroup
+	for _, other := range to {
+		all.Go(func() {
+			if err := from.Connect(ctx, other.info()); err != nil {
+				h.fail("connect", "%v", err)
+			}
+		})
+	}
+	all.Wait()
+}
+
+func (h *history) startAll() {
+	h.running = make([]*instance, len(h.Programs))
+	for i := range h.running {
+		h.newHost(i, "new")
+	}
+	var all sync.WaitGroup
+	for i := range h.running {
+		if all.Go(func() { h.startRouter(i) }); !h.Together {
+			all.Wait()
+			time.Sleep(time.Second) // bubble: the caller's
+		}
+	}
+	all.Wait()
+	time.Sleep(time.Second) // bubble: the caller's
+	h.each(func(ctx context.Context, i int, in, next *instance) { h.checkValue(ctx, i, in, next, false) })
+	time.Sleep(time.Minute) // bubble: the caller's
+	h.checkRouting()
+}
+
+func (h *history) happen(e event) {
+	in := h.running[e.Program]
+	switch e.How {
+	case "cut":
+		h.net.Partition(in.addr)
+	case "router":
+		in.router.Close()
+	case "quits":
+		in.router.Close()
+		in.Close()
+	case "crashes":
+		h.net.Partition(in.addr)
+		fallthrough
+	case "killed":
+		in.Network().Close()
+		in.router.Close()
+		in.Close()
+	}
+	// The streams of a host that has stopped, or has been silent for long, are lost with any router.
+	if !e.keepsHost() || (e.How == "cut" && e.Away >= time.Minute) {
+		h.streams = slices.DeleteFunc(h.streams, func(s echoStream) bool { return s.from == in || s.to == in })
+	}
+	time.Sleep(e.Away) // bubble: the caller's
+	h.net.HealPartitions()
+	if !e.keepsHost() {
+		h.newHost(e.Program, e.Back)
+	}
+	if e.How != "cut" {
+		h.startRouter(e.Program)
+	}
+}
+
+// each calls f concurrently for each program, with the next one on the list.
+func (h *history) each(f func(ctx context.Context, i int, in, next *instance)) {
+	var all sync.WaitGroup
+	for i, in := range h.running {
+		all.Go(func() {
+			ctx, cancel := context.WithTimeout(h.Context(), callTimeout)
+			defer cancel()
+			f(ctx, i, in, h.running[(i+1)%len(h.running)])
+		})
+	}
+	all.Wait()
+}
+
+// checkRouting has each program find the next one, and what that provides and stores.
+func (h *history) checkRouting() {
+	h.each(func(ctx context.Context, i int, in, next *instance) {
+		content := cidOf(h.T, fmt.Sprint(i, h.stage))
+		err := next.router.Provide(ctx, content, true)
+		time.Sleep(time.Second) // bubble: the caller's
+		for found := range in.router.FindProvidersAsync(ctx, content, 1) {
+			if found.ID == next.ID() {
+				return
+			}
+		}
+		h.fail("providers", "program %d finds none; Provide has returned %v", i, err)
+	})
+	h.each(func(ctx context.Context, i int, in, next *instance) { h.checkValue(ctx, i, in, next, true) })
+	h.each(func(ctx context.Context, i int, in, next *instance) {
+		if _, err := in.router.FindPeer(ctx, next.ID()); err != nil {
+			h.fail("peers", "program %d: %v", i, err)
+		}
+	})
+}
+
+// checkValue has one program read what another has stored. Before the overlay has settled, only a
+// wrong answer counts.
+func (h *history) checkValue(ctx context.Context, i int, reader, writer *instance, settled bool) {
+	key := fmt.Sprint("/v/", i, h.stage, settled)
+	err := writer.router.PutValue(ctx, key, []byte("x"))
+	if err == nil {
+		time.Sleep(time.Second / 2) // bubble: the caller's
+		_, err = reader.router.GetValue(ctx, key)
+	}
+	switch {
+	case errors.Is(err, routing.ErrNotFound):
+		h.fail("absence", "program %d takes a stored value for absent", i)
+	case err != nil && settled:
+		h.fail("values", "program %d: %v", i, err)
+	}
+}
+
+func (h *history) openStreams() {
+	for i, from := range h.running[:2] {
+		to := h.running[len(h.running)-1-i]
+		if from == to {
+			continue
+		}
+		from.ConnManager().Protect(to.ID(), "echo")
+		to.ConnManager().Protect(from.ID(), "echo")
+		from.Peerstore().AddAddrs(to.ID(), to.info().Addrs, peerstore.PermanentAddrTTL)
+		s := must(from.NewStream(h.Context(), to.ID(), echoProtocol))
+		h.streams = append(h.streams, echoStream{must(s, echo(s)), from, to})
+	}
+}
+
+func echo(s network.Stream) error {
+	s.SetDeadline(time.Now().Add(callTimeout))
+	if _, err := s.Write([]byte{1}); err != nil {
+		return err
+	}
+	_, err := s.Read([]byte{0})
+	return err
+}
+
+// checkStreams uses the old streams, and has each program open a new one to the next.
+func (h *history) checkStreams() {
+	for _, s := range h.streams {
+		if err := echo(s); err != nil {
+			h.fail("old streams", "%v", err)
+		}
+		if !multiaddr.Contains(s.from.Peerstore().Addrs(s.to.ID()), s.to.info().Addrs[0]) {
+			h.fail("addresses", "a permanent one is gone")
+		}
+	}
+	h.each(func(ctx context.Context, i int, in, next *instance) {
+		h.connect(in, next)
+		s, err := in.NewStream(ctx, next.ID(), echoProtocol)
+		if err == nil {
+			err = echo(s)
+			s.Reset()
+		}
+		if err != nil {
+			h.fail("new streams", "program %d: %v", i, err)
+		}
+	})
+}
+
+// checkIdle counts the connections that idle programs open. Each counts at both ends.
+func (h *history) checkIdle() {
+	h.setStage("five idle minutes")
+	time.Sleep(2 * time.Minute) // bubble: the caller's
+	h.newConns.Store(0)
+	time.Sleep(5 * time.Minute) // bubble: the caller's
+	if n := int(h.newConns.Load()) / 2; n > 2*len(h.running) {
+		h.fail("idleness", "%d new connections", n)
+	}
+	h.checkRouting()
+}
+
+func (h *history) checkClose() {
+	h.setStage("closing the routers")
+	for _, in := range h.running {
+		in.router.Close()
+	}
+	time.Sleep(time.Minute) // bubble: the caller's
+	h.checkStreams()
+	h.each(func(_ context.Context, i int, in, next *instance) {
+		if in.ConnManager().Unprotect(next.ID(), "echo") {
+			h.fail("protections", "program %d still protects the next", i)
+		}
+	})
+}

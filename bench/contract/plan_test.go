@@ -1,0 +1,69 @@
+package contract_test
+
+import (
+	"fmt"
+	"math/rand/v2"
+	"time"
+)
+
+// A plan is a random history of a few programs. It does not depend on their routing system.
+type plan struct {
+	Seed         uint64
+	Transport    string // "memory", "tcp" or "quic"; see p2ptest.Config
+	Discovery    string // a program connects to the "first" or to "all", or has the first among its "seeds"
+	Together     bool   // all start at the same time
+	StreamsFirst bool   // after an event, the programs connect to each other before they use their routers
+	Programs     []traits
+	Events       []event
+}
+
+// traits describe a program and its host, which has libp2p's default resource limits.
+type traits struct {
+	Client        bool
+	ConnectsFirst bool // before it makes its router
+	LowWater      int  // of its connection manager, or 0 for the default
+	Gater         bool // it forbids private addresses
+	ManyAddrs     bool // it announces nine more, which lead nowhere; one is private
+	NATOptions    bool
+}
+
+// An event takes one program away, and brings it back.
+type event struct {
+	Program int
+	How     string // the network is "cut"; it stops its "router"; it "quits", is "killed" or "crashes"
+	Away    time.Duration
+	Back    string // with the "same" key and address, "moved" to another address, or as a "new" peer
+}
+
+func (e event) String() string { return fmt.Sprint(e.Program, " ", e.How, " ", e.Away, " ", e.Back) }
+
+// keepsHost reports whether the program's host runs throughout.
+func (e event) keepsHost() bool { return e.How == "cut" || e.How == "router" }
+
+func oneOf[T any](r *rand.Rand, all ...T) T { return all[r.IntN(len(all))] }
+
+func newPlan(seed uint64) plan {
+	r := rand.New(rand.NewPCG(seed, 1))
+	chance := func(oneIn int) bool { return r.IntN(oneIn) == 0 }
+	p := plan{
+		Seed: seed, Transport: oneOf(r, "memory", "memory", "tcp", "tcp", "quic"), Discovery: oneOf(r, "first", "first", "all", "seeds"), Together: chance(3),
+	}
+	for i := range 3 + r.IntN(6) {
+		p.Programs = append(p.Programs, traits{
+			Client: i > 1 && chance(4), ConnectsFirst: chance(3), LowWater: oneOf(r, 0, 0, 0, 2, 4),
+			Gater: chance(3), ManyAddrs: chance(3), NATOptions: chance(5),
+		})
+	}
+	for range 4 {
+		e := event{
+			Program: r.IntN(len(p.Programs)), How: oneOf(r, "cut", "router", "quits", "killed", "crashes"),
+			Away: oneOf(r, time.Second, 8*time.Second, time.Minute, 10*time.Minute), Back: oneOf(r, "same", "moved", "new"),
+		}
+		if e.Program == 0 || e.keepsHost() { // The others know the first by its key and address.
+			e.Back = "same"
+		}
+		p.Events = append(p.Events, e)
+	}
+	p.StreamsFirst = chance(2)
+	return p
+}
