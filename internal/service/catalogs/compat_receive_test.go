@@ -59,7 +59,7 @@ func (s *oldServer) segment(id uint64, guids []idspace.ID) *wire.CatalogSegment 
 		Generation: self.Generation, Counter: id, LifeS: 3600, Count: uint32(len(guids)), Roots: roots,
 	})
 	s.check(err)
-	header, err := records.Sign(wire.BatchKind, payload, s.node.Host.Peerstore().PrivKey(s.node.Host.ID()))
+	header, err := records.Sign(wire.BatchKind, payload, s.node.Host.Key())
 	s.check(err)
 	return &wire.CatalogSegment{Id: id, Header: header, LeftS: 3600, List: list.Packed()}
 }
