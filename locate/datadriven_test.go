@@ -24,8 +24,9 @@ const roots = envtest.Roots
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
 //
-//	locate CALL OBJECT [first|all [hedged]] [fresh] [zone=eu [local]] [without=SERVER+…] [explain]
-//	       [limit=4] [deadline=5s] [for=messages] [early] [message]
+//	locate CALL OBJECT [first|all [hedged|roots] [enough=2]] [fresh [prompt]] [explain]
+//	       [zone=eu [local]] [without=SERVER+…] [limit=4] [deadline=5s] [for=messages]
+//	       [early] [message]
 //	cancel CALL
 //	reply KEY by=NODE [over=NODE] [n=NUMBER] [found=SERVER~30ms/…] [refused=no-route]
 //	      [bad=network|object|record|withdrawn|many|proof|batched] [names=NODE+…] [unsure]
@@ -237,6 +238,7 @@ func (s *harness) locate(d *datadriven.TestData) {
 		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
 		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"), Hedged: d.HasArg("hedged"),
 	}
+	m.Enough, m.AtRoots, m.Prompt = int(s.Int(envtest.Arg(d, "enough", "0"))), d.HasArg("roots"), d.HasArg("prompt")
 	m.Early, m.ForMessage = d.HasArg("early"), d.HasArg("message")
 	m.Without = s.IDs(envtest.Arg(d, "without", ""))
 	m.Deadline = s.Deadline(d)
