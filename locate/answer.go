@@ -77,7 +77,7 @@ func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, 
 	}
 	reply := newReply(live, env.Call(r.Call), m, e.Now())
 	switch at := wire.ID(r.Key); {
-	case m.Salts != 0 && empty && l.holders.IsOutside():
+	case m.Salts != 0 && empty && l.View.IsOutside():
 		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_NOT_JOINED)
 		return
 	case m.Salts != 0:
@@ -87,8 +87,8 @@ func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, 
 	case m.Nearest > 0:
 		reply.Unsure = empty && l.rootDoubt(e, key, at) != absence.None
 		reply.Nearest = l.witness.referrals(env.Call(r.Call), at, m, nil)
-	case empty && !l.holders.IsChanging(e.Now()):
-		reply.Holder = slices.Contains(l.holders.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
+	case empty && !l.View.IsChanging(e.Now()):
+		reply.Holder = slices.Contains(l.View.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
 	}
 	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }

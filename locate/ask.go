@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -116,9 +115,7 @@ func (l *Locator) askNearNodes(e env.Env, a *lookup) {
 // because that node is its first hop. With distant or suspected neighbors the repetition is useful:
 // a near node replies even while it may not reply as root.
 func (l *Locator) isRedundant(near, key idspace.ID) bool {
-	router, ok := l.Router.(siteRouter)
-	inOneSite := ok && l.Vicinity != nil && l.Vicinity.AllWithin(links.SiteRTT)
-	return inOneSite && router.Next(key).To == near
+	return l.View.IsOneSite() && l.View.Next(key).To == near
 }
 
 // askNeighbor asks a node for its own pointers, unless the lookup has done so. The query is not

@@ -8,6 +8,7 @@ import (
 	"time"
 
 	"github.com/cockroachdb/datadriven"
+
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -16,7 +17,6 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest/routetest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 const roots = envtest.Roots
@@ -55,6 +55,9 @@ const roots = envtest.Roots
 //	full | room                   set whether the router's window is full
 //	strangers 10s                 two overlays merge for this long
 //	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
+//	holders KEY NODE …            set the root of a key and its successors; the default is unknown
+//	relayed NODE                  only a neighbor reaches this node
+//	leaves changed                the leaf set has just changed
 //	roots 1                       restart with this number of roots
 //	distrust                      restart without Config.Trusting
 //	know NODE … [of=NUMBER]       set the known members and the overlay's size
@@ -70,24 +73,6 @@ func TestDataDriven(t *testing.T) {
 	envtest.RunFiles(t, "testdata/stories", setup, (*harness).run)
 }
 
-func (s *harness) AllWithin(rtt time.Duration) bool { return s.farthest <= rtt }
-func (s *harness) IsRoot(key idspace.ID) bool       { return s.router.Hops[key] == s.Env.Self }
-
-// siteRouter adds a site to the fake router: once there is a site node, the neighbors within 3 ms.
-type siteRouter struct {
-	*routetest.Router
-	s *harness
-}
-
-func (r siteRouter) SiteNode(idspace.ID) idspace.ID    { return r.s.siteNode }
-func (r siteRouter) Next(key idspace.ID) surrogate.Hop { return r.Course(key) }
-func (r siteRouter) LocalRTT() time.Duration           { return 3 * time.Millisecond }
-
-func (r siteRouter) InSite(id idspace.ID) bool {
-	rtt, ok := r.s.links.RTT(id)
-	return ok && rtt <= r.LocalRTT() && !r.s.siteNode.IsZero()
-}
-
 type harness struct {
 	*envtest.Harness
 	router *routetest.Router
@@ -97,9 +82,8 @@ type harness struct {
 	l      *locate.Locator
 	calls  uint64
 
-	siteNode  idspace.ID
 	roots     int // zero for the default
-	farthest  time.Duration
+	place     *place
 	directory *directory
 }
 
@@ -145,12 +129,13 @@ func (s *harness) Asked(_ env.Env, sv *pointers.Server) { s.Env.Line("asked for 
 func (s *harness) Sought(env.Env, pointers.Key) {}
 
 func newHarness(t testing.TB) *harness {
-	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string), farthest: time.Hour}
+	s := &harness{Harness: envtest.NewHarness(t), zones: make(map[string]string)}
 	s.links = &links{self: s.Env.Self, now: s.Env.Now, rtts: make(map[idspace.ID]time.Duration), silent: make(map[idspace.ID]mono.Time), places: make(map[idspace.ID]wire.Coord)}
 	s.router = routetest.New(s.Env)
 	s.router.Default = s.Env.ID("n1")
 	s.store = pointers.New(s.Env.Self, pointers.Limits{})
 	s.directory = &directory{env: s.Env, size: 1}
+	s.place = newPlace(s)
 	s.reset(true)
 	return s
 }
@@ -162,8 +147,8 @@ func (s *harness) reset(trusting bool) {
 		s.T.Fatal(err)
 	}
 	s.l = locate.New(cfg, locate.Deps{
-		Router: siteRouter{s.router, s}, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
-		Vicinity: s,
+		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
+		View: s.place.view(),
 	})
 	s.router.Upcall = s.l
 }
@@ -220,10 +205,8 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.down(d)
 	case "strangers":
 		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
-	case "site":
-		s.siteNode = s.Env.ID(d.CmdArgs[0].Key)
-	case "within":
-		s.farthest = s.Duration(d.CmdArgs[0].Key)
+	case "site", "within", "holders", "relayed", "leaves":
+		s.place.configure(d)
 	case "timers":
 		return fmt.Sprintln(s.Env.Timers())
 	default:

@@ -76,18 +76,15 @@ func (l *Locator) mustRepeat(e env.Env, a *lookup, m *wire.LocateReply) bool {
 	return a.Fresh && !a.Prompt && (absence.Doubt(m.Doubt).RootsAreMoving() || l.nodeDoubt(e).RootsAreMoving())
 }
 
-// A smallVicinity is a Vicinity that can tell whether the overlay fits in the leaf set.
-type smallVicinity interface{ KnowsAllMembers() bool }
-
 // isBeyondPartition reports whether a server is known not to be on this node's side of a partition.
 func (l *Locator) isBeyondPartition(server *wire.NodeRecord) bool {
-	if v, ok := l.Vicinity.(smallVicinity); !ok || !v.KnowsAllMembers() {
+	if !l.View.KnowsAllMembers() {
 		return false
 	}
 	id := l.cfg.Space.Truncate(server.ID())
 	return id != l.cfg.Self && !slices.ContainsFunc(append(wire.IDs(server.Routers), id), func(id idspace.ID) bool {
 		_, responds := l.Links.Heard(id)
-		return (responds || l.hasRelay(id)) && !l.Absence.IsMissing(id) // A probe opens a link too.
+		return (responds || l.View.HasRelay(id)) && !l.Absence.IsMissing(id) // A probe opens a link too.
 	})
 }
 

@@ -160,7 +160,7 @@ func randomLookup(t *testing.T, seed uint64, edit func(*wire.Locate)) string {
 	s.reset(oneIn(2))
 	s.router.Nearby = s.IDs("near")
 	if oneIn(2) {
-		s.farthest = time.Millisecond
+		s.place.farthest = time.Millisecond
 	}
 	e := detailLogger{s.Env}
 	pass := func(d time.Duration) { s.Env.Advance(d, func(k env.TimerKey) { s.l.OnTimer(e, k) }) }

@@ -2,39 +2,28 @@ package locate
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // All servers of a site store their pointers to an object at one node of that site, the site node.
 // A lookup reports no server elsewhere before that node has replied, and reports a local server
 // without waiting for the roots (docs/adr/0061-sites.md).
 
-// A siteRouter is a Router that knows this node's site. With any other Router, sites are ignored.
-type siteRouter interface {
-	SiteNode(key idspace.ID) idspace.ID
-	InSite(id idspace.ID) bool
-	LocalRTT() time.Duration
-	Next(key idspace.ID) surrogate.Hop
-}
-
-var _ siteRouter = (*routing.Router)(nil)
-
 // siteTimeout is how long a lookup waits for the site node.
 const siteTimeout = 4 * links.SiteRTT
 
 // siteState is a lookup's state for the requester's site.
 type siteState struct {
-	router  siteRouter // nil if the site does not matter to the lookup
-	node    idspace.ID // the site node; zero unless the lookup asks it
-	awaited bool       // it has neither replied nor timed out
+	view    *vicinity.View // nil if the site does not matter to the lookup
+	node    idspace.ID     // the site node; zero unless the lookup asks it
+	awaited bool           // it has neither replied nor timed out
 	// heardOutside is set once a node outside the site has named a server.
 	heardOutside bool
 }
@@ -42,15 +31,14 @@ type siteState struct {
 // siteOf returns the initial siteState of a lookup. In an overlay of one site, the roots are as
 // near as the site node.
 func (l *Locator) siteOf(a *lookup) siteState {
-	router, ok := l.Router.(siteRouter)
-	if !ok || l.Vicinity == nil || l.Vicinity.AllWithin(links.SiteRTT) {
+	if l.View.IsOneSite() {
 		return siteState{}
 	}
-	node := router.SiteNode(l.saltedKey(a.GUID, nearSalt))
+	node := l.View.SiteNode(l.saltedKey(a.GUID, nearSalt))
 	if _, healthy := l.Links.Heard(node); !healthy || node == l.cfg.Self {
-		return siteState{router: router}
+		return siteState{view: l.View}
 	}
-	return siteState{router: router, node: node, awaited: true}
+	return siteState{view: l.View, node: node, awaited: true}
 }
 
 // onSiteDone continues a lookup after the site node has replied, or timerSite has expired. The
@@ -68,13 +56,13 @@ func (l *Locator) onSiteDone(e env.Env, a *lookup) {
 // awaitsSite reports whether the site node may yet name a server that is nearer than those found.
 func (l *Locator) awaitsSite(a *lookup) bool {
 	return a.site.awaited && !slices.ContainsFunc(a.found, func(r *replica) bool {
-		return !r.reportedDead && (r.Server == l.cfg.Self || a.site.router.InSite(r.Server))
+		return !r.reportedDead && (r.Server == l.cfg.Self || a.site.view.InSite(r.Server))
 	})
 }
 
 // noteResponder records that the last node of path has named a server.
 func (s *siteState) noteResponder(path []idspace.ID) {
-	if s.router != nil && len(path) > 0 && !s.router.InSite(path[len(path)-1]) {
+	if s.view != nil && len(path) > 0 && !s.view.InSite(path[len(path)-1]) {
 		s.heardOutside = true
 	}
 }
@@ -98,7 +86,7 @@ func (l *Locator) earliestChoice(a *lookup) mono.Time {
 // Early. It probes those that appear to be that near, but are not known to be alive.
 func (l *Locator) streamLocal(e env.Env, a *lookup) {
 	comparing := a.phase == gathering || a.phase == measuring
-	if !a.Early || a.site.router == nil || a.site.awaited || !comparing {
+	if !a.Early || a.site.view == nil || a.site.awaited || !comparing {
 		return
 	}
 	a.dropWithdrawn()
@@ -106,14 +94,14 @@ func (l *Locator) streamLocal(e env.Env, a *lookup) {
 		l.fillKnownRTT(e, r)
 	}
 	slices.SortFunc(a.found, byRTT)
-	localRTT := a.site.router.LocalRTT()
+	localRTT := a.site.view.LocalRTT()
 	bestMatch, _ := a.zone().match(a.Zone)
 	var local []env.Replica
 	for _, r := range a.found {
 		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch {
 			continue
 		}
-		isLocal := r.RTT <= localRTT || a.site.router.InSite(r.Server)
+		isLocal := r.RTT <= localRTT || a.site.view.InSite(r.Server)
 		if !isLocal {
 			continue
 		}

@@ -5,6 +5,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -37,11 +38,16 @@ type Deps struct {
 	Store     *pointers.Store
 	Placement Placement
 	Directory Directory
-	Vicinity  Vicinity        // if nil, each lookup asks all roots
+	View      *vicinity.View
 	Absence   *absence.Ledger // if nil, the Locator knows only of merges
+
+	// Deprecated: Vicinity is ignored. Set View.
+	Vicinity Vicinity
 }
 
 // Vicinity describes this node's place in the overlay, for the plans of lookups.
+//
+// Deprecated: A Locator reads Deps.View.
 type Vicinity interface {
 	// AllWithin reports whether no neighbor is farther away than rtt.
 	AllWithin(rtt time.Duration) bool
@@ -64,7 +70,6 @@ type Placement interface {
 type Locator struct {
 	cfg Config
 	Deps
-	holders holderFinder
 	witness witness
 
 	lookups map[env.Call]*lookup
@@ -132,12 +137,7 @@ func New(cfg Config, deps Deps) *Locator {
 	if deps.Absence == nil {
 		deps.Absence = absence.New(absence.Config{Space: cfg.Space, Self: cfg.Self})
 	}
-	holders, ok := deps.Vicinity.(holderFinder)
-	if !ok {
-		holders = noHolders{}
-	}
 	l := &Locator{
-		holders: holders,
 		cfg:     cfg,
 		Deps:    deps,
 		lookups: make(map[env.Call]*lookup),
@@ -147,7 +147,7 @@ func New(cfg Config, deps Deps) *Locator {
 		iterativeQueries: make(map[env.Call]iterativeQuery),
 		tasks:            make(map[env.Call]func(env.Env)),
 	}
-	l.witness = witness{cfg: &l.cfg, directory: deps.Directory, holders: holders, rootDoubt: l.rootDoubt}
+	l.witness = witness{cfg: &l.cfg, directory: deps.Directory, view: deps.View, rootDoubt: l.rootDoubt}
 	return l
 }
 

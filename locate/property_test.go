@@ -5,11 +5,12 @@ import (
 	"testing"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/test/envtest"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"pgregory.net/rapid"
 )
 
 // TestLookupEndsExactlyOnce interleaves lookups, replies, refusals, probe results, cancellations
@@ -29,8 +30,8 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 		}
 		s.directory.size = float64(rapid.IntRange(1, 100).Draw(rt, "size"))
 		if rapid.Bool().Draw(rt, "site") {
-			s.siteNode = s.Env.ID("s1")
-			s.links.rtts[s.siteNode] = time.Millisecond
+			s.place.siteNode = s.Env.ID("s1")
+			s.links.rtts[s.place.siteNode] = time.Millisecond
 		}
 		canceled := make(map[env.Call]bool)
 		var calls env.Call

@@ -233,7 +233,7 @@ func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
 }
 
 func (l *Locator) merge(a *lookup, n *replica) {
-	if a.site.router != nil && a.site.router.InSite(n.Server) {
+	if a.site.view != nil && a.site.view.InSite(n.Server) {
 		n.RTT = min(n.RTT, links.SiteRTT)
 	}
 	i := slices.IndexFunc(a.found, func(o *replica) bool { return o.Server == n.Server })

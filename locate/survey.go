@@ -2,52 +2,27 @@ package locate
 
 import (
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"github.com/tapestry-dolr/tapestry/routing"
 )
 
 // nearSalt selects the salted key by which the near nodes are chosen (see Router.Near).
 const nearSalt = 0
 
-// A holderFinder is a Vicinity that knows who stores an object's list. With any other, a lookup
-// asks no holder.
-type holderFinder interface {
-	// Holders returns the root of key and its successors, as far as this node can tell.
-	Holders(key idspace.ID) []idspace.ID
-	// UnloadedRTT returns the RTT to a neighbor that responds, without queueing delay.
-	UnloadedRTT(id idspace.ID) (rtt time.Duration, ok bool)
-	// IsClose reports whether a neighbor has ever responded within links.CompactRTT.
-	IsClose(id idspace.ID) bool
-	// MostAreClose reports whether that is true of three quarters of the neighbors.
-	MostAreClose() bool
-	// IsChanging reports whether members have just come or gone, so that lists may be on the move.
-	IsChanging(now mono.Time) bool
-	// IsFirstHop reports whether all members route directly to this node.
-	IsFirstHop() bool
-	// IsOutside reports whether this node has left its overlay, or has yet to begin a join.
-	IsOutside() bool
-	// CheckRoot starts or reports the hole check for key, if this node takes itself for its root.
-	CheckRoot(e env.Env, key idspace.ID) routing.Holes
-}
-
 // survey returns the input of the plan for a lookup that has checked the local store.
 func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: l.cfg.Trusting, stored: l.countLive(a)}
-	if l.Vicinity == nil || needsAllRoots(s.request) || l.holders.IsChanging(e.Now()) {
+	if needsAllRoots(s.request) || l.View.IsChanging(e.Now()) {
 		return s
 	}
 	s.settled = l.nodeDoubt(e) == absence.None && !l.hasRecentDeath(e.Now())
 	s.hurried = a.Deadline.Sub(e.Now()) <= l.cfg.Retry
-	s.compact = l.Vicinity.AllWithin(links.CompactRTT)
-	s.wide = !s.compact && !l.holders.MostAreClose()
+	s.compact = l.View.AllWithin(links.CompactRTT)
+	s.wide = !s.compact && !l.View.MostWithin(links.CompactRTT)
 	s.reachesRoots = true
 	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && l.Store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
@@ -58,7 +33,7 @@ func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 	}
 	if takesAny(s.request) && s.holder.isNear() {
 		for _, id := range l.Router.Near(l.saltedKey(a.GUID, nearSalt)) {
-			if rtt, ok := l.holders.UnloadedRTT(id); ok {
+			if rtt, ok := l.View.UnloadedRTT(id); ok {
 				s.near = append(s.near, neighbor{id: id, rtt: rtt})
 			}
 		}
@@ -81,9 +56,9 @@ func (l *Locator) countLive(a *lookup) (n int) {
 // servers that a holder should have.
 func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
 	key := l.saltedKey(a.GUID, salt)
-	holders, isRoot := l.holders.Holders(key), l.Vicinity.IsRoot(key)
+	holders, isRoot := l.View.Holders(key), l.View.IsRoot(key)
 	for rank, id := range holders {
-		rtt, linked := l.holders.UnloadedRTT(id)
+		rtt, linked := l.View.UnloadedRTT(id)
 		if !linked {
 			continue
 		}
@@ -93,7 +68,7 @@ func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, tr
 		if rank == 0 {
 			a.roots[salt].linked = id
 		}
-		if rank == 0 && l.holders.IsClose(id) {
+		if rank == 0 && l.View.InCompactReach(id) {
 			s.closeRoots = append(s.closeRoots, salt)
 		}
 	}
@@ -105,7 +80,7 @@ func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, tr
 	if s.stored > 0 && !truncated && (isRoot || l.hasRootsCopy(e, a.key, salt)) {
 		s.held = append(s.held, salt)
 		if isRoot {
-			s.rootOf, s.unmediated = append(s.rootOf, salt), l.holders.IsFirstHop()
+			s.rootOf, s.unmediated = append(s.rootOf, salt), l.View.IsFirstHop()
 		}
 	}
 }
@@ -123,15 +98,3 @@ func (l *Locator) hasRootsCopy(e env.Env, key pointers.Key, salt int) bool {
 	}
 	return false
 }
-
-// noHolders is the holderFinder of a Locator whose Vicinity is none.
-type noHolders struct{}
-
-func (noHolders) Holders(idspace.ID) []idspace.ID              { return nil }
-func (noHolders) UnloadedRTT(idspace.ID) (time.Duration, bool) { return 0, false }
-func (noHolders) IsOutside() bool                              { return false }
-func (noHolders) IsFirstHop() bool                             { return false }
-func (noHolders) CheckRoot(env.Env, idspace.ID) routing.Holes  { return routing.HolesEmpty }
-func (noHolders) IsChanging(mono.Time) bool                    { return false }
-func (noHolders) IsClose(idspace.ID) bool                      { return false }
-func (noHolders) MostAreClose() bool                           { return false }

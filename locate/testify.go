@@ -6,6 +6,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -16,7 +17,7 @@ import (
 type witness struct {
 	cfg       *Config
 	directory Directory
-	holders   holderFinder
+	view      *vicinity.View
 	rootDoubt func(e env.Env, object pointers.Key, key idspace.ID) absence.Doubt
 
 	postponed []*wire.Routed // requests that wait for a hole check
@@ -42,7 +43,7 @@ func (w *witness) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *wire
 		if !empty {
 			continue
 		}
-		holes := w.holders.CheckRoot(e, key)
+		holes := w.view.CheckRoot(e, key)
 		pending = pending || holes == routing.HolesAsked
 		if holes != routing.HolesEmpty || w.rootDoubt(e, object, key) != absence.None {
 			reply.UnsureSalts |= 1 << salt

@@ -14,18 +14,9 @@ import (
 // the two, or they may share no address family. So the lookup routes a query to the server's ID. If
 // the server itself replies, it is returned unmeasured and last. Otherwise it counts as dead.
 
-// A relayFinder is a Directory that tracks the live nodes that this node cannot reach.
-type relayFinder interface {
-	// Reaches returns a neighbor that has reached such a node, or the zero ID.
-	Reaches(id idspace.ID) idspace.ID
-}
-
 // isKnownUnreachable reports whether a direct probe of the server would only delay the lookup.
-func (l *Locator) isKnownUnreachable(r *replica) bool { return !r.isNeighbor && l.hasRelay(r.Server) }
-
-func (l *Locator) hasRelay(id idspace.ID) bool {
-	finder, ok := l.Directory.(relayFinder)
-	return ok && !finder.Reaches(id).IsZero()
+func (l *Locator) isKnownUnreachable(r *replica) bool {
+	return !r.isNeighbor && l.View.HasRelay(r.Server)
 }
 
 // onProbeFailed handles a server that has not responded. by is a node that reaches it, or zero.

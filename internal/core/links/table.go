@@ -103,6 +103,14 @@ func (t *Table) RTT(id idspace.ID) (time.Duration, bool) {
 	return 0, false
 }
 
+// UnloadedRTT returns the RTT to a neighbor that responds, without queueing delay.
+func (t *Table) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
+	if l := t.Link(id); l != nil && !l.Suspect && l.MinRTT() > 0 {
+		return l.MinRTT(), true
+	}
+	return 0, false
+}
+
 // Timeout returns how long to wait for an acknowledgement from id.
 func (t *Table) Timeout(id idspace.ID) time.Duration {
 	if l := t.Link(id); l != nil {

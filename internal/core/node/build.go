@@ -1,25 +1,19 @@
 package node
 
 import (
-	"slices"
-	"time"
-
 	"github.com/tapestry-dolr/tapestry/heartbeat"
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/holecheck"
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/membership"
 	"github.com/tapestry-dolr/tapestry/internal/core/messages"
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
-	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
 	"github.com/tapestry-dolr/tapestry/routing"
-	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // build creates the state machines and registers the handler for each kind of routed request.
@@ -47,9 +41,11 @@ func (n *Node) build() (err error) {
 	})
 	n.placement.SetPublisher(n.publish)
 	n.placement.SetRunPublisher(n.publish)
+	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
+	n.router.SetGuard(n.holeCheck)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
-		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Vicinity: vicinity{n},
-		Absence: n.absence,
+		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Absence: n.absence,
+		View: &vicinity.View{Links: n.links, Router: n.router, Tables: n.tables, Members: n.membership, Guard: n.holeCheck},
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
@@ -59,69 +55,12 @@ func (n *Node) build() (err error) {
 		Tables: n.tables, Links: n.links, Router: n.router, Clients: multicastClients{n}, Members: multicastMembers{n},
 	})
 
-	n.holeCheck = holecheck.New(n.tables, n.membership.Record, n.membership.Reaches)
-	n.router.SetGuard(n.holeCheck)
-
 	n.router.Serve(wire.BodyKind_BODY_JOIN, n.membership)
 	n.router.Serve(wire.BodyKind_BODY_SELF_PROBE, n.membership.SelfProbes())
 	n.router.Serve(wire.BodyKind_BODY_PUBLISH, n.publish)
 	n.router.Serve(wire.BodyKind_BODY_LOCATE, n.locate)
 	n.router.Serve(wire.BodyKind_BODY_MESSAGE, n.messages)
 	return nil
-}
-
-// vicinity implements locate.Vicinity.
-type vicinity struct{ *Node }
-
-func (n vicinity) AllWithin(rtt time.Duration) bool { return n.links.AllWithin(rtt) }
-
-func (n vicinity) KnowsAllMembers() bool { return n.tables.Leaves.Len() < 2*n.cfg.LeafSide }
-
-func (n vicinity) IsRoot(key idspace.ID) bool {
-	return !n.tables.Client && n.router.Sure() && n.router.Next(key).To == n.cfg.Locate.Self
-}
-
-func (n vicinity) Holders(key idspace.ID) []idspace.ID {
-	if !n.Active() {
-		return nil
-	}
-	return n.membership.Closest(key, 1+placement.SuccessorCopies)
-}
-
-func (n vicinity) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
-	if l := n.links.Link(id); l != nil && !l.Suspect && l.MinRTT() > 0 {
-		return l.MinRTT(), true
-	}
-	return 0, false
-}
-
-func (n vicinity) IsOutside() bool { return n.tables.Phase == surrogate.Idle }
-
-func (n vicinity) CheckRoot(e env.Env, key idspace.ID) routing.Holes {
-	if n.router.Next(key).To != n.tables.Self {
-		return routing.HolesEmpty
-	}
-	if !n.Active() || !n.router.Sure() {
-		return routing.HolesUnknown
-	}
-	found, _ := n.holeCheck.Judge(e, key, nil)
-	return found
-}
-
-// copyTime is how long a new successor may wait for its copies.
-const copyTime = 3 * time.Second
-
-func (n vicinity) IsChanging(now mono.Time) bool {
-	return now.Sub(n.membership.LeavesChanged()) < copyTime
-}
-
-func (n vicinity) IsClose(id idspace.ID) bool { return n.links.InCompactReach(id) }
-
-func (n vicinity) MostAreClose() bool { return n.links.MostWithin(links.CompactRTT) }
-
-func (n vicinity) IsFirstHop() bool {
-	sharesSlot := func(id idspace.ID) bool { return n.cfg.Space.CommonPrefix(id, n.tables.Self) > 0 }
-	return len(n.tables.Away) == 0 && !slices.ContainsFunc(n.tables.Leaves.All(), sharesSlot)
 }
 
 // multicastClients implements multicast.Clients.

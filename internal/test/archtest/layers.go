@@ -60,6 +60,7 @@ var layers = []Package{
 	{Path: "internal/core/recovery", Layer: 4},
 	{Path: "routing", Layer: 4},
 	{Path: "internal/core/placement", Layer: 4},
+	{Path: "internal/core/vicinity", Layer: 4},
 	{Path: "publish", Layer: 5},
 	{Path: "locate", Layer: 5},
 	{Path: "heartbeat", Layer: 5},

@@ -1,0 +1,91 @@
+package locate_test
+
+import (
+	"fmt"
+	"time"
+
+	"github.com/cockroachdb/datadriven"
+
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
+	"github.com/tapestry-dolr/tapestry/leafset"
+	"github.com/tapestry-dolr/tapestry/routing"
+	"github.com/tapestry-dolr/tapestry/surrogate"
+)
+
+// place fakes the links, router and members that a vicinity.View reads. The node under test is a
+// member of an overlay that exceeds its leaf set.
+type place struct {
+	s *harness
+
+	farthest      time.Duration
+	siteNode      idspace.ID // once there is one, the site has the neighbors within 3 ms
+	holders       map[idspace.ID][]idspace.ID
+	relayed       idspace.ID
+	leavesChanged mono.Time
+}
+
+func newPlace(s *harness) *place {
+	return &place{s: s, farthest: time.Hour, holders: make(map[idspace.ID][]idspace.ID), leavesChanged: s.Env.Now().Add(-time.Hour)}
+}
+
+func (p *place) view() *vicinity.View {
+	self := p.s.Env.Self
+	tables := &surrogate.Tables{Space: idspace.Hex, Self: self, Leaves: leafset.New(self, 1), Phase: surrogate.Active}
+	for i := range 100 {
+		tables.Leaves.Insert(idspace.Hash(fmt.Append(nil, i)))
+	}
+	return &vicinity.View{Links: p, Router: p, Tables: tables, Members: p, Guard: p}
+}
+
+func (p *place) configure(d *datadriven.TestData) {
+	switch e, first := p.s.Env, d.CmdArgs[0].Key; d.Cmd {
+	case "site":
+		p.siteNode = e.ID(first)
+	case "within":
+		p.farthest = p.s.Duration(first)
+	case "holders":
+		for _, a := range d.CmdArgs[1:] {
+			p.holders[p.s.Key(first)] = append(p.holders[p.s.Key(first)], e.ID(a.Key))
+		}
+	case "relayed":
+		p.relayed = e.ID(first)
+	case "leaves":
+		p.leavesChanged = e.Now()
+	}
+}
+
+func (p *place) AllWithin(rtt time.Duration) bool                { return p.farthest <= rtt }
+func (p *place) MostWithin(rtt time.Duration) bool               { return p.farthest <= rtt }
+func (p *place) UnloadedRTT(id idspace.ID) (time.Duration, bool) { return p.s.links.RTT(id) }
+
+func (p *place) InCompactReach(id idspace.ID) bool {
+	rtt, ok := p.s.links.RTT(id)
+	return ok && rtt <= 10*time.Millisecond
+}
+
+func (p *place) Sure() bool                        { return true }
+func (p *place) Next(key idspace.ID) surrogate.Hop { return p.s.router.Course(key) }
+func (p *place) SiteNode(idspace.ID) idspace.ID    { return p.siteNode }
+func (p *place) LocalRTT() time.Duration           { return 3 * time.Millisecond }
+
+func (p *place) InSite(id idspace.ID) bool {
+	rtt, ok := p.s.links.RTT(id)
+	return ok && rtt <= p.LocalRTT() && !p.siteNode.IsZero()
+}
+
+func (p *place) Closest(key idspace.ID, _ int) []idspace.ID { return p.holders[key] }
+func (p *place) LeavesChanged() mono.Time                   { return p.leavesChanged }
+
+func (p *place) Reaches(id idspace.ID) (by idspace.ID) {
+	if id == p.relayed {
+		by = p.s.Env.ID("n1")
+	}
+	return by
+}
+
+func (p *place) Judge(env.Env, idspace.ID, []idspace.ID) (routing.Holes, idspace.ID) {
+	return routing.HolesEmpty, idspace.ID{}
+}
