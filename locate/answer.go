@@ -6,31 +6,43 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// The responder answers the lookups of all nodes, including this one, from the local store.
+type responder struct {
+	cfg       *Config
+	router    Router
+	links     Links
+	store     *pointers.Store
+	placement Placement
+	directory Directory
+	view      *vicinity.View
+	doubts    doubts
+	// isInFlight reports whether call is a query of this node.
+	isInFlight func(call env.Call) bool
+
+	postponed []*wire.Routed // requests that wait for a hole check
+}
+
 // unpackRequest decodes the body of the lookup request r. It refuses a malformed one.
-func (l *Locator) unpackRequest(e env.Env, r *wire.Routed, from idspace.ID) (m *wire.Locate, ok bool) {
+func (rs *responder) unpackRequest(e env.Env, r *wire.Routed, from idspace.ID) (m *wire.Locate, ok bool) {
 	m, err := wire.Unpack(r.Body, new(wire.Locate))
 	if err != nil {
 		e.Emit(&env.Dropped{Why: "locate: bad request", Peer: from})
-		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_INVALID)
+		rs.router.Answer(e, r, nil, wire.Refusal_REFUSAL_INVALID)
 		return nil, false
 	}
 	return m, true
 }
 
 // isOwnQuery reports whether r, whose previous hop is from, is a query that this node is sending.
-func (l *Locator) isOwnQuery(r *wire.Routed, from idspace.ID) bool {
-	if from != l.cfg.Self {
-		return false
-	}
-	_, routed := l.queries[env.Call(r.Call)]
-	_, iterative := l.iterativeQueries[env.Call(r.Call)]
-	return routed || iterative
+func (rs *responder) isOwnQuery(r *wire.Routed, from idspace.ID) bool {
+	return from == rs.cfg.Self && rs.isInFlight(env.Call(r.Call))
 }
 
 // requesterOf extracts the requester's position and zone from a lookup request.
@@ -42,74 +54,74 @@ func requesterOf(r *wire.Routed, m *wire.Locate) requester {
 }
 
 // replyFromStore replies to a lookup request with the given local pointers.
-func (l *Locator) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live []offer, isRoot bool) {
+func (rs *responder) replyFromStore(e env.Env, r *wire.Routed, m *wire.Locate, live []offer, isRoot bool) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
-	l.notifyAsked(e, live)
+	rs.notifyAsked(e, live)
 	listed := live
 	switch {
 	case m.Fresh && len(m.After) > 0:
-		listed = l.page(e, key, requesterOf(r, m), wire.ID(m.After))
+		listed = rs.page(e, key, requesterOf(r, m), wire.ID(m.After))
 	case m.Fresh:
-		listed = l.withTombstones(e, key, live)
+		listed = rs.withTombstones(e, key, live)
 	}
 	reply := newReply(listed, env.Call(r.Call), m, e.Now())
 	if m.Fresh {
-		l.addDoubt(e, reply)
+		rs.doubts.mark(e, reply)
 	}
 	if m.All && isRoot {
-		reply.Root, reply.Overflow = true, l.Store.Overflowed(key, e.Now())
+		reply.Root, reply.Overflow = true, rs.store.Overflowed(key, e.Now())
 	}
 	if len(live) == 0 {
-		l.addUnresponsive(e, key, m, reply)
+		rs.addUnresponsive(e, key, m, reply)
 	}
-	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
+	rs.router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }
 
 // replyToDirectQuery replies to a request that is meant for this node and not for the root: a query
 // to a holder or a near node, or a step of an iterative lookup.
-func (l *Locator) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
+func (rs *responder) replyToDirectQuery(e env.Env, r *wire.Routed, m *wire.Locate, live []offer) {
 	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
 	empty := len(live) == 0
 	if m.Nearest > 0 {
-		live = l.withTombstones(e, key, live)
+		live = rs.withTombstones(e, key, live)
 	} else {
-		l.notifyAsked(e, live)
+		rs.notifyAsked(e, live)
 	}
 	reply := newReply(live, env.Call(r.Call), m, e.Now())
 	switch at := wire.ID(r.Key); {
-	case m.Salts != 0 && empty && l.View.IsOutside():
-		l.Router.Answer(e, r, nil, wire.Refusal_REFUSAL_NOT_JOINED)
+	case m.Salts != 0 && empty && rs.view.IsOutside():
+		rs.router.Answer(e, r, nil, wire.Refusal_REFUSAL_NOT_JOINED)
 		return
 	case m.Salts != 0:
-		if !l.witness.testify(e, r, m, reply, empty) {
+		if !rs.testify(e, r, m, reply, empty) {
 			return
 		}
 	case m.Nearest > 0:
-		reply.Unsure = empty && l.rootDoubt(e, key, at) != absence.None
-		reply.Nearest = l.witness.referrals(env.Call(r.Call), at, m, nil)
-	case empty && !l.View.IsChanging(e.Now()):
-		reply.Holder = slices.Contains(l.View.Holders(at), l.cfg.Self) && l.rootDoubt(e, key, at) == absence.None
+		reply.Unsure = empty && rs.doubts.ofRoot(e, key, at) != absence.None
+		reply.Nearest = rs.referrals(env.Call(r.Call), at, m, nil)
+	case empty && !rs.view.IsChanging(e.Now()):
+		reply.Holder = slices.Contains(rs.view.Holders(at), rs.cfg.Self) && rs.doubts.ofRoot(e, key, at) == absence.None
 	}
-	l.Router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
+	rs.router.Answer(e, r, wire.Pack(reply.Brief()), wire.Refusal_REFUSAL_NONE)
 }
 
 // addUnresponsive tells the requester, in a reply without replicas, that the object's last server
 // has stopped responding, if that is the case. It adds nothing if the request is restricted to a
 // zone, because the server's zone is no longer known.
-func (l *Locator) addUnresponsive(e env.Env, key pointers.Key, m *wire.Locate, reply *wire.LocateReply) {
+func (rs *responder) addUnresponsive(e env.Env, key pointers.Key, m *wire.Locate, reply *wire.LocateReply) {
 	if len(reply.Replicas) > 0 || m.Local {
 		return
 	}
-	if last := l.lastUnresponsive(e, key); !last.Server.IsZero() {
+	if last := rs.lastUnresponsive(e, key); !last.Server.IsZero() {
 		reply.Silent, reply.SilentS = last.Server[:], uint32(last.For/time.Second)
 	}
 }
 
 // lastUnresponsive returns the object's last server according to the local store, if that server is
 // still unresponsive. Otherwise it returns the zero value.
-func (l *Locator) lastUnresponsive(e env.Env, key pointers.Key) env.Silent {
-	last, ok := l.Store.LastServer(key, e.Now())
-	if !ok || l.heardSince(last.Server, last.Since) {
+func (rs *responder) lastUnresponsive(e env.Env, key pointers.Key) env.Silent {
+	last, ok := rs.store.LastServer(key, e.Now())
+	if !ok || heardSince(rs.links, last.Server, last.Since) {
 		return env.Silent{}
 	}
 	return env.Silent{Server: last.Server, For: e.Now().Sub(last.Since)}
@@ -117,8 +129,8 @@ func (l *Locator) lastUnresponsive(e env.Env, key pointers.Key) env.Silent {
 
 // heardSince reports whether server is a neighbor from which this node has received a message after
 // since.
-func (l *Locator) heardSince(server idspace.ID, since mono.Time) bool {
-	at, ok := l.Links.Heard(server)
+func heardSince(links Links, server idspace.ID, since mono.Time) bool {
+	at, ok := links.Heard(server)
 	return ok && at > since
 }
 
@@ -129,16 +141,16 @@ func noLiveServer(live []offer) bool { return len(live) == 0 || live[0].Server.R
 
 // notifyAsked asks package placement to check that the best-ranked server is alive, because the
 // requester is likely to choose that server.
-func (l *Locator) notifyAsked(e env.Env, live []offer) {
+func (rs *responder) notifyAsked(e env.Env, live []offer) {
 	if len(live) > 0 && live[0].State == pointers.Live {
-		l.Placement.Asked(e, live[0].Server)
+		rs.placement.Asked(e, live[0].Server)
 	}
 }
 
 // withTombstones appends the local tombstones for key to live, up to wire.MaxFound entries in
 // total. They let the requester discard stale pointers from other nodes.
-func (l *Locator) withTombstones(e env.Env, key pointers.Key, live []offer) []offer {
-	for _, p := range l.Store.Tombstones(key, e.Now(), wire.MaxFound-len(live)) {
+func (rs *responder) withTombstones(e env.Env, key pointers.Key, live []offer) []offer {
+	for _, p := range rs.store.Tombstones(key, e.Now(), wire.MaxFound-len(live)) {
 		live = append(live, offer{Pointer: p})
 	}
 	return live
@@ -182,3 +194,14 @@ func (o *offer) summary(now mono.Time) *wire.FoundReplica {
 
 // maxSpent caps the latencies that peers can claim in requests and replies, in microseconds.
 const maxSpent = uint64(time.Hour / time.Microsecond)
+
+// replyWithoutPointer replies as a root that has no pointer: with an empty list, which says
+// "absent", or with its reason for not saying so.
+func (rs *responder) replyWithoutPointer(e env.Env, r *wire.Routed, m *wire.Locate) {
+	doubt := rs.doubts.ofRoot(e, pointers.Key{GUID: wire.ID(m.Guid), App: m.App}, wire.ID(r.Key))
+	if doubt == absence.None {
+		rs.replyFromStore(e, r, m, nil, true)
+		return
+	}
+	rs.router.Answer(e, r, wire.Pack(&wire.LocateReply{Doubt: uint32(doubt)}), wire.Refusal_REFUSAL_UNSURE)
+}

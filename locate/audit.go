@@ -17,33 +17,33 @@ const minHolders = 2
 // lookup that asks the nodes closest to the object's keys whether they hold the pointer. Package
 // publish requests these placement audits, both for single objects and for samples of a batch.
 type audit struct {
-	l      *Locator
+	owner  *iterations
 	survey env.Survey
 	call   env.Call
 	lookup *iterativeLookup // nil if the audit was skipped
 }
 
-// OnSurvey starts the placement audit that m requests: a check that the nodes closest to the
+// startAudit starts the placement audit that m requests: a check that the nodes closest to the
 // object's keys hold this node's pointer. Only the keys for m.Salts are checked. The result is
 // posted as env.Surveyed, and is empty if too many iterative lookups are running.
-func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
-	a := &audit{l: l, survey: *m}
-	request := l.startTask(e, a.finish)
+func (its *iterations) startAudit(e env.Env, m *env.Survey) {
+	a := &audit{owner: its, survey: *m}
+	request := its.startTask(e, a.finish)
 	request.GUID, request.App, request.Limit = m.GUID, m.App, wire.MaxFound
 	a.call = request.Call
-	if !l.mayIterate() {
+	if !its.mayStart() {
 		a.finish(e)
 		return
 	}
 
-	a.lookup = l.newIterativeLookup(iterativeConfig{
+	a.lookup = its.start(iterativeConfig{
 		request: request, closest: defaultClosest, enoughMatches: minHolders, salted: true,
 		onResponse: a.onResponse, onProgress: a.advance,
 	})
-	for salt := range l.cfg.Roots {
+	for salt := range its.cfg.Roots {
 		if slices.Contains(m.Salts, salt) {
-			k := a.lookup.addKey(e, l.saltedKey(m.GUID, salt), salt)
-			k.contacts[l.cfg.Self].match = true // this node holds its own pointer
+			k := a.lookup.addKey(e, its.cfg.saltedKey(m.GUID, salt), salt)
+			k.contacts[its.cfg.Self].match = true // this node holds its own pointer
 		}
 	}
 	a.advance(e)
@@ -53,13 +53,13 @@ func (l *Locator) OnSurvey(e env.Env, m *env.Survey) {
 // replicas counts as yes, because the pointer may just not have fit in the reply.
 func (a *audit) onResponse(_ env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
 	c.match = len(m.Replicas) == wire.MaxFound || slices.ContainsFunc(m.Replicas, a.isOwnPointer)
-	return a.l.memberIDs(m.Nearest)
+	return memberIDs(a.owner.cfg, m.Nearest)
 }
 
 // isOwnPointer reports whether f is this node's live pointer to the audited object.
 func (a *audit) isOwnPointer(f *wire.FoundReplica) bool {
-	d, err := a.l.decode(pointers.Key{GUID: a.survey.GUID, App: a.survey.App}, f)
-	return err == nil && !d.Record.Withdrawn && d.server() == a.l.cfg.Self
+	d, err := decode(a.owner.cfg, pointers.Key{GUID: a.survey.GUID, App: a.survey.App}, f)
+	return err == nil && !d.Record.Withdrawn && d.server() == a.owner.cfg.Self
 }
 
 // advance sends the next queries, and finishes the audit when all keys are done.
@@ -72,11 +72,11 @@ func (a *audit) advance(e env.Env) {
 
 // finish ends the audit and posts the results gathered so far.
 func (a *audit) finish(e env.Env) {
-	m := &env.Surveyed{Survey: a.survey, Roots: make([]env.Surrounding, a.l.cfg.Roots)}
-	a.l.endTask(e, a.call)
+	m := &env.Surveyed{Survey: a.survey, Roots: make([]env.Surrounding, a.owner.cfg.Roots)}
+	a.owner.endTask(e, a.call)
 	if a.lookup != nil {
 		for salt := range m.Roots {
-			m.Roots[salt].Digits = a.l.cfg.Space.Digits()
+			m.Roots[salt].Digits = a.owner.cfg.Space.Digits()
 		}
 		for _, k := range a.lookup.keys {
 			a.summarize(k, &m.Roots[k.salt])
@@ -96,7 +96,7 @@ func (a *audit) summarize(k *keyLookup, r *env.Surrounding) {
 		if !a.lookup.unresponsive[id] && (c == nil || !c.outside) {
 			rank++
 			if rank == defaultClosest { // no farther node shares a longer prefix with the key
-				r.Digits = min(r.Digits, a.l.cfg.Space.CommonPrefix(id, k.key)+1)
+				r.Digits = min(r.Digits, a.owner.cfg.Space.CommonPrefix(id, k.key)+1)
 			}
 		}
 		if c == nil || !c.responded {

@@ -79,6 +79,7 @@ type harness struct {
 	store  *pointers.Store
 	links  *links
 	zones  map[string]string
+	cfg    locate.Config
 	l      *locate.Locator
 	calls  uint64
 
@@ -146,6 +147,7 @@ func (s *harness) reset(trusting bool) {
 	if err := cfg.Validate(); err != nil {
 		s.T.Fatal(err)
 	}
+	s.cfg = cfg
 	s.l = locate.New(cfg, locate.Deps{
 		Router: s.router, Links: s.links, Store: s.store, Placement: s, Directory: s.directory,
 		View: s.place.view(),

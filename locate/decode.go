@@ -21,23 +21,23 @@ type decodedReplica struct {
 func (o decodedReplica) server() idspace.ID { return wire.ID(o.Record.Server) }
 
 // decode decodes the records of f, and checks that they belong to key and to this network.
-func (l *Locator) decode(key pointers.Key, f *wire.FoundReplica) (o decodedReplica, err error) {
+func decode(cfg *Config, key pointers.Key, f *wire.FoundReplica) (o decodedReplica, err error) {
 	rec, err := f.Pointer.Batch()
 	if err != nil {
 		return o, err
 	}
-	if o.Deposit, err = pointers.OpenSingle(l.cfg.Space, f.Pointer, rec, f.Under, f.Proof); err != nil {
+	if o.Deposit, err = pointers.OpenSingle(cfg.Space, f.Pointer, rec, f.Under, f.Proof); err != nil {
 		return o, err
 	}
 	if o.node, err = f.Server.Node(); err != nil {
 		return o, err
 	}
 	switch {
-	case rec.Network != l.cfg.Network || o.node.Network != l.cfg.Network:
+	case rec.Network != cfg.Network || o.node.Network != cfg.Network:
 		err = fmt.Errorf("records of networks %q and %q", rec.Network, o.node.Network)
 	case o.Key() != key:
 		err = errors.New("record is for another object")
-	case l.cfg.Space.Truncate(o.node.ID()) != o.server():
+	case cfg.Space.Truncate(o.node.ID()) != o.server():
 		err = errors.New("node record does not belong to the server")
 	}
 	return o, err
@@ -54,4 +54,15 @@ func claimedRTT(f *wire.FoundReplica) time.Duration {
 // is valid.
 func claimedTTL(f *wire.FoundReplica) time.Duration {
 	return min(time.Duration(f.LeftS)*time.Second, lease.Life)
+}
+
+// memberIDs returns the IDs of the members of this network among records. It does not add them to
+// the Directory, because a malicious node can invent any number of nodes.
+func memberIDs(cfg *Config, records []*wire.SignedRecord) (ids []idspace.ID) {
+	for _, r := range records {
+		if node, err := r.Node(); err == nil && !node.Client && node.Network == cfg.Network {
+			ids = append(ids, cfg.Space.Truncate(node.ID()))
+		}
+	}
+	return ids
 }

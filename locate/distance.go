@@ -37,11 +37,11 @@ func deadRank(o offer) int {
 
 // serverCoord returns the network coordinates of p's server. It prefers coordinates received
 // directly from a neighbor, which are newer than those stored with the pointer.
-func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
-	if p.Server.ID == l.cfg.Self {
-		return wire.CoordIn(l.Links.Coord())
+func (rs *responder) serverCoord(p *pointers.Pointer) wire.Coord {
+	if p.Server.ID == rs.cfg.Self {
+		return wire.CoordIn(rs.links.Coord())
 	}
-	if c := l.Links.Where(p.Server.ID); c.Known() {
+	if c := rs.links.Where(p.Server.ID); c.Known() {
 		return c
 	}
 	return p.Server.Coord
@@ -54,9 +54,9 @@ func (l *Locator) serverCoord(p *pointers.Pointer) wire.Coord {
 //
 // The path RTT bounds the coordinate estimate only within a site, where coordinates are too coarse.
 // Internet latencies often violate the triangle inequality.
-func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
-	here := l.latency(p)
-	if _, measured := l.Links.RTT(p.Server.ID); (measured && by.spent == 0) || p.Server.ID == l.cfg.Self {
+func (rs *responder) estimateRTT(p *pointers.Pointer, server wire.Coord, by requester) time.Duration {
+	here := rs.latency(p)
+	if _, measured := rs.links.RTT(p.Server.ID); (measured && by.spent == 0) || p.Server.ID == rs.cfg.Self {
 		return by.spent + here
 	}
 	far, ok := links.Apart(by.coord, server)
@@ -71,11 +71,11 @@ func (l *Locator) estimateRTT(p *pointers.Pointer, server wire.Coord, by request
 
 // latency returns the RTT from this node to p's server: the link RTT if known, otherwise the path
 // latency recorded when the pointer arrived.
-func (l *Locator) latency(p *pointers.Pointer) time.Duration {
-	if p.Server.ID == l.cfg.Self {
+func (rs *responder) latency(p *pointers.Pointer) time.Duration {
+	if p.Server.ID == rs.cfg.Self {
 		return 0
 	}
-	if rtt, ok := l.Links.RTT(p.Server.ID); ok {
+	if rtt, ok := rs.links.RTT(p.Server.ID); ok {
 		return rtt
 	}
 	return p.Latency

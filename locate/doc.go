@@ -12,6 +12,12 @@
 //     (lookup.go) in order of latency (comparePointers in pointer.go).
 //   - RouteToObject is internal/core/messages/on_send.go.
 //
+// A Locator only dispatches events to its parts, none of which points back to it:
+//   - lookups runs this node's lookups (lookup.go).
+//   - responder answers queries from the local store (answer.go).
+//   - prober measures the servers that a lookup has found (measure.go).
+//   - iterations queries the nodes closest to a key directly (iterations.go).
+//
 // These files are additions to the paper:
 //   - plan.go: the nearest node that has the whole list is asked first, and so are nearby nodes.
 //   - local.go: a server in the requester's site is preferred, and is reported at once.

@@ -6,6 +6,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -15,25 +16,28 @@ import (
 // reason from a root to the requester. A fresh lookup makes such a claim too: that no withdrawal
 // exists.
 
-// rootDoubt returns why this node, as the root of key, may lack pointers to the object.
-func (l *Locator) rootDoubt(e env.Env, object pointers.Key, key idspace.ID) absence.Doubt {
-	return l.Absence.Doubt(e.Now(), absence.Query{Key: key, InTransit: l.Store.MayLack(object, e.Now())})
+// doubts looks up the absence.Doubt that applies to a lookup or a reply.
+type doubts struct {
+	cfg     *Config
+	absence *absence.Ledger
+	store   *pointers.Store
+	links   Links
+	view    *vicinity.View
 }
 
-// nodeDoubt returns the doubt that applies to all keys.
-func (l *Locator) nodeDoubt(e env.Env) absence.Doubt {
-	return l.Absence.Doubt(e.Now(), absence.Query{})
+// ofRequester returns why this node may not say "absent", whatever the roots reply.
+func (d doubts) ofRequester(e env.Env) absence.Doubt {
+	return d.absence.Doubt(e.Now(), absence.Query{Requester: true})
 }
 
-// replyWithoutPointer replies as a root that has no pointer: with an empty list, which says
-// "absent", or with its reason for not saying so.
-func (l *Locator) replyWithoutPointer(e env.Env, r *wire.Routed, m *wire.Locate) {
-	doubt := l.rootDoubt(e, pointers.Key{GUID: wire.ID(m.Guid), App: m.App}, wire.ID(r.Key))
-	if doubt == absence.None {
-		l.replyFromStore(e, r, m, nil, true)
-		return
-	}
-	l.Router.Answer(e, r, wire.Pack(&wire.LocateReply{Doubt: uint32(doubt)}), wire.Refusal_REFUSAL_UNSURE)
+// ofRoot returns why this node, as the root of key, may lack pointers to the object.
+func (d doubts) ofRoot(e env.Env, object pointers.Key, key idspace.ID) absence.Doubt {
+	return d.absence.Doubt(e.Now(), absence.Query{Key: key, InTransit: d.store.MayLack(object, e.Now())})
+}
+
+// ofNode returns the doubt that applies to all keys.
+func (d doubts) ofNode(e env.Env) absence.Doubt {
+	return d.absence.Doubt(e.Now(), absence.Query{})
 }
 
 // doubtIn returns the reason in a refusal. Older releases give none.
@@ -42,49 +46,36 @@ func doubtIn(refusal *wire.Routed) absence.Doubt {
 	return absence.Doubt(m.GetDoubt())
 }
 
-// addDoubt marks a root's reply if the root may have missed withdrawals. In a partition, that
+// mark marks a root's reply if the root may have missed withdrawals. In a partition, that
 // concerns only the servers beyond it.
-func (l *Locator) addDoubt(e env.Env, reply *wire.LocateReply) {
-	doubt := l.nodeDoubt(e)
+func (d doubts) mark(e env.Env, reply *wire.LocateReply) {
+	doubt := d.ofNode(e)
 	reply.Doubt = uint32(doubt)
 	if !doubt.IsPartition() {
 		return
 	}
 	for _, f := range reply.Replicas {
-		if node, err := f.Server.Node(); err == nil && l.isBeyondPartition(node) {
+		if node, err := f.Server.Node(); err == nil && d.isBeyondPartition(node) {
 			f.Doubted = true
 		}
 	}
 }
 
-// unvouchedIn returns the servers that addDoubt has marked.
-func (l *Locator) unvouchedIn(m *wire.LocateReply) (servers []idspace.ID) {
-	if !absence.Doubt(m.Doubt).IsPartition() {
-		return nil
-	}
-	for _, f := range m.Replicas {
-		if node, err := f.Server.Node(); err == nil && f.Doubted {
-			servers = append(servers, l.cfg.Space.Truncate(node.ID()))
-		}
-	}
-	return servers
-}
-
 // mustRepeat reports whether a fresh lookup has to treat a root's reply as a refusal, because the
 // withdrawal of a server may be on its way to that root.
-func (l *Locator) mustRepeat(e env.Env, a *lookup, m *wire.LocateReply) bool {
-	return a.Fresh && !a.Prompt && (absence.Doubt(m.Doubt).RootsAreMoving() || l.nodeDoubt(e).RootsAreMoving())
+func (d doubts) mustRepeat(e env.Env, a *lookup, m *wire.LocateReply) bool {
+	return a.Fresh && !a.Prompt && (absence.Doubt(m.Doubt).RootsAreMoving() || d.ofNode(e).RootsAreMoving())
 }
 
 // isBeyondPartition reports whether a server is known not to be on this node's side of a partition.
-func (l *Locator) isBeyondPartition(server *wire.NodeRecord) bool {
-	if !l.View.KnowsAllMembers() {
+func (d doubts) isBeyondPartition(server *wire.NodeRecord) bool {
+	if !d.view.KnowsAllMembers() {
 		return false
 	}
-	id := l.cfg.Space.Truncate(server.ID())
-	return id != l.cfg.Self && !slices.ContainsFunc(append(wire.IDs(server.Routers), id), func(id idspace.ID) bool {
-		_, responds := l.Links.Heard(id)
-		return (responds || l.View.HasRelay(id)) && !l.Absence.IsMissing(id) // A probe opens a link too.
+	id := d.cfg.Space.Truncate(server.ID())
+	return id != d.cfg.Self && !slices.ContainsFunc(append(wire.IDs(server.Routers), id), func(id idspace.ID) bool {
+		_, responds := d.links.Heard(id)
+		return (responds || d.view.HasRelay(id)) && !d.absence.IsMissing(id) // A probe opens a link too.
 	})
 }
 

@@ -20,51 +20,51 @@ const fallbackDelay = 600 * time.Millisecond
 
 // scheduleFallback makes a racing lookup fall back if it has no server after fallbackDelay, or at
 // once if a holder has none.
-func (l *Locator) scheduleFallback(e env.Env, a *lookup) {
-	if a.phase != racing || l.cfg.Trusting || a.Explain {
+func (ls *lookups) scheduleFallback(e env.Env, a *lookup) {
+	if a.phase != racing || ls.cfg.Trusting || a.Explain {
 		return
 	}
-	l.setTimer(e, timerReplies, a.Call, a.started.Add(fallbackDelay))
+	setTimer(e, timerReplies, a.Call, a.started.Add(fallbackDelay))
 	if a.likelyAbsent && len(a.found) == 0 {
-		l.startOrContinueFallback(e, a)
+		ls.startOrContinueFallback(e, a)
 	}
 }
 
 // startOrContinueFallback advances the iterative lookup that the object lookup a falls back to, and
 // starts it if necessary. It reports whether the iterative lookup is still in progress.
-func (l *Locator) startOrContinueFallback(e env.Env, a *lookup) bool {
+func (ls *lookups) startOrContinueFallback(e env.Env, a *lookup) bool {
 	if a.Fresh || a.Deadline <= e.Now() {
 		return false
 	}
 	if a.fallback == nil {
-		if !l.mayIterate() {
+		if !ls.iterations.mayStart() {
 			return false
 		}
-		l.startFallback(e, a)
+		ls.startFallback(e, a)
 	}
 	a.fallback.advance(e)
-	return a.phase != finished && !l.fallbackDone(e, a)
+	return a.phase != finished && !ls.fallbackDone(e, a)
 }
 
 // startFallback creates the iterative lookup that the object lookup a falls back to. It adds the
 // object's salted keys, in salt order.
-func (l *Locator) startFallback(e env.Env, a *lookup) {
-	a.fallback = l.newIterativeLookup(iterativeConfig{
+func (ls *lookups) startFallback(e env.Env, a *lookup) {
+	a.fallback = ls.iterations.start(iterativeConfig{
 		request:     &a.LocateRequest,
 		closest:     defaultClosest,
 		skipsFailed: true,
 		salted:      true,
 		mayRoute:    func() bool { return a.likelyAbsent },
 		onResponse: func(e env.Env, c *contact, r *wire.Routed, m *wire.LocateReply) []idspace.ID {
-			l.onFallbackResponse(e, a, c, r, m)
-			return l.memberIDs(m.Nearest)
+			ls.onFallbackResponse(e, a, c, r, m)
+			return memberIDs(ls.cfg, m.Nearest)
 		},
-		onProgress:  func(e env.Env) { l.onFallbackProgress(e, a) },
+		onProgress:  func(e env.Env) { ls.onFallbackProgress(e, a) },
 		paused:      func() bool { return a.phase != racing },
 		parallelism: a.fallbackParallelism,
 	})
 	for salt := range a.roots {
-		a.fallback.addKey(e, l.saltedKey(a.GUID, salt), salt)
+		a.fallback.addKey(e, ls.cfg.saltedKey(a.GUID, salt), salt)
 	}
 }
 
@@ -90,50 +90,50 @@ func (a *lookup) fallbackParallelism() int {
 // onEmptyRoot handles a reply in which a root reports no pointer. If the sender's ID is close
 // enough to the key to be the true root, the object is probably absent. The iterative lookup that
 // confirms this then starts without waiting for the other roots.
-func (l *Locator) onEmptyRoot(e env.Env, a *lookup, salt int) {
-	if l.cfg.Trusting || a.phase != racing || len(a.found) > 0 {
+func (ls *lookups) onEmptyRoot(e env.Env, a *lookup, salt int) {
+	if ls.cfg.Trusting || a.phase != racing || len(a.found) > 0 {
 		return
 	}
-	a.likelyAbsent = a.likelyAbsent || !l.Directory.Doubts(e, a.roots[salt].by, l.saltedKey(a.GUID, salt))
+	a.likelyAbsent = a.likelyAbsent || !ls.directory.Doubts(e, a.roots[salt].by, ls.cfg.saltedKey(a.GUID, salt))
 	switch {
 	case a.fallback != nil:
-		l.onFallbackProgress(e, a) // fallbackDone may have been waiting for this root
+		ls.onFallbackProgress(e, a) // fallbackDone may have been waiting for this root
 	case a.likelyAbsent && !a.Explain: // with Explain set, wait for all roots first
-		l.startOrContinueFallback(e, a)
+		ls.startOrContinueFallback(e, a)
 	}
 }
 
 // onFallbackResponse handles the response of node c to an iterative query, and adds the replicas in
 // the response to the lookup's results.
-func (l *Locator) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.Routed, m *wire.LocateReply) {
-	empty, _ := l.addReplicas(e, a, m, via(r), true)
+func (ls *lookups) onFallbackResponse(e env.Env, a *lookup, c *contact, r *wire.Routed, m *wire.LocateReply) {
+	empty, _ := ls.collector.addReplicas(e, a, m, via(r), true)
 	c.unsure = c.unsure || !empty // only an empty response is evidence of absence
 	a.otherTraces = append(a.otherTraces, env.Way{Hops: r.Notes, Answered: e.Now()})
-	l.onReplicas(e, a)
+	ls.onReplicas(e, a)
 }
 
 // onFallbackProgress sends the next queries of the iterative fallback lookup. Once the fallback is
 // done, the object lookup ends if a quorum of its keys has no pointer. Otherwise the object lookup
 // waits for the roots that have not replied.
-func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
+func (ls *lookups) onFallbackProgress(e env.Env, a *lookup) {
 	a.fallback.advance(e)
 	if a.phase != racing {
 		return
 	}
-	if !l.fallbackDone(e, a) {
+	if !ls.fallbackDone(e, a) {
 		emptyRoots := max(a.replies(noPointer), a.directRootVotes())
-		if emptyRoots >= l.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
+		if emptyRoots >= ls.cfg.absentQuorum() && len(a.fallback.unresponsive) == 0 {
 			a.fallback.shortenLastTimeout(e)
 		}
 		return
 	}
-	switch s := l.situation(e, a); {
-	case s.votes() < l.cfg.absentQuorum():
-		l.evaluate(e, a)
+	switch s := ls.situation(e, a); {
+	case s.votes() < ls.cfg.absentQuorum():
+		ls.evaluate(e, a)
 	case s.expectsReports():
 		a.awaitsReports = true
 	default:
-		l.conclude(e, a)
+		ls.conclude(e, a)
 	}
 }
 
@@ -143,7 +143,7 @@ func (l *Locator) onFallbackProgress(e env.Env, a *lookup) {
 // The very last response is often slow, because it comes from a distant node that must be dialed.
 // That response is not awaited if a quorum already says "absent" and the root of the remaining key
 // has reported no pointer.
-func (l *Locator) fallbackDone(e env.Env, a *lookup) bool {
+func (ls *lookups) fallbackDone(e env.Env, a *lookup) bool {
 	open := 0
 	for _, k := range a.fallback.keys {
 		if k.done {
@@ -154,7 +154,7 @@ func (l *Locator) fallbackDone(e env.Env, a *lookup) bool {
 			return false
 		}
 	}
-	return open == 0 || (len(a.dead) == 0 && l.situation(e, a).votes() >= l.cfg.absentQuorum())
+	return open == 0 || (len(a.dead) == 0 && ls.situation(e, a).votes() >= ls.cfg.absentQuorum())
 }
 
 // fallbackVotes counts the keys for which the iterative lookup has shown that the closest nodes
@@ -186,12 +186,12 @@ func (a *lookup) directRootVotes() (n int) {
 // corroboratedVotes counts the roots whose "no pointer" reply is credible even if many other nodes
 // were unresponsive. The root's ID must be plausibly close to its key, and at least one remote node
 // must have responded to the iterative lookup of that key.
-func (l *Locator) corroboratedVotes(e env.Env, a *lookup) (n int) {
+func (a *lookup) corroboratedVotes(e env.Env, directory Directory) (n int) {
 	if a.fallback == nil {
 		return 0
 	}
 	for _, k := range a.fallback.keys {
-		if root := a.roots[k.salt]; root.reply == noPointer && k.remoteResponses() > 0 && !l.Directory.Doubts(e, root.by, k.key) {
+		if root := a.roots[k.salt]; root.reply == noPointer && k.remoteResponses() > 0 && !directory.Doubts(e, root.by, k.key) {
 			n++
 		}
 	}

@@ -43,10 +43,6 @@ const (
 	// exceeds this limit. If a quarter of the nodes collude and return only each other, almost every
 	// key exceeds it.
 	maxSpread = 7.75
-	// maxIterative limits the number of concurrent iterative lookups, because each of them opens
-	// connections. At the limit, audits are skipped, and object lookups rely on the roots' replies
-	// alone.
-	maxIterative = 64
 )
 
 // iterativeLookup finds the nodes closest to one or more keys by querying nodes directly. Unlike a
@@ -60,7 +56,7 @@ const (
 // has no deadline of its own.
 type iterativeLookup struct {
 	iterativeConfig
-	l            *Locator
+	owner        *iterations
 	keys         []*keyLookup
 	calls        []env.Call                        // all queries sent, for cleanup
 	unresponsive map[idspace.ID]bool               // nodes whose query for any key has timed out
@@ -137,23 +133,14 @@ type iterativeQuery struct {
 	shortDeadline mono.Time
 }
 
-// mayIterate reports whether an optional iterative lookup may start now.
-func (l *Locator) mayIterate() bool { return !l.cfg.Trusting && l.iterating < maxIterative }
-
-// newIterativeLookup returns an iterative lookup without keys.
-func (l *Locator) newIterativeLookup(cfg iterativeConfig) *iterativeLookup {
-	l.iterating++
-	return &iterativeLookup{iterativeConfig: cfg, l: l, unresponsive: make(map[idspace.ID]bool), referred: make(map[idspace.ID]*wire.SignedRecord)}
-}
-
 // addKey adds a key to search for. This node never queries itself, so it is recorded as having
 // responded.
 func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLookup {
-	l := it.l
+	its := it.owner
 	object := pointers.Key{GUID: it.request.GUID, App: it.request.App}
-	self := &contact{id: l.cfg.Self, responded: true, listsNodes: true, unsure: l.rootDoubt(e, object, key) != absence.None}
+	self := &contact{id: its.cfg.Self, responded: true, listsNodes: true, unsure: its.doubts.ofRoot(e, object, key) != absence.None}
 	k := &keyLookup{
-		key: key, salt: salt, candidates: l.Directory.Nearest(key, maxCandidates/2),
+		key: key, salt: salt, candidates: its.directory.Nearest(key, maxCandidates/2),
 		contacts: map[idspace.ID]*contact{self.id: self},
 	}
 	it.keys = append(it.keys, k)
@@ -163,10 +150,10 @@ func (it *iterativeLookup) addKey(e env.Env, key idspace.ID, salt int) *keyLooku
 // close abandons all queries in flight. No callback is called afterwards.
 func (it *iterativeLookup) close(e env.Env) {
 	it.closed = true
-	it.l.iterating--
+	it.owner.running--
 	for _, call := range it.calls {
-		delete(it.l.iterativeQueries, call)
-		it.l.stopTimer(e, timerStep, call)
+		delete(it.owner.queries, call)
+		stopTimer(e, timerStep, call)
 	}
 }
 
@@ -244,7 +231,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 			responded += outside
 		}
 		// A client's estimate omits the members that it has lost, even if its routers still list them.
-		outnumbered := timedOut >= responded && !slices.Contains(k.candidates, it.l.cfg.Self)
+		outnumbered := timedOut >= responded && !slices.Contains(k.candidates, it.owner.cfg.Self)
 		it.finishKey(k, it.isMajority(responded) && !outnumbered)
 	}
 	return next, false
@@ -252,7 +239,7 @@ func (it *iterativeLookup) nextCandidate(k *keyLookup, now mono.Time) (next idsp
 
 // skips reports whether the node id counts as timed out for all keys.
 func (it *iterativeLookup) skips(id idspace.ID, now mono.Time) bool {
-	return it.unresponsive[id] || (it.skipsFailed && it.l.hasFailed(id, now))
+	return it.unresponsive[id] || (it.skipsFailed && it.owner.deaths.hasFailed(id, now))
 }
 
 // finishKey marks k as done, unless the keepOpen callback prevents it. foundClosest tells whether
@@ -277,20 +264,20 @@ func (k *keyLookup) closestIsUnsure() bool {
 
 // isTooFar reports whether node id is implausibly far from key to be its rank-th closest node.
 func (it *iterativeLookup) isTooFar(key, id idspace.ID, rank int) bool {
-	distance := float64(it.l.cfg.Space.Delta(&id, &key))
-	return distance > maxSpread*it.l.Directory.Spacing()*float64(rank)/defaultClosest
+	distance := float64(it.owner.cfg.Space.Delta(&id, &key))
+	return distance > maxSpread*it.owner.directory.Spacing()*float64(rank)/defaultClosest
 }
 
 // isMajority reports whether n nodes are more than half of the overlay's estimated size.
 func (it *iterativeLookup) isMajority(n int) bool {
-	return float64(n)*it.l.Directory.Spacing() > math.Pow(2, 63)
+	return float64(n)*it.owner.directory.Spacing() > math.Pow(2, 63)
 }
 
 // query asks a node for its pointers to the object, and for the nodes it knows closest to target,
 // which is normally k.key. The response is recorded in k. Code that runs an iterative lookup may
 // also call query directly, to contact additional nodes.
 func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID) {
-	l, call := it.l, env.Call(e.Rand().Uint64())
+	its, call := it.owner, env.Call(e.Rand().Uint64())
 	q := iterativeQuery{lookup: it, keys: []*keyLookup{k}, to: to, sent: e.Now()}
 	m := &wire.Locate{Salt: uint32(k.salt), Here: true, Nearest: uint32(it.closest)}
 	it.widen(e, call, &q, m)
@@ -299,16 +286,16 @@ func (it *iterativeLookup) query(e env.Env, k *keyLookup, to, target idspace.ID)
 	}
 	it.calls = append(it.calls, call)
 	if m.Here {
-		l.iterativeQueries[call] = q
-		l.setTimer(e, timerStep, call, e.Now().Add(l.cfg.Probe))
-		l.Router.RouteVia(e, l.newQuery(e, it.request, call, target, m), to)
+		its.queries[call] = q
+		setTimer(e, timerStep, call, e.Now().Add(its.cfg.Probe))
+		its.router.RouteVia(e, its.router.newQuery(e, it.request, call, target, m), to)
 		return
 	}
-	r := l.newQuery(e, it.request, call, to, m)
+	r := its.router.newQuery(e, it.request, call, to, m)
 	q.routed = r.Body
-	l.iterativeQueries[call] = q
-	l.setTimer(e, timerStep, call, e.Now().Add(l.routedTimeout()))
-	l.Router.Route(e, r)
+	its.queries[call] = q
+	setTimer(e, timerStep, call, e.Now().Add(its.times.routedTimeout()))
+	its.router.Route(e, r)
 }
 
 // forget undoes the query to a node, so that it is asked again.
@@ -324,7 +311,7 @@ func (it *iterativeLookup) shortenLastTimeout(e env.Env) {
 	var last iterativeQuery
 	var lastCall env.Call
 	for _, call := range it.calls {
-		q, inFlight := it.l.iterativeQueries[call]
+		q, inFlight := it.owner.queries[call]
 		if !inFlight || it.unresponsive[q.to] || !slices.ContainsFunc(q.keys, func(k *keyLookup) bool { return !k.done }) {
 			continue
 		}
@@ -333,14 +320,14 @@ func (it *iterativeLookup) shortenLastTimeout(e env.Env) {
 		}
 		last, lastCall = q, call
 	}
-	rtt, linked := it.l.Links.RTT(last.to)
+	rtt, linked := it.owner.links.RTT(last.to)
 	if lastCall == 0 || !linked || last.shortDeadline != 0 {
 		return
 	}
-	after := func(d time.Duration) mono.Time { return last.sent.Add(min(max(d, links.Slack), it.l.cfg.Probe)) }
+	after := func(d time.Duration) mono.Time { return last.sent.Add(min(max(d, links.Slack), it.owner.cfg.Probe)) }
 	last.shortDeadline = after(2 * rtt)
-	it.l.iterativeQueries[lastCall] = last
-	it.l.setTimer(e, timerStep, lastCall, after(rtt+rtt/8))
+	it.owner.queries[lastCall] = last
+	setTimer(e, timerStep, lastCall, after(rtt+rtt/8))
 }
 
 // querySubstitutes queries the next candidate of each key that waits for the node late. If that
@@ -368,16 +355,16 @@ func (q iterativeQuery) onReply(e env.Env, r *wire.Routed) {
 	m, ok := unpackReply(e, r, nil)
 	if !ok || !q.isGenuine(r, m) {
 		if q.routed != nil { // The reply may be synchronous, so the timer continues the lookup.
-			it.l.setTimer(e, timerStep, call, e.Now())
+			setTimer(e, timerStep, call, e.Now())
 		}
 		return
 	}
-	delete(it.l.iterativeQueries, call)
-	it.l.stopTimer(e, timerStep, call)
+	delete(it.owner.queries, call)
+	stopTimer(e, timerStep, call)
 	delete(it.unresponsive, q.to)
 	for _, record := range m.Nearest {
 		if node, err := record.Node(); err == nil && it.salted {
-			it.referred[it.l.cfg.Space.Truncate(node.ID())] = record
+			it.referred[it.owner.cfg.Space.Truncate(node.ID())] = record
 		}
 	}
 
@@ -411,7 +398,7 @@ func (q iterativeQuery) onTimer(e env.Env, call env.Call) {
 		return
 	}
 	it := q.lookup
-	it.l.setTimer(e, timerStep, call, q.shortDeadline)
+	setTimer(e, timerStep, call, q.shortDeadline)
 	if it.running() && !e.Congested() {
 		it.querySubstitutes(e, q.to)
 	}
@@ -424,7 +411,7 @@ func (q iterativeQuery) onTimeout(e env.Env) {
 	for _, k := range q.keys {
 		k.contacts[q.to].timedOut = true
 	}
-	it.l.Directory.PutBack(q.to)
+	it.owner.directory.PutBack(q.to)
 	it.onProgress(e)
 }
 
@@ -435,7 +422,7 @@ func (it *iterativeLookup) addCandidates(k *keyLookup, ids []idspace.ID) {
 		switch {
 		case a == b:
 			return 0
-		case it.l.cfg.Space.Closer(a, b, k.key):
+		case it.owner.cfg.Space.Closer(a, b, k.key):
 			return -1
 		}
 		return 1
@@ -446,15 +433,4 @@ func (it *iterativeLookup) addCandidates(k *keyLookup, ids []idspace.ID) {
 		}
 	}
 	k.candidates = k.candidates[:min(len(k.candidates), maxCandidates)]
-}
-
-// memberIDs returns the IDs of the members of this network among records. It does not add them to
-// the Directory, because a malicious node can invent any number of nodes.
-func (l *Locator) memberIDs(records []*wire.SignedRecord) (ids []idspace.ID) {
-	for _, r := range records {
-		if node, err := r.Node(); err == nil && !node.Client && node.Network == l.cfg.Network {
-			ids = append(ids, l.cfg.Space.Truncate(node.ID()))
-		}
-	}
-	return ids
 }

@@ -64,8 +64,9 @@ func (s *harness) replyAsRoot(query *wire.Routed, edit func(*wire.Locate)) *wire
 	query = query.Copy()
 	query.Body = wire.Pack(m)
 	router := new(replyRecorder)
-	s.l.Router = router
-	s.l.OnHop(s.Env, query, routing.At{Root: true, From: s.Env.ID("asker")})
+	deps := s.l.Deps
+	deps.Router = router
+	locate.New(s.cfg, deps).OnHop(s.Env, query, routing.At{Root: true, From: s.Env.ID("asker")})
 	reply, err := wire.Unpack(router.body, new(wire.LocateReply))
 	if err != nil {
 		s.T.Fatal(err)

@@ -65,125 +65,139 @@ type Placement interface {
 	Sought(e env.Env, key pointers.Key)
 }
 
-// Locator is the state machine that runs lookups and answers those of other nodes. See the package
-// comment.
+// Locator is the state machine that runs lookups and answers those of other nodes. It passes each
+// event to the part that owns the state. See the package comment.
 type Locator struct {
 	cfg Config
 	Deps
-	witness witness
 
-	lookups map[env.Call]*lookup
-	queries map[env.Call]query       // queries in flight to roots and near nodes
-	probes  map[idspace.ID][]*lookup // lookups awaiting an RTT probe of each server, oldest first
-
-	iterating        int                         // number of running iterative lookups
-	iterativeQueries map[env.Call]iterativeQuery // queries in flight of the iterative lookups
-	tasks            map[env.Call]func(env.Env)  // running audits and neighbor searches; see startTask
-
-	dead            []death       // neighbors that died within GiveUp, oldest first; at most maxDead
-	replyTime       time.Duration // smoothed time until a root replies; see limitDeferral
-	remoteReplyTime time.Duration // like replyTime, without this node's own replies; 0 at first
-	remoteSamples   int           // in remoteReplyTime, up to replyTimeWindow
+	lookups    *lookups
+	responder  *responder
+	prober     *prober
+	iterations *iterations
+	deaths     *deaths
 }
 
 var _ routing.Upcall = (*Locator)(nil)
 
-// query identifies the lookup and the root to which a routed call belongs.
-type query struct {
-	lookup *lookup
-	salt   int
-	known  knownReplicas
-	near   bool     // not sent to a root, so an empty reply does not count toward "absent"
-	holder bool     // sent to the holder that the plan has chosen
-	site   bool     // sent to the site node
-	probed *replica // sent to this server, to see whether it is alive
-}
-
-// replica is a server found by a lookup.
-type replica struct {
-	env.Replica
-	pointer      *wire.SignedRecord // a batch record that is known to include the object
-	sequence     pointers.Sequence
-	node         *wire.NodeRecord
-	reportedDead bool // one of the server's neighbors has reported it dead
-	match        int  // number of leading zone labels shared with the requested zone
-	isNeighbor   bool // the server is a neighbor with a known link RTT
-	linked       bool // the server is a neighbor and is not suspected of failure
-	probing      bool // an RTT probe is in flight
-	verified     bool // the RTT probe succeeded
-	unreachable  bool // this node cannot reach the server directly
-	dead         bool // no other node has reached it either
-	streamed     bool // already streamed to the caller
-}
-
-// The Locator's timers. TimerKey.N is the call number of the lookup, or, for timerRetry and
-// timerStep, of the query.
-const (
-	timerDeadline uint8 = iota
-	timerReplies        // the lookup has waited long enough for further replies
-	timerProbe
-	timerRetry
-	timerStep
-	timerDeferral
-	timerPage
-	timerSite
-	timerLastRoots
-	timerPostponed
-)
-
 // New returns a Locator; cfg must be valid.
 func New(cfg Config, deps Deps) *Locator {
-	cfg = cfg.withDefaults()
 	if deps.Absence == nil {
 		deps.Absence = absence.New(absence.Config{Space: cfg.Space, Self: cfg.Self})
 	}
-	l := &Locator{
-		cfg:     cfg,
-		Deps:    deps,
-		lookups: make(map[env.Call]*lookup),
-		queries: make(map[env.Call]query),
-		probes:  make(map[idspace.ID][]*lookup),
-
-		iterativeQueries: make(map[env.Call]iterativeQuery),
-		tasks:            make(map[env.Call]func(env.Env)),
+	l := &Locator{cfg: cfg.withDefaults(), Deps: deps}
+	c := &l.cfg
+	router := querier{Router: deps.Router, cfg: c, links: deps.Links}
+	doubts := doubts{cfg: c, absence: deps.Absence, store: deps.Store, links: deps.Links, view: deps.View}
+	times := &replyTimes{cfg: c}
+	l.deaths = &deaths{cfg: c, links: deps.Links}
+	l.responder = &responder{
+		cfg: c, router: deps.Router, links: deps.Links, store: deps.Store, placement: deps.Placement,
+		directory: deps.Directory, view: deps.View, doubts: doubts, isInFlight: l.isInFlight,
 	}
-	l.witness = witness{cfg: &l.cfg, directory: deps.Directory, view: deps.View, rootDoubt: l.rootDoubt}
+	l.iterations = &iterations{
+		cfg: c, router: router, links: deps.Links, directory: deps.Directory, doubts: doubts, deaths: l.deaths, times: times,
+		queries: make(map[env.Call]iterativeQuery), tasks: make(map[env.Call]func(env.Env)),
+	}
+	l.prober = &prober{
+		cfg: c, router: router, links: deps.Links, view: deps.View, times: times,
+		waiting: make(map[idspace.ID][]*lookup), routed: make(map[env.Call]routedProbe),
+	}
+	l.lookups = &lookups{
+		cfg: c, router: router, links: deps.Links, placement: deps.Placement, directory: deps.Directory,
+		doubts: doubts, deaths: l.deaths, times: times, responder: l.responder, prober: l.prober, iterations: l.iterations,
+		planner:   planner{cfg: c, router: deps.Router, links: deps.Links, store: deps.Store, view: deps.View, doubts: doubts, deaths: l.deaths},
+		collector: collector{cfg: c, links: deps.Links, store: deps.Store},
+		byCall:    make(map[env.Call]*lookup), queries: make(map[env.Call]query),
+	}
+	l.prober.conclude = l.lookups.conclude
 	return l
 }
+
+// OnLocate starts a lookup of an object's servers.
+func (l *Locator) OnLocate(e env.Env, m *env.LocateRequest) { l.lookups.locate(e, m) }
+
+// OnCancel abandons a lookup without reporting a result.
+func (l *Locator) OnCancel(e env.Env, call env.Call) { l.lookups.cancel(e, call) }
+
+// OnHop replies to a lookup request if this node has pointers to the object or is the root.
+// Otherwise the request is forwarded.
+func (l *Locator) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdict {
+	return l.responder.onHop(e, r, at)
+}
+
+// NeedsNoRoot reports whether r is a query to a near node, whose reply is no evidence of absence.
+func (l *Locator) NeedsNoRoot(r *wire.Routed) bool {
+	m, err := wire.Unpack(r.Body, new(wire.Locate))
+	return err == nil && m.Here && m.Nearest == 0 && !m.Fresh
+}
+
+// OnReply handles the reply to a query.
+func (l *Locator) OnReply(e env.Env, r *wire.Routed) {
+	call := env.Call(r.Call)
+	if q, ok := l.lookups.queries[call]; ok {
+		l.lookups.onReply(e, q, r)
+	} else if q, ok := l.iterations.queries[call]; ok {
+		q.onReply(e, r)
+	} else if q, ok := l.prober.routed[call]; ok {
+		l.prober.onReply(e, q, r)
+	}
+}
+
+// OnLost handles a query that could not be sent.
+func (l *Locator) OnLost(e env.Env, r *wire.Routed, why wire.Refusal) {
+	call := env.Call(r.Call)
+	if q, ok := l.lookups.queries[call]; ok {
+		l.lookups.onLost(e, q, why)
+	} else if q, ok := l.prober.routed[call]; ok {
+		l.prober.onReply(e, q, r)
+	}
+}
+
+// isInFlight reports whether call is a query of one of the parts.
+func (l *Locator) isInFlight(call env.Call) bool {
+	_, toRoot := l.lookups.queries[call]
+	_, iterative := l.iterations.queries[call]
+	_, probe := l.prober.routed[call]
+	return toRoot || iterative || probe
+}
+
+// OnVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
+func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) { l.prober.onVerdict(e, v) }
+
+// OnSurvey starts the placement audit that m requests, and posts its result as env.Surveyed.
+func (l *Locator) OnSurvey(e env.Env, m *env.Survey) { l.iterations.startAudit(e, m) }
+
+// OnSettle starts a search for this node's ring neighbors.
+func (l *Locator) OnSettle(e env.Env, m *env.Settle) { l.iterations.startNeighborSearch(e, m) }
+
+// OnDown records a neighbor that was declared dead, so that lookups do not wait for it.
+func (l *Locator) OnDown(e env.Env, d *env.Down) { l.deaths.onDown(e, d) }
 
 // OnStrangers handles the discovery of nodes of another overlay, with which this overlay will
 // merge. During the merge, keys get new roots immediately, but the pointers reach those roots
 // later. Until s.Until, lookups therefore report "unknown" instead of "absent".
 func (l *Locator) OnStrangers(s *env.Strangers) { l.Absence.OnMerge(s.Until) }
 
+// OnTimer handles the expiry of one of the Locator's timers.
+func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
+	switch call := env.Call(k.N); {
+	case k.What == timerRetry:
+		l.lookups.onRetry(e, call)
+	case k.What == timerPostponed:
+		l.responder.retryPostponed(e)
+	case k.What == timerStep:
+		if q, ok := l.iterations.queries[call]; ok {
+			q.onTimer(e, call)
+		}
+	case l.iterations.tasks[call] != nil:
+		l.iterations.tasks[call](e)
+	default:
+		l.lookups.onTimer(e, k.What, call)
+	}
+}
+
 // Outstanding returns the numbers of running lookups, queries in flight, and servers being probed.
 func (l *Locator) Outstanding() (asks, calls, probes int) {
-	return l.running(), len(l.queries) + len(l.iterativeQueries), len(l.probes)
-}
-
-// running returns the number of running object lookups, audits and neighbor searches. Config.Asks
-// limits this total.
-func (l *Locator) running() int { return len(l.lookups) + len(l.tasks) }
-
-// startTask registers an audit or a neighbor search, and returns a request with a new call number
-// and the default deadline. onDeadline is called at that deadline, unless endTask is called first.
-func (l *Locator) startTask(e env.Env, onDeadline func(env.Env)) *env.LocateRequest {
-	request := &env.LocateRequest{Call: env.Call(e.Rand().Uint64()), Deadline: e.Now().Add(l.cfg.GiveUp)}
-	l.tasks[request.Call] = onDeadline
-	l.setTimer(e, timerDeadline, request.Call, request.Deadline)
-	return request
-}
-
-// endTask unregisters a task and stops its deadline timer.
-func (l *Locator) endTask(e env.Env, call env.Call) {
-	delete(l.tasks, call)
-	l.stopTimer(e, timerDeadline, call)
-}
-
-func (l *Locator) setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {
-	e.SetTimer(env.TimerKey{Machine: env.Locate, What: what, N: uint64(call)}, max(at.Sub(e.Now()), 0))
-}
-
-func (l *Locator) stopTimer(e env.Env, what uint8, call env.Call) {
-	e.StopTimer(env.TimerKey{Machine: env.Locate, What: what, N: uint64(call)})
+	return l.lookups.running(), len(l.lookups.queries) + len(l.iterations.queries) + len(l.prober.routed), len(l.prober.waiting)
 }

@@ -1,17 +1,48 @@
 package locate
 
 import (
-	"cmp"
 	"fmt"
 	"slices"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/routing"
 )
+
+// lookups runs this node's searches for the servers of objects.
+type lookups struct {
+	cfg        *Config
+	router     querier
+	links      Links
+	placement  Placement
+	directory  Directory
+	doubts     doubts
+	deaths     *deaths
+	times      *replyTimes
+	planner    planner
+	collector  collector
+	responder  *responder
+	prober     *prober
+	iterations *iterations
+
+	byCall  map[env.Call]*lookup
+	queries map[env.Call]query // queries in flight to roots and near nodes
+}
+
+// query identifies the lookup and the root to which a routed call belongs.
+type query struct {
+	lookup *lookup
+	salt   int
+	known  knownReplicas
+	near   bool // not sent to a root, so an empty reply does not count toward "absent"
+	holder bool // sent to the holder that the plan has chosen
+	site   bool // sent to the site node
+}
+
+// running returns the number of running object lookups, audits and neighbor searches. Config.Asks
+// limits this total.
+func (ls *lookups) running() int { return len(ls.byCall) + len(ls.iterations.tasks) }
 
 // lookup is a running search for an object's servers. This file carries out the steps that
 // decide.go chooses.
@@ -24,10 +55,9 @@ type lookup struct {
 
 	onlyRoots   bool // see plan
 	site        siteState
-	near        []env.Call       // queries sent to nodes other than the roots
-	asked       []idspace.ID     // those nodes
-	probed      []idspace.ID     // the servers whose RTT probes were started
-	probesEnd   mono.Time        // when the lookup stops waiting for them
+	near        []env.Call   // queries sent to nodes other than the roots
+	asked       []idspace.ID // those nodes
+	probes      probeState
 	pagingAt    mono.Time        // when paging begins at the latest; see requestPages
 	fallback    *iterativeLookup // nil unless the lookup has fallen back to an iterative one
 	otherTraces []env.Way        // route traces of replies from nodes other than roots
@@ -55,44 +85,44 @@ type rootQuery struct {
 }
 
 // situation returns the input of the decisions about a.
-func (l *Locator) situation(e env.Env, a *lookup) situation {
+func (ls *lookups) situation(e env.Env, a *lookup) situation {
 	s := situation{
-		cfg: &l.cfg, request: &a.LocateRequest, evidence: &a.evidence, phase: a.phase,
-		doubt: l.Absence.Doubt(e.Now(), absence.Query{Requester: true}), recentDeath: l.hasRecentDeath(e.Now()),
-		overdue: e.Now().Sub(a.started) >= l.cfg.Retry, expired: e.Now() >= a.Deadline,
+		cfg: ls.cfg, request: &a.LocateRequest, evidence: &a.evidence, phase: a.phase,
+		doubt: ls.doubts.ofRequester(e), recentDeath: ls.deaths.hasRecent(e.Now()),
+		overdue: e.Now().Sub(a.started) >= ls.cfg.Retry, expired: e.Now() >= a.Deadline,
 	}
 	if a.fallbackIsReliable() {
 		s.fallback = fallbackResult{reliable: true, votes: a.fallbackVotes()}
 	}
-	if s.votes() < l.cfg.absentQuorum() { // Otherwise it is not worth its cost.
-		s.fallback.corroborated = l.corroboratedVotes(e, a)
+	if s.votes() < ls.cfg.absentQuorum() { // Otherwise it is not worth its cost.
+		s.fallback.corroborated = a.corroboratedVotes(e, ls.directory)
 	}
 	return s
 }
 
 // take carries out a step.
-func (l *Locator) take(e env.Env, a *lookup, next step) {
+func (ls *lookups) take(e env.Env, a *lookup, next step) {
 	switch next {
 	case wait:
 	case waitBriefly:
 		a.lastRoots = waitingForLast
-		l.setTimer(e, timerLastRoots, a.Call, l.lastRootsDeadline(e, a))
+		setTimer(e, timerLastRoots, a.Call, ls.times.lastRootsDeadline(e, a))
 	case askOtherRoots:
-		a.forgetOwnReplies(l.cfg.Self)
-		l.endDeferral(e, a)
-		l.evaluate(e, a) // This node may be the root of all salts.
+		a.forgetOwnReplies(ls.cfg.Self)
+		ls.endDeferral(e, a)
+		ls.evaluate(e, a) // This node may be the root of all salts.
 	case askClosestNodes:
-		l.startOrContinueFallback(e, a)
+		ls.startOrContinueFallback(e, a)
 	case measure:
-		l.measure(e, a)
+		ls.prober.measure(e, a)
 	case conclude:
-		l.conclude(e, a)
+		ls.conclude(e, a)
 	case answerFound:
-		l.end(e, a, env.OK)
+		ls.end(e, a, env.OK)
 	case answerAbsent:
-		l.end(e, a, env.Absent)
+		ls.end(e, a, env.Absent)
 	case answerUnknown:
-		l.end(e, a, env.Unknown)
+		ls.end(e, a, env.Unknown)
 	}
 }
 
@@ -106,135 +136,108 @@ func (a *lookup) forgetOwnReplies(self idspace.ID) {
 	}
 }
 
-// lastRootsDeadline returns the time until which a lookup that has just reached a quorum waits for
-// the other roots: twice as long as the quorum has taken, or as other nodes usually take to reply.
-func (l *Locator) lastRootsDeadline(e env.Env, a *lookup) mono.Time {
-	usual := cmp.Or(l.remoteReplyTime, l.cfg.Retry/4)
-	return a.started.Add(2 * max(e.Now().Sub(a.started), usual))
-}
-
-// OnTimer handles the expiry of one of the Locator's timers.
-func (l *Locator) OnTimer(e env.Env, k env.TimerKey) {
-	call := env.Call(k.N)
-	switch k.What {
-	case timerRetry:
-		l.onRetry(e, call)
-		return
-	case timerPostponed:
-		for _, r := range l.witness.takePostponed() {
-			l.OnHop(e, r, routing.At{Root: true})
-		}
-		return
-	case timerStep:
-		if q, ok := l.iterativeQueries[call]; ok {
-			q.onTimer(e, call)
-		}
-		return
-	}
-	if onDeadline := l.tasks[call]; onDeadline != nil {
-		onDeadline(e)
-		return
-	}
-	a := l.lookups[call]
+// onTimer handles the expiry of a timer of the lookup call.
+func (ls *lookups) onTimer(e env.Env, what uint8, call env.Call) {
+	a := ls.byCall[call]
 	if a == nil {
 		return
 	}
-	switch k.What {
+	switch what {
 	case timerDeadline, timerProbe:
-		l.conclude(e, a)
+		ls.conclude(e, a)
 	case timerReplies:
-		l.take(e, a, l.situation(e, a).afterTimeout(e.Congested()))
+		ls.take(e, a, ls.situation(e, a).afterTimeout(e.Congested()))
 	case timerLastRoots:
 		a.lastRoots = waitedForLast
-		l.evaluate(e, a)
+		ls.evaluate(e, a)
 	case timerDeferral:
-		l.endDeferral(e, a)
+		ls.endDeferral(e, a)
 	case timerSite:
-		l.onSiteDone(e, a)
-		l.evaluate(e, a)
+		ls.onSiteDone(e, a)
+		ls.evaluate(e, a)
 	case timerPage:
-		l.requestPages(e, a)
+		ls.requestPages(e, a)
 	default:
-		panic(fmt.Sprintf("locate: unknown timer %d", k.What))
+		panic(fmt.Sprintf("locate: unknown timer %d", what))
 	}
 }
 
 // onRetry queries a root again after a timeout. After Config.Tries attempts, the lookup may finish
 // without this root.
-func (l *Locator) onRetry(e env.Env, call env.Call) {
-	q, ok := l.queries[call]
+func (ls *lookups) onRetry(e env.Env, call env.Call) {
+	q, ok := ls.queries[call]
 	if !ok || q.near {
 		return
 	}
-	if e.Congested() && e.Now().Sub(q.lookup.started) < 2*l.cfg.Retry { // The query is probably on its way.
-		l.setTimer(e, timerRetry, call, e.Now().Add(l.cfg.Retry))
+	if e.Congested() && e.Now().Sub(q.lookup.started) < 2*ls.cfg.Retry { // The query is probably on its way.
+		setTimer(e, timerRetry, call, e.Now().Add(ls.cfg.Retry))
 		return
 	}
 	if len(q.lookup.found) == 0 {
-		l.startOrContinueFallback(e, q.lookup) // a node on the path may have dropped the query
+		ls.startOrContinueFallback(e, q.lookup) // a node on the path may have dropped the query
 	}
-	if q.lookup.roots[q.salt].tries >= l.cfg.Tries || q.lookup.awaitsReports {
-		l.evaluate(e, q.lookup)
+	if q.lookup.roots[q.salt].tries >= ls.cfg.Tries || q.lookup.awaitsReports {
+		ls.evaluate(e, q.lookup)
 	}
 	if q.lookup.phase != finished {
-		l.queryRoot(e, q.lookup, q.salt)
+		ls.queryRoot(e, q.lookup, q.salt)
 	}
 }
 
 // onReplicas passes on the servers that a lookup has found so far, as far as its options allow.
-func (l *Locator) onReplicas(e env.Env, a *lookup) {
-	if a.Fresh || !a.hasLiveServer() || l.awaitsSite(a) {
+func (ls *lookups) onReplicas(e env.Env, a *lookup) {
+	if a.Fresh || !a.hasLiveServer() || a.awaitsSite(ls.cfg.Self) {
 		return
 	}
-	l.streamReplicas(e, a)
-	l.onServerFound(e, a)
-	l.streamLocal(e, a)
+	ls.streamReplicas(e, a)
+	ls.onServerFound(e, a)
+	ls.prober.streamLocal(e, a)
 }
 
 // onServerFound advances a lookup that has found a server. With First set, the lookup ends
 // at earliestChoice. Otherwise it waits Config.Gather for nearer servers.
-func (l *Locator) onServerFound(e env.Env, a *lookup) {
+func (ls *lookups) onServerFound(e env.Env, a *lookup) {
 	if a.phase != racing || a.All {
 		return
 	}
 	switch {
-	case a.First && l.earliestChoice(a) > e.Now():
-		l.setTimer(e, timerSite, a.Call, l.earliestChoice(a))
+	case a.First && a.earliestChoice(ls.cfg.Gather) > e.Now():
+		setTimer(e, timerSite, a.Call, a.earliestChoice(ls.cfg.Gather))
 	case a.First && !a.Explain:
-		l.conclude(e, a)
+		ls.conclude(e, a)
 	default:
 		a.phase = gathering
 		if !a.Explain { // with Explain set, wait for all roots instead
-			l.setTimer(e, timerReplies, a.Call, e.Now().Add(l.cfg.Gather))
+			setTimer(e, timerReplies, a.Call, e.Now().Add(ls.cfg.Gather))
 		}
 	}
 }
 
 // conclude discards the servers that may not be returned. It then ends the lookup, or resumes the
 // search if none is left.
-func (l *Locator) conclude(e env.Env, a *lookup) {
-	l.cancelProbes(a)
+func (ls *lookups) conclude(e env.Env, a *lookup) {
+	ls.prober.cancel(a)
 	a.dropWithdrawn()
-	hadPointer, before := len(a.found) > 0, l.situation(e, a)
+	hadPointer, before := len(a.found) > 0, ls.situation(e, a)
 	a.found = slices.DeleteFunc(a.found, func(r *replica) bool {
 		if r.dead {
 			a.dead = append(a.dead, r.Server)
 		}
-		return r.dead || !before.isConfirmed(r) || (a.Fresh && before.doubt.IsPartition() && l.isBeyondPartition(r.node))
+		return r.dead || !before.isConfirmed(r) || (a.Fresh && before.doubt.IsPartition() && ls.doubts.isBeyondPartition(r.node))
 	})
 	if len(a.found) == 0 {
 		a.phase = racing
-		l.stopTimer(e, timerReplies, a.Call)
-		l.stopTimer(e, timerProbe, a.Call)
+		stopTimer(e, timerReplies, a.Call)
+		stopTimer(e, timerProbe, a.Call)
 	}
-	next := l.situation(e, a).conclusion(hadPointer)
+	next := ls.situation(e, a).conclusion(hadPointer)
 	if next == askClosestNodes {
-		if l.startOrContinueFallback(e, a) || a.phase == finished {
+		if ls.startOrContinueFallback(e, a) || a.phase == finished {
 			return
 		}
-		next = l.situation(e, a).withoutServer(hadPointer)
+		next = ls.situation(e, a).withoutServer(hadPointer)
 	}
-	l.take(e, a, next)
+	ls.take(e, a, next)
 }
 
 // dropWithdrawn removes the replicas that their servers have withdrawn: those for which the lookup
@@ -247,26 +250,26 @@ func (a *lookup) dropWithdrawn() {
 }
 
 // end removes a lookup and reports its result.
-func (l *Locator) end(e env.Env, a *lookup, status env.Status) {
-	l.remove(e, a)
-	l.report(e, a, status)
+func (ls *lookups) end(e env.Env, a *lookup, status env.Status) {
+	ls.remove(e, a)
+	ls.report(e, a, status)
 }
 
 // remove deletes a lookup, together with its timers, queries and probes.
-func (l *Locator) remove(e env.Env, a *lookup) {
+func (ls *lookups) remove(e env.Env, a *lookup) {
 	a.phase = finished
-	delete(l.lookups, a.Call)
+	delete(ls.byCall, a.Call)
 	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerDeferral, timerPage, timerSite, timerLastRoots} {
-		l.stopTimer(e, what, a.Call)
+		stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {
-		l.closeCalls(e, &a.roots[i])
+		ls.closeCalls(e, &a.roots[i])
 	}
 	for _, call := range a.near {
-		delete(l.queries, call)
+		delete(ls.queries, call)
 	}
 	if a.fallback != nil {
 		a.fallback.close(e)
 	}
-	l.cancelProbes(a)
+	ls.prober.forget(a)
 }

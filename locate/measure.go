@@ -5,46 +5,71 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
+// The prober measures the RTTs to the servers that lookups have found, and so verifies that they
+// are alive.
+type prober struct {
+	cfg    *Config
+	router querier
+	links  Links
+	view   *vicinity.View
+	times  *replyTimes
+	// conclude ends a lookup whose servers have been measured, or resumes its search.
+	conclude func(env.Env, *lookup)
+
+	waiting map[idspace.ID][]*lookup // lookups awaiting an RTT probe of each server, oldest first
+	routed  map[env.Call]routedProbe // see unreachable.go
+}
+
+// probeState is the prober's state for one lookup.
+type probeState struct {
+	servers []idspace.ID // those whose RTT probes were started
+	calls   []env.Call   // the probes through the overlay
+	end     mono.Time    // when the lookup stops waiting for its probes
+}
+
 // measure starts the measuring phase: it probes the most promising servers to learn their RTTs.
 // Neighbors with a recent RTT are not probed.
-func (l *Locator) measure(e env.Env, a *lookup) {
+func (p *prober) measure(e env.Env, a *lookup) {
 	if a.phase == measuring || a.phase == finished {
 		return
 	}
 	a.phase = measuring
-	l.stopTimer(e, timerReplies, a.Call)
+	stopTimer(e, timerReplies, a.Call)
 	for _, r := range a.found {
-		l.fillKnownRTT(e, r)
+		p.fillKnownRTT(e, r)
 	}
-	probe := l.selectProbes(a)
+	probe := p.selectProbes(a)
 	if len(probe) == 0 && !a.awaitsProbes() {
-		l.conclude(e, a)
+		p.conclude(e, a)
 		return
 	}
-	l.limitProbes(e, a, l.cfg.Probe)
+	p.limitProbes(e, a, p.cfg.Probe)
 	for _, r := range probe {
 		r.probing = true // A probe that ends synchronously must not conclude the lookup early.
 	}
 	for _, r := range probe {
-		l.probe(e, a, r)
+		p.probe(e, a, r)
 	}
 }
 
 // probe starts to measure the RTT to r's server. Concurrent lookups share one probe.
-func (l *Locator) probe(e env.Env, a *lookup, r *replica) {
+func (p *prober) probe(e env.Env, a *lookup, r *replica) {
 	r.probing = true
-	a.probed = append(a.probed, r.Server)
-	if l.isKnownUnreachable(r) {
+	a.probes.servers = append(a.probes.servers, r.Server)
+	if p.isKnownUnreachable(r) {
 		r.unreachable = true
-		l.probeThroughOverlay(e, a, r)
+		p.probeThroughOverlay(e, a, r)
 		return
 	}
-	l.probes[r.Server] = append(l.probes[r.Server], a)
-	if len(l.probes[r.Server]) == 1 {
+	p.waiting[r.Server] = append(p.waiting[r.Server], a)
+	if len(p.waiting[r.Server]) == 1 {
 		e.Post(&env.Probe{Peer: r.Server, Use: wire.Use_USE_NONE, For: env.Locate})
 	}
 }
@@ -61,19 +86,19 @@ func (r *replica) needsProbe() bool {
 // fillKnownRTT copies the RTT of the link to r's server into r, if there is a link. If the server
 // has not been heard from for Config.Silence, it may be dead. The RTT is then not marked as
 // measured, so that the server may still be probed.
-func (l *Locator) fillKnownRTT(e env.Env, r *replica) {
-	if r.Server == l.cfg.Self {
+func (p *prober) fillKnownRTT(e env.Env, r *replica) {
+	if r.Server == p.cfg.Self {
 		r.RTT, r.Measured = 0, true
-	} else if rtt, ok := l.Links.RTT(r.Server); ok && !r.verified && !r.unreachable {
-		heard, healthy := l.Links.Heard(r.Server)
-		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < l.cfg.Silence, true, healthy
+	} else if rtt, ok := p.links.RTT(r.Server); ok && !r.verified && !r.unreachable {
+		heard, healthy := p.links.Heard(r.Server)
+		r.RTT, r.Measured, r.isNeighbor, r.linked = rtt, healthy && e.Now().Sub(heard) < p.cfg.Silence, true, healthy
 	}
 }
 
 // selectProbes chooses the replicas whose RTT to probe, lowest estimated RTT first. It takes up to
 // Config.Measure neighbors and up to Config.Measure other servers. It skips a replica if another
 // one, with an equal or better zone match, is already measured and clearly nearer.
-func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
+func (p *prober) selectProbes(a *lookup) (probe []*replica) {
 	known := func(match int) time.Duration {
 		least := time.Duration(math.MaxInt64)
 		for _, r := range a.found {
@@ -84,7 +109,7 @@ func (l *Locator) selectProbes(a *lookup) (probe []*replica) {
 		return least
 	}
 	slices.SortFunc(a.found, byRTT)
-	left := map[bool]int{true: l.cfg.Measure, false: l.cfg.Measure} // remaining probes, for neighbors (true) and others (false)
+	left := map[bool]int{true: p.cfg.Measure, false: p.cfg.Measure} // remaining probes, for neighbors (true) and others (false)
 	for _, r := range a.found {
 		if r.needsProbe() && left[r.isNeighbor] > 0 && r.RTT/estimateMargin <= known(r.match) {
 			left[r.isNeighbor]--
@@ -106,45 +131,88 @@ func byRTT(x, y *replica) int {
 	return compareReplicas(&a, &b)
 }
 
-// OnVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
-func (l *Locator) OnVerdict(e env.Env, v *env.Verdict) {
-	waiting := l.probes[v.Peer]
-	delete(l.probes, v.Peer)
-	for _, a := range waiting {
+// onVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
+func (p *prober) onVerdict(e env.Env, v *env.Verdict) {
+	lookups := p.waiting[v.Peer]
+	delete(p.waiting, v.Peer)
+	for _, a := range lookups {
 		i := slices.IndexFunc(a.found, func(r *replica) bool { return r.Server == v.Peer && r.probing })
 		if i < 0 {
 			continue
 		}
 		r := a.found[i]
 		if !v.Alive {
-			l.onProbeFailed(e, a, r, v.By)
+			p.onProbeFailed(e, a, r, v.By)
 			continue
 		}
 		r.RTT, r.Measured, r.verified = v.RTT, true, true
-		l.endProbe(e, a, r)
+		p.endProbe(e, a, r)
 	}
 }
 
 // endProbe continues a lookup once the state of r's server is known.
-func (l *Locator) endProbe(e env.Env, a *lookup, r *replica) {
+func (p *prober) endProbe(e env.Env, a *lookup, r *replica) {
 	r.probing = false
-	l.streamLocal(e, a)
+	p.streamLocal(e, a)
 	if a.phase == measuring && !a.awaitsProbes() {
-		l.conclude(e, a)
+		p.conclude(e, a)
 	}
 }
 
-// cancelProbes stops a lookup from waiting for RTT probes.
-func (l *Locator) cancelProbes(a *lookup) {
+// cancel stops a lookup from waiting for RTT probes.
+func (p *prober) cancel(a *lookup) {
 	for _, r := range a.found {
 		r.probing = false
 	}
-	for _, server := range a.probed {
-		left := slices.DeleteFunc(l.probes[server], func(o *lookup) bool { return o == a })
+	for _, server := range a.probes.servers {
+		left := slices.DeleteFunc(p.waiting[server], func(o *lookup) bool { return o == a })
 		if len(left) == 0 {
-			delete(l.probes, server)
+			delete(p.waiting, server)
 		} else {
-			l.probes[server] = left
+			p.waiting[server] = left
 		}
+	}
+}
+
+// forget is like cancelProbes, for a lookup that has ended.
+func (p *prober) forget(a *lookup) {
+	p.cancel(a)
+	for _, call := range a.probes.calls {
+		delete(p.routed, call)
+	}
+}
+
+// streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
+// Early. It probes those that appear to be that near, but are not known to be alive.
+func (p *prober) streamLocal(e env.Env, a *lookup) {
+	comparing := a.phase == gathering || a.phase == measuring
+	if !a.Early || a.site.view == nil || a.site.awaited || !comparing {
+		return
+	}
+	a.dropWithdrawn()
+	for _, r := range a.found {
+		p.fillKnownRTT(e, r)
+	}
+	slices.SortFunc(a.found, byRTT)
+	localRTT := a.site.view.LocalRTT()
+	bestMatch, _ := a.zone().match(a.Zone)
+	var local []env.Replica
+	for _, r := range a.found {
+		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch {
+			continue
+		}
+		isLocal := r.RTT <= localRTT || a.site.view.InSite(r.Server)
+		if !isLocal {
+			continue
+		}
+		if r.Measured {
+			r.streamed = true
+			local = append(local, r.Replica)
+		} else if a.phase == gathering && r.needsProbe() && !p.isKnownUnreachable(r) && len(a.probes.servers) < p.cfg.Measure {
+			p.probe(e, a, r)
+		}
+	}
+	if len(local) > 0 {
+		e.Deliver(&env.Found{Call: a.Call, Replicas: local})
 	}
 }

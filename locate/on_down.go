@@ -8,7 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
-// maxDead is the maximum number of recently dead neighbors that the Locator remembers. It is larger
+// maxDead is the maximum number of recently dead neighbors that deaths remembers. It is larger
 // than the number of neighbors that a node has.
 const maxDead = 256
 
@@ -18,27 +18,35 @@ type death struct {
 	at mono.Time
 }
 
-// OnDown records a neighbor that was declared dead, so that lookups do not wait for it.
-func (l *Locator) OnDown(e env.Env, d *env.Down) {
+// deaths remembers the neighbors that have just died.
+type deaths struct {
+	cfg   *Config
+	links Links
+
+	dead []death // within Config.GiveUp, oldest first; at most maxDead
+}
+
+// onDown records a neighbor that was declared dead, so that lookups do not wait for it.
+func (ds *deaths) onDown(e env.Env, d *env.Down) {
 	if d.Why != env.Dead {
 		return
 	}
-	for len(l.dead) == maxDead || (len(l.dead) > 0 && e.Now().Sub(l.dead[0].at) >= l.cfg.GiveUp) {
-		l.dead = l.dead[1:]
+	for len(ds.dead) == maxDead || (len(ds.dead) > 0 && e.Now().Sub(ds.dead[0].at) >= ds.cfg.GiveUp) {
+		ds.dead = ds.dead[1:]
 	}
-	l.dead = append(l.dead, death{d.Peer, e.Now()})
+	ds.dead = append(ds.dead, death{d.Peer, e.Now()})
 }
 
 // hasFailed reports whether id is a suspected neighbor, or one that has recently been found dead.
-func (l *Locator) hasFailed(id idspace.ID, now mono.Time) bool {
+func (ds *deaths) hasFailed(id idspace.ID, now mono.Time) bool {
 	// A link without an RTT proves nothing, because a second-hand record may have reopened it.
-	if _, measured := l.Links.RTT(id); measured {
-		_, responds := l.Links.Heard(id)
+	if _, measured := ds.links.RTT(id); measured {
+		_, responds := ds.links.Heard(id)
 		return !responds
 	}
-	return slices.ContainsFunc(l.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < l.cfg.GiveUp })
+	return slices.ContainsFunc(ds.dead, func(d death) bool { return d.id == id && now.Sub(d.at) < ds.cfg.GiveUp })
 }
 
-func (l *Locator) hasRecentDeath(now mono.Time) bool {
-	return len(l.dead) > 0 && now.Sub(l.dead[len(l.dead)-1].at) < l.cfg.GiveUp
+func (ds *deaths) hasRecent(now mono.Time) bool {
+	return len(ds.dead) > 0 && now.Sub(ds.dead[len(ds.dead)-1].at) < ds.cfg.GiveUp
 }

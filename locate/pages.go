@@ -37,9 +37,9 @@ type rootList struct {
 }
 
 // page returns the local pointers and tombstones of the first servers whose IDs are above after.
-func (l *Locator) page(e env.Env, key pointers.Key, by requester, after idspace.ID) []offer {
-	all := l.nearest(e, key, by, math.MaxInt)
-	for _, p := range l.Store.Tombstones(key, e.Now(), math.MaxInt) {
+func (rs *responder) page(e env.Env, key pointers.Key, by requester, after idspace.ID) []offer {
+	all := rs.nearest(e, key, by, math.MaxInt)
+	for _, p := range rs.store.Tombstones(key, e.Now(), math.MaxInt) {
 		all = append(all, offer{Pointer: p})
 	}
 	all = slices.DeleteFunc(all, func(o offer) bool { return idspace.Compare(o.Server.ID, after) <= 0 })
@@ -86,14 +86,14 @@ func ascends(after idspace.ID, ids []idspace.ID) bool {
 // requestPages requests the next page of each unfinished list. Many callers stop after the first
 // servers, so paging begins only when all salts have a reply, or after Config.Gather. The lookup
 // may have finished when requestPages returns.
-func (l *Locator) requestPages(e env.Env, a *lookup) {
+func (ls *lookups) requestPages(e env.Env, a *lookup) {
 	if a.phase == finished || a.lists(listPending) == 0 {
 		return
 	}
 	if !a.Fresh && a.lists(listUnseen) > 0 {
 		if a.pagingAt == 0 {
-			a.pagingAt = e.Now().Add(l.cfg.Gather)
-			l.setTimer(e, timerPage, a.Call, a.pagingAt)
+			a.pagingAt = e.Now().Add(ls.cfg.Gather)
+			setTimer(e, timerPage, a.Call, a.pagingAt)
 		}
 		if e.Now() < a.pagingAt {
 			return
@@ -102,7 +102,7 @@ func (l *Locator) requestPages(e env.Env, a *lookup) {
 	for salt := range a.roots {
 		if at := &a.roots[salt]; a.phase != finished && at.list.state == listPending {
 			at.list.state, at.rootOnly, at.tries = listRequested, true, 0
-			l.queryRoot(e, a, salt)
+			ls.queryRoot(e, a, salt)
 		}
 	}
 }

@@ -10,14 +10,14 @@ import (
 // streamReplicas delivers newly found replicas to an application that has set All, sorted by
 // expected time to the first response. Fresh lookups do not stream, because their replicas are
 // confirmed only at the end.
-func (l *Locator) streamReplicas(e env.Env, a *lookup) {
+func (ls *lookups) streamReplicas(e env.Env, a *lookup) {
 	if !a.All || a.Fresh || a.For != env.Application {
 		return
 	}
 	a.dropWithdrawn()
 	var some []env.Replica
 	for _, r := range a.found {
-		l.fillKnownRTT(e, r)
+		ls.prober.fillKnownRTT(e, r)
 	}
 	slices.SortFunc(a.found, compareFirstResponse)
 	a.varyFound(e)
@@ -34,9 +34,9 @@ func (l *Locator) streamReplicas(e env.Env, a *lookup) {
 
 // report passes the result of a lookup to its caller, which is the application or a local state
 // machine.
-func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
-	replicas := l.results(e, a)
-	s := l.situation(e, a)
+func (ls *lookups) report(e env.Env, a *lookup, status env.Status) {
+	replicas := ls.results(e, a)
+	s := ls.situation(e, a)
 	ways, silent := a.traces(), env.Silent{}
 	if status == env.Absent || status == env.Unknown {
 		silent = s.unresponsiveServer()
@@ -51,10 +51,10 @@ func (l *Locator) report(e env.Env, a *lookup, status env.Status) {
 			Error: why, Lasting: lasting, Incomplete: s.isIncomplete() || (a.Prompt && s.isInDoubt()),
 		}
 		if status == env.Busy {
-			o.RetryAfter = l.Router.RetryAfter(e)
+			o.RetryAfter = ls.router.RetryAfter(e)
 			o.Error = "too many concurrent lookups for this node's congestion window"
-			if l.running() >= l.cfg.Asks {
-				o.Error = fmt.Sprintf("this node has reached its limit of %d concurrent lookups", l.cfg.Asks)
+			if ls.running() >= ls.cfg.Asks {
+				o.Error = fmt.Sprintf("this node has reached its limit of %d concurrent lookups", ls.cfg.Asks)
 			}
 		}
 		e.Deliver(o)

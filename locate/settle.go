@@ -27,7 +27,7 @@ const (
 // search also queries a given set of starting nodes (seeds), and makes detours: queries to nodes
 // that are farther away.
 type neighborSearch struct {
-	l      *Locator
+	owner  *iterations
 	call   env.Call
 	lookup *iterativeLookup
 	key    *keyLookup // the only key of lookup
@@ -37,10 +37,10 @@ type neighborSearch struct {
 	detours   []idspace.ID // more distant nodes that were queried; see sendDetours
 }
 
-// OnSettle starts a search for this node's ring neighbors. The search begins by querying the nodes
+// startNeighborSearch starts a search for this node's ring neighbors. The search begins by querying the nodes
 // in m.By, or a random maxSeeds of them if there are more.
-func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
-	if l.cfg.Trusting {
+func (its *iterations) startNeighborSearch(e env.Env, m *env.Settle) {
+	if its.cfg.Trusting {
 		return
 	}
 	seeds := slices.Clone(m.By)
@@ -48,28 +48,28 @@ func (l *Locator) OnSettle(e env.Env, m *env.Settle) {
 		e.Rand().Shuffle(len(seeds), func(a, b int) { seeds[a], seeds[b] = seeds[b], seeds[a] })
 		seeds = seeds[:maxSeeds]
 	}
-	s := &neighborSearch{l: l, seeds: seeds}
-	request := l.startTask(e, s.finish)
-	request.GUID = l.cfg.Self
+	s := &neighborSearch{owner: its, seeds: seeds}
+	request := its.startTask(e, s.finish)
+	request.GUID = its.cfg.Self
 	s.call = request.Call
 
-	s.lookup = l.newIterativeLookup(iterativeConfig{
+	s.lookup = its.start(iterativeConfig{
 		request: request,
 		// A new member that knows only malicious nodes cannot estimate how close its neighbors
 		// should be, so it requires more responses than other lookups do.
 		closest:    wire.MaxNearest,
 		onResponse: s.onResponse, onProgress: s.advance, keepOpen: s.awaitsResponses,
 	})
-	s.key = s.lookup.addKey(e, l.cfg.Self, 0)
+	s.key = s.lookup.addKey(e, its.cfg.Self, 0)
 	for _, id := range seeds {
-		s.lookup.query(e, s.key, id, l.cfg.Self)
+		s.lookup.query(e, s.key, id, its.cfg.Self)
 	}
 	s.advance(e)
 }
 
 // onResponse passes the nodes returned by c to the Directory.
 func (s *neighborSearch) onResponse(e env.Env, c *contact, _ *wire.Routed, m *wire.LocateReply) []idspace.ID {
-	referrals := s.l.Directory.Learn(e, m.Nearest)
+	referrals := s.owner.directory.Learn(e, m.Nearest)
 	if len(referrals) > 0 && !slices.Contains(s.referrers, c.id) {
 		s.referrers = append(s.referrers, c.id)
 	}
@@ -86,7 +86,7 @@ func (s *neighborSearch) advance(e env.Env) {
 }
 
 func (s *neighborSearch) finish(e env.Env) {
-	s.l.endTask(e, s.call)
+	s.owner.endTask(e, s.call)
 	s.lookup.close(e)
 }
 
@@ -124,7 +124,7 @@ func (s *neighborSearch) closestAreSuspicious() bool {
 	helpful, unhelpful := 0, 0
 	for _, id := range s.key.candidates[:min(len(s.key.candidates), wire.MaxNearest)] {
 		c := s.key.contacts[id]
-		if c == nil || id == s.l.cfg.Self {
+		if c == nil || id == s.owner.cfg.Self {
 			continue
 		}
 		if c.responded && c.listsNodes {

@@ -6,34 +6,47 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // nearSalt selects the salted key by which the near nodes are chosen (see Router.Near).
 const nearSalt = 0
 
+// The planner observes this node's surroundings, from which a lookup's plan follows (plan.go).
+type planner struct {
+	cfg    *Config
+	router Router
+	links  Links
+	store  *pointers.Store
+	view   *vicinity.View
+	doubts doubts
+	deaths *deaths
+}
+
 // survey returns the input of the plan for a lookup that has checked the local store.
-func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
-	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: l.cfg.Trusting, stored: l.countLive(a)}
-	if needsAllRoots(s.request) || l.View.IsChanging(e.Now()) {
+func (pl planner) survey(e env.Env, a *lookup) *surroundings {
+	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: pl.cfg.Trusting, stored: a.countLive(pl.cfg.Self)}
+	if needsAllRoots(s.request) || pl.view.IsChanging(e.Now()) {
 		return s
 	}
-	s.settled = l.nodeDoubt(e) == absence.None && !l.hasRecentDeath(e.Now())
-	s.hurried = a.Deadline.Sub(e.Now()) <= l.cfg.Retry
-	s.compact = l.View.AllWithin(links.CompactRTT)
-	s.wide = !s.compact && !l.View.MostWithin(links.CompactRTT)
+	s.settled = pl.doubts.ofNode(e) == absence.None && !pl.deaths.hasRecent(e.Now())
+	s.hurried = a.Deadline.Sub(e.Now()) <= pl.cfg.Retry
+	s.compact = pl.view.AllWithin(links.CompactRTT)
+	s.wide = !s.compact && !pl.view.MostWithin(links.CompactRTT)
 	s.reachesRoots = true
-	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && l.Store.Overflowed(a.key, e.Now()))
+	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
-		l.surveySalt(e, a, s, salt, truncated)
+		pl.surveySalt(e, a, s, salt, truncated)
 		if s.trusting && s.settled && !s.wide && s.holdsCurrentList() { // No other salt matters.
 			break
 		}
 	}
 	if takesAny(s.request) && s.holder.isNear() {
-		for _, id := range l.Router.Near(l.saltedKey(a.GUID, nearSalt)) {
-			if rtt, ok := l.View.UnloadedRTT(id); ok {
+		for _, id := range pl.router.Near(pl.cfg.saltedKey(a.GUID, nearSalt)) {
+			if rtt, ok := pl.view.UnloadedRTT(id); ok {
 				s.near = append(s.near, neighbor{id: id, rtt: rtt})
 			}
 		}
@@ -43,9 +56,9 @@ func (l *Locator) survey(e env.Env, a *lookup) *surroundings {
 
 // countLive counts the servers found that are not reported dead. A caller with Enough wants others
 // than this node.
-func (l *Locator) countLive(a *lookup) (n int) {
+func (a *lookup) countLive(self idspace.ID) (n int) {
 	for _, r := range a.found {
-		if !r.reportedDead && (a.Enough == 0 || r.Server != l.cfg.Self) {
+		if !r.reportedDead && (a.Enough == 0 || r.Server != self) {
 			n++
 		}
 	}
@@ -54,11 +67,11 @@ func (l *Locator) countLive(a *lookup) (n int) {
 
 // surveySalt adds the holders of one salt to s. truncated means that the lookup lacks some of the
 // servers that a holder should have.
-func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
-	key := l.saltedKey(a.GUID, salt)
-	holders, isRoot := l.View.Holders(key), l.View.IsRoot(key)
+func (pl planner) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
+	key := pl.cfg.saltedKey(a.GUID, salt)
+	holders, isRoot := pl.view.Holders(key), pl.view.IsRoot(key)
 	for rank, id := range holders {
-		rtt, linked := l.View.UnloadedRTT(id)
+		rtt, linked := pl.view.UnloadedRTT(id)
 		if !linked {
 			continue
 		}
@@ -68,27 +81,27 @@ func (l *Locator) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, tr
 		if rank == 0 {
 			a.roots[salt].linked = id
 		}
-		if rank == 0 && l.View.InCompactReach(id) {
+		if rank == 0 && pl.view.InCompactReach(id) {
 			s.closeRoots = append(s.closeRoots, salt)
 		}
 	}
 	s.reachesRoots = s.reachesRoots && (isRoot || !a.roots[salt].linked.IsZero())
-	if (!isRoot && !slices.Contains(holders, l.cfg.Self)) || l.rootDoubt(e, a.key, key) != absence.None {
+	if (!isRoot && !slices.Contains(holders, pl.cfg.Self)) || pl.doubts.ofRoot(e, a.key, key) != absence.None {
 		return
 	}
 	s.isHolder = true
-	if s.stored > 0 && !truncated && (isRoot || l.hasRootsCopy(e, a.key, salt)) {
+	if s.stored > 0 && !truncated && (isRoot || pl.hasRootsCopy(e, a.key, salt)) {
 		s.held = append(s.held, salt)
 		if isRoot {
-			s.rootOf, s.unmediated = append(s.rootOf, salt), l.View.IsFirstHop()
+			s.rootOf, s.unmediated = append(s.rootOf, salt), pl.view.IsFirstHop()
 		}
 	}
 }
 
 // hasRootsCopy reports whether the root of a salt treats this node as its successor. It may prefer
 // one in another IP network.
-func (l *Locator) hasRootsCopy(e env.Env, key pointers.Key, salt int) bool {
-	for _, p := range l.Store.Live(key, e.Now(), wire.MaxFound) {
+func (pl planner) hasRootsCopy(e env.Env, key pointers.Key, salt int) bool {
+	for _, p := range pl.store.Live(key, e.Now(), wire.MaxFound) {
 		for at := range p.Placements() {
 			b := at.Branch()
 			if !b.Out && at.Salt == salt && (b.Copy == wire.Copy_COPY_HEIR || b.Copy == wire.Copy_COPY_RUN_SPARE) {
@@ -97,4 +110,24 @@ func (l *Locator) hasRootsCopy(e env.Env, key pointers.Key, salt int) bool {
 		}
 	}
 	return false
+}
+
+// siteOf returns the initial siteState of a lookup. In an overlay of one site, the roots are as
+// near as the site node.
+func (pl planner) siteOf(a *lookup) siteState {
+	if pl.view.IsOneSite() {
+		return siteState{}
+	}
+	node := pl.view.SiteNode(pl.cfg.saltedKey(a.GUID, nearSalt))
+	if _, healthy := pl.links.Heard(node); !healthy || node == pl.cfg.Self {
+		return siteState{view: pl.view}
+	}
+	return siteState{view: pl.view, node: node, awaited: true}
+}
+
+// isRedundant reports whether a query to the near node of key would repeat the one toward the root,
+// because that node is its first hop. With distant or suspected neighbors the repetition is useful:
+// a near node replies even while it may not reply as root.
+func (pl planner) isRedundant(near, key idspace.ID) bool {
+	return pl.view.IsOneSite() && pl.view.Next(key).To == near
 }

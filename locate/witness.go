@@ -5,7 +5,6 @@ import (
 	"crypto/sha256"
 	"encoding/binary"
 	"slices"
-	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -37,7 +36,7 @@ func (it *iterativeLookup) recordOf(id idspace.ID) *wire.SignedRecord {
 	if r := it.referred[id]; r != nil {
 		return r
 	}
-	return it.l.Directory.Record(id)
+	return it.owner.directory.Record(id)
 }
 
 // widen turns the query q, with the body m, into one for a witness, if q.to can be one.
@@ -61,18 +60,10 @@ func (it *iterativeLookup) widen(e env.Env, call env.Call, q *iterativeQuery, m 
 			}
 		}
 	}
-	_, linked := it.l.Links.RTT(q.to)
+	_, linked := it.owner.links.RTT(q.to)
 	if it.mayRoute != nil && it.mayRoute() && !it.routeFailed && !linked && e.Conn(q.to).State != env.Open {
 		m.Here, m.Fresh = false, true
 	}
-}
-
-// routedTimeout returns how long a lookup waits for a witness before it dials it.
-func (l *Locator) routedTimeout() time.Duration {
-	if l.remoteSamples < replyTimeWindow { // The first sample is the winner of a race, and too low.
-		return fallbackDelay
-	}
-	return min(l.cfg.Gather+3*l.remoteReplyTime, fallbackDelay)
 }
 
 // dial repeats the routed query q, whose number is call, directly. The lookup routes no further
@@ -80,8 +71,8 @@ func (l *Locator) routedTimeout() time.Duration {
 func (q iterativeQuery) dial(e env.Env, call env.Call) {
 	it := q.lookup
 	it.routeFailed = true
-	delete(it.l.iterativeQueries, call)
-	it.l.stopTimer(e, timerStep, call)
+	delete(it.owner.queries, call)
+	stopTimer(e, timerStep, call)
 	for _, k := range q.keys {
 		k.forget(q.to)
 	}
@@ -92,12 +83,12 @@ func (q iterativeQuery) dial(e env.Env, call env.Call) {
 // roots, so it neither votes nor casts doubt.
 func (q iterativeQuery) onOutside(e env.Env, call env.Call) {
 	it := q.lookup
-	delete(it.l.iterativeQueries, call)
-	it.l.stopTimer(e, timerStep, call)
+	delete(it.owner.queries, call)
+	stopTimer(e, timerStep, call)
 	for _, k := range q.keys {
 		k.contacts[q.to].outside = true
 	}
-	it.l.Directory.PutBack(q.to)
+	it.owner.directory.PutBack(q.to)
 	it.onProgress(e)
 }
 
