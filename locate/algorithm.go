@@ -185,7 +185,7 @@ func (ls *lookups) evaluate(e env.Env, a *lookup) {
 // results returns the servers that a lookup has found, nearest first.
 func (ls *lookups) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	order := compareReplicas
-	if a.First && a.For == env.Application { // Addition: the time to connect counts too.
+	if a.Goal == env.GoalFirst && a.For == env.Application { // Addition: the time to connect counts too.
 		order = compareFirstResponse
 		for _, r := range a.found {
 			ls.prober.fillKnownRTT(e, r)
@@ -193,7 +193,7 @@ func (ls *lookups) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	}
 	slices.SortFunc(a.found, order)
 	for i, r := range a.found {
-		if i < a.Limit || a.All {
+		if i < a.Limit || a.Goal.IsList() {
 			r.Doubtful = r.reportedDead || r.unreachable
 			replicas = append(replicas, r.Replica)
 		}

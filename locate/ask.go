@@ -43,7 +43,7 @@ func (ls *lookups) followPlan(e env.Env, a *lookup) (deferred bool) {
 		ls.askNearNodes(e, a)
 	case p.asksRoot:
 		at := &a.roots[p.salt]
-		at.rootOnly = !a.First // a node on the path may know only some servers
+		at.rootOnly = a.Goal != env.GoalFirst // a node on the path may know only some servers
 		ls.limitDeferral(e, a, at.linked, s.compact)
 		ls.queryRoot(e, a, p.salt)
 	case a.awaitsHolder:
@@ -106,7 +106,7 @@ func (ls *lookups) askNeighbor(e env.Env, a *lookup, id idspace.ID, q query) {
 	a.near, a.asked = append(a.near, call), append(a.asked, id)
 	q.lookup, q.known, q.near, q.site = a, a.known(), true, id == a.site.node
 	ls.queries[call] = q
-	m := &wire.Locate{Salt: uint32(q.salt), Here: true, All: a.Paged && a.Enough != 1, Known: q.known.pack(call)}
+	m := &wire.Locate{Salt: uint32(q.salt), Here: true, All: a.Goal.IsPaged() && a.Enough != 1, Known: q.known.pack(call)}
 	request := a.LocateRequest
 	if a.deferring && a.Enough > 0 {
 		request.Limit = max(a.Enough+1, minChoice)
@@ -152,7 +152,7 @@ func (ls *lookups) afterRootReply(e env.Env, a *lookup, salt int, m *wire.Locate
 	if a.deferring {
 		a.dropWithdrawn()
 		limit := ls.router.queryLimit(&a.LocateRequest)
-		truncated := a.All && len(m.Replicas) >= limit
+		truncated := a.Goal.IsList() && len(m.Replicas) >= limit
 		if a.hasLiveServer() && !truncated && len(m.Replicas)-len(a.tombstones) >= min(len(a.found), limit) {
 			stopTimer(e, timerDeferral, a.Call)
 		} else {

@@ -220,10 +220,10 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 func (s *harness) locate(d *datadriven.TestData) {
 	m := &env.LocateRequest{
 		Call: s.Call(d), GUID: s.Object(d.CmdArgs[1].Key), App: envtest.App(d),
-		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), First: d.HasArg("first"), Explain: d.HasArg("explain"),
-		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"), All: d.HasArg("all"), Hedged: d.HasArg("hedged"),
+		Limit: int(s.Int(envtest.Arg(d, "limit", "0"))), Goal: goalOf(d), Explain: d.HasArg("explain"),
+		Fresh: d.HasArg("fresh"), Zone: envtest.Arg(d, "zone", ""), Local: d.HasArg("local"),
 	}
-	m.Enough, m.AtRoots, m.Prompt = int(s.Int(envtest.Arg(d, "enough", "0"))), d.HasArg("roots"), d.HasArg("prompt")
+	m.Enough, m.Prompt = int(s.Int(envtest.Arg(d, "enough", "0"))), d.HasArg("prompt")
 	m.Early, m.ForMessage = d.HasArg("early"), d.HasArg("message")
 	m.Without = s.IDs(envtest.Arg(d, "without", ""))
 	m.Deadline = s.Deadline(d)
@@ -231,6 +231,20 @@ func (s *harness) locate(d *datadriven.TestData) {
 		m.For = env.Messages
 	}
 	s.l.OnLocate(s.Env, m)
+}
+
+func goalOf(d *datadriven.TestData) env.Goal {
+	switch {
+	case d.HasArg("roots"):
+		return env.GoalRootList
+	case d.HasArg("hedged"):
+		return env.GoalHedgedList
+	case d.HasArg("all"):
+		return env.GoalList
+	case d.HasArg("first"):
+		return env.GoalFirst
+	}
+	return env.GoalMeasured
 }
 
 func (s *harness) verdict(d *datadriven.TestData) {

@@ -119,7 +119,7 @@ type situation struct {
 func (s situation) afterReply() step {
 	hasServer := len(s.found) > 0
 	confirmed := s.request.Fresh && slices.ContainsFunc(s.found, s.isConfirmed) && !s.isIncomplete()
-	listed := s.request.AtRoots && hasServer && s.replies(somePointer) >= s.cfg.overlap()
+	listed := s.request.Goal == env.GoalRootList && hasServer && s.replies(somePointer) >= s.cfg.overlap()
 	reportsAreIn := s.awaitsReports && !s.expectsReports()
 	switch {
 	case !hasServer && (reportsAreIn || s.retryIsUseless()):
@@ -130,7 +130,7 @@ func (s situation) afterReply() step {
 		return waitBriefly
 	case s.awaitsRoot() && !confirmed && !listed:
 		return wait
-	case hasServer && !s.request.First && !s.request.All:
+	case hasServer && s.request.Goal == env.GoalMeasured:
 		return measure
 	case hasServer || s.replies(noReply) == 0 || s.hasAbsentQuorum():
 		return conclude
@@ -254,13 +254,13 @@ func (s situation) isIncomplete() bool {
 	if s.deferring {
 		quorum = 1
 	}
-	return s.request.Paged && (s.lists(listComplete) < quorum || s.lists(listOverflowed) >= quorum)
+	return s.request.Goal.IsPaged() && (s.lists(listComplete) < quorum || s.lists(listOverflowed) >= quorum)
 }
 
 // isInDoubt reports whether a paged lookup has too few lists from roots without a doubt.
 func (s situation) isInDoubt() bool {
 	sure := s.count(func(at *rootState) bool { return at.list.state == listComplete && at.doubt == absence.None })
-	return s.request.Paged && sure < s.cfg.overlap()
+	return s.request.Goal.IsPaged() && sure < s.cfg.overlap()
 }
 
 // unresponsiveServer explains a lookup that found no live server: it returns the object's last

@@ -99,12 +99,12 @@ func TestAnswerFollowsTheSpecification(t *testing.T) {
 func TestWaitingFollowsTheSpecification(t *testing.T) {
 	for b, s := range allSituations() {
 		overlaps := func(roots int) bool { return roots+s.cfg.Acks > len(b) }
-		for _, request := range []env.LocateRequest{{}, {First: true}, {All: true}, {Fresh: true}} {
+		for _, request := range []env.LocateRequest{{}, {Goal: env.GoalFirst}, {Goal: env.GoalList}, {Fresh: true}} {
 			s.request = &request
 			hasServer, settled := b.count("p") > 0, b.count("su") == 0
 			want := wait
 			switch {
-			case hasServer && settled && (request.First || request.All):
+			case hasServer && settled && request.Goal != env.GoalMeasured:
 				want = conclude
 			case hasServer && (settled || (request.Fresh && overlaps(b.count("erip")))):
 				want = measure

@@ -165,8 +165,8 @@ func randomLookup(t *testing.T, seed uint64, edit func(*wire.Locate)) string {
 	}
 	e := detailLogger{s.Env}
 	pass := func(d time.Duration) { s.Env.Advance(d, func(k env.TimerKey) { s.l.OnTimer(e, k) }) }
-	request := &env.LocateRequest{Call: 1, GUID: s.Object("x"), App: "app", Limit: rng.IntN(5), All: oneIn(2), Fresh: oneIn(8), First: oneIn(8)}
-	request.Paged = request.All && oneIn(2)
+	request := &env.LocateRequest{Call: 1, GUID: s.Object("x"), App: "app", Limit: rng.IntN(5), Fresh: oneIn(8)}
+	request.Goal = env.Goal(rng.IntN(int(env.GoalHedgedEvery) + 1))
 	if oneIn(4) {
 		request.Without = s.IDs("s0")
 	}

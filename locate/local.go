@@ -54,7 +54,7 @@ func (s *siteState) noteResponder(path []idspace.ID) {
 	}
 }
 
-// earliestChoice returns when a lookup with First set may end. Nodes of the site reply first, but
+// earliestChoice returns when a lookup for GoalFirst may end. Nodes of the site reply first, but
 // know only the distant servers whose paths happen to cross it. Further messages will follow this
 // one, so its lookup waits for a reply from outside, for as long as a clearly nearer server would
 // take to respond.

@@ -194,16 +194,16 @@ func (ls *lookups) onReplicas(e env.Env, a *lookup) {
 	ls.prober.streamLocal(e, a)
 }
 
-// onServerFound advances a lookup that has found a server. With First set, the lookup ends
+// onServerFound advances a lookup that has found a server. For GoalFirst, the lookup ends
 // at earliestChoice. Otherwise it waits Config.Gather for nearer servers.
 func (ls *lookups) onServerFound(e env.Env, a *lookup) {
-	if a.phase != racing || a.All {
+	if a.phase != racing || a.Goal.IsList() {
 		return
 	}
 	switch {
-	case a.First && a.earliestChoice(ls.cfg.Gather) > e.Now():
+	case a.Goal == env.GoalFirst && a.earliestChoice(ls.cfg.Gather) > e.Now():
 		setTimer(e, timerSite, a.Call, a.earliestChoice(ls.cfg.Gather))
-	case a.First && !a.Explain:
+	case a.Goal == env.GoalFirst && !a.Explain:
 		ls.conclude(e, a)
 	default:
 		a.phase = gathering

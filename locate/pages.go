@@ -11,7 +11,7 @@ import (
 )
 
 // The first reply for a salt has only the nearest servers, and may come from a node on the path. A
-// lookup with Paged set then requests the root's whole list, in pages ordered by server ID. Unlike
+// paged lookup then requests the root's whole list, in pages ordered by server ID. Unlike
 // distance, that order is stable, so a server that stays published is never skipped.
 
 // maxPages limits the pages from one root, because a malicious root can invent servers.

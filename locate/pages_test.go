@@ -61,7 +61,7 @@ func listAll(t *testing.T, kinds string, servers int, fresh bool) *env.Outcome {
 		replicas[ids[i]] = s.found("x", name, time.Second, "")
 	}
 	slices.SortFunc(ids, idspace.Compare)
-	s.l.OnLocate(e, &env.LocateRequest{Call: 1, GUID: s.Object("x"), App: "app", All: true, Paged: true, Fresh: fresh})
+	s.l.OnLocate(e, &env.LocateRequest{Call: 1, GUID: s.Object("x"), App: "app", Goal: env.GoalEvery, Fresh: fresh})
 	for n := 1; n <= s.router.Requests(); n++ {
 		m, err := wire.Unpack(s.router.Begun(n).Body, new(wire.Locate))
 		if err != nil {

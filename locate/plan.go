@@ -72,14 +72,14 @@ type plan struct {
 }
 
 // takesAny reports whether the caller stops at the first few servers that it gets.
-func takesAny(r *env.LocateRequest) bool { return (r.First && !r.All) || r.Enough > 0 }
+func takesAny(r *env.LocateRequest) bool { return r.Goal == env.GoalFirst || r.Enough > 0 }
 
 // needsAllRoots reports whether only the race can satisfy a request.
 func needsAllRoots(r *env.LocateRequest) bool {
 	if r.Fresh || r.Explain {
 		return true
 	}
-	return !takesAny(r) && ((r.All && !r.Hedged) || r.Zone != "" || len(r.Without) > 0)
+	return !takesAny(r) && ((r.Goal.IsList() && !r.Goal.IsHedged()) || r.Zone != "" || len(r.Without) > 0)
 }
 
 func (s *surroundings) plan() plan {
@@ -104,7 +104,7 @@ func (s *surroundings) planForAny() plan {
 	case s.holder.isNear():
 		nearer := slices.DeleteFunc(slices.Clone(s.near), func(n neighbor) bool { return max(n.rtt, links.SiteRTT) >= s.holder.rtt })
 		return plan{defers: true, holder: s.holder, near: nearer}
-	case s.trusting && s.settled && s.compact && !s.request.All:
+	case s.trusting && s.settled && s.compact && !s.request.Goal.IsList():
 		return s.anyRoot()
 	}
 	return plan{}

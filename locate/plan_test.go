@@ -13,8 +13,8 @@ func TestPlan(t *testing.T) {
 	const ms = time.Millisecond
 	at := func(rtt time.Duration) neighbor { return neighbor{id: idspace.ID{byte(rtt / ms)}, rtt: rtt} }
 	var (
-		first, two  = &env.LocateRequest{First: true}, &env.LocateRequest{All: true, Enough: 2}
-		list, every = &env.LocateRequest{Call: 6}, &env.LocateRequest{All: true}
+		first, two  = &env.LocateRequest{Goal: env.GoalFirst}, &env.LocateRequest{Goal: env.GoalList, Enough: 2}
+		list, every = &env.LocateRequest{Call: 6}, &env.LocateRequest{Goal: env.GoalList}
 		one         = []int{1}
 	)
 	for name, c := range map[string]struct {

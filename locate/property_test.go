@@ -45,12 +45,11 @@ func testLookupEndsExactlyOnce(t *testing.T, trusting bool) {
 				for _, name := range rapid.SliceOfDistinct(server, rapid.ID).Draw(rt, "without") {
 					without = append(without, s.Env.ID(name))
 				}
-				all := rapid.Bool().Draw(rt, "all")
 				s.l.OnLocate(s.Env, &env.LocateRequest{
 					Call: calls, GUID: s.Object("x"), App: "app", Limit: rapid.IntRange(0, 5).Draw(rt, "limit"),
-					First: rapid.Bool().Draw(rt, "first"), Explain: rapid.Bool().Draw(rt, "explain"), Without: without,
+					Goal: env.Goal(rapid.Uint8Max(uint8(env.GoalHedgedEvery)).Draw(rt, "goal")), Explain: rapid.Bool().Draw(rt, "explain"), Without: without,
 					Early: rapid.Bool().Draw(rt, "early"), ForMessage: rapid.Bool().Draw(rt, "message"),
-					Fresh: rapid.Bool().Draw(rt, "fresh"), All: all, Paged: all && rapid.Bool().Draw(rt, "paged"),
+					Fresh:    rapid.Bool().Draw(rt, "fresh"),
 					Deadline: s.Env.Now().Add(time.Duration(rapid.IntRange(0, 6).Draw(rt, "deadline")) * time.Second),
 				})
 			},

@@ -35,7 +35,7 @@ func (qr querier) newQuery(e env.Env, req *env.LocateRequest, call env.Call, key
 // reply.
 func (qr querier) queryLimit(req *env.LocateRequest) int {
 	n := req.Limit
-	if !req.First {
+	if req.Goal != env.GoalFirst {
 		n = max(n, qr.cfg.Measure)
 	}
 	return min(n+len(req.Without), wire.MaxFound)

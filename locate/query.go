@@ -10,7 +10,7 @@ import (
 // the reason to the caller and returns nil.
 func (ls *lookups) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 	a := &lookup{LocateRequest: *m, key: pointers.Key{GUID: m.GUID, App: m.App}, started: e.Now()}
-	if a.Limit <= 0 || a.Limit > wire.MaxFound || a.Paged {
+	if a.Limit <= 0 || a.Limit > wire.MaxFound || a.Goal.IsPaged() {
 		a.Limit = wire.MaxFound
 	}
 	switch {
@@ -26,7 +26,7 @@ func (ls *lookups) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 	}
 	a.roots = make([]rootState, ls.cfg.Roots)
 	for i := range a.roots {
-		a.roots[i].rootOnly = a.AtRoots
+		a.roots[i].rootOnly = a.Goal == env.GoalRootList
 	}
 	ls.byCall[m.Call] = a
 	setTimer(e, timerDeadline, m.Call, a.Deadline)
@@ -39,7 +39,7 @@ func (ls *lookups) startLookup(e env.Env, m *env.LocateRequest) *lookup {
 // checkLocalStore adds the pointers stored at this node to a lookup's results.
 func (ls *lookups) checkLocalStore(e env.Env, a *lookup) {
 	ls.placement.Sought(e, a.key)
-	here := requester{coord: wire.CoordIn(ls.links.Coord()), zone: a.zone(), wantsVariety: a.Paged && !a.Fresh}
+	here := requester{coord: wire.CoordIn(ls.links.Coord()), zone: a.zone(), wantsVariety: a.Goal.IsPaged() && !a.Fresh}
 	stored := ls.responder.nearest(e, a.key, here, wire.MaxFound)
 	for _, o := range stored {
 		ls.collector.addStored(a, o, e.Now())
@@ -62,7 +62,7 @@ func (ls *lookups) openRootQuery(e env.Env, a *lookup, salt int) (env.Call, *wir
 	at.calls = append(at.calls, call)
 	q := query{lookup: a, salt: salt}
 	setTimer(e, timerRetry, call, e.Now().Add(ls.cfg.Retry))
-	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Paged}
+	m := &wire.Locate{Salt: uint32(salt), Fresh: a.Fresh || at.rootOnly, All: a.Goal.IsPaged()}
 	if at.list.state == listRequested {
 		m.After = at.list.after[:]
 	} else { // Confirmations would lose the order of a page.

@@ -61,7 +61,7 @@ func (ls *lookups) recordReply(e env.Env, q query, r *wire.Routed, m *wire.Locat
 	} else {
 		at.listed = nil
 	}
-	if a.Paged {
+	if a.Goal.IsPaged() {
 		at.advanceList(m, a.Fresh || at.rootOnly)
 	}
 }

@@ -7,11 +7,11 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 )
 
-// streamReplicas delivers newly found replicas to an application that has set All, sorted by
+// streamReplicas delivers newly found replicas to an application that wants a list, sorted by
 // expected time to the first response. Fresh lookups do not stream, because their replicas are
 // confirmed only at the end.
 func (ls *lookups) streamReplicas(e env.Env, a *lookup) {
-	if !a.All || a.Fresh || a.For != env.Application {
+	if !a.Goal.IsList() || a.Fresh || a.For != env.Application {
 		return
 	}
 	a.dropWithdrawn()

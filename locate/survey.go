@@ -37,7 +37,7 @@ func (pl planner) survey(e env.Env, a *lookup) *surroundings {
 	s.compact = pl.view.AllWithin(links.CompactRTT)
 	s.wide = !s.compact && !pl.view.MostWithin(links.CompactRTT)
 	s.reachesRoots = true
-	truncated := len(a.found) >= wire.MaxFound || (a.Paged && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
+	truncated := len(a.found) >= wire.MaxFound || (a.Goal.IsPaged() && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
 		pl.surveySalt(e, a, s, salt, truncated)
 		if s.trusting && s.settled && !s.wide && s.holdsCurrentList() { // No other salt matters.

@@ -59,7 +59,7 @@ func (p *prober) probeThroughOverlay(e env.Env, a *lookup, r *replica) {
 	call := env.Call(e.Rand().Uint64())
 	a.probes.calls = append(a.probes.calls, call)
 	p.routed[call] = routedProbe{a, r}
-	request := &env.LocateRequest{GUID: a.GUID, App: a.App, First: true, Limit: 1, Deadline: e.Now().Add(p.cfg.Probe)}
+	request := &env.LocateRequest{GUID: a.GUID, App: a.App, Goal: env.GoalFirst, Limit: 1, Deadline: e.Now().Add(p.cfg.Probe)}
 	p.router.Route(e, p.router.newQuery(e, request, call, r.Server, &wire.Locate{Fresh: true}))
 }
 

@@ -77,7 +77,7 @@ type Replica struct {
 	Routers  []byte        // if the server is a client: the packed IDs of its routers
 }
 
-// Found reports partial results of a lookup that has LocateRequest.All or Early set. Each server is
+// Found reports partial results of a lookup for a list, or one with Early set. Each server is
 // reported once, before the lookup's Outcome.
 type Found struct {
 	Call     Call
@@ -90,7 +90,7 @@ type Outcome struct {
 	Call       Call
 	Status     Status
 	Replicas   []Replica     // locate: the servers found
-	Incomplete bool          // locate with Paged: the object may have further servers
+	Incomplete bool          // locate, if paged: the object may have further servers
 	Lasting    bool          // with status Unknown: a retry in the next seconds would end the same
 	Placed     []idspace.ID  // publish: the roots that acknowledged the pointer
 	Missing    []idspace.ID  // batch publish or withdrawal: objects acknowledged by too few roots

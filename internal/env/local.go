@@ -161,16 +161,12 @@ type LocateRequest struct {
 	For        Machine
 	GUID       idspace.ID
 	App        string
+	Goal       Goal
 	Limit      int          // maximum number of replicas to return
-	First      bool         // return the first response instead of collecting several and measuring RTTs
-	All        bool         // deliver each server as soon as it is found, and wait for all roots
-	Paged      bool         // with All: page through everything that the roots store
 	Early      bool         // deliver a server as soon as no other can be meaningfully nearer
-	Hedged     bool         // with All: one root's complete list may suffice
 	Fresh      bool         // query enough roots to be sure to see any completed withdrawal
 	Prompt     bool         // with Fresh: do not wait while roots move, because the caller checks again; their lists count as incomplete
-	Enough     int          // with All: the caller will probably stop after so many other servers; or 0
-	AtRoots    bool         // with All: ask the roots themselves, and end when enough have replied
+	Enough     int          // for a list: the caller will probably stop after so many other servers; or 0
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone
 	Without    []idspace.ID // servers to ignore

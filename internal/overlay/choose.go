@@ -35,7 +35,7 @@ func (n chooserNetwork) ListAll(t choice.Target, report func([]env.Replica)) {
 func (n *Node) listAtRoots(ctx context.Context, key pointers.Key, l Lookup) []env.Replica {
 	out, err := n.Do(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
-			Call: c, GUID: key.GUID, App: key.App, Deadline: until, All: true, AtRoots: true, ForMessage: true,
+			Call: c, GUID: key.GUID, App: key.App, Deadline: until, Goal: env.GoalRootList, ForMessage: true,
 			Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	})

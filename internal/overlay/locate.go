@@ -27,9 +27,12 @@ const DefaultReplicas = 4
 // ErrIncomplete follows the results of a lookup that may have missed servers.
 var ErrIncomplete = errors.New("the list of servers may be incomplete")
 
-// A Lookup holds the options of a lookup, which env.LocateRequest describes.
+// A Lookup holds the options of a lookup.
 type Lookup struct {
-	First, All, Hedged, Fresh, Prompt, Local, Early bool
+	// These are the options of package tapestry, which goal combines.
+	First, All, Hedged bool
+	// These are as in env.LocateRequest.
+	Fresh, Prompt, Local, Early bool
 
 	// ReportIncomplete makes a lookup for all servers end with ErrIncomplete if it may lack any.
 	ReportIncomplete bool
@@ -48,6 +51,22 @@ type Lookup struct {
 
 // WantsEveryServer reports whether l asks for all servers, without a limit that one reply can meet.
 func (l Lookup) WantsEveryServer() bool { return l.All && l.Limit > wire.MaxFound }
+
+func (l Lookup) goal() env.Goal {
+	switch {
+	case l.WantsEveryServer() && l.Hedged:
+		return env.GoalHedgedEvery
+	case l.WantsEveryServer():
+		return env.GoalEvery
+	case l.All && l.Hedged:
+		return env.GoalHedgedList
+	case l.All:
+		return env.GoalList
+	case l.First:
+		return env.GoalFirst
+	}
+	return env.GoalMeasured
+}
 
 // Excluding returns a copy of l that also ignores the given servers.
 func (l Lookup) Excluding(servers ...idspace.ID) Lookup {
@@ -96,8 +115,8 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 	}
 	out, err := n.follow(ctx, "locate", key.GUID, func(c env.Call, until mono.Time) env.Local {
 		return &env.LocateRequest{
-			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Paged: l.WantsEveryServer(), Early: l.Early,
-			First: l.First, All: l.All, Hedged: l.Hedged, Enough: l.Enough, Fresh: l.Fresh, Prompt: l.Prompt,
+			Call: c, GUID: key.GUID, App: key.App, Limit: min(limit, wire.MaxFound), Deadline: until, Early: l.Early,
+			Goal: l.goal(), Enough: l.Enough, Fresh: l.Fresh, Prompt: l.Prompt,
 			Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
 	}, some)

@@ -47,7 +47,7 @@ func (r *run) echoes(m *member) {
 	o := server.served[random.IntN(len(server.served))]
 	r.ask(m, &echo{r, m, server}, func(call env.Call) env.Local {
 		return &env.LocateRequest{ // as in Routing.FindProvidersAsync
-			Call: call, GUID: o.guid, App: app, Limit: wire.MaxFound, All: true, Paged: true, Early: true,
+			Call: call, GUID: o.guid, App: app, Limit: wire.MaxFound, Goal: env.GoalEvery, Early: true,
 			Deadline: r.world.Now().Add(deadline),
 		}
 	})

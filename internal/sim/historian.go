@@ -210,7 +210,7 @@ func (r *run) searchUncounted(o *object, from *member) {
 	}
 	g := uncountedSearch{r.history.asks(o, from)}
 	r.ask(from, g, func(call env.Call) env.Local {
-		return &env.LocateRequest{Call: call, GUID: o.guid, App: app, Limit: 4, First: r.searched%2 == 0, Deadline: r.world.Now().Add(deadline)}
+		return &env.LocateRequest{Call: call, GUID: o.guid, App: app, Limit: 4, Goal: locateMode(r.searched % 2).goal(), Deadline: r.world.Now().Add(deadline)}
 	})
 }
 

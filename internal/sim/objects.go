@@ -202,7 +202,15 @@ func (s *search) request(call env.Call) env.Local {
 	if s.mode == sent || s.mode == raced {
 		return &env.SendRequest{Call: call, Key: s.object.guid, Object: true, Raced: s.mode == raced, App: app, Payload: payload(call), Deadline: until}
 	}
-	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, First: s.mode == first, Deadline: until}
+	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, Goal: s.mode.goal(), Deadline: until}
+}
+
+// goal returns the goal of a lookup in the mode first or measured.
+func (m locateMode) goal() env.Goal {
+	if m == first {
+		return env.GoalFirst
+	}
+	return env.GoalMeasured
 }
 
 // distance returns the RTT from a node to the nearest of the given servers.

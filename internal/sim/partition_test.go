@@ -109,7 +109,7 @@ func (h *halves) search(d time.Duration) {
 	for end := h.world.Now().Add(d); h.world.Now() < end; h.world.Run(20 * time.Millisecond) {
 		j := &judged{h, h.people.random(), h.objects[h.world.Rand().IntN(len(h.objects))]}
 		h.ask(j.from, j, func(call env.Call) env.Local {
-			return &env.LocateRequest{Call: call, GUID: j.object.guid, App: app, Limit: 4, First: true, Deadline: h.world.Now().Add(deadline)}
+			return &env.LocateRequest{Call: call, GUID: j.object.guid, App: app, Limit: 4, Goal: env.GoalFirst, Deadline: h.world.Now().Add(deadline)}
 		})
 	}
 }

@@ -64,10 +64,10 @@ var siteCalls = []struct {
 		return &env.LocateRequest{Call: c, GUID: g, App: app, Limit: 4, Early: true}
 	}},
 	{"first", func(c env.Call, g idspace.ID) env.Local {
-		return &env.LocateRequest{Call: c, GUID: g, App: app, Limit: 4, First: true}
+		return &env.LocateRequest{Call: c, GUID: g, App: app, Limit: 4, Goal: env.GoalFirst}
 	}},
 	{"all", func(c env.Call, g idspace.ID) env.Local {
-		return &env.LocateRequest{Call: c, GUID: g, App: app, All: true, Paged: true}
+		return &env.LocateRequest{Call: c, GUID: g, App: app, Goal: env.GoalEvery}
 	}},
 }
 

@@ -87,14 +87,17 @@ func (c *Carrier) locate(e env.Env, s *send) {
 	s.atRoots = s.atRoots || len(s.Choice.Declined) > 0
 	m := &env.LocateRequest{
 		Call: s.Call, For: env.Messages, GUID: s.Key, App: s.App, Zone: s.Zone, Local: s.Local,
-		Limit: lookupReplicas, First: s.Zone == "", ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
+		Limit: lookupReplicas, ForMessage: true, Traced: s.traced(), Deadline: s.Deadline,
 	}
-	if s.rounds > 1 || s.atRoots {
-		m.Limit, m.First, m.All = wire.MaxFound, false, true
-		m.AtRoots, m.ForMessage = s.atRoots, s.atRoots
-	}
-	if s.atRoots { // The roots may be out of reach, and the message needs time too.
+	switch {
+	case s.atRoots:
+		m.Goal, m.Limit = env.GoalRootList, wire.MaxFound
+		// The roots may be out of reach, and the message needs time too.
 		m.Deadline = e.Now().Add(min(s.Deadline.Sub(e.Now()), defaultTimeout) / 2)
+	case s.rounds > 1:
+		m.Goal, m.Limit, m.ForMessage = env.GoalList, wire.MaxFound, false
+	case s.Zone == "":
+		m.Goal = env.GoalFirst
 	}
 	e.Post(m)
 }

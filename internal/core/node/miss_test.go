@@ -122,7 +122,7 @@ func TestFreshLookupInMinority(t *testing.T) {
 	n.run(80 * time.Second)
 	fresh := func(h *host, g idspace.ID) env.Status {
 		return h.do(15*time.Second, func(c env.Call) env.Local {
-			return &env.LocateRequest{Call: c, GUID: g, App: "test", Fresh: true, All: true, Deadline: h.deadline(time.Second)}
+			return &env.LocateRequest{Call: c, GUID: g, App: "test", Fresh: true, Goal: env.GoalList, Deadline: h.deadline(time.Second)}
 		}).Status
 	}
 	unknown := 0

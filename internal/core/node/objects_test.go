@@ -38,7 +38,7 @@ func (h *host) locate(g idspace.ID) *env.Outcome {
 func (h *host) locateFirst(g idspace.ID) *env.Outcome {
 	h.net.t.Helper()
 	return h.do(15*time.Second, func(c env.Call) env.Local {
-		return &env.LocateRequest{Call: c, GUID: g, App: "test", First: true, Deadline: h.deadline(10 * time.Second)}
+		return &env.LocateRequest{Call: c, GUID: g, App: "test", Goal: env.GoalFirst, Deadline: h.deadline(10 * time.Second)}
 	})
 }
 

@@ -13,7 +13,7 @@ func (e *Env) describeLocal(m env.Local) string {
 	case *env.Probe:
 		return fmt.Sprintf("probe %s", e.Of(m.Peer))
 	case *env.LocateRequest:
-		return fmt.Sprintf("locate %d %s/%s limit=%d first=%v message=%v", m.Call, e.Of(m.GUID), m.App, m.Limit, m.First, m.ForMessage)
+		return fmt.Sprintf("locate %d %s/%s limit=%d first=%v message=%v", m.Call, e.Of(m.GUID), m.App, m.Limit, m.Goal == env.GoalFirst, m.ForMessage)
 	case *env.Located:
 		return fmt.Sprintf("located %d %v%s%s%s", m.Call, m.Status, e.replicas(m.Replicas), e.silent(m.Silent), e.ways(m.Ways))
 	case *env.Survey:

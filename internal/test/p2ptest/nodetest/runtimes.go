@@ -93,7 +93,7 @@ func (r *Runtimes) Unpublish(i int, g idspace.ID) *env.Outcome {
 func (r *Runtimes) Locate(i int, g idspace.ID) *env.Outcome {
 	r.T.Helper()
 	return r.Do(i, func(c env.Call, d mono.Time) env.Local {
-		return &env.LocateRequest{Call: c, GUID: g, App: EchoApp, Limit: 4, First: true, Deadline: d}
+		return &env.LocateRequest{Call: c, GUID: g, App: EchoApp, Limit: 4, Goal: env.GoalFirst, Deadline: d}
 	})
 }
 
