@@ -194,7 +194,7 @@ func (ls *lookups) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	slices.SortFunc(a.found, order)
 	for i, r := range a.found {
 		if i < a.Limit || a.Goal.IsList() {
-			r.Doubtful = r.reportedDead || r.unreachable
+			r.Suspect = r.reportedDead || r.unreachable
 			replicas = append(replicas, r.Replica)
 		}
 	}

@@ -18,7 +18,7 @@ func (ls *lookups) followPlan(e env.Env, a *lookup) (deferred bool) {
 	if a.phase == finished {
 		return true
 	}
-	s := ls.planner.survey(e, a)
+	s := ls.planner.observe(e, a)
 	p := s.plan()
 	a.deferring, a.awaitsHolder = p.defers, !p.holder.id.IsZero()
 	a.emptyHolder = s.isHolder && s.settled && len(a.found) == 0

@@ -78,7 +78,7 @@ func (c collector) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []
 func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) error {
 	if known := a.foundWith(f); known != nil { // This saves checking the membership proof again.
 		again := *known
-		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Doubted
+		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Suspect
 		a.merge(&again)
 		return nil
 	}
@@ -109,7 +109,7 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID)
 		sequence:     pointers.SequenceOf(o.Record),
 		node:         o.node,
 		match:        match,
-		reportedDead: f.Doubted,
+		reportedDead: f.Suspect,
 	})
 	return nil
 }
@@ -127,7 +127,7 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
 			Routers: node.Routers, Guests: node.Guests,
 		},
-		pointer: f.Pointer, sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
+		pointer: f.Pointer, sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Suspect,
 	})
 }
 
@@ -191,13 +191,13 @@ func (c collector) unresponsiveIn(e env.Env, m *wire.LocateReply) env.Silent {
 	return s
 }
 
-// unvouchedIn returns the servers that addDoubt has marked.
+// unvouchedIn returns the servers that doubts.mark has marked.
 func (c collector) unvouchedIn(m *wire.LocateReply) (servers []idspace.ID) {
 	if !absence.Doubt(m.Doubt).IsPartition() {
 		return nil
 	}
 	for _, f := range m.Replicas {
-		if node, err := f.Server.Node(); err == nil && f.Doubted {
+		if node, err := f.Server.Node(); err == nil && f.Suspect {
 			servers = append(servers, c.cfg.Space.Truncate(node.ID()))
 		}
 	}

@@ -47,7 +47,7 @@ const roots = envtest.Roots
 //	place NODE=30ms …             set one-dimensional network coordinates
 //	zone NODE=eu/ber …            set the zones in node records
 //	silent NODE …                 neighbors become unresponsive
-//	doubt OBJECT SERVER           a neighbor reports the server dead
+//	accuse OBJECT SERVER          a neighbor reports the server dead
 //	bury SERVER                   this node declares the server dead
 //	expire                        delete expired pointers
 //	near NODE …                   set the near nodes of every key
@@ -192,7 +192,7 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		for _, a := range d.CmdArgs {
 			s.zones[a.Key] = a.Vals[0]
 		}
-	case "doubt":
+	case "accuse":
 		p := s.store.Find(pointers.Key{GUID: s.Object(d.CmdArgs[0].Key), App: "app"}, s.Env.ID(d.CmdArgs[1].Key))
 		s.store.RankLast(p.Server, s.Env.ID("gossip"), s.Env.Now())
 	case "bury":

@@ -31,6 +31,10 @@
 //     are stored (audit.go), and to find a new member's true ring neighbors (settle.go).
 //     witness.go and testify.go make those queries cheap.
 //
+// Three words have one meaning each. A doubt is a node's reason not to say "absent"
+// (absence.Doubt). A witness is a node that an iterative lookup asks about an object. A survey is
+// the placement audit of audit.go.
+//
 // Invariants: every lookup ends exactly once, no later than its deadline; the replicas in a result
 // belong to the requested object and to this network, and are not withdrawn. The router may deliver
 // a reply before Route returns, so loops that send queries check that their lookup is still

@@ -68,9 +68,9 @@ func (ls *lookups) startFallback(e env.Env, a *lookup) {
 	}
 }
 
-// doubtsRoutes reports whether the lookup has fallen back because routed queries were lost or not
+// distrustsRoutes reports whether the lookup has fallen back because routed queries were lost or not
 // believed. A fallback that began early, because a holder had no pointer, shows neither.
-func (a *lookup) doubtsRoutes(now mono.Time) bool {
+func (a *lookup) distrustsRoutes(now mono.Time) bool {
 	if a.fallback == nil {
 		return false
 	}
@@ -94,13 +94,18 @@ func (ls *lookups) onEmptyRoot(e env.Env, a *lookup, salt int) {
 	if ls.cfg.Trusting || a.phase != racing || len(a.found) > 0 {
 		return
 	}
-	a.likelyAbsent = a.likelyAbsent || !ls.directory.Doubts(e, a.roots[salt].by, ls.cfg.saltedKey(a.GUID, salt))
+	a.likelyAbsent = a.likelyAbsent || isPlausibleRoot(e, ls.directory, a.roots[salt].by, ls.cfg.saltedKey(a.GUID, salt))
 	switch {
 	case a.fallback != nil:
 		ls.onFallbackProgress(e, a) // fallbackDone may have been waiting for this root
 	case a.likelyAbsent && !a.Explain: // with Explain set, wait for all roots first
 		ls.startOrContinueFallback(e, a)
 	}
+}
+
+// isPlausibleRoot reports whether a node is close enough to key to be believed as its root.
+func isPlausibleRoot(e env.Env, directory Directory, id, key idspace.ID) bool {
+	return !directory.Doubts(e, id, key) // The released name does not refer to an absence.Doubt.
 }
 
 // onFallbackResponse handles the response of node c to an iterative query, and adds the replicas in
@@ -191,7 +196,7 @@ func (a *lookup) corroboratedVotes(e env.Env, directory Directory) (n int) {
 		return 0
 	}
 	for _, k := range a.fallback.keys {
-		if root := a.roots[k.salt]; root.reply == noPointer && k.remoteResponses() > 0 && !directory.Doubts(e, root.by, k.key) {
+		if root := a.roots[k.salt]; root.reply == noPointer && k.remoteResponses() > 0 && isPlausibleRoot(e, directory, root.by, k.key) {
 			n++
 		}
 	}

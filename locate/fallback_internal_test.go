@@ -5,8 +5,8 @@ import (
 	"time"
 )
 
-// Doubt makes a message dial its server.
-func TestFallbackDoubtsRoutesOnlyAfterTheyFailed(t *testing.T) {
+// Distrust makes a message dial its server.
+func TestFallbackDistrustsRoutesOnlyAfterTheyFailed(t *testing.T) {
 	started, forged := &iterativeLookup{}, &iterativeLookup{routeFailed: true}
 	for name, c := range map[string]struct {
 		fallback               *iterativeLookup
@@ -27,7 +27,7 @@ func TestFallbackDoubtsRoutesOnlyAfterTheyFailed(t *testing.T) {
 		if c.emptyRoot {
 			a.roots[0].reply = noPointer
 		}
-		if got := a.doubtsRoutes(a.started.Add(c.age)); got != c.want {
+		if got := a.distrustsRoutes(a.started.Add(c.age)); got != c.want {
 			t.Errorf("%s: got %v, want %v", name, got, c.want)
 		}
 	}

@@ -22,7 +22,7 @@ import (
 type holding struct {
 	server             string
 	counter, version   uint64 // of the pointer, and of the node record
-	withdrawn, doubted bool
+	withdrawn, suspect bool
 	latency, age       time.Duration
 }
 
@@ -39,7 +39,7 @@ func newHolder(t *testing.T, all ...holding) *harness {
 			Signed: signed, Record: rec, Slice: pointers.NewBatchSlice(signed, rec, nil), Server: server, From: id, Roots: roots,
 			Latency: h.latency, LifeLeft: time.Minute, Deadline: now.Add(time.Minute - h.age),
 		}, now)
-		if h.doubted {
+		if h.suspect {
 			s.store.RankLast(server, s.Env.ID("gossip"), now)
 		}
 	}
@@ -195,7 +195,7 @@ func randomHoldings(rng *rand.Rand, servers int) (some []holding) {
 		case 3:
 			h.version = 2
 		case 4:
-			h.doubted = true
+			h.suspect = true
 		}
 		some = append(some, h)
 	}

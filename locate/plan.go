@@ -10,7 +10,7 @@ import (
 )
 
 // This file decides whom a lookup asks, and when (docs/adr/0092-a-lookup-asks-once.md). Its
-// functions have no effects; survey.go collects their input, and ask.go carries out the plan.
+// functions have no effects; planner.go collects their input, and ask.go carries out the plan.
 //
 // The paper's lookup is a race of the routes to all roots. That hides slow paths and malicious
 // nodes, but usually fetches the same list several times. So a lookup first asks those that are

@@ -23,7 +23,7 @@ func (ls *lookups) streamReplicas(e env.Env, a *lookup) {
 	a.varyFound(e)
 	for _, r := range a.found {
 		if !r.streamed {
-			r.streamed, r.Doubtful = true, r.reportedDead
+			r.streamed, r.Suspect = true, r.reportedDead
 			some = append(some, r.Replica)
 		}
 	}
@@ -61,7 +61,7 @@ func (ls *lookups) report(e env.Env, a *lookup, status env.Status) {
 	} else {
 		e.Post(&env.Located{
 			Call: a.Call, Status: status, Replicas: replicas, Ways: ways, Silent: silent,
-			Error: why, Lasting: lasting, Iterative: a.doubtsRoutes(e.Now()),
+			Error: why, Lasting: lasting, Iterative: a.distrustsRoutes(e.Now()),
 		})
 	}
 }

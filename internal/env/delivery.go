@@ -68,7 +68,7 @@ type Replica struct {
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
 	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
 	Measured bool
-	Doubtful bool          // the server is reported dead, or cannot be reached directly
+	Suspect  bool          // the server is reported dead, or cannot be reached directly
 	Left     time.Duration // time until the pointer expires, unless a lease token renews it
 	Via      []idspace.ID  // path from this node to the node that returned the pointer
 	Coord    wire.Coord    // the server's network coordinate, if known

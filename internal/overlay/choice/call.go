@@ -121,10 +121,10 @@ func (c *Call) describe(s *server, r env.Replica) {
 		return
 	}
 	s.estimate = r.RTT
-	if !r.Doubtful {
-		s.doubted = time.Time{}
-	} else if s.doubted.IsZero() {
-		s.doubted = time.Now()
+	if !r.Suspect {
+		s.suspectedAt = time.Time{}
+	} else if s.suspectedAt.IsZero() {
+		s.suspectedAt = time.Now()
 	}
 }
 
@@ -168,7 +168,7 @@ func (c *Call) match(s *server, r env.Replica, now time.Time) int {
 	switch {
 	case s.id == c.chooser.self:
 		return 2*match + 1
-	case s.isDoubtful(now) || s.isLost(now) || (c.kind != Message && len(r.Routers) > 0):
+	case s.isSuspect(now) || s.isLost(now) || (c.kind != Message && len(r.Routers) > 0):
 		return replicas.LastResort
 	}
 	return 2 * match

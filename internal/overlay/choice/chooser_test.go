@@ -86,7 +86,7 @@ func TestRootsAreAskedWhenTheOnlyKnownServerFails(t *testing.T) {
 
 func TestServerThatHasDeclinedBeatsADeadOne(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
-		dead := env.Replica{Server: near.Server, Doubtful: true}
+		dead := env.Replica{Server: near.Server, Suspect: true}
 		for range 2 {
 			s, by := send(c, 1, far, dead)
 			if s.End(Declined, by); by != far.Server {
@@ -126,7 +126,7 @@ func TestMessageIsOfferedToABoundedNumberOfServers(t *testing.T) {
 
 func TestProbeRefutesAReportOfDeath(t *testing.T) {
 	inBubble(t, func(t *testing.T, c *Chooser, _ *fakeNetwork) {
-		paused := env.Replica{Server: near.Server, Doubtful: true}
+		paused := env.Replica{Server: near.Server, Suspect: true}
 		s, by := send(c, 1, far, paused)
 		s.End(Answered, by)
 		time.Sleep(time.Second) // bubble: see inBubble

@@ -26,9 +26,9 @@ type server struct {
 	isEvicted bool // from its pool
 
 	// From the latest lookup:
-	zone     string
-	estimate time.Duration
-	doubted  time.Time // since when lookups call it doubtful; or zero
+	zone        string
+	estimate    time.Duration
+	suspectedAt time.Time // since when lookups call it suspect; or zero
 
 	heard     time.Time // when it has last responded, or has been listed
 	lostUntil time.Time // it is a last resort until then
@@ -55,11 +55,11 @@ func (s *server) addSample(now time.Time, rtt time.Duration) {
 	s.heard, s.lostUntil = now, time.Time{}
 }
 
-// isDoubtful reports whether lookups doubt the server, and no recent probe has proved them wrong.
+// isSuspect reports whether lookups suspect the server, and no recent probe has proved them wrong.
 // A report of its death can outlast a pause by half a minute.
-func (s *server) isDoubtful(now time.Time) bool {
-	refutes := func(p sample) bool { return p.at.After(s.doubted) && now.Sub(p.at) <= sampleWindow }
-	return !s.doubted.IsZero() && !slices.ContainsFunc(s.samples, refutes)
+func (s *server) isSuspect(now time.Time) bool {
+	refutes := func(p sample) bool { return p.at.After(s.suspectedAt) && now.Sub(p.at) <= sampleWindow }
+	return !s.suspectedAt.IsZero() && !slices.ContainsFunc(s.samples, refutes)
 }
 
 func (s *server) isLost(now time.Time) bool { return now.Before(s.lostUntil) }

@@ -111,7 +111,7 @@ func (f *finder) newPicker(some []env.Replica) *replicas.Picker[*candidate] {
 		case r.Server == node.Self:
 			match, _ = replicas.ZoneMatch(f.zone, node.Zone)
 			c.Match = 2*match + 1
-		case r.Doubtful:
+		case r.Suspect:
 			c.Match = replicas.LastResort
 		default:
 			c.Match = 2 * match

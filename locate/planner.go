@@ -26,8 +26,8 @@ type planner struct {
 	deaths *deaths
 }
 
-// survey returns the input of the plan for a lookup that has checked the local store.
-func (pl planner) survey(e env.Env, a *lookup) *surroundings {
+// observe returns the input of the plan for a lookup that has checked the local store.
+func (pl planner) observe(e env.Env, a *lookup) *surroundings {
 	s := &surroundings{request: &a.LocateRequest, roots: len(a.roots), trusting: pl.cfg.Trusting, stored: a.countLive(pl.cfg.Self)}
 	if needsAllRoots(s.request) || pl.view.IsChanging(e.Now()) {
 		return s
@@ -39,7 +39,7 @@ func (pl planner) survey(e env.Env, a *lookup) *surroundings {
 	s.reachesRoots = true
 	truncated := len(a.found) >= wire.MaxFound || (a.Goal.IsPaged() && s.stored > 0 && pl.store.Overflowed(a.key, e.Now()))
 	for salt := range a.roots {
-		pl.surveySalt(e, a, s, salt, truncated)
+		pl.observeSalt(e, a, s, salt, truncated)
 		if s.trusting && s.settled && !s.wide && s.holdsCurrentList() { // No other salt matters.
 			break
 		}
@@ -65,9 +65,9 @@ func (a *lookup) countLive(self idspace.ID) (n int) {
 	return n
 }
 
-// surveySalt adds the holders of one salt to s. truncated means that the lookup lacks some of the
+// observeSalt adds the holders of one salt to s. truncated means that the lookup lacks some of the
 // servers that a holder should have.
-func (pl planner) surveySalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
+func (pl planner) observeSalt(e env.Env, a *lookup, s *surroundings, salt int, truncated bool) {
 	key := pl.cfg.saltedKey(a.GUID, salt)
 	holders, isRoot := pl.view.Holders(key), pl.view.IsRoot(key)
 	for rank, id := range holders {
