@@ -27,6 +27,13 @@ func (r *run) outcome(h *world.Host, o *env.Outcome) {
 	}
 }
 
+// found passes the early results of a lookup to its search.
+func (r *run) found(_ *world.Host, f *env.Found) {
+	if s, ok := r.operations[f.Call].(*search); ok {
+		s.yield(f.Replicas[0])
+	}
+}
+
 // upcall records the arrival of an application message, and replies immediately.
 func (r *run) upcall(h *world.Host, u *env.Upcall) *env.HandlerReply {
 	if op := r.operationOf(u.Payload); op != nil {

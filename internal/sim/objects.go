@@ -159,7 +159,8 @@ type search struct {
 	window  int
 	started mono.Time
 	asking  *asking
-	reached bool // the message has arrived
+	reached bool         // the message has arrived
+	yielded *env.Replica // the first result, if the caller has had one
 }
 
 // locateMode is the kind of request used to look for an object.
@@ -202,7 +203,7 @@ func (s *search) request(call env.Call) env.Local {
 	if s.mode == sent || s.mode == raced {
 		return &env.SendRequest{Call: call, Key: s.object.guid, Object: true, Raced: s.mode == raced, App: app, Payload: payload(call), Deadline: until}
 	}
-	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, Goal: s.mode.goal(), Deadline: until}
+	return &env.LocateRequest{Call: call, GUID: s.object.guid, App: app, Limit: 4, Goal: s.mode.goal(), Early: true, Deadline: until}
 }
 
 // goal returns the goal of a lookup in the mode first or measured.
@@ -300,16 +301,26 @@ func (s *search) found(o *env.Outcome) {
 		return
 	}
 	st.leftover.note(s.run, s.object, o.Replicas)
+	s.yield(o.Replicas[0])
 	nearest := false
-	if h := s.run.world.Host(o.Replicas[0].Server); h != nil {
+	if h := s.run.world.Host(s.yielded.Server); h != nil {
 		nearest = s.run.rtt(s.from.host, h) <= s.nearest
 	}
 	st.answers[s.mode]++
 	if nearest {
 		st.nearest[s.mode]++
 	}
-	if s.mode == measured {
+}
+
+// yield records a result of a lookup, if it is the first.
+func (s *search) yield(r env.Replica) {
+	if s.yielded != nil {
 		return
 	}
-	st.firstAnswer.ms(took)
+	s.yielded = &r
+	times := &s.stats.firstAnswer
+	if s.mode == measured {
+		times = &s.stats.firstMeasured
+	}
+	times.ms(s.run.world.Now().Sub(s.started))
 }

@@ -98,7 +98,7 @@ func prepare(cfg Config) (*run, error) {
 	r.places = topology.Place(delays, places, cfg.Seed)
 	r.world = world.New(r.network())
 	r.world.Hooks = world.Hooks{
-		Event: r.event, Outcome: r.outcome, Upcall: r.upcall,
+		Event: r.event, Found: r.found, Outcome: r.outcome, Upcall: r.upcall,
 		Sent: r.sent, Dialed: r.dialed,
 	}
 	if cfg.Deny+cfg.DropObjects > 0 {

@@ -45,6 +45,7 @@ type stats struct {
 	tried, reached                        [numModes]int
 	asksMeasured, livingMeasured          int // asks and living, for measured mode only
 	asks, living, livingFirst             int // searches without a message; see search.useful
+	firstMeasured                         samples
 	firstAnswer, raced, once, roundtrip   samples
 	tripMs                                samples // the round trips in milliseconds
 	dials, dialsMeasuring                 int     // see run.dialed
@@ -120,6 +121,7 @@ func (r *run) report() report.Report {
 		RoundtripMs: s.tripMs.quantiles(), Dials: s.dials, DialsMeasuring: s.dialsMeasuring,
 		MessagesMean: ratio(s.located, s.locating), LivingRatio: ratio(s.living, s.asks), LivingFirstRatio: ratio(s.livingFirst, s.asks),
 		LivingMeasuredRatio:    ratio(s.livingMeasured, s.asksMeasured),
+		FirstMeasuredMs:        s.firstMeasured.quantiles(),
 		FirstAnswerQuantilesMs: s.firstAnswer.percents(), StretchByDistance: s.racedBins.report(),
 		StretchByAsked: s.byAsked(),
 	}

@@ -119,6 +119,7 @@ type Locates struct {
 	NearestRatio         float64   `json:"nearest_ratio"`          // first-response mode returned the nearest replica
 	NearestMeasuredRatio float64   `json:"nearest_measured_ratio"` // measured mode returned the nearest replica
 	FirstAnswerMs        Quantiles `json:"first_answer_ms"`
+	FirstMeasuredMs      Quantiles `json:"first_measured_ms"`     // until the first result in measured mode
 	DeliveryStretch      Quantiles `json:"delivery_stretch"`      // of a raced message, one way
 	DeliveryStretchOnce  Quantiles `json:"delivery_stretch_once"` // of an at-most-once message, one way
 	RoundtripOverRTT     Quantiles `json:"roundtrip_over_rtt"`    // reply time of an at-most-once message over RTT
