@@ -185,13 +185,20 @@ func (ls *lookups) evaluate(e env.Env, a *lookup) {
 // results returns the servers that a lookup has found, nearest first.
 func (ls *lookups) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	order := compareReplicas
-	if a.Goal == env.GoalFirst && a.For == env.Application { // Addition: the time to connect counts too.
+	switch {
+	case a.Goal.IsMeasured(): // Addition: nearest.go.
+		a.raiseEstimates()
+		order = compareShown
+	case a.Goal == env.GoalFirst && a.For == env.Application: // Addition: connecting takes time too.
 		order = compareFirstResponse
 		for _, r := range a.found {
 			ls.prober.fillKnownRTT(e, r)
 		}
 	}
-	slices.SortFunc(a.found, order)
+	if a.Goal == env.GoalMeasured { // The measured servers come first now, and must not be cut.
+		a.found = a.found[:min(len(a.found), a.Limit)]
+	}
+	slices.SortStableFunc(a.found, order)
 	for i, r := range a.found {
 		if i < a.Limit || a.Goal.IsList() {
 			r.Suspect = r.reportedDead || r.unreachable

@@ -22,15 +22,16 @@ type replica struct {
 	pointer      *wire.SignedRecord // a batch record that is known to include the object
 	sequence     pointers.Sequence
 	node         *wire.NodeRecord
-	reportedDead bool // one of the server's neighbors has reported it dead
-	match        int  // number of leading zone labels shared with the requested zone
-	isNeighbor   bool // the server is a neighbor with a known link RTT
-	linked       bool // the server is a neighbor and is not suspected of failure
-	probing      bool // an RTT probe is in flight
-	verified     bool // the RTT probe succeeded
-	unreachable  bool // this node cannot reach the server directly
-	dead         bool // no other node has reached it either
-	streamed     bool // already streamed to the caller
+	reportedDead bool      // one of the server's neighbors has reported it dead
+	match        int       // number of leading zone labels shared with the requested zone
+	isNeighbor   bool      // the server is a neighbor with a known link RTT
+	linked       bool      // the server is a neighbor and is not suspected of failure
+	probing      bool      // an RTT probe is in flight
+	probedAt     mono.Time // when it began
+	verified     bool      // the RTT probe succeeded
+	unreachable  bool      // this node cannot reach the server directly
+	dead         bool      // no other node has reached it either
+	streamed     bool      // already streamed to the caller
 }
 
 // The collector validates the servers in replies, and adds them to lookups.

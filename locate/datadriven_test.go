@@ -24,7 +24,7 @@ const roots = envtest.Roots
 // TestDataDriven runs the data-driven tests in testdata/stories. The node under test is "me", and
 // each command prints the Locator's actions. KEY is OBJECT#SALT. Commands:
 //
-//	locate CALL OBJECT [first|all [hedged|roots] [enough=2]] [fresh [prompt]] [explain]
+//	locate CALL OBJECT [nearest|first|all [hedged|roots] [enough=2]] [fresh [prompt]] [explain]
 //	       [zone=eu [local]] [without=SERVER+…] [limit=4] [deadline=5s] [for=messages]
 //	       [early] [message]
 //	cancel CALL
@@ -241,6 +241,8 @@ func goalOf(d *datadriven.TestData) env.Goal {
 		return env.GoalHedgedList
 	case d.HasArg("all"):
 		return env.GoalList
+	case d.HasArg("nearest"):
+		return env.GoalNearest
 	case d.HasArg("first"):
 		return env.GoalFirst
 	}

@@ -130,7 +130,7 @@ func (s situation) afterReply() step {
 		return waitBriefly
 	case s.awaitsRoot() && !confirmed && !listed:
 		return wait
-	case hasServer && s.request.Goal == env.GoalMeasured:
+	case hasServer && s.request.Goal.IsMeasured():
 		return measure
 	case hasServer || s.replies(noReply) == 0 || s.hasAbsentQuorum():
 		return conclude

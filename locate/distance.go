@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"cmp"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -81,34 +82,31 @@ func (rs *responder) latency(p *pointers.Pointer) time.Duration {
 	return p.Latency
 }
 
-// compareReplicas orders replicas, best first. The criteria are, in order: not reported dead,
-// directly reachable, best zone match, measured rather than estimated RTT, and lowest RTT.
+// compareClass orders replicas by what counts before distance: not reported dead, directly
+// reachable, and best zone match.
+func compareClass(a, b *replica) int {
+	return cmp.Or(falseFirst(a.reportedDead, b.reportedDead), falseFirst(a.unreachable, b.unreachable), b.match-a.match)
+}
+
+// compareReplicas orders replicas by class, then measured before estimated, and then by RTT.
 func compareReplicas(a, b *replica) int {
-	if a.reportedDead != b.reportedDead {
-		if b.reportedDead {
-			return -1
-		}
-		return 1
+	return cmp.Or(compareClass(a, b), falseFirst(!a.Measured, !b.Measured), cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.Server, b.Server))
+}
+
+// compareShown orders replicas by class, and then by the RTT that the caller sees. It breaks no tie,
+// because raised estimates are often equal.
+func compareShown(a, b *replica) int {
+	return cmp.Or(compareClass(a, b), cmp.Compare(a.RTT, b.RTT))
+}
+
+func falseFirst(a, b bool) int {
+	switch {
+	case a == b:
+		return 0
+	case b:
+		return -1
 	}
-	if a.unreachable != b.unreachable {
-		if b.unreachable {
-			return -1
-		}
-		return 1
-	}
-	if a.match != b.match {
-		return b.match - a.match
-	}
-	if a.Measured != b.Measured {
-		if a.Measured {
-			return -1
-		}
-		return 1
-	}
-	if a.RTT != b.RTT {
-		return int(min(max(a.RTT-b.RTT, -1), 1))
-	}
-	return idspace.Compare(a.Server, b.Server)
+	return 1
 }
 
 // firstContactRTTs is the number of round trips until the first response from a host that is not

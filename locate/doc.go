@@ -22,6 +22,7 @@
 //   - plan.go: the nearest node that has the whole list is asked first, and so are nearby nodes.
 //   - local.go: a server in the requester's site is preferred, and is reported at once.
 //   - measure.go: the requester waits briefly for more replies, and probes the best few servers.
+//   - nearest.go: by default it dials only those that can be the nearest, and yields that early.
 //   - unreachable.go: a server that fails its probe is dead only if no route reaches it either.
 //   - doubt.go: a node that may be cut off, or may lack pointers, does not say "absent".
 //   - pages.go: a lookup for all servers pages through the lists of the roots.

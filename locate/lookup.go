@@ -155,6 +155,8 @@ func (ls *lookups) onTimer(e env.Env, what uint8, call env.Call) {
 	case timerSite:
 		ls.onSiteDone(e, a)
 		ls.evaluate(e, a)
+	case timerNearest:
+		ls.prober.advance(e, a)
 	case timerPage:
 		ls.requestPages(e, a)
 	default:
@@ -216,6 +218,7 @@ func (ls *lookups) onServerFound(e env.Env, a *lookup) {
 // conclude discards the servers that may not be returned. It then ends the lookup, or resumes the
 // search if none is left.
 func (ls *lookups) conclude(e env.Env, a *lookup) {
+	a.raiseSilent(e.Now())
 	ls.prober.cancel(a)
 	a.dropWithdrawn()
 	hadPointer, before := len(a.found) > 0, ls.situation(e, a)
@@ -259,7 +262,7 @@ func (ls *lookups) end(e env.Env, a *lookup, status env.Status) {
 func (ls *lookups) remove(e env.Env, a *lookup) {
 	a.phase = finished
 	delete(ls.byCall, a.Call)
-	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerDeferral, timerPage, timerSite, timerLastRoots} {
+	for _, what := range [...]uint8{timerDeadline, timerReplies, timerProbe, timerDeferral, timerPage, timerSite, timerLastRoots, timerNearest} {
 		stopTimer(e, what, a.Call)
 	}
 	for i := range a.roots {

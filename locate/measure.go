@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"cmp"
 	"math"
 	"slices"
 	"time"
@@ -31,7 +32,9 @@ type prober struct {
 type probeState struct {
 	servers []idspace.ID // those whose RTT probes were started
 	calls   []env.Call   // the probes through the overlay
-	end     mono.Time    // when the lookup stops waiting for its probes
+	// neighbors and others are the numbers of probes that the measuring phase may still start.
+	neighbors, others int
+	end               mono.Time // when the lookup stops waiting for its probes
 }
 
 // measure starts the measuring phase: it probes the most promising servers to learn their RTTs.
@@ -42,26 +45,38 @@ func (p *prober) measure(e env.Env, a *lookup) {
 	}
 	a.phase = measuring
 	stopTimer(e, timerReplies, a.Call)
+	a.probes.neighbors, a.probes.others = p.cfg.Measure, p.cfg.Measure
+	p.limitProbes(e, a, p.cfg.Probe)
+	p.advance(e, a)
+}
+
+// advance starts the probes that are due, and concludes the lookup if it waits for none.
+func (p *prober) advance(e env.Env, a *lookup) {
+	if a.phase != measuring {
+		return
+	}
 	for _, r := range a.found {
 		p.fillKnownRTT(e, r)
 	}
-	probe := p.selectProbes(a)
+	probe := p.selectProbes(a, e.Now())
 	if len(probe) == 0 && !a.awaitsProbes() {
 		p.conclude(e, a)
 		return
 	}
-	p.limitProbes(e, a, p.cfg.Probe)
-	for _, r := range probe {
-		r.probing = true // A probe that ends synchronously must not conclude the lookup early.
+	if len(probe) > 0 {
+		p.limitProbes(e, a, p.cfg.Probe)
 	}
 	for _, r := range probe {
 		p.probe(e, a, r)
+	}
+	if a.Goal == env.GoalNearest {
+		p.watchNearest(e, a)
 	}
 }
 
 // probe starts to measure the RTT to r's server. Concurrent lookups share one probe.
 func (p *prober) probe(e env.Env, a *lookup, r *replica) {
-	r.probing = true
+	r.probing, r.probedAt = true, e.Now()
 	a.probes.servers = append(a.probes.servers, r.Server)
 	if p.isKnownUnreachable(r) {
 		r.unreachable = true
@@ -98,7 +113,9 @@ func (p *prober) fillKnownRTT(e env.Env, r *replica) {
 // selectProbes chooses the replicas whose RTT to probe, lowest estimated RTT first. It takes up to
 // Config.Measure neighbors and up to Config.Measure other servers. It skips a replica if another
 // one, with an equal or better zone match, is already measured and clearly nearer.
-func (p *prober) selectProbes(a *lookup) (probe []*replica) {
+//
+// It marks them all as probing, so that one that ends synchronously does not conclude the lookup.
+func (p *prober) selectProbes(a *lookup, now mono.Time) (probe []*replica) {
 	known := func(match int) time.Duration {
 		least := time.Duration(math.MaxInt64)
 		for _, r := range a.found {
@@ -109,12 +126,19 @@ func (p *prober) selectProbes(a *lookup) (probe []*replica) {
 		return least
 	}
 	slices.SortFunc(a.found, byRTT)
-	left := map[bool]int{true: p.cfg.Measure, false: p.cfg.Measure} // remaining probes, for neighbors (true) and others (false)
 	for _, r := range a.found {
-		if r.needsProbe() && left[r.isNeighbor] > 0 && r.RTT/estimateMargin <= known(r.match) {
-			left[r.isNeighbor]--
+		left := &a.probes.others
+		if r.isNeighbor {
+			left = &a.probes.neighbors
+		}
+		if r.needsProbe() && *left > 0 && r.RTT/estimateMargin <= known(r.match) && !p.mayPutOff(a, r, now) {
+			*left--
+			r.probing, r.probedAt = true, now
 			probe = append(probe, r)
 		}
+	}
+	if a.Goal != env.GoalNearest { // It has put off none, so there is no second round.
+		a.probes.neighbors, a.probes.others = 0, 0
 	}
 	return probe
 }
@@ -125,10 +149,8 @@ func (p *prober) selectProbes(a *lookup) (probe []*replica) {
 const estimateMargin = 3
 
 // byRTT orders replicas like compareReplicas, but treats measured and estimated RTTs alike.
-func byRTT(x, y *replica) int {
-	a, b := *x, *y
-	a.Measured, b.Measured = false, false
-	return compareReplicas(&a, &b)
+func byRTT(a, b *replica) int {
+	return cmp.Or(compareClass(a, b), cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.Server, b.Server))
 }
 
 // onVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
@@ -154,9 +176,7 @@ func (p *prober) onVerdict(e env.Env, v *env.Verdict) {
 func (p *prober) endProbe(e env.Env, a *lookup, r *replica) {
 	r.probing = false
 	p.streamLocal(e, a)
-	if a.phase == measuring && !a.awaitsProbes() {
-		p.conclude(e, a)
-	}
+	p.advance(e, a)
 }
 
 // cancel stops a lookup from waiting for RTT probes.
@@ -174,7 +194,7 @@ func (p *prober) cancel(a *lookup) {
 	}
 }
 
-// forget is like cancelProbes, for a lookup that has ended.
+// forget is like cancel, for a lookup that has ended.
 func (p *prober) forget(a *lookup) {
 	p.cancel(a)
 	for _, call := range a.probes.calls {

@@ -18,6 +18,7 @@ const (
 	timerSite
 	timerLastRoots
 	timerPostponed
+	timerNearest // see watchNearest
 )
 
 func setTimer(e env.Env, what uint8, call env.Call, at mono.Time) {

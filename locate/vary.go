@@ -57,7 +57,5 @@ func (a *lookup) varyFound(e env.Env) {
 	if a.Enough <= 1 || len(a.found) <= a.Enough {
 		return
 	}
-	vary(e, a.found, a.Enough, e.Now().Sub(a.started), func(r *replica) time.Duration { return r.RTT }, func(x, y *replica) int {
-		return compareReplicas(&replica{reportedDead: x.reportedDead, match: x.match}, &replica{reportedDead: y.reportedDead, match: y.match})
-	})
+	vary(e, a.found, a.Enough, e.Now().Sub(a.started), func(r *replica) time.Duration { return r.RTT }, compareClass)
 }

@@ -6,6 +6,8 @@ type Goal uint8
 const (
 	// GoalMeasured collects several replies, and measures the RTTs of the best few servers.
 	GoalMeasured Goal = iota
+	// GoalNearest is GoalMeasured, but dials only the servers that can be the nearest.
+	GoalNearest
 	// GoalFirst takes the servers of the first reply.
 	GoalFirst
 
@@ -22,6 +24,9 @@ const (
 	// GoalHedgedEvery is GoalEvery, but one root's complete list may suffice.
 	GoalHedgedEvery
 )
+
+// IsMeasured reports whether g probes servers.
+func (g Goal) IsMeasured() bool { return g == GoalMeasured || g == GoalNearest }
 
 // IsList reports whether g is one of the lists.
 func (g Goal) IsList() bool { return g >= GoalList }

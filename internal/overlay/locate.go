@@ -64,8 +64,10 @@ func (l Lookup) goal() env.Goal {
 		return env.GoalList
 	case l.First:
 		return env.GoalFirst
+	case l.Limit > 0:
+		return env.GoalMeasured
 	}
-	return env.GoalMeasured
+	return env.GoalNearest
 }
 
 // Excluding returns a copy of l that also ignores the given servers.

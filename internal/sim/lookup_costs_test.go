@@ -19,7 +19,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-var anyServer, nearestServers = env.LocateRequest{Limit: 4, Goal: env.GoalFirst}, env.LocateRequest{Limit: 4}
+var anyServer, nearestServers = env.LocateRequest{Limit: 4, Goal: env.GoalFirst}, env.LocateRequest{Limit: 4, Goal: env.GoalNearest}
 
 // quietOverlay returns an overlay without a workload, and objects that have four servers each.
 func quietOverlay(t *testing.T, c Config, objects int) *run {

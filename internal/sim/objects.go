@@ -211,7 +211,7 @@ func (m locateMode) goal() env.Goal {
 	if m == first {
 		return env.GoalFirst
 	}
-	return env.GoalMeasured
+	return env.GoalNearest
 }
 
 // distance returns the RTT from a node to the nearest of the given servers.

@@ -98,6 +98,8 @@ func (c *Carrier) locate(e env.Env, s *send) {
 		m.Goal, m.Limit, m.ForMessage = env.GoalList, wire.MaxFound, false
 	case s.Zone == "":
 		m.Goal = env.GoalFirst
+	default:
+		m.Goal = env.GoalNearest
 	}
 	e.Post(m)
 }

@@ -89,6 +89,9 @@ func locateRows(w io.Writer, l report.Locates) {
 	}
 	termui.Row(w, "", fmt.Sprintf("nearest in %s, measured in %s; first answer %s",
 		percent(l.NearestRatio), percent(l.NearestMeasuredRatio), latencies(l.FirstAnswerMs)))
+	if l.FirstMeasuredMs.P50 > 0 { // models do not measure servers
+		termui.Row(w, "", "first measured server "+latencies(l.FirstMeasuredMs))
+	}
 	termui.Row(w, "", fmt.Sprintf("stretch to the replica %.2f (p90 %.2f), at most once %.2f (p90 %.2f)",
 		l.DeliveryStretch.P50, l.DeliveryStretch.P90, l.DeliveryStretchOnce.P50, l.DeliveryStretchOnce.P90))
 }
