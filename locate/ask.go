@@ -11,6 +11,10 @@ import (
 // followPlan checks the local store, and sends the queries that precede the race (plan.go). It
 // reports whether the race is deferred until endDeferral.
 func (ls *lookups) followPlan(e env.Env, a *lookup) (deferred bool) {
+	if a.Goal == env.GoalPoll {
+		ls.poll(e, a)
+		return true
+	}
 	if a.Fresh { // It believes only the roots.
 		return false
 	}

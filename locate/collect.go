@@ -19,7 +19,6 @@ import (
 // replica is a server found by a lookup.
 type replica struct {
 	env.Replica
-	pointer      *wire.SignedRecord // a batch record that is known to include the object
 	sequence     pointers.Sequence
 	node         *wire.NodeRecord
 	reportedDead bool      // one of the server's neighbors has reported it dead
@@ -104,9 +103,8 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID)
 	a.merge(&replica{
 		Replica: env.Replica{
 			Server: o.server(), Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
-			Routers: o.node.Routers, Guests: o.node.Guests,
+			Pointer: f.Pointer, Routers: o.node.Routers, Guests: o.node.Guests,
 		},
-		pointer:      f.Pointer,
 		sequence:     pointers.SequenceOf(o.Record),
 		node:         o.node,
 		match:        match,
@@ -126,20 +124,22 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 	a.merge(&replica{
 		Replica: env.Replica{
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
-			Routers: node.Routers, Guests: node.Guests,
+			Pointer: f.Pointer, Routers: node.Routers, Guests: node.Guests,
 		},
-		pointer: f.Pointer, sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Suspect,
+		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Suspect,
 	})
 }
 
-// foundWith returns the replica that the lookup has found with the same records as f, or nil.
+// foundWith returns the replica that this node has verified with the same records as f, or nil.
 func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
 	same := func(x, y *wire.SignedRecord) bool {
 		return bytes.Equal(x.GetPayload(), y.GetPayload()) && bytes.Equal(x.GetPublicKey(), y.GetPublicKey())
 	}
-	for _, r := range a.found {
-		if same(r.pointer, f.Pointer) && same(r.Record, f.Server) {
-			return r
+	for _, verified := range [...][]*replica{a.found, a.previous} {
+		for _, r := range verified {
+			if same(r.Pointer, f.Pointer) && same(r.Record, f.Server) {
+				return r
+			}
 		}
 	}
 	return nil

@@ -45,7 +45,7 @@ func (k knownReplicas) restore(m *wire.LocateReply) error {
 		}
 		r := k[c.Index]
 		m.Replicas = append(m.Replicas, &wire.FoundReplica{
-			Pointer: r.pointer, Server: r.Record, RttUs: c.RttUs, Suspect: c.Suspect, LeftS: c.LeftS,
+			Pointer: r.Pointer, Server: r.Record, RttUs: c.RttUs, Suspect: c.Suspect, LeftS: c.LeftS,
 		})
 	}
 	m.Confirmed = nil

@@ -60,6 +60,7 @@ type lookup struct {
 	probes      probeState
 	pagingAt    mono.Time        // when paging begins at the latest; see requestPages
 	fallback    *iterativeLookup // nil unless the lookup has fallen back to an iterative one
+	previous    knownReplicas    // see poll.go
 	otherTraces []env.Way        // route traces of replies from nodes other than roots
 }
 

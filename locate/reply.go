@@ -29,6 +29,8 @@ func unpackReply(e env.Env, r *wire.Routed, known knownReplicas) (m *wire.Locate
 // onOtherReply handles the reply to a query that was meant for one node, and not for a root.
 func (ls *lookups) onOtherReply(e env.Env, q query, r *wire.Routed) {
 	switch m, ok := unpackReply(e, r, q.known); {
+	case q.lookup.Goal == env.GoalPoll:
+		ls.onPollReply(e, q.lookup, r, m)
 	case ok:
 		ls.onNeighborReply(e, q, r, m)
 	case q.holder:

@@ -66,6 +66,7 @@ func StatusOf(r wire.Refusal) Status {
 type Replica struct {
 	Server   idspace.ID
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
+	Pointer  *wire.SignedRecord // a batch record that is known to include the object
 	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
 	Measured bool
 	Suspect  bool          // the server is reported dead, or cannot be reached directly

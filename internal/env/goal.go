@@ -19,6 +19,9 @@ const (
 	GoalHedgedList
 	// GoalRootList asks the roots themselves, and ends when enough have replied.
 	GoalRootList
+	// GoalPoll asks one root once, and is cheap if that lists the servers in LocateRequest.Known.
+	// It never reports an object as absent.
+	GoalPoll
 	// GoalEvery pages through everything that the roots store.
 	GoalEvery
 	// GoalHedgedEvery is GoalEvery, but one root's complete list may suffice.

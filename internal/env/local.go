@@ -170,6 +170,8 @@ type LocateRequest struct {
 	Zone       string       // sort servers in this zone first
 	Local      bool         // ignore servers outside Zone
 	Without    []idspace.ID // servers to ignore
+	Known      []Replica    // for GoalPoll: results of earlier lookups of the object; not modified
+	Turn       uint         // for GoalPoll: successive turns select all roots
 	ForMessage bool         // the lookup precedes a send; also return the servers' relay neighbors
 	Explain    bool         // Explain and Traced are as in PublishRequest
 	Traced     bool

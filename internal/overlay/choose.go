@@ -30,6 +30,24 @@ func (n chooserNetwork) ListAll(t choice.Target, report func([]env.Replica)) {
 	})
 }
 
+func (n chooserNetwork) Poll(t choice.Target, known []env.Replica, turn uint, timeout time.Duration, report func([]env.Replica)) {
+	n.Spawn(func(ctx context.Context) {
+		ctx, cancel := context.WithTimeout(ctx, timeout)
+		defer cancel()
+		out, err := n.P2P.Do(ctx, func(c env.Call, until mono.Time) env.Local {
+			return &env.LocateRequest{
+				Call: c, GUID: t.Object.GUID, App: t.Object.App, Deadline: until, Goal: env.GoalPoll, Known: known, Turn: turn,
+				ForMessage: true, Zone: t.Zone, Local: t.Local,
+			}
+		})
+		if err != nil {
+			report(nil)
+			return
+		}
+		report(out.Replicas)
+	})
+}
+
 // listAtRoots returns the nearest servers that the roots know, or nil if the lookup fails. Of l,
 // only the options that select servers apply.
 func (n *Node) listAtRoots(ctx context.Context, key pointers.Key, l Lookup) []env.Replica {

@@ -44,6 +44,8 @@ type Network interface {
 	List(t Target, report func([]env.Replica))
 	// ListAll is like List, for all servers.
 	ListAll(t Target, report func([]env.Replica))
+	// Poll is like List, but cheap: it asks one root, with env.GoalPoll.
+	Poll(t Target, known []env.Replica, turn uint, timeout time.Duration, report func([]env.Replica))
 	// Measure probes a server; see env.MeasureRequest. It may report nothing.
 	Measure(server idspace.ID, optional bool, report func(rtt time.Duration, responds bool))
 	ZoneOf(env.Replica) string

@@ -15,7 +15,11 @@ import (
 )
 
 // A fakeNetwork counts the background work, which never ends.
-type fakeNetwork struct{ lists, fullLists, probes int }
+type fakeNetwork struct{ lists, fullLists, polls, probes int }
+
+func (n *fakeNetwork) Poll(Target, []env.Replica, uint, time.Duration, func([]env.Replica)) {
+	n.polls++
+}
 
 func (n *fakeNetwork) List(Target, func([]env.Replica))                    { n.lists++ }
 func (n *fakeNetwork) ListAll(Target, func([]env.Replica))                 { n.fullLists++ }

@@ -14,11 +14,11 @@ import (
 const (
 	// An object is in use from this call on. Only then is it worth background lookups and probes.
 	inUseCalls = 4
-	// An object is busy while it gets busyCalls within busyInterval. Its servers are then listed
-	// and probed at that interval.
+	// An object is busy while it gets busyCalls within busyInterval. At that interval, its
+	// servers are then probed, and one of its roots is polled.
 	busyCalls    = 8
 	busyInterval = 2 * time.Second
-	// listInterval is the time between the lookups of an object that is in use, but not busy.
+	// listInterval is the time between the lookups of an object that is in use.
 	listInterval = 20 * time.Second
 	// listTTL is how long the servers that a lookup has found are used. A nearer one may appear.
 	listTTL = 30 * time.Second
@@ -37,7 +37,8 @@ type object struct {
 	spares   []env.Replica // beyond the nearest, from when none of those was good; also in servers
 	uses     map[idspace.ID]*use
 
-	nearest, all listing
+	nearest, all, polled listing
+	turn                 uint // of the latest poll
 
 	declinedAt    time.Time // when a declined call has last looked for others in vain
 	skipRaceUntil time.Time

@@ -54,10 +54,13 @@ func (c *Call) nextToProbe(servers []env.Replica, due time.Time) (next *server) 
 // may hide a better one.
 func (c *Call) list(servers []env.Replica, now time.Time) {
 	o, interval := c.object, listInterval
-	if c.busy || c.allStruggle(servers, now) { // A replacement may be starting.
+	if (c.busy && !o.complete) || c.allStruggle(servers, now) { // A replacement may be starting.
 		interval = busyInterval
 	}
 	c.listNearest(interval, now)
+	if c.busy && now.Sub(o.nearest.began) >= busyInterval && o.polled.start(now, busyInterval) {
+		c.poll(now)
+	}
 	mayHide := len(o.servers) >= wire.MaxFound && c.allStruggle(o.nearestServers(), now)
 	if mayHide && o.all.start(now, listInterval) {
 		c.chooser.network.ListAll(c.target, func(found []env.Replica) { c.onListedAll(found, now) })
@@ -77,6 +80,29 @@ func (c *Call) onListed(found []env.Replica, began time.Time) {
 	c.object.nearest.end(now.Sub(began))
 	if len(found) > 0 {
 		c.add(found, true, now)
+	}
+}
+
+// poll asks the next root for new servers. Callers begin at different roots.
+func (c *Call) poll(now time.Time) {
+	o := c.object
+	o.turn = cmp.Or(o.turn, c.chooser.rng.Uint()) + 1
+	c.chooser.network.Poll(c.target, o.nearestServers(), o.turn, busyInterval, func(found []env.Replica) { c.onPolled(found, now) })
+}
+
+// onPolled adds the servers that one root knows. Its word does not suffice to remove any, so the
+// other roots are asked if it lacks one.
+func (c *Call) onPolled(found []env.Replica, began time.Time) {
+	c.chooser.mu.Lock()
+	defer c.chooser.mu.Unlock()
+	now, o := time.Now(), c.object
+	o.polled.end(now.Sub(began))
+	if len(found) == 0 {
+		return
+	}
+	c.add(found, false, now)
+	if len(found) < wire.MaxFound && len(o.nearestServers()) > len(found) {
+		c.listNearest(busyInterval, now)
 	}
 }
 

@@ -63,6 +63,10 @@ func (p *player) List(t Target, report func([]env.Replica)) {
 	p.After(rootsRTT, func() { report(p.nearest(int(t.Object.GUID[0]), wire.MaxFound)) })
 }
 
+func (p *player) Poll(t Target, _ []env.Replica, _ uint, _ time.Duration, report func([]env.Replica)) {
+	p.List(t, report)
+}
+
 func (p *player) ListAll(t Target, report func([]env.Replica)) {
 	p.After(4*rootsRTT, func() { report(p.nearest(int(t.Object.GUID[0]), wire.MaxServers)) })
 }
