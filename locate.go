@@ -25,7 +25,12 @@ import (
 //
 // A live server is yielded as soon as no other can be meaningfully nearer: if it is within 3 ms, or
 // within 15 ms and about as near as this node's nearest neighbor. Such servers come in the order in
-// which they are found. The others follow when distant nodes have had time to reply.
+// which they are found. Otherwise the nearest is yielded once a nearer one would have responded to
+// its probe. The others follow in the order of their RTTs, except that servers which are reported
+// dead or cannot be dialed come last.
+//
+// Only the servers that can be the nearest are dialed, so farther ones may be unmeasured, and may
+// have just crashed. With [Limit], the lookup measures the best three, and waits for them all.
 //
 // If the lookup fails or finds nothing, the iterator yields a single error:
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
@@ -157,7 +162,7 @@ func First() LocateOption {
 }
 
 // Limit sets the maximum number of replicas to yield, from 1 to 16. The default is
-// [DefaultReplicas].
+// [DefaultReplicas]. The lookup then measures more servers; see [Node.LocateObject].
 func Limit(replicas int) LocateOption {
 	return func(s *locateOptions) error {
 		if replicas < 1 || replicas > wire.MaxFound {

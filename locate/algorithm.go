@@ -188,15 +188,13 @@ func (ls *lookups) results(e env.Env, a *lookup) (replicas []env.Replica) {
 	switch {
 	case a.Goal.IsMeasured(): // Addition: nearest.go.
 		a.raiseEstimates()
+		a.found = a.found[:min(len(a.found), a.Limit)] // No estimate displaces a measured server.
 		order = compareShown
 	case a.Goal == env.GoalFirst && a.For == env.Application: // Addition: connecting takes time too.
 		order = compareFirstResponse
 		for _, r := range a.found {
 			ls.prober.fillKnownRTT(e, r)
 		}
-	}
-	if a.Goal == env.GoalMeasured { // The measured servers come first now, and must not be cut.
-		a.found = a.found[:min(len(a.found), a.Limit)]
 	}
 	slices.SortStableFunc(a.found, order)
 	for i, r := range a.found {

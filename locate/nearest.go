@@ -19,16 +19,17 @@ import (
 // TCP takes two more than one over QUIC.
 const overdueRTTs = firstContactRTTs + 2
 
-// overdueAt returns when the lookup stops counting on the probe of r.
-func (p *prober) overdueAt(r *replica) mono.Time {
-	return r.probedAt.Add(p.cfg.Gather + overdueRTTs*r.RTT)
+// overdueAt returns when the lookup stops counting on the probe of r. That leaves time for others,
+// however far r is said to be.
+func (p *prober) overdueAt(a *lookup, r *replica) mono.Time {
+	return r.probedAt.Add(min(p.cfg.Gather+overdueRTTs*r.RTT, p.cfg.Probe*3/4, a.Deadline.Sub(r.probedAt)/2))
 }
 
 // mayPutOff reports whether r is not worth a dial yet, because a clearly better server has
 // responded or is expected to.
 func (p *prober) mayPutOff(a *lookup, r *replica, now mono.Time) bool {
 	return a.Goal == env.GoalNearest && !r.isNeighbor && slices.ContainsFunc(a.found, func(o *replica) bool {
-		promising := o.Measured || (o.probing && !o.unreachable && now < p.overdueAt(o))
+		promising := o.Measured || (o.probing && !o.unreachable && now < p.overdueAt(a, o))
 		class := compareClass(o, r)
 		return promising && (class < 0 || (class == 0 && r.RTT > max(replicas.Default.NearLimit(o.RTT), links.SiteRTT)))
 	})
@@ -43,7 +44,7 @@ func (p *prober) watchNearest(e env.Env, a *lookup) {
 	a.dropWithdrawn()
 	next := a.probes.end
 	for _, r := range a.found {
-		if at := p.overdueAt(r); r.probing && at > e.Now() {
+		if at := p.overdueAt(a, r); r.probing && at > e.Now() {
 			next = min(next, at)
 		}
 	}
@@ -65,11 +66,11 @@ func (p *prober) watchNearest(e env.Env, a *lookup) {
 func (p *prober) certainAt(a *lookup, best *replica) (at mono.Time) {
 	for _, r := range a.found {
 		switch class := compareClass(r, best); {
-		case !r.probing || class > 0:
 		case class < 0:
 			return a.probes.end
+		case class > 0 || !r.probing:
 		case r.RTT < best.RTT:
-			at = max(at, p.overdueAt(r), r.probedAt.Add(r.probeRTTs()*best.RTT))
+			at = max(at, p.overdueAt(a, r), r.probedAt.Add(r.probeRTTs()*best.RTT))
 		default:
 			at = max(at, r.probedAt.Add(r.probeRTTs()*best.RTT))
 		}
@@ -108,8 +109,9 @@ func (a *lookup) raiseSilent(now mono.Time) {
 	}
 }
 
-// raiseEstimates lifts each estimate to the RTT of the best measured server of its class, and of
-// those already delivered. An order by RTT then begins with a server that has responded.
+// raiseEstimates sorts the servers with compareReplicas. It lifts each estimate to the RTT of the
+// best measured server of its class, and of those already delivered, so that an order by RTT begins
+// with a server that has responded.
 func (a *lookup) raiseEstimates() {
 	slices.SortFunc(a.found, compareReplicas)
 	var head *replica

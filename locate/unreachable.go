@@ -34,6 +34,7 @@ func (p *prober) onProbeFailed(e env.Env, a *lookup, r *replica, by idspace.ID) 
 		p.limitProbes(e, a, timeout)
 	}
 	p.probeThroughOverlay(e, a, r)
+	p.advance(e, a) // Other servers may have been put off for this one.
 }
 
 // limitProbes sets the time that a lookup still waits for its probes. A direct probe in flight

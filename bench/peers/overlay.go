@@ -15,6 +15,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/network"
 	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/multiformats/go-multihash"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/service"
 	"github.com/tapestry-dolr/tapestry/service/grpcservice"
@@ -79,7 +80,7 @@ func join(ctx context.Context, h host.Host, seeds []peer.AddrInfo, opts ...tapes
 }
 
 // startOverlay starts a small overlay, whose members hold most pointers themselves, and a client,
-// which holds none, like a member of a large overlay.
+// which holds none.
 func startOverlay(ctx context.Context) []benchmark {
 	first := newHost()
 	member, seeds := join(ctx, first, nil), []peer.AddrInfo{*host.InfoFromHost(first)}

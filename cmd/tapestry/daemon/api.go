@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
@@ -155,8 +156,8 @@ func locateOptions(q control.LocateRequest) (opts []tapestry.LocateOption) {
 	}
 	if q.All {
 		opts = append(opts, tapestry.All())
-	} else if q.Limit != 0 {
-		opts = append(opts, tapestry.Limit(q.Limit))
+	} else { // All servers must be verified anyway, so the lookup may as well measure them.
+		opts = append(opts, tapestry.Limit(cmp.Or(q.Limit, tapestry.DefaultReplicas)))
 	}
 	return opts
 }

@@ -1,11 +1,13 @@
 package choice
 
 import (
+	"bytes"
 	"cmp"
 	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -54,7 +56,8 @@ func (c *Call) nextToProbe(servers []env.Replica, due time.Time) (next *server) 
 // may hide a better one.
 func (c *Call) list(servers []env.Replica, now time.Time) {
 	o, interval := c.object, listInterval
-	if (c.busy && !o.complete) || c.allStruggle(servers, now) { // A replacement may be starting.
+	lacksList := !o.complete || o.expires.Sub(now) < listTTL-listInterval // The last one has failed.
+	if (c.busy && lacksList) || c.allStruggle(servers, now) {             // A replacement may be starting.
 		interval = busyInterval
 	}
 	c.listNearest(interval, now)
@@ -83,27 +86,39 @@ func (c *Call) onListed(found []env.Replica, began time.Time) {
 	}
 }
 
-// poll asks the next root for new servers. Callers begin at different roots.
+// poll asks the next root whether the servers have changed. Callers begin at different roots.
 func (c *Call) poll(now time.Time) {
 	o := c.object
 	o.turn = cmp.Or(o.turn, c.chooser.rng.Uint()) + 1
 	c.chooser.network.Poll(c.target, o.nearestServers(), o.turn, busyInterval, func(found []env.Replica) { c.onPolled(found, now) })
 }
 
-// onPolled adds the servers that one root knows. Its word does not suffice to remove any, so the
-// other roots are asked if it lacks one.
+// onPolled starts a lookup if one root has news. Its word alone changes nothing, because it may
+// have missed a withdrawal, or be malicious.
 func (c *Call) onPolled(found []env.Replica, began time.Time) {
 	c.chooser.mu.Lock()
 	defer c.chooser.mu.Unlock()
-	now, o := time.Now(), c.object
-	o.polled.end(now.Sub(began))
-	if len(found) == 0 {
-		return
-	}
-	c.add(found, false, now)
-	if len(found) < wire.MaxFound && len(o.nearestServers()) > len(found) {
+	now := time.Now()
+	c.object.polled.end(now.Sub(began))
+	if len(found) > 0 && hasNews(found, c.object.nearestServers()) {
 		c.listNearest(busyInterval, now)
 	}
+}
+
+// hasNews reports whether found differs from known. Roots differ about which of many equally near
+// servers fill a list, so only a clearly nearer one is news to a full list.
+func hasNews(found, known []env.Replica) bool {
+	if len(found) != len(known) {
+		return true
+	}
+	farthest := slices.MaxFunc(known, func(a, b env.Replica) int { return cmp.Compare(a.RTT, b.RTT) }).RTT
+	isSuspect := func(r env.Replica) bool { return r.Suspect }
+	return slices.ContainsFunc(found, func(r env.Replica) bool {
+		if i := indexOf(known, r.Server); i >= 0 {
+			return r.Suspect != known[i].Suspect || !bytes.Equal(r.Record.GetPayload(), known[i].Record.GetPayload())
+		}
+		return len(known) < wire.MaxFound || replicas.Default.NearLimit(r.RTT) < farthest || slices.ContainsFunc(known, isSuspect)
+	})
 }
 
 // onListedAll keeps the best of the servers beyond the nearest as spares.
