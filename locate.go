@@ -23,14 +23,16 @@ import (
 //
 //	for replica, err := range node.LocateObject(ctx, guid, "files") { … }
 //
-// A live server is yielded as soon as no other can be meaningfully nearer: if it is within 3 ms, or
-// within 15 ms and about as near as this node's nearest neighbor. Such servers come in the order in
-// which they are found. Otherwise the nearest is yielded once a nearer one would have responded to
-// its probe. The others follow in the order of their RTTs, except that servers which are reported
-// dead or cannot be dialed come last.
+// The lookup estimates the round-trip times (RTTs) to the servers, and measures the lowest. It
+// yields a measured server as soon as no other can be meaningfully nearer. Servers within 3 ms, or
+// within 15 ms and about as near as this node's nearest neighbor, come in the order in which they
+// are found. All others come in the order of their RTTs, within each zone of [Prefer]. Those that
+// are reported dead or cannot be dialed come last. A server may be yielded for some seconds after
+// it has crashed, and longer if it is unmeasured.
 //
-// Only the servers that can be the nearest are dialed, so farther ones may be unmeasured, and may
-// have just crashed. With [Limit], the lookup measures the best three, and waits for them all.
+// A member dials only the servers that its estimates place about as near as the nearest, and others
+// if those fail. A client's estimates are rough, so it dials the three lowest, and may still miss
+// the nearest. With [Limit], any node dials those three, and waits for them all.
 //
 // If the lookup fails or finds nothing, the iterator yields a single error:
 //   - [ErrNotFound] if the roots agree that the object has no server. The error is also a
@@ -119,7 +121,7 @@ type Replica struct {
 	// Peer is the server's host, or the guest that the server publishes for (see [WithGuests]). The
 	// addresses are signed by that peer.
 	Peer     peer.AddrInfo
-	RTT      time.Duration // round-trip time between this node and the server
+	RTT      time.Duration // round-trip time to the server; no estimate is below the first measured RTT
 	Measured bool          // RTT was measured, during this call or on an open link, rather than estimated
 	Zone     string        // the server's zone label; see WithZone
 	// Expires is when lookups stop returning the server, unless it renews its lease first. It is zero

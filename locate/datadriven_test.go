@@ -57,6 +57,7 @@ const roots = envtest.Roots
 //	within 5ms                    set the RTT of the farthest neighbor; the default is 1h
 //	holders KEY NODE …            set the root of a key and its successors; the default is unknown
 //	relayed NODE                  only a neighbor reaches this node
+//	role client|member            set this node's role
 //	leaves changed                the leaf set has just changed
 //	roots 1                       restart with this number of roots
 //	distrust                      restart without Config.Trusting
@@ -207,7 +208,7 @@ func (s *harness) run(t *testing.T, d *datadriven.TestData) string {
 		s.down(d)
 	case "strangers":
 		s.l.OnStrangers(&env.Strangers{Until: s.Env.Now().Add(s.Duration(d.CmdArgs[0].Key))})
-	case "site", "within", "holders", "relayed", "leaves":
+	case "site", "within", "holders", "relayed", "role", "leaves":
 		s.place.configure(d)
 	case "timers":
 		return fmt.Sprintln(s.Env.Timers())
@@ -331,7 +332,7 @@ func (s *harness) found(object, server string, rtt time.Duration, bad string) *w
 		node = "somebody"
 	}
 	return &wire.FoundReplica{
-		Pointer: envtest.Pointer(server, rec), Proof: proof, Under: under, RttUs: uint64(rtt.Microseconds()),
+		Pointer: envtest.Pointer(server, rec), Proof: proof, Under: under, Coord: s.links.place(id).Packed(), RttUs: uint64(rtt.Microseconds()),
 		Server: envtest.Seal(wire.NodeKind, node, &wire.NodeRecord{
 			Network: envtest.Network, Peer: []byte(node), Generation: 1, Version: 1, Zone: s.zones[node],
 		}),

@@ -93,8 +93,8 @@ func compareReplicas(a, b *replica) int {
 	return cmp.Or(compareClass(a, b), falseFirst(!a.Measured, !b.Measured), cmp.Compare(a.RTT, b.RTT), idspace.Compare(a.Server, b.Server))
 }
 
-// compareShown orders replicas by class, and then by the RTT that the caller sees. It breaks no tie,
-// because raised estimates are often equal.
+// compareShown orders replicas by class, and then by the RTT that the caller sees. It breaks no
+// tie, because raised estimates are often equal.
 func compareShown(a, b *replica) int {
 	return cmp.Or(compareClass(a, b), cmp.Compare(a.RTT, b.RTT))
 }

@@ -68,8 +68,8 @@ func (ls *lookups) startFallback(e env.Env, a *lookup) {
 	}
 }
 
-// distrustsRoutes reports whether the lookup has fallen back because routed queries were lost or not
-// believed. A fallback that began early, because a holder had no pointer, shows neither.
+// distrustsRoutes reports whether the lookup has fallen back because routed queries were lost or
+// not believed. A fallback that began early, because a holder had no pointer, shows neither.
 func (a *lookup) distrustsRoutes(now mono.Time) bool {
 	if a.fallback == nil {
 		return false

@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // In a large overlay, the dials that measure servers cost more than all queries of a lookup. So a
@@ -28,11 +29,18 @@ func (p *prober) overdueAt(a *lookup, r *replica) mono.Time {
 // mayPutOff reports whether r is not worth a dial yet, because a clearly better server has
 // responded or is expected to.
 func (p *prober) mayPutOff(a *lookup, r *replica, now mono.Time) bool {
-	return a.Goal == env.GoalNearest && !r.isNeighbor && slices.ContainsFunc(a.found, func(o *replica) bool {
+	return a.Goal == env.GoalNearest && !r.isNeighbor && p.trustsEstimate(r) && slices.ContainsFunc(a.found, func(o *replica) bool {
 		promising := o.Measured || (o.probing && !o.unreachable && now < p.overdueAt(a, o))
 		class := compareClass(o, r)
 		return promising && (class < 0 || (class == 0 && r.RTT > max(replicas.Default.NearLimit(o.RTT), links.SiteRTT)))
 	})
+}
+
+// trustsEstimate reports whether the RTT of r follows from converged coordinates. Any other
+// estimate is that of a detour. A client's few routers do not determine its coordinate.
+func (p *prober) trustsEstimate(r *replica) bool {
+	_, converged := links.Apart(wire.CoordIn(p.links.Coord()), r.Coord)
+	return converged && !p.view.IsClient()
 }
 
 // watchNearest delivers the nearest server if it is certain, and has advance called when a probe

@@ -11,14 +11,14 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/leafset"
-	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
 // place fakes the links, router and members that a vicinity.View reads. The node under test is a
 // member of an overlay that exceeds its leaf set.
 type place struct {
-	s *harness
+	s      *harness
+	tables *surrogate.Tables
 
 	farthest      time.Duration
 	siteNode      idspace.ID // once there is one, the site has the neighbors within 3 ms
@@ -37,7 +37,9 @@ func (p *place) view() *vicinity.View {
 	for i := range 100 {
 		tables.Leaves.Insert(idspace.Hash(fmt.Append(nil, i)))
 	}
-	return &vicinity.View{Links: p, Router: p, Tables: tables, Members: p, Guard: p}
+	p.tables = tables
+	noHoles := func(env.Env, idspace.ID) (empty, pending bool) { return true, false }
+	return &vicinity.View{Links: p, Router: p, Tables: tables, Members: p, Successors: 2, CheckHoles: noHoles}
 }
 
 func (p *place) configure(d *datadriven.TestData) {
@@ -52,6 +54,8 @@ func (p *place) configure(d *datadriven.TestData) {
 		}
 	case "relayed":
 		p.relayed = e.ID(first)
+	case "role":
+		p.tables.Client = first == "client"
 	case "leaves":
 		p.leavesChanged = e.Now()
 	}
@@ -84,8 +88,4 @@ func (p *place) Reaches(id idspace.ID) (by idspace.ID) {
 		by = p.s.Env.ID("n1")
 	}
 	return by
-}
-
-func (p *place) Judge(env.Env, idspace.ID, []idspace.ID) (routing.Holes, idspace.ID) {
-	return routing.HolesEmpty, idspace.ID{}
 }

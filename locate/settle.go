@@ -37,8 +37,8 @@ type neighborSearch struct {
 	detours   []idspace.ID // more distant nodes that were queried; see sendDetours
 }
 
-// startNeighborSearch starts a search for this node's ring neighbors. The search begins by querying the nodes
-// in m.By, or a random maxSeeds of them if there are more.
+// startNeighborSearch starts a search for this node's ring neighbors. It begins by querying the
+// nodes in m.By, or a random maxSeeds of them if there are more.
 func (its *iterations) startNeighborSearch(e env.Env, m *env.Settle) {
 	if its.cfg.Trusting {
 		return

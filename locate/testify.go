@@ -35,9 +35,9 @@ func (rs *responder) testify(e env.Env, r *wire.Routed, m *wire.Locate, reply *w
 		if !empty {
 			continue
 		}
-		holes := rs.view.CheckRoot(e, key)
-		pending = pending || holes == routing.HolesAsked
-		if holes != routing.HolesEmpty || rs.doubts.ofRoot(e, object, key) != absence.None {
+		passed, checking := rs.view.CheckRoot(e, key)
+		pending = pending || checking
+		if !passed || rs.doubts.ofRoot(e, object, key) != absence.None {
 			reply.UnsureSalts |= 1 << salt
 		}
 	}

@@ -9,6 +9,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/multicast"
 	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
@@ -45,7 +46,10 @@ func (n *Node) build() (err error) {
 	n.router.SetGuard(n.holeCheck)
 	n.locate = locate.New(n.cfg.Locate, locate.Deps{
 		Router: n.router, Links: n.links, Store: n.store, Placement: n.placement, Directory: n.membership, Absence: n.absence,
-		View: &vicinity.View{Links: n.links, Router: n.router, Tables: n.tables, Members: n.membership, Guard: n.holeCheck},
+		View: &vicinity.View{
+			Links: n.links, Router: n.router, Tables: n.tables, Members: n.membership,
+			Successors: placement.SuccessorCopies, CheckHoles: n.checkHoles,
+		},
 	})
 	n.messages = messages.New(n.cfg.Messages, messages.Deps{
 		Router: n.router, Links: n.links, Served: n.served, Store: n.store, IsClient: func() bool { return n.tables.Client },
@@ -61,6 +65,11 @@ func (n *Node) build() (err error) {
 	n.router.Serve(wire.BodyKind_BODY_LOCATE, n.locate)
 	n.router.Serve(wire.BodyKind_BODY_MESSAGE, n.messages)
 	return nil
+}
+
+func (n *Node) checkHoles(e env.Env, key idspace.ID) (empty, pending bool) {
+	found, _ := n.holeCheck.Judge(e, key, nil)
+	return found == routing.HolesEmpty, found == routing.HolesAsked
 }
 
 // multicastClients implements multicast.Clients.

@@ -8,11 +8,9 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
-	"github.com/tapestry-dolr/tapestry/internal/core/placement"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
-	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
 )
 
@@ -46,11 +44,17 @@ type View struct {
 	Router
 	Tables  *surrogate.Tables
 	Members Members
-	Guard   routing.Guard
+	// Successors is the number of nodes to which a root copies its pointers.
+	Successors int
+	// CheckHoles starts or reports the hole checks on the route to key.
+	CheckHoles func(e env.Env, key idspace.ID) (empty, pending bool)
 }
 
 // IsOutside reports whether this node has left its overlay, or has yet to begin a join.
 func (v *View) IsOutside() bool { return v.Tables.Phase == surrogate.Idle }
+
+// IsClient reports whether this node has links only to a few routers.
+func (v *View) IsClient() bool { return v.Tables.Client }
 
 // KnowsAllMembers reports whether the overlay fits in the leaf set.
 func (v *View) KnowsAllMembers() bool { return v.Tables.Leaves.Len() < 2*v.Tables.Leaves.PerSide() }
@@ -84,17 +88,17 @@ func (v *View) Holders(key idspace.ID) []idspace.ID {
 	if !v.Tables.Phase.Joined() {
 		return nil
 	}
-	return v.Members.Closest(key, 1+placement.SuccessorCopies)
+	return v.Members.Closest(key, 1+v.Successors)
 }
 
 // CheckRoot starts or reports the hole check for key, if this node takes itself for its root.
-func (v *View) CheckRoot(e env.Env, key idspace.ID) routing.Holes {
+// passed is false if a closer node may exist, and pending is true during the check.
+func (v *View) CheckRoot(e env.Env, key idspace.ID) (passed, pending bool) {
 	if v.Next(key).To != v.Tables.Self {
-		return routing.HolesEmpty
+		return true, false
 	}
 	if !v.Sure() {
-		return routing.HolesUnknown
+		return false, false
 	}
-	found, _ := v.Guard.Judge(e, key, nil)
-	return found
+	return v.CheckHoles(e, key)
 }
