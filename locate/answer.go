@@ -188,7 +188,7 @@ func (o *offer) toWire(now mono.Time) *wire.FoundReplica {
 func (o *offer) summary(now mono.Time) *wire.FoundReplica {
 	return &wire.FoundReplica{
 		Pointer: o.Record(), Server: o.Server.Record, Coord: o.coord.Packed(), RttUs: uint64(o.rtt.Microseconds()),
-		Suspect: o.Server.ReportedDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
+		Doubted: o.Server.ReportedDead(), LeftS: uint32(max(0, o.Deadline().Sub(now)) / time.Second),
 	}
 }
 

@@ -78,7 +78,7 @@ func (c collector) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []
 func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) error {
 	if known := a.foundWith(f); known != nil { // This saves checking the membership proof again.
 		again := *known
-		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Suspect
+		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Doubted
 		a.merge(&again)
 		return nil
 	}
@@ -108,7 +108,7 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID)
 		sequence:     pointers.SequenceOf(o.Record),
 		node:         o.node,
 		match:        match,
-		reportedDead: f.Suspect,
+		reportedDead: f.Doubted,
 	})
 	return nil
 }
@@ -126,7 +126,7 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
 			Pointer: f.Pointer, Routers: node.Routers, Guests: node.Guests,
 		},
-		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Suspect,
+		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
 	})
 }
 
@@ -198,7 +198,7 @@ func (c collector) unvouchedIn(m *wire.LocateReply) (servers []idspace.ID) {
 		return nil
 	}
 	for _, f := range m.Replicas {
-		if node, err := f.Server.Node(); err == nil && f.Suspect {
+		if node, err := f.Server.Node(); err == nil && f.Doubted {
 			servers = append(servers, c.cfg.Space.Truncate(node.ID()))
 		}
 	}

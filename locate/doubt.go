@@ -56,7 +56,7 @@ func (d doubts) mark(e env.Env, reply *wire.LocateReply) {
 	}
 	for _, f := range reply.Replicas {
 		if node, err := f.Server.Node(); err == nil && d.isBeyondPartition(node) {
-			f.Suspect = true
+			f.Doubted = true
 		}
 	}
 }

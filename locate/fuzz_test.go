@@ -32,7 +32,7 @@ func FuzzLocate(f *testing.F) {
 	)
 	f.Add(
 		wire.Pack(&wire.Locate{Guid: guid[:], App: "app", Known: make([]byte, 16)}), uint64(2),
-		wire.Pack(&wire.LocateReply{Confirmed: []*wire.ConfirmedReplica{{Index: 1, RttUs: 1 << 63, LeftS: 1 << 31}, {Suspect: true}}}),
+		wire.Pack(&wire.LocateReply{Confirmed: []*wire.ConfirmedReplica{{Index: 1, RttUs: 1 << 63, LeftS: 1 << 31}, {Doubted: true}}}),
 	)
 	f.Fuzz(func(t *testing.T, request []byte, spent uint64, reply []byte) {
 		s := newHolder(t, holdings(int(spent%4))...)

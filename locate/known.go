@@ -45,7 +45,7 @@ func (k knownReplicas) restore(m *wire.LocateReply) error {
 		}
 		r := k[c.Index]
 		m.Replicas = append(m.Replicas, &wire.FoundReplica{
-			Pointer: r.Pointer, Server: r.Record, RttUs: c.RttUs, Suspect: c.Suspect, LeftS: c.LeftS,
+			Pointer: r.Pointer, Server: r.Record, RttUs: c.RttUs, Doubted: c.Doubted, LeftS: c.LeftS,
 		})
 	}
 	m.Confirmed = nil
@@ -64,7 +64,7 @@ func (o *offer) confirmation(call env.Call, known []uint64, now mono.Time) *wire
 		return nil
 	}
 	f := o.summary(now)
-	return &wire.ConfirmedReplica{Index: uint32(i), RttUs: f.RttUs, Suspect: f.Suspect, LeftS: f.LeftS}
+	return &wire.ConfirmedReplica{Index: uint32(i), RttUs: f.RttUs, Doubted: f.Doubted, LeftS: f.LeftS}
 }
 
 // fingerprint identifies a server and the versions of its two records. It includes the random call

@@ -57,7 +57,7 @@ func (m *LocateReply) Brief() *LocateReply {
 	}
 	for _, r := range m.Replicas {
 		short.Replicas = append(short.Replicas, &FoundReplica{
-			Pointer: r.Pointer.brief(BatchKind, r.Server), Server: r.Server.brief(NodeKind, nil), RttUs: r.RttUs, Suspect: r.Suspect,
+			Pointer: r.Pointer.brief(BatchKind, r.Server), Server: r.Server.brief(NodeKind, nil), RttUs: r.RttUs, Doubted: r.Doubted,
 			Coord: r.Coord, Doors: r.Doors, Proof: r.Proof, Under: r.Under, LeftS: r.LeftS,
 		})
 	}

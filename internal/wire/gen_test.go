@@ -5,10 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"pgregory.net/rapid"
-
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
+	"pgregory.net/rapid"
 )
 
 // This file has generators of valid messages. Every generated value must survive encoding and
@@ -480,7 +479,7 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 		m.Confirmed = rapid.SliceOfN(rapid.Custom(func(t *rapid.T) *wire.ConfirmedReplica {
 			return &wire.ConfirmedReplica{
 				Index: rapid.Uint32Max(wire.MaxFound-1).Draw(t, "index"), RttUs: rapid.Uint64().Draw(t, "rtt"),
-				Suspect: rapid.Bool().Draw(t, "suspect"), LeftS: rapid.Uint32().Draw(t, "left"),
+				Doubted: rapid.Bool().Draw(t, "doubted"), LeftS: rapid.Uint32().Draw(t, "left"),
 			}
 		}), 0, wire.MaxFound-len(m.Replicas)).Draw(t, "confirmed")
 		return m

@@ -9,12 +9,11 @@
 package wire
 
 import (
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
-
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -5527,7 +5526,7 @@ type ConfirmedReplica struct {
 	Index uint32 `protobuf:"varint,1,opt,name=index,proto3" json:"index,omitempty"`
 	// As in FoundReplica.
 	RttUs         uint64 `protobuf:"varint,2,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
-	Suspect       bool   `protobuf:"varint,3,opt,name=suspect,proto3" json:"suspect,omitempty"`
+	Doubted       bool   `protobuf:"varint,3,opt,name=doubted,proto3" json:"doubted,omitempty"`
 	LeftS         uint32 `protobuf:"varint,4,opt,name=left_s,json=leftS,proto3" json:"left_s,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
@@ -5577,9 +5576,9 @@ func (x *ConfirmedReplica) GetRttUs() uint64 {
 	return 0
 }
 
-func (x *ConfirmedReplica) GetSuspect() bool {
+func (x *ConfirmedReplica) GetDoubted() bool {
 	if x != nil {
-		return x.Suspect
+		return x.Doubted
 	}
 	return false
 }
@@ -5598,7 +5597,7 @@ type FoundReplica struct {
 	// The sender's estimate of the round-trip time from the requester to the server.
 	RttUs uint64 `protobuf:"varint,3,opt,name=rtt_us,json=rttUs,proto3" json:"rtt_us,omitempty"`
 	// A node has reported the server dead.
-	Suspect bool `protobuf:"varint,4,opt,name=suspect,proto3" json:"suspect,omitempty"`
+	Doubted bool `protobuf:"varint,4,opt,name=doubted,proto3" json:"doubted,omitempty"`
 	// The server's network coordinate.
 	Coord []byte `protobuf:"bytes,10,opt,name=coord,proto3" json:"coord,omitempty"`
 	// The server's relay neighbors, as in Pulse; set only if the request has cached.
@@ -5663,9 +5662,9 @@ func (x *FoundReplica) GetRttUs() uint64 {
 	return 0
 }
 
-func (x *FoundReplica) GetSuspect() bool {
+func (x *FoundReplica) GetDoubted() bool {
 	if x != nil {
-		return x.Suspect
+		return x.Doubted
 	}
 	return false
 }
@@ -8131,13 +8130,13 @@ const file_wire_proto_rawDesc = "" +
 	"\x10ConfirmedReplica\x12\x14\n" +
 	"\x05index\x18\x01 \x01(\rR\x05index\x12\x15\n" +
 	"\x06rtt_us\x18\x02 \x01(\x04R\x05rttUs\x12\x18\n" +
-	"\asuspect\x18\x03 \x01(\bR\asuspect\x12\x15\n" +
+	"\adoubted\x18\x03 \x01(\bR\adoubted\x12\x15\n" +
 	"\x06left_s\x18\x04 \x01(\rR\x05leftS\"\xa0\x02\n" +
 	"\fFoundReplica\x128\n" +
 	"\apointer\x18\x01 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\apointer\x126\n" +
 	"\x06server\x18\x02 \x01(\v2\x1e.tapestry.wire.v1.SignedRecordR\x06server\x12\x15\n" +
 	"\x06rtt_us\x18\x03 \x01(\x04R\x05rttUs\x12\x18\n" +
-	"\asuspect\x18\x04 \x01(\bR\asuspect\x12\x14\n" +
+	"\adoubted\x18\x04 \x01(\bR\adoubted\x12\x14\n" +
 	"\x05coord\x18\n" +
 	" \x01(\fR\x05coord\x12\x14\n" +
 	"\x05doors\x18\v \x01(\fR\x05doors\x12\x14\n" +
