@@ -132,7 +132,9 @@ func (m *Machine) OnProtocol(id idspace.ID, speaks bool) {
 // contact is left to try. That lasts until a program is replaced, so no call should wait for it.
 func (m *Machine) HasOnlyForeignSeeds() bool {
 	foreign := m.contacts.count(func(c *contact) bool { return c.foreign && c.is(seed) })
-	open := m.contacts.count(func(c *contact) bool { return c.kinds != 0 && !c.foreign && !c.isDown() && c.id != m.cfg.Self })
+	open := m.contacts.count(func(c *contact) bool { // A dialed peer that is worth a try is a visitor too.
+		return c.kinds&^dialed != 0 && !c.foreign && !c.isDown() && c.id != m.cfg.Self
+	})
 	return foreign > 0 && open == 0 && !m.seeds.isListing()
 }
 
