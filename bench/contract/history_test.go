@@ -78,7 +78,7 @@ type instance struct {
 	key, addr int // indexes in the network
 }
 
-// An echoStream is a stream of the program's own, to a peer whose address it keeps for good.
+// An echoStream is a stream of the program's own, to a peer whose address is permanent.
 type echoStream struct {
 	network.Stream
 	from, to *instance

@@ -127,7 +127,7 @@ func (ps *priorities) hold(p peer.ID, c Claim) (release func()) {
 	})
 }
 
-// release removes all tags and protections for good, because the host may outlive the node.
+// release permanently removes all tags and protections, because the host may outlive the node.
 func (ps *priorities) release() {
 	ps.mu.Lock()
 	defer ps.mu.Unlock()

@@ -45,7 +45,7 @@ func countWatched(all []multiaddr.Multiaddr) int {
 	return len(multiaddr.FilterAddrs(all, isWatched))
 }
 
-// succeeded records an outbound connection, whoever has dialed it.
+// succeeded records an outbound connection of the node or of the program.
 func (r *reserve) succeeded(to multiaddr.Multiaddr) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -83,7 +83,7 @@ func (r *reserve) sum() (n int) {
 }
 
 // suggestsOutage reports whether the reserve is low, and no dial of any kind has succeeded lately.
-// A host whose network does block UDP has a low reserve for good.
+// A host whose network does block UDP always has a low reserve.
 func (r *reserve) suggestsOutage() bool {
 	r.mu.Lock()
 	defer r.mu.Unlock()
