@@ -149,6 +149,9 @@ func (m *LeafSet) check() error {
 	if m.Up > MaxRefs+1 || m.Down > MaxRefs+1 {
 		return fmt.Errorf("span of %d and %d nodes", m.Up, m.Down)
 	}
+	if n := len(m.HubRef); n != 0 && n != RefSize {
+		return fmt.Errorf("hub reference of %d bytes", n)
+	}
 	return errors.Join(checkRefs(m.Refs), checkCoords(m.Coords, len(m.Refs)/RefSize), checkDead(m.DeadRefs))
 }
 func (m *RecordRequest) check() error { return checkRefs(m.Refs) }

@@ -9,11 +9,12 @@
 package wire
 
 import (
-	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
-	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 	reflect "reflect"
 	sync "sync"
 	unsafe "unsafe"
+
+	protoreflect "google.golang.org/protobuf/reflect/protoreflect"
+	protoimpl "google.golang.org/protobuf/runtime/protoimpl"
 )
 
 const (
@@ -1981,6 +1982,8 @@ type LeafSet struct {
 	// member yet.
 	Up   uint32 `protobuf:"varint,6,opt,name=up,proto3" json:"up,omitempty"`
 	Down uint32 `protobuf:"varint,7,opt,name=down,proto3" json:"down,omitempty"`
+	// A short reference to the sender's hub (docs/protocol/membership.md §5.12); or empty.
+	HubRef []byte `protobuf:"bytes,8,opt,name=hub_ref,json=hubRef,proto3" json:"hub_ref,omitempty"`
 	// The coordinates of the nodes in refs, in the same order; or empty.
 	Coords        []byte `protobuf:"bytes,10,opt,name=coords,proto3" json:"coords,omitempty"`
 	unknownFields protoimpl.UnknownFields
@@ -2064,6 +2067,13 @@ func (x *LeafSet) GetDown() uint32 {
 		return x.Down
 	}
 	return 0
+}
+
+func (x *LeafSet) GetHubRef() []byte {
+	if x != nil {
+		return x.HubRef
+	}
+	return nil
 }
 
 func (x *LeafSet) GetCoords() []byte {
@@ -7821,7 +7831,7 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\fR\x05coord\"\b\n" +
 	"\x06Unlink\"\x1b\n" +
 	"\x05Leave\x12\x12\n" +
-	"\x04refs\x18\x01 \x01(\fR\x04refs\"\xc1\x01\n" +
+	"\x04refs\x18\x01 \x01(\fR\x04refs\"\xda\x01\n" +
 	"\aLeafSet\x12\x12\n" +
 	"\x04refs\x18\x01 \x01(\fR\x04refs\x12\x1d\n" +
 	"\n" +
@@ -7830,7 +7840,8 @@ const file_wire_proto_rawDesc = "" +
 	"\x04have\x18\x04 \x01(\aR\x04have\x12\x1b\n" +
 	"\tdead_refs\x18\x05 \x01(\fR\bdeadRefs\x12\x0e\n" +
 	"\x02up\x18\x06 \x01(\rR\x02up\x12\x12\n" +
-	"\x04down\x18\a \x01(\rR\x04down\x12\x16\n" +
+	"\x04down\x18\a \x01(\rR\x04down\x12\x17\n" +
+	"\ahub_ref\x18\b \x01(\fR\x06hubRef\x12\x16\n" +
 	"\x06coords\x18\n" +
 	" \x01(\fR\x06coords\"\xaf\x01\n" +
 	"\x03Row\x12\x14\n" +

@@ -3,6 +3,7 @@ package membership
 import (
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/routing"
 	"github.com/tapestry-dolr/tapestry/surrogate"
@@ -68,6 +69,10 @@ func (m *Member) Reaches(id idspace.ID) (by idspace.ID) { return m.unreachable.r
 // Candidates returns the nodes that would fill an empty slot and are not yet known to be reachable,
 // unreachable or dead, sorted by ID.
 func (m *Member) Candidates() []idspace.ID { return m.candidates.undecided() }
+
+// MaybeCutOff returns the nodes that would fill an empty slot, and were found dead without asking a
+// hub that peers have named.
+func (m *Member) MaybeCutOff(now mono.Time) []idspace.ID { return m.candidates.maybeCutOff(now) }
 
 // Changes returns a counter that increases whenever the state that Check inspects changes.
 func (m *Member) Changes() uint64 { return m.neighbors.changes() }

@@ -55,7 +55,7 @@ func (x *exchanger) sendLeaves(e env.Env, to idspace.ID, why exchangeStep) {
 	up, down := x.spanClaim()
 	e.Send(to, &wire.LeafSet{
 		Refs: l.refs, Coords: l.coords, WantReply: why == stepRequest, Up: up, Down: down,
-		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()),
+		Digest: digest, Have: have, DeadRefs: x.links.Hints(to, e.Now()), HubRef: x.candidates.hubRef(e),
 	})
 }
 
@@ -218,6 +218,7 @@ func randomOf(e env.Env, among []neighbormap.Neighbor) (idspace.ID, bool) {
 func (x *exchanger) onLeafSet(e env.Env, from idspace.ID, s *wire.LeafSet) {
 	open := x.handleRefs(e, from, s.Refs, s.Coords)
 	x.handleSpanClaim(e, from, s)
+	x.candidates.onHubNamed(e, from, s.HubRef)
 	x.passHints(e, from, s.DeadRefs)
 	a := incomingList{from, leafList, s.Digest, s.Have, s.Whole() && !open}
 	lacking := x.updateDigests(a)

@@ -88,6 +88,9 @@ func (m *Member) admit(e env.Env, v *env.Verdict) {
 	e.Emit(&env.NeighborChanged{Peer: v.Peer, State: env.NeighborJoined})
 	m.neighbors.announceChanges(e, &env.Changed{Added: []idspace.ID{v.Peer}})
 	m.exchanger.reactToEntry(e, v.Peer)
+	if hub := m.neighbors.hub; hub.id == v.Peer && !hub.proven {
+		m.candidates.onHubLinked(e)
+	}
 }
 
 // OnMet handles a probe result that this package was not waiting for: another state machine

@@ -8,6 +8,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/leafset"
 	"github.com/tapestry-dolr/tapestry/surrogate"
@@ -32,6 +33,8 @@ type probeQueue struct {
 	outdated     map[idspace.ID]wire.Use // those of them whose probes precede an Unlink; see joiner.abandon
 	queue        []idspace.ID            // candidates waiting to be probed
 	forHoleCheck map[idspace.ID]bool     // candidates whose probe result package holecheck awaits
+
+	hubDeclinedUntil mono.Time // a peer has named a hub, but this node has too many links to rely on one
 }
 
 // maxQueued limits the number of candidates for the routing tables that wait to be probed. Further
@@ -206,6 +209,9 @@ func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 		p.Helper = q.unreachable.relay(p.Peer)
 	}
 	if k := q.known.find(p.Peer); k != nil && p.Use >= wire.Use_USE_SOLE {
+		if hub := q.neighbors.hub.id; hub != p.Peer && q.links.Linked(hub) {
+			p.Helper = cmp.Or(p.Helper, hub)
+		}
 		if k.listedBy != nil && q.links.MayHaveHub() { // It may be the only neighbor that reaches the node.
 			p.Helper = cmp.Or(p.Helper, *k.listedBy)
 		}

@@ -52,12 +52,17 @@ const lateRechecks = 2
 // the helpers of its last probe may all have been cut off too.
 func (q *probeQueue) needsRecheck(e env.Env, p *knownNode, use wire.Use) bool {
 	isDue := p.recheck || (p.lateRechecks > 0 && !p.ignored(e.Now(), use))
-	return isDue && p.gone && len(q.tables.Away) > 0 && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
+	return isDue && p.gone && q.suspectsCuts() && q.links.MayHaveHub() && use >= wire.Use_USE_SOLE
+}
+
+// suspectsCuts reports whether this node knows that some members cannot reach each other.
+func (q *probeQueue) suspectsCuts() bool {
+	return len(q.tables.Away) > 0 || !q.neighbors.hub.id.IsZero()
 }
 
 // recheckDead starts those probes. Until they end, a multicast does not pass over these nodes.
 func (q *probeQueue) recheckDead(e env.Env) {
-	if len(q.tables.Away) == 0 {
+	if !q.suspectsCuts() {
 		return
 	}
 	for _, p := range q.known.order {

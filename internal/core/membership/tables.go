@@ -26,6 +26,7 @@ type neighborTables struct {
 	known       *directory
 	unreachable *unreachableSet
 	routers     *routerSet
+	hub         hubState // written by probeQueue
 
 	joinedAt      mono.Time            // when this node became a member or a client
 	changed       [listKinds]mono.Time // when a neighbor was last added or removed
@@ -263,7 +264,7 @@ func stillAlive(d *env.Down) bool { return d.Why == env.Unlinked || d.Why == env
 func (t *neighborTables) offer(id idspace.ID, rtt time.Duration) bool {
 	t.known.updateGroup(id)
 	t.enterLeaves(id)
-	t.enterSlot(neighbormap.Neighbor{ID: id, RTT: roundRTT(rtt)})
+	t.enterSlot(neighbormap.Neighbor{ID: id, RTT: t.rankRTT(id, rtt)})
 	return t.tables.Map.Has(id) || t.tables.Leaves.Has(id)
 }
 
@@ -278,7 +279,7 @@ func (t *neighborTables) remeasure(e env.Env) {
 	reordered := false
 	for _, n := range t.tables.Map.All() {
 		if rtt, ok := t.links.RTT(n.ID); ok {
-			reordered = t.tables.Map.Update(n.ID, roundRTT(rtt)) || reordered
+			reordered = t.tables.Map.Update(n.ID, t.rankRTT(n.ID, rtt)) || reordered
 		}
 	}
 	if reordered {
@@ -294,6 +295,7 @@ func (t *neighborTables) reset(e env.Env) {
 		t.tables.Leaves.Remove(u.Peer)
 	}
 	t.unreachable.reset()
+	t.hub = hubState{}
 	t.announceChanges(e, &env.Changed{})
 }
 

@@ -44,6 +44,8 @@ type Clients interface {
 type Members interface {
 	// Candidates returns the nodes that would fill an empty slot, and whose probes are pending.
 	Candidates() []idspace.ID
+	// MaybeCutOff returns the nodes that would fill an empty slot, and count as dead without proof.
+	MaybeCutOff(now mono.Time) []idspace.ID
 	// Relay returns a neighbor that relays to node id, or zero if there is none or id is not cut off.
 	Relay(id idspace.ID) idspace.ID
 	// CanRelay reports whether this node can relay from one node to another.

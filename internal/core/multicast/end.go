@@ -74,7 +74,7 @@ func (c *Caster) expire(e env.Env, s *multicastState) {
 // end marks s as ended, and reports its result to the parent or the local caller.
 func (c *Caster) end(e env.Env, s *multicastState) {
 	c.failDead(s)
-	c.failCutOff(s)
+	c.failCutOff(e, s)
 	s.ended, s.branches = true, nil
 	c.charge(s, -1)
 	delete(c.tickets, s.ticket)

@@ -4,6 +4,7 @@ import (
 	"encoding/binary"
 	"slices"
 
+	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
@@ -40,11 +41,11 @@ func distance(a, b idspace.ID) uint64 {
 // failCutOff counts each cut-off node that s has left out as failed. Such a node is alive, but this
 // node cannot reach it (ADR 15), so it gets the message only through a relay or another node of its
 // slot.
-func (c *Caster) failCutOff(s *multicastState) {
+func (c *Caster) failCutOff(e env.Env, s *multicastState) {
 	if s.msg.Insertion != nil {
 		return
 	}
-	for _, id := range c.Tables.Away {
+	for _, id := range slices.Concat(c.Tables.Away, c.Members.MaybeCutOff(e.Now())) {
 		if c.isResponsibleFor(s, id) && !c.isAccountedFor(s, id) {
 			// An announcement lists the node too, or its totals could look like a refusal; see declines.
 			s.sum.Failed = sum(s.sum.Failed, 1)

@@ -7,6 +7,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -120,6 +121,7 @@ func (c *Caster) relayInsertion(e env.Env, s *multicastState) {
 // noMembers is the Members of a node that knows only its neighbor map.
 type noMembers struct{}
 
-func (noMembers) Candidates() []idspace.ID      { return nil }
-func (noMembers) Relay(idspace.ID) idspace.ID   { return idspace.ID{} }
-func (noMembers) CanRelay(_, _ idspace.ID) bool { return false }
+func (noMembers) Candidates() []idspace.ID           { return nil }
+func (noMembers) MaybeCutOff(mono.Time) []idspace.ID { return nil }
+func (noMembers) Relay(idspace.ID) idspace.ID        { return idspace.ID{} }
+func (noMembers) CanRelay(_, _ idspace.ID) bool      { return false }

@@ -11,6 +11,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/mono"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"github.com/tapestry-dolr/tapestry/locate"
 	"github.com/tapestry-dolr/tapestry/publish"
@@ -90,6 +91,10 @@ func (n multicastClients) All() (ids []idspace.ID) {
 type multicastMembers struct{ *Node }
 
 func (n multicastMembers) Candidates() []idspace.ID { return n.membership.Candidates() }
+
+func (n multicastMembers) MaybeCutOff(now mono.Time) []idspace.ID {
+	return n.membership.MaybeCutOff(now)
+}
 
 func (n multicastMembers) Relay(id idspace.ID) idspace.ID {
 	if by := n.membership.Reaches(id); n.supportsRelaying(by) && n.supportsRelaying(id) {

@@ -105,6 +105,36 @@ func TestMulticastFindsTheHubOfALargerOverlay(t *testing.T) {
 	})
 }
 
+// Beyond about 35 members, the hub is no longer in every table by itself. Beyond about 90, nodes
+// have too many links to rely on it, and must report that.
+func TestMulticastInLargeOffices(t *testing.T) {
+	t.Parallel()
+	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(1, 1, 12)), func(t *testing.T, seed uint64) {
+		n := newNet(t, seed)
+		n.features = wire.Features
+		size, offices := 44+int(seed%4)*n.rng.IntN(8), 2+n.rng.IntN(2)
+		if seed%6 == 0 {
+			size = 110 + n.rng.IntN(20)
+		}
+		n.overlay(size)
+		n.run(30 * time.Second)
+		index := map[*host]int{}
+		for i, h := range n.hosts {
+			index[h] = i
+		}
+		n.blocked = func(a, b *host) bool { return index[a]*index[b] != 0 && index[a]%offices != index[b]%offices }
+		n.run(3 * time.Minute)
+		for range 10 {
+			o := n.hosts[n.rng.IntN(size)].do(11*time.Second, func(c env.Call) env.Local {
+				return &env.MulticastRequest{Call: c, App: "test", Question: true}
+			})
+			if o.Spread.Reached != size && (o.Spread.Failed == 0 || size <= 90) {
+				t.Fatalf("%d hosts in %d offices: %+v", size, offices, o.Spread)
+			}
+		}
+	})
+}
+
 // Members that a node reaches only through a hub count as lost like its neighbors.
 func TestLossBehindAHubIsADoubt(t *testing.T) {
 	t.Parallel()
