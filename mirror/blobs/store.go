@@ -153,9 +153,13 @@ func (s *Store) Open(ctx context.Context, d Digest) (*Reader, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if _, ok := s.whole.Get(d); ok {
-		if r, err := OpenFile(s.wholePath(d)); err == nil {
+		r, err := OpenFile(s.wholePath(d))
+		if err == nil {
 			s.touch(d, r)
 			return r, nil
+		}
+		if atomicfile.Shortage(err) {
+			return nil, err
 		}
 		s.forget(s.whole, d) // somebody has deleted it
 	}

@@ -107,16 +107,30 @@ func (s *Service) publishable(path string) error {
 	return fmt.Errorf("%s: not published, because %s is the state directory of a daemon and contains its private key", path, dir)
 }
 
-// osFS is an fs.FS that opens files by absolute path.
+// osFS is an fs.FS that opens files by absolute path. It fails at once on a stalled disk.
 type osFS struct{}
 
 var _ fs.StatFS = osFS{} // without Stat, fs.Stat would open the file
 
 // Open implements fs.FS.
-func (osFS) Open(name string) (fs.File, error) { return os.Open(name) }
+func (osFS) Open(name string) (fs.File, error) {
+	op, err := disks.begin(name, fileTimeout)
+	if err != nil {
+		return nil, err
+	}
+	defer disks.end(op)
+	return os.Open(name)
+}
 
 // Stat implements fs.StatFS.
-func (osFS) Stat(name string) (fs.FileInfo, error) { return os.Stat(name) }
+func (osFS) Stat(name string) (fs.FileInfo, error) {
+	op, err := disks.begin(name, fileTimeout)
+	if err != nil {
+		return nil, err
+	}
+	defer disks.end(op)
+	return os.Stat(name)
+}
 
 // progressFS is the file system that one request hashes files from. It reports the bytes read, and
 // aborts reads, even within a large file, when the request is canceled.

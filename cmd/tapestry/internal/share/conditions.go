@@ -9,6 +9,7 @@ import (
 
 // Conditions lists the shared folders and published files that are not served as requested.
 func (s *Service) Conditions() (all []health.Condition) {
+	all = disks.conditions()
 	manifests := map[tapestry.GUID]bool{} // those that are suspended
 	for _, sh := range s.shares.all() {
 		if c, ok := s.conditionOf(sh); ok {

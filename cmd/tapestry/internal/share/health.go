@@ -24,13 +24,13 @@ var emptyGUID = tapestry.GUIDFromBytes(nil)
 
 var errFolderGone = errors.New("none of the folder's files can be served")
 
-// Objects describes the Items. If check is set, it adds each file's CID and state on disk.
-func (s *Service) Objects(check bool) []control.Object {
+// Objects describes the Items. If onDisk is set, it adds each file's CID and state on disk.
+func (s *Service) Objects(onDisk bool) []control.Object {
 	objects := []control.Object{}
 	served := map[tapestry.GUID]bool{}
 	for _, item := range s.index.Items() {
 		o := s.describe(item)
-		if check {
+		if onDisk {
 			o.CID = item.CID()
 			o.State = stateOf(item)
 			served[o.GUID] = served[o.GUID] || o.State == "served"
@@ -57,12 +57,14 @@ func (s *Service) describe(item content.Item) control.Object {
 
 // stateOf returns "served", or one word for why the file cannot be served.
 func stateOf(item content.Item) string {
-	switch err := item.Check(); {
+	switch err := check(item); {
 	case err == nil:
 		return "served"
 	case errors.Is(err, fs.ErrNotExist):
 		return "gone"
-	case errors.Is(err, fs.ErrPermission):
+	case errors.Is(err, errStalled):
+		return "stalled"
+	case errors.Is(err, fs.ErrPermission), isInconclusive(err):
 		return "unreadable"
 	}
 	return "changed"
@@ -86,9 +88,9 @@ func (sh *sharedFolder) health(served map[tapestry.GUID]bool) (state string, mis
 	return state, missing
 }
 
-// isGone reports whether a folder has data, none of which can be served. It begins at the file that
-// was last found, so it usually checks only one.
-func (s *Service) isGone(sh *sharedFolder) bool {
+// checkFolder returns errFolderGone if a folder has data, none of which can be served. It begins at
+// the file that was last found, so it usually checks only one.
+func (s *Service) checkFolder(sh *sharedFolder) error {
 	missing := map[tapestry.GUID]bool{}
 	start := int(sh.cursor.Load())
 	for n := range sh.files {
@@ -97,13 +99,19 @@ func (s *Service) isGone(sh *sharedFolder) bool {
 		if g == emptyGUID || missing[g] {
 			continue
 		}
-		if _, err := s.index.Size(g); err == nil {
-			sh.cursor.Store(int64(i))
-			return false
+		_, items := s.index.Split(g, nil)
+		for _, item := range items {
+			if err := check(item); err == nil || isInconclusive(err) {
+				sh.cursor.Store(int64(i))
+				return err
+			}
 		}
 		missing[g] = true
 	}
-	return len(missing) > 0
+	if len(missing) > 0 {
+		return errFolderGone
+	}
+	return nil
 }
 
 // isBack reports whether one of the next probeFiles files of a folder can be served.
@@ -113,7 +121,7 @@ func (s *Service) isBack(sh *sharedFolder) bool {
 		if f.guid == emptyGUID {
 			continue
 		}
-		if item, ok := s.index.Lookup(f.guid, f.path); ok && !beingWritten(item) && item.Check() == nil {
+		if item, ok := s.index.Lookup(f.guid, f.path); ok && check(item) == nil && !beingWritten(item) {
 			return true
 		}
 		checked++

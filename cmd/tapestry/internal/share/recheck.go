@@ -2,6 +2,7 @@ package share
 
 import (
 	"context"
+	"errors"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
@@ -12,6 +13,8 @@ import (
 // recheckRest is how many times as long as a recheck has taken the next one waits. Reports may be
 // lies, so they get only a small part of the disk's time.
 const recheckRest = 20
+
+var errDamaged = errors.New("the file has other contents")
 
 // recheck schedules hashing the files of g, for which a client claims to have received wrong bytes.
 // That finds damage that leaves no trace in a file's metadata. It does not block.
@@ -42,14 +45,20 @@ func (s *Service) checkReported(ctx context.Context) {
 func (s *Service) findDamaged(g tapestry.GUID) (damaged []content.Item) {
 	_, items := s.index.Split(g, nil)
 	for _, item := range items {
-		if item.Check() != nil {
+		if check(item) != nil {
 			continue
 		}
-		right, err := item.Rehash()
-		if right {
+		err := disks.do(item.Name, item.Size, func() error {
+			right, err := item.Rehash()
+			if err == nil && !right {
+				return errDamaged
+			}
+			return err
+		})
+		if err == nil {
 			break
 		}
-		if err == nil {
+		if err == errDamaged {
 			s.cfg.Log.Warn("published file has changed, and is no longer served", "file", item.Name)
 			damaged = append(damaged, item)
 		}

@@ -13,6 +13,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
@@ -198,6 +199,9 @@ func (s *Service) inspect(ctx context.Context, guids []tapestry.GUID) (gone, bac
 		}
 		state := s.watch.stateOf(g)
 		err := s.servable(ctx, g, state)
+		if isInconclusive(err) {
+			continue
+		}
 		if err != nil && s.index.Has(g) {
 			s.watch.failed.Store(true)
 		}
@@ -217,26 +221,48 @@ func (s *Service) inspect(ctx context.Context, guids []tapestry.GUID) (gone, bac
 
 // servable returns nil if a file has the content of g. It hashes only files that have the right
 // size and a new modification time, once for each such time. A manifest also needs a file of its
-// folder.
+// folder. The error is inconclusive if that of any file is.
 func (s *Service) servable(ctx context.Context, g tapestry.GUID, state suspension) error {
 	_, items := s.index.Split(g, nil)
-	err := fs.ErrNotExist
+	reason := fs.ErrNotExist
 	for _, item := range items {
-		switch sh := s.shares.at(item.Name); {
-		case sh != nil && s.isGone(sh):
-			err = errFolderGone
-		case sh == nil && (state == suspended || state == unannounced) && beingWritten(item):
-		case state != suspended && !isModified(item): // A chmod or a remount must not hash everything.
-			err = item.Check()
-		default:
-			err = verify(ctx, item)
-		}
+		err := s.checkItem(ctx, item, state)
 		if err == nil {
-			break
+			return nil
+		}
+		if !isInconclusive(reason) {
+			reason = err
 		}
 	}
-	return err
+	return reason
 }
+
+func (s *Service) checkItem(ctx context.Context, item content.Item, state suspension) error {
+	sh := s.shares.at(item.Name)
+	if sh != nil {
+		if err := s.checkFolder(sh); err != nil {
+			return err
+		}
+	}
+	return disks.do(item.Name, item.Size, func() error {
+		switch {
+		case sh == nil && (state == suspended || state == unannounced) && beingWritten(item):
+			return fs.ErrNotExist
+		case state != suspended && !isModified(item): // A chmod or a remount must not hash everything.
+			return item.Check()
+		}
+		return verify(ctx, item)
+	})
+}
+
+// isInconclusive reports whether the failure of a check says nothing about the file, because the
+// process lacks a resource, or has stopped waiting.
+func isInconclusive(err error) bool {
+	return atomicfile.Shortage(err) || errors.Is(err, errStalled) || errors.Is(err, context.Canceled)
+}
+
+// check is item.Check, but does not wait for a stalled disk.
+func check(item content.Item) error { return disks.do(item.Name, 0, item.Check) }
 
 func verify(ctx context.Context, item content.Item) error {
 	f, err := item.Open(ctx)
