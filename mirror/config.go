@@ -33,8 +33,9 @@ type Config struct {
 	Node *tapestry.Node
 	Host host.Host
 	// Folder is the cache directory. It is required. The mirror owns the files provenance and
-	// pinned-names.json in it, and those in its subdirectories answers, pinned, segments, sha256,
-	// states and unfinished that are named by a SHA-256 or tapestry-segment-N. It leaves others alone.
+	// pinned-names.json in it, and those in its subdirectories answers, pinned, pinned-answers,
+	// segments, sha256, states and unfinished that are named by a SHA-256 or tapestry-segment-N. It
+	// leaves others alone.
 	Folder string
 	// Zone is the node's zone (tapestry.WithZone). Peers in it are preferred.
 	Zone string
@@ -56,7 +57,8 @@ type Config struct {
 	// Private means that the overlay admits only trusted members. They then get private content, and
 	// are believed about tags and grants while an origin is unavailable.
 	Private bool
-	// Remember is how long tags, listings and grants for private content apply during an outage.
+	// Remember is how long tags, listings and grants for private content apply during an outage. The
+	// tags and listings of pinned images and models do not expire.
 	Remember time.Duration
 	// OutageTrust lists hosts, in the form of Origins. While one is unavailable, any credential that
 	// it has not refused, even an invented one, can read all that the overlay has from it. It

@@ -23,7 +23,7 @@ func (m *Mirror) PinBlob(data []byte) error { return m.cache.Pin(sha256.Sum256(d
 
 // PinImage pins blobs under one name, and returns how many are only in a shared directory.
 func (m *Mirror) PinImage(digests ...cache.Digest) (shared int, err error) {
-	return m.pins.add(preheat.Name{}, "", digests)
+	return m.pins.add(preheat.Name{}, "", digests, nil)
 }
 
 // Of returns the floor of a file system.

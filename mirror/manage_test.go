@@ -3,13 +3,16 @@ package mirror_test
 import (
 	"errors"
 	"io/fs"
+	"net/http"
 	"os"
 	"path/filepath"
 	"slices"
+	"sync/atomic"
 	"testing"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/internal/test/repotest"
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
@@ -123,5 +126,47 @@ func TestVerifyRemovesCorruptFiles(t *testing.T) {
 		if report, err := f.mirrors[0].Verify(t.Context(), nil); err != nil || report.Files != 3 || len(report.Damaged) > 0 {
 			t.Errorf("after the next pull: %+v, %v", report, err)
 		}
+	})
+}
+
+// An outage is a transport that can fail.
+type outage struct {
+	http.RoundTripper
+	began atomic.Bool
+}
+
+func (o *outage) RoundTrip(r *http.Request) (*http.Response, error) {
+	if o.began.Load() {
+		return nil, errors.New("no route to host")
+	}
+	return o.RoundTripper.RoundTrip(r)
+}
+
+func TestPinKeepsItsNameInALongOutage(t *testing.T) {
+	t.Parallel()
+	o := new(outage)
+	inFleet(t, 1, func(_ int, cfg *mirror.Config) {
+		o.RoundTripper, cfg.Transport, cfg.Remember = cfg.Transport, o, time.Minute
+	}, func(t *testing.T, f *fleet) {
+		f.image("app", "pinned", 1, 1000)
+		f.image("app", "other", 2, 1000)
+		f.image("private/app", "1", 3, 1000)
+		f.origin.Model("org/model", map[string][]byte{"config.json": []byte("{}"), "model.gguf": layer(4, 2<<20)})
+		f.pull("reg.test/app:pinned", true)
+		f.pull("reg.test/app:other", false)
+		f.pull("hf://org/model", true)
+		f.preheat(mirror.PreheatRequest{Name: "reg.test/private/app:1", Pin: true}, repotest.Alice, "done")
+		o.began.Store(true)
+		f.wait(5 * time.Minute)
+		f.check(f.mirrors[0].Close())
+		f.start(0)
+		f.pull("reg.test/app:pinned", true)
+		f.pull("hf://org/model", false)
+		f.preheat(mirror.PreheatRequest{Name: "reg.test/app:other"}, "", "failed")
+		for _, authorization := range []string{"", repotest.Alice} { // Access expires all the same.
+			f.preheat(mirror.PreheatRequest{Name: "reg.test/private/app:1"}, authorization, "failed")
+		}
+		f.preheat(mirror.PreheatRequest{Name: "reg.test/app", Unpin: true}, "", "done")
+		f.preheat(mirror.PreheatRequest{Name: "reg.test/app:pinned"}, "", "failed")
 	})
 }

@@ -83,7 +83,7 @@ func New(cfg Config) (*Mirror, error) {
 	if err := m.meter.register(cfg.Metrics, m.cache); err != nil {
 		return nil, errors.Join(fmt.Errorf("mirror: %w", err), m.Close())
 	}
-	m.pins = newPins(m.cache, cfg.Folder)
+	m.pins = newPins(m.gate, cfg.Folder)
 	if cfg.Offline { // the cache may have the only copies
 		m.cache.Retain()
 	} else {

@@ -13,7 +13,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/responses"
 )
 
 // pinsFile lists the pinned images and models, in the cache directory.
@@ -23,6 +25,7 @@ const pinsFile = "pinned-names.json"
 // pinned as long as any name needs it. The file is written before a blob is pinned and after it is
 // unpinned, so that a crash leaves no pin without a name.
 type pins struct {
+	gate  *gate.Gate
 	cache *cache.Cache
 	path  string
 	mu    sync.Mutex // serializes changes
@@ -34,10 +37,12 @@ type pin struct {
 	// Selection distinguishes pins of the same name for different platforms or files.
 	Selection string   `json:"selection,omitempty"`
 	Digests   []string `json:"digests"`
+	// Responses names the stored responses that lead to the digests, such as that for a tag.
+	Responses []string `json:"responses,omitempty"`
 }
 
-func newPins(c *cache.Cache, dir string) *pins {
-	return &pins{cache: c, path: filepath.Join(dir, pinsFile)}
+func newPins(g *gate.Gate, dir string) *pins {
+	return &pins{gate: g, cache: g.Cache, path: filepath.Join(dir, pinsFile)}
 }
 
 func (p *pins) load() (all []pin, err error) {
@@ -71,10 +76,10 @@ func namesByDigest(all []pin) map[blobs.Digest][]string {
 	return names
 }
 
-// add pins those of the digests that are in the cache, in place of an earlier pin of the same name
-// and selection. It returns the number of blobs that are only in a shared directory. On error, the
-// earlier pin remains.
-func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest) (shared int, err error) {
+// add pins those of the digests that are in the cache, and the used responses, in place of an
+// earlier pin of the same name and selection. It returns the number of blobs that are only in a
+// shared directory. On error, the earlier pin remains.
+func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest, used []responses.Name) (shared int, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before, err := p.load()
@@ -96,6 +101,13 @@ func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest) 
 		} else if err != nil && !errors.Is(err, fs.ErrNotExist) { // small files of models are not blobs
 			return 0, errors.Join(fmt.Errorf("pin: %w", err), p.reduce(both, before))
 		}
+	}
+	kept, err := p.gate.PinResponses(used)
+	if err != nil {
+		return 0, errors.Join(fmt.Errorf("pin: %w", err), p.reduce(both, before))
+	}
+	for _, n := range kept {
+		added.Responses = append(added.Responses, n.String())
 	}
 	others := slices.DeleteFunc(before, func(old pin) bool { return old.Name == added.Name && old.Selection == selection })
 	return shared, p.reduce(both, append(others, added))
@@ -125,5 +137,12 @@ func (p *pins) reduce(all, kept []pin) error {
 			return err
 		}
 	}
+	names := map[string]bool{}
+	for _, pin := range kept {
+		for _, name := range pin.Responses {
+			names[name] = true
+		}
+	}
+	p.gate.UnpinResponses(func(n responses.Name) bool { return names[n.String()] })
 	return p.save(kept)
 }

@@ -17,6 +17,7 @@ import (
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/mirror/blobs"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
 
@@ -177,6 +178,7 @@ func (j *preheatJob) do(ctx context.Context) (note string, err error) {
 		return note, err
 	}
 	name = name.WithDefaultReference()
+	ctx, trail := gate.WithTrail(ctx)
 	plan, err := j.plan(ctx, name)
 	if err != nil {
 		return "", err
@@ -193,7 +195,7 @@ func (j *preheatJob) do(ctx context.Context) (note string, err error) {
 		return "", err
 	}
 	selection := strings.Join(j.request.Include, " ") + j.request.Platform
-	shared, err := j.m.pins.add(name, selection, append(digests, plan.Manifests...))
+	shared, err := j.m.pins.add(name, selection, append(digests, plan.Manifests...), trail.Names())
 	if err != nil {
 		return "", err
 	}

@@ -75,6 +75,7 @@ type Gate struct {
 
 	cfg       Config
 	responses *responses.Store
+	pinned    *responses.Store // see pinned.go
 	group     *job.Group
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
@@ -148,6 +149,9 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		return nil, err
 	}
 	if g.responses, err = responses.Open(filepath.Join(cfg.Cache.Dir, "answers"), cfg.TTL, maxResponseBytes); err != nil {
+		return nil, err
+	}
+	if g.pinned, err = responses.Open(filepath.Join(cfg.Cache.Dir, "pinned-answers"), math.MaxInt64, math.MaxInt64); err != nil {
 		return nil, err
 	}
 	var migrated bool

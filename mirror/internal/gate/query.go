@@ -97,6 +97,14 @@ type seriesKey struct {
 // Resolve returns the origin's response to q or, if the origin is unavailable or slow to respond to
 // q, the latest stored one. An unsuccessful response is an *origin.Error.
 func (g *Gate) Resolve(ctx context.Context, q Query) (Result, error) {
+	r, err := g.resolve(ctx, q)
+	if err == nil {
+		g.addToTrail(ctx, q, r)
+	}
+	return r, err
+}
+
+func (g *Gate) resolve(ctx context.Context, q Query) (Result, error) {
 	if err := g.identify(ctx, q.Access); err != nil {
 		return Result{}, err
 	}

@@ -103,12 +103,15 @@ func Open(dir string, ttl time.Duration, maxBytes int64) (*Store, error) {
 	return s, nil
 }
 
-func (s *Store) path(n Name) string {
+// String returns the name of the response's file.
+func (n Name) String() string {
 	if n.Private {
-		return filepath.Join(s.dir, n.Digest.String()+privateSuffix)
+		return n.Digest.String() + privateSuffix
 	}
-	return filepath.Join(s.dir, n.Digest.String())
+	return n.Digest.String()
 }
+
+func (s *Store) path(n Name) string { return filepath.Join(s.dir, n.String()) }
 
 func parseName(file string) (Name, bool) {
 	hex, private := strings.CutSuffix(strings.TrimSuffix(file, markerSuffix), privateSuffix)
