@@ -21,6 +21,7 @@ type Explanation struct {
 	GUID     GUID
 	App      AppID
 	Answer   string // "found", "absent" or "unknown"
+	Reason   string // why the answer is unknown
 	Replicas []Replica
 	Silent   *SilentError // set if no server is found, and the last one is unresponsive
 	Paths    []Path       // the lookup's path toward each root
@@ -64,6 +65,7 @@ func (n *Node) Explain(ctx context.Context, g GUID, app AppID) (Explanation, err
 		x.Answer = "absent"
 	case errors.Is(err, ErrUnknown):
 		x.Answer = "unknown"
+		x.Reason = errors.Unwrap(err).Error() // without the OpError's prefix
 	case err != nil:
 		return x, publicError(err)
 	}
@@ -126,6 +128,8 @@ func (x Explanation) String() string {
 	fmt.Fprintf(&b, "%s is %s\n", x.GUID, x.Answer)
 	if x.Silent != nil {
 		fmt.Fprintf(&b, "  %v\n", x.Silent)
+	} else if x.Reason != "" {
+		fmt.Fprintf(&b, "  %s\n", x.Reason)
 	}
 	for _, r := range x.Replicas {
 		fmt.Fprintf(&b, "  server %s  %v\n", r.ID, r.RTT.Round(time.Microsecond))

@@ -9,6 +9,7 @@ import (
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/health"
@@ -30,7 +31,10 @@ type Status struct {
 	// Isolated means that all neighbors have failed or are unreachable. The node keeps dialing them,
 	// and serves what it can alone.
 	Isolated bool `json:"isolated"`
-	Private  bool `json:"private"` // peers need a secret, a certificate or an entry in WithAllow
+	// Doubt says why a lookup that finds nothing is delayed or ends with [ErrUnknown] at present, as
+	// far as that is due to this node (docs/absence.md).
+	Doubt   string `json:"doubt,omitempty"`
+	Private bool   `json:"private"` // peers need a secret, a certificate or an entry in WithAllow
 	// Reachability is "public" if a member with a public address can dial this node, "private" if
 	// members have failed to dial it through a NAT or firewall, and "unknown" otherwise.
 	Reachability string `json:"reachability"`
@@ -88,6 +92,10 @@ type Status struct {
 	// RoutingFailures counts the lookups and puts of [Routing], also over HTTP, that had no definite
 	// result despite retries. Their callers may have taken that for an absence.
 	RoutingFailures uint64 `json:"routing_failures"`
+
+	// Lookups counts the lookups of [Node.LocateObject] and of watches by their result: "found",
+	// "absent", "unknown", or "failed" for other errors. It omits those that were canceled.
+	Lookups map[string]uint64 `json:"lookups"`
 
 	// DialsFor breaks Dials down by the type of message that caused the dial. Ordinary publishes and
 	// lookups cause no dials, except to measure the servers found.
@@ -182,6 +190,8 @@ func (n *Node) Status() Status {
 	progress, runs := stack.Of(n).Publisher.Status()
 	s.Resume = resumeOf(progress)
 	s.RoutingFailures = overlayOf(n).Retrier.Failures()
+	s.Lookups = stack.Of(n).Providers.Results()
+	s.Doubt = absence.Explain(w.Doubt, absence.None)
 	s.Draining = overlayOf(n).Draining()
 	s.Store.MemoryLimit = n.settings.limits.WithDefaults().Memory
 	s.Values.Count, s.Values.Bytes = stack.Of(n).Values.Stats()

@@ -25,9 +25,16 @@ groups:
         annotations:
           summary: "A part of {{ $labels.instance }} does not work ({{ $labels.kind }})"
           description: "tapestry status gives the cause and the fix."
-      # One alert for each kind, because all neighbors report a failed host. Access is a choice.
+      - alert: TapestryAccessWidened
+        expr: tapestry_conditions{kind=~"access_widened|access_setting_empty"} > 0
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: "{{ $labels.instance }} runs without an access restriction ({{ $labels.kind }})"
+          description: "A restriction has been removed, or its setting is empty. tapestry status names it, and gives the fix."
+      # One alert for each kind, because all neighbors report a failed host. Other access is a choice.
       - alert: TapestryWarning
-        expr: count by (job, kind) (tapestry_conditions{severity="warning", kind!="access"} > 0)
+        expr: count by (job, kind) (tapestry_conditions{severity="warning", kind!~"access|access_widened|access_setting_empty"} > 0)
         for: 15m
         labels: {severity: info}
         annotations:
@@ -40,8 +47,9 @@ groups:
         annotations:
           summary: "{{ $labels.instance }} is not an active member of its overlay"
           description: "The node serves no part of the overlay, and its published objects are not renewed. /readyz gives the reason; its seeds may be unreachable."
+      # A node whose neighbors have all stopped gracefully is still ready.
       - alert: TapestryAlone
-        expr: tapestry_links == 0 and on (instance) tapestry_known_nodes > 0
+        expr: tapestry_links == 0 and on (instance) tapestry_known_nodes > 0 and on (instance) tapestry_ready == 0
         for: 2m
         labels: {severity: critical}
         annotations:

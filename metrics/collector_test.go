@@ -77,7 +77,7 @@ func TestMetricNamesAndLabels(t *testing.T) {
 			}
 			for _, m := range f.GetMetric() {
 				for _, l := range m.GetLabel() {
-					if !slices.Contains([]string{"limit", "for", "direction", "reason", "fault"}, l.GetName()) {
+					if !slices.Contains([]string{"limit", "for", "direction", "reason", "fault", "result"}, l.GetName()) {
 						t.Errorf("%s{%s}", f.GetName(), l.GetName())
 					}
 				}

@@ -10,6 +10,8 @@ import (
 	"slices"
 	"time"
 
+	logging "github.com/ipfs/go-log/v2"
+
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
 	"github.com/tapestry-dolr/tapestry/internal/service/mux"
@@ -29,6 +31,8 @@ func (r *replica) expected() bool {
 	return status.Unresponsive && !status.Draining && (r.listed || !status.TimedOut)
 }
 
+var logger = logging.Logger("tapestry/net")
+
 // rank passes the state of the sessions to the picker, and moves calls away from unresponsive ones.
 func (p *pool) rank() {
 	for _, r := range p.picker.Replicas {
@@ -40,6 +44,23 @@ func (p *pool) rank() {
 	}
 	p.picker.Rank(time.Now(), func(a, b *replica) int { return cmp.Compare(b.Score, a.Score) })
 	p.failOver()
+	for _, r := range p.picker.Replicas {
+		r.logIfAvoided()
+	}
+}
+
+// avoidedLogInterval is the minimum time between two log lines about one replica, which may return
+// for a trial every few seconds.
+const avoidedLogInterval = time.Minute
+
+func (r *replica) logIfAvoided() {
+	if r.Active() || !r.ready() || time.Since(r.logged) < avoidedLogInterval {
+		return
+	}
+	if why := r.reason(r.state()); why != "" {
+		r.logged = time.Now()
+		logger.Warnw("a replica is avoided", "service", r.pool.name, "peer", r.id, "reason", why)
+	}
 }
 
 // pick starts a call to the best replica. It waits while there is none, but one may become ready:

@@ -37,6 +37,7 @@ type replica struct {
 	interrupt context.CancelFunc // ends the latest attempt to connect
 	link      *link              // nil between sessions
 	err       error              // why the last session ended
+	logged    time.Time          // see logIfAvoided
 }
 
 // A link is one channel to a replica, and the HTTP connections on it.

@@ -7,6 +7,8 @@ import (
 	"net"
 	"slices"
 	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/replicas"
 )
 
 // A Replica describes a listener as a [Dialer] sees it.
@@ -15,6 +17,8 @@ type Replica struct {
 	Zone  string
 	RTT   time.Duration // 0 until it has been measured
 	State State
+	// Reason says why a replica is Failing or Unreachable, or why a near one is on Standby.
+	Reason string
 }
 
 // A State tells whether a replica gets a dialer's calls.
@@ -91,6 +95,7 @@ func (p *pool) view() (view, <-chan struct{}) {
 			continue
 		}
 		at := Replica{Addr: Addr{r.id, p.name}, Zone: r.zone, State: r.state()}
+		at.Reason = r.reason(at.State)
 		if r.link != nil {
 			at.RTT = r.link.status.RTT
 		}
@@ -101,6 +106,30 @@ func (p *pool) view() (view, <-chan struct{}) {
 		v.err = opError("watch", Addr{Service: p.name}, err)
 	}
 	return v, p.changed
+}
+
+// avoidedTexts explains the reasons of package replicas.
+var avoidedTexts = map[replicas.Reason]string{
+	replicas.Failing:    "its calls fail or time out",
+	replicas.Backlogged: "calls pile up there",
+	replicas.Declining:  "it has refused a call",
+}
+
+// reason returns the Reason for the replica's state s.
+func (r *replica) reason(s State) string {
+	switch {
+	case s == Unreachable && r.link == nil && r.err != nil:
+		return r.err.Error()
+	case s == Unreachable:
+		return "it does not respond"
+	case s == Failing && r.IsBackingOff(time.Now()):
+		return avoidedTexts[replicas.Declining]
+	case s == Failing:
+		return avoidedTexts[replicas.Failing]
+	case s == Standby && r.IsBacklogged():
+		return avoidedTexts[replicas.Backlogged]
+	}
+	return ""
 }
 
 func (r *replica) state() State {

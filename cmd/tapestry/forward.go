@@ -238,7 +238,8 @@ func (c *cli) services() *cobra.Command {
 		Use:   "services [NAME...]",
 		Short: "List services, their replicas and round-trip times",
 		Long: `List about 16 of the nearest replicas of the named services, or of all services in the overlay. A
-replica is active if this host's connections would go to it, and standby if nearer ones are available.`,
+replica is active if this host's connections would go to it, and standby if nearer ones are available.
+One that this host avoids is listed with the reason.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := c.client(cmd, servicesTimeout)
 			if err != nil {
@@ -251,6 +252,9 @@ replica is active if this host's connections would go to it, and standby if near
 			c.fillHosts(serviceHosts(a.Services))
 			if err := missingParts(tapestry.NodeList{Missing: a.Missing}); err != nil {
 				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(err.Error()))
+			}
+			if a.Doubt != "" {
+				fmt.Fprintln(c.Err, "warning: the list may be incomplete:", termui.Escape(a.Doubt))
 			}
 			return c.Print(a, func(w io.Writer) { serviceTable(w, a.Services) })
 		},
@@ -275,7 +279,11 @@ func serviceTable(w io.Writer, services []control.Service) {
 			if r.RTTMs > 0 {
 				rtt = termui.Millis(r.RTTMs)
 			}
-			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, cmp.Or(r.Host, "-"), r.State)
+			state := r.State
+			if r.Reason != "" {
+				state += ": " + r.Reason
+			}
+			termui.Row(w, s.Name, r.Peer, cmp.Or(r.Zone, "-"), rtt, cmp.Or(r.Host, "-"), state)
 		}
 	}
 }

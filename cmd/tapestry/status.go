@@ -114,6 +114,9 @@ func statusTable(w io.Writer, a control.StatusReply) {
 	}
 	termui.Row(w, "network", n.Network)
 	termui.Row(w, "state", state)
+	if n.Doubt != "" {
+		termui.Row(w, "lookups", "cannot report an object as absent: "+n.Doubt)
+	}
 	exclusion, others := doctor.FoldExclusion(doctor.Conditions(a))
 	if exclusion != nil {
 		exclusionRows(w, *exclusion)

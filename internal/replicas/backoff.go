@@ -54,6 +54,13 @@ func (s *State) Healthy(now time.Time) bool {
 	return s.usable() && !s.own.backoff.isActive(now) && !s.failing
 }
 
+// IsBackingOff reports whether the replica pauses after a failed attempt.
+func (s *State) IsBackingOff(now time.Time) bool { return s.own.backoff.isActive(now) }
+
+// IsBacklogged reports whether, at the last Rank, the replica would have been active but for its
+// backlog.
+func (s *State) IsBacklogged() bool { return s.backlogged }
+
 // Banned reports whether the replica has had a Fatal outcome.
 func (s *State) Banned() bool { return s.banned }
 

@@ -73,15 +73,16 @@ type State struct {
 	Object     *Evidence // from the calls for the same object as the current one; or nil
 	Untried    bool      // that object has had no call here, but will have more than this one
 
-	own      Evidence
-	errors   float64 // smoothed share of the responses that were errors
-	erred    moment  // the latest
-	banned   bool
-	active   bool
-	failing  bool // at the last Rank, it would have been active but for its failures
-	inFlight int
-	waits    uint64 // number of the latest Wait
-	lastPick uint64 // Picker.picks at the latest call
+	own        Evidence
+	errors     float64 // smoothed share of the responses that were errors
+	erred      moment  // the latest
+	banned     bool
+	active     bool
+	failing    bool // at the last Rank, it would have been active but for its failures
+	backlogged bool // likewise, but for its backlog
+	inFlight   int
+	waits      uint64 // number of the latest Wait
+	lastPick   uint64 // Picker.picks at the latest call
 }
 
 // Active reports whether the replica was among those that get new calls at the last Rank.
@@ -155,11 +156,13 @@ func (p *Picker[R]) Rank(now time.Time, tieBreak func(a, b R) int) {
 func (p *Picker[R]) MarkActive() {
 	c := &p.choice
 	for _, r := range p.Replicas {
-		r.state().active, r.state().failing = false, false
+		r.state().active, r.state().failing, r.state().backlogged = false, false, false
 	}
 	for i := range c.all {
 		e := &c.all[i]
-		e.failing = e.avoided == Failing && (len(c.best) == 0 || c.outranks(e, c.best[0]))
+		if e.avoided != "" && (len(c.best) == 0 || c.outranks(e, c.best[0])) {
+			e.failing, e.backlogged = e.avoided == Failing, e.avoided == Backlogged
+		}
 	}
 	for _, e := range c.best {
 		e.active = true

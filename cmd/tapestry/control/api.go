@@ -206,7 +206,8 @@ type ExplainRequest struct {
 // ExplainReply describes a lookup hop by hop.
 type ExplainReply struct {
 	GUID     tapestry.GUID `json:"guid"`
-	Answer   string        `json:"answer"` // found, absent or unknown
+	Answer   string        `json:"answer"`           // found, absent or unknown
+	Reason   string        `json:"reason,omitempty"` // why the answer is unknown
 	Replicas []Replica     `json:"replicas"`
 	Paths    []Path        `json:"paths"`          // the path to each root that was queried
 	Laid     []Path        `json:"laid"`           // the paths along which the daemon stored its pointers, if it publishes the object

@@ -39,6 +39,8 @@ type ServicesRequest struct {
 type ServicesReply struct {
 	Services []Service          `json:"services"`
 	Missing  []tapestry.Missing `json:"missing,omitempty"` // parts of the overlay that did not name theirs
+	// Doubt says why the daemon may be cut off from further services.
+	Doubt string `json:"doubt,omitempty"`
 }
 
 // Service lists the replicas of a service, nearest first.
@@ -52,11 +54,12 @@ type Service struct {
 
 // ServiceReplica is one replica of a service.
 type ServiceReplica struct {
-	Peer  string  `json:"peer"`
-	Zone  string  `json:"zone"`
-	RTTMs float64 `json:"rtt_ms"`
-	State string  `json:"state"` // a service.State
-	Host  string  `json:"host,omitempty"`
+	Peer   string  `json:"peer"`
+	Zone   string  `json:"zone"`
+	RTTMs  float64 `json:"rtt_ms"`
+	State  string  `json:"state"`            // a service.State, or "excluded"
+	Reason string  `json:"reason,omitempty"` // why the replica is avoided
+	Host   string  `json:"host,omitempty"`
 }
 
 // WatchEvent holds the current servers of an object, or the reason why they are unknown for now.

@@ -213,7 +213,8 @@ func (a *api) Explain(ctx context.Context, q control.ExplainRequest) (control.Ex
 		return control.ExplainReply{}, err
 	}
 	reply := control.ExplainReply{
-		GUID: q.GUID, Answer: x.Answer, Replicas: []control.Replica{}, Paths: pathsOf(x.Paths), Laid: pathsOf(x.Laid), Text: x.String(),
+		GUID: q.GUID, Answer: x.Answer, Reason: x.Reason, Replicas: []control.Replica{}, Paths: pathsOf(x.Paths),
+		Laid: pathsOf(x.Laid), Text: x.String(),
 	}
 	for _, r := range x.Replicas {
 		reply.Replicas = append(reply.Replicas, apiconv.Replica(r))

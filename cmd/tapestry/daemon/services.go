@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"net"
 	"slices"
@@ -14,8 +15,9 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/internal/apiconv"
+	"github.com/tapestry-dolr/tapestry/internal/core/absence"
 	"github.com/tapestry-dolr/tapestry/internal/service/endpoint"
-	"github.com/tapestry-dolr/tapestry/service"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
 )
 
 const (
@@ -98,6 +100,9 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 			return reply, err
 		}
 		reply.Missing = all.Missing
+		if doubt := stack.Of(a.d.node).Overlay.Doubt(); doubt.Lasts() || doubt == absence.Silence {
+			reply.Doubt = absence.Explain(doubt, absence.None)
+		}
 		q.Names = slices.AppendSeq(endpoint.DecodeNames(all.Answer), maps.Keys(failures))
 		slices.Sort(q.Names)
 		q.Names = slices.Compact(q.Names)
@@ -108,7 +113,7 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 	for i, name := range q.Names {
 		inspections.Go(func() error {
 			if ctx.Err() == nil {
-				reply.Services[i] = inspectService(ctx, a.d.node, name)
+				reply.Services[i] = a.d.inspectService(ctx, name)
 				reply.Services[i].Down = failures[strings.ToLower(name)]
 			}
 			return ctx.Err()
@@ -118,25 +123,18 @@ func (a *api) Services(ctx context.Context, q control.ServicesRequest) (reply co
 }
 
 // inspectService connects to the replicas of a service, to learn their states and round-trip times.
-func inspectService(ctx context.Context, node *tapestry.Node, name string) control.Service {
-	ctx, cancel := context.WithTimeout(ctx, inspectTimeout)
+func (d *Daemon) inspectService(ctx context.Context, name string) control.Service {
+	ctx, cancel := context.WithTimeoutCause(ctx, inspectTimeout, errors.New("the lookup has timed out"))
 	defer cancel()
-	d := service.NewDialer(node)
-	defer d.Close()
-	s := control.Service{Name: name, Replicas: []control.ServiceReplica{}, Error: "the lookup has timed out"}
-	for replicas, err := range d.Watch(ctx, name) {
-		s.Replicas, s.Error = s.Replicas[:0], ""
-		if err != nil {
-			s.Error = err.Error()
-		}
-		for _, r := range replicas {
-			s.Replicas = append(s.Replicas, control.ServiceReplica{
-				Peer: r.Addr.Peer.String(), Zone: r.Zone, RTTMs: r.RTT.Seconds() * 1000, State: string(r.State),
-			})
-		}
-		if !forward.Connecting(replicas) {
-			break
-		}
+	s := control.Service{Name: name, Replicas: []control.ServiceReplica{}}
+	replicas, err := d.forwarder.Replicas(ctx, name)
+	if err != nil {
+		s.Error = err.Error()
+	}
+	for _, r := range replicas {
+		s.Replicas = append(s.Replicas, control.ServiceReplica{
+			Peer: r.Addr.Peer.String(), Zone: r.Zone, RTTMs: r.RTT.Seconds() * 1000, State: string(r.State), Reason: r.Reason,
+		})
 	}
 	return s
 }

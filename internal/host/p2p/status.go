@@ -61,6 +61,7 @@ type Status struct {
 
 	Private      bool                 `json:"private"`  // peers need to be allowed, or need credentials
 	Isolated     bool                 `json:"isolated"` // the node has lost all its neighbors
+	Doubt        absence.Doubt        `json:"doubt"`    // why its lookups cannot end as absent
 	Conditions   []health.Condition   `json:"conditions"`
 	Reachability network.Reachability `json:"reachability"`
 	Relays       []peer.ID            `json:"relays"` // the routers that relay connections to this client
@@ -123,6 +124,7 @@ func (n *Node) Status() Status {
 		s.Isolated = n.core != nil && n.core.Active() && len(l.uses) == 0 && (n.IsClient() || n.CutOff() || n.Recovery.LostLastNeighbor())
 		if n.core != nil && n.core.Active() {
 			s.Conditions = append(s.Conditions, n.Recovery.OverlayConditions()...)
+			s.Doubt = n.core.Doubt(absence.Query{Requester: true})
 			if n.core.Doubt(absence.Query{}) == absence.Minority {
 				s.Conditions = append(s.Conditions, minorityCondition)
 			}

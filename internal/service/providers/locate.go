@@ -29,11 +29,12 @@ type Service struct {
 	guests    *guests.Service
 	stores    *stores.Service
 	distances *distances
+	results   *results
 }
 
 // New returns a Service.
 func New(n *overlay.Node, g *guests.Service, st *stores.Service) *Service {
-	return &Service{n, g, st, newDistances()}
+	return &Service{n, g, st, newDistances(), new(results)}
 }
 
 // Locate iterates over the providers of an object: its servers, or the guests and stores that they
@@ -46,8 +47,10 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		task := s.node.Calls.Begin()
 		end := sync.OnceFunc(func() { s.node.Calls.End(task) })
 		defer end()
+		found := sync.OnceFunc(func() { s.results.found.Add(1) })
 		f := finder{service: s, object: key, goal: goalOf(ctx), zone: l.Zone, onStores: l.OnStores, yield: func(r overlay.Replica, err error) bool {
 			end()
+			found()
 			return yield(r, err)
 		}}
 		err := f.search(ctx, l, false)
@@ -65,6 +68,9 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		}
 		if errors.Is(err, overlay.ErrIncomplete) && !f.offered {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: overlay.ErrUnknown}
+		}
+		if !f.offered {
+			s.results.count(ctx, err)
 		}
 		if err != nil && !f.stopped {
 			yield(overlay.Replica{}, err)

@@ -20,6 +20,13 @@ import (
 func checkMisses(t *testing.T, m *nodetest.Member, why, except string) {
 	t.Helper()
 	ctx, g := t.Context(), nodetest.Object(-1)
+	before := m.Status()
+	x, err := m.Explain(ctx, g, app)
+	nodetest.Replicas(t, m.Node, g)
+	counted := m.Status().Lookups[x.Answer] - before.Lookups[x.Answer]
+	if err != nil || counted == 0 || !strings.Contains(x.Reason, why) || !strings.Contains(before.Doubt, why) || (why == "" && x.Reason+before.Doubt != "") {
+		t.Errorf("Explain gives the reason %q, %v, and Status %q; %d lookups are %s", x.Reason, err, before.Doubt, counted, x.Answer)
+	}
 	for name, call := range map[string]func() error{
 		"LocateObject":  func() error { return nodetest.ErrorOf(nodetest.Replicas(t, m.Node, g)) },
 		"Fresh":         func() error { return nodetest.ErrorOf(nodetest.Replicas(t, m.Node, g, tapestry.Fresh())) },
