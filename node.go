@@ -166,7 +166,8 @@ func (n *Node) State() State { return State(overlayOf(n).State()) }
 //
 // If ctx has a deadline, the first two steps get two thirds of the time. Without one, Shutdown
 // waits for stream handlers indefinitely, like http.Server.Shutdown. The error describes the steps
-// that were cut short. In any case the node is closed when Shutdown returns.
+// that were cut short. In any case the node is closed when Shutdown returns. A stalled disk delays
+// that by a few seconds past the deadline; see [Node.Close].
 //
 // Shutdown must not be called from a handler.
 func (n *Node) Shutdown(ctx context.Context) error {
@@ -174,7 +175,7 @@ func (n *Node) Shutdown(ctx context.Context) error {
 		return &OpError{Op: "shutdown", Err: ErrClosed}
 	}
 	errs := stack.Of(n).Shutdown(ctx)
-	errs = append(errs, n.Close())
+	errs = append(errs, n.close(ctx))
 	if err := errors.Join(errs...); err != nil {
 		return &OpError{Op: "shutdown", Err: publicError(err)}
 	}
@@ -207,17 +208,21 @@ func (n *Node) Leave(ctx context.Context) error { return publicError(stack.Of(n)
 // so it must not be called from a handler. Further calls of Close return the same result.
 //
 // The exception is a call into a stalled datastore: Close cancels its context, and waits about a
-// second for it. A node from [Open] waits until its datastore has closed and its directory is free.
+// second for it. A node from [Open] waits up to [DefaultTimeout] for its directory, and then fails
+// with [ErrDatastore]. The directory stays locked until the disk responds.
 //
 // Close spends up to half a second on releasing the node's leaderships, and as long on telling
 // its neighbors that it stops on purpose. They treat the node as failed, but do not search for it;
 // see [NeighborEvent]. [Node.Shutdown] stops a node gracefully.
-func (n *Node) Close() error {
+func (n *Node) Close() error { return n.close(context.Background()) }
+
+// close implements Close. ctx bounds the wait for the directory of a node from Open.
+func (n *Node) close(ctx context.Context) error {
 	n.closeOnce.Do(func() {
 		n.closeErr = stack.Of(n).Close()
 		n.tracing.Wait()
 		n.emitters.wait()
-		n.closeErr = errors.Join(n.closeErr, n.release())
+		n.closeErr = errors.Join(n.closeErr, n.release(ctx))
 	})
 	return n.closeErr
 }

@@ -77,7 +77,7 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 			err = errors.Join(err, c.Close())
 		}
 	}
-	p, err := state.OpenProgram(state.Request{
+	p, err := state.OpenProgramWithin(ctx, state.Request{
 		Dir: cfg.Dir, Token: cfg.Token, Create: cfg.Create,
 		HasSeeds: len(s.seeds) > 0, Secret: s.secret, Network: s.network, DefaultNetwork: DefaultNetwork,
 	})
@@ -102,6 +102,7 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 		return nil, err
 	}
 	defer closeOnFailure(n)
+	overlayOf(n).OnStopWaitingForStore(p.StopWaiting)
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	err = overlayOf(n).KeepJoining(ctx, func(err error) bool { return !overlay.IsRejection(err) })
@@ -158,7 +159,7 @@ func (s *settings) useState(p *state.Program, h host.Host) error {
 type ownedState interface {
 	SaveSecrets([]string) error
 	BecomeSigner() (ID, error)
-	Close() error
+	CloseWithin(context.Context) error
 }
 
 // adopt saves p, and makes n the owner of p and of its host.
@@ -176,12 +177,12 @@ func adopt(n *Node, p *state.Program) error {
 }
 
 // release closes what Open has created for the node.
-func (n *Node) release() error {
+func (n *Node) release(ctx context.Context) error {
 	n.mu.Lock()
 	p := n.owned
 	n.mu.Unlock()
 	if p == nil {
 		return nil
 	}
-	return errors.Join(n.Host().Close(), p.Close())
+	return errors.Join(n.Host().Close(), publicError(p.CloseWithin(ctx)))
 }

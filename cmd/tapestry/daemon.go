@@ -95,7 +95,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		}
 		return cfg, err
 	}
-	cfg, err := interruptible(ctx, load)
+	cfg, err := interruptible(ctx, abandonTimeout, load)
 	if err != nil {
 		return err
 	}
@@ -112,7 +112,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		Widened:   func(warnings []tapestry.Condition) error { return c.warnOfWidenedAccess(ctx, warnings) },
 		RecentLog: func() []control.LogEntry { return logEntries(c.output.tap.Recent()) },
 	}
-	d, err := interruptible(ctx, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
+	d, err := interruptible(ctx, abandonTimeout, func() (*daemon.Daemon, error) { return daemon.Start(cfg, options) })
 	if errors.Is(err, daemon.ErrLocked) {
 		return lockedError{err, lockHolder(ctx, cfg)}
 	}
@@ -120,13 +120,33 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		return err
 	}
 	go reloadOn(ctx, hangups, d)
+	limit := stopTimeout(cfg)
+	_, err = interruptible(ctx, limit, func() (struct{}, error) { return struct{}{}, c.runUntilStopped(ctx, cmd, d, cfg) })
+	if errors.Is(err, errAbandoned) {
+		return fmt.Errorf("the shutdown has not finished within %v, probably because a disk does not respond; "+
+			"what the daemon has acknowledged is saved", limit)
+	}
+	return err
+}
+
+// stopTimeout returns how long the process runs after a stop signal at most. Settings below the
+// defaults do not shorten it, because a working disk may need the time.
+func stopTimeout(cfg config.Config) time.Duration {
+	const byDefault, closing = 22 * time.Second, 2 * time.Second
+	return max(max(cfg.Delay(), cfg.LeaveTimeout)+cfg.LeaveTimeout+closing, byDefault)
+}
+
+// runUntilStopped joins, waits until ctx is done, and then leaves. It closes d.
+func (c *cli) runUntilStopped(ctx context.Context, cmd *cobra.Command, d *daemon.Daemon, cfg config.Config) error {
+	log := c.output.log
+	notify := func(state string) { c.notify(log, state) }
 	defer func() {
 		if err := d.Close(); err != nil {
 			log.Warn("close", "error", err)
 		}
 	}()
 	joined := extendStartup(cfg.JoinTimeout, notify)
-	err = d.Join(ctx)
+	err := d.Join(ctx)
 	joined()
 	switch {
 	case ctx.Err() != nil:

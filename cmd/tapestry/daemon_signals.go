@@ -35,9 +35,9 @@ const abandonTimeout = time.Second
 // errAbandoned means that a stop signal has ended the wait for a step.
 var errAbandoned = errors.New("stopped during the start")
 
-// interruptible returns the result of step, or errAbandoned shortly after ctx is done. In that
-// case step is still running, and the process must exit.
-func interruptible[T any](ctx context.Context, step func() (T, error)) (zero T, _ error) {
+// interruptible returns the result of step, or errAbandoned once grace has passed after ctx is
+// done. In that case step is still running, and the process must exit.
+func interruptible[T any](ctx context.Context, grace time.Duration, step func() (T, error)) (zero T, _ error) {
 	var result T
 	done := make(chan error, 1)
 	go func() {
@@ -53,7 +53,7 @@ func interruptible[T any](ctx context.Context, step func() (T, error)) (zero T, 
 	select {
 	case err := <-done:
 		return result, err
-	case <-time.After(abandonTimeout):
+	case <-time.After(grace):
 		return zero, errAbandoned
 	}
 }

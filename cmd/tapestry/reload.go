@@ -21,7 +21,8 @@ func (c *cli) reload() *cobra.Command {
 		Short: "Reload the daemon's configuration",
 		Long: `Apply changes to services, seeds, the log level and the allow and revoked files, and to the
 contents of the secret, certificate, HTTP token and IPFS auth files. The command lists what it
-has applied, and what needs a restart, such as the removal of allow_file or revoked_file.
+has applied, and what needs a restart, such as the removal of allow_file or revoked_file. It also
+restores the key and other small files if they have been deleted from the state directory.
 
 If a start would reject the configuration, the command fails and the daemon keeps the old one.
 It still disconnects the nodes that the allow, revoked or secret file no longer admits, and
@@ -41,6 +42,9 @@ the callers and replicas that the valid service entries exclude.`,
 			}
 			return c.Print(a, func(w io.Writer) {
 				termui.Row(w, "read again")
+				if len(a.Restored) > 0 {
+					termui.Row(w, "restored", termui.Lines(a.Restored))
+				}
 				if len(a.Applied) > 0 {
 					termui.Row(w, "applied", termui.Lines(a.Applied))
 				}

@@ -50,6 +50,9 @@ func newBoundedStore(store datastore.Batching) *boundedStore {
 // the services can stop while the disk is stalled.
 func (n *Node) StopWaitingForStore() { n.store.stopWaiting() }
 
+// OnStopWaitingForStore calls f after StopWaitingForStore, for other waits for the same disk.
+func (n *Node) OnStopWaitingForStore(f func()) { context.AfterFunc(n.store.waiting, f) }
+
 // ReleaseStore cancels the abandoned operations of the datastore, and waits briefly for them. It
 // reports whether all have ended.
 func (n *Node) ReleaseStore() bool {

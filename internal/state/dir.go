@@ -45,6 +45,17 @@ func Lock(dir string) (unlock func() error, err error) {
 	if err := checkNoForeignStore(dir); err != nil {
 		return nil, err
 	}
+	if unlock, err = lockDir(dir); err != nil {
+		return nil, err
+	}
+	if err := stampIfWritable(dir); err != nil {
+		return nil, errors.Join(err, unlock())
+	}
+	restrictModes(dir)
+	return unlock, nil
+}
+
+func lockDir(dir string) (unlock func() error, err error) {
 	lock := flock.New(filepath.Join(dir, lockFile))
 	switch locked, err := lock.TryLock(); {
 	case err != nil:
@@ -52,11 +63,13 @@ func Lock(dir string) (unlock func() error, err error) {
 	case !locked:
 		return nil, fmt.Errorf("state directory %s: %w", dir, ErrLocked)
 	}
-	if err := stampIfWritable(dir); err != nil {
-		return nil, errors.Join(err, lock.Unlock())
-	}
-	restrictModes(dir)
 	return lock.Unlock, nil
+}
+
+// HasRun reports whether a node has run in dir. A key alone may be from tapestry id.
+func HasRun(dir string) bool {
+	_, err := os.Stat(filepath.Join(StorePath(dir), "CURRENT"))
+	return err == nil
 }
 
 // StorePath returns the path of the datastore in the state directory dir.
@@ -134,7 +147,7 @@ func OpenKey(dir string) (crypto.PrivKey, error) {
 	if !errors.Is(err, ErrNoKey) {
 		return key, err
 	}
-	if _, err := os.Stat(filepath.Join(StorePath(dir), "CURRENT")); err == nil {
+	if HasRun(dir) {
 		logger.Warnw("the key is missing, so the node gets a new identity: publish again, or restore the key from a backup", "path", dir)
 	}
 	key, _, err = crypto.GenerateEd25519Key(rand.Reader)

@@ -65,6 +65,7 @@ type Overlay struct {
 	SecretDamaged bool
 
 	dir        string
+	disk       *diskWaiter // nil in a daemon, which has a deadline for its exit instead
 	signerKey  *signerKey
 	infoDamage error // why OverlayFile cannot be parsed
 	infoLost   bool  // ReadOverlay found OverlayFile damaged, or only a secret

@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/host/records"
 	"github.com/tapestry-dolr/tapestry/internal/host/transports"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
@@ -56,12 +57,30 @@ type Program struct {
 
 	dir    string
 	info   programInfo
+	disk   *diskWaiter
 	unlock func() error
+}
+
+// OpenProgramWithin is like OpenProgram, but gives up about a second after ctx is done. If the disk
+// responds after all, the state is closed again.
+func OpenProgramWithin(ctx context.Context, r Request) (*Program, error) {
+	var opening job.Detacher
+	var p *Program
+	var err error
+	if opening.Do(ctx, diskGrace, func() { p, err = OpenProgram(r) }) == nil {
+		return p, err
+	}
+	go func() {
+		if opening.Wait(context.Background()) == nil && err == nil {
+			_ = p.close() // Nobody is left to tell.
+		}
+	}()
+	return nil, fmt.Errorf("%w: %s: %w", ctx.Err(), r.Dir, errNoResponse)
 }
 
 // OpenProgram locks and loads the state for r. The caller must call Close unless it fails.
 func OpenProgram(r Request) (*Program, error) {
-	p := &Program{dir: r.Dir}
+	p := &Program{dir: r.Dir, disk: newDiskWaiter()}
 	err := p.load(r)
 	if err == nil {
 		err = p.selectOverlay(r)
@@ -129,6 +148,7 @@ func (p *Program) loadOverlay(r Request) (err error) {
 	if *o, err = ReadOverlay(p.dir); err != nil {
 		return err
 	}
+	o.disk = p.disk
 	var given *token.Token
 	if t, err := token.Parse(r.Token); err == nil { // useToken reports an invalid one.
 		given = &t
@@ -270,18 +290,50 @@ func (p *Program) SaveSecrets(secrets []string) error {
 	o := p.Overlay
 	o.Secrets = secrets
 	o.NoteSecrets()
-	if err := o.SaveInfo(); err != nil {
+	if err := p.disk.do(o.SaveInfo); err != nil {
 		return err
 	}
 	p.Overlay.InUse = o.InUse
-	return writeFile(o.Path, secretText(secrets))
+	return p.disk.do(func() error { return writeFile(o.Path, secretText(secrets)) })
 }
 
 // BecomeSigner is Overlay.BecomeSigner.
-func (p *Program) BecomeSigner() (idspace.ID, error) { return p.Overlay.BecomeSigner() }
+func (p *Program) BecomeSigner() (idspace.ID, error) {
+	o := p.Overlay // The write may outlast the call.
+	err := p.disk.do(func() error {
+		_, err := o.BecomeSigner()
+		return err
+	})
+	if err != nil {
+		return idspace.ID{}, err
+	}
+	p.Overlay = o
+	return o.Signer, nil
+}
 
-// Close closes the datastore and releases the lock.
-func (p *Program) Close() (err error) {
+// StopWaiting limits all current and future waits for the disk to about a second.
+func (p *Program) StopWaiting() { p.disk.stop() }
+
+// Close is CloseWithin with the default timeout.
+func (p *Program) Close() error { return p.CloseWithin(context.Background()) }
+
+// CloseWithin closes the datastore and releases the lock. It waits until about a second after ctx
+// is done, or for the default timeout if ctx has no deadline. If the disk is stalled, that
+// continues in the background, and the directory stays locked until no write can land.
+func (p *Program) CloseWithin(ctx context.Context) error {
+	ctx, cancel := overlay.WithDefaultTimeout(ctx)
+	defer cancel()
+	var closing job.Detacher
+	var err error
+	if closing.Do(ctx, diskGrace, func() { err = p.close() }) != nil {
+		return fmt.Errorf("%w: %w, so %s stays locked until it does", overlay.ErrDatastore, errNoResponse, p.dir)
+	}
+	return err
+}
+
+func (p *Program) close() (err error) {
+	p.disk.stop()
+	_ = p.disk.tasks.Wait(context.Background()) // It fails only with its context.
 	if p.Store != nil {
 		err = p.Store.Close()
 	}

@@ -2,10 +2,15 @@ package state
 
 import (
 	"cmp"
+	"context"
 	"errors"
 	"fmt"
 	"math/rand/v2"
 	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/ipfs/go-datastore"
 
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/sizetest"
@@ -53,5 +58,49 @@ func TestProgramMatchesModel(t *testing.T) {
 				t.Fatal(err)
 			}
 		}
+	}
+}
+
+// A stalledStore blocks Close.
+type stalledStore struct {
+	datastore.Batching
+	repaired chan struct{}
+}
+
+func (s stalledStore) Close() error {
+	<-s.repaired
+	return s.Batching.Close()
+}
+
+func TestStalledDiskKeepsTheDirectoryLocked(t *testing.T) {
+	for _, stalled := range []string{"write", "datastore"} {
+		dir := t.TempDir()
+		synctest.Test(t, func(t *testing.T) {
+			repaired := make(chan struct{})
+			p := &Program{dir: dir, disk: newDiskWaiter()}
+			var err error
+			if p.unlock, err = Lock(dir); err != nil {
+				t.Fatal(err)
+			}
+			if stalled == "datastore" {
+				p.Store = stalledStore{datastore.NewMapDatastore(), repaired}
+			} else if err := p.disk.do(func() error { <-repaired; return nil }); !errors.Is(err, errNoResponse) {
+				t.Errorf("a stalled write: %v", err)
+			}
+			ctx, cancel := context.WithTimeout(t.Context(), time.Second)
+			defer cancel()
+			began := time.Now()
+			if err := p.CloseWithin(ctx); !errors.Is(err, errNoResponse) || time.Since(began) > time.Second+diskGrace {
+				t.Errorf("%s: %v after %v", stalled, err, time.Since(began))
+			}
+			if _, err := Lock(dir); !errors.Is(err, ErrLocked) {
+				t.Errorf("%s: a second lock: %v", stalled, err)
+			}
+			close(repaired)
+			synctest.Wait()
+			if unlock, err := Lock(dir); err != nil || unlock() != nil {
+				t.Errorf("%s: after the repair: %v", stalled, err)
+			}
+		})
 	}
 }

@@ -1,9 +1,6 @@
 package state
 
 import (
-	"errors"
-	"io/fs"
-	"os"
 	"path/filepath"
 )
 
@@ -13,26 +10,22 @@ const restrictionsFile = "restrictions.json"
 // Restrictions holds the values of the settings that restrict access to a daemon, by key.
 type Restrictions map[string][]string
 
+// RestrictionsPath returns the path of the record in dir.
+func RestrictionsPath(dir string) string { return filepath.Join(dir, restrictionsFile) }
+
 // ReadRestrictions returns the restrictions that are recorded in dir, if any.
 func ReadRestrictions(dir string) (r Restrictions, err error) {
-	_, err = readJSON(filepath.Join(dir, restrictionsFile), &r)
+	_, err = readJSON(RestrictionsPath(dir), &r)
 	return r, err
 }
 
-// SaveRestrictions replaces the record in dir, and keeps a copy of a damaged one. An empty record
-// needs no disk space.
+// SaveRestrictions replaces the record in dir, and keeps a copy of a damaged one.
 func SaveRestrictions(dir string, r Restrictions) error {
-	path := filepath.Join(dir, restrictionsFile)
+	path := RestrictionsPath(dir)
 	if _, err := ReadRestrictions(dir); isDamage(err) {
 		if err := keepDamaged(path); err != nil {
 			return err
 		}
 	}
-	if len(r) > 0 {
-		return writeJSON(path, r)
-	}
-	if err := os.Remove(path); !errors.Is(err, fs.ErrNotExist) {
-		return err
-	}
-	return nil
+	return writeJSON(path, r)
 }

@@ -24,17 +24,22 @@ const (
 )
 
 // rosterStore implements rostersync.Store for a state directory.
-type rosterStore struct{ dir string }
+type rosterStore struct {
+	dir  string
+	disk *diskWaiter
+}
 
 func (s rosterStore) String() string { return filepath.Join(s.dir, rosterFile) }
 
 func (s rosterStore) Load() ([]byte, error) { return os.ReadFile(s.String()) }
 
 func (s rosterStore) Save(b []byte) error {
-	if err := stamp(s.dir, rosterFile); err != nil {
-		return err
-	}
-	return writeFile(s.String(), b)
+	return s.disk.do(func() error {
+		if err := stamp(s.dir, rosterFile); err != nil {
+			return err
+		}
+		return writeFile(s.String(), b)
+	})
 }
 
 // A signerKey is the key of an overlay's signer. It is read at each use, so that restoring it needs
@@ -135,7 +140,7 @@ func (o *Overlay) keepsSigner(t token.Token) bool {
 	switch {
 	case o.Signer.IsZero():
 		return false
-	case rostersync.IsLockedBy(rosterStore{o.dir}, o.Signer):
+	case rostersync.IsLockedBy(rosterStore{dir: o.dir}, o.Signer):
 		return true
 	case t.Invitation != "": // Its signer has locked the overlay, and so is the final one.
 		return false
@@ -158,7 +163,7 @@ func (o *Overlay) Access() access.Config {
 		Stateless: o.dir == "" || os.Getenv("KUBERNETES_SERVICE_HOST") != "",
 	}
 	if o.dir != "" {
-		cfg.Store = rosterStore{o.dir}
+		cfg.Store = rosterStore{o.dir, o.disk}
 	}
 	return cfg
 }

@@ -37,7 +37,7 @@ func TestOldTokenKeepsTheSigner(t *testing.T) {
 	start(tokenOf(a, "b", ""), b)
 	start(tokenOf(a, "a", ""), b)
 	saved, _ := json.Marshal([][]byte{lock.Envelope})
-	if err := (rosterStore{dir}).Save(saved); err != nil {
+	if err := (rosterStore{dir: dir}).Save(saved); err != nil {
 		t.Fatal(err)
 	}
 	start(tokenOf(idspace.ID{3}, "c", "code"), b)
@@ -60,7 +60,7 @@ func TestInvitationIsSavedUntilItHasWorked(t *testing.T) {
 }
 
 func TestStampPrecedesTheRoster(t *testing.T) {
-	store := rosterStore{t.TempDir()}
+	store := rosterStore{dir: t.TempDir()}
 	if err := os.Mkdir(filepath.Join(store.dir, formatsFile), 0o700); err != nil {
 		t.Fatal(err)
 	}

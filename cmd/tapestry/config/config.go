@@ -190,6 +190,7 @@ type Config struct {
 	LogLevel string `koanf:"log_level"`
 
 	mappings  serviceMappings `koanf:"-"`
+	fileKeys  []string        `koanf:"-"` // the settings whose values come from File
 	rateIsSet bool            `koanf:"-"` // a source has set HTTPRate
 }
 
@@ -261,6 +262,9 @@ func defaults(dataHome string) map[string]any {
 		"log_level":               "info",
 	}
 }
+
+// IsFromFile reports whether the value of a setting comes from the config file.
+func (c Config) IsFromFile(key string) bool { return slices.Contains(c.fileKeys, key) }
 
 // Level returns LogLevel as a slog.Level.
 func (c Config) Level() slog.Level {

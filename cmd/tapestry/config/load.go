@@ -49,7 +49,7 @@ func (src Sources) load(file string, named bool) (Config, error) {
 		return Config{}, err
 	}
 	var inFile fileSettings
-	var unknown []string
+	var unknown, fileKeys []string
 	rateIsSet := false
 	for _, layer := range []func() (map[string]any, string, error){
 		func() (set map[string]any, where string, err error) {
@@ -77,11 +77,16 @@ func (src Sources) load(file string, named bool) (Config, error) {
 			return Config{}, fmt.Errorf("%s: %w", where, err)
 		}
 		rateIsSet = rateIsSet || set["http_rate"] != nil
-		if _, again := set["network"]; again && !strings.HasPrefix(where, "config file") {
+		if strings.HasPrefix(where, "config file") {
+			fileKeys = slices.Sorted(maps.Keys(set))
+			continue
+		}
+		fileKeys = slices.DeleteFunc(fileKeys, func(key string) bool { return set[key] != nil })
+		if _, again := set["network"]; again {
 			inFile.formerNetwork = ""
 		}
 	}
-	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings, rateIsSet: rateIsSet}
+	c := Config{File: file, UnknownVariables: unknown, mappings: inFile.mappings, fileKeys: fileKeys, rateIsSet: rateIsSet}
 	if err := k.Unmarshal("", &c); err != nil {
 		return Config{}, err
 	}

@@ -10,6 +10,8 @@ type ReloadRequest struct {
 
 // ReloadReply confirms that the configuration is valid and was reloaded.
 type ReloadReply struct {
+	// Restored lists the deleted files of the state directory that have been written again.
+	Restored []string `json:"restored,omitempty"`
 	// Restart lists the changed settings that need a restart.
 	Restart []string `json:"restart"`
 	// Applied lists the settings whose changes, or whose files' changes, have taken effect.

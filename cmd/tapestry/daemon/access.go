@@ -6,6 +6,7 @@ import (
 	"os"
 	"path/filepath"
 	"slices"
+	"strings"
 
 	"github.com/multiformats/go-multiaddr"
 	manet "github.com/multiformats/go-multiaddr/net"
@@ -39,10 +40,24 @@ func accessOf(cfg config.Config, hasSecret bool) control.Access {
 	return access
 }
 
-func accessConditions(access control.Access) (all []health.Condition) {
+// accessConditions converts the warnings of access. Those of empty settings that let others in have
+// a kind of their own, for which there is an alert.
+func accessConditions(cfg config.Config, access control.Access) (all []health.Condition) {
+	opening := emptyAndOpen(cfg, slices.Contains(access.By, "secret") || access.SecretOptional)
+	for _, source := range cfg.EmptyRestrictions {
+		omitted := func(r restriction) bool { return r.key == keyOfSource(source) && r.applies && len(r.values) == 0 }
+		hasEffect := keyOfSource(source) == "mirror_origin" || (keyOfSource(source) == "revoked_file" && len(cfg.Operator) > 0)
+		if hasEffect && slices.ContainsFunc(restrictionsOf(cfg), omitted) {
+			opening = append(opening, source)
+		}
+	}
 	for _, w := range access.Warnings {
+		kind := "access"
+		if slices.ContainsFunc(opening, func(source string) bool { return strings.HasPrefix(w, source+" is empty") }) {
+			kind = "access_setting_empty"
+		}
 		all = append(all, health.Condition{
-			Kind: "access", Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
+			Kind: kind, Subject: w, Severity: health.Warning, Text: w, Fix: "unless this is intended, change the setting and restart",
 		})
 	}
 	return all
@@ -89,7 +104,7 @@ func (d *Daemon) Access() control.Access {
 
 func (d *Daemon) accessConditions() []health.Condition {
 	access := d.Access()
-	return append(d.restrictions.Load().conditions(access), accessConditions(access)...)
+	return append(d.restrictions.Load().conditions(access), accessConditions(d.configWithLists(), access)...)
 }
 
 // controlsAccess reports whether a setting determines who can use the daemon, or what for.

@@ -107,17 +107,21 @@ func readRevoked(path string) (all revocations, invalid error) {
 // applyCertificate applies a reloaded certificate, provided that its path is unchanged. One from an
 // operator that the running node does not trust takes effect at the next start, together with the
 // changed operator setting.
-func (d *Daemon) applyCertificate(next *plan) (applied []string, _ error) {
-	if next.cfg.CertificateFile != d.cfg.CertificateFile || next.certificate == d.certificate {
-		return nil, nil
+func (d *Daemon) applyCertificate(next *plan) error {
+	if !d.hasNewCertificate(next) {
+		return nil
 	}
 	err := d.node.RenewCertificate(next.certificate)
 	if errors.Is(err, admission.ErrForeign) {
-		return nil, nil
+		return nil
 	}
 	if err != nil {
-		return nil, fmt.Errorf("certificate_file: %w", err)
+		return fmt.Errorf("certificate_file: %w", err)
 	}
 	d.certificate = next.certificate
-	return []string{"certificate_file"}, nil
+	return nil
+}
+
+func (d *Daemon) hasNewCertificate(next *plan) bool {
+	return next.cfg.CertificateFile == d.cfg.CertificateFile && next.certificate != d.certificate
 }

@@ -16,8 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 )
 
-// recheckInterval is how often an invalid configuration is checked although no file has changed.
-// The cause may be a busy port.
+// recheckInterval is how often a configuration that is invalid or not in effect is checked although
+// no file has changed. The cause may be a busy port.
 const recheckInterval = 10 * time.Second
 
 // A configWatcher reports the conditions of the configuration. It reads the files again only when
@@ -29,6 +29,7 @@ type configWatcher struct {
 	stamp    string
 	checked  time.Time
 	invalid  error
+	changed  []string // the settings that are not in effect; nil if that is unknown
 }
 
 // watchConfig completes the start: from now on, the configuration can be reloaded.
@@ -56,12 +57,36 @@ func (w *configWatcher) conditions() []health.Condition {
 			Fix: "correct it, and run tapestry reload",
 		})
 	}
-	if len(s.restart) > 0 {
-		text := "changed settings are not in effect: " + strings.Join(s.restart, ", ")
-		if slices.ContainsFunc(s.restart, controlsAccess) {
-			text += "; the former access rules apply until the restart"
+	return append(all, w.differenceConditions(s)...)
+}
+
+// differenceConditions names the settings that are not in effect: those that a reload has left, and
+// those that have changed since.
+func (w *configWatcher) differenceConditions(s *settings) (all []health.Condition) {
+	restart, reload := s.restart, []string(nil)
+	if w.settings == s && w.changed != nil {
+		restart = nil
+		for _, key := range w.changed {
+			if slices.Contains(s.restart, key) {
+				restart = append(restart, key)
+			} else {
+				reload = append(reload, key)
+			}
 		}
-		all = append(all, health.Condition{Kind: "restart_needed", Severity: health.Warning, Text: text, Fix: "restart the daemon"})
+	}
+	warn := func(kind string, keys []string, until, fix string) {
+		text := "changed settings are not in effect: " + strings.Join(keys, ", ")
+		if slices.ContainsFunc(keys, controlsAccess) {
+			text += "; the former access rules apply until the " + until
+		}
+		if len(keys) > 0 {
+			all = append(all, health.Condition{Kind: kind, Severity: health.Warning, Text: text, Fix: fix})
+		}
+	}
+	warn("reload_needed", reload, "reload", "tapestry reload")
+	warn("restart_needed", restart, "restart", "restart the daemon")
+	if len(restart) > 0 && len(w.d.changedByPrivacy(s.plan)) > 0 {
+		all[len(all)-1].Text += "; the mirror and the relay limits still treat the overlay as open"
 	}
 	return all
 }
@@ -74,7 +99,9 @@ func summarize(err error) string {
 
 func (w *configWatcher) check(s *settings) {
 	stamp := stampOf(w.files)
-	if s == w.settings && stamp == w.stamp && (w.invalid == nil || time.Since(w.checked) < recheckInterval) {
+	unchanged := s == w.settings && stamp == w.stamp
+	settled := w.invalid == nil && !slices.Contains(w.changed, "certificate_file")
+	if unchanged && (settled || time.Since(w.checked) < recheckInterval) {
 		return
 	}
 	// During a reload, trying a port could take it away from the daemon itself.
@@ -82,27 +109,46 @@ func (w *configWatcher) check(s *settings) {
 		return
 	}
 	defer w.d.rereadMu.Unlock()
-	w.settings = s
+	w.settings = w.d.settings.Load()
 	w.stamp = stamp
-	w.invalid = w.validate()
+	var next *plan
+	next, w.invalid = w.validate()
 	w.checked = time.Now()
+	w.changed = nil
+	if next == nil {
+		return
+	}
+	if unchanged {
+		w.renewCertificate(next)
+	}
+	w.changed = keysOf(w.d.differences(w.settings.plan, next))
 }
 
-// validate returns the error of the next start. It opens no stream, because reading one would
-// block, or consume the data.
-func (w *configWatcher) validate() error {
+// renewCertificate applies a new certificate without a reload. It has been verified, so unlike a
+// list it cannot be half written, and the former one would expire.
+func (w *configWatcher) renewCertificate(next *plan) {
+	former := w.d.certificate
+	if err := w.d.applyCertificate(next); err != nil {
+		w.d.log.Warn("cannot apply the new certificate", "error", err)
+	} else if w.d.certificate != former {
+		w.d.log.Info("applied the new certificate", "file", next.cfg.CertificateFile)
+	}
+}
+
+// validate returns the plan or the error of the next start. It returns neither if a file is a
+// stream, because reading one would block, or consume the data.
+func (w *configWatcher) validate() (*plan, error) {
 	if isStream(w.d.cfg.File) {
-		return nil
+		return nil, nil
 	}
 	cfg, err := w.d.loadConfig()
 	if cfg.State != "" {
 		w.files = inputFiles(cfg)
 	}
 	if err != nil || slices.ContainsFunc(w.files, isStream) {
-		return err
+		return nil, err
 	}
-	_, err = w.d.prepareNext(cfg)
-	return err
+	return prepare(cfg, w.d.asPredecessor(cfg))
 }
 
 // inputFiles returns the paths of the files that prepare reads. Some are empty.

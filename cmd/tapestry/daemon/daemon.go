@@ -50,6 +50,7 @@ type Daemon struct {
 	limits  *transfer.Limits // shared by downloads, published files and the mirror
 
 	unlock      func() error
+	inventory   *state.Inventory
 	store       *ldbstore.Store
 	files       *share.Service
 	stopWatcher context.CancelFunc
@@ -57,7 +58,8 @@ type Daemon struct {
 	node        *tapestry.Node
 	hosts       *hosts.Directory
 	server      http.Server
-	socket      net.Listener // of server
+	socketMu    sync.Mutex
+	socket      net.Listener // of server; guarded by socketMu
 	retries     *job.Group   // see writeOrRetry
 	edge        edge
 	examined    atomic.Pointer[doctor.Daemon] // the latest readings of the host and its network
@@ -128,7 +130,7 @@ func Start(cfg config.Config, opts Options) (*Daemon, error) {
 		d.openState, d.openPlan, func() error { return d.openRestrictions(opts.Widened) }, d.saveOverlay,
 		d.openStore, d.saveRotation, d.checkBuffers, d.openHost, d.inheritNeighbors,
 		d.openTraces, func() error { return d.openNode(opts.Show) }, d.openServices, d.openStores, d.openSocket, d.openEdge, d.openMirror, d.openFollower,
-		d.watchConfig, d.startWatcher,
+		d.watchState, d.watchConfig, d.startWatcher,
 	} {
 		if err := step(); err != nil {
 			return nil, errors.Join(err, d.Close())
@@ -343,6 +345,9 @@ func (d *Daemon) Close() error {
 	}
 	if d.store != nil {
 		err = errors.Join(err, d.store.Close())
+	}
+	if d.inventory != nil {
+		err = errors.Join(err, d.inventory.Close())
 	}
 	if d.unlock != nil {
 		err = errors.Join(err, d.unlock())

@@ -4,7 +4,6 @@ import (
 	"errors"
 	"maps"
 	"slices"
-	"strings"
 
 	"github.com/libp2p/go-libp2p/core/peer"
 
@@ -102,9 +101,10 @@ func (d *Daemon) narrowListsDespiteError(cfg config.Config) {
 	d.narrowLists(reread.replacedBy(named))
 }
 
-// applyLists applies the lists of a valid configuration. One that the settings no longer name stays
-// in effect until the restart, and is still read from its file.
-func (d *Daemon) applyLists(next accessLists) {
+// listsAfter returns the lists that are in effect after the reload of a valid configuration. One
+// that the settings no longer name stays until the restart, and is still read from its file. The
+// result is valid even if that fails.
+func (d *Daemon) listsAfter(next accessLists) (accessLists, error) {
 	now := *d.lists.Load()
 	var allowFile, revokedFile string
 	if next.allowFile == "" {
@@ -118,17 +118,22 @@ func (d *Daemon) applyLists(next accessLists) {
 		retained.allowFile = ""
 	}
 	if err != nil {
-		d.log.Warn("cannot read a list that stays in effect until the restart", "error", err)
 		retained = now.narrowedBy(retained)
 	}
-	d.setLists(now.replacedBy(retained).replacedBy(next))
+	return d.usable(now.replacedBy(retained).replacedBy(next)), err
+}
+
+// usable returns l without the revocations, if the node checks no certificates until the restart.
+func (d *Daemon) usable(l accessLists) accessLists {
+	if len(d.cfg.Operator) == 0 {
+		l.revokedFile, l.revoked = "", nil
+	}
+	return l
 }
 
 // setLists puts next into effect, also for existing connections. The caller holds rereadMu.
 func (d *Daemon) setLists(next accessLists) {
-	if len(d.cfg.Operator) == 0 { // The node checks no certificates until the restart.
-		next.revokedFile, next.revoked = "", nil
-	}
+	next = d.usable(next)
 	former := d.lists.Swap(&next)
 	if len(next.changedSince(*former)) == 0 {
 		return
@@ -158,6 +163,7 @@ func (d *Daemon) Reload() (err error) {
 	}
 	if next.allowed, err = readAllowFile(next.allowFile, d.Peer().String()); err == nil {
 		d.setLists(next)
+		d.settings.Store(new(*d.settings.Load())) // makes the configWatcher compare again
 	}
 	return err
 }
@@ -166,7 +172,7 @@ func (d *Daemon) Reload() (err error) {
 func (d *Daemon) configWithLists() config.Config {
 	cfg, l := d.cfg, d.lists.Load()
 	cfg.EmptyRestrictions = slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
-		key, _, _ := strings.Cut(source, " ")
+		key := keyOfSource(source)
 		keepsAllowFile := key == "allow_file" && l.allowFile != cfg.AllowFile
 		keepsRevokedFile := key == "revoked_file" && l.revokedFile != cfg.RevokedFile
 		return keepsAllowFile || keepsRevokedFile

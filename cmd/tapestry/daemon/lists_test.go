@@ -16,6 +16,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/admission"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 )
 
@@ -87,7 +88,7 @@ func TestReloadAppliesLists(t *testing.T) {
 				saveFile(t, step.file, lines.Replace(step.contents))
 				saveConfig(t, base+step.config)
 				outcome, admitted := "error", ""
-				if reply, err := d.reread(); err == nil {
+				if reply, err := d.reread(control.ReloadRequest{}); err == nil {
 					outcome = fmt.Sprint(reply.Applied, reply.Restart)
 				}
 				for i, name := range "ABC" {

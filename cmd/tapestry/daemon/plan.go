@@ -4,6 +4,7 @@ import (
 	"cmp"
 	"context"
 	"fmt"
+	"os"
 	"slices"
 	"strings"
 
@@ -36,15 +37,17 @@ type plan struct {
 	fileSeeds   []bootstrap.Seed
 	options     []tapestry.Option // those that depend on the settings alone
 	services    forward.Settings
+	checkCAs    []string // the contents of the files that its option check-ca names
 	listeners   []listener
 	retried     []listener // those that need not be available at the start
 }
 
 // A predecessor is a running daemon, whose socket and ports a restart would free.
 type predecessor struct {
-	socket string       // empty if there is no daemon
-	ports  []string     // see listener.port; nil if the daemon does not report them
-	token  *token.Token // for a join file that is a pipe, and so cannot be read again
+	socket    string       // empty if there is no daemon
+	ports     []string     // see listener.port; nil if the daemon does not report them
+	token     *token.Token // for a join file that is a pipe, and so cannot be read again
+	confirmed bool         // the operator means to run without the restrictions of a lost config file
 }
 
 // prepare decides whether a configuration is valid, for Start, Reread and Check alike. Every check
@@ -53,7 +56,8 @@ func prepare(cfg config.Config, running predecessor) (*plan, error) {
 	p := &plan{cfg: cfg, running: running}
 	for _, step := range []func() error{
 		p.readSeeds, p.readState, p.selectOverlay, p.readAllowed, p.readAdmission, p.readSecrets, p.checkListen,
-		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkSocket, p.checkMirror, p.checkListeners,
+		p.checkTokenSeeds, p.selectOptions, p.checkAttributes, p.checkServices, p.checkAccidents, p.checkSocket,
+		p.checkMirror, p.checkListeners,
 	} {
 		if err := step(); err != nil {
 			return nil, err
@@ -81,7 +85,7 @@ func Check(ctx context.Context, cfg config.Config, socket string) ([]tapestry.Co
 		widened[i].Text = "after a start with these settings, " + widened[i].Text
 		widened[i].Fix = "give the daemon that setting, unless the change is intended"
 	}
-	return slices.Concat(widened, p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.access)), nil
+	return slices.Concat(widened, p.warnings(), p.portWarnings(status.Conditions), accessConditions(p.cfg, p.access)), nil
 }
 
 func (p *plan) readSeeds() (err error) {
@@ -158,6 +162,12 @@ func (p *plan) checkServices() (err error) {
 		return err
 	}
 	p.services.RetryPorts = true
+	for _, s := range p.services.Expose {
+		if s.CheckCA != "" && !isStream(s.CheckCA) {
+			pem, _ := os.ReadFile(s.CheckCA) // Check reports an error.
+			p.checkCAs = append(p.checkCAs, string(pem))
+		}
+	}
 	return p.services.Check(p.self, p.cfg.Zone)
 }
 

@@ -34,13 +34,13 @@ func isReloadable(key string) bool {
 // configuration, but still disconnects the nodes that the lists, the secret file or the services no
 // longer admit.
 func (d *Daemon) Reread() (later []string, err error) {
-	reply, err := d.reread()
+	reply, err := d.reread(control.ReloadRequest{})
 	return reply.Restart, err
 }
 
 // Reload implements control.API.
 func (a *api) Reload(_ context.Context, q control.ReloadRequest) (control.ReloadReply, error) {
-	reply, err := a.d.reread()
+	reply, err := a.d.reread(q)
 	if err == nil && q.ConfirmAccess {
 		reply.Confirmed = a.d.confirmAccess()
 	}
@@ -48,7 +48,7 @@ func (a *api) Reload(_ context.Context, q control.ReloadRequest) (control.Reload
 	return reply, err
 }
 
-func (d *Daemon) reread() (reply control.ReloadReply, err error) {
+func (d *Daemon) reread(q control.ReloadRequest) (reply control.ReloadReply, err error) {
 	defer d.health.Conditions(0) // logs their changes now
 	d.rereadMu.Lock()
 	defer d.rereadMu.Unlock()
@@ -60,11 +60,16 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 	lists := *d.lists.Load()
 	var next *plan
 	cfg, err := d.loadConfig()
+	reply.Restored = d.restoreState(cfg)
 	if err == nil {
-		next, err = d.prepareNext(cfg)
+		running := d.asPredecessor(cfg)
+		running.confirmed = q.ConfirmAccess
+		next, err = prepare(cfg, running)
 	}
+	var before []difference
 	if err == nil {
-		reply.Applied, err = d.apply(now.plan, next)
+		before = d.differences(now.plan, next)
+		err = d.apply(now.plan, next)
 	}
 	if err != nil {
 		d.narrowListsDespiteError(cfg)
@@ -82,7 +87,11 @@ func (d *Daemon) reread() (reply control.ReloadReply, err error) {
 			reply.Retrying = append(reply.Retrying, c.Text)
 		}
 	}
-	reply.Restart = d.needRestart(next)
+	after := d.differences(next, next)
+	reply.Restart = keysOf(after)
+	if applied := keysOf(before, after...); len(applied) > 0 {
+		reply.Applied = applied
+	}
 	d.settings.Store(&settings{plan: next, restart: reply.Restart})
 	d.log.Warn("configuration reloaded", "applied", reply.Applied, "restart_for", reply.Restart)
 	return reply, nil
@@ -98,52 +107,49 @@ func accessAfterFailure(revoked []string) string {
 	return "only the revocations in " + strings.Join(revoked, " and ") + " have taken effect, and otherwise " + former
 }
 
-// prepareNext validates cfg as the next start would.
-func (d *Daemon) prepareNext(cfg config.Config) (*plan, error) {
+// asPredecessor describes the daemon to a start with cfg.
+func (d *Daemon) asPredecessor(cfg config.Config) predecessor {
 	running := predecessor{socket: d.cfg.ControlSocket(), ports: d.ports()}
 	if cfg.JoinFile == d.cfg.JoinFile && isStream(cfg.JoinFile) {
 		running.token = d.initial.token
 	}
-	return prepare(cfg, running)
+	return running
 }
 
-// apply replaces the plan now by next, and returns the settings whose changes have taken effect.
-func (d *Daemon) apply(now, next *plan) (applied []string, err error) {
-	lists := *d.lists.Load()
+// apply replaces the plan now by next, as far as that is possible without a restart.
+func (d *Daemon) apply(now, next *plan) error {
 	d.narrowLists(next.lists) // A new service must never be open to the nodes that next excludes.
 	shared, err := d.overlaySecrets(next)
 	if err != nil {
-		return nil, err
+		return err
 	}
-	services, deferred := d.startableServices(next)
+	services, _ := d.startableServices(next)
 	// This precedes the rest, because it depends on other programs' ports and on running commands.
 	if err := d.forwarder.Configure(services, d.logService); err != nil {
-		return nil, err
+		return err
 	}
 	if err := d.configureStores(next.cfg.Stores); err != nil {
-		return nil, err
+		return err
 	}
-	if applied, err = d.applyCertificate(next); err != nil {
-		return nil, err
+	if err := d.applyCertificate(next); err != nil {
+		return err
 	}
-	rotated, err := d.applyOverlaySecrets(shared)
+	if _, err := d.applyOverlaySecrets(shared); err != nil {
+		return err
+	}
+	lists, err := d.listsAfter(next.lists)
 	if err != nil {
-		return nil, err
+		d.log.Warn("cannot read a list that stays in effect until the restart", "error", err)
 	}
-	d.applyLists(next.lists)
-	changed := slices.DeleteFunc(config.Changed(now.cfg, next.cfg), func(key string) bool { return !isReloadable(key) || slices.Contains(deferred, key) })
-	if !reflect.DeepEqual(now.fileSeeds, next.fileSeeds) {
-		changed = append(changed, "seed_file")
-	}
-	applied = slices.Concat(applied, rotated, changed, d.lists.Load().changedSince(lists), d.applySecrets(next))
-	if slices.Contains(changed, "seed") || slices.Contains(changed, "seed_file") {
+	d.setLists(lists)
+	d.applySecrets(next)
+	if !slices.Equal(now.cfg.Seed, next.cfg.Seed) || now.cfg.SeedFile != next.cfg.SeedFile || !reflect.DeepEqual(now.fileSeeds, next.fileSeeds) {
 		d.node.SetSeeds(slices.Concat(d.tokenSeeds, next.seeds)...)
 	}
 	if d.level != nil {
 		d.level.Set(next.cfg.Level())
 	}
-	slices.Sort(applied)
-	return slices.Compact(applied), nil
+	return nil
 }
 
 // startableServices returns the services of next, except for those that take over the port of a
@@ -184,8 +190,7 @@ func (d *Daemon) overlaySecrets(next *plan) ([]string, error) {
 	case next.cfg.SecretFile == "" && next.token == nil: // A restart would leave the overlay.
 		return nil, fmt.Errorf("secret_file: %w", err)
 	}
-	d.log.Warn("the secret stays as it is until the restart", "error", err)
-	return nil, nil
+	return nil, nil // The next start has a secret from another source.
 }
 
 // retireSecretsDespiteError applies the secret file during a failed reload, if that file is valid
@@ -231,29 +236,4 @@ func (d *Daemon) setOverlaySecrets(secrets []string) (applied []string, err erro
 	d.private.Secrets = secrets
 	d.secretCount.Store(int32(len(secrets)))
 	return []string{"secret_file"}, nil
-}
-
-// needRestart returns the settings of next that only a start applies.
-func (d *Daemon) needRestart(next *plan) []string {
-	cfg := next.cfg
-	if cfg.Network == d.initial.cfg.Network { // The datastore may have had another name for it.
-		cfg.Network = d.cfg.Network
-	}
-	later := append([]string{}, slices.DeleteFunc(config.Changed(d.configWithLists(), cfg), isReloadable)...)
-	_, deferred := d.startableServices(next)
-	later = append(later, deferred...)
-	if d.level == nil && cfg.LogLevel != d.cfg.LogLevel {
-		later = append(later, "log_level")
-	}
-	if !slices.Equal(d.initial.secrets.swarm, next.secrets.swarm) {
-		later = append(later, "swarm_key_file")
-	}
-	if d.secretCount.Load() == 0 && next.private.HasSecret { // It has been copied into the state directory.
-		later = append(later, "secret_file")
-	}
-	if cfg.JoinFile != "" && next.token != nil && !reflect.DeepEqual(d.initial.token, next.token) {
-		later = append(later, "join_file")
-	}
-	slices.Sort(later)
-	return slices.Compact(later)
 }

@@ -5,6 +5,8 @@ import (
 	"os"
 	"strings"
 	"testing"
+
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 )
 
 func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
@@ -26,7 +28,7 @@ func TestReloadListsAppliedAndPendingSettings(t *testing.T) {
 		t.Helper()
 		text += line + "\n"
 		saveConfig(t, text)
-		if got, err := d.reread(); err != nil || strings.Join(got.Applied, " ") != applied || strings.Join(got.Restart, " ") != restart {
+		if got, err := d.reread(control.ReloadRequest{}); err != nil || strings.Join(got.Applied, " ") != applied || strings.Join(got.Restart, " ") != restart {
 			t.Errorf("got %+v, %v; want %q applied, and a restart for %q", got, err, applied, restart)
 		}
 	}

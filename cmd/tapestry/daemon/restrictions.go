@@ -1,8 +1,10 @@
 package daemon
 
 import (
+	"cmp"
 	"fmt"
 	"maps"
+	"os"
 	"path/filepath"
 	"slices"
 	"strings"
@@ -10,6 +12,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/forward"
+	"github.com/tapestry-dolr/tapestry/internal/atomicfile"
 	"github.com/tapestry-dolr/tapestry/internal/health"
 	"github.com/tapestry-dolr/tapestry/internal/state"
 )
@@ -24,14 +27,14 @@ type restriction struct {
 }
 
 func restrictionsOf(cfg config.Config) []restriction {
-	return append([]restriction{
+	return slices.Concat([]restriction{
 		{"operator", cfg.Operator, true, "nodes need no certificate"},
 		{"revoked_file", pathValues(cfg.RevokedFile), true, "revoked nodes are admitted again"},
 		{"allow_file", pathValues(cfg.AllowFile), true, "unlisted nodes are admitted"},
 		{"swarm_key_file", pathValues(cfg.SwarmKeyFile), true, "nodes need no swarm key"},
 		{"mirror_origin", cfg.MirrorOrigin, cfg.Mirror != "", "the mirror contacts any origin"},
 		{"proxy_names", cfg.ProxyNames, cfg.Proxy != "", "the proxy reaches all services"},
-	}, serviceRestrictions(cfg)...)
+	}, serviceRestrictions(cfg), pinRestrictions(cfg))
 }
 
 // serviceRestrictions returns the allow list of each exposed service. One backend without a list
@@ -57,6 +60,38 @@ func serviceRestrictions(cfg config.Config) (all []restriction) {
 	return all
 }
 
+// pinRestrictions returns the pinned peers of each service that a port or the proxy leads to. An
+// entry without pins inherits those of the other entries of its service.
+func pinRestrictions(cfg config.Config) (all []restriction) {
+	s, _ := cfg.Forwarding() // cfg has been validated.
+	pins := map[string][]string{}
+	for _, entry := range slices.Concat(s.Connect, s.Proxy.Names) {
+		name := strings.ToLower(entry.Name)
+		var peers []string
+		for _, p := range entry.Peers {
+			peers = append(peers, p.String())
+		}
+		for _, id := range entry.Nodes {
+			peers = append(peers, id.String())
+		}
+		values := pins[name]
+		if len(peers) > 0 || entry.OnlyPeers {
+			values = append(values, fmt.Sprintf("'%s=… peer=%s'", name, cmp.Or(strings.Join(peers, ","), forward.EmptyList)))
+		}
+		pins[name] = values
+	}
+	for _, name := range slices.Sorted(maps.Keys(pins)) {
+		all = append(all, restriction{"connect " + name + " peer", pins[name], true, "any member can pose as " + name})
+	}
+	return all
+}
+
+// isFromFile reports whether the config file holds the restriction.
+func (s restriction) isFromFile(cfg config.Config) bool {
+	setting, _, _ := strings.Cut(s.key, " ")
+	return cfg.IsFromFile(setting) || (setting == "connect" && cfg.IsFromFile("proxy_names"))
+}
+
 // pathValues returns the values of a setting that is a path, in a form that is valid in any working
 // directory.
 func pathValues(path string) []string {
@@ -68,6 +103,14 @@ func pathValues(path string) []string {
 	}
 	return []string{path}
 }
+
+// Further keys of the record, which older releases keep but ignore.
+const (
+	// fileKeyPrefix, followed by the key of a restriction, has the config file that holds it.
+	fileKeyPrefix = "file of "
+	// emptySettingsKey has the keys of the empty settings that leave the overlay open.
+	emptySettingsKey = "empty settings"
+)
 
 // A restrictionRecord holds the restrictions that the daemon has had, until the operator confirms
 // their removal. It is immutable.
@@ -88,10 +131,16 @@ func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
 	next := restrictionRecord{usual: state.Restrictions{}, unreadable: r.unreadable}
 	maps.Copy(next.usual, r.usual)
 	for _, s := range restrictionsOf(cfg) {
+		if !s.applies {
+			continue
+		}
+		delete(next.usual, fileKeyPrefix+s.key)
 		switch {
-		case !s.applies:
 		case len(s.values) > 0:
 			next.usual[s.key] = s.values
+			if s.isFromFile(cfg) {
+				next.usual[fileKeyPrefix+s.key] = []string{recordedPath(cfg)}
+			}
 			next.unreadable = nil
 		case len(r.usual[s.key]) > 0:
 			next.dropped = append(next.dropped, s)
@@ -105,6 +154,9 @@ func (r restrictionRecord) confirmed() restrictionRecord {
 	usual := maps.Clone(r.usual)
 	for _, s := range r.dropped {
 		delete(usual, s.key)
+	}
+	if usual[emptySettingsKey] == nil { // The record was unreadable.
+		usual[emptySettingsKey] = []string{}
 	}
 	return restrictionRecord{usual: usual}
 }
@@ -142,6 +194,13 @@ func (r restrictionRecord) conditions(access control.Access) (all []health.Condi
 func (d *Daemon) openRestrictions(onWidened func([]health.Condition) error) error {
 	saved := readRestrictionRecord(d.cfg.State)
 	next := saved.with(d.cfg)
+	if next.unreadable == nil {
+		keys := []string{}
+		for _, source := range emptyAndOpen(d.cfg, d.private.Secrets != nil) {
+			keys = append(keys, keyOfSource(source))
+		}
+		next.usual[emptySettingsKey] = keys
+	}
 	if warnings := next.conditions(d.access); len(warnings) > 0 && onWidened != nil {
 		if err := onWidened(warnings); err != nil {
 			return err
@@ -183,7 +242,12 @@ func (d *Daemon) setRestrictions(next restrictionRecord) {
 	err := d.writeOrRetry("the record of access restrictions", func() error {
 		d.reloadMu.Lock()
 		defer d.reloadMu.Unlock()
-		return state.SaveRestrictions(d.cfg.State, d.restrictions.Load().usual)
+		usual := d.restrictions.Load().usual
+		err := state.SaveRestrictions(d.cfg.State, usual)
+		if hasRestrictions := len(usual) > 1; atomicfile.DiskUnwritable(err) && !hasRestrictions {
+			_ = os.Remove(state.RestrictionsPath(d.cfg.State)) // A confirmation then holds without space.
+		}
+		return err
 	})
 	if err != nil {
 		d.log.Error("cannot record the access restrictions", "error", err)

@@ -70,18 +70,15 @@ func (d *Daemon) withBareToken(h http.Handler) http.Handler {
 
 // applySecrets applies reloaded secrets, provided that their file paths are unchanged. libp2p reads
 // the swarm key only when the host starts.
-func (d *Daemon) applySecrets(next *plan) (applied []string) {
+func (d *Daemon) applySecrets(next *plan) {
 	now, read := *d.secrets.Load(), next.secrets
-	if next.cfg.HTTPTokenFile == d.cfg.HTTPTokenFile && now.token != read.token {
+	if next.cfg.HTTPTokenFile == d.cfg.HTTPTokenFile {
 		now.token = read.token
-		applied = append(applied, "http_token_file")
 	}
-	if next.cfg.IPFSAuthFile == d.cfg.IPFSAuthFile && now.ipfs != read.ipfs {
+	if next.cfg.IPFSAuthFile == d.cfg.IPFSAuthFile {
 		now.ipfs, now.authorization = read.ipfs, read.authorization
-		applied = append(applied, "ipfs_auth_file")
 	}
 	d.secrets.Store(&now)
-	return applied
 }
 
 // readToken reads a file that holds a single line apart from comments.

@@ -30,7 +30,32 @@ func (d *Daemon) openSocket() error {
 	return nil
 }
 
+// keepSocket creates the control socket again if it has been deleted.
+func (d *Daemon) keepSocket() error {
+	d.socketMu.Lock()
+	defer d.socketMu.Unlock()
+	if _, err := os.Lstat(d.cfg.ControlSocket()); !errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if d.socket != nil {
+		d.log.Warn("the control socket was deleted, and is created again")
+		_ = d.socket.Close() // The open connections stay.
+		d.socket = nil
+	}
+	return d.listen()
+}
+
 func (d *Daemon) serveSocket() error {
+	d.socketMu.Lock()
+	defer d.socketMu.Unlock()
+	if d.socket != nil {
+		return nil
+	}
+	return d.listen()
+}
+
+// listen requires socketMu.
+func (d *Daemon) listen() error {
 	listener, err := listenAt(d.cfg.ControlSocket(), d.cfg.Socket == "")
 	if atomicfile.DiskUnwritable(err) {
 		return fmt.Errorf("%w; commands cannot reach the daemon, unless --socket names a path on another disk", err)
@@ -40,7 +65,7 @@ func (d *Daemon) serveSocket() error {
 	}
 	d.socket = listener
 	go func() {
-		if err := d.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) {
+		if err := d.server.Serve(listener); !errors.Is(err, http.ErrServerClosed) && !errors.Is(err, net.ErrClosed) {
 			d.log.Error("control socket", "error", err)
 		}
 	}()

@@ -242,7 +242,12 @@ func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
 				t.Errorf("with an empty file after the rotation: %v", err)
 			}
 			f.must(os.Remove(path))
-			if err := apply(f); err == nil || !strings.Contains(err.Error(), "has been rotated") {
+			if name == "reload" { // It restores the file.
+				f.must(apply(f))
+				if got := string(must(os.ReadFile(path))); got != current+"\n" {
+					t.Errorf("the restored secret is %q", got)
+				}
+			} else if err := apply(f); err == nil || !strings.Contains(err.Error(), "has been rotated") {
 				t.Errorf("without a file after the rotation: %v", err)
 			}
 		})
@@ -267,7 +272,7 @@ func TestConfigWatcherOpensNoPipe(t *testing.T) {
 		valid bool
 	}{{"http: 127.0.0.1:0\nhttp_token_file: pipe", true}, {"http_token_file: pipe\ntypo: 1", false}, {"", true}} {
 		saveConfig(t, c.text)
-		if err := w.validate(); (err == nil) != c.valid {
+		if _, err := w.validate(); (err == nil) != c.valid {
 			t.Errorf("%q: got %v, want valid: %t", c.text, err, c.valid)
 		}
 	}

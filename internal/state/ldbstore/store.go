@@ -23,7 +23,11 @@ const (
 	// to maxReopenDelay.
 	minReopenDelay = time.Second
 	maxReopenDelay = 10 * time.Second
+	// stallTimeout is the duration from which a write counts as stalled.
+	stallTimeout = 30 * time.Second
 )
+
+var errStalled = fmt.Errorf("the disk has not responded for over %v", stallTimeout)
 
 // errReopening is returned while the database is closed or cannot be reopened yet.
 var errReopening = errors.New("datastore is reopening after a write error")
@@ -43,7 +47,8 @@ type Store struct {
 	reopenMu sync.Mutex // serializes attempts to reopen; guards deferred
 	deferred []change   // see job.Deferrable
 	mu       sync.Mutex
-	writeErr error // error of the last failed write; nil while healthy; guarded by mu
+	writeErr error               // error of the last failed write; nil while healthy; guarded by mu
+	writing  map[*time.Time]bool // the start of each write in flight; guarded by mu
 
 	group *job.Group // runs reopenLoop; canceled by Close
 }
@@ -68,7 +73,7 @@ func Open(dir string, onChange func(error)) (*Store, error) {
 
 // newStore opens a store with the given database, view and disk probe.
 func newStore(open func() (datastore.Batching, error), view func() (reader, error), probe func() error, onChange func(error)) (*Store, error) {
-	s := &Store{open: open, openView: view, probe: probe, onChange: onChange, group: job.NewGroup()}
+	s := &Store{open: open, openView: view, probe: probe, onChange: onChange, writing: map[*time.Time]bool{}, group: job.NewGroup()}
 	err := s.openDB()
 	if s.db == nil || errors.Is(err, os.ErrPermission) { // The process probably runs as the wrong user.
 		return nil, errors.Join(err, s.Close())
@@ -126,7 +131,32 @@ func spaceProbe(dir string) func() error {
 func (s *Store) Err() error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
+	for began := range s.writing { // unordered: any will do
+		if time.Since(*began) >= stallTimeout {
+			return errStalled
+		}
+	}
 	return s.writeErr
+}
+
+// failure returns the error of the last failed write, or nil if the store has recovered.
+func (s *Store) failure() error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.writeErr
+}
+
+// trackWrite makes Err report a write that takes too long. The caller must call end.
+func (s *Store) trackWrite() (end func()) {
+	began := new(time.Now())
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.writing[began] = true
+	return func() {
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		delete(s.writing, began)
+	}
 }
 
 // use calls f with the current database.
@@ -141,10 +171,11 @@ func (s *Store) use(f func(reader) error) error {
 
 // write applies a change. If an earlier write failed, it first tries to reopen the database.
 func (s *Store) write(ctx context.Context, c change) error {
+	defer s.trackWrite()()
 	if job.IsDeferrable(ctx) && !s.isClosed() {
 		return s.writeOrDefer(ctx, c)
 	}
-	if s.Err() != nil {
+	if s.failure() != nil {
 		if err := s.reopen(); err != nil {
 			return err
 		}
@@ -156,8 +187,8 @@ func (s *Store) write(ctx context.Context, c change) error {
 func (s *Store) writeOrDefer(ctx context.Context, c change) error {
 	s.reopenMu.Lock()
 	defer s.reopenMu.Unlock()
-	if s.Err() == nil {
-		if err := s.apply(ctx, c); err == nil || s.Err() == nil {
+	if s.failure() == nil {
+		if err := s.apply(ctx, c); err == nil || s.failure() == nil {
 			return err
 		}
 	}
@@ -205,7 +236,7 @@ func (s *Store) reopenLoop() {
 func (s *Store) reopen() error {
 	s.reopenMu.Lock()
 	defer s.reopenMu.Unlock()
-	if s.Err() == nil {
+	if s.failure() == nil {
 		return nil
 	}
 	if err := s.replaceDB(); err != nil {

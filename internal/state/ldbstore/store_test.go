@@ -258,3 +258,22 @@ func TestCloseWaitsForDiskProbe(t *testing.T) {
 		t.Errorf("Close returned %v during the disk probe", err)
 	}
 }
+
+func TestStalledWriteIsAnError(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		s, _ := openFake(t, &volume{values: datastore.NewMapDatastore()})
+		repaired := make(chan struct{})
+		go s.write(t.Context(), func(context.Context, datastore.Batching) error { <-repaired; return nil })
+		for _, want := range []error{nil, errStalled} {
+			time.Sleep(stallTimeout - time.Second) // bubble: that of the test
+			if err := s.Err(); err != want {
+				t.Errorf("got %v, want %v", err, want)
+			}
+		}
+		close(repaired)
+		synctest.Wait()
+		if err := s.Err(); err != nil {
+			t.Errorf("after the repair: %v", err)
+		}
+	})
+}

@@ -1,0 +1,114 @@
+package daemon
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+)
+
+// This file refuses the configurations in which an accident, rather than a decision, has widened
+// access: a variable that a template left empty, or a config file that is gone (ADR 98).
+
+// overlayRestrictions are the settings that make an overlay private.
+var overlayRestrictions = []string{"private", "join", "join_file", "secret_file", "allow_file", "operator", "swarm_key_file"}
+
+// keyOfSource returns the key of an element of config.Config.EmptyRestrictions.
+func keyOfSource(source string) string {
+	name, _, _ := strings.Cut(source, " ")
+	name = strings.TrimPrefix(strings.TrimPrefix(name, config.Prefix), "--")
+	return strings.ReplaceAll(strings.ToLower(name), "-", "_")
+}
+
+// emptyAndOpen returns the empty settings that leave the overlay open.
+func emptyAndOpen(cfg config.Config, hasSecret bool) []string {
+	if hasSecret || cfg.AllowFile != "" || len(cfg.Operator) > 0 || cfg.SwarmKeyFile != "" {
+		return nil
+	}
+	return slices.DeleteFunc(slices.Clone(cfg.EmptyRestrictions), func(source string) bool {
+		return !slices.Contains(overlayRestrictions, keyOfSource(source))
+	})
+}
+
+func (p *plan) checkAccidents() error {
+	record := readRestrictionRecord(p.cfg.State)
+	for _, source := range emptyAndOpen(p.cfg, p.private.Secrets != nil) {
+		if !record.hasRunWithEmpty(p.cfg.State, keyOfSource(source)) {
+			return fmt.Errorf("%w: %s is empty, so the overlay would be open to anyone who can reach it: "+
+				"give it a value, or remove it if the overlay is meant to be open", tapestry.ErrOption, source)
+		}
+	}
+	if p.running.confirmed {
+		return nil
+	}
+	for _, s := range record.with(p.cfg).dropped {
+		file := record.fileOf(p.cfg.State, s.key)
+		if fault := faultOf(file); fault != "" {
+			return fmt.Errorf("%w: %s is %s, and held the restriction %q, so %s: restore the file. If the change is intended, "+
+				"delete %s before the start, or run tapestry reload --confirm-access while the daemon runs",
+				tapestry.ErrOption, file, fault, s.key, s.effect, state.RestrictionsPath(p.cfg.State))
+		}
+	}
+	return nil
+}
+
+// hasRunWithEmpty reports whether the daemon of dir has run in an open overlay while a setting was
+// empty. Releases up to 0.7.0 did not record that, so any run of theirs without a value counts.
+func (r restrictionRecord) hasRunWithEmpty(dir, key string) bool {
+	if r.unreadable != nil || len(r.usual[key]) > 0 {
+		return false
+	}
+	if keys, recorded := r.usual[emptySettingsKey]; recorded {
+		return slices.Contains(keys, key)
+	}
+	return state.HasRun(dir)
+}
+
+// fileOf returns the config file that has held a restriction, or "".
+func (r restrictionRecord) fileOf(dir, key string) string {
+	paths := r.usual[fileKeyPrefix+key]
+	switch {
+	case len(paths) == 0:
+		return ""
+	case filepath.IsAbs(paths[0]):
+		return paths[0]
+	}
+	return filepath.Join(dir, paths[0])
+}
+
+// recordedPath returns the path of the config file for the record. One in the state directory is
+// relative, so that the directory can move.
+func recordedPath(cfg config.Config) string {
+	file, dir := pathValues(cfg.File)[0], pathValues(cfg.State)[0]
+	if relative, err := filepath.Rel(dir, file); err == nil && filepath.IsLocal(relative) {
+		return relative
+	}
+	return file
+}
+
+// faultOf describes the accident that has happened to a config file, or returns "". A file that
+// holds only comments has been edited on purpose.
+func faultOf(file string) string {
+	if file == "" || isStream(file) {
+		return ""
+	}
+	text, err := os.ReadFile(file)
+	_, linkErr := os.Lstat(file)
+	switch {
+	case errors.Is(err, fs.ErrNotExist) && linkErr == nil:
+		return "a dangling link"
+	case errors.Is(err, fs.ErrNotExist):
+		return "missing"
+	case err == nil && len(bytes.Trim(text, " \t\r\n\x00\uFEFF")) == 0:
+		return "empty"
+	}
+	return ""
+}

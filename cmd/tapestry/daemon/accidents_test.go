@@ -1,0 +1,257 @@
+package daemon
+
+import (
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"slices"
+	"strings"
+	"testing"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
+	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
+	"github.com/tapestry-dolr/tapestry/internal/state"
+	"github.com/tapestry-dolr/tapestry/internal/state/token"
+)
+
+// A site is a state directory in the working directory. Its daemon has flags besides config.yaml.
+type site struct {
+	*testing.T
+	flags map[string]any
+}
+
+func newSite(t *testing.T, flags map[string]any) site {
+	t.Chdir(t.TempDir())
+	s := site{t, map[string]any{"state": ".", "listen": "/ip4/127.0.0.1/tcp/0", "port_mapping": "false", "mirror_offline": "true"}}
+	for key, value := range flags {
+		s.flags[key] = value
+	}
+	return s
+}
+
+func (s site) load() (config.Config, error) { return config.Load(config.Sources{Flags: s.flags}) }
+
+func (s site) write(text string) { saveFile(s.T, config.FileName, text) }
+
+// start fails the test unless config check agrees with the start.
+func (s site) start() (*Daemon, error) {
+	cfg, err := s.load()
+	if err != nil {
+		return nil, err
+	}
+	_, checked := Check(s.Context(), cfg, "")
+	d, err := Start(cfg, Options{Version: "test", Log: slog.New(slog.DiscardHandler), Level: new(slog.LevelVar), Settings: s.load})
+	if (checked == nil) != (err == nil) {
+		s.Errorf("config check: %v; start: %v", checked, err)
+	}
+	return d, err
+}
+
+// expectStart starts and stops a daemon. want is "refused", or the kind of its access condition.
+func (s site) expectStart(situation, want string) {
+	s.Helper()
+	d, err := s.start()
+	got := "refused"
+	if err == nil {
+		got = strings.Join(kindsOf(d, "access_"), " ")
+		d.Close()
+	}
+	if got != want {
+		s.Errorf("%s: got %q (%v), want %q", situation, got, err, want)
+	}
+}
+
+// kindsOf returns the kinds of the daemon's conditions that contain text.
+func kindsOf(d *Daemon, text string) (kinds []string) {
+	for _, c := range d.health.Conditions(0) {
+		if strings.Contains(c.Kind, text) && !slices.Contains(kinds, c.Kind) {
+			kinds = append(kinds, c.Kind)
+		}
+	}
+	return kinds
+}
+
+// Each access setting is crossed with each accident.
+func TestAccessSettings(t *testing.T) {
+	const refused, widened, empty, fine = "refused", "access_widened", "access_setting_empty", ""
+	invitation := token.Token{Network: "default", Secrets: []string{tapestry.NewSecret()}, Seeds: []string{"127.0.0.1:1"}}.Encode()
+	mirror, proxy := map[string]any{"mirror": "127.0.0.1:0"}, map[string]any{"proxy": "127.0.0.1:0"}
+	certified := map[string]any{"certificate_file": "certificate"}
+	operated := map[string]any{"certificate_file": "certificate", "operator": testPeer(0).String()}
+	for _, c := range []struct {
+		key, value, contents string // the value names a file if there are contents
+		flags                map[string]any
+		without              string // the value that lacks the restriction, if that is not the omission of the key
+		empty, lost, removed string // the outcomes of a start
+		restart              string // what a reload that adds the setting leaves
+	}{
+		{key: "private", value: "true", empty: refused, restart: "private"},
+		{key: "join", value: invitation, empty: refused, restart: "join"},
+		{key: "join_file", value: "f", contents: invitation, empty: refused, restart: "join_file"},
+		{key: "secret_file", value: "f", contents: tapestry.NewSecret(), empty: refused, lost: refused, removed: refused, restart: "secret_file"},
+		{key: "allow_file", value: "f", contents: onePeer, empty: refused, lost: refused, removed: widened, restart: "relay_max_bytes relay_max_time"},
+		{key: "swarm_key_file", value: "f", contents: swarm, empty: refused, lost: refused, removed: widened, restart: "swarm_key_file"},
+		{key: "operator", value: testPeer(0).String(), flags: certified, empty: refused, lost: refused, removed: widened, restart: "operator"},
+		{key: "revoked_file", value: "f", contents: "7", flags: operated, empty: empty, lost: refused, removed: widened},
+		{key: "mirror_origin", value: "r.test", flags: mirror, empty: empty, lost: refused, removed: widened, restart: "mirror_origin"},
+		{key: "proxy_names", value: "db", flags: proxy, lost: refused, removed: widened},
+		{key: "expose", value: "db=5432 allow=" + onePeer, without: "db=5432", removed: widened},
+		{key: "connect", value: "db=0 peer=" + onePeer, without: "db=0", removed: widened},
+	} {
+		t.Run(c.key, func(t *testing.T) {
+			with, without := c.key+": "+c.value, "# nothing"
+			if c.without != "" {
+				without = c.key + ": " + c.without
+			}
+			fresh := func() site {
+				s := newSite(t, c.flags)
+				certify(t)
+				saveFile(t, "f", c.contents)
+				return s
+			}
+			s := fresh()
+			s.write(c.key + ":")
+			s.expectStart("empty", c.empty)
+			s.write(with)
+			if c.contents != "" {
+				for name, damage := range map[string]func() error{
+					"missing":    func() error { return nil },
+					"unreadable": func() error { return os.Mkdir("f", 0o700) },
+				} {
+					must(0, errors.Join(os.Remove("f"), damage()))
+					s.expectStart("its file is "+name, refused)
+					os.Remove("f")
+					saveFile(t, "f", c.contents)
+				}
+			}
+			s.expectStart("set", fine)
+			for name, accident := range map[string]func() error{
+				"missing": func() error { return nil },
+				"empty":   func() error { return os.WriteFile(config.FileName, []byte("\uFEFF\r\n"), 0o600) },
+				"a link":  func() error { return os.Symlink("unmounted/config.yaml", config.FileName) },
+			} {
+				must(0, errors.Join(os.Remove(config.FileName), accident()))
+				s.expectStart("the config file is "+name, c.lost)
+				os.Remove(config.FileName)
+				s.write(with)
+			}
+			must(0, errors.Join(os.Remove(config.FileName), os.Mkdir(config.FileName, 0o700)))
+			s.expectStart("the config file is unreadable", refused)
+			must(0, os.Remove(config.FileName))
+			s.write(without)
+			s.expectStart("removed", c.removed)
+
+			s = fresh()
+			s.write(without)
+			d := must(s.start())
+			defer d.Close()
+			s.write(with)
+			if _, text := subjects(d, "reload_needed"); !strings.Contains(text, c.key) {
+				t.Errorf("before a reload: %q", text)
+			}
+			reply := must(d.reread(control.ReloadRequest{}))
+			_, text := subjects(d, "restart_needed")
+			if got := strings.Join(reply.Restart, " "); got != c.restart || slices.Contains(reply.Applied, c.key) == slices.Contains(reply.Restart, c.key) ||
+				!strings.Contains(text, strings.Join(reply.Restart, ", ")) || kindsOf(d, "reload_") != nil {
+				t.Errorf("added by a reload: %+v, and status says %q; want a restart for %q", reply, text, c.restart)
+			}
+		})
+	}
+}
+
+func TestEmptySettingOfDirectoryThatHasRun(t *testing.T) {
+	s := newSite(t, nil)
+	s.expectStart("open", "")
+	s.write("join:")
+	s.expectStart("newly empty", "refused")
+	must(0, os.Remove(state.RestrictionsPath("."))) // as after release 0.7.0
+	for range 2 {
+		s.expectStart("empty before the upgrade", "access_setting_empty")
+	}
+	s.write("join:\nallow_file:")
+	s.expectStart("another is empty", "refused")
+	s.write("join:\nallow_file:\nprivate: true")
+	s.expectStart("beside private", "")
+	s.write("join:\nallow_file:")
+	s.expectStart("beside a saved secret", "")
+}
+
+func TestConfirmingLostConfigFile(t *testing.T) {
+	for _, running := range []bool{false, true} {
+		s := newSite(t, nil)
+		saveFile(t, "peers", onePeer)
+		s.write("allow_file: peers")
+		d := must(s.start())
+		must(0, os.Remove(config.FileName))
+		if _, err := d.Reread(); !strings.Contains(fmt.Sprint(err), "is missing") || kindsOf(d, "reload_failed") == nil {
+			t.Errorf("a reload without the file: %v", err)
+		}
+		if running {
+			must(d.api().Reload(t.Context(), control.ReloadRequest{ConfirmAccess: true}))
+		}
+		d.Close()
+		if running {
+			s.expectStart("confirmed by a reload", "access_widened")
+			continue
+		}
+		s.expectStart("not confirmed", "refused")
+		must(0, os.Remove(state.RestrictionsPath(".")))
+		s.expectStart("confirmed", "")
+	}
+}
+
+func TestStatusNamesChangedFiles(t *testing.T) {
+	s := newSite(t, nil)
+	files := map[string][2]string{
+		"allow_file": {onePeer, testPeer(1).String()}, "revoked_file": {"1", "2"}, "http_token_file": {"a", "b"},
+		"secret_file": {tapestry.NewSecret(), tapestry.NewSecret()}, "seed_file": {"", "127.0.0.1:1"},
+	}
+	text := certify(t) + "http: 127.0.0.1:0\n"
+	for key, contents := range files {
+		saveFile(t, key, contents[0])
+		text += key + ": " + key + "\n"
+	}
+	s.write(text)
+	d := must(s.start())
+	defer d.Close()
+	for key, contents := range files {
+		saveFile(t, key, "# changed\n"+contents[0])
+		if kinds := kindsOf(d, "_needed"); kinds != nil {
+			t.Errorf("a comment in %s: %v", key, kinds)
+		}
+		saveFile(t, key, contents[1])
+		_, named := subjects(d, "reload_needed")
+		reply := must(d.reread(control.ReloadRequest{}))
+		if !strings.Contains(named, "effect: "+key) || !slices.Equal(reply.Applied, []string{key}) || kindsOf(d, "_needed") != nil {
+			t.Errorf("%s: status says %q, and the reload %+v", key, named, reply)
+		}
+	}
+}
+
+func TestDeletedStateIsNamedAndRestored(t *testing.T) {
+	s := newSite(t, map[string]any{"private": "true", "state": "dir"})
+	d := must(s.start())
+	id := d.ID()
+	secret := must(os.ReadFile("dir/secret"))
+	must(0, errors.Join(os.RemoveAll("dir"), d.keepLockAndSocket()))
+	if _, err := state.Lock("dir"); !errors.Is(err, ErrLocked) {
+		t.Errorf("a second lock: %v", err)
+	}
+	client := control.NewClient(d.cfg.ControlSocket(), 0)
+	status := fmt.Sprint(must(client.Status(t.Context(), control.StatusRequest{})).Conditions)
+	if !strings.Contains(status, "key, overlay.json, restrictions.json, secret") || !strings.Contains(status, "datastore has been deleted") {
+		t.Errorf("conditions: %s", status)
+	}
+	must(client.Reload(t.Context(), control.ReloadRequest{}))
+	if got, _ := subjects(d, "state_deleted"); !slices.Equal(got, []string{"datastore"}) {
+		t.Errorf("after a reload: %q", got)
+	}
+	d.Close()
+	d = must(s.start())
+	defer d.Close()
+	if d.ID() != id || string(must(os.ReadFile("dir/secret"))) != string(secret) {
+		t.Error("the restart has lost the identity or the secret")
+	}
+}

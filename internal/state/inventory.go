@@ -1,0 +1,136 @@
+package state
+
+import (
+	"errors"
+	"io/fs"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"sync"
+)
+
+// copiedFiles are the files that a running node has no need to read again, but its next start
+// does. The signer's key is not among them: it is read at each use, and may be kept elsewhere.
+var copiedFiles = []string{formatsFile, keyFile, secretFile, OverlayFile, rosterFile, restrictionsFile}
+
+// An Inventory notices what is deleted from the state directory of a running node, and keeps copies
+// of the small files. It is safe for concurrent use.
+type Inventory struct {
+	dir string
+
+	mu     sync.Mutex
+	copies map[string]fileCopy
+	lock   fs.FileInfo // the file that this process has locked
+	store  fs.FileInfo // the lock file of the datastore; nil if there has been none
+	unlock func() error
+}
+
+type fileCopy struct {
+	info fs.FileInfo
+	data []byte
+}
+
+// NewInventory records the contents of dir, which must be locked, and whose datastore must be open.
+func NewInventory(dir string) *Inventory {
+	v := &Inventory{dir: dir, copies: map[string]fileCopy{}, unlock: func() error { return nil }}
+	v.lock, _ = os.Stat(filepath.Join(dir, lockFile)) // Without it, KeepLock does nothing.
+	v.store, _ = os.Stat(v.storeLock())
+	v.Missing()
+	return v
+}
+
+func (v *Inventory) storeLock() string { return filepath.Join(StorePath(v.dir), "LOCK") }
+
+// isGone reports whether path no longer names the file that info describes. Other errors prove
+// nothing.
+func isGone(path string, info fs.FileInfo) bool {
+	now, err := os.Stat(path)
+	return info != nil && (errors.Is(err, fs.ErrNotExist) || (err == nil && !os.SameFile(info, now)))
+}
+
+// KeepLock locks the directory again if the lock file is gone. It creates the directory if need be.
+func (v *Inventory) KeepLock() (renewed bool, _ error) {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	path := filepath.Join(v.dir, lockFile)
+	if !isGone(path, v.lock) {
+		return false, nil
+	}
+	if err := os.MkdirAll(v.dir, 0o700); err != nil {
+		return false, err
+	}
+	unlock, err := lockDir(v.dir)
+	if err != nil {
+		return false, err
+	}
+	_ = v.unlock() // Its file is gone.
+	v.unlock = unlock
+	v.lock, err = os.Stat(path)
+	return true, err
+}
+
+// HasLostStore reports whether the datastore has been deleted. Writes to it then still succeed, but
+// do not outlast the process.
+func (v *Inventory) HasLostStore() bool { return isGone(v.storeLock(), v.store) }
+
+// Missing returns the names of the files that Restore would write, and updates the other copies.
+func (v *Inventory) Missing() []string {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return slices.Sorted(maps.Keys(v.refresh()))
+}
+
+// refresh returns the copies of the missing files. The caller holds v.mu.
+func (v *Inventory) refresh() map[string]fileCopy {
+	missing := map[string]fileCopy{}
+	for _, name := range copiedFiles {
+		path := filepath.Join(v.dir, name)
+		info, err := os.Stat(path)
+		last, known := v.copies[name]
+		_, linkErr := os.Lstat(path) // The target of a link is not this node's to write.
+		switch {
+		case errors.Is(linkErr, fs.ErrNotExist) && known:
+			missing[name] = last
+		case err != nil || !info.Mode().IsRegular():
+		case !known || !os.SameFile(info, last.info) || !info.ModTime().Equal(last.info.ModTime()) || info.Size() != last.info.Size():
+			if data, err := os.ReadFile(path); err == nil && !isBlank(data) {
+				v.copies[name] = fileCopy{info, data}
+			}
+		}
+	}
+	return missing
+}
+
+// ForgetSecret discards the copy of the secret, for a node that has it from another file.
+func (v *Inventory) ForgetSecret() {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	delete(v.copies, secretFile)
+}
+
+// Restore writes the missing files again, and returns their names.
+func (v *Inventory) Restore() (names []string, err error) {
+	if _, err := v.KeepLock(); err != nil {
+		return nil, err
+	}
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	missing := v.refresh()
+	for _, name := range copiedFiles { // The formats come first, so that no older release misreads the rest.
+		if c, ok := missing[name]; ok {
+			if err := writeFile(filepath.Join(v.dir, name), c.data); err != nil {
+				return names, err
+			}
+			names = append(names, name)
+		}
+	}
+	return names, nil
+}
+
+// Close releases the lock that KeepLock has taken, if any.
+func (v *Inventory) Close() error {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	return v.unlock()
+}
