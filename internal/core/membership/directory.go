@@ -32,6 +32,8 @@ type knownNode struct {
 	client            bool         // the node is a client, so it must not enter a table
 	sampled           bool         // the node is the sampled peer of its slot; exempt from eviction
 	gone              bool         // the node was found dead or has left; see markGone
+	left              bool         // it is gone because it has left gracefully
+	hubAsked          bool         // its latest probe has asked the hub
 	lateRechecks      uint8        // how many more times it is rechecked, each after ignoredUntil
 	recheck           bool         // it was found dead, perhaps without asking a hub; see needsRecheck
 	refusals          uint8        // link requests refused since the node last entered the tables
@@ -212,6 +214,7 @@ func (b *directory) resolveRefs(e env.Env, refs []byte) []idspace.ID {
 func (b *directory) markGone(id idspace.ID, until mono.Time) {
 	if p := b.find(id); p != nil {
 		p.gone, p.ignoredUntil, p.ignoredUse = true, max(p.ignoredUntil, until), anyUse
+		p.left = false
 	}
 }
 

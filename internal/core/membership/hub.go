@@ -1,6 +1,8 @@
 package membership
 
 import (
+	"maps"
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/env"
@@ -19,6 +21,8 @@ const (
 	minHubNodes = 3
 	// hubTrial is how long a hub that a peer has named stays without reaching that many.
 	hubTrial = time.Minute
+	// maxHubPause limits the pause after a trial, which doubles with each one.
+	maxHubPause = time.Hour
 )
 
 // A hubState is a node's current hub.
@@ -26,6 +30,30 @@ type hubState struct {
 	id     idspace.ID // zero if there is none
 	proven bool       // it reaches minHubNodes for this node
 	until  mono.Time  // the end of the trial
+}
+
+// hubPauses delays further trials of a hub, and of the hubs that one peer names.
+type hubPauses map[idspace.ID]hubPause
+
+type hubPause struct {
+	length time.Duration
+	until  mono.Time
+}
+
+// begin reports whether a trial that involves these nodes may begin, and then starts their pauses.
+func (h *hubPauses) begin(now mono.Time, ids ...idspace.ID) bool {
+	if slices.ContainsFunc(ids, func(id idspace.ID) bool { return now.Before((*h)[id].until) }) {
+		return false
+	}
+	if *h == nil {
+		*h = hubPauses{}
+	}
+	maps.DeleteFunc(*h, func(_ idspace.ID, p hubPause) bool { return now.Sub(p.until) > maxHubPause })
+	for _, id := range slices.Compact(ids) {
+		length := min(max(2*(*h)[id].length, hubTrial), maxHubPause)
+		(*h)[id] = hubPause{length, now.Add(length)}
+	}
+	return true
 }
 
 // busiestRelay returns the neighbor that reaches most unreachable nodes, and their number.
@@ -79,15 +107,22 @@ func (q *probeQueue) onHubNamed(e env.Env, from idspace.ID, packed []byte) {
 		if !q.neighbors.hub.id.IsZero() || p.id == q.tables.Self || p.client || q.isProbing(p.id) {
 			return
 		}
+		if !q.hubPauses.begin(e.Now(), from, p.id) {
+			return
+		}
 		q.neighbors.hub = hubState{id: p.id, until: e.Now().Add(hubTrial)}
-		q.probe(e, p.id, wire.Use_USE_SOLE)
+		if q.neighbors.has(p.id) {
+			q.onHubLinked(e)
+		} else {
+			q.probe(e, p.id, wire.Use_USE_SOLE)
+		}
 	}
 }
 
 // onHubLinked asks a hub that is on trial about the nodes that were found dead.
 func (q *probeQueue) onHubLinked(e env.Env) {
 	for _, p := range q.known.order {
-		p.recheck = p.recheck || p.gone
+		p.recheck = p.recheck || (p.gone && !p.left)
 	}
 	q.recheckDead(e)
 }
@@ -98,7 +133,7 @@ func (q *probeQueue) maybeCutOff(now mono.Time) (ids []idspace.ID) {
 		return nil
 	}
 	for _, p := range q.known.order {
-		if p.gone && q.tables.Map.FillsHole(p.id) {
+		if p.gone && !p.left && q.tables.Map.FillsHole(p.id) {
 			ids = append(ids, p.id)
 		}
 	}

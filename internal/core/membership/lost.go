@@ -49,6 +49,9 @@ func (p *partitionHealer) onDown(e env.Env, d *env.Down) {
 	case env.Left:
 		p.lost.drop(d.Peer)
 		p.known.markGone(d.Peer, e.Now().Add(deadRetryDelay))
+		if node := p.known.find(d.Peer); node != nil {
+			node.left = true
+		}
 		return
 	case env.Unlinked:
 		return

@@ -35,6 +35,7 @@ type probeQueue struct {
 	forHoleCheck map[idspace.ID]bool     // candidates whose probe result package holecheck awaits
 
 	hubDeclinedUntil mono.Time // a peer has named a hub, but this node has too many links to rely on one
+	hubPauses        hubPauses
 }
 
 // maxQueued limits the number of candidates for the routing tables that wait to be probed. Further
@@ -209,8 +210,11 @@ func (q *probeQueue) startProbe(e env.Env, p *env.Probe) {
 		p.Helper = q.unreachable.relay(p.Peer)
 	}
 	if k := q.known.find(p.Peer); k != nil && p.Use >= wire.Use_USE_SOLE {
-		if hub := q.neighbors.hub.id; hub != p.Peer && q.links.Linked(hub) {
-			p.Helper = cmp.Or(p.Helper, hub)
+		hub := q.neighbors.hub
+		otherRelay := k.hubAsked && k.listedBy != nil // The hub has not reached it, but another may.
+		k.hubAsked = (hub.proven || k.recheck) && !otherRelay && hub.id != p.Peer && q.links.Linked(hub.id)
+		if k.hubAsked {
+			p.Helper = cmp.Or(p.Helper, hub.id)
 		}
 		if k.listedBy != nil && q.links.MayHaveHub() { // It may be the only neighbor that reaches the node.
 			p.Helper = cmp.Or(p.Helper, *k.listedBy)
