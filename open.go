@@ -112,7 +112,7 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if err != nil {
 		return nil, publicError(err)
 	}
-	return n, adopt(n, p)
+	return n, adopt(ctx, n, p)
 }
 
 // newHost starts the host of a node from Open.
@@ -163,13 +163,13 @@ type ownedState interface {
 }
 
 // adopt saves p, and makes n the owner of p and of its host.
-func adopt(n *Node, p *state.Program) error {
+func adopt(ctx context.Context, n *Node, p *state.Program) error {
 	n.mu.Lock()
 	defer n.mu.Unlock()
 	if overlayOf(n).IsClosed() { // The function given to WithSetup may have passed the node on.
 		return ErrClosed
 	}
-	if err := p.Commit(n.secrets); err != nil {
+	if err := p.Commit(ctx, n.secrets); err != nil {
 		return err
 	}
 	n.owned = p

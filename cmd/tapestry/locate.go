@@ -241,7 +241,11 @@ func (c *cli) resolveObject(cmd *cobra.Command, app tapestry.AppID, arg string) 
 		return g, app, invalid
 	}
 	q := control.LocateRequest{GUID: endpoint.GUID(name), App: endpoint.App, First: true}
-	if _, err := client.Locate(cmd.Context(), q); err != nil {
+	_, err = client.Locate(cmd.Context(), q)
+	if e, ok := errors.AsType[*control.Error](err); ok && e.Code == control.Unknown {
+		return q.GUID, q.App, nil // The command reports why the daemon cannot tell.
+	}
+	if err != nil {
 		return g, app, fmt.Errorf("%w, nor the name of a service that this daemon finds", invalid)
 	}
 	return q.GUID, q.App, nil

@@ -106,6 +106,7 @@ type selection struct {
 	published map[string][]control.Object        // by path; nil until loadPublished is called
 	copies    map[tapestry.GUID][]control.Object // the same files, by object
 	folders   []control.Object                   // the manifests among them
+	stalled   []string                           // paths whose disks do not respond
 	withdrawn []string                           // see control.StatusReply.WithdrawnFolders
 }
 
@@ -204,6 +205,11 @@ func (n *selection) loadPublished(ctx context.Context, client *control.Client) e
 	}
 	n.published = map[string][]control.Object{} // a path has several GUIDs if it was changed and published again
 	n.withdrawn = a.WithdrawnFolders
+	for _, c := range a.Conditions {
+		if c.Kind == "disk_stalled" {
+			n.stalled = append(n.stalled, c.Subject)
+		}
+	}
 	n.copies = map[tapestry.GUID][]control.Object{}
 	for _, o := range a.Objects {
 		n.copies[o.GUID] = append(n.copies[o.GUID], o)
@@ -280,6 +286,9 @@ func (n *selection) addPath(arg string) error {
 		return nil
 	}
 	found := n.addPublished(path, shown)
+	if found && slices.ContainsFunc(n.stalled, func(dir string) bool { return path == dir || isBelow(path, dir) }) {
+		return nil // Reading it would block.
+	}
 	_, err = os.Stat(path)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && found:

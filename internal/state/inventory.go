@@ -1,6 +1,7 @@
 package state
 
 import (
+	"bytes"
 	"errors"
 	"io/fs"
 	"maps"
@@ -8,11 +9,21 @@ import (
 	"path/filepath"
 	"slices"
 	"sync"
+	"time"
 )
 
 // copiedFiles are the files that a running node has no need to read again, but its next start
-// does. The signer's key is not among them: it is read at each use, and may be kept elsewhere.
-var copiedFiles = []string{formatsFile, keyFile, secretFile, OverlayFile, rosterFile, restrictionsFile}
+// does. The signer's key may be moved away on purpose, so it is missing only together with the key.
+var copiedFiles = []string{formatsFile, keyFile, secretFile, OverlayFile, rosterFile, restrictionsFile, signerFile}
+
+// signerGrace is how long the copy of the signer's key is kept after only that file has gone.
+const signerGrace = 10 * time.Second
+
+// FoldersDir is the directory for the lists of shared folders.
+const FoldersDir = "folders"
+
+// SecretPath returns the path of the secret in a state directory.
+func SecretPath(dir string) string { return filepath.Join(dir, secretFile) }
 
 // An Inventory notices what is deleted from the state directory of a running node, and keeps copies
 // of the small files. It is safe for concurrent use.
@@ -24,6 +35,10 @@ type Inventory struct {
 	lock   fs.FileInfo // the file that this process has locked
 	store  fs.FileInfo // the lock file of the datastore; nil if there has been none
 	unlock func() error
+
+	otherKey   bool // the key file differs from its copy
+	hadFolders bool
+	signerGone time.Time // since when only the signer's key is missing
 }
 
 type fileCopy struct {
@@ -94,12 +109,50 @@ func (v *Inventory) refresh() map[string]fileCopy {
 			missing[name] = last
 		case err != nil || !info.Mode().IsRegular():
 		case !known || !os.SameFile(info, last.info) || !info.ModTime().Equal(last.info.ModTime()) || info.Size() != last.info.Size():
-			if data, err := os.ReadFile(path); err == nil && !isBlank(data) {
+			data, err := os.ReadFile(path)
+			if name == keyFile && known { // The running node keeps its identity.
+				v.otherKey = err == nil && !bytes.Equal(data, last.data)
+			} else if err == nil && !isBlank(data) {
 				v.copies[name] = fileCopy{info, data}
 			}
 		}
 	}
+	v.excuseSigner(missing)
 	return missing
+}
+
+// excuseSigner removes the signer's key from missing unless the node's key is missing too.
+func (v *Inventory) excuseSigner(missing map[string]fileCopy) {
+	_, signer := missing[signerFile]
+	if _, key := missing[keyFile]; key || !signer {
+		v.signerGone = time.Time{}
+		return
+	}
+	delete(missing, signerFile)
+	if v.signerGone.IsZero() {
+		v.signerGone = time.Now()
+		logger.Warnw("signer.key is gone, so this host cannot invite or remove until the file is back", "dir", v.dir)
+	} else if time.Since(v.signerGone) > signerGrace {
+		delete(v.copies, signerFile)
+	}
+}
+
+// HasOtherKey reports whether the key file has been replaced.
+func (v *Inventory) HasOtherKey() bool {
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.otherKey = false
+	v.refresh()
+	return v.otherKey
+}
+
+// HasLostFolders reports whether FoldersDir has been deleted.
+func (v *Inventory) HasLostFolders() bool {
+	_, err := os.Stat(filepath.Join(v.dir, FoldersDir))
+	v.mu.Lock()
+	defer v.mu.Unlock()
+	v.hadFolders = v.hadFolders || err == nil
+	return v.hadFolders && errors.Is(err, fs.ErrNotExist)
 }
 
 // ForgetSecret discards the copy of the secret, for a node that has it from another file.

@@ -257,11 +257,22 @@ func (p *Program) ListenAddrs(texts []string) ([]multiaddr.Multiaddr, error) {
 	return listen, nil
 }
 
-// Commit saves the overlay with the node's current secrets, and the ports, after a join.
-func (p *Program) Commit(secrets []string) error {
+// Commit saves the overlay with the node's current secrets, and the ports, after a join. It gives
+// up about a second after ctx is done.
+func (p *Program) Commit(ctx context.Context, secrets []string) error {
 	if p.dir == "" {
 		return nil
 	}
+	next := *p // The writes may outlast the call.
+	var err error
+	if p.disk.tasks.Do(ctx, diskGrace, func() { err = next.commit(secrets) }) != nil {
+		return fmt.Errorf("%w: %s: %w", ctx.Err(), p.dir, errNoResponse)
+	}
+	p.Overlay, p.info = next.Overlay, next.info
+	return err
+}
+
+func (p *Program) commit(secrets []string) error {
 	o := &p.Overlay
 	p.info.OpenNetwork = o.Network
 	if o.Secrets != nil {

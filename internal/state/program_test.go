@@ -48,7 +48,7 @@ func TestProgramMatchesModel(t *testing.T) {
 			}
 			if joined := random.IntN(2) == 0; joined {
 				secret, lastToken = got, cmp.Or(r.Token, lastToken)
-				err = p.Commit(p.Overlay.Secrets)
+				err = p.Commit(t.Context(), p.Overlay.Secrets)
 				if random.IntN(4) == 0 {
 					secret = fmt.Sprint("rotated in step ", step)
 					err = errors.Join(err, p.SaveSecrets([]string{secret}))

@@ -4,6 +4,7 @@ package state
 
 import (
 	"bytes"
+	"context"
 	"crypto/rand"
 	"errors"
 	"os"
@@ -38,7 +39,7 @@ func runProgram(t *testing.T, dir, invitation string) error {
 		t.Errorf("the node is in the overlay %+v", p.Overlay)
 	}
 	_ = p.Store.Put(t.Context(), datastore.NewKey("/tapestry/home/node/generation"), nil)
-	return errors.Join(p.Commit(p.Overlay.Secrets), p.Close())
+	return errors.Join(p.Commit(context.Background(), p.Overlay.Secrets), p.Close())
 }
 
 func TestDamagedFilesAreRepairedOrExplained(t *testing.T) {
@@ -128,7 +129,7 @@ func TestUsedTokenDoesNotRestoreRetiredSecret(t *testing.T) {
 	request.Token = current.Encode()
 	p, err = OpenProgram(request)
 	must(t, err)
-	must(t, errors.Join(p.Commit(p.Overlay.Secrets), p.Close()))
+	must(t, errors.Join(p.Commit(t.Context(), p.Overlay.Secrets), p.Close()))
 	if saved, err := ReadSecrets(path); err != nil || !slices.Equal(saved, current.Secrets) {
 		t.Errorf("after a repair with a new token: %q, %v", saved, err)
 	}

@@ -26,7 +26,7 @@ func TestOldTokenKeepsTheSigner(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		if err := errors.Join(p.Commit(with.Secrets), p.Close()); err != nil || p.Overlay.Signer != want {
+		if err := errors.Join(p.Commit(t.Context(), with.Secrets), p.Close()); err != nil || p.Overlay.Signer != want {
 			t.Fatalf("signer %v, want %v; error %v", p.Overlay.Signer, want, err)
 		}
 	}

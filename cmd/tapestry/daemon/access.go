@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"cmp"
 	"fmt"
 	"net"
 	"os"
@@ -20,6 +21,10 @@ import (
 // accessOf determines who may join, and warns of settings that do not restrict access as their
 // author probably expects.
 func accessOf(cfg config.Config, hasSecret bool) control.Access {
+	return accessWith(cfg, hasSecret, findStrayFiles(cfg))
+}
+
+func accessWith(cfg config.Config, hasSecret bool, stray []string) control.Access {
 	access := control.Access{By: []string{}, SecretOptional: hasSecret && cfg.SecretOptional}
 	for _, r := range []struct {
 		name string
@@ -36,7 +41,7 @@ func accessOf(cfg config.Config, hasSecret bool) control.Access {
 		a, err := multiaddr.NewMultiaddr(text)
 		return err == nil && !manet.IsIPLoopback(a)
 	})
-	access.Warnings = append(accessWarnings(cfg, access), mirrorWarnings(cfg, access)...)
+	access.Warnings = append(accessWarnings(cfg, access, stray), mirrorWarnings(cfg, access)...)
 	return access
 }
 
@@ -66,7 +71,17 @@ func accessConditions(cfg config.Config, access control.Access) (all []health.Co
 // strayFiles are files that the daemon does not read, although their names suggest it.
 var strayFiles = []string{"swarm.key", "secret.txt", "allow", "allow.txt"}
 
-func accessWarnings(cfg config.Config, access control.Access) (all []string) {
+func findStrayFiles(cfg config.Config) (paths []string) {
+	for _, name := range strayFiles {
+		path := filepath.Join(cfg.State, name)
+		if _, err := os.Stat(path); err == nil {
+			paths = append(paths, path)
+		}
+	}
+	return paths
+}
+
+func accessWarnings(cfg config.Config, access control.Access, stray []string) (all []string) {
 	effect := "nothing"
 	if len(access.By) == 0 {
 		effect = "nothing and the overlay is open"
@@ -83,11 +98,8 @@ func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 		slices.Sort(all)
 		return all
 	}
-	for _, name := range strayFiles {
-		path := filepath.Join(cfg.State, name)
-		if _, err := os.Stat(path); err == nil {
-			all = append(all, fmt.Sprintf("%s has no effect unless a setting names it, and the overlay is open", path))
-		}
+	for _, path := range stray {
+		all = append(all, fmt.Sprintf("%s has no effect unless a setting names it, and the overlay is open", path))
 	}
 	return all
 }
@@ -95,7 +107,7 @@ func accessWarnings(cfg config.Config, access control.Access) (all []string) {
 // Access describes who may join the daemon's overlay.
 func (d *Daemon) Access() control.Access {
 	secrets := int(d.secretCount.Load())
-	access := accessOf(d.configWithLists(), secrets > 0)
+	access := accessWith(d.configWithLists(), secrets > 0, *cmp.Or(d.strayFiles.Load(), new([]string)))
 	access.Secrets = secrets
 	access.Dropped = d.restrictions.Load().droppedKeys()
 	access.Summary = access.Summarize()

@@ -52,7 +52,7 @@ func (p *plan) checkAccidents() error {
 	for _, s := range record.with(p.cfg).dropped {
 		file := record.fileOf(p.cfg.State, s.key)
 		if fault := faultOf(file); fault != "" {
-			return fmt.Errorf("%w: %s is %s, and held the restriction %q, so %s: restore the file. If the change is intended, "+
+			return fmt.Errorf("%w: %s is %s, and held the restriction %q, without which %s: restore the file. If the change is intended, "+
 				"delete %s before the start, or run tapestry reload --confirm-access while the daemon runs",
 				tapestry.ErrOption, file, fault, s.key, s.effect, state.RestrictionsPath(p.cfg.State))
 		}

@@ -51,6 +51,7 @@ type Daemon struct {
 
 	unlock      func() error
 	inventory   *state.Inventory
+	strayFiles  atomic.Pointer[[]string] // a recent result of findStrayFiles, so that status needs no disk
 	store       *ldbstore.Store
 	files       *share.Service
 	stopWatcher context.CancelFunc
@@ -60,6 +61,7 @@ type Daemon struct {
 	server      http.Server
 	socketMu    sync.Mutex
 	socket      net.Listener // of server; guarded by socketMu
+	socketLost  bool         // it has been deleted at some time
 	retries     *job.Group   // see writeOrRetry
 	edge        edge
 	examined    atomic.Pointer[doctor.Daemon] // the latest readings of the host and its network

@@ -26,7 +26,8 @@ type restriction struct {
 	effect  string   // of the omission
 }
 
-func restrictionsOf(cfg config.Config) []restriction {
+// restrictionsOf returns the restrictions of cfg. connected names services that have had pins.
+func restrictionsOf(cfg config.Config, connected ...string) []restriction {
 	return slices.Concat([]restriction{
 		{"operator", cfg.Operator, true, "nodes need no certificate"},
 		{"revoked_file", pathValues(cfg.RevokedFile), true, "revoked nodes are admitted again"},
@@ -34,7 +35,7 @@ func restrictionsOf(cfg config.Config) []restriction {
 		{"swarm_key_file", pathValues(cfg.SwarmKeyFile), true, "nodes need no swarm key"},
 		{"mirror_origin", cfg.MirrorOrigin, cfg.Mirror != "", "the mirror contacts any origin"},
 		{"proxy_names", cfg.ProxyNames, cfg.Proxy != "", "the proxy reaches all services"},
-	}, serviceRestrictions(cfg), pinRestrictions(cfg))
+	}, serviceRestrictions(cfg), pinRestrictions(cfg, connected))
 }
 
 // serviceRestrictions returns the allow list of each exposed service. One backend without a list
@@ -62,9 +63,14 @@ func serviceRestrictions(cfg config.Config) (all []restriction) {
 
 // pinRestrictions returns the pinned peers of each service that a port or the proxy leads to. An
 // entry without pins inherits those of the other entries of its service.
-func pinRestrictions(cfg config.Config) (all []restriction) {
+func pinRestrictions(cfg config.Config, connected []string) (all []restriction) {
 	s, _ := cfg.Forwarding() // cfg has been validated.
 	pins := map[string][]string{}
+	if p := s.Proxy; p.Listen != "" && len(p.Names) == 0 && !p.OnlyNames { // It still leads to them.
+		for _, name := range connected {
+			pins[name] = nil
+		}
+	}
 	for _, entry := range slices.Concat(s.Connect, s.Proxy.Names) {
 		name := strings.ToLower(entry.Name)
 		var peers []string
@@ -130,7 +136,7 @@ func readRestrictionRecord(dir string) (r restrictionRecord) {
 func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
 	next := restrictionRecord{usual: state.Restrictions{}, unreadable: r.unreadable}
 	maps.Copy(next.usual, r.usual)
-	for _, s := range restrictionsOf(cfg) {
+	for _, s := range restrictionsOf(cfg, r.pinnedServices()...) {
 		if !s.applies {
 			continue
 		}
@@ -147,6 +153,15 @@ func (r restrictionRecord) with(cfg config.Config) restrictionRecord {
 		}
 	}
 	return next
+}
+
+func (r restrictionRecord) pinnedServices() (names []string) {
+	for key := range r.usual { // unordered: pinRestrictions sorts
+		if name, ok := strings.CutPrefix(key, "connect "); ok {
+			names = append(names, strings.TrimSuffix(name, " peer"))
+		}
+	}
+	return names
 }
 
 // confirmed returns the record without the dropped restrictions.

@@ -41,6 +41,10 @@ func (d *Daemon) keepSocket() error {
 		d.log.Warn("the control socket was deleted, and is created again")
 		_ = d.socket.Close() // The open connections stay.
 		d.socket = nil
+		d.socketLost = true
+	}
+	if !d.socketLost { // openSocket is retrying.
+		return nil
 	}
 	return d.listen()
 }

@@ -1,6 +1,7 @@
 package daemon
 
 import (
+	"slices"
 	"strings"
 	"sync/atomic"
 	"time"
@@ -19,6 +20,7 @@ const stateCheckInterval = 2 * time.Second
 // reload writes them again.
 func (d *Daemon) watchState() error {
 	d.inventory = state.NewInventory(d.cfg.State)
+	d.strayFiles.Store(new(findStrayFiles(d.cfg)))
 	var failure atomic.Pointer[error]
 	d.health.Register("state directory", func() []health.Condition {
 		all := d.deletionConditions()
@@ -34,6 +36,7 @@ func (d *Daemon) watchState() error {
 		for job.Sleep(d.retries.Context(), stateCheckInterval) {
 			err := d.keepLockAndSocket()
 			failure.Store(&err)
+			d.strayFiles.Store(new(findStrayFiles(d.cfg)))
 		}
 	})
 	return nil
@@ -61,6 +64,19 @@ func (d *Daemon) deletionConditions() (all []health.Condition) {
 			Fix:  "tapestry reload     # writes them again",
 		})
 	}
+	if d.inventory.HasOtherKey() {
+		all = append(all, health.Condition{
+			Kind: "state_deleted", Subject: "key", Severity: health.Error,
+			Text: "the key in " + d.cfg.State + " has been replaced, so a restart gives the node another identity",
+			Fix:  "unless that is intended, delete the file key, and run tapestry reload",
+		})
+	}
+	if d.inventory.HasLostFolders() {
+		all = append(all, health.Condition{
+			Kind: "state_deleted", Subject: "folders", Severity: health.Error,
+			Text: "the lists of the shared folders have been deleted from " + d.cfg.State, Fix: "restart the daemon, and share the folders again",
+		})
+	}
 	if d.inventory.HasLostStore() {
 		all = append(all, health.Condition{
 			Kind: "state_deleted", Subject: "datastore", Severity: health.Error,
@@ -73,7 +89,7 @@ func (d *Daemon) deletionConditions() (all []health.Condition) {
 
 // restoreState writes the deleted files of the state directory again, and returns their names.
 func (d *Daemon) restoreState(cfg config.Config) []string {
-	if cfg.SecretFile != "" {
+	if cfg.SecretFile != "" && !slices.Equal(pathValues(cfg.SecretFile), pathValues(state.SecretPath(cfg.State))) {
 		d.inventory.ForgetSecret()
 	}
 	names, err := d.inventory.Restore()

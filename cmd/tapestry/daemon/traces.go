@@ -131,3 +131,11 @@ func (t traces) close() error {
 	}
 	return nil
 }
+
+// FlushTimeout returns how long Close may spend on exporting traces.
+func (d *Daemon) FlushTimeout() time.Duration {
+	if d.traces.TracerProvider == nil {
+		return 0
+	}
+	return flushTimeout
+}

@@ -114,22 +114,28 @@ var _ fs.StatFS = osFS{} // without Stat, fs.Stat would open the file
 
 // Open implements fs.FS.
 func (osFS) Open(name string) (fs.File, error) {
-	op, err := disks.begin(name, fileTimeout)
+	var f *os.File // If it opens too late, the garbage collector closes it.
+	err := disks.do(name, 0, func() (err error) {
+		f, err = os.Open(name)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer disks.end(op)
-	return os.Open(name)
+	return f, nil
 }
 
 // Stat implements fs.StatFS.
 func (osFS) Stat(name string) (fs.FileInfo, error) {
-	op, err := disks.begin(name, fileTimeout)
+	var info fs.FileInfo
+	err := disks.do(name, 0, func() (err error) {
+		info, err = os.Stat(name)
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}
-	defer disks.end(op)
-	return os.Stat(name)
+	return info, nil
 }
 
 // progressFS is the file system that one request hashes files from. It reports the bytes read, and

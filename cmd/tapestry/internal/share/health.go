@@ -27,19 +27,20 @@ var errFolderGone = errors.New("none of the folder's files can be served")
 // Objects describes the Items. If onDisk is set, it adds each file's CID and state on disk.
 func (s *Service) Objects(onDisk bool) []control.Object {
 	objects := []control.Object{}
-	served := map[tapestry.GUID]bool{}
+	served, stalled := map[tapestry.GUID]bool{}, map[tapestry.GUID]bool{}
 	for _, item := range s.index.Items() {
 		o := s.describe(item)
 		if onDisk {
 			o.CID = item.CID()
 			o.State = stateOf(item)
 			served[o.GUID] = served[o.GUID] || o.State == "served"
+			stalled[o.GUID] = stalled[o.GUID] || o.State == "stalled"
 		}
 		objects = append(objects, o)
 	}
 	for i, o := range objects {
 		if sh := s.shares.at(o.Path); sh != nil && o.State == "served" {
-			objects[i].State, objects[i].Missing = sh.health(served)
+			objects[i].State, objects[i].Missing = sh.health(served, stalled)
 		}
 	}
 	return objects
@@ -71,7 +72,7 @@ func stateOf(item content.Item) string {
 }
 
 // health returns the state of a folder, and the number of its files whose content is not served.
-func (sh *sharedFolder) health(served map[tapestry.GUID]bool) (state string, missing int) {
+func (sh *sharedFolder) health(served, stalled map[tapestry.GUID]bool) (state string, missing int) {
 	state = "gone"
 	for _, f := range sh.files {
 		switch {
@@ -79,7 +80,9 @@ func (sh *sharedFolder) health(served map[tapestry.GUID]bool) (state string, mis
 		case served[f.guid]:
 			state = "incomplete"
 		default:
-			missing++
+			if missing++; stalled[f.guid] && state == "gone" {
+				state = "stalled"
+			}
 		}
 	}
 	if missing == 0 {

@@ -26,7 +26,7 @@ const (
 	fileTimeout = 30 * time.Second
 	// minReadRate, in bytes per second, extends fileTimeout for an operation that reads the file.
 	minReadRate = 1 << 20
-	// maxBlocked limits the operations that checks leave behind, each of which holds a thread.
+	// maxBlocked limits the stalled paths, each of which holds the threads of a few operations.
 	maxBlocked = 256
 )
 
@@ -152,18 +152,23 @@ func (g *stallGuard) do(path string, size int64, use func() error) error {
 func (g *stallGuard) countBlocked() int {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	return len(g.blocked)
+	return len(g.culprits())
+}
+
+// culprits returns the stalled paths. The caller holds g.mu.
+func (g *stallGuard) culprits() map[string]bool {
+	paths := map[string]bool{}
+	for op := range g.blocked { // unordered: builds a set
+		paths[op.culprit] = true
+	}
+	return paths
 }
 
 // conditions returns a condition for each stalled path.
 func (g *stallGuard) conditions() (all []health.Condition) {
 	g.mu.RLock()
 	defer g.mu.RUnlock()
-	paths := map[string]bool{}
-	for op := range g.blocked { // unordered: builds a set
-		paths[op.culprit] = true
-	}
-	for _, path := range slices.Sorted(maps.Keys(paths)) {
+	for _, path := range slices.Sorted(maps.Keys(g.culprits())) {
 		all = append(all, health.Condition{
 			Kind: "disk_stalled", Subject: path, Severity: health.Error,
 			Text: "published files cannot be served or checked, because a disk does not respond: " + path,
