@@ -34,8 +34,8 @@ type Config struct {
 	Host host.Host
 	// Folder is the cache directory. It is required. The mirror owns the files provenance and
 	// pinned-names.json in it, and those in its subdirectories answers, pinned, pinned-answers,
-	// segments, sha256, states and unfinished that are named by a SHA-256 or tapestry-segment-N. It
-	// leaves others alone.
+	// segments, sha256, states, unfinished and urls that are named by a SHA-256 or tapestry-segment-N.
+	// It leaves others alone.
 	Folder string
 	// Zone is the node's zone (tapestry.WithZone). Peers in it are preferred.
 	Zone string
@@ -46,7 +46,7 @@ type Config struct {
 	// An Offline mirror evicts nothing for it.
 	MinFree Floor
 	// Origins lists the hosts that the mirror may contact, such as "docker.io" or "*.example.org". If
-	// it is empty, the mirror may contact any registry, and the hub.
+	// it is empty, the mirror may contact any registry, and the hub, but serves no plain files.
 	Origins []string
 	// Hub is the URL of the model hub. A password in it is used like those in CredentialsFile.
 	Hub string

@@ -7,7 +7,8 @@
 //
 // It serves the pull API of the OCI distribution specification, with the registry's name in the
 // query (?ns=, as containerd sends it) or in the first element of the path. Clients of the Hugging
-// Face Hub find it at /hf. GET /sha256/HEX?from=URL serves any other file whose SHA-256 is known.
+// Face Hub find it at /hf. GET /sha256/HEX?from=URL serves any other file whose SHA-256 is known,
+// and /https/HOST/PATH or /http/HOST/PATH any URL of the servers in Config.Origins.
 //
 // The mirror follows three rules, which docs/mirror.md explains:
 //

@@ -4,6 +4,7 @@ import (
 	"crypto/sha256"
 
 	"github.com/tapestry-dolr/tapestry/mirror/internal/cache"
+	"github.com/tapestry-dolr/tapestry/mirror/internal/gate"
 	"github.com/tapestry-dolr/tapestry/mirror/internal/preheat"
 )
 
@@ -23,7 +24,7 @@ func (m *Mirror) PinBlob(data []byte) error { return m.cache.Pin(sha256.Sum256(d
 
 // PinImage pins blobs under one name, and returns how many are only in a shared directory.
 func (m *Mirror) PinImage(digests ...cache.Digest) (shared int, err error) {
-	return m.pins.add(preheat.Name{}, "", digests, nil)
+	return m.pins.add(preheat.Name{}, "", digests, new(gate.Trail))
 }
 
 // Of returns the floor of a file system.

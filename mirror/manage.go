@@ -51,6 +51,7 @@ var digestPrefix = regexp.MustCompile(`^(?:sha256:)?([0-9a-f]{12,64})$`)
 //   - a digest, or at least its first 12 digits
 //   - a repository, such as docker.io/library/alpine or hf://org/name, for all its versions
 //   - an image with a tag or digest, or a pinned model with its revision
+//   - a URL, for all its versions, or for all URLs below it if it ends with a slash
 //
 // The error is ErrNotCached if a selector matches nothing, and tapestry.ErrOption if it is
 // malformed.

@@ -11,6 +11,7 @@ import (
 	"path"
 	"slices"
 	"strings"
+	"sync/atomic"
 
 	"github.com/libp2p/go-libp2p/core/network"
 
@@ -50,6 +51,8 @@ type Mirror struct {
 	meter  *meter
 	group  *job.Group
 	pins   *pins
+
+	unshared atomic.Bool // see Status.UnsharedURLs
 }
 
 var (
@@ -131,6 +134,11 @@ func (m *Mirror) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		m.models.ServeHTTP(w, r)
 	case strings.HasPrefix(r.URL.Path, files.Prefix):
 		files.Handler{Gate: m.gate}.ServeHTTP(w, r)
+	case files.IsURL(r.URL.Path):
+		if !m.cfg.Private && !m.unshared.Swap(true) {
+			logger.Warn("the overlay is open, so this host caches files by URL for itself alone; make the overlay private to share them")
+		}
+		files.URLHandler{Gate: m.gate}.ServeHTTP(w, r)
 	default:
 		http.NotFound(w, r)
 	}

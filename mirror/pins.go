@@ -79,7 +79,7 @@ func namesByDigest(all []pin) map[blobs.Digest][]string {
 // add pins those of the digests that are in the cache, and the used responses, in place of an
 // earlier pin of the same name and selection. It returns the number of blobs that are only in a
 // shared directory. On error, the earlier pin remains.
-func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest, used []responses.Name) (shared int, err error) {
+func (p *pins) add(name preheat.Name, selection string, digests []blobs.Digest, used *gate.Trail) (shared int, err error) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	before, err := p.load()

@@ -32,7 +32,7 @@ const (
 
 // A PreheatRequest describes what to load into the caches, and on which nodes.
 type PreheatRequest struct {
-	// Name is an image reference, or hf://ORG/NAME[@REVISION] for a model.
+	// Name is an image reference, hf://ORG/NAME[@REVISION] for a model, or the URL of a file.
 	Name string `json:"name"`
 	// Platform selects the manifest of an index, as in linux/arm64. By default, each node takes its
 	// own.
@@ -59,7 +59,7 @@ func (q PreheatRequest) Validate() error {
 		return errors.New("pin cannot be combined with unpin")
 	case q.Everywhere && q.Zone != "":
 		return errors.New("everywhere cannot be combined with a zone")
-	case name.IsModel() && q.Platform != "":
+	case (name.IsModel() || name.URL != "") && q.Platform != "":
 		return errors.New("platform applies only to images")
 	case !name.IsModel() && len(q.Include) > 0:
 		return errors.New("include applies only to models, whose names start with hf://")
@@ -191,11 +191,15 @@ func (j *preheatJob) do(ctx context.Context) (note string, err error) {
 	if err != nil {
 		return "", err
 	}
+	if name.URL != "" {
+		plan.Files[0].Digest = digests[0]
+		j.total.Store(j.bytes.Load())
+	}
 	if err := j.checkKept(ctx, plan); err != nil || !j.request.Pin {
 		return "", err
 	}
 	selection := strings.Join(j.request.Include, " ") + j.request.Platform
-	shared, err := j.m.pins.add(name, selection, append(digests, plan.Manifests...), trail.Names())
+	shared, err := j.m.pins.add(name, selection, append(digests, plan.Manifests...), trail)
 	if err != nil {
 		return "", err
 	}
@@ -220,13 +224,16 @@ func (j *preheatJob) checkKept(ctx context.Context, plan *preheat.Plan) error {
 		}
 		// A download releases its last byte before it is stored, and Fetch waits for it.
 		if j.m.cache.Fetch(ctx, localBlob(d), nil) != nil || !j.m.cached(ctx, d) {
-			return cmp.Or(context.Cause(ctx), fmt.Errorf("the cache did not keep sha256:%v: the disk is full, or other downloads leave no room", d))
+			return cmp.Or(context.Cause(ctx), fmt.Errorf("the cache did not keep sha256:%v: the disk is full, other downloads leave no room, or the origin forbids it", d))
 		}
 	}
 	return nil
 }
 
 func (j *preheatJob) plan(ctx context.Context, name preheat.Name) (*preheat.Plan, error) {
+	if name.URL != "" {
+		return j.client.PlanURL(ctx, name), nil
+	}
 	if host := cmp.Or(name.Registry, j.m.hub.Host); !j.m.gate.Permits(host) {
 		return nil, fmt.Errorf("%s is not listed in this node's --mirror-origin", host)
 	}

@@ -207,9 +207,12 @@ func (s *preheatServer) start(id string, j *preheatJob) (PreheatResult, error) {
 // checkUntrusted returns a refusal unless this node does q for anyone.
 func (s *preheatServer) checkUntrusted(q PreheatRequest) error {
 	cfg, host := s.m.cfg, q.Registry()
+	name, _ := preheat.ParseName(q.Name) // It has been validated.
 	switch {
 	case q.Pin || q.Unpin:
 		return refusal("in an open overlay, only a node's own operator can pin or unpin: make the overlay private")
+	case name.URL != "":
+		return refusal("in an open overlay, each node caches URLs for itself: make the overlay private")
 	case cfg.CredentialsFile != "" || cfg.Registries[host].Cert != "":
 		return refusal("in an open overlay, a node with credentials of its own does not pull for others: make the overlay private")
 	case host == "": // the operator has chosen the hub

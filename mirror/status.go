@@ -15,6 +15,8 @@ type Status struct {
 	MaxBytes    int64
 	// MissingBytes is how far the free space of the cache's file system is below Config.MinFree.
 	MissingBytes int64
+	// UnsharedURLs means that clients have requested files by URL, which an open overlay does not share.
+	UnsharedURLs bool
 	// Rejected lists the hosts whose errors, other than 401 and 404, the mirror has passed to a client
 	// in the last ten minutes. A runtime then pulls without the mirror. Since is the latest such time.
 	Rejected []OriginFailure
@@ -33,7 +35,7 @@ type OriginFailure struct {
 func (m *Mirror) Status() Status {
 	s := Status{
 		ServedBytes: m.meter.served.Load(), OriginBytes: m.meter.origin.Load(), PeerBytes: m.meter.zone.Load() + m.meter.elsewhere.Load(),
-		CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes,
+		CacheBytes: m.cache.Bytes(), MaxBytes: m.cfg.MaxBytes, UnsharedURLs: m.unshared.Load(),
 	}
 	space := m.space()
 	s.MissingBytes = max(space.Floor-space.Free, 0)

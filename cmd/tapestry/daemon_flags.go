@@ -60,7 +60,7 @@ func mirrorFlags(flags *pflag.FlagSet) {
 	flags.String("mirror", "", "port on loopback, or host:port, at which to serve container images and models to local clients, from the cache, nearby nodes or the origin")
 	flags.Int64("mirror-max-bytes", 0, "maximum size of the mirror's cache (default: 20GiB)")
 	flags.String("mirror-min-free", "", "disk space that the mirror leaves free, such as 15% or 5GiB; auto is the smaller of 20% and 10GiB (default: auto)")
-	flags.StringArray("mirror-origin", nil, "registry or hub that the mirror may contact, such as docker.io or *.example.org; repeatable (default: all)")
+	flags.StringArray("mirror-origin", nil, "server that the mirror may contact, such as docker.io or *.debian.org; repeatable (default: all registries and the hub)")
 	flags.StringArray("mirror-share", nil, "additional directory of files named by their SHA-256 for the mirror to serve, such as containerd's blobs/sha256; repeatable")
 	flags.String("mirror-hub", "", "URL of the model hub (default: https://huggingface.co)")
 	flags.StringArray("mirror-hosts", nil, "additional host name by which clients reach the mirror; repeatable (default: only IP addresses and local names)")

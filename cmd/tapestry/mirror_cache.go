@@ -24,14 +24,15 @@ func (c *cli) mirrorCacheCommands() []*cobra.Command {
 const cacheTimeout = 5 * time.Minute
 
 const selectorHelp = `A DIGEST may be shortened to 12 digits. A NAME is an image such as ghcr.io/org/app:1.0, or a
-repository such as ghcr.io/org/app or hf://org/model, which selects all its versions.`
+repository such as ghcr.io/org/app or hf://org/model, which selects all its versions. A URL
+selects that file, or all below it if it ends with a slash.`
 
 func (c *cli) mirrorList() *cobra.Command {
 	return &cobra.Command{
 		Use:     "ls [DIGEST|NAME]...",
 		Aliases: []string{"list"},
 		Short:   "List the files in the mirror's cache",
-		Long:    "List the manifests, layers and model files in the mirror's cache and in its shared directories.\n\n" + selectorHelp,
+		Long:    "List the manifests, layers and other files in the mirror's cache and in its shared directories.\n\n" + selectorHelp,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			client, err := c.client(cmd, cacheTimeout)
 			if err != nil {
@@ -164,6 +165,9 @@ func mirrorRows(w io.Writer, s control.MirrorStatus) {
 		text += fmt.Sprintf("; not caching: the disk is %s short of --mirror-min-free", termui.Size(s.MissingBytes))
 	}
 	termui.Row(w, "mirror", text)
+	if s.UnsharedURLs {
+		termui.Row(w, "not shared", "files by URL, because the overlay is open: make it private")
+	}
 	for _, b := range s.Bypassed {
 		termui.Row(w, "not mirrored", bypassText(b))
 	}

@@ -23,14 +23,14 @@ import (
 func (c *cli) mirrorPull() *cobra.Command {
 	var q mirror.PreheatRequest
 	cmd := &cobra.Command{
-		Use:   "pull IMAGE|hf://MODEL",
-		Short: "Load an image or a model into the caches of this or all nodes",
-		Long: `Cache an image or model in advance, and print each node's result. Together, the nodes get each
-file from its origin once.
+		Use:   "pull IMAGE|hf://MODEL|URL",
+		Short: "Load an image, a model or a file into the caches of this or all nodes",
+		Long: `Cache an image, model or file in advance, and print each node's result. Together, the nodes get
+each file from its origin once.
 
 Only this node gets your credentials (Docker's config.json or HF_TOKEN); others use their
 --mirror-credentials. In an open overlay, they pull only public content from well-known or
-listed registries, and do not pin it.
+listed registries, and do not pin it. A URL is requested without credentials.
 
 Exits with 1 if a node failed, refused or runs an older release, otherwise with 4 if one timed
 out. Nodes without a mirror are ignored.`,
@@ -49,8 +49,8 @@ out. Nodes without a mirror are ignored.`,
 func (c *cli) mirrorUnpin() *cobra.Command {
 	q := mirror.PreheatRequest{Unpin: true}
 	cmd := &cobra.Command{
-		Use:   "unpin IMAGE|hf://MODEL",
-		Short: "Let this or all nodes evict a pinned image or model again",
+		Use:   "unpin IMAGE|hf://MODEL|URL",
+		Short: "Let this or all nodes evict a pinned image, model or file again",
 		Long: `Undo "tapestry mirror pull --pin". The files stay in the cache until they are evicted. A name
 without a tag or revision unpins all versions. The exit codes are those of pull.`,
 		Args: cobra.ExactArgs(1),
@@ -75,7 +75,7 @@ func (c *cli) preheat(cmd *cobra.Command, name string, q mirror.PreheatRequest) 
 		return err
 	}
 	request := control.MirrorPullRequest{PreheatRequest: q}
-	if !q.Unpin {
+	if !q.Unpin && !strings.HasPrefix(name, "https://") && !strings.HasPrefix(name, "http://") {
 		if request.Authorization, err = callerAuthorization(cmd.Context(), q.Registry()); err != nil {
 			fmt.Fprintf(c.Err, "warning: pulling without your credentials: %s\n", termui.Escape(err.Error()))
 		}

@@ -26,6 +26,7 @@ type Download struct {
 	window   *window // replaces file in a transient download
 	pending  int64   // bytes at the end that hash has not read
 	verified bool    // the last part was committed
+	unnamed  bool    // digest is a provisional key; see unnamed.go
 
 	mu        sync.Mutex
 	changed   chan struct{} // closed at each change
@@ -129,18 +130,23 @@ func (l *Download) Finish() error {
 		l.change(func() { l.ended = true })
 		return nil
 	}
+	return l.persist(l.digest)
+}
+
+// persist adds the complete file to the store as the blob d.
+func (l *Download) persist(d Digest) error {
 	err := l.file.Truncate(l.size) // more was here if it went back
 	if err == nil {
 		err = noRoom(l.file.Sync()) // else a power failure could leave other bytes under the digest
 	}
 	if err == nil {
-		_ = l.store.KeepStates(l.digest, l.states) // else the blob is read again for them
-		err = l.store.finish(l)
+		_ = l.store.KeepStates(d, l.states) // else the blob is read again for them
+		err = l.store.finish(l, d)
 	}
 	if err != nil {
 		return err
 	}
-	l.change(func() { l.ended = true })
+	l.change(func() { l.right, l.ended = true, true })
 	return l.file.Close()
 }
 
@@ -160,7 +166,7 @@ func (l *Download) check() error {
 // Fail ends the download, and readers get the error. The data is kept for the next download,
 // unless it is corrupt or there was no room.
 func (l *Download) Fail(cause error) {
-	keep := l.window == nil && !errors.Is(cause, ErrWrong) && !errors.Is(cause, ErrNoRoom)
+	keep := l.window == nil && !l.unnamed && !errors.Is(cause, ErrWrong) && !errors.Is(cause, ErrNoRoom)
 	if keep && l.before > l.have {
 		keep = l.file.Truncate(l.have) == nil
 	}

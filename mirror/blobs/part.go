@@ -22,7 +22,11 @@ func (l *Download) Try(b []byte) (int, error) {
 
 // put appends bytes without hashing them.
 func (l *Download) put(b []byte) (int, error) {
-	if l.have+int64(len(b)) > l.size {
+	if l.unnamed && l.size < 0 {
+		if err := l.reserveUnsized(int64(len(b))); err != nil {
+			return 0, err
+		}
+	} else if l.have+int64(len(b)) > l.size {
 		return 0, fmt.Errorf("more than %d bytes: %w", l.size, ErrWrong)
 	}
 	if err := l.reread(); err != nil {

@@ -283,21 +283,21 @@ func (s *Store) forget(list sizes, d Digest) {
 	}
 }
 
-// finish turns a complete download into a stored blob.
-func (s *Store) finish(l *Download) error {
+// finish turns a complete download into the stored blob d.
+func (s *Store) finish(l *Download, d Digest) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if err := os.Rename(s.partPath(l.digest), s.wholePath(l.digest)); err != nil {
+	if err := os.Rename(s.partPath(l.digest), s.wholePath(d)); err != nil {
 		return err
 	}
 	delete(s.downloads, l.digest)
-	s.forget(s.whole, l.digest)
+	s.forget(s.whole, d)
 	s.bytes -= l.reserved // more than the size, if an earlier attempt was longer
 	l.reserved = 0
-	s.add(s.whole, l.digest, l.size)
+	s.add(s.whole, d, l.size)
 	if info, err := l.file.Stat(); err == nil {
 		stamp := Stamp{info: info, downloaded: time.Now()}
-		s.stamps[l.digest] = touched{reported: stamp, onDisk: stamp}
+		s.stamps[d] = touched{reported: stamp, onDisk: stamp}
 	}
 	return nil
 }

@@ -43,6 +43,8 @@ type MirrorStatus struct {
 	CacheBytes  int64               `json:"cache_bytes"`
 	MaxBytes    int64               `json:"max_bytes"`
 	Unreachable []UnreachableOrigin `json:"unreachable"`
+	// UnsharedURLs means that clients request files by URL, which an open overlay does not share.
+	UnsharedURLs bool `json:"unshared_urls,omitempty"`
 	// MissingBytes is how far the disk's free space is below mirror_min_free.
 	MissingBytes  int64             `json:"missing_bytes,omitempty"`
 	Upstreams     map[string]string `json:"upstreams,omitempty"` // by registry

@@ -26,7 +26,7 @@ func (d *Daemon) mirrorStatus() *control.MirrorStatus {
 	status := &control.MirrorStatus{
 		URL: d.Mirror(), Offline: d.cfg.MirrorOffline, ServedBytes: s.ServedBytes, OriginBytes: s.OriginBytes, PeerBytes: s.PeerBytes,
 		CacheBytes: s.CacheBytes, MaxBytes: s.MaxBytes, Unreachable: []control.UnreachableOrigin{},
-		MissingBytes: s.MissingBytes, Upstreams: map[string]string{},
+		MissingBytes: s.MissingBytes, UnsharedURLs: s.UnsharedURLs, Upstreams: map[string]string{},
 	}
 	for host, r := range d.cfg.MirrorRegistries {
 		if r.Upstream != "" {

@@ -79,6 +79,8 @@ type Blob struct {
 	// visible to others. Done is called once that download is verified, before its last byte is
 	// released.
 	Started, Done func()
+	// Wrong, if not nil, is called if that download fails because no source has these bytes.
+	Wrong func()
 }
 
 // Member is one blob of a set.

@@ -181,6 +181,9 @@ func (dl *downloader) fetch(file *blobs.Download, b Blob) {
 			break
 		}
 	}
+	if errors.Is(err, blobs.ErrWrong) && b.Wrong != nil {
+		b.Wrong()
+	}
 	if err != nil {
 		file.Fail(err)
 		logger.Infow("download failed", "sha256", b.Digest, "error", err)

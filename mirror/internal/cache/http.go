@@ -95,6 +95,9 @@ func (s servedCounter) add(r *http.Request, n int64) {
 	}
 }
 
+// CountServed counts n bytes of a response to r that the caller has written.
+func (c *Cache) CountServed(r *http.Request, n int64) { c.served.add(r, n) }
+
 // ifRangeHolds reports whether the Range header of r applies.
 func ifRangeHolds(w http.ResponseWriter, r *http.Request) bool {
 	ifRange := r.Header.Get("If-Range")
@@ -105,7 +108,7 @@ func ifRangeHolds(w http.ResponseWriter, r *http.Request) bool {
 // rest from the origin.
 type fallbackReader struct {
 	*blobs.Reader
-	digest blobs.Digest
+	digest blobs.Digest // zero for a Version
 	open   func(at int64) (io.ReadCloser, int64, error)
 	body   io.Closer
 	rest   io.Reader
@@ -129,6 +132,10 @@ func (u *fallbackReader) Read(b []byte) (int, error) {
 		return 0, err
 	}
 	u.body = body
+	if u.digest == (blobs.Digest{}) {
+		u.rest = body
+		return body.Read(b)
+	}
 	hash := sha256.New() // of what the client has received, and then of the rest
 	if _, err := io.Copy(hash, io.NewSectionReader(u.File(), 0, at)); err != nil {
 		return 0, err

@@ -77,6 +77,7 @@ func (g *Gate) admit(s subject, t time.Time) {
 	}
 	g.unsaved.Remove(s)
 	g.discard(s.refusal())
+	g.updatePinnedRefusal(s, notRefused)
 	if s.Principal == provenance.Everyone {
 		g.reannounce(g.Ledger.Reopen(s.Scope, t))
 	}

@@ -76,6 +76,7 @@ type Gate struct {
 	cfg       Config
 	responses *responses.Store
 	pinned    *responses.Store // see pinned.go
+	urls      *responses.Store // see urlrecord.go
 	group     *job.Group
 	opened    chan struct{} // closed when Cache is set
 	secret    string        // selects samples
@@ -88,7 +89,8 @@ type Gate struct {
 	paused     *recent.Map[pauseKey, struct{}]   // a classification had no result
 	confirmed  *recent.Map[contentKey, bool]     // whether the scope was public at the time
 	noHead     *recent.Map[string, struct{}]
-	stale      *recent.Map[seriesKey, struct{}] // a query has just got a stored response
+	stale      *recent.Map[seriesKey, struct{}]    // a query has just got a stored response
+	passes     *recent.Map[blobs.Digest, struct{}] // URLs that are relayed without a check
 	announced  *recent.Map[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
 	extended   *recent.Map[contentKey, Consent]      // the consent that a part inherits
@@ -105,12 +107,14 @@ type Gate struct {
 
 	mu          sync.Mutex
 	queries     map[queryKey]*call[Result] // in flight
-	classifying map[string]chan struct{}   // by scope: closed when its last classification has ended
+	checks      map[checkKey]*checkTurn
+	classifying map[string]chan struct{} // by scope: closed when its last classification has ended
 	confirming  map[contentKey]bool
 }
 
 const (
 	maxResponseBytes = 256 << 20
+	maxURLBytes      = 512 << 20
 	maxEntries       = 10_000 // of each map in memory
 	maxDigests       = 100_000
 	maxLocations     = 100_000
@@ -131,6 +135,8 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
 		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
 		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, grace),
+		passes:      recent.NewMap[blobs.Digest, struct{}](maxEntries, passTTL),
+		checks:      map[checkKey]*checkTurn{},
 		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),
 		extended:    recent.NewMap[contentKey, Consent](maxDigests, partTTL),
 		named:       recent.NewMap[contentKey, time.Time](maxEntries, partTTL),
@@ -154,6 +160,9 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 	if g.pinned, err = responses.Open(filepath.Join(cfg.Cache.Dir, "pinned-answers"), math.MaxInt64, math.MaxInt64); err != nil {
 		return nil, err
 	}
+	if g.urls, err = responses.Open(filepath.Join(cfg.Cache.Dir, "urls"), math.MaxInt64, maxURLBytes); err != nil {
+		return nil, err
+	}
 	var migrated bool
 	if g.Ledger, migrated, err = provenance.Open(filepath.Join(cfg.Cache.Dir, "provenance"), g.stored); err != nil {
 		return nil, err
@@ -164,7 +173,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		return nil, err
 	}
 	cfg.Cache.Records = g.record
-	cfg.Cache.Announced = func() []blobs.Digest { return append(g.sharedResponses(), g.sharedLocations()...) }
+	cfg.Cache.Announced = func() []blobs.Digest { return slices.Concat(g.sharedResponses(), g.sharedLocations(), g.sharedURLs()) }
 	cfg.Cache.Private = func(d blobs.Digest) bool { return !cfg.Private && !g.Ledger.Public(d) }
 	if g.Cache, err = cache.Open(cfg.Cache); err != nil {
 		return nil, err

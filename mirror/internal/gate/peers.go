@@ -15,6 +15,7 @@ const (
 	responseKind   = "answer"
 	provenanceKind = "provenance"
 	locationKind   = "location"
+	urlKind        = "url"
 )
 
 const (
@@ -102,6 +103,12 @@ func (g *Gate) record(kind string, d blobs.Digest) (data []byte, ok bool) {
 			return nil, false
 		}
 		data, err = json.Marshal(peerResponse{r, max(time.Since(r.Time), 0), r.Time, true})
+	case kind == urlKind:
+		r, ok := g.urlRecord(d)
+		if !ok {
+			return nil, false
+		}
+		data, err = json.Marshal(r)
 	case kind == provenanceKind:
 		r := g.Ledger.Get(d)
 		if g.stored(d) {

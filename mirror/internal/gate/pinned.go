@@ -3,6 +3,7 @@ package gate
 import (
 	"context"
 	"maps"
+	"net/http"
 	"slices"
 	"sync"
 	"time"
@@ -19,22 +20,21 @@ import (
 type Trail struct {
 	mu    sync.Mutex
 	names map[responses.Name]bool
+	// refusals names those that would end the access of everyone. They are pinned too, because a
+	// pinned response would outlast their eviction.
+	refusals map[responses.Name]bool
 }
 
 type trailKey struct{}
 
 // WithTrail returns a context whose queries are added to the result.
 func WithTrail(ctx context.Context) (context.Context, *Trail) {
-	t := &Trail{names: map[responses.Name]bool{}}
+	t := &Trail{names: map[responses.Name]bool{}, refusals: map[responses.Name]bool{}}
 	return context.WithValue(ctx, trailKey{}, t), t
 }
 
-// Names returns what the trail has collected.
-func (t *Trail) Names() []responses.Name {
-	t.mu.Lock()
-	defer t.mu.Unlock()
-	return slices.Collect(maps.Keys(t.names))
-}
+// HasTrail reports whether ctx has a trail, which misses the responses that no query has returned.
+func HasTrail(ctx context.Context) bool { return ctx.Value(trailKey{}) != nil }
 
 // addToTrail adds the result of q to the trail of ctx, if it has one.
 func (g *Gate) addToTrail(ctx context.Context, q Query, r Result) {
@@ -47,11 +47,19 @@ func (g *Gate) addToTrail(ctx context.Context, q Query, r Result) {
 		keys = slices.AppendSeq(keys, maps.Keys(q.Derive(r.Response)))
 	}
 	everyone := g.principal(q.Access, origin.Credential{})
+	for _, key := range keys {
+		t.add(key.For(string(everyone)), key.For(string(readers)))
+	}
 	t.mu.Lock()
 	defer t.mu.Unlock()
-	for _, key := range keys {
-		t.names[key.For(string(everyone))] = true
-		t.names[key.For(string(readers))] = true
+	t.refusals[subject{q.Scope, everyone}.refusal()] = true
+}
+
+func (t *Trail) add(names ...responses.Name) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for _, n := range names {
+		t.names[n] = true
 	}
 }
 
@@ -67,11 +75,28 @@ func (g *Gate) latestOrPinned(ctx context.Context, n responses.Name, timeout tim
 	return Result{Response: pinned}, isPinned
 }
 
-// PinResponses pins the successes that are stored under names, and returns the names that are then
-// pinned.
-func (g *Gate) PinResponses(names []responses.Name) (pinned []responses.Name, _ error) {
-	for _, n := range names {
-		if r, ok := g.responses.Get(n); ok && r.Status < 400 {
+// PinResponses pins the successes of a trail, and returns the names that are then pinned.
+func (g *Gate) PinResponses(t *Trail) (pinned []responses.Name, _ error) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	for n := range t.refusals { // unordered: the names are a set
+		r, refused := g.responses.Get(n)
+		if !refused {
+			r = notRefused
+		}
+		if _, exists := g.pinned.Get(n); refused || !exists {
+			if _, err := g.pinned.Put(n, r); err != nil {
+				return nil, err
+			}
+		}
+		pinned = append(pinned, n)
+	}
+	for n := range t.names { // unordered: likewise
+		r, ok := g.responses.Get(n)
+		if !ok {
+			r, ok = g.urls.Get(n)
+		}
+		if ok && r.Status < 400 {
 			if _, err := g.pinned.Put(n, r); err != nil {
 				return nil, err
 			}
@@ -81,6 +106,22 @@ func (g *Gate) PinResponses(names []responses.Name) (pinned []responses.Name, _ 
 		}
 	}
 	return pinned, nil
+}
+
+// notRefused holds the place of a pinned refusal.
+var notRefused = responses.Response{Status: http.StatusOK, Time: time.Unix(0, 0)}
+
+// updatePinnedRefusal replaces the refusal of s, if a pin has a place for it.
+func (g *Gate) updatePinnedRefusal(s subject, r responses.Response) {
+	if _, ok := g.pinned.Get(s.refusal()); !ok {
+		return
+	}
+	if r.Status == notRefused.Status {
+		g.pinned.Remove(s.refusal()) // Put keeps the later of two responses.
+	}
+	if _, err := g.pinned.Put(s.refusal(), r); err != nil {
+		logger.Warnw("cannot store a refusal for a pin", "scope", s.Scope, "error", err)
+	}
 }
 
 // UnpinResponses removes all pinned responses but those that are needed.

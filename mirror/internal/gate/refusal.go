@@ -19,6 +19,7 @@ const (
 // storeRefusal stores that the origin has refused s at time t, in memory if the disk fails. The
 // caller holds the lock of s.
 func (g *Gate) storeRefusal(s subject, t time.Time) {
+	g.updatePinnedRefusal(s, responses.Refusal(t))
 	if g.store(s.refusal(), responses.Refusal(t)) {
 		return
 	}
@@ -36,6 +37,9 @@ func (g *Gate) localRefusal(s subject) (t time.Time, ok bool) {
 	t, ok = g.unsaved.Get(s) // first, because a concurrent retry moves it to the disk
 	if r, found := g.responses.Get(s.refusal()); found && r.Time.After(t) {
 		t, ok = r.Time, true
+	}
+	if r, _ := g.pinned.Get(s.refusal()); !ok && r.Lasting() {
+		return r.Time, true
 	}
 	return t, ok
 }

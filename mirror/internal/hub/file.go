@@ -58,7 +58,7 @@ func withContentType(h http.Header, value string) http.Header {
 func (q *request) describeFile() (gate.Result, error) {
 	key := headKey{q.target, q.access.Client}
 	ranged := q.r.Header.Get("Range") != "" // more ranges are likely to follow
-	if head, ok := q.heads.Get(key); ok && q.r.Method == http.MethodGet {
+	if head, ok := q.heads.Get(key); ok && q.r.Method == http.MethodGet && !gate.HasTrail(q.r.Context()) {
 		if !ranged {
 			q.heads.Remove(key)
 		}
@@ -123,6 +123,7 @@ func (q *request) serveSmallFile(head gate.Result) error {
 	key := responses.Key{Method: http.MethodGet, URL: q.url + q.target}
 	pinned := responses.Key{Method: http.MethodGet, URL: q.pinnedURL(head)}
 	file, ok := q.gate.Stored(q.access, head.Credential, pinned)
+	ok = ok && !gate.HasTrail(q.r.Context()) // A pin needs the query.
 	if etag := head.Header.Get("Etag"); ok && file.Status == http.StatusOK && etag != "" && file.Header.Get("Etag") == etag {
 		q.gate.Renew(q.access, head, pinned, file)
 	} else {

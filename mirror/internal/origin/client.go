@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"sync/atomic"
 	"time"
 
@@ -34,6 +35,7 @@ type Client struct {
 	cfg              Config
 	registries       map[string]registry
 	defaultTransport *http.Transport
+	publicTransport  *http.Transport
 	transports       lru.Cache[string, hostTransport]
 	tokens           lru.Cache[tokenKey, *tokenStore]
 	challenges       *recent.Map[Repository, string] // the latest WWW-Authenticate value, if any
@@ -60,11 +62,12 @@ const (
 func New(cfg Config) (*Client, error) {
 	c := &Client{
 		cfg: cfg, registries: map[string]registry{}, defaultTransport: newTransport(nil), warnings: NewLimitedLog(),
-		transports: recent.NewLRU[string, hostTransport](maxHosts),
-		tokens:     recent.NewLRU[tokenKey, *tokenStore](maxTokens),
-		challenges: recent.NewMap[Repository, string](maxTokens, challengeTTL),
-		localTLS:   recent.NewMap[string, struct{}](maxHosts, challengeTTL),
-		health:     health{group: job.NewGroup(), hosts: recent.NewLRU[string, *hostHealth](maxHosts)},
+		publicTransport: newPublicTransport(),
+		transports:      recent.NewLRU[string, hostTransport](maxHosts),
+		tokens:          recent.NewLRU[tokenKey, *tokenStore](maxTokens),
+		challenges:      recent.NewMap[Repository, string](maxTokens, challengeTTL),
+		localTLS:        recent.NewMap[string, struct{}](maxHosts, challengeTTL),
+		health:          health{group: job.NewGroup(), hosts: recent.NewLRU[string, *hostHealth](maxHosts)},
 	}
 	for name, r := range cfg.Registries {
 		host, err := ParseHost(name)
@@ -91,6 +94,7 @@ func New(cfg Config) (*Client, error) {
 func (c *Client) Close() {
 	c.health.group.Stop()
 	c.defaultTransport.CloseIdleConnections()
+	c.publicTransport.CloseIdleConnections()
 	for _, t := range c.transports.Values() {
 		t.CloseIdleConnections()
 	}
@@ -113,6 +117,13 @@ type Request struct {
 	StopAtRedirect bool
 	// Download allows the origin minutes to begin its response, as a proxy cache may need.
 	Download bool
+	// Listed, if not nil, names the hosts that a redirect may lead to even if they are private. A
+	// redirect within the first host is then the response, and other hosts get only the headers that
+	// Portable accepts.
+	Listed   func(*url.URL) bool
+	Portable func(header string) bool
+	// Verify, if not nil, checks each response of a Download.
+	Verify func(*http.Response) error
 }
 
 // Do sends a request. If the origin responds with anything but a success, the error is an *Error.
@@ -141,7 +152,7 @@ func (c *Client) Do(ctx context.Context, q Request) (*http.Response, error) {
 	if err != nil {
 		return nil, err
 	}
-	if resp.StatusCode < 300 || (q.StopAtRedirect && resp.StatusCode < 400) {
+	if resp.StatusCode < 300 || ((q.StopAtRedirect || q.Listed != nil) && resp.StatusCode < 400) {
 		return resp, nil
 	}
 	resp.Body.Close()

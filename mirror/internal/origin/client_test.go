@@ -94,7 +94,7 @@ func TestTLSSettings(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer client.Close()
-	resp, err := (&http.Client{Transport: Forwarder{client}}).Post(server.URL+"/upload", "", nil)
+	resp, err := (&http.Client{Transport: Forwarder{Client: client}}).Post(server.URL+"/upload", "", nil)
 	if err != nil {
 		t.Fatal(err)
 	}

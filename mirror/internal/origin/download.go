@@ -93,6 +93,12 @@ func (d *Download) connect(first bool) error {
 	}
 	d.body, d.bodyCancel = resp.Body, cancel
 	context.AfterFunc(ctx, func() { resp.Body.Close() })
+	if q.Verify != nil {
+		if err := q.Verify(resp); err != nil {
+			d.disconnect()
+			return err
+		}
+	}
 	size, err := d.position(resp)
 	if err == nil && !first && size != d.Size && d.Size >= 0 {
 		err = fmt.Errorf("the size changed from %d to %d bytes: %w", d.Size, size, ErrNotContent)

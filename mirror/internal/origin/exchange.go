@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"io"
+	"maps"
 	"net"
 	"net/http"
 	"net/netip"
@@ -177,6 +178,12 @@ func (x *exchange) checkRedirect(next *http.Request, via []*http.Request) error 
 	if x.request.StopAtRedirect && next.URL.Host != first.Host {
 		return http.ErrUseLastResponse
 	}
+	if x.request.Listed != nil {
+		if len(via) == 1 && next.URL.Scheme == first.Scheme && next.URL.Host == first.Host {
+			return http.ErrUseLastResponse
+		}
+		maps.DeleteFunc(next.Header, func(name string, _ []string) bool { return name != "Range" && !x.request.Portable(name) })
+	}
 	for _, r := range append(via[1:len(via):len(via)], next) {
 		if r.URL.Scheme != first.Scheme || r.URL.Host != first.Host {
 			next.Header.Del("Authorization")
@@ -207,6 +214,9 @@ func (x *exchange) RoundTrip(r *http.Request) (*http.Response, error) {
 	x.eager = Credential{}
 	ip := net.ParseIP(r.URL.Hostname())
 	turnsToLoopback := IsLoopback(r.URL.Host) && !IsLoopback(x.target.Host)
+	if x.request.Listed != nil {
+		turnsToLoopback = false // transportFor decides
+	}
 	if turnsToLoopback || ip.IsLinkLocalUnicast() || ip.IsUnspecified() {
 		return nil, fmt.Errorf("refusing to connect to %s, which is on this machine or its link", r.URL.Host)
 	}
@@ -256,8 +266,12 @@ func (x *exchange) knownChallenge(r *http.Request) (string, error) {
 
 // roundTrip sends one HTTP request, subject to the circuit breaker and the response timeout.
 func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
+	transport, err := x.transportFor(r)
+	if err != nil {
+		return nil, err
+	}
 	health := &x.client.health
-	if err := health.admit(r.Context(), r.URL, x.transport); err != nil {
+	if err := health.admit(r.Context(), r.URL, transport); err != nil {
 		return nil, err
 	}
 	timeout := responseTimeout
@@ -268,14 +282,14 @@ func (x *exchange) roundTrip(r *http.Request) (*http.Response, error) {
 	timer, start := time.AfterFunc(timeout, func() { cancel(errTimeout) }), time.Now()
 	sent := r.Clone(ctx)
 	sent.Header.Set("User-Agent", x.request.userAgent())
-	resp, err := x.transport.RoundTrip(sent)
+	resp, err := transport.RoundTrip(sent)
 	if !timer.Stop() {
 		if err == nil {
 			resp.Body.Close()
 		}
 		err = errTimeout
 	}
-	if r.Context().Err() == nil {
+	if r.Context().Err() == nil && !errors.Is(err, ErrPrivateAddress) {
 		health.report(r.URL.Host, err, time.Since(start))
 	}
 	if err != nil {

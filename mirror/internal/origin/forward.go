@@ -25,7 +25,11 @@ func (q Request) userAgent() string {
 
 // Forwarder is the http.RoundTripper for requests that may change something at an origin. It adds
 // none of the mirror's credentials, and leaves timeouts, redirects and retries to the client.
-type Forwarder struct{ Client *Client }
+type Forwarder struct {
+	Client *Client
+	// Identified presents the mirror's client certificate after all, for a request that only reads.
+	Identified bool
+}
 
 // RoundTrip implements http.RoundTripper.
 func (f Forwarder) RoundTrip(r *http.Request) (*http.Response, error) {
@@ -47,7 +51,7 @@ func (f Forwarder) transport(host string) (http.RoundTripper, error) {
 	if c.cfg.Offline {
 		return nil, ErrOffline
 	}
-	if c.cfg.Transport != nil || !c.Identifies(host) {
+	if c.cfg.Transport != nil || f.Identified || !c.Identifies(host) {
 		return c.transport(host)
 	}
 	config, _, err := c.loadTLS(host)

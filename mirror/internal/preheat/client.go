@@ -45,7 +45,8 @@ type File struct {
 	// Digest is zero for the small files of a model, which the hub lists without a SHA-256.
 	Digest blobs.Digest
 
-	target string // the request URI at the mirror
+	target  string // the request URI at the mirror
+	unsized bool   // Size is only an estimate
 }
 
 // A Plan lists the contents of an image or a model.
@@ -81,7 +82,7 @@ func (c *Client) Pull(ctx context.Context, f File, progress func(n int64)) (blob
 	unknown := f.Digest == blobs.Digest{}
 	_, err := c.do(ctx, http.MethodGet, f.target, nil, writerFunc(func(p []byte) (int, error) {
 		received += int64(len(p))
-		if received > f.Size {
+		if received > f.Size && !f.unsized {
 			return 0, fmt.Errorf("larger than its listed size of %d bytes", f.Size)
 		}
 		if unknown {
@@ -90,7 +91,7 @@ func (c *Client) Pull(ctx context.Context, f File, progress func(n int64)) (blob
 		progress(int64(len(p)))
 		return len(p), nil
 	}))
-	if err == nil && received != f.Size {
+	if err == nil && received != f.Size && !f.unsized {
 		err = fmt.Errorf("received %d of %d bytes", received, f.Size)
 	}
 	if unknown {

@@ -16,7 +16,7 @@ const modelScheme = "hf://"
 // maxName is the maximum length of a name, in bytes.
 const maxName = 512
 
-// A Name identifies an image or a model.
+// A Name identifies an image, a model or a file.
 type Name struct {
 	// Registry is the host of an image, or empty for a model.
 	Registry string
@@ -24,12 +24,17 @@ type Name struct {
 	Repository string
 	// Reference is a tag, a digest or a revision. It is empty if the name has none.
 	Reference string
+	// URL is that of a file. Registry is then its host, and the other fields are empty.
+	URL string
 }
 
 var modelName = regexp.MustCompile(`^((?:(?:datasets|spaces)/\w[\w.-]*/|\w[\w.-]*/)?\w[\w.-]*)(?:@(\w[\w./+-]*))?$`)
 
-// ParseName parses an image reference as container runtimes do, or hf://ORG/NAME[@REVISION].
+// ParseName parses an image reference as container runtimes do, hf://ORG/NAME[@REVISION], or a URL.
 func ParseName(text string) (Name, error) {
+	if isURL(text) {
+		return parseURL(text)
+	}
 	if len(text) > maxName {
 		return Name{}, fmt.Errorf("the name is longer than %d bytes", maxName)
 	}
@@ -42,7 +47,7 @@ func ParseName(text string) (Name, error) {
 	}
 	named, err := reference.ParseNormalizedNamed(text)
 	if err != nil {
-		return Name{}, fmt.Errorf("%q: want an image such as ghcr.io/org/app:1.0, or a model such as hf://org/name: %w", text, err)
+		return Name{}, fmt.Errorf("%q: want an image such as ghcr.io/org/app:1.0, a model such as hf://org/name, or a URL: %w", text, err)
 	}
 	n := Name{Registry: strings.ToLower(reference.Domain(named)), Repository: reference.Path(named)}
 	if n.Registry == "registry-1.docker.io" {
@@ -63,14 +68,19 @@ func (n Name) IsModel() bool { return n.Registry == "" }
 func (n Name) WithDefaultReference() Name {
 	if n.IsModel() {
 		n.Reference = cmp.Or(n.Reference, "main")
-	} else {
+	} else if n.URL == "" {
 		n.Reference = cmp.Or(n.Reference, "latest")
 	}
 	return n
 }
 
 // Contains reports whether text names n or, if n has no reference, any version of n's repository.
+// A URL that ends with a slash contains all below it.
 func (n Name) Contains(text string) bool {
+	if n.URL != "" {
+		withoutQuery, _, _ := strings.Cut(n.URL, "?")
+		return text == n.URL || text == withoutQuery || (strings.HasSuffix(n.URL, "/") && strings.HasPrefix(text, n.URL))
+	}
 	if !strings.Contains(text, n.Repository) { // much faster than parsing
 		return false
 	}
@@ -83,6 +93,9 @@ func (n Name) Contains(text string) bool {
 
 // String returns the canonical form of n.
 func (n Name) String() string {
+	if n.URL != "" {
+		return n.URL
+	}
 	text := n.Registry + "/" + n.Repository
 	if n.IsModel() {
 		text = modelScheme + n.Repository

@@ -22,7 +22,9 @@ func TestParseName(t *testing.T) {
 		"hf://gpt2":                            "hf://gpt2@main",
 		"hf://Org/Model-1.5@refs/pr/1":         "hf://Org/Model-1.5@refs/pr/1",
 		"hf://datasets/org/name@v1":            "hf://datasets/org/name@v1",
-		"https://reg.test/app":                 "",
+		"https://Reg.test/app?x#y":             "https://reg.test/app?x",
+		"https://u:p@reg.test/app":             "",
+		"http://":                              "",
 		"Org/Model":                            "",
 		"hf://":                                "",
 		"hf://org/name/file.bin":               "",
@@ -60,7 +62,7 @@ func TestPlanImageOmitsForeignAndRepeatedLayers(t *testing.T) {
 	layer, foreign := origin.Layer("app", []byte("layer")), origin.Layer("app", []byte("foreign"))
 	foreign.URLs = []string{"https://elsewhere.test/layer"}
 	origin.Index("app", "1", origin.Index("app", "inner", origin.Image("app", "image", layer, foreign, layer)))
-	plan, err := (&Client{Mirror: origin}).PlanImage(t.Context(), Name{"reg.test", "app", "1"}, ocispec.Platform{})
+	plan, err := (&Client{Mirror: origin}).PlanImage(t.Context(), Name{Registry: "reg.test", Repository: "app", Reference: "1"}, ocispec.Platform{})
 	if err != nil || len(plan.Manifests) != 3 || len(plan.Files) != 2 || plan.Files[0].Name != layer.Digest.String() {
 		t.Errorf("got %+v, %v", plan, err)
 	}
@@ -78,7 +80,7 @@ func TestPlanImageRejectsMalformedManifests(t *testing.T) {
 		`{"config":{"digest":"` + sum + `","size":-1}}`: "invalid size",
 	} {
 		c := Client{Mirror: http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, document) })}
-		if _, err := c.PlanImage(t.Context(), Name{"reg.test", "app", "1"}, ocispec.Platform{}); err == nil || !strings.Contains(err.Error(), want) {
+		if _, err := c.PlanImage(t.Context(), Name{Registry: "reg.test", Repository: "app", Reference: "1"}, ocispec.Platform{}); err == nil || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: got %v, want %q", document, err, want)
 		}
 	}

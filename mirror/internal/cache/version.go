@@ -1,0 +1,283 @@
+package cache
+
+import (
+	"context"
+	"crypto/sha256"
+	"errors"
+	"io"
+	"net/http"
+	"time"
+
+	"github.com/libp2p/go-libp2p/core/peer"
+
+	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/mirror/blobs"
+)
+
+// A Version is a blob whose digest nobody may know yet. Machines claim its name as they would claim
+// a digest. The holder downloads it, streams it to the others, and then offers a record with the
+// digest, by which it is an ordinary blob.
+type Version struct {
+	Name Digest
+	// Size is -1 if it is unknown.
+	Size     int64
+	Origin   Origin
+	OriginID string
+	// Known reports whether this machine knows the digest.
+	Known func() bool
+	// Kind is that of the peers' records for Name, and Learn takes such a record. Peers are not used
+	// if Learn is nil.
+	Kind  string
+	Learn func(record []byte)
+	// Done is called with the result of a download, before its last byte is released.
+	Done func(d Digest, size int64)
+}
+
+// ErrKnown reports that Version.Known has become true, so that no download is needed.
+var ErrKnown = errors.New("the digest of the version is known")
+
+// turnTimeout is how long a client waits for a download that it cannot follow.
+const turnTimeout = 5 * time.Second
+
+// ServeVersion responds to a GET request for all of a version that has a size and an origin. It
+// returns an error only if it has written nothing.
+func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) error {
+	if !c.store.Fits(v.Size) {
+		return blobs.ErrNoRoom
+	}
+	file, body, err := c.store.BeginUnnamed(r.Context(), v.Name)
+	if err != nil {
+		return err
+	}
+	defer body.Close()
+	e := c.newElection(v, file)
+	if file != nil && !c.group.Go(func() { e.end(e.receive(c.group.Context())) }) {
+		file.Fail(errClosed)
+	}
+	if size, err := body.Size(); err != nil {
+		return err
+	} else if size != v.Size {
+		return ErrSize
+	}
+	rest := &fallbackReader{Reader: body, open: func(at int64) (io.ReadCloser, int64, error) {
+		return c.origins.open(r.Context(), e.blob, span{from: at})
+	}}
+	defer rest.end()
+	to := &counted{ResponseWriter: w}
+	http.ServeContent(to, r, "", time.Time{}, rest)
+	c.served.add(r, to.bytes)
+	if v.Size == 0 {
+		_ = body.Await(r.Context(), 0) // It has no last byte to hold back.
+	}
+	return nil
+}
+
+// FindVersion asks peers for the digest of a version. It returns ErrKnown or ErrNotFound.
+func (c *Cache) FindVersion(ctx context.Context, v Version) error {
+	if v.Learn == nil {
+		return ErrNotFound
+	}
+	if peers, _ := c.peers.locateWithin(ctx, v.Name, localGrace); c.peers.learn(ctx, v, peers) {
+		return ErrKnown
+	}
+	return ErrNotFound
+}
+
+// learn asks peers for the digest of a version, and reports whether it is known.
+func (c *peerClient) learn(ctx context.Context, v Version, peers []peer.AddrInfo) bool {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	records := make(chan []byte, len(peers))
+	for _, p := range peers {
+		go func() {
+			record, _ := c.readRecord(ctx, p, v.Name, v.Kind) // Learn ignores an empty one.
+			records <- record
+		}()
+	}
+	for range peers {
+		if v.Learn(<-records); v.Known() {
+			return true
+		}
+	}
+	return v.Known()
+}
+
+// A Copier stores a version that the caller receives itself. The caller must call End.
+type Copier struct{ election *election }
+
+// BeginCopy elects the caller to receive a version that others cannot follow, because it has no
+// size or cannot be resumed. If another is receiving it, BeginCopy waits up to turnTimeout, and
+// then fails, with ErrKnown if the other has succeeded.
+func (c *Cache) BeginCopy(ctx context.Context, v Version) (*Copier, error) {
+	ctx, cancel := context.WithTimeout(ctx, turnTimeout)
+	defer cancel()
+	key := sha256.Sum256(v.Name[:]) // Only Done can tell whether the bytes are those of v.Name.
+	for {
+		file, body, err := c.store.BeginUnnamed(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if file != nil {
+			body.Close()
+			e := c.newElection(v, file)
+			if err := e.awaitClaim(ctx); err != nil {
+				e.end(err)
+				return nil, err
+			}
+			return &Copier{e}, nil
+		}
+		_ = body.Await(ctx, maxBlob) // Known tells the result.
+		body.Close()
+		if v.Known() {
+			return nil, ErrKnown
+		}
+		if ctx.Err() != nil {
+			return nil, context.Cause(ctx)
+		}
+	}
+}
+
+// SetSize announces the size, so that a blob without room is refused at once.
+func (c *Copier) SetSize(size int64) error { return c.election.file.SetSize(size) }
+
+// Write implements io.Writer.
+func (c *Copier) Write(p []byte) (int, error) { return c.election.file.Write(p) }
+
+// End stores the blob if failure is nil, and discards it otherwise.
+func (c *Copier) End(failure error) { c.election.end(failure) }
+
+// An election is the download of a version. It has the claims and the origin of any download.
+type election struct {
+	*download
+	version   Version
+	announcer *announcer
+	begun     bool // clients have the size, and can no longer turn to a digest
+}
+
+func (c *Cache) newElection(v Version, file *blobs.Download) *election {
+	d := c.downloader.newDownload(Blob{Digest: v.Name, Size: max(v.Size, 0), Origin: v.Origin, OriginID: v.OriginID})
+	d.file = file
+	return &election{download: d, version: v, announcer: c.announcer}
+}
+
+// elect returns whether this machine is to use the origin, or else sets e.holder. The error is
+// ErrKnown if there is no need for either.
+func (e *election) elect(ctx context.Context) (mine bool, err error) {
+	v := e.version
+	known := func(peers ...peer.AddrInfo) bool {
+		return !e.begun && e.peers.learn(ctx, v, peers)
+	}
+	switch {
+	case known():
+		return false, ErrKnown
+	case v.Learn == nil:
+		return true, nil
+	}
+	if e.holder.ID == "" {
+		if peers, _ := e.peers.locateWithin(ctx, v.Name, localGrace); known(peers...) {
+			return false, ErrKnown
+		}
+	} else if _, err := e.sendClaim(ctx, claimRequest{Over: true}); err != nil {
+		return false, nil // The root may have failed with the holder. Without one, all would win.
+	}
+	if e.claim(context.WithoutCancel(ctx)) { // The renewals end with releaseClaim.
+		return true, nil
+	}
+	if known(e.holder) {
+		return false, ErrKnown
+	}
+	return false, nil
+}
+
+// awaitClaim returns nil once this machine is to use the origin.
+func (e *election) awaitClaim(ctx context.Context) error {
+	for {
+		if mine, err := e.elect(ctx); mine || err != nil {
+			return err
+		}
+		if !job.Sleep(ctx, minInterval) {
+			return context.Cause(ctx)
+		}
+	}
+}
+
+// receive fills the file from the holder of the claim, or from the origin if this machine is the
+// holder or has got nothing for searchTimeout.
+func (e *election) receive(ctx context.Context) error {
+	defer e.chains.setPosition(e.digest, position{})
+	for progress := time.Now(); time.Since(progress) < searchTimeout; {
+		mine, err := e.elect(ctx)
+		if err != nil {
+			return err
+		}
+		if mine {
+			break
+		}
+		had := e.file.Have()
+		err = e.follow(ctx)
+		if err == nil || errors.Is(err, blobs.ErrNoRoom) {
+			return err
+		}
+		if e.file.Have() > had {
+			progress = time.Now()
+		}
+		if !job.Sleep(ctx, minInterval) {
+			return errClosed
+		}
+	}
+	e.moveTo(position{head: true})
+	return e.fromOrigin(ctx)
+}
+
+// follow reads the rest of the version from the holder. It excludes a holder that does not respond.
+// One that only pauses may be waiting for the origin.
+func (e *election) follow(ctx context.Context) error {
+	size := e.version.Size
+	s, err := e.peers.dial(ctx, e.holder, e.digest, singlePath, span{e.file.Have(), max(size, 1)}, nil)
+	if err != nil {
+		if r, responded := errors.AsType[*refusal](err); !responded || (e.begun && !r.temporary()) {
+			e.excluded.add(e.holder.ID)
+		}
+		return err
+	}
+	defer s.close()
+	defer context.AfterFunc(ctx, s.close)()
+	if s.size != size {
+		e.excluded.add(e.holder.ID)
+		return ErrSize
+	}
+	if err := e.file.SetSize(size); err != nil {
+		return err
+	}
+	e.begun = true
+	received := e.peers.counter(e.holder.ID)
+	for buf := make([]byte, min(originBuffer, size)); e.file.Have() < size; {
+		if err := s.stream.SetReadDeadline(time.Now().Add(requestTimeout)); err != nil {
+			return err
+		}
+		n, err := s.body.Read(buf)
+		received.Add(float64(n))
+		if _, err := e.file.Write(buf[:n]); err != nil {
+			return err
+		}
+		if err != nil && e.file.Have() < size {
+			return err
+		}
+	}
+	return nil
+}
+
+// end stores the blob if failure is nil, and ends the download.
+func (e *election) end(failure error) {
+	if failure == nil {
+		d := e.file.Sum()
+		e.version.Done(d, e.file.Have())
+		if failure = e.file.FinishUnnamed(); failure == nil {
+			e.announcer.reannounceLater(d)
+		}
+	}
+	if failure != nil {
+		e.file.Fail(failure)
+	}
+	e.releaseClaim(failure == nil)
+}
