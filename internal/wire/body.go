@@ -3,9 +3,11 @@ package wire
 import (
 	"errors"
 	"fmt"
+	"slices"
+
+	"google.golang.org/protobuf/proto"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
-	"google.golang.org/protobuf/proto"
 )
 
 // Body is a message that can be carried in the body field of a Routed envelope.
@@ -18,7 +20,7 @@ var _ = [...]Body{
 	(*Join)(nil), (*JoinReply)(nil), (*Publish)(nil), (*PublishReply)(nil), (*SelfProbe)(nil), (*SelfProbeReply)(nil),
 	(*Locate)(nil), (*LocateReply)(nil), (*AppMessage)(nil), (*AppReply)(nil), (*ValueRequest)(nil), (*ValueReply)(nil), (*GuestReply)(nil),
 	(*GatherRequest)(nil), (*GatherReply)(nil), (*RegisterRequest)(nil), (*RegisterReply)(nil), (*RegisterRecord)(nil), (*MergedValue)(nil),
-	(*ServersRequest)(nil), (*ServersReply)(nil), (*ServersMessage)(nil), (*ServersAnswer)(nil),
+	(*ServersRequest)(nil), (*ServersReply)(nil), (*ServersMessage)(nil), (*ServersAnswer)(nil), (*ServersHeader)(nil), (*ServersGossip)(nil),
 	(*StoreRequest)(nil), (*StoreReply)(nil), (*StoreList)(nil),
 }
 
@@ -218,12 +220,37 @@ func (m *ServersMessage) check() error {
 	if len(m.Recent) > MaxServers {
 		return fmt.Errorf("%d recent messages", len(m.Recent))
 	}
-	return errors.Join(checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload))
+	return errors.Join(checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkLen("payload", len(m.Payload), MaxPayload),
+		checkSet("settled", m.Settled))
+}
+
+func (m *ServersHeader) check() error {
+	return errors.Join(checkSet("seq", []uint64{m.Seq, 1}), checkSet("running", m.Running), checkSet("held", m.Held))
+}
+
+func (m *ServersGossip) check() error {
+	if m.Relayed != nil {
+		return nil
+	}
+	err := errors.Join(checkID("guid", m.Guid), checkLen("app", len(m.App), MaxApp), checkSet("has", m.Has), checkSet("settled", m.Settled))
+	if m.Sender != nil {
+		err = errors.Join(err, checkID("sender", m.Sender))
+	}
+	return err
+}
+
+// checkSet checks a set of sequence numbers. No sum of its elements overflows.
+func checkSet(what string, deltas []uint64) error {
+	const maxRuns, maxDelta = 64, 1 << 56
+	if len(deltas)%2 != 0 || len(deltas) > 2*maxRuns || slices.ContainsFunc(deltas, func(d uint64) bool { return d > maxDelta }) {
+		return fmt.Errorf("%s is not a set of at most %d runs", what, maxRuns)
+	}
+	return nil
 }
 
 func (m *ServersAnswer) check() error {
 	if n := len(m.Handled) | len(m.Failed); n%refPrefix != 0 {
 		return fmt.Errorf("references of %d and %d bytes", len(m.Handled), len(m.Failed))
 	}
-	return checkIDs("lacking", m.Lacking, MaxPayload/idspace.Size)
+	return errors.Join(checkIDs("lacking", m.Lacking, MaxPayload/idspace.Size), checkSet("wants", m.Wants))
 }

@@ -6,8 +6,9 @@ import (
 	"strings"
 	"testing"
 
-	"github.com/tapestry-dolr/tapestry/internal/wire"
 	"google.golang.org/protobuf/proto"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
 // seeds is the number of generated examples in the seed corpus of each fuzz target.
@@ -144,6 +145,8 @@ func FuzzGatherReply(f *testing.F)     { fuzzBody(f, "GatherReply") }
 func FuzzServersRequest(f *testing.F)  { fuzzBody(f, "ServersRequest") }
 func FuzzServersReply(f *testing.F)    { fuzzBody(f, "ServersReply") }
 func FuzzServersMessage(f *testing.F)  { fuzzBody(f, "ServersMessage") }
+func FuzzServersHeader(f *testing.F)   { fuzzBody(f, "ServersHeader") }
+func FuzzServersGossip(f *testing.F)   { fuzzBody(f, "ServersGossip") }
 func FuzzServersAnswer(f *testing.F)   { fuzzBody(f, "ServersAnswer") }
 func FuzzGuestReply(f *testing.F)      { fuzzBody(f, "GuestReply") }
 func FuzzStoreRequest(f *testing.F)    { fuzzBody(f, "StoreRequest") }

@@ -5,9 +5,10 @@ import (
 	"slices"
 	"time"
 
+	"pgregory.net/rapid"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
-	"pgregory.net/rapid"
 )
 
 // This file has generators of valid messages. Every generated value must survive encoding and
@@ -533,6 +534,12 @@ var bodies = map[string]*rapid.Generator[wire.Body]{
 			Handled: packed(8, 5).Draw(t, "handled"), Failed: packed(8, 5).Draw(t, "failed"), Lacking: packed(idspace.Size, 5).Draw(t, "lacking"),
 			MoreHandled: rapid.Uint32().Draw(t, "more handled"), MoreFailed: rapid.Uint32().Draw(t, "more failed"),
 		}
+	}),
+	"ServersHeader": rapid.Custom(func(t *rapid.T) wire.Body {
+		return &wire.ServersHeader{Seq: rapid.Uint64Max(1<<56).Draw(t, "seq"), Held: rapid.SliceOfN(rapid.Uint64Max(1<<56), 4, 4).Draw(t, "held")}
+	}),
+	"ServersGossip": rapid.Custom(func(t *rapid.T) wire.Body {
+		return &wire.ServersGossip{Guid: anyID.Draw(t, "guid"), Sender: anyID.Draw(t, "sender"), Has: rapid.SliceOfN(rapid.Uint64Max(1<<56), 2, 2).Draw(t, "has")}
 	}),
 	"StoreRequest": rapid.Custom(func(t *rapid.T) wire.Body {
 		guid := rapid.SliceOfN(rapid.Byte(), idspace.Size, idspace.Size)

@@ -43,6 +43,9 @@ func (r *NodeRecord) HasStores(app string) bool {
 }
 
 func (m *StoreRequest) check() error {
+	if len(m.Names) > 0 && len(m.Names)*idspace.Size != len(m.Guids) {
+		return fmt.Errorf("%d names for %d bytes of GUIDs", len(m.Names), len(m.Guids))
+	}
 	return errors.Join(checkLen("app", len(m.App), MaxApp), checkIDs("guids", m.Guids, MaxStoreQuery))
 }
 

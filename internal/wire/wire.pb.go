@@ -6668,7 +6668,7 @@ func (x *ServersReply) GetDoubt() uint32 {
 // ServersMessage carries a message to the application of a node that serves the object.
 type ServersMessage struct {
 	state   protoimpl.MessageState `protogen:"open.v1"`
-	Id      uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // random; the same in every retransmission
+	Id      uint64                 `protobuf:"fixed64,1,opt,name=id,proto3" json:"id,omitempty"` // the same in every retransmission
 	Guid    []byte                 `protobuf:"bytes,2,opt,name=guid,proto3" json:"guid,omitempty"`
 	App     string                 `protobuf:"bytes,3,opt,name=app,proto3" json:"app,omitempty"`
 	Payload []byte                 `protobuf:"bytes,4,opt,name=payload,proto3" json:"payload,omitempty"`
@@ -6677,7 +6677,14 @@ type ServersMessage struct {
 	// How much longer the sender may retransmit the message.
 	KeepMs uint32 `protobuf:"varint,6,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"`
 	// If an earlier copy may have been delivered: the time since the first such copy was sent.
-	ResentMs      uint32 `protobuf:"varint,7,opt,name=resent_ms,json=resentMs,proto3" json:"resent_ms,omitempty"`
+	ResentMs uint32 `protobuf:"varint,7,opt,name=resent_ms,json=resentMs,proto3" json:"resent_ms,omitempty"`
+	// An encoded ServersHeader, the sender's public key, and its signature of the message.
+	Header        []byte   `protobuf:"bytes,8,opt,name=header,proto3" json:"header,omitempty"`
+	Key           []byte   `protobuf:"bytes,9,opt,name=key,proto3" json:"key,omitempty"`
+	Signature     []byte   `protobuf:"bytes,10,opt,name=signature,proto3" json:"signature,omitempty"`
+	Settled       []uint64 `protobuf:"varint,11,rep,packed,name=settled,proto3" json:"settled,omitempty"`         // a set: the earlier messages that all known servers have
+	QuietMs       uint32   `protobuf:"varint,12,opt,name=quiet_ms,json=quietMs,proto3" json:"quiet_ms,omitempty"` // how long a server waits for this message to be settled before it gossips
+	ToAll         bool     `protobuf:"varint,13,opt,name=to_all,json=toAll,proto3" json:"to_all,omitempty"`       // the roots do not know all servers
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6761,6 +6768,219 @@ func (x *ServersMessage) GetResentMs() uint32 {
 	return 0
 }
 
+func (x *ServersMessage) GetHeader() []byte {
+	if x != nil {
+		return x.Header
+	}
+	return nil
+}
+
+func (x *ServersMessage) GetKey() []byte {
+	if x != nil {
+		return x.Key
+	}
+	return nil
+}
+
+func (x *ServersMessage) GetSignature() []byte {
+	if x != nil {
+		return x.Signature
+	}
+	return nil
+}
+
+func (x *ServersMessage) GetSettled() []uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return nil
+}
+
+func (x *ServersMessage) GetQuietMs() uint32 {
+	if x != nil {
+		return x.QuietMs
+	}
+	return 0
+}
+
+func (x *ServersMessage) GetToAll() bool {
+	if x != nil {
+		return x.ToAll
+	}
+	return false
+}
+
+// ServersHeader places a ServersMessage among those of its sender to the object. A set of sequence
+// numbers is encoded as the differences between the consecutive bounds of its runs.
+type ServersHeader struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Seq           uint64                 `protobuf:"varint,1,opt,name=seq,proto3" json:"seq,omitempty"`
+	First         uint64                 `protobuf:"varint,2,opt,name=first,proto3" json:"first,omitempty"`                 // the first number of the sender's run
+	Running       []uint64               `protobuf:"varint,3,rep,packed,name=running,proto3" json:"running,omitempty"`      // a set: the earlier messages whose calls had not returned
+	Held          []uint64               `protobuf:"varint,4,rep,packed,name=held,proto3" json:"held,omitempty"`            // a set: the predecessors that a server can still get
+	SentMs        uint64                 `protobuf:"varint,5,opt,name=sent_ms,json=sentMs,proto3" json:"sent_ms,omitempty"` // Unix time
+	KeepMs        uint32                 `protobuf:"varint,6,opt,name=keep_ms,json=keepMs,proto3" json:"keep_ms,omitempty"` // how long servers may relay the message
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServersHeader) Reset() {
+	*x = ServersHeader{}
+	mi := &file_wire_proto_msgTypes[70]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServersHeader) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServersHeader) ProtoMessage() {}
+
+func (x *ServersHeader) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[70]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServersHeader.ProtoReflect.Descriptor instead.
+func (*ServersHeader) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{70}
+}
+
+func (x *ServersHeader) GetSeq() uint64 {
+	if x != nil {
+		return x.Seq
+	}
+	return 0
+}
+
+func (x *ServersHeader) GetFirst() uint64 {
+	if x != nil {
+		return x.First
+	}
+	return 0
+}
+
+func (x *ServersHeader) GetRunning() []uint64 {
+	if x != nil {
+		return x.Running
+	}
+	return nil
+}
+
+func (x *ServersHeader) GetHeld() []uint64 {
+	if x != nil {
+		return x.Held
+	}
+	return nil
+}
+
+func (x *ServersHeader) GetSentMs() uint64 {
+	if x != nil {
+		return x.SentMs
+	}
+	return 0
+}
+
+func (x *ServersHeader) GetKeepMs() uint32 {
+	if x != nil {
+		return x.KeepMs
+	}
+	return 0
+}
+
+// ServersGossip is a relayed message, a digest if it has a sender, or else a notice of the sender.
+type ServersGossip struct {
+	state         protoimpl.MessageState `protogen:"open.v1"`
+	Relayed       []byte                 `protobuf:"bytes,1,opt,name=relayed,proto3" json:"relayed,omitempty"` // an encoded ServersMessage
+	Guid          []byte                 `protobuf:"bytes,2,opt,name=guid,proto3" json:"guid,omitempty"`
+	App           string                 `protobuf:"bytes,3,opt,name=app,proto3" json:"app,omitempty"`
+	Sender        []byte                 `protobuf:"bytes,4,opt,name=sender,proto3" json:"sender,omitempty"`
+	Has           []uint64               `protobuf:"varint,5,rep,packed,name=has,proto3" json:"has,omitempty"`         // a set: the messages of sender that can be relayed
+	Settled       []uint64               `protobuf:"varint,6,rep,packed,name=settled,proto3" json:"settled,omitempty"` // as in ServersMessage
+	unknownFields protoimpl.UnknownFields
+	sizeCache     protoimpl.SizeCache
+}
+
+func (x *ServersGossip) Reset() {
+	*x = ServersGossip{}
+	mi := &file_wire_proto_msgTypes[71]
+	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+	ms.StoreMessageInfo(mi)
+}
+
+func (x *ServersGossip) String() string {
+	return protoimpl.X.MessageStringOf(x)
+}
+
+func (*ServersGossip) ProtoMessage() {}
+
+func (x *ServersGossip) ProtoReflect() protoreflect.Message {
+	mi := &file_wire_proto_msgTypes[71]
+	if x != nil {
+		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
+		if ms.LoadMessageInfo() == nil {
+			ms.StoreMessageInfo(mi)
+		}
+		return ms
+	}
+	return mi.MessageOf(x)
+}
+
+// Deprecated: Use ServersGossip.ProtoReflect.Descriptor instead.
+func (*ServersGossip) Descriptor() ([]byte, []int) {
+	return file_wire_proto_rawDescGZIP(), []int{71}
+}
+
+func (x *ServersGossip) GetRelayed() []byte {
+	if x != nil {
+		return x.Relayed
+	}
+	return nil
+}
+
+func (x *ServersGossip) GetGuid() []byte {
+	if x != nil {
+		return x.Guid
+	}
+	return nil
+}
+
+func (x *ServersGossip) GetApp() string {
+	if x != nil {
+		return x.App
+	}
+	return ""
+}
+
+func (x *ServersGossip) GetSender() []byte {
+	if x != nil {
+		return x.Sender
+	}
+	return nil
+}
+
+func (x *ServersGossip) GetHas() []uint64 {
+	if x != nil {
+		return x.Has
+	}
+	return nil
+}
+
+func (x *ServersGossip) GetSettled() []uint64 {
+	if x != nil {
+		return x.Settled
+	}
+	return nil
+}
+
 // ServersAnswer reports the outcome of a ServersMessage at one or more nodes.
 type ServersAnswer struct {
 	state         protoimpl.MessageState `protogen:"open.v1"`
@@ -6768,14 +6988,16 @@ type ServersAnswer struct {
 	Failed        []byte                 `protobuf:"bytes,2,opt,name=failed,proto3" json:"failed,omitempty"`                               // the other servers that received the message
 	MoreHandled   uint32                 `protobuf:"varint,3,opt,name=more_handled,json=moreHandled,proto3" json:"more_handled,omitempty"` // the number of servers that do not fit in each list
 	MoreFailed    uint32                 `protobuf:"varint,4,opt,name=more_failed,json=moreFailed,proto3" json:"more_failed,omitempty"`
-	Lacking       []byte                 `protobuf:"bytes,5,opt,name=lacking,proto3" json:"lacking,omitempty"` // servers that lack a message listed in recent
+	Lacking       []byte                 `protobuf:"bytes,5,opt,name=lacking,proto3" json:"lacking,omitempty"`     // servers that lack a message listed in recent
+	Wants         []uint64               `protobuf:"varint,6,rep,packed,name=wants,proto3" json:"wants,omitempty"` // a set: the messages that one server asks for
+	Waiting       bool                   `protobuf:"varint,7,opt,name=waiting,proto3" json:"waiting,omitempty"`    // the message waits for its predecessors
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *ServersAnswer) Reset() {
 	*x = ServersAnswer{}
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[72]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6787,7 +7009,7 @@ func (x *ServersAnswer) String() string {
 func (*ServersAnswer) ProtoMessage() {}
 
 func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[70]
+	mi := &file_wire_proto_msgTypes[72]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6800,7 +7022,7 @@ func (x *ServersAnswer) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use ServersAnswer.ProtoReflect.Descriptor instead.
 func (*ServersAnswer) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{70}
+	return file_wire_proto_rawDescGZIP(), []int{72}
 }
 
 func (x *ServersAnswer) GetHandled() []byte {
@@ -6838,6 +7060,20 @@ func (x *ServersAnswer) GetLacking() []byte {
 	return nil
 }
 
+func (x *ServersAnswer) GetWants() []uint64 {
+	if x != nil {
+		return x.Wants
+	}
+	return nil
+}
+
+func (x *ServersAnswer) GetWaiting() bool {
+	if x != nil {
+		return x.Waiting
+	}
+	return false
+}
+
 // Ballot identifies an attempt to change a register. Ballots are ordered by number, then by the
 // proposer's random ID in by.
 type Ballot struct {
@@ -6850,7 +7086,7 @@ type Ballot struct {
 
 func (x *Ballot) Reset() {
 	*x = Ballot{}
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[73]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6862,7 +7098,7 @@ func (x *Ballot) String() string {
 func (*Ballot) ProtoMessage() {}
 
 func (x *Ballot) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[71]
+	mi := &file_wire_proto_msgTypes[73]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6875,7 +7111,7 @@ func (x *Ballot) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use Ballot.ProtoReflect.Descriptor instead.
 func (*Ballot) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{71}
+	return file_wire_proto_rawDescGZIP(), []int{73}
 }
 
 func (x *Ballot) GetNumber() uint64 {
@@ -6906,7 +7142,7 @@ type RegisterState struct {
 
 func (x *RegisterState) Reset() {
 	*x = RegisterState{}
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[74]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6918,7 +7154,7 @@ func (x *RegisterState) String() string {
 func (*RegisterState) ProtoMessage() {}
 
 func (x *RegisterState) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[72]
+	mi := &file_wire_proto_msgTypes[74]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -6931,7 +7167,7 @@ func (x *RegisterState) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterState.ProtoReflect.Descriptor instead.
 func (*RegisterState) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{72}
+	return file_wire_proto_rawDescGZIP(), []int{74}
 }
 
 func (x *RegisterState) GetVersion() uint64 {
@@ -6981,7 +7217,7 @@ type RegisterRecord struct {
 
 func (x *RegisterRecord) Reset() {
 	*x = RegisterRecord{}
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[75]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -6993,7 +7229,7 @@ func (x *RegisterRecord) String() string {
 func (*RegisterRecord) ProtoMessage() {}
 
 func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[73]
+	mi := &file_wire_proto_msgTypes[75]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7006,7 +7242,7 @@ func (x *RegisterRecord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRecord.ProtoReflect.Descriptor instead.
 func (*RegisterRecord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{73}
+	return file_wire_proto_rawDescGZIP(), []int{75}
 }
 
 func (x *RegisterRecord) GetPromised() *Ballot {
@@ -7044,7 +7280,7 @@ type RegisterRequest struct {
 
 func (x *RegisterRequest) Reset() {
 	*x = RegisterRequest{}
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[76]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7056,7 +7292,7 @@ func (x *RegisterRequest) String() string {
 func (*RegisterRequest) ProtoMessage() {}
 
 func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[74]
+	mi := &file_wire_proto_msgTypes[76]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7069,7 +7305,7 @@ func (x *RegisterRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterRequest.ProtoReflect.Descriptor instead.
 func (*RegisterRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{74}
+	return file_wire_proto_rawDescGZIP(), []int{76}
 }
 
 func (x *RegisterRequest) GetName() string {
@@ -7110,7 +7346,7 @@ type RegisterReply struct {
 
 func (x *RegisterReply) Reset() {
 	*x = RegisterReply{}
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[77]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7122,7 +7358,7 @@ func (x *RegisterReply) String() string {
 func (*RegisterReply) ProtoMessage() {}
 
 func (x *RegisterReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[75]
+	mi := &file_wire_proto_msgTypes[77]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7135,7 +7371,7 @@ func (x *RegisterReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use RegisterReply.ProtoReflect.Descriptor instead.
 func (*RegisterReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{75}
+	return file_wire_proto_rawDescGZIP(), []int{77}
 }
 
 func (x *RegisterReply) GetRefused() bool {
@@ -7166,7 +7402,7 @@ type GuestReply struct {
 
 func (x *GuestReply) Reset() {
 	*x = GuestReply{}
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[78]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7178,7 +7414,7 @@ func (x *GuestReply) String() string {
 func (*GuestReply) ProtoMessage() {}
 
 func (x *GuestReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[76]
+	mi := &file_wire_proto_msgTypes[78]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7191,7 +7427,7 @@ func (x *GuestReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestReply.ProtoReflect.Descriptor instead.
 func (*GuestReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{76}
+	return file_wire_proto_rawDescGZIP(), []int{78}
 }
 
 func (x *GuestReply) GetSelf() bool {
@@ -7228,7 +7464,7 @@ type GuestWord struct {
 
 func (x *GuestWord) Reset() {
 	*x = GuestWord{}
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[79]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7240,7 +7476,7 @@ func (x *GuestWord) String() string {
 func (*GuestWord) ProtoMessage() {}
 
 func (x *GuestWord) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[77]
+	mi := &file_wire_proto_msgTypes[79]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7253,7 +7489,7 @@ func (x *GuestWord) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use GuestWord.ProtoReflect.Descriptor instead.
 func (*GuestWord) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{77}
+	return file_wire_proto_rawDescGZIP(), []int{79}
 }
 
 func (x *GuestWord) GetPayload() []byte {
@@ -7279,17 +7515,19 @@ func (x *GuestWord) GetProtocol() string {
 
 // StoreRequest asks a node which of its stores have some objects.
 type StoreRequest struct {
-	state         protoimpl.MessageState `protogen:"open.v1"`
-	App           string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
-	Guids         []byte                 `protobuf:"bytes,2,opt,name=guids,proto3" json:"guids,omitempty"`
-	Nonce         uint64                 `protobuf:"fixed64,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	state protoimpl.MessageState `protogen:"open.v1"`
+	App   string                 `protobuf:"bytes,1,opt,name=app,proto3" json:"app,omitempty"`
+	Guids []byte                 `protobuf:"bytes,2,opt,name=guids,proto3" json:"guids,omitempty"`
+	Nonce uint64                 `protobuf:"fixed64,3,opt,name=nonce,proto3" json:"nonce,omitempty"`
+	// Empty, or one entry per object: its name if the requester is about to redirect a client.
+	Names         []string `protobuf:"bytes,4,rep,name=names,proto3" json:"names,omitempty"`
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
 
 func (x *StoreRequest) Reset() {
 	*x = StoreRequest{}
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[80]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7301,7 +7539,7 @@ func (x *StoreRequest) String() string {
 func (*StoreRequest) ProtoMessage() {}
 
 func (x *StoreRequest) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[78]
+	mi := &file_wire_proto_msgTypes[80]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7314,7 +7552,7 @@ func (x *StoreRequest) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreRequest.ProtoReflect.Descriptor instead.
 func (*StoreRequest) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{78}
+	return file_wire_proto_rawDescGZIP(), []int{80}
 }
 
 func (x *StoreRequest) GetApp() string {
@@ -7338,6 +7576,13 @@ func (x *StoreRequest) GetNonce() uint64 {
 	return 0
 }
 
+func (x *StoreRequest) GetNames() []string {
+	if x != nil {
+		return x.Names
+	}
+	return nil
+}
+
 // StoreReply answers a StoreRequest.
 type StoreReply struct {
 	state protoimpl.MessageState `protogen:"open.v1"`
@@ -7351,7 +7596,7 @@ type StoreReply struct {
 
 func (x *StoreReply) Reset() {
 	*x = StoreReply{}
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[81]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7363,7 +7608,7 @@ func (x *StoreReply) String() string {
 func (*StoreReply) ProtoMessage() {}
 
 func (x *StoreReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[79]
+	mi := &file_wire_proto_msgTypes[81]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7376,7 +7621,7 @@ func (x *StoreReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreReply.ProtoReflect.Descriptor instead.
 func (*StoreReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{79}
+	return file_wire_proto_rawDescGZIP(), []int{81}
 }
 
 func (x *StoreReply) GetList() []byte {
@@ -7407,7 +7652,7 @@ type StoreList struct {
 
 func (x *StoreList) Reset() {
 	*x = StoreList{}
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[82]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7419,7 +7664,7 @@ func (x *StoreList) String() string {
 func (*StoreList) ProtoMessage() {}
 
 func (x *StoreList) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[80]
+	mi := &file_wire_proto_msgTypes[82]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7432,7 +7677,7 @@ func (x *StoreList) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use StoreList.ProtoReflect.Descriptor instead.
 func (*StoreList) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{80}
+	return file_wire_proto_rawDescGZIP(), []int{82}
 }
 
 func (x *StoreList) GetUrls() []string {
@@ -7472,7 +7717,7 @@ type CatalogUpdate struct {
 
 func (x *CatalogUpdate) Reset() {
 	*x = CatalogUpdate{}
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[83]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7484,7 +7729,7 @@ func (x *CatalogUpdate) String() string {
 func (*CatalogUpdate) ProtoMessage() {}
 
 func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[81]
+	mi := &file_wire_proto_msgTypes[83]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7497,7 +7742,7 @@ func (x *CatalogUpdate) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogUpdate.ProtoReflect.Descriptor instead.
 func (*CatalogUpdate) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{81}
+	return file_wire_proto_rawDescGZIP(), []int{83}
 }
 
 func (x *CatalogUpdate) GetServer() *SignedRecord {
@@ -7572,7 +7817,7 @@ type CatalogSegment struct {
 
 func (x *CatalogSegment) Reset() {
 	*x = CatalogSegment{}
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[84]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7584,7 +7829,7 @@ func (x *CatalogSegment) String() string {
 func (*CatalogSegment) ProtoMessage() {}
 
 func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[82]
+	mi := &file_wire_proto_msgTypes[84]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7597,7 +7842,7 @@ func (x *CatalogSegment) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogSegment.ProtoReflect.Descriptor instead.
 func (*CatalogSegment) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{82}
+	return file_wire_proto_rawDescGZIP(), []int{84}
 }
 
 func (x *CatalogSegment) GetId() uint64 {
@@ -7649,7 +7894,7 @@ type CatalogReply struct {
 
 func (x *CatalogReply) Reset() {
 	*x = CatalogReply{}
-	mi := &file_wire_proto_msgTypes[83]
+	mi := &file_wire_proto_msgTypes[85]
 	ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 	ms.StoreMessageInfo(mi)
 }
@@ -7661,7 +7906,7 @@ func (x *CatalogReply) String() string {
 func (*CatalogReply) ProtoMessage() {}
 
 func (x *CatalogReply) ProtoReflect() protoreflect.Message {
-	mi := &file_wire_proto_msgTypes[83]
+	mi := &file_wire_proto_msgTypes[85]
 	if x != nil {
 		ms := protoimpl.X.MessageStateOf(protoimpl.Pointer(x))
 		if ms.LoadMessageInfo() == nil {
@@ -7674,7 +7919,7 @@ func (x *CatalogReply) ProtoReflect() protoreflect.Message {
 
 // Deprecated: Use CatalogReply.ProtoReflect.Descriptor instead.
 func (*CatalogReply) Descriptor() ([]byte, []int) {
-	return file_wire_proto_rawDescGZIP(), []int{83}
+	return file_wire_proto_rawDescGZIP(), []int{85}
 }
 
 func (x *CatalogReply) GetUnknownSession() bool {
@@ -8232,7 +8477,7 @@ const file_wire_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x16\n" +
 	"\x06silent\x18\x04 \x01(\fR\x06silent\x12\x14\n" +
-	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xae\x01\n" +
+	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xc2\x02\n" +
 	"\x0eServersMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
@@ -8240,14 +8485,37 @@ const file_wire_proto_rawDesc = "" +
 	"\apayload\x18\x04 \x01(\fR\apayload\x12\x16\n" +
 	"\x06recent\x18\x05 \x03(\x06R\x06recent\x12\x17\n" +
 	"\akeep_ms\x18\x06 \x01(\rR\x06keepMs\x12\x1b\n" +
-	"\tresent_ms\x18\a \x01(\rR\bresentMs\"\x9f\x01\n" +
+	"\tresent_ms\x18\a \x01(\rR\bresentMs\x12\x16\n" +
+	"\x06header\x18\b \x01(\fR\x06header\x12\x10\n" +
+	"\x03key\x18\t \x01(\fR\x03key\x12\x1c\n" +
+	"\tsignature\x18\n" +
+	" \x01(\fR\tsignature\x12\x18\n" +
+	"\asettled\x18\v \x03(\x04R\asettled\x12\x19\n" +
+	"\bquiet_ms\x18\f \x01(\rR\aquietMs\x12\x15\n" +
+	"\x06to_all\x18\r \x01(\bR\x05toAll\"\x97\x01\n" +
+	"\rServersHeader\x12\x10\n" +
+	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
+	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x18\n" +
+	"\arunning\x18\x03 \x03(\x04R\arunning\x12\x12\n" +
+	"\x04held\x18\x04 \x03(\x04R\x04held\x12\x17\n" +
+	"\asent_ms\x18\x05 \x01(\x04R\x06sentMs\x12\x17\n" +
+	"\akeep_ms\x18\x06 \x01(\rR\x06keepMs\"\x93\x01\n" +
+	"\rServersGossip\x12\x18\n" +
+	"\arelayed\x18\x01 \x01(\fR\arelayed\x12\x12\n" +
+	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
+	"\x03app\x18\x03 \x01(\tR\x03app\x12\x16\n" +
+	"\x06sender\x18\x04 \x01(\fR\x06sender\x12\x10\n" +
+	"\x03has\x18\x05 \x03(\x04R\x03has\x12\x18\n" +
+	"\asettled\x18\x06 \x03(\x04R\asettled\"\xcf\x01\n" +
 	"\rServersAnswer\x12\x18\n" +
 	"\ahandled\x18\x01 \x01(\fR\ahandled\x12\x16\n" +
 	"\x06failed\x18\x02 \x01(\fR\x06failed\x12!\n" +
 	"\fmore_handled\x18\x03 \x01(\rR\vmoreHandled\x12\x1f\n" +
 	"\vmore_failed\x18\x04 \x01(\rR\n" +
 	"moreFailed\x12\x18\n" +
-	"\alacking\x18\x05 \x01(\fR\alacking\"0\n" +
+	"\alacking\x18\x05 \x01(\fR\alacking\x12\x14\n" +
+	"\x05wants\x18\x06 \x03(\x04R\x05wants\x12\x18\n" +
+	"\awaiting\x18\a \x01(\bR\awaiting\"0\n" +
 	"\x06Ballot\x12\x16\n" +
 	"\x06number\x18\x01 \x01(\x04R\x06number\x12\x0e\n" +
 	"\x02by\x18\x02 \x01(\fR\x02by\"\x85\x01\n" +
@@ -8277,11 +8545,12 @@ const file_wire_proto_rawDesc = "" +
 	"\tGuestWord\x12\x18\n" +
 	"\apayload\x18\x01 \x01(\fR\apayload\x12\x1c\n" +
 	"\tsignature\x18\x02 \x01(\fR\tsignature\x12\x1a\n" +
-	"\bprotocol\x18\x03 \x01(\tR\bprotocol\"L\n" +
+	"\bprotocol\x18\x03 \x01(\tR\bprotocol\"b\n" +
 	"\fStoreRequest\x12\x10\n" +
 	"\x03app\x18\x01 \x01(\tR\x03app\x12\x14\n" +
 	"\x05guids\x18\x02 \x01(\fR\x05guids\x12\x14\n" +
-	"\x05nonce\x18\x03 \x01(\x06R\x05nonce\">\n" +
+	"\x05nonce\x18\x03 \x01(\x06R\x05nonce\x12\x14\n" +
+	"\x05names\x18\x04 \x03(\tR\x05names\">\n" +
 	"\n" +
 	"StoreReply\x12\x12\n" +
 	"\x04list\x18\x01 \x01(\fR\x04list\x12\x1c\n" +
@@ -8381,7 +8650,7 @@ func file_wire_proto_rawDescGZIP() []byte {
 }
 
 var file_wire_proto_enumTypes = make([]protoimpl.EnumInfo, 7)
-var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 84)
+var file_wire_proto_msgTypes = make([]protoimpl.MessageInfo, 86)
 var file_wire_proto_goTypes = []any{
 	(Use)(0),                 // 0: tapestry.wire.v1.Use
 	(Finding)(0),             // 1: tapestry.wire.v1.Finding
@@ -8460,20 +8729,22 @@ var file_wire_proto_goTypes = []any{
 	(*ServersRequest)(nil),   // 74: tapestry.wire.v1.ServersRequest
 	(*ServersReply)(nil),     // 75: tapestry.wire.v1.ServersReply
 	(*ServersMessage)(nil),   // 76: tapestry.wire.v1.ServersMessage
-	(*ServersAnswer)(nil),    // 77: tapestry.wire.v1.ServersAnswer
-	(*Ballot)(nil),           // 78: tapestry.wire.v1.Ballot
-	(*RegisterState)(nil),    // 79: tapestry.wire.v1.RegisterState
-	(*RegisterRecord)(nil),   // 80: tapestry.wire.v1.RegisterRecord
-	(*RegisterRequest)(nil),  // 81: tapestry.wire.v1.RegisterRequest
-	(*RegisterReply)(nil),    // 82: tapestry.wire.v1.RegisterReply
-	(*GuestReply)(nil),       // 83: tapestry.wire.v1.GuestReply
-	(*GuestWord)(nil),        // 84: tapestry.wire.v1.GuestWord
-	(*StoreRequest)(nil),     // 85: tapestry.wire.v1.StoreRequest
-	(*StoreReply)(nil),       // 86: tapestry.wire.v1.StoreReply
-	(*StoreList)(nil),        // 87: tapestry.wire.v1.StoreList
-	(*CatalogUpdate)(nil),    // 88: tapestry.wire.v1.CatalogUpdate
-	(*CatalogSegment)(nil),   // 89: tapestry.wire.v1.CatalogSegment
-	(*CatalogReply)(nil),     // 90: tapestry.wire.v1.CatalogReply
+	(*ServersHeader)(nil),    // 77: tapestry.wire.v1.ServersHeader
+	(*ServersGossip)(nil),    // 78: tapestry.wire.v1.ServersGossip
+	(*ServersAnswer)(nil),    // 79: tapestry.wire.v1.ServersAnswer
+	(*Ballot)(nil),           // 80: tapestry.wire.v1.Ballot
+	(*RegisterState)(nil),    // 81: tapestry.wire.v1.RegisterState
+	(*RegisterRecord)(nil),   // 82: tapestry.wire.v1.RegisterRecord
+	(*RegisterRequest)(nil),  // 83: tapestry.wire.v1.RegisterRequest
+	(*RegisterReply)(nil),    // 84: tapestry.wire.v1.RegisterReply
+	(*GuestReply)(nil),       // 85: tapestry.wire.v1.GuestReply
+	(*GuestWord)(nil),        // 86: tapestry.wire.v1.GuestWord
+	(*StoreRequest)(nil),     // 87: tapestry.wire.v1.StoreRequest
+	(*StoreReply)(nil),       // 88: tapestry.wire.v1.StoreReply
+	(*StoreList)(nil),        // 89: tapestry.wire.v1.StoreList
+	(*CatalogUpdate)(nil),    // 90: tapestry.wire.v1.CatalogUpdate
+	(*CatalogSegment)(nil),   // 91: tapestry.wire.v1.CatalogSegment
+	(*CatalogReply)(nil),     // 92: tapestry.wire.v1.CatalogReply
 }
 var file_wire_proto_depIdxs = []int32{
 	14, // 0: tapestry.wire.v1.Frame.hello:type_name -> tapestry.wire.v1.Hello
@@ -8563,16 +8834,16 @@ var file_wire_proto_depIdxs = []int32{
 	68, // 84: tapestry.wire.v1.ValueReply.page:type_name -> tapestry.wire.v1.ValuePage
 	71, // 85: tapestry.wire.v1.MergedValue.clocks:type_name -> tapestry.wire.v1.Clock
 	28, // 86: tapestry.wire.v1.GatherReply.unanswered:type_name -> tapestry.wire.v1.Unanswered
-	78, // 87: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
-	78, // 88: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
-	79, // 89: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
-	78, // 90: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
-	79, // 91: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
-	78, // 92: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
-	80, // 93: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
-	84, // 94: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
+	80, // 87: tapestry.wire.v1.RegisterRecord.promised:type_name -> tapestry.wire.v1.Ballot
+	80, // 88: tapestry.wire.v1.RegisterRecord.accepted:type_name -> tapestry.wire.v1.Ballot
+	81, // 89: tapestry.wire.v1.RegisterRecord.state:type_name -> tapestry.wire.v1.RegisterState
+	80, // 90: tapestry.wire.v1.RegisterRequest.ballot:type_name -> tapestry.wire.v1.Ballot
+	81, // 91: tapestry.wire.v1.RegisterRequest.state:type_name -> tapestry.wire.v1.RegisterState
+	80, // 92: tapestry.wire.v1.RegisterRequest.next:type_name -> tapestry.wire.v1.Ballot
+	82, // 93: tapestry.wire.v1.RegisterReply.record:type_name -> tapestry.wire.v1.RegisterRecord
+	86, // 94: tapestry.wire.v1.GuestReply.words:type_name -> tapestry.wire.v1.GuestWord
 	8,  // 95: tapestry.wire.v1.CatalogUpdate.server:type_name -> tapestry.wire.v1.SignedRecord
-	89, // 96: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
+	91, // 96: tapestry.wire.v1.CatalogUpdate.segments:type_name -> tapestry.wire.v1.CatalogSegment
 	8,  // 97: tapestry.wire.v1.CatalogSegment.header:type_name -> tapestry.wire.v1.SignedRecord
 	98, // [98:98] is the sub-list for method output_type
 	98, // [98:98] is the sub-list for method input_type
@@ -8622,7 +8893,7 @@ func file_wire_proto_init() {
 			GoPackagePath: reflect.TypeOf(x{}).PkgPath(),
 			RawDescriptor: unsafe.Slice(unsafe.StringData(file_wire_proto_rawDesc), len(file_wire_proto_rawDesc)),
 			NumEnums:      7,
-			NumMessages:   84,
+			NumMessages:   86,
 			NumExtensions: 0,
 			NumServices:   0,
 		},
