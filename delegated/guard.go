@@ -17,9 +17,10 @@ import (
 )
 
 const (
-	burstSeconds = 4      // a client's burst size, in seconds of its request rate
-	maxClients   = 10_000 // number of clients whose rate limiters are cached
-	largeBodies  = 2      // bodies of the maximum size that one class of clients may have in memory
+	burstSeconds = 4                // a client's burst size, in seconds of its request rate
+	maxClients   = 10_000           // number of clients whose rate limiters are cached
+	maxRateWait  = 10 * time.Second // of a request for a redirect
+	largeBodies  = 2                // bodies of the maximum size that one class of clients may have in memory
 )
 
 // guard wraps h with limits on each client's request rate, on the number of requests in flight, and
@@ -35,25 +36,25 @@ func guard(h, busy *http.ServeMux, cfg Config, hasToken func(*http.Request) bool
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		client := ratesOf(clients, clientOf(r), cfg.Rate)
 		pool, ctx := authenticated, r.Context()
-		switch valid, allowed := client.admit(r, hasToken); {
+		patient := isRedirect(h, r) // Its client would not retry.
+		valid, allowed := client.admit(r, hasToken, patient && cfg.Rate == 0)
+		switch {
 		case !allowed:
-			rejectTemporarily(w, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cmp.Or(cfg.Rate, DefaultRate)))
+			rejectTemporarily(w, r, http.StatusTooManyRequests, fmt.Sprintf("more than %g requests per second", cmp.Or(cfg.Rate, DefaultRate)))
 			return
 		case !valid:
 			pool, ctx = anonymous, context.WithValue(ctx, limiterKey{}, client.requests)
 		}
 		for _, slots := range pool.neededBy(r) {
-			select {
-			case slots <- struct{}{}:
-				defer func() { <-slots }()
-			default:
+			if !acquire(ctx, slots, patient && cfg.Requests == DefaultRequests) {
 				if _, pattern := busy.Handler(r); pattern != "" {
 					busy.ServeHTTP(w, r)
 					return
 				}
-				rejectTemporarily(w, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
+				rejectTemporarily(w, r, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent requests (limit %d)", cap(slots)))
 				return
 			}
+			defer func() { <-slots }()
 		}
 		// net/http needs the original body in r to reject a request without waiting for the rest.
 		limited := r.WithContext(ctx)
@@ -82,6 +83,30 @@ func (s slots) neededBy(r *http.Request) []chan struct{} {
 		return []chan struct{}{s.requests, s.bodies}
 	}
 	return []chan struct{}{s.requests}
+}
+
+// acquire takes a slot. A patient request waits for one up to pathTimeout.
+func acquire(ctx context.Context, slots chan struct{}, patient bool) bool {
+	select {
+	case slots <- struct{}{}:
+		return true
+	default:
+		if !patient {
+			return false
+		}
+	}
+	select {
+	case slots <- struct{}{}:
+		return true
+	case <-time.After(pathTimeout):
+	case <-ctx.Done():
+	}
+	return false
+}
+
+func isRedirect(mux *http.ServeMux, r *http.Request) bool {
+	_, pattern := mux.Handler(r)
+	return pattern == pathsPattern || pattern == nearestPattern
 }
 
 func isReplacement(mux *http.ServeMux, r *http.Request) bool {
@@ -118,8 +143,8 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 }
 
 // admit reports whether r has the token, and whether it is within the client's rate. A client that
-// has guessed too often is refused without a look at its token.
-func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool) (valid, allowed bool) {
+// has guessed too often is refused without a look at its token. A patient request waits for its turn.
+func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, patient bool) (valid, allowed bool) {
 	switch scheme, _, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " "); {
 	case !strings.EqualFold(scheme, "Bearer"):
 	case c.guesses.Limit() != rate.Inf && c.guesses.Tokens() < 1:
@@ -129,7 +154,12 @@ func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool) 
 	default:
 		c.guesses.Allow()
 	}
-	return false, c.requests.Allow()
+	if !patient {
+		return false, c.requests.Allow()
+	}
+	ctx, cancel := context.WithTimeout(r.Context(), maxRateWait)
+	defer cancel()
+	return false, c.requests.Wait(ctx) == nil
 }
 
 type limiterKey struct{}
@@ -150,9 +180,12 @@ func awaitRate(ctx context.Context) error {
 }
 
 // rejectTemporarily rejects a request and tells the client to retry after a second.
-func rejectTemporarily(w http.ResponseWriter, status int, why string) {
+func rejectTemporarily(w http.ResponseWriter, r *http.Request, status int, why string) {
 	setRetryAfter(w.Header(), time.Second)
 	w.Header().Set("Access-Control-Allow-Origin", "*")
+	if strings.HasPrefix(r.URL.Path, "/routing/v1/") {
+		allowAnyOrigin(w.Header())
+	}
 	w.Header().Set("Cache-Control", "no-store")
 	http.Error(w, why, status)
 }

@@ -5,13 +5,16 @@ import (
 	"io"
 	"net"
 	"net/http"
+	"net/netip"
+	"os"
 	"testing"
+	"testing/synctest"
 	"time"
 )
 
 // A client at its connection limit cannot open another connection until it closes one.
 func TestListenLimitsConnectionsPerClient(t *testing.T) {
-	l, err := Listen("127.0.0.1:0")
+	l, err := Limits{PerClient: maxConnsPerClient}.Listen("127.0.0.1:0")
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -140,4 +143,30 @@ func TestFullListenerEvictsIdleConnections(t *testing.T) {
 	if err := <-slow; err != nil {
 		t.Errorf("the request in progress: %v", err)
 	}
+}
+
+// By default, the connections beyond a client's limit wait for a turn.
+func TestConnectionsWaitForTheirTurn(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		l := &perClientListener{limit: 1, lenient: true, clients: map[netip.Prefix]*clientConns{}}
+		var conns []*countedConn
+		for served := l.acquire(netip.Prefix{}); served != nil; served = l.acquire(netip.Prefix{}) {
+			near, far := net.Pipe()
+			far.Close()
+			conns = append(conns, &countedConn{Conn: near, served: served, closed: make(chan struct{}), onClose: func() {}})
+		}
+		if len(conns) != 1+waitingShare {
+			t.Fatalf("%d connections are open", len(conns))
+		}
+		time.AfterFunc(time.Second, func() { conns[0].Close() })
+		began := time.Now()
+		for i, want := range []error{io.EOF, io.EOF, os.ErrDeadlineExceeded} {
+			if _, err := conns[i].Read(make([]byte, 1)); err != want {
+				t.Errorf("connection %d: %v, want %v", i, err, want)
+			}
+		}
+		if took := time.Since(began); took != time.Second+headerTimeout {
+			t.Errorf("the waits took %v", took)
+		}
+	})
 }

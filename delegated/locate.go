@@ -19,10 +19,11 @@ import (
 // A lookup holds the arguments of a request for the servers of an object.
 type lookup struct {
 	object
-	text string // the object as the client has written it
-	app  tapestry.AppID
-	opts []tapestry.LocateOption
-	goal providers.Goal
+	text      string // the object as the client has written it
+	app       tapestry.AppID
+	opts      []tapestry.LocateOption
+	goal      providers.Goal
+	hasOrigin bool // the client has another source than the stores
 }
 
 // parseLookup parses the object in the path, and the query parameters app=NAME, limit=N,

@@ -3,6 +3,7 @@ package delegated
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"errors"
 	"fmt"
 	"io"
@@ -76,10 +77,18 @@ var (
 	errNoLineEnds     = errors.New("the list has no line ends; curl -d removes them, so send it with -T FILE or --data-binary @FILE")
 )
 
+// skippedLines describes the lines of a list that have been skipped.
+type skippedLines struct {
+	Skipped      int    `json:"skipped,omitempty"`
+	FirstSkipped string `json:"first_skipped,omitempty"`
+}
+
 // lines iterates over the objects of a list that has one per line. It refuses a whole list in one
-// line, because a replacement would withdraw all other objects.
-func (n naming) lines(body io.Reader, sampler *stores.Sampler) iter.Seq2[tapestry.GUID, error] {
+// line, because a replacement would withdraw all other objects. It skips and counts the paths that
+// cannot be announced, unless there are no others.
+func (n naming) lines(body io.Reader, sampler *stores.Sampler, skipped *skippedLines) iter.Seq2[tapestry.GUID, error] {
 	return func(yield func(tapestry.GUID, error) bool) {
+		empty := true
 		lines := bufio.NewReaderSize(input.NewReader(body), input.MaxLine)
 		for number, readErr := 1, error(nil); readErr == nil; number++ {
 			var line []byte
@@ -98,6 +107,10 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler) iter.Seq2[tapestr
 				err = fmt.Errorf("%w; want one object per line", errSeveralObjects)
 			case isOnly && err != nil:
 				err = fmt.Errorf("%w; %w", errNoLineEnds, err)
+			case errors.Is(err, stores.ErrOddPath):
+				skipped.Skipped++
+				skipped.FirstSkipped = cmp.Or(skipped.FirstSkipped, fmt.Sprintf("line %d: %v", number, err))
+				continue
 			case err != nil:
 				err = fmt.Errorf("%w; want one object per line", err)
 			}
@@ -109,9 +122,12 @@ func (n naming) lines(body io.Reader, sampler *stores.Sampler) iter.Seq2[tapestr
 				continue
 			}
 			sampler.Add(o.guid, o.name)
-			if !yield(o.guid, nil) {
+			if empty = false; !yield(o.guid, nil) {
 				return
 			}
+		}
+		if empty && skipped.Skipped > 0 {
+			yield(tapestry.GUID{}, fmt.Errorf("%w: %s", errRequest, skipped.FirstSkipped))
 		}
 	}
 }

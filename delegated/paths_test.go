@@ -28,7 +28,7 @@ func TestPathHasOneSpelling(t *testing.T) {
 		for path, want := range map[string]string{
 			"p/g++%201~é.deb": deb, "/p/.//g%2b%2B%201%7e%c3%a9.deb?x": deb, "p%2Fg++%201~%C3%A9.deb": deb,
 			"@evil/%2541%3F%23": "http://a/%40evil/%2541%3F%23", longest: "http://a/" + longest,
-			"": "http://origin/base/", "dir/": "http://origin/base/dir/", "/evil/a..b": "http://origin/base/evil/a..b",
+			"": "http://origin/base/", "dir/": "http://origin/base/dir/", "/evil/a..b": "http://origin/base//evil/a..b",
 			"..": "", "../../stores": "", "a/%2e%2e/b": "", "a%5C..%5Cb": "", "a%0d%0aX:": "", "a%00": "", "%ff": "", longest + "x": "",
 		} {
 			for _, method := range []string{"GET", "HEAD"} {

@@ -19,8 +19,9 @@ const (
 	// maxCandidates is the number of servers among which a redirect first looks for a store.
 	maxCandidates = 16
 	// pathsPrefix, followed by an application, is the base URL for that application's clients.
-	pathsPrefix  = "/tapestry/v1/paths/"
-	pathsPattern = "GET " + pathsPrefix + "{app}/{path}"
+	pathsPrefix    = "/tapestry/v1/paths/"
+	pathsPattern   = "GET " + pathsPrefix + "{app}/{path}"
+	nearestPattern = "GET /tapestry/v1/nearest/{object}"
 	// pathTimeout bounds the lookup of a path, whose client has other sources.
 	pathTimeout = 3 * time.Second
 	// headerReason says why a request for a path is not redirected to a store.
@@ -39,7 +40,7 @@ const (
 
 func reasonOf(err error) reason {
 	switch {
-	case errors.As(err, new(*tapestry.SilentError)):
+	case errors.As(err, new(*tapestry.SilentError)), errors.Is(err, providers.ErrUnreachable):
 		return reasonUnreachable
 	case errors.Is(err, tapestry.ErrUnknown):
 		return reasonUnknown
@@ -53,7 +54,7 @@ func reasonOf(err error) reason {
 
 // nearestStore returns one of the nearest healthy stores that have an object.
 func (o *objects) nearestStore(ctx context.Context, q lookup, timeout time.Duration) (store tapestry.Replica, err error) {
-	ctx, cancel := context.WithTimeout(providers.WithGoal(ctx, providers.OneStore), timeout)
+	ctx, cancel := context.WithTimeout(providers.ForRedirect(ctx, providers.Redirect{Name: q.name, HasOrigin: q.hasOrigin}), timeout)
 	defer cancel()
 	for store, err = range o.node.LocateObject(ctx, q.guid, q.app, append(q.opts, tapestry.Limit(maxCandidates))...) {
 		break
@@ -90,13 +91,16 @@ func (o *objects) redirect(w http.ResponseWriter, r *http.Request) {
 	redirectTo(w, store.URL, q.object)
 }
 
+// escapedPathKey is the context key for the path after a base URL, as the client has written it.
+type escapedPathKey struct{}
+
 // withOpaquePaths turns the path after a base URL into one segment. A ServeMux would otherwise
 // resolve "..", and redirect the client to another route.
 func withOpaquePaths(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if rest, ok := strings.CutPrefix(r.URL.EscapedPath(), pathsPrefix); ok {
 			app, path, _ := strings.Cut(rest, "/")
-			r = r.Clone(r.Context())
+			r = r.Clone(context.WithValue(r.Context(), escapedPathKey{}, path))
 			r.URL.RawPath = pathsPrefix + app + "/" + strings.ReplaceAll(stores.PathPrefix+path, "/", "%2F")
 			r.URL.Path, _ = url.PathUnescape(r.URL.RawPath) // EscapedPath is always valid.
 		}
@@ -119,6 +123,7 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 			return
 		}
 		q := lookup{object: object{string(path), path.GUID()}, app: tapestry.AppID(r.PathValue("app"))}
+		q.hasOrigin = o.cfg.Origins[q.app] != ""
 		store, err := find(r.Context(), q, pathTimeout)
 		if err == nil {
 			redirectTo(w, store.URL, q.object)
@@ -130,7 +135,9 @@ func (o *objects) servePath(find func(context.Context, lookup, time.Duration) (t
 		}
 		w.Header().Set(headerReason, string(reasonOf(err)))
 		if origin := o.cfg.Origins[q.app]; origin != "" {
-			redirectTo(w, origin, q.object)
+			escaped, _ := r.Context().Value(escapedPathKey{}).(string)
+			w.Header().Set("Location", stores.AtOrigin(origin, escaped, r.URL.RawQuery))
+			w.WriteHeader(http.StatusFound)
 			return
 		}
 		writeText(w, fmt.Sprintf("no store of the application %q offers %q: %v", q.app, path, publicError(err)), http.StatusNotFound)

@@ -9,6 +9,7 @@ import (
 
 	"github.com/ipfs/boxo/routing/http/server"
 	"github.com/prometheus/client_golang/prometheus"
+
 	"github.com/tapestry-dolr/tapestry"
 )
 
@@ -103,9 +104,7 @@ func prefersStream(header http.Header) bool {
 func anyOrigin(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		header := w.Header()
-		header.Set("Access-Control-Allow-Origin", "*")
-		header.Set("Access-Control-Allow-Methods", "GET, PUT, OPTIONS")
-		header.Set("Access-Control-Expose-Headers", "Etag, Retry-After, "+headerIncomplete)
+		allowAnyOrigin(header)
 		if r.Method == http.MethodOptions {
 			header.Set("Access-Control-Allow-Headers", "*")
 			header.Set("Access-Control-Max-Age", "86400")
@@ -114,4 +113,10 @@ func anyOrigin(h http.Handler) http.Handler {
 		}
 		h.ServeHTTP(w, r)
 	})
+}
+
+func allowAnyOrigin(header http.Header) {
+	header.Set("Access-Control-Allow-Origin", "*")
+	header.Set("Access-Control-Allow-Methods", "GET, PUT, OPTIONS")
+	header.Set("Access-Control-Expose-Headers", "Etag, Retry-After, "+headerIncomplete)
 }

@@ -47,7 +47,8 @@ type Config struct {
 	// Except lists applications whose objects cannot be published or withdrawn over HTTP.
 	Except []tapestry.AppID
 	// Rate is the maximum number of requests per second per client (an IPv4 address or an IPv6 /64).
-	// Bursts of four times that number are allowed. Zero means DefaultRate, and no limit on loopback.
+	// Bursts of four times that number are allowed. Zero means DefaultRate, no limit on loopback,
+	// and that a request for a redirect waits for its turn.
 	// A negative value disables the limit; use that behind a proxy that does its own rate limiting.
 	// Requests with the token are not limited.
 	Rate float64
@@ -102,7 +103,7 @@ func New(n *tapestry.Node, cfg Config) (http.Handler, error) {
 	mux.HandleFunc("GET /tapestry/v1/objects/{object}", o.locate)
 	mux.Handle("GET /tapestry/v1/objects/{object}/watch", newWatches(o))
 	mux.Handle("POST /tapestry/v1/objects/locate", newBatches(o))
-	mux.HandleFunc("GET /tapestry/v1/nearest/{object}", o.redirect)
+	mux.HandleFunc(nearestPattern, o.redirect)
 	mux.Handle(pathsPattern, o.servePath(o.nearestStore))
 	o.handleStores(mux)
 	mux.HandleFunc("POST /tapestry/v1/objects", o.write(o.publish))

@@ -100,9 +100,10 @@ type changeReply struct {
 	Missing   int    `json:"missing"`
 	Objects   int    `json:"objects"`
 	Pending   string `json:"pending,omitempty"`
+	skippedLines
 }
 
-func replyTo(c stores.Change, err error) (any, error) {
+func replyTo(c stores.Change, err error) (changeReply, error) {
 	reply := changeReply{Added: c.Added, Withdrawn: c.Withdrawn, Missing: c.Missing, Objects: c.Objects}
 	if c.Pending != nil {
 		reply.Pending = publicError(c.Pending).Error()
@@ -179,5 +180,8 @@ func (s *storeAPI) replace(w http.ResponseWriter, r *http.Request, name string) 
 	}
 	var sampler stores.Sampler
 	defer s.service.Remember(name, &sampler)
-	return replyTo(s.service.Replace(r.Context(), name, names.lines(httpbody.Stream(w, r), &sampler)))
+	var skipped skippedLines
+	reply, err := replyTo(s.service.Replace(r.Context(), name, names.lines(httpbody.Stream(w, r), &sampler, &skipped)))
+	reply.skippedLines = skipped
+	return reply, err
 }

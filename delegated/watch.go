@@ -49,7 +49,7 @@ func (s *watches) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case s.slots <- struct{}{}:
 		defer func() { <-s.slots }()
 	default:
-		rejectTemporarily(w, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent watches (limit %d)", cap(s.slots)))
+		rejectTemporarily(w, r, http.StatusServiceUnavailable, fmt.Sprintf("too many concurrent watches (limit %d)", cap(s.slots)))
 		return
 	}
 	ctx, cancel := context.WithTimeout(r.Context(), watchTimeout)

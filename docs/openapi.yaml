@@ -730,6 +730,8 @@ components:
         withdrawn: {type: integer}
         missing: {type: integer, description: "The objects that were to be withdrawn, but that the store did not have."}
         objects: {type: integer, description: The size of the set after the change.}
+        skipped: {type: integer, description: "The paths of a list that are not UTF-8, have a control character, or are too long."}
+        first_skipped: {type: string, description: "The line of the first such path, and what is wrong with it."}
         pending: {type: string, description: Why lookups do not show the whole change yet.}
 
     Report:

@@ -22,6 +22,8 @@ type Check struct {
 	Failure int            // the lowest status that fails the check
 	Roots   *x509.CertPool // nil selects the system's
 	Dial    func(ctx context.Context, address string) (net.Conn, error)
+	// Inspect, if not nil, may fail a response whose status has passed.
+	Inspect func(*http.Response) error
 }
 
 // Run returns nil if the server passes the check.
@@ -53,6 +55,9 @@ func (c Check) Run(ctx context.Context) error {
 	defer resp.Body.Close()
 	if resp.StatusCode >= c.Failure {
 		return &statusError{resp.StatusCode, fmt.Sprintf("%s responds with %s", req.URL.Redacted(), resp.Status)}
+	}
+	if c.Inspect != nil {
+		return c.Inspect(resp)
 	}
 	return nil
 }

@@ -69,8 +69,11 @@ func (d *Daemon) openEdge() error {
 	}
 	handler = d.edge.withShutdown(d.withBareToken(handler))
 	clients := delegated.Limits{Connections: d.cfg.HTTPConnections, PerClient: d.cfg.HTTPClientConnections}
-	if clients.PerClient == 0 {
+	switch clients.PerClient {
+	case 0:
 		clients.PerClient = -1
+	case clients.Connections / 4: // the default, beyond which connections wait
+		clients.PerClient = 0
 	}
 	if err := d.edge.public.open(d.cfg.HTTP, clients, d.traces.wrap(handler), d.log); err != nil {
 		return fmt.Errorf("http: %w", err)

@@ -104,6 +104,9 @@ func (c *containerd) hostDirs() (used, hidden []hostDir, err error) {
 			if err != nil {
 				return nil, nil, err
 			}
+			if d.referrers && c.config != nil && !c.config.guessed && c.config.release < release22 {
+				d.invalid = errors.New(`unknown capability "referrers", which needs containerd 2.2`)
+			}
 			if d.doc.bom != "" && c.config != nil && c.config.release >= release20 {
 				d.invalid = errors.New("it starts with a byte order mark")
 			}

@@ -20,7 +20,7 @@ const (
 	release17 release = 107 // relative import patterns are relative to the importing file
 	release20 release = 200 // imports are merged key by key; config version 3
 	release21 release = 201 // the CRI plugin pulls with the transfer service
-	release22 release = 202 // config_path has a default
+	release22 release = 202 // config_path has a default; the capability referrers
 	release23 release = 203 // config version 4
 )
 

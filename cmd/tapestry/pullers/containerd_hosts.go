@@ -130,12 +130,13 @@ func stripHosts(text []byte, mirror string) ([]byte, error) {
 // hostDir is the directory of one registry, or the default directory.
 type hostDir struct {
 	hostsFile
-	dir      string
-	registry string // otherRegistries for the default directory
-	text     []byte
-	invalid  error    // why containerd ignores the file
-	cas      []string // the certificate files that containerd uses if there is no valid file
-	clients  [][]string
+	dir       string
+	registry  string // otherRegistries for the default directory
+	text      []byte
+	invalid   error    // why containerd ignores the file
+	referrers bool     // it names that capability
+	cas       []string // the certificate files that containerd uses if there is no valid file
+	clients   [][]string
 }
 
 func (d hostDir) file() string { return path.Join(d.dir, hostsName) }
@@ -153,6 +154,7 @@ func readHostDir(t *tree, dir string) (d hostDir, err error) {
 	d.hostsFile, d.invalid = parseHosts(d.text)
 	for _, settings := range append([]hostSettings{d.hostSettings}, mapValues(d.Hosts, d.order)...) {
 		for _, c := range settings.Capabilities {
+			d.referrers = d.referrers || strings.EqualFold(c, "referrers")
 			if !slices.Contains([]string{"pull", "resolve", "push", "referrers"}, strings.ToLower(c)) {
 				d.invalid = fmt.Errorf("unknown capability %q", c)
 			}

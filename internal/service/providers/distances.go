@@ -78,11 +78,11 @@ func (s *Service) ask(ctx context.Context, r env.Replica, key pointers.Key) answ
 	ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
 	defer cancel()
 	began := time.Now()
-	holding, err := s.stores.Ask(ctx, r, key)
+	holding, err := s.stores.Ask(ctx, r, key, redirectOf(ctx).Name)
 	if err == nil {
 		s.distances.record(r.Server, time.Since(began))
 	}
-	return answer{r, holding, err}
+	return answer{from: r, Holding: holding, err: err}
 }
 
 // measureAnother asks at most one of the servers that were not chosen, in the background.

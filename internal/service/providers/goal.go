@@ -2,6 +2,7 @@ package providers
 
 import (
 	"context"
+	"errors"
 	"time"
 )
 
@@ -29,6 +30,29 @@ func WithGoal(ctx context.Context, g Goal) context.Context {
 func goalOf(ctx context.Context) Goal {
 	g, _ := ctx.Value(goalKey{}).(Goal)
 	return g
+}
+
+// A Redirect describes the client of a lookup with the goal OneStore.
+type Redirect struct {
+	// Name is that of the object in the URLs of stores.
+	Name string
+	// HasOrigin means that the client has a better source than a store that seems unreachable.
+	HasOrigin bool
+}
+
+// ErrUnreachable reports that this host cannot connect to any store that has the object.
+var ErrUnreachable = errors.New("this host cannot connect to the stores that have it")
+
+type redirectKey struct{}
+
+// ForRedirect returns a context whose lookups have the goal OneStore.
+func ForRedirect(ctx context.Context, r Redirect) context.Context {
+	return context.WithValue(WithGoal(ctx, OneStore), redirectKey{}, r)
+}
+
+func redirectOf(ctx context.Context) Redirect {
+	r, _ := ctx.Value(redirectKey{}).(Redirect)
+	return r
 }
 
 // replySlack is what a reply may take beyond two round trips before it counts as late.

@@ -60,6 +60,9 @@ func (s *Service) Locate(ctx context.Context, key pointers.Key, l overlay.Lookup
 		if err != nil && !f.offered && !l.WantsEveryServer() && len(f.exhausted) >= wire.MaxFound {
 			err = f.searchAll(ctx, l)
 		}
+		if !f.offered && f.unreachable != nil {
+			err = f.offerUnreachable(redirectOf(ctx))
+		}
 		if f.queryErr != nil && errors.Is(err, overlay.ErrNotFound) && !f.isExplainedBy(err) {
 			err = &overlay.OpError{Op: "locate", ID: key.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, f.queryErr)}
 		}
@@ -91,6 +94,8 @@ type finder struct {
 	exhausted []idspace.ID // servers that returned no provider, typically because their guests are gone
 	queryErr  error        // error from a server that did not list all its providers
 	failed    []idspace.ID // all such servers
+	// unreachable is a store for OneStore to which this host cannot connect, or nil.
+	unreachable *overlay.Replica
 
 	// For NearStores, these are set once a store has been yielded.
 	farRTT  time.Duration   // a server beyond it is waited for only briefly
@@ -216,7 +221,7 @@ func (f *finder) await(r env.Replica, q *query) ([]overlay.Replica, error) {
 
 // holdersAt returns the providers behind a server with stores. Its healthy stores come first.
 func (s *Service) holdersAt(ctx context.Context, r env.Replica, key pointers.Key) (all []overlay.Replica, _ error) {
-	holding, err := s.stores.Ask(ctx, r, key)
+	holding, err := s.stores.Ask(ctx, r, key, "")
 	if err != nil {
 		return nil, err
 	}

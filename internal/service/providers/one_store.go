@@ -3,6 +3,7 @@ package providers
 import (
 	"cmp"
 	"context"
+	"fmt"
 	"math/rand/v2"
 	"time"
 
@@ -31,7 +32,8 @@ type race struct {
 type answer struct {
 	from env.Replica
 	stores.Holding
-	err error
+	reachable []string // of its URLs
+	err       error
 }
 
 // searchOne is search for OneStore.
@@ -63,7 +65,10 @@ func (r *race) add(ctx context.Context, some []env.Replica) {
 			r.inFlight++
 			go func() {
 				a := r.service.ask(ctx, c.server, r.object)
-				if a.err == nil && len(a.URLs) > 0 {
+				if a.reachable = a.URLs; c.server.Server != r.service.node.Self {
+					a.reachable = r.service.stores.Reachable(ctx, a.URLs, c.server.RTT)
+				}
+				if a.err == nil && len(a.reachable) > 0 {
 					r.endLookup()
 				}
 				r.answers <- a
@@ -88,13 +93,26 @@ func (r *race) await(late <-chan time.Time) {
 			at, err := r.service.node.ReplicaOf(a.from)
 			if err = cmp.Or(a.err, err); err != nil {
 				r.fail(a.from, err)
-			} else if len(a.URLs) > 0 {
-				at.URL = a.URLs[r.random.IntN(len(a.URLs))]
+			} else if len(a.reachable) > 0 {
+				at.URL = a.reachable[r.random.IntN(len(a.reachable))]
 				r.offered, r.stopped = true, true
 				r.yield(at, nil)
+			} else if len(a.URLs) > 0 && r.unreachable == nil {
+				at.URL = a.URLs[0]
+				r.unreachable = &at
 			}
 		}
 	}
+}
+
+// offerUnreachable yields f.unreachable unless the client has an origin. It may have a proxy.
+func (f *finder) offerUnreachable(client Redirect) error {
+	if client.HasOrigin {
+		return &overlay.OpError{Op: "locate", ID: f.object.GUID, Err: fmt.Errorf("%w: %w", overlay.ErrUnknown, ErrUnreachable)}
+	}
+	f.offered, f.stopped = true, true
+	f.yield(*f.unreachable, nil)
+	return nil
 }
 
 // newPicker ranks the servers that have stores. This node comes before all others of its zone,

@@ -11,6 +11,7 @@
 //   - placement.go: keeping the published objects in step with the sets.
 //   - runs.go: what makes a restart cheap.
 //   - health.go, samples.go: the checks. status.go reports their results.
+//   - presence.go, reach.go: what is tested before a redirect.
 //   - query.go: both sides of a requester's query.
 //
 // Invariants: a change of a set is persisted before it has any effect. An object is withdrawn only

@@ -4,7 +4,6 @@ import (
 	"context"
 	"errors"
 	"fmt"
-	"net"
 	"net/http"
 	"strings"
 	"sync"
@@ -41,7 +40,10 @@ type monitor struct {
 	stopped      context.Context
 	stop         context.CancelFunc
 	checked      chan struct{} // closed after the first check
-	lacksObjects bool          // the last result of checkObjects; used only by run
+	presences    presences
+	dial         dialFunc // used only by run
+	fallbackPage string   // describes the page that the store has for a missing object; used only by run
+	lacksObjects bool     // the last result of checkObjects; used only by run
 
 	mu      sync.Mutex
 	trouble error // nil while the store is healthy
@@ -72,12 +74,12 @@ func (m *monitor) inherit(former *monitor) {
 }
 
 // run checks the store until ctx is done or the monitor is stopped.
-func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (net.Conn, error)) {
+func (m *monitor) run(ctx context.Context, dial dialFunc) {
 	checked := sync.OnceFunc(func() { close(m.checked) })
 	defer checked()
 	ctx, cancel := job.WithCancelOf(ctx, m.stopped)
 	defer cancel()
-	m.check.Dial = dial
+	m.dial = dial
 	for m.check.URL != "" {
 		err := hosted.Retry{Within: retryDelay, Delay: retryDelay}.Check(ctx, m.health() == nil, m.checkOnce)
 		if ctx.Err() != nil {
@@ -97,7 +99,13 @@ func (m *monitor) run(ctx context.Context, dial func(context.Context, string) (n
 }
 
 func (m *monitor) checkOnce(ctx context.Context) error {
-	if err := m.check.Run(ctx); err != nil || m.objectURL == "" {
+	check := m.check
+	m.fallbackPage, check.Dial = "", m.dial
+	check.Inspect = func(resp *http.Response) error {
+		m.fallbackPage = describePage(resp)
+		return nil
+	}
+	if err := check.Run(ctx); err != nil || m.objectURL == "" {
 		return err
 	}
 	outage, doubt := m.checkObjects(ctx)
@@ -124,18 +132,22 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*checkTimeout) // One object that hangs is no outage.
 	defer cancel()
+	redirected := true
 	for i := 0; i < min(len(all), asked) && ctx.Err() == nil; i++ {
-		err = m.request(ctx, all[i])
+		err = m.request(ctx, m.dial, all[i].Name, m.showsObject)
 		switch status := httpcheck.StatusOf(err); {
 		case status == http.StatusTooManyRequests:
 			return m.lacksObjects, m.lastDoubt()
-		case status/100 == 3: // That is no failure, but no proof either.
-			return false, nil
+		case status/100 != 3:
+			redirected = false
 		}
 		m.set.samples.record(all[i], m.objectURL, err == nil)
 		if err == nil {
 			return false, nil
 		}
+	}
+	if redirected && !proven { // The store may keep its objects elsewhere.
+		return false, fmt.Errorf("it redirects each request, so the check cannot see an object: %w", err)
 	}
 	if len(all) < min(minMissing, m.set.len()) {
 		return false, nil
@@ -143,10 +155,31 @@ func (m *monitor) checkObjects(ctx context.Context) (outage bool, err error) {
 	return proven || IsPath(all[0].Name), fmt.Errorf("it serves none of the announced objects that were tried: %w", err)
 }
 
-// request asks the store for an object without downloading it.
-func (m *monitor) request(ctx context.Context, o sample) error {
+// describePage returns what distinguishes a web page from others, or "" if resp is none.
+func describePage(resp *http.Response) string {
+	if resp.StatusCode != http.StatusOK || !strings.HasPrefix(resp.Header.Get("Content-Type"), "text/html") {
+		return ""
+	}
+	return fmt.Sprint(resp.ContentLength, resp.Header.Values("Etag"), resp.Header.Values("Last-Modified"))
+}
+
+// showsObject returns an error if a success is not the object, as with a server that has one page
+// for all URLs.
+func (m *monitor) showsObject(resp *http.Response) error {
+	switch page := describePage(resp); {
+	case resp.StatusCode != http.StatusOK && resp.StatusCode != http.StatusPartialContent:
+		return fmt.Errorf("%s responds with %s", resp.Request.URL.Redacted(), resp.Status)
+	case page != "" && page == m.fallbackPage:
+		return fmt.Errorf("%s responds with the same page as a missing object", resp.Request.URL.Redacted())
+	}
+	return nil
+}
+
+// request asks the store for an object without downloading it. inspect may be nil.
+func (m *monitor) request(ctx context.Context, dial dialFunc, name string, inspect func(*http.Response) error) error {
 	check := m.check
-	check.URL, check.Method, check.Failure = Locator(m.objectURL, o.Name), http.MethodHead, http.StatusMultipleChoices
+	check.Dial, check.Inspect = dial, inspect
+	check.URL, check.Method, check.Failure = Locator(m.objectURL, name), http.MethodHead, http.StatusMultipleChoices
 	err := check.Run(ctx)
 	if status := httpcheck.StatusOf(err); status == http.StatusMethodNotAllowed || status == http.StatusNotImplemented {
 		check.Method, check.Header = http.MethodGet, http.Header{"Range": {"bytes=0-0"}}

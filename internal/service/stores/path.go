@@ -26,6 +26,9 @@ const (
 // then unescaped segments, none of which is empty, "." or "..". A final slash is kept.
 type Path string
 
+// ErrOddPath marks the path of a file that may exist, but that cannot be announced.
+var ErrOddPath = errors.New("the path")
+
 // IsPath reports whether name is meant as a path.
 func IsPath(name string) bool { return strings.HasPrefix(name, PathPrefix) }
 
@@ -36,15 +39,15 @@ func ParsePath(text string) (Path, error) {
 	isSeparator := func(r rune) bool { return r == '/' || r == '\\' }
 	switch {
 	case len(relative) > MaxPath:
-		return "", fmt.Errorf("the path has %d bytes, at most %d allowed", len(relative), MaxPath)
+		return "", fmt.Errorf("%w has %d bytes, at most %d allowed", ErrOddPath, len(relative), MaxPath)
 	case text == "":
 		return "", errors.New("the path is empty")
 	case text[0] == '/':
 		return "", fmt.Errorf("the path %s is absolute; run find . in the store's directory", input.Excerpt(text))
 	case strings.ContainsFunc(text, unicode.IsControl):
-		return "", fmt.Errorf("the path %s has a control character", input.Excerpt(text))
+		return "", fmt.Errorf("%w %s has a control character", ErrOddPath, input.Excerpt(text))
 	case strings.ContainsRune(text, utf8.RuneError):
-		return "", fmt.Errorf("the path %s is not valid UTF-8", input.Excerpt(text))
+		return "", fmt.Errorf("%w %s is not valid UTF-8", ErrOddPath, input.Excerpt(text))
 	case slices.Contains(strings.FieldsFunc(text, isSeparator), ".."):
 		return "", fmt.Errorf("the path %s has the segment \"..\"", input.Excerpt(text))
 	}

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"strings"
 	"sync"
+	"unicode/utf8"
 
 	"github.com/libp2p/go-libp2p/core/crypto"
 
@@ -28,6 +29,9 @@ const (
 	// maxQueries is the number of queries in flight to one node about one application. The objects
 	// that are asked for meanwhile share the next query.
 	maxQueries = 2
+	// maxName is the length of a name, and maxNames that of all in a query, in bytes.
+	maxName  = len(PathPrefix) + MaxPath
+	maxNames = 32 << 10
 )
 
 // A Holding is what a node says about one object.
@@ -44,16 +48,29 @@ func (s *Service) MayHave(r env.Replica, app string) bool {
 	return !strings.HasPrefix(app, reservedPrefix) && s.node.RecordOf(r).HasStores(app)
 }
 
-// Ask asks the server r about an object.
-func (s *Service) Ask(ctx context.Context, r env.Replica, key pointers.Key) (Holding, error) {
+// Ask asks the server r about an object. If name is not empty, r first asks its stores for the
+// object of that name.
+func (s *Service) Ask(ctx context.Context, r env.Replica, key pointers.Key, name string) (Holding, error) {
 	if r.Server == s.node.Self {
-		return holdingAt(s.list(ctx, key.App, []idspace.ID{key.GUID}), 0), ctx.Err()
+		return holdingAt(s.list(ctx, key.App, []idspace.ID{key.GUID}, name), 0), ctx.Err()
 	}
-	return s.asker.ask(ctx, r, key)
+	return s.asker.ask(ctx, r, key, name)
 }
 
-// list returns this node's answer about objects.
-func (s *Service) list(ctx context.Context, app string, guids []idspace.ID) *wire.StoreList {
+// list returns this node's answer about objects. It has a name for each of them, or none.
+func (s *Service) list(ctx context.Context, app string, guids []idspace.ID, names ...string) *wire.StoreList {
+	type asked struct {
+		store *monitor
+		index int
+	}
+	probes := map[asked]*probe{}
+	for _, st := range s.all() {
+		for i, name := range names {
+			if st.App == app && len(name) <= maxName && st.set.has(guids[i]) && st.monitor.health() == nil {
+				probes[asked{st.monitor, i}] = st.monitor.askFor(s.group, s.Dial, guids[i], name)
+			}
+		}
+	}
 	l := &wire.StoreList{Holders: make([]uint64, len(guids))}
 	for i, g := range guids {
 		if s.publisher.PublishesItself(ctx, pointers.Key{GUID: g, App: app}) {
@@ -70,7 +87,7 @@ func (s *Service) list(ctx context.Context, app string, guids []idspace.ID) *wir
 		}
 		bit, hasAny := uint64(2)<<len(l.Urls), false
 		for i, g := range guids {
-			if st.set.has(g) {
+			if st.set.has(g) && !st.monitor.lacks(ctx, probes[asked{st.monitor, i}]) {
 				l.Holders[i] |= bit
 				hasAny = true
 			}
@@ -112,7 +129,7 @@ func (s *Service) handleQuery(ctx context.Context, in overlay.Inbound) ([]byte, 
 	if key == nil {
 		return nil, errors.New("the host's private key is not in its peerstore")
 	}
-	reply := &wire.StoreReply{List: wire.Pack(s.list(ctx, q.App, wire.IDs(q.Guids)))}
+	reply := &wire.StoreReply{List: wire.Pack(s.list(ctx, q.App, wire.IDs(q.Guids), q.Names...))}
 	reply.Signature, err = key.Sign(signedText(in.Payload, reply.List))
 	return wire.Pack(reply), cmp.Or(err, ctx.Err())
 }
@@ -167,6 +184,7 @@ type queue struct {
 type question struct {
 	ctx     context.Context
 	guid    idspace.ID
+	name    string
 	done    chan struct{}
 	holding Holding
 	err     error
@@ -174,8 +192,11 @@ type question struct {
 
 func newAsker(n *overlay.Node) *asker { return &asker{node: n, queues: map[target]*queue{}} }
 
-func (a *asker) ask(ctx context.Context, r env.Replica, key pointers.Key) (Holding, error) {
-	to, q := target{r.Server, key.App}, &question{ctx: ctx, guid: key.GUID, done: make(chan struct{})}
+func (a *asker) ask(ctx context.Context, r env.Replica, key pointers.Key, name string) (Holding, error) {
+	if len(name) > maxName || !utf8.ValidString(name) {
+		name = ""
+	}
+	to, q := target{r.Server, key.App}, &question{ctx: ctx, guid: key.GUID, name: name, done: make(chan struct{})}
 	if a.enqueue(to, r, q) && !a.node.Spawn(func(ctx context.Context) { a.drain(ctx, to) }) {
 		a.drain(a.node.Jobs.Context(), to) // The node has stopped, so the queries fail at once.
 	}
@@ -209,7 +230,11 @@ func (a *asker) take(to target) (env.Replica, []*question) {
 	defer a.mu.Unlock()
 	at := a.queues[to]
 	at.waiting = slices.DeleteFunc(at.waiting, func(q *question) bool { return q.ctx.Err() != nil })
-	taken := slices.Clone(at.waiting[:min(len(at.waiting), wire.MaxStoreQuery)])
+	count := 0
+	for size := 0; count < min(len(at.waiting), wire.MaxStoreQuery) && size < maxNames; count++ {
+		size += len(at.waiting[count].name)
+	}
+	taken := slices.Clone(at.waiting[:count])
 	at.waiting = slices.Delete(at.waiting, 0, len(taken))
 	if len(taken) == 0 {
 		if at.inFlight--; at.inFlight == 0 {
@@ -235,7 +260,10 @@ func (a *asker) drain(ctx context.Context, to target) {
 func (a *asker) query(ctx context.Context, r env.Replica, app string, questions []*question) (*wire.StoreList, error) {
 	m := &wire.StoreRequest{App: app, Nonce: rand.Uint64()}
 	for _, q := range questions {
-		m.Guids = append(m.Guids, q.guid[:]...)
+		m.Guids, m.Names = append(m.Guids, q.guid[:]...), append(m.Names, q.name)
+	}
+	if slices.Max(m.Names) == "" {
+		m.Names = nil
 	}
 	request := wire.Pack(m)
 	l, err := hosted.Query(ctx, a.node, r, queryApp, request, func(reply []byte) (*wire.StoreList, error) {

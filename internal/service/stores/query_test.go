@@ -47,7 +47,7 @@ func TestEachQuestionGetsTheStoresOfItsObject(t *testing.T) {
 			var asking sync.WaitGroup
 			for i, want := range [][]string{{a.URL}, {a.URL}, {a.URL, b.URL}, {b.URL}, nil} {
 				asking.Go(func() {
-					if h, err := s.Ask(ctx, found[0], pointers.Key{GUID: objects[i], App: a.App}); err != nil || h.Own != (i == 1) || !slices.Equal(h.URLs, want) {
+					if h, err := s.Ask(ctx, found[0], pointers.Key{GUID: objects[i], App: a.App}, ""); err != nil || h.Own != (i == 1) || !slices.Equal(h.URLs, want) {
 						t.Errorf("object %d: %+v, %v; want %v", i, h, err, want)
 					}
 				})

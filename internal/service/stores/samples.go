@@ -126,6 +126,13 @@ func (s *samples) candidates(storeURL string) (all []sample, proven bool) {
 	return slices.Insert(all, 0, served), s.state.URL == storeURL
 }
 
+// isProven reports whether the store has served a sample at storeURL.
+func (s *samples) isProven(storeURL string) bool {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	return s.state.URL == storeURL
+}
+
 // record notes whether the store has served a sample. One that it has not is tried last.
 func (s *samples) record(o sample, storeURL string, served bool) {
 	s.mu.Lock()

@@ -40,7 +40,9 @@ var (
 // concurrent use.
 type Service struct {
 	// Dial opens the connections of the checks. A test may replace it before the node joins.
-	Dial func(ctx context.Context, address string) (net.Conn, error)
+	Dial dialFunc
+	// Private lets the node connect to the stores of others. It is set before the node joins.
+	Private bool
 
 	node       *overlay.Node
 	publisher  *publisher.Publisher
@@ -49,6 +51,7 @@ type Service struct {
 	placer     *placer
 	asker      *asker
 	runs       *runCache
+	reaches    reaches
 	exposure   atomic.Pointer[exposure]
 
 	stores   atomic.Pointer[[]*store] // sorted by name; replaced under managing
@@ -58,6 +61,8 @@ type Service struct {
 	// Configure names them or the node joins.
 	dormant map[string]*store
 }
+
+type dialFunc = func(ctx context.Context, address string) (net.Conn, error)
 
 // A store is immutable, apart from its set and its health. A new Spec makes a new store.
 type store struct {

@@ -135,6 +135,18 @@ func Expand(storeURL, object string) string {
 // Locator is like Expand, but also appends a hash to the path of a URL without a placeholder.
 func Locator(storeURL, object string) string { return Expand(withPlaceholder(storeURL), object) }
 
+// AtOrigin returns the URL below an origin for the path and query of a client, which are escaped.
+func AtOrigin(origin, path, query string) string {
+	u := strings.ReplaceAll(withPlaceholder(origin), Placeholder, path)
+	switch {
+	case query == "":
+		return u
+	case strings.Contains(origin, "?"):
+		return u + "&" + query
+	}
+	return u + "?" + query
+}
+
 func withPlaceholder(storeURL string) string {
 	if strings.Contains(storeURL, Placeholder) {
 		return storeURL

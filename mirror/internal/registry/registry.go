@@ -77,6 +77,9 @@ func (h Handler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		challenge(w, r)
 	default:
 		p := &pull{gate: h.Gate, w: w, r: r, access: gate.Access{Host: repo.Host, Scope: repo.Host + "/" + repo.Name, Repository: repo}}
+		if ns := r.URL.Query().Get("ns"); ns != "" {
+			w.Header().Set("OCI-Namespace", ns)
+		}
 		p.header = origin.ClientHeader(r)
 		p.access.Client, p.ownToken = credential(r)
 		p.access.Arrival = h.Gate.Origin.FromNow()
@@ -126,6 +129,8 @@ func (p *pull) serve(kind, ref string) error {
 		return p.serveTag(ref)
 	case kind == "tags" && ref == "list", kind == "referrers" && digestForm.MatchString(ref):
 		return p.serveList(kind + "/" + ref)
+	case kind == "referrers":
+		writeError(p.w, http.StatusBadRequest, "DIGEST_INVALID", fmt.Sprintf("%q is not a digest", ref)) // A 404 would deny the API.
 	case digestForm.MatchString(ref) && !strings.HasPrefix(ref, "sha256:"):
 		return p.relay(kind + "/" + ref)
 	case strings.Contains(ref, ":"):

@@ -1,0 +1,110 @@
+package delegated_test
+
+import (
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+	"testing/synctest"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+	"github.com/tapestry-dolr/tapestry/delegated"
+	"github.com/tapestry-dolr/tapestry/internal/service/stack"
+)
+
+func (w *storeWorld) withOrigin(i int, origin string) {
+	w.api[i] = serve(w.t, w.nodes[i], delegated.Config{Token: "secret", Origins: map[tapestry.AppID]string{tapestry.ProvidersApp: origin}})
+	w.api[i].CheckRedirect = stayHere
+}
+
+func TestRedirectAvoidsStoreWithoutTheFile(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStoreWorld(t, 1, 2)
+		w.withOrigin(0, "http://origin/base")
+		w.register(1, "a", "./kept", "./evicted", "./x", "./y")
+		w.pass(healthDelay)
+		w.mu.Lock()
+		w.evicted = map[string]bool{"/evicted": true}
+		w.mu.Unlock()
+		for path, want := range map[string]string{"kept": "http://a/kept", "evicted": "http://origin/base/evicted", "@a%2Fb+?c=%zz": "http://origin/base/@a%2Fb+?c=%zz"} {
+			if got := w.api[0].get(pathsURL + path).header.Get("Location"); got != want {
+				t.Errorf("%s: %q, want %q", path, got, want)
+			}
+		}
+		w.set("a", hanging)
+		w.api[0].get(pathsURL + "x")
+		began := time.Now()
+		if got := w.api[0].get(pathsURL + "y").header.Get("Location"); got != "http://a/y" || time.Since(began) > 100*time.Millisecond {
+			t.Errorf("a slow store: %q after %v", got, time.Since(began))
+		}
+	})
+}
+
+func TestRedirectPrefersStoresThatAccept(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStoreWorld(t, 1, 3)
+		w.set("walled", hanging)
+		w.call(1, http.StatusOK, "PUT", storesPath+"walled", `{"url": "http://walled/", "check": "none"}`)
+		w.call(1, http.StatusOK, "POST", storesPath+"walled/objects", objectList("./both", "./only"))
+		w.register(2, "open", "./both")
+		w.pass(healthDelay)
+		expect := func(path, want string) {
+			t.Helper()
+			for range 10 {
+				if got := w.api[0].get(pathsURL + path).header.Get("Location"); got != want {
+					t.Fatalf("%s: %q, want %q", path, got, want)
+				}
+			}
+		}
+		stack.Of(w.nodes[0]).Stores.Private = true
+		expect("both", "http://open/both")
+		expect("only", "http://walled/only")
+		w.withOrigin(0, "http://origin")
+		expect("only", "http://origin/only")
+		w.set("walled", running)
+		w.pass(time.Minute)
+		expect("only", "http://walled/only")
+	})
+}
+
+func TestOddPathsAreSkipped(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		w := newStoreWorld(t, 1, 1)
+		w.register(0, "a", "./old")
+		odd := "./caf\xe9\n./" + strings.Repeat("x", 1025) + "\n"
+		w.call(0, http.StatusBadRequest, "PUT", storesPath+"a/objects", odd)
+		if got := w.call(0, http.StatusOK, "PUT", storesPath+"a/objects", odd+"./new\n"); !strings.Contains(got, `"added":1,"withdrawn":1,"missing":0,"objects":1,"skipped":2,"first_skipped":"line 1`) {
+			t.Error(got)
+		}
+	})
+}
+
+// By default, a client of redirects waits for its rate, up to 10 s.
+func TestRedirectsWaitForTheRate(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		h, err := delegated.New(newOverlay(t, 1)[0], delegated.Config{})
+		if err != nil {
+			t.Fatal(err)
+		}
+		const admitted = (4 + 10) * delegated.DefaultRate
+		refused := make(chan bool, admitted+100)
+		var clients sync.WaitGroup
+		for range cap(refused) {
+			clients.Go(func() {
+				w := httptest.NewRecorder()
+				if h.ServeHTTP(w, httptest.NewRequest("GET", pathsURL+"file", nil)); w.Code == http.StatusTooManyRequests {
+					refused <- true
+				}
+			})
+		}
+		if clients.Wait(); len(refused) < 99 || len(refused) > 101 {
+			t.Errorf("%d requests are refused, want 100", len(refused))
+		}
+	})
+}
