@@ -233,6 +233,9 @@ type Message struct {
 	// EnRoute is set for a message of Query that has yet to reach its root. In Forward, it can be
 	// intercepted, and in Deliver, it has been.
 	EnRoute bool
+	// Missed is the number of earlier messages of RouteToAll, from this sender to this object, that
+	// this node could not get in time, and never will.
+	Missed uint64
 }
 
 // Handle sets this node's handler for the messages of app. A nil handler removes it. A node can
@@ -270,6 +273,6 @@ func upcalls(h Handler) overlay.Handler {
 func messageOf(in overlay.Inbound) Message {
 	return Message{
 		From: in.From, Authenticated: in.Authenticated, App: AppID(in.App),
-		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID, EnRoute: in.EnRoute,
+		GUID: in.GUID, Key: in.Key, Multicast: in.Multicast, Payload: in.Payload, ID: in.ID, EnRoute: in.EnRoute, Missed: in.Missed,
 	}
 }

@@ -83,7 +83,7 @@ func newNode(h host.Host, s settings) (*Node, error) {
 	})
 	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
-		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(),
+		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(), Private: s.isPrivate(),
 	})
 	if err != nil {
 		return nil, err

@@ -511,8 +511,13 @@ func (s *settings) natConfig() nat.Config {
 	switch {
 	case s.relay != nil:
 		c.Relay = *s.relay
-	case !s.trusting && (s.admission == nil || len(s.admission.Rules.Operators) == 0):
+	case !s.isPrivate():
 		c.Relay = nat.RelayLimits{Bytes: DefaultRelayBytes, Time: DefaultRelayTime}
 	}
 	return c
+}
+
+// isPrivate reports whether only admitted nodes can join.
+func (s *settings) isPrivate() bool {
+	return s.trusting || (s.admission != nil && len(s.admission.Rules.Operators) > 0)
 }

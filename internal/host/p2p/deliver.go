@@ -34,6 +34,7 @@ type Inbound struct {
 	EnRoute       bool       // see env.Upcall.Interceptable
 	Call          env.Call
 	ID            uint64 // the same in each delivery of the message
+	Missed        uint64 // earlier messages of RouteToAll that this node has skipped
 	Span          []byte // the sender's tracing span (see wire.AppMessage)
 	Payload       []byte
 }

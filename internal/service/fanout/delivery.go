@@ -18,6 +18,9 @@ type delivery struct {
 	message      *wire.ServersMessage
 	unresponsive *unresponsiveSet
 	afterFailure func(since time.Time) bool // see Service.afterFailure
+	offer        func(idspace.ID, spans)    // sends a server the predecessors that it asks for
+	seq          uint64
+	rootRTT      time.Duration // of the latest query to the roots
 	began        time.Time
 	size         int       // bytes that the delivery takes in the repair queue
 	expires      time.Time // when retransmissions end at the latest
@@ -76,10 +79,16 @@ func (d *delivery) noteAttempt(to *recipient, began time.Time, answer *wire.Serv
 // copyFor returns the message for one more transmission to a server, or to a subtree if to is nil.
 func (d *delivery) copyFor(to *recipient) *wire.ServersMessage {
 	m := d.message
-	m = &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, KeepMs: uint32(max(0, time.Until(d.expires).Milliseconds()))}
+	m = &wire.ServersMessage{
+		Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, KeepMs: uint32(max(0, time.Until(d.expires).Milliseconds())),
+		Header: m.Header, Key: m.Key, Signature: m.Signature, Settled: m.Settled, QuietMs: m.QuietMs, ToAll: d.multicast,
+	}
 	first := d.multicastAt
 	if to != nil && !to.maybeAt.IsZero() && (first.IsZero() || to.maybeAt.Before(first)) {
 		first = to.maybeAt
+	}
+	if m.Header != nil && time.Since(d.began) >= minQuiet { // Another server may have relayed it.
+		first = d.began
 	}
 	if !first.IsZero() {
 		m.ResentMs = uint32(time.Since(first).Milliseconds()) + 1
@@ -247,6 +256,9 @@ func (d *delivery) applyServerAnswer(id idspace.ID, to *recipient, answer *wire.
 		to.answered = !to.busy
 		if to.busy {
 			to.running = time.Now()
+		}
+		if len(answer.Wants) > 0 {
+			d.offer(id, unpackSpans(answer.Wants))
 		}
 	case isPermanent(err):
 		d.counted.Failed++

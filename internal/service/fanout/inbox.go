@@ -1,6 +1,7 @@
 package fanout
 
 import (
+	"cmp"
 	"context"
 	"encoding/binary"
 	"errors"
@@ -13,7 +14,9 @@ import (
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-datastore/namespace"
 	"github.com/ipfs/go-datastore/query"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 )
 
 // An inbox remembers the messages that this node has passed to its applications, for as long as
@@ -27,6 +30,7 @@ type inbox struct {
 	outcomes map[messageKey]outcome
 	running  map[messageKey]chan struct{} // closed when the handler has returned
 	expiring map[minute][]messageKey
+	notes    map[messageKey]*note
 	since    time.Time // outcomes has all unexpired messages that were received after this time
 }
 
@@ -64,7 +68,8 @@ const (
 	transitMargin = time.Second
 )
 
-// sinceKey holds inbox.since in Unix seconds. Every other key names a message, and has no value.
+// sinceKey holds inbox.since in Unix seconds. Every other key names a message, and has no value, or a
+// note.
 var sinceKey = datastore.NewKey("since")
 
 const keyFormat = "/%d-%x" // the minute of expiry, and the messageKey
@@ -77,7 +82,7 @@ func storeKey(expires minute, key messageKey) datastore.Key {
 func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*inbox, error) {
 	in := &inbox{
 		outcomes: make(map[messageKey]outcome), running: make(map[messageKey]chan struct{}),
-		expiring: make(map[minute][]messageKey), since: time.Now(),
+		expiring: make(map[minute][]messageKey), notes: make(map[messageKey]*note), since: time.Now(),
 	}
 	if store == nil {
 		return in, nil
@@ -92,7 +97,12 @@ func openInbox(ctx context.Context, store datastore.Batching, prefix string) (*i
 		var key messageKey
 		if e.Key == sinceKey.String() && len(e.Value) == 8 {
 			in.since, persisted = time.Unix(int64(binary.BigEndian.Uint64(e.Value)), 0), true
-		} else if _, err := fmt.Sscanf(e.Key, keyFormat, &expires, &key); err == nil {
+		} else if _, err := fmt.Sscanf(e.Key, keyFormat, &expires, &key); err == nil && len(e.Value) > 0 {
+			in.expiring[expires] = append(in.expiring[expires], key)
+			if n := in.notes[key]; n == nil || n.expires < expires {
+				in.notes[key] = &note{value: e.Value, expires: expires}
+			}
+		} else if err == nil {
 			in.outcomes[key], in.expiring[expires] = failed, append(in.expiring[expires], key)
 		}
 	}
@@ -118,6 +128,69 @@ func (in *inbox) put(ctx context.Context, k datastore.Key, value []byte) {
 	if err := errors.Join(in.store.Put(ctx, k, value), in.store.Sync(ctx, k)); err != nil {
 		logger.Warnw("cannot record received messages; after a restart they may be delivered again", "error", err)
 	}
+}
+
+// A note is the state of a stream that the next run needs.
+type note struct {
+	value   []byte // from an earlier run
+	expires minute
+	saved   chan struct{} // closed when the next write has ended; nil if none is waiting
+	written chan struct{} // likewise for the latest write that has begun
+}
+
+// noteTimeout is how long a message waits for the write of a note.
+const noteTimeout = time.Second
+
+// note returns the value of a note of an earlier run, or nil.
+func (in *inbox) note(key messageKey) []byte {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	if n := in.notes[key]; n != nil {
+		return n.value
+	}
+	return nil
+}
+
+// putNote persists the result of value for streamTTL. Concurrent calls share a write.
+func (in *inbox) putNote(group *job.Group, key messageKey, value func() []byte) {
+	if in.store == nil {
+		return
+	}
+	expires := minuteOf(time.Now().Add(streamTTL))
+	in.mu.Lock()
+	n := cmp.Or(in.notes[key], new(note))
+	if in.notes[key] = n; n.expires < expires {
+		n.expires, in.expiring[expires] = expires, append(in.expiring[expires], key)
+	}
+	if n.saved == nil {
+		saved := make(chan struct{})
+		n.saved = saved
+		if !group.Go(func() { in.writeNote(group.Context(), key, n, value) }) {
+			close(saved)
+		}
+	}
+	saved := n.saved
+	in.mu.Unlock()
+	select {
+	case <-saved:
+	case <-time.After(noteTimeout):
+	}
+}
+
+func (in *inbox) writeNote(ctx context.Context, key messageKey, n *note, value func() []byte) {
+	in.mu.Lock()
+	previous, saved := n.written, n.saved
+	n.written = saved
+	in.mu.Unlock()
+	defer close(saved)
+	if previous != nil {
+		<-previous
+	}
+	in.mu.Lock()
+	expires := n.expires
+	n.saved = nil
+	in.mu.Unlock()
+	in.put(ctx, storeKey(expires, key), value())
 }
 
 // ErrMaybeDuplicate is the reply of a server that cannot tell whether it has received a message
@@ -207,6 +280,9 @@ func (in *inbox) forget(now time.Time) (forgotten map[minute][]messageKey, early
 		delete(in.expiring, expires)
 		for _, key := range forgotten[expires] {
 			delete(in.outcomes, key)
+			if n := in.notes[key]; n != nil && n.expires <= expires && n.saved == nil {
+				delete(in.notes, key)
+			}
 		}
 	}
 	if len(in.outcomes) == 0 && len(forgotten) > 0 {

@@ -20,6 +20,7 @@ import (
 type repairQueue struct {
 	added    job.Signal
 	maxBytes int
+	dropped  func(*delivery) // called with mu held
 
 	mu         sync.Mutex  // also guards the fields of the deliveries
 	deliveries []*delivery // oldest first
@@ -39,7 +40,7 @@ type object struct {
 	app  string
 }
 
-func (d *delivery) object() object { return object{wire.ID(d.message.Guid), d.message.App} }
+func (d *delivery) object() object { return objectOf(d.message.Guid, d.message.App) }
 
 const (
 	// repairInterval is how often a server that lacks messages is tried.
@@ -53,6 +54,7 @@ const (
 // add queues a delivery, unless it needs no repair.
 func (q *repairQueue) add(d *delivery) {
 	if !d.needsRepair() {
+		q.dropped(d)
 		return
 	}
 	maps.DeleteFunc(d.servers, func(id idspace.ID, to *recipient) bool {
@@ -76,7 +78,14 @@ func (q *repairQueue) resize(d *delivery) {
 		oldest := q.deliveries[0]
 		q.deliveries[0], q.deliveries = nil, q.deliveries[1:]
 		q.bytes, oldest.expires = q.bytes-oldest.size, time.Time{}
+		q.dropped(oldest)
 	}
+}
+
+func (q *repairQueue) size() int {
+	q.mu.Lock()
+	defer q.mu.Unlock()
+	return q.bytes
 }
 
 // needsRepair reports whether a server may still lack the message, and the message has not expired.
@@ -101,6 +110,7 @@ func (q *repairQueue) prune() []*delivery {
 			return false
 		}
 		q.bytes -= d.size
+		q.dropped(d)
 		return true
 	})
 	return slices.Clone(q.deliveries)
@@ -125,6 +135,23 @@ func (s *Service) repair(ctx context.Context) {
 	}
 }
 
+// offer sends a server the queued messages to o that it asks for.
+func (s *Service) offer(id idspace.ID, o object, wants spans) {
+	var wanted []*delivery
+	q := &s.repairs
+	q.mu.Lock()
+	for _, d := range q.deliveries {
+		if d.object() == o && (wants.has(d.seq) || d.servers[id] != nil) {
+			d.addLacking(id[:])
+			wanted = append(wanted, d)
+		}
+	}
+	q.mu.Unlock()
+	for key, backlog := range q.takeBacklogs(wanted, id) {
+		s.group.Go(func() { s.drain(s.group.Context(), key, backlog) })
+	}
+}
+
 // startDraining sends the servers the deliveries that they lack, in the background.
 func (s *Service) startDraining(ctx context.Context, deliveries []*delivery) {
 	for key, backlog := range s.repairs.takeBacklogs(deliveries) {
@@ -133,14 +160,16 @@ func (s *Service) startDraining(ctx context.Context, deliveries []*delivery) {
 }
 
 // takeBacklogs returns the messages that each server lacks, oldest first. It omits the backlogs
-// that are already being drained, and marks the others as such.
-func (q *repairQueue) takeBacklogs(deliveries []*delivery) map[backlogKey][]*delivery {
+// that are already being drained, and marks the others as such. Any servers that are given are the
+// only ones considered.
+func (q *repairQueue) takeBacklogs(deliveries []*delivery, servers ...idspace.ID) map[backlogKey][]*delivery {
 	q.mu.Lock()
 	defer q.mu.Unlock()
 	backlogs := make(map[backlogKey][]*delivery)
 	for _, d := range deliveries {
 		for id, to := range d.servers {
-			if key := (backlogKey{id, d.object()}); !to.answered && !q.draining[key] {
+			selected := servers == nil || slices.Contains(servers, id)
+			if key := (backlogKey{id, d.object()}); selected && !to.answered && !q.draining[key] {
 				backlogs[key] = append(backlogs[key], d)
 			}
 		}
@@ -191,9 +220,12 @@ func (s *Service) resend(ctx context.Context, id idspace.ID, d *delivery) (ok bo
 	if ok {
 		s.unresponsive.record(id, true)
 	}
+	if wants := answer.GetWants(); len(wants) > 0 {
+		s.offer(id, d.object(), unpackSpans(wants))
+	}
 	s.repairs.mu.Lock()
 	defer s.repairs.mu.Unlock()
 	d.noteAttempt(to, began, answer, err)
-	to.answered = ok
+	to.answered = ok && !answer.GetWaiting() // A restart loses a message that is waiting.
 	return ok
 }

@@ -1,7 +1,9 @@
 package fanout
 
 import (
+	"bytes"
 	"context"
+	"errors"
 	"fmt"
 	"time"
 
@@ -21,13 +23,19 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 	if !s.node.Serves(key) {
 		return wire.Pack(new(wire.ServersAnswer)), nil
 	}
-	in.ID = m.Id
-	in.App = m.App
-	in.GUID = key.GUID
-	in.Key = key.GUID
-	in.Payload = m.Payload
-	in.Multicast = true
-	answer, err := s.receive(ctx, in.From, m, func(ctx context.Context) error { return s.node.DeliverNested(ctx, in) })
+	if len(m.Recent) > 0 {
+		return wire.Pack(s.answerQuery(in.From, m.Recent)), nil
+	}
+	var h *wire.ServersHeader
+	if m.Header != nil {
+		var sender idspace.ID
+		if h, sender, err = s.verify(m); err != nil || sender != in.From {
+			return nil, errors.Join(errors.New("the message is not its sender's"), err)
+		}
+		in.Authenticated = true
+		s.copies.settle(stream{sender, objectOf(m.Guid, m.App)}, unpackSpans(m.Settled))
+	}
+	answer, err := s.receive(ctx, in, m, h)
 	return wire.Pack(answer), err
 }
 
@@ -37,64 +45,100 @@ const handlerTimeout = MaxSendTime - maxRoundTimeout
 
 var errHandlerTimeout = fmt.Errorf("%w: a handler of RouteToAll has at most %v", context.DeadlineExceeded, handlerTimeout)
 
-// receive handles m on a server of its object. It calls handle once per message, and answers
-// duplicates with the same result. If m is a query (m.Recent is set), it only reports whether this
-// node lacks one of the listed messages.
-func (s *Service) receive(ctx context.Context, from idspace.ID, m *wire.ServersMessage, handle func(context.Context) error) (*wire.ServersAnswer, error) {
-	if len(m.Recent) > 0 {
-		return s.answerQuery(from, m.Recent), nil
-	}
+// wantDelay is how long a message waits for a missing predecessor before its answer asks for it.
+const wantDelay = 100 * time.Millisecond
+
+// receive handles m, whose header h may be nil, once. It answers duplicates with the same result.
+func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader) (*wire.ServersAnswer, error) {
 	if deadline, ok := ctx.Deadline(); ok {
 		var cancel context.CancelFunc
 		ctx, cancel = context.WithTimeout(ctx, time.Until(deadline)*3/4)
 		defer cancel()
 	}
-	key := keyOf(from, m.Id)
-	done, err := s.startHandler(key, m, handle)
+	t, done, err := s.startHandler(in, m, h, true)
 	if err != nil {
 		return nil, err
 	}
-	if done != nil {
+	var wants spans
+	var waiting bool
+	for check := time.After(wantDelay); done != nil && len(wants) == 0; {
 		select {
 		case <-done:
+			done = nil
 		case <-ctx.Done():
+			done = nil
+		case <-check:
+		}
+		if t != nil {
+			wants, waiting = t.wants()
 		}
 	}
-	return s.answerOf(s.inbox.outcomeOf(key)), nil
+	answer := s.answerOf(s.inbox.outcomeOf(keyOf(in.From, m.Id)))
+	answer.Wants, answer.Waiting = wants.newest(maxHeld).pack(), waiting
+	return answer, nil
 }
 
-// startHandler runs handle in the background, unless the message has been received before. It
-// returns a channel that is closed when the handler has returned, or nil if it already has.
-func (s *Service) startHandler(key messageKey, m *wire.ServersMessage, handle func(context.Context) error) (<-chan struct{}, error) {
+// startHandler runs the handler in the background, in the message's turn, unless the message has
+// been received before. It returns the turn, if there is one, and a channel that is closed when the
+// handler has returned, or nil if it already has.
+func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*turn, <-chan struct{}, error) {
 	if !s.group.Enter() {
-		return nil, errStopped
+		return nil, nil, errStopped
 	}
 	if s.inbox.isFull() {
 		s.inbox.sweep(s.group.Context())
 	}
 	var firstSent time.Time
 	if m.ResentMs > 0 {
-		firstSent = time.Now().Add(-time.Duration(m.ResentMs) * time.Millisecond)
+		firstSent = time.Now().Add(-milliseconds(m.ResentMs))
 	}
-	keep := min(time.Duration(m.KeepMs)*time.Millisecond, MaxRepairTime+MaxSendTime)
+	from, key := stream{in.From, objectOf(m.Guid, m.App)}, keyOf(in.From, m.Id)
+	keep := min(max(milliseconds(m.KeepMs), milliseconds(h.GetKeepMs())), MaxRepairTime+MaxSendTime)
 	expires := minuteOf(time.Now().Add(keep + dedupMargin))
+	t := s.turnOf(from, h, direct)
 	isNew, done, err := s.inbox.begin(key, firstSent, expires)
+	if err != nil && t != nil {
+		t.refuse()
+	}
+	if isNew && h != nil {
+		s.keep(from, m, h)
+	}
+	if isNew && t != nil && !t.enter() {
+		s.inbox.end(key, failed)
+		isNew = false
+	}
 	if !isNew {
 		s.group.Leave()
-		return done, err
+		return t, done, err
+	}
+	in.ID, in.App, in.Payload, in.Multicast = m.Id, m.App, m.Payload, true
+	in.GUID, in.Key = from.guid, from.guid
+	if h != nil {
+		in.Payload = bytes.Clone(in.Payload) // The handler may change it, and the copy is relayed.
 	}
 	go func() {
 		defer s.group.Leave()
-		s.inbox.put(s.group.Context(), storeKey(expires, key), nil)
-		ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
-		defer cancel()
-		if handle(ctx) != nil {
-			s.inbox.end(key, failed)
-		} else {
-			s.inbox.end(key, handled)
-		}
+		s.runHandler(in, key, expires, t)
 	}()
-	return done, nil
+	return t, done, nil
+}
+
+func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute, t *turn) {
+	if t != nil {
+		var err error
+		if in.Missed, err = t.await(s.group.Context()); err != nil {
+			return // The next run can still get it.
+		}
+		defer t.end()
+	}
+	s.inbox.put(s.group.Context(), storeKey(expires, key), nil)
+	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
+	defer cancel()
+	if s.node.DeliverNested(ctx, in) != nil {
+		s.inbox.end(key, failed)
+	} else {
+		s.inbox.end(key, handled)
+	}
 }
 
 // answerOf returns this node's answer for a message. While the handler is running, the answer shows

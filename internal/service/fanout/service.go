@@ -4,14 +4,15 @@ import (
 	"bytes"
 	"context"
 	"errors"
-	"math/rand/v2"
 	"slices"
 	"sync/atomic"
 	"time"
 
 	"github.com/ipfs/go-datastore"
 	"github.com/ipfs/go-log/v2"
+	"github.com/libp2p/go-libp2p/core/crypto"
 	"golang.org/x/sync/semaphore"
+	"golang.org/x/time/rate"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -33,6 +34,11 @@ type Service struct {
 	last         lru.Cache[string, audience] // recipients of the last message to each object
 	unresponsive unresponsiveSet
 	repairs      repairQueue
+	outbox       outbox
+	orders       orders
+	copies       copies
+	rounds       atomic.Uint64
+	pushes       *rate.Limiter
 	lastFailure  atomic.Pointer[time.Time] // see NeighborFailed
 
 	queriedObjects   *semaphore.Weighted // see maxQueriedObjects
@@ -42,8 +48,11 @@ type Service struct {
 // Config configures a Service.
 type Config struct {
 	Self      idspace.ID
-	Datastore datastore.Batching // nil disables persistence
-	Prefix    string             // of the keys in Datastore
+	Network   string
+	Key       crypto.PrivKey      // without it, messages are neither ordered nor relayed
+	Neighbors func() []idspace.ID // required with Key
+	Datastore datastore.Batching  // nil disables persistence
+	Prefix    string              // of the keys in Datastore
 	// RepairTime is how long after Send has returned a message is offered to servers that lack it,
 	// and RepairBytes limits the memory for such messages.
 	RepairTime  time.Duration
@@ -79,24 +88,35 @@ func Open(ctx context.Context, n Node, cfg Config) (*Service, error) {
 	if err != nil {
 		return nil, overlay.DatastoreError(err)
 	}
-	return &Service{
+	s := &Service{
+		outbox: outbox{streams: map[object]*outStream{}}, orders: orders{streams: map[stream]*order{}},
+		copies: copies{added: job.NewSignal(), streams: map[stream]*rumor{}}, pushes: rate.NewLimiter(pushRate, pushRate),
 		group: job.NewGroup(), node: sender{n}, cfg: cfg, last: last, inbox: in,
 		repairs: repairQueue{added: job.NewSignal(), maxBytes: cfg.RepairBytes, draining: make(map[backlogKey]bool), querying: make(map[object]bool)},
 
 		queriedObjects:   semaphore.NewWeighted(maxQueriedObjects),
 		repairMulticasts: semaphore.NewWeighted(maxRepairMulticasts),
-	}, nil
+	}
+	s.repairs.dropped = s.release
+	return s, nil
 }
 
 // Start registers the handlers and starts the background work.
 func (s *Service) Start() {
+	ctx, merge := s.group.Context(), func(a, b []byte) ([]byte, error) { return mergeAnswers(a, b), nil }
 	s.node.Handle(app, overlay.Handler{Deliver: s.handle})
-	s.node.HandleMerge(app, func(a, b []byte) ([]byte, error) { return mergeAnswers(a, b), nil })
-	ctx := s.group.Context()
+	s.node.HandleMerge(app, merge)
+	if s.cfg.Key != nil {
+		s.node.Handle(gossipApp, overlay.Handler{Deliver: s.handleGossip})
+		s.node.HandleMerge(gossipApp, merge)
+		s.group.Go(func() { s.gossip(ctx) })
+	}
 	s.group.Go(func() { s.repair(ctx) })
 	s.group.Go(func() {
 		for job.Sleep(ctx, time.Minute) {
 			s.inbox.sweep(ctx)
+			s.outbox.sweep()
+			s.orders.sweep()
 		}
 	})
 }
@@ -148,7 +168,7 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	defer cancel()
 	defer context.AfterFunc(s.group.Context(), cancel)()
 	payload = bytes.Clone(payload) // The payload may be resent after the call returns.
-	m := &wire.ServersMessage{Id: rand.Uint64(), Guid: key.GUID[:], App: key.App, Payload: payload}
+	m := &wire.ServersMessage{Guid: key.GUID[:], App: key.App, Payload: payload}
 	object := string(m.Guid) + m.App
 	d := &delivery{
 		sender: s.node, unresponsive: &s.unresponsive, afterFailure: s.afterFailure, message: m, began: time.Now(),
@@ -161,11 +181,14 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	if last, ok := s.last.Get(object); ok {
 		d.startWith(last)
 	}
+	d.offer = func(id idspace.ID, wants spans) { s.offer(id, d.object(), wants) }
+	s.begin(d)
 	timeouts := job.Backoff{Min: minRoundTimeout, Max: maxRoundTimeout}
 	for {
 		timeout := timeouts.Next()
 		began := time.Now()
 		if err := d.round(ctx, timeout); err != nil {
+			s.abandon(d)
 			return Report{}, overlay.Cause(err)
 		}
 		if timeout > minRoundTimeout {
@@ -177,8 +200,10 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	}
 	switch {
 	case s.group.Context().Err() != nil:
+		s.abandon(d)
 		return Report{}, overlay.ErrLeft
 	case !d.listed:
+		s.abandon(d)
 		return Report{}, overlay.ErrUnknown
 	}
 	all := d.result()
@@ -186,17 +211,33 @@ func (s *Service) Send(ctx context.Context, key pointers.Key, payload []byte) (R
 	if end := time.Now().Add(s.cfg.RepairTime); end.Before(d.expires) { // Servers rely on the earlier time.
 		d.expires = end
 	}
+	s.end(d, d.needsRepair())
 	s.repairs.add(d)
 	return all, nil
+}
+
+// abandon ends a call that has failed. Some servers may have got the message, and relay it.
+func (s *Service) abandon(d *delivery) {
+	d.listed, d.expires = false, time.Now().Add(min(time.Until(d.expires), s.cfg.RepairTime))
+	s.end(d, d.needsRepair() && len(d.handled) > 0)
+	if len(d.handled) > 0 {
+		s.repairs.add(d)
+	}
 }
 
 // round queries the roots, and sends the message to all servers that have not answered yet.
 func (d *delivery) round(ctx context.Context, timeout time.Duration) error {
 	q := overlay.QueryServers(ctx, d, pointers.Key{GUID: wire.ID(d.message.Guid), App: d.message.App}, timeout)
 	defer q.Stop()
+	began := time.Now()
+	rootRTT := make(chan time.Duration, 1)
+	go func() {
+		<-q.Decided
+		rootRTT <- time.Since(began)
+	}()
 	// Do not wait for the roots before sending to the servers already known.
 	d.sendPending(ctx, timeout)
-	<-q.Decided
+	d.rootRTT = <-rootRTT
 	for pass := range 2 { // The second pass picks up roots that replied late.
 		if pass > 0 && (d.noServers() || d.afterFailure(time.Now().Add(-unresponsiveTTL))) {
 			// A root that has a doubt, or has replaced a failed one, may lack servers.

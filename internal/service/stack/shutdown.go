@@ -141,7 +141,9 @@ func (s *Stack) finishRequests(ctx context.Context) error {
 	err := unfinished(ctx, s.Overlay.P2P.Apps.AwaitHandlers(ctx), "handlers")
 	ctx, cancel := context.WithTimeout(ctx, overlay.DefaultTimeout)
 	defer cancel()
-	return errors.Join(err, unfinished(ctx, s.Overlay.Calls.Wait(ctx), "calls"))
+	err = errors.Join(err, unfinished(ctx, s.Overlay.Calls.Wait(ctx), "calls"))
+	s.Fanout.Flush(ctx)
+	return err
 }
 
 // unfinished returns the error for tasks that were still running when ctx was done, if any.

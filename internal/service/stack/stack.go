@@ -10,7 +10,9 @@ import (
 	record "github.com/libp2p/go-libp2p-record"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
+	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/service/access"
@@ -51,6 +53,7 @@ type Config struct {
 	Guests    guests.Config
 	Access    access.Config // its Store defaults to the datastore
 	Validator record.NamespacedValidator
+	Private   bool // only admitted nodes can join
 }
 
 // A Stack holds the services of one node.
@@ -90,7 +93,11 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	s = &Stack{Overlay: n, Catalogs: catalogs.New(n), Gather: gather.New(n)}
 	cfg.Publisher.InternalApps = []string{overlay.PeerApp, guests.DelegateApp, register.App}
 	cfg.Publisher.Guests = cfg.Guests.Enabled()
-	cfg.Fanout.Self = n.Self
+	cfg.Fanout.Self, cfg.Fanout.Network, cfg.Fanout.Key = n.Self, n.Network, n.Host.Key()
+	cfg.Fanout.Neighbors = func() (ids []idspace.ID) {
+		n.P2P.Inspect(func(core node.View) { ids = core.LinkedMembers() })
+		return ids
+	}
 	cfg.Fanout.Datastore = n.Store
 	cfg.Fanout.Prefix = n.StoreKey("received")
 	s.Fanout, err = fanout.Open(ctx, n, cfg.Fanout)
@@ -115,6 +122,7 @@ func Open(ctx context.Context, n *overlay.Node, cfg Config) (s *Stack, segments 
 	segments = s.Publisher.WithHeldRuns(segments, s.Stores.TakeRuns())
 	s.Nodes = nodes.New(n, s.Gather)
 	s.Peers = peers.New(n, s.Guests)
+	s.Stores.Private = cfg.Private
 	s.Providers = providers.New(n, s.Guests, s.Stores)
 	s.Watches = watch.New(n, s.Providers)
 	s.Endpoint = endpoint.New(n, s.Publisher, s.Peers)

@@ -1,0 +1,232 @@
+package fanout
+
+import (
+	"context"
+	"maps"
+	"sync"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// A message follows all earlier ones of its stream, except those whose calls were still running
+// when its own began. It waits for the predecessors that are here, or that its header lists as held.
+// Any other one is skipped, and refused if it arrives after all.
+
+const (
+	// GapTimeout is how long a message waits for a predecessor: for a missing one while its stream
+	// makes no progress, and for the handler of another one from its start.
+	GapTimeout = 10 * time.Second
+	// maxBacklogTime is the wait after which the waiting messages share one GapTimeout, so that a
+	// handler that is slower than the sender stalls nothing.
+	maxBacklogTime = 30 * time.Second
+	// maxStreams is the number of streams that are ordered at the same time.
+	maxStreams = 1 << 16
+	// maxClosedRuns bounds the state of a stream.
+	maxClosedRuns = 256
+)
+
+// orders holds the streams that this node receives.
+type orders struct {
+	mu      sync.Mutex
+	streams map[stream]*order
+}
+
+// An order is the state of one stream at a server. orders.mu guards it.
+type order struct {
+	closed   spans // have been passed to the handler, or never will be
+	waiting  spans
+	handling map[uint64]time.Time // when each running handler began
+	first    uint64               // of the sender's latest run from which a message was handled
+	missed   uint64               // not yet reported to the handler
+	unsaved  bool                 // closed has a number that the inbox lacks
+	progress time.Time
+	changed  chan struct{}
+}
+
+func (o *order) notify() {
+	close(o.changed)
+	o.changed = make(chan struct{})
+}
+
+// A turn is the place of one message in its stream.
+type turn struct {
+	*order
+	service      *Service
+	stream       stream
+	header       *wire.ServersHeader
+	before, held spans
+	arrived      time.Time
+}
+
+// turnOf returns the turn of a message, or nil if it is not ordered. direct means that its sender
+// has sent this copy.
+func (s *Service) turnOf(from stream, h *wire.ServersHeader, direct bool) *turn {
+	if h == nil {
+		return nil
+	}
+	s.orders.mu.Lock()
+	defer s.orders.mu.Unlock()
+	o := s.orders.streams[from]
+	if o == nil {
+		if len(s.orders.streams) >= maxStreams {
+			return nil
+		}
+		o = &order{handling: map[uint64]time.Time{}, changed: make(chan struct{}), progress: time.Now()}
+		if saved, err := wire.Unpack(s.inbox.note(keyOf(from.sender, from.id(0))), new(wire.ServersHeader)); err == nil {
+			o.closed, o.first = unpackSpans(saved.Held), saved.First
+		}
+		s.orders.streams[from] = o
+	}
+	if direct && h.First < o.first { // The sender's clock was set back during a restart.
+		return nil
+	}
+	before := between(0, h.Seq).minus(unpackSpans(h.Running))
+	return &turn{o, s, from, h, before, unpackSpans(h.Held).newest(maxHeld).intersect(before), time.Now()}
+}
+
+// enter adds a new message to the waiting ones. It returns false if the message comes too late.
+func (t *turn) enter() bool {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	if t.closed.has(t.header.Seq) {
+		return false
+	}
+	t.waiting = t.waiting.plus(only(t.header.Seq))
+	for seq := range t.absent().all() { // An earlier run of this node may have handled it.
+		if o := t.service.inbox.outcomeOf(keyOf(t.stream.sender, t.stream.id(seq))); o == handled || o == failed {
+			t.closed = t.closed.plus(only(seq))
+		}
+	}
+	return true
+}
+
+// refuse skips a message that may be a duplicate.
+func (t *turn) refuse() {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	if !t.waiting.has(t.header.Seq) {
+		t.skip(only(t.header.Seq).minus(t.closed))
+	}
+}
+
+func (t *turn) skip(lost spans) {
+	t.closed, t.missed = t.closed.plus(lost).covered(maxClosedRuns), t.missed+lost.count()
+	t.unsaved = t.unsaved || len(lost) > 0
+	t.notify()
+}
+
+func (t *turn) absent() spans { return t.held.minus(t.closed).minus(t.waiting) }
+
+// wants reports whether the message is waiting, and returns the predecessors that it lacks.
+func (t *turn) wants() (lacking spans, waiting bool) {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	if !t.waiting.has(t.header.Seq) {
+		return nil, false
+	}
+	return t.absent(), true
+}
+
+// await waits for the predecessors, and returns how many have been skipped. The caller must call
+// end if the error is nil.
+func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
+	s := t.service
+	s.orders.mu.Lock()
+	for wait := t.delay(); wait > 0; wait = t.delay() {
+		changed := t.changed
+		s.orders.mu.Unlock()
+		select {
+		case <-changed:
+		case <-time.After(wait):
+		case <-ctx.Done():
+			return 0, ctx.Err()
+		}
+		s.orders.mu.Lock()
+	}
+	lost := t.before.minus(t.closed)
+	if t.first != 0 { // Otherwise this node has only just subscribed.
+		t.missed += t.service.neverHandled(t.stream, lost.minus(between(0, t.header.First)))
+	}
+	unsaved, seq := t.unsaved || len(lost) > 0 || t.header.First > t.first, only(t.header.Seq)
+	t.closed, t.waiting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq)
+	t.first, t.progress, t.handling[t.header.Seq] = max(t.first, t.header.First), time.Now(), time.Now()
+	missed, t.missed, t.unsaved = t.missed, 0, false
+	t.notify()
+	s.orders.mu.Unlock()
+	if unsaved {
+		s.inbox.putNote(s.group, keyOf(t.stream.sender, t.stream.id(0)), func() []byte {
+			s.orders.mu.Lock()
+			defer s.orders.mu.Unlock()
+			return wire.Pack(&wire.ServersHeader{First: t.first, Held: t.closed.covered(maxRuns).pack()})
+		})
+	}
+	return missed, nil
+}
+
+// neverHandled returns how many of the messages follow the last one that an earlier run has handled.
+func (s *Service) neverHandled(from stream, lost spans) uint64 {
+	var last uint64
+	for seq := range lost.newest(16 * maxHeld).all() {
+		if s.inbox.outcomeOf(keyOf(from.sender, from.id(seq))) != unseen {
+			last = seq
+		}
+	}
+	return lost.minus(between(0, last+1)).count()
+}
+
+// delay returns how long to wait before it is called again, or 0 if the message may be handled.
+func (t *turn) delay() (wait time.Duration) {
+	if absent := t.absent(); len(absent) > 0 {
+		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.progress)); wait > 0 {
+			return wait
+		}
+		t.skip(absent)
+	}
+	if len(t.waiting.intersect(t.before)) > 0 {
+		return GapTimeout
+	}
+	limit := GapTimeout
+	if time.Since(t.arrived) > maxBacklogTime {
+		limit /= time.Duration(t.waiting.count())
+	}
+	wait = 0
+	for seq, began := range t.handling {
+		if t.before.has(seq) {
+			wait = max(wait, limit-time.Since(began))
+		}
+	}
+	return wait
+}
+
+func (t *turn) end() {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	delete(t.handling, t.header.Seq)
+	t.progress = time.Now()
+	t.notify()
+}
+
+// unseen returns the oldest of the offered messages that this node has yet to get.
+func (s *Service) unseen(from stream, offered spans) (wanted spans) {
+	s.orders.mu.Lock()
+	if o := s.orders.streams[from]; o != nil {
+		offered = offered.minus(o.closed).minus(o.waiting)
+	}
+	s.orders.mu.Unlock()
+	for seq := range offered.newest(16 * maxHeld).all() {
+		if s.inbox.outcomeOf(keyOf(from.sender, from.id(seq))) != unseen {
+			continue
+		}
+		if wanted = wanted.plus(only(seq)); wanted.count() == maxPushes || len(wanted) == maxRuns {
+			break
+		}
+	}
+	return wanted
+}
+
+func (all *orders) sweep() {
+	all.mu.Lock()
+	defer all.mu.Unlock()
+	maps.DeleteFunc(all.streams, func(_ stream, o *order) bool { return len(o.waiting) == 0 && time.Since(o.progress) > streamTTL })
+}
