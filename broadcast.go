@@ -52,10 +52,14 @@ const RouteToAllTimeout = fanout.MaxSendTime
 // RouteToAll returns when all servers have responded, at ctx's deadline, or after
 // [RouteToAllTimeout]. The context of a handler lasts 50 s; its [context.Cause] names that limit.
 //
-// Each server receives the message at most once, even if it restarts. Messages are not ordered, and
-// the handlers' replies are discarded. The report counts every known server that has not confirmed
-// the message as failed. Such a server still receives the message if it recovers within the limits
-// of [WithRepairBuffer]. For up to two minutes, later calls do not wait for it, unless only its
+// Each server receives the message at most once, even if it restarts. If one call has returned
+// before the next for the same object begins, each server handles them in that order. It waits up
+// to 10 s for a missing message, and then reports it in [Message.Missed], and as long for an
+// earlier handler. The handlers' replies are discarded.
+//
+// The report counts every known server that has not confirmed the message as failed. Such a server
+// still receives it, from this node or from another server, if it recovers within the limits of
+// [WithRepairBuffer]. For up to two minutes, later calls do not wait for it, unless only its
 // handler was slow. A server without a datastore refuses the retransmission of a message that was
 // first sent before, or within a second after, its start, because it cannot rule out a duplicate.
 //
@@ -107,7 +111,8 @@ const (
 // takes the size of its payload plus about 1 KiB. Above a total of bytes, the oldest messages are
 // dropped. If either limit is zero, no message is kept.
 //
-// The buffer is in memory, so it does not survive a restart of the sender.
+// A server keeps the messages of others in the same buffer, until their sender reports that all
+// have them, or for the shorter of the two nodes' times. The buffer is in memory.
 func WithRepairBuffer(keep time.Duration, bytes int) Option {
 	return func(s *settings) error {
 		if keep < 0 || keep > fanout.MaxRepairTime || bytes < 0 {

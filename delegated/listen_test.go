@@ -6,9 +6,7 @@ import (
 	"net"
 	"net/http"
 	"net/netip"
-	"os"
 	"testing"
-	"testing/synctest"
 	"time"
 )
 
@@ -145,28 +143,19 @@ func TestFullListenerEvictsIdleConnections(t *testing.T) {
 	}
 }
 
-// By default, the connections beyond a client's limit wait for a turn.
-func TestConnectionsWaitForTheirTurn(t *testing.T) {
-	synctest.Test(t, func(t *testing.T) {
-		l := &perClientListener{limit: 1, lenient: true, clients: map[netip.Prefix]*clientConns{}}
-		var conns []*countedConn
-		for served := l.acquire(netip.Prefix{}); served != nil; served = l.acquire(netip.Prefix{}) {
-			near, far := net.Pipe()
-			far.Close()
-			conns = append(conns, &countedConn{Conn: near, served: served, closed: make(chan struct{}), onClose: func() {}})
+// By default, a client may use the connections that others do not need.
+func TestSpareConnectionsAreShared(t *testing.T) {
+	l := &perClientListener{limit: 2, spare: 6, open: map[netip.Prefix]int{}}
+	for _, c := range []struct {
+		client string
+		want   int
+	}{{"192.0.2.1:1", 6}, {"192.0.2.2:1", 2}, {"127.0.0.1:1", 10}} {
+		got := 0
+		for got < 10 && l.acquire(networkOf(c.client)) {
+			got++
 		}
-		if len(conns) != 1+waitingShare {
-			t.Fatalf("%d connections are open", len(conns))
+		if got != c.want {
+			t.Errorf("%s gets %d connections, want %d", c.client, got, c.want)
 		}
-		time.AfterFunc(time.Second, func() { conns[0].Close() })
-		began := time.Now()
-		for i, want := range []error{io.EOF, io.EOF, os.ErrDeadlineExceeded} {
-			if _, err := conns[i].Read(make([]byte, 1)); err != want {
-				t.Errorf("connection %d: %v, want %v", i, err, want)
-			}
-		}
-		if took := time.Since(began); took != time.Second+headerTimeout {
-			t.Errorf("the waits took %v", took)
-		}
-	})
+	}
 }

@@ -27,7 +27,7 @@ func (c *readFromConn) ReadFrom(r io.Reader) (int64, error) {
 // net/http uses sendfile only if the reader reaches the TCP connection's ReadFrom unwrapped.
 func TestListenerForwardsReadFrom(t *testing.T) {
 	raw := new(readFromConn)
-	l := newLimitListener(&perClientListener{Listener: raw, limit: 1, clients: map[netip.Prefix]*clientConns{}}, 1)
+	l := newLimitListener(&perClientListener{Listener: raw, limit: 1, open: map[netip.Prefix]int{}}, 1)
 	c, err := l.Accept()
 	if err != nil {
 		t.Fatal(err)

@@ -146,7 +146,7 @@ func (o *web) RoundTrip(r *http.Request) (*http.Response, error) {
 	}
 	resp := w.Result()
 	if w.Header().Get("Test-Chunked") != "" {
-		resp.ContentLength = -1
+		resp.ContentLength, resp.TransferEncoding = -1, []string{"chunked"}
 		resp.Header.Del("Content-Length")
 	}
 	resp.Request, resp.Body = r, io.NopCloser(&webBody{w.Body, o, r})

@@ -164,6 +164,7 @@ func TestURLPassesThrough(t *testing.T) {
 		origin.add("/f", webFile{size: 10, cacheControl: "max-age=600"})
 		m.fetch("GET", "/f", nil)
 		checkBody(t, "POST", m.fetch("POST", "/f", nil), []byte("posted"))
+		time.Sleep(2 * time.Minute)
 		got := m.fetch("GET", "/f", nil)
 		checkBody(t, "after a POST", got, origin.current("/f"))
 		if h := got.Header(); !strings.HasPrefix(h.Get("Content-Security-Policy"), "sandbox") || h.Get("X-Content-Type-Options") != "nosniff" {
@@ -252,6 +253,24 @@ func TestPythonIndexLinksToMirror(t *testing.T) {
 		checkBody(t, "with a password", m.fetch("GET", "/simple/a/", header), fmt.Appendf(nil, links, "https://", webPrefix+"/"))
 		if got := m.fetch("GET", "/simple/a/", nil); got.Header().Get("Content-Encoding") != "gzip" || bytes.Contains(got.Body.Bytes(), []byte("/https/")) {
 			t.Errorf("another client gets %q", got.Body)
+		}
+	})
+}
+
+// An origin that is only slow is taken for down once.
+func TestURLAtSlowOrigin(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		m := webCluster(t, 1, origin)[0]
+		for _, validator := range []string{"etag", "none"} {
+			uri := "/" + validator
+			f := origin.add(uri, webFile{size: 100, validator: validator})
+			origin.latency = 0
+			old := m.fetch("GET", uri, nil).Body.Bytes()
+			origin.set(func() { origin.latency, f.changes = 5*time.Second, append(f.changes, time.Now()) })
+			checkBody(t, "at first", m.fetch("GET", uri, nil), old)
+			time.Sleep(3 * time.Second)
+			checkBody(t, "later", m.fetch("GET", uri, nil), origin.current(uri))
 		}
 	})
 }

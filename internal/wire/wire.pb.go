@@ -6685,6 +6685,7 @@ type ServersMessage struct {
 	Settled       []uint64 `protobuf:"varint,11,rep,packed,name=settled,proto3" json:"settled,omitempty"`         // a set: the earlier messages that all known servers have
 	QuietMs       uint32   `protobuf:"varint,12,opt,name=quiet_ms,json=quietMs,proto3" json:"quiet_ms,omitempty"` // how long a server waits for this message to be settled before it gossips
 	ToAll         bool     `protobuf:"varint,13,opt,name=to_all,json=toAll,proto3" json:"to_all,omitempty"`       // the roots do not know all servers
+	AgeMs         uint32   `protobuf:"varint,14,opt,name=age_ms,json=ageMs,proto3" json:"age_ms,omitempty"`       // if a server may have relayed the message: the time since its call began
 	unknownFields protoimpl.UnknownFields
 	sizeCache     protoimpl.SizeCache
 }
@@ -6808,6 +6809,13 @@ func (x *ServersMessage) GetToAll() bool {
 		return x.ToAll
 	}
 	return false
+}
+
+func (x *ServersMessage) GetAgeMs() uint32 {
+	if x != nil {
+		return x.AgeMs
+	}
+	return 0
 }
 
 // ServersHeader places a ServersMessage among those of its sender to the object. A set of sequence
@@ -8477,7 +8485,7 @@ const file_wire_proto_rawDesc = "" +
 	"\aclients\x18\x02 \x01(\fR\aclients\x12\x12\n" +
 	"\x04more\x18\x03 \x01(\bR\x04more\x12\x16\n" +
 	"\x06silent\x18\x04 \x01(\fR\x06silent\x12\x14\n" +
-	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xc2\x02\n" +
+	"\x05doubt\x18\x05 \x01(\rR\x05doubt\"\xd9\x02\n" +
 	"\x0eServersMessage\x12\x0e\n" +
 	"\x02id\x18\x01 \x01(\x06R\x02id\x12\x12\n" +
 	"\x04guid\x18\x02 \x01(\fR\x04guid\x12\x10\n" +
@@ -8492,7 +8500,8 @@ const file_wire_proto_rawDesc = "" +
 	" \x01(\fR\tsignature\x12\x18\n" +
 	"\asettled\x18\v \x03(\x04R\asettled\x12\x19\n" +
 	"\bquiet_ms\x18\f \x01(\rR\aquietMs\x12\x15\n" +
-	"\x06to_all\x18\r \x01(\bR\x05toAll\"\x97\x01\n" +
+	"\x06to_all\x18\r \x01(\bR\x05toAll\x12\x15\n" +
+	"\x06age_ms\x18\x0e \x01(\rR\x05ageMs\"\x97\x01\n" +
 	"\rServersHeader\x12\x10\n" +
 	"\x03seq\x18\x01 \x01(\x04R\x03seq\x12\x14\n" +
 	"\x05first\x18\x02 \x01(\x04R\x05first\x12\x18\n" +

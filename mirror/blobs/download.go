@@ -20,6 +20,7 @@ type Download struct {
 	store  *Store
 	digest Digest
 	file   *os.File
+	path   string    // of file; the store's lock guards it
 	hash   hash.Hash // nil until the bytes of an earlier run have been hashed
 	states *States   // after each accepted part
 
@@ -50,7 +51,7 @@ func newDownload(s *Store, d Digest) (*Download, error) {
 	if err != nil {
 		return nil, noRoom(err)
 	}
-	l := &Download{store: s, digest: d, file: f, hash: sha256.New(), states: NewStates(), changed: make(chan struct{}), size: -1}
+	l := &Download{store: s, digest: d, file: f, path: f.Name(), hash: sha256.New(), states: NewStates(), changed: make(chan struct{}), size: -1}
 	if l.have, err = f.Seek(0, io.SeekEnd); err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
@@ -130,11 +131,11 @@ func (l *Download) Finish() error {
 		l.change(func() { l.ended = true })
 		return nil
 	}
-	return l.persist(l.digest)
+	return l.persist(l.digest, func() {})
 }
 
-// persist adds the complete file to the store as the blob d.
-func (l *Download) persist(d Digest) error {
+// persist adds the complete file to the store as the blob d, and calls stored before it ends.
+func (l *Download) persist(d Digest, stored func()) error {
 	err := l.file.Truncate(l.size) // more was here if it went back
 	if err == nil {
 		err = noRoom(l.file.Sync()) // else a power failure could leave other bytes under the digest
@@ -146,6 +147,7 @@ func (l *Download) persist(d Digest) error {
 	if err != nil {
 		return err
 	}
+	stored()
 	l.change(func() { l.right, l.ended = true, true })
 	return l.file.Close()
 }
@@ -215,7 +217,7 @@ func (l *Download) open(ctx context.Context) (*Reader, error) {
 	var f *os.File
 	if l.window == nil {
 		var err error
-		if f, err = os.Open(l.file.Name()); err != nil {
+		if f, err = os.Open(l.path); err != nil {
 			return nil, err
 		}
 	}

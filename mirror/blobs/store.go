@@ -290,7 +290,9 @@ func (s *Store) finish(l *Download, d Digest) error {
 	if err := os.Rename(s.partPath(l.digest), s.wholePath(d)); err != nil {
 		return err
 	}
-	delete(s.downloads, l.digest)
+	if l.path = s.wholePath(d); !l.unnamed { // Its key leads to it until its digest is known.
+		delete(s.downloads, l.digest)
+	}
 	s.forget(s.whole, d)
 	s.bytes -= l.reserved // more than the size, if an earlier attempt was longer
 	l.reserved = 0

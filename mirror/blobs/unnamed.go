@@ -38,23 +38,29 @@ func (s *Store) BeginUnnamed(ctx context.Context, key Digest) (*Download, *Reade
 // Sum returns the digest of the bytes written so far.
 func (l *Download) Sum() Digest { return Digest(l.hash.Sum(nil)) }
 
-// FinishUnnamed stores an unnamed download under its Sum. Readers get the last byte only then, so
-// that their next request finds the blob. After an error, the caller must call Fail.
-func (l *Download) FinishUnnamed() error {
+// FinishUnnamed stores an unnamed download under its Sum, and calls stored. Readers get the last
+// byte only then, so that their next request finds the blob. After an error, the caller must call
+// Fail.
+func (l *Download) FinishUnnamed(stored func()) error {
 	if l.size >= 0 && l.have != l.size {
 		return io.ErrUnexpectedEOF
 	}
 	l.change(func() { l.size = l.have })
-	return l.persist(l.Sum())
+	return l.persist(l.Sum(), func() {
+		stored()
+		l.store.mu.Lock()
+		defer l.store.mu.Unlock()
+		delete(l.store.downloads, l.digest)
+	})
 }
 
-// unsizedShare is the inverse of the share of the store that a download without a size may take. An
-// endless one must not evict everything.
+// unsizedShare is the inverse of the share of the store that downloads without a size may take.
+// Endless ones must not evict everything.
 const unsizedShare = 4
 
 // reserveUnsized makes room for n more bytes of a download without a size.
 func (l *Download) reserveUnsized(n int64) error {
-	if !l.store.Fits(unsizedShare * (l.have + n)) {
+	if !l.store.Fits(unsizedShare * (l.store.unsizedBytes() + n)) {
 		return ErrNoRoom
 	}
 	err := l.store.reserve(n)
@@ -62,4 +68,17 @@ func (l *Download) reserveUnsized(n int64) error {
 		l.reserved += n
 	}
 	return err
+}
+
+func (s *Store) unsizedBytes() (total int64) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	for _, l := range s.downloads {
+		l.mu.Lock()
+		if l.unnamed && l.size < 0 {
+			total += l.have
+		}
+		l.mu.Unlock()
+	}
+	return total
 }

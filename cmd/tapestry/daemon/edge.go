@@ -72,7 +72,7 @@ func (d *Daemon) openEdge() error {
 	switch clients.PerClient {
 	case 0:
 		clients.PerClient = -1
-	case clients.Connections / 4: // the default, beyond which connections wait
+	case clients.Connections / 4: // the default, which is not strict
 		clients.PerClient = 0
 	}
 	if err := d.edge.public.open(d.cfg.HTTP, clients, d.traces.wrap(handler), d.log); err != nil {

@@ -7,6 +7,8 @@ import (
 	"sync"
 	"time"
 
+	"google.golang.org/protobuf/proto"
+
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -44,12 +46,13 @@ type keptMessage struct {
 	sent, ripe, expires time.Time
 }
 
-func (k *keptMessage) size() int { return len(k.message.Payload) + deliveryOverhead }
+func (k *keptMessage) size() int { return proto.Size(k.message) + deliveryOverhead }
 
 // keep keeps a copy of a message, within what the repair queue leaves of the byte limit.
 func (s *Service) keep(from stream, m *wire.ServersMessage, h *wire.ServersHeader) {
-	sent := time.Now().Add(-milliseconds(m.ResentMs))
-	k := &keptMessage{m, from, h.Seq, sent, time.Now().Add(min(max(milliseconds(m.QuietMs), minQuiet), maxQuiet)), sent.Add(min(milliseconds(h.KeepMs), s.cfg.RepairTime))}
+	sent := time.Now().Add(-milliseconds(m.AgeMs))
+	signed := &wire.ServersMessage{Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, Header: m.Header, Key: m.Key, Signature: m.Signature, ToAll: m.ToAll}
+	k := &keptMessage{signed, from, h.Seq, sent, time.Now().Add(min(max(milliseconds(m.QuietMs), minQuiet), maxQuiet)), sent.Add(min(milliseconds(h.KeepMs), s.cfg.RepairTime))}
 	limit := s.cfg.RepairBytes - s.repairs.size()
 	if from.sender == s.cfg.Self || k.ripe.After(k.expires) || k.size() > limit {
 		return
@@ -133,9 +136,7 @@ func (c *copies) relayed(from stream, seq uint64) *wire.ServersMessage {
 	}
 	r.pause = 0
 	k := r.messages[seq].Value.(*keptMessage)
-	m := k.message
-	return &wire.ServersMessage{
-		Id: m.Id, Guid: m.Guid, App: m.App, Payload: m.Payload, Header: m.Header, Key: m.Key, Signature: m.Signature,
-		ToAll: m.ToAll, ResentMs: uint32(time.Since(k.sent).Milliseconds()) + 1,
-	}
+	m := proto.CloneOf(k.message)
+	m.AgeMs = uint32(time.Since(k.sent).Milliseconds()) + 1
+	return m
 }

@@ -20,6 +20,7 @@ type delivery struct {
 	afterFailure func(since time.Time) bool // see Service.afterFailure
 	offer        func(idspace.ID, spans)    // sends a server the predecessors that it asks for
 	seq          uint64
+	relayed      bool          // servers may relay the message
 	rootRTT      time.Duration // of the latest query to the roots
 	began        time.Time
 	size         int       // bytes that the delivery takes in the repair queue
@@ -87,8 +88,8 @@ func (d *delivery) copyFor(to *recipient) *wire.ServersMessage {
 	if to != nil && !to.maybeAt.IsZero() && (first.IsZero() || to.maybeAt.Before(first)) {
 		first = to.maybeAt
 	}
-	if m.Header != nil && time.Since(d.began) >= minQuiet { // Another server may have relayed it.
-		first = d.began
+	if age := time.Since(d.began); d.relayed && age >= minQuiet {
+		m.AgeMs = uint32(age.Milliseconds())
 	}
 	if !first.IsZero() {
 		m.ResentMs = uint32(time.Since(first).Milliseconds()) + 1

@@ -9,4 +9,8 @@
 // Servers deduplicate messages by sender and message ID, also across restarts (inbox.go), so
 // retries are safe. After Send returns, a background repair loop keeps retrying unresponsive
 // servers, within limits of time and memory (repair.go, lacking.go).
+//
+// The sender numbers and signs its messages to an object (outbox.go, header.go). A server handles
+// them in order (order.go), keeps them until they are settled (copies.go), and meanwhile relays
+// them to the servers that lack them (gossip.go).
 package fanout

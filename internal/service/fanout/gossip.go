@@ -227,8 +227,7 @@ func (s *Service) handleGossip(_ context.Context, in overlay.Inbound) ([]byte, e
 
 var errExpired = errors.New("the relayed message has expired, or the clocks differ by more than a minute")
 
-// receiveRelayed accepts a message from another server. The signed time keeps anybody from replaying
-// it once the inbox has forgotten it.
+// receiveRelayed accepts a message from another server.
 func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	m, err := wire.Unpack(packed, new(wire.ServersMessage))
 	if err != nil {
@@ -238,14 +237,13 @@ func (s *Service) receiveRelayed(packed []byte, in overlay.Inbound) error {
 	if err != nil || !s.node.Serves(pointers.Key{GUID: wire.ID(m.Guid), App: m.App}) {
 		return err
 	}
-	age, keep := time.Since(time.UnixMilli(int64(h.SentMs))), min(milliseconds(h.KeepMs), MaxRepairTime)
-	if age < -maxClockSkew || age > keep+maxClockSkew {
+	if !isRecent(h) {
 		return errExpired
 	}
-	m.KeepMs, m.ResentMs = uint32((keep + maxClockSkew).Milliseconds()), max(m.ResentMs, uint32(max(age.Milliseconds(), 1)))
+	m.KeepMs, m.ResentMs, m.AgeMs = 0, 0, max(m.AgeMs, uint32(max(time.Since(sentAt(h)).Milliseconds(), 1)))
 	in.From, in.Authenticated, in.Span = sender, true, nil
 	_, _, err = s.startHandler(in, m, h, false)
-	if errors.Is(err, ErrMaybeDuplicate) {
+	if errors.Is(err, ErrMaybeDuplicate) || errors.Is(err, errBacklog) {
 		return nil // The following ones may be newer.
 	}
 	return err

@@ -71,4 +71,17 @@ func (s *Service) verify(m *wire.ServersMessage) (h *wire.ServersHeader, sender 
 	return h, overlay.IDOf(p), err
 }
 
+func sentAt(h *wire.ServersHeader) time.Time { return time.UnixMilli(int64(h.SentMs)) }
+
+// lifetime returns how long after its call began a copy of a message may arrive.
+func lifetime(h *wire.ServersHeader) time.Duration {
+	return MaxSendTime + min(milliseconds(h.GetKeepMs()), MaxRepairTime)
+}
+
+// isRecent reports whether the inbox would still know the message. Otherwise it may be a replay.
+func isRecent(h *wire.ServersHeader) bool {
+	age := time.Since(sentAt(h))
+	return -maxClockSkew <= age && age <= lifetime(h)+maxClockSkew
+}
+
 func milliseconds(ms uint32) time.Duration { return time.Duration(ms) * time.Millisecond }

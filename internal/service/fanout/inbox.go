@@ -43,6 +43,23 @@ func keyOf(from idspace.ID, id uint64) messageKey {
 	return messageKey(binary.BigEndian.Uint64(sum[:]))
 }
 
+// keyFor returns the key of a message in memory. The IDs of signed messages can be predicted, so
+// one without a signature must not take their keys.
+func (in *inbox) keyFor(from idspace.ID, id uint64, signed bool) messageKey {
+	key := keyOf(from, id)
+	if signed || in.outcomeOf(key) != unseen {
+		return key
+	}
+	return ^key
+}
+
+// covers reports whether the inbox has all messages that were sent at time t or later.
+func (in *inbox) covers(t time.Time) bool {
+	in.mu.Lock()
+	defer in.mu.Unlock()
+	return !t.Add(-transitMargin).Before(in.since)
+}
+
 // A minute is a Unix time in minutes.
 type minute int64
 
@@ -252,7 +269,7 @@ func (in *inbox) sweep(ctx context.Context) {
 	batch, err := in.store.Batch(ctx)
 	for expires, keys := range forgotten {
 		for i := 0; i < len(keys) && err == nil; i++ {
-			err = batch.Delete(ctx, storeKey(expires, keys[i]))
+			err = errors.Join(batch.Delete(ctx, storeKey(expires, keys[i])), batch.Delete(ctx, storeKey(expires, ^keys[i]))) // See keyFor.
 		}
 	}
 	if err == nil {

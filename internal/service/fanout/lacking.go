@@ -119,6 +119,9 @@ func (s *Service) queryAbout(ctx context.Context, o object, messages []*delivery
 			d.addLacking(lacking)
 			s.repairs.resize(d)
 		}
+		if due && !d.incomplete && d.listed && d.isAnswered() {
+			s.settle(o, d.seq)
+		}
 	}
 }
 

@@ -2,6 +2,7 @@ package fanout
 
 import (
 	"context"
+	"errors"
 	"maps"
 	"sync"
 	"time"
@@ -14,8 +15,8 @@ import (
 // Any other one is skipped, and refused if it arrives after all.
 
 const (
-	// GapTimeout is how long a message waits for a predecessor: for a missing one while its stream
-	// makes no progress, and for the handler of another one from its start.
+	// GapTimeout is how long a message waits for a predecessor: for a missing one while no other
+	// arrives, and for the handler of another one from its start.
 	GapTimeout = 10 * time.Second
 	// maxBacklogTime is the wait after which the waiting messages share one GapTimeout, so that a
 	// handler that is slower than the sender stalls nothing.
@@ -23,8 +24,12 @@ const (
 	// maxStreams is the number of streams that are ordered at the same time.
 	maxStreams = 1 << 16
 	// maxClosedRuns bounds the state of a stream.
-	maxClosedRuns = 256
+	maxClosedRuns = 64
+	// maxWaiting is the number of messages of a stream that wait for missing ones.
+	maxWaiting = 512
 )
+
+var errBacklog = errors.New("too many messages are waiting for their predecessors")
 
 // orders holds the streams that this node receives.
 type orders struct {
@@ -36,10 +41,13 @@ type orders struct {
 type order struct {
 	closed   spans // have been passed to the handler, or never will be
 	waiting  spans
-	handling map[uint64]time.Time // when each running handler began
+	handling map[uint64]time.Time // when each running handler began; zero until it does
 	first    uint64               // of the sender's latest run from which a message was handled
 	missed   uint64               // not yet reported to the handler
 	unsaved  bool                 // closed has a number that the inbox lacks
+	restored bool                 // an earlier run may have handled more than closed has
+	saved    time.Time            // when closed was last persisted
+	filled   time.Time            // when a message has last arrived for which others were waiting
 	progress time.Time
 	changed  chan struct{}
 }
@@ -74,15 +82,29 @@ func (s *Service) turnOf(from stream, h *wire.ServersHeader, direct bool) *turn 
 		}
 		o = &order{handling: map[uint64]time.Time{}, changed: make(chan struct{}), progress: time.Now()}
 		if saved, err := wire.Unpack(s.inbox.note(keyOf(from.sender, from.id(0))), new(wire.ServersHeader)); err == nil {
-			o.closed, o.first = unpackSpans(saved.Held), saved.First
+			o.closed, o.first, o.restored = unpackSpans(saved.Held), saved.First, true
 		}
 		s.orders.streams[from] = o
 	}
 	if direct && h.First < o.first { // The sender's clock was set back during a restart.
 		return nil
 	}
-	before := between(0, h.Seq).minus(unpackSpans(h.Running))
-	return &turn{o, s, from, h, before, unpackSpans(h.Held).newest(maxHeld).intersect(before), time.Now()}
+	held := unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq))
+	return &turn{o, s, from, h, between(0, h.Seq).minus(unpackSpans(h.Running)).plus(held), held, time.Now()}
+}
+
+// isBeyondBacklog reports whether too many earlier messages are waiting, and some are missing.
+func (t *turn) isBeyondBacklog() bool {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	return t.waiting.count() >= maxWaiting && t.waiting[0].lo < t.header.Seq && len(t.absent()) > 0
+}
+
+// lacks returns the predecessors that have not arrived.
+func (t *turn) lacks() spans {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	return t.absent().newest(maxHeld)
 }
 
 // enter adds a new message to the waiting ones. It returns false if the message comes too late.
@@ -91,6 +113,9 @@ func (t *turn) enter() bool {
 	defer t.service.orders.mu.Unlock()
 	if t.closed.has(t.header.Seq) {
 		return false
+	}
+	if n := len(t.waiting); n > 0 && t.header.Seq < t.waiting[n-1].hi {
+		t.filled = time.Now()
 	}
 	t.waiting = t.waiting.plus(only(t.header.Seq))
 	for seq := range t.absent().all() { // An earlier run of this node may have handled it.
@@ -145,20 +170,25 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 		s.orders.mu.Lock()
 	}
 	lost := t.before.minus(t.closed)
-	if t.first != 0 { // Otherwise this node has only just subscribed.
-		t.missed += t.service.neverHandled(t.stream, lost.minus(between(0, t.header.First)))
+	switch gap := lost.minus(between(0, t.header.First)); {
+	case t.restored:
+		t.missed += s.neverHandled(t.stream, gap)
+	case t.first != 0: // Otherwise this node has only just subscribed.
+		t.missed += gap.count()
 	}
-	unsaved, seq := t.unsaved || len(lost) > 0 || t.header.First > t.first, only(t.header.Seq)
+	unsaved, seq := t.unsaved || len(lost) > 0 || t.header.First > t.first || time.Since(t.saved) > time.Minute, only(t.header.Seq)
+	if t.restored = false; unsaved {
+		t.saved = time.Now()
+	}
 	t.closed, t.waiting = t.closed.plus(lost).plus(seq).covered(maxClosedRuns), t.waiting.minus(seq)
-	t.first, t.progress, t.handling[t.header.Seq] = max(t.first, t.header.First), time.Now(), time.Now()
+	t.first, t.progress, t.handling[t.header.Seq] = max(t.first, t.header.First), time.Now(), time.Time{}
 	missed, t.missed, t.unsaved = t.missed, 0, false
-	t.notify()
 	s.orders.mu.Unlock()
 	if unsaved {
 		s.inbox.putNote(s.group, keyOf(t.stream.sender, t.stream.id(0)), func() []byte {
 			s.orders.mu.Lock()
 			defer s.orders.mu.Unlock()
-			return wire.Pack(&wire.ServersHeader{First: t.first, Held: t.closed.covered(maxRuns).pack()})
+			return wire.Pack(&wire.ServersHeader{First: t.first, Held: t.closed.covered(maxClosedRuns).pack()})
 		})
 	}
 	return missed, nil
@@ -178,7 +208,7 @@ func (s *Service) neverHandled(from stream, lost spans) uint64 {
 // delay returns how long to wait before it is called again, or 0 if the message may be handled.
 func (t *turn) delay() (wait time.Duration) {
 	if absent := t.absent(); len(absent) > 0 {
-		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.progress)); wait > 0 {
+		if wait = GapTimeout - min(time.Since(t.arrived), time.Since(t.filled)); wait > 0 {
 			return wait
 		}
 		t.skip(absent)
@@ -192,11 +222,21 @@ func (t *turn) delay() (wait time.Duration) {
 	}
 	wait = 0
 	for seq, began := range t.handling {
-		if t.before.has(seq) {
+		if t.before.has(seq) && began.IsZero() {
+			return GapTimeout
+		} else if t.before.has(seq) {
 			wait = max(wait, limit-time.Since(began))
 		}
 	}
 	return wait
+}
+
+// start records that the handler is being called.
+func (t *turn) start() {
+	t.service.orders.mu.Lock()
+	defer t.service.orders.mu.Unlock()
+	t.handling[t.header.Seq] = time.Now()
+	t.notify()
 }
 
 func (t *turn) end() {

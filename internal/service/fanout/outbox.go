@@ -90,6 +90,7 @@ func (s *Service) begin(d *delivery) {
 		h.KeepMs = uint32(s.cfg.RepairTime.Milliseconds())
 	}
 	s.sign(d.message, h)
+	d.relayed = d.message.Header != nil && milliseconds(h.KeepMs) >= minQuiet
 }
 
 // end records that the call of d returns. If held is set, a server may still get the message.

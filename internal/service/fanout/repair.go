@@ -90,15 +90,17 @@ func (q *repairQueue) size() int {
 
 // needsRepair reports whether a server may still lack the message, and the message has not expired.
 func (d *delivery) needsRepair() bool {
-	if !time.Now().Before(d.expires) {
-		return false
-	}
+	return time.Now().Before(d.expires) && (d.multicast || !d.isAnswered())
+}
+
+// isAnswered reports whether all direct recipients have answered.
+func (d *delivery) isAnswered() bool {
 	for _, to := range d.servers {
 		if !to.answered {
-			return true
+			return false
 		}
 	}
-	return d.multicast
+	return true
 }
 
 // prune drops finished and expired deliveries, and returns the remaining ones.

@@ -32,8 +32,10 @@ func (s *Service) handle(ctx context.Context, in overlay.Inbound) ([]byte, error
 		if h, sender, err = s.verify(m); err != nil || sender != in.From {
 			return nil, errors.Join(errors.New("the message is not its sender's"), err)
 		}
-		in.Authenticated = true
 		s.copies.settle(stream{sender, objectOf(m.Guid, m.App)}, unpackSpans(m.Settled))
+		if in.Authenticated = in.Authenticated || isRecent(h); !in.Authenticated {
+			h = nil // A replay must count for no more than a forgery.
+		}
 	}
 	answer, err := s.receive(ctx, in, m, h)
 	return wire.Pack(answer), err
@@ -56,6 +58,9 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 		defer cancel()
 	}
 	t, done, err := s.startHandler(in, m, h, true)
+	if errors.Is(err, errBacklog) {
+		return &wire.ServersAnswer{Lacking: s.cfg.Self[:], Waiting: true, Wants: t.lacks().pack()}, nil
+	}
 	if err != nil {
 		return nil, err
 	}
@@ -73,7 +78,7 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 			wants, waiting = t.wants()
 		}
 	}
-	answer := s.answerOf(s.inbox.outcomeOf(keyOf(in.From, m.Id)))
+	answer := s.answerOf(s.inbox.outcomeOf(s.inbox.keyFor(in.From, m.Id, m.Header != nil)))
 	answer.Wants, answer.Waiting = wants.newest(maxHeld).pack(), waiting
 	return answer, nil
 }
@@ -82,6 +87,11 @@ func (s *Service) receive(ctx context.Context, in overlay.Inbound, m *wire.Serve
 // been received before. It returns the turn, if there is one, and a channel that is closed when the
 // handler has returned, or nil if it already has.
 func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wire.ServersHeader, direct bool) (*turn, <-chan struct{}, error) {
+	from, key := stream{in.From, objectOf(m.Guid, m.App)}, s.inbox.keyFor(in.From, m.Id, m.Header != nil)
+	t := s.turnOf(from, h, direct)
+	if t != nil && s.inbox.outcomeOf(key) == unseen && t.isBeyondBacklog() {
+		return t, nil, errBacklog
+	}
 	if !s.group.Enter() {
 		return nil, nil, errStopped
 	}
@@ -89,15 +99,16 @@ func (s *Service) startHandler(in overlay.Inbound, m *wire.ServersMessage, h *wi
 		s.inbox.sweep(s.group.Context())
 	}
 	var firstSent time.Time
-	if m.ResentMs > 0 {
-		firstSent = time.Now().Add(-milliseconds(m.ResentMs))
+	if age := max(m.ResentMs, m.AgeMs); age > 0 {
+		firstSent = time.Now().Add(-milliseconds(age))
 	}
-	from, key := stream{in.From, objectOf(m.Guid, m.App)}, keyOf(in.From, m.Id)
-	keep := min(max(milliseconds(m.KeepMs), milliseconds(h.GetKeepMs())), MaxRepairTime+MaxSendTime)
+	keep := min(milliseconds(m.KeepMs), MaxRepairTime+MaxSendTime)
+	if h != nil {
+		keep = lifetime(h)
+	}
 	expires := minuteOf(time.Now().Add(keep + dedupMargin))
-	t := s.turnOf(from, h, direct)
 	isNew, done, err := s.inbox.begin(key, firstSent, expires)
-	if err != nil && t != nil {
+	if err != nil && t != nil && !s.inbox.covers(sentAt(h)) { // The age in m may be a lie.
 		t.refuse()
 	}
 	if isNew && h != nil {
@@ -131,7 +142,10 @@ func (s *Service) runHandler(in overlay.Inbound, key messageKey, expires minute,
 		}
 		defer t.end()
 	}
-	s.inbox.put(s.group.Context(), storeKey(expires, key), nil)
+	s.inbox.put(s.group.Context(), storeKey(expires, keyOf(in.From, in.ID)), nil)
+	if t != nil {
+		t.start()
+	}
 	ctx, cancel := context.WithTimeoutCause(s.group.Context(), handlerTimeout, errHandlerTimeout)
 	defer cancel()
 	if s.node.DeliverNested(ctx, in) != nil {
@@ -157,7 +171,7 @@ func (s *Service) answerOf(o outcome) *wire.ServersAnswer {
 // single message, it repeats the answer to that message.
 func (s *Service) answerQuery(from idspace.ID, ids []uint64) *wire.ServersAnswer {
 	for _, id := range ids {
-		if o := s.inbox.outcomeOf(keyOf(from, id)); o == unseen || len(ids) == 1 {
+		if o := s.inbox.outcomeOf(s.inbox.keyFor(from, id, false)); o == unseen || len(ids) == 1 {
 			return s.answerOf(o)
 		}
 	}

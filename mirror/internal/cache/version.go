@@ -271,10 +271,10 @@ func (e *election) follow(ctx context.Context) error {
 func (e *election) end(failure error) {
 	if failure == nil {
 		d := e.file.Sum()
-		e.version.Done(d, e.file.Have())
-		if failure = e.file.FinishUnnamed(); failure == nil {
+		failure = e.file.FinishUnnamed(func() {
 			e.announcer.reannounceLater(d)
-		}
+			e.version.Done(d, e.file.Have())
+		})
 	}
 	if failure != nil {
 		e.file.Fail(failure)

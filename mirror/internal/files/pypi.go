@@ -3,13 +3,16 @@ package files
 import (
 	"bytes"
 	"compress/gzip"
-	"fmt"
 	"io"
 	"net/http"
 	"net/url"
 	"regexp"
+	"slices"
 	"strconv"
 	"strings"
+	"sync"
+
+	"golang.org/x/sync/semaphore"
 )
 
 // The index of a Python package (PEP 503 and 691) links to files by absolute URLs, which would lead
@@ -17,6 +20,13 @@ import (
 
 // maxIndex is the size in bytes up to which an index is rewritten.
 const maxIndex = 64 << 20
+
+var (
+	// heldBytes limits the indexes in memory. Further ones pass through unchanged.
+	heldBytes = semaphore.NewWeighted(4 * maxIndex)
+	// rewriting is held during a rewrite, which needs the memory of two more copies.
+	rewriting sync.Mutex
+)
 
 // indexLink matches an absolute link up to its path, or the start of one that is relative to the root.
 var indexLink = regexp.MustCompile(`(href="|"url" *: *")((?:https?://[^/"\\]+)?/)[^/]`)
@@ -32,6 +42,7 @@ type indexWriter struct {
 	links links
 	held  *bytes.Buffer // nil unless an index is being received
 	began bool
+	taken int64 // of heldBytes
 }
 
 // newIndexWriter also limits r to the content coding that it can read.
@@ -60,7 +71,8 @@ func (w *indexWriter) Write(p []byte) (int, error) {
 	if !w.began {
 		w.WriteHeader(http.StatusOK)
 	}
-	if w.held != nil && w.held.Len()+len(p) <= maxIndex {
+	if w.held != nil && w.held.Len()+len(p) <= maxIndex && heldBytes.TryAcquire(int64(len(p))) {
+		w.taken += int64(len(p))
 		return w.held.Write(p)
 	}
 	if w.held != nil {
@@ -68,6 +80,8 @@ func (w *indexWriter) Write(p []byte) (int, error) {
 	}
 	return w.ResponseWriter.Write(p)
 }
+
+func (w *indexWriter) release() { heldBytes.Release(w.taken) }
 
 func (w *indexWriter) send(body []byte) {
 	w.held = nil
@@ -81,21 +95,28 @@ func (w *indexWriter) finish() {
 		return
 	}
 	h := w.Header()
-	index, err := decode(w.held.Bytes(), h.Get("Content-Encoding"))
+	index, err := w.links.rewrite(w.held.Bytes(), h.Get("Content-Encoding"))
 	if length := h.Get("Content-Length"); err != nil || (length != "" && length != strconv.Itoa(w.held.Len())) {
 		w.send(w.held.Bytes())
 		return
 	}
-	index = indexLink.ReplaceAllFunc(index, func(link []byte) []byte {
-		parts := indexLink.FindSubmatch(link)
-		return fmt.Appendf(nil, "%s%s%c", parts[1], w.links.atMirror(string(parts[2])), link[len(link)-1])
-	})
 	h.Del("Content-Encoding")
 	h.Set("Content-Length", strconv.Itoa(len(index)))
 	if tag := h.Get("Etag"); strings.HasPrefix(tag, `"`) {
 		h.Set("Etag", "W/"+tag)
 	}
 	w.send(index)
+}
+
+// rewrite returns the decoded index with links to the mirror.
+func (l links) rewrite(body []byte, coding string) ([]byte, error) {
+	rewriting.Lock()
+	defer rewriting.Unlock()
+	index, err := decode(body, coding)
+	return indexLink.ReplaceAllFunc(index, func(link []byte) []byte {
+		parts := indexLink.FindSubmatch(link)
+		return slices.Concat(parts[1], []byte(l.atMirror(string(parts[2]))), link[len(parts[1])+len(parts[2]):])
+	}), err
 }
 
 func decode(body []byte, coding string) ([]byte, error) {

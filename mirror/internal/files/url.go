@@ -33,16 +33,17 @@ func (h URLHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	}
 	r = r.WithContext(r.Context())
 	r.Header = httpcache.EndToEnd(r.Header)
-	if r.Header.Get("Sec-Fetch-Site") != "" {
+	if r.Header.Get("Sec-Fetch-Site") != "" || r.Header.Get("Upgrade-Insecure-Requests") != "" {
 		r.Header.Del("Cookie") // A browser sends those of every server on the mirror's host.
 	}
 	if r.Header.Get("Authorization") == "" {
 		r.Header.Del("Authorization")
 	}
-	links := links{h.Gate, target, r.Header.Get("Authorization") == ""}
+	links := links{h.Gate, target, r.Header.Get("Authorization")+r.Header.Get("Cookie") == ""}
 	var index *indexWriter
 	if wantsPythonIndex(r, target) {
 		index = newIndexWriter(w, r, links)
+		defer index.release()
 		w = index
 	}
 	if err := h.Gate.ServeURL(w, r, target, links.adjustHeader); err != nil {

@@ -90,6 +90,7 @@ type Gate struct {
 	confirmed  *recent.Map[contentKey, bool]     // whether the scope was public at the time
 	noHead     *recent.Map[string, struct{}]
 	stale      *recent.Map[seriesKey, struct{}]    // a query has just got a stored response
+	slow       *recent.Map[blobs.Digest, struct{}] // URLs whose origin has responded, but after grace
 	passes     *recent.Map[blobs.Digest, struct{}] // URLs that are relayed without a check
 	announced  *recent.Map[blobs.Digest, struct{}]
 	locations  lru.Cache[blobs.Digest, blobs.Digest] // announced blobs by locationDigest
@@ -135,6 +136,7 @@ func Open(cfg Config, parts func(manifest []byte) []blobs.Digest) (_ *Gate, err 
 		confirmed:   recent.NewMap[contentKey, bool](maxEntries, classifyPause),
 		noHead:      recent.NewMap[string, struct{}](maxEntries, hintTTL),
 		stale:       recent.NewMap[seriesKey, struct{}](maxEntries, grace),
+		slow:        recent.NewMap[blobs.Digest, struct{}](maxEntries, cfg.TTL),
 		passes:      recent.NewMap[blobs.Digest, struct{}](maxEntries, passTTL),
 		checks:      map[checkKey]*checkTurn{},
 		announced:   recent.NewMap[blobs.Digest, struct{}](maxDigests, time.Hour),

@@ -40,6 +40,7 @@ type urlRequest struct {
 	access         Access
 	hasCredentials bool
 	checked        bool // the origin has answered a check, whatever its answer
+	superseded     bool // that answer shows the stored response to be outdated
 	// principal stands for the client's credentials and the query, and anonymous for the query.
 	principal, anonymous provenance.Principal
 }
@@ -83,6 +84,9 @@ func (g *Gate) ServeURL(w http.ResponseWriter, r *http.Request, target *url.URL,
 		return err
 	case err != nil || current.Status != http.StatusOK:
 		return u.relay(nil)
+	}
+	if u.superseded = ok && u.selects(stored) && !stored.mayEqual(current); u.superseded {
+		u.expire(u.resourceName(""))
 	}
 	return u.serveCurrent(current)
 }
@@ -190,7 +194,7 @@ func (u *urlRequest) describes(record, current representation) bool {
 		return false
 	}
 	if current.Validator == "" {
-		return record.fresh(u.r.Header)
+		return record.fresh(u.r.Header) && record.mayEqual(current)
 	}
 	return current.Size < 0 || current.Size == record.Size
 }
@@ -315,6 +319,7 @@ func (u *urlRequest) serveStale(afterCheck bool) bool {
 		e, ok = u.recallVariant(e.Header)
 	}
 	forbidden := httpcache.MustRevalidate(e.Header) && !e.fresh(nil) && !g.cfg.Origin.Offline
+	forbidden = forbidden || (u.superseded && u.r.Header.Get("Range") != "") // It would continue other bytes.
 	if !ok || e.Status == 0 || forbidden || !u.selects(e) || (afterCheck && !(e.Checked && e.Status == http.StatusOK)) || u.serve(e, stale) != nil {
 		return false
 	}
@@ -347,6 +352,7 @@ func (s urlSource) Open(ctx context.Context, from, to int64) (io.ReadCloser, int
 	q := s.request.originRequest()
 	q.Verify = func(resp *http.Response) error {
 		if e := s.request.describe(resp, time.Now()); e.identity() != s.version.identity() {
+			s.request.gate.passes.Put(s.request.resourceName(""), struct{}{}) // HEAD and GET may always differ.
 			return errReplaced
 		}
 		return nil

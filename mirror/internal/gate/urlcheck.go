@@ -37,12 +37,30 @@ type checkTurn struct {
 func (u *urlRequest) check() (current representation, served bool, err error) {
 	fallback := func() bool { return u.serveStale(true) }
 	c, own := u.joinCheck()
-	current, served, err = c.await(u.r.Context(), grace, fallback)
+	current, served, err = c.await(u.r.Context(), u.patience(), fallback)
 	personal := current.Header.Get("Set-Cookie") != "" || !u.selects(current)
 	if served || err != nil || own || current.Status != http.StatusOK || !personal {
 		return current, served, err
 	}
-	return start(u.gate, u.target.Host, 0, u.sendCheck).await(u.r.Context(), grace, fallback)
+	return start(u.gate, u.target.Host, 0, u.sendCheck).await(u.r.Context(), u.patience(), fallback)
+}
+
+// slowGrace takes the place of grace for a URL whose origin is known to be slow.
+const slowGrace = 30 * time.Second
+
+// patience returns how long the client waits for the origin if something stored can take its place.
+func (u *urlRequest) patience() time.Duration {
+	if u.gate.slow.Has(u.resourceName("")) {
+		return slowGrace
+	}
+	return grace
+}
+
+// noteDelay keeps an origin that is slow from being taken for down again.
+func (u *urlRequest) noteDelay(sent time.Time, err error) {
+	if time.Since(sent) >= grace && !origin.Unavailable(err) {
+		u.gate.slow.Put(u.resourceName(""), struct{}{})
+	}
 }
 
 // joinCheck returns a check that has not been sent yet, and reports whether it is the client's own.
@@ -83,6 +101,7 @@ func (u *urlRequest) joinCheck() (_ *call[representation], own bool) {
 func (u *urlRequest) sendCheck(ctx context.Context) (representation, error) {
 	g, sent := u.gate, time.Now()
 	resp, err := g.Origin.Do(ctx, u.originRequest())
+	u.noteDelay(sent, err)
 	switch {
 	case origin.RejectsHead(err):
 		g.passes.Put(u.resourceName(""), struct{}{})

@@ -78,6 +78,27 @@ func (e representation) identity() string {
 	return fmt.Sprintf("%q", []string{e.Target, e.Validator, e.Variant, e.Header.Get("Content-Encoding")})
 }
 
+// mayEqual reports whether nothing shows that e has other bytes than the current representation.
+func (e representation) mayEqual(current representation) bool {
+	hints := []string{"Etag", "Last-Modified"}
+	sameHints := e.Validator != "" || httpcache.Hash(e.Header, hints) == httpcache.Hash(current.Header, hints)
+	return e.identity() == current.identity() && sameHints && (current.Size < 0 || current.Size == e.Size)
+}
+
+// expire ends the freshness of a record, and of its version.
+func (u *urlRequest) expire(name blobs.Digest) {
+	e, ok := u.gate.loadURL(name)
+	if !ok || e.Lifetime == 0 {
+		return
+	}
+	e.Age, e.Lifetime = 0, 0
+	u.gate.storeURL(name, e)
+	if e.Validator == "" {
+		u.gate.urls.Remove(responses.Name{Digest: u.urlName("VERSION", u.anonymous, e.identity())})
+		u.gate.passes.Put(name, struct{}{}) // A peer's record of it would still seem fresh.
+	}
+}
+
 // urlName returns the name of a record for the URL.
 func (u *urlRequest) urlName(kind string, p provenance.Principal, rest string) blobs.Digest {
 	return responses.Key{Method: kind, URL: u.target.String(), Body: rest}.For(string(p)).Digest

@@ -72,16 +72,31 @@ func (u *urlRequest) send(ctx context.Context) (resp *http.Response, served bool
 		resp, err = transport.RoundTrip(q.WithContext(ctx))
 		return resp, false, err
 	}
+	// The request outlasts a client that gets a stale response, to show whether the origin is only slow.
 	c := &call[*http.Response]{waiters: 1, done: make(chan struct{}), shed: func() bool { return true }}
+	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
 		defer close(c.done)
-		resp, err := transport.RoundTrip(q.WithContext(ctx))
-		if c.result, c.err = resp, err; err == nil {
-			context.AfterFunc(ctx, func() { resp.Body.Close() })
-			c.err = &origin.Error{Status: resp.StatusCode}
+		sent := time.Now()
+		if c.result, c.err = transport.RoundTrip(q.WithContext(detached)); c.err == nil {
+			c.err = &origin.Error{Status: c.result.StatusCode}
+			context.AfterFunc(ctx, func() { c.result.Body.Close() })
 		}
+		u.noteDelay(sent, c.err)
+		context.AfterFunc(ctx, cancel)
 	}()
-	resp, served, err = c.await(ctx, grace, func() bool { return u.serveStale(false) })
+	patience := u.patience()
+	if u.superseded {
+		patience = slowGrace
+	}
+	resp, served, err = c.await(ctx, patience, func() bool { return u.serveStale(false) })
+	if served && !c.finished() {
+		limit, stop := context.WithTimeout(u.gate.group.Context(), slowGrace)
+		context.AfterFunc(limit, cancel)
+		context.AfterFunc(detached, stop)
+	} else {
+		context.AfterFunc(ctx, cancel)
+	}
 	if resp != nil || served {
 		err = nil
 	}
@@ -94,10 +109,12 @@ func (u *urlRequest) note(resp *http.Response, e representation) bool {
 	stored, existed := u.gate.loadURL(u.resourceName(""))
 	switch failure := (&origin.Error{Status: status}); {
 	case !u.reads() && status < http.StatusBadRequest:
-		u.invalidate()
+		u.expire(u.resourceName(""))
+		u.expire(u.urlName("URL", u.anonymous, ""))
 	case u.r.Method != http.MethodGet || !u.cacheable():
 	case status == http.StatusOK && e.Status != 0:
-		return true
+		// If only the end of the connection ends the body, a crash would look the same.
+		return resp.ContentLength >= 0 || resp.ProtoMajor > 1 || len(resp.TransferEncoding) > 0
 	case origin.Missing(failure), origin.Denied(failure):
 		u.refused(representation{Status: status, Checked: e.Checked, time: e.time})
 	case resp.Header.Get("Location") != "" && e.Status/100 == 3 && (stored.Target == "" || stored.Status != http.StatusOK):
@@ -106,17 +123,6 @@ func (u *urlRequest) note(resp *http.Response, e representation) bool {
 		u.remember(e)
 	}
 	return false
-}
-
-// invalidate ends the freshness of what the client, or one without credentials, has got for the URL.
-func (u *urlRequest) invalidate() {
-	for _, name := range []blobs.Digest{u.resourceName(""), u.urlName("URL", u.anonymous, "")} {
-		if e, ok := u.gate.loadURL(name); ok && e.Lifetime > 0 {
-			e.Age, e.Lifetime = 0, 0
-			u.gate.storeURL(name, e)
-			u.gate.passes.Put(name, struct{}{}) // A version without a validator would still seem fresh.
-		}
-	}
 }
 
 // copyBody streams a response to the client. It stores the blob before it sends the last bytes.

@@ -179,7 +179,8 @@ func (x *exchange) checkRedirect(next *http.Request, via []*http.Request) error 
 		return http.ErrUseLastResponse
 	}
 	if x.request.Listed != nil {
-		if len(via) == 1 && next.URL.Scheme == first.Scheme && next.URL.Host == first.Host {
+		downgrade := first.Scheme == "https" && next.URL.Scheme != "https" // The client may refuse it.
+		if downgrade || (len(via) == 1 && next.URL.Scheme == first.Scheme && next.URL.Host == first.Host) {
 			return http.ErrUseLastResponse
 		}
 		maps.DeleteFunc(next.Header, func(name string, _ []string) bool { return name != "Range" && !x.request.Portable(name) })
