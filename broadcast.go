@@ -212,9 +212,9 @@ func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte
 type NodeInfo struct {
 	ID         ID                `json:"id"`
 	Attributes map[string]string `json:"attributes"`
-	// Address is the node's best address, as HOST:PORT if possible. Older releases do not report it.
+	// Address is the node's best address, as HOST:PORT if possible. It may be empty.
 	Address string `json:"address,omitempty"`
-	// Place is the node's network coordinate. Only [Node.Places] sets it, and not for older releases.
+	// Place is the node's network coordinate. Only [Node.Places] sets it, if the node has one.
 	Place *Place `json:"place,omitempty"`
 }
 

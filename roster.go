@@ -73,7 +73,7 @@ type Roster = access.Roster
 //	Outdated        bool       // it enforces no removal: it is too old, or does not know the signer
 //	Stateless       bool       // it keeps no state, so it may need an invitation at each start
 //	Unlisted        bool       // it is admitted only while its stateless invitation is valid
-//	RefusesUnlisted bool       // it runs release 0.5.0, which ignores such hosts
+//	RefusesUnlisted bool       // it ignores such hosts (docs/upgrading.md)
 //	Hearsay         bool       // Joined comes from other hosts, as does the rest if it is off
 type Member = access.Member
 
@@ -174,8 +174,7 @@ func (n *Node) Remove(ctx context.Context, hosts ...Member) (Roster, error) {
 }
 
 // BecomeSigner makes a node from [Open] the signer of an unlocked overlay that has none, such as
-// one created with [WithSecret] or by release 0.4.0. Every other host must then start once with a
-// token from this node.
+// one created with [WithSecret]. Every other host must then start once with a token from this node.
 func (n *Node) BecomeSigner() error {
 	n.mu.Lock()
 	defer n.mu.Unlock()

@@ -143,7 +143,8 @@ func ratesOf(clients lru.Cache[netip.Prefix, *clientRates], client netip.Prefix,
 }
 
 // admit reports whether r has the token, and whether it is within the client's rate. A client that
-// has guessed too often is refused without a look at its token. A patient request waits for its turn.
+// has guessed too often is refused without a look at its token. A patient request waits for its
+// turn.
 func (c *clientRates) admit(r *http.Request, hasToken func(*http.Request) bool, patient bool) (valid, allowed bool) {
 	switch scheme, _, _ := strings.Cut(strings.TrimSpace(r.Header.Get("Authorization")), " "); {
 	case !strings.EqualFold(scheme, "Bearer"):

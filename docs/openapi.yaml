@@ -37,7 +37,7 @@ paths:
           schema: {type: array, maxItems: 64, items: {type: string}}
         - name: filter-protocols
           in: query
-          description: Transfer protocols. Providers advertise none, so all match `unknown`.
+          description: Transfer protocols. Only delegated providers advertise any, so all others match `unknown`.
           explode: false
           schema: {type: array, maxItems: 64, items: {type: string}}
       responses:

@@ -15,7 +15,8 @@ type Status struct {
 	MaxBytes    int64
 	// MissingBytes is how far the free space of the cache's file system is below Config.MinFree.
 	MissingBytes int64
-	// UnsharedURLs means that clients have requested files by URL, which an open overlay does not share.
+	// UnsharedURLs means that clients have requested files by URL, which an open overlay does not
+	// share.
 	UnsharedURLs bool
 	// Rejected lists the hosts whose errors, other than 401 and 404, the mirror has passed to a client
 	// in the last ten minutes. A runtime then pulls without the mirror. Since is the latest such time.

@@ -16,7 +16,8 @@ import (
 	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
-// Requests by URL get what the origin would answer, in random histories of origins with random habits.
+// Requests by URL get what the origin would answer, in random histories of origins with random
+// habits.
 func TestURLHistories(t *testing.T) {
 	t.Parallel()
 	sizetest.EachSeed(t, sizetest.Search(t, 1, sizetest.Of(2, 6, 60)), func(t *testing.T, seed uint64) {
@@ -116,22 +117,22 @@ func (h *urlHistory) crowd() {
 	for range 6 {
 		q, delay := h.request(uri), time.Duration(h.rng.IntN(50))*time.Millisecond
 		clients.Go(func() {
-			time.Sleep(delay)
+			time.Sleep(delay) // bubble: that of the test
 			h.check(q)
 		})
 	}
 	if h.rng.IntN(3) == 0 {
-		time.Sleep(time.Duration(h.rng.IntN(50))*time.Millisecond + time.Microsecond)
+		time.Sleep(time.Duration(h.rng.IntN(50))*time.Millisecond + time.Microsecond) // bubble: that of the test
 		h.origin.set(func() { h.origin.files[uri].changes = append(h.origin.files[uri].changes, time.Now()) })
 	}
 	clients.Wait()
 }
 
 func (h *urlHistory) replace() {
-	time.Sleep(time.Millisecond)
+	time.Sleep(time.Millisecond) // bubble: that of the test
 	f := h.origin.files[pick(h.rng, h.uris)]
 	h.origin.set(func() { f.changes = append(f.changes, time.Now()) })
-	time.Sleep(time.Millisecond)
+	time.Sleep(time.Millisecond) // bubble: that of the test
 }
 
 func (h *urlHistory) changeAccess() {
@@ -140,7 +141,7 @@ func (h *urlHistory) changeAccess() {
 }
 
 func (h *urlHistory) pause() {
-	time.Sleep(pick(h.rng, []time.Duration{time.Second, 20 * time.Second, 2 * time.Minute}))
+	time.Sleep(pick(h.rng, []time.Duration{time.Second, 20 * time.Second, 2 * time.Minute})) // bubble: that of the test
 }
 
 func (q urlRequest) key(f *webFile) string { return q.uri + " " + q.header.Get(f.secret) }
@@ -209,14 +210,14 @@ func (h *urlHistory) check(q urlRequest) {
 
 // outage fetches a URL, and then sends that request and others while the origin is down.
 func (h *urlHistory) outage() {
-	time.Sleep(time.Second)
+	time.Sleep(time.Second) // bubble: that of the test
 	q := h.request(pick(h.rng, h.uris))
 	q.method = http.MethodGet
 	for _, name := range []string{"Range", "If-Range", "If-None-Match", "Cache-Control"} {
 		q.header.Del(name)
 	}
 	h.check(q)
-	time.Sleep(4 * time.Second) // for the announcements
+	time.Sleep(4 * time.Second) // bubble: that of the test
 	h.origin.set(func() { h.origin.down = true })
 	defer h.origin.set(func() { h.origin.down = false })
 	f := *h.origin.files[q.uri]

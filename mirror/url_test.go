@@ -50,7 +50,7 @@ func TestURLIsDownloadedOnce(t *testing.T) {
 					t.Errorf("%s: the origin has sent %d bytes of %d, and got %d checks", uri, origin.sent, f.size, origin.count("HEAD"))
 				}
 				origin.set(func() { file.changes = append(file.changes, time.Now()) })
-				time.Sleep(11 * time.Second)
+				time.Sleep(11 * time.Second) // bubble: that of the test
 			}
 		}
 	})
@@ -68,11 +68,11 @@ func TestURLSurvivesItsDownloader(t *testing.T) {
 			all := webCluster(t, 4, origin)
 			var clients sync.WaitGroup
 			clients.Go(func() { all[dead].fetch("GET", "/f", nil) })
-			time.Sleep(time.Second)
+			time.Sleep(time.Second) // bubble: that of the test
 			for i := 1; i < 4; i++ {
 				clients.Go(func() { checkBody(t, "a follower", all[(dead+i)%4].fetch("GET", "/f", nil), origin.current("/f")) })
 			}
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // bubble: that of the test
 			if got := all[(dead+1)%4].Status().PeerBytes; got < size/4 {
 				t.Errorf("a follower has %d bytes half-way", got)
 			}
@@ -133,7 +133,7 @@ func TestURLInOpenOverlayIsNotShared(t *testing.T) {
 			if checkBody(t, "open", got, origin.current("/f")); !strings.Contains(got.Header().Get("Cache-Status"), "open overlay") || !m.Status().UnsharedURLs {
 				t.Errorf("it does not say so: %v", got.Header())
 			}
-			time.Sleep(5 * time.Second)
+			time.Sleep(5 * time.Second) // bubble: that of the test
 			for g := range m.node.PublishedIn(mirror.App) {
 				t.Errorf("it announces %v", g)
 			}
@@ -164,7 +164,7 @@ func TestURLPassesThrough(t *testing.T) {
 		origin.add("/f", webFile{size: 10, cacheControl: "max-age=600"})
 		m.fetch("GET", "/f", nil)
 		checkBody(t, "POST", m.fetch("POST", "/f", nil), []byte("posted"))
-		time.Sleep(2 * time.Minute)
+		time.Sleep(2 * time.Minute) // bubble: that of the test
 		got := m.fetch("GET", "/f", nil)
 		checkBody(t, "after a POST", got, origin.current("/f"))
 		if h := got.Header(); !strings.HasPrefix(h.Get("Content-Security-Policy"), "sandbox") || h.Get("X-Content-Type-Options") != "nosniff" {
@@ -224,8 +224,8 @@ func TestURLIsListedAndPinned(t *testing.T) {
 			t.Errorf("%+v", s)
 		}
 		origin.set(func() { origin.down = true })
-		m.node.Close() // Its timers would make two days slow.
-		time.Sleep(2 * mirror.DefaultRemember)
+		m.node.Close()                         // Its timers would make two days slow.
+		time.Sleep(2 * mirror.DefaultRemember) // bubble: that of the test
 		checkBody(t, "pinned", m.fetch("GET", "/pool/f", http.Header{"Accept-Encoding": {"gzip"}}), origin.current("/pool/f"))
 	})
 }
@@ -269,7 +269,7 @@ func TestURLAtSlowOrigin(t *testing.T) {
 			old := m.fetch("GET", uri, nil).Body.Bytes()
 			origin.set(func() { origin.latency, f.changes = 5*time.Second, append(f.changes, time.Now()) })
 			checkBody(t, "at first", m.fetch("GET", uri, nil), old)
-			time.Sleep(3 * time.Second)
+			time.Sleep(3 * time.Second) // bubble: that of the test
 			checkBody(t, "later", m.fetch("GET", uri, nil), origin.current(uri))
 		}
 	})

@@ -120,7 +120,7 @@ func (c *cli) serve(ctx context.Context, cmd *cobra.Command, hangups <-chan os.S
 		return err
 	}
 	go reloadOn(ctx, hangups, d)
-	limit := stopTimeout(cfg) + d.FlushTimeout()
+	limit := stopTimeout(cfg) + d.FlushTimeout
 	_, err = interruptible(ctx, limit, func() (struct{}, error) { return struct{}{}, c.runUntilStopped(ctx, cmd, d, cfg) })
 	if errors.Is(err, errAbandoned) {
 		return fmt.Errorf("the shutdown has not finished within %v, probably because a disk does not respond; "+

@@ -42,6 +42,9 @@ import (
 
 // Daemon is a running node with its libp2p host, published files and listeners.
 type Daemon struct {
+	// FlushTimeout is how long Close may spend on exporting traces.
+	FlushTimeout time.Duration
+
 	cfg     config.Config
 	version string
 	log     *slog.Logger

@@ -60,6 +60,7 @@ func (d *Daemon) openTraces() error {
 		d.log.Warn("OTEL_RESOURCE_ATTRIBUTES: ignoring entries that are not KEY=VALUE", "error", err)
 	}
 	d.traces = traces{trace.NewTracerProvider(trace.WithBatcher(exporter), trace.WithResource(about)), autoprop.NewTextMapPropagator()}
+	d.FlushTimeout = flushTimeout
 	return nil
 }
 
@@ -130,12 +131,4 @@ func (t traces) close() error {
 		return fmt.Errorf("traces: %w", err)
 	}
 	return nil
-}
-
-// FlushTimeout returns how long Close may spend on exporting traces.
-func (d *Daemon) FlushTimeout() time.Duration {
-	if d.traces.TracerProvider == nil {
-		return 0
-	}
-	return flushTimeout
 }

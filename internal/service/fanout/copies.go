@@ -74,7 +74,8 @@ func (s *Service) keep(from stream, m *wire.ServersMessage, h *wire.ServersHeade
 	c.added.Notify()
 }
 
-// shrink drops the oldest copies beyond limit bytes, and those that have expired. c.mu must be held.
+// shrink drops the oldest copies beyond limit bytes, and those that have expired. c.mu must be
+// held.
 func (c *copies) shrink(limit int) {
 	for e := c.all.Front(); e != nil && (c.bytes > limit || time.Now().After(e.Value.(*keptMessage).expires)); e = c.all.Front() {
 		c.remove(e)

@@ -85,8 +85,8 @@ const (
 	transitMargin = time.Second
 )
 
-// sinceKey holds inbox.since in Unix seconds. Every other key names a message, and has no value, or a
-// note.
+// sinceKey holds inbox.since in Unix seconds. Every other key names a message, and has no value, or
+// a note.
 var sinceKey = datastore.NewKey("since")
 
 const keyFormat = "/%d-%x" // the minute of expiry, and the messageKey

@@ -11,7 +11,8 @@ import (
 )
 
 // A message follows all earlier ones of its stream, except those whose calls were still running
-// when its own began. It waits for the predecessors that are here, or that its header lists as held.
+// when its own began. It waits for the predecessors that are here, or that its header lists as
+// held.
 // Any other one is skipped, and refused if it arrives after all.
 
 const (
@@ -82,7 +83,7 @@ func (s *Service) turnOf(from stream, h *wire.ServersHeader, direct bool) *turn 
 		}
 		o = &order{handling: map[uint64]time.Time{}, changed: make(chan struct{}), progress: time.Now()}
 		if saved, err := wire.Unpack(s.inbox.note(keyOf(from.sender, from.id(0))), new(wire.ServersHeader)); err == nil {
-			o.closed, o.first, o.restored = unpackSpans(saved.Held), saved.First, true
+			o.closed, o.first, o.restored = unpackSpans(saved.Held), saved.First, saved.First != 0
 		}
 		s.orders.streams[from] = o
 	}
@@ -194,7 +195,8 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	return missed, nil
 }
 
-// neverHandled returns how many of the messages follow the last one that an earlier run has handled.
+// neverHandled returns how many of the messages follow the last one that an earlier run has
+// handled.
 func (s *Service) neverHandled(from stream, lost spans) uint64 {
 	var last uint64
 	for seq := range lost.newest(16 * maxHeld).all() {

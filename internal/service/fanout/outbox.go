@@ -38,7 +38,7 @@ type outStream struct {
 	held        spans // their calls have returned, and a server may still get them
 	heldUntil   time.Time
 	inherited   time.Time // when held loses the messages of earlier runs
-	noted       bool      // the datastore has held
+	noted       bool      // the datastore has some of held
 
 	settled spans
 	untold  bool // no message or notice has had all of settled
@@ -56,13 +56,13 @@ func (s *Service) stream(o object) *outStream {
 	}
 	st = &outStream{first: uint64(max(time.Now().UnixMicro(), 1)), holders: map[idspace.ID]bool{}, rootRTT: minQuiet / 4}
 	last, err := wire.Unpack(s.inbox.note(keyOf(idspace.ID{}, o.id(0))), new(wire.ServersHeader))
-	if err == nil && time.Now().UnixMilli() < int64(last.SentMs) {
+	if err == nil {
 		st.first = max(st.first, last.Seq+1<<20)
-		st.held, st.inherited, st.noted = unpackSpans(last.Held), time.UnixMilli(int64(last.SentMs)), true
+		st.held, st.inherited = unpackSpans(last.Held), time.UnixMilli(int64(last.SentMs))
 		st.heldUntil = st.inherited
 	}
-	if s.cfg.Datastore != nil { // An earlier run has noted all that a later message must follow.
-		st.running = between(last.GetSeq(), st.first).minus(st.held)
+	if s.cfg.Datastore != nil { // An earlier run has noted each call that has returned.
+		st.running = between(last.GetSeq(), st.first).plus(unpackSpans(last.GetRunning()))
 	}
 	st.next = st.first
 	s.outbox.streams[o] = st
@@ -107,15 +107,12 @@ func (s *Service) end(d *delivery, held bool) {
 		st.held, st.heldUntil = st.held.plus(only(d.seq)), time.Now().Add(s.cfg.RepairTime)
 	}
 	settled := d.listed && d.unanswered() == 0 && (d.multicast || !held)
-	st.noted = st.noted || (held && !settled)
-	noted := st.noted
+	st.noted = st.noted || held
 	s.outbox.mu.Unlock()
 	if settled {
 		s.settle(o, d.seq)
 	}
-	if held && noted {
-		s.noteHeld(o)
-	}
+	s.noteHeld(o)
 }
 
 func (st *outStream) addHolders(d *delivery) {
@@ -150,11 +147,9 @@ func (s *Service) noteHeld(o object) {
 		s.outbox.mu.Lock()
 		defer s.outbox.mu.Unlock()
 		st := s.stream(o)
-		returned := st.next
-		if running := st.running.minus(between(0, st.first)); len(running) > 0 {
-			returned = running[0].lo
-		}
-		return wire.Pack(&wire.ServersHeader{Seq: returned, Held: st.held.newest(maxHeld).pack(), SentMs: uint64(max(st.heldUntil.UnixMilli(), 0))})
+		return wire.Pack(&wire.ServersHeader{
+			Seq: st.next, Running: st.running.newest(1 << 62).pack(), Held: st.held.newest(maxHeld).pack(), SentMs: uint64(max(st.heldUntil.UnixMilli(), 0)),
+		})
 	})
 }
 

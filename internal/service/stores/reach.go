@@ -10,14 +10,15 @@ import (
 	"time"
 )
 
-// A store that passes the check of its own daemon may be behind a NAT or a firewall for others. In a
-// private overlay, the client's daemon therefore connects to its port, and sends nothing. In an
+// A store that passes the check of its own daemon may be behind a NAT or a firewall for others. In
+// a private overlay, the client's daemon therefore connects to its port, and sends nothing. In an
 // open one, strangers could scan ports with that.
 
 const (
 	reachTTL     = 20 * time.Second
 	reachTimeout = 3 * time.Second
-	// reachSlack is how long the first redirect waits for a connection, in addition to two round trips.
+	// reachSlack is how long the first redirect waits for a connection, in addition to two round
+	// trips.
 	reachSlack = 250 * time.Millisecond
 	maxReaches = 1024
 )

@@ -48,7 +48,7 @@ func newTopic(t *testing.T, network p2ptest.Config, size int, opts ...tapestry.O
 			l.missed[m.ID()] += int(in.Missed)
 			delay := l.delay
 			l.mu.Unlock()
-			time.Sleep(delay)
+			time.Sleep(delay) // bubble: that of the test
 			return nil, nil
 		}))
 	})
@@ -217,8 +217,13 @@ func TestTopicReportsGap(t *testing.T) {
 		c.Remove(away)
 		l.send(t.Context(), c.Live[0], time.Second)
 		away = c.Restart(away, disk)
+		late := c.Add()
+		check(t, late.PublishObject(t.Context(), topic, app))
 		sleep(10 * time.Second)
 		l.send(t.Context(), c.Live[0], time.Second)
+		if got, missed := l.of(late); fmt.Sprint(got, missed) != "[2] 0" {
+			t.Errorf("a new subscriber has %v, and was told of %d", got, missed)
+		}
 		if got, missed := l.of(away); fmt.Sprint(got, missed) != "[0 2] 1" {
 			t.Errorf("it has %v, and was told of %d", got, missed)
 		}

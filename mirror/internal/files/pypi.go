@@ -28,7 +28,8 @@ var (
 	rewriting sync.Mutex
 )
 
-// indexLink matches an absolute link up to its path, or the start of one that is relative to the root.
+// indexLink matches an absolute link up to its path, or the start of one that is relative to the
+// root.
 var indexLink = regexp.MustCompile(`(href="|"url" *: *")((?:https?://[^/"\\]+)?/)[^/]`)
 
 func wantsPythonIndex(r *http.Request, target *url.URL) bool {

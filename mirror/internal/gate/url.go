@@ -327,7 +327,8 @@ func (u *urlRequest) serveStale(afterCheck bool) bool {
 	return true
 }
 
-// recallVariant returns the client's variant of a resource for which the latest response is another.
+// recallVariant returns the client's variant of a resource for which the latest response is
+// another.
 func (u *urlRequest) recallVariant(other http.Header) (representation, bool) {
 	for _, coding := range []string{"some", ""} {
 		variant := httpcache.Variant(u.whole, http.Header{"Vary": other["Vary"], "Content-Encoding": {coding}})

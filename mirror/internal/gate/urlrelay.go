@@ -72,7 +72,8 @@ func (u *urlRequest) send(ctx context.Context) (resp *http.Response, served bool
 		resp, err = transport.RoundTrip(q.WithContext(ctx))
 		return resp, false, err
 	}
-	// The request outlasts a client that gets a stale response, to show whether the origin is only slow.
+	// The request outlasts a client that gets a stale response, to show whether the origin is only
+	// slow.
 	c := &call[*http.Response]{waiters: 1, done: make(chan struct{}), shed: func() bool { return true }}
 	detached, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	go func() {
