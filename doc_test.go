@@ -30,11 +30,15 @@ import (
 )
 
 // libraryTable returns the cells of the table in docs/library.md whose header begins with header.
-func libraryTable(t *testing.T, header string) (rows [][]string) {
-	page := string(must(os.ReadFile("docs/library.md")))
+func libraryTable(t *testing.T, header string) [][]string {
+	return tableIn(t, "docs/library.md", header)
+}
+
+func tableIn(t *testing.T, path, header string) (rows [][]string) {
+	page := string(must(os.ReadFile(path)))
 	start := strings.Index(page, header)
 	if start < 0 {
-		t.Fatalf("docs/library.md has no table that begins with %q", header)
+		t.Fatalf("%s has no table that begins with %q", path, header)
 	}
 	table, _, _ := strings.Cut(page[start:], "\n\n")
 	for line := range strings.Lines(table) {
@@ -326,8 +330,12 @@ func TestDocsNameATestForEachGuarantee(t *testing.T) {
 			sources = append(sources, must(os.ReadFile(file))...)
 		}
 	}
+	named := map[string]string{}
+	for _, row := range tableIn(t, "internal/test/integration/README.md", "| call | tests |")[1:] {
+		named[row[0]] = row[1]
+	}
 	for _, row := range libraryTable(t, "| call | guarantee |")[1:] {
-		tests := backticked.FindAllStringSubmatch(row[len(row)-1], -1)
+		tests := backticked.FindAllStringSubmatch(named[row[0]], -1)
 		if len(tests) == 0 {
 			t.Errorf("no test is named for %s", row[0])
 		}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"errors"
 	"maps"
+	"slices"
 	"sync"
 	"time"
 
@@ -171,7 +172,7 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 		s.orders.mu.Lock()
 	}
 	lost := t.before.minus(t.closed)
-	switch gap := lost.minus(between(0, t.header.First)); {
+	switch gap := t.realMessages(lost); {
 	case t.restored:
 		t.missed += s.neverHandled(t.stream, gap)
 	case t.first != 0: // Otherwise this node has only just subscribed.
@@ -193,6 +194,15 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 		})
 	}
 	return missed, nil
+}
+
+// realMessages returns those of the numbers that the sender has used. It leaves out many between its
+// runs. If it has a datastore, it lists the latest such jumps as running.
+func (t *turn) realMessages(numbers spans) spans {
+	if t.before.has(t.header.First - 1) {
+		return numbers.minus(between(0, t.header.First))
+	}
+	return slices.DeleteFunc(slices.Clone(numbers), func(r span) bool { return r.lo < t.header.First && r.hi-r.lo >= minJump })
 }
 
 // neverHandled returns how many of the messages follow the last one that an earlier run has

@@ -15,6 +15,8 @@ import (
 const (
 	// maxHeld is the number of predecessors that a header lists. They list the earlier ones.
 	maxHeld = 1024
+	// minJump separates the numbers of two runs, because a crash may have left some unrecorded.
+	minJump = 1 << 20
 	// noticeDelay is how long the news that a message is settled waits for the next message.
 	noticeDelay = 200 * time.Millisecond
 	// A server waits between minQuiet and maxQuiet for that news before it gossips.
@@ -57,7 +59,7 @@ func (s *Service) stream(o object) *outStream {
 	st = &outStream{first: uint64(max(time.Now().UnixMicro(), 1)), holders: map[idspace.ID]bool{}, rootRTT: minQuiet / 4}
 	last, err := wire.Unpack(s.inbox.note(keyOf(idspace.ID{}, o.id(0))), new(wire.ServersHeader))
 	if err == nil {
-		st.first = max(st.first, last.Seq+1<<20)
+		st.first = max(st.first, last.Seq+minJump)
 		st.held, st.inherited = unpackSpans(last.Held), time.UnixMilli(int64(last.SentMs))
 		st.heldUntil = st.inherited
 	}

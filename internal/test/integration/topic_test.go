@@ -227,6 +227,16 @@ func TestTopicReportsGap(t *testing.T) {
 		if got, missed := l.of(away); fmt.Sprint(got, missed) != "[0 2] 1" {
 			t.Errorf("it has %v, and was told of %d", got, missed)
 		}
+		sender := c.Live[0]
+		c.Kill(away)
+		l.send(t.Context(), sender, time.Second)
+		c.Kill(sender)
+		away, sender = c.Restart(away, away.Disk), c.Restart(sender, sender.Disk)
+		sleep(10 * time.Second)
+		l.send(t.Context(), sender, 5*time.Second)
+		if got, missed := l.of(away); fmt.Sprint(got, missed) != "[0 2 4] 2" {
+			t.Errorf("after the sender's restart, it has %v, and was told of %d", got, missed)
+		}
 	})
 }
 
