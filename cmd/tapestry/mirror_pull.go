@@ -24,7 +24,7 @@ func (c *cli) mirrorPull() *cobra.Command {
 	var q mirror.PreheatRequest
 	cmd := &cobra.Command{
 		Use:   "pull IMAGE|hf://MODEL|URL",
-		Short: "Load an image, a model or a file into the caches of this or all nodes",
+		Short: "Cache an image, a model or a file on this node or on all nodes",
 		Long: `Cache an image, model or file in advance, and print each node's result. Together, the nodes get
 each file from its origin once.
 
