@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"net/http"
+	"net/url"
 	"path"
 	"slices"
 	"strings"
@@ -231,6 +232,9 @@ func (j *preheatJob) checkKept(ctx context.Context, plan *preheat.Plan) error {
 }
 
 func (j *preheatJob) plan(ctx context.Context, name preheat.Name) (*preheat.Plan, error) {
+	if name.URL != "" && !j.m.gate.ListsURL(&url.URL{Host: name.Registry}) {
+		return nil, fmt.Errorf("%s is not listed in this node's --mirror-origin", name.Registry)
+	}
 	if name.URL != "" {
 		return j.client.PlanURL(ctx, name), nil
 	}

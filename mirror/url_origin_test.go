@@ -27,6 +27,7 @@ type webFile struct {
 	head         int    // the status for HEAD, if it refuses that
 	cookie       bool
 	chunked      bool
+	compresses   bool // it claims to, which weakens its entity tag
 	noRanges     bool
 	redirect     string // the host that has the content
 
@@ -114,6 +115,10 @@ func (f *webFile) send(w http.ResponseWriter, r *http.Request, uri string) {
 	h.Set("Vary", f.vary)
 	if f.vary == "Accept-Encoding" {
 		h.Set("Content-Encoding", r.Header.Get(f.vary))
+	}
+	if r.Header.Get("Accept-Encoding") != "" && f.compresses {
+		h.Set("Content-Encoding", "gzip")
+		h.Set("Etag", "W/"+h.Get("Etag"))
 	}
 	if f.cookie {
 		h.Set("Set-Cookie", "client="+r.UserAgent()[:1]+"; Path=/; Domain=example")

@@ -35,7 +35,7 @@ func TestURLIsDownloadedOnce(t *testing.T) {
 		all := webCluster(t, 4, origin)
 		for uri, f := range map[string]webFile{
 			"/etag": {size: 1<<20 + 1, validator: "etag"}, "/date": {size: 100, validator: "date"}, "/chunked": {size: 100_000, validator: "etag", chunked: true},
-			"/fresh": {size: 100_000, cacheControl: "max-age=10"}, "/signed": {size: 100_000, validator: "etag", redirect: "cdn.example"},
+			"/fresh": {size: 100_000, cacheControl: "max-age=20"}, "/signed": {size: 100_000, validator: "etag", redirect: "cdn.example"},
 		} {
 			file := origin.add(uri, f)
 			for range 2 {
@@ -50,7 +50,7 @@ func TestURLIsDownloadedOnce(t *testing.T) {
 					t.Errorf("%s: the origin has sent %d bytes of %d, and got %d checks", uri, origin.sent, f.size, origin.count("HEAD"))
 				}
 				origin.set(func() { file.changes = append(file.changes, time.Now()) })
-				time.Sleep(11 * time.Second) // bubble: that of the test
+				time.Sleep(21 * time.Second) // bubble: that of the test
 			}
 		}
 	})
@@ -272,5 +272,36 @@ func TestURLAtSlowOrigin(t *testing.T) {
 			time.Sleep(3 * time.Second) // bubble: that of the test
 			checkBody(t, "later", m.fetch("GET", uri, nil), origin.current(uri))
 		}
+	})
+}
+
+func TestURLThatIsCompressedOnTheFlyIsShared(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		origin.add("/f", webFile{size: 1000, validator: "etag", compresses: true})
+		all := webCluster(t, 2, origin)
+		for _, m := range append(all, all...) {
+			got := m.fetch("GET", "/f", http.Header{"Accept-Encoding": {"gzip"}})
+			if checkBody(t, "plain", got, origin.current("/f")); got.Header().Get("Content-Encoding") != "" || origin.sent != 1000 {
+				t.Errorf("%v, after %d bytes from the origin", got.Header(), origin.sent)
+			}
+		}
+	})
+}
+
+func TestURLFallsBackToVersionThatIsLeft(t *testing.T) {
+	bubble(t, func(t *testing.T) {
+		origin := newWeb()
+		f := origin.add("/f", webFile{size: 1000, validator: "etag"})
+		all := webCluster(t, 2, origin)
+		old := all[1].fetch("GET", "/f", nil).Body.Bytes()
+		origin.set(func() { f.changes = append(f.changes, time.Now()) })
+		all[0].fetch("GET", "/f", nil)
+		if _, err := all[0].Remove(t.Context(), "https://files.example/f"); err != nil {
+			t.Fatal(err)
+		}
+		time.Sleep(5 * time.Second) // bubble: that of the test
+		origin.set(func() { origin.down = true })
+		checkBody(t, "the older version", all[1].fetch("GET", "/f", nil), old)
 	})
 }

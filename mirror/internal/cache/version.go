@@ -39,7 +39,7 @@ var ErrKnown = errors.New("the digest of the version is known")
 // turnTimeout is how long a client waits for a download that it cannot follow.
 const turnTimeout = 5 * time.Second
 
-// ServeVersion responds to a GET request for all of a version that has a size and an origin. It
+// ServeVersion responds to a GET request for a version that has a size and an origin. It
 // returns an error only if it has written nothing.
 func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) error {
 	if !c.store.Fits(v.Size) {
@@ -71,6 +71,9 @@ func (c *Cache) ServeVersion(w http.ResponseWriter, r *http.Request, v Version) 
 	}
 	return nil
 }
+
+// Arrives reports whether this machine is receiving a version that ServeVersion can follow.
+func (c *Cache) Arrives(v Version) bool { return c.store.Arrives(v.Name) }
 
 // FindVersion asks peers for the digest of a version. It returns ErrKnown or ErrNotFound.
 func (c *Cache) FindVersion(ctx context.Context, v Version) error {

@@ -133,6 +133,9 @@ func (u *urlRequest) selects(e representation) bool {
 	return e.Variant == httpcache.Variant(u.whole, e.Header)
 }
 
+// minSharedLifetime is how long a response without a validator must stay fresh for others to wait.
+const minSharedLifetime = 10 * time.Second
+
 // serveCurrent serves the representation that the origin has just confirmed.
 func (u *urlRequest) serveCurrent(current representation) error {
 	if status, _ := httpcache.Evaluate(u.r, current.Header, current.Validator); status != http.StatusOK || u.r.Method == http.MethodHead {
@@ -146,11 +149,11 @@ func (u *urlRequest) serveCurrent(current representation) error {
 	switch ranges := u.r.Header.Get("Range"); {
 	case v.Known():
 		err = cache.ErrKnown
-	case ranges != "" && ranges != "bytes=0-": // A few bytes must not start a large download.
+	case ranges != "" && ranges != "bytes=0-" && !u.gate.Cache.Arrives(v): // A few bytes start no download.
 		err = u.gate.Cache.FindVersion(u.r.Context(), v)
 	case current.Validator != "" && current.Size >= 0:
-		err = u.respond(current, checked, func(r *http.Request) error { return u.gate.Cache.ServeVersion(u.w, r, v) })
-	case current.Target == "":
+		err = u.respond(current, missed, func(r *http.Request) error { return u.gate.Cache.ServeVersion(u.w, r, v) })
+	case current.Target == "" && (current.Validator != "" || httpcache.Satisfies(u.r.Header, current.Age+minSharedLifetime, current.Lifetime)):
 		if err = u.relay(&current); !errors.Is(err, cache.ErrKnown) {
 			return err
 		}
@@ -235,9 +238,10 @@ type basis string
 
 const (
 	fresh   basis = "hit"
-	checked basis = "fwd=stale; fwd-status=200; stored"
+	checked basis = "fwd=stale; fwd-status=304"
+	missed  basis = "fwd=uri-miss; stored"
 	stale   basis = "hit; ttl=-1"
-	relayed basis = "fwd=bypass"
+	relayed basis = "fwd=miss"
 )
 
 // serve responds with a stored representation.
@@ -272,7 +276,7 @@ func (u *urlRequest) respond(e representation, why basis, body func(*http.Reques
 	h := u.w.Header()
 	before := h.Clone()
 	u.setHeader(e.Header, why)
-	if why != checked || e.Lifetime > 0 {
+	if why == stale || e.Lifetime > 0 {
 		h.Set("Age", strconv.Itoa(int(e.age().Seconds())))
 	}
 	status, rest := e.Status, u.r
@@ -311,7 +315,7 @@ func (u *urlRequest) setHeader(from http.Header, why basis) {
 }
 
 // serveStale serves what is stored in place of an origin that is down, and reports whether it has.
-// If only a check has failed, that shows an outage only if the origin has answered checks before.
+// If only a HEAD has failed, that shows an outage only if the origin has answered checks before.
 func (u *urlRequest) serveStale(afterCheck bool) bool {
 	g, ctx := u.gate, u.r.Context()
 	e, ok := g.recallURL(ctx, u.resourceName(""))
@@ -320,11 +324,34 @@ func (u *urlRequest) serveStale(afterCheck bool) bool {
 	}
 	forbidden := httpcache.MustRevalidate(e.Header) && !e.fresh(nil) && !g.cfg.Origin.Offline
 	forbidden = forbidden || (u.superseded && u.r.Header.Get("Range") != "") // It would continue other bytes.
-	if !ok || e.Status == 0 || forbidden || !u.selects(e) || (afterCheck && !(e.Checked && e.Status == http.StatusOK)) || u.serve(e, stale) != nil {
+	if !ok || e.Status == 0 || forbidden || !u.selects(e) {
 		return false
+	}
+	if (afterCheck || u.r.Method == http.MethodHead) && !(e.Checked && e.Status == http.StatusOK) {
+		return false
+	}
+	if u.serve(e, stale) != nil { // No host may have that version any more.
+		if e, ok = u.serveOlder(e); !ok {
+			return false
+		}
 	}
 	g.reportStale(Query{Access: u.access, Key: responses.Key{URL: u.access.Scope}}, Result{Response: responses.Response{Time: e.time}}, cache.ErrUnavailable)
 	return true
+}
+
+// serveOlder serves this machine's own or pinned version in place of the latest one.
+func (u *urlRequest) serveOlder(latest representation) (representation, bool) {
+	g, name := u.gate, u.resourceName("")
+	own, _ := g.loadURL(name)
+	if g.responses.Expired(own.time) {
+		own = representation{}
+	}
+	for _, e := range []representation{own, g.pinnedURL(name)} {
+		if e.Status == http.StatusOK && e.Digest != latest.Digest && u.selects(e) && !httpcache.MustRevalidate(e.Header) && u.serve(e, stale) == nil {
+			return e, true
+		}
+	}
+	return representation{}, false
 }
 
 // recallVariant returns the client's variant of a resource for which the latest response is
@@ -351,6 +378,9 @@ type urlSource struct {
 // Open implements cache.Origin.
 func (s urlSource) Open(ctx context.Context, from, to int64) (io.ReadCloser, int64, error) {
 	q := s.request.originRequest()
+	if s.version.Header.Get("Content-Encoding") == "" {
+		q.Header = withoutCodings(q.Header)
+	}
 	q.Verify = func(resp *http.Response) error {
 		if e := s.request.describe(resp, time.Now()); e.identity() != s.version.identity() {
 			s.request.gate.passes.Put(s.request.resourceName(""), struct{}{}) // HEAD and GET may always differ.

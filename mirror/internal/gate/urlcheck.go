@@ -113,15 +113,35 @@ func (u *urlRequest) sendCheck(ctx context.Context) (representation, error) {
 	}
 	resp.Body.Close()
 	current := u.describe(resp, sent)
-	current.Checked = true
-	if current.Status == http.StatusOK && current.Validator == "" && current.Lifetime == 0 {
-		g.passes.Put(u.resourceName(""), struct{}{})
+	useless := func() bool {
+		return current.Status == http.StatusOK && current.Validator == "" && current.Lifetime == 0
+	}
+	hasHints := current.Header.Get("Etag")+current.Header.Get("Last-Modified") != ""
+	if useless() && hasHints && current.Header.Get("Content-Encoding") != "" {
+		// A server that compresses on the fly has a strong validator only for the plain file.
+		q := u.originRequest()
+		q.Header = withoutCodings(q.Header)
+		if resp, err := g.Origin.Do(ctx, q); err == nil {
+			resp.Body.Close()
+			current = u.describe(resp, sent)
+		}
+	}
+	if current.Checked = true; useless() {
+		if !hasHints { // Otherwise the file may only be too new.
+			g.passes.Put(u.resourceName(""), struct{}{})
+		}
 		return representation{}, nil
 	}
 	if current.Target != "" && hasRelativeLinks(current.Header) {
 		return representation{}, nil // The client must see the redirect to resolve them.
 	}
 	return current, nil
+}
+
+func withoutCodings(h http.Header) http.Header {
+	h = h.Clone()
+	h.Del("Accept-Encoding")
+	return h
 }
 
 func hasRelativeLinks(h http.Header) bool {

@@ -190,12 +190,19 @@ func parseURLRecord(data []byte, asked time.Time) (representation, bool) {
 	return decode(r.Response)
 }
 
+// pinnedURL returns a pinned record, or the zero value.
+func (g *Gate) pinnedURL(name blobs.Digest) representation {
+	r, _ := g.pinned.Get(responses.Name{Digest: name})
+	e, _ := decode(r)
+	return e
+}
+
 // recallURL returns the record that applies in an outage: the latest of this machine and its peers,
 // or else the pinned one.
 func (g *Gate) recallURL(ctx context.Context, name blobs.Digest) (best representation, found bool) {
 	best, found = g.loadURL(name)
-	r, _ := g.pinned.Get(responses.Name{Digest: name})
-	pinned, isPinned := decode(r)
+	pinned := g.pinnedURL(name)
+	isPinned := pinned.Status != 0
 	if g.cfg.Private {
 		timeout := peerTimeout
 		if found || isPinned {

@@ -45,8 +45,9 @@ type File struct {
 	// Digest is zero for the small files of a model, which the hub lists without a SHA-256.
 	Digest blobs.Digest
 
-	target  string // the request URI at the mirror
-	unsized bool   // Size is only an estimate
+	target  string      // the request URI at the mirror
+	header  http.Header // may be nil
+	unsized bool        // Size is only an estimate
 }
 
 // A Plan lists the contents of an image or a model.
@@ -80,7 +81,7 @@ func (p *Plan) add(f File) error {
 func (c *Client) Pull(ctx context.Context, f File, progress func(n int64)) (blobs.Digest, error) {
 	hash, received := sha256.New(), int64(0)
 	unknown := f.Digest == blobs.Digest{}
-	_, err := c.do(ctx, http.MethodGet, f.target, nil, writerFunc(func(p []byte) (int, error) {
+	_, err := c.do(ctx, http.MethodGet, f.target, f.header, writerFunc(func(p []byte) (int, error) {
 		received += int64(len(p))
 		if received > f.Size && !f.unsized {
 			return 0, fmt.Errorf("larger than its listed size of %d bytes", f.Size)
@@ -164,11 +165,16 @@ func (c *Client) do(ctx context.Context, method, target string, header http.Head
 		}
 		next, err := r.URL.Parse(w.header.Get("Location"))
 		if err != nil || next.Host != mirrorHost {
-			return nil, errors.New("the mirror redirects to another host instead of caching it")
+			return nil, fmt.Errorf("it redirects to another host, which the mirror does not follow: %.100s", withoutQuery(w.header.Get("Location")))
 		}
 		target = next.RequestURI()
 	}
 	return nil, errors.New("too many redirects")
+}
+
+func withoutQuery(u string) string {
+	u, _, _ = strings.Cut(u, "?")
+	return u
 }
 
 type writerFunc func([]byte) (int, error)

@@ -30,7 +30,8 @@ func parseURL(text string) (Name, error) {
 // PlanURL lists the file at a URL. Its size is 0 if the origin does not report one in advance.
 func (c *Client) PlanURL(ctx context.Context, name Name) *Plan {
 	f := File{Name: name.URL, target: "/" + strings.Replace(name.URL, "://", "/", 1), unsized: true}
-	if header, err := c.do(ctx, http.MethodHead, f.target, nil, io.Discard); err == nil { // else Pull reports it
+	f.header = http.Header{"Cache-Control": {"no-cache"}}                                      // A pin is of the current version.
+	if header, err := c.do(ctx, http.MethodHead, f.target, f.header, io.Discard); err == nil { // else Pull reports it
 		size, _ := strconv.ParseInt(header.Get("Content-Length"), 10, 64)
 		f.Size = min(max(size, 0), maxFileSize)
 	}
