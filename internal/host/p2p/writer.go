@@ -166,9 +166,24 @@ func (w *writer) write() error {
 		case <-w.jobs.Done():
 			return nil
 		}
+		if w.isObsolete() {
+			return nil
+		}
 		if err := w.send(func() time.Time { return time.Now().Add(writeTimeout) }); err != nil {
 			return err
 		}
+	}
+}
+
+// isObsolete reports whether the link was removed before its hello, and has nothing to send. A hello
+// could then arrive after that of the link's successor, whose stream the peer would reset.
+func (w *writer) isObsolete() bool {
+	select {
+	case <-w.link.removed:
+		frames, _ := w.link.queue.load()
+		return w.hello != nil && frames == 0
+	default:
+		return false
 	}
 }
 
@@ -214,7 +229,7 @@ func (w *writer) discard(batches []batch) {
 // negotiation, which has either finished or never will.
 func (w *writer) close() {
 	end := time.Now().Add(closeTimeout)
-	if w.send(func() time.Time { return end }) != nil {
+	if w.isObsolete() || w.send(func() time.Time { return end }) != nil {
 		w.stream.Reset()
 		return
 	}
