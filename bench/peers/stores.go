@@ -9,6 +9,7 @@ import (
 	"fmt"
 	"io"
 	"net/http"
+	"net/http/httptest"
 	"strings"
 )
 
@@ -50,8 +51,11 @@ func storeBenchmarks(client *http.Client, apis []string, pids []int, admin strin
 		}
 		return err
 	}
+	// A redirect tests the store's port, and asks the store for the object.
+	store := httptest.NewServer(http.HandlerFunc(func(http.ResponseWriter, *http.Request) {}))
+	cleanups = append(cleanups, store.Close)
 	for i := range servers {
-		must(call(1+i, http.MethodPut, "stores/files", `{"url": "http://store.example/", "check": "none", "app": "files"}`))
+		must(call(1+i, http.MethodPut, "stores/files", `{"url": "`+store.URL+`/", "app": "files"}`))
 		must(call(1+i, http.MethodPut, "stores/files/objects?paths=true", strings.Join(hashes, "\n")))
 	}
 	direct := *client
