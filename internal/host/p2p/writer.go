@@ -175,8 +175,8 @@ func (w *writer) write() error {
 	}
 }
 
-// isObsolete reports whether the link was removed before its hello, and has nothing to send. A hello
-// could then arrive after that of the link's successor, whose stream the peer would reset.
+// isObsolete reports whether the link was removed before its hello, and has nothing to send. A
+// hello could then arrive after that of the link's successor, whose stream the peer would reset.
 func (w *writer) isObsolete() bool {
 	select {
 	case <-w.link.removed:

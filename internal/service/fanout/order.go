@@ -196,8 +196,8 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 	return missed, nil
 }
 
-// realMessages returns those of the numbers that the sender has used. It leaves out many between its
-// runs. If it has a datastore, it lists the latest such jumps as running.
+// realMessages returns those of the numbers that the sender has used. It leaves out many between
+// its runs. If it has a datastore, it lists the latest such jumps as running.
 func (t *turn) realMessages(numbers spans) spans {
 	if t.before.has(t.header.First - 1) {
 		return numbers.minus(between(0, t.header.First))
