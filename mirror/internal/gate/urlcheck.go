@@ -37,19 +37,19 @@ type checkTurn struct {
 func (u *urlRequest) check() (current representation, served bool, err error) {
 	fallback := func() bool { return u.serveStale(true) }
 	c, own := u.joinCheck()
-	current, served, err = c.await(u.r.Context(), u.patience(), fallback)
+	current, served, err = c.await(u.r.Context(), u.staleTimeout(), fallback)
 	personal := current.Header.Get("Set-Cookie") != "" || !u.selects(current)
 	if served || err != nil || own || current.Status != http.StatusOK || !personal {
 		return current, served, err
 	}
-	return start(u.gate, u.target.Host, 0, u.sendCheck).await(u.r.Context(), u.patience(), fallback)
+	return start(u.gate, u.target.Host, 0, u.sendCheck).await(u.r.Context(), u.staleTimeout(), fallback)
 }
 
 // slowGrace takes the place of grace for a URL whose origin is known to be slow.
 const slowGrace = 30 * time.Second
 
-// patience returns how long the client waits for the origin if something stored can take its place.
-func (u *urlRequest) patience() time.Duration {
+// staleTimeout returns how long the client waits for the origin before it gets a stale response.
+func (u *urlRequest) staleTimeout() time.Duration {
 	if u.gate.slow.Has(u.resourceName("")) {
 		return slowGrace
 	}

@@ -86,11 +86,11 @@ func (u *urlRequest) send(ctx context.Context) (resp *http.Response, served bool
 		u.noteDelay(sent, c.err)
 		context.AfterFunc(ctx, cancel)
 	}()
-	patience := u.patience()
+	timeout := u.staleTimeout()
 	if u.superseded {
-		patience = slowGrace
+		timeout = slowGrace
 	}
-	resp, served, err = c.await(ctx, patience, func() bool { return u.serveStale(false) })
+	resp, served, err = c.await(ctx, timeout, func() bool { return u.serveStale(false) })
 	if served && !c.finished() {
 		limit, stop := context.WithTimeout(u.gate.group.Context(), slowGrace)
 		context.AfterFunc(limit, cancel)
