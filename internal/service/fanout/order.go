@@ -14,7 +14,9 @@ import (
 // A message follows all earlier ones of its stream, except those whose calls were still running
 // when its own began. It waits for the predecessors that are here, or that its header lists as
 // held.
-// Any other one is skipped, and refused if it arrives after all.
+// Any other one is skipped, and refused if it arrives after all. A sender without a datastore does
+// not know the last messages of its previous run, so these count as missed only once a copy
+// arrives.
 
 const (
 	// GapTimeout is how long a message waits for a predecessor: for a missing one while no other
@@ -42,6 +44,7 @@ type orders struct {
 // An order is the state of one stream at a server. orders.mu guards it.
 type order struct {
 	closed   spans // have been passed to the handler, or never will be
+	unknown  spans // closed, of a run that the sender has forgotten; some may have been sent
 	waiting  spans
 	handling map[uint64]time.Time // when each running handler began; zero until it does
 	first    uint64               // of the sender's latest run from which a message was handled
@@ -114,6 +117,9 @@ func (t *turn) enter() bool {
 	t.service.orders.mu.Lock()
 	defer t.service.orders.mu.Unlock()
 	if t.closed.has(t.header.Seq) {
+		if t.unknown.has(t.header.Seq) {
+			t.unknown, t.missed = t.unknown.minus(only(t.header.Seq)).newest(1<<62), t.missed+1
+		}
 		return false
 	}
 	if n := len(t.waiting); n > 0 && t.header.Seq < t.waiting[n-1].hi {
@@ -172,7 +178,11 @@ func (t *turn) await(ctx context.Context) (missed uint64, _ error) {
 		s.orders.mu.Lock()
 	}
 	lost := t.before.minus(t.closed)
-	switch gap := t.realMessages(lost); {
+	gap := t.realMessages(lost)
+	if t.first != 0 && t.before.has(t.header.First-1) {
+		t.unknown = t.unknown.plus(lost.minus(gap).minus(between(0, t.first))).newest(1 << 62)
+	}
+	switch {
 	case t.restored:
 		t.missed += s.neverHandled(t.stream, gap)
 	case t.first != 0: // Otherwise this node has only just subscribed.
@@ -263,7 +273,7 @@ func (t *turn) end() {
 func (s *Service) unseen(from stream, offered spans) (wanted spans) {
 	s.orders.mu.Lock()
 	if o := s.orders.streams[from]; o != nil {
-		offered = offered.minus(o.closed).minus(o.waiting)
+		offered = offered.minus(o.closed.minus(o.unknown)).minus(o.waiting)
 	}
 	s.orders.mu.Unlock()
 	for seq := range offered.newest(16 * maxHeld).all() {

@@ -240,6 +240,38 @@ func TestTopicReportsGap(t *testing.T) {
 	})
 }
 
+// A sender that has lost its state cannot name its earlier messages, but their copies prove the
+// gap.
+func TestTopicReportsGapOfForgetfulSender(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		c, l := newTopic(t, p2ptest.Config{Seed: 1}, 5)
+		sender, steady, away := c.Restart(killed(c, c.Live[0]), nil), c.Live[1], c.Live[3]
+		l.send(t.Context(), sender, 5*time.Second)
+		const lost = 2
+		c.Kill(away)
+		for range lost {
+			l.send(t.Context(), sender, time.Second)
+		}
+		sender = c.Restart(killed(c, sender), nil)
+		away = c.Restart(away, away.Disk)
+		l.send(t.Context(), sender, 5*time.Second)
+		sleep(30 * time.Second)
+		l.send(t.Context(), sender, 5*time.Second)
+		if got, missed := l.of(away); fmt.Sprint(got, missed) != "[0 3 4] 2" {
+			t.Errorf("it has %v, and was told of %d", got, missed)
+		}
+		if got, missed := l.of(steady); fmt.Sprint(got, missed) != "[0 1 2 3 4] 0" {
+			t.Errorf("a subscriber that always ran has %v, and was told of %d", got, missed)
+		}
+	})
+}
+
+func killed(c *nodetest.Cluster, m *nodetest.Member) *nodetest.Member {
+	c.Kill(m)
+	return m
+}
+
 // A handler that is slower than its sender keeps the order, and falls behind only so far.
 func TestTopicWithSlowHandler(t *testing.T) {
 	t.Parallel()
