@@ -11,6 +11,7 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
@@ -64,14 +65,15 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
-	n, err := newNode(h, s)
+	n, err := newNode(h, s, func(load func()) error { load(); return nil })
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
 	return n, nil
 }
 
-func newNode(h host.Host, s settings) (*Node, error) {
+// newNode starts a node. It reads the datastore through await, which may stop waiting for that.
+func newNode(h host.Host, s settings, await func(load func()) error) (*Node, error) {
 	if s.validator == nil {
 		s.validator = defaultValidator(h.Peerstore())
 	}
@@ -81,10 +83,16 @@ func newNode(h host.Host, s settings) (*Node, error) {
 		Host: nodehost.New(h, s.network), Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
 		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
 	})
-	services, segments, err := stack.Open(context.Background(), o, stack.Config{
+	cfg := stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
 		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(), Private: s.isPrivate(),
-	})
+	}
+	var services *stack.Stack
+	var segments []catalog.Contents
+	var err error
+	if abandoned := await(func() { services, segments, err = stack.Open(context.Background(), o, cfg) }); abandoned != nil {
+		return nil, abandoned
+	}
 	if err != nil {
 		return nil, err
 	}

@@ -55,7 +55,8 @@ var ErrLocked = state.ErrLocked
 // Open implies [WithBulkConnections], unless the options include [WithAllow].
 //
 // [Node.Close] and [Node.Shutdown] also release the host, the datastore and the lock. If Open
-// fails, it leaves nothing running, and can be called again with any Config.
+// fails, it leaves nothing running, and can be called again with any Config. If ctx ends while it
+// is waiting for the disk, the directory stays locked until that work has finished.
 func Open(ctx context.Context, cfg Config, opts ...Option) (*Node, error) {
 	n, err := open(ctx, cfg, opts)
 	if err != nil {
@@ -84,7 +85,12 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	defer closeOnFailure(p)
+	closing := context.Background() // ctx, once the disk has missed its deadline
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, p.CloseWithin(closing))
+		}
+	}()
 	h, err := newHost(p, cfg.Listen, s.maxLinks)
 	if err != nil {
 		return nil, err
@@ -97,7 +103,13 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 		return nil, fmt.Errorf("%w: the token names only this host's own addresses: create one with the address of a member", ErrNoSeeds)
 	}
 	s.bulkConns = s.bulkConns || s.allow == nil // Peers with an allow list would refuse them.
-	n, err := newNode(h, s)
+	n, err := newNode(h, s, func(load func()) error {
+		err := p.AwaitLoad(ctx, load)
+		if err != nil {
+			closing = ctx
+		}
+		return err
+	})
 	if err != nil {
 		return nil, err
 	}

@@ -12,6 +12,7 @@ import (
 	"testing"
 	"time"
 
+	"github.com/ipfs/go-datastore"
 	"github.com/libp2p/go-libp2p"
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
@@ -135,6 +136,42 @@ func TestOpenEndsWithItsContext(t *testing.T) {
 	_, err := tapestry.Open(ctx, tapestry.Config{Listen: []string{"127.0.0.1:0"}}, tapestry.WithSeeds(tapestry.SeedList{}))
 	if !errors.Is(err, context.DeadlineExceeded) {
 		t.Errorf("got %v", err)
+	}
+}
+
+// blockedDisk calls block in each sync. Like LevelDB, it ignores its context.
+type blockedDisk struct {
+	*nodetest.Disk
+	block func()
+}
+
+func (d blockedDisk) Sync(context.Context, datastore.Key) error {
+	d.block()
+	return nil
+}
+
+func TestOpenStopsWaitingForStalledDatastore(t *testing.T) {
+	t.Parallel()
+	ctx, cancel := context.WithCancel(t.Context())
+	stalled, resume := context.WithCancel(t.Context())
+	defer resume()
+	disk := blockedDisk{nodetest.NewDisk(), func() {
+		cancel()
+		<-stalled.Done()
+	}}
+	cfg := tapestry.Config{Dir: t.TempDir(), Create: true, Listen: []string{"127.0.0.1:0"}}
+	if _, err := tapestry.Open(ctx, cfg, tapestry.WithDatastore(disk)); !errors.Is(err, context.Canceled) {
+		t.Fatalf("got %v", err)
+	}
+	_, err := tryOpen(t, cfg)
+	if !errors.Is(err, tapestry.ErrLocked) {
+		t.Fatalf("while the datastore is loading: %v", err)
+	}
+	for resume(); errors.Is(err, tapestry.ErrLocked); {
+		_, err = tryOpen(t, cfg)
+	}
+	if err != nil {
+		t.Errorf("after the disk has resumed: %v", err)
 	}
 }
 

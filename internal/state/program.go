@@ -325,6 +325,15 @@ func (p *Program) BecomeSigner() (idspace.ID, error) {
 // StopWaiting limits all current and future waits for the disk to about a second.
 func (p *Program) StopWaiting() { p.disk.stop() }
 
+// AwaitLoad runs load, which reads the datastore, and waits for it until about a second after ctx
+// is done. If it fails, load may still be running, and the directory stays locked until it ends.
+func (p *Program) AwaitLoad(ctx context.Context, load func()) error {
+	if err := p.disk.tasks.Do(ctx, diskGrace, load); err != nil {
+		return fmt.Errorf("%w: the datastore has not finished loading", err)
+	}
+	return nil
+}
+
 // Close is CloseWithin with the default timeout.
 func (p *Program) Close() error { return p.CloseWithin(context.Background()) }
 
