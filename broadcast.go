@@ -201,8 +201,7 @@ func maxAgeOf(opts []GatherOption) time.Duration {
 // Gather returns when all nodes have replied, or shortly before the deadline with a partial result.
 // A reply that the Merger rejects is left out, and Gathered.Missing names its node. Each node is
 // counted at most once. The result is not a consistent snapshot, because nodes are
-// queried at different times. Clients are queried as for [Node.Multicast]. Nodes of the first
-// release do not reply.
+// queried at different times. Clients are queried as for [Node.Multicast].
 func (n *Node) Gather(ctx context.Context, to Prefix, app AppID, question []byte, opts ...GatherOption) (Gathered, error) {
 	g, err := stack.Of(n).Gather.Gather(ctx, to.internal(), string(app), question, maxAgeOf(opts))
 	return Gathered{Answer: g.Answer, Nodes: g.Nodes, Reached: g.Reached, Failed: g.Failed, Missing: missingOf(g.Missing), Age: g.Age}, publicError(err)

@@ -211,7 +211,7 @@ type Weigher interface {
 // [Merger] and no bookkeeping by the caller: each successful Add counts exactly once, across
 // restarts of any node. A Counter expires, and so returns to zero, 48 hours after the last Add.
 //
-// A Counter is safe for concurrent use. Nodes of releases without counters cannot store them.
+// A Counter is safe for concurrent use.
 type Counter struct {
 	node *Node
 	key  string

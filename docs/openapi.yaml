@@ -296,7 +296,7 @@ paths:
           headers:
             Location: {required: true, schema: {type: string}}
         "400": {$ref: "#/components/responses/BadRequest"}
-        "404": {description: "No healthy store has the object, or its last holder has died.", content: *text}
+        "404": {description: "No healthy store has the object, or its last server has died.", content: *text}
         "429": {$ref: "#/components/responses/RateLimit"}
         "500": {$ref: "#/components/responses/Internal"}
         "503": {$ref: "#/components/responses/Unavailable"}
