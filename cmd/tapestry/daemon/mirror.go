@@ -2,6 +2,7 @@ package daemon
 
 import (
 	"context"
+	"errors"
 	"fmt"
 	"maps"
 	"net/http"
@@ -10,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/config"
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/control"
 	"github.com/tapestry-dolr/tapestry/delegated"
@@ -90,14 +92,20 @@ func mirrorWarnings(cfg config.Config, access control.Access) (all []string) {
 	return all
 }
 
-// withdrawMirrored withdraws the objects that the mirror published in an earlier run.
+// withdrawMirrored withdraws the objects that the mirror published in an earlier run, once the node
+// has joined.
 func (d *Daemon) withdrawMirrored() {
 	gone := slices.Collect(d.node.PublishedIn(mirror.App))
 	if len(gone) == 0 {
 		return
 	}
 	go func() {
-		if _, err := d.node.UnpublishObjects(context.Background(), mirror.App, slices.Values(gone)); err != nil {
+		ctx := context.Background() // Closing the node ends both calls.
+		if d.node.WaitReady(ctx) != nil {
+			return
+		}
+		_, err := d.node.UnpublishObjects(ctx, mirror.App, slices.Values(gone))
+		if err != nil && !errors.Is(err, tapestry.ErrClosed) {
 			d.log.Warn("could not withdraw the objects of the disabled mirror", "error", err)
 		}
 	}()

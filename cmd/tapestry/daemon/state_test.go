@@ -21,6 +21,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/state"
 	"github.com/tapestry-dolr/tapestry/internal/state/token"
 	"github.com/tapestry-dolr/tapestry/internal/test/disktest"
+	"github.com/tapestry-dolr/tapestry/mirror"
 )
 
 // A stateFixture runs daemons one after the other in one state directory.
@@ -74,6 +75,23 @@ func (f *stateFixture) await(done func() bool) {
 
 func (f *stateFixture) reports(kind string) bool {
 	return slices.ContainsFunc(f.d.health.Conditions(0), func(c health.Condition) bool { return c.Kind == kind })
+}
+
+func TestDisabledMirrorWithdrawsItsObjects(t *testing.T) {
+	t.Parallel()
+	f := newStateFixture(t)
+	f.must(f.restart())
+	f.must(f.d.node.PublishObject(t.Context(), tapestry.GUIDFromBytes([]byte("blob")), mirror.App))
+	f.stop()
+	log := must(os.Create(filepath.Join(t.TempDir(), "log")))
+	defer log.Close()
+	f.d = must(Start(f.cfg, Options{Version: "test", Log: slog.New(slog.NewTextHandler(log, nil))}))
+	job.Sleep(t.Context(), 300*time.Millisecond) // realtime: lets a premature withdrawal fail
+	f.must(f.d.Join(t.Context()))
+	f.await(func() bool { return len(slices.Collect(f.d.node.PublishedIn(mirror.App))) == 0 })
+	if text := string(must(os.ReadFile(log.Name()))); strings.Contains(text, "could not withdraw") {
+		t.Error(text)
+	}
 }
 
 func TestStartOnFullDisk(t *testing.T) {
