@@ -92,6 +92,7 @@ func (s *Service) turnOf(from stream, h *wire.ServersHeader, direct bool) *turn 
 		s.orders.streams[from] = o
 	}
 	if direct && h.First < o.first { // The sender's clock was set back during a restart.
+		o.unknown = nil // The new run may use these numbers.
 		return nil
 	}
 	held := unpackSpans(h.Held).newest(maxHeld).intersect(between(0, h.Seq))
@@ -117,8 +118,8 @@ func (t *turn) enter() bool {
 	t.service.orders.mu.Lock()
 	defer t.service.orders.mu.Unlock()
 	if t.closed.has(t.header.Seq) {
-		if t.unknown.has(t.header.Seq) {
-			t.unknown, t.missed = t.unknown.minus(only(t.header.Seq)).newest(1<<62), t.missed+1
+		if t.resolve() {
+			t.missed++
 		}
 		return false
 	}
@@ -134,10 +135,18 @@ func (t *turn) enter() bool {
 	return true
 }
 
+// resolve removes the message from the unknown ones, and reports whether it was among them.
+func (t *turn) resolve() bool {
+	was := t.unknown.has(t.header.Seq)
+	t.unknown = t.unknown.minus(only(t.header.Seq)).newest(1 << 62)
+	return was
+}
+
 // refuse skips a message that may be a duplicate.
 func (t *turn) refuse() {
 	t.service.orders.mu.Lock()
 	defer t.service.orders.mu.Unlock()
+	t.resolve()
 	if !t.waiting.has(t.header.Seq) {
 		t.skip(only(t.header.Seq).minus(t.closed))
 	}
@@ -212,7 +221,7 @@ func (t *turn) realMessages(numbers spans) spans {
 	if t.before.has(t.header.First - 1) {
 		return numbers.minus(between(0, t.header.First))
 	}
-	return slices.DeleteFunc(slices.Clone(numbers), func(r span) bool { return r.lo < t.header.First && r.hi-r.lo >= minJump })
+	return slices.DeleteFunc(slices.Clone(numbers), func(r span) bool { return r.lo < t.header.First && r.isJump() })
 }
 
 // neverHandled returns how many of the messages follow the last one that an earlier run has
@@ -269,13 +278,26 @@ func (t *turn) end() {
 	t.notify()
 }
 
-// unseen returns the oldest of the offered messages that this node has yet to get.
-func (s *Service) unseen(from stream, offered spans) (wanted spans) {
+// unseen returns the oldest of the offered messages that this node has yet to get. Those that it
+// can only count as missed come after all others.
+func (s *Service) unseen(from stream, offered spans) spans {
+	var skipped spans
 	s.orders.mu.Lock()
 	if o := s.orders.streams[from]; o != nil {
-		offered = offered.minus(o.closed.minus(o.unknown)).minus(o.waiting)
+		skipped = slices.DeleteFunc(offered.intersect(o.unknown), span.isJump) // A digest may cover unused numbers.
+		offered = offered.minus(o.closed).minus(o.waiting)
 	}
 	s.orders.mu.Unlock()
+	if wanted := s.oldestUnseen(from, offered); len(wanted) > 0 {
+		return wanted
+	}
+	return s.oldestUnseen(from, skipped)
+}
+
+// isJump reports whether r is as long as the unused numbers between two runs.
+func (r span) isJump() bool { return r.hi-r.lo >= minJump }
+
+func (s *Service) oldestUnseen(from stream, offered spans) (wanted spans) {
 	for seq := range offered.newest(16 * maxHeld).all() {
 		if s.inbox.outcomeOf(keyOf(from.sender, from.id(seq))) != unseen {
 			continue
