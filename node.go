@@ -11,7 +11,6 @@ import (
 	"github.com/libp2p/go-libp2p/core/host"
 	"github.com/libp2p/go-libp2p/core/peer"
 
-	"github.com/tapestry-dolr/tapestry/internal/core/catalog"
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/node"
 	"github.com/tapestry-dolr/tapestry/internal/host/nodehost"
@@ -65,15 +64,17 @@ func New(h host.Host, opts ...Option) (*Node, error) {
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
-	n, err := newNode(h, s, func(load func()) error { load(); return nil })
+	n, err := newNode(h, s)
+	if err == nil {
+		err = n.runSetups()
+	}
 	if err != nil {
 		return nil, &OpError{Op: "new", Err: err}
 	}
 	return n, nil
 }
 
-// newNode starts a node. It reads the datastore through await, which may stop waiting for that.
-func newNode(h host.Host, s settings, await func(load func()) error) (*Node, error) {
+func newNode(h host.Host, s settings) (*Node, error) {
 	if s.validator == nil {
 		s.validator = defaultValidator(h.Peerstore())
 	}
@@ -83,16 +84,10 @@ func newNode(h host.Host, s settings, await func(load func()) error) (*Node, err
 		Host: nodehost.New(h, s.network), Network: s.network, Zone: s.zone, Roots: s.roots, Acks: s.acks,
 		Store: s.store, Signed: s.signed, NoJoinWait: s.noJoinWait, Standalone: s.standalone, Spans: s.spans,
 	})
-	cfg := stack.Config{
+	services, segments, err := stack.Open(context.Background(), o, stack.Config{
 		Publisher: publisher.Config{MaxServed: s.limits.WithDefaults().Served, Separate: s.separate, ProvideTTL: s.provideTTL},
 		Fanout:    s.fanout, Guests: s.guests, Validator: s.validator, Access: s.accessConfig(), Private: s.isPrivate(),
-	}
-	var services *stack.Stack
-	var segments []catalog.Contents
-	var err error
-	if abandoned := await(func() { services, segments, err = stack.Open(context.Background(), o, cfg) }); abandoned != nil {
-		return nil, abandoned
-	}
+	})
 	if err != nil {
 		return nil, err
 	}
@@ -123,12 +118,17 @@ func newNode(h host.Host, s settings, await func(load func()) error) (*Node, err
 	if s.secret != nil {
 		n.secrets = s.secret.Secrets
 	}
-	for _, setup := range s.setups {
+	return n, nil
+}
+
+// runSetups calls the functions of WithSetup, and closes n if one fails.
+func (n *Node) runSetups() error {
+	for _, setup := range n.settings.setups {
 		if err := setup(n); err != nil {
-			return nil, errors.Join(fmt.Errorf("WithSetup: %w", err), n.Close())
+			return errors.Join(fmt.Errorf("WithSetup: %w", err), n.Close())
 		}
 	}
-	return n, nil
+	return nil
 }
 
 // Host returns the node's libp2p host, for example to subscribe to events.

@@ -55,8 +55,9 @@ var ErrLocked = state.ErrLocked
 // Open implies [WithBulkConnections], unless the options include [WithAllow].
 //
 // [Node.Close] and [Node.Shutdown] also release the host, the datastore and the lock. If Open
-// fails, it leaves nothing running, and can be called again with any Config. If ctx ends while it
-// is waiting for the disk, the directory stays locked until that work has finished.
+// fails, it leaves nothing running, and can be called again with any Config. The exception is a
+// ctx that ends while the datastore is loading: the load then continues in the background, and
+// keeps the datastore, the ports and the lock until it has finished.
 func Open(ctx context.Context, cfg Config, opts ...Option) (*Node, error) {
 	n, err := open(ctx, cfg, opts)
 	if err != nil {
@@ -73,8 +74,9 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if s.hasToken {
 		return nil, fmt.Errorf("%w: WithToken is for New: set Config.Token", ErrOption)
 	}
+	var abandoned bool // the load, which then closes everything
 	closeOnFailure := func(c io.Closer) {
-		if err != nil {
+		if err != nil && !abandoned {
 			err = errors.Join(err, c.Close())
 		}
 	}
@@ -85,12 +87,7 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 	if err != nil {
 		return nil, err
 	}
-	closing := context.Background() // ctx, once the disk has missed its deadline
-	defer func() {
-		if err != nil {
-			err = errors.Join(err, p.CloseWithin(closing))
-		}
-	}()
+	defer closeOnFailure(p)
 	h, err := newHost(p, cfg.Listen, s.maxLinks)
 	if err != nil {
 		return nil, err
@@ -103,14 +100,21 @@ func open(ctx context.Context, cfg Config, opts []Option) (_ *Node, err error) {
 		return nil, fmt.Errorf("%w: the token names only this host's own addresses: create one with the address of a member", ErrNoSeeds)
 	}
 	s.bulkConns = s.bulkConns || s.allow == nil // Peers with an allow list would refuse them.
-	n, err := newNode(h, s, func(load func()) error {
-		err := p.AwaitLoad(ctx, load)
-		if err != nil {
-			closing = ctx
+	var n *Node
+	var loadErr error
+	err = p.AwaitLoad(ctx, func() { n, loadErr = newNode(h, s) }, func() {
+		if n != nil {
+			_ = n.Close() // Nobody is left to tell.
 		}
-		return err
+		_ = h.Close()
 	})
-	if err != nil {
+	if abandoned = err != nil; abandoned {
+		return nil, err
+	}
+	if loadErr != nil {
+		return nil, loadErr
+	}
+	if err := n.runSetups(); err != nil {
 		return nil, err
 	}
 	defer closeOnFailure(n)

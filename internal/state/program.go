@@ -326,12 +326,19 @@ func (p *Program) BecomeSigner() (idspace.ID, error) {
 func (p *Program) StopWaiting() { p.disk.stop() }
 
 // AwaitLoad runs load, which reads the datastore, and waits for it until about a second after ctx
-// is done. If it fails, load may still be running, and the directory stays locked until it ends.
-func (p *Program) AwaitLoad(ctx context.Context, load func()) error {
-	if err := p.disk.tasks.Do(ctx, diskGrace, load); err != nil {
-		return fmt.Errorf("%w: the datastore has not finished loading", err)
+// is done. If it fails, load may still be running. Once that has ended, discard is called and p is
+// closed, so the caller must not close it.
+func (p *Program) AwaitLoad(ctx context.Context, load, discard func()) error {
+	err := p.disk.tasks.Do(ctx, diskGrace, load)
+	if err == nil {
+		return nil
 	}
-	return nil
+	go func() {
+		_ = p.disk.tasks.Wait(context.Background()) // It fails only with its context.
+		discard()
+		_ = p.close() // Nobody is left to tell.
+	}()
+	return fmt.Errorf("%w: the datastore has not finished loading", err)
 }
 
 // Close is CloseWithin with the default timeout.
