@@ -229,7 +229,7 @@ func ipfsText(n control.IPFSNode) string {
 }
 
 func resumeText(r tapestry.Resume) string {
-	text := fmt.Sprintf("%d of %s published again", r.Done, termui.Count(r.Done+r.Left, "object"))
+	text := fmt.Sprintf("%d of %s published again or withdrawn", r.Done, termui.Count(r.Done+r.Left, "object"))
 	if r.LastError != "" {
 		text += "; the last failure of " + fmt.Sprint(r.Failures) + ": " + r.LastError
 	}
