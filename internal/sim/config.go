@@ -35,6 +35,7 @@ type Config struct {
 	Transport     string // "stream" or "datagram"
 	Loss          float64
 	Jitter        float64
+	Noise         topology.Noise
 	Reorder       float64
 	Duplicate     float64
 	Bandwidth     float64 // bit/s of each uplink; 0: unlimited

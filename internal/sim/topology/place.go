@@ -17,6 +17,9 @@ const (
 type Placement struct {
 	delays Delays
 	nodes  []placed
+	seed   uint64
+	noise  []disturbance
+	now    func() time.Duration
 }
 
 type placed struct {
@@ -31,7 +34,7 @@ type placed struct {
 // applies between two nodes on the same host.
 func Place(d Delays, nodes int, seed uint64) *Placement {
 	rng := rand.New(rand.NewPCG(seed, 0x70_6c_61_63_65))
-	p := &Placement{delays: d, nodes: make([]placed, nodes)}
+	p := &Placement{delays: d, nodes: make([]placed, nodes), seed: seed}
 	hosts := rng.Perm(d.Hosts())
 	for i := range p.nodes {
 		p.nodes[i].host = int32(hosts[i%len(hosts)])
@@ -54,9 +57,20 @@ func (p *Placement) OneWay(i, j int) time.Duration {
 	if i == j {
 		return 0
 	}
+	noise, _ := p.disturbed(i, j)
+	return p.quiet(i, j) + noise/2
+}
+
+// RTT returns the round trip between nodes i and j on their current route, without other noise.
+func (p *Placement) RTT(i, j int) time.Duration {
+	if i == j {
+		return 0
+	}
+	_, route := p.disturbed(i, j)
+	return p.quiet(i, j) + p.quiet(j, i) + route
+}
+
+func (p *Placement) quiet(i, j int) time.Duration {
 	a, b := p.nodes[i], p.nodes[j]
 	return p.delays.OneWay(int(a.host), int(b.host)) + time.Duration(a.access+b.access)*time.Microsecond
 }
-
-// RTT returns the round trip between nodes i and j.
-func (p *Placement) RTT(i, j int) time.Duration { return p.OneWay(i, j) + p.OneWay(j, i) }

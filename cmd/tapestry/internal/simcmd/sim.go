@@ -74,6 +74,7 @@ func (s *simulation) flags(f *pflag.FlagSet) {
 	f.StringVar(&c.Transport, "transport", c.Transport, "stream (retransmits lost packets) or datagram (does not)")
 	f.Float64Var(&c.Loss, "loss", c.Loss, "fraction of packets lost")
 	f.Float64Var(&c.Jitter, "jitter", 0, "maximum extra delay of a packet, as a fraction of its latency")
+	f.Var(&c.Noise, "noise", "delays that come and go: all, or some of start, spikes, queues (at nodes); bursts, routes (on paths)")
 	f.Float64Var(&c.Reorder, "reorder", 0, "fraction of datagrams that take up to twice as long")
 	f.Float64Var(&c.Duplicate, "duplicate", 0, "fraction of datagrams that are duplicated")
 	f.Float64Var(&c.Bandwidth, "bandwidth", c.Bandwidth, "uplink bandwidth per node in bit/s; 0 means unlimited")
