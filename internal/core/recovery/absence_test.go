@@ -332,6 +332,11 @@ func TestRestartedHostLearnsOfItsDeath(t *testing.T) {
 		for range 20 {
 			f.begin(neighbor, publish(f.newObject()), func(*env.Outcome) {})
 		}
+		f.After(f.upTo(9*time.Second), func() { // The stall may have gone unnoticed, if no publish has passed the host.
+			f.begin(neighbor, func(call env.Call, deadline mono.Time) env.Local {
+				return &env.SendRequest{Call: call, Key: c.host.ID(), Exact: true, App: "app", Deadline: deadline}
+			}, func(*env.Outcome) {})
+		})
 		f.await("its death", func() bool { return !usesIt() })
 		f.await("its return", usesIt)
 		if doubt := c.host.Node().Doubt(absence.Query{}); doubt != absence.Merging {
