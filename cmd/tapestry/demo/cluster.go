@@ -73,7 +73,7 @@ func (s *cluster) onServers(ctx context.Context, o object, op func(*tapestry.Nod
 // newCluster returns a cluster without nodes. The caller must close it.
 func newCluster(cfg Config) *cluster {
 	cfg.Timeout = cmp.Or(cfg.Timeout, defaultTimeout)
-	return &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), net: newNetwork(), pinger: pinger{pairs: map[[2]*member]*measurement{}}}
+	return &cluster{cfg: cfg, rand: rand.New(rand.NewPCG(cfg.Seed, 0)), net: newNetwork(), pinger: pinger{lowest: map[[2]*member]time.Duration{}}}
 }
 
 // start starts the hosts and joins them into one overlay. All but the first join concurrently,

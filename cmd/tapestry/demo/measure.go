@@ -14,41 +14,36 @@ import (
 	"github.com/tapestry-dolr/tapestry/cmd/tapestry/content"
 )
 
-// A pinger measures the round-trip time between two nodes once, and caches it. It is safe for
-// concurrent use.
+// A pinger remembers the lowest round-trip time that it has measured between two nodes. It is safe
+// for concurrent use.
 type pinger struct {
-	mu    sync.Mutex
-	pairs map[[2]*member]*measurement
+	mu     sync.Mutex
+	lowest map[[2]*member]time.Duration
 }
 
-type measurement struct {
-	done chan struct{}
-	rtt  time.Duration
-	err  error
-}
-
-func (p *pinger) rtt(ctx context.Context, from, to *member) (time.Duration, error) {
+// rtt pings only if the two nodes have not been measured yet, or if again is set.
+func (p *pinger) rtt(ctx context.Context, from, to *member, again bool) (time.Duration, error) {
 	if from.name > to.name {
 		from, to = to, from
 	}
+	pair := [2]*member{from, to}
 	p.mu.Lock()
-	m, started := p.pairs[[2]*member{from, to}]
-	if !started {
-		m = &measurement{done: make(chan struct{})}
-		p.pairs[[2]*member{from, to}] = m
-	}
+	rtt, known := p.lowest[pair]
 	p.mu.Unlock()
-	if !started {
-		m.rtt, m.err = roundTrip(ctx, from, to)
-		close(m.done)
-		if m.err != nil { // let the next call try again
-			p.mu.Lock()
-			defer p.mu.Unlock()
-			delete(p.pairs, [2]*member{from, to})
-		}
+	if known && !again {
+		return rtt, nil
 	}
-	<-m.done
-	return m.rtt, m.err
+	rtt, err := roundTrip(ctx, from, to)
+	if err != nil {
+		return 0, err
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if lowest, known := p.lowest[pair]; known {
+		rtt = min(rtt, lowest)
+	}
+	p.lowest[pair] = rtt
+	return rtt, nil
 }
 
 // pings is the number of pings in one measurement.
@@ -79,7 +74,7 @@ func roundTrip(ctx context.Context, from, to *member) (time.Duration, error) {
 
 // measure sets the round-trip times of a successful download. It pings only after the download, so
 // that its connections cannot influence the choice of the server.
-func (s *cluster) measure(ctx context.Context, d *download) error {
+func (s *cluster) measure(ctx context.Context, d *download, again bool) error {
 	ctx, cancel := context.WithTimeout(ctx, s.cfg.Timeout)
 	defer cancel()
 	servers := living(d.object.servers)
@@ -88,7 +83,7 @@ func (s *cluster) measure(ctx context.Context, d *download) error {
 	for i, server := range servers {
 		all.Go(func() {
 			_ = s.retry(ctx, func(ctx context.Context) error {
-				if rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server); server.dead.Load() || d.client.dead.Load() {
+				if rtts[i], errs[i] = s.pinger.rtt(ctx, d.client, server, again); server.dead.Load() || d.client.dead.Load() {
 					return nil
 				}
 				return errs[i]
@@ -112,11 +107,15 @@ func (s *cluster) measure(ctx context.Context, d *download) error {
 	return nil
 }
 
-// fetchMeasured is fetch followed by measure.
+// maxMeasurements limits how often the servers of a download are measured.
+const maxMeasurements = 3
+
+// fetchMeasured is fetch followed by measure. It measures again if the server does not seem to be
+// the nearest, because pings are delayed too on a busy computer.
 func (s *cluster) fetchMeasured(ctx context.Context, client *member, o object) *download {
 	d := s.fetch(ctx, client, o)
-	if d.err == nil {
-		d.err = s.measure(ctx, d)
+	for i := 0; i < maxMeasurements && d.err == nil && (i == 0 || !d.wasNearest()); i++ {
+		d.err = s.measure(ctx, d, i > 0)
 	}
 	return d
 }

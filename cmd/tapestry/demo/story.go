@@ -85,6 +85,14 @@ func (s *story) fetchFeatured(ctx context.Context) {
 			s.first = d
 		}
 		s.narrate("fetch", "%-12s gets it from %-10s %3.0f ms away (a random copy: %3.0f ms)", d.client.name, d.from.name, millis(d.chosen), millis(d.random))
+		s.checkNearest(d)
+	}
+}
+
+// checkNearest admits it if a featured download has not come from the nearest server.
+func (s *story) checkNearest(d *download) {
+	if !d.wasNearest() {
+		s.narrate("note", "that is not the nearest copy, which is %.0f ms away", millis(d.nearest))
 	}
 }
 
@@ -180,6 +188,7 @@ func (s *story) failOver(ctx context.Context) {
 	s.narrate("kill", "%s loses power, and no other host is told", s.first.from.name)
 	if d := s.fetchMeasured(ctx, s.first.client, s.first.object); !s.failed(d.err) {
 		s.narrate("failover", "%-12s gets it from %-10s %3.0f ms away, %.1f s after the crash", d.client.name, d.from.name, millis(d.chosen), d.took.Seconds())
+		s.checkNearest(d)
 	}
 }
 
