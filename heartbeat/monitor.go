@@ -72,6 +72,7 @@ type watch struct {
 	sentUse         wire.Use      // link use announced in the latest beacon
 	sentTTL         time.Duration // backpointer TTL announced in the latest beacon
 	measured        mono.Time     // time of the last RTT measurement; 0 if never
+	inUseUntil      mono.Time     // see useInterval
 	lastUnscheduled mono.Time     // time of the last unscheduled probe; 0 if never
 
 	edition         uint32    // last known version of the peer's attributes

@@ -125,16 +125,21 @@ func (m *Monitor) OnBeaconAck(e env.Env, from idspace.ID, a *wire.BeaconAck) {
 		m.answered(from, rtt)
 		m.links.Answered(from, rtt, e.Now())
 	}
+	distance := rtt
+	if known, ok := m.links.Distance(from, e.Now()); ok {
+		distance = min(distance, known)
+	}
 	w.measured, w.greeting = e.Now(), false
 	coord := wire.CoordIn(a.Coord)
-	m.links.ObserveAnswer(from, coord, rtt)
+	m.links.SetCoord(from, coord)
+	m.links.Observe(coord, distance)
 	e.Emit(&env.Measured{Peer: from, RTT: rtt})
 	m.alive(e, from, w)
 	if a.Refused {
 		m.refused(e, from, w)
 		return
 	}
-	m.answerProbes(e, from, w, env.Verdict{Alive: true, RTT: rtt, Coord: coord})
+	m.answerProbes(e, from, w, env.Verdict{Alive: true, RTT: distance, Coord: coord})
 	m.noteAttributes(e, from, w, a)
 	m.forgetIdle(e, from)
 }

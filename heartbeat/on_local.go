@@ -205,12 +205,13 @@ func (m *Monitor) scheduleSweep(e env.Env) {
 	e.SetTimer(env.TimerKey{Machine: env.Heartbeat, What: timerSweep}, m.cfg.Fastest)
 }
 
-// sweep runs periodically. It adapts the beacon period to the failure rate and drops expired
-// backpointers.
+// sweep runs periodically. It adapts the beacon period to the failure rate, drops expired
+// backpointers, and samples the links that have become slower.
 func (m *Monitor) sweep(e env.Env) {
 	m.scheduleSweep(e)
 	m.retune(e)
 	for _, l := range m.links.Expired(e.Now()) {
 		m.dropBackpointer(e, l)
 	}
+	m.sampleWatched(e)
 }

@@ -147,7 +147,7 @@ const minRTTSamples = 8
 func (m *Monitor) dialTimeout() time.Duration {
 	known := make([]time.Duration, 0, m.links.Count())
 	for _, l := range m.links.All() {
-		if rtt, ok := l.RTT(); ok && !l.Client {
+		if rtt, ok := m.links.SmoothedRTT(l.ID); ok && !l.Client {
 			known = append(known, rtt)
 		}
 	}

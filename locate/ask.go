@@ -67,7 +67,7 @@ func (ls *lookups) followPlan(e env.Env, a *lookup) (deferred bool) {
 // limitDeferral starts the race if the node asked is late. That time grows if replies are slow,
 // because more queries would only add to the load.
 func (ls *lookups) limitDeferral(e env.Env, a *lookup, asked idspace.ID, compact bool) {
-	rtt, _ := ls.links.RTT(asked)
+	rtt, _ := ls.view.SmoothedRTT(asked)
 	wait := ls.cfg.Gather/2 + rtt*3/2
 	if compact {
 		wait = max(wait, 3*ls.times.all)

@@ -8,8 +8,8 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/absence"
-	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -37,6 +37,7 @@ type replica struct {
 type collector struct {
 	cfg   *Config
 	links Links
+	view  *vicinity.View
 	store *pointers.Store
 }
 
@@ -57,7 +58,7 @@ var (
 func (c collector) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []idspace.ID, direct bool) (empty, askRoot bool) {
 	live, excluded := len(m.Replicas), 0
 	for _, f := range m.Replicas {
-		switch err := c.addReplica(a, f, via); {
+		switch err := c.addReplica(a, f, via, e.Now()); {
 		case errors.Is(err, errExcluded):
 			live--
 			excluded++
@@ -75,11 +76,11 @@ func (c collector) addReplicas(e env.Env, a *lookup, m *wire.LocateReply, via []
 
 // addReplica validates f and adds it to a lookup's results. If the server was found before, its
 // entry keeps the first path and takes the lowest RTT estimate and the newest records.
-func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID) error {
+func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID, now mono.Time) error {
 	if known := a.foundWith(f); known != nil { // This saves checking the membership proof again.
 		again := *known
 		again.RTT, again.Left, again.reportedDead = claimedRTT(f), claimedTTL(f), f.Doubted
-		a.merge(&again)
+		c.merge(a, &again, now)
 		return nil
 	}
 	o, err := decode(c.cfg, a.key, f)
@@ -100,7 +101,7 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID)
 	if !ok {
 		return fmt.Errorf("in zone %q, not in %q", o.node.Zone, a.Zone)
 	}
-	a.merge(&replica{
+	c.merge(a, &replica{
 		Replica: env.Replica{
 			Server: o.server(), Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Via: via, Coord: wire.CoordIn(f.Coord), Doors: f.Doors,
 			Pointer: f.Pointer, Routers: o.node.Routers, Guests: o.node.Guests,
@@ -109,7 +110,7 @@ func (c collector) addReplica(a *lookup, f *wire.FoundReplica, via []idspace.ID)
 		node:         o.node,
 		match:        match,
 		reportedDead: f.Doubted,
-	})
+	}, now)
 	return nil
 }
 
@@ -121,13 +122,13 @@ func (c collector) addStored(a *lookup, o offer, now mono.Time) {
 		return
 	}
 	f := o.summary(now)
-	a.merge(&replica{
+	c.merge(a, &replica{
 		Replica: env.Replica{
 			Server: o.Server.ID, Record: f.Server, RTT: claimedRTT(f), Left: claimedTTL(f), Coord: wire.CoordIn(f.Coord),
 			Pointer: f.Pointer, Routers: node.Routers, Guests: node.Guests,
 		},
 		sequence: o.Sequence(), node: node, match: o.match, reportedDead: f.Doubted,
-	})
+	}, now)
 }
 
 // foundWith returns the replica that this node has verified with the same records as f, or nil.
@@ -145,9 +146,10 @@ func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
 	return nil
 }
 
-func (a *lookup) merge(n *replica) {
-	if a.site.view != nil && a.site.view.InSite(n.Server) {
-		n.RTT = min(n.RTT, links.SiteRTT)
+// merge adds n to a lookup's results. This node's own distance to the server outweighs any estimate.
+func (c collector) merge(a *lookup, n *replica, now mono.Time) {
+	if rtt, ok := c.view.Distance(n.Server, now); ok {
+		n.RTT, n.OwnRTT = rtt, true
 	}
 	i := slices.IndexFunc(a.found, func(o *replica) bool { return o.Server == n.Server })
 	if i < 0 {

@@ -1,6 +1,7 @@
 package locate
 
 import (
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
@@ -17,6 +18,7 @@ type iterations struct {
 	cfg       *Config
 	router    querier
 	links     Links
+	view      *vicinity.View
 	directory Directory
 	doubts    doubts
 	deaths    *deaths

@@ -320,7 +320,7 @@ func (it *iterativeLookup) shortenLastTimeout(e env.Env) {
 		}
 		last, lastCall = q, call
 	}
-	rtt, linked := it.owner.links.RTT(last.to)
+	rtt, linked := it.owner.view.SmoothedRTT(last.to)
 	if lastCall == 0 || !linked || last.shortDeadline != 0 {
 		return
 	}

@@ -96,7 +96,7 @@ func New(cfg Config, deps Deps) *Locator {
 		directory: deps.Directory, view: deps.View, doubts: doubts, isInFlight: l.isInFlight,
 	}
 	l.iterations = &iterations{
-		cfg: c, router: router, links: deps.Links, directory: deps.Directory, doubts: doubts, deaths: l.deaths, times: times,
+		cfg: c, router: router, links: deps.Links, view: deps.View, directory: deps.Directory, doubts: doubts, deaths: l.deaths, times: times,
 		queries: make(map[env.Call]iterativeQuery), tasks: make(map[env.Call]func(env.Env)),
 	}
 	l.prober = &prober{
@@ -104,10 +104,10 @@ func New(cfg Config, deps Deps) *Locator {
 		waiting: make(map[idspace.ID][]*lookup), routed: make(map[env.Call]routedProbe),
 	}
 	l.lookups = &lookups{
-		cfg: c, router: router, links: deps.Links, placement: deps.Placement, directory: deps.Directory,
+		cfg: c, router: router, links: deps.Links, view: deps.View, placement: deps.Placement, directory: deps.Directory,
 		doubts: doubts, deaths: l.deaths, times: times, responder: l.responder, prober: l.prober, iterations: l.iterations,
 		planner:   planner{cfg: c, router: deps.Router, links: deps.Links, store: deps.Store, view: deps.View, doubts: doubts, deaths: l.deaths},
-		collector: collector{cfg: c, links: deps.Links, store: deps.Store},
+		collector: collector{cfg: c, links: deps.Links, view: deps.View, store: deps.Store},
 		byCall:    make(map[env.Call]*lookup), queries: make(map[env.Call]query),
 	}
 	l.prober.conclude = l.lookups.conclude

@@ -5,6 +5,7 @@ import (
 	"slices"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
+	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
@@ -15,6 +16,7 @@ type lookups struct {
 	cfg        *Config
 	router     querier
 	links      Links
+	view       *vicinity.View
 	placement  Placement
 	directory  Directory
 	doubts     doubts
@@ -275,5 +277,5 @@ func (ls *lookups) remove(e env.Env, a *lookup) {
 	if a.fallback != nil {
 		a.fallback.close(e)
 	}
-	ls.prober.forget(a)
+	ls.prober.forget(e, a)
 }

@@ -156,6 +156,10 @@ func byRTT(a, b *replica) int {
 // onVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
 func (p *prober) onVerdict(e env.Env, v *env.Verdict) {
 	lookups := p.waiting[v.Peer]
+	if v.Alive && p.view.IsDisputed(v.Peer, e.Now()) && slices.ContainsFunc(lookups, (*lookup).hasChoice) {
+		e.Post(&env.Probe{Peer: v.Peer, Use: wire.Use_USE_NONE, For: env.Locate})
+		return
+	}
 	delete(p.waiting, v.Peer)
 	for _, a := range lookups {
 		i := slices.IndexFunc(a.found, func(r *replica) bool { return r.Server == v.Peer && r.probing })
@@ -167,7 +171,7 @@ func (p *prober) onVerdict(e env.Env, v *env.Verdict) {
 			p.onProbeFailed(e, a, r, v.By)
 			continue
 		}
-		r.RTT, r.Measured, r.verified = v.RTT, true, true
+		r.RTT, r.OwnRTT, r.Measured, r.verified = v.RTT, true, true, true
 		p.endProbe(e, a, r)
 	}
 }
@@ -194,13 +198,23 @@ func (p *prober) cancel(a *lookup) {
 	}
 }
 
-// forget is like cancel, for a lookup that has ended.
-func (p *prober) forget(a *lookup) {
+// forget is like cancel, for a lookup that has ended. It reports the stale distances on which the
+// lookup has relied, for the benefit of the next.
+func (p *prober) forget(e env.Env, a *lookup) {
 	p.cancel(a)
 	for _, call := range a.probes.calls {
 		delete(p.routed, call)
 	}
+	left := p.cfg.Measure
+	for _, r := range a.found {
+		if left > 0 && a.hasChoice() && p.view.IsStale(r.Server, e.Now()) {
+			left--
+			e.Post(&env.Ranked{Peer: r.Server})
+		}
+	}
 }
+
+func (a *lookup) hasChoice() bool { return len(a.found) > 1 }
 
 // streamLocal delivers the live servers that no other can meaningfully beat, if the caller has set
 // Early. It probes those that appear to be that near, but are not known to be alive.
@@ -218,11 +232,7 @@ func (p *prober) streamLocal(e env.Env, a *lookup) {
 	bestMatch, _ := a.zone().match(a.Zone)
 	var local []env.Replica
 	for _, r := range a.found {
-		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch {
-			continue
-		}
-		isLocal := r.RTT <= localRTT || a.site.view.InSite(r.Server)
-		if !isLocal {
+		if r.streamed || r.dead || r.reportedDead || r.match < bestMatch || r.RTT > localRTT {
 			continue
 		}
 		if r.Measured {

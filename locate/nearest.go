@@ -23,7 +23,8 @@ const overdueRTTs = firstContactRTTs + 2
 // overdueAt returns when the lookup stops counting on the probe of r. That leaves time for others,
 // however far r is said to be.
 func (p *prober) overdueAt(a *lookup, r *replica) mono.Time {
-	return r.probedAt.Add(min(p.cfg.Gather+overdueRTTs*r.RTT, p.cfg.Probe*3/4, a.Deadline.Sub(r.probedAt)/2))
+	smoothed, _ := p.view.SmoothedRTT(r.Server)
+	return r.probedAt.Add(min(p.cfg.Gather+overdueRTTs*max(r.RTT, smoothed), p.cfg.Probe*3/4, a.Deadline.Sub(r.probedAt)/2))
 }
 
 // mayPutOff reports whether r is not worth a dial yet, because a clearly better server has

@@ -25,10 +25,15 @@ type place struct {
 	holders       map[idspace.ID][]idspace.ID
 	relayed       idspace.ID
 	leavesChanged mono.Time
+	stale         map[idspace.ID]bool
+	disputes      map[idspace.ID]int
 }
 
 func newPlace(s *harness) *place {
-	return &place{s: s, farthest: time.Hour, holders: make(map[idspace.ID][]idspace.ID), leavesChanged: s.Env.Now().Add(-time.Hour)}
+	return &place{
+		s: s, farthest: time.Hour, holders: make(map[idspace.ID][]idspace.ID), leavesChanged: s.Env.Now().Add(-time.Hour),
+		stale: make(map[idspace.ID]bool), disputes: make(map[idspace.ID]int),
+	}
 }
 
 func (p *place) view() *vicinity.View {
@@ -52,6 +57,10 @@ func (p *place) configure(d *datadriven.TestData) {
 		for _, a := range d.CmdArgs[1:] {
 			p.holders[p.s.Key(first)] = append(p.holders[p.s.Key(first)], e.ID(a.Key))
 		}
+	case "stale":
+		p.stale[e.ID(first)] = true
+	case "disputed":
+		p.disputes[e.ID(first)]++
 	case "relayed":
 		p.relayed = e.ID(first)
 	case "role":
@@ -63,7 +72,18 @@ func (p *place) configure(d *datadriven.TestData) {
 
 func (p *place) AllWithin(rtt time.Duration) bool                { return p.farthest <= rtt }
 func (p *place) MostWithin(rtt time.Duration) bool               { return p.farthest <= rtt }
-func (p *place) UnloadedRTT(id idspace.ID) (time.Duration, bool) { return p.s.links.RTT(id) }
+func (p *place) SmoothedRTT(id idspace.ID) (time.Duration, bool) { return p.s.links.RTT(id) }
+func (p *place) Suspect(idspace.ID) bool                         { return false }
+
+func (p *place) Distance(id idspace.ID, _ mono.Time) (time.Duration, bool) { return p.s.links.RTT(id) }
+func (p *place) IsStale(id idspace.ID, _ mono.Time) bool                   { return p.stale[id] }
+
+// IsDisputed is true for as many calls as the script has asked for.
+func (p *place) IsDisputed(id idspace.ID, _ mono.Time) bool {
+	left := p.disputes[id]
+	p.disputes[id] = max(left-1, 0)
+	return left > 0
+}
 
 func (p *place) InCompactReach(id idspace.ID) bool {
 	rtt, ok := p.s.links.RTT(id)

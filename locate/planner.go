@@ -46,7 +46,7 @@ func (pl planner) observe(e env.Env, a *lookup) *surroundings {
 	}
 	if takesAny(s.request) && s.holder.isNear() {
 		for _, id := range pl.router.Near(pl.cfg.saltedKey(a.GUID, nearSalt)) {
-			if rtt, ok := pl.view.UnloadedRTT(id); ok {
+			if rtt, ok := pl.links.RTT(id); ok && !pl.view.Suspect(id) {
 				s.near = append(s.near, neighbor{id: id, rtt: rtt})
 			}
 		}
@@ -71,8 +71,8 @@ func (pl planner) observeSalt(e env.Env, a *lookup, s *surroundings, salt int, t
 	key := pl.cfg.saltedKey(a.GUID, salt)
 	holders, isRoot := pl.view.Holders(key), pl.view.IsRoot(key)
 	for rank, id := range holders {
-		rtt, linked := pl.view.UnloadedRTT(id)
-		if !linked {
+		rtt, linked := pl.links.RTT(id)
+		if !linked || pl.view.Suspect(id) {
 			continue
 		}
 		if s.holder.id.IsZero() || rtt < s.holder.rtt {

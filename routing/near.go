@@ -56,18 +56,22 @@ func (r *Router) InSite(id idspace.ID) bool {
 }
 
 // LocalRTT returns the RTT up to which a node is about as near as any other: one and a half times
-// that of the nearest neighbor, at least the bound of a site, and at most that of the local area.
+// that of the nearest neighbor, and at least the bound of a site. It is at most that of the local
+// area, unless only load has made the nearest neighbor seem farther.
 func (r *Router) LocalRTT() time.Duration {
 	if r.tables.Client { // Its few neighbors need not be the nearest nodes.
 		return links.SiteRTT
 	}
-	local := Circles[0]
+	nearest, inSite := links.MaxTimeout, false
 	for _, l := range r.links.All() {
-		if rtt := l.MinRTT(); rtt > 0 {
-			local = min(local, rtt*3/2)
+		if rtt, ok := l.RTT(); ok && rtt < nearest {
+			nearest, inSite = rtt, l.InSite()
 		}
 	}
-	return max(local, links.SiteRTT)
+	if inSite {
+		return max(nearest*3/2, links.SiteRTT)
+	}
+	return min(nearest*3/2, Circles[0])
 }
 
 // Surroundings returns a hash of the assignment of neighbors to RTT tiers. The results of Near do
@@ -83,22 +87,14 @@ func (r *Router) Surroundings() idspace.ID {
 	return idspace.Hash(packed)
 }
 
-// Tiers returns the neighbors in each RTT tier, among which Near chooses when there is no load.
-// Moving many objects causes load, which must not make them move again.
+// Tiers returns the neighbors in each RTT tier, among which Near chooses.
 func (r *Router) Tiers() [][]idspace.ID {
 	if r.cfg.Alone {
 		return nil
 	}
 	tiers := make([][]idspace.ID, siteTier+1)
-	for _, l := range r.links.All() {
-		if l.InSite() && !l.Client {
-			tiers[siteTier] = append(tiers[siteTier], l.ID)
-		}
-		for tier, within := range Circles {
-			if rtt := l.MinRTT(); rtt > 0 && rtt <= within && !l.Client {
-				tiers[tier] = append(tiers[tier], l.ID)
-			}
-		}
+	for tier, id := range r.neighborsByTier {
+		tiers[tier] = append(tiers[tier], id)
 	}
 	return tiers
 }

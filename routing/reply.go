@@ -119,12 +119,13 @@ func (r *Router) canReplyDirectly(request *wire.Routed) bool {
 	origin := idspace.ID(request.Path[:idspace.Size])
 	rtt, linked := r.links.RTT(origin)
 	spent := time.Duration(request.SpentUs) * time.Microsecond
-	return linked && !r.links.Suspect(origin) && rtt <= spent && spent < congestedPathRTT
+	queued := time.Duration(len(request.Path)/idspace.Size) * r.links.MeanQueueDelay()
+	return linked && !r.links.Suspect(origin) && rtt <= spent && spent+queued < congestedPathRTT
 }
 
-// congestedPathRTT is the total RTT of a request's path at which the network is assumed to be
-// congested. The reply is then not sent directly to the origin, because the RTT of the direct link
-// may have been measured before the congestion began.
+// congestedPathRTT is the total RTT of a request's path, including queues, at which the network is
+// assumed to be congested. The reply is then not sent directly to the origin, because the RTT of the
+// direct link may have been measured before the congestion began.
 const congestedPathRTT = time.Second
 
 // onReply passes a reply to the local state machine if the request originated here, and otherwise

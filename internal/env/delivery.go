@@ -67,15 +67,16 @@ type Replica struct {
 	Server   idspace.ID
 	Record   *wire.SignedRecord // the server's node record, which has its addresses
 	Pointer  *wire.SignedRecord // a batch record that is known to include the object
-	RTT      time.Duration      // measured if Measured is set, else the pointer holder's estimate
-	Measured bool
-	Suspect  bool          // the server is reported dead, or cannot be reached directly
-	Left     time.Duration // time until the pointer expires, unless a lease token renews it
-	Via      []idspace.ID  // path from this node to the node that returned the pointer
-	Coord    wire.Coord    // the server's network coordinate, if known
-	Doors    []byte        // the server's relay neighbors as packed wire.ServerRefs, if known
-	Guests   bool          // the server also publishes for non-member peers such as Kubo
-	Routers  []byte        // if the server is a client: the packed IDs of its routers
+	RTT      time.Duration      // the pointer holder's estimate, unless OwnRTT or Measured is set
+	OwnRTT   bool               // RTT is this node's distance to the server
+	Measured bool               // so it is, and the server has just been heard from
+	Suspect  bool               // the server is reported dead, or cannot be reached directly
+	Left     time.Duration      // time until the pointer expires, unless a lease token renews it
+	Via      []idspace.ID       // path from this node to the node that returned the pointer
+	Coord    wire.Coord         // the server's network coordinate, if known
+	Doors    []byte             // the server's relay neighbors as packed wire.ServerRefs, if known
+	Guests   bool               // the server also publishes for non-member peers such as Kubo
+	Routers  []byte             // if the server is a client: the packed IDs of its routers
 }
 
 // Found reports partial results of a lookup for a list, or one with Early set. Each server is

@@ -252,6 +252,9 @@ type Missed struct{ Peer idspace.ID }
 // pointers for this node but has sent nothing for a long time.
 type Unheard struct{ Peer idspace.ID }
 
+// Ranked is sent by locate to heartbeat when a lookup has ranked the neighbor Peer by a stale distance.
+type Ranked struct{ Peer idspace.ID }
+
 // Probe asks heartbeat to check whether Peer is alive and accepts a link for the given use.
 // Heartbeat responds with a Verdict.
 type Probe struct {
@@ -269,11 +272,11 @@ type Verdict struct {
 	Peer    idspace.ID
 	For     Machine
 	Alive   bool
-	Left    bool // if not Alive: Probe.Helper has seen Peer leave
-	Refused bool // Peer is alive, but Peer or this node is at its link limit
-	RTT     time.Duration
-	Coord   wire.Coord // Peer's network coordinate
-	By      idspace.ID // if not Alive: another node that can reach Peer, or zero if none is known
+	Left    bool          // if not Alive: Probe.Helper has seen Peer leave
+	Refused bool          // Peer is alive, but Peer or this node is at its link limit
+	RTT     time.Duration // Peer's distance, to which the probe has added a sample
+	Coord   wire.Coord    // Peer's network coordinate
+	By      idspace.ID    // if not Alive: another node that can reach Peer, or zero if none is known
 }
 
 // Use tells heartbeat that this node's use of the link to Peer has changed, for example because
@@ -514,6 +517,7 @@ func (*Cancel) local()                {}
 func (*Heard) local()                 {}
 func (*Missed) local()                {}
 func (*Unheard) local()               {}
+func (*Ranked) local()                {}
 func (*Probe) local()                 {}
 func (*Verdict) local()               {}
 func (*Use) local()                   {}

@@ -76,18 +76,7 @@ func (t *Table) SetCoord(id idspace.ID, c wire.Coord) {
 	}
 }
 
-// ObserveAnswer handles a beacon response from neighbor id that carried the neighbor's coordinate c
-// and took rtt. It stores c and updates this node's own coordinate. To filter out delay spikes, rtt
-// is capped at the link's smoothed RTT.
-func (t *Table) ObserveAnswer(id idspace.ID, c wire.Coord, rtt time.Duration) {
-	t.SetCoord(id, c)
-	if smooth, ok := t.RTT(id); ok {
-		rtt = min(rtt, smooth)
-	}
-	t.Observe(c, rtt)
-}
-
-// Observe updates this node's coordinate from an RTT measured to a node at coordinate c.
+// Observe updates this node's coordinate from its measured distance to a node at coordinate c.
 func (t *Table) Observe(c wire.Coord, rtt time.Duration) {
 	if t.place.packed == nil || !c.Known() || rtt < 0 || rtt > maxDistance {
 		return

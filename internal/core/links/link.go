@@ -7,6 +7,9 @@
 // strictly lower worth. A link that the neighbor uses is a backpointer (JSAC §III-B). Backpointers
 // are soft state: they expire unless beacons renew them.
 //
+// Each node's distance (distance.go) is the one answer to how far it is. Only timeouts use other
+// estimates of the RTT.
+//
 // Timeouts are computed as in TCP: the smoothed RTT plus four times its variation plus some slack,
 // doubled after each loss until the next sample. Before the first sample, the RTT is estimated from
 // network coordinates (coordinate.go). deaths.go records recent neighbor failures, and uplink.go
@@ -45,6 +48,7 @@ type Link struct {
 	Generation     uint64        // generation of the neighbor's record, while it is in the tables
 	deathsReported uint64        // value of Table.deaths when hints were last sent to the neighbor
 
+	distance distance
 	timing
 }
 
@@ -60,16 +64,14 @@ func (l *Link) onlyClient() bool {
 	return l.Client && l.Mine == wire.Use_USE_NONE && l.Asked == wire.Use_USE_NONE
 }
 
-// RTT returns the smoothed round-trip time, or false if it has not been measured.
-func (l *Link) RTT() (time.Duration, bool) { return l.srtt, l.srtt > 0 }
-
-// MinRTT returns the RTT without queueing delay, or 0 if it has not been measured.
-func (l *Link) MinRTT() time.Duration { return l.minRTT }
+// RTT returns the neighbor's distance, or false if it has not been measured.
+func (l *Link) RTT() (time.Duration, bool) { return l.distance.rtt(), l.srtt > 0 }
 
 // SiteRTT is the highest unloaded RTT between two nodes of one site, such as a data center.
 const SiteRTT = 3 * time.Millisecond
 
-// InSite reports whether the neighbor is in this node's site. Load does not change the result.
+// InSite reports whether the neighbor is in this node's site. Load does not change the result,
+// so it decides where pointers are stored, but not which server is nearest.
 func (l *Link) InSite() bool { return l.lowest > 0 && l.lowest <= SiteRTT }
 
 // Worth returns how important the link is; when the table is full, the link of lowest worth is
@@ -106,13 +108,8 @@ func (l *Link) Mutual() wire.Use { return max(l.Mine, l.Theirs) }
 type timing struct {
 	srtt   time.Duration // smoothed RTT; 0 before the first sample
 	rttvar time.Duration // smoothed RTT variation
-	minRTT time.Duration // minimum RTT, which drifts slowly upwards; see minRTTDrift
+	minRTT time.Duration // the baseline of queueing delays, which drifts slowly upwards; see minRTTDrift
 	lowest time.Duration // lowest sample ever, which no load can raise
-}
-
-func (l *Link) sample(rtt time.Duration) {
-	l.backoff = 0
-	l.timing.sample(max(rtt, time.Microsecond))
 }
 
 // minRTTDrift lets a link's minimum RTT adapt to a permanently longer route. Each sample above the

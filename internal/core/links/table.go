@@ -30,8 +30,9 @@ type Table struct {
 	longLifetime time.Duration // see LongLifetime
 	stretch      int           // see SetStretch
 
-	place  place
-	uplink uplink
+	place    place
+	uplink   uplink
+	unlinked unlinked
 }
 
 // New returns an empty table. cfg must be valid.
@@ -95,7 +96,7 @@ func (t *Table) Suspect(id idspace.ID) bool {
 	return l != nil && l.Suspect
 }
 
-// RTT returns the smoothed round-trip time to id, or false if it has not been measured.
+// RTT returns the distance to neighbor id, or false if it has not been measured.
 func (t *Table) RTT(id idspace.ID) (time.Duration, bool) {
 	if l := t.Link(id); l != nil {
 		return l.RTT()
@@ -103,10 +104,11 @@ func (t *Table) RTT(id idspace.ID) (time.Duration, bool) {
 	return 0, false
 }
 
-// UnloadedRTT returns the RTT to a neighbor that responds, without queueing delay.
-func (t *Table) UnloadedRTT(id idspace.ID) (time.Duration, bool) {
-	if l := t.Link(id); l != nil && !l.Suspect && l.MinRTT() > 0 {
-		return l.MinRTT(), true
+// SmoothedRTT returns how long responses from neighbor id usually take, or false if that has not
+// been measured. It follows every delay, so it suits timeouts, but no ranking.
+func (t *Table) SmoothedRTT(id idspace.ID) (time.Duration, bool) {
+	if l := t.Link(id); l != nil {
+		return l.srtt, l.srtt > 0
 	}
 	return 0, false
 }
@@ -212,7 +214,7 @@ func (t *Table) Doors(limit int) (packed []byte) {
 	both := slices.DeleteFunc(slices.Clone(t.all), func(l *Link) bool {
 		return l.Mine == wire.Use_USE_NONE || l.Theirs == wire.Use_USE_NONE || l.Suspect || l.srtt == 0
 	})
-	slices.SortStableFunc(both, func(a, b *Link) int { return cmp.Compare(a.srtt, b.srtt) })
+	slices.SortStableFunc(both, func(a, b *Link) int { return cmp.Compare(a.distance.rtt(), b.distance.rtt()) })
 	for _, l := range both[:min(limit, len(both))] {
 		r := wire.ServerRefTo(l.ID)
 		packed = append(packed, r[:]...)
@@ -229,11 +231,34 @@ func (t *Table) Heard(id idspace.ID) (at mono.Time, ok bool) {
 	return 0, false
 }
 
-// Sample adds an RTT measurement to the estimate for id's link.
+// Sample adds an RTT to the timeout of id's link, and makes it the link's distance. It is for a link
+// whose RTT is known without a measurement, as in a simulation.
 func (t *Table) Sample(id idspace.ID, rtt time.Duration) {
 	if l := t.Link(id); l != nil {
+		rtt = max(rtt, time.Microsecond)
+		l.backoff = 0
 		l.sample(rtt)
+		for i := range l.distance.slots {
+			l.distance.slots[i].least = rtt
+		}
 	}
+}
+
+// Answered records that a response from id has taken rtt. It updates the distance to id and, if id
+// is a neighbor, the link's timeout and the estimate of the uplink delay.
+func (t *Table) Answered(id idspace.ID, rtt time.Duration, now mono.Time) {
+	rtt = max(rtt, time.Microsecond)
+	l := t.Link(id)
+	if l == nil {
+		t.unlinked.add(id, rtt, now)
+		return
+	}
+	if l.minRTT > 0 {
+		t.uplink.add(max(rtt-l.minRTT, 0), now)
+	}
+	l.backoff = 0
+	l.sample(rtt)
+	l.distance.add(rtt, now)
 }
 
 // BackOff doubles the timeout for id until the next RTT sample.
@@ -275,7 +300,7 @@ func evictsBefore(a, b *Link) bool {
 	if a.Worth() != b.Worth() {
 		return a.Worth() < b.Worth()
 	}
-	return a.srtt > b.srtt
+	return a.distance.rtt() > b.distance.rtt()
 }
 
 // TakesClient reports whether this node can act as router for the client: it already does, or it is

@@ -4,7 +4,6 @@ import (
 	"slices"
 	"time"
 
-	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/mono"
 )
 
@@ -57,16 +56,8 @@ func (u *uplink) delay(now mono.Time) time.Duration {
 	return delays[1]
 }
 
-// Answered records the RTT of a response from id. It updates the link's estimate, like Sample, and
-// also the estimate of the uplink delay.
-func (t *Table) Answered(id idspace.ID, rtt time.Duration, now mono.Time) {
-	if l := t.Link(id); l != nil {
-		if l.minRTT > 0 {
-			t.uplink.add(max(rtt-l.minRTT, 0), now)
-		}
-		l.sample(rtt)
-	}
-}
-
 // UplinkDelay estimates how long a message sent now would be queued before it leaves this node.
 func (t *Table) UplinkDelay(now mono.Time) time.Duration { return t.uplink.delay(now) }
+
+// MeanQueueDelay returns the mean time that recent responses have spent in queues, at either end.
+func (t *Table) MeanQueueDelay() time.Duration { return t.uplink.mean }

@@ -1,14 +1,12 @@
 package messages
 
 import (
-	"slices"
-
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
-// OnMeasure probes a server for a caller that ranks the servers of an object. The RTT of a link
-// would not do: it is smoothed over minutes unless the link is busy.
+// OnMeasure probes a server for a caller that ranks the servers of an object. The result is
+// the server's distance.
 func (c *Carrier) OnMeasure(e env.Env, m *env.MeasureRequest) {
 	if m.Optional && e.Conn(m.Server).State == env.Unaffordable {
 		e.Deliver(&env.Outcome{Call: m.Call, Status: env.Busy})
@@ -28,15 +26,4 @@ func (c *Carrier) endMeasurements(e env.Env, v *env.Verdict) {
 		e.Deliver(&env.Outcome{Call: call, Status: status, RTT: v.RTT})
 	}
 	delete(c.measuring, v.Peer)
-}
-
-// withLinkRTTs returns a copy of found in which the RTTs of links replace the estimates.
-func (c *Carrier) withLinkRTTs(found []env.Replica) []env.Replica {
-	found = slices.Clone(found)
-	for i, r := range found {
-		if rtt, ok := c.Links.RTT(r.Server); ok && !r.Measured {
-			found[i].RTT = rtt
-		}
-	}
-	return found
 }

@@ -132,7 +132,7 @@ func (c *Carrier) OnLocated(e env.Env, m *env.Located) {
 
 // onServersFound sends the message to one of the given servers, or looks for others.
 func (c *Carrier) onServersFound(e env.Env, s *send, found []env.Replica) {
-	wantsMore := s.Choice.Selector != nil && s.Choice.Selector.Found(c.withLinkRTTs(found), s.atRoots)
+	wantsMore := s.Choice.Selector != nil && s.Choice.Selector.Found(found, s.atRoots)
 	s.replicas = slices.DeleteFunc(slices.Clone(found), s.hasTried)
 	switch {
 	case wantsMore && !s.atRoots:

@@ -158,6 +158,8 @@ func (n *Node) aboutNodes(e env.Env, l env.Local) bool {
 		n.heartbeat.OnMissed(e, l)
 	case *env.Unheard:
 		n.heartbeat.OnUnheard(e, l)
+	case *env.Ranked:
+		n.heartbeat.OnRanked(e, l)
 	case *env.Probe:
 		n.heartbeat.OnProbe(e, l)
 	case *env.Use:

@@ -19,7 +19,11 @@ type Links interface {
 	AllWithin(limit time.Duration) bool
 	MostWithin(limit time.Duration) bool
 	InCompactReach(id idspace.ID) bool
-	UnloadedRTT(id idspace.ID) (time.Duration, bool)
+	Suspect(id idspace.ID) bool
+	SmoothedRTT(id idspace.ID) (time.Duration, bool)
+	Distance(id idspace.ID, now mono.Time) (time.Duration, bool)
+	IsDisputed(id idspace.ID, now mono.Time) bool
+	IsStale(id idspace.ID, now mono.Time) bool
 }
 
 // Router is the part of routing.Router that a View reads.

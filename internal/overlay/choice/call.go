@@ -120,7 +120,9 @@ func (c *Call) describe(s *server, r env.Replica) {
 	if s.id == c.chooser.self {
 		return
 	}
-	s.estimate = r.RTT
+	if r.OwnRTT || !s.isMeasured(time.Now()) {
+		s.distance = r.RTT
+	}
 	if !r.Suspect {
 		s.suspectedAt = time.Time{}
 	} else if s.suspectedAt.IsZero() {
@@ -130,7 +132,7 @@ func (c *Call) describe(s *server, r env.Replica) {
 
 func (c *Call) struggles(r env.Replica, now time.Time) bool {
 	s := c.serverOf(r)
-	s.Latency, _ = s.distance(now)
+	s.Latency = s.distance
 	s.Match = c.match(s, r, now)
 	return s.isLost(now) || s.Struggles(c.describeCall(now))
 }
@@ -153,7 +155,7 @@ func (c *Call) rank(servers []env.Replica, now time.Time) {
 	for _, r := range servers {
 		s := c.serverOf(r)
 		s.Match = c.match(s, r, now)
-		s.Latency, _ = s.distance(now)
+		s.Latency = s.distance
 		if c.kind != Message && !c.mayRefresh && !r.Measured && !c.chooser.network.IsConnected(r) {
 			s.Latency *= firstContactRTTs
 		}
@@ -200,8 +202,8 @@ func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
 	}
 	c.pool.picker.MarkActive()
 	a := &Attempt{Server: among[indexOf(among, s.id)], call: c, server: s, evidence: c.object.use(s), started: now}
-	if rtt, measured := s.distance(now); measured {
-		a.Server.RTT, a.Server.Measured = rtt, true
+	if s.isMeasured(now) {
+		a.Server.RTT, a.Server.Measured = s.distance, true
 	}
 	isOwn := s.id == c.chooser.self && c.target.Zone == "" // No other server can be nearer.
 	if isOwn {

@@ -150,7 +150,8 @@ func (c *Call) onProbed(s *server, rtt time.Duration, responds bool) {
 	defer c.chooser.mu.Unlock()
 	now := time.Now()
 	if responds {
-		s.addSample(now, rtt)
+		s.distance, s.respondedAt = rtt, now
+		s.heard, s.lostUntil = now, time.Time{}
 		return
 	}
 	s.probedAt = now.Add(failedProbePause)

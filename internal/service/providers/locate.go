@@ -25,16 +25,15 @@ import (
 
 // A Service looks up providers. It is safe for concurrent use.
 type Service struct {
-	node      *overlay.Node
-	guests    *guests.Service
-	stores    *stores.Service
-	distances *distances
-	results   *results
+	node    *overlay.Node
+	guests  *guests.Service
+	stores  *stores.Service
+	results *results
 }
 
 // New returns a Service.
 func New(n *overlay.Node, g *guests.Service, st *stores.Service) *Service {
-	return &Service{n, g, st, newDistances(), new(results)}
+	return &Service{n, g, st, new(results)}
 }
 
 // Locate iterates over the providers of an object: its servers, or the guests and stores that they

@@ -7,9 +7,11 @@ import (
 	"math/rand/v2"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/replicas"
+	"github.com/tapestry-dolr/tapestry/internal/service/hosted"
 	"github.com/tapestry-dolr/tapestry/internal/service/stores"
 )
 
@@ -76,10 +78,17 @@ func (r *race) add(ctx context.Context, some []env.Replica) {
 		}
 		r.await(time.After(patience(farthest)))
 	}
-	r.service.measureAnother(picker.Replicas, r.object)
 	for _, server := range some {
 		r.exhausted = append(r.exhausted, server.Server)
 	}
+}
+
+// ask asks a server about its stores.
+func (s *Service) ask(ctx context.Context, r env.Replica, key pointers.Key) answer {
+	ctx, cancel := context.WithTimeout(ctx, hosted.QueryTimeout)
+	defer cancel()
+	holding, err := s.stores.Ask(ctx, r, key, redirectOf(ctx).Name)
+	return answer{from: r, Holding: holding, err: err}
 }
 
 // await handles answers until one has a store, none is outstanding, or late fires.
@@ -124,7 +133,7 @@ func (f *finder) newPicker(some []env.Replica) *replicas.Picker[*candidate] {
 		if !f.service.stores.MayHave(r, f.object.App) {
 			continue
 		}
-		c := &candidate{server: r, State: replicas.State{Latency: f.service.distances.of(r)}}
+		c := &candidate{server: r, State: replicas.State{Latency: r.RTT}}
 		switch match, _ := replicas.ZoneMatch(f.zone, node.RecordOf(r).GetZone()); {
 		case r.Server == node.Self:
 			match, _ = replicas.ZoneMatch(f.zone, node.Zone)

@@ -35,7 +35,7 @@ func (e *Env) describeLocal(m env.Local) string {
 		return "settle by " + e.List(m.By)
 	case *env.Withdrawn:
 		return "withdrawn"
-	case *env.Missed, *env.Unheard, *env.Heard, *env.Up, *env.Suspect, *env.Down:
+	case *env.Missed, *env.Unheard, *env.Ranked, *env.Heard, *env.Up, *env.Suspect, *env.Down:
 		return e.describeLiveness(m)
 	}
 	return e.describeNeighborhood(m)
@@ -86,6 +86,8 @@ func (e *Env) describeLiveness(m env.Local) string {
 		return "missed " + e.Of(m.Peer)
 	case *env.Unheard:
 		return "unheard " + e.Of(m.Peer)
+	case *env.Ranked:
+		return "ranked " + e.Of(m.Peer)
 	case *env.Heard:
 		return fmt.Sprintf("heard %s %v", e.Of(m.Peer), m.RTT)
 	}

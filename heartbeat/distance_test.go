@@ -1,0 +1,50 @@
+package heartbeat_test
+
+import (
+	"fmt"
+	"testing"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/wire"
+)
+
+// withBackpointers returns a node with n links that only its neighbors use, so that it sends no
+// routine beacons.
+func withBackpointers(n int) (s *side, neighbors []idspace.ID) {
+	s = newSide("ann", 0)
+	for i := range n {
+		id := s.ID(fmt.Sprint("neighbor", i))
+		s.monitor.OnBeacon(s, id, &wire.Beacon{Use: wire.Use_USE_SPARE, LifeS: 600})
+		s.monitor.OnHeard(s, &env.Heard{Peer: id, RTT: 20 * time.Millisecond})
+		neighbors = append(neighbors, id)
+	}
+	return s, neighbors
+}
+
+// A queue at a node slows all its links, but one sweep samples at most eight.
+func TestBeaconsForSlowerLinksShareBudget(t *testing.T) {
+	for _, slower := range []int{0, 1, 8, 9, 100} {
+		s, neighbors := withBackpointers(100)
+		for _, id := range neighbors[:slower] {
+			s.monitor.OnHeard(s, &env.Heard{Peer: id, RTT: 300 * time.Millisecond})
+		}
+		s.Advance(5*time.Second, func(k env.TimerKey) { s.monitor.OnTimer(s, k) })
+		if s.beacons != min(slower, 8) {
+			t.Errorf("%d slower links cause %d beacons", slower, s.beacons)
+		}
+	}
+}
+
+func TestBeaconRefreshesOnlyDistanceInUse(t *testing.T) {
+	for interval, want := range map[time.Duration]int{0: 1, 119 * time.Second: 1, 121 * time.Second: 0} {
+		s, neighbors := withBackpointers(1)
+		s.monitor.OnRanked(s, &env.Ranked{Peer: neighbors[0]})
+		s.Pass(interval)
+		s.monitor.OnRanked(s, &env.Ranked{Peer: neighbors[0]})
+		if s.beacons != want {
+			t.Errorf("two lookups, %v apart, cause %d beacons, want %d", interval, s.beacons, want)
+		}
+	}
+}
