@@ -25,6 +25,9 @@ const (
 	maxCatchUpTime = 10 * time.Minute
 	// consultTimeout bounds one round of queries to successors.
 	consultTimeout = 2 * time.Second
+	// consultFraction is the share of a read's time that all rounds may take. The rest is left for the
+	// reply, which counts toward the reader's quorum even if it is unsure.
+	consultFraction = 0.9
 	// maxConsulted is the number of successors that a root asks for one key.
 	maxConsulted = 32
 	// maxSettledKeys limits the keys for which a new node remembers having consulted its successors.
@@ -99,6 +102,8 @@ func (c *catchUp) settle(key string) {
 // consult fetches the value of key from this node's successors for the salted key at, in rounds of
 // growing size. It reports whether all of them answered, up to the first that is not new.
 func (s *Service) consult(ctx context.Context, key string, at idspace.ID) (complete bool) {
+	ctx, cancel := s.node.WithTimeFraction(ctx, consultFraction)
+	defer cancel()
 	successors := closestFirst(s.neighborIDs(), at)
 	asked := 0
 	for round := numSuccessors; asked < len(successors); round *= 2 {
