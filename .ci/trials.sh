@@ -106,3 +106,29 @@ chaos_trial() { # SEED MINUTES
 	run go run ./internal/test/chaos -seed "$1" -duration "$2m"
 	echo "$2" >&3
 }
+
+# build_workloads COMMIT builds the workloads with the working tree and with a commit, whose hash it
+# stores in $baseline.
+build_workloads() {
+	local dir=internal/test/regressions
+	baseline=$(git rev-parse --verify --quiet --short=8 "$1^{commit}") || unavailable "commit $1 is not in this clone"
+	need_release "$baseline"
+	rm -rf "${release:?}/src/$dir"
+	cp -r $dir "$release/src/$dir"
+	run go test -C "$release/src" -c -vet=off -tags long -o "$scratch/baseline.test" ./$dir
+	run go test -c -vet=off -tags long -o "$scratch/current.test" ./$dir
+}
+
+# compare_workloads FIRST_SEED SEEDS [FLAG…] compares those that match $WORKLOADS.
+compare_workloads() {
+	"$scratch/current.test" -test.run '^TestCompare$' -baseline "$scratch/baseline.test" -first "$1" -seeds "$2" \
+		-match "${WORKLOADS-}" -repeat ".ci/regressions $baseline" "${@:3}"
+}
+
+# compared_workloads FILE prints how many workloads the output in FILE has covered.
+compared_workloads() { sed -nE 's/^compared ([0-9]+) workloads.*/\1/p' "$1"; }
+
+regression_trial() { # SEED COMMIT
+	compare_workloads "$1" "$seeds_per_trial" -max 5 -test.parallel 1
+	compared_workloads "$log" >&3
+}

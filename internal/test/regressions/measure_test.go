@@ -1,0 +1,119 @@
+//go:build long
+
+package regressions
+
+import (
+	"slices"
+	"time"
+
+	"github.com/tapestry-dolr/tapestry"
+)
+
+// deadlineSlack is how long a call may run after its context has ended.
+const deadlineSlack = 10 * ms
+
+// measure returns what a program would have noticed. All calls and the event must have ended.
+func (w *world) measure(sentBefore map[*tapestry.Node]uint64) figures {
+	f := figures{}
+	w.measureCalls(f)
+	w.measureServers(f)
+	var sent uint64
+	for node, total := range w.bytesSent() {
+		if total > sentBefore[node] { // A stopped node reports nothing.
+			sent += total - sentBefore[node]
+		}
+	}
+	f["kB per call"] = float64(sent) / 1000 / float64(len(w.history))
+	return f
+}
+
+// bytesSent returns the counters of the nodes that take part in the calls.
+func (w *world) bytesSent() map[*tapestry.Node]uint64 {
+	sent := map[*tapestry.Node]uint64{}
+	for _, m := range w.listMembers() {
+		node := m.node
+		if m.router != nil {
+			node = m.router.Node()
+		}
+		sent[node] = node.Status().BytesOut
+	}
+	return sent
+}
+
+func (w *world) measureCalls(f figures) {
+	var awaited []*call
+	var took []time.Duration
+	for _, c := range w.history {
+		if !w.isCanceled(c.number) {
+			awaited = append(awaited, c)
+			took = append(took, c.took)
+		}
+	}
+	f[failed] = percent(awaited, func(c *call) bool { return c.err != nil })
+	f["past the deadline %"] = percent(w.history, func(c *call) bool { return c.took > c.allowed+deadlineSlack })
+	f["p50 ms"] = quantile(took, 0.5)
+	f["p95 ms"] = quantile(took, 0.95)
+	f["longest ms"] = quantile(took, 1)
+	if w.prefersNearest() {
+		f["far server %"] = percent(awaited, func(c *call) bool { return c.isFar })
+	}
+	if w.Call == "ConcurrentPublish" {
+		f["superseded and failed %"] = percent(awaited, func(c *call) bool { return c.earlierErr != nil })
+	}
+}
+
+func (w *world) measureServers(f figures) {
+	var servers []*server
+	for _, m := range w.members {
+		if m.server != nil && !slices.Contains(servers, m.server) {
+			servers = append(servers, m.server)
+		}
+	}
+	var duplicates int
+	var undelivered float64
+	var polled, delays []time.Duration
+	for i, s := range servers {
+		s.mu.Lock()
+		duplicates += s.duplicates
+		polled = append(polled, s.polled...)
+		hasLeft := s == w.victim.server && (w.Event == "crash" || w.Event == "shutdown")
+		if i < w.Servers && !hasLeft {
+			undelivered += 100 * float64(len(w.history)-len(s.handled)) / float64(len(w.history))
+		}
+		if s == w.healthy.server {
+			for number, at := range s.handled {
+				delays = append(delays, at.Sub(w.history[number].began))
+			}
+		}
+		s.mu.Unlock()
+	}
+	f["duplicates"] = float64(duplicates)
+	if w.Cancels {
+		f["canceled handler p50 ms"] = quantile(polled, 0.5)
+	}
+	if w.Call == "RouteToAll" {
+		f["undelivered %"] = undelivered // the sum over the subscribers
+	}
+	if slices.Contains(broadcasts, w.Call) {
+		f["delay at a healthy server ms"] = quantile(delays, 1)
+	}
+}
+
+func percent(calls []*call, matches func(*call) bool) float64 {
+	count := 0
+	for _, c := range calls {
+		if matches(c) {
+			count++
+		}
+	}
+	return 100 * float64(count) / float64(len(calls))
+}
+
+// quantile returns a quantile in milliseconds, or 0 if there are no durations.
+func quantile(durations []time.Duration, q float64) float64 {
+	if len(durations) == 0 {
+		return 0
+	}
+	slices.Sort(durations)
+	return float64(durations[int(q*float64(len(durations)-1))]) / float64(ms)
+}
