@@ -17,21 +17,20 @@ const (
 
 // serviceTimes holds the latest times until a response, without the replica's latency.
 type serviceTimes struct {
-	samples [8]time.Duration // latest first
-	added   int
-	watched int           // number of further samples of which a single one shows slowness
-	latency time.Duration // that has been subtracted from the latest
-	spread
-
-	fastest   time.Duration // within about fastestTTL
+	samples   [8]time.Duration // latest first
+	added     int
+	watched   int           // number of further samples of which a single one shows slowness
+	latency   time.Duration // that has been subtracted from the latest
 	fastestAt time.Time
+	spread
 }
 
 // A spread summarizes service times. Calls may differ by their nature, so only low shows that a
 // replica is slow, and only high that it is quick.
 type spread struct {
-	low  time.Duration // the lowest of the latest minSamples
-	high time.Duration // the highest, except for one outlier
+	low     time.Duration // the lowest of the latest minSamples
+	high    time.Duration // the highest, except for one outlier
+	fastest time.Duration // the lowest within about fastestTTL, which is the time without a queue
 }
 
 func (t *serviceTimes) add(now time.Time, took, latency time.Duration) {

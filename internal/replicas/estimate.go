@@ -1,6 +1,7 @@
 package replicas
 
 import (
+	"cmp"
 	"math"
 	"time"
 )
@@ -92,27 +93,27 @@ func (s *State) usualTimes() spread {
 }
 
 // IsPoor reports whether the replica fails many calls.
-func (s *State) IsPoor() bool { return s.own.isPoor() || (s.Object != nil && s.Object.isPoor()) }
+func (s *State) IsPoor() bool { return s.own.isPoor() || s.Object.isPoor() }
 
 // estimate fills e with what the results of earlier calls predict.
-func (s *State) estimate(e *estimate, now time.Time, minFailures int) {
+func (s *State) estimate(e *estimate, c *Call) {
 	*e = estimate{State: s, lossCause: Failing}
 	for _, from := range s.evidence(new([2]*Evidence)) {
 		e.pause = max(e.pause, from.backoff.length)
-		e.backsOff = e.backsOff || from.backoff.isActive(now)
+		e.backsOff = e.backsOff || from.backoff.isActive(c.Now)
 		if from.backoff.length > 0 && from.backoff.ends.After(e.pauseEnds) {
 			e.pauseEnds = from.backoff.ends
 		}
 	}
 	from := &s.own
 	loss := from.loss.value()
-	if o := s.Object; o != nil && o.isPoor() {
+	if o := s.Object; o.isPoor() {
 		if !from.tested.time.After(o.tested.time) { // The object's results no longer update it.
 			loss = 0
 		}
 		from, loss = o, max(loss, o.loss.value())
 	}
-	if !from.hasLapsed && from.failures >= minFailures {
+	if !from.hasLapsed && (!c.isSticky || from.failures >= affinityFailures) {
 		e.loss, e.lossFrom = loss, from
 	}
 	if s.Match == LastResort {
@@ -145,12 +146,7 @@ func (e *estimate) raiseLoss(loss float64, from *Evidence, cause Reason) {
 	}
 }
 
-func (e *estimate) slowFrom() *Evidence {
-	if e.lateFrom != nil {
-		return e.lateFrom
-	}
-	return e.timesFrom
-}
+func (e *estimate) slowFrom() *Evidence { return cmp.Or(e.lateFrom, e.timesFrom) }
 
 // against returns the evidence that keeps the replica from being among the best, if any, and what
 // it shows.
@@ -162,14 +158,6 @@ func (e *estimate) against() (*Evidence, Reason) {
 }
 
 func (e *estimate) refuses() bool { return e.pause > 0 || e.backsOff }
-
-// unloaded returns the service time without a queue, or 0 if that is unknown.
-func (e *estimate) unloaded() time.Duration {
-	if e.timesFrom == nil {
-		return 0
-	}
-	return e.timesFrom.times.fastest
-}
 
 // errsMore reports whether e responds with an error clearly more often than other. It may then be
 // quick and idle only because failing is.
@@ -197,7 +185,7 @@ func (e *estimate) isOutrunBy(other *estimate) bool {
 		service = e.service.low
 	}
 	if other.Match < e.Match {
-		service = max(service, e.unloaded())
+		service = max(service, e.service.fastest)
 	}
 	return isSlower(e.time(), max(e.Latency, other.Latency)+service+other.late) && !other.errsMore(e)
 }
@@ -227,35 +215,22 @@ func (all estimates) judge(p *Policy, c *Call) {
 	}
 }
 
-// lowestLoss returns 1 if no estimate is included.
-func (all estimates) lowestLoss(include func(*estimate) bool) float64 {
-	lowest := 1.0
-	for i := range all {
-		if e := &all[i]; e.loss < lowest && include(e) {
-			lowest = e.loss
-		}
-	}
-	return lowest
-}
-
 // avoidRefusals passes over the replicas that will probably refuse the call. A refusal costs only a
 // round trip, so the call is offered to one of them if there is time, and its pause is over. If the
 // others are poor, it is enough that the replica has just served a call.
 func (all estimates) avoidRefusals(p *Policy, c *Call) {
 	var fallback *estimate
-	refusals := 0
+	others := 1.0 // the lowest loss of those that do not pause
 	for i := range all {
-		if e := &all[i]; e.refuses() {
-			refusals++
-		} else if fallback == nil || (e.loss < fallback.loss && !isEquallyLikely(fallback.loss, e.loss)) {
+		e := &all[i]
+		if !e.backsOff {
+			others = min(others, e.loss)
+		}
+		if !e.refuses() && (fallback == nil || (e.loss < fallback.loss && !isEquallyLikely(fallback.loss, e.loss))) {
 			fallback = e
 		}
 	}
-	if refusals == 0 {
-		return
-	}
 	hasFallback := fallback != nil && fallback.loss < hopelessLoss
-	others := all.lowestLoss(func(e *estimate) bool { return !e.backsOff })
 	for i := range all {
 		e := &all[i]
 		if !e.refuses() {

@@ -68,7 +68,7 @@ func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration)
 	s, now := r.state(), c.Now
 	mayServe := func(other *State) bool {
 		var e estimate
-		other.estimate(&e, now, 0)
+		other.estimate(&e, &c)
 		return e.loss < hopelessLoss && !e.refuses()
 	}
 	if next, ok := p.elsewhere(s, now, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
