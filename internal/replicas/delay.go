@@ -22,6 +22,8 @@ type serviceTimes struct {
 	watched   int           // number of further samples of which a single one shows slowness
 	latency   time.Duration // that has been subtracted from the latest
 	fastestAt time.Time
+	burstAt   time.Time     // when the latest call began that could raise low
+	missed    time.Duration // the longest wait that has timed out, until a quicker response
 	spread
 }
 
@@ -48,12 +50,20 @@ func (t *serviceTimes) add(now time.Time, took, latency time.Duration) {
 	for _, d := range t.samples[:t.added] {
 		highest, second = max(highest, d), max(second, min(highest, d))
 	}
-	t.low = slices.Min(t.samples[:min(t.added, minSamples)])
+	// Calls that begin together are often of one kind, so only the first of them can show slowness.
+	low, began := slices.Min(t.samples[:min(t.added, minSamples)]), now.Add(-took)
+	if t.added == 1 || began.Sub(t.burstAt).Abs() >= took/8 {
+		t.low, t.burstAt = low, began
+	}
+	t.low = min(t.low, low)
 	if t.watched > 0 {
 		t.watched--
 		t.low = t.samples[0]
 	}
 	t.high = max(second, t.low)
+	if took < t.missed {
+		t.missed = 0
+	}
 }
 
 // holdsAt reports whether there are samples that hold for a replica's current latency. If that has

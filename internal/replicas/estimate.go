@@ -133,10 +133,12 @@ func (e *estimate) addTimes(c *Call) {
 	}
 	switch {
 	case c.hasTimeFor(e.time()):
-	case c.hasTimeFor(e.Latency):
-		e.raiseLoss(1, e.slowFrom(), Backlogged)
-	default:
+	case !c.hasTimeFor(e.Latency):
 		e.raiseLoss(1, nil, Unreachable)
+	case c.Declined || !c.hasTimeFor(e.slowFrom().times.missed*3/2):
+		e.raiseLoss(1, e.slowFrom(), Backlogged)
+	default: // The slow calls had more time than this one, so they were of another kind.
+		e.service, e.timesFrom, e.late, e.lateFrom = spread{}, nil, 0, nil
 	}
 }
 

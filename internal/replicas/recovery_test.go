@@ -109,3 +109,21 @@ func TestBetterZoneIsLeftForItsQueueButNotForItsSpeed(t *testing.T) {
 		}
 	}
 }
+
+func TestSlownessRulesOutOnlyADeadlineThatWasMissed(t *testing.T) {
+	const timeout = 200 * time.Millisecond
+	c, near, far := nearAndFar()
+	for range minSamples {
+		c.respond(10*time.Second, func(*server) time.Duration { return time.Second })
+	}
+	for _, want := range []*server{near, far} {
+		began := c.now
+		s, _ := c.Pick(Call{Now: began, Deadline: began.Add(timeout)}, c.rng, anyServer)
+		if s != want {
+			t.Fatalf("the call went to %d, want %d", s.id, want.id)
+		}
+		c.now = began.Add(timeout)
+		c.TimedOut(s, began, c.now)
+		s.Done()
+	}
+}

@@ -11,7 +11,10 @@ import (
 // TimedOut is like Failed, unless no other replica could have responded in that time.
 func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 	s := r.state()
-	quickest, ok := p.elsewhere(s, now, (*State).usable)
+	for _, e := range s.evidence(new([2]*Evidence)) {
+		e.times.missed = max(e.times.missed, now.Sub(began))
+	}
+	quickest, ok := p.elsewhere(s, (*State).usable)
 	if !ok {
 		quickest.low = s.Latency + s.usualTimes().low
 	}
@@ -27,7 +30,7 @@ func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 // to fail.
 func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	s := r.state()
-	quickest, ok := p.elsewhere(s, now, (*State).usable)
+	quickest, ok := p.elsewhere(s, (*State).usable)
 	if !ok {
 		quickest.high = s.Latency + s.usualTimes().high + minStall
 	}
@@ -40,8 +43,8 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 }
 
 // elsewhere returns the lowest response times of the included replicas other than s, if there are
-// any. A service time that is unknown, or long and not recent, is taken to be that of s.
-func (p *Picker[R]) elsewhere(s *State, now time.Time, include func(*State) bool) (quickest spread, ok bool) {
+// any. A service time that is unknown or longer is taken to be that of s, since calls differ.
+func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
 	own := s.usualTimes()
 	for _, r := range p.Replicas {
 		other := r.state()
@@ -49,7 +52,7 @@ func (p *Picker[R]) elsewhere(s *State, now time.Time, include func(*State) bool
 			continue
 		}
 		t, from := other.serviceTimes()
-		if from == nil || (t.low > own.low && now.Sub(from.servedAt) > p.MaxBackoff) {
+		if from == nil || t.low > own.low {
 			t = own
 		}
 		t.low += other.Latency
@@ -71,7 +74,7 @@ func (p *Picker[R]) Declined(r R, began time.Time, c Call) (pause time.Duration)
 		other.estimate(&e, &c)
 		return e.loss < hopelessLoss && !e.refuses()
 	}
-	if next, ok := p.elsewhere(s, now, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
+	if next, ok := p.elsewhere(s, mayServe); ok && !c.hasTimeFor(next.low) && c.hasTimeFor(next.low-now.Sub(began)) {
 		p.Failed(r, began, now) // The detour has cost the call.
 	} else {
 		p.Inconclusive(r)
