@@ -22,7 +22,6 @@ type backoff struct {
 	ends   time.Time
 }
 
-func (b *backoff) reset()                      { b.length = 0 }
 func (b *backoff) isActive(now time.Time) bool { return now.Before(b.ends) }
 
 // extend starts the next pause, and returns its length. Failures during a pause do not extend it,
@@ -40,7 +39,7 @@ func (b *backoff) extend(p *Policy, now time.Time) time.Duration {
 func (p *Policy) Report(s *State, now time.Time, o Outcome) time.Duration {
 	switch {
 	case o == Success:
-		s.own.backoff.reset()
+		s.own.backoff.length = 0
 	case o == Fatal:
 		s.banned = true
 	case s.usable():

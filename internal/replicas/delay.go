@@ -104,9 +104,6 @@ func (b *backlog) add(w Wait) {
 }
 
 func (b *backlog) find(w Wait) (int, bool) {
-	if len(b.waits) > 0 && b.waits[0].number == w.number {
-		return 0, true
-	}
 	return slices.BinarySearchFunc(b.waits, w.number, func(w Wait, number uint64) int { return cmp.Compare(w.number, number) })
 }
 

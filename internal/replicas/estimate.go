@@ -86,12 +86,6 @@ func (s *State) serviceTimes() (spread, *Evidence) {
 	return times, &s.own
 }
 
-// usualTimes is like serviceTimes, without the source.
-func (s *State) usualTimes() spread {
-	times, _ := s.serviceTimes()
-	return times
-}
-
 // IsPoor reports whether the replica fails many calls.
 func (s *State) IsPoor() bool { return s.own.isPoor() || s.Object.isPoor() }
 

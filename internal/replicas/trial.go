@@ -6,8 +6,8 @@ import (
 )
 
 // Evidence against a replica keeps calls away, so only a trial can show that it has recovered: a
-// call that goes there as if the evidence did not exist. A trial that fails costs a call, so all
-// replicas and objects of a picker share one budget.
+// call that goes there as if the evidence did not exist. A trial is priced by its harm, a lost call
+// or a late reply. For each, all replicas and objects of a picker share one budget.
 
 const (
 	// The interval between the trials of a replica grows while they fail, up to the longer of
@@ -28,6 +28,11 @@ const (
 	maxChance = 0.8
 	// Each success shortens the interval by one part in forgiveness.
 	forgiveness = 100
+	// Trials that are merely late warm a replica up. One in callsPerLateTrial spares the 95th percentile.
+	callsPerLateTrial = 25
+	// Late replies may add delayPerCall to the mean time of a call, and delayBurst in a row. The unit
+	// is the time of a call at the alternative.
+	delayPerCall, delayBurst = 0.5, 500
 )
 
 // A moment is a point in a picker's history.
@@ -48,16 +53,20 @@ type retest struct {
 	hasLapsed    bool    // calls have paused since a short outage, so it is ignored until a failure
 	replacedLoss float64 // the loss of the call that it has replaced
 	chance       float64 // that the alternative would have failed the latest trials too; 0 before the first
+	headStart    int     // brings late trials forward; at callsPerLateTrial, the next is due at once
 	reported     bool    // Picker.Avoided has been called since the replica was last chosen
 }
 
-// trials holds the budget for trials: a token bucket, with a token for each call that trials
-// lose beyond those that would have failed anyway.
+// trials holds the budgets for trials: a token bucket with a token for each call that trials lose
+// beyond those that would have failed anyway, and one for the delay that they add.
 type trials struct {
-	picks    uint64
-	debt     float64       // the tokens that the bucket lacks
-	refilled time.Time     // by the latest call
-	idle     time.Duration // before it
+	picks        uint64
+	debt         float64       // the tokens that the bucket lacks
+	refilled     time.Time     // by the latest call
+	idle         time.Duration // before it
+	delay        float64       // the debt of the second bucket
+	lateAt       uint64        // picks at the latest trial that could only be late
+	replacedTime time.Duration // of the call that the latest trial has replaced
 }
 
 // countCall adds the tokens that a call and the time since the previous one have earned. Trials
@@ -66,6 +75,7 @@ func (t *trials) countCall(now time.Time, loss float64) {
 	t.picks++
 	forCall := float64(trialsPerBudget)/callsPerTrial + loss*(1-loss)/8
 	t.debt = max(0, t.debt-forCall-float64(now.Sub(t.refilled))/float64(maxTrialInterval))
+	t.delay = max(0, t.delay-delayPerCall)
 	t.idle, t.refilled = now.Sub(t.refilled), now
 }
 
@@ -75,7 +85,7 @@ func (t *trials) isDue(p *Policy, e *Evidence, now time.Time, cost float64) bool
 	if now.Before(e.trialEnds) || e.backlog.isRecent(now, p.MaxBackoff) {
 		return false
 	}
-	if e.onProbation {
+	if e.onProbation || cost == 0 {
 		return true
 	}
 	age := float64(now.Sub(e.tested.time))
@@ -92,11 +102,16 @@ func (t *trials) isDue(p *Policy, e *Evidence, now time.Time, cost float64) bool
 }
 
 // hasEarned reports whether the calls that have avoided a slow replica have saved the time that a
-// return may cost. A replica with a queue passes every trial, and then fills up again.
-func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.Time) bool {
+// trial may cost: one late reply if cost is 0, and otherwise a queue that fills up again.
+func (t *trials) hasEarned(against *Evidence, slow, chosen *estimate, now time.Time, cost float64) bool {
+	isOverdue := now.Sub(against.tested.time) >= maxTrialInterval
 	excess := float64(min(slow.Latency, chosen.Latency)+slow.service.high-chosen.time()) / float64(chosen.time()+timeMargin)
+	if cost == 0 {
+		calls := max(callsPerLateTrial, excess/delayPerCall) * float64(callsPerLateTrial-against.headStart) / callsPerLateTrial
+		return isOverdue || (t.delay <= delayBurst && float64(t.picks-max(t.lateAt, against.tested.picks)) >= calls)
+	}
 	calls := min((minSamples+1)*max(excess, 0)*excess, callsPerTrial) // The longer the queue, the more calls were in it.
-	return against.onProbation || float64(t.picks-against.tested.picks) >= calls || now.Sub(against.tested.time) >= maxTrialInterval
+	return isOverdue || float64(t.picks-against.tested.picks) >= calls || (against.onProbation && !isSlower(slow.time(), chosen.time()))
 }
 
 // startTrial starts a trial instead of a call with the given loss, and charges it as a failure.

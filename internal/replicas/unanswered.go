@@ -14,11 +14,7 @@ func (p *Picker[R]) TimedOut(r R, began, now time.Time) {
 	for _, e := range s.evidence(new([2]*Evidence)) {
 		e.times.missed = max(e.times.missed, now.Sub(began))
 	}
-	quickest, ok := p.elsewhere(s, (*State).usable)
-	if !ok {
-		quickest.low = s.Latency + s.usualTimes().low
-	}
-	if now.Sub(began) > quickest.low {
+	if quickest, _ := p.elsewhere(s, (*State).usable); now.Sub(began) > quickest.low {
 		p.Failed(r, began, now)
 	} else {
 		p.Inconclusive(r)
@@ -32,7 +28,7 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	s := r.state()
 	quickest, ok := p.elsewhere(s, (*State).usable)
 	if !ok {
-		quickest.high = s.Latency + s.usualTimes().high + minStall
+		quickest.high += minStall
 	}
 	hasFailures := slices.ContainsFunc(p.Replicas, func(r R) bool { return r.state().IsPoor() })
 	if hasFailures || now.Sub(began) > quickest.high+quickest.high/5 {
@@ -42,10 +38,11 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	}
 }
 
-// elsewhere returns the lowest response times of the included replicas other than s, if there are
-// any. A service time that is unknown or longer is taken to be that of s, since calls differ.
+// elsewhere returns the lowest response times of the included replicas other than s or, without any,
+// those of s. Calls differ, so a service time that is unknown or longer is taken to be that of s.
 func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
-	own := s.usualTimes()
+	own, _ := s.serviceTimes()
+	quickest = spread{low: s.Latency + own.low, high: s.Latency + own.high}
 	for _, r := range p.Replicas {
 		other := r.state()
 		if other == s || !other.usable() || !include(other) {
