@@ -27,32 +27,53 @@ const (
 	maxReplicas    = 40
 )
 
-// A player plays a scenario with a Chooser, and takes the parts of the core and the network. It
-// must run in a bubble.
+// A player makes calls with a Chooser, and takes the parts of the core and the network. It must run
+// in a bubble.
 type player struct {
-	*regret.World
+	regret.Scenario
 	regret.Schedule
 	chooser *Chooser
 	lists   [][]env.Replica // by object, best first
 }
 
-// play implements regret.Player.
-func play(w *regret.World) {
-	p := &player{World: w, lists: make([][]env.Replica, w.Objects)}
-	p.chooser = New(idspace.ID{0xff}, p, rand.New(rand.NewPCG(w.Seed, 2)))
+func newPlayer(s regret.Scenario) *player {
+	p := &player{Scenario: s, lists: make([][]env.Replica, s.Objects)}
+	p.chooser = New(idspace.ID{0xff}, p, rand.New(rand.NewPCG(s.Seed, 2)))
 	for object := range p.lists {
-		for i, r := range w.Replicas {
+		for i, r := range s.Replicas {
 			if r.Serves(object) {
 				p.lists[object] = append(p.lists[object], env.Replica{Server: idspace.ID{byte(i), 1}, RTT: r.RTT})
 			}
 		}
 		slices.SortStableFunc(p.lists[object], func(a, b env.Replica) int {
-			matchA, _ := replicas.ZoneMatch(w.Prefer, p.ZoneOf(a))
-			matchB, _ := replicas.ZoneMatch(w.Prefer, p.ZoneOf(b))
+			matchA, _ := replicas.ZoneMatch(s.Prefer, p.ZoneOf(a))
+			matchB, _ := replicas.ZoneMatch(s.Prefer, p.ZoneOf(b))
 			return cmp.Or(matchB-matchA, cmp.Compare(a.RTT, b.RTT))
 		})
 	}
-	p.Run(w.Calls(), func(c regret.Call) { p.start(c, 0) }, time.Sleep) // bubble: see player
+	return p
+}
+
+// play implements regret.Player.
+func play(w *regret.World) {
+	p := newPlayer(w.Scenario)
+	var start func(c regret.Call, number int)
+	start = func(c regret.Call, number int) {
+		began := p.Now
+		p.start(request{
+			object: c.Object, timeout: w.Timeout, cancels: w.Cancels,
+			serve: func(replica int) (time.Duration, bool) {
+				return w.Serve(replica, c, number, p.Now+w.Replicas[replica].RTT/2)
+			},
+			served: func(replica int) { w.Served(replica, c, p.Now-began) },
+			failed: func() {
+				if number+1 < w.Tries {
+					start(c, number+1)
+				}
+			},
+		})
+	}
+	p.Run(w.Calls(), func(c regret.Call) { start(c, 0) }, time.Sleep) // bubble: see player
 }
 
 func (p *player) nearest(object, limit int) []env.Replica {
@@ -80,61 +101,81 @@ func (p *player) ZoneOf(r env.Replica) string               { return p.Replicas[
 func (*player) IsConnected(env.Replica) bool                { return true }
 func (*player) Avoided(string, idspace.ID, replicas.Reason) {}
 
-// A try is one call of RouteToObject.
+// A request describes one call of RouteToObject.
+type request struct {
+	object  int
+	timeout time.Duration // after which the caller gives up
+	cancels bool          // it then cancels the call, and sets no deadline
+	serve   func(replica int) (delay time.Duration, declines bool)
+	served  func(replica int)
+	failed  func()
+}
+
+// A try is a request in flight.
 type try struct {
 	*player
 	*Selector
-	call   regret.Call
-	number int
-	began  time.Duration
+	request
+	began   time.Duration
+	isEnded bool
 }
 
-func (p *player) start(c regret.Call, number int) {
-	timeout := p.Timeout
-	if p.Cancels {
+// start starts a call, and returns a function that cancels it without a call of served or failed.
+func (p *player) start(r request) (cancel func()) {
+	timeout := r.timeout
+	if r.cancels {
 		timeout = defaultTimeout
 	}
-	target := Target{Object: pointers.Key{GUID: idspace.ID{byte(c.Object)}, App: "app"}, Zone: p.Prefer}
+	target := Target{Object: pointers.Key{GUID: idspace.ID{byte(r.object)}, App: "app"}, Zone: p.Prefer}
 	selector := &Selector{Call: p.chooser.Begin(target, Message, time.Now().Add(timeout))}
-	t := &try{player: p, Selector: selector, call: c, number: number, began: p.Now}
+	t := &try{player: p, Selector: selector, request: r, began: p.Now}
 	t.send()
+	return func() {
+		if !t.isEnded {
+			t.isEnded = true
+			t.End(Canceled, idspace.ID{})
+		}
+	}
 }
 
 // after calls f after a delay, unless the caller gives up before.
 func (t *try) after(delay time.Duration, f func()) {
-	left := t.began + t.Timeout - t.Now
-	if delay < left {
-		t.After(delay, f)
-		return
+	if left := t.began + t.timeout - t.Now; delay >= left {
+		delay, f = left, t.giveUp
 	}
-	t.After(left, func() {
-		result := TimedOut
-		if t.Cancels {
-			result = Canceled
+	t.After(delay, func() {
+		if !t.isEnded {
+			f()
 		}
-		t.End(result, idspace.ID{})
-		t.retry()
 	})
 }
 
-func (t *try) retry() {
-	if t.number+1 < t.Tries {
-		t.player.start(t.call, t.number+1)
+func (t *try) giveUp() {
+	result := TimedOut
+	if t.cancels {
+		result = Canceled
 	}
+	t.End(result, idspace.ID{})
+	t.fail()
+}
+
+func (t *try) fail() {
+	t.isEnded = true
+	t.failed()
 }
 
 func (t *try) send() {
 	choice, ok := t.Choose(false)
 	switch {
 	case !ok:
-		t.retry()
+		t.fail()
 	case !choice.Server.Server.IsZero():
 		t.offer(choice.Server)
 	case len(t.declined) > 0:
 		t.askRoots()
 	default:
 		t.after(firstRTT, func() {
-			found := t.nearest(t.call.Object, firstReplicas)
+			found := t.nearest(t.request.object, firstReplicas)
 			if t.Found(found, false) {
 				t.askRoots()
 			} else {
@@ -146,7 +187,7 @@ func (t *try) send() {
 
 func (t *try) askRoots() {
 	t.after(rootsRTT, func() {
-		found := t.nearest(t.call.Object, wire.MaxFound)
+		found := t.nearest(t.request.object, wire.MaxFound)
 		t.Found(found, true)
 		t.selectAmong(without(found, func(r env.Replica) bool { return slices.Contains(t.declined, r.Server) }))
 	})
@@ -160,23 +201,23 @@ func (t *try) selectAmong(untried []env.Replica) {
 		}
 	}
 	t.End(Abandoned, idspace.ID{})
-	t.retry()
+	t.fail()
 }
 
 func (t *try) offer(to env.Replica) {
 	replica := int(to.Server[0])
-	rtt := t.Replicas[replica].RTT
-	delay, declines := t.Serve(replica, t.call, t.number, t.Now+rtt/2)
-	t.after(rtt+delay, func() {
+	delay, declines := t.serve(replica)
+	t.after(t.Replicas[replica].RTT+delay, func() {
 		if !declines {
+			t.isEnded = true
 			t.End(Answered, to.Server)
-			t.Served(replica, t.call, t.Now-t.began)
+			t.served(replica)
 			return
 		}
 		if t.End(Declined, to.Server) {
 			t.send()
 		} else {
-			t.retry()
+			t.fail()
 		}
 	})
 }
