@@ -22,13 +22,16 @@ import (
 //
 // When many goroutines publish concurrently, their objects are batched as in [Node.PublishObjects].
 // [WithSeparatePublishes] disables this.
+//
+// Of concurrent calls that publish and withdraw one object, the one that began later wins. The
+// earlier one succeeds too, as if it had finished first.
 func (n *Node) PublishObject(ctx context.Context, g GUID, app AppID) error {
 	return publicError(stack.Of(n).Publisher.PublishObject(ctx, keyOf(g, app)))
 }
 
 // UnpublishObject withdraws the object g of app. When it returns nil, the roots and the nodes on
 // the current paths to them no longer list this node as a server. Withdrawing an object that is not
-// published does nothing.
+// published does nothing. A later call that publishes the object wins, even if this one still runs.
 //
 // A node on an earlier path may keep returning this node for two minutes, or for ten in a low-churn
 // overlay with dozens of servers. Meanwhile this node rejects messages to the object. Lookups with
@@ -76,7 +79,8 @@ func (n *Node) published(wanted func(app string) bool) iter.Seq2[GUID, string] {
 // PublishObjects publishes every object in gs, as [Node.PublishObject] does. It groups objects that
 // arrive in quick succession into batches of up to 10,000 that share one signature. Groups of fewer
 // than 32 are published individually, several at a time. It reads up to about 200,000 objects
-// ahead, and beyond that pulls from gs only as fast as it can publish.
+// ahead, and beyond that pulls from gs only as fast as it can publish. A call that withdraws an
+// object after it has been read wins, and the object still counts as placed.
 //
 // ctx bounds the whole call, and an individual object times out after [DefaultTimeout]. Objects of
 // a batch that time out are retried with a longer timeout: until ctx's deadline or, if ctx has

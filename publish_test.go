@@ -224,8 +224,8 @@ func TestBulkWithOneObjectLeft(t *testing.T) {
 	})
 }
 
-// An object is withdrawn while the batch that publishes it is in flight. The batch reports the
-// object as failed and does not publish it again.
+// An object is withdrawn while the batch that publishes it is in flight. The batch succeeds, and
+// does not publish the object again.
 func TestUnpublishDuringBatchPublish(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
@@ -238,7 +238,7 @@ func TestUnpublishDuringBatchPublish(t *testing.T) {
 			withdrawn <- nodes[0].UnpublishObject(t.Context(), many[7], app)
 		}()
 		r, err := nodes[0].PublishObjects(t.Context(), app, slices.Values(many))
-		if !errors.Is(err, tapestry.ErrBusy) || r.Placed != len(many)-1 || len(r.Failed) != 1 || r.Failed[0].GUID != many[7] {
+		if err != nil || r.Placed != len(many) {
 			t.Errorf("%+v, %v", r, err)
 		}
 		if err := <-withdrawn; err != nil {

@@ -71,12 +71,17 @@ type Pending = p2p.Pending
 // Do submits a request to the core and waits for its outcome. It applies DefaultTimeout and records
 // a tracing span.
 func (n *Node) Do(ctx context.Context, op string, id idspace.ID, request Request) (*env.Outcome, error) {
-	return n.follow(ctx, op, id, request, func([]env.Replica) bool { return true })
+	return n.DoAndNotify(ctx, op, id, request, func() {})
 }
 
-// follow is like Do, but passes intermediate lookup results to found. If found returns false,
-// follow returns without an outcome.
-func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Request, found func([]env.Replica) bool) (*env.Outcome, error) {
+// DoAndNotify is like Do, and calls submitted if and when the request is queued for the core.
+func (n *Node) DoAndNotify(ctx context.Context, op string, id idspace.ID, request Request, submitted func()) (*env.Outcome, error) {
+	return n.follow(ctx, op, id, request, submitted, func([]env.Replica) bool { return true })
+}
+
+// follow is like DoAndNotify, but passes intermediate lookup results to found. If found returns
+// false, follow returns without an outcome.
+func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Request, submitted func(), found func([]env.Replica) bool) (*env.Outcome, error) {
 	ctx, cancel := WithDefaultTimeout(ctx)
 	defer cancel()
 	s := n.StartSpan(ctx, op, id)
@@ -88,6 +93,7 @@ func (n *Node) follow(ctx context.Context, op string, id idspace.ID, request Req
 		if err != nil {
 			return nil, err
 		}
+		submitted()
 		return pending.Follow(ctx, func(replicas []env.Replica) bool {
 			s.events.found(replicas)
 			return found(replicas)

@@ -121,7 +121,7 @@ func (n *Node) LocateEach(ctx context.Context, key pointers.Key, l Lookup, repor
 			Goal: l.goal(), Enough: l.Enough, Fresh: l.Fresh, Prompt: l.Prompt,
 			Zone: l.Zone, Local: l.Local, Without: l.Without,
 		}
-	}, some)
+	}, func() {}, some)
 	if err == nil && more {
 		some(out.Replicas)
 	}

@@ -37,6 +37,8 @@ func (p *Publisher) publishDirect(ctx context.Context, c change, keys []pointers
 	if err := cmp.Or(overlay.CheckApp(c.op, keys[0]), p.node.CheckNotDraining(keys[0].GUID)); err != nil {
 		return failAll(keys, err)
 	}
+	c.direct = true
+	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()
 	if err := p.Queue.override(ctx, keys, Withdraw, PublishOnce); err != nil {
@@ -73,9 +75,8 @@ func (p *Publisher) withdrawDirect(ctx context.Context, c change, keys []pointer
 	if err := overlay.CheckApp(c.op, keys[0]); err != nil {
 		return failAll(keys, err)
 	}
-	if err := p.Queue.awaitShared(ctx, keys); err != nil {
-		return c.fail(keys, err)
-	}
+	c.direct = true
+	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()
 	if err := p.Queue.override(ctx, keys, Publish, PublishAgain, PublishOnce); err != nil {

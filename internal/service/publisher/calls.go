@@ -31,13 +31,16 @@ func (p *Publisher) Provide(ctx context.Context, g idspace.ID) error {
 // ProvideMany is Provide for many objects.
 func (p *Publisher) ProvideMany(ctx context.Context, gs []idspace.ID, o Observer) (Report, error) {
 	p.renew(ctx, gs)
-	return p.runTraced(ctx, "publish", ProvidersApp, slices.Values(gs), o, p.publishOp(p.publishDirect, p.announcement()))
+	calls, o := p.Queue.asCalls(ProvidersApp, false, slices.Values(gs), o)
+	return p.publishAll(ctx, p.announcement(), ProvidersApp, calls, o)
 }
 
 // publishOrShare applies c to key or, under load, has the equivalent order executed for a batch.
 func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key pointers.Key) error {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
+	p.Queue.beginCall(key, false)
+	defer p.Queue.endCall(key)
 	alone := func() error { return applyOne(ctx, p.publishDirect, c, key) }
 	if p.cfg.Separate {
 		return alone()
@@ -50,16 +53,25 @@ func (p *Publisher) publishOrShare(ctx context.Context, c change, o Order, key p
 
 // UnpublishObject withdraws an object for an application.
 func (p *Publisher) UnpublishObject(ctx context.Context, key pointers.Key) error {
+	p.Queue.beginCall(key, true)
+	defer p.Queue.endCall(key)
 	return applyOne(ctx, p.withdrawDirect, p.withdrawal(), key)
 }
 
 // PublishObjects is PublishObject for many objects.
 func (p *Publisher) PublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
-	return p.runTraced(ctx, "publish", app, gs, o, p.publishOp(p.publishDirect, p.publication()))
+	gs, o = p.Queue.asCalls(app, false, gs, o)
+	return p.publishAll(ctx, p.publication(), app, gs, o)
+}
+
+// publishAll applies c to the objects of direct calls that have begun.
+func (p *Publisher) publishAll(ctx context.Context, c change, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
+	return p.runTraced(ctx, "publish", app, gs, o, p.publishOp(p.publishDirect, c))
 }
 
 // UnpublishObjects is UnpublishObject for many objects.
 func (p *Publisher) UnpublishObjects(ctx context.Context, app string, gs iter.Seq[idspace.ID], o Observer) (Report, error) {
+	gs, o = p.Queue.asCalls(app, true, gs, o)
 	return p.runTraced(ctx, "unpublish", app, gs, o, operation(p.withdrawDirect, p.withdrawal()))
 }
 

@@ -32,8 +32,9 @@ const (
 // A change describes one way to publish or withdraw objects. Its functions are the journal's part
 // in it. They may be nil, and are ignored without a journal.
 type change struct {
-	op   string // names the operation in errors
-	kind changeKind
+	op     string // names the operation in errors
+	kind   changeKind
+	direct bool // an application has called for it, and a later call may reverse it
 
 	// choose returns those of the locked objects that need the change.
 	choose func(context.Context, *journal.Entries) ([]pointers.Key, error)
@@ -65,7 +66,8 @@ func (p *Publisher) commitJournaled(ctx context.Context, c change, keys []pointe
 	// The journal's steps cannot be interrupted, so they may outlast the call.
 	var result atomic.Pointer[failures]
 	err := p.journaling.Do(ctx, overlay.StoreGrace, func() {
-		failed := p.await(ctx, c, p.journalAndSubmit(ctx, c, keys))
+		keys, s := p.lockAndSubmit(ctx, c, keys)
+		failed := p.await(ctx, c, s)
 		result.Store(new(maps.Clone(failed)))
 		if c.finish != nil {
 			c.finish(context.WithoutCancel(ctx), keys, failed)
@@ -79,11 +81,23 @@ func (p *Publisher) commitJournaled(ctx context.Context, c change, keys []pointe
 }
 
 func (p *Publisher) commitVolatile(ctx context.Context, c change, keys []pointers.Key) failures {
+	unlock, err := p.Queue.lockVolatile(ctx, keys)
+	if err != nil {
+		return c.fail(keys, err)
+	}
+	defer unlock()
+	current := p.Queue.claim(c, keys, false)
+	submitted := func() {
+		p.Queue.claim(c, current, true)
+		unlock()
+	}
+	keys = current
 	skipsPlaced := c.kind == kindPublish || c.kind == kindRefresh
 	if skipsPlaced && ctx.Err() == nil {
 		_, keys = p.splitPlaced(c.kind, keys)
 	}
 	if len(keys) == 0 {
+		submitted()
 		return nil
 	}
 	request, _, err := p.request(c, keys)
@@ -91,10 +105,13 @@ func (p *Publisher) commitVolatile(ctx context.Context, c change, keys []pointer
 		return failAll(keys, nil)
 	}
 	if len(keys) == 1 { // Do traces the request.
-		out, err := p.node.Do(ctx, c.op, keys[0].GUID, request)
+		out, err := p.node.DoAndNotify(ctx, c.op, keys[0].GUID, request, submitted)
 		return c.unfinished(keys, out, err)
 	}
 	call, err := p.node.Submit(ctx, request)
+	if err == nil {
+		submitted()
+	}
 	return p.await(ctx, c, submission{keys, call, err})
 }
 
@@ -105,14 +122,26 @@ type submission struct {
 	err  error
 }
 
-// journalAndSubmit journals a change and submits it. The records stay locked in between, so the
-// journal and the core see the changes to an object in the same order.
-func (p *Publisher) journalAndSubmit(ctx context.Context, c change, keys []pointers.Key) submission {
+// lockAndSubmit journals and submits a change of the current keys: those for which no later call
+// has reversed it. The records stay locked in between, so the journal and the core see the changes
+// to an object in the same order.
+func (p *Publisher) lockAndSubmit(ctx context.Context, c change, keys []pointers.Key) (current []pointers.Key, s submission) {
 	entries := p.journal.Lock(keys...)
 	defer entries.Unlock()
 	if err := ctx.Err(); err != nil {
-		return submission{keys: keys, err: err}
+		return keys, submission{keys: keys, err: err}
 	}
+	current = p.Queue.claim(c, entries.Keys(), false)
+	if len(current) == 0 {
+		return nil, submission{}
+	}
+	s = p.journalAndSubmit(ctx, c, entries.Only(current))
+	p.Queue.claim(c, current, s.err == nil)
+	return current, s
+}
+
+func (p *Publisher) journalAndSubmit(ctx context.Context, c change, entries *journal.Entries) submission {
+	keys := entries.Keys()
 	detached := context.WithoutCancel(ctx)
 	if c.choose != nil {
 		chosen, err := c.choose(detached, entries)

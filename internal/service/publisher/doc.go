@@ -4,6 +4,7 @@
 //
 //	calls.go     the calls that wait for their result; bulk.go reports on those with many objects
 //	queue.go     the desired states that no caller waits for; share.go batches concurrent calls
+//	intents.go   which of the concurrent calls for an object is the latest
 //	orders.go    what each order of the queue does; replay.go tracks those from the journal
 //	apply.go     the steps of a publish and of a withdrawal, in order
 //	change.go    their last step, the one path to the core: select, journal, submit, wait, clean up
@@ -16,6 +17,6 @@
 // restart.
 //
 // Invariants: the journal and the core see the changes to an object in the same order. A journaled
-// withdrawal reaches the core even if its caller has left. A queued order never undoes a later
-// call.
+// withdrawal reaches the core even if its caller has left. Neither a call nor a queued order undoes
+// a later one.
 package publisher

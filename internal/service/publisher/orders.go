@@ -57,9 +57,10 @@ func (p *Publisher) execute(ctx context.Context, o Order, keys []pointers.Key, d
 	case sweep:
 		p.sweep(ctx)
 	case sharedProvide:
-		_, _ = p.ProvideMany(ctx, GUIDs(keys), observe(ProvidersApp, done))
+		p.renew(ctx, GUIDs(keys))
+		_, _ = p.publishAll(ctx, p.announcement(), ProvidersApp, slices.Values(GUIDs(keys)), observe(ProvidersApp, done))
 	case shared:
-		_, _ = p.PublishObjects(ctx, keys[0].App, slices.Values(GUIDs(keys)), observe(keys[0].App, done))
+		_, _ = p.publishAll(ctx, p.publication(), keys[0].App, slices.Values(GUIDs(keys)), observe(keys[0].App, done))
 	}
 }
 

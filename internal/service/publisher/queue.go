@@ -4,10 +4,13 @@ import (
 	"cmp"
 	"context"
 	"iter"
+	"math"
 	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
+
+	"golang.org/x/sync/semaphore"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -71,8 +74,9 @@ type executor func(ctx context.Context, o Order, keys []pointers.Key, done func(
 // A Queue holds the desired states of objects until they are reached, and retries failures with
 // backoff. It is safe for concurrent use.
 type Queue struct {
-	execute executor
-	batches *job.Group // the batches of shared calls
+	execute  executor
+	batches  *job.Group          // the batches of shared calls
+	volatile *semaphore.Weighted // see lockVolatile
 
 	mu    sync.Mutex
 	lanes [numLanes]lane
@@ -82,7 +86,7 @@ type Queue struct {
 	expires               map[idspace.ID]time.Time  // the objects that PublishOnce has published
 	singles               atomic.Int32              // calls that are publishing individually
 	calls                 map[callKind][]sharedCall // calls that wait for a batch
-	sharing               []*sharedBatch
+	intents               map[pointers.Key]intent
 	suspended             map[pointers.Key]*suspension
 }
 
@@ -99,6 +103,8 @@ type lane struct {
 func newQueue(execute executor) *Queue {
 	q := &Queue{execute: execute, batches: job.NewGroup(), expires: map[idspace.ID]time.Time{}, calls: map[callKind][]sharedCall{}}
 	q.suspended = map[pointers.Key]*suspension{}
+	q.intents = map[pointers.Key]intent{}
+	q.volatile = semaphore.NewWeighted(math.MaxInt64)
 	for i, orders := range laneOrders {
 		q.lanes[i] = lane{orders: orders, group: job.NewGroup(), wake: job.NewSignal(), backoff: foreach.NewBackoff()}
 	}
@@ -143,6 +149,11 @@ func (q *Queue) Add(o Order, app string, guids ...idspace.ID) bool {
 	defer q.mu.Unlock()
 	for _, g := range guids {
 		key := pointers.Key{GUID: g, App: app}
+		if i, running := q.intents[key]; running && (o == Withdraw || o == Publish || o == PublishAgain) {
+			i = i.followedBy(o == Withdraw)
+			i.submitted, i.queued = true, true
+			q.intents[key] = i
+		}
 		switch {
 		case o != PublishOnce:
 			q.drop(key, l.orders...)
@@ -200,6 +211,9 @@ func (q *Queue) override(ctx context.Context, keys []pointers.Key, orders ...Ord
 		running := false
 		q.mu.Lock()
 		for _, key := range keys {
+			if q.intents[key].queued { // The order is newer than the call.
+				continue
+			}
 			delete(q.expires, key.GUID)
 			q.drop(key, orders...)
 			running = running || slices.ContainsFunc(orders, func(o Order) bool { return q.running[o].has(key) })

@@ -72,6 +72,9 @@ func (q *Queue) joinBatch(ctx context.Context, o Order, key pointers.Key) <-chan
 	}
 	c := sharedCall{ctx, key, make(chan error, 1)}
 	q.calls[kind] = append(q.calls[kind], c)
+	i := q.intents[key]
+	i.calls++ // The batch outlasts a caller that gives up, and must not undo its withdrawal.
+	q.intents[key] = i
 	return c.result
 }
 
@@ -89,10 +92,7 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 			timeout = max(timeout, time.Until(deadline))
 		}
 	}
-	b := &sharedBatch{waiting, make(chan struct{})}
-	q.sharing = append(q.sharing, b)
 	q.mu.Unlock()
-	defer q.endBatch(b)
 	if len(waiting) >= foreach.MinBatch {
 		within, cancel := context.WithTimeout(ctx, timeout)
 		defer cancel()
@@ -100,46 +100,13 @@ func (q *Queue) publishShared(ctx context.Context, kind callKind) {
 			if err != nil && ctx.Err() != nil {
 				return // After Stop, an individual publish yields the more precise error.
 			}
-			q.mu.Lock()
-			defer q.mu.Unlock()
-			defer delete(waiting, key)
 			for _, result := range waiting[key] {
 				result <- err
 			}
 		})
 	}
 	for _, c := range calls {
+		q.endCall(c.key)
 		close(c.result)
 	}
-}
-
-// A sharedBatch is a batch of shared calls that is being published.
-type sharedBatch struct {
-	waiting map[pointers.Key][]chan error
-	done    chan struct{}
-}
-
-func (q *Queue) endBatch(b *sharedBatch) {
-	q.mu.Lock()
-	defer q.mu.Unlock()
-	q.sharing = slices.DeleteFunc(q.sharing, func(o *sharedBatch) bool { return o == b })
-	close(b.done)
-}
-
-// awaitShared waits for the batches that may still publish any of keys. A batch outlasts a caller
-// that gives up, and must not undo that caller's withdrawal.
-func (q *Queue) awaitShared(ctx context.Context, keys []pointers.Key) error {
-	q.mu.Lock()
-	batches := slices.DeleteFunc(slices.Clone(q.sharing), func(b *sharedBatch) bool {
-		return !slices.ContainsFunc(keys, func(key pointers.Key) bool { return b.waiting[key] != nil })
-	})
-	q.mu.Unlock()
-	for _, b := range batches {
-		select {
-		case <-b.done:
-		case <-ctx.Done():
-			return ctx.Err()
-		}
-	}
-	return nil
 }

@@ -136,7 +136,7 @@ func TestShareDuplicatesDeadlinesAndStop(t *testing.T) {
 	})
 }
 
-func TestWithdrawalWaitsForAbandonedBatch(t *testing.T) {
+func TestAbandonedBatchYieldsToWithdrawal(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		p := &callers{Queue: newQueue(new(slowNode).execute), errors: map[error]int{}}
 		defer p.Stop()
@@ -144,13 +144,20 @@ func TestWithdrawalWaitsForAbandonedBatch(t *testing.T) {
 		for i := range 40 {
 			p.publish(t.Context(), i)
 		}
-		began, key := time.Now(), pointers.Key{App: "files"}
+		key := pointers.Key{App: "files"}
 		impatient, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
 		defer cancel()
 		gaveUp := p.share(impatient, shared, key, nil, func() func(error) { return func(error) {} })
-		if err := p.awaitShared(t.Context(), []pointers.Key{key}); gaveUp == nil || err != nil || time.Since(began) < time.Second {
-			t.Errorf("%v, and then %v after %v", gaveUp, err, time.Since(began))
+		p.beginCall(key, true)
+		p.claim(change{kind: kindWithdraw, direct: true}, []pointers.Key{key}, true)
+		p.endCall(key)
+		if left := p.claim(change{kind: kindPublish, direct: true}, []pointers.Key{key}, true); gaveUp == nil || len(left) > 0 {
+			t.Errorf("%v, and then the batch may publish %v", gaveUp, left)
 		}
 		p.calls.Wait()
+		synctest.Wait()
+		if len(p.intents) > 0 {
+			t.Errorf("%d intents remain", len(p.intents))
+		}
 	})
 }
