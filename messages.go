@@ -76,6 +76,7 @@ func Raced() SendOption { return func(s *sendOptions) { s.raced = true } }
 // The message is delivered at most once, unless [Raced] is given. If RouteToObject cannot tell
 // whether the message arrived, it fails with [ErrMaybeDelivered] instead of trying another server.
 // The handler may run until ctx's deadline, but the call ends earlier if the server fails.
+// Canceling ctx cancels the handler's context, on a best-effort basis.
 //
 // While all servers have as many messages as they accept, the call waits for up to half of its
 // time, and then fails with [ErrBusy]. Calls to other applications and servers are not affected.
@@ -170,9 +171,9 @@ func (n *Node) OpenStreamTo(ctx context.Context, node peer.AddrInfo, g GUID, app
 // A Handler may also implement [Forwarder] and [StreamHandler].
 type Handler interface {
 	// Deliver handles a message and returns a reply of up to [MaxPayload] bytes. An error reaches the
-	// sender as a [HandlerError], unless it is [ErrDeclined]. ctx is done at the sender's deadline, or
-	// when the node closes. It is also done within three minutes after the sender has canceled the
-	// call or has failed.
+	// sender as a [HandlerError], unless it is [ErrDeclined]. ctx is done at the sender's deadline,
+	// when the node closes, and usually within a round trip after the sender has canceled the call.
+	// If the sender has failed, or the message is a multicast, that takes up to three minutes.
 	Deliver(ctx context.Context, m Message) (reply []byte, err error)
 }
 

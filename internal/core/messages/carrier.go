@@ -64,7 +64,9 @@ type Carrier struct {
 	ticket    uint64 // the last number (ticket) assigned to an inbound message
 	started   mono.Time
 	seen      seenSet
-	measuring map[idspace.ID][]env.Call // the MeasureRequests that wait for a probe, by server
+	canceled  map[uint64]bool            // by message ID: a cancellation may overtake its message
+	redirects map[racedCopy]routing.Lead // where this node has sent raced messages
+	measuring map[idspace.ID][]env.Call  // the MeasureRequests that wait for a probe, by server
 }
 
 var _ routing.Leader = (*Carrier)(nil)
@@ -91,6 +93,7 @@ type send struct {
 	reason        string       // explains the status, if the send fails
 	lasting       bool         // see env.Outcome
 	poll          poller
+	secret        uint64 // cancels the attempts in flight; see idOf
 
 	fromCache  bool          // the current server is Choice.Server, which no lookup has just confirmed
 	atRoots    bool          // the roots have been asked for further servers
@@ -124,6 +127,7 @@ type send struct {
 // attempt is one routed call that tries to deliver a message.
 type attempt struct {
 	call              env.Call
+	course            course
 	routed            mono.Time
 	lifeMs            uint32 // initial lifetime of its envelope
 	twoCopies         bool   // two copies with the same call number are in flight
@@ -176,6 +180,8 @@ func New(cfg Config, deps Deps) *Carrier {
 		perPeer:   make(map[peerApp]int),
 		perApp:    make(map[string]int),
 		lanes:     make(map[peerApp]*lane),
+		canceled:  make(map[uint64]bool),
+		redirects: make(map[racedCopy]routing.Lead),
 		measuring: make(map[idspace.ID][]env.Call),
 		seen:      seenSet{size: maxSeen / 2},
 	}

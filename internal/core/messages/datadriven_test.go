@@ -1,6 +1,8 @@
 package messages_test
 
 import (
+	"crypto/sha256"
+	"encoding/binary"
 	"fmt"
 	"strings"
 	"testing"
@@ -30,8 +32,10 @@ import (
 //	                             reply to the last request for KEY
 //	lost KEY why=no-route        the last request for KEY could not be sent
 //	arrive LABEL KEY [guid=OBJECT] [exact [follow]] [via=NODE+NODE] [race=N [here]]
-//	       [payload=hi] [signed[=wrong]] [deadline=5s] [from=NODE] [garbage]
-//	                             receive another node's message
+//	       [payload=hi] [signed[=wrong]] [deadline=5s] [from=NODE] [garbage] [secret=N]
+//	                             receive another node's message, whose ID is the hash of the secret
+//	arrive LABEL KEY cancel=N | cancel-id=N
+//	                             receive a cancellation with that secret, or with only its hash
 //	handled TICKET [payload=yes] [size=N] [error=…] [refused=no-handler]
 //	                             the application replies
 //	hold OBJECT SERVER=FROM … [heir] [doors=NODE+NODE]
@@ -296,6 +300,15 @@ func (s *harness) arrive(d *datadriven.TestData) {
 		Call: 1<<40 + s.calls, Key: key[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Path: from[:], Exact: d.HasArg("exact"), Follow: d.HasArg("follow"),
 		DeadlineMs: uint32(s.Duration(envtest.Arg(d, "deadline", "5s")).Milliseconds()),
 	}
+	if d.HasArg("secret") {
+		body.Id = binary.BigEndian.Uint64(idOf(s.secret(d, "secret")))
+	}
+	if d.HasArg("cancel") {
+		body.App, body.Payload = "/tapestry/cancel", append(s.secret(d, "cancel"), "app"...)
+	}
+	if d.HasArg("cancel-id") {
+		body.App, body.Payload = "/tapestry/cancel", append(idOf(s.secret(d, "cancel-id")), "app"...)
+	}
 	if d.HasArg("signed") {
 		body.Origin = s.origin(m, body, envtest.Arg(d, "signed", ""))
 	}
@@ -304,6 +317,16 @@ func (s *harness) arrive(d *datadriven.TestData) {
 		m.Body = []byte{0xff}
 	}
 	s.router.Arrive(s.Env, d.CmdArgs[0].Key, m)
+}
+
+func (s *harness) secret(d *datadriven.TestData, arg string) []byte {
+	return binary.BigEndian.AppendUint64(nil, uint64(s.Int(envtest.Arg(d, arg, ""))))
+}
+
+// idOf returns the ID of a message as docs/protocol/objects.md defines it.
+func idOf(secret []byte) []byte {
+	sum := sha256.Sum256(secret)
+	return sum[:8]
 }
 
 // origin returns the signed record with which a sender authenticates message m. If wrong names a

@@ -17,7 +17,8 @@
 // until a reply arrives (repeat.go).
 //
 // Sends wait in lanes, one per destination and application, while the destination's handlers are
-// busy (lane.go). A send with a long deadline polls its destination (poll.go).
+// busy (lane.go). A send with a long deadline polls its destination (poll.go), and a canceled
+// one cancels its handlers (cancel.go).
 //
 // Invariants: every send ends exactly once, no later than its deadline; a send has at most one
 // attempt in flight, unless duplicates are allowed; every delivered message gets at most one reply;

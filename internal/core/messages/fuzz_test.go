@@ -20,6 +20,9 @@ func FuzzMessage(f *testing.F) {
 	f.Add(
 		wire.Pack(&wire.AppMessage{App: "app", Guid: guid, Via: append(guid, guid...), Race: 1, Here: true}), uint32(1), []byte{},
 	)
+	for _, payload := range []string{"short", "a secretapp"} {
+		f.Add(wire.Pack(&wire.AppMessage{App: "/tapestry/cancel", Guid: guid, Race: 1, Payload: []byte(payload)}), uint32(0), []byte{})
+	}
 	f.Fuzz(func(t *testing.T, request []byte, deadline uint32, reply []byte) {
 		s := newHarness(t, true)
 		from := s.Env.ID("sender")

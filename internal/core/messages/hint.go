@@ -25,6 +25,9 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 	if err != nil {
 		return lead, false
 	}
+	if m.App == cancelApp && r.Exact && open(wire.ID(r.Key)) { // Unlike a message, it may go to a dead node.
+		return routing.Lead{To: wire.ID(r.Key)}, true
+	}
 	if len(m.Guid) == 0 {
 		if !r.Exact || !strings.HasPrefix(m.App, builtinAppPrefix) {
 			return lead, false
@@ -35,12 +38,20 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 		}
 		return routing.Lead{To: routes[0].first}, true
 	}
-	key := pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
+	key := objectOf(m)
 	if !r.Exact {
 		if m.Race == 0 || c.Served.Has(key) {
 			return lead, false
 		}
-		return c.hintToNearest(e, r, key, open)
+		raced := racedCopy{m.Id, wire.ID(r.Key)}
+		if earlier, ok := c.redirects[raced]; ok && m.App == cancelApp { // The nearest server may have changed.
+			return earlier, true
+		}
+		lead, ok = c.hintToNearest(e, r, key, open)
+		if ok {
+			putRecent(c.redirects, raced, lead)
+		}
+		return lead, ok
 	}
 	server := wire.ID(r.Key)
 	routes := c.routes(e, server, c.Store.Lookup(key, server), open)
@@ -51,6 +62,14 @@ func (c *Carrier) Lead(e env.Env, r *wire.Routed, open func(idspace.ID) bool) (l
 		return lead, false
 	}
 	return routing.Lead{To: slices.MinFunc(routes, compareRoutes).first}, true
+}
+
+// objectOf returns the object that m is for. That of a cancellation is the object of its message.
+func objectOf(m *wire.AppMessage) pointers.Key {
+	if m.App == cancelApp && len(m.Payload) > secretSize {
+		return pointers.Key{GUID: wire.ID(m.Guid), App: string(m.Payload[secretSize:])}
+	}
+	return pointers.Key{GUID: wire.ID(m.Guid), App: m.App}
 }
 
 // builtinAppPrefix is the name prefix of the overlay's built-in applications.

@@ -22,6 +22,9 @@ func (c *Carrier) OnHop(e env.Env, r *wire.Routed, at routing.At) routing.Verdic
 		return routing.Continue
 	}
 	u, why := c.upcall(e, r, at)
+	if why == wire.Refusal_REFUSAL_NONE && u.App == cancelApp && (ends || !r.Exact) {
+		c.cancelHandlers(e, u.Payload) // A node on the way may have intercepted the message.
+	}
 	if why == wire.Refusal_REFUSAL_NONE && !ends {
 		switch c.forward(r, u) {
 		case env.Pass:
@@ -45,6 +48,10 @@ func (c *Carrier) accept(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 		c.answerPoll(e, in.request, u)
 		return wire.Refusal_REFUSAL_NONE
 	}
+	if u.App == cancelApp { // The reply frees a place in the sender's congestion window.
+		c.Router.Answer(e, in.request, nil, wire.Refusal_REFUSAL_NONE)
+		return wire.Refusal_REFUSAL_NONE
+	}
 	if u.Race == 0 && !c.seen.add(e, in.request.Call) {
 		return wire.Refusal_REFUSAL_NONE // a duplicate; the first copy gets the reply
 	}
@@ -60,7 +67,7 @@ func (c *Carrier) accept(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 // records the ID that the copies share, so that the others are refused.
 func (c *Carrier) checkDelivery(e env.Env, u *env.Upcall, in inbound) wire.Refusal {
 	switch {
-	case c.mayBeDuplicate(e, in.request):
+	case c.mayBeDuplicate(e, in.request), c.canceled[u.ID]:
 		return wire.Refusal_REFUSAL_UNSURE
 	case in.request.Exact && u.Key != c.cfg.Self:
 		return wire.Refusal_REFUSAL_NO_ROUTE
@@ -95,7 +102,7 @@ func (c *Carrier) endsHere(r *wire.Routed, at routing.At) bool {
 	if err != nil || m.Race == 0 || len(m.Guid) == 0 {
 		return false
 	}
-	return (m.Here && at.From != c.cfg.Self) || c.Served.Has(pointers.Key{GUID: wire.ID(m.Guid), App: m.App})
+	return (m.Here && at.From != c.cfg.Self) || c.Served.Has(objectOf(m))
 }
 
 // startHandler delivers a message to the application, which may reply until the sender's deadline.

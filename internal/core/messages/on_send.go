@@ -24,7 +24,7 @@ const maxSaturatedApps = 4
 
 // OnSend starts sending a message.
 func (c *Carrier) OnSend(e env.Env, m *env.SendRequest) {
-	s := &send{SendRequest: *m}
+	s := &send{SendRequest: *m, secret: uint64(m.Call)}
 	switch {
 	case !pointers.Key{App: m.App}.Valid():
 		c.deliver(e, s, env.NoHandler)
@@ -220,18 +220,19 @@ func (c *Carrier) try(e env.Env, s *send, key idspace.ID) {
 	if !c.enterLane(e, s, key) {
 		return
 	}
-	s.attempt = attempt{call: env.Call(e.Rand().Uint64()), routed: e.Now(), lifeMs: s.leftMs(e, e.Now())}
+	call := e.Rand().Uint64()
+	if !s.Repeat && !s.Raced { // The call number is the message's ID.
+		s.secret, call = call, idOf(call)
+	}
+	s.attempt = attempt{call: env.Call(call), routed: e.Now(), lifeMs: s.leftMs(e, e.Now())}
+	s.course = course{key: key, exact: s.hasDestination(), routers: s.to.Routers, avoided: s.firstHops}
 	c.calls[s.call], s.probing = s, false
 	c.startPolls(e, s)
 	if c.tryDirect(e, s, key) {
 		return
 	}
-	tried := s.firstHops
-	if s.Object {
-		tried = nil // each attempt goes to a different server
-	}
-	first := c.Router.RouteAround(e, c.envelope(e, s, key), tried)
-	if !s.Object && !first.IsZero() {
+	first := c.Router.RouteAround(e, c.envelope(e, s, key), s.firstHops)
+	if !s.Object && !first.IsZero() { // Each attempt for an object goes to a different server.
 		s.firstHops = append(s.firstHops, first)
 	}
 }
@@ -243,7 +244,7 @@ func (c *Carrier) envelope(e env.Env, s *send, key idspace.ID) *wire.Routed {
 	if !s.Repeat && !s.Raced {
 		body.LifeMs = s.lifeMs
 	} else {
-		body.Id = uint64(s.Call)
+		body.Id = idOf(s.secret)
 	}
 	if s.Object {
 		body.Guid, body.Via = s.Key[:], packPath(s.to.Via)
@@ -286,13 +287,6 @@ func (c *Carrier) sign(e env.Env, s *send, call uint64, key idspace.ID) *wire.Si
 		panic(fmt.Sprintf("messages: packing an origin record: %v", err)) // OnSend has validated App
 	}
 	return e.Sign(wire.OriginKind, payload)
-}
-
-// OnCancel abandons a send without reporting an outcome.
-func (c *Carrier) OnCancel(e env.Env, call env.Call) {
-	if s := c.sends[call]; s != nil {
-		c.remove(e, s)
-	}
 }
 
 // onDeadline ends a send at its deadline.

@@ -122,11 +122,7 @@ func (c *Carrier) sendPoll(e env.Env, s *send) {
 }
 
 func (c *Carrier) encodePoll(e env.Env, s *send) []byte {
-	id := s.call
-	if s.Repeat || s.Raced {
-		id = s.Call
-	}
-	b := binary.BigEndian.AppendUint64(nil, uint64(id))
+	b := binary.BigEndian.AppendUint64(nil, idOf(s.secret))
 	b = binary.BigEndian.AppendUint32(b, milliseconds(e.Now().Sub(s.poll.began)))
 	if c.isClient() {
 		return append(b, pollFromClient)

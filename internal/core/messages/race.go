@@ -5,6 +5,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/core/pointers"
 	"github.com/tapestry-dolr/tapestry/internal/env"
+	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -28,19 +29,19 @@ const nearSalt = 0
 func (c *Carrier) race(e env.Env, s *send) {
 	c.leaveLane(e, s)
 	s.racing = true
-	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1, Id: uint64(s.Call)}
+	body := &wire.AppMessage{App: s.App, Guid: s.Key[:], Payload: s.Payload, Span: s.Span, Race: e.Rand().Uint64() | 1, Id: idOf(s.secret)}
 	body.WaitMs = s.waitMs(e.Now())
 	if s.Signed {
 		body.Origin = c.sign(e, s, body.Race, s.Key)
 	}
 	c.repeatIn(e, s, c.Router.Stretched(repeatDelay))
 	if len(c.Store.Live(pointers.Key{GUID: s.Key, App: s.App}, e.Now(), 1)) > 0 {
-		c.Router.Route(e, c.newCopy(e, s, body, nearSalt))
+		c.Router.Route(e, c.newCopy(e, s, body, nearSalt, idspace.ID{}))
 		return
 	}
 	c.raceToNear(e, s, body)
 	for salt := 0; salt < c.cfg.Roots && c.isRacing(s); salt++ {
-		c.Router.Route(e, c.newCopy(e, s, body, salt))
+		c.Router.Route(e, c.newCopy(e, s, body, salt, idspace.ID{}))
 	}
 }
 
@@ -50,7 +51,7 @@ func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 	body.Here = true
 	for _, near := range c.Router.Near(c.cfg.Space.Salted(s.Key, nearSalt, c.cfg.Roots)) {
 		if c.isRacing(s) {
-			c.Router.RouteVia(e, c.newCopy(e, s, body, nearSalt), near)
+			c.Router.RouteVia(e, c.newCopy(e, s, body, nearSalt, near), near)
 		}
 	}
 	body.Here = false
@@ -61,11 +62,12 @@ func (c *Carrier) raceToNear(e env.Env, s *send, body *wire.AppMessage) {
 func (c *Carrier) isRacing(s *send) bool { return s.racing && c.sends[s.Call] == s }
 
 // newCopy registers and returns another parallel copy of a message, with its own call number.
-func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int) *wire.Routed {
+// near is the neighbor that gets a copy with Here set, and otherwise zero.
+func (c *Carrier) newCopy(e env.Env, s *send, body *wire.AppMessage, salt int, near idspace.ID) *wire.Routed {
 	call := env.Call(e.Rand().Uint64())
-	s.earlier = append(s.earlier, attempt{call: call, routed: e.Now(), lifeMs: s.leftMs(e, e.Now())})
-	c.calls[call] = s
 	key := c.cfg.Space.Salted(s.Key, salt, c.cfg.Roots)
+	s.earlier = append(s.earlier, attempt{call: call, course: course{key: key, first: near}, routed: e.Now(), lifeMs: s.leftMs(e, e.Now())})
+	c.calls[call] = s
 	return &wire.Routed{
 		Call: uint64(call), Key: key[:], BodyKind: wire.BodyKind_BODY_MESSAGE, Body: wire.Pack(body), Explain: s.traced(),
 		DeadlineMs: s.leftMs(e, e.Now()),

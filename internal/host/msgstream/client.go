@@ -82,6 +82,9 @@ func (c *Client) Send(ctx context.Context, m *Message) (Reply, error) {
 			}
 			c.out.tryPut(frame{typ: typePing, id: m.ID}.appendTo)
 		case <-ctx.Done():
+			if errors.Is(ctx.Err(), context.Canceled) { // The server knows the deadline.
+				c.out.tryPut(frame{typ: typeCancel, id: m.ID}.appendTo)
+			}
 			c.forget(m.ID)
 			return Reply{}, ctx.Err()
 		}

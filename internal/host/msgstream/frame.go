@@ -60,6 +60,7 @@ const (
 	typePong
 	typeDrain
 	typeDeclined
+	typeCancel
 )
 
 const (

@@ -15,26 +15,41 @@ const (
 
 // leases cancels the handlers whose senders no longer wait. It is safe for concurrent use.
 type leases struct {
-	mu     sync.Mutex
-	timers map[uint64]*time.Timer // by message ID
+	mu   sync.Mutex
+	byID map[uint64]lease
 }
 
-// grant returns a context that is canceled when the lease of m expires.
-func (l *leases) grant(m Message) (lease context.Context, release func()) {
-	if m.Timeout <= handlerLease {
-		return context.Background(), func() {}
-	}
-	lease, cancel := context.WithCancel(context.Background())
-	timer := time.AfterFunc(handlerLease, cancel)
-	id := m.ID
+type lease struct {
+	cancel context.CancelFunc
+	expiry *time.Timer // nil if the message's timeout comes first
+}
+
+// grant starts the handler of m, and reports whether it did. The handler must call release.
+func (l *leases) grant(m Message, h Handler, reply func(*Reply)) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	l.timers[id] = timer
-	return lease, func() {
-		l.mu.Lock()
-		defer l.mu.Unlock()
-		delete(l.timers, id)
-		timer.Stop()
+	granted := lease{cancel: h.Start(m, reply)}
+	if granted.cancel == nil {
+		return false
+	}
+	if m.Timeout > handlerLease {
+		granted.expiry = time.AfterFunc(handlerLease, granted.cancel)
+	}
+	l.byID[m.ID] = granted
+	return true
+}
+
+// release ends the lease of a message, and cancels its handler if that still runs.
+func (l *leases) release(id uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	ended, ok := l.byID[id]
+	if ok {
+		delete(l.byID, id)
+		ended.cancel()
+	}
+	if ended.expiry != nil {
+		ended.expiry.Stop()
 	}
 }
 
@@ -42,7 +57,7 @@ func (l *leases) grant(m Message) (lease context.Context, release func()) {
 func (l *leases) renew(id uint64) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	timer := l.timers[id]
+	timer := l.byID[id].expiry
 	if timer == nil || !timer.Stop() {
 		return false
 	}

@@ -16,6 +16,7 @@ import (
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
+	"github.com/tapestry-dolr/tapestry/internal/job"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -30,7 +31,7 @@ func pipe() (client, server pipeEnd) {
 
 // sleeper echoes each message after half of its timeout. It refuses the application "absent", and
 // fails for "error".
-type sleeper struct{ started atomic.Int32 }
+type sleeper struct{ started, canceled atomic.Int32 }
 
 func (*sleeper) Accept(batch []Message, accepted []bool) {
 	for i, m := range batch {
@@ -38,17 +39,21 @@ func (*sleeper) Accept(batch []Message, accepted []bool) {
 	}
 }
 
-func (s *sleeper) Start(_ context.Context, m Message, reply func(*Reply)) bool {
+func (s *sleeper) Start(m Message, reply func(*Reply)) context.CancelFunc {
 	s.started.Add(1)
+	ctx, cancel := context.WithCancel(context.Background())
 	go func() {
-		time.Sleep(m.Timeout / 2) // bubble: virtual time of the calling test
-		if m.App == "error" {
+		switch {
+		case !job.Sleep(ctx, m.Timeout/2): // bubble: virtual time of the calling test
+			s.canceled.Add(1)
+			reply(nil)
+		case m.App == "error":
 			reply(&Reply{Error: "failed"})
-		} else {
+		default:
 			reply(&Reply{Payload: m.Payload})
 		}
 	}()
-	return true
+	return cancel
 }
 
 // A fixture is a client that is connected to a sleeper.
@@ -128,6 +133,40 @@ func TestLongMessageToOlderServerExpires(t *testing.T) {
 		expect(t, "echo", f.echo(t.Context(), "app", time.Hour), ErrExpired)
 		if took := time.Since(began); took != handlerLease+renewInterval {
 			t.Errorf("expired after %v", took)
+		}
+	})
+}
+
+func TestCancelEndsOnlyItsHandler(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		f := connect(t)
+		canceled, cancel := context.WithCancel(t.Context())
+		time.AfterFunc(time.Second, cancel)
+		expiring, stop := context.WithTimeout(t.Context(), time.Second)
+		defer stop()
+		var wg sync.WaitGroup
+		wg.Go(func() { expect(t, "canceled", f.echo(canceled, "app", 2*time.Second), context.Canceled) })
+		wg.Go(func() { expect(t, "expiring", f.echo(expiring, "app", 2*time.Second), context.DeadlineExceeded) })
+		expect(t, "undisturbed", f.echo(t.Context(), "app", 3*time.Second), nil)
+		wg.Wait()
+		if got := f.canceled.Load(); got != 1 {
+			t.Errorf("%d handlers canceled, want 1", got)
+		}
+	})
+}
+
+func TestCancelArrivesWithItsMessage(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		var h sleeper
+		client, server := pipe()
+		defer client.Close()
+		go Serve(t.Context(), server, &h)
+		frames := (&Message{ID: 1, App: "app", Timeout: time.Minute}).appendTo(nil)
+		frames = frame{typ: typeCancel, id: 2}.appendTo(frames) // unknown
+		client.Write(frame{typ: typeCancel, id: 1}.appendTo(frames))
+		synctest.Wait()
+		if got := h.started.Load(); got != 0 {
+			t.Errorf("%d handlers started", got)
 		}
 	})
 }
@@ -250,7 +289,7 @@ func TestUnreadRepliesCountAsInFlight(t *testing.T) {
 func TestBlockedRefusalDoesNotDelayMessages(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		h := new(sleeper)
-		sv := &server{handler: h, draining: t.Context(), out: newWriter()}
+		sv := &server{handler: h, draining: t.Context(), out: newWriter(), leases: leases{byID: map[uint64]lease{}}}
 		defer sv.out.close()
 		sv.out.put(frame{body: make([]byte, maxQueued)})
 		go sv.dispatch([]Message{{App: "absent"}, {App: "app"}})

@@ -3,6 +3,7 @@ package msgstream
 import (
 	"bufio"
 	"context"
+	"slices"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -20,9 +21,8 @@ type Handler interface {
 	// arrived together, so it may do a costly check.
 	Accept(batch []Message, accepted []bool)
 	// Start starts to handle m in another goroutine, which must call reply exactly once, with nil to
-	// send nothing. If Start returns false, m is refused instead. lease is canceled if the sender
-	// has stopped waiting long before the timeout.
-	Start(lease context.Context, m Message, reply func(*Reply)) bool
+	// send nothing. It returns a function that cancels the handler, or nil to refuse m instead.
+	Start(m Message, reply func(*Reply)) context.CancelFunc
 }
 
 // server is the receiving end of a message stream.
@@ -38,7 +38,7 @@ type server struct {
 // Serve receives messages from s until the stream ends, resets it, and returns the cause. Once
 // draining is done, it refuses new messages and asks the client to end the stream.
 func Serve(draining context.Context, s Stream, h Handler) error {
-	sv := &server{handler: h, draining: draining, out: newWriter(), leases: leases{timers: map[uint64]*time.Timer{}}}
+	sv := &server{handler: h, draining: draining, out: newWriter(), leases: leases{byID: map[uint64]lease{}}}
 	ctx, cancel := context.WithCancel(context.Background())
 	var wg sync.WaitGroup
 	wg.Go(func() { sv.out.run(s) })
@@ -61,8 +61,8 @@ func Serve(draining context.Context, s Stream, h Handler) error {
 	}
 }
 
-// readBatch reads one frame, and those that have fully arrived with it. It answers pings, and
-// appends messages to batch.
+// readBatch reads one frame, and those that have fully arrived with it. It handles pings and
+// cancellations, and appends messages to batch.
 func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error) {
 	for range MaxInFlight {
 		f, err := readFrame(r)
@@ -76,6 +76,9 @@ func (sv *server) readBatch(r *bufio.Reader, batch []Message) ([]Message, error)
 				return nil, err
 			}
 			batch = append(batch, m)
+		case typeCancel:
+			batch = slices.DeleteFunc(batch, func(m Message) bool { return m.ID == f.id })
+			sv.leases.release(f.id)
 		case typePing:
 			pong := frame{typ: typePong}
 			if sv.leases.renew(f.id) {
@@ -109,9 +112,8 @@ func (sv *server) dispatch(batch []Message) {
 // start passes m to the handler, and reports whether it did.
 func (sv *server) start(m Message) bool {
 	id, task := m.ID, sv.running.Begin()
-	lease, release := sv.leases.grant(m)
-	if sv.inFlight.Add(1) <= MaxInFlight && sv.draining.Err() == nil && sv.handler.Start(lease, m, func(r *Reply) {
-		defer release()
+	if sv.inFlight.Add(1) <= MaxInFlight && sv.draining.Err() == nil && sv.leases.grant(m, sv.handler, func(r *Reply) {
+		defer sv.leases.release(id)
 		defer sv.running.End(task)
 		defer sv.inFlight.Add(-1) // Only now, so that the limit covers replies that wait for room.
 		switch {
@@ -127,7 +129,6 @@ func (sv *server) start(m Message) bool {
 	}) {
 		return true
 	}
-	release()
 	sv.inFlight.Add(-1)
 	sv.running.End(task)
 	return false

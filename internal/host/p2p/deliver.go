@@ -168,10 +168,17 @@ func (a *Apps) startHandler(u *env.Upcall) wire.Refusal {
 		return wire.Refusal_REFUSAL_BUSY
 	}
 	task := a.running.Begin()
+	ctx, cancel := a.contextUntil(u.Deadline)
+	key := env.Abandoned{For: u.For, Ticket: u.Ticket}
+	a.mu.Lock()
+	a.cancels[key] = cancel // A cancellation may arrive before the goroutine runs.
+	a.mu.Unlock()
 	if !a.jobs.Go(func() {
 		defer a.running.End(task)
-		a.handle(u, handle)
+		defer a.cancel(key)
+		a.handle(ctx, u, handle)
 	}) {
+		a.cancel(key)
 		a.running.End(task)
 		<-a.messages
 		return wire.Refusal_REFUSAL_BUSY
@@ -180,14 +187,14 @@ func (a *Apps) startHandler(u *env.Upcall) wire.Refusal {
 }
 
 // A handleFunc handles an upcall, and stores the result in the reply.
-type handleFunc func(*env.Upcall, *env.HandlerReply) error
+type handleFunc func(context.Context, *env.Upcall, *env.HandlerReply) error
 
 // handlerOf returns the function that handles u, which is either a message or a list of replies to
 // merge. It returns nil if the application has registered no such function.
 func (a *Apps) handlerOf(u *env.Upcall) handleFunc {
 	if u.Merge != nil {
 		if merge := a.MergerOf(u.App); merge != nil {
-			return func(u *env.Upcall, r *env.HandlerReply) error {
+			return func(_ context.Context, u *env.Upcall, r *env.HandlerReply) error {
 				r.Payload, r.Rejected = MergeValid(merge, u.Merge, u.Sources)
 				return nil
 			}
@@ -195,10 +202,10 @@ func (a *Apps) handlerOf(u *env.Upcall) handleFunc {
 		return nil
 	}
 	if h := a.handler(u.App); h.Deliver != nil {
-		return func(u *env.Upcall, r *env.HandlerReply) error {
+		return func(ctx context.Context, u *env.Upcall, r *env.HandlerReply) error {
 			m, err := a.authenticate(u)
 			if err == nil {
-				r.Payload, err = a.runHandler(u, h, m)
+				r.Payload, err = a.callHandler(ctx, h, m)
 			}
 			return err
 		}
@@ -207,9 +214,9 @@ func (a *Apps) handlerOf(u *env.Upcall) handleFunc {
 }
 
 // handle runs a handler and passes its reply to the state machine.
-func (a *Apps) handle(u *env.Upcall, handle handleFunc) {
+func (a *Apps) handle(ctx context.Context, u *env.Upcall, handle handleFunc) {
 	reply := &env.HandlerReply{For: u.For, Ticket: u.Ticket}
-	err := handle(u, reply)
+	err := handle(ctx, u, reply)
 	reply.Payload, reply.Error = handlerResult(reply.Payload, err)
 	reply.Declined = errors.Is(err, ErrDeclined)
 	<-a.messages
@@ -240,17 +247,6 @@ func (a *Apps) AwaitHandlers(ctx context.Context) (running int) {
 	return a.running.Wait(ctx)
 }
 
-// runHandler calls a handler with the message's deadline. It converts a panic to an error.
-func (a *Apps) runHandler(u *env.Upcall, h Handler, m Inbound) (reply []byte, err error) {
-	ctx, cancel := a.contextUntil(u.Deadline)
-	key := env.Abandoned{For: u.For, Ticket: u.Ticket}
-	a.mu.Lock()
-	a.cancels[key] = cancel
-	a.mu.Unlock()
-	defer a.cancel(key)
-	return a.callHandler(ctx, h, m)
-}
-
 // cancel cancels the context of an upcall's handler, if that is still running.
 func (a *Apps) cancel(key env.Abandoned) {
 	a.mu.Lock()
@@ -270,6 +266,7 @@ func (a *Apps) contextUntil(deadline mono.Time) (context.Context, context.Cancel
 	return context.WithDeadline(a.jobs.Context(), a.clock.at(deadline))
 }
 
+// callHandler calls a handler, and converts a panic to an error.
 func (a *Apps) callHandler(ctx context.Context, h Handler, m Inbound) (reply []byte, err error) {
 	if m.App != rostersync.PassApp { // Two hosts may be asking for each other's passes.
 		if err := a.roster.CheckSender(ctx, m.From); err != nil {

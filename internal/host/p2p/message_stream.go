@@ -222,23 +222,20 @@ func (r streamReceiver) Accept(batch []msgstream.Message, accepted []bool) {
 	}
 }
 
-func (r streamReceiver) Start(lease context.Context, m msgstream.Message, reply func(*msgstream.Reply)) bool {
+func (r streamReceiver) Start(m msgstream.Message, reply func(*msgstream.Reply)) context.CancelFunc {
 	h := r.apps.handler(m.App)
 	if h.Deliver == nil || !r.handlers.TryAcquire(r.from, m.App) {
-		return false
+		return nil
 	}
 	task := r.apps.running.Begin()
+	ctx, cancel := context.WithTimeout(r.jobs.Context(), m.Timeout)
 	end := func() {
+		cancel()
 		r.handlers.Release(r.from, m.App)
 		r.apps.running.End(task)
 	}
 	started := r.jobs.Go(func() {
 		defer end() // The slot also bounds the replies that wait to be written.
-		ctx, cancel := context.WithTimeout(r.jobs.Context(), m.Timeout)
-		defer cancel()
-		if lease.Done() != nil {
-			defer context.AfterFunc(lease, cancel)()
-		}
 		payload, err := r.apps.callHandler(ctx, h, Inbound{
 			From: r.from, By: r.from, App: m.App, GUID: m.GUID, Key: r.self, Call: env.Call(m.ID), ID: m.ID, Span: m.Span, Payload: m.Payload,
 		})
@@ -252,6 +249,7 @@ func (r streamReceiver) Start(lease context.Context, m msgstream.Message, reply 
 	})
 	if !started {
 		end()
+		return nil
 	}
-	return started
+	return cancel
 }
