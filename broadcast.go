@@ -79,7 +79,7 @@ func (n *Node) RouteToAll(ctx context.Context, g GUID, app AppID, payload []byte
 		if time.Since(began) >= RouteToAllTimeout {
 			err = fmt.Errorf("%w (a call lasts at most RouteToAllTimeout, %v)", err, RouteToAllTimeout)
 		}
-		return MulticastReport{}, &OpError{Op: op, ID: g, Err: publicError(err)}
+		return MulticastReport{}, &OpError{Op: op, ID: g, Err: retriedError(ctx, err)}
 	}
 	ctx, cancel := context.WithTimeout(ctx, RouteToAllTimeout)
 	defer cancel()

@@ -7,8 +7,10 @@ import (
 	"errors"
 	"fmt"
 	"maps"
+	"math/rand/v2"
 	"os"
 	"path/filepath"
+	"reflect"
 	"regexp"
 	"slices"
 	"strings"
@@ -19,6 +21,7 @@ import (
 
 	"github.com/ipfs/go-cid"
 	"github.com/libp2p/go-libp2p/core/host"
+	"github.com/libp2p/go-libp2p/core/peer"
 	"github.com/libp2p/go-libp2p/p2p/discovery/routing"
 	"github.com/multiformats/go-multihash"
 
@@ -27,6 +30,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest"
 	"github.com/tapestry-dolr/tapestry/internal/test/p2ptest/nodetest"
+	"github.com/tapestry-dolr/tapestry/service"
 )
 
 // libraryTable returns the cells of the table in docs/library.md whose header begins with header.
@@ -52,10 +56,11 @@ var backticked = regexp.MustCompile("`([^`]+)`")
 // lifeFixture is a node in a given state, beside a node that serves an object.
 type lifeFixture struct {
 	*tapestry.Node
-	net      *p2ptest.Net
-	seed     host.Host
-	server   *tapestry.Node
-	register *tapestry.Register
+	net        *p2ptest.Net
+	seed       host.Host
+	server     *tapestry.Node
+	register   *tapestry.Register
+	leadership *tapestry.Leadership // set only by the tests that resign
 }
 
 var lifeObject = tapestry.GUIDFromBytes([]byte("object"))
@@ -192,6 +197,25 @@ func (f *lifeFixture) derivedCalls(t *testing.T) map[string]func(context.Context
 			}
 			return nil
 		},
+		"FindProviders":   func(ctx context.Context) error { return nodetest.ErrorOf(r.FindProviders(ctx, c)) },
+		"GetClosestPeers": func(ctx context.Context) error { return nodetest.ErrorOf(r.GetClosestPeers(ctx, "key")) },
+		"GetPublicKey": func(ctx context.Context) error {
+			return nodetest.ErrorOf(r.GetPublicKey(ctx, must(peer.Decode("QmYyQSo1c1Ym7orWxLYvCrM2EmxFTANf8wXmmE7DWjhx5N"))))
+		},
+		"Dialer.DialContext": func(ctx context.Context) error {
+			d := service.NewDialer(f.Node)
+			defer d.Close()
+			return nodetest.ErrorOf(d.DialContext(ctx, "tcp", "name"))
+		},
+		"Dialer.DialReplica": func(ctx context.Context) error {
+			d := service.NewDialer(f.Node)
+			defer d.Close()
+			return nodetest.ErrorOf(d.DialReplica(ctx, service.Addr{Peer: f.seed.ID(), Service: "name"}))
+		},
+		"Listen": func(ctx context.Context) error {
+			return nodetest.ErrorOf(service.Listen(ctx, f.Node, fmt.Sprint(rand.Int())))
+		},
+		"Leadership.Resign": func(ctx context.Context) error { return f.leadership.Resign(ctx) },
 		"WatchObject": func(ctx context.Context) (last error) {
 			for _, err := range f.WatchObject(ctx, lifeObject, app) {
 				last = err
@@ -201,7 +225,8 @@ func (f *lifeFixture) derivedCalls(t *testing.T) map[string]func(context.Context
 	}
 }
 
-// Every call ends by its deadline as docs/library.md says, also behind a longer call.
+// Every call ends by its deadline as docs/library.md says, also behind a longer call. Its error
+// then matches context.DeadlineExceeded.
 func TestDeadlineTable(t *testing.T) {
 	t.Parallel()
 	results := map[string]error{
@@ -213,7 +238,11 @@ func TestDeadlineTable(t *testing.T) {
 		for _, name := range backticked.FindAllStringSubmatch(row[0], -1) {
 			t.Run(name[1], func(t *testing.T) {
 				synctest.Test(t, func(t *testing.T) {
-					f := newLifeFixture(t, "active", tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithGuests(100), tapestry.WithDelegations())
+					state := "active"
+					if name[1] == "Join" || name[1] == "WaitReady" {
+						state = "new"
+					}
+					f := newLifeFixture(t, state, tapestry.WithDatastore(nodetest.NewDisk()), tapestry.WithGuests(100), tapestry.WithDelegations())
 					calls := f.calls(t)
 					maps.Copy(calls, f.derivedCalls(t))
 					call := calls[name[1]]
@@ -222,21 +251,58 @@ func TestDeadlineTable(t *testing.T) {
 							t.Fatal(err)
 						}
 					}
+					rounds, limit := 2, timeout
+					switch name[1] {
+					case "Leadership.Resign":
+						f.leadership = must(f.register.Lead(t.Context(), time.Minute))
+					case "Shutdown": // Close notifies the neighbors for half a second.
+						rounds, limit = 1, timeout+500*time.Millisecond
+					case "Drain":
+						must(0, f.PublishObject(t.Context(), lifeObject, app))
+						fallthrough
+					case "Join", "Leave": // The life cycle decides the result of a second call.
+						rounds = 1
+					}
 					f.net.Crash(0)
-					for ahead := range 2 {
+					for ahead := range rounds {
 						ctx, cancel := context.WithTimeout(t.Context(), timeout)
 						began := time.Now()
 						err := call(ctx)
 						cancel()
 						matches := func(want []string) bool { return errors.Is(err, results[want[1]]) }
-						if took := time.Since(began); took > timeout || !slices.ContainsFunc(backticked.FindAllStringSubmatch(row[1], -1), matches) {
+						if took := time.Since(began); took > limit || !slices.ContainsFunc(backticked.FindAllStringSubmatch(row[1], -1), matches) {
 							t.Errorf("behind %d calls, after %v: %v; want %s", ahead, took, err, row[1])
+						}
+						if err != nil && !errors.Is(err, context.DeadlineExceeded) {
+							t.Errorf("behind %d calls: %v does not match context.DeadlineExceeded", ahead, err)
 						}
 						go call(t.Context())
 						synctest.Wait()
 					}
 				})
 			})
+		}
+	}
+}
+
+// TestDeadlineTable covers every method that takes a context. The exceptions return the error of
+// the context itself, or an incomplete roster.
+func TestDeadlineTableIsComplete(t *testing.T) {
+	listed := []string{"Bootstrap", "Register", "Roster", "LockOverlay", "ForceLockOverlay", "NewInvitation", "CancelInvitation", "Remove"}
+	for _, row := range libraryTable(t, "| call | result at the deadline")[1:] {
+		for _, name := range backticked.FindAllStringSubmatch(row[0], -1) {
+			listed = append(listed, name[1])
+		}
+	}
+	for _, receiver := range []any{
+		new(tapestry.Node), new(tapestry.Routing), new(tapestry.Counter), new(tapestry.Register), new(tapestry.Leadership), new(tapestry.Delegation),
+	} {
+		for m := range reflect.TypeOf(receiver).Methods() {
+			qualified := reflect.TypeOf(receiver).Elem().Name() + "." + m.Name
+			takesContext := m.Type.NumIn() > 1 && m.Type.In(1) == reflect.TypeFor[context.Context]()
+			if takesContext && !slices.Contains(listed, m.Name) && !slices.Contains(listed, qualified) {
+				t.Errorf("the table of deadlines in docs/library.md lacks %s", qualified)
+			}
 		}
 	}
 }

@@ -1,7 +1,10 @@
 package tapestry
 
 import (
+	"context"
 	"errors"
+	"fmt"
+	"strings"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/host/bootstrap"
@@ -9,7 +12,8 @@ import (
 )
 
 // Errors returned by a node's methods, in addition to context errors. They are wrapped in an
-// [*OpError]; test for them with [errors.Is].
+// [*OpError]; test for them with [errors.Is]. The error of a call that has run out of time also
+// matches [context.DeadlineExceeded].
 var (
 	// ErrNotFound means that the object's roots agree that it has no server. If the last server became
 	// unresponsive, the error is also a [*SilentError].
@@ -188,6 +192,38 @@ type joinedError struct {
 
 func (e *joinedError) Error() string   { return e.text }
 func (e *joinedError) Unwrap() []error { return e.causes }
+
+// handlerSlack is how much earlier than its call a handler may time out: each hop rounds its
+// deadline down to a millisecond.
+const handlerSlack = 10 * time.Millisecond
+
+// callError is like publicError, for a call with the given overlay.Expiry. If the call has run out
+// of time, the error also matches context.DeadlineExceeded.
+func callError(expiry time.Time, err error) error {
+	err = publicError(err)
+	if err == nil || errors.Is(err, context.DeadlineExceeded) {
+		return err
+	}
+	if op, ok := err.(*OpError); ok {
+		return &OpError{Op: op.Op, ID: op.ID, Err: callError(expiry, op.Err)}
+	}
+	if remote, ok := err.(HandlerError); ok && time.Until(expiry) <= handlerSlack && strings.Contains(string(remote), context.DeadlineExceeded.Error()) {
+		// The reply has won a race with the caller's timer, which must not change the result.
+		return &joinedError{err.Error(), []error{err, ErrMaybeDelivered, context.DeadlineExceeded}}
+	}
+	if overlay.TimedOut(expiry, err) {
+		return fmt.Errorf("%w: %w", err, context.DeadlineExceeded)
+	}
+	return err
+}
+
+// retriedError is like callError, for a call that retries until shortly before ctx's deadline.
+func retriedError(ctx context.Context, err error) error {
+	if deadline, bounded := ctx.Deadline(); bounded {
+		return callError(deadline.Add(-overlay.MaxDeadlineMargin), err)
+	}
+	return publicError(err)
+}
 
 // publicResult applies publicError to the results of a call.
 func publicResult[T any](v T, err error) (T, error) { return v, publicError(err) }

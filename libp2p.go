@@ -33,8 +33,8 @@ const ProvidersApp AppID = publisher.ProvidersApp
 // Lookups and PutValue wait within their contexts while the node is busy, and are repeated up to
 // twice after an indeterminate result. If the context has no deadline, each attempt gets
 // [DefaultTimeout], and so do all retries at a busy peer. Calls that still fail are logged, and
-// counted in Status.RoutingFailures. The error of one that has reached its context's deadline also
-// matches context.DeadlineExceeded.
+// counted in Status.RoutingFailures. The error of one that has run out of time also matches
+// context.DeadlineExceeded.
 //
 // Calls publish the events of routing.RegisterForQueryEvents: SendingQuery and PeerResponse for the
 // nodes on a request's path once its reply has arrived, and QueryError for a failed attempt.

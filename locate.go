@@ -54,8 +54,9 @@ func (n *Node) locate(ctx context.Context, g GUID, app AppID, opts []LocateOptio
 		return
 	}
 	l.ReportIncomplete, l.Early = true, true
+	expiry := overlay.Expiry(ctx)
 	for r, err := range stack.Of(n).Providers.Locate(ctx, keyOf(g, app), l) {
-		if !yield(Replica(r), publicError(err)) {
+		if !yield(Replica(r), callError(expiry, err)) {
 			return
 		}
 	}
@@ -104,7 +105,7 @@ func (n *Node) WatchObject(ctx context.Context, g GUID, app AppID, opts ...Locat
 			for _, r := range found {
 				replicas = append(replicas, Replica(r))
 			}
-			if !yield(replicas, publicError(err)) {
+			if !yield(replicas, retriedError(ctx, err)) {
 				return
 			}
 		}

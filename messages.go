@@ -35,8 +35,12 @@ type Delivery struct {
 	Reply   []byte        // the handler's reply
 }
 
-func deliveryOf(d overlay.Delivery, err error) (Delivery, error) {
-	return Delivery{Replica: Replica(d.Replica), Hops: max(0, len(d.Path)-1), Path: d.Path, RTT: d.RTT, Reply: d.Reply}, publicError(err)
+// send runs a call that sends one message, and converts its results.
+func (n *Node) send(ctx context.Context, call func() (overlay.Delivery, error)) (Delivery, error) {
+	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	expiry := overlay.Expiry(ctx)
+	d, err := call()
+	return Delivery{Replica: Replica(d.Replica), Hops: max(0, len(d.Path)-1), Path: d.Path, RTT: d.RTT, Reply: d.Reply}, callError(expiry, err)
 }
 
 // A SendOption configures [Node.RouteToObject].
@@ -101,19 +105,17 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 		req.Zone = l.Zone
 		req.Local = l.Local
 	}
-	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
-	return deliveryOf(overlayOf(n).SendToObject(ctx, req))
+	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendToObject(ctx, req) })
 }
 
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
 // such node exists, exact determines whether the call fails or the node responsible for id receives
 // the message. The message is delivered at most once.
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
-	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
 	if exact == Exactly {
-		return deliveryOf(overlayOf(n).SendTo(ctx, id, string(app), payload))
+		return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendTo(ctx, id, string(app), payload) })
 	}
-	return deliveryOf(overlayOf(n).SendToRoot(ctx, id, string(app), payload))
+	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendToRoot(ctx, id, string(app), payload) })
 }
 
 // Query sends payload to the root of key, the node responsible for it, and returns the reply.
@@ -123,8 +125,7 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates. A node on the way may handle it instead; see [Intercept].
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
-	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
-	return deliveryOf(overlayOf(n).Query(ctx, key, string(app), payload))
+	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).Query(ctx, key, string(app), payload) })
 }
 
 // OpenStream opens a direct libp2p stream to a nearby server of the object g of app. The server's
@@ -154,8 +155,9 @@ func (n *Node) OpenStream(ctx context.Context, g GUID, app AppID, opts ...Locate
 		options = &l
 	}
 	defer overlayOf(n).Calls.End(overlayOf(n).Calls.Begin())
+	expiry := overlay.Expiry(ctx)
 	s, server, err := overlayOf(n).OpenStream(ctx, keyOf(g, app), options)
-	return s, Replica(server), publicError(err)
+	return s, Replica(server), callError(expiry, err)
 }
 
 // OpenStreamTo opens a direct stream to the [StreamHandler] of app on a given node, for the object

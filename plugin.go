@@ -3,7 +3,6 @@ package tapestry
 import (
 	"context"
 	"errors"
-	"fmt"
 	"iter"
 	"sync"
 	"time"
@@ -157,12 +156,13 @@ func (r *Routing) hasExpired(provided time.Time) bool {
 
 // call runs f, and once more if its result is outdated.
 func (r *Routing) call(ctx context.Context, f func() error) error {
+	expiry := overlay.Expiry(ctx)
 	wasAlone := overlayOf(r.node).P2P.Recovery.Unsettled()
 	err := f()
 	if r.isOutdated(ctx, err, wasAlone) {
 		err = f()
 	}
-	return withDeadline(ctx, publicError(err))
+	return retriedError(ctx, callError(expiry, err))
 }
 
 // isOutdated reports whether a call has failed with err because the node was leaving its overlay of
@@ -195,6 +195,7 @@ func retry[T any](ctx context.Context, r *Routing, f func() (T, error)) (result 
 // absence. It then waits for the seeds that the node has yet to reach.
 func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter.Seq2[T, error]) iter.Seq2[T, error] {
 	return func(yield func(T, error) bool) {
+		expiry := overlay.Expiry(ctx)
 		begun := false
 		attempt := func() error {
 			for result, err := range overlay.RetrySeq(ctx, overlayOf(r.node).Retrier, results) {
@@ -214,7 +215,7 @@ func retrySeq[T any](ctx context.Context, r *Routing, patient bool, results iter
 		}
 		if err != nil {
 			var none T
-			yield(none, withDeadline(ctx, err))
+			yield(none, retriedError(ctx, callError(expiry, err)))
 		}
 	}
 }
@@ -229,15 +230,4 @@ func (r *Routing) awaitSeeds(ctx context.Context, err error) bool {
 	ctx, cancel := overlay.WithDefaultTimeout(ctx)
 	defer cancel()
 	return p2p.AwaitOverlay(ctx) == nil
-}
-
-// withDeadline makes the error of a call that has run out of time match context.DeadlineExceeded.
-func withDeadline(ctx context.Context, err error) error {
-	if !overlay.TimedOut(ctx, err) || errors.Is(err, context.DeadlineExceeded) {
-		return err
-	}
-	if op, ok := err.(*OpError); ok {
-		return &OpError{Op: op.Op, ID: op.ID, Err: fmt.Errorf("%w: %w", op.Err, context.DeadlineExceeded)}
-	}
-	return fmt.Errorf("%w: %w", err, context.DeadlineExceeded)
 }

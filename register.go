@@ -54,7 +54,7 @@ func (n *Node) Register(ctx context.Context, name string, members ...ID) (*Regis
 }
 
 func (r *Register) call(ctx context.Context, op string, f func(context.Context) error) error {
-	return publicError(stack.Of(r.node).Registers.Call(ctx, op, f))
+	return retriedError(ctx, stack.Of(r.node).Registers.Call(ctx, op, f))
 }
 
 func checkMembers(members []ID) error {
@@ -148,7 +148,7 @@ func (r *Register) Lead(ctx context.Context, term time.Duration) (*Leadership, e
 	}
 	l, err := stack.Of(r.node).Registers.Lead(ctx, r.r, term)
 	if err != nil {
-		return nil, publicError(stack.Of(r.node).Registers.CallError(op, err))
+		return nil, retriedError(ctx, stack.Of(r.node).Registers.CallError(op, err))
 	}
 	return &Leadership{r.node, l}, nil
 }
@@ -187,5 +187,5 @@ func (l *Leadership) Done() <-chan struct{} { return l.Context().Done() }
 // Resign ends the leadership immediately, and waits until another node can become the leader. If
 // ctx is done first, the lease is released in the background. Resign may be called more than once.
 func (l *Leadership) Resign(ctx context.Context) error {
-	return publicError(stack.Of(l.node).Registers.CallError("resign", l.l.Resign(ctx)))
+	return retriedError(ctx, stack.Of(l.node).Registers.CallError("resign", l.l.Resign(ctx)))
 }

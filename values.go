@@ -193,8 +193,9 @@ func (n *Node) MergeValue(ctx context.Context, key string, app AppID, delta []by
 	if err := overlay.CheckApp("merge value", keyOf(GUID{}, app)); err != nil {
 		return Merged{}, publicError(err)
 	}
+	expiry := overlay.Expiry(ctx)
 	value, token, err := stack.Of(n).Values.Merge(ctx, string(app), key, delta, o.after)
-	return Merged{Value: value, Token: token}, publicError(err)
+	return Merged{Value: value, Token: token}, callError(expiry, err)
 }
 
 // A Weigher is a [Merger] whose values contain tombstones. Without it, a removal that replaces an
@@ -223,7 +224,9 @@ func (n *Node) Counter(key string) *Counter { return &Counter{n, key} }
 // Add adds delta, which may be negative, and returns the total. If the error matches [ErrUnknown],
 // delta may or may not be counted, but is counted at most once.
 func (c *Counter) Add(ctx context.Context, delta int64) (total int64, err error) {
-	return publicResult(stack.Of(c.node).Values.Add(ctx, c.key, delta))
+	expiry := overlay.Expiry(ctx)
+	total, err = stack.Of(c.node).Values.Add(ctx, c.key, delta)
+	return total, callError(expiry, err)
 }
 
 // Value returns the total. It may miss recent additions by other nodes.

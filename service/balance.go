@@ -89,7 +89,7 @@ func (p *pool) pick(ctx context.Context, s *selection) (call, error) {
 		case <-ctx.Done():
 		case <-p.ctx.Done():
 		case <-timeout:
-			return call{}, p.failure(s)
+			return call{}, fmt.Errorf("%w: %w", p.failure(s), context.DeadlineExceeded)
 		}
 	}
 	return call{}, p.failure(s)

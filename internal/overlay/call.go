@@ -21,11 +21,11 @@ import (
 // DefaultTimeout is the timeout of a call whose context has no deadline.
 const DefaultTimeout = 10 * time.Second
 
-// maxDeadlineMargin limits how much earlier than the caller's deadline the core times out. The
+// MaxDeadlineMargin limits how much earlier than the caller's deadline the core times out. The
 // margin lets the core's outcome, which is more informative than a context error, arrive in time.
-const maxDeadlineMargin = 100 * time.Millisecond
+const MaxDeadlineMargin = 100 * time.Millisecond
 
-func deadlineMargin(timeout time.Duration) time.Duration { return min(maxDeadlineMargin, timeout/10) }
+func deadlineMargin(timeout time.Duration) time.Duration { return min(MaxDeadlineMargin, timeout/10) }
 
 // WithDefaultTimeout derives a context that has DefaultTimeout, unless ctx has its own deadline.
 func WithDefaultTimeout(ctx context.Context) (context.Context, context.CancelFunc) {
@@ -40,11 +40,21 @@ func WithFallbackTimeout(ctx context.Context, d time.Duration) (context.Context,
 	return context.WithTimeout(ctx, d)
 }
 
-// TimedOut reports whether a call has failed with err because ctx's deadline has come. The core
-// gives up slightly earlier.
-func TimedOut(ctx context.Context, err error) bool {
+// Expiry returns when a call that begins now has run out of time. That is when the core gives up.
+func Expiry(ctx context.Context) time.Time {
 	deadline, bounded := ctx.Deadline()
-	return bounded && time.Until(deadline) <= maxDeadlineMargin && (isIndeterminate(err) || errors.Is(err, ErrBusy))
+	if !bounded {
+		deadline = time.Now().Add(DefaultTimeout)
+	}
+	return deadline.Add(-deadlineMargin(time.Until(deadline)))
+}
+
+// TimedOut reports whether a call with the given expiry has failed with err for lack of time.
+func TimedOut(expiry time.Time, err error) bool {
+	if err == nil || time.Now().Before(expiry) || errors.Is(err, context.Canceled) || errors.Is(err, ErrClosed) {
+		return false
+	}
+	return isIndeterminate(err) || errors.Is(err, ErrBusy) || errors.Is(err, ErrIncomplete)
 }
 
 // WithTimeFraction returns a context that ends after a fraction of the time that ctx has left, or

@@ -169,7 +169,7 @@ func (r *Retrier) grantRetry(ctx context.Context, err error, retries *int) bool 
 	switch {
 	case err == nil || ctx.Err() != nil || IsPermanent(err):
 		return false
-	case bounded && time.Until(deadline) <= maxDeadlineMargin: // The attempt has used up the time.
+	case bounded && time.Until(deadline) <= MaxDeadlineMargin: // The attempt has used up the time.
 		return false
 	case errors.Is(err, ErrBusy):
 		return true

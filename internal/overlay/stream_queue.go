@@ -120,7 +120,7 @@ func (q *streamQueue) addCredits() {
 // isEnding reports whether ctx is done, or so near its deadline that the core times out.
 func isEnding(ctx context.Context) bool {
 	deadline, _ := ctx.Deadline()
-	return ctx.Err() != nil || time.Until(deadline) <= maxDeadlineMargin
+	return ctx.Err() != nil || time.Until(deadline) <= MaxDeadlineMargin
 }
 
 func (qs *streamQueues) enter(server idspace.ID) *streamQueue {

@@ -8,6 +8,7 @@ import (
 
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
 	"github.com/tapestry-dolr/tapestry/internal/job"
+	"github.com/tapestry-dolr/tapestry/internal/overlay"
 	"github.com/tapestry-dolr/tapestry/internal/wire"
 )
 
@@ -61,12 +62,15 @@ func (r *Register) checkNewMembers(ctx context.Context, members []idspace.ID) er
 	lowest := &wire.Ballot{By: make([]byte, idspace.Size)}
 	answers, waiting := r.broadcast(within, sets, &wire.RegisterRequest{Name: r.name, Ballot: lowest})
 	fit, errs := make(map[idspace.ID]bool), []error{ErrNewMembers}
+	expiry := overlay.Expiry(ctx)
 	for ; waiting > 0 && !majorities(sets, fit); waiting-- {
 		select {
 		case a := <-answers:
 			fit[a.member] = a.err == nil
 			if errors.Is(a.err, ErrStopped) {
 				return ErrStopped
+			} else if overlay.TimedOut(expiry, a.err) {
+				errs = append(errs, fmt.Errorf("%s: %w", a.member, context.DeadlineExceeded))
 			} else if a.err != nil { // The cause is not wrapped: it does not describe the outcome of this call.
 				errs = append(errs, fmt.Errorf("%s: %v", a.member, a.err))
 			}

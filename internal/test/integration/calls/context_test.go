@@ -3,6 +3,7 @@ package calls_test
 import (
 	"context"
 	"errors"
+	"fmt"
 	"sync"
 	"sync/atomic"
 	"testing"
@@ -238,6 +239,47 @@ func TestCancelAfterSuccessChangesNothing(t *testing.T) {
 		time.Sleep(time.Second) // bubble: virtual time
 		if n := o.running.Load(); err != nil || n != 1 {
 			t.Errorf("%d handlers run, want 1; error %v", n, err)
+		}
+	})
+}
+
+func TestTimeoutOfMessagesMatchesDeadlineExceeded(t *testing.T) {
+	inBothModes(t, func(t *testing.T, o *hangingOverlay) {
+		for _, timeout := range []time.Duration{333333 * time.Microsecond, 0} { // Zero selects the default.
+			o.eachCall(func(name string, call hangingCall) {
+				ctx, cancel := context.WithCancel(t.Context())
+				if timeout > 0 {
+					ctx, cancel = context.WithTimeout(t.Context(), timeout)
+				}
+				defer cancel()
+				if _, err := call(ctx); !errors.Is(err, context.DeadlineExceeded) || !errors.Is(err, tapestry.ErrMaybeDelivered) {
+					t.Errorf("%s with timeout %v: %v", name, timeout, err)
+				}
+			})
+		}
+	})
+}
+
+func TestTimeoutIsNotBlamedForOtherErrors(t *testing.T) {
+	withHangingOverlay(t, tapestry.ModeServer, func(t *testing.T, o *hangingOverlay) {
+		for _, c := range []struct {
+			after time.Duration
+			err   error
+		}{
+			{0, tapestry.ErrDeclined},
+			{0, fmt.Errorf("database: %w", context.DeadlineExceeded)},
+			{75 * time.Millisecond, errors.New("no such user")},
+		} {
+			o.server.Handle(hangingApp, tapestry.HandlerFunc(func(context.Context, tapestry.Message) ([]byte, error) {
+				time.Sleep(c.after) // bubble: virtual time
+				return nil, c.err
+			}))
+			ctx, cancel := context.WithTimeout(t.Context(), 100*time.Millisecond)
+			_, err := o.caller.RouteToNode(ctx, o.server.ID(), hangingApp, nil, tapestry.Exactly)
+			cancel()
+			if err == nil || errors.Is(err, context.DeadlineExceeded) {
+				t.Errorf("%v after %v: %v", c.err, c.after, err)
+			}
 		}
 	})
 }
