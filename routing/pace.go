@@ -1,6 +1,7 @@
 package routing
 
 import (
+	"slices"
 	"time"
 
 	"github.com/tapestry-dolr/tapestry/internal/core/links"
@@ -220,6 +221,14 @@ func (r *Router) queueOrRefuse(e env.Env, t *transit) bool {
 		r.armQueue(e)
 	}
 	return true
+}
+
+// Unqueue drops a request of this node that still waits for the congestion window, and reports
+// whether there was one.
+func (r *Router) Unqueue(call uint64) bool {
+	queued := len(r.pacer.queue)
+	r.pacer.queue = slices.DeleteFunc(r.pacer.queue, func(t *transit) bool { return t.msg.Call == call })
+	return len(r.pacer.queue) < queued
 }
 
 // appOf returns the application of a request that originates here, or "" if it has none.

@@ -42,7 +42,7 @@ func (c *Carrier) OnCancel(e env.Env, call env.Call) {
 		return
 	}
 	for _, a := range append(s.earlier, s.attempt) {
-		if a.call != 0 {
+		if a.call != 0 && !c.Router.Unqueue(uint64(a.call)) {
 			c.sendCancellation(e, s, a.course)
 		}
 	}
@@ -57,7 +57,7 @@ type course struct {
 	key     idspace.ID
 	exact   bool
 	routers []byte
-	first   idspace.ID   // the first hop, if the router did not choose it
+	first   idspace.ID   // the near node that got a raced copy, if any
 	avoided []idspace.ID // the first hops that the router was to avoid
 }
 

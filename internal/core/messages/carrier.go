@@ -24,6 +24,7 @@ type Router interface {
 	Stretched(d time.Duration) time.Duration
 	RetryAfter(e env.Env) time.Duration
 	HasRoom(e env.Env) bool
+	Unqueue(call uint64) bool
 }
 
 // Links is the part of links.Table that a Carrier uses.
@@ -220,7 +221,7 @@ func (c *Carrier) AppOf(call uint64) string {
 	if c.polls[env.Call(call)] != nil {
 		return pollApp
 	}
-	return ""
+	return cancelApp // Only cancellations are not registered.
 }
 
 func (c *Carrier) isClient() bool { return c.IsClient != nil && c.IsClient() }

@@ -27,7 +27,6 @@ func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 		return false
 	}
 	if s.direct {
-		s.course.first = node
 		c.Router.RouteVia(e, c.envelope(e, s, node), node)
 		return true
 	}
@@ -41,7 +40,6 @@ func (c *Carrier) tryDirect(e env.Env, s *send, node idspace.ID) bool {
 func (c *Carrier) sendCopy(e env.Env, s *send, resent bool) {
 	again := c.envelope(e, s, s.destination())
 	again.Resent = resent
-	s.course.first = s.destination()
 	c.Router.RouteVia(e, again, s.destination())
 }
 

@@ -47,6 +47,9 @@ func (r *Router) RetryAfter(env.Env) time.Duration { return time.Second }
 // HasRoom returns true unless Full is set.
 func (r *Router) HasRoom(env.Env) bool { return !r.Full }
 
+// Unqueue returns false, because this router has no queue.
+func (r *Router) Unqueue(uint64) bool { return false }
+
 // New returns a router that is the root of every key.
 func New(e *envtest.Env) *Router {
 	return &Router{

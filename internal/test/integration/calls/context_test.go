@@ -160,21 +160,26 @@ func TestCancelEndsHandlers(t *testing.T) {
 	})
 }
 
-// The cancellations overtake the messages that wait for the congestion window.
+// None, some or all of the messages have left the queue of the congestion window.
 func TestCancelManyCalls(t *testing.T) {
-	withHangingOverlay(t, tapestry.ModeServer, func(t *testing.T, o *hangingOverlay) {
-		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(hangingRTT/2, cancel)
-		var calls sync.WaitGroup
-		for range 200 {
-			calls.Go(func() { o.caller.RouteToNode(ctx, o.server.ID(), hangingApp, []byte("work"), tapestry.Exactly) })
-		}
-		calls.Wait()
-		time.Sleep(time.Second) // bubble: virtual time
-		if n := o.running.Load(); n > 0 {
-			t.Errorf("%d of %d handlers still run", n, o.started.Load())
-		}
-	})
+	for _, after := range []time.Duration{hangingRTT / 4, 4 * hangingRTT, 4 * time.Second} {
+		withHangingOverlay(t, tapestry.ModeServer, func(t *testing.T, o *hangingOverlay) {
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(after, cancel)
+			var calls sync.WaitGroup
+			for i := range 900 {
+				calls.Go(func() { o.caller.RouteToNode(ctx, o.members[i%4].ID(), hangingApp, []byte("work"), tapestry.Exactly) })
+			}
+			calls.Wait()
+			if _, err := o.caller.RouteToNode(t.Context(), o.server.ID(), hangingApp, nil, tapestry.Exactly); err != nil {
+				t.Errorf("canceled after %v: the next call fails: %v", after, err)
+			}
+			time.Sleep(time.Second) // bubble: virtual time
+			if n := o.running.Load(); n > 0 {
+				t.Errorf("canceled after %v: %d of %d handlers still run", after, n, o.started.Load())
+			}
+		})
+	}
 }
 
 // A node that joins becomes the root of the key while the former root handles the message.
