@@ -252,7 +252,8 @@ func (r *Routing) StopProviding(keys ...multihash.Multihash) error {
 }
 
 // ProvideOnce is like [Routing.StartProviding], but provides the keys only for [OnceLife] or until
-// the node stops, and does not persist them. A key that is already provided for longer stays so.
+// the node stops, and does not persist them. A key that is already provided for longer stays so,
+// and a withdrawal that is still running is not reversed.
 func (r *Routing) ProvideOnce(keys ...multihash.Multihash) error {
 	return r.order(publisher.PublishOnce, keys)
 }

@@ -37,7 +37,7 @@ func (p *Publisher) publishDirect(ctx context.Context, c change, keys []pointers
 	if err := cmp.Or(overlay.CheckApp(c.op, keys[0]), p.node.CheckNotDraining(keys[0].GUID)); err != nil {
 		return failAll(keys, err)
 	}
-	c.direct = true
+	c.direct = new(directCall)
 	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()
@@ -75,7 +75,7 @@ func (p *Publisher) withdrawDirect(ctx context.Context, c change, keys []pointer
 	if err := overlay.CheckApp(c.op, keys[0]); err != nil {
 		return failAll(keys, err)
 	}
-	c.direct = true
+	c.direct = new(directCall)
 	defer func() { p.Queue.dropSuperseded(c, failed) }()
 	resume := p.Queue.suspend(keys)
 	defer func() { resume(failed) }()

@@ -34,7 +34,7 @@ const (
 type change struct {
 	op     string // names the operation in errors
 	kind   changeKind
-	direct bool // an application has called for it, and a later call may reverse it
+	direct *directCall // nil for an order of the queue
 
 	// choose returns those of the locked objects that need the change.
 	choose func(context.Context, *journal.Entries) ([]pointers.Key, error)

@@ -18,10 +18,16 @@ import (
 // earlier call may reach the core last, because it waits for a batch, a lock or a retry.
 type intent struct {
 	calls     int32
+	withdrawn uint64 // Queue.claims at its latest withdrawal
 	withdraw  bool
 	submitted bool // the latest call takes effect, so opposite ones have nothing left to do
 	queued    bool // the latest call has added an order
 	contested bool // there have been opposite calls
+}
+
+// A directCall is an application's call for a change, which a later call may reverse.
+type directCall struct {
+	claim uint64 // Queue.claims when it was submitted; guarded by Queue.mu
 }
 
 // followedBy returns the intent after another call has begun.
@@ -79,19 +85,26 @@ func (q *Queue) asCalls(app string, withdraw bool, gs iter.Seq[idspace.ID], o Ob
 // claim returns the keys for which no later call has reversed c. If submitted is set, it also
 // records that c takes effect. Opposite changes must be locked out until c is submitted.
 func (q *Queue) claim(c change, keys []pointers.Key, submitted bool) []pointers.Key {
-	if !c.direct {
-		return keys
-	}
 	q.mu.Lock()
 	defer q.mu.Unlock()
+	q.claims++
+	if c.direct != nil {
+		c.direct.claim = q.claims
+	}
 	return slices.DeleteFunc(slices.Clone(keys), func(key pointers.Key) bool {
 		i, running := q.intents[key]
 		isLatest := i.withdraw == (c.kind == kindWithdraw)
-		if running && isLatest && submitted {
-			i.submitted = true
+		if c.direct != nil && !isLatest && i.submitted {
+			return true
+		}
+		if c.kind == kindWithdraw {
+			i.withdrawn = q.claims
+		}
+		i.submitted = i.submitted || (c.direct != nil && isLatest && submitted)
+		if running {
 			q.intents[key] = i
 		}
-		return !isLatest && i.submitted
+		return false
 	})
 }
 
@@ -117,6 +130,7 @@ func (q *Queue) dropSuperseded(c change, failed failures) {
 	defer q.mu.Unlock()
 	maps.DeleteFunc(failed, func(key pointers.Key, err error) bool {
 		isSuperseded := errors.Is(err, overlay.ErrBusy) && !errors.Is(err, overlay.ErrDatastore)
-		return isSuperseded && (c.kind == kindWithdraw || q.intents[key].contested)
+		i := q.intents[key]
+		return isSuperseded && (c.kind == kindWithdraw || (i.contested && i.withdrawn > c.direct.claim))
 	})
 }

@@ -87,6 +87,7 @@ type Queue struct {
 	singles               atomic.Int32              // calls that are publishing individually
 	calls                 map[callKind][]sharedCall // calls that wait for a batch
 	intents               map[pointers.Key]intent
+	claims                uint64 // number of calls of claim
 	suspended             map[pointers.Key]*suspension
 }
 

@@ -149,9 +149,9 @@ func TestAbandonedBatchYieldsToWithdrawal(t *testing.T) {
 		defer cancel()
 		gaveUp := p.share(impatient, shared, key, nil, func() func(error) { return func(error) {} })
 		p.beginCall(key, true)
-		p.claim(change{kind: kindWithdraw, direct: true}, []pointers.Key{key}, true)
+		p.claim(change{kind: kindWithdraw, direct: new(directCall)}, []pointers.Key{key}, true)
 		p.endCall(key)
-		if left := p.claim(change{kind: kindPublish, direct: true}, []pointers.Key{key}, true); gaveUp == nil || len(left) > 0 {
+		if left := p.claim(change{kind: kindPublish, direct: new(directCall)}, []pointers.Key{key}, true); gaveUp == nil || len(left) > 0 {
 			t.Errorf("%v, and then the batch may publish %v", gaveUp, left)
 		}
 		p.calls.Wait()

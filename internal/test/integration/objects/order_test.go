@@ -150,18 +150,24 @@ func (h *interleaving) compare(reader *tapestry.Node) {
 // A publish that is withdrawn because a concurrent one is canceled has not succeeded.
 func TestRolledBackPublishFails(t *testing.T) {
 	t.Parallel()
-	synctest.Test(t, func(t *testing.T) {
-		n, many := nodetest.Settled(t, 8)[0], nodetest.GUIDs(60)
-		ctx, cancel := context.WithCancel(t.Context())
-		time.AfterFunc(2*time.Millisecond, cancel)
-		time.AfterFunc(time.Millisecond, func() {
-			for _, g := range many[:20] {
-				go n.PublishObject(ctx, g, app)
+	for _, afterWithdrawal := range []bool{false, true} {
+		synctest.Test(t, func(t *testing.T) {
+			n, many := nodetest.Settled(t, 8)[0], nodetest.GUIDs(60)
+			if afterWithdrawal {
+				go n.UnpublishObjects(t.Context(), app, slices.Values(many))
+				time.Sleep(100 * time.Microsecond) // bubble: virtual time
+			}
+			ctx, cancel := context.WithCancel(t.Context())
+			time.AfterFunc(2*time.Millisecond, cancel)
+			time.AfterFunc(time.Millisecond, func() {
+				for _, g := range many[:20] {
+					go n.PublishObject(ctx, g, app)
+				}
+			})
+			r, _ := n.PublishObjects(t.Context(), app, slices.Values(many))
+			if served := len(slices.Collect(n.PublishedIn(app))); served == len(many) || served != r.Placed {
+				t.Errorf("%d objects are served, and the report has %d of %d", served, r.Placed, len(many))
 			}
 		})
-		r, _ := n.PublishObjects(t.Context(), app, slices.Values(many))
-		if served := len(slices.Collect(n.PublishedIn(app))); served == len(many) || served != r.Placed {
-			t.Errorf("%d objects are served, and the report has %d of %d", served, r.Placed, len(many))
-		}
-	})
+	}
 }
