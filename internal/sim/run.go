@@ -96,7 +96,7 @@ func prepare(cfg Config) (*run, error) {
 		return nil, &FileError{err}
 	}
 	r.places = topology.Place(delays, places, cfg.Seed)
-	r.places.Disturb(cfg.Noise, func() time.Duration { return r.world.Now().Sub(0) })
+	r.places.Disturb(cfg.Noise, func() time.Duration { return r.world.Now().Sub(world.Start) })
 	r.world = world.New(r.network())
 	r.world.Hooks = world.Hooks{
 		Event: r.event, Found: r.found, Outcome: r.outcome, Upcall: r.upcall,

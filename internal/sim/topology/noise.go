@@ -31,15 +31,15 @@ var disturbances = map[string]disturbance{
 // Set reads "all", or names separated by commas.
 func (n *Noise) Set(text string) error {
 	all := slices.Sorted(maps.Keys(disturbances))
-	names := strings.Split(text, ",")
-	if text == "all" {
-		names = all
-	}
-	for _, name := range names {
-		if !slices.Contains(all, name) {
-			return fmt.Errorf("%q: want all, or some of %s", name, strings.Join(all, ", "))
+	for name := range strings.SplitSeq(text, ",") {
+		switch {
+		case name == "all":
+			*n = append(*n, all...)
+		case slices.Contains(all, name):
+			*n = append(*n, name)
+		default:
+			return fmt.Errorf("unknown kind %q: want all, or some of %s", name, strings.Join(all, ","))
 		}
-		*n = append(*n, name)
 	}
 	return nil
 }
@@ -71,7 +71,7 @@ func (d disturbance) at(now time.Duration, seed uint64) time.Duration {
 // Disturb adds noise to the delays. now returns the time since the start of the network.
 func (p *Placement) Disturb(noise Noise, now func() time.Duration) {
 	p.now = now
-	for _, name := range noise {
+	for _, name := range slices.Compact(slices.Sorted(slices.Values(noise))) {
 		p.noise = append(p.noise, disturbances[name])
 	}
 }

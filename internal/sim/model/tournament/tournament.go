@@ -86,7 +86,7 @@ func (c *contest) prepare() error {
 		return sim.NewFileError(err)
 	}
 	c.places = topology.Place(delays, places, c.cfg.Seed)
-	c.places.Disturb(c.cfg.Noise, func() time.Duration { return c.stage.Now().Sub(0) })
+	c.places.Disturb(c.cfg.Noise, func() time.Duration { return c.stage.Now().Sub(stage.Start) })
 	c.stage = stage.New(stage.Config{
 		Seed: c.cfg.Seed, Delays: c.places, Datagrams: c.cfg.Transport == "datagram", Loss: c.cfg.Loss,
 		Jitter: c.cfg.Jitter, Bandwidth: c.cfg.Bandwidth, Nontransitive: c.cfg.Nontransitive,
