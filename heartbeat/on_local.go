@@ -120,7 +120,7 @@ func (m *Monitor) OnHeard(e env.Env, h *env.Heard) {
 	if m.links.Linked(h.Peer) {
 		m.answered(h.Peer, h.RTT)
 	}
-	m.links.Answered(h.Peer, h.RTT, e.Now())
+	m.links.Acked(h.Peer, h.RTT, e.Now())
 	w := m.watches.Find(h.Peer)
 	if w != nil {
 		w.measured = e.Now()

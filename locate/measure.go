@@ -156,9 +156,11 @@ func byRTT(a, b *replica) int {
 // onVerdict passes v, the result of an RTT probe of a server, to the lookups that wait for it.
 func (p *prober) onVerdict(e env.Env, v *env.Verdict) {
 	lookups := p.waiting[v.Peer]
-	if v.Alive && p.view.IsDisputed(v.Peer, e.Now()) && slices.ContainsFunc(lookups, (*lookup).hasChoice) {
+	if v.Alive && p.view.IsDisputed(v.Peer, e.Now()) {
 		e.Post(&env.Probe{Peer: v.Peer, Use: wire.Use_USE_NONE, For: env.Locate})
-		return
+		if slices.ContainsFunc(lookups, (*lookup).hasChoice) {
+			return
+		}
 	}
 	delete(p.waiting, v.Peer)
 	for _, a := range lookups {
@@ -205,12 +207,17 @@ func (p *prober) forget(e env.Env, a *lookup) {
 	for _, call := range a.probes.calls {
 		delete(p.routed, call)
 	}
-	left := p.cfg.Measure
+	var stale []*replica
 	for _, r := range a.found {
-		if left > 0 && a.hasChoice() && p.view.IsStale(r.Server, e.Now()) {
-			left--
-			e.Post(&env.Ranked{Peer: r.Server})
+		if a.hasChoice() && p.view.IsStale(r.Server, e.Now()) {
+			stale = append(stale, r)
 		}
+	}
+	for i, r := range stale[:min(len(stale), p.cfg.Measure)] {
+		if i == p.cfg.Measure-1 { // Any of the others gets the last turn, since it may only seem to be far.
+			r = stale[i+int(uint64(a.Call)%uint64(len(stale)-i))]
+		}
+		e.Post(&env.Ranked{Peer: r.Server})
 	}
 }
 

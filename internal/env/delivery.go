@@ -69,7 +69,7 @@ type Replica struct {
 	Pointer  *wire.SignedRecord // a batch record that is known to include the object
 	RTT      time.Duration      // the pointer holder's estimate, unless OwnRTT or Measured is set
 	OwnRTT   bool               // RTT is this node's distance to the server
-	Measured bool               // so it is, and the server has just been heard from
+	Measured bool               // like OwnRTT, and the server has just been heard from
 	Suspect  bool               // the server is reported dead, or cannot be reached directly
 	Left     time.Duration      // time until the pointer expires, unless a lease token renews it
 	Via      []idspace.ID       // path from this node to the node that returned the pointer

@@ -80,7 +80,7 @@ func (s Span) addHops(hops []*wire.HopNote, answered time.Time) {
 	for _, h := range hops {
 		arrived = arrived.Add(-micros(h.RttUs) - micros(h.HeldUs))
 	}
-	// The RTTs are smoothed estimates, so the computed times may precede the call itself.
+	// The RTTs are estimates, so the computed times may precede the call itself.
 	timestamp := func(t time.Time) trace.SpanEventOption {
 		if t.Before(s.start) {
 			t = s.start

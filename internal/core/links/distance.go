@@ -21,8 +21,8 @@ const (
 	watchTime = time.Minute
 	// A distance that is in use is refreshed after as long as its samples span, within these limits.
 	minRefresh, maxRefresh = time.Second, 10 * time.Second
-	// maxUnlinked is the number of nodes without a link whose distances are kept at least.
-	maxUnlinked = 512
+	// The distances of at least maxUnlinked nodes without a link are kept, each for unlinkedTTL.
+	maxUnlinked, unlinkedTTL = 512, 5 * time.Minute
 )
 
 // A distance estimates how far a node is. Noise only ever adds to an RTT, so the estimate falls at
@@ -30,6 +30,7 @@ const (
 type distance struct {
 	slots   [distanceSlots]slot // latest first
 	sampled mono.Time           // the time of the latest sample
+	proven  time.Duration       // the RTT of the latest beacon
 
 	usual      time.Duration // the highest slot before the node became slower; 0 if it has not
 	watchUntil mono.Time
@@ -61,6 +62,16 @@ func (d *distance) add(rtt time.Duration, now mono.Time) {
 	d.slots[0] = slot{rtt, now}
 }
 
+// addUnproven adds the RTT of an acknowledgement. A neighbor can send that before the envelope has
+// arrived, so it lowers the distance only as far as a beacon has proven.
+func (d *distance) addUnproven(rtt time.Duration, now mono.Time) {
+	sampled, floor := d.sampled, min(d.proven, d.rtt())
+	d.add(max(rtt, floor), now)
+	if rtt < floor { // A beacon is still needed.
+		d.sampled = sampled
+	}
+}
+
 func (s slot) isRecent(now mono.Time) bool { return s.least > 0 && now.Sub(s.began) <= maxSampleAge }
 
 func (d *distance) isWatched(now mono.Time) bool { return d.usual > 0 && now < d.watchUntil }
@@ -85,7 +96,10 @@ type unlinked struct{ recent, older map[idspace.ID]*distance }
 func (u *unlinked) find(id idspace.ID) *distance { return cmp.Or(u.recent[id], u.older[id]) }
 
 func (u *unlinked) add(id idspace.ID, rtt time.Duration, now mono.Time) {
-	d := cmp.Or(u.find(id), new(distance))
+	d := u.find(id)
+	if d == nil || now.Sub(d.sampled) > unlinkedTTL {
+		d = new(distance)
+	}
 	d.add(rtt, now)
 	if u.recent == nil || len(u.recent) >= maxUnlinked {
 		u.recent, u.older = map[idspace.ID]*distance{}, u.recent
@@ -101,15 +115,17 @@ func (t *Table) distanceTo(id idspace.ID) *distance {
 }
 
 // Distance is like RTT, but also knows a node without a link that has been measured lately, and
-// more than once. A single sample is no better than an estimate from coordinates.
+// more than once. A single sample is no better than an estimate from coordinates. Nor is a distance
+// that has just risen, because no beacon would notice the end of the delay.
 func (t *Table) Distance(id idspace.ID, now mono.Time) (time.Duration, bool) {
 	if l := t.Link(id); l != nil {
 		return l.RTT()
 	}
-	if d := t.unlinked.find(id); d != nil && d.slots[1].least > 0 && now.Sub(d.sampled) <= maxSampleAge {
-		return d.rtt(), true
+	d := t.unlinked.find(id)
+	if d == nil || d.slots[1].least == 0 || now.Sub(d.sampled) > maxSampleAge || (d.isWatched(now) && isClearlyAbove(d.rtt(), d.usual)) {
+		return 0, false
 	}
-	return 0, false
+	return d.rtt(), true
 }
 
 // IsDisputed reports whether the distance to id rests on an old sample that the latest contradicts.

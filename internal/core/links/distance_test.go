@@ -42,7 +42,7 @@ func (s *sampler) add(count int, interval, rtt time.Duration) time.Duration {
 func TestDistanceFollowsOnlyLastingDelays(t *testing.T) {
 	rapid.Check(t, func(t *rapid.T) {
 		const near, far = 10 * time.Millisecond, 200 * time.Millisecond
-		s := newSampler(rapid.Bool().Draw(t, "linked"))
+		s := newSampler(true)
 		interval := 20 * time.Millisecond << rapid.IntRange(0, 13).Draw(t, "log interval")
 		s.add(3+int(rapid.Int64Range(30, 90).Draw(t, "seconds")*int64(time.Second)/int64(interval)), interval, near)
 		brief := max(2, int(15*time.Second/interval))
@@ -93,6 +93,58 @@ func TestDistanceWithoutLink(t *testing.T) {
 	}
 	if _, known := s.Distance(id(1), s.now); known {
 		t.Error("the distance is not evicted by 1,024 others")
+	}
+}
+
+// No beacon notices the end of a delay, so only one that outlasts the watch may hide a server.
+func TestDistanceWithoutLinkRisesAfterAMinute(t *testing.T) {
+	const near, far = 20 * time.Millisecond, 200 * time.Millisecond
+	s := newSampler(false)
+	for i, step := range []struct {
+		count          int
+		interval       time.Duration
+		sample, result time.Duration
+	}{
+		{3, 10 * time.Second, near, near},
+		{2, 10 * time.Second, far, near},
+		{4, 10 * time.Second, far, 0},
+		{1, 10 * time.Second, far, far},
+		{1, time.Second, near, near},
+		{1, 5 * time.Minute, far, near},
+		{1, time.Second, near, near},
+		{1, 5*time.Minute + 1, far, 0},
+		{1, time.Second, far, far},
+	} {
+		if got := s.add(step.count, step.interval, step.sample); got != step.result {
+			t.Fatalf("step %d: the distance is %v, want %v", i, got, step.result)
+		}
+	}
+}
+
+func TestAcknowledgementsLowerDistanceOnlyToLatestBeacon(t *testing.T) {
+	const rtt = 200 * time.Millisecond
+	s := newSampler(true)
+	ack := func(after time.Duration) time.Duration {
+		for range 60 {
+			s.now = s.now.Add(time.Second)
+			s.Acked(id(1), after, s.now)
+		}
+		distance, _ := s.RTT(id(1))
+		return distance
+	}
+	s.add(3, time.Second, rtt)
+	if got := ack(0); got != rtt || !s.IsStale(id(1), s.now) {
+		t.Errorf("after early ones: %v, stale: %v", got, s.IsStale(id(1), s.now))
+	}
+	if got := ack(2 * rtt); got != 2*rtt {
+		t.Errorf("after late ones: %v", got)
+	}
+	if got := ack(rtt); got != rtt {
+		t.Errorf("after timely ones: %v", got)
+	}
+	s.add(1, time.Second, 5*rtt)
+	if got := ack(rtt); got != rtt {
+		t.Errorf("after a slow beacon: %v", got)
 	}
 }
 

@@ -236,7 +236,7 @@ func (t *Table) Heard(id idspace.ID) (at mono.Time, ok bool) {
 func (t *Table) Sample(id idspace.ID, rtt time.Duration) {
 	if l := t.Link(id); l != nil {
 		rtt = max(rtt, time.Microsecond)
-		l.backoff = 0
+		l.backoff, l.distance.proven = 0, rtt
 		l.sample(rtt)
 		for i := range l.distance.slots {
 			l.distance.slots[i].least = rtt
@@ -244,13 +244,23 @@ func (t *Table) Sample(id idspace.ID, rtt time.Duration) {
 	}
 }
 
-// Answered records that a response from id has taken rtt. It updates the distance to id and, if id
-// is a neighbor, the link's timeout and the estimate of the uplink delay.
+// Answered records that the response to a beacon for id has taken rtt.
 func (t *Table) Answered(id idspace.ID, rtt time.Duration, now mono.Time) {
+	rtt = max(rtt, time.Microsecond)
+	if l := t.Link(id); l != nil {
+		l.distance.proven = rtt
+		t.Acked(id, rtt, now)
+	} else {
+		t.unlinked.add(id, rtt, now)
+	}
+}
+
+// Acked records that neighbor id has acknowledged an envelope after rtt. It updates the link's
+// distance and timeout, and the estimate of the uplink delay.
+func (t *Table) Acked(id idspace.ID, rtt time.Duration, now mono.Time) {
 	rtt = max(rtt, time.Microsecond)
 	l := t.Link(id)
 	if l == nil {
-		t.unlinked.add(id, rtt, now)
 		return
 	}
 	if l.minRTT > 0 {
@@ -258,7 +268,7 @@ func (t *Table) Answered(id idspace.ID, rtt time.Duration, now mono.Time) {
 	}
 	l.backoff = 0
 	l.sample(rtt)
-	l.distance.add(rtt, now)
+	l.distance.addUnproven(rtt, now)
 }
 
 // BackOff doubles the timeout for id until the next RTT sample.

@@ -41,7 +41,7 @@ type Neighbor struct {
 	Leaf    bool
 	Suspect bool
 	Client  bool          // the neighbor is a client of this node
-	RTT     time.Duration // smoothed RTT; 0 if not measured
+	RTT     time.Duration // its distance; 0 if not measured
 }
 
 // Status returns a snapshot of the node's state at time now.
