@@ -72,8 +72,8 @@ func (t *serviceTimes) holdsAt(latency time.Duration) bool {
 	return t.added > 0 && !isSlower(latency, t.latency) && !isSlower(t.latency, latency)
 }
 
-func (t *serviceTimes) isKnownAt(latency time.Duration) bool {
-	return t.added >= minSamples && t.holdsAt(latency)
+func (t *serviceTimes) isKnownAt(s *State) bool {
+	return t.added >= minSamples && t.holdsAt(s.Latency) && (t.burstAt.After(s.PathClear) || t.low > s.PathDelay*4/3)
 }
 
 // A Wait is a call's wait for the first response of a replica.
@@ -136,6 +136,11 @@ func (b *backlog) overdue(now time.Time) (late time.Duration, risk float64) {
 	late = max(0, waited-w.latency-w.usual.low)
 	slack := max(w.timeout-w.latency-w.usual.high, w.timeout/4, 1)
 	return late, min(max(float64(waited-w.latency-w.usual.high)/float64(slack)-0.2, 0)*2, 1)
+}
+
+// hasCallLike reports whether the latest call that waits has about as little time as c, or less.
+func (b *backlog) hasCallLike(c *Call) bool {
+	return len(b.waits) > 0 && c.hasTimeFor(b.waits[len(b.waits)-1].timeout*2/3)
 }
 
 // isRecent reports whether the backlog has had a new call within pause, or within the time that it

@@ -74,9 +74,9 @@ func (e *estimate) time() time.Duration { return e.Latency + e.service.low + e.l
 func (s *State) serviceTimes() (spread, *Evidence) {
 	o := s.Object
 	switch {
-	case o != nil && o.times.isKnownAt(s.Latency):
+	case o != nil && o.times.isKnownAt(s):
 		return o.times.spread, o
-	case s.Untried || !s.own.times.isKnownAt(s.Latency):
+	case s.Untried || !s.own.times.isKnownAt(s):
 		return spread{}, nil
 	}
 	times := s.own.times.spread
@@ -99,8 +99,7 @@ func (s *State) estimate(e *estimate, c *Call) {
 			e.pauseEnds = from.backoff.ends
 		}
 	}
-	from := &s.own
-	loss := from.loss.value()
+	from, loss := &s.own, s.own.loss.value()
 	if o := s.Object; o.isPoor() {
 		if !from.tested.time.After(o.tested.time) { // The object's results no longer update it.
 			loss = 0
@@ -129,7 +128,7 @@ func (e *estimate) addTimes(c *Call) {
 	case c.hasTimeFor(e.time()):
 	case !c.hasTimeFor(e.Latency):
 		e.raiseLoss(1, nil, Unreachable)
-	case c.Declined || !c.hasTimeFor(e.slowFrom().times.missed*3/2):
+	case c.Declined || !c.hasTimeFor(e.slowFrom().times.missed*3/2) || e.slowFrom().backlog.hasCallLike(c):
 		e.raiseLoss(1, e.slowFrom(), Backlogged)
 	default: // The slow calls had more time than this one, so they were of another kind.
 		e.service, e.timesFrom, e.late, e.lateFrom = spread{}, nil, 0, nil

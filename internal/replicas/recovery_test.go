@@ -127,3 +127,26 @@ func TestSlownessRulesOutOnlyADeadlineThatWasMissed(t *testing.T) {
 		s.Done()
 	}
 }
+
+func TestSlowReplicaGetsOneShortCallAtATime(t *testing.T) {
+	c, near, _ := nearAndFar()
+	for range minSamples {
+		c.respond(10*time.Second, func(*server) time.Duration { return 2 * time.Second })
+	}
+	atNear := 0
+	for range 90 {
+		s, _ := c.Pick(Call{Now: c.now, Deadline: c.now.Add(time.Second)}, c.rng, anyServer)
+		w := s.Await(c.now, time.Second)
+		if s == near {
+			atNear++
+		} else {
+			c.Responded(s, w, c.now.Add(s.Latency), false)
+			c.Succeeded(s, c.now)
+			s.Done()
+		}
+		c.now = c.now.Add(10 * time.Millisecond)
+	}
+	if atNear != 1 {
+		t.Errorf("%d calls wait at the slow replica, want 1", atNear)
+	}
+}

@@ -148,12 +148,6 @@ func (t *trials) voidTrial(r *retest) {
 	t.charge(r, r.replacedLoss-1)
 }
 
-func (t *trials) passTrial(r *retest) {
-	r.onProbation, r.chance = r.trial == Failing, 0
-	r.trial, r.trialEnds = "", time.Time{}
-	t.charge(r, -1)
-}
-
 func (t *trials) failTrial(r *retest, now time.Time) {
 	r.onProbation = r.trial == Failing && r.chance > significance
 	r.trial, r.trialEnds = "", time.Time{}

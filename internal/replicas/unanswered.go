@@ -52,8 +52,7 @@ func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spr
 		if from == nil || t.low > own.low {
 			t = own
 		}
-		t.low += other.Latency
-		t.high += other.Latency
+		t.low, t.high = other.Latency+t.low, other.Latency+t.high
 		if ok {
 			t.low, t.high = min(t.low, quickest.low), min(t.high, quickest.high)
 		}

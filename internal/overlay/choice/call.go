@@ -121,7 +121,7 @@ func (c *Call) describe(s *server, r env.Replica) {
 		return
 	}
 	if r.OwnRTT || !s.isMeasured(time.Now()) {
-		s.distance = r.RTT
+		s.setDistance(r.RTT, time.Now())
 	}
 	if !r.Suspect {
 		s.suspectedAt = time.Time{}
@@ -209,7 +209,7 @@ func (c *Call) start(among []env.Replica, now time.Time) *Attempt {
 	if isOwn {
 		a.Server = env.Replica{Server: s.id, Measured: true}
 	}
-	if c.mayRefresh && (!isOwn || c.struggles(a.Server, now)) {
+	if !isOwn || (c.mayRefresh && c.struggles(a.Server, now)) {
 		c.refresh(among, now)
 	}
 	c.latest, c.mayRefresh = s, false

@@ -134,7 +134,7 @@ func TestProbeRefutesAReportOfDeath(t *testing.T) {
 		s, by := send(c, 1, far, paused)
 		s.End(Answered, by)
 		time.Sleep(time.Second) // bubble: see inBubble
-		s.onProbed(s.serverOf(paused), near.RTT, true)
+		s.onProbed(s.serverOf(paused), time.Now().Add(-near.RTT), near.RTT, true)
 		s.onListed([]env.Replica{far, paused}, time.Now())
 		if _, by := send(c, 1); by != near.Server {
 			t.Errorf("the message went to %v", by)

@@ -19,8 +19,11 @@ const (
 )
 
 // refresh starts the lookup and the probes that are due. servers are those that rank has ranked.
+// After a lookup, only a slow server is worth a probe, which shows whether its path is to blame.
 func (c *Call) refresh(servers []env.Replica, now time.Time) {
-	c.list(servers, now)
+	if c.mayRefresh {
+		c.list(servers, now)
+	}
 	probeEvery := probeInterval
 	if c.busy {
 		probeEvery = busyInterval
@@ -34,7 +37,7 @@ func (c *Call) refresh(servers []env.Replica, now time.Time) {
 			return
 		}
 		s.probedAt = now
-		c.chooser.network.Measure(s.id, !s.Active(), func(rtt time.Duration, responds bool) { c.onProbed(s, rtt, responds) })
+		c.chooser.network.Measure(s.id, !s.Active(), func(rtt time.Duration, responds bool) { c.onProbed(s, now, rtt, responds) })
 	}
 }
 
@@ -45,7 +48,7 @@ func (c *Call) nextToProbe(servers []env.Replica, due time.Time) (next *server) 
 		if s.probedAt.After(due) || s.id == c.chooser.self || len(servers[indexOf(servers, s.id)].Routers) > 0 {
 			continue
 		}
-		if next == nil || s.probedAt.Before(next.probedAt) {
+		if (c.mayRefresh || s.IsBacklogged()) && (next == nil || s.probedAt.Before(next.probedAt)) {
 			next = s
 		}
 	}
@@ -145,13 +148,18 @@ func (c *Call) onListedAll(found []env.Replica, began time.Time) {
 	c.heardOf(o.spares, now)
 }
 
-func (c *Call) onProbed(s *server, rtt time.Duration, responds bool) {
+func (c *Call) onProbed(s *server, began time.Time, rtt time.Duration, responds bool) {
 	c.chooser.mu.Lock()
 	defer c.chooser.mu.Unlock()
 	now := time.Now()
 	if responds {
-		s.distance, s.respondedAt = rtt, now
-		s.heard, s.lostUntil = now, time.Time{}
+		delay := now.Sub(began) - rtt
+		s.delay = max(s.delay, delay)
+		if s.delay > 4*delay+minPathDelay { // Calls were slow for a while, but not because of the server.
+			s.PathDelay, s.PathClear, s.delay = s.delay, now, 0
+		}
+		s.setDistance(rtt, now)
+		s.respondedAt, s.heard, s.lostUntil = now, now, time.Time{}
 		return
 	}
 	s.probedAt = now.Add(failedProbePause)

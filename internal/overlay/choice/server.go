@@ -12,6 +12,8 @@ const (
 	probeInterval = 5 * time.Second
 	// refutationTTL is how long a response to a probe outweighs the suspicion of lookups.
 	refutationTTL = 15 * time.Second
+	// minPathDelay is the least delay of a probe that can explain slow calls.
+	minPathDelay = 10 * time.Millisecond
 	// distanceTTL is how long the distance that a probe has reported outweighs their estimates.
 	distanceTTL = time.Minute
 )
@@ -23,6 +25,7 @@ type server struct {
 	isEvicted bool // from its pool
 
 	distance time.Duration // as the node has last reported it; it does the filtering
+	delay    time.Duration // the most by which a probe has exceeded it since PathClear
 
 	// From the latest lookup:
 	zone        string
@@ -32,6 +35,14 @@ type server struct {
 	lostUntil   time.Time // it is a last resort until then
 	probedAt    time.Time // in the future after a failed probe
 	respondedAt time.Time // to a probe
+}
+
+// setDistance records the server's distance. One that rises explains why the latest calls were slow.
+func (s *server) setDistance(rtt time.Duration, now time.Time) {
+	if rtt > s.distance*3/2+minPathDelay {
+		s.PathDelay, s.PathClear = rtt, now
+	}
+	s.distance = rtt
 }
 
 // isMeasured reports whether the server's distance follows from a recent probe.

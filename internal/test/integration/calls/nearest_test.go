@@ -63,14 +63,20 @@ func TestNearestFollowsOnlyLastingChanges(t *testing.T) {
 		before, during, after time.Duration // the RTTs to a
 		lasts, grace          time.Duration
 	}{
-		{"spike", 20 * ms, 300 * ms, 20 * ms, 2 * time.Second, 10 * time.Second},
-		{"queue that drains", 20 * ms, 300 * ms, 20 * ms, 40 * time.Second, 10 * time.Second},
-		{"longer route", 20 * ms, 80 * ms, 80 * ms, 0, time.Minute},
-		{"shorter route", 200 * ms, 20 * ms, 20 * ms, 0, 20 * time.Second},
+		{"spike", 15 * ms, 300 * ms, 15 * ms, 2 * time.Second, 10 * time.Second},
+		{"spike that slows three calls", 15 * ms, 300 * ms, 15 * ms, 10 * time.Second, 10 * time.Second},
+		{"queue that drains", 15 * ms, 300 * ms, 15 * ms, 40 * time.Second, 10 * time.Second},
+		{"longer route", 15 * ms, 85 * ms, 85 * ms, 0, time.Minute},
+		{"shorter route", 200 * ms, 15 * ms, 15 * ms, 0, 20 * time.Second},
 		{"congested server in the site", ms, 150 * ms, 150 * ms, 0, time.Minute},
 	}
+	repeated := choosers[len(choosers)-1]
+	repeated.name += " for one object"
+	repeated.choose = func(ctx context.Context, n *tapestry.Node, _ tapestry.GUID) (tapestry.ID, error) {
+		return choosers[len(choosers)-1].choose(ctx, n, numbered(0))
+	}
 	for _, tc := range cases {
-		for _, c := range choosers {
+		for _, c := range append(choosers, repeated) {
 			t.Run(tc.name+"/"+c.name, func(t *testing.T) {
 				t.Parallel()
 				synctest.Test(t, func(t *testing.T) {
@@ -107,4 +113,41 @@ func TestNearestFollowsOnlyLastingChanges(t *testing.T) {
 			})
 		}
 	}
+}
+
+// The caller has no link to the servers, so only its lookups can notice that a spike has ended.
+func TestNearestWithoutLinkOutlastsSpike(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		o := tapestrytest.NewOverlay()
+		defer o.Close()
+		for _, zone := range []string{"caller", "routers"} {
+			o.SetRTT(zone, "near", 20*ms)
+			o.SetRTT(zone, "far", 50*ms)
+		}
+		o.SetRTT("near", "far", 50*ms)
+		o.SetRTT("caller", "routers", 2*ms)
+		for range 3 {
+			o.Add("routers")
+			serveNumbered(t, o.Add("far"), []int{0})
+		}
+		near := o.Add("near")
+		serveNumbered(t, near, []int{0})
+		caller := o.Add("caller", tapestry.WithMode(tapestry.ModeClient))
+		locate := func(after time.Duration) tapestry.ID {
+			time.Sleep(after) // bubble: virtual time
+			server, _ := firstLocated(t.Context(), caller, numbered(0), tapestry.Limit(16))
+			return server
+		}
+		locate(5 * time.Minute)
+		time.Sleep(70 * time.Second) // bubble: virtual time
+		o.SetRTT("caller", "near", 200*ms)
+		locate(0)
+		o.SetRTT("caller", "near", 20*ms)
+		for i := range 5 {
+			if locate(2*time.Second) != near.ID() {
+				t.Errorf("lookup %d after the spike has chosen a far server", i)
+			}
+		}
+	})
 }
