@@ -110,7 +110,7 @@ func (n *Node) RouteToObject(ctx context.Context, g GUID, app AppID, payload []b
 
 // RouteToNode sends payload to the node id, and returns the reply of its [Handler] for app. If no
 // such node exists, exact determines whether the call fails or the node responsible for id receives
-// the message. The message is delivered at most once.
+// the message. The message is delivered at most once. Canceling works as for [Node.RouteToObject].
 func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte, exact Exact) (Delivery, error) {
 	if exact == Exactly {
 		return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).SendTo(ctx, id, string(app), payload) })
@@ -124,6 +124,7 @@ func (n *Node) RouteToNode(ctx context.Context, id ID, app AppID, payload []byte
 // doubling intervals. Each attempt goes to the current root, so the message may be handled more
 // than once, on one node or on several. Use Query for idempotent requests, or for messages that the
 // application deduplicates. A node on the way may handle it instead; see [Intercept].
+// Canceling works as for [Node.RouteToObject].
 func (n *Node) Query(ctx context.Context, key ID, app AppID, payload []byte) (Delivery, error) {
 	return n.send(ctx, func() (overlay.Delivery, error) { return overlayOf(n).Query(ctx, key, string(app), payload) })
 }
