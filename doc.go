@@ -88,7 +88,7 @@
 //
 // If a context has no deadline, most calls time out after [DefaultTimeout]. The exceptions include
 // WaitReady, which has no timeout, and the bulk calls, which time out per object or batch. A
-// call that runs out of time fails with an error that matches [context.DeadlineExceeded]. A
+// call that times out fails with an error that matches [context.DeadlineExceeded]. A
 // canceled call returns immediately and cancels the handler of its message, but requests already in
 // flight may still take effect.
 //

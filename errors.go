@@ -12,7 +12,7 @@ import (
 )
 
 // Errors returned by a node's methods, in addition to context errors. They are wrapped in an
-// [*OpError]; test for them with [errors.Is]. The error of a call that has run out of time also
+// [*OpError]; test for them with [errors.Is]. The error of a call that has timed out also
 // matches [context.DeadlineExceeded].
 var (
 	// ErrNotFound means that the object's roots agree that it has no server. If the last server became
@@ -197,8 +197,8 @@ func (e *joinedError) Unwrap() []error { return e.causes }
 // deadline down to a millisecond.
 const handlerSlack = 10 * time.Millisecond
 
-// callError is like publicError, for a call with the given overlay.Expiry. If the call has run out
-// of time, the error also matches context.DeadlineExceeded.
+// callError is like publicError, for a call with the given overlay.Expiry. If the call has timed
+// out, the error also matches context.DeadlineExceeded.
 func callError(expiry time.Time, err error) error {
 	err = publicError(err)
 	if err == nil || errors.Is(err, context.DeadlineExceeded) {

@@ -33,7 +33,7 @@ const ProvidersApp AppID = publisher.ProvidersApp
 // Lookups and PutValue wait within their contexts while the node is busy, and are repeated up to
 // twice after an indeterminate result. If the context has no deadline, each attempt gets
 // [DefaultTimeout], and so do all retries at a busy peer. Calls that still fail are logged, and
-// counted in Status.RoutingFailures. The error of one that has run out of time also matches
+// counted in Status.RoutingFailures. The error of one that has timed out also matches
 // context.DeadlineExceeded.
 //
 // Calls publish the events of routing.RegisterForQueryEvents: SendingQuery and PeerResponse for the

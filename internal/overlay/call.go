@@ -40,7 +40,7 @@ func WithFallbackTimeout(ctx context.Context, d time.Duration) (context.Context,
 	return context.WithTimeout(ctx, d)
 }
 
-// Expiry returns when a call that begins now has run out of time. That is when the core gives up.
+// Expiry returns when a call that begins now times out. That is when the core gives up.
 func Expiry(ctx context.Context) time.Time {
 	deadline, bounded := ctx.Deadline()
 	if !bounded {

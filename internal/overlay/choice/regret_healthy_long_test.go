@@ -126,8 +126,8 @@ var serviceKinds = []serviceKind{
 	}},
 	{"impatient users", func(s *service, _ *rand.Rand) {
 		s.operate = func(_ *caller, o *operation) {
-			patience := s.median + time.Duration(5*o.rng.ExpFloat64()*float64(s.median))
-			o.After(patience, o.start(o.scored(o.usualTask())))
+			limit := s.median + time.Duration(5*o.rng.ExpFloat64()*float64(s.median))
+			o.After(limit, o.start(o.scored(o.usualTask())))
 		}
 	}},
 	{"collector pauses", func(s *service, _ *rand.Rand) {
