@@ -6,6 +6,7 @@ import (
 	"slices"
 	"time"
 
+	"github.com/tapestry-dolr/tapestry/internal/core/links"
 	"github.com/tapestry-dolr/tapestry/internal/core/vicinity"
 	"github.com/tapestry-dolr/tapestry/internal/env"
 	"github.com/tapestry-dolr/tapestry/internal/idspace"
@@ -208,8 +209,9 @@ func (p *prober) forget(e env.Env, a *lookup) {
 		delete(p.routed, call)
 	}
 	var stale []*replica
-	for _, r := range a.found {
-		if a.hasChoice() && p.view.IsStale(r.Server, e.Now()) {
+	for i, r := range a.found {
+		mayChange := i == 0 || r.RTT > links.SiteRTT // Another server of the site can become no nearer.
+		if a.hasChoice() && mayChange && p.view.IsStale(r.Server, e.Now()) {
 			stale = append(stale, r)
 		}
 	}

@@ -20,7 +20,8 @@ const (
 	// watchTime is how long a link that has become slower is sampled often, unless it recovers.
 	watchTime = time.Minute
 	// A distance that is in use is refreshed after as long as its samples span, within these limits.
-	minRefresh, maxRefresh = time.Second, 10 * time.Second
+	// One within a site can only rise, which starts a watch, so siteRefresh suffices.
+	minRefresh, maxRefresh, siteRefresh = time.Second, 10 * time.Second, 30 * time.Second
 	// The distances of at least maxUnlinked nodes without a link are kept, each for unlinkedTTL.
 	maxUnlinked, unlinkedTTL = 512, 5 * time.Minute
 )
@@ -135,7 +136,7 @@ func (t *Table) IsDisputed(id idspace.ID, now mono.Time) bool {
 	return d != nil && d.rtt() > 0 && !d.nearest().isRecent(now) && isClearlyAbove(d.slots[0].least, d.rtt())
 }
 
-// IsStale reports whether id is a neighbor whose distance is due for another sample, if it is in use.
+// IsStale reports whether id is a neighbor whose distance needs another sample, if it is in use.
 func (t *Table) IsStale(id idspace.ID, now mono.Time) bool {
 	l := t.Link(id)
 	if l == nil {
@@ -144,6 +145,9 @@ func (t *Table) IsStale(id idspace.ID, now mono.Time) bool {
 	d, span := &l.distance, time.Duration(0)
 	if oldest := d.slots[distanceSlots-1]; oldest.least > 0 {
 		span = d.sampled.Sub(oldest.began)
+	}
+	if 0 < d.rtt() && d.rtt() <= SiteRTT {
+		return now.Sub(d.sampled) >= siteRefresh
 	}
 	return now.Sub(d.sampled) >= min(max(span, minRefresh), maxRefresh)
 }
