@@ -146,8 +146,8 @@ func (a *lookup) foundWith(f *wire.FoundReplica) *replica {
 	return nil
 }
 
-// merge adds n to a lookup's results. This node's own distance to the server outweighs any estimate,
-// but must not keep a lookup from probing the server again.
+// merge adds n to a lookup's results. This node's own distance to the server outweighs any
+// estimate, but must not keep a lookup from probing the server again.
 func (c collector) merge(a *lookup, n *replica, now mono.Time) {
 	if rtt, ok := c.view.Distance(n.Server, now); ok && (rtt <= n.RTT || !a.Goal.IsMeasured()) {
 		n.RTT, n.OwnRTT = rtt, true

@@ -124,8 +124,8 @@ func (r *Router) canReplyDirectly(request *wire.Routed) bool {
 }
 
 // congestedPathRTT is the total RTT of a request's path, including queues, at which the network is
-// assumed to be congested. The reply is then not sent directly to the origin, because the RTT of the
-// direct link may have been measured before the congestion began.
+// assumed to be congested. The reply is then not sent directly to the origin, because the RTT of
+// the direct link may have been measured before the congestion began.
 const congestedPathRTT = time.Second
 
 // onReply passes a reply to the local state machine if the request originated here, and otherwise

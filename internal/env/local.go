@@ -252,7 +252,7 @@ type Missed struct{ Peer idspace.ID }
 // pointers for this node but has sent nothing for a long time.
 type Unheard struct{ Peer idspace.ID }
 
-// Ranked is sent by locate to heartbeat when a lookup has ranked the neighbor Peer by a stale distance.
+// Ranked is sent by locate to heartbeat when a lookup has ranked Peer by a stale distance.
 type Ranked struct{ Peer idspace.ID }
 
 // Probe asks heartbeat to check whether Peer is alive and accepts a link for the given use.

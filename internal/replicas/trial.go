@@ -28,7 +28,7 @@ const (
 	maxChance = 0.8
 	// Each success shortens the interval by one part in forgiveness.
 	forgiveness = 100
-	// Trials that are merely late warm a replica up. One in callsPerLateTrial spares the 95th percentile.
+	// Late trials warm a replica up. One in callsPerLateTrial spares the 95th percentile.
 	callsPerLateTrial = 25
 	// Late replies may add delayPerCall to the mean time of a call, and delayBurst in a row. The unit
 	// is the time of a call at the alternative.

@@ -38,7 +38,7 @@ func (p *Picker[R]) Canceled(r R, began, now time.Time) {
 	}
 }
 
-// elsewhere returns the lowest response times of the included replicas other than s or, without any,
+// elsewhere returns the lowest response times of the other included replicas or, without any,
 // those of s. Calls differ, so a service time that is unknown or longer is taken to be that of s.
 func (p *Picker[R]) elsewhere(s *State, include func(*State) bool) (quickest spread, ok bool) {
 	own, _ := s.serviceTimes()

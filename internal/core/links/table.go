@@ -231,8 +231,8 @@ func (t *Table) Heard(id idspace.ID) (at mono.Time, ok bool) {
 	return 0, false
 }
 
-// Sample adds an RTT to the timeout of id's link, and makes it the link's distance. It is for a link
-// whose RTT is known without a measurement, as in a simulation.
+// Sample adds an RTT to the timeout of id's link, and makes it the link's distance. It is for a
+// link whose RTT is known without a measurement, as in a simulation.
 func (t *Table) Sample(id idspace.ID, rtt time.Duration) {
 	if l := t.Link(id); l != nil {
 		rtt = max(rtt, time.Microsecond)

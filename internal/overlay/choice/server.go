@@ -37,7 +37,7 @@ type server struct {
 	respondedAt time.Time // to a probe
 }
 
-// setDistance records the server's distance. One that rises explains why the latest calls were slow.
+// setDistance records the server's distance. A rise explains why the latest calls were slow.
 func (s *server) setDistance(rtt time.Duration, now time.Time) {
 	if rtt > s.distance*3/2+minPathDelay {
 		s.PathDelay, s.PathClear = rtt, now

@@ -7,7 +7,7 @@ import (
 	"github.com/tapestry-dolr/tapestry/internal/sim/topology"
 )
 
-// Each kind of noise delays about the share of the packets that its parameters imply, the same way in
+// Each kind of noise delays the share of the packets that its parameters imply, the same way in
 // both directions. Only a changed route changes the true distance.
 func TestNoiseDelaysItsShareOfPackets(t *testing.T) {
 	const nodes, samples = 200, 100_000

@@ -89,7 +89,7 @@ var noises = map[string]func(n *noisyNetwork, host int){
 	},
 }
 
-// A tally counts the choices that were judged, and those of a server that is clearly not the nearest.
+// A tally counts the choices that were judged, and those of a server that is clearly too far.
 type tally struct{ judged, wrong int }
 
 // playNoise lets random hosts choose among three servers of objects that are new to them. The seed
@@ -132,7 +132,7 @@ func playNoise(t *testing.T, noise string, seed uint64, tallies map[string]*tall
 			n.delay(host, n.queue[host], 0)
 		}
 	} else if seed%2 == 1 {
-		time.Sleep(20 * time.Minute)
+		time.Sleep(20 * time.Minute) // bubble: the calling test's
 	}
 
 	steps := []int{2, 5, 15}[seed%3]
@@ -140,7 +140,7 @@ func playNoise(t *testing.T, noise string, seed uint64, tallies map[string]*tall
 		for range steps {
 			noises[noise](n, n.rng.IntN(noisyHosts))
 			n.apply()
-			time.Sleep(noiseStep)
+			time.Sleep(noiseStep) // bubble: the calling test's
 		}
 		c, caller := choosers[i%len(choosers)], party[0]
 		chosen, err := c.choose(t.Context(), nodes[caller], numbered(i))

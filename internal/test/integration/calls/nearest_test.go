@@ -55,8 +55,8 @@ func serveNumbered(t *testing.T, n *tapestry.Node, numbers []int) {
 	}
 }
 
-// Server b is always 40 ms away, while the RTT to server a changes. The caller makes a call for a new
-// object every 2 s.
+// Server b is always 40 ms away, while the RTT to server a changes. The caller makes a call for a
+// new object every 2 s.
 func TestNearestFollowsOnlyLastingChanges(t *testing.T) {
 	cases := []struct {
 		name                  string
